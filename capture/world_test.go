@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A scenario is what befalls a whole channel in virtual time: its lines, its
@@ -624,7 +625,7 @@ func (w *world) verdict() {
 // scenarioSize is how many messages a session has, and how many seeds are
 // played.
 func scenarioSize() (n moldcast.Seq, seeds int) {
-	if os.Getenv("MOLDTAPE_LONG") != "" {
+	if testenv.Long() {
 		return 20_000, 3
 	}
 	return 12_000, 1
@@ -634,7 +635,7 @@ func TestScenarios(t *testing.T) {
 	n, seeds := scenarioSize()
 	for _, x := range scenarios() {
 		for seed := range seeds {
-			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, uint64(seed+1), n) })
+			t.Run(fmt.Sprintf("%s/%d", x.name, seed+1), func(t *testing.T) { x.run(t, testenv.Seed()+uint64(seed+1), n) })
 		}
 	}
 }

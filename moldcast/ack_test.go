@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 var ackSession = Session{'A', 'C', 'K', ' ', ' ', ' ', ' ', ' ', ' ', ' '}

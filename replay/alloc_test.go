@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -70,7 +71,7 @@ func runningConductor(t testing.TB, c Config) *conductor {
 // From the queue to the batch, and in the read-ahead behind it, nothing is
 // allocated: paced and not, packets as they were and repacked.
 func TestSendingDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Log("the race detector allocates: counted without it")
 		return
 	}

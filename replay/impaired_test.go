@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 )
@@ -213,7 +214,7 @@ func TestImpairedRetries(t *testing.T) {
 
 // Nothing is allocated for a packet on its way through the lines.
 func TestImpairedDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Log("the race detector allocates: counted without it")
 		return
 	}

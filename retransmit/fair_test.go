@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 func fairKey(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
@@ -121,7 +123,7 @@ func TestFairModel(t *testing.T) {
 }
 
 func TestFairDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return
 	}
 	f := newFair[staged](64)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit/admit"
 )
 
@@ -464,7 +465,7 @@ func TestConfig(t *testing.T) {
 
 // The way of a hot request allocates nothing, whatever becomes of it.
 func TestHotPathDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return // the race detector allocates
 	}
 	v := newMemView(1, 100_000, func(i int) int { return 20 + i%40 })

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A flipped bit of an audit log, wherever it is, is turned back where the line
@@ -28,9 +29,9 @@ func TestUnflipAudit(t *testing.T) {
 	last := bytes.LastIndexByte(good[:len(good)-1], '\n') + 1
 	every := 7
 	switch {
-	case raceEnabled:
+	case testenv.Race:
 		every = 61 // one goroutine
-	case os.Getenv("MOLDTAPE_LONG") != "":
+	case testenv.Long():
 		every = 1
 	}
 	for at := range good {

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // written is how many bytes this process has passed to write calls.
@@ -147,7 +148,7 @@ func (f countFile) WriteAt(p []byte, at int64) (int, error) {
 // counts, but for what merging writes, which is counted apart. Nothing here
 // waits: a flush stands for the time.
 func TestWriteAmplificationOfSlowFeeds(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Skip("what is written is measured, by the clock; the detector slows it down")
 	}
 	for _, c := range []struct{ rate, packet int }{{1000, 1}, {1000, 8}, {5000, 1}, {20_000, 4}} {
@@ -304,7 +305,7 @@ func inBubble(t *testing.T, name string, fn func(t *testing.T)) {
 // bytes are passed to write calls than those counted, but to wake threads. The
 // rates are those of a bubble's time: how fast this machine is changes nothing.
 func TestWriteAmplification(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Skip("with the detector it takes a minute, and shows nothing that other tests do not")
 	}
 	for _, c := range []struct {

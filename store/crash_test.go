@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"syscall"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // memFS is a crashable file system in memory. Its Lock leaves no file: that
@@ -55,12 +55,7 @@ func (m *memFS) crash(percent int, rng *rand.Rand) *memFS {
 }
 
 // crashes is how many crashes the tests go through.
-func crashes() int {
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		return 500
-	}
-	return 60
-}
+func crashes() int { return testenv.Size(500, 60) }
 
 // feed stores messages as a lossy feed brings them: mostly in order, with
 // gaps that are filled later, or never.
@@ -151,7 +146,7 @@ func TestCrash(t *testing.T) {
 }
 
 func crashOnce(t *testing.T, seed uint64) {
-	rng := rand.New(rand.NewPCG(seed, 1))
+	rng := testenv.Rand(seed, 1)
 	mem := newMemFS()
 	o := testOptions(mem)
 	o.Sync = []time.Duration{0, time.Millisecond, 5 * time.Millisecond}[rng.IntN(3)]

@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // outage fails calls that change a segment from the from-th of them on, up to
@@ -60,7 +60,7 @@ func heals(t *testing.T, w *Writer, within time.Duration) {
 // open, flush or Close of a store that was given up.
 func TestHeals(t *testing.T) {
 	step := int64(11)
-	if os.Getenv("MOLDTAPE_LONG") != "" {
+	if testenv.Long() {
 		step = 3 // each call, by one of the three outages
 	}
 	for i, fails := range []func(errorfs.Op) bool{changes, takesRoom} {

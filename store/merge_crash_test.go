@@ -19,6 +19,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 const mergeFiles = tablePrefix + "merge-" // how tables of a merge are called
@@ -157,7 +158,7 @@ func TestMergeCrash(t *testing.T) {
 		for at := int64(1); at <= ops; at++ {
 			t.Run(fmt.Sprint(at), func(t *testing.T) {
 				t.Parallel()
-				rng := rand.New(rand.NewPCG(uint64(at), 5))
+				rng := testenv.Rand(uint64(at), 5)
 				mem := newMemFS()
 				var taken atomic.Pointer[memFS]
 				_, _, err := mergeRun(t, mem, func(n int64, _ errorfs.Op) error {

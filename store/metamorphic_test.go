@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // crasher takes the state that the disk would have if the power went just
@@ -122,7 +123,7 @@ func TestCrashPoints(t *testing.T) {
 }
 
 func crashPoint(t *testing.T, seed uint64, inFlight, recovering, closing *atomic.Int64) {
-	rng := rand.New(rand.NewPCG(seed, 77))
+	rng := testenv.Rand(seed, 77)
 	o := Options{Node: "test"}
 	vary := func() {
 		o.BlockSize = []int{1 << 10, 4 << 10, 16 << 10, 256 << 10}[rng.IntN(4)]

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 var errKilled = errors.New("killed")
@@ -82,10 +81,10 @@ func TestPruneCrash(t *testing.T) {
 		}
 	}
 	step := int64(3)
-	if os.Getenv("MOLDTAPE_LONG") != "" {
+	if testenv.Long() {
 		step = 1
 	}
-	rng := rand.New(rand.NewPCG(1, 2))
+	rng := testenv.Rand(1, 2)
 	points := 0
 	for after, done := int64(0), false; !done; after += step {
 		for _, percent := range []int{0, 50, 100} {

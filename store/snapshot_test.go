@@ -21,6 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // stateAt is a snapshot of size bytes.
@@ -380,7 +381,7 @@ func TestSnapshotCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	state := stateAt(80, 3*SnapshotPiece+5)
-	rng := rand.New(rand.NewPCG(5, 6))
+	rng := testenv.Rand(5, 6)
 	points, stored, noted := 0, 0, 0
 	for after, done := int64(0), false; !done; after++ {
 		for _, percent := range []int{0, 50, 100} {
@@ -440,7 +441,7 @@ func TestSnapshotRemovalCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	limit := Retention{Keep: -1, MaxBytes: 0}
-	rng := rand.New(rand.NewPCG(7, 8))
+	rng := testenv.Rand(7, 8)
 	for after, done := int64(0), false; !done; after++ {
 		what := fmt.Sprintf("killed after %d writes", after)
 		fs := base.crash(100, rng)

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A session that only ever heard heartbeats keeps its sequence.
@@ -526,7 +527,7 @@ func (s gapSet) add(r moldcast.Range) gapSet {
 }
 
 func TestHotPathsDoNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return // the race detector allocates by itself
 	}
 	o := testOptions(vfs.NewMem())

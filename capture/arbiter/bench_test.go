@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 var sender = netip.AddrFrom4([4]byte{10, 0, 0, 1})
@@ -84,7 +85,7 @@ func newBench(tb testing.TB, lines int) *Arbiter {
 }
 
 func TestOfferDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return // the race detector allocates
 	}
 	for _, c := range []struct {

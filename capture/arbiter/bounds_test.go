@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -15,7 +16,7 @@ func TestMain(m *testing.M) {
 	if set := false; true {
 		flag.Visit(func(f *flag.Flag) { set = set || f.Name == "rapid.checks" })
 		checks := "1000"
-		if os.Getenv("MOLDTAPE_LONG") != "" {
+		if testenv.Long() {
 			checks = "8000"
 		}
 		if !set {

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // corpus is the folder of real files.
@@ -146,11 +146,8 @@ func TestCorpusDamaged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rng := rand.New(rand.NewPCG(1, 2))
-	rounds := 60
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		rounds = 1000
-	}
+	rng := testenv.Rand(1, 2)
+	rounds := testenv.Size(1000, 60)
 	for range rounds {
 		b := bytes.Clone(file)
 		at := 24 + rng.IntN(len(b)-24)

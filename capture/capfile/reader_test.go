@@ -16,6 +16,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"pgregory.net/rapid"
 )
 
@@ -462,7 +463,7 @@ func TestLyingLengthAllocatesLittle(t *testing.T) {
 }
 
 func TestNextDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return
 	}
 	f := ethernet(t, ipUDP(t, groupA, mold("S", 1, "one", "two")), 141)

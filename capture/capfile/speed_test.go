@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // feedFile is a capture file of at least size bytes, in memory, of a feed of
@@ -147,7 +148,7 @@ func BenchmarkSum(b *testing.B) {
 }
 
 func TestImportDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return
 	}
 	file := feedFile(t, Pcap, 1.35, 4<<20)

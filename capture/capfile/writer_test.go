@@ -17,6 +17,7 @@ import (
 	"github.com/google/gopacket/layers"
 	"github.com/google/gopacket/pcapgo"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"pgregory.net/rapid"
 )
 
@@ -171,7 +172,7 @@ func TestWriterChecksumZero(t *testing.T) {
 }
 
 func TestWriterDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		return
 	}
 	for _, f := range []Format{Pcap, Pcapng} {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // moody is a sender that answers requests while it is willing, and counts
@@ -152,7 +153,7 @@ func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
 // bounded by the budget, and nothing is lost on the line; the node says who it
 // was.
 func TestFloodOfOneClient(t *testing.T) {
-	d := time.Duration(long(20, 1)) * time.Second
+	d := time.Duration(testenv.Size(20, 1)) * time.Second
 	dir := t.TempDir()
 	const perClient = 2000
 	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--rate-per-client", fmt.Sprint(perClient))

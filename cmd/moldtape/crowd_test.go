@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // crowdReader reads a recovery stream from its start to its end, and keeps of
@@ -92,7 +93,7 @@ func (r *crowdReader) run(addr string) {
 // capture loses nothing. How much later than before messages are durable is
 // logged, as a ratio.
 func TestCrowdBesideCapture(t *testing.T) {
-	crowd, history := long(300, 40), moldcast.Seq(long(200_000, 30_000))
+	crowd, history := testenv.Size(300, 40), moldcast.Seq(testenv.Size(200_000, 30_000))
 	if s := os.Getenv("MOLDTAPE_CROWD"); s != "" { // READERS,MESSAGES
 		if _, err := fmt.Sscanf(s, "%d,%d", &crowd, &history); err != nil {
 			t.Fatal(err)
@@ -139,7 +140,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 		slices.Sort(all)
 		return all[len(all)*99/100]
 	}
-	calmTill := time.Now().Add(time.Duration(long(10_000, 700)) * time.Millisecond)
+	calmTill := time.Now().Add(time.Duration(testenv.Size(10_000, 700)) * time.Millisecond)
 	calm := lags(func() bool { return time.Now().After(calmTill) })
 	before := memory(t, node)
 

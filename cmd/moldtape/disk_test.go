@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // big is the seq-th message of the streams here: 1000 bytes that do not
@@ -251,7 +252,7 @@ func TestFullDisk(t *testing.T) {
 	for !failing(onlyChannel(t, http)) {
 		f.send(100, 0)
 	}
-	f.send(long(40_000, 2000), 0)
+	f.send(testenv.Size(40_000, 2000), 0)
 	all(held)
 	before := durableSeq(t, onlyChannel(t, http))
 	begun := time.Now()

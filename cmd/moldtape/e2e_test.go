@@ -19,15 +19,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
-
-// long is n in the full run, and sample otherwise.
-func long(n, sample int) int {
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		return n
-	}
-	return sample
-}
 
 // hang is how long a test waits for what must come. It tells a hang from a
 // machine that is busy, or stands still for a while, and nothing else.
@@ -353,13 +346,13 @@ func num(t *testing.T, m map[string]any, key string) int {
 // A feed that loses, repeats and reorders, and a request server that hears
 // only four fifths of the requests: the archive is byte-identical.
 func TestLossyFeedIsCapturedWhole(t *testing.T) {
-	n := moldcast.Seq(long(60_000, 12_000))
+	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
 	src := newSource(t, int(n), 0.2)
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--until-end", "--strict", "--nak-budget", "1h")
 	out := lineAddrs(t, capture.event("ready"))[0]
 
-	rng := rand.New(rand.NewPCG(9, 9))
+	rng := testenv.Rand(9, 9)
 	var late [][]byte
 	p := pacer{rate: 30_000}
 	send := func(b []byte) {
@@ -412,7 +405,7 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 // Two lines that each lose 8 % of their packets, in different places, packed
 // unlike, and nobody to ask.
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
-	n := moldcast.Seq(long(60_000, 12_000))
+	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--reorder-wait", "1s", "--nak-budget", "1h")
 	ready := capture.event("ready")
@@ -555,8 +548,8 @@ func checkAnswers(t *testing.T, addr string, requests int, head moldcast.Seq) {
 // A sender with a ring of 500 messages; the archive answers for all that was
 // published, while it captures and after a restart.
 func TestArchiveAnswersBeyondTheRing(t *testing.T) {
-	n := moldcast.Seq(long(50_000, 15_000))
-	requests := long(300, 100)
+	n := moldcast.Seq(testenv.Size(50_000, 15_000))
+	requests := testenv.Size(300, 100)
 	dir := t.TempDir()
 	src := newSource(t, 500, 0)
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--segment-size", "256KiB", "--nak-budget", "1h")

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // importArgs imports messages [first, next) of a file written to dir.
@@ -53,8 +53,8 @@ func killed(t *testing.T, dir string, after time.Duration, args ...string) bool 
 // kill -9 of an import at random moments, over and over on one archive: run
 // again it completes, and the archive has the content of one undisturbed.
 func TestKilledImportResumes(t *testing.T) {
-	n := moldcast.Seq(long(30_000, 6000))
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 1))
+	n := moldcast.Seq(testenv.Size(30_000, 6000))
+	rng := testenv.Rand(1, 1)
 	files := t.TempDir()
 	a, b := importArgs(t, files, 1, n*2/3), importArgs(t, files, n/3, n+1)
 
@@ -70,7 +70,7 @@ func TestKilledImportResumes(t *testing.T) {
 
 	hits := 0
 	const least = 3 // an import is killed, though the machine was slower when took was measured
-	for round := 0; round < long(5, 2) || hits < least && round < 20; round++ {
+	for round := 0; round < testenv.Size(5, 2) || hits < least && round < 20; round++ {
 		dir := t.TempDir()
 		order := [][]string{a, b}
 		if round%2 == 1 {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"path/filepath"
 	"sync"
 	"syscall"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // durableAt is the durable watermark of the only session; 0 before there is
@@ -33,7 +33,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		first = moldcast.Seq(484311999)
 		rate  = 75_000 // messages of 38 bytes on average
 	)
-	n := moldcast.Seq(long(900_000, 300_000))
+	n := moldcast.Seq(testenv.Size(900_000, 300_000))
 	last := first + n
 	dir := t.TempDir()
 	src := newSource(t, int(last), 0)
@@ -88,7 +88,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		}
 	}()
 
-	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 1))
+	rng := testenv.Rand(1, 1)
 	durable := int(first)
 	for kill := range 5 {
 		moment := time.After(time.Duration(50+rng.IntN(500)) * time.Millisecond)

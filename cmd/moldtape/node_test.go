@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A node of 64 channels of two lossy lines each, in one process: all are
@@ -24,7 +25,7 @@ import (
 // is waited for.
 func TestNodeOf64Channels(t *testing.T) {
 	const channels = 64
-	total := moldcast.Seq(long(20_000, 2000))
+	total := moldcast.Seq(testenv.Size(20_000, 2000))
 	dir := t.TempDir()
 	src := newSource(t, int(total), 0)
 	src.published(total + 1)

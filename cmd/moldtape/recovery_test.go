@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // narrow forwards connections to an address that may change, at most so many
@@ -173,7 +174,7 @@ func TestLateNodeIsComplete(t *testing.T) {
 	dirs := map[string]string{"early": t.TempDir(), "late": t.TempDir()}
 	src := newSource(t, 2000, 0)
 	feed := &feedNodes{lines: map[string][]*net.UDPConn{}}
-	rate := long(200_000, 300_000)
+	rate := testenv.Size(200_000, 300_000)
 	toEarly, toLate := newNarrow(t, rate), newNarrow(t, rate)
 	lines := map[string][]any{}
 	start := func(name string, peer, of *narrow) (*proc, string) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // freePort is a UDP address that nobody has now.
@@ -33,7 +34,7 @@ func freePort(t *testing.T) string {
 func TestListenJoinsLate(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill=%v", kill), func(t *testing.T) {
-			total := long(150_000, 45_000)
+			total := testenv.Size(150_000, 45_000)
 			dir := t.TempDir()
 			input, output := filepath.Join(dir, "in.bin"), filepath.Join(dir, "out.bin")
 			if err := os.WriteFile(input, binaryFile(1, moldcast.Seq(total)+1), 0o666); err != nil {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
@@ -32,7 +33,6 @@ func TestScripts(t *testing.T) {
 		Dir: filepath.Join("testdata", "script"),
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("MOLDTAPE_CORPUS", os.Getenv("MOLDTAPE_CORPUS"))
-			e.Setenv("MOLDTAPE_LONG", os.Getenv("MOLDTAPE_LONG"))
 			return nil
 		},
 		Condition: func(cond string) (bool, error) {
@@ -40,7 +40,7 @@ func TestScripts(t *testing.T) {
 			case "corpus": // real capture files are at hand
 				return os.Getenv("MOLDTAPE_CORPUS") != "", nil
 			case "long":
-				return os.Getenv("MOLDTAPE_LONG") != "", nil
+				return testenv.Long(), nil
 			case "netns": // a pair of interfaces can be made, in a namespace of its own
 				return exec.Command("unshare", "-n", "ip", "link", "add", "va", "type", "veth", "peer", "name", "vb").Run() == nil, nil
 			}

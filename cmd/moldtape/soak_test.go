@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 var (
@@ -155,7 +156,7 @@ func (s *soak) start() {
 
 // send publishes until stop, and then says that the session has ended.
 func (s *soak) send(rate float64) {
-	rng := rand.New(rand.NewPCG(1, 2))
+	rng := testenv.Rand(1, 2)
 	p := pacer{rate: rate}
 	q := moldcast.Seq(1)
 	burst := 0 // packets that line B loses yet
@@ -203,7 +204,7 @@ func (s *soak) ask() {
 		return
 	}
 	defer conn.Close()
-	rng := rand.New(rand.NewPCG(3, 4))
+	rng := testenv.Rand(3, 4)
 	buf := make([]byte, 65536)
 	for {
 		select {
@@ -414,7 +415,7 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 	beside := max(d/10, time.Second)
 	var samples []usage
 	nextBeside, nextRestart, restarts, exports := beside, restart, 0, 0
-	rng := rand.New(rand.NewPCG(5, 6))
+	rng := testenv.Rand(5, 6)
 	for since() < d && s.fault.Load() == nil {
 		<-time.After(tick)
 		u := s.usage()

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // TestMachineChaos calls everything at random on a machine with tight bounds:

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
@@ -376,7 +377,7 @@ func TestTTL(t *testing.T) {
 
 // TestConnAllocs: neither receiving through an RX nor sending allocates.
 func TestConnAllocs(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Log("the race detector allocates")
 		return
 	}

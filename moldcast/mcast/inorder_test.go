@@ -17,6 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Whatever the payload, the receiver's own rules find the frame in order.
@@ -352,7 +354,7 @@ func TestInOrderErrors(t *testing.T) {
 }
 
 func TestInOrderDoesNotAllocate(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Skip("the race detector allocates")
 	}
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))

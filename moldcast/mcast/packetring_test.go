@@ -16,6 +16,8 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // heard is what a line heard, as far as the back ends must agree.
@@ -419,7 +421,7 @@ func TestRingFull(t *testing.T) {
 
 // TestRingAllocs: receiving by a ring allocates nothing.
 func TestRingAllocs(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Log("the race detector allocates")
 		return
 	}

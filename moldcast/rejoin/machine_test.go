@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // TestCases are the cases of recovery, each with what is particular to it.

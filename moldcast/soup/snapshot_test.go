@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // acceptedFrame is A.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 func mustNew(t interface{ Fatal(...any) }, c Config) *Line {

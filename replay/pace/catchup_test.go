@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // send plays dues through a limiter as a sender does, in batches; a batch

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // event is one step of a generated history.

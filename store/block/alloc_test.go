@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // filled is a builder with about size bytes of ITCH-like messages, perPacket
@@ -67,7 +68,7 @@ func appendITCH(dst []byte, rnd *rand.Rand, seq uint64, at moldcast.Stamp) []byt
 // noAllocs wants fn to allocate nothing once everything has been used.
 func noAllocs(t *testing.T, name string, fn func()) {
 	t.Helper()
-	if raceEnabled {
+	if testenv.Race {
 		fn()
 		return
 	}

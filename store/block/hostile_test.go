@@ -21,6 +21,7 @@ import (
 	"github.com/klauspost/compress/s2"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // hostile are blocks of each form, small.
@@ -471,9 +472,9 @@ func hostileRuns(t *testing.T) int {
 		return n
 	}
 	switch {
-	case raceEnabled:
+	case testenv.Race:
 		return 2000
-	case os.Getenv("MOLDTAPE_LONG") != "":
+	case testenv.Long():
 		return 50_000
 	}
 	return 10_000
@@ -517,7 +518,7 @@ func TestHostileForms(t *testing.T) {
 		}
 	}
 	e, second := mustEncoder(t, EncoderOptions{Level: None}), newSecondReader(t)
-	rnd, count := rand.New(rand.NewPCG(8, 8)), newMeter()
+	rnd, count := testenv.Rand(8, 8), newMeter()
 	var b, again Block
 	accepted, agreed, verified, most := 0, 0, 0, 0
 	var header, body []byte

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Whatever comes, and whatever came before, in blocks small and large: what is
@@ -20,7 +20,7 @@ import (
 // where they are not tried, no more than they are. Times are held to the same
 // for themselves.
 func TestNeverLarger(t *testing.T) {
-	if os.Getenv("MOLDTAPE_LONG") != "" {
+	if testenv.Long() {
 		n := flag.Lookup("rapid.checks")
 		was := n.Value.String()
 		n.Value.Set("1000")

@@ -1,6 +1,7 @@
 package arch
 
 import (
+	"go/build"
 	"go/parser"
 	"go/token"
 	"io/fs"
@@ -19,6 +20,7 @@ const module = "github.com/moldtape/moldtape"
 var allowed = map[string][]string{
 	"moldcast":         {"moldcast/gap"},
 	"moldcast/hist":    {},
+	"moldcast/testenv": {},
 	"moldcast/gap":     {"moldcast/hist"},
 	"moldcast/mcast":   {"moldcast", "moldcast/gap", "moldcast/rejoin"},
 	"moldcast/rejoin":  {"moldcast", "moldcast/gap", "moldcast/soup"},
@@ -123,5 +125,31 @@ func check(t *testing.T, pkg, file, imp string) {
 		t.Errorf("%s/%s imports %s; nothing outside cmd may", pkg, file, to)
 	case !slices.Contains(arrows, to):
 		t.Errorf("%s/%s imports %s; allowed are %v", pkg, file, to, arrows)
+	}
+}
+
+// Property tests draw a random seed unless their package imports testenv. The
+// program must not import testenv, which would link the test libraries into it.
+func TestPropertyTestsHaveFixedSeeds(t *testing.T) {
+	const testenv = module + "/moldcast/testenv"
+	err := filepath.WalkDir(filepath.Join("..", "..", ".."), func(dir string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() {
+			return err
+		}
+		if d.Name() != ".." && strings.HasPrefix(d.Name(), ".") {
+			return filepath.SkipDir
+		}
+		pkg, _ := build.ImportDir(dir, 0) // A folder without Go files has no imports.
+		inTests := slices.Concat(pkg.TestImports, pkg.XTestImports)
+		if slices.Contains(inTests, "pgregory.net/rapid") && !slices.Contains(inTests, testenv) {
+			t.Errorf("%s has property tests with a random seed: import %s in one test file", dir, testenv)
+		}
+		if slices.Contains(pkg.Imports, testenv) {
+			t.Errorf("%s imports %s outside its tests", dir, testenv)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

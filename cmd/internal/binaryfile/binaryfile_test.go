@@ -9,6 +9,8 @@ import (
 	"testing/iotest"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 func readAll(r *Reader) (msgs [][]byte, err error) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -101,10 +102,7 @@ func flippable(t *testing.T, dir string, segment int64) {
 // fails where a message is affected, a block at most is lost, and repair from
 // a good copy makes everything as it was.
 func TestFlippedBits(t *testing.T) {
-	tries := 40
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		tries = 200
-	}
+	tries := testenv.Size(200, 40)
 	dir := t.TempDir()
 	good := filepath.Join(dir, "good")
 	flippable(t, good, 40<<10)
@@ -143,7 +141,7 @@ func TestFlippedBits(t *testing.T) {
 		t.Fatal(err)
 	}
 	lastLine := bytes.LastIndexByte(goodLog[:len(goodLog)-1], '\n') + 1
-	rnd := rand.New(rand.NewPCG(7, 11))
+	rnd := testenv.Rand(7, 11)
 	affected, loss := 0, map[string]int{}
 	for try := range tries {
 		// Half by size, half one file as likely as another: the bytes that

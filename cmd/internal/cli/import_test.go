@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -25,6 +24,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -752,11 +752,8 @@ func TestCorpusImportDamaged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rng := rand.New(rand.NewPCG(3, 4))
-	rounds := 12
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		rounds = 200
-	}
+	rng := testenv.Rand(3, 4)
+	rounds := testenv.Size(200, 12)
 	seen := 0
 	for range rounds {
 		b := bytes.Clone(orig)

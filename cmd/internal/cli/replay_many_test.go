@@ -5,11 +5,11 @@ import (
 	"io"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
@@ -37,10 +37,7 @@ func text(channel int, seq moldcast.Seq) string {
 // them, twice: all messages in order of their stamps, equal ones in the order of
 // the channels, from the disk as from memory.
 func TestReplayOfManyChannelsInSegments(t *testing.T) {
-	channels := 12
-	if os.Getenv("MOLDTAPE_LONG") != "" {
-		channels = 64
-	}
+	channels := testenv.Size(64, 12)
 	a, err := store.OpenOrCreate(t.TempDir(), store.Options{BlockSize: 4 << 10, SegmentSize: 16 << 10, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

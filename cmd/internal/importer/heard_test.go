@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
 // The times at the edges are those of a plain model, whatever the order.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 	"pgregory.net/rapid"
 )
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 	"pgregory.net/rapid"
 )
 

@@ -1,5 +1,0 @@
-//go:build !race
-
-package arbiter
-
-const raceEnabled = false

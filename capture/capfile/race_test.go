@@ -1,5 +1,0 @@
-//go:build race
-
-package capfile
-
-const raceEnabled = true

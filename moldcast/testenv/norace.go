@@ -1,0 +1,6 @@
+//go:build !race
+
+package testenv
+
+// Race reports whether the race detector is on. It allocates and slows tests down.
+const Race = false

@@ -1,0 +1,64 @@
+// Package testenv holds the settings that the tests of all packages share. Only
+// tests import it. It reads two environment variables:
+//
+//	MOLDTAPE_LONG=1   runs the long tests too, and all tests at their full size
+//	MOLDTAPE_SEED=N   selects other random inputs; the default is 0
+//
+// Importing the package fixes the seed of all property tests, so that a commit
+// is tested with the same inputs in every run.
+package testenv
+
+import (
+	"cmp"
+	"flag"
+	"log"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"testing"
+
+	_ "pgregory.net/rapid" // registers the flag that init sets
+)
+
+func init() {
+	// The offset is arbitrary. Without it rapid would get the seed 0, which it
+	// replaces with a random one.
+	const offset = 20161130
+	if err := flag.Set("rapid.seed", strconv.FormatUint(offset+Seed(), 10)); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// Seed returns MOLDTAPE_SEED. It ends the process if the value is invalid.
+func Seed() uint64 {
+	text := cmp.Or(os.Getenv("MOLDTAPE_SEED"), "0")
+	seed, err := strconv.ParseUint(text, 10, 63)
+	if err != nil {
+		log.Fatalf("MOLDTAPE_SEED=%s: want a number from 0 to 2^63-1", text)
+	}
+	return seed
+}
+
+// Rand returns a generator whose output depends only on a, b and Seed. Use it in
+// tests that must pass for every random input.
+func Rand(a, b uint64) *rand.Rand { return rand.New(rand.NewPCG(a+Seed(), b)) }
+
+// Long reports whether MOLDTAPE_LONG is set.
+func Long() bool { return os.Getenv("MOLDTAPE_LONG") != "" }
+
+// Size returns full if MOLDTAPE_LONG is set, and sample otherwise.
+func Size(full, sample int) int {
+	if Long() {
+		return full
+	}
+	return sample
+}
+
+// LongOnly skips the test unless MOLDTAPE_LONG is set. Call it directly in the
+// test function: .ci/run finds the long tests by this call.
+func LongOnly(t *testing.T) {
+	t.Helper()
+	if !Long() {
+		t.Skip("this test is long: set MOLDTAPE_LONG=1 to run it")
+	}
+}

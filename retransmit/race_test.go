@@ -1,5 +1,0 @@
-//go:build race
-
-package retransmit
-
-const raceEnabled = true
