@@ -2,8 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -24,18 +22,9 @@ type quorumRig struct {
 
 func newQuorumRig(t *testing.T) *quorumRig {
 	r := &quorumRig{t: t, dir: t.TempDir(), nodes: map[string]*proc{}, http: map[string]string{}}
-	free := func() (addr string, port int) {
-		c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		return c.LocalAddr().String(), c.LocalAddr().(*net.UDPAddr).Port
-	}
-	r.requests, _ = free()
-	r.ack, _ = free()
-	_, port := free()
-	r.group = fmt.Sprintf("239.255.78.1:%d", port)
+	r.requests = "127.0.0.1:" + reservePort(t)
+	r.ack = "127.0.0.1:" + reservePort(t)
+	r.group = "239.255.78.1:" + reservePort(t)
 	return r
 }
 

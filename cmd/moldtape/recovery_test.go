@@ -181,14 +181,13 @@ func TestLateNodeIsComplete(t *testing.T) {
 		args := []string{"capture", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
 			"--recovery-threshold", "1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
-			lines[name] = []any{"127.0.0.1:0", "127.0.0.2:0"}
+			lines[name] = []any{"127.0.0.1:" + reservePort(t), "127.0.0.2:" + reservePort(t)}
 		}
 		for _, l := range lines[name] {
 			args = append(args, "--line", l.(string))
 		}
 		p := moldtape(t, dirs[name], args...)
 		ready := p.event("ready")
-		lines[name] = ready["channels"].([]any)[0].(map[string]any)["lines"].([]any)
 		of.set(ready["recovery"].(string))
 		var conns []*net.UDPConn
 		for _, l := range lines[name] {

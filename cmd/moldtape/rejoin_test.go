@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -14,17 +13,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
-
-// freePort is a UDP address that nobody has now.
-func freePort(t *testing.T) string {
-	t.Helper()
-	c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	return c.LocalAddr().String()
-}
 
 // A receiver that was away for the first half of a session, over a line that
 // loses a fifth of all packets, without a request server: a capture's recovery
@@ -55,14 +43,13 @@ func TestListenJoinsLate(t *testing.T) {
 					}
 				}
 			}
-			line := "239.255.67.1:0"
+			line := "239.255.67.1:" + reservePort(t)
 			server := newNarrow(t, 1_500_000)
-			answers := freePort(t)
+			answers := "127.0.0.1:" + reservePort(t)
 			capture := func() (*proc, string) {
 				p := moldtape(t, dir, "capture", "--interface", "lo", "--line", line, "--rerequest", answers,
 					"--recovery-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h", "--log-level", "warn")
 				ready := p.event("ready")
-				line = ready["channels"].([]any)[0].(map[string]any)["lines"].([]any)[0].(string)
 				server.set(ready["recovery"].(string))
 				return p, ready["http"].(string)
 			}

@@ -33,6 +33,8 @@ func TestScripts(t *testing.T) {
 		Dir: filepath.Join("testdata", "script"),
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("MOLDTAPE_CORPUS", os.Getenv("MOLDTAPE_CORPUS"))
+			e.Setenv("RESERVED1", reservePort(t))
+			e.Setenv("RESERVED2", reservePort(t))
 			return nil
 		},
 		Condition: func(cond string) (bool, error) {
