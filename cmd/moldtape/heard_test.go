@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -262,85 +263,90 @@ func TestAsHeardNeedsALog(t *testing.T) {
 	}
 }
 
-// Heartbeats that were recorded go out at their times, once, though two lines
-// brought them; what was repaired goes out where it belongs, by its sequence and
-// by its time.
+// A replay sends each recorded heartbeat once, although two lines carried it. It
+// sends a repaired message halfway between its neighbours, and nothing early.
+//
+// A busy machine may delay any packet, so the expectation follows from the times
+// of this run. TestRecordedHeartbeats in replay checks exact times.
 func TestReplayOfHeartbeatsAndRepairs(t *testing.T) {
+	const (
+		step      = 80 * time.Millisecond
+		lost, end = 5, 7
+	)
 	dir := t.TempDir()
-	begun := time.Now()
-	const step = 80 * time.Millisecond
-	seq, lost := moldcast.Seq(0), moldcast.Seq(0) // nobody brings that one
-	archive := ""
-	// record sends a step apart, and reports whether that was so: a busy machine
-	// may delay any.
-	record := func(archive string) bool {
-		src := newSource(t, 1000, 0)
-		p := moldtape(t, dir, "capture", "--archive", archive, "--channel", "ab", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--rerequest", src.addr(), "--start", "live", "--until-end", "--nak-budget", "1h")
-		to := lineAddrs(t, p.event("ready"))
-		due, regular := time.Now(), true
-		send := func(d []byte) {
-			<-time.After(time.Until(due))
-			for _, c := range to {
-				_, _ = c.Write(d)
+	src := newSource(t, 1000, 0)
+	src.published(end)
+	p := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--rerequest", src.addr(),
+		"--http", "127.0.0.1:0", "--start", "live", "--until-end", "--nak-budget", "1h")
+	ready := p.event("ready")
+	lines, sent := lineAddrs(t, ready), 0
+	type span struct{ from, to time.Time } // contains the arrival time of a packet
+	send := func(pause time.Duration, d []byte) span {
+		<-time.After(pause)
+		from := time.Now()
+		for _, l := range lines {
+			_, _ = l.Write(d)
+			if sent++; sent > 2 { // The first packet counts only after the next one confirms the session.
+				waitStatus(t, ready["http"].(string), func(s map[string]any) bool { return num(t, s, "packets") >= sent })
 			}
-			regular = regular && time.Since(due) < step/4
-			due = due.Add(step)
 		}
-		for seq = 1; seq <= 4; seq++ {
-			src.published(seq + 1)
-			send(packet(seq, seq+1))
-		}
-		for range 3 {
-			send(mark(seq, 0))
-		}
-		lost = seq
-		src.published(lost + 2)
-		due = due.Add(step)
-		send(packet(lost+1, lost+2))
-		seq = lost + 2
-		src.published(seq)
-		send(mark(seq, moldcast.EndCount))
-		p.ended(seq, to...)
-		p.exit(0)
-		return regular
+		return span{from, time.Now()}
 	}
-	for n := 0; ; n++ {
-		if archive = fmt.Sprint("rec", n); record(archive) {
-			break
-		}
-		if time.Since(begun) > hang {
-			t.Fatal("nothing is sent at its time")
-		}
-	}
-
-	raw := newRawLine(t)
-	want := []string{string(mark(1, 0))} // a session opens with one
+	want := []string{string(mark(1, 0))} // A replay starts with a heartbeat.
 	for q := moldcast.Seq(1); q < lost; q++ {
+		send(step, packet(q, q+1))
 		want = append(want, string(packet(q, q+1)))
 	}
-	beats := len(want)
-	// What was lost belongs half way between its neighbours, before the third
-	// heartbeat, which then says what is next.
-	want = append(want, string(mark(lost, 0)), string(mark(lost, 0)), string(packet(lost, lost+1)), string(mark(lost+1, 0)),
-		string(packet(lost+1, lost+2)), string(mark(seq, moldcast.EndCount)))
-	at := time.Duration(0)
-	for try := 0; time.Since(begun) < 2*hang; try++ { // a busy machine may delay any one
-		out := run(t, dir, 0, "replay", "ab/E2E", "--archive", archive, "--group", raw.addr(), "--speed", "0.5", "--heartbeat", "5s", "--linger", "0s", "--json")
-		got, times := raw.take(t)
-		if !slices.Equal(want, got) {
-			t.Fatal(cmp.Diff(describe(want), describe(got)))
-		}
-		var rep map[string]any
-		if err := json.Unmarshal([]byte(out), &rep); err != nil || num(t, rep, "heartbeats") != 4 {
-			t.Fatalf("%v %s", err, out)
-		}
-		before, mine, after := times[beats-1], times[beats+2], times[beats+4]
-		share := float64(mine.Sub(before)) / float64(after.Sub(before))
-		at = times[beats].Sub(before)
-		if share > 0.4 && share < 0.6 && at > step && at < 4*step {
-			return
-		}
-		t.Logf("try %d: the repaired message at %.2f between its neighbours, the heartbeat after %v", try, share, at)
+	beats := []span{send(step, mark(lost, 0)), send(step, mark(lost, 0)), send(step, mark(lost, 0))}
+	send(2*step, packet(lost+1, end))
+	p.ended(end, lines...)
+	p.exit(0)
+	at := recordedTimes(t, dir)
+	if before, after := at[lost].Sub(at[lost-1]), at[lost+1].Sub(at[lost]); (before - after).Abs() > time.Microsecond {
+		t.Errorf("the repaired message is %v after its predecessor and %v before its successor", before, after)
 	}
-	t.Fatal("what was repaired, or heartbeats, do not go out at their times")
+
+	raw, started := newRawLine(t), time.Now()
+	out := run(t, dir, 0, "replay", "E2E", "--group", raw.addr(), "--speed", "0.5", "--heartbeat", "1h", "--linger", "0s", "--json")
+	got, received := raw.take(t)
+	repaired := slices.Index(got, string(packet(lost, lost+1)))
+	beatsBefore := min(max(repaired-len(want), 0), len(beats))
+	want = slices.Concat(want,
+		slices.Repeat([]string{string(mark(lost, 0))}, beatsBefore),
+		[]string{string(packet(lost, lost+1))},
+		slices.Repeat([]string{string(mark(lost+1, 0))}, len(beats)-beatsBefore),
+		[]string{string(packet(lost+1, end)), string(mark(end, moldcast.EndCount))})
+	if !slices.Equal(want, got) || !strings.Contains(out, `"heartbeats":4,`) {
+		t.Fatal(cmp.Diff(describe(want), describe(got)), out)
+	}
+	early := func(i int, recorded time.Time) bool { return received[i].Sub(started) < 2*recorded.Sub(at[1]) }
+	if early(repaired, at[lost]) {
+		t.Error("the repaired message was sent early")
+	}
+	for i, b := range beats {
+		index, misplaced := lost+i, b.from.After(at[lost])
+		if i >= beatsBefore {
+			index, misplaced = index+1, b.to.Before(at[lost])
+		}
+		if misplaced || early(index, b.from) {
+			t.Errorf("heartbeat %d was sent early, or on the wrong side of the repaired message: %v", i+1, describe(got))
+		}
+	}
+}
+
+// recordedTimes returns the time of each message of the session E2E.
+func recordedTimes(t *testing.T, dir string) map[moldcast.Seq]time.Time {
+	t.Helper()
+	times := map[moldcast.Seq]time.Time{}
+	for line := range strings.Lines(run(t, dir, 0, "export", "E2E", "-o", "-", "--format", "ndjson")) {
+		var m struct {
+			Seq  moldcast.Seq
+			Time time.Time
+		}
+		if err := json.Unmarshal([]byte(line), &m); err != nil {
+			t.Fatal(err)
+		}
+		times[m.Seq] = m.Time
+	}
+	return times
 }
