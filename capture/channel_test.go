@@ -380,6 +380,7 @@ func TestTwoLinesFillEachOther(t *testing.T) {
 }
 
 func TestGapsAreAskedFor(t *testing.T) {
+	t.Parallel()
 	const n = 2000
 	srv := server(t, n+1, func(k int) bool { return k%5 == 2 })
 	r := start(t, 1, &memSink{}, func(c *Config) { c.UntilEnd = true; c.Rerequest = []netip.AddrPort{srv} })
@@ -459,6 +460,7 @@ func (s *skipping) Now() moldcast.Instant { return s.Clock.Now() + moldcast.Inst
 // is not asked for, nor lost, while there is no room for the answers, and
 // repaired then.
 func TestRefusedMessagesAreRepaired(t *testing.T) {
+	t.Parallel()
 	const n = 3000
 	srv := server(t, n+1, func(int) bool { return false })
 	var full, refused atomic.Bool

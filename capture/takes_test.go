@@ -64,6 +64,7 @@ func whole(t *testing.T, x *memSession, next, same moldcast.Seq) {
 // copied; the take before may be in the store from an earlier process, when
 // no hash is remembered.
 func TestRestartedSender(t *testing.T) {
+	t.Parallel()
 	const n, same = 600, 201
 	for name, earlier := range map[string]bool{"live": false, "after a restart of the process": true} {
 		t.Run(name, func(t *testing.T) {
@@ -129,6 +130,7 @@ func TestRestartedSender(t *testing.T) {
 // What a crash left of the copy of a beginning is copied when the take is taken
 // up again.
 func TestCopyIsResumed(t *testing.T) {
+	t.Parallel()
 	const n, same, copied = 600, 201, 57
 	sink := &memSink{}
 	one := &memSession{sink: sink, take: 1, msgs: map[moldcast.Seq]string{}}
@@ -160,6 +162,7 @@ func TestCopyIsResumed(t *testing.T) {
 
 // TestOneForgedPacketStartsNoTake: it is dropped and counted.
 func TestOneForgedPacketStartsNoTake(t *testing.T) {
+	t.Parallel()
 	sink := &memSink{}
 	r := start(t, 1, sink, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
 	r.send(0, packet(1, 11))

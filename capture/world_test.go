@@ -632,6 +632,7 @@ func scenarioSize() (n moldcast.Seq, seeds int) {
 }
 
 func TestScenarios(t *testing.T) {
+	t.Parallel()
 	n, seeds := scenarioSize()
 	for _, x := range scenarios() {
 		for seed := range seeds {

@@ -148,6 +148,7 @@ func (f countFile) WriteAt(p []byte, at int64) (int, error) {
 // counts, but for what merging writes, which is counted apart. Nothing here
 // waits: a flush stands for the time.
 func TestWriteAmplificationOfSlowFeeds(t *testing.T) {
+	testenv.LongOnly(t)
 	if testenv.Race {
 		t.Skip("what is written is measured, by the clock; the detector slows it down")
 	}
@@ -305,6 +306,7 @@ func inBubble(t *testing.T, name string, fn func(t *testing.T)) {
 // bytes are passed to write calls than those counted, but to wake threads. The
 // rates are those of a bubble's time: how fast this machine is changes nothing.
 func TestWriteAmplification(t *testing.T) {
+	testenv.LongOnly(t)
 	if testenv.Race {
 		t.Skip("with the detector it takes a minute, and shows nothing that other tests do not")
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store/block"
 )
 
@@ -222,6 +223,7 @@ func scatter(t *rapid.T, first moldcast.Seq) (ops []func(w *Writer) error) {
 // message, stamp, packet, flag, line, mark, hole and record, and hashes the
 // same, as what never was.
 func TestMergeKeepsEverything(t *testing.T) {
+	testenv.LongOnly(t)
 	most := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		first := rapid.SampledFrom(starts).Draw(rt, "first")

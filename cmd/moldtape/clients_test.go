@@ -78,6 +78,7 @@ func request(first moldcast.Seq, count uint16) []byte {
 // it once in 50 ms; when it answers, it is stored, and the clients have it. So it
 // is with what lies below the start of a session that was joined late.
 func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	src := newMoody(t)
 	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.conn.LocalAddr().String(), "--start", "live", "--nak-budget", "100ms",
@@ -153,6 +154,7 @@ func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
 // bounded by the budget, and nothing is lost on the line; the node says who it
 // was.
 func TestFloodOfOneClient(t *testing.T) {
+	t.Parallel()
 	d := time.Duration(testenv.Size(20, 1)) * time.Second
 	dir := t.TempDir()
 	const perClient = 2000
@@ -272,6 +274,7 @@ func TestFloodOfOneClient(t *testing.T) {
 
 // Channels with ports of their own answer there for themselves alone.
 func TestRequestPortOfOneChannel(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n" +
 		"  - {name: x, lines: ['127.0.0.1:0'], retransmit_listen: '127.0.0.1:0'}\n  - {name: y, lines: ['127.0.0.1:0'], retransmit_listen: '127.0.0.1:0'}\n"
@@ -332,6 +335,8 @@ func TestRequestPortOfOneChannel(t *testing.T) {
 // A node that leaves to the sender what that still has: a request is left to it
 // once, one for what has left its ring is answered.
 func TestDutyBeyondTheWindow(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	dir := t.TempDir()
 	const ring = 2000
 	src := newSource(t, ring, 0)

@@ -93,7 +93,9 @@ func (r *crowdReader) run(addr string) {
 // capture loses nothing. How much later than before messages are durable is
 // logged, as a ratio.
 func TestCrowdBesideCapture(t *testing.T) {
-	crowd, history := testenv.Size(300, 40), moldcast.Seq(testenv.Size(200_000, 30_000))
+	testenv.LongOnly(t)
+	t.Parallel()
+	crowd, history := 300, moldcast.Seq(200_000)
 	if s := os.Getenv("MOLDTAPE_CROWD"); s != "" { // READERS,MESSAGES
 		if _, err := fmt.Sscanf(s, "%d,%d", &crowd, &history); err != nil {
 			t.Fatal(err)
@@ -140,7 +142,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 		slices.Sort(all)
 		return all[len(all)*99/100]
 	}
-	calmTill := time.Now().Add(time.Duration(testenv.Size(10_000, 700)) * time.Millisecond)
+	calmTill := time.Now().Add(time.Duration(10_000) * time.Millisecond)
 	calm := lags(func() bool { return time.Now().After(calmTill) })
 	before := memory(t, node)
 

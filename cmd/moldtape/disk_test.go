@@ -155,6 +155,7 @@ func onlyChannel(t *testing.T, addr string) map[string]any {
 // goes on by itself once there is room, and stops when there is none (how soon
 // is for the tests of the store to say, without a clock); nothing below the durable watermark is lost, and the rest is repaired.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	const size = 64 << 20
 	dir, ok := tmpfs(t, size)
 	if !ok {
@@ -308,6 +309,7 @@ func TestFullDisk(t *testing.T) {
 // What an import reports as new is what is on the disk; what did not come there
 // is told, and comes with another import.
 func TestImportFullDisk(t *testing.T) {
+	t.Parallel()
 	const next = 28_001 // 28 MB
 	dir, ok := tmpfs(t, 24<<20)
 	if !ok {
@@ -360,6 +362,7 @@ func TestImportFullDisk(t *testing.T) {
 // An archive that is not there any more, as after an unmount: nothing is made
 // in its place, and once it is back the capture goes on.
 func TestVanishedArchive(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "archive")
 	src := newSource(t, 1<<20, 0)

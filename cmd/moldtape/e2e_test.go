@@ -346,6 +346,7 @@ func num(t *testing.T, m map[string]any, key string) int {
 // A feed that loses, repeats and reorders, and a request server that hears
 // only four fifths of the requests: the archive is byte-identical.
 func TestLossyFeedIsCapturedWhole(t *testing.T) {
+	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
 	src := newSource(t, int(n), 0.2)
@@ -405,6 +406,7 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 // Two lines that each lose 8 % of their packets, in different places, packed
 // unlike, and nobody to ask.
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
+	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--reorder-wait", "1s", "--nak-budget", "1h")
@@ -548,6 +550,7 @@ func checkAnswers(t *testing.T, addr string, requests int, head moldcast.Seq) {
 // A sender with a ring of 500 messages; the archive answers for all that was
 // published, while it captures and after a restart.
 func TestArchiveAnswersBeyondTheRing(t *testing.T) {
+	t.Parallel()
 	n := moldcast.Seq(testenv.Size(50_000, 15_000))
 	requests := testenv.Size(300, 100)
 	dir := t.TempDir()
@@ -651,6 +654,7 @@ func get(addr, path string) (code int, m map[string]any, err error) {
 
 // What the kernel holds for a capture when it is told to stop is stored too.
 func TestStopReadsOutTheSocket(t *testing.T) {
+	t.Parallel()
 	const n = 3000
 	dir := t.TempDir()
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0")
@@ -680,6 +684,7 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 // kill -9 under load: what was durable is there, the capture resumes, and the
 // rest is repaired.
 func TestKilledCaptureResumes(t *testing.T) {
+	t.Parallel()
 	const n = 12_000
 	dir := t.TempDir()
 	src := newSource(t, n, 0)

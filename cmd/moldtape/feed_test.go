@@ -15,6 +15,7 @@ import (
 // any of them brought is recorded, nothing is a hole, and a replay that stops
 // at holes sends all of it under its numbers.
 func TestRisingFeed(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	asked, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -139,6 +140,7 @@ func replayRising(t *testing.T, dir, packets string, want []moldcast.Seq) {
 
 // Lines with numbers of their own are recorded apart.
 func TestSequencePerLine(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p := moldtape(t, dir, "capture", "--channel", "x", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--sequence-covers", "line", "--archive", "a", "--until-end", "--strict")
 	ready := p.event("ready")

@@ -126,6 +126,7 @@ func lossyLine(rnd *rand.Rand, packets [][2]moldcast.Seq, keep func(i int) bool)
 // were heard they bring the same datagrams in the same order, to raw sockets and
 // to another capture, which measures the same of them.
 func TestAsHeard(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	rnd := rand.New(rand.NewPCG(7, 7))
 	var packets [][2]moldcast.Seq
@@ -249,6 +250,7 @@ func lineStats(t *testing.T, dir, archive string) (out []map[string]any) {
 
 // What was recorded without a line log is not replayed as heard.
 func TestAsHeardNeedsALog(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p := moldtape(t, dir, "capture", "--archive", "rec", "--channel", "ab", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--start", "live", "--until-end")
 	to := lineAddrs(t, p.event("ready"))
@@ -269,6 +271,7 @@ func TestAsHeardNeedsALog(t *testing.T) {
 // A busy machine may delay any packet, so the expectation follows from the times
 // of this run. TestRecordedHeartbeats in replay checks exact times.
 func TestReplayOfHeartbeatsAndRepairs(t *testing.T) {
+	t.Parallel()
 	const (
 		step      = 80 * time.Millisecond
 		lost, end = 5, 7

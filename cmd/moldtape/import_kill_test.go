@@ -53,6 +53,7 @@ func killed(t *testing.T, dir string, after time.Duration, args ...string) bool 
 // kill -9 of an import at random moments, over and over on one archive: run
 // again it completes, and the archive has the content of one undisturbed.
 func TestKilledImportResumes(t *testing.T) {
+	t.Parallel()
 	n := moldcast.Seq(testenv.Size(30_000, 6000))
 	rng := testenv.Rand(1, 1)
 	files := t.TempDir()

@@ -29,11 +29,13 @@ func durableAt(t *testing.T, http string) int {
 // of 1 MiB are begun and sealed: after each, everything below the last durable
 // watermark that was reported is there, byte for byte; in the end all is.
 func TestFiveKillsUnderLoad(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	const (
 		first = moldcast.Seq(484311999)
 		rate  = 75_000 // messages of 38 bytes on average
 	)
-	n := moldcast.Seq(testenv.Size(900_000, 300_000))
+	n := moldcast.Seq(900_000)
 	last := first + n
 	dir := t.TempDir()
 	src := newSource(t, int(last), 0)
@@ -146,6 +148,7 @@ func wantFile(stream []byte, first, next moldcast.Seq) []byte {
 // heard, go on at the right sequence after a kill: nothing below is asked for
 // or missing.
 func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name     string
 		messages moldcast.Seq // before the kill

@@ -24,6 +24,7 @@ import (
 // a busy machine may leave any of them without an answer for long: what it has
 // is waited for.
 func TestNodeOf64Channels(t *testing.T) {
+	t.Parallel()
 	const channels = 64
 	total := moldcast.Seq(testenv.Size(20_000, 2000))
 	dir := t.TempDir()
@@ -149,6 +150,7 @@ func TestNodeOf64Channels(t *testing.T) {
 // A channel whose directory cannot be written is that channel's trouble: the
 // others are recorded, and /status says which it is.
 func TestChannelWithoutDisk(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n  - {name: bad, lines: ['127.0.0.1:0']}\n  - {name: good, lines: ['127.0.0.1:0']}\n"
 	if err := os.WriteFile(filepath.Join(dir, "node.yaml"), []byte(file), 0o644); err != nil {

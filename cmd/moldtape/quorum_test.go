@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // quorumRig is archives that acknowledge to publishers on one address.
@@ -129,6 +130,8 @@ func (r *quorumRig) summary(p *proc, code int) (s published) {
 // killed: it stops where that one was, and End of Session waits. Stopped then,
 // the publisher sends none. An archive that is started again lets it go on.
 func TestQuorumOfArchives(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	const n = 12_000
 	r := newQuorumRig(t)
 	for _, name := range []string{"a1", "a2", "a3"} {
@@ -189,6 +192,8 @@ func TestQuorumOfArchives(t *testing.T) {
 // An archive that restarts with less is not counted for what it lost: neither
 // where its session is gone, nor where it is a new archive at the old place.
 func TestQuorumOfLostArchive(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	const n = 6000
 	for what, lose := range map[string]string{"session": "a1/default", "archive": "a1"} {
 		t.Run(what, func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 // error of the disk, is simulated in package store.) Writable again, the
 // capture goes on and repairs the rest.
 func TestReadOnlyArchive(t *testing.T) {
+	t.Parallel()
 	dir, ok := tmpfs(t, 256<<20)
 	if !ok {
 		return
@@ -100,6 +101,7 @@ func TestReadOnlyArchive(t *testing.T) {
 // is refused and counted, no more is held than the bound, what is held is
 // served; with room, it is written, and what was refused is repaired.
 func TestBackpressure(t *testing.T) {
+	t.Parallel()
 	const queue = 4 << 20
 	dir, ok := tmpfs(t, 256<<20)
 	if !ok {

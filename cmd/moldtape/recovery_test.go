@@ -171,10 +171,12 @@ func (f *feedNodes) head() moldcast.Seq {
 // complete session; so does the peer, which fetches what it missed from the
 // node.
 func TestLateNodeIsComplete(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	dirs := map[string]string{"early": t.TempDir(), "late": t.TempDir()}
 	src := newSource(t, 2000, 0)
 	feed := &feedNodes{lines: map[string][]*net.UDPConn{}}
-	rate := testenv.Size(200_000, 300_000)
+	rate := 200_000
 	toEarly, toLate := newNarrow(t, rate), newNarrow(t, rate)
 	lines := map[string][]any{}
 	start := func(name string, peer, of *narrow) (*proc, string) {

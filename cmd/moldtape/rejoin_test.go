@@ -20,9 +20,11 @@ import (
 // writes is the publisher's input, byte for byte; also where the capture dies
 // by kill -9 in the midst of that, and one takes its place.
 func TestListenJoinsLate(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
 	for _, kill := range []bool{false, true} {
 		t.Run(fmt.Sprintf("kill=%v", kill), func(t *testing.T) {
-			total := testenv.Size(150_000, 45_000)
+			total := 150_000
 			dir := t.TempDir()
 			input, output := filepath.Join(dir, "in.bin"), filepath.Join(dir, "out.bin")
 			if err := os.WriteFile(input, binaryFile(1, moldcast.Seq(total)+1), 0o666); err != nil {

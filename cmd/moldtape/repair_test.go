@@ -80,6 +80,7 @@ func parseReport(t *testing.T, out string) (r report) {
 // does, fills these, and those that are left are exit 1, long before the budget
 // of each could have run. One that lacks others has its own.
 func TestRepairFromShortRing(t *testing.T) {
+	t.Parallel()
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole
 	addr, unanswered := some(t, func(q moldcast.Seq) bool { return q >= from })
@@ -109,6 +110,7 @@ func TestRepairFromShortRing(t *testing.T) {
 
 // Ctrl-C while a server does not answer any more: what it brought is kept.
 func TestRepairInterrupted(t *testing.T) {
+	t.Parallel()
 	dir := holedArchive(t)
 	var left atomic.Int64
 	left.Store(20) // holes that it answers for

@@ -105,6 +105,7 @@ func (d *driven) want(session string, first moldcast.Seq, count uint16, next mol
 // Requests during a replay are answered for what was published so far, and only
 // that: behind a seek back, a seek forward, and loop by loop.
 func TestReplayAnswersForWhatWasPublished(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	const first, step = 484311999, 100 * time.Millisecond
 	tapeOf(t, dir, first, 60, step)
@@ -163,6 +164,7 @@ func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 
 // With a ring only the newest are answered for, as by a sender with such a one.
 func TestReplayAnswersFromARing(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	tapeOf(t, dir, 1, 60, time.Hour)
 	d := drive(t, dir, "--group", "239.255.78.2:26400", "--ring", "10")

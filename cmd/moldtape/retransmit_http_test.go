@@ -16,6 +16,7 @@ import (
 // What retransmit serves, and to whom, is told over HTTP and by `status`; an
 // archive that goes away is told too, and mends.
 func TestRetransmitHTTP(t *testing.T) {
+	t.Parallel()
 	const n = 500
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "in.bin"), binaryFile(1, n+1), 0o644); err != nil {

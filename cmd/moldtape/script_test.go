@@ -29,8 +29,25 @@ func TestMain(m *testing.M) {
 }
 
 func TestScripts(t *testing.T) {
+	t.Parallel()
+	runScripts(t, "script")
+}
+
+func TestLongScripts(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	runScripts(t, "long")
+}
+
+func TestCorpusScripts(t *testing.T) {
+	t.Parallel()
+	runScripts(t, "corpus")
+}
+
+// runScripts runs the scripts in a folder of testdata.
+func runScripts(t *testing.T, folder string) {
 	testscript.Run(t, testscript.Params{
-		Dir: filepath.Join("testdata", "script"),
+		Dir: filepath.Join("testdata", folder),
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("MOLDTAPE_CORPUS", os.Getenv("MOLDTAPE_CORPUS"))
 			e.Setenv("RESERVED1", reservePort(t))
@@ -41,8 +58,6 @@ func TestScripts(t *testing.T) {
 			switch cond {
 			case "corpus": // real capture files are at hand
 				return os.Getenv("MOLDTAPE_CORPUS") != "", nil
-			case "long":
-				return testenv.Long(), nil
 			case "netns": // a pair of interfaces can be made, in a namespace of its own
 				return exec.Command("unshare", "-n", "ip", "link", "add", "va", "type", "veth", "peer", "name", "vb").Run() == nil, nil
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // rated is a node of one line that a test publishes to at rates of its choice.
@@ -136,6 +137,7 @@ func (r *rated) cpu() float64 {
 // can, what the kernel drops is asked for, and in the end all is recorded.
 // Where the sender is no faster than the node, that is stopped for a moment.
 func TestSoakRate(t *testing.T) {
+	testenv.LongOnly(t)
 	dir := t.TempDir()
 	r := &rated{t: t, next: 1, src: newSourceOf(t, 1<<40, 0, 30, soakPacket)}
 	r.node = moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", r.src.addr(), "--until-end", "--strict", "--nak-budget", "1h",

@@ -386,6 +386,7 @@ func flat(t *testing.T, name string, all []usage, of func(usage) float64, share,
 }
 
 func TestSoak(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Run("steady", func(t *testing.T) { runSoak(t, *soakFor, 0) })
 	t.Run("restarts", func(t *testing.T) { runSoak(t, *soakFor/2, max(*soakFor/12, 500*time.Millisecond)) })
 }
