@@ -71,7 +71,11 @@ With --loop each round is a session of its own: the name of --as-session and the
 number of the round, LOOP01 to LOOP12.
 
 Keys on a terminal: space pauses, + and - double and halve the speed, left and
-right seek 10 s, down and up a minute, . sends the next packet, q quits.`,
+right seek 10 s, down and up a minute, . sends the next packet, q quits.
+
+With --http, GET /status reports the position. These POST requests control the
+replay: /pause, /resume, /stop, /speed?x=2, /seek?time=T, /seek?seq=N (with
+&session=NAME if there are several), /step, /step?packets=N, /step?messages=N.`,
 		Example: `  moldtape replay default/000010059B --group 239.255.0.1:26400 --speed 4 \
       --from-time 09:30:00 --to-time 09:45:00 --retransmit-listen 0.0.0.0:26401`,
 		Args: func(c *cobra.Command, args []string) error {
@@ -105,7 +109,7 @@ right seek 10 s, down and up a minute, . sends the next packet, q quits.`,
 	fl.StringVar(&f.retransmitListen, "retransmit-listen", "", "answer requests on `ADDR`, for what was published so far")
 	f.pacing.add(c)
 	fl.Uint64Var(&f.ring, "ring", 0, "answer requests for the newest `N` messages only, as a sender with such a ring does; 0: for all")
-	fl.StringVar(&f.http, "http", "", "status and control on `ADDR` (host:port), see README")
+	fl.StringVar(&f.http, "http", "", "serve status and control on `ADDR` (host:port), without authentication")
 	fl.BoolVar(&f.asHeard, "as-heard", false, "replay line A and B as they were heard, with losses, repeats, order and heartbeats, of a session with a line log (capture --line-log); --line-b is where B goes")
 	f.impair.add(c)
 	e.addJSON(c, "print the summary as JSON on stdout")

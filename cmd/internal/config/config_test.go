@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -61,7 +59,7 @@ func changed(b *strings.Builder, at string, def, got []Field) {
 	}
 }
 
-// The example of the README is the embedded one, and has no fault.
+// The example that "config example" prints is valid.
 func TestExample(t *testing.T) {
 	f, err := Parse("example.yaml", Example, Default(), nil)
 	if err != nil {
@@ -72,13 +70,6 @@ func TestExample(t *testing.T) {
 	}
 	if _, ps := f.Node.Capture(); len(ps) > 0 {
 		t.Errorf("not understood: %v", ps)
-	}
-	readme, err := os.ReadFile(filepath.Join("..", "..", "..", "README.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !strings.Contains(string(readme), "```yaml\n"+string(Example)+"```\n") {
-		t.Error("the README does not have the example as it is")
 	}
 }
 

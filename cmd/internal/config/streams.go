@@ -38,7 +38,7 @@ func (s *Streams) Fields() []Field {
 		{"recovery_reads", "recovery-reads", "how many pieces of history are read from disk at once for the readers of recovery streams, `N`; the others wait in line", integer{&s.Reads}},
 		{"recovery_cache", "recovery-cache", "how much of the streams is kept in memory, ready to be sent to other readers", Size{&s.Cache}},
 		{"recovery_stall", "recovery-stall", "a reader of a recovery stream that takes nothing for so long is disconnected", Duration{&s.Stall}},
-		{"recovery_users", "recovery-users", "only users that this `FILE` names, in lines USER:SALT:HASH (see the README), may log in to recovery streams; read at the start only", text{&s.Users}},
+		{"recovery_users", "recovery-users", "`FILE` with the users who may log in to recovery streams, read at the start. A line is USER:SALT:HASH, where HASH is the SHA-256 of salt and password, joined, in hexadecimal", text{&s.Users}},
 		{"recovery_tls_cert", "recovery-tls-cert", "serve recovery streams by TLS, with the certificate of this PEM `FILE`", text{&s.TLSCert}},
 		{"recovery_tls_key", "recovery-tls-key", "PEM `FILE` of the key of --recovery-tls-cert", text{&s.TLSKey}},
 	}
