@@ -1,0 +1,51 @@
+# shellcheck shell=bash
+# .ci/run and .ci/explore source this file from the root of the repository.
+
+# The caller's environment must not change what is tested.
+unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_BLOCKS MOLDTAPE_CROWD MOLDTAPE_ARCHIVE "${!RAPID_@}"
+
+# The race detector needs cgo. The tag leaves out Pebble's zstd library in C,
+# which moldtape does not use and which takes a minute to compile.
+export CGO_ENABLED=1 GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd"
+
+step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
+
+# Tests use tshark as an independent decoder, and ip to create interfaces.
+if ! hash tshark ip gcc 2>/dev/null; then
+  if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
+    echo "This script needs tshark, ip (iproute2) and gcc. Install them and run it again." >&2
+    exit 1
+  fi
+  step "install tools"
+  apt-get update -q >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev >/dev/null
+fi
+
+# Tests run without a network, so the modules must be there before.
+go mod download
+
+if [ -n "${MOLDTAPE_CORPUS:-}" ] || [ -d ../shared/corpus ]; then
+  MOLDTAPE_CORPUS=$(realpath -e "${MOLDTAPE_CORPUS:-../shared/corpus}")
+  export MOLDTAPE_CORPUS
+else
+  echo "MOLDTAPE_CORPUS is not set. The tests with real capture files are skipped." >&2
+fi
+
+# Multicast stays in a network namespace of its own if the system allows one.
+namespace=()
+if unshare -n true 2>/dev/null; then
+  namespace=(unshare -n sh -c 'ip link set lo up && exec "$@"' sh)
+fi
+
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+
+# gotest runs go test without cached results and leaves the output in $log. It
+# repeats the names of failed tests at the end, below any long stack traces.
+gotest() {
+  if ! "${namespace[@]}" go test -count=1 "$@" 2>&1 | tee "$log"; then
+    step "failed"
+    grep -E -m 50 '^ *--- FAIL|^panic:|^FAIL|^WARNING: DATA RACE' "$log"
+    return 1
+  fi
+}
