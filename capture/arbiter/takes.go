@@ -271,7 +271,12 @@ func (a *Arbiter) admit(k kept, line int, src netip.Addr, s *Session, p moldcast
 	}
 	t := s.track(k.now, line, src, l.Sources)
 	if p.Kind != moldcast.Data {
-		a.control(k, t, s, p)
+		// An End of Session below the head means nothing to this take. But it ends
+		// the next take if the packets that wait for their comparison begin one.
+		waits := p.Kind == moldcast.End && p.First < s.m.Head() && len(t.queue) > 0
+		if !waits || !a.park(k, t, s, p, false) {
+			a.control(k, t, s, p)
+		}
 		return
 	}
 	if t.top == 0 && !s.resumed && k.now-s.opened <= moldcast.Instant(l.ForkWindow) {
@@ -522,9 +527,13 @@ func (a *Arbiter) pump(s *Session, t *track, all bool) {
 			return
 		}
 		p := a.packet(&x.kept)
-		j := a.judge(s, p.Range(), p.Msgs)
 		a.unpark(s, t)
 		x.gone = true
+		if p.Kind == moldcast.End {
+			a.control(x.kept, t, s, p)
+			continue
+		}
+		j := a.judge(s, p.Range(), p.Msgs)
 		if res := x.result; res != nil && !res.Failed {
 			if res.Differ > 0 {
 				j.differ, j.at = max(res.Differ, j.differ), res.At
