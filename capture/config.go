@@ -88,7 +88,7 @@ type Config struct {
 
 	Clock mcast.Clock  // default the system's
 	Log   *slog.Logger // default none
-	Seed  uint64       // of the request jitter; 0: from the clock
+	Seed  uint64       // of the jitter of requests and reconnects; 0: from the clock
 }
 
 // EnsureDefaults fills what is zero.

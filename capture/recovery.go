@@ -315,7 +315,8 @@ func (f *fetch) ended(o outcome) {
 		p.fails = 0
 	}
 	wait := min(peerBackoff<<min(p.fails, 10), peerBackoffMax)
-	wait = wait/2 + rand.N(wait)
+	jitter := rand.New(rand.NewPCG(c.cfg.Seed, uint64(now)))
+	wait = wait/2 + time.Duration(jitter.Int64N(int64(wait)))
 	switch {
 	case p.other:
 		wait, p.proven = liarBackoff, false
