@@ -32,7 +32,7 @@ func TestReadme(t *testing.T) {
 	}
 }
 
-// The README's last block delivers all messages of a real capture file.
+// The README's last two blocks deliver all messages of a real capture file.
 func TestReadmeWithCorpus(t *testing.T) {
 	t.Parallel()
 	corpus := os.Getenv("MOLDTAPE_CORPUS")
@@ -41,7 +41,7 @@ func TestReadmeWithCorpus(t *testing.T) {
 	}
 	_, blocks := readme(t)
 	dir := t.TempDir()
-	out := runBlocks(t, dir, []string{`PCAP=$MOLDTAPE_CORPUS/nasdaq-totalview-2016/nasdaq.pcap`, blocks[len(blocks)-1]})
+	out := runBlocks(t, dir, append([]string{`PCAP=$MOLDTAPE_CORPUS/nasdaq-totalview-2016/nasdaq.pcap`}, blocks[len(blocks)-2:]...))
 	received, err := os.ReadFile(filepath.Join(dir, "pcap-received.bin"))
 	if err != nil {
 		t.Fatal(err)
