@@ -217,9 +217,17 @@ func TestFloodOfOneClient(t *testing.T) {
 	victim := from(t, 3, addr)
 	asked, first := 0, 0
 	b := make([]byte, moldcast.MaxDatagram)
-	refused := func() bool { // and the flood is one
-		requests := httpStatus(t, http)["requests"].(map[string]any)
-		return num(t, requests["refused"].(map[string]any), "client_rate") > 0
+	var st map[string]any
+	refused := func() bool { // On a busy machine the flood may need longer to exceed its budget.
+		st = httpStatus(t, http)
+		clients, _ := st["requests"].(map[string]any)["top_clients"].([]any)
+		if len(clients) < 2 {
+			return false
+		}
+		top := clients[0].(map[string]any)
+		reasons, _ := top["refused"].(map[string]any)
+		n, _ := reasons["client_rate"].(float64)
+		return top["client"] == "127.0.0.2" && n > 0
 	}
 	for time.Since(began) < d || time.Since(began) < hang && !refused() {
 		q := moldcast.Seq(1 + asked*37%(before-10))
@@ -245,7 +253,6 @@ func TestFloodOfOneClient(t *testing.T) {
 		}
 		asked++
 	}
-	st := httpStatus(t, http)
 	took := time.Since(began)
 	clients := run(t, dir, 0, "status", "--clients", http)
 	close(stop)

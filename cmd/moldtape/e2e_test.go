@@ -655,7 +655,7 @@ func get(addr, path string) (code int, m map[string]any, err error) {
 // What the kernel holds for a capture when it is told to stop is stored too.
 func TestStopReadsOutTheSocket(t *testing.T) {
 	t.Parallel()
-	const n = 3000
+	n := testenv.Size(3000, 600) // The sample fits into the smallest socket buffer.
 	dir := t.TempDir()
 	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	ready := capture.event("ready")
@@ -669,7 +669,7 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 	send(2, 3)
 	waitStatus(t, ready["http"].(string), func(s map[string]any) bool { return num(t, s, "messages") == 2 })
 	capture.signal(syscall.SIGSTOP)
-	for q := moldcast.Seq(3); q <= n; q += 2 {
+	for q := moldcast.Seq(3); int(q) <= n; q += 2 {
 		send(q, q+2)
 	}
 	capture.signal(syscall.SIGTERM)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -51,8 +52,10 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 	out := dial(t, line)
 	stream := binaryFile(first, last)
 
-	// The sender does not wait for anybody: what comes while no capture runs is
-	// a gap.
+	// The sender goes on while no capture runs, which makes a gap. It only holds
+	// back some messages for each kill to come, so that the session does not end
+	// early on a slow machine.
+	var kills atomic.Uint64
 	var feed sync.WaitGroup
 	stop := make(chan struct{})
 	defer feed.Wait()
@@ -64,7 +67,10 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		p := pacer{rate: rate}
 		end := moldcast.AppendHeader(nil, session, last, moldcast.EndCount)
 		for q := first; q < last; {
-			next := min(q+25, last)
+			next := min(q+25, last-moldcast.Seq(5-kills.Load())*5000)
+			if next == q { // The packet is a heartbeat.
+				<-time.After(20 * time.Millisecond)
+			}
 			b := packet(q, next)
 			src.published(next)
 			_, _ = out.Write(b) // refused while nobody listens
@@ -119,6 +125,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 			t.Fatalf("kill %d: the export is not what was durable up to %d: %d bytes, want %d", kill, durable, len(got), len(want))
 		}
 		capture, http = start()
+		kills.Add(1)
 	}
 	<-sent
 	stopped := capture.event("stopped")

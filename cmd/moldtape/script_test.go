@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/cmd/internal/itch"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/rogpeppe/go-internal/testscript"
 )
@@ -64,13 +66,14 @@ func runScripts(t *testing.T, folder string) {
 			return false, fmt.Errorf("unknown condition %q", cond)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"waitfor": waitFor,
-			"json":    jsonField,
-			"same":    same,
-			"code":    exitCode,
-			"soup":    soupPull,
-			"flip":    flipBit,
-			"http":    httpCall,
+			"waitfor":  waitFor,
+			"json":     jsonField,
+			"same":     same,
+			"code":     exitCode,
+			"soup":     soupPull,
+			"flip":     flipBit,
+			"http":     httpCall,
+			"generate": generate,
 		},
 	})
 }
@@ -101,6 +104,24 @@ func waitFor(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		<-time.After(5 * time.Millisecond)
 	}
+}
+
+// generate FILE N SEED writes the messages that "publish --generate N --seed SEED"
+// sends, as a BinaryFILE.
+func generate(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 3 {
+		ts.Fatalf("usage: generate FILE N SEED")
+	}
+	n, err := strconv.Atoi(args[1])
+	ts.Check(err)
+	seed, err := strconv.ParseUint(args[2], 10, 64)
+	ts.Check(err)
+	var file []byte
+	g := itch.NewGenerator(n, seed)
+	for m, ok := g.Next(); ok; m, ok = g.Next() {
+		file = moldcast.AppendMessage(file, m)
+	}
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), file, 0o644))
 }
 
 // jsonField FILE KEY WANT checks a number, string or boolean at top level of

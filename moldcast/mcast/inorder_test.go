@@ -139,7 +139,11 @@ func TestPacketFrames(t *testing.T) {
 
 	var batch [][]byte
 	for i := range 200 {
-		batch = append(batch, bytes.Repeat([]byte{byte(i)}, []int{30, 1472, 1473, 9000}[i%4]))
+		size := 30 // Most are short, so that the batch fits into the smallest socket buffer.
+		if i%20 < 4 {
+			size = []int{30, 1472, 1473, 9000}[i%20]
+		}
+		batch = append(batch, bytes.Repeat([]byte{byte(i)}, size))
 	}
 	if n := must[int](t)(packet.Send(batch)); n != len(batch) {
 		t.Errorf("%d of %d sent", n, len(batch))
