@@ -4,9 +4,12 @@
 # The caller's environment must not change what is tested.
 unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_BLOCKS MOLDTAPE_CROWD MOLDTAPE_ARCHIVE "${!RAPID_@}"
 
-# The race detector needs cgo. The tag leaves out Pebble's zstd library in C,
-# which moldtape does not use and which takes a minute to compile.
-export CGO_ENABLED=1 GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd"
+export CGO_ENABLED=1 # The race detector needs it.
+
+# These flags only save time. They leave out Pebble's zstd library in C, which
+# moldtape does not use, the tables for debuggers, and the pointer checks that
+# -race adds inside the compression library.
+export GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd -gcflags=all=-dwarf=false -gcflags=github.com/klauspost/...=-d=checkptr=0"
 
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
@@ -40,10 +43,11 @@ fi
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 
-# gotest runs go test without cached results and leaves the output in $log. It
-# repeats the names of failed tests at the end, below any long stack traces.
+# gotest runs go test without cached results and without vet, which has its own
+# step. It leaves the output in $log, and repeats the names of failed tests below
+# any long stack traces.
 gotest() {
-  if ! "${namespace[@]}" go test -count=1 "$@" 2>&1 | tee "$log"; then
+  if ! "${namespace[@]}" go test -count=1 -vet=off "$@" 2>&1 | tee "$log"; then
     step "failed"
     grep -E -m 50 '^ *--- FAIL|^panic:|^FAIL|^WARNING: DATA RACE' "$log"
     return 1
