@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // node runs channels that were opened together.
@@ -83,20 +84,10 @@ func send(t *testing.T, c *net.UDPConn, b []byte) {
 	}
 }
 
-func freePort(t *testing.T) string {
-	t.Helper()
-	c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	return c.LocalAddr().String()
-}
-
 // Channels share a socket, told apart by source: a datagram counts on one. What
 // no line names is the first channel's to count, once.
 func TestSharedSocket(t *testing.T) {
-	addr := netip.MustParseAddrPort(freePort(t))
+	addr := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
 	own := netip.MustParseAddrPort("127.0.0.1:0")
 	sinks := []*memSink{{}, {}}
 	var cfgs []Config
@@ -144,7 +135,7 @@ func (k *byChannel) Open(channel string, s moldcast.Session, take int, groups []
 
 // Two channels with the same line would count all on both.
 func TestSameLineOfTwoChannels(t *testing.T) {
-	l := []Line{{Addr: netip.MustParseAddrPort(freePort(t))}}
+	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))}}
 	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}, &memSink{})
 	if !errors.Is(err, mcast.ErrSameLine) {
 		t.Fatalf("%v, want ErrSameLine", err)
@@ -200,7 +191,7 @@ func TestOpenAllOrNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer taken.Close()
-	free := netip.MustParseAddrPort(freePort(t))
+	free := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
 	cfgs := []Config{
 		{Channel: "a", Lines: []Line{{Addr: free}}, Rerequest: []netip.AddrPort{free}},
 		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort(taken.LocalAddr().String())}}},

@@ -41,7 +41,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 	dir := t.TempDir()
 	src := newSource(t, int(last), 0)
 	src.published(first)
-	line := "127.0.0.1:" + reservePort(t)
+	line := "127.0.0.1:" + testenv.ReservePort(t)
 	start := func() (*proc, string) {
 		p := moldtape(t, dir, "capture", "--line", line, "--rerequest", src.addr(), "--start", "live", "--until-end",
 			"--http", "127.0.0.1:0", "--segment-size", "1MiB", "--sync", "20ms", "--nak-budget", "1h", "--log-level", "warn")
@@ -164,7 +164,7 @@ func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
 			const first = moldcast.Seq(484311999)
 			dir := t.TempDir()
 			src := newSource(t, 1<<30, 0)
-			line := "127.0.0.1:" + reservePort(t)
+			line := "127.0.0.1:" + testenv.ReservePort(t)
 			start := func() (*proc, string) {
 				p := moldtape(t, dir, "capture", "--line", line, "--rerequest", src.addr(), "--start", "live", "--until-end",
 					"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h")

@@ -31,12 +31,7 @@ func TestNodeOf64Channels(t *testing.T) {
 	src := newSource(t, int(total), 0)
 	src.published(total + 1)
 
-	shared, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	port := shared.LocalAddr().String()
-	shared.Close()
+	port := "127.0.0.1:" + testenv.ReservePort(t)
 	var file strings.Builder
 	fmt.Fprintf(&file, "archive: a\nhttp: 127.0.0.1:0\nuntil_end: true\nstrict: true\nretransmit_listen: 127.0.0.1:0\ndefaults:\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", src.addr())
 	sender := func(i int) net.IP { return net.IPv4(127, 0, 1, byte(i+1)) }

@@ -23,9 +23,9 @@ type quorumRig struct {
 
 func newQuorumRig(t *testing.T) *quorumRig {
 	r := &quorumRig{t: t, dir: t.TempDir(), nodes: map[string]*proc{}, http: map[string]string{}}
-	r.requests = "127.0.0.1:" + reservePort(t)
-	r.ack = "127.0.0.1:" + reservePort(t)
-	r.group = "239.255.78.1:" + reservePort(t)
+	r.requests = "127.0.0.1:" + testenv.ReservePort(t)
+	r.ack = "127.0.0.1:" + testenv.ReservePort(t)
+	r.group = "239.255.78.1:" + testenv.ReservePort(t)
 	return r
 }
 

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // The README stays short, and its blocks print what its text promises.
@@ -73,7 +75,7 @@ func runBlocks(t *testing.T, dir string, blocks []string) string {
 	t.Helper()
 	script := strings.Join(blocks, "\n")
 	for _, port := range []string{":26400", ":26401", ":26402", ":26403"} {
-		script = strings.ReplaceAll(script, port, ":"+reservePort(t))
+		script = strings.ReplaceAll(script, port, ":"+testenv.ReservePort(t))
 	}
 	program, err := exec.LookPath("moldtape") // TestMain has put it first on the path.
 	if err != nil {

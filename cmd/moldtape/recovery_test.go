@@ -183,7 +183,7 @@ func TestLateNodeIsComplete(t *testing.T) {
 		args := []string{"capture", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
 			"--recovery-threshold", "1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
-			lines[name] = []any{"127.0.0.1:" + reservePort(t), "127.0.0.2:" + reservePort(t)}
+			lines[name] = []any{"127.0.0.1:" + testenv.ReservePort(t), "127.0.0.2:" + testenv.ReservePort(t)}
 		}
 		for _, l := range lines[name] {
 			args = append(args, "--line", l.(string))

@@ -45,9 +45,9 @@ func TestListenJoinsLate(t *testing.T) {
 					}
 				}
 			}
-			line := "239.255.67.1:" + reservePort(t)
+			line := "239.255.67.1:" + testenv.ReservePort(t)
 			server := newNarrow(t, 1_500_000)
-			answers := "127.0.0.1:" + reservePort(t)
+			answers := "127.0.0.1:" + testenv.ReservePort(t)
 			capture := func() (*proc, string) {
 				p := moldtape(t, dir, "capture", "--interface", "lo", "--line", line, "--rerequest", answers,
 					"--recovery-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h", "--log-level", "warn")

@@ -52,8 +52,8 @@ func runScripts(t *testing.T, folder string) {
 		Dir: filepath.Join("testdata", folder),
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("MOLDTAPE_CORPUS", os.Getenv("MOLDTAPE_CORPUS"))
-			e.Setenv("RESERVED1", reservePort(t))
-			e.Setenv("RESERVED2", reservePort(t))
+			e.Setenv("RESERVED1", testenv.ReservePort(t))
+			e.Setenv("RESERVED2", testenv.ReservePort(t))
 			return nil
 		},
 		Condition: func(cond string) (bool, error) {

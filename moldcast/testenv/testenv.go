@@ -1,4 +1,4 @@
-// Package testenv holds the settings that the tests of all packages share. Only
+// Package testenv holds the settings and ports that all tests share. Only
 // tests import it. It reads two environment variables:
 //
 //	MOLDTAPE_LONG=1   runs the long tests too, and all tests at their full size

@@ -116,10 +116,8 @@ func TestStatusOfNoNode(t *testing.T) {
 		t.Cleanup(srv.Close)
 		return strings.TrimPrefix(srv.URL, "http://")
 	}
-	closed := httptest.NewServer(nil)
-	closed.Close()
 	for _, c := range []struct{ addr, want string }{
-		{strings.TrimPrefix(closed.URL, "http://"), "no answer: dial tcp"},
+		{"127.0.0.1:1", "no answer: dial tcp"},
 		{answer(503, "channel x has stopped\n"), "the node does not do its work: channel x has stopped"},
 		{answer(404, "nothing"), "no moldtape node: 404"},
 		{answer(200, "<html>"), "no moldtape node"},

@@ -1,4 +1,4 @@
-package main
+package testenv
 
 import (
 	"bytes"
@@ -10,16 +10,16 @@ import (
 	"testing"
 )
 
-// portsTried counts the ports that reservePort has tried. It always goes on to
+// portsTried counts the ports that ReservePort has tried. It always goes on to
 // the next one, so that a late datagram of one test cannot reach another.
 var portsTried atomic.Int32
 
-// reservePort returns a UDP port that belongs to the test until it ends. Use it
+// ReservePort returns a UDP port that belongs to the test until it ends. Use it
 // where a port must be known before its server starts, or must survive a restart.
 //
 // The port lies below the range that Linux assigns for port 0. A TCP listener
 // with the same number is the lock that keeps other test processes away.
-func reservePort(t *testing.T) string {
+func ReservePort(t *testing.T) string {
 	t.Helper()
 	// A trial bind is not safe here. A process that another test starts at that
 	// moment would keep the socket open until its exec.
