@@ -136,6 +136,7 @@ func rising(t *testing.T, first moldcast.Seq, sparse bool) {
 // What is held and not durable is found again however little is durable.
 func TestFirm(t *testing.T) {
 	o := testOptions(vfs.NewMem())
+	o.Sync = time.Hour // Only Flush may move the durable watermark.
 	a := create(t, o)
 	defer a.Close()
 	w, err := a.Writer("c", sess(t, "S"), 0)
