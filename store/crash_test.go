@@ -22,7 +22,8 @@ import (
 // of MemFS waits for itself while the file system is cloned.
 type memFS struct {
 	*vfs.MemFS
-	held sync.Map
+	held    sync.Map
+	linking sync.Mutex
 }
 
 func newMemFS() *memFS { return &memFS{MemFS: vfs.NewCrashableMem()} }
@@ -50,7 +51,17 @@ func (m *memFS) ReuseForWrite(from, to string, c vfs.DiskWriteCategory) (vfs.Fil
 	return m.OpenReadWrite(to, c)
 }
 
+// Link never runs during a crash. MemFS.Link takes its read lock twice, so it
+// deadlocks with a CrashClone that starts in between (Pebble v2.1.7).
+func (m *memFS) Link(from, to string) error {
+	m.linking.Lock()
+	defer m.linking.Unlock()
+	return m.MemFS.Link(from, to)
+}
+
 func (m *memFS) crash(percent int, rng *rand.Rand) *memFS {
+	m.linking.Lock()
+	defer m.linking.Unlock()
 	return &memFS{MemFS: m.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})}
 }
 
