@@ -143,7 +143,6 @@ func crashPoint(t *testing.T, seed uint64, inFlight, recovering, closing *atomic
 
 	mem := newMemFS()
 	least := moldcast.Range{First: first, Next: first} // durable, at the last crash
-	lowest := ^moldcast.Seq(0)                         // of what is stored
 	from := 0
 	for crash := range 1 + rng.IntN(3) {
 		vary()
@@ -163,17 +162,19 @@ func crashPoint(t *testing.T, seed uint64, inFlight, recovering, closing *atomic
 			if _, d, _ := w.Watermarks(); !least.Empty() && d < least.Next {
 				t.Fatalf("%d was durable, after recovery %d is", least.Next, d)
 			}
-			lowest = ^moldcast.Seq(0)
-			if cov := w.View().Coverage(); len(cov) > 0 {
-				lowest = cov[0].First
+			// The watermark counts from the lowest sequence number that the
+			// writer knows. It covers first only after first is stored.
+			if cov := w.View().Coverage(); len(cov) > 0 && cov[0].First == first {
+				c.w.Store(w)
 			}
-			c.w.Store(w)
 			w.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: r.Next, Stamp: moldcast.Stamp(crash + 1)})
 			for ; from < len(feed) && !c.done.Load(); from++ {
 				if _, err := w.Append(feed[from]); err != nil {
 					t.Fatal(err)
 				}
-				lowest = min(lowest, feed[from].First)
+				if feed[from].First == first {
+					c.w.Store(w)
+				}
 				if rng.IntN(25) == 0 {
 					if err := w.Flush(t.Context()); err != nil {
 						t.Fatal(err)
@@ -194,9 +195,7 @@ func crashPoint(t *testing.T, seed uint64, inFlight, recovering, closing *atomic
 		_ = a.Close()
 		c.take() // where there were fewer changes
 		mem = c.clone
-		if c.durable > least.Next && lowest == first {
-			least.Next = c.durable
-		}
+		least.Next = max(least.Next, c.durable)
 		from = max(0, from-rng.IntN(100)) // what was on its way comes again, or is a gap
 	}
 
