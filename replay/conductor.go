@@ -110,8 +110,7 @@ func (c *conductor) begin(now moldcast.Instant) {
 	spaces := *c.p.spaces.Load()
 	c.holders = c.holders[:0]
 	for i := range c.streams {
-		// Silent for long: a session opens with a heartbeat, so that who hears it
-		// knows where it begins even if the first packet is lost.
+		// The stream starts as silent, so its first heartbeat is due now.
 		c.streams[i] = outlet{sender: c.cfg.Streams[i].Sender, space: spaces[i], silent: now - moldcast.Instant(c.cfg.Heartbeat)}
 		c.streams[i].heard = c.cfg.Streams[i].Heard != nil
 		if h, ok := c.streams[i].sender.(holder); ok {
@@ -123,6 +122,9 @@ func (c *conductor) begin(now moldcast.Instant) {
 	c.p.status.ended.Store(false)
 	c.nextBeat = now
 	c.read(func(i int) moldcast.Seq { return c.cfg.Streams[i].Range.First })
+	// A session opens with a heartbeat, so a receiver knows the start even if the
+	// first packet is lost. turn would omit it if that packet is already due.
+	c.beat(now, -1)
 }
 
 // read makes a new read-ahead; the clock waits for it.

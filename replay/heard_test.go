@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -88,6 +89,29 @@ func TestRecordedHeartbeatsInAPause(t *testing.T) {
 			t.Fatal(err)
 		}
 		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "1000 heartbeat 2", "2000 heartbeat 2", "2200 data 2", "2200 end 3"})
+	})
+}
+
+// slowSender is a clock that lets all other goroutines run before the sender.
+type slowSender struct{ virtual }
+
+func (s slowSender) Now() moldcast.Instant {
+	synctest.Wait()
+	return s.virtual.Now()
+}
+
+// A session opens with a heartbeat even if its first packet is ready at once.
+func TestOpeningHeartbeat(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newWire(t)
+		p, err := New(Config{Streams: []Stream{train(0).stream(w)}, Waiter: slowSender{virtual{time.Now()}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.Run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "0 end 2"})
 	})
 }
 
