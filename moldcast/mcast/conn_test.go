@@ -188,11 +188,13 @@ func TestConnTruncated(t *testing.T) {
 	rx := StartRX(in, NewRing(8, 0), wake, nil)
 	defer rx.Close()
 	must[int](t)(out.Send([][]byte{make([]byte, 65), []byte("ok")}))
-	for rx.Counters().Received < 2 {
+	d := rx.Ring().Pop()
+	for d == nil {
 		<-c
 		c = wake.Arm()
+		d = rx.Ring().Pop()
 	}
-	if d := rx.Ring().Pop(); string(d.Data) != "ok" || rx.Counters().Truncated != 2 {
+	if string(d.Data) != "ok" || rx.Counters().Truncated != 2 {
 		t.Errorf("%q, %+v", d.Data, rx.Counters())
 	}
 }
