@@ -43,13 +43,9 @@ func TestCaptured(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for q := moldcast.Seq(1); w.Segments() < 2; q += 500 {
-		if q > 100_000 {
-			t.Fatal("no second segment: nothing is tested")
-		}
-		fillRange(t, w, moldcast.Range{First: q, Next: q + 500}, 5)
-		flush()
-	}
+	fillRange(t, w, moldcast.Range{First: 1, Next: 5001}, 5)
+	flush()
+	waitForRoll(t, w)
 	w.Captured(1000, 3000, []byte(`{"v":2}`))
 	flush()
 	w.Captured(1000, 4000, []byte(`{"v":3}`)) // not flushed

@@ -176,6 +176,7 @@ func TestSealFails(t *testing.T) {
 	if err := w.Flush(context.Background()); err != nil {
 		t.Fatal(err)
 	}
+	waitForRoll(t, w)
 	if err := w.Close(); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("close: %v", err)
 	}

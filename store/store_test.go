@@ -93,6 +93,13 @@ func fillRange(t testing.TB, w *Writer, r moldcast.Range, most int) {
 	}
 }
 
+// waitForRoll waits until w has a second segment. The writer opens it in the
+// background, and does not open it after Close was called.
+func waitForRoll(t testing.TB, w *Writer) {
+	t.Helper()
+	until(t, "a second segment is open", func() bool { return w.Segments() >= 2 })
+}
+
 func view(t testing.TB, a *Archive, r Ref) *View {
 	t.Helper()
 	v, err := a.View(r)
@@ -180,6 +187,7 @@ func TestWriteCloseRead(t *testing.T) {
 			if next, durable, head := w.Watermarks(); next != r.Next || durable != r.Next || head != r.Next {
 				t.Fatalf("watermarks %d %d %d, want %d", next, durable, head, r.Next)
 			}
+			waitForRoll(t, w)
 			if err := w.Close(); err != nil {
 				t.Fatal(err)
 			}
