@@ -269,9 +269,34 @@ type markPlace struct {
 func (v *View) Marks(from moldcast.Seq) (*MarkCursor, error) {
 	s := v.s
 	s.refreshIfDue()
-	c := &MarkCursor{v: v}
 	s.mu.Lock()
 	segs := slices.Clone(s.segs)
+	s.mu.Unlock()
+	indexes := make([]*index, len(segs))
+	for n, g := range segs {
+		s.mu.Lock()
+		skip := g.fault != nil || g.seal != nil && g.seal.Marks == 0
+		s.mu.Unlock()
+		if skip {
+			continue
+		}
+		x, err := g.loadIndex(s.a.table)
+		if err != nil {
+			if s.vanished(g, err) {
+				return v.Marks(from)
+			}
+			return nil, err
+		}
+		indexes[n] = x
+	}
+	// The writer moves blocks from memory to an index. Both are read under one
+	// lock, so that such a block is not found twice.
+	s.mu.Lock()
+	if !slices.Equal(segs, s.segs) {
+		s.mu.Unlock()
+		return v.Marks(from)
+	}
+	c := &MarkCursor{v: v}
 	for _, m := range s.mem {
 		if m.b != nil && len(m.b.Marks()) > 0 && (m.state < blockDurable || s.w == nil) {
 			p := markPlace{mem: slices.Clone(m.b.Marks())}
@@ -282,19 +307,11 @@ func (v *View) Marks(from moldcast.Seq) (*MarkCursor, error) {
 			c.refs = append(c.refs, p)
 		}
 	}
-	s.mu.Unlock()
-	for _, g := range segs {
-		if g.fault != nil || g.seal != nil && g.seal.Marks == 0 {
+	for n, g := range segs {
+		x := indexes[n]
+		if x == nil {
 			continue
 		}
-		x, err := g.loadIndex(s.a.table)
-		if err != nil {
-			if s.vanished(g, err) {
-				return v.Marks(from)
-			}
-			return nil, err
-		}
-		s.mu.Lock()
 		for i := range x.blocks {
 			if b := &x.blocks[i]; b.markMin != 0 {
 				c.refs = append(c.refs, markPlace{blockPlace: blockPlace{g, b.first, 0}, lo: b.markMin, hi: b.markMax})
@@ -305,8 +322,8 @@ func (v *View) Marks(from moldcast.Seq) (*MarkCursor, error) {
 				c.refs = append(c.refs, markPlace{blockPlace: blockPlace{g, 0, m.id}, lo: m.markMin, hi: m.markMax})
 			}
 		}
-		s.mu.Unlock()
 	}
+	s.mu.Unlock()
 	c.refs = slices.DeleteFunc(c.refs, func(p markPlace) bool { return p.hi < from })
 	slices.SortStableFunc(c.refs, func(a, b markPlace) int { return cmp.Or(cmp.Compare(a.lo, b.lo), cmp.Compare(a.hi, b.hi)) })
 	return c, nil

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -400,6 +403,45 @@ func TestMarkCursor(t *testing.T) {
 	for i, from := range []moldcast.Seq{0, 1, want[40].Next} {
 		if diff := cmp.Diff(want[[]int{0, 0, 40}[i]:], read(from)); diff != "" {
 			t.Fatal(fmt.Sprint(from), diff)
+		}
+	}
+}
+
+// A reader gets each mark once while the writer stores blocks and seals segments.
+func TestMarksBesideWriter(t *testing.T) {
+	o := testOptions(vfs.NewMem())
+	o.Wait, o.MergeSaves = true, -1
+	a := create(t, o)
+	defer a.Close()
+	w := writer(t, a, "S")
+	defer w.Close()
+
+	var reader sync.WaitGroup
+	var stop atomic.Bool
+	defer reader.Wait()
+	defer stop.Store(true)
+	reader.Go(func() {
+		for !stop.Load() && !t.Failed() {
+			c, err := w.View().Marks(0)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			// Decoding the blocks would leave too few calls to meet the writer.
+			for i := 1; i < len(c.refs); i++ {
+				if c.refs[i].lo <= c.refs[i-1].hi {
+					t.Errorf("mark %d is listed twice", c.refs[i].lo)
+				}
+			}
+			c.Close()
+			runtime.Gosched()
+		}
+	})
+	for q := moldcast.Seq(1); q < 20_000; q += 50 {
+		put(t, w, piece(q, 50))
+		w.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q + 50, Stamp: piece(q, 1).Time})
+		if err := w.Flush(t.Context()); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
