@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -287,24 +288,28 @@ func TestAges(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	o = testOptions(vfs.NewMem())
-	o.SegmentTime = 30 * time.Millisecond
-	o.BlockAge = 10 * time.Millisecond
-	a = create(t, o)
-	w = writer(t, a, "S")
-	put(t, w, piece(1, 3))
-	until(t, "the segment is sealed", func() bool {
-		w.s.mu.Lock()
-		defer w.s.mu.Unlock()
-		return w.s.segs != nil && w.s.segs[0].sealed
+	// In real time, the second segment could also reach its age before Close.
+	synctest.Test(t, func(t *testing.T) {
+		o := testOptions(vfs.NewMem())
+		o.SegmentTime = 30 * time.Millisecond
+		o.BlockAge = 10 * time.Millisecond
+		a := create(t, o)
+		defer a.Close()
+		w := writer(t, a, "S")
+		put(t, w, piece(1, 3))
+		until(t, "the segment is sealed", func() bool {
+			w.s.mu.Lock()
+			defer w.s.mu.Unlock()
+			return w.s.segs != nil && w.s.segs[0].sealed
+		})
+		put(t, w, piece(4, 3))
+		if err := w.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if rep := verify(t, a); rep.Segments != 2 {
+			t.Fatalf("%+v", rep)
+		}
 	})
-	put(t, w, piece(4, 3))
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if rep := verify(t, a); rep.Segments != 2 {
-		t.Fatalf("%+v", rep)
-	}
 
 	a = create(t, testOptions(vfs.NewMem()))
 	w = writer(t, a, "S")
