@@ -152,9 +152,7 @@ func TestColdFailsForAll(t *testing.T) {
 	close(read)
 	r.send(ask(host(50), s1, 500, 10))
 	<-r.conn.out
-	for r.Stats().Pending > 0 {
-		r.send()
-	}
+	r.settle()
 	st := r.Stats()
 	checkConserved(t, st)
 	if st.Unanswered[ReadFailed] != 11 || len(v.reads) != 2 {

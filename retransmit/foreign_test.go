@@ -98,22 +98,28 @@ func TestForeignClient(t *testing.T) {
 // and are disconnected.
 func TestStalledOnTCP(t *testing.T) {
 	v := &tape{first: 1, head: 4_000_000, end: 4_000_000}
-	s := tcp(t, StreamConfig{Recordings: v, Turns: 1, Stall: 300 * time.Millisecond})
 	const lazy = 4
-	for range lazy {
-		conn, err := net.Dial("tcp", s.Addr().String())
-		if err != nil {
-			t.Fatal(err)
+	withLazyClients := func(stall time.Duration) *StreamServer {
+		s := tcp(t, StreamConfig{Recordings: v, Turns: 1, Stall: stall})
+		for range lazy {
+			conn, err := net.Dial("tcp", s.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { conn.Close() })
+			_ = conn.(*net.TCPConn).SetReadBuffer(16 << 10)
+			if _, err := fmt.Fprintf(conn, "\x00\x2fL%-6s%-10s%-10s%20d", "", "", "DAY1", 1); err != nil {
+				t.Fatal(err)
+			}
 		}
-		defer conn.Close()
-		_ = conn.(*net.TCPConn).SetReadBuffer(16 << 10)
-		if _, err := fmt.Fprintf(conn, "\x00\x2fL%-6s%-10s%-10s%20d", "", "", "DAY1", 1); err != nil {
-			t.Fatal(err)
-		}
+		return s
 	}
+	// On a busy machine, a short limit would also disconnect the client that reads.
+	s := withLazyClients(time.Hour)
 	if msgs, _, err := foreign(s.Addr().String(), 1, 30_000); err != nil || len(msgs) != 30_000 {
 		t.Fatalf("%d messages, %v", len(msgs), err)
 	}
+	s = withLazyClients(300 * time.Millisecond)
 	for limit := time.Now().Add(time.Minute); s.Stats().Ends[StreamStalled] < lazy; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(limit) {
 			t.Fatalf("%+v", s.Stats())

@@ -256,6 +256,22 @@ func (r running) send(in ...mcast.Datagram) {
 	r.conn.in <- nil
 }
 
+// settle waits until every request is counted as answered or unanswered.
+// Pending alone does not show that: it leaves out a request that is being handled.
+func (r running) settle() {
+	for {
+		st := r.Stats()
+		finished := st.Answered
+		for _, n := range st.Unanswered {
+			finished += n
+		}
+		if st.Pending == 0 && finished >= st.Requests {
+			return
+		}
+		r.send()
+	}
+}
+
 // While every worker is stuck in a read and the queue is full, hot requests
 // are answered at once; the bounds are kept; what was queued is answered when
 // the disk comes back, and every cold request has its fate counted.
@@ -326,9 +342,7 @@ func TestColdAnswerIsAccounted(t *testing.T) {
 	r := run(t, Config{Source: memSource{s1: v}, Clock: clock, Workers: 1})
 	r.send(ask(client1, s1, 1, 1))
 	<-r.conn.out
-	for r.Stats().Pending > 0 {
-		runtime.Gosched()
-	}
+	r.settle()
 	r.send(ask(client1, s1, 1, 1))
 	if st := r.Stats(); st.Unanswered[Repeated] != 1 || st.Cold != 1 {
 		t.Fatal(counted(st))

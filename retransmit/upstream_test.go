@@ -78,9 +78,7 @@ func TestHoleIsWantedOnce(t *testing.T) {
 		<-r.conn.out
 	}
 	clock.now.Add(int64(wantFor))
-	for r.Stats().Pending > 0 {
-		r.send()
-	}
+	r.settle()
 	st := r.Stats()
 	checkConserved(t, st)
 	if st.Answered != 202 || st.Arrived != 202 || st.Unanswered[BelowFirst] != 1 {
@@ -96,9 +94,7 @@ func TestHoleThatStays(t *testing.T) {
 	r := run(t, Config{Source: memSource{s1: v}, Upstream: &wishes{}, Clock: clock})
 	r.send(ask(host(0), s1, 510, 30), ask(host(1), s1, 99, 1))
 	clock.now.Add(int64(wantFor))
-	for r.Stats().Pending > 0 {
-		r.send()
-	}
+	r.settle()
 	r.send(ask(host(0), s1, 510, 30))
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
