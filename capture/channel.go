@@ -596,7 +596,7 @@ func (o output) Superseded(was, by *arbiter.Session) {
 }
 
 func (o output) Conflict(s *arbiter.Session, at moldcast.Seq, line int) {
-	o.c.cfg.Log.Warn("a message came again with other bytes; dropped and counted in conflicts", "channel", o.c.cfg.Channel, "session", s.Name(), "seq", at, "line", mcast.LineName(line))
+	o.c.cfg.Log.Warn("a message came again with other bytes; dropped and counted in conflicts", "channel", o.c.cfg.Channel, "session", s.Name(), "seq", at, "line", moldcast.LineName(line))
 }
 
 func (o output) Close(s *arbiter.Session) { o.c.release(s) }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
 // The states of a channel.
@@ -193,10 +192,10 @@ func (c *Channel) watch(now moldcast.Instant) {
 		last = max(last, heard)
 		was := now - l.since
 		if l.set(now, (live > 0 || l.on) && !quiet && now-heard > silence, heard) && !quiet {
-			log.Info("recovered: line is heard again", "channel", c.cfg.Channel, "line", mcast.LineName(i), "after", time.Duration(was))
+			log.Info("recovered: line is heard again", "channel", c.cfg.Channel, "line", moldcast.LineName(i), "after", time.Duration(was))
 		}
 		if l.due(now, 0) {
-			log.Warn("degraded: line is silent", "channel", c.cfg.Channel, "reason", ReasonLineSilent, "line", mcast.LineName(i), "since", c.wall(l.since), "times", l.unsaid)
+			log.Warn("degraded: line is silent", "channel", c.cfg.Channel, "reason", ReasonLineSilent, "line", moldcast.LineName(i), "since", c.wall(l.since), "times", l.unsaid)
 			l.unsaid = 0
 		}
 	}
@@ -298,7 +297,7 @@ func (c *Channel) degraded(st *Status) {
 	total := Degraded{Reason: ReasonLineSilent}
 	for i := range h.silent {
 		l := &h.silent[i]
-		add(l, ReasonLineSilent, mcast.LineName(i), "line "+mcast.LineName(i)+" is silent, another is not")
+		add(l, ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, another is not")
 		total.Now = total.Now || l.on
 		total.Times += l.times
 		total.Seconds += time.Duration(l.lasts(now)).Seconds()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/capture/arbiter"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
@@ -132,7 +133,7 @@ func openLines(channels []*Channel) error {
 			if ifname == "" && l.Addr.Addr().IsMulticast() {
 				ifname = c.cfg.Interface
 			}
-			name := mcast.LineName(j)
+			name := moldcast.LineName(j)
 			if len(channels) > 1 {
 				name = c.cfg.Channel + "/" + name
 			}

@@ -204,7 +204,7 @@ func (s *Status) addSocket(rx receiver, addr netip.AddrPort, backend mcast.Backe
 	s.Malformed += n.Truncated + n.Invalid
 	names := make([]string, len(lines))
 	for i, l := range lines {
-		names[i] = mcast.LineName(l)
+		names[i] = moldcast.LineName(l)
 	}
 	s.Sockets = append(s.Sockets, SocketStatus{
 		Addr: addr.String(), Lines: names, RX: backend.String(),
@@ -218,7 +218,7 @@ func lineStatus(st *arbiter.SessionStats, addrs []string) []LineStatus {
 	for i := range st.Lines {
 		l := &st.Lines[i]
 		out[i] = LineStatus{
-			Line: mcast.LineName(i), Addr: addrs[i],
+			Line: moldcast.LineName(i), Addr: addrs[i],
 			Packets: l.Packets, Heartbeats: l.Heartbeats, Messages: l.Messages, Bytes: l.Bytes,
 			Taken: l.Taken, Repeated: l.Repeated, Lost: l.Lost, Missing: l.Missing,
 			Compared: l.Compared, First: l.First, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),

@@ -8,7 +8,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
 const (
@@ -147,7 +146,7 @@ func (o output) Fork(was, next *arbiter.Session, f arbiter.Fork) error {
 	}
 	c.cfg.Log.Error("NEW TAKE: the session was restarted under its own name; what follows is recorded apart, and the take before stays as it is",
 		"channel", c.cfg.Channel, "session", was.Name(), "take", sink.Take(), "why", f.Cause.String(), "at_seq", f.At,
-		"from_seq", f.First, "line", mcast.LineName(f.Line), "source", f.Source)
+		"from_seq", f.First, "line", moldcast.LineName(f.Line), "source", f.Source)
 	return nil
 }
 

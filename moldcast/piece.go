@@ -38,6 +38,14 @@ type Piece struct {
 // AnswerLine is the line of what answered a request.
 const AnswerLine = 0xFF
 
+// LineName returns "A" to "Z" for the lines 0 to 25, and else the number.
+func LineName(line int) string {
+	if line >= 0 && line < 26 {
+		return string(rune('A' + line))
+	}
+	return fmt.Sprint(line)
+}
+
 // Range is the sequences of p.
 func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 

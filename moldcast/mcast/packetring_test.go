@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
@@ -111,7 +112,7 @@ func agree(t *testing.T, both [2]*hearing, ends int, want []string) {
 	for i, h := range both {
 		var have []string
 		for _, x := range got[i] {
-			have = append(have, fmt.Sprintf("%s:%.20s", LineName(x.line), x.Data))
+			have = append(have, fmt.Sprintf("%s:%.20s", moldcast.LineName(x.line), x.Data))
 		}
 		slices.Sort(have)
 		if !slices.Equal(have, want) {

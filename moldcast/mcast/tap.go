@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Backend is a way to receive.
@@ -194,14 +196,6 @@ func NewTap(s Socket, line int) *Tap {
 	return &Tap{Socket: s, lines: lines, groups: []tapGroup{{addr: s.LocalAddr(), lines: lines, any: line}}}
 }
 
-// LineName is how a line is called: A, B, … Z, then its number.
-func LineName(line int) string {
-	if line >= 0 && line < 26 {
-		return string(rune('A' + line))
-	}
-	return fmt.Sprint(line)
-}
-
 // Line is the line that d, which Socket read, came on; -1 when it is from a
 // source that none of the lines names.
 func (t *Tap) Line(d *Datagram) int {
@@ -257,7 +251,7 @@ func planLines(lines []ListenConfig, where func(ListenConfig) (*net.Interface, e
 		if lines[i].Name != "" {
 			return lines[i].Name
 		}
-		return LineName(i)
+		return moldcast.LineName(i)
 	}
 	for i, c := range lines {
 		c.ensureDefaults()

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 )
@@ -156,7 +155,7 @@ func (l *heardLine) Next() (moldcast.Heard, []byte, error) {
 	var bad *store.CorruptError
 	switch {
 	case errors.As(err, &bad):
-		l.env.log.Error("a part of the line log is damaged and not replayed", "session", l.of.ref, "line", mcast.LineName(l.of.line), "error", bad)
+		l.env.log.Error("a part of the line log is damaged and not replayed", "session", l.of.ref, "line", moldcast.LineName(l.of.line), "error", bad)
 		l.of.damaged.Add(1)
 		return h, nil, &moldcast.HoleError{Hole: moldcast.Hole{Range: bad.Range, Reason: moldcast.Damaged}}
 	case err != nil:

@@ -88,7 +88,7 @@ func (c *Channel) Names() []string {
 	}
 	names := make([]string, len(c.Lines))
 	for i := range names {
-		names[i] = c.Name + "." + mcast.LineName(i)
+		names[i] = c.Name + "." + moldcast.LineName(i)
 	}
 	return names
 }
