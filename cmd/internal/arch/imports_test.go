@@ -30,6 +30,8 @@ var allowed = map[string][]string{
 	"capture/capfile":  {"moldcast"},
 	"store":            {"moldcast", "moldcast/gap", "store/block"},
 	"store/block":      {"moldcast", "moldcast/gap"},
+	"store/next":       {"moldcast", "moldcast/gap", "store/next/block"},
+	"store/next/block": {"moldcast"},
 	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit"},
 	"retransmit/admit": {"moldcast"},
 	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/burst", "replay/impair", "replay/pace"},
@@ -40,7 +42,7 @@ var allowed = map[string][]string{
 
 // fenced third-party modules: only the packages named may import them.
 var fenced = map[string][]string{
-	"github.com/cockroachdb/pebble": {"store"},
+	"github.com/cockroachdb/pebble": {"store", "store/next"},
 	"github.com/google/gopacket":    {"capture/capfile"},
 	"github.com/spf13/cobra":        {"cmd"},
 }

@@ -1,0 +1,145 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// MaxReason is the longest reason in an audit entry, in bytes.
+const MaxReason = 4096
+
+// AuditEvent is the kind of an AuditEntry.
+type AuditEvent string
+
+// The events of the audit log. A removal is logged before the file is deleted.
+const (
+	AuditPrune           AuditEvent = "prune"
+	AuditHold            AuditEvent = "hold"
+	AuditRelease         AuditEvent = "release"
+	AuditRepair          AuditEvent = "repair"
+	AuditSnapshot        AuditEvent = "snapshot"
+	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
+	AuditDamage          AuditEvent = "damage"       // a damaged file was replaced
+	AuditAcknowledged    AuditEvent = "acknowledged" // see Archive.Acknowledge
+)
+
+// AuditEntry is one line of the audit log.
+type AuditEntry struct {
+	Prev     string       `json:"prev,omitempty"` // SHA-256 of the line before, without its newline
+	Time     time.Time    `json:"time"`
+	Event    AuditEvent   `json:"event"`
+	Session  string       `json:"session"` // CHANNEL/SESSION[@TAKE]
+	By       string       `json:"by,omitempty"`
+	Node     string       `json:"node,omitempty"`
+	Reason   string       `json:"reason,omitempty"`
+	File     string       `json:"file,omitempty"` // relative to the archive
+	SHA256   string       `json:"sha256,omitempty"`
+	FirstSeq moldcast.Seq `json:"first_seq,omitempty"`
+	LastSeq  moldcast.Seq `json:"last_seq,omitempty"` // inclusive
+	Messages uint64       `json:"messages,omitempty"`
+	Bytes    uint64       `json:"bytes,omitempty"`
+}
+
+// Hold says why nothing of a recording may be removed.
+type Hold struct {
+	Reason string    `json:"reason"`
+	By     string    `json:"by,omitempty"`
+	Time   time.Time `json:"time"`
+}
+
+// Audit appends an entry to the audit log, durably. It sets Prev, Time and Node.
+func (a *Archive) Audit(e AuditEntry) error {
+	e.Prev, e.Time, e.Node = "", a.opts.Clock().UTC(), a.opts.Node
+	return a.appendLine(auditFile, e)
+}
+
+// AuditLog returns the intact entries of the audit log and the breaks of its
+// chain. The chain cannot show that whole lines were removed from its end.
+func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) {
+	var c chain
+	entries, err := readChain[AuditEntry](a.dir, auditFile, &c)
+	for _, e := range entries {
+		if e.Event == AuditAcknowledged {
+			c.acknowledge(e.SHA256)
+		}
+	}
+	return entries, c.breaks, err
+}
+
+// change runs fn with the current manifest. Meanwhile no other process places a
+// hold, removes a file or adds a snapshot.
+func (v *View) change(fn func() error) error {
+	return v.archive.dir.locked(recordingsDir, &v.archive.changeMu, func() error {
+		if err := v.readManifest(); err != nil {
+			return err
+		}
+		return fn()
+	})
+}
+
+// protection returns the hold of the recording, and whether its manifest is
+// damaged. A damaged line may have been a hold.
+func (v *View) protection() (hold *Hold, damaged error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.hold, v.manifestErr
+}
+
+// Hold protects a recording from removal until Release. The argument by names
+// the user. Errors wrap ErrNotFound, ErrOnHold or ErrReason.
+func (a *Archive) Hold(r Ref, reason, by string) error {
+	return a.changeHold(r, AuditEntry{Event: AuditHold, Session: r.String(), Reason: reason, By: by})
+}
+
+// Release ends a hold. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
+func (a *Archive) Release(r Ref, reason, by string) error {
+	return a.changeHold(r, AuditEntry{Event: AuditRelease, Session: r.String(), Reason: reason, By: by})
+}
+
+func (a *Archive) changeHold(r Ref, e AuditEntry) error {
+	if strings.TrimSpace(e.Reason) == "" || len(e.Reason) > MaxReason {
+		return ErrReason
+	}
+	v, err := a.View(r)
+	if err != nil {
+		return err
+	}
+	return v.change(func() error {
+		line := manifestEntry{Released: true}
+		switch hold, _ := v.protection(); {
+		case e.Event == AuditHold && hold != nil:
+			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, hold.Reason)
+		case e.Event == AuditHold:
+			line = manifestEntry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: a.opts.Clock().UTC()}}
+		case hold == nil:
+			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
+		}
+		// The audit log comes first, so that nothing changes without an entry.
+		if err := a.Audit(e); err != nil {
+			return err
+		}
+		return v.appendManifest(line)
+	})
+}
+
+// restoreHold places a hold that only the audit log still knows.
+func (v *View) restoreHold() error {
+	entries, _, err := v.archive.AuditLog()
+	if hold, _ := v.protection(); err != nil || hold != nil {
+		return err
+	}
+	for _, e := range slices.Backward(entries) {
+		switch {
+		case e.Session != v.ref.String():
+		case e.Event == AuditRelease:
+			return nil
+		case e.Event == AuditHold:
+			return v.appendManifest(manifestEntry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: e.Time}})
+		}
+	}
+	return nil
+}

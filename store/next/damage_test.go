@@ -1,0 +1,207 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"golang.org/x/sys/unix"
+)
+
+const sampleEnd = 4001
+
+// sample returns an archive with every kind of file, after kill -9.
+func sample() *disk {
+	d := newDisk()
+	d.opts.Batch = true
+	a := d.writer()
+	defer a.Close()
+	addSegment(a, day1, 1, 1001)
+	check(a.Hold(day1, "case 7", "test"))
+	addSegment(a, day1, 1001, 2001)
+	must(a.PutSnapshot(day1, 5, strings.NewReader("state"), "test"))
+	r := must(a.Record(day1))
+	for q := seq(2001); q < sampleEnd; q += 200 {
+		fill(r, q, q+200)
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q + 200})
+		check(a.Flush(ctx))
+	}
+	return d.crash(100)
+}
+
+// checkDamage checks a damaged sample: no message is wrong, at most so many are
+// lost, Verify names the file and the range, and a repair restores everything.
+func checkDamage(t *testing.T, d *disk, file string, most uint64) {
+	a := d.reader()
+	defer a.Close()
+	v := must(a.View(day1))
+	var want []string
+	for i, lost := range readAll(t, v).Missing(between(1, sampleEnd)) {
+		equal(t, "too much is lost: "+lost.String(), i > 0 || lost.Len() > most, false)
+		_, n, _ := v.Append(nil, lost.First, 1, 1400, true)
+		equal(t, "damaged messages served", n, 0)
+		want = append(want, lost.String()+" damaged")
+	}
+	equal(t, "holes", holesOf(v), want)
+	report := d.verify()
+	equal(t, "holes in the report", report.Recordings[0].HoleList, holeInfos(v.Holes()))
+	equal(t, "the file is named", slices.ContainsFunc(append(report.Faults, report.Notes...), func(f Fault) bool { return f.File == file }), true)
+
+	w := d.writer()
+	defer w.Close()
+	check(w.Seal(ctx, nil))
+	equal(t, "removed despite the hold", must(w.Prune(ctx, Retention{}, false, "test")).Removed, 0)
+	must(w.Acknowledge(ctx, day1, "test"))
+	equal(t, "missing after a repair without a source", d.verify().Missing, report.Missing)
+	repair(w, day1)
+	must(w.PutSnapshot(day1, 5, strings.NewReader("state"), "test"))
+	report = d.verify()
+	i := report.Recordings[0]
+	equal(t, "after the repair", []any{report.Faults, i.Messages, i.Hold != nil, i.Fault}, "[[] 4000 true ]")
+}
+
+func TestFlippedBits(t *testing.T) {
+	base := sample()
+	size := func(file string) int { return len(base.read(file)) }
+	journal, table, manifest := journalName(3), day1.file("000002.sst"), day1.file(manifestFile)
+	newline := bytes.IndexByte(base.read(manifest), '\n')
+	regions := []struct {
+		file     string
+		from, to int // bytes; 0 is the end of the file
+	}{
+		{identityFile, 0, 0}, {auditFile, 0, 0}, {day1.file("snapshots/5"), 0, 0},
+		{manifest, 0, 0}, {manifest, newline, newline + 1}, {manifest, size(manifest) - 1, 0},
+		{day1.file("000001.sst"), 0, 0}, {table, size(table) - 1500, 0}, {table, size(table) - 53, 0},
+		{journal, 0, 100}, {journal, slotSize, slotSize + 100},
+		{journal, firstRecord, 0}, {journal, firstRecord, firstRecord + 200}, {journal, size(journal) - 200, 0},
+	}
+	random := testenv.Rand(15, 0)
+	for i := range testenv.Size(700, 210) {
+		r := regions[i%len(regions)]
+		bit := 8*r.from + random.IntN(8*(cmp.Or(r.to, size(r.file))-r.from))
+		t.Run(fmt.Sprintf("%s bit %d", path.Base(r.file), bit), func(t *testing.T) {
+			d := base.crash(100)
+			d.flip(r.file, bit)
+			checkDamage(t, d, r.file, 220) // A block has up to 220 messages, and a record 200.
+		})
+	}
+}
+
+func TestLargerDamage(t *testing.T) {
+	base := sample()
+	journal, table, manifest := journalName(3), day1.file("000001.sst"), day1.file(manifestFile)
+	for name, c := range map[string]struct {
+		file    string
+		content []byte // nil removes the file
+		lost    uint64
+	}{
+		"journal cut":      {journal, base.read(journal)[:firstRecord], 2000},
+		"segment cut":      {table, base.read(table)[:10_000], 700},
+		"segment emptied":  {table, []byte{}, 1000},
+		"segment removed":  {table, nil, 1000},
+		"segment replaced": {table, base.read(day1.file("000002.sst")), 1000},
+		"identity removed": {identityFile, nil, 0},
+		"line removed":     {manifest, bytes.SplitN(base.read(manifest), []byte("\n"), 2)[1], 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := base.crash(100)
+			if d.write(c.file, c.content); c.content == nil {
+				check(d.Remove("/a/" + c.file))
+			}
+			checkDamage(t, d, c.file, c.lost)
+		})
+	}
+}
+
+func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
+	for _, file := range []string{auditFile, day1.file(manifestFile), day1.file("000001.sst")} {
+		d := sample()
+		d.flip(file, 8*100)
+		a := d.writer()
+		repair(a, day1)
+		check(a.Close())
+		equal(t, "complete", d.verify().Complete, true)
+		d.flip(file, 8*101)
+		equal(t, "complete after another change of "+file, d.verify().Complete, false)
+	}
+}
+
+// The writer finds damage in its own journal, and stores the messages again.
+func TestDamageInRunningJournal(t *testing.T) {
+	d := newDisk()
+	d.opts.Batch = true
+	a := d.writer()
+	defer a.Close()
+	r := must(a.Record(day1))
+	for q := seq(1); q < 600; q += 200 {
+		must(r.Append(packet(day1, q, q+200)))
+		check(a.Flush(ctx))
+	}
+	check(r.Close())
+	d.flip(journalName(1), 8*(firstRecord+5000))
+	equal(t, "readable", readAll(t, r.View()).Ranges(), "[1..200 401..600]")
+	repair(a, day1)
+	report := d.verify()
+	equal(t, "verify", []any{report.Complete, report.Messages}, "[true 600]")
+}
+
+func TestUnreadableJournalIsKept(t *testing.T) {
+	for name, breakIt := range map[string]func(*disk){
+		"both slots": func(d *disk) { d.flip(journalName(3), 0); d.flip(journalName(3), 8*slotSize) },
+		"I/O error":  func(d *disk) { d.fail(unix.EIO, journalName(3), errorfs.OpFileReadAt) },
+	} {
+		d := sample()
+		breakIt(d)
+		a := d.writer()
+		fill(must(a.Record(day2)), 1, 10)
+		equal(t, name, []any{a.Seal(ctx, nil) != nil, a.Close(), d.journals(), d.verify().Faults[0].File}, "[true <nil> [3] journal/000003]")
+	}
+}
+
+// Records of all sizes lie across the windows of the scan, between garbage.
+func TestScanFindsEveryIntactRecord(t *testing.T) {
+	var file []byte
+	var want, got []int64
+	m, random := newMagic(), testenv.Rand(16, 0)
+	for range 60 {
+		if random.IntN(5) == 0 {
+			file = append(file, make([]byte, random.IntN(3*maxRecord))...)
+		}
+		want = append(want, int64(len(file)))
+		file = record{body: make([]byte, (maxRecord-recordHeader)>>random.IntN(8))}.appendTo(file, m)
+	}
+	check(scanRecords(bytes.NewReader(file), m, span{0, int64(len(file))}, func(at int64, _ record) bool {
+		got = append(got, at)
+		return true
+	}))
+	equal(t, "offsets", got, want)
+}
+
+// FuzzJournal appends any record with a valid checksum to a journal. No reader
+// may panic or hang.
+func FuzzJournal(f *testing.F) {
+	f.Add(uint8(kindPackets), uint64(4001), uint64(4005), appendPacket(nil, packet(day1, 4001, 4005)))
+	f.Add(uint8(kindPackets), uint64(3000), uint64(7), []byte{})
+	f.Add(uint8(kindBlock), uint64(2001), uint64(2002), []byte{1})
+	f.Add(uint8(kindNotes), uint64(0), uint64(0), []byte(`{"facts":{"revision":9,"end":5000},"holes":[{"first":9,"next":90},{"first":100,"next":3}]}`))
+	base := sample()
+	f.Fuzz(func(t *testing.T, kind uint8, first, next uint64, body []byte) {
+		decodeSlot(append(be.AppendUint32(nil, checksum(body)), body...))
+		d := base.crash(100)
+		file := d.read(journalName(3))
+		r := record{kind: recordKind(kind), timedRange: timedRange{First: seq(first), Next: seq(next)}, body: body}
+		d.write(journalName(3), r.appendTo(file, magic(be.Uint32(file[firstRecord:]))))
+		a := d.reader()
+		defer a.Close()
+		must(must(a.View(day1)).Root(ctx, onward(0)))
+		must(a.Show(day1))
+		must(a.Verify(ctx, nil, nil))
+	})
+}

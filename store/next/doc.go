@@ -1,0 +1,60 @@
+// Package store is the archive. Messages are appended to a journal as they
+// arrive. In the background each journal is sealed into compressed, immutable
+// segments. A [Recording] writes, and a [View] reads both forms alike.
+//
+//	archive.json          format version, ID, the last journal number
+//	audit.log             removals, holds, repairs, snapshots
+//	journal/000012        everything that one process receives, on all channels
+//	recordings/CHANNEL/SESSION@TAKE/
+//	  manifest.jsonl      segments sealed and removed, holds, snapshots
+//	  000011.sst          what journal 11 held of this recording: a Pebble table
+//	  snapshots/SEQ       the state of an application
+//
+// # The way of a message
+//
+//  1. Append copies it into the tail of its recording (recording.go, tail.go).
+//     The ledger knows what is held and what is missing (ledger.go).
+//  2. The writer appends all tails to the journal within 10 ms, and syncs every
+//     Options.Sync. Then the durable watermark moves (writer.go, appender.go).
+//  3. The sealer writes one segment for each recording of a finished journal.
+//     It reads the segment back, compares it with the journal, renames it, and
+//     adds it to the manifest. Then it removes the journal (sealer.go).
+//  4. A reader looks in the tail, the journals and the segments (read.go). In
+//     another process it scans the journal and follows its growth (journal.go).
+//
+// A process holds flock on its journals and on the directories that it writes.
+// A journal without a lock was left behind, and the next writer seals it.
+//
+// # Formats
+//
+// Integers are big-endian, and times are ns since 1970. Journals, segments and
+// snapshots consist of records:
+//
+//	magic u32, CRC-32C of the rest u32, length of the body u32, kind u8, run u16,
+//	bytes of messages u32, first u64, next u64, earliest i64, latest i64, body
+//
+// A journal begins with two slots of 128 KiB (slot.go). They assign each run to
+// its recording and say what the last sync covered. So a reader can distinguish
+// damage from an unfinished write. The body of a record of messages is a series
+// of packets, whose messages are framed as on the wire:
+//
+//	size u32, count u16, line u8, flags u8, time i64, [arrival time i64], messages
+//
+// A segment has these keys:
+//
+//	'b' first u64    a record with a block of package block
+//	'm' counter u64  a record with heartbeats and ends
+//	'r'              kind, first, next, earliest and latest of each record
+//	's'              the seal as JSON: ranges, holes, gaps, lines, each second
+//
+// # Damage
+//
+// A record that fails its checksum is never served. Its messages are a hole with
+// the reason "damaged" until a repair stores them again. Everything else that a
+// reader needs exists twice: the slot, the manifest line as the seal, and the
+// index of a table as the headers of its records.
+//
+// The archive cannot show that a whole journal or recording was deleted, or the
+// last lines of a manifest together with their segments. To prove that later,
+// keep the hashes of [View.Root] in another place.
+package store

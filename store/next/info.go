@@ -1,0 +1,243 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// State says whether a recording still grows.
+type State string
+
+// The states of a recording.
+const (
+	Live   State = "live"  // a process records it now, and it has not ended
+	Ended  State = "ended" // it has an End of Session, or its sender continued under another name
+	Opened State = "open"  // it has not ended, and no process records it
+)
+
+// Info describes a recording. It is an element of `sessions --json`.
+type Info struct {
+	Channel        string       `json:"channel"`
+	Session        string       `json:"session"` // printed form
+	Take           int          `json:"take"`
+	State          State        `json:"state"`
+	FirstSeq       moldcast.Seq `json:"first_seq"`
+	NextSeq        moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
+	DurableSeq     moldcast.Seq `json:"durable_seq"`
+	HeadSeq        moldcast.Seq `json:"head_seq"`
+	Messages       uint64       `json:"messages"`
+	Missing        uint64       `json:"missing"` // messages in holes
+	Holes          int          `json:"holes"`
+	BytesRaw       uint64       `json:"bytes_raw"`  // messages with their length fields
+	BytesDisk      uint64       `json:"bytes_disk"` // segments and journal records
+	FirstTime      *time.Time   `json:"first_time"` // nil without messages
+	LastTime       *time.Time   `json:"last_time"`
+	Segments       int          `json:"segments"` // sealed ones
+	PrunedMessages uint64       `json:"pruned_messages"`
+	Hold           *Hold        `json:"hold"`
+	SupersededBy   string       `json:"superseded_by,omitempty"`
+	Fault          string       `json:"fault,omitempty"` // why the description may be incomplete
+}
+
+// HoleInfo is a missing range. Both ends are inclusive.
+type HoleInfo struct {
+	FirstSeq moldcast.Seq        `json:"first_seq"`
+	LastSeq  moldcast.Seq        `json:"last_seq"`
+	Reason   moldcast.HoleReason `json:"reason"`
+	Time     *time.Time          `json:"time"` // when it was recorded as lost, or nil
+}
+
+// Detail is the result of `show --json`.
+type Detail struct {
+	Info
+	Ended        bool           `json:"ended"`
+	EndSeq       *moldcast.Seq  `json:"end_seq"` // one past the last message, if it has ended
+	Groups       []string       `json:"groups"`  // of the lines, in order
+	Feed         moldcast.Feed  `json:"feed"`
+	HoleList     []HoleInfo     `json:"hole_list"`
+	PrunedList   []HoleInfo     `json:"pruned_list"`
+	GapList      []Gap          `json:"gap_list"` // at most 1,000 of each segment
+	FillList     []Fill         `json:"fill_list"`
+	CaptureList  []CaptureInfo  `json:"capture_list"`
+	SegmentList  []SegmentInfo  `json:"segment_list"`
+	SnapshotList []SnapshotInfo `json:"snapshot_list"`
+	Lines        []LineInfo     `json:"lines"`
+	Rates        []Rate         `json:"rates"`           // of each minute, in order of time
+	Busiest      []Rate         `json:"busiest_seconds"` // the ten seconds with the most messages
+}
+
+// SegmentInfo describes a segment, or the part of a journal that will become
+// one. It may have holes between FirstSeq and LastSeq, which is inclusive.
+type SegmentInfo struct {
+	Segment   string       `json:"segment"` // "000012.sst" or "journal/000012"
+	Sealed    bool         `json:"sealed"`
+	FirstSeq  moldcast.Seq `json:"first_seq"`
+	LastSeq   moldcast.Seq `json:"last_seq"`
+	Blocks    int          `json:"blocks"`
+	Messages  uint64       `json:"messages"`
+	BytesRaw  uint64       `json:"bytes_raw"`
+	BytesDisk uint64       `json:"bytes_disk"`
+	FirstTime *time.Time   `json:"first_time"`
+	LastTime  *time.Time   `json:"last_time"`
+	Node      string       `json:"node"` // that sealed it
+	SealedAt  *time.Time   `json:"sealed_time"`
+	SHA256    string       `json:"sha256,omitempty"`
+	Fault     string       `json:"fault,omitempty"` // why its statistics are missing
+}
+
+// Ref names the recording.
+func (i Info) Ref() Ref {
+	session, _ := moldcast.ParseSession(i.Session) // It was printed from a Session.
+	return Ref{Channel: i.Channel, Session: session, Take: i.Take}
+}
+
+func timeOrNil(s moldcast.Stamp) *time.Time {
+	if s == 0 {
+		return nil
+	}
+	return new(s.Time())
+}
+
+// lastOf is the inclusive end of a range, or 0 for the zero range.
+func lastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
+
+func holeInfos(holes []moldcast.Hole) []HoleInfo {
+	infos := []HoleInfo{}
+	for _, h := range holes {
+		infos = append(infos, HoleInfo{h.Range.First, lastOf(h.Range), h.Reason, timeOrNil(h.Time)})
+	}
+	return infos
+}
+
+// Info describes the recording.
+func (v *View) Info() Info {
+	v.mu.Lock()
+	l := &v.ledger
+	i := Info{
+		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: Opened,
+		FirstSeq: l.first(), NextSeq: l.next(), DurableSeq: l.reach(&l.settled), HeadSeq: l.head(),
+		Messages: l.held.Count(), PrunedMessages: l.pruned.Count(), Segments: len(v.segments),
+		Hold: v.hold, SupersededBy: l.SupersededBy,
+	}
+	switch {
+	case l.ended() || l.SupersededBy != "":
+		i.State = Ended
+	case v.recording != nil || v.writtenElsewhere:
+		i.State = Live
+	}
+	for h := range l.eachHole {
+		i.Holes++
+		i.Missing += h.Range.Len()
+	}
+	if v.manifestErr != nil {
+		i.Fault = v.manifestErr.Error()
+	}
+	if n := len(v.runs); n > 0 && v.writtenElsewhere && v.runs[n-1].journal.number > v.lastSegment.Load() {
+		i.DurableSeq = max(i.FirstSeq, min(i.DurableSeq, v.runs[n-1].durable))
+	}
+	var bounds timedRange
+	if v.recording != nil && l.pruned.Len() == 0 && l.damaged.Len() == 0 {
+		bounds = l.bounds // This includes the messages that are not written yet.
+	}
+	add := func(t totals, size int64) {
+		bounds.include(t.Bounds)
+		i.BytesRaw += t.Raw
+		i.BytesDisk += uint64(size)
+	}
+	for _, r := range v.runs {
+		add(r.totals, r.size)
+		if err := r.journal.scanErr.Load(); err != nil {
+			i.Fault = (*err).Error()
+		}
+	}
+	segments := v.segments
+	v.mu.Unlock()
+
+	for _, s := range segments {
+		add(s.totals, s.Size)
+	}
+	i.FirstTime, i.LastTime = timeOrNil(bounds.From), timeOrNil(bounds.To)
+	return i
+}
+
+// Sessions describes all recordings, by channel, session and take.
+func (a *Archive) Sessions() ([]Info, error) {
+	if err := a.refresh(true); err != nil {
+		return nil, err
+	}
+	infos := []Info{}
+	for _, v := range a.Views() {
+		infos = append(infos, v.Info())
+	}
+	return infos, nil
+}
+
+// Show describes one recording in detail. It reads the seals, and the messages
+// that are not sealed yet. Errors wrap ErrNotFound for an unknown recording.
+func (a *Archive) Show(r Ref) (Detail, error) {
+	v, err := a.View(r)
+	if err != nil {
+		return Detail{}, err
+	}
+	d := Detail{Groups: v.Groups(), Feed: v.Feed(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
+	stats, all := newStatistics(), notes{Fills: []Fill{}, Captures: []CaptureInfo{}}
+	d.SegmentList = v.describeFiles(&stats, &all)
+	d.Info, d.HoleList = v.Info(), holeInfos(v.Holes())
+	d.GapList, d.FillList, d.CaptureList = append([]Gap{}, stats.Gaps...), all.Fills, all.Captures
+	if end, ok := v.Ended(); ok {
+		d.Ended, d.EndSeq = true, &end
+	}
+	for _, pruned := range v.Pruned() {
+		d.PrunedList = append(d.PrunedList, HoleInfo{FirstSeq: pruned.First, LastSeq: lastOf(pruned), Reason: moldcast.Pruned})
+	}
+	for _, line := range slices.Sorted(maps.Keys(stats.Lines)) {
+		d.Lines = append(d.Lines, *stats.Lines[line])
+	}
+	d.Rates, d.Busiest = stats.rates(time.Minute), stats.rates(time.Second)
+	slices.SortStableFunc(d.Busiest, func(a, b Rate) int { return cmp.Compare(b.Messages, a.Messages) })
+	d.Busiest = d.Busiest[:min(len(d.Busiest), 10)]
+	return d, nil
+}
+
+// describeFiles lists the segments and runs, and sums their statistics and notes.
+func (v *View) describeFiles(stats *statistics, all *notes) []SegmentInfo {
+	infos, stored := []SegmentInfo{}, v.contents()
+	for _, s := range stored.segments {
+		sealed, err := readSeal(v.archive.dir, s.name())
+		stats.merge(sealed.statistics)
+		all.merge(s.notes)
+		info := s.describe(segmentName(s.Number), s.Size, err)
+		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
+		infos = append(infos, info)
+	}
+	for _, r := range stored.runs {
+		own := newStatistics()
+		err := r.each(context.Background(), func(pieces []moldcast.Piece) error {
+			own.add(pieces)
+			return nil
+		})
+		stats.merge(own)
+		v.mu.Lock()
+		all.merge(r.notes)
+		infos = append(infos, r.describe(r.journal.name(), r.size, err))
+		v.mu.Unlock()
+	}
+	return infos
+}
+
+func (t totals) describe(name string, size int64, fault error) SegmentInfo {
+	info := SegmentInfo{
+		Segment: name, FirstSeq: t.Bounds.First, LastSeq: lastOf(t.Bounds.seqs()),
+		Messages: t.Messages, BytesRaw: t.Raw, BytesDisk: uint64(size),
+		FirstTime: timeOrNil(t.Bounds.From), LastTime: timeOrNil(t.Bounds.To),
+	}
+	if fault != nil {
+		info.Fault = fault.Error()
+	}
+	return info
+}

@@ -1,0 +1,240 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"io"
+	"iter"
+	"math/rand/v2"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/next/block"
+)
+
+// A record is the unit that has a checksum, in journals, segments and
+// snapshots. The package comment describes its layout.
+type record struct {
+	kind recordKind
+	run  uint16 // index in the table of the journal
+	raw  uint32 // bytes of its messages, with their length fields
+	timedRange
+	body []byte
+}
+
+type recordKind uint8
+
+const (
+	kindPackets recordKind = iota + 1 // consecutive messages, uncompressed
+	kindBlock                         // messages compressed by package block
+	kindMarks                         // heartbeats and ends
+	kindNotes                         // notes as JSON
+	kindBytes                         // a piece of a snapshot
+)
+
+const (
+	recordHeader = 51
+	maxRecord    = 1 << 20 // with the header
+	packetHeader = 16
+	markSize     = 18
+
+	// hasArrival is set in the size of a packet whose arrival time differs from
+	// its time. The arrival time then follows the packet header.
+	hasArrival  = 1 << 31
+	arrivalSize = 8
+)
+
+var (
+	be         = binary.BigEndian
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// magic begins each record of a file. It is random, so that a sender cannot put
+// a forged record into a message for a scan to find after damage.
+type magic uint32
+
+func newMagic() magic { return magic(rand.Uint32() | 1<<31) }
+
+func (r record) size() int64 { return recordHeader + int64(len(r.body)) }
+
+func (r record) appendTo(dst []byte, m magic) []byte {
+	start := len(dst)
+	dst = be.AppendUint32(dst, uint32(m))
+	dst = be.AppendUint32(dst, 0)
+	dst = be.AppendUint32(dst, uint32(len(r.body)))
+	dst = append(dst, byte(r.kind))
+	dst = be.AppendUint16(dst, r.run)
+	dst = be.AppendUint32(dst, r.raw)
+	dst = be.AppendUint64(dst, uint64(r.First))
+	dst = be.AppendUint64(dst, uint64(r.Next))
+	dst = be.AppendUint64(dst, uint64(r.From))
+	dst = be.AppendUint64(dst, uint64(r.To))
+	dst = append(dst, r.body...)
+	be.PutUint32(dst[start+4:], checksum(dst[start+8:]))
+	return dst
+}
+
+// parseRecord reads the record at the beginning of b. Its body aliases b.
+func parseRecord(b []byte, m magic) (r record, ok bool) {
+	if len(b) < recordHeader || magic(be.Uint32(b)) != m {
+		return r, false
+	}
+	size := recordHeader + int64(be.Uint32(b[8:]))
+	if size > int64(min(len(b), maxRecord)) || checksum(b[8:size]) != be.Uint32(b[4:]) {
+		return r, false
+	}
+	r = record{kind: recordKind(b[12]), run: be.Uint16(b[13:]), raw: be.Uint32(b[15:]), body: b[recordHeader:size]}
+	r.First, r.Next = moldcast.Seq(be.Uint64(b[19:])), moldcast.Seq(be.Uint64(b[27:]))
+	r.From, r.To = moldcast.Stamp(be.Uint64(b[35:])), moldcast.Stamp(be.Uint64(b[43:]))
+	return r, true
+}
+
+// records yields the intact records in b with their offsets, and skips all
+// other bytes.
+func records(b []byte, m magic) iter.Seq2[int64, record] {
+	return func(yield func(int64, record) bool) {
+		for at := int64(0); at < int64(len(b)); {
+			if r, ok := parseRecord(b[at:], m); ok {
+				if !yield(at, r) {
+					return
+				}
+				at += r.size()
+				continue
+			}
+			skip := bytes.IndexByte(b[at+1:], byte(m>>24))
+			if skip < 0 {
+				return
+			}
+			at += 1 + int64(skip)
+		}
+	}
+}
+
+// scanRecords calls visit for each intact record in a part of a file, until
+// visit returns false. The body of a record is valid only during the call.
+func scanRecords(f io.ReaderAt, m magic, part span, visit func(at int64, r record) bool) error {
+	window := make([]byte, max(0, min(part.end-part.at, 2*maxRecord)))
+	for base := part.at; base < part.end; {
+		n, err := f.ReadAt(window[:min(int64(len(window)), part.end-base)], base)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		// A record that the window cuts off begins in the second half.
+		advance := int64(maxRecord)
+		for at, r := range records(window[:n], m) {
+			if !visit(base+at, r) {
+				return nil
+			}
+			advance = max(advance, at+r.size())
+		}
+		if err == io.EOF || base+int64(n) == part.end {
+			break
+		}
+		base += advance
+	}
+	return nil
+}
+
+// appendPacket appends p to the body of a record of kindPackets.
+func appendPacket(dst []byte, p moldcast.Piece) []byte {
+	size := uint32(len(p.Msgs.Framed()))
+	if p.Heard != p.Time {
+		size |= hasArrival
+	}
+	dst = be.AppendUint32(dst, size)
+	dst = be.AppendUint16(dst, uint16(p.Msgs.Len()))
+	dst = append(dst, p.Line, byte(p.Flags))
+	dst = be.AppendUint64(dst, uint64(p.Time))
+	if p.Heard != p.Time {
+		dst = be.AppendUint64(dst, uint64(p.Heard))
+	}
+	return append(dst, p.Msgs.Framed()...)
+}
+
+// packets yields the packets of a record of kindPackets, beginning with the one
+// that contains from. It does not check the length fields of the messages.
+func (r record) packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
+	return func(yield func(moldcast.Piece) bool) {
+		for b, seq := r.body, r.First; len(b) >= packetHeader; {
+			size, count, start := be.Uint32(b), be.Uint16(b[4:]), packetHeader
+			if size&hasArrival != 0 {
+				start += arrivalSize
+			}
+			end := start + int(size&^hasArrival)
+			if end > len(b) || count == 0 {
+				return
+			}
+			if seq+moldcast.Seq(count) > from {
+				p := moldcast.Piece{First: seq, Line: b[6], Flags: moldcast.PieceFlags(b[7])}
+				p.Time = moldcast.Stamp(be.Uint64(b[8:]))
+				p.Heard = moldcast.Stamp(be.Uint64(b[start-arrivalSize:]))
+				p.Msgs = moldcast.MessagesOf(b[start:end:end], int(count))
+				if !yield(p) {
+					return
+				}
+			}
+			b, seq = b[end:], seq+moldcast.Seq(count)
+		}
+	}
+}
+
+// appendPieces appends the messages of r that lie within a range. Messages that
+// cannot be decoded are left out, so the caller treats them as damaged.
+func (r record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []moldcast.Piece {
+	switch r.kind {
+	case kindBlock:
+		// A block is always read alone and as a whole.
+		if pieces, err := block.Decode(r.body); err == nil && r.seqs() == within {
+			return pieces
+		}
+	case kindPackets:
+		for p := range r.packets(within.First) {
+			if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); err != nil || p.First >= within.Next {
+				break
+			}
+			dst = append(dst, clip(p, within))
+		}
+	}
+	return dst
+}
+
+// clip returns the part of p that lies in r. They must overlap.
+func clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
+	if p.First < r.First {
+		_, p.Msgs = p.Msgs.Split(int(r.First - p.First))
+		p.First = r.First
+	}
+	if p.Range().Next > r.Next {
+		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
+	}
+	return p
+}
+
+// marksPerRecord keeps a record of marks below 16 KiB.
+const marksPerRecord = 900
+
+// marksRecord encodes marks. Next of the record is the highest Next among them.
+func marksRecord(marks []moldcast.Mark) record {
+	r := record{kind: kindMarks}
+	for _, m := range marks {
+		r.Next = max(r.Next, m.Next)
+		r.body = append(r.body, byte(m.Kind), m.Line)
+		r.body = be.AppendUint64(r.body, uint64(m.Next))
+		r.body = be.AppendUint64(r.body, uint64(m.Stamp))
+	}
+	return r
+}
+
+func (r record) appendMarks(dst []moldcast.Mark) []moldcast.Mark {
+	for b := r.body; r.kind == kindMarks && len(b) >= markSize; b = b[markSize:] {
+		dst = append(dst, moldcast.Mark{
+			Kind:  moldcast.Kind(b[0]),
+			Line:  b[1],
+			Next:  moldcast.Seq(be.Uint64(b[2:])),
+			Stamp: moldcast.Stamp(be.Uint64(b[10:])),
+		})
+	}
+	return dst
+}

@@ -1,0 +1,139 @@
+package store
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Rate counts the messages of the second or minute that begins at Time.
+type Rate struct {
+	Time     time.Time `json:"time"`
+	Messages uint64    `json:"messages"`
+	Bytes    uint64    `json:"bytes"` // with length fields
+}
+
+// LineInfo counts the stored messages that one line delivered.
+type LineInfo struct {
+	Line     string `json:"line"` // "A", "B", …, or "answer" for retransmissions
+	Pieces   uint64 `json:"pieces"`
+	Messages uint64 `json:"messages"`
+	Bytes    uint64 `json:"bytes"` // with length fields
+}
+
+// Gap is a range that was missing and was repaired. Both ends are inclusive.
+type Gap struct {
+	FirstSeq moldcast.Seq `json:"first_seq"`
+	LastSeq  moldcast.Seq `json:"last_seq"`
+	Opened   time.Time    `json:"opened"`    // when its first message was due
+	Closed   time.Time    `json:"closed"`    // when its last message arrived
+	FilledBy string       `json:"filled_by"` // as LineInfo.Line
+}
+
+// maxGaps bounds the list of repaired gaps in a seal.
+const maxGaps = 1000
+
+// statistics describe the traffic in a segment or run.
+type statistics struct {
+	Seconds     map[int64]*[2]uint64 `json:"seconds"` // Unix time: messages and bytes
+	Lines       map[uint8]*LineInfo  `json:"lines"`
+	Gaps        []Gap                `json:"gaps,omitempty"`
+	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
+
+	repairedTo moldcast.Seq // one past the last repaired message
+}
+
+func newStatistics() statistics {
+	return statistics{Seconds: map[int64]*[2]uint64{}, Lines: map[uint8]*LineInfo{}}
+}
+
+// entry returns the value for a key, and creates it if necessary.
+func entry[K comparable, V any](m map[K]*V, key K) *V {
+	v := m[key]
+	if v == nil {
+		v = new(V)
+		m[key] = v
+	}
+	return v
+}
+
+func lineName(line uint8) string {
+	if line == moldcast.AnswerLine {
+		return "answer"
+	}
+	return moldcast.LineName(int(line))
+}
+
+// add counts packets, which come in sequence order.
+func (s *statistics) add(pieces []moldcast.Piece) {
+	for i := range pieces {
+		p := &pieces[i]
+		messages, size := uint64(p.Msgs.Len()), uint64(len(p.Msgs.Framed()))
+		s.addSecond(int64(p.Time)/int64(time.Second), messages, size)
+		s.addLine(p.Line, LineInfo{Pieces: 1, Messages: messages, Bytes: size})
+		if p.Flags&moldcast.Repaired != 0 {
+			s.addRepaired(p)
+		}
+	}
+}
+
+func (s *statistics) addSecond(second int64, messages, size uint64) {
+	counts := entry(s.Seconds, second)
+	counts[0] += messages
+	counts[1] += size
+}
+
+func (s *statistics) addLine(line uint8, more LineInfo) {
+	l := entry(s.Lines, line)
+	if l.Line == "" {
+		l.Line = lineName(line)
+	}
+	l.Pieces += more.Pieces
+	l.Messages += more.Messages
+	l.Bytes += more.Bytes
+}
+
+func (s *statistics) addRepaired(p *moldcast.Piece) {
+	switch {
+	case p.First == s.repairedTo:
+	case len(s.Gaps) == maxGaps:
+		s.GapsOmitted++
+	default:
+		s.Gaps = append(s.Gaps, Gap{FirstSeq: p.First, Opened: p.Time.Time(), FilledBy: lineName(p.Line)})
+	}
+	s.repairedTo = p.Range().Next
+	if s.GapsOmitted == 0 {
+		g := &s.Gaps[len(s.Gaps)-1]
+		g.LastSeq = s.repairedTo - 1
+		if arrival := p.Heard.Time(); arrival.After(g.Closed) {
+			g.Closed = arrival
+		}
+	}
+}
+
+func (s *statistics) merge(o statistics) {
+	for second := range o.Seconds {
+		counts := entry(o.Seconds, second)
+		s.addSecond(second, counts[0], counts[1])
+	}
+	for line := range o.Lines {
+		s.addLine(line, *entry(o.Lines, line))
+	}
+	s.Gaps = append(s.Gaps, o.Gaps...)
+}
+
+// rates sums the seconds into intervals, in order of time.
+func (s *statistics) rates(interval time.Duration) []Rate {
+	rates := []Rate{}
+	for _, second := range slices.Sorted(maps.Keys(s.Seconds)) {
+		start := time.Unix(second, 0).UTC().Truncate(interval)
+		if len(rates) == 0 || !rates[len(rates)-1].Time.Equal(start) {
+			rates = append(rates, Rate{Time: start})
+		}
+		rates[len(rates)-1].Messages += s.Seconds[second][0]
+		rates[len(rates)-1].Bytes += s.Seconds[second][1]
+	}
+	return rates
+}
