@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // AckConfig says where a channel acknowledges what it holds durably.
@@ -45,7 +46,7 @@ const (
 )
 
 // acker acknowledges what is durable of a channel's sessions. Its goroutine
-// asks the sinks; the engine only tells it of them.
+// polls the recordings; the engine only registers them.
 type acker struct {
 	to    []netip.AddrPort
 	codec *moldcast.AckCodec
@@ -74,11 +75,8 @@ type acker struct {
 // acked is one take of a session.
 type acked struct {
 	session moldcast.Session
-	sink    SessionSink
+	rec     *store.Recording
 	until   atomic.Int64 // an instant, once it is closed; 0: it is open
-
-	reading sync.Mutex // while the sink is read
-	closing bool       // it may not be read any more. REQUIRES: reading
 
 	// The goroutine's own.
 	said      moldcast.Range
@@ -109,11 +107,11 @@ func (c *Channel) Acknowledge(n *AckNode) {
 }
 
 // open takes up a session, in place of an older take. Owner: the engine.
-func (a *acker) open(s moldcast.Session, sink SessionSink) *acked {
+func (a *acker) open(s moldcast.Session, rec *store.Recording) *acked {
 	if a == nil {
 		return nil
 	}
-	x := &acked{session: s, sink: sink}
+	x := &acked{session: s, rec: rec}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.sessions = slices.DeleteFunc(a.mu.sessions, func(o *acked) bool { return o.session == s })
@@ -124,17 +122,7 @@ func (a *acker) open(s moldcast.Session, sink SessionSink) *acked {
 	return x
 }
 
-// noReads returns once x's sink is not read any more, nor ever again.
-func (x *acked) noReads() {
-	if x == nil {
-		return
-	}
-	x.reading.Lock()
-	x.closing = true
-	x.reading.Unlock()
-}
-
-// closed says that x's sink is closed.
+// closed says that x's recording is closed.
 func (a *acker) closed(x *acked) {
 	if x != nil {
 		x.until.Store(int64(a.clock.Now() + moldcast.Instant(ackAfter)))
@@ -177,7 +165,7 @@ func (a *acker) look(all bool) (moved bool) {
 	a.mu.Unlock()
 	a.out, a.batch = a.out[:0], a.batch[:0]
 	for _, x := range a.now {
-		held := x.sink.Durable()
+		held := x.rec.Durable()
 		if held.First == 0 {
 			continue
 		}
@@ -210,12 +198,7 @@ func (a *acker) look(all bool) (moved bool) {
 
 // prove reads message q of x, and reports whether it could.
 func (a *acker) prove(x *acked, q moldcast.Seq) bool {
-	x.reading.Lock()
-	defer x.reading.Unlock()
-	if x.closing {
-		return false
-	}
-	b, n, err := x.sink.Read(a.message[:0], q, 1, moldcast.LengthSize+1<<16)
+	b, n, err := x.rec.View().Append(a.message[:0], q, 1, moldcast.LengthSize+1<<16, true)
 	a.message = b
 	if err != nil || n != 1 {
 		return false // it is tried again; meanwhile the last stands

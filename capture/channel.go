@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 const (
@@ -25,19 +27,16 @@ const (
 	maxRecent   = 256              // closed sessions remembered for Status
 
 	stopQuiet = 20 * time.Millisecond
-	stopLimit = time.Second
+	stopLimit = 300 * time.Millisecond
 
-	lookEvery = 500 * time.Millisecond // how the archive does
-
-	flushTries = 500 // of 10 ms: how long a stop waits for room in the store
-	flushPause = 10 * time.Millisecond
+	lookEvery = 500 * time.Millisecond // between two checks of the archive's health
 )
 
 // Channel captures one channel. The goroutine in Run owns everything in it
 // but the counters of the sockets; Status and Lines may be called from others.
 type Channel struct {
 	cfg      Config
-	sink     Sink
+	archive  *store.Archive // set by Run
 	clock    mcast.Clock
 	wake     *mcast.Wake
 	lines    []*tap
@@ -65,35 +64,43 @@ type Channel struct {
 	closing sync.WaitGroup
 	mu      struct {
 		sync.Mutex
-		recent       []SessionStatus // sessions that were closed
-		failed       error           // the first failure to close one
-		closeTrouble Trouble         // that
+		recent []SessionStatus // sessions that were closed
+		failed error           // the first failure to close one
 	}
 
 	writeAlarm, openAlarm, holeAlarm moldcast.Instant // when each may be logged again
 
-	openTrouble Trouble // a session cannot be opened
-	lastStorage Storage // what was logged
-	health      health
-	rate        rate
-	nextNote    moldcast.Instant // when the lag of sessions is noted next
-	nextRecord  moldcast.Instant // when what was measured of them is put on record next
-	nextLook    moldcast.Instant
-	quietHoles  uint64 // on record since the last that was logged
+	openErr      error // why the last session could not be opened
+	openErrSince time.Time
+	lastStorage  Storage // what was logged
+	health       health
+	rate         rate
+	nextNote     moldcast.Instant // when the lag of sessions is noted next
+	nextRecord   moldcast.Instant // when what was measured of them is put on record next
+	nextLook     moldcast.Instant
+	quietHoles   uint64 // on record since the last that was logged
 }
 
 // session is what the engine keeps of one of the arbiter's.
 type session struct {
-	sink     SessionSink
-	first    moldcast.Seq // what sink.Start was told, or was stored lowest
+	rec      *store.Recording
+	first    moldcast.Seq // where the recording begins
 	over     bool         // its sender goes on as another take or session
 	lag      lag
 	began    moldcast.Stamp // when this capture took it up
 	recorded uint64         // packets of lines, when what was measured was put on record
 	peers    []peer         // for recovery streams, as in Config.Recovery
 	turn     int            // whose turn it is
-	reads    sync.WaitGroup // comparisons and copies that read it
 	acked    *acked
+	refused  moldcast.Seq // one past the highest message that the archive refused
+}
+
+// recordRefusedTail records refused messages above the head as a hole. Without
+// it a capture that stops on a full disk would look complete.
+func (x *session) recordRefusedTail(now moldcast.Stamp) {
+	if _, _, head := x.rec.Watermarks(); x.refused > head {
+		x.rec.Hole(moldcast.Hole{Range: moldcast.Range{First: head, Next: x.refused}, Reason: moldcast.NotCaptured, Time: now})
+	}
 }
 
 // Lines are the addresses that the lines are received on, in their order.
@@ -107,11 +114,12 @@ func (c *Channel) Lines() []string {
 	return out
 }
 
-// Run captures until ctx is done, or as Config.UntilEnd and EndTimeout say.
-// It then makes everything durable, closes every session and the sockets, and
-// returns the last status. Errors: ErrEndTimeout; a session that could not be
-// closed well; a socket that failed for good.
-func (c *Channel) Run(ctx context.Context) (Status, error) {
+// Run captures into archive until ctx is done, or until Config.UntilEnd or
+// EndTimeout ends it. It then makes everything durable, closes the sessions and
+// sockets, and returns the last status. It does not seal. The error is
+// ErrEndTimeout, or the failure of a socket or of the archive.
+func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, error) {
+	c.archive = archive
 	c.cold.start(c)
 	c.startRecovery()
 	if c.acks != nil {
@@ -126,18 +134,14 @@ func (c *Channel) Run(ctx context.Context) (Status, error) {
 	c.closeSockets()
 	for c.drain() {
 	}
-	// What waited becomes islands. A full store takes them as it gets room; one
-	// that gets none leaves them missing, to be repaired by the next capture.
-	for i := 0; !c.arb.Flush(c.clock.Now()) && i < flushTries && !c.storage().Degraded(); i++ {
-		<-time.After(flushPause)
-	}
+	c.arb.Flush()
 	for _, s := range c.arb.Sessions() {
 		c.release(s)
 	}
 	c.cold.stop()
 	c.closing.Wait()
 	c.acks.finish()
-	err = errors.Join(err, c.mu.failed)
+	err = cmp.Or(archive.Err(), errors.Join(err, c.mu.failed))
 	st := c.status()
 	st.State, st.Since, st.Reasons = StateStopped, nil, []Degradation{}
 	if err != nil {
@@ -195,14 +199,14 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 		c.look(c.storage()) // what is shown is in the log
 		got <- c.status()
 	}:
-		return <-got, nil
+		return c.withSegments(<-got), nil
 	case <-c.ended:
 	case <-ctx.Done():
 		return Status{}, ctx.Err()
 	}
 	select {
 	case <-c.stopped:
-		return c.final, nil
+		return c.withSegments(c.final), nil
 	case <-ctx.Done():
 		return Status{}, fmt.Errorf("channel %s is stopping: %w", c.cfg.Channel, ctx.Err())
 	}
@@ -219,7 +223,7 @@ func (c *Channel) engine(ctx context.Context) error {
 		c.takeWants(now)
 		c.requests(now)
 		c.watchGaps(now)
-		final := c.cfg.UntilEnd && c.arb.Final(now) && !c.storage().Degraded() // trouble lasts until what waited is durable
+		final := c.cfg.UntilEnd && c.arb.Final(now) && !c.storage().Failing()
 		owed := final && c.owed(now)
 		switch {
 		case ctx.Err() != nil, final && !owed:
@@ -231,29 +235,14 @@ func (c *Channel) engine(ctx context.Context) error {
 			return err
 		}
 		if now >= c.nextLook {
-			c.nextLook = now + moldcast.Instant(lookEvery)
-			c.look(c.storage())
-			c.watch(now)
-			c.recordDue(now)
-			c.retain(now)
-			c.noteWindows(now)
-			n := c.arb.Counters()
-			c.rate.note(ratePoint{now, n.Packets, n.Messages, n.Bytes})
+			if err := c.review(now); err != nil {
+				return err
+			}
 		}
 		c.noteLag(now)
 		c.scan(now)
 		if busy {
-			bulk := c.recovery.bulk
-			if c.overloaded() {
-				bulk = nil
-			}
-			select {
-			case fn := <-c.ask:
-				fn()
-			case fn := <-bulk:
-				fn()
-			default:
-			}
+			c.runQueued()
 			continue
 		}
 		signal := c.wake.Arm()
@@ -277,6 +266,34 @@ func (c *Channel) engine(ctx context.Context) error {
 	}
 }
 
+// review does the periodic work of the engine. It returns the archive's failure.
+func (c *Channel) review(now moldcast.Instant) error {
+	c.nextLook = now + moldcast.Instant(lookEvery)
+	c.look(c.storage())
+	c.watch(now)
+	c.recordDue(now)
+	c.retain(now)
+	c.noteWindows(now)
+	n := c.arb.Counters()
+	c.rate.note(ratePoint{now, n.Packets, n.Messages, n.Bytes})
+	return c.archive.Err()
+}
+
+// runQueued runs at most one function that another goroutine has queued.
+func (c *Channel) runQueued() {
+	bulk := c.recovery.bulk
+	if c.overloaded() {
+		bulk = nil
+	}
+	select {
+	case fn := <-c.ask:
+		fn()
+	case fn := <-bulk:
+		fn()
+	default:
+	}
+}
+
 // retain drops what is missing below what retention left.
 func (c *Channel) retain(now moldcast.Instant) {
 	for _, s := range c.arb.Sessions() {
@@ -284,7 +301,7 @@ func (c *Channel) retain(now moldcast.Instant) {
 		if !ok {
 			continue
 		}
-		floor := x.sink.Floor()
+		floor := x.rec.Floor()
 		if n := c.arb.Retain(now, s, floor); n > 0 {
 			c.cfg.Log.Info("retention removed what lies around open gaps: they are no longer asked for", "channel", c.cfg.Channel, "session", s.Name(),
 				"below", floor, "messages", n)
@@ -300,7 +317,7 @@ func (c *Channel) noteLag(now moldcast.Instant) {
 	c.nextNote = now + lagStep
 	for _, s := range c.arb.Sessions() {
 		if x, ok := s.Ref.(*session); ok {
-			_, durable, head := x.sink.Watermarks()
+			_, durable, head := x.rec.Watermarks()
 			x.lag.note(now, durable, head)
 		}
 	}
@@ -447,8 +464,8 @@ func (c *Channel) requests(now moldcast.Instant) {
 	}
 }
 
-// release closes a session of the arbiter in the background: sealing takes
-// its time.
+// release closes a session of the arbiter in the background, because that waits
+// for a sync.
 func (c *Channel) release(s *arbiter.Session) {
 	x, ok := s.Ref.(*session)
 	if !ok {
@@ -456,21 +473,17 @@ func (c *Channel) release(s *arbiter.Session) {
 	}
 	s.Ref = nil
 	c.record(s, x, true)
+	x.recordRefusedTail(c.clock.Wall())
 	st := sessionStatus(s, x)
 	c.closing.Go(func() {
-		x.reads.Wait()
-		x.acked.noReads()
-		err := x.sink.Close()
+		err := x.rec.Close()
 		c.acks.closed(x.acked)
-		if err != nil {
-			err = fmt.Errorf("channel %s, session %v: %w", c.cfg.Channel, st.Session, err)
-			c.cfg.Log.Error("session not closed well", "err", err)
-		}
 		st.watermarks(x)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.mu.failed == nil && err != nil {
-			c.mu.failed, c.mu.closeTrouble = err, Trouble{Err: err, Since: time.Now()}
+		// After a full disk the archive writes the rest later, or its Close fails.
+		if c.mu.failed == nil && err != nil && !errors.Is(err, store.ErrDiskFull) {
+			c.mu.failed = fmt.Errorf("channel %s, session %v: %w", c.cfg.Channel, st.Session, err)
 		}
 		if len(c.mu.recent) == maxRecent {
 			c.mu.recent = slices.Delete(c.mu.recent, 0, 1)
@@ -489,74 +502,81 @@ func (c *Channel) alarm(at *moldcast.Instant) bool {
 	return true
 }
 
-// output is the arbiter's way to the sink.
+// openTake opens the recording of s. Take 0 is the latest one.
+func (c *Channel) openTake(s *arbiter.Session, take int) (*session, error) {
+	rec, err := c.archive.Record(store.Ref{Channel: c.cfg.Channel, Session: s.Name(), Take: take})
+	if err != nil {
+		return nil, err
+	}
+	rec.Lines(c.Lines())
+	rec.Feed(c.cfg.Feed)
+	x := &session{rec: rec, began: c.clock.Wall(), acked: c.acks.open(s.Name(), rec)}
+	s.Ref = x
+	return x, nil
+}
+
+// output writes the arbiter's decisions to the archive.
 type output struct{ c *Channel }
 
 func (o output) Open(s *arbiter.Session) (moldcast.Held, error) {
 	c := o.c
-	sink, err := c.sink.Open(c.cfg.Channel, s.Name(), 0, c.Lines())
-	if err != nil {
-		if c.openTrouble.Err == nil {
-			c.openTrouble.Since = time.Now()
-		}
-		c.openTrouble.Err = err
+	x, err := c.openTake(s, 0)
+	if c.openErr == nil {
+		c.openErrSince = time.Now()
+	}
+	if c.openErr = err; err != nil {
 		if c.alarm(&c.openAlarm) {
 			c.cfg.Log.Error("session cannot be opened; retried", "channel", c.cfg.Channel, "session", s.Name(), "err", err)
 		}
 		return moldcast.Held{}, err
 	}
-	c.openTrouble = Trouble{}
-	x := &session{sink: sink, began: c.clock.Wall(), acked: c.acks.open(s.Name(), sink)}
-	s.Ref = x
-	held := sink.Held()
-	c.cfg.Log.Info("session", "channel", c.cfg.Channel, "session", s.Name(), "take", sink.Take(), "held", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	held := x.rec.Held()
+	c.cfg.Log.Info("session", "channel", c.cfg.Channel, "session", s.Name(), "take", x.rec.Ref().Take, "held", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	c.resume(s, x)
 	return held, nil
 }
 
-// sink is where s is stored, told where s begins.
-func (o output) sink(s *arbiter.Session) SessionSink {
+// recording returns the recording of s, after updating where it begins.
+func (o output) recording(s *arbiter.Session) *store.Recording {
 	x := s.Ref.(*session)
 	if f := s.First(); f != x.first {
 		x.first = f
-		x.sink.Start(f)
+		x.rec.Start(f)
 	}
-	return x.sink
+	return x.rec
 }
 
 func (o output) Append(s *arbiter.Session, p moldcast.Piece) bool {
 	var err error
-	if x := s.Ref.(*session); p.First == s.First() && x.first != 0 {
+	x := s.Ref.(*session)
+	if p.First == s.First() && x.first != 0 {
 		// Where the lowest is stored is where the session begins: that need not
 		// be told apart, message by message of a stream that descends.
-		if _, err = x.sink.Append(p); err == nil {
+		if _, err = x.rec.Append(p); err == nil {
 			x.first = p.First
 		}
 	} else {
-		_, err = o.sink(s).Append(p)
+		_, err = o.recording(s).Append(p)
 	}
-	if err != nil && o.c.alarm(&o.c.writeAlarm) {
-		o.c.cfg.Log.Error("messages not stored yet: they wait in memory, and what that has no room for stays a gap", "channel", o.c.cfg.Channel, "session", s.Name(), "range", p.Range(), "err", err)
+	if err != nil {
+		x.refused = max(x.refused, p.Range().Next)
+	}
+	if errors.Is(err, store.ErrBusy) && o.c.alarm(&o.c.writeAlarm) {
+		o.c.cfg.Log.Error("messages were dropped; they are requested when the disk has caught up", "channel", o.c.cfg.Channel, "session", s.Name(), "range", p.Range(), "err", err)
 	}
 	return err == nil
 }
 
-func (o output) Room(s *arbiter.Session) bool { return s.Ref.(*session).sink.Room() }
+func (o output) Room(*arbiter.Session) bool { return o.c.archive.Room() }
 
 func (o output) Covers(s *arbiter.Session, r moldcast.Range) (moldcast.Range, bool) {
-	return o.sink(s).Covers(r)
+	return o.recording(s).View().Covers(r)
 }
 
-func (o output) Mark(s *arbiter.Session, m moldcast.Mark) { o.sink(s).Mark(m) }
-
-func (o output) Heard(s *arbiter.Session, h moldcast.Heard) {
-	if o.c.cfg.LineLog {
-		s.Ref.(*session).sink.Heard(h)
-	}
-}
+func (o output) Mark(s *arbiter.Session, m moldcast.Mark) { o.recording(s).Mark(m) }
 
 func (o output) Hole(s *arbiter.Session, h moldcast.Hole) {
-	o.sink(s).Hole(h)
+	o.recording(s).Hole(h)
 	if c := o.c; c.alarm(&c.holeAlarm) {
 		args := []any{"channel", c.cfg.Channel, "session", s.Name(), "range", h.Range, "messages", h.Range.Len(), "holes_not_logged", c.quietHoles}
 		if h.Range.First == s.First() { // most likely it joined late, what the servers no longer have
@@ -579,17 +599,14 @@ func (o output) Ended(s *arbiter.Session) {
 
 func (o output) Withdrawn(s *arbiter.Session) {
 	o.c.cfg.Log.Warn("the end of session was withdrawn: others deny it", "channel", o.c.cfg.Channel, "session", s.Name(), "head", s.Head())
-	o.sink(s).Withdraw()
+	o.recording(s).Withdraw()
 }
 
 func (o output) Superseded(was, by *arbiter.Session) {
 	x, y := was.Ref.(*session), by.Ref.(*session)
-	name := o.c.cfg.Channel + "/" + by.Name().String()
-	if take := y.sink.Take(); take != 1 {
-		name += fmt.Sprintf("@%d", take)
-	}
+	name := y.rec.Ref().String()
 	x.over = true
-	x.sink.Supersede(name)
+	x.rec.Supersede(name)
 	if was.Name() != by.Name() {
 		o.c.cfg.Log.Warn("a session is over without an End of Session: its sender goes on as another", "channel", o.c.cfg.Channel, "session", was.Name(), "by", name)
 	}

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,169 +19,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// memSink keeps what is stored in maps; refuse makes Append fail.
-type memSink struct {
-	mu       sync.Mutex
-	sessions map[moldcast.Session]*memSession // the latest takes
-	takes    []*memSession                    // all
-	refuse   func(p moldcast.Piece) bool
-	room     func() bool // nil: always
-	openErr  error
-	trouble  atomic.Pointer[Trouble]
-}
-
-type memSession struct {
-	heard  []moldcast.Heard
-	sink   *memSink
-	take   int
-	mu     sync.Mutex // of msgs
-	msgs   map[moldcast.Seq]string
-	held   moldcast.Held
-	set    gap.Set
-	marks  []moldcast.Mark
-	holes  []moldcast.Hole
-	start  moldcast.Seq
-	closed int
-	twice  int
-	stats  []byte
-	by     string // Supersede
-
-	floor     moldcast.Seq
-	withdrawn int
-	shareOf   int
-	shared    []moldcast.Range
-}
-
-func (k *memSink) Open(_ string, s moldcast.Session, take int, _ []string) (SessionSink, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.openErr != nil {
-		return nil, k.openErr
-	}
-	if k.sessions == nil {
-		k.sessions = map[moldcast.Session]*memSession{}
-	}
-	x := k.sessions[s]
-	if x == nil || take > x.take {
-		x = &memSession{sink: k, take: max(take, 1), msgs: map[moldcast.Seq]string{}}
-		k.takes = append(k.takes, x)
-		k.sessions[s] = x
-	}
-	return x, nil
-}
-
-func (x *memSession) Take() int                { return x.take }
-func (x *memSession) Held() moldcast.Held      { return x.held }
-func (x *memSession) Start(first moldcast.Seq) { x.start = first }
-func (x *memSession) Mark(m moldcast.Mark)     { x.marks = append(x.marks, m) }
-func (x *memSession) Heard(h moldcast.Heard)   { x.heard = append(x.heard, h) }
-func (x *memSession) Withdraw()                { x.withdrawn++ }
-func (x *memSession) Supersede(by string)      { x.by = by }
-func (x *memSession) Share(take int, ranges []moldcast.Range) error {
-	x.shareOf, x.shared = take, ranges
-	return nil
-}
-func (x *memSession) Shared() (take int, missing []moldcast.Range) {
-	for _, r := range x.shared {
-		missing = append(missing, x.set.Missing(r)...)
-	}
-	return x.shareOf, missing
-}
-func (x *memSession) Older(take int, dst []byte, first moldcast.Seq, count, size int) ([]byte, int, error) {
-	return x.sink.takes[take-1].Read(dst, first, count, size)
-}
-func (x *memSession) Hole(h moldcast.Hole) { x.holes = append(x.holes, h) }
-func (x *memSession) Trouble() Trouble {
-	if t := x.sink.trouble.Load(); t != nil {
-		return *t
-	}
-	return Trouble{}
-}
-func (x *memSession) Segments() int                          { return 1 }
-func (x *memSession) Captured(_, _ moldcast.Stamp, b []byte) { x.stats = append([]byte(nil), b...) }
-func (x *memSession) Close() error                           { x.closed++; return nil }
-func (x *memSession) Room() bool                             { return x.sink.room == nil || x.sink.room() }
-
-func (x *memSession) Covers(r moldcast.Range) (moldcast.Range, bool) { return x.set.Cut(r) }
-
-func (x *memSession) Holes() int {
-	if x.set.Len() == 0 {
-		return 0
-	}
-	b := x.set.Bounds()
-	if x.start != 0 {
-		b.First = min(b.First, x.start)
-	}
-	return len(x.set.Missing(b))
-}
-
-func (x *memSession) Append(p moldcast.Piece) (int, error) {
-	if x.sink.refuse != nil && x.sink.refuse(p) {
-		return 0, errors.New("full")
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	m := p.Msgs
-	for q := p.First; m.Len() > 0; q++ {
-		if _, ok := x.msgs[q]; ok {
-			x.twice++
-		}
-		x.msgs[q] = string(m.Next())
-	}
-	x.set.Add(p.Range())
-	return p.Msgs.Len(), nil
-}
-
-func (x *memSession) Compare(first moldcast.Seq, m moldcast.Messages) (moldcast.Seq, bool, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for q := first; m.Len() > 0; q++ {
-		data := string(m.Next())
-		if got, ok := x.msgs[q]; ok && got != data {
-			return q, true, nil
-		}
-	}
-	return 0, false, nil
-}
-
-func (x *memSession) Read(dst []byte, first moldcast.Seq, count, size int) ([]byte, int, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	n := 0
-	for ; n < count; n++ {
-		data, ok := x.msgs[first+moldcast.Seq(n)]
-		if !ok || n > 0 && size < len(data)+moldcast.LengthSize {
-			break
-		}
-		size -= len(data) + moldcast.LengthSize
-		dst = moldcast.AppendMessage(dst, []byte(data))
-	}
-	if n == 0 {
-		return dst, 0, errors.New("nothing there")
-	}
-	return dst, n, nil
-}
-
-func (x *memSession) Durable() moldcast.Range {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.set.Len() == 0 {
-		return moldcast.Range{}
-	}
-	return x.set.Ranges()[0]
-}
-
-func (x *memSession) Floor() moldcast.Seq { return x.floor }
-
-func (x *memSession) Watermarks() (next, durable, head moldcast.Seq) {
-	b := x.set.Bounds()
-	part, held := x.set.Cut(moldcast.Range{First: b.First, Next: b.Next + 1})
-	if !held {
-		return b.First, b.First, b.Next
-	}
-	return part.Next, part.Next, b.Next
-}
 
 var sess = moldcast.Session{'T', 'E', 'S', 'T', ' ', ' ', ' ', ' ', ' ', ' '}
 
@@ -203,17 +39,17 @@ func control(next moldcast.Seq, count uint16) []byte {
 
 // rig is a channel on loopback lines, running.
 type rig struct {
-	t      *testing.T
-	ch     *Channel
-	sink   *memSink
-	lines  []*net.UDPConn
-	cancel context.CancelFunc
-	done   chan struct{}
-	status Status
-	err    error
+	t       *testing.T
+	ch      *Channel
+	archive *testArchive
+	lines   []*net.UDPConn
+	cancel  context.CancelFunc
+	done    chan struct{}
+	status  Status
+	err     error
 }
 
-func start(t *testing.T, lines int, sink *memSink, tune func(*Config)) *rig {
+func start(t *testing.T, lines int, archive *testArchive, tune func(*Config)) *rig {
 	t.Helper()
 	cfg := Config{Channel: "test", Log: slog.New(slog.DiscardHandler), Start: arbiter.Beginning, Seed: 1}
 	for range lines {
@@ -226,11 +62,11 @@ func start(t *testing.T, lines int, sink *memSink, tune func(*Config)) *rig {
 	if tune != nil {
 		tune(&cfg)
 	}
-	ch, err := New(cfg, sink)
+	ch, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &rig{t: t, ch: ch, sink: sink, done: make(chan struct{})}
+	r := &rig{t: t, ch: ch, archive: archive, done: make(chan struct{})}
 	for _, a := range ch.Lines() {
 		addr, err := net.ResolveUDPAddr("udp4", a)
 		if err != nil {
@@ -247,7 +83,7 @@ func start(t *testing.T, lines int, sink *memSink, tune func(*Config)) *rig {
 	r.cancel = cancel
 	go func() {
 		defer close(r.done)
-		r.status, r.err = ch.Run(ctx)
+		r.status, r.err = ch.Run(ctx, archive.Archive)
 	}()
 	t.Cleanup(func() { cancel(); <-r.done })
 	return r
@@ -273,6 +109,7 @@ func (r *rig) until(what string, ok func(Status) bool) Status {
 		if ok(st) {
 			return st
 		}
+		<-time.After(time.Millisecond)
 	}
 }
 
@@ -289,21 +126,25 @@ func (r *rig) wait() Status {
 // exactly checks that [first, next) is stored, each once, and nothing else.
 func (r *rig) exactly(first, next moldcast.Seq) {
 	r.t.Helper()
-	x := r.sink.sessions[sess]
-	if x == nil {
-		r.t.Fatal("no session was opened")
-	}
-	if len(x.msgs) != int(next-first) || x.twice != 0 {
-		r.t.Errorf("%d messages stored, %d of them twice; want %d once", len(x.msgs), x.twice, next-first)
+	msgs := r.archive.messages(r.archive.take(1))
+	if len(msgs) != int(next-first) || r.status.Messages != uint64(len(msgs)) {
+		r.t.Errorf("%d messages stored, %d counted; want %d", len(msgs), r.status.Messages, next-first)
 	}
 	for q := first; q < next; q++ {
-		if x.msgs[q] != body(q) {
-			r.t.Fatalf("message %d is %q", q, x.msgs[q])
+		if msgs[q] != body(q) {
+			r.t.Fatalf("message %d is %q", q, msgs[q])
 		}
 	}
-	if x.closed != 1 {
-		r.t.Errorf("session closed %d times", x.closed)
+	if r.archive.take(1).Activity().Local {
+		r.t.Error("the recording is still open")
 	}
+}
+
+// fillDisk returns when the archive refuses messages.
+func (r *rig) fillDisk() Status {
+	r.t.Helper()
+	r.archive.disk.full.Store(true)
+	return r.until("a full disk", func(s Status) bool { return s.Storage.Failing() })
 }
 
 // server answers requests for [1, end) on loopback; drop says which request,
@@ -337,7 +178,7 @@ func server(t *testing.T, end moldcast.Seq, drop func(n int) bool) netip.AddrPor
 
 func TestTwoLinesFillEachOther(t *testing.T) {
 	const n = 3000
-	r := start(t, 2, &memSink{}, func(c *Config) { c.UntilEnd, c.Start = true, arbiter.Live; c.ReorderWait = time.Second })
+	r := start(t, 2, newArchive(t), func(c *Config) { c.UntilEnd, c.Start = true, arbiter.Live })
 	// A packs 7, B 11; B loses each 13th packet, A each 12th that B did not lose.
 	a, b := moldcast.Seq(1), moldcast.Seq(1)
 	var lost gap.Set // by B
@@ -383,7 +224,7 @@ func TestGapsAreAskedFor(t *testing.T) {
 	t.Parallel()
 	const n = 2000
 	srv := server(t, n+1, func(k int) bool { return k%5 == 2 })
-	r := start(t, 1, &memSink{}, func(c *Config) { c.UntilEnd = true; c.Rerequest = []netip.AddrPort{srv} })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.UntilEnd = true; c.Rerequest = []netip.AddrPort{srv} })
 	for q, i := moldcast.Seq(1), 0; q <= n; i++ {
 		next := min(q+10, n+1)
 		if i%9 != 4 && next <= n-30 { // and the tail is lost
@@ -400,15 +241,14 @@ func TestGapsAreAskedFor(t *testing.T) {
 	if st.NaksSent == 0 || st.GapsRecovered == 0 || st.MessagesLost != 0 || st.Messages != n {
 		t.Errorf("status %+v", st)
 	}
-	x := r.sink.sessions[sess]
-	if x.start != 1 || len(x.marks) == 0 || x.marks[len(x.marks)-1].Kind != moldcast.End {
-		t.Errorf("start %d, marks %v", x.start, x.marks)
+	if end, ok := r.archive.take(1).Ended(); !ok || end != n+1 {
+		t.Errorf("end %d, %v", end, ok)
 	}
 }
 
 func TestAnswersOnlyFromServersAsked(t *testing.T) {
 	srv := server(t, 1, func(int) bool { return true }) // hears, never answers
-	r := start(t, 1, &memSink{}, func(c *Config) { c.Rerequest = []netip.AddrPort{srv}; c.Start = arbiter.Live })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.Rerequest = []netip.AddrPort{srv}; c.Start = arbiter.Live })
 	r.send(0, packet(100, 101))
 	r.send(0, packet(101, 102))
 	r.send(0, packet(105, 106))
@@ -428,18 +268,17 @@ func TestAnswersOnlyFromServersAsked(t *testing.T) {
 	}
 }
 
-func TestStopStoresWhatWaits(t *testing.T) {
-	r := start(t, 1, &memSink{}, func(c *Config) { c.ReorderWait = time.Hour; c.Start = arbiter.Live })
+func TestEarlyMessagesAreStoredAtOnce(t *testing.T) {
+	r := start(t, 1, newArchive(t), func(c *Config) { c.Start = arbiter.Live })
 	r.send(0, packet(10, 12))
 	r.send(0, packet(12, 14))
-	r.send(0, packet(20, 22)) // waits for 14..19
+	r.send(0, packet(20, 22))
 	r.until("three packets", func(s Status) bool { return s.Packets == 3 })
+	if msgs := r.archive.messages(r.archive.take(1)); len(msgs) != 6 || msgs[21] != body(21) {
+		t.Errorf("stored %v", msgs)
+	}
 	r.cancel()
 	st := r.wait()
-	x := r.sink.sessions[sess]
-	if len(x.msgs) != 6 || x.msgs[21] != body(21) || x.closed != 1 {
-		t.Errorf("stored %v, closed %d", x.msgs, x.closed)
-	}
 	if st.Holes() != 1 {
 		t.Errorf("%d holes, want the one at 14..19", st.Holes())
 	}
@@ -456,30 +295,23 @@ type skipping struct {
 
 func (s *skipping) Now() moldcast.Instant { return s.Clock.Now() + moldcast.Instant(s.by.Load()) }
 
-// What a store refuses waits in memory; what finds that full stays missing. It
-// is not asked for, nor lost, while there is no room for the answers, and
-// repaired then.
+// Refused messages are neither requested nor lost while the disk is full, even
+// for longer than the budget. They are repaired when there is room.
 func TestRefusedMessagesAreRepaired(t *testing.T) {
 	t.Parallel()
 	const n = 3000
 	srv := server(t, n+1, func(int) bool { return false })
-	var full, refused atomic.Bool
-	full.Store(true)
-	sink := &memSink{}
-	sink.refuse = func(p moldcast.Piece) bool {
-		if full.Load() && p.First != 1 {
-			refused.Store(true)
-			return true
-		}
-		return false
-	}
-	sink.room = func() bool { return !full.Load() }
+	archive := newArchive(t)
 	const budget = time.Minute
 	clock := &skipping{Clock: mcast.NewClock()}
-	r := start(t, 1, sink, func(c *Config) {
-		c.UntilEnd, c.Rerequest, c.NakBudget, c.ReorderBytes, c.Clock = true, []netip.AddrPort{srv}, budget, arbiter.MinReorderBytes, clock
+	r := start(t, 1, archive, func(c *Config) {
+		c.UntilEnd, c.Rerequest, c.NakBudget, c.Clock = true, []netip.AddrPort{srv}, budget, clock
 	})
-	for q := moldcast.Seq(1); q <= n; q++ {
+	r.send(0, packet(1, 2))
+	r.send(0, packet(2, 3))
+	r.until("the session", func(s Status) bool { return s.Messages == 2 })
+	r.fillDisk()
+	for q := moldcast.Seq(3); q <= n; q++ {
 		r.send(0, packet(q, q+1))
 		if q%200 == 0 { // a receive buffer holds so many
 			r.until("the packets", func(s Status) bool { return s.Packets == uint64(q) })
@@ -490,10 +322,11 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	for range 3 { // the engine looks at the time between two answers
 		st = r.until("several budgets", func(Status) bool { return true })
 	}
-	if !refused.Load() || st.QueueDropped == 0 || st.NaksSent != 0 || st.MessagesLost != 0 || st.Messages != 1 {
+	if st.QueueDropped != n-2 || st.NaksSent != 0 || st.MessagesLost != 0 || st.Messages != 2 {
 		t.Errorf("while nothing is taken: %+v", st.Counters)
 	}
-	full.Store(false)
+	archive.disk.full.Store(false)
+	r.send(0, control(n+1, moldcast.EndCount))
 	r.send(0, control(n+1, moldcast.EndCount))
 	st = r.wait()
 	r.exactly(1, n+1)
@@ -503,7 +336,7 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 }
 
 func TestEndTimeout(t *testing.T) {
-	r := start(t, 1, &memSink{}, func(c *Config) { c.EndTimeout = 30 * time.Millisecond })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.EndTimeout = 30 * time.Millisecond })
 	r.wait()
 	if !errors.Is(r.err, ErrEndTimeout) {
 		t.Fatalf("ended with %v, want ErrEndTimeout", r.err)
@@ -511,7 +344,7 @@ func TestEndTimeout(t *testing.T) {
 }
 
 func TestBadDatagramsAreCountedAndNothingElse(t *testing.T) {
-	r := start(t, 1, &memSink{}, func(c *Config) { c.Start = arbiter.Live })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.Start = arbiter.Live })
 	bad := [][]byte{{}, packet(1, 3)[:19], packet(1, 3)[:25], append(packet(1, 3), 0), control(0, 0), control(^moldcast.Seq(0)-1, 9)}
 	for _, b := range bad {
 		r.send(0, b)
@@ -522,23 +355,6 @@ func TestBadDatagramsAreCountedAndNothingElse(t *testing.T) {
 	if st.Malformed != uint64(len(bad)) || st.Messages != 2 {
 		t.Errorf("malformed %d, messages %d; want %d and 2", st.Malformed, st.Messages, len(bad))
 	}
-}
-
-func TestOpenFailureIsRetried(t *testing.T) {
-	sink := &memSink{openErr: errors.New("disk")}
-	r := start(t, 1, sink, func(c *Config) { c.Start = arbiter.Live })
-	r.send(0, packet(1, 2))
-	r.send(0, packet(2, 3))
-	r.until("the failure", func(s Status) bool { return s.QueueDropped > 0 })
-	sink.mu.Lock()
-	sink.openErr = nil
-	sink.mu.Unlock()
-	q := moldcast.Seq(3)
-	r.until("a stored message", func(s Status) bool {
-		r.send(0, packet(q, q+1))
-		q++
-		return s.Messages > 0
-	})
 }
 
 func TestValidate(t *testing.T) {
@@ -553,7 +369,7 @@ func TestValidate(t *testing.T) {
 		"negative":     {Lines: []Line{line}, EndTimeout: -1},
 		"no interface": {Lines: []Line{line}, Interface: "nosuch0"},
 	} {
-		_, err := New(cfg, &memSink{})
+		_, err := New(cfg)
 		if want := ErrConfig; name == "no interface" {
 			if !errors.Is(err, mcast.ErrInterface) {
 				t.Errorf("%s: %v", name, err)

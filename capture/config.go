@@ -53,24 +53,20 @@ type Config struct {
 	// without request servers, every gap is.
 	Recovery          []string
 	RecoveryThreshold uint64
-	RecoveryBytes     int64                                                    // a stream waits while so many bytes of a session wait to be durable: the rest is for the lines; default 16 MiB
+	RecoveryBytes     int64                                                    // a stream pauses while this many bytes wait to be written, which leaves room for the lines; default 16 MiB
 	DialRecovery      func(ctx context.Context, addr string) (net.Conn, error) // default TCP
 	RecoveryUser      string                                                   // of the logins there, at most 6 bytes …
 	RecoveryPassword  string                                                   // … and at most 10
 
-	ReorderWait  time.Duration // how long early messages stay in memory; default 2 ms; negative: not at all
-	ReorderBytes int64         // and how many bytes of them; default 64 MiB
-	NakRetry     time.Duration // least time before a request is repeated; default 2 ms
-	NakRate      int           // most requests a second; default 20000. They begin with 1000, and become more only while answers come
-	Requests     *gap.Budget   // of several channels together, which then must have one Clock; may be nil
-	NakBudget    time.Duration // how long a gap is asked for before it is a hole; default 10 s
-	MaxRequest   int           // most messages one request asks for; default moldcast.MaxCount
-	Stall        bool          // never give a gap up
+	NakRetry   time.Duration // least time before a request is repeated; default 2 ms
+	NakRate    int           // most requests a second; default 20000. They begin with 1000, and become more only while answers come
+	Requests   *gap.Budget   // of several channels together, which then must have one Clock; may be nil
+	NakBudget  time.Duration // how long a gap is asked for before it is a hole; default 10 s
+	MaxRequest int           // most messages one request asks for; default moldcast.MaxCount
+	Stall      bool          // never give a gap up
 	// Feed is what the sender does; its Covers is CoversChannel here: lines with
 	// numbers of their own are channels of their own.
 	Feed moldcast.Feed
-	// LineLog has the sink told of every datagram that a line brings.
-	LineLog bool
 
 	HeartbeatInterval time.Duration // how often an idle line is heard; default 1 s
 
@@ -80,6 +76,9 @@ type Config struct {
 
 	UntilEnd   bool          // end when every session has ended, by more than one packet's word; not while the archive fails
 	EndTimeout time.Duration // end with ErrEndTimeout after so long without a packet; 0: never
+
+	// Hurry is closed when a stop must take less than a second. It may be nil.
+	Hurry <-chan struct{}
 
 	RecvBuffer int           // bytes of socket receive buffer asked for; default 32 MiB
 	RX         mcast.Backend // how the lines are received
@@ -101,14 +100,10 @@ func (c *Config) EnsureDefaults() {
 	if c.Channel == "" {
 		c.Channel = "default"
 	}
-	def(&c.ReorderWait, 2*time.Millisecond)
 	def(&c.NakRetry, 2*time.Millisecond)
 	def(&c.NakBudget, 10*time.Second)
 	def(&c.HeartbeatInterval, time.Second)
 	c.Feed.EnsureDefaults()
-	if c.ReorderBytes == 0 {
-		c.ReorderBytes = 64 << 20
-	}
 	if c.RecvBuffer == 0 {
 		c.RecvBuffer = 32 << 20
 	}
@@ -149,7 +144,7 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("%w: channel %s asks the stream's source but no port is given", ErrConfig, c.Channel)
 	case len(c.RecoveryUser) > 6 || len(c.RecoveryPassword) > 10:
 		return fmt.Errorf("%w: channel %s has a recovery user of more than 6 bytes, or a password of more than 10", ErrConfig, c.Channel)
-	case c.ReorderBytes < 0, c.NakRate < 0, c.NakRetry < 0, c.NakBudget < 0, c.EndTimeout < 0, c.HeartbeatInterval < 0:
+	case c.NakRate < 0, c.NakRetry < 0, c.NakBudget < 0, c.EndTimeout < 0, c.HeartbeatInterval < 0:
 		return fmt.Errorf("%w: channel %s has a negative limit", ErrConfig, c.Channel)
 	}
 	for i, l := range c.Lines {

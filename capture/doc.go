@@ -1,8 +1,8 @@
 // Package capture is the capture node: it receives the lines of a channel,
-// has gaps repaired, and hands every message once to a Sink.
+// has gaps repaired, and stores every message once in an archive.
 //
 //	line A ─▶ RX thread ─▶ ring ─┐
-//	line B ─▶ RX thread ─▶ ring ─┼─▶ engine: arbiter ─▶ Sink
+//	line B ─▶ RX thread ─▶ ring ─┼─▶ engine: arbiter ─▶ store.Recording
 //	answers ▶ RX thread ─▶ ring ─┘      │
 //	             request servers ◀──────┘ requests
 //
@@ -23,6 +23,7 @@
 // each connection, at most 4, whose messages enter the engine between the
 // packets of the lines (see recovery.go).
 //
-// The engine never waits for the disk: a Sink that is full refuses, and what
-// it refused stays a gap, to be repaired.
+// The engine never waits for a write. If the disk is full or too slow, the
+// archive refuses messages. They stay missing and are requested when there is
+// room again.
 package capture

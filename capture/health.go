@@ -19,7 +19,7 @@ const (
 // Why a channel is degraded.
 const (
 	ReasonGap        = "gap"         // messages are missing, and asked or waited for
-	ReasonStorage    = "storage"     // what is received is not stored
+	ReasonStorage    = "storage"     // messages are not stored, or a journal cannot be sealed
 	ReasonLineSilent = "line_silent" // a line was not heard for three heartbeats, another was
 	ReasonNoPackets  = "no_packets"  // no line was
 )
@@ -256,7 +256,7 @@ func (c *Channel) openGaps(now moldcast.Instant) *OpenGaps {
 		o.Messages += m
 		take := 0
 		if x, ok := s.Ref.(*session); ok {
-			take = x.sink.Take()
+			take = x.rec.Ref().Take
 		}
 		s.Gaps(func(g gap.Gap) bool {
 			if len(o.Ranges) == maxOpenGaps {

@@ -12,15 +12,13 @@ import (
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // testClock is set by the test.
 type testClock struct{ now moldcast.Instant }
 
-var (
-	testSender = netip.MustParseAddr("10.0.0.1")
-	errTest    = errors.New("the disk is in pieces")
-)
+var testSender = netip.MustParseAddr("10.0.0.1")
 
 const testEpoch = moldcast.Stamp(1_700_000_000_000_000_000)
 
@@ -30,17 +28,17 @@ func (c *testClock) Wall() moldcast.Stamp  { return testEpoch + moldcast.Stamp(c
 // patient is a channel without sockets, in time that the test gives.
 type patient struct {
 	*Channel
-	t     *testing.T
-	clock *testClock
-	sink  *memSink
-	log   lockedBuffer
+	t       *testing.T
+	clock   *testClock
+	archive *testArchive
+	log     lockedBuffer
 }
 
 func newPatient(t *testing.T, lines, servers int) *patient {
 	t.Helper()
-	p := &patient{t: t, clock: &testClock{now: moldcast.Instant(time.Hour)}, sink: &memSink{}}
+	p := &patient{t: t, clock: &testClock{now: moldcast.Instant(time.Hour)}, archive: newArchive(t)}
 	cfg := Config{Channel: "c", Lines: make([]Line, lines), Clock: p.clock, Log: slog.New(slog.NewTextHandler(&p.log, nil))}
-	p.Channel = &Channel{cfg: cfg, sink: p.sink, clock: p.clock, cold: newCold(), health: newHealth(lines, p.clock.now)}
+	p.Channel = &Channel{cfg: cfg, archive: p.archive.Archive, clock: p.clock, cold: newCold(), health: newHealth(lines, p.clock.now)}
 	var err error
 	p.arb, err = arbiter.New(arbiter.Config{Lines: lines, Servers: servers, Start: arbiter.Live, Gap: gap.Config{Budget: 20 * time.Second, Seed: 1}}, output{p.Channel})
 	if err != nil {
@@ -221,24 +219,6 @@ func TestSilenceWithoutHeartbeats(t *testing.T) {
 	p.want("degraded line_silentB")
 }
 
-func TestStorageDegrades(t *testing.T) {
-	p := newPatient(t, 1, 0)
-	p.offer(0, moldcast.Range{First: 1, Next: 5})
-	p.offer(0, moldcast.Range{First: 5, Next: 10})
-	p.at(sec)
-	p.sink.trouble.Store(&Trouble{Err: errTest, Since: p.clock.Wall().Time().Add(-sec)})
-	p.at(2 * sec)
-	p.want("degraded storage")
-	if r := p.snapshot().Reasons[0]; r.Text != errTest.Error() || !r.Since.Equal(testEpoch.Time().Add(time.Hour)) {
-		t.Fatalf("%+v", r)
-	}
-	p.sink.trouble.Store(nil)
-	p.at(3 * sec)
-	p.want("ok")
-	p.logged("archive fails", 1)
-	p.logged("archive works again", 1)
-}
-
 func TestLag(t *testing.T) {
 	var l lag
 	ms := func(n int) moldcast.Instant { return moldcast.Instant(n) * moldcast.Instant(time.Millisecond) }
@@ -293,10 +273,19 @@ func TestMeasuredIsRecorded(t *testing.T) {
 	p.offer(0, moldcast.Range{First: 1, Next: 5})
 	p.offer(1, moldcast.Range{First: 1, Next: 5})
 	p.offer(0, moldcast.Range{First: 5, Next: 10})
+	recorded := func() store.CaptureInfo {
+		t.Helper()
+		flushErr := p.archive.Flush(t.Context())
+		detail, err := p.archive.Show(p.archive.take(1).Ref())
+		if err = errors.Join(flushErr, err); err != nil || len(detail.CaptureList) != 1 {
+			t.Fatalf("%+v: %v", detail.CaptureList, err)
+		}
+		return detail.CaptureList[0]
+	}
 	stats := func() (st CaptureStats) {
 		t.Helper()
-		if err := json.Unmarshal(p.sink.takes[0].stats, &st); err != nil || len(st.Lines) != 2 {
-			t.Fatalf("%q: %v", p.sink.takes[0].stats, err)
+		if b := recorded().Stats; json.Unmarshal(b, &st) != nil || len(st.Lines) != 2 {
+			t.Fatalf("recorded %q", b)
 		}
 		return st
 	}
@@ -304,14 +293,15 @@ func TestMeasuredIsRecorded(t *testing.T) {
 	if l := stats().Lines; l[0].Messages != 9 || l[1].Messages != 4 || l[0].Line != "A" || l[0].First != 1 || l[0].State != "" || l[0].LastHeard != nil {
 		t.Fatalf("%+v", l)
 	}
-	p.sink.takes[0].stats = nil
+	first := recorded().Until
+	p.clock.now += moldcast.Instant(time.Millisecond)
 	p.recordDue(p.clock.now + recordEvery)
-	if b := p.sink.takes[0].stats; b != nil {
+	if b := recorded(); !b.Until.Equal(first) {
 		t.Fatalf("nothing came, recorded %s", b)
 	}
 	p.offer(1, moldcast.Range{First: 7, Next: 10})
 	p.recordDue(p.clock.now + recordEvery + 1)
-	if b := p.sink.takes[0].stats; b != nil {
+	if b := recorded(); !b.Until.Equal(first) {
 		t.Fatalf("too early: %s", b)
 	}
 	p.recordDue(p.clock.now + 3*recordEvery)
@@ -321,7 +311,7 @@ func TestMeasuredIsRecorded(t *testing.T) {
 	// What a line went past a moment before the end never comes.
 	p.release(p.arb.Sessions()[0])
 	p.closing.Wait()
-	if l := stats().Lines; l[1].Messages != 7 || l[1].Missing != 0 || l[1].Lost != 2 || p.sink.takes[0].closed != 1 {
+	if l := stats().Lines; l[1].Messages != 7 || l[1].Missing != 0 || l[1].Lost != 2 || p.archive.take(1).Activity().Local {
 		t.Fatalf("%+v", l)
 	}
 }

@@ -46,8 +46,8 @@ func (t *tap) line(d *mcast.Datagram) int { return max(t.Line(d)-t.base, -1) }
 
 // New opens the sockets of a channel; it captures from Run on. Errors wrap
 // ErrConfig, or say which line cannot be received and why.
-func New(cfg Config, sink Sink) (*Channel, error) {
-	channels, err := Open([]Config{cfg}, sink)
+func New(cfg Config) (*Channel, error) {
+	channels, err := Open([]Config{cfg})
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func New(cfg Config, sink Sink) (*Channel, error) {
 // Open is New for several channels. Lines of different channels may share a
 // socket, where they have group and port in common; they are told apart by
 // source or interface, and must differ there. Nothing is open after an error.
-func Open(cfgs []Config, sink Sink) (channels []*Channel, err error) {
+func Open(cfgs []Config) (channels []*Channel, err error) {
 	defer func() {
 		if err != nil {
 			for _, c := range channels {
@@ -67,7 +67,7 @@ func Open(cfgs []Config, sink Sink) (channels []*Channel, err error) {
 		}
 	}()
 	for _, cfg := range cfgs {
-		c, err := newChannel(cfg, sink)
+		c, err := newChannel(cfg)
 		if err != nil {
 			return channels, err
 		}
@@ -90,13 +90,13 @@ func Open(cfgs []Config, sink Sink) (channels []*Channel, err error) {
 }
 
 // newChannel is a channel without sockets.
-func newChannel(cfg Config, sink Sink) (*Channel, error) {
+func newChannel(cfg Config) (*Channel, error) {
 	cfg.EnsureDefaults()
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	c := &Channel{
-		cfg: cfg, sink: sink, clock: cfg.Clock, wake: mcast.NewWake(),
+		cfg: cfg, clock: cfg.Clock, wake: mcast.NewWake(),
 		ask: make(chan func()), wants: make(chan wanted, maxWants), ended: make(chan struct{}), stopped: make(chan struct{}),
 		cold:    newCold(),
 		servers: slices.Clone(cfg.Rerequest),
@@ -111,7 +111,6 @@ func newChannel(cfg Config, sink Sink) (*Channel, error) {
 	arb, err := arbiter.New(arbiter.Config{
 		Channel: cfg.Channel, Lines: len(cfg.Lines), Servers: len(c.servers), Sessions: cfg.Sessions,
 		Start: cfg.Start, OnLoss: onLoss, Feed: cfg.Feed,
-		ReorderWait: cfg.ReorderWait, ReorderBytes: int(cfg.ReorderBytes),
 		Gap: gap.Config{Windows: cfg.Windows, HeartbeatInterval: cfg.HeartbeatInterval, RetryMin: cfg.NakRetry, Budget: cfg.NakBudget, MaxRequest: cfg.MaxRequest, RequestsPerSecond: cfg.NakRate, Shared: cfg.Requests, Seed: cfg.Seed},
 	}, output{c})
 	if err != nil {

@@ -28,13 +28,14 @@ type node struct {
 func runNode(t *testing.T, channels []*Channel) *node {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
+	archive := newArchive(t)
 	n := &node{t: t, channels: channels, cancel: cancel, ended: make(chan struct{}), statuses: make([]Status, len(channels)), errs: make([]error, len(channels))}
 	go func() {
 		defer close(n.ended)
 		done := make(chan struct{})
 		for i, c := range channels {
 			go func() {
-				n.statuses[i], n.errs[i] = c.Run(ctx)
+				n.statuses[i], n.errs[i] = c.Run(ctx, archive.Archive)
 				done <- struct{}{}
 			}()
 		}
@@ -89,12 +90,11 @@ func send(t *testing.T, c *net.UDPConn, b []byte) {
 func TestSharedSocket(t *testing.T) {
 	addr := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
 	own := netip.MustParseAddrPort("127.0.0.1:0")
-	sinks := []*memSink{{}, {}}
 	var cfgs []Config
 	for i, src := range []string{"127.0.0.2", "127.0.0.3"} {
 		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Start: arbiter.Beginning, Lines: []Line{{Addr: own}, {Addr: addr, Source: netip.MustParseAddr(src)}}})
 	}
-	channels, err := Open(cfgs, &byChannel{"a": sinks[0], "b": sinks[1]})
+	channels, err := Open(cfgs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,17 +126,10 @@ func TestSharedSocket(t *testing.T) {
 	}
 }
 
-// byChannel is a Sink for each channel.
-type byChannel map[string]*memSink
-
-func (k *byChannel) Open(channel string, s moldcast.Session, take int, groups []string) (SessionSink, error) {
-	return (*k)[channel].Open(channel, s, take, groups)
-}
-
 // Two channels with the same line would count all on both.
 func TestSameLineOfTwoChannels(t *testing.T) {
 	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))}}
-	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}, &memSink{})
+	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}})
 	if !errors.Is(err, mcast.ErrSameLine) {
 		t.Fatalf("%v, want ErrSameLine", err)
 	}
@@ -161,7 +154,7 @@ func TestChannelFailsAlone(t *testing.T) {
 	channels, err := Open([]Config{
 		{Channel: "bad", Lines: lines, Start: arbiter.Beginning},
 		{Channel: "good", Lines: lines, Start: arbiter.Beginning},
-	}, &byChannel{"bad": {}, "good": {}})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,10 +189,10 @@ func TestOpenAllOrNothing(t *testing.T) {
 		{Channel: "a", Lines: []Line{{Addr: free}}, Rerequest: []netip.AddrPort{free}},
 		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort(taken.LocalAddr().String())}}},
 	}
-	if _, err := Open(cfgs, &memSink{}); err == nil || !strings.Contains(err.Error(), "b/A") {
+	if _, err := Open(cfgs); err == nil || !strings.Contains(err.Error(), "b/A") {
 		t.Fatalf("%v, want the line that is taken", err)
 	}
-	again, err := Open(cfgs[:1], &memSink{})
+	again, err := Open(cfgs[:1])
 	if err != nil {
 		t.Fatalf("something was left open: %v", err)
 	}

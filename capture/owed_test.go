@@ -51,10 +51,7 @@ func TestRecoveryPastTheEnd(t *testing.T) {
 				if took := time.Since(ended); took < c.least || took > c.most {
 					t.Errorf("ended after %v, want %v to %v", took, c.least, c.most)
 				}
-				missing := 0
-				for _, g := range l.sink.sessions[sess].set.Missing(moldcast.Range{First: 1, Next: l.head}) {
-					missing += int(g.Len())
-				}
+				missing := int(l.archive.take(1).Info().Missing)
 				if missing != c.missing {
 					t.Errorf("%d messages are missing, want %d", missing, c.missing)
 				}

@@ -218,12 +218,12 @@ func (p *streamPeer) data(now moldcast.Instant, m *soup.Server) []byte {
 // late is a channel without sockets in virtual time, whose one line the test
 // plays; it has heard nothing below 10001.
 type late struct {
-	t    *testing.T
-	c    *Channel
-	sink *memSink
-	head moldcast.Seq
-	stop context.CancelFunc
-	done chan Status
+	t       *testing.T
+	c       *Channel
+	archive *testArchive
+	head    moldcast.Seq
+	stop    context.CancelFunc
+	done    chan Status
 }
 
 // virtual runs fn with one, in a bubble. servers: there are some, which answer
@@ -239,9 +239,9 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 			tune(&cfg)
 		}
 		cfg.EnsureDefaults()
-		l := &late{t: t, sink: &memSink{}, head: 10001, done: make(chan Status, 1)}
+		l := &late{t: t, archive: newArchive(t), head: 10001, done: make(chan Status, 1)}
 		c := &Channel{
-			cfg: cfg, sink: l.sink, clock: cfg.Clock, wake: mcast.NewWake(),
+			cfg: cfg, clock: cfg.Clock, wake: mcast.NewWake(),
 			ask: make(chan func()), ended: make(chan struct{}), stopped: make(chan struct{}), cold: newCold(),
 		}
 		if servers {
@@ -258,7 +258,7 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 		ctx, cancel := context.WithCancel(context.Background())
 		l.stop = cancel
 		go func() {
-			st, err := c.Run(ctx)
+			st, err := c.Run(ctx, l.archive.Archive)
 			if err != nil {
 				t.Error(err)
 			}
@@ -324,21 +324,19 @@ func (l *late) whole(limit time.Duration) Status {
 // exactly checks that [first, head) is stored, each once, but for holes.
 func (l *late) exactly(first moldcast.Seq, holes ...moldcast.Range) {
 	l.t.Helper()
-	l.c.tell(func() {
-		x := l.sink.sessions[sess]
-		want := uint64(l.head - first)
-		for _, h := range holes {
-			want -= h.Len()
+	msgs := l.archive.messages(l.archive.take(1))
+	want := uint64(l.head - first)
+	for _, h := range holes {
+		want -= h.Len()
+	}
+	if counted := l.status().Messages; uint64(len(msgs)) != want || counted != want {
+		l.t.Errorf("%d messages stored, %d counted; want %d: %v", len(msgs), counted, want, l.archive.take(1).Coverage())
+	}
+	for q, m := range msgs {
+		if m != body(q) {
+			l.t.Fatalf("message %d is %q", q, m)
 		}
-		if x.twice != 0 || x.set.Count() != want {
-			l.t.Errorf("%d messages stored, %d twice; want %d: %v", x.set.Count(), x.twice, want, x.set.Ranges())
-		}
-		for q, m := range x.msgs {
-			if m != body(q) {
-				l.t.Fatalf("message %d is %q", q, m)
-			}
-		}
-	})
+	}
 }
 
 // A node that starts late fetches the beginning while the line goes on; no
@@ -474,7 +472,7 @@ func TestRecoveryPeersWithHoles(t *testing.T) {
 			t.Errorf("%+v", st.Sessions)
 		}
 		l.c.tell(func() {
-			if h := l.sink.sessions[sess].holes; len(h) != 2 {
+			if h := l.archive.take(1).Holes(); len(h) != 2 || h[0].Reason != moldcast.Unrecoverable || h[1].Reason != moldcast.Unrecoverable {
 				t.Errorf("holes %v", h)
 			}
 		})
@@ -540,25 +538,21 @@ func TestRecoveryBadPeers(t *testing.T) {
 	}
 }
 
-// The stream is read as fast as the store takes it, and no faster; the line
-// has its turn meanwhile.
+// A stream pauses while the disk is full, and loses nothing.
 func TestRecoveryFullStore(t *testing.T) {
-	p := &streamPeer{first: 1, head: 10003}
+	p := &streamPeer{first: 1, head: 10003, slow: 5 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
-		var n, refused int
-		l.c.tell(func() {
-			l.sink.refuse = func(p moldcast.Piece) bool {
-				if n++; p.First < 10001 && n%7 != 0 {
-					refused++
-					return true
-				}
-				return false
-			}
-		})
+		l.archive.disk.full.Store(true)
+		time.Sleep(20 * time.Second)
+		if st := l.status(); !st.Storage.Failing() || st.Messages > 5000 {
+			t.Errorf("storage %+v: %+v", st.Storage, st.Counters)
+		}
+		l.archive.disk.full.Store(false)
+		time.Sleep(2 * time.Second)
 		st := l.whole(10 * time.Minute)
 		l.exactly(1)
-		if refused == 0 || st.QueueDropped != 0 || st.MessagesLost != 0 {
-			t.Errorf("%d refused: %+v", refused, st.Counters)
+		if st.QueueDropped != 0 || st.MessagesLost != 0 {
+			t.Errorf("%+v", st.Counters)
 		}
 	}, p)
 }
@@ -568,13 +562,15 @@ func TestRecoveryFullStore(t *testing.T) {
 func TestRecoveryLeavesRoomForTheLines(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003}
 	virtual(t, true, func(c *Config) { c.RecoveryBytes = 1000; c.NakBudget = time.Hour }, func(l *late) {
-		l.sink.trouble.Store(&Trouble{Waiting: 1001})
+		stall := make(chan struct{})
+		l.archive.disk.stall.Store(&stall)
+		l.send(100)
 		time.Sleep(5 * time.Second)
 		l.send(10)
-		if st := l.status(); st.Streamed > overlap || st.Messages != 12 || len(st.Recovering) != 1 {
+		if st := l.status(); st.Streamed > overlap || st.Messages != 112 || len(st.Recovering) != 1 {
 			t.Errorf("%+v, %v", st.Counters, st.Recovering)
 		}
-		l.sink.trouble.Store(&Trouble{Waiting: 1000})
+		close(stall)
 		l.whole(time.Minute)
 		l.exactly(1)
 	}, p)
@@ -628,12 +624,8 @@ func TestRecoveryOfLiveGapsFirst(t *testing.T) {
 		l.head += 2000
 		l.send(2)
 		l.until("filled", 20*time.Second, func(st Status) bool {
-			filled := false
-			l.c.tell(func() {
-				_, filled = l.sink.sessions[sess].set.Cut(moldcast.Range{First: from, Next: from + 2000})
-				filled = filled && l.sink.sessions[sess].set.Contains(from+1999)
-			})
-			return filled
+			part, held := l.archive.take(1).Covers(moldcast.Range{First: from, Next: from + 2000})
+			return held && part.Len() == 2000
 		})
 		if st := l.status(); st.Sessions[0].NextSeq > 5000 {
 			t.Errorf("the beginning went on meanwhile up to %d", st.Sessions[0].NextSeq)
@@ -656,7 +648,7 @@ func TestRecoveryEndsWithTheTake(t *testing.T) {
 		l.until("no fetch", 3*time.Second, func(st Status) bool { return len(st.Recovering) == 0 || st.Recovering[0].State == fetchConnecting })
 		time.Sleep(5 * time.Second)
 		l.c.tell(func() {
-			for q, m := range l.sink.takes[1].msgs {
+			for q, m := range l.archive.messages(l.archive.take(2)) {
 				if q < 10001 {
 					t.Errorf("message %d %q of the new take", q, m)
 				}

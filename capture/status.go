@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/arbiter"
@@ -26,7 +27,6 @@ type Status struct {
 	Rate             Rate            `json:"rate_per_second"`
 	Verdicts         Verdicts        `json:"verdicts"`
 	Lines            []LineStatus    `json:"lines"`
-	Wait             Seconds         `json:"wait_seconds"`   // how long packets that came early waited in memory
 	Repair           Seconds         `json:"repair_seconds"` // how long gaps that were recovered had been missing
 	Sockets          []SocketStatus  `json:"sockets"`
 	Recovering       []Recovering    `json:"recovering"` // ranges that recovery streams bring
@@ -35,7 +35,7 @@ type Status struct {
 	Acks             *AckStatus      `json:"acks,omitempty"` // where any are sent
 	Sessions         []SessionStatus `json:"sessions"`
 
-	// Measured is what Lines, Wait and Repair are made of.
+	// Measured is what Lines and Repair are made of.
 	Measured *arbiter.SessionStats `json:"-"`
 }
 
@@ -43,7 +43,7 @@ type Status struct {
 // six; WrongSession counts datagrams.
 type Verdicts struct {
 	InOrder      uint64 `json:"in_order"`
-	Early        uint64 `json:"early"` // beyond something missing: waited, or stored as an island
+	Early        uint64 `json:"early"` // beyond something missing
 	Fill         uint64 `json:"fill"`  // of something missing
 	Stale        uint64 `json:"stale"`
 	Duplicate    uint64 `json:"duplicate"`
@@ -131,7 +131,7 @@ type SessionStatus struct {
 	HeadSeq    moldcast.Seq     `json:"head_seq"`    // exclusive
 	Holes      int              `json:"holes"`       // missing ranges below head, and up to the end where that is known
 	Segments   int              `json:"segments"`
-	Lag        uint64           `json:"lag"`         // head - durable, in messages: what is not durable, or lies beyond a hole
+	Lag        uint64           `json:"lag"`         // head - durable, in messages: what is not durable, or lies beyond an open gap
 	LagSeconds float64          `json:"lag_seconds"` // for how long
 	Timing     *Timing          `json:"timing,omitempty"`
 }
@@ -169,7 +169,7 @@ func (c *Channel) status() Status {
 	c.heard(st.Lines)
 	st.Rate = c.rate.value(ratePoint{c.clock.Now(), st.Packets, st.Messages, st.Bytes})
 	st.Recovering = c.recovering()
-	st.Wait, st.Repair = secondsOf(&st.Measured.Wait), secondsOf(&st.Measured.Repair)
+	st.Repair = secondsOf(&st.Measured.Repair)
 	c.mu.Lock()
 	st.Sessions = append(make([]SessionStatus, 0, len(c.mu.recent)+4), c.mu.recent...)
 	c.mu.Unlock()
@@ -242,7 +242,7 @@ func (c *Channel) heard(lines []LineStatus) {
 }
 
 func sessionStatus(s *arbiter.Session, x *session) SessionStatus {
-	st := SessionStatus{Session: s.Name(), Take: x.sink.Take(), State: s.State().String(), FirstSeq: s.First(), Holes: x.sink.Holes(), Segments: x.sink.Segments()}
+	st := SessionStatus{Session: s.Name(), Take: x.rec.Ref().Take, State: s.State().String(), FirstSeq: s.First(), Holes: len(x.rec.View().Holes())}
 	if x.over {
 		st.State = arbiter.StateEnded.String()
 	}
@@ -250,8 +250,22 @@ func sessionStatus(s *arbiter.Session, x *session) SessionStatus {
 	return st
 }
 
+// withSegments adds the number of sealed segments to each session of st. That
+// number still changes after a session is closed.
+func (c *Channel) withSegments(st Status) Status {
+	st.Sessions = slices.Clone(st.Sessions)
+	for i, s := range st.Sessions {
+		for _, view := range c.archive.Named(s.Session) {
+			if ref := view.Ref(); ref.Channel == st.Channel && ref.Take == s.Take {
+				st.Sessions[i].Segments = view.Info().Segments
+			}
+		}
+	}
+	return st
+}
+
 func (s *SessionStatus) watermarks(x *session) {
-	s.NextSeq, s.DurableSeq, s.HeadSeq = x.sink.Watermarks()
+	s.NextSeq, s.DurableSeq, s.HeadSeq = x.rec.Watermarks()
 	s.Lag = uint64(max(s.HeadSeq, s.DurableSeq) - s.DurableSeq)
 }
 
@@ -267,7 +281,6 @@ func count(n uint64, what string) string {
 // measured of it.
 type CaptureStats struct {
 	Lines  []LineStatus `json:"lines"`
-	Wait   Seconds      `json:"wait_seconds"`
 	Repair Seconds      `json:"repair_seconds"`
 }
 
@@ -288,11 +301,11 @@ func (c *Channel) record(s *arbiter.Session, x *session, over bool) {
 		return
 	}
 	x.recorded = packets
-	b, err := json.Marshal(CaptureStats{lineStatus(st, c.Lines()), secondsOf(&st.Wait), secondsOf(&st.Repair)})
+	b, err := json.Marshal(CaptureStats{lineStatus(st, c.Lines()), secondsOf(&st.Repair)})
 	if err != nil {
 		return // it has no member that cannot be marshalled
 	}
-	x.sink.Captured(x.began, c.clock.Wall(), b)
+	x.rec.Captured(x.began, c.clock.Wall(), b)
 }
 
 // recordDue does so for all sessions now and then.

@@ -28,7 +28,7 @@ func (b *busyRX) Idle() bool {
 func TestStopWaitsForReader(t *testing.T) {
 	ch, err := New(Config{
 		Channel: "test", Log: slog.New(slog.DiscardHandler), Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}},
-	}, &memSink{})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestStopWaitsForReader(t *testing.T) {
 	ch.lines[0].rx = busy
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := ch.Run(ctx); err != nil {
+	if _, err := ch.Run(ctx, newArchive(t).Archive); err != nil {
 		t.Fatal(err)
 	}
 	if busy.looks <= 3 {
@@ -50,13 +50,13 @@ func TestEndTimeoutWaitsForReader(t *testing.T) {
 	ch, err := New(Config{
 		Channel: "test", Log: slog.New(slog.DiscardHandler), Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}},
 		EndTimeout: time.Millisecond,
-	}, &memSink{})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	busy := &busyRX{receiver: ch.lines[0].rx}
 	ch.lines[0].rx = busy
-	if _, err := ch.Run(t.Context()); !errors.Is(err, ErrEndTimeout) {
+	if _, err := ch.Run(t.Context(), newArchive(t).Archive); !errors.Is(err, ErrEndTimeout) {
 		t.Fatalf("ended with %v, want ErrEndTimeout", err)
 	}
 	if busy.looks <= 3 {

@@ -5,99 +5,77 @@ import (
 	"io/fs"
 	"syscall"
 	"time"
+
+	store "github.com/moldtape/moldtape/store/next"
 )
 
-// Trouble is why a session's messages cannot be made durable at the moment.
-type Trouble struct {
-	Err     error     // nil: all is well
-	Since   time.Time // when it began
-	Waiting int64     // bytes in memory on their way to the disk, also when all is well: their tail records may be durable
-}
-
-// Storage is how a channel's archive does: "ok", or "failing", with why, since
-// when, how much waits in memory, and what a person can do. What does not fit
-// into memory stays a gap and is repaired.
+// Storage describes the archive of a channel. The channels of a process share
+// one journal, so they report the same bytes and journals.
 type Storage struct {
 	State        string     `json:"state"`
 	Since        *time.Time `json:"since,omitempty"`
 	Error        string     `json:"error,omitempty"`
 	Advice       string     `json:"advice,omitempty"`
-	WaitingBytes int64      `json:"waiting_bytes"`
+	WaitingBytes int64      `json:"waiting_bytes"`     // in memory, not written yet
+	Unsealed     int        `json:"unsealed_journals"` // finished, not sealed yet
 }
 
+// The states of Storage.
 const (
-	storageOK      = "ok"
-	storageFailing = "failing"
+	storageOK       = "ok"
+	storageDegraded = "degraded" // messages are stored, but a journal cannot be sealed
+	storageFailing  = "failing"  // messages are not stored
 )
 
-// Degraded reports whether what is received cannot be stored.
-func (s Storage) Degraded() bool { return s.State == storageFailing }
+// Degraded reports whether storing or sealing fails.
+func (s Storage) Degraded() bool { return s.State == storageDegraded || s.Failing() }
 
-// add takes up the trouble of one session: the one that began first is told.
-func (s *Storage) add(t Trouble) {
-	s.WaitingBytes += t.Waiting
-	if s.State == "" {
-		s.State = storageOK
+// Failing reports whether received messages cannot be stored.
+func (s Storage) Failing() bool { return s.State == storageFailing }
+
+// advice says what an operator can do about err.
+func advice(err error) string {
+	switch {
+	case errors.Is(err, store.ErrDiskFull), errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return "free room on the file system of the archive; the capture then continues and requests what is missing"
+	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.EIO):
+		return "check the kernel's log and the disk"
+	case errors.Is(err, fs.ErrPermission):
+		return "give this user write access to the archive"
 	}
-	if t.Err == nil || s.Since != nil && !t.Since.Before(*s.Since) {
-		return
-	}
-	since := t.Since.UTC()
-	s.State, s.Since, s.Error, s.Advice = storageFailing, &since, t.Err.Error(), advice(t.Err)
+	return "remove the cause of the error"
 }
 
-// advice is what to do about err.
-func advice(err error) string {
-	is := func(errs ...error) bool {
-		for _, e := range errs {
-			if errors.Is(err, e) {
-				return true
-			}
-		}
-		return false
+// storage returns the state of the archive. Only the engine may call it.
+func (c *Channel) storage() Storage {
+	h := c.archive.Health()
+	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed}
+	report := func(state string, err error, since time.Time) {
+		since = since.UTC()
+		st.State, st.Since, st.Error, st.Advice = state, &since, err.Error(), advice(err)
 	}
 	switch {
-	case is(syscall.ENOSPC, syscall.EDQUOT):
-		return "free room on the file system of the archive; writing goes on by itself, and what is missing is asked for"
-	case is(syscall.EROFS):
-		return "see the kernel's log why the file system is read-only, and mount it read-write; writing goes on by itself"
-	case is(fs.ErrNotExist, syscall.ENODEV, syscall.ENXIO, syscall.ESTALE, syscall.ENOTCONN):
-		return "mount the file system of the archive again; writing goes on by itself"
-	case is(syscall.EIO):
-		return "see the kernel's log, and check the disk and its cabling; writing is tried again by itself"
-	case is(fs.ErrPermission):
-		return "let this user write to the archive; writing goes on by itself"
+	case h.Err != nil:
+		report(storageFailing, h.Err, h.Since)
+	case c.openErr != nil:
+		report(storageFailing, c.openErr, c.openErrSince)
+	case h.SealErr != nil:
+		report(storageDegraded, h.SealErr, h.Since)
 	}
-	return "see the error; writing is tried again by itself"
-}
-
-// storage is how the archive does. Owner: the engine.
-func (c *Channel) storage() Storage {
-	var st Storage
-	for _, s := range c.arb.Sessions() {
-		if x, ok := s.Ref.(*session); ok {
-			st.add(x.sink.Trouble())
-		}
-	}
-	st.add(c.openTrouble)
-	c.mu.Lock()
-	st.add(c.mu.closeTrouble)
-	c.mu.Unlock()
 	return st
 }
 
-// look logs the state of the archive when it has changed.
+// look logs when storing stops or resumes. The archive logs a failed seal
+// itself, and Run returns a final failure.
 func (c *Channel) look(st Storage) {
 	last := c.lastStorage
-	if st.Degraded() == last.Degraded() && st.Advice == last.Advice {
-		return
-	}
 	c.lastStorage = st
 	switch {
-	case st.Degraded():
-		c.cfg.Log.Error("archive fails: receiving goes on in memory, nothing of it is durable", "channel", c.cfg.Channel,
-			"since", st.Since, "waiting_bytes", st.WaitingBytes, "err", st.Error, "do", st.Advice)
-	case last.Degraded():
+	case st.Failing() == last.Failing() || c.archive.Err() != nil:
+	case st.Failing():
+		c.cfg.Log.Error("archive fails: messages are received but not stored", "channel", c.cfg.Channel,
+			"since", st.Since, "err", st.Error, "do", st.Advice)
+	default:
 		c.cfg.Log.Warn("archive works again", "channel", c.cfg.Channel, "failed_for", time.Since(*last.Since).Round(time.Millisecond))
 	}
 }

@@ -2,17 +2,14 @@ package capture
 
 import (
 	"bytes"
-	"context"
-	"fmt"
-	"io"
-	"io/fs"
+	"errors"
 	"log/slog"
+	"net/netip"
+	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -35,143 +32,118 @@ func (l *lockedBuffer) count(s string) int {
 	return strings.Count(l.b.String(), s)
 }
 
-// A store that cannot write shows in Status at once, and in the log once for
-// each change, though nothing is received.
-func TestStorageTroubleShows(t *testing.T) {
-	var log lockedBuffer
-	sink := &memSink{}
-	r := start(t, 1, sink, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
-	for q := moldcast.Seq(1); q < 30; q += 10 {
-		r.send(0, packet(q, q+10))
-	}
-	st := r.until("the messages", func(s Status) bool { return s.Messages == 30 })
-	if st.Storage.Degraded() || st.Storage.State != "ok" || st.Storage.Since != nil {
-		t.Fatalf("storage %+v", st.Storage)
-	}
-	since := time.Now().Add(-time.Minute)
-	sink.trouble.Store(&Trouble{Err: fmt.Errorf("segment: %w", syscall.ENOSPC), Since: since, Waiting: 4711})
-	st = r.until("the trouble", func(s Status) bool { return s.Storage.Degraded() })
-	s := st.Storage
-	if s.State != "failing" || !s.Since.Equal(since) || s.WaitingBytes != 4711 ||
-		!strings.Contains(s.Error, "no space left") || !strings.Contains(s.Advice, "free room") {
+// startStoring returns a channel that has stored the messages 1..10.
+func startStoring(t *testing.T, tune func(*Config)) *rig {
+	t.Helper()
+	r := start(t, 1, newArchive(t), tune)
+	r.send(0, packet(1, 6))
+	r.send(0, packet(6, 11))
+	if s := r.until("the messages", func(s Status) bool { return s.Messages == 10 }).Storage; s.State != "ok" || s.Since != nil {
 		t.Fatalf("storage %+v", s)
 	}
-	logged := func(what string, n int) {
-		t.Helper()
-		deadline := time.After(20 * time.Second)
-		tick := time.NewTicker(5 * time.Millisecond)
-		defer tick.Stop()
-		for log.count(what) < n {
-			select {
-			case <-tick.C:
-			case <-deadline:
-				t.Fatalf("%q is not logged", what)
-			}
-		}
-		if got := log.count(what); got != n {
-			t.Fatalf("%q is logged %d times", what, got)
-		}
+	return r
+}
+
+func degradedByStorage(st Status) bool {
+	return st.State == StateDegraded && slices.ContainsFunc(st.Reasons, func(r Degradation) bool {
+		return r.Reason == ReasonStorage && r.Text == st.Storage.Error
+	})
+}
+
+func TestFullDiskShowsInStatusAndLog(t *testing.T) {
+	t.Parallel()
+	var log lockedBuffer
+	r := startStoring(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	r.fillDisk()
+	if s := r.until("the reason", degradedByStorage).Storage; s.Since == nil || !strings.Contains(s.Error, "full") || !strings.Contains(s.Advice, "free room") {
+		t.Fatalf("storage %+v", s)
 	}
-	logged("archive fails", 1)
-	logged("free room", 1)
-	logged("waiting_bytes=4711", 1)
-	sink.trouble.Store(&Trouble{Err: fmt.Errorf("segment: %w", syscall.EROFS), Since: since})
-	logged("mount it read-write", 1)
-	sink.trouble.Store(nil)
-	logged("archive works again", 1)
-	logged("archive fails", 2)
-	if st := r.until("it is well", func(s Status) bool { return !s.Storage.Degraded() }); st.Storage.Error != "" {
-		t.Fatalf("storage %+v", st.Storage)
+	r.archive.disk.full.Store(false)
+	r.until("room", func(s Status) bool { return !s.Storage.Degraded() && log.count("archive works again") > 0 })
+	for _, text := range []string{"archive fails", "free room", "archive works again"} {
+		if n := log.count(text); n != 1 {
+			t.Errorf("%q is logged %d times", text, n)
+		}
 	}
 }
 
-// A session that cannot be opened is the archive's trouble too.
-func TestOpenTroubleShows(t *testing.T) {
-	sink := &memSink{openErr: fmt.Errorf("archive is gone: %w", fs.ErrNotExist)}
-	r := start(t, 1, sink, nil)
+func TestOpenFailureShowsAndIsRetried(t *testing.T) {
+	t.Parallel()
+	r := start(t, 1, newArchive(t), nil)
+	r.archive.disk.noMkdir.Store(true)
 	r.send(0, packet(1, 2))
 	r.send(0, packet(2, 3))
-	st := r.until("the trouble", func(s Status) bool { return s.Storage.Degraded() })
-	if !strings.Contains(st.Storage.Advice, "mount") || st.Storage.Since == nil {
-		t.Fatalf("storage %+v", st.Storage)
+	st := r.until("the failure", func(s Status) bool { return s.Storage.Failing() })
+	if !strings.Contains(st.Storage.Advice, "write access") || st.Storage.Since == nil || st.QueueDropped == 0 {
+		t.Fatalf("storage %+v, %d dropped", st.Storage, st.QueueDropped)
 	}
-	sink.mu.Lock()
-	sink.openErr = nil
-	sink.mu.Unlock()
+	r.archive.disk.noMkdir.Store(false)
 	q := moldcast.Seq(3)
 	r.until("the session", func(s Status) bool {
 		r.send(0, packet(q, q+1))
 		q++
-		return !s.Storage.Degraded()
+		return !s.Storage.Degraded() && s.Messages > 0
 	})
 }
 
-// A stop does not wait for room in a store that fails.
-func TestStopOnFailingStore(t *testing.T) {
-	sink := &memSink{}
-	var full sync.Once
-	var tries atomic.Int64
-	blocked := make(chan struct{})
-	sink.refuse = func(p moldcast.Piece) bool {
-		if p.First < 11 {
-			return false
-		}
-		tries.Add(1)
-		full.Do(func() {
-			sink.trouble.Store(&Trouble{Err: syscall.ENOSPC, Since: time.Now()})
-			close(blocked)
-		})
-		return true
-	}
-	r := start(t, 1, sink, func(c *Config) { c.ReorderWait = time.Minute })
-	r.send(0, packet(1, 6))
-	r.send(0, packet(6, 11))
-	r.send(0, packet(21, 31)) // waits, and the store refuses it
+func TestStopDoesNotWaitForRoom(t *testing.T) {
+	t.Parallel()
+	r := startStoring(t, nil)
+	r.fillDisk()
 	r.send(0, packet(11, 21))
-	<-blocked
-	before := tries.Load()
+	r.until("the drop", func(s Status) bool { return s.QueueDropped == 10 })
 	r.cancel()
-	r.wait()
-	if n := tries.Load() - before; n > flushTries/2 {
-		t.Errorf("the stop tried %d times", n)
-	}
-}
-
-// What waits for an archive that fails is not given up at the end of the
-// session: UntilEnd goes on until the trouble is over.
-func TestUntilEndWaitsForFailingStore(t *testing.T) {
-	sink := &memSink{}
-	r := start(t, 1, sink, func(c *Config) { c.UntilEnd = true })
-	sink.trouble.Store(&Trouble{Err: syscall.ENOSPC, Since: time.Now()})
-	r.send(0, packet(1, 11))
-	r.send(0, control(11, moldcast.EndCount))
-	r.send(0, control(11, moldcast.EndCount))
-	for range 3 { // the engine looks at the end between two answers
-		r.until("the end", func(s Status) bool { return s.Packets == 3 && len(s.Sessions) == 1 && s.Sessions[0].State == "ended" })
-	}
-	select {
-	case <-r.done:
-		t.Fatal("the capture ends while the archive fails")
-	default:
-	}
-	sink.trouble.Store(nil)
-	r.wait()
-	if r.err != nil {
-		t.Fatal(r.err)
+	if st := r.wait(); r.err != nil || st.Holes() != 1 {
+		t.Errorf("error %v, sessions %+v; want the dropped messages as a hole", r.err, st.Sessions)
 	}
 	r.exactly(1, 11)
 }
 
-func TestAdvice(t *testing.T) {
-	seen := map[string]error{}
-	for _, err := range []error{syscall.ENOSPC, syscall.EROFS, syscall.EIO, syscall.ENODEV, syscall.EACCES, context.Canceled, io.ErrShortWrite} {
-		a := advice(fmt.Errorf("x: %w", err))
-		if other := seen[a]; a == "" || other != nil && err != io.ErrShortWrite {
-			t.Errorf("%v: %q, as for %v", err, a, other)
-		}
-		seen[a] = err
+// The session ends while the disk is full. Its tail and its end are stored later.
+func TestUntilEndWaitsForRoom(t *testing.T) {
+	t.Parallel()
+	srv := server(t, 21, func(int) bool { return false })
+	r := startStoring(t, func(c *Config) { c.UntilEnd, c.Rerequest = true, []netip.AddrPort{srv} })
+	r.fillDisk()
+	r.send(0, packet(11, 21))
+	r.send(0, control(21, moldcast.EndCount))
+	r.send(0, control(21, moldcast.EndCount))
+	r.until("the end", func(s Status) bool { return s.Packets == 5 })
+	r.archive.disk.full.Store(false)
+	if r.wait(); r.err != nil {
+		t.Fatal(r.err)
 	}
-	if advice(syscall.EDQUOT) != advice(syscall.ENOSPC) {
-		t.Error("a quota is a full disk")
+	r.exactly(1, 21)
+	if end, ok := r.archive.take(1).Ended(); !ok || end != 21 {
+		t.Errorf("end %d, %v", end, ok)
+	}
+}
+
+func TestFailingSealStopsNothing(t *testing.T) {
+	t.Parallel()
+	r := startStoring(t, func(c *Config) { c.UntilEnd = true })
+	r.archive.disk.noSegment.Store(true)
+	if err := r.archive.Seal(t.Context(), nil); !errors.Is(err, syscall.EIO) {
+		t.Fatalf("seal: %v", err)
+	}
+	if s := r.until("the reason", degradedByStorage).Storage; s.Failing() || s.Unsealed == 0 {
+		t.Errorf("storage %+v", s)
+	}
+	r.send(0, packet(11, 21))
+	r.send(0, control(21, moldcast.EndCount))
+	r.send(0, control(21, moldcast.EndCount))
+	if st := r.wait(); r.err != nil || st.Sessions[0].DurableSeq != 21 {
+		t.Fatalf("error %v, sessions %+v", r.err, st.Sessions)
+	}
+	r.exactly(1, 21)
+}
+
+func TestJournalFailureEndsTheChannel(t *testing.T) {
+	t.Parallel()
+	r := startStoring(t, nil)
+	r.archive.disk.noJournal.Store(true)
+	r.send(0, packet(11, 21))
+	if st := r.wait(); !errors.Is(r.err, syscall.EIO) || st.State != StateFailed || st.Sessions[0].DurableSeq > 11 {
+		t.Errorf("error %v, state %s, sessions %+v", r.err, st.State, st.Sessions)
 	}
 }

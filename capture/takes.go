@@ -8,13 +8,15 @@ import (
 
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 const (
 	coldQueue  = 1024 // comparisons that may wait for the disk
 	copyBytes  = 64 << 10
-	copyPause  = 10 * time.Millisecond // before a store that was full is tried again
-	copyFinish = 10 * time.Second      // how long a stop waits for copies
+	copyPause  = 10 * time.Millisecond  // before a store that was full is tried again
+	copyFinish = 10 * time.Second       // how long a stop waits for copies
+	copyHurry  = 200 * time.Millisecond // the same after Config.Hurry
 )
 
 // cold reads what is stored, away from the engine: to compare messages that
@@ -63,12 +65,16 @@ func (c *Channel) finishCopies() {
 	}
 	timer := time.NewTimer(copyFinish)
 	defer timer.Stop()
+	hurry := c.cfg.Hurry
 	for c.cold.copies.Load() > 0 {
 		select {
+		case <-hurry:
+			hurry = nil
+			timer.Reset(copyHurry)
 		case fn := <-c.ask:
 			fn()
 		case <-timer.C:
-			c.cfg.Log.Error("the beginning of a take was not copied in time; it stays a gap", "channel", c.cfg.Channel)
+			c.cfg.Log.Error("the beginning of a take was not copied before the stop; the next capture of the session copies the rest", "channel", c.cfg.Channel)
 			return
 		case <-time.After(copyPause):
 		}
@@ -82,29 +88,26 @@ func (o output) Compare(q *arbiter.Comparison) bool {
 	if !ok {
 		return false
 	}
-	x.reads.Add(1)
 	select {
 	case c.cold.jobs <- func() {
 		var result arbiter.Compared
 		select {
 		case <-c.ended: // nobody waits for it
 		default:
-			result = compare(x.sink, q.First, q.Msgs)
+			result = compare(x.rec.View(), q.First, q.Msgs)
 		}
-		x.reads.Done()
 		c.tell(func() { c.arb.Compared(c.clock.Now(), q, result) })
 	}:
 		return true
 	default:
-		x.reads.Done()
 		return false
 	}
 }
 
 // compare counts the messages that are stored with other bytes.
-func compare(sink SessionSink, first moldcast.Seq, m moldcast.Messages) (out arbiter.Compared) {
+func compare(view *store.View, first moldcast.Seq, m moldcast.Messages) (out arbiter.Compared) {
 	for m.Len() > 0 {
-		at, differs, err := sink.Compare(first, m)
+		at, differs, err := view.Compare(first, m)
 		if err != nil {
 			out.Failed = out.Differ == 0
 			return out
@@ -128,8 +131,8 @@ func (o output) Fork(was, next *arbiter.Session, f arbiter.Fork) error {
 	if !ok {
 		return errors.New("the session is not open")
 	}
-	take := x.sink.Take() + 1
-	sink, err := c.sink.Open(c.cfg.Channel, was.Name(), take, c.Lines())
+	take := x.rec.Ref().Take + 1
+	y, err := c.openTake(next, take)
 	if err != nil {
 		if c.alarm(&c.openAlarm) {
 			c.cfg.Log.Error("the session was restarted under its own name, and the new take cannot be opened; retried",
@@ -137,21 +140,14 @@ func (o output) Fork(was, next *arbiter.Session, f arbiter.Fork) error {
 		}
 		return err
 	}
-	next.Ref = &session{sink: sink, began: o.c.clock.Wall(), acked: c.acks.open(next.Name(), sink)}
 	if len(f.Shared) > 0 { // before anything is stored: a crash may come at any time
-		if err := sink.Share(x.sink.Take(), f.Shared); err != nil {
-			c.cfg.Log.Error("what the take has in common with the one before is not on record: after a crash it may stay a gap",
-				"channel", c.cfg.Channel, "session", was.Name(), "err", err)
-		}
+		y.rec.Share(take-1, f.Shared)
 	}
 	c.cfg.Log.Error("NEW TAKE: the session was restarted under its own name; what follows is recorded apart, and the take before stays as it is",
-		"channel", c.cfg.Channel, "session", was.Name(), "take", sink.Take(), "why", f.Cause.String(), "at_seq", f.At,
+		"channel", c.cfg.Channel, "session", was.Name(), "take", take, "why", f.Cause.String(), "at_seq", f.At,
 		"from_seq", f.First, "line", moldcast.LineName(f.Line), "source", f.Source)
 	return nil
 }
-
-// reader reads stored messages, as SessionSink.Read does.
-type reader func(dst []byte, first moldcast.Seq, count, size int) (out []byte, n int, err error)
 
 // Copy copies ranges of a take to the next one.
 func (o output) Copy(was, next *arbiter.Session, ranges []moldcast.Range) {
@@ -159,33 +155,34 @@ func (o output) Copy(was, next *arbiter.Session, ranges []moldcast.Range) {
 	if !ok {
 		return
 	}
-	x.reads.Add(1)
-	o.c.copy(next, ranges, x.sink.Read, x.reads.Done)
+	o.c.copy(next, ranges, x.rec.Ref().Take)
 }
 
 // resume goes on with what a crash, or a stop, left of a copy.
 func (c *Channel) resume(s *arbiter.Session, x *session) {
-	take, missing := x.sink.Shared()
+	take, missing := x.rec.Shared()
 	if len(missing) == 0 {
 		return
 	}
-	c.cfg.Log.Info("copying what the take has in common with one before it goes on", "channel", c.cfg.Channel, "session", s.Name(), "take", x.sink.Take(), "from", take, "ranges", missing)
-	x.reads.Add(1)
-	c.copy(s, missing, func(dst []byte, first moldcast.Seq, count, size int) ([]byte, int, error) {
-		return x.sink.Older(take, dst, first, count, size)
-	}, x.reads.Done)
+	c.cfg.Log.Info("copying what the take has in common with one before it goes on", "channel", c.cfg.Channel, "session", s.Name(), "take", x.rec.Ref().Take, "from", take, "ranges", missing)
+	c.copy(s, missing, take)
 }
 
-// copy gives a take what read has of ranges, in the background.
-func (c *Channel) copy(next *arbiter.Session, ranges []moldcast.Range, read reader, done func()) {
+// copy copies ranges from an older take to next, in the background.
+func (c *Channel) copy(next *arbiter.Session, ranges []moldcast.Range, take int) {
 	c.cold.copies.Add(1)
 	c.closing.Go(func() {
 		defer c.cold.copies.Add(-1)
-		defer done()
+		older, err := c.archive.View(store.Ref{Channel: c.cfg.Channel, Session: next.Name(), Take: take})
+		if err != nil {
+			c.cfg.Log.Error("the previous take cannot be opened; the beginning of the new take stays missing",
+				"channel", c.cfg.Channel, "session", next.Name(), "err", err)
+			return
+		}
 		var buf []byte
 		for _, r := range ranges {
 			for !r.Empty() {
-				out, n, err := read(buf[:0], r.First, int(min(r.Len(), moldcast.MaxCount)), copyBytes)
+				out, n, err := older.Append(buf[:0], r.First, int(min(r.Len(), moldcast.MaxCount)), copyBytes, true)
 				buf = out
 				var hole *moldcast.HoleError
 				switch {

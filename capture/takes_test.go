@@ -44,18 +44,19 @@ func (l *logBuffer) String() string {
 }
 
 // whole checks that a take is [1, next), from same on of the other sender.
-func whole(t *testing.T, x *memSession, next, same moldcast.Seq) {
+func whole(t *testing.T, a *testArchive, take int, next, same moldcast.Seq) {
 	t.Helper()
-	if x.set.Count() != uint64(next-1) || x.set.Bounds() != (moldcast.Range{First: 1, Next: next}) || x.twice != 0 || x.closed != 1 {
-		t.Fatalf("take %d holds %v, %d twice, closed %d times; want [1, %d)", x.take, x.set.Ranges(), x.twice, x.closed, next)
+	msgs := a.messages(a.take(take))
+	if len(msgs) != int(next-1) || a.take(take).Activity().Local {
+		t.Fatalf("take %d is %+v; want [1, %d)", take, a.take(take).Info(), next)
 	}
 	for q := moldcast.Seq(1); q < next; q++ {
 		want := body(q)
 		if q >= same {
 			want = "other " + want
 		}
-		if x.msgs[q] != want {
-			t.Fatalf("take %d, message %d is %q", x.take, q, x.msgs[q])
+		if msgs[q] != want {
+			t.Fatalf("take %d, message %d is %q", take, q, msgs[q])
 		}
 	}
 }
@@ -68,17 +69,11 @@ func TestRestartedSender(t *testing.T) {
 	const n, same = 600, 201
 	for name, earlier := range map[string]bool{"live": false, "after a restart of the process": true} {
 		t.Run(name, func(t *testing.T) {
-			sink, log := &memSink{}, &logBuffer{}
+			archive, log := newArchive(t), &logBuffer{}
 			if earlier {
-				x := &memSession{sink: sink, take: 1, msgs: map[moldcast.Seq]string{}, held: moldcast.Held{First: 1, Next: n + 1, Head: n + 1}}
-				for q := moldcast.Seq(1); q <= n; q++ {
-					x.msgs[q] = body(q)
-				}
-				x.set.Add(moldcast.Range{First: 1, Next: n + 1})
-				sink.sessions = map[moldcast.Session]*memSession{sess: x}
-				sink.takes = []*memSession{x}
+				archive.prefill(1, nil, packet(1, n+1))
 			}
-			r := start(t, 1, sink, func(c *Config) {
+			r := start(t, 1, archive, func(c *Config) {
 				c.Start, c.UntilEnd = arbiter.Live, true
 				c.Log = slog.New(slog.NewTextHandler(log, nil))
 			})
@@ -104,11 +99,11 @@ func TestRestartedSender(t *testing.T) {
 			if r.err != nil {
 				t.Fatal(r.err)
 			}
-			if len(sink.takes) != 2 {
-				t.Fatalf("%d takes", len(sink.takes))
+			if len(archive.Views()) != 2 {
+				t.Fatalf("%d takes", len(archive.Views()))
 			}
-			whole(t, sink.takes[0], n+1, 1<<62)
-			whole(t, sink.takes[1], n+201, same)
+			whole(t, archive, 1, n+1, 1<<62)
+			whole(t, archive, 2, n+201, same)
 			if len(st.Sessions) != 2 || st.Holes() != 0 || st.MessagesLost != 0 || st.Conflicts == 0 {
 				t.Errorf("status %+v", st)
 			}
@@ -117,7 +112,7 @@ func TestRestartedSender(t *testing.T) {
 					t.Errorf("take %d is %s", x.Take, x.State)
 				}
 			}
-			if by := sink.takes[0].by; by != "test/"+sess.String()+"@2" {
+			if by := archive.take(1).Info().SupersededBy; by != "test/"+sess.String()+"@2" {
 				t.Errorf("take 1 is superseded by %q", by)
 			}
 			if !strings.Contains(log.String(), "NEW TAKE") || !strings.Contains(log.String(), "source=127.0.0.1") {
@@ -132,24 +127,10 @@ func TestRestartedSender(t *testing.T) {
 func TestCopyIsResumed(t *testing.T) {
 	t.Parallel()
 	const n, same, copied = 600, 201, 57
-	sink := &memSink{}
-	one := &memSession{sink: sink, take: 1, msgs: map[moldcast.Seq]string{}}
-	two := &memSession{sink: sink, take: 2, msgs: map[moldcast.Seq]string{}, shareOf: 1, shared: []moldcast.Range{{First: 1, Next: same}}}
-	for q := moldcast.Seq(1); q <= n; q++ {
-		one.msgs[q] = body(q)
-		if q < copied {
-			two.msgs[q] = body(q)
-		} else if q >= same && q <= n/2 {
-			two.msgs[q] = "other " + body(q)
-		}
-	}
-	one.set.Add(moldcast.Range{First: 1, Next: n + 1})
-	two.set.Add(moldcast.Range{First: 1, Next: copied})
-	two.set.Add(moldcast.Range{First: same, Next: n/2 + 1})
-	two.held = moldcast.Held{First: 1, Next: copied, Head: n/2 + 1, Holes: []moldcast.Hole{{Range: moldcast.Range{First: copied, Next: same}}}}
-	sink.sessions = map[moldcast.Session]*memSession{sess: two}
-	sink.takes = []*memSession{one, two}
-	r := start(t, 1, sink, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
+	archive := newArchive(t)
+	archive.prefill(1, nil, packet(1, n+1))
+	archive.prefill(2, []moldcast.Range{{First: 1, Next: same}}, packet(1, copied), other(same, n/2+1, same))
+	r := start(t, 1, archive, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
 	r.send(0, other(n/2+1, n/2+11, same))
 	r.send(0, other(n/2+11, n+1, same))
 	r.until("the copy", func(s Status) bool { return len(s.Sessions) == 1 && s.Sessions[0].NextSeq == n+1 })
@@ -157,14 +138,14 @@ func TestCopyIsResumed(t *testing.T) {
 	if st := r.wait(); r.err != nil || st.Holes() != 0 || st.Copied != same-copied {
 		t.Errorf("%v %+v", r.err, st)
 	}
-	whole(t, two, n+1, same)
+	whole(t, archive, 2, n+1, same)
 }
 
 // TestOneForgedPacketStartsNoTake: it is dropped and counted.
 func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	t.Parallel()
-	sink := &memSink{}
-	r := start(t, 1, sink, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
+	archive := newArchive(t)
+	r := start(t, 1, archive, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
 	r.send(0, packet(1, 11))
 	r.send(0, packet(11, 21))
 	r.send(0, other(1, 6, 1))
@@ -172,7 +153,7 @@ func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	r.send(0, control(31, moldcast.EndCount))
 	st := r.wait()
 	r.exactly(1, 31)
-	if len(sink.takes) != 1 || st.Conflicts != 5 || len(st.Sessions) != 1 || st.Sessions[0].Take != 1 {
-		t.Errorf("%d takes, status %+v", len(sink.takes), st)
+	if len(archive.Views()) != 1 || st.Conflicts != 5 || len(st.Sessions) != 1 || st.Sessions[0].Take != 1 {
+		t.Errorf("%d takes, status %+v", len(archive.Views()), st)
 	}
 }

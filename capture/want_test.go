@@ -14,7 +14,7 @@ import (
 func TestWindowEndsWithTheChannel(t *testing.T) {
 	ch, err := New(Config{
 		Channel: "test", Log: slog.New(slog.DiscardHandler), Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}},
-	}, &memSink{})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +24,7 @@ func TestWindowEndsWithTheChannel(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := ch.Run(ctx); err != nil {
+	if _, err := ch.Run(ctx, newArchive(t).Archive); err != nil {
 		t.Fatal(err)
 	}
 	if n := ch.Window(sess); n != 0 {

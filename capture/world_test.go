@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // A scenario is what befalls a whole channel in virtual time: its lines, its
@@ -53,7 +54,6 @@ type may struct {
 	surplus  float64       // of the messages needed, those that come for nothing
 	aside    float64       // of all messages, so many requests more, and six times as many messages for nothing
 	after    time.Duration // until all is repaired, from the last message
-	waiting  int           // bytes that early messages take up
 }
 
 type window struct{ from, to float64 }
@@ -90,14 +90,14 @@ const (
 // world is a scenario under way.
 type world struct {
 	scenario
-	t     *testing.T
-	seed  uint64
-	n     moldcast.Seq // messages of each session
-	clock *steppedClock
-	net   *mcast.Network
-	sink  *memSink
-	ch    *Channel
-	ports []*port // of the lines, and of the answers
+	t       *testing.T
+	seed    uint64
+	n       moldcast.Seq // messages of each session
+	clock   *steppedClock
+	net     *mcast.Network
+	archive *testArchive
+	ch      *Channel
+	ports   []*port // of the lines, and of the answers
 
 	stop chan struct{} // the senders have nothing more to do
 	busy sync.WaitGroup
@@ -109,7 +109,6 @@ type world struct {
 	late []uint64                          // packets that came out of order, by line
 
 	most struct { // seen by the sampler
-		waiting int
 		gaps    int
 		reasons map[string]bool
 	}
@@ -178,7 +177,7 @@ func (x scenario) run(t *testing.T, seed uint64, n moldcast.Seq) {
 	synctest.Test(t, func(t *testing.T) {
 		x.sessions, x.slow = max(x.sessions, 1), max(x.slow, 1)
 		w := &world{
-			scenario: x, t: t, seed: seed, n: n, sink: &memSink{}, stop: make(chan struct{}),
+			scenario: x, t: t, seed: seed, n: n, archive: newArchive(t), stop: make(chan struct{}),
 			clock: &steppedClock{SystemClock: mcast.NewClock()},
 			head:  map[moldcast.Session]moldcast.Seq{}, seen: map[moldcast.Session]*gap.Set{},
 		}
@@ -199,7 +198,7 @@ func (x scenario) run(t *testing.T, seed uint64, n moldcast.Seq) {
 		go func() {
 			defer close(ran)
 			var err error
-			if w.status, err = w.ch.Run(ctx); err != nil && (w.dies == 0 || !errors.Is(err, errDead)) {
+			if w.status, err = w.ch.Run(ctx, w.archive.Archive); err != nil && (w.dies == 0 || !errors.Is(err, errDead)) {
 				t.Error(err)
 			}
 		}()
@@ -254,7 +253,7 @@ func (w *world) open() {
 	if w.tune != nil {
 		w.tune(&cfg)
 	}
-	w.ch, err = newChannel(cfg, w.sink)
+	w.ch, err = newChannel(cfg)
 	must(err)
 	c := w.ch
 	for i, l := range c.cfg.Lines {
@@ -491,10 +490,6 @@ func (w *world) watch() {
 			w.t.Error(err)
 			return
 		}
-		w.ch.tell(func() {
-			_, bytes := w.ch.arb.Waiting()
-			w.most.waiting = max(w.most.waiting, bytes)
-		})
 		if st.Open != nil {
 			w.most.gaps = max(w.most.gaps, st.Open.Gaps)
 		}
@@ -523,17 +518,17 @@ func (w *world) watch() {
 // failed checks how a channel ends whose socket did: with the error, and what
 // was stored until then.
 func (w *world) failed() {
-	x := w.sink.sessions[sess]
-	n := moldcast.Seq(len(x.msgs))
+	msgs := w.archive.messages(w.archive.take(1))
+	n := moldcast.Seq(len(msgs))
 	if st := w.status; st.State != StateFailed || !strings.Contains(st.Error, errDead.Error()) || !strings.Contains(st.Error, group(0).String()) || st.Messages != uint64(n) {
 		w.t.Errorf("status %+v", st)
 	}
-	if least := moldcast.Seq(w.dies * float64(w.n) * 0.9); n < least || n == w.n || x.twice != 0 || x.closed != 1 {
-		w.t.Errorf("%d messages stored, %d of them twice; closed %d times", n, x.twice, x.closed)
+	if least := moldcast.Seq(w.dies * float64(w.n) * 0.9); n < least || n == w.n || w.archive.take(1).Activity().Local {
+		w.t.Errorf("the recording is %+v", w.archive.take(1).Info())
 	}
 	for q := range n {
-		if x.msgs[q+1] != body(q+1) {
-			w.t.Fatalf("message %d of %d is %q", q+1, n, x.msgs[q+1])
+		if msgs[q+1] != body(q+1) {
+			w.t.Fatalf("message %d of %d is %q", q+1, n, msgs[q+1])
 		}
 	}
 }
@@ -546,28 +541,26 @@ func (w *world) verdict() {
 		cannot.Add(w.lost(w))
 	}
 	// What is stored is what was published.
-	if len(w.sink.takes) != w.sessions {
-		t.Errorf("%d takes were recorded, want %d", len(w.sink.takes), w.sessions)
+	if len(w.archive.Views()) != w.sessions {
+		t.Errorf("%d takes were recorded, want %d", len(w.archive.Views()), w.sessions)
 	}
 	n := st.Counters
 	var stored, missing, needed uint64
 	for i := range w.sessions {
-		x := w.sink.sessions[sessionOf(i)]
-		if x == nil {
-			t.Fatalf("session %d is not there", i)
+		view, err := w.archive.View(store.Ref{Channel: "test", Session: sessionOf(i), Take: 1})
+		if err != nil || view.Activity().Local {
+			t.Fatalf("session %d is missing or still open: %v", i, err)
 		}
-		if x.twice != 0 || x.closed != 1 {
-			t.Errorf("%d messages of session %d were stored twice; it was closed %d times", x.twice, i, x.closed)
-		}
+		msgs := w.archive.messages(view)
 		for q := moldcast.Seq(1); q <= w.n; q++ {
-			if got, ok := x.msgs[q]; ok != !cannot.Contains(q) || ok && got != body(q) {
-				t.Fatalf("message %d of session %d is %q, %v; cannot be had: %v; holes %v; %+v", q, i, got, ok, cannot.Ranges(), x.set.Missing(x.set.Bounds()), n)
+			if got, ok := msgs[q]; ok != !cannot.Contains(q) || ok && got != body(q) {
+				t.Fatalf("message %d of session %d is %q, %v; cannot be had: %v; holes %v; %+v", q, i, got, ok, cannot.Ranges(), view.Holes(), n)
 			}
 		}
-		if want := uint64(w.n) - cannot.Count(); uint64(len(x.msgs)) != want {
-			t.Errorf("%d messages of session %d are stored, want %d", len(x.msgs), i, want)
+		if want := uint64(w.n) - cannot.Count(); uint64(len(msgs)) != want {
+			t.Errorf("%d messages of session %d are stored, want %d", len(msgs), i, want)
 		}
-		stored += uint64(len(x.msgs))
+		stored += uint64(len(msgs))
 		seen := w.seen[sessionOf(i)]
 		if seen == nil {
 			seen = &gap.Set{}
@@ -576,8 +569,8 @@ func (w *world) verdict() {
 			missing += r.Len()
 			needed += (r.Len() + mostAnswer - 1) / mostAnswer
 		}
-		if m := x.marks[len(x.marks)-1]; m.Kind != moldcast.End || m.Next != w.n+1 {
-			t.Errorf("the last mark of session %d is %+v", i, m)
+		if end, ok := view.Ended(); !ok || end != w.n+1 {
+			t.Errorf("session %d ends at %d, %v", i, end, ok)
 		}
 	}
 	// Every datagram and message is in one counter.
@@ -594,8 +587,8 @@ func (w *world) verdict() {
 	if lost := cannot.Count(); n.MessagesLost != lost || n.Conflicts+n.QueueDropped+n.Malformed+n.WrongSession+n.Uncompared != 0 {
 		t.Errorf("want %d messages lost, and nothing in conflict or dropped: %+v", lost, n)
 	}
-	if left, bytes := w.ch.arb.Waiting(); left != 0 || bytes != 0 || w.ch.arb.HeldPackets() != 0 {
-		t.Errorf("%d messages, %d bytes, %d packets still wait", left, bytes, w.ch.arb.HeldPackets())
+	if held := w.ch.arb.HeldPackets(); held != 0 {
+		t.Errorf("%d packets still wait", held)
 	}
 	for r := range w.most.reasons {
 		if r != ReasonGap && r != w.reason {
@@ -612,9 +605,9 @@ func (w *world) verdict() {
 	asks := uint64(w.requests*float64(needed)+all) + 20
 	surplus := w.answered.Load() + n.Streamed + cannot.Count() - missing
 	extra := uint64(w.surplus*float64(missing+7*late)+6*all) + 40
-	t.Logf("%d messages missing, in %d answers; %d requests of %d, %d messages for nothing of %d, repaired after %v of %v; %d bytes waited, %d gaps at once",
-		missing, needed, n.NaksSent, asks, surplus, extra, w.repaired.Truncate(time.Millisecond), w.after, w.most.waiting, w.most.gaps)
-	if n.NaksSent > asks || surplus > extra || w.most.waiting > w.waiting {
+	t.Logf("%d messages missing, in %d answers; %d requests of %d, %d messages for nothing of %d, repaired after %v of %v; %d gaps at once",
+		missing, needed, n.NaksSent, asks, surplus, extra, w.repaired.Truncate(time.Millisecond), w.after, w.most.gaps)
+	if n.NaksSent > asks || surplus > extra {
 		t.Errorf("it cost too much")
 	}
 	if w.check != nil {

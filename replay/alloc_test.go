@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// endless is a Source of packets 1 µs apart, one piece again and again.
+// endless is a source of packets 1 µs apart, one piece again and again.
 type endless struct {
 	next moldcast.Seq
 	msgs moldcast.Messages
@@ -43,7 +43,7 @@ func endlessStream(s Sender) Stream {
 	}
 	return Stream{
 		Session: sessionA, Sender: s, Range: moldcast.Range{First: 1, Next: ^moldcast.Seq(0)},
-		Open: func(from moldcast.Seq) (Source, error) {
+		open: func(from moldcast.Seq) (source, error) {
 			return &endless{next: from, msgs: moldcast.MessagesOf(b, 4)}, nil
 		},
 	}

@@ -31,7 +31,7 @@ func (c *conductor) recordedBy(i int, by moldcast.Instant) (at moldcast.Instant,
 		if int(it.stream) != i {
 			continue
 		}
-		at = c.sched.Due(it.place)
+		at = c.sched.Due(it.time)
 		return at, it.kind == heartbeat && at <= by
 	}
 	return 0, false
@@ -64,12 +64,6 @@ func (c *conductor) beat(now moldcast.Instant, busy int) moldcast.Instant {
 	every, linger := moldcast.Instant(c.cfg.Heartbeat), moldcast.Instant(c.cfg.Linger)
 	for i := range c.streams {
 		o := &c.streams[i]
-		if o.heard {
-			if o.ended && now < o.endAt+linger {
-				next = min(next, o.endAt+linger)
-			}
-			continue
-		}
 		if !o.ended && now >= o.silent+every {
 			if at, ok := c.recordedBy(i, now+every/2); ok {
 				next = min(next, max(at, now)+every/4) // not one more beside it

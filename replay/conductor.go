@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/replay/burst"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -78,7 +77,6 @@ type conductor struct {
 	rec         recorder
 	any         bool
 	firstTime   moldcast.Stamp // recorded, of the first packet
-	lastTime    moldcast.Stamp // the same, of the last one
 	first, last moldcast.Instant
 	due0, due1  moldcast.Instant
 	waitedHoles uint64
@@ -89,7 +87,6 @@ type outlet struct {
 	sender Sender
 	holder holder // the sender, where it is one
 	space  *Space
-	heard  bool             // it is replayed as it was heard: nothing is added
 	silent moldcast.Instant // since when
 	jumped bool             // a seek came since the last packet
 	ending bool             // the end is due, and what the holder keeps goes first
@@ -112,7 +109,6 @@ func (c *conductor) begin(now moldcast.Instant) {
 	for i := range c.streams {
 		// The stream starts as silent, so its first heartbeat is due now.
 		c.streams[i] = outlet{sender: c.cfg.Streams[i].Sender, space: spaces[i], silent: now - moldcast.Instant(c.cfg.Heartbeat)}
-		c.streams[i].heard = c.cfg.Streams[i].Heard != nil
 		if h, ok := c.streams[i].sender.(holder); ok {
 			c.streams[i].holder = h
 			c.holders = append(c.holders, i)
@@ -121,14 +117,14 @@ func (c *conductor) begin(now moldcast.Instant) {
 	c.p.status.loop.Store(uint64(c.loop))
 	c.p.status.ended.Store(false)
 	c.nextBeat = now
-	c.read(func(i int) moldcast.Seq { return c.cfg.Streams[i].Range.First })
+	c.read(func(i int) (moldcast.Seq, error) { return c.cfg.Streams[i].Range.First, nil })
 	// A session opens with a heartbeat, so a receiver knows the start even if the
 	// first packet is lost. turn would omit it if that packet is already due.
 	c.beat(now, -1)
 }
 
 // read makes a new read-ahead; the clock waits for it.
-func (c *conductor) read(from func(int) moldcast.Seq) {
+func (c *conductor) read(from origin) {
 	names := make([]moldcast.Session, len(c.streams))
 	for i := range names {
 		names[i] = c.streams[i].space.session
@@ -138,18 +134,7 @@ func (c *conductor) read(from func(int) moldcast.Seq) {
 		speed = c.sched.Speed()
 	}
 	c.cur, c.next, c.drained, c.started, c.holding = nil, 0, false, false, false
-	var warp *burst.Warp
-	if c.cfg.Stress != (burst.Plan{}) {
-		warp = burst.NewWarp(c.cfg.Stress)
-		if c.seeking {
-			warp.Begin(c.target)
-		}
-	}
-	since := moldcast.Stamp(0)
-	if c.seeking {
-		since = c.target
-	}
-	c.ra = startReadAhead(c.cfg, names, from, since, speed, warp, c.p.poke)
+	c.ra = c.p.startReadAhead(names, from, speed)
 }
 
 func (c *conductor) run(ctx context.Context) error {
@@ -197,7 +182,7 @@ func (c *conductor) turn(ctx context.Context) (done bool, err error) {
 	c.clock(now)
 	due, busy := gap.Never, -1
 	if it != nil {
-		if due = c.sched.Due(it.place); it.kind == packet {
+		if due = c.sched.Due(it.time); it.kind == packet {
 			if due = c.limit.Release(due); due <= now {
 				busy = int(it.stream)
 			}
@@ -231,7 +216,7 @@ func (c *conductor) turn(ctx context.Context) (done bool, err error) {
 			return false, nil
 		}
 		c.steps, c.stepTo = max(c.steps-1, 0), max(c.stepTo-int(it.msgs), 0)
-		c.sched.Step(it.place)
+		c.sched.Step(it.time)
 		if it.kind == packet {
 			return false, c.send(ctx, it, now, true)
 		}
@@ -312,7 +297,7 @@ func (c *conductor) clock(now moldcast.Instant) {
 	}
 	s := &c.p.status
 	s.waiting.Store(c.holding)
-	at := c.position(now)
+	at := c.sched.Position(now)
 	if c.seeking {
 		at = c.target
 	}
@@ -327,14 +312,6 @@ func (c *conductor) clock(now moldcast.Instant) {
 	if c.p.awaited.Load() && (c.drained || c.steps == 0 && c.stepTo == 0) {
 		c.p.obeyed()
 	}
-}
-
-// position is the recorded time at now; under stress that of the last packet.
-func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
-	if c.cfg.Stress != (burst.Plan{}) {
-		return c.lastTime
-	}
-	return c.sched.Position(now)
 }
 
 // obey takes up what the user wants.
@@ -373,7 +350,7 @@ func (c *conductor) obey(now moldcast.Instant) error {
 	if o.seek {
 		to := o.to
 		if !o.seekTo {
-			to = c.position(now)
+			to = c.sched.Position(now)
 			if c.seeking {
 				to = c.target
 			}
@@ -385,11 +362,6 @@ func (c *conductor) obey(now moldcast.Instant) error {
 
 // seek moves every stream to recorded time t, one of them to a sequence there.
 func (c *conductor) seek(now moldcast.Instant, t moldcast.Stamp, seq place) {
-	for _, s := range c.cfg.Streams {
-		if s.SeqAt == nil && s.Heard == nil {
-			return
-		}
-	}
 	if !c.any || c.allEnded() {
 		return
 	}
@@ -402,14 +374,11 @@ func (c *conductor) seek(now moldcast.Instant, t moldcast.Stamp, seq place) {
 		o.space.ended.Store(false)
 	}
 	c.seeking, c.target = true, t
-	c.read(func(i int) moldcast.Seq {
+	c.read(func(i int) (moldcast.Seq, error) {
 		if seq.seq != 0 && seq.stream == i {
-			return seq.seq
+			return seq.seq, nil
 		}
-		if c.cfg.Streams[i].Heard != nil {
-			return 0
-		}
-		return c.cfg.Streams[i].SeqAt(t)
+		return c.cfg.Streams[i].seqAt(t)
 	})
 }
 
@@ -457,6 +426,9 @@ func (c *conductor) hole(it *item) error {
 		c.logHole(c.waitedHoles, "hole: waiting until it is filled", o, r, it.reason)
 	default:
 		c.rep.Holes++
+		if it.reason == moldcast.Damaged {
+			c.rep.Damaged++
+		}
 		c.logHole(c.rep.Holes, "hole skipped", o, r, it.reason)
 	}
 	return nil
@@ -484,13 +456,13 @@ func (c *conductor) send(ctx context.Context, it *item, now moldcast.Instant, st
 		}
 		due := now
 		if !step {
-			if due = c.sched.Due(n.place); due > now || c.limit.Release(due) > now {
+			if due = c.sched.Due(n.time); due > now || c.limit.Release(due) > now {
 				break
 			}
 		}
 		c.limit.Sent(due, now)
 		c.dues[i] = due
-		c.sched.Sent(n.place, int(n.msgs))
+		c.sched.Sent(n.time, int(n.msgs))
 		c.batch = append(c.batch, c.cur.buf[n.at:n.end])
 	}
 	items = items[:len(c.batch)]
@@ -565,10 +537,8 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			late = at - dues[i]
 			most = max(most, late)
 		}
-		if it.msgs > 0 {
-			o.space.sent(moldcast.Range{First: it.first, Next: it.next}, o.jumped)
-			o.jumped = false
-		}
+		o.space.sent(moldcast.Range{First: it.first, Next: it.next}, o.jumped)
+		o.jumped = false
 	}
 	c.rep.Packets += uint64(n)
 	st := &c.p.status
@@ -584,7 +554,6 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			c.first = after
 		}
 	}
-	c.lastTime = items[n-1].time
 	c.last, c.due1 = after, dues[n-1]
 }
 
@@ -597,7 +566,7 @@ func (c *conductor) end(ctx context.Context, o *outlet, seq moldcast.Seq, now mo
 		return err
 	}
 	var t trouble
-	for !o.heard {
+	for {
 		err := c.sendMark(o, moldcast.EndCount, seq)
 		if err == nil {
 			break

@@ -3,39 +3,24 @@ package replay
 import (
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"strconv"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/burst"
 	"github.com/moldtape/moldtape/replay/pace"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
-// Source gives the pieces of a recording in order of their sequences. A piece
-// is valid until the next call. Errors: io.EOF at the end; one that wraps a
-// *moldcast.HoleError once for each range that is missing or damaged, after
-// which the source goes on behind it; anything else ends the replay. A Source
-// that is an io.Closer is closed when it is done with.
-type Source interface {
+// source is a *store.Cursor. Tests replace it to control time and faults.
+type source interface {
 	Next() (moldcast.Piece, error)
 }
 
-// MarkSource gives heartbeats and ends; io.EOF at the end. One that is an
-// io.Closer is closed when it is done with.
-type MarkSource interface {
+// markSource is a *store.MarkCursor, except in tests.
+type markSource interface {
 	Next() (moldcast.Mark, error)
-}
-
-// HeardSource gives the datagrams that a line brought, in the order of hearing,
-// with their message blocks, valid until the next call. Errors: io.EOF; one that
-// wraps a *moldcast.HoleError for a datagram that cannot be made again, behind
-// which it goes on; anything else ends the replay. One that is an io.Closer is
-// closed when it is done with.
-type HeardSource interface {
-	Next() (h moldcast.Heard, framed []byte, err error)
 }
 
 // Sender sends datagrams in order. The first n of batch were sent; err says
@@ -49,37 +34,32 @@ type Sender interface {
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Sender  Sender
+	View    *store.View // the recording
 
 	// Range is what to publish, [First, Next): First is what heartbeats carry
 	// before the first message. It must not be empty.
 	Range moldcast.Range
 
-	// Sparse says that numbers only rise: where a Source jumps nothing is
-	// missing, and it need not reach Range.Next.
-	Sparse bool
+	// bind sets these fields from View. Only the read-ahead goroutine uses them.
+	sparse bool // the feed may skip numbers, so a jump is not a hole
+	open   func(from moldcast.Seq) (source, error)
+	marks  func(from moldcast.Seq) markSource
+	seqAt  func(moldcast.Stamp) (moldcast.Seq, error)
+}
 
-	// Open gives a Source that starts at from. It is called by the read-ahead
-	// goroutine alone: at the start, for each seek and loop, and again and
-	// again while a hole is waited for, when it must see what was filled.
-	Open func(from moldcast.Seq) (Source, error)
-
-	// Marks gives the heartbeats that were heard, on whatever line, about in
-	// order; those before the range may be left out. Where stamps pace and
-	// nothing is cut out of them, they are sent at their times. nil: there are
-	// none. Called by the read-ahead goroutine alone.
-	Marks func(from moldcast.Seq) (MarkSource, error)
-
-	// Heard replays a line as it was heard, in place of what Open and Marks
-	// give: all that its source gives from a time on (0: from the beginning), and
-	// nothing else, neither heartbeats in silence nor an End of Session. Streams
-	// of one session have one Space: what any of them sent was published. Called
-	// by the read-ahead goroutine alone.
-	Heard func(from moldcast.Stamp) (HeardSource, error)
-
-	// SeqAt is the first sequence whose time is at or after t. It is needed
-	// for seeks only; nil: seeking does nothing. Called by the read-ahead
-	// goroutine alone.
-	SeqAt func(t moldcast.Stamp) moldcast.Seq
+// bind makes s read its View.
+func (s *Stream) bind() {
+	v := s.View
+	s.sparse = v.Feed().Increments == moldcast.Rising
+	s.open = func(from moldcast.Seq) (source, error) {
+		// Another process may have filled the hole that the replay waits for.
+		if err := v.Refresh(); err != nil {
+			return nil, err
+		}
+		return v.Cursor(from), nil
+	}
+	s.marks = func(from moldcast.Seq) markSource { return v.Marks(from) }
+	s.seqAt = v.SeqAt
 }
 
 // HoleAction is what to do at a hole.
@@ -111,7 +91,6 @@ type Config struct {
 
 	Pace    pace.Config
 	CatchUp float64        // how many times as fast as the schedule what is late is made up for: 2; see pace.Limiter
-	Stress  burst.Plan     // makes what is replayed busier; needs pacing by stamps
 	StartAt moldcast.Stamp // wall time of the first packet; 0, or past: as soon as possible
 	Loop    int            // times to play; 0 is 1. More than once: see LoopSession
 
@@ -177,12 +156,7 @@ func (c *Config) Validate() error {
 	fault := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 	}
-	if err := c.Stress.Validate(); err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
-	}
 	switch {
-	case c.Stress != (burst.Plan{}) && (c.Pace.Max || c.Pace.Rate != 0):
-		return fault("stress where the stamps do not pace")
 	case len(c.Streams) == 0 || len(c.Streams) > math.MaxUint16:
 		return fault("%d streams, want 1..%d", len(c.Streams), math.MaxUint16)
 	case c.Loop < 1:
@@ -200,10 +174,8 @@ func (c *Config) Validate() error {
 	}
 	for i, s := range c.Streams {
 		switch {
-		case s.Heard != nil && (c.Packets == Repack || c.OnHole == Wait || c.Stress != (burst.Plan{})):
-			return fault("stream %d: what is replayed as heard is neither repacked, nor stressed, nor waits for holes", i)
-		case s.Sender == nil || s.Open == nil && s.Heard == nil:
-			return fault("stream %d has no sender or no source", i)
+		case s.Sender == nil || s.View == nil && s.open == nil:
+			return fault("stream %d has no sender or no view", i)
 		case s.Range.Empty() || s.Range.First == 0:
 			return fault("stream %d has nothing to publish", i)
 		}
@@ -234,10 +206,4 @@ func LoopSession(base moldcast.Session, loop, loops int) (moldcast.Session, erro
 	s := base
 	copy(s[n:], fmt.Sprintf("%0*d", len(last), loop))
 	return s, nil
-}
-
-func closeSource(s any) {
-	if c, ok := s.(io.Closer); ok {
-		_ = c.Close()
-	}
 }

@@ -3,7 +3,7 @@
 // recorded rhythm or a scaled one.
 //
 //	sources ──▶ read-ahead ──chunks──▶ sender ──batches──▶ Sender (socket)
-//	(cursors)   goroutine    bounded   locked thread
+//	(store)     goroutine    bounded   locked thread
 //
 // The read-ahead goroutine reads the sources, merges several sessions by the
 // time of their packets, and copies finished datagrams into chunks of a
@@ -14,13 +14,10 @@
 // Report, in memory of fixed size however long the replay.
 //
 // A stream goes out on one line or several, each of which harms packets by
-// package impair (Impaired). Package burst finds the busiest windows of a
-// recording and makes them busier (Config.Stress).
+// package impair (Impaired).
 //
 // Recorded heartbeats go out at their times, where stamps alone pace; those of
-// silence fill the rest. A stream may also be a line as it was heard
-// (Stream.Heard): its datagrams in the order of hearing, whatever their
-// sequences, and nothing else.
+// silence fill the rest.
 //
 // # Invariants
 //
@@ -39,8 +36,6 @@
 //     goes before End of Session, and also where a replay is cut short.
 //   - A range that the archive lacks, or cannot read, is never made up: it is
 //     skipped, stops the replay, or is waited for (HoleAction).
-//   - What is replayed as heard is what the line brought, or a hole: nothing is
-//     added, neither heartbeats nor an end.
 //   - End of Session is sent only when a stream was published to the end of its
 //     range. A replay that is interrupted, stopped by a hole or failed sends
 //     none: receivers see silence, not a false end.

@@ -22,7 +22,6 @@ const (
 // until its next advance.
 type event struct {
 	kind        kind
-	count       uint16 // packet without messages: on the wire
 	first, next moldcast.Seq
 	framed      []byte // packet: message blocks
 	time        moldcast.Stamp
@@ -33,7 +32,7 @@ type event struct {
 // read-ahead goroutine owns it.
 type feed struct {
 	stream int
-	src    Source
+	src    source
 	pos    moldcast.Seq // next sequence to come off
 	limit  moldcast.Seq // exclusive end
 	sparse bool         // a jump is no hole
@@ -49,7 +48,6 @@ type feed struct {
 	pending bool              // held comes next, before rest
 	held    event
 
-	heard HeardSource // in place of src
 	marks markFeed
 	ahead event // the next event but for marks
 	known bool  // ahead is it
@@ -59,9 +57,6 @@ type feed struct {
 
 // advance makes head the next event. After an end it must not be called.
 func (f *feed) advance() error {
-	if f.heard != nil {
-		return f.hear()
-	}
 	if f.marks.src == nil {
 		return f.step()
 	}

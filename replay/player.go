@@ -104,6 +104,12 @@ func New(c Config) (*Player, error) {
 	if c.Waiter == nil {
 		c.Waiter = NewWaiter(c.Spin)
 	}
+	c.Streams = slices.Clone(c.Streams)
+	for i := range c.Streams {
+		if s := &c.Streams[i]; s.View != nil {
+			s.bind()
+		}
+	}
 	p := &Player{cfg: c, wake: make(chan struct{}, 1)}
 	p.newSpaces(1)
 	return p, nil
@@ -116,12 +122,6 @@ func (p *Player) newSpaces(loop int) {
 	all := make([]*Space, 0, 2*n)
 	for i, s := range p.cfg.Streams {
 		name, _ := LoopSession(s.Session, loop, p.cfg.Loop) // Validate tried them all
-		if s.Heard != nil {
-			if k := slices.IndexFunc(all, func(o *Space) bool { return o.session == name && p.cfg.Streams[o.stream].Heard != nil }); k >= 0 {
-				all = append(all, all[k])
-				continue
-			}
-		}
 		all = append(all, newSpace(name, i, s.Range.First))
 	}
 	if old := p.spaces.Load(); old != nil {
@@ -182,7 +182,7 @@ func (p *Player) Scale(by float64) {
 
 // SeekBy moves by recorded time, back where d is negative; not before the
 // first packet. Messages passed over are not published, those gone back to
-// are published again. It does nothing unless every stream has a SeqAt.
+// are published again.
 func (p *Player) SeekBy(d time.Duration) {
 	p.order(func(o *orders) { o.seek = true; o.by += d; o.seq = place{} })
 }

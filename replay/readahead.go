@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/burst"
 )
 
 // How the read-ahead is cut into chunks. A chunk is what the two sides hand
@@ -25,11 +24,9 @@ type item struct {
 	bytes       uint32 // message data in it
 	stream      uint16
 	msgs        uint16
-	count       uint16 // of a packet without messages
 	kind        kind
 	first, next moldcast.Seq
 	time        moldcast.Stamp
-	place       moldcast.Stamp // of the schedule: time, but for Config.Stress
 	reason      moldcast.HoleReason
 }
 
@@ -45,9 +42,7 @@ type chunk struct {
 type readAhead struct {
 	cfg      *Config
 	sessions []moldcast.Session // on the wire, by stream
-	feeds    []*feed            // by stream
 	size     int                // of a chunk's buffer
-	warp     *burst.Warp        // nil: places are times
 	paced    bool               // by the stamps alone: recorded heartbeats have their times
 
 	ready chan *chunk // closed when nothing more comes; err is set before
@@ -64,17 +59,19 @@ type readAhead struct {
 	gone chan struct{}
 }
 
-// startReadAhead begins to read each stream from from[stream] on, those that are
-// replayed as heard from since on. warp, where there is one, is the read-ahead's
-// alone.
-func startReadAhead(cfg *Config, sessions []moldcast.Session, from func(stream int) moldcast.Seq, since moldcast.Stamp, speed float64, warp *burst.Warp, wake func()) *readAhead {
+// origin returns the sequence at which a stream starts. It may read the disk.
+type origin func(stream int) (moldcast.Seq, error)
+
+// startReadAhead starts the goroutine that reads all streams of p.
+func (p *Player) startReadAhead(sessions []moldcast.Session, from origin, speed float64) *readAhead {
+	cfg, wake := &p.cfg, p.poke
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &readAhead{
-		cfg: cfg, sessions: sessions, warp: warp, wake: wake, stop: cancel, gone: make(chan struct{}),
+		cfg: cfg, sessions: sessions, wake: wake, stop: cancel, gone: make(chan struct{}),
 		size:  max(cfg.ReadAhead/chunks, 2*moldcast.MaxDatagram),
 		ready: make(chan *chunk, chunks), free: make(chan *chunk, chunks),
 	}
-	r.paced = !cfg.Pace.Max && cfg.Pace.Rate == 0 && cfg.Pace.MaxIdle == 0 && warp == nil
+	r.paced = !cfg.Pace.Max && cfg.Pace.Rate == 0 && cfg.Pace.MaxIdle == 0
 	window := int64(math.MaxInt64)
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		window = int64(float64(cfg.RepackWait) * speed)
@@ -84,42 +81,43 @@ func startReadAhead(cfg *Config, sessions []moldcast.Session, from func(stream i
 		defer wake()
 		defer close(r.ready)
 		defer r.full.Store(true)
-		r.err = r.run(ctx, from, since, window)
+		r.err = r.run(ctx, from, window)
 		r.push(ctx) // what came before an error is sent
-		for _, f := range r.feeds {
-			closeSource(f.src)
-			closeSource(f.heard)
-			f.marks.close()
-		}
 	}()
 	return r
 }
 
-// close stops r and waits until it has let go of its sources.
+// close stops r and waits for its goroutine.
 func (r *readAhead) close() {
 	r.stop()
 	<-r.gone
 }
 
-func (r *readAhead) run(ctx context.Context, from func(int) moldcast.Seq, since moldcast.Stamp, window int64) error {
+// newFeed opens stream i and reads its first event.
+func (r *readAhead) newFeed(i int, from origin, window int64) (*feed, error) {
+	s := &r.cfg.Streams[i]
+	first, err := from(i)
+	if err != nil {
+		return nil, err
+	}
+	f := &feed{
+		stream: i, pos: min(max(first, s.Range.First), s.Range.Next), limit: s.Range.Next, sparse: s.sparse,
+		size: moldcast.PayloadSize(r.cfg.MTU) - moldcast.HeaderSize, repack: r.cfg.Packets == Repack, window: window,
+	}
+	if f.src, err = s.open(f.pos); err != nil {
+		return nil, err
+	}
+	if s.marks != nil && r.paced {
+		f.marks.src = s.marks(f.pos)
+	}
+	return f, f.advance()
+}
+
+func (r *readAhead) run(ctx context.Context, from origin, window int64) error {
 	var m merge
 	for i, s := range r.cfg.Streams {
-		f := &feed{
-			stream: i, pos: min(max(from(i), s.Range.First), s.Range.Next), limit: s.Range.Next, sparse: s.Sparse,
-			size: moldcast.PayloadSize(r.cfg.MTU) - moldcast.HeaderSize, repack: r.cfg.Packets == Repack, window: window,
-		}
-		r.feeds = append(r.feeds, f)
-		var err error
-		if s.Heard != nil {
-			f.pos = s.Range.First
-			f.heard, err = s.Heard(since)
-		} else if f.src, err = s.Open(f.pos); err == nil && s.Marks != nil && r.paced {
-			f.marks.src, err = s.Marks(f.pos)
-		}
+		f, err := r.newFeed(i, from, window)
 		if err != nil {
-			return fmt.Errorf("session %s: %w", s.Session, err)
-		}
-		if err := f.advance(); err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)
 		}
 		m = append(m, f)
@@ -160,19 +158,13 @@ func (r *readAhead) add(ctx context.Context, f *feed) bool {
 		return false
 	}
 	c := r.cur
-	it := item{kind: e.kind, stream: uint16(f.stream), first: e.first, next: e.next, time: e.time, place: e.time, reason: e.reason}
-	if r.warp != nil {
-		it.place = r.warp.At(e.time)
-	}
+	it := item{kind: e.kind, stream: uint16(f.stream), first: e.first, next: e.next, time: e.time, reason: e.reason}
 	if e.kind == packet {
 		n := int(e.next - e.first)
-		it.msgs, it.count = uint16(n), uint16(n)
-		if n == 0 {
-			it.count = e.count
-		}
+		it.msgs = uint16(n)
 		it.bytes = uint32(len(e.framed) - n*moldcast.LengthSize)
 		it.at = uint32(len(c.buf))
-		c.buf = moldcast.AppendHeader(c.buf, r.sessions[f.stream], e.first, it.count)
+		c.buf = moldcast.AppendHeader(c.buf, r.sessions[f.stream], e.first, it.msgs)
 		c.buf = append(c.buf, e.framed...)
 		it.end = uint32(len(c.buf))
 	}
@@ -239,11 +231,10 @@ func (r *readAhead) await(ctx context.Context, f *feed) error {
 		case <-t.C:
 			t.Reset(r.cfg.HolePoll)
 		}
-		src, err := s.Open(at)
+		src, err := s.open(at)
 		if err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)
 		}
-		closeSource(f.src)
 		f.src, f.pos, f.rest, f.pending, f.known = src, at, moldcast.Messages{}, false, false
 		if err := f.advance(); err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)

@@ -26,6 +26,7 @@ type Report struct {
 	Busiest     []Window `json:"busiest_windows"`     // of 1, 10, 100 and 1000 ms
 
 	Holes          uint64 `json:"holes"`           // missing ranges met and not filled
+	Damaged        uint64 `json:"damaged"`         // skipped holes that are damage in the archive
 	RequestsServed uint64 `json:"requests_served"` // of the retransmit server; the caller's to fill in
 	Heartbeats     uint64 `json:"heartbeats"`      // sent in silence
 	SendErrors     uint64 `json:"send_errors"`     // failed sends, each tried again

@@ -33,8 +33,6 @@ type tape struct {
 	why    moldcast.HoleReason
 	slow   time.Duration // virtual time that each piece takes to read
 	fail   error         // what the end gives instead of io.EOF
-	opened int
-	closed int
 }
 
 // add puts a packet at seq of n messages at at ns after day0, each message
@@ -79,36 +77,26 @@ func train(at ...int64) *tape {
 
 func (t *tape) Range() moldcast.Range { return moldcast.Range{First: t.first, Next: t.head} }
 
-func (t *tape) open(from moldcast.Seq) (Source, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.opened++
+func (t *tape) open(from moldcast.Seq) (source, error) {
 	return &reel{tape: t, pos: from}, nil
 }
 
-func (t *tape) seqAt(at moldcast.Stamp) moldcast.Seq {
+func (t *tape) seqAt(at moldcast.Stamp) (moldcast.Seq, error) {
 	for _, p := range t.pieces {
 		if p.Time >= at {
-			return p.First
+			return p.First, nil
 		}
 	}
-	return t.head
+	return t.head, nil
 }
 
-// reel is a Source. It gives its pieces in one buffer, which it overwrites, as
+// reel is a source. It gives its pieces in one buffer, which it overwrites, as
 // a store may.
 type reel struct {
 	tape *tape
 	pos  moldcast.Seq
 	at   int
 	buf  []byte
-}
-
-func (r *reel) Close() error {
-	r.tape.mu.Lock()
-	defer r.tape.mu.Unlock()
-	r.tape.closed++
-	return nil
 }
 
 func (r *reel) Next() (moldcast.Piece, error) {
@@ -258,7 +246,7 @@ func name(s string) moldcast.Session {
 
 // stream is a Stream of t into w.
 func (t *tape) stream(w Sender) Stream {
-	return Stream{Session: sessionA, Sender: w, Range: t.Range(), Open: t.open, SeqAt: t.seqAt}
+	return Stream{Session: sessionA, Sender: w, Range: t.Range(), open: t.open, seqAt: t.seqAt}
 }
 
 // start makes a Player and runs it; result waits for its end.

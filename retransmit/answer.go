@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // parse reads a request, or says why it has no answer.
@@ -44,7 +45,7 @@ func answer(dst []byte, v View, s moldcast.Session, r moldcast.Range, payload in
 	dst = moldcast.AppendHeader(dst, s, r.First, 0)
 	out, n, err := v.Append(dst, r.First, count, payload-moldcast.HeaderSize, cold)
 	switch {
-	case err != nil && errors.Is(err, ErrCold):
+	case err != nil && errors.Is(err, store.ErrCold):
 		return dst[:0], moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(n)}, isCold, nil
 	case n > 0 && len(out) <= moldcast.MaxDatagram:
 	case n > 0:

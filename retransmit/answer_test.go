@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 var s1 = session("S1")
@@ -106,7 +107,7 @@ func TestAnswer(t *testing.T) {
 			err error
 			why Reason
 		}{
-			{fmt.Errorf("store: %w", ErrCold), isCold},
+			{fmt.Errorf("store: %w", store.ErrCold), isCold},
 			{fmt.Errorf("store: %w", &moldcast.HoleError{}), Missing},
 			{errors.New("x"), ReadFailed},
 		} {

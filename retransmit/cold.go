@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // job is a request whose answer is on disk.
@@ -237,7 +238,7 @@ func (s *Server) tryCold(j *job, read bool, out []mcast.Datagram) Reason {
 		j.block = j.view.Block(sent.Next)
 		return why
 	case why == isCold: // asked not to
-		why, err = ReadFailed, ErrCold
+		why, err = ReadFailed, store.ErrCold
 	}
 	if why == ReadFailed {
 		s.readFailed(now, j.request, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // blockView is a memView of blocks of 100 messages that are on disk until they
@@ -48,7 +49,7 @@ func (v *blockView) Append(dst []byte, first moldcast.Seq, count, size int, cold
 		case have:
 			continue
 		case !cold:
-			return dst, int(q - first), ErrCold
+			return dst, int(q - first), store.ErrCold
 		}
 		v.begun <- b
 		if wait != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // However many readers there are, and wherever they begin, each piece is read
@@ -133,7 +134,7 @@ type ragged struct {
 
 func (v *ragged) Append(dst []byte, q moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
 	if !cold && q < v.cold {
-		return dst, 0, ErrCold
+		return dst, 0, store.ErrCold
 	}
 	base, n := len(dst), 0
 	for ; n < count && q < v.head; q++ {

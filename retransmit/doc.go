@@ -69,5 +69,6 @@
 // # Sessions
 //
 // One socket serves the sessions of any number of channels: Source finds the
-// View of a session. Package admit decides which requests are answered at all.
+// View of a session. Catalog is the Source of an archive; a replay has its own.
+// Package admit decides which requests are answered at all.
 package retransmit

@@ -1,7 +1,6 @@
 package retransmit
 
 import (
-	"errors"
 	"iter"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -25,7 +24,7 @@ type Held interface {
 	// n is less than what is there and fits only where a hole begins. n is 0
 	// only with an error: a *moldcast.HoleError where the message at first is
 	// not held; any other is a failure to read. With cold true it may wait;
-	// with cold false it answers ErrCold where a disk would have to be read for
+	// with cold false it answers store.ErrCold where a disk would have to be read for
 	// any of the messages: n is then how many before it need none.
 	Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error)
 }
@@ -38,10 +37,6 @@ type View interface {
 	// an equal name comes to memory by the same read. It is comparable.
 	Block(q moldcast.Seq) any
 }
-
-// ErrCold is what Held.Append answers, bare or wrapped, where it would have
-// to read a disk.
-var ErrCold = errors.New("retransmit: not in memory")
 
 // Source finds sessions. It is called for every request, from one goroutine,
 // and must not wait.

@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit/admit"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -430,7 +431,7 @@ func TestColdReadFails(t *testing.T) {
 type alwaysCold struct{ *memView }
 
 func (alwaysCold) Append(dst []byte, _ moldcast.Seq, _, _ int, _ bool) ([]byte, int, error) {
-	return dst, 0, ErrCold
+	return dst, 0, store.ErrCold
 }
 
 // A socket that fails is the end of Run, with its error.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Snapshots is a Recording with which snapshots of an application's state are
@@ -14,7 +15,7 @@ import (
 type Snapshots interface {
 	// Snapshot opens the newest snapshot at or before q, 0: the newest, of those
 	// that the messages of the recording reach, and from which on none was pruned.
-	// It may read a disk. The errors are ErrNoSnapshot, or a failure to read.
+	// It may read a disk. The errors are store.ErrNoSnapshot, or a failure to read.
 	Snapshot(q moldcast.Seq) (Snapshot, error)
 }
 
@@ -28,9 +29,6 @@ type Snapshot interface {
 	Next(dst []byte) ([]byte, error)
 	Close() error
 }
-
-// ErrNoSnapshot: none to begin with.
-var ErrNoSnapshot = errors.New("retransmit: no snapshot")
 
 // sending is the snapshot that a reader is being sent, a piece at a time: it is
 // read in line, as messages are, once the piece before is on its way.
@@ -72,7 +70,7 @@ func (s *sending) close() {
 // begin finds what a login begins with that asks for a snapshot.
 func (f *found) begin(w *wire, q moldcast.Seq) {
 	f.asked = true
-	err := ErrNoSnapshot
+	err := store.ErrNoSnapshot
 	if has, ok := f.rec.(Snapshots); ok {
 		var snap Snapshot
 		if snap, err = has.Snapshot(q); err == nil {
@@ -81,7 +79,7 @@ func (f *found) begin(w *wire, q moldcast.Seq) {
 			return
 		}
 	}
-	if !errors.Is(err, ErrNoSnapshot) {
+	if !errors.Is(err, store.ErrNoSnapshot) {
 		f.err = err
 		return
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // stated is a tape with snapshots.
@@ -34,7 +35,7 @@ func (v *stated) Snapshot(q moldcast.Seq) (Snapshot, error) {
 		}
 	}
 	if best == 0 {
-		return nil, ErrNoSnapshot
+		return nil, store.ErrNoSnapshot
 	}
 	v.open.Add(1)
 	return &memSnapshot{v: v, seq: best, b: v.snaps[best]}, nil

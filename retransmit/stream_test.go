@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 var day1 = moldcast.Session([]byte("DAY1      "))
@@ -74,7 +75,7 @@ func (v *tape) Growing() bool {
 func (v *tape) Append(dst []byte, q moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
 	if q < v.cold {
 		if !cold {
-			return dst, 0, ErrCold
+			return dst, 0, store.ErrCold
 		}
 		if v.disk > 0 {
 			<-time.After(v.disk)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/retransmit/admit"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Upstream asks others for what the archive lacks.
@@ -243,7 +244,7 @@ func (s *Server) await(ctx context.Context) {
 		}
 		out, n, err := v.Append(scratch[:0], q, 1, 0, false)
 		scratch = out
-		return n > 0 || errors.Is(err, ErrCold)
+		return n > 0 || errors.Is(err, store.ErrCold)
 	}
 	var looks []awaited
 	there := map[pending]bool{}

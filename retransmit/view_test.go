@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // memView is a View in memory: message q of a session is the framed form of
@@ -62,7 +63,7 @@ func (v *memView) Append(dst []byte, first moldcast.Seq, count, size int, cold b
 			break
 		}
 		if v.cold != nil && v.cold(q) && !cold {
-			return dst, n, ErrCold
+			return dst, n, store.ErrCold
 		}
 		if n++; len(v.blocks(first, n)) > size {
 			break

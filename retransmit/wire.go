@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // The stream of a recording is encoded once, for all its readers: in chunks of
@@ -220,7 +221,7 @@ func (w *wire) fill(f *feed, l *load, cold bool) bool {
 	w.mu.Unlock()
 
 	k, hole, forGood, err := w.read(f.rec, old, l.at, limit, cold)
-	if !cold && errors.Is(err, ErrCold) {
+	if !cold && errors.Is(err, store.ErrCold) {
 		return false
 	}
 	l.hole, l.forGood, l.err = hole, forGood, err

@@ -28,10 +28,6 @@ type Arbiter struct {
 	names   []moldcast.Instant // when new names were taken up, the newest Limits.NewSessions
 	failing map[moldcast.Session]*failing
 
-	pool         pool
-	waitBytes    int    // of all sessions
-	waitMessages uint64 // of all sessions
-
 	serial      uint64 // of the packets of lines
 	parked      int    // packets that wait for a comparison, of all sessions
 	parkedBytes int
@@ -85,10 +81,6 @@ func (a *Arbiter) Counters() Counters {
 // Sessions are the open ones, in the order in which they were taken up. The
 // slice is the Arbiter's: read it, and not after the next call.
 func (a *Arbiter) Sessions() []*Session { return a.order }
-
-// Waiting is what came before its predecessor and waits in memory: messages,
-// and bytes as ReorderBytes counts them.
-func (a *Arbiter) Waiting() (messages uint64, bytes int) { return a.waitMessages, a.waitBytes }
 
 // HeldPackets is how many datagrams are held: for a second one, or for a
 // comparison with what is stored.
@@ -163,7 +155,7 @@ func (a *Arbiter) OfferAnswer(now moldcast.Instant, stamp moldcast.Stamp, server
 			sub, use = s.asked.Cut(sub)
 		case gap.Forgotten:
 			var held bool
-			if sub, held = a.covers(s, sub); held {
+			if sub, held = a.out.Covers(s, sub); held {
 				v = gap.Duplicate
 			}
 		}
@@ -213,7 +205,7 @@ func (a *Arbiter) answers(s *Session, r moldcast.Range) bool {
 				return true
 			}
 		case gap.Forgotten:
-			part, held := a.covers(s, sub)
+			part, held := a.out.Covers(s, sub)
 			if held || part.Len() < sub.Len() {
 				return true
 			}
@@ -223,18 +215,11 @@ func (a *Arbiter) answers(s *Session, r moldcast.Range) bool {
 	return false
 }
 
-// holds reports whether the message at seq is surely held, in the store or
-// waiting.
-func (s *Session) holds(seq moldcast.Seq) bool {
-	_, v := s.m.Classify(moldcast.Range{First: seq, Next: seq + 1})
-	return v == gap.Duplicate
-}
-
-// holds is Session.holds, and asks the store where only that knows.
+// holds reports whether the message at seq is stored.
 func (a *Arbiter) holds(s *Session, seq moldcast.Seq) bool {
 	r, v := s.m.Classify(moldcast.Range{First: seq, Next: seq + 1})
 	if v == gap.Forgotten {
-		_, held := a.covers(s, r)
+		_, held := a.out.Covers(s, r)
 		return held
 	}
 	return v == gap.Duplicate
@@ -308,8 +293,8 @@ func (a *Arbiter) data(now moldcast.Instant, stamp moldcast.Stamp, line int, s *
 	}
 }
 
-// take stores a piece that is not held, or lets it wait for its predecessor or,
-// of a line, for the store. line is AnswerLine for answers.
+// take stores a piece that is not held, or drops it if there is no room. line is
+// AnswerLine for answers.
 func (a *Arbiter) take(now moldcast.Instant, line int, s *Session, r moldcast.Range, v gap.Verdict, p moldcast.Piece) {
 	if !a.try(now, line, s, r, v, p) {
 		a.drop(now, line, s, r)
@@ -319,30 +304,14 @@ func (a *Arbiter) take(now moldcast.Instant, line int, s *Session, r moldcast.Ra
 // try is take, without the drop: false, there is no room.
 func (a *Arbiter) try(now moldcast.Instant, line int, s *Session, r moldcast.Range, v gap.Verdict, p moldcast.Piece) bool {
 	head := s.m.Head()
-	quiet := len(s.wait.bySeq) == 0
-	direct := v == gap.InOrder && quiet || s.predecessorStored(r.First)
-	// What extends something held needs no room in the gap table: Accept cannot
-	// refuse it. What the store refuses of a line waits for that, as far as there
-	// is room; the rest can be had again.
-	wait := moldcast.Instant(max(0, min(a.cfg.ReorderWait, a.cfg.Gap.Budget)))
-	if direct && !a.out.Append(s, p) {
-		a.fullAt(now, s)
-		if line == moldcast.AnswerLine {
-			return false
-		}
-		s.wait.retry = s.roomAt
-		direct, wait = false, 0
-	}
-	if !direct && !a.room(now, len(p.Msgs.Framed())+WaitOverhead) {
+	if !s.m.MakeRoom(r) {
 		return false
 	}
-	var recovered uint64
-	if !quiet {
-		recovered = s.m.Stats().MessagesRecovered
-	}
-	if !s.m.Accept(now, line, r) {
+	if !a.out.Append(s, p) {
+		a.pauseRequests(now, s)
 		return false
 	}
+	s.m.Accept(now, line, r)
 	a.accepted(s, line, v, r.Len())
 	s.high = max(s.high, r.Next)
 	if r.First < head {
@@ -361,25 +330,25 @@ func (a *Arbiter) try(now moldcast.Instant, line int, s *Session, r moldcast.Ran
 		s.missing.heard(r, p.Time)
 	}
 	a.remember(s, r.First, p.Msgs)
-	if direct {
-		a.stored(p)
-		if !quiet {
-			a.follow(now, s, r.Next, s.m.Stats().MessagesRecovered == recovered)
-		}
-		return true
-	}
-	e := a.pool.get(p.Msgs.Framed())
-	e.Piece = p
-	e.Msgs = moldcast.MessagesOf(e.buf, p.Msgs.Len())
-	e.since = now
-	e.until = now + wait
-	s.wait.add(e)
-	a.waitBytes += e.size()
-	a.waitMessages += r.Len()
-	if s.givenUp(r.First - 1) {
-		a.behind(now, s, r.First)
-	}
+	a.stored(p)
 	return true
+}
+
+// pauseRequests stops the requests of s and the clock of their budgets, because
+// the store refuses messages.
+func (a *Arbiter) pauseRequests(now moldcast.Instant, s *Session) {
+	s.full, s.roomAt = true, now+moldcast.Instant(a.cfg.Limits.StoreRetry)
+	s.m.Hold(now, true)
+}
+
+// resumeRequests ends the pause if the store has room again.
+func (a *Arbiter) resumeRequests(now moldcast.Instant, s *Session) {
+	if !a.out.Room(s) {
+		a.pauseRequests(now, s)
+		return
+	}
+	s.full = false
+	s.m.Hold(now, false)
 }
 
 // accepted counts n messages that are held from now on.
@@ -483,7 +452,7 @@ func (a *Arbiter) duplicate(s *Session, line int, seq moldcast.Seq, msgs moldcas
 // checkEnd accepts the end of s once everything up to it is stored or given
 // up.
 func (a *Arbiter) checkEnd(s *Session) {
-	if !s.hasEnd || s.ended || len(s.wait.bySeq) > 0 {
+	if !s.hasEnd || s.ended {
 		return
 	}
 	if s.m.Next() < s.end && s.m.Open() > 0 {
@@ -493,16 +462,14 @@ func (a *Arbiter) checkEnd(s *Session) {
 	a.out.Ended(s)
 }
 
-// Poll does what is due at now: it makes islands of what has waited long
-// enough, gives up held packets and spent gaps, accepts ends, and forgets
-// ended sessions. It returns one request that is to be sent, if any; call it
-// until it returns false.
+// Poll does what is due at now. It gives up held packets and spent gaps, accepts
+// ends, and closes ended sessions. It returns one request to send, if there is
+// one. Call it until it returns false.
 func (a *Arbiter) Poll(now moldcast.Instant) (moldcast.Session, gap.Request, bool) {
 	a.expireHeld(now)
 	for _, s := range a.order {
-		a.expire(now, s)
 		if s.full && s.roomAt <= now {
-			a.look(now, s)
+			a.resumeRequests(now, s)
 		}
 	}
 	for range a.order {
@@ -518,7 +485,6 @@ func (a *Arbiter) Poll(now moldcast.Instant) (moldcast.Session, gap.Request, boo
 	for _, s := range a.order {
 		for r, ok := s.m.Lost(); ok; r, ok = s.m.Lost() {
 			a.hole(now, s, r)
-			a.behind(now, s, r.Next)
 		}
 		a.checkEnd(s)
 	}
@@ -556,12 +522,7 @@ func (a *Arbiter) Deadline() moldcast.Instant {
 		if s.full {
 			at = min(at, s.roomAt)
 		}
-		if e := s.wait.oldest; e != nil {
-			if s.wait.overdue {
-				at = min(at, s.wait.retry)
-			}
-			at = min(at, max(e.until, s.wait.retry))
-		} else if s.ended || a.successor(s) != nil {
+		if s.ended || a.successor(s) != nil {
 			at = min(at, s.heard+moldcast.Instant(a.cfg.Limits.Grace))
 		}
 	}
@@ -589,20 +550,16 @@ func (a *Arbiter) Final(now moldcast.Instant) bool {
 	return a.Done() && !slices.ContainsFunc(a.order, func(s *Session) bool { return !a.endStands(now, s) })
 }
 
-// Flush stores everything that waits, as islands, and gives up held packets:
-// before a stop. False: the store refused some of it; call again.
-func (a *Arbiter) Flush(now moldcast.Instant) bool {
+// Flush prepares a stop. It drops the packets that wait for a confirmation, and
+// processes those that wait for a comparison.
+func (a *Arbiter) Flush() {
 	a.giveUp(func(*held) bool { return true })
-	ok := true
 	for _, s := range slices.Clone(a.order) {
 		for _, t := range slices.Clone(s.tracks) {
 			a.pump(s, t, true)
 		}
 	}
 	for _, s := range a.order {
-		a.store(now, s, 0, len(s.wait.bySeq))
-		ok = ok && len(s.wait.bySeq) == 0
 		a.checkEnd(s)
 	}
-	return ok
 }

@@ -172,19 +172,18 @@ func TestConfig(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	if c.Start != Live || c.ReorderWait != 2*time.Millisecond || c.ReorderBytes != 64<<20 || c.Limits.Jump != 100_000 {
+	if c.Start != Live || c.Limits.Jump != 100_000 {
 		t.Errorf("defaults: %+v", c)
 	}
 	for name, c := range map[string]Config{
-		"lines":         {Lines: 255},
-		"servers":       {Servers: -1},
-		"start":         {Start: 7},
-		"on loss":       {OnLoss: 7},
-		"reorder bytes": {ReorderBytes: 1000},
-		"held":          {Limits: Limits{HeldPackets: 1}},
-		"times":         {Limits: Limits{JumpWait: -1}},
-		"retry":         {Limits: Limits{OpenRetry: time.Minute}},
-		"gap":           {Gap: gap.Config{MaxRequest: 70_000}},
+		"lines":   {Lines: 255},
+		"servers": {Servers: -1},
+		"start":   {Start: 7},
+		"on loss": {OnLoss: 7},
+		"held":    {Limits: Limits{HeldPackets: 1}},
+		"times":   {Limits: Limits{JumpWait: -1}},
+		"retry":   {Limits: Limits{OpenRetry: time.Minute}},
+		"gap":     {Gap: gap.Config{MaxRequest: 70_000}},
 	} {
 		if _, err := New(c, &discard{}); err == nil {
 			t.Errorf("%s: %+v is taken", name, c)

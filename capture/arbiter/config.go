@@ -44,15 +44,6 @@ type Config struct {
 	Start    Start
 	OnLoss   OnLoss
 
-	// ReorderWait is how long a message that came before its predecessor
-	// stays in memory before it is stored as an island: so much later it is
-	// durable. Default 2ms; negative: not at all. Where the message before it
-	// is given up, which is Gap.Budget after it went missing, it waits no longer.
-	ReorderWait time.Duration
-	// ReorderBytes bounds what waits, over all sessions of the channel, with
-	// WaitOverhead added for each piece. Default 64 MiB, at least MinReorderBytes.
-	ReorderBytes int
-
 	// Feed is what the sender does. Rising: nothing is a gap, and a session
 	// begins at what is heard. Covers and Snapshot are not the Arbiter's.
 	Feed moldcast.Feed
@@ -64,13 +55,6 @@ type Config struct {
 
 	Limits Limits
 }
-
-// MinReorderBytes is the least that ReorderBytes may be: room for the largest
-// datagram.
-const MinReorderBytes = 128 << 10
-
-// WaitOverhead is what a waiting piece counts for beyond its bytes.
-const WaitOverhead = 128
 
 // Limits bound what one channel may cost. The zero value of a field is its
 // default, which is what protocol.md of the design says.
@@ -128,9 +112,7 @@ type Limits struct {
 	// comparison with what is stored; beyond, it is not compared, and counted
 	// in Counters.Uncompared. Defaults 1024 and 4 MiB.
 	ParkedPackets, ParkedBytes int
-	// StoreRetry is how soon pieces that the store refused, and that waited,
-	// are offered to it again, and how often it is asked whether it has room.
-	// Default 1ms.
+	// StoreRetry is how often a full store is checked for room. Default 1ms.
 	StoreRetry time.Duration
 }
 
@@ -147,8 +129,6 @@ func (c *Config) EnsureDefaults() {
 	if c.Gap.Sparse = c.Feed.Increments == moldcast.Rising; c.Gap.Sparse {
 		c.Start = Live // there is no telling whether 1 exists
 	}
-	set(&c.ReorderWait, 2*time.Millisecond)
-	set(&c.ReorderBytes, 64<<20)
 	c.Gap.Lines = c.Lines
 	c.Gap.Servers = c.Servers
 	c.Gap.GiveUp = false
@@ -207,8 +187,6 @@ func (c *Config) Validate() error {
 		return bad("start %d", c.Start)
 	case c.OnLoss > Stall:
 		return bad("on-loss %d", c.OnLoss)
-	case c.ReorderBytes < MinReorderBytes:
-		return bad("reorder-bytes %d; want at least %d", c.ReorderBytes, MinReorderBytes)
 	case l.JumpWait < 0 || l.SessionsWindow < 0 || l.StartWindow < 0 || l.Grace < 0 || l.Withdraw < 0 || l.StoreRetry < 0 || l.ForkWindow < 0:
 		return bad("negative time limit")
 	case l.OpenRetry < 0 || l.OpenRetryMax < l.OpenRetry:

@@ -10,15 +10,13 @@ import "github.com/moldtape/moldtape/moldcast/gap"
 //	offered = Packets + Malformed + Implausible + WrongSession + held now
 //
 // and every message of the packets counted in Packets is in exactly one of
-// Messages, Duplicates, Conflicts, QueueDropped, Unasked, or is one of
-// Arbiter.Waiting's:
+// Messages, Duplicates, Conflicts, QueueDropped, Unasked:
 //
-//	Σ messages of Packets + Streamed + Retaken + Copied = Messages + Duplicates + Conflicts + QueueDropped + Unasked + waiting now
+//	Σ messages of Packets + Streamed + Retaken + Copied = Messages + Duplicates + Conflicts + QueueDropped + Unasked
 //
-// Of what is stored or waits, each came with one verdict; what the store still
-// refused of a take that ended, which is in QueueDropped, had one too:
+// Each stored message has one verdict:
 //
-//	InOrder + Early + Filled + Stale = Messages + waiting now
+//	InOrder + Early + Filled + Stale = Messages
 type Counters struct {
 	Packets           uint64 `json:"packets"`            // datagrams that parsed and were processed, from lines and answers, heartbeats included
 	Messages          uint64 `json:"messages"`           // stored for the first time
@@ -82,6 +80,7 @@ func (c *Counters) Add(o Counters) {
 
 // addGaps adds what a gap machine counts.
 func (c *Counters) addGaps(s gap.Stats) {
+	c.OutOfOrder += s.Reordered
 	c.GapsOpened += s.GapsOpened
 	c.GapsRecovered += s.GapsRecovered
 	c.MessagesRecovered += s.MessagesRecovered

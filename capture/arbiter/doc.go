@@ -34,13 +34,11 @@
 // compared by the hashes of the newest Limits.Compared messages; a packet of a
 // line with messages of which no hash is remembered, since they are older or
 // this process is younger, waits for Output.Compare. What a line brings beside a
-// conflict, in the same packet, is dropped with it. Otherwise a message is stored at once if its predecessor is
-// stored, and else waits for that, ReorderWait at most and within ReorderBytes
-// for the channel, and no longer than until what is before it is given up.
-// Then it is stored where it belongs, as an island; its gap
-// stays missing and is asked for. What the store refuses stays missing, or
-// goes on waiting. So memory is bounded, and nothing that was stored is asked
-// for.
+// conflict, in the same packet, is dropped with it.
+//
+// Every new message is stored at once, even if earlier ones are missing. A
+// message that the store refuses stays missing. Requests and their budgets pause
+// until the store has room again.
 //
 // The time of a message heard on a line is its stamp. That of a repaired one
 // is interpolated by sequence between the messages that are held on both sides
@@ -59,7 +57,7 @@
 // # A feed
 //
 // Config.Feed says what a sender does differently. Where numbers only rise, a
-// jump is no gap: nothing is missing, waits or is asked for, heartbeats and ends
+// jump is no gap: nothing is missing or requested, heartbeats and ends
 // reveal nothing, and a session begins at what is heard; what comes late is
 // stored where it belongs, since the store tells what it holds. Heartbeats that
 // carry the last sequence are taken for the next; where there are none, packets
@@ -111,24 +109,17 @@
 // # What is measured
 //
 // Of each line what it brought, lost, brought late or again, and how much later
-// than another line (LineStats); how long messages waited in memory, and how
+// than another line (LineStats); and how
 // long gaps were open (SessionStats). All of it is bounded, and costs no
 // allocation. Lines are compared by the kernel's stamps: the engine looks at one
 // line's packets after another's.
-//
-// # What was heard
-//
-// Output.Heard gets each packet of a line that is believed, as it was on the
-// wire, before what of it is new is stored: those that are dropped for a
-// conflict too, marked. Packets that waited, for a second one or for a
-// comparison, come later than they were heard: Heard.Turn tells the order.
 //
 // # Invariants
 //
 //   - Each message of a session is given to the store at most once with
 //     success, and from then on held.
-//   - The sequences from First to Head of a session are those stored, those
-//     that wait, and those on the gap ledger: each in exactly one. Only when
+//   - The sequences from First to Head of a session are those stored
+//     and those on the gap ledger: each in exactly one. Only when
 //     the gap table is full, lost ranges, and then those from before this
 //     capture, make room for new ones; so do all but the highest MaxGaps/2 that
 //     an archive comes with. They are then no longer asked for, and the store

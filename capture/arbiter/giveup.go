@@ -42,39 +42,15 @@ func (a *Arbiter) Retain(now moldcast.Instant, s *Session, floor moldcast.Seq) (
 	s.m.Skip(now, floor)
 	missing -= s.m.Stats().MessagesMissing
 	s.prune()
-	a.behind(now, s, floor)
 	a.checkEnd(s)
 	return missing
-}
-
-// givenUp reports whether the message at seq is not held, nor waited for.
-func (s *Session) givenUp(seq moldcast.Seq) bool {
-	_, v := s.m.Classify(moldcast.Range{First: seq, Next: seq + 1})
-	return v == gap.Stale || v == gap.Forgotten
-}
-
-// covers is the leading part of r, which the gap machine has forgotten, that
-// is wholly held, in the store or waiting, or not at all.
-func (a *Arbiter) covers(s *Session, r moldcast.Range) (part moldcast.Range, held bool) {
-	i := s.wait.from(r.First)
-	if i > 0 && s.wait.bySeq[i-1].next() > r.First {
-		return moldcast.Range{First: r.First, Next: min(r.Next, s.wait.bySeq[i-1].next())}, true
-	}
-	if i < len(s.wait.bySeq) {
-		if e := s.wait.bySeq[i]; e.First == r.First {
-			return moldcast.Range{First: r.First, Next: min(r.Next, e.next())}, true
-		} else if e.First < r.Next {
-			r.Next = e.First
-		}
-	}
-	return a.out.Covers(s, r)
 }
 
 // forgotten takes messages of a line that lie where the gap machine has
 // forgotten what is held: the store knows.
 func (a *Arbiter) forgotten(now moldcast.Instant, stamp moldcast.Stamp, line int, s *Session, r moldcast.Range, msgs moldcast.Messages) {
 	for !r.Empty() {
-		sub, held := a.covers(s, r)
+		sub, held := a.out.Covers(s, r)
 		part := msgs
 		if sub.Next != r.Next {
 			part, msgs = msgs.Split(int(sub.Len()))
@@ -93,7 +69,7 @@ func (a *Arbiter) forgotten(now moldcast.Instant, stamp moldcast.Stamp, line int
 // recall stores what was forgotten, and is not held. False: the store refused.
 func (a *Arbiter) recall(now moldcast.Instant, line int, s *Session, p moldcast.Piece) bool {
 	if !a.out.Append(s, p) {
-		a.fullAt(now, s)
+		a.pauseRequests(now, s)
 		return false
 	}
 	r, came := p.Range(), gap.Stale

@@ -90,7 +90,7 @@ func TestResumeOverMoreHolesThanTheTable(t *testing.T) {
 	if rebuilt > 10+more*8/max {
 		t.Errorf("the ledger was rebuilt %d times for %d gaps", rebuilt, more)
 	}
-	f.a.Flush(f.now)
+	f.a.Flush()
 	if c := f.a.Counters(); c.Messages != more+1 || c.QueueDropped != 0 {
 		t.Errorf("stored %d of %d, dropped %d", c.Messages, more+1, c.QueueDropped)
 	}
@@ -163,7 +163,7 @@ func TestDescending(t *testing.T) {
 	f.now += moldcast.Instant(2 * time.Hour)
 	f.poll()
 	f.data(top+10, top+11)
-	f.a.Flush(f.now)
+	f.a.Flush()
 	if d := f.a.Counters().QueueDropped - c.QueueDropped; d != 0 || s.Head() != top+11 {
 		t.Errorf("dropped %d, head %d", d, s.Head())
 	}

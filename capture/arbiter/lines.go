@@ -278,7 +278,6 @@ func (s *Session) line(now moldcast.Instant, i int, over bool, to *LineStats) {
 // SessionStats is how a session, or all of a channel's, went.
 type SessionStats struct {
 	Lines  []LineStats
-	Wait   hist.Histogram // how long messages that came early waited in memory, in ns a packet
 	Repair hist.Histogram // how long gaps that were recovered had been missing, in ns
 }
 
@@ -287,7 +286,6 @@ func (s *Session) addStats(now moldcast.Instant, over bool, st *SessionStats) {
 	for i := range s.lines {
 		s.line(now, i, over, &st.Lines[i])
 	}
-	st.Wait.Merge(&s.waited)
 	st.Repair.Merge(s.m.RepairTime())
 }
 
@@ -301,7 +299,7 @@ func (s *Session) LineStats(now moldcast.Instant, over bool) *SessionStats {
 
 // LineStats is a copy of what was measured of all sessions by now.
 func (a *Arbiter) LineStats(now moldcast.Instant) *SessionStats {
-	st := &SessionStats{Lines: slices.Clone(a.gone.Lines), Wait: a.gone.Wait, Repair: a.gone.Repair}
+	st := &SessionStats{Lines: slices.Clone(a.gone.Lines), Repair: a.gone.Repair}
 	for _, s := range a.order {
 		s.addStats(now, false, st)
 	}

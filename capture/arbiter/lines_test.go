@@ -186,9 +186,6 @@ func TestTimes(t *testing.T) {
 	a.Poll(ms(40)) // settled
 	offer(50, 1, moldcast.Range{First: 7, Next: 11})
 	st := a.LineStats(a.now)
-	if w := &st.Wait; w.Count() != 2 || w.Max() != int64(ms(2)) || w.Sum() != uint64(ms(3)) {
-		t.Errorf("%d packets waited, %v at most", w.Count(), time.Duration(w.Max()))
-	}
 	if r := &st.Repair; r.Count() != 1 || r.Max() != int64(ms(20)) {
 		t.Errorf("%d gaps recovered, after %v at most", r.Count(), time.Duration(r.Max()))
 	}
@@ -207,7 +204,7 @@ func TestTimes(t *testing.T) {
 	was := a.LineStats(ms(3_600_000))
 	a.Poll(ms(3_600_000))
 	if st := a.LineStats(a.now); len(a.Sessions()) != 0 || st.Lines[1].Lost != 2 || st.Lines[0].Lost != 4 ||
-		st.Lines[0] != was.Lines[0] || st.Lines[1] != was.Lines[1] || st.Repair != was.Repair || st.Wait != was.Wait {
+		st.Lines[0] != was.Lines[0] || st.Lines[1] != was.Lines[1] || st.Repair != was.Repair {
 		t.Errorf("B lost %d, A %d; %d sessions", st.Lines[1].Lost, st.Lines[0].Lost, len(a.Sessions()))
 	}
 	if now, stamp, ever := a.Heard(0); now != ms(60) || stamp != epoch+1 || !ever {
@@ -219,9 +216,8 @@ func TestTimes(t *testing.T) {
 func checkLineLaws(t tester, a *Arbiter) {
 	c := a.Counters()
 	st := a.LineStats(a.now)
-	waits, _ := a.Waiting()
-	if held := c.InOrder + c.Early + c.Filled + c.Stale; held < c.Messages+waits || held > c.Messages+waits+c.QueueDropped {
-		t.Fatalf("%d messages with a verdict, %d stored, %d wait, %d dropped", held, c.Messages, waits, c.QueueDropped)
+	if held := c.InOrder + c.Early + c.Filled + c.Stale; held != c.Messages {
+		t.Fatalf("%d messages with a verdict, %d stored", held, c.Messages)
 	}
 	var packets, taken uint64
 	for i := range st.Lines {

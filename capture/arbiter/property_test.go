@@ -93,13 +93,13 @@ func (s *sim) line(line int, r moldcast.Range) {
 	var fresh []moldcast.Seq
 	ss := s.session()
 	for q := r.First; q < r.Next; q++ {
-		if ss == nil || !ss.holds(q) {
+		if ss == nil || !s.a.holds(ss, q) {
 			fresh = append(fresh, q)
 		}
 	}
 	took := func() {
 		for _, q := range fresh {
-			if _, known := s.live[q]; !known && s.session().holds(q) {
+			if _, known := s.live[q]; !known && s.a.holds(s.session(), q) {
 				s.live[q] = stamp
 			}
 		}
@@ -196,7 +196,7 @@ func (s *sim) answer(server int, r moldcast.Range) {
 	}
 	s.a.OfferAnswer(s.now, stamp, server, bodies(s.name, r))
 	for q, t := range fresh {
-		if s.session().holds(q) {
+		if s.a.holds(s.session(), q) {
 			s.live[q] = t
 		}
 	}
@@ -232,8 +232,6 @@ func TestTwoLines(t *testing.T) {
 		servers := rapid.IntRange(0, 2).Draw(t, "servers")
 		cfg := Config{
 			Lines: 2, Servers: servers, Start: Live,
-			ReorderWait:  time.Duration(rapid.SampledFrom([]int{-1, 1, 50_000, 2_000_000, 1e9}).Draw(t, "wait")),
-			ReorderBytes: MinReorderBytes,
 			Gap: gap.Config{
 				Seed: 1, Budget: time.Second, RequestsPerSecond: 1e6,
 				Outstanding: rapid.SampledFrom([]int{1, 64}).Draw(t, "outstanding"),
@@ -241,13 +239,9 @@ func TestTwoLines(t *testing.T) {
 		}
 		// A small bound, which Validate forbids since it does not hold the
 		// largest datagram, makes overflows frequent.
-		small := rapid.Bool().Draw(t, "small")
 		a, err := New(cfg, s.rec)
 		if err != nil {
 			t.Fatal(err)
-		}
-		if small {
-			a.cfg.ReorderBytes = 4000
 		}
 		s.a = a
 		refusals := rapid.SampledFrom([]int{0, 0, 20}).Draw(t, "refusals")
@@ -302,8 +296,7 @@ func TestTwoLines(t *testing.T) {
 			s.advance(5 * time.Millisecond)
 			flush()
 		}
-		for i := 0; !a.Flush(s.now) && i < 1000; i++ {
-		}
+		a.Flush()
 
 		got := s.rec.stored[s.name].set
 		c := a.Counters()
@@ -312,7 +305,7 @@ func TestTwoLines(t *testing.T) {
 			want = gap.Set{}
 			want.Add(moldcast.Range{First: s.session().First(), Next: s.all.Next})
 		}
-		if servers == 0 && refusals == 0 && !small || servers > 0 && c.MessagesLost == 0 {
+		if servers == 0 && refusals == 0 || servers > 0 && c.MessagesLost == 0 {
 			if !slices.Equal(got.Ranges(), want.Ranges()) {
 				t.Fatalf("stored %v, want %v; %+v", got.Ranges(), want.Ranges(), c)
 			}
@@ -320,7 +313,7 @@ func TestTwoLines(t *testing.T) {
 		if servers == 0 && c.NaksSent > 0 {
 			t.Fatalf("%d requests to nobody", c.NaksSent)
 		}
-		if refusals == 0 && !small && c.QueueDropped > 0 {
+		if refusals == 0 && c.QueueDropped > 0 {
 			t.Fatalf("dropped %d", c.QueueDropped)
 		}
 		if got.Count() != c.Messages {
@@ -330,7 +323,7 @@ func TestTwoLines(t *testing.T) {
 }
 
 // TestMessagesAreConserved: whatever comes, each message of a packet that
-// counts is stored, a duplicate, a conflict, dropped, not asked for, or waits.
+// counts is stored, a duplicate, a conflict, dropped, or not requested.
 func TestMessagesAreConserved(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rec := newRecorder(t)
@@ -348,7 +341,6 @@ func TestMessagesAreConserved(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.cfg.ReorderBytes = rapid.SampledFrom([]int{300, 2000, MinReorderBytes}).Draw(t, "reorder bytes")
 		names := []moldcast.Session{session("A"), session("B"), session("C"), session("D"), session("E")}
 		var now moldcast.Instant
 		var offered uint64
@@ -394,7 +386,7 @@ func TestMessagesAreConserved(t *testing.T) {
 			case 2:
 				rec.fail = !rec.fail
 			case 3:
-				a.Flush(now)
+				a.Flush()
 			case 4, 5:
 				if len(requests) == 0 {
 					break
@@ -429,10 +421,9 @@ func TestMessagesAreConserved(t *testing.T) {
 			}
 			checkLaws(t, a, offered)
 			c := a.Counters()
-			waits, _ := a.Waiting()
-			sum := c.Messages + c.Duplicates + c.Conflicts + c.QueueDropped + c.Unasked + waits - c.Retaken - c.Copied - c.Streamed
+			sum := c.Messages + c.Duplicates + c.Conflicts + c.QueueDropped + c.Unasked - c.Retaken - c.Copied - c.Streamed
 			if sum > messages || c.Malformed+c.Implausible+c.WrongSession+uint64(a.HeldPackets()) == 0 && sum != messages {
-				t.Fatalf("%d messages offered, %d accounted for: %+v, %d wait", messages, sum, c, waits)
+				t.Fatalf("%d messages offered, %d accounted for: %+v", messages, sum, c)
 			}
 			if len(a.Sessions()) > 3 || len(a.held) > 4 || len(a.names) > 3 || len(a.failing) > 3 {
 				t.Fatalf("%d sessions, %d held, %d names, %d failing", len(a.Sessions()), len(a.held), len(a.names), len(a.failing))

@@ -23,7 +23,7 @@ const epoch moldcast.Stamp = 1_500_000_000_000_000_000
 // script runs one testdata file:
 //
 //	new [lines=N] [servers=N] [start=live|beginning] [stall] [sessions=S,…]
-//	    [increments=…] [restart=…] [heartbeats=…] [reorder-wait=DUR] [reorder-bytes=N] [NAME=… of the limits]
+//	    [increments=…] [restart=…] [heartbeats=…] [NAME=… of the limits]
 //	archive S first=N head=N [holes=A..B[@BEFORE/AFTER],…] [end=N] [headtime=DUR]
 //	    what Output.Open will find
 //	run
@@ -39,7 +39,7 @@ const epoch moldcast.Stamp = 1_500_000_000_000_000_000
 //	TIME compare | copy                 answers the comparisons asked for, makes the copies
 //	TIME stored TAKE                    what was stored of a take of S: the bytes' variants
 //	TIME count                          the counters that are not 0
-//	TIME state                          what is missing, waits, is held
+//	TIME state                          what is missing or held
 //
 // Timers that fall due before a line of the script run at their time. A line
 // of the output is what the arbiter did, at the time before it.
@@ -74,7 +74,6 @@ func stampStr(t moldcast.Stamp) string {
 // recorder is the Output of tests: it logs, keeps what was stored, and fails
 // the test when a message is stored twice or with other bytes than sent.
 type recorder struct {
-	heard  []moldcast.Heard
 	t      tester
 	logf   func(format string, args ...any)
 	sent   func(s moldcast.Session, q moldcast.Seq, data string) bool // whether those are the bytes of q
@@ -196,8 +195,6 @@ func (r *recorder) Covers(s *Session, q moldcast.Range) (moldcast.Range, bool) {
 func (r *recorder) Mark(s *Session, m moldcast.Mark) {
 	r.logf("mark %v %v %d %s time %s", s.Name(), m.Kind, m.Next, lineName(int(m.Line)), stampStr(m.Stamp))
 }
-
-func (r *recorder) Heard(s *Session, h moldcast.Heard) { r.heard = append(r.heard, h) }
 
 func (r *recorder) Hole(s *Session, h moldcast.Hole) {
 	r.logf("hole %v %v %s time %s between %s and %s", s.Name(), h.Range, h.Reason, stampStr(h.Time), stampStr(h.Before), stampStr(h.After))
@@ -361,8 +358,6 @@ func checkLaws(t tester, a *Arbiter, offered uint64) {
 		t.Fatalf("%d datagrams offered, %d accounted for: %+v, %d held", offered, sum, c, a.HeldPackets())
 	}
 	checkLineLaws(t, a)
-	var waits uint64
-	var bytes int
 	for _, s := range a.Sessions() {
 		at := s.First()
 		i := 0
@@ -395,23 +390,6 @@ func checkLaws(t tester, a *Arbiter, offered uint64) {
 				t.Fatalf("asked for %v of %v, which is not missing", r, s.Name())
 			}
 		}
-		old := 0
-		for e := s.wait.oldest; e != nil; e = e.newer {
-			old++
-		}
-		if old != len(s.wait.bySeq) {
-			t.Fatalf("%d pieces of %v by arrival, %d by sequence", old, s.Name(), len(s.wait.bySeq))
-		}
-		for i, e := range s.wait.bySeq {
-			waits += e.Range().Len()
-			bytes += e.size()
-			if i > 0 && e.First < s.wait.bySeq[i-1].next() {
-				t.Fatalf("pieces of %v wait out of order", s.Name())
-			}
-		}
-	}
-	if n, b := a.Waiting(); n != waits || b != bytes || b > a.cfg.ReorderBytes {
-		t.Fatalf("%d messages, %d bytes wait; counted %d, %d", waits, bytes, n, b)
 	}
 }
 
@@ -432,9 +410,7 @@ func (s *script) line(text string) {
 	switch f[1] {
 	case "poll":
 	case "flush":
-		if !s.a.Flush(s.now) {
-			s.printf("flush refused")
-		}
+		s.a.Flush()
 	case "busy":
 		s.rec.busy = func(moldcast.Piece) bool { return true }
 	case "ready":
@@ -550,9 +526,6 @@ func (s *script) state() {
 			g := &ss.missing.gaps[i]
 			parts = append(parts, fmt.Sprintf("missing %v (%s)", g.Range, neighbours(g)))
 		}
-		for _, e := range ss.wait.bySeq {
-			parts = append(parts, fmt.Sprintf("waiting %v", e.Range()))
-		}
 		s.printf("%v %v first %d next %d head %d stored %v %s", ss.Name(), ss.State(), ss.First(), ss.Next(), ss.Head(),
 			ss.Ref.(*archived).set.Ranges(), strings.Join(parts, ", "))
 	}
@@ -604,10 +577,6 @@ func (s *script) configure(d *datadriven.TestData) {
 			for _, n := range arg.Vals {
 				cfg.Sessions = append(cfg.Sessions, session(n))
 			}
-		case "reorder-wait":
-			cfg.ReorderWait = duration()
-		case "reorder-bytes":
-			cfg.ReorderBytes = number()
 		case "budget":
 			cfg.Gap.Budget = duration()
 		case "max-gaps":

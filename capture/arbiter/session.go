@@ -3,7 +3,6 @@ package arbiter
 import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/hist"
 )
 
 // Output takes what an Arbiter decides. Its methods are called from within
@@ -15,7 +14,7 @@ type Output interface {
 	// again, with another handle, at a later packet.
 	Open(s *Session) (moldcast.Held, error)
 	// Append stores p, which is not held yet: in order, or an island, or a
-	// fill. False: the store took nothing of it; it stays missing, or waits.
+	// fill. False: the store took nothing of it; it stays missing.
 	Append(s *Session, p moldcast.Piece) bool
 	// Room reports whether Append takes something again. It is asked now and then
 	// after one has failed; until then nothing is asked for of the session.
@@ -26,9 +25,6 @@ type Output interface {
 	// Mark reports a heartbeat or End of Session of a line, whenever one that
 	// is believed comes. An End is accepted only at Ended.
 	Mark(s *Session, m moldcast.Mark)
-	// Heard reports a datagram of a line that is believed, before what becomes of
-	// it: all that LineStats count, and those dropped for a conflict.
-	Heard(s *Session, h moldcast.Heard)
 	// Hole reports a range whose budget is spent, each once.
 	Hole(s *Session, h moldcast.Hole)
 	// Ended reports that an End of Session was heard and that everything up to
@@ -55,7 +51,7 @@ type Output interface {
 	// goes on.
 	Fork(was, next *Session, f Fork) error
 	// Copy asks that what was holds of ranges be copied to next: not now, but
-	// by Arbiter.Copied. Close follows for was, and must wait for that.
+	// by Arbiter.Copied. Close follows for was.
 	Copy(was, next *Session, ranges []moldcast.Range)
 	// Close reports that the Arbiter has forgotten the session: it ended and
 	// was silent for Limits.Grace, or another take took its place. A later
@@ -90,7 +86,6 @@ type Session struct {
 	missing  ledger
 	known    hashes
 	asked    gap.Set // of what is missing, what a server was asked for
-	wait     waiting
 	opened   moldcast.Instant
 	heard    moldcast.Instant // of the last packet
 	sparse   bool             // numbers only rise
@@ -122,7 +117,6 @@ type Session struct {
 
 	lines   []lineState
 	arrived arrivals
-	waited  hist.Histogram
 }
 
 // Name is the name of s on the wire.
@@ -140,7 +134,7 @@ func (s *Session) State() State {
 func (s *Session) First() moldcast.Seq { return s.m.First() }
 
 // Next is the lowest sequence that is missing, as far as the gap machine
-// knows: what waits is not missing. The store's watermark is the one to show.
+// knows. The store's watermark is the one to show.
 func (s *Session) Next() moldcast.Seq { return s.m.Next() }
 
 // Head is one past the highest sequence heard or revealed.

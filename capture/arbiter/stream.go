@@ -51,7 +51,7 @@ func (a *Arbiter) streamed(now moldcast.Instant, stamp moldcast.Stamp, s *Sessio
 		sub, v := s.m.Classify(r)
 		held := v == gap.Duplicate
 		if v == gap.Forgotten {
-			sub, held = a.covers(s, sub)
+			sub, held = a.out.Covers(s, sub)
 		}
 		part := msgs
 		if n := int(sub.Len()); n < msgs.Len() {

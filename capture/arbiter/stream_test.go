@@ -59,7 +59,7 @@ func TestStreamFillsALongGap(t *testing.T) {
 			checkLaws(t, a, a.Counters().Packets)
 		}
 		full = false
-		a.Flush(now)
+		a.Flush()
 		c := a.Counters()
 		if s.Next() != head || c.Messages != uint64(head)-1 || c.QueueDropped != 0 || c.NaksSent != 0 || c.Filled != 2000 {
 			t.Fatalf("next %d of %d: %+v", s.Next(), head, c)

@@ -232,7 +232,7 @@ func (a *Arbiter) judge(s *Session, r moldcast.Range, msgs moldcast.Messages) (j
 		sub, v := s.m.Classify(r)
 		held := v == gap.Duplicate
 		if v == gap.Forgotten {
-			sub, held = a.covers(s, sub)
+			sub, held = a.out.Covers(s, sub)
 		}
 		part := msgs
 		if sub.Next != r.Next {
@@ -355,14 +355,12 @@ func (a *Arbiter) settle(k kept, t *track, s *Session, p moldcast.Packet, inRun 
 	if inRun && j.unknown == 0 {
 		t.run.agreed.Add(r)
 	}
-	a.hear(k, t, s, p, 0)
 	a.process(k.now, k.stamp, t.line, s, p, j.fresh == 0)
 }
 
 // conflicting drops a packet of which something is held with other bytes.
 func (a *Arbiter) conflicting(k kept, t *track, s *Session, p moldcast.Packet, inRun bool, j judgement) {
 	r := p.Range()
-	a.hear(k, t, s, p, moldcast.Differs)
 	a.c.Packets++
 	s.heard = k.now
 	a.c.Duplicates += uint64(j.same + j.unknown)
@@ -397,23 +395,7 @@ func (a *Arbiter) control(k kept, t *track, s *Session, p moldcast.Packet) {
 	if p.Kind == moldcast.Heartbeat {
 		s.endAt = max(s.endAt, k.now)
 	}
-	a.hear(k, t, s, p, 0)
 	a.process(k.now, k.stamp, t.line, s, p, false)
-}
-
-// hear reports a packet of a line as it was on the wire.
-func (a *Arbiter) hear(k kept, t *track, s *Session, p moldcast.Packet, flags moldcast.HeardFlags) {
-	h := moldcast.Heard{Stamp: k.stamp, First: p.First, Turn: uint32(k.serial), Line: uint8(t.line), Flags: flags}
-	switch p.Kind {
-	case moldcast.Data:
-		h.Count = uint16(p.Msgs.Len())
-	case moldcast.End:
-		h.Count = moldcast.EndCount
-	}
-	if p.Kind == moldcast.Heartbeat && a.cfg.Feed.Heartbeats == moldcast.HeartbeatLast {
-		h.First-- // parse made it the next
-	}
-	a.out.Heard(s, h)
 }
 
 // lower takes note of where a source on a line is: the message at next is the
@@ -581,7 +563,6 @@ func (a *Arbiter) fork(k kept, s *Session, t *track, f Fork, p moldcast.Packet) 
 		a.c.OpenFailures++
 		return false
 	}
-	a.finish(k.now, s)
 	a.out.Superseded(s, n)
 	next := p.First
 	for i := range t.run.kept {
@@ -650,18 +631,6 @@ type waitingPacket struct {
 	src  netip.Addr
 }
 
-// finish gives the store what still waits of a take that ends.
-func (a *Arbiter) finish(now moldcast.Instant, s *Session) {
-	a.store(now, s, 0, len(s.wait.bySeq))
-	for _, e := range s.wait.bySeq {
-		a.c.QueueDropped += uint64(e.Msgs.Len())
-		a.waitBytes -= e.size()
-		a.waitMessages -= uint64(e.Msgs.Len())
-		a.pool.put(e)
-	}
-	s.wait.remove(0, len(s.wait.bySeq))
-}
-
 // Copied takes messages that Output.Copy was asked for, as the take before
 // holds them: s is the new one. False: the store refused some of them.
 func (a *Arbiter) Copied(now moldcast.Instant, stamp moldcast.Stamp, s *Session, first moldcast.Seq, msgs moldcast.Messages) bool {
@@ -674,7 +643,7 @@ func (a *Arbiter) Copied(now moldcast.Instant, stamp moldcast.Stamp, s *Session,
 		sub, v := s.m.Classify(r)
 		if v == gap.Forgotten && s.sparse {
 			var held bool
-			if sub, held = a.covers(s, sub); !held {
+			if sub, held = a.out.Covers(s, sub); !held {
 				v = gap.Fill
 			}
 		}

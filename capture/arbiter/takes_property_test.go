@@ -32,7 +32,7 @@ func newStage(t *rapid.T, lines int) *stage {
 // begin starts an arbiter anew, over what the recorder holds.
 func (s *stage) begin(lines int) {
 	a, err := New(Config{
-		Lines: lines, Start: Live, ReorderWait: -1,
+		Lines: lines, Start: Live,
 		Limits: Limits{Takes: 1000},
 	}, s.rec)
 	if err != nil {

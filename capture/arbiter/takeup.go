@@ -304,7 +304,7 @@ func (a *Arbiter) open(now moldcast.Instant, name moldcast.Session, start moldca
 func (a *Arbiter) evict(now moldcast.Instant) bool {
 	var oldest *Session
 	for _, s := range a.order {
-		if s.ended && len(s.wait.bySeq) == 0 && s.parked == 0 && (oldest == nil || s.heard < oldest.heard) {
+		if s.ended && s.parked == 0 && (oldest == nil || s.heard < oldest.heard) {
 			oldest = s
 		}
 	}
@@ -319,7 +319,7 @@ func (a *Arbiter) evict(now moldcast.Instant) bool {
 func (a *Arbiter) forget(now moldcast.Instant) {
 	for i := 0; i < len(a.order); {
 		s := a.order[i]
-		if len(s.wait.bySeq) > 0 || s.parked > 0 || now-s.heard < moldcast.Instant(a.cfg.Limits.Grace) {
+		if s.parked > 0 || now-s.heard < moldcast.Instant(a.cfg.Limits.Grace) {
 			i++
 			continue
 		}

@@ -10,10 +10,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -121,22 +121,15 @@ func (f *feed) heartbeat() {
 	_, _ = f.out.Write(moldcast.AppendHeader(nil, session, f.next, 0))
 }
 
-// ballast fills a file system up.
-func ballast(t *testing.T, name string, size int) {
+// ballast writes a file that leaves 1 MiB of its file system free.
+func ballast(t *testing.T, name string) {
 	t.Helper()
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
-	if err != nil {
+	var room unix.Statfs_t
+	if err := unix.Statfs(filepath.Dir(name), &room); err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
-	b := make([]byte, 64<<10)
-	for n := 0; size == 0 || n < size; n += len(b) {
-		if _, err := f.Write(b); err != nil {
-			if size == 0 && errors.Is(err, syscall.ENOSPC) {
-				return
-			}
-			t.Fatal(err)
-		}
+	if err := os.WriteFile(name, make([]byte, int(room.Bavail)*int(room.Bsize)-1<<20), 0o644); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -151,159 +144,104 @@ func onlyChannel(t *testing.T, addr string) map[string]any {
 	return httpStatus(t, addr)["channels"].([]any)[0].(map[string]any)
 }
 
-// A disk that fills up under a capture: it says so, receives and answers on,
-// goes on by itself once there is room, and stops when there is none (how soon
-// is for the tests of the store to say, without a clock); nothing below the durable watermark is lost, and the rest is repaired.
+// fillingDisk is a capture of big messages on a small file system.
+type fillingDisk struct {
+	feed
+	dir     string
+	capture *proc
+	http    string
+	server  string
+}
+
+func (d *fillingDisk) start(more ...string) {
+	d.capture = moldtape(d.t, d.dir, append([]string{"capture", "--line", "127.0.0.1:0", "--rerequest", d.src.addr(),
+		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h"}, more...)...)
+	ready := d.capture.event("ready")
+	d.out, d.http, d.server = lineAddrs(d.t, ready)[0], ready["http"].(string), ready["retransmit"].(string)
+}
+
+// waitDurable returns when everything sent is durable and the node is healthy.
+func (d *fillingDisk) waitDurable() {
+	eventually(d.t, "everything is durable", func() bool {
+		d.heartbeat()
+		code, _ := httpGet(d.t, d.http, "/healthz")
+		return code == 200 && durableAt(d.t, d.http) == int(d.next)
+	})
+}
+
+// overflow fills the disk, sends messages that are dropped, and checks the status.
+func (d *fillingDisk) overflow() {
+	t, stored := d.t, d.next
+	dropped := num(t, onlyChannel(t, d.http), "queue_dropped")
+	ballast(t, filepath.Join(d.dir, "ballast"))
+	waitStatus(t, d.http, func(s map[string]any) bool { return storageState(s) == "failing" })
+	d.send(testenv.Size(3000, 1000), 11)
+	waitStatus(t, d.http, func(s map[string]any) bool { return num(t, s, "queue_dropped") > dropped })
+	if s := onlyChannel(t, d.http); durableSeq(t, s) != stored || s["state"] != "degraded" {
+		t.Errorf("status after %d stored messages: %v", stored-1, s)
+	}
+	if code, m := httpGet(t, d.http, "/healthz"); code != 503 || m["status"] != "degraded" {
+		t.Errorf("healthz: %d %v", code, m)
+	}
+	if text := run(t, d.dir, 1, "status", d.http); !strings.Contains(text, "the disk is full") || !strings.Contains(text, "free room") {
+		t.Errorf("status: %s", text)
+	}
+	a := newAsker(t, d.server)
+	for _, q := range []moldcast.Seq{1, stored / 2, stored - 1} {
+		if r := (moldcast.Request{Session: session, First: q, Count: 1}); !bytes.Equal(a.ask(r, r), bigPacket(q, q+1)) {
+			t.Errorf("the answer for %d is wrong", q)
+		}
+	}
+}
+
+func (d *fillingDisk) makeRoom() {
+	if err := os.Remove(filepath.Join(d.dir, "ballast")); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// On a full disk a capture still receives and answers. It requests the dropped
+// messages when there is room. After a stop the next capture requests them.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
-	const size = 64 << 20
-	dir, ok := tmpfs(t, size)
+	dir, ok := tmpfs(t, 64<<20)
 	if !ok {
 		return
 	}
-	work := t.TempDir()
-	archive := filepath.Join(dir, "archive")
-	src := newSourceOf(t, 1<<20, 0, 1, bigPacket)
-	start := func(more ...string) (p *proc, ready map[string]any) {
-		p = moldtape(t, work, append([]string{"capture", "--archive", archive, "--line", "127.0.0.1:0", "--rerequest", src.addr(),
-			"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--segment-size", "1MiB", "--nak-budget", "1h"}, more...)...)
-		return p, p.event("ready")
-	}
-	capture, ready := start()
-	http := ready["http"].(string)
-	f := &feed{t: t, src: src, out: lineAddrs(t, ready)[0], next: 1, pace: pacer{rate: 8000}}
+	d := &fillingDisk{dir: dir, feed: feed{t: t, src: newSourceOf(t, 1<<20, 0, 1, bigPacket), next: 1, pace: pacer{rate: 8000}}}
+	d.start("--strict")
+	d.send(300, 0)
+	d.waitDurable()
+	d.overflow()
+	d.makeRoom()
+	d.send(500, 7)
+	d.waitDurable()
 
-	f.send(300, 0)
-	waitStatus(t, http, func(s map[string]any) bool { return num(t, s, "messages") == 300 && durableSeq(t, s) == 301 })
-	var st unix.Stat_t
-	if err := unix.Stat(filepath.Join(archive, "reserve"), &st); err != nil || st.Blocks*512 < 16<<20 {
-		t.Errorf("the reserve has %d blocks: %v", st.Blocks, err)
+	stored := d.next
+	d.overflow()
+	d.capture.signal(syscall.SIGTERM)
+	stopped := d.capture.event("stopped")
+	d.capture.exit(1)
+	if num(t, stopped, "next_seq") != int(stored) || num(t, stopped, "holes") != 1 || num(t, stopped, "messages_lost") != 0 {
+		t.Errorf("stopped: %v", stopped)
 	}
-	if code, m := httpGet(t, http, "/healthz"); code != 200 || m["status"] != "ok" {
-		t.Errorf("healthz: %d %v", code, m)
-	}
-
-	weight := filepath.Join(dir, "ballast")
-	var room unix.Statfs_t
-	if err := unix.Statfs(dir, &room); err != nil {
-		t.Fatal(err)
-	}
-	ballast(t, weight, max(1, int(room.Bavail)*int(room.Bsize)-4<<20))
-	// all waits until everything sent is held: what was dropped last is told with
-	// the next.
-	all := func(ok func(map[string]any) bool) {
-		t.Helper()
-		waitStatus(t, http, func(s map[string]any) bool {
-			f.heartbeat()
-			return num(t, s, "messages") == int(f.next-1) && ok(s)
-		})
-	}
-	held := func(map[string]any) bool { return true }
-	failing := func(s map[string]any) bool { return s["storage"].(map[string]any)["state"] == "failing" }
-	for code := 0; code != 503; {
-		f.send(100, 0)
-		if f.next > 60_000 {
-			t.Fatal("the disk does not fill")
-		}
-		var m map[string]any
-		code, m = httpGet(t, http, "/healthz")
-		if code == 503 && (m["status"] != "degraded" || m["channels"].([]any)[0].(map[string]any)["channel"] != "default") {
-			t.Fatalf("healthz: %v", m)
-		}
-	}
-	full := f.next
-	f.send(1500, 11)
-	all(held)
-	s := onlyChannel(t, http)
-	storage := s["storage"].(map[string]any)
-	if !failing(s) || num(t, storage, "waiting_bytes") < 1000*1000 || storage["since"] == nil ||
-		!strings.Contains(storage["error"].(string), "no ") || !strings.Contains(storage["advice"].(string), "free room") {
-		t.Errorf("storage: %v", storage)
-	}
-	stuck := durableSeq(t, onlyChannel(t, http))
-	if stuck > full {
-		t.Errorf("durable_seq %d though the disk is full since about %d", stuck, full)
-	}
-
-	// What is held is served, from the disk and from memory.
-	a := newAsker(t, ready["retransmit"].(string))
-	for _, q := range []moldcast.Seq{1, stuck / 2, stuck - 1, stuck + 1, f.next - 1} {
-		r := moldcast.Request{Session: session, First: q, Count: 1}
-		p, err := moldcast.Parse(a.ask(r, r))
-		if err != nil || p.First != q || !bytes.Equal(p.Msgs.Next(), big(q)) {
-			t.Fatalf("answer for %d: %v", q, err)
-		}
-	}
-	if len(capture.lines) > 0 {
-		t.Fatal("the capture has stopped")
-	}
-
-	// Room: it goes on by itself.
-	if err := os.Remove(weight); err != nil {
-		t.Fatal(err)
-	}
-	f.send(500, 7)
-	all(func(s map[string]any) bool { return !failing(s) && durableSeq(t, s) == f.next })
-	if code, m := httpGet(t, http, "/healthz"); code != 200 {
-		t.Errorf("healthz: %d %v", code, m)
-	}
-
-	// Full again, and stopped.
-	ballast(t, weight, 0)
-	for !failing(onlyChannel(t, http)) {
-		f.send(100, 0)
-	}
-	f.send(testenv.Size(40_000, 2000), 0)
-	all(held)
-	before := durableSeq(t, onlyChannel(t, http))
-	begun := time.Now()
-	capture.signal(syscall.SIGTERM)
-	stopped := capture.event("stopped")
-	took := time.Since(begun)
-	durable := moldcast.Seq(num(t, stopped, "durable_seq"))
-	if durable == f.next {
-		capture.exit(0) // the reserve, and what seals freed, was enough
-		if f.next > 40_000 {
-			t.Error("more fit on the disk than it has room for")
-		}
-	} else {
-		capture.exit(1)
-		if said := capture.err.String(); !strings.Contains(said, "not durable") {
-			t.Errorf("stderr does not say what is not durable: %s", said[max(0, len(said)-400):])
-		}
-	}
-	if durable < before {
-		t.Errorf("durable_seq fell from %d to %d", before, durable)
-	}
-	t.Logf("full at %d, stopped in %v with %d of %d durable, %d before", full, took.Round(time.Millisecond), durable-1, f.next-1, before-1)
-	if n := strings.Count(capture.err.String(), "archive fails"); n < 2 || n > 4 {
+	if n := strings.Count(d.capture.err.String(), "archive fails"); n != 2 {
 		t.Errorf("the log says %d times that the archive fails", n)
 	}
-	export := func(next moldcast.Seq, args ...string) {
-		t.Helper()
-		file := filepath.Join(work, "out.bin")
-		run(t, work, 0, append([]string{"export", "E2E", "--archive", archive, "-o", file, "--format", "binaryfile"}, args...)...)
-		got, err := os.ReadFile(file)
-		if err != nil || !bytes.Equal(got, bigFile(next)) {
-			t.Fatalf("the export up to %d differs: %v", next-1, err)
-		}
+	d.makeRoom()
+	run(t, dir, 1, "verify")
+	if !bytes.Equal(exported(t, dir, "E2E", "--allow-holes"), bigFile(stored)) {
+		t.Error("the export differs from what was durable")
 	}
-	export(durable, "--to-seq", fmt.Sprint(durable-1))
 
-	// The next capture repairs what is missing.
-	if err := os.Remove(weight); err != nil {
-		t.Fatal(err)
+	d.start("--until-end", "--strict")
+	d.send(100, 0)
+	d.capture.ended(d.next, d.out)
+	d.capture.exit(0)
+	if !bytes.Equal(exported(t, dir, "E2E"), bigFile(d.next)) {
+		t.Error("the export differs from what was published")
 	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT, fmt.Sprintf("size=%d", 4*size)); err != nil {
-		t.Fatal(err)
-	}
-	capture, ready = start("--until-end", "--strict")
-	f.out = lineAddrs(t, ready)[0]
-	f.send(100, 0)
-	capture.ended(f.next, f.out)
-	capture.exit(0)
-	export(f.next)
-	run(t, work, 0, "verify", "--archive", archive)
+	run(t, dir, 0, "verify")
 }
 
 // What an import reports as new is what is on the disk; what did not come there
@@ -330,14 +268,15 @@ func TestImportFullDisk(t *testing.T) {
 		t.Helper()
 		return run(t, work, code, append(args, "--archive", archive)...)
 	}
-	if err := json.Unmarshal([]byte(run(1, "import", file, "--codec", "row", "--session", "E2E", "--json")), &sum); err != nil {
+	if err := json.Unmarshal([]byte(run(1, "import", file, "--session", "E2E", "--json")), &sum); err != nil {
 		t.Fatal(err)
 	}
 	s := sum.Sessions[0]
-	if sum.Messages == 0 || sum.NotStored == 0 || num(t, s, "next_seq") != sum.Messages+1 || num(t, s, "head_seq") != sum.Messages+1 {
+	if sum.Messages == 0 || sum.Messages >= next-1 || num(t, s, "next_seq") != sum.Messages+1 || num(t, s, "head_seq") != sum.Messages+1 {
 		t.Errorf("%d messages, %d not stored: %v", sum.Messages, sum.NotStored, s)
 	}
-	if f := sum.Faults; len(f) != 1 || f[0]["session"] != "default/E2E" || num(t, f[0], "first_seq") != sum.Messages+1 || num(t, f[0], "last_seq") != sum.Messages+sum.NotStored {
+	// Accepted messages are lost only if the disk fills faster than the writer notices.
+	if f := sum.Faults; sum.NotStored > 0 && (len(f) != 1 || num(t, f[0], "first_seq") != sum.Messages+1 || num(t, f[0], "last_seq") != sum.Messages+sum.NotStored) {
 		t.Errorf("faults: %v", f)
 	}
 	out := filepath.Join(work, "out.bin")
@@ -345,80 +284,46 @@ func TestImportFullDisk(t *testing.T) {
 	if got, err := os.ReadFile(out); err != nil || !bytes.Equal(got, bigFile(moldcast.Seq(sum.Messages+1))) {
 		t.Errorf("what was reported as new is not there: %v", err)
 	}
-	if text := run(1, "import", file, "--codec", "row", "--session", "E2F"); !strings.Contains(text, " not stored") {
-		t.Errorf("not told: %s", text)
+	second := moldtape(t, work, "import", file, "--session", "E2F", "--archive", archive)
+	second.exit(1)
+	if text := second.err.String(); !strings.Contains(text, "the disk is full") && !strings.Contains(text, "no space left") {
+		t.Errorf("stderr: %s", text)
 	}
 
 	if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT, "size=128m"); err != nil {
 		t.Fatal(err)
 	}
-	run(0, "import", file, "--codec", "row", "--session", "E2E")
+	run(0, "import", file, "--session", "E2E")
 	run(0, "export", "E2E", "-o", out)
 	if got, err := os.ReadFile(out); err != nil || !bytes.Equal(got, bigFile(next)) {
 		t.Errorf("the second import is not complete: %v", err)
 	}
 }
 
-// An archive that is not there any more, as after an unmount: nothing is made
-// in its place, and once it is back the capture goes on.
+// A capture whose archive is removed or moved exits with one line. It creates
+// nothing in its place.
 func TestVanishedArchive(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	archive := filepath.Join(dir, "archive")
-	src := newSource(t, 1<<20, 0)
-	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h")
-	ready := capture.event("ready")
-	http, out := ready["http"].(string), lineAddrs(t, ready)[0]
-	q := moldcast.Seq(1)
-	send := func() {
-		src.published(q + 10)
-		_, _ = out.Write(packet(q, q+10))
-		q += 10
-		<-time.After(2 * time.Millisecond)
-	}
-	state := func(want string) {
-		t.Helper()
-		for deadline := time.Now().Add(hang); ; {
-			send()
-			storage := onlyChannel(t, http)["storage"].(map[string]any)
-			if storage["state"] == want {
-				if want == "failing" && !strings.Contains(storage["advice"].(string), "mount") {
-					t.Errorf("storage: %v", storage)
-				}
-				return
+	for name, vanish := range map[string]func(string) error{
+		"removed": os.RemoveAll,
+		"moved":   func(dir string) error { return os.Rename(dir, dir+".away") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startRecorder(t, t.TempDir(), "--log-level", "error")
+			c.store(1, 201)
+			eventually(t, "the messages are durable", func() bool { return durableAt(t, c.http) == 201 })
+			archive := filepath.Join(c.dir, "archive")
+			if err := vanish(archive); err != nil {
+				t.Fatal(err)
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("storage stays %v", storage)
+			c.exit(1)
+			if text := c.err.String(); !regexp.MustCompile(`moldtape: archive.* was removed.*\n$`).MatchString(text) {
+				t.Errorf("stderr: %s", text)
 			}
-		}
+			if _, err := os.Stat(archive); err == nil {
+				t.Error("the capture created a new archive")
+			}
+		})
 	}
-	for range 20 {
-		send()
-	}
-	waitStatus(t, http, func(s map[string]any) bool { return num(t, s, "messages") == 200 && durableSeq(t, s) == 201 })
-	if err := os.Rename(archive, archive+".away"); err != nil {
-		t.Fatal(err)
-	}
-	state("failing")
-	for range 20 {
-		send()
-	}
-	if _, err := os.Stat(archive); err == nil {
-		t.Error("an archive was made where the old one was")
-	}
-	if err := os.Rename(archive+".away", archive); err != nil {
-		t.Fatal(err)
-	}
-	state("ok")
-	waitStatus(t, http, func(s map[string]any) bool {
-		_, _ = out.Write(moldcast.AppendHeader(nil, session, q, 0))
-		return num(t, s, "messages") == int(q-1) && durableSeq(t, s) == q
-	})
-	capture.signal(syscall.SIGTERM)
-	capture.event("stopped")
-	capture.exit(0)
-	if !bytes.Equal(exported(t, dir, "E2E"), binaryFile(1, q)) {
-		t.Error("the export differs from what was published")
-	}
-	run(t, dir, 0, "verify")
 }

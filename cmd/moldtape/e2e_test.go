@@ -409,7 +409,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
-	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--reorder-wait", "1s", "--nak-budget", "1h")
+	capture := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--http", "127.0.0.1:0", "--until-end", "--strict", "--nak-budget", "1h")
 	ready := capture.event("ready")
 	lines, http := lineAddrs(t, ready), ready["http"].(string)
 	lost := [2]int{}

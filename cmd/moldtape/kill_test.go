@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -30,13 +29,12 @@ func durableAt(t *testing.T, http string) int {
 // of 1 MiB are begun and sealed: after each, everything below the last durable
 // watermark that was reported is there, byte for byte; in the end all is.
 func TestFiveKillsUnderLoad(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	const (
 		first = moldcast.Seq(484311999)
 		rate  = 75_000 // messages of 38 bytes on average
 	)
-	n := moldcast.Seq(900_000)
+	n := moldcast.Seq(testenv.Size(900_000, 150_000))
 	last := first + n
 	dir := t.TempDir()
 	src := newSource(t, int(last), 0)
@@ -137,7 +135,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		t.Error("the export differs from what was published")
 	}
 	run(t, dir, 0, "verify")
-	if segs := segmentDirs(t, dir); segs < 5 {
+	if segs := len(segmentFiles(t, dir)); segs < 5 {
 		t.Errorf("%d segments: the load was too small", segs)
 	}
 }
@@ -222,14 +220,4 @@ func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
 			run(t, dir, 0, "verify")
 		})
 	}
-}
-
-// segmentDirs counts the segments of an archive.
-func segmentDirs(t *testing.T, dir string) int {
-	t.Helper()
-	segs, err := filepath.Glob(filepath.Join(dir, "archive", "default", "E2E@1", "*.seg"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return len(segs)
 }

@@ -44,7 +44,7 @@ func TestNodeOf64Channels(t *testing.T) {
 	p := moldtape(t, dir, "capture", "--config", "node.yaml", "--log-level", "warn")
 	ready := p.event("ready")
 
-	done := make(chan struct{})
+	done, checked := make(chan struct{}), make(chan struct{})
 	var senders sync.WaitGroup
 	for i, c := range ready["channels"].([]any) {
 		c := c.(map[string]any)
@@ -78,6 +78,7 @@ func TestNodeOf64Channels(t *testing.T) {
 				q = next
 				pace.wait(q)
 			}
+			<-checked
 			end := moldcast.AppendHeader(nil, session, total+1, moldcast.EndCount)
 			for {
 				for _, conn := range conns {
@@ -91,6 +92,13 @@ func TestNodeOf64Channels(t *testing.T) {
 			}
 		})
 	}
+	eventually(t, "all sessions are visible", func() bool {
+		return strings.Count(run(t, dir, 0, "sessions", "--archive", "a", "--json"), `"state":"live"`) == channels
+	})
+	if journals := glob(t, dir, "a/journal/*"); len(journals) != 1 {
+		t.Errorf("the channels write to %v, want one journal", journals)
+	}
+	close(checked)
 	stopped := p.event("stopped")
 	close(done)
 	senders.Wait()
@@ -153,7 +161,7 @@ func TestChannelWithoutDisk(t *testing.T) {
 	}
 	p := moldtape(t, dir, "capture", "--config", "node.yaml", "--sync", "5ms")
 	ready := p.event("ready")
-	bad := filepath.Join(dir, "a", "bad")
+	bad := filepath.Join(dir, "a", "recordings", "bad")
 	if err := os.RemoveAll(bad); err != nil {
 		t.Fatal(err)
 	}

@@ -195,7 +195,7 @@ func TestQuorumOfLostArchive(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	const n = 6000
-	for what, lose := range map[string]string{"session": "a1/default", "archive": "a1"} {
+	for what, lose := range map[string][]string{"session": {"a1/recordings/default", "a1/journal/000001"}, "archive": {"a1"}} {
 		t.Run(what, func(t *testing.T) {
 			r := newQuorumRig(t)
 			r.capture("a1")
@@ -216,8 +216,10 @@ func TestQuorumOfLostArchive(t *testing.T) {
 					r.kill("a1", "LOST")
 				}
 			}
-			if err := os.RemoveAll(filepath.Join(r.dir, lose)); err != nil {
-				t.Fatal(err)
+			for _, name := range lose {
+				if err := os.RemoveAll(filepath.Join(r.dir, name)); err != nil {
+					t.Fatal(err)
+				}
 			}
 			r.reach("a2", "LOST", n+1)
 			r.capture("a1", "--rerequest", "127.0.0.1:9") // so that what is lost stays so

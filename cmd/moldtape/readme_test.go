@@ -25,8 +25,8 @@ func TestReadme(t *testing.T) {
 	out := runBlocks(t, t.TempDir(), blocks)
 	for pattern, want := range map[string]int{
 		`^tour/DAY1 +ended +1 +50001 +50001 +50,000 +0 `: 1,
-		`50,000 messages .*: 0 faults$`:                  2,
-		`^same bytes$`:                                   2,
+		`^complete: 50,000 messages, 1\.\.50000$`:        2,
+		`^same bytes$`: 2,
 	} {
 		if got := len(regexp.MustCompile("(?m)"+pattern).FindAllString(out, -1)); got != want {
 			t.Errorf("%d lines match %q, want %d:\n%s", got, pattern, want, out)

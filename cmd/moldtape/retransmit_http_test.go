@@ -121,17 +121,18 @@ func TestRetransmitHTTP(t *testing.T) {
 	await("an archive that is back", func(s map[string]any) bool { return s["state"] == "ok" })
 
 	// A damaged session is told, and no reason to start the process anew.
-	if err := os.RemoveAll(filepath.Join(archive, "other", "BAD@1", "000001.seg")); err != nil {
+	if err := os.Truncate(glob(t, archive, "recordings/other/*/*.sst")[0], 10); err != nil {
 		t.Fatal(err)
 	}
 	await("a session that is damaged", func(s map[string]any) bool {
+		_, _ = a.c.Write(moldcast.AppendRequest(nil, moldcast.Request{Session: moldcast.Session([]byte("BAD       ")), First: 1, Count: 1}))
 		x := s["channels"].([]any)[1].(map[string]any)
 		return x["state"] == "degraded" && x["sessions"].([]any)[0].(map[string]any)["fault"] != nil
 	})
 	if code, m := httpGet(t, http, "/healthz"); code != 200 {
 		t.Errorf("healthz: %d %v", code, m)
 	}
-	if out := run(t, dir, 1, "status", http); !strings.Contains(out, "other/BAD") {
+	if out := run(t, dir, 1, "status", http); !strings.Contains(out, "other/BAD") || !strings.Contains(out, "damaged, not served: 1..500") {
 		t.Errorf("status: %s", out)
 	}
 	p.signal(syscall.SIGTERM)

@@ -516,10 +516,13 @@ func (s *soak) beside(rng *rand.Rand) int {
 		t.Fatal(err)
 	}
 	if len(list) != 1 || list[0].Durable < list[0].First+2 {
-		return 0 // no segment is sealed yet
+		return 0 // nothing is durable yet
 	}
 	first := list[0].First + moldcast.Seq(rng.Uint64N(uint64(list[0].Durable-list[0].First)-1))
 	exportIs(t, s.dir, first, min(first+50_000, list[0].Durable))
-	run(t, s.dir, 0, "verify")
+	// The exit code depends on whether a gap is open at this moment.
+	if report := <-moldtape(t, s.dir, "verify", "--json").lines; !strings.Contains(report, `"faults":[]`) {
+		t.Errorf("verify: %s", report)
+	}
 	return 1
 }

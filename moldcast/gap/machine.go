@@ -384,6 +384,27 @@ func (m *Machine) certain(r Range) (sub Range, v Verdict) {
 	return Range{r.First, min(r.Next, p.next)}, Fill
 }
 
+// MakeRoom reports whether Accept will succeed for sub. It lets the owner store
+// the messages before it accepts them. A full table counts in Stats.Overflows.
+func (m *Machine) MakeRoom(sub Range) bool {
+	if m.order.len() < m.c.MaxGaps || sub.First == m.head {
+		return true
+	}
+	fits := true
+	if sub.First > m.head {
+		for fits && m.order.len() >= m.c.MaxGaps {
+			fits = m.evict(true)
+		}
+	} else if i := m.find(sub.First); i < m.order.len() {
+		p := &m.pieces[m.order.items()[i].id]
+		fits = sub.First <= p.first || sub.Next >= p.next
+	}
+	if !fits {
+		m.stats.Overflows++
+	}
+	return fits
+}
+
 // Accept marks as held a range that Classify gave as InOrder, Ahead, Fill or
 // Stale; of a Forgotten one it takes note that it came after all. Other ranges
 // change nothing. line is the line that brought it, any

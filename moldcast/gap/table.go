@@ -190,6 +190,7 @@ func (m *Machine) fill(i int, sub Range, answer bool) {
 	p := &m.pieces[id]
 	switch {
 	case p.first == sub.First && p.next == sub.Next:
+		m.countReordered(i)
 		m.rest(id)
 		m.freePieces = append(m.freePieces, id)
 		m.order.splice(i, i+1, 0)
@@ -223,6 +224,21 @@ func (m *Machine) fill(i int, sub Range, answer bool) {
 	if l.slow && answer {
 		m.hurry(p.loss)
 	}
+}
+
+// countReordered counts the messages that overtook the piece at index i, which
+// is being filled. If the piece below has not settled, it counts them later.
+func (m *Machine) countReordered(i int) {
+	items := m.order.items()
+	settled := func(i int) bool { return m.losses[m.pieces[items[i].id].loss].settled }
+	if settled(i) || i > 0 && !settled(i-1) {
+		return
+	}
+	end := m.head
+	if i+1 < len(items) {
+		end = items[i+1].first
+	}
+	m.stats.Reordered += uint64(end - m.pieces[items[i].id].next)
 }
 
 func (m *Machine) setNext() {

@@ -81,6 +81,7 @@ type Stats struct {
 	GapsOpened        uint64 // ranges still missing after the settle time, or resumed
 	GapsRecovered     uint64 // of those, filled whole, by whatever path
 	MessagesRecovered uint64 // messages that filled them, in whole or in part
+	Reordered         uint64 // messages that overtook others, which arrived before they became a gap
 	MessagesLost      uint64 // messages whose budget ran out; never falls
 	Requests          uint64
 	Retries           uint64 // of those, for a range that was asked for before

@@ -25,17 +25,16 @@ var allowed = map[string][]string{
 	"moldcast/mcast":   {"moldcast", "moldcast/gap", "moldcast/rejoin"},
 	"moldcast/rejoin":  {"moldcast", "moldcast/gap", "moldcast/soup"},
 	"moldcast/soup":    {"moldcast", "moldcast/gap"},
-	"capture":          {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter"},
+	"capture":          {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter", "store/next"},
 	"capture/arbiter":  {"moldcast", "moldcast/gap", "moldcast/hist"},
 	"capture/capfile":  {"moldcast"},
 	"store":            {"moldcast", "moldcast/gap", "store/block"},
 	"store/block":      {"moldcast", "moldcast/gap"},
 	"store/next":       {"moldcast", "moldcast/gap", "store/next/block"},
 	"store/next/block": {"moldcast"},
-	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit"},
+	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store/next"},
 	"retransmit/admit": {"moldcast"},
-	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/burst", "replay/impair", "replay/pace"},
-	"replay/burst":     {"moldcast"},
+	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store/next"},
 	"replay/impair":    {"moldcast", "moldcast/gap"},
 	"replay/pace":      {"moldcast", "moldcast/gap"},
 }
@@ -48,7 +47,7 @@ var fenced = map[string][]string{
 }
 
 // pure packages may not reach for sockets, files, clocks' goroutines or locks.
-var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "retransmit/admit", "replay/burst", "replay/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "retransmit/admit", "replay/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // What a feed is written as, is read back from, and stored as is the feed.
@@ -43,14 +43,14 @@ func TestFeed(t *testing.T) {
 	same("pcap", got)
 
 	dir := t.TempDir() + "/archive"
-	s, err := MeasureStore(context.Background(), dir, store.DefaultOptions(), f, 0, f.Count)
+	s, err := MeasureStore(context.Background(), dir, store.Options{}, f, 0, f.Count)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Messages != f.Count || s.Raw != len(f.Rows) || s.Disk == 0 || s.Wrote < s.Disk {
+	if s.Messages != f.Count || s.Raw != len(f.Rows) || s.Disk == 0 {
 		t.Fatalf("%+v", s)
 	}
-	a, err := store.Open(dir, store.DefaultOptions())
+	a, err := store.Open(dir, store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,16 +95,13 @@ func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	f := Generated(100, 4)
-	if _, err := MeasureForms(ctx, f, Forms, 1<<10, 1, nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("forms: %v", err)
-	}
 	if _, err := AppendSynced(ctx, t.TempDir(), time.Hour); !errors.Is(err, context.Canceled) {
 		t.Errorf("append: %v", err)
 	}
-	if _, err := MeasureStore(ctx, t.TempDir()+"/a", store.DefaultOptions(), f, time.Hour, 0); !errors.Is(err, context.Canceled) {
+	if _, err := MeasureStore(ctx, t.TempDir()+"/a", store.Options{}, f, time.Hour, 0); !errors.Is(err, context.Canceled) {
 		t.Errorf("store: %v", err)
 	}
-	if _, err := MeasureLag(ctx, t.TempDir()+"/b", store.DefaultOptions(), f, 1000, time.Hour); !errors.Is(err, context.Canceled) {
+	if _, err := MeasureLag(ctx, t.TempDir()+"/b", store.Options{}, f, 1000, time.Hour); !errors.Is(err, context.Canceled) {
 		t.Errorf("lag: %v", err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Noise is n bytes that cannot be compressed.
@@ -31,8 +31,7 @@ func NoiseFeed(n, size int) *Feed {
 	return f
 }
 
-// chunk is how much an append of what a store holds back is synced at a time:
-// what moldtape writes as one table at full rate.
+// chunk is the number of bytes between two syncs of AppendSynced.
 const chunk = 4 << 20
 
 // AppendSynced appends noise to a file in dir, with an fdatasync every 4 MiB,
@@ -87,35 +86,32 @@ func (e *Endless) Next() moldcast.Piece {
 	return p
 }
 
-// Stored is what a store made of a feed.
+// Stored is the result of MeasureStore.
 type Stored struct {
-	Messages, Raw int           // Raw: framed bytes
-	Took          time.Duration // until all was durable
-	CPU           time.Duration // of the process, for all of it
-	Disk, Wrote   int64         // bytes of the blocks; written for them, in write calls, the seal included
+	Messages, Raw     int           // Raw counts bytes, with the length fields
+	Took, CPU         time.Duration // until all messages were durable in the journal
+	SealTook, SealCPU time.Duration // of the seal that followed
+	Disk              int64         // bytes of the sealed segments
 }
 
-// MeasureStore appends a feed to a new archive at dir, as fast as it is taken,
-// until d is over and all is durable, or until limit messages (0: none) are.
+// MeasureStore appends a feed to a new archive in dir as fast as possible, and
+// then seals it. It stops after limit messages, or after d if limit is 0. A timed
+// run ends early enough that no seal starts in the background.
 func MeasureStore(ctx context.Context, dir string, o store.Options, f *Feed, d time.Duration, limit int) (s Stored, err error) {
-	o.Wait = true
-	before, err := Written()
-	if err != nil {
-		return s, err
-	}
-	a, err := store.Create(dir, o)
+	o.Batch = true
+	a, err := store.OpenWriter(dir, o)
 	if err != nil {
 		return s, err
 	}
 	defer func() { err = errors.Join(err, a.Close()) }()
-	w, err := a.Writer("bench", session, 0)
+	w, err := a.Record(store.Ref{Channel: "bench", Session: session})
 	if err != nil {
 		return s, err
 	}
 	cpu, began := CPU(), time.Now()
 	feed := &Endless{Feed: f}
 	for n := 0; ; n++ {
-		if n%256 == 0 && (ctx.Err() != nil || limit == 0 && time.Since(began) >= d) {
+		if n%256 == 255 && (ctx.Err() != nil || limit == 0 && (time.Since(began) >= d || s.Raw+n*64 > store.DefaultSegmentSize/2)) {
 			break
 		}
 		p := feed.Next()
@@ -127,33 +123,28 @@ func MeasureStore(ctx context.Context, dir string, o store.Options, f *Feed, d t
 			break
 		}
 	}
-	err = errors.Join(ctx.Err(), w.Flush(ctx))
-	s.Took = time.Since(began)
-	err = errors.Join(err, w.Close())
-	s.CPU = CPU() - cpu
-	if err != nil {
+	if err := errors.Join(ctx.Err(), w.Close()); err != nil {
 		return s, err
 	}
-	after, err := Written()
-	if err != nil {
+	s.Took, s.CPU = time.Since(began), CPU()-cpu
+	if err := a.Seal(ctx, nil); err != nil {
 		return s, err
 	}
-	s.Wrote = after - before
-	info, err := a.Show(w.Ref())
-	s.Disk = int64(info.BytesDisk)
-	return s, err
+	s.SealTook, s.SealCPU = time.Since(began)-s.Took, CPU()-cpu-s.CPU
+	s.Disk = int64(w.View().Info().BytesDisk)
+	return s, nil
 }
 
 // MeasureLag appends a feed at so many messages a second, in steps of 1 ms,
 // until d is over, and is how much later than they were appended messages were
 // durable, one of each step.
 func MeasureLag(ctx context.Context, dir string, o store.Options, f *Feed, rate float64, d time.Duration) (lags []time.Duration, err error) {
-	a, err := store.Create(dir, o)
+	a, err := store.OpenWriter(dir, o)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, a.Close()) }()
-	w, err := a.Writer("bench", session, 0)
+	w, err := a.Record(store.Ref{Channel: "bench", Session: session})
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +181,7 @@ func MeasureLag(ctx context.Context, dir string, o store.Options, f *Feed, rate 
 			return nil, ctx.Err()
 		case <-time.After(time.Millisecond):
 		}
-		if err := w.Err(); err != nil {
+		if err := a.Err(); err != nil {
 			return nil, err
 		}
 	}

@@ -6,10 +6,7 @@
 package bench
 
 import (
-	"fmt"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -37,17 +34,4 @@ func clock(id int32) time.Duration {
 		panic(err) // no Linux
 	}
 	return time.Duration(t.Nano())
-}
-
-// Written is how many bytes this process has passed to write calls (wchar).
-func Written() (n int64, err error) {
-	b, err := os.ReadFile("/proc/self/io")
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(b), "wchar: ")
-	if _, err := fmt.Sscan(rest, &n); err != nil {
-		return 0, fmt.Errorf("/proc/self/io: %w", err)
-	}
-	return n, nil
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Feed is the messages of one session, packet by packet, in memory.
@@ -109,7 +109,6 @@ func (f *Feed) Pcap() ([]byte, error) {
 func FeedOf(name string, v *store.View, most int) (*Feed, error) {
 	f := &Feed{Name: name}
 	c := v.Cursor(0)
-	defer c.Close()
 	for len(f.Rows) < most {
 		p, err := c.Next()
 		var hole *moldcast.HoleError

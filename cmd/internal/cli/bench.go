@@ -31,8 +31,8 @@ type benchPart struct {
 // benchParts are all, in the order in which they are measured.
 var benchParts = []benchPart{
 	{"receive", (*benchRun).receive},
-	{"codec", (*benchRun).codec},
 	{"store", (*benchRun).store},
+	{"seal", (*benchRun).seal},
 	{"retransmit", (*benchRun).retransmit},
 	{"replay", (*benchRun).replay},
 }
@@ -57,14 +57,14 @@ func newBenchCmd(e *env) *cobra.Command {
 	f := &benchFlags{time: time.Second, rate: 10_000}
 	c := &cobra.Command{
 		Use:   "bench [FILE|SESSION]",
-		Short: "Measure this machine: receive, codec, store, retransmit, replay",
-		Long: `Measure what moldtape does on this machine, each figure beside a limit that is measured in the same run, in turn with
-it: receive against a bare loop of recvmmsg, the codec against rows compressed by zstd at its default level, the store
-against an append with fdatasync to the same disk, requests against reading and decoding alone, the pacing of a replay
-against one that never sleeps, its speed against sendmmsg alone. The messages are those of a capture file, of a BinaryFILE
-(.itch, .bin), or of a session of --archive, their first 8 MB, over and over; without an argument, of a generator.
-Everything stays on lo and on 127.0.0.1; what is written is removed again.`,
-		Example: "  moldtape bench nasdaq.pcap --only codec,store --time 5s",
+		Short: "Measure this machine: receive, store, seal, retransmit, replay",
+		Long: `Measure moldtape on this machine. Most figures stand beside a limit from the same
+run, such as a bare loop of recvmmsg, or an append with fdatasync.
+
+The messages are the first 8 MB of a capture file, a BinaryFILE (.itch, .bin) or
+a session of --archive. Without an argument they are generated. All traffic
+stays on lo, and all files are removed afterwards.`,
+		Example: "  moldtape bench nasdaq.pcap --only store,seal --time 5s",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return usagef("bench: want at most one FILE or SESSION, got %q", args)
@@ -75,7 +75,7 @@ Everything stays on lo and on 127.0.0.1; what is written is removed again.`,
 	}
 	fs := c.Flags()
 	fs.SortFlags = false
-	fs.StringSliceVar(&f.only, "only", nil, "measure these `PARTS` alone: receive, codec, store, retransmit, replay (default all)")
+	fs.StringSliceVar(&f.only, "only", nil, "measure these `PARTS` alone: receive, store, seal, retransmit, replay (default all)")
 	fs.Var(config.Duration{P: &f.time}, "time", "how long each measurement takes")
 	fs.StringVar(&f.dir, "dir", "", "measure the disk of `DIR` (default that of temporary files)")
 	fs.Float64Var(&f.rate, "rate", f.rate, "packets a second of the replay that is paced, `N`")
@@ -134,7 +134,7 @@ type benchRun struct {
 func (e *env) bench(ctx context.Context, args []string, f *benchFlags) (err error) {
 	for _, p := range f.only {
 		if !slices.ContainsFunc(benchParts, func(x benchPart) bool { return x.name == p }) {
-			return usagef("--only %q: want receive, codec, store, retransmit or replay", p)
+			return usagef("--only %q: want receive, store, seal, retransmit or replay", p)
 		}
 	}
 	if f.time < time.Millisecond || f.time > maxBenchTime {

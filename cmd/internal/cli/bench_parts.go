@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // receive is datagrams by each back end, beside recvmmsg alone.
@@ -64,87 +64,63 @@ func (r *benchRun) receive(ctx context.Context) error {
 	return nil
 }
 
-// codec is each form of a block, beside rows.
-func (r *benchRun) codec(ctx context.Context) error {
-	until := time.Now().Add(time.Duration(len(bench.Forms)) * r.time)
-	forms := slices.DeleteFunc(slices.Clone(bench.Forms), func(f bench.Form) bool { return f.Name == "row-fast" })
-	got, err := bench.MeasureForms(ctx, r.feed, forms, store.DefaultOptions().BlockSize, 1<<20, func() bool { return time.Now().Before(until) })
-	if err != nil {
-		return err
-	}
-	row := &got[0]
-	each := func(x *bench.FormResult) float64 { return float64(x.Stored) / float64(r.feed.Count) }
-	rowEncode, rowDecode := row.Speeds(r.feed)
-	r.beside("row, size", "bytes a message", each(row), "messages alone", r.rep.MessageLen)
-	for i := range got[1:] {
-		x := &got[i+1]
-		encode, decode := x.Speeds(r.feed)
-		name := map[string]string{"planes": "fast", "hasty": "fast, in haste"}[x.Name]
-		if name == "" {
-			name = x.Name
-		}
-		r.beside(name+", size", "bytes a message", each(x), "rows, zstd's default", each(row))
-		r.beside(name+", encode", "MB/s", encode/1e6, "rows, zstd's default", rowEncode/1e6)
-		r.beside(name+", decode", "MB/s", decode/1e6, "rows, zstd's default", rowDecode/1e6)
-	}
-	return nil
-}
-
 // fresh is a directory that does not exist yet.
 func (r *benchRun) fresh() (string, error) {
 	dir, err := os.MkdirTemp(r.tmp, "")
 	return filepath.Join(dir, "archive"), err
 }
 
-func (r *benchRun) options(codec store.Codec) store.Options {
-	o := store.DefaultOptions()
-	o.Log, o.Quiet, o.Codec = r.log, true, codec
-	return o
+// storing returns an arm that stores f in a new archive and computes a figure.
+func (r *benchRun) storing(f *bench.Feed, figure func(bench.Stored) float64) func(context.Context, time.Duration) (float64, error) {
+	return func(ctx context.Context, d time.Duration) (float64, error) {
+		dir, err := r.fresh()
+		if err != nil {
+			return 0, err
+		}
+		s, err := bench.MeasureStore(ctx, dir, store.Options{}, f, d, 0)
+		return figure(s), errors.Join(err, os.RemoveAll(dir))
+	}
 }
 
-// store is append to durable.
-func (r *benchRun) store(ctx context.Context) error {
-	measure := func(f *bench.Feed, codec store.Codec, of func(bench.Stored) float64, wrote *float64) func(context.Context, time.Duration) (float64, error) {
-		return func(ctx context.Context, d time.Duration) (float64, error) {
-			dir, err := r.fresh()
-			if err != nil {
-				return 0, err
-			}
-			s, err := bench.MeasureStore(ctx, dir, r.options(codec), f, d, 0)
-			if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
-				return 0, err
-			}
-			if wrote != nil {
-				*wrote = float64(s.Wrote) / float64(max(s.Disk, 1))
-			}
-			return of(s), nil
+// seal measures how fast a journal becomes a segment, and the segment's size.
+// It stores the feed once, because repetitions would compress too well.
+func (r *benchRun) seal(ctx context.Context) error {
+	var s bench.Stored
+	v, err := r.turns(ctx, func(ctx context.Context, _ time.Duration) (float64, error) {
+		dir, err := r.fresh()
+		if err != nil {
+			return 0, err
 		}
+		s, err = bench.MeasureStore(ctx, dir, store.Options{}, r.feed, 0, r.feed.Count)
+		return float64(s.Raw) / s.SealCPU.Seconds() / 1e6, err
+	})
+	if err != nil {
+		return err
 	}
-	perSecond := func(s bench.Stored) float64 { return float64(s.Messages) / s.Took.Seconds() }
-	stored := func(s bench.Stored) float64 { return float64(s.Disk) / s.Took.Seconds() / 1e6 }
-	var wrote float64
+	r.add("encode, write and read back", "MB/s a core", v[0])
+	r.beside("size", "bytes a message", float64(s.Disk)/float64(s.Messages), "messages alone", r.rep.MessageLen)
+	return nil
+}
+
+// store measures how fast and how soon messages become durable in the journal.
+func (r *benchRun) store(ctx context.Context) error {
 	v, err := r.turns(ctx,
-		measure(bench.NoiseFeed(4096, 1400), store.CodecRow, stored, &wrote),
+		r.storing(bench.NoiseFeed(4096, 1400), func(s bench.Stored) float64 { return float64(s.Raw) / s.Took.Seconds() / 1e6 }),
 		func(ctx context.Context, d time.Duration) (float64, error) {
 			n, err := bench.AppendSynced(ctx, r.tmp, d)
 			return n / 1e6, err
 		},
-		measure(r.feed, store.CodecRow, perSecond, nil),
-		measure(r.feed, store.CodecAuto, perSecond, nil),
-		measure(r.feed, store.CodecFast, perSecond, nil))
+		r.storing(r.feed, func(s bench.Stored) float64 { return float64(s.Messages) / s.Took.Seconds() }))
 	if err != nil {
 		return err
 	}
-	r.beside("what cannot be compressed", "MB/s durable", v[0], "append + fdatasync of 4 MiB", v[1])
-	r.add("bytes written a byte of it", "", wrote)
-	for i, name := range []string{"row", "auto", "fast"} {
-		r.add("as fast as it goes, --codec "+name, "messages/s durable", v[2+i])
-	}
+	r.beside("full packets", "MB/s durable", v[0], "append + fdatasync of 4 MiB", v[1])
+	r.add("as fast as it goes", "messages/s durable", v[2])
 	dir, err := r.fresh()
 	if err != nil {
 		return err
 	}
-	lags, err := bench.MeasureLag(ctx, dir, r.options(store.CodecRow), r.feed, 20_000, r.time)
+	lags, err := bench.MeasureLag(ctx, dir, store.Options{}, r.feed, 20_000, r.time)
 	if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
 		return err
 	}
@@ -168,7 +144,7 @@ func (r *benchRun) archive(ctx context.Context) (string, int, error) {
 	if err != nil {
 		return "", 0, err
 	}
-	s, err := bench.MeasureStore(ctx, dir, r.options(store.CodecAuto), r.feed, 0, n)
+	s, err := bench.MeasureStore(ctx, dir, store.Options{}, r.feed, 0, n)
 	r.made = dir
 	return dir, s.Messages, err
 }
@@ -176,22 +152,18 @@ func (r *benchRun) archive(ctx context.Context) (string, int, error) {
 // served is an archive, opened as a request server does.
 type served struct {
 	archive *store.Archive
-	source  *Source
 	server  *retransmit.Server
 	end     func() error
 }
 
-func (r *benchRun) serve(dir string, cache int64) (*served, error) {
-	o := r.options(store.CodecRow)
-	o.CacheBytes = cache
+func (r *benchRun) serve(dir string) (*served, error) {
 	s := &served{}
 	var err error
-	if s.archive, err = store.Open(dir, o); err != nil {
+	if s.archive, err = store.Open(dir, store.Options{}); err != nil {
 		return nil, err
 	}
-	s.source = NewSource(s.archive, nil, r.log)
-	fail := func(err error) (*served, error) { return nil, errors.Join(err, s.source.Close(), s.archive.Close()) }
-	if err := s.source.Refresh(); err != nil {
+	fail := func(err error) (*served, error) { return nil, errors.Join(err, s.archive.Close()) }
+	if err := s.archive.Refresh(); err != nil {
 		return fail(err)
 	}
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), r.log)
@@ -199,7 +171,7 @@ func (r *benchRun) serve(dir string, cache int64) (*served, error) {
 		return fail(err)
 	}
 	none := admit.Rate{Requests: -1, Bytes: -1}
-	if s.server, err = retransmit.New(retransmit.Config{Conn: conn, Source: s.source, Log: r.log, Admit: admit.Config{Client: none, Loopback: none, Total: none}}); err != nil {
+	if s.server, err = retransmit.New(retransmit.Config{Conn: conn, Source: retransmit.NewCatalog(s.archive, nil, r.log), Log: r.log, Admit: admit.Config{Client: none, Loopback: none, Total: none}}); err != nil {
 		return fail(errors.Join(err, conn.Close()))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -207,7 +179,7 @@ func (r *benchRun) serve(dir string, cache int64) (*served, error) {
 	go func() { done <- s.server.Run(ctx) }()
 	s.end = func() error {
 		cancel()
-		return errors.Join(<-done, s.source.Close(), s.archive.Close())
+		return errors.Join(<-done, s.archive.Close())
 	}
 	return s, nil
 }
@@ -244,7 +216,7 @@ func (r *benchRun) retransmit(ctx context.Context) error {
 }
 
 func (r *benchRun) hot(ctx context.Context, dir string, n int) (err error) {
-	s, err := r.serve(dir, 1<<30)
+	s, err := r.serve(dir)
 	if err != nil {
 		return err
 	}
@@ -272,43 +244,59 @@ func (r *benchRun) hot(ctx context.Context, dir string, n int) (err error) {
 	return nil
 }
 
-// cold asks for a message of another block each time, one at a time.
-func (r *benchRun) cold(ctx context.Context, dir string, n int) (err error) {
-	s, err := r.serve(dir, 1)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.end()) }()
-	view, ref, err := onlyView(s.archive)
-	if err != nil {
-		return err
-	}
-	rng := rand.New(rand.NewPCG(3, 4))
-	half := n / 2
-	next := func(i int) (moldcast.Seq, uint16) {
-		return moldcast.Seq(1 + half*(i%2) + rng.IntN(max(half-benchCount, 1))), 30
+// cold requests one message of each block, one at a time.
+func (r *benchRun) cold(ctx context.Context, dir string, n int) error {
+	var firsts []moldcast.Seq
+	for q := 1; q <= n; q += 1 + int(1.25*store.DefaultBlockSize/r.rep.MessageLen) {
+		firsts = append(firsts, moldcast.Seq(q))
 	}
 	v, err := r.turns(ctx,
-		func(ctx context.Context, d time.Duration) (float64, error) {
-			a, err := bench.NewAsker(s.server.Addr(), ref.Session)
+		r.uncached(dir, func(s *served, view *store.View) (bench.Asked, error) {
+			a, err := bench.NewAsker(s.server.Addr(), view.Ref().Session)
 			if err != nil {
-				return 0, err
+				return bench.Asked{}, err
 			}
 			defer a.Conn.Close()
 			i := -1
-			got, err := a.Ask(ctx, 1, d, func() (moldcast.Seq, uint16, bool) {
+			return a.Ask(ctx, 1, 0, func() (moldcast.Seq, uint16, bool) {
 				i++
-				q, count := next(i)
-				return q, count, true
+				return firsts[i%len(firsts)], 1, i < len(firsts)
 			})
-			return got.PerSecond(got.Requests), err
-		},
-		func(ctx context.Context, d time.Duration) (float64, error) { return alone(ctx, view, d, next) })
+		}),
+		r.uncached(dir, func(_ *served, view *store.View) (bench.Asked, error) {
+			began := time.Now()
+			for _, q := range firsts {
+				if _, _, err := view.Append(nil, q, 1, benchAnswer, true); err != nil {
+					return bench.Asked{}, err
+				}
+			}
+			return bench.Asked{Requests: len(firsts), Took: time.Since(began)}, nil
+		}))
 	if err != nil {
 		return err
 	}
 	r.beside("cold, one at a time", "requests/s", v[0], "reading and decoding alone", v[1])
 	return nil
+}
+
+// uncached returns an arm that repeats pass and computes requests a second. Each
+// pass opens the archive again, so that no block is decoded yet.
+func (r *benchRun) uncached(dir string, pass func(*served, *store.View) (bench.Asked, error)) func(context.Context, time.Duration) (float64, error) {
+	return func(ctx context.Context, d time.Duration) (float64, error) {
+		var rates []float64
+		for began := time.Now(); len(rates) == 0 || time.Since(began) < d; {
+			s, err := r.serve(dir)
+			if err != nil {
+				return 0, err
+			}
+			got, err := pass(s, s.archive.Views()[0])
+			if err = errors.Join(err, s.end(), ctx.Err()); err != nil {
+				return 0, err
+			}
+			rates = append(rates, got.PerSecond(got.Requests))
+		}
+		return bench.Median(rates), nil
+	}
 }
 
 // alone is answers a second of the store, without a server.
@@ -334,7 +322,7 @@ func (r *benchRun) replay(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a, err := store.Open(dir, r.options(store.CodecRow))
+	a, err := store.Open(dir, store.Options{})
 	if err != nil {
 		return err
 	}
@@ -403,7 +391,7 @@ func (r *benchRun) play(ctx context.Context, view *store.View, c replay.Config, 
 	c.Loop = max(1, (messages+held-1)/held)
 	c.Streams = []replay.Stream{{
 		Session: name, Sender: out, Range: moldcast.Range{First: 1, Next: moldcast.Seq(min(messages, held)) + 1},
-		Open: func(from moldcast.Seq) (replay.Source, error) { return view.Cursor(from), nil },
+		View: view,
 	}}
 	c.Log = r.log
 	player, err := replay.New(c)

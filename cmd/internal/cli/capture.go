@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/arbiter"
@@ -17,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -39,7 +40,10 @@ func newCaptureCmd(e *env) *cobra.Command {
 record many, as a file says (--config; see config example).
 
 Prints one JSON object on stdout when it receives ({"event":"ready",…}) and one when it has stopped
-({"event":"stopped",…}, with the counters). SIGINT and SIGTERM stop it cleanly: everything received is durable.`,
+({"event":"stopped",…}, with the counters).
+
+Ctrl-C and --until-end seal the journal into compressed segments before the exit. SIGTERM or a second
+Ctrl-C exits within a second, and the next start seals the journal. Everything stored is durable in both cases.`,
 		Example: `  moldtape capture --channel itch --line 233.54.12.111:26477,interface=eth1 --line 233.49.196.111:26477,interface=eth2 \
     --rerequest 10.1.2.3:26400 --retransmit-listen :26402 --archive /data/moldtape
   moldtape capture --config node.yaml`,
@@ -132,73 +136,38 @@ func (e *env) capture(c *cobra.Command, f *captureFlags) error {
 	if err := where(problems); err != nil {
 		return err
 	}
-	lines, feeds := 0, map[string]moldcast.Feed{}
-	for i := range cfgs {
-		cfgs[i].Log = e.log
-		cfgs[i].EnsureDefaults()
-		lines += len(cfgs[i].Lines)
-		feeds[cfgs[i].Channel] = cfgs[i].Feed
-	}
-	opts := e.captureOptions(&node)
-	raiseProcs(min(lines, maxRaise) + 2) // and the threads of answers and of requests
-
-	sink := &archiveSink{feeds: feeds}
-	channels, err := capture.Open(cfgs, sink)
-	if err != nil {
-		for _, wrong := range []error{capture.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine} {
-			if errors.Is(err, wrong) && f.file == "" {
-				return usagef("--line: %v", err)
-			} else if errors.Is(err, wrong) {
-				return usagef("%s: %v", f.file, err)
-			}
-		}
+	n := &captureNode{env: e, config: &node}
+	if n.channels, err = e.openChannels(cfgs, cmp.Or(f.file, "--line")); err != nil {
 		return err
 	}
-	n := &captureNode{env: e, channels: channels}
 	defer n.closeChannels()
-	archive, err := store.OpenOrCreate(e.archiveDir(), opts)
-	if err != nil {
+	if n.archive, err = store.OpenWriter(e.archiveDir(), e.captureOptions(&node)); err != nil {
 		return err
 	}
-	defer closeQuietly(e.log, "archive", archive.Close)
+	defer n.archive.Close() // finish reports its error.
+	n.serving, n.stopServing = context.WithCancel(context.Background())
+	defer n.stopServing()
+	if err := n.start(); err != nil {
+		return err
+	}
+	return n.finish(n.run(c.Context()))
+}
+
+// openChannels opens the sockets. origin names the flag or file in a usage error.
+func (e *env) openChannels(cfgs []capture.Config, origin string) ([]*capture.Channel, error) {
+	lines := 0
 	for i := range cfgs {
-		unlock, err := archive.LockChannel(cfgs[i].Channel)
-		if err != nil {
-			return err
+		cfgs[i].Log, cfgs[i].Hurry = e.log, e.hurry.Done()
+		lines += len(cfgs[i].Lines)
+	}
+	raiseProcs(min(lines, maxRaise) + 3) // Answers, requests and sealing have threads too.
+	channels, err := capture.Open(cfgs)
+	for _, wrong := range []error{capture.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine} {
+		if errors.Is(err, wrong) {
+			return nil, usagef("%s: %v", origin, err)
 		}
-		defer closeQuietly(e.log, "channel", unlock)
 	}
-	sink.archive = archive
-	ready := ready{Event: "ready"}
-	for i, ch := range channels {
-		ready.Channels = append(ready.Channels, readyChannel{Channel: cfgs[i].Channel, Lines: ch.Lines()})
-	}
-	defer n.close()
-	if err := n.serve(&node, archive, sink, &ready); err != nil {
-		return err
-	}
-	if r, asked := node.Retention(); asked {
-		n.background(func(ctx context.Context) error { e.retain(ctx, archive, r, node.RetainEvery); return nil }, "retention")
-	}
-	if node.Acknowledges() {
-		n.acknowledge(archive)
-	}
-	if err := e.printJSON(ready); err != nil {
-		return err
-	}
-	statuses, err := n.run(c.Context())
-	n.close()
-	stopped := newStopped(statuses)
-	if perr := e.printJSON(stopped); err == nil {
-		err = perr
-	}
-	switch {
-	case err != nil:
-		return err
-	case node.Strict && (stopped.MessagesLost > 0 || stopped.Holes > 0):
-		return faultf("--strict: %s lost, %s", count(stopped.MessagesLost, "message"), count(stopped.Holes, "hole"))
-	}
-	return nil
+	return channels, err
 }
 
 // maxRaise bounds how many processors are added for the threads of lines: of
@@ -241,102 +210,102 @@ func newStopped(channels []capture.Status) stopped {
 	return s
 }
 
-// archiveSink stores what a channel captures, and lets requests be answered
-// from it meanwhile.
-type archiveSink struct {
-	archive *store.Archive
-	feeds   map[string]moldcast.Feed // by channel
-	sources []*Source
-}
-
-func (k *archiveSink) Open(channel string, s moldcast.Session, take int, groups []string) (capture.SessionSink, error) {
-	w, err := k.archive.Writer(channel, s, take)
-	if err != nil {
-		return nil, err
-	}
-	w.Lines(groups)
-	if f, ok := k.feeds[channel]; ok {
-		w.Feed(f)
-	}
-	view := w.View()
-	for _, src := range k.sources {
-		src.Live(w.Ref(), view)
-	}
-	return &sessionSink{Writer: w, archive: k.archive, sources: k.sources, view: view}, nil
-}
-
-type sessionSink struct {
-	*store.Writer
-	archive *store.Archive
-	sources []*Source
-	view    *store.View
-	older   *store.View // of whoever calls Older
-}
-
-func (s *sessionSink) Take() int { return s.Ref().Take }
-
-func (s *sessionSink) Read(dst []byte, first moldcast.Seq, count, size int) ([]byte, int, error) {
-	return s.view.Append(dst, first, count, size, true)
-}
-
-func (s *sessionSink) Older(take int, dst []byte, first moldcast.Seq, count, size int) ([]byte, int, error) {
-	ref := s.Ref()
-	if ref.Take = take; s.older == nil || s.older.Ref() != ref {
-		v, err := s.archive.View(ref)
-		if err != nil {
-			return dst, 0, err
-		}
-		s.older = v
-	}
-	return s.older.Append(dst, first, count, size, true)
-}
-
-func (s *sessionSink) Trouble() capture.Trouble {
-	since, waiting, err := s.Writer.Trouble()
-	return capture.Trouble{Err: err, Since: since, Waiting: waiting}
-}
-
-// Close seals the session; requests for it are answered from its segments
-// from then on.
-func (s *sessionSink) Close() error {
-	err := s.Writer.Close()
-	for _, src := range s.sources {
-		src.Stored(s.Ref())
-	}
-	return err
-}
-
-// captureNode is the channels of a node, and what is served beside them.
+// captureNode is the channels of a node, their archive, and its servers.
 type captureNode struct {
 	env      *env
+	config   *config.Node
+	archive  *store.Archive
 	channels []*capture.Channel
-	servers
-	stop     []func()
 	stopping atomic.Bool
+
+	servers
+	follower    *retransmit.Follower // nil if the archive is not served
+	serving     context.Context      // of the background tasks
+	stopServing context.CancelFunc
+	tasks       sync.WaitGroup
 }
 
-// run captures until ctx is done or every channel has ended by itself. What
-// ends one channel is its own: the others go on.
-func (n *captureNode) run(ctx context.Context) ([]capture.Status, error) {
+// start locks the channels, starts the background tasks, and prints the ready event.
+func (n *captureNode) start() error {
+	ready := ready{Event: "ready"}
+	for _, ch := range n.channels {
+		if err := n.archive.LockChannel(ch.Name()); err != nil {
+			return err
+		}
+		ready.Channels = append(ready.Channels, readyChannel{Channel: ch.Name(), Lines: ch.Lines()})
+	}
+	if err := n.serve(&ready); err != nil {
+		return err
+	}
+	if rules, ok := n.config.Retention(); ok {
+		r := capture.Retention{Rules: rules, Every: n.config.RetainEvery, By: who(), Log: n.env.log}
+		n.tasks.Go(func() { r.Run(n.serving, n.archive) })
+	}
+	if n.config.Acknowledges() {
+		n.acknowledge(n.archive)
+	}
+	return n.env.printJSON(ready)
+}
+
+// serverGrace is how long after SIGTERM a slow client may delay the exit.
+const serverGrace = 600 * time.Millisecond
+
+// run captures until ctx is done or every channel has ended. A channel that
+// fails does not stop the others. It then stops the background tasks.
+func (n *captureNode) run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { n.stopping.Store(true) })()
-	statuses := make([]capture.Status, len(n.channels))
+	waiting, stopWaiting := context.WithCancel(context.Background())
+	defer context.AfterFunc(n.env.hurry, func() { time.AfterFunc(serverGrace, stopWaiting) })()
 	errs := make([]error, len(n.channels))
 	var wg sync.WaitGroup
 	for i, ch := range n.channels {
 		wg.Go(func() {
-			statuses[i], errs[i] = ch.Run(ctx)
-			if errs[i] != nil && len(n.channels) > 1 {
-				n.env.log.Error("channel has stopped; the others go on", "channel", statuses[i].Channel, "err", errs[i])
+			_, errs[i] = ch.Run(ctx, n.archive)
+			if errs[i] != nil && len(n.channels) > 1 && n.archive.Err() == nil {
+				n.env.log.Error("channel has stopped; the others go on", "channel", ch.Name(), "err", errs[i])
 			}
 		})
 	}
 	wg.Wait()
 	n.stopping.Store(true)
-	failed := slices.DeleteFunc(slices.Clone(errs), func(err error) bool { return err == nil })
+	n.stopServing()
+	go func() {
+		n.tasks.Wait()
+		stopWaiting()
+	}()
+	<-waiting.Done()
+	failed := slices.DeleteFunc(errs, func(err error) bool { return err == nil })
 	if len(failed) > 1 {
-		return statuses, fmt.Errorf("%d of %d channels: %w", len(failed), len(errs), errors.Join(failed...))
+		return fmt.Errorf("%d of %d channels: %w", len(failed), len(n.channels), errors.Join(failed...))
 	}
-	return statuses, errors.Join(failed...)
+	return errors.Join(failed...)
+}
+
+// finish seals and closes the archive, and prints the stopped event. It returns
+// the result of the command.
+func (n *captureNode) finish(runErr error) error {
+	sealErr := n.seal()
+	statuses, statusErr := n.channelStatus(context.Background())
+	stopped := newStopped(statuses)
+	err := cmp.Or(n.archive.Err(), n.archive.Close(), runErr, sealErr, statusErr, n.env.printJSON(stopped))
+	if err == nil && n.config.Strict && (stopped.MessagesLost > 0 || stopped.Holes > 0) {
+		return faultf("--strict: %s lost, %s", count(stopped.MessagesLost, "message"), count(stopped.Holes, "hole"))
+	}
+	return err
+}
+
+// seal seals the journal, unless a signal demands a fast exit.
+func (n *captureNode) seal() error {
+	hurry := n.env.hurry
+	if hurry.Err() == nil && n.archive.Err() == nil {
+		if err := n.env.seal(hurry, n.archive); err == nil || hurry.Err() == nil {
+			return err
+		}
+	}
+	if errors.Is(context.Cause(hurry), errInterrupted) {
+		return errInterrupted
+	}
+	return nil
 }
 
 // closeChannels releases the sockets.
@@ -346,29 +315,23 @@ func (n *captureNode) closeChannels() {
 	}
 }
 
-func (n *captureNode) close() {
-	for i := len(n.stop) - 1; i >= 0; i-- {
-		n.stop[i]()
-	}
-	n.stop = nil
-}
-
 // serve starts what answers requests and serves recovery streams, for all
 // channels and for those that have addresses of their own, and HTTP. It says
 // in ready where.
-func (n *captureNode) serve(node *config.Node, archive *store.Archive, sink *archiveSink, ready *ready) (err error) {
+func (n *captureNode) serve(ready *ready) (err error) {
+	node := n.config
 	var one []string
 	if len(node.Channels) == 1 {
 		one = node.Channels[0].Names()
 	}
-	if ready.Retransmit, ready.Recovery, err = n.answer(node, node.RetransmitListen, node.Streams.Listen, archive, nil, one, sink); err != nil {
+	if ready.Retransmit, ready.Recovery, err = n.answer(node.RetransmitListen, node.Streams.Listen, nil, one); err != nil {
 		return err
 	}
 	up := ready.Channels
 	for i := range node.Channels {
 		c := &node.Channels[i]
 		names := c.Names()
-		requests, streams, err := n.answer(node, c.RetransmitListen, c.RecoveryListen, archive, names, names, sink)
+		requests, streams, err := n.answer(c.RetransmitListen, c.RecoveryListen, names, names)
 		if err != nil {
 			return fmt.Errorf("channel %s: %w", c.Name, err)
 		}
@@ -383,7 +346,7 @@ func (n *captureNode) serve(node *config.Node, archive *store.Archive, sink *arc
 	}
 	ready.HTTP = l.Addr().String()
 	srv := httpd.New(n.httpConfig(httpd.Config{Status: n.status, Archive: n.env.archiveDir(), Version: version(), Pprof: node.Pprof, Log: n.env.log,
-		Snapshots: &httpd.Snapshots{Archive: archive, Max: node.SnapshotMax}}))
+		Snapshots: &httpd.Snapshots{Archive: n.archive, Max: node.SnapshotMax}}))
 	n.background(func(ctx context.Context) error { return srv.Serve(ctx, l) }, "http")
 	return nil
 }
@@ -391,17 +354,8 @@ func (n *captureNode) serve(node *config.Node, archive *store.Archive, sink *arc
 // answer serves what is archived of channels (none: of all): requests on one
 // address, streams on the other, where there is one, and returns them as bound.
 // Streams are of the channels streamed, likewise.
-func (n *captureNode) answer(node *config.Node, requests, streams string, archive *store.Archive, channels, streamed []string, sink *archiveSink) (retransmitAt, recoveryAt string, err error) {
-	if requests == "" && streams == "" {
-		return "", "", nil
-	}
-	src := NewSource(archive, channels, n.env.log)
-	n.stop = append(n.stop, func() { closeQuietly(n.env.log, "views", src.Close) })
-	if err := src.Refresh(); err != nil {
-		return "", "", err
-	}
-	sink.sources = append(sink.sources, src)
-	n.background(func(ctx context.Context) error { src.Run(ctx); return nil }, "refresh of sessions")
+func (n *captureNode) answer(requests, streams string, channels, streamed []string) (retransmitAt, recoveryAt string, err error) {
+	node := n.config
 	if requests != "" {
 		addr, err := requestAddr("--retransmit-listen", requests)
 		if err != nil {
@@ -412,7 +366,8 @@ func (n *captureNode) answer(node *config.Node, requests, streams string, archiv
 			return "", "", fmt.Errorf("--retransmit-listen: %w", err)
 		}
 		srv, err := retransmit.New(retransmit.Config{
-			Conn: conn, Source: src, Upstream: n.upstream(channels), Duty: node.Duty(), Windows: n.upstream(channels), Admit: node.Admission(), MTU: node.MTU, Clock: mcast.NewClock(), Log: n.env.log,
+			Conn: conn, Source: retransmit.NewCatalog(n.archive, channels, n.env.log),
+			Upstream: n.upstream(channels), Duty: node.Duty(), Windows: n.upstream(channels), Admit: node.Admission(), MTU: node.MTU, Clock: mcast.NewClock(), Log: n.env.log,
 		})
 		if err != nil {
 			conn.Close()
@@ -420,13 +375,13 @@ func (n *captureNode) answer(node *config.Node, requests, streams string, archiv
 		}
 		retransmitAt = srv.Addr().String()
 		n.requests = append(n.requests, srv)
-		n.background(srv.Run, "retransmit")
+		n.serveArchive(srv.Run, "retransmit")
 	}
 	served := node.Streams
 	served.Listen = streams
-	recordings := src.recordings(streamed...)
-	for _, c := range node.Channels {
-		recordings.captured = append(recordings.captured, c.Name)
+	recordings := retransmit.NewCatalog(n.archive, streamed, n.env.log)
+	for _, ch := range n.channels {
+		recordings.Captured = append(recordings.Captured, ch.Name())
 	}
 	srv, err := serveStreams(served, recordings, node.Admission().Allow, n.env.log)
 	if err != nil {
@@ -435,7 +390,7 @@ func (n *captureNode) answer(node *config.Node, requests, streams string, archiv
 	if srv != nil {
 		recoveryAt = srv.Addr().String()
 		n.streams = append(n.streams, srv)
-		n.background(srv.Run, "recovery stream")
+		n.serveArchive(srv.Run, "recovery stream")
 	}
 	return retransmitAt, recoveryAt, nil
 }
@@ -472,17 +427,26 @@ func (u upstream) Window(s moldcast.Session) (window uint64) {
 	return window
 }
 
-// background runs a server until close.
+// serveArchive runs a server once the archive is loaded. Until then requests
+// and logins wait in its socket, and the channels already receive.
+func (n *captureNode) serveArchive(run func(context.Context) error, what string) {
+	if n.follower == nil {
+		n.follower = retransmit.NewFollower(n.archive, n.env.log)
+		n.tasks.Go(func() { n.follower.Run(n.serving) })
+	}
+	n.background(func(ctx context.Context) error {
+		n.follower.WaitLoaded(ctx)
+		return run(ctx)
+	}, what)
+}
+
+// background runs a server until the channels have stopped.
 func (n *captureNode) background(run func(context.Context) error, what string) {
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if err := run(ctx); err != nil {
+	n.tasks.Go(func() {
+		if err := run(n.serving); err != nil {
 			n.env.log.Error(what+" server stopped; capture goes on", "err", err)
 		}
-	}()
-	n.stop = append(n.stop, func() { cancel(); <-done })
+	})
 }
 
 // status asks every channel.
@@ -490,6 +454,10 @@ func (n *captureNode) status(ctx context.Context) ([]capture.Status, error) {
 	if n.stopping.Load() {
 		return nil, errors.New("the node is stopping")
 	}
+	return n.channelStatus(ctx)
+}
+
+func (n *captureNode) channelStatus(ctx context.Context) ([]capture.Status, error) {
 	out := make([]capture.Status, 0, len(n.channels))
 	for _, c := range n.channels {
 		st, err := c.Status(ctx)

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,12 +11,9 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/signal"
 	"runtime/debug"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/lmittmann/tint"
@@ -57,6 +55,9 @@ func faultf(format string, args ...any) error {
 	return &exitError{code: exitFault, err: fmt.Errorf(format, args...)}
 }
 
+// errReported is a fault that the result on stdout explains: exit 1.
+var errReported = &exitError{code: exitFault}
+
 // errInterrupted is work that a signal cut short: exit 130.
 var errInterrupted = &exitError{code: exitInterrupted}
 
@@ -73,6 +74,9 @@ type env struct {
 	json      bool
 
 	log *slog.Logger // set before RunE
+
+	// hurry is done when the process must exit within a second; see watchSignals.
+	hurry context.Context
 }
 
 // Main runs the command line and returns the exit code.
@@ -81,11 +85,11 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	e := &env{stdin: stdin, stdout: out, stderr: stderr, log: slog.New(slog.DiscardHandler)}
 	root := newRoot(e)
 	root.SetArgs(args)
-	ctx, stop := interruptible(stderr)
+	ctx, stop := e.watchSignals()
 	defer stop()
 	err := root.ExecuteContext(ctx)
-	if err == nil {
-		err = out.failed() // whatever became of the work, its result did not arrive
+	if err == nil || err == errReported {
+		err = cmp.Or(out.failed(), err) // A result that was not written is a failure.
 	}
 	if err == nil {
 		return 0
@@ -127,47 +131,6 @@ func (c *checkedWriter) failed() error {
 		return nil
 	}
 	return fmt.Errorf("stdout: %w", c.err)
-}
-
-// sameSignal is how soon after the first a signal is still the same one:
-// timeout(1), and a shell that signals a group, deliver one twice.
-const sameSignal = 100 * time.Millisecond
-
-// interruptible is a context that the first SIGINT or SIGTERM cancels; the
-// second ends the process at once.
-func interruptible(stderr io.Writer) (context.Context, func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	sig := make(chan os.Signal, 2)
-	signal.Notify(sig, os.Interrupt, syscall.SIGTERM)
-	done := make(chan struct{})
-	var stopped atomic.Bool
-	go func() {
-		select {
-		case <-sig:
-		case <-done:
-			return
-		}
-		cancel()
-		first := time.Now()
-		for {
-			select {
-			case <-sig:
-			case <-done:
-				return
-			}
-			if time.Since(first) > sameSignal {
-				fmt.Fprintln(stderr, "moldtape: second signal: stopped at once")
-				os.Exit(exitInterrupted)
-			}
-		}
-	}()
-	return ctx, func() {
-		if stopped.CompareAndSwap(false, true) {
-			signal.Stop(sig)
-			close(done)
-			cancel()
-		}
-	}
 }
 
 func newRoot(e *env) *cobra.Command {

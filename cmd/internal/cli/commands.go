@@ -17,7 +17,6 @@ var commands = []func(*env) *cobra.Command{
 	newExportCmd,
 	newSessionsCmd,
 	newShowCmd,
-	newPeaksCmd,
 	newVerifyCmd,
 	newRepairCmd,
 	newPruneCmd,

@@ -25,7 +25,7 @@ import (
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 const (
@@ -160,7 +160,7 @@ func (d *demo) run(ctx context.Context) error {
 	if err := step(&d.rep.capture, d.record, "capture"); err != nil {
 		return err
 	}
-	archive, err := store.Open(d.dir, d.options())
+	archive, err := store.Open(d.dir, d.storeOptions())
 	if err != nil {
 		return err
 	}
@@ -169,11 +169,7 @@ func (d *demo) run(ctx context.Context) error {
 	if err := d.measure(archive, ref); err != nil {
 		return err
 	}
-	src := NewSource(archive, nil, d.log)
-	defer closeQuietly(d.log, "views", src.Close)
-	if err := src.Refresh(); err != nil {
-		return err
-	}
+	src := retransmit.NewCatalog(archive, nil, d.log)
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), d.log)
 	if err != nil {
 		return err
@@ -255,24 +251,17 @@ func freeGroup() (netip.AddrPort, error) {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 255, 0, 1}), port), nil
 }
 
-// options are those of a capture.
-func (d *demo) options() store.Options {
-	o := store.DefaultOptions()
-	o.Log = d.log
-	return o
-}
-
 // record publishes over a lossy link and captures.
 func (d *demo) record(ctx context.Context) error {
 	group, err := freeGroup()
 	if err != nil {
 		return err
 	}
-	archive, err := store.Create(d.dir, d.options())
+	if entries, _ := os.ReadDir(d.dir); len(entries) > 0 {
+		return usagef("--archive %s: the directory is not empty; the demo wants a new one", d.dir)
+	}
+	archive, err := store.OpenWriter(d.dir, d.storeOptions())
 	if err != nil {
-		if errors.Is(err, store.ErrExists) {
-			return usagef("--archive %s: %v; the demo wants a new one", d.dir, err)
-		}
 		return err
 	}
 	defer closeQuietly(d.log, "archive", archive.Close)
@@ -280,11 +269,10 @@ func (d *demo) record(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	src := NewSource(archive, nil, d.log)
 	ch, err := capture.New(capture.Config{
 		Channel: "demo", Lines: []capture.Line{{Addr: group}}, Interface: demoIface,
 		Rerequest: []netip.AddrPort{requests.LocalAddr()}, UntilEnd: true, EndTimeout: time.Minute, Log: d.log, Seed: d.seed,
-	}, &archiveSink{archive: archive, sources: []*Source{src}})
+	})
 	if err != nil {
 		requests.Close()
 		return err
@@ -297,7 +285,7 @@ func (d *demo) record(ctx context.Context) error {
 	publishing, stop := context.WithCancel(ctx)
 	published := make(chan error, 1)
 	go func() { published <- pub.Run(publishing, generated{itch.NewGenerator(d.messages, d.seed)}) }()
-	status, err := ch.Run(ctx)
+	status, err := ch.Run(ctx, archive)
 	stop() // the capture has everything: no need for the publisher to linger
 	err = errors.Join(err, <-published)
 	st := pub.Stats()
@@ -310,7 +298,7 @@ func (d *demo) record(ctx context.Context) error {
 	case d.rep.holes > 0 || status.MessagesLost > 0 || d.rep.Stored != uint64(d.messages):
 		return faultf("%d of %d messages stored, %d holes", d.rep.Stored, d.messages, d.rep.holes)
 	}
-	return nil
+	return archive.Seal(ctx, nil)
 }
 
 func (d *demo) publisher(group netip.AddrPort, requests mcast.Socket) (*mcast.Publisher, error) {
@@ -334,7 +322,6 @@ func (d *demo) measure(archive *store.Archive, ref store.Ref) error {
 	if err != nil {
 		return err
 	}
-	defer closeQuietly(d.log, "view", view.Close)
 	x := d.expect()
 	cur := view.Cursor(1)
 	for {
@@ -428,7 +415,6 @@ func (d *demo) replay(ctx context.Context, archive *store.Archive, ref store.Ref
 	if err != nil {
 		return err
 	}
-	defer closeQuietly(d.log, "view", view.Close)
 	first, head := view.Bounds()
 	out, err := mcast.DialInOrder(mcast.SendConfig{Addr: group, Interface: demoIface, Log: d.log})
 	if err != nil {
@@ -438,7 +424,7 @@ func (d *demo) replay(ctx context.Context, archive *store.Archive, ref store.Ref
 	player, err := replay.New(replay.Config{
 		Streams: []replay.Stream{{
 			Session: d.session, Sender: out, Range: moldcast.Range{First: first, Next: head},
-			Open: func(from moldcast.Seq) (replay.Source, error) { return view.Cursor(from), nil },
+			View: view,
 		}},
 		Pace: how, Heartbeat: 100 * time.Millisecond, Linger: time.Minute, Log: d.log,
 	})

@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 	"github.com/spf13/cobra"
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
@@ -36,10 +37,10 @@ func newExportCmd(e *env) *cobra.Command {
 original packet boundaries and nanosecond times, to the recorded group and
 port; an End of Session that is on record comes last), NASDAQ BinaryFILE, ndjson,
 or raw payloads. A name that ends in .gz or .zst is compressed. The file appears under its name when it is complete; "-" is
-stdout. A hole in the range is an error unless --allow-holes is given; damage in
-the archive always is, and so is a segment that is missing or cannot be read,
-unless both ends of the range are given and all of it is held elsewhere. An
-ended session that lacks its tail has a hole there.`,
+stdout.
+
+A missing or damaged range is an error. With --allow-holes all other messages
+are written, and each range that was left out is named on stderr.`,
 		Example: `  moldtape export 000007525B -o session.pcap
   moldtape export 233.54.12.111:26477/000007525B -o open.ndjson.zst --from-time 20:50:40 --to-time 20:50:50`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -54,7 +55,7 @@ ended session that lacks its tail has a hole there.`,
 	f.StringVarP(&fl.output, "output", "o", "", "`FILE` to write, - is stdout (required)")
 	f.StringVar(&fl.format, "format", "", "pcap, pcapng, binaryfile, ndjson or raw (default: by the name; pcap on stdout)")
 	f.StringVar(&fl.group, "group", "239.255.0.1:26400", "group and port `G:P` in a capture file, where none is on record")
-	f.BoolVar(&fl.allowHoles, "allow-holes", false, "leave holes out in place of failing")
+	f.BoolVar(&fl.allowHoles, "allow-holes", false, "leave out missing and damaged ranges instead of failing")
 	fl.ranges.add(c)
 	e.addArchive(c)
 	e.addJSON(c, "print a summary as one JSON document (not with -o -)")
@@ -75,33 +76,40 @@ type exportSummary struct {
 	Bytes    uint64       `json:"bytes"`  // of payloads
 	Holes    int          `json:"holes"`  // left out
 	Pruned   uint64       `json:"pruned"` // messages that retention removed from between others; left out
+
+	HoleList []store.HoleInfo `json:"hole_list,omitempty"`
 }
 
-func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
-	format := fl.format
-	switch format {
+// check validates the flags, sets the default format and parses --group.
+func (fl *exportFlags) check(json bool) (group netip.AddrPort, err error) {
+	switch fl.format {
 	case "":
-		if format = formatOf(fl.output); format == "" {
+		if fl.format = formatOf(fl.output); fl.format == "" {
 			if fl.output != "-" && fl.output != "" {
-				return usagef("-o %s: the name does not tell the format: want --format pcap, pcapng, binaryfile, ndjson or raw", fl.output)
+				return group, usagef("-o %s: the name does not tell the format: want --format pcap, pcapng, binaryfile, ndjson or raw", fl.output)
 			}
-			format = formatPcap
+			fl.format = formatPcap
 		}
 	case formatPcap, formatPcapng, formatBinaryFile, formatNDJSON, formatRaw:
 	default:
-		return usagef("--format %q: want pcap, pcapng, binaryfile, ndjson or raw", fl.format)
+		return group, usagef("--format %q: want pcap, pcapng, binaryfile, ndjson or raw", fl.format)
 	}
 	if fl.output == "" {
-		return usagef("-o FILE is required; - is stdout")
+		return group, usagef("-o FILE is required; - is stdout")
 	}
-	if e.json && fl.output == "-" {
-		return usagef("--json and -o - both want stdout: write to a FILE")
+	if json && fl.output == "-" {
+		return group, usagef("--json and -o - both want stdout: write to a FILE")
 	}
-	group, err := netip.ParseAddrPort(fl.group)
+	group, err = netip.ParseAddrPort(fl.group)
 	if err != nil || group.Port() == 0 {
-		return usagef("--group %q: want group:port, like 239.255.0.1:26400", fl.group)
+		return group, usagef("--group %q: want group:port, like 239.255.0.1:26400", fl.group)
 	}
-	if err := fl.ranges.check(); err != nil {
+	return group, fl.ranges.check()
+}
+
+func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
+	group, err := fl.check(e.json)
+	if err != nil {
 		return err
 	}
 	a, err := e.openArchive()
@@ -117,20 +125,51 @@ func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
 	if err != nil {
 		return err
 	}
-	defer v.Close()
-	info := v.Info()
-	first, head := v.Bounds()
-	held := moldcast.Range{First: first, Next: head}
-	e.sayReadTo(info, held)
-	end, ended := v.Ended()
-	if ended {
-		held.Next = max(held.Next, end) // a lost tail is a hole too
+	e.warnPartial(v.Info())
+	x, err := newExporter(v, fl)
+	if err != nil {
+		return err
 	}
+	out, err := createOutput(fl.output, e.stdout)
+	if err != nil {
+		return err
+	}
+	stop := e.exportProgress(x)
+	err = x.sink(out.Writer, fl.format, v.Groups(), group)
+	if err == nil {
+		err = x.run(ctx, v)
+	}
+	stop()
+	if err != nil {
+		out.discard()
+		return interrupted(ctx, fmt.Errorf("%v: %w", ref, err))
+	}
+	if err := out.commit(); err != nil {
+		return err
+	}
+	return e.printExport(ref, x)
+}
+
+func (e *env) printExport(ref store.Ref, x *exporter) error {
+	if e.json {
+		return e.printJSON(x.sum)
+	}
+	for _, h := range x.sum.HoleList {
+		fmt.Fprintf(e.stderr, "%v: %s is left out\n", ref, holeText(h))
+	}
+	fmt.Fprintf(e.stderr, "%v  %v  %s in %s, %s\n", ref, x.want,
+		count(x.sum.Messages, "message"), count(x.sum.Packets, "packet"), x.sum.Format)
+	if x.sum.Pruned > 0 {
+		fmt.Fprintf(e.stderr, "%v: retention has removed %s from this range\n", ref, count(x.sum.Pruned, "message"))
+	}
+	return nil
+}
+
+// newExporter selects the range of v that the flags name.
+func newExporter(v *store.View, fl exportFlags) (*exporter, error) {
+	ref, info, held := v.Ref(), v.Info(), extent(v)
 	if held.Empty() {
-		if err := lostSegments(v, held, &fl.ranges); err != nil {
-			return err
-		}
-		return faultf("%v holds no message", ref)
+		return nil, faultf("%v holds no message", ref)
 	}
 	day := time.Now()
 	if info.FirstTime != nil {
@@ -138,59 +177,26 @@ func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
 	}
 	want, err := fl.ranges.resolve(held, day, v.SeqAt)
 	if err != nil {
-		return err
-	}
-	if err := lostSegments(v, want, &fl.ranges); err != nil {
-		return err
+		return nil, err
 	}
 	if want.Intersect(held).Empty() {
-		return faultf("%s", fl.ranges.nothing(info, held))
-	}
-	lease, err := v.Lease(want)
-	if err != nil {
-		return err
-	}
-	defer lease.Close()
-	out, err := createOutput(fl.output, e.stdout)
-	if err != nil {
-		return err
+		return nil, faultf("%s", fl.ranges.nothing(info, held))
 	}
 	x := &exporter{
 		sum: exportSummary{
 			Channel: ref.Channel, Session: ref.Session.String(), Take: ref.Take,
-			File: fl.output, Format: format, FirstSeq: want.First, NextSeq: want.Next,
+			File: fl.output, Format: fl.format, FirstSeq: want.First, NextSeq: want.Next,
 		},
 		session: ref.Session, want: want, held: held,
-		allowHoles: fl.allowHoles, all: fl.ranges == rangeFlags{}, rising: v.Feed().Increments == moldcast.Rising, tick: func(int) {},
+		allowHoles: fl.allowHoles, rising: v.Feed().Increments == moldcast.Rising, tick: func(int) {},
 	}
-	if ended && end == want.Next {
+	if fl.ranges == (rangeFlags{}) {
+		x.pruned = v.Pruned()
+	}
+	if end, ended := v.Ended(); ended && end == want.Next {
 		x.finish = end
 	}
-	stop := e.exportProgress(x)
-	err = x.sink(out.Writer, format, v.Groups(), group)
-	if err == nil {
-		err = x.run(ctx, v.Cursor)
-	}
-	stop()
-	if err != nil {
-		out.discard()
-		if errors.Is(err, context.Canceled) {
-			return errInterrupted
-		}
-		return fmt.Errorf("%v: %w", ref, err)
-	}
-	if err := out.commit(); err != nil {
-		return err
-	}
-	if e.json {
-		return e.printJSON(x.sum)
-	}
-	fmt.Fprintf(e.stderr, "%v  %v  %s in %s, %s\n", ref, want,
-		count(x.sum.Messages, "message"), count(x.sum.Packets, "packet"), format)
-	if x.sum.Pruned > 0 {
-		fmt.Fprintf(e.stderr, "%v: retention has removed %s from between these: they are left out\n", ref, count(x.sum.Pruned, "message"))
-	}
-	return nil
+	return x, nil
 }
 
 // exportProgress starts a bar over the messages, on a terminal only.
@@ -215,31 +221,14 @@ type exporter struct {
 	session    moldcast.Session
 	want, held moldcast.Range
 	allowHoles bool
-	all        bool         // no range was asked for: what was pruned is not missed
-	rising     bool         // numbers that are not held need not exist
-	finish     moldcast.Seq // End of Session is written, carrying this, when not 0
+	pruned     []moldcast.Range // skipped without an error; a range pruned during the export is a hole
+	rising     bool             // numbers that are not held need not exist
+	finish     moldcast.Seq     // End of Session is written, carrying this, when not 0
 	tick       func(n int)
 	sum        exportSummary
 
 	piece func(moldcast.Piece) error // writes one piece
 	end   func() error               // writes what ends the file
-}
-
-// errHole is a range that is asked for and not held.
-type errHole struct {
-	r   moldcast.Range
-	why string
-}
-
-func (e *errHole) Error() string {
-	return fmt.Sprintf("hole %v (%s); --allow-holes leaves it out", e.r, e.why)
-}
-
-// errDamaged is a range that was stored, and that the disk gave back wrong.
-type errDamaged struct{ r moldcast.Range }
-
-func (e *errDamaged) Error() string {
-	return fmt.Sprintf("%v is damaged; `moldtape verify` names all damage, `moldtape repair` mends it", e.r)
 }
 
 // errEmptyMessage is a message that BinaryFILE cannot carry: its zero length
@@ -250,107 +239,80 @@ func (e *errEmptyMessage) Error() string {
 	return fmt.Sprintf("message %d has length 0, which a binaryfile cannot carry (it means the end); use --format ndjson or pcap", e.seq)
 }
 
-func (x *exporter) run(ctx context.Context, open func(moldcast.Seq) *store.Cursor) error {
-	hole := func(r moldcast.Range, why string) error {
-		if why == string(moldcast.Damaged) {
-			return &errDamaged{r}
-		}
-		if why == string(moldcast.Pruned) && x.all {
-			x.sum.Pruned += r.Len()
-			x.tick(int(min(r.Len(), 1<<31)))
-			return nil
-		}
-		if x.allowHoles {
-			x.sum.Holes++
-			x.tick(int(min(r.Len(), 1<<31)))
-			return nil
-		}
-		return &errHole{r, why}
+// hole skips the missing range r, or fails with the explanation why.
+func (x *exporter) hole(r moldcast.Range, reason moldcast.HoleReason, why string) error {
+	switch {
+	case r.Empty():
+		return nil
+	case reason == moldcast.Pruned && slices.ContainsFunc(x.pruned, func(p moldcast.Range) bool { return p.Intersect(r) == r }):
+		x.sum.Pruned += r.Len()
+	case x.allowHoles:
+		x.sum.Holes++
+		x.sum.HoleList = append(x.sum.HoleList, store.HoleInfo{FirstSeq: r.First, LastSeq: r.Next - 1, Reason: reason})
+	case reason == moldcast.Damaged:
+		return fmt.Errorf("hole %v (%s); --allow-holes leaves it out, and `moldtape repair` fills it", r, why)
+	default:
+		return fmt.Errorf("hole %v (%s); --allow-holes leaves it out", r, why)
 	}
-	// What is asked for outside of what is held is a hole too.
-	if x.want.First < x.held.First {
-		if err := hole(moldcast.Range{First: x.want.First, Next: min(x.want.Next, x.held.First)}, "before the first message held, "+seqText(x.held.First)); err != nil {
-			return err
-		}
-	}
+	x.tick(int(min(r.Len(), 1<<31)))
+	return nil
+}
+
+// run writes the selected range. Its parts outside the recording are holes.
+func (x *exporter) run(ctx context.Context, v *store.View) error {
 	in := x.want.Intersect(x.held)
-	at := in.First
-	if !in.Empty() {
-		c := open(in.First)
-		for n := 0; at < in.Next; n++ {
-			if n%256 == 0 && ctx.Err() != nil {
-				return ctx.Err()
-			}
-			p, err := c.Next()
-			var he *moldcast.HoleError
-			switch {
-			case errors.As(err, &he):
-				r := he.Hole.Range.Intersect(in)
-				if r.Empty() {
-					at = max(at, he.Hole.Range.Next)
-					continue
-				}
-				if err := hole(r, string(he.Hole.Reason)); err != nil {
-					return err
-				}
-				at = r.Next
-				continue
-			case err == io.EOF && x.rising:
-				at = in.Next
-				continue
-			case err == io.EOF:
-				return fmt.Errorf("ends at message %d, before %d: %w", at, in.Next, io.ErrUnexpectedEOF)
-			case err != nil:
-				return err
-			}
-			if x.rising && p.First > at {
-				at = p.First
-				if at >= in.Next {
-					break
-				}
-			}
-			p = clip(p, in)
-			if p.Msgs.Len() == 0 {
-				continue
-			}
-			if p.First != at {
-				return fmt.Errorf("the archive gave message %d in place of %d", p.First, at)
-			}
-			if err := x.piece(p); err != nil {
-				return err
-			}
-			at = p.Range().Next
-			x.sum.Packets++
-			x.sum.Messages += uint64(p.Msgs.Len())
-			x.sum.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
-			x.tick(p.Msgs.Len())
-		}
+	below := moldcast.Range{First: x.want.First, Next: in.First}
+	if err := x.hole(below, moldcast.NotCaptured, "before the first message held, "+seqText(x.held.First)); err != nil {
+		return err
 	}
-	if beyond := (moldcast.Range{First: max(x.want.First, x.held.Next), Next: x.want.Next}); !beyond.Empty() {
-		if err := hole(beyond, "the last message held is "+seqText(x.held.Next-1)); err != nil {
-			return err
-		}
+	if err := x.copy(ctx, v.Cursor(in.First), in); err != nil {
+		return err
+	}
+	beyond := moldcast.Range{First: in.Next, Next: x.want.Next}
+	if err := x.hole(beyond, moldcast.NotCaptured, "the last message held is "+seqText(x.held.Next-1)); err != nil {
+		return err
 	}
 	return x.end()
 }
 
-func seqText(s moldcast.Seq) string { return fmt.Sprint(uint64(s)) }
-
-// clip is what of p lies in r.
-func clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
-	in := p.Range().Intersect(r)
-	if in == p.Range() {
-		return p
+// copy writes the range rest. The cursor must be at its start.
+func (x *exporter) copy(ctx context.Context, c *store.Cursor, rest moldcast.Range) error {
+	var missing *moldcast.HoleError
+	for !rest.Empty() && ctx.Err() == nil {
+		p, err := c.Next()
+		switch {
+		case errors.As(err, &missing):
+			h := missing.Hole
+			if err := x.hole(h.Range.Intersect(rest), h.Reason, string(h.Reason)); err != nil {
+				return err
+			}
+			rest.First = max(rest.First, h.Range.Next)
+			continue
+		case x.rising && (err == io.EOF || err == nil && p.First >= rest.Next):
+			return nil
+		case err == io.EOF:
+			return fmt.Errorf("the recording ends at message %d, before %d: %w", rest.First, rest.Next, io.ErrUnexpectedEOF)
+		case err != nil:
+			return err
+		case p.First < rest.First || p.First > rest.First && !x.rising:
+			return fmt.Errorf("the archive returned message %d instead of %d", p.First, rest.First)
+		}
+		if p.Range().Next > rest.Next {
+			p.Msgs, _ = p.Msgs.Split(int(rest.Next - p.First))
+		}
+		if err := x.piece(p); err != nil {
+			return err
+		}
+		rest.First = p.Range().Next
+		x.sum.Packets++
+		x.sum.Messages += uint64(p.Msgs.Len())
+		x.sum.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
+		x.tick(p.Msgs.Len())
 	}
-	if in.Empty() {
-		p.Msgs = moldcast.Messages{}
-		return p
-	}
-	_, m := p.Msgs.Split(int(in.First - p.First))
-	m, _ = m.Split(int(in.Len()))
-	p.First, p.Msgs = in.First, m
-	return p
+	return ctx.Err()
 }
+
+func seqText(s moldcast.Seq) string { return fmt.Sprint(uint64(s)) }
 
 // sink sets how pieces are written.
 func (x *exporter) sink(w io.Writer, format string, groups []string, group netip.AddrPort) error {

@@ -15,7 +15,7 @@ import (
 )
 
 // exportArchive holds 3000 messages, and a hole at 2001..2010.
-func exportArchive(t testing.TB, args ...string) string {
+func exportArchive(t testing.TB) string {
 	var ds []dgram
 	for i := 1; i <= 3000; i += 10 {
 		if i != 2001 {
@@ -23,7 +23,7 @@ func exportArchive(t testing.TB, args ...string) string {
 		}
 	}
 	ar := archiveDir(t)
-	importJSON(t, ar, 0, append(args, captureFile(t, "x.pcap", ds...))...)
+	importJSON(t, ar, 0, captureFile(t, "x.pcap", ds...))
 	return ar
 }
 
@@ -50,46 +50,16 @@ func TestExportClipsPackets(t *testing.T) {
 	}
 }
 
-// A damaged archive fails an export whatever is allowed, and the range is named.
-func TestExportDamaged(t *testing.T) {
-	ar := exportArchive(t, "--codec", "row") // so that bodies are what takes most
-	most, body := 0, ""
-	err := filepath.WalkDir(ar, func(path string, d os.DirEntry, err error) error {
-		if ext := filepath.Ext(path); err != nil || ext != ".blob" && ext != ".sst" {
-			return err
-		}
-		b, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		if len(b) > most {
-			most, body = len(b), path
-		}
-		return nil
-	})
-	if err != nil || body == "" {
-		t.Fatal(err)
+// Messages that are missing before End of Session are a hole.
+func TestExportWithoutTail(t *testing.T) {
+	ar := archiveDir(t)
+	importJSON(t, ar, 0, captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1), dataTo(lineA, 2, 2, 1), control(lineA, 3, 7, moldcast.EndCount)))
+	args := []string{"export", "S", "-o", "-", "--format", "raw"}
+	if _, stderr := mustExit(t, exitFault, ar, args...); !strings.Contains(stderr, "hole 3..6") {
+		t.Error(stderr)
 	}
-	// The middle of the largest file is of the messages.
-	b, err := os.ReadFile(body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b[len(b)/2] ^= 0x10
-	if err := os.WriteFile(body, b, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	out := filepath.Join(t.TempDir(), "x.raw")
-	for _, args := range [][]string{{"--to-seq", "2000"}, {"--allow-holes"}, {"--allow-holes"}} {
-		code, _, errs := runCLI(t, ar, append([]string{"export", "S", "-o", out}, args...)...)
-		// The log says why, the last line what.
-		lines := strings.Split(strings.TrimSpace(errs), "\n")
-		if last := lines[len(lines)-1]; code != 1 || !strings.HasPrefix(last, "moldtape: ") || !strings.Contains(last, "damaged") {
-			t.Errorf("%v: exit %d, %s", args, code, errs)
-		}
-		if _, err := os.Stat(out); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%v: something was written", args)
-		}
+	if stdout, stderr := mustExit(t, 0, ar, append(args, "--allow-holes")...); stdout != "m1m2" || !strings.Contains(stderr, "3..6") {
+		t.Error(stdout, stderr)
 	}
 }
 

@@ -2,305 +2,297 @@ package cli
 
 import (
 	"bytes"
-	"errors"
+	"encoding/json"
 	"fmt"
-	"io"
-	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
-// run is moldtape in this process.
-func run(args ...string) (code int, stdout, stderr string) {
-	var out, err bytes.Buffer
-	code = Main(args, strings.NewReader(""), &out, &err)
-	return code, out.String(), err.String()
+// The recording of flippable.
+const (
+	flipMessages = 3200
+	flipSealed   = 2000 // later messages are in the journal
+	flipLength   = 40   // bytes of a message
+	flipBlock    = 6 << 10
+	flipRecord   = 16 << 10 // the largest record of a journal
+	flipDir      = "recordings/feed/FLIP@1/"
+)
+
+var flipRef = store.Ref{Channel: "feed", Session: moldcast.Session([]byte("FLIP      ")), Take: 1}
+
+func noError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
-// flippable is an archive of a session in several segments, with a hole filled
-// late, a repaired piece and an end: half of its bodies in blob files.
-func flippable(t *testing.T, dir string, segment int64) {
+// mustExit runs a command and checks its exit code.
+func mustExit(t testing.TB, want int, archive string, args ...string) (stdout, stderr string) {
 	t.Helper()
-	a, err := store.OpenOrCreate(dir, store.Options{BlockSize: 6 << 10, SegmentSize: segment, Wait: true, Node: "flip"})
-	if err != nil {
-		t.Fatal(err)
+	code, stdout, stderr := runCLI(t, archive, args...)
+	if code != want {
+		t.Fatalf("%v: exit %d, want %d:\n%.2000s%s", args, code, want, stdout, stderr)
 	}
-	s, err := moldcast.ParseSession("FLIP")
-	if err != nil {
-		t.Fatal(err)
-	}
-	w, err := a.Writer("feed", s, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	return stdout, stderr
+}
+
+func flipMessage(q moldcast.Seq) []byte {
+	r := rand.New(rand.NewPCG(uint64(q), 1))
+	return fmt.Appendf(nil, "%08d%016x%016x", q, r.Uint64(), r.Uint64())
+}
+
+// flippable returns an archive with every kind of file. It has two segments, and
+// a journal that was left behind. The second segment fills a gap of the first.
+func flippable(t *testing.T) string {
+	t.Helper()
+	dir := archiveDir(t)
+	a, err := store.OpenWriter(dir, store.Options{BlockSize: flipBlock, Batch: true, Node: "flip"})
+	noError(t, err)
+	w, err := a.Record(flipRef)
+	noError(t, err)
 	w.Lines([]string{"239.1.1.1:1000"})
-	rnd := rand.New(rand.NewPCG(1, 2))
-	at := moldcast.Stamp(1700000000_000000000)
-	put := func(first moldcast.Seq, n int, f moldcast.PieceFlags) {
-		var b []byte
-		for i := range n {
-			m := make([]byte, 5+rnd.IntN(40))
-			for k := range m {
-				m[k] = byte(rnd.Uint32())
+	put := func(first, last moldcast.Seq, flags moldcast.PieceFlags) {
+		for q := first; q <= last; q += 8 {
+			var b []byte
+			for i := range moldcast.Seq(8) {
+				b = moldcast.AppendMessage(b, flipMessage(q+i))
 			}
-			if first%1000 < 500 { // compresses to less than a blob takes
-				for k := range m {
-					m[k] = byte('a' + i%4)
+			at := t0 + moldcast.Stamp(q)*1000
+			_, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(b, 8), Time: at, Heard: at, Flags: flags})
+			noError(t, err)
+		}
+	}
+	put(1, 400, 0)
+	put(601, 1000, 0)
+	noError(t, a.Seal(t.Context(), nil))
+	put(1001, flipSealed, 0)
+	put(401, 600, moldcast.Repaired)
+	noError(t, a.Seal(t.Context(), nil))
+	put(flipSealed+1, flipMessages, 0)
+	w.Mark(moldcast.Mark{Kind: moldcast.End, Next: flipMessages + 1, Stamp: t0 + 1e9})
+	noError(t, w.Close())
+	_, err = a.PutSnapshot(flipRef, 1001, strings.NewReader("the state of an application"), "officer")
+	noError(t, err)
+	noError(t, a.Hold(flipRef, "case 1", "officer"))
+	noError(t, a.Release(flipRef, "case closed", "officer"))
+	noError(t, a.Close())
+	return dir
+}
+
+// flipped returns a copy of an archive in which one bit of a file is inverted.
+func flipped(t *testing.T, archive, file string, choose func(content []byte) (bit int)) string {
+	t.Helper()
+	dir := archiveDir(t)
+	noError(t, os.CopyFS(dir, os.DirFS(archive)))
+	b, err := os.ReadFile(filepath.Join(dir, file))
+	noError(t, err)
+	bit := choose(b)
+	t.Logf("flipped bit %d of byte %d of %s (%d bytes)", bit%8, bit/8, file, len(b))
+	b[bit/8] ^= 1 << (bit % 8)
+	noError(t, os.WriteFile(filepath.Join(dir, file), b, 0o644))
+	return dir
+}
+
+// exportLines returns the messages of FLIP with their times and flags, as ndjson.
+func exportLines(t *testing.T, archive string, flags ...string) (lines []string, stderr string) {
+	t.Helper()
+	stdout, stderr := mustExit(t, 0, archive, append([]string{"export", "FLIP", "-o", "-", "--format", "ndjson"}, flags...)...)
+	return slices.Collect(strings.Lines(stdout)), stderr
+}
+
+// lostRanges returns the lines of all that got lacks. Any other difference fails.
+func lostRanges(t *testing.T, got, all []string) (lost gap.Set) {
+	t.Helper()
+	for i, line := range all {
+		if len(got) > 0 && got[0] == line {
+			got = got[1:]
+		} else {
+			lost.Add(moldcast.Range{First: moldcast.Seq(i + 1), Next: moldcast.Seq(i + 2)})
+		}
+	}
+	if len(got) > 0 {
+		t.Fatalf("the export has a wrong message: %s", got[0])
+	}
+	return lost
+}
+
+// checkLoss returns the ranges of all that the archive has lost. It checks that
+// they hold at most size bytes, and that verify and export name them.
+func checkLoss(t *testing.T, archive string, all []string, size int) []moldcast.Range {
+	t.Helper()
+	got, skipped := exportLines(t, archive, "--allow-holes")
+	lost := lostRanges(t, got, all)
+	if lost.Len() == 0 {
+		return nil
+	}
+	if int(lost.Count())*flipLength > size {
+		t.Errorf("%v is lost, which is more than %d bytes", lost.Ranges(), size)
+	}
+	out := filepath.Join(t.TempDir(), "out.pcap")
+	_, stderr := mustExit(t, exitFault, archive, "export", "FLIP", "-o", out)
+	if _, err := os.Stat(out); err == nil || !strings.Contains(stderr, fmt.Sprintf("hole %v (damaged)", lost.Ranges()[0])) {
+		t.Errorf("export wrote a file, or does not name the first of %v: %s", lost.Ranges(), stderr)
+	}
+	report, _ := mustExit(t, exitFault, archive, "verify")
+	_, verdict, _ := strings.Cut(report, "\nincomplete: ")
+	for _, r := range lost.Ranges() {
+		if named := fmt.Sprintf("%v (damaged)", r); !strings.Contains(skipped, named) || !strings.Contains(verdict, named) {
+			t.Errorf("export --allow-holes or verify does not name %s:\n%s%s", named, skipped, report)
+		}
+	}
+	return lost.Ranges()
+}
+
+// checkRepair checks that a repair from good restores all messages.
+func checkRepair(t *testing.T, archive, good string, all []string) {
+	t.Helper()
+	mustExit(t, 0, archive, "repair", "FLIP", "--from", good)
+	if got, _ := exportLines(t, archive); !slices.Equal(got, all) {
+		t.Error("the export differs after the repair")
+	}
+	if report, _ := mustExit(t, 0, archive, "verify"); !strings.Contains(report, "complete: 3,200 messages, 1..3200") {
+		t.Errorf("after the repair:\n%s", report)
+	}
+	checkSealed(t, archive)
+}
+
+func checkSealed(t *testing.T, archive string) {
+	t.Helper()
+	if left, _ := filepath.Glob(filepath.Join(archive, "journal", "*")); len(left) > 0 {
+		t.Errorf("journals are left: %v", left)
+	}
+}
+
+// One flipped bit in any file never changes a message. It costs at most one block
+// or journal record, which is named, and which a repair restores.
+func TestFlippedBits(t *testing.T) {
+	good := flippable(t)
+	all, _ := exportLines(t, good)
+	files := []string{
+		flipDir + "000001.sst", flipDir + "000002.sst", flipDir + "manifest.jsonl", flipDir + "snapshots/1001",
+		"journal/000003", "journal/000003", "audit.log", "archive.json",
+	}
+	for try := range testenv.Size(200, 40) {
+		t.Run(fmt.Sprint(try), func(t *testing.T) {
+			file, rnd := files[try%len(files)], testenv.Rand(7, uint64(try))
+			bad := flipped(t, good, file, func(b []byte) int { return usedBit(rnd, b) })
+			size := 0
+			if strings.HasSuffix(file, ".sst") {
+				size = flipBlock + 8*flipLength
+			} else if strings.HasPrefix(file, "journal/") {
+				size = flipRecord
+			}
+			checkLoss(t, bad, all, size)
+			if strings.HasPrefix(file, flipDir) {
+				if report, _ := mustExit(t, exitFault, bad, "verify"); !strings.Contains(report, file) {
+					t.Errorf("verify does not name the file:\n%s", report)
 				}
 			}
-			b = moldcast.AppendMessage(b, m)
-		}
-		at += 1_000_000
-		if _, err := w.Append(moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(b, n), Time: at, Heard: at, Flags: f}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for q := moldcast.Seq(1001); q < 6001; q += 8 {
-		if q == 2001 || q == 4001 { // a segment each
-			if err := w.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if w, err = a.Writer("feed", s, 0); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if q < 3001 || q >= 3201 {
-			put(q, 8, 0)
-		}
-		if q == 5001 {
-			for q := moldcast.Seq(3001); q < 3201; q += 8 {
-				put(q, 8, moldcast.Repaired)
-			}
-		}
-	}
-	w.Mark(moldcast.Mark{Kind: moldcast.End, Next: 6001, Stamp: at})
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	for i := range 3 {
-		do := a.Hold
-		if i == 1 {
-			do = a.Release
-		}
-		if err := do(w.Ref(), fmt.Sprint("case ", i), "officer"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := a.Close(); err != nil {
-		t.Fatal(err)
+			mustExit(t, 0, bad, "show", "FLIP")
+			checkRepair(t, bad, good, all)
+		})
 	}
 }
 
-// One bit of any file of an archive turns: nothing wrong comes out, verify
-// fails where a message is affected, a block at most is lost, and repair from
-// a good copy makes everything as it was.
-func TestFlippedBits(t *testing.T) {
-	tries := testenv.Size(200, 40)
-	dir := t.TempDir()
-	good := filepath.Join(dir, "good")
-	flippable(t, good, 40<<10)
-	export := func(archive string, more ...string) (int, []byte, string) {
-		out := filepath.Join(dir, "out.pcap")
-		os.Remove(out)
-		code, _, stderr := run(append([]string{"export", "FLIP", "--archive", archive, "-o", out}, more...)...)
-		b, _ := os.ReadFile(out)
-		return code, b, stderr
-	}
-	code, want, stderr := export(good)
-	if code != 0 {
-		t.Fatal(stderr)
-	}
-	first, all := messagesOf(t, good)
-	var files []string
-	var sizes []int
-	total := 0
-	err := filepath.WalkDir(good, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		i, err := d.Info()
-		if err != nil || i.Size() == 0 {
-			return err
-		}
-		rel, err := filepath.Rel(good, path)
-		files, sizes, total = append(files, rel), append(sizes, int(i.Size())), total+int(i.Size())
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	goodLog, err := os.ReadFile(filepath.Join(good, "audit.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	lastLine := bytes.LastIndexByte(goodLog[:len(goodLog)-1], '\n') + 1
-	rnd := testenv.Rand(7, 11)
-	affected, loss := 0, map[string]int{}
-	for try := range tries {
-		// Half by size, half one file as likely as another: the bytes that
-		// hold no messages are few, but matter most.
-		k, at := 0, 0
-		if try%2 == 0 {
-			for at = rnd.IntN(total); at >= sizes[k]; k++ {
-				at -= sizes[k]
-			}
-		} else {
-			k = rnd.IntN(len(files))
-			at = rnd.IntN(sizes[k])
-		}
-		bit := rnd.IntN(8)
-		name := fmt.Sprintf("bit %d of byte %d of %s (%d bytes)", bit, at, files[k], sizes[k])
-		bad := filepath.Join(dir, fmt.Sprint("bad", try))
-		if err := os.CopyFS(bad, os.DirFS(good)); err != nil {
-			t.Fatal(err)
-		}
-		path := filepath.Join(bad, files[k])
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b[at] ^= 1 << bit
-		if err := os.WriteFile(path, b, 0o644); err != nil {
-			t.Fatal(err)
-		}
-
-		// What comes out is right, or nothing does.
-		code, got, _ := export(bad)
-		switch {
-		case code == 0 && !bytes.Equal(got, want):
-			t.Fatalf("%s: export of %d bytes is not that of %d", name, len(got), len(want))
-		case code != 0 && code != exitFault:
-			t.Fatalf("%s: export exits %d", name, code)
-		}
-		_, shown, _ := run("show", "FLIP", "--archive", bad)
-		vcode, faults, stderr := run("verify", "--archive", bad)
-		if code != 0 {
-			affected++
-			if vcode != exitFault {
-				t.Errorf("%s: affects messages, verify exits %d: %s", name, vcode, stderr)
-			}
-		}
-		lost := 0
-		f, msgs := messagesOf(t, bad)
-		if f != first || len(msgs) != len(all) {
-			t.Fatalf("%s: %d messages from %d, want %d from %d", name, len(msgs), f, len(all), first)
-		}
-		for i, m := range msgs {
-			if m == nil {
-				lost++
-			} else if !bytes.Equal(m, all[i]) {
-				t.Fatalf("%s: message %d is %x, want %x", name, int(first)+i, m, all[i])
-			}
-		}
-		if lost > 700 {
-			t.Errorf("%s: %d messages lost, no block has so many\n%s%s", name, lost, faults, shown)
-		} else if lost > 0 {
-			loss[filepath.Ext(files[k])]++
-		}
-
-		code, out, stderr := run("repair", "FLIP", "--archive", bad, "--from", good)
-		if files[k] == "audit.log" && code == exitFault && at >= lastLine {
-			os.RemoveAll(bad)
-			continue // nothing proves what the last line was
-		}
-		if code != 0 {
-			t.Fatalf("%s: repair exits %d: %s%s\nverify: %s", name, code, out, stderr, faults)
-		}
-		code, got, stderr = export(bad)
-		if code != 0 || !bytes.Equal(got, want) {
-			t.Fatalf("%s: after the repair export exits %d with %d bytes, want %d: %s\nverify: %s", name, code, len(got), len(want), stderr, faults)
-		}
-		code, left, stderr := run("verify", "--archive", bad)
-		if code != 0 || strings.Contains(stderr, "level=ERROR") {
-			t.Errorf("%s: after the repair verify exits %d:\n%s%s\nbefore:\n%s\nrepair:\n%s", name, code, left, stderr, faults, out)
-		}
-		if files[k] == "audit.log" {
-			proven := goodLog
-			if at >= lastLine {
-				proven = goodLog[:lastLine] // another text of the last line is one that nothing contradicts
-			}
-			if b, _ := os.ReadFile(path); !bytes.HasPrefix(b, proven) {
-				t.Errorf("%s: the log is not what it was:\n%s", name, b)
-			}
-		}
-		os.RemoveAll(bad)
-	}
-	t.Logf("%d flips, %d affected an export, lost a block: %v", tries, affected, loss)
-	if affected == 0 {
-		t.Error("no flip affected anything")
-	}
-}
-
-// messagesOf reads all messages of an archive that can be read.
-func messagesOf(t *testing.T, dir string) (first moldcast.Seq, msgs [][]byte) {
-	t.Helper()
-	a, err := store.Open(dir, store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer a.Close()
-	ref, err := a.Find("FLIP")
-	if err != nil {
-		t.Fatal(err)
-	}
-	v, err := a.View(ref)
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, head := v.Bounds()
-	msgs = make([][]byte, head-first)
-	c := v.Cursor(first)
-	defer c.Close()
+// usedBit picks a bit of b outside long runs of zeros. It prefers both ends of the
+// file, which hold its metadata.
+func usedBit(rnd *rand.Rand, b []byte) int {
 	for {
-		p, err := c.Next()
-		var bad *store.CorruptError
-		switch {
-		case err == io.EOF:
-			return first, msgs
-		case errors.As(err, &bad):
-			continue
-		case err != nil:
-			t.Fatalf("%s: %v", dir, err)
+		at := rnd.IntN(len(b))
+		switch rnd.IntN(12) {
+		case 0:
+			at %= 256
+		case 1, 2:
+			at = len(b) - 1 - at%1500
 		}
-		for q := p.First; p.Msgs.Len() > 0; q++ {
-			msgs[q-first] = bytes.Clone(p.Msgs.Next())
+		if slices.Max(b[at:min(at+16, len(b))]) > 0 {
+			return 8*at + rnd.IntN(8)
 		}
 	}
 }
 
-// A session that is being written is left to its capture.
+// Damage early in a file costs one record or block. The range stays missing until
+// a repair has a source that holds it.
+func TestDamageStaysUntilRepaired(t *testing.T) {
+	good := flippable(t)
+	all, _ := exportLines(t, good)
+	for file, choose := range map[string]func([]byte) int{
+		"journal/000003":       func(b []byte) int { return 8 * bytes.Index(b, flipMessage(flipSealed+1)) },
+		flipDir + "000001.sst": func([]byte) int { return 8 * 500 },
+	} {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			bad, twin := flipped(t, good, file, choose), flipped(t, good, file, choose)
+			lost := checkLoss(t, bad, all, flipRecord)
+			if len(lost) != 1 {
+				t.Fatalf("the flip damaged %v, want one range", lost)
+			}
+			checkReplayWithout(t, bad, lost[0])
+			for _, from := range [][]string{nil, {"--from", twin}} {
+				mustExit(t, exitFault, bad, append([]string{"repair", "FLIP"}, from...)...)
+				if now := checkLoss(t, bad, all, flipRecord); !slices.Equal(now, lost) {
+					t.Errorf("%v is missing after repair %v, want %v", now, from, lost)
+				}
+			}
+			checkRepair(t, bad, good, all)
+		})
+	}
+}
+
+// checkReplayWithout checks that a replay sends all other messages, and fails.
+func checkReplayWithout(t *testing.T, archive string, lost moldcast.Range) {
+	t.Helper()
+	stdout, _ := mustExit(t, exitFault, archive, "replay", "FLIP", "--group", "127.0.0.1:9", "--interface", "lo", "--speed", "max", "--linger", "0s", "--json")
+	var sum struct{ Messages, Damaged uint64 }
+	noError(t, json.Unmarshal([]byte(stdout), &sum))
+	if sum.Messages != flipMessages-lost.Len() || sum.Damaged != 1 {
+		t.Errorf("replay without %v: %+v", lost, sum)
+	}
+}
+
+// The messages of a deleted segment are damaged holes. The others can be read.
+func TestDeletedSegment(t *testing.T) {
+	good, bad := flippable(t), flippable(t)
+	all, _ := exportLines(t, good)
+	noError(t, os.Remove(filepath.Join(bad, flipDir, "000002.sst")))
+	mustExit(t, exitFault, bad, "export", "FLIP", "-o", "-")
+	if got, _ := exportLines(t, bad, "--to-seq", "400"); !slices.Equal(got, all[:400]) {
+		t.Error("the export of an intact range differs")
+	}
+	if got, _ := exportLines(t, bad, "--allow-holes"); !slices.Equal(got, slices.Concat(all[:400], all[600:1000], all[flipSealed:])) {
+		t.Error("the export with holes differs")
+	}
+	if report, _ := mustExit(t, exitFault, bad, "verify"); !strings.Contains(report, "1,200 missing: 401..600 (damaged), 1001..2000 (damaged)") {
+		t.Error(report)
+	}
+	for _, args := range [][]string{{"sessions"}, {"show", "FLIP"}} {
+		if stdout, stderr := mustExit(t, 0, bad, args...); !strings.Contains(stdout, "1,200") && !strings.Contains(stderr, "000002.sst") {
+			t.Errorf("%v hides the loss:\n%s%s", args, stdout, stderr)
+		}
+	}
+	checkRepair(t, bad, good, all)
+}
+
+// A recording is not repaired while another process writes it.
 func TestRepairBesideCapture(t *testing.T) {
-	dir := t.TempDir()
-	flippable(t, filepath.Join(dir, "a"), 1<<20)
-	flippable(t, filepath.Join(dir, "b"), 1<<20)
-	a, err := store.Open(filepath.Join(dir, "a"), store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := flippable(t)
+	a, err := store.OpenWriter(dir, store.Options{})
+	noError(t, err)
 	defer a.Close()
-	s, err := moldcast.ParseSession("FLIP")
-	if err != nil {
-		t.Fatal(err)
+	w, err := a.Record(flipRef)
+	noError(t, err)
+	if _, stderr := mustExit(t, exitFault, dir, "repair", "FLIP"); !strings.Contains(stderr, "feed/FLIP is being captured") {
+		t.Error(stderr)
 	}
-	w, err := a.Writer("feed", s, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	code, _, stderr := run("repair", "FLIP", "--archive", filepath.Join(dir, "a"), "--from", filepath.Join(dir, "b"))
-	if code != exitFault || !strings.Contains(stderr, "feed/FLIP is being captured: the capture itself asks") {
-		t.Errorf("exit %d: %s", code, stderr)
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if code, _, stderr := run("repair", "FLIP", "--archive", filepath.Join(dir, "a"), "--from", filepath.Join(dir, "b")); code != 0 {
-		t.Errorf("exit %d: %s", code, stderr)
-	}
+	noError(t, w.Close())
+	mustExit(t, 0, dir, "repair", "FLIP")
 }

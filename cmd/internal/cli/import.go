@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +13,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/importer"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 	"github.com/spf13/cobra"
 )
 
@@ -29,9 +29,6 @@ type importFlags struct {
 	itch     bool
 	filter   []string
 	protocol string
-	codec    string
-	verify   bool
-	lineLog  string
 	strict   bool
 }
 
@@ -69,9 +66,6 @@ are recorded as holes. Importing a file again adds nothing. "-" reads stdin.`,
 	f.BoolVar(&fl.itch, "itch", false, "take the times of a binaryfile from its ITCH 5.0 timestamps, on the day (UTC) of the file's time")
 	f.StringArrayVar(&fl.filter, "filter", nil, "take only the stream to `G:P` of capture files, however its sessions look (repeat for more)")
 	f.StringVar(&fl.protocol, "protocol", "", "moldudp64 or iex-tp: look only for this (default: both)")
-	f.StringVar(&fl.codec, "codec", store.CodecAuto.String(), config.CodecUsage)
-	f.BoolVar(&fl.verify, "verify-blocks", true, config.VerifyUsage)
-	f.StringVar(&fl.lineLog, "line-log", "off", "keep when and on which line each packet of a capture file came, for replay --as-heard, `off|on`; of sessions that the archive held nothing of")
 	f.BoolVar(&fl.strict, "strict", false, "exit 1 if a session has holes")
 	e.addArchive(c)
 	e.addJSON(c, "print the summary as one JSON document")
@@ -85,7 +79,6 @@ type importRun struct {
 	session  *moldcast.Session // --session
 	filter   []netip.AddrPort
 	protocol capfile.Protocol
-	codec    store.Codec
 	nextSeq  moldcast.Seq // of the next message of a file without sequences
 	index    int64        // how many such messages there were
 
@@ -139,12 +132,6 @@ func (r *importRun) configure(c *cobra.Command) error {
 	if f := r.flags.rate; c.Flags().Changed("rate") && !(f > 0 && f <= 1e9) {
 		return usagef("--rate %v: want messages per second, more than 0 and at most 1e9", f)
 	}
-	if r.codec, err = store.ParseCodec(r.flags.codec); err != nil {
-		return usagef("--codec %v", err)
-	}
-	if l := r.flags.lineLog; l != "on" && l != "off" {
-		return usagef("--line-log %q: want off or on", l)
-	}
 	if r.flags.itch && c.Flags().Changed("rate") {
 		return usagef("--itch and --rate both give the times: want one of them")
 	}
@@ -161,21 +148,7 @@ func (r *importRun) run(ctx context.Context, names []string) error {
 	if err := r.openAll(names); err != nil {
 		return err
 	}
-	r.im = importer.New(func() (*store.Archive, error) {
-		o := r.env.storeOptions()
-		o.Sync, o.Wait, o.Quiet = time.Second, true, true
-		o.Codec, o.NoVerify = r.codec, !r.flags.verify
-		return store.OpenOrCreate(r.env.archiveDir(), o)
-	}, time.Now)
-	r.im.LineLog = r.flags.lineLog == "on"
-	stop := r.progress()
-	err := r.all(ctx)
-	stop()
-	// What came is kept and made durable, however the import ended.
-	results, ferr := r.im.Finish(context.WithoutCancel(ctx))
-	if ferr != nil && (err == nil || errors.Is(err, context.Canceled)) {
-		err = ferr
-	}
+	results, err := r.store(ctx)
 	r.sum.Sessions = results
 	if err == nil && len(results) == 0 && r.session != nil && r.more == 0 {
 		r.say(r.missing())
@@ -208,6 +181,20 @@ func (r *importRun) run(ctx context.Context, names []string) error {
 		return faultf("--strict: %s left", count(r.sum.Holes, "hole"))
 	}
 	return nil
+}
+
+// store imports the files and seals the archive. After an error or a signal,
+// the messages that were read so far are kept.
+func (r *importRun) store(ctx context.Context) ([]importer.Result, error) {
+	r.im = importer.New(r.env.openBatch, time.Now)
+	stop := r.progress()
+	err := r.all(ctx)
+	stop()
+	results, failure := r.im.Finish(func(a *store.Archive) error { return r.env.seal(r.env.hurry, a) })
+	if errors.Is(err, context.Canceled) {
+		return results, cmp.Or(failure, err)
+	}
+	return results, cmp.Or(err, failure)
 }
 
 // missing says that --session names none of the sessions there are.

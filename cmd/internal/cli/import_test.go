@@ -25,7 +25,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 var (
@@ -238,7 +238,7 @@ func archiveState(t testing.TB, dir string) string {
 	if code != 0 {
 		t.Fatal(errs)
 	}
-	a, err := store.Open(dir, store.DefaultOptions())
+	a, err := store.Open(dir, store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -372,6 +372,21 @@ func TestImportSessionsAndChannels(t *testing.T) {
 	if len(s.Sessions) != 1 || s.Sessions[0].Messages != 3 || s.Sessions[0].Duplicates != 1 {
 		t.Errorf("%+v", s.Sessions)
 	}
+}
+
+// One import takes any number of sessions, and leaves all of them sealed.
+func TestImportManySessions(t *testing.T) {
+	const sessions = 300
+	var ds []dgram
+	for i := range 5 * sessions {
+		ds = append(ds, dataOf(fmt.Sprint("S", i%sessions), lineA, moldcast.Stamp(i), 1+i/sessions, 1, "m"))
+	}
+	ar := archiveDir(t)
+	importJSON(t, ar, 0, captureFile(t, "x.pcap", ds...))
+	if report, _ := mustExit(t, 0, ar, "verify"); !strings.Contains(report, "\ncomplete: 1,500 messages in 300 recordings") {
+		t.Error(report)
+	}
+	checkSealed(t, ar)
 }
 
 func TestImportDamagedCaptures(t *testing.T) {
@@ -573,7 +588,7 @@ func TestImportInterrupted(t *testing.T) {
 	content := binaryFile(t, msgs...)
 	ar := archiveDir(t)
 	var out bytes.Buffer
-	e := &env{stdout: &out, stderr: io.Discard, archive: ar, json: true, log: slog.New(slog.DiscardHandler)}
+	e := &env{stdout: &out, stderr: io.Discard, archive: ar, json: true, hurry: t.Context(), log: slog.New(slog.DiscardHandler)}
 	s, _ := moldcast.ParseSession("S")
 	r := &importRun{env: e, nextSeq: 1, session: &s}
 	err := r.run(&countdown{context.Background(), 3}, []string{tempFile(t, "x.itch", content)})
@@ -587,6 +602,7 @@ func TestImportInterrupted(t *testing.T) {
 	if got := exported(t, ar, "S"); len(got) != 3*1024 {
 		t.Errorf("%d messages are durable", len(got))
 	}
+	checkSealed(t, ar)
 	// It goes on where it was cut short.
 	again, _ := importJSON(t, ar, 0, tempFile(t, "x.itch", content), "--session", "S")
 	if again.Messages != 5000-3*1024 || again.Duplicates != 3*1024 {

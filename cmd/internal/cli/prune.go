@@ -1,11 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/user"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,55 +14,55 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
-// retentionFlags are --keep and --max-bytes; negative values: not given.
-type retentionFlags struct {
-	keep     time.Duration
-	maxBytes int64
-}
-
-func (f *retentionFlags) add(c *cobra.Command) {
-	f.keep, f.maxBytes = config.Unset, config.Unset
-	c.Flags().Var(config.Optional{Value: config.Duration{P: &f.keep}, Unset: func() bool { return f.keep < 0 }}, "keep", "remove segments that were sealed this long ago, like 90d")
-	c.Flags().Var(config.Optional{Value: config.Size{P: &f.maxBytes}, Unset: func() bool { return f.maxBytes < 0 }}, "max-bytes", "remove the oldest segments until the archive takes at most this much")
-}
-
-func (f *retentionFlags) asked() bool { return f.keep >= 0 || f.maxBytes >= 0 }
-
-func (f *retentionFlags) retention() store.Retention {
-	return store.Retention{Keep: f.keep, MaxBytes: f.maxBytes}
-}
-
 func newPruneCmd(e *env) *cobra.Command {
-	var f retentionFlags
+	r := store.Retention{Keep: config.Unset, MaxBytes: config.Unset}
 	var dryRun bool
+	var before string
 	c := &cobra.Command{
-		Use:   "prune --keep DUR | --max-bytes SIZE",
-		Short: "Remove the oldest sealed segments, by age or size",
-		Long: `Remove whole sealed segments, the oldest first, by the time at which they were
-sealed: those older than --keep, then more until the archive takes at most
---max-bytes. What is on hold is never removed; what is being read is left, and
-said. Snapshots go once a message at or after their sequence has, and count in
---max-bytes. A capture may go on meanwhile. Sequences and content hashes of what was
-removed are kept: the session continues where it was, nothing of it is asked
-for again, and verify --root prints the same. Each removal is in the audit log,
-before and after.`,
+		Use:   "prune --keep DUR | --max-bytes SIZE | --before DATE",
+		Short: "Remove the oldest segments by age, size or date",
+		Long: `Remove whole segments, the oldest first. A session on hold is never pruned.
+A snapshot is removed with the messages that follow it. Each removal is written
+to the audit log first. Pruned messages are not requested or stored again.
+
+--keep does not count a step of more than 7 days between two seals, or since the
+last one. So a wrong clock removes nothing. For an archive that is rarely
+written, use --before, which compares the plain dates.`,
 		Example: "  moldtape prune --keep 90d --max-bytes 2TB --dry-run --archive /var/lib/moldtape",
 		Args:    noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if !f.asked() {
-				return usagef("prune: want --keep DUR, like 90d, or --max-bytes SIZE, like 500GiB, or both")
+			if r.Keep < 0 && r.MaxBytes < 0 && before == "" {
+				return usagef("prune: want --keep DUR, like 90d, or --max-bytes SIZE, like 500GiB, or --before DATE, like 2026-01-31")
 			}
-			return e.prune(c.Context(), f.retention(), dryRun)
+			if before != "" {
+				var err error
+				if r.Before, err = parseDate("--before", before); err != nil {
+					return err
+				}
+			}
+			return e.prune(c.Context(), r, dryRun)
 		},
 	}
-	f.add(c)
+	c.Flags().Var(config.Optional{Value: config.Duration{P: &r.Keep}, Unset: func() bool { return r.Keep < 0 }}, "keep", "remove segments that were sealed this long ago, like 90d")
+	c.Flags().Var(config.Optional{Value: config.Size{P: &r.MaxBytes}, Unset: func() bool { return r.MaxBytes < 0 }}, "max-bytes", "remove the oldest segments until the archive takes at most this much")
+	c.Flags().StringVar(&before, "before", "", "remove segments that were sealed before `DATE`: YYYY-MM-DD (UTC) or RFC 3339")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only say what would be removed")
 	e.addArchive(c)
 	e.addJSON(c, "one JSON document on stdout")
 	return c
+}
+
+// parseDate reads a day, which begins at midnight UTC, or a time in RFC 3339.
+func parseDate(flag, s string) (time.Time, error) {
+	for _, layout := range []string{time.DateOnly, time.RFC3339Nano} {
+		if t, err := time.Parse(layout, s); err == nil {
+			return t, nil
+		}
+	}
+	return time.Time{}, usagef("%s %q: want a date, like 2026-01-31 or 2026-01-31T18:00:00Z", flag, s)
 }
 
 func (e *env) prune(ctx context.Context, r store.Retention, dryRun bool) error {
@@ -72,134 +73,57 @@ func (e *env) prune(ctx context.Context, r store.Retention, dryRun bool) error {
 	defer a.Close()
 	rep, err := a.Prune(ctx, r, dryRun, who())
 	if e.json {
-		if perr := e.printJSON(rep); err == nil {
-			err = perr
-		}
-		return interrupted(ctx, err)
+		err = cmp.Or(err, e.printJSON(rep))
+	} else {
+		e.printPrune(rep)
 	}
-	if len(rep.Items) > 0 {
+	if rep.ClockSteps > 0 && r.Keep >= 0 {
+		fmt.Fprintf(e.stderr, "--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before DATE\n", count(rep.ClockSteps, "step"))
+	}
+	return interrupted(ctx, err)
+}
+
+func (e *env) printPrune(rep store.PruneReport) {
+	if items := slices.Concat(rep.Items, rep.Snapshots); len(items) > 0 {
 		t := table(e.stdout)
-		row(t, "SESSION", "SEGMENT", "FIRST", "LAST", "DISK", "SEALED", "WHY", "REMOVED")
-		for _, i := range rep.Items {
-			done := yesNo(i.Removed)
-			if i.Left != "" {
-				done += ": " + i.Left
-			}
-			row(t, i.Session, i.Segment, i.FirstSeq, i.LastSeq, humanize.IBytes(i.Bytes), shortTime(&i.Sealed), i.Reason, done)
+		row(t, "SESSION", "FILE", "FIRST", "LAST", "DISK", "SEALED", "WHY")
+		for _, i := range items {
+			row(t, i.Session, i.Segment, i.FirstSeq, i.LastSeq, humanize.IBytes(i.Bytes), shortTime(&i.Sealed), i.Reason)
 		}
-		if perr := t.Flush(); err == nil {
-			err = perr
-		}
-	}
-	if perr := e.printSnapshotItems(rep.Snapshots); err == nil {
-		err = perr
+		t.Flush()
 	}
 	for _, s := range rep.Held {
 		fmt.Fprintf(e.stderr, "%s is on hold\n", s)
 	}
 	for _, s := range rep.Unreadable {
-		fmt.Fprintf(e.stderr, "%s has a damaged seal and is never removed\n", s)
+		fmt.Fprintf(e.stderr, "%s is kept because its manifest is damaged; run `moldtape repair %[1]s`\n", s)
 	}
-	also := ""
+	what, verb := count(rep.Removed, "segment"), "removed"
+	if rep.DryRun {
+		what, verb = count(len(rep.Items), "segment"), "would be removed"
+	}
 	if n := len(rep.Snapshots); n > 0 {
-		also = " and " + count(n, "snapshot")
+		what += " and " + count(n, "snapshot")
 	}
-	if dryRun {
-		fmt.Fprintf(e.stderr, "%s%s would be removed: %s before, %s after\n", count(len(rep.Items), "segment"), also, humanize.IBytes(rep.BytesBefore), humanize.IBytes(rep.BytesAfter))
-	} else {
-		fmt.Fprintf(e.stderr, "%s%s removed, %d left: %s before, %s after\n", count(rep.Removed, "segment"), also, rep.Left, humanize.IBytes(rep.BytesBefore), humanize.IBytes(rep.BytesAfter))
-	}
+	fmt.Fprintf(e.stderr, "%s %s: %s before, %s after\n", what, verb, humanize.IBytes(rep.BytesBefore), humanize.IBytes(rep.BytesAfter))
 	if rep.Over > 0 {
-		fmt.Fprintf(e.stderr, "--max-bytes is exceeded by %s: %s\n", humanize.IBytes(rep.Over), keptText(rep.Kept))
+		fmt.Fprintf(e.stderr, "--max-bytes is exceeded by %s: %s\n", humanize.IBytes(rep.Over), keptText(rep))
 	}
-	return interrupted(ctx, err)
 }
 
-// keptText says what stands in the way of --max-bytes.
-func keptText(kept []store.PruneKept) string {
-	if len(kept) == 0 {
-		return "not all was reached"
-	}
+// keptText says why the archive stays larger than --max-bytes.
+func keptText(rep store.PruneReport) string {
 	var parts []string
-	for _, k := range kept {
-		what := count(k.Segments, "segment")
-		switch k.Reason {
-		case store.KeptHold:
-			what += " on hold"
-		case store.KeptOpen:
-			what += " not sealed yet"
-		case store.KeptUnreadable:
-			what += " with a damaged seal"
-		case store.KeptLeft:
-			what += " in use"
-		case store.KeptSnapshots:
-			what = "snapshots"
-		}
-		parts = append(parts, what+" ("+humanize.IBytes(k.Bytes)+")")
+	if n := len(rep.Held); n > 0 {
+		parts = append(parts, count(n, "recording")+" on hold")
 	}
-	return strings.Join(parts, ", ") + " cannot be removed"
-}
-
-// printSnapshotItems lists the snapshots that go.
-func (e *env) printSnapshotItems(items []store.SnapshotItem) error {
-	if len(items) == 0 {
-		return nil
+	if n := len(rep.Unreadable); n > 0 {
+		parts = append(parts, count(n, "recording")+" with a damaged manifest")
 	}
-	t := table(e.stdout)
-	row(t, "SESSION", "SNAPSHOT AT", "DISK", "REMOVED")
-	for _, i := range items {
-		done := yesNo(i.Removed)
-		if i.Left != "" {
-			done += ": " + i.Left
-		}
-		row(t, i.Session, i.Seq, humanize.IBytes(i.Bytes), done)
+	if rep.BytesJournal > 0 {
+		parts = append(parts, "messages that are not sealed yet")
 	}
-	return t.Flush()
-}
-
-// retain applies r to the archive, now and every so often, until ctx is done.
-func (e *env) retain(ctx context.Context, a *store.Archive, r store.Retention, every time.Duration) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	over := ""
-	for {
-		rep, err := a.Prune(ctx, r, false, who())
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			e.log.Error("retention failed; it is tried again", "err", err)
-		case rep.Removed > 0 || rep.Left > 0:
-			e.log.Info("retention", "removed", rep.Removed, "left", rep.Left, "bytes_before", rep.BytesBefore, "bytes_after", rep.BytesAfter)
-		}
-		if err == nil {
-			over = e.sayOver(over, rep, r)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-// sayOver says once that --max-bytes cannot be kept to, and again when the
-// reasons are others; was is what it gave last.
-func (e *env) sayOver(was string, rep store.PruneReport, r store.Retention) string {
-	if rep.Over == 0 {
-		if was != "" {
-			e.log.Info("retention: the archive takes no more than --max-bytes again", "max_bytes", r.MaxBytes, "bytes", rep.BytesAfter)
-		}
-		return ""
-	}
-	why := ""
-	for _, k := range rep.Kept {
-		why += string(k.Reason) + " "
-	}
-	if why != was {
-		e.log.Warn("retention cannot reach --max-bytes", "max_bytes", r.MaxBytes, "bytes", rep.BytesAfter, "why", keptText(rep.Kept))
-	}
-	return why
+	return cmp.Or(strings.Join(parts, " and "), "the remaining files") + " cannot be removed"
 }
 
 // who is user@host, for the audit log.
@@ -259,12 +183,11 @@ func newAuditCmd(e *env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "audit",
 		Short: "Print the audit log and check its chain",
-		Long: `Print what was removed, put on hold and released, with who, when and why. Each
-line of audit.log has the SHA-256 of the line before: where one was changed,
-removed or put in, the line after it does not fit: it is named, and the exit code
-is 1. What is to be recorded on such a log is, behind an entry chain_broken that
-names the lines; moldtape repair turns back single bits. That the last line was changed, or lines are missing at the end, the chain
-cannot show: keep its last line elsewhere.`,
+		Long: `Print each removal, hold, release and repair, with its user, time and reason.
+
+Each line of audit.log holds the SHA-256 of the line before it. A line that was
+changed, removed or inserted breaks this chain, and the exit code is 1. The chain
+cannot show that lines are missing at the end: keep a copy of the last line.`,
 		Example: "  moldtape audit --archive /var/lib/moldtape --json",
 		Args:    noArgs,
 		RunE:    func(*cobra.Command, []string) error { return e.audit() },
@@ -280,63 +203,40 @@ func (e *env) audit() error {
 		return err
 	}
 	defer a.Close()
-	entries, torn, err := a.AuditLog()
-	var broken *store.AuditError
-	if err != nil && !errors.As(err, &broken) {
+	entries, breaks, err := a.AuditLog()
+	if err != nil {
 		return err
 	}
-	if torn {
-		fmt.Fprintln(e.stderr, "behind the last line lies one that a crash cut short before it was confirmed; the next one replaces it")
-	}
 	if e.json {
-		out := struct {
-			Entries    []store.AuditEntry `json:"entries"`
-			OK         bool               `json:"ok"`
-			BrokenLine int                `json:"broken_line,omitempty"` // the first
-			Problem    string             `json:"problem,omitempty"`
-			Breaks     []store.AuditBreak `json:"breaks"`
-		}{Entries: entries, OK: broken == nil, Breaks: []store.AuditBreak{}}
-		if entries == nil {
-			out.Entries = []store.AuditEntry{}
-		}
-		if broken != nil {
-			out.BrokenLine, out.Problem, out.Breaks = broken.Breaks[0].Line, broken.Breaks[0].Problem, broken.Breaks
-		}
-		if err := e.printJSON(out); err != nil {
-			return err
-		}
+		err = e.printJSON(struct {
+			Entries []store.AuditEntry `json:"entries"`
+			OK      bool               `json:"ok"`
+			Breaks  []store.Break      `json:"breaks"`
+		}{append([]store.AuditEntry{}, entries...), len(breaks) == 0, append([]store.Break{}, breaks...)})
 	} else if len(entries) > 0 {
-		t := table(e.stdout)
-		row(t, "TIME", "EVENT", "SESSION", "SEGMENT", "FIRST", "LAST", "BY", "REASON")
-		for _, x := range entries {
-			first, last := "", ""
-			if x.FirstSeq != 0 {
-				first, last = fmt.Sprint(uint64(x.FirstSeq)), fmt.Sprint(uint64(x.LastSeq))
-			}
-			reason := x.Reason
-			if len(x.Broken) > 0 {
-				reason = fmt.Sprintf("lines %v: %s", x.Broken, reason)
-			}
-			switch {
-			case reason == "":
-				reason = x.File
-			case x.File != "":
-				reason = x.File + ": " + reason
-			}
-			row(t, shortTime(&x.Time), x.Event, x.Session, x.Segment, first, last, x.By, reason)
-		}
-		if err := t.Flush(); err != nil {
-			return err
-		}
+		err = e.printAudit(entries)
 	}
-	if broken != nil {
-		for _, b := range broken.Breaks[1:] {
-			fmt.Fprintln(e.stderr, b)
-		}
-		return faultf("%v", broken)
+	for _, b := range breaks {
+		fmt.Fprintln(e.stderr, "audit.log", b)
+	}
+	if len(breaks) > 0 {
+		return faultf("the chain of the audit log has %s", count(len(breaks), "break"))
 	}
 	if !e.json {
 		fmt.Fprintf(e.stderr, "%s: the chain is whole\n", count(len(entries), "line"))
 	}
-	return nil
+	return err
+}
+
+func (e *env) printAudit(entries []store.AuditEntry) error {
+	t := table(e.stdout)
+	row(t, "TIME", "EVENT", "SESSION", "FILE", "FIRST", "LAST", "BY", "REASON")
+	for _, x := range entries {
+		first, last := "", ""
+		if x.FirstSeq != 0 {
+			first, last = seqText(x.FirstSeq), seqText(x.LastSeq)
+		}
+		row(t, shortTime(&x.Time), x.Event, x.Session, x.File, first, last, x.By, x.Reason)
+	}
+	return t.Flush()
 }

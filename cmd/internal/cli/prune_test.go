@@ -1,38 +1,34 @@
 package cli
 
 import (
-	"bytes"
-	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
-// That --max-bytes cannot be kept to is said when it begins, and when the
-// reasons change; not each time.
-func TestSayOver(t *testing.T) {
-	var log bytes.Buffer
-	e := &env{log: slog.New(slog.NewTextHandler(&log, nil))}
-	r := store.Retention{Keep: -1, MaxBytes: 200}
-	open := store.PruneKept{Reason: store.KeptOpen, Segments: 1, Bytes: 300}
-	hold := store.PruneKept{Reason: store.KeptHold, Segments: 2, Bytes: 2048}
-	was := ""
-	for _, c := range []struct {
-		rep  store.PruneReport
-		said string // empty: nothing
-	}{
-		{store.PruneReport{BytesAfter: 100}, ""},
-		{store.PruneReport{BytesAfter: 300, Over: 100, Kept: []store.PruneKept{open}}, "1 segment not sealed yet (300 B) cannot be removed"},
-		{store.PruneReport{BytesAfter: 400, Over: 200, Kept: []store.PruneKept{open}}, ""},
-		{store.PruneReport{BytesAfter: 2348, Over: 2148, Kept: []store.PruneKept{hold, open}}, "2 segments on hold (2.0 KiB), 1 segment not sealed yet (300 B) cannot be removed"},
-		{store.PruneReport{BytesAfter: 200}, "no more than --max-bytes again"},
-		{store.PruneReport{BytesAfter: 200}, ""},
+// --keep does not trust a step of years. It points to --before, which does.
+func TestPruneAfterAClockStep(t *testing.T) {
+	dir := archiveDir(t)
+	a, err := store.OpenWriter(dir, store.Options{Clock: func() time.Time { return time.Date(2001, 5, 1, 12, 0, 0, 0, time.UTC) }})
+	noError(t, err)
+	w, err := a.Record(flipRef)
+	noError(t, err)
+	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: t0, Heard: t0})
+	noError(t, err)
+	noError(t, w.Close())
+	noError(t, a.Seal(t.Context(), nil))
+	noError(t, a.Close())
+	for _, c := range []struct{ flag, want string }{
+		{"--keep=90d", "use --before DATE"},
+		{"--before=2001-05-01", "0 segments removed"},
+		{"--before=2001-05-01T12:00:01Z", "1 segment removed"},
 	} {
-		log.Reset()
-		was = e.sayOver(was, c.rep, r)
-		if got := log.String(); !strings.Contains(got, c.said) || (got == "") != (c.said == "") {
-			t.Errorf("%+v: said %q, want %q", c.rep, got, c.said)
+		if _, stderr := mustExit(t, 0, dir, "prune", c.flag); !strings.Contains(stderr, c.want) {
+			t.Errorf("prune %s: want %q in:\n%s", c.flag, c.want, stderr)
 		}
 	}
+	mustExit(t, exitUsage, dir, "prune", "--before", "May")
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 	"github.com/spf13/cobra"
 )
 
@@ -48,7 +48,7 @@ func (r *rangeFlags) check() error {
 // resolve is the range asked for: held where no flag narrows it. A sequence
 // asked for may lie outside held, a time never leads there. day is any time on
 // the session's own day; seqAt finds the first message at or after a time.
-func (r *rangeFlags) resolve(held moldcast.Range, day time.Time, seqAt func(moldcast.Stamp) moldcast.Seq) (moldcast.Range, error) {
+func (r *rangeFlags) resolve(held moldcast.Range, day time.Time, seqAt func(moldcast.Stamp) (moldcast.Seq, error)) (moldcast.Range, error) {
 	out := held
 	if r.fromSeq != "" {
 		n, err := parseSeq("--from-seq", r.fromSeq)
@@ -71,7 +71,9 @@ func (r *rangeFlags) resolve(held moldcast.Range, day time.Time, seqAt func(mold
 			return out, err
 		}
 		from = moldcast.StampOf(t)
-		out.First = seqAt(from)
+		if out.First, err = seqAt(from); err != nil {
+			return out, err
+		}
 	}
 	if r.toTime != "" {
 		t, err := parseTimeOn("--to-time", r.toTime, day)
@@ -79,7 +81,9 @@ func (r *rangeFlags) resolve(held moldcast.Range, day time.Time, seqAt func(mold
 			return out, err
 		}
 		to = moldcast.StampOf(t)
-		out.Next = seqAt(to)
+		if out.Next, err = seqAt(to); err != nil {
+			return out, err
+		}
 	}
 	switch {
 	case r.fromSeq != "" && r.toSeq != "" && out.First >= out.Next:
@@ -88,6 +92,19 @@ func (r *rangeFlags) resolve(held moldcast.Range, day time.Time, seqAt func(mold
 		return out, usagef("--to-time %s: want no earlier than --from-time %s", r.toTime, r.fromTime)
 	}
 	return out, nil
+}
+
+// extent is the range from the first message of v to its last one. It includes
+// the last messages if they are missing.
+func extent(v *store.View) moldcast.Range {
+	first, next := v.Bounds()
+	if end, ok := v.Ended(); ok {
+		next = max(next, end)
+	}
+	if holes := v.Holes(); len(holes) > 0 {
+		next = max(next, holes[len(holes)-1].Range.Next)
+	}
+	return moldcast.Range{First: first, Next: next}
 }
 
 // nothing says that of what is held the range asked for selects nothing.

@@ -31,11 +31,11 @@ func checkStreams(s *config.Streams) error {
 }
 
 // serveStreams listens; nil without an address.
-func serveStreams(s config.Streams, k *recordings, allow []netip.Prefix, log *slog.Logger) (*retransmit.StreamServer, error) {
+func serveStreams(s config.Streams, catalog *retransmit.Catalog, allow []netip.Prefix, log *slog.Logger) (*retransmit.StreamServer, error) {
 	if s.Listen == "" {
 		return nil, nil
 	}
-	cfg := retransmit.StreamConfig{Recordings: k, Allow: allow, Readers: s.Readers, Reads: s.Reads, Cache: s.Cache, Stall: s.Stall, Log: log}
+	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: allow, Readers: s.Readers, Reads: s.Reads, Cache: s.Cache, Stall: s.Stall, Log: log}
 	if s.Users != "" {
 		users, err := credentials.ReadUsers(s.Users)
 		if err != nil {

@@ -1,14 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
-	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/repair"
-	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 type repairFlags struct {
@@ -30,32 +27,20 @@ func newRepairCmd(e *env) *cobra.Command {
 	f := repairFlags{budget: 10 * time.Second}
 	c := &cobra.Command{
 		Use:   "repair SESSION [--from ADDR|ARCHIVE]...",
-		Short: "Restore damaged files of a recorded session, and fill its holes from a request server or another archive",
-		Long: `Restore damaged files of a session, then fill its holes.
+		Short: "Fill the holes and damage of a recording from a request server or another archive",
+		Long: `Fill the missing and damaged ranges of a recording. Each --from is used in turn:
+a request server (host:port), or the directory of another archive. An archive
+also supplies the original times and packets, and its snapshots.
 
-Files around the messages need no source: a turned bit of moldtape.json,
-audit.log, session.json, hold.json, of a seal, or of what was kept of pruned
-segments is turned back where a hash proves it; else seals and session.json are
-made again from the segments, hold.json from the audit log. Seals must come out
-as the seal after them names them. What was done is told, with what proves it,
-and is in the audit log; what cannot be restored is named, exit 1. So are holes
-that are left.
+The messages next to each hole are compared with the source first. If they
+differ, the source has another take, and the repair stops. Each fill is written
+to the audit log. Ctrl-C keeps what was filled.
 
-With --from, holes are filled: a request server (host:port) is asked for
-what is missing, the newest first; another archive (a directory) gives its messages with their
-times and packets, and its snapshots where they are missing or damaged here. Several
---from are used in turn. Two archives heal each other.
+A damaged file that costs no message is acknowledged in the audit log, also
+without --from. After that, verify lists it as a note instead of a fault.
 
-First what both sides hold at the edges of the holes is compared; a difference
-ends the repair with exit 1, and nothing is mixed. Each fill is put on record
-with its source. Holes that are left are named, exit 1.
-
-A server may lack anything, as a sender does what has left its ring: what it has
-is filled first, then it is asked several times for what it does not answer for.
-The log says how long that takes at most. Ctrl-C keeps what was filled.
-
-A session that is being captured is not repaired: its capture asks its own
-servers for what is missing.`,
+The exit code is 1 if holes or faults remain. A session that is being captured
+cannot be repaired; its capture requests what is missing.`,
 		Example: "  moldtape repair itch/000007525B --from 10.1.2.3:26400 --from /mnt/peer/moldtape --archive /var/lib/moldtape",
 		Args:    sessionArg("repair"),
 		RunE:    func(c *cobra.Command, args []string) error { return e.repair(c.Context(), args[0], f) },
@@ -73,17 +58,9 @@ type repairReport struct {
 	Session string `json:"session"`
 	OK      bool   `json:"ok"`
 
-	// Damaged files around the messages: restored, or why they cannot be.
-	Files []store.Mended `json:"files"`
-
-	// Snapshots that were missing or damaged, copied from another archive.
-	Snapshots []repair.Restored `json:"snapshots,omitempty"`
-
-	// Messages whose segment is damaged around them, written anew.
-	Rewritten uint64 `json:"rewritten"`
-
-	// What is wrong all the same, by a second look.
-	Faults []store.Fault `json:"faults,omitempty"`
+	Snapshots    []repair.Restored `json:"snapshots,omitempty"`    // copied from another archive
+	Acknowledged []store.Fault     `json:"acknowledged,omitempty"` // damage that costs no message
+	Faults       []store.Fault     `json:"faults,omitempty"`       // damage that remains
 	repair.Result
 }
 
@@ -91,209 +68,187 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	if f.budget <= 0 {
 		return usagef("--nak-budget %v: want more than 0", f.budget)
 	}
-	o := e.storeOptions()
-	o.Wait = true
-	a, err := store.Open(e.archiveDir(), o)
+	ref, err := e.findIdle(name)
 	if err != nil {
 		return err
 	}
-	defer a.Close()
-	ref, err := a.Find(name)
-	if err != nil {
-		return err
-	}
-	var sources []repair.Source
-	var letGo []func()
+	job := &repairRun{env: e, ref: ref, report: repairReport{Session: ref.String()}}
+	defer job.closeSources()
 	for _, s := range f.from {
 		src, done, err := e.repairSource(s, ref, f)
 		if err != nil {
 			return err
 		}
-		done = sync.OnceFunc(done)
-		defer done()
-		sources, letGo = append(sources, src), append(letGo, done)
+		job.sources, job.closers = append(job.sources, src), append(job.closers, done)
 	}
-	out := repairReport{Session: ref.String()}
-	out.Files, err = a.Mend(ref, who())
-	if errors.Is(err, store.ErrLocked) {
-		return errCaptured(ref)
-	}
-	if err != nil {
+	if job.archive, err = e.openBatch(); err != nil {
 		return err
 	}
-	if live, err := e.capturing(a, ref); err != nil || live {
-		if err == nil {
-			err = errCaptured(ref)
-		}
-		return err
-	}
-	// What is damaged goes on record with it, and is a hole then.
-	scan, err := a.Verify(ctx, []store.Ref{ref}, nil)
-	if err != nil {
+	err = cmp.Or(job.run(ctx), job.archive.Close())
+	if !job.started {
 		return interrupted(ctx, err)
 	}
-	if out.Snapshots, err = restoreSnapshots(ctx, a, ref, sources, e.log); err != nil {
-		return interrupted(ctx, err)
+	err = cmp.Or(err, job.verdict())
+	job.report.OK = err == nil
+	if e.json {
+		err = cmp.Or(err, e.printJSON(job.report))
+	} else {
+		e.printRepair(job.report)
 	}
-	w, err := a.Writer(ref.Channel, ref.Session, ref.Take)
-	if errors.Is(err, store.ErrLocked) {
-		return errCaptured(ref)
-	}
+	return interrupted(ctx, err)
+}
+
+// findIdle finds a recording that no process writes. It only reads, so a wrong
+// --archive creates nothing.
+func (e *env) findIdle(name string) (store.Ref, error) {
+	a, err := e.openArchive()
 	if err != nil {
-		return err
+		return store.Ref{}, err
 	}
-	if out.Rewritten, err = rewrite(w, scan, e.log); err == nil {
-		var shared []repair.Filled
-		if shared, err = repair.Shared(ctx, w, a, e.log); err == nil {
-			out.Result, err = repair.Run(ctx, w, sources, e.log)
-		}
-		out.Filled = append(out.Filled, shared...)
+	defer a.Close()
+	ref, err := a.Find(name)
+	if err != nil {
+		return ref, err
 	}
-	if e := w.Close(); err == nil {
-		err = e
+	v, err := a.View(ref)
+	if err == nil && v.Activity().Writing {
+		err = errCaptured(ref)
 	}
-	if e := auditRepair(a, ref, out); err == nil {
-		err = e
-	}
-	for _, done := range letGo { // before anything is printed
+	return ref, err
+}
+
+// repairRun is the repair of one recording.
+type repairRun struct {
+	env     *env
+	archive *store.Archive
+	ref     store.Ref
+	sources []repair.Source
+	closers []func()
+
+	started bool // report describes the holes
+	report  repairReport
+	failed  *repair.SourcesError // set if sources failed and holes remain
+}
+
+func (r *repairRun) closeSources() {
+	for _, done := range r.closers {
 		done()
 	}
-	var unmended []store.Mended
-	for _, m := range out.Files {
-		if !m.Restored {
-			unmended = append(unmended, m)
-		}
+	r.closers = nil
+}
+
+func (r *repairRun) run(ctx context.Context) error {
+	// Journals that a crash left behind must not change during the verification.
+	if err := r.env.seal(ctx, r.archive); err != nil {
+		return err
 	}
-	out.OK = err == nil && len(out.Remaining) == 0 && len(unmended) == 0
-	if out.OK && len(scan.Faults) > 0 {
-		again, err := a.Verify(ctx, []store.Ref{ref}, nil)
-		if err != nil {
-			return interrupted(ctx, err)
-		}
-		out.Faults = again.Faults
-		out.OK = len(out.Faults) == 0
+	// The verification turns each damaged block into a hole.
+	faults, err := r.verify(ctx)
+	if err != nil {
+		return err
 	}
-	if e.json {
-		if err := e.printJSON(out); err != nil {
-			return err
-		}
-	} else {
-		e.printRepair(out)
+	if err := r.restoreSnapshots(ctx); err != nil {
+		return err
 	}
-	var failed *repair.SourcesError
-	switch {
-	case err != nil && !errors.As(err, &failed):
-		return interrupted(ctx, err)
-	case len(out.Remaining) > 0:
-		left := out.Remaining[0]
-		text := fmt.Sprintf("%v: %s left, the first is %d..%d", ref, count(len(out.Remaining), "hole"), left.FirstSeq, left.LastSeq)
-		if failed != nil {
-			return faultf("%s: %w", text, failed)
+	err = r.fill(ctx)
+	r.closeSources() // This also ends their progress lines.
+	err = cmp.Or(err, auditRepair(r.archive, r.ref, r.report.Filled), r.env.seal(r.env.hurry, r.archive))
+	if err != nil || len(faults) == 0 {
+		return err
+	}
+	if r.report.Acknowledged, err = r.archive.Acknowledge(ctx, r.ref, who()); err != nil {
+		return err
+	}
+	r.report.Faults, err = r.verify(ctx)
+	return err
+}
+
+func (r *repairRun) verify(ctx context.Context) ([]store.Fault, error) {
+	progress, end := r.env.progressBar("verify")
+	defer end()
+	report, err := r.archive.Verify(ctx, []store.Ref{r.ref}, progress)
+	return report.Faults, err
+}
+
+// fill stores what older takes and the sources have of the missing messages.
+func (r *repairRun) fill(ctx context.Context) error {
+	w, err := r.archive.Record(r.ref)
+	if errors.Is(err, store.ErrLocked) {
+		return errCaptured(r.ref)
+	}
+	if err != nil {
+		return err
+	}
+	shared, err := repair.Shared(ctx, w, r.archive, r.env.log)
+	if err == nil {
+		r.started = true
+		r.report.Result, err = repair.Run(ctx, w, r.sources, r.env.log)
+	}
+	r.report.Filled = append(r.report.Filled, shared...)
+	if errors.As(err, &r.failed) {
+		err = nil
+	}
+	return cmp.Or(w.Close(), err)
+}
+
+// verdict returns an error if holes or faults remain.
+func (r *repairRun) verdict() error {
+	if holes := r.report.Remaining; len(holes) > 0 {
+		text := fmt.Sprintf("%v: %s left, the first is %d..%d", r.ref, count(len(holes), "hole"), holes[0].FirstSeq, holes[0].LastSeq)
+		if r.failed != nil {
+			return faultf("%s: %w", text, r.failed)
 		}
-		if len(f.from) == 0 {
-			text += "; --from host:port or --from DIR says where the messages may be had"
+		if len(r.sources) == 0 {
+			text += "; --from host:port or --from DIR names a source of the messages"
 		}
 		return faultf("%s", text)
-	case len(unmended) > 0:
-		return faultf("%v: not everything can be restored: %v", ref, unmended[0])
-	case len(out.Faults) > 0:
-		return faultf("%v: not everything can be restored: %v", ref, out.Faults[0])
+	}
+	if faults := r.report.Faults; len(faults) > 0 {
+		return faultf("%v: %s left, the first is %v", r.ref, count(len(faults), "fault"), faults[0])
 	}
 	return nil
 }
 
-// auditRepair puts on record what a repair stored, in one entry: the fills
-// themselves, each with its source, are a fact of the segment.
-func auditRepair(a *store.Archive, ref store.Ref, r repairReport) error {
-	if len(r.Filled) == 0 && r.Rewritten == 0 {
+// auditRepair writes one audit entry for all fills of a repair.
+func auditRepair(a *store.Archive, ref store.Ref, filled []repair.Filled) error {
+	if len(filled) == 0 {
 		return nil
 	}
-	x := store.AuditEntry{Event: store.AuditRepair, Session: ref.String(), By: who(), Messages: r.Rewritten}
-	type part struct {
-		source   string
-		messages uint64
-		ranges   int
+	x := store.AuditEntry{Event: store.AuditRepair, Session: ref.String(), By: who(), FirstSeq: filled[0].FirstSeq}
+	var fills []store.Fill
+	for _, f := range filled {
+		fills = append(fills, store.Fill{FirstSeq: f.FirstSeq, LastSeq: f.LastSeq, Source: f.Source})
+		x.Messages += uint64(f.LastSeq-f.FirstSeq) + 1
+		x.FirstSeq, x.LastSeq = min(x.FirstSeq, f.FirstSeq), max(x.LastSeq, f.LastSeq)
 	}
-	var parts []part
-	for _, f := range r.Filled {
-		k := slices.IndexFunc(parts, func(p part) bool { return p.source == f.Source })
-		if k < 0 {
-			k, parts = len(parts), append(parts, part{source: f.Source})
-		}
-		n := uint64(f.LastSeq-f.FirstSeq) + 1
-		parts[k].messages += n
-		parts[k].ranges++
-		x.Messages += n
-		if x.FirstSeq == 0 || f.FirstSeq < x.FirstSeq {
-			x.FirstSeq = f.FirstSeq
-		}
-		x.LastSeq = max(x.LastSeq, f.LastSeq)
-	}
-	var told []string
-	for _, p := range parts {
-		told = append(told, fmt.Sprintf("%s in %s filled from %s", count(p.messages, "message"), count(p.ranges, "range"), p.source))
-	}
-	if r.Rewritten > 0 {
-		told = append(told, count(r.Rewritten, "message")+" of damaged segments written anew")
-	}
-	if x.Reason = strings.Join(told, "; "); len(x.Reason) > store.MaxReason {
-		x.Reason = strings.ToValidUTF8(x.Reason[:store.MaxReason], "") + "…"
-	}
+	reason := count(len(fills), "range") + " filled: " + fillText(fills)
+	x.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return a.Audit(x)
 }
 
-// restoreSnapshots copies from archives what is missing of snapshots, or damaged.
-func restoreSnapshots(ctx context.Context, a *store.Archive, ref store.Ref, sources []repair.Source, log *slog.Logger) (out []repair.Restored, err error) {
-	for _, s := range sources {
+// restoreSnapshots copies missing and damaged snapshots from other archives.
+func (r *repairRun) restoreSnapshots(ctx context.Context) error {
+	for _, s := range r.sources {
 		from, ok := s.(*repair.Archive)
 		if !ok {
 			continue
 		}
-		done, err := from.Snapshots(ctx, a, ref, who())
-		out = append(out, done...)
+		done, err := from.Snapshots(ctx, r.archive, r.ref, who())
+		r.report.Snapshots = append(r.report.Snapshots, done...)
 		var bad *store.SnapshotError
 		switch {
 		case err == nil:
 		case errors.As(err, &bad), errors.Is(err, store.ErrSnapshotExists), errors.Is(err, store.ErrSnapshotSeq), errors.Is(err, store.ErrNoSnapshot):
-			log.Warn("not every snapshot of the other archive could be copied", "session", ref, "err", err)
+			r.env.log.Warn("not every snapshot of the other archive could be copied", "session", r.ref, "err", err)
 		default:
-			return out, err
+			return err
 		}
 	}
-	return out, nil
-}
-
-// rewrite writes anew what can be read of segments whose store is damaged.
-func rewrite(w *store.Writer, scan store.Report, log *slog.Logger) (n uint64, err error) {
-	for _, f := range scan.Faults {
-		if !f.Readable {
-			continue
-		}
-		r := moldcast.Range{First: f.FirstSeq, Next: f.LastSeq + 1}
-		k, err := w.Rewrite(f.Segment, r)
-		if n += k; err != nil {
-			return n, err
-		}
-		if k > 0 {
-			w.Filled(store.Fill{Range: r, By: "repair", Source: store.FilesOf(f.Segment)})
-			log.Info("written anew", "session", w.Ref(), "range", r, "messages", k, "segment", f.Segment)
-		}
-	}
-	return n, nil
+	return nil
 }
 
 func errCaptured(ref store.Ref) error {
-	return faultf("%v is being captured: the capture itself asks its request servers for what is missing, in the background; repair it when that has stopped", ref)
-}
-
-// capturing reports whether another process writes the session. What one that
-// is gone left unsealed is sealed.
-func (e *env) capturing(a *store.Archive, ref store.Ref) (bool, error) {
-	v, err := a.View(ref)
-	if err != nil {
-		return false, err
-	}
-	return v.Info().State == store.Live, nil
+	return faultf("%v is being captured: the capture requests what is missing; repair the recording after the capture has stopped", ref)
 }
 
 // repairSource opens one --from. done lets go of it.
@@ -302,9 +257,7 @@ func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.S
 		if same(s, e.archiveDir()) {
 			return nil, nil, usagef("--from %s: is the archive to repair; want another one", s)
 		}
-		o := store.DefaultOptions()
-		o.Log = e.log
-		a, err := store.Open(s, o)
+		a, err := store.Open(s, e.storeOptions())
 		if err != nil {
 			return nil, nil, fmt.Errorf("--from %s: %w", s, err)
 		}
@@ -371,15 +324,11 @@ func same(a, b string) bool {
 }
 
 func (e *env) printRepair(r repairReport) {
-	for _, m := range r.Files {
-		what := "cannot be restored"
-		if m.Restored {
-			what = "restored"
-		}
-		fmt.Fprintf(e.stdout, "%s %s: %s\n", m.File, what, m.How)
+	for _, f := range r.Acknowledged {
+		fmt.Fprintln(e.stdout, "acknowledged:", f)
 	}
 	for _, f := range r.Faults {
-		fmt.Fprintf(e.stdout, "%v\n", f)
+		fmt.Fprintln(e.stdout, "fault:", f)
 	}
 	for _, x := range r.Snapshots {
 		fmt.Fprintf(e.stdout, "%s snapshot at %d restored from %s\n", r.Session, x.Seq, x.Source)

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,7 +21,7 @@ import (
 	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 type replayFlags struct {
@@ -50,9 +48,7 @@ type replayFlags struct {
 	ring              uint64
 	http              string
 
-	impair  impairFlags
-	asHeard bool
-	stress  stressFlags
+	impair impairFlags
 }
 
 func newReplayCmd(e *env) *cobra.Command {
@@ -98,7 +94,6 @@ replay: /pause, /resume, /stop, /speed?x=2, /seek?time=T, /seek?seq=N (with
 	fl.StringVar(&f.startAt, "start-at", "", "send the first packet at `TIME`: RFC 3339, or HH:MM:SS[.fraction] of today (UTC)")
 	fl.IntVar(&f.loop, "loop", 1, "play `N` times, each time as a session of its own; needs --as-session")
 	f.ranges.add(c)
-	f.stress.add(c)
 	fl.StringArrayVar(&f.asSession, "as-session", nil, "publish under this session `NAME` (repeat, in the order of the sessions)")
 	fl.StringVar(&f.packets, "packets", "original", "original: the packets as they were; repack: filled up to the MTU")
 	fl.IntVar(&f.mtu, "mtu", 1500, "most `BYTES` of an IP packet, for --packets repack and answers")
@@ -110,7 +105,6 @@ replay: /pause, /resume, /stop, /speed?x=2, /seek?time=T, /seek?seq=N (with
 	f.pacing.add(c)
 	fl.Uint64Var(&f.ring, "ring", 0, "answer requests for the newest `N` messages only, as a sender with such a ring does; 0: for all")
 	fl.StringVar(&f.http, "http", "", "serve status and control on `ADDR` (host:port), without authentication")
-	fl.BoolVar(&f.asHeard, "as-heard", false, "replay line A and B as they were heard, with losses, repeats, order and heartbeats, of a session with a line log (capture --line-log); --line-b is where B goes")
 	f.impair.add(c)
 	e.addJSON(c, "print the summary as JSON on stdout")
 	return c
@@ -173,12 +167,6 @@ func (f *replayFlags) config(c *cobra.Command) (replay.Config, error) {
 		}
 	}
 	if err := f.impair.check(); err != nil {
-		return cfg, err
-	}
-	if err := f.stress.check(c); err != nil {
-		return cfg, err
-	}
-	if err := f.checkHeard(c); err != nil {
 		return cfg, err
 	}
 	if f.startAt != "" {
@@ -273,14 +261,9 @@ func (f *replayFlags) names(n int) ([]moldcast.Session, error) {
 type replayStream struct {
 	replay.Stream
 	ref   store.Ref
-	view  *store.View
 	group netip.AddrPort
 	lineB netip.AddrPort               // where there is one
 	lines [len(lineNames)]*impair.Line // nil: harms nothing
-
-	line int // with --as-heard: which
-
-	damaged atomic.Uint64 // ranges that were read, and were not good
 }
 
 func (e *env) replay(c *cobra.Command, args []string, f *replayFlags) (err error) {
@@ -334,10 +317,9 @@ func (e *env) replay(c *cobra.Command, args []string, f *replayFlags) (err error
 		if linesB != nil {
 			s.lineB = linesB[i]
 		}
-		if s.view, err = archive.View(ref); err != nil {
+		if s.View, err = archive.View(ref); err != nil {
 			return err
 		}
-		defer closeQuietly(e.log, "view", s.view.Close)
 		none, err := e.replayRange(s, &f.ranges)
 		if err != nil {
 			return err
@@ -346,11 +328,6 @@ func (e *env) replay(c *cobra.Command, args []string, f *replayFlags) (err error
 			empty = append(empty, none)
 			continue
 		}
-		lease, err := s.view.Lease(s.Range)
-		if err != nil {
-			return err
-		}
-		defer lease.Close()
 		streams = append(streams, s)
 	}
 	for ch := range byChannel {
@@ -369,15 +346,6 @@ func (e *env) replay(c *cobra.Command, args []string, f *replayFlags) (err error
 	}
 	if idle := idleBetween(streams); idle >= idleSaid && cfg.Pace.MaxIdle == 0 && !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		e.log.Warn("the sessions lie apart: nothing is sent between them for long; --max-idle cuts that", "between_them", idle.Round(time.Second))
-	}
-	if err := f.stress.apply(c.Context(), e, streams, &cfg); err != nil {
-		return err
-	}
-	var missing []notHeard
-	if f.asHeard {
-		if streams, missing, err = e.asHeard(streams); err != nil {
-			return err
-		}
 	}
 	var harms *impairLog
 	if f.impair.log != "" {
@@ -412,7 +380,7 @@ func (e *env) replay(c *cobra.Command, args []string, f *replayFlags) (err error
 	if err != nil {
 		return err
 	}
-	return e.play(c.Context(), player, cfg, streams, missing, f, listen, func(rep *replay.Report, ended error) error {
+	return e.play(c.Context(), player, cfg, streams, f, listen, func(rep *replay.Report, ended error) error {
 		return page.write(streams, f.how(&cfg, rep.TX, ended), rep)
 	})
 }
@@ -426,7 +394,7 @@ func idleBetween(streams []*replayStream) (idle time.Duration) {
 	type span struct{ from, to time.Time }
 	var spans []span
 	for _, s := range streams {
-		if info := s.view.Info(); info.FirstTime != nil && info.LastTime != nil {
+		if info := s.View.Info(); info.FirstTime != nil && info.LastTime != nil {
 			spans = append(spans, span{*info.FirstTime, *info.LastTime})
 		}
 	}
@@ -440,23 +408,15 @@ func idleBetween(streams []*replayStream) (idle time.Duration) {
 	return idle
 }
 
-// replayRange finds what of a session is asked for; none says that it is
-// nothing.
+// replayRange sets the range of s from the flags. If it is empty, none says why.
 func (e *env) replayRange(s *replayStream, ranges *rangeFlags) (none string, err error) {
-	info := s.view.Info()
-	first, head := s.view.Bounds()
-	held := moldcast.Range{First: first, Next: head}
-	e.sayReadTo(info, held)
-	if end, ok := s.view.Ended(); ok {
-		held.Next = max(held.Next, end) // a lost tail is a hole too
-	}
+	info := s.View.Info()
+	held := extent(s.View)
+	e.warnPartial(info)
 	if info.Messages == 0 || info.FirstTime == nil {
-		if err := lostSegments(s.view, held, ranges); err != nil {
-			return "", err
-		}
 		return fmt.Sprintf("%v holds no message", s.ref), nil
 	}
-	want, err := ranges.resolve(held, *info.FirstTime, s.view.SeqAt)
+	want, err := ranges.resolve(held, *info.FirstTime, s.View.SeqAt)
 	if err != nil {
 		return "", err
 	}
@@ -467,43 +427,8 @@ func (e *env) replayRange(s *replayStream, ranges *rangeFlags) (none string, err
 	if s.Range.Empty() {
 		return ranges.nothing(info, held), nil
 	}
-	if err := lostSegments(s.view, s.Range, ranges); err != nil {
-		e.log.Error("the recording is not whole", "session", s.ref, "error", err)
-		s.damaged.Add(1)
-	}
-	s.Sparse = s.view.Feed().Increments == moldcast.Rising
-	s.Open = func(from moldcast.Seq) (replay.Source, error) {
-		s.view.Bounds() // looks for segments that were sealed meanwhile
-		return &recorded{cursor: s.view.Cursor(from), ref: s.ref, log: e.log, damaged: &s.damaged}, nil
-	}
-	s.SeqAt, s.Marks = s.view.SeqAt, e.marksOf(s)
 	return "", nil
 }
-
-// recorded is a cursor as a Player wants it: a range that the disk gave back
-// wrong is a hole.
-type recorded struct {
-	cursor interface {
-		Next() (moldcast.Piece, error)
-		Close() error
-	}
-	ref     store.Ref
-	log     *slog.Logger
-	damaged *atomic.Uint64 // ranges
-}
-
-func (r *recorded) Next() (moldcast.Piece, error) {
-	p, err := r.cursor.Next()
-	var bad *store.CorruptError
-	if err != nil && errors.As(err, &bad) {
-		r.log.Error("damaged messages are not replayed", "session", r.ref, "error", bad)
-		r.damaged.Add(1)
-		err = &moldcast.HoleError{Hole: moldcast.Hole{Range: bad.Range, Reason: moldcast.Damaged}}
-	}
-	return p, err
-}
-
-func (r *recorded) Close() error { return r.cursor.Close() }
 
 // apart refuses two streams that are one session to those who hear them, or
 // ask for them.
@@ -578,7 +503,7 @@ func (e *env) replaySockets(streams []*replayStream, f *replayFlags, log *impair
 
 // play runs the player, and beside it what answers requests and the terminal;
 // done is called with what became of it, however it ended.
-func (e *env) play(ctx context.Context, player *replay.Player, cfg replay.Config, streams []*replayStream, missing []notHeard, f *replayFlags, listen netip.AddrPort, done func(rep *replay.Report, ended error) error) error {
+func (e *env) play(ctx context.Context, player *replay.Player, cfg replay.Config, streams []*replayStream, f *replayFlags, listen netip.AddrPort, done func(rep *replay.Report, ended error) error) error {
 	up := ready{Event: "ready"}
 	var server *retransmit.Server
 	if f.retransmitListen != "" {
@@ -616,7 +541,7 @@ func (e *env) play(ctx context.Context, player *replay.Player, cfg replay.Config
 	}
 	var webErr error
 	if web != nil {
-		r := &remote{player: player, streams: streams, cfg: cfg, day: *streams[0].view.Info().FirstTime}
+		r := &remote{player: player, streams: streams, cfg: cfg, day: *streams[0].View.Info().FirstTime}
 		wg.Go(func() { webErr = httpd.Serve(beside, web, r.handler(f.http), e.log) })
 	}
 	wg.Go(func() { e.console(beside, player) })
@@ -630,9 +555,8 @@ func (e *env) play(ctx context.Context, player *replay.Player, cfg replay.Config
 	if e.json {
 		sum := struct {
 			replay.Report
-			Impaired   []lineSummary `json:"impaired,omitempty"`
-			NotAsHeard []notHeard    `json:"not_as_heard,omitempty"`
-		}{rep, harmed(streams), missing}
+			Impaired []lineSummary `json:"impaired,omitempty"`
+		}{rep, harmed(streams)}
 		if perr := e.printJSON(sum); perr != nil {
 			return perr
 		}
@@ -655,21 +579,12 @@ func (e *env) play(ctx context.Context, player *replay.Player, cfg replay.Config
 		return fmt.Errorf("--http: %w", webErr)
 	case serverErr != nil:
 		return fmt.Errorf("--retransmit-listen: %w", serverErr)
-	case f.strict && len(missing) > 0:
-		return faultf("--strict: %s not replayed as heard", count(uint64(len(missing)), "range"))
-	case damagedOf(streams) > 0:
-		return faultf("%s of the recording not replayed: `moldtape verify` names them", count(damagedOf(streams), "damaged range"))
+	case rep.Damaged > 0:
+		return faultf("%s of the recording not replayed: `moldtape verify` names them", count(rep.Damaged, "damaged range"))
 	case f.strict && rep.Holes > 0:
 		return faultf("--strict: %s", count(rep.Holes, "hole"))
 	}
 	return f.pacing.tooLate(&rep)
-}
-
-func damagedOf(streams []*replayStream) (n uint64) {
-	for _, s := range streams {
-		n += s.damaged.Load()
-	}
-	return n
 }
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
@@ -681,7 +596,6 @@ type publishedSource struct {
 	streams []*replayStream
 	ring    uint64                           // messages; 0: all
 	served  map[*replay.Space]*publishedView // of the server's goroutine
-	shared  Source                           // lends its buffers
 }
 
 // Lookup implements retransmit.Source.
@@ -695,7 +609,7 @@ func (p *publishedSource) Lookup(s moldcast.Session) (retransmit.View, bool) {
 		if p.served == nil || len(p.served) > 4*len(p.streams) { // loops leave old ones behind
 			p.served = map[*replay.Space]*publishedView{}
 		}
-		v = &publishedView{space: space, ring: moldcast.Seq(p.ring), view: &servedView{source: &p.shared, view: p.streams[space.Stream()].view}}
+		v = &publishedView{space: space, ring: moldcast.Seq(p.ring), view: p.streams[space.Stream()].View}
 		p.served[space] = v
 	}
 	return v, true
@@ -706,7 +620,7 @@ func (p *publishedSource) Lookup(s moldcast.Session) (retransmit.View, bool) {
 type publishedView struct {
 	space *replay.Space
 	ring  moldcast.Seq // messages; 0: all
-	view  *servedView
+	view  *store.View
 }
 
 func (v *publishedView) Bounds() (first, head moldcast.Seq) {

@@ -87,11 +87,6 @@ func (r *remote) status() replayStatus {
 		out.Position = &t
 	}
 	for i, st := range r.streams {
-		if st.line > 0 { // one session, on two lines as they were heard
-			last := &out.Sessions[len(out.Sessions)-1]
-			last.Lines = append(last.Lines, st.group.String())
-			continue
-		}
 		name, _ := replay.LoopSession(st.Session, max(s.Loop, 1), r.cfg.Loop)
 		x := remoteStream{Session: st.ref.String(), Published: name.String(), State: "starting", Lines: []string{st.group.String()},
 			FirstSeq: st.Range.First, NextSeq: r.player.Published(i), EndSeq: st.Range.Next}
@@ -262,7 +257,7 @@ func (r *remote) seek(v url.Values) error {
 		if i < 0 {
 			return fmt.Errorf("session %q is not replayed: want one of %s", name, r.names())
 		}
-	case slices.ContainsFunc(r.streams[1:], func(s *replayStream) bool { return s.line == 0 }):
+	case len(r.streams) > 1:
 		return fmt.Errorf("seq is of one session: give session too, one of %s", r.names())
 	}
 	seq, err := parseSeq("seq", v.Get("seq"))
@@ -283,22 +278,14 @@ func (r *remote) seek(v url.Values) error {
 func (r *remote) names() string {
 	var out []string
 	for _, s := range r.streams {
-		if s.line == 0 {
-			out = append(out, s.ref.String())
-		}
+		out = append(out, s.ref.String())
 	}
 	return strings.Join(out, ", ")
 }
 
 // timeOf is the time of the message seq, of the next one where it is missing.
 func (s *replayStream) timeOf(seq moldcast.Seq) (moldcast.Stamp, error) {
-	src, err := s.Open(seq)
-	if err != nil {
-		return 0, err
-	}
-	if c, ok := src.(interface{ Close() error }); ok {
-		defer c.Close()
-	}
+	src := s.View.Cursor(seq)
 	for {
 		p, err := src.Next()
 		var hole *moldcast.HoleError

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // keep is a Sender that keeps which message of which session went, in order.
@@ -38,7 +38,7 @@ func text(channel int, seq moldcast.Seq) string {
 // the channels, from the disk as from memory.
 func TestReplayOfManyChannelsInSegments(t *testing.T) {
 	channels := testenv.Size(64, 12)
-	a, err := store.OpenOrCreate(t.TempDir(), store.Options{BlockSize: 4 << 10, SegmentSize: 16 << 10, Log: slog.New(slog.DiscardHandler)})
+	a, err := store.OpenWriter(t.TempDir(), store.Options{BlockSize: 4 << 10, Batch: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestReplayOfManyChannelsInSegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, err := a.Writer(fmt.Sprintf("c%02d", ch), name, 0)
+		w, err := a.Record(store.Ref{Channel: fmt.Sprintf("c%02d", ch), Session: name})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,11 +74,8 @@ func TestReplayOfManyChannelsInSegments(t *testing.T) {
 				t.Fatal(err)
 			}
 			all = append(all, m)
-			if i%400 == 399 { // segments are begun beside the writing
-				if err := w.Flush(t.Context()); err != nil {
-					t.Fatal(err)
-				}
-				within(t, fmt.Sprintf("%d segments", i/800), func() bool { return w.Segments() >= i/800 })
+			if i%800 == 799 {
+				noError(t, a.Seal(t.Context(), nil))
 			}
 		}
 		if err := w.Close(); err != nil {
@@ -86,10 +83,9 @@ func TestReplayOfManyChannelsInSegments(t *testing.T) {
 		}
 		s := &replayStream{ref: w.Ref()}
 		s.Session, s.Sender = name, out
-		if s.view, err = a.View(s.ref); err != nil {
+		if s.View, err = a.View(s.ref); err != nil {
 			t.Fatal(err)
 		}
-		defer s.view.Close()
 		if none, err := e.replayRange(s, new(rangeFlags)); err != nil || none != "" {
 			t.Fatal(none, err)
 		}

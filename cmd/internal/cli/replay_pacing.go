@@ -147,9 +147,7 @@ func (p *page) write(streams []*replayStream, how string, rep *replay.Report) er
 	}
 	var names []string
 	for _, s := range streams {
-		if s.line == 0 {
-			names = append(names, s.ref.String())
-		}
+		names = append(names, s.ref.String())
 	}
 	err := errors.Join(
 		pacereport.Write(p.tmp, pacereport.Page{Sessions: names, How: how, Report: rep}),
@@ -179,8 +177,6 @@ func (p *page) discard() {
 func (f *replayFlags) how(c *replay.Config, tx string, ended error) string {
 	var w []string
 	switch {
-	case f.stress.factor != 0:
-		w = append(w, fmt.Sprintf("stress %v", f.stress.factor))
 	case c.Pace.Max:
 		w = append(w, "no waiting")
 	case c.Pace.Rate != 0:
@@ -188,16 +184,10 @@ func (f *replayFlags) how(c *replay.Config, tx string, ended error) string {
 	default:
 		w = append(w, fmt.Sprintf("speed %v", c.Pace.Speed))
 	}
-	if f.stress.fromPeak > 0 {
-		w = append(w, fmt.Sprintf("from %v before the peak", f.stress.fromPeak))
-	}
 	if c.Pace.MaxIdle > 0 {
 		w = append(w, fmt.Sprintf("quiet times at most %v", c.Pace.MaxIdle))
 	}
 	w = append(w, "catch-up "+f.pacing.catchUp, "spin "+f.pacing.spin, "tx "+tx)
-	if f.asHeard {
-		w = append(w, "as heard")
-	}
 	if len(f.impair.lineB) > 0 {
 		w = append(w, "line B to "+strings.Join(f.impair.lineB, " and "))
 	}

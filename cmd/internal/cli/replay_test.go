@@ -4,16 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // recordedDay is when the recordings of these tests begin.
@@ -23,7 +21,7 @@ var recordedDay = time.Date(2026, 3, 2, 10, 0, 0, 0, time.UTC)
 // from recordedDay on; those of skip are missing.
 func record(t *testing.T, name string, first, last moldcast.Seq, skip moldcast.Range) (*store.Archive, store.Ref) {
 	t.Helper()
-	a, err := store.OpenOrCreate(t.TempDir(), store.Options{})
+	a, err := store.OpenWriter(t.TempDir(), store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +30,7 @@ func record(t *testing.T, name string, first, last moldcast.Seq, skip moldcast.R
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := a.Writer("default", s, 0)
+	w, err := a.Record(store.Ref{Channel: "default", Session: s})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +58,6 @@ func TestFaultStartAtATime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer v.Close()
 	const first = moldcast.Seq(484311999)
 	tests := []struct {
 		name  string
@@ -90,7 +87,7 @@ func TestFaultStartAtATime(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var said bytes.Buffer
 			e := &env{stderr: &said, log: slog.New(slog.DiscardHandler)}
-			s := &replayStream{ref: ref, view: v}
+			s := &replayStream{ref: ref, Stream: replay.Stream{View: v}}
 			none, err := e.replayRange(s, &tt.flags)
 			if err != nil {
 				t.Fatal(err)
@@ -108,62 +105,13 @@ func TestFaultStartAtATime(t *testing.T) {
 			if !strings.Contains(said.String(), tt.says) || tt.says == "" && said.Len() > 0 {
 				t.Errorf("said %q, want %q", said.String(), tt.says)
 			}
-			src, err := s.Open(s.Range.First)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer src.(io.Closer).Close()
-			if p, err := src.Next(); err != nil || p.First != s.Range.First {
+			if p, err := v.Cursor(s.Range.First).Next(); err != nil || p.First != s.Range.First {
 				var h *moldcast.HoleError
 				if !errors.As(err, &h) || h.Hole.Range.First != s.Range.First {
 					t.Errorf("the source begins with %v, %v", p.Range(), err)
 				}
 			}
 		})
-	}
-}
-
-type script struct {
-	steps  []any // a moldcast.Piece or an error
-	closed bool
-}
-
-func (s *script) Next() (moldcast.Piece, error) {
-	x := s.steps[0]
-	s.steps = s.steps[1:]
-	if err, ok := x.(error); ok {
-		return moldcast.Piece{}, err
-	}
-	return x.(moldcast.Piece), nil
-}
-func (s *script) Close() error { s.closed = true; return nil }
-
-// What the disk gave back wrong is a hole, with that reason.
-func TestDamagedIsAHole(t *testing.T) {
-	r := moldcast.Range{First: 5, Next: 9}
-	sc := &script{steps: []any{
-		moldcast.Piece{First: 4},
-		fmt.Errorf("reading: %w", &store.CorruptError{Segment: "000001.seg", Range: r, Err: errors.New("crc")}),
-		io.EOF,
-	}}
-	var damaged atomic.Uint64
-	src := &recorded{cursor: sc, log: slog.New(slog.DiscardHandler), damaged: &damaged}
-	if p, err := src.Next(); err != nil || p.First != 4 {
-		t.Errorf("%+v, %v", p, err)
-	}
-	_, err := src.Next()
-	var h *moldcast.HoleError
-	if !errors.As(err, &h) || h.Hole.Range != r || h.Hole.Reason != moldcast.Damaged {
-		t.Errorf("got %v, want a damaged hole", err)
-	}
-	if damaged.Load() != 1 {
-		t.Errorf("%d damaged ranges counted, want 1", damaged.Load())
-	}
-	if _, err := src.Next(); err != io.EOF {
-		t.Errorf("got %v", err)
-	}
-	if src.Close(); !sc.closed {
-		t.Error("the cursor is not closed")
 	}
 }
 

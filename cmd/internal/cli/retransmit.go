@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -18,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 type retransmitFlags struct {
@@ -42,10 +43,9 @@ func newRetransmitCmd(e *env) *cobra.Command {
 		Long: `Answer MoldUDP64 requests from an archive, without a window: each with one
 downstream packet to the address that asked, for any message that is held.
 
-Sessions are served as they are on disk: of one that is being captured by
-another process, what is sealed; what is sealed later within a second. A name
-on the wire is its latest take; where several channels hold it, the one written
-last answers.
+A session that another process captures is served up to at most a second ago.
+A session name means its latest take. If several channels hold the name, one
+that is being recorded answers, or else the one with the newest message.
 
 A recovery stream (--recovery-listen, SoupBinTCP) sends a session from any
 sequence on. A login names the session; with a blank name it is the one written
@@ -135,19 +135,28 @@ func requestAddr(flag, s string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip, uint16(a.Port)), nil
 }
 
+// loadCatalog loads the archive, and warns of channels that it does not hold.
+func (e *env) loadCatalog(archive *store.Archive, channels []string) (*retransmit.Catalog, error) {
+	if err := archive.Refresh(); err != nil {
+		return nil, err
+	}
+	for _, name := range channels {
+		if !slices.ContainsFunc(archive.Views(), func(v *store.View) bool { return v.Ref().Channel == name }) {
+			e.log.Warn("the archive holds nothing of a channel: it is served once there is something", "channel", name, "archive", e.archiveDir())
+		}
+	}
+	return retransmit.NewCatalog(archive, channels, e.log), nil
+}
+
 func (e *env) retransmit(ctx context.Context, o retransmitFlags, cfg retransmit.Config, addr netip.AddrPort) (err error) {
 	archive, err := e.openArchive()
 	if err != nil {
 		return err
 	}
 	defer closeQuietly(e.log, "archive", archive.Close)
-	source := NewSource(archive, o.channels, e.log)
-	defer closeQuietly(e.log, "views", source.Close)
-	if err := source.Refresh(); err != nil {
+	source, err := e.loadCatalog(archive, o.channels)
+	if err != nil {
 		return err
-	}
-	for _, name := range source.lacking() {
-		e.log.Warn("the archive holds nothing of a channel: it is served once there is something", "channel", name, "archive", e.archiveDir())
 	}
 	web, err := e.listenHTTP(o.http, readByAll)
 	if err != nil {
@@ -158,8 +167,7 @@ func (e *env) retransmit(ctx context.Context, o retransmitFlags, cfg retransmit.
 	}
 	cfg.Source, cfg.Clock, cfg.Log = source, mcast.NewClock(), e.log
 	cfg.EnsureDefaults()
-	up := ready{Event: "ready"}
-	var all servers
+	n := &servingNode{env: e, archive: archive, catalog: source, channels: o.channels, web: web}
 	socket := func() (n mcast.Counters) { return n }
 	if addr.IsValid() {
 		conn, err := retransmit.Listen(addr, e.log)
@@ -172,54 +180,71 @@ func (e *env) retransmit(ctx context.Context, o retransmitFlags, cfg retransmit.
 		if err != nil {
 			return err
 		}
-		all.requests = []*retransmit.Server{server}
-		up.Retransmit = conn.LocalAddr().String()
+		n.requests = append(n.requests, server)
 	}
-	stream, err := serveStreams(o.stream, source.recordings(), cfg.Admit.Allow, e.log)
+	stream, err := serveStreams(o.stream, source, cfg.Admit.Allow, e.log)
 	if err != nil {
 		return err
 	}
 	if stream != nil {
-		all.streams = []*retransmit.StreamServer{stream}
+		n.streams = append(n.streams, stream)
 	}
-	e.log.Info("serving", "archive", e.archiveDir(), "listen", up.Retransmit, "sessions", source.Sessions())
 	e.log.Debug("budgets", "mtu", cfg.MTU, "allow", cfg.Admit.Allow, "rate_per_client", cfg.Admit.Client.Requests, "rate_loopback", cfg.Admit.Loopback.Requests,
 		"rate_total", cfg.Admit.Total.Requests, "linger", cfg.Admit.Linger, "cold_queue", cfg.QueueCold, "workers", cfg.Workers)
+	if err := n.run(ctx); err != nil {
+		return err
+	}
+	_, err = e.stdout.Write(stoppedRetransmit(n.requestStats(), socket(), stream))
+	return err
+}
+
+// servingNode serves an archive without capturing. It has at most one server of each kind.
+type servingNode struct {
+	servers
+	env      *env
+	archive  *store.Archive
+	catalog  *retransmit.Catalog
+	channels []string
+	web      net.Listener // nil without --http
+}
+
+// run prints the ready event and serves until ctx is done or a server fails.
+func (n *servingNode) run(ctx context.Context) error {
+	e, up := n.env, ready{Event: "ready"}
 	ctx, cancel := context.WithCancel(ctx)
-	var others sync.WaitGroup
-	var streamErr error
-	if web != nil {
-		up.HTTP = web.Addr().String()
-		srv := httpd.New(all.httpConfig(httpd.Config{Served: newServedStatus(source).get, Archive: e.archiveDir(), Version: version(), Log: e.log,
-			Snapshots: &httpd.Snapshots{Archive: archive, Channels: o.channels}}))
-		others.Go(func() {
-			if err := srv.Serve(ctx, web); err != nil {
-				e.log.Error("http server stopped; requests are answered on", "err", err)
+	defer cancel()
+	var tasks sync.WaitGroup
+	var requestErr, streamErr error
+	follower := retransmit.NewFollower(n.archive, e.log)
+	tasks.Go(func() { follower.Run(ctx) })
+	for _, srv := range n.requests {
+		up.Retransmit = srv.Addr().String()
+		tasks.Go(func() { requestErr = srv.Run(ctx); cancel() })
+	}
+	for _, srv := range n.streams {
+		up.Recovery = srv.Addr().String()
+		tasks.Go(func() { streamErr = srv.Run(ctx); cancel() })
+	}
+	if n.web != nil {
+		up.HTTP = n.web.Addr().String()
+		served := func(context.Context) ([]httpd.Served, string, error) {
+			return httpd.Describe(n.catalog.Views()), follower.Problem(), nil
+		}
+		srv := httpd.New(n.httpConfig(httpd.Config{Served: served, Archive: e.archiveDir(), Version: version(), Log: e.log,
+			Snapshots: &httpd.Snapshots{Archive: n.archive, Channels: n.channels}}))
+		tasks.Go(func() {
+			if err := srv.Serve(ctx, n.web); err != nil {
+				e.log.Error("http server stopped; requests are still answered", "err", err)
 			}
 		})
 	}
-	others.Go(func() { source.Run(ctx) })
-	if stream != nil {
-		up.Recovery = stream.Addr().String()
-		others.Go(func() {
-			streamErr = stream.Run(ctx)
-			cancel()
-		})
+	e.log.Info("serving", "archive", e.archiveDir(), "listen", up.Retransmit, "sessions", len(n.catalog.Views()))
+	err := e.printJSON(up)
+	if err != nil {
+		cancel()
 	}
-	if err = e.printJSON(up); err == nil {
-		if len(all.requests) > 0 {
-			err = all.requests[0].Run(ctx)
-		} else {
-			<-ctx.Done()
-		}
-	}
-	cancel()
-	others.Wait()
-	if err = errors.Join(err, streamErr); err != nil {
-		return err
-	}
-	_, err = e.stdout.Write(stoppedRetransmit(all.requestStats(), socket(), stream))
-	return err
+	tasks.Wait()
+	return errors.Join(err, requestErr, streamErr)
 }
 
 // stoppedRetransmit is the event at the end: one object, event first, then

@@ -11,8 +11,7 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func newSessionsCmd(e *env) *cobra.Command {
@@ -21,11 +20,12 @@ func newSessionsCmd(e *env) *cobra.Command {
 		Short: "List the recorded sessions",
 		Long: `List the recorded sessions of an archive.
 
-next is one past what is held without a hole, head one past the highest held.
-Of a session that another process captures (state live), what it has sealed is
-listed. A session is ended when its End of Session is on record, or its sender
-went on as another take or session (superseded_by of --json), else open. Of one
-that was pruned, first is the first message that is still held.`,
+NEXT is the first message that is missing, and HEAD is one past the highest.
+MISSING counts the messages in holes; "moldtape show" lists them. FIRST is above
+1 if the capture joined late, or if messages were pruned.
+
+A session is live while a process records it. It is ended after its End of
+Session, or if its sender continued as another take or session. Else it is open.`,
 		Example: "  moldtape sessions --archive /var/lib/moldtape --json",
 		Args:    noArgs,
 		RunE:    func(*cobra.Command, []string) error { return e.sessions() },
@@ -40,11 +40,17 @@ func (e *env) openArchive() (*store.Archive, error) {
 	return store.Open(e.archiveDir(), e.storeOptions())
 }
 
+// openBatch opens or creates the archive for a job that can wait for the disk.
+func (e *env) openBatch() (*store.Archive, error) {
+	o := e.storeOptions()
+	o.Batch, o.Sync = true, time.Second
+	return store.OpenWriter(e.archiveDir(), o)
+}
+
 // storeOptions are those that every command shares: the log, and this host's
 // name for what is put on record.
 func (e *env) storeOptions() store.Options {
-	o := store.DefaultOptions()
-	o.Log = e.log
+	o := store.Options{Log: e.log}
 	if host, err := os.Hostname(); err == nil {
 		o.Node = host
 	}
@@ -62,10 +68,7 @@ func (e *env) sessions() error {
 		return err
 	}
 	for _, s := range list {
-		e.sayLive(s)
-		if s.Fault != "" {
-			fmt.Fprintf(e.stderr, "moldtape: %v is not known in full: %s\n", s.Ref(), s.Fault)
-		}
+		e.warnFault(s)
 	}
 	if e.json {
 		return e.printJSON(list)
@@ -75,31 +78,27 @@ func (e *env) sessions() error {
 		return nil
 	}
 	t := table(e.stdout)
-	row(t, "SESSION", "STATE", "FIRST", "NEXT", "HEAD", "MESSAGES", "HOLES", "RAW", "DISK", "FROM", "TO", "HOLD")
+	row(t, "SESSION", "STATE", "FIRST", "NEXT", "HEAD", "MESSAGES", "MISSING", "RAW", "DISK", "FROM", "TO", "HOLD")
 	for _, s := range list {
-		row(t, s.Ref(), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, humanize.Comma(int64(s.Messages)), s.Holes,
+		row(t, s.Ref(), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, comma(s.Messages), comma(s.Missing),
 			humanize.IBytes(s.BytesRaw), humanize.IBytes(s.BytesDisk), shortTime(s.FirstTime), shortTime(s.LastTime), yesNo(s.Hold != nil))
 	}
 	return t.Flush()
 }
 
-// sayLive says on stderr that a session goes on beyond what is listed of it.
-func (e *env) sayLive(s store.Info) {
-	if s.State == store.Live {
-		fmt.Fprintf(e.stderr, "%v is being captured: shown up to its sealed end\n", s.Ref())
+// warnFault warns if damage may have made the description s incomplete.
+func (e *env) warnFault(s store.Info) {
+	if s.Fault != "" {
+		fmt.Fprintf(e.stderr, "moldtape: %v: %s; run `moldtape verify`\n", s.Ref(), s.Fault)
 	}
 }
 
-// sayReadTo says on stderr that a session goes on beyond what is read of it.
-func (e *env) sayReadTo(s store.Info, held moldcast.Range) {
-	if s.State != store.Live {
-		return
+// warnPartial warns if the session may have more messages than a command reads.
+func (e *env) warnPartial(s store.Info) {
+	e.warnFault(s)
+	if s.State == store.Live && s.Messages > 0 {
+		fmt.Fprintf(e.stderr, "moldtape: %v is still being recorded; its newest message is %d\n", s.Ref(), s.HeadSeq-1)
 	}
-	end := "nothing of it is sealed yet"
-	if !held.Empty() {
-		end = fmt.Sprintf("read up to its sealed end %d", held.Next-1)
-	}
-	fmt.Fprintf(e.stderr, "moldtape: %v is being captured: %s\n", s.Ref(), end)
 }
 
 // table aligns the cells of rows.

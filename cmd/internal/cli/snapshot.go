@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func newSnapshotCmd(e *env) *cobra.Command {
@@ -62,9 +62,7 @@ application after all messages below N; N itself is the first that is not in it.
 It is durable when the command returns. A session may be captured meanwhile, by
 another process. What is stored is never overwritten: the same once more changes
 nothing, other bytes at the same sequence are refused. So is N beyond the end of a
-session, where that is on record: of one that another process captures, in a sealed
-segment. What was stored there before is a fault of list and verify, and get passes
-over it.`,
+session that has ended. If such a snapshot was stored before the end, get skips it.`,
 		Example: "  moldtape snapshot put itch/000007525B --seq 484312000 book.bin --archive /var/lib/moldtape",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
@@ -164,27 +162,18 @@ What does not match its checksums is not written: exit 1 names the snapshot, and
 }
 
 func (e *env) snapshotGet(ctx context.Context, a *store.Archive, r store.Ref, q moldcast.Seq, name string) error {
-	asked := q
-	end, ended, err := a.EndOf(r)
+	view, err := a.View(r)
 	if err != nil {
-		e.log.Warn("where the session ended is not known", "session", r, "err", err)
+		return err
 	}
-	if ended && (q == 0 || q > end) {
-		q = end
+	if end, ended := view.Ended(); ended && (q == 0 || q > end) {
+		q = end // A snapshot beyond the end is no state of the session.
 	}
 	s, err := a.OpenSnapshot(r, q)
 	if err != nil {
 		return olderHint(err)
 	}
 	defer s.Close()
-	if asked != q { // what lies between was stored before the end was on record
-		if all, err := a.OpenSnapshot(r, asked); err == nil {
-			if all.Seq() > end {
-				e.log.Warn("passed over a snapshot beyond the end of the session", "session", r, "seq", all.Seq(), "end", end-1)
-			}
-			all.Close()
-		}
-	}
 	out, err := createPlain(name, e.stdout)
 	if err != nil {
 		return err
@@ -239,9 +228,9 @@ func (e *env) snapshotList(a *store.Archive, r store.Ref) error {
 		return nil
 	}
 	t := table(e.stdout)
-	row(t, "SEQ", "BYTES", "STORED", "SHA-256", "FAULT")
+	row(t, "SEQ", "BYTES", "STORED", "SHA-256")
 	for _, s := range list {
-		row(t, s.Seq, humanize.Comma(int64(s.Bytes)), shortTime(s.Time), s.Sum, s.Fault)
+		row(t, s.Seq, humanize.Comma(int64(s.Bytes)), shortTime(&s.Time), s.Sum)
 	}
 	return t.Flush()
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"math/big"
 	"net/netip"
 	"strconv"
 
@@ -31,9 +32,12 @@ func (v probabilityValue) Set(s string) error {
 	return nil
 }
 
+// comma formats n with a comma between thousands.
+func comma(n uint64) string { return humanize.BigComma(new(big.Int).SetUint64(n)) }
+
 // count is n of what, in words for people.
 func count[N int | uint64](n N, what string) string {
-	s := humanize.Comma(int64(n)) + " " + what
+	s := comma(uint64(n)) + " " + what
 	if n != 1 {
 		s += "s"
 	}

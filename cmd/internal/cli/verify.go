@@ -5,15 +5,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
+	"io"
+	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
-	"github.com/vbauerster/mpb/v8"
-	"github.com/vbauerster/mpb/v8/decor"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 type verifyFlags struct {
@@ -25,14 +23,16 @@ func newVerifyCmd(e *env) *cobra.Command {
 	var o verifyFlags
 	c := &cobra.Command{
 		Use:   "verify [SESSION...]",
-		Short: "Re-read sessions whole and check every checksum, hash and seal",
-		Long: `Read every block of the sessions named, or of all, and check checksums, hashes,
-continuity and the chain of seals. Each fault is printed with its segment and
-range; with any, the exit code is 1. What another process captures is checked
-up to its sealed end. Holes on record are told, and no fault.
+		Short: "Check that recordings are complete and undamaged",
+		Long: `Read every message of the named sessions, or of all, and check every checksum.
+The last line of the result begins with "complete:" or "incomplete:". It names
+what is missing, and why. A hole or a damaged file gives exit code 1.
 
---root prints FIRST..LAST HASH for each run of coverage, where HASH depends on
-the messages alone: two archives that hold the same print the same.`,
+The result also names messages that were pruned, or never recorded because the
+capture joined late. These alone give exit code 0.
+
+--root also prints FIRST..LAST HASH for each stored range. The hash depends only
+on the messages, so two archives with the same messages print the same hashes.`,
 		Example: "  moldtape verify itch/000007525B --archive /var/lib/moldtape --root",
 		RunE: func(c *cobra.Command, args []string) error {
 			r, err := o.check()
@@ -43,7 +43,7 @@ the messages alone: two archives that hold the same print the same.`,
 		},
 	}
 	f := c.Flags()
-	f.BoolVar(&o.root, "root", false, "print the content hash of each run of coverage too")
+	f.BoolVar(&o.root, "root", false, "also print the SHA-256 of each stored range")
 	f.StringVar(&o.fromSeq, "from-seq", "", "with --root: first sequence `N`")
 	f.StringVar(&o.toSeq, "to-seq", "", "with --root: last sequence `N`")
 	e.addArchive(c)
@@ -87,7 +87,6 @@ type verifyRoot struct {
 
 type verifyReport struct {
 	store.Report
-	OK    bool         `json:"ok"`
 	Roots []verifyRoot `json:"roots,omitempty"`
 }
 
@@ -105,71 +104,112 @@ func (e *env) verify(ctx context.Context, names []string, o verifyFlags, within 
 		}
 		refs = append(refs, r)
 	}
-	progress, end := e.verifyProgress()
+	progress, end := e.progressBar("verify")
 	report, err := a.Verify(ctx, refs, progress)
 	end()
 	if err != nil {
 		return interrupted(ctx, err)
 	}
-	for _, s := range report.Skipped {
-		fmt.Fprintf(e.stderr, "%s is being written: not checked\n", s)
-	}
-	out := verifyReport{Report: report, OK: len(report.Faults) == 0}
-	if !e.json {
-		for _, f := range report.Faults {
-			fmt.Fprintln(e.stdout, f)
-		}
-		for _, f := range append(report.Replaced, report.Notes...) {
-			fmt.Fprintln(e.stdout, f)
-		}
-	}
+	out := verifyReport{Report: report}
 	if o.root {
-		if out.Roots, err = e.roots(ctx, a, refs, within); err != nil {
+		if out.Roots, err = roots(ctx, a, report.Recordings, within); err != nil {
 			return interrupted(ctx, err)
 		}
 	}
-	if e.json {
-		if err := e.printJSON(out); err != nil {
-			return err
-		}
-	} else {
-		many := o.root && report.Sessions > 1
-		for _, r := range out.Roots {
-			line := fmt.Sprintf("%d..%d %s", r.FirstSeq, r.LastSeq, r.Hash)
-			if many {
-				line = r.Session + " " + line
-			}
-			fmt.Fprintln(e.stdout, line)
-		}
-		if err := e.namesHoles(a, refs); err != nil {
-			return err
-		}
-		fmt.Fprintf(e.stderr, "%s, %s, %s, %s in %s compressed%s: %s\n",
-			count(report.Sessions, "session"), count(report.Segments, "segment"), count(report.Blocks, "block"), count(report.Messages-report.TailMessages, "message"),
-			humanize.IBytes(report.Bytes), tailText(report), count(len(report.Faults), "fault"))
+	if !e.json {
+		out.print(e.stdout)
+	} else if err := e.printJSON(out); err != nil {
+		return err
 	}
-	if out.OK && len(out.Roots) == 0 && (o.fromSeq != "" || o.toSeq != "") {
+	switch {
+	case len(out.Roots) == 0 && (o.fromSeq != "" || o.toSeq != ""):
 		return faultf("--from-seq, --to-seq: nothing is held of %v", within)
-	}
-	if !out.OK {
-		return &exitError{code: exitFault}
+	case !out.Complete:
+		return errReported
 	}
 	return nil
 }
 
-// namesHoles says which of the sessions, or of all, have holes: they are no
-// fault of the archive, and yet it is not complete.
-func (e *env) namesHoles(a *store.Archive, refs []store.Ref) error {
-	list, err := a.Sessions()
-	if err != nil {
-		return err
+// print writes the findings, the hashes, and the verdict as the last line.
+func (r verifyReport) print(w io.Writer) {
+	several := len(r.Recordings) > 1
+	for _, f := range r.Notes {
+		fmt.Fprintln(w, "note:", f)
 	}
-	for _, i := range list {
-		if i.Holes > 0 && (len(refs) == 0 || slices.Contains(refs, i.Ref())) {
-			fmt.Fprintf(e.stderr, "%v has %s, no fault: `moldtape show` lists what is missing\n", i.Ref(), count(i.Holes, "hole"))
+	for _, f := range r.Faults {
+		fmt.Fprintln(w, "fault:", f)
+	}
+	for _, v := range r.Recordings {
+		for _, h := range v.HoleList {
+			fmt.Fprintln(w, "missing:", v.Ref(), holeText(h))
+		}
+		if several {
+			fmt.Fprintf(w, "%v: %s\n", v.Ref(), contentsText(v))
 		}
 	}
-	return nil
+	for _, x := range r.Roots {
+		if several {
+			fmt.Fprint(w, x.Session, " ")
+		}
+		fmt.Fprintf(w, "%d..%d %s\n", x.FirstSeq, x.LastSeq, x.Hash)
+	}
+	verdict, faults := "incomplete", ""
+	if r.Complete {
+		verdict = "complete"
+	}
+	if len(r.Faults) > 0 {
+		faults = "; " + count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
+	}
+	fmt.Fprintf(w, "%s: %s%s\n", verdict, contentsText(r.Recordings...), faults)
+}
+
+// contentsText describes in one line what recordings hold and what they lack.
+func contentsText(list ...store.Verdict) string {
+	var messages, missing, pruned uint64
+	var holes, late []string
+	states := map[store.State][]string{}
+	for _, v := range list {
+		name := ""
+		if len(list) > 1 {
+			name = v.Ref().String() + " "
+		}
+		messages, missing, pruned = messages+v.Messages, missing+v.Missing, pruned+v.PrunedMessages
+		for _, h := range v.HoleList {
+			holes = append(holes, name+holeText(h))
+		}
+		if v.NeverRecorded > 0 {
+			late = append(late, fmt.Sprintf("%s1..%d", name, v.NeverRecorded))
+		}
+		states[v.State] = append(states[v.State], strings.TrimSpace(name))
+	}
+	text := count(messages, "message")
+	if len(list) != 1 {
+		text += " in " + count(len(list), "recording")
+	} else if messages > 0 {
+		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
+	}
+	text += clause(comma(missing)+" missing", holes) + clause("never recorded", late)
+	if pruned > 0 {
+		text += "; " + comma(pruned) + " pruned"
+	}
+	return text + clause("still live", states[store.Live]) + clause("no End of Session", states[store.Opened])
+}
+
+// clause returns "; label: " and the first items, or nothing without items.
+func clause(label string, items []string) string {
+	const most = 5
+	if len(items) == 0 {
+		return ""
+	}
+	text := "; " + label + ": " + strings.Join(items[:min(len(items), most)], ", ")
+	if len(items) > most {
+		text += fmt.Sprintf(" and %d more", len(items)-most)
+	}
+	return strings.TrimSuffix(text, ": ")
+}
+
+func holeText(h store.HoleInfo) string {
+	return fmt.Sprintf("%d..%d (%s)", h.FirstSeq, h.LastSeq, h.Reason)
 }
 
 // interrupted is err, or exit 130 where a signal was the reason.
@@ -180,23 +220,15 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-func (e *env) roots(ctx context.Context, a *store.Archive, refs []store.Ref, within moldcast.Range) ([]verifyRoot, error) {
-	if len(refs) == 0 {
-		list, err := a.Sessions()
-		if err != nil {
-			return nil, err
-		}
-		for _, s := range list {
-			refs = append(refs, s.Ref())
-		}
-	}
+func roots(ctx context.Context, a *store.Archive, list []store.Verdict, within moldcast.Range) ([]verifyRoot, error) {
 	var out []verifyRoot
-	for _, r := range refs {
+	for _, recording := range list {
+		r := recording.Ref()
 		v, err := a.View(r)
 		if err != nil {
 			return nil, err
 		}
-		runs, err := store.Root(ctx, v, within)
+		runs, err := v.Root(ctx, within)
 		if err != nil {
 			return nil, err
 		}
@@ -205,30 +237,4 @@ func (e *env) roots(ctx context.Context, a *store.Archive, refs []store.Ref, wit
 		}
 	}
 	return out, nil
-}
-
-// tailText is what a capture that was killed had not put in a block.
-func tailText(r store.Report) string {
-	if r.TailRecords == 0 {
-		return ""
-	}
-	return fmt.Sprintf(", and %s not in a block yet, in %s of %s", count(r.TailMessages, "message"), count(r.TailRecords, "tail record"), humanize.IBytes(r.TailBytes))
-}
-
-// verifyProgress shows a bar on a terminal, and nothing elsewhere.
-func (e *env) verifyProgress() (update func(store.Progress), end func()) {
-	if !isTerminal(e.stderr) {
-		return nil, func() {}
-	}
-	p := mpb.New(mpb.WithOutput(e.stderr), mpb.WithWidth(60))
-	bar := p.AddBar(0, mpb.BarRemoveOnComplete(),
-		mpb.PrependDecorators(decor.Name("verify "), decor.CountersKibiByte("% .1f / % .1f")),
-		mpb.AppendDecorators(decor.Percentage()))
-	return func(s store.Progress) {
-			bar.SetTotal(int64(s.Total), false)
-			bar.SetCurrent(int64(s.Done))
-		}, func() {
-			bar.SetTotal(-1, true)
-			p.Wait()
-		}
 }

@@ -1,10 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"math/bits"
 	"net"
 	"net/netip"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/capture/arbiter"
@@ -14,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // slotBytes is what one datagram takes in a ring.
@@ -24,13 +26,17 @@ const slotBytes = 2048
 // power of two, as all rings.
 func slots(size int64) int { return 1 << (bits.Len64(uint64(size/slotBytes)) - 1) }
 
-// StoreOptions are those of the archive. n is valid.
+// StoreOptions returns the options of the archive. n must be valid.
 func (n *Node) StoreOptions() store.Options {
-	o := store.DefaultOptions()
-	o.Sync, o.SegmentSize, o.SegmentTime, o.Reserve = n.Sync, n.SegmentSize, n.SegmentTime, n.Reserve
-	o.QueueBytes = n.QueueBytes
-	o.Codec, _ = store.ParseCodec(n.Codec)
-	o.NoVerify = !n.Verify
+	// The store reads 0 as its default, so an explicit 0 becomes the nearest value.
+	const never = 100 * 365 * 24 * time.Hour
+	o := store.Options{
+		Sync: max(n.Sync, time.Nanosecond), SegmentSize: n.SegmentSize, SegmentTime: cmp.Or(n.SegmentTime, never),
+		QueueBytes: n.QueueBytes,
+	}
+	if n.MinFree != Unset {
+		o.MinFree = max(n.MinFree, 1)
+	}
 	return o
 }
 
@@ -110,7 +116,6 @@ func (n *Node) Capture() ([]capture.Config, []Problem) {
 		cfg := capture.Config{
 			RX: rx, RingSize: int(n.RXRing),
 			Channel: c.Name, Interface: c.Interface,
-			ReorderWait: c.ReorderWait, ReorderBytes: c.ReorderBytes,
 			NakRetry: c.NakRetry, NakRate: c.NakRate, NakBudget: c.NakBudget, Requests: requests, Clock: clock,
 			Stall:    c.OnLoss == "stall",
 			UntilEnd: n.UntilEnd, EndTimeout: n.EndTimeout,
@@ -119,9 +124,6 @@ func (n *Node) Capture() ([]capture.Config, []Problem) {
 			Feed: c.Feed(), HeartbeatInterval: c.HeartbeatInterval,
 		}
 		cfg.Acks = n.acks(c, i, key, &ps)
-		if c.ReorderWait == 0 {
-			cfg.ReorderWait = -1 // an explicit 0 is "do not wait"
-		}
 		if peers := (credentials.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}); peers != (credentials.ClientFiles{}) {
 			client, err := peers.Open()
 			if err != nil {
@@ -160,7 +162,6 @@ func (n *Node) Capture() ([]capture.Config, []Problem) {
 		}
 		cfg.Windows = append(cfg.Windows, source)
 		names := c.Names()
-		cfg.LineLog = c.LineLog == "on" || c.LineLog == "auto" && len(cfg.Lines) == len(names)
 		if c.SequenceCovers != string(moldcast.CoversLine) {
 			out = append(out, cfg)
 			continue

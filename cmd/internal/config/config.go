@@ -6,7 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Unset is the value of a number that was not given, where that is not the same
@@ -22,10 +22,8 @@ type Node struct {
 	Sync        time.Duration
 	SegmentSize int64
 	SegmentTime time.Duration
-	Reserve     int64
-	QueueBytes  int64 // bound of what waits for the disk, for each session
-	Codec       string
-	Verify      bool // blocks, before they are stored
+	MinFree     int64
+	QueueBytes  int64 // limit of the journal's write buffer
 	Keep        time.Duration
 	MaxBytes    int64
 	RetainEvery time.Duration
@@ -81,15 +79,12 @@ type Channel struct {
 	HeartbeatInterval time.Duration
 	Snapshot          string
 
-	ReorderWait  time.Duration
-	ReorderBytes int64
-	RingBytes    int64 // of each line, and of answers; only in a file
-	NakRetry     time.Duration
-	NakRate      int
-	NakBudget    time.Duration
-	OnLoss       string
-	LineLog      string // auto, on, off
-	Start        string // "": beginning where there is a request server or a recovery peer, else live
+	RingBytes int64 // of each line, and of answers; only in a file
+	NakRetry  time.Duration
+	NakRate   int
+	NakBudget time.Duration
+	OnLoss    string
+	Start     string // "": beginning where there is a request server or a recovery peer, else live
 }
 
 // What the flags of receiving say.
@@ -98,21 +93,11 @@ const (
 	RXRingUsage = "memory of the receive ring of each interface"
 )
 
-// What the flags of storing say.
-const (
-	CodecUsage  = "how blocks are compressed, `auto|dense|fast|row`: auto is dense, at half the bytes of row, and fast while blocks wait, to be made dense when their segment is sealed"
-	VerifyUsage = "decode each block, and compare it with what it was made from, before it is stored"
-)
-
-// LineLogUsage says what --line-log does.
-const LineLogUsage = "keep when and on which line each datagram came, for replay --as-heard, `auto|on|off`: auto is on where there is one line, of which that costs next to nothing"
-
 // Default is a node of no channel.
 func Default() Node {
 	return Node{
-		Sync: store.DefaultSync, SegmentSize: 1 << 30, Reserve: store.DefaultReserve,
-		Codec: store.CodecAuto.String(), Verify: true,
-		QueueBytes: Unset, Keep: Unset, MaxBytes: Unset, RetainEvery: time.Minute, NakRateTotal: Unset,
+		Sync: store.DefaultSync, SegmentSize: store.DefaultSegmentSize, SegmentTime: store.DefaultSegmentTime,
+		QueueBytes: store.DefaultQueueBytes, MinFree: Unset, Keep: Unset, MaxBytes: Unset, RetainEvery: time.Minute, NakRateTotal: Unset,
 		RX: mcast.Auto.String(), RXRing: mcast.DefaultRingSize,
 		RetransmitDuty: DutyAlways, MTU: 1500, Streams: DefaultStreams(), RatePerClient: defaultPerClient, RateTotal: defaultTotal,
 	}
@@ -124,9 +109,9 @@ func DefaultChannel() Channel {
 		Name:           "default",
 		SequenceCovers: string(moldcast.CoversChannel), Increments: string(moldcast.Consecutive), Restart: string(moldcast.RestartSession),
 		Heartbeats: string(moldcast.HeartbeatNext), HeartbeatInterval: time.Second, Snapshot: string(moldcast.NoSnapshot),
-		ReorderWait: 2 * time.Millisecond, ReorderBytes: Unset, RingBytes: Unset,
-		NakRetry: 2 * time.Millisecond, NakRate: defNakRate, NakBudget: 10 * time.Second,
-		Threshold: 10_000, OnLoss: "record", LineLog: "auto",
+		RingBytes: Unset,
+		NakRetry:  2 * time.Millisecond, NakRate: defNakRate, NakBudget: 10 * time.Second,
+		Threshold: 10_000, OnLoss: "record",
 	}
 }
 
@@ -144,12 +129,10 @@ func (n *Node) Fields() []Field {
 	fields := []Field{
 		{"archive", "archive", "archive `DIR` (default $MOLDTAPE_ARCHIVE, else ./archive)", text{&n.Archive}},
 		{"sync", "sync", "longest time a received message is not yet durable; 0: synced as soon as it is stored", Duration{&n.Sync}},
-		{"segment_size", "segment-size", "start the next segment at this many stored bytes", Size{&n.SegmentSize}},
-		{"segment_time", "segment-time", "start the next segment after this long; 0: by size only", Duration{&n.SegmentTime}},
-		{"reserve", "reserve", "room kept in ARCHIVE/reserve, to stop in order on a full disk; 0: none", Size{&n.Reserve}},
-		{"codec", "codec", CodecUsage, text{&n.Codec}},
-		{"verify_blocks", "verify-blocks", VerifyUsage, boolean{&n.Verify}},
-		{"queue_bytes", "", "", Optional{Size{&n.QueueBytes}, func() bool { return n.QueueBytes < 0 }}},
+		{"segment_size", "segment-size", "seal the journal into segments when it holds this many uncompressed bytes", Size{&n.SegmentSize}},
+		{"segment_time", "segment-time", "seal the journal into segments after this long; 0: by size only", Duration{&n.SegmentTime}},
+		{"min_free", "", "", Optional{Size{&n.MinFree}, func() bool { return n.MinFree < 0 }}},
+		{"queue_bytes", "", "", Size{&n.QueueBytes}},
 		{"keep", "keep", "while capturing, remove segments that were sealed this long ago, like 90d", Optional{Duration{&n.Keep}, func() bool { return n.Keep < 0 }}},
 		{"max_bytes", "max-bytes", "while capturing, remove the oldest segments until the archive takes at most this much", Optional{Size{&n.MaxBytes}, func() bool { return n.MaxBytes < 0 }}},
 		{"retain_every", "retain-every", "how often --keep and --max-bytes are applied", Duration{&n.RetainEvery}},
@@ -199,14 +182,11 @@ func (c *Channel) Fields() []Field {
 		{"heartbeats", "heartbeats", "`next|last|none`: heartbeats carry the sequence of the next message, or of the last one; or there are none", text{&c.Heartbeats}},
 		{"heartbeat_interval", "heartbeat-interval", "how often an idle line is heard; one that is not for three of them is silent", Duration{&c.HeartbeatInterval}},
 		{"snapshot", "snapshot", "`none|next|last`: what a snapshot of the feed names: the sequence that follows it, or its last; only kept on record", text{&c.Snapshot}},
-		{"reorder_wait", "reorder-wait", "how long an early message waits in memory for its predecessor: so much later than --sync it is durable; no longer than --nak-budget", Duration{&c.ReorderWait}},
-		{"reorder_bytes", "reorder-bytes", "bound of what waits in memory (default 64MiB)", Optional{Size{&c.ReorderBytes}, func() bool { return c.ReorderBytes < 0 }}},
 		{"ring_bytes", "", "", Optional{Size{&c.RingBytes}, func() bool { return c.RingBytes < 0 }}},
 		{"nak_retry", "nak-retry", "least time before a request is repeated", Duration{&c.NakRetry}},
 		{"nak_rate", "nak-rate", "most requests a second, `N`: what the servers bear. They begin with 1000, and become more only while there is something to ask for and the answers come", integer{&c.NakRate}},
 		{"nak_budget", "nak-budget", "how long a gap is asked for before it is recorded as a hole", Duration{&c.NakBudget}},
 		{"on_loss", "on-loss", "`record|stall`: after the budget the hole is on record, or never given up", text{&c.OnLoss}},
-		{"line_log", "line-log", LineLogUsage, text{&c.LineLog}},
 		{"start", "start", "where a new session begins, `beginning|live` (default beginning where there is a request server or a recovery peer, else live)", text{&c.Start}},
 	}
 }
@@ -223,23 +203,15 @@ func OfChannel(flag string) bool {
 	return false
 }
 
-// What the bounds of memory are together, where they are left to EnsureDefaults:
-// a node of many channels does not take more than one of a few.
+// The default memory of rings: of all together, and the limits of each.
 const (
-	allRings   = 512 << 20
-	allReorder = 1 << 30
-	allQueues  = 1 << 30
-
-	mostRing, leastRing       = 16 << 20, 1 << 20
-	mostReorder, leastReorder = 64 << 20, 4 << 20
-	mostQueue, leastQueue     = 64 << 20, 4 << 20
+	allRings            = 512 << 20
+	mostRing, leastRing = 16 << 20, 1 << 20
 )
 
-// EnsureDefaults chooses the bounds of memory that were not given: up to
-// 64 MiB for each channel's early messages and as much for what waits for the
-// disk, together 1 GiB each; 16 MiB for each ring, together 512 MiB; of a very
-// large node 4 and 1 MiB at the least. And as many requests a second in all as
-// the channel may send that may send most.
+// EnsureDefaults chooses the settings that depend on the channels. The rings
+// share 512 MiB, with 1 to 16 MiB each. The total request rate is the highest
+// rate of one channel.
 func (n *Node) EnsureDefaults() {
 	rings, most := 0, 1
 	for i := range n.Channels {
@@ -248,16 +220,11 @@ func (n *Node) EnsureDefaults() {
 			rings++ // of answers
 		}
 	}
-	choose := func(p *int64, all, parts, least, most int) {
-		if *p < 0 {
-			*p = int64(min(max(all/max(parts, 1), least), most))
-		}
-	}
-	choose(&n.QueueBytes, allQueues, len(n.Channels), leastQueue, mostQueue)
 	for i := range n.Channels {
 		c := &n.Channels[i]
-		choose(&c.ReorderBytes, allReorder, len(n.Channels), leastReorder, mostReorder)
-		choose(&c.RingBytes, allRings, rings, leastRing, mostRing)
+		if c.RingBytes < 0 {
+			c.RingBytes = int64(min(max(allRings/max(rings, 1), leastRing), mostRing))
+		}
 		most = max(most, c.NakRate)
 	}
 	if n.NakRateTotal < 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 	"github.com/google/go-cmp/cmp"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // TestFiles runs testdata: `check` gives every fault of a file, or nothing;
@@ -168,19 +169,22 @@ channels:
 	}
 }
 
-// What Validate accepts, the store does too.
+// The store accepts the lowest valid settings, and an explicit 0 is not its default.
 func TestStoreOptions(t *testing.T) {
-	for _, set := range []func(*Node){
-		func(n *Node) { n.SegmentSize = 16 << 10 }, func(n *Node) { n.Reserve = 1 << 30 }, func(n *Node) { n.QueueBytes = leastQueue },
-	} {
-		n := Default()
-		set(&n)
-		n.EnsureDefaults()
-		opts := n.StoreOptions()
-		if err := opts.Validate(); err != nil {
-			t.Error(err)
-		}
+	n := Default()
+	if o := n.StoreOptions(); o.MinFree != 0 || o.SegmentTime != time.Hour {
+		t.Errorf("defaults: %+v", o)
 	}
+	n.Sync, n.SegmentTime, n.MinFree, n.SegmentSize, n.QueueBytes = 0, 0, 0, store.MinSegmentSize, minQueue
+	o := n.StoreOptions()
+	if o.Sync != 1 || o.MinFree != 1 || o.SegmentTime < 10_000*time.Hour {
+		t.Errorf("zeroes: %+v", o)
+	}
+	a, err := store.OpenWriter(t.TempDir(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Close()
 }
 
 // The bounds of memory of a large node are those of a small one together.
@@ -197,15 +201,14 @@ func TestMemory(t *testing.T) {
 	if ps := n.Validate(); len(ps) > 0 {
 		t.Fatal(ps)
 	}
-	var rings, reorder int64
+	var rings int64
 	for _, c := range n.Channels {
 		if rings += 3 * slotBytes * int64(slots(c.RingBytes)); slots(c.RingBytes) < 512 {
 			t.Errorf("%d slots of %d bytes", slots(c.RingBytes), c.RingBytes)
 		}
-		reorder += c.ReorderBytes
 	}
-	if rings > allRings || reorder > allReorder || n.QueueBytes*64 > allQueues {
-		t.Errorf("rings %d, early messages %d, queues %d bytes", rings, reorder, n.QueueBytes*64)
+	if rings > allRings {
+		t.Errorf("the rings take %d bytes", rings)
 	}
 }
 

@@ -1,8 +1,9 @@
 # moldtape capture --config node.yaml
 archive: /var/lib/moldtape
 sync: 50ms                    # longest time a received message is not yet durable
-segment_size: 1GiB
-codec: auto                   # half the bytes of fast, as far as there is processor time to spare
+segment_size: 1GiB            # the journal is sealed at this size …
+segment_time: 1h              # … or at this age
+min_free: 1GiB                # storing pauses below this much free disk space
 keep: 90d                     # remove what was sealed this long ago …
 max_bytes: 2TB                # … and the oldest beyond this much …
 retain_every: 1m              # … so often
@@ -14,7 +15,6 @@ log_level: info
 defaults:                     # of each channel that does not say otherwise
   rerequest: [10.1.2.3:26400, 10.1.2.4:26400]
   nak_budget: 10s
-  reorder_wait: 2ms
 
 channels:
   - name: itch

@@ -11,11 +11,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Bounds of what Validate accepts.
@@ -24,6 +23,7 @@ const (
 	maxNakRetry = 250 * time.Millisecond // where the back-off of requests ends
 	maxNakRate  = 1_000_000
 	defNakRate  = 20_000
+	minQueue    = 4 << 20
 	maxRing     = 1 << 30
 	maxName     = 64 // of a channel, in bytes
 )
@@ -92,16 +92,10 @@ func CheckRing(size int64) error {
 // itself: names are not resolved, nor interfaces looked for.
 func (n *Node) Validate() []Problem {
 	var ps problems
-	if n.SegmentSize < 16<<10 {
+	if n.SegmentSize < store.MinSegmentSize {
 		ps.add("segment_size", " %d: want at least 16KiB", n.SegmentSize)
 	}
-	if n.Reserve > 1<<30 {
-		ps.add("reserve", " %d: want 0 to 1GiB", n.Reserve)
-	}
-	if _, err := store.ParseCodec(n.Codec); err != nil {
-		ps.add("codec", " %v", err)
-	}
-	if n.QueueBytes < leastQueue {
+	if n.QueueBytes < minQueue {
 		ps.add("queue_bytes", " %d: want at least 4MiB", n.QueueBytes)
 	}
 	// 0 means no limit elsewhere; here it would remove all that is sealed.
@@ -303,7 +297,6 @@ func (c *Channel) validate(at string, ps *problems) {
 	choice("heartbeats", c.Heartbeats, string(moldcast.HeartbeatNext), string(moldcast.HeartbeatLast), string(moldcast.HeartbeatNone))
 	choice("snapshot", c.Snapshot, string(moldcast.NoSnapshot), string(moldcast.SnapshotNext), string(moldcast.SnapshotLast))
 	choice("on_loss", c.OnLoss, "record", "stall")
-	choice("line_log", c.LineLog, "auto", "on", "off")
 	if c.Start != "" {
 		choice("start", c.Start, "beginning", "live")
 	}
@@ -313,17 +306,11 @@ func (c *Channel) validate(at string, ps *problems) {
 	if c.HeartbeatInterval < time.Millisecond || c.HeartbeatInterval > time.Minute {
 		ps.add(at+".heartbeat_interval", " %v: want 1ms to 1m", c.HeartbeatInterval)
 	}
-	if c.ReorderBytes < arbiter.MinReorderBytes {
-		ps.add(at+".reorder_bytes", " %d: want at least %d", c.ReorderBytes, arbiter.MinReorderBytes)
-	}
 	if c.RingBytes < 128<<10 || c.RingBytes > maxRing {
 		ps.add(at+".ring_bytes", " %d: want 128KiB to 1GiB", c.RingBytes)
 	}
 	if c.NakBudget <= 0 {
 		ps.add(at+".nak_budget", " 0: want a time above 0; {on_loss} stall never gives a gap up")
-	}
-	if c.NakBudget > 0 && c.ReorderWait > c.NakBudget && c.OnLoss != "stall" {
-		ps.add(at+".reorder_wait", " %v: want at most {nak_budget}, %v: what comes before is given up then", c.ReorderWait, c.NakBudget)
 	}
 	if c.NakRate < 1 || c.NakRate > maxNakRate {
 		ps.add(at+".nak_rate", " %d: want 1 to %d requests a second", c.NakRate, maxNakRate)

@@ -370,7 +370,7 @@ func (s *Server) healthz(w http.ResponseWriter, r *http.Request) {
 		h.Status, code = healthDegraded, http.StatusServiceUnavailable
 	}
 	for _, c := range d.captured {
-		if c.Storage.Degraded() || c.State == capture.StateFailed {
+		if c.Storage.Failing() || c.State == capture.StateFailed {
 			h.Status, code = healthDegraded, http.StatusServiceUnavailable
 			h.Channels = append(h.Channels, ChannelHealth{c.Channel, c.State, c.Error, c.Storage})
 		}
@@ -398,7 +398,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		a.Reasons = append(a.Reasons, d.Error)
 	}
 	for _, c := range d.captured {
-		if c.Storage.Degraded() {
+		if c.Storage.Failing() {
 			a.Reasons = append(a.Reasons, "channel "+c.Channel+": the archive cannot be written: "+c.Storage.Error)
 		}
 		if c.State == capture.StateFailed {

@@ -72,7 +72,6 @@ func sample(name string, from uint64) capture.Status {
 	for _, v := range []int64{900_000, 2_000_000, 3_000_000_000} {
 		st.Measured.Repair.Add(v)
 	}
-	st.Measured.Wait.Add(1_500_000)
 	for _, v := range []int64{2_000, 2_001, 70_000} {
 		st.Measured.Lines[1].Skew.Add(v)
 	}

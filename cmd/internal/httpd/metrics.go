@@ -173,13 +173,13 @@ func channel(e emit, c *capture.Status) {
 		left += uint64(r.LastSeq - r.FirstSeq + 1)
 	}
 	e.gauge("recovering_messages", "Messages that are being fetched from recovery streams.", float64(left))
-	e.flag("storage_up", "Whether what is received is stored.", !c.Storage.Degraded())
-	e.gauge("storage_waiting_bytes", "Bytes in memory on their way to the disk: blocks to be, and what a failing disk keeps.", float64(c.Storage.WaitingBytes))
+	e.flag("storage_up", "Whether what is received is stored.", !c.Storage.Failing())
+	e.gauge("storage_waiting_bytes", "Bytes of all channels that wait to be written to the journal.", float64(c.Storage.WaitingBytes))
+	e.gauge("storage_unsealed_journals", "Finished journals of the archive that wait to be sealed.", float64(c.Storage.Unsealed))
 	for i := range c.Lines {
 		line(e.with("line", c.Lines[i].Line), c, i)
 	}
 	e.histogram("repair_seconds", "How long gaps that were recovered had been missing.", &c.Measured.Repair, 17, 36, perSecond)
-	e.histogram("wait_seconds", "How long packets that came early waited in memory.", &c.Measured.Wait, 10, 34, perSecond)
 	for _, k := range c.Sockets {
 		x := e.with("socket", k.Addr, "lines", strings.Join(k.Lines, ","))
 		x.counter("socket_received_total", "Datagrams received.", float64(k.Received))

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Snapshots is the snapshots of an archive as they are served.
@@ -97,7 +97,7 @@ func snapshotCode(err error) int {
 		return http.StatusGone
 	case errors.As(err, &large):
 		return http.StatusRequestEntityTooLarge
-	case errors.Is(err, syscall.ENOSPC):
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, store.ErrDiskFull):
 		return http.StatusInsufficientStorage
 	}
 	return http.StatusInternalServerError
@@ -181,8 +181,12 @@ func (s *Snapshots) get(w http.ResponseWriter, r *http.Request, ref store.Ref) e
 			return err
 		}
 	}
-	if end, ended, err := s.Archive.EndOf(ref); err == nil && ended && (q == 0 || q > end) {
-		q = end // what was put beyond, before that was on record, is no state of the session
+	view, err := s.Archive.View(ref)
+	if err != nil {
+		return err
+	}
+	if end, ended := view.Ended(); ended && (q == 0 || q > end) {
+		q = end // A snapshot beyond the end is no state of the session.
 	}
 	snap, err := s.Archive.OpenSnapshot(ref, q)
 	if err != nil {

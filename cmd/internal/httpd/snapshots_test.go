@@ -14,18 +14,18 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // recorded is an archive that holds messages 1 to 9 of c/S.
 func recorded(t *testing.T) (*store.Archive, store.Ref) {
 	t.Helper()
-	a, err := store.OpenOrCreate(filepath.Join(t.TempDir(), "a"), store.Options{})
+	a, err := store.OpenWriter(filepath.Join(t.TempDir(), "a"), store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { a.Close() })
-	w, err := a.Writer("c", moldcast.Session([]byte("S         ")), 1)
+	w, err := a.Record(store.Ref{Channel: "c", Session: moldcast.Session([]byte("S         "))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 	}
 
 	// What is damaged behind what was sent is cut short, before it with a reason.
-	name := filepath.Join(a.Dir(), "c", "S@1", "snapshots", fmt.Sprintf("%020d.snap", 7))
+	name := filepath.Join(a.Dir(), "recordings", "c", "S@1", "snapshots", "7")
 	b, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
@@ -147,7 +147,7 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 func TestSnapshotUploadsAreFew(t *testing.T) {
 	a, _ := recorded(t)
 	_, url := server(t, Config{Status: always(), Snapshots: &Snapshots{Archive: a, Max: 1 << 30, patience: time.Hour}})
-	dir := filepath.Join(a.Dir(), "c", "S@1", "snapshots")
+	dir := filepath.Join(a.Dir(), "recordings", "c", "S@1", "snapshots")
 	var conns []net.Conn
 	for i := range maxUploads {
 		c, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))

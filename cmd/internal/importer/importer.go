@@ -13,22 +13,15 @@
 package importer
 
 import (
-	"context"
-	"errors"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
-
-// MaxSessions is how many sessions one import may touch: each holds a writer.
-const MaxSessions = 256
-
-// ErrTooManySessions: the files hold more than MaxSessions sessions.
-var ErrTooManySessions = fmt.Errorf("more than %d sessions in one import", MaxSessions)
 
 // maxPending bounds the marks that wait for the message after them.
 const maxPending = 4096
@@ -42,10 +35,6 @@ type Importer struct {
 	order    []*Session
 	file     int
 	confirm  bool // of the file: see File
-
-	// LineLog keeps a line log of the packets of sessions that the archive held
-	// nothing of.
-	LineLog bool
 }
 
 type key struct {
@@ -54,7 +43,7 @@ type key struct {
 }
 
 // New makes an Importer. open gives the archive, and is called when there is a
-// first session to write; Close closes what it gave.
+// first session to write; Finish closes it.
 func New(open func() (*store.Archive, error), clock func() time.Time) *Importer {
 	return &Importer{open: open, clock: clock, sessions: make(map[key]*Session)}
 }
@@ -68,7 +57,6 @@ type Session struct {
 	older  []*take
 	groups []string // by the numbers that Line gave
 
-	turns       uint32  // datagrams in line logs
 	file        int     // that what follows belongs to
 	lines       []*line // by number; nil: it brought nothing of the file yet
 	parts       []part  // scratch of judge
@@ -83,7 +71,7 @@ type take struct {
 	Result
 
 	ref    store.Ref
-	w      *store.Writer // nil: it was only read so far
+	w      *store.Recording // nil: it was only read so far
 	view   *store.View
 	groups []string
 	fresh  bool // nothing was held when it was opened
@@ -134,9 +122,6 @@ func (im *Importer) Session(channel string, s moldcast.Session) (*Session, error
 	if x := im.sessions[key{channel, s}]; x != nil {
 		return x, nil
 	}
-	if len(im.order) == MaxSessions {
-		return nil, ErrTooManySessions
-	}
 	if im.archive == nil {
 		a, err := im.open()
 		if err != nil {
@@ -145,23 +130,21 @@ func (im *Importer) Session(channel string, s moldcast.Session) (*Session, error
 		im.archive = a
 	}
 	x := &Session{im: im, name: s}
-	latest := 1
-	if ref, ok := im.archive.Latest(channel, s); ok {
-		latest = ref.Take
-		for n := 1; n < latest; n++ {
-			t := newTake(store.Ref{Channel: channel, Session: s, Take: n})
-			v, err := im.archive.View(t.ref)
-			if errors.Is(err, store.ErrNotFound) {
-				continue
-			}
-			if err != nil {
-				return nil, err
-			}
-			t.view = v
-			x.older = append(x.older, t)
-		}
+	takes, err := im.archive.Takes(channel, s)
+	if err != nil {
+		return nil, err
 	}
-	x.take = newTake(store.Ref{Channel: channel, Session: s, Take: latest})
+	if len(takes) == 0 {
+		takes = []store.Ref{{Channel: channel, Session: s, Take: 1}}
+	}
+	for _, ref := range takes[:len(takes)-1] {
+		t := newTake(ref)
+		if t.view, err = im.archive.View(ref); err != nil {
+			return nil, err
+		}
+		x.older = append(x.older, t)
+	}
+	x.take = newTake(takes[len(takes)-1])
 	if err := x.take.open(im); err != nil {
 		return nil, err
 	}
@@ -214,7 +197,6 @@ func (x *Session) Mark(m moldcast.Mark) error {
 			return err
 		}
 	}
-	t.hear(x, moldcast.Heard{Stamp: m.Stamp, First: m.Next, Count: countOf(m.Kind), Line: m.Line})
 	m.Line = t.lineOf(x, m.Line)
 	if m.Kind == moldcast.Heartbeat {
 		t.Heartbeats++
@@ -234,27 +216,6 @@ func (x *Session) Mark(m moldcast.Mark) error {
 	return nil
 }
 
-// countOf is the count of a mark on the wire.
-func countOf(k moldcast.Kind) uint16 {
-	if k == moldcast.End {
-		return moldcast.EndCount
-	}
-	return 0
-}
-
-// hear takes a datagram into the line log: of a take that this import began, and
-// that it went on with. Importing a file twice adds nothing, and what a sender
-// that began anew sent before that was known is in the log of another take.
-func (t *take) hear(x *Session, h moldcast.Heard) {
-	if !x.im.LineLog || !x.im.confirm || !t.fresh || t.made != 0 || t.w == nil || h.Line == moldcast.AnswerLine {
-		return
-	}
-	h.Line = t.lineOf(x, h.Line)
-	h.Turn = x.turns
-	x.turns++
-	t.w.Heard(h)
-}
-
 // Between is the time that belongs to a retransmission of seq: interpolated by
 // sequence between the nearest messages heard live on both sides (one only: its
 // time; none: heard).
@@ -265,68 +226,65 @@ func (x *Session) Between(seq moldcast.Seq, heard moldcast.Stamp) moldcast.Stamp
 // Sessions is every session opened, in order.
 func (im *Importer) Sessions() []*Session { return im.order }
 
-// fallBack leaves in the result of a take, whose writer failed, what is durable.
-func (t *take) fallBack() {
-	first, next, head, lost := t.w.Synced()
-	if len(lost) == 0 {
+// dropUnsynced removes from the result what a failed disk may not have stored.
+func (t *take) dropUnsynced() {
+	if t.Lost = t.w.Unsynced(); len(t.Lost) == 0 {
 		return
 	}
-	for _, r := range lost {
-		t.NotStored += r.Len()
+	var durable gap.Set
+	for _, r := range t.view.Coverage() {
+		durable.Add(r)
 	}
-	t.Lost = lost
+	for _, r := range t.Lost {
+		t.NotStored += r.Len()
+		durable.Remove(r)
+	}
 	t.Messages -= min(t.Messages, t.NotStored)
-	t.FirstSeq, t.NextSeq, t.HeadSeq, t.Ended = first, next, head, false
-	t.HoleList = slices.DeleteFunc(t.HoleList, func(h Hole) bool { return h.FirstSeq >= head })
+	t.FirstSeq, t.NextSeq, t.HeadSeq, t.Ended = 0, 0, 0, false
+	if rs := durable.Ranges(); len(rs) > 0 {
+		t.FirstSeq, t.NextSeq, t.HeadSeq = rs[0].First, rs[0].Next, rs[len(rs)-1].Next
+	}
+	t.HoleList = slices.DeleteFunc(t.HoleList, func(h Hole) bool { return h.FirstSeq >= t.HeadSeq })
 	t.Holes = len(t.HoleList)
 }
 
-// Finish puts the holes on record, makes everything durable, seals and closes.
-// It closes all also where that fails, and gives the first error.
-func (im *Importer) Finish(ctx context.Context) ([]Result, error) {
-	var first error
-	keep := func(err error) {
-		if err != nil && first == nil {
-			first = err
+// close records the new holes of t, makes it durable and completes its result.
+func (t *take) close(now time.Time) error {
+	for _, h := range t.view.Holes() {
+		if h.Time == 0 && h.Reason == moldcast.NotCaptured {
+			h.Time = moldcast.StampOf(now)
+			t.w.Hole(h)
 		}
 	}
-	results := make([]Result, 0, len(im.order))
+	t.describe()
+	if err := t.w.Close(); err != nil {
+		t.dropUnsynced()
+		return fmt.Errorf("%v: %w", t.ref, err)
+	}
+	return nil
+}
+
+// Finish makes all recordings durable, calls seal and closes the archive. It
+// returns the first error. The results are valid with an error too.
+func (im *Importer) Finish(seal func(*store.Archive) error) (results []Result, err error) {
+	if im.archive == nil {
+		return nil, nil
+	}
 	for _, x := range im.order {
 		for _, t := range append(x.older, x.take) {
-			if t.w == nil {
-				if t.Duplicates+t.Conflicts > 0 {
-					t.seen()
-					results = append(results, t.Result)
-				}
-				keep(t.view.Close())
+			switch {
+			case t.w != nil:
+				err = cmp.Or(err, t.close(im.clock()))
+			case t.Duplicates+t.Conflicts > 0:
+				t.describe()
+			default:
 				continue
-			}
-			held := t.w.Held()
-			t.HoleList = make([]Hole, 0, len(held.Holes))
-			for _, h := range held.Holes {
-				if h.Time == 0 {
-					h.Reason, h.Time = moldcast.NotCaptured, moldcast.StampOf(im.clock())
-					t.w.Hole(h)
-				}
-				t.HoleList = append(t.HoleList, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
-			}
-			t.FirstSeq, t.NextSeq, t.HeadSeq = held.First, held.Next, held.Head
-			t.Holes, t.Ended = len(held.Holes), held.Ended
-			err := t.w.Flush(ctx)
-			if e := t.w.Close(); e != nil || ctx.Err() != nil { // else all is durable, if not at the first try
-				if err != nil {
-					err = fmt.Errorf("%v: %w", t.ref, err)
-				} else {
-					err = e
-				}
-				keep(err)
-				t.fallBack()
 			}
 			results = append(results, t.Result)
 		}
 	}
-	if im.archive != nil {
-		keep(im.archive.Close())
+	if err == nil {
+		err = seal(im.archive)
 	}
-	return results, first
+	return results, cmp.Or(err, im.archive.Close())
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func name(s string) moldcast.Session {
@@ -30,15 +30,13 @@ func piece(first int, at moldcast.Stamp, texts ...string) moldcast.Piece {
 
 func opener(dir string) func() (*store.Archive, error) {
 	return func() (*store.Archive, error) {
-		o := store.DefaultOptions()
-		o.Wait = true
-		return store.OpenOrCreate(dir, o)
+		return store.OpenWriter(dir, store.Options{Batch: true})
 	}
 }
 
-func finish(t *testing.T, im *Importer) []Result {
+func finish(t testing.TB, im *Importer) []Result {
 	t.Helper()
-	r, err := im.Finish(context.Background())
+	r, err := im.Finish(func(a *store.Archive) error { return a.Seal(context.Background(), nil) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +53,7 @@ func TestTakes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for take, texts := range map[int][]string{1: {"a1", "a2", "a3", "a4"}, 2: {"a1", "b2"}} {
-		w, err := a.Writer("C", name("S"), take)
+		w, err := a.Record(store.Ref{Channel: "C", Session: name("S"), Take: take})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,11 +149,6 @@ func TestBounds(t *testing.T) {
 	if got := s.Line("239.0.0.1:1007"); got != 7 {
 		t.Errorf("line 7 is %d", got)
 	}
-	im.order = append(im.order, make([]*Session, MaxSessions-1)...)
-	if _, err := im.Session("C", name("T")); !errors.Is(err, ErrTooManySessions) {
-		t.Error(err)
-	}
-	im.order = im.order[:1]
 	finish(t, im)
 	// Lines are found again.
 	im = New(opener(dir), time.Now)
@@ -168,7 +161,7 @@ func TestBounds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := a.Writer("C", name("S"), 0)
+	w, err := a.Record(store.Ref{Channel: "C", Session: name("S")})
 	if err != nil {
 		t.Fatal(err)
 	}

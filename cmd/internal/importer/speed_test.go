@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
 )
 
 // steady adds to a session what two lines bring in order.
@@ -17,11 +16,7 @@ type steady struct {
 
 func newSteady(t testing.TB, lines bool) (*steady, *Importer) {
 	t.Helper()
-	im := New(func() (*store.Archive, error) {
-		o := store.DefaultOptions()
-		o.Sync, o.Wait = time.Minute, true
-		return store.OpenOrCreate(filepath.Join(t.TempDir(), "archive"), o)
-	}, time.Now)
+	im := New(opener(filepath.Join(t.TempDir(), "archive")), time.Now)
 	im.File(true)
 	s, err := im.Session("C", name("S"))
 	if err != nil {
@@ -75,9 +70,7 @@ func BenchmarkAdd(b *testing.B) {
 			for b.Loop() {
 				f.next(b)
 			}
-			if _, err := im.Finish(b.Context()); err != nil {
-				b.Fatal(err)
-			}
+			finish(b, im)
 		})
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // line is one line of a file.
@@ -191,13 +191,6 @@ func (x *Session) Add(p moldcast.Piece, place Place) error {
 	if err != nil {
 		return err
 	}
-	if !answer {
-		h := moldcast.Heard{Stamp: p.Heard, First: p.First, Count: uint16(p.Msgs.Len()), Line: p.Line}
-		if conflicts > 0 {
-			h.Flags = moldcast.Differs
-		}
-		l.cur.hear(x, h)
-	}
 	if conflicts > 0 && back && x.seen.Contains(at) {
 		if x.im.confirm && len(l.held) == 0 {
 			x.follow(l, p, nil)
@@ -239,7 +232,7 @@ func (x *Session) judge(l *line, p moldcast.Piece, back bool) (parts []part, at 
 	defer func() { x.parts = parts }()
 	if len(x.older) == 0 {
 		for seq, m := p.First, p.Msgs; m.Len() > 0; {
-			q, differs, err := x.w.Compare(seq, m)
+			q, differs, err := x.view.Compare(seq, m)
 			if err != nil {
 				return parts, 0, 0, fmt.Errorf("%v: %w", x.ref, err)
 			}
@@ -396,7 +389,7 @@ func (x *Session) join(t *take) error {
 		}
 		var left []heldPiece
 		for _, h := range l.held {
-			_, differs, err := t.w.Compare(h.First, h.Msgs)
+			_, differs, err := t.view.Compare(h.First, h.Msgs)
 			if err != nil {
 				return fmt.Errorf("%v: %w", t.ref, err)
 			}
@@ -422,7 +415,7 @@ func newTake(r store.Ref) *take {
 
 // open opens t for writing.
 func (t *take) open(im *Importer) error {
-	w, err := im.archive.Writer(t.ref.Channel, t.ref.Session, t.ref.Take)
+	w, err := im.archive.Record(t.ref)
 	if err != nil {
 		return err
 	}
@@ -505,7 +498,6 @@ func (t *take) put(x *Session, p moldcast.Piece) error {
 		}
 		var err error
 		if stored, err = t.w.Append(p); err != nil {
-			t.Messages += uint64(stored)
 			return fmt.Errorf("%v: %w", t.ref, err)
 		}
 	}
@@ -546,8 +538,8 @@ func (t *take) known(n int) {
 	t.decided = true
 }
 
-// seen completes the result of a take that was only read.
-func (t *take) seen() {
+// describe adds to the result what the take holds.
+func (t *take) describe() {
 	i := t.view.Info()
 	t.FirstSeq, t.NextSeq, t.HeadSeq = i.FirstSeq, i.NextSeq, i.HeadSeq
 	holes := t.view.Holes()

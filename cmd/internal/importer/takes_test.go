@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // texts are the messages of a range in one of several variants.
@@ -82,7 +82,7 @@ func feed(t *testing.T, im *Importer, steps string) (conflicts []moldcast.Seq) {
 // takes reads an archive: each take as runs "VARIANT FIRST..LAST".
 func takes(t *testing.T, dir string) string {
 	t.Helper()
-	a, err := store.Open(dir, store.DefaultOptions())
+	a, err := store.Open(dir, store.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Archive is another archive's recording as a Source: its pieces as they are
@@ -54,7 +54,7 @@ func OpenArchive(a *store.Archive, ref store.Ref, log *slog.Logger) (*Archive, e
 
 // Shared copies to w what a crash kept from being copied to it: what is on
 // record as the same in an older take.
-func Shared(ctx context.Context, w *store.Writer, a *store.Archive, log *slog.Logger) ([]Filled, error) {
+func Shared(ctx context.Context, w *store.Recording, a *store.Archive, log *slog.Logger) ([]Filled, error) {
 	take, missing := w.Shared()
 	if len(missing) == 0 {
 		return nil, nil
@@ -101,20 +101,12 @@ func (s *Archive) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) err
 
 func (s *Archive) fetch(ctx context.Context, r moldcast.Range, fn func(moldcast.Piece) error) error {
 	c := s.v.Cursor(r.First)
-	defer c.Close()
 	for ctx.Err() == nil {
 		p, err := c.Next()
 		var hole *moldcast.HoleError
-		var bad *store.CorruptError
 		switch {
 		case errors.As(err, &hole):
 			if hole.Hole.Range.Next >= r.Next {
-				return nil
-			}
-			continue
-		case errors.As(err, &bad):
-			s.log.Error("damaged messages are not taken", "source", s.name, "err", bad)
-			if bad.Range.Next >= r.Next {
 				return nil
 			}
 			continue

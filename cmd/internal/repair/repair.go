@@ -21,9 +21,12 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/block"
+	store "github.com/moldtape/moldtape/store/next"
 )
+
+// leafMessages is the size of the aligned range that is compared at each edge of
+// a hole.
+const leafMessages = 4096
 
 // Source has messages of the session.
 type Source interface {
@@ -107,8 +110,8 @@ type Result struct {
 // Run fills the holes of w from the sources, in turn. Errors: *Conflict, or
 // those of reading and storing. After a source that fails otherwise the next
 // one is asked; where holes are left in the end, it is a *SourcesError. The
-// result is of use also with an error.
-func Run(ctx context.Context, w *store.Writer, sources []Source, log *slog.Logger) (Result, error) {
+// result is valid with an error too. The fills are durable once w is closed.
+func Run(ctx context.Context, w *store.Recording, sources []Source, log *slog.Logger) (Result, error) {
 	r := &run{w: w, log: log, res: Result{Filled: []Filled{}, Remaining: []Hole{}}}
 	r.res.Holes = len(w.Held().Holes)
 	var err error
@@ -116,9 +119,6 @@ func Run(ctx context.Context, w *store.Writer, sources []Source, log *slog.Logge
 		if err = r.from(ctx, src); err != nil {
 			break
 		}
-	}
-	if err == nil {
-		err = w.Flush(ctx)
 	}
 	for _, h := range w.Held().Holes {
 		r.res.Remaining = append(r.res.Remaining, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
@@ -134,7 +134,7 @@ func Run(ctx context.Context, w *store.Writer, sources []Source, log *slog.Logge
 }
 
 type run struct {
-	w      *store.Writer
+	w      *store.Recording
 	log    *slog.Logger
 	res    Result
 	failed []error // of sources
@@ -206,7 +206,7 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 	defer enough()
 	// It may answer for the holes alone, and that is not silence.
 	err := src.Fetch(asking, Want{Ranges: slices.Clone(left.Ranges()), Rough: true, Signs: signs}, func(p moldcast.Piece) error {
-		q, differs, err := r.w.Compare(p.First, p.Msgs)
+		q, differs, err := r.w.View().Compare(p.First, p.Msgs)
 		if err != nil {
 			return stop{fmt.Errorf("comparing %v: %w", p.Range(), err)}
 		}
@@ -236,12 +236,12 @@ func below(next moldcast.Seq) moldcast.Range {
 	if next <= 1 {
 		return moldcast.Range{}
 	}
-	return moldcast.Range{First: max(1, (next-1)&^(block.LeafMessages-1)), Next: next}
+	return moldcast.Range{First: max(1, (next-1)&^(leafMessages-1)), Next: next}
 }
 
 // above is the part of a leaf that begins at first.
 func above(first moldcast.Seq) moldcast.Range {
-	end := (first | (block.LeafMessages - 1))
+	end := (first | (leafMessages - 1))
 	if end != ^moldcast.Seq(0) {
 		end++
 	}
@@ -333,7 +333,7 @@ func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error
 // filled puts on record what was filled.
 func (r *run) filled(ranges []moldcast.Range, source string) {
 	for _, f := range ranges {
-		r.w.Filled(store.Fill{Range: f, By: "repair", Source: source})
+		r.w.Filled(f, source)
 		r.log.Debug("filled", "session", r.w.Ref(), "range", f, "messages", f.Len(), "source", source)
 		r.res.Filled = append(r.res.Filled, Filled{f.First, f.Next - 1, source})
 	}

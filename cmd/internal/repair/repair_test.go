@@ -12,7 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func message(q moldcast.Seq) string { return fmt.Sprint("message ", q) }
@@ -28,14 +28,14 @@ func framed(first moldcast.Seq, n int, text func(moldcast.Seq) string) moldcast.
 const second = moldcast.Stamp(time.Second)
 
 // holed is a recording of 1..200 without 51..149: its message q is of second q.
-func holed(t *testing.T) *store.Writer {
+func holed(t *testing.T) *store.Recording {
 	t.Helper()
-	a, err := store.OpenOrCreate(t.TempDir(), store.Options{Wait: true})
+	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s, _ := moldcast.ParseSession("S")
-	w, err := a.Writer("c", s, 0)
+	w, err := a.Record(store.Ref{Channel: "c", Session: s})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,6 @@ func fromServer(t *testing.T) {
 		t.Errorf("compared %d messages, want the 101 that were held", res.Compared)
 	}
 	c := w.View().Cursor(1)
-	defer c.Close()
 	for at := moldcast.Seq(1); at <= 200; {
 		p, err := c.Next()
 		if hole := (*moldcast.HoleError)(nil); errors.As(err, &hole) {
@@ -251,14 +250,14 @@ func TestSilentServer(t *testing.T) {
 
 // What a crash kept from being copied from an older take is, without a source.
 func TestShared(t *testing.T) {
-	a, err := store.OpenOrCreate(t.TempDir(), store.Options{Wait: true})
+	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer a.Close()
 	s, _ := moldcast.ParseSession("S")
-	write := func(take int, variant string, first, next moldcast.Seq) *store.Writer {
-		w, err := a.Writer("c", s, take)
+	write := func(take int, variant string, first, next moldcast.Seq) *store.Recording {
+		w, err := a.Record(store.Ref{Channel: "c", Session: s, Take: take})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -273,13 +272,11 @@ func TestShared(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := write(2, "other ", 51, 101)
-	if err := w.Share(1, []moldcast.Range{{First: 1, Next: 51}}); err != nil {
-		t.Fatal(err)
-	}
+	w.Share(1, []moldcast.Range{{First: 1, Next: 51}})
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if w, err = a.Writer("c", s, 2); err != nil {
+	if w, err = a.Record(store.Ref{Channel: "c", Session: s, Take: 2}); err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // Restored is a snapshot that was copied from another archive.
@@ -52,7 +52,7 @@ func (s *Archive) snapshot(a *store.Archive, ref store.Ref, q moldcast.Seq, by s
 		return false, err
 	}
 	defer r.Close()
-	if r.Seq() != q {
+	if r.Info().Seq != q {
 		return false, nil // it was removed meanwhile
 	}
 	return a.RestoreSnapshot(ref, r, by, s.name)

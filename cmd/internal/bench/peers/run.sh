@@ -8,7 +8,7 @@
 # end sends and the other receives. Needs root, or unprivileged namespaces; two
 # cores; Go. What peers are missing it says, and goes on without them. About
 # half an hour; --quick nine minutes. $TMPDIR is where captures are written: 4 GB.
-# MOLDTAPE_CORPUS names a folder of real captures, for goals 6 and 7.
+# MOLDTAPE_CORPUS names a folder of real captures, for goal 3.
 set -eu
 cd "$(dirname "$0")"
 quick= runs= only=

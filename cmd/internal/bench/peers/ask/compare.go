@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/harness"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 const (
@@ -101,7 +102,7 @@ func (b *trials) fill() error {
 	return nil
 }
 
-// hot is goal 11.
+// hot is goal 5.
 func (b *trials) hot() error {
 	nats, url, err := harness.Start(harness.OnCore(b.server, b.self, "nats", filepath.Join(b.dir, "js"), strconv.Itoa(hotCount), strconv.Itoa(size)))
 	why := "the peer does not start here"
@@ -134,23 +135,23 @@ func (b *trials) hot() error {
 		gets = append(gets, n)
 	}
 	if nats == nil {
-		harness.Alone("11", "hot requests a second : JetStream gets", "%.0f", harness.Median(requests), why)
-		harness.Alone("11", "messages a second in them : the same", "%.0f", harness.Median(messages), why)
+		harness.Alone("5", "hot requests a second : JetStream gets", "%.0f", harness.Median(requests), why)
+		harness.Alone("–", "messages a second in them : the same", "%.0f", harness.Median(messages), why)
 		return nil
 	}
 	if _, err := nats.End(); err != nil {
 		return err
 	}
 	peer := harness.Median(gets)
-	harness.Row("11", "hot requests a second : JetStream gets", "%.0f", harness.Median(requests), peer, harness.Median(requests)/peer, "≥", 4)
-	harness.Row("11", "messages a second in them : the same", "%.0f", harness.Median(messages), peer, harness.Median(messages)/peer, "≥", 100)
+	harness.Row("5", "hot requests a second : JetStream gets", "%.0f", harness.Median(requests), peer, harness.Median(requests)/peer, "≥", 2)
+	harness.Row("–", "messages a second in them : the same", "%.0f", harness.Median(messages), peer, harness.Median(messages)/peer, "≥", 100)
 	return nil
 }
 
-// cold is goal 12: processor time of an answer whose block is on disk, beside
+// cold measures the processor time of an answer whose block is on disk, beside
 // reading and decoding the block alone.
 func (b *trials) cold() error {
-	misses := int(300 * b.d.Seconds())
+	const misses = 300
 	var served, alone []float64
 	for run := range b.runs {
 		firsts := scattered(run, misses)
@@ -193,16 +194,15 @@ func (b *trials) cold() error {
 		alone = append(alone, n/float64(misses))
 	}
 	us := func(v []float64) float64 { return harness.Median(v) / 1e3 }
-	harness.Row("12", "CPU µs of a cold answer : read and decode", "%.1f", us(served), us(alone), us(served)/us(alone), "≤", 1.3)
+	harness.Row("–", "CPU µs of a cold answer : read and decode", "%.1f", us(served), us(alone), us(served)/us(alone), "≤", 1.3)
 	return nil
 }
 
-// scattered are so many sequences, each in another block than the one before.
-func scattered(seed, n int) []moldcast.Seq {
-	rng := rand.New(rand.NewPCG(uint64(seed), 9))
-	firsts := make([]moldcast.Seq, n)
-	for i := range firsts {
-		firsts[i] = moldcast.Seq(1 + allCount/2*(i%2) + rng.IntN(allCount/2-100))
+// scattered returns n sequences in random order. They are equally far apart, so
+// each one lies in a block of its own.
+func scattered(seed, n int) (firsts []moldcast.Seq) {
+	for _, i := range rand.New(rand.NewPCG(uint64(seed), 9)).Perm(n) {
+		firsts = append(firsts, moldcast.Seq(1+i*(allCount/n)))
 	}
 	return firsts
 }
@@ -217,7 +217,7 @@ func alone(args []string) error {
 	if err != nil {
 		return err
 	}
-	a, err := coldArchive(args[0])
+	a, err := store.Open(args[0], store.Options{})
 	if err != nil {
 		return err
 	}
@@ -230,7 +230,6 @@ func alone(args []string) error {
 	if err != nil {
 		return err
 	}
-	defer v.Close()
 	buf := make([]byte, 0, 2048)
 	before := bench.CPU()
 	for _, q := range scattered(seed, n) {

@@ -1,11 +1,11 @@
-// ask measures how requests are answered beside others who keep a stream: goals
-// 11 and 12, and what a storm of requests does to a capture. On lo in a network
+// ask measures how requests are answered beside others who keep a stream: goal
+// 5, and what a storm of requests does to a capture. On lo in a network
 // namespace of its own (../run.sh makes it); the server on one core, who asks on
 // another.
 //
 //	ask compare -moldtape PROGRAM [-runs N] [-quick] [-dir DIR]
 //	ask nats DIR COUNT SIZE      a JetStream of so many messages, file store
-//	ask cold ARCHIVE             a request server that keeps one decoded block
+//	ask cold ARCHIVE             a request server without rate limits
 //	ask alone ARCHIVE SEED N     reads and decodes N scattered blocks
 //
 // nats and cold say where they listen, and end with their input; cold then says
@@ -22,10 +22,9 @@ import (
 	"os"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
-	"github.com/moldtape/moldtape/cmd/internal/cli"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 func main() {
@@ -48,27 +47,19 @@ func main() {
 	}
 }
 
-// coldArchive opens an archive that keeps one decoded block.
-func coldArchive(dir string) (*store.Archive, error) {
-	o := store.DefaultOptions()
-	o.CacheBytes = 1
-	return store.Open(dir, o)
-}
-
 func unlimited() admit.Config {
 	none := admit.Rate{Requests: -1, Bytes: -1}
 	return admit.Config{Client: none, Loopback: none, Total: none}
 }
 
 func serveCold(args []string) error {
-	a, err := coldArchive(args[0])
+	a, err := store.Open(args[0], store.Options{})
 	if err != nil {
 		return err
 	}
 	defer a.Close()
-	src := cli.NewSource(a, nil, slog.Default())
-	defer src.Close()
-	if err := src.Refresh(); err != nil {
+	src := retransmit.NewCatalog(a, nil, slog.Default())
+	if err := a.Refresh(); err != nil {
 		return err
 	}
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), slog.Default())

@@ -68,6 +68,11 @@ func Row(goal, what, format string, figure, peer, ratio float64, sign string, wa
 	fmt.Printf("%-4s %-44s %13s %13s %6.2f %s %.2f  %s\n", goal, what, fmt.Sprintf(format, figure), fmt.Sprintf(format, peer), ratio, sign, want, Reached(ok))
 }
 
+// Beside prints a comparison that has no limit.
+func Beside(goal, what, format string, figure, peer float64) {
+	Alone(goal, what, format, figure, fmt.Sprintf("%13s %6.2f", fmt.Sprintf(format, peer), figure/peer))
+}
+
 // Alone is a goal whose peer is missing.
 func Alone(goal, what, format string, figure float64, why string) {
 	fmt.Printf("%-4s %-44s %13s %s\n", goal, what, fmt.Sprintf(format, figure), why)

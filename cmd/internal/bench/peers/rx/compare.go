@@ -166,21 +166,21 @@ func report(size int, runs map[string][]figures) {
 		return harness.Median(v)
 	}
 	cpu := func(name string) float64 { return median(name, func(f figures) float64 { return f.cpu }) }
-	row := func(n, what, a, b, sign string, want float64) {
+	row := func(what, a, b, sign string, want float64) {
 		what = fmt.Sprintf("%s, %d B", what, size)
 		if len(runs[b]) == 0 {
-			harness.Alone(n, what, "%.3f µs", cpu(a), "no peer")
+			harness.Alone("–", what, "%.3f µs", cpu(a), "no peer")
 			return
 		}
 		ratio := cpu(a) / cpu(b)
 		if sign == "≥" { // speed
 			ratio = cpu(b) / cpu(a)
 		}
-		harness.Row(n, what, "%.3f µs", cpu(a), cpu(b), ratio, sign, want)
+		harness.Row("–", what, "%.3f µs", cpu(a), cpu(b), ratio, sign, want)
 	}
-	row("1", "ring : C recvmmsg(64), CPU", "ring", "c", "≤", 0.25)
-	row("2", "udp : C recvmmsg(64), speed", "udp", "c", "≥", 0.9)
-	row("2", "udp : x/net ReadBatch(64), speed", "udp", "xnet", "≥", 1.3)
+	row("ring : C recvmmsg(64), CPU", "ring", "c", "≤", 0.25)
+	row("udp : C recvmmsg(64), speed", "udp", "c", "≥", 0.9)
+	row("udp : x/net ReadBatch(64), speed", "udp", "xnet", "≥", 1.3)
 	for _, name := range []string{"ring", "udp", "xnet", "c"} {
 		if len(runs[name]) == 0 {
 			continue
@@ -189,9 +189,9 @@ func report(size int, runs map[string][]figures) {
 		what := fmt.Sprintf("%s: allocations a datagram, %d B", name, size)
 		switch name {
 		case "udp", "ring": // the measurement makes some itself
-			harness.Alone("2", what, "%.4f", allocs, "0  "+harness.Reached(allocs < 0.001))
+			harness.Alone("–", what, "%.4f", allocs, "0  "+harness.Reached(allocs < 0.001))
 		case "xnet":
-			harness.Alone("2", what, "%.4f", allocs, "")
+			harness.Alone("–", what, "%.4f", allocs, "")
 		}
 		if lost := median(name, func(f figures) float64 { return f.lost }); lost > 0 {
 			fmt.Printf("     %s lost %.2f %% of %d B\n", name, 100*lost, size)

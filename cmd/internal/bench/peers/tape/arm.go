@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -32,6 +31,11 @@ type arm struct {
 	// count reads from its output, once it has ended, how many packets it
 	// recorded.
 	count func(out []byte) (int, error)
+
+	// With seal, a step ends with compressed files. The program is stopped by
+	// SIGINT instead of SIGTERM, and then compress runs unless it is nil.
+	seal     bool
+	compress func(dir string) []string
 }
 
 // result is what one step came to.
@@ -39,6 +43,7 @@ type result struct {
 	sent     sent
 	recorded int
 	cpu      time.Duration // from when it was warm until it had ended
+	sealCPU  time.Duration // with arm.seal: after the signal, and not part of cpu
 	drain    time.Duration // how long it went on after the last packet
 	out      []byte        // what the arm printed
 }
@@ -49,8 +54,11 @@ func (r result) complete() bool {
 	return r.recorded == r.sent.packets && r.drain <= max(r.sent.took/8, 250*time.Millisecond)
 }
 
+// cpuPacket is the CPU time of a packet in µs. Reception is measured after the
+// warm-up, but a seal covers all packets.
 func (r result) cpuPacket() float64 {
-	return r.cpu.Seconds() * 1e6 / float64(r.sent.packets-r.sent.packets/warmUp)
+	n := r.sent.packets
+	return 1e6 * (r.cpu.Seconds()/float64(n-n/warmUp) + r.sealCPU.Seconds()/float64(n))
 }
 
 // bench is where arms run.
@@ -97,11 +105,20 @@ func (b *bench) step(a arm, feed string, rate float64, packets int, loss float64
 		return r, err
 	}
 	defer rx.kill()
+	rx.seal = a.seal
 	if r, err = b.sendTo(rx, feed, rate, packets, loss); err != nil {
 		return r, fmt.Errorf("%s: %w", a.name, err)
 	}
 	if r.recorded, err = a.count(r.out); err != nil {
 		return r, fmt.Errorf("%s: %w\n%s", a.name, err, r.out)
+	}
+	if a.seal && a.compress != nil {
+		argv := harness.OnCore(b.cores[0], a.compress(dir)...)
+		cmd := exec.Command(argv[0], argv[1:]...)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return r, fmt.Errorf("%v: %w: %s", argv, err, out)
+		}
+		r.sealCPU += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	}
 	if b.log {
 		fmt.Fprintf(os.Stderr, "  %-9s %-4s %8.0f/s asked, %8.0f/s sent; %d of %d packets, drain %v, %.3f µs a packet\n", a.name, feed, rate,
@@ -171,13 +188,17 @@ func (b *bench) sendTo(rx *child, feed string, rate float64, packets int, loss f
 		return r, err
 	}
 	defer tx.kill()
-	var before time.Duration
+	var before, received time.Duration
 	if r.sent, err = tx.send(func() { before = rx.cpu() }); err != nil {
 		return r, err
 	}
 	if ended := time.Now(); loss == 0 {
 		r.drain = rx.idle().Sub(ended)
-		if err := rx.cmd.Process.Signal(syscall.SIGINT); err != nil {
+		stop := syscall.SIGTERM
+		if rx.seal {
+			stop, received = syscall.SIGINT, rx.cpu()-before
+		}
+		if err := rx.cmd.Process.Signal(stop); err != nil {
 			return r, err
 		}
 	}
@@ -186,6 +207,9 @@ func (b *bench) sendTo(rx *child, feed string, rate float64, packets int, loss f
 	}
 	p := rx.cmd.ProcessState
 	r.cpu, r.out = p.UserTime()+p.SystemTime()-before, rx.out.bytes()
+	if rx.seal {
+		r.cpu, r.sealCPU = received, r.cpu-received
+	}
 	return r, nil
 }
 
@@ -194,7 +218,8 @@ type child struct {
 	cmd   *exec.Cmd
 	in    io.WriteCloser
 	out   *output
-	from  int // where line looks
+	seal  bool // see arm.seal
+	from  int  // where line looks
 	ended chan struct{}
 	err   error // once it has ended
 }
@@ -260,20 +285,14 @@ func (c *child) line(text string, most time.Duration) (string, error) {
 	}
 }
 
-// cpu is what a running program has used; the kernel tells it to 10 ms.
+// cpu is the CPU time of a running program, or 0 if it has ended.
 func (c *child) cpu() time.Duration {
-	b, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(c.cmd.Process.Pid), "stat"))
-	if err != nil {
+	clock := int32(^c.cmd.Process.Pid<<3 | 2) // as clock_getcpuclockid(3) computes it
+	var t unix.Timespec
+	if unix.ClockGettime(clock, &t) != nil {
 		return 0
 	}
-	_, rest, _ := bytes.Cut(b, []byte(") ")) // from the third field on
-	f := strings.Fields(string(rest))
-	if len(f) < 13 {
-		return 0
-	}
-	user, _ := strconv.Atoi(f[11])
-	system, _ := strconv.Atoi(f[12])
-	return time.Duration(user+system) * 10 * time.Millisecond
+	return time.Duration(t.Nano())
 }
 
 // idle waits until the program has nothing more to do: it uses less than a

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"os/exec"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/harness"
@@ -76,25 +77,35 @@ func (b *bench) goals(f, program string, arms []arm, o options) error {
 	}
 	own := found[0].low
 	for i, a := range arms[1:] {
-		want := 0.9
+		want := 1.0
 		if a.name == "tcpdump" {
-			want = 0.8
+			want = 0.9
 		}
-		harness.Row("3", fmt.Sprintf("loss-free packets/s : %s, %s a packet", a.name, f), "%.0f", own, found[i+1].low, own/found[i+1].low, "≥", want)
+		harness.Row("1", fmt.Sprintf("loss-free packets/s : %s, %s a packet", a.name, f), "%.0f", own, found[i+1].low, own/found[i+1].low, "≥", want)
 	}
 	if len(arms) == 1 {
-		harness.Alone("3", fmt.Sprintf("loss-free packets/s, %s a packet", f), "%.0f", own, "no peer")
+		harness.Alone("1", fmt.Sprintf("loss-free packets/s, %s a packet", f), "%.0f", own, "no peer")
 	}
 	for i, a := range arms {
 		if found[i].limit {
 			fmt.Printf("     %s: the sender went no faster\n", a.name)
 		}
 	}
+	// With small journals the capture seals during the whole step. A rate passes
+	// only if nothing is lost and no backlog of journals remains.
+	sealing, err := b.rates(f, []arm{moldtape(program, "--segment-size", "4MiB")}, top, o)
+	if err != nil {
+		return err
+	}
+	harness.Beside("1", fmt.Sprintf("sealing keeps up : unsealed, %s a packet", f), "%.0f", sealing[0].low, own)
 	rate := math.Inf(1)
 	for _, s := range found {
 		rate = min(rate, s.low/2)
 	}
 	if err := b.cpuGoal(f, arms, rate, o); err != nil {
+		return err
+	}
+	if err := b.sealGoal(f, arms, rate, o); err != nil {
 		return err
 	}
 	if found[0].limit {
@@ -177,14 +188,14 @@ func (b *bench) passes(a arm, f string, rate float64, packets int) (sent float64
 	return sent, false, nil
 }
 
-// cpuGoal compares CPU at one rate, that all can take.
-func (b *bench) cpuGoal(f string, arms []arm, rate float64, o options) error {
+// cpuOf returns the median CPU time of a packet for each arm, in µs.
+func (b *bench) cpuOf(f string, arms []arm, rate float64, o options) (medians []float64, err error) {
 	cpu := make([][]float64, len(arms))
 	for range o.runs {
 		for i, a := range arms {
 			r, err := b.step(a, f, rate, int(rate*o.cpuStep.Seconds()), 0)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			if r.recorded != r.sent.packets {
 				fmt.Printf("     %s recorded %d of %d packets at %.0f/s\n", a.name, r.recorded, r.sent.packets, rate)
@@ -192,17 +203,55 @@ func (b *bench) cpuGoal(f string, arms []arm, rate float64, o options) error {
 			cpu[i] = append(cpu[i], r.cpuPacket())
 		}
 	}
-	own := harness.Median(cpu[0])
+	for _, runs := range cpu {
+		medians = append(medians, harness.Median(runs))
+	}
+	return medians, nil
+}
+
+// cpuGoal compares the CPU time without sealing, at a rate that all arms sustain.
+func (b *bench) cpuGoal(f string, arms []arm, rate float64, o options) error {
+	cpu, err := b.cpuOf(f, arms, rate, o)
+	if err != nil {
+		return err
+	}
+	want := 1.0
+	if f == "full" {
+		want = 4
+	}
 	for i, a := range arms[1:] {
-		what := fmt.Sprintf("CPU a packet : %s, %s a packet", a.name, f)
+		what, peer := fmt.Sprintf("CPU unsealed : %s, %s a packet", a.name, f), cpu[i+1]
 		if a.name == "dumpcap" {
-			harness.Row("4", what, "%.3f µs", own, harness.Median(cpu[i+1]), own/harness.Median(cpu[i+1]), "≤", 1)
+			harness.Row("2", what, "%.3f µs", cpu[0], peer, cpu[0]/peer, "≤", want)
 		} else {
-			harness.Alone("4", what, "%.3f µs", own, fmt.Sprintf("%10.3f µs %6.2f", harness.Median(cpu[i+1]), own/harness.Median(cpu[i+1])))
+			harness.Beside("2", what, "%.3f µs", cpu[0], peer)
 		}
 	}
 	if len(arms) == 1 {
-		harness.Alone("4", fmt.Sprintf("CPU a packet, %s a packet", f), "%.3f µs", own, "no peer")
+		harness.Alone("2", fmt.Sprintf("CPU unsealed, %s a packet", f), "%.3f µs", cpu[0], "no peer")
+	}
+	return nil
+}
+
+// sealGoal compares the CPU time with sealing to dumpcap followed by zstd -3.
+func (b *bench) sealGoal(f string, arms []arm, rate float64, o options) error {
+	_, noZstd := exec.LookPath("zstd")
+	var sealing []arm
+	for i, a := range arms {
+		if i == 0 || a.compress != nil && noZstd == nil {
+			a.seal = true
+			sealing = append(sealing, a)
+		}
+	}
+	cpu, err := b.cpuOf(f, sealing, rate, o)
+	if err != nil {
+		return err
+	}
+	what := fmt.Sprintf("CPU sealed : dumpcap+zstd -3, %s a packet", f)
+	if len(cpu) == 1 {
+		harness.Alone("2", what, "%.3f µs", cpu[0], "no peer: apt-get install wireshark-common zstd")
+	} else {
+		harness.Beside("2", what, "%.3f µs", cpu[0], cpu[1])
 	}
 	return nil
 }

@@ -48,9 +48,9 @@ func (b *bench) lossGoal(f, program string, rate float64, o options) error {
 	}
 	what := func(s string) string { return fmt.Sprintf("%s, %s a packet", s, f) }
 	sent := float64(r.sent.packets) / r.sent.took.Seconds()
-	harness.Alone("16", what("0.5 % burst loss: holes, drops"), "%.0f", float64(r.Holes+r.QueueDropped+r.KernelDropped), harness.Reached(r.clean()))
-	harness.Row("16", what("packets/s : loss-free"), "%.0f", sent, rate, sent/rate, "≥", 0.95)
-	harness.Row("16", what("requests : fewest possible"), "%.0f", float64(r.NaksSent), float64(r.sent.fewest), float64(r.NaksSent)/float64(r.sent.fewest), "≤", 1.2)
-	harness.Row("16", what("duplicates : messages lost"), "%.0f", float64(r.Duplicates), float64(r.sent.lost), float64(r.Duplicates)/float64(r.sent.lost), "≤", 0.05)
+	harness.Alone("–", what("0.5 % burst loss: holes, drops"), "%.0f", float64(r.Holes+r.QueueDropped+r.KernelDropped), harness.Reached(r.clean()))
+	harness.Row("–", what("packets/s : loss-free"), "%.0f", sent, rate, sent/rate, "≥", 0.95)
+	harness.Row("–", what("requests : fewest possible"), "%.0f", float64(r.NaksSent), float64(r.sent.fewest), float64(r.NaksSent)/float64(r.sent.fewest), "≤", 1.2)
+	harness.Row("–", what("duplicates : messages lost"), "%.0f", float64(r.Duplicates), float64(r.sent.lost), float64(r.Duplicates)/float64(r.sent.lost), "≤", 0.05)
 	return nil
 }

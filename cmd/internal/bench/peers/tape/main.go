@@ -1,5 +1,5 @@
 // tape measures the whole capture, receive to disk, beside programs that only
-// write what they receive to a file: goals 3, 4 and 16. On a veth pair in a
+// write what they receive to a file: goals 1 and 2. On a veth pair in a
 // network namespace of its own (../run.sh makes it); the system on one core,
 // the sender on another.
 //

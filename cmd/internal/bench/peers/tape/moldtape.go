@@ -24,19 +24,21 @@ type stopped struct {
 	KernelDropped     int `json:"kernel_dropped"`
 }
 
-// moldtape is a capture, with more flags.
+// moldtape is a capture, with more flags. Its journal is so large that no seal
+// starts during a step.
 func moldtape(program string, more ...string) arm {
 	return arm{
 		name: "moldtape",
 		argv: func(dir string) []string {
 			return append([]string{program, "capture", "--log-level", "warn", "--archive", filepath.Join(dir, "archive"), "--rx", "ring",
-				"--rx-ring", strconv.Itoa(bufferMiB) + "MiB", "--line", group.String() + ",interface=" + receiveOn}, more...)
+				"--segment-size", "3GiB", "--rx-ring", strconv.Itoa(bufferMiB) + "MiB", "--line", group.String() + ",interface=" + receiveOn}, more...)
 		},
 		joins: true,
 		ready: `"event":"ready"`,
 		count: func(out []byte) (int, error) {
 			s, err := parseStopped(out)
-			return s.Packets, err
+			// A dropped message was received but not stored.
+			return max(s.Packets-s.QueueDropped, 0), err
 		},
 	}
 }

@@ -1,4 +1,4 @@
-// tx measures replay beside tcpreplay: goals 13, 14 and 15. Both send the same
+// tx measures replay beside tcpreplay: goal 6. Both send the same
 // capture over a veth pair in a network namespace of its own (../run.sh makes
 // it); tcpdump at the other end, with nanosecond stamps, is the judge.
 //
@@ -72,7 +72,7 @@ func compare(args []string) error {
 	return b.fastest(top, *runs)
 }
 
-// paced is goals 13 and 14.
+// paced measures lateness and drift.
 func (b *bench) paced(length time.Duration, rate float64, runs int) error {
 	c, err := b.record("paced", int(length.Seconds()*rate), rate)
 	if err != nil {
@@ -80,7 +80,7 @@ func (b *bench) paced(length time.Duration, rate float64, runs int) error {
 	}
 	judge := missing("tcpdump", "tcpdump")
 	if judge != "" {
-		fmt.Printf("%-4s %s\n", "13", judge)
+		fmt.Printf("%-4s %s\n", "6", judge)
 		return nil
 	}
 	arms := []arm{b.replay("packet", "--tx", "packet"), b.replay("udp", "--tx", "udp"), b.replay("spin", "--tx", "packet", "--spin", "always"), tcpreplay("-K")}
@@ -118,13 +118,13 @@ func (b *bench) paced(length time.Duration, rate float64, runs int) error {
 	late50, late99 := func(x course) float64 { return x.late50 }, func(x course) float64 { return x.late99 }
 	gap50, gap99 := func(x course) float64 { return x.gap50 }, func(x course) float64 { return x.gap99 }
 	for _, a := range []string{"packet", "udp"} {
-		row("13", a+": schedule error p50 : spinning's", a, "spin", late50, 2)
-		row("13", "tcpreplay's schedule error p50 : "+a+"'s", a, "tcpreplay", late50, 0.001)
-		row("13", "tcpreplay's schedule error p99 : "+a+"'s", a, "tcpreplay", late99, 0.02)
+		row("6", a+": schedule error p50 : spinning's", a, "spin", late50, 2)
+		row("6", "tcpreplay's schedule error p50 : "+a+"'s", a, "tcpreplay", late50, 0.001)
+		row("6", "tcpreplay's schedule error p99 : "+a+"'s", a, "tcpreplay", late99, 0.02)
 		drift := of(a, func(x course) float64 { return x.drift })
-		harness.Alone("13", a+": drift", "%.4f %%", drift*100, fmt.Sprintf("%12.4f %%        ≤ 0.05 %%  %s", of("tcpreplay", func(x course) float64 { return x.drift })*100, harness.Reached(drift <= 0.0005)))
-		row("14", a+": gap error p50 : tcpreplay's", a, "tcpreplay", gap50, 1)
-		row("14", a+": gap error p99 : tcpreplay's", a, "tcpreplay", gap99, 15)
+		harness.Alone("6", a+": drift", "%.4f %%", drift*100, fmt.Sprintf("%12.4f %%        ≤ 0.05 %%  %s", of("tcpreplay", func(x course) float64 { return x.drift })*100, harness.Reached(drift <= 0.0005)))
+		row("6", a+": gap error p50 : tcpreplay's", a, "tcpreplay", gap50, 1)
+		row("6", a+": gap error p99 : tcpreplay's", a, "tcpreplay", gap99, 15)
 	}
 	for _, a := range arms {
 		if lost := of(a.name, func(x course) float64 { return x.lost }); lost > 0 {
@@ -135,7 +135,7 @@ func (b *bench) paced(length time.Duration, rate float64, runs int) error {
 	return nil
 }
 
-// fastest is goal 15.
+// fastest measures the top speed.
 func (b *bench) fastest(packets, runs int) error {
 	c, err := b.record("top", packets, 100_000)
 	if err != nil {
@@ -160,10 +160,10 @@ func (b *bench) fastest(packets, runs int) error {
 		a := arms[i].name
 		v, what := harness.Median(got[a]), a+": packets/s : tcpreplay -K -t"
 		if peer == 0 {
-			harness.Alone("15", what, "%.0f", v, missing("tcpreplay", "tcpreplay"))
+			harness.Alone("6", what, "%.0f", v, missing("tcpreplay", "tcpreplay"))
 			continue
 		}
-		harness.Row("15", what, "%.0f", v, peer, v/peer, "≥", want)
+		harness.Row("6", what, "%.0f", v, peer, v/peer, "≥", want)
 	}
 	fmt.Println()
 	return nil

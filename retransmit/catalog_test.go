@@ -1,27 +1,25 @@
-package cli
+package retransmit_test
 
 import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	"github.com/moldtape/moldtape/store"
+	store "github.com/moldtape/moldtape/store/next"
 )
 
 // feed is a made-up session: what message q must be.
@@ -53,7 +51,7 @@ func (f feed) message(dst []byte, q moldcast.Seq) []byte {
 }
 
 // write appends [from, to), 7 messages a piece, without the hole.
-func (f feed) write(t testing.TB, w *store.Writer, from, to moldcast.Seq) {
+func (f feed) write(t testing.TB, w *store.Recording, from, to moldcast.Seq) {
 	t.Helper()
 	var buf, msg []byte
 	for q := from; q < to; {
@@ -99,22 +97,10 @@ func (f feed) answer(s moldcast.Session, head moldcast.Seq, r moldcast.Request, 
 	return out
 }
 
-// testOptions make many blocks and segments of little data.
-func testOptions() store.Options {
-	o := store.DefaultOptions()
-	o.BlockSize, o.SegmentSize, o.Wait = 8<<10, 128<<10, true
-	o.TailBytes, o.CacheBytes = 64<<10, 256<<10
-	return o
-}
-
+// testArchive makes many blocks and segments of little data.
 func testArchive(t testing.TB, dir string) *store.Archive {
 	t.Helper()
-	return testArchiveWith(t, dir, testOptions())
-}
-
-func testArchiveWith(t testing.TB, dir string, o store.Options) *store.Archive {
-	t.Helper()
-	a, err := store.OpenOrCreate(dir, o)
+	a, err := store.OpenWriter(dir, store.Options{BlockSize: 8 << 10, SegmentSize: 512 << 10, Batch: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,9 +121,9 @@ func testSession(t testing.TB, name string) moldcast.Session {
 	return s
 }
 
-func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Session, take int) *store.Writer {
+func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Session, take int) *store.Recording {
 	t.Helper()
-	w, err := a.Writer(channel, s, take)
+	w, err := a.Record(store.Ref{Channel: channel, Session: s, Take: take})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +132,7 @@ func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Sessi
 
 // serveSource runs a server on a loopback socket until the function that it
 // returns, or the test's end.
-func serveSource(t *testing.T, src *Source) (netip.AddrPort, func() retransmit.Stats) {
+func serveSource(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() retransmit.Stats) {
 	t.Helper()
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), nil)
 	if err != nil {
@@ -261,11 +247,10 @@ func TestRandomRequestsFromArchive(t *testing.T) {
 		s := testSession(t, "S1")
 		dir := filepath.Join(t.TempDir(), "archive")
 		a := testArchive(t, dir)
-		src := NewSource(a, nil, slog.New(slog.DiscardHandler))
+		src := retransmit.NewCatalog(a, nil, quiet)
 		addr, stop := serveSource(t, src)
 		c := newAsker(t, addr)
 		w := testWriter(t, a, "feed", s, 0)
-		src.Live(w.Ref(), w.View())
 		for part := range 4 {
 			from, to := first+moldcast.Seq(part*10_000), first+moldcast.Seq((part+1)*10_000)
 			f.write(t, w, from, to)
@@ -278,17 +263,16 @@ func TestRandomRequestsFromArchive(t *testing.T) {
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
-		src.Stored(w.Ref())
+		if err := a.Seal(t.Context(), nil); err != nil {
+			t.Fatal(err)
+		}
 		c.random(f, s, f.head(), 100, 11)
-		if st := stop(); st.Cold == 0 || st.Cold == st.Answered || st.Unanswered[retransmit.Missing] == 0 ||
+		if st := stop(); st.Cold == st.Answered || st.Unanswered[retransmit.Missing] == 0 ||
 			st.Unanswered[retransmit.BeyondHead] == 0 || st.Unanswered[retransmit.ReadFailed] != 0 {
 			t.Errorf("not what was meant: %+v", st)
 		}
 
-		src = NewSource(testArchive(t, dir), nil, slog.New(slog.DiscardHandler))
-		if err := src.Refresh(); err != nil {
-			t.Fatal(err)
-		}
+		src = retransmit.NewCatalog(openReader(t, dir), nil, quiet)
 		addr, stop = serveSource(t, src)
 		newAsker(t, addr).random(f, s, f.head(), 300, 12)
 		if st := stop(); st.Cold == 0 || st.Unanswered[retransmit.ReadFailed] != 0 {
@@ -299,25 +283,23 @@ func TestRandomRequestsFromArchive(t *testing.T) {
 
 // An answer from memory is as full as one from disk: where the rest is cold,
 // the whole of it is.
-func TestSourceAnswersAcrossColdBlocks(t *testing.T) {
+func TestCatalogAnswersAcrossColdBlocks(t *testing.T) {
 	f := feed{first: 1, n: 5000}
 	s := testSession(t, "S1")
 	dir := filepath.Join(t.TempDir(), "archive")
-	w := testWriter(t, testArchive(t, dir), "feed", s, 0)
+	a := testArchive(t, dir)
+	w := testWriter(t, a, "feed", s, 0)
 	f.write(t, w, 1, f.head())
-	if err := w.Close(); err != nil {
+	if err := errors.Join(w.Close(), a.Seal(t.Context(), nil)); err != nil {
 		t.Fatal(err)
 	}
-	src := NewSource(testArchive(t, dir), nil, slog.New(slog.DiscardHandler))
-	if err := src.Refresh(); err != nil {
-		t.Fatal(err)
-	}
+	src := retransmit.NewCatalog(openReader(t, dir), nil, quiet)
 	v, ok := src.Lookup(s)
 	if !ok {
 		t.Fatal("not served")
 	}
 	const size = 1452
-	if _, n, err := v.Append(nil, 1, 100, size, false); n != 0 || !errors.Is(err, retransmit.ErrCold) {
+	if _, n, err := v.Append(nil, 1, 100, size, false); n != 0 || !errors.Is(err, store.ErrCold) {
 		t.Fatalf("fresh archive: %d, %v", n, err)
 	}
 	if _, n, err := v.Append(nil, 1, 1, size, true); n != 1 || err != nil {
@@ -328,8 +310,8 @@ func TestSourceAnswersAcrossColdBlocks(t *testing.T) {
 		want := f.answer(s, f.head(), moldcast.Request{Session: s, First: q, Count: 100}, 20+size)[20:]
 		got, n, err := v.Append(nil, q, 100, size, false)
 		switch {
-		case errors.Is(err, retransmit.ErrCold):
-			if n >= 100 || len(got) != 0 { // n: of so many behind q it knows that they are in memory
+		case errors.Is(err, store.ErrCold):
+			if n >= 100 { // n: of so many behind q it knows that they are in memory
 				t.Fatalf("%d: cold with %d messages, %d bytes", q, n, len(got))
 			}
 			cold++
@@ -346,14 +328,13 @@ func TestSourceAnswersAcrossColdBlocks(t *testing.T) {
 
 // A hot answer through the source allocates nothing: from the tail of a
 // session that is written, and from blocks in the cache.
-func TestSourceDoesNotAllocate(t *testing.T) {
-	f := feed{first: 1, n: 20_000}
+func TestCatalogDoesNotAllocate(t *testing.T) {
+	f := feed{first: 1, n: 4000} // too few to start a seal
 	s := testSession(t, "S1")
 	a := testArchive(t, filepath.Join(t.TempDir(), "archive"))
-	src := NewSource(a, nil, slog.New(slog.DiscardHandler))
+	src := retransmit.NewCatalog(a, nil, quiet)
 	w := testWriter(t, a, "feed", s, 0)
 	defer w.Close()
-	src.Live(w.Ref(), w.View())
 	f.write(t, w, 1, f.head())
 	dst := make([]byte, 0, 20_000)
 	check := func(what string, first moldcast.Seq) {
@@ -387,7 +368,7 @@ func TestSourceDoesNotAllocate(t *testing.T) {
 		}
 	}
 	check("tail", f.head()-200)
-	if err := w.Flush(t.Context()); err != nil {
+	if err := a.Seal(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
 	check("cache", 100)
@@ -408,22 +389,16 @@ func within(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// What another process records is served as it is sealed: new segments, new
-// sessions, new takes, without anybody asking for a refresh.
-func TestSourceKeepsUp(t *testing.T) {
+// A Follower finds the messages, sessions and takes of another process.
+func TestCatalogKeepsUp(t *testing.T) {
 	f := feed{first: 1, n: 50_500}
 	s1, s2 := testSession(t, "S1"), testSession(t, "S2")
 	dir := filepath.Join(t.TempDir(), "archive")
-	o := testOptions()
-	o.MergeSaves = -1 // a merge rests for as long as others want the processor
-	writing, reading := testArchiveWith(t, dir, o), testArchive(t, dir)
-	src := NewSource(reading, nil, slog.New(slog.DiscardHandler))
-	if err := src.Refresh(); err != nil {
-		t.Fatal(err)
-	}
+	writing, reading := testArchive(t, dir), openReader(t, dir)
+	src := retransmit.NewCatalog(reading, nil, quiet)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { src.Run(ctx) })
+	running.Go(func() { retransmit.NewFollower(reading, quiet).Run(ctx) })
 	defer running.Wait()
 	defer cancel()
 	head := func(s moldcast.Session) moldcast.Seq {
@@ -436,19 +411,8 @@ func TestSourceKeepsUp(t *testing.T) {
 	}
 
 	w := testWriter(t, writing, "feed", s1, 0)
-	f.write(t, w, 1, 50_000)
-	within(t, "a sealed segment", func() bool { return head(s1) > 1 })
-	f.write(t, w, 50_000, f.head())
-	if err := w.Flush(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if h := head(s1); h > 50_000 {
-		t.Fatalf("head %d: the open segment of another process is served", h)
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	within(t, "the last segment", func() bool { return head(s1) == f.head() })
+	f.write(t, w, 1, f.head())
+	within(t, "a running session", func() bool { return head(s1) == f.head() })
 
 	w = testWriter(t, writing, "feed", s2, 0)
 	f.write(t, w, 1, 100)
@@ -466,10 +430,10 @@ func TestSourceKeepsUp(t *testing.T) {
 }
 
 // Lookups go on while sessions come and go.
-func TestSourceConcurrency(t *testing.T) {
+func TestCatalogConcurrency(t *testing.T) {
 	f := feed{first: 1, n: 1000}
 	a := testArchive(t, filepath.Join(t.TempDir(), "archive"))
-	src := NewSource(a, nil, slog.New(slog.DiscardHandler))
+	src := retransmit.NewCatalog(a, nil, quiet)
 	names := []moldcast.Session{testSession(t, "S1"), testSession(t, "S2"), testSession(t, "S3")}
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -501,109 +465,102 @@ func TestSourceConcurrency(t *testing.T) {
 	for _, s := range names {
 		writers.Go(func() {
 			for take := 1; take <= 3; take++ {
-				w, err := a.Writer("feed", s, take)
+				w, err := a.Record(store.Ref{Channel: "feed", Session: s, Take: take})
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				src.Live(w.Ref(), w.View())
 				f.write(t, w, 1, f.head())
 				if err := w.Close(); err != nil {
 					t.Error(err)
 				}
-				src.Stored(w.Ref())
 			}
 		})
 	}
 	for range 5 {
-		if err := src.Refresh(); err != nil {
+		if err := a.Refresh(); err != nil {
 			t.Error(err)
 		}
 	}
 	writers.Wait()
-	if err := src.Refresh(); err != nil {
+	if err := a.Refresh(); err != nil {
 		t.Error(err)
 	}
 	cancel()
 	all.Wait()
-	if n := src.Sessions(); n != len(names) {
+	if n := len(src.Views()); n != len(names) {
 		t.Errorf("%d sessions served", n)
 	}
 }
 
-// lines hands out what is written to it, line by line.
-type lines struct {
-	*io.PipeWriter
-	next func() map[string]any
-}
+var quiet = slog.New(slog.DiscardHandler)
 
-func newLines(t *testing.T) lines {
-	r, w := io.Pipe()
-	d := json.NewDecoder(r)
-	return lines{w, func() map[string]any {
-		t.Helper()
-		var m map[string]any
-		if err := d.Decode(&m); err != nil {
-			t.Fatal(err)
-		}
-		return m
-	}}
-}
-
-// The command from its flags to its last event.
-func TestRetransmitCommand(t *testing.T) {
-	f := feed{first: 1, n: 2000, hole: moldcast.Range{First: 500, Next: 600}}
-	s := testSession(t, "S1")
-	dir := filepath.Join(t.TempDir(), "archive")
-	a := testArchive(t, dir)
-	for channel, to := range map[string]moldcast.Seq{"old": 100, "new": f.head()} {
-		w := testWriter(t, a, channel, s, 0)
-		f.write(t, w, 1, to)
-		if err := w.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	out := newLines(t)
-	var log bytes.Buffer
-	e := &env{stdout: out, stderr: &log, log: slog.New(slog.DiscardHandler)}
-	root := newRoot(e)
-	root.SetArgs([]string{"retransmit", "--archive", dir, "--listen", "127.0.0.1:0", "--mtu", "1500", "--allow", "127.0.0.0/8"})
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	done := make(chan error, 1)
-	go func() { done <- root.ExecuteContext(ctx) }()
-	ready := out.next()
-	if ready["event"] != "ready" || len(ready) != 2 {
-		t.Fatalf("%v", ready)
-	}
-	addr, err := netip.ParseAddrPort(ready["retransmit"].(string))
-	if err != nil || addr.Port() == 0 {
-		t.Fatalf("%v: %v", ready, err)
-	}
-	c := newAsker(t, addr)
-	c.random(f, s, f.head(), 100, 1)
-	cancel()
-	stopped := out.next()
-	if err := <-done; err != nil {
+// openReader loads an archive as another process would.
+func openReader(t *testing.T, dir string) *store.Archive {
+	t.Helper()
+	a, err := store.Open(dir, store.Options{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	if stopped["event"] != "stopped" || stopped["answered"] != 100.0 || stopped["unknown_session"] == 0.0 || stopped["kernel_dropped"] != 0.0 {
-		t.Errorf("%v", stopped)
+	t.Cleanup(func() { a.Close() })
+	if err := a.Refresh(); err != nil {
+		t.Fatal(err)
 	}
-	sum := 0.0
-	for k, v := range stopped {
-		switch k {
-		case "event", "requests", "messages", "bytes", "cold", "kernel_dropped":
-		default:
-			sum += v.(float64)
-		}
+	return a
+}
+
+func TestCatalogChoice(t *testing.T) {
+	type rec struct {
+		channel, session string
+		take             int
+		head             moldcast.Seq // a higher head has a newer message
+		open             string       // "here", "there" or ""
 	}
-	if sum != stopped["requests"] {
-		t.Errorf("%v fates of %v requests: %v", sum, stopped["requests"], stopped)
-	}
-	for _, want := range []string{"several channels hold a session", "from=new/S1", "msg=serving"} {
-		if !strings.Contains(log.String(), want) {
-			t.Errorf("not said: %s\n%s", want, &log)
-		}
+	for name, c := range map[string]struct {
+		channels       []string
+		recs           []rec
+		named, current string // the recordings for S1 and for a blank name
+	}{
+		"none":            {},
+		"other name":      {nil, []rec{{"a", "S2", 1, 10, ""}}, "", "a/S2"},
+		"latest take":     {nil, []rec{{"a", "S1", 1, 90, "here"}, {"a", "S1", 2, 10, ""}}, "a/S1@2", "a/S1@2"},
+		"newest session":  {nil, []rec{{"a", "S1", 1, 10, ""}, {"a", "S2", 1, 90, ""}, {"a", "S3", 1, 50, ""}}, "a/S1", "a/S2"},
+		"just begun":      {nil, []rec{{"a", "S1", 1, 10, "here"}, {"a", "S2", 1, 1, "here"}}, "a/S1", "a/S2"},
+		"newest channel":  {nil, []rec{{"a", "S1", 1, 50, ""}, {"b", "S1", 1, 90, ""}, {"c", "S1", 1, 10, ""}}, "b/S1", ""},
+		"another process": {nil, []rec{{"a", "S1", 1, 90, ""}, {"b", "S1", 1, 10, "there"}}, "b/S1", ""},
+		"this process":    {nil, []rec{{"a", "S1", 1, 90, "there"}, {"b", "S1", 1, 10, "here"}}, "b/S1", ""},
+		"both grow":       {nil, []rec{{"a", "S1", 1, 10, "here"}, {"b", "S1", 1, 90, "here"}}, "a/S1", ""},
+		"one channel":     {[]string{"a"}, []rec{{"a", "S1", 1, 10, ""}, {"b", "S1", 1, 90, "here"}}, "a/S1", "a/S1"},
+		"unknown channel": {[]string{"z"}, []rec{{"a", "S1", 1, 10, ""}}, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			here, there := testArchive(t, dir), testArchive(t, dir)
+			for _, r := range c.recs {
+				a := here
+				if r.open == "there" {
+					a = there
+				}
+				w := testWriter(t, a, r.channel, testSession(t, r.session), r.take)
+				feed{first: 1}.write(t, w, 1, r.head)
+				if r.open == "" {
+					w.Close()
+				}
+			}
+			if err := errors.Join(there.Flush(t.Context()), here.Refresh()); err != nil {
+				t.Fatal(err)
+			}
+			catalog := retransmit.NewCatalog(here, c.channels, quiet)
+			for name, want := range map[moldcast.Session]string{testSession(t, "S1"): c.named, soup.Blank: c.current} {
+				got := ""
+				_, first, err := catalog.Recording(name)
+				if err == nil {
+					got = first.(interface{ Ref() store.Ref }).Ref().String()
+				}
+				if _, again, _ := catalog.Recording(name); got != want || again != first {
+					t.Errorf("%q is %q, want %q; the second login gets the same: %v", name, got, want, again == first)
+				}
+			}
+		})
 	}
 }

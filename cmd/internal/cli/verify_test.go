@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	store "github.com/moldtape/moldtape/store/next"
+)
+
+// The last line on stdout says whether the archive is complete, and what it lacks.
+func TestVerifyVerdict(t *testing.T) {
+	data := func(first, n int) dgram { return dataTo(lineA, moldcast.Stamp(first), first, n) }
+	end := control(lineA, 100, 21, moldcast.EndCount)
+	for want, packets := range map[string][]dgram{
+		"complete: 20 messages, 1..20":                                                          {data(1, 10), data(11, 10), end},
+		"complete: 20 messages, 1..20; no End of Session":                                       {data(1, 10), data(11, 10)},
+		"complete: 15 messages, 6..20; never recorded: 1..5":                                    {data(6, 5), data(11, 10), end},
+		"incomplete: 15 messages, 1..15; 5 missing: 16..20 (not_captured)":                      {data(1, 10), data(11, 5), end},
+		"incomplete: 12 messages, 6..20; 3 missing: 8..10 (not_captured); never recorded: 1..5": {data(6, 2), data(11, 10), end},
+	} {
+		archive, code := archiveDir(t), 0
+		importJSON(t, archive, 0, captureFile(t, "x.pcap", packets...))
+		if strings.HasPrefix(want, "incomplete") {
+			code = exitFault
+		}
+		if stdout, stderr := mustExit(t, code, archive, "verify"); !strings.HasSuffix("\n"+stdout, "\n"+want+"\n") || stderr != "" {
+			t.Errorf("want the last line %q:\n%s%s", want, stdout, stderr)
+		}
+	}
+}
+
+// Every reading command sees the durable messages of a session that is live.
+func TestReadingALiveSession(t *testing.T) {
+	dir := archiveDir(t)
+	a, err := store.OpenWriter(dir, store.Options{})
+	noError(t, err)
+	defer a.Close()
+	w, err := a.Record(flipRef)
+	noError(t, err)
+	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("first")), 1), Time: t0, Heard: t0})
+	noError(t, err)
+	noError(t, a.Flush(t.Context()))
+	for command, want := range map[string]string{
+		"verify":                        "complete: 1 message, 1..1; still live\n",
+		"sessions --json":               `"messages":1,`,
+		"show FLIP":                     "journal/000001",
+		"export FLIP -o - --format raw": "first",
+		"replay FLIP --group 127.0.0.1:9 --interface lo --linger 0s --json": `"messages":1,`,
+	} {
+		if stdout, _ := mustExit(t, 0, dir, strings.Fields(command)...); !strings.Contains(stdout, want) {
+			t.Errorf("%s: want %q in:\n%s", command, want, stdout)
+		}
+	}
+}

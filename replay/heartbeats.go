@@ -1,0 +1,67 @@
+package replay
+
+import (
+	"errors"
+	"io"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// markFeed reads the recorded heartbeats of a stream. A heartbeat that was
+// received on several lines counts once.
+type markFeed struct {
+	src  markSource // nil if there are no more
+	mark moldcast.Mark
+	some bool // mark was read and is not used yet
+
+	begun  bool           // the stream has had an event
+	latest moldcast.Stamp // time of the newest event
+	seq    moldcast.Seq   // sequence in the newest heartbeats
+	beats  map[uint8]int  // heartbeats with seq, by line
+	sent   int            // heartbeats with seq that were sent
+}
+
+// before reports whether a heartbeat is due before the event e, and when.
+// Heartbeats before the first event and after the last one are skipped.
+func (m *markFeed) before(e *event) (at moldcast.Stamp, due bool, err error) {
+	if !m.begun {
+		m.begun, m.latest = true, e.time
+	}
+	for e.kind != end {
+		if !m.some {
+			if m.mark, err = m.src.Next(); errors.Is(err, io.EOF) {
+				m.src = nil
+				return 0, false, nil
+			} else if err != nil {
+				return 0, false, err
+			}
+			m.some = true
+		}
+		if m.mark.Stamp > e.time {
+			break
+		}
+		m.some = false
+		if m.mark.Stamp >= m.latest && m.first(m.mark) {
+			m.latest = m.mark.Stamp
+			return m.latest, true, nil
+		}
+	}
+	m.latest = max(m.latest, e.time)
+	return 0, false, nil
+}
+
+// first reports whether k is a heartbeat that no other line has delivered yet.
+func (m *markFeed) first(k moldcast.Mark) bool {
+	if k.Kind != moldcast.Heartbeat || k.Next < m.seq {
+		return false
+	}
+	if k.Next > m.seq || m.beats == nil {
+		m.seq, m.sent, m.beats = k.Next, 0, map[uint8]int{}
+	}
+	m.beats[k.Line]++
+	if m.beats[k.Line] <= m.sent {
+		return false
+	}
+	m.sent = m.beats[k.Line]
+	return true
+}

@@ -1,0 +1,181 @@
+package retransmit
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
+	store "github.com/moldtape/moldtape/store/next"
+)
+
+// Catalog chooses the recording that answers for a session name. It implements
+// Source and Recordings, and it is safe for concurrent use. It sees the
+// recordings that the archive has loaded; see Follower.
+//
+// A name means its latest take. If several channels hold the name, a recording
+// of this process comes first, then a recording of another process, then the one
+// with the newest message.
+type Catalog struct {
+	// Captured lists the channels that this process captures. Set it before use.
+	Captured []string
+
+	archive  *store.Archive
+	channels []string
+	log      *slog.Logger
+
+	mu      sync.Mutex
+	chosen  map[moldcast.Session]*store.View // the last logged choice between channels
+	damaged map[snapshotKey]time.Time        // until when a snapshot is skipped
+}
+
+// NewCatalog returns the catalog of some channels, or of all if none is given.
+func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Catalog {
+	return &Catalog{
+		archive: archive, channels: channels, log: log,
+		chosen: map[moldcast.Session]*store.View{}, damaged: map[snapshotKey]time.Time{},
+	}
+}
+
+// Lookup implements Source.
+func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
+	if v := c.named(name); v != nil {
+		return Stored{v}, true
+	}
+	return nil, false
+}
+
+// Recording implements Recordings. There is a current session only if the
+// catalog holds a single channel.
+func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, error) {
+	var v *store.View
+	if name == soup.Blank {
+		v = c.current(c.serves)
+	} else {
+		v = c.named(name)
+	}
+	if v == nil {
+		return name, nil, ErrNoRecording
+	}
+	return v.Ref().Session, recording{v, c}, nil
+}
+
+// Views lists the recordings that are served, sorted by channel and session.
+func (c *Catalog) Views() (served []*store.View) {
+	for _, v := range c.archive.Views() {
+		if c.named(v.Ref().Session) == v {
+			served = append(served, v)
+		}
+	}
+	return served
+}
+
+func (c *Catalog) serves(channel string) bool {
+	return len(c.channels) == 0 || slices.Contains(c.channels, channel)
+}
+
+// named returns the recording that answers for a name, or nil.
+func (c *Catalog) named(name moldcast.Session) (best *store.View) {
+	views, channels := c.archive.Named(name), 0
+	for i, v := range views {
+		if !isLatestTake(views, i) || !c.serves(v.Ref().Channel) {
+			continue
+		}
+		if channels++; best == nil {
+			best = v
+			continue
+		}
+		a, b := v.Activity(), best.Activity()
+		// Between two growing recordings the first channel wins. Their newest
+		// messages alternate, and a client must not get a mixture of both.
+		if rank(a) > rank(b) || rank(b) == 0 && a.LastTime > b.LastTime {
+			best = v
+		}
+	}
+	if channels > 1 {
+		c.logChoice(name, best)
+	}
+	return best
+}
+
+// current returns the recording that was written last. It returns nil unless
+// exactly one channel of the archive matches.
+func (c *Catalog) current(match func(channel string) bool) (best *store.View) {
+	views := c.archive.Views()
+	for i, v := range views {
+		switch {
+		case !isLatestTake(views, i) || !match(v.Ref().Channel):
+		case best == nil:
+			best = v
+		case best.Ref().Channel != v.Ref().Channel:
+			return nil
+		case isNewer(v.Activity(), best.Activity()):
+			best = v
+		}
+	}
+	return best
+}
+
+// isNewer compares two sessions of one channel.
+func isNewer(a, b store.Activity) bool {
+	if a.Writing && rank(a) == rank(b) && (a.LastTime == 0 || b.LastTime == 0) {
+		return a.LastTime == 0 // A session without messages has only just begun.
+	}
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.LastTime, b.LastTime)) > 0
+}
+
+func rank(a store.Activity) int {
+	switch {
+	case a.Local:
+		return 2
+	case a.Writing:
+		return 1
+	}
+	return 0
+}
+
+// isLatestTake reports whether no later take follows sorted[i].
+func isLatestTake(sorted []*store.View, i int) bool {
+	if i+1 == len(sorted) {
+		return true
+	}
+	this, next := sorted[i].Ref(), sorted[i+1].Ref()
+	return this.Channel != next.Channel || this.Session != next.Session
+}
+
+func (c *Catalog) logChoice(name moldcast.Session, v *store.View) {
+	c.mu.Lock()
+	changed := c.chosen[name] != v
+	c.chosen[name] = v
+	c.mu.Unlock()
+	if changed {
+		c.log.Info("several channels hold a session: requests for it are answered from one", "session", name, "from", v.Ref())
+	}
+}
+
+// Stored is the View of a recording in an archive.
+type Stored struct{ *store.View }
+
+// Block implements View.
+func (s Stored) Block(q moldcast.Seq) any { return s.View.Block(q) }
+
+// recording implements Recording and Snapshots.
+type recording struct {
+	*store.View
+	catalog *Catalog
+}
+
+func (r recording) Growing() bool {
+	if r.Activity().Writing {
+		return true
+	}
+	// A restarted capture opens its session only when a packet arrives. It will
+	// then request what is missing.
+	channel := r.Ref().Channel
+	_, ended := r.Ended()
+	return !ended && slices.Contains(r.catalog.Captured, channel) &&
+		r.catalog.current(func(c string) bool { return c == channel }) == r.View
+}

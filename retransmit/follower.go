@@ -1,0 +1,67 @@
+package retransmit
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	store "github.com/moldtape/moldtape/store/next"
+)
+
+const refreshEvery = 100 * time.Millisecond
+
+// Follower loads an archive and follows what other processes change in it. One
+// Follower is enough for all catalogs of the archive.
+type Follower struct {
+	archive *store.Archive
+	log     *slog.Logger
+	loaded  chan struct{}
+	problem atomic.Value // a string
+}
+
+// NewFollower returns a Follower that does nothing until Run.
+func NewFollower(archive *store.Archive, log *slog.Logger) *Follower {
+	return &Follower{archive: archive, log: log, loaded: make(chan struct{})}
+}
+
+// Run refreshes the archive until ctx is done. Call it once.
+func (f *Follower) Run(ctx context.Context) {
+	f.refresh()
+	close(f.loaded)
+	tick := time.NewTicker(refreshEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			f.refresh()
+		}
+	}
+}
+
+func (f *Follower) refresh() {
+	problem := ""
+	if err := f.archive.Refresh(); err != nil {
+		problem = err.Error()
+	}
+	if f.problem.Swap(problem) != problem && problem != "" {
+		f.log.Error("archive cannot be read", "error", problem)
+	}
+}
+
+// WaitLoaded returns after the first refresh, or when ctx is done. A server that
+// ran earlier would reject sessions that the archive holds.
+func (f *Follower) WaitLoaded(ctx context.Context) {
+	select {
+	case <-f.loaded:
+	case <-ctx.Done():
+	}
+}
+
+// Problem says why the last refresh failed. It is empty after a success.
+func (f *Follower) Problem() string {
+	problem, _ := f.problem.Load().(string)
+	return problem
+}
