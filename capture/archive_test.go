@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // disk is a file system in memory whose faults a test switches on and off.

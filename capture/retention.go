@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Retention removes old segments while a node captures.

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"time"
 
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Storage describes the archive of a channel. The channels of a process share

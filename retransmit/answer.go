@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // parse reads a request, or says why it has no answer.

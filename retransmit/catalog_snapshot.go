@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // skipDamagedFor is how long logins get the snapshot before a damaged one. A

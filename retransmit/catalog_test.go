@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/admit"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // feed is a made-up session: what message q must be.

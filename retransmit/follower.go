@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 const refreshEvery = 100 * time.Millisecond

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // memView is a View in memory: message q of a session is the framed form of

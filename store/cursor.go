@@ -1,243 +1,225 @@
 package store
 
 import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/block"
 )
 
-// batchPieces is how many pieces of a block in memory are taken at a time.
-const batchPieces = 128
-
-// Cursor reads a recording by pieces, in the order of sequences. It belongs to
-// one goroutine.
+// Cursor reads the packets of a recording in sequence order. It belongs to one
+// goroutine.
 type Cursor struct {
-	v *View
-	q moldcast.Seq // where it is
-
-	// Pieces of a block in memory, which is pinned.
-	batch  []moldcast.Piece
-	at     int
-	pinned *memBlock
-
-	// A decoded block, own or of the cache, and up to where its pieces are
-	// wanted.
-	b    *block.Block
-	i    int
-	next moldcast.Seq
-
-	own  lastBlocks[block.Block]
-	read int // blocks decoded
-	dec  *block.Decoder
+	view   *View
+	seq    moldcast.Seq
+	pieces []moldcast.Piece // read ahead
 }
 
-// ownBlocks is how many decoded blocks a reader keeps: where fills came late,
-// the runs of a block and of the one or two that hold its fills alternate.
-const ownBlocks = 4
-
-// lastBlocks are the decoded blocks that a reader keeps, the last ones used.
-type lastBlocks[T any] struct {
-	slots [ownBlocks]struct {
-		key  blockKey // zero: nothing
-		used uint64
-		b    T
+// Cursor begins to read at a sequence. With 0 it begins at the first message
+// that was not pruned.
+func (v *View) Cursor(from moldcast.Seq) *Cursor {
+	if from == 0 {
+		from, _ = v.Bounds()
 	}
-	tick uint64
-	free int // slot of get
+	return &Cursor{view: v, seq: from}
 }
 
-// get is the block of k, if held; else room for it, which is to be decoded into
-// and then kept.
-func (o *lastBlocks[T]) get(k blockKey) (b *T, held bool) {
-	o.tick++
-	o.free = 0
-	for i := range o.slots {
-		s := &o.slots[i]
-		if s.key == k {
-			s.used = o.tick
-			return &s.b, true
-		}
-		if s.used < o.slots[o.free].used {
-			o.free = i
-		}
-	}
-	o.slots[o.free].key = blockKey{}
-	return &o.slots[o.free].b, false
-}
+// Seq is the sequence at which the next packet or hole begins.
+func (c *Cursor) Seq() moldcast.Seq { return c.seq }
 
-func (o *lastBlocks[T]) keep(k blockKey) {
-	o.slots[o.free].key, o.slots[o.free].used = k, o.tick
-}
-
-// Seq is the sequence at which the next piece begins, or a hole.
-func (c *Cursor) Seq() moldcast.Seq { return c.q }
-
-// Next is the next piece, valid until the call after it. Where the cursor
-// began within a piece, or part of one was asked for, it is cut. Errors:
-// *moldcast.HoleError once for each hole, *PrunedError (which is one too) for
-// each range that was pruned, unless it lies below the first sequence of a
-// cursor from 0, *CorruptError for each range that the disk gave back wrong;
-// after any of them the next call goes on behind it.
-// io.EOF at the head, and again until more is stored.
+// Next returns the next packet, whose messages the caller must not change. For
+// each missing, damaged or pruned range it returns a *moldcast.HoleError once,
+// and then continues after it. It returns io.EOF until more is stored.
 func (c *Cursor) Next() (moldcast.Piece, error) {
-	for {
-		if c.at < len(c.batch) {
-			p := c.batch[c.at]
-			c.at++
-			c.q = p.Range().Next
-			return p, nil
-		}
-		if c.b != nil && c.q < c.next {
-			p := c.b.PieceAt(c.i)
-			c.i++
-			if p.First < c.q {
-				_, p.Msgs = p.Msgs.Split(int(c.q - p.First))
-				p.First = c.q
+	for len(c.pieces) == 0 || c.pieces[0].First > c.seq {
+		var err error
+		c.pieces, err = c.view.pieces(c.seq, true)
+		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
+		case isHole:
+			if c.seq = hole.Hole.Range.Next; hole.Hole.Reason != moldcast.Absent {
+				return moldcast.Piece{}, err
 			}
-			if n := p.Range().Next; n > c.next {
-				p.Msgs, _ = p.Msgs.Split(int(c.next - p.First))
-			}
-			c.q = p.Range().Next
-			return p, nil
-		}
-		c.b = nil
-		if err := c.fill(); err != nil {
+		case err == ErrBelow:
+			c.seq, _ = c.view.Bounds()
+		case err == ErrBeyond:
+			return moldcast.Piece{}, io.EOF
+		case err != nil:
 			return moldcast.Piece{}, err
 		}
 	}
+	p := clip(c.pieces[0], onward(c.seq))
+	c.pieces, c.seq = c.pieces[1:], p.Range().Next
+	return p, nil
 }
 
-// Close lets go of what the cursor reads. A cursor that was read to io.EOF
-// need not be closed.
-func (c *Cursor) Close() error {
-	c.unpin()
-	c.batch, c.at, c.b = nil, 0, nil
-	if c.dec != nil {
-		c.dec.Close()
-		c.dec = nil
+// nextHeld is Next without the errors for holes.
+func (c *Cursor) nextHeld() (moldcast.Piece, error) {
+	for {
+		p, err := c.Next()
+		if _, isHole := errors.AsType[*moldcast.HoleError](err); !isHole {
+			return p, err
+		}
 	}
+}
+
+// SeqAt returns the lowest message whose time is at or after t. If t is not
+// after the earliest message, it returns the first sequence of the recording.
+// If t is after the latest message, it returns the head.
+func (v *View) SeqAt(t moldcast.Stamp) (moldcast.Seq, error) {
+	v.mu.Lock()
+	l, stored := &v.ledger, v.files
+	first, head, earliest := l.first(), l.head(), l.bounds.From
+	start := head
+	if v.recording != nil {
+		start = firstAbsent(&l.synced, first) // The rest may be in no index yet.
+	}
+	for _, r := range stored.runs {
+		start = min(start, r.firstAfter(t))
+	}
+	v.mu.Unlock()
+	if t <= earliest {
+		return first, nil
+	}
+	for _, s := range stored.segments {
+		if s.Messages == 0 || s.Bounds.To < t || s.Bounds.First >= start {
+			continue
+		}
+		if table, err := s.table(); err == nil && table.fault == nil {
+			start = min(start, table.firstAfter(t))
+		} else {
+			start = s.Bounds.First // The cursor reports the problem.
+		}
+	}
+	for c := v.Cursor(start); ; {
+		p, err := c.Next()
+		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
+		case isHole && hole.Hole.Reason == moldcast.Damaged:
+			return hole.Hole.Range.First, nil // The message may lie in it.
+		case isHole:
+		case err == io.EOF:
+			return head, nil
+		case err != nil || p.Time >= t:
+			return p.First, err
+		}
+	}
+}
+
+// MarkCursor reads the heartbeats and ends of a recording in order of arrival.
+// It skips damaged ones, and belongs to one goroutine.
+type MarkCursor struct {
+	view *View
+	from moldcast.Seq
+
+	numbers []uint64 // of the journals and segments that are left
+	done    int      // marks of numbers[0] that were read
+	skip    int      // marks to pass over, after the file was opened again
+	file    *recordFile
+	extents []extent
+	marks   []moldcast.Mark
+}
+
+// Marks reads the written marks whose sequence is at least from.
+func (v *View) Marks(from moldcast.Seq) *MarkCursor {
+	c := &MarkCursor{view: v, from: from}
+	stored := v.contents()
+	for _, s := range stored.segments {
+		if s.LastMark >= max(from, 1) {
+			c.numbers = append(c.numbers, s.Number)
+		}
+	}
+	for _, r := range stored.runs {
+		c.numbers = append(c.numbers, r.journal.number)
+	}
+	slices.Sort(c.numbers)
+	return c
+}
+
+// Next returns the next mark, or io.EOF.
+func (c *MarkCursor) Next() (moldcast.Mark, error) {
+	for {
+		var err error
+		switch {
+		case len(c.marks) > 0:
+			m := c.marks[0]
+			c.marks = c.marks[1:]
+			if c.done++; c.done > c.skip && m.Next >= c.from {
+				return m, nil
+			}
+		case len(c.numbers) == 0:
+			return moldcast.Mark{}, io.EOF
+		case c.file == nil:
+			err = c.open()
+		case len(c.extents) == 0:
+			c.nextFile()
+		default:
+			c.marks, err = c.file.marks(c.extents[0])
+			c.extents = c.extents[1:]
+		}
+		if err == errStale { // The journal was sealed, or the segment was closed.
+			c.file, c.done, c.skip = nil, 0, max(c.done, c.skip)
+		} else if err != nil && !lostForGood(err) {
+			return moldcast.Mark{}, err
+		}
+	}
+}
+
+func (c *MarkCursor) nextFile() { c.numbers, c.file, c.done, c.skip = c.numbers[1:], nil, 0, 0 }
+
+func (c *MarkCursor) open() error {
+	if c.view.archive.closed.Load() {
+		return ErrClosed
+	}
+	for _, r := range c.view.contents().runs {
+		if r.journal.number == c.numbers[0] {
+			c.file, c.extents = &r.journal.recordFile, r.markExtents()
+			return nil
+		}
+	}
+	s := c.view.segment(c.numbers[0])
+	if s == nil || s.removed.Load() {
+		c.nextFile()
+		return nil
+	}
+	t, err := s.table()
+	if err != nil {
+		c.nextFile()
+		return err
+	}
+	c.file, c.extents = &t.recordFile, t.index.marks
 	return nil
 }
 
-// seek moves the cursor.
-func (c *Cursor) seek(q moldcast.Seq) {
-	c.unpin()
-	c.batch, c.at, c.b, c.q = c.batch[:0], 0, nil, q
-}
-
-func (c *Cursor) unpin() {
-	if c.pinned == nil {
-		return
-	}
-	s := c.v.s
-	s.mu.Lock()
-	c.pinned.pins--
-	s.mu.Unlock()
-	c.pinned = nil
-}
-
-// fill finds what lies at the cursor.
-func (c *Cursor) fill() error {
-	s := c.v.s
-	c.unpin()
-	c.batch, c.at = c.batch[:0], 0
-	s.mu.Lock()
-	p := s.locate(c.q)
-	if p.where == below || c.q == 0 {
-		c.q = s.first()
-		p = s.locate(c.q)
-	}
-	var hole moldcast.Hole
-	switch p.where {
-	case inMemory:
-		p.mem.b.PiecesFrom(c.q, func(x moldcast.Piece) bool {
-			if x.First >= p.r.Next || len(c.batch) == batchPieces {
-				return false
-			}
-			c.batch = append(c.batch, x)
-			return true
-		})
-		p.mem.pins++
-		c.pinned = p.mem
-	case inHole:
-		hole = s.holeAt(p.r)
-	}
-	s.mu.Unlock()
-
-	switch p.where {
-	case inMemory:
-		return nil
-	case inBlock:
-		k := blockKey{p.seg, p.blk.first}
-		b := s.a.cache.get(k)
-		if b == nil {
-			var err error
-			if b, err = c.decode(k); err != nil {
-				if s.vanished(p.seg, err) {
-					return nil
-				}
-				s.damaged(p.seg, k.first, p.r, err)
-				c.q = p.r.Next
-				return p.seg.corrupt(p.r, err)
-			}
-		}
-		i, held := b.Find(c.q)
-		if !held {
-			s.damaged(p.seg, k.first, p.r, errNotInBlock)
-			c.q = p.r.Next
-			return p.seg.corrupt(p.r, errNotInBlock)
-		}
-		c.b, c.i, c.next = b, i, p.r.Next
-		return nil
-	case inSegment:
-		if _, err := p.seg.loadIndex(s.a.table); err != nil {
-			if s.vanished(p.seg, err) {
-				return nil
-			}
-			s.damagedSegment(p.seg, err)
-			c.q = p.r.Next
-			return p.seg.corrupt(p.r, err)
-		}
-		return nil
-	case onRecord:
-		c.q = p.r.Next
-		return p.seg.corrupt(p.r, p.err)
-	case lostBlock:
-		s.damaged(p.seg, 0, p.r, errNoHeader)
-		c.q = p.r.Next
-		return p.seg.corrupt(p.r, errNoHeader)
-	case inPruned:
-		c.q = p.r.Next
-		return &PrunedError{Range: p.r}
-	case inAbsent:
-		c.q = p.r.Next
-		return nil
-	case inHole:
-		c.q = hole.Range.Next
-		return &moldcast.HoleError{Hole: hole}
-	}
-	s.refreshIfDue()
-	return io.EOF
-}
-
-// decode reads a block into one of the cursor's own: a scan does not push out
-// of the cache what is asked for again and again.
-func (c *Cursor) decode(k blockKey) (*block.Block, error) {
-	b, held := c.own.get(k)
-	if held { // another run of it
-		return b, nil
-	}
-	if c.dec == nil {
-		var err error
-		if c.dec, err = block.NewDecoder(block.DecoderOptions{}); err != nil {
+// Root returns a SHA-256 for each range that is held within r. It covers the
+// sequence (64 bits), length (16 bits) and payload of each message, big-endian.
+// So it is equal for any two archives with the same messages.
+func (v *View) Root(ctx context.Context, r moldcast.Range) (hashes []RangeHash, err error) {
+	h := sha256.New()
+	var hashed moldcast.Range
+	var buf []byte
+	for c := v.Cursor(r.First); ; {
+		p, err := c.nextHeld()
+		if err = cmp.Or(ctx.Err(), err); err != nil && err != io.EOF {
 			return nil, err
 		}
+		done := err == io.EOF || p.First >= r.Next
+		if done || p.First != hashed.Next {
+			if !hashed.Empty() {
+				hashes = append(hashes, RangeHash{hashed, [sha256.Size]byte(h.Sum(nil))})
+			}
+			if done {
+				return hashes, nil
+			}
+			h.Reset()
+			hashed = moldcast.Range{First: p.First, Next: p.First}
+		}
+		buf = buf[:0]
+		for msgs := clip(p, r).Msgs; msgs.Len() > 0; hashed.Next++ {
+			buf = moldcast.AppendMessage(be.AppendUint64(buf, uint64(hashed.Next)), msgs.Next())
+		}
+		h.Write(buf)
 	}
-	c.read++
-	if err := k.seg.decode(c.v.s.a.table, k.first, c.dec, b); err != nil {
-		return nil, err
-	}
-	c.own.keep(k)
-	return b, nil
 }

@@ -1,84 +1,33 @@
 package store
 
-import (
-	"errors"
-	"fmt"
-	"strings"
+import "errors"
 
-	"github.com/moldtape/moldtape/moldcast"
-)
-
-// What callers branch on. Each is wrapped with the place and, where a person
-// can do something about it, what.
+// Errors that callers test with errors.Is. A range that cannot be read is
+// reported as a *moldcast.HoleError, whose reason says why.
 var (
 	ErrNotArchive = errors.New("not an archive")
-	ErrExists     = errors.New("there is an archive already")
 	ErrLocked     = errors.New("in use by another process")
 	ErrNotFound   = errors.New("no such session")
 	ErrAmbiguous  = errors.New("session name is ambiguous")
-	ErrClosed     = errors.New("closed")
+	ErrClosed     = errors.New("the archive or recording is closed")
 
-	// ErrBusy: as many bytes as QueueBytes allows wait to be made durable. What
-	// was offered is not stored; it may be offered again.
-	ErrBusy = errors.New("store: too much waits to be written")
+	// Errors of Recording.Append. The messages can be appended again later.
+	ErrBusy     = errors.New("the disk is too slow: the write buffer is full")
+	ErrDiskFull = errors.New("the disk is full")
 
-	// ErrCold: the answer needs a read from disk, and the caller asked for none.
-	ErrCold = errors.New("store: not in memory")
+	// Errors of View.Append.
+	ErrCold   = errors.New("the message is not in memory")
+	ErrBeyond = errors.New("the sequence is at or beyond the head")
+	ErrBelow  = errors.New("the sequence is below the first message")
 
-	// ErrBeyond: the sequence lies at or beyond the head.
-	ErrBeyond = errors.New("store: at or beyond the head")
+	// Errors of legal holds.
+	ErrOnHold    = errors.New("the session is on hold")
+	ErrNotOnHold = errors.New("the session is not on hold")
+	ErrReason    = errors.New("want a reason of 1 to 4096 bytes")
 
-	// ErrBelow: the sequence lies before the first of the session.
-	ErrBelow = errors.New("store: before the first of the session")
-
-	// errReadOnly is what the read-only file system answers to a write.
-	errReadOnly = errors.New("store: sealed segments are never written")
+	// Errors of snapshots.
+	ErrNoSnapshot     = errors.New("no snapshot")
+	ErrSnapshotExists = errors.New("there is another snapshot at that sequence already")
+	ErrSnapshotSeq    = errors.New("no sequence for a snapshot")
+	ErrPruned         = errors.New("pruned")
 )
-
-// VersionError: the archive was made by a program with another format.
-type VersionError struct {
-	Path      string
-	Got, Want int
-}
-
-func (e *VersionError) Error() string {
-	what := "use a newer moldtape"
-	if e.Got < e.Want {
-		what = "use an older moldtape, or import it anew"
-	}
-	return fmt.Sprintf("%s has format version %d, this moldtape reads %d: %s", e.Path, e.Got, e.Want, what)
-}
-
-// CorruptError: the disk gave a range back wrong. It is never served.
-type CorruptError struct {
-	Segment string         // directory of the segment, within the archive
-	Range   moldcast.Range // what cannot be read
-	Err     error          // what is wrong with it
-}
-
-func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s: %v damaged: %v", e.Segment, e.Range, e.Err)
-}
-
-func (e *CorruptError) Unwrap() error { return e.Err }
-
-// nameError is a name that finds no session, or several.
-type nameError struct {
-	name string
-	kind error // ErrNotFound or ErrAmbiguous
-	have []string
-}
-
-func (e *nameError) Unwrap() error { return e.kind }
-
-func (e *nameError) Error() string {
-	const most = 20
-	if len(e.have) == 0 {
-		return fmt.Sprintf("%v: %q; the archive holds none", e.kind, e.name)
-	}
-	list, more := e.have, ""
-	if len(list) > most {
-		list, more = list[:most], fmt.Sprintf(" and %d more", len(list)-most)
-	}
-	return fmt.Sprintf("%v: %q; there is %s%s", e.kind, e.name, strings.Join(list, ", "), more)
-}

@@ -1,76 +1,109 @@
 package store
 
 import (
+	"bytes"
+	"cmp"
 	"crypto/rand"
-	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
-
-	"github.com/moldtape/moldtape/moldcast"
+	"io"
 )
 
-const identityFile = "node.json"
+// formatVersion is the version of the layout that this package reads and writes.
+const formatVersion = 2
 
-// Identity is who an archive is to others: all captures into it are the same.
-type Identity struct {
-	ID     [16]byte // random, made once
-	Starts uint64   // how often Identify was called, this time included
+// identity is the content of archive.json.
+type identity struct {
+	Format      int    `json:"format"`
+	ID          []byte `json:"id"`
+	Starts      uint64 `json:"starts"`
+	LastJournal uint64 `json:"last_journal"`
 }
 
-// identityInfo is node.json.
-type identityInfo struct {
-	Format int    `json:"format"`
-	ID     string `json:"id"`
-	Starts uint64 `json:"starts"`
-}
+// errIdentity does not stop readers, because they need nothing from the file.
+var errIdentity = errors.New("the file is damaged or missing")
 
-// Identify is the identity of the archive, one start further, which is durable
-// when it returns. It is made where there is none, and, said in the log, where
-// it is damaged: the archive is another one then.
-func (a *Archive) Identify() (Identity, error) {
-	lock, err := a.lockAudit()
+func (a *Archive) readIdentity() (id identity, err error) {
+	f, err := a.dir.open(identityFile)
+	if notExist(err) {
+		return id, errIdentity
+	}
 	if err != nil {
-		return Identity{}, fmt.Errorf("%s: %w", identityFile, err)
+		return id, err
 	}
-	defer lock.Close()
-	var id Identity
-	var info identityInfo
-	b, err := readFile(a.o.FS, a.o.FS.PathJoin(a.dir, identityFile))
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, 4096))
 	switch {
-	case isNotExist(err):
 	case err != nil:
-		return Identity{}, fmt.Errorf("%s: %w", identityFile, err)
-	default:
-		err = parseSummed(b, &info)
-		raw, e := hex.DecodeString(info.ID)
-		if err == nil && (e != nil || len(raw) != len(id.ID) || info.Format != FormatVersion || info.Starts == 0 || info.Starts == ^uint64(0)) {
-			err = errors.New("it is not what was written there")
-		}
-		copy(id.ID[:], raw)
-		if err != nil {
-			a.o.Log.Error("the identity of the archive is damaged; it gets a new one, and counts as another archive", "file", identityFile, "err", err)
-			info = identityInfo{}
-		}
-	}
-	if info.Starts == 0 {
-		if _, err := rand.Read(id.ID[:]); err != nil {
-			return Identity{}, fmt.Errorf("%s: %w", identityFile, err)
-		}
-	}
-	id.Starts = info.Starts + 1
-	if err := writeSummed(a.o.FS, a.dir, identityFile, identityInfo{FormatVersion, hex.EncodeToString(id.ID[:]), id.Starts}); err != nil {
-		return Identity{}, fmt.Errorf("%s: %w", identityFile, hint(err))
+		return id, err
+	case !intact(bytes.TrimSuffix(data, []byte{'\n'})) || json.Unmarshal(data, &id) != nil:
+		return identity{}, errIdentity
+	case id.Format != formatVersion:
+		return id, fmt.Errorf("archive %s has format %d, and this moldtape reads format %d; use the version that wrote it", a.Dir(), id.Format, formatVersion)
 	}
 	return id, nil
 }
 
-// Durable is what is held without a hole from the first message held on, and
-// synced: [first, durable) of the watermarks as they are now. Where the first
-// is not synced yet it is empty. It may be asked from any goroutine, also
-// after Close.
-func (w *Writer) Durable() moldcast.Range {
-	s := w.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return moldcast.Range{First: s.first(), Next: s.durable()}
+// updateIdentity changes archive.json durably. It replaces a damaged file.
+func (a *Archive) updateIdentity(change func(*identity)) (id identity, err error) {
+	err = a.dir.locked(".", &a.identityMu, func() error {
+		if id, err = a.readIdentity(); err == errIdentity {
+			id, err = a.newIdentity()
+		}
+		if err != nil {
+			return err
+		}
+		change(&id)
+		object, err := json.Marshal(id)
+		if err != nil {
+			return err
+		}
+		f, err := a.dir.create(identityFile + tempSuffix)
+		if err != nil {
+			return err
+		}
+		_, err = f.Write(append(withChecksum(object), '\n'))
+		if err := cmp.Or(err, f.Sync(), f.Close()); err != nil {
+			return err
+		}
+		return a.dir.publish(identityFile+tempSuffix, identityFile)
+	})
+	return id, err
+}
+
+// newIdentity returns an identity with a new ID, whose journal numbers continue
+// after all that the archive has used.
+func (a *Archive) newIdentity() (identity, error) {
+	id := identity{Format: formatVersion, ID: make([]byte, len(Identity{}.ID))}
+	rand.Read(id.ID)
+	if err := a.Refresh(); err != nil {
+		return id, err
+	}
+	for _, j := range a.openJournals() {
+		id.LastJournal = max(id.LastJournal, j.number)
+	}
+	for _, v := range a.Views() {
+		id.LastJournal = max(id.LastJournal, v.lastSegment.Load())
+	}
+	if id.LastJournal == 0 {
+		return id, nil
+	}
+	const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
+	a.opts.Log.Warn(reason, "file", a.dir.path(identityFile))
+	return id, a.Audit(AuditEntry{Event: AuditDamage, File: identityFile, Reason: reason})
+}
+
+// Identity identifies an archive in acknowledgements to a publisher.
+type Identity struct {
+	ID     [16]byte // random
+	Starts uint64   // calls of Identify so far, including this one
+}
+
+// Identify counts one more start, durably, and returns the identity.
+func (a *Archive) Identify() (Identity, error) {
+	id, err := a.updateIdentity(func(id *identity) { id.Starts++ })
+	result := Identity{Starts: id.Starts}
+	copy(result.ID[:], id.ID)
+	return result, err
 }

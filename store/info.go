@@ -1,175 +1,243 @@
 package store
 
 import (
-	"fmt"
-	"strings"
+	"cmp"
+	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Ref names one recording: the Take-th, from 1, of Session on Channel.
-type Ref struct {
-	Channel string
-	Session moldcast.Session
-	Take    int
-}
-
-// String is CHANNEL/SESSION, with @TAKE where Take is not 1.
-func (r Ref) String() string {
-	if r.Take == 1 {
-		return r.Channel + "/" + r.Session.String()
-	}
-	return fmt.Sprintf("%s/%s@%d", r.Channel, r.Session, r.Take)
-}
-
-// ValidChannel reports whether name is a channel: 1 to 64 of
-// A-Z a-z 0-9 . _ : - and neither "." nor "..".
-func ValidChannel(name string) bool {
-	if len(name) == 0 || len(name) > 64 || name == "." || name == ".." {
-		return false
-	}
-	for i := 0; i < len(name); i++ {
-		c := name[i]
-		if !(c >= 'A' && c <= 'Z' || c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || strings.IndexByte("._:-", c) >= 0) {
-			return false
-		}
-	}
-	return true
-}
-
-// State says what is going on with a session.
+// State says whether a recording still grows.
 type State string
 
-// The states of a session.
+// The states of a recording.
 const (
-	Live   State = "live"  // somebody writes it now
-	Ended  State = "ended" // its End of Session is on record, or its sender went on as another take or session
-	Opened State = "open"  // neither
+	Live   State = "live"  // a process records it now, and it has not ended
+	Ended  State = "ended" // it has an End of Session, or its sender continued under another name
+	Opened State = "open"  // it has not ended, and no process records it
 )
 
-// Info describes a session: the fields of `sessions --json`, and with the
-// lists below those of `show --json`.
+// Info describes a recording. It is an element of `sessions --json`.
 type Info struct {
-	Channel    string       `json:"channel"`
-	Session    string       `json:"session"` // printed form
-	Take       int          `json:"take"`
-	State      State        `json:"state"`
-	FirstSeq   moldcast.Seq `json:"first_seq"`
-	NextSeq    moldcast.Seq `json:"next_seq"`    // no hole below; exclusive
-	DurableSeq moldcast.Seq `json:"durable_seq"` // no hole below, and synced; exclusive
-	HeadSeq    moldcast.Seq `json:"head_seq"`    // one past the highest stored
-	Messages   uint64       `json:"messages"`
-	Holes      int          `json:"holes"`
-	BytesRaw   uint64       `json:"bytes_raw"`  // framed messages
-	BytesDisk  uint64       `json:"bytes_disk"` // files of the segments
-	FirstTime  *time.Time   `json:"first_time"` // earliest time of a message; nil without messages
-	LastTime   *time.Time   `json:"last_time"`
-	Segments   int          `json:"segments"`
-	Fault      string       `json:"fault,omitempty"` // why it is not known in full
-
-	// SupersededBy is the take or session that the sender went on as, without
-	// an End of Session for this one.
-	SupersededBy string `json:"superseded_by,omitempty"`
-
-	// PrunedMessages is how many messages were held and then removed by
-	// retention. FirstSeq is the first that is still held.
-	PrunedMessages uint64 `json:"pruned_messages"`
-	Hold           *Hold  `json:"hold"` // nil: none
-
-	// BytesMerged is how many bytes of segments that are held merging wrote
-	// once more, before their seals; Unmerged how many segments were left as
-	// they are, though merging would have saved something.
-	BytesMerged uint64 `json:"bytes_merged"`
-	Unmerged    int    `json:"unmerged"`
+	Channel        string       `json:"channel"`
+	Session        string       `json:"session"` // printed form
+	Take           int          `json:"take"`
+	State          State        `json:"state"`
+	FirstSeq       moldcast.Seq `json:"first_seq"`
+	NextSeq        moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
+	DurableSeq     moldcast.Seq `json:"durable_seq"`
+	HeadSeq        moldcast.Seq `json:"head_seq"`
+	Messages       uint64       `json:"messages"`
+	Missing        uint64       `json:"missing"` // messages in holes
+	Holes          int          `json:"holes"`
+	BytesRaw       uint64       `json:"bytes_raw"`  // messages with their length fields
+	BytesDisk      uint64       `json:"bytes_disk"` // segments and journal records
+	FirstTime      *time.Time   `json:"first_time"` // nil without messages
+	LastTime       *time.Time   `json:"last_time"`
+	Segments       int          `json:"segments"` // sealed ones
+	PrunedMessages uint64       `json:"pruned_messages"`
+	Hold           *Hold        `json:"hold"`
+	SupersededBy   string       `json:"superseded_by,omitempty"`
+	Fault          string       `json:"fault,omitempty"` // why the description may be incomplete
 }
 
-// Ref is the name of the session.
-func (i Info) Ref() Ref {
-	s, _ := moldcast.ParseSession(i.Session)
-	return Ref{Channel: i.Channel, Session: s, Take: i.Take}
-}
-
-// Detail is Info with what `show --json` adds.
-type Detail struct {
-	Info
-	Ended       bool          `json:"ended"`
-	EndSeq      *moldcast.Seq `json:"end_seq"` // one past the last message, when ended
-	Groups      []string      `json:"groups"`  // of the lines, in order
-	Feed        moldcast.Feed `json:"feed"`    // what the sender does, as it was recorded
-	HoleList    []HoleInfo    `json:"hole_list"`
-	FillList    []FillInfo    `json:"fill_list"`
-	FilledList  []FilledInfo  `json:"filled_list"` // FillList summed up, what was filled again once
-	PrunedList  []PrunedInfo  `json:"pruned_list"`
-	CaptureList []CaptureInfo `json:"capture_list"`
-	SegmentList []SegmentInfo `json:"segment_list"`
-
-	// TailMessages are those of Messages that are in no block of a segment yet.
-	TailMessages uint64 `json:"tail_messages,omitempty"`
-
-	// SnapshotList is by their headers, in the order of sequences; they are no
-	// part of BytesDisk.
-	SnapshotList []SnapshotInfo `json:"snapshot_list"`
-
-	Rates  []Rate     `json:"rates"`
-	Lines  []LineInfo `json:"lines"`
-	Faults []string   `json:"faults,omitempty"` // segments missing, or not known what they hold
-}
-
-// HoleInfo is one hole; both ends inclusive.
+// HoleInfo is a missing range. Both ends are inclusive.
 type HoleInfo struct {
 	FirstSeq moldcast.Seq        `json:"first_seq"`
 	LastSeq  moldcast.Seq        `json:"last_seq"`
 	Reason   moldcast.HoleReason `json:"reason"`
-	Time     *time.Time          `json:"time"` // when it was put on record; nil without a record
+	Time     *time.Time          `json:"time"` // when it was recorded as lost, or nil
 }
 
-// PrunedInfo is a range that was held and then removed by retention; both
-// ends inclusive.
-type PrunedInfo struct {
-	FirstSeq moldcast.Seq `json:"first_seq"`
-	LastSeq  moldcast.Seq `json:"last_seq"`
+// Detail is the result of `show --json`.
+type Detail struct {
+	Info
+	Ended        bool           `json:"ended"`
+	EndSeq       *moldcast.Seq  `json:"end_seq"` // one past the last message, if it has ended
+	Groups       []string       `json:"groups"`  // of the lines, in order
+	Feed         moldcast.Feed  `json:"feed"`
+	HoleList     []HoleInfo     `json:"hole_list"`
+	PrunedList   []HoleInfo     `json:"pruned_list"`
+	GapList      []Gap          `json:"gap_list"` // at most 1,000 of each segment
+	FillList     []Fill         `json:"fill_list"`
+	CaptureList  []CaptureInfo  `json:"capture_list"`
+	SegmentList  []SegmentInfo  `json:"segment_list"`
+	SnapshotList []SnapshotInfo `json:"snapshot_list"`
+	Lines        []LineInfo     `json:"lines"`
+	Rates        []Rate         `json:"rates"`           // of each minute, in order of time
+	Busiest      []Rate         `json:"busiest_seconds"` // the ten seconds with the most messages
 }
 
-// SegmentInfo is one segment. Its coverage may have holes between FirstSeq and LastSeq.
+// SegmentInfo describes a segment, or the part of a journal that will become
+// one. It may have holes between FirstSeq and LastSeq, which is inclusive.
 type SegmentInfo struct {
-	Segment   string       `json:"segment"`
+	Segment   string       `json:"segment"` // "000012.sst" or "journal/000012"
 	Sealed    bool         `json:"sealed"`
 	FirstSeq  moldcast.Seq `json:"first_seq"`
-	LastSeq   moldcast.Seq `json:"last_seq"` // inclusive
-	Runs      int          `json:"runs"`
+	LastSeq   moldcast.Seq `json:"last_seq"`
 	Blocks    int          `json:"blocks"`
-	Messages  uint64       `json:"messages"`  // read from it: neither those that others replace nor damaged ones
-	BytesRaw  uint64       `json:"bytes_raw"` // of these
+	Messages  uint64       `json:"messages"`
+	BytesRaw  uint64       `json:"bytes_raw"`
 	BytesDisk uint64       `json:"bytes_disk"`
 	FirstTime *time.Time   `json:"first_time"`
 	LastTime  *time.Time   `json:"last_time"`
-	Node      string       `json:"node"`            // that recorded it; empty: it had no name
-	Opened    *time.Time   `json:"opened"`          // by the clock of that node
-	SealedAt  *time.Time   `json:"sealed_time"`     // nil while it is not sealed
-	Fault     string       `json:"fault,omitempty"` // why it cannot be read
-
-	// Merged is how many blocks it had before it was merged, and BytesMerged
-	// what merging wrote; Unmerged is why it was not, though it was due.
-	Merged      int    `json:"merged,omitempty"`
-	BytesMerged uint64 `json:"bytes_merged,omitempty"`
-	Unmerged    string `json:"unmerged,omitempty"`
+	Node      string       `json:"node"` // that sealed it
+	SealedAt  *time.Time   `json:"sealed_time"`
+	SHA256    string       `json:"sha256,omitempty"`
+	Fault     string       `json:"fault,omitempty"` // why its statistics are missing
 }
 
-// Rate is what one minute brought, by the times of the messages.
-type Rate struct {
-	Minute   time.Time `json:"minute"`
-	Messages uint64    `json:"messages"`
-	Bytes    uint64    `json:"bytes"` // framed
+// Ref names the recording.
+func (i Info) Ref() Ref {
+	session, _ := moldcast.ParseSession(i.Session) // It was printed from a Session.
+	return Ref{Channel: i.Channel, Session: session, Take: i.Take}
 }
 
-// LineInfo is what one line brought first; "unknown" is of messages whose block
-// cannot be read. Filled is how many of Messages came later, from another
-// archive, with the line on which that heard them, or from a server.
-type LineInfo struct {
-	Line     string `json:"line"` // "A", "B", …; "answer" for retransmissions
-	Pieces   uint64 `json:"pieces"`
-	Messages uint64 `json:"messages"`
-	Bytes    uint64 `json:"bytes"` // framed
-	Filled   uint64 `json:"filled,omitempty"`
+func timeOrNil(s moldcast.Stamp) *time.Time {
+	if s == 0 {
+		return nil
+	}
+	return new(s.Time())
+}
+
+// lastOf is the inclusive end of a range, or 0 for the zero range.
+func lastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
+
+func holeInfos(holes []moldcast.Hole) []HoleInfo {
+	infos := []HoleInfo{}
+	for _, h := range holes {
+		infos = append(infos, HoleInfo{h.Range.First, lastOf(h.Range), h.Reason, timeOrNil(h.Time)})
+	}
+	return infos
+}
+
+// Info describes the recording.
+func (v *View) Info() Info {
+	v.mu.Lock()
+	l := &v.ledger
+	i := Info{
+		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: Opened,
+		FirstSeq: l.first(), NextSeq: l.next(), DurableSeq: l.reach(&l.settled), HeadSeq: l.head(),
+		Messages: l.held.Count(), PrunedMessages: l.pruned.Count(), Segments: len(v.segments),
+		Hold: v.hold, SupersededBy: l.SupersededBy,
+	}
+	switch {
+	case l.ended() || l.SupersededBy != "":
+		i.State = Ended
+	case v.recording != nil || v.writtenElsewhere:
+		i.State = Live
+	}
+	for h := range l.eachHole {
+		i.Holes++
+		i.Missing += h.Range.Len()
+	}
+	if v.manifestErr != nil {
+		i.Fault = v.manifestErr.Error()
+	}
+	if n := len(v.runs); n > 0 && v.writtenElsewhere && v.runs[n-1].journal.number > v.lastSegment.Load() {
+		i.DurableSeq = max(i.FirstSeq, min(i.DurableSeq, v.runs[n-1].durable))
+	}
+	var bounds timedRange
+	if v.recording != nil && l.pruned.Len() == 0 && l.damaged.Len() == 0 {
+		bounds = l.bounds // This includes the messages that are not written yet.
+	}
+	add := func(t totals, size int64) {
+		bounds.include(t.Bounds)
+		i.BytesRaw += t.Raw
+		i.BytesDisk += uint64(size)
+	}
+	for _, r := range v.runs {
+		add(r.totals, r.size)
+		if err := r.journal.scanErr.Load(); err != nil {
+			i.Fault = (*err).Error()
+		}
+	}
+	segments := v.segments
+	v.mu.Unlock()
+
+	for _, s := range segments {
+		add(s.totals, s.Size)
+	}
+	i.FirstTime, i.LastTime = timeOrNil(bounds.From), timeOrNil(bounds.To)
+	return i
+}
+
+// Sessions describes all recordings, by channel, session and take.
+func (a *Archive) Sessions() ([]Info, error) {
+	if err := a.refresh(true); err != nil {
+		return nil, err
+	}
+	infos := []Info{}
+	for _, v := range a.Views() {
+		infos = append(infos, v.Info())
+	}
+	return infos, nil
+}
+
+// Show describes one recording in detail. It reads the seals, and the messages
+// that are not sealed yet. Errors wrap ErrNotFound for an unknown recording.
+func (a *Archive) Show(r Ref) (Detail, error) {
+	v, err := a.View(r)
+	if err != nil {
+		return Detail{}, err
+	}
+	d := Detail{Groups: v.Groups(), Feed: v.Feed(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
+	stats, all := newStatistics(), notes{Fills: []Fill{}, Captures: []CaptureInfo{}}
+	d.SegmentList = v.describeFiles(&stats, &all)
+	d.Info, d.HoleList = v.Info(), holeInfos(v.Holes())
+	d.GapList, d.FillList, d.CaptureList = append([]Gap{}, stats.Gaps...), all.Fills, all.Captures
+	if end, ok := v.Ended(); ok {
+		d.Ended, d.EndSeq = true, &end
+	}
+	for _, pruned := range v.Pruned() {
+		d.PrunedList = append(d.PrunedList, HoleInfo{FirstSeq: pruned.First, LastSeq: lastOf(pruned), Reason: moldcast.Pruned})
+	}
+	for _, line := range slices.Sorted(maps.Keys(stats.Lines)) {
+		d.Lines = append(d.Lines, *stats.Lines[line])
+	}
+	d.Rates, d.Busiest = stats.rates(time.Minute), stats.rates(time.Second)
+	slices.SortStableFunc(d.Busiest, func(a, b Rate) int { return cmp.Compare(b.Messages, a.Messages) })
+	d.Busiest = d.Busiest[:min(len(d.Busiest), 10)]
+	return d, nil
+}
+
+// describeFiles lists the segments and runs, and sums their statistics and notes.
+func (v *View) describeFiles(stats *statistics, all *notes) []SegmentInfo {
+	infos, stored := []SegmentInfo{}, v.contents()
+	for _, s := range stored.segments {
+		sealed, err := readSeal(v.archive.dir, s.name())
+		stats.merge(sealed.statistics)
+		all.merge(s.notes)
+		info := s.describe(segmentName(s.Number), s.Size, err)
+		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
+		infos = append(infos, info)
+	}
+	for _, r := range stored.runs {
+		own := newStatistics()
+		err := r.each(context.Background(), func(pieces []moldcast.Piece) error {
+			own.add(pieces)
+			return nil
+		})
+		stats.merge(own)
+		v.mu.Lock()
+		all.merge(r.notes)
+		infos = append(infos, r.describe(r.journal.name(), r.size, err))
+		v.mu.Unlock()
+	}
+	return infos
+}
+
+func (t totals) describe(name string, size int64, fault error) SegmentInfo {
+	info := SegmentInfo{
+		Segment: name, FirstSeq: t.Bounds.First, LastSeq: lastOf(t.Bounds.seqs()),
+		Messages: t.Messages, BytesRaw: t.Raw, BytesDisk: uint64(size),
+		FirstTime: timeOrNil(t.Bounds.From), LastTime: timeOrNil(t.Bounds.To),
+	}
+	if fault != nil {
+		info.Fault = fault.Error()
+	}
+	return info
 }

@@ -1,689 +1,256 @@
 package store
 
 import (
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
-// Retention is how much an archive keeps.
+// Retention says which segments Prune removes. One matching rule is enough.
 type Retention struct {
-	// Keep: segments sealed this long ago or longer are removed. Negative: age
-	// removes nothing.
-	Keep time.Duration
-
-	// MaxBytes: the oldest segments are removed until what is left takes at
-	// most so many bytes on disk, what cannot be removed included. Negative:
-	// size removes nothing.
-	MaxBytes int64
+	Keep     time.Duration // segments of at least this age; negative: no limit
+	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
+	Before   time.Time     // segments sealed before this date; zero: no limit
 }
 
-// PruneReason is why a segment is removed.
-type PruneReason string
-
-// The reasons.
-const (
-	PruneAge   PruneReason = "age"
-	PruneSize  PruneReason = "size"
-	PrunePatch PruneReason = "patch" // all it holds replaced blocks of segments that are removed
-)
-
-// PruneItem is one segment that is to be removed.
+// PruneItem is a segment or a snapshot that Prune removes.
 type PruneItem struct {
 	Session  string       `json:"session"`
-	Segment  string       `json:"segment"`
-	FirstSeq moldcast.Seq `json:"first_seq"` // 0 where it holds no message
+	Segment  string       `json:"segment"`   // "000012.sst" or "snapshots/SEQ"
+	FirstSeq moldcast.Seq `json:"first_seq"` // 0 if it holds no message
 	LastSeq  moldcast.Seq `json:"last_seq"`  // inclusive
 	Messages uint64       `json:"messages"`
-	Bytes    uint64       `json:"bytes"` // on disk
+	Bytes    uint64       `json:"bytes"`
 	Sealed   time.Time    `json:"sealed"`
-	Reason   PruneReason  `json:"reason"`
-	Removed  bool         `json:"removed"`
-	Left     string       `json:"left,omitempty"` // why it was not
+	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot
 }
 
-// PruneReport is what Prune planned and did.
+// PruneReport says what Prune removed, or what it would remove in a dry run.
 type PruneReport struct {
-	DryRun      bool        `json:"dry_run"`
-	Items       []PruneItem `json:"segments"`     // oldest first
-	BytesBefore uint64      `json:"bytes_before"` // of all segments and snapshots
-	BytesAfter  uint64      `json:"bytes_after"`  // in a dry run: as planned
-	Removed     int         `json:"removed"`      // segments
-	Left        int         `json:"left"`
-	Held        []string    `json:"held"`       // sessions on hold
-	Unreadable  []string    `json:"unreadable"` // segments whose seal is damaged: never removed
-
-	// Over is by how much what is left takes more than MaxBytes, and Kept why:
-	// what of it nothing of this Prune could remove. Both empty where it is
-	// reached.
-	Over uint64      `json:"over_bytes"`
-	Kept []PruneKept `json:"kept"`
-
-	// Snapshots that messages cannot be joined to any more: some at or after
-	// their sequence are pruned.
-	Snapshots []SnapshotItem `json:"snapshots"`
+	DryRun       bool        `json:"dry_run"`
+	Items        []PruneItem `json:"segments"`  // oldest first
+	Snapshots    []PruneItem `json:"snapshots"` // the messages that follow them were pruned
+	Removed      int         `json:"removed"`   // segments; 0 in a dry run
+	BytesBefore  uint64      `json:"bytes_before"`
+	BytesAfter   uint64      `json:"bytes_after"`
+	BytesJournal uint64      `json:"bytes_journal"` // part of BytesAfter that is not sealed yet
+	Over         uint64      `json:"over_bytes"`    // part of BytesAfter above MaxBytes
+	Held         []string    `json:"held"`          // recordings on hold
+	Unreadable   []string    `json:"unreadable"`    // recordings kept because their manifest is damaged
+	ClockSteps   int         `json:"clock_steps"`   // steps of the clock that did not count as age
 }
 
-// KeptReason is why something is not removed, however old it is.
-type KeptReason string
+// maxClockStep is the longest time between two seals that counts as age.
+const maxClockStep = 7 * 24 * time.Hour
 
-// The reasons.
-const (
-	KeptHold       KeptReason = "hold"       // its session is on hold
-	KeptOpen       KeptReason = "open"       // it is not sealed: it is being written, or its writer was killed
-	KeptUnreadable KeptReason = "unreadable" // its seal is damaged
-	KeptLeft       KeptReason = "left"       // it was to be removed, and is in use; see PruneItem.Left
-	KeptSnapshots  KeptReason = "snapshots"  // snapshots that messages can be joined to, or of a session on hold
-)
-
-// PruneKept is what stays in the archive for one reason.
-type PruneKept struct {
-	Reason   KeptReason `json:"reason"`
-	Segments int        `json:"segments"`
-	Bytes    uint64     `json:"bytes"`
+// ages returns the age of each segment. The segments are sorted by number and
+// include removed ones.
+//
+// An age is the sum of the steps from seal to seal, and then to now. A step that
+// is negative or longer than maxClockStep counts as zero, so a clock that is
+// wrong by years makes nothing old. The result ignored counts such large steps.
+func ages(segments []*segment, now time.Time) (ages []time.Duration, ignored int) {
+	ages = make([]time.Duration, len(segments))
+	var sum time.Duration
+	later, steps := now, 0
+	for i, s := range slices.Backward(segments) {
+		if step := later.Sub(s.Sealed); step.Abs() > maxClockStep {
+			steps++
+		} else if step > 0 {
+			sum += step
+		}
+		later = s.Sealed
+		// The monotonic clock proves the age on a node that seals nothing more.
+		sum = max(sum, time.Since(s.loaded))
+		ages[i] = sum
+		// Several processes seal out of order, which makes the sum too large.
+		if plain := now.Sub(s.Sealed); plain > -maxClockStep {
+			ages[i] = min(sum, max(plain, 0))
+		}
+		if !s.removed.Load() {
+			ignored = steps
+		}
+	}
+	return ages, ignored
 }
 
-// planSegment is what a plan needs to know of a sealed segment.
-type planSegment struct {
-	ref    Ref
-	num    int
-	sum    string // of its seal
-	sealed time.Time
-	bytes  uint64
-	msgs   uint64
-	cov    []moldcast.Range
-	held   bool // its session is on hold
+// Prune removes whole segments, oldest first, and the snapshots that cannot be
+// continued afterwards. It never removes anything of a recording on hold. It
+// works beside writers and readers. The argument by names the user for the
+// audit log. After an error, the report says what was removed until then.
+func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string) (PruneReport, error) {
+	p := pruner{by: by, joinable: map[*View]moldcast.Seq{}, snapshots: map[*View][]SnapshotInfo{}}
+	p.PruneReport = PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []PruneItem{}, Held: []string{}, Unreadable: []string{}}
+	err := a.refresh(true)
+	if err == nil {
+		err = p.run(ctx, a, r)
+	}
+	if r.MaxBytes >= 0 {
+		p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
+	}
+	if r.Keep <= 0 {
+		p.ClockSteps = 0
+	}
+	if int64(p.ClockSteps) > a.clockSteps.Swap(int64(p.ClockSteps)) {
+		a.opts.Log.Warn("steps of more than 7 days between seals do not count as age; check the clock, or use prune --before", "steps", p.ClockSteps)
+	}
+	return p.PruneReport, err
 }
 
-// planned is a segment to be removed. bases are the segments of its session,
-// not yet removed, of which it replaces blocks: it goes after them, or not.
-type planned struct {
-	seg    planSegment
-	reason PruneReason
-	bases  []int // numbers
+// pruner is one call of Prune.
+type pruner struct {
+	PruneReport
+	by        string
+	joinable  map[*View]moldcast.Seq   // of the recordings that may be pruned
+	snapshots map[*View][]SnapshotInfo // that are left
 }
 
-// plan decides what is removed, and in which order: the oldest first, by the
-// time at which segments were sealed, those of a session by number. total is
-// the bytes of all segments, sealed or not, and of the snapshots in snaps, which
-// go with what they begin before; pruned is what was removed of each session
-// before. It depends on nothing else.
-func plan(segs []planSegment, pruned map[Ref][]moldcast.Range, snaps map[Ref][]planSnapshot, total uint64, r Retention, now time.Time) []planned {
-	byNumber := slices.Clone(segs)
-	slices.SortFunc(byNumber, func(x, y planSegment) int {
-		if c := compareRefs(x.ref, y.ref); c != 0 {
-			return c
+func (p *pruner) run(ctx context.Context, a *Archive, r Retention) (failure error) {
+	var segments []*segment
+	for _, v := range a.Views() {
+		v.manifest.mu.Lock()
+		segments = slices.AppendSeq(segments, maps.Values(v.manifest.segments))
+		v.manifest.mu.Unlock()
+		failure = cmp.Or(failure, p.survey(v))
+	}
+	slices.SortFunc(segments, func(a, b *segment) int { return cmp.Or(cmp.Compare(a.Number, b.Number), a.Sealed.Compare(b.Sealed)) })
+	var age []time.Duration
+	age, p.ClockSteps = ages(segments, a.opts.Clock())
+	for i, s := range segments {
+		var err error
+		switch _, allowed := p.joinable[s.view]; {
+		case !allowed || s.removed.Load():
+		case r.Keep >= 0 && age[i] >= r.Keep:
+			err = p.removeSegment(s, "age")
+		case s.Sealed.Before(r.Before):
+			err = p.removeSegment(s, "date")
+		case r.MaxBytes >= 0 && p.BytesAfter > uint64(r.MaxBytes):
+			err = p.removeSegment(s, "size")
 		}
-		return x.num - y.num
-	})
-	// A step of the wall clock must not turn the order of a session around.
-	age := make([]time.Time, len(byNumber))
-	order := make([]int, len(byNumber))
-	for i, g := range byNumber {
-		age[i], order[i] = g.sealed, i
-		if i > 0 && byNumber[i-1].ref == g.ref && age[i-1].After(age[i]) {
-			age[i] = age[i-1]
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return err
 		}
 	}
-	slices.SortStableFunc(order, func(x, y int) int { return age[x].Compare(age[y]) })
-
-	gone := map[Ref]*gap.Set{}
-	of := func(r Ref) *gap.Set {
-		if gone[r] == nil {
-			gone[r] = new(gap.Set)
-			for _, x := range pruned[r] {
-				gone[r].Add(x)
-			}
-		}
-		return gone[r]
-	}
-	taken := make([]bool, len(byNumber))
-	left := total
-	behind := map[Ref]uint64{} // of snapshots, what is not part of left any more
-	drop := func(r Ref) {
-		if len(snaps[r]) > 0 && of(r).Len() > 0 {
-			_, bytes := unjoined(snaps[r], of(r).Bounds().Next)
-			left -= min(left, bytes-behind[r])
-			behind[r] = bytes
-		}
-	}
-	for r := range snaps {
-		drop(r)
-	}
-	var out []planned
-	take := func(i int, why PruneReason) {
-		g := byNumber[i]
-		p := planned{seg: g, reason: why}
-		for _, b := range byNumber {
-			if b.ref == g.ref && b.num < g.num && intersect(b.cov, g.cov) {
-				p.bases = append(p.bases, b.num)
-			}
-		}
-		taken[i] = true
-		left -= min(left, g.bytes)
-		for _, x := range g.cov {
-			of(g.ref).Add(x)
-		}
-		drop(g.ref)
-		out = append(out, p)
-	}
-	// follow takes the segments of a session all of which replaced what is gone.
-	follow := func(r Ref) {
-		for i, g := range byNumber {
-			if g.ref == r && !taken[i] && !g.held && len(g.cov) > 0 && within(g.cov, of(r)) {
-				take(i, PrunePatch)
-			}
-		}
-	}
-	for i, g := range byNumber {
-		if i == 0 || byNumber[i-1].ref != g.ref {
-			follow(g.ref) // what an earlier prune had to leave
-		}
-	}
-	for _, i := range order {
-		g := byNumber[i]
-		if taken[i] || g.held {
-			continue
-		}
-		switch {
-		case r.Keep >= 0 && !age[i].Add(r.Keep).After(now):
-			take(i, PruneAge)
-		case r.MaxBytes >= 0 && left > uint64(r.MaxBytes):
-			take(i, PruneSize)
-		default:
-			continue
-		}
-		follow(g.ref)
-	}
-	return out
+	return failure
 }
 
-func within(rs []moldcast.Range, set *gap.Set) bool {
-	for _, r := range rs {
-		if part, held := set.Cut(r); !held || part != r {
-			return false
-		}
+// survey counts the size of a recording, and finishes interrupted removals.
+func (p *pruner) survey(v *View) error {
+	size := v.Info().BytesDisk
+	v.mu.Lock()
+	for _, r := range v.runs {
+		p.BytesJournal += uint64(r.size)
 	}
+	v.mu.Unlock()
+	p.snapshots[v] = v.snapshotInfos()
+	for _, s := range p.snapshots[v] {
+		size += s.Bytes
+	}
+	p.BytesBefore += size
+	p.BytesAfter += size
+	if p.protected(v) {
+		return nil
+	}
+	p.joinable[v] = v.Joinable()
+	return p.change(v, func() error { return cmp.Or(p.removeLeftovers(v), p.removeSnapshots(v)) })
+}
+
+// protected reports whether a recording must be kept, and notes why.
+func (p *pruner) protected(v *View) bool {
+	switch hold, damaged := v.protection(); {
+	case hold != nil:
+		p.Held = append(p.Held, v.ref.String())
+	case damaged != nil:
+		p.Unreadable = append(p.Unreadable, v.ref.String())
+	default:
+		return false
+	}
+	delete(p.joinable, v)
 	return true
 }
 
-// intersect reports whether two lists of ranges, in order, have a sequence in
-// common.
-func intersect(x, y []moldcast.Range) bool {
-	for len(x) > 0 && len(y) > 0 {
-		if !x[0].Intersect(y[0]).Empty() {
-			return true
+// change runs fn, unless another process has placed a hold meanwhile.
+func (p *pruner) change(v *View, fn func() error) error {
+	return v.change(func() error {
+		if p.protected(v) {
+			return nil
 		}
-		if x[0].Next < y[0].Next {
-			x = x[1:]
-		} else {
-			y = y[1:]
-		}
-	}
-	return false
+		return fn()
+	})
 }
 
-func compareRefs(x, y Ref) int {
-	if c := strings.Compare(x.Channel, y.Channel); c != 0 {
-		return c
-	}
-	if c := strings.Compare(string(x.Session[:]), string(y.Session[:])); c != 0 {
-		return c
-	}
-	return x.Take - y.Take
-}
-
-// keep counts what stays for one reason.
-func (rep *PruneReport) keep(why KeptReason, segments int, bytes uint64) {
-	i := slices.IndexFunc(rep.Kept, func(k PruneKept) bool { return k.Reason == why })
-	if i < 0 {
-		i = len(rep.Kept)
-		rep.Kept = append(rep.Kept, PruneKept{Reason: why})
-	}
-	rep.Kept[i].Segments += segments
-	rep.Kept[i].Bytes += bytes
-}
-
-// settle says whether, and why not, the target is reached.
-func (rep *PruneReport) settle(r Retention) {
-	if r.MaxBytes < 0 || rep.BytesAfter <= uint64(r.MaxBytes) {
-		rep.Kept = []PruneKept{}
-		return
-	}
-	rep.Over = rep.BytesAfter - uint64(r.MaxBytes)
-	rest := rep.BytesAfter
-	for _, k := range rep.Kept {
-		rest -= min(rest, k.Bytes)
-	}
-	if rest > 0 && !slices.ContainsFunc(rep.Items, func(i PruneItem) bool { return i.Left == notReached }) {
-		rep.keep(KeptSnapshots, 0, rest)
-	}
-}
-
-// inventory lists what a plan is made of.
-func (a *Archive) inventory(rep *PruneReport) (segs []planSegment, pruned map[Ref][]moldcast.Range, snaps map[Ref][]planSnapshot, err error) {
-	refs, err := a.refs()
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	pruned, snaps = map[Ref][]moldcast.Range{}, map[Ref][]planSnapshot{}
-	for _, r := range refs {
-		s := a.newSession(r)
-		if err := s.load(); err != nil {
-			return nil, nil, nil, fmt.Errorf("%v: %w", r, err)
+func (p *pruner) removeSegment(s *segment, reason string) error {
+	v := s.view
+	return p.change(v, func() error {
+		if s.removed.Load() { // by another process
+			p.BytesAfter -= min(p.BytesAfter, uint64(s.Size))
+			return nil
 		}
-		hold, err := a.readHold(r)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		of, bytes, err := a.snapshotSizes(r, hold != nil)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		if rep.BytesBefore += bytes; bytes > 0 {
-			snaps[r] = of
-		}
-		if hold != nil {
-			rep.Held = append(rep.Held, r.String())
-		}
-		for _, t := range s.tombs {
-			pruned[r] = append(pruned[r], t.ranges()...)
-		}
-		for _, g := range s.segs {
-			if g.seal == nil {
-				bytes := dirBytes(a.o.FS, g.dir)
-				rep.BytesBefore += bytes
-				if g.sealed {
-					rep.Unreadable = append(rep.Unreadable, g.name)
-					rep.keep(KeptUnreadable, 1, bytes)
-				} else {
-					rep.keep(KeptOpen, 1, bytes)
-				}
-				continue
+		if !p.DryRun {
+			if err := v.appendManifest(manifestEntry{Removed: &s.sealedFile}); err != nil {
+				return err
 			}
-			rep.BytesBefore += g.seal.BytesDisk
-			if hold != nil {
-				rep.keep(KeptHold, 1, g.seal.BytesDisk)
+			if err := p.deleteFile(s, reason); err != nil {
+				return err
 			}
-			segs = append(segs, planSegment{
-				ref: r, num: g.num, sum: g.seal.Sum, sealed: g.seal.Sealed, bytes: g.seal.BytesDisk,
-				msgs: g.seal.Messages, cov: g.seal.ranges(), held: hold != nil,
-			})
+			p.Removed++
 		}
-	}
-	return segs, pruned, snaps, nil
+		p.BytesAfter -= min(p.BytesAfter, uint64(s.Size))
+		p.Items = append(p.Items, PruneItem{
+			Session: v.ref.String(), Segment: segmentName(s.Number), FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()),
+			Messages: s.Messages, Bytes: uint64(s.Size), Sealed: s.Sealed, Reason: reason,
+		})
+		p.joinable[v] = max(p.joinable[v], s.Bounds.Next)
+		return p.removeSnapshots(v)
+	})
 }
 
-// notReached is why a segment is left when the Prune ended before it.
-const notReached = "not reached"
-
-// errLeft is why a planned segment was left.
-type errLeft string
-
-func (e errLeft) Error() string { return string(e) }
-
-// Prune removes the oldest sealed segments by r, and the snapshots that have no
-// message to go on with then, or, in a dry run, only says which. It removes what it planned and nothing else; what is on hold or in
-// use by then is left, and said. by is who asks, for the audit log. It works
-// beside writers, readers and others that prune. The error is that of ctx, or
-// of the file system; what was done until then is in the report, and what was
-// begun is finished by the next Prune.
-func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string) (PruneReport, error) {
-	rep := PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []SnapshotItem{}, Held: []string{}, Unreadable: []string{}, Kept: []PruneKept{}}
-	if !dryRun {
-		if err := a.finishPrunes(); err != nil {
-			return rep, err
-		}
-	}
-	segs, pruned, snaps, err := a.inventory(&rep)
+// deleteFile deletes a segment that the manifest lists as removed.
+func (p *pruner) deleteFile(s *segment, reason string) error {
+	a := s.view.archive
+	err := a.Audit(AuditEntry{
+		Event: AuditPrune, Session: s.view.ref.String(), By: p.by, Reason: reason, File: s.name(), SHA256: s.SHA256,
+		FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()), Messages: s.Messages, Bytes: uint64(s.Size),
+	})
 	if err != nil {
-		return rep, err
+		return err
 	}
-	todo := plan(segs, pruned, snaps, rep.BytesBefore, r, a.o.Clock())
-	rep.BytesAfter = rep.BytesBefore
-	for _, p := range todo {
-		i := PruneItem{
-			Session: p.seg.ref.String(), Segment: segmentName(p.seg.num), Messages: p.seg.msgs,
-			Bytes: p.seg.bytes, Sealed: p.seg.sealed, Reason: p.reason,
-		}
-		if n := len(p.seg.cov); n > 0 {
-			i.FirstSeq, i.LastSeq = p.seg.cov[0].First, p.seg.cov[n-1].Next-1
-		}
-		rep.Items = append(rep.Items, i)
-	}
-	stay := map[string]bool{} // by name, what was planned and left
-	for k, p := range todo {
-		i := &rep.Items[k]
-		if dryRun {
-			rep.BytesAfter -= min(rep.BytesAfter, p.seg.bytes)
-			continue
-		}
-		if err == nil {
-			err = ctx.Err()
-		}
-		if err != nil {
-			i.Left = notReached
-			rep.Left++
-			continue
-		}
-		e := a.pruneOne(ctx, p, stay, by)
-		var left errLeft
-		switch {
-		case e == nil:
-			i.Removed = true
-			rep.Removed++
-			rep.BytesAfter -= min(rep.BytesAfter, p.seg.bytes)
-			a.o.Log.Info("segment pruned", "session", p.seg.ref, "segment", i.Segment, "messages", i.Messages, "bytes", i.Bytes, "reason", i.Reason)
-			continue
-		case errors.As(e, &left):
-			i.Left = string(left)
-		default:
-			i.Left = e.Error()
-			err = fmt.Errorf("%v/%s: %w", p.seg.ref, i.Segment, e)
-		}
-		rep.Left++
-		rep.keep(KeptLeft, 1, i.Bytes)
-		stay[i.Session+"/"+i.Segment] = true
-		a.o.Log.Warn("segment is not pruned", "session", p.seg.ref, "segment", i.Segment, "why", i.Left)
-	}
-	if err == nil {
-		err = a.pruneSnapshots(&rep, todo, snaps, by)
-	}
-	rep.settle(r)
-	return rep, err
+	return cmp.Or(a.dir.remove(s.name()), a.dir.sync(s.view.ref.dir()))
 }
 
-// pruneOne removes one segment. What is kept of it is made while it can still
-// be read; then, under the lock of the archive, it is announced and renamed,
-// from which moment on it is gone; then it is unlinked, and that told.
-func (a *Archive) pruneOne(ctx context.Context, p planned, stay map[string]bool, by string) error {
-	fs := a.o.FS
-	ref, n := p.seg.ref, p.seg.num
-	for _, b := range p.bases {
-		if stay[ref.String()+"/"+segmentName(b)] || a.there(ref, b) {
-			return errLeft("it replaces blocks of " + segmentName(b) + ", which is left")
-		}
-	}
-	v, err := a.View(ref)
-	if err != nil {
-		return err
-	}
-	s := v.s
-	if err := s.refreshPruned(); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	var g *segment
-	if i := slices.IndexFunc(s.segs, func(x *segment) bool { return x.num == n }); i >= 0 && s.segs[i].seal != nil {
-		g = s.segs[i]
-	}
-	s.mu.Unlock()
-	if g == nil {
-		return errLeft("it is gone already")
-	}
-	sealPath := fs.PathJoin(g.dir, sealFile)
-	probe, err := a.table.leaser.lease(sealPath, true)
-	if err != nil {
-		return leaseLeft(err)
-	}
-	probe.Close()
-	if err := s.keep(ctx, g); err != nil {
-		return err
-	}
-
-	a.table.forget(g)
-	lease, err := a.table.leaser.lease(sealPath, true)
-	if err != nil {
-		return leaseLeft(err)
-	}
-	defer lease.Close()
-	entry := AuditEntry{
-		Session: ref.String(), By: by, Reason: string(p.reason), Segment: segmentName(n),
-		SealSum: p.seg.sum, Messages: p.seg.msgs, Bytes: p.seg.bytes,
-	}
-	if k := len(p.seg.cov); k > 0 {
-		entry.FirstSeq, entry.LastSeq = p.seg.cov[0].First, p.seg.cov[k-1].Next-1
-	}
-	if err := a.commitPrune(s, g, p, entry); err != nil {
-		return err
-	}
-	if err := s.refreshPruned(); err != nil {
-		return err
-	}
-	return a.unlink(s.dir, n, entry)
-}
-
-func leaseLeft(err error) error {
-	switch {
-	case errors.Is(err, errHeld):
-		return errLeft("it is in use")
-	case isNotExist(err):
-		return errLeft("it is gone already")
-	}
-	return err
-}
-
-// there reports whether a segment is in its place.
-func (a *Archive) there(r Ref, n int) bool {
-	_, err := a.o.FS.Stat(a.o.FS.PathJoin(a.sessionDir(r), segmentName(n)))
-	return !isNotExist(err)
-}
-
-// keep writes what outlives the segment: the leaves of its content hash, and
-// the tombstone. Until the segment is renamed neither means anything.
-func (s *session) keep(ctx context.Context, g *segment) error {
-	fs := s.a.o.FS
-	s.mu.Lock()
-	held := s.heldOf(g)
-	s.mu.Unlock()
-	leaves, err := s.leavesOf(ctx, g, held)
-	if err != nil {
-		return err
-	}
-	t := tombstone{seal: *g.seal, SealSum: g.seal.Sum, Pruned: s.a.o.Clock().UTC(), Leaves: len(leaves)}
-	t.BlockHashes, t.Coverage = []string{}, inclusive(held)
-	if len(leaves) > 0 {
-		b := encodeLeaves(leaves)
-		sum := sha256.Sum256(b)
-		t.LeavesSum = hex.EncodeToString(sum[:])
-		if err := writeFile(fs, s.dir, leavesName(g.num), b); err != nil {
-			return err
-		}
-	}
-	b, err := t.encode()
-	if err != nil {
-		return err
-	}
-	return writeFile(fs, s.dir, prunedName(g.num), b)
-}
-
-// commitPrune announces the removal and renames the segment, unless its
-// session was put on hold, or it is not what was planned.
-func (a *Archive) commitPrune(s *session, g *segment, p planned, entry AuditEntry) error {
-	fs := a.o.FS
-	lock, err := a.lockAudit()
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if h, err := a.readHold(s.ref); err != nil {
-		return err
-	} else if h != nil {
-		return errLeft("its session was put on hold: " + h.Reason)
-	}
-	b, err := readFile(fs, fs.PathJoin(g.dir, sealFile))
-	if err != nil {
-		return err
-	}
-	if now, err := parseSeal(b); err != nil || now.Sum != p.seg.sum {
-		return errLeft("its seal is not the one that was planned with")
-	}
-	entry.Event = AuditPrune
-	if err := a.audit(entry); err != nil {
-		return err
-	}
-	err = fs.Rename(g.dir, fs.PathJoin(s.dir, goneName(g.num)))
-	if err != nil {
-		entry.Event = AuditCancelled
-		return errors.Join(err, a.audit(entry))
-	}
-	// Nothing is unlinked before the new name is durable: a crash must not
-	// bring back part of a segment under the old one.
-	return syncDir(fs, s.dir)
-}
-
-// unlink deletes a renamed segment, and tells that it is done. Its seal.json,
-// by whose lease others know that somebody is at it, goes last.
-func (a *Archive) unlink(dir string, n int, entry AuditEntry) error {
-	fs := a.o.FS
-	gone := fs.PathJoin(dir, goneName(n))
-	names, err := fs.List(gone)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		if name == sealFile {
-			continue
-		}
-		if err := fs.RemoveAll(fs.PathJoin(gone, name)); err != nil {
-			return err
-		}
-	}
-	lock, err := a.lockAudit()
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := fs.RemoveAll(gone); err != nil {
-		return err
-	}
-	if err := syncDir(fs, dir); err != nil {
-		return err
-	}
-	entry.Event = AuditPruned
-	return a.audit(entry)
-}
-
-// finishPrunes finishes what a crash left half done: segments that were
-// renamed are unlinked, and the audit log says of every removal it announced
-// what became of it.
-func (a *Archive) finishPrunes() error {
-	fs := a.o.FS
-	entries, _, err := a.AuditLog()
-	var broken *AuditError
-	if err != nil && !errors.As(err, &broken) {
-		return err
-	}
-	if broken != nil {
-		a.o.Log.Error("the audit log is damaged", "err", err)
-	}
-	type place struct{ session, segment string }
-	open := map[place]AuditEntry{}
-	for _, e := range entries {
-		k := place{e.Session, e.Segment}
-		switch e.Event {
-		case AuditPrune:
-			open[k] = e
-		case AuditPruned, AuditCancelled:
-			delete(open, k)
-		}
-	}
-	refs, err := a.refs()
-	if err != nil {
-		return err
-	}
-	for _, r := range refs {
-		dir := a.sessionDir(r)
-		names, err := fs.List(dir)
-		if err != nil {
-			return fmt.Errorf("%v: %w", r, err)
-		}
-		for _, name := range names {
-			n, ok := parseGoneName(name)
-			if !ok {
-				continue
-			}
-			k := place{r.String(), segmentName(n)}
-			e, known := open[k]
-			if !known {
-				e = AuditEntry{Session: k.session, Segment: k.segment}
-			}
-			lease, err := a.table.leaser.lease(fs.PathJoin(fs.PathJoin(dir, name), sealFile), true)
-			if errors.Is(err, errHeld) {
-				delete(open, k)
-				continue // somebody is at it
-			}
-			if err == nil {
-				defer lease.Close()
-			}
-			if err := a.unlink(dir, n, e); err != nil && !isNotExist(err) {
-				return fmt.Errorf("%v: %w", r, err)
-			}
-			delete(open, k)
-			a.o.Log.Info("a segment that was being pruned is removed", "session", r, "segment", k.segment)
-		}
-	}
-	if len(open) == 0 {
+// removeLeftovers deletes the files that an interrupted process left.
+func (p *pruner) removeLeftovers(v *View) error {
+	if p.DryRun {
 		return nil
 	}
-	return a.closeAnnounced()
+	numbers, err := v.archive.dir.numbers(v.ref.dir(), segmentSuffix)
+	for _, n := range numbers {
+		if s := v.segment(n); s != nil && s.removed.Load() && err == nil {
+			err = p.deleteFile(s, "an interrupted removal is finished")
+		}
+	}
+	return cmp.Or(err, v.removeSnapshotLeftovers())
 }
 
-// closeAnnounced tells what became of announced removals that nobody is at.
-func (a *Archive) closeAnnounced() error {
-	fs := a.o.FS
-	lock, err := a.lockAudit()
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	entries, _, err := a.AuditLog() // as it is under the lock
-	var broken *AuditError
-	if err != nil && !errors.As(err, &broken) {
-		return err
-	}
-	refs, err := a.refs()
-	if err != nil {
-		return err
-	}
-	byName := map[string]Ref{}
-	for _, r := range refs {
-		byName[r.String()] = r
-	}
-	type place struct{ session, segment string }
-	open := map[place]bool{}
-	for _, e := range entries {
-		if e.Event == AuditPrune || e.Event == AuditPruned || e.Event == AuditCancelled {
-			open[place{e.Session, e.Segment}] = e.Event == AuditPrune
-		}
-	}
-	for _, e := range slices.Backward(entries) {
-		k := place{e.Session, e.Segment}
-		if e.Event != AuditPrune || !open[k] {
-			continue
-		}
-		open[k] = false
-		e.Event = AuditPruned
-		if r, ok := byName[e.Session]; ok {
-			dir := a.sessionDir(r)
-			if _, err := fs.Stat(fs.PathJoin(dir, e.Segment+goneSuffix)); !isNotExist(err) {
-				continue // somebody is at it
-			}
-			if _, err := fs.Stat(fs.PathJoin(dir, e.Segment)); !isNotExist(err) {
-				e.Event = AuditCancelled
+// removeSnapshots removes the snapshots that are followed by pruned messages.
+func (p *pruner) removeSnapshots(v *View) error {
+	for len(p.snapshots[v]) > 0 && p.snapshots[v][0].Seq < p.joinable[v] {
+		s := p.snapshots[v][0]
+		p.snapshots[v] = p.snapshots[v][1:]
+		if !p.DryRun {
+			if err := v.removeSnapshot(s.Seq, p.by, "the messages after it were pruned"); err != nil && !errors.Is(err, ErrNoSnapshot) {
+				return err
 			}
 		}
-		if err := a.audit(e); err != nil {
-			return err
-		}
+		p.BytesAfter -= min(p.BytesAfter, s.Bytes)
+		p.Snapshots = append(p.Snapshots, PruneItem{
+			Session: v.ref.String(), Segment: snapshotName(s.Seq), FirstSeq: s.Seq, LastSeq: s.Seq, Bytes: s.Bytes, Sealed: s.Time, Reason: "pruned",
+		})
 	}
 	return nil
 }

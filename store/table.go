@@ -1,233 +1,254 @@
 package store
 
 import (
-	"container/list"
+	"bytes"
+	"cmp"
 	"context"
-	"errors"
+	"encoding/binary"
+	"encoding/json"
 	"fmt"
-	"log/slog"
-	"sync"
+	"math"
+	"slices"
+	"time"
 
-	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	pebbleblock "github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
 )
 
-// maxOpenSegments bounds the sealed segments open at a time. Beyond it the
-// one unused for longest is closed; only segments in use at the same time can
-// exceed it.
-const maxOpenSegments = 64
+// The first byte of each key in a segment.
+const (
+	keyBlock = 'b' // and the first sequence
+	keyMarks = 'm' // and a counter
+	keyIndex = 'r' // the ranges of the records
+	keySeal  = 's'
+)
 
-// maxOpenFiles bounds the tables and blob files of them all that are open: a
-// segment of the usual size has hundreds.
-const maxOpenFiles = 512
+// summary is what both the seal and the manifest say about a segment.
+type summary struct {
+	Recording string       `json:"recording"`
+	Number    uint64       `json:"number"` // of its journal
+	Magic     magic        `json:"magic"`  // of its journal and of its records
+	Sealed    time.Time    `json:"sealed"`
+	Node      string       `json:"node,omitempty"`
+	Blocks    int          `json:"blocks"`
+	LastMark  moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a mark
+	Ranges    []timedRange `json:"ranges"`
+	totals
+	notes
+}
 
-// table is the sealed segments open for reading, shared by every reader of an
-// archive. While anybody uses one it is leased (see leaser), so that it is not
-// pruned; one that is merely kept open is not.
+// seal is the last value of a segment.
+type seal struct {
+	summary
+	statistics
+}
+
+// table is an open segment.
+//
+// Pebble's index says where each value lies. The value is then read directly
+// and checked as a record, so journals and segments share one way of reading.
 type table struct {
-	fs     vfs.FS
-	leaser leaser
-	cache  *pebble.Cache
-	files  *pebble.FileCache
-	log    *slog.Logger
-
-	noSalvage bool
-
-	mu     sync.Mutex
-	open   map[*segment]*handle
-	lru    list.List // of *handle, most recently used first
-	closed bool
+	recordFile
+	index
+	fault error // why Pebble's index was not used, or nil
 }
 
-// handle is one open segment. db, idx and err are set when ready is closed.
-type handle struct {
-	seg   *segment
-	ready chan struct{}
-	db    *pebble.DB
-	idx   *index
-	err   error
-	refs  int // guarded by the table
-	elem  *list.Element
-	lease useLease
-
-	// Where the store is damaged: db is nil when openErr says why it cannot be
-	// opened, and raw is what its files hold.
-	openErr error
-	rawOnce sync.Once
-	raw     *salvage
-	rawErr  error
+// indexRow is one element of the value of keyIndex. There is a row for each
+// record, in the order of the keys.
+type indexRow struct {
+	Kind  recordKind
+	Range timedRange
 }
 
-func newTable(fs vfs.FS, cache *pebble.Cache, log *slog.Logger) *table {
-	return &table{
-		fs: fs, leaser: leaserOf(fs), cache: cache, log: log, open: map[*segment]*handle{},
-		files: pebble.NewFileCache(1, maxOpenFiles),
+// openTable opens a segment whose records begin with m. If the structure of the
+// table is damaged, it finds the records by a scan, as in a journal.
+func openTable(d directory, name string, m magic) (*table, error) {
+	f, err := d.open(name)
+	if err != nil {
+		return nil, err
 	}
+	t := &table{recordFile: recordFile{magic: m, f: f}, index: newIndex()}
+	if t.fault = withPebble(f, t.readIndex); t.fault == nil {
+		return t, nil
+	}
+	t.index = newIndex()
+	err = scanRecords(f, m, span{0, math.MaxInt64}, func(at int64, r record) bool {
+		t.add(r.kind, r.timedRange, span{at, at + r.size()})
+		return true
+	})
+	if err != nil {
+		t.close()
+		return nil, err
+	}
+	return t, nil
 }
 
-// acquire opens g, or joins who does; release gives it back. The error wraps
-// errGone where the segment is no longer there.
-func (t *table) acquire(g *segment) (*handle, error) {
-	t.mu.Lock()
-	if t.closed {
-		t.mu.Unlock()
-		return nil, ErrClosed
+func (t *table) readIndex(r *sstable.Reader) error {
+	layout, err := r.Layout()
+	if err != nil {
+		return err
 	}
-	if h := t.open[g]; h != nil {
-		h.refs++
-		t.lru.MoveToFront(h.elem)
-		t.mu.Unlock()
-		<-h.ready
-		if h.err != nil {
-			t.unref(h)
-			return nil, h.err
+	value, err := valueOf(r, keyIndex)
+	if err != nil {
+		return err
+	}
+	rows := make([]indexRow, len(value)/binary.Size(indexRow{}))
+	if _, err := binary.Decode(value, be, rows); err != nil {
+		return err
+	}
+	if len(layout.Data) != len(rows)+2 {
+		return fmt.Errorf("the table has %d values, want %d", len(layout.Data), len(rows)+2)
+	}
+	for i, row := range rows {
+		h := layout.Data[i]
+		if h.Length > 2*maxRecord || row.Range.seqs().Empty() {
+			return fmt.Errorf("value %d has an invalid size or range", i)
 		}
-		if err := h.lease.take(t.fs, t.leaser, g); err != nil {
-			if errors.Is(err, errGone) {
-				t.mu.Lock()
-				t.drop(h)
-				t.mu.Unlock()
-			}
-			t.unref(h)
-			return nil, fmt.Errorf("%s: %w", g.name, err)
-		}
-		// A reader may have opened g while its writer still had the index.
-		g.idx.CompareAndSwap(nil, h.idx)
-		return h, nil
-	}
-	h := &handle{seg: g, ready: make(chan struct{}), refs: 1}
-	h.elem = t.lru.PushFront(h)
-	t.open[g] = h
-	t.mu.Unlock()
-
-	leased := false
-	if h.err = h.lease.take(t.fs, t.leaser, g); h.err == nil {
-		leased = true
-		h.db, h.err = openForRead(g.dir, t.fs, t.cache, t.files, t.log.With("segment", g.name))
-	}
-	if h.err == nil {
-		if h.idx, h.err = readIndex(h.db, g.id.Session, nil); h.err == nil {
-			logBadHeaders(t.log, g, h.idx)
-		} else {
-			closeQuietly(h.db)
-			h.db = nil
-		}
-	}
-	if leased {
-		h.fallBack(t)
-	}
-	if h.err == nil {
-		g.idx.CompareAndSwap(nil, h.idx)
-	}
-	if h.err != nil {
-		h.err = fmt.Errorf("%s: %w", g.name, h.err)
-		t.mu.Lock()
-		t.drop(h) // the next one tries again
-		t.mu.Unlock()
-	}
-	close(h.ready)
-	if h.err != nil {
-		if leased {
-			h.lease.give()
-		}
-		t.unref(h)
-		return nil, h.err
-	}
-	t.trim()
-	return h, nil
-}
-
-func (t *table) release(h *handle) {
-	h.lease.give()
-	t.unref(h)
-}
-
-func (t *table) unref(h *handle) {
-	t.mu.Lock()
-	h.refs--
-	gone := h.refs == 0 && h.elem == nil && h.err == nil
-	t.mu.Unlock()
-	if gone {
-		t.close(h)
-	}
-}
-
-// drop takes h off the table. REQUIRES: t.mu.
-func (t *table) drop(h *handle) {
-	if h.elem != nil {
-		t.lru.Remove(h.elem)
-		h.elem = nil
-		delete(t.open, h.seg)
-	}
-}
-
-// trim closes what is beyond the bound and not in use.
-func (t *table) trim() {
-	var out []*handle
-	t.mu.Lock()
-	for e := t.lru.Back(); e != nil && t.lru.Len() > maxOpenSegments; {
-		h := e.Value.(*handle)
-		e = e.Prev()
-		if h.refs == 0 {
-			t.drop(h)
-			out = append(out, h)
-		}
-	}
-	t.mu.Unlock()
-	for _, h := range out {
-		t.close(h)
-	}
-}
-
-func (t *table) close(h *handle) {
-	h.seg.idx.CompareAndSwap(h.idx, nil)
-	if h.db == nil {
-		return
-	}
-	if err := protect(h.db.Close); err != nil {
-		level := slog.LevelWarn
-		if errors.Is(err, errPanic) {
-			level = slog.LevelDebug // what is wrong with it was said when it was read
-		}
-		t.log.Log(context.Background(), level, "closing a sealed segment", "segment", h.seg.name, "err", err)
-	}
-}
-
-// forget closes g, once nobody uses it.
-func (t *table) forget(g *segment) {
-	t.mu.Lock()
-	h := t.open[g]
-	idle := false
-	if h != nil {
-		t.drop(h)
-		idle = h.refs == 0
-	}
-	t.mu.Unlock()
-	if idle {
-		t.close(h)
-	}
-}
-
-// shut closes every segment that is not in use, and lets no other be opened.
-func (t *table) shut() error {
-	t.mu.Lock()
-	t.closed = true
-	var idle []*handle
-	used := 0
-	for _, h := range t.open {
-		if h.refs > 0 {
-			used++
-		} else {
-			idle = append(idle, h)
-		}
-		t.drop(h)
-	}
-	t.mu.Unlock()
-	for _, h := range idle {
-		t.close(h)
-	}
-	if used > 0 {
-		return errors.New("store: archive closed while its segments are read")
+		t.add(row.Kind, row.Range, span{int64(h.Offset), int64(h.Offset + h.Length)})
 	}
 	return nil
 }
+
+// readSeal reads the seal of a segment.
+func readSeal(d directory, name string) (s seal, err error) {
+	f, err := d.open(name)
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	err = withPebble(f, func(r *sstable.Reader) error {
+		value, err := valueOf(r, keySeal)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(value, &s)
+	})
+	return s, err
+}
+
+// keptOpen keeps Pebble from closing a file.
+type keptOpen struct{ vfs.File }
+
+func (keptOpen) Close() error { return nil }
+
+// withPebble runs fn with Pebble's reader of a table.
+func withPebble(f vfs.File, fn func(*sstable.Reader) error) (err error) {
+	defer func() {
+		// Pebble reports some malformed tables with a panic.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the table is malformed: %v", p)
+		}
+	}()
+	readable, err := sstable.NewSimpleReadable(keptOpen{f})
+	if err != nil {
+		return err
+	}
+	r, err := sstable.NewReader(context.Background(), readable, sstable.ReaderOptions{})
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	return fn(r)
+}
+
+func valueOf(r *sstable.Reader, key byte) ([]byte, error) {
+	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return nil, err
+	}
+	defer it.Close()
+	kv := it.SeekGE([]byte{key}, 0)
+	if kv == nil || !bytes.Equal(kv.K.UserKey, []byte{key}) {
+		return nil, cmp.Or(it.Error(), fmt.Errorf("the table has no key %q", key))
+	}
+	value, _, err := kv.Value(nil)
+	return slices.Clone(value), err
+}
+
+// tableWriter writes a segment: packets in sequence order, then marks.
+type tableWriter struct {
+	out       *sstable.Writer
+	seal      seal
+	blockSize int
+	builder   block.Builder
+	block     record // describes the content of builder
+	rows      []indexRow
+	value     []byte
+}
+
+// newTableWriter begins a segment. The caller must call close, which closes f.
+func newTableWriter(f vfs.File, s summary, blockSize int) *tableWriter {
+	out := sstable.NewWriter(objstorageprovider.NewFileWritable(withSteadyWriteback(f)), sstable.WriterOptions{
+		TableFormat:        sstable.TableFormatPebblev6, // the first with a checksum in the footer
+		Compression:        pebbleblock.NoCompression,
+		DisableValueBlocks: true,
+		BlockSize:          1, // Each value gets a Pebble block of its own.
+		IndexBlockSize:     1 << 30,
+	})
+	return &tableWriter{out: out, seal: seal{s, newStatistics()}, blockSize: blockSize}
+}
+
+func (w *tableWriter) addPieces(pieces []moldcast.Piece) error {
+	w.seal.add(pieces)
+	for _, p := range pieces {
+		t, raw := timedRangeOf(p), len(p.Msgs.Framed())
+		if n := len(w.seal.Ranges); n > 0 && w.seal.Ranges[n-1].Next == p.First {
+			w.seal.Ranges[n-1].include(t)
+		} else {
+			w.seal.Ranges = append(w.seal.Ranges, t)
+		}
+		w.seal.count(t, uint64(raw))
+		w.block.include(t)
+		w.block.raw += uint32(raw)
+		if w.builder.Add(p); w.builder.Size() >= w.blockSize {
+			if err := w.finishBlock(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (w *tableWriter) finishBlock() error {
+	if w.builder.Size() == 0 {
+		return nil
+	}
+	r := w.block
+	r.kind, r.body = kindBlock, w.builder.Finish(r.body[:0])
+	w.block = record{body: r.body}
+	w.seal.Blocks++
+	return w.addRecord(keyBlock, uint64(r.First), r)
+}
+
+func (w *tableWriter) addMarks(marks []moldcast.Mark) error {
+	if err := w.finishBlock(); err != nil || len(marks) == 0 {
+		return err
+	}
+	r := marksRecord(marks)
+	w.seal.LastMark = max(w.seal.LastMark, r.Next)
+	return w.addRecord(keyMarks, uint64(len(w.rows)), r)
+}
+
+func (w *tableWriter) addRecord(key byte, number uint64, r record) error {
+	w.rows = append(w.rows, indexRow{r.kind, r.timedRange})
+	w.value = r.appendTo(w.value[:0], w.seal.Magic)
+	return w.out.Set(be.AppendUint64([]byte{key}, number), w.value)
+}
+
+// addSeal writes the last values of the segment.
+func (w *tableWriter) addSeal(n notes) error {
+	if err := w.finishBlock(); err != nil {
+		return err
+	}
+	w.seal.notes = n
+	rows, rowsErr := binary.Append(nil, be, w.rows)
+	sealed, sealErr := json.Marshal(w.seal)
+	return cmp.Or(rowsErr, sealErr, w.out.Set([]byte{keyIndex}, rows), w.out.Set([]byte{keySeal}, sealed))
+}
+
+// close syncs and closes the file.
+func (w *tableWriter) close() error { return w.out.Close() }

@@ -1,142 +1,125 @@
 package store
 
 import (
-	"errors"
-	"slices"
-	"time"
-
-	"github.com/cockroachdb/pebble/v2"
-
+	"github.com/google/btree"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/block"
 )
 
-// tailPart is what one tail record holds.
-type tailPart struct {
-	of     *memBlock
-	n      uint32 // of the records of that block
-	ranges []moldcast.Range
-	pieces []moldcast.Piece // of those ranges
-	marks  []moldcast.Mark
-	marked int // marks of the block that are then recorded
+// pageSize is also the most messages, in bytes, that one damaged journal record
+// can cost. A larger packet gets a page of its own.
+const pageSize = 16 << 10
+
+// A tail holds the newest packets of a recording in memory. It is the write
+// buffer of the journal, and it answers requests without the disk. The mutex of
+// the View guards it.
+type tail struct {
+	oldest, newest *page
+	size, limit    int // bytes of all pages; unwritten pages may exceed the limit
+
+	open      record                // still grows; its body ends the newest page
+	unwritten []record              // closed, and not yet taken by the writer
+	closed    *btree.BTreeG[record] // by first sequence
+
+	taken, written uint64 // count the calls of take and release
 }
 
-// tailPart takes what of m no tail record holds, for the next one. It pins m,
-// whose memory the pieces alias. REQUIRES: the session's lock.
-func (m *memBlock) tailPart() tailPart {
-	marks := m.b.Marks()
-	p := tailPart{of: m, n: m.tails, marked: len(marks), marks: marks[min(m.marked, len(marks)):]}
-	for _, r := range m.unsynced.Ranges() {
-		p.ranges = append(p.ranges, r)
-		m.b.PiecesFrom(r.First, func(q moldcast.Piece) bool {
-			if q.First >= r.Next {
-				return false
-			}
-			if over := q.Range().Next; over > r.Next {
-				q.Msgs, _ = q.Msgs.Split(int(r.Next - q.First))
-			}
-			p.pieces = append(p.pieces, q)
-			return true
+type page struct {
+	data   []byte
+	firsts []moldcast.Seq // of the closed records in it
+	batch  uint64         // the value of tail.taken at its last change
+	next   *page
+}
+
+func newTail() tail {
+	return tail{closed: btree.NewG(btreeDegree, func(a, b record) bool { return a.First < b.First })}
+}
+
+// add copies a packet and returns the bytes that it adds to the journal.
+func (t *tail) add(p moldcast.Piece) (size int64) {
+	need := packetHeader + arrivalSize + len(p.Msgs.Framed())
+	if t.newest == nil || len(t.newest.data)+need > cap(t.newest.data) {
+		t.closeRecord()
+		t.addPage(need)
+	}
+	if t.open.Next != p.First {
+		t.closeRecord()
+		size = recordHeader
+	}
+	pg := t.newest
+	before := len(pg.data)
+	pg.data, pg.batch = appendPacket(pg.data, p), t.taken
+	t.open.kind = kindPackets
+	t.open.body = pg.data[before-len(t.open.body):]
+	t.open.raw += uint32(len(p.Msgs.Framed()))
+	t.open.include(timedRangeOf(p))
+	return size + int64(len(pg.data)-before)
+}
+
+func (t *tail) closeRecord() {
+	if len(t.open.body) > 0 {
+		t.unwritten = append(t.unwritten, t.open)
+		t.closed.ReplaceOrInsert(t.open)
+		t.newest.firsts = append(t.newest.firsts, t.open.First)
+		t.open = record{}
+	}
+}
+
+// addPage reuses the oldest page if it can, so a full tail does not allocate.
+func (t *tail) addPage(need int) {
+	pg := t.evict(t.limit - pageSize)
+	if pg == nil || cap(pg.data) != max(need, pageSize) {
+		pg = &page{data: make([]byte, 0, max(need, pageSize))}
+	}
+	if t.newest == nil {
+		t.oldest = pg
+	} else {
+		t.newest.next = pg
+	}
+	t.newest = pg
+	t.size += cap(pg.data)
+}
+
+// evict removes the oldest page if it is written and the tail is larger than
+// size. It returns the emptied page, or nil.
+func (t *tail) evict(size int) *page {
+	pg := t.oldest
+	if t.size <= size || pg == t.newest || pg.batch >= t.written {
+		return nil
+	}
+	for _, first := range pg.firsts {
+		t.closed.Delete(record{timedRange: timedRange{First: first}})
+	}
+	t.oldest = pg.next
+	t.size -= cap(pg.data)
+	*pg = page{data: pg.data[:0], firsts: pg.firsts[:0]}
+	return pg
+}
+
+// take appends the unwritten records to dst. They stay valid until release.
+func (t *tail) take(dst []record) []record {
+	t.closeRecord()
+	dst = append(dst, t.unwritten...)
+	clear(t.unwritten)
+	t.unwritten = t.unwritten[:0]
+	t.taken++
+	return dst
+}
+
+// release notes that the taken records are written, and sets a new size limit.
+func (t *tail) release(limit int) {
+	t.written, t.limit = t.taken, limit
+	for t.evict(limit) != nil {
+	}
+}
+
+// find returns the record that contains q. It is valid while the mutex is held.
+func (t *tail) find(q moldcast.Seq) (found record, ok bool) {
+	found = t.open
+	if !found.seqs().Contains(q) && t.closed != nil {
+		t.closed.DescendLessOrEqual(record{timedRange: timedRange{First: q}}, func(r record) bool {
+			found = r
+			return false
 		})
 	}
-	m.unsynced.Clear()
-	m.fresh = 0
-	m.tails++
-	m.pins++
-	return p
-}
-
-// tailWriter makes tail records. Those of one block are a stream (package
-// block) that is broken off now and then: what came before in the same block
-// is the history with which a record is compressed.
-type tailWriter struct {
-	enc *block.StreamEncoder
-	b   *block.Builder
-	buf []byte
-
-	// What goes on with the stream.
-	seg *segment
-	id  uint64
-	n   uint32
-}
-
-// modelRate is how many bytes a second tail records may have modelled: about
-// a sixtieth of a processor.
-const modelRate = 512 << 10
-
-func (t *tailWriter) init(s moldcast.Session, sync time.Duration) (err error) {
-	t.b = block.NewBuilder(s)
-	most := max(512, int(min(sync, time.Second)*modelRate/time.Second))
-	t.enc, err = block.NewStreamEncoder(min(most, block.MaxModelled))
-	return err
-}
-
-// put compresses one tail record into a batch for g.
-func (t *tailWriter) put(b *pebble.Batch, g *segment, p *tailPart) (err error) {
-	t.b.Reset(t.b.Session())
-	for _, q := range p.pieces {
-		if err := t.b.Append(q); err != nil {
-			return err
-		}
-	}
-	for _, k := range p.marks {
-		if err := t.b.Mark(k); err != nil {
-			return err
-		}
-	}
-	if g != t.seg || p.of.id != t.id || p.n != t.n {
-		t.enc.Break()
-	}
-	t.seg, t.id, t.n = g, p.of.id, p.n+1
-	if t.buf, err = t.enc.Encode(t.buf[:0], t.b); err != nil {
-		return err
-	}
-	return b.Set(tailKey(p.of.id, p.n), t.buf, nil)
-}
-
-// tailRecord is a decoded tail record.
-type tailRecord struct {
-	key   []byte
-	size  int // bytes
-	block *block.Block
-	err   error // why it cannot be read
-}
-
-var errOtherSession = errors.New("record of another session")
-
-// readTails decodes the tail records of a segment, in the order in which they
-// were written.
-func readTails(db *pebble.DB, session moldcast.Session, dec *block.Decoder) (out []tailRecord, err error) {
-	stream, err := block.NewStreamDecoder()
-	if err != nil {
-		return nil, err
-	}
-	defer stream.Close()
-	err = scan(db, keyTail, func(k, v []byte) error {
-		t := tailRecord{key: slices.Clone(k), size: len(v), block: new(block.Block)}
-		if len(v) > 0 && v[0]&block.StreamRecord != 0 {
-			t.err = stream.Decode(v, t.block)
-		} else {
-			t.err = decodeTail(v, dec, t.block)
-		}
-		if t.err == nil && t.block.Session() != session {
-			t.err = errOtherSession
-		}
-		out = append(out, t)
-		return nil
-	})
-	return out, err
-}
-
-// decodeTail decodes a tail record of format 1: a block of its own.
-func decodeTail(v []byte, dec *block.Decoder, into *block.Block) error {
-	header, body, err := splitJoined(v)
-	if err != nil {
-		return err
-	}
-	h, err := block.ParseHeader(header)
-	if err != nil {
-		return err
-	}
-	return dec.Decode(h, body, into)
+	return found, found.seqs().Contains(q)
 }

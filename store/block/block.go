@@ -1,307 +1,168 @@
+// Package block compresses the packets of a sealed segment.
+//
+// A block is one format byte (1: rows) and one zstd frame. The frame contains
+// the number of packets, a description of each packet, and then all messages
+// with their 16-bit lengths as on the wire. A description is:
+//
+//	uvarint  first sequence, minus the end of the previous packet
+//	uvarint  number of messages
+//	varint   time in ns, minus the time of the previous packet
+//	varint   arrival time, minus time
+//	byte     line
+//	byte     flags
+//
+// A block has no checksum. The record that contains it has one.
 package block
 
 import (
-	"unsafe"
+	"encoding/binary"
+	"errors"
+	"fmt"
 
+	"github.com/klauspost/compress/zstd"
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Block is a decoded block. It does not change until a Decoder, or Freeze,
-// is given it again: any number of readers may share it until then, and what
-// it returned is valid until then. The zero value is an empty block.
-//
-// In memory it takes its rows and about 16 bytes a piece.
-type Block struct {
-	session moldcast.Session
-	runs    []moldcast.Range
-	runOrd  []uint32 // ordinal of the first message of each run
-	ords    []uint32 // ordinal of the first message of each piece, then the count of all
-	ats     []uint32 // where it lies in rows, then len(rows)
-	times   []moldcast.Stamp
-	lines   []uint8               // of each piece; empty where all are line 0
-	flags   []moldcast.PieceFlags // of each piece; empty where all are 0
-	odd     []uint32              // pieces whose heard differs from their time
-	heard   []moldcast.Stamp      // theirs
-	marks   []moldcast.Mark
-	log     []logPart // where it was asked for
-	rows    []byte
-	every   []uint32 // where each stride-th message lies in rows
-	msgs    int
+const (
+	// MaxSize is the largest uncompressed block that Decode accepts, in bytes.
+	MaxSize = 4 << 20
+
+	formatRows     = 1
+	smallestPacket = 6 + moldcast.LengthSize // a description and one empty message
+)
+
+// ErrInvalid is wrapped by every error of Decode.
+var ErrInvalid = errors.New("invalid block")
+
+// The constructors of zstd fail only for invalid options.
+var decompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSize))
+
+func newCompressor() *zstd.Encoder {
+	e, _ := zstd.NewWriter(nil, zstd.WithEncoderCRC(false), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10))
+	return e
 }
 
-// stride is how many message blocks a lookup walks over at most.
-const stride = 16
-
-func (b *Block) reset(s moldcast.Session) {
-	b.session = s
-	b.runs, b.runOrd = b.runs[:0], b.runOrd[:0]
-	b.ords, b.ats, b.times = b.ords[:0], b.ats[:0], b.times[:0]
-	b.lines, b.flags = b.lines[:0], b.flags[:0]
-	b.odd, b.heard = b.odd[:0], b.heard[:0]
-	b.marks, b.rows, b.every = b.marks[:0], b.rows[:0], b.every[:0]
-	b.log = b.log[:0]
-	b.msgs = 0
+// Builder collects the packets of one block. The zero value is empty.
+type Builder struct {
+	packets      int
+	next         moldcast.Seq
+	time         moldcast.Stamp
+	descriptions []byte
+	messages     []byte
+	scratch      []byte
+	compressor   *zstd.Encoder
 }
 
-// addPiece adds a piece that lies behind all others.
-func (b *Block) addPiece(first moldcast.Seq, n int, time, heard moldcast.Stamp, line uint8, flags moldcast.PieceFlags) {
-	i := len(b.ords)
-	b.addRange(first, n)
-	b.times = append(b.times, time)
-	if heard != time {
-		b.odd = append(b.odd, uint32(i))
-		b.heard = append(b.heard, heard)
-	}
-	if line != 0 || len(b.lines) > 0 {
-		b.lines = extend(b.lines, i)
-		b.lines = append(b.lines, line)
-	}
-	if flags != 0 || len(b.flags) > 0 {
-		b.flags = extend(b.flags, i)
-		b.flags = append(b.flags, flags)
-	}
+// Add copies a packet into the block. Packets must be added in sequence order.
+// There may be gaps between them.
+func (b *Builder) Add(p moldcast.Piece) {
+	d := binary.AppendUvarint(b.descriptions, uint64(p.First-b.next))
+	d = binary.AppendUvarint(d, uint64(p.Msgs.Len()))
+	d = binary.AppendVarint(d, int64(p.Time-b.time))
+	d = binary.AppendVarint(d, int64(p.Heard-p.Time))
+	b.descriptions = append(d, p.Line, byte(p.Flags))
+	b.messages = append(b.messages, p.Msgs.Framed()...)
+	b.packets++
+	b.next, b.time = p.Range().Next, p.Time
 }
 
-// extend makes b n long, with zeros.
-func extend[T ~uint8](b []T, n int) []T {
-	for len(b) < n {
-		b = append(b, 0)
+// Size is the uncompressed size in bytes. The caller keeps it below MaxSize.
+func (b *Builder) Size() int { return len(b.descriptions) + len(b.messages) }
+
+// Finish appends the compressed block to dst and empties the Builder.
+func (b *Builder) Finish(dst []byte) []byte {
+	raw := binary.AppendUvarint(b.scratch[:0], uint64(b.packets))
+	raw = append(append(raw, b.descriptions...), b.messages...)
+	*b = Builder{descriptions: b.descriptions[:0], messages: b.messages[:0], scratch: raw, compressor: b.compressor}
+	if b.compressor == nil {
+		b.compressor = newCompressor()
 	}
-	return b
+	return b.compressor.EncodeAll(raw, append(dst, formatRows))
 }
 
-// addRange adds the sequences of a piece that lies behind all others.
-func (b *Block) addRange(first moldcast.Seq, n int) {
-	next := first + moldcast.Seq(n)
-	if k := len(b.runs); k > 0 && b.runs[k-1].Next == first {
-		b.runs[k-1].Next = next
-	} else {
-		b.runs = append(b.runs, moldcast.Range{First: first, Next: next})
-		b.runOrd = append(b.runOrd, uint32(b.msgs))
+// Decode returns the packets of a block in sequence order. They do not alias
+// data. Errors wrap ErrInvalid.
+func Decode(data []byte) ([]moldcast.Piece, error) {
+	if len(data) == 0 || data[0] != formatRows {
+		return nil, fmt.Errorf("%w: unknown format", ErrInvalid)
 	}
-	b.ords = append(b.ords, uint32(b.msgs))
-	b.msgs += n
-}
-
-// index checks the framing of the rows and finds where each piece lies in
-// them. It answers with what is wrong, and where.
-func (b *Block) index() (reason string, at int) {
-	b.ats, b.every = b.ats[:0], b.every[:0]
-	rows := b.rows
-	k := 0
-	for i := range b.ords {
-		b.ats = append(b.ats, uint32(at))
-		end := b.msgs
-		if i+1 < len(b.ords) {
-			end = int(b.ords[i+1])
+	raw, err := decompressor.DecodeAll(data[1:], nil)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	in := input{rest: raw}
+	packets := in.uvarint()
+	if packets > uint64(len(raw)/smallestPacket) {
+		return nil, fmt.Errorf("%w: %d packets in %d bytes", ErrInvalid, packets, len(raw))
+	}
+	pieces := make([]moldcast.Piece, packets)
+	var next moldcast.Seq
+	var time moldcast.Stamp
+	for i := range pieces {
+		p := &pieces[i]
+		p.First = next + moldcast.Seq(in.uvarint())
+		count := in.uvarint()
+		if p.First < max(next, 1) || count > MaxSize || p.First+moldcast.Seq(count) <= p.First {
+			return nil, fmt.Errorf("%w: packet %d has no valid sequence range", ErrInvalid, i)
 		}
-		for ; k < end; k++ {
-			if k%stride == 0 {
-				b.every = append(b.every, uint32(at))
-			}
-			if len(rows)-at < moldcast.LengthSize {
-				return "rows end before the messages do", at
-			}
-			if at += frame(rows, at); at > len(rows) {
-				return "message runs beyond the rows", at
-			}
-		}
+		p.Msgs = moldcast.MessagesOf(nil, int(count)) // The bytes follow the descriptions.
+		p.Time = time + moldcast.Stamp(in.varint())
+		p.Heard = p.Time + moldcast.Stamp(in.varint())
+		p.Line, p.Flags = in.byte(), moldcast.PieceFlags(in.byte())
+		next, time = p.Range().Next, p.Time
 	}
-	if at != len(rows) {
-		return "rows go on behind the last message", at
+	for i := 0; i < len(pieces) && !in.short; i++ {
+		pieces[i].Msgs = in.messages(pieces[i].Msgs.Len())
 	}
-	if len(b.ords) > 0 {
-		b.ords = append(b.ords, uint32(b.msgs))
-		b.ats = append(b.ats, uint32(at))
+	if in.short || len(in.rest) > 0 {
+		return nil, fmt.Errorf("%w: the packets do not fill it exactly", ErrInvalid)
 	}
-	return "", 0
+	return pieces, nil
 }
 
-// Session is the session whose messages b holds.
-func (b *Block) Session() moldcast.Session { return b.session }
-
-// Runs is the coverage of b: sorted ranges with holes between. Read only.
-func (b *Block) Runs() []moldcast.Range { return b.runs }
-
-// Range is from the first message to one past the last, holes included; zero
-// when there is none.
-func (b *Block) Range() moldcast.Range {
-	if len(b.runs) == 0 {
-		return moldcast.Range{}
-	}
-	return moldcast.Range{First: b.runs[0].First, Next: b.runs[len(b.runs)-1].Next}
+// input reads fields from a buffer. It sets short if a field is incomplete.
+type input struct {
+	rest  []byte
+	short bool
 }
 
-// Count is the number of messages.
-func (b *Block) Count() int { return b.msgs }
-
-// Pieces is the number of pieces.
-func (b *Block) Pieces() int { return len(b.times) }
-
-// Marks is the heartbeats and ends of b in the order of their arrival. Read
-// only.
-func (b *Block) Marks() []moldcast.Mark { return b.marks }
-
-// Rows is all messages of b in the order of their sequences, framed. Read
-// only.
-func (b *Block) Rows() []byte { return b.rows }
-
-// Size is the memory that b holds, in bytes, whatever part of it is in use.
-func (b *Block) Size() int {
-	log := 0
-	for _, p := range b.log[:cap(b.log)] {
-		log += int(unsafe.Sizeof(p))
-		for _, l := range p.lines[:cap(p.lines)] {
-			log += int(unsafe.Sizeof(moldcast.Heard{})) * cap(l)
-		}
+func (in *input) take(n int) []byte {
+	if n <= 0 || n > len(in.rest) {
+		in.short = true
+		return nil
 	}
-	return int(unsafe.Sizeof(*b)) + log + cap(b.rows) +
-		16*cap(b.runs) + 4*(cap(b.runOrd)+cap(b.ords)+cap(b.ats)+cap(b.odd)+cap(b.every)) +
-		8*(cap(b.times)+cap(b.heard)) + cap(b.lines) + cap(b.flags) +
-		int(unsafe.Sizeof(moldcast.Mark{}))*cap(b.marks)
+	taken := in.rest[:n:n]
+	in.rest = in.rest[n:]
+	return taken
 }
 
-// run is the index of the first run that ends beyond first.
-func (b *Block) run(first moldcast.Seq) int {
-	lo, hi := 0, len(b.runs)
-	for lo < hi {
-		if m := (lo + hi) / 2; b.runs[m].Next > first {
-			hi = m
-		} else {
-			lo = m + 1
-		}
-	}
-	return lo
+func (in *input) uvarint() uint64 {
+	v, n := binary.Uvarint(in.rest)
+	in.take(n)
+	return v
 }
 
-// last is the index of the last element of s that is at most v; s[0] <= v.
-func last(s []uint32, v uint32) int {
-	lo, hi := 1, len(s)
-	for lo < hi {
-		if m := (lo + hi) / 2; s[m] > v {
-			hi = m
-		} else {
-			lo = m + 1
-		}
-	}
-	return lo - 1
+func (in *input) varint() int64 {
+	v, n := binary.Varint(in.rest)
+	in.take(n)
+	return v
 }
 
-// Messages is up to count messages from first on that take up to size bytes
-// framed; fewer where a hole or the end of the block follows. It is false
-// where first is not held, and true with no messages where the first alone
-// exceeds size.
-func (b *Block) Messages(first moldcast.Seq, count, size int) (moldcast.Messages, bool) {
-	r := b.run(first)
-	if r == len(b.runs) || b.runs[r].First > first {
-		return moldcast.Messages{}, false
+func (in *input) byte() byte {
+	if b := in.take(1); b != nil {
+		return b[0]
 	}
-	left := b.runs[r].Next - first
-	k := int(b.runOrd[r]) + int(first-b.runs[r].First)
-	at := int(b.every[k/stride])
-	for range k % stride {
-		at += frame(b.rows, at)
-	}
-	if moldcast.Seq(count) > left && count > 0 {
-		count = int(left)
-	}
-	start, n := at, 0
-	for n < count {
-		f := frame(b.rows, at)
-		if at+f-start > size {
+	return 0
+}
+
+func (in *input) messages(count int) moldcast.Messages {
+	size := 0
+	for range count {
+		if size+moldcast.LengthSize > len(in.rest) {
+			in.short = true
 			break
 		}
-		at += f
-		n++
+		size += moldcast.LengthSize + int(binary.BigEndian.Uint16(in.rest[size:]))
 	}
-	return moldcast.MessagesOf(b.rows[start:at:at], n), true
-}
-
-// Find is the index of the piece that holds first, or else of the first piece
-// beyond it (Pieces when there is none), and whether it holds it.
-func (b *Block) Find(first moldcast.Seq) (i int, held bool) {
-	r := b.run(first)
-	if r == len(b.runs) {
-		return b.Pieces(), false
-	}
-	ord := b.runOrd[r]
-	if held = b.runs[r].First <= first; held {
-		ord += uint32(first - b.runs[r].First)
-	}
-	return last(b.ords, ord), held
-}
-
-// PieceAt is the i-th piece by sequence, 0 <= i < Pieces.
-func (b *Block) PieceAt(i int) moldcast.Piece {
-	ord := b.ords[i]
-	r := last(b.runOrd, ord)
-	at, end := b.ats[i], b.ats[i+1]
-	p := moldcast.Piece{
-		First: b.runs[r].First + moldcast.Seq(ord-b.runOrd[r]),
-		Msgs:  moldcast.MessagesOf(b.rows[at:end:end], int(b.ords[i+1]-ord)),
-		Time:  b.times[i],
-	}
-	p.Heard = p.Time
-	if len(b.odd) > 0 {
-		if k := last(b.odd, uint32(i)); b.odd[k] == uint32(i) {
-			p.Heard = b.heard[k]
-		}
-	}
-	if len(b.lines) > 0 {
-		p.Line = b.lines[i]
-	}
-	if len(b.flags) > 0 {
-		p.Flags = b.flags[i]
-	}
-	return p
-}
-
-// PiecesFrom calls fn for the pieces of b in sequence order, from the message
-// first on (a piece that begins before it is cut), until fn returns false.
-func (b *Block) PiecesFrom(first moldcast.Seq, fn func(moldcast.Piece) bool) {
-	i, _ := b.Find(first)
-	for ; i < b.Pieces(); i++ {
-		p := b.PieceAt(i)
-		if p.First < first {
-			_, p.Msgs = p.Msgs.Split(int(first - p.First))
-			p.First = first
-		}
-		if !fn(p) {
-			return
-		}
-	}
-}
-
-// SeqAt is the first message, by sequence, whose Time is at or after t.
-func (b *Block) SeqAt(t moldcast.Stamp) (moldcast.Seq, bool) {
-	for i, u := range b.times {
-		if u >= t {
-			return b.PieceAt(i).First, true
-		}
-	}
-	return 0, false
-}
-
-// runTimes appends the times of each run to dst.
-func (b *Block) runTimes(dst []RunTimes) []RunTimes {
-	i := 0
-	for r := range b.runs {
-		end := uint32(b.msgs)
-		if r+1 < len(b.runs) {
-			end = b.runOrd[r+1]
-		}
-		t := RunTimes{Min: b.times[i], Max: b.times[i]}
-		for ; i < len(b.times) && b.ords[i] < end; i++ {
-			u := b.times[i]
-			t.Min, t.Max = min(t.Min, u), max(t.Max, u)
-			if len(b.flags) == 0 || b.flags[i]&moldcast.Repaired == 0 {
-				if !t.Live {
-					t.Live, t.First = true, u
-				}
-				t.Last = u
-			}
-		}
-		dst = append(dst, t)
-	}
-	return dst
+	return moldcast.MessagesOf(in.take(size), count)
 }

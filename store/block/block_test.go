@@ -1,105 +1,61 @@
 package block
 
 import (
+	"errors"
+	"reflect"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/moldtape/moldtape/moldcast"
+	_ "github.com/moldtape/moldtape/moldcast/testenv"
+	"pgregory.net/rapid"
 )
 
-var testSession = moldcast.Session{'0', '0', '0', '0', '0', '7', '5', '2', '5', 'B'}
-
-// piece makes a piece of messages.
-func piece(first moldcast.Seq, at moldcast.Stamp, msgs ...string) moldcast.Piece {
-	var b []byte
-	for _, m := range msgs {
-		b = moldcast.AppendMessage(b, []byte(m))
-	}
-	return moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(b, len(msgs)), Time: at, Heard: at}
-}
-
-// flat is a piece with its bytes as a string, to compare and print.
-type flat struct {
-	First       moldcast.Seq
-	N           int
-	Framed      string
-	Time, Heard moldcast.Stamp
-	Line        uint8
-	Flags       moldcast.PieceFlags
-}
-
-func flatten(p moldcast.Piece) flat {
-	return flat{p.First, p.Msgs.Len(), string(p.Msgs.Framed()), p.Time, p.Heard, p.Line, p.Flags}
-}
-
-func builderPieces(b *Builder) (all []flat) {
-	b.PiecesFrom(0, func(p moldcast.Piece) bool { all = append(all, flatten(p)); return true })
-	return all
-}
-
-func blockPieces(b *Block) (all []flat) {
-	b.PiecesFrom(0, func(p moldcast.Piece) bool { all = append(all, flatten(p)); return true })
-	return all
-}
-
-func mustEncoder(t testing.TB, o EncoderOptions) *Encoder {
-	e, err := NewEncoder(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return e
-}
-
-func mustDecoder(t testing.TB, o DecoderOptions) *Decoder {
-	d, err := NewDecoder(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(d.Close)
-	return d
-}
-
-func mustAppend(t testing.TB, b *Builder, pieces ...moldcast.Piece) {
-	t.Helper()
-	for _, p := range pieces {
-		if err := b.Append(p); err != nil {
-			t.Fatalf("append %v: %v", p.Range(), err)
-		}
-	}
-}
-
 func TestRoundTrip(t *testing.T) {
-	b := NewBuilder(testSession)
-	mustAppend(t, b,
-		piece(10, 1000, "a", "", "ccc"),
-		piece(13, 1005, "ddddddddddddd"),
-		piece(20, 2000, "e"),
-		moldcast.Piece{First: 14, Msgs: piece(14, 0, "rep", "aired").Msgs, Time: 1500, Heard: 9000, Line: moldcast.AnswerLine, Flags: moldcast.Repaired},
-	)
-	if err := b.Mark(moldcast.Mark{Kind: moldcast.End, Next: 21, Stamp: 3000, Line: 1}); err != nil {
-		t.Fatal(err)
-	}
-	e, d := mustEncoder(t, EncoderOptions{}), mustDecoder(t, DecoderOptions{Verify: true})
-	header, body, err := e.Encode(nil, b, EncodeOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	h, err := ParseHeader(header)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var got Block
-	if err := d.Decode(h, body, &got); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(builderPieces(b), blockPieces(&got)); diff != "" {
-		t.Error(diff)
-	}
-	if diff := cmp.Diff(b.Runs(), got.Runs()); diff != "" {
-		t.Error(diff)
-	}
-	if diff := cmp.Diff(b.Marks(), got.Marks()); diff != "" {
-		t.Error(diff)
-	}
+	var b Builder
+	rapid.Check(t, func(t *rapid.T) {
+		want := make([]moldcast.Piece, rapid.IntRange(1, 20).Draw(t, "packets"))
+		next := moldcast.Seq(1)
+		for i := range want {
+			var framed []byte
+			messages := rapid.SliceOfN(rapid.SliceOf(rapid.Byte()), 1, 5).Draw(t, "messages")
+			for _, m := range messages {
+				framed = moldcast.AppendMessage(framed, m)
+			}
+			want[i] = moldcast.Piece{
+				First: next + moldcast.Seq(rapid.Uint64Max(1<<58).Draw(t, "gap")),
+				Msgs:  moldcast.MessagesOf(framed, len(messages)),
+				Time:  moldcast.Stamp(rapid.Int64().Draw(t, "time")),
+				Heard: moldcast.Stamp(rapid.Int64().Draw(t, "arrival")),
+				Line:  rapid.Byte().Draw(t, "line"),
+				Flags: moldcast.PieceFlags(rapid.Byte().Draw(t, "flags")),
+			}
+			next = want[i].Range().Next
+			b.Add(want[i])
+		}
+		if got, err := Decode(b.Finish(nil)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Fatalf("got %v, %v; want %v", got, err, want)
+		}
+	})
+}
+
+// FuzzDecode tries the input as a block and as the content of its zstd frame.
+func FuzzDecode(f *testing.F) {
+	f.Add([]byte{1, 7, 1, 2, 0, 0, 0, 0, 1, 'x'})
+	f.Add([]byte{200, 200, 200, 1})
+	compressor := newCompressor()
+	f.Fuzz(func(t *testing.T, data []byte) {
+		for _, input := range [][]byte{data, compressor.EncodeAll(data, []byte{formatRows})} {
+			pieces, err := Decode(input)
+			if err != nil && !errors.Is(err, ErrInvalid) {
+				t.Fatalf("the error has no type: %v", err)
+			}
+			next := moldcast.Seq(1)
+			for _, p := range pieces {
+				if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); err != nil || p.First < next || p.Range().Empty() {
+					t.Fatalf("packet %v after %d: %v", p.Range(), next, err)
+				}
+				next = p.Range().Next
+			}
+		}
+	})
 }

@@ -25,23 +25,21 @@ var allowed = map[string][]string{
 	"moldcast/mcast":   {"moldcast", "moldcast/gap", "moldcast/rejoin"},
 	"moldcast/rejoin":  {"moldcast", "moldcast/gap", "moldcast/soup"},
 	"moldcast/soup":    {"moldcast", "moldcast/gap"},
-	"capture":          {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter", "store/next"},
+	"capture":          {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter", "store"},
 	"capture/arbiter":  {"moldcast", "moldcast/gap", "moldcast/hist"},
 	"capture/capfile":  {"moldcast"},
 	"store":            {"moldcast", "moldcast/gap", "store/block"},
 	"store/block":      {"moldcast", "moldcast/gap"},
-	"store/next":       {"moldcast", "moldcast/gap", "store/next/block"},
-	"store/next/block": {"moldcast"},
-	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store/next"},
+	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store"},
 	"retransmit/admit": {"moldcast"},
-	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store/next"},
+	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store"},
 	"replay/impair":    {"moldcast", "moldcast/gap"},
 	"replay/pace":      {"moldcast", "moldcast/gap"},
 }
 
 // fenced third-party modules: only the packages named may import them.
 var fenced = map[string][]string{
-	"github.com/cockroachdb/pebble": {"store", "store/next"},
+	"github.com/cockroachdb/pebble": {"store"},
 	"github.com/google/gopacket":    {"capture/capfile"},
 	"github.com/spf13/cobra":        {"cmd"},
 }

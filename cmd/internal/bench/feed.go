@@ -15,7 +15,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Feed is the messages of one session, packet by packet, in memory.

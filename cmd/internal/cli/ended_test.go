@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 func oneSession(t *testing.T, archive string) store.Info {

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/importer"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 	"github.com/spf13/cobra"
 )
 

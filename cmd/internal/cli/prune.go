@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 func newPruneCmd(e *env) *cobra.Command {

@@ -21,7 +21,7 @@ import (
 	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 type replayFlags struct {

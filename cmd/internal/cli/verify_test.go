@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // The last line on stdout says whether the archive is complete, and what it lacks.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 // Restored is a snapshot that was copied from another archive.

@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/harness"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 const (

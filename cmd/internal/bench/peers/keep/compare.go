@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/harness"
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/jetstream"
 	"github.com/moldtape/moldtape/moldcast"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 type trials struct {

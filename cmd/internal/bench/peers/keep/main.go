@@ -20,7 +20,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/cmd/internal/bench/peers/jetstream"
-	store "github.com/moldtape/moldtape/store/next"
+	"github.com/moldtape/moldtape/store"
 )
 
 func main() {

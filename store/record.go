@@ -9,7 +9,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/next/block"
+	"github.com/moldtape/moldtape/store/block"
 )
 
 // A record is the unit that has a checksum, in journals, segments and
