@@ -25,12 +25,13 @@ const (
 
 // Archive is an open archive. It is safe for concurrent use.
 type Archive struct {
-	dir    directory
-	opts   Options
-	writer *writer // nil unless it was opened with OpenWriter
-	sealer *sealer // nil like writer
-	tables *lru.Cache[*segment, *table]
-	blocks *lru.Cache[Block, []moldcast.Piece]
+	dir     directory
+	opts    Options
+	writer  *writer // nil unless it was opened with OpenWriter
+	sealer  *sealer // nil like writer
+	audited auditedHolds
+	tables  *lru.Cache[*segment, *table]
+	blocks  *lru.Cache[Block, []moldcast.Piece]
 
 	closed     atomic.Bool
 	closeOnce  sync.Once

@@ -1,9 +1,10 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -74,7 +75,7 @@ func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) {
 // hold, removes a file or adds a snapshot.
 func (v *View) change(fn func() error) error {
 	return v.archive.dir.locked(recordingsDir, &v.archive.changeMu, func() error {
-		if err := v.readManifest(); err != nil {
+		if err := cmp.Or(v.readManifest(), v.archive.readHolds()); err != nil {
 			return err
 		}
 		return fn()
@@ -86,7 +87,7 @@ func (v *View) change(fn func() error) error {
 func (v *View) protection() (hold *Hold, damaged error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.hold, v.manifestErr
+	return cmp.Or(v.hold, v.auditedHold()), v.manifestErr
 }
 
 // Hold protects a recording from removal until Release. The argument by names
@@ -122,24 +123,38 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 		if err := a.Audit(e); err != nil {
 			return err
 		}
-		return v.appendManifest(line)
+		return cmp.Or(v.appendManifest(line), a.readHolds())
 	})
 }
 
-// restoreHold places a hold that only the audit log still knows.
-func (v *View) restoreHold() error {
-	entries, _, err := v.archive.AuditLog()
-	if hold, _ := v.protection(); err != nil || hold != nil {
-		return err
-	}
-	for _, e := range slices.Backward(entries) {
-		switch {
-		case e.Session != v.ref.String():
-		case e.Event == AuditRelease:
-			return nil
-		case e.Event == AuditHold:
-			return v.appendManifest(manifestEntry{Hold: &Hold{Reason: e.Reason, By: e.By, Time: e.Time}})
+// auditedHolds are the holds according to the audit log. A hold counts if the
+// manifest or the audit log has it, so one lost line releases nothing.
+type auditedHolds struct {
+	mu sync.Mutex
+	chain
+	holds sync.Map // from the name of a recording to its *Hold
+}
+
+// readHolds applies the lines that were added to the audit log.
+func (a *Archive) readHolds() error {
+	h := &a.audited
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	entries, err := readChain[AuditEntry](a.dir, auditFile, &h.chain)
+	for _, e := range entries {
+		switch e.Event {
+		case AuditHold:
+			h.holds.Store(e.Session, &Hold{Reason: e.Reason, By: e.By, Time: e.Time})
+		case AuditRelease:
+			h.holds.Delete(e.Session)
 		}
 	}
-	return nil
+	return err
+}
+
+// auditedHold returns the hold that the last readHolds found, or nil.
+func (v *View) auditedHold() *Hold {
+	value, _ := v.archive.audited.holds.Load(v.ref.String())
+	hold, _ := value.(*Hold)
+	return hold
 }

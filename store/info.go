@@ -122,7 +122,7 @@ func (v *View) Info() Info {
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: Opened,
 		FirstSeq: l.first(), NextSeq: l.next(), DurableSeq: l.reach(&l.settled), HeadSeq: l.head(),
 		Messages: l.held.Count(), PrunedMessages: l.pruned.Count(), Segments: len(v.segments),
-		Hold: v.hold, SupersededBy: l.SupersededBy,
+		Hold: cmp.Or(v.hold, v.auditedHold()), SupersededBy: l.SupersededBy,
 	}
 	switch {
 	case l.ended() || l.SupersededBy != "":
@@ -170,6 +170,7 @@ func (a *Archive) Sessions() ([]Info, error) {
 	if err := a.refresh(true); err != nil {
 		return nil, err
 	}
+	_ = a.readHolds() // Verify reports an unreadable audit log.
 	infos := []Info{}
 	for _, v := range a.Views() {
 		infos = append(infos, v.Info())
@@ -184,6 +185,7 @@ func (a *Archive) Show(r Ref) (Detail, error) {
 	if err != nil {
 		return Detail{}, err
 	}
+	_ = a.readHolds() // Verify reports an unreadable audit log.
 	d := Detail{Groups: v.Groups(), Feed: v.Feed(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
 	stats, all := newStatistics(), notes{Fills: []Fill{}, Captures: []CaptureInfo{}}
 	d.SegmentList = v.describeFiles(&stats, &all)

@@ -79,7 +79,7 @@ func (v *View) readManifest() error {
 	}
 	fault := err
 	if err == nil && (len(m.unlisted) > 0 || slices.ContainsFunc(m.breaks, func(b Break) bool { return !b.Acknowledged })) {
-		fault = fmt.Errorf("%s is damaged; run verify and repair", manifestFile)
+		fault = fmt.Errorf("%s is damaged or incomplete", manifestFile)
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -86,7 +86,7 @@ func ages(segments []*segment, now time.Time) (ages []time.Duration, ignored int
 func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string) (PruneReport, error) {
 	p := pruner{by: by, joinable: map[*View]moldcast.Seq{}, snapshots: map[*View][]SnapshotInfo{}}
 	p.PruneReport = PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []PruneItem{}, Held: []string{}, Unreadable: []string{}}
-	err := a.refresh(true)
+	err := cmp.Or(a.refresh(true), a.readHolds())
 	if err == nil {
 		err = p.run(ctx, a, r)
 	}

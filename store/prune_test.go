@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"sync/atomic"
@@ -146,4 +147,22 @@ func TestWorkDoesNotGrowWithHistory(t *testing.T) {
 		equal(t, "messages", n, q/301)
 	}
 	check(a.Audit(AuditEntry{Event: AuditRepair}))
+}
+
+func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
+	for _, file := range []string{day1.file(manifestFile), auditFile, day1.dir()} {
+		d := newDisk()
+		w := d.writer()
+		addSegment(w, day1, 1, 100)
+		withoutHold := d.read(day1.file(manifestFile))
+		check(errors.Join(w.Hold(day1, "case 7", "test"), w.Close(), d.RemoveAll("/a/"+file)))
+		if file == day1.file(manifestFile) {
+			d.write(file, withoutHold)
+		} else {
+			equal(t, "faults without "+file, len(d.verify().Faults), 1)
+		}
+		a := d.reader()
+		equal(t, "removed", must(a.Prune(ctx, Retention{}, false, "test")).Removed, 0)
+		check(a.Close())
+	}
 }

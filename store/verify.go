@@ -66,6 +66,7 @@ type verifier struct {
 	archive  *Archive
 	meter    meter
 	harmless []harmless
+	changed  []*View // their manifests show actions that the audit log must have
 }
 
 // harmless is a fault that costs no message, so a repair can acknowledge it.
@@ -87,6 +88,7 @@ func (a *Archive) Verify(ctx context.Context, refs []Ref, progress func(Progress
 
 func (c *verifier) run(ctx context.Context, refs []Ref) error {
 	c.Report = Report{Recordings: []Verdict{}, Faults: []Fault{}, Notes: []Fault{}}
+	_ = c.archive.readHolds() // The error is reported by checkAudit.
 	var views []*View
 	if len(refs) == 0 {
 		if err := c.archive.refresh(true); err != nil {
@@ -115,10 +117,30 @@ func (c *verifier) run(ctx context.Context, refs []Ref) error {
 	if _, err := c.archive.readIdentity(); err != nil {
 		c.Faults = append(c.Faults, Fault{File: identityFile, Problem: err.Error()})
 	}
-	_, breaks, err := c.archive.AuditLog()
-	c.checkChain(Fault{File: auditFile}, breaks, err)
+	c.checkAudit(len(refs) == 0)
 	c.Bytes, c.Complete = c.meter.Done, len(c.Faults) == 0 && c.Missing == 0
 	return nil
+}
+
+// checkAudit checks the audit log and compares it with the recordings.
+func (c *verifier) checkAudit(wholeArchive bool) {
+	entries, breaks, err := c.archive.AuditLog()
+	c.checkChain(Fault{File: auditFile}, breaks, err)
+	logged := map[string]bool{}
+	for _, e := range entries {
+		logged[e.Session] = true
+	}
+	for _, v := range c.changed {
+		if !logged[v.ref.String()] {
+			problem := fmt.Sprintf("lines are missing: the manifest of %v shows a hold, a snapshot or a removal", v.ref)
+			c.addHarmless(v.fault(auditFile, moldcast.Range{}, problem), manifestEntry{}, false)
+		}
+	}
+	for name := range c.archive.audited.holds.Range {
+		if wholeArchive && !slices.ContainsFunc(c.Recordings, func(v Verdict) bool { return v.Ref().String() == name }) {
+			c.Faults = append(c.Faults, Fault{File: recordingsDir, Problem: fmt.Sprintf("%s is on hold and was deleted; restore it from a copy", name)})
+		}
+	}
 }
 
 // addHarmless reports damage that costs no message.
@@ -211,6 +233,11 @@ func (c *verifier) checkManifest(v *View, loadErr error) listing {
 		} else if e.Acknowledged != "" {
 			l.acknowledge(e.Acknowledged)
 		}
+	}
+	if slices.ContainsFunc(entries, func(e manifestEntry) bool {
+		return e.Hold != nil || e.Snapshot != nil || e.Removed != nil && c.archive.dir.missing(v.ref.file(segmentName(e.Removed.Number)))
+	}) {
+		c.changed = append(c.changed, v)
 	}
 	c.checkChain(v.fault(name, moldcast.Range{}, ""), l.breaks, cmp.Or(loadErr, err))
 	v.manifest.mu.Lock()
@@ -342,9 +369,6 @@ func (a *Archive) Acknowledge(ctx context.Context, r Ref, by string) (acknowledg
 	}
 	v := a.view(r)
 	err = v.change(func() error {
-		if err := v.restoreHold(); err != nil {
-			return err
-		}
 		for _, h := range c.harmless {
 			err := a.Audit(AuditEntry{Event: AuditAcknowledged, Session: h.Session, By: by, File: h.File, Reason: h.Problem, SHA256: h.line.Acknowledged})
 			if err == nil && h.File != auditFile {
