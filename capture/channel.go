@@ -92,15 +92,6 @@ type session struct {
 	peers    []peer         // for recovery streams, as in Config.Recovery
 	turn     int            // whose turn it is
 	acked    *acked
-	refused  moldcast.Seq // one past the highest message that the archive refused
-}
-
-// recordRefusedTail records refused messages above the head as a hole. Without
-// it a capture that stops on a full disk would look complete.
-func (x *session) recordRefusedTail(now moldcast.Stamp) {
-	if _, _, head := x.rec.Watermarks(); x.refused > head {
-		x.rec.Hole(moldcast.Hole{Range: moldcast.Range{First: head, Next: x.refused}, Reason: moldcast.NotCaptured, Time: now})
-	}
 }
 
 // Lines are the addresses that the lines are received on, in their order.
@@ -473,7 +464,6 @@ func (c *Channel) release(s *arbiter.Session) {
 	}
 	s.Ref = nil
 	c.record(s, x, true)
-	x.recordRefusedTail(c.clock.Wall())
 	st := sessionStatus(s, x)
 	c.closing.Go(func() {
 		err := x.rec.Close()
@@ -557,9 +547,6 @@ func (o output) Append(s *arbiter.Session, p moldcast.Piece) bool {
 		}
 	} else {
 		_, err = o.recording(s).Append(p)
-	}
-	if err != nil {
-		x.refused = max(x.refused, p.Range().Next)
 	}
 	if errors.Is(err, store.ErrBusy) && o.c.alarm(&o.c.writeAlarm) {
 		o.c.cfg.Log.Error("messages were dropped; they are requested when the disk has caught up", "channel", o.c.cfg.Channel, "session", s.Name(), "range", p.Range(), "err", err)

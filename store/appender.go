@@ -71,7 +71,9 @@ func (a *Archive) createJournal(above uint64) (*appender, error) {
 
 // full reports whether the journal has reached a limit with pending more bytes.
 func (p *appender) full(pending int) bool {
-	return p.size-firstRecord+int64(pending) >= p.archive.opts.SegmentSize || p.records >= maxRecords
+	// The disk must have room for its segments while the next journal grows.
+	limit := min(p.archive.opts.SegmentSize, max(p.archive.free.Load()/4, writeSize))
+	return p.size-firstRecord+int64(pending) >= limit || p.records >= maxRecords
 }
 
 // accepts reports whether the journal can hold a run of a recording. A segment

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -35,6 +36,7 @@ type Archive struct {
 
 	closed     atomic.Bool
 	closeOnce  sync.Once
+	free       atomic.Int64 // bytes on the disk at the last checkFree
 	clockSteps atomic.Int64 // that Prune has logged
 
 	// These order the goroutines of this process; flock orders the processes.
@@ -108,6 +110,7 @@ func newArchive(dir string, o Options) (*Archive, error) {
 		named:    map[moldcast.Session][]*View{},
 		journals: map[uint64]*journal{},
 	}
+	a.free.Store(math.MaxInt64)
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *segment, t *table) { t.close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)

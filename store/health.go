@@ -128,6 +128,9 @@ func diskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(
 // Options.MinFree. With margin it requires a quarter more.
 func (a *Archive) checkFree(margin bool) error {
 	usage, err := a.dir.fs.GetDiskUsage(a.Dir())
+	if err == nil {
+		a.free.Store(int64(usage.AvailBytes))
+	}
 	need := cmp.Or(uint64(a.opts.MinFree), min(DefaultMinFree, usage.TotalBytes/20))
 	if margin {
 		need += need / 4

@@ -143,11 +143,12 @@ func (l *ledger) holeAt(q moldcast.Seq) moldcast.Hole {
 	}
 	r, damaged := l.damaged.Cut(r)
 	h := moldcast.Hole{Range: r, Reason: moldcast.NotCaptured}
+	if l.rising() {
+		h.Reason = moldcast.Absent
+	}
 	switch i := l.reasonAt(q); {
 	case damaged:
 		h.Reason = moldcast.Damaged
-	case l.rising():
-		h.Reason = moldcast.Absent
 	case i == len(l.reasons):
 	case l.reasons[i].First > q:
 		h.Range.Next = min(r.Next, l.reasons[i].First)
@@ -162,15 +163,15 @@ func (l *ledger) holeAt(q moldcast.Seq) moldcast.Hole {
 func (l *ledger) eachHole(yield func(moldcast.Hole) bool) {
 	limit := l.limit()
 	for q := firstAbsent(&l.held, l.first()); q < limit; q = firstAbsent(&l.held, q) {
-		if l.rising() {
-			// Only damage is missing, and there may be millions of skipped numbers.
-			if intact, damaged := l.damaged.Cut(onward(q)); !damaged {
-				q = intact.Next
-				continue
-			}
-		}
 		h := l.holeAt(q)
-		if h.Reason != moldcast.Pruned && !yield(h) {
+		if h.Reason == moldcast.Absent {
+			// There may be millions of skipped numbers before the next real hole.
+			intact, _ := l.damaged.Cut(onward(q))
+			if i := l.reasonAt(q); i < len(l.reasons) {
+				intact.Next = min(intact.Next, l.reasons[i].First)
+			}
+			h.Range = intact
+		} else if h.Reason != moldcast.Pruned && !yield(h) {
 			return
 		}
 		q = h.Range.Next

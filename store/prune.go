@@ -192,7 +192,7 @@ func (p *pruner) removeSegment(s *segment, reason string) error {
 			return nil
 		}
 		if !p.DryRun {
-			if err := v.appendManifest(manifestEntry{Removed: &s.sealedFile}); err != nil {
+			if err := s.logRemoval(func() error { return v.appendManifest(manifestEntry{Removed: &s.sealedFile}) }); err != nil {
 				return err
 			}
 			if err := p.deleteFile(s, reason); err != nil {
@@ -210,14 +210,25 @@ func (p *pruner) removeSegment(s *segment, reason string) error {
 	})
 }
 
+// logRemoval writes a line about the removal of s. If the disk has no room even
+// for that line, the file is deleted first. After a crash in between, Verify
+// reports the file as missing.
+func (s *segment) logRemoval(write func() error) error {
+	if err := write(); !diskFull(err) {
+		return err
+	}
+	s.view.archive.tables.Remove(s)
+	return cmp.Or(s.view.archive.dir.remove(s.name()), write())
+}
+
 // deleteFile deletes a segment that the manifest lists as removed.
 func (p *pruner) deleteFile(s *segment, reason string) error {
 	a := s.view.archive
-	err := a.Audit(AuditEntry{
+	entry := AuditEntry{
 		Event: AuditPrune, Session: s.view.ref.String(), By: p.by, Reason: reason, File: s.name(), SHA256: s.SHA256,
 		FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()), Messages: s.Messages, Bytes: uint64(s.Size),
-	})
-	if err != nil {
+	}
+	if err := s.logRemoval(func() error { return a.Audit(entry) }); err != nil {
 		return err
 	}
 	return cmp.Or(a.dir.remove(s.name()), a.dir.sync(s.view.ref.dir()))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"golang.org/x/sys/unix"
 )
 
 const day = 24 * time.Hour
@@ -163,6 +164,22 @@ func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
 		}
 		a := d.reader()
 		equal(t, "removed", must(a.Prune(ctx, Retention{}, false, "test")).Removed, 0)
+		check(a.Close())
+	}
+}
+
+func TestPruneFreesAFullDisk(t *testing.T) {
+	for _, file := range []string{manifestFile, auditFile} {
+		d := newDisk()
+		a := d.writer()
+		addSegment(a, day1, 1, 100)
+		d.before(func(op errorfs.Op) error {
+			if _, err := d.Stat("/a/" + day1.file("000001.sst")); err == nil && op.Kind == errorfs.OpFileWriteAt && path.Base(op.Path) == file {
+				return unix.ENOSPC
+			}
+			return nil
+		})
+		equal(t, "removed, faults", []any{pruneOldest(a).Removed, d.verify().Faults}, "[1 []]")
 		check(a.Close())
 	}
 }

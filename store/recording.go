@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/moldtape/moldtape/moldcast"
@@ -16,6 +17,9 @@ import (
 const (
 	maxPacket = 64 << 10 // a larger piece is stored as several packets
 	noteCost  = 256      // bytes that a note counts against Options.QueueBytes
+
+	// While Append refuses messages, their range is recorded so often.
+	refusalEvery = 10 * time.Second
 
 	// These keep a record of notes below maxRecord.
 	maxStats  = 64 << 10
@@ -39,6 +43,8 @@ type Recording struct {
 	factsChanged bool
 	marks        []moldcast.Mark
 	notes        []notes
+	refused      timedRange // by Append, and not recorded yet
+	refusedAt    time.Time  // when refused messages were last recorded
 }
 
 // Record opens a recording for writing and creates it if necessary. Take 0
@@ -100,6 +106,7 @@ func (r *Recording) open() error {
 func (r *Recording) Close() error {
 	v := r.view
 	v.mu.Lock()
+	r.recordRefused()
 	again := r.closed
 	r.closed = true
 	v.mu.Unlock()
@@ -142,15 +149,20 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 	if p.First == 0 || p.Range().Next < p.First {
 		return 0, moldcast.ErrSeqOverflow
 	}
-	if err := r.writer.admit(); err != nil {
-		return 0, err
-	}
+	refusal := r.writer.admit()
 	v := r.view
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if r.closed {
 		return 0, ErrClosed
 	}
+	if refusal != nil {
+		if r.refused.include(timedRangeOf(p)); time.Since(r.refusedAt) >= refusalEvery {
+			r.recordRefused()
+		}
+		return 0, refusal
+	}
+	r.recordRefused()
 	if v.ledger.SupersededBy != "" && p.Range().Next > v.ledger.head() {
 		v.ledger.SupersededBy = ""
 		r.reviseFacts()
@@ -171,6 +183,27 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		}
 	}
 	return stored, nil
+}
+
+// recordRefused records that the refused messages exist. Otherwise a recording
+// would look complete while the disk is full. The caller holds the mutex.
+func (r *Recording) recordRefused() {
+	l, refused := &r.view.ledger, r.refused.seqs()
+	if refused.Empty() {
+		return
+	}
+	r.refused, r.refusedAt = timedRange{}, time.Now()
+	l.Start, l.Known = min(cmp.Or(l.origin(), maxSeq), refused.First), max(l.Known, refused.Next)
+	r.reviseFacts()
+	if l.rising() { // Nobody requests these numbers, so they are lost.
+		r.addHole(holeNote{refused.First, refused.Next, moldcast.NotCaptured, r.view.archive.now()})
+	}
+}
+
+// addHole stores the reason of a hole. The caller holds the mutex.
+func (r *Recording) addHole(h holeNote) {
+	r.view.ledger.addReason(h)
+	r.addNote(notes{Holes: []holeNote{h}}, 0)
 }
 
 // enqueue reports new bytes to the writer. The caller holds the mutex.
@@ -234,8 +267,7 @@ func (r *Recording) Hole(h moldcast.Hole) {
 		if h.Range.Empty() || l.origin() == 0 {
 			return false
 		}
-		l.addReason(note)
-		r.addNote(notes{Holes: []holeNote{note}}, 0)
+		r.addHole(note)
 		return note.Next > max(l.head(), l.Known) && set(&l.Known, note.Next)
 	})
 }

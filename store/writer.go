@@ -97,6 +97,7 @@ func (w *writer) start(root vfs.File) {
 func (w *writer) stop() {
 	for _, r := range w.recordings() {
 		r.view.mu.Lock()
+		r.recordRefused()
 		r.closed = true
 		r.view.mu.Unlock()
 	}
