@@ -161,8 +161,7 @@ func (r *run) markDamaged(ranges []moldcast.Range) {
 		r.remove(damaged)
 		r.held.Remove(damaged)
 		r.notes.Holes = append(r.notes.Holes, holeNote{damaged.First, damaged.Next, moldcast.Damaged, v.archive.now()})
-		v.ledger.addDamaged(damaged)
-		v.recount(damaged)
+		v.loseCopy(damaged)
 		v.mu.Unlock()
 	}
 }

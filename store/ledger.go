@@ -47,9 +47,6 @@ func (l *ledger) addNotes(n notes) {
 		if h.First == 0 || h.seqs().Empty() {
 			continue
 		}
-		if h.Reason == moldcast.Damaged {
-			l.addDamaged(h.seqs())
-		}
 		l.addReason(h)
 		l.settled.Add(h.seqs())
 	}
@@ -78,10 +75,11 @@ func (l *ledger) reasonAt(q moldcast.Seq) int {
 // rising reports whether the sender skips numbers, which then are no holes.
 func (l *ledger) rising() bool { return l.Feed.Increments == moldcast.Rising }
 
-// floor is one past the pruned messages below the lowest one that is held. A
-// pruned range above held messages does not raise it, so it hides nothing.
+// floor is one past the pruned messages below the lowest one that is held or
+// damaged. A pruned range above it does not raise the floor, and hides nothing.
 func (l *ledger) floor() moldcast.Seq {
-	pruned, lowest := l.pruned.Ranges(), cmp.Or(l.held.Bounds().First, maxSeq)
+	pruned := l.pruned.Ranges()
+	lowest := min(cmp.Or(l.held.Bounds().First, maxSeq), cmp.Or(l.damaged.Bounds().First, maxSeq))
 	if i := sort.Search(len(pruned), func(i int) bool { return pruned[i].Next > lowest }); i > 0 {
 		return pruned[i-1].Next
 	}

@@ -186,10 +186,11 @@ func (v *View) changeSegments(added, removed []*segment) {
 	}
 	for _, s := range removed {
 		for _, t := range s.Ranges {
-			v.recount(t.seqs())
-			for part := range parts(&v.ledger.held, t.seqs(), false) {
-				v.ledger.pruned.Add(part)
-				v.ledger.addSynced(part)
+			v.pruneCopy(t.seqs())
+		}
+		for _, h := range s.Holes {
+			if h.Reason == moldcast.Damaged {
+				v.pruneCopy(h.seqs())
 			}
 		}
 	}
@@ -214,7 +215,7 @@ func (v *View) enterSegment(s *segment) {
 	v.ledger.addNotes(s.notes)
 	for _, h := range s.Holes {
 		if h.Reason == moldcast.Damaged {
-			v.recount(h.seqs())
+			v.loseCopy(h.seqs())
 		}
 	}
 }

@@ -109,13 +109,16 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 
 // After a late join the lowest messages are in the youngest segment.
 func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
-	a := newDisk().writer()
+	d := newDisk()
+	a := d.writer()
 	defer a.Close()
 	addSegment(a, day1, 1000, 2000)
 	addSegment(a, day1, 1, 1000)
 	pruneOldest(a)
 	v := must(a.View(day1))
 	equal(t, "messages, holes", []any{readAll(t, v).Ranges(), holesOf(v)}, "[[1..999] []]")
+	check(d.Remove("/a/" + day1.file("000002.sst")))
+	equal(t, "missing after damage", d.verify().Missing, 999)
 }
 
 func TestWorkDoesNotGrowWithHistory(t *testing.T) {

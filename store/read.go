@@ -216,8 +216,7 @@ func (s *segment) markDamaged(within moldcast.Range) (lost []moldcast.Range) {
 		}
 		for part := range parts(&s.damaged, p.seqs().Intersect(within), false) {
 			s.damaged.Add(part)
-			v.ledger.addDamaged(part)
-			v.recount(part)
+			v.loseCopy(part)
 			lost = append(lost, v.ledger.held.Missing(part)...)
 		}
 	}

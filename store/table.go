@@ -36,9 +36,49 @@ type summary struct {
 	Node      string       `json:"node,omitempty"`
 	Blocks    int          `json:"blocks"`
 	LastMark  moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a mark
-	Ranges    []timedRange `json:"ranges"`
+	Ranges    rangeList    `json:"ranges"`
 	totals
 	notes
+}
+
+// rangeList is a JSON array, or a base64 string of varints if it is long. A feed
+// that skips numbers has a range for almost every packet.
+type rangeList []timedRange
+
+func (l rangeList) MarshalJSON() ([]byte, error) {
+	if len(l) <= 100 {
+		return json.Marshal([]timedRange(l))
+	}
+	var packed []byte
+	var last timedRange
+	for _, t := range l {
+		for _, step := range [...]int64{int64(t.First - last.Next), int64(t.Next - t.First), int64(t.From - last.To), int64(t.To - t.From)} {
+			packed = binary.AppendVarint(packed, step)
+		}
+		last = t
+	}
+	return json.Marshal(packed)
+}
+
+func (l *rangeList) UnmarshalJSON(data []byte) error {
+	if data[0] != '"' {
+		return json.Unmarshal(data, (*[]timedRange)(l))
+	}
+	var packed []byte
+	err := json.Unmarshal(data, &packed)
+	in := bytes.NewReader(packed)
+	step := func() int64 {
+		n, bad := binary.ReadVarint(in)
+		err = cmp.Or(err, bad)
+		return n
+	}
+	for t := (timedRange{}); in.Len() > 0; *l = append(*l, t) {
+		t.First = t.Next + moldcast.Seq(step())
+		t.Next = t.First + moldcast.Seq(step())
+		t.From = t.To + moldcast.Stamp(step())
+		t.To = t.From + moldcast.Stamp(step())
+	}
+	return err
 }
 
 // seal is the last value of a segment.

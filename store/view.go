@@ -134,8 +134,24 @@ func (v *View) recount(r moldcast.Range) {
 			l.held.Add(part)
 		}
 	}
-	for part := range parts(&l.held, r, false) {
-		l.synced.Remove(part)
+}
+
+// loseCopy notes that one copy of r is damaged. The caller holds the mutex.
+func (v *View) loseCopy(r moldcast.Range) {
+	v.ledger.addDamaged(r)
+	v.recount(r)
+	for part := range parts(&v.ledger.held, r, false) {
+		v.ledger.synced.Remove(part)
+	}
+}
+
+// pruneCopy notes that one copy of r was removed. The caller holds the mutex.
+func (v *View) pruneCopy(r moldcast.Range) {
+	v.recount(r)
+	for part := range parts(&v.ledger.held, r, false) {
+		v.ledger.pruned.Add(part)
+		v.ledger.damaged.Remove(part)
+		v.ledger.addSynced(part)
 	}
 }
 
