@@ -51,7 +51,7 @@ func (a *Archive) createJournal(above uint64) (*appender, error) {
 	j := &journal{recordFile: recordFile{magic: newMagic()}, archive: a, number: id.LastJournal, own: true}
 	p := &appender{journal: j, began: time.Now(), size: firstRecord, ids: map[*View]uint16{}}
 	p.slot = slot{magic: j.magic, length: firstRecord}
-	err = a.dir.locked(".", &a.identityMu, func() (err error) {
+	err = a.dir.locked(journalDir, &a.identityMu, func() (err error) {
 		const temp = journalDir + "/next" + tempSuffix
 		if j.f, err = a.dir.create(temp); err != nil {
 			return err

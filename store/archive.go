@@ -254,8 +254,12 @@ func (a *Archive) addLoaded(v *View) {
 	}
 }
 
-// dropView forgets a recording whose directory was deleted by hand.
+// dropView forgets a recording whose directory was deleted by hand, unless a
+// journal still holds it.
 func (a *Archive) dropView(v *View) {
+	if v.Activity().Local || len(v.contents().runs) > 0 {
+		return
+	}
 	for _, s := range v.contents().segments {
 		a.tables.Remove(s)
 	}
@@ -296,7 +300,7 @@ func (a *Archive) refresh(all bool) error {
 			return err
 		}
 		for _, v := range loaded {
-			if _, found := slices.BinarySearchFunc(refs, v.ref, Ref.compare); !found && !v.Activity().Local && len(v.contents().runs) == 0 {
+			if _, found := slices.BinarySearchFunc(refs, v.ref, Ref.compare); !found {
 				a.dropView(v)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -161,7 +162,7 @@ func TestUnreadableJournalIsKept(t *testing.T) {
 		breakIt(d)
 		a := d.writer()
 		fill(must(a.Record(day2)), 1, 10)
-		equal(t, name, []any{a.Seal(ctx, nil) != nil, a.Close(), d.journals(), d.verify().Faults[0].File}, "[true <nil> [3] journal/000003]")
+		equal(t, name, []any{a.Seal(ctx, nil) == nil && a.Health().SealErr != nil, a.Close(), d.journals(), d.verify().Faults[0].File}, "[true <nil> [3] journal/000003]")
 	}
 }
 
@@ -204,4 +205,65 @@ func FuzzJournal(f *testing.F) {
 		must(a.Show(day1))
 		must(a.Verify(ctx, nil, nil))
 	})
+}
+
+// badSector fails all reads of 4 KiB of one file.
+type badSector struct {
+	vfs.FS
+	name string
+	at   int64
+}
+
+type badSectorFile struct {
+	vfs.File
+	at int64
+}
+
+func (b badSector) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := b.FS.Open(name, opts...)
+	if err == nil && strings.HasSuffix(name, b.name) {
+		f = badSectorFile{f, b.at &^ 4095}
+	}
+	return f, err
+}
+
+func (f badSectorFile) ReadAt(p []byte, at int64) (int, error) {
+	if at < f.at+4096 && at+int64(len(p)) > f.at {
+		return 0, unix.EIO
+	}
+	return f.File.ReadAt(p, at)
+}
+
+func TestBadSectorCostsOnlyItsRecords(t *testing.T) {
+	base, table := sample(), day1.file("000001.sst")
+	for _, bad := range []badSector{
+		{name: journalName(3)},
+		{name: journalName(3), at: firstRecord + 9000},
+		{name: table},
+		{name: table, at: int64(len(base.read(table)) - 1)},
+	} {
+		d := base.crash(100)
+		bad.FS = d.opts.FS
+		d.opts.FS = bad
+		equal(t, "at most two blocks are lost", d.verify().Messages >= sampleEnd-440, true)
+		a := d.writer()
+		repair(a, day1)
+		check(a.Close())
+		equal(t, "messages after the repair", d.verify().Messages, sampleEnd-1)
+		equal(t, "the journal is kept", len(d.journals()) == 1, bad.at > firstRecord)
+	}
+}
+
+func TestJournalWithTheLastGoodCopyIsKept(t *testing.T) {
+	d := sample()
+	d.fail(unix.EIO, journalDir, errorfs.OpRemove)
+	a := d.writer()
+	defer a.Close()
+	wantError(t, a.Seal(ctx, nil), unix.EIO)
+	check(a.Close())
+	d.flip(day1.file("000003.sst"), 8*500)
+	d.fail(nil, "")
+	a = d.writer()
+	defer a.Close()
+	equal(t, "error, journals", []any{a.Seal(ctx, nil) != nil, d.journals()}, "[true [3]]")
 }

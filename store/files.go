@@ -259,6 +259,38 @@ func (d directory) locked(name string, mu *sync.Mutex, fn func() error) error {
 	return fn()
 }
 
+// sectorReader reads around bad sectors and returns zeros for them, which then
+// fail a checksum. If no sector of a read works, it returns the error.
+type sectorReader struct {
+	file io.ReaderAt
+	bad  int // sectors that were replaced
+}
+
+func (r *sectorReader) ReadAt(p []byte, at int64) (n int, err error) {
+	const sector = 4096
+	if n, err = r.file.ReadAt(p, at); !errors.Is(err, unix.EIO) {
+		return n, err
+	}
+	failure, good, bad := err, 0, 0
+	for n, err = 0, nil; n < len(p) && err == nil; {
+		part := p[n:min(len(p), n+sector-int((at+int64(n))%sector))]
+		var size int
+		if size, err = r.file.ReadAt(part, at+int64(n)); errors.Is(err, unix.EIO) {
+			clear(part)
+			size, err = len(part), nil
+			bad++
+		} else {
+			good += size
+		}
+		n += size
+	}
+	if good == 0 {
+		return 0, failure
+	}
+	r.bad += bad
+	return n, err
+}
+
 // errStale makes a reader look up a message again, because its file was closed.
 var errStale = errors.New("the file was closed during the read")
 

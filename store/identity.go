@@ -47,7 +47,7 @@ func (a *Archive) readIdentity() (id identity, err error) {
 
 // updateIdentity changes archive.json durably. It replaces a damaged file.
 func (a *Archive) updateIdentity(change func(*identity)) (id identity, err error) {
-	err = a.dir.locked(".", &a.identityMu, func() error {
+	err = a.dir.locked(journalDir, &a.identityMu, func() error {
 		if id, err = a.readIdentity(); err == errIdentity {
 			id, err = a.newIdentity()
 		}

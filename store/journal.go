@@ -33,6 +33,7 @@ type journal struct {
 	runs    []*run // as in slot.runs; an own journal gets them when it is finished
 	scanned int64  // offset after the last record or damage
 	damage  []span // synced bytes that are no valid records
+	sectors sectorReader
 	scanErr atomic.Pointer[error]
 }
 
@@ -326,7 +327,8 @@ func (j *journal) scanLocked(t journalTable) error {
 	for _, r := range j.runs {
 		r.beyondSync = 0
 	}
-	err = scanRecords(j, j.magic, span{j.scanned, info.Size()}, func(at int64, rec record) bool {
+	j.sectors.file = j
+	err = scanRecords(&j.sectors, j.magic, span{j.scanned, info.Size()}, func(at int64, rec record) bool {
 		known := int(rec.run) < len(j.runs)
 		if t.growing && at >= t.length && (at > max(j.scanned, t.length) || !known) {
 			return false // The next slot explains it.

@@ -152,6 +152,9 @@ func lostForGood(err error) bool { return notExist(err) || errors.Is(err, unix.E
 func (s *segment) read(q moldcast.Seq) (pieces []moldcast.Piece, err error) {
 	suspect := onward(0)
 	t, err := s.table()
+	if err != nil && !notExist(err) {
+		return nil, err // The next read tries again.
+	}
 	if err == nil {
 		switch e := t.seek(q); {
 		case e == nil:

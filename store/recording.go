@@ -66,6 +66,9 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	if !ref.valid() {
 		return nil, fmt.Errorf("%q is not a valid name of a recording", ref)
 	}
+	if v := a.view(ref); v.lastSegment.Load() > 0 && a.dir.missing(ref.dir()) {
+		a.dropView(v)
+	}
 	lock, err := a.dir.claim(ref.dir())
 	if err != nil {
 		return nil, fmt.Errorf("session %v: %w", ref, err)

@@ -62,9 +62,12 @@ func (s *sealer) run() {
 	defer close(s.done)
 	var result chan error
 	for delay := sealEvery; s.ctx.Err() == nil; {
-		switch err := s.sealAll(); {
-		case result != nil:
-			result <- err
+		failure, unreadable := s.sealAll()
+		if result != nil {
+			result <- failure
+			failure = nil
+		}
+		switch err := cmp.Or(failure, unreadable); {
 		case err == nil || s.archive.closed.Load():
 			delay = sealEvery
 		case !errors.Is(err, ErrNotArchive): // The writer reports a removed archive.
@@ -138,7 +141,8 @@ func (m *meter) add(done uint64) {
 }
 
 // sealAll seals every finished journal. One that fails does not stop the others.
-func (s *sealer) sealAll() error {
+// A left-behind journal that is unreadable is no failure of the current job.
+func (s *sealer) sealAll() (failure, unreadable error) {
 	defer signal(s.sealed)
 	journals, failure := s.archive.listJournals()
 	m := &meter{report: s.report}
@@ -152,7 +156,7 @@ func (s *sealer) sealAll() error {
 				m.Total += r.Raw
 			}
 		} else if err != ErrLocked {
-			failure = cmp.Or(failure, err)
+			unreadable = cmp.Or(unreadable, err)
 		}
 	}
 	for _, j := range ready {
@@ -163,12 +167,12 @@ func (s *sealer) sealAll() error {
 			withLowPriority(seal)
 		}
 		if s.ctx.Err() != nil {
-			return ErrClosed
+			return ErrClosed, nil
 		}
 		signal(s.sealed)
 	}
-	setTrouble(&s.trouble, failure, s.archive.opts.Clock())
-	return failure
+	setTrouble(&s.trouble, cmp.Or(failure, unreadable), s.archive.opts.Clock())
+	return failure, unreadable
 }
 
 // withLowPriority runs fn on a thread at sealNice. The thread ends afterwards,
@@ -215,7 +219,15 @@ func (j *journal) claim() error {
 	if err := j.use(vfs.File.SyncData); err != nil {
 		return fmt.Errorf("sync %s: %w", j.name(), err)
 	}
-	return j.scan()
+	if err := j.scan(); err != nil {
+		return err
+	}
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	if j.sectors.bad > 0 { // The disk may still return them later.
+		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, stop moldtape and replace the file with a copy from `dd conv=noerror,sync`", j.name(), j.sectors.bad)
+	}
+	return nil
 }
 
 // seal writes a segment for each run of a claimed journal, and removes the
@@ -253,11 +265,7 @@ func (r *run) seal(ctx context.Context, m *meter) error {
 		return err
 	}
 	if s := v.segment(r.journal.number); s != nil {
-		if s.Magic != r.journal.magic {
-			return fmt.Errorf("%s comes from another archive; move that recording away", name)
-		}
-		// The process that wrote the line may have stopped before its sync.
-		return dir.sync(v.ref.file(manifestFile))
+		return r.checkSealed(ctx, s)
 	}
 	temp := name + tempSuffix
 	defer dir.remove(temp)
@@ -284,6 +292,24 @@ func (r *run) seal(ctx context.Context, m *meter) error {
 	}
 	v.archive.opts.Log.Log(ctx, level, "segment sealed", "session", v.ref, "segment", segmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
 	return nil
+}
+
+// checkSealed checks the segment of an earlier attempt, before its journal is
+// removed.
+func (r *run) checkSealed(ctx context.Context, s *segment) error {
+	dir := r.view.archive.dir
+	if !s.replaces(r) {
+		return fmt.Errorf("%s comes from another archive; move that recording away", s.name())
+	}
+	sum, _, err := dir.hash(ctx, s.name())
+	if err != nil && !lostForGood(err) {
+		return err
+	}
+	if sum != s.SHA256 && !s.removed.Load() {
+		return fmt.Errorf("%s is damaged, and the journal still has its messages; move the journal into an empty archive and repair from there", s.name())
+	}
+	// The process that wrote the line may have stopped before its sync.
+	return dir.sync(r.view.ref.file(manifestFile))
 }
 
 func (r *run) writeTable(ctx context.Context, name string, m *meter) (_ summary, err error) {

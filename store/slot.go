@@ -89,21 +89,24 @@ func decodeSlot(b []byte) (s slot, ok bool) {
 
 // readSlots returns the newest intact slot of a journal and the number of
 // intact slots.
-func readSlots(f io.ReaderAt) (newest slot, intact int, err error) {
+func readSlots(f io.ReaderAt) (newest slot, intact int, failure error) {
 	for _, at := range []int64{0, slotSize} {
 		b := make([]byte, slotHeader)
-		if _, err = f.ReadAt(b, at); err == nil {
+		_, err := f.ReadAt(b, at)
+		if err == nil {
 			b = make([]byte, min(be.Uint32(b[4:]), slotSize))
 			_, err = f.ReadAt(b, at)
 		}
 		if err != nil && err != io.EOF {
-			return slot{}, 0, err
-		}
-		if s, ok := decodeSlot(b); ok {
+			failure = err
+		} else if s, ok := decodeSlot(b); ok {
 			if intact++; s.serial > newest.serial {
 				newest = s
 			}
 		}
 	}
-	return newest, intact, nil
+	if intact > 0 {
+		failure = nil
+	}
+	return newest, intact, failure
 }

@@ -281,6 +281,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 		d := newDisk()
 		a := d.writer()
 		addSegment(a, day1, 1, 100)
+		pruneOldest(a)
 		if check(d.RemoveAll("/a/" + day1.dir())); refresh {
 			equal(t, "recordings", len(must(a.Sessions())), 0)
 		}

@@ -116,7 +116,7 @@ func openTable(d directory, name string, m magic) (*table, error) {
 		return t, nil
 	}
 	t.index = newIndex()
-	err = scanRecords(f, m, span{0, math.MaxInt64}, func(at int64, r record) bool {
+	err = scanRecords(&sectorReader{file: f}, m, span{0, math.MaxInt64}, func(at int64, r record) bool {
 		t.add(r.kind, r.timedRange, span{at, at + r.size()})
 		return true
 	})
