@@ -18,6 +18,7 @@ type Storage struct {
 	Advice       string     `json:"advice,omitempty"`
 	WaitingBytes int64      `json:"waiting_bytes"`     // in memory, not written yet
 	Unsealed     int        `json:"unsealed_journals"` // finished, not sealed yet
+	DroppedNotes uint64     `json:"dropped_notes"`     // heartbeats and notes that were not stored
 }
 
 // The states of Storage.
@@ -49,7 +50,7 @@ func advice(err error) string {
 // storage returns the state of the archive. Only the engine may call it.
 func (c *Channel) storage() Storage {
 	h := c.archive.Health()
-	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed}
+	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}
 	report := func(state string, err error, since time.Time) {
 		since = since.UTC()
 		st.State, st.Since, st.Error, st.Advice = state, &since, err.Error(), advice(err)

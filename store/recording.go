@@ -18,7 +18,7 @@ const (
 	maxPacket = 64 << 10 // a larger piece is stored as several packets
 	noteCost  = 256      // bytes that a note counts against Options.QueueBytes
 
-	// While Append refuses messages, their range is recorded so often.
+	// While Append refuses messages, their range is recorded at once and then so often.
 	refusalEvery = 10 * time.Second
 
 	// These keep a record of notes below maxRecord.
@@ -166,6 +166,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		return 0, refusal
 	}
 	r.recordRefused()
+	r.refusedAt = time.Time{}
 	if v.ledger.SupersededBy != "" && p.Range().Next > v.ledger.head() {
 		v.ledger.SupersededBy = ""
 		r.reviseFacts()
