@@ -26,8 +26,9 @@ const (
 	alarmEvery  = 10 * time.Second // a trouble that lasts is logged so often
 	maxRecent   = 256              // closed sessions remembered for Status
 
-	stopQuiet = 20 * time.Millisecond
-	stopLimit = 300 * time.Millisecond
+	stopQuiet  = 20 * time.Millisecond
+	stopLimit  = 300 * time.Millisecond
+	stopRepair = 100 * time.Millisecond
 
 	lookEvery = 500 * time.Millisecond // between two checks of the archive's health
 )
@@ -122,6 +123,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	close(c.ended)
 	c.stopRecovery()
 	c.readOut()
+	c.repairLastGaps()
 	c.closeSockets()
 	for c.drain() {
 	}
@@ -155,6 +157,7 @@ func (c *Channel) readOut() {
 		if c.waiting() {
 			c.wake.Disarm()
 			c.drain()
+			c.requests(c.clock.Now())
 		} else {
 			over := false
 			select {
@@ -169,6 +172,24 @@ func (c *Channel) readOut() {
 		}
 		quiet.Stop()
 		spent += min(time.Since(began), stopLimit/10)
+	}
+}
+
+// repairLastGaps leaves the lines and requests the open gaps for stopRepair at
+// most. Otherwise every stop on a lossy line would leave holes.
+func (c *Channel) repairLastGaps() {
+	for _, t := range c.lines {
+		t.rx.Close()
+	}
+	for deadline := time.Now().Add(stopRepair); c.asks != nil && time.Now().Before(deadline); {
+		if c.drain() {
+			continue
+		}
+		if !slices.ContainsFunc(c.arb.Sessions(), func(s *arbiter.Session) bool { return s.Missing() > 0 }) {
+			return
+		}
+		c.requests(c.clock.Now())
+		time.Sleep(time.Millisecond)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -96,4 +97,20 @@ func TestStopOnAMachineThatStoodStill(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStopOnALossyLineLeavesNoHole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lossy := link{Impair: mcast.Impair{Loss: 0.1}, pack: 10}
+		w := scenario{lines: []link{lossy}, servers: []serving{{}}}.newWorld(t, 1, moldcast.Seq(time.Second/between))
+		w.busy.Go(func() { w.send(0, lossy) })
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		st, err := w.ch.Run(ctx, w.archive.Archive)
+		close(w.stop)
+		w.busy.Wait()
+		if err != nil || st.Holes() != 0 || st.GapsOpened == 0 || st.Messages >= uint64(w.n) {
+			t.Errorf("%d holes after %d gaps and %d messages: %v", st.Holes(), st.GapsOpened, st.Messages, err)
+		}
+	})
 }

@@ -172,17 +172,23 @@ func (w *world) messagesOf(x window) moldcast.Range {
 // until sleeps until a time from the start.
 func (w *world) until(d time.Duration) { time.Sleep(d - time.Duration(w.clock.Now())) }
 
+// newWorld opens the channel and the servers of x. It must run in virtual time.
+func (x scenario) newWorld(t *testing.T, seed uint64, n moldcast.Seq) *world {
+	x.sessions, x.slow = max(x.sessions, 1), max(x.slow, 1)
+	w := &world{
+		scenario: x, t: t, seed: seed, n: n, archive: newArchive(t), stop: make(chan struct{}),
+		clock: &steppedClock{SystemClock: mcast.NewClock()},
+		head:  map[moldcast.Session]moldcast.Seq{}, seen: map[moldcast.Session]*gap.Set{},
+	}
+	w.most.reasons = map[string]bool{}
+	w.open()
+	return w
+}
+
 // run plays x with n messages of each session.
 func (x scenario) run(t *testing.T, seed uint64, n moldcast.Seq) {
 	synctest.Test(t, func(t *testing.T) {
-		x.sessions, x.slow = max(x.sessions, 1), max(x.slow, 1)
-		w := &world{
-			scenario: x, t: t, seed: seed, n: n, archive: newArchive(t), stop: make(chan struct{}),
-			clock: &steppedClock{SystemClock: mcast.NewClock()},
-			head:  map[moldcast.Session]moldcast.Seq{}, seen: map[moldcast.Session]*gap.Set{},
-		}
-		w.most.reasons = map[string]bool{}
-		w.open()
+		w := x.newWorld(t, seed, n)
 		for i, l := range w.lines {
 			w.busy.Go(func() { w.send(i, l) })
 		}
