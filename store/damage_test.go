@@ -66,6 +66,7 @@ func checkDamage(t *testing.T, d *disk, file string, most uint64) {
 	report = d.verify()
 	i := report.Recordings[0]
 	equal(t, "after the repair", []any{report.Faults, i.Messages, i.Hold != nil, i.Fault}, "[[] 4000 true ]")
+	equal(t, "messages are counted twice", must(w.Show(day1)).Lines[0].Messages > 4000, false)
 }
 
 func TestFlippedBits(t *testing.T) {

@@ -327,6 +327,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *meter) (_ summary,
 	err = r.each(ctx, func(pieces []moldcast.Piece) error {
 		before := w.seal.Raw
 		err := w.addPieces(pieces)
+		w.seal.add(v.firstCopies(pieces))
 		m.add(w.seal.Raw - before)
 		return err
 	})

@@ -137,3 +137,12 @@ func (s *statistics) rates(interval time.Duration) []Rate {
 	}
 	return rates
 }
+
+// firstCopies removes the packets that replace damaged ones of a segment, because
+// the seal of that segment has counted them.
+func (v *View) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
+	v.mu.Lock()
+	sealed := v.places
+	v.mu.Unlock()
+	return slices.DeleteFunc(pieces, func(p moldcast.Piece) bool { return len(sealed.near(p.Range())) > 0 })
+}

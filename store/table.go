@@ -233,7 +233,6 @@ func newTableWriter(f vfs.File, s summary, blockSize int) *tableWriter {
 }
 
 func (w *tableWriter) addPieces(pieces []moldcast.Piece) error {
-	w.seal.add(pieces)
 	for _, p := range pieces {
 		t, raw := timedRangeOf(p), len(p.Msgs.Framed())
 		if n := len(w.seal.Ranges); n > 0 && w.seal.Ranges[n-1].Next == p.First {
