@@ -34,6 +34,10 @@ func (n *Node) StoreOptions() store.Options {
 		Sync: max(n.Sync, time.Nanosecond), SegmentSize: n.SegmentSize, SegmentTime: cmp.Or(n.SegmentTime, never),
 		QueueBytes: n.QueueBytes,
 	}
+	if n.MaxBytes > 0 {
+		// The journal counts against the limit, and must not displace all segments.
+		o.SegmentSize = min(o.SegmentSize, max(n.MaxBytes/4, store.MinSegmentSize))
+	}
 	if n.MinFree != Unset {
 		o.MinFree = max(n.MinFree, 1)
 	}
