@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
@@ -73,9 +72,8 @@ type exportSummary struct {
 	NextSeq  moldcast.Seq `json:"next_seq"`  // one past the range
 	Packets  uint64       `json:"packets"`
 	Messages uint64       `json:"messages"`
-	Bytes    uint64       `json:"bytes"`  // of payloads
-	Holes    int          `json:"holes"`  // left out
-	Pruned   uint64       `json:"pruned"` // messages that retention removed from between others; left out
+	Bytes    uint64       `json:"bytes"` // of payloads
+	Holes    int          `json:"holes"` // left out
 
 	HoleList []store.HoleInfo `json:"hole_list,omitempty"`
 }
@@ -159,9 +157,6 @@ func (e *env) printExport(ref store.Ref, x *exporter) error {
 	}
 	fmt.Fprintf(e.stderr, "%v  %v  %s in %s, %s\n", ref, x.want,
 		count(x.sum.Messages, "message"), count(x.sum.Packets, "packet"), x.sum.Format)
-	if x.sum.Pruned > 0 {
-		fmt.Fprintf(e.stderr, "%v: retention has removed %s from this range\n", ref, count(x.sum.Pruned, "message"))
-	}
 	return nil
 }
 
@@ -187,11 +182,8 @@ func newExporter(v *store.View, fl exportFlags) (*exporter, error) {
 			Channel: ref.Channel, Session: ref.Session.String(), Take: ref.Take,
 			File: fl.output, Format: fl.format, FirstSeq: want.First, NextSeq: want.Next,
 		},
-		session: ref.Session, want: want, held: held,
+		session: ref.Session, want: want, held: held, joinable: v.Joinable,
 		allowHoles: fl.allowHoles, rising: v.Feed().Increments == moldcast.Rising, tick: func(int) {},
-	}
-	if fl.ranges == (rangeFlags{}) {
-		x.pruned = v.Pruned()
 	}
 	if end, ended := v.Ended(); ended && end == want.Next {
 		x.finish = end
@@ -221,9 +213,9 @@ type exporter struct {
 	session    moldcast.Session
 	want, held moldcast.Range
 	allowHoles bool
-	pruned     []moldcast.Range // skipped without an error; a range pruned during the export is a hole
-	rising     bool             // numbers that are not held need not exist
-	finish     moldcast.Seq     // End of Session is written, carrying this, when not 0
+	joinable   func() moldcast.Seq // from where on nothing is pruned
+	rising     bool                // numbers that are not held need not exist
+	finish     moldcast.Seq        // End of Session is written, carrying this, when not 0
 	tick       func(n int)
 	sum        exportSummary
 
@@ -244,11 +236,11 @@ func (x *exporter) hole(r moldcast.Range, reason moldcast.HoleReason, why string
 	switch {
 	case r.Empty():
 		return nil
-	case reason == moldcast.Pruned && slices.ContainsFunc(x.pruned, func(p moldcast.Range) bool { return p.Intersect(r) == r }):
-		x.sum.Pruned += r.Len()
 	case x.allowHoles:
 		x.sum.Holes++
 		x.sum.HoleList = append(x.sum.HoleList, store.HoleInfo{FirstSeq: r.First, LastSeq: r.Next - 1, Reason: reason})
+	case reason == moldcast.Pruned:
+		return fmt.Errorf("hole %v (%s); --allow-holes leaves it out, and --from-seq %d begins after all pruned messages", r, why, x.joinable())
 	case reason == moldcast.Damaged:
 		return fmt.Errorf("hole %v (%s); --allow-holes leaves it out, and `moldtape repair` fills it", r, why)
 	default:

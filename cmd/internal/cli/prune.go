@@ -183,7 +183,7 @@ func newAuditCmd(e *env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "audit",
 		Short: "Print the audit log and check its chain",
-		Long: `Print each removal, hold, release and repair, with its user, time and reason.
+		Long: `Print each removal, hold, release, repair and snapshot, with user, time and reason.
 
 Each line of audit.log holds the SHA-256 of the line before it. A line that was
 changed, removed or inserted breaks this chain, and the exit code is 1. The chain

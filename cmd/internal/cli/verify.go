@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -224,10 +225,9 @@ func roots(ctx context.Context, a *store.Archive, list []store.Verdict, within m
 	var out []verifyRoot
 	for _, recording := range list {
 		r := recording.Ref()
-		v, err := a.View(r)
-		if err != nil {
-			return nil, err
-		}
+		// Archive.View would add messages that arrived after the verdict.
+		views := a.Named(r.Session)
+		v := views[slices.IndexFunc(views, func(v *store.View) bool { return v.Ref() == r })]
 		runs, err := v.Root(ctx, within)
 		if err != nil {
 			return nil, err
