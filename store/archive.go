@@ -165,9 +165,10 @@ func (a *Archive) Close() error {
 	a.closeOnce.Do(func() {
 		a.closed.Store(true)
 		if a.writer != nil {
+			// The sealer stops first, because its unfinished file may fill the disk.
 			a.sealer.cancel()
-			a.writer.stop()
 			<-a.sealer.done
+			a.writer.stop()
 		}
 		for _, j := range a.openJournals() {
 			j.close()

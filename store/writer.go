@@ -436,18 +436,21 @@ func (w *writeLoop) finishJournal() error {
 // whenRoom repeats a write while the disk is full. Another program can fill the
 // disk faster than checkSpace notices it.
 func (w *writeLoop) whenRoom(write func() error) error {
-	for {
+	for lastTry := false; ; {
 		err := write()
 		if !diskFull(err) {
 			return err
 		}
 		err = fmt.Errorf("%w: %w", ErrDiskFull, err)
+		if lastTry {
+			return err
+		}
 		w.refuse(err)
 		w.collectFlushes()
 		w.answerFlushes(err)
 		select {
 		case <-w.stopping:
-			return err
+			lastTry = true
 		case <-time.After(idleEvery):
 		}
 	}
