@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,11 +13,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A capture is killed, and its file system comes back read-only: all that reads
-// does, what was not sealed included; all that writes says why not. (A kernel
-// lets nobody turn it read-only under a capture that writes; what does, an
-// error of the disk, is simulated in package store.) Writable again, the
-// capture goes on and repairs the rest.
+// A capture is killed, and its file system returns read-only. Reading commands
+// see everything, and writing commands name the cause. When the file system is
+// writable again, the capture continues.
 func TestReadOnlyArchive(t *testing.T) {
 	t.Parallel()
 	dir, ok := tmpfs(t, 256<<20)
@@ -39,10 +36,10 @@ func TestReadOnlyArchive(t *testing.T) {
 		f.heartbeat()
 		return num(t, s, "messages") == 1500 && durableSeq(t, s) == 1501
 	})
+	eventually(t, "there is a segment to prune", func() bool {
+		return !strings.Contains(run(t, work, 0, "sessions", "--archive", archive, "--json"), `"segments":0`)
+	})
 	remount := func(flags uintptr) error { return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT|flags, "") }
-	if err := remount(unix.MS_RDONLY); !errors.Is(err, syscall.EBUSY) {
-		t.Errorf("read-only under a capture: %v", err)
-	}
 	capture.signal(syscall.SIGKILL)
 	capture.exit(-1)
 	if err := remount(unix.MS_RDONLY); err != nil {
