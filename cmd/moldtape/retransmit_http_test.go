@@ -61,7 +61,13 @@ func TestRetransmitHTTP(t *testing.T) {
 		}
 		t.Fatalf("%s: %v", what, s)
 	}
-	await("a reader", func(s map[string]any) bool { return num(t, s["streams"].(map[string]any), "readers") == 1 })
+	// The counters follow the answers, and the asker may have repeated a request.
+	await("a reader and the counters", func(s map[string]any) bool {
+		q, streams := s["requests"].(map[string]any), s["streams"].(map[string]any)
+		return num(t, streams, "readers") == 1 && len(streams["list"].([]any)) == 1 && num(t, q, "answered") >= 2 &&
+			num(t, q["top_clients"].([]any)[0].(map[string]any), "answered") == num(t, q, "answered") &&
+			int(metric(t, http, "moldtape_requests_answered_total")) == num(t, q, "answered")
+	})
 	s := httpStatus(t, http)
 	feed := s["channels"].([]any)[0].(map[string]any)
 	x := feed["sessions"].([]any)[0].(map[string]any)
@@ -70,14 +76,11 @@ func TestRetransmitHTTP(t *testing.T) {
 	}
 	q := s["requests"].(map[string]any)
 	top := q["top_clients"].([]any)[0].(map[string]any)
-	if num(t, q, "answered") < 2 || num(t, q["refused"].(map[string]any), "unknown_session") == 0 || top["client"] != "127.0.0.1" || num(t, top, "answered") != num(t, q, "answered") {
+	if num(t, q["refused"].(map[string]any), "unknown_session") == 0 || top["client"] != "127.0.0.1" {
 		t.Errorf("requests: %v", q)
 	}
 	if list := s["streams"].(map[string]any)["list"].([]any); len(list) != 1 || list[0].(map[string]any)["addr"] != reader.LocalAddr().String() || list[0].(map[string]any)["state"] != "login" {
 		t.Errorf("readers: %v", list)
-	}
-	if got := metric(t, http, "moldtape_requests_answered_total"); int(got) != num(t, q, "answered") {
-		t.Errorf("%v answered, status says %v", got, q["answered"])
 	}
 	for flag, want := range map[string]string{"--readers": reader.LocalAddr().String(), "--clients": "unknown_session", "--json": `"role":"retransmit"`, "--log-level=info": "feed"} {
 		if out := run(t, dir, 0, "status", http, flag); !strings.Contains(out, want) {
