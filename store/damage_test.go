@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -267,4 +268,17 @@ func TestJournalWithTheLastGoodCopyIsKept(t *testing.T) {
 	a = d.writer()
 	defer a.Close()
 	equal(t, "error, journals", []any{a.Seal(ctx, nil) != nil, d.journals()}, "[true [3]]")
+}
+
+func TestUnmountedArchiveIsNoDamage(t *testing.T) {
+	d := sample()
+	a := d.reader()
+	defer a.Close()
+	v := must(a.View(day1))
+	check(d.Rename("/a", "/away"))
+	_, err := v.Cursor(1).Next()
+	wantError(t, err, ErrNotArchive)
+	wantError(t, a.Refresh(), ErrNotArchive)
+	check(errors.Join(d.Rename("/away", "/a"), a.Refresh()))
+	equal(t, "messages", readAll(t, v).Count(), sampleEnd-1)
 }

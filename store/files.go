@@ -94,6 +94,15 @@ func (d directory) missing(name string) bool {
 	return notExist(err)
 }
 
+// checkPresent returns an error if the whole archive is missing. A missing file
+// is then no damage, because the archive may be mounted again.
+func (d directory) checkPresent() error {
+	if d.missing(recordingsDir) && d.missing(identityFile) {
+		return fmt.Errorf("%w: %s was removed, moved or unmounted", ErrNotArchive, d.root)
+	}
+	return nil
+}
+
 // replaced reports whether name no longer refers to the open file f.
 func (d directory) replaced(name string, f vfs.File) bool {
 	var opened, named unix.Stat_t

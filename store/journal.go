@@ -197,11 +197,8 @@ func (a *Archive) listJournals() ([]*journal, error) {
 		return nil, ErrClosed
 	}
 	numbers, err := a.dir.numbers(journalDir, "")
-	if err != nil {
+	if err := cmp.Or(err, a.dir.checkPresent()); err != nil {
 		return nil, err
-	}
-	if len(numbers) == 0 && a.dir.missing(recordingsDir) && a.dir.missing(identityFile) {
-		return nil, fmt.Errorf("%w: %s was removed, moved or unmounted", ErrNotArchive, a.Dir())
 	}
 	for _, j := range a.openJournals() {
 		i, listed := slices.BinarySearch(numbers, j.number)

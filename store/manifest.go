@@ -129,7 +129,7 @@ func (v *View) newSegment(file sealedFile) *segment {
 func (v *View) searchDirectory() error {
 	m, dir := &v.manifest, v.archive.dir
 	numbers, err := dir.numbers(v.ref.dir(), segmentSuffix)
-	if err != nil {
+	if err := cmp.Or(err, dir.checkPresent()); err != nil {
 		return err
 	}
 	absent := slices.DeleteFunc(slices.Clone(v.segments), func(s *segment) bool {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -204,7 +205,10 @@ func (s *segment) explain(err error) error {
 	if notExist(err) && s.view.readManifest() == nil && s.removed.Load() {
 		return errStale
 	}
-	return err
+	if err == nil {
+		return nil
+	}
+	return cmp.Or(s.view.archive.dir.checkPresent(), err)
 }
 
 // markDamaged stops the use of the segment within a range. It returns the
