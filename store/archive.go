@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	openTables   = 256 // segments that are kept open
+	openTables   = 64  // segments that are kept open
 	cachedBlocks = 128 // decoded extents that are kept, about 64 MB at most
 
 	// fullRefreshEvery bounds the time until Refresh sees recordings that were
