@@ -92,8 +92,9 @@ func TestNodeOf64Channels(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all sessions are visible", func() bool {
-		return strings.Count(run(t, dir, 0, "sessions", "--archive", "a", "--json"), `"state":"live"`) == channels
+	eventually(t, "all sessions have messages on disk", func() bool {
+		out := run(t, dir, 0, "sessions", "--archive", "a", "--json")
+		return strings.Count(out, `"state":"live"`) == channels && !strings.Contains(out, `"messages":0,`)
 	})
 	if journals := glob(t, dir, "a/journal/*"); len(journals) != 1 {
 		t.Errorf("the channels write to %v, want one journal", journals)
