@@ -2,8 +2,8 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -179,28 +179,12 @@ func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
 				q += 10
 			}
 			src.published(q)
-			until := time.Now().Add(hang)
-			// That a mark is durable shows after the kill alone: where it came
-			// too early, it is done again.
-			for held := false; !held; {
-				for durableAt(t, http) != int(q) {
-					send(moldcast.AppendHeader(nil, session, q, 0))
-					<-time.After(20 * time.Millisecond)
-					if time.Now().After(until) {
-						t.Fatalf("durable is %d, want %d", durableAt(t, http), q)
-					}
-				}
-				<-time.After(50 * time.Millisecond)
-				capture.signal(syscall.SIGKILL)
-				capture.exit(-1)
-				var show map[string]any
-				if err := json.Unmarshal([]byte(run(t, dir, 0, "show", "E2E", "--json")), &show); err != nil {
-					t.Fatal(err)
-				}
-				if held = num(t, show, "durable_seq") == int(q); !held {
-					capture, http = start()
-				}
-			}
+			eventually(t, "the journal has the session", func() bool {
+				send(moldcast.AppendHeader(nil, session, q, 0))
+				return durableAt(t, http) == int(q) && strings.Contains(run(t, dir, 0, "sessions", "--json"), fmt.Sprintf(`"durable_seq":%d,`, q))
+			})
+			capture.signal(syscall.SIGKILL)
+			capture.exit(-1)
 
 			capture, _ = start()
 			q += 40 // what is lost meanwhile is a gap
