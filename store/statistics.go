@@ -68,11 +68,18 @@ func lineName(line uint8) string {
 
 // add counts packets, which come in sequence order.
 func (s *statistics) add(pieces []moldcast.Piece) {
+	secondOf := func(i int) int64 { return int64(pieces[i].Time) / int64(time.Second) }
+	var sum LineInfo // since the second or the line last changed
 	for i := range pieces {
 		p := &pieces[i]
-		messages, size := uint64(p.Msgs.Len()), uint64(len(p.Msgs.Framed()))
-		s.addSecond(int64(p.Time)/int64(time.Second), messages, size)
-		s.addLine(p.Line, LineInfo{Pieces: 1, Messages: messages, Bytes: size})
+		sum.Pieces++
+		sum.Messages += uint64(p.Msgs.Len())
+		sum.Bytes += uint64(len(p.Msgs.Framed()))
+		if i+1 == len(pieces) || pieces[i+1].Line != p.Line || secondOf(i+1) != secondOf(i) {
+			s.addSecond(secondOf(i), sum.Messages, sum.Bytes)
+			s.addLine(p.Line, sum)
+			sum = LineInfo{}
+		}
 		if p.Flags&moldcast.Repaired != 0 {
 			s.addRepaired(p)
 		}
@@ -144,5 +151,8 @@ func (v *View) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 	v.mu.Lock()
 	sealed := v.places
 	v.mu.Unlock()
+	if len(pieces) == 0 || len(sealed.near(onward(pieces[0].First))) == 0 {
+		return pieces
+	}
 	return slices.DeleteFunc(pieces, func(p moldcast.Piece) bool { return len(sealed.near(p.Range())) > 0 })
 }
