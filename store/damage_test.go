@@ -92,7 +92,7 @@ func TestFlippedBits(t *testing.T) {
 		t.Run(fmt.Sprintf("%s bit %d", path.Base(r.file), bit), func(t *testing.T) {
 			d := base.crash(100)
 			d.flip(r.file, bit)
-			checkDamage(t, d, r.file, 220) // A block has up to 220 messages, and a record 200.
+			checkDamage(t, d, r.file, 235) // A block has up to 235 messages, and a record 200.
 		})
 	}
 }

@@ -17,7 +17,8 @@
 //  2. The writer appends all tails to the journal within 10 ms, and syncs every
 //     Options.Sync. Then the durable watermark moves (writer.go, appender.go).
 //  3. The sealer writes one segment for each recording of a finished journal.
-//     It reads the segment back, compares it with the journal, renames it, and
+//     It learns the codec's plan from a sample, and compresses the blocks. It
+//     reads the segment back, compares it with the journal, renames it, and
 //     adds it to the manifest. Then it removes the journal (sealer.go).
 //  4. A reader looks in the tail, the journals and the segments (read.go). In
 //     another process it scans the journal and follows its growth (journal.go).
@@ -45,7 +46,7 @@
 //	'b' first u64    a record with a block of package block
 //	'm' counter u64  a record with heartbeats and ends
 //	'r'              kind, first, next, earliest and latest of each record
-//	's'              the seal as JSON: ranges, holes, gaps, lines, each second
+//	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
 //
 // # Damage
 //

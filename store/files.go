@@ -17,6 +17,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
 	"golang.org/x/sys/unix"
 )
 
@@ -339,32 +340,51 @@ func (r *recordFile) close() {
 }
 
 // read returns the bytes of an extent. Bytes beyond the end of the file are 0.
-func (r *recordFile) read(e extent) ([]byte, error) {
-	buf := make([]byte, e.size)
+// It reuses buf, which may be nil.
+func (r *recordFile) read(e extent, buf []byte) ([]byte, error) {
+	buf = slices.Grow(buf[:0], int(e.size))[:e.size]
 	rest := buf
 	for _, s := range e.spans {
-		if _, err := r.ReadAt(rest[:s.end-s.at], s.at); err != nil && err != io.EOF {
+		part := rest[:s.end-s.at]
+		n, err := r.ReadAt(part, s.at)
+		if err != nil && err != io.EOF {
 			return nil, err
 		}
-		rest = rest[s.end-s.at:]
+		clear(part[n:])
+		rest = rest[len(part):]
 	}
 	return buf, nil
 }
 
-// pieces returns the intact messages of an extent in sequence order. It reuses
-// the memory of scratch, which may be nil.
-func (r *recordFile) pieces(e extent, scratch []moldcast.Piece) ([]moldcast.Piece, error) {
-	buf, err := r.read(e)
-	pieces := scratch[:0]
-	for _, rec := range records(buf, r.magic) {
-		pieces = rec.appendPieces(pieces, e.seqs())
+// scratch is memory for reading one extent after another.
+type scratch struct {
+	bytes  []byte
+	pieces []moldcast.Piece
+	block  block.Buffer
+}
+
+// pieces returns the intact messages of an extent in sequence order. If s is not
+// nil, they are valid only until its next use.
+func (r *recordFile) pieces(e extent, s *scratch) (_ []moldcast.Piece, err error) {
+	if s == nil {
+		s = new(scratch)
 	}
-	return pieces, err
+	s.bytes, err = r.read(e, s.bytes)
+	s.pieces = s.pieces[:0]
+	for _, rec := range records(s.bytes, r.magic) {
+		switch {
+		case rec.kind == kindBlock && rec.seqs() == e.seqs():
+			return rec.decodeBlock(&s.block), nil
+		case rec.kind == kindPackets:
+			s.pieces = rec.appendPieces(s.pieces, e.seqs())
+		}
+	}
+	return s.pieces, err
 }
 
 // marks returns the intact marks of an extent.
 func (r *recordFile) marks(e extent) (marks []moldcast.Mark, err error) {
-	buf, err := r.read(e)
+	buf, err := r.read(e, nil)
 	for _, rec := range records(buf, r.magic) {
 		marks = rec.appendMarks(marks)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // formatVersion is the version of the layout that this package reads and writes.
-const formatVersion = 2
+const formatVersion = 3
 
 // identity is the content of archive.json.
 type identity struct {

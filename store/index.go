@@ -46,8 +46,8 @@ type timedRange struct {
 	To    moldcast.Stamp `json:"to"`
 }
 
-func timedRangeOf(p moldcast.Piece) timedRange {
-	return timedRange{First: p.First, Next: p.Range().Next, From: p.Time, To: p.Time}
+func timedRangeOf(p *moldcast.Piece) timedRange {
+	return timedRange{First: p.First, Next: endOf(p), From: p.Time, To: p.Time}
 }
 
 func (t timedRange) seqs() moldcast.Range { return moldcast.Range{First: t.First, Next: t.Next} }
@@ -162,8 +162,11 @@ func (x *index) remove(r moldcast.Range) {
 // are in sequence order.
 func unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
 	var got gap.Set
-	for i := range pieces {
-		got.Add(pieces[i].Range())
+	for i, from := 0, 0; i < len(pieces); i++ {
+		if end := endOf(&pieces[i]); i+1 == len(pieces) || pieces[i+1].First != end {
+			got.Add(moldcast.Range{First: pieces[from].First, Next: end})
+			from = i + 1
+		}
 	}
 	return got.Missing(want)
 }

@@ -135,14 +135,15 @@ func (r *run) markExtents() (extents []extent) {
 }
 
 // each reads the run in sequence order and calls visit for each extent. Damaged
-// messages become holes. The slice is valid only during the call.
-func (r *run) each(ctx context.Context, visit func([]moldcast.Piece) error) (err error) {
+// messages become holes. The packets are valid only during the call.
+func (r *run) each(ctx context.Context, visit func([]moldcast.Piece) error) error {
 	r.view.mu.Lock()
 	limit := r.Bounds.Next // A growing run must not keep the caller forever.
 	r.view.mu.Unlock()
-	var pieces []moldcast.Piece
+	var s scratch
 	for e, ok := r.extentAt(0); ok && e.First < limit; e, ok = r.extentAt(e.Next) {
-		if pieces, err = r.journal.pieces(e, pieces); err != nil {
+		pieces, err := r.journal.pieces(e, &s)
+		if err != nil {
 			return err
 		}
 		r.markDamaged(unreadable(e.seqs(), pieces))

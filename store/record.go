@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"math/rand/v2"
+	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
@@ -153,48 +154,72 @@ func appendPacket(dst []byte, p moldcast.Piece) []byte {
 	return append(dst, p.Msgs.Framed()...)
 }
 
-// packets yields the packets of a record of kindPackets, beginning with the one
-// that contains from. It does not check the length fields of the messages.
+// parsePacket sets p to the packet at the beginning of b, and returns its size or
+// 0. It does not check the length fields of the messages.
+func parsePacket(p *moldcast.Piece, b []byte, first moldcast.Seq) int {
+	if len(b) < packetHeader {
+		return 0
+	}
+	size, count, start := be.Uint32(b), be.Uint16(b[4:]), packetHeader
+	if size&hasArrival != 0 {
+		start += arrivalSize
+	}
+	end := start + int(size&^hasArrival)
+	if end > len(b) || count == 0 {
+		return 0
+	}
+	p.First, p.Line, p.Flags = first, b[6], moldcast.PieceFlags(b[7])
+	p.Time = moldcast.Stamp(be.Uint64(b[8:]))
+	p.Heard = moldcast.Stamp(be.Uint64(b[start-arrivalSize:]))
+	p.Msgs = moldcast.MessagesOf(b[start:end:end], int(count))
+	return end
+}
+
+// endOf is p.Range().Next without a copy of p, for loops over every packet.
+func endOf(p *moldcast.Piece) moldcast.Seq { return p.First + moldcast.Seq(p.Msgs.Len()) }
+
+// packets yields the packets of a record of kindPackets that was built in this
+// process, beginning with the one that contains from.
 func (r record) packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
-		for b, seq := r.body, r.First; len(b) >= packetHeader; {
-			size, count, start := be.Uint32(b), be.Uint16(b[4:]), packetHeader
-			if size&hasArrival != 0 {
-				start += arrivalSize
-			}
-			end := start + int(size&^hasArrival)
-			if end > len(b) || count == 0 {
+		p := moldcast.Piece{First: r.First}
+		for b := r.body; ; {
+			size := parsePacket(&p, b, endOf(&p))
+			if size == 0 || endOf(&p) > from && !yield(p) {
 				return
 			}
-			if seq+moldcast.Seq(count) > from {
-				p := moldcast.Piece{First: seq, Line: b[6], Flags: moldcast.PieceFlags(b[7])}
-				p.Time = moldcast.Stamp(be.Uint64(b[8:]))
-				p.Heard = moldcast.Stamp(be.Uint64(b[start-arrivalSize:]))
-				p.Msgs = moldcast.MessagesOf(b[start:end:end], int(count))
-				if !yield(p) {
-					return
-				}
-			}
-			b, seq = b[end:], seq+moldcast.Seq(count)
+			b = b[size:]
 		}
 	}
 }
 
-// appendPieces appends the messages of r that lie within a range. Messages that
-// cannot be decoded are left out, so the caller treats them as damaged.
+var decoders = sync.Pool{New: func() any { return new(block.Decoder) }}
+
+// decodeBlock returns the messages of a record of kindBlock. If they cannot be
+// decoded it returns none, so the caller treats them as damaged.
+func (r record) decodeBlock(buf *block.Buffer) []moldcast.Piece {
+	d := decoders.Get().(*block.Decoder)
+	defer decoders.Put(d)
+	pieces, _ := d.Decode(buf, r.body, block.MaxSize)
+	return pieces
+}
+
+// appendPieces appends the messages of a record of kindPackets that lie within a
+// range. It stops at a malformed packet, so the caller treats the rest as damaged.
 func (r record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []moldcast.Piece {
-	switch r.kind {
-	case kindBlock:
-		// A block is always read alone and as a whole.
-		if pieces, err := block.Decode(r.body); err == nil && r.seqs() == within {
-			return pieces
+	for b, next := r.body, r.First; len(b) > 0 && next < within.Next; {
+		last := len(dst)
+		dst = append(dst, moldcast.Piece{})
+		p := &dst[last]
+		size := parsePacket(p, b, next)
+		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); size == 0 || err != nil {
+			return dst[:last]
 		}
-	case kindPackets:
-		for p := range r.packets(within.First) {
-			if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); err != nil || p.First >= within.Next {
-				break
-			}
-			dst = append(dst, clip(p, within))
+		switch b, next = b[size:], endOf(p); {
+		case next <= within.First:
+			dst = dst[:last]
+		case p.First < within.First || next > within.Next:
+			*p = clip(*p, within)
 		}
 	}
 	return dst

@@ -160,7 +160,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		return 0, ErrClosed
 	}
 	if refusal != nil {
-		if r.refused.include(timedRangeOf(p)); time.Since(r.refusedAt) >= refusalEvery {
+		if r.refused.include(timedRangeOf(&p)); time.Since(r.refusedAt) >= refusalEvery {
 			r.recordRefused()
 		}
 		return 0, refusal
@@ -181,7 +181,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		packet.Msgs, p.Msgs = p.Msgs.Split(count)
 		p.First += moldcast.Seq(count)
 		if !known {
-			v.ledger.addHeld(timedRangeOf(packet))
+			v.ledger.addHeld(timedRangeOf(&packet))
 			r.enqueue(v.tail.add(packet))
 			stored += count
 		}

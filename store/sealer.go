@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
 	"golang.org/x/sys/unix"
 )
 
@@ -317,12 +318,16 @@ func (r *run) writeTable(ctx context.Context, name string, m *meter) (_ summary,
 	if err := a.dir.mkdir(v.ref.dir()); err != nil {
 		return summary{}, err
 	}
+	plan, err := r.learn(ctx, a.opts.BlockSize)
+	if err != nil {
+		return summary{}, err
+	}
 	f, err := a.dir.create(name)
 	if err != nil {
 		return summary{}, err
 	}
 	s := summary{Recording: v.ref.String(), Number: j.number, Magic: j.magic, Sealed: a.opts.Clock().UTC(), Node: a.opts.Node}
-	w := newTableWriter(f, s, a.opts.BlockSize)
+	w := newTableWriter(f, s, plan, a.opts.BlockSize)
 	defer func() { err = cmp.Or(err, w.close()) }()
 	err = r.each(ctx, func(pieces []moldcast.Piece) error {
 		before := w.seal.Raw
@@ -347,6 +352,30 @@ func (r *run) writeTable(ctx context.Context, name string, m *meter) (_ summary,
 	return w.seal.summary, err
 }
 
+// learn makes the codec's plan from stretches of about blockSize bytes, which lie
+// evenly across a finished run. It counts extents, because sequences may jump.
+func (r *run) learn(ctx context.Context, blockSize int) (block.Plan, error) {
+	r.view.mu.Lock()
+	extents := r.extents.Len()
+	r.view.mu.Unlock()
+	var sample [][]moldcast.Piece
+	passed, wanted := 0, 0 // extents so far, and bytes that the last stretch lacks
+	for e, ok := r.extentAt(0); ok && ctx.Err() == nil; e, ok = r.extentAt(e.Next) {
+		if wanted <= 0 && passed*block.SampleBlocks >= len(sample)*extents {
+			sample, wanted = append(sample, nil), blockSize
+		}
+		if passed++; wanted > 0 {
+			pieces, err := r.journal.pieces(e, nil)
+			if err != nil {
+				return block.Plan{}, err
+			}
+			sample[len(sample)-1] = append(sample[len(sample)-1], pieces...)
+			wanted -= int(e.size)
+		}
+	}
+	return block.Learn(sample, ctx.Err)
+}
+
 // compareTable reads a new segment and compares every packet with the journal.
 func (r *run) compareTable(ctx context.Context, name string) error {
 	t, err := openTable(r.view.archive.dir, name, r.journal.magic)
@@ -359,13 +388,14 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 	if t.fault != nil {
 		return t.fault
 	}
+	var s scratch
 	var sealed []moldcast.Piece
 	err = r.each(ctx, func(pieces []moldcast.Piece) (err error) {
 		for i := range pieces {
 			want := &pieces[i]
 			if len(sealed) == 0 {
 				if e := t.seek(want.First); e != nil {
-					sealed, err = t.pieces(*e, nil)
+					sealed, err = t.pieces(*e, &s)
 				}
 			}
 			if err != nil || len(sealed) == 0 || !samePiece(&sealed[0], want) {
@@ -383,6 +413,6 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 }
 
 func samePiece(a, b *moldcast.Piece) bool {
-	return a.Range() == b.Range() && a.Time == b.Time && a.Heard == b.Heard && a.Line == b.Line && a.Flags == b.Flags &&
+	return a.First == b.First && a.Time == b.Time && a.Heard == b.Heard && a.Line == b.Line && a.Flags == b.Flags &&
 		bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed())
 }

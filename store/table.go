@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -87,6 +88,23 @@ type seal struct {
 	statistics
 }
 
+// encode returns compressed JSON. On a quiet feed, the plain counts of each second
+// would be larger than the messages.
+func (s *seal) encode() ([]byte, error) {
+	var value bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&value, gzip.BestSpeed) // It fails only for an invalid level.
+	err := cmp.Or(json.NewEncoder(w).Encode(s), w.Close())
+	return value.Bytes(), err
+}
+
+func (s *seal) decode(value []byte) error {
+	r, err := gzip.NewReader(bytes.NewReader(value))
+	if err != nil {
+		return err
+	}
+	return json.NewDecoder(r).Decode(s)
+}
+
 // table is an open segment.
 //
 // Pebble's index says where each value lies. The value is then read directly
@@ -165,7 +183,7 @@ func readSeal(d directory, name string) (s seal, err error) {
 		if err != nil {
 			return err
 		}
-		return json.Unmarshal(value, &s)
+		return s.decode(value)
 	})
 	return s, err
 }
@@ -214,14 +232,14 @@ type tableWriter struct {
 	out       *sstable.Writer
 	seal      seal
 	blockSize int
-	builder   block.Builder
+	builder   *block.Builder
 	block     record // describes the content of builder
 	rows      []indexRow
 	value     []byte
 }
 
 // newTableWriter begins a segment. The caller must call close, which closes f.
-func newTableWriter(f vfs.File, s summary, blockSize int) *tableWriter {
+func newTableWriter(f vfs.File, s summary, plan block.Plan, blockSize int) *tableWriter {
 	out := sstable.NewWriter(objstorageprovider.NewFileWritable(withSteadyWriteback(f)), sstable.WriterOptions{
 		TableFormat:        sstable.TableFormatPebblev6, // the first with a checksum in the footer
 		Compression:        pebbleblock.NoCompression,
@@ -229,11 +247,12 @@ func newTableWriter(f vfs.File, s summary, blockSize int) *tableWriter {
 		BlockSize:          1, // Each value gets a Pebble block of its own.
 		IndexBlockSize:     1 << 30,
 	})
-	return &tableWriter{out: out, seal: seal{s, newStatistics()}, blockSize: blockSize}
+	return &tableWriter{out: out, seal: seal{s, newStatistics()}, blockSize: blockSize, builder: block.NewBuilder(plan)}
 }
 
 func (w *tableWriter) addPieces(pieces []moldcast.Piece) error {
-	for _, p := range pieces {
+	for i := range pieces {
+		p := &pieces[i]
 		t, raw := timedRangeOf(p), len(p.Msgs.Framed())
 		if n := len(w.seal.Ranges); n > 0 && w.seal.Ranges[n-1].Next == p.First {
 			w.seal.Ranges[n-1].include(t)
@@ -285,7 +304,7 @@ func (w *tableWriter) addSeal(n notes) error {
 	}
 	w.seal.notes = n
 	rows, rowsErr := binary.Append(nil, be, w.rows)
-	sealed, sealErr := json.Marshal(w.seal)
+	sealed, sealErr := w.seal.encode()
 	return cmp.Or(rowsErr, sealErr, w.out.Set([]byte{keyIndex}, rows), w.out.Set([]byte{keySeal}, sealed))
 }
 

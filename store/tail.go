@@ -51,7 +51,7 @@ func (t *tail) add(p moldcast.Piece) (size int64) {
 	t.open.kind = kindPackets
 	t.open.body = pg.data[before-len(t.open.body):]
 	t.open.raw += uint32(len(p.Msgs.Framed()))
-	t.open.include(timedRangeOf(p))
+	t.open.include(timedRangeOf(&p))
 	return size + int64(len(pg.data)-before)
 }
 

@@ -301,8 +301,9 @@ func (c *verifier) decodeSegment(ctx context.Context, s *segment) (damaged []mol
 	}
 	if err == nil {
 		defer t.close()
+		var memory scratch
 		for e := t.seek(0); e != nil; e = t.seek(e.Next) {
-			pieces, err := t.pieces(*e, nil)
+			pieces, err := t.pieces(*e, &memory)
 			if err = cmp.Or(ctx.Err(), err); err != nil && !lostForGood(err) {
 				return nil, err
 			}

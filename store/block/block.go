@@ -1,17 +1,3 @@
-// Package block compresses the packets of a sealed segment.
-//
-// A block is one format byte (1: rows) and one zstd frame. The frame contains
-// the number of packets, a description of each packet, and then all messages
-// with their 16-bit lengths as on the wire. A description is:
-//
-//	uvarint  first sequence, minus the end of the previous packet
-//	uvarint  number of messages
-//	varint   time in ns, minus the time of the previous packet
-//	varint   arrival time, minus time
-//	byte     line
-//	byte     flags
-//
-// A block has no checksum. The record that contains it has one.
 package block
 
 import (
@@ -19,150 +5,157 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/klauspost/compress/zstd"
 	"github.com/moldtape/moldtape/moldcast"
 )
 
 const (
-	// MaxSize is the largest uncompressed block that Decode accepts, in bytes.
-	MaxSize = 4 << 20
+	// MaxSize is the largest [Builder.Size] of a block, in bytes.
+	MaxSize = 1 << 20
 
-	formatRows     = 1
-	smallestPacket = 6 + moldcast.LengthSize // a description and one empty message
+	// packetSize is the least that a packet counts in the size of a block. It
+	// bounds the memory of a block of tiny packets.
+	packetSize = 32
+
+	format = 2
 )
 
-// ErrInvalid is wrapped by every error of Decode.
+// ErrInvalid is wrapped by every error of [Decoder.Decode].
 var ErrInvalid = errors.New("invalid block")
 
-// The constructors of zstd fail only for invalid options.
-var decompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSize))
-
-func newCompressor() *zstd.Encoder {
-	e, _ := zstd.NewWriter(nil, zstd.WithEncoderCRC(false), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(512<<10))
-	return e
-}
-
-// Builder collects the packets of one block. The zero value is empty.
+// A Builder collects packets and compresses them, block after block. One
+// goroutine owns it.
 type Builder struct {
-	packets      int
-	next         moldcast.Seq
-	time         moldcast.Stamp
-	descriptions []byte
-	messages     []byte
-	scratch      []byte
-	compressor   *zstd.Encoder
+	plan    Plan
+	tape    tape
+	packets packetWriter
+	sorter  sorter
+	matrix  matrix
+	keys    []uint64
+	out     columnWriter
+
+	lastTrial rowsTrial
+	asRows    []byte
 }
 
-// Add copies a packet into the block. Packets must be added in sequence order.
-// There may be gaps between them.
-func (b *Builder) Add(p moldcast.Piece) {
-	d := binary.AppendUvarint(b.descriptions, uint64(p.First-b.next))
-	d = binary.AppendUvarint(d, uint64(p.Msgs.Len()))
-	d = binary.AppendVarint(d, int64(p.Time-b.time))
-	d = binary.AppendVarint(d, int64(p.Heard-p.Time))
-	b.descriptions = append(d, p.Line, byte(p.Flags))
-	b.messages = append(b.messages, p.Msgs.Framed()...)
-	b.packets++
-	b.next, b.time = p.Range().Next, p.Time
+// NewBuilder returns an empty Builder. Any plan can store any packets. It only
+// decides how small the blocks are.
+func NewBuilder(plan Plan) *Builder {
+	return &Builder{plan: plan, packets: packetWriter{clock: plan.clock}, out: newColumnWriter()}
 }
 
-// Size is the uncompressed size in bytes. The caller keeps it below MaxSize.
-func (b *Builder) Size() int { return len(b.descriptions) + len(b.messages) }
+// Add copies a packet with at least one message into the block. Packets must be
+// added in sequence order. There may be gaps between them.
+func (b *Builder) Add(p *moldcast.Piece) {
+	b.packets.add(p)
+	b.tape.add(p.Msgs)
+}
+
+// Size is the uncompressed size in bytes: the messages with their lengths, but
+// at least 32 for each packet. The caller keeps it at or below MaxSize.
+func (b *Builder) Size() int { return max(b.tape.size, packetSize*b.packets.len()) }
 
 // Finish appends the compressed block to dst and empties the Builder.
 func (b *Builder) Finish(dst []byte) []byte {
-	raw := binary.AppendUvarint(b.scratch[:0], uint64(b.packets))
-	raw = append(append(raw, b.descriptions...), b.messages...)
-	*b = Builder{descriptions: b.descriptions[:0], messages: b.messages[:0], scratch: raw, compressor: b.compressor}
-	if b.compressor == nil {
-		b.compressor = newCompressor()
-	}
-	return b.compressor.EncodeAll(raw, append(dst, formatRows))
-}
-
-// Decode returns the packets of a block in sequence order. They do not alias
-// data. Errors wrap ErrInvalid.
-func Decode(data []byte) ([]moldcast.Piece, error) {
-	if len(data) == 0 || data[0] != formatRows {
-		return nil, fmt.Errorf("%w: unknown format", ErrInvalid)
-	}
-	raw, err := decompressor.DecodeAll(data[1:], nil)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
-	}
-	in := input{rest: raw}
-	packets := in.uvarint()
-	if packets > uint64(len(raw)/smallestPacket) {
-		return nil, fmt.Errorf("%w: %d packets in %d bytes", ErrInvalid, packets, len(raw))
-	}
-	pieces := make([]moldcast.Piece, packets)
-	var next moldcast.Seq
-	var time moldcast.Stamp
-	for i := range pieces {
-		p := &pieces[i]
-		p.First = next + moldcast.Seq(in.uvarint())
-		count := in.uvarint()
-		if p.First < max(next, 1) || count > MaxSize || p.First+moldcast.Seq(count) <= p.First {
-			return nil, fmt.Errorf("%w: packet %d has no valid sequence range", ErrInvalid, i)
+	start, size := len(dst), float64(b.Size())
+	dst = b.encode(dst, b.plan.shapes)
+	stored := len(dst) - start
+	if b.lastTrial.age++; len(b.plan.shapes) > 0 && b.lastTrial.outdated(float64(stored)/size) {
+		b.asRows = b.encode(b.asRows[:0], nil)
+		b.lastTrial = rowsTrial{columns: float64(stored) / size, rows: float64(len(b.asRows)) / size}
+		if len(b.asRows) <= stored {
+			dst = append(dst[:start], b.asRows...)
 		}
-		p.Msgs = moldcast.MessagesOf(nil, int(count)) // The bytes follow the descriptions.
-		p.Time = time + moldcast.Stamp(in.varint())
-		p.Heard = p.Time + moldcast.Stamp(in.varint())
-		p.Line, p.Flags = in.byte(), moldcast.PieceFlags(in.byte())
-		next, time = p.Range().Next, p.Time
 	}
-	for i := 0; i < len(pieces) && !in.short; i++ {
-		pieces[i].Msgs = in.messages(pieces[i].Msgs.Len())
-	}
-	if in.short || len(in.rest) > 0 {
-		return nil, fmt.Errorf("%w: the packets do not fill it exactly", ErrInvalid)
-	}
-	return pieces, nil
+	b.tape.reset()
+	b.packets.reset()
+	return dst
 }
 
-// input reads fields from a buffer. It sets short if a field is incomplete.
-type input struct {
-	rest  []byte
-	short bool
+// A rowsTrial is the result of compressing one block both ways. Rows take twice as
+// long as columns, so they are not tried for every block.
+type rowsTrial struct {
+	columns, rows float64 // stored bytes per byte of Size; 0 before the first trial
+	age           int     // in blocks
 }
 
-func (in *input) take(n int) []byte {
-	if n <= 0 || n > len(in.rest) {
-		in.short = true
-		return nil
+// outdated reports whether rows should be tried for a block with this result in
+// columns: if rows might win, if the feed has changed, and from time to time.
+func (t rowsTrial) outdated(columns float64) bool {
+	return columns > 0.8*t.rows || columns < 0.75*t.columns || t.age >= 64
+}
+
+// encode appends the block, with the messages of the given shapes in columns and all
+// others as rows.
+func (b *Builder) encode(dst []byte, shapes []shapePlan) []byte {
+	dst = append(dst, format)
+	dst = binary.AppendUvarint(dst, uint64(b.tape.size))
+	dst = binary.AppendUvarint(dst, uint64(b.tape.count))
+	dst = binary.AppendUvarint(dst, uint64(b.packets.len()))
+	b.writeMessages(shapes)
+	b.packets.write(&b.out)
+	return b.out.finish(dst)
+}
+
+// header declares the size of a block before anything is allocated for it.
+type header struct{ size, messages, packets int }
+
+// A Decoder decodes blocks and keeps its buffers between them. The zero value is
+// ready for use. One goroutine owns it.
+type Decoder struct {
+	in          columnReader
+	matrix      matrix
+	history     history
+	groups      []groupReader
+	groupOf     []byte
+	keys        []uint64 // of all groups
+	differences []byte   // of all groups
+	numbers     [packetFields][]uint64
+}
+
+// A Buffer holds a decoded block. A reader that needs only one block at a time can
+// use it again, and saves the work of the garbage collector.
+type Buffer struct {
+	pieces []moldcast.Piece
+	tape   []byte
+}
+
+// Decode returns the packets of a block in sequence order. They lie in buf, or in
+// new memory if buf is nil. It refuses a block whose Size exceeds limit or MaxSize.
+// Whatever the data, it allocates at most 4 MiB plus 32 times the declared Size.
+// Errors wrap ErrInvalid.
+func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece, error) {
+	if buf == nil {
+		buf = new(Buffer)
 	}
-	taken := in.rest[:n:n]
-	in.rest = in.rest[n:]
-	return taken
-}
-
-func (in *input) uvarint() uint64 {
-	v, n := binary.Uvarint(in.rest)
-	in.take(n)
-	return v
-}
-
-func (in *input) varint() int64 {
-	v, n := binary.Varint(in.rest)
-	in.take(n)
-	return v
-}
-
-func (in *input) byte() byte {
-	if b := in.take(1); b != nil {
-		return b[0]
+	limit = max(0, min(limit, MaxSize))
+	d.in.err = nil
+	in := input{data, &d.in.fault}
+	if f := in.byte(); f != format {
+		return nil, fmt.Errorf("%w: its format is %d, want %d", ErrInvalid, f, format)
 	}
-	return 0
+	var h header
+	h.size = in.number("the size", limit)
+	h.messages = in.number("the number of messages", h.size/moldcast.LengthSize)
+	h.packets = in.number("the number of packets", min(h.messages, limit/packetSize))
+	if d.in.open(in, h); d.in.err != nil {
+		return nil, d.in.err
+	}
+	buf.tape, buf.pieces = resized(buf.tape, padding+h.size+padding), resized(buf.pieces, h.packets)
+	framed := d.readMessages(h, buf.tape)
+	if d.in.err != nil {
+		return nil, d.in.err
+	}
+	d.readPackets(buf.pieces, moldcast.MessagesOf(framed, h.messages))
+	if d.in.close(); d.in.err != nil {
+		return nil, d.in.err
+	}
+	return buf.pieces, nil
 }
 
-func (in *input) messages(count int) moldcast.Messages {
-	size := 0
-	for range count {
-		if size+moldcast.LengthSize > len(in.rest) {
-			in.short = true
-			break
-		}
-		size += moldcast.LengthSize + int(binary.BigEndian.Uint16(in.rest[size:]))
+// resized returns a slice of n elements with any content. It reuses s if it can.
+func resized[T any](s []T, n int) []T {
+	if n > cap(s) {
+		return make([]T, n, max(n, cap(s)+cap(s)/4))
 	}
-	return moldcast.MessagesOf(in.take(size), count)
+	return s[:n]
 }

@@ -29,7 +29,7 @@ var allowed = map[string][]string{
 	"capture/arbiter":  {"moldcast", "moldcast/gap", "moldcast/hist"},
 	"capture/capfile":  {"moldcast"},
 	"store":            {"moldcast", "moldcast/gap", "store/block"},
-	"store/block":      {"moldcast", "moldcast/gap"},
+	"store/block":      {"moldcast"},
 	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store"},
 	"retransmit/admit": {"moldcast"},
 	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store"},

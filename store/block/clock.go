@@ -1,0 +1,90 @@
+package block
+
+import (
+	"encoding/binary"
+	"math/bits"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A clock is the timestamp in the messages of a feed. It predicts arrival times.
+// Only its lowest four bytes are read, which suits timestamps of any width.
+type clock struct {
+	tick      uint64 // ns per count, or 0 if the feed has no clock
+	offset    uint8  // in the message
+	bigEndian bool
+}
+
+const clockSize = 4
+
+// advance returns the ns from the reading *last to that in the last message of a
+// packet, and updates *last. It returns 0 if that message is too short.
+func (c clock) advance(last *uint32, message []byte) int64 {
+	if int(c.offset)+clockSize > len(message) {
+		return 0
+	}
+	reading := binary.LittleEndian.Uint32(message[c.offset:])
+	if c.bigEndian {
+		reading = bits.ReverseBytes32(reading)
+	}
+	counts := int32(reading - *last)
+	*last = reading
+	return int64(counts) * int64(c.tick)
+}
+
+// lastOf returns the last one of the first count messages in framed, and its end.
+func lastOf(framed []byte, count int) (message []byte, end int) {
+	start := 0
+	for range count {
+		start = end
+		end += framedSize(framed[end:])
+	}
+	return framed[start+moldcast.LengthSize : end], end
+}
+
+// An interval is the time between two packets, with the last message of each.
+type interval struct {
+	ns            int64
+	before, after []byte
+}
+
+// findClock returns the clock that best predicts the times of a sample, or the
+// zero clock.
+func findClock(sample [][]moldcast.Piece) (best clock) {
+	const enough = 256
+	var intervals []interval
+	for _, packets := range sample {
+		for i := 1; i < len(packets); i += 1 + len(packets)*len(sample)/enough {
+			a, b := packets[i-1], packets[i]
+			before, _ := lastOf(a.Msgs.Framed(), a.Msgs.Len())
+			after, _ := lastOf(b.Msgs.Framed(), b.Msgs.Len())
+			intervals = append(intervals, interval{int64(b.Time - a.Time), before, after})
+		}
+	}
+	least := best.errorBits(intervals) - len(intervals) // A clock must save a bit per packet.
+	for offset := range uint8(searchWidth) {
+		for _, tick := range []uint64{1, 1e3, 1e6} {
+			for _, c := range []clock{{tick, offset, true}, {tick, offset, false}} {
+				if size := c.errorBits(intervals); size < least {
+					best, least = c, size
+				}
+			}
+		}
+	}
+	return best
+}
+
+// errorBits estimates the size of what c fails to predict: the digits of each
+// error, and their number.
+func (c clock) errorBits(intervals []interval) (total int) {
+	var lengths histogram
+	for _, i := range intervals {
+		var reading uint32
+		c.advance(&reading, i.before)
+		digits := bits.Len64(zigzag(i.ns - c.advance(&reading, i.after)))
+		lengths[digits]++
+		total += digits
+	}
+	content, _ := lengths.bits()
+	return total + content
+}

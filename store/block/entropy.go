@@ -1,0 +1,45 @@
+package block
+
+import "math"
+
+// A histogram counts how often each byte value occurs.
+type histogram [256]uint32
+
+func (h *histogram) add(column []byte) {
+	for _, b := range column {
+		h[b]++
+	}
+}
+
+// bits estimates the size of the counted bytes after entropy coding, and the size
+// of the coder's table. Both are 0 if all bytes are equal.
+func (h *histogram) bits() (content, table int) {
+	const bitsPerTable, bitsPerValue = 48, 4
+	var total, values, sum uint32
+	for _, count := range h {
+		sum += nLogN(count)
+		total += count
+		values += uint32(bit(count > 0))
+	}
+	if values <= 1 {
+		return 0, 0
+	}
+	return int(nLogN(total)) - int(sum), bitsPerTable + bitsPerValue*int(values)
+}
+
+// nLogN returns about n·log₂(n).
+func nLogN(n uint32) uint32 {
+	if n < uint32(len(smallNLogN)) {
+		return smallNLogN[n]
+	}
+	return computeNLogN(n)
+}
+
+func computeNLogN(n uint32) uint32 { return uint32(math.Round(float64(n) * math.Log2(float64(n)))) }
+
+var smallNLogN = func() (table [1024]uint32) {
+	for n := 1; n < len(table); n++ {
+		table[n] = computeNLogN(uint32(n))
+	}
+	return table
+}()

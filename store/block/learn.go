@@ -1,0 +1,214 @@
+package block
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// SampleBlocks is the number of blocks that make a good sample for [Learn].
+const SampleBlocks = 16
+
+// A shape gets columns if the average block has minMessages of it. The rules for
+// fewer would be larger than their gain.
+const minMessages = 16
+
+// These limits bound the time that Learn takes for any sample.
+const (
+	maxColumns  = 2048 // in all shapes together
+	ruleBlocks  = 5    // blocks in which a group is examined
+	ruleMembers = 512  // messages of the group in each of them
+	maxSplit    = 16   // the farthest column that is tried for a split
+)
+
+// Learn returns a plan for packets that resemble a sample. Each element of the
+// sample is one block's worth of consecutive packets. They should come from all
+// parts of the segment, because a shape that the sample lacks is stored as rows.
+//
+// Learn takes about 0.1 s, and up to 2 s for a hostile sample. It calls interrupted
+// between its steps, and returns the first error of that function.
+func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
+	shapes := frequentShapes(sample)
+	if len(shapes) > 0 {
+		blocks, s := tapesOf(sample), new(sorter)
+		if err := chooseKeys(shapes, blocks, s, interrupted); err != nil {
+			return Plan{}, err
+		}
+		if err := chooseRules(shapes, blocks, s, interrupted); err != nil {
+			return Plan{}, err
+		}
+	}
+	return Plan{shapes: shapes, clock: findClock(sample)}, nil
+}
+
+func tapesOf(sample [][]moldcast.Piece) []tape {
+	blocks := make([]tape, len(sample))
+	for b, packets := range sample {
+		for i := range packets {
+			blocks[b].add(packets[i].Msgs)
+		}
+	}
+	return blocks
+}
+
+// frequentShapes returns the shapes that are worth columns, the largest share of
+// the bytes first.
+func frequentShapes(sample [][]moldcast.Piece) (plans []shapePlan) {
+	counts := map[shape]int{}
+	for _, packets := range sample {
+		for _, p := range packets {
+			for p.Msgs.Len() > 0 {
+				if m := p.Msgs.Next(); len(m) >= minLength && len(m) <= maxLength {
+					counts[shape{uint8(len(m)), m[0]}]++
+				}
+			}
+		}
+	}
+	mostBytes := func(a, b shape) int {
+		return cmp.Or(counts[b]*b.width()-counts[a]*a.width(), cmp.Compare(a.length, b.length), cmp.Compare(a.kind, b.kind))
+	}
+	columns := 0
+	for _, s := range slices.SortedFunc(maps.Keys(counts), mostBytes) {
+		if counts[s] >= minMessages*len(sample) && len(plans) < maxShapes && columns+s.width() <= maxColumns {
+			plans = append(plans, shapePlan{shape: s})
+			columns += s.width()
+		}
+	}
+	return plans
+}
+
+// chooseRules sets the rules of shapes that have their keys.
+func chooseRules(shapes []shapePlan, blocks []tape, s *sorter, interrupted func() error) error {
+	groups := make([][keyStates][]excerpt, len(shapes))
+	for b := range blocks {
+		s.sort(&blocks[b], shapes)
+		for i := range shapes {
+			for state, members := range s.groups[i] {
+				if len(members) > 0 {
+					groups[i][state] = append(groups[i][state], newExcerpt(&blocks[b], members, ruleMembers))
+				}
+			}
+		}
+	}
+	for i := range shapes {
+		for state, excerpts := range groups[i] {
+			shapes[i].rules[state] = rulesFor(representative(excerpts), shapes[i].width())
+			if err := interrupted(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// representative selects some excerpts of a group. It leaves out blocks that have
+// only a few of its messages, because they matter little.
+func representative(excerpts []excerpt) []excerpt {
+	tallest := 0
+	for _, e := range excerpts {
+		tallest = max(tallest, e.height)
+	}
+	return spread(slices.DeleteFunc(excerpts, func(e excerpt) bool { return e.height < tallest/8 }), ruleBlocks)
+}
+
+// spread returns up to limit elements at equal distances.
+func spread[T any](all []T, limit int) []T {
+	some := make([]T, min(limit, len(all)))
+	for i := range some {
+		some[i] = all[(2*i+1)*len(all)/(2*len(some))]
+	}
+	return some
+}
+
+// rulesFor chooses the rules of one group: for each byte the best reference, and
+// then the best split.
+func rulesFor(excerpts []excerpt, width int) []rule {
+	height := 0
+	for _, e := range excerpts {
+		height += e.height
+	}
+	// A split takes time, so it must save a tenth of a bit per message.
+	minGain := height / 10
+	rules, sizes := make([]rule, width), make([]int, width)
+	for i := range rules {
+		rules[i].reference, sizes[i] = bestReference(excerpts, i)
+		least := sizes[i] - minGain
+		for by := max(0, i-maxSplit); by < i && least > 0; by++ {
+			if sizes[by] <= minGain {
+				continue
+			}
+			size := 0
+			for _, e := range excerpts {
+				size += e.splitBits(rules, i, by)
+			}
+			if size < least {
+				rules[i].splitBy, least = uint8(i-by), size
+			}
+		}
+	}
+	return rules
+}
+
+// bestReference returns the reference that makes a column smallest, and that size
+// in bits.
+func bestReference(excerpts []excerpt, offset int) (best reference, least int) {
+	least = math.MaxInt
+	for r := noReference; r < references && least > 0; r++ {
+		size := 0
+		for _, e := range excerpts {
+			size += e.columnBits(offset, r)
+		}
+		if size < least {
+			best, least = r, size
+		}
+	}
+	return best, least
+}
+
+// An excerpt has some members of one group in one block. Its estimates are for
+// the whole group.
+type excerpt struct {
+	buf     []byte
+	members []member
+	height  int // of the group
+}
+
+func newExcerpt(block *tape, members []member, limit int) excerpt {
+	return excerpt{block.buf, spread(members, limit), len(members)}
+}
+
+func (e *excerpt) difference(row, offset int, r reference) byte {
+	m := &e.members[row]
+	return e.buf[int(m.body)+offset] - e.buf[int(m.links[r])+offset]
+}
+
+func (e *excerpt) columnBits(offset int, r reference) int {
+	var h histogram
+	for row := range e.members {
+		h[e.difference(row, offset, r)]++
+	}
+	if int(h[e.difference(0, offset, r)]) == len(e.members) {
+		return 0 // Most columns are constant.
+	}
+	return min(e.bits(&h), 8*e.height)
+}
+
+func (e *excerpt) splitBits(rules []rule, offset, by int) int {
+	var parts [2]histogram
+	for row := range e.members {
+		part := bit(e.difference(row, by, rules[by].reference) != 0)
+		parts[part][e.difference(row, offset, rules[offset].reference)]++
+	}
+	return e.bits(&parts[0]) + e.bits(&parts[1])
+}
+
+func (e *excerpt) bits(h *histogram) int {
+	content, table := h.bits()
+	// A sample underestimates the entropy by about 0.7 bits for each distinct value
+	// (the Miller-Madow correction). That is a fifth of the table.
+	bias := table / 5
+	return (content+bias)*e.height/len(e.members) - bias + table
+}

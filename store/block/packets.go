@@ -1,0 +1,147 @@
+package block
+
+import (
+	"math/bits"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// The numbers that describe a packet.
+const (
+	fieldGap    = iota // its first sequence, minus the end of the previous packet
+	fieldCount         // of its messages
+	fieldError         // its time, minus the predicted time
+	fieldDelay         // its arrival time, minus its time
+	fieldOrigin        // its line and flags
+	packetFields
+)
+
+// packetWriter collects everything about packets except their messages.
+type packetWriter struct {
+	clock       clock
+	reading     uint32
+	first, next moldcast.Seq
+	start, time moldcast.Stamp // of the first and the last packet
+	steps       []step
+	fields      [packetFields][]uint64
+}
+
+// A step is the time from one packet to the next, in ns.
+type step struct{ actual, byClock int64 }
+
+func (w *packetWriter) len() int { return len(w.steps) }
+
+func (w *packetWriter) add(p *moldcast.Piece) {
+	last, _ := lastOf(p.Msgs.Framed(), p.Msgs.Len())
+	if w.len() == 0 {
+		w.first, w.next, w.start, w.time = p.First, p.First, p.Time, p.Time
+		w.clock.advance(&w.reading, last) // No time has elapsed in the first packet.
+	}
+	w.steps = append(w.steps, step{int64(p.Time - w.time), w.clock.advance(&w.reading, last)})
+	f := &w.fields
+	f[fieldGap] = append(f[fieldGap], uint64(p.First-w.next))
+	f[fieldCount] = append(f[fieldCount], uint64(p.Msgs.Len()))
+	f[fieldDelay] = append(f[fieldDelay], zigzag(int64(p.Heard-p.Time)))
+	f[fieldOrigin] = append(f[fieldOrigin], uint64(p.Flags)<<8|uint64(p.Line))
+	w.next, w.time = p.First+moldcast.Seq(p.Msgs.Len()), p.Time
+}
+
+func (w *packetWriter) reset() {
+	w.steps, w.reading = w.steps[:0], 0
+	for i := range w.fields {
+		w.fields[i] = w.fields[i][:0]
+	}
+}
+
+// Many capture files have times in whole microseconds.
+const microsecond = 1000
+
+func (w *packetWriter) write(out *columnWriter) {
+	coarse := !slices.ContainsFunc(w.steps, func(s step) bool { return s.actual%microsecond != 0 })
+	c := w.clock
+	if !clockHelps(w.steps) {
+		c = clock{}
+	}
+	times := resized(w.fields[fieldError], w.len())
+	for i, s := range w.steps {
+		if c.tick == 0 {
+			s.byClock = 0
+		}
+		if coarse {
+			s = step{s.actual / microsecond, s.byClock / microsecond}
+		}
+		times[i] = zigzag(s.actual - s.byClock)
+	}
+	w.fields[fieldError] = times
+
+	out.number(uint64(w.first))
+	out.number(uint64(w.start))
+	out.number(c.tick)
+	out.script = append(out.script, c.offset, bit(c.bigEndian), bit(coarse))
+	for _, values := range w.fields {
+		out.numbers(values)
+	}
+}
+
+// clockHelps reports whether the clock of the plan suits a block. It does not if
+// the times were interpolated during a long repair, for example.
+func clockHelps(steps []step) bool {
+	const enough = 128
+	saved := 0
+	for _, s := range spread(steps, enough) {
+		saved += bits.Len64(zigzag(s.actual)) - bits.Len64(zigzag(s.actual-s.byClock))
+	}
+	return saved > 0
+}
+
+// readPackets divides the messages of the block into packets.
+func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
+	script, f := &d.in.script, &d.numbers
+	next, time := moldcast.Seq(script.uvarint()), moldcast.Stamp(script.uvarint())
+	c := clock{tick: script.uvarint(), offset: script.byte(), bigEndian: script.byte() != 0}
+	coarse := script.byte() != 0
+	for i := range f {
+		f[i] = resized(f[i], len(pieces))
+		d.in.numbers(f[i])
+	}
+	framed, left := all.Framed(), uint64(all.Len())
+	var reading uint32
+	for i := range pieces {
+		p, count := &pieces[i], f[fieldCount][i]
+		p.First = next + moldcast.Seq(f[fieldGap][i])
+		if p.First < max(next, 1) || count > left || p.First+moldcast.Seq(count) <= p.First {
+			d.in.fail("packet %d has no valid sequence range", i)
+			return
+		}
+		last, end := lastOf(framed, int(count))
+		p.Msgs, framed = moldcast.MessagesOf(framed[:end:end], int(count)), framed[end:]
+		next, left = p.First+moldcast.Seq(count), left-count
+
+		if i == 0 {
+			c.advance(&reading, last) // No time has elapsed in the first packet.
+		}
+		byClock, rest := c.advance(&reading, last), unzigzag(f[fieldError][i])
+		if coarse {
+			time += moldcast.Stamp((byClock/microsecond + rest) * microsecond)
+		} else {
+			time += moldcast.Stamp(byClock + rest)
+		}
+		p.Time, p.Heard = time, time+moldcast.Stamp(unzigzag(f[fieldDelay][i]))
+		p.Line, p.Flags = uint8(f[fieldOrigin][i]), moldcast.PieceFlags(f[fieldOrigin][i]>>8)
+	}
+	if left > 0 {
+		d.in.fail("%d messages are in no packet", left)
+	}
+}
+
+// zigzag maps 0, -1, 1, -2, … to 0, 1, 2, 3, …
+func zigzag(n int64) uint64   { return uint64(n<<1 ^ n>>63) }
+func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
+
+func bit(set bool) byte {
+	if set {
+		return 1
+	}
+	return 0
+}

@@ -1,0 +1,74 @@
+package block
+
+import "github.com/moldtape/moldtape/moldcast"
+
+// A Plan says how the messages of a feed are best predicted. [Learn] makes one.
+// The zero Plan stores all messages as rows.
+type Plan struct {
+	shapes []shapePlan
+	clock  clock
+}
+
+const (
+	maxShapes = 48
+
+	// The decoder restores a message word by word. With minLength, a word of an
+	// earlier message never reaches into the word that it predicts.
+	minLength = wordSize - moldcast.LengthSize
+	maxLength = 255
+
+	// bodyOffset is the offset of the body in a framed message. The body is what
+	// follows the length and the type.
+	bodyOffset = moldcast.LengthSize + 1
+)
+
+// Messages with the same length and first byte have the same shape. On most
+// feeds they have the same fields at the same offsets.
+type shape struct{ length, kind uint8 }
+
+// width is the number of bytes in the body.
+func (s shape) width() int { return int(s.length) - 1 }
+
+// words is the number of words that cover the body.
+func (s shape) words() int { return (s.width() + wordSize - 1) / wordSize }
+
+type shapePlan struct {
+	shape
+	key        key
+	rarelySame bool              // keySame is not worth a group, so keyKnown replaces it
+	rules      [keyStates][]rule // one for each byte of the body
+}
+
+// A key is the part of the body that says what a message is about, usually the
+// instrument. Its width is at most wordSize.
+type key struct{ offset, width int }
+
+// keyState says whether a key has occurred before in the block. The messages of
+// one shape and one state form a group.
+type keyState uint8
+
+const (
+	keyNew   keyState = iota
+	keyKnown          // its number is stored with the message
+	keySame           // as in the previous message
+	keyStates
+)
+
+// A rule says how one byte of the body is stored for the messages of a group.
+type rule struct {
+	reference reference
+	splitBy   uint8 // the distance to the column that splits this one, or 0
+}
+
+// A reference is an earlier message. A byte is stored as the difference to the
+// byte at the same offset there.
+type reference uint8
+
+const (
+	noReference       reference = iota // the byte is stored as it is
+	previous                           // suits a timestamp
+	lastOfShape                        // suits a counter
+	lastOfKey                          // suits an order number
+	lastOfKeyAndShape                  // suits a price
+	references
+)

@@ -1,0 +1,91 @@
+package block
+
+import "github.com/moldtape/moldtape/moldcast"
+
+const (
+	// asRow is the group number of a message that is stored as a row. Group i
+	// has the number i+1.
+	asRow = 0
+
+	keySlotBits = 16
+)
+
+// A member is a message in a group.
+type member struct {
+	body  uint32 // its position in tape.buf
+	key   uint32 // the number of its key
+	links links
+}
+
+// A sorter distributes the messages of a block to groups.
+type sorter struct {
+	groups  [maxShapes][keyStates][]member
+	groupOf []byte // the group number of each message
+	rows    []byte // the messages without a group, framed
+
+	history history
+	shapeOf [maxLength + 1][256]uint8 // by length and type: the index of the shape plus 1
+
+	// These two form a hash table without collision handling. A key that was
+	// displaced counts as new, which costs only a few bytes.
+	keySlots  [1 << keySlotBits]uint16 // by hash: the number of a key
+	keyValues [maxKeys]uint64          // by number
+}
+
+// sort replaces the groups with those of t.
+func (s *sorter) sort(t *tape, shapes []shapePlan) {
+	s.groupOf, s.rows = resized(s.groupOf, t.count), s.rows[:0]
+	s.history.reset(len(shapes), t.count)
+	for i, p := range shapes {
+		s.shapeOf[p.length][p.kind] = uint8(i + 1)
+		for state, members := range s.groups[i] {
+			s.groups[i][state] = members[:0]
+		}
+	}
+	at := padding
+	for i := range s.groupOf {
+		size := framedSize(t.buf[at:])
+		index := -1
+		if length := size - moldcast.LengthSize; length <= maxLength {
+			index = int(s.shapeOf[length][t.buf[at+moldcast.LengthSize]]) - 1
+		}
+		if index < 0 {
+			s.groupOf[i] = asRow
+			s.rows = append(s.rows, t.buf[at:at+size]...)
+		} else {
+			k, body := shapes[index].key, at+bodyOffset
+			state := s.selectKey(word(t.buf, body+k.offset) & (1<<uint(8*k.width) - 1))
+			if shapes[index].rarelySame && state == keySame {
+				state = keyKnown
+			}
+			s.groupOf[i] = byte(index*int(keyStates) + int(state) + 1)
+			members := &s.groups[index][state]
+			*members = append(*members, member{})
+			m := &(*members)[len(*members)-1]
+			m.body, m.key = uint32(body), uint32(s.history.key)
+			s.history.link(&m.links, index, m.body)
+		}
+		at += size
+	}
+	for _, p := range shapes {
+		s.shapeOf[p.length][p.kind] = 0
+	}
+}
+
+// selectKey makes value the current key of the history.
+func (s *sorter) selectKey(value uint64) keyState {
+	const goldenRatio = 0x9E3779B97F4A7C15 // Knuth's multiplicative hash
+	h := &s.history
+	slot := &s.keySlots[value*goldenRatio>>(64-keySlotBits)]
+	switch number := int(*slot); {
+	case number >= h.keys || s.keyValues[number] != value:
+		h.newKey()
+		*slot, s.keyValues[h.key] = uint16(h.key), value
+		return keyNew
+	case number == h.key:
+		return keySame
+	default:
+		h.key = number
+		return keyKnown
+	}
+}
