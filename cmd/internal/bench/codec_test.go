@@ -1,0 +1,217 @@
+package bench
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/block"
+)
+
+// realFeeds are files below $MOLDTAPE_CORPUS, with the goal for their blocks in
+// bytes per message.
+var realFeeds = []struct {
+	path string
+	goal float64
+}{
+	{"iex-tops-2017/TOPS16.pcap.gz", 2.65},
+	{"nasdaq-totalview-2016/nasdaq.pcap", 8.00},
+	{"itch50-2019/open-1000.itch", 11.09},
+	{"itch50-2019/start-of-day-1000.itch", 4.80},
+	{"../feeds/iex-2026/deep.pcap.zst", 5.05},
+	{"../feeds/iex-2026/tops.pcap.zst", 5.78},
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func realFeed(t testing.TB, path string) *Feed {
+	dir := os.Getenv("MOLDTAPE_CORPUS")
+	if dir == "" {
+		t.Skip("MOLDTAPE_CORPUS is not set")
+	}
+	f, err := ReadFeed(filepath.Join(dir, path))
+	check(t, err)
+	return f
+}
+
+// blocksOf divides a feed into blocks of the default size, and learns their plan.
+func blocksOf(t testing.TB, f *Feed) (blocks [][]moldcast.Piece, plan block.Plan) {
+	first, size := 0, 0
+	for i, p := range f.Pieces {
+		if size += len(p.Msgs.Framed()); size >= store.DefaultBlockSize || i == len(f.Pieces)-1 {
+			blocks, first, size = append(blocks, f.Pieces[first:i+1]), i+1, 0
+		}
+	}
+	sample := make([][]moldcast.Piece, min(len(blocks), block.SampleBlocks))
+	for i := range sample {
+		sample[i] = blocks[i*len(blocks)/len(sample)]
+	}
+	plan, err := block.Learn(sample, t.Context().Err)
+	check(t, err)
+	return blocks, plan
+}
+
+func encode(b *block.Builder, blocks [][]moldcast.Piece) (encoded [][]byte, size int) {
+	for _, pieces := range blocks {
+		for i := range pieces {
+			b.Add(&pieces[i])
+		}
+		data := b.Finish(nil)
+		encoded, size = append(encoded, data), size+len(data)
+	}
+	return encoded, size
+}
+
+// checkSize allows 5 % above the goal. A sealed segment may also have an index,
+// a seal and Pebble's properties, which matter only for tiny feeds.
+func checkSize(t *testing.T, f *Feed, goal float64) {
+	const recordHeader, perSegment = 51, 2048
+	blocks, plan := blocksOf(t, f)
+	encoded, columns := encode(block.NewBuilder(plan), blocks)
+	asRows, rows := encode(block.NewBuilder(block.Plan{}), blocks)
+	var d block.Decoder
+	for i, data := range encoded {
+		if got, err := d.Decode(nil, data, block.MaxSize); err != nil || !reflect.DeepEqual(got, blocks[i]) {
+			t.Fatalf("block %d differs after decoding (error: %v)", i, err)
+		}
+		if len(data) > len(asRows[i])*101/100 {
+			t.Errorf("block %d takes %d bytes, and %d as rows", i, len(data), len(asRows[i]))
+		}
+	}
+	sealed, err := MeasureStore(t.Context(), t.TempDir(), store.Options{}, f, 0, f.Count)
+	check(t, err)
+	each := func(size int) float64 { return float64(size) / float64(f.Count) }
+	headers := recordHeader * len(blocks)
+	t.Logf("bytes per message: blocks %.2f, as rows %.2f, segment %.2f", each(columns+headers), each(rows+headers), each(int(sealed.Disk)))
+	if each(max(columns+headers, int(sealed.Disk)-perSegment)) > 1.05*goal {
+		t.Errorf("the goal is %.2f", goal)
+	}
+}
+
+func TestSizeOfGenerated(t *testing.T) { checkSize(t, Generated(200_000, 4), 5.85) }
+
+func TestSizeOfCorpus(t *testing.T) {
+	for _, f := range realFeeds {
+		t.Run(filepath.Base(f.path), func(t *testing.T) { checkSize(t, realFeed(t, f.path), f.goal) })
+	}
+}
+
+// The plan must also suit messages that occur only late in a segment, even if a
+// repair has added an old sequence to it.
+func TestSizeAfterChangeOfFeed(t *testing.T) {
+	size := func(f *Feed) int64 {
+		s, err := MeasureStore(t.Context(), t.TempDir(), store.Options{BlockSize: 64 << 10}, f, 0, f.Count)
+		check(t, err)
+		return s.Disk
+	}
+	f, late := NoiseFeed(2000, 1000), Generated(100_000, 4)
+	apart := size(f) + size(late)
+	for _, p := range late.Pieces {
+		f.Add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
+	}
+	for i := 1; i < len(f.Pieces); i++ {
+		f.Pieces[i].First += 50_000_000
+	}
+	if together := size(f); together > apart*105/100 {
+		t.Errorf("the parts take %d bytes in one segment, and %d in two", together, apart)
+	}
+}
+
+// withLargeFeeds runs a benchmark for generated messages and for the two largest
+// real feeds.
+func withLargeFeeds(b *testing.B, run func(*testing.B, *Feed)) {
+	b.Run("generated_4", func(b *testing.B) { run(b, Generated(750_000, 4)) })
+	b.Run("generated_full", func(b *testing.B) { run(b, Generated(750_000, 42)) })
+	for _, f := range realFeeds[len(realFeeds)-2:] {
+		b.Run(filepath.Base(f.path), func(b *testing.B) { run(b, realFeed(b, f.path)) })
+	}
+}
+
+// BenchmarkCodec compares columns with zstd of the rows. They take turns.
+func BenchmarkCodec(b *testing.B) {
+	withLargeFeeds(b, func(b *testing.B, f *Feed) {
+		blocks, plan := blocksOf(b, f)
+		builders := map[string]*block.Builder{"columns": block.NewBuilder(plan), "zstd": block.NewBuilder(block.Plan{})}
+		took := map[string]time.Duration{}
+		var d block.Decoder
+		for b.Loop() {
+			for name, builder := range builders {
+				start := time.Now()
+				encoded, _ := encode(builder, blocks)
+				took["encode-"+name] += time.Since(start)
+				start = time.Now()
+				for _, data := range encoded {
+					_, err := d.Decode(nil, data, block.MaxSize)
+					check(b, err)
+				}
+				took["decode-"+name] += time.Since(start)
+			}
+		}
+		for name, d := range took {
+			b.ReportMetric(float64(b.N*len(f.Rows))/d.Seconds()/1e6, name+"-MB/s")
+		}
+	})
+}
+
+func reportLatency(b *testing.B, name string, times []time.Duration) {
+	slices.Sort(times)
+	b.ReportMetric(times[len(times)/2].Seconds()*1e3, name+"-p50-ms")
+	b.ReportMetric(times[len(times)*99/100].Seconds()*1e3, name+"-p99-ms")
+}
+
+// BenchmarkSegment measures the whole seal in CPU time, including learning and
+// reading back. Then it requests one packet from each block, in random order.
+func BenchmarkSegment(b *testing.B) {
+	const messages, apart = 16_000_000, 12_000
+	withLargeFeeds(b, func(b *testing.B, f *Feed) {
+		for b.Loop() {
+			dir := b.TempDir()
+			s, err := MeasureStore(b.Context(), dir, store.Options{}, f, 0, messages)
+			check(b, err)
+			b.ReportMetric(float64(s.Raw)/s.SealCPU.Seconds()/1e6, "seal-MB/s")
+			a, err := store.Open(dir, store.Options{})
+			check(b, err)
+			v, err := a.View(store.Ref{Channel: "bench", Session: session, Take: 1})
+			check(b, err)
+			var times []time.Duration
+			for _, i := range testenv.Rand(1, 1).Perm(messages / apart) {
+				start := time.Now()
+				_, _, err := v.Append(nil, moldcast.Seq(1+i*apart), 100, 1400, true)
+				check(b, err)
+				times = append(times, time.Since(start))
+			}
+			reportLatency(b, "cold-request", times)
+			check(b, a.Close())
+		}
+	})
+}
+
+// BenchmarkDurable measures the time until a message is durable, at a million
+// messages per second. With small journals, a seal begins every two seconds.
+func BenchmarkDurable(b *testing.B) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)) // as in a capture
+	f := Generated(750_000, 4)
+	lags := map[string][]time.Duration{}
+	for b.Loop() {
+		for name, o := range map[string]store.Options{"alone": {}, "sealing": {SegmentSize: 64 << 20}} {
+			more, err := MeasureLag(b.Context(), b.TempDir(), o, f, 1e6, 10*time.Second)
+			check(b, err)
+			lags[name] = append(lags[name], more...)
+		}
+	}
+	for name, times := range lags {
+		reportLatency(b, name, times)
+	}
+}
