@@ -28,8 +28,8 @@ const (
 // sample is one block's worth of consecutive packets. They should come from all
 // parts of the segment, because a shape that the sample lacks is stored as rows.
 //
-// Learn takes about 0.1 s, and up to 2 s for a hostile sample. It calls interrupted
-// between its steps, and returns the first error of that function.
+// Learn takes under 0.1 s for a real feed, and much longer for a hostile one. It
+// calls interrupted between its steps, and returns its first error.
 func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
 	shapes := frequentShapes(sample)
 	if len(shapes) > 0 {

@@ -1,9 +1,6 @@
 package block
 
-import (
-	"hash/crc32"
-	"slices"
-)
+import "slices"
 
 const (
 	// Keys and clocks are searched in the first searchWidth bytes of a message.
@@ -15,21 +12,15 @@ const (
 	keyMembers  = 128  // messages of a group that an estimate reads
 )
 
+// nominations is the number of keys of each width that a shape proposes. The first
+// shape has the most bytes.
+var nominations = [keyShapes]int{5, 1, 1, 1, 1, 1}
+
 // keySearch estimates the size of some blocks with different keys.
 type keySearch struct {
 	shapes []shapePlan // the first ones of the plan, not a copy
 	blocks []tape
 	sorter *sorter
-
-	// Keys that differ only in constant bytes lead to the same groups. So the
-	// estimates are remembered.
-	known map[grouping][keyShapes]int
-}
-
-// A grouping identifies how a block was sorted.
-type grouping struct {
-	block    int
-	checksum uint32 // of sorter.groupOf
 }
 
 // A trial is a key with the estimated bits that it leads to.
@@ -44,21 +35,23 @@ type trial struct {
 // change to the key that was best for itself.
 func chooseKeys(shapes []shapePlan, sample []tape, sorter *sorter, interrupted func() error) error {
 	s := keySearch{shapes: shapes[:min(len(shapes), keyShapes)], blocks: spread(sample, keyBlocks), sorter: sorter}
-	s.known = map[grouping][keyShapes]int{}
 	for b := range s.blocks {
 		s.blocks[b].count = min(s.blocks[b].count, keyMessages)
 	}
-	trials, err := s.tryEveryKey(interrupted)
+	trials, err := s.tryKeys(s.candidates(), interrupted)
 	if err != nil {
 		return err
 	}
 	common := slices.MinFunc(trials, func(a, b trial) int { return a.total - b.total }).key
 	setKeys(shapes, common)
-	markRarelySame(shapes, sample, sorter)
+	markRarelySame(shapes, s.blocks, sorter)
 
 	least := s.measure().total
 	for i := range s.shapes {
 		own := slices.MinFunc(trials, func(a, b trial) int { return a.byShape[i] - b.byShape[i] }).key
+		if own == common {
+			continue
+		}
 		setKeys(shapes[i:i+1], own)
 		// The estimate is rough, so the shape keeps its own key only if that gains 2 %.
 		if total := s.measure().total; total < least-least/50 {
@@ -70,15 +63,67 @@ func chooseKeys(shapes []shapePlan, sample []tape, sorter *sorter, interrupted f
 	return nil
 }
 
-// tryEveryKey gives each key in turn to all shapes.
-func (s *keySearch) tryEveryKey(interrupted func() error) (trials []trial, err error) {
-	keys := []key{{}}
+// candidates returns the keys that are worth an estimate: the empty one, and the
+// most promising ones of each shape and width.
+func (s *keySearch) candidates() []key {
 	// Eight bytes suit a symbol, and two the low end of an instrument number.
-	for _, width := range []int{8, 2} {
-		for offset := range searchWidth - width {
-			keys = append(keys, key{offset, width})
+	widths := [...]int{8, 2}
+	var scores [keyShapes][len(widths)][searchWidth]int
+	for b := range s.blocks {
+		s.sorter.sort(&s.blocks[b], s.shapes) // All keys are still empty, and so the same.
+		for i, p := range s.shapes {
+			e, end := excerpt{buf: s.blocks[b].buf, members: s.sorter.groups[i][keySame]}, min(p.width(), searchWidth)
+			for w, width := range widths {
+				for offset := 0; offset+width <= end; offset++ {
+					scores[i][w][offset] += e.promise(key{offset, width}, end)
+				}
+			}
 		}
 	}
+	keys := []key{{}}
+	for i := range s.shapes {
+		for w, byOffset := range scores[i] {
+			// Keys with equal scores usually differ only in constant bytes.
+			ranking := slices.Compact(slices.Sorted(slices.Values(byOffset[:])))
+			slices.Reverse(ranking)
+			for _, score := range ranking[:min(len(ranking), nominations[i])] {
+				k := key{slices.Index(byOffset[:], score), widths[w]}
+				if score > ranking[0]/2 && score > 0 && !slices.Contains(keys, k) {
+					keys = append(keys, k)
+				}
+			}
+		}
+	}
+	return keys
+}
+
+// promise counts how many more bytes match the last member with the same key than
+// match the previous member. It looks at the first end bytes of some members.
+func (e *excerpt) promise(k key, end int) (score int) {
+	const slotBits, every = 12, 8
+	var lastOf [1 << slotBits]uint32
+	var gains [searchWidth]int
+	for row := range e.members {
+		m := &e.members[row]
+		value := k.value(e.buf, int(m.body))
+		last := &lastOf[hash(value, slotBits)]
+		if row%every == 0 && *last != m.links[lastOfShape] && k.value(e.buf, int(*last)) == value {
+			score-- // The number of the key takes about a byte.
+			withKey, without := e.buf[*last:], e.buf[m.links[lastOfShape]:]
+			for i, b := range e.buf[m.body:][:end] {
+				gains[i] += int(bit(b == withKey[i])) - int(bit(b == without[i]))
+			}
+		}
+		*last = m.body
+	}
+	for _, gain := range gains {
+		score += max(gain, 0) // A column that loses would use another reference.
+	}
+	return score
+}
+
+// tryKeys gives each key in turn to all shapes.
+func (s *keySearch) tryKeys(keys []key, interrupted func() error) (trials []trial, err error) {
 	for _, k := range keys {
 		if err := interrupted(); err != nil {
 			return nil, err
@@ -127,13 +172,8 @@ func (s *keySearch) measure() (t trial) {
 }
 
 // estimate returns the bits of each shape in block b.
-func (s *keySearch) estimate(b int) [keyShapes]int {
+func (s *keySearch) estimate(b int) (sizes [keyShapes]int) {
 	s.sorter.sort(&s.blocks[b], s.shapes)
-	id := grouping{b, crc32.ChecksumIEEE(s.sorter.groupOf)}
-	sizes, ok := s.known[id]
-	if ok {
-		return sizes
-	}
 	for i, p := range s.shapes {
 		var states histogram
 		for state, members := range s.sorter.groups[i] {
@@ -144,7 +184,6 @@ func (s *keySearch) estimate(b int) [keyShapes]int {
 		stateBits, _ := states.bits()
 		sizes[i] += stateBits
 	}
-	s.known[id] = sizes
 	return sizes
 }
 

@@ -43,6 +43,10 @@ type shapePlan struct {
 // instrument. Its width is at most wordSize.
 type key struct{ offset, width int }
 
+func (k key) value(buf []byte, body int) uint64 {
+	return word(buf, body+k.offset) & (1<<uint(8*k.width) - 1)
+}
+
 // keyState says whether a key has occurred before in the block. The messages of
 // one shape and one state form a group.
 type keyState uint8

@@ -54,7 +54,7 @@ func (s *sorter) sort(t *tape, shapes []shapePlan) {
 			s.rows = append(s.rows, t.buf[at:at+size]...)
 		} else {
 			k, body := shapes[index].key, at+bodyOffset
-			state := s.selectKey(word(t.buf, body+k.offset) & (1<<uint(8*k.width) - 1))
+			state := s.selectKey(k.value(t.buf, body))
 			if shapes[index].rarelySame && state == keySame {
 				state = keyKnown
 			}
@@ -74,9 +74,8 @@ func (s *sorter) sort(t *tape, shapes []shapePlan) {
 
 // selectKey makes value the current key of the history.
 func (s *sorter) selectKey(value uint64) keyState {
-	const goldenRatio = 0x9E3779B97F4A7C15 // Knuth's multiplicative hash
 	h := &s.history
-	slot := &s.keySlots[value*goldenRatio>>(64-keySlotBits)]
+	slot := &s.keySlots[hash(value, keySlotBits)]
 	switch number := int(*slot); {
 	case number >= h.keys || s.keyValues[number] != value:
 		h.newKey()
@@ -89,3 +88,6 @@ func (s *sorter) selectKey(value uint64) keyState {
 		return keyKnown
 	}
 }
+
+// hash is Knuth's multiplicative hash, with a result of so many bits.
+func hash(value uint64, bits uint) uint64 { return value * 0x9E3779B97F4A7C15 >> (64 - bits) }
