@@ -189,6 +189,31 @@ func withSteadyWriteback(f vfs.File) vfs.File {
 	return vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: 1 << 20})
 }
 
+const (
+	shrinkStep  = 8 << 20
+	shrinkPause = 5 * time.Millisecond
+)
+
+// shrink frees the space of a removed file step by step. Freeing 1 GiB at once
+// delayed the syncs of the journal by 150 ms, on ext4 with discard. It leaves the
+// file alone if anybody else can still read it.
+func shrink(ctx context.Context, f vfs.File) {
+	var stat unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {
+		return
+	}
+	for size := stat.Size - shrinkStep; size > 0 && ctx.Err() == nil; size -= shrinkStep {
+		time.Sleep(shrinkPause)
+		// The kernel grants a write lease only if the file is open nowhere else.
+		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+			return
+		}
+		// After an error, closing the file frees its space.
+		_, _ = unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_UNLCK)
+		_ = unix.Ftruncate(int(f.Fd()), size)
+	}
+}
+
 // flock calls flock(2). A file system in memory has no other processes, so its
 // locks always succeed.
 func flock(f vfs.File, how int) error {

@@ -251,11 +251,28 @@ func (j *journal) seal(ctx context.Context, m *meter) (failure error) {
 			return err
 		}
 	}
+	return j.remove(ctx)
+}
+
+// remove deletes a sealed journal.
+func (j *journal) remove(ctx context.Context) error {
+	a := j.archive
+	var large vfs.File // keeps the space of the file after its name is removed
+	if size, _ := a.dir.size(j.name()); size > shrinkStep && !a.opts.Batch {
+		if f, err := a.dir.fs.OpenReadWrite(a.dir.path(j.name()), vfs.WriteCategoryUnspecified); err == nil {
+			large = f
+			defer f.Close()
+		}
+	}
 	if err := a.dir.remove(j.name()); err != nil {
 		return err
 	}
 	a.closeJournal(j)
-	return a.dir.sync(journalDir)
+	err := a.dir.sync(journalDir)
+	if err == nil && large != nil {
+		shrink(ctx, large)
+	}
+	return err
 }
 
 // seal makes sure that a durable segment has replaced the run.

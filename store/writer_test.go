@@ -2,6 +2,8 @@ package store
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -290,4 +292,33 @@ func TestJournalLeavesRoomForItsSegments(t *testing.T) {
 		pass(time.Second)
 		equal(t, "segments", r.View().Info().Segments, 1)
 	})
+}
+
+// A large journal is freed in steps after its seal. That must not affect a reader
+// in another process, or a backup that was made with hard links.
+func TestSealedJournalStaysWholeForOthers(t *testing.T) {
+	for _, other := range []string{"reader", "link"} {
+		dir := t.TempDir()
+		a := must(OpenWriter(dir, Options{}))
+		r := must(a.Record(day1))
+		large := moldcast.MessagesOf(moldcast.AppendMessage(nil, make([]byte, 1<<15)), 1)
+		for q := range seq(2 * shrinkStep >> 15) {
+			must(r.Append(moldcast.Piece{First: 1 + q, Msgs: large}))
+		}
+		check(a.Flush(ctx))
+		name, backup := filepath.Join(dir, journalName(1)), filepath.Join(t.TempDir(), "backup")
+		stat := func() (os.FileInfo, error) { return os.Stat(backup) }
+		if other == "link" {
+			check(os.Link(name, backup))
+		} else {
+			f := must(os.Open(name))
+			defer f.Close()
+			stat = f.Stat
+		}
+		before := must(stat()).Size()
+		check(a.Seal(ctx, nil))
+		equal(t, "the journal is removed", a.dir.missing(journalName(1)), true)
+		equal(t, "it is whole for the "+other, must(stat()).Size() >= before, true)
+		check(a.Close())
+	}
 }

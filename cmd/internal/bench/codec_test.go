@@ -199,14 +199,14 @@ func BenchmarkSegment(b *testing.B) {
 }
 
 // BenchmarkDurable measures the time until a message is durable, at a million
-// messages per second. With small journals, a seal begins every two seconds.
+// messages per second. In 50 s one journal of 1 GiB is sealed and removed.
 func BenchmarkDurable(b *testing.B) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)) // as in a capture
 	f := Generated(750_000, 4)
 	lags := map[string][]time.Duration{}
 	for b.Loop() {
-		for name, o := range map[string]store.Options{"alone": {}, "sealing": {SegmentSize: 64 << 20}} {
-			more, err := MeasureLag(b.Context(), b.TempDir(), o, f, 1e6, 10*time.Second)
+		for name, o := range map[string]store.Options{"alone": {SegmentSize: 1 << 40}, "sealing": {}} {
+			more, err := MeasureLag(b.Context(), b.TempDir(), o, f, 1e6, 50*time.Second)
 			check(b, err)
 			lags[name] = append(lags[name], more...)
 		}
