@@ -13,7 +13,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -342,7 +341,7 @@ func (c *Channel) sleep(now moldcast.Instant, timesOut bool) time.Duration {
 	if c.cfg.EndTimeout > 0 && timesOut {
 		at = min(at, c.lastPacket+moldcast.Instant(c.cfg.EndTimeout))
 	}
-	if at == gap.Never {
+	if at == moldcast.Never {
 		return time.Hour
 	}
 	return max(0, min(time.Duration(at-now), time.Hour))

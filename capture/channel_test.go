@@ -13,7 +13,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"go.uber.org/goleak"
 )
@@ -181,7 +180,7 @@ func TestTwoLinesFillEachOther(t *testing.T) {
 	r := start(t, 2, newArchive(t), func(c *Config) { c.UntilEnd, c.Start = true, arbiter.Live })
 	// A packs 7, B 11; B loses each 13th packet, A each 12th that B did not lose.
 	a, b := moldcast.Seq(1), moldcast.Seq(1)
-	var lost gap.Set // by B
+	var lost moldcast.Set // by B
 	lostA := 0
 	for i := 1; a <= n || b <= n; i++ {
 		if b <= n {

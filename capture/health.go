@@ -239,13 +239,13 @@ func (c *Channel) wall(at moldcast.Instant) time.Time {
 func (c *Channel) openGaps(now moldcast.Instant) *OpenGaps {
 	o := &OpenGaps{Ranges: []OpenGap{}}
 	at := func(i moldcast.Instant) *time.Time {
-		if i == gap.Never {
+		if i == moldcast.Never {
 			return nil
 		}
 		t := c.wall(i)
 		return &t
 	}
-	next := moldcast.Instant(gap.Never)
+	next := moldcast.Instant(moldcast.Never)
 	for _, s := range c.arb.Sessions() {
 		n := s.OpenGaps()
 		if n == 0 {

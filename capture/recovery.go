@@ -56,7 +56,7 @@ type recovery struct {
 type peer struct {
 	fails   int
 	retryAt moldcast.Instant
-	lacks   gap.Set // what it does not hold …
+	lacks   moldcast.Set // what it does not hold …
 	until   moldcast.Instant
 	wait    moldcast.Instant // how long that is
 	other   bool             // it held other messages, when it was asked last
@@ -111,7 +111,7 @@ func (c *Channel) recovering() []Recovering {
 // startRecovery makes ready for fetches; without peers there are none.
 func (c *Channel) startRecovery() {
 	k := &c.recovery
-	k.nextScan = gap.Never
+	k.nextScan = moldcast.Never
 	k.bulk = make(chan func())
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	if len(c.cfg.Recovery) > 0 {

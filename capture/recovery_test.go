@@ -25,11 +25,11 @@ type streamPeer struct {
 	mu          sync.Mutex
 	first, head moldcast.Seq
 	ended       bool
-	holes       gap.Set
+	holes       moldcast.Set
 	lies        bool          // sends other messages
 	cuts        []int         // the n-th connection ends after so many bytes; -1: it is refused
 	mute        moldcast.Seq  // goes silent before this message; 0: never
-	open        gap.Set       // what it waits for itself
+	open        moldcast.Set  // what it waits for itself
 	slow        time.Duration // between two writes of 100 bytes
 	rejects     bool
 	down        bool // connections are refused

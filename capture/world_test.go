@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
@@ -103,10 +102,10 @@ type world struct {
 	busy sync.WaitGroup
 
 	mu   sync.Mutex
-	head map[moldcast.Session]moldcast.Seq // one past the last that was sent
-	low  moldcast.Seq                      // the first that a restarted server has of the first session
-	seen map[moldcast.Session]*gap.Set     // what the lines brought
-	late []uint64                          // packets that came out of order, by line
+	head map[moldcast.Session]moldcast.Seq  // one past the last that was sent
+	low  moldcast.Seq                       // the first that a restarted server has of the first session
+	seen map[moldcast.Session]*moldcast.Set // what the lines brought
+	late []uint64                           // packets that came out of order, by line
 
 	most struct { // seen by the sampler
 		gaps    int
@@ -178,7 +177,7 @@ func (x scenario) newWorld(t *testing.T, seed uint64, n moldcast.Seq) *world {
 	w := &world{
 		scenario: x, t: t, seed: seed, n: n, archive: newArchive(t), stop: make(chan struct{}),
 		clock: &steppedClock{SystemClock: mcast.NewClock()},
-		head:  map[moldcast.Session]moldcast.Seq{}, seen: map[moldcast.Session]*gap.Set{},
+		head:  map[moldcast.Session]moldcast.Seq{}, seen: map[moldcast.Session]*moldcast.Set{},
 	}
 	w.most.reasons = map[string]bool{}
 	w.open()
@@ -458,7 +457,7 @@ func (p *port) note(b []byte) {
 	defer w.mu.Unlock()
 	set := w.seen[m.Session]
 	if set == nil {
-		set = &gap.Set{}
+		set = &moldcast.Set{}
 		w.seen[m.Session] = set
 	}
 	set.Add(m.Range())
@@ -542,7 +541,7 @@ func (w *world) failed() {
 // verdict checks what is true of every scenario, and its own bounds.
 func (w *world) verdict() {
 	t, st := w.t, w.status
-	var cannot gap.Set
+	var cannot moldcast.Set
 	if w.lost != nil {
 		cannot.Add(w.lost(w))
 	}
@@ -569,7 +568,7 @@ func (w *world) verdict() {
 		stored += uint64(len(msgs))
 		seen := w.seen[sessionOf(i)]
 		if seen == nil {
-			seen = &gap.Set{}
+			seen = &moldcast.Set{}
 		}
 		for _, r := range seen.Missing(moldcast.Range{First: 1, Next: w.n + 1}) {
 			missing += r.Len()

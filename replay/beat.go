@@ -4,7 +4,6 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Heartbeats, recorded ones and those of silence, and ends.
@@ -60,7 +59,7 @@ func (c *conductor) beat(now moldcast.Instant, busy int) moldcast.Instant {
 	if now < c.nextBeat {
 		return c.nextBeat
 	}
-	next := gap.Never
+	next := moldcast.Never
 	every, linger := moldcast.Instant(c.cfg.Heartbeat), moldcast.Instant(c.cfg.Linger)
 	for i := range c.streams {
 		o := &c.streams[i]

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
@@ -32,7 +31,7 @@ type marker interface {
 type holder interface {
 	marker
 	// Advance tells the time before each Send, sends what was kept until now, and
-	// says when more is due; gap.Never.
+	// says when more is due; moldcast.Never.
 	Advance(now moldcast.Instant) (moldcast.Instant, error)
 	// Settle also lets go what waits for later packets of the stream.
 	Settle(now moldcast.Instant) (moldcast.Instant, error)
@@ -180,7 +179,7 @@ func (c *conductor) turn(ctx context.Context) (done bool, err error) {
 		}
 	}
 	c.clock(now)
-	due, busy := gap.Never, -1
+	due, busy := moldcast.Never, -1
 	if it != nil {
 		if due = c.sched.Due(it.time); it.kind == packet {
 			if due = c.limit.Release(due); due <= now {
@@ -240,7 +239,7 @@ func (c *conductor) turn(ctx context.Context) (done bool, err error) {
 
 // advance sends what holders kept until now; kept is when more is due.
 func (c *conductor) advance(ctx context.Context, now moldcast.Instant) (kept moldcast.Instant, err error) {
-	kept = gap.Never
+	kept = moldcast.Never
 	for _, i := range c.holders {
 		o := &c.streams[i]
 		var t trouble
@@ -251,7 +250,7 @@ func (c *conductor) advance(ctx context.Context, now moldcast.Instant) (kept mol
 			}
 			next, err = o.holder.Advance(c.w.Now())
 		}
-		if o.ending && next == gap.Never {
+		if o.ending && next == moldcast.Never {
 			if err := c.end(ctx, o, o.endSeq, now); err != nil {
 				return kept, err
 			}
@@ -265,7 +264,7 @@ func (c *conductor) advance(ctx context.Context, now moldcast.Instant) (kept mol
 // rest is due.
 func (c *conductor) settle(ctx context.Context, o *outlet, now moldcast.Instant) (kept moldcast.Instant, err error) {
 	if o.holder == nil {
-		return gap.Never, nil
+		return moldcast.Never, nil
 	}
 	var t trouble
 	for {
@@ -562,7 +561,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 func (c *conductor) end(ctx context.Context, o *outlet, seq moldcast.Seq, now moldcast.Instant) error {
 	o.endSeq = seq
 	kept, err := c.settle(ctx, o, now)
-	if o.ending = kept != gap.Never; o.ending || err != nil {
+	if o.ending = kept != moldcast.Never; o.ending || err != nil {
 		return err
 	}
 	var t trouble

@@ -4,7 +4,6 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/replay/impair"
 )
 
@@ -112,7 +111,7 @@ func (s *Impaired) Mark(pkt []byte) error {
 }
 
 // Advance tells the time, sends what was delayed until now, and says when the
-// next is due: gap.Never where none waits.
+// next is due: moldcast.Never where none waits.
 func (s *Impaired) Advance(now moldcast.Instant) (moldcast.Instant, error) {
 	s.now = now
 	for i := range s.links {
@@ -145,7 +144,7 @@ func (s *Impaired) Flush() error {
 }
 
 func (s *Impaired) deadline() moldcast.Instant {
-	d := gap.Never
+	d := moldcast.Never
 	for i := range s.links {
 		if l := s.links[i].Line; l != nil {
 			d = min(d, l.Deadline())

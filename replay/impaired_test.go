@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/replay/pace"
@@ -206,7 +205,7 @@ func TestImpairedRetries(t *testing.T) {
 				t.Errorf("broken at %d: heartbeats %v", broken, h)
 			}
 		}
-		if d, err := s.Advance(1); total != 7 || d != gap.Never || err != nil {
+		if d, err := s.Advance(1); total != 7 || d != moldcast.Never || err != nil {
 			t.Errorf("broken at %d: %d counted, due %d, %v", broken, total, d, err)
 		}
 	}

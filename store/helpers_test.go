@@ -17,7 +17,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"go.uber.org/goleak"
 )
@@ -92,9 +91,9 @@ func fill(r *Recording, first, next seq) {
 }
 
 // readAll checks every message of a recording and returns those that it read.
-func readAll(t failer, v *View) *gap.Set {
+func readAll(t failer, v *View) *moldcast.Set {
 	t.Helper()
-	var got gap.Set
+	var got moldcast.Set
 	for c := v.Cursor(0); ; {
 		p, err := c.nextHeld()
 		if err == io.EOF {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/btree"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // maxSeq is above every message.
@@ -17,7 +16,7 @@ func onward(first moldcast.Seq) moldcast.Range { return moldcast.Range{First: fi
 
 // parts yields the parts of r that are in s (in is true) or not in s. The loop
 // may change s.
-func parts(s *gap.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
+func parts(s *moldcast.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
 	return func(yield func(moldcast.Range) bool) {
 		for rest := r; !rest.Empty(); {
 			part, contained := s.Cut(rest)
@@ -30,7 +29,7 @@ func parts(s *gap.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
 }
 
 // firstAbsent is the lowest sequence at or above from that is not in s.
-func firstAbsent(s *gap.Set, from moldcast.Seq) moldcast.Seq {
+func firstAbsent(s *moldcast.Set, from moldcast.Seq) moldcast.Seq {
 	if part, contained := s.Cut(onward(from)); contained {
 		return part.Next
 	}
@@ -161,7 +160,7 @@ func (x *index) remove(r moldcast.Range) {
 // unreadable returns the parts of want that the pieces do not cover. The pieces
 // are in sequence order.
 func unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
-	var got gap.Set
+	var got moldcast.Set
 	for i, from := 0, 0; i < len(pieces); i++ {
 		if end := endOf(&pieces[i]); i+1 == len(pieces) || pieces[i+1].First != end {
 			got.Add(moldcast.Range{First: pieces[from].First, Next: end})

@@ -13,7 +13,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // journal is an open journal file, of this process or of another one.
@@ -47,7 +46,7 @@ type run struct {
 	index
 	totals
 	notes  notes
-	held   gap.Set
+	held   moldcast.Set
 	size   int64 // of its records
 	sealed bool  // a segment has replaced it
 

@@ -6,20 +6,19 @@ import (
 	"sort"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // A ledger knows which messages of a recording are stored, durable, missing or
 // pruned. It does no I/O and has no lock.
 type ledger struct {
 	facts
-	bounds  timedRange // of everything that was ever stored
-	held    gap.Set    // can be read
-	synced  gap.Set    // is on disk, or pruned
-	settled gap.Set    // is synced, or recorded on disk as lost
-	pruned  gap.Set    // was removed by retention
-	damaged gap.Set    // had a copy that cannot be read
-	reasons []holeNote // sorted, without overlaps
+	bounds  timedRange   // of everything that was ever stored
+	held    moldcast.Set // can be read
+	synced  moldcast.Set // is on disk, or pruned
+	settled moldcast.Set // is synced, or recorded on disk as lost
+	pruned  moldcast.Set // was removed by retention
+	damaged moldcast.Set // had a copy that cannot be read
+	reasons []holeNote   // sorted, without overlaps
 }
 
 func (l *ledger) addHeld(t timedRange) {
@@ -119,7 +118,7 @@ func (l *ledger) next() moldcast.Seq {
 }
 
 // reach is the first message that is not in done, which is synced or settled.
-func (l *ledger) reach(done *gap.Set) moldcast.Seq {
+func (l *ledger) reach(done *moldcast.Set) moldcast.Seq {
 	if !l.rising() {
 		return min(firstAbsent(done, l.first()), l.limit())
 	}

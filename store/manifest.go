@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // manifestEntry is one line of a manifest. One member besides Time is set.
@@ -38,7 +37,7 @@ type segment struct {
 	view    *View
 	loaded  time.Time // monotonic; the segment is at least this old
 	removed atomic.Bool
-	damaged gap.Set // guarded by the mutex of the View
+	damaged moldcast.Set // guarded by the mutex of the View
 }
 
 func (s *segment) name() string { return s.view.ref.file(segmentName(s.Number)) }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"pgregory.net/rapid"
 )
 
@@ -28,7 +27,7 @@ func TestAgainstModel(t *testing.T) {
 		r, follower := must(a.Record(day1)), d.reader()
 		defer func() { check(errors.Join(a.Close(), follower.Close())) }()
 		r.Start(1)
-		var want, settled gap.Set
+		var want, settled moldcast.Set
 		origin := map[seq]moldcast.Piece{}
 		draw := func(t *rapid.T) moldcast.Range {
 			first := seq(rapid.IntRange(1, 3000).Draw(t, "first"))

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Report is the result of Verify.
@@ -293,7 +292,7 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 // decodeSegment decodes every block from disk, and returns the ranges of the
 // manifest that it did not find.
 func (c *verifier) decodeSegment(ctx context.Context, s *segment) (damaged []moldcast.Range, err error) {
-	var decoded gap.Set
+	var decoded moldcast.Set
 	rest := s.Size
 	t, err := openTable(c.archive.dir, s.name(), s.Magic)
 	if err = s.explain(err); err != nil && !lostForGood(err) {

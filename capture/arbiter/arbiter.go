@@ -402,7 +402,7 @@ func (a *Arbiter) lack(s *Session, r moldcast.Range) {
 
 // prune drops from the ledger what the machine has evicted.
 func (s *Session) prune() {
-	var table gap.Set
+	var table moldcast.Set
 	s.m.Gaps(func(g gap.Gap) bool {
 		table.Add(g.Range)
 		return true
@@ -510,10 +510,10 @@ func (a *Arbiter) hole(now moldcast.Instant, s *Session, r moldcast.Range) {
 	a.out.Hole(s, h)
 }
 
-// Deadline is when Poll next has something to do; gap.Never if only another
+// Deadline is when Poll next has something to do; moldcast.Never if only another
 // datagram can bring that.
 func (a *Arbiter) Deadline() moldcast.Instant {
-	at := moldcast.Instant(gap.Never)
+	at := moldcast.Instant(moldcast.Never)
 	for i := range a.held {
 		at = min(at, a.held[i].until)
 	}

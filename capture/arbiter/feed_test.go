@@ -7,7 +7,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Where numbers only rise, everything that any line brought is stored once, in
@@ -29,7 +28,7 @@ func TestRisingNumbers(t *testing.T) {
 		}
 		// Each line: some of the runs, disordered, some twice.
 		var sent [2][]moldcast.Range
-		var want gap.Set
+		var want moldcast.Set
 		for line := range sent {
 			for _, r := range runs {
 				switch k := rapid.IntRange(0, 9).Draw(t, "fate"); {

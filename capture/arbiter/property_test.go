@@ -77,7 +77,7 @@ type sim struct {
 	name    moldcast.Session
 	all     moldcast.Range
 	offered uint64
-	heard   gap.Set                         // what lines brought
+	heard   moldcast.Set                    // what lines brought
 	live    map[moldcast.Seq]moldcast.Stamp // the time of what is held
 	first   []func()                        // what the first, held packet brought
 	server  func(gap.Request)
@@ -302,7 +302,7 @@ func TestTwoLines(t *testing.T) {
 		c := a.Counters()
 		want := s.heard
 		if servers > 0 && c.MessagesLost == 0 {
-			want = gap.Set{}
+			want = moldcast.Set{}
 			want.Add(moldcast.Range{First: s.session().First(), Next: s.all.Next})
 		}
 		if servers == 0 && refusals == 0 || servers > 0 && c.MessagesLost == 0 {

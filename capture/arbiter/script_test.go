@@ -90,7 +90,7 @@ type recorder struct {
 }
 
 type archived struct {
-	set   gap.Set
+	set   moldcast.Set
 	bytes map[moldcast.Seq]string
 	ended bool
 }

@@ -85,7 +85,7 @@ type Session struct {
 	m        *gap.Machine
 	missing  ledger
 	known    hashes
-	asked    gap.Set // of what is missing, what a server was asked for
+	asked    moldcast.Set // of what is missing, what a server was asked for
 	opened   moldcast.Instant
 	heard    moldcast.Instant // of the last packet
 	sparse   bool             // numbers only rise

@@ -111,8 +111,8 @@ type track struct {
 // the take is remembered as ranges, since the take holds the bytes; what did
 // not is kept.
 type run struct {
-	seen   gap.Set
-	agreed gap.Set
+	seen   moldcast.Set
+	agreed moldcast.Set
 	heard  moldcast.Instant
 	kept   []kept
 	bytes  int

@@ -179,7 +179,7 @@ func (a *Arbiter) unknown(now moldcast.Instant, stamp moldcast.Stamp, line int, 
 			return h.name && h.session == p.Session && (a.fits(h.first, p.First) || a.fits(p.First, h.first))
 		}
 		if !slices.ContainsFunc(a.held, func(h held) bool { return fit(&h) }) {
-			a.hold(now, gap.Never, stamp, line, src, p, d, true)
+			a.hold(now, moldcast.Never, stamp, line, src, p, d, true)
 			return
 		}
 		if !a.mayOpen(now, p.Session) {

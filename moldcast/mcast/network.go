@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // NetworkConfig describes an in-memory network.
@@ -252,7 +251,7 @@ func (e *Endpoint) arrive(src netip.AddrPort, multicast bool, b []byte) {
 	e.mu.frame = binary.BigEndian.AppendUint16(e.mu.frame, src.Port())
 	e.mu.frame = append(e.mu.frame, b...)
 	link.Apply(e.mu.frame, func(f []byte) { e.enqueue(now, f) })
-	e.mu.quietAt = gap.Never
+	e.mu.quietAt = moldcast.Never
 	if e.mu.uni.Waiting()+e.mu.multi.Waiting() > 0 {
 		e.mu.quietAt = now + moldcast.Instant(5*time.Millisecond)
 	}
@@ -320,7 +319,7 @@ func (e *Endpoint) read(ds []Datagram) (n int, next moldcast.Instant, err error)
 		}
 		n++
 	}
-	next = gap.Never
+	next = moldcast.Never
 	if e.mu.head < len(e.mu.queue) {
 		next = e.mu.queue[e.mu.head].due
 	} else {

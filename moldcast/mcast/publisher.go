@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Source gives a Publisher its messages, in order.
@@ -199,7 +198,7 @@ type publishing struct {
 func (r *publishing) run() error {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	lingerTo := gap.Never
+	lingerTo := moldcast.Never
 	if err := r.poll(r.cfg.Clock.Now()); err != nil { // says where the session begins
 		return err
 	}
@@ -211,14 +210,14 @@ func (r *publishing) run() error {
 		if err := r.acknowledged(now); err != nil {
 			return err
 		}
-		wait := gap.Never
+		wait := moldcast.Never
 		if r.srcErr == nil {
 			var err error
 			if wait, err = r.publish(now); err != nil {
 				return err
 			}
 		}
-		if r.srcErr != nil && lingerTo == gap.Never {
+		if r.srcErr != nil && lingerTo == moldcast.Never {
 			if !errors.Is(r.srcErr, io.EOF) && !r.early {
 				r.early = true
 				r.cfg.Log.Warn("messages ended early, ending the session", "err", r.srcErr)
@@ -241,7 +240,7 @@ func (r *publishing) run() error {
 				return err
 			}
 		}
-		if r.sender.Ended() && lingerTo == gap.Never {
+		if r.sender.Ended() && lingerTo == moldcast.Never {
 			r.endedAt = r.cfg.Clock.Now()
 			lingerTo = now + moldcast.Instant(r.cfg.Linger)
 			if r.sourceError() != nil && r.count == 0 {
@@ -345,7 +344,7 @@ func (r *publishing) publish(now moldcast.Instant) (moldcast.Instant, error) {
 	for range limit {
 		if !r.nextIs {
 			if !r.take() {
-				wait = gap.Never
+				wait = moldcast.Never
 				break
 			}
 			r.schedule(now)

@@ -51,7 +51,7 @@ type check struct {
 	first moldcast.Seq
 	n     int
 	next  moldcast.Seq
-	lost  []gap.Range
+	lost  []moldcast.Range
 	end   moldcast.Seq
 	wrong bool // said already
 }
@@ -70,7 +70,7 @@ func (c *check) config() moldcast.ReceiverConfig {
 			c.next = seq + 1
 			c.n++
 		},
-		OnLost: func(r gap.Range) { c.lost = append(c.lost, r) },
+		OnLost: func(r moldcast.Range) { c.lost = append(c.lost, r) },
 		OnEnd:  func(end moldcast.Seq) { c.end = end },
 	}
 }
@@ -287,7 +287,7 @@ func TestUnrecoverable(t *testing.T) {
 				Ordered:   true,
 				Gap:       gap.Config{Budget: 200 * time.Millisecond},
 				OnMessage: func(moldcast.Seq, []byte) { delivered++ },
-				OnLost:    func(r gap.Range) { lost += r.Len() },
+				OnLost:    func(r moldcast.Range) { lost += r.Len() },
 			},
 			Lines: []Socket{line}, Requests: requests, Servers: []netip.AddrPort{netip.MustParseAddrPort("10.9.9.9:9")},
 		}))

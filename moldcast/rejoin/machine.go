@@ -208,7 +208,7 @@ type server struct {
 	idle     int              // connections in a row that brought nothing
 	retryAt  moldcast.Instant
 	noticeAt moldcast.Instant
-	lacks    gap.Set
+	lacks    moldcast.Set
 	until    moldcast.Instant // that holds
 	compared bool             // there was an attempt to prove it
 	proven   bool             // it has what was heard
@@ -302,7 +302,7 @@ func (m *Machine) Poll(now moldcast.Instant) (Action, bool) {
 
 // Deadline is when Poll may have something, unless something comes first.
 func (m *Machine) Deadline() moldcast.Instant {
-	d := gap.Never
+	d := moldcast.Never
 	if m.closing != 0 || m.conn.state == dialing && !m.conn.told {
 		return 0
 	}
@@ -349,7 +349,7 @@ func (m *Machine) quietAt() moldcast.Instant {
 
 // ready is when the first server may be asked for what comes next.
 func (m *Machine) ready() moldcast.Instant {
-	first, at := m.first(), gap.Never
+	first, at := m.first(), moldcast.Never
 	for i := range m.servers {
 		s := &m.servers[i]
 		ready := s.retryAt

@@ -8,7 +8,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
@@ -440,7 +439,7 @@ func TestAnything(t *testing.T) {
 			w.loss = min(w.loss, 0.01) // where the session begins is not the matter here
 		}
 		w.run(20 * time.Millisecond)
-		var holes, some gap.Set // of all servers, and of any
+		var holes, some moldcast.Set // of all servers, and of any
 		holes.Add(rng{First: 1, Next: ^seq(0)})
 		away := false // a server was, which then has no say
 		for i, u := range w.up {

@@ -37,9 +37,9 @@ type upstream struct {
 	first   seq
 	head    func() seq // how far it is
 	ended   bool
-	holes   gap.Set // for good
-	gaps    gap.Set // as yet
-	rate    int     // messages a ms
+	holes   moldcast.Set // for good
+	gaps    moldcast.Set // as yet
+	rate    int          // messages a ms
 	down    bool
 	code    soup.Code
 	other   bool // other bytes from otherAt on

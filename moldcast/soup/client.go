@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // The timers of the protocol.
@@ -272,10 +271,10 @@ func (c *Client) Deadline() moldcast.Instant {
 	return d
 }
 
-// at is t + d, at most gap.Never.
+// at is t + d, at most moldcast.Never.
 func at(t moldcast.Instant, d time.Duration) moldcast.Instant {
 	if s := t + moldcast.Instant(d); s >= t {
 		return s
 	}
-	return gap.Never
+	return moldcast.Never
 }

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Server is the sending end of one connection. It knows when to send what,
@@ -208,5 +207,5 @@ func (s *Server) Deadline() moldcast.Instant {
 		}
 		return d
 	}
-	return gap.Never
+	return moldcast.Never
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Bounds of a Config, and of what is delayed at a time.
@@ -203,10 +202,10 @@ func (l *Line) out(now moldcast.Instant, pkt []byte, delay time.Duration, emit f
 	l.timed.push(pkt, int64(now)+int64(delay), 0)
 }
 
-// Deadline is when a delayed packet is due; gap.Never where none waits.
+// Deadline is when a delayed packet is due; moldcast.Never where none waits.
 func (l *Line) Deadline() moldcast.Instant {
 	if l.timed.len() == 0 {
-		return gap.Never
+		return moldcast.Never
 	}
 	return moldcast.Instant(l.timed.min())
 }

@@ -11,7 +11,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
@@ -241,7 +240,7 @@ func TestDelaysAreBounded(t *testing.T) {
 	}
 	n := l.Waiting()
 	l.Flush(func([]byte) { n-- })
-	if n != 0 || l.Deadline() != gap.Never || l.timed.bytes != 0 {
+	if n != 0 || l.Deadline() != moldcast.Never || l.timed.bytes != 0 {
 		t.Errorf("%d are left of a flush, deadline %d", n, l.Deadline())
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // Stamp and Instant are those of moldcast: recorded wall time and real
@@ -234,7 +233,7 @@ func (s *Schedule) place(t Stamp) (pos, cut uint64) {
 // stands. It changes nothing; Sent does.
 func (s *Schedule) Due(t Stamp) Instant {
 	if !s.running {
-		return gap.Never
+		return moldcast.Never
 	}
 	if s.cfg.Max {
 		return s.anchor
@@ -248,8 +247,8 @@ func (s *Schedule) Due(t Stamp) Instant {
 		return s.anchor - Instant(min(s.scale.real(s.base-pos), math.MaxInt64))
 	}
 	d := s.scale.real(pos - s.base)
-	if d >= uint64(gap.Never)-uint64(max(s.anchor, 0)) {
-		return gap.Never - 1
+	if d >= uint64(moldcast.Never)-uint64(max(s.anchor, 0)) {
+		return moldcast.Never - 1
 	}
 	return s.anchor + Instant(d)
 }

@@ -7,9 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"pgregory.net/rapid"
-
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 const (
@@ -62,7 +61,7 @@ func TestDue(t *testing.T) {
 		{"by rate", Config{Rate: 4}, []int64{9, 5, 5 * sec, 0}, []int64{0, sec / 4, sec / 2, 3 * sec / 4}},
 		{"a third of a message a second", Config{Rate: 0.25}, []int64{0, 0, 0}, []int64{0, 4 * sec, 8 * sec}},
 		{"no waiting", Config{Max: true}, []int64{0, sec, 3600 * sec}, []int64{0, 0, 0}},
-		{"stamps from one end of time to the other", Config{}, []int64{math.MinInt64, 0, math.MaxInt64}, []int64{0, int64(gap.Never-1) - 1000, int64(gap.Never-1) - 1000}},
+		{"stamps from one end of time to the other", Config{}, []int64{math.MinInt64, 0, math.MaxInt64}, []int64{0, int64(moldcast.Never-1) - 1000, int64(moldcast.Never-1) - 1000}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -101,13 +100,13 @@ func TestConfig(t *testing.T) {
 
 func TestStopped(t *testing.T) {
 	s := mustNew(t, Config{})
-	if d := s.Due(5); d != gap.Never {
+	if d := s.Due(5); d != moldcast.Never {
 		t.Errorf("due %d before the start", d)
 	}
 	s.Start(100)
 	s.Sent(5, 1)
 	s.Pause(100)
-	if d := s.Due(6); d != gap.Never {
+	if d := s.Due(6); d != moldcast.Never {
 		t.Errorf("due %d in a pause", d)
 	}
 	if s.Running() {

@@ -23,15 +23,15 @@ func TestReceiverIsNotSilenced(t *testing.T) {
 		from := netip.MustParseAddrPort("10.0.0.1:5000")
 		m := gap.New(gap.Config{Servers: 1, Lines: 1, RequestsPerSecond: 20_000})
 		fits := uint64(rapid.IntRange(1, 40).Draw(t, "fits"))
-		trip := gap.Instant(rapid.IntRange(10, 3000).Draw(t, "µs")) * 1000
+		trip := moldcast.Instant(rapid.IntRange(10, 3000).Draw(t, "µs")) * 1000
 		lossy := rapid.IntRange(0, 50).Draw(t, "loss")
 		lost := func(p int) bool { return rapid.IntRange(0, 99).Draw(t, "lost") < p }
 		type answer struct {
-			at gap.Instant
+			at moldcast.Instant
 			r  moldcast.Range
 		}
 		var answers []answer
-		accept := func(now gap.Instant, line int, r moldcast.Range) {
+		accept := func(now moldcast.Instant, line int, r moldcast.Range) {
 			for !r.Empty() {
 				sub, v := m.Classify(r)
 				if v != gap.Duplicate {
@@ -41,7 +41,7 @@ func TestReceiverIsNotSilenced(t *testing.T) {
 			}
 		}
 		head := moldcast.Seq(1)
-		for now := gap.Instant(1); now < gap.Instant(60*time.Millisecond); now += 100_000 {
+		for now := moldcast.Instant(1); now < moldcast.Instant(60*time.Millisecond); now += 100_000 {
 			if head < 400 {
 				r := moldcast.Range{First: head, Next: head + 4}
 				head = r.Next

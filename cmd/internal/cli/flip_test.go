@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
@@ -111,7 +110,7 @@ func exportLines(t *testing.T, archive string, flags ...string) (lines []string,
 }
 
 // lostRanges returns the lines of all that got lacks. Any other difference fails.
-func lostRanges(t *testing.T, got, all []string) (lost gap.Set) {
+func lostRanges(t *testing.T, got, all []string) (lost moldcast.Set) {
 	t.Helper()
 	for i, line := range all {
 		if len(got) > 0 && got[0] == line {

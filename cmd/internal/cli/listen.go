@@ -271,7 +271,7 @@ func (l *listener) message(seq moldcast.Seq, data []byte) {
 	}
 }
 
-func (l *listener) lost(r gap.Range) {
+func (l *listener) lost(r moldcast.Range) {
 	switch l.losses++; {
 	case l.losses <= maxLossLogs:
 		l.log.Warn("messages are lost", "range", r, "messages", r.Len())

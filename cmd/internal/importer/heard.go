@@ -5,14 +5,13 @@ import (
 	"sort"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // heard is what of a session was heard live, and when at the edges of each
 // range: what tells the time that belongs to a retransmission. In order a
 // message costs O(1) and no allocation, elsewhere a search.
 type heard struct {
-	set     gap.Set
+	set     moldcast.Set
 	first   map[moldcast.Seq]moldcast.Stamp // by the first of a range
 	last    map[moldcast.Seq]moldcast.Stamp // by one past a range, but the highest
 	topTime moldcast.Stamp                  // of the highest range's last message

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -57,10 +56,10 @@ type Session struct {
 	older  []*take
 	groups []string // by the numbers that Line gave
 
-	file        int     // that what follows belongs to
-	lines       []*line // by number; nil: it brought nothing of the file yet
-	parts       []part  // scratch of judge
-	seen        gap.Set // what the file brought since it went back to a new take
+	file        int          // that what follows belongs to
+	lines       []*line      // by number; nil: it brought nothing of the file yet
+	parts       []part       // scratch of judge
+	seen        moldcast.Set // what the file brought since it went back to a new take
 	unconfirmed []*Conflict
 	end         ending
 }
@@ -231,7 +230,7 @@ func (t *take) dropUnsynced() {
 	if t.Lost = t.w.Unsynced(); len(t.Lost) == 0 {
 		return
 	}
-	var durable gap.Set
+	var durable moldcast.Set
 	for _, r := range t.view.Coverage() {
 		durable.Add(r)
 	}

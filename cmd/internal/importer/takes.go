@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -71,7 +70,7 @@ func (x *Session) turn() {
 	x.file = x.im.file
 	x.end = ending{}
 	clear(x.lines)
-	x.seen = gap.Set{}
+	x.seen = moldcast.Set{}
 }
 
 func (x *Session) lineFor(number uint8) *line {
@@ -360,7 +359,7 @@ func (x *Session) fork(l *line, p moldcast.Piece) error {
 		return err
 	}
 	x.older, x.take = append(x.older, was), t
-	x.seen = gap.Set{}
+	x.seen = moldcast.Set{}
 	for _, k := range l.run {
 		if err := t.copy(x, k); err != nil {
 			return err

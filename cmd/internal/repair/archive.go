@@ -8,7 +8,6 @@ import (
 	"log/slog"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -68,7 +67,7 @@ func Shared(ctx context.Context, w *store.Recording, a *store.Archive, log *slog
 	from := &Archive{a: a, v: v, name: ref.String(), log: log}
 	r := &run{w: w, log: log}
 	holes := joined(w.Held().Holes)
-	var got gap.Set
+	var got moldcast.Set
 	err = from.Fetch(ctx, Want{Ranges: missing}, func(p moldcast.Piece) error {
 		// When it came again is not known any more.
 		p.Time, p.Line = timeOf(holes, p.First, p.Heard), moldcast.AnswerLine

@@ -20,7 +20,6 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -187,7 +186,7 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 	if known {
 		common = intersect(cov, theirs)
 	}
-	var left gap.Set // to be compared, and not yet
+	var left moldcast.Set // to be compared, and not yet
 	signs := make([]moldcast.Range, len(holes))
 	for i, h := range holes {
 		signs[i] = h.Range
@@ -201,7 +200,7 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 			}
 		}
 	}
-	var same gap.Set
+	var same moldcast.Set
 	asking, enough := context.WithCancel(ctx)
 	defer enough()
 	// It may answer for the holes alone, and that is not silence.
@@ -311,7 +310,7 @@ func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error
 	for i, h := range holes {
 		want[i] = h.Range
 	}
-	var got gap.Set
+	var got moldcast.Set
 	err := src.Fetch(ctx, Want{Ranges: want, Signs: want}, func(p moldcast.Piece) error {
 		if p.Time == 0 {
 			p.Time = timeOf(holes, p.First, p.Heard)

@@ -41,7 +41,7 @@ type search struct {
 	spread int    // for what is asked for out of turn
 	signs  []moldcast.Range
 
-	want         gap.Set // what was not answered
+	want         moldcast.Set // what was not answered
 	longestRange uint64
 
 	segments []segment
@@ -573,7 +573,7 @@ func (s *search) Poll(now moldcast.Instant) (moldcast.Range, bool) {
 // watchAt is when the witness is due: while nothing else is answered.
 func (s *search) watchAt() moldcast.Instant {
 	if !s.peer.heard {
-		return gap.Never
+		return moldcast.Never
 	}
 	wait := moldcast.Instant(max(watchEvery, s.rto()))
 	w := &s.witness

@@ -26,7 +26,7 @@ type world struct {
 	next  time.Duration // when it may answer again
 
 	search   *search
-	got      gap.Set
+	got      moldcast.Set
 	requests int
 	half     time.Duration // when 200 messages were brought
 	last     time.Duration // when something was brought
@@ -153,7 +153,7 @@ func (w *world) arrive(t tester, r moldcast.Range, now moldcast.Instant) {
 }
 
 // missed is what the server has of what is wanted, always, and was not brought.
-func (w *world) missed(ranges []moldcast.Range) (out gap.Set) {
+func (w *world) missed(ranges []moldcast.Range) (out moldcast.Set) {
 	for _, r := range ranges {
 		for q := r.First; q < r.Next; q++ {
 			if w.has(q, 0) && w.has(q, w.now) && !w.got.Contains(q) {
@@ -395,7 +395,7 @@ func TestSearchAnywhere(t *testing.T) {
 			ranges = append(ranges, r)
 			at = r.Next + moldcast.Seq(rapid.IntRange(0, 100).Draw(t, "held"))
 		}
-		var has gap.Set
+		var has moldcast.Set
 		for q := moldcast.Seq(1); q < at; {
 			r := moldcast.Range{First: q, Next: q + moldcast.Seq(rapid.IntRange(1, 200).Draw(t, "has"))}
 			has.Add(r)
