@@ -164,9 +164,10 @@ func (v *View) Ref() Ref { return v.ref }
 
 // Activity ranks recordings that have the same session name.
 type Activity struct {
-	Local    bool           // this Archive has an open Recording of it
-	Writing  bool           // this or another process has one, even if the session has ended
-	LastTime moldcast.Stamp // time of the newest message, or 0
+	Local      bool           // this Archive has an open Recording of it
+	Writing    bool           // this or another process has one, even if the session has ended
+	Superseded bool           // another recording has taken its place; see Recording.Supersede
+	LastTime   moldcast.Stamp // time of the newest message, or 0
 }
 
 // Activity reports whether the recording is written, and how recent it is.
@@ -174,7 +175,7 @@ func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	local := v.recording != nil
-	return Activity{Local: local, Writing: local || v.writtenElsewhere, LastTime: v.ledger.bounds.To}
+	return Activity{Local: local, Writing: local || v.writtenElsewhere, Superseded: v.ledger.SupersededBy != "", LastTime: v.ledger.bounds.To}
 }
 
 // Bounds returns the first sequence and one past the highest stored message.
