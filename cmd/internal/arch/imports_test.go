@@ -32,6 +32,7 @@ var allowed = map[string][]string{
 	"store/block":      {"moldcast"},
 	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store"},
 	"retransmit/admit": {"moldcast"},
+	"moldcast/admit":   {"moldcast"},
 	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store"},
 	"replay/impair":    {"moldcast", "moldcast/gap"},
 	"replay/pace":      {"moldcast", "moldcast/gap"},

@@ -1,0 +1,176 @@
+// Package admit decides whether a client may have an answer now.
+//
+// An answer is about 75 times as large as its request, and the source address
+// of a datagram can be forged. An unguarded server is therefore an amplifier.
+// A request must pass these checks, in order:
+//
+//  1. Its source is a unicast address with a port.
+//  2. Its source is in an allowed network.
+//  3. The same request did not pass within the last millisecond.
+//  4. The client's token bucket is not empty.
+//  5. The token bucket of all clients together is not empty.
+//
+// A token pays for one request and 1,500 bytes of its answer. A refused request
+// costs nothing. The package is pure, and no type is safe for concurrent use.
+package admit
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Rates, in requests a second.
+const (
+	DefaultClient   = 2_000 // 3 MB/s
+	DefaultLoopback = 10 * DefaultClient
+	DefaultTotal    = 200_000 // about what one core can answer
+	Unlimited       = -1
+)
+
+const (
+	tokenBytes = 1500
+	inFlight   = 64 // requests that a receiver sends without waiting for an answer
+
+	// Receivers retry after 2 ms at the earliest, so a retry is never dropped.
+	repeatTime = moldcast.Instant(time.Millisecond)
+	repeatBits = 10 // the table of recent requests has 1<<repeatBits slots
+)
+
+// Config holds the limits. Rates are requests a second, or Unlimited. A zero
+// field selects its default.
+type Config struct {
+	Allow    []netip.Prefix // the networks that are answered
+	Client   float64        // for each client
+	Loopback float64        // for each client on this host
+	Total    float64        // for all clients together
+}
+
+var defaultAllow = DefaultAllow()
+
+// DefaultAllow returns the loopback, private (RFC 1918, RFC 4193), shared
+// (RFC 6598) and link-local networks.
+func DefaultAllow() (networks []netip.Prefix) {
+	for _, s := range []string{
+		"127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "169.254.0.0/16",
+		"::1/128", "fc00::/7", "fe80::/10",
+	} {
+		networks = append(networks, netip.MustParsePrefix(s))
+	}
+	return networks
+}
+
+// Allowed reports whether addr is in one of the networks. Nil means DefaultAllow.
+func Allowed(networks []netip.Prefix, addr netip.Addr) bool {
+	if networks == nil {
+		networks = defaultAllow
+	}
+	addr = addr.Unmap().WithZone("")
+	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
+
+// Verdict is Admitted, or it names the check that refused a request.
+type Verdict uint8
+
+// The verdicts, in the order of the checks.
+const (
+	Admitted Verdict = iota
+	BadSource
+	NotAllowed
+	Repeated
+	ClientRate
+	TotalRate
+)
+
+// Admitter checks the requests of one server.
+type Admitter struct {
+	allow         []netip.Prefix
+	remote, local *Buckets
+	total         Bucket
+	recent        [1 << repeatBits]admission
+}
+
+type admission struct {
+	from    netip.AddrPort
+	request moldcast.Request
+	at      moldcast.Instant
+}
+
+// New returns an Admitter with full buckets. A bucket holds the tokens of a
+// quarter of a second. If those are fewer than 64, it holds up to a second's.
+func New(c Config) *Admitter {
+	withBurst := func(rate float64) (float64, int) {
+		return rate, int(max(1, min(rate/4, 1e9), min(rate, inFlight)))
+	}
+	return &Admitter{
+		allow:  c.Allow,
+		remote: NewBuckets(withBurst(cmp.Or(c.Client, DefaultClient))),
+		local:  NewBuckets(withBurst(cmp.Or(c.Loopback, DefaultLoopback))),
+		total:  newBucket(withBurst(cmp.Or(c.Total, DefaultTotal))),
+	}
+}
+
+// Admit checks a request, and takes its token if it passes.
+func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.Request) Verdict {
+	addr := from.Addr().Unmap()
+	if from.Port() == 0 || !isUnicast(addr) {
+		return BadSource
+	}
+	if !Allowed(a.allow, addr) {
+		return NotAllowed
+	}
+	client, last := a.bucket(now, addr), &a.recent[slot(from, r)]
+	switch {
+	case now-last.at < repeatTime && last.request == r && last.from == from:
+		return Repeated
+	case client.Wait(now) > 0:
+		return ClientRate
+	case a.total.Wait(now) > 0:
+		return TotalRate
+	}
+	client.Take(now)
+	a.total.Take(now)
+	*last = admission{from, r, now}
+	return Admitted
+}
+
+// Answered takes the further tokens for an answer of more than 1,500 bytes.
+func (a *Admitter) Answered(now moldcast.Instant, client netip.Addr, size int) {
+	for ; size > tokenBytes; size -= tokenBytes {
+		a.bucket(now, client).Take(now)
+		a.total.Take(now)
+	}
+}
+
+// Wait returns the time until the rates permit the client's next request.
+func (a *Admitter) Wait(now moldcast.Instant, client netip.Addr) time.Duration {
+	return max(a.bucket(now, client).Wait(now), a.total.Wait(now))
+}
+
+func (a *Admitter) bucket(now moldcast.Instant, client netip.Addr) Bucket {
+	if client.IsLoopback() {
+		return a.local.Of(now, client)
+	}
+	return a.remote.Of(now, client)
+}
+
+// slot is a Fibonacci hash of a request. A collision only lets a repeated
+// request pass, and that request still costs a token.
+func slot(from netip.AddrPort, r moldcast.Request) uint64 {
+	host := from.Addr().As16()[15]
+	key := uint64(r.First) ^ uint64(r.Count)<<24 ^ uint64(host)<<36 ^ uint64(from.Port())<<44
+	return key * 0x9E3779B97F4A7C15 >> (64 - repeatBits)
+}
+
+// isUnicast cannot recognise the broadcast address of a subnet. The kernel
+// refuses that address, because our sockets do not set SO_BROADCAST.
+func isUnicast(addr netip.Addr) bool {
+	if addr.Is4() {
+		first := addr.As4()[0]
+		return first != 0 && first < 224
+	}
+	return addr.IsValid() && !addr.IsUnspecified() && !addr.IsMulticast()
+}

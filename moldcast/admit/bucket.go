@@ -1,0 +1,89 @@
+package admit
+
+import (
+	"net/netip"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const maxClients = 4096
+
+// Bucket is a token bucket that can go into debt. Copies share their tokens.
+type Bucket struct {
+	limiter *rate.Limiter // nil if there is no limit
+}
+
+func newBucket(perSecond float64, burst int) Bucket {
+	if perSecond < 0 {
+		return Bucket{}
+	}
+	return Bucket{rate.NewLimiter(rate.Limit(perSecond), burst)}
+}
+
+// Wait returns the time until the bucket has a token, or 0 if it has one.
+func (b Bucket) Wait(now moldcast.Instant) time.Duration {
+	if b.limiter == nil {
+		return 0
+	}
+	seconds := (1 - b.limiter.TokensAt(timeOf(now))) / float64(b.limiter.Limit())
+	return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second))
+}
+
+// Take removes one token, even from an empty bucket.
+func (b Bucket) Take(now moldcast.Instant) {
+	if b.limiter != nil {
+		b.limiter.ReserveN(timeOf(now), 1)
+	}
+}
+
+func timeOf(now moldcast.Instant) time.Time { return time.Unix(0, int64(now)) }
+
+// Buckets has a Bucket for each of up to 4,096 clients. A client is an IPv4
+// address or an IPv6 /64 network.
+//
+// Only a full bucket passes to another client, so no debt is ever forgotten.
+// Clients that find no place share one bucket.
+type Buckets struct {
+	shared   Bucket
+	byClient map[netip.Addr]Bucket
+	clients  []netip.Addr
+	hand     int // index of the client that was last considered for replacement
+}
+
+// NewBuckets returns buckets that hold burst tokens and gain perSecond tokens a
+// second. The rate is positive or Unlimited.
+func NewBuckets(perSecond float64, burst int) *Buckets {
+	return &Buckets{shared: newBucket(perSecond, burst), byClient: map[netip.Addr]Bucket{}}
+}
+
+// Of returns the bucket of a client. It is valid until the next call.
+func (t *Buckets) Of(now moldcast.Instant, client netip.Addr) Bucket {
+	model := t.shared.limiter
+	if model == nil {
+		return t.shared
+	}
+	if client = client.Unmap(); client.Is6() {
+		client = netip.PrefixFrom(client, 64).Masked().Addr()
+	}
+	b, known := t.byClient[client]
+	switch {
+	case known:
+		return b
+	case len(t.clients) < maxClients:
+		b = newBucket(float64(model.Limit()), model.Burst())
+		t.clients = append(t.clients, client)
+	default:
+		t.hand = (t.hand + 1) % maxClients
+		b = t.byClient[t.clients[t.hand]]
+		if b.limiter.TokensAt(timeOf(now)) < float64(model.Burst()) {
+			return t.shared
+		}
+		delete(t.byClient, t.clients[t.hand])
+		t.clients[t.hand] = client
+	}
+	t.byClient[client] = b
+	return b
+}
