@@ -190,7 +190,7 @@ func TestScanFindsEveryIntactRecord(t *testing.T) {
 // FuzzJournal appends any record with a valid checksum to a journal. No reader
 // may panic or hang.
 func FuzzJournal(f *testing.F) {
-	f.Add(uint8(kindPackets), uint64(4001), uint64(4005), appendPacket(nil, packet(day1, 4001, 4005)))
+	f.Add(uint8(kindPackets), uint64(4001), uint64(4005), moldcast.AppendPiece(nil, new(packet(day1, 4001, 4005))))
 	f.Add(uint8(kindPackets), uint64(3000), uint64(7), []byte{})
 	f.Add(uint8(kindBlock), uint64(2001), uint64(2002), []byte{1})
 	f.Add(uint8(kindNotes), uint64(0), uint64(0), []byte(`{"facts":{"revision":9,"end":5000},"holes":[{"first":9,"next":90},{"first":100,"next":3}]}`))

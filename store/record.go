@@ -36,13 +36,7 @@ const (
 const (
 	recordHeader = 51
 	maxRecord    = 1 << 20 // with the header
-	packetHeader = 16
 	markSize     = 18
-
-	// hasArrival is set in the size of a packet whose arrival time differs from
-	// its time. The arrival time then follows the packet header.
-	hasArrival  = 1 << 31
-	arrivalSize = 8
 )
 
 var (
@@ -138,43 +132,6 @@ func scanRecords(f io.ReaderAt, m magic, part span, visit func(at int64, r recor
 	return nil
 }
 
-// appendPacket appends p to the body of a record of kindPackets.
-func appendPacket(dst []byte, p moldcast.Piece) []byte {
-	size := uint32(len(p.Msgs.Framed()))
-	if p.Heard != p.Time {
-		size |= hasArrival
-	}
-	dst = be.AppendUint32(dst, size)
-	dst = be.AppendUint16(dst, uint16(p.Msgs.Len()))
-	dst = append(dst, p.Line, byte(p.Flags))
-	dst = be.AppendUint64(dst, uint64(p.Time))
-	if p.Heard != p.Time {
-		dst = be.AppendUint64(dst, uint64(p.Heard))
-	}
-	return append(dst, p.Msgs.Framed()...)
-}
-
-// parsePacket sets p to the packet at the beginning of b, and returns its size or
-// 0. It does not check the length fields of the messages.
-func parsePacket(p *moldcast.Piece, b []byte, first moldcast.Seq) int {
-	if len(b) < packetHeader {
-		return 0
-	}
-	size, count, start := be.Uint32(b), be.Uint16(b[4:]), packetHeader
-	if size&hasArrival != 0 {
-		start += arrivalSize
-	}
-	end := start + int(size&^hasArrival)
-	if end > len(b) || count == 0 {
-		return 0
-	}
-	p.First, p.Line, p.Flags = first, b[6], moldcast.PieceFlags(b[7])
-	p.Time = moldcast.Stamp(be.Uint64(b[8:]))
-	p.Heard = moldcast.Stamp(be.Uint64(b[start-arrivalSize:]))
-	p.Msgs = moldcast.MessagesOf(b[start:end:end], int(count))
-	return end
-}
-
 // endOf is p.Range().Next without a copy of p, for loops over every packet.
 func endOf(p *moldcast.Piece) moldcast.Seq { return p.First + moldcast.Seq(p.Msgs.Len()) }
 
@@ -184,7 +141,7 @@ func (r record) packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		p := moldcast.Piece{First: r.First}
 		for b := r.body; ; {
-			size := parsePacket(&p, b, endOf(&p))
+			size := moldcast.ParsePiece(&p, b, endOf(&p))
 			if size == 0 || endOf(&p) > from && !yield(p) {
 				return
 			}
@@ -211,7 +168,7 @@ func (r record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []mold
 		last := len(dst)
 		dst = append(dst, moldcast.Piece{})
 		p := &dst[last]
-		size := parsePacket(p, b, next)
+		size := moldcast.ParsePiece(p, b, next)
 		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); size == 0 || err != nil {
 			return dst[:last]
 		}

@@ -1,125 +1,75 @@
 package store
 
-import (
-	"github.com/google/btree"
-	"github.com/moldtape/moldtape/moldcast"
-)
+import "github.com/moldtape/moldtape/moldcast"
 
-// pageSize is also the most messages, in bytes, that one damaged journal record
-// can cost. A larger packet gets a page of its own.
-const pageSize = 16 << 10
-
-// A tail holds the newest packets of a recording in memory. It is the write
-// buffer of the journal, and it answers requests without the disk. The mutex of
-// the View guards it.
+// A tail uses the ring of a recording as the write buffer of the journal. A
+// record lies within one page of the ring, so a damaged record costs at most
+// 16 KiB or one packet. The mutex of the View guards the tail.
 type tail struct {
-	oldest, newest *page
-	size, limit    int // bytes of all pages; unwritten pages may exceed the limit
-
-	open      record                // still grows; its body ends the newest page
-	unwritten []record              // closed, and not yet taken by the writer
-	closed    *btree.BTreeG[record] // by first sequence
-
-	taken, written uint64 // count the calls of take and release
-}
-
-type page struct {
-	data   []byte
-	firsts []moldcast.Seq // of the closed records in it
-	batch  uint64         // the value of tail.taken at its last change
-	next   *page
+	ring      *moldcast.Ring // nil unless the recording is open for writing
+	open      record         // still grows
+	unwritten []record       // closed, and not yet taken by the writer
+	taken     uint64         // the position of the ring at the last take
 }
 
 func newTail() tail {
-	return tail{closed: btree.NewG(btreeDegree, func(a, b record) bool { return a.First < b.First })}
+	ring := moldcast.NewRing(0)
+	ring.Pin(ring.Position(), 0)
+	return tail{ring: ring}
 }
 
 // add copies a packet and returns the bytes that it adds to the journal.
 func (t *tail) add(p moldcast.Piece) (size int64) {
-	need := packetHeader + arrivalSize + len(p.Msgs.Framed())
-	if t.newest == nil || len(t.newest.data)+need > cap(t.newest.data) {
-		t.closeRecord()
-		t.addPage(need)
-	}
-	if t.open.Next != p.First {
+	page, offset := t.ring.Store(&p)
+	if offset == 0 || t.open.Next != p.First {
 		t.closeRecord()
 		size = recordHeader
 	}
-	pg := t.newest
-	before := len(pg.data)
-	pg.data, pg.batch = appendPacket(pg.data, p), t.taken
 	t.open.kind = kindPackets
-	t.open.body = pg.data[before-len(t.open.body):]
+	t.open.body = page[offset-len(t.open.body):]
 	t.open.raw += uint32(len(p.Msgs.Framed()))
 	t.open.include(timedRangeOf(&p))
-	return size + int64(len(pg.data)-before)
+	return size + int64(len(page)-offset)
 }
 
 func (t *tail) closeRecord() {
 	if len(t.open.body) > 0 {
 		t.unwritten = append(t.unwritten, t.open)
-		t.closed.ReplaceOrInsert(t.open)
-		t.newest.firsts = append(t.newest.firsts, t.open.First)
 		t.open = record{}
 	}
 }
 
-// addPage reuses the oldest page if it can, so a full tail does not allocate.
-func (t *tail) addPage(need int) {
-	pg := t.evict(t.limit - pageSize)
-	if pg == nil || cap(pg.data) != max(need, pageSize) {
-		pg = &page{data: make([]byte, 0, max(need, pageSize))}
-	}
-	if t.newest == nil {
-		t.oldest = pg
-	} else {
-		t.newest.next = pg
-	}
-	t.newest = pg
-	t.size += cap(pg.data)
-}
-
-// evict removes the oldest page if it is written and the tail is larger than
-// size. It returns the emptied page, or nil.
-func (t *tail) evict(size int) *page {
-	pg := t.oldest
-	if t.size <= size || pg == t.newest || pg.batch >= t.written {
-		return nil
-	}
-	for _, first := range pg.firsts {
-		t.closed.Delete(record{timedRange: timedRange{First: first}})
-	}
-	t.oldest = pg.next
-	t.size -= cap(pg.data)
-	*pg = page{data: pg.data[:0], firsts: pg.firsts[:0]}
-	return pg
-}
-
 // take appends the unwritten records to dst. They stay valid until release.
 func (t *tail) take(dst []record) []record {
+	if t.ring == nil {
+		return dst
+	}
 	t.closeRecord()
 	dst = append(dst, t.unwritten...)
 	clear(t.unwritten)
-	t.unwritten = t.unwritten[:0]
-	t.taken++
+	t.unwritten, t.taken = t.unwritten[:0], t.ring.Position()
 	return dst
 }
 
 // release notes that the taken records are written, and sets a new size limit.
 func (t *tail) release(limit int) {
-	t.written, t.limit = t.taken, limit
-	for t.evict(limit) != nil {
+	if t.ring != nil {
+		t.ring.Pin(t.taken, limit)
 	}
 }
 
-// find returns the record that contains q. It is valid while the mutex is held.
+// find returns consecutive packets from the one that contains q, for
+// record.packets. They are valid while the mutex is held.
 func (t *tail) find(q moldcast.Seq) (found record, ok bool) {
-	found = t.open
-	if !found.seqs().Contains(q) && t.closed != nil {
-		t.closed.DescendLessOrEqual(record{timedRange: timedRange{First: q}}, func(r record) bool {
-			found = r
-			return false
-		})
-	}
-	return found, found.seqs().Contains(q)
+	found.body, found.First = t.ring.Find(q)
+	return found, found.body != nil
+}
+
+// CompareRecent counts the messages that are in memory with the same bytes, and
+// those that are there with other bytes. Only the newest messages of an open
+// Recording are in memory. It does not allocate.
+func (v *View) CompareRecent(first moldcast.Seq, msgs moldcast.Messages) (same, different int) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.tail.ring.Compare(first, msgs)
 }

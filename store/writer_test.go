@@ -322,3 +322,19 @@ func TestSealedJournalStaysWholeForOthers(t *testing.T) {
 		check(a.Close())
 	}
 }
+
+func TestCompareRecentUsesOnlyMemory(t *testing.T) {
+	a := must(OpenWriter(t.TempDir(), Options{MinFree: 1}))
+	defer a.Close()
+	r, msgs := must(a.Record(day1)), packet(day1, 5, 15).Msgs
+	must(r.Append(packet(day1, 1, 10)))
+	compare := func(first seq) (counts [2]int) {
+		counts[0], counts[1] = r.View().CompareRecent(first, msgs)
+		return counts
+	}
+	equal(t, "same bytes", compare(5), [2]int{5, 0})
+	equal(t, "other bytes", compare(6), [2]int{0, 4})
+	equal(t, "allocations", testing.AllocsPerRun(1000, func() { compare(5) }), 0)
+	check(r.Close())
+	equal(t, "closed", compare(5), [2]int{})
+}

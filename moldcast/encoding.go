@@ -1,0 +1,51 @@
+package moldcast
+
+import "encoding/binary"
+
+// A Ring and the journal of an archive store a piece in the same big-endian form:
+// size u32 of the framed messages, count u16, line u8, flags u8, time u64, an
+// optional arrival time u64, and the framed messages.
+const (
+	pieceHeader = 16
+	arrivalSize = 8
+	hasArrival  = 1 << 31 // set in the size if the arrival time differs from the time
+)
+
+var be = binary.BigEndian
+
+// AppendPiece appends p without its sequence. It has 1 to 65535 messages.
+func AppendPiece(dst []byte, p *Piece) []byte {
+	size := uint32(len(p.Msgs.Framed()))
+	if p.Heard != p.Time {
+		size |= hasArrival
+	}
+	dst = be.AppendUint32(dst, size)
+	dst = be.AppendUint16(dst, uint16(p.Msgs.Len()))
+	dst = append(dst, p.Line, byte(p.Flags))
+	dst = be.AppendUint64(dst, uint64(p.Time))
+	if p.Heard != p.Time {
+		dst = be.AppendUint64(dst, uint64(p.Heard))
+	}
+	return append(dst, p.Msgs.Framed()...)
+}
+
+// ParsePiece sets p to the piece at the beginning of b, and returns its size or
+// 0. It does not check the length fields of the messages.
+func ParsePiece(p *Piece, b []byte, first Seq) int {
+	if len(b) < pieceHeader {
+		return 0
+	}
+	size, count, start := be.Uint32(b), be.Uint16(b[4:]), pieceHeader
+	if size&hasArrival != 0 {
+		start += arrivalSize
+	}
+	end := start + int(size&^hasArrival)
+	if end > len(b) || count == 0 {
+		return 0
+	}
+	p.First, p.Line, p.Flags = first, b[6], PieceFlags(b[7])
+	p.Time = Stamp(be.Uint64(b[8:]))
+	p.Heard = Stamp(be.Uint64(b[start-arrivalSize:]))
+	p.Msgs = MessagesOf(b[start:end:end], int(count))
+	return end
+}
