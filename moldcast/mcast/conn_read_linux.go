@@ -13,11 +13,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-type mmsghdr struct {
-	hdr unix.Msghdr
-	len uint32
-}
-
 // control is room for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO.
 type control [16]uint64
 
@@ -280,5 +275,14 @@ func (s *Conn) parseControl(d *Datagram, b []byte) {
 			return
 		}
 		b = b[n:]
+	}
+}
+
+func (s *Conn) interrupt() { _ = unix.Shutdown(s.fd, unix.SHUT_RDWR) }
+
+func (s *Conn) waitReadable() {
+	if s.enter() {
+		defer s.leave()
+		s.wait(new([3]unix.PollFd), unix.POLLIN, -1)
 	}
 }

@@ -2,7 +2,6 @@ package mcast
 
 import (
 	"encoding/binary"
-	"math/bits"
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -108,8 +107,6 @@ type packet struct {
 
 const (
 	protocolUDP = 17
-	ipHeader    = 20
-	udpHeader   = 8
 )
 
 // parse reads an IPv4 UDP datagram by the rules of the kernel's own stack:
@@ -153,39 +150,6 @@ func (f *frame) parse() (p packet, ok bool) {
 		}
 	}
 	return p, true
-}
-
-// sum adds the 16-bit big-endian words of b, the last padded with a zero, to
-// s, which is less than 2^48; fold makes the Internet checksum's sum of it.
-func sum(s uint64, b []byte) uint64 {
-	// Words of 64 bits with the carry brought round are as good: 2^16 is 1
-	// modulo 2^16-1.
-	var c uint64
-	for len(b) >= 32 {
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(b), c)
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(b[8:]), c)
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(b[16:]), c)
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(b[24:]), c)
-		b = b[32:]
-	}
-	for len(b) >= 8 {
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(b), c)
-		b = b[8:]
-	}
-	if len(b) > 0 {
-		var last [8]byte
-		copy(last[:], b)
-		s, c = bits.Add64(s, binary.BigEndian.Uint64(last[:]), c)
-	}
-	s, c = bits.Add64(s, 0, c)
-	return s + c
-}
-
-func fold(s uint64) uint16 {
-	s = s>>32 + s&0xffffffff
-	s = s>>16 + s&0xffff
-	s = s>>16 + s&0xffff
-	return uint16(s>>16 + s&0xffff)
 }
 
 func toUint32(a netip.Addr) uint32 {

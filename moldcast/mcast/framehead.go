@@ -6,7 +6,6 @@ import (
 )
 
 const (
-	etherHeader  = 14
 	frameHeaders = etherHeader + ipHeader + udpHeader
 	dontFragment = 0x4000
 )

@@ -49,11 +49,6 @@ func newLink(ifi *net.Interface, log *slog.Logger) (*link, error) {
 	return l, nil
 }
 
-func running(ifi *net.Interface) bool {
-	const both = net.FlagUp | net.FlagRunning
-	return ifi.Flags&both == both
-}
-
 // step looks what became of the interface. While it is down, by its
 // administrator or for want of a carrier, the groups are left, and joined when
 // it is back, perhaps as another of the same name: so the network is told what

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -56,6 +55,8 @@ type Datagram struct {
 	Stamp     moldcast.Stamp // when the kernel received it (wall clock, ns)
 	IfIndex   int            // the interface that it arrived on; 0 where unknown
 	Truncated bool           // longer than MaxDatagram: Data is only its start
+
+	Line int // set by Inbox.Pop; -1 if no line names the source
 
 	skip  bool  // in a ring: nothing to see here
 	lent  bool  // in a ring: Data is the socket's memory, lent until the next Pop
@@ -205,24 +206,6 @@ func unmap(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 }
 
-// lookupInterface finds an interface by name; nil for "". The error wraps
-// ErrInterface and lists what there is.
-func lookupInterface(name string) (*net.Interface, error) {
-	if name == "" {
-		return nil, nil
-	}
-	ifi, err := net.InterfaceByName(name)
-	if err == nil {
-		return ifi, nil
-	}
-	var have []string
-	all, _ := net.Interfaces()
-	for _, i := range all {
-		have = append(have, i.Name)
-	}
-	return nil, fmt.Errorf("%w %q is not there; have %s", ErrInterface, name, strings.Join(have, ", "))
-}
-
 // ttlOf is the TTL of what c sends by multicast.
 func (c *SendConfig) ttlOf(ifi *net.Interface) int {
 	switch {
@@ -246,4 +229,10 @@ func firstIPv4(ifi *net.Interface) netip.Addr {
 		}
 	}
 	return netip.IPv4Unspecified()
+}
+
+func (c *ListenConfig) prepare() error {
+	c.ensureDefaults()
+	c.Source = c.Source.Unmap()
+	return c.validate()
 }

@@ -30,7 +30,7 @@ type heard struct {
 // hearing is one set of lines on one back end.
 type hearing struct {
 	name string
-	taps []*Tap
+	in   *Inbox
 }
 
 // listenBoth opens the same lines on both back ends.
@@ -38,13 +38,7 @@ func listenBoth(t *testing.T, lines []ListenConfig) [2]*hearing {
 	t.Helper()
 	var out [2]*hearing
 	for i, b := range []Backend{UDPBackend, RingBackend} {
-		taps := must[[]*Tap](t)(OpenLines(lines, b))
-		t.Cleanup(func() {
-			for _, tap := range taps {
-				tap.Socket.Close()
-			}
-		})
-		out[i] = &hearing{b.String(), taps}
+		out[i] = &hearing{b.String(), open(t, b, lines...)}
 	}
 	return out
 }
@@ -53,42 +47,18 @@ func listenBoth(t *testing.T, lines []ListenConfig) [2]*hearing {
 // datagram that begins with "end" on every line that is said to.
 func (h *hearing) until(t *testing.T, ends int) []heard {
 	t.Helper()
-	wake := NewWake()
-	var rxs []*RX
-	for _, tap := range h.taps {
-		rxs = append(rxs, StartRX(tap.Socket, NewRing(1024, 2048), wake, nil))
-	}
 	var out []heard
-	deadline := time.After(30 * time.Second)
 	for ends > 0 {
-		c := wake.Arm()
-		for i, rx := range rxs {
-			for d := rx.Ring().Pop(); d != nil; d = rx.Ring().Pop() {
-				if bytes.HasPrefix(d.Data, []byte("end")) {
-					ends--
-					continue
-				}
-				x := heard{*d, h.taps[i].Line(d)}
-				x.Data = bytes.Clone(d.Data)
-				x.Local, x.lent, x.skip, x.group = netip.Addr{}, false, false, 0
-				out = append(out, x)
-			}
+		d := *pop(t, h.in)
+		if bytes.HasPrefix(d.Data, []byte("end")) {
+			ends--
+			continue
 		}
-		if ends == 0 {
-			break
-		}
-		select {
-		case <-c:
-		case <-deadline:
-			t.Errorf("%s: no end came; heard %d: %+v", h.name, len(out), rxs[0].Counters())
-			ends = 0
-		}
+		d.Data = bytes.Clone(d.Data)
+		out = append(out, heard{d, d.Line})
 	}
-	for _, rx := range rxs {
-		if n := rx.Counters(); n.KernelDropped > 0 && h.name == "ring" {
-			t.Errorf("%s: %+v", h.name, n)
-		}
-		discard(rx)
+	if n := h.in.Counters(); n.KernelDropped > 0 && h.name == "ring" {
+		t.Errorf("%s: %+v", h.name, n)
 	}
 	slices.SortStableFunc(out, func(a, b heard) int {
 		return cmp.Or(cmp.Compare(a.line, b.line), bytes.Compare(a.Data, b.Data))
@@ -100,14 +70,7 @@ func (h *hearing) until(t *testing.T, ends int) []heard {
 // be heard: "line:payload", long payloads by their first 20 bytes.
 func agree(t *testing.T, both [2]*hearing, ends int, want []string) {
 	t.Helper()
-	var got [2][]heard
-	done := make(chan struct{})
-	go func() { // while the other reads, what this hears waits in its buffers
-		defer close(done)
-		got[0] = both[0].until(t, ends)
-	}()
-	got[1] = both[1].until(t, ends)
-	<-done
+	got := [2][]heard{both[0].until(t, ends), both[1].until(t, ends)}
 	slices.Sort(want)
 	for i, h := range both {
 		var have []string

@@ -9,18 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// packetSocket makes a packet socket that hears nothing yet.
-func packetSocket() (int, error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
-	switch {
-	case errors.Is(err, unix.EPERM):
-		return -1, fmt.Errorf("packet socket: %w: it needs CAP_NET_RAW (run as root, or setcap cap_net_raw+ep on the program)", err)
-	case err != nil:
-		return -1, os.NewSyscallError("socket AF_PACKET", err)
-	}
-	return fd, nil
-}
-
 // ethernet reports why an interface's packets are not Ethernet's.
 func ethernet(name string) error {
 	ifr, err := unix.NewIfreq(name)

@@ -24,17 +24,6 @@ type RX struct {
 	done  chan struct{}
 }
 
-// RXCounters are an RX's totals. Received = popped + waiting in the ring +
-// QueueDropped + Truncated.
-type RXCounters struct {
-	Received      uint64 // datagrams read from the socket
-	QueueDropped  uint64 // of those, discarded because the ring was full
-	Truncated     uint64 // of those, discarded because they were longer than MaxDatagram
-	KernelDropped uint64 // datagrams that the kernel discarded because the socket's buffer or ring was full
-	Errors        uint64 // failed reads that were survived
-	Invalid       uint64 // datagrams for its groups that were found broken, which Received leaves out
-}
-
 // StartRX starts draining s into ring, signalling wake. The RX owns s from
 // now on: Close closes it. A nil log is silent.
 func StartRX(s Socket, ring *Ring, wake *Wake, log *slog.Logger) *RX {

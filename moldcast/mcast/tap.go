@@ -1,7 +1,6 @@
 package mcast
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -10,44 +9,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 )
-
-// Backend is a way to receive.
-type Backend uint8
-
-const (
-	// Auto is RingBackend where it is permitted and as good, else UDPBackend.
-	Auto Backend = iota
-
-	// UDPBackend reads a UDP socket for each group in batches.
-	UDPBackend
-
-	// RingBackend shares memory with the kernel: one receive ring for all
-	// groups of an interface, at a fraction of the CPU, and up to a
-	// millisecond later. It needs Linux, CAP_NET_RAW and an Ethernet (or
-	// loopback) interface, and is for multicast alone. It also hears what a
-	// firewall or a reverse-path filter keeps from a UDP socket.
-	RingBackend
-)
-
-func (b Backend) String() string {
-	switch b {
-	case UDPBackend:
-		return "udp"
-	case RingBackend:
-		return "ring"
-	}
-	return "auto"
-}
-
-// ParseBackend reads what String writes.
-func ParseBackend(s string) (Backend, error) {
-	for _, b := range []Backend{Auto, UDPBackend, RingBackend} {
-		if s == b.String() {
-			return b, nil
-		}
-	}
-	return 0, fmt.Errorf("%q: want auto, udp or ring", s)
-}
 
 // Tap is one socket that serves one or several lines. Lines that share a
 // group, port and interface share a Tap and are told apart by source, so that
@@ -67,13 +28,6 @@ type tapGroup struct {
 	any   int // the line that takes what no source claims; -1: none
 	by    map[netip.Addr]int
 }
-
-// ErrNoRing: RingBackend was asked for, and cannot be.
-var ErrNoRing = errors.New("no receive ring")
-
-// maxRingGroups is the most groups that one receive ring hears: its filter
-// looks at one after the other.
-const maxRingGroups = 64
 
 // OpenLines opens the sockets for a set of lines: as few as can be. The index
 // of a line in lines is its number. Auto says in the log where and why it

@@ -1,0 +1,303 @@
+package mcast
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Inbox is the queue of datagrams of one receiver goroutine, from all its
+// sockets. Only that goroutine may call Pop, Wait, Idle and Close. Any goroutine
+// may call the other methods once the last Attach has returned.
+type Inbox struct {
+	pool  *pool
+	lines []*line
+
+	wake   chan struct{}
+	kicked atomic.Bool
+	err    atomic.Pointer[error]
+
+	timer   *time.Timer
+	current Datagram // the result of Pop
+	closed  bool
+}
+
+// line is one input of an Inbox.
+type line struct {
+	*queue
+	inbox  *Inbox
+	number int
+	config ListenConfig // with the port and the interface that were chosen
+	origin origin
+	closed bool // guarded by the mutex of its pump
+}
+
+// origin fills the queue of a line.
+type origin interface {
+	// collect moves datagrams from the kernel to the queue. If the queue is still
+	// empty afterwards, the kernel held none at the time of the call.
+	collect()
+	// describe returns the back end and the socket's counters. Only the first line
+	// of a shared socket or ring reports its counters, so sums are correct.
+	describe(*line) (Backend, Counters)
+	// detach ends the delivery to the line.
+	detach(*line) error
+}
+
+// RXCounters count datagrams since the inbox was opened. Received is the sum of
+// the popped datagrams, Queued, QueueDropped and Truncated.
+type RXCounters struct {
+	Received      uint64 // read from the kernel
+	Queued        uint64 // waiting for Pop now
+	QueueDropped  uint64 // discarded because the queue was full
+	Truncated     uint64 // discarded because they exceeded ListenConfig.MaxDatagram
+	KernelDropped uint64 // discarded because the socket buffer or the receive ring was full
+	Errors        uint64 // reads that failed temporarily
+	Invalid       uint64 // packets in a receive ring with a wrong checksum, length or source
+}
+
+// LineInfo describes one line of an Inbox. The kernel does not report which line
+// of a shared socket or ring lost a datagram. Their first line counts it.
+type LineInfo struct {
+	Addr      netip.AddrPort // the group, or the bound address
+	Interface string         // empty if the line is not tied to an interface
+	Backend   Backend        // UDPBackend or RingBackend
+	RXCounters
+}
+
+// NewInbox returns an inbox without sockets. With Endpoints it works in a
+// testing/synctest bubble.
+func NewInbox() *Inbox { return newInbox(newPool(2 * DefaultRingSize)) }
+
+func newInbox(p *pool) *Inbox {
+	return &Inbox{pool: p, wake: make(chan struct{}, 1), timer: time.NewTimer(time.Hour)}
+}
+
+func (in *Inbox) addLine(number int, c ListenConfig) *line {
+	l := &line{queue: newQueue(in.pool), inbox: in, number: number, config: c}
+	in.lines = append(in.lines, l)
+	return l
+}
+
+// Attach adds a socket whose datagrams get the given line number. It must be
+// called before the first Pop. The inbox reads s and closes it in Close. The
+// caller may still write to s.
+func (in *Inbox) Attach(s Socket, line int) {
+	a := &attached{socket: s, line: in.addLine(line, ListenConfig{Addr: s.LocalAddr()}), batch: newBatch(BatchSize / 4)}
+	a.line.origin = a
+	a.running.Go(a.run)
+}
+
+// Pop returns the waiting datagram that arrived first, or nil. It never blocks.
+// The datagram is valid until the next Pop.
+func (in *Inbox) Pop() *Datagram {
+	var from *line
+	var oldest *entry
+	for _, l := range in.lines {
+		if e := l.peek(); e != nil && (oldest == nil || e.stamp < oldest.stamp) {
+			from, oldest = l, e
+		}
+	}
+	if from == nil {
+		return nil
+	}
+	d := &in.current
+	from.pop(d)
+	d.Dst, d.Line = from.config.Addr, from.number
+	if oldest.foreign {
+		d.Line = -1
+	}
+	return d
+}
+
+// Wait returns when a datagram waits, Kick was called, or d has passed.
+func (in *Inbox) Wait(d time.Duration) {
+	if in.ready() || d <= 0 {
+		return
+	}
+	in.timer.Reset(d)
+	for !in.ready() {
+		select {
+		case <-in.wake:
+		case <-in.timer.C:
+			return
+		}
+	}
+}
+
+func (in *Inbox) ready() bool { return in.kicked.Swap(false) || !in.empty() }
+
+func (in *Inbox) empty() bool {
+	for _, l := range in.lines {
+		if l.len() > 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// Kick ends the current Wait, or else the next one.
+func (in *Inbox) Kick() {
+	in.kicked.Store(true)
+	in.signal()
+}
+
+func (in *Inbox) signal() {
+	select {
+	case in.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Idle reports whether everything that the kernel received before the call was
+// popped. It may wait a few milliseconds for a block of a receive ring. It does
+// not see unread datagrams of an attached socket other than a *Conn.
+func (in *Inbox) Idle() bool {
+	for _, l := range in.lines {
+		if !in.closed && in.empty() {
+			l.origin.collect()
+		}
+	}
+	return in.empty()
+}
+
+// Err returns the first permanent failure of a socket. A failure also ends Wait.
+func (in *Inbox) Err() error {
+	if err := in.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Counters returns the totals of all lines, also after Close. It makes one short
+// system call for each socket.
+func (in *Inbox) Counters() (c RXCounters) {
+	for _, l := range in.lines {
+		l.count(&c)
+	}
+	return c
+}
+
+// Line describes the line with a number. It returns zeros if there is none.
+func (in *Inbox) Line(number int) (info LineInfo) {
+	for _, l := range in.lines {
+		if l.number == number {
+			info.Addr, info.Interface = l.config.Addr, l.config.Interface
+			info.Backend = l.count(&info.RXCounters)
+		}
+	}
+	return info
+}
+
+// Close closes the sockets. A shared socket or ring closes with its last inbox.
+// Waiting datagrams can still be popped. A second call does nothing.
+func (in *Inbox) Close() (err error) {
+	if in.closed {
+		return nil
+	}
+	in.closed = true
+	for _, l := range in.lines {
+		err = errors.Join(err, l.origin.detach(l))
+		in.pool.release(l.queue)
+	}
+	return err
+}
+
+// count adds the line's counters to c and returns its back end.
+func (l *line) count(c *RXCounters) Backend {
+	backend, socket := l.origin.describe(l)
+	dropped, truncated := l.dropped.Load(), l.truncated.Load()
+	c.Queued += l.len()
+	c.Received += l.published.Load() + dropped + truncated
+	c.QueueDropped += dropped
+	c.Truncated += truncated
+	c.KernelDropped += socket.KernelDropped
+	c.Errors += socket.ReadErrors
+	c.Invalid += socket.Invalid
+	return backend
+}
+
+// flush hands the pushed datagrams to the receiver.
+func (l *line) flush() {
+	if l.publish() {
+		l.inbox.signal()
+	}
+}
+
+// fail reports a permanent failure. Closing a socket is none.
+func (l *line) fail(err error) {
+	if !errors.Is(err, net.ErrClosed) {
+		failure := fmt.Errorf("receiving on %v: %w", l.config.Addr, err)
+		l.inbox.err.CompareAndSwap(nil, &failure)
+		l.inbox.Kick()
+	}
+}
+
+// attached is the origin of a line that was added by Attach.
+type attached struct {
+	socket  Socket
+	line    *line
+	running sync.WaitGroup
+
+	mu    sync.Mutex // held while datagrams are between the socket and the queue
+	batch []Datagram
+}
+
+func (a *attached) run() {
+	conn, ok := a.socket.(*Conn)
+	if !ok {
+		for a.move(a.socket.ReadBatch) {
+		}
+		return
+	}
+	// A Conn waits without the lock, so that collect can read it, too.
+	for a.move(conn.TryReadBatch) {
+		conn.waitReadable()
+	}
+}
+
+// move queues one batch. It returns false if the socket failed or is closed.
+func (a *attached) move(read func([]Datagram) (int, error)) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n, err := read(a.batch)
+	for i := range n {
+		a.line.pushDatagram(&a.batch[i], false)
+	}
+	a.line.flush()
+	if err != nil {
+		a.line.fail(err)
+	}
+	return err == nil
+}
+
+func (a *attached) collect() {
+	if conn, ok := a.socket.(*Conn); ok {
+		a.move(conn.TryReadBatch)
+	}
+}
+
+func (a *attached) describe(*line) (Backend, Counters) {
+	if s, ok := a.socket.(interface{ Counters() Counters }); ok {
+		return UDPBackend, s.Counters()
+	}
+	return UDPBackend, Counters{}
+}
+
+func (a *attached) detach(*line) error {
+	defer a.running.Wait()
+	return a.socket.Close()
+}
+
+// newBatch returns n buffers for ReadBatch, each large enough for an Ethernet frame.
+func newBatch(n int) []Datagram {
+	batch := make([]Datagram, n)
+	for i := range batch {
+		batch[i].Data = make([]byte, 0, 1536)
+	}
+	return batch
+}

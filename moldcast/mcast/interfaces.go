@@ -1,0 +1,112 @@
+package mcast
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Diagnose returns what an operator should check if a line receives nothing.
+func (in *Inbox) Diagnose(line int) string {
+	info := in.Line(line)
+	var hints []string
+	ifi, err := lookupInterface(info.Interface)
+	if err != nil {
+		return err.Error()
+	}
+	if ifi != nil && !running(ifi) {
+		hints = append(hints, fmt.Sprintf("the link is down: check the cable and ip link show %s", ifi.Name))
+	}
+	// The filter does not apply to a receive ring or to the loopback.
+	if info.Backend == UDPBackend && !isLoopback(ifi) && !info.Addr.Addr().IsLoopback() {
+		if keys := reversePathFilters(info.Interface); len(keys) > 0 {
+			hints = append(hints, fmt.Sprintf("rp_filter drops packets if there is no route back to their sender: add a route, or run sysctl -w %s=0", strings.Join(keys, "=0 ")))
+		}
+	}
+	if others := interfaceNames(info.Interface); ifi != nil && others != "" {
+		hints = append(hints, fmt.Sprintf("the feed may arrive on another interface (%s)", others))
+	}
+	return strings.Join(append(hints, "check the address, the port, the sender and firewalls"), "; ")
+}
+
+// reversePathFilters returns the sysctl keys that turn on rp_filter for an interface.
+func reversePathFilters(iface string) (keys []string) {
+	for _, name := range []string{"all", iface} {
+		text, _ := os.ReadFile("/proc/sys/net/ipv4/conf/" + name + "/rp_filter")
+		if mode, _ := strconv.Atoi(strings.TrimSpace(string(text))); mode > 0 {
+			// sysctl(8) writes the dot in the name of a VLAN as a slash.
+			keys = append(keys, "net.ipv4.conf."+strings.ReplaceAll(name, ".", "/")+".rp_filter")
+		}
+	}
+	return keys
+}
+
+// lookupInterface finds an interface by name. It returns nil for the empty name.
+func lookupInterface(name string) (*net.Interface, error) {
+	if name == "" {
+		return nil, nil
+	}
+	ifi, err := net.InterfaceByName(name)
+	if err != nil {
+		return nil, fmt.Errorf("%w %q is not there; have %s", ErrInterface, name, interfaceNames(""))
+	}
+	return ifi, nil
+}
+
+// interfaceNames lists the interfaces of this host, except one.
+func interfaceNames(except string) string {
+	var names []string
+	all, _ := net.Interfaces()
+	for _, ifi := range all {
+		if ifi.Name != except {
+			names = append(names, ifi.Name)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// routeInterface returns the interface that the routing table selects for a
+// group. The name is empty if the route has no source address.
+func routeInterface(group netip.Addr) (string, error) {
+	// Connecting a UDP socket sends nothing.
+	s, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(group, 1)))
+	if err != nil {
+		return "", noRoute(group)
+	}
+	defer s.Close()
+	source := s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	all, err := net.Interfaces()
+	for _, ifi := range all {
+		if slices.Contains(addresses(&ifi), source) {
+			return ifi.Name, nil
+		}
+	}
+	return "", err
+}
+
+func noRoute(to netip.Addr) error {
+	return fmt.Errorf("%w: no route for %v: name the interface", ErrInterface, to)
+}
+
+// addresses returns the IPv4 addresses of an interface.
+func addresses(ifi *net.Interface) (found []netip.Addr) {
+	all, _ := ifi.Addrs()
+	for _, a := range all {
+		if prefix, err := netip.ParsePrefix(a.String()); err == nil && prefix.Addr().Is4() {
+			found = append(found, prefix.Addr())
+		}
+	}
+	return found
+}
+
+func isLoopback(ifi *net.Interface) bool { return ifi != nil && ifi.Flags&net.FlagLoopback != 0 }
+
+// running reports whether an interface is up and has a carrier.
+func running(ifi *net.Interface) bool {
+	const both = net.FlagUp | net.FlagRunning
+	return ifi.Flags&both == both
+}

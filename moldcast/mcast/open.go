@@ -1,0 +1,241 @@
+package mcast
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Backend is a way to receive.
+type Backend uint8
+
+const (
+	// Auto selects RingBackend where it is possible, and UDPBackend elsewhere.
+	Auto Backend = iota
+
+	// UDPBackend reads one UDP socket for each group.
+	UDPBackend
+
+	// RingBackend reads the groups of an interface from memory shared with the
+	// kernel. It uses far less CPU time and adds up to a millisecond of delay. It
+	// needs CAP_NET_RAW, multicast, and an Ethernet or loopback interface. Firewall
+	// rules and the reverse-path filter do not apply to it.
+	RingBackend
+)
+
+var backendNames = []string{"auto", "udp", "ring"}
+
+// String returns "auto", "udp" or "ring".
+func (b Backend) String() string { return backendNames[b] }
+
+// ParseBackend is the inverse of Backend.String.
+func ParseBackend(s string) (Backend, error) {
+	if i := slices.Index(backendNames, s); i >= 0 {
+		return Backend(i), nil
+	}
+	return 0, fmt.Errorf("%q: want auto, udp or ring", s)
+}
+
+// ErrNoRing means that RingBackend was required but is not possible.
+var ErrNoRing = errors.New("no receive ring")
+
+const (
+	maxRingGroups = 64 // the kernel's filter compares a packet with each group in turn
+	maxUDPSockets = 16 // for one goroutine, so that many busy groups use several cores
+)
+
+// OpenInboxes opens one Inbox for each channel. The number of a line is its
+// index in its channel. Lines with the same address and interface share a socket
+// and must differ in Source. Channels share receive rings. Their queues share
+// twice the largest RingSize of memory, which is allocated on demand.
+//
+// Errors wrap ErrSameLine, ErrNoRing, or an error of Listen. Nothing stays open
+// after an error.
+func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
+	size := MinRingSize
+	for _, c := range slices.Concat(channels...) {
+		size = max(size, cmp.Or(c.RingSize, DefaultRingSize))
+	}
+	memory := newPool(2 * size)
+	o := opener{backend: backend}
+	inboxes := make([]*Inbox, len(channels))
+	for i, lines := range channels {
+		inboxes[i] = newInbox(memory)
+		for number, c := range lines {
+			c.Name = cmp.Or(c.Name, moldcast.LineName(number))
+			if err := o.plan(inboxes[i].addLine(number, c)); err != nil {
+				return nil, fmt.Errorf("line %s: %w", c.Name, err)
+			}
+		}
+	}
+	for _, set := range o.sets {
+		if err := o.open(set); err != nil {
+			for _, p := range o.pumps {
+				p.close()
+			}
+			return nil, err
+		}
+	}
+	for _, p := range o.pumps {
+		p.running.Go(p.run)
+	}
+	return inboxes, nil
+}
+
+// opener is the state of OpenInboxes.
+type opener struct {
+	backend   Backend
+	sets      [][]*binding // each has one interface, and is all multicast or all unicast
+	pumps     []*pump
+	explained bool // the fallback to UDP was logged
+}
+
+// plan assigns a line to a binding, and a new binding to a set.
+func (o *opener) plan(l *line) (err error) {
+	c := &l.config
+	if err := c.prepare(); err != nil {
+		return err
+	}
+	multicast := c.Addr.Addr().IsMulticast()
+	if multicast && c.Interface == "" {
+		c.Interface, err = routeInterface(c.Addr.Addr())
+	} else {
+		_, err = lookupInterface(c.Interface)
+	}
+	if err != nil {
+		return err
+	}
+	room := -1
+	for i, set := range o.sets {
+		if first := set[0].config(); first.Interface != c.Interface || first.Addr.Addr().IsMulticast() != multicast {
+			continue
+		}
+		for _, b := range set {
+			if b.config().Addr == c.Addr && c.Addr.Port() != 0 {
+				return b.add(l)
+			}
+		}
+		if len(set) < maxRingGroups {
+			room = i
+		}
+	}
+	if room < 0 {
+		room, o.sets = len(o.sets), append(o.sets, nil)
+	}
+	b := new(binding)
+	o.sets[room] = append(o.sets[room], b)
+	return b.add(l)
+}
+
+// open opens the sockets of a set, with a receive ring if possible.
+func (o *opener) open(set []*binding) error {
+	c := set[0].config()
+	multicast := c.Addr.Addr().IsMulticast()
+	if o.backend == RingBackend && !multicast {
+		return fmt.Errorf("%w for line %s: %w %v is unicast", ErrNoRing, c.Name, ErrAddress, c.Addr)
+	}
+	if o.backend != UDPBackend && multicast {
+		err := o.addPump(set, RingBackend)
+		switch {
+		case err == nil:
+			return nil
+		case o.backend == RingBackend:
+			return fmt.Errorf("%w for line %s: %w", ErrNoRing, c.Name, err)
+		case !o.explained:
+			o.explained = true
+			c.Log.Info("lines are received by UDP sockets, which need more CPU time than a receive ring", "why", err)
+		}
+	}
+	for part := range slices.Chunk(set, maxUDPSockets) {
+		if err := o.addPump(part, UDPBackend); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o *opener) addPump(set []*binding, backend Backend) error {
+	p := &pump{backend: backend, bindings: set, batch: newBatch(BatchSize), epoll: -1}
+	if err := p.open(); err != nil {
+		p.close()
+		return err
+	}
+	o.pumps = append(o.pumps, p)
+	return nil
+}
+
+// binding is one address on one interface: a UDP socket and the lines that share
+// it. It is their origin.
+type binding struct {
+	lines []*line
+	conn  *Conn
+	pump  *pump
+}
+
+func (b *binding) config() *ListenConfig { return &b.lines[0].config }
+
+func (b *binding) add(l *line) error {
+	for _, other := range b.lines {
+		if c := other.config; c.Source == l.config.Source {
+			return fmt.Errorf("%w: %s and %s are both %v on one interface, from the same source", ErrSameLine, c.Name, l.config.Name, c.Addr)
+		}
+	}
+	b.lines, l.origin = append(b.lines, l), b
+	return nil
+}
+
+// listen opens the socket.
+func (b *binding) listen(p *pump) (err error) {
+	c := *b.config()
+	c.Source, c.sources, c.ring = netip.Addr{}, nil, p.backend == RingBackend
+	for _, l := range b.lines {
+		c.sources = append(c.sources, l.config.Source)
+	}
+	if slices.Contains(c.sources, netip.Addr{}) {
+		c.sources = nil // One line accepts every source.
+	}
+	if b.conn, err = Listen(c); err != nil {
+		return fmt.Errorf("line %s: %w", c.Name, err)
+	}
+	b.pump = p
+	for _, l := range b.lines {
+		l.config.Addr = b.conn.local
+	}
+	return nil
+}
+
+// lineFor returns the line that names src, else the line that accepts every
+// source, else nil.
+func (b *binding) lineFor(src netip.Addr) (fallback *line) {
+	for _, l := range b.lines {
+		switch l.config.Source {
+		case src:
+			return l
+		case netip.Addr{}:
+			fallback = l
+		}
+	}
+	return fallback
+}
+
+func (b *binding) collect() { b.pump.collect(b) }
+
+func (b *binding) detach(l *line) error {
+	b.pump.detach(b, l)
+	return nil
+}
+
+func (b *binding) describe(l *line) (Backend, Counters) {
+	switch p := b.pump; {
+	case l == b.lines[0] && p.backend == UDPBackend:
+		return p.backend, b.conn.Counters()
+	case l == p.bindings[0].lines[0]:
+		return p.backend, p.ring.counters()
+	default:
+		return p.backend, Counters{}
+	}
+}

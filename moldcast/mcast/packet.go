@@ -1,0 +1,88 @@
+package mcast
+
+import (
+	"encoding/binary"
+	"math/bits"
+
+	"golang.org/x/sys/unix"
+)
+
+// Sizes of headers without options, in bytes.
+const (
+	etherHeader = 14
+	ipHeader    = 20
+	udpHeader   = 8
+)
+
+// udpPacket is a parsed IPv4 UDP packet.
+type udpPacket struct {
+	src     [4]byte
+	srcPort uint16
+	dst     destination
+	data    []byte
+}
+
+// parse checks lengths and checksums as the kernel's IP stack does (RFC 791, RFC
+// 768). It rejects fragments. If verified is set, it skips the UDP checksum.
+func (p *udpPacket) parse(ip []byte, verified bool) bool {
+	be := binary.BigEndian
+	if len(ip) < ipHeader || ip[0]>>4 != 4 || ip[9] != unix.IPPROTO_UDP || be.Uint16(ip[6:])&0x3fff != 0 {
+		return false
+	}
+	header, total := int(ip[0]&15)*4, int(be.Uint16(ip[2:]))
+	if header < ipHeader || total < header+udpHeader || total > len(ip) || fold(sum(0, ip[:header])) != 0xffff {
+		return false
+	}
+	udp := ip[header:total]
+	length := int(be.Uint16(udp[4:]))
+	if length < udpHeader || length > len(udp) {
+		return false
+	}
+	p.src, p.srcPort = [4]byte(ip[12:]), be.Uint16(udp)
+	p.dst = destination{be.Uint32(ip[16:]), uint32(be.Uint16(udp[2:]))}
+	p.data = udp[udpHeader:length]
+	omitted := be.Uint16(udp[6:]) == 0
+	return verified || omitted || fold(sum(pseudoHeaderSum(ip, length), udp[:length])) == 0xffff
+}
+
+// martian reports whether the kernel rejects the source of a multicast packet
+// from a network (ip_mc_validate_source). It checks no packets on the loopback.
+func (p *udpPacket) martian() bool {
+	if p.src == [4]byte{} {
+		return p.dst.addr>>8 != 0xe00000 // Only 224.0.0.0/24 accepts this source.
+	}
+	return p.src[0] == 127 || p.src[0]>>4 == 0xe || p.src == [4]byte{255, 255, 255, 255}
+}
+
+// pseudoHeaderSum returns the part of the UDP checksum that covers the IP header.
+func pseudoHeaderSum(ip []byte, udpLength int) uint64 {
+	return sum(uint64(unix.IPPROTO_UDP+udpLength), ip[12:ipHeader])
+}
+
+// sum adds b to the ones' complement sum s, 64 bits at a time (RFC 1071).
+func sum(s uint64, b []byte) uint64 {
+	var carry uint64
+	for ; len(b) >= 32; b = b[32:] {
+		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b), carry)
+		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[8:]), carry)
+		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[16:]), carry)
+		s, carry = bits.Add64(s, binary.BigEndian.Uint64(b[24:]), carry)
+	}
+	var rest uint64
+	for ; len(b) >= 4; b = b[4:] {
+		rest += uint64(binary.BigEndian.Uint32(b))
+	}
+	for i, v := range b {
+		rest += uint64(v) << (24 - 8*i)
+	}
+	s, carry = bits.Add64(s, rest, carry)
+	return s + carry
+}
+
+// fold reduces a result of sum to 16 bits.
+func fold(s uint64) uint16 {
+	s = s>>32 + s&0xffffffff
+	s = s>>16 + s&0xffff
+	s = s>>16 + s&0xffff
+	return uint16(s>>16 + s&0xffff)
+}

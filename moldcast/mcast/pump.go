@@ -1,0 +1,285 @@
+package mcast
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// pump is a goroutine that moves datagrams from some sockets of one interface to
+// the queues of their lines. It never waits for a receiver.
+type pump struct {
+	backend  Backend
+	bindings []*binding
+	epoll    int
+	running  sync.WaitGroup
+
+	mu      sync.Mutex   // held while datagrams are between the kernel and the queues
+	ring    *receiveRing // nil with UDPBackend
+	link    *link        // nil for unicast, or if the interface cannot be watched
+	batch   []Datagram
+	stopped bool
+}
+
+// Tags of epoll events. Other values are indexes of pump.bindings.
+const (
+	ringEvent = -1
+	linkEvent = -2
+)
+
+func (p *pump) open() error {
+	c := p.bindings[0].config()
+	ifi, err := lookupInterface(c.Interface)
+	if err != nil {
+		return err
+	}
+	if p.backend == RingBackend {
+		// Check this first, so that a fallback does not join each group twice.
+		if err := checkPacketAccess(ifi); err != nil {
+			return err
+		}
+	}
+	if p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		return os.NewSyscallError("epoll_create1", err)
+	}
+	var groups []netip.AddrPort
+	for i, b := range p.bindings {
+		if err := b.listen(p); err != nil {
+			return err
+		}
+		if err := p.watch(b.conn.fd, i); err != nil {
+			return err
+		}
+		groups = append(groups, b.conn.local)
+	}
+	if p.backend == RingBackend {
+		p.ring = newReceiveRing(groups, c, p.deliver)
+		if err := p.openRing(ifi); err != nil {
+			return err
+		}
+	}
+	if ifi == nil || !c.Addr.Addr().IsMulticast() {
+		return nil
+	}
+	if p.link, err = newLink(ifi, c.Log); err != nil {
+		c.Log.Warn("cannot watch the interface: groups will not be joined again after an outage", "interface", ifi.Name, "err", err)
+		return nil
+	}
+	return p.watch(p.link.fd, linkEvent)
+}
+
+func (p *pump) openRing(ifi *net.Interface) error {
+	err := p.ring.open(ifi)
+	if err == nil {
+		err = p.watch(p.ring.fd, ringEvent)
+	}
+	if err != nil {
+		p.ring.close()
+		return fmt.Errorf("interface %s: %w", ifi.Name, err)
+	}
+	return nil
+}
+
+func (p *pump) watch(fd, tag int) error {
+	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(tag)}
+	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
+}
+
+func (p *pump) run() {
+	events := make([]unix.EpollEvent, len(p.bindings)+2)
+	for {
+		timeout := -1
+		if p.link != nil {
+			timeout = p.link.timeout()
+		}
+		n, err := unix.EpollWait(p.epoll, events, timeout)
+		if err == unix.EINTR {
+			continue
+		}
+		if err == nil {
+			err = p.handle(events[:n])
+		}
+		if err != nil {
+			p.fail(err)
+			return
+		}
+	}
+}
+
+func (p *pump) fail(err error) {
+	for _, b := range p.bindings {
+		for _, l := range b.lines {
+			l.fail(err)
+		}
+	}
+}
+
+// handle reads one batch from each ready socket, so that no line runs far ahead.
+func (p *pump) handle(events []unix.EpollEvent) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.stopped {
+		return net.ErrClosed
+	}
+	checkLink := len(events) == 0
+	for _, e := range events {
+		switch e.Fd {
+		case linkEvent:
+			checkLink = true
+		case ringEvent:
+			if e.Events&unix.EPOLLERR != 0 {
+				p.ring.clearError()
+			}
+			p.readRing()
+		default:
+			err = cmp.Or(err, p.readSocket(p.bindings[e.Fd]))
+		}
+	}
+	p.flush()
+	if checkLink && p.link != nil {
+		p.link.step(p)
+	}
+	return err
+}
+
+func (p *pump) flush() {
+	for _, b := range p.bindings {
+		for _, l := range b.lines {
+			l.flush()
+		}
+	}
+}
+
+func (p *pump) readSocket(b *binding) error {
+	n, err := b.conn.TryReadBatch(p.batch)
+	if errors.Is(err, net.ErrClosed) {
+		return nil // The other sockets are still in use.
+	}
+	for i := range n {
+		d := &p.batch[i]
+		named := b.lineFor(d.Src.Addr())
+		if l := cmp.Or(named, b.lines[0]); !l.closed {
+			l.pushDatagram(d, named == nil)
+		}
+	}
+	return err
+}
+
+// readRing reads the finished blocks, at most once around the ring.
+func (p *pump) readRing() {
+	for n := p.ring.blocks(); n > 0 && p.ring.readBlock(); n-- {
+		p.flush()
+	}
+}
+
+// deliver queues a datagram from the receive ring.
+func (p *pump) deliver(group int, e entry, data []byte) {
+	switch l := p.bindings[group].lineFor(netip.AddrFrom4(e.src)); {
+	case l == nil || l.closed: // A UDP socket would not receive it either.
+	case len(data) > l.config.MaxDatagram:
+		l.truncated.Add(1)
+	default:
+		l.push(e, data)
+	}
+}
+
+// collect implements origin.collect. It reads on the caller's goroutine, since
+// the pump may not have been scheduled for a long time.
+func (p *pump) collect(b *binding) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.readSocket(b); err != nil {
+		p.fail(err)
+	}
+	p.flush()
+	if p.ring == nil {
+		return
+	}
+	p.readRing()
+	// The kernel finishes a partly filled block when its timer expires.
+	const pause, maxPauses = 500 * time.Microsecond, 200
+	for n, block := 0, p.ring.next; n < maxPauses && p.ring.next == block && p.ring.filling(); n++ {
+		p.mu.Unlock()
+		time.Sleep(pause)
+		p.mu.Lock()
+		p.readRing()
+	}
+}
+
+// detach closes a line. A socket closes with its last line, and the pump with
+// its last socket.
+func (p *pump) detach(b *binding, l *line) {
+	inUse := func(b *binding) bool {
+		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.closed })
+	}
+	p.mu.Lock()
+	l.closed = true
+	last := !slices.ContainsFunc(p.bindings, inUse)
+	if last {
+		p.stopped = true
+		b.conn.interrupt() // This wakes the pump.
+	} else if !inUse(b) {
+		b.conn.Close()
+	}
+	p.mu.Unlock()
+	if last {
+		p.running.Wait()
+		p.close()
+	}
+}
+
+func (p *pump) close() {
+	for _, b := range p.bindings {
+		if b.conn != nil {
+			b.conn.Close()
+		}
+	}
+	if p.ring != nil {
+		p.ring.close()
+	}
+	if p.link != nil {
+		p.link.close()
+	}
+	unix.Close(p.epoll)
+}
+
+// leaveGroup leaves all groups on the interface with an index.
+func (p *pump) leaveGroup(index int) {
+	for _, b := range p.bindings {
+		if !b.conn.closed() {
+			b.conn.leaveGroup(index)
+		}
+	}
+}
+
+// joinGroup joins all groups on an interface.
+func (p *pump) joinGroup(index int) error {
+	// A packet socket does not follow an interface that was deleted and created again.
+	if p.ring != nil && !p.ring.boundTo(index) {
+		ifi, err := net.InterfaceByIndex(index)
+		if err != nil {
+			return err
+		}
+		p.readRing()
+		p.ring.close()
+		if err := p.openRing(ifi); err != nil {
+			return err
+		}
+	}
+	for _, b := range p.bindings {
+		if !b.conn.closed() {
+			if err := b.conn.joinGroup(index); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,191 @@
+package mcast
+
+import (
+	"net/netip"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	chunkBytes   = 80 << 10 // the size of a chunk, rounded up
+	chunkEntries = 680
+	minChunks    = 3 // every queue gets these, even if its pool is exhausted
+)
+
+// chunk holds consecutive datagrams of one queue.
+type chunk struct {
+	next    *chunk
+	entries [chunkEntries + 1]entry // one more for the end mark
+	data    [1 << 16]byte           // the payloads, back to back
+}
+
+// entry describes one datagram of a chunk.
+type entry struct {
+	stamp      moldcast.Stamp
+	src, local [4]byte
+	port, size uint16
+	foreign    bool // no line names the source
+	end        bool // this is no datagram: the queue continues in the next chunk
+}
+
+// cursor is a position in a queue.
+type cursor struct {
+	chunk         *chunk
+	entry, offset int
+}
+
+// pool is the memory that several queues share. A queue may hold twice as much
+// as remains free. So one busy queue gets two thirds of the pool, and stalled
+// queues always leave room for the others (Choudhury and Hahne, "Dynamic queue
+// length thresholds for shared-memory packet switches", 1998).
+type pool struct {
+	mu        sync.Mutex
+	available int    // chunks that may still be handed out
+	spare     *chunk // a list of returned chunks
+}
+
+func newPool(bytes int) *pool { return &pool{available: bytes / chunkBytes} }
+
+// get returns a chunk for q, or nil if q has used up its share.
+func (p *pool) get(q *queue) *chunk {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if q.chunks >= max(minChunks, 2*p.available) {
+		return nil
+	}
+	q.chunks++
+	p.available--
+	c := p.spare
+	if c == nil {
+		return new(chunk)
+	}
+	p.spare, c.next = c.next, nil
+	return c
+}
+
+// put takes back a chunk of q.
+func (p *pool) put(q *queue, c *chunk) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if q.chunks > 0 { // 0 after release
+		q.chunks--
+		p.available++
+		p.spare, c.next = c, p.spare
+	}
+}
+
+// release frees the share of a queue that receives nothing more. Its datagrams
+// can still be popped.
+func (p *pool) release(q *queue) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.available += q.chunks
+	q.chunks = 0
+}
+
+// queue carries the datagrams of one line from one producer to one consumer.
+// They take the pool's lock once for each chunk, and no other.
+type queue struct {
+	pool   *pool
+	chunks int // guarded by pool.mu
+
+	published, dropped, truncated atomic.Uint64
+
+	_      [64]byte // The producer's fields have their own cache line.
+	write  cursor
+	pushed uint64
+
+	_      [64]byte // So have the consumer's.
+	read   cursor
+	popped atomic.Uint64
+}
+
+func newQueue(p *pool) *queue {
+	q := &queue{pool: p}
+	q.write.chunk = p.get(q)
+	q.read = q.write
+	return q
+}
+
+// push copies a datagram into the queue, or counts it as dropped. The consumer
+// sees it after publish.
+func (q *queue) push(e entry, data []byte) {
+	w := &q.write
+	if w.entry == chunkEntries || w.offset+len(data) > len(w.chunk.data) {
+		next := q.pool.get(q)
+		if next == nil {
+			q.dropped.Add(1)
+			return
+		}
+		w.chunk.entries[w.entry].end, w.chunk.next = true, next
+		*w = cursor{chunk: next}
+	}
+	e.size = uint16(len(data))
+	w.chunk.entries[w.entry] = e
+	w.entry++
+	w.offset += copy(w.chunk.data[w.offset:], data)
+	q.pushed++
+}
+
+// pushDatagram is push for a datagram from Socket.ReadBatch.
+func (q *queue) pushDatagram(d *Datagram, foreign bool) {
+	if d.Truncated || len(d.Data) > moldcast.MaxDatagram {
+		q.truncated.Add(1)
+		return
+	}
+	q.push(entry{stamp: d.Stamp, src: as4(d.Src.Addr()), port: d.Src.Port(), local: as4(d.Local), foreign: foreign}, d.Data)
+}
+
+// publish shows the pushed datagrams to the consumer. It reports whether there
+// were any.
+func (q *queue) publish() bool {
+	if q.published.Load() == q.pushed {
+		return false
+	}
+	q.published.Store(q.pushed)
+	return true
+}
+
+// len returns the number of published datagrams that were not popped yet.
+func (q *queue) len() uint64 {
+	popped := q.popped.Load()
+	return q.published.Load() - popped
+}
+
+// peek returns the oldest entry, or nil. It invalidates the last popped datagram.
+func (q *queue) peek() *entry {
+	if q.len() == 0 {
+		return nil
+	}
+	r := &q.read
+	if done := r.chunk; done.entries[r.entry].end {
+		*r = cursor{chunk: done.next}
+		q.pool.put(q, done)
+	}
+	return &r.chunk.entries[r.entry]
+}
+
+// pop removes the entry that peek returned and describes it in d.
+func (q *queue) pop(d *Datagram) {
+	r := &q.read
+	e := &r.chunk.entries[r.entry]
+	end := r.offset + int(e.size)
+	d.Data = r.chunk.data[r.offset:end:end]
+	d.Src, d.Stamp = netip.AddrPortFrom(netip.AddrFrom4(e.src), e.port), e.stamp
+	d.Local = netip.Addr{}
+	if e.local != [4]byte{} {
+		d.Local = netip.AddrFrom4(e.local)
+	}
+	r.entry, r.offset = r.entry+1, end
+	q.popped.Add(1)
+}
+
+// as4 returns the bytes of an IPv4 address, and zeros for any other.
+func as4(a netip.Addr) [4]byte {
+	if !a.Unmap().Is4() {
+		return [4]byte{}
+	}
+	return a.As4()
+}

@@ -1,0 +1,248 @@
+package mcast
+
+import (
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	blockSize    = 128 << 10 // bytes; the longest IP packet fits
+	blockTimeout = 1         // ms until the kernel hands over a partly filled block
+)
+
+// receiveRing receives multicast groups of one interface through a packet socket
+// with a TPACKET_V3 ring (Linux, Documentation/networking/packet_mmap.rst). The
+// mutex of its pump guards every method except counters.
+type receiveRing struct {
+	groups  []destination
+	size    int // requested bytes
+	log     *slog.Logger
+	deliver func(group int, e entry, data []byte)
+
+	mem      []byte // nil while the ring is closed
+	next     int    // the number of blocks that were read
+	loopback bool
+
+	invalid, readErrors atomic.Uint64
+
+	mu      sync.Mutex // guards dropped, and changes of fd
+	fd      int
+	dropped uint64
+}
+
+// destination is a group and its port.
+type destination struct{ addr, port uint32 }
+
+func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, entry, []byte)) *receiveRing {
+	r := &receiveRing{size: c.RingSize, log: c.Log, deliver: deliver, fd: -1}
+	for _, g := range groups {
+		r.groups = append(r.groups, destination{binary.BigEndian.Uint32(g.Addr().AsSlice()), uint32(g.Port())})
+	}
+	return r
+}
+
+// open starts to receive on ifi. The caller closes r after an error, too.
+func (r *receiveRing) open(ifi *net.Interface) (err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.fd, err = packetSocket(); err != nil {
+		return err
+	}
+	r.next, r.loopback = 0, ifi.Flags&net.FlagLoopback != 0
+	err = errors.Join(
+		attachFilter(r.fd, packetFilter(ifi.Index, r.groups)),
+		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),
+		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1), // reports the segment size
+	)
+	if err != nil {
+		return err
+	}
+	if err := r.allocate(); err != nil {
+		return err
+	}
+	// A socket that is bound to IPv4 receives where the IP stack does: behind VLANs,
+	// bridges and bonds, and without outgoing packets.
+	if err := unix.Bind(r.fd, &unix.SockaddrLinklayer{Protocol: networkOrder(unix.ETH_P_IP), Ifindex: ifi.Index}); err != nil {
+		return os.NewSyscallError("bind", err)
+	}
+	// The kernel reassembles fragments for a fan-out group, even one of one socket.
+	fanout := uint32(unix.PACKET_FANOUT_LB|unix.PACKET_FANOUT_FLAG_DEFRAG|unix.PACKET_FANOUT_FLAG_UNIQUEID) << 16
+	return setOption(r.fd, unix.SOL_PACKET, unix.PACKET_FANOUT, int(int32(fanout)))
+}
+
+// allocate creates and maps the ring. It halves the size while memory is short.
+func (r *receiveRing) allocate() error {
+	for n := r.size / blockSize; ; n /= 2 {
+		err := unix.SetsockoptTpacketReq3(r.fd, unix.SOL_PACKET, unix.PACKET_RX_RING, &unix.TpacketReq3{
+			Block_size: blockSize, Block_nr: uint32(n), Frame_size: blockSize, Frame_nr: uint32(n), Retire_blk_tov: blockTimeout,
+		})
+		if err == unix.ENOMEM && n/2*blockSize >= MinRingSize {
+			continue
+		}
+		if err != nil {
+			return os.NewSyscallError("setsockopt PACKET_RX_RING", err)
+		}
+		if n < r.size/blockSize {
+			r.log.Warn("receive ring is smaller than requested: the kernel may drop bursts", "requested", r.size, "got", n*blockSize)
+		}
+		r.mem, err = unix.Mmap(r.fd, 0, n*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+		return os.NewSyscallError("mmap", err)
+	}
+}
+
+func (r *receiveRing) close() {
+	r.counters() // Keep the last drops.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_ = unix.Munmap(r.mem) // fails only if nothing is mapped
+	unix.Close(r.fd)
+	r.mem, r.fd = nil, -1
+}
+
+// boundTo reports whether r is open on the interface with an index.
+func (r *receiveRing) boundTo(index int) bool {
+	name, _ := unix.Getsockname(r.fd)
+	addr, ok := name.(*unix.SockaddrLinklayer)
+	return ok && addr.Ifindex == index
+}
+
+func (r *receiveRing) counters() Counters {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var stats [3]uint32 // struct tpacket_stats_v3; the kernel resets it with each call
+	if getWords(r.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS, stats[:]) {
+		r.dropped += uint64(stats[1])
+	}
+	return Counters{KernelDropped: r.dropped, Invalid: r.invalid.Load(), ReadErrors: r.readErrors.Load()}
+}
+
+// clearError acknowledges ENETDOWN. The kernel resumes when the interface is up.
+func (r *receiveRing) clearError() {
+	r.readErrors.Add(1)
+	_, _ = unix.GetsockoptInt(r.fd, unix.SOL_SOCKET, unix.SO_ERROR)
+}
+
+func (r *receiveRing) blocks() int { return len(r.mem) / blockSize }
+
+// nextBlock returns the first unread block. The kernel writes the headers of
+// blocks and frames, so their offsets are trusted.
+func (r *receiveRing) nextBlock() (*unix.TpacketHdrV1, []byte) {
+	block := r.mem[r.next%r.blocks()*blockSize:][:blockSize]
+	return (*unix.TpacketHdrV1)(unsafe.Pointer(&block[unsafe.Offsetof(unix.TpacketBlockDesc{}.Hdr)])), block
+}
+
+// filling reports whether the first unread block holds packets.
+func (r *receiveRing) filling() bool {
+	if r.mem == nil {
+		return false
+	}
+	header, _ := r.nextBlock()
+	return atomic.LoadUint32(&header.Num_pkts) > 0
+}
+
+// readBlock delivers the datagrams of one block and returns it to the kernel. It
+// reports false if no block is finished.
+func (r *receiveRing) readBlock() bool {
+	header, block := r.nextBlock()
+	if atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER == 0 {
+		return false
+	}
+	frame := block[header.Offset_to_first_pkt:]
+	for range header.Num_pkts {
+		h := (*unix.Tpacket3Hdr)(unsafe.Pointer(&frame[0]))
+		r.readFrame(h, frame)
+		frame = frame[h.Next_offset:]
+	}
+	header.Num_pkts = 0 // for filling
+	atomic.StoreUint32(&header.Block_status, unix.TP_STATUS_KERNEL)
+	r.next++
+	return true
+}
+
+func (r *receiveRing) readFrame(h *unix.Tpacket3Hdr, frame []byte) {
+	// UDP_SEGMENT and receive offload merge datagrams into one packet. The struct
+	// virtio_net_hdr in the 10 bytes before the Ethernet header gives their size.
+	segment := 0
+	if vnet := frame[h.Mac-10:]; vnet[1]&^unix.VIRTIO_NET_HDR_GSO_ECN == unix.VIRTIO_NET_HDR_GSO_UDP_L4 {
+		segment = int(binary.NativeEndian.Uint16(vnet[4:]))
+	}
+	verified := segment > 0 || h.Status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
+	var p udpPacket
+	if !p.parse(frame[h.Net:uint32(h.Mac)+h.Snaplen], verified) || !r.loopback && p.martian() {
+		r.invalid.Add(1)
+		return
+	}
+	group := slices.Index(r.groups, p.dst)
+	if group < 0 {
+		return
+	}
+	e := entry{stamp: moldcast.Stamp(h.Sec)*1e9 + moldcast.Stamp(h.Nsec), src: p.src, port: p.srcPort}
+	for ; segment > 0 && len(p.data) > segment; p.data = p.data[segment:] {
+		r.deliver(group, e, p.data[:segment])
+	}
+	r.deliver(group, e, p.data)
+}
+
+var (
+	accept = bpf.RetConstant{Val: blockSize}
+	reject = bpf.RetConstant{}
+)
+
+// packetFilter accepts UDP packets for the groups on the interface with an index.
+func packetFilter(index int, groups []destination) []bpf.Instruction {
+	// loadDestination puts the port into X and the address into scratch word 0.
+	loadDestination := func(ip uint32) []bpf.Instruction {
+		return []bpf.Instruction{
+			bpf.LoadAbsolute{Off: ip + 9, Size: 1},
+			bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.IPPROTO_UDP, SkipTrue: 1}, reject,
+			bpf.LoadMemShift{Off: ip},
+			bpf.LoadIndirect{Off: ip + 2, Size: 2},
+			bpf.TAX{},
+			bpf.LoadAbsolute{Off: ip + 16, Size: 4},
+			bpf.StoreScratch{Src: bpf.RegA},
+		}
+	}
+	// SKF_NET_OFF finds the IP header behind VLAN tags, too, but it is slower.
+	const skfNetOff = 0xfff00000
+	plain, tagged := loadDestination(etherHeader), loadDestination(skfNetOff)
+	program := slices.Concat([]bpf.Instruction{
+		// Higher types are for other hosts, or for a VLAN without a device.
+		bpf.LoadExtension{Num: bpf.ExtType},
+		bpf.JumpIf{Cond: bpf.JumpLessOrEqual, Val: unix.PACKET_MULTICAST, SkipTrue: 1}, reject,
+		// Packets of a VLAN or a bond also appear on the underlying interface.
+		bpf.LoadExtension{Num: bpf.ExtInterfaceIndex},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(index), SkipTrue: 1}, reject,
+		bpf.LoadAbsolute{Off: 12, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.ETH_P_IP, SkipTrue: uint8(len(tagged) + 1)},
+	}, tagged, []bpf.Instruction{bpf.Jump{Skip: uint32(len(plain))}}, plain)
+	for _, g := range groups {
+		program = append(program,
+			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.addr, SkipFalse: 4},
+			bpf.TXA{},
+			bpf.JumpIf{Cond: bpf.JumpEqual, Val: g.port, SkipFalse: 1}, accept,
+			bpf.LoadScratch{Dst: bpf.RegA})
+	}
+	return append(program, reject)
+}
+
+// ownPacketsFilter is for the UDP sockets that hold the memberships of a ring. It
+// accepts only the looped copies of multicast that this host sends on a real
+// interface. A packet socket never receives those.
+var ownPacketsFilter = []bpf.Instruction{
+	bpf.LoadExtension{Num: bpf.ExtType},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.PACKET_LOOPBACK, SkipTrue: 1}, reject,
+	accept,
+}
