@@ -5,14 +5,14 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 func loss(share float64, burst int) link {
-	return link{Impair: mcast.Impair{Loss: share, Burst: burst}}
+	return link{Impair: impair.Config{BurstLoss: share / (float64(burst) - float64(burst-1)*share), BurstLen: burst}}
 }
 
-func disorder(depth int) link { return link{Impair: mcast.Impair{Reorder: 0.05, Depth: depth}} }
+func disorder(depth int) link { return link{Impair: impair.Config{Reorder: 0.05, Depth: depth}} }
 
 func scenarios() []scenario {
 	good := []serving{{}}
@@ -53,7 +53,7 @@ func scenarios() []scenario {
 			x.lines, x.servers = []link{loss(0.05, 1)}, []serving{{deaf: 1}, {}}
 		}),
 		of("duplicates", func(x *scenario) {
-			x.lines = []link{{Impair: mcast.Impair{Duplicate: 0.3, Loss: 0.02}}, {Impair: mcast.Impair{Duplicate: 0.3, Loss: 0.02}}}
+			x.lines = []link{{Impair: impair.Config{Duplicate: 0.3, Loss: 0.02}}, {Impair: impair.Config{Duplicate: 0.3, Loss: 0.02}}}
 			x.servers, x.surplus = []serving{{twice: 0.5}}, 0.7
 		}),
 		of("disorder to depth 10", func(x *scenario) { x.lines, x.surplus = []link{disorder(10)}, 1 }),
@@ -65,7 +65,7 @@ func scenarios() []scenario {
 			x.tune = func(c *Config) { c.Start = 1 }
 		}),
 		of("two framings, one behind", func(x *scenario) {
-			x.lines = []link{{pack: 7, Impair: mcast.Impair{Loss: 0.05}}, {pack: 11, delay: 800 * time.Microsecond, Impair: mcast.Impair{Loss: 0.05}}}
+			x.lines = []link{{pack: 7, Impair: impair.Config{Loss: 0.05}}, {pack: 11, delay: 800 * time.Microsecond, Impair: impair.Config{Loss: 0.05}}}
 		}),
 		of("the wall clock is set", func(x *scenario) {
 			x.lines = []link{loss(0.05, 1), loss(0.05, 1)}
@@ -98,7 +98,7 @@ func scenarios() []scenario {
 			}
 		}),
 		of("a line is silent for a while", func(x *scenario) {
-			x.lines, x.slow = []link{{Impair: mcast.Impair{Loss: 0.02}, down: []window{{0.2, 0.8}}}, loss(0.02, 1)}, 10
+			x.lines, x.slow = []link{{Impair: impair.Config{Loss: 0.02}, down: []window{{0.2, 0.8}}}, loss(0.02, 1)}, 10
 			x.reason = ReasonLineSilent
 		}),
 		of("the server is silent for a while", func(x *scenario) {
@@ -106,12 +106,12 @@ func scenarios() []scenario {
 			x.requests = 80 // four a second for each gap
 		}),
 		of("sessions follow each other with both in flight", func(x *scenario) {
-			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 3 * time.Millisecond, Impair: mcast.Impair{Loss: 0.05}}}, 3
+			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 3 * time.Millisecond, Impair: impair.Config{Loss: 0.05}}}, 3
 		}),
 		of("sessions follow each other, and a line is far behind", func(x *scenario) {
 			// What the first line loses is asked for: the second would bring it,
 			// but later than a gap settles.
-			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 30 * time.Millisecond, Impair: mcast.Impair{Loss: 0.05}}}, 3
+			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 30 * time.Millisecond, Impair: impair.Config{Loss: 0.05}}}, 3
 			x.aside = 0.012
 		}),
 		of("a restarted server has forgotten", func(x *scenario) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -101,7 +102,7 @@ func TestStopOnAMachineThatStoodStill(t *testing.T) {
 
 func TestStopOnALossyLineLeavesNoHole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lossy := link{Impair: mcast.Impair{Loss: 0.1}, pack: 10}
+		lossy := link{Impair: impair.Config{Loss: 0.1}, pack: 10}
 		w := scenario{lines: []link{lossy}, servers: []serving{{}}}.newWorld(t, 1, moldcast.Seq(time.Second/between))
 		w.busy.Go(func() { w.send(0, lossy) })
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
@@ -59,10 +60,10 @@ type window struct{ from, to float64 }
 
 // link is one line, from the sender to the socket.
 type link struct {
-	mcast.Impair
-	pack  int           // messages of a packet; 0: 1 to 12
-	delay time.Duration // behind the schedule
-	down  []window
+	Impair impair.Config
+	pack   int           // messages of a packet; 0: 1 to 12
+	delay  time.Duration // behind the schedule
+	down   []window
 }
 
 // serving is a request server.
@@ -284,8 +285,8 @@ func group(line int) netip.AddrPort {
 // send is the sender of one line.
 func (w *world) send(line int, l link) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(line)))
-	l.Seed = w.seed*16 + uint64(line)
-	m, err := mcast.NewImpairment(l.Impair)
+	l.Impair.Seed = impair.Derive(w.seed, uint64(line))
+	m, err := impair.New(l.Impair)
 	if err != nil {
 		w.t.Error(err)
 		return
@@ -312,7 +313,7 @@ func (w *world) send(line int, l link) {
 			w.head[s] = max(w.head[s], next)
 			w.mu.Unlock()
 			if !w.in(l.down) {
-				m.Apply(packetOf(s, q, next), emit)
+				m.Offer(0, packetOf(s, q, next), emit)
 			}
 			q = next
 		}

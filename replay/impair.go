@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/impair"
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 // Link is one line that a stream goes out on.
@@ -87,7 +87,7 @@ func (l *link) offer(now moldcast.Instant, b []byte, note func(Harm)) {
 		return
 	}
 	f := l.Line.Offer(now, b, l.emit)
-	if note == nil || !f.Harmed() {
+	if note == nil || f == (impair.Fate{}) {
 		return
 	}
 	if p, err := moldcast.Parse(b); err == nil {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 

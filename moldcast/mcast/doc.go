@@ -1,7 +1,7 @@
 // Package mcast runs moldcast on sockets: batch UDP sockets with multicast
 // join, kernel timestamps and drop counts; receive rings shared with the
 // kernel; the receive thread and its queue; a
-// seeded link impairment; an in-memory network for tests in virtual time; and
+// an in-memory network for tests in virtual time; and
 // the shells Publisher and Subscriber around moldcast's pure machines.
 //
 // # Receiving

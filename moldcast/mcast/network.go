@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 // NetworkConfig describes an in-memory network.
 type NetworkConfig struct {
 	Latency time.Duration // one way, of every datagram
-	Multi   Impair        // harms multicast, on each receiver's own link: the seed is Multi.Seed + its number
-	Uni     Impair        // harms unicast, likewise
+	Multi   impair.Config // harms multicast, on each receiver's own link: the seed is Multi.Seed + its number
+	Uni     impair.Config // harms unicast, likewise
 	Queue   int           // receive buffer of a socket in datagrams; 0: 65536. What finds it full is KernelDropped
 	Clock   Clock         // nil: a new SystemClock
 }
@@ -68,7 +69,7 @@ type Endpoint struct {
 		queue      []flying // by due time; those below head were read
 		head       int
 		frame      []byte // scratch
-		multi, uni *Impairment
+		multi, uni *impair.Line
 		quietAt    moldcast.Instant // when the links give up waiting for what overtakes
 		counters   Counters
 	}
@@ -142,10 +143,10 @@ func (n *Network) add(at netip.AddrPort) (*Endpoint, error) {
 	multi.Seed += uint64(number)
 	uni.Seed += uint64(number)
 	var err error
-	if e.mu.multi, err = NewImpairment(multi); err != nil {
+	if e.mu.multi, err = impair.New(multi); err != nil {
 		return nil, err
 	}
-	if e.mu.uni, err = NewImpairment(uni); err != nil {
+	if e.mu.uni, err = impair.New(uni); err != nil {
 		return nil, err
 	}
 	n.mu.ends = append(n.mu.ends, e)
@@ -163,7 +164,7 @@ func (e *Endpoint) Counters() Counters {
 }
 
 // Impairments is what the links to e did: multicast and unicast.
-func (e *Endpoint) Impairments() (multi, uni ImpairCounters) {
+func (e *Endpoint) Impairments() (multi, uni impair.Counters) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.mu.multi.Counters(), e.mu.uni.Counters()
@@ -250,7 +251,7 @@ func (e *Endpoint) arrive(src netip.AddrPort, multicast bool, b []byte) {
 	e.mu.frame = append(e.mu.frame[:0], ip[:]...)
 	e.mu.frame = binary.BigEndian.AppendUint16(e.mu.frame, src.Port())
 	e.mu.frame = append(e.mu.frame, b...)
-	link.Apply(e.mu.frame, func(f []byte) { e.enqueue(now, f) })
+	link.Offer(0, e.mu.frame, func(f []byte) { e.enqueue(now, f) })
 	e.mu.quietAt = moldcast.Never
 	if e.mu.uni.Waiting()+e.mu.multi.Waiting() > 0 {
 		e.mu.quietAt = now + moldcast.Instant(5*time.Millisecond)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 func TestNetwork(t *testing.T) {
@@ -74,7 +76,7 @@ func TestNetwork(t *testing.T) {
 // quiet.
 func TestNetworkQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := must[*Network](t)(NewNetwork(NetworkConfig{Uni: Impair{Reorder: 1}}))
+		n := must[*Network](t)(NewNetwork(NetworkConfig{Uni: impair.Config{Reorder: 1}}))
 		in := must[*Endpoint](t)(n.Listen(ListenConfig{}))
 		out := must[*Endpoint](t)(n.Dial(SendConfig{Addr: in.LocalAddr()}))
 		must[int](t)(out.Send([][]byte{[]byte("x")}))

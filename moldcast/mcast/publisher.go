@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 // Source gives a Publisher its messages, in order.
@@ -24,9 +25,9 @@ type Source interface {
 // PublisherConfig configures a Publisher.
 type PublisherConfig struct {
 	Sender   moldcast.SenderConfig
-	Out      Socket      // dialled to the group
-	Requests Socket      // where requests come in and answers go out; nil: none are answered
-	Impair   *Impairment // what the packets of messages suffer before Out; nil: nothing. Heartbeats and ends pass
+	Out      Socket       // dialled to the group
+	Requests Socket       // where requests come in and answers go out; nil: none are answered
+	Impair   *impair.Line // what the packets of messages suffer before Out; nil: nothing. Heartbeats and ends pass
 
 	// Rate is messages a second, on one schedule from the first: a delay is
 	// caught up. 0: as fast as Out takes them.
@@ -65,9 +66,9 @@ type Publisher struct {
 // PublisherStats are what a Publisher did.
 type PublisherStats struct {
 	moldcast.SenderStats
-	Impair     ImpairCounters // packets, not messages
-	Dropped    uint64         // packets that the system would not send
-	Unanswered uint64         // answers that it would not send, and requests that found the queue full
+	Impair     impair.Counters // packets, not messages
+	Dropped    uint64          // packets that the system would not send
+	Unanswered uint64          // answers that it would not send, and requests that found the queue full
 
 	// Publishing is the time from the start to the first End of Session, without
 	// what Linger adds.
@@ -446,7 +447,7 @@ func (r *publishing) sendReady(now moldcast.Instant) error {
 			if r.packet, more = r.sender.Next(now, r.packet[:0]); !more {
 				break
 			}
-			r.cfg.Impair.Apply(r.packet, r.emitFn)
+			r.cfg.Impair.Offer(0, r.packet, r.emitFn)
 		}
 		if err := r.send(); err != nil {
 			return err

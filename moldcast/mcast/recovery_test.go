@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/rejoin"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -121,7 +122,7 @@ func TestRecoveryVirtualTime(t *testing.T) {
 	for _, snapshot := range []moldcast.Seq{0, 7001} {
 		synctest.Test(t, func(t *testing.T) {
 			const messages, rate = 20000, 10000
-			network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: Impair{Loss: 0.2, Seed: 5}}))
+			network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: impair.Config{Loss: 0.2, Seed: 5}}))
 			group := netip.MustParseAddrPort("239.255.1.1:26400")
 			out := must[*Endpoint](t)(network.Dial(SendConfig{Addr: group}))
 			pub := must[*Publisher](t)(NewPublisher(PublisherConfig{

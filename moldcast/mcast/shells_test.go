@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -104,14 +105,14 @@ func TestEndToEndVirtualTime(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		first      moldcast.Seq
-		multi, uni Impair
+		multi, uni impair.Config
 		within     time.Duration
 	}{
-		{"clean", 1, Impair{}, Impair{}, 2 * time.Second},
-		{"loss", 1, Impair{Loss: 0.1, Seed: 1}, Impair{}, 8 * time.Second},
-		{"late join, everything", 484311999, Impair{Loss: 0.05, Burst: 4, Duplicate: 0.03, Reorder: 0.05, Depth: 6, Seed: 2}, Impair{Loss: 0.2, Seed: 3}, 8 * time.Second},
+		{"clean", 1, impair.Config{}, impair.Config{}, 2 * time.Second},
+		{"loss", 1, impair.Config{Loss: 0.1, Seed: 1}, impair.Config{}, 8 * time.Second},
+		{"late join, everything", 484311999, impair.Config{BurstLoss: 0.013, BurstLen: 4, Duplicate: 0.03, Reorder: 0.05, Depth: 6, Seed: 2}, impair.Config{Loss: 0.2, Seed: 3}, 8 * time.Second},
 		// A quarter of the tries succeeds, and there are four a second at last.
-		{"near the end of numbers", ^moldcast.Seq(0) - 30000, Impair{Loss: 0.02, Reorder: 0.1, Seed: 4}, Impair{Loss: 0.5, Duplicate: 0.5, Seed: 5}, patience / 2},
+		{"near the end of numbers", ^moldcast.Seq(0) - 30000, impair.Config{Loss: 0.02, Reorder: 0.1, Seed: 4}, impair.Config{Loss: 0.5, Duplicate: 0.5, Seed: 5}, patience / 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -169,7 +170,7 @@ func TestEndToEndVirtualTime(t *testing.T) {
 func TestTwoLinesRepairEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const messages = 10000
-		network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: Impair{Reorder: 0.02, Depth: 3, Seed: 9}}))
+		network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: impair.Config{Reorder: 0.02, Depth: 3, Seed: 9}}))
 		var lines []Socket
 		var done []chan error
 		for i, every := range []int{13, 17} {
@@ -178,7 +179,7 @@ func TestTwoLinesRepairEachOther(t *testing.T) {
 			pub := must[*Publisher](t)(NewPublisher(PublisherConfig{
 				Sender: moldcast.SenderConfig{Session: testSession, PacketMessages: 1 + i},
 				Out:    must[*Endpoint](t)(network.Dial(SendConfig{Addr: group})),
-				Impair: must[*Impairment](t)(NewImpairment(Impair{DropEvery: every})),
+				Impair: must[*impair.Line](t)(impair.New(impair.Config{DropEvery: every})),
 				Rate:   10000, Linger: 3 * time.Second,
 			}))
 			c := make(chan error)
@@ -213,7 +214,7 @@ func TestTwoLinesRepairEachOther(t *testing.T) {
 func TestSourceIsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const messages = 3000
-		network := must[*Network](t)(NewNetwork(NetworkConfig{Latency: time.Millisecond, Multi: Impair{Loss: 0.1, Seed: 2}}))
+		network := must[*Network](t)(NewNetwork(NetworkConfig{Latency: time.Millisecond, Multi: impair.Config{Loss: 0.1, Seed: 2}}))
 		group := netip.MustParseAddrPort("239.255.1.1:26400")
 		line := must[*Endpoint](t)(network.Listen(ListenConfig{Addr: group}))
 		requests := must[*Endpoint](t)(network.Listen(ListenConfig{}))
@@ -273,7 +274,7 @@ func TestSubscriberStops(t *testing.T) {
 func TestUnrecoverable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const messages = 1000
-		network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: Impair{DropEvery: 10}}))
+		network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: impair.Config{DropEvery: 10}}))
 		group := netip.MustParseAddrPort("239.255.1.1:26400")
 		line := must[*Endpoint](t)(network.Listen(ListenConfig{Addr: group}))
 		requests := must[*Endpoint](t)(network.Listen(ListenConfig{}))
@@ -362,7 +363,7 @@ func TestPublisherDropEvery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, st, err := publish(t, t.Context(), PublisherConfig{
 			Sender: moldcast.SenderConfig{PacketMessages: 1},
-			Impair: must[*Impairment](t)(NewImpairment(Impair{DropEvery: 3})),
+			Impair: must[*impair.Line](t)(impair.New(impair.Config{DropEvery: 3})),
 		}, &numbers{n: 7})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 4+1", "data 5+1", "data 7+1", "end 8+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {
@@ -380,7 +381,7 @@ func TestPublisherHoldsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), PublisherConfig{
 			Sender: moldcast.SenderConfig{PacketMessages: 1},
-			Impair: must[*Impairment](t)(NewImpairment(Impair{Reorder: 1})),
+			Impair: must[*impair.Line](t)(impair.New(impair.Config{Reorder: 1, Depth: 1})),
 		}, &numbers{n: 2})
 		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "end 3+0"}
 		if err != nil || !reflect.DeepEqual(out.packets, want) {

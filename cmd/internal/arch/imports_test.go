@@ -22,7 +22,7 @@ var allowed = map[string][]string{
 	"moldcast/hist":    {},
 	"moldcast/testenv": {},
 	"moldcast/gap":     {"moldcast/hist"},
-	"moldcast/mcast":   {"moldcast", "moldcast/gap", "moldcast/rejoin"},
+	"moldcast/mcast":   {"moldcast", "moldcast/impair", "moldcast/gap", "moldcast/rejoin"},
 	"moldcast/rejoin":  {"moldcast", "moldcast/gap", "moldcast/soup"},
 	"moldcast/soup":    {"moldcast", "moldcast/gap"},
 	"capture":          {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter", "store"},
@@ -33,8 +33,8 @@ var allowed = map[string][]string{
 	"retransmit":       {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store"},
 	"retransmit/admit": {"moldcast"},
 	"moldcast/admit":   {"moldcast"},
-	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "replay/impair", "replay/pace", "store"},
-	"replay/impair":    {"moldcast", "moldcast/gap"},
+	"replay":           {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "store"},
+	"moldcast/impair":  {"moldcast"},
 	"replay/pace":      {"moldcast", "moldcast/gap"},
 }
 
@@ -46,7 +46,7 @@ var fenced = map[string][]string{
 }
 
 // pure packages may not reach for sockets, files, clocks' goroutines or locks.
-var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "retransmit/admit", "replay/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "retransmit/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
@@ -302,7 +303,7 @@ func (d *demo) record(ctx context.Context) error {
 }
 
 func (d *demo) publisher(group netip.AddrPort, requests mcast.Socket) (*mcast.Publisher, error) {
-	link, err := mcast.NewImpairment(mcast.Impair{Loss: d.loss, Duplicate: d.duplicate, Reorder: d.reorder, Depth: 4, Seed: d.seed})
+	link, err := impair.New(impair.Config{Loss: d.loss, Duplicate: d.duplicate, Reorder: d.reorder, Depth: 4, Seed: d.seed})
 	if err != nil {
 		return nil, err
 	}

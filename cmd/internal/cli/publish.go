@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -180,7 +181,7 @@ func (e *env) publish(c *cobra.Command, f *publishFlags) error {
 	}
 	cfg := mcast.PublisherConfig{Sender: sender, Rate: f.rate, Linger: f.linger, Clock: mcast.NewClock(), Log: e.log}
 	if f.dropEvery > 0 || f.loss > 0 {
-		if cfg.Impair, err = mcast.NewImpairment(mcast.Impair{Loss: f.loss, DropEvery: f.dropEvery, Seed: f.seed}); err != nil {
+		if cfg.Impair, err = impair.New(impair.Config{Loss: f.loss, DropEvery: f.dropEvery, Seed: f.seed}); err != nil {
 			return usagef("--loss, --drop-every: %v", err)
 		}
 	}

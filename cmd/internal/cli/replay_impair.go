@@ -13,8 +13,8 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/replay/impair"
 	"github.com/moldtape/moldtape/store"
 )
 

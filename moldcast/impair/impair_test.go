@@ -235,19 +235,19 @@ func TestDelaysAreBounded(t *testing.T) {
 	for range 2 * MaxDelayedBytes / 60000 {
 		l.Offer(1, make([]byte, 60000), func([]byte) {})
 	}
-	if l.timed.bytes > MaxDelayedBytes || l.Counters().Early == 0 {
-		t.Errorf("%d bytes wait, %+v", l.timed.bytes, l.Counters())
+	if l.delayed.bytes > MaxDelayedBytes || l.Counters().Early == 0 {
+		t.Errorf("%d bytes wait, %+v", l.delayed.bytes, l.Counters())
 	}
 	n := l.Waiting()
 	l.Flush(func([]byte) { n-- })
-	if n != 0 || l.Deadline() != moldcast.Never || l.timed.bytes != 0 {
+	if n != 0 || l.Deadline() != moldcast.Never || l.delayed.bytes != 0 {
 		t.Errorf("%d are left of a flush, deadline %d", n, l.Deadline())
 	}
 }
 
 func TestConfig(t *testing.T) {
 	for _, c := range []Config{
-		{Loss: -0.1}, {Loss: 1.1}, {Loss: math.NaN()}, {Duplicate: 2}, {Reorder: -1}, {BurstLoss: 2, BurstLen: 1},
+		{Loss: -0.1}, {DropEvery: -1}, {Loss: 1.1}, {Loss: math.NaN()}, {Duplicate: 2}, {Reorder: -1}, {BurstLoss: 2, BurstLen: 1},
 		{BurstLoss: 0.1}, {BurstLoss: 0.1, BurstLen: MaxBurst + 1}, {Depth: -1}, {Depth: MaxDepth + 1}, {Jitter: -1}, {Jitter: MaxJitter + 1},
 	} {
 		if _, err := New(c); !errors.Is(err, ErrConfig) {
@@ -290,5 +290,12 @@ func BenchmarkOffer(b *testing.B) {
 				l.Offer(now, pkt, emit)
 			}
 		})
+	}
+}
+
+func TestDropEvery(t *testing.T) {
+	r := offer(mustNew(t, Config{DropEvery: 3}), 10, together)
+	if want := []int{0, 1, 3, 4, 6, 7, 9}; !slices.Equal(r.out, want) {
+		t.Errorf("got %v, want %v", r.out, want)
 	}
 }

@@ -1,0 +1,220 @@
+// Package impair loses, repeats, reorders and delays packets as a network does.
+// It owns no clock, socket or goroutine. The fate of a packet depends only on the
+// configuration and on the number of packets before it.
+package impair
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+	"math/rand/v2"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Limits of a Config, and of the packets that are delayed at one time.
+const (
+	DefaultDepth    = 8
+	MaxDepth        = 1 << 16
+	MaxBurst        = 1 << 20
+	MaxJitter       = 10 * time.Second
+	MaxDelayed      = 1 << 16
+	MaxDelayedBytes = 64 << 20
+)
+
+// Config describes a Line. Probabilities are 0..1 for each packet.
+type Config struct {
+	Loss      float64
+	DropEvery int           // every N-th packet is lost; 0: none
+	BurstLoss float64       // a burst begins; the share lost is PL/(1+P(L-1))
+	BurstLen  int           // packets lost in a burst
+	Duplicate float64       // a second copy is sent, which is never reordered
+	Reorder   float64       // the packet waits for 1..Depth later packets
+	Depth     int           // 0: DefaultDepth
+	Jitter    time.Duration // each copy is delayed by up to this, uniformly
+	Seed      uint64
+}
+
+// ErrConfig is wrapped by the errors of Validate.
+var ErrConfig = errors.New("impairment")
+
+// Harmless reports whether all packets pass unchanged.
+func (c Config) Harmless() bool {
+	return c == Config{BurstLen: c.BurstLen, Depth: c.Depth, Seed: c.Seed}
+}
+
+// Validate checks the ranges.
+func (c Config) Validate() error {
+	for _, p := range []float64{c.Loss, c.BurstLoss, c.Duplicate, c.Reorder} {
+		if !(p >= 0 && p <= 1) {
+			return fmt.Errorf("%w: probability %v outside 0..1", ErrConfig, p)
+		}
+	}
+	switch {
+	case c.DropEvery < 0:
+		return fmt.Errorf("%w: drop interval %d below 0", ErrConfig, c.DropEvery)
+	case c.BurstLoss > 0 && (c.BurstLen < 1 || c.BurstLen > MaxBurst):
+		return fmt.Errorf("%w: burst of %d packets outside 1..%d", ErrConfig, c.BurstLen, MaxBurst)
+	case c.Depth < 0 || c.Depth > MaxDepth:
+		return fmt.Errorf("%w: reorder depth %d outside 1..%d", ErrConfig, c.Depth, MaxDepth)
+	case c.Jitter < 0 || c.Jitter > MaxJitter:
+		return fmt.Errorf("%w: delay jitter %v outside 0..%v", ErrConfig, c.Jitter, MaxJitter)
+	}
+	return nil
+}
+
+// Cause is the reason why a packet is lost.
+type Cause uint8
+
+// Causes of loss.
+const (
+	NotLost Cause = iota
+	Alone         // Loss or DropEvery
+	InBurst       // BurstLoss
+)
+
+// Fate describes what happens to one packet. It is zero for an unchanged packet.
+type Fate struct {
+	Lost                  Cause
+	Duplicate             bool
+	Reorder               int // later packets that it waits for
+	Delay, DuplicateDelay time.Duration
+}
+
+// Counters count the packets of a Line.
+type Counters struct {
+	Offered, Lost, Duplicated, Reordered, Delayed uint64
+	Early                                         uint64 // sent early, because too many were delayed
+}
+
+// Line impairs one stream of packets. It is not safe for concurrent use. Its
+// methods pass outgoing packets to emit, which must not keep them.
+type Line struct {
+	cfg                Config
+	random             *rand.PCG
+	burst              int // packets that the current burst still loses
+	reordered, delayed queue
+	count              Counters
+}
+
+// New returns a Line, or the error of Validate.
+func New(c Config) (*Line, error) {
+	if err := c.Validate(); err != nil {
+		return nil, err
+	}
+	c.Depth = cmp.Or(c.Depth, DefaultDepth)
+	return &Line{cfg: c, random: rand.NewPCG(c.Seed, 0x6d6f6c6474617065), reordered: newQueue(), delayed: newQueue()}, nil
+}
+
+// Derive returns the n-th of many independent seeds. It is splitmix64 (Steele,
+// Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
+func Derive(seed, n uint64) uint64 {
+	z := seed + (n+1)*0x9e3779b97f4a7c15
+	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
+	z = (z ^ z>>27) * 0x94d049bb133111eb
+	return z ^ z>>31
+}
+
+func (l *Line) chance(p float64) bool { return float64(l.random.Uint64()>>11)/(1<<53) < p }
+
+func below[T ~int | ~int64](l *Line, n T) T {
+	high, _ := bits.Mul64(l.random.Uint64(), uint64(n))
+	return T(high)
+}
+
+// draw always uses seven random numbers, so that one setting never changes the
+// effect of another.
+func (l *Line) draw() (f Fate) {
+	c := &l.cfg
+	lose, burst, duplicate, reorder := l.chance(c.Loss), l.chance(c.BurstLoss), l.chance(c.Duplicate), l.chance(c.Reorder)
+	depth, delay, secondDelay := 1+below(l, c.Depth), below(l, c.Jitter+1), below(l, c.Jitter+1)
+	switch {
+	case l.burst > 0 || burst:
+		l.burst = cmp.Or(l.burst, c.BurstLen) - 1
+		return Fate{Lost: InBurst}
+	case lose || c.DropEvery > 0 && l.count.Offered%uint64(c.DropEvery) == 0:
+		return Fate{Lost: Alone}
+	}
+	f.Delay = delay
+	if duplicate {
+		f.Duplicate, f.DuplicateDelay = true, secondDelay
+	}
+	if reorder {
+		f.Reorder = depth
+	}
+	return f
+}
+
+// Offer puts a packet on the line. The time matters only with Jitter.
+func (l *Line) Offer(now moldcast.Instant, packet []byte, emit func([]byte)) Fate {
+	l.count.Offered++
+	f, number := l.draw(), int64(l.count.Offered)
+	switch {
+	case f.Lost != NotLost:
+		l.count.Lost++
+	case f.Reorder > 0:
+		l.count.Reordered++
+		l.reordered.push(packet, number+int64(f.Reorder), f.Delay)
+	default:
+		l.send(now, packet, f.Delay, emit)
+	}
+	if f.Duplicate {
+		l.count.Duplicated++
+		l.send(now, packet, f.DuplicateDelay, emit)
+	}
+	l.release(now, number, emit)
+	return f
+}
+
+func (l *Line) release(now moldcast.Instant, number int64, emit func([]byte)) {
+	for l.reordered.due(number) {
+		p := l.reordered.pop()
+		l.send(now, p.data, p.delay, emit)
+	}
+}
+
+func (l *Line) send(now moldcast.Instant, packet []byte, delay time.Duration, emit func([]byte)) {
+	if delay == 0 {
+		emit(packet)
+		return
+	}
+	l.count.Delayed++
+	l.delayed.push(packet, int64(now)+int64(delay), 0)
+	for l.delayed.Len() > MaxDelayed || l.delayed.bytes > MaxDelayedBytes {
+		l.count.Early++
+		emit(l.delayed.pop().data)
+	}
+}
+
+// Deadline is the time at which a delayed packet is due, or moldcast.Never.
+func (l *Line) Deadline() moldcast.Instant {
+	if first, ok := l.delayed.Min(); ok {
+		return moldcast.Instant(first.until)
+	}
+	return moldcast.Never
+}
+
+// Poll emits the delayed packets that are due.
+func (l *Line) Poll(now moldcast.Instant, emit func([]byte)) {
+	for l.delayed.due(int64(now)) {
+		emit(l.delayed.pop().data)
+	}
+}
+
+// Settle releases the packets that wait for later ones. Their delay still applies.
+func (l *Line) Settle(now moldcast.Instant, emit func([]byte)) { l.release(now, math.MaxInt64, emit) }
+
+// Flush emits all waiting packets.
+func (l *Line) Flush(emit func([]byte)) {
+	l.Settle(0, emit)
+	l.Poll(moldcast.Never, emit)
+}
+
+// Waiting is the number of packets that are held back.
+func (l *Line) Waiting() int { return l.reordered.Len() + l.delayed.Len() }
+
+// Counters returns the totals.
+func (l *Line) Counters() Counters { return l.count }
