@@ -285,7 +285,7 @@ func group(line int) netip.AddrPort {
 // send is the sender of one line.
 func (w *world) send(line int, l link) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(line)))
-	l.Impair.Seed = impair.Derive(w.seed, uint64(line))
+	l.Impair.Seed = w.seed*16 + 8 + uint64(line)
 	m, err := impair.New(l.Impair)
 	if err != nil {
 		w.t.Error(err)

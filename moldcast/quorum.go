@@ -1,84 +1,52 @@
 package moldcast
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 )
 
-// DefaultArchives is how many archives a Quorum knows at most.
+// DefaultArchives is the default of QuorumConfig.Archives.
 const DefaultArchives = 64
 
-// QuorumConfig configures a Quorum. The zero value of every field but Session
-// and K is its default.
+// silentAfter is the time without an acknowledgement that makes an archive silent.
+const silentAfter = Instant(3 * AckKeepAlive)
+
+// QuorumConfig configures a Quorum. Session and K are required.
 type QuorumConfig struct {
-	Session Session
-	First   Seq // of the session, as in SenderConfig; default 1
-	K       int // how many archives must hold a message, 1..Archives
-
-	Archives int            // most that are known; default DefaultArchives
-	Silent   time.Duration  // an archive that was not heard for so long is silent; default three times AckKeepAlive
-	Allow    []netip.Prefix // from where acknowledgements are taken; nil: anywhere
-	Key      []byte         // of AckCodec
+	Session  Session
+	First    Seq            // as in SenderConfig
+	K        int            // archives that must hold a message, 1..Archives
+	Archives int            // most archives that are tracked, 1..4096
+	Allow    []netip.Prefix // networks that may acknowledge; nil: all
+	Key      []byte         // see AckCodec
 }
 
-// EnsureDefaults fills in what was left zero.
-func (c *QuorumConfig) EnsureDefaults() {
-	if c.First == 0 {
-		c.First = 1
-	}
-	if c.Archives == 0 {
-		c.Archives = DefaultArchives
-	}
-	if c.Silent == 0 {
-		c.Silent = 3 * AckKeepAlive
-	}
-}
-
-// Validate checks the ranges of a config that has its defaults.
-func (c *QuorumConfig) Validate() error {
-	switch {
-	case c.Archives < 1 || c.Archives > 4096:
-		return fmt.Errorf("%d archives: want 1..4096", c.Archives)
-	case c.K < 1 || c.K > c.Archives:
-		return fmt.Errorf("quorum of %d: want 1..%d", c.K, c.Archives)
-	case c.Silent < 0:
-		return fmt.Errorf("silent after %v: want more than 0", c.Silent)
-	}
-	return nil
-}
-
-// AckVerdict is what became of an acknowledgement.
+// AckVerdict is the result of an acknowledgement.
 type AckVerdict uint8
 
-// The verdicts. All but AckTaken mean: nothing changed.
+// The verdicts. Only AckTaken changes the quorum.
 const (
 	AckTaken        AckVerdict = iota
 	AckNotAllowed              // from outside QuorumConfig.Allow
 	AckMalformed               // of another size or version, or its numbers contradict each other
 	AckUnauthentic             // damaged, or of another key
 	AckOtherSession            // of another session
-	AckOld                     // not newer than what was heard of the archive
-	AckFull                    // of an archive more than the table holds
+	AckOld                     // not newer than the last one of that archive
+	AckFull                    // the table of archives is full
 	AckVerdicts                // number of verdicts
 )
 
 var ackVerdictNames = [AckVerdicts]string{"taken", "not_allowed", "malformed", "unauthentic", "other_session", "old", "full"}
 
-func (v AckVerdict) String() string {
-	if v < AckVerdicts {
-		return ackVerdictNames[v]
-	}
-	return "verdict(?)"
-}
+func (v AckVerdict) String() string { return ackVerdictNames[v] }
 
-// QuorumStats are a Quorum's totals. Every acknowledgement offered has one
-// verdict.
+// QuorumStats are a Quorum's totals.
 type QuorumStats struct {
 	Verdicts [AckVerdicts]uint64
-	Lowered  uint64 // times that an archive held less than it had
-	Replaced uint64 // archives that another took the place of
+	Lowered  uint64 // times that an archive held less than before
+	Replaced uint64 // archives replaced by a new one at the same place
 	Evicted  uint64 // silent archives that made room for another
 }
 
@@ -88,41 +56,36 @@ type ArchiveState uint8
 // The states of an archive. Only a whole one counts.
 const (
 	ArchiveWhole    ArchiveState = iota
-	ArchiveLate                  // what it holds begins after the first sequence of the session
+	ArchiveLate                  // it misses the beginning of the session
 	ArchiveOther                 // it holds another stream under the session's name
-	ArchiveUnproven              // it held more than was sent, and has not shown yet that it is of this stream
+	ArchiveUnproven              // it held more than was sent, and no message was compared yet
 )
 
-func (s ArchiveState) String() string {
-	switch s {
-	case ArchiveWhole:
-		return "whole"
-	case ArchiveLate:
-		return "late"
-	case ArchiveOther:
-		return "other"
-	case ArchiveUnproven:
-		return "unproven"
-	}
-	return "state(?)"
-}
+func (s ArchiveState) String() string { return [...]string{"whole", "late", "other", "unproven"}[s] }
 
 // MarshalText is String.
 func (s ArchiveState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // ArchiveView is what a Quorum knows of an archive.
 type ArchiveView struct {
-	Node   NodeID
-	Addr   netip.Addr // that it was heard from last
-	Held   Range      // as it said
-	State  ArchiveState
-	Silent bool
-	Heard  Instant // when last
+	Node    NodeID
+	Addr    netip.Addr // of its last acknowledgement
+	Held    Range
+	State   ArchiveState
+	Silent  bool
+	LastAck Instant
 }
 
-// Quorum knows up to where at least K archives hold a session durably, from
-// their acknowledgements; the package documentation has its rules. It is pure,
-// and belongs to who owns the Sender of the session.
+// Quorum computes how far at least K archives hold a session durably. It is not
+// safe for concurrent use.
+//
+//   - An archive counts once, by its NodeID. A copy of an archive has the same one.
+//   - Its newest acknowledgement counts, even if it reports less than before.
+//   - A silent archive still counts, until a full table needs its row.
+//   - A new archive with the Place and address of another replaces it. So two
+//     containers with the same directory, host name and address count as one.
+//
+// Without a key, any allowed address can acknowledge for any archive.
 type Quorum struct {
 	cfg   QuorumConfig
 	codec *AckCodec
@@ -131,27 +94,21 @@ type Quorum struct {
 	stats QuorumStats
 }
 
-// archive is one row of the table.
 type archive struct {
-	node           NodeID
-	place          uint64
-	addr           netip.Addr
-	epoch, counter uint64
-	held           Range
-	checked        Seq
-	check          uint64
-	same, other    bool // a message was compared and is, or is not, that of the stream
-	ahead          bool // it held more than was sent
-	heard          Instant
+	Ack         // the newest one
+	addr        netip.Addr
+	lastAck     Instant
+	same, other bool // the result of the last comparison with the sender's ring
+	ahead       bool // it held more than was sent
 }
 
-// NewQuorum makes a Quorum; the error is of Validate.
+// NewQuorum checks the ranges of c and returns a Quorum.
 func NewQuorum(c QuorumConfig) (*Quorum, error) {
-	c.EnsureDefaults()
-	if err := c.Validate(); err != nil {
-		return nil, err
+	c.First, c.Archives = cmp.Or(c.First, 1), cmp.Or(c.Archives, DefaultArchives)
+	if c.K < 1 || c.K > c.Archives || c.Archives > 4096 {
+		return nil, fmt.Errorf("quorum of %d among %d archives: want at least 1 among at most 4096", c.K, c.Archives)
 	}
-	return &Quorum{cfg: c, codec: NewAckCodec(c.Key), rows: make([]archive, 0, c.Archives), votes: make([]Seq, 0, c.Archives)}, nil
+	return &Quorum{cfg: c, codec: NewAckCodec(c.Key), rows: make([]archive, 0, c.Archives)}, nil
 }
 
 // K is how many archives must hold a message.
@@ -160,8 +117,7 @@ func (q *Quorum) K() int { return q.cfg.K }
 // Stats is a snapshot.
 func (q *Quorum) Stats() QuorumStats { return q.stats }
 
-// Offer takes a datagram that came from an address. s is the sender of the
-// session: no archive counts for more than it sent.
+// Offer processes a datagram. The sender s is that of the session.
 func (q *Quorum) Offer(now Instant, from netip.Addr, datagram []byte, s *Sender) AckVerdict {
 	v := q.offer(now, from.Unmap(), datagram, s)
 	q.stats.Verdicts[v]++
@@ -185,41 +141,35 @@ func (q *Quorum) offer(now Instant, from netip.Addr, datagram []byte, s *Sender)
 	switch {
 	case r == nil:
 		return AckFull
-	case a.Epoch < r.epoch, a.Epoch == r.epoch && a.Counter <= r.counter:
+	case a.Epoch < r.Epoch, a.Epoch == r.Epoch && a.Counter <= r.Counter:
 		return AckOld
 	}
-	less := r.epoch != 0 && (a.Held.Next < r.held.Next || a.Held.First > r.held.First)
+	less := r.Epoch != 0 && (a.Held.Next < r.Held.Next || a.Held.First > r.Held.First)
 	if less {
 		q.stats.Lowered++
 	}
-	if less || a.Epoch != r.epoch {
-		// It may be another recording: what was compared of the last tells
-		// nothing of it.
-		r.same, r.other, r.ahead, r.checked, r.check = false, false, false, 0, 0
+	if less || a.Epoch != r.Epoch {
+		*r = archive{} // It may hold another recording now, so earlier comparisons are void.
 	}
-	r.node, r.place, r.addr, r.epoch, r.counter, r.held, r.heard = a.Node, a.Place, from, a.Epoch, a.Counter, a.Held, now
+	r.Ack, r.addr, r.lastAck = a, from, now
 	r.ahead = r.ahead || a.Held.Next > s.Sent()
-	if a.Checked != 0 && (a.Checked != r.checked || a.Check != r.check) {
-		// One that has left the ring, or was not sent yet, tells nothing.
-		if data, ok := s.message(a.Checked); ok {
-			r.checked, r.check = a.Checked, a.Check
-			r.same = AckCheck(a.Checked, data) == a.Check
-			r.other = !r.same
-		}
+	if s.Kept().Contains(a.Checked) {
+		held := s.ring.From(a.Checked)
+		r.same = AckCheck(a.Checked, held.Next()) == a.Check
+		r.other = !r.same
 	}
 	return AckTaken
 }
 
-// row is the row of the archive that a is of, a new one where it is not known;
-// nil where there is no room.
+// row finds or adds the archive that sent a. It returns nil if the table is full.
 func (q *Quorum) row(now Instant, from netip.Addr, a *Ack) *archive {
 	for i := range q.rows {
-		if q.rows[i].node == a.Node {
+		if q.rows[i].Node == a.Node {
 			return &q.rows[i]
 		}
 	}
 	for i := range q.rows {
-		if r := &q.rows[i]; a.Place != 0 && r.place == a.Place && r.addr == from {
+		if r := &q.rows[i]; a.Place != 0 && r.Place == a.Place && r.addr == from {
 			q.stats.Replaced++
 			*r = archive{}
 			return r
@@ -231,7 +181,7 @@ func (q *Quorum) row(now Instant, from netip.Addr, a *Ack) *archive {
 	}
 	var least *archive
 	for i := range q.rows {
-		if r := &q.rows[i]; q.silent(now, r) && (least == nil || q.vote(r) < q.vote(least)) {
+		if r := &q.rows[i]; now-r.lastAck >= silentAfter && (least == nil || q.vote(r) < q.vote(least)) {
 			least = r
 		}
 	}
@@ -242,13 +192,9 @@ func (q *Quorum) row(now Instant, from netip.Addr, a *Ack) *archive {
 	return least
 }
 
-func (q *Quorum) silent(now Instant, r *archive) bool {
-	return now-r.heard >= Instant(q.cfg.Silent)
-}
-
 func (q *Quorum) state(r *archive) ArchiveState {
 	switch {
-	case r.held.First > q.cfg.First:
+	case r.Held.First > q.cfg.First:
 		return ArchiveLate
 	case r.other:
 		return ArchiveOther
@@ -258,17 +204,16 @@ func (q *Quorum) state(r *archive) ArchiveState {
 	return ArchiveWhole
 }
 
-// vote is up to where r counts; 0: not at all.
+// vote returns the sequence up to which r counts, or 0.
 func (q *Quorum) vote(r *archive) Seq {
 	if q.state(r) != ArchiveWhole {
 		return 0
 	}
-	return r.held.Next
+	return r.Held.Next
 }
 
-// Seq is one past the last message that, with all before it, at least K
-// archives hold durably; sent, one past the last that was sent, bounds it. It
-// falls where an archive comes to hold less.
+// Seq returns the sequence below which K archives hold everything durably, at most
+// sent. It falls if an archive loses messages.
 func (q *Quorum) Seq(sent Seq) Seq {
 	q.votes = q.votes[:0]
 	for i := range q.rows {
@@ -283,12 +228,11 @@ func (q *Quorum) Seq(sent Seq) Seq {
 	return max(q.cfg.First, min(q.votes[len(q.votes)-q.cfg.K], sent))
 }
 
-// Archives appends what is known of each archive, in the order in which they
-// were first heard; one that took the place of another stands there.
+// Archives appends the known archives in order of their first acknowledgement.
 func (q *Quorum) Archives(now Instant, dst []ArchiveView) []ArchiveView {
 	for i := range q.rows {
 		r := &q.rows[i]
-		dst = append(dst, ArchiveView{Node: r.node, Addr: r.addr, Held: r.held, State: q.state(r), Silent: q.silent(now, r), Heard: r.heard})
+		dst = append(dst, ArchiveView{Node: r.Node, Addr: r.addr, Held: r.Held, State: q.state(r), Silent: now-r.lastAck >= silentAfter, LastAck: r.lastAck})
 	}
 	return dst
 }

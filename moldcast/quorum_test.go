@@ -318,7 +318,7 @@ func TestQuorumFull(t *testing.T) {
 }
 
 func TestQuorumConfig(t *testing.T) {
-	for _, c := range []QuorumConfig{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}, {K: 1, Silent: -1}} {
+	for _, c := range []QuorumConfig{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}} {
 		if _, err := NewQuorum(c); err == nil {
 			t.Errorf("%+v was taken", c)
 		}

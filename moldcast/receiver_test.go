@@ -139,7 +139,7 @@ func TestReceiverEndToEnd(t *testing.T) {
 				if !ok {
 					return
 				}
-				if b, err := s.Answer(nil, AppendRequest(nil, req)); err == nil && !chance(loss/2, "request lost") {
+				if b := answerFrom(s, req.First, req.Count); b != nil && !chance(loss/2, "request lost") {
 					put(true, b)
 				}
 			}

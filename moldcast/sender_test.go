@@ -133,54 +133,27 @@ func TestSenderEndOfEmptySession(t *testing.T) {
 	equal(t, "end", drain(t, s, 5), []string{"end 1"})
 }
 
-func TestSenderAnswer(t *testing.T) {
+// answerFrom returns the packet that answers a request, or nil.
+func answerFrom(s *Sender, first Seq, count uint16) []byte {
+	framed, n := s.Append(nil, first, int(count), PayloadSize(s.Config().MTU)-HeaderSize)
+	if n == 0 {
+		return nil
+	}
+	return append(AppendHeader(nil, s.Config().Session, first, uint16(n)), framed...)
+}
+
+func TestSenderAppend(t *testing.T) {
 	for _, first := range []Seq{1, 65530, 484311999, ^Seq(0) - 20} {
-		t.Run(fmt.Sprint(first), func(t *testing.T) {
-			s := newTestSender(t, SenderConfig{First: first, Ring: 6, MTU: 64})
-			ask := func(session Session, at Seq, count uint16) string {
-				req := AppendHeader(nil, session, at, count)
-				b, err := s.Answer([]byte("kept"), req)
-				if !bytes.HasPrefix(b, []byte("kept")) {
-					t.Fatalf("answer is not appended: %q", b)
-				}
-				if err != nil {
-					if len(b) != 4 {
-						t.Errorf("refused and answered: %x", b)
-					}
-					return err.Error()
-				}
-				return printPacket(t, b[4:])
-			}
-			equal(t, "nothing sent", ask(senderSession, first, 1), ErrRequestAhead)
-			for i := range 10 {
-				mustPublish(t, s, fmt.Sprintf("m%d", i))
-				if i != 8 {
-					s.Flush()
-				}
-				if i < 9 {
-					drain(t, s, Instant(i))
-				}
-			}
-			// 0..3 have left the ring, 4..7 were sent, 8 and 9 are packed but not sent.
-			equal(t, "gone", ask(senderSession, first+3, 1), ErrRequestGone)
-			equal(t, "oldest", ask(senderSession, first+4, 1), fmt.Sprintf("data %d [m4]", first+4))
-			equal(t, "as many as fit", ask(senderSession, first+4, EndCount), fmt.Sprintf("data %d [m4 m5 m6 m7]", first+4))
-			equal(t, "never what was not sent", ask(senderSession, first+7, 9), fmt.Sprintf("data %d [m7]", first+7))
-			equal(t, "ahead", ask(senderSession, first+8, 1), ErrRequestAhead)
-			drain(t, s, 99)
-			equal(t, "sent now", ask(senderSession, first+8, 1), fmt.Sprintf("data %d [m8]", first+8))
-			equal(t, "a part fits", ask(senderSession, first+4, 6), fmt.Sprintf("data %d [m4 m5 m6 m7]", first+4))
-			equal(t, "other session", ask(Session{}, first+8, 1), ErrRequestSession)
-			equal(t, "count 0", ask(senderSession, first+8, 0), ErrCountZero)
-			equal(t, "sequence 0", ask(senderSession, 0, 1), ErrSeqZero)
-			equal(t, "far ahead", ask(senderSession, ^Seq(0), EndCount), ErrRequestAhead)
-			if _, err := s.Answer(nil, []byte("short")); !errors.Is(err, ErrRequestSize) {
-				t.Errorf("short request: %v", err)
-			}
-			st := s.Stats()
-			equal(t, "counts", []uint64{st.Requests, st.Answered, st.Malformed, st.OtherSession, st.Ahead, st.Gone, st.AnsweredMessages},
-				[]uint64{13, 5, 3, 1, 3, 1, 11})
-		})
+		s := newTestSender(t, SenderConfig{First: first, Ring: 6, MTU: 64, PacketMessages: 3})
+		for i := range 10 {
+			mustPublish(t, s, fmt.Sprintf("m%d", i))
+			drain(t, s, 1)
+		}
+		equal(t, "left the ring", len(answerFrom(s, first+2, 5)), 0)
+		equal(t, "not sent yet", len(answerFrom(s, first+9, 1)), 0)
+		for at, want := range map[Seq]string{3: "[m3 m4 m5 m6]", 7: "[m7 m8]"} {
+			equal(t, "answer", printPacket(t, answerFrom(s, first+at, EndCount)), fmt.Sprint("data ", first+at, " ", want))
+		}
 	}
 }
 
@@ -196,7 +169,7 @@ func TestSenderLimits(t *testing.T) {
 	s.Flush()
 	drain(t, s, 1)
 	mustPublish(t, s, "d")
-	equal(t, "kept", s.Kept(), Range{First: 2, Next: 4})
+	equal(t, "kept", s.Kept(), Range{First: 1, Next: 4})
 
 	s = newTestSender(t, SenderConfig{First: ^Seq(0) - 2})
 	mustPublish(t, s, "x", "y")
@@ -304,56 +277,22 @@ func TestSenderRing(t *testing.T) {
 			case 5:
 				at := first + Seq(rapid.IntRange(0, len(all)+1).Draw(rt, "ask"))
 				count := uint16(rapid.SampledFrom([]int{1, 2, 10, EndCount}).Draw(rt, "count"))
-				b, err := s.Answer(nil, AppendHeader(nil, senderSession, at, count))
+				b := answerFrom(s, at, count)
 				kept := s.Kept()
-				if (err == nil) != kept.Contains(at) {
-					rt.Fatalf("asked %d, kept %v: %v", at, kept, err)
+				if (b != nil) != kept.Contains(at) {
+					rt.Fatalf("asked %d, kept %v: %v", at, kept, b)
 				}
-				if err == nil {
+				if b != nil {
 					if r := check(b, int(count)); r.First != at || r.Next > sent {
 						rt.Fatalf("asked %d, got %v, sent to %d", at, r, sent)
 					}
 				}
 			}
-			if n := int(s.Published() - s.Kept().First); n > c.Ring {
+			if n := int(s.Sent() - s.Kept().First); n > c.Ring {
 				rt.Fatalf("%d messages in a ring of %d", n, c.Ring)
 			}
-			if longest <= 500 && len(all) >= c.Ring && int(s.Published()-s.Kept().First) < c.Ring {
-				rt.Fatalf("ring of %d keeps %d", c.Ring, s.Published()-s.Kept().First)
-			}
-		}
-	})
-}
-
-func FuzzSenderAnswer(f *testing.F) {
-	f.Add(AppendHeader(nil, senderSession, 1, 5))
-	f.Add(AppendHeader(nil, senderSession, 900, EndCount))
-	f.Add([]byte{})
-	s := newTestSender(f, SenderConfig{Ring: 64})
-	for i := range 1000 {
-		mustPublish(f, s, fmt.Sprint(i))
-		s.Flush()
-		drain(f, s, 1)
-	}
-	f.Fuzz(func(t *testing.T, req []byte) {
-		b, err := s.Answer(nil, req)
-		if err != nil {
-			if len(b) != 0 {
-				t.Fatalf("refused and answered %x", b)
-			}
-			return
-		}
-		p, err := Parse(b)
-		if err != nil || p.Kind != Data || p.Range().Next > s.Sent() || len(b) > PayloadSize(DefaultMTU) {
-			t.Fatalf("%x: %v", b, err)
-		}
-		asked, err := ParseRequest(req)
-		if err != nil || p.Session != asked.Session || p.First != asked.First || p.Range().Next > asked.Range().Next {
-			t.Fatalf("asked %x, answered %v: %v", req, p.Range(), err)
-		}
-		for q := p.First; p.Msgs.Len() > 0; q++ {
-			if m := p.Msgs.Next(); string(m) != fmt.Sprint(q-1) {
-				t.Fatalf("%d is %q", q, m)
+			if longest <= 500 && int(sent-first) >= c.Ring && int(s.Sent()-s.Kept().First) < c.Ring {
+				rt.Fatalf("ring of %d keeps %d", c.Ring, s.Sent()-s.Kept().First)
 			}
 		}
 	})
@@ -362,7 +301,6 @@ func FuzzSenderAnswer(f *testing.F) {
 func TestSenderAllocs(t *testing.T) {
 	s := newTestSender(t, SenderConfig{Ring: 1024, RingBytes: 64 << 10})
 	msg := make([]byte, 40)
-	req := AppendHeader(nil, senderSession, 0, 20)
 	buf := make([]byte, 0, 2048)
 	n := testing.AllocsPerRun(5000, func() {
 		if err := s.Publish(msg); err != nil {
@@ -371,12 +309,7 @@ func TestSenderAllocs(t *testing.T) {
 		if b, ok := s.Next(1, buf); ok && len(b) < 1000 {
 			t.Fatal(len(b))
 		}
-		if at := s.Sent(); at > 1 {
-			req = AppendHeader(req[:0], senderSession, at-1, 20)
-			if _, err := s.Answer(buf, req); err != nil {
-				t.Fatal(err)
-			}
-		}
+		s.Append(buf, s.Sent()-1, 20, 1400)
 	})
 	if n != 0 {
 		t.Errorf("%v allocations a message", n)

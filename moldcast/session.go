@@ -3,24 +3,22 @@ package moldcast
 import (
 	"errors"
 	"fmt"
+	"strconv"
 )
 
 // SessionSize is the length of a session name on the wire.
 const SessionSize = 10
 
-// Session is the 10-byte wire identity of a sequence space (MoldUDP64 1.00,
-// "Session"). It is opaque: always compared whole. Names shorter than ten
-// bytes are padded on the right with spaces; one padded with NULs is another
-// session.
+// Session names a sequence of messages. Its 10 bytes are opaque and compared whole.
+// A shorter name is padded on the right with spaces.
 type Session [SessionSize]byte
 
 // ErrSessionName is returned by ParseSession.
 var ErrSessionName = errors.New("session name")
 
-// String is the printed form of s: trailing spaces removed, and every byte
-// outside '!'..'~', and '%', '/', '@', as %XX; a name of spaces only prints as
-// %20. ParseSession is its inverse. The form is safe as a file name with a
-// suffix, and in a URL path.
+// String returns the form that ParseSession reads. Trailing spaces are removed, but
+// a blank name is %20. The bytes '%', '/', '@' and those outside '!'..'~' become
+// %XX. The result is safe in a URL path, and as a file name with a suffix.
 func (s Session) String() string {
 	n := SessionSize
 	for n > 0 && s[n-1] == ' ' {
@@ -64,12 +62,11 @@ func ParseSession(text string) (Session, error) {
 			if i+2 >= len(text) {
 				return bad("cut escape")
 			}
-			hi, ok1 := unhex(text[i+1])
-			lo, ok2 := unhex(text[i+2])
-			if !ok1 || !ok2 {
+			value, err := strconv.ParseUint(text[i+1:i+3], 16, 8)
+			if err != nil {
 				return bad("wrong escape " + text[i:i+3])
 			}
-			c = hi<<4 | lo
+			c = byte(value)
 			i += 2
 		} else if c < '!' || c > '~' || c == '/' || c == '@' {
 			return bad(fmt.Sprintf("character %q", rune(c)))
@@ -84,16 +81,4 @@ func ParseSession(text string) (Session, error) {
 		return bad("empty")
 	}
 	return s, nil
-}
-
-func unhex(c byte) (byte, bool) {
-	switch {
-	case c >= '0' && c <= '9':
-		return c - '0', true
-	case c >= 'A' && c <= 'F':
-		return c - 'A' + 10, true
-	case c >= 'a' && c <= 'f':
-		return c - 'a' + 10, true
-	}
-	return 0, false
 }

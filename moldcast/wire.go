@@ -39,8 +39,7 @@ const (
 // (without IP options): mtu - 20 - 8.
 func PayloadSize(mtu int) int { return mtu - 28 }
 
-// What Parse and ParseRequest find wrong. A malformed datagram is counted,
-// never used in part.
+// Errors of Parse and ParseRequest. They are never wrapped, to avoid allocation.
 var (
 	ErrShort       = errors.New("shorter than a 20-byte header")
 	ErrTruncated   = errors.New("message blocks shorter than the count says")
@@ -51,7 +50,7 @@ var (
 	ErrCountZero   = errors.New("request for 0 messages")
 )
 
-// Kind tells the three downstream packets apart.
+// Kind is the type of a downstream packet.
 type Kind uint8
 
 // The kinds of a downstream packet.
@@ -84,10 +83,8 @@ type Packet struct {
 // Range is [First, First+count); empty for heartbeats and ends.
 func (p Packet) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
-// Parse reads one datagram as a downstream packet. It checks all framing
-// first, so that nothing that iterates over the result can fail. The packet
-// aliases b. Errors: ErrShort, ErrTruncated, ErrTrailing, ErrSeqZero,
-// ErrSeqOverflow, bare, so that a hot path can count them without allocating.
+// Parse reads a downstream packet and checks all of its framing. The result aliases
+// b. Errors: ErrShort, ErrTruncated, ErrTrailing, ErrSeqZero, ErrSeqOverflow.
 func Parse(b []byte) (Packet, error) {
 	if len(b) < HeaderSize {
 		return Packet{}, ErrShort
@@ -100,7 +97,6 @@ func Parse(b []byte) (Packet, error) {
 	if p.First == 0 {
 		return Packet{}, ErrSeqZero
 	}
-	// 0xFFFF is no message count: it is looked at before any arithmetic.
 	if n == EndCount || n == 0 {
 		if len(body) != 0 {
 			return Packet{}, ErrTrailing
@@ -148,17 +144,16 @@ func ParseMessages(b []byte, n int) (Messages, error) {
 	return Messages{b: b, n: n}, nil
 }
 
-// MessagesOf vouches that b is exactly n message blocks: for owners of
-// buffers that were checked before. A wrong b makes iteration panic.
+// MessagesOf is ParseMessages without the check. A wrong b makes iteration panic.
 func MessagesOf(b []byte, n int) Messages { return Messages{b: b, n: n} }
 
 // Len is the number of messages.
 func (m Messages) Len() int { return m.n }
 
-// Framed is the blocks as on the wire, lengths included.
+// Framed returns the messages with their length fields, as on the wire.
 func (m Messages) Framed() []byte { return m.b }
 
-// Next takes the first message off m. It must not be called when Len is 0.
+// Next removes and returns the first message. Len must not be 0.
 func (m *Messages) Next() []byte {
 	n := LengthSize + (int(m.b[0])<<8 | int(m.b[1]))
 	d := m.b[LengthSize:n:n]
@@ -179,8 +174,7 @@ func (m Messages) Split(k int) (head, tail Messages) {
 	return Messages{b: m.b[:at:at], n: k}, Messages{b: m.b[at:], n: m.n - k}
 }
 
-// Fit is how many of the first messages of m, at most count, take at most
-// size bytes framed.
+// Fit returns how many leading messages, at most count, fit in size framed bytes.
 func (m Messages) Fit(count, size int) int {
 	at, k := 0, 0
 	for k < m.n && k < count {
@@ -208,14 +202,14 @@ func AppendMessage(dst, data []byte) []byte {
 	return append(dst, data...)
 }
 
-// Request asks for the messages [First, First+Count) of a session.
+// Request is a request for the messages [First, First+Count) of a session.
 type Request struct {
 	Session Session
 	First   Seq
-	Count   uint16 // 1..MaxCount in what we send; 65535 may be received
+	Count   uint16 // 1..65535
 }
 
-// Range is what r asks for.
+// Range returns the requested messages.
 func (r Request) Range() Range {
 	next := r.First + Seq(r.Count)
 	if next < r.First {
@@ -224,8 +218,7 @@ func (r Request) Range() Range {
 	return Range{First: r.First, Next: next}
 }
 
-// ParseRequest reads one datagram as a request. Errors: ErrRequestSize,
-// ErrSeqZero, ErrCountZero, bare.
+// ParseRequest reads a request. Errors: ErrRequestSize, ErrSeqZero, ErrCountZero.
 func ParseRequest(b []byte) (Request, error) {
 	if len(b) != RequestSize {
 		return Request{}, ErrRequestSize
@@ -243,8 +236,8 @@ func ParseRequest(b []byte) (Request, error) {
 	return r, nil
 }
 
-// AppendRequest appends r as on the wire; a count above MaxCount is clipped
-// to it, since 65535 would be taken for End of Session by some servers.
+// AppendRequest encodes r. It limits the count to MaxCount, because some servers
+// read 65535 as End of Session.
 func AppendRequest(dst []byte, r Request) []byte {
 	return AppendHeader(dst, r.Session, r.First, min(r.Count, MaxCount))
 }

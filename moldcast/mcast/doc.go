@@ -2,7 +2,7 @@
 // join, kernel timestamps and drop counts; receive rings shared with the
 // kernel; the receive thread and its queue; a
 // an in-memory network for tests in virtual time; and
-// the shells Publisher and Subscriber around moldcast's pure machines.
+// the shell Subscriber around moldcast's pure machines.
 //
 // # Receiving
 //

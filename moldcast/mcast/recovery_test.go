@@ -1,7 +1,6 @@
 package mcast
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/rejoin"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -102,71 +100,6 @@ func (s *streams) login(m *soup.Server, l *soup.Login, now moldcast.Instant) []b
 	out = soup.AppendSnapshot(out, soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: s.snapshot, Size: 5, Sum: sha256.Sum256(state)})
 	out = soup.AppendSnapshot(out, soup.SnapshotPacket{Kind: soup.SnapshotData, Data: state})
 	return soup.AppendSnapshot(out, soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: 5})
-}
-
-// kept is a snapshot in memory.
-type kept struct {
-	bytes.Buffer
-	seq  moldcast.Seq
-	done func(moldcast.Seq)
-}
-
-func (k *kept) Begin(q moldcast.Seq, _ uint64) error { k.Reset(); k.seq = q; return nil }
-func (k *kept) Write(b []byte) error                 { _, err := k.Buffer.Write(b); return err }
-func (k *kept) Done() error                          { k.done(k.seq); return nil }
-
-// A receiver that comes when half is sent, over a line that loses a fifth of
-// it, has everything from connections that break off again and again, or
-// everything behind a snapshot.
-func TestRecoveryVirtualTime(t *testing.T) {
-	for _, snapshot := range []moldcast.Seq{0, 7001} {
-		synctest.Test(t, func(t *testing.T) {
-			const messages, rate = 20000, 10000
-			network := must[*Network](t)(NewNetwork(NetworkConfig{Multi: impair.Config{Loss: 0.2, Seed: 5}}))
-			group := netip.MustParseAddrPort("239.255.1.1:26400")
-			out := must[*Endpoint](t)(network.Dial(SendConfig{Addr: group}))
-			pub := must[*Publisher](t)(NewPublisher(PublisherConfig{
-				Sender: moldcast.SenderConfig{Session: testSession, PacketMessages: 3}, Out: out, Rate: rate, Linger: 10 * time.Second,
-			}))
-			server := &streams{t: t, began: time.Now(), rate: rate, messages: messages, breaks: 3000, snapshot: snapshot}
-			done := make(chan error)
-			go func() { done <- pub.Run(t.Context(), &numbers{n: messages}) }()
-			time.Sleep(time.Second) // of virtual time: half of it is gone
-			line := must[*Endpoint](t)(network.Listen(ListenConfig{Addr: group}))
-			got := &check{t: t, first: 1}
-			c := got.config()
-			rec := &RecoveryConfig{Config: rejoin.Config{Servers: 1}, Names: []string{"memory"}, Dial: server.dial}
-			took := moldcast.Seq(0)
-			if snapshot > 0 {
-				k := &kept{}
-				k.done = func(q moldcast.Seq) {
-					if took = q; k.String() != "state" || got.n > 0 {
-						t.Errorf("snapshot %q after %d messages", k.String(), got.n)
-					}
-				}
-				rec.Snapshot = k
-			}
-			sub := must[*Subscriber](t)(NewSubscriber(SubscriberConfig{Receiver: c, Lines: []Socket{line}, Recovery: rec}))
-			if err := sub.Run(t.Context()); err != nil {
-				t.Error(err)
-			}
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-			server.wg.Wait()
-			want := messages
-			if snapshot > 0 {
-				want -= int(snapshot) - 1
-			}
-			st := sub.Stats()
-			if got.n != want || got.lost != nil || got.end != messages+1 || took != snapshot {
-				t.Errorf("%d messages, want %d, lost %v, end %d, snapshot at %d: %+v", got.n, want, got.lost, got.end, took, st)
-			}
-			if st.Streamed == 0 || st.Recovery.Reconnects == 0 {
-				t.Errorf("%+v", st)
-			}
-		})
-	}
 }
 
 // An error of what takes the snapshot ends Run.

@@ -3,6 +3,7 @@ package mcast
 import (
 	"encoding/binary"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -257,7 +258,7 @@ func TestWakeIsNotLost(t *testing.T) {
 }
 
 func TestRXFailure(t *testing.T) {
-	sock := newRecorder()
+	sock := failingSocket{closed: make(chan struct{})}
 	wake := NewWake()
 	rx := StartRX(sock, NewRing(8, 64), wake, nil)
 	c := wake.Arm()
@@ -279,3 +280,13 @@ func BenchmarkRing(b *testing.B) {
 		r.Pop()
 	}
 }
+
+// failingSocket is a Socket whose reads fail after Close.
+type failingSocket struct {
+	Socket
+	closed chan struct{}
+}
+
+func (s failingSocket) ReadBatch([]Datagram) (int, error) { <-s.closed; return 0, io.ErrClosedPipe }
+func (s failingSocket) LocalAddr() netip.AddrPort         { return netip.AddrPort{} }
+func (s failingSocket) Close() error                      { close(s.closed); return nil }

@@ -23,6 +23,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
@@ -290,7 +291,7 @@ func (d *demo) record(ctx context.Context) error {
 	stop() // the capture has everything: no need for the publisher to linger
 	err = errors.Join(err, <-published)
 	st := pub.Stats()
-	d.rep.Published = uint64(pub.Sent() - 1)
+	d.rep.Published = st.Messages
 	d.rep.LinkLost, d.rep.linkDuplicated, d.rep.linkReordered = st.Impair.Lost, st.Impair.Duplicated, st.Impair.Reordered
 	d.rep.Recovered, d.rep.Stored, d.rep.holes = status.MessagesRecovered, status.Messages, status.Holes()
 	switch {
@@ -302,19 +303,16 @@ func (d *demo) record(ctx context.Context) error {
 	return archive.Seal(ctx, nil)
 }
 
-func (d *demo) publisher(group netip.AddrPort, requests mcast.Socket) (*mcast.Publisher, error) {
-	link, err := impair.New(impair.Config{Loss: d.loss, Duplicate: d.duplicate, Reorder: d.reorder, Depth: 4, Seed: d.seed})
-	if err != nil {
-		return nil, err
-	}
+func (d *demo) publisher(group netip.AddrPort, requests retransmit.Conn) (*servedPublisher, error) {
+	link := impair.Config{Loss: d.loss, Duplicate: d.duplicate, Reorder: d.reorder, Depth: 4, Seed: d.seed}
 	out, err := mcast.Dial(mcast.SendConfig{Addr: group, Interface: demoIface, Log: d.log})
 	if err != nil {
 		return nil, err
 	}
-	return mcast.NewPublisher(mcast.PublisherConfig{
-		Sender: moldcast.SenderConfig{Session: d.session, Ring: d.ring, RingBytes: max(64<<10, 64*d.ring), PacketMessages: 4},
-		Out:    out, Requests: requests, Impair: link, Rate: min(demoRate, max(float64(d.ring)/demoWindow, 1)), Linger: time.Minute, Log: d.log,
-	})
+	return newServedPublisher(publisher.Config{
+		Sender: moldcast.SenderConfig{Session: d.session, Ring: d.ring, RingBytes: 1 << 30, PacketMessages: 4},
+		Out:    out, Impair: link, Rate: min(demoRate, max(float64(d.ring)/demoWindow, 1)), Linger: time.Minute, Log: d.log,
+	}, retransmit.Config{Conn: requests})
 }
 
 // measure reads the archive back, message by message.

@@ -21,6 +21,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 type publishFlags struct {
@@ -33,6 +35,7 @@ type publishFlags struct {
 	packetMessages    int
 	mtu               int
 	retransmitListen  string
+	allow             []string
 	ring              int
 	heartbeat, linger time.Duration
 	dropEvery         int
@@ -128,7 +131,8 @@ of it: stopped before, it ends without End of Session, exit 1.`,
 	fl.IntVar(&f.packetMessages, "packet-messages", 0, "most messages a packet; 0 is as many as fit")
 	fl.IntVar(&f.mtu, "mtu", moldcast.DefaultMTU, "most `BYTES` of an IP packet")
 	fl.StringVar(&f.retransmitListen, "retransmit-listen", "", "answer requests on `ADDR`")
-	fl.IntVar(&f.ring, "ring", moldcast.DefaultRing, "messages kept for requests; at most 64 MiB of them")
+	fl.StringArrayVar(&f.allow, "allow", nil, "answer only clients in this `CIDR` (may repeat; default loopback, private, shared and link-local addresses)")
+	fl.IntVar(&f.ring, "ring", moldcast.DefaultRing, "messages kept for requests; in at most 128 MiB")
 	fl.Var(config.Duration{P: &f.heartbeat}, "heartbeat", "silence after which a heartbeat is sent")
 	fl.Var(config.Duration{P: &f.linger}, "linger", "how long End of Session is repeated, and requests are answered")
 	fl.IntVar(&f.dropEvery, "drop-every", 0, "for tests: do not send every `N`-th packet of messages, but keep it in the ring")
@@ -179,66 +183,62 @@ func (e *env) publish(c *cobra.Command, f *publishFlags) error {
 	if f.dropEvery < 0 {
 		return usagef("--drop-every %d: want 0 (none) or more", f.dropEvery)
 	}
-	cfg := mcast.PublisherConfig{Sender: sender, Rate: f.rate, Linger: f.linger, Clock: mcast.NewClock(), Log: e.log}
-	if f.dropEvery > 0 || f.loss > 0 {
-		if cfg.Impair, err = impair.New(impair.Config{Loss: f.loss, DropEvery: f.dropEvery, Seed: f.seed}); err != nil {
-			return usagef("--loss, --drop-every: %v", err)
-		}
-	}
+	cfg := publisher.Config{Sender: sender, Rate: f.rate, Linger: f.linger, Log: e.log}
+	cfg.Impair = impair.Config{Loss: f.loss, DropEvery: f.dropEvery, Seed: f.seed}
 	src, closeSource, err := e.publishSource(c, f, &cfg)
 	if err != nil {
 		return err
 	}
 	defer closeSource()
-	if err := e.publishSockets(f, group, &cfg); err != nil {
+	requests, err := e.publishRequests(f)
+	if err != nil {
 		return err
 	}
-	p, err := mcast.NewPublisher(cfg)
+	if requests.Conn != nil {
+		defer requests.Conn.Close()
+	}
+	if err := f.quorum.config(e, cfg.Sender, &cfg); err != nil {
+		return err
+	}
+	if cfg.Acks != nil {
+		defer cfg.Acks.Close()
+	}
+	if cfg.Out, err = mcast.Dial(f.multicast.sendTo(e, group)); err != nil {
+		return socketError("--group", err)
+	}
+	p, err := newServedPublisher(cfg, requests)
 	if err != nil {
 		return err
 	}
 	return e.runPublisher(c.Context(), p, src, cfg)
 }
 
-// publishSockets opens the sockets; Run closes them.
-func (e *env) publishSockets(f *publishFlags, group netip.AddrPort, cfg *mcast.PublisherConfig) error {
-	if f.retransmitListen != "" {
-		at, err := requestAddr("--retransmit-listen", f.retransmitListen)
-		if err != nil {
-			return err
+// publishRequests opens the socket of --retransmit-listen, if that is given.
+func (e *env) publishRequests(f *publishFlags) (c retransmit.Config, err error) {
+	if f.retransmitListen == "" {
+		if len(f.allow) > 0 {
+			err = usagef("--allow goes with --retransmit-listen ADDR")
 		}
-		// A request is 20 bytes; what is longer needs no room.
-		s, err := mcast.Listen(mcast.ListenConfig{Addr: at, MaxDatagram: 64, Log: e.log})
-		if err != nil {
-			return socketError("--retransmit-listen", err)
-		}
-		cfg.Requests = s
+		return c, err
 	}
-	closeAll := func() {
-		for _, s := range []mcast.Socket{cfg.Requests, cfg.Acks} {
-			if s != nil {
-				s.Close()
-			}
-		}
+	if c.Admit.Allow, err = config.ParseAllow(f.allow); err != nil {
+		return c, usagef("--allow %v", err)
 	}
-	if err := f.quorum.config(e, cfg.Sender, cfg); err != nil {
-		closeAll()
-		return err
-	}
-	out, err := mcast.Dial(f.multicast.sendTo(e, group))
+	at, err := requestAddr("--retransmit-listen", f.retransmitListen)
 	if err != nil {
-		closeAll()
-		return socketError("--group", err)
+		return c, err
 	}
-	cfg.Out = out
-	return nil
+	if c.Conn, err = retransmit.Listen(at, e.log); err != nil {
+		return c, socketError("--retransmit-listen", err)
+	}
+	return c, nil
 }
 
-func (e *env) runPublisher(ctx context.Context, p *mcast.Publisher, src mcast.Source, cfg mcast.PublisherConfig) error {
+func (e *env) runPublisher(ctx context.Context, p *servedPublisher, src publisher.Source, cfg publisher.Config) error {
 	up := ready{Event: "ready"}
-	if cfg.Requests != nil {
+	if p.server != nil {
 		raiseProcs(1)
-		up.Retransmit = cfg.Requests.LocalAddr().String()
+		up.Retransmit = p.server.Addr().String()
 	}
 	if cfg.Acks != nil {
 		raiseProcs(1)
@@ -256,8 +256,8 @@ func (e *env) runPublisher(ctx context.Context, p *mcast.Publisher, src mcast.So
 	err := p.Run(ctx, src)
 	stopProgress()
 	st := p.Stats()
-	attrs := []any{"session", cfg.Sender.Session, "messages", st.Messages, "packets", st.Packets, "seconds", st.Publishing.Seconds(), "requests", st.Requests, "answered", st.Answered}
-	if cfg.Impair != nil {
+	attrs := []any{"session", cfg.Sender.Session, "messages", st.Messages, "packets", st.Packets, "seconds", st.Publishing.Seconds(), "requests", p.requests().Requests, "answered", p.requests().Answered}
+	if !cfg.Impair.Harmless() {
 		attrs = append(attrs, "not_sent_on_purpose", st.Impair.Lost)
 	}
 	if st.Dropped > 0 {
@@ -279,7 +279,7 @@ func (e *env) runPublisher(ctx context.Context, p *mcast.Publisher, src mcast.So
 }
 
 // publishSource opens what is to be published.
-func (e *env) publishSource(c *cobra.Command, f *publishFlags, cfg *mcast.PublisherConfig) (mcast.Source, func(), error) {
+func (e *env) publishSource(c *cobra.Command, f *publishFlags, cfg *publisher.Config) (publisher.Source, func(), error) {
 	generate := c.Flags().Changed("generate")
 	switch {
 	case generate == (f.input != ""):

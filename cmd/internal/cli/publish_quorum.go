@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/retransmit/admit"
 )
 
@@ -40,7 +41,7 @@ func (f *quorumFlags) add(c *cobra.Command) {
 }
 
 // config checks the flags, and opens the socket, where a quorum is wanted.
-func (f *quorumFlags) config(e *env, s moldcast.SenderConfig, cfg *mcast.PublisherConfig) error {
+func (f *quorumFlags) config(e *env, s moldcast.SenderConfig, cfg *publisher.Config) error {
 	switch {
 	case f.k == 0 && f.listen == "":
 		switch {
@@ -78,7 +79,7 @@ func (f *quorumFlags) config(e *env, s moldcast.SenderConfig, cfg *mcast.Publish
 		return err
 	}
 	cfg.Gate, cfg.GateTimeout = f.gate, f.limit
-	sock, err := mcast.Listen(mcast.ListenConfig{Addr: at, MaxDatagram: moldcast.AckSize, Log: e.log})
+	sock, err := mcast.Listen(mcast.ListenConfig{Addr: at, MaxDatagram: moldcast.AckSize + 1, Log: e.log})
 	if err != nil {
 		return socketError("--ack-listen", err)
 	}
@@ -124,11 +125,12 @@ type archiveSummary struct {
 	Heard      float64               `json:"heard_seconds_ago"`
 }
 
-func newPublishSummary(s moldcast.Session, p *mcast.Publisher, acks mcast.Socket) publishSummary {
+func newPublishSummary(s moldcast.Session, p *servedPublisher, acks mcast.Socket) publishSummary {
 	st := p.Stats()
+	_, sent := p.Bounds()
 	out := publishSummary{
-		Session: s, NextSeq: p.Sent(), Messages: st.Messages, Bytes: st.Bytes, Packets: st.Packets, Heartbeats: st.Heartbeats, Elapsed: st.Publishing.Seconds(),
-		Requests: st.Requests, Answered: st.Answered, NotSent: st.Dropped + st.Impair.Lost, Ended: st.Ends > 0,
+		Session: s, NextSeq: sent, Messages: st.Messages, Bytes: st.Bytes, Packets: st.Packets, Heartbeats: st.Heartbeats, Elapsed: st.Publishing.Seconds(),
+		Requests: p.requests().Requests, Answered: p.requests().Answered, NotSent: st.Dropped + st.Impair.Lost, Ended: st.Ends > 0,
 	}
 	if acks == nil {
 		return out
@@ -137,22 +139,20 @@ func newPublishSummary(s moldcast.Session, p *mcast.Publisher, acks mcast.Socket
 	sum := &quorumSummary{K: q.K, QuorumSeq: q.Seq, Lag: uint64(q.Sent - q.Seq), Archives: []archiveSummary{}, Acks: map[string]uint64{},
 		Lowered: q.Stats.Lowered, Replaced: q.Stats.Replaced, Evicted: q.Stats.Evicted}
 	for _, a := range q.Archives {
-		sum.Archives = append(sum.Archives, archiveSummary{a.Node, a.Addr, a.Held.First, a.Held.Next, a.State, a.Silent, time.Duration(q.At - a.Heard).Seconds()})
+		sum.Archives = append(sum.Archives, archiveSummary{a.Node, a.Addr, a.Held.First, a.Held.Next, a.State, a.Silent, time.Duration(q.At - a.LastAck).Seconds()})
 	}
 	for v := range moldcast.AckVerdicts {
 		sum.Acks[v.String()] = q.Stats.Verdicts[v]
 	}
 	if c, ok := acks.(interface{ Counters() mcast.Counters }); ok {
-		n := c.Counters()
-		sum.KernelDrop = n.KernelDropped
-		sum.Acks[moldcast.AckMalformed.String()] += n.Truncated
+		sum.KernelDrop = c.Counters().KernelDropped
 	}
 	out.Quorum = sum
 	return out
 }
 
 // quorumProgress is a line on a terminal about how far the quorum is.
-func (e *env) quorumProgress(p *mcast.Publisher) (stop func()) {
+func (e *env) quorumProgress(p *servedPublisher) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -162,7 +162,7 @@ func (e *env) quorumProgress(p *mcast.Publisher) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-func quorumLine(q mcast.QuorumStatus) string {
+func quorumLine(q publisher.QuorumStatus) string {
 	whole, silent := 0, 0
 	for _, a := range q.Archives {
 		if a.State == moldcast.ArchiveWhole {

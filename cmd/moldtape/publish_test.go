@@ -1,0 +1,50 @@
+package main
+
+import (
+	"encoding/json"
+	"net"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// publish must not be an amplifier: it applies the admission check.
+func TestPublishAdmitsRequests(t *testing.T) {
+	t.Parallel()
+	p := moldtape(t, t.TempDir(), "publish", "--json", "--interface", "lo", "--group", "239.255.78.2:"+testenv.ReservePort(t),
+		"--session", "E2E", "--generate", "1000", "--ring", "500", "--linger", "1h", "--retransmit-listen", "127.0.0.1:0", "--allow", "127.0.0.1/32")
+	addr := p.event("ready")["retransmit"].(string)
+	allowed, stranger, tooOld := dial(t, addr), from(t, 9, addr), dial(t, addr)
+	answered := func(c *net.UDPConn, first moldcast.Seq) bool {
+		_, _ = c.Write(request(first, 1))
+		_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
+		buf := make([]byte, 2048)
+		n, _ := c.Read(buf)
+		answer, err := moldcast.Parse(buf[:n])
+		return err == nil && answer.First == first
+	}
+	eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
+	// The second round would read a late answer to the first.
+	for _, q := range []moldcast.Seq{501, 502} {
+		if answered(stranger, 600) || answered(tooOld, 500) {
+			t.Error("a request from outside --allow or --ring was answered")
+		}
+		eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })
+	}
+
+	began := time.Now()
+	for range 20_000 {
+		_, _ = tooOld.Write(request(600, 100))
+	}
+	eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
+	most := 100 + 1100*time.Since(began).Seconds() // A repeated request is answered once a millisecond.
+	p.signal(syscall.SIGTERM)
+	var summary struct{ Requests, Answered float64 }
+	if err := json.Unmarshal([]byte(<-p.lines), &summary); err != nil || summary.Answered == 0 || summary.Answered > most {
+		t.Errorf("%+v, want at most %.0f answers: %v", summary, most, err)
+	}
+	p.exit(0)
+}

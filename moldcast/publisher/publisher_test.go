@@ -1,0 +1,279 @@
+package publisher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+var testSession = must(moldcast.ParseSession("NET"))
+
+// numbers is a source of n messages that hold their own sequence.
+type numbers struct {
+	n, at int
+	buf   []byte
+}
+
+func (s *numbers) Next() ([]byte, error) {
+	if s.at++; s.at > s.n {
+		return nil, io.EOF
+	}
+	s.buf = strconv.AppendInt(s.buf[:0], int64(s.at), 10)
+	return s.buf, nil
+}
+
+// recorder is a Socket that keeps what is sent.
+type recorder struct {
+	mcast.Socket
+	packets []string
+	at      []time.Duration
+	began   time.Time
+}
+
+func newRecorder() *recorder { return &recorder{began: time.Now()} }
+
+func (r *recorder) Send(batch [][]byte) (int, error) {
+	for _, b := range batch {
+		p, err := moldcast.Parse(b)
+		if err != nil {
+			return 0, err
+		}
+		r.packets = append(r.packets, fmt.Sprintf("%v %d+%d", p.Kind, p.First, p.Msgs.Len()))
+		r.at = append(r.at, time.Since(r.began))
+	}
+	return len(batch), nil
+}
+func (r *recorder) Close() error { return nil }
+
+func publish(t testing.TB, ctx context.Context, c Config, src Source) (*recorder, Stats, error) {
+	t.Helper()
+	out := newRecorder()
+	c.Out = out
+	c.Sender.Session = testSession
+	p := must(New(c))
+	err := p.Run(ctx, src)
+	return out, p.Stats(), err
+}
+
+func TestPublisherFillsPackets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, st, err := publish(t, t.Context(), Config{
+			Sender: moldcast.SenderConfig{PacketMessages: 4}, Linger: 2500 * time.Millisecond,
+		}, &numbers{n: 10})
+		want := []string{"heartbeat 1+0", "data 1+4", "data 5+4", "data 9+2", "end 11+0", "end 11+0", "end 11+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+		if st.Messages != 10 || st.Packets != 3 || st.Ends != 3 || st.Publishing >= 2500*time.Millisecond {
+			t.Errorf("%+v", st)
+		}
+	})
+}
+
+func TestPublisherDropEvery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, st, err := publish(t, t.Context(), Config{
+			Sender: moldcast.SenderConfig{PacketMessages: 1},
+			Impair: impair.Config{DropEvery: 3},
+		}, &numbers{n: 7})
+		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 4+1", "data 5+1", "data 7+1", "end 8+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+		if st.Impair.Lost != 2 || st.Packets != 7 {
+			t.Errorf("%+v", st)
+		}
+	})
+}
+
+func TestPublisherHoldsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, _, err := publish(t, t.Context(), Config{
+			Sender: moldcast.SenderConfig{PacketMessages: 1},
+			Impair: impair.Config{Reorder: 1, Depth: 1},
+		}, &numbers{n: 2})
+		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "end 3+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+	})
+}
+
+func TestPublisherRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, _, err := publish(t, t.Context(), Config{Rate: 0.5, Sender: moldcast.SenderConfig{Heartbeat: 1500 * time.Millisecond}}, &numbers{n: 3})
+		want := []string{"heartbeat 1+0", "data 1+1", "heartbeat 2+0", "data 2+1", "heartbeat 3+0", "data 3+1", "end 4+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+		for i, at := range []time.Duration{0, 0, 1500, 2000, 3500, 4000, 4000} {
+			if got := out.at[i].Round(time.Millisecond); got != at*time.Millisecond {
+				t.Errorf("packet %d at %v, want %v ms", i, got, int(at))
+			}
+		}
+	})
+}
+
+// piped is a source that waits.
+type piped struct{ c chan string }
+
+func (p *piped) Next() ([]byte, error) {
+	m, ok := <-p.c
+	if !ok {
+		return nil, io.EOF
+	}
+	return []byte(m), nil
+}
+
+func TestPublisherLive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		src := &piped{c: make(chan string)}
+		go func() {
+			for i := range 3 {
+				time.Sleep(400 * time.Millisecond) // virtual
+				src.c <- "a"
+				if i == 1 {
+					src.c <- "b"
+				}
+			}
+			close(src.c)
+		}()
+		out, _, err := publish(t, t.Context(), Config{Live: true, Sender: moldcast.SenderConfig{Heartbeat: 300 * time.Millisecond}}, src)
+		var got []string
+		for i, p := range out.packets {
+			got = append(got, fmt.Sprint(out.at[i].Round(time.Millisecond), " ", p))
+		}
+		// Whether b goes with a is a matter of scheduling.
+		text := strings.ReplaceAll(strings.Join(got, ", "), "800ms data 2+1, 800ms data 3+1", "800ms data 2+2")
+		want := "0s heartbeat 1+0, 300ms heartbeat 1+0, 400ms data 1+1, 700ms heartbeat 2+0, 800ms data 2+2, " +
+			"1.1s heartbeat 4+0, 1.2s data 4+1, 1.2s end 5+0"
+		if err != nil || text != want {
+			t.Errorf("%s: %v", text, err)
+		}
+	})
+}
+
+func TestPublisherStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2250*time.Millisecond)
+		defer cancel()
+		out, _, err := publish(t, ctx, Config{Rate: 1, Linger: time.Hour, Sender: moldcast.SenderConfig{Heartbeat: time.Minute}}, &numbers{n: 1000})
+		want := []string{"heartbeat 1+0", "data 1+1", "data 2+1", "data 3+1", "end 4+0", "end 4+0", "end 4+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+		if took := out.at[6].Round(time.Millisecond); took != 2350*time.Millisecond {
+			t.Errorf("stopped at %v", took)
+		}
+	})
+}
+
+type broken struct{ n int }
+
+var errBroken = errors.New("broken")
+
+func (b *broken) Next() ([]byte, error) {
+	if b.n--; b.n < 0 {
+		return nil, errBroken
+	}
+	return []byte("x"), nil
+}
+
+func TestPublisherSourceFailsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out, _, err := publish(t, t.Context(), Config{Linger: time.Hour}, &broken{})
+		if want := []string{"heartbeat 1+0", "end 1+0"}; !errors.Is(err, errBroken) || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+	})
+}
+
+func TestPublisherSourceFails(t *testing.T) {
+	for _, live := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			out, _, err := publish(t, t.Context(), Config{Live: live}, &broken{n: 3})
+			if !errors.Is(err, errBroken) || out.packets[len(out.packets)-1] != "end 4+0" {
+				t.Errorf("%v, %v", out.packets, err)
+			}
+		})
+	}
+}
+
+func TestRingHoldsExactlyTheNewestMessages(t *testing.T) {
+	const total = 20_000
+	for _, ring := range []int{1, 7, 500, total} {
+		for _, live := range []bool{false, true} {
+			p := must(New(Config{Out: newRecorder(), Live: live, Sender: moldcast.SenderConfig{Ring: ring}}))
+			must(0, p.Run(t.Context(), &numbers{n: total}))
+			for q := 1; q <= total+1; q++ {
+				b, n := p.Append(nil, moldcast.Seq(q), 1, 100)
+				if kept := q > total-ring && q <= total; kept != (n == 1) || kept && string(b[2:]) != strconv.Itoa(q) {
+					t.Fatalf("ring %d, live %v: message %d is %q", ring, live, q, b)
+				}
+			}
+		}
+	}
+}
+
+// The ring holds 61 to 100. Two archives are needed, and one is complete.
+func TestGate(t *testing.T) {
+	for name, c := range map[string]struct {
+		first   moldcast.Seq
+		next    []moldcast.Seq // of the second archive, every 8 s from 1 s on
+		check   uint64
+		want    error
+		seconds time.Duration
+	}{
+		"complete":        {1, []moldcast.Seq{70, 101}, 0, nil, 9},
+		"absent":          {1, nil, 0, ErrGate, 60},
+		"within the ring": {1, []moldcast.Seq{61}, 0, ErrGate, 60},
+		"unproven":        {1, []moldcast.Seq{500}, 0, ErrGate, 60},
+		"below the ring":  {1, []moldcast.Seq{60}, 0, ErrGateLost, 11},
+		"slow repair":     {1, []moldcast.Seq{10, 20, 30}, 0, ErrGateLost, 27},
+		"late":            {50, []moldcast.Seq{101}, 0, ErrGateLost, 11},
+		"another stream":  {1, []moldcast.Seq{101}, 100, ErrGateLost, 11},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := must(mcast.NewNetwork(mcast.NetworkConfig{}))
+			acks := must(network.Listen(mcast.ListenConfig{}))
+			archives := must(network.Dial(mcast.SendConfig{Addr: acks.LocalAddr()}))
+			sendAt := func(seconds int, a moldcast.Ack) {
+				a.Session, a.Epoch, a.Counter, a.Checked = testSession, 1, uint64(seconds), moldcast.Seq(a.Check)
+				time.AfterFunc(time.Duration(seconds)*time.Second, func() {
+					must(archives.Send([][]byte{moldcast.NewAckCodec(nil).Append(nil, a)}))
+				})
+			}
+			sendAt(1, moldcast.Ack{Node: moldcast.NodeID{1}, Held: moldcast.Range{First: 1, Next: 101}})
+			for i, next := range c.next {
+				sendAt(1+8*i, moldcast.Ack{Node: moldcast.NodeID{2}, Held: moldcast.Range{First: c.first, Next: next}, Check: c.check})
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			_, st, err := publish(t, ctx, Config{
+				Sender: moldcast.SenderConfig{Ring: 40}, Acks: acks, Gate: true, GateTimeout: 10 * time.Second,
+				Quorum: must(moldcast.NewQuorum(moldcast.QuorumConfig{Session: testSession, K: 2})),
+			}, &numbers{n: 100})
+			if !errors.Is(err, c.want) || (st.Ends > 0) != (err == nil) || st.Heartbeats < 8 || st.Publishing.Round(time.Second) != c.seconds*time.Second {
+				t.Errorf("%s: %v, %+v", name, err, st)
+			}
+		})
+	}
+}
