@@ -1,9 +1,11 @@
 package capture
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
@@ -99,7 +101,7 @@ func (c *cutConn) Write(b []byte) (int, error) {
 func (p *streamPeer) serve(conn net.Conn) {
 	defer conn.Close()
 	clock := mcast.NewClock()
-	m := soup.NewServer(clock.Now())
+	m := new(soupServer)
 	var mu sync.Mutex // of m
 	go func() {
 		defer conn.Close()
@@ -153,7 +155,7 @@ func (p *streamPeer) serve(conn net.Conn) {
 	}
 }
 
-func (p *streamPeer) login(m *soup.Server, l *soup.Login) {
+func (p *streamPeer) login(m *soupServer, l *soup.Login) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.logins = append(p.logins, l.Seq)
@@ -170,7 +172,7 @@ func (p *streamPeer) login(m *soup.Server, l *soup.Login) {
 }
 
 // fill says what ends the stream.
-func (p *streamPeer) fill(m *soup.Server) {
+func (p *streamPeer) fill(m *soupServer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !m.Serving() {
@@ -187,7 +189,7 @@ func (p *streamPeer) fill(m *soup.Server) {
 	}
 }
 
-func (p *streamPeer) data(now moldcast.Instant, m *soup.Server) []byte {
+func (p *streamPeer) data(now moldcast.Instant, m *soupServer) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.garbage {
@@ -670,3 +672,47 @@ func TestRecoveryStops(t *testing.T) {
 		}
 	}, p)
 }
+
+// soupServer is the state of one connection of a fake recovery server.
+type soupServer struct {
+	in, out []byte
+	next    moldcast.Seq
+	sent    moldcast.Instant
+	closing bool
+}
+
+func (s *soupServer) Receive(_ moldcast.Instant, b []byte) (int, *soup.Login, error) {
+	s.in = append(s.in, b[0])
+	login, logout, err := soup.ReadFrame(bytes.NewReader(s.in), s.next != 0)
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return 1, nil, nil
+	}
+	s.in, s.closing = nil, s.closing || logout
+	return 1, login, err
+}
+
+func (s *soupServer) Poll(now moldcast.Instant) error {
+	if s.Serving() && len(s.out) == 0 && time.Duration(now-s.sent) >= soup.Beat {
+		s.out = soup.AppendHeartbeat(s.out)
+	}
+	return nil
+}
+
+func (s *soupServer) Output(now moldcast.Instant) (out []byte) {
+	if out, s.out = s.out, nil; len(out) > 0 {
+		s.sent = now
+	}
+	return out
+}
+
+func (s *soupServer) Accept(name moldcast.Session, first moldcast.Seq) {
+	s.out, s.next = soup.AppendAccepted(s.out, name, first), first
+}
+func (s *soupServer) Sent(now moldcast.Instant, n int) { s.sent, s.next = now, s.next+moldcast.Seq(n) }
+func (s *soupServer) Reject(c soup.Code)               { s.out, s.closing = soup.AppendRejected(s.out, c), true }
+func (s *soupServer) Hole(r moldcast.Range)            { s.out, s.closing = soup.AppendHole(s.out, r), true }
+func (s *soupServer) End()                             { s.out, s.closing = soup.AppendEnd(s.out), true }
+func (s *soupServer) Gap(r moldcast.Range)             { s.out = soup.AppendGap(s.out, r) }
+func (s *soupServer) Serving() bool                    { return s.next != 0 && !s.closing }
+func (s *soupServer) Closing() bool                    { return s.closing }
+func (s *soupServer) Next() moldcast.Seq               { return s.next }

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -63,18 +64,18 @@ func TestAnswer(t *testing.T) {
 		{"exactly the MTU", big, rng(5, 10), 6, noReason},
 		{"a byte more", big, rng(6, 10), 7, noReason},
 		{"zero length", big, rng(7, 9), 9, noReason},
-		{"cold", chilly, rng(10, 12), 0, isCold},
+		{"cold", chilly, rng(10, 12), 12, noReason},
 		{"hot beside cold", chilly, rng(50, 52), 52, noReason},
-		{"not cut short where cold begins", half, rng(45, 60), 0, isCold},
+		{"not cut short where cold begins", half, rng(45, 60), 60, noReason},
 		{"not cold within the MTU", half, rng(1, 100), 35, noReason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			out, sent, why, err := answer(nil, c.v, s1, c.r, payload1500, false)
-			if why != c.why || err != nil && why != Missing {
-				t.Fatalf("%v %v, want %v", why, err, c.why)
+			out, sent, why := answer(c.v, c.r, payload1500)
+			if why != c.why {
+				t.Fatalf("%v, want %v", why, c.why)
 			}
 			if why != noReason {
-				if len(out) != 0 || !sent.Empty() && why != isCold {
+				if len(out) != 0 || !sent.Empty() {
 					t.Fatalf("%d bytes, %v for no answer", len(out), sent)
 				}
 				return
@@ -88,18 +89,12 @@ func TestAnswer(t *testing.T) {
 			}
 		})
 	}
-	t.Run("cold read", func(t *testing.T) {
-		out, sent, why, err := answer(nil, chilly, s1, rng(10, 12), payload1500, true)
-		if why != noReason || err != nil {
-			t.Fatal(why, err)
-		}
-		checkAnswer(t, out, chilly, s1, sent)
-	})
 	t.Run("failed read", func(t *testing.T) {
 		bad := view(1, 10, 40)
+		bad.cold = func(moldcast.Seq) bool { return true }
 		bad.fail = errors.New("disk")
-		if _, _, why, err := answer(nil, bad, s1, rng(1, 2), payload1500, true); why != ReadFailed || err != bad.fail {
-			t.Fatal(why, err)
+		if _, _, why := answer(bad, rng(1, 2), payload1500); why != ReadFailed {
+			t.Fatal(why)
 		}
 	})
 	t.Run("wrapped errors", func(t *testing.T) {
@@ -107,39 +102,39 @@ func TestAnswer(t *testing.T) {
 			err error
 			why Reason
 		}{
-			{fmt.Errorf("store: %w", store.ErrCold), isCold},
+			{fmt.Errorf("store: %w", store.ErrCold), ReadFailed},
 			{fmt.Errorf("store: %w", &moldcast.HoleError{}), Missing},
 			{errors.New("x"), ReadFailed},
 		} {
-			if _, _, why, _ := answer(nil, errView{c.err}, s1, rng(1, 2), payload1500, false); why != c.why {
+			if _, _, why := answer(errView{c.err}, rng(1, 2), payload1500); why != c.why {
 				t.Errorf("%v: %v, want %v", c.err, why, c.why)
 			}
 		}
 	})
 	t.Run("partial with a hole error", func(t *testing.T) {
 		v := partialView{view(1, 10, 40)}
-		out, sent, why, err := answer(nil, v, s1, rng(1, 9), payload1500, false)
-		if why != noReason || err != nil || sent != rng(1, 3) {
-			t.Fatal(sent, why, err)
+		out, sent, why := answer(v, rng(1, 9), payload1500)
+		if why != noReason || sent != rng(1, 3) {
+			t.Fatal(sent, why)
 		}
 		checkAnswer(t, out, v.memView, s1, sent)
 	})
 	t.Run("never beyond the head that was read", func(t *testing.T) {
 		v := view(1, 100, 40)
-		_, sent, why, err := answer(nil, growing{v, 10}, s1, rng(5, 30), payload1500, false)
-		if why != noReason || err != nil || sent != rng(5, 10) {
-			t.Fatal(sent, why, err)
+		_, sent, why := answer(growing{v, 10}, rng(5, 30), payload1500)
+		if why != noReason || sent != rng(5, 10) {
+			t.Fatal(sent, why)
 		}
 	})
 	t.Run("nothing and no reason", func(t *testing.T) {
-		if _, _, why, err := answer(nil, errView{nil}, s1, rng(1, 2), payload1500, false); why != ReadFailed || err == nil {
-			t.Fatal(why, err)
+		if _, _, why := answer(errView{nil}, rng(1, 2), payload1500); why != ReadFailed {
+			t.Fatal(why)
 		}
 	})
 	t.Run("larger than any datagram", func(t *testing.T) {
 		v := view(1, 2, moldcast.MaxMessage+1)
-		if _, _, why, err := answer(nil, v, s1, rng(1, 2), payload1500, false); why != ReadFailed || err == nil {
-			t.Fatal(why, err)
+		if _, _, why := answer(v, rng(1, 2), payload1500); why != ReadFailed {
+			t.Fatal(why)
 		}
 	})
 }
@@ -206,10 +201,7 @@ func TestAnswerProperty(t *testing.T) {
 		}
 		r := moldcast.Request{First: at, Count: rapid.SampledFrom([]uint16{1, 2, 10, 64, 65534, 65535}).Draw(t, "count")}.Range()
 
-		out, sent, why, err := answer(nil, v, s1, r, payload, false)
-		if err != nil && why != Missing {
-			t.Fatal(err)
-		}
+		out, sent, why := answer(v, r, payload)
 		switch {
 		case r.First >= v.head:
 			if why != BeyondHead {
@@ -247,29 +239,20 @@ func TestAnswerProperty(t *testing.T) {
 	})
 }
 
-func TestParse(t *testing.T) {
-	good := moldcast.AppendRequest(nil, moldcast.Request{Session: s1, First: 7, Count: 9})
-	with := func(at int, b ...byte) []byte {
-		c := bytes.Clone(good)
-		copy(c[at:], b)
-		return c
-	}
-	for _, c := range []struct {
-		name string
-		b    []byte
-		why  Reason
-	}{
-		{"good", good, noReason},
-		{"empty", nil, Empty},
-		{"short", good[:19], Malformed},
-		{"one byte", good[:1], Malformed},
-		{"long", append(bytes.Clone(good), 0), Malformed},
-		{"count 0", with(18, 0, 0), CountZero},
-		{"sequence 0", with(10, 0, 0, 0, 0, 0, 0, 0, 0), SeqZero},
-		{"count 65535", with(18, 255, 255), noReason},
-	} {
-		if _, why := parse(c.b); why != c.why {
-			t.Errorf("%s: %v, want %v", c.name, why, c.why)
+// answer sends one request to a new server.
+func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast.Range, why Reason) {
+	conn := newTestConn()
+	s, _ := New(Config{Conn: conn, Source: memSource{s1: v}, MTU: payload + 28})
+	server := running{s, conn, serving(s.Run)}
+	defer server.stop()
+	server.send(mcast.Datagram{Src: client1, Data: moldcast.AppendHeader(nil, s1, r.First, uint16(r.Len()))})
+	server.settle()
+	for why, n := range s.Stats().Unanswered {
+		if n > 0 {
+			return nil, sent, Reason(why)
 		}
 	}
+	packet = (<-conn.out).Data
+	p, _ := moldcast.Parse(packet)
+	return packet, p.Range(), noReason
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/retransmit/admit"
 )
 
 // BenchmarkHotAnswer is a request from memory to its datagram, in batches,
@@ -30,11 +30,8 @@ func benchmarkHot(b *testing.B, msg, count, batch int) {
 	conn := newTestConn()
 	conn.out = nil
 	clock := &testClock{}
-	s, err := New(Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
-		Admit: admit.Config{Client: admit.Rate{Requests: -1, Bytes: -1}, Total: admit.Rate{Requests: -1, Bytes: -1}}})
-	if err != nil {
-		b.Fatal(err)
-	}
+	s := run(b, Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
+		Admit: admit.Config{Client: admit.Unlimited, Total: admit.Unlimited}})
 	in := make([]mcast.Datagram, batch)
 	seq := moldcast.Seq(1)
 	b.ReportAllocs()
@@ -48,11 +45,11 @@ func benchmarkHot(b *testing.B, msg, count, batch int) {
 				seq = 1
 			}
 		}
-		s.batch(in)
+		s.send(in...)
 	}
 	b.StopTimer()
 	if st := s.Stats(); st.Answered != st.Requests {
 		b.Fatal(counted(st))
 	}
-	b.SetBytes(int64(s.bytes.Load() / s.answered.Load()))
+	b.SetBytes(int64(s.Stats().Bytes / s.Stats().Answered))
 }

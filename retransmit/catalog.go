@@ -2,6 +2,7 @@ package retransmit
 
 import (
 	"cmp"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync"
@@ -16,7 +17,7 @@ import (
 // Source and Recordings, and it is safe for concurrent use. It sees the
 // recordings that the archive has loaded; see Follower.
 //
-// A name means its latest take. If several channels hold the name, a recording
+// A name means its current take. If several channels hold the name, a recording
 // of this process comes first, then a recording of another process, then the one
 // with the newest message.
 type Catalog struct {
@@ -50,17 +51,17 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 
 // Recording implements Recordings. There is a current session only if the
 // catalog holds a single channel.
-func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, error) {
+func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
 	if name == soup.Blank {
 		v = c.current(c.serves)
-	} else {
-		v = c.named(name)
+	} else if v = c.named(name); v == nil {
+		v = c.named(soup.PadLeft(name)) // Some senders pad their packets on the left.
 	}
 	if v == nil {
-		return name, nil, ErrNoRecording
+		return name, nil, false
 	}
-	return v.Ref().Session, recording{v, c}, nil
+	return v.Ref().Session, recording{v, c}, true
 }
 
 // Views lists the recordings that are served, sorted by channel and session.
@@ -79,9 +80,9 @@ func (c *Catalog) serves(channel string) bool {
 
 // named returns the recording that answers for a name, or nil.
 func (c *Catalog) named(name moldcast.Session) (best *store.View) {
-	views, channels := c.archive.Named(name), 0
-	for i, v := range views {
-		if !isLatestTake(views, i) || !c.serves(v.Ref().Channel) {
+	channels := 0
+	for v := range currentTakes(c.archive.Named(name)) {
+		if !c.serves(v.Ref().Channel) {
 			continue
 		}
 		if channels++; best == nil {
@@ -104,10 +105,9 @@ func (c *Catalog) named(name moldcast.Session) (best *store.View) {
 // current returns the recording that was written last. It returns nil unless
 // exactly one channel of the archive matches.
 func (c *Catalog) current(match func(channel string) bool) (best *store.View) {
-	views := c.archive.Views()
-	for i, v := range views {
+	for v := range currentTakes(c.archive.Views()) {
 		switch {
-		case !isLatestTake(views, i) || !match(v.Ref().Channel):
+		case !match(v.Ref().Channel):
 		case best == nil:
 			best = v
 		case best.Ref().Channel != v.Ref().Channel:
@@ -137,13 +137,24 @@ func rank(a store.Activity) int {
 	return 0
 }
 
-// isLatestTake reports whether no later take follows sorted[i].
-func isLatestTake(sorted []*store.View, i int) bool {
-	if i+1 == len(sorted) {
-		return true
+// currentTakes yields one take for each channel and session: the highest that
+// is not superseded, or else the highest.
+func currentTakes(sorted []*store.View) iter.Seq[*store.View] {
+	return func(yield func(*store.View) bool) {
+		for i := 0; i < len(sorted); {
+			best, ref := sorted[i], sorted[i].Ref()
+			for i++; i < len(sorted) && sorted[i].Ref().Channel == ref.Channel && sorted[i].Ref().Session == ref.Session; i++ {
+				// An empty take may be so new that its mark is not stored yet.
+				_, head := sorted[i].Bounds()
+				if best.Activity().Superseded || head > 0 && !sorted[i].Activity().Superseded {
+					best = sorted[i]
+				}
+			}
+			if !yield(best) {
+				return
+			}
+		}
 	}
-	this, next := sorted[i].Ref(), sorted[i+1].Ref()
-	return this.Channel != next.Channel || this.Session != next.Session
 }
 
 func (c *Catalog) logChoice(name moldcast.Session, v *store.View) {
@@ -162,7 +173,7 @@ type Stored struct{ *store.View }
 // Block implements View.
 func (s Stored) Block(q moldcast.Seq) any { return s.View.Block(q) }
 
-// recording implements Recording and Snapshots.
+// recording implements Recording.
 type recording struct {
 	*store.View
 	catalog *Catalog

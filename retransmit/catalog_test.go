@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -18,7 +20,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -138,8 +139,7 @@ func serveSource(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() 
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Random ranges overlap: each is to be answered, whatever was sent before.
-	server, err := retransmit.New(retransmit.Config{Conn: conn, Source: src, Admit: admit.Config{Linger: -1}})
+	server, err := retransmit.New(retransmit.Config{Conn: conn, Source: src})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -553,8 +553,8 @@ func TestCatalogChoice(t *testing.T) {
 			catalog := retransmit.NewCatalog(here, c.channels, quiet)
 			for name, want := range map[moldcast.Session]string{testSession(t, "S1"): c.named, soup.Blank: c.current} {
 				got := ""
-				_, first, err := catalog.Recording(name)
-				if err == nil {
+				_, first, ok := catalog.Recording(name)
+				if ok {
 					got = first.(interface{ Ref() store.Ref }).Ref().String()
 				}
 				if _, again, _ := catalog.Recording(name); got != want || again != first {
@@ -562,5 +562,87 @@ func TestCatalogChoice(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// The current take follows the marks, in this process and in another.
+func TestCurrentTake(t *testing.T) {
+	dir, s := t.TempDir(), testSession(t, "S1")
+	here := testArchive(t, dir)
+	there := openReader(t, dir)
+	catalogs := []*retransmit.Catalog{retransmit.NewCatalog(here, nil, quiet), retransmit.NewCatalog(there, nil, quiet)}
+	check := func(want int) {
+		t.Helper()
+		if err := errors.Join(here.Flush(t.Context()), there.Refresh()); err != nil {
+			t.Fatal(err)
+		}
+		for i, c := range catalogs {
+			view, _ := c.Lookup(s)
+			_, named, _ := c.Recording(s)
+			_, blank, _ := c.Recording(soup.Blank)
+			for _, got := range []any{view, named, blank, c.Views()[0]} {
+				if ref := got.(interface{ Ref() store.Ref }).Ref(); ref.Take != want {
+					t.Fatalf("catalog %d serves %v, want take %d", i, ref, want)
+				}
+			}
+			if n := testing.AllocsPerRun(1000, func() { c.Lookup(s) }); n > 0 {
+				t.Errorf("%v allocations", n)
+			}
+		}
+	}
+	var takes []*store.Recording
+	for take := 1; take <= 3; take++ {
+		takes = append(takes, testWriter(t, here, "feed", s, take))
+		if take > 1 {
+			check(take - 1) // The new take is still empty.
+		}
+		feed{first: 1}.write(t, takes[take-1], 1, 10)
+		check(take)
+	}
+	for marks, want := range []int{0b000: 3, 0b001: 3, 0b010: 3, 0b011: 3, 0b100: 2, 0b101: 2, 0b110: 1, 0b111: 3} {
+		for i, w := range takes {
+			w.Supersede([]string{"", "other"}[marks>>i&1])
+		}
+		check(want)
+	}
+}
+
+// Simultaneous logins for a recording that nobody has read share one state and
+// stay connected. Either padding of the login finds either padding of the name.
+func TestSimultaneousFirstLogins(t *testing.T) {
+	paddings := []string{"S1        ", "        S1"}
+	for _, stored := range paddings {
+		dir := t.TempDir()
+		a := testArchive(t, dir)
+		w := testWriter(t, a, "feed", moldcast.Session([]byte(stored)), 0)
+		feed{first: 1}.write(t, w, 1, 1001)
+		if err := errors.Join(w.Close(), a.Seal(t.Context(), nil)); err != nil {
+			t.Fatal(err)
+		}
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, _ := retransmit.NewStream(retransmit.StreamConfig{Listener: l, Recordings: retransmit.NewCatalog(openReader(t, dir), nil, quiet)})
+		var all sync.WaitGroup
+		all.Go(func() { _ = s.Run(t.Context()) })
+		t.Cleanup(all.Wait)
+		for i := range 16 {
+			conn, err := net.Dial("tcp", l.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			all.Go(func() {
+				fmt.Fprintf(conn, "\x00\x2fL%16s%s%20d", "", paddings[i%2], 1)
+				_, _ = io.Copy(io.Discard, conn)
+			})
+		}
+		within(t, "all readers are live", func() bool {
+			return s.Stats().Connections == 16 && !slices.ContainsFunc(s.Readers(), func(r retransmit.ReaderInfo) bool { return r.State != retransmit.ReaderLive })
+		})
+		if st := s.Stats(); st.Readers != 16 || st.Messages != 16_000 || st.MessagesEncoded != 1000 {
+			t.Errorf("%q: %+v", stored, st)
+		}
 	}
 }

@@ -4,121 +4,99 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/retransmit/admit"
+	"github.com/moldtape/moldtape/moldcast/admit"
 )
 
 const (
-	// censusSize bounds the clients that are told apart in what is counted.
-	censusSize = 1024
-	// censusLook is among how many of those that were silent longest a new one
-	// takes the place of who asked least.
-	censusLook = 8
+	censusSize   = 1024 // clients that have their own counters
+	censusSample = 8    // A new client replaces the least active of so many.
 )
 
-// Client is what one client asked for, and what became of it, since it is
-// remembered.
+// Client holds the counters of one address.
 type Client struct {
-	Addr     netip.Addr // an IPv4 address
+	Addr     netip.Addr
 	Requests uint64
-	Answered uint64 // answers given to the system to send
-	Bytes    uint64 // of them, UDP payload
+	Answered uint64
+	Bytes    uint64 // UDP payload of the answers
 	Refused  [Reasons]uint64
-	Last     moldcast.Instant // the newest request
-
-	Session moldcast.Session // of the newest request that is one
-	Range   moldcast.Range   // of the same
-	Lowest  moldcast.Seq     // the lowest that it asked for in that session; 0: none
+	Last     moldcast.Instant // time of the newest request
+	Session  moldcast.Session // of the newest valid request
+	Range    moldcast.Range   // of the same request
+	Lowest   moldcast.Seq     // the lowest sequence requested in that session, or 0
 }
 
-// census counts by client. It is bounded: a client that is not in it takes the
-// place of one that has long been silent and asked little, so that those who
-// ask most stay, whoever floods it with forged sources. It has one owner.
-type census struct {
-	rows      []Client // 0 is none
-	byAddr    map[netip.Addr]int32
-	recent    admit.Recency // by the newest request
-	forgotten uint64        // clients that gave their place
-}
-
-func newCensus() *census {
-	return &census{rows: make([]Client, 1, 64), byAddr: make(map[netip.Addr]int32)}
-}
-
-// asked takes note of a request of a client. r is the zero Request where what
-// came is none.
-func (c *census) asked(now moldcast.Instant, addr netip.Addr, r moldcast.Request) *Client {
-	x := c.row(addr)
-	x.Requests++
-	x.Last = now
-	if r.First > 0 && r.Count > 0 {
-		if x.Session != r.Session || x.Lowest == 0 {
-			x.Session, x.Lowest = r.Session, r.First
-		}
-		x.Range, x.Lowest = r.Range(), min(x.Lowest, r.First)
+// requested counts a request, which is zero if the datagram was malformed.
+func (c *Client) requested(now moldcast.Instant, r moldcast.Request) {
+	c.Requests++
+	c.Last = now
+	if r.First == 0 {
+		return
 	}
-	return x
+	if c.Session != r.Session || c.Lowest == 0 || r.First < c.Lowest {
+		c.Lowest = r.First
+	}
+	c.Session, c.Range = r.Session, r.Range()
 }
 
-// answered and refused tell what became of a request.
-func (c *census) answered(addr netip.Addr, size int) { c.find(addr).answer(size) }
-
-func (x *Client) answer(size int) {
-	x.Answered++
-	x.Bytes += uint64(size)
+// census is a bounded table of clients. The most active clients stay in it,
+// even during a flood from forged addresses.
+type census struct {
+	clients   []*Client
+	byAddr    map[netip.Addr]*Client
+	forgotten uint64
+	unlisted  Client // takes the counts of clients that are not in the table
 }
 
-func (c *census) refused(addr netip.Addr, why Reason) { c.find(addr).Refused[why]++ }
+func (c *census) find(addr netip.Addr) *Client { return cmp.Or(c.byAddr[addr], &c.unlisted) }
 
-// find is the row of a client that asked; that of nobody where it was
-// forgotten since.
-func (c *census) find(addr netip.Addr) *Client { return &c.rows[c.byAddr[addr]] }
-
-func (c *census) row(addr netip.Addr) *Client {
-	i, ok := c.byAddr[addr]
+func (c *census) add(addr netip.Addr) *Client {
+	client := c.byAddr[addr]
 	switch {
-	case ok:
-	case len(c.rows) <= censusSize:
-		i = int32(len(c.rows))
-		c.rows = append(c.rows, Client{Addr: addr})
-		c.byAddr[addr] = i
+	case client != nil:
+		return client
+	case len(c.clients) < censusSize:
+		client = new(Client)
+		c.clients = append(c.clients, client)
 	default:
-		i = c.recent.Oldest()
-		for k, n := c.recent.Newer(i), 1; k != 0 && n < censusLook; k, n = c.recent.Newer(k), n+1 {
-			if c.rows[k].Requests < c.rows[i].Requests {
-				i = k
-			}
-		}
-		delete(c.byAddr, c.rows[i].Addr)
-		c.rows[i] = Client{Addr: addr}
-		c.byAddr[addr] = i
+		sample := c.clients[c.forgotten*censusSample%censusSize:][:censusSample]
+		client = slices.MinFunc(sample, func(a, b *Client) int { return cmp.Compare(a.Requests, b.Requests) })
+		delete(c.byAddr, client.Addr)
 		c.forgotten++
 	}
-	c.recent.Use(i)
-	return &c.rows[i]
+	*client, c.byAddr[addr] = Client{Addr: addr}, client
+	return client
 }
 
-// place is how much a client asked.
-type place struct {
-	addr     netip.Addr
-	requests uint64
+// ClientStatus is a Client with its present state.
+type ClientStatus struct {
+	Client
+	Wait    time.Duration // until the rates permit its next request
+	Quiet   time.Duration // since its newest request
+	Allowed bool          // it is in an allowed network
 }
 
-// places appends those of all clients. It is apart from top, so that who has a
-// lock on the census does not keep it while it sorts.
-func (c *census) places(dst []place) []place {
-	for i := range c.rows[1:] {
-		x := &c.rows[i+1]
-		dst = append(dst, place{x.Addr, x.Requests})
+// Clients returns the n clients with the most requests, and the number of
+// clients whose counters were dropped. Any goroutine may call it.
+func (s *Server) Clients(n int) (list []ClientStatus, forgotten uint64) {
+	list = make([]ClientStatus, 0, censusSize)
+	s.mu.Lock()
+	for _, c := range s.census.clients {
+		list = append(list, ClientStatus{Client: *c})
 	}
-	return dst
-}
-
-// top is those of all that asked most, at most n.
-func top(all []place, n int) []place {
-	slices.SortFunc(all, func(a, b place) int {
-		return cmp.Or(cmp.Compare(b.requests, a.requests), a.addr.Compare(b.addr))
+	s.mu.Unlock() // Sorting must not delay answers.
+	slices.SortFunc(list, func(a, b ClientStatus) int {
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), a.Addr.Compare(b.Addr))
 	})
-	return all[:min(n, len(all))]
+	list = list[:min(n, len(list))]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range list {
+		c, now := &list[i], s.cfg.Clock.Now()
+		c.Wait, c.Quiet = s.admitter.Wait(now, c.Addr), time.Duration(now-c.Last)
+		c.Allowed = admit.Allowed(s.cfg.Admit.Allow, c.Addr)
+	}
+	return list, s.census.forgotten
 }

@@ -4,51 +4,22 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/retransmit/admit"
 )
-
-// Who asks much stays, whoever floods the table; it stays bounded.
-func TestCensusKeepsWhoAsksMost(t *testing.T) {
-	c := newCensus()
-	heavy := host(1).Addr()
-	for i := range 60_000 {
-		if i < 50 || i%1500 == 0 {
-			c.asked(moldcast.Instant(i), heavy, moldcast.Request{Session: s1, First: 7, Count: 2})
-			c.answered(heavy, 10)
-		}
-		c.asked(moldcast.Instant(i), host(2+i).Addr(), moldcast.Request{})
-		c.refused(host(2+i).Addr(), NotAllowed)
-	}
-	if len(c.rows) != censusSize+1 || len(c.byAddr) != censusSize {
-		t.Fatal(len(c.rows), len(c.byAddr))
-	}
-	top := top(c.places(nil), 3)
-	if x := c.find(heavy); len(top) != 3 || top[0] != (place{heavy, 89}) || x.Answered != 89 || x.Bytes != 890 {
-		t.Fatalf("%+v", top)
-	}
-	for i := c.recent.Oldest(); c.recent.Newer(i) != 0; i = c.recent.Newer(i) {
-		if c.rows[i].Last > c.rows[c.recent.Newer(i)].Last {
-			t.Fatal("not by age")
-		}
-	}
-}
 
 // Every request is counted with its client as it is counted in all, and it is
 // told what it asked for, and when it may again.
 func TestClients(t *testing.T) {
 	v := newMemView(100, 1000, func(int) int { return 40 })
-	s, err := New(Config{Conn: newTestConn(), Source: memSource{s1: v}, Clock: &testClock{},
-		Admit: admit.Config{Client: admit.Rate{Requests: 4}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := run(t, Config{Source: memSource{s1: v}, Clock: &testClock{},
+		Admit: admit.Config{Client: 4}})
 	in := []mcast.Datagram{
 		ask(host(1), s1, 500, 3), ask(host(1), s1, 110, 2), ask(host(1), s1, 500, 3), ask(host(1), s1, 5, 1), ask(host(1), s1, 900, 1), ask(host(1), s1, 800, 1),
 		ask(host(2), session("S2"), 1, 1), {Src: host(2), Data: []byte{1}},
 		ask(mustAddr("8.8.8.8:9"), s1, 100, 1), ask(mustAddr("239.1.1.1:9"), s1, 100, 1),
 	}
-	s.batch(in)
+	s.send(in...)
 	top, forgotten := s.Clients(10)
 	if len(top) != 3 || forgotten != 0 {
 		t.Fatalf("%+v", top)
@@ -81,5 +52,17 @@ func TestClients(t *testing.T) {
 	}
 	if got, _ := s.Clients(1); len(got) != 1 {
 		t.Error(len(got))
+	}
+}
+
+func TestActiveClientSurvivesForgedSources(t *testing.T) {
+	r := run(t, Config{Source: memSource{}})
+	r.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1))
+	for i := range 5 * censusSize {
+		r.send(ask(host(i), s1, 1, 1))
+	}
+	list, forgotten := r.Clients(1 << 20)
+	if len(list) != censusSize || forgotten != 4*censusSize+1 || list[0].Addr != client1.Addr() || list[0].Requests != 2 {
+		t.Errorf("%d clients, %d forgotten, first %+v", len(list), forgotten, list[0])
 	}
 }

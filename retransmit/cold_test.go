@@ -5,9 +5,10 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -26,7 +27,7 @@ type blockView struct {
 func newBlockView() *blockView {
 	return &blockView{
 		memView: newMemView(1, 10_000, func(int) int { return 40 }), have: map[moldcast.Seq]bool{},
-		damaged: ^moldcast.Seq(0), hold: map[moldcast.Seq](<-chan struct{}){}, begun: make(chan moldcast.Seq, 100),
+		damaged: ^moldcast.Seq(0), hold: map[moldcast.Seq](<-chan struct{}){}, begun: make(chan moldcast.Seq, 1000),
 	}
 }
 
@@ -73,138 +74,107 @@ func host(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 5000)
 }
 
-// However many clients want however much of one block, it is read once; those
-// who wait for it keep no worker, so that another block is read meanwhile.
-func TestColdSingleFlight(t *testing.T) {
-	v := newBlockView()
-	read := make(chan struct{})
-	v.hold[1] = read
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 2})
-	r.send(ask(host(0), s1, 100, 10))
-	<-v.begun
-	var in []mcast.Datagram
-	for c := range 40 {
-		for i := range 5 {
-			in = append(in, ask(host(1+c), s1, moldcast.Seq(100+c+10*i), 10))
-		}
-	}
-	r.send(in...)
-	r.send(ask(host(50), s1, 500, 10))
-	if got := <-r.conn.out; got.Dst != host(50) {
-		t.Fatalf("answered %v first, while its block is being read", got.Dst)
-	}
-	for r.Stats().Pending < 201 { // of a crowd, who asks for less has its turn before others have had all of theirs
-		r.send()
-	}
-	close(read)
-	for range 201 {
-		got := <-r.conn.out
-		p, err := moldcast.Parse(got.Data)
-		if err != nil {
-			t.Fatal(err)
-		}
-		checkAnswer(t, got.Data, v.memView, s1, moldcast.Range{First: p.First, Next: p.First + 10})
-	}
-	if err := r.stop(); err != nil {
-		t.Fatal(err)
-	}
-	st := r.Stats()
-	checkConserved(t, st)
-	if len(v.reads) != 2 || st.Cold != 202 || st.Pending != 0 {
-		t.Fatalf("%v read, %s", v.reads, counted(st))
-	}
-}
-
-// What begins in one block and goes on in the next waits for one after the
-// other.
-func TestColdAcrossBlocks(t *testing.T) {
-	v := newBlockView()
-	read := make(chan struct{})
-	v.hold[1] = read
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 2})
-	r.send(ask(host(0), s1, 190, 5))
-	<-v.begun
-	for c := range 10 {
-		r.send(ask(host(1+c), s1, 195, 10))
-	}
-	close(read)
-	for range 11 {
-		<-r.conn.out
-	}
-	if err := r.stop(); err != nil {
-		t.Fatal(err)
-	}
-	if st := r.Stats(); len(v.reads) != 2 || st.Cold != 11 {
-		t.Fatalf("%v read, %s", v.reads, counted(st))
-	}
-}
-
-// A block that cannot be read is tried once for all who wait.
-func TestColdFailsForAll(t *testing.T) {
-	v := newBlockView()
-	read := make(chan struct{})
-	v.hold[1], v.damaged = read, 1
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 2})
-	r.send(ask(host(0), s1, 100, 10))
-	<-v.begun
-	for c := range 10 {
-		r.send(ask(host(1+c), s1, 150, 10))
-	}
-	close(read)
-	r.send(ask(host(50), s1, 500, 10))
-	<-r.conn.out
-	r.settle()
-	st := r.Stats()
-	checkConserved(t, st)
-	if st.Unanswered[ReadFailed] != 11 || len(v.reads) != 2 {
-		t.Fatalf("%v read, %s", v.reads, counted(st))
-	}
-}
-
-// A client with a deep queue delays another by one read.
-func TestColdTurns(t *testing.T) {
-	v := newBlockView()
-	read := make(chan struct{})
-	v.hold[1] = read
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 1})
-	r.send(ask(host(0), s1, 100, 10))
-	<-v.begun
-	for i := range 50 {
-		r.send(ask(host(0), s1, moldcast.Seq(200+100*i), 10))
-	}
-	r.send(ask(host(1), s1, 9000, 10))
-	close(read)
-	for i := range 52 {
-		if got := <-r.conn.out; got.Dst == host(1) {
-			if i > 2 {
-				t.Fatalf("answered as number %d", i)
+// A block is read once for all requests. They do not delay the read of another
+// block, and some continue into the next block.
+func TestColdReadsAreShared(t *testing.T) {
+	for _, damaged := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			v, read := newBlockView(), make(chan struct{})
+			if v.hold[1] = read; damaged {
+				v.damaged = 1
 			}
-			return
-		}
+			next := make(chan struct{})
+			v.hold[2] = next
+			r := run(t, Config{Source: memSource{s1: v}})
+			for i := range 100 {
+				r.send(ask(host(i%20), s1, moldcast.Seq(100+i), 10))
+				synctest.Wait()
+			}
+			r.send(ask(client1, s1, 500, 10))
+			checkAnswer(t, (<-r.conn.out).Data, v.memView, s1, moldcast.Range{First: 500, Next: 510})
+			close(read)
+			synctest.Wait()
+			close(next)
+			synctest.Wait()
+			st := r.Stats()
+			checkConserved(t, st)
+			if damaged && st.Unanswered[ReadFailed] != 100 || !damaged && (st.Cold != 101 || len(v.reads) != 3) {
+				t.Errorf("blocks %v were read: %s", v.reads, counted(st))
+			}
+			for range len(r.conn.out) {
+				d := <-r.conn.out
+				p, _ := moldcast.Parse(d.Data)
+				checkAnswer(t, d.Data, v.memView, s1, moldcast.Range{First: p.First, Next: p.First + 10})
+			}
+		})
 	}
-	t.Fatal("not answered")
 }
 
-// A full queue makes room for the client that has less in it.
-func TestColdMakesRoom(t *testing.T) {
-	p := newPool(16)
-	for c := range 4 {
-		for i := range 4 {
-			if why, _ := p.put(job{from: host(c), request: moldcast.Request{First: moldcast.Seq(100*c + i)}, block: 100*c + i}); why != isCold {
-				t.Fatal(why)
+// withStuckDisk runs a server whose reads below message 5000 wait for v.release.
+func withStuckDisk(t *testing.T, test func(t *testing.T, v *memView, r running)) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newMemView(1, 6000, func(int) int { return 40 })
+		v.cold, v.release = func(q moldcast.Seq) bool { return q < 5000 }, make(chan struct{})
+		r := run(t, Config{Source: memSource{s1: v}})
+		test(t, v, r)
+		synctest.Wait()
+		checkConserved(t, r.Stats())
+	})
+}
+
+func (r running) backlog(client, requests int) {
+	for i := range requests {
+		r.send(ask(host(client), s1, moldcast.Seq(1+client*300+i), 1))
+	}
+	synctest.Wait()
+}
+
+func TestColdIsBoundedAndNeverDelaysHot(t *testing.T) {
+	withStuckDisk(t, func(t *testing.T, v *memView, r running) {
+		for client := range 15 {
+			before := r.Stats().Pending
+			r.backlog(client, 300)
+			if got := r.Stats().Pending - before; got > clientShare || got == 0 && client < 10 {
+				t.Errorf("client %d got %d places", client, got)
 			}
 		}
-	}
-	for i, want := range []Reason{isCold, isCold, isCold, ColdFull} {
-		why, dropped := p.put(job{from: host(9), request: moldcast.Request{First: moldcast.Seq(1000 + i)}, block: 1000 + i})
-		if why != want || (dropped != nil) != (why == isCold) {
-			t.Fatalf("%d: %v, dropped %v", i, why, dropped)
+		time.Sleep(time.Second)
+		r.backlog(0, 1)
+		r.send(ask(host(0), s1, 5000, 1))
+		st := r.Stats()
+		if st.Pending != maxDeferred || st.Unanswered[Repeated] != 1 || st.Answered != 1 || v.coldReads.Load() != diskReads {
+			t.Errorf("%d pending, %d reads, %s", st.Pending, v.coldReads.Load(), counted(st))
 		}
-		if dropped != nil && dropped.request.First%100 != 0 {
-			t.Fatalf("not the oldest of a client was dropped: %v", dropped.request.First)
+		close(v.release)
+		synctest.Wait()
+		if st := r.Stats(); st.Cold != maxDeferred || st.Pending != 0 {
+			t.Error(counted(st))
 		}
-	}
-	if p.len() != 16 {
-		t.Fatal(p.len())
-	}
+	})
+}
+
+func TestBacklogDoesNotDelayOtherClients(t *testing.T) {
+	withStuckDisk(t, func(t *testing.T, v *memView, r running) {
+		defer close(v.release)
+		r.backlog(0, 200)
+		r.backlog(1, 1)
+		for range diskReads + 1 {
+			v.release <- struct{}{}
+			if synctest.Wait(); (<-r.conn.out).Dst == host(1) {
+				return
+			}
+		}
+		t.Error("the second client waits behind the backlog")
+	})
+}
+
+func TestStopWaitsOnlyForRunningReads(t *testing.T) {
+	withStuckDisk(t, func(t *testing.T, v *memView, r running) {
+		r.backlog(0, 10)
+		r.backlog(1, 10)
+		time.AfterFunc(time.Second, func() { close(v.release) })
+		if err, st := r.stop(), r.Stats(); err != nil || st.Pending != 0 || st.Unanswered[Stopped] != 20-diskReads {
+			t.Error(err, counted(st))
+		}
+	})
 }

@@ -1,9 +1,8 @@
 package retransmit
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -12,11 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // However many readers there are, and wherever they begin, each piece is read
@@ -28,7 +25,7 @@ func TestCrowdShares(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range crowd {
 			all.Go(func() {
-				from := moldcast.Seq(1 + i*50) // in two cells
+				from := moldcast.Seq(1 + i*50)
 				c := connect(p, soup.Login{Session: day1, Seq: from}).run(nil)
 				if c.check(t, from, end); c.end != end {
 					t.Errorf("end %d", c.end)
@@ -47,9 +44,10 @@ func TestCrowdShares(t *testing.T) {
 		}
 		v.set(func() { v.end = v.head })
 		all.Wait()
-		w := s.Stats().Wire
-		// A cell that grew is read again; were it not shared, that would be crowd*cells.
-		if cells := uint64(head/cellMessages + 1); w.Messages != end-1 || w.Reads > 2*cells || w.Chunks < crowd*cells {
+		w := s.Stats()
+		// Only the first chunk of each reader is its own.
+		const own = crowd*(chunkMessages-1) - 50*crowd*(crowd-1)/2
+		if cells := uint64(head/chunkMessages + 1); w.MessagesEncoded != end-chunkMessages+own || w.Reads > crowd+cells || w.Chunks < crowd*cells {
 			t.Errorf("%+v", w)
 		}
 	})
@@ -59,7 +57,7 @@ func TestCrowdShares(t *testing.T) {
 // knows its place, and is kept alive. One that has all there is waits for no disk.
 func TestCrowdInLine(t *testing.T) {
 	const crowd = 20
-	v := &tape{first: 1, head: 100*cellMessages + 1, cold: 100 * cellMessages, disk: 200 * time.Millisecond, growing: true}
+	v := &tape{first: 1, head: 100*chunkMessages + 1, cold: 100 * chunkMessages, disk: 200 * time.Millisecond, growing: true}
 	world(t, v, StreamConfig{Reads: 1}, func(t *testing.T, s *StreamServer, p *pipes) {
 		live := connect(p, soup.Login{Session: day1, Seq: 0})
 		var all sync.WaitGroup
@@ -69,12 +67,12 @@ func TestCrowdInLine(t *testing.T) {
 		var others sync.WaitGroup
 		start := time.Now()
 		for i := range crowd {
-			c := connect(p, soup.Login{Session: day1, Seq: moldcast.Seq(1 + i*3*cellMessages)})
+			c := connect(p, soup.Login{Session: day1, Seq: moldcast.Seq(1 + i*3*chunkMessages)})
 			others.Go(func() {
-				c.run(func() bool { return len(c.got) >= 2*cellMessages+1 })
+				c.run(func() bool { return len(c.got) >= 2*chunkMessages+1 })
 				took[i] = time.Since(start)
-				place := slices.IndexFunc(c.debug, func(d string) bool { return strings.HasPrefix(d, "waits for the archive: place ") })
-				if c.check(t, moldcast.Seq(1+i*3*cellMessages), c.m.Next()); i > 10 && (place < 0 || c.beats == 0) {
+				place := slices.IndexFunc(c.debug, func(d string) bool { return strings.HasPrefix(d, "waiting for the archive: place ") })
+				if c.check(t, moldcast.Seq(1+i*3*chunkMessages), c.m.Next()); i > 10 && (place < 0 || c.beats == 0) {
 					t.Errorf("reader %d: %d heartbeats, told %q", i, c.beats, c.debug)
 				}
 			})
@@ -125,180 +123,6 @@ func TestStreamUsers(t *testing.T) {
 	})
 }
 
-// ragged is a Recording of which any part may be missing, cold, or not yet
-// there.
-type ragged struct {
-	tape
-	frames func(q moldcast.Seq) []byte
-}
-
-func (v *ragged) Append(dst []byte, q moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
-	if !cold && q < v.cold {
-		return dst, 0, store.ErrCold
-	}
-	base, n := len(dst), 0
-	for ; n < count && q < v.head; q++ {
-		for _, h := range v.holes {
-			if h.Range.Contains(q) && n == 0 {
-				return dst, 0, &moldcast.HoleError{Hole: h}
-			} else if h.Range.Contains(q) {
-				return dst, n, nil
-			}
-		}
-		next := moldcast.AppendMessage(dst, v.frames(q))
-		if n > 0 && len(next)-base > size {
-			break
-		}
-		dst = next
-		if n++; len(dst)-base > size {
-			break
-		}
-	}
-	return dst, n, nil
-}
-
-// Whatever is missing, whoever read before and whatever was dropped, a reader
-// gets what a single one would: frame for frame, to the next hole or the head.
-func TestWireAnyReaders(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		size := rapid.SampledFrom([]int{0, 30, 1400, 65000}).Draw(t, "size")
-		v := &ragged{tape: tape{first: moldcast.Seq(rapid.IntRange(1, 3000).Draw(t, "first")), growing: true}}
-		v.frames = func(q moldcast.Seq) []byte {
-			return append(fmt.Appendf(nil, "%d", q), bytes.Repeat([]byte{'x'}, int(q*7)%(size+1))...)
-		}
-		most := 6000
-		if size > 2000 {
-			most = 60
-		}
-		v.head = v.first + moldcast.Seq(rapid.IntRange(1, most).Draw(t, "held"))
-		for range rapid.IntRange(0, 3).Draw(t, "holes") {
-			at := v.first + moldcast.Seq(rapid.IntRange(0, most).Draw(t, "hole"))
-			v.holes = append(v.holes, moldcast.Hole{Range: moldcast.Range{First: at, Next: at + moldcast.Seq(rapid.IntRange(1, 50).Draw(t, "missing"))}, Reason: moldcast.Unrecoverable})
-		}
-		l := newLine(fixedClock{})
-		w := newWire(rapid.SampledFrom([]int64{1, 200_000, 1 << 30}).Draw(t, "cache"), l)
-		f := &feed{rec: v}
-		type reader struct {
-			at   moldcast.Seq
-			near spot
-		}
-		var readers []*reader
-		for range rapid.IntRange(1, 5).Draw(t, "readers") {
-			readers = append(readers, &reader{at: v.first + moldcast.Seq(rapid.IntRange(0, int(v.head-v.first)-1).Draw(t, "from"))})
-		}
-		holed := func(q moldcast.Seq) bool {
-			return slices.ContainsFunc(v.holes, func(h moldcast.Hole) bool { return h.Range.Contains(q) })
-		}
-		for step := 0; step < 150; step++ {
-			if rapid.IntRange(0, 9).Draw(t, "grow") == 0 {
-				v.head += moldcast.Seq(rapid.IntRange(1, 300).Draw(t, "more"))
-			}
-			v.cold = moldcast.Seq(rapid.Uint64Range(0, uint64(v.head)).Draw(t, "cold"))
-			r := readers[rapid.IntRange(0, len(readers)-1).Draw(t, "reader")]
-			if r.at >= v.head {
-				continue
-			}
-			k, load := w.get(f, r.at)
-			for load != nil {
-				for l.waiting() > 0 { // what a worker does
-					j := l.tickets[l.head]
-					l.head++
-					l.out++
-					j.fn()
-				}
-				<-load.done
-				if load.at != r.at {
-					t.Fatalf("waits for %d at %d: there is nobody else", load.at, r.at)
-				}
-				if !load.hole.Empty() || load.err != nil {
-					if !holed(r.at) || load.err != nil || load.hole.First != r.at {
-						t.Fatalf("%v at %d (%v)", load.hole, r.at, load.err)
-					}
-					break
-				}
-				k, load = w.get(f, r.at)
-			}
-			if load != nil {
-				r.at = load.hole.Next
-				continue
-			}
-			if len(k.wire) > chunkBytes+size+30 || k.rng.First/cellMessages != (k.rng.Next-1)/cellMessages {
-				t.Fatalf("a chunk of %d bytes: %v", len(k.wire), k.rng)
-			}
-			part := k.from(r.at, r.near)
-			cut := rapid.IntRange(0, int(k.rng.Next-r.at)).Draw(t, "taken") // a write may be interrupted
-			for range cut {
-				n := frameSize(part)
-				if want := append([]byte{'S'}, v.frames(r.at)...); !bytes.Equal(part[2:n], want) {
-					t.Fatalf("message %d: %.30q, want %.30q", r.at, part[2:n], want)
-				}
-				part = part[n:]
-				r.at++
-			}
-			r.near = spot{k.rng.First, r.at, len(k.wire) - len(part)}
-			if r.at == k.rng.Next && r.near != k.end() {
-				t.Fatalf("ends at %+v, not %+v", r.near, k.end())
-			}
-			if st := w.Stats(); st.Bytes > w.max+2*(chunkBytes+70_000)*cellMessages || len(w.cells) != w.lru.Len() {
-				t.Fatalf("%+v of %d", st, w.max)
-			}
-		}
-		w.forget(f)
-		if st := w.Stats(); st.Bytes != 0 || len(w.cells) != 0 {
-			t.Fatalf("keeps %+v", st)
-		}
-	})
-}
-
-type fixedClock struct{}
-
-func (fixedClock) Now() moldcast.Instant { return 1 }
-
-// sink is a connection that takes all.
-type sink struct{ net.Conn }
-
-func (sink) Write(b []byte) (int, error)      { return len(b), nil }
-func (sink) SetWriteDeadline(time.Time) error { return nil }
-func (sink) RemoteAddr() net.Addr             { return &net.UnixAddr{Name: "sink"} }
-
-// To send what was encoded for another reader costs no allocation, nor does
-// what is half sent.
-func TestSendAllocations(t *testing.T) {
-	v := &tape{first: 1, head: 4*cellMessages + 1, end: 4*cellMessages + 1}
-	s, err := NewStream(StreamConfig{Listener: &pipes{}, Recordings: v})
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := &feed{s: s, name: day1, rec: v}
-	f.mu.changed = make(chan struct{})
-	f.look(false)
-	r := newReader(s, sink{})
-	if _, _, err := r.m.Receive(0, soup.NewClient(0, soup.Login{Session: day1, Seq: 1}).Output(0)); err != nil {
-		t.Fatal(err)
-	}
-	r.feed = f
-	r.m.Accept(day1, 1)
-	r.m.Output(0)
-	now := s.cfg.Clock.Now()
-	start := *r.m
-	pass := func() {
-		*r.m, r.near = start, spot{}
-		for r.m.Next() < v.head {
-			k, _ := r.next(now)
-			if k.rng.Empty() || !r.send(k) {
-				t.Fatalf("nothing at %d", r.m.Next())
-			}
-		}
-	}
-	pass()
-	if n := testing.AllocsPerRun(20, pass); n > 0 {
-		t.Errorf("%v allocations for %d messages", n, v.head-1)
-	}
-	if st := s.Stats().Wire; st.Messages != uint64(v.head-1) {
-		t.Errorf("%+v", st)
-	}
-}
-
 // tcp runs a server on a socket.
 func tcp(t *testing.T, cfg StreamConfig) *StreamServer {
 	t.Helper()
@@ -318,4 +142,42 @@ func tcp(t *testing.T, cfg StreamConfig) *StreamServer {
 		}
 	})
 	return s
+}
+
+// Each reader gets exactly its messages up to the next hole, whatever the sizes
+// of the messages, the other readers and the state of the cache.
+func TestRandomCrowds(t *testing.T) {
+	for seed := range uint64(testenv.Size(200, 12)) {
+		rnd := rand.New(rand.NewPCG(seed, 1))
+		padding := []int{0, 100, 1400, 65_000}[seed%4]
+		n := moldcast.Seq(min(8000, 4<<20/(padding+1)))
+		pick := func() moldcast.Seq { return 1 + moldcast.Seq(rnd.IntN(int(n))) }
+		hole := pick()
+		v := &tape{first: 1, head: n + 1, cold: pick(), disk: time.Millisecond, padding: padding, growing: true,
+			holes: []moldcast.Hole{{Range: moldcast.Range{First: hole, Next: hole + 1}, Reason: moldcast.Unrecoverable}}}
+		world(t, v, StreamConfig{Cache: 1 << 20}, func(t *testing.T, s *StreamServer, p *pipes) {
+			var all sync.WaitGroup
+			for range 8 {
+				from, to := pick(), n+1+8*(n/16)
+				c := connect(p, soup.Login{Session: day1, Seq: from})
+				if from < hole {
+					to = hole
+				} else if from == hole {
+					from++
+				}
+				all.Go(func() { c.run(nil).check(t, from, to) })
+				time.Sleep(time.Duration(rnd.IntN(30)) * time.Millisecond)
+				v.set(func() { v.head += n / 16 })
+				if size := s.Stats().CacheBytes; size > 3<<19 {
+					t.Errorf("seed %d: the cache has %d bytes", seed, size)
+				}
+			}
+			v.set(func() { v.end = v.head })
+			all.Wait()
+			synctest.Wait()
+			if size := s.Stats().CacheBytes; size != 0 {
+				t.Errorf("seed %d: %d bytes stay cached", seed, size)
+			}
+		})
+	}
 }

@@ -1,79 +1,46 @@
 package retransmit
 
 import (
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Duty is what a Server answers.
+// Duty selects the requests that a Server answers.
 type Duty uint8
 
 // The duties.
 const (
-	Always       Duty = iota // everything it has
-	BeyondWindow             // what the sender does not answer itself, as far as is known
+	Always       Duty = iota
+	BeyondWindow      // A request within the sender's window is answered only when it is retried.
 )
 
-// Windows tells what senders still answer themselves.
+// Windows knows which requests the senders answer themselves.
 type Windows interface {
-	// Window is how many of the newest messages of a session its sender surely
-	// still serves, as was seen within the last seconds; 0: that is not known.
-	// It must not wait.
+	// Window returns how many of the newest messages the sender serves, or 0 if
+	// that is unknown. It must not wait.
 	Window(s moldcast.Session) uint64
 }
 
-const (
-	// dutyMemory is how many requests are remembered that were left to the
-	// sender, and dutyTime for how long. One that comes again meanwhile was not
-	// answered by the sender, and is.
-	dutyMemory = 4096
-	dutyTime   = moldcast.Instant(2 * time.Second)
-)
+// dutyTime is how long an ignored request is remembered.
+const dutyTime = 2 * time.Second
 
-// duty decides which requests are left to the sender: those for what it surely
-// still serves, the first time. Where nothing is known all are answered:
-// to lose silence costs a packet, to lose an answer a client its messages. It
-// is pure, and has one owner.
-type duty struct {
-	left [dutyMemory]leftRequest // by hash
-}
+// ignored is a hash table of the requests that were left to the sender. It
+// holds only the time until which a slot is taken. A collision therefore causes
+// a needless answer, and never a second silence.
+type ignored [4093]moldcast.Instant
 
-type leftRequest struct {
-	from    netip.AddrPort
-	session moldcast.Session
-	first   moldcast.Seq
-	at      moldcast.Instant
-}
-
-// leave reports whether a request is left to the sender, which serves the newest
-// window messages before head.
-func (d *duty) leave(now moldcast.Instant, from netip.AddrPort, r moldcast.Request, head moldcast.Seq, window uint64) bool {
-	if r.First >= head || uint64(head-r.First) > window {
+// senderAnswers reports whether r is left to the sender.
+func (s *Server) senderAnswers(now moldcast.Instant, r request, v View) bool {
+	if s.cfg.Duty != BeyondWindow || s.cfg.Windows == nil {
 		return false
 	}
-	x := leftRequest{from, r.Session, r.First, now}
-	e := &d.left[x.slot()]
-	again := e.from == from && e.session == r.Session && e.first == r.First && now-e.at < dutyTime
-	if again {
-		*e = leftRequest{}
+	_, head := v.Bounds()
+	hash := uint64(r.First)<<24 | uint64(r.from.Port())<<8 | uint64(r.from.Addr().As16()[15])
+	until := &s.ignored[hash%uint64(len(s.ignored))]
+	if now < *until || r.First >= head || uint64(head-r.First) > s.cfg.Windows.Window(r.Session) {
 		return false
 	}
-	if e.from.IsValid() && now-e.at < dutyTime {
-		// Another's place is not taken: it counts on being known when it comes
-		// again. This one is answered.
-		return false
-	}
-	*e = x
+	*until = now + moldcast.Instant(dutyTime)
 	return true
-}
-
-func (x *leftRequest) slot() uint64 {
-	h := uint64(x.first)*0x9E3779B97F4A7C15 ^ uint64(x.from.Port())<<32
-	a := x.from.Addr().As16()
-	for _, b := range a[12:] {
-		h = (h ^ uint64(b)) * 0x100000001B3
-	}
-	return (h ^ h>>29) * 0xBF58476D1CE4E5B9 >> 52 % dutyMemory
 }

@@ -17,13 +17,11 @@ func TestDuty(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	s2 := session("S2")
 	clock := &testClock{}
-	s, err := New(Config{Conn: newTestConn(), Source: memSource{s1: v, s2: v}, Clock: clock, Duty: BeyondWindow, Windows: testWindow{s1: 101}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := run(t, Config{Source: memSource{s1: v, s2: v}, Clock: clock, Duty: BeyondWindow, Windows: testWindow{s1: 101}})
 	step := func(want string, in ...mcast.Datagram) {
 		t.Helper()
-		s.batch(in)
+		clock.now.Add(1e6)
+		s.send(in...)
 		if got := counted(s.Stats()); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
@@ -37,32 +35,23 @@ func TestDuty(t *testing.T) {
 	step("requests=6 answered=3 messages=3 bytes=186 beyond_head=1 within_window=2", ask(host(2), s1, 5000, 1)) // there is nothing to leave
 	clock.now.Add(int64(dutyTime))
 	step("requests=7 answered=3 messages=3 bytes=186 beyond_head=1 within_window=3", ask(host(2), s1, 900, 1)) // long ago
-	if _, err := New(Config{Conn: newTestConn(), Source: memSource{}, Duty: BeyondWindow}); err == nil {
-		t.Error("a duty that needs to know windows, without")
-	}
 }
 
-// Whatever is asked, by however many: no request is left to the sender twice
-// within the time.
-func TestDutyNeverLeavesTwice(t *testing.T) {
-	var d duty
-	left := map[leftRequest]moldcast.Instant{}
-	n := 0
-	for i := range 200_000 {
-		now := moldcast.Instant(i) * 20_000
-		from, r := host(i*7%61), moldcast.Request{Session: s1, First: moldcast.Seq(1000 + i*i%997), Count: 1}
-		k := leftRequest{from: from, session: s1, first: r.First}
-		if !d.leave(now, from, r, 2500, 1500) {
-			delete(left, k)
-			continue
+// A retry is answered, however many other requests were received in between.
+func TestDutyAnswersEveryRetry(t *testing.T) {
+	const n = 10_000
+	conn, clock := newTestConn(), &testClock{}
+	conn.out = nil
+	r := run(t, Config{Conn: conn, Source: memSource{s1: newMemView(1, n, mixed)}, Clock: clock, Duty: BeyondWindow, Windows: testWindow{s1: n}})
+	var answered [2]uint64
+	for round := range answered {
+		for i := range n {
+			r.send(ask(host(i%61), s1, moldcast.Seq(1+i), 1))
 		}
-		n++
-		if at, ok := left[k]; ok && now-at < dutyTime {
-			t.Fatalf("%v left twice", k)
-		}
-		left[k] = now
+		clock.now.Add(1e9)
+		answered[round] = r.Stats().Answered
 	}
-	if n < 1000 {
-		t.Fatal(n)
+	if answered[0] > n-1000 || answered[1]-answered[0] != n {
+		t.Errorf("answers after each round: %v", answered)
 	}
 }

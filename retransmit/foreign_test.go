@@ -50,7 +50,7 @@ func foreign(addr string, next uint64, most int) (msgs [][]byte, ended bool, err
 		switch packet[0] {
 		case 'A':
 			got, err := strconv.ParseUint(strings.TrimLeft(string(packet[11:]), " "), 10, 64)
-			if err != nil || got != next || string(packet[1:11]) != "DAY1      " || len(packet) != 31 {
+			if err != nil || got != next || string(packet[1:11]) != "      DAY1" || len(packet) != 31 {
 				return msgs, false, fmt.Errorf("accepted %q", packet)
 			}
 			accepted = true
@@ -94,13 +94,13 @@ func TestForeignClient(t *testing.T) {
 	}
 }
 
-// Those who stop reading, on sockets, hold up nobody with the one turn there is,
+// Those who stop reading, on sockets, hold up nobody,
 // and are disconnected.
 func TestStalledOnTCP(t *testing.T) {
 	v := &tape{first: 1, head: 4_000_000, end: 4_000_000}
 	const lazy = 4
 	withLazyClients := func(stall time.Duration) *StreamServer {
-		s := tcp(t, StreamConfig{Recordings: v, Turns: 1, Stall: stall})
+		s := tcp(t, StreamConfig{Recordings: v, Stall: stall})
 		for range lazy {
 			conn, err := net.Dial("tcp", s.Addr().String())
 			if err != nil {

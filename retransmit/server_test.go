@@ -8,18 +8,18 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/goleak"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -27,6 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // testConn is a Conn whose other end is the test.
 type testConn struct {
+	mcast.Socket
 	in     chan []mcast.Datagram
 	out    chan mcast.Datagram // copies of what is written; nil: discarded
 	closed chan struct{}
@@ -35,30 +36,18 @@ type testConn struct {
 }
 
 func newTestConn() *testConn {
-	return &testConn{in: make(chan []mcast.Datagram), out: make(chan mcast.Datagram, 256), closed: make(chan struct{})}
+	return &testConn{in: make(chan []mcast.Datagram), out: make(chan mcast.Datagram, 2048), closed: make(chan struct{})}
 }
 
 func (c *testConn) ReadBatch(ds []mcast.Datagram) (int, error) {
 	select {
 	case in := <-c.in:
 		for i, d := range in {
-			ds[i].Src, ds[i].Data = d.Src, append(ds[i].Data[:0], d.Data...)
+			ds[i].Src, ds[i].Local, ds[i].Data = d.Src, d.Local, append(ds[i].Data[:0], d.Data...)
 		}
 		return len(in), nil
 	case <-c.closed:
 		return 0, net.ErrClosed
-	}
-}
-
-func (c *testConn) TryReadBatch(ds []mcast.Datagram) (int, error) {
-	select {
-	case in := <-c.in:
-		for i, d := range in {
-			ds[i].Src, ds[i].Data = d.Src, append(ds[i].Data[:0], d.Data...)
-		}
-		return len(in), nil
-	default:
-		return 0, nil
 	}
 }
 
@@ -72,7 +61,7 @@ func (c *testConn) WriteBatch(ds []mcast.Datagram) (int, error) {
 		}
 		n++
 		if c.out != nil {
-			c.out <- mcast.Datagram{Data: bytes.Clone(d.Data), Dst: d.Dst}
+			c.out <- mcast.Datagram{Data: bytes.Clone(d.Data), Dst: d.Dst, Local: d.Local}
 		}
 	}
 	return n, err
@@ -85,7 +74,10 @@ func (c *testConn) Close() error {
 	return nil
 }
 
-type testClock struct{ now atomic.Int64 }
+type testClock struct {
+	mcast.Clock
+	now atomic.Int64
+}
 
 func (c *testClock) Now() moldcast.Instant { return moldcast.Instant(c.now.Load()) }
 
@@ -112,9 +104,9 @@ func checkConserved(t *testing.T, st Stats) {
 // counted is the counters that are not zero, as text.
 func counted(st Stats) string {
 	var b strings.Builder
-	for name, n := range st.Counters() {
-		if n > 0 {
-			fmt.Fprintf(&b, "%s=%d ", name, n)
+	for _, c := range st.Counters() {
+		if c.Value > 0 {
+			fmt.Fprintf(&b, "%s=%d ", c.Name, c.Value)
 		}
 	}
 	return strings.TrimSpace(b.String())
@@ -144,7 +136,7 @@ func TestReasons(t *testing.T) {
 		}, "requests=3 bad_source=3"},
 		{"not allowed", []mcast.Datagram{ask(netip.MustParseAddrPort("8.8.8.8:53"), s1, 100, 1)}, "requests=1 not_allowed=1"},
 		{"repeated", []mcast.Datagram{ask(client1, s1, 100, 10), ask(client1, s1, 100, 10), ask(client1, s1, 105, 2)},
-			"requests=3 answered=1 messages=10 bytes=440 repeated=2"},
+			"requests=3 answered=2 messages=12 bytes=544 repeated=1"},
 		{"foreign session", []mcast.Datagram{ask(client1, session("S2"), 100, 1), ask(client1, moldcast.Session{'S', '1'}, 100, 1)},
 			"requests=2 unknown_session=2"},
 		{"below", []mcast.Datagram{ask(client1, s1, 1, 200)}, "requests=1 below_first=1"},
@@ -154,11 +146,8 @@ func TestReasons(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conn := newTestConn()
-			s, err := New(Config{Conn: conn, Source: memSource{s1: v}, Clock: &testClock{}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			s.batch(c.in)
+			s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Clock: &testClock{}})
+			s.send(c.in...)
 			if got := counted(s.Stats()); got != c.want {
 				t.Errorf("%s, want %s", got, c.want)
 			}
@@ -173,11 +162,8 @@ func TestReasons(t *testing.T) {
 func TestRatesAreCounted(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	clock := &testClock{}
-	s, err := New(Config{Conn: newTestConn(), Source: memSource{s1: v}, Clock: clock,
-		Admit: admit.Config{Client: admit.Rate{Requests: 10}, Total: admit.Rate{Requests: 15}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := run(t, Config{Source: memSource{s1: v}, Clock: clock,
+		Admit: admit.Config{Client: 10, Total: 15}})
 	var in []mcast.Datagram
 	for i := range 12 {
 		in = append(in, ask(client1, s1, moldcast.Seq(1+i), 1))
@@ -185,12 +171,12 @@ func TestRatesAreCounted(t *testing.T) {
 	for i := range 12 {
 		in = append(in, ask(netip.MustParseAddrPort("10.0.0.2:5000"), s1, moldcast.Seq(1+i), 1))
 	}
-	s.batch(in)
+	s.send(in...)
 	if got, want := counted(s.Stats()), "requests=24 answered=15 messages=15 bytes=930 client_rate=2 total_rate=7"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 	clock.now.Add(1e9)
-	s.batch([]mcast.Datagram{ask(client1, s1, 500, 1)})
+	s.send(ask(client1, s1, 500, 1))
 	if st := s.Stats(); st.Answered != 16 {
 		t.Errorf("%d answered after a second", st.Answered)
 	}
@@ -200,14 +186,11 @@ func TestSendFailure(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	conn := newTestConn()
 	var log bytes.Buffer
-	s, err := New(Config{Conn: conn, Source: memSource{s1: v}, Log: slog.New(slog.NewTextHandler(&log, nil))})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	conn.refuse.Store(2)
-	s.batch([]mcast.Datagram{ask(client1, s1, 1, 1), ask(client1, s1, 2, 1), ask(client1, s1, 3, 1)})
+	s.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1), ask(client1, s1, 3, 1))
 	conn.refuse.Store(1)
-	s.batch([]mcast.Datagram{ask(client1, s1, 4, 1)})
+	s.send(ask(client1, s1, 4, 1))
 	st := s.Stats()
 	checkConserved(t, st)
 	if st.Answered != 1 || st.Unanswered[SendFailed] != 3 {
@@ -233,9 +216,12 @@ func serving(run func(context.Context) error) (stop func() error) {
 	return sync.OnceValue(func() error { cancel(); return <-done })
 }
 
-func run(t *testing.T, cfg Config) running {
+func run(t testing.TB, cfg Config) running {
 	t.Helper()
-	conn := newTestConn()
+	conn, given := cfg.Conn.(*testConn)
+	if !given {
+		conn = newTestConn()
+	}
 	cfg.Conn = conn
 	s, err := New(cfg)
 	if err != nil {
@@ -273,138 +259,6 @@ func (r running) settle() {
 	}
 }
 
-// While every worker is stuck in a read and the queue is full, hot requests
-// are answered at once; the bounds are kept; what was queued is answered when
-// the disk comes back, and every cold request has its fate counted.
-func TestColdNeverDelaysHot(t *testing.T) {
-	v := newMemView(1, 10_000, func(int) int { return 40 })
-	v.cold = func(q moldcast.Seq) bool { return q < 5000 }
-	v.entered, v.release = make(chan struct{}, 100), make(chan struct{})
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 2, QueueCold: 16})
-
-	clients := make([]netip.AddrPort, 6)
-	for i := range clients {
-		clients[i] = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 5000)
-	}
-	r.send(ask(clients[0], s1, 1, 10), ask(clients[1], s1, 20, 10))
-	<-v.entered
-	<-v.entered // both workers read now
-	var in []mcast.Datagram
-	for i := range 6 {
-		for _, c := range clients {
-			in = append(in, ask(c, s1, moldcast.Seq(100+10*i), 10))
-		}
-	}
-	r.send(in...)
-	// Two are being read; each client may have 4 pending (a quarter), 16 wait.
-	st := r.Stats()
-	checkConserved(t, st)
-	if st.Pending != 18 || st.Unanswered[ColdFull] != 36-16 {
-		t.Fatalf("%d pending, %s", st.Pending, counted(st))
-	}
-	// The same again while it is pending: not queued twice.
-	r.send(ask(clients[0], s1, 1, 10), ask(clients[1], s1, 20, 10))
-	if st := r.Stats(); st.Unanswered[Repeated] != 2 {
-		t.Fatal(counted(st))
-	}
-	for i := range 1000 {
-		q := moldcast.Seq(5000 + i)
-		r.send(ask(client1, s1, q, 1))
-		got := <-r.conn.out
-		checkAnswer(t, got.Data, v, s1, moldcast.Range{First: q, Next: q + 1})
-		if got.Dst != client1 {
-			t.Fatalf("answer went to %v", got.Dst)
-		}
-	}
-	close(v.release)
-	for range 18 {
-		got := <-r.conn.out
-		p, err := moldcast.Parse(got.Data)
-		if err != nil {
-			t.Fatal(err)
-		}
-		checkAnswer(t, got.Data, v, s1, moldcast.Range{First: p.First, Next: p.First + 10})
-	}
-	if err := r.stop(); err != nil {
-		t.Fatal(err)
-	}
-	st = r.Stats()
-	checkConserved(t, st)
-	if st.Pending != 0 || st.Cold != 18 || st.Answered != 1018 {
-		t.Fatal(counted(st))
-	}
-}
-
-// A cold answer lingers and is paid for like any other.
-func TestColdAnswerIsAccounted(t *testing.T) {
-	v := newMemView(1, 100, func(int) int { return 40 })
-	v.cold = func(moldcast.Seq) bool { return true }
-	clock := &testClock{}
-	r := run(t, Config{Source: memSource{s1: v}, Clock: clock, Workers: 1})
-	r.send(ask(client1, s1, 1, 1))
-	<-r.conn.out
-	r.settle()
-	r.send(ask(client1, s1, 1, 1))
-	if st := r.Stats(); st.Unanswered[Repeated] != 1 || st.Cold != 1 {
-		t.Fatal(counted(st))
-	}
-	clock.now.Add(1e6)
-	r.send(ask(client1, s1, 1, 1))
-	<-r.conn.out
-}
-
-// One client cannot take the whole queue.
-func TestColdShare(t *testing.T) {
-	v := newMemView(1, 10_000, func(int) int { return 40 })
-	v.cold = func(moldcast.Seq) bool { return true }
-	v.release = make(chan struct{})
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 1, QueueCold: 40})
-	var in []mcast.Datagram
-	for i := range 64 { // from two ports of one host
-		in = append(in, ask(netip.AddrPortFrom(client1.Addr(), uint16(5000+i%2)), s1, moldcast.Seq(1+i), 1))
-	}
-	r.send(in...)
-	r.send(ask(netip.MustParseAddrPort("10.0.0.2:5000"), s1, 1, 1))
-	if st := r.Stats(); st.Pending != 11 || st.Unanswered[ColdFull] != 54 {
-		t.Fatalf("%d pending, %s", st.Pending, counted(st))
-	}
-	close(v.release)
-	for range 11 {
-		<-r.conn.out
-	}
-}
-
-// What waits when the server stops is dropped and counted; the read that is
-// under way is waited for.
-func TestStopWithColdPending(t *testing.T) {
-	v := newMemView(1, 100, func(int) int { return 40 })
-	v.cold = func(moldcast.Seq) bool { return true }
-	v.entered, v.release = make(chan struct{}, 1), make(chan struct{})
-	r := run(t, Config{Source: memSource{s1: v}, Workers: 1})
-	r.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1), ask(client1, s1, 3, 1))
-	<-v.entered
-	stopped := make(chan error)
-	go func() { stopped <- r.stop() }()
-	<-r.conn.closed
-	select {
-	case err := <-stopped:
-		t.Fatal("returned before its worker: ", err)
-	default:
-	}
-	for !r.cold.isStopped() {
-		runtime.Gosched()
-	}
-	close(v.release)
-	if err := <-stopped; err != nil {
-		t.Fatal(err)
-	}
-	st := r.Stats()
-	checkConserved(t, st)
-	if st.Pending != 0 || st.Unanswered[Stopped] != 2 || st.Answered != 1 {
-		t.Fatal(counted(st))
-	}
-}
-
 func TestColdReadFails(t *testing.T) {
 	v := newMemView(1, 100, func(int) int { return 40 })
 	v.cold = func(moldcast.Seq) bool { return true }
@@ -413,13 +267,13 @@ func TestColdReadFails(t *testing.T) {
 	var log bytes.Buffer
 	r := run(t, Config{Source: memSource{s1: v, session("S2"): alwaysCold{v}}, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	r.send(ask(client1, s1, 1, 1), ask(client1, session("S2"), 1, 1))
-	<-v.entered
+	r.settle()
 	if err := r.stop(); err != nil {
 		t.Fatal(err)
 	}
 	st := r.Stats()
 	checkConserved(t, st)
-	if st.Answered != 0 || st.Unanswered[ReadFailed]+st.Unanswered[Stopped] != 2 {
+	if st.Answered != 0 || st.Unanswered[ReadFailed] != 2 {
 		t.Fatal(counted(st))
 	}
 	if !strings.Contains(log.String(), "archive cannot be read") {
@@ -453,31 +307,6 @@ type failingConn struct {
 
 func (c failingConn) ReadBatch([]mcast.Datagram) (int, error) { return 0, c.err }
 
-func TestConfig(t *testing.T) {
-	ok := func() Config { return Config{Conn: newTestConn(), Source: memSource{}} }
-	for _, c := range []struct {
-		name string
-		set  func(*Config)
-	}{
-		{"no Conn", func(c *Config) { c.Conn = nil }},
-		{"no Source", func(c *Config) { c.Source = nil }},
-		{"MTU 127", func(c *Config) { c.MTU = 127 }},
-		{"MTU 65536", func(c *Config) { c.MTU = 65536 }},
-		{"Workers -1", func(c *Config) { c.Workers = -1 }},
-		{"QueueCold 3", func(c *Config) { c.QueueCold = 3 }},
-		{"Clients -1", func(c *Config) { c.Admit.Clients = -1 }},
-	} {
-		cfg := ok()
-		c.set(&cfg)
-		if _, err := New(cfg); err == nil || !strings.Contains(err.Error(), c.name) {
-			t.Errorf("%s: %v", c.name, err)
-		}
-	}
-	if _, err := Listen(netip.MustParseAddrPort("239.255.0.1:0"), nil); !errors.Is(err, mcast.ErrAddress) {
-		t.Errorf("multicast: %v", err)
-	}
-}
-
 // The way of a hot request allocates nothing, whatever becomes of it.
 func TestHotPathDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
@@ -488,11 +317,8 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	conn := newTestConn()
 	conn.out = nil
 	clock := &testClock{}
-	s, err := New(Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
-		Admit: admit.Config{Client: admit.Rate{Requests: -1, Bytes: -1}, Total: admit.Rate{Requests: -1, Bytes: -1}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
+		Admit: admit.Config{Client: 1e6, Total: 1e6}})
 	in := make([]mcast.Datagram, mcast.BatchSize)
 	fill := func(i int) {
 		clock.now.Add(100_000)
@@ -507,10 +333,10 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	}
 	for i := range 100 {
 		fill(i)
-		s.batch(in)
+		s.send(in...)
 	}
 	i := 100
-	if n := testing.AllocsPerRun(200, func() { fill(i); s.batch(in); i++ }); n != 0 {
+	if n := testing.AllocsPerRun(200, func() { fill(i); s.send(in...); i++ }); n != 0 {
 		t.Fatalf("%v allocations a batch", n)
 	}
 	st := s.Stats()
@@ -536,12 +362,9 @@ func FuzzBatch(f *testing.F) {
 	v.missing = func(q moldcast.Seq) bool { return q%10 == 0 }
 	f.Fuzz(func(t *testing.T, b []byte, port uint16, host uint32) {
 		conn := newTestConn()
-		s, err := New(Config{Conn: conn, Source: memSource{s1: v}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := run(t, Config{Conn: conn, Source: memSource{s1: v}})
 		from := netip.AddrPortFrom(netip.AddrFrom4([4]byte{byte(host >> 24), byte(host >> 16), byte(host >> 8), byte(host)}), port)
-		s.batch([]mcast.Datagram{{Src: from, Data: b}})
+		s.send(mcast.Datagram{Src: from, Data: b})
 		checkConserved(t, s.Stats())
 		if len(conn.out) == 0 {
 			return
@@ -562,5 +385,42 @@ func FuzzBatch(f *testing.F) {
 			t.Fatalf("asked %v, answered %v", r.Range(), p.Range())
 		}
 		checkAnswer(t, got.Data, v, r.Session, p.Range())
+	})
+}
+
+func TestConfig(t *testing.T) {
+	for _, mtu := range []int{127, 65536} {
+		if _, err := New(Config{MTU: mtu}); err == nil {
+			t.Errorf("MTU %d was accepted", mtu)
+		}
+	}
+	if _, err := Listen(mustAddr("239.255.0.1:0"), nil); !errors.Is(err, mcast.ErrAddress) {
+		t.Errorf("multicast: %v", err)
+	}
+}
+
+// Answers from memory, from disk and from upstream leave from the address that
+// their request was sent to.
+func TestAnswerSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := &lacking{memView: newMemView(1, 1000, mixed)}
+		v.cold = func(q moldcast.Seq) bool { return q < 100 }
+		r := run(t, Config{Source: memSource{s1: v}, Upstream: &wishes{}})
+		for _, q := range []int{1, 2, 200, 201, 500, 501} {
+			d := ask(client1, s1, moldcast.Seq(q), 1)
+			d.Local = host(q).Addr()
+			r.send(d)
+		}
+		v.fill()
+		for range 6 {
+			d := <-r.conn.out
+			if p, _ := moldcast.Parse(d.Data); d.Local != host(int(p.First)).Addr() {
+				t.Errorf("message %d was sent from %v", p.First, d.Local)
+			}
+		}
+		synctest.Wait()
+		if st := r.Stats(); st.Cold != 4 || st.Arrived != 2 {
+			t.Error(counted(st))
+		}
 	})
 }

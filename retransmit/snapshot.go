@@ -3,158 +3,131 @@ package retransmit
 import (
 	"errors"
 	"io"
-	"sync"
+	"log/slog"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 )
 
-// Snapshots is a Recording with which snapshots of an application's state are
-// stored. One that has no such method has none.
-type Snapshots interface {
-	// Snapshot opens the newest snapshot at or before q, 0: the newest, of those
-	// that the messages of the recording reach, and from which on none was pruned.
-	// It may read a disk. The errors are store.ErrNoSnapshot, or a failure to read.
-	Snapshot(q moldcast.Seq) (Snapshot, error)
-}
-
-// Snapshot is one that is being read, by one goroutine at a time.
+// Snapshot is an open snapshot of an application's state.
 type Snapshot interface {
-	Seq() moldcast.Seq // the state is that after all messages below
-	Size() uint64      // bytes
-	Sum() [32]byte     // SHA-256 of them
-	// Next appends the next bytes, soup.MaxSnapshotData at most; io.EOF: there
-	// are no more. Any other error is damage, or a failure to read.
+	Seq() moldcast.Seq // the first message after it
+	Size() uint64      // in bytes
+	Sum() [32]byte     // its SHA-256
+
+	// Next appends 1 to soup.MaxSnapshotData bytes, or returns io.EOF.
 	Next(dst []byte) ([]byte, error)
 	Close() error
 }
 
-// sending is the snapshot that a reader is being sent, a piece at a time: it is
-// read in line, as messages are, once the piece before is on its way.
-type sending struct {
-	mu   sync.Mutex // held while a piece is read
-	snap Snapshot
-	gone bool
-
-	// Of the reader.
-	at    uint64
-	piece *piece // that is being read; nil: none is
-}
-
-type piece struct {
-	done chan struct{}
-	b    []byte
-	err  error
-}
-
-// read is called in line.
-func (s *sending) read(p *piece) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p.err = io.ErrClosedPipe; !s.gone {
-		p.b, p.err = s.snap.Next(nil)
-	}
-	close(p.done)
-}
-
-func (s *sending) close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.gone {
-		s.gone = true
-		s.snap.Close()
-	}
-}
-
-// begin finds what a login begins with that asks for a snapshot.
-func (f *found) begin(w *wire, q moldcast.Seq) {
-	f.asked = true
-	err := store.ErrNoSnapshot
-	if has, ok := f.rec.(Snapshots); ok {
-		var snap Snapshot
-		if snap, err = has.Snapshot(q); err == nil {
-			f.snap = &sending{snap: snap}
-			f.first = snap.Seq()
-			return
+// sendSnapshot accepts a login that requests a snapshot at or below q.
+func (r *reader) sendSnapshot(q moldcast.Seq) {
+	var snapshot Snapshot
+	var frame, piece []byte
+	send := func(p soup.SnapshotPacket) {
+		frame = soup.AppendSnapshot(frame[:0], p)
+		if r.write(frame) {
+			r.server.locked(func() { r.server.stats.Bytes += uint64(len(p.Data)) })
 		}
 	}
-	if !errors.Is(err, store.ErrNoSnapshot) {
-		f.err = err
+	err := r.fromDisk(func() (err error) {
+		snapshot, err = r.feed.rec.Snapshot(q)
+		return err
+	})
+	if errors.Is(err, store.ErrNoSnapshot) {
+		r.accept(r.firstAvailable(1))
+		send(soup.SnapshotPacket{Kind: soup.SnapshotNone})
 		return
 	}
-	f.first = w.first(f.rec, 1)
-}
-
-// hand gives f to the reader, which may have left.
-func (r *reader) hand(f found, to chan found) {
-	to <- f
-	select {
-	case <-r.done:
-		takeBack(to)
-	default:
+	if err != nil {
+		r.end(&ending{StreamFailed, endRejected.frame, slog.LevelError, err.Error()})
+		return
 	}
-}
-
-// takeBack closes the snapshot of a login that nobody will accept.
-func takeBack(from chan found) {
-	select {
-	case f := <-from:
-		if f.snap != nil {
-			f.snap.close()
+	defer snapshot.Close()
+	r.accept(snapshot.Seq())
+	send(soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: snapshot.Seq(), Size: snapshot.Size(), Sum: snapshot.Sum()})
+	for at := uint64(0); err == nil; at += uint64(len(piece)) {
+		err = r.fromDisk(func() (err error) {
+			piece, err = snapshot.Next(piece[:0])
+			return err
+		})
+		switch err {
+		case nil:
+			send(soup.SnapshotPacket{Kind: soup.SnapshotData, At: at, Data: piece})
+		case io.EOF:
+			send(soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: at})
+		default:
+			r.end(unreadable("the snapshot cannot be read; log in again for the one before", err))
 		}
-	default:
 	}
 }
 
-// announce says with which snapshot the stream begins.
-func (r *reader) announce(f found) {
-	switch {
-	case f.snap != nil:
-		r.snap = f.snap
-		r.m.Snapshot(soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: f.first, Size: f.snap.snap.Size(), Sum: f.snap.snap.Sum()})
-	case f.asked:
-		r.m.Snapshot(soup.SnapshotPacket{Kind: soup.SnapshotNone})
-	}
+// skipDamagedFor is how long logins get the snapshot before a damaged one. A
+// repair may have restored it afterwards.
+const skipDamagedFor = time.Minute
+
+type snapshotKey struct {
+	ref store.Ref
+	seq moldcast.Seq
 }
 
-// nextPiece has the next piece sent, or tells when it is read; nil: what is
-// pending says how it went.
-func (r *reader) nextPiece() (wake <-chan struct{}) {
-	s := r.snap
-	if s.piece == nil {
-		p := &piece{done: make(chan struct{})}
-		s.piece = p
-		r.s.line.put(func() { s.read(p) })
+// Snapshot implements Recording. It skips damaged snapshots.
+func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
+	if err := r.Refresh(); err != nil { // Another process may just have pruned.
+		return nil, err
 	}
-	p := s.piece
-	select {
-	case <-p.done:
-	default:
-		r.show(ReaderHistory)
-		return p.done
+	first, head := r.Bounds()
+	if end, ok := r.Ended(); ok {
+		head = max(head, end)
 	}
-	s.piece = nil
-	switch p.err {
-	case nil:
-		r.m.Snapshot(soup.SnapshotPacket{Kind: soup.SnapshotData, At: s.at, Data: p.b})
-		s.at += uint64(len(p.b))
-		r.s.bytes.Add(uint64(len(p.b)))
-	case io.EOF:
-		r.m.Snapshot(soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: s.at})
-		r.endSnapshot()
-	default:
-		if r.s.maySay(StreamFailed) {
-			r.s.cfg.Log.Error("a snapshot cannot be read for the recovery stream", "session", r.session, "seq", r.m.Next(), "error", p.err)
+	if q == 0 || q > head {
+		q = head
+	}
+	for lowest := max(r.Joinable(), first, 1); q >= lowest; {
+		file, err := r.catalog.archive.OpenSnapshot(r.Ref(), q)
+		if bad, ok := errors.AsType[*store.SnapshotError](err); ok {
+			r.catalog.log.Error("a snapshot is damaged; the one before is sent", "err", err,
+				"help", "`moldtape repair --from` restores it from another archive")
+			q = bad.Seq - 1
+			continue
 		}
-		r.close(StreamFailed, "the snapshot cannot be read; log in again for the one before")
+		if err != nil {
+			return nil, err
+		}
+		s := storedSnapshot{file, r.catalog, snapshotKey{r.Ref(), file.Info().Seq}}
+		if s.Seq() >= lowest && !s.isDamaged() {
+			return s, nil
+		}
+		s.Close()
+		q = s.Seq() - 1
 	}
-	return nil
+	return nil, store.ErrNoSnapshot
 }
 
-func (r *reader) endSnapshot() {
-	if r.snap != nil {
-		r.snap.close()
-		r.snap = nil
+// storedSnapshot reports damage to its catalog while it is sent.
+type storedSnapshot struct {
+	*store.SnapshotReader
+	catalog *Catalog
+	key     snapshotKey
+}
+
+func (s storedSnapshot) Seq() moldcast.Seq { return s.key.seq }
+func (s storedSnapshot) Size() uint64      { return s.Info().Bytes }
+
+func (s storedSnapshot) Next(dst []byte) ([]byte, error) {
+	dst, err := s.SnapshotReader.Next(dst)
+	if errors.As(err, new(*store.SnapshotError)) {
+		s.catalog.mu.Lock()
+		defer s.catalog.mu.Unlock()
+		s.catalog.damaged[s.key] = time.Now().Add(skipDamagedFor)
 	}
+	return dst, err
+}
+
+func (s storedSnapshot) isDamaged() bool {
+	s.catalog.mu.Lock()
+	defer s.catalog.mu.Unlock()
+	return time.Now().Before(s.catalog.damaged[s.key])
 }

@@ -22,9 +22,9 @@ type stated struct {
 	open   atomic.Int32
 }
 
-func (v *stated) Recording(s moldcast.Session) (moldcast.Session, Recording, error) {
-	name, _, err := v.tape.Recording(s)
-	return name, v, err
+func (v *stated) Recording(s moldcast.Session) (moldcast.Session, Recording, bool) {
+	name, _, ok := v.tape.Recording(s)
+	return name, v, ok
 }
 
 func (v *stated) Snapshot(q moldcast.Seq) (Snapshot, error) {

@@ -30,23 +30,26 @@ type tape struct {
 	end         moldcast.Seq // 0: not ended
 	growing     bool
 	holes       []moldcast.Hole
+	padding     int // the most spaces after a message
 	fail        error
 	cold        moldcast.Seq  // what is below is on disk
 	disk        time.Duration // that a read there takes
 	next        *tape         // another take
 }
 
-func (v *tape) Recording(s moldcast.Session) (moldcast.Session, Recording, error) {
+func (v *tape) Recording(s moldcast.Session) (moldcast.Session, Recording, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.next != nil {
-		return day1, v.next, nil
+		return day1, v.next, true
 	}
 	if s != day1 && s != soup.Blank {
-		return s, nil, ErrNoRecording
+		return s, nil, false
 	}
-	return day1, v, nil
+	return day1, v, true
 }
+
+func (v *tape) Snapshot(moldcast.Seq) (Snapshot, error) { return nil, store.ErrNoSnapshot }
 
 func (v *tape) set(fn func()) {
 	v.mu.Lock()
@@ -96,7 +99,7 @@ func (v *tape) Append(dst []byte, q moldcast.Seq, count, size int, cold bool) ([
 		if v.fail != nil {
 			return dst, 0, v.fail
 		}
-		m := fmt.Appendf(nil, "message %d", q)
+		m := fmt.Appendf(nil, "message %d%*s", q, int(q*7919)%(v.padding+1), "")
 		if n > 0 && len(dst)+moldcast.LengthSize+len(m) > room {
 			break
 		}
@@ -235,7 +238,7 @@ func (c *client) event(e soup.Event) {
 		c.first = e.First
 	case soup.Data:
 		for e.Msgs.Len() > 0 {
-			c.got = append(c.got, string(e.Msgs.Next()))
+			c.got = append(c.got, strings.TrimRight(string(e.Msgs.Next()), " "))
 		}
 	case soup.Alive:
 		c.beats++
@@ -400,10 +403,10 @@ func TestStreamStalledReader(t *testing.T) {
 		if d := time.Since(start); d > time.Second {
 			t.Errorf("another reader took %v", d)
 		}
-		<-time.After(6100*time.Millisecond - time.Since(start))
+		<-time.After(7000*time.Millisecond - time.Since(start))
 		lazy.run(nil) // wakes up
 		lazy.check(t, 1, lazy.first+moldcast.Seq(len(lazy.got)))
-		if len(lazy.debug) != 1 || !strings.Contains(lazy.debug[0], "nothing of what was sent was read for 5s") || lazy.end != 0 {
+		if len(lazy.debug) != 1 || !strings.Contains(lazy.debug[0], "the client read nothing for 5s") || lazy.end != 0 {
 			t.Errorf("debug %q, end %d after %d messages", lazy.debug, lazy.end, len(lazy.got))
 		}
 		synctest.Wait()
@@ -422,38 +425,6 @@ func TestStreamSlowReader(t *testing.T) {
 		if c.end != 3000 {
 			t.Errorf("end %d", c.end)
 		}
-	})
-}
-
-// skipping is a clock that shows how a machine stood still.
-type skipping struct {
-	Clock
-	stood atomic.Int64
-}
-
-func (s *skipping) Now() moldcast.Instant { return s.Clock.Now() + moldcast.Instant(s.stood.Load()) }
-
-// A server whose machine stood still takes nobody for stalled.
-func TestStreamOnAMachineThatStoodStill(t *testing.T) {
-	v := &tape{first: 1, head: 3000, end: 3000}
-	synctest.Test(t, func(t *testing.T) {
-		clock := &skipping{Clock: mcast.NewClock()}
-		cfg := StreamConfig{Stall: 3 * time.Second, Clock: clock}
-		serveInMemory(t, v, cfg, func(t *testing.T, s *StreamServer, p *pipes) {
-			reads := 0
-			c := connect(p, soup.Login{Session: day1, Seq: 1}).run(func() bool {
-				<-time.After(1500 * time.Millisecond) // the server waits in a write
-				if reads++; reads == 3 {
-					clock.stood.Add(int64(8 * time.Second))
-					<-time.After(time.Second)
-				}
-				return false
-			})
-			c.check(t, 1, 3000)
-			if c.end != 3000 {
-				t.Errorf("end %d", c.end)
-			}
-		})
 	})
 }
 
@@ -479,17 +450,17 @@ func TestStreamEnds(t *testing.T) {
 			n, _ := conn.Read(b)
 			c.debug = []string{string(b[3:n])}
 			return c
-		}, "no login came in time"},
+		}, "no login was received in time"},
 		{StreamSilent, func(t *testing.T, v *tape, p *pipes) *client {
 			c := connect(p, soup.Login{Session: day1, Seq: 7})
 			c.mute = true
 			return c.run(nil)
-		}, "no heartbeat came in time"},
+		}, "no heartbeat was received in time"},
 		{StreamProtocol, func(t *testing.T, v *tape, p *pipes) *client {
 			c := connect(p, soup.Login{Session: day1, Seq: 7})
 			go func() { _, _ = c.conn.Write([]byte("\x00\x00")) }()
 			return c.run(nil)
-		}, "not the protocol"},
+		}, "protocol error"},
 		{StreamLogout, func(t *testing.T, v *tape, p *pipes) *client {
 			c := connect(p, soup.Login{Session: day1, Seq: 7})
 			return c.run(func() bool {
@@ -581,8 +552,8 @@ func TestStreamMuteGiveWay(t *testing.T) {
 			t.Errorf("readers gave way: %q", got)
 		}
 		synctest.Wait()
-		if st := s.Stats(); st.Readers != 2 || st.Ends[StreamNoLogin] != 2 || st.Ends[StreamFull] != 2 || s.mu.mute.Len() != 0 {
-			t.Errorf("%+v, %d mute", st, s.mu.mute.Len())
+		if st := s.Stats(); st.Readers != 2 || st.Ends[StreamNoLogin] != 2 || st.Ends[StreamFull] != 2 {
+			t.Errorf("%+v", st)
 		}
 		stop.Store(true)
 		time.Sleep(2 * time.Second)
@@ -654,4 +625,45 @@ func TestStreamOnTCP(t *testing.T) {
 		t.Errorf("end %d", c.end)
 	}
 	stop()
+}
+
+// frozenConn is the connection of a machine that pauses during its second write.
+type frozenConn struct {
+	net.Conn
+	writes int
+}
+
+func (c *frozenConn) Write(b []byte) (int, error) {
+	if c.writes++; c.writes == 2 {
+		time.Sleep(8 * time.Second)
+	}
+	return c.Conn.Write(b)
+}
+
+func TestPauseOfTheServerIsNoStall(t *testing.T) {
+	world(t, &tape{first: 1, head: 3000, end: 3000}, StreamConfig{Stall: 3 * time.Second}, func(t *testing.T, s *StreamServer, p *pipes) {
+		ours, theirs := net.Pipe()
+		p.conns <- &frozenConn{Conn: theirs}
+		if c := speak(ours, soup.Login{Session: day1, Seq: 1}).run(nil); c.end != 3000 {
+			t.Errorf("end %d, debug %q", c.end, c.debug)
+		}
+	})
+}
+
+// A reader that waits at a gap leaves a take that is no longer current. The take
+// can become current again.
+func TestStreamTakeChangesAtAGap(t *testing.T) {
+	v := &tape{first: 1, head: 100, growing: true, holes: []moldcast.Hole{{Range: moldcast.Range{First: 50, Next: 60}, Reason: moldcast.NotCaptured}}}
+	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
+		slow := connect(p, soup.Login{Session: day1, Seq: 1}) // It keeps the feed alive.
+		_, _ = slow.conn.Write(slow.m.Output(0))
+		time.AfterFunc(time.Second, func() { v.set(func() { v.next = &tape{} }) })
+		connect(p, soup.Login{Session: day1, Seq: 1}).run(nil).check(t, 1, 50)
+		v.set(func() { v.next = nil })
+		c := connect(p, soup.Login{Session: day1, Seq: 60})
+		c.run(func() bool { return c.beats == 2 }).check(t, 60, 100)
+		if st := s.Stats(); st.Ends[StreamMoved] != 1 || c.beats != 2 {
+			t.Errorf("%+v", st)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -40,7 +41,7 @@ func (s *streams) dial(ctx context.Context, _ int) (net.Conn, error) {
 func (s *streams) serve(conn net.Conn) {
 	defer conn.Close()
 	clock := NewClock()
-	m := soup.NewServer(clock.Now())
+	m := new(soupServer)
 	buf := make([]byte, 1024)
 	sent := moldcast.Seq(0)
 	for {
@@ -89,7 +90,7 @@ func isTimeout(err error) bool {
 	return errors.As(err, &e) && e.Timeout()
 }
 
-func (s *streams) login(m *soup.Server, l *soup.Login, now moldcast.Instant) []byte {
+func (s *streams) login(m *soupServer, l *soup.Login, now moldcast.Instant) []byte {
 	if !l.WantsSnapshot() {
 		m.Accept(testSession, min(max(l.Seq, 1), s.head()))
 		return nil
@@ -126,3 +127,47 @@ type fullDisk struct{ err error }
 func (f fullDisk) Begin(moldcast.Seq, uint64) error { return f.err }
 func (f fullDisk) Write([]byte) error               { return f.err }
 func (f fullDisk) Done() error                      { return f.err }
+
+// soupServer is the state of one connection of a fake recovery server.
+type soupServer struct {
+	in, out []byte
+	next    moldcast.Seq
+	sent    moldcast.Instant
+	closing bool
+}
+
+func (s *soupServer) Receive(_ moldcast.Instant, b []byte) (int, *soup.Login, error) {
+	s.in = append(s.in, b[0])
+	login, logout, err := soup.ReadFrame(bytes.NewReader(s.in), s.next != 0)
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return 1, nil, nil
+	}
+	s.in, s.closing = nil, s.closing || logout
+	return 1, login, err
+}
+
+func (s *soupServer) Poll(now moldcast.Instant) error {
+	if s.Serving() && len(s.out) == 0 && time.Duration(now-s.sent) >= soup.Beat {
+		s.out = soup.AppendHeartbeat(s.out)
+	}
+	return nil
+}
+
+func (s *soupServer) Output(now moldcast.Instant) (out []byte) {
+	if out, s.out = s.out, nil; len(out) > 0 {
+		s.sent = now
+	}
+	return out
+}
+
+func (s *soupServer) Accept(name moldcast.Session, first moldcast.Seq) {
+	s.out, s.next = soup.AppendAccepted(s.out, name, first), first
+}
+func (s *soupServer) Sent(now moldcast.Instant, n int) { s.sent, s.next = now, s.next+moldcast.Seq(n) }
+func (s *soupServer) Reject(c soup.Code)               { s.out, s.closing = soup.AppendRejected(s.out, c), true }
+func (s *soupServer) Hole(r moldcast.Range)            { s.out, s.closing = soup.AppendHole(s.out, r), true }
+func (s *soupServer) End()                             { s.out, s.closing = soup.AppendEnd(s.out), true }
+func (s *soupServer) Gap(r moldcast.Range)             { s.out = soup.AppendGap(s.out, r) }
+func (s *soupServer) Serving() bool                    { return s.next != 0 && !s.closing }
+func (s *soupServer) Closing() bool                    { return s.closing }
+func (s *soupServer) Next() moldcast.Seq               { return s.next }

@@ -1,10 +1,12 @@
 package rejoin
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"time"
 
@@ -65,7 +67,7 @@ func state(q seq) []byte {
 type uplink struct {
 	u    *upstream
 	id   uint64
-	m    *soup.Server
+	m    *soupServer
 	in   []byte // on its way to the client
 	said seq    // the gap that was told
 	snap []byte // is to follow A
@@ -353,7 +355,7 @@ func (w *world) dial(a Action) {
 		w.m.Broken(w.now, a.Conn, errors.New("connection refused"))
 		return
 	}
-	c := &uplink{u: u, id: a.Conn, m: soup.NewServer(w.now)}
+	c := &uplink{u: u, id: a.Conn, m: new(soupServer)}
 	u.up, w.conn = c, c
 	w.m.Connected(w.now, a.Conn)
 }
@@ -526,3 +528,47 @@ func (w *world) count(k NoticeKind) (n int) {
 	}
 	return n
 }
+
+// soupServer is the state of one connection of a fake recovery server.
+type soupServer struct {
+	in, out []byte
+	next    moldcast.Seq
+	sent    moldcast.Instant
+	closing bool
+}
+
+func (s *soupServer) Receive(_ moldcast.Instant, b []byte) (int, *soup.Login, error) {
+	s.in = append(s.in, b[0])
+	login, logout, err := soup.ReadFrame(bytes.NewReader(s.in), s.next != 0)
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		return 1, nil, nil
+	}
+	s.in, s.closing = nil, s.closing || logout
+	return 1, login, err
+}
+
+func (s *soupServer) Poll(now moldcast.Instant) error {
+	if s.Serving() && len(s.out) == 0 && time.Duration(now-s.sent) >= soup.Beat {
+		s.out = soup.AppendHeartbeat(s.out)
+	}
+	return nil
+}
+
+func (s *soupServer) Output(now moldcast.Instant) (out []byte) {
+	if out, s.out = s.out, nil; len(out) > 0 {
+		s.sent = now
+	}
+	return out
+}
+
+func (s *soupServer) Accept(name moldcast.Session, first moldcast.Seq) {
+	s.out, s.next = soup.AppendAccepted(s.out, name, first), first
+}
+func (s *soupServer) Sent(now moldcast.Instant, n int) { s.sent, s.next = now, s.next+moldcast.Seq(n) }
+func (s *soupServer) Reject(c soup.Code)               { s.out, s.closing = soup.AppendRejected(s.out, c), true }
+func (s *soupServer) Hole(r moldcast.Range)            { s.out, s.closing = soup.AppendHole(s.out, r), true }
+func (s *soupServer) End()                             { s.out, s.closing = soup.AppendEnd(s.out), true }
+func (s *soupServer) Gap(r moldcast.Range)             { s.out = soup.AppendGap(s.out, r) }
+func (s *soupServer) Serving() bool                    { return s.next != 0 && !s.closing }
+func (s *soupServer) Closing() bool                    { return s.closing }
+func (s *soupServer) Next() moldcast.Seq               { return s.next }

@@ -1,280 +1,254 @@
 package soup
 
 import (
-	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
-	"hash"
-	"time"
+	"math"
+	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The timers of the protocol.
-const (
-	Beat         = time.Second      // after so long without sending, a heartbeat
-	Silence      = 15 * time.Second // after so long without hearing, the other end is gone
-	LoginTimeout = 30 * time.Second // a login must come within
-)
-
-// Kind is of an Event.
+// Kind says what an Event reports, and which of its fields are set.
 type Kind uint8
 
-// The events of a Client.
+// The kinds of events. If the login requests a snapshot, Accepted is followed by
+// NoSnapshot or by the last three kinds.
 const (
-	Accepted Kind = iota + 1 // Session, First: lower than asked for where the server is not there yet
-	Data                     // First, Msgs
-	Alive                    // a heartbeat: the server has nothing to send
-	Gap                      // Range: the server lacks it as yet, and waits for it
-	Hole                     // Range: the server lacks it, and will close
-	Debug                    // Text
-	End                      // First: one past the last message of the session
-
-	// To a login that WantsSnapshot, after Accepted and before the first Data:
-	// NoSnapshot, or the others in this order.
-	NoSnapshot    // the messages begin at the start of the session
-	Snapshot      // First: the state after all messages below it; Size; Sum
-	SnapshotBytes // Bytes: what follows those before
-	SnapshotDone  // all came, with the hash announced
+	Accepted      Kind = iota + 1 // Session; First, which may be above or below the requested number
+	Data                          // First, Msgs
+	Alive                         // a heartbeat
+	Gap                           // Range, for which the server waits
+	Hole                          // Range, which the server has lost; it closes the connection
+	Debug                         // Text
+	End                           // First is one past the last message of the session
+	NoSnapshot                    // the messages begin at the start of the session
+	Snapshot                      // First, Size, Sum; the caller decides whether Size is too large
+	SnapshotBytes                 // Bytes, which are not verified yet
+	SnapshotDone                  // the size and the hash are correct
 )
 
-// Event is what a Client makes of what came. Msgs, Text and Bytes are valid
-// until the next call of Receive.
+// Event is something that the server sent. It is valid until the next Receive.
 type Event struct {
 	Kind    Kind
-	Session moldcast.Session
+	Session moldcast.Session // padded as in the login; on the right for a Blank login
 	First   moldcast.Seq
-	Msgs    moldcast.Messages // consecutive, framed as MoldUDP64 frames them
+	Msgs    moldcast.Messages
 	Range   moldcast.Range
-	Text    string // printable ASCII, at most 1024 bytes
-
-	Size  uint64   // of a snapshot, bytes
-	Sum   [32]byte // its SHA-256
-	Bytes []byte   // of it, 1 to MaxSnapshotData
+	Text    string   // printable ASCII, at most 1,024 bytes
+	Size    uint64   // of the snapshot, in bytes
+	Sum     [32]byte // its SHA-256
+	Bytes   []byte   // its next 1 to MaxSnapshotData bytes
 }
 
-// batchBytes is how much data an event gathers before it is handed out.
+// batchBytes is the size at which a Data event is complete.
 const batchBytes = 64 << 10
 
-// Client is the receiving end. The owner sends what Output gives, hands what
-// arrives to Receive, and calls Poll at Deadline. After any error the
-// connection is of no more use.
+// Client is the receiving end of one connection. Its owner sends the Output,
+// passes received bytes to Receive, and calls Poll at the Deadline. Every error
+// ends the connection.
 type Client struct {
-	login Login
-	in    decoder
-	out   []byte
-	state clientState
-	next  moldcast.Seq
+	login          Login
+	state          clientState
+	next           moldcast.Seq
+	received, sent moldcast.Instant
+	snapshot       snapshotCheck
 
-	heard, sent moldcast.Instant
-
-	msgs   []byte
-	count  int
-	events [2]Event
-
-	snap struct {
-		state    snapshotState
-		at, size uint64
-		sum      [32]byte
-		hash     hash.Hash // nil: none was asked for
-	}
+	partial []byte // the start of an incomplete frame
+	out     []byte
+	msgs    []byte // of the Data event
+	events  [2]Event
 }
 
 type clientState uint8
 
 const (
-	asking clientState = iota
+	loggingIn clientState = iota
+	beforeSnapshot
+	inSnapshot
 	streaming
-	closed // Z or J came, or a logout was sent
+	closed
 )
 
-// NewClient begins a connection: the login is the first output. It panics on
-// a Login that does not validate.
+// NewClient returns a client whose first output is the login. It panics if the
+// login is not valid.
 func NewClient(now moldcast.Instant, l Login) *Client {
 	if err := l.Validate(); err != nil {
 		panic(err)
 	}
-	c := &Client{login: l, in: decoder{keep: MaxMessage}, out: appendLogin(nil, l), heard: now, sent: now}
-	if l.WantsSnapshot() {
-		c.snap.hash = sha256.New()
-	}
-	return c
+	return &Client{login: l, out: appendLogin(nil, l), received: now, sent: now}
 }
 
-// Output is what is to be sent, and is taken to be sent now. It is valid until
-// the next call.
+// Output returns the bytes to send now. They are valid until Poll or Logout.
 func (c *Client) Output(now moldcast.Instant) []byte {
 	out := c.out
-	c.out = c.out[:0]
 	if len(out) > 0 {
-		c.sent = now
+		c.out, c.sent = out[:0], now
 	}
 	return out
 }
 
-// Next is the sequence of the next message, once accepted.
+// Next returns the sequence of the next message, or 0 before Accepted.
 func (c *Client) Next() moldcast.Seq { return c.next }
 
-// Logout ends the connection: the server will close.
+// Logout makes the server close the connection.
 func (c *Client) Logout() {
 	if c.state != closed {
-		c.state = closed
-		c.out = appendFrame(c.out, typeLogout, "")
+		c.state, c.out = closed, appendFrame(c.out, typeLogout, "")
 	}
 }
 
-// Receive takes bytes off b, which arrived at now, and says how many; it is
-// called again with the rest. The events, at most two, are in order and come
-// before the error. Errors: *RejectedError; what wraps ErrProtocol.
+// Receive consumes the first n bytes of b. Call it again with the rest. It
+// returns at most two events, which precede the error. An error is a
+// *RejectedError or wraps ErrProtocol.
 func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event, err error) {
-	if n < len(b) {
-		c.heard = max(c.heard, now)
-	}
-	c.msgs, c.count = c.msgs[:0], 0
-	first := c.next
-	var control Event
-	for n < len(b) && len(c.msgs) < batchBytes && control.Kind == 0 && err == nil {
-		f, k, ok, e := c.in.next(b[n:])
-		n += k
+	c.msgs, events = c.msgs[:0], c.events[:0]
+	first, count := c.next, 0
+	var other Event
+	for n < len(b) && len(c.msgs) < batchBytes && other.Kind == 0 && err == nil {
+		frame, used := c.cutFrame(b[n:])
+		n += used
+		c.received = max(c.received, now)
 		switch {
-		case e != nil:
-			err = e
-		case ok:
-			control, err = c.frame(f)
+		case frame == nil:
+		case len(frame) < HeaderSize:
+			err = ErrEmptyFrame
+		case frame[2] != typeSequenced || c.state != streaming:
+			other, err = c.control(frame[2], frame[HeaderSize:])
+		case c.next == math.MaxUint64:
+			err = ErrSequence
+		default:
+			c.msgs = moldcast.AppendMessage(c.msgs, frame[HeaderSize:])
+			c.next++
+			count++
 		}
 	}
-	k := 0
-	if c.count > 0 {
-		c.events[k] = Event{Kind: Data, First: first, Msgs: moldcast.MessagesOf(c.msgs, c.count)}
-		k++
+	if count > 0 {
+		events = append(events, Event{Kind: Data, First: first, Msgs: moldcast.MessagesOf(c.msgs, count)})
 	}
-	if control.Kind != 0 {
-		c.events[k] = control
-		k++
+	if other.Kind != 0 {
+		events = append(events, other)
 	}
-	return n, c.events[:k], err
+	return n, events, err
 }
 
-func (c *Client) frame(f frame) (Event, error) {
-	if f.typ == typeDebug {
-		return c.debug(f)
+// cutFrame consumes some of b. It returns a frame if those bytes complete one.
+func (c *Client) cutFrame(b []byte) (frame []byte, used int) {
+	if size := frameSize(b); len(c.partial) == 0 && size <= len(b) {
+		return b[:size:size], size
 	}
-	if f.typ == typeBeat {
-		if f.size != 0 {
-			return Event{}, ErrFrameSize
-		}
-		return Event{Kind: Alive}, nil
+	used = min(len(b), frameSize(c.partial)-len(c.partial))
+	c.partial = append(c.partial, b[:used]...)
+	if len(c.partial) == frameSize(c.partial) {
+		frame, c.partial = c.partial, c.partial[:0]
 	}
-	switch {
-	case c.state == asking && f.typ == typeAccepted:
-		return c.accepted(f)
-	case c.state == asking && f.typ == typeRejected:
-		if f.size != 1 {
-			return Event{}, ErrFrameSize
-		}
-		c.state = closed
-		return Event{}, &RejectedError{Code(f.payload[0])}
-	case c.state == streaming && f.typ == typeUnsequenced && c.snap.hash != nil:
-		return c.snapshot(f)
-	case c.state == streaming && c.snap.state != notAsked && (f.typ == typeSequenced || f.typ == typeEnd):
-		return Event{}, fmt.Errorf("%w: %w", ErrSnapshot, errEarly)
-	case c.state == streaming && f.typ == typeSequenced:
-		if c.next == ^moldcast.Seq(0) {
-			return Event{}, ErrSequence
-		}
-		c.msgs = moldcast.AppendMessage(c.msgs, f.payload)
-		c.count++
-		c.next++
-		return Event{}, nil
-	case c.state == streaming && f.typ == typeEnd:
-		if f.size != 0 {
-			return Event{}, ErrFrameSize
-		}
-		c.state = closed
-		return Event{Kind: End, First: c.next}, nil
-	case c.state == closed && (f.typ == typeSequenced || f.typ == typeUnsequenced && c.snap.hash != nil):
-		return Event{}, nil // what was on its way when we logged out
-	}
-	return Event{}, fmt.Errorf("%w: %q", ErrType, f.typ)
+	return frame, used
 }
 
-func (c *Client) accepted(f frame) (Event, error) {
-	if f.size != acceptedSize {
+// frameSize returns the size of the frame that begins b, as far as it is known.
+func frameSize(b []byte) int {
+	if len(b) < 2 {
+		return 2
+	}
+	return 2 + int(binary.BigEndian.Uint16(b))
+}
+
+var fixedSizes = map[byte]int{typeAccepted: acceptedSize, typeRejected: 1, typeBeat: 0, typeEnd: 0}
+
+// control handles every frame except an expected message.
+func (c *Client) control(typ byte, payload []byte) (Event, error) {
+	if size, fixed := fixedSizes[typ]; fixed && len(payload) != size {
 		return Event{}, ErrFrameSize
 	}
-	e := Event{Kind: Accepted}
-	copy(e.Session[:], f.payload)
-	if c.login.Session != Blank && e.Session != c.login.Session {
-		return Event{}, fmt.Errorf("%w: %v, not %v", ErrSession, e.Session, c.login.Session)
+	switch {
+	case typ == typeDebug:
+		return c.debug(payload)
+	case typ == typeBeat:
+		return Event{Kind: Alive}, nil
+	case typ == typeAccepted && c.state == loggingIn:
+		return c.accepted(payload)
+	case typ == typeRejected && c.state == loggingIn:
+		c.state = closed
+		return Event{}, &RejectedError{Code(payload[0])}
+	case typ == typeEnd && c.state == streaming:
+		c.state = closed
+		return Event{Kind: End, First: c.next}, nil
+	case c.state == closed && (typ == typeSequenced || typ == typeUnsequenced):
+		return Event{}, nil // The server sent it before it received the logout.
+	case typ == typeUnsequenced && c.login.WantsSnapshot():
+		return c.snapshotPacket(payload)
+	case c.state == beforeSnapshot || c.state == inSnapshot:
+		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrSnapshot, typ)
 	}
-	seq, err := parseNumber(f.payload[10:], false)
+	return Event{}, fmt.Errorf("%w: %q", ErrType, typ)
+}
+
+func (c *Client) accepted(payload []byte) (Event, error) {
+	session := padRight(moldcast.Session(payload))
+	if requested := c.login.Session; requested != Blank {
+		if session != padRight(requested) {
+			return Event{}, fmt.Errorf("%w: %v, not %v", ErrSession, session, requested)
+		}
+		session = requested
+	}
+	first, err := parseNumber(payload[len(session):])
 	if err != nil {
 		return Event{}, err
 	}
-	e.First = moldcast.Seq(seq)
-	if e.First == 0 {
+	if first == 0 {
 		return Event{}, fmt.Errorf("%w: accepted at 0", ErrSequence)
 	}
-	c.state, c.next = streaming, e.First
-	if c.snap.hash != nil {
-		c.snap.state = announced
+	c.state, c.next = streaming, moldcast.Seq(first)
+	if c.login.WantsSnapshot() {
+		c.state = beforeSnapshot
 	}
-	return e, nil
+	return Event{Kind: Accepted, Session: session, First: c.next}, nil
 }
 
-func (c *Client) debug(f frame) (Event, error) {
-	text := f.payload[:min(len(f.payload), maxDebug)]
-	kind := Hole
-	r, ok := parseRange(holeWord, text)
-	if !ok {
-		kind = Gap
-		r, ok = parseRange(gapWord, text)
+func (c *Client) debug(payload []byte) (Event, error) {
+	text := strings.Map(printable, string(payload[:min(len(payload), maxDebug)]))
+	kind, format := Hole, holeFormat
+	if strings.HasPrefix(text, "gap") {
+		kind, format = Gap, gapFormat
 	}
-	if ok && c.state == streaming {
-		// Numbers are implied: a hole elsewhere than here is none.
-		if r.First != c.next {
-			return Event{}, fmt.Errorf("%w: %s at %d", ErrSequence, printable(text), c.next)
-		}
-		return Event{Kind: kind, Range: r}, nil
+	var first, last moldcast.Seq
+	_, _ = fmt.Sscanf(text, format, &first, &last) // The comparison below finds any mismatch.
+	missing := moldcast.Range{First: first, Next: last + 1}
+	switch {
+	case !c.loggedIn() || text != fmt.Sprintf(format, first, last) || missing.Next <= first:
+		return Event{Kind: Debug, Text: text}, nil
+	case first != c.next:
+		return Event{}, fmt.Errorf("%w: %s at %d", ErrSequence, text, c.next)
 	}
-	return Event{Kind: Debug, Text: printable(text)}, nil
+	return Event{Kind: kind, Range: missing}, nil
 }
 
-// printable is text fit for a log.
-func printable(text []byte) string {
-	out := make([]byte, len(text))
-	for i, b := range text {
-		if b < ' ' || b > '~' {
-			b = '.'
-		}
-		out[i] = b
+func printable(r rune) rune {
+	if r < ' ' || r > '~' {
+		return '.'
 	}
-	return string(out)
+	return r
 }
 
-// Poll does what is due: the error is ErrSilent when the server is gone.
+func (c *Client) loggedIn() bool { return c.state != loggingIn && c.state != closed }
+
+// Poll adds a heartbeat to the output if one is due. It returns ErrSilent if
+// the server has sent nothing for too long.
 func (c *Client) Poll(now moldcast.Instant) error {
-	if now >= at(c.heard, Silence) {
+	if now >= c.received+moldcast.Instant(Silence) {
 		return ErrSilent
 	}
-	if c.state == streaming && len(c.out) == 0 && now >= at(c.sent, Beat) {
+	if now >= c.Deadline() {
 		c.out = appendFrame(c.out, typeClientBeat, "")
 	}
 	return nil
 }
 
-// Deadline is when Poll has something to do.
+// Deadline returns the time of the next Poll.
 func (c *Client) Deadline() moldcast.Instant {
-	d := at(c.heard, Silence)
-	if c.state == streaming && len(c.out) == 0 {
-		d = min(d, at(c.sent, Beat))
+	deadline := c.received + moldcast.Instant(Silence)
+	if c.loggedIn() && len(c.out) == 0 {
+		return min(deadline, c.sent+moldcast.Instant(Beat))
 	}
-	return d
-}
-
-// at is t + d, at most moldcast.Never.
-func at(t moldcast.Instant, d time.Duration) moldcast.Instant {
-	if s := t + moldcast.Instant(d); s >= t {
-		return s
-	}
-	return moldcast.Never
+	return deadline
 }

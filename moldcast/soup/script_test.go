@@ -18,16 +18,14 @@ import (
 // Commands:
 //
 //	client [session=S] [seq=N] [user=U] [password=P] [timeout=MS]
-//	server
 //	run     one line each, T VERB ARG…; T is a duration on the timeline. Prints
 //	        what came of it: events, "-> bytes" to be sent, errors.
 //	          in "BYTES"     bytes arrive (a Go string literal)
 //	          poll           Poll, then the next deadline
-//	          accept S N | reject C | end | hole A B | gap A B | refuse TEXT | sent N | logout
+//	          logout
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, filepath.Join("testdata", "script"), func(t *testing.T, path string) {
 		var c *Client
-		var s *Server
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
 			switch d.Cmd {
@@ -48,13 +46,11 @@ func TestScripts(t *testing.T) {
 						l.Timeout, _ = strconv.Atoi(v)
 					}
 				}
-				c, s = NewClient(0, l), nil
+				c = NewClient(0, l)
 				fmt.Fprintf(&out, "-> %q\n", c.Output(0))
-			case "server":
-				c, s = nil, NewServer(0)
 			case "run":
 				for line := range strings.Lines(d.Input) {
-					step(t, &out, c, s, strings.TrimSpace(line))
+					step(t, &out, c, strings.TrimSpace(line))
 				}
 			}
 			return out.String()
@@ -71,7 +67,7 @@ func name(t *testing.T, text string) moldcast.Session {
 	return s
 }
 
-func step(t *testing.T, out *strings.Builder, c *Client, s *Server, line string) {
+func step(t *testing.T, out *strings.Builder, c *Client, line string) {
 	t.Helper()
 	when, rest, _ := strings.Cut(line, " ")
 	verb, arg, _ := strings.Cut(rest, " ")
@@ -80,80 +76,27 @@ func step(t *testing.T, out *strings.Builder, c *Client, s *Server, line string)
 		t.Fatalf("%q: %v", line, err)
 	}
 	now := moldcast.Instant(dur)
-	f := strings.Fields(arg)
-	num := func(i int) moldcast.Seq {
-		n, err := strconv.ParseUint(f[i], 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return moldcast.Seq(n)
-	}
 	switch verb {
 	case "in":
 		b, err := strconv.Unquote(arg)
 		if err != nil {
 			t.Fatalf("%q: %v", line, err)
 		}
-		if c != nil {
-			drive(out, c, now, []byte(b))
-		} else {
-			for in := []byte(b); len(in) > 0; {
-				n, login, err := s.Receive(now, in)
-				in = in[n:]
-				if login != nil {
-					fmt.Fprintf(out, "login %+v\n", *login)
-				}
-				if err != nil {
-					fmt.Fprintf(out, "error %v\n", err)
-					break
-				}
-			}
-		}
+		drive(out, c, now, []byte(b))
 	case "poll":
-		var err error
-		var d moldcast.Instant
-		if c != nil {
-			err, d = c.Poll(now), c.Deadline()
-		} else {
-			err, d = s.Poll(now), s.Deadline()
-		}
+		err, d := c.Poll(now), c.Deadline()
 		if err != nil {
 			fmt.Fprintf(out, "error %v\n", err)
 		} else {
 			fmt.Fprintf(out, "next %v\n", time.Duration(d))
 		}
-	case "accept":
-		s.Accept(name(t, f[0]), num(1))
-	case "reject":
-		s.Reject(Code(arg[0]))
-	case "end":
-		s.End()
-	case "hole":
-		s.Hole(moldcast.Range{First: num(0), Next: num(1) + 1})
-	case "gap":
-		s.Gap(moldcast.Range{First: num(0), Next: num(1) + 1})
-	case "refuse":
-		s.Refuse(arg)
-	case "say":
-		s.Say(arg)
-	case "sent":
-		s.Sent(now, int(num(0)))
 	case "logout":
 		c.Logout()
 	default:
 		t.Fatalf("%q", line)
 	}
-	var b []byte
-	if c != nil {
-		b = c.Output(now)
-	} else {
-		b = s.Output(now)
-	}
-	if len(b) > 0 {
+	if b := c.Output(now); len(b) > 0 {
 		fmt.Fprintf(out, "-> %q\n", b)
-	}
-	if s != nil && s.Closing() {
-		fmt.Fprintln(out, "closing")
 	}
 }
 

@@ -1,27 +1,24 @@
 package soup
 
 import (
-	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
-	"errors"
 	"fmt"
+	"hash"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The user names of a login that asks for a snapshot first: SnapshotUser, or
-// one's own with SnapshotMark behind it.
+// User names that request a snapshot.
 const (
-	SnapshotUser = "SNAP"
-	SnapshotMark = "+"
-
-	// MaxSnapshotName is the longest own name that leaves room for the mark.
+	SnapshotUser    = "SNAP" // for a client without a name
+	SnapshotMark    = "+"    // follows the client's own name
 	MaxSnapshotName = 6 - len(SnapshotMark)
 )
 
-// SnapshotLogin is the User with which one of that name asks for a snapshot;
-// the name is at most MaxSnapshotName bytes, or empty.
+// SnapshotLogin returns the User that requests a snapshot. The name has 0 to
+// MaxSnapshotName bytes.
 func SnapshotLogin(name string) string {
 	if name == "" {
 		return SnapshotUser
@@ -29,10 +26,10 @@ func SnapshotLogin(name string) string {
 	return name + SnapshotMark
 }
 
-// WantsSnapshot reports whether l asks for a snapshot before the messages.
+// WantsSnapshot reports whether the login requests a snapshot.
 func (l *Login) WantsSnapshot() bool { return l.User == SnapshotUser || l.Name() != l.User }
 
-// Name is who logs in: User, without the mark.
+// Name returns the User without SnapshotMark.
 func (l *Login) Name() string {
 	if name := strings.TrimSuffix(l.User, SnapshotMark); name != "" {
 		return name
@@ -40,46 +37,35 @@ func (l *Login) Name() string {
 	return l.User
 }
 
-// SnapshotKind is what a packet of a snapshot is.
+// SnapshotKind says which fields of a SnapshotPacket are set.
 type SnapshotKind byte
 
-// The packets of a snapshot: SnapshotNone alone, or SnapshotBegin, any number
-// of SnapshotData, SnapshotEnd.
+// The kinds of snapshot packets.
 const (
-	SnapshotNone  SnapshotKind = 'N' // there is none to begin with
+	SnapshotNone  SnapshotKind = 'N'
 	SnapshotBegin SnapshotKind = 'B' // Seq, Size, Sum
 	SnapshotData  SnapshotKind = 'D' // At, Data
 	SnapshotEnd   SnapshotKind = 'E' // Size
 )
 
-// SnapshotPacket is one packet of a snapshot.
+// SnapshotPacket is the payload of a server's U frame.
 type SnapshotPacket struct {
 	Kind SnapshotKind
-	Seq  moldcast.Seq // from 1: the state is that after all messages below it
-	Size uint64       // of the whole, bytes
+	Seq  moldcast.Seq // the first message after the snapshot
+	Size uint64       // of the whole snapshot, in bytes
 	Sum  [32]byte     // its SHA-256
-	At   uint64       // where Data begins in it
-	Data []byte       // 1 to MaxSnapshotData bytes; it aliases what was parsed
+	At   uint64       // the offset of Data
+	Data []byte       // 1 to MaxSnapshotData bytes
 }
 
-// Sizes of the payload of a packet.
-const (
-	snapshotNoneSize  = 1
-	snapshotBeginSize = 1 + 8 + 8 + 32
-	snapshotDataHead  = 1 + 8
-	snapshotEndSize   = 1 + 8
+// MaxSnapshotData is the most bytes of a snapshot in one packet.
+const MaxSnapshotData = MaxMessage - 1 - 8
 
-	// MaxSnapshotData is the most bytes of a snapshot in one packet.
-	MaxSnapshotData = MaxMessage - snapshotDataHead
-)
+const snapshotBeginSize = 1 + 8 + 8 + sha256.Size
 
-// ErrSnapshot: what came is no snapshot as it was announced.
-var ErrSnapshot = fmt.Errorf("%w: snapshot", ErrProtocol)
-
-// AppendSnapshot appends p as a frame. Of Data at most MaxSnapshotData bytes
-// are taken.
+// AppendSnapshot appends p as a frame. It cuts Data at MaxSnapshotData.
 func AppendSnapshot(dst []byte, p SnapshotPacket) []byte {
-	at := len(dst)
+	start := len(dst)
 	dst = append(dst, 0, 0, typeUnsequenced, byte(p.Kind))
 	switch p.Kind {
 	case SnapshotBegin:
@@ -92,97 +78,68 @@ func AppendSnapshot(dst []byte, p SnapshotPacket) []byte {
 	case SnapshotEnd:
 		dst = binary.BigEndian.AppendUint64(dst, p.Size)
 	}
-	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
+	binary.BigEndian.PutUint16(dst[start:], uint16(len(dst)-start-2))
 	return dst
 }
 
-// ParseSnapshot reads the payload of an unsequenced packet of the server.
-// Errors wrap ErrSnapshot.
+// ParseSnapshot reads the payload of a server's U frame. Data aliases b. Errors
+// wrap ErrSnapshot.
 func ParseSnapshot(b []byte) (p SnapshotPacket, err error) {
-	if len(b) == 0 {
-		return p, fmt.Errorf("%w: packet of no kind", ErrSnapshot)
+	if len(b) > 0 {
+		p.Kind = SnapshotKind(b[0])
 	}
-	p.Kind = SnapshotKind(b[0])
-	want := 0
-	switch p.Kind {
-	case SnapshotNone:
-		want = snapshotNoneSize
-	case SnapshotBegin:
-		want = snapshotBeginSize
-	case SnapshotEnd:
-		want = snapshotEndSize
-	case SnapshotData:
-		if len(b) <= snapshotDataHead {
-			return p, fmt.Errorf("%w: data of %d bytes", ErrSnapshot, len(b))
-		}
-		p.At, p.Data = binary.BigEndian.Uint64(b[1:]), b[snapshotDataHead:]
-		return p, nil
+	u64 := binary.BigEndian.Uint64
+	switch {
+	case p.Kind == SnapshotNone && len(b) == 1:
+	case p.Kind == SnapshotBegin && len(b) == snapshotBeginSize && u64(b[1:]) != 0:
+		p.Seq, p.Size, p.Sum = moldcast.Seq(u64(b[1:])), u64(b[9:]), [32]byte(b[17:])
+	case p.Kind == SnapshotData && len(b) > 9:
+		p.At, p.Data = u64(b[1:]), b[9:]
+	case p.Kind == SnapshotEnd && len(b) == 9:
+		p.Size = u64(b[1:])
 	default:
-		return p, fmt.Errorf("%w: packet of kind %q", ErrSnapshot, b[0])
+		err = fmt.Errorf("%w: malformed packet %q of %d bytes", ErrSnapshot, p.Kind, len(b))
 	}
-	if len(b) != want {
-		return p, fmt.Errorf("%w: packet %q of %d bytes, want %d", ErrSnapshot, b[0], len(b), want)
-	}
-	switch p.Kind {
-	case SnapshotBegin:
-		p.Seq, p.Size = moldcast.Seq(binary.BigEndian.Uint64(b[1:])), binary.BigEndian.Uint64(b[9:])
-		copy(p.Sum[:], b[17:])
-		if p.Seq == 0 {
-			return p, fmt.Errorf("%w: at sequence 0", ErrSnapshot)
-		}
-	case SnapshotEnd:
-		p.Size = binary.BigEndian.Uint64(b[1:])
-	}
-	return p, nil
+	return p, err
 }
 
-// snapshotState is how far a client is with the snapshot it asked for.
-type snapshotState uint8
+// snapshotCheck compares a snapshot with its announcement.
+type snapshotCheck struct {
+	size, received uint64
+	sum            [32]byte
+	hash           hash.Hash
+}
 
-const (
-	notAsked snapshotState = iota // or done
-	announced
-	receiving
-)
-
-// snapshot takes a packet of the snapshot that was asked for.
-func (c *Client) snapshot(f frame) (Event, error) {
-	p, err := ParseSnapshot(f.payload)
-	if err != nil {
+func (c *Client) snapshotPacket(payload []byte) (Event, error) {
+	p, err := ParseSnapshot(payload)
+	switch s := &c.snapshot; {
+	case err != nil:
 		return Event{}, err
-	}
-	wrong := func(why string) (Event, error) { return Event{}, fmt.Errorf("%w: %s", ErrSnapshot, why) }
-	switch {
-	case c.snap.state == announced && p.Kind == SnapshotNone:
-		c.snap.state = notAsked
+	case c.state == beforeSnapshot && p.Kind == SnapshotNone:
+		c.state = streaming
 		return Event{Kind: NoSnapshot}, nil
-	case c.snap.state == announced && p.Kind == SnapshotBegin:
+	case c.state == beforeSnapshot && p.Kind == SnapshotBegin:
 		if p.Seq != c.next {
-			return wrong(fmt.Sprintf("at %d, and the messages from %d", p.Seq, c.next))
+			return Event{}, fmt.Errorf("%w: it is at %d, but the messages begin at %d", ErrSnapshot, p.Seq, c.next)
 		}
-		c.snap.state, c.snap.size, c.snap.sum = receiving, p.Size, p.Sum
-		c.snap.hash.Reset()
+		c.state, *s = inSnapshot, snapshotCheck{size: p.Size, sum: p.Sum, hash: sha256.New()}
 		return Event{Kind: Snapshot, First: p.Seq, Size: p.Size, Sum: p.Sum}, nil
-	case c.snap.state == receiving && p.Kind == SnapshotData:
-		if p.At != c.snap.at || uint64(len(p.Data)) > c.snap.size-c.snap.at {
-			return wrong(fmt.Sprintf("data at %d of %d, want %d", p.At, c.snap.size, c.snap.at))
+	case c.state == inSnapshot && p.Kind == SnapshotData:
+		if p.At != s.received || uint64(len(p.Data)) > s.size-s.received {
+			return Event{}, fmt.Errorf("%w: %d bytes at %d follow %d of %d", ErrSnapshot, len(p.Data), p.At, s.received, s.size)
 		}
-		c.snap.at += uint64(len(p.Data))
-		c.snap.hash.Write(p.Data)
+		s.received += uint64(len(p.Data))
+		s.hash.Write(p.Data)
 		return Event{Kind: SnapshotBytes, First: c.next, Bytes: p.Data}, nil
-	case c.snap.state == receiving && p.Kind == SnapshotEnd:
-		var sum [32]byte
-		switch c.snap.hash.Sum(sum[:0]); {
-		case p.Size != c.snap.size || c.snap.at != c.snap.size:
-			return wrong(fmt.Sprintf("%d of %d bytes came", c.snap.at, c.snap.size))
-		case !bytes.Equal(sum[:], c.snap.sum[:]):
-			return wrong("its SHA-256 is not the one it was announced with")
+	case c.state == inSnapshot && p.Kind == SnapshotEnd:
+		if p.Size != s.size || s.received != s.size {
+			return Event{}, fmt.Errorf("%w: received %d of %d bytes", ErrSnapshot, s.received, s.size)
 		}
-		c.snap.state = notAsked
+		if [32]byte(s.hash.Sum(nil)) != s.sum {
+			return Event{}, fmt.Errorf("%w: its SHA-256 differs from the announced one", ErrSnapshot)
+		}
+		c.state = streaming
 		return Event{Kind: SnapshotDone, First: c.next}, nil
 	}
-	return wrong(fmt.Sprintf("packet %q out of turn", byte(p.Kind)))
+	return Event{}, fmt.Errorf("%w: unexpected packet %q", ErrSnapshot, p.Kind)
 }
-
-// errEarly: a message, or the end, came before the snapshot was whole.
-var errEarly = errors.New("the messages began before it was whole")

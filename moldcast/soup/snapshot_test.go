@@ -81,7 +81,7 @@ func TestSnapshotLogin(t *testing.T) {
 		{SnapshotLogin(""), "SNAP", true}, {SnapshotLogin("ann"), "ann", true}, {SnapshotLogin("annie"), "annie", true},
 		{"", "", false}, {"ann", "ann", false}, {"+", "+", false}, {"+ann", "+ann", false}, {"snap", "snap", false},
 	} {
-		l, err := parseLogin(frame{typeLogin, appendLogin(nil, Login{User: tc.user, Session: Blank})[HeaderSize:], loginSize})
+		l, _, err := ReadFrame(bytes.NewReader(NewClient(0, Login{User: tc.user}).Output(0)), false)
 		if err != nil || l.User != tc.user || l.Name() != tc.name || l.WantsSnapshot() != tc.wants {
 			t.Errorf("%q: %v, %q, name %q, wants %v", tc.user, err, l.User, l.Name(), l.WantsSnapshot())
 		}

@@ -2,10 +2,11 @@ package soup
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"pgregory.net/rapid"
 
@@ -46,8 +47,8 @@ func TestAnyChunking(t *testing.T) {
 			k := min(len(rest), rapid.SampledFrom([]int{1, 2, 3, 7, 100, 70000}).Draw(t, "chunk"))
 			err = drive(&cut, c, 0, rest[:k])
 			rest = rest[k:]
-			if cap(c.in.buf) > 2*(HeaderSize+MaxMessage) {
-				t.Fatalf("keeps %d bytes", cap(c.in.buf))
+			if cap(c.partial) > 2*(HeaderSize+MaxMessage) {
+				t.Fatalf("keeps %d bytes", cap(c.partial))
 			}
 		}
 		if whole.String() != cut.String() || (err == nil) != (wantErr == nil) {
@@ -64,22 +65,22 @@ func TestServerToClient(t *testing.T) {
 			Seq: moldcast.Seq(rapid.Uint64().Draw(t, "seq")), Timeout: rapid.IntRange(0, 99999).Draw(t, "timeout"),
 		}
 		copy(l.Session[:], rapid.SliceOfN(rapid.Byte(), 10, 10).Draw(t, "session"))
-		c, s := NewClient(0, l), NewServer(0)
+		l.Session = padRight(l.Session)
+		c := NewClient(0, l)
 		login := c.Output(0)
 		if want := 49 + 5*min(l.Timeout, 1); len(login) != want {
 			t.Fatalf("a login of %d bytes, want %d", len(login), want)
 		}
-		n, got, err := s.Receive(0, login)
-		if err != nil || n != len(login) || got == nil || *got != l {
-			t.Fatalf("took %d of %d: %+v, want %+v (%v)", n, len(login), got, l, err)
+		got, _, err := ReadFrame(bytes.NewReader(login), false)
+		if err != nil || got == nil || *got != l {
+			t.Fatalf("%+v, want %+v (%v)", got, l, err)
 		}
 		first := max(1, l.Seq)
 		session := l.Session
 		if session == Blank {
 			session = moldcast.Session([]byte("CURRENT   "))
 		}
-		s.Accept(session, first)
-		stream := bytes.Clone(s.Output(0))
+		stream := AppendAccepted(nil, session, first)
 		want := rapid.SliceOfN(rapid.StringN(0, 10, 20), 0, 20).Draw(t, "messages")
 		if uint64(len(want)) > ^uint64(0)-uint64(first) {
 			want = nil
@@ -89,9 +90,7 @@ func TestServerToClient(t *testing.T) {
 			framed = moldcast.AppendMessage(framed, []byte(m))
 		}
 		stream, sent := AppendData(stream, moldcast.MessagesOf(framed, len(want)))
-		s.Sent(0, sent)
-		s.End()
-		stream = append(stream, s.Output(0)...)
+		stream = AppendEnd(stream)
 		var out strings.Builder
 		fmt.Fprintf(&out, "accepted %v at %d\n", session, first)
 		for i, m := range want {
@@ -99,7 +98,7 @@ func TestServerToClient(t *testing.T) {
 		}
 		fmt.Fprintf(&out, "end at %d\n", first+moldcast.Seq(len(want)))
 		var have strings.Builder
-		if err := drive(&have, c, 0, stream); err != nil || have.String() != out.String() || c.Next() != s.Next() {
+		if err := drive(&have, c, 0, stream); err != nil || have.String() != out.String() || c.Next() != first+moldcast.Seq(sent) {
 			t.Fatalf("got\n%swant\n%s%v", have.String(), out.String(), err)
 		}
 	})
@@ -178,31 +177,10 @@ func FuzzServer(f *testing.F) {
 	f.Add(appendFrame(appendFrame(appendLogin(nil, Login{}), typeClientBeat, ""), typeLogout, ""))
 	f.Add(appendFrame(nil, typeUnsequenced, strings.Repeat("x", 300)))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		run := func(size int) (logins []Login, failed bool) {
-			s := NewServer(0)
-			for i := 0; i < len(b); {
-				n, l, err := s.Receive(0, b[i:min(len(b), i+size)])
-				if err != nil {
-					if !errors.Is(err, ErrProtocol) {
-						t.Fatalf("untyped: %v", err)
-					}
-					return logins, true
-				}
-				i += n
-				if l != nil {
-					logins = append(logins, *l)
-				}
-				if cap(s.in.buf) > 512 {
-					t.Fatalf("keeps %d bytes", cap(s.in.buf))
-				}
-			}
-			return logins, false
-		}
-		a, fa := run(len(b) + 1)
-		for _, size := range []int{1, 2, 3, 5} {
-			c, fc := run(size)
-			if fmt.Sprint(a) != fmt.Sprint(c) || fa != fc {
-				t.Errorf("whole %v %v, by %d bytes %v %v", a, fa, size, c, fc)
+		for _, loggedIn := range []bool{false, true} {
+			whole, cut := readFrames(bytes.NewReader(b), loggedIn), readFrames(iotest.OneByteReader(bytes.NewReader(b)), loggedIn)
+			if whole != cut {
+				t.Errorf("whole: %s; byte by byte: %s", whole, cut)
 			}
 		}
 	})
@@ -241,5 +219,73 @@ func BenchmarkData(b *testing.B) {
 				}
 			}
 		})
+	}
+}
+
+// readFrames describes the frames of a client up to the first error.
+func readFrames(r io.Reader, loggedIn bool) (text string) {
+	for {
+		switch l, logout, err := ReadFrame(r, loggedIn); {
+		case err != nil:
+			return text + strings.TrimPrefix(err.Error(), ErrProtocol.Error()+": ")
+		case logout:
+			text += "logout, "
+		case l != nil:
+			loggedIn = true
+			text += fmt.Sprintf("%s %s %v %d %v, ", l.User, l.Password, l.Session, l.Seq, l.Silence())
+		}
+	}
+}
+
+func TestReadFrame(t *testing.T) {
+	login := func(numbers string) string {
+		return string(appendFrame(nil, 'L', "me    secret    DAY1      "+numbers))
+	}
+	seven := fmt.Sprintf("%20d", 7)
+	long := string(appendFrame(nil, 'U', strings.Repeat("x", 60_000)))
+	for in, want := range map[string]string{
+		"\x00\x01R\x00\x02+x" + login(seven): "me secret DAY1 7 15s, EOF",
+		login(fmt.Sprintf("%-20d", 7)):       "me secret DAY1 7 15s, EOF",
+		login(strings.Repeat(" ", 25)):       "me secret DAY1 0 15s, EOF",
+		login(seven + " 5000"):               "me secret DAY1 7 5s, EOF",
+		login(seven + "00001"):               "me secret DAY1 7 2s, EOF",
+		login(seven) + long + "\x00\x01O":    "me secret DAY1 7 15s, logout, EOF",
+		login(seven) + login(seven):          "me secret DAY1 7 15s, unexpected frame type: 'L' of length 47",
+		login(seven[1:]):                     "wrong frame size",
+		login(seven + " 50000"):              "wrong frame size",
+		login(fmt.Sprintf("%20d", -1)):       "invalid number",
+		"\x00\x00":                           "frame without a type",
+		"\x00\x02Ux":                         "unexpected frame type: 'U' of length 2",
+		"\x00\x02Rx":                         "unexpected frame type: 'R' of length 2",
+	} {
+		if got := readFrames(strings.NewReader(in), false); got != want {
+			t.Errorf("%.70q: %s, want %s", in, got, want)
+		}
+	}
+}
+
+// Both ends send names padded on the left, and accept either padding.
+func TestSessionPadding(t *testing.T) {
+	for left, right := range map[string]string{"      DAY1": "DAY1      ", "       A B": "A B       ", "0123456789": "0123456789", " BOTH     ": " BOTH     "} {
+		for _, ours := range []string{left, right} {
+			session := moldcast.Session([]byte(ours))
+			login, accepted := NewClient(0, Login{Session: session}).Output(0), AppendAccepted(nil, session, 1)
+			if string(login[19:29]) != left || string(accepted[3:13]) != left {
+				t.Errorf("%q is sent as %q and %q", ours, login, accepted)
+			}
+			for _, theirs := range []string{left, right} {
+				copy(login[19:], theirs)
+				if l, _, err := ReadFrame(bytes.NewReader(login), false); err != nil || string(l.Session[:]) != right {
+					t.Errorf("the server reads %q as %+v: %v", theirs, l, err)
+				}
+				copy(accepted[3:], theirs)
+				for requested, want := range map[moldcast.Session]string{session: ours, Blank: right} {
+					_, events, err := NewClient(0, Login{Session: requested}).Receive(0, accepted)
+					if err != nil || string(events[0].Session[:]) != want {
+						t.Errorf("a client of %v reads %q as %+v: %v", requested, theirs, events, err)
+					}
+				}
+			}
+		}
 	}
 }

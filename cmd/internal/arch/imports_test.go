@@ -30,8 +30,7 @@ var allowed = map[string][]string{
 	"capture/capfile":    {"moldcast"},
 	"store":              {"moldcast", "moldcast/gap", "store/block"},
 	"store/block":        {"moldcast"},
-	"retransmit":         {"moldcast", "moldcast/mcast", "moldcast/soup", "retransmit/admit", "store"},
-	"retransmit/admit":   {"moldcast"},
+	"retransmit":         {"moldcast", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
 	"moldcast/admit":     {"moldcast"},
 	"replay":             {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "store"},
 	"moldcast/impair":    {"moldcast"},
@@ -47,7 +46,7 @@ var fenced = map[string][]string{
 }
 
 // pure packages may not reach for sockets, files, clocks' goroutines or locks.
-var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "retransmit/admit", "moldcast/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

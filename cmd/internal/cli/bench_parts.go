@@ -13,11 +13,11 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -170,7 +170,7 @@ func (r *benchRun) serve(dir string) (*served, error) {
 	if err != nil {
 		return fail(err)
 	}
-	none := admit.Rate{Requests: -1, Bytes: -1}
+	const none = admit.Unlimited
 	if s.server, err = retransmit.New(retransmit.Config{Conn: conn, Source: retransmit.NewCatalog(s.archive, nil, r.log), Log: r.log, Admit: admit.Config{Client: none, Loopback: none, Total: none}}); err != nil {
 		return fail(errors.Join(err, conn.Close()))
 	}

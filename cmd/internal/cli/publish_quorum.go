@@ -11,9 +11,9 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
-	"github.com/moldtape/moldtape/retransmit/admit"
 )
 
 // quorumFlags are those of publish that archives acknowledge to.

@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,9 +15,9 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -34,17 +33,15 @@ type retransmitFlags struct {
 }
 
 func newRetransmitCmd(e *env) *cobra.Command {
-	var def admit.Config
-	def.EnsureDefaults()
-	o := retransmitFlags{perClient: def.Client.Requests, total: def.Total.Requests, stream: config.DefaultStreams()}
+	o := retransmitFlags{perClient: admit.DefaultClient, total: admit.DefaultTotal, stream: config.DefaultStreams()}
 	c := &cobra.Command{
 		Use:   "retransmit --listen ADDR | --recovery-listen ADDR",
 		Short: "Answer retransmit requests (UDP) and serve recovery streams (TCP) from an archive",
-		Long: `Answer MoldUDP64 requests from an archive, without a window: each with one
-downstream packet to the address that asked, for any message that is held.
+		Long: `Answer MoldUDP64 requests from an archive, for any stored message. Each
+request gets one packet, from the address that it was sent to.
 
 A session that another process captures is served up to at most a second ago.
-A session name means its latest take. If several channels hold the name, one
+A session name means its current take. If several channels hold the name, one
 that is being recorded answers, or else the one with the newest message.
 
 A recovery stream (--recovery-listen, SoupBinTCP) sends a session from any
@@ -68,7 +65,7 @@ last, where only one channel is served.`,
 	f.IntVar(&o.mtu, "mtu", 1500, "largest IPv4 packet of an answer, in `BYTES`; a longer message goes alone in a larger one")
 	f.StringArrayVar(&o.allow, "allow", nil, "answer only clients in this `CIDR` (may repeat; default loopback, private, shared and link-local addresses)")
 	addStreams(f, &o.stream)
-	f.Var(config.Rate{P: &o.perClient}, "rate-per-client", "requests a second answered to one client, 0 for no limit (clients on this machine, unless given: 200000); at once a quarter of a second's, but 64 at the least, or a second's where that is fewer")
+	f.Var(config.Rate{P: &o.perClient}, "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)")
 	f.Var(config.Rate{P: &o.total}, "rate-total", "requests a second answered in all, 0 for no limit")
 	f.StringVar(&o.http, "http", "", "serve /status, /metrics, /healthz and /readyz on this TCP `HOST:PORT`, to whoever reaches it: there is no authentication")
 	return c
@@ -166,7 +163,6 @@ func (e *env) retransmit(ctx context.Context, o retransmitFlags, cfg retransmit.
 		defer web.Close()
 	}
 	cfg.Source, cfg.Clock, cfg.Log = source, mcast.NewClock(), e.log
-	cfg.EnsureDefaults()
 	n := &servingNode{env: e, archive: archive, catalog: source, channels: o.channels, web: web}
 	socket := func() (n mcast.Counters) { return n }
 	if addr.IsValid() {
@@ -189,8 +185,6 @@ func (e *env) retransmit(ctx context.Context, o retransmitFlags, cfg retransmit.
 	if stream != nil {
 		n.streams = append(n.streams, stream)
 	}
-	e.log.Debug("budgets", "mtu", cfg.MTU, "allow", cfg.Admit.Allow, "rate_per_client", cfg.Admit.Client.Requests, "rate_loopback", cfg.Admit.Loopback.Requests,
-		"rate_total", cfg.Admit.Total.Requests, "linger", cfg.Admit.Linger, "cold_queue", cfg.QueueCold, "workers", cfg.Workers)
 	if err := n.run(ctx); err != nil {
 		return err
 	}
@@ -252,14 +246,13 @@ func (n *servingNode) run(ctx context.Context) error {
 func stoppedRetransmit(st retransmit.Stats, socket mcast.Counters, stream *retransmit.StreamServer) []byte {
 	var b bytes.Buffer
 	b.WriteString(`{"event":"stopped"`)
-	for name, n := range st.Counters() {
-		key, _ := json.Marshal(name)
-		fmt.Fprintf(&b, ",%s:%d", key, n)
+	for _, c := range st.Counters() {
+		fmt.Fprintf(&b, ",%q:%d", c.Name, c.Value)
 	}
 	fmt.Fprintf(&b, ",\"kernel_dropped\":%d", socket.KernelDropped)
 	if stream != nil {
-		for name, n := range stream.Stats().Counters() {
-			fmt.Fprintf(&b, ",%q:%d", name, n)
+		for _, c := range stream.Stats().Counters() {
+			fmt.Fprintf(&b, ",%q:%d", "recovery_"+c.Name, c.Value)
 		}
 	}
 	b.WriteString("}\n")

@@ -12,10 +12,10 @@ import (
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/cmd/internal/credentials"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -49,12 +49,12 @@ func (n *Node) Retention() (store.Retention, bool) {
 	return store.Retention{Keep: n.Keep, MaxBytes: n.MaxBytes}, n.Keep >= 0 || n.MaxBytes >= 0
 }
 
-// Admission is who is answered, and how often. n is valid.
+// Admission returns the limits for clients. The node must be valid.
 func (n *Node) Admission() admit.Config {
 	var c admit.Config
 	c.Allow, _ = ParseAllow(n.Allow)
 	c.Client, c.Total = Limit(n.RatePerClient), Limit(n.RateTotal)
-	if n.RatePerClient != defaultPerClient {
+	if n.RatePerClient != admit.DefaultClient {
 		c.Loopback = c.Client
 	}
 	return c
@@ -74,12 +74,12 @@ const (
 	DutyBeyondWindow = "beyond-window"
 )
 
-// Limit is a rate as admission has it.
-func Limit(requests float64) admit.Rate {
+// Limit converts a configured rate, where 0 means no limit, for admit.Config.
+func Limit(requests float64) float64 {
 	if requests == 0 {
-		return admit.Rate{Requests: -1, Bytes: -1}
+		return admit.Unlimited
 	}
-	return admit.Rate{Requests: requests}
+	return requests
 }
 
 // Feed is what the sender of c does.

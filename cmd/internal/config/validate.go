@@ -13,7 +13,6 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -27,16 +26,6 @@ const (
 	maxRing     = 1 << 30
 	maxName     = 64 // of a channel, in bytes
 )
-
-var (
-	defaultPerClient = admitDefaults().Client.Requests
-	defaultTotal     = admitDefaults().Total.Requests
-)
-
-func admitDefaults() (c admit.Config) {
-	c.EnsureDefaults()
-	return c
-}
 
 // Problem is one thing that is wrong with a Node: which setting, by the keys
 // of the file, like channels[2].lines[0], and what about it.

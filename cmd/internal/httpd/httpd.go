@@ -222,7 +222,7 @@ type Reader struct {
 func streamsOf(st retransmit.StreamStats, readers []retransmit.ReaderInfo, now time.Time) *Streams {
 	s := &Streams{
 		Readers: st.Readers, Connections: st.Connections, Messages: st.Messages, Bytes: st.Bytes,
-		Waiting: st.Wire.Waiting, CacheBytes: st.Wire.Bytes, Chunks: st.Wire.Chunks, Encoded: st.Wire.Encoded, MsgsEncoded: st.Wire.Messages, Reads: st.Wire.Reads,
+		Waiting: st.Waiting, CacheBytes: st.CacheBytes, Chunks: st.Chunks, Encoded: st.ChunksEncoded, MsgsEncoded: st.MessagesEncoded, Reads: st.Reads,
 		States: map[string]int{}, Ended: map[string]uint64{}, List: make([]Reader, 0, len(readers)),
 	}
 	for state := range retransmit.ReaderStates {
@@ -244,7 +244,7 @@ func streamsOf(st retransmit.StreamStats, readers []retransmit.ReaderInfo, now t
 func requestsOf(st retransmit.Stats) *Requests {
 	r := &Requests{
 		Received: st.Requests, Answered: st.Answered, Cold: st.Cold, Messages: st.Messages, Bytes: st.Bytes,
-		Pending: st.Pending, Clients: st.Admit.Clients, Refused: map[string]uint64{}, Top: []Client{},
+		Pending: st.Pending, Clients: st.Clients, Refused: map[string]uint64{}, Top: []Client{},
 		Wanted: st.Wanted, Arrived: st.Arrived,
 	}
 	for i, n := range st.Unanswered {

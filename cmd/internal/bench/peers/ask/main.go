@@ -22,8 +22,8 @@ import (
 	"os"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -48,7 +48,7 @@ func main() {
 }
 
 func unlimited() admit.Config {
-	none := admit.Rate{Requests: -1, Bytes: -1}
+	const none = admit.Unlimited
 	return admit.Config{Client: none, Loopback: none, Total: none}
 }
 

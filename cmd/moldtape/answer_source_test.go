@@ -1,0 +1,42 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Every server that listens on all addresses answers from the address that a
+// request was sent to. The clients use connected sockets, which drop other answers.
+func TestAnswersLeaveFromTheRequestedAddress(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{
+		"capture --archive a --channel other --line 127.0.0.1:0 --retransmit-listen",
+		"retransmit --archive a --listen",
+		"replay ch/E2E --archive a --group 239.255.77.1:26477 --interface lo --speed max --linger 1h --retransmit-listen",
+		"publish --session E2E --input in.bin --group 239.255.77.2:26477 --interface lo --linger 1h --retransmit-listen",
+	} {
+		args := append(strings.Fields(command), "0.0.0.0:0")
+		t.Run(args[0], func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			if err := os.WriteFile(filepath.Join(dir, "in.bin"), binaryFile(1, 10), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			run(t, dir, 0, "import", "in.bin", "--format", "binaryfile", "--archive", "a", "--channel", "ch", "--session", "E2E")
+			port := netip.MustParseAddrPort(moldtape(t, dir, args...).event("ready")["retransmit"].(string)).Port()
+			for _, host := range []int{7, 8, 1, 7} { // An archive needs the disk for the first answer.
+				r := moldcast.Request{Session: session, First: 3, Count: 1}
+				if got := newAsker(t, fmt.Sprintf("127.0.0.%d:%d", host, port)).ask(r, r); !bytes.Equal(got, packet(3, 4)) {
+					t.Errorf("127.0.0.%d answered %x", host, got)
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,199 @@
+package retransmit
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A feed polls less often for each reader, so that a crowd needs fewer writes.
+const (
+	pollEvery     = 10 * time.Millisecond
+	pollPerReader = 50 * time.Microsecond
+)
+
+// A feed polls one recording for all its readers, so a capture never has to
+// wake them. The mutex of the StreamServer guards the fields that change.
+type feed struct {
+	name    moldcast.Session
+	rec     Recording
+	readers int
+	timer   *time.Timer
+	changed chan struct{} // closed and replaced when progress changes
+	progress
+}
+
+type progress struct {
+	head  moldcast.Seq // the End of Session if that is higher
+	ended bool
+	moved bool // another take is the current one
+}
+
+// join returns the one feed of a recording. The caller holds the mutex.
+func (s *StreamServer) join(name moldcast.Session, rec Recording) *feed {
+	f := s.feeds[rec]
+	if f == nil {
+		f = &feed{name: name, rec: rec, changed: make(chan struct{})}
+		f.timer = time.AfterFunc(pollEvery, func() { s.locked(func() { s.poll(f) }) })
+		s.feeds[rec] = f
+	}
+	f.readers++
+	s.poll(f)
+	return f
+}
+
+// leave drops a feed after its last reader. The caller holds the mutex.
+func (s *StreamServer) leave(f *feed) {
+	if f.readers--; f.readers > 0 {
+		return
+	}
+	delete(s.feeds, f.rec)
+	for _, key := range s.chunks.Keys() {
+		if key.feed == f {
+			s.chunks.Remove(key)
+		}
+	}
+}
+
+// poll updates a feed and schedules the next poll. The caller holds the mutex.
+func (s *StreamServer) poll(f *feed) {
+	// The head is read last, so it includes all that was stored before an end.
+	_, current, found := s.cfg.Recordings.Recording(f.name)
+	end, ended := f.rec.Ended()
+	_, head := f.rec.Bounds()
+	if now := (progress{max(head, end), ended, found && current != f.rec}); now != f.progress {
+		close(f.changed)
+		f.progress, f.changed = now, make(chan struct{})
+	}
+	if f.readers > 0 {
+		f.timer.Reset(pollEvery + time.Duration(f.readers)*pollPerReader)
+	}
+}
+
+const (
+	// A chunk ends at every multiple of chunkMessages. Readers that logged in at
+	// different sequences share their chunks from there on.
+	chunkMessages = 2048
+	chunkBytes    = 96 << 10  // A chunk also ends when it has reached this size.
+	chunkMemory   = 128 << 10 // what a chunk counts against StreamConfig.Cache
+)
+
+// A chunk holds consecutive messages as SoupBinTCP frames. The first reader that
+// needs more of it extends it for all readers.
+type chunk struct {
+	extending *semaphore.Weighted
+	content   atomic.Pointer[content]
+}
+
+type chunkKey struct {
+	feed  *feed
+	first moldcast.Seq
+}
+
+// content is an immutable state of a chunk. Later states begin with the same bytes.
+type content struct {
+	frames []byte
+	next   moldcast.Seq // one past the last message
+}
+
+// nextFrames returns the frames from the reader's next message on, which is
+// below the head. If that message is missing, the error is a *moldcast.HoleError.
+func (r *reader) nextFrames() (content, error) {
+	q := r.info.Next
+	if r.chunk == nil || q%chunkMessages == 0 || r.offset >= chunkBytes {
+		r.chunk, r.offset = r.server.chunkAt(chunkKey{r.feed, q}), 0
+	}
+	if r.chunk.content.Load().next == q {
+		if err := r.extendChunk(q); err != nil {
+			return content{}, err
+		}
+	}
+	all := r.chunk.content.Load()
+	unsent := content{all.frames[r.offset:], all.next}
+	r.offset = len(all.frames)
+	return unsent, nil
+}
+
+func (s *StreamServer) chunkAt(key chunkKey) *chunk {
+	if c, ok := s.chunks.Get(key); ok {
+		return c
+	}
+	c := &chunk{extending: semaphore.NewWeighted(1)}
+	c.content.Store(&content{next: key.first})
+	earlier, _, _ := s.chunks.PeekOrAdd(key, c)
+	return cmp.Or(earlier, c)
+}
+
+var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
+
+// extendChunk adds messages from q on, unless another reader does so first.
+func (r *reader) extendChunk(q moldcast.Seq) error {
+	s, c := r.server, r.chunk
+	if err := c.extending.Acquire(r.ctx, 1); err != nil {
+		return err
+	}
+	defer c.extending.Release(1)
+	old := c.content.Load()
+	if old.next > q {
+		return nil
+	}
+	return r.fromArchive(func(cold bool) error {
+		buf := readBuffers.Get().(*[chunkBytes]byte)
+		defer readBuffers.Put(buf)
+		stored, n, err := r.feed.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(old.frames), cold)
+		if n == 0 {
+			return cmp.Or(err, io.ErrNoProgress)
+		}
+		frames, n := soup.AppendData(slices.Grow(old.frames, len(stored)+n), moldcast.MessagesOf(stored, n))
+		if n == 0 { // The message is too long for a frame.
+			return &moldcast.HoleError{Hole: moldcast.Hole{Range: moldcast.Range{First: q, Next: q + 1}, Reason: moldcast.Unrecoverable}}
+		}
+		c.content.Store(&content{frames, q + moldcast.Seq(n)})
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.stats.ChunksEncoded++
+		s.stats.MessagesEncoded += uint64(n)
+		if cold {
+			s.stats.Reads++
+		}
+		return nil
+	})
+}
+
+// fromArchive tries memory first, so that live readers never wait for the disk.
+func (r *reader) fromArchive(read func(cold bool) error) error {
+	if err := read(false); !errors.Is(err, store.ErrCold) {
+		return err
+	}
+	return r.fromDisk(func() error { return read(true) })
+}
+
+// fromDisk calls read when it is the reader's turn. Readers queue in order.
+func (r *reader) fromDisk(read func() error) error {
+	s := r.server
+	s.locked(func() {
+		s.stats.Waiting++
+		s.tickets++
+		r.ticket = s.tickets
+	})
+	err := s.disk.Acquire(r.ctx, 1)
+	s.locked(func() {
+		s.stats.Waiting--
+		r.ticket = 0
+	})
+	if err != nil {
+		return err
+	}
+	defer s.disk.Release(1)
+	return read()
+}

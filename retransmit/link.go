@@ -1,0 +1,229 @@
+package retransmit
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/soup"
+)
+
+const (
+	lingerTime  = 2 * time.Second // A client has this long to read the last frames.
+	unsentBytes = 128 << 10       // bounds the kernel's memory for a client that does not read
+
+	// A stall is measured in several timeouts. A pause of this machine then
+	// counts as only one of them.
+	stallSlices = 4
+)
+
+// A link is the SoupBinTCP connection of a reader. Any goroutine may write to it
+// or end it. The first ending counts, and later writes do nothing.
+type link struct {
+	ctx    context.Context
+	end    func(*ending)
+	socket *pacedConn
+	conn   net.Conn // socket, or TLS over it
+	tasks  sync.WaitGroup
+	closed chan struct{}
+	idle   *time.Timer // fires when a heartbeat is due
+
+	writing chan struct{} // a lock for whole frames
+	unsent  []byte        // the rest of a failed write, which may begin within a frame
+}
+
+func newLink(ctx context.Context, s *StreamServer, conn net.Conn) *link {
+	ctx, cancel := context.WithCancelCause(ctx)
+	socket := newPacedConn(conn, s.turns, s.cfg.Stall)
+	l := &link{
+		ctx: ctx, end: func(e *ending) { cancel(e) }, socket: socket, conn: socket,
+		closed: make(chan struct{}), idle: time.NewTimer(soup.Beat), writing: make(chan struct{}, 1),
+	}
+	if s.cfg.TLS != nil {
+		l.conn = tls.Server(socket, s.cfg.TLS)
+	}
+	return l
+}
+
+// start begins to read from the client. A call of close must follow.
+func (l *link) start(stopping <-chan struct{}) <-chan *soup.Login {
+	logins := make(chan *soup.Login, 1)
+	context.AfterFunc(l.ctx, func() { l.linger(stopping) })
+	l.tasks.Go(func() {
+		l.end(l.receive(logins))
+		// A socket that is closed with unread input is reset, and the client
+		// would lose the last frames.
+		_ = l.socket.SetReadDeadline(time.Time{})
+		_, _ = io.Copy(io.Discard, l.socket)
+	})
+	return logins
+}
+
+// linger closes the socket of an ended link if the client does not. That also
+// ends every read and write that is still blocked.
+func (l *link) linger(stopping <-chan struct{}) {
+	if why := l.ending().why; why == StreamComplete || why == StreamHole {
+		select { // A slow client still has messages to read.
+		case <-time.After(l.socket.stall):
+		case <-stopping:
+		case <-l.closed:
+			return
+		}
+	}
+	socket := l.socket // The timer must not keep the rest of the link in memory.
+	time.AfterFunc(lingerTime, func() { socket.Close() })
+}
+
+func (l *link) receive(logins chan<- *soup.Login) *ending {
+	var err error
+	if conn, ok := l.conn.(*tls.Conn); ok {
+		_ = conn.SetReadDeadline(time.Now().Add(min(soup.Silence, l.socket.stall)))
+		err = conn.Handshake()
+	}
+	_ = l.conn.SetReadDeadline(time.Now().Add(soup.LoginTimeout))
+	timeout, logout := endNoLogin, false
+	var login *soup.Login
+	for err == nil && !logout && login == nil {
+		login, logout, err = soup.ReadFrame(l.conn, false)
+	}
+	if login != nil {
+		logins <- login
+		timeout = endSilent
+	}
+	for err == nil && !logout {
+		_ = l.conn.SetReadDeadline(time.Now().Add(login.Silence()))
+		_, logout, err = soup.ReadFrame(l.conn, true)
+	}
+	switch {
+	case logout:
+		return &ending{why: StreamLogout}
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return timeout
+	case errors.Is(err, soup.ErrProtocol), errors.As(err, new(tls.RecordHeaderError)):
+		return explained(StreamProtocol, slog.LevelWarn, err.Error())
+	}
+	return &ending{why: StreamLost, detail: err.Error()}
+}
+
+// write sends whole frames, and reports whether it succeeded.
+func (l *link) write(frames []byte) bool {
+	l.writing <- struct{}{}
+	defer func() { <-l.writing }()
+	if l.ctx.Err() != nil {
+		return false
+	}
+	l.idle.Stop()
+	n, err := l.conn.Write(frames)
+	l.idle.Reset(soup.Beat)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		l.unsent = slices.Clone(frames[n:])
+		l.end(explained(StreamStalled, slog.LevelWarn, "the client read nothing for "+l.socket.stall.String()))
+	} else if err != nil {
+		l.end(&ending{why: StreamLost, detail: err.Error()})
+	}
+	return err == nil
+}
+
+func (l *link) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-l.ctx.Done():
+	}
+}
+
+// waitIdle waits until a heartbeat is due. It returns false if the link has ended.
+func (l *link) waitIdle() bool {
+	select {
+	case <-l.idle.C:
+	case <-l.ctx.Done():
+	}
+	return l.ctx.Err() == nil
+}
+
+func (l *link) ending() *ending { return context.Cause(l.ctx).(*ending) }
+
+// close sends the last frame of an ended link, and waits for the client to close.
+func (l *link) close() *ending {
+	l.writing <- struct{}{}
+	if last := append(l.unsent, l.ending().frame...); len(last) > 0 {
+		_, _ = l.conn.Write(last) // The client may have left already.
+	}
+	<-l.writing
+	if half, ok := l.conn.(*tls.Conn); ok {
+		_ = half.CloseWrite()
+	}
+	if tcp, ok := l.socket.Conn.(*net.TCPConn); !ok || tcp.CloseWrite() != nil {
+		_ = l.socket.Close()
+	}
+	l.tasks.Wait()
+	close(l.closed)
+	_ = l.socket.Close()
+	return l.ending()
+}
+
+// pacedConn takes a turn for each copy to the kernel, but not while it waits
+// for the client. There are fewer turns than processors, so a capture finds a
+// free processor beside any number of readers.
+type pacedConn struct {
+	net.Conn
+	raw   syscall.RawConn // nil unless it is TCP
+	turns chan struct{}
+	stall time.Duration
+}
+
+func newPacedConn(conn net.Conn, turns chan struct{}, stall time.Duration) *pacedConn {
+	c := &pacedConn{Conn: conn, turns: turns, stall: stall}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		c.raw, _ = tcp.SyscallConn() // It fails only for a nil connection.
+		_ = c.raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsentBytes)
+		})
+	}
+	return c
+}
+
+// Write fails with os.ErrDeadlineExceeded if it makes no progress for c.stall.
+func (c *pacedConn) Write(b []byte) (written int, err error) {
+	for timeouts := 0; written < len(b); {
+		_ = c.SetWriteDeadline(time.Now().Add(c.stall / stallSlices))
+		n, err := c.writeSome(b[written:])
+		if n > 0 {
+			written, timeouts = written+n, 0
+		} else if timeouts++; timeouts == stallSlices || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (c *pacedConn) writeSome(b []byte) (n int, err error) {
+	if c.raw == nil {
+		return c.Conn.Write(b)
+	}
+	waitErr := c.raw.Write(func(fd uintptr) bool {
+		c.turns <- struct{}{}
+		n, err = unix.Write(int(fd), b) // The socket does not block, so there is no EINTR.
+		<-c.turns
+		return err != unix.EAGAIN
+	})
+	return n, cmp.Or(waitErr, err)
+}
+
+// queued returns the written bytes that the client has not acknowledged.
+func (c *pacedConn) queued() (n int) {
+	if c.raw != nil {
+		_ = c.raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	}
+	return n
+}
