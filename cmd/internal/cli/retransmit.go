@@ -26,14 +26,14 @@ type retransmitFlags struct {
 	channels  []string
 	mtu       int
 	allow     []string
-	perClient float64
-	total     float64
+	perClient config.Rate
+	total     config.Rate
 	stream    config.Streams
 	http      string
 }
 
 func newRetransmitCmd(e *env) *cobra.Command {
-	o := retransmitFlags{perClient: admit.DefaultClient, total: admit.DefaultTotal, stream: config.DefaultStreams()}
+	o := retransmitFlags{perClient: config.Rate{Requests: admit.DefaultClient}, total: config.Rate{Requests: admit.DefaultTotal}, stream: config.DefaultStreams()}
 	c := &cobra.Command{
 		Use:   "retransmit --listen ADDR | --recovery-listen ADDR",
 		Short: "Answer retransmit requests (UDP) and serve recovery streams (TCP) from an archive",
@@ -50,7 +50,7 @@ last, where only one channel is served.`,
 		Example: "  moldtape retransmit --archive /var/lib/moldtape --listen 0.0.0.0:26477 --allow 10.20.0.0/16",
 		Args:    noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			cfg, addr, err := o.config(c)
+			cfg, addr, err := o.config()
 			if err != nil {
 				return err
 			}
@@ -65,14 +65,14 @@ last, where only one channel is served.`,
 	f.IntVar(&o.mtu, "mtu", 1500, "largest IPv4 packet of an answer, in `BYTES`; a longer message goes alone in a larger one")
 	f.StringArrayVar(&o.allow, "allow", nil, "answer only clients in this `CIDR` (may repeat; default loopback, private, shared and link-local addresses)")
 	addStreams(f, &o.stream)
-	f.Var(config.Rate{P: &o.perClient}, "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)")
-	f.Var(config.Rate{P: &o.total}, "rate-total", "requests a second answered in all, 0 for no limit")
+	f.Var(&o.perClient, "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)")
+	f.Var(&o.total, "rate-total", "requests a second answered in all, 0 for no limit")
 	f.StringVar(&o.http, "http", "", "serve /status, /metrics, /healthz and /readyz on this TCP `HOST:PORT`, to whoever reaches it: there is no authentication")
 	return c
 }
 
 // config checks the flags.
-func (o *retransmitFlags) config(c *cobra.Command) (retransmit.Config, netip.AddrPort, error) {
+func (o *retransmitFlags) config() (retransmit.Config, netip.AddrPort, error) {
 	fail := func(err error) (retransmit.Config, netip.AddrPort, error) {
 		return retransmit.Config{}, netip.AddrPort{}, err
 	}
@@ -102,15 +102,11 @@ func (o *retransmitFlags) config(c *cobra.Command) (retransmit.Config, netip.Add
 			return fail(err)
 		}
 	}
-	cfg := retransmit.Config{MTU: o.mtu}
-	if cfg.Admit.Allow, err = config.ParseAllow(o.allow); err != nil {
+	allow, err := config.ParseAllow(o.allow)
+	if err != nil {
 		return fail(usagef("--allow %v", err))
 	}
-	cfg.Admit.Client, cfg.Admit.Total = config.Limit(o.perClient), config.Limit(o.total)
-	if c.Flags().Changed("rate-per-client") {
-		cfg.Admit.Loopback = cfg.Admit.Client
-	}
-	return cfg, addr, nil
+	return retransmit.Config{MTU: o.mtu, Admit: config.Admission(allow, o.perClient, o.total)}, addr, nil
 }
 
 // requestAddr resolves a unicast IPv4 address to receive requests on.

@@ -51,13 +51,8 @@ func (n *Node) Retention() (store.Retention, bool) {
 
 // Admission returns the limits for clients. The node must be valid.
 func (n *Node) Admission() admit.Config {
-	var c admit.Config
-	c.Allow, _ = ParseAllow(n.Allow)
-	c.Client, c.Total = Limit(n.RatePerClient), Limit(n.RateTotal)
-	if n.RatePerClient != admit.DefaultClient {
-		c.Loopback = c.Client
-	}
-	return c
+	allow, _ := ParseAllow(n.Allow)
+	return Admission(allow, n.RatePerClient, n.RateTotal)
 }
 
 // Duty is which requests are answered.
@@ -74,12 +69,14 @@ const (
 	DutyBeyondWindow = "beyond-window"
 )
 
-// Limit converts a configured rate, where 0 means no limit, for admit.Config.
-func Limit(requests float64) float64 {
-	if requests == 0 {
-		return admit.Unlimited
+// Admission converts configured limits. An explicit rate per client applies to
+// clients on this host, too.
+func Admission(allow []netip.Prefix, perClient, total Rate) admit.Config {
+	c := admit.Config{Allow: allow, Client: cmp.Or(perClient.Requests, admit.Unlimited), Total: cmp.Or(total.Requests, admit.Unlimited)}
+	if perClient.Explicit {
+		c.Loopback = c.Client
 	}
-	return requests
+	return c
 }
 
 // Feed is what the sender of c does.

@@ -33,8 +33,8 @@ type Node struct {
 	RetransmitDuty   string // always or beyond-window
 	MTU              int
 	Allow            []string
-	RatePerClient    float64
-	RateTotal        float64
+	RatePerClient    Rate
+	RateTotal        Rate
 	Streams          Streams
 	HTTP             string
 	Pprof            bool
@@ -100,7 +100,7 @@ func Default() Node {
 		Sync: store.DefaultSync, SegmentSize: store.DefaultSegmentSize, SegmentTime: store.DefaultSegmentTime,
 		QueueBytes: store.DefaultQueueBytes, MinFree: Unset, Keep: Unset, MaxBytes: Unset, RetainEvery: time.Minute, NakRateTotal: Unset,
 		RX: mcast.Auto.String(), RXRing: mcast.DefaultRingSize,
-		RetransmitDuty: DutyAlways, MTU: 1500, Streams: DefaultStreams(), RatePerClient: admit.DefaultClient, RateTotal: admit.DefaultTotal,
+		RetransmitDuty: DutyAlways, MTU: 1500, Streams: DefaultStreams(), RatePerClient: Rate{Requests: admit.DefaultClient}, RateTotal: Rate{Requests: admit.DefaultTotal},
 	}
 }
 
@@ -141,8 +141,8 @@ func (n *Node) Fields() []Field {
 		{"retransmit_duty", "retransmit-duty", "`always|beyond-window`: answer all requests, or leave to the sender what it surely still answers itself", text{&n.RetransmitDuty}},
 		{"mtu", "mtu", "MTU of answers, in `BYTES`", integer{&n.MTU}},
 		{"allow", "allow", "answer only clients in this `CIDR` (repeat; default loopback, private, shared and link-local addresses)", texts{&n.Allow}},
-		{"rate_per_client", "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)", Rate{&n.RatePerClient}},
-		{"rate_total", "rate-total", "requests a second answered in all, 0 for no limit", Rate{&n.RateTotal}},
+		{"rate_per_client", "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)", &n.RatePerClient},
+		{"rate_total", "rate-total", "requests a second answered in all, 0 for no limit", &n.RateTotal},
 		{"http", "http", "serve /status, /metrics, /healthz and /readyz on this TCP `HOST:PORT`, to whoever reaches it: there is no authentication", text{&n.HTTP}},
 		{"snapshot_max", "snapshot-max", "over --http, take snapshots of applications of at most this much, from whoever reaches it (PUT /snapshots/CHANNEL/SESSION?seq=N); 0: none", Size{&n.SnapshotMax}},
 		{"pprof", "pprof", "serve /debug/pprof/ on --http too", boolean{&n.Pprof}},

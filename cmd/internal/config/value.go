@@ -122,28 +122,26 @@ func ParseSize(s string) (int64, error) {
 }
 
 // Rate is a Value: requests a second, 0 for no limit.
-type Rate struct{ P *float64 }
-
-func (v Rate) String() string {
-	if v.P == nil {
-		return "0"
-	}
-	return strconv.FormatFloat(*v.P, 'g', -1, 64)
+type Rate struct {
+	Requests float64
+	Explicit bool // it was set, and is not a default
 }
 
+func (v *Rate) String() string { return strconv.FormatFloat(v.Requests, 'g', -1, 64) }
+
 // Type is the word for it in help.
-func (v Rate) Type() string { return "N" }
+func (v *Rate) Type() string { return "N" }
 
 // JSON is a number.
-func (v Rate) JSON() any { return *v.P }
+func (v *Rate) JSON() any { return v.Requests }
 
 // Set parses s.
-func (v Rate) Set(s string) error {
+func (v *Rate) Set(s string) error {
 	f, err := strconv.ParseFloat(s, 64)
 	if err != nil || !(f >= 0 && f <= math.MaxUint32) {
 		return fmt.Errorf("%q is no rate; want requests a second like 20000, or 0 for no limit", s)
 	}
-	*v.P = f
+	*v = Rate{Requests: f, Explicit: true}
 	return nil
 }
 
