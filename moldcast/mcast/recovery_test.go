@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"

@@ -303,7 +303,7 @@ func (d *demo) record(ctx context.Context) error {
 	return archive.Seal(ctx, nil)
 }
 
-func (d *demo) publisher(group netip.AddrPort, requests retransmit.Conn) (*servedPublisher, error) {
+func (d *demo) publisher(group netip.AddrPort, requests mcast.Socket) (*servedPublisher, error) {
 	link := impair.Config{Loss: d.loss, Duplicate: d.duplicate, Reorder: d.reorder, Depth: 4, Seed: d.seed}
 	out, err := mcast.Dial(mcast.SendConfig{Addr: group, Interface: demoIface, Log: d.log})
 	if err != nil {
