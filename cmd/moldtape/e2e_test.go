@@ -46,6 +46,12 @@ func moldtape(t *testing.T, dir string, args ...string) *proc {
 // launch is moldtape with a stdin that the test writes to, or without.
 func launch(t *testing.T, dir string, stdin bool, args ...string) *proc {
 	t.Helper()
+	return prepare(t, dir, args...).start(stdin)
+}
+
+// prepare returns a process that is not started yet.
+func prepare(t *testing.T, dir string, args ...string) *proc {
+	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -55,6 +61,12 @@ func launch(t *testing.T, dir string, stdin bool, args ...string) *proc {
 	p.cmd.Args[0] = "moldtape" // the test binary is moldtape under that name
 	p.cmd.Dir = dir
 	p.cmd.Stderr = &p.err
+	return p
+}
+
+func (p *proc) start(stdin bool) *proc {
+	t := p.t
+	t.Helper()
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

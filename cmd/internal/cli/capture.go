@@ -345,7 +345,7 @@ func (n *captureNode) serve(ready *ready) (err error) {
 		return err
 	}
 	ready.HTTP = l.Addr().String()
-	srv := httpd.New(n.httpConfig(httpd.Config{Status: n.status, Archive: n.env.archiveDir(), Version: version(), Pprof: node.Pprof, Log: n.env.log,
+	srv := httpd.New(n.httpConfig(httpd.Config{Status: n.status, Archive: n.env.archiveDir(), Version: version(), LogDropped: n.env.queue.dropped.Load, Pprof: node.Pprof, Log: n.env.log,
 		Snapshots: &httpd.Snapshots{Archive: n.archive, Max: node.SnapshotMax}}))
 	n.background(func(ctx context.Context) error { return srv.Serve(ctx, l) }, "http")
 	return nil

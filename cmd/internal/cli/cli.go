@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -67,6 +68,7 @@ type env struct {
 	stdin  io.Reader
 	stdout io.Writer
 	stderr io.Writer
+	queue  *stderrQueue // the same as stderr, except in tests
 
 	logLevel  string
 	logFormat string
@@ -82,7 +84,8 @@ type env struct {
 // Main runs the command line and returns the exit code.
 func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	out := &checkedWriter{w: stdout}
-	e := &env{stdin: stdin, stdout: out, stderr: stderr, log: slog.New(slog.DiscardHandler)}
+	queue := newStderrQueue(stderr)
+	e := &env{stdin: stdin, stdout: out, stderr: queue, queue: queue, log: slog.New(slog.DiscardHandler)}
 	root := newRoot(e)
 	root.SetArgs(args)
 	ctx, stop := e.watchSignals()
@@ -91,16 +94,17 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	if err == nil || err == errReported {
 		err = cmp.Or(out.failed(), err) // A result that was not written is a failure.
 	}
-	if err == nil {
-		return 0
-	}
-	var x *exitError
-	if !errors.As(err, &x) {
+	x, text, limit := &exitError{}, "", stderrWait
+	if err != nil && !errors.As(err, &x) {
 		x = &exitError{code: exitFault, err: err}
 	}
 	if x.err != nil {
-		fmt.Fprintln(stderr, "moldtape: "+strings.ReplaceAll(err.Error(), "\n", " "))
+		text = "moldtape: " + strings.ReplaceAll(err.Error(), "\n", " ") + "\n"
 	}
+	if ctx.Err() != nil {
+		limit = stderrHurry
+	}
+	queue.finish(text, limit)
 	return x.code
 }
 
@@ -147,7 +151,11 @@ func newRoot(e *env) *cobra.Command {
 			return nil
 		},
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
-		PersistentPreRunE: func(*cobra.Command, []string) error {
+		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
+			if !slices.Contains(neverWait, c.Name()) {
+				e.queue.waits = c.Context()
+			}
+			e.queue.notice = e.newLogger(e.queue.out, slog.LevelWarn)
 			return e.setLogger()
 		},
 	}
@@ -190,17 +198,21 @@ func (e *env) setLogger() error {
 	default:
 		return usagef("--log-level %q: want debug, info, warn or error", e.logLevel)
 	}
-	switch {
-	case e.logFormat == "json":
-		e.log = slog.New(slog.NewJSONHandler(e.stderr, &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds}))
-	case e.logFormat == "text" && isTerminal(e.stderr):
-		e.log = slog.New(tint.NewTextHandler(e.stderr, &tint.Options{Level: level, ReplaceAttr: errorText}))
-	case e.logFormat == "text":
-		e.log = slog.New(slog.NewTextHandler(e.stderr, &slog.HandlerOptions{Level: level, ReplaceAttr: errorText}))
-	default:
+	if e.logFormat != "text" && e.logFormat != "json" {
 		return usagef("--log-format %q: want text or json", e.logFormat)
 	}
+	e.log = e.newLogger(e.stderr, level)
 	return nil
+}
+
+func (e *env) newLogger(w io.Writer, level slog.Level) *slog.Logger {
+	switch {
+	case e.logFormat == "json":
+		return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds}))
+	case isTerminal(w):
+		return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: errorText}))
+	}
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: errorText}))
 }
 
 // errorText gives an error in a text log as its message: some, such as those of
@@ -251,8 +263,8 @@ func (e *env) statusLine(ctx context.Context, line func() string) {
 
 // isTerminal reports whether w is a terminal: progress bars and colours go
 // nowhere else.
-func isTerminal(w any) bool {
-	f, ok := w.(*os.File)
+func isTerminal(w io.Writer) bool {
+	f, ok := direct(w).(*os.File)
 	if !ok {
 		return false
 	}

@@ -196,7 +196,7 @@ func (e *env) exportProgress(x *exporter) (stop func()) {
 	if !isTerminal(e.stderr) {
 		return func() {}
 	}
-	p := mpb.New(mpb.WithOutput(e.stderr), mpb.WithWidth(48))
+	p := mpb.New(mpb.WithOutput(direct(e.stderr)), mpb.WithWidth(48))
 	bar := p.AddBar(int64(min(x.want.Len(), 1<<62)),
 		mpb.PrependDecorators(decor.Name("export ")),
 		mpb.AppendDecorators(decor.Percentage()),

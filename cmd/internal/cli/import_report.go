@@ -94,7 +94,7 @@ func (r *importRun) progress() (stop func()) {
 			total += in.size // read twice
 		}
 	}
-	p := mpb.New(mpb.WithOutput(r.env.stderr), mpb.WithWidth(48))
+	p := mpb.New(mpb.WithOutput(direct(r.env.stderr)), mpb.WithWidth(48))
 	bar := p.AddBar(total,
 		mpb.PrependDecorators(decor.Name("import ")),
 		mpb.AppendDecorators(decor.Percentage(), decor.Name(" "), decor.AverageSpeed(decor.SizeB1024(0), "% .1f")),

@@ -220,7 +220,7 @@ func (n *servingNode) run(ctx context.Context) error {
 		served := func(context.Context) ([]httpd.Served, string, error) {
 			return httpd.Describe(n.catalog.Views()), follower.Problem(), nil
 		}
-		srv := httpd.New(n.httpConfig(httpd.Config{Served: served, Archive: e.archiveDir(), Version: version(), Log: e.log,
+		srv := httpd.New(n.httpConfig(httpd.Config{Served: served, Archive: e.archiveDir(), Version: version(), LogDropped: e.queue.dropped.Load, Log: e.log,
 			Snapshots: &httpd.Snapshots{Archive: n.archive, Channels: n.channels}}))
 		tasks.Go(func() {
 			if err := srv.Serve(ctx, n.web); err != nil {

@@ -25,7 +25,7 @@ func (e *env) progressBar(name string) (update func(store.Progress), end func())
 	if !isTerminal(e.stderr) {
 		return nil, func() {}
 	}
-	p := mpb.New(mpb.WithOutput(e.stderr), mpb.WithWidth(60))
+	p := mpb.New(mpb.WithOutput(direct(e.stderr)), mpb.WithWidth(60))
 	bar := p.AddBar(0, mpb.BarRemoveOnComplete(),
 		mpb.PrependDecorators(decor.Name(name+" "), decor.CountersKibiByte("% .1f / % .1f")),
 		mpb.AppendDecorators(decor.Percentage()))

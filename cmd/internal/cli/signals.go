@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"os/signal"
 	"syscall"
@@ -36,7 +35,7 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 			case <-running.Done():
 				return
 			case <-exit:
-				fmt.Fprintln(e.stderr, "moldtape: stopped by a second signal")
+				e.queue.finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
 				os.Exit(exitInterrupted)
 			case s := <-signals:
 				if s == syscall.SIGTERM {

@@ -52,6 +52,9 @@ type Config struct {
 	Log      *slog.Logger // default none
 
 	Snapshots *Snapshots // nil: none are served
+
+	// LogDropped counts the lines that stderr did not take. It may be nil.
+	LogDropped func() uint64
 }
 
 // Server serves a node.

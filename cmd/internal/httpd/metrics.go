@@ -26,6 +26,10 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	}
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(snapshot{d}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	if dropped := s.cfg.LogDropped; dropped != nil {
+		opts := prometheus.CounterOpts{Name: "moldtape_log_dropped_total", Help: "Log lines that were dropped because stderr was full or closed."}
+		reg.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(dropped()) }))
+	}
 	promhttp.HandlerFor(reg, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 

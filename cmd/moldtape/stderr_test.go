@@ -1,0 +1,63 @@
+package main
+
+import (
+	"bufio"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// fullPipe returns a pipe in which the next write blocks.
+func fullPipe(t *testing.T) (r, w *os.File) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close(); w.Close() })
+	size, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0)
+	if err == nil {
+		_, err = w.WriteString(strings.Repeat("\n", size))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, w
+}
+
+func TestCaptureDoesNotDependOnTheReaderOfStderr(t *testing.T) {
+	t.Parallel()
+	for _, reader := range []string{"stalls", "closes", "returns"} {
+		for _, stop := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, 0} {
+			t.Run(reader+"/"+stop.String(), func(t *testing.T) {
+				dir := t.TempDir()
+				r, w := fullPipe(t)
+				if reader == "closes" {
+					r.Close()
+				}
+				p := prepare(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--until-end", "--log-level", "debug")
+				p.cmd.Stderr = w
+				ready := p.start(false).event("ready")
+				c := &recorder{proc: p, http: ready["http"].(string), line: lineAddrs(t, ready)[0]}
+				c.store(1, 501)
+				checkAnswers(t, ready["retransmit"].(string), 20, 501)
+				eventually(t, "only a closed reader costs lines", func() bool {
+					return (metric(t, c.http, "moldtape_log_dropped_total") > 0) == (reader == "closes")
+				})
+				if reader == "returns" {
+					for lines := bufio.NewScanner(r); lines.Scan() && !strings.Contains(lines.Text(), "E2E"); {
+					}
+				}
+				if stop == 0 {
+					p.ended(501, c.line)
+				} else {
+					p.signal(stop)
+				}
+				p.exit(0)
+				wantComplete(t, dir, 501)
+			})
+		}
+	}
+}
