@@ -18,12 +18,9 @@ import (
 )
 
 const (
-	slotSize    = 2048             // of a ring: a full Ethernet frame; longer datagrams get a buffer of their own
-	answerSlots = 4096             // or half of what a line has, where that is less,
-	leastSlots  = 256              // but not less than this
-	drainBatch  = 64               // datagrams of one ring before the next ring has its turn
-	alarmEvery  = 10 * time.Second // a trouble that lasts is logged so often
-	maxRecent   = 256              // closed sessions remembered for Status
+	drainBatch = 64               // datagrams of one ring before the next ring has its turn
+	alarmEvery = 10 * time.Second // a trouble that lasts is logged so often
+	maxRecent  = 256              // closed sessions remembered for Status
 
 	stopQuiet  = 20 * time.Millisecond
 	stopLimit  = 300 * time.Millisecond
@@ -38,11 +35,11 @@ type Channel struct {
 	cfg      Config
 	archive  *store.Archive // set by Run
 	clock    mcast.Clock
-	wake     *mcast.Wake
-	lines    []*tap
-	asks     *mcast.RX // the socket that requests go out of and answers come in; nil without servers
+	inbox    *mcast.Inbox
+	callers  atomic.Int32 // goroutines that wait for the engine
+	left     bool         // the lines are ignored
+	asks     mcast.Socket // the socket that requests go out of and answers come in; nil without servers
 	arb      *arbiter.Arbiter
-	asksHigh int         // as tap.high
 	ask      chan func() // run by the engine
 	wants    chan wanted // taken note of by the engine
 	windows  atomic.Pointer[map[moldcast.Session]uint64]
@@ -97,10 +94,8 @@ type session struct {
 // Lines are the addresses that the lines are received on, in their order.
 func (c *Channel) Lines() []string {
 	out := make([]string, len(c.cfg.Lines))
-	for _, t := range c.lines {
-		for _, l := range t.own() {
-			out[l] = t.Addr(l + t.base).String()
-		}
+	for i := range out {
+		out[i] = c.inbox.Line(i).Addr.String()
 	}
 	return out
 }
@@ -123,7 +118,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	c.stopRecovery()
 	c.readOut()
 	c.repairLastGaps()
-	c.closeSockets()
+	c.inbox.Close()
 	for c.drain() {
 	}
 	c.arb.Flush()
@@ -151,25 +146,12 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 func (c *Channel) readOut() {
 	for spent := time.Duration(0); spent < stopLimit; {
 		began := time.Now()
-		quiet := time.NewTimer(stopQuiet)
-		signal := c.wake.Arm()
-		if c.waiting() {
-			c.wake.Disarm()
-			c.drain()
-			c.requests(c.clock.Now())
-		} else {
-			over := false
-			select {
-			case <-signal:
-			case <-quiet.C:
-				over = c.idle()
-			}
-			c.wake.Disarm()
-			if over {
-				return
-			}
+		c.inbox.Wait(stopQuiet)
+		if c.inbox.Idle() {
+			return
 		}
-		quiet.Stop()
+		c.drain()
+		c.requests(c.clock.Now())
 		spent += min(time.Since(began), stopLimit/10)
 	}
 }
@@ -177,9 +159,9 @@ func (c *Channel) readOut() {
 // repairLastGaps leaves the lines and requests the open gaps for stopRepair at
 // most. Otherwise every stop on a lossy line would leave holes.
 func (c *Channel) repairLastGaps() {
-	for _, t := range c.lines {
-		t.rx.Close()
+	for n := c.inbox.Counters().Queued/drainBatch + 1; n > 0 && c.drain(); n-- {
 	}
+	c.left = true
 	for deadline := time.Now().Add(stopRepair); c.asks != nil && time.Now().Before(deadline); {
 		if c.drain() {
 			continue
@@ -194,16 +176,14 @@ func (c *Channel) repairLastGaps() {
 
 // Close releases the sockets of a Channel that is not, or no longer, run.
 func (c *Channel) Close() {
-	c.closeSockets()
+	c.inbox.Close()
 	c.acks.shut()
-	for _, t := range c.lines {
-		t.rx.Ring().Discard()
-	}
 }
 
 // Status is a snapshot, taken by the engine between two packets, or the last
 // one, once Run has returned. ctx bounds the wait for it.
 func (c *Channel) Status(ctx context.Context) (Status, error) {
+	defer c.call()()
 	got := make(chan Status, 1)
 	select {
 	case c.ask <- func() {
@@ -224,8 +204,7 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 }
 
 func (c *Channel) engine(ctx context.Context) error {
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
+	defer context.AfterFunc(ctx, c.inbox.Kick)()
 	c.lastPacket = c.clock.Now()
 	c.health = newHealth(len(c.cfg.Lines), c.lastPacket)
 	for {
@@ -239,10 +218,10 @@ func (c *Channel) engine(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil, final && !owed:
 			return nil
-		case c.cfg.EndTimeout > 0 && !busy && !owed && now-c.lastPacket >= moldcast.Instant(c.cfg.EndTimeout) && c.idle() && !c.waiting():
+		case c.cfg.EndTimeout > 0 && !busy && !owed && now-c.lastPacket >= moldcast.Instant(c.cfg.EndTimeout) && c.inbox.Idle():
 			return fmt.Errorf("channel %s: %w %v", c.cfg.Channel, ErrEndTimeout, c.cfg.EndTimeout)
 		}
-		if err := c.failed(); err != nil {
+		if err := c.inbox.Err(); err != nil {
 			return err
 		}
 		if now >= c.nextLook {
@@ -252,29 +231,20 @@ func (c *Channel) engine(ctx context.Context) error {
 		}
 		c.noteLag(now)
 		c.scan(now)
-		if busy {
+		if c.callers.Load() > 0 {
 			c.runQueued()
-			continue
+			c.inbox.Wait(50 * time.Microsecond)
+		} else {
+			c.inbox.Wait(c.sleep(now, !owed))
 		}
-		signal := c.wake.Arm()
-		if c.waiting() {
-			c.wake.Disarm()
-			continue
-		}
-		timer.Reset(c.sleep(now, !owed))
-		select {
-		case <-signal:
-		case <-timer.C:
-		case fn := <-c.ask:
-			fn()
-		case w := <-c.wants:
-			c.arb.Want(c.clock.Now(), w.session, w.r)
-		case fn := <-c.recovery.bulk:
-			fn()
-		case <-ctx.Done():
-		}
-		c.wake.Disarm()
 	}
+}
+
+// call keeps the engine awake until the result is called.
+func (c *Channel) call() func() {
+	c.callers.Add(1)
+	c.inbox.Kick()
+	return func() { c.callers.Add(-1) }
 }
 
 // review does the periodic work of the engine. It returns the archive's failure.
@@ -347,82 +317,27 @@ func (c *Channel) sleep(now moldcast.Instant, timesOut bool) time.Duration {
 	return max(0, min(time.Duration(at-now), time.Hour))
 }
 
-func (c *Channel) waiting() bool {
-	for _, t := range c.lines {
-		if !t.rx.Ring().Empty() {
-			return true
-		}
-	}
-	return c.asks != nil && !c.asks.Ring().Empty()
-}
-
-// idle reports whether the receive threads have read all there is.
-func (c *Channel) idle() bool {
-	for _, t := range c.lines {
-		if !t.rx.Idle() {
-			return false
-		}
-	}
-	return c.asks == nil || c.asks.Idle()
-}
-
-// failed is the error of a receive thread that ended by itself.
-func (c *Channel) failed() error {
-	for _, t := range c.lines {
-		if err := t.rx.Err(); err != nil {
-			return fmt.Errorf("channel %s: %v: %w", c.cfg.Channel, t.Socket.LocalAddr(), err)
-		}
-	}
-	return nil
-}
-
-// drain offers what waits in the rings, some of each in turn, and reports
-// whether it may have left any.
+// drain offers some waiting datagrams. It reports whether there may be more.
 func (c *Channel) drain() bool {
-	more := false
 	now := c.clock.Now()
-	for _, t := range c.lines {
-		ring := t.rx.Ring()
-		t.high = max(t.high, ring.Len())
-		n := 0
-		for ; n < drainBatch; n++ {
-			d := ring.Pop()
-			if d == nil {
-				break
-			}
-			line := t.line(d)
-			if line < 0 {
-				c.foreign++ // another sender's, which no line is to hear
-				continue
-			}
+	for range drainBatch {
+		switch d := c.inbox.Pop(); {
+		case d == nil:
+			return false
+		case d.Line < 0, d.Line == moldcast.AnswerLine && c.server(d.Src) < 0:
+			c.foreign++
+		case d.Line == moldcast.AnswerLine:
+			c.arb.OfferAnswer(now, d.Stamp, c.server(d.Src), d.Data)
+		case !c.left || len(d.Data) == 20: // a heartbeat
 			c.lastPacket = now
 			c.heardFrom(now, d.Src.Addr())
 			if server := slices.Index(c.servers, d.Src); server >= 0 {
 				c.arb.HeardAnswer(now, server, d.Data)
 			}
-			c.arb.Offer(now, d.Stamp, line, d.Src.Addr(), d.Data)
+			c.arb.Offer(now, d.Stamp, d.Line, d.Src.Addr(), d.Data)
 		}
-		more = more || n == drainBatch
 	}
-	if c.asks == nil {
-		return more
-	}
-	ring := c.asks.Ring()
-	c.asksHigh = max(c.asksHigh, ring.Len())
-	n := 0
-	for ; n < drainBatch; n++ {
-		d := ring.Pop()
-		if d == nil {
-			break
-		}
-		server := c.server(d.Src)
-		if server < 0 {
-			c.foreign++
-			continue
-		}
-		c.arb.OfferAnswer(now, d.Stamp, server, d.Data)
-	}
-	return more || n == drainBatch
+	return true
 }
 
 // heardFrom follows the address of the stream for RerequestSource: another
@@ -471,7 +386,7 @@ func (c *Channel) requests(now moldcast.Instant) {
 	if len(c.out) > 0 {
 		// A request that the system does not take is one that was lost: the
 		// socket counts it, and the schedule repeats it.
-		_, _ = c.asks.Socket().WriteBatch(c.out)
+		_, _ = c.asks.WriteBatch(c.out)
 	}
 }
 

@@ -253,7 +253,7 @@ func TestAnswersOnlyFromServersAsked(t *testing.T) {
 	r.send(0, packet(105, 106))
 	r.until("a request", func(s Status) bool { return s.NaksSent > 0 })
 	// A stranger on another loopback address answers at the request socket.
-	c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), r.ch.asks.Socket().LocalAddr().Port())))
+	c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), r.ch.asks.LocalAddr().Port())))
 	if err != nil {
 		t.Fatal(err)
 	}

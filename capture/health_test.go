@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -38,7 +39,7 @@ func newPatient(t *testing.T, lines, servers int) *patient {
 	t.Helper()
 	p := &patient{t: t, clock: &testClock{now: moldcast.Instant(time.Hour)}, archive: newArchive(t)}
 	cfg := Config{Channel: "c", Lines: make([]Line, lines), Clock: p.clock, Log: slog.New(slog.NewTextHandler(&p.log, nil))}
-	p.Channel = &Channel{cfg: cfg, archive: p.archive.Archive, clock: p.clock, cold: newCold(), health: newHealth(lines, p.clock.now)}
+	p.Channel = &Channel{inbox: mcast.NewInbox(), cfg: cfg, archive: p.archive.Archive, clock: p.clock, cold: newCold(), health: newHealth(lines, p.clock.now)}
 	var err error
 	p.arb, err = arbiter.New(arbiter.Config{Lines: lines, Servers: servers, Start: arbiter.Live, Gap: gap.Config{Budget: 20 * time.Second, Seed: 1}}, output{p.Channel})
 	if err != nil {

@@ -142,11 +142,11 @@ func TestSameLineOfTwoChannels(t *testing.T) {
 
 // brokenRX is a receiver whose socket failed for good.
 type brokenRX struct {
-	receiver
+	mcast.Socket
 	err error
 }
 
-func (r brokenRX) Err() error { return r.err }
+func (r brokenRX) ReadBatch([]mcast.Datagram) (int, error) { return 0, r.err }
 
 // A line that fails for good ends its channel; the others go on.
 func TestChannelFailsAlone(t *testing.T) {
@@ -159,7 +159,11 @@ func TestChannelFailsAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken := errors.New("the socket is gone")
-	channels[0].lines[0].rx = brokenRX{channels[0].lines[0].rx, broken}
+	s, err := mcast.Listen(mcast.ListenConfig{Addr: lines[0].Addr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	channels[0].inbox.Attach(brokenRX{s, broken}, 1)
 	n := runNode(t, channels)
 	n.until(0, "failure", func(st Status) bool { return st.State == StateFailed && strings.Contains(st.Error, broken.Error()) })
 	c := from(t, "127.0.0.2", channels[1].Lines()[0])

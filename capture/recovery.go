@@ -129,12 +129,7 @@ func (c *Channel) stopRecovery() {
 // overloaded reports that what comes on the lines needs the engine more than
 // what is fetched does.
 func (c *Channel) overloaded() bool {
-	for _, t := range c.lines {
-		if t.rx.Ring().Len() > c.cfg.RingSlots/4 {
-			return true
-		}
-	}
-	return false
+	return int(c.inbox.Counters().Queued) > c.cfg.RingSlots/4
 }
 
 // scan begins the fetches that are due.
@@ -471,6 +466,7 @@ func (f *fetch) gap(r moldcast.Range) (on bool) {
 
 // tell has the engine run fn, and waits for that. False: it has ended.
 func (f *fetch) tell(fn func()) bool {
+	defer f.c.call()()
 	done := make(chan struct{})
 	select {
 	case f.c.recovery.bulk <- func() { fn(); close(done) }:

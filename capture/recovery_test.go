@@ -243,7 +243,7 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 		cfg.EnsureDefaults()
 		l := &late{t: t, archive: newArchive(t), head: 10001, done: make(chan Status, 1)}
 		c := &Channel{
-			cfg: cfg, clock: cfg.Clock, wake: mcast.NewWake(),
+			cfg: cfg, clock: cfg.Clock, inbox: mcast.NewInbox(),
 			ask: make(chan func()), ended: make(chan struct{}), stopped: make(chan struct{}), cold: newCold(),
 		}
 		if servers {

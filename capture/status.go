@@ -3,7 +3,6 @@ package capture
 import (
 	"encoding/json"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -173,12 +172,11 @@ func (c *Channel) status() Status {
 	c.mu.Lock()
 	st.Sessions = append(make([]SessionStatus, 0, len(c.mu.recent)+4), c.mu.recent...)
 	c.mu.Unlock()
-	for _, t := range c.lines {
-		own := t.own()
-		st.addSocket(t.rx, t.Addr(own[0]+t.base), t.Backend(), t.high, own)
+	for i := range c.cfg.Lines {
+		st.addSocket(c.inbox.Line(i), i)
 	}
 	if c.asks != nil {
-		st.addSocket(c.asks, c.asks.Socket().LocalAddr(), mcast.UDPBackend, c.asksHigh, nil)
+		st.addSocket(c.inbox.Line(moldcast.AnswerLine))
 	}
 	st.WrongSession += c.foreign
 	st.Storage = c.storage()
@@ -197,8 +195,7 @@ func (c *Channel) status() Status {
 }
 
 // addSocket takes up what a socket and its ring count.
-func (s *Status) addSocket(rx receiver, addr netip.AddrPort, backend mcast.Backend, high int, lines []int) {
-	n := rx.Counters()
+func (s *Status) addSocket(n mcast.LineInfo, lines ...int) {
 	s.QueueDropped += n.QueueDropped
 	s.KernelDropped += n.KernelDropped
 	s.Malformed += n.Truncated + n.Invalid
@@ -207,9 +204,9 @@ func (s *Status) addSocket(rx receiver, addr netip.AddrPort, backend mcast.Backe
 		names[i] = moldcast.LineName(l)
 	}
 	s.Sockets = append(s.Sockets, SocketStatus{
-		Addr: addr.String(), Lines: names, RX: backend.String(),
+		Addr: n.Addr.String(), Lines: names, RX: n.Backend.String(),
 		Received: n.Received, QueueDropped: n.QueueDropped, KernelDropped: n.KernelDropped,
-		RingDepth: rx.Ring().Len(), RingHigh: high, RingSlots: rx.Ring().Cap(),
+		RingDepth: int(n.Queued),
 	})
 }
 

@@ -47,6 +47,7 @@ func (k *cold) stop() {
 
 // tell has the engine run fn, and waits for that. False: it has ended.
 func (c *Channel) tell(fn func()) bool {
+	defer c.call()()
 	done := make(chan struct{})
 	select {
 	case c.ask <- func() { fn(); close(done) }:

@@ -22,6 +22,7 @@ type wanted struct {
 func (c *Channel) Want(s moldcast.Session, r moldcast.Range) bool {
 	select {
 	case c.wants <- wanted{s, r}:
+		c.inbox.Kick()
 		return true
 	default:
 		return false

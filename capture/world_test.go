@@ -267,14 +267,15 @@ func (w *world) open() {
 		must(err)
 		p := &port{Endpoint: e, w: w, line: i}
 		w.ports = append(w.ports, p)
-		c.lines = append(c.lines, &tap{Tap: mcast.NewTap(p, i), rx: mcast.StartRX(p, c.newRing(), c.wake, c.cfg.Log), most: len(c.cfg.Lines)})
+		c.inbox.Attach(p, i)
 	}
 	if len(w.servers) > 0 {
 		e, err := w.net.Listen(mcast.ListenConfig{})
 		must(err)
 		p := &port{Endpoint: e, w: w, line: -1, rng: rand.New(rand.NewPCG(w.seed, 3))}
 		w.ports = append(w.ports, p)
-		c.asks = mcast.StartRX(p, c.newRing(), c.wake, c.cfg.Log)
+		c.asks = p
+		c.inbox.Attach(p, moldcast.AnswerLine)
 	}
 }
 

@@ -6,32 +6,25 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Clock gives the time to the shells. All that share state share one Clock:
-// instants of different clocks do not compare.
+// Clock provides the time. Instants of different clocks cannot be compared.
 type Clock interface {
-	Now() moldcast.Instant // monotonic, ns since an origin of the clock's own
-	Wall() moldcast.Stamp  // wall clock
+	Now() moldcast.Instant // monotonic, in ns
+	Wall() moldcast.Stamp
 }
 
-// SystemClock is the real Clock; virtual in a testing/synctest bubble that it
-// was made in.
+// SystemClock is the real Clock. In a testing/synctest bubble it is virtual.
 type SystemClock struct{ origin time.Time }
 
-// NewClock is a SystemClock whose origin is now.
+// NewClock returns a clock that starts now.
 func NewClock() *SystemClock { return &SystemClock{origin: time.Now()} }
 
-// Now is ns since c was made, plus one: never 0.
-func (c *SystemClock) Now() moldcast.Instant {
-	return moldcast.Instant(time.Since(c.origin)) + 1
-}
+// Now returns the time since NewClock plus 1 ns, so it is never 0.
+func (c *SystemClock) Now() moldcast.Instant { return moldcast.Instant(time.Since(c.origin)) + 1 }
 
-// Wall is the wall clock.
+// Wall returns the time of day.
 func (c *SystemClock) Wall() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
 
-// until is how long from now to at: 0 when past, an hour for Never.
+// until returns the time from now to at, between 0 and one hour.
 func until(now, at moldcast.Instant) time.Duration {
-	if at <= now {
-		return 0
-	}
-	return min(time.Duration(at-now), time.Hour)
+	return min(time.Duration(max(at, now)-now), time.Hour)
 }

@@ -1,10 +1,7 @@
-//go:build linux
-
 package mcast
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"log/slog"
 	"net"
@@ -13,12 +10,10 @@ import (
 	"strings"
 	"testing"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
@@ -66,10 +61,6 @@ func TestConnMulticast(t *testing.T) {
 		t.Fatal(n, err)
 	}
 	ds := read(t, in, 4, 100)
-	lo, err := net.InterfaceByName("lo")
-	if err != nil {
-		t.Fatal(err)
-	}
 	for i, want := range [][]byte{[]byte("a"), nil, long, []byte("b")} {
 		d := ds[i]
 		if !bytes.Equal(d.Data, want) || d.Truncated {
@@ -77,9 +68,6 @@ func TestConnMulticast(t *testing.T) {
 		}
 		if d.Src != out.LocalAddr() || d.Src.Addr() != loopback.Addr() {
 			t.Errorf("datagram %d comes from %v, want %v", i, d.Src, out.LocalAddr())
-		}
-		if d.IfIndex != lo.Index {
-			t.Errorf("datagram %d: interface %d, want %d", i, d.IfIndex, lo.Index)
 		}
 		if at := d.Stamp.Time(); at.Before(before.Add(-time.Millisecond)) || at.After(time.Now()) {
 			t.Errorf("datagram %d: stamp %v", i, at)
@@ -182,21 +170,7 @@ func TestConnTruncated(t *testing.T) {
 	if ds[0].Truncated || !ds[1].Truncated || ds[2].Truncated || len(ds[0].Data) != 64 || string(ds[2].Data) != "ok" {
 		t.Errorf("%v %v %v", ds[0].Truncated, ds[1].Truncated, ds[2].Truncated)
 	}
-	// An RX discards such a one, and says so.
-	wake := NewWake()
-	c := wake.Arm()
-	rx := StartRX(in, NewRing(8, 0), wake, nil)
-	defer rx.Close()
-	must[int](t)(out.Send([][]byte{make([]byte, 65), []byte("ok")}))
-	d := rx.Ring().Pop()
-	for d == nil {
-		<-c
-		c = wake.Arm()
-		d = rx.Ring().Pop()
-	}
-	if string(d.Data) != "ok" || rx.Counters().Truncated != 2 {
-		t.Errorf("%q, %+v", d.Data, rx.Counters())
-	}
+	in.Close()
 }
 
 // TestConnKernelDrops: what finds the receive buffer full is counted.
@@ -209,26 +183,12 @@ func TestConnKernelDrops(t *testing.T) {
 	}
 	ds := buffers(BatchSize, 2048)
 	got := 0
-	drain := func() {
-		for {
-			// What there is can be read without waiting: the drops are told
-			// with what comes after them.
-			pending, err := unix.IoctlGetInt(in.fd, unix.SIOCINQ)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if pending == 0 {
-				return
-			}
-			got += must[int](t)(in.ReadBatch(ds))
-		}
+	for n := 1; n > 0; got += n {
+		n = must[int](t)(in.TryReadBatch(ds))
 	}
-	drain()
-	must[int](t)(out.Send([][]byte{[]byte("after the drops")}))
-	drain()
-	c := in.Counters()
-	if c.KernelDropped == 0 || uint64(got)+c.KernelDropped != sent+1 {
-		t.Errorf("%d read, %d dropped of %d", got, c.KernelDropped, sent+1)
+	in.Close() // No datagram follows the drops.
+	if c := in.Counters(); c.KernelDropped == 0 || uint64(got)+c.KernelDropped != sent {
+		t.Errorf("%d read, %d dropped of %d", got, c.KernelDropped, sent)
 	}
 }
 
@@ -274,42 +234,6 @@ func TestConnCloseEndsRead(t *testing.T) {
 		}
 		if _, err := s.WriteBatch(buffers(1, 16)); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("write after Close: %v", err)
-		}
-	}
-}
-
-// TestRXClosePrompt: closing an RX ends its thread at once, busy or idle.
-func TestRXClosePrompt(t *testing.T) {
-	for _, busy := range []bool{false, true} {
-		in := join(t, "239.255.50.5", ListenConfig{})
-		rx := StartRX(in, NewRing(64, 0), NewWake(), nil)
-		out := dial(t, in.LocalAddr(), SendConfig{})
-		stop := make(chan struct{})
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			for busy {
-				select {
-				case <-stop:
-					return
-				default:
-					_, _ = out.Send([][]byte{[]byte("x"), []byte("y")})
-				}
-			}
-		}()
-		for busy && rx.Counters().QueueDropped == 0 {
-			must[int](t)(out.Send([][]byte{[]byte("z")}))
-		}
-		began := time.Now()
-		rx.Close()
-		rx.Close()
-		if took := time.Since(began); took > 20*time.Second { // it hung
-			t.Errorf("busy %v: closed after %v", busy, took)
-		}
-		close(stop)
-		<-done
-		if c := rx.Counters(); c.Received != uint64(rx.Ring().Len())+c.QueueDropped {
-			t.Errorf("%+v, %d wait", c, rx.Ring().Len())
 		}
 	}
 }
@@ -374,126 +298,5 @@ func TestTTL(t *testing.T) {
 	c := SendConfig{}
 	if got := c.ttlOf(nil); got != 1 {
 		t.Errorf("TTL %d without an interface", got)
-	}
-}
-
-// TestConnAllocs: neither receiving through an RX nor sending allocates.
-func TestConnAllocs(t *testing.T) {
-	if testenv.Race {
-		t.Log("the race detector allocates")
-		return
-	}
-	in := join(t, "239.255.50.8", ListenConfig{})
-	out := dial(t, in.LocalAddr(), SendConfig{})
-	wake := NewWake()
-	rx := StartRX(in, NewRing(256, 0), wake, nil)
-	defer rx.Close()
-	batch := make([][]byte, 32)
-	for i := range batch {
-		batch[i] = make([]byte, 100+i)
-	}
-	run := func() {
-		if n, err := out.Send(batch); n != len(batch) || err != nil {
-			t.Fatal(n, err)
-		}
-		for got := 0; got < len(batch); {
-			c := wake.Arm()
-			if rx.Ring().Empty() {
-				<-c
-			}
-			wake.Disarm()
-			for d := rx.Ring().Pop(); d != nil; d = rx.Ring().Pop() {
-				if len(d.Data) != 100+got {
-					t.Fatalf("datagram %d has %d bytes", got, len(d.Data))
-				}
-				got++
-			}
-		}
-	}
-	if n := testing.AllocsPerRun(200, run); n != 0 {
-		t.Errorf("%v allocations for %d datagrams", n, len(batch))
-	}
-}
-
-// BenchmarkLoopback is datagrams from Send to Pop, of 200 bytes, a batch at a
-// time, by each back end; the ring where it is permitted.
-func BenchmarkLoopback(b *testing.B) {
-	for _, backend := range []Backend{UDPBackend, RingBackend} {
-		b.Run("rx="+backend.String(), func(b *testing.B) {
-			group := netip.MustParseAddrPort("239.255.50.9:26400")
-			taps, err := OpenLines([]ListenConfig{{Addr: group, Interface: "lo"}}, backend)
-			if err != nil {
-				b.Skip(err)
-			}
-			out := dial(b, group, SendConfig{})
-			wake := NewWake()
-			rx := StartRX(taps[0].Socket, NewRing(0, 0), wake, nil)
-			defer discard(rx)
-			batch := make([][]byte, BatchSize)
-			for i := range batch {
-				batch[i] = make([]byte, 200)
-			}
-			b.SetBytes(200 * BatchSize)
-			b.ReportAllocs()
-			for b.Loop() {
-				must[int](b)(out.Send(batch))
-				for got := 0; got < BatchSize; {
-					c := wake.Arm()
-					if rx.Ring().Empty() {
-						<-c
-					}
-					wake.Disarm()
-					for d := rx.Ring().Pop(); d != nil; d = rx.Ring().Pop() {
-						got++
-					}
-				}
-			}
-		})
-	}
-}
-
-// FuzzControl: control data of any shape is read within its bounds.
-func FuzzControl(f *testing.F) {
-	header := func(length uint64, level, kind uint32, data ...byte) []byte {
-		b := binary.NativeEndian.AppendUint64(nil, length)
-		b = binary.NativeEndian.AppendUint32(b, level)
-		b = binary.NativeEndian.AppendUint32(b, kind)
-		return append(b, data...)
-	}
-	f.Add(header(20, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1, 0, 0, 0))
-	f.Add(header(1<<63, unix.IPPROTO_IP, unix.IP_PKTINFO))
-	f.Add(header(32, unix.SOL_SOCKET, unix.SCM_TIMESTAMPNS, make([]byte, 16)...))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		var aligned control
-		raw := unsafe.Slice((*byte)(unsafe.Pointer(&aligned)), int(unsafe.Sizeof(aligned)))
-		n := copy(raw, b)
-		s := &Conn{rd: new(reader)}
-		var d Datagram
-		s.parseControl(&d, raw[:n])
-		if s.kernelDropped.Load() > uint64(n)<<32 {
-			t.Errorf("%d drops", s.kernelDropped.Load())
-		}
-	})
-}
-
-// A socket is idle when what came was read, and its reader is back.
-func TestConnIdle(t *testing.T) {
-	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
-	out := dial(t, in.LocalAddr(), SendConfig{})
-	must[int](t)(out.Send([][]byte{[]byte("1"), []byte("2")}))
-	if in.idle() {
-		t.Error("idle with two datagrams to be read")
-	}
-	read(t, in, 2, 8)
-	if in.idle() {
-		t.Error("idle while what was read may not be given on")
-	}
-	rx := StartRX(in, NewRing(0, 0), NewWake(), nil)
-	for !rx.Idle() {
-		time.Sleep(time.Millisecond)
-	}
-	rx.Close()
-	if !rx.Idle() {
-		t.Error("not idle after Close")
 	}
 }

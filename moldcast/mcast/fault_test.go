@@ -1,11 +1,10 @@
-//go:build linux
-
 package mcast
 
 import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -44,18 +43,16 @@ func TestReadErrors(t *testing.T) {
 			in.fault = failing(unix.SYS_RECVMMSG, c.errnos...)
 			out := dial(t, in.LocalAddr(), SendConfig{})
 			must[int](t)(out.Send([][]byte{[]byte("x"), []byte("y")}))
-			ring := NewRing(8, 16)
-			wake := NewWake()
-			rx := StartRX(in, ring, wake, nil)
+			rx := NewInbox()
+			rx.Attach(in, 0)
 			if c.fatal != 0 {
-				<-rx.done
-				if err := rx.Err(); !errors.Is(err, c.fatal) || ring.Len() != 0 {
-					t.Errorf("ended with %v, %d datagrams; want %v", err, ring.Len(), c.fatal)
+				rx.Wait(time.Hour)
+				if err := rx.Err(); !errors.Is(err, c.fatal) || rx.Pop() != nil {
+					t.Errorf("ended with %v, want %v", err, c.fatal)
 				}
 			} else {
-				for came := wake.Arm(); ring.Len() < 2; came = wake.Arm() {
-					<-came
-				}
+				pop(t, rx)
+				pop(t, rx)
 			}
 			if err := rx.Close(); err != nil {
 				t.Error(err)

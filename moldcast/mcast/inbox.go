@@ -143,12 +143,13 @@ func (in *Inbox) empty() bool {
 // Kick ends the current Wait, or else the next one.
 func (in *Inbox) Kick() {
 	in.kicked.Store(true)
-	in.signal()
+	signal(in.wake)
 }
 
-func (in *Inbox) signal() {
+// signal fills a channel of capacity 1 without blocking.
+func signal(c chan<- struct{}) {
 	select {
-	case in.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -224,7 +225,7 @@ func (l *line) count(c *RXCounters) Backend {
 // flush hands the pushed datagrams to the receiver.
 func (l *line) flush() {
 	if l.publish() {
-		l.inbox.signal()
+		signal(l.inbox.wake)
 	}
 }
 

@@ -1,15 +1,23 @@
 package mcast
 
 import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
 	"errors"
+	"fmt"
+	"net"
 	"net/netip"
+	"os"
+	"sync"
+
+	"golang.org/x/sys/unix"
 )
 
-// InOrder is a sending socket that stops at the first datagram that the system
-// does not take, and says which: the first n of a batch went out, err says why
-// no more did. What has no room for a moment (ENOBUFS, EAGAIN) is an error
-// too: whoever sends decides how long to try again. One goroutine sends at a
-// time; the socket keeps nothing of a batch.
+// InOrder is a socket that stops at the first datagram that it cannot send. Send
+// returns how many were sent before it, and the reason. A full queue (ENOBUFS,
+// EAGAIN) is an error, too, so the caller decides how long to retry. Only one
+// goroutine may send at a time.
 type InOrder interface {
 	Send(batch [][]byte) (n int, err error)
 	LocalAddr() netip.AddrPort
@@ -17,6 +25,167 @@ type InOrder interface {
 	Close() error
 }
 
-// ErrNoFrames is wrapped by what DialPacket finds in the way of sending
-// frames.
-var ErrNoFrames = errors.New("packets cannot be sent past the system's own stack")
+// ErrNoFrames means that DialPacket is not possible, but DialInOrder may be.
+var ErrNoFrames = errors.New("cannot send Ethernet frames directly")
+
+// DialInOrder is Dial for an InOrder. For multicast it also reports what the
+// kernel normally hides: a full device queue, and a named interface without a
+// carrier. If the link fails during a batch, more may be sent than is reported.
+func DialInOrder(c SendConfig) (InOrder, error) {
+	conn, err := Dial(c)
+	if err != nil {
+		return nil, err
+	}
+	s := &inOrder{Conn: conn}
+	// With unicast, IP_RECVERR would also report ICMP errors for earlier datagrams.
+	if c.Addr.Addr().IsMulticast() {
+		err = setOption(s.fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
+		if err == nil && c.Interface != "" {
+			s.link, err = unix.NewIfreq(c.Interface)
+		}
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// DialPacket is like DialInOrder, but builds the Ethernet frames itself. They
+// bypass routing, the firewall and the queueing discipline, which saves a third
+// of the CPU time. Receivers on this host do not get them; see HeardHere. It
+// needs CAP_NET_RAW, a group and a named Ethernet interface, else the error wraps
+// ErrNoFrames.
+func DialPacket(c SendConfig) (InOrder, error) {
+	ifi, err := lookupInterface(c.Interface)
+	switch {
+	case err != nil:
+		return nil, err
+	case !c.Addr.Addr().IsMulticast():
+		return nil, fmt.Errorf("%w: %v is unicast", ErrNoFrames, c.Addr.Addr())
+	case isLoopback(ifi):
+		return nil, fmt.Errorf("%w: %s is a loopback", ErrNoFrames, ifi.Name)
+	}
+	if err := checkPacketAccess(ifi); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoFrames, err)
+	}
+	s, err := DialInOrder(c)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.(*inOrder).useFrames(ifi, c); err != nil {
+		s.Close()
+		return nil, fmt.Errorf("%w: %s: %w", ErrNoFrames, ifi.Name, err)
+	}
+	return s, nil
+}
+
+// inOrder implements InOrder. With frames, the UDP socket reserves the source
+// port and sends the datagrams that need fragments.
+type inOrder struct {
+	*Conn
+	w      writer
+	link   *unix.Ifreq  // names the interface; nil if it is not known
+	frames *frameSocket // nil for DialInOrder
+}
+
+type frameSocket struct {
+	fd, mtu int
+	headers [BatchSize]frameHeader
+	closing sync.Once
+}
+
+func (f *frameSocket) fits(data []byte) bool {
+	return f != nil && ipHeader+udpHeader+len(data) <= f.mtu
+}
+
+func (s *inOrder) useFrames(ifi *net.Interface, c SendConfig) error {
+	fd, err := packetSocket()
+	if err != nil {
+		return err
+	}
+	s.frames = &frameSocket{fd: fd, mtu: ifi.MTU}
+	for i := range s.frames.headers {
+		s.frames.headers[i] = newFrameHeader(ifi.HardwareAddr, s.local, unmap(c.Addr), c.ttlOf(ifi))
+	}
+	setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
+	err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: ifi.Index}) // With protocol 0 it receives nothing.
+	return cmp.Or(os.NewSyscallError("bind", err), setOption(fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1))
+}
+
+func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	for n := 0; sent < len(batch) && err == nil; sent += n {
+		if part := batch[sent:min(len(batch), sent+BatchSize)]; s.frames.fits(part[0]) {
+			n, err = s.sendFrames(part)
+		} else {
+			n, err = s.sendUDP(part)
+		}
+	}
+	s.sent.Add(uint64(sent))
+	if err != nil {
+		s.sendErrors.Add(1)
+	}
+	return sent, err
+}
+
+// sendUDP sends datagrams up to the first that can be sent as a frame.
+func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
+	for ; n < len(batch) && !s.frames.fits(batch[n]); n++ {
+		s.w.setPayload(n, batch[n])
+	}
+	n, err = s.sendUntilError(s.fd, s.w.headers[:n], false)
+	// The flags change before the interface drops packets. So if it is still up, they were sent.
+	if n > 0 && s.link != nil && (unix.IoctlIfreq(s.fd, unix.SIOCGIFFLAGS, s.link) != nil || s.link.Uint16()&linkUp != linkUp) {
+		return 0, os.NewSyscallError("sendmmsg", unix.ENETDOWN)
+	}
+	return n, err
+}
+
+// sendFrames sends datagrams up to the first that is too long for a frame.
+func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
+	f, w := s.frames, &s.w
+	for ; n < len(batch) && f.fits(batch[n]); n++ {
+		f.headers[n].complete(batch[n])
+		w.setPayload(n, f.headers[n][:])
+		w.buffers[n][1], w.headers[n].hdr.Iovlen = iovec(batch[n]), 2
+	}
+	n, err = s.sendUntilError(f.fd, w.headers[:n], false)
+	if errors.Is(err, unix.EMSGSIZE) {
+		// The MTU was lowered. From now on, UDP sends datagrams of this size.
+		f.mtu, err = ipHeader+udpHeader+len(batch[n])-1, nil
+	}
+	return n, err
+}
+
+func (s *inOrder) Close() error {
+	err := s.Conn.Close() // waits for Send
+	if s.frames != nil {
+		s.frames.closing.Do(func() { unix.Close(s.frames.fd) })
+	}
+	return err
+}
+
+// HeardHere reports whether a socket of this host has joined group on an interface.
+func HeardHere(iface string, group netip.Addr) bool {
+	list, _ := os.ReadFile("/proc/thread-self/net/igmp")
+	return memberOf(list, iface, group)
+}
+
+// memberOf searches /proc/net/igmp. It has a line like "2 eth0 : 1 V3" for each
+// interface, followed by an indented line for each group.
+func memberOf(list []byte, iface string, group netip.Addr) bool {
+	want := fmt.Sprintf("%08X", binary.NativeEndian.Uint32(group.Unmap().AsSlice()))
+	here := false
+	for line := range bytes.Lines(list) {
+		switch fields := bytes.Fields(line); {
+		case len(fields) < 2:
+		case line[0] != '\t':
+			here = string(bytes.TrimSuffix(fields[1], []byte(":"))) == iface
+		case here && string(fields[0]) == want:
+			return true
+		}
+	}
+	return false
+}

@@ -1,5 +1,3 @@
-//go:build linux
-
 package mcast
 
 import (
@@ -29,16 +27,16 @@ func TestFrameHeadProperties(t *testing.T) {
 		to := [4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "group"))
 		to[0] = to[0]&0x0f | 0xe0
 		group := netip.AddrPortFrom(netip.AddrFrom4(to), rapid.Uint16Range(1, math.MaxUint16).Draw(t, "to"))
-		h := frameHead([6]byte{2, 0, 0, 0, 0, 1}, src, group, 7)
-		ipSum, udpSum := headSums(&h)
-		fillHead(&h, ipSum, udpSum, []byte("another payload, before")) // heads are used again
-		fillHead(&h, ipSum, udpSum, payload)
+		h := newFrameHeader(net.HardwareAddr{2, 0, 0, 0, 0, 1}, src, group, 7)
+		h.complete([]byte("an earlier payload"))
+		h.complete(payload)
 		b := append(h[:], payload...)
 		if m := [6]byte{1, 0, 0x5e, to[1] & 0x7f, to[2], to[3]}; [6]byte(b) != m {
 			t.Fatalf("sent to %x, want %x", b[:6], m)
 		}
-		p, ok := (&frame{ip: b[etherHeader:], wire: len(b) - etherHeader}).parse()
-		if !ok || !bytes.Equal(p.data, payload) || p.src != toUint32(src.Addr()) || p.dst != toUint32(group.Addr()) || p.srcPort != src.Port() || p.dstPort != group.Port() || b[etherHeader+8] != 7 {
+		var p udpPacket
+		ok := p.parse(b[etherHeader:], false)
+		if !ok || !bytes.Equal(p.data, payload) || p.src != src.Addr().As4() || p.srcPort != src.Port() || p.dst != (destination{binary.BigEndian.Uint32(to[:]), uint32(group.Port())}) || b[etherHeader+8] != 7 {
 			t.Fatalf("%x is taken for %+v, %v", b, p, ok)
 		}
 		if binary.BigEndian.Uint16(b[etherHeader+ipHeader+6:]) == 0 {
@@ -90,7 +88,7 @@ func sniffer(t *testing.T, dev string) func() []byte {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if l, ok := from.(*unix.SockaddrLinklayer); ok && l.Pkttype == unix.PACKET_OUTGOING || b[0] != 1 || b[23] != protocolUDP || b[30] != 239 {
+			if l, ok := from.(*unix.SockaddrLinklayer); ok && l.Pkttype == unix.PACKET_OUTGOING || b[0] != 1 || b[23] != unix.IPPROTO_UDP || b[30] != 239 {
 				continue // what vb sends itself, IGMP, mDNS
 			}
 			return b[:n]
@@ -121,7 +119,8 @@ func TestPacketFrames(t *testing.T) {
 		want := next()
 		must[int](t)(packet.Send([][]byte{data}))
 		got := next()
-		p, ok := (&frame{ip: got[etherHeader:], wire: len(got) - etherHeader}).parse()
+		var p udpPacket
+		ok := p.parse(got[etherHeader:], false)
 		if !ok || p.srcPort != packet.LocalAddr().Port() {
 			t.Errorf("%d bytes: %x is not in order", size, got)
 		}
@@ -334,7 +333,7 @@ func TestInOrderErrors(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
 			defer in.Close()
-			out := must[*inOrder](t)(dialInOrder(SendConfig{Addr: in.LocalAddr()}))
+			out := must[InOrder](t)(DialInOrder(SendConfig{Addr: in.LocalAddr()})).(*inOrder)
 			defer out.Close()
 			batch := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
 			must[int](t)(out.Send(batch[:1]))
@@ -350,7 +349,7 @@ func TestInOrderErrors(t *testing.T) {
 			for _, d := range read(t, in, 3, 16) {
 				got = append(got, string(d.Data))
 			}
-			if k := out.Counters(); !slices.Equal(got, []string{"a", "b", "c"}) || k.Sent != 3 || k.SendRetries+k.SendErrors > 1 {
+			if k := out.Counters(); !slices.Equal(got, []string{"a", "b", "c"}) || k.Sent != 3 || k.SendRetries > 1 || k.SendErrors > 1 {
 				t.Errorf("came %q; %+v", got, k)
 			}
 		})

@@ -1,238 +1,171 @@
 package mcast
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// BatchSize is the most datagrams that one system call reads or writes.
+// BatchSize is the largest number of datagrams in one system call.
 const BatchSize = 64
 
-// DefaultRecvBuffer is the receive buffer asked for where a ListenConfig does
-// not say: bytes, as the kernel accounts them.
-const DefaultRecvBuffer = 8 << 20
-
-// DefaultRingSize is the size asked for a receive ring where a ListenConfig
-// does not say: bytes. The kernel gives all of them at once, unlike a receive
-// buffer.
-const DefaultRingSize = 32 << 20
-
-// Bounds on the size of a receive ring, in bytes.
+// Sizes of kernel memory, in bytes. A receive buffer is used on demand, and a
+// receive ring is allocated at once.
 const (
-	MinRingSize = 4 << 20
-	MaxRingSize = 1 << 30
+	DefaultRecvBuffer = 8 << 20
+	DefaultRingSize   = 32 << 20
+	MinRingSize       = 4 << 20
+	MaxRingSize       = 1 << 30
 )
 
-// What opening a socket can find wrong with its configuration.
+// Errors in the configuration of a socket.
 var (
-	ErrInterface = errors.New("interface")          // there is none of that name, or it has no use here
-	ErrAddress   = errors.New("address")            // not IPv4, or a port is missing
-	ErrSameLine  = errors.New("two lines are same") // they differ in nothing
+	ErrInterface = errors.New("interface")              // it does not exist or cannot be used
+	ErrAddress   = errors.New("address")                // it is not IPv4 or lacks a port
+	ErrSameLine  = errors.New("two lines are the same") // in address, interface and source
 )
 
-// Datagram is one UDP datagram, read or to be written.
+// Datagram is one UDP datagram.
 type Datagram struct {
-	// Data is the payload. For ReadBatch it brings the buffer: cap(Data)
-	// bytes are read into, and Data is cut to what came. A datagram that is
-	// longer gets a buffer of its own.
+	// Data is the payload. ReadBatch reuses its capacity, and grows it if needed.
 	Data []byte
 
-	Src netip.AddrPort // where it came from; set by ReadBatch
-	Dst netip.AddrPort // where WriteBatch sends it; set by ReadBatch to what it was sent to, where that is a group
+	Src netip.AddrPort // the sender of a received datagram
+	Dst netip.AddrPort // the target for WriteBatch; the group of a received multicast
 
-	// Local is the address of this host that it was sent to; for WriteBatch
-	// the one that it comes from, where a socket bound to any address has the
-	// choice. An answer must come from the address that was asked. The zero
-	// Addr is unknown, or the system's choice.
+	// Local is the address of this host that received a unicast datagram. WriteBatch
+	// sends from it, so an answer comes from the address that the request went to.
+	// The zero value leaves the choice to the kernel.
 	Local netip.Addr
 
-	Stamp     moldcast.Stamp // when the kernel received it (wall clock, ns)
-	IfIndex   int            // the interface that it arrived on; 0 where unknown
-	Truncated bool           // longer than MaxDatagram: Data is only its start
-
-	Line int // set by Inbox.Pop; -1 if no line names the source
-
-	skip  bool  // in a ring: nothing to see here
-	lent  bool  // in a ring: Data is the socket's memory, lent until the next Pop
-	group uint8 // of a socket of several groups: which
+	Stamp     moldcast.Stamp // the arrival time in the kernel
+	Line      int            // set by Inbox.Pop; -1 if no line names the source
+	Truncated bool           // Data holds only the first MaxDatagram bytes
 }
 
-// Socket is what the shells need of a socket. *Conn is a real one, *Endpoint
-// one of a Network. One goroutine may read, and any number may write, at a
-// time; Close may be called from anywhere, and ends both.
+// Socket is a *Conn or an *Endpoint. One goroutine may read while any number
+// write. Close may be called at any time. Calls then return net.ErrClosed.
 type Socket interface {
-	// ReadBatch waits for datagrams and reads at most len(ds) of them; at
-	// least one unless it fails. net.ErrClosed after Close; other errors are
-	// survived inside and counted.
+	// ReadBatch waits for at least one datagram and reads up to len(ds). It counts
+	// temporary errors and continues.
 	ReadBatch(ds []Datagram) (int, error)
 
-	// WriteBatch sends each datagram to its Dst. All are tried: what the
-	// system refuses is counted and skipped. The result is how many were
-	// sent, and the first refusal; net.ErrClosed after Close.
+	// WriteBatch sends each datagram to its Dst. It counts and skips those that the
+	// kernel refuses. It returns the number sent and the first error.
 	WriteBatch(ds []Datagram) (int, error)
 
-	// Send sends each payload to the address that the socket was dialled to,
-	// with the rules of WriteBatch.
+	// Send is like WriteBatch, but sends to the dialled address.
 	Send(batch [][]byte) (int, error)
 
-	// LocalAddr is the address that the socket is bound to: for a joined
-	// group the group.
+	// LocalAddr returns the bound address, or the joined group.
 	LocalAddr() netip.AddrPort
 
 	io.Closer
 }
 
-// ListenConfig says what to receive.
+// Counters are the totals of a socket since it was opened.
+type Counters struct {
+	KernelDropped uint64 // datagrams that the kernel discarded, mostly because its buffer was full
+	Truncated     uint64 // datagrams longer than MaxDatagram
+	Invalid       uint64 // damaged packets in a receive ring
+	ReadErrors    uint64 // reads that failed temporarily
+	Sent          uint64 // datagrams that the kernel accepted
+	SendRetries   uint64 // waits for room in the kernel
+	SendErrors    uint64 // datagrams that the kernel refused
+}
+
+// ListenConfig describes what to receive.
 type ListenConfig struct {
-	// Addr is a multicast group and port, which is bound to and joined, or a
-	// unicast address and port to bind; port 0 asks the system for one. The
-	// zero AddrPort is any address, any port. IPv4 only.
+	// Addr is an IPv4 group to join, or a unicast address to bind. Port 0 selects a
+	// free port. The zero value binds all addresses.
 	Addr netip.AddrPort
 
-	// Interface is the name of the interface to join on; "" is the system's
-	// choice by its routes. With a unicast address the socket is bound to the
-	// device.
+	// Interface restricts the socket to one interface. If it is empty, the routing
+	// table selects the interface of a group.
 	Interface string
 
-	// Source, where valid, joins for this sender alone: other senders to the
-	// group are not heard. A unicast socket hears everyone; Tap.Line tells.
+	// Source, if valid, makes the join source-specific. A unicast socket still
+	// receives from everyone, and an Inbox gives other sources line -1.
 	Source netip.Addr
 
-	Name        string       // of the line in errors; "": its letter
-	RecvBuffer  int          // receive buffer in bytes; 0: DefaultRecvBuffer
-	RingSize    int          // of a receive ring in bytes; 0: DefaultRingSize
-	MaxDatagram int          // longest datagram read whole, in bytes; 0: moldcast.MaxDatagram
-	Log         *slog.Logger // nil: silent
+	Name        string       // of the line, for errors; default: its letter
+	RecvBuffer  int          // bytes; default DefaultRecvBuffer
+	RingSize    int          // bytes, MinRingSize to MaxRingSize; default DefaultRingSize
+	MaxDatagram int          // bytes, at most 65535; default moldcast.MaxDatagram
+	Log         *slog.Logger // may be nil
 
-	sources []netip.Addr // joined one by one; empty: everyone
-	ring    bool         // a receive ring hears the group: only what that does not see is queued
+	sources []netip.Addr // the sources to join; empty for all
+	ring    bool         // the socket holds the membership for a receive ring
 }
 
-// SendConfig says where to send.
-type SendConfig struct {
-	Addr       netip.AddrPort // group or unicast target of Send. IPv4 only
-	Interface  string         // for multicast; "": the system's choice
-	Bind       netip.AddrPort // local address; zero: the system's choice
-	TTL        *int           // of multicast, 0..255; nil: 1, and 0 where the interface is a loopback
-	NoLoop     bool           // not to be heard by receivers on this host
-	SendBuffer int            // bytes; 0: the system's default
-	Log        *slog.Logger   // nil: silent
-}
-
-// Counters are a socket's totals since it was opened.
-type Counters struct {
-	KernelDropped uint64 // datagrams that found the receive buffer full
-	Truncated     uint64 // longer than MaxDatagram
-	ReadErrors    uint64 // failed reads that were survived
-	Sent          uint64 // datagrams that the system took
-	SendRetries   uint64 // tries again after ENOBUFS or EAGAIN
-	SendErrors    uint64 // datagrams that the system refused, or would not take in time
-	Rejoins       uint64 // times that its groups were joined again because the interface came back
-	Invalid       uint64 // datagrams that a receive ring found broken; a UDP socket never sees such
-}
-
-func (c *ListenConfig) ensureDefaults() {
-	if c.RecvBuffer == 0 {
-		c.RecvBuffer = DefaultRecvBuffer
+// prepare sets the defaults and validates c.
+func (c *ListenConfig) prepare() error {
+	c.Addr, c.Source = bindAddress(c.Addr), c.Source.Unmap()
+	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
+	c.RingSize = cmp.Or(c.RingSize, DefaultRingSize)
+	c.MaxDatagram = cmp.Or(c.MaxDatagram, moldcast.MaxDatagram)
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Source.IsValid() {
+		c.sources = []netip.Addr{c.Source}
 	}
-	c.RecvBuffer = min(c.RecvBuffer, 1<<31-1) // the kernel's own limit
-	if c.RingSize == 0 {
-		c.RingSize = DefaultRingSize
-	}
-	if c.MaxDatagram == 0 {
-		c.MaxDatagram = moldcast.MaxDatagram
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-	if !c.Addr.IsValid() {
-		c.Addr = netip.AddrPortFrom(netip.IPv4Unspecified(), c.Addr.Port())
-	}
-	c.Addr = unmap(c.Addr)
-	if c.Source.IsValid() && len(c.sources) == 0 {
-		c.sources = []netip.Addr{c.Source.Unmap()}
-	}
-}
-
-func (c *ListenConfig) validate() error {
-	if !c.Addr.Addr().Is4() {
+	switch {
+	case !c.Addr.Addr().Is4():
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Addr)
-	}
-	if c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > 65535 {
-		return fmt.Errorf("receive buffer %d, longest datagram %d: want sizes, the datagram at most 65535", c.RecvBuffer, c.MaxDatagram)
-	}
-	if c.RingSize < MinRingSize || c.RingSize > MaxRingSize {
+	case c.Source.Is6() || c.Source.IsMulticast():
+		return fmt.Errorf("%w: source %v is not an IPv4 unicast address", ErrAddress, c.Source)
+	case c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > math.MaxUint16:
+		return fmt.Errorf("receive buffer of %d bytes, datagrams of %d: want positive sizes, and datagrams up to 65535", c.RecvBuffer, c.MaxDatagram)
+	case c.RingSize < MinRingSize || c.RingSize > MaxRingSize:
 		return fmt.Errorf("receive ring of %d bytes: want %d to %d", c.RingSize, MinRingSize, MaxRingSize)
-	}
-	for _, s := range c.sources {
-		if !s.Is4() || s.IsMulticast() {
-			return fmt.Errorf("%w: source %v is no IPv4 unicast address", ErrAddress, s)
-		}
 	}
 	return nil
 }
 
-func (c *SendConfig) ensureDefaults() {
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-	c.Addr = unmap(c.Addr)
-	if !c.Bind.IsValid() {
-		c.Bind = netip.AddrPortFrom(netip.IPv4Unspecified(), c.Bind.Port())
-	}
-	c.Bind = unmap(c.Bind)
+// SendConfig describes where to send.
+type SendConfig struct {
+	Addr       netip.AddrPort // an IPv4 group or unicast address, with a port
+	Interface  string         // for multicast; default: from the routing table
+	Bind       netip.AddrPort // the local address; default: chosen by the kernel
+	TTL        *int           // for multicast, 0 to 255; default 1, on a loopback 0
+	NoLoop     bool           // hides multicast from receivers on this host
+	SendBuffer int            // bytes; default: the kernel's
+	Log        *slog.Logger   // may be nil
 }
 
-func (c *SendConfig) validate() error {
-	if !c.Addr.Addr().Is4() || c.Addr.Port() == 0 {
+// prepare sets the defaults and validates c.
+func (c *SendConfig) prepare() error {
+	c.Addr, c.Bind = unmap(c.Addr), bindAddress(c.Bind)
+	switch {
+	case !c.Addr.Addr().Is4() || c.Addr.Port() == 0:
 		return fmt.Errorf("%w %v: want an IPv4 address and a port to send to", ErrAddress, c.Addr)
-	}
-	if !c.Bind.Addr().Is4() {
+	case !c.Bind.Addr().Is4():
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Bind)
-	}
-	if c.TTL != nil && (*c.TTL < 0 || *c.TTL > 255) {
+	case c.TTL != nil && (*c.TTL < 0 || *c.TTL > 255):
 		return fmt.Errorf("TTL %d: want 0..255", *c.TTL)
 	}
 	return nil
 }
 
-func unmap(a netip.AddrPort) netip.AddrPort {
-	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
-}
-
-// ttlOf is the TTL of what c sends by multicast.
 func (c *SendConfig) ttlOf(ifi *net.Interface) int {
 	switch {
 	case c.TTL != nil:
 		return *c.TTL
-	case ifi != nil && ifi.Flags&net.FlagLoopback != 0:
+	case isLoopback(ifi):
 		return 0
 	}
 	return 1
 }
 
-// firstIPv4 is the first IPv4 address of ifi, the unspecified one if it has
-// none.
-func firstIPv4(ifi *net.Interface) netip.Addr {
-	addrs, _ := ifi.Addrs()
-	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok {
-			if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.Unmap().Is4() {
-				return ip.Unmap()
-			}
-		}
-	}
-	return netip.IPv4Unspecified()
-}
+func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
-func (c *ListenConfig) prepare() error {
-	c.ensureDefaults()
-	c.Source = c.Source.Unmap()
-	return c.validate()
+// bindAddress replaces a missing address by 0.0.0.0.
+func bindAddress(a netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(cmp.Or(a.Addr().Unmap(), netip.IPv4Unspecified()), a.Port())
 }

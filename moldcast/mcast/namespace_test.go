@@ -1,5 +1,3 @@
-//go:build linux
-
 package mcast
 
 import (
@@ -156,7 +154,7 @@ func ethernetTo(to [6]byte, tags ...uint16) []byte {
 		b = binary.BigEndian.AppendUint16(b, 0x8100)
 		b = binary.BigEndian.AppendUint16(b, tag)
 	}
-	return binary.BigEndian.AppendUint16(b, etherTypeIP)
+	return binary.BigEndian.AppendUint16(b, unix.ETH_P_IP)
 }
 
 // fragments cuts an IP packet into pieces of at most size bytes of payload, a

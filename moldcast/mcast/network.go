@@ -1,10 +1,12 @@
 package mcast
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,323 +14,204 @@ import (
 	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
-// NetworkConfig describes an in-memory network.
+// NetworkConfig describes a Network.
 type NetworkConfig struct {
-	Latency time.Duration // one way, of every datagram
-	Multi   impair.Config // harms multicast, on each receiver's own link: the seed is Multi.Seed + its number
-	Uni     impair.Config // harms unicast, likewise
-	Queue   int           // receive buffer of a socket in datagrams; 0: 65536. What finds it full is KernelDropped
-	Clock   Clock         // nil: a new SystemClock
+	Latency    time.Duration // one way
+	Multi, Uni impair.Config // impair multicast and unicast, separately for each receiver
+	Queue      int           // unread datagrams that an endpoint holds; default 65536
+	Clock      Clock         // default: a new SystemClock
 }
 
-// Network carries datagrams between Endpoints in memory: multicast to all that
-// listen on the group, unicast to the one that is bound. It blocks on channels
-// and timers only, so that in a testing/synctest bubble it runs in virtual
-// time. Made and used inside the bubble.
+// Network carries datagrams between Endpoints in memory. In a testing/synctest
+// bubble it runs in virtual time.
 type Network struct {
-	cfg NetworkConfig
-
-	mu struct {
-		sync.Mutex
-		ends []*Endpoint
-		made int
-	}
-}
-
-// NewNetwork makes a network without endpoints.
-func NewNetwork(c NetworkConfig) (*Network, error) {
-	if err := c.Multi.Validate(); err != nil {
-		return nil, fmt.Errorf("multicast impairment: %w", err)
-	}
-	if err := c.Uni.Validate(); err != nil {
-		return nil, fmt.Errorf("unicast impairment: %w", err)
-	}
-	if c.Queue == 0 {
-		c.Queue = 65536
-	}
-	if c.Clock == nil {
-		c.Clock = NewClock()
-	}
-	return &Network{cfg: c}, nil
+	cfg       NetworkConfig
+	mu        sync.Mutex // also guards the endpoints
+	endpoints []*Endpoint
 }
 
 // Endpoint is a Socket of a Network.
 type Endpoint struct {
-	net   *Network
-	local netip.AddrPort // what it is bound to: a group, or an address of its own
-	src   netip.AddrPort // what its datagrams come from
-	only  netip.Addr     // the one sender heard, where valid
-	dst   netip.AddrPort // of Send
+	net             *Network
+	local, src, dst netip.AddrPort
+	only            netip.Addr // ListenConfig.Source
+	changed         chan struct{}
 
-	notify chan struct{} // capacity 1: something is due, or will be
-	closed chan struct{}
+	multi, uni *impair.Line
+	flushAt    moldcast.Instant // when reordered datagrams stop waiting for later ones
+	queue      []inFlight
+	counters   Counters
+	closed     bool
+}
 
-	mu struct {
-		sync.Mutex
-		closed     bool
-		queue      []flying // by due time; those below head were read
-		head       int
-		frame      []byte // scratch
-		multi, uni *impair.Line
-		quietAt    moldcast.Instant // when the links give up waiting for what overtakes
-		counters   Counters
+type inFlight struct {
+	Datagram
+	due moldcast.Instant
+}
+
+// NewNetwork returns a network without endpoints, or an error of impair.Config.
+func NewNetwork(c NetworkConfig) (*Network, error) {
+	if err := cmp.Or(c.Multi.Validate(), c.Uni.Validate()); err != nil {
+		return nil, err
 	}
+	c.Queue, c.Clock = cmp.Or(c.Queue, 65536), cmp.Or[Clock](c.Clock, NewClock())
+	return &Network{cfg: c}, nil
 }
 
-type flying struct {
-	due  moldcast.Instant
-	sent moldcast.Stamp
-	src  netip.AddrPort
-	data []byte
-}
-
-// Listen makes an endpoint that receives what c says; sizes, interface and log
-// mean nothing here.
+// Listen opens an endpoint. It uses only c.Addr and c.Source.
 func (n *Network) Listen(c ListenConfig) (*Endpoint, error) {
-	c.ensureDefaults()
-	if err := c.validate(); err != nil {
+	if err := c.prepare(); err != nil {
 		return nil, err
 	}
-	e, err := n.add(c.Addr)
-	if err != nil {
-		return nil, err
-	}
-	n.mu.Lock() // others may be sending already
-	e.only = c.Source
-	n.mu.Unlock()
-	return e, nil
+	return n.bind(&Endpoint{only: c.Source}, c.Addr)
 }
 
-// Dial makes an endpoint that sends to c.Addr; and receives, as every UDP
-// socket does, what is sent to its own address.
+// Dial opens an endpoint. It uses only c.Addr and c.Bind.
 func (n *Network) Dial(c SendConfig) (*Endpoint, error) {
-	c.ensureDefaults()
-	if err := c.validate(); err != nil {
+	if err := c.prepare(); err != nil {
 		return nil, err
 	}
-	e, err := n.add(c.Bind)
-	if err != nil {
-		return nil, err
-	}
-	e.dst = c.Addr
-	return e, nil
+	return n.bind(&Endpoint{dst: c.Addr}, c.Bind)
 }
 
-func (n *Network) add(at netip.AddrPort) (*Endpoint, error) {
+// bind adds an endpoint. Without a unicast address it gets one in 10.0.0.0/16.
+func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.mu.made++
-	number := n.mu.made
-	own := netip.AddrFrom4([4]byte{10, 0, byte(number >> 8), byte(number)})
-	port := at.Port()
-	if port == 0 {
-		port = uint16(40000 + number%20000)
-	}
-	e := &Endpoint{net: n, notify: make(chan struct{}, 1), closed: make(chan struct{})}
-	e.src = netip.AddrPortFrom(own, port)
+	number := len(n.endpoints) + 1
+	e.local = netip.AddrPortFrom(at.Addr(), cmp.Or(at.Port(), uint16(40000+number%20000)))
+	e.src = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(number >> 8), byte(number)}), e.local.Port())
 	if at.Addr().IsUnspecified() {
 		e.local = e.src
-	} else {
-		e.local = netip.AddrPortFrom(at.Addr(), port)
-		if !at.Addr().IsMulticast() {
-			e.src = e.local
-		}
+	} else if !at.Addr().IsMulticast() {
+		e.src = e.local
 	}
-	for _, o := range n.mu.ends {
-		if o.local == e.local && !e.local.Addr().IsMulticast() {
-			return nil, fmt.Errorf("binding %v: address already in use", e.local)
-		}
+	if slices.ContainsFunc(n.endpoints, func(o *Endpoint) bool { return !o.closed && o.src == e.src }) {
+		return nil, fmt.Errorf("binding %v: address already in use", e.src)
 	}
-	multi, uni := n.cfg.Multi, n.cfg.Uni
-	multi.Seed += uint64(number)
-	uni.Seed += uint64(number)
-	var err error
-	if e.mu.multi, err = impair.New(multi); err != nil {
-		return nil, err
+	newLine := func(c impair.Config) *impair.Line {
+		c.Seed += uint64(number)
+		l, _ := impair.New(c) // NewNetwork has validated c.
+		return l
 	}
-	if e.mu.uni, err = impair.New(uni); err != nil {
-		return nil, err
-	}
-	n.mu.ends = append(n.mu.ends, e)
+	e.net, e.changed = n, make(chan struct{}, 1)
+	e.multi, e.uni = newLine(n.cfg.Multi), newLine(n.cfg.Uni)
+	n.endpoints = append(n.endpoints, e)
 	return e, nil
 }
 
 // LocalAddr implements Socket.
 func (e *Endpoint) LocalAddr() netip.AddrPort { return e.local }
 
-// Counters is a snapshot of what happened at e.
+// Counters returns the totals of e. A full queue counts as KernelDropped.
 func (e *Endpoint) Counters() Counters {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.mu.counters
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	return e.counters
 }
 
-// Impairments is what the links to e did: multicast and unicast.
+// Impairments counts what happened to the datagrams on their way to e.
 func (e *Endpoint) Impairments() (multi, uni impair.Counters) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.mu.multi.Counters(), e.mu.uni.Counters()
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	return e.multi.Counters(), e.uni.Counters()
 }
 
 // Close implements Socket.
 func (e *Endpoint) Close() error {
-	e.mu.Lock()
-	was := e.mu.closed
-	e.mu.closed = true
-	e.mu.Unlock()
-	if was {
-		return nil
-	}
-	close(e.closed)
-	n := e.net
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for i, o := range n.mu.ends {
-		if o == e {
-			n.mu.ends = append(n.mu.ends[:i:i], n.mu.ends[i+1:]...)
-			break
-		}
-	}
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	e.closed, e.queue = true, nil
+	signal(e.changed)
 	return nil
 }
 
 // Send implements Socket.
 func (e *Endpoint) Send(batch [][]byte) (int, error) {
-	for i, b := range batch {
-		if err := e.write(e.dst, b); err != nil {
-			return i, err
-		}
+	ds := make([]Datagram, len(batch))
+	for i, data := range batch {
+		ds[i] = Datagram{Data: data, Dst: e.dst}
 	}
-	return len(batch), nil
+	return e.WriteBatch(ds)
 }
 
 // WriteBatch implements Socket.
 func (e *Endpoint) WriteBatch(ds []Datagram) (int, error) {
-	for i := range ds {
-		if err := e.write(ds[i].Dst, ds[i].Data); err != nil {
-			return i, err
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	if e.closed {
+		return 0, net.ErrClosed
+	}
+	now := e.net.cfg.Clock.Now()
+	// The source precedes the payload, because a reordered datagram may be released
+	// by another sender.
+	source := binary.BigEndian.AppendUint16(e.src.Addr().AsSlice(), e.src.Port())
+	for _, d := range ds {
+		for _, to := range e.net.endpoints {
+			if !to.closed && to.local == d.Dst && (!to.only.IsValid() || to.only == e.src.Addr()) {
+				to.line().Offer(now, slices.Concat(source, d.Data), to.enqueue)
+				to.flushAt = now + moldcast.Instant(5*time.Millisecond)
+				signal(to.changed)
+			}
 		}
 	}
+	e.counters.Sent += uint64(len(ds))
 	return len(ds), nil
 }
 
-func (e *Endpoint) write(dst netip.AddrPort, b []byte) error {
-	e.mu.Lock()
-	closed := e.mu.closed
-	if !closed {
-		e.mu.counters.Sent++
+func (e *Endpoint) line() *impair.Line {
+	if e.local.Addr().IsMulticast() {
+		return e.multi
 	}
-	e.mu.Unlock()
-	if closed {
-		return net.ErrClosed
-	}
-	n := e.net
-	n.mu.Lock()
-	var to []*Endpoint
-	for _, o := range n.mu.ends {
-		if o.local == dst && (!o.only.IsValid() || o.only == e.src.Addr()) {
-			to = append(to, o)
-		}
-	}
-	n.mu.Unlock()
-	for _, o := range to {
-		o.arrive(e.src, dst.Addr().IsMulticast(), b)
-	}
-	return nil
+	return e.uni
 }
 
-// arrive puts a datagram on the link to e.
-func (e *Endpoint) arrive(src netip.AddrPort, multicast bool, b []byte) {
-	e.mu.Lock()
-	now := e.net.cfg.Clock.Now()
-	link := e.mu.uni
-	if multicast {
-		link = e.mu.multi
-	}
-	// The sender's address travels with the packet: a held one comes out in
-	// another sender's call.
-	ip := src.Addr().As4()
-	e.mu.frame = append(e.mu.frame[:0], ip[:]...)
-	e.mu.frame = binary.BigEndian.AppendUint16(e.mu.frame, src.Port())
-	e.mu.frame = append(e.mu.frame, b...)
-	link.Offer(0, e.mu.frame, func(f []byte) { e.enqueue(now, f) })
-	e.mu.quietAt = moldcast.Never
-	if e.mu.uni.Waiting()+e.mu.multi.Waiting() > 0 {
-		e.mu.quietAt = now + moldcast.Instant(5*time.Millisecond)
-	}
-	e.mu.Unlock()
-	select {
-	case e.notify <- struct{}{}:
-	default:
-	}
-}
-
-// REQUIRES: e.mu is held.
-func (e *Endpoint) enqueue(now moldcast.Instant, frame []byte) {
-	if len(e.mu.queue)-e.mu.head >= e.net.cfg.Queue {
-		e.mu.counters.KernelDropped++
+func (e *Endpoint) enqueue(frame []byte) {
+	c := &e.net.cfg
+	if len(e.queue) >= c.Queue {
+		e.counters.KernelDropped++
 		return
 	}
-	e.mu.queue = append(e.mu.queue, flying{
-		due:  now + moldcast.Instant(e.net.cfg.Latency),
-		sent: e.net.cfg.Clock.Wall(),
-		src:  netip.AddrPortFrom(netip.AddrFrom4([4]byte(frame)), binary.BigEndian.Uint16(frame[4:])),
-		data: append([]byte(nil), frame[6:]...),
-	})
+	src := netip.AddrPortFrom(netip.AddrFrom4([4]byte(frame)), binary.BigEndian.Uint16(frame[4:]))
+	d := Datagram{Data: slices.Clone(frame[6:]), Src: src, Stamp: c.Clock.Wall() + moldcast.Stamp(c.Latency)}
+	e.queue = append(e.queue, inFlight{d, c.Clock.Now() + moldcast.Instant(c.Latency)})
 }
 
 // ReadBatch implements Socket.
 func (e *Endpoint) ReadBatch(ds []Datagram) (int, error) {
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
 	for {
-		n, next, err := e.read(ds)
+		n, wait, err := e.read(ds)
 		if n > 0 || err != nil {
 			return n, err
 		}
-		timer.Reset(until(e.net.cfg.Clock.Now(), next))
 		select {
-		case <-e.notify:
-		case <-timer.C:
-		case <-e.closed:
+		case <-e.changed:
+		case <-time.After(wait):
 		}
 	}
 }
 
-// read takes what is due; next is when more will be.
-func (e *Endpoint) read(ds []Datagram) (n int, next moldcast.Instant, err error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.mu.closed {
+// read takes the datagrams that are due, and returns the time until the next.
+func (e *Endpoint) read(ds []Datagram) (n int, wait time.Duration, err error) {
+	e.net.mu.Lock()
+	defer e.net.mu.Unlock()
+	if e.closed {
 		return 0, 0, net.ErrClosed
 	}
-	now := e.net.cfg.Clock.Now()
-	if e.mu.uni.Waiting()+e.mu.multi.Waiting() > 0 && now >= e.mu.quietAt {
-		emit := func(f []byte) { e.enqueue(now, f) }
-		e.mu.uni.Flush(emit)
-		e.mu.multi.Flush(emit)
+	now, line := e.net.cfg.Clock.Now(), e.line()
+	if now >= e.flushAt || line.Waiting() == 0 {
+		line.Settle(now, e.enqueue)
+		e.flushAt = moldcast.Never
 	}
-	for n < len(ds) && e.mu.head < len(e.mu.queue) && e.mu.queue[e.mu.head].due <= now {
-		f := &e.mu.queue[e.mu.head]
-		e.mu.head++
-		d := &ds[n]
-		*d = Datagram{
-			Data:    append(d.Data[:0], f.data...),
-			Src:     f.src,
-			Stamp:   f.sent + moldcast.Stamp(e.net.cfg.Latency),
-			IfIndex: 1,
-		}
-		n++
+	line.Poll(now, e.enqueue)
+	for ; n < len(ds) && len(e.queue) > 0 && e.queue[0].due <= now; n++ {
+		d := e.queue[0].Datagram
+		d.Data = append(ds[n].Data[:0], d.Data...)
+		ds[n], e.queue = d, e.queue[1:]
 	}
-	next = moldcast.Never
-	if e.mu.head < len(e.mu.queue) {
-		next = e.mu.queue[e.mu.head].due
-	} else {
-		clear(e.mu.queue)
-		e.mu.queue, e.mu.head = e.mu.queue[:0], 0
+	next := min(e.flushAt, line.Deadline())
+	if len(e.queue) > 0 {
+		next = min(next, e.queue[0].due)
 	}
-	if e.mu.uni.Waiting()+e.mu.multi.Waiting() > 0 {
-		next = min(next, e.mu.quietAt)
-	}
-	return n, next, nil
+	return n, until(now, next), nil
 }

@@ -56,8 +56,8 @@ const (
 // Errors wrap ErrSameLine, ErrNoRing, or an error of Listen. Nothing stays open
 // after an error.
 func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
-	size := MinRingSize
-	for _, c := range slices.Concat(channels...) {
+	all, size := slices.Concat(channels...), MinRingSize
+	for _, c := range all {
 		size = max(size, cmp.Or(c.RingSize, DefaultRingSize))
 	}
 	memory := newPool(2 * size)
@@ -68,7 +68,10 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 		for number, c := range lines {
 			c.Name = cmp.Or(c.Name, moldcast.LineName(number))
 			if err := o.plan(inboxes[i].addLine(number, c)); err != nil {
-				return nil, fmt.Errorf("line %s: %w", c.Name, err)
+				if len(all) > 1 {
+					err = fmt.Errorf("line %s: %w", c.Name, err)
+				}
+				return nil, err
 			}
 		}
 	}

@@ -1,8 +1,11 @@
 package mcast
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math/bits"
+	"net"
+	"net/netip"
 
 	"golang.org/x/sys/unix"
 )
@@ -85,4 +88,35 @@ func fold(s uint64) uint16 {
 	s = s>>16 + s&0xffff
 	s = s>>16 + s&0xffff
 	return uint16(s>>16 + s&0xffff)
+}
+
+// frameHeader holds the Ethernet, IP and UDP headers of a multicast datagram.
+type frameHeader [etherHeader + ipHeader + udpHeader]byte
+
+// newFrameHeader returns a header without lengths and checksums.
+func newFrameHeader(mac net.HardwareAddr, src, group netip.AddrPort, ttl int) (h frameHeader) {
+	to := group.Addr().As4()
+	copy(h[:], []byte{0x01, 0x00, 0x5e, to[1] & 0x7f, to[2], to[3]}) // RFC 1112, section 6.4
+	copy(h[6:12], mac)
+	binary.BigEndian.PutUint16(h[12:], unix.ETH_P_IP)
+	ip, udp := h[etherHeader:], h[etherHeader+ipHeader:]
+	const dontFragment = 0x40 // Such a packet needs no identification (RFC 6864).
+	ip[0], ip[6], ip[8], ip[9] = 0x45, dontFragment, byte(ttl), unix.IPPROTO_UDP
+	copy(ip[12:], src.Addr().AsSlice())
+	copy(ip[16:], to[:])
+	binary.BigEndian.PutUint16(udp, src.Port())
+	binary.BigEndian.PutUint16(udp[2:], group.Port())
+	return h
+}
+
+// complete sets the lengths and checksums for a payload.
+func (h *frameHeader) complete(payload []byte) {
+	ip, udp := h[etherHeader:][:ipHeader], h[etherHeader+ipHeader:]
+	length := udpHeader + len(payload)
+	binary.BigEndian.PutUint16(ip[2:], uint16(ipHeader+length))
+	clear(ip[10:12])
+	binary.BigEndian.PutUint16(ip[10:], ^fold(sum(0, ip)))
+	binary.BigEndian.PutUint16(udp[4:], uint16(length))
+	checksum := ^fold(sum(sum(pseudoHeaderSum(ip, length), udp[:6]), payload))
+	binary.BigEndian.PutUint16(udp[6:], cmp.Or(checksum, 0xffff)) // 0 would mean no checksum
 }

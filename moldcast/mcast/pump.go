@@ -97,8 +97,8 @@ func (p *pump) run() {
 	events := make([]unix.EpollEvent, len(p.bindings)+2)
 	for {
 		timeout := -1
-		if p.link != nil {
-			timeout = p.link.timeout()
+		if p.link != nil && !p.link.joined {
+			timeout = linkRetry
 		}
 		n, err := unix.EpollWait(p.epoll, events, timeout)
 		if err == unix.EINTR {
@@ -145,7 +145,7 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 	}
 	p.flush()
 	if checkLink && p.link != nil {
-		p.link.step(p)
+		p.link.update(p)
 	}
 	return err
 }
@@ -246,40 +246,28 @@ func (p *pump) close() {
 		p.ring.close()
 	}
 	if p.link != nil {
-		p.link.close()
+		unix.Close(p.link.fd)
 	}
 	unix.Close(p.epoll)
 }
 
-// leaveGroup leaves all groups on the interface with an index.
-func (p *pump) leaveGroup(index int) {
+// leave leaves all groups on the interface with an index.
+func (p *pump) leave(index int) {
 	for _, b := range p.bindings {
-		if !b.conn.closed() {
-			b.conn.leaveGroup(index)
-		}
+		b.conn.leave(index)
 	}
 }
 
-// joinGroup joins all groups on an interface.
-func (p *pump) joinGroup(index int) error {
+// join joins all groups on an interface.
+func (p *pump) join(ifi *net.Interface) (err error) {
 	// A packet socket does not follow an interface that was deleted and created again.
-	if p.ring != nil && !p.ring.boundTo(index) {
-		ifi, err := net.InterfaceByIndex(index)
-		if err != nil {
-			return err
-		}
+	if p.ring != nil && !p.ring.boundTo(ifi.Index) {
 		p.readRing()
 		p.ring.close()
-		if err := p.openRing(ifi); err != nil {
-			return err
-		}
+		err = p.openRing(ifi)
 	}
 	for _, b := range p.bindings {
-		if !b.conn.closed() {
-			if err := b.conn.joinGroup(index); err != nil {
-				return err
-			}
-		}
+		err = cmp.Or(err, b.conn.join(ifi.Index))
 	}
-	return nil
+	return err
 }

@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ type SubscriberConfig struct {
 	Receiver moldcast.ReceiverConfig
 
 	Lines []Socket // line A, B, …; at least one
+	Inbox *Inbox   // with one line, instead of Lines
 
 	// Requests sends the requests and hears the answers; nil: nothing is ever
 	// asked for. Answers that come by a line are welcome too.
@@ -67,7 +69,7 @@ type SubscriberStats struct {
 
 // NewSubscriber makes a Subscriber. Run owns the sockets and closes them.
 func NewSubscriber(c SubscriberConfig) (*Subscriber, error) {
-	if len(c.Lines) == 0 {
+	if len(c.Lines) == 0 && c.Inbox == nil {
 		return nil, errors.New("subscriber has no line")
 	}
 	if c.Clock == nil {
@@ -76,7 +78,7 @@ func NewSubscriber(c SubscriberConfig) (*Subscriber, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	c.Receiver.Gap.Lines = len(c.Lines)
+	c.Receiver.Gap.Lines = max(1, len(c.Lines))
 	c.Receiver.Gap.Servers = 0
 	if c.Requests != nil {
 		c.Receiver.Gap.Servers = len(c.Servers)
@@ -123,30 +125,25 @@ const drainAtOnce = 256
 // Run receives until the session has ended or ctx has; both are no error. An
 // error is that of a socket, or of rejoin.Machine.Err.
 func (s *Subscriber) Run(ctx context.Context) error {
-	r := &subscribing{Subscriber: s, wake: NewWake()}
-	for _, l := range s.cfg.Lines {
-		r.lines = append(r.lines, StartRX(l, NewRing(s.cfg.RingSlots, 0), r.wake, s.cfg.Log))
+	r := &subscribing{Subscriber: s, in: cmp.Or(s.cfg.Inbox, NewInbox())}
+	for i, l := range s.cfg.Lines {
+		r.in.Attach(l, i)
 	}
-	r.all = r.lines
 	if s.cfg.Requests != nil {
-		r.answers = StartRX(s.cfg.Requests, NewRing(s.cfg.RingSlots, 0), r.wake, s.cfg.Log)
-		r.all = append(r.all[:len(r.all):len(r.all)], r.answers)
+		r.in.Attach(s.cfg.Requests, moldcast.AnswerLine)
 	}
 	if s.rec != nil {
 		s.rec.start()
 		defer s.rec.stop()
 	}
 	err := r.run(ctx)
-	for _, rx := range r.all {
-		rx.Close()
-		rx.Ring().Discard()
-	}
+	r.in.Close()
 	s.stats.ReceiverStats = s.rcv.Stats()
 	if s.rec != nil {
 		s.stats.Recovery = s.rec.m.Stats()
 	}
-	for _, rx := range r.all {
-		c := rx.Counters()
+	{
+		c := r.in.Counters()
 		s.stats.QueueDropped += c.QueueDropped
 		s.stats.KernelDropped += c.KernelDropped
 		s.stats.Truncated += c.Truncated
@@ -158,10 +155,7 @@ func (s *Subscriber) Run(ctx context.Context) error {
 // subscribing is the state of one Run; its goroutine owns it and the Receiver.
 type subscribing struct {
 	*Subscriber
-	wake    *Wake
-	lines   []*RX
-	answers *RX
-	all     []*RX
+	in *Inbox
 
 	source  netip.Addr // where the stream comes from
 	out     []Datagram
@@ -188,10 +182,8 @@ func (r *subscribing) run(ctx context.Context) error {
 		if r.rcv.Done() || ctx.Err() != nil {
 			return nil
 		}
-		for _, rx := range r.all {
-			if err := rx.Err(); err != nil {
-				return fmt.Errorf("receiving %v: %w", rx.Socket().LocalAddr(), err)
-			}
+		if err := r.in.Err(); err != nil {
+			return err
 		}
 		wait := r.rcv.Deadline()
 		if r.rec != nil {
@@ -203,83 +195,44 @@ func (r *subscribing) run(ctx context.Context) error {
 		if r.cfg.OnIdle != nil {
 			r.cfg.OnIdle()
 		}
-		c := r.wake.Arm()
-		if !r.empty() {
-			r.wake.Disarm()
-			continue
-		}
 		timer.Reset(until(now, wait))
 		select {
-		case <-c:
+		case <-r.in.wake:
 		case e := <-r.rec.source():
 			r.rec.ready(e)
 		case <-timer.C:
 		case <-ctx.Done():
 		}
-		r.wake.Disarm()
 	}
 }
 
 // overloaded reports that what comes on the lines needs all there is.
-func (r *subscribing) overloaded() bool {
-	for _, rx := range r.lines {
-		if rx.Ring().Len() > rx.Ring().Cap()/4 {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *subscribing) empty() bool {
-	for _, rx := range r.all {
-		if !rx.Ring().Empty() {
-			return false
-		}
-	}
-	return true
-}
+func (r *subscribing) overloaded() bool { return r.in.Counters().Queued > 2048 }
 
 // drain offers what has come; it reports whether there is more.
 func (r *subscribing) drain() (more bool) {
-	for line, rx := range r.lines {
-		n := 0
-		for ; n < drainAtOnce; n++ {
-			d := rx.Ring().Pop()
-			if d == nil {
-				break
-			}
-			now := r.cfg.Clock.Now()
-			r.stamp = d.Stamp
-			if r.answers != nil {
-				if server := r.server(d.Src); server >= 0 {
-					r.rcv.HeardAnswer(now, server, d.Data)
-				}
-			}
-			if d.Src.Addr() != r.source && r.cfg.SourcePort != 0 {
-				r.offerNew(now, line, d)
-				continue
-			}
-			r.rcv.Offer(now, line, d.Data)
-		}
-		more = more || n == drainAtOnce
-	}
-	if r.answers == nil {
-		return more
-	}
-	n := 0
-	for ; n < drainAtOnce; n++ {
-		d := r.answers.Ring().Pop()
+	for range drainAtOnce {
+		d := r.in.Pop()
 		if d == nil {
-			break
+			return false
 		}
-		if server := r.server(d.Src); server >= 0 {
-			r.stamp = d.Stamp
-			r.rcv.OfferAnswer(r.cfg.Clock.Now(), server, d.Data)
-		} else {
+		now, server := r.cfg.Clock.Now(), r.server(d.Src)
+		r.stamp = d.Stamp
+		if d.Line != moldcast.AnswerLine && r.cfg.Requests != nil && server >= 0 {
+			r.rcv.HeardAnswer(now, server, d.Data)
+		}
+		switch {
+		case d.Line == moldcast.AnswerLine && server < 0:
 			r.stats.Foreign++
+		case d.Line == moldcast.AnswerLine:
+			r.rcv.OfferAnswer(now, server, d.Data)
+		case d.Src.Addr() != r.source && r.cfg.SourcePort != 0:
+			r.offerNew(now, d.Line, d)
+		default:
+			r.rcv.Offer(now, d.Line, d.Data)
 		}
 	}
-	return more || n == drainAtOnce
+	return true
 }
 
 // offerNew offers a datagram from an address that the stream did not come

@@ -79,3 +79,25 @@ func checkPacketAccess(ifi *net.Interface) error {
 	}
 	return nil
 }
+
+// setBuffer requests a socket buffer of size bytes, unless size is 0. It tries the
+// privileged option first, and returns the resulting size.
+func setBuffer(fd, privileged, option, size int) int {
+	// The kernel doubles the value to allow for its own overhead.
+	if size > 0 && setOption(fd, unix.SOL_SOCKET, privileged, size/2) != nil {
+		_ = setOption(fd, unix.SOL_SOCKET, option, size/2)
+	}
+	size, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, option)
+	return size
+}
+
+// poll waits for events, a shutdown or a signal. A timeout of -1 never expires.
+func poll(fd int, events int16, milliseconds int) {
+	_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, milliseconds)
+}
+
+func iovec(b []byte) unix.Iovec {
+	v := unix.Iovec{Base: unsafe.SliceData(b)}
+	v.SetLen(len(b))
+	return v
+}

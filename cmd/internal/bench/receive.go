@@ -134,12 +134,11 @@ func openReceiver(how string, group netip.AddrPort) (receiver, int, error) {
 	listen := mcast.ListenConfig{Addr: group, Interface: Loopback}
 	switch how {
 	case "ring":
-		taps, err := mcast.OpenLines([]mcast.ListenConfig{listen}, mcast.RingBackend)
+		inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{listen}}, mcast.RingBackend)
 		if err != nil {
 			return nil, 0, err
 		}
-		wake := mcast.NewWake()
-		return &ringReceiver{rx: mcast.StartRX(taps[0].Socket, mcast.NewRing(1<<15, 0), wake, nil), wake: wake}, mcast.DefaultRingSize, nil
+		return ringReceiver{inboxes[0]}, mcast.DefaultRingSize, nil
 	case "udp":
 		conn, err := mcast.Listen(listen)
 		if err != nil {
@@ -191,41 +190,21 @@ func (u *udpReceiver) early() bool { return false }
 
 func (u *udpReceiver) Close() error { return u.conn.Close() }
 
-// ringReceiver is the receive ring, all the way to the engine: thread, queue,
-// Pop.
-type ringReceiver struct {
-	rx   *mcast.RX
-	wake *mcast.Wake
-}
+// ringReceiver measures the way from a receive ring to Inbox.Pop.
+type ringReceiver struct{ *mcast.Inbox }
 
-func (r *ringReceiver) drain(quiet time.Duration) (n int, err error) {
-	q := r.rx.Ring()
-	late := time.NewTimer(quiet)
-	defer late.Stop()
-	for {
-		for d := q.Pop(); d != nil; d = q.Pop() {
+func (r ringReceiver) drain(quiet time.Duration) (n int, err error) {
+	for before := -1; n > before; {
+		before = n
+		r.Wait(quiet)
+		for d := r.Pop(); d != nil; d = r.Pop() {
 			n++
 			if d.Data[0] == endMark {
 				return n, nil
 			}
 		}
-		c := r.wake.Arm()
-		if q.Empty() {
-			select {
-			case <-c:
-			case <-late.C:
-				r.wake.Disarm()
-				return n, nil
-			}
-		}
-		r.wake.Disarm()
 	}
+	return n, r.Err()
 }
 
-func (r *ringReceiver) early() bool { return true }
-
-func (r *ringReceiver) Close() error {
-	err := r.rx.Close()
-	r.rx.Ring().Discard()
-	return err
-}
+func (r ringReceiver) early() bool { return true }

@@ -240,11 +240,11 @@ func benchRing() error {
 	if err != nil {
 		return err
 	}
-	taps, err := mcast.OpenLines([]mcast.ListenConfig{{Addr: group, Interface: bench.Loopback}}, mcast.RingBackend)
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: bench.Loopback}}}, mcast.RingBackend)
 	if err != nil {
 		return err
 	}
-	return taps[0].Socket.Close()
+	return inboxes[0].Close()
 }
 
 // turns measures arms in turn, benchRounds times, each for its share of --time,

@@ -153,12 +153,12 @@ func (e *env) runListener(ctx context.Context, f *listenFlags, group netip.AddrP
 	if err != nil {
 		return err
 	}
-	taps, err := mcast.OpenLines([]mcast.ListenConfig{{Addr: group, Interface: f.multicast.iface, RingSize: ring, Log: e.log}}, backend)
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: f.multicast.iface, RingSize: ring, Log: e.log}}}, backend)
 	if err != nil {
 		return socketError("--group", err)
 	}
-	line := taps[0].Socket
-	cfg.Lines = []mcast.Socket{line}
+	line := inboxes[0]
+	cfg.Inbox = line
 	if len(f.rerequest) > 0 {
 		s, err := mcast.Listen(mcast.ListenConfig{Log: e.log})
 		if err != nil {
@@ -184,7 +184,7 @@ func (e *env) runListener(ctx context.Context, f *listenFlags, group netip.AddrP
 		closeSockets()
 		return err
 	}
-	err = e.printEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{line.LocalAddr().String()}}}})
+	err = e.printEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{line.Line(0).Addr.String()}}}})
 	if err == nil {
 		err = sub.Run(ctx)
 	} else {

@@ -67,7 +67,7 @@ func (s *Server) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) erro
 	if err != nil {
 		return fmt.Errorf("socket: %w", err)
 	}
-	f := &fetching{Server: s, fn: fn, wake: mcast.NewWake(), search: newSearch(&s.peer, w, s.Budget)}
+	f := &fetching{Server: s, fn: fn, sock: sock, rx: mcast.NewInbox(), search: newSearch(&s.peer, w, s.Budget)}
 	f.addr = netip.AddrPortFrom(s.Addr.Addr().Unmap(), s.Addr.Port())
 	if f.addr.Addr().IsUnspecified() { // this host; its answers come from a real address
 		f.addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), f.addr.Port())
@@ -76,7 +76,7 @@ func (s *Server) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) erro
 	if f.clock == nil {
 		f.clock = mcast.NewClock()
 	}
-	f.rx = mcast.StartRX(sock, mcast.NewRing(0, 0), f.wake, s.Log)
+	f.rx.Attach(sock, moldcast.AnswerLine)
 	defer f.rx.Close()
 	return f.run(ctx)
 }
@@ -87,8 +87,8 @@ type fetching struct {
 	addr   netip.AddrPort
 	clock  mcast.Clock
 	fn     func(moldcast.Piece) error
-	rx     *mcast.RX
-	wake   *mcast.Wake
+	rx     *mcast.Inbox
+	sock   mcast.Socket
 	search *search
 	out    []mcast.Datagram
 	arena  []byte
@@ -99,8 +99,7 @@ type fetching struct {
 
 // run asks until all that the server has was brought.
 func (f *fetching) run(ctx context.Context) error {
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
+	defer context.AfterFunc(ctx, f.rx.Kick)()
 	for {
 		// All that has come counts before a request is taken for unanswered.
 		for more := true; more; {
@@ -127,18 +126,7 @@ func (f *fetching) run(ctx context.Context) error {
 		if at <= now {
 			continue
 		}
-		c := f.wake.Arm()
-		if !f.rx.Ring().Empty() {
-			f.wake.Disarm()
-			continue
-		}
-		timer.Reset(time.Duration(at - now))
-		select {
-		case <-c:
-		case <-timer.C:
-		case <-ctx.Done():
-		}
-		f.wake.Disarm()
+		f.rx.Wait(time.Duration(at - now))
 	}
 	for _, r := range f.search.Left() {
 		f.Log.Debug("not answered", "session", f.Session, "source", f.addr, "range", r)
@@ -192,7 +180,7 @@ func (f *fetching) tell(now moldcast.Instant) {
 // drain takes the answers that have come; it reports whether there are more.
 func (f *fetching) drain() (more bool, err error) {
 	for range 256 {
-		d := f.rx.Ring().Pop()
+		d := f.rx.Pop()
 		if d == nil {
 			return false, nil
 		}
@@ -250,7 +238,7 @@ func (f *fetching) ask(now moldcast.Instant) error {
 		if len(f.out) == 0 {
 			return nil
 		}
-		if _, err := f.rx.Socket().WriteBatch(f.out); errors.Is(err, net.ErrClosed) {
+		if _, err := f.sock.WriteBatch(f.out); errors.Is(err, net.ErrClosed) {
 			return fmt.Errorf("asking: %w", err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"time"
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
@@ -86,24 +87,19 @@ func udp() (read, error) {
 // ring is the receive ring, all the way to the engine: thread, queue, Pop.
 func ring() (read, error) {
 	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 2) // as capture does
-	taps, err := mcast.OpenLines([]mcast.ListenConfig{{Addr: group, Interface: iface, RingSize: 2 * buffer}}, mcast.RingBackend)
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: iface, RingSize: 2 * buffer}}}, mcast.RingBackend)
 	if err != nil {
 		return nil, err
 	}
-	wake := mcast.NewWake()
-	queue := mcast.StartRX(taps[0].Socket, mcast.NewRing(0, 0), wake, nil).Ring()
+	in := inboxes[0]
 	return func() (n int, end bool, err error) {
 		for n == 0 {
-			for d := queue.Pop(); d != nil; d = queue.Pop() {
+			in.Wait(time.Hour)
+			for d := in.Pop(); d != nil; d = in.Pop() {
 				n++
 				sink += len(d.Data) + int(d.Stamp&1)
 				end = end || d.Data[0] == 'E'
 			}
-			c := wake.Arm()
-			if n == 0 && queue.Empty() {
-				<-c
-			}
-			wake.Disarm()
 		}
 		return n, end, nil
 	}, nil

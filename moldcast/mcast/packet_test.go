@@ -6,9 +6,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
-
-	"github.com/moldtape/moldtape/moldcast"
 )
 
 // udpFrame is an IPv4 UDP datagram as it lies behind a link header.
@@ -28,7 +27,7 @@ func (u *udpFrame) bytes() []byte {
 	b[0] = 4<<4 | byte(head/4)
 	binary.BigEndian.PutUint16(b[2:], uint16(total))
 	binary.BigEndian.PutUint16(b[6:], u.fragment)
-	b[8], b[9] = 1, protocolUDP
+	b[8], b[9] = 1, unix.IPPROTO_UDP
 	src, dst := u.src.Addr().As4(), u.dst.Addr().As4()
 	copy(b[12:], src[:])
 	copy(b[16:], dst[:])
@@ -40,7 +39,7 @@ func (u *udpFrame) bytes() []byte {
 	b = append(b, 0, 0)
 	b = append(b, u.payload...)
 	if !u.noChecksum {
-		pseudo := append(append(append([]byte{}, src[:]...), dst[:]...), 0, protocolUDP)
+		pseudo := append(append(append([]byte{}, src[:]...), dst[:]...), 0, unix.IPPROTO_UDP)
 		pseudo = binary.BigEndian.AppendUint16(pseudo, uint16(udpHeader+len(u.payload)))
 		c := ^slowSum(append(pseudo, b[head:]...))
 		if c == 0 {
@@ -96,13 +95,17 @@ func aFrame(change func(*udpFrame)) *udpFrame {
 
 // TestParse: the rules of the kernel's own stack.
 func TestParse(t *testing.T) {
+	type frame struct {
+		ip      []byte
+		checked bool
+	}
 	plain := aFrame(nil)
 	for _, c := range []struct {
-		name    string
-		frame   *udpFrame
-		spoil   func(f *frame)
-		ok, cut bool
-		short   int // of the payload
+		name  string
+		frame *udpFrame
+		spoil func(f *frame)
+		ok    bool
+		short int // of the payload
 	}{
 		{name: "plain", ok: true},
 		{name: "empty", frame: aFrame(func(u *udpFrame) { u.payload = nil }), ok: true},
@@ -122,8 +125,8 @@ func TestParse(t *testing.T) {
 		{name: "TCP", spoil: func(f *frame) { f.ip[9] = 6; fixHeader(f.ip) }},
 		{name: "header checksum", spoil: func(f *frame) { f.ip[8]++ }},
 		{name: "header too short", spoil: func(f *frame) { f.ip[0] = 0x44; fixHeader(f.ip) }},
-		{name: "header beyond the packet", spoil: func(f *frame) { f.ip[0] = 0x4f; f.ip = f.ip[:40]; f.wire = 40 }},
-		{name: "longer than the frame", spoil: func(f *frame) { f.ip = f.ip[:len(f.ip)-1]; f.wire-- }},
+		{name: "header beyond the packet", spoil: func(f *frame) { f.ip[0] = 0x4f; f.ip = f.ip[:40] }},
+		{name: "longer than the frame", spoil: func(f *frame) { f.ip = f.ip[:len(f.ip)-1] }},
 		{name: "no room for UDP", spoil: func(f *frame) { binary.BigEndian.PutUint16(f.ip[2:], 27); fixHeader(f.ip) }},
 		{name: "UDP longer than IP", spoil: func(f *frame) { f.ip[25]++; f.checked = true }},
 		{name: "UDP length 7", spoil: func(f *frame) { f.ip[25] = 7; f.checked = true }},
@@ -131,7 +134,7 @@ func TestParse(t *testing.T) {
 		{name: "payload spoilt", spoil: func(f *frame) { f.ip[len(f.ip)-1]++ }},
 		{name: "port spoilt", spoil: func(f *frame) { f.ip[21]++ }},
 		{name: "spoilt, but the hardware's word is good", spoil: func(f *frame) { f.ip[26]++; f.checked = true }, ok: true},
-		{name: "cut", spoil: func(f *frame) { f.ip = f.ip[:len(f.ip)-5] }, ok: true, cut: true, short: 5},
+		{name: "cut", spoil: func(f *frame) { f.ip = f.ip[:len(f.ip)-5] }},
 		{name: "cut in the header", spoil: func(f *frame) { f.ip = f.ip[:19] }},
 		{name: "cut behind the header", spoil: func(f *frame) { f.ip = f.ip[:27] }},
 		{name: "nothing", spoil: func(f *frame) { f.ip = nil }},
@@ -142,11 +145,11 @@ func TestParse(t *testing.T) {
 				u = plain
 			}
 			f := frame{ip: u.bytes()}
-			f.wire = len(f.ip)
 			if c.spoil != nil {
 				c.spoil(&f)
 			}
-			p, ok := f.parse()
+			var p udpPacket
+			ok := p.parse(f.ip, f.checked) && !p.martian()
 			if ok != c.ok {
 				t.Fatalf("taken: %v, want %v", ok, c.ok)
 			}
@@ -154,11 +157,8 @@ func TestParse(t *testing.T) {
 				return
 			}
 			want := u.payload[:len(u.payload)-c.short]
-			if !bytes.Equal(p.data, want) || p.cut != c.cut {
-				t.Errorf("payload %q, cut %v, want %q, %v", p.data, p.cut, want, c.cut)
-			}
-			if c.spoil == nil && (netip.AddrPortFrom(fromUint32(p.src), p.srcPort) != u.src || netip.AddrPortFrom(fromUint32(p.dst), p.dstPort) != u.dst) {
-				t.Errorf("from %v:%d to %v:%d", fromUint32(p.src), p.srcPort, fromUint32(p.dst), p.dstPort)
+			if !bytes.Equal(p.data, want) || p.src != u.src.Addr().As4() || p.srcPort != u.src.Port() {
+				t.Errorf("got %+v, want %q from %v", p, want, u.src)
 			}
 		})
 	}
@@ -168,111 +168,6 @@ func TestParse(t *testing.T) {
 func fixHeader(ip []byte) {
 	ip[10], ip[11] = 0, 0
 	binary.BigEndian.PutUint16(ip[10:], ^slowSum(ip[:max(int(ip[0]&15)*4, 20)]))
-}
-
-// blockBytes builds a block as the kernel does; the virtio header of a frame
-// is given by its GSO size, 0 for none.
-func blockBytes(size int, segment uint16, packets ...[]byte) []byte {
-	b := make([]byte, size)
-	at := blockHeader
-	ne := binary.NativeEndian
-	ne.PutUint32(b[blockStatus:], statusUser)
-	ne.PutUint32(b[blockPackets:], uint32(len(packets)))
-	ne.PutUint32(b[blockFirst:], uint32(at))
-	for i, p := range packets {
-		const mac, ip = 96, 96 + ethernetHeader
-		frame := b[at:]
-		next := (ip + len(p) + 15) &^ 15
-		if i < len(packets)-1 {
-			ne.PutUint32(frame, uint32(next))
-		}
-		ne.PutUint32(frame[4:], 7)
-		ne.PutUint32(frame[8:], uint32(100+i))
-		ne.PutUint32(frame[12:], uint32(ethernetHeader+len(p)))
-		ne.PutUint32(frame[16:], uint32(ethernetHeader+len(p)))
-		ne.PutUint16(frame[24:], mac)
-		ne.PutUint16(frame[26:], ip)
-		if segment > 0 {
-			frame[mac-vnetHeader+1] = gsoUDP
-			ne.PutUint16(frame[mac-vnetHeader+4:], segment)
-		}
-		copy(frame[ip:], p)
-		at += next
-	}
-	ne.PutUint32(b[blockLength:], uint32(at))
-	return b
-}
-
-const ethernetHeader = 14
-
-func TestBlock(t *testing.T) {
-	var packets [][]byte
-	for i := range 5 {
-		packets = append(packets, aFrame(func(u *udpFrame) { u.payload = bytes.Repeat([]byte{byte(i)}, 10*i) }).bytes())
-	}
-	mem := blockBytes(4096, 0, packets...)
-	b := openBlock(mem)
-	for i, want := range packets {
-		f, ok, more := b.next()
-		if !ok || !more || !bytes.Equal(f.ip, want) || f.wire != len(want) || f.stamp != 7e9+100+moldcast.Stamp(i) || f.checked || f.segment != 0 {
-			t.Fatalf("packet %d: %+v, %v, %v", i, f, ok, more)
-		}
-	}
-	if _, _, more := b.next(); more {
-		t.Error("more than there are")
-	}
-	b = openBlock(blockBytes(4096, 9, packets[1]))
-	if f, ok, _ := b.next(); !ok || f.segment != 9 {
-		t.Errorf("segment %d", f.segment)
-	}
-	binary.NativeEndian.PutUint32(mem[blockHeader+20:], statusValid)
-	if f, _, _ := first(mem); !f.checked {
-		t.Error("a verified checksum is not known")
-	}
-	// Whatever an offset says, nothing beyond the block is read.
-	for _, at := range []int{blockPackets, blockFirst, blockHeader, blockHeader + 12, blockHeader + 24, blockHeader + 26} {
-		for _, v := range []uint32{0, 1, 47, 4095, 4096, 1 << 16, 1 << 31, 1<<32 - 1} {
-			spoilt := bytes.Clone(mem)
-			binary.NativeEndian.PutUint32(spoilt[at:], v)
-			walk(spoilt)
-		}
-	}
-}
-
-func first(mem []byte) (frame, bool, bool) {
-	b := openBlock(mem)
-	return b.next()
-}
-
-// walk parses all of a block.
-func walk(mem []byte) (frames, packets int) {
-	b := openBlock(mem)
-	for {
-		f, ok, more := b.next()
-		if !more {
-			return frames, packets
-		}
-		if !ok {
-			continue
-		}
-		frames++
-		if _, ok := f.parse(); ok {
-			packets++
-		}
-	}
-}
-
-// FuzzBlock: a block of any content is read within its bounds, and ends.
-func FuzzBlock(f *testing.F) {
-	f.Add(blockBytes(1024, 0, aFrame(nil).bytes()))
-	f.Add(blockBytes(2048, 8, aFrame(nil).bytes(), aFrame(func(u *udpFrame) { u.options = make([]byte, 8) }).bytes()))
-	f.Add(blockBytes(1024, 0, aFrame(func(u *udpFrame) { u.fragment = 0x2000 }).bytes(), aFrame(func(u *udpFrame) { u.noChecksum = true }).bytes(), aFrame(func(u *udpFrame) { u.padding = 20 }).bytes()))
-	f.Add(blockBytes(256, 0))
-	f.Fuzz(func(t *testing.T, mem []byte) {
-		if frames, packets := walk(mem); packets > frames || frames > len(mem)/packetHeader {
-			t.Errorf("%d frames, %d packets in %d bytes", frames, packets, len(mem))
-		}
-	})
 }
 
 // FuzzParse: an IP packet of any content is read within its bounds, and what
@@ -287,14 +182,13 @@ func FuzzParse(f *testing.F) {
 		func(u *udpFrame) { u.fragment = 0x2001 },
 		func(u *udpFrame) { u.payload = make([]byte, 1472) },
 	} {
-		f.Add(aFrame(change).bytes(), 0, true)
-		f.Add(aFrame(change).bytes(), 100, false)
+		f.Add(aFrame(change).bytes(), true)
+		f.Add(aFrame(change).bytes(), false)
 	}
-	f.Fuzz(func(t *testing.T, ip []byte, more int, checked bool) {
-		fr := frame{ip: ip, wire: len(ip) + max(0, min(more, 65535)), checked: checked}
-		p, ok := fr.parse()
-		if ok && (len(p.data) > len(ip)-ipHeader-udpHeader || p.cut && more <= 0) {
-			t.Errorf("%d bytes of payload in %d, cut %v", len(p.data), len(ip), p.cut)
+	f.Fuzz(func(t *testing.T, ip []byte, checked bool) {
+		var p udpPacket
+		if p.parse(ip, checked) && len(p.data) > len(ip)-ipHeader-udpHeader {
+			t.Errorf("%d bytes of payload in %d", len(p.data), len(ip))
 		}
 	})
 }

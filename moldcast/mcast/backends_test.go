@@ -1,100 +1,83 @@
-//go:build linux
-
 package mcast
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// heard is what a line heard, as far as the back ends must agree.
-type heard struct {
-	Datagram
-	line int
-}
-
-// hearing is one set of lines on one back end.
-type hearing struct {
-	name string
-	in   *Inbox
-}
-
 // listenBoth opens the same lines on both back ends.
-func listenBoth(t *testing.T, lines []ListenConfig) [2]*hearing {
+func listenBoth(t *testing.T, lines []ListenConfig) [2]*Inbox {
 	t.Helper()
-	var out [2]*hearing
-	for i, b := range []Backend{UDPBackend, RingBackend} {
-		out[i] = &hearing{b.String(), open(t, b, lines...)}
-	}
-	return out
+	return [2]*Inbox{open(t, UDPBackend, lines...), open(t, RingBackend, lines...)}
 }
 
-// until collects what the lines hear, through an RX each, up to an end: a
-// datagram that begins with "end" on every line that is said to.
-func (h *hearing) until(t *testing.T, ends int) []heard {
+// agree checks that both back ends receive the same datagrams, until ends of them
+// began with "end". The form of want is "line:first 20 bytes".
+func agree(t *testing.T, both [2]*Inbox, ends int, want []string) {
 	t.Helper()
-	var out []heard
-	for ends > 0 {
-		d := *pop(t, h.in)
-		if bytes.HasPrefix(d.Data, []byte("end")) {
-			ends--
-			continue
-		}
-		d.Data = bytes.Clone(d.Data)
-		out = append(out, heard{d, d.Line})
-	}
-	if n := h.in.Counters(); n.KernelDropped > 0 && h.name == "ring" {
-		t.Errorf("%s: %+v", h.name, n)
-	}
-	slices.SortStableFunc(out, func(a, b heard) int {
-		return cmp.Or(cmp.Compare(a.line, b.line), bytes.Compare(a.Data, b.Data))
-	})
-	return out
-}
-
-// agree checks that both back ends heard the same, and that it is what was to
-// be heard: "line:payload", long payloads by their first 20 bytes.
-func agree(t *testing.T, both [2]*hearing, ends int, want []string) {
-	t.Helper()
-	got := [2][]heard{both[0].until(t, ends), both[1].until(t, ends)}
 	slices.Sort(want)
-	for i, h := range both {
-		var have []string
-		for _, x := range got[i] {
-			have = append(have, fmt.Sprintf("%s:%.20s", moldcast.LineName(x.line), x.Data))
+	var details [2][]string
+	for i, in := range both {
+		var got []string
+		for left := ends; left > 0; {
+			d := pop(t, in)
+			if bytes.HasPrefix(d.Data, []byte("end")) {
+				left--
+				continue
+			}
+			got = append(got, fmt.Sprintf("%s:%.20s", moldcast.LineName(d.Line), d.Data))
+			details[i] = append(details[i], fmt.Sprintln(d.Line, crc32.ChecksumIEEE(d.Data), d.Src, d.Dst, d.Stamp))
 		}
-		slices.Sort(have)
-		if !slices.Equal(have, want) {
-			t.Errorf("%s heard\n%q, want\n%q", h.name, have, want)
+		slices.Sort(got)
+		slices.Sort(details[i])
+		if !slices.Equal(got, want) {
+			t.Errorf("%v received\n%q, want\n%q", in.Line(0).Backend, got, want)
 		}
 	}
-	if t.Failed() {
+	if !slices.Equal(details[0], details[1]) {
+		t.Errorf("udp received\n%s, the ring\n%s", details[0], details[1])
+	}
+}
+
+// A host without a global address sends multicast from 0.0.0.0.
+func TestBackendsAgreeOnSources(t *testing.T) {
+	if !inNamespace(t) {
 		return
 	}
-	for i := range got[0] {
-		u, r := got[0][i], got[1][i]
-		if !bytes.Equal(u.Data, r.Data) || u.Src != r.Src || u.Dst != r.Dst || u.Stamp != r.Stamp || u.IfIndex != r.IfIndex || u.Truncated != r.Truncated {
-			t.Errorf("datagram %d: udp has %d bytes %v %v %v on %d, ring %d bytes %v %v %v on %d", i,
-				len(u.Data), u.Src, u.Dst, u.Stamp.Time(), u.IfIndex, len(r.Data), r.Src, r.Dst, r.Stamp.Time(), r.IfIndex)
-		}
-		if age := time.Since(r.Stamp.Time()); age < 0 || age > time.Minute {
-			t.Errorf("stamp %v", r.Stamp.Time())
-		}
+	ip(t, "link set lo up")
+	ip(t, "route add 224.0.0.0/4 dev lo")
+	group, linkLocal := address("239.77.0.1", 5000), address("224.0.0.77", 5000)
+	both := listenBoth(t, []ListenConfig{{Addr: group, Interface: "lo"}})
+	witness := open(t, UDPBackend, ListenConfig{Addr: group})
+	s := must[*Conn](t)(Dial(SendConfig{Addr: group, TTL: new(0)}))
+	defer s.Close()
+	must[int](t)(s.Send([][]byte{[]byte("x"), []byte("end")}))
+	if d := pop(t, witness); !d.Src.Addr().IsUnspecified() {
+		t.Fatalf("the source is %v", d.Src)
 	}
+	agree(t, both, 1, []string{"A:x"})
+
+	cable(t)
+	both = listenBoth(t, []ListenConfig{{Addr: group, Interface: "vb"}, {Addr: linkLocal, Interface: "vb"}})
+	va := inject(t, "va")
+	for _, to := range []netip.AddrPort{group, linkLocal} {
+		for _, src := range []string{"0.0.0.0", "0.1.2.3", "127.0.0.1", "224.0.0.1", "240.0.0.1", "255.255.255.255"} {
+			va.send([][]byte{(&udpFrame{src: address(src, 1), dst: to, payload: []byte(src)}).bytes()})
+		}
+		va.send([][]byte{(&udpFrame{src: testSrc, dst: to, payload: []byte("end")}).bytes()})
+	}
+	agree(t, both, 2, []string{"A:0.1.2.3", "A:240.0.0.1", "B:0.0.0.0", "B:0.1.2.3", "B:240.0.0.1"})
 }
 
 // TestBackendsAgree: on the same traffic both back ends hear the same.
@@ -275,155 +258,7 @@ func TestBackendsAgreeLoopback(t *testing.T) {
 	agree(t, both, 1, want)
 }
 
-// TestRingFilter runs the part of the filter that looks at the packet.
-func TestRingFilter(t *testing.T) {
-	groups := []group{
-		{ip: toUint32(netip.MustParseAddr("239.0.0.1")), port: 1},
-		{ip: toUint32(netip.MustParseAddr("239.0.0.2")), port: 2, sources: []uint32{toUint32(netip.MustParseAddr("10.0.0.1")), toUint32(netip.MustParseAddr("10.0.0.2"))}},
-	}
-	for i := range maxRingGroups - len(groups) {
-		groups = append(groups, group{ip: 0xef010000 + uint32(i), port: 3})
-	}
-	vm := must[*bpf.VM](t)(bpf.NewVM(groupFilter(groups)))
-	for _, c := range []struct {
-		src, dst string
-		change   func([]byte)
-		want     bool
-	}{
-		{"10.0.0.9:1", "239.0.0.1:1", nil, true},
-		{"10.0.0.9:1", "239.0.0.1:2", nil, false},
-		{"10.0.0.9:1", "239.0.0.2:1", nil, false},
-		{"10.0.0.9:1", "239.0.0.2:2", nil, false},
-		{"10.0.0.1:1", "239.0.0.2:2", nil, true},
-		{"10.0.0.2:1", "239.0.0.2:2", nil, true},
-		{"10.0.0.2:1", "239.1.0.61:3", nil, true},
-		{"10.0.0.2:1", "239.1.0.62:3", nil, false},
-		{"10.0.0.9:1", "239.0.0.1:1", func(b []byte) { b[9] = 6 }, false},
-		{"10.0.0.9:1", "239.0.0.1:1", func(b []byte) { b[6] = 0x20 }, false},
-		{"10.0.0.9:1", "239.0.0.1:1", func(b []byte) { b[7] = 1 }, false},
-		{"10.0.0.9:1", "239.0.0.1:1", func(b []byte) { b[6] = 0x40 }, true},
-	} {
-		for _, options := range []int{0, 40} {
-			u := udpFrame{src: netip.MustParseAddrPort(c.src), dst: netip.MustParseAddrPort(c.dst), options: make([]byte, options)}
-			p := u.bytes()
-			if c.change != nil {
-				c.change(p)
-			}
-			n := must[int](t)(vm.Run(append(ethernetTo([6]byte{}), p...)))
-			if (n > 0) != c.want {
-				t.Errorf("%s to %s, %d bytes of options: taken is %v", c.src, c.dst, options, n > 0)
-			}
-		}
-	}
-	// The kernel takes the longest there is.
-	must[[]bpf.RawInstruction](t)(bpf.Assemble(ringFilter(1, groups)))
-	fd := must[int](t)(unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0))
-	defer unix.Close(fd)
-	if err := attach(fd, ringFilter(1, groups)); err != nil {
-		t.Error(err)
-	}
-}
-
-// TestRingFull: an engine that does not read loses nothing silently: what finds
-// no room is counted, and what was lent stays as it was.
-func TestRingFull(t *testing.T) {
-	if !inNamespace(t) {
-		return
-	}
-	ip(t, "link set lo up")
-	group := address("239.77.0.1", 5000)
-	taps := must[[]*Tap](t)(OpenLines([]ListenConfig{{Addr: group, Interface: "lo", RingSize: MinRingSize}}, RingBackend))
-	rx := StartRX(taps[0].Socket, NewRing(1<<15, 64), NewWake(), nil)
-	defer discard(rx)
-	s := dial(t, group, SendConfig{})
-	const size = 1000
-	sent := 0
-	batch := make([][]byte, 32)
-	for rx.Counters().KernelDropped == 0 {
-		for i := range batch {
-			batch[i] = bytes.Repeat([]byte(fmt.Sprintf("%08d", sent+i)), size/8)
-		}
-		sent += must[int](t)(s.Send(batch))
-		if sent > 1<<15 {
-			t.Fatalf("%d datagrams of %d bytes fit into %d", sent, size, MinRingSize)
-		}
-	}
-	popped, last := 0, -1
-	pop := func() {
-		for d := rx.Ring().Pop(); d != nil; d = rx.Ring().Pop() {
-			var n int
-			if _, err := fmt.Sscanf(string(d.Data[:8]), "%d", &n); err != nil || n <= last || !bytes.Equal(d.Data, bytes.Repeat(d.Data[:8], size/8)) {
-				t.Fatalf("datagram %d after %d: %q", n, last, d.Data[:16])
-			}
-			last = n
-			popped++
-		}
-	}
-	deadline := time.Now().Add(time.Minute)
-	for uint64(popped)+rx.Counters().KernelDropped < uint64(sent) {
-		pop()
-		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d came, %+v", popped, sent, rx.Counters())
-		}
-	}
-	// There is room again, a little after the last was popped: what comes before
-	// is dropped too, and counted.
-	const behind = 99999999
-	batch[0] = bytes.Repeat(fmt.Appendf(nil, "%08d", behind), size/8)
-	for last != behind {
-		dropped := rx.Counters().KernelDropped
-		must[int](t)(s.Send(batch[:1]))
-		for last != behind && rx.Counters().KernelDropped == dropped {
-			pop()
-			if time.Now().After(deadline) {
-				t.Fatalf("there is no room again: %+v", rx.Counters())
-			}
-			time.Sleep(time.Millisecond)
-		}
-	}
-}
-
-// TestRingAllocs: receiving by a ring allocates nothing.
-func TestRingAllocs(t *testing.T) {
-	if testenv.Race {
-		t.Log("the race detector allocates")
-		return
-	}
-	if !inNamespace(t) {
-		return
-	}
-	ip(t, "link set lo up")
-	group := address("239.77.0.1", 5000)
-	taps := must[[]*Tap](t)(OpenLines([]ListenConfig{{Addr: group, Interface: "lo"}}, RingBackend))
-	wake := NewWake()
-	rx := StartRX(taps[0].Socket, NewRing(256, 0), wake, nil)
-	defer discard(rx)
-	out := dial(t, group, SendConfig{})
-	batch := make([][]byte, 32)
-	for i := range batch {
-		batch[i] = make([]byte, 100+i)
-	}
-	run := func() {
-		if n, err := out.Send(batch); n != len(batch) || err != nil {
-			t.Fatal(n, err)
-		}
-		for got := 0; got < len(batch); {
-			c := wake.Arm()
-			if rx.Ring().Empty() {
-				<-c
-			}
-			wake.Disarm()
-			for d := rx.Ring().Pop(); d != nil; d = rx.Ring().Pop() {
-				got++
-			}
-		}
-	}
-	if n := testing.AllocsPerRun(200, run); n != 0 {
-		t.Errorf("%v allocations for %d datagrams", n, len(batch))
-	}
-}
-
-// TestBackendChoice: what OpenLines makes of each wish.
+// TestBackendChoice: which back end each line gets.
 func TestBackendChoice(t *testing.T) {
 	if !inNamespace(t) {
 		return
@@ -438,36 +273,26 @@ func TestBackendChoice(t *testing.T) {
 		name    string
 		lines   []ListenConfig
 		backend Backend
-		rings   int
-		sockets int
+		want    string
 		err     error
 	}{
-		{"udp", []ListenConfig{multi, multi}, UDPBackend, 0, 2, nil},
-		{"ring", []ListenConfig{multi, multi}, RingBackend, 1, 1, nil},
-		{"auto", []ListenConfig{multi, uni, multi, tunnel}, Auto, 1, 3, nil},
-		{"ring, unicast", []ListenConfig{multi, uni}, RingBackend, 0, 0, ErrAddress},
-		{"ring, no Ethernet", []ListenConfig{tunnel}, RingBackend, 0, 0, ErrNoRing},
+		{"udp", []ListenConfig{multi, multi}, UDPBackend, "[udp udp]", nil},
+		{"ring", []ListenConfig{multi, multi}, RingBackend, "[ring ring]", nil},
+		{"auto", []ListenConfig{multi, uni, multi, tunnel}, Auto, "[ring udp ring udp]", nil},
+		{"ring, unicast", []ListenConfig{multi, uni}, RingBackend, "[]", ErrAddress},
+		{"ring, no Ethernet", []ListenConfig{tunnel}, RingBackend, "[]", ErrNoRing},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			taps, err := OpenLines(c.lines, c.backend)
-			if !errors.Is(err, c.err) || c.err != nil && !errors.Is(err, ErrNoRing) {
-				t.Fatalf("got %v, want %v", err, c.err)
+		inboxes, err := OpenInboxes([][]ListenConfig{c.lines}, c.backend)
+		var got []Backend
+		for _, in := range inboxes {
+			for i := range c.lines {
+				got = append(got, in.Line(i).Backend)
 			}
-			rings := 0
-			seen := make(map[netip.AddrPort]bool)
-			for _, tap := range taps {
-				if tap.Backend() == RingBackend {
-					rings++
-				}
-				for _, l := range tap.Lines() {
-					seen[tap.Addr(l)] = true
-				}
-				tap.Socket.Close()
-			}
-			if rings != c.rings || len(taps) != c.sockets || err == nil && len(seen) != len(c.lines) {
-				t.Errorf("%d sockets, %d of them rings, for %d addresses", len(taps), rings, len(seen))
-			}
-		})
+			in.Close()
+		}
+		if !errors.Is(err, c.err) || err != nil && !errors.Is(err, ErrNoRing) || fmt.Sprint(got) != c.want {
+			t.Errorf("%s: got %v, %v", c.name, got, err)
+		}
 	}
 	// Without the right: an error that says what is missing, or sockets.
 	drop := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -484,28 +309,19 @@ func TestBackendChoice(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		_, err := OpenLines([]ListenConfig{multi}, RingBackend)
+		_, err := OpenInboxes([][]ListenConfig{{multi}}, RingBackend)
 		if !errors.Is(err, ErrNoRing) || !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "CAP_NET_RAW") {
 			t.Errorf("got %v", err)
 		}
 		var log bytes.Buffer
 		multi := multi
 		multi.Log = textLog(&log)
-		taps, err := OpenLines([]ListenConfig{multi, multi}, Auto)
-		if err != nil || len(taps) != 2 {
-			t.Errorf("%d sockets, %v", len(taps), err)
-		}
-		for _, tap := range taps {
-			tap.Socket.Close()
+		if b := open(t, Auto, multi, multi).Line(1).Backend; b != UDPBackend {
+			t.Errorf("got %v", b)
 		}
 		if strings.Count(log.String(), "level=INFO") != 1 || !strings.Contains(log.String(), "CAP_NET_RAW") {
 			t.Errorf("said %q", log.String())
 		}
 	}()
 	<-done
-}
-
-func discard(rx *RX) {
-	rx.Close()
-	rx.Ring().Discard()
 }

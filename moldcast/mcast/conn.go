@@ -1,0 +1,240 @@
+package mcast
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Conn is a UDP socket that implements Socket. It stays out of Go's network
+// poller, which would wake a thread for every datagram.
+type Conn struct {
+	inUse   sync.RWMutex // read-locked by calls that use fd, and locked to close it
+	closing sync.Once
+	closed  atomic.Bool
+	fd      int
+
+	local       netip.AddrPort
+	sources     []netip.Addr // of a source-specific join
+	dialled     bool
+	recvBuffer  int
+	maxDatagram int
+	reader      *reader                       // created by the first read
+	fault       func(call uintptr) unix.Errno // lets tests fail a system call
+
+	kernelDropped, truncated, readErrors atomic.Uint64
+	sent, sendRetries, sendErrors        atomic.Uint64
+}
+
+// Listen opens a socket that receives, and that can answer with WriteBatch.
+// Errors in c wrap ErrInterface or ErrAddress.
+func Listen(c ListenConfig) (*Conn, error) {
+	if err := c.prepare(); err != nil {
+		return nil, err
+	}
+	return newConn(c.Interface, c.setUp)
+}
+
+// Dial opens a socket that sends to c.Addr. Errors are as for Listen.
+func Dial(c SendConfig) (*Conn, error) {
+	if err := c.prepare(); err != nil {
+		return nil, err
+	}
+	return newConn(c.Interface, c.setUp)
+}
+
+func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, error) {
+	ifi, err := lookupInterface(iface)
+	if err != nil {
+		return nil, err
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	s := &Conn{fd: fd, maxDatagram: moldcast.MaxDatagram}
+	if err := setUp(s, ifi); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
+	s.maxDatagram, s.sources = c.MaxDatagram, c.sources
+	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
+	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
+	if c.ring {
+		err = cmp.Or(err, attachFilter(s.fd, ownPacketsFilter))
+	} else if s.recvBuffer < c.RecvBuffer {
+		c.Log.Warn("receive buffer is smaller than requested: the kernel may drop bursts", "addr", c.Addr,
+			"requested", c.RecvBuffer, "got", s.recvBuffer, "help", fmt.Sprintf("sysctl -w net.core.rmem_max=%d", c.RecvBuffer/2))
+	}
+	if !c.Addr.Addr().IsMulticast() {
+		if ifi != nil {
+			if err := unix.BindToDevice(s.fd, ifi.Name); err != nil {
+				return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
+			}
+		}
+		return cmp.Or(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1), s.bind(c.Addr))
+	}
+	err = cmp.Or(err,
+		setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),     // A group may have several receivers.
+		setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0), // Ignore the joins of other sockets.
+		s.bind(c.Addr))
+	if err != nil {
+		return err
+	}
+	if ifi != nil {
+		return s.join(ifi.Index)
+	}
+	if err = s.join(0); errors.Is(err, unix.ENODEV) {
+		return noRoute(c.Addr.Addr())
+	}
+	return err
+}
+
+func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
+	if ifi != nil && c.Addr.Addr().IsMulticast() {
+		if err := unix.SetsockoptIPMreqn(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, &unix.IPMreqn{Ifindex: int32(ifi.Index)}); err != nil {
+			return fmt.Errorf("%w %q: sending multicast on it: %w", ErrInterface, ifi.Name, err)
+		}
+		// The kernel may choose the address of another interface. Receivers could then
+		// not send requests to the source.
+		if own := addresses(ifi); len(own) > 0 && c.Bind.Addr().IsUnspecified() {
+			c.Bind = netip.AddrPortFrom(own[0], c.Bind.Port())
+		}
+	}
+	setBuffer(s.fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
+	err := cmp.Or(setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, c.ttlOf(ifi)), s.bind(c.Bind))
+	if c.NoLoop {
+		err = cmp.Or(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0))
+	}
+	if err != nil {
+		return err
+	}
+	// A connected socket looks up its route only once.
+	switch err := unix.Connect(s.fd, &unix.SockaddrInet4{Port: int(c.Addr.Port()), Addr: c.Addr.Addr().As4()}); {
+	case err == unix.ENETUNREACH && ifi == nil:
+		return noRoute(c.Addr.Addr())
+	case err != nil:
+		return fmt.Errorf("sending to %v: %w", c.Addr, os.NewSyscallError("connect", err))
+	}
+	s.dialled = true
+	return s.updateLocal()
+}
+
+func (s *Conn) bind(a netip.AddrPort) error {
+	if err := unix.Bind(s.fd, &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}); err != nil {
+		return fmt.Errorf("binding %v: %w", a, os.NewSyscallError("bind", err))
+	}
+	return s.updateLocal()
+}
+
+func (s *Conn) updateLocal() error {
+	name, err := unix.Getsockname(s.fd)
+	if a, ok := name.(*unix.SockaddrInet4); ok {
+		s.local = netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
+	}
+	return os.NewSyscallError("getsockname", err)
+}
+
+// join joins the group on the interface with an index. With 0 the routes decide.
+func (s *Conn) join(index int) (err error) {
+	if len(s.sources) == 0 {
+		err = s.changeMembership(unix.MCAST_JOIN_GROUP, index, s.local.Addr())
+	}
+	for _, source := range s.sources {
+		err = cmp.Or(err, s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), source))
+	}
+	if err != nil {
+		return fmt.Errorf("joining %v: %w", s.local.Addr(), err)
+	}
+	return nil
+}
+
+// leave leaves the group for all sources, if it was joined.
+func (s *Conn) leave(index int) {
+	_ = s.changeMembership(unix.MCAST_LEAVE_GROUP, index, s.local.Addr())
+}
+
+// changeMembership passes a struct group_req or group_source_req (RFC 3678): an
+// interface index, padded to a word, and one sockaddr_storage for each address.
+func (s *Conn) changeMembership(option, index int, addrs ...netip.Addr) error {
+	if s.closed.Load() {
+		return nil
+	}
+	request := make([]byte, unsafe.Sizeof(uintptr(0)))
+	binary.NativeEndian.PutUint32(request, uint32(index))
+	for _, a := range addrs {
+		var storage [128]byte
+		binary.NativeEndian.PutUint16(storage[:], unix.AF_INET)
+		copy(storage[4:], a.AsSlice())
+		request = append(request, storage[:]...)
+	}
+	return unix.SetsockoptString(s.fd, unix.IPPROTO_IP, option, string(request))
+}
+
+// LocalAddr implements Socket.
+func (s *Conn) LocalAddr() netip.AddrPort { return s.local }
+
+// RecvBuffer returns the size of the receive buffer that Listen obtained, in bytes.
+func (s *Conn) RecvBuffer() int { return s.recvBuffer }
+
+// Counters may be called by any goroutine, also after Close.
+func (s *Conn) Counters() Counters {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	// SO_RXQ_OVFL would report drops only with the next datagram, which may never come.
+	var info [unix.SK_MEMINFO_DROPS + 1]uint32
+	if known := s.kernelDropped.Load(); getWords(s.fd, unix.SOL_SOCKET, unix.SO_MEMINFO, info[:]) {
+		added := info[unix.SK_MEMINFO_DROPS] - uint32(known) // The kernel's counter wraps.
+		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
+	}
+	return Counters{
+		KernelDropped: s.kernelDropped.Load(), Truncated: s.truncated.Load(), ReadErrors: s.readErrors.Load(),
+		Sent: s.sent.Load(), SendRetries: s.sendRetries.Load(), SendErrors: s.sendErrors.Load(),
+	}
+}
+
+// Close ends running calls and frees the port. A second call does nothing.
+func (s *Conn) Close() error {
+	s.closing.Do(func() {
+		s.interrupt()
+		s.Counters() // Keep the last drops.
+		s.inUse.Lock()
+		defer s.inUse.Unlock()
+		unix.Close(s.fd)
+		s.fd = -1
+		if s.reader != nil {
+			_ = unix.Munmap(s.reader.overflow)
+		}
+	})
+	return nil
+}
+
+// interrupt wakes every thread that polls s. Linux does that for an unconnected
+// socket, too, although it returns ENOTCONN.
+func (s *Conn) interrupt() {
+	s.closed.Store(true)
+	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
+}
+
+// injected returns the error that a test wants a system call to fail with, or 0.
+func (s *Conn) injected(call uintptr) unix.Errno {
+	if s.fault == nil {
+		return 0
+	}
+	return s.fault(call)
+}

@@ -1,0 +1,131 @@
+package mcast
+
+import (
+	"net"
+	"net/netip"
+	"os"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// reader holds the arguments of recvmmsg.
+type reader struct {
+	headers  [BatchSize]mmsghdr
+	buffers  [BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
+	sources  [BatchSize]unix.RawSockaddrInet4
+	controls [BatchSize][64]byte // for SCM_TIMESTAMPNS and IP_PKTINFO
+
+	// overflow takes what exceeds the caller's buffers. It lies outside the Go heap,
+	// so it uses no memory until a long datagram arrives.
+	overflow []byte
+}
+
+// ReadBatch implements Socket.
+func (s *Conn) ReadBatch(ds []Datagram) (int, error) {
+	for {
+		if n, err := s.TryReadBatch(ds); n > 0 || err != nil || len(ds) == 0 {
+			return n, err
+		}
+		s.waitReadable()
+	}
+}
+
+func (s *Conn) waitReadable() {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	if !s.closed.Load() {
+		poll(s.fd, unix.POLLIN, -1)
+	}
+}
+
+// TryReadBatch is like ReadBatch, but returns 0 instead of waiting.
+func (s *Conn) TryReadBatch(ds []Datagram) (int, error) {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	if s.closed.Load() {
+		return 0, net.ErrClosed
+	}
+	ds = ds[:min(len(ds), BatchSize)]
+	if err := s.prepareRead(ds); err != nil {
+		return 0, err
+	}
+	n, errno := uintptr(0), s.injected(unix.SYS_RECVMMSG)
+	if errno == 0 {
+		// The call never blocks, so the scheduler need not know about it.
+		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, uintptr(s.fd), uintptr(unsafe.Pointer(&s.reader.headers)), uintptr(len(ds)), 0, 0, 0)
+	}
+	switch errno {
+	case 0:
+		for i := range int(n) {
+			s.finishRead(i, &ds[i])
+		}
+		return int(n), nil
+	case unix.EAGAIN, unix.EINTR:
+	case unix.EBADF, unix.EFAULT, unix.EINVAL, unix.ENOTSOCK, unix.ENOSYS:
+		return 0, os.NewSyscallError("recvmmsg", errno)
+	case unix.ECONNREFUSED: // An earlier send was refused.
+		s.readErrors.Add(1)
+	default:
+		s.readErrors.Add(1)
+		time.Sleep(time.Millisecond) // A lasting error must not occupy a core.
+	}
+	return 0, nil
+}
+
+func (s *Conn) prepareRead(ds []Datagram) error {
+	if s.reader == nil {
+		overflow, err := unix.Mmap(-1, 0, BatchSize*s.maxDatagram, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+		if err != nil {
+			return os.NewSyscallError("mmap", err)
+		}
+		_ = unix.Madvise(overflow, unix.MADV_NOHUGEPAGE) // only saves memory
+		s.reader = &reader{overflow: overflow}
+	}
+	r := s.reader
+	for i := range ds {
+		size := min(cap(ds[i].Data), s.maxDatagram)
+		r.buffers[i][0] = iovec(ds[i].Data[:size])
+		r.buffers[i][1] = iovec(r.overflow[i*s.maxDatagram:][:s.maxDatagram-size])
+		h := &r.headers[i].hdr
+		h.Iov, h.Iovlen = &r.buffers[i][0], 2
+		h.Name, h.Namelen = (*byte)(unsafe.Pointer(&r.sources[i])), unix.SizeofSockaddrInet4
+		h.Control = &r.controls[i][0]
+		h.SetControllen(len(r.controls[i]))
+	}
+	return nil
+}
+
+// finishRead describes the i-th received datagram in d.
+func (s *Conn) finishRead(i int, d *Datagram) {
+	r := s.reader
+	h, size := &r.headers[i].hdr, int(r.headers[i].len)
+	direct := min(size, cap(d.Data))
+	*d = Datagram{
+		Data:      append(d.Data[:direct], r.overflow[i*s.maxDatagram:][:size-direct]...),
+		Src:       netip.AddrPortFrom(netip.AddrFrom4(r.sources[i].Addr), networkOrder(r.sources[i].Port)),
+		Truncated: h.Flags&unix.MSG_TRUNC != 0,
+	}
+	if d.Truncated {
+		s.truncated.Add(1)
+	}
+	if s.local.Addr().IsMulticast() {
+		d.Dst = s.local
+	}
+	for control := r.controls[i][:h.Controllen]; len(control) >= unix.SizeofCmsghdr; {
+		c, data, rest, _ := unix.ParseOneSocketControlMessage(control) // all zero after an error
+		switch {
+		case c.Level == unix.SOL_SOCKET && c.Type == unix.SCM_TIMESTAMPNS:
+			d.Stamp = moldcast.Stamp((*unix.Timespec)(unsafe.Pointer(&data[0])).Nano())
+		case c.Level == unix.IPPROTO_IP && c.Type == unix.IP_PKTINFO:
+			d.Local = netip.AddrFrom4((*unix.Inet4Pktinfo)(unsafe.Pointer(&data[0])).Spec_dst)
+		}
+		control = rest
+	}
+	if d.Stamp == 0 {
+		d.Stamp = moldcast.StampOf(time.Now())
+	}
+}

@@ -1,0 +1,122 @@
+package mcast
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"os"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A Conn waits about a second for room in the kernel before it skips a datagram.
+const (
+	sendTries = 40
+	sendPause = 25 // ms
+)
+
+// writer holds the arguments of sendmmsg.
+type writer struct {
+	headers [BatchSize]mmsghdr
+	buffers [BatchSize][2]unix.Iovec
+	targets [BatchSize]unix.RawSockaddrInet4
+	sources [BatchSize]struct {
+		unix.Cmsghdr
+		unix.Inet4Pktinfo
+	}
+}
+
+var writers = sync.Pool{New: func() any { return new(writer) }}
+
+// setPayload makes the i-th message a datagram to the dialled address.
+func (w *writer) setPayload(i int, data []byte) {
+	w.buffers[i][0] = iovec(data)
+	w.headers[i].hdr = unix.Msghdr{Iov: &w.buffers[i][0], Iovlen: 1}
+}
+
+// setDatagram makes the i-th message a datagram from d.Local to d.Dst.
+func (w *writer) setDatagram(i int, d *Datagram) {
+	w.setPayload(i, d.Data)
+	h := &w.headers[i].hdr
+	w.targets[i] = unix.RawSockaddrInet4{Family: unix.AF_INET, Addr: as4(d.Dst.Addr()), Port: networkOrder(d.Dst.Port())}
+	if !d.Dst.Addr().Unmap().Is4() {
+		w.targets[i].Family = unix.AF_INET6 // The kernel refuses it.
+	}
+	h.Name, h.Namelen = (*byte)(unsafe.Pointer(&w.targets[i])), unix.SizeofSockaddrInet4
+	if local := as4(d.Local); local != [4]byte{} && !d.Local.IsMulticast() {
+		c := &w.sources[i]
+		c.Level, c.Type, c.Spec_dst = unix.IPPROTO_IP, unix.IP_PKTINFO, local
+		c.SetLen(unix.CmsgLen(unix.SizeofInet4Pktinfo))
+		h.Control = (*byte)(unsafe.Pointer(c))
+		h.SetControllen(int(unsafe.Sizeof(*c)))
+	}
+}
+
+// WriteBatch implements Socket.
+func (s *Conn) WriteBatch(ds []Datagram) (int, error) {
+	return s.sendAll(len(ds), func(w *writer, slot, i int) { w.setDatagram(slot, &ds[i]) })
+}
+
+// Send implements Socket. It returns ErrAddress unless s was opened by Dial.
+func (s *Conn) Send(batch [][]byte) (int, error) {
+	if !s.dialled {
+		return 0, fmt.Errorf("%w: socket %v was not dialled", ErrAddress, s.local)
+	}
+	return s.sendAll(len(batch), func(w *writer, slot, i int) { w.setPayload(slot, batch[i]) })
+}
+
+// sendAll sends count datagrams and skips those that the kernel refuses.
+func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, first error) {
+	s.inUse.RLock()
+	defer s.inUse.RUnlock()
+	w := writers.Get().(*writer)
+	defer writers.Put(w)
+	for next := 0; next < count; {
+		size := min(count-next, BatchSize)
+		for slot := range size {
+			set(w, slot, next+slot)
+		}
+		n, err := s.sendUntilError(s.fd, w.headers[:size], true)
+		s.sent.Add(uint64(n))
+		sent, next = sent+n, next+n
+		if err == net.ErrClosed {
+			return sent, err
+		}
+		if err != nil {
+			s.sendErrors.Add(1)
+			first, next = cmp.Or(first, err), next+1
+		}
+	}
+	return sent, first
+}
+
+// sendUntilError sends messages in order until the kernel refuses one. Unless
+// patient is set, it waits only once for room, and only in the socket buffer.
+func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent int, err error) {
+	for tries := 1; sent < len(messages); tries++ {
+		if s.closed.Load() {
+			return sent, net.ErrClosed
+		}
+		n, errno := uintptr(0), s.injected(unix.SYS_SENDMMSG)
+		if errno == 0 {
+			n, _, errno = unix.Syscall6(unix.SYS_SENDMMSG, uintptr(fd), uintptr(unsafe.Pointer(&messages[sent])), uintptr(len(messages)-sent), unix.MSG_NOSIGNAL, 0, 0)
+		}
+		switch retry := tries <= sendTries; {
+		case errno == 0:
+			sent, tries = sent+int(n), 0
+		case errno == unix.EINTR || s.closed.Load():
+		case retry && errno == unix.ECONNREFUSED: // This reports an earlier datagram.
+		case retry && errno == unix.EAGAIN && (patient || tries == 1):
+			s.sendRetries.Add(1)
+			poll(fd, unix.POLLOUT, sendPause)
+		case retry && patient && (errno == unix.ENOBUFS || errno == unix.ENOMEM):
+			s.sendRetries.Add(1)
+			poll(fd, 0, min(tries, sendPause)) // No event reports room in a device queue.
+		default:
+			return sent, os.NewSyscallError("sendmmsg", errno)
+		}
+	}
+	return sent, nil
+}
