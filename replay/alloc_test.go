@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -60,11 +59,11 @@ func runningConductor(t testing.TB, c Config) *conductor {
 		t.Fatal(err)
 	}
 	cd := newConductor(p, sched)
-	cd.begin(cd.w.Now())
-	for !cd.ra.full.Load() {
+	cd.beginLoop(cd.clock.Now())
+	for !cd.ahead.full.Load() {
 		<-p.wake
 	}
-	t.Cleanup(cd.ra.close)
+	t.Cleanup(cd.ahead.close)
 	return cd
 }
 
@@ -83,10 +82,9 @@ func TestSendingDoesNotAllocate(t *testing.T) {
 		c.Streams = []Stream{endlessStream(d)}
 		c.Waiter, c.Heartbeat, c.ReadAhead = &jump{}, time.Hour, 1<<20
 		cd := runningConductor(t, c)
-		ctx := context.Background()
 		turns := func() {
 			for range 20_000 {
-				if done, err := cd.turn(ctx); done || err != nil {
+				if done, err := cd.turn(); done || err != nil {
 					t.Fatalf("ended: %v", err)
 				}
 			}
@@ -115,11 +113,10 @@ func BenchmarkSend(b *testing.B) {
 			m.c.Streams = []Stream{endlessStream(d)}
 			m.c.Waiter, m.c.Heartbeat = &jump{}, time.Hour
 			cd := runningConductor(b, m.c)
-			ctx := context.Background()
 			b.ReportAllocs()
 			b.ResetTimer()
 			for d.packets < b.N {
-				if _, err := cd.turn(ctx); err != nil {
+				if _, err := cd.turn(); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -1,639 +1,272 @@
 package replay
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"math"
-	"net"
-	"syscall"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-const (
-	batchSize   = 64 // datagrams of one Send at most: what one system call takes
-	maxHoleLogs = 20 // holes that are logged one by one
-	firstRetry  = 100 * time.Microsecond
-	lastRetry   = 100 * time.Millisecond
-)
+const maxHoleLogs = 20
 
-// marker is a Sender that treats heartbeats and End of Session apart from
-// data.
-type marker interface {
-	Mark(pkt []byte) error
-}
-
-// holder is a Sender that keeps packets back for a time.
-type holder interface {
-	marker
-	// Advance tells the time before each Send, sends what was kept until now, and
-	// says when more is due; moldcast.Never.
-	Advance(now moldcast.Instant) (moldcast.Instant, error)
-	// Settle also lets go what waits for later packets of the stream.
-	Settle(now moldcast.Instant) (moldcast.Instant, error)
-	// Flush sends everything that is kept.
-	Flush() error
-}
-
-// conductor is the sender: the one owner of schedule, queue end and counters.
-// Its thread runs run and nothing else.
+// The conductor sends each item at its time. One thread owns it.
 type conductor struct {
-	p     *Player
-	cfg   *Config
-	w     Waiter
-	sched *pace.Schedule
-	limit pace.Limiter
+	player   *Player
+	cfg      *Config
+	clock    Waiter
+	schedule *pace.Schedule
+	limiter  pace.Limiter
+	startAt  moldcast.Instant
 
-	streams []outlet
-	holders []int // streams that have one
-	ra      *readAhead
-	cur     *chunk
-	next    int  // of cur.items
-	drained bool // the read-ahead has given everything
-	loop    int
+	ahead   *readAhead
+	chunk   chunk
+	items   []item // the rest of chunk
+	drained bool   // no further chunk follows
 
-	steps   int  // packets to send though the clock stands
-	stepTo  int  // messages, likewise
-	started bool // the read-ahead was full since it was made
-	paused  bool // by the user
-	holding bool // for a hole
-	held    moldcast.Range
-	seeking bool // started brings the clock to target
-	target  moldcast.Stamp
-	startAt moldcast.Instant
+	outlets, impaired []*outlet
+	nextBeat          moldcast.Instant // no heartbeat is due earlier
+	batch             [][]byte
+	dues              [batchSize]moldcast.Instant // of the packets in batch
+	mark              []byte
 
-	nextBeat moldcast.Instant // nothing about heartbeats is due before
+	status  Status
+	steps   steps
+	settled chan struct{} // closed when the steps are done; nil if nobody waits
 
-	batch [][]byte
-	dues  [batchSize]moldcast.Instant
-	mark  []byte
-
-	rep         Report
-	rec         recorder
-	any         bool
-	firstTime   moldcast.Stamp // recorded, of the first packet
-	first, last moldcast.Instant
-	due0, due1  moldcast.Instant
-	waitedHoles uint64
-}
-
-// outlet is one stream at the sender's end.
-type outlet struct {
-	sender Sender
-	holder holder // the sender, where it is one
-	space  *Space
-	silent moldcast.Instant // since when
-	jumped bool             // a seek came since the last packet
-	ending bool             // the end is due, and what the holder keeps goes first
-	ended  bool
-	endAt  moldcast.Instant // of the first End of Session
-	endSeq moldcast.Seq     // that it carries
+	rep                 Report
+	recorder            recorder
+	holesMet            int
+	firstTime           moldcast.Stamp // recorded time of the first packet
+	firstSent, firstDue moldcast.Instant
 }
 
 func newConductor(p *Player, s *pace.Schedule) *conductor {
-	c := &conductor{p: p, cfg: &p.cfg, w: p.cfg.Waiter, sched: s, limit: pace.NewLimiter(p.cfg.CatchUp), rec: newRecorder(!p.cfg.Pace.Max), loop: 1, startAt: math.MinInt64,
-		batch: make([][]byte, 0, batchSize), mark: make([]byte, 0, moldcast.HeaderSize)}
-	c.streams = make([]outlet, len(c.cfg.Streams))
-	return c
+	return &conductor{player: p, cfg: &p.cfg, clock: p.cfg.Waiter, schedule: s, status: p.Status(),
+		limiter: pace.NewLimiter(p.cfg.CatchUp), recorder: newRecorder(!p.cfg.Pace.Max), batch: make([][]byte, 0, batchSize)}
 }
 
-// begin starts a loop.
-func (c *conductor) begin(now moldcast.Instant) {
-	spaces := *c.p.spaces.Load()
-	c.holders = c.holders[:0]
-	for i := range c.streams {
-		// The stream starts as silent, so its first heartbeat is due now.
-		c.streams[i] = outlet{sender: c.cfg.Streams[i].Sender, space: spaces[i], silent: now - moldcast.Instant(c.cfg.Heartbeat)}
-		if h, ok := c.streams[i].sender.(holder); ok {
-			c.streams[i].holder = h
-			c.holders = append(c.holders, i)
+func (c *conductor) run() (err error) {
+	now := c.clock.Now()
+	c.startAt = now + moldcast.Instant(max(0, c.cfg.StartAt-c.clock.Wall()))
+	c.beginLoop(now)
+	for done := false; !done && err == nil; {
+		done, err = c.turn()
+	}
+	for _, o := range c.impaired { // Packets that are held back count as published.
+		if o.lines.settle(); o.lines.advance(moldcast.Never) != nil {
+			c.rep.SendErrors++
 		}
 	}
-	c.p.status.loop.Store(uint64(c.loop))
-	c.p.status.ended.Store(false)
-	c.nextBeat = now
+	c.ahead.close()
+	if err == ErrInterrupted && c.status.Over() {
+		return nil
+	}
+	return err
+}
+
+func (c *conductor) beginLoop(now moldcast.Instant) {
+	c.outlets, c.impaired = nil, nil
+	c.status.Ended, c.steps, c.nextBeat = false, steps{}, now
+	c.schedule.Pause(now)
+	c.schedule.Rewind(now)
+	for i, s := range c.cfg.Streams {
+		o := &outlet{sender: s.Sender, space: (*c.player.spaces.Load())[i]}
+		c.outlets = append(c.outlets, o)
+		if o.lines, _ = s.Sender.(*Impaired); o.lines != nil {
+			c.impaired = append(c.impaired, o)
+		}
+		c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
+	}
 	c.read(func(i int) (moldcast.Seq, error) { return c.cfg.Streams[i].Range.First, nil })
-	// A session opens with a heartbeat, so a receiver knows the start even if the
-	// first packet is lost. turn would omit it if that packet is already due.
-	c.beat(now, -1)
 }
 
-// read makes a new read-ahead; the clock waits for it.
+// read replaces the read-ahead.
 func (c *conductor) read(from origin) {
-	names := make([]moldcast.Session, len(c.streams))
-	for i := range names {
-		names[i] = c.streams[i].space.session
+	if c.ahead != nil {
+		c.ahead.close()
 	}
-	speed := 1.0
-	if !c.cfg.Pace.Max && c.cfg.Pace.Rate == 0 {
-		speed = c.sched.Speed()
-	}
-	c.cur, c.next, c.drained, c.started, c.holding = nil, 0, false, false, false
-	c.ra = c.p.startReadAhead(names, from, speed)
+	c.chunk, c.items, c.drained, c.status.Waiting = chunk{}, nil, false, false
+	c.limiter.Forget()
+	c.ahead = c.player.startReadAhead(from, c.schedule.Speed())
 }
 
-func (c *conductor) run(ctx context.Context) error {
-	now := c.w.Now()
-	if c.cfg.StartAt != 0 {
-		if d := c.cfg.StartAt - c.w.Wall(); d > 0 {
-			c.startAt = now + moldcast.Instant(d)
-		}
+// turn does what is due now, or waits until something may be due.
+func (c *conductor) turn() (done bool, err error) {
+	for range len(c.player.commands) {
+		(<-c.player.commands)(c)
 	}
-	c.begin(now)
-	defer func() { c.ra.close() }()
-	defer c.flush()
-	for {
-		done, err := c.turn(ctx)
-		if done || err != nil {
-			return err
-		}
+	now := c.clock.Now()
+	it := c.update(now)
+	if c.player.quit.Load() {
+		return true, ErrInterrupted
 	}
-}
-
-// turn does what is due now, or waits until something may be.
-func (c *conductor) turn(ctx context.Context) (done bool, err error) {
-	now := c.w.Now()
-	if ctx.Err() != nil {
-		return true, c.cut()
-	}
-	if err := c.obey(now); err != nil {
-		return true, err
-	}
-	if !c.started && c.ra.full.Load() {
-		c.started = true
-		if c.seeking {
-			c.seeking = false
-			c.sched.Seek(now, c.target)
-			c.limit.Forget()
-		}
-	}
-	var it *item
-	if c.started {
-		it = c.head()
-		if it != nil || c.drained {
-			c.holding = false
-		}
-	}
-	c.clock(now)
 	due, busy := moldcast.Never, -1
 	if it != nil {
-		if due = c.sched.Due(it.time); it.kind == packet {
-			if due = c.limit.Release(due); due <= now {
+		if due = c.schedule.Due(it.time); it.kind == packet {
+			if due = c.limiter.Release(due); due <= now {
 				busy = int(it.stream)
 			}
 		}
 	}
-	beat := c.beat(now, busy)
-	kept, err := c.advance(ctx, now)
-	if err != nil {
-		return true, err
-	}
-	beat = min(beat, kept)
-	if it == nil {
-		if c.drained {
-			if err := c.ra.err; err != nil {
-				return true, err
-			}
-			if c.over(now) {
-				return c.again(now), nil
-			}
-		}
-		c.w.Until(beat, c.p.wake)
-		return false, nil
-	}
-	if it.kind == hole {
-		c.next++
-		return false, c.hole(it)
-	}
-	if (c.steps > 0 || c.stepTo > 0) && !c.sched.Running() {
-		if it.kind == heartbeat { // a step is to the next packet
-			c.next++
-			return false, nil
-		}
-		c.steps, c.stepTo = max(c.steps-1, 0), max(c.stepTo-int(it.msgs), 0)
-		c.sched.Step(it.time)
-		if it.kind == packet {
-			return false, c.send(ctx, it, now, true)
-		}
-		due = now
-	}
-	if due > now {
-		c.w.Until(min(due, beat), c.p.wake)
-		return false, nil
-	}
-	if it.kind == heartbeat {
-		c.next++
-		c.recorded(&c.streams[it.stream], it.first, now)
-		return false, nil
-	}
-	if it.kind == end {
-		c.next++
-		return false, c.end(ctx, &c.streams[it.stream], it.first, now)
-	}
-	return false, c.send(ctx, it, now, false)
-}
-
-// advance sends what holders kept until now; kept is when more is due.
-func (c *conductor) advance(ctx context.Context, now moldcast.Instant) (kept moldcast.Instant, err error) {
-	kept = moldcast.Never
-	for _, i := range c.holders {
-		o := &c.streams[i]
-		var t trouble
-		next, err := o.holder.Advance(now)
-		for err != nil {
-			if err := c.retry(ctx, &t, o, err); err != nil {
-				return kept, err
-			}
-			next, err = o.holder.Advance(c.w.Now())
-		}
-		if o.ending && next == moldcast.Never {
-			if err := c.end(ctx, o, o.endSeq, now); err != nil {
-				return kept, err
-			}
-		}
-		kept = min(kept, next)
-	}
-	return kept, nil
-}
-
-// settle lets go what the sender of o keeps for later packets; kept is when the
-// rest is due.
-func (c *conductor) settle(ctx context.Context, o *outlet, now moldcast.Instant) (kept moldcast.Instant, err error) {
-	if o.holder == nil {
-		return moldcast.Never, nil
-	}
-	var t trouble
-	for {
-		kept, err := o.holder.Settle(now)
-		if err == nil {
-			return kept, nil
-		}
-		if err := c.retry(ctx, &t, o, err); err != nil {
-			return kept, err
-		}
-	}
-}
-
-// flush sends what holders keep, however the replay ended: it counts as sent.
-func (c *conductor) flush() {
-	for _, i := range c.holders {
-		if err := c.streams[i].holder.Flush(); err != nil {
-			c.rep.SendErrors++
-		}
-	}
-}
-
-// clock lets the schedule run or stand as things are.
-func (c *conductor) clock(now moldcast.Instant) {
-	if c.started && !c.paused && !c.holding {
-		c.sched.Start(max(now, c.startAt))
-	} else {
-		c.sched.Pause(now)
-	}
-	s := &c.p.status
-	s.waiting.Store(c.holding)
-	at := c.sched.Position(now)
-	if c.seeking {
-		at = c.target
-	}
-	s.position.Store(uint64(at))
-	s.packets.Store(c.rep.Packets)
-	s.messages.Store(c.rep.Messages)
-	speed := c.sched.Speed()
-	if c.cfg.Pace.Max {
-		speed = 0
-	}
-	s.speed.Store(math.Float64bits(speed))
-	if c.p.awaited.Load() && (c.drained || c.steps == 0 && c.stepTo == 0) {
-		c.p.obeyed()
-	}
-}
-
-// obey takes up what the user wants.
-func (c *conductor) obey(now moldcast.Instant) error {
-	c.p.mu.Lock()
-	o := c.p.mu.orders
-	c.p.mu.orders = orders{}
-	c.p.mu.Unlock()
-	if o == (orders{}) {
-		return nil
-	}
-	if o.quit {
-		return c.cut()
-	}
+	c.beat(now, busy)
+	delayed, err := c.sendDelayed(now)
 	switch {
-	case o.pause:
-		c.paused = true
-	case o.resume:
-		c.paused, c.steps, c.stepTo = false, 0, 0
+	case err != nil:
+		return true, err
+	case it != nil && (due <= now || it.kind == hole || c.steps != steps{}):
+		return false, c.play(it, now)
+	case c.drained && c.ahead.err != nil:
+		return true, c.ahead.err
+	case !c.drained || !c.lingered(now):
+		c.clock.Until(min(due, delayed, c.nextBeat), c.player.wake)
+	case c.status.Over():
+		return true, nil
+	default:
+		c.status.Loop++
+		c.player.newSpaces(c.status.Loop)
+		c.beginLoop(now)
 	}
-	if o.toggle {
-		c.paused = !c.paused
-		if !c.paused {
-			c.steps, c.stepTo = 0, 0
-		}
-	}
-	c.steps = min(c.steps+o.steps, maxSteps)
-	c.stepTo = min(c.stepTo+o.stepTo, maxSteps)
-	if o.speed != 0 {
-		c.sched.Set(now, o.speed)
-	}
-	if o.scale != 0 {
-		c.sched.Scale(now, o.scale)
-	}
-	c.p.status.paused.Store(c.paused)
-	if o.seek {
-		to := o.to
-		if !o.seekTo {
-			to = c.sched.Position(now)
-			if c.seeking {
-				to = c.target
-			}
-		}
-		c.seek(now, to+moldcast.Stamp(o.by), o.seq)
-	}
-	return nil
+	return false, nil
 }
 
-// seek moves every stream to recorded time t, one of them to a sequence there.
-func (c *conductor) seek(now moldcast.Instant, t moldcast.Stamp, seq place) {
-	if !c.any || c.allEnded() {
-		return
+// update starts or stops the clock, and publishes the status. It returns the next
+// item, or nil if none is ready.
+func (c *conductor) update(now moldcast.Instant) (next *item) {
+	s, full := &c.status, c.ahead.full.Load()
+	if full && c.fetch() {
+		next, s.Waiting = &c.items[0], false
 	}
-	t = max(t, c.firstTime)
-	c.sched.Pause(now)
-	c.ra.close()
-	for i := range c.streams {
-		o := &c.streams[i]
-		o.jumped, o.ending, o.ended = true, false, false
-		o.space.ended.Store(false)
+	if !s.Paused || c.drained {
+		c.steps = steps{}
 	}
-	c.seeking, c.target = true, t
-	c.read(func(i int) (moldcast.Seq, error) {
-		if seq.seq != 0 && seq.stream == i {
-			return seq.seq, nil
-		}
-		return c.cfg.Streams[i].seqAt(t)
-	})
+	if full && !s.Paused && !s.Waiting {
+		c.schedule.Start(max(now, c.startAt))
+	} else {
+		c.schedule.Pause(now)
+	}
+	s.Position, s.Packets, s.Messages = c.schedule.Position(now), c.rep.Packets, c.rep.Messages
+	if !c.cfg.Pace.Max {
+		s.Speed = c.schedule.Speed()
+	}
+	c.player.mu.Lock()
+	c.player.status = *s
+	c.player.mu.Unlock()
+	if c.settled != nil && c.steps == (steps{}) {
+		close(c.settled)
+		c.settled = nil
+	}
+	return next
 }
 
-// head is the next item, or nil where there is none now.
-func (c *conductor) head() *item {
-	for {
-		if c.cur != nil {
-			if c.next < len(c.cur.items) {
-				return &c.cur.items[c.next]
-			}
-			c.ra.free <- c.cur // never blocks: it holds all chunks
-			c.cur = nil
-		}
-		select {
-		case ch, ok := <-c.ra.ready:
-			if !ok {
-				c.drained = true
-				return nil
-			}
-			c.cur, c.next = ch, 0
-			continue
-		default:
-		}
-		// What is handed over between the look and this wakes the thread.
-		if c.drained || c.ra.starving.Swap(true) {
-			return nil
-		}
-		if c.sched.Running() {
+// fetch reports whether an item is ready. It never blocks.
+func (c *conductor) fetch() bool {
+	if len(c.items) > 0 {
+		return true
+	}
+	if c.chunk.items != nil {
+		c.ahead.free <- c.chunk
+		c.chunk = chunk{}
+	}
+	select {
+	case c.chunk = <-c.ahead.ready:
+		c.items, c.drained = c.chunk.items, c.chunk.items == nil
+	default:
+		if !c.ahead.starving.Swap(true) && c.schedule.Running() {
 			c.rep.Starved++
 		}
 	}
+	return len(c.items) > 0
 }
 
-// hole deals with a missing range that the replay has come to.
-func (c *conductor) hole(it *item) error {
-	o := &c.streams[it.stream]
-	r := moldcast.Range{First: it.first, Next: it.next}
+// play handles the next item. In a pause, that is a step.
+func (c *conductor) play(it *item, now moldcast.Instant) error {
+	o := c.outlets[it.stream]
+	if c.status.Paused && (it.kind == packet || it.kind == end) {
+		c.steps = steps{max(c.steps.packets-1, 0), max(c.steps.messages-int(it.Len()), 0)}
+		c.schedule.Step(it.time)
+	}
+	if it.kind == packet {
+		return c.send(o, c.collect(now))
+	}
+	c.items = c.items[1:]
+	switch {
+	case it.kind == hole:
+		return c.meetHole(o, it)
+	case it.kind == end:
+		return c.end(o, it.First)
+	case !c.status.Paused:
+		c.heartbeat(o, it.First, now)
+	}
+	return nil
+}
+
+// collect moves the due packets of one stream to the batch, or one for a step.
+func (c *conductor) collect(now moldcast.Instant) (batch []item) {
+	c.batch = c.batch[:0]
+	for i := range min(len(c.items), batchSize) {
+		it := &c.items[i]
+		due := c.schedule.Due(it.time)
+		if i > 0 && (it.kind != packet || it.stream != c.items[0].stream || due > now || c.limiter.Release(due) > now) {
+			break
+		}
+		c.dues[i] = min(due, now)
+		c.limiter.Sent(c.dues[i], now)
+		c.schedule.Sent(it.time, int(it.Len()))
+		c.batch = append(c.batch, it.data)
+	}
+	batch, c.items = c.items[:len(c.batch)], c.items[len(c.batch):]
+	return batch
+}
+
+func (c *conductor) meetHole(o *outlet, it *item) error {
+	text := "hole skipped"
 	switch c.cfg.OnHole {
 	case Stop:
 		c.rep.Holes++
-		return &StopError{Stream: int(it.stream), Session: o.space.session, Range: r, Reason: it.reason}
+		return &StopError{o.space.session, it.Range, it.reason}
 	case Wait:
-		c.holding, c.held = true, r
-		c.waitedHoles++
-		c.logHole(c.waitedHoles, "hole: waiting until it is filled", o, r, it.reason)
-	default:
-		c.rep.Holes++
-		if it.reason == moldcast.Damaged {
+		c.status.Waiting, text = true, "hole: waiting until it is filled"
+	case Skip:
+		if c.rep.Holes++; it.reason == moldcast.Damaged {
 			c.rep.Damaged++
 		}
-		c.logHole(c.rep.Holes, "hole skipped", o, r, it.reason)
+	}
+	if c.holesMet++; c.holesMet <= maxHoleLogs {
+		c.cfg.Log.Warn(text, "session", o.space.session.String(), "messages", it.Range.String(), "reason", string(it.reason))
+	} else if c.holesMet == maxHoleLogs+1 {
+		c.cfg.Log.Warn("further holes are only counted")
 	}
 	return nil
 }
 
-func (c *conductor) logHole(n uint64, what string, o *outlet, r moldcast.Range, why moldcast.HoleReason) {
-	switch {
-	case n <= maxHoleLogs:
-		c.cfg.Log.Warn(what, "session", o.space.session.String(), "messages", r.String(), "reason", string(why))
-	case n == maxHoleLogs+1:
-		c.cfg.Log.Warn("further holes are counted only")
-	}
-}
-
-// send sends it, the head, and what follows it on its stream and is due too;
-// a step only it.
-func (c *conductor) send(ctx context.Context, it *item, now moldcast.Instant, step bool) error {
-	items := c.cur.items[c.next:]
-	o := &c.streams[it.stream]
-	c.batch = c.batch[:0]
-	for i := range items {
-		n := &items[i]
-		if n.kind != packet || n.stream != it.stream || len(c.batch) == batchSize || step && i > 0 {
-			break
-		}
-		due := now
-		if !step {
-			if due = c.sched.Due(n.time); due > now || c.limit.Release(due) > now {
-				break
-			}
-		}
-		c.limit.Sent(due, now)
-		c.dues[i] = due
-		c.sched.Sent(n.time, int(n.msgs))
-		c.batch = append(c.batch, c.cur.buf[n.at:n.end])
-	}
-	items = items[:len(c.batch)]
-	c.next += len(items)
-	return c.transmit(ctx, o, items)
-}
-
-// transmit sends the batch, which holds items: all of it, or the replay fails.
-func (c *conductor) transmit(ctx context.Context, o *outlet, items []item) error {
-	batch, dues := c.batch, c.dues[:]
-	var t trouble
-	for {
-		before := c.w.Now()
-		n, err := o.sender.Send(batch)
-		after := c.w.Now()
-		n = min(max(n, 0), len(batch))
-		if n > 0 {
-			c.account(o, items[:n], dues, before, after)
-			batch, items, dues = batch[n:], items[n:], dues[n:]
-			t = trouble{}
-		}
-		if len(batch) == 0 {
-			return nil
-		}
-		if err := c.retry(ctx, &t, o, err); err != nil {
-			return err
-		}
-	}
-}
-
-// trouble is one run of failing sends.
-type trouble struct {
-	since moldcast.Instant
-	wait  time.Duration
-}
-
-// retry waits before the next try, or says that there is none.
-func (c *conductor) retry(ctx context.Context, t *trouble, o *outlet, err error) error {
-	c.rep.SendErrors++
-	if err == nil {
-		err = io.ErrShortWrite
-	}
-	now := c.w.Now()
-	if t.wait == 0 {
-		t.since, t.wait = now, firstRetry
-		c.cfg.Log.Debug("sending failed, trying again", "session", o.space.session.String(), "err", err)
-	}
-	if errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE) || now-t.since >= moldcast.Instant(c.cfg.SendRetry) {
-		return fmt.Errorf("%w: session %s at %d: %w", ErrSend, o.space.session, o.space.Published(), err)
-	}
-	for until := now + moldcast.Instant(t.wait); c.w.Now() < until; {
-		if ctx.Err() != nil {
-			return c.cut()
-		}
-		c.w.Until(until, c.p.wake)
-	}
-	t.wait = min(2*t.wait, lastRetry)
-	return nil
-}
-
-// account takes in that items were sent between before and after.
-func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, before, after moldcast.Instant) {
-	n := moldcast.Instant(len(items))
-	var late, most moldcast.Instant
+// account records packets whose Send began at a time and has just returned.
+func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, began moldcast.Instant) {
+	o.lastSent = c.clock.Now()
 	for i := range items {
 		it := &items[i]
-		c.rep.Messages += uint64(it.msgs)
-		c.rep.Bytes += uint64(it.bytes)
-		at := before + (after-before)*moldcast.Instant(i+1)/n
-		c.rec.add(dues[i], at)
+		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
+		if c.rep.Packets++; c.rep.Packets == 1 {
+			c.firstTime, c.firstSent, c.firstDue = it.time, sent, dues[i]
+		}
+		c.rep.Messages += it.Len()
+		c.rep.Bytes += uint64(len(it.data)) - moldcast.HeaderSize - moldcast.LengthSize*it.Len()
+		c.recorder.add(dues[i], sent)
 		if !c.cfg.Pace.Max {
-			late = at - dues[i]
-			most = max(most, late)
+			c.status.Late = time.Duration(sent - dues[i])
+			c.status.MostLate = max(c.status.MostLate, c.status.Late)
 		}
-		o.space.sent(moldcast.Range{First: it.first, Next: it.next}, o.jumped)
-		o.jumped = false
+		o.space.sent(it.Range, o.afterSeek)
+		o.afterSeek = false
 	}
-	c.rep.Packets += uint64(n)
-	st := &c.p.status
-	st.late.Store(int64(late))
-	if int64(most) > st.lateMax.Load() {
-		st.lateMax.Store(int64(most))
-	}
-	o.silent = after
-	if !c.any {
-		c.any, c.firstTime = true, items[0].time
-		c.first, c.due0 = before, dues[0]
-		if n == 1 {
-			c.first = after
-		}
-	}
-	c.last, c.due1 = after, dues[n-1]
-}
-
-// end sends the first End of Session of a stream, which carries seq: behind
-// what its holder keeps.
-func (c *conductor) end(ctx context.Context, o *outlet, seq moldcast.Seq, now moldcast.Instant) error {
-	o.endSeq = seq
-	kept, err := c.settle(ctx, o, now)
-	if o.ending = kept != moldcast.Never; o.ending || err != nil {
-		return err
-	}
-	var t trouble
-	for {
-		err := c.sendMark(o, moldcast.EndCount, seq)
-		if err == nil {
-			break
-		}
-		if err := c.retry(ctx, &t, o, err); err != nil {
-			return err
-		}
-	}
-	now = max(now, c.w.Now())
-	o.ended, o.endAt, o.silent = true, now, now
-	o.space.ended.Store(true)
-	c.nextBeat = min(c.nextBeat, now)
-	c.p.status.ended.Store(c.allEnded())
-	return nil
-}
-
-func (c *conductor) allEnded() bool {
-	for i := range c.streams {
-		if !c.streams[i].ended {
-			return false
-		}
-	}
-	return true
-}
-
-// over reports whether every stream has ended and lingered.
-func (c *conductor) over(now moldcast.Instant) bool {
-	for i := range c.streams {
-		if o := &c.streams[i]; !o.ended || now < o.endAt+moldcast.Instant(c.cfg.Linger) {
-			return false
-		}
-	}
-	return true
-}
-
-// again starts the next loop, or reports that there is none.
-func (c *conductor) again(now moldcast.Instant) bool {
-	if c.loop >= c.cfg.Loop {
-		return true
-	}
-	c.loop++
-	c.steps, c.stepTo = 0, 0 // steps end with the loop, else packets of the next go by themselves in a pause
-	c.ra.close()
-	c.sched.Pause(now)
-	c.sched.Rewind(now)
-	c.limit.Forget()
-	c.p.newSpaces(c.loop)
-	c.begin(now)
-	return false
-}
-
-// cut is how a replay ends that the user stops: complete, if all was said.
-func (c *conductor) cut() error {
-	if c.loop == c.cfg.Loop && c.allEnded() {
-		return nil
-	}
-	return ErrInterrupted
+	c.rep.Elapsed = time.Duration(o.lastSent - c.firstSent).Seconds()
+	c.rep.Scheduled = time.Duration(dues[len(items)-1] - c.firstDue).Seconds()
 }
 
 func (c *conductor) report() Report {
 	r := c.rep
-	if c.holding {
+	if c.status.Waiting {
 		r.Holes++
 	}
-	if c.any {
-		r.Elapsed = time.Duration(c.last - c.first).Seconds()
-		r.Scheduled = time.Duration(c.due1 - c.due0).Seconds()
-	}
-	c.rec.fill(&r)
+	c.recorder.fill(&r)
 	return r
 }

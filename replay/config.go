@@ -1,6 +1,8 @@
 package replay
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,22 +25,18 @@ type markSource interface {
 	Next() (moldcast.Mark, error)
 }
 
-// Sender sends datagrams in order. The first n of batch were sent; err says
-// why n < len(batch). It must not retain batch. An mcast.InOrder is one; an
-// *mcast.Conn is not: it goes on behind a datagram that was refused.
+// Sender sends datagrams in order, and stops at the first one that fails. It returns
+// how many it has sent, and must not keep batch.
 type Sender interface {
 	Send(batch [][]byte) (n int, err error)
 }
 
-// Stream is one recorded session and where it goes.
+// Stream is one recording and its destination.
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
 	Sender  Sender
-	View    *store.View // the recording
-
-	// Range is what to publish, [First, Next): First is what heartbeats carry
-	// before the first message. It must not be empty.
-	Range moldcast.Range
+	View    *store.View    // the recording
+	Range   moldcast.Range // the messages to publish; not empty
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
 	sparse bool // the feed may skip numbers, so a jump is not a hole
@@ -62,13 +60,13 @@ func (s *Stream) bind() {
 	s.seqAt = v.SeqAt
 }
 
-// HoleAction is what to do at a hole.
+// HoleAction says what a replay does at a hole.
 type HoleAction uint8
 
 // The actions at a hole.
 const (
-	Skip HoleAction = iota // go on with the next message, at its time
-	Stop                   // end before the hole, without End of Session: ErrHole
+	Skip HoleAction = iota // continue with the next message, at its time
+	Stop                   // return ErrHole, without End of Session
 	Wait                   // stop the clock until the hole is filled
 )
 
@@ -77,79 +75,50 @@ type Packets uint8
 
 // The ways to make packets.
 const (
-	// Original packets, byte for byte but for the session name.
-	Original Packets = iota
-	// Repack fills datagrams up to the MTU. Where the recorded rhythm paces,
-	// messages are joined only within Config.RepackWait, and the datagram goes
-	// when its last message is due: none is early.
-	Repack
+	Original Packets = iota // as recorded, except for the session name
+	Repack                  // filled up to the MTU; at recorded times, this delays a message by up to 1 ms
 )
 
-// Config of a Player.
+// Config configures a Player. Only Streams is required.
 type Config struct {
 	Streams []Stream
 
 	Pace    pace.Config
-	CatchUp float64        // how many times as fast as the schedule what is late is made up for: 2; see pace.Limiter
-	StartAt moldcast.Stamp // wall time of the first packet; 0, or past: as soon as possible
-	Loop    int            // times to play; 0 is 1. More than once: see LoopSession
+	CatchUp float64        // see pace.NewLimiter; default 2
+	StartAt moldcast.Stamp // earliest wall time of the first packet
+	Loop    int            // times to play; default 1; see LoopSession
 
-	Packets    Packets
-	MTU        int           // of the network: 1500; 68..65535
-	RepackWait time.Duration // 1ms of real time
+	Packets   Packets
+	MTU       int // 68..65535; default 1500
+	OnHole    HoleAction
+	Heartbeat time.Duration // real silence before a heartbeat; default 1 s
+	Linger    time.Duration // how long End of Session is repeated
 
-	OnHole   HoleAction
-	HolePoll time.Duration // how often a hole that is waited for is looked at: 200ms
-
-	Heartbeat time.Duration // silence before a heartbeat, in real time: 1s
-	Linger    time.Duration // how long End of Session is repeated; 0: it is sent once
-
-	ReadAhead int           // bytes of the queue of ready packets: 16 MiB, at least 256 KiB
-	SendRetry time.Duration // how long a failing Sender is tried again: 5s
-
-	Spin   Spin         // how it is waited
-	Waiter Waiter       // nil: NewWaiter(Spin)
-	Log    *slog.Logger // nil: silent
+	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB
+	SendRetry time.Duration // how long a failing Sender is retried; default 5 s
+	Spin      Spin
+	Waiter    Waiter       // nil: NewWaiter(Spin)
+	Log       *slog.Logger // nil: silent
 }
 
-// ErrConfig is wrapped by what Validate finds, except for faults of Pace,
-// which wrap pace.ErrConfig.
+// ErrConfig is wrapped by the errors for a wrong Config.
 var ErrConfig = errors.New("replay")
 
-// EnsureDefaults fills in what is 0.
-func (c *Config) EnsureDefaults() {
+func (c *Config) ensureDefaults() {
 	c.Pace.EnsureDefaults()
-	if c.Loop == 0 {
-		c.Loop = 1
-	}
-	if c.CatchUp == 0 {
-		c.CatchUp = 2
-	}
-	if c.MTU == 0 {
-		c.MTU = 1500
-	}
-	if c.RepackWait == 0 {
-		c.RepackWait = time.Millisecond
-	}
-	if c.HolePoll == 0 {
-		c.HolePoll = 200 * time.Millisecond
-	}
-	if c.Heartbeat == 0 {
-		c.Heartbeat = time.Second
-	}
-	if c.ReadAhead == 0 {
-		c.ReadAhead = 16 << 20
-	}
-	if c.SendRetry == 0 {
-		c.SendRetry = 5 * time.Second
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
+	c.Loop = cmp.Or(c.Loop, 1)
+	c.CatchUp = cmp.Or(c.CatchUp, 2)
+	c.MTU = cmp.Or(c.MTU, moldcast.DefaultMTU)
+	c.Heartbeat = cmp.Or(c.Heartbeat, moldcast.DefaultHeartbeat)
+	c.ReadAhead = cmp.Or(c.ReadAhead, 16<<20)
+	c.SendRetry = cmp.Or(c.SendRetry, 5*time.Second)
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Waiter == nil {
+		c.Waiter = NewWaiter(c.Spin)
 	}
 }
 
-// Validate checks c after EnsureDefaults.
-func (c *Config) Validate() error {
+func (c *Config) validate() error {
 	if err := c.Pace.Validate(); err != nil {
 		return err
 	}
@@ -169,7 +138,7 @@ func (c *Config) Validate() error {
 		return fault("MTU %d outside 68..65535", c.MTU)
 	case c.ReadAhead < 256<<10:
 		return fault("read-ahead of %d bytes, want at least 256 KiB", c.ReadAhead)
-	case c.Heartbeat < 0 || c.Linger < 0 || c.RepackWait < 0 || c.HolePoll < 0 || c.SendRetry < 0:
+	case c.Heartbeat < 0 || c.Linger < 0 || c.SendRetry < 0:
 		return fault("negative duration")
 	}
 	for i, s := range c.Streams {
@@ -186,19 +155,14 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// LoopSession is the name under which a session is published the loop-th of
-// loops times, from 1. A session must not start again under its own name, so
-// where there are several loops each name is base with its trailing spaces
-// cut, and the number of the loop with as many digits as the last has: LOOP
-// becomes LOOP01 … LOOP12. It wraps ErrConfig where that is too long.
+// LoopSession returns the session name for a loop, counted from 1. A session must
+// not restart under its own name, so with 12 loops LOOP becomes LOOP01 to LOOP12.
+// The error wraps ErrConfig if the name is too long.
 func LoopSession(base moldcast.Session, loop, loops int) (moldcast.Session, error) {
 	if loops <= 1 {
 		return base, nil
 	}
-	n := moldcast.SessionSize
-	for n > 0 && base[n-1] == ' ' {
-		n--
-	}
+	n := len(bytes.TrimRight(base[:], " "))
 	last := strconv.Itoa(loops)
 	if n+len(last) > moldcast.SessionSize {
 		return moldcast.Session{}, fmt.Errorf("%w: session %s leaves no room for the numbers of %d loops: want at most %d bytes", ErrConfig, base, loops, moldcast.SessionSize-len(last))

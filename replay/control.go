@@ -2,92 +2,118 @@ package replay
 
 import (
 	"context"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// maxSteps bounds the packets, and the messages, of steps not yet taken.
-const maxSteps = 1 << 30
+// maxCommands bounds the commands that wait for the conductor. More callers block.
+const maxCommands = 256
 
-// place is where a stream goes; no seq: nowhere.
-type place struct {
-	stream int
-	seq    moldcast.Seq
+// command runs f on the conductor's thread, unless the replay is over.
+func (p *Player) command(f func(*conductor)) {
+	select {
+	case p.commands <- f:
+		p.wakeUp()
+	case <-p.done:
+	}
 }
 
-// SetSpeed sets the speed (the rate, where that paces), within the bounds of
-// package pace. It does nothing where nothing paces.
+// Quit interrupts the replay, as a cancelled context does.
+func (p *Player) Quit() {
+	p.quit.Store(true)
+	p.wakeUp()
+}
+
+// Pause stops the clock. Heartbeats continue.
+func (p *Player) Pause() { p.command(func(c *conductor) { c.status.Paused = true }) }
+
+// Resume restarts the clock where it stopped.
+func (p *Player) Resume() { p.command(func(c *conductor) { c.status.Paused = false }) }
+
+// Toggle pauses or resumes.
+func (p *Player) Toggle() { p.command(func(c *conductor) { c.status.Paused = !c.status.Paused }) }
+
+// SetSpeed sets the speed or the rate; see pace.Schedule.Set.
 func (p *Player) SetSpeed(speed float64) {
-	p.order(func(o *orders) { o.speed, o.scale = speed, 0 })
+	p.command(func(c *conductor) { c.schedule.Set(c.clock.Now(), speed) })
 }
 
-// SeekSeq moves stream to seq and the others to at, its recorded time; else as
-// SeekBy.
-func (p *Player) SeekSeq(stream int, seq moldcast.Seq, at moldcast.Stamp) {
-	p.order(func(o *orders) {
-		o.seek, o.seekTo, o.to, o.by, o.seq = true, true, at, 0, place{stream: stream, seq: seq}
-	})
+// Scale multiplies the speed or the rate.
+func (p *Player) Scale(by float64) {
+	p.command(func(c *conductor) { c.schedule.Scale(c.clock.Now(), by) })
 }
+
+// steps is what a paused replay still has to send.
+type steps struct{ packets, messages int }
 
 // Step pauses and sends the next packet at once.
 func (p *Player) Step() { p.StepPackets(1) }
 
-// StepPackets pauses and sends the next n packets at once; the end of a stream
-// counts as one. Steps end with the loop.
+// StepPackets pauses and sends the next n packets of this loop at once. The end of
+// a stream counts as one.
 func (p *Player) StepPackets(n int) {
-	p.order(func(o *orders) {
-		o.pause, o.resume, o.toggle = true, false, false
-		o.steps = min(o.steps+min(n, maxSteps), maxSteps)
-	})
+	p.command(func(c *conductor) { c.status.Paused, c.steps.packets = true, c.steps.packets+n })
 }
 
-// StepMessages pauses and sends at once as many whole packets as it takes to
-// send n messages.
+// StepMessages pauses and sends whole packets until n messages are sent.
 func (p *Player) StepMessages(n int) {
-	p.order(func(o *orders) {
-		o.pause, o.resume, o.toggle = true, false, false
-		o.stepTo = min(o.stepTo+min(n, maxSteps), maxSteps)
+	p.command(func(c *conductor) { c.status.Paused, c.steps.messages = true, c.steps.messages+n })
+}
+
+// SeekBy moves forwards or backwards by a recorded duration; see SeekTo.
+func (p *Player) SeekBy(d time.Duration) {
+	p.command(func(c *conductor) { c.seek(c.schedule.Position(c.clock.Now())+moldcast.Stamp(d), -1, 0) })
+}
+
+// SeekTo moves to the first messages at or after t. It has no effect before the
+// first packet, or when the loop has ended.
+func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
+
+// SeekSeq moves one stream to seq, and the others to its recorded time t.
+func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
+	p.command(func(c *conductor) { c.seek(t, stream, seq) })
+}
+
+func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
+	if c.rep.Packets == 0 || c.status.Ended {
+		return
+	}
+	t = max(t, c.firstTime)
+	c.schedule.Pause(c.clock.Now())
+	c.schedule.Seek(c.clock.Now(), t)
+	for _, o := range c.outlets {
+		o.afterSeek, o.ending = true, false
+		o.space.ended.Store(false)
+	}
+	c.nextBeat = 0
+	c.read(func(i int) (moldcast.Seq, error) {
+		if i == stream {
+			return seq, nil
+		}
+		return c.cfg.Streams[i].seqAt(t)
 	})
 }
 
-// Settled waits until what was ordered so far is done (a seek: begun), and Status shows it,
-// or until the replay is over, or ctx is done: its error.
+// Settled waits until Status shows the effect of all earlier commands, or until
+// the replay is over. Its only error is that of ctx.
 func (p *Player) Settled(ctx context.Context) error {
-	p.mu.Lock()
-	if p.mu.over {
-		p.mu.Unlock()
-		return nil
+	reply := make(chan chan struct{}, 1)
+	p.command(func(c *conductor) {
+		if c.settled == nil {
+			c.settled = make(chan struct{})
+		}
+		reply <- c.settled
+	})
+	for settled := p.done; ; {
+		select {
+		case settled = <-reply:
+		case <-settled:
+			return nil
+		case <-p.done:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	if p.mu.obeyed == nil {
-		p.mu.obeyed = make(chan struct{})
-	}
-	ch := p.mu.obeyed
-	p.mu.Unlock()
-	p.awaited.Store(true)
-	p.poke()
-	select {
-	case <-ch:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// obeyed lets go who waits in Settled, unless there are new orders.
-func (p *Player) obeyed() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if ch := p.mu.obeyed; ch != nil && p.mu.orders == (orders{}) {
-		close(ch)
-		p.mu.obeyed = nil
-		p.awaited.Store(false)
-	}
-}
-
-// finish lets go who waits in Settled: Run is over.
-func (p *Player) finish() {
-	p.mu.Lock()
-	p.mu.over, p.mu.orders = true, orders{}
-	p.mu.Unlock()
-	p.obeyed()
 }

@@ -2,251 +2,145 @@ package replay
 
 import (
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// kind tells what comes off a feed.
 type kind uint8
 
 const (
 	packet    kind = iota
-	hole           // [first, next) is missing
-	end            // the range is through; next is one past its last sequence
-	heartbeat      // a heartbeat that was recorded; first is what it carries
+	hole           // the range is missing
+	end            // First is one past the stream's range
+	heartbeat      // a recorded one; First is its sequence
 )
 
-// event is the next thing of a feed. framed aliases the feed and is valid
-// until its next advance.
-type event struct {
-	kind        kind
-	first, next moldcast.Seq
-	framed      []byte // packet: message blocks
-	time        moldcast.Stamp
-	reason      moldcast.HoleReason
+// An item is one event of a stream.
+type item struct {
+	moldcast.Range
+	kind   kind
+	stream uint16
+	time   moldcast.Stamp
+	data   []byte // of a packet: framed messages in a feed, the datagram in a chunk
+	reason moldcast.HoleReason
 }
 
-// feed turns the pieces of one source into packets, holes and an end. The
-// read-ahead goroutine owns it.
+// A feed turns the pieces of one recording into items.
 type feed struct {
-	stream int
-	src    source
-	pos    moldcast.Seq // next sequence to come off
-	limit  moldcast.Seq // exclusive end
-	sparse bool         // a jump is no hole
-	high   moldcast.Stamp
+	*Stream
+	index  int
+	repack bool
+	size   int    // most framed bytes of a repacked packet
+	window uint64 // recorded ns within which pieces are repacked
 
-	size   int   // payload bytes of framed messages that fit the MTU
-	repack bool  // join pieces
-	window int64 // recorded ns within which pieces are joined
+	src     source
+	pos     moldcast.Seq // of the next item
+	holeEnd moldcast.Seq // if above pos, a hole comes before rest
+	reason  moldcast.HoleReason
+	rest    moldcast.Messages // read and not used yet
+	time    moldcast.Stamp    // of rest; it never decreases
+	joined  []byte
 
-	rest    moldcast.Messages // of the piece under way, from pos on
-	time    moldcast.Stamp    // of rest; never falls
-	buf     []byte            // repack: what is being joined
-	pending bool              // held comes next, before rest
-	held    event
-
-	marks markFeed
-	ahead event // the next event but for marks
-	known bool  // ahead is it
-
-	head event
+	heartbeats markFeed
+	head       item // valid until the next advance
+	deferred   item // follows head if that is a heartbeat
 }
 
-// advance makes head the next event. After an end it must not be called.
-func (f *feed) advance() error {
-	if f.marks.src == nil {
-		return f.step()
-	}
-	if !f.known {
-		if err := f.step(); err != nil {
-			return err
-		}
-		f.ahead, f.known = f.head, true
-	}
-	t, due, err := f.marks.before(&f.ahead)
-	if err != nil {
+// start opens the recording at a sequence, and reads the first item.
+func (f *feed) start(from moldcast.Seq) (err error) {
+	f.pos, f.holeEnd, f.rest = from, 0, moldcast.Messages{}
+	if f.src, err = f.open(from); err != nil {
 		return err
 	}
-	if due {
-		f.head = event{kind: heartbeat, first: f.ahead.first, next: f.ahead.first, time: t}
-		return nil
+	return f.advance()
+}
+
+// advance makes head the next item.
+func (f *feed) advance() error {
+	if f.head.kind == heartbeat {
+		f.head = f.deferred
+	} else if err := f.read(); err != nil {
+		return err
 	}
-	f.head, f.known = f.ahead, false
+	at, due, err := f.heartbeats.before(&f.head)
+	if due {
+		f.deferred = f.head
+		f.head.kind, f.head.time, f.head.data = heartbeat, at, nil
+	}
+	return err
+}
+
+// read makes head the next packet, hole or end.
+func (f *feed) read() error {
+	if err := f.fill(); err != nil {
+		return err
+	}
+	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time}
+	switch {
+	case f.pos < f.holeEnd:
+		f.head.kind, f.head.reason = hole, f.reason
+		f.head.Next, f.pos = f.holeEnd, f.holeEnd
+	case f.rest.Len() == 0:
+		f.head.kind = end
+	case f.repack:
+		return f.join()
+	case len(f.rest.Framed()) > moldcast.MaxDatagram-moldcast.HeaderSize: // It was imported.
+		f.head.data = f.take(max(1, f.rest.Fit(moldcast.MaxCount, f.size)))
+	default:
+		f.head.data = f.take(f.rest.Len())
+	}
 	return nil
 }
 
-// step is advance of what is published.
-func (f *feed) step() error {
-	if f.repack {
-		return f.join()
-	}
-	if f.rest.Len() == 0 {
-		ev, err := f.pull()
-		if err != nil || ev {
+// take extends head by n messages of rest, and returns their framed bytes.
+func (f *feed) take(n int) []byte {
+	taken, rest := f.rest.Split(n)
+	f.rest, f.pos = rest, f.pos+moldcast.Seq(n)
+	f.head.Next, f.head.time = f.pos, f.time
+	return taken.Framed()
+}
+
+// join fills head with consecutive messages that are close enough in time.
+func (f *feed) join() error {
+	f.joined = append(f.joined[:0], f.take(1)...) // It may exceed the MTU alone.
+	for start := f.time; ; {
+		err := f.fill()
+		n := f.rest.Fit(moldcast.MaxCount, f.size-len(f.joined))
+		if err != nil || n == 0 || max(f.pos, f.holeEnd) > f.head.Next || uint64(f.time-start) > f.window {
+			f.head.data = f.joined
 			return err
 		}
+		f.joined = append(f.joined, f.take(n)...)
 	}
-	f.take(f.rest.Len())
-	return nil
 }
 
-// take makes a packet of the first n messages of rest; fewer where they would
-// not fit a datagram, which no packet from a network can bring about.
-func (f *feed) take(n int) {
-	head, tail := f.rest, moldcast.Messages{}
-	if len(f.rest.Framed()) > moldcast.MaxDatagram-moldcast.HeaderSize || n > moldcast.MaxCount {
-		head, tail = f.rest.Split(max(1, f.rest.Fit(min(n, moldcast.MaxCount), f.size)))
-	}
-	f.rest = tail
-	f.head = event{kind: packet, first: f.pos, next: f.pos + moldcast.Seq(head.Len()), framed: head.Framed(), time: f.time}
-	f.pos = f.head.next
-}
-
-// join makes a packet of as many messages as fit and lie close enough.
-func (f *feed) join() error {
-	if f.pending {
-		f.head, f.pending = f.held, false
-		return nil
-	}
-	f.buf = f.buf[:0]
-	n, first := 0, f.pos
-	var start, last moldcast.Stamp
-	for {
-		if f.rest.Len() == 0 {
-			ev, err := f.pull()
-			if err != nil {
-				return err
-			}
-			if ev && n == 0 {
-				return nil
-			}
-			if ev {
-				f.held, f.pending = f.head, true
-				break
-			}
-			if n > 0 && f.pos != first+moldcast.Seq(n) {
-				break // numbers were skipped
-			}
-		}
-		if n > 0 && uint64(f.time)-uint64(start) > uint64(f.window) {
-			break
-		}
-		k := f.rest.Fit(moldcast.MaxCount-n, f.size-len(f.buf))
-		if k == 0 {
-			if n > 0 {
-				break
-			}
-			k = 1 // longer than the MTU: alone in a larger datagram
-		}
-		if n == 0 {
-			first, start = f.pos, f.time
-		}
-		var head moldcast.Messages
-		head, f.rest = f.rest.Split(k)
-		f.buf = append(f.buf, head.Framed()...)
-		last = f.time
-		n += k
-		f.pos += moldcast.Seq(k)
-	}
-	f.head = event{kind: packet, first: first, next: first + moldcast.Seq(n), framed: f.buf, time: last}
-	return nil
-}
-
-// pull reads the source on until rest has messages, or head is a hole or an
-// end: then it reports true.
-func (f *feed) pull() (bool, error) {
-	for {
-		if f.pos >= f.limit {
-			return f.finish()
-		}
+// fill reads until it finds messages, a hole, or the end of the range.
+func (f *feed) fill() error {
+	for limit := f.Range.Next; f.rest.Len() == 0 && f.holeEnd <= f.pos && f.pos < limit; {
 		p, err := f.src.Next()
-		if err != nil {
-			var h *moldcast.HoleError
-			switch {
-			case errors.Is(err, io.EOF) && f.sparse:
-				return f.finish()
-			case errors.Is(err, io.EOF):
-				// Short of the range that was promised: its rest is missing.
-				return f.miss(f.limit, moldcast.NotCaptured), nil
-			case !errors.As(err, &h):
-				return false, err
-			}
-			if h.Hole.Range.Next <= f.pos {
-				continue
-			}
-			if h.Hole.Range.First >= f.limit {
-				return f.finish()
-			}
-			return f.miss(h.Hole.Range.Next, h.Hole.Reason), nil
+		switch h, isHole := errors.AsType[*moldcast.HoleError](err); {
+		case isHole && h.Hole.Range.First < limit:
+			f.holeEnd, f.reason = min(h.Hole.Range.Next, limit), h.Hole.Reason
+		case isHole || errors.Is(err, io.EOF) || p.First >= limit:
+			f.skipTo(limit)
+		case err != nil:
+			return err
+		case p.Range().Next > f.pos:
+			f.rest, _ = p.Msgs.Split(int(min(p.Range().Next, limit) - p.First))
+			_, f.rest = f.rest.Split(int(max(f.pos, p.First) - p.First))
+			f.time = max(f.time, p.Time)
+			f.skipTo(p.First)
 		}
-		r := p.Range()
-		switch {
-		case r.Empty():
-			return false, fmt.Errorf("source gave an empty piece at %d", p.First)
-		case r.Next <= f.pos:
-			continue
-		case r.First >= f.limit:
-			return f.finish()
-		}
-		if r.First < f.pos {
-			_, p.Msgs = p.Msgs.Split(int(f.pos - r.First))
-			r.First = f.pos
-		}
-		if r.Next > f.limit {
-			p.Msgs, _ = p.Msgs.Split(int(f.limit - r.First))
-		}
-		f.rest = p.Msgs
-		f.high = max(f.high, p.Time)
-		f.time = f.high
-		if r.First > f.pos && f.sparse {
-			f.pos = r.First
-		}
-		if r.First > f.pos {
-			// The source jumped and did not say so: still a hole.
-			return f.miss(r.First, moldcast.NotCaptured), nil
-		}
-		return false, nil
 	}
+	return nil
 }
 
-// miss makes head the hole from pos to next. rest, where there is some, comes
-// behind it.
-func (f *feed) miss(next moldcast.Seq, why moldcast.HoleReason) bool {
-	next = min(next, f.limit)
-	f.head = event{kind: hole, first: f.pos, next: next, time: f.high, reason: why}
-	f.pos = next
-	return true
-}
-
-func (f *feed) finish() (bool, error) {
+// skipTo handles the numbers below q that the source has skipped without a hole.
+func (f *feed) skipTo(q moldcast.Seq) {
 	if f.sparse {
-		f.pos = f.limit
+		f.pos = max(f.pos, q)
+	} else {
+		f.holeEnd, f.reason = q, moldcast.NotCaptured
 	}
-	f.head = event{kind: end, first: f.pos, next: f.pos, time: f.high}
-	return true, nil
-}
-
-// merge is a heap of feeds by the time of their heads; equal times in the
-// order of the streams.
-type merge []*feed
-
-func (m merge) Len() int { return len(m) }
-func (m merge) Less(i, j int) bool {
-	a, b := m[i].head.time, m[j].head.time
-	return a < b || a == b && m[i].stream < m[j].stream
-}
-func (m merge) Swap(i, j int) { m[i], m[j] = m[j], m[i] }
-
-// Push is never used: a merge only shrinks.
-func (m *merge) Push(any) { panic("replay: merge does not grow") }
-
-// Pop takes the last off.
-func (m *merge) Pop() any {
-	old := *m
-	f := old[len(old)-1]
-	*m = old[:len(old)-1]
-	return f
 }

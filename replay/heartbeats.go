@@ -10,37 +10,37 @@ import (
 // markFeed reads the recorded heartbeats of a stream. A heartbeat that was
 // received on several lines counts once.
 type markFeed struct {
-	src  markSource // nil if there are no more
-	mark moldcast.Mark
-	some bool // mark was read and is not used yet
+	src     markSource // nil if there are no more
+	mark    moldcast.Mark
+	pending bool // mark was read and is not used yet
 
-	begun  bool           // the stream has had an event
-	latest moldcast.Stamp // time of the newest event
+	begun  bool           // the stream has had an item
+	latest moldcast.Stamp // time of the newest item
 	seq    moldcast.Seq   // sequence in the newest heartbeats
 	beats  map[uint8]int  // heartbeats with seq, by line
 	sent   int            // heartbeats with seq that were sent
 }
 
-// before reports whether a heartbeat is due before the event e, and when.
-// Heartbeats before the first event and after the last one are skipped.
-func (m *markFeed) before(e *event) (at moldcast.Stamp, due bool, err error) {
+// before reports whether a heartbeat is due before the item e, and when.
+// Heartbeats before the first item and after the last one are skipped.
+func (m *markFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 	if !m.begun {
 		m.begun, m.latest = true, e.time
 	}
-	for e.kind != end {
-		if !m.some {
+	for m.src != nil && e.kind != end {
+		if !m.pending {
 			if m.mark, err = m.src.Next(); errors.Is(err, io.EOF) {
 				m.src = nil
 				return 0, false, nil
 			} else if err != nil {
 				return 0, false, err
 			}
-			m.some = true
+			m.pending = true
 		}
 		if m.mark.Stamp > e.time {
 			break
 		}
-		m.some = false
+		m.pending = false
 		if m.mark.Stamp >= m.latest && m.first(m.mark) {
 			m.latest = m.mark.Stamp
 			return m.latest, true, nil

@@ -196,7 +196,7 @@ func TestImpairedRetries(t *testing.T) {
 			}
 			batch, total = batch[n:], total+n
 		}
-		for s.Mark(moldcast.AppendHeader(nil, sessionA, 8, 0)) != nil {
+		for s.mark([][]byte{moldcast.AppendHeader(nil, sessionA, 8, 0)}) != nil {
 		}
 		equal(t, "line A", a.firsts(), []moldcast.Seq{1, 1, 2, 2, 3, 3, 4, 4, 5, 5, 6, 6, 7, 7})
 		equal(t, "line B", b.firsts(), []moldcast.Seq{1, 2, 3, 4, 5, 6, 7})
@@ -205,7 +205,7 @@ func TestImpairedRetries(t *testing.T) {
 				t.Errorf("broken at %d: heartbeats %v", broken, h)
 			}
 		}
-		if d, err := s.Advance(1); total != 7 || d != moldcast.Never || err != nil {
+		if d, err := s.deadline(), s.advance(1); total != 7 || d != moldcast.Never || err != nil {
 			t.Errorf("broken at %d: %d counted, due %d, %v", broken, total, d, err)
 		}
 	}
@@ -228,7 +228,7 @@ func TestImpairedDoesNotAllocate(t *testing.T) {
 	step := func() {
 		now += 64_000
 		binary.BigEndian.PutUint64(batch[0][moldcast.SessionSize:], uint64(now))
-		if _, err := s.Advance(now); err != nil {
+		if err := s.advance(now); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.Send(batch); err != nil {

@@ -7,18 +7,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/hist"
 )
 
-// Report sums a replay up.
+// Report summarizes a replay.
 type Report struct {
 	Packets  uint64 `json:"packets"`  // data packets that were sent
 	Messages uint64 `json:"messages"` // in them
 	Bytes    uint64 `json:"bytes"`    // of message data, without framing
 
-	Elapsed     float64 `json:"elapsed_seconds"`   // from the first packet to the last, as they went
-	Scheduled   float64 `json:"scheduled_seconds"` // the same, as they were due
+	Elapsed     float64 `json:"elapsed_seconds"`   // from the first packet to the last, as sent
+	Scheduled   float64 `json:"scheduled_seconds"` // the same, as scheduled
 	PacingError Errors  `json:"pacing_error_seconds"`
 
-	// Drift is how much later packets went in the last tenth of the time than
-	// in the first, in the mean, in seconds. 0 where nothing paced.
+	// Drift is the mean lateness in the last tenth of the time minus that in the first.
 	Drift float64 `json:"drift_seconds"`
 
 	PacketRate  float64  `json:"packets_per_second"`  // over Elapsed; 0 where that is 0
@@ -27,18 +26,18 @@ type Report struct {
 
 	Holes          uint64 `json:"holes"`           // missing ranges met and not filled
 	Damaged        uint64 `json:"damaged"`         // skipped holes that are damage in the archive
-	RequestsServed uint64 `json:"requests_served"` // of the retransmit server; the caller's to fill in
-	Heartbeats     uint64 `json:"heartbeats"`      // sent in silence
-	SendErrors     uint64 `json:"send_errors"`     // failed sends, each tried again
-	TX             string `json:"tx"`              // how packets were sent; the caller's to fill in
-	Starved        uint64 `json:"starved"`         // times that the clock ran and nothing had been read
+	RequestsServed uint64 `json:"requests_served"` // set by the caller
+	Heartbeats     uint64 `json:"heartbeats"`      // recorded or generated
+	SendErrors     uint64 `json:"send_errors"`     // failed calls of Send
+	TX             string `json:"tx"`              // how packets were sent; set by the caller
+	Starved        uint64 `json:"starved"`         // times that the read-ahead ran empty
 
 	Timeline []Span  `json:"-"` // at most 512 spans of equal length, from the first due packet on
-	Lateness []Share `json:"-"` // how many packets were how late, in steps of a factor of 2
+	Lateness []Share `json:"-"` // a cumulative histogram with powers of two
 }
 
-// Errors is by how much packets went after they were due, in seconds; the
-// quantiles are right to 3 %. All 0 where nothing paced.
+// Errors are quantiles of the lateness in seconds, within 3 %. They are 0 with
+// Pace.Max.
 type Errors struct {
 	P50  float64 `json:"p50"`
 	P99  float64 `json:"p99"`
@@ -46,11 +45,10 @@ type Errors struct {
 	Max  float64 `json:"max"`
 }
 
-// Window is most packets in any window of a length. Windows begin at steps of
-// a sixteenth of it.
+// Window has the highest packet counts in any period of one length.
 type Window struct {
 	Length    float64 `json:"seconds"`
-	Scheduled uint64  `json:"packets_scheduled"` // the recording's, at the speed of the replay; 0 where nothing paced
+	Scheduled uint64  `json:"packets_scheduled"` // 0 with Pace.Max
 	Sent      uint64  `json:"packets_sent"`
 }
 
@@ -61,14 +59,13 @@ type Span struct {
 	Mean, Max       time.Duration // lateness of those due
 }
 
-// Share says that so many packets were not more than Most late.
+// Share counts the packets whose lateness was at most Most.
 type Share struct {
 	Most    time.Duration
 	Packets uint64
 }
 
-// recorder measures the sending of packets, each against its due time, in
-// memory of fixed size. The sender owns it.
+// recorder measures lateness and rates in a fixed amount of memory.
 type recorder struct {
 	paced   bool
 	late    hist.Fine
@@ -88,8 +85,7 @@ func newRecorder(paced bool) recorder {
 	return r
 }
 
-// add takes in a packet. Neither due nor sent falls from one to the next by
-// more than what a seek brings about.
+// add records a packet.
 func (r *recorder) add(due, sent moldcast.Instant) {
 	for i := range r.windows {
 		w := &r.windows[i]
@@ -106,7 +102,7 @@ func (r *recorder) add(due, sent moldcast.Instant) {
 	r.line.add(due, sent)
 }
 
-// fill puts what was measured into a report.
+// fill copies the measurements into a report.
 func (r *recorder) fill(rep *Report) {
 	q := func(q float64) float64 { return time.Duration(r.late.Quantile(q)).Seconds() }
 	rep.PacingError = Errors{P50: q(0.5), P99: q(0.99), P999: q(0.999), Max: time.Duration(r.late.Max()).Seconds()}
@@ -139,7 +135,7 @@ type window struct {
 	most  uint64
 }
 
-// add counts an event at t. What is before the present step counts in it.
+// add counts an event at t, or in the current step if t is earlier.
 func (w *window) add(t moldcast.Instant) {
 	if t >= w.end {
 		w.turn(t)
@@ -165,11 +161,10 @@ func (w *window) turn(t moldcast.Instant) {
 
 const (
 	maxSpans  = 512
-	firstSpan = 20 // logarithm of the length of a span at first: 1 ms
+	firstSpan = 20 // the initial timeline.shift: about 1 ms
 )
 
-// timeline keeps a replay's course in at most maxSpans spans, which grow with
-// it.
+// timeline counts packets in at most maxSpans spans, whose length doubles as needed.
 type timeline struct {
 	any    bool
 	origin moldcast.Instant
@@ -196,7 +191,7 @@ func (l *timeline) add(due, sent moldcast.Instant) {
 	l.cell(sent).sent++
 }
 
-// cell is the one that t lies in; what is before the first, in the first.
+// cell returns the span that contains t, or the first one if t is earlier.
 func (l *timeline) cell(t moldcast.Instant) *cell {
 	d := uint64(max(t-l.origin, 0))
 	for d>>l.shift >= maxSpans {
@@ -225,8 +220,7 @@ func (l *timeline) spans() []Span {
 	return out
 }
 
-// drift is the mean lateness in the last tenth of the spans less that in the
-// first, in seconds.
+// drift computes Report.Drift.
 func drift(spans []Span) float64 {
 	tenth := (len(spans) + 9) / 10
 	if tenth == 0 || len(spans) < 2 {

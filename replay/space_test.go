@@ -53,7 +53,7 @@ func TestSpaceSkippedIsBounded(t *testing.T) {
 		q += 10
 		s.sent(moldcast.Range{First: q, Next: q + 1}, true)
 	}
-	if n := len(s.mu.skipped); n > maxSkipped {
+	if n := len(s.skipped.Ranges()); n > maxSkipped {
 		t.Fatalf("%d ranges", n)
 	}
 	for k := moldcast.Seq(1); k < q; k++ {
@@ -64,7 +64,7 @@ func TestSpaceSkippedIsBounded(t *testing.T) {
 	// Going back cuts ranges in two: the bound holds.
 	for k := moldcast.Seq(5); k < q; k += 10 {
 		s.sent(moldcast.Range{First: k, Next: k + 1}, true)
-		if n := len(s.mu.skipped); n > maxSkipped {
+		if n := len(s.skipped.Ranges()); n > maxSkipped {
 			t.Fatalf("%d ranges", n)
 		}
 	}

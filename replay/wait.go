@@ -5,16 +5,15 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"golang.org/x/sys/unix"
 )
 
-// Waiter is the clock of a Player and how it waits for an instant. The
-// sender's thread alone uses it.
+// Waiter is the clock of a Player. Only the conductor's thread uses it.
 type Waiter interface {
 	Now() moldcast.Instant // monotonic
 	Wall() moldcast.Stamp
 
-	// Until returns at t, or earlier where wake has something to take, which
-	// it may take. Where t is past it returns at once.
+	// Until returns at t. It may return earlier if it receives from wake.
 	Until(t moldcast.Instant, wake <-chan struct{})
 }
 
@@ -23,35 +22,23 @@ type Spin uint8
 
 // The ways to wait.
 const (
-	// SpinAuto sleeps to a lead before the instant, then looks at the clock
-	// again and again: some 0.1 µs late, for a part of a core.
-	SpinAuto Spin = iota
-	// SpinAlways does not sleep: no sleep can be late, for a whole core.
-	SpinAlways
-	// SpinNever only sleeps: some 50 to 150 µs late, for next to no core.
-	SpinNever
+	SpinAuto   Spin = iota // sleeps, then spins shortly: about 0.1 µs late
+	SpinAlways             // never sleeps, and uses a whole core
+	SpinNever              // only sleeps: 50 to 150 µs late
 )
 
-// The lead of a SystemWaiter: how long before its instant it stops sleeping.
 const (
-	minLead = 30 * time.Microsecond
-	maxLead = time.Millisecond
-	// Above this a wait can be cut short by wake; below it is too short to
-	// matter.
-	interruptible = 20 * time.Millisecond
-	// Above this SpinAlways sleeps all the same.
-	longest = time.Minute
-	// Between two looks at the clock that long the thread was not running.
-	offCore = 200 * time.Microsecond
+	minLead       = 30 * time.Microsecond
+	maxLead       = time.Millisecond
+	interruptible = 20 * time.Millisecond  // a shorter sleep ignores wake
+	longest       = time.Minute            // even SpinAlways sleeps in a longer wait
+	offCore       = 200 * time.Microsecond // a longer step of a spin means preemption
 )
 
-// SystemWaiter waits on the system's monotonic clock: it sleeps to a lead
-// before the instant, then spins (SpinAuto). The lead follows how late the
-// system's sleeps have been of late, so a quiet machine spins little. Where
-// others want the core a thread that spins is the first to be taken off it, for
-// long, so then it only sleeps, for four times as long as it was off. It must
-// be used by one goroutine; where that is locked to its thread the thread's
-// timer slack is lowered.
+// SystemWaiter waits on the monotonic clock. SpinAuto stops sleeping a lead before
+// the due time, and adapts the lead to the lateness of recent sleeps. The kernel
+// preempts a spinning thread for long, so after a preemption it only sleeps for a
+// while. Use it from one goroutine that is locked to its thread.
 type SystemWaiter struct {
 	origin time.Time
 	timer  *time.Timer
@@ -62,14 +49,14 @@ type SystemWaiter struct {
 	tuned  bool
 }
 
-// NewWaiter is a SystemWaiter whose origin is now.
+// NewWaiter returns a SystemWaiter.
 func NewWaiter(s Spin) *SystemWaiter {
 	t := time.NewTimer(time.Hour)
 	t.Stop()
 	return &SystemWaiter{origin: time.Now(), timer: t, spin: s, lead: 300 * time.Microsecond, single: min(runtime.GOMAXPROCS(0), runtime.NumCPU()) == 1}
 }
 
-// Now is ns since w was made, plus one: never 0.
+// Now returns the ns since NewWaiter, from 1.
 func (w *SystemWaiter) Now() moldcast.Instant { return moldcast.Instant(time.Since(w.origin)) + 1 }
 
 // Wall is the wall clock.
@@ -79,7 +66,8 @@ func (w *SystemWaiter) Wall() moldcast.Stamp { return moldcast.StampOf(time.Now(
 func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 	if !w.tuned {
 		w.tuned = true
-		tuneThread()
+		// The default timer slack is 50 µs. If this fails, the lead grows instead.
+		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 	}
 	for {
 		left := time.Duration(t - w.Now())
@@ -106,7 +94,7 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 			nap(left - w.lead)
 			w.learn(time.Duration(w.Now() - aim))
 		default:
-			w.lead = max(w.lead-w.lead/1024, minLead) // or it would stay where packets are closer than that
+			w.lead = max(w.lead-w.lead/1024, minLead) // Dense packets leave no sleep to learn from.
 			if w.burn(t, nil) {
 				return
 			}
@@ -114,8 +102,7 @@ func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 	}
 }
 
-// burn looks at the clock until t, or until wake has something; false says that
-// the thread was taken off its core meanwhile, and is to rest.
+// burn spins until t or wake. It returns false if it was preempted before t.
 func (w *SystemWaiter) burn(t moldcast.Instant, wake <-chan struct{}) bool {
 	for last := w.Now(); last < t; {
 		select {
@@ -136,8 +123,8 @@ func (w *SystemWaiter) burn(t moldcast.Instant, wake <-chan struct{}) bool {
 	return true
 }
 
-// learn takes in that a sleep ended late by d: up at once, but not by one that
-// was much too late, against which no lead helps; down slowly.
+// learn adapts the lead to a sleep that was late by d. The lead falls slowly. It
+// rises by at most half, because no lead helps against an outlier.
 func (w *SystemWaiter) learn(d time.Duration) {
 	want := d + d/4
 	if want > w.lead {
@@ -146,4 +133,10 @@ func (w *SystemWaiter) learn(d time.Duration) {
 		w.lead -= (w.lead - want) / 32
 	}
 	w.lead = min(max(w.lead, minLead), maxLead)
+}
+
+// nap sleeps in the kernel, because the runtime's timers are 0.5 to 1.2 ms late.
+func nap(d time.Duration) {
+	ts := unix.NsecToTimespec(int64(d))
+	_ = unix.ClockNanosleep(unix.CLOCK_MONOTONIC, 0, &ts, nil) // After a signal, the caller sleeps again.
 }

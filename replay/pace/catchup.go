@@ -1,7 +1,6 @@
 package pace
 
 import (
-	"math"
 	"time"
 )
 
@@ -11,46 +10,32 @@ const (
 	MaxCatchUp = 1000
 )
 
-// slack is how far behind now a limiter reckons from, in ns: what one call
-// sends at once although it is not due at once.
+// slack is the period whose late packets may be sent as one batch.
 const slack = Instant(100 * time.Microsecond)
 
-// Limiter has a replay that fell behind catch up without a burst that the
-// recording never had. Packets that are due go at once while they are on time;
-// late ones keep their distances, divided by a factor k:
+// Limiter lets a late replay catch up without a burst. Late packets keep their
+// distances, divided by a factor k:
 //
-//	release(packet) = max(due, release(packet before) + (due - due of the packet before) / k)
+//	release = max(due, previous release + (due - previous due) / k)
 //
-// where the release before counts as at least the time of its sending less a
-// slack of 100 µs. So in any span of length w no more is sent than the schedule
-// has in some k·(w + slack), packets that are due together stay together, and
-// after a stall of length d the replay is on time again within d·k/(k-1).
-//
-// A sender that does not keep up even so would fall behind for ever. Where
-// lateness grows beyond what it was when the catching up began the slack grows
-// fourfold, each time, until the replay is on time again.
-//
-// The zero value limits nothing. The sender owns it.
+// After a stall of length d, the replay is on time again within d·k/(k-1). If the
+// lateness still grows, the slack grows fourfold, which permits larger batches.
+// The zero value limits nothing.
 type Limiter struct {
 	part  float64 // 1/k; 0: no limit
 	slack Instant
-	due   Instant // of the packet before
-	from  Instant // its release, as it counts
-	worst Instant // lateness that this catching up had to begin with; 0: on time
+	due   Instant // of the previous packet
+	from  Instant // its release, at most slack before it was sent
+	worst Instant // lateness when the slack was last set; 0: on time
 }
 
-// NewLimiter makes a limiter that catches up k times as fast as the schedule;
-// k is in MinCatchUp..MaxCatchUp, or +Inf: no limit.
+// NewLimiter returns a Limiter for k in MinCatchUp..MaxCatchUp, or +Inf for no
+// limit.
 func NewLimiter(k float64) Limiter {
-	if math.IsInf(k, 1) {
-		return Limiter{}
-	}
-	return Limiter{part: 1 / min(max(k, MinCatchUp), MaxCatchUp), slack: slack}
+	return Limiter{part: 1 / max(k, MinCatchUp), slack: slack}
 }
 
-// Release is when the next packet may go if it is due at due: then, or later
-// where the one before it was late. So the last of what is made up for keeps its
-// distance from what is on time again.
+// Release returns the earliest time for the next packet.
 func (l *Limiter) Release(due Instant) Instant {
 	if l.part == 0 {
 		return due
@@ -58,12 +43,8 @@ func (l *Limiter) Release(due Instant) Instant {
 	return max(due, l.from+l.after(due))
 }
 
-// Forget begins anew: what comes next has nothing before it.
-func (l *Limiter) Forget() {
-	if l.part != 0 {
-		*l = Limiter{part: l.part, slack: slack}
-	}
-}
+// Forget resets the limiter, as after a seek.
+func (l *Limiter) Forget() { *l = Limiter{part: l.part, slack: slack} }
 
 // after is the distance that late packets keep.
 func (l *Limiter) after(due Instant) Instant {
@@ -73,8 +54,7 @@ func (l *Limiter) after(due Instant) Instant {
 	return Instant(float64(uint64(due)-uint64(l.due)) * l.part)
 }
 
-// Sent takes in that the packet due at due is sent at now, at or after its
-// release.
+// Sent records that a packet was sent at or after its release.
 func (l *Limiter) Sent(due, now Instant) {
 	if l.part == 0 {
 		return

@@ -1,6 +1,15 @@
+// Package pace computes when each packet of a replay is due. It owns no clock.
+//
+//	due = anchor + (position of the packet - position at the anchor) / speed
+//
+// The position is recorded time without the periods that MaxIdle removes. It never
+// decreases, so a backward step of the recorded clock stalls nothing. Only a start,
+// pause, seek or change of speed moves the anchor. Each due time is computed from
+// it with 128-bit integers, so it is exact to 1 ns even after hours.
 package pace
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -10,44 +19,33 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Stamp and Instant are those of moldcast: recorded wall time and real
-// monotonic time.
+// Stamp is recorded time, and Instant is real time.
 type (
 	Stamp   = moldcast.Stamp
 	Instant = moldcast.Instant
 )
 
-// The speeds that a schedule knows. They are kept in steps of 1e-9.
+// Limits of the speed (resolution 1e-9) and of messages a second (resolution 1e-6).
 const (
 	MinSpeed = 0.001
 	MaxSpeed = 1000
+	MinRate  = 0.001
+	MaxRate  = 1e9
 )
 
-// The rates that a schedule knows, in messages a second. They are kept in
-// steps of 1e-6.
-const (
-	MinRate = 0.001
-	MaxRate = 1e9
-)
-
-// ErrConfig is wrapped by what Config.Validate finds.
+// ErrConfig is wrapped by the errors of Validate.
 var ErrConfig = errors.New("pace")
 
-// Config chooses one of three ways to pace: Max, else Rate when it is not 0,
-// else Speed.
+// Config selects the pacing: Max, or else Rate if it is not 0, or else Speed.
 type Config struct {
 	Speed   float64       // MinSpeed..MaxSpeed; 2 is twice as fast as recorded; 0 is 1
-	Rate    float64       // messages a second, whatever the stamps say; 0: by stamps
+	Rate    float64       // messages a second, regardless of the recorded times
 	Max     bool          // everything is due at once
 	MaxIdle time.Duration // longest quiet time of the replay, in real time; 0: none is cut
 }
 
-// EnsureDefaults fills in what is 0.
-func (c *Config) EnsureDefaults() {
-	if c.Speed == 0 {
-		c.Speed = 1
-	}
-}
+// EnsureDefaults fills in the fields that are zero.
+func (c *Config) EnsureDefaults() { c.Speed = cmp.Or(c.Speed, 1) }
 
 // Validate checks c after EnsureDefaults. Its error wraps ErrConfig.
 func (c Config) Validate() error {
@@ -67,13 +65,13 @@ func (c Config) Validate() error {
 // ratio is num position units to den ns of real time.
 type ratio struct{ num, den uint64 }
 
-// real is the real time that the position pos takes, rounded down.
+// real converts a position to ns of real time, rounded down.
 func (r ratio) real(pos uint64) uint64 { return mulDiv(pos, r.den, r.num) }
 
-// position is what passes in d ns of real time, rounded down.
+// position converts ns of real time to a position, rounded down.
 func (r ratio) position(d uint64) uint64 { return mulDiv(d, r.num, r.den) }
 
-// mulDiv is a*b/c, rounded down, and the largest uint64 where that is more.
+// mulDiv returns a*b/c, rounded down. It saturates on overflow.
 func mulDiv(a, b, c uint64) uint64 {
 	hi, lo := bits.Mul64(a, b)
 	if hi >= c {
@@ -83,12 +81,9 @@ func mulDiv(a, b, c uint64) uint64 {
 	return q
 }
 
-// Schedule reckons due times of one replay, of however many sessions on one
-// clock. The sender owns it: it is not safe for concurrent use. It is stopped
-// until Start.
-//
-// The position counts recorded ns in the pacing by stamps, messages in the
-// pacing by rate. It is 0 at the first packet.
+// Schedule computes the due times of one replay. Its position starts at 0, and
+// counts recorded ns, or messages with Config.Rate. It is not safe for concurrent
+// use.
 type Schedule struct {
 	cfg   Config
 	scale ratio
@@ -99,12 +94,12 @@ type Schedule struct {
 
 	placed bool   // first and high are set
 	first  Stamp  // the stamp of position 0
-	high   Stamp  // running maximum of the stamps of packets that went
+	high   Stamp  // running maximum of the stamps of packets sent
 	cut    uint64 // recorded ns taken out of quiet times so far
-	msgs   uint64 // messages that went
+	msgs   uint64 // messages sent
 }
 
-// New makes a schedule. It fills in defaults; its error is Validate's.
+// New returns a stopped Schedule, or the error of Validate.
 func New(c Config) (*Schedule, error) {
 	c.EnsureDefaults()
 	if err := c.Validate(); err != nil {
@@ -127,10 +122,7 @@ func (s *Schedule) rescale() {
 // Running reports whether the clock runs.
 func (s *Schedule) Running() bool { return s.running }
 
-// Start lets the clock run on from where it stands: after New, the first
-// packet is due at now. It is also the end of a pause: what was due d after
-// the pause began is due d after now, and what was late already is as late as
-// it was. On a running clock it does nothing.
+// Start continues a stopped clock at now. A late packet stays equally late.
 func (s *Schedule) Start(now Instant) {
 	if s.running {
 		return
@@ -138,16 +130,10 @@ func (s *Schedule) Start(now Instant) {
 	s.running, s.anchor = true, now
 }
 
-// Pause stops the clock at now. Until Start nothing is due.
-func (s *Schedule) Pause(now Instant) {
-	if !s.running {
-		return
-	}
-	s.base = s.at(now)
-	s.running = false
-}
+// Pause stops the clock. Nothing is due until Start.
+func (s *Schedule) Pause(now Instant) { s.base, s.running = s.at(now), false }
 
-// at is the position at now; never before the anchor.
+// at returns the position at now, or at the anchor if that is later.
 func (s *Schedule) at(now Instant) uint64 {
 	if !s.running || now <= s.anchor {
 		return s.base
@@ -159,15 +145,7 @@ func (s *Schedule) at(now Instant) uint64 {
 	return p
 }
 
-// rebase moves the anchor to now without a jump.
-func (s *Schedule) rebase(now Instant) {
-	s.base = s.at(now)
-	if s.running {
-		s.anchor = max(s.anchor, now)
-	}
-}
-
-// Speed is the present speed; with a Rate, the rate.
+// Speed returns the current speed, or the rate with Config.Rate.
 func (s *Schedule) Speed() float64 {
 	if s.cfg.Rate != 0 {
 		return s.cfg.Rate
@@ -175,17 +153,16 @@ func (s *Schedule) Speed() float64 {
 	return s.cfg.Speed
 }
 
-// Scale multiplies the speed (the rate, where that paces) from now on, within
-// its bounds. It does nothing where Max paces.
+// Scale multiplies the speed or the rate; see Set.
 func (s *Schedule) Scale(now Instant, by float64) { s.Set(now, s.Speed()*by) }
 
-// Set sets the speed (the rate, where that paces) from now on, within its
-// bounds. It does nothing where Max paces, or speed is not above 0.
+// Set changes the speed or the rate from now on, within its limits. It does nothing
+// with Config.Max, or if speed is not positive.
 func (s *Schedule) Set(now Instant, speed float64) {
 	if s.cfg.Max || !(speed > 0) {
 		return
 	}
-	s.rebase(now)
+	s.base, s.anchor = s.at(now), max(s.anchor, now)
 	if s.cfg.Rate != 0 {
 		s.cfg.Rate = min(max(speed, MinRate), MaxRate)
 	} else {
@@ -194,43 +171,38 @@ func (s *Schedule) Set(now Instant, speed float64) {
 	s.rescale()
 }
 
-// Seek makes recorded time t the present: a packet of stamp t is due at now,
-// one of a lower stamp too. A stopped clock stays stopped.
+// Seek makes the recorded time t due at now. A stopped clock stays stopped.
 func (s *Schedule) Seek(now Instant, t Stamp) {
 	s.placed = true
 	s.first, s.high, s.cut, s.msgs = t, t, 0, 0
 	s.base, s.anchor = 0, now
 }
 
-// Rewind forgets every packet: the next one is position 0 again and due at
-// now. A stopped clock stays stopped.
+// Rewind is Seek to the next packet, whatever its time is.
 func (s *Schedule) Rewind(now Instant) {
+	s.Seek(now, 0)
 	s.placed = false
-	s.first, s.high, s.cut, s.msgs = 0, 0, 0, 0
-	s.base, s.anchor = 0, now
 }
 
-// place is the position of the next packet if its stamp is t, and what that
-// cuts out of the quiet time before it.
+// place returns the position of a next packet at t, and the idle time cut before it.
 func (s *Schedule) place(t Stamp) (pos, cut uint64) {
-	if !s.placed {
-		return 0, 0
+	if !s.placed || s.cfg.Rate != 0 {
+		return s.msgs, 0
 	}
-	// Differences of stamps are taken as uint64: right for any two stamps.
+	// An unsigned difference cannot overflow.
 	quiet := uint64(0)
 	if t > s.high {
 		quiet = uint64(t) - uint64(s.high)
 	}
 	if s.cfg.MaxIdle > 0 {
-		if most := s.scale.position(uint64(s.cfg.MaxIdle)); s.cfg.Rate == 0 && quiet > most {
+		if most := s.scale.position(uint64(s.cfg.MaxIdle)); quiet > most {
 			cut = quiet - most
 		}
 	}
 	return uint64(s.high) - uint64(s.first) - s.cut + quiet - cut, cut
 }
 
-// Due is when the next packet is due if its stamp is t: Never while the clock
-// stands. It changes nothing; Sent does.
+// Due returns the due time of a next packet at t, or Never if the clock is stopped.
 func (s *Schedule) Due(t Stamp) Instant {
 	if !s.running {
 		return moldcast.Never
@@ -238,12 +210,9 @@ func (s *Schedule) Due(t Stamp) Instant {
 	if s.cfg.Max {
 		return s.anchor
 	}
-	pos := s.msgs
-	if s.cfg.Rate == 0 {
-		pos, _ = s.place(t)
-	}
+	pos, _ := s.place(t)
 	if pos < s.base {
-		// Late when the clock was re-based: as late as it was.
+		// The packet was already late when the anchor moved.
 		return s.anchor - Instant(min(s.scale.real(s.base-pos), math.MaxInt64))
 	}
 	d := s.scale.real(pos - s.base)
@@ -253,8 +222,7 @@ func (s *Schedule) Due(t Stamp) Instant {
 	return s.anchor + Instant(d)
 }
 
-// Sent says that the next packet, of stamp t with msgs messages, has gone: the
-// one after it is reckoned behind it.
+// Sent records that the next packet, with recorded time t, was sent.
 func (s *Schedule) Sent(t Stamp, msgs int) {
 	s.msgs += uint64(msgs)
 	if !s.placed {
@@ -266,22 +234,17 @@ func (s *Schedule) Sent(t Stamp, msgs int) {
 	s.high = max(s.high, t)
 }
 
-// Step moves a stopped clock to the next packet, of stamp t, so that it may go
-// now and the clock runs on behind it after Start. On a running clock it does
-// nothing.
+// Step moves a stopped clock to the next packet, whose recorded time is t.
 func (s *Schedule) Step(t Stamp) {
 	if s.running {
 		return
 	}
-	pos := s.msgs
-	if s.cfg.Rate == 0 {
-		pos, _ = s.place(t)
-	}
+	pos, _ := s.place(t)
 	s.base = max(s.base, pos)
 }
 
-// Position is the recorded time at now: of the running clock, where stamps
-// pace; else the highest stamp that went. 0 before the first packet.
+// Position returns the recorded time at now, or 0 before the first packet. With Max
+// or Rate, it is the highest time sent.
 func (s *Schedule) Position(now Instant) Stamp {
 	if !s.placed {
 		return 0
@@ -290,10 +253,10 @@ func (s *Schedule) Position(now Instant) Stamp {
 		return s.high
 	}
 	pos := s.at(now)
-	gone := uint64(s.high) - uint64(s.first) - s.cut
-	if pos < gone {
+	sent := uint64(s.high) - uint64(s.first) - s.cut
+	if pos < sent {
 		return s.high
 	}
-	d := min(pos-gone, uint64(math.MaxInt64)-uint64(max(s.high, 0)))
+	d := min(pos-sent, uint64(math.MaxInt64)-uint64(max(s.high, 0)))
 	return s.high + Stamp(d)
 }

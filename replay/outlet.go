@@ -1,0 +1,173 @@
+package replay
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	batchSize  = 64 // most datagrams of one Send
+	firstRetry = moldcast.Instant(100 * time.Microsecond)
+	lastRetry  = moldcast.Instant(100 * time.Millisecond)
+)
+
+// An outlet is the conductor's state of one stream.
+type outlet struct {
+	sender    Sender
+	lines     *Impaired // the sender, if it has that type
+	space     *Space
+	lastSent  moldcast.Instant
+	afterSeek bool // no packet was sent since a seek
+
+	ending    bool // End of Session waits for delayed packets
+	endSeq    moldcast.Seq
+	lingerEnd moldcast.Instant
+}
+
+// send sends the whole batch, which holds items.
+func (c *conductor) send(o *outlet, items []item) error {
+	sent := 0
+	return c.retry(o, func() error {
+		began := c.clock.Now()
+		n, err := sendBatch(o.sender, c.batch[sent:])
+		if n > 0 {
+			c.account(o, items[sent:sent+n], c.dues[sent:], began)
+			sent += n
+		}
+		return err
+	})
+}
+
+// retry repeats try until it succeeds, or has sent no packet for Config.SendRetry.
+func (c *conductor) retry(o *outlet, try func() error) error {
+	var since, pause moldcast.Instant
+	var packets uint64
+	for err := try(); err != nil; err = try() {
+		c.rep.SendErrors++
+		now := c.clock.Now()
+		if pause == 0 || c.rep.Packets > packets {
+			since, pause, packets = now, firstRetry, c.rep.Packets
+			c.cfg.Log.Debug("sending failed, trying again", "session", o.space.session.String(), "err", err)
+		}
+		if errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE) || now-since >= moldcast.Instant(c.cfg.SendRetry) {
+			return fmt.Errorf("%w: session %s at %d: %w", ErrSend, o.space.session, o.space.Published(), err)
+		}
+		for c.clock.Now() < now+pause {
+			if c.player.quit.Load() {
+				return ErrInterrupted
+			}
+			c.clock.Until(now+pause, c.player.wake)
+		}
+		c.player.wakeUp() // The wait may have consumed the signal of a command.
+		pause = min(2*pause, lastRetry)
+	}
+	return nil
+}
+
+// sendDelayed sends what is due on impaired lines, and returns their next deadline.
+func (c *conductor) sendDelayed(now moldcast.Instant) (next moldcast.Instant, err error) {
+	next = moldcast.Never
+	for _, o := range c.impaired {
+		err = c.retry(o, func() error { return o.lines.advance(now) })
+		if err == nil && o.ending {
+			err = c.end(o, o.endSeq)
+		}
+		if err != nil {
+			break
+		}
+		next = min(next, o.lines.deadline())
+	}
+	return next, err
+}
+
+// end sends the first End of Session of a stream, unless packets are still delayed.
+func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
+	o.endSeq = seq
+	if o.lines != nil {
+		o.lines.settle()
+		if o.ending = o.lines.deadline() != moldcast.Never; o.ending {
+			return nil
+		}
+	}
+	if err := c.retry(o, func() error { return c.sendMark(o, seq, moldcast.EndCount) }); err != nil {
+		return err
+	}
+	now := c.clock.Now()
+	o.lastSent, o.lingerEnd, c.nextBeat = now, now+moldcast.Instant(c.cfg.Linger), now
+	o.space.ended.Store(true)
+	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
+	return nil
+}
+
+// lingered reports whether every stream has ended at least Config.Linger ago.
+func (c *conductor) lingered(now moldcast.Instant) bool {
+	return c.status.Ended && !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return now < o.lingerEnd })
+}
+
+// sendMark sends a packet without messages.
+func (c *conductor) sendMark(o *outlet, seq moldcast.Seq, count uint16) error {
+	c.mark = moldcast.AppendHeader(c.mark[:0], o.space.session, seq, count)
+	c.batch = append(c.batch[:0], c.mark)
+	if o.lines != nil {
+		return o.lines.mark(c.batch)
+	}
+	_, err := sendBatch(o.sender, c.batch)
+	return err
+}
+
+// heartbeat sends a heartbeat, or repeats End of Session. It does not retry,
+// because another one follows.
+func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant) {
+	var count uint16
+	if o.space.Ended() {
+		seq, count = o.endSeq, moldcast.EndCount
+	}
+	o.lastSent = now
+	if c.sendMark(o, seq, count) != nil {
+		c.rep.SendErrors++
+	} else if count == 0 {
+		c.rep.Heartbeats++
+	}
+}
+
+// beat sends heartbeats on silent streams and sets nextBeat. The stream busy needs
+// none, because it has a packet due.
+func (c *conductor) beat(now moldcast.Instant, busy int) {
+	if now < c.nextBeat {
+		return
+	}
+	c.nextBeat = moldcast.Never
+	interval := moldcast.Instant(c.cfg.Heartbeat)
+	for i, o := range c.outlets {
+		due, ended := o.lastSent+interval, o.space.Ended()
+		if due <= now && i != busy && (!ended || due <= o.lingerEnd) {
+			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
+				due = max(recorded, now) + interval/4 // The recorded one replaces it.
+			} else {
+				c.heartbeat(o, o.space.Published(), now)
+				due = now + interval
+			}
+		}
+		if !ended {
+			c.nextBeat = min(c.nextBeat, due)
+		} else if now < o.lingerEnd {
+			c.nextBeat = min(c.nextBeat, due, o.lingerEnd)
+		}
+	}
+}
+
+// recordedBeat returns the due time of a stream's next item if that is a recorded
+// heartbeat near the front of the queue. Otherwise it returns Never.
+func (c *conductor) recordedBeat(stream int) moldcast.Instant {
+	near := c.items[:min(len(c.items), batchSize)]
+	if i := slices.IndexFunc(near, func(it item) bool { return int(it.stream) == stream }); i >= 0 && near[i].kind == heartbeat {
+		return c.schedule.Due(near[i].time)
+	}
+	return moldcast.Never
+}
