@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
@@ -36,11 +37,11 @@ func TestPublishAdmitsRequests(t *testing.T) {
 	}
 
 	began := time.Now()
-	for range 20_000 {
-		_, _ = tooOld.Write(request(600, 100))
+	for i := range 50_000 {
+		_, _ = tooOld.Write(request(moldcast.Seq(501+i%400), uint16(1+i/400)))
 	}
 	eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
-	most := 100 + 1100*time.Since(began).Seconds() // A repeated request is answered once a millisecond.
+	most := admit.DefaultLoopback * (0.3 + time.Since(began).Seconds()) // with its burst
 	p.signal(syscall.SIGTERM)
 	var summary struct{ Requests, Answered float64 }
 	if err := json.Unmarshal([]byte(<-p.lines), &summary); err != nil || summary.Answered == 0 || summary.Answered > most {
