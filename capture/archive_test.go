@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -59,7 +60,7 @@ func newArchive(t *testing.T) *testArchive {
 	t.Helper()
 	d := &disk{}
 	d.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(d.inject))
-	a, err := store.OpenWriter("/archive", store.Options{FS: d})
+	a, err := store.OpenWriter("/archive", store.Options{FS: d, QueueBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,19 +98,15 @@ func (a *testArchive) messages(v *store.View) map[moldcast.Seq]string {
 }
 
 // prefill stores packets in a take of sess, as an earlier capture would have.
-// shared lists what the take has in common with the take before.
-func (a *testArchive) prefill(take int, shared []moldcast.Range, packets ...[]byte) {
+func (a *testArchive) prefill(take int, packets ...[]byte) {
 	a.t.Helper()
 	rec, err := a.Record(store.Ref{Channel: "test", Session: sess, Take: take})
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	if shared != nil {
-		rec.Share(take-1, shared)
-	}
 	for _, b := range packets {
 		p, _ := moldcast.Parse(b)
-		if _, err := rec.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: testEpoch, Heard: testEpoch}); err != nil {
+		if _, err := rec.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: moldcast.StampOf(time.Now()), Heard: moldcast.StampOf(time.Now())}); err != nil {
 			a.t.Fatal(err)
 		}
 	}

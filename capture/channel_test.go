@@ -4,16 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/netip"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"go.uber.org/goleak"
 )
 
@@ -50,7 +50,7 @@ type rig struct {
 
 func start(t *testing.T, lines int, archive *testArchive, tune func(*Config)) *rig {
 	t.Helper()
-	cfg := Config{Channel: "test", Log: slog.New(slog.DiscardHandler), Start: arbiter.Beginning, Seed: 1}
+	cfg := Config{Channel: "test", Receiver: receiver.Config{Arbiter: arbiter.Config{From: 1}}}
 	for range lines {
 		cfg.Lines = append(cfg.Lines, Line{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
 	}
@@ -61,10 +61,11 @@ func start(t *testing.T, lines int, archive *testArchive, tune func(*Config)) *r
 	if tune != nil {
 		tune(&cfg)
 	}
-	ch, err := New(cfg)
+	channels, err := Open(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+	ch := channels[0]
 	r := &rig{t: t, ch: ch, archive: archive, done: make(chan struct{})}
 	for _, a := range ch.Lines() {
 		addr, err := net.ResolveUDPAddr("udp4", a)
@@ -177,7 +178,7 @@ func server(t *testing.T, end moldcast.Seq, drop func(n int) bool) netip.AddrPor
 
 func TestTwoLinesFillEachOther(t *testing.T) {
 	const n = 3000
-	r := start(t, 2, newArchive(t), func(c *Config) { c.UntilEnd, c.Start = true, arbiter.Live })
+	r := start(t, 2, newArchive(t), func(c *Config) { c.UntilEnd, c.Receiver.Arbiter.From = true, 0 })
 	// A packs 7, B 11; B loses each 13th packet, A each 12th that B did not lose.
 	a, b := moldcast.Seq(1), moldcast.Seq(1)
 	var lost moldcast.Set // by B
@@ -219,11 +220,11 @@ func TestTwoLinesFillEachOther(t *testing.T) {
 	}
 }
 
-func TestGapsAreAskedFor(t *testing.T) {
+func TestGapsAreRequested(t *testing.T) {
 	t.Parallel()
 	const n = 2000
 	srv := server(t, n+1, func(k int) bool { return k%5 == 2 })
-	r := start(t, 1, newArchive(t), func(c *Config) { c.UntilEnd = true; c.Rerequest = []netip.AddrPort{srv} })
+	r := start(t, 1, newArchive(t), func(c *Config) { c.UntilEnd = true; c.Receiver.Servers = []receiver.Server{{Addr: srv}} })
 	for q, i := moldcast.Seq(1), 0; q <= n; i++ {
 		next := min(q+10, n+1)
 		if i%9 != 4 && next <= n-30 { // and the tail is lost
@@ -247,13 +248,19 @@ func TestGapsAreAskedFor(t *testing.T) {
 
 func TestAnswersOnlyFromServersAsked(t *testing.T) {
 	srv := server(t, 1, func(int) bool { return true }) // hears, never answers
-	r := start(t, 1, newArchive(t), func(c *Config) { c.Rerequest = []netip.AddrPort{srv}; c.Start = arbiter.Live })
+	requests, err := mcast.Listen(mcast.ListenConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := start(t, 1, newArchive(t), func(c *Config) {
+		c.Receiver = receiver.Config{Servers: []receiver.Server{{Addr: srv}}, Requests: requests}
+	})
 	r.send(0, packet(100, 101))
 	r.send(0, packet(101, 102))
 	r.send(0, packet(105, 106))
 	r.until("a request", func(s Status) bool { return s.NaksSent > 0 })
 	// A stranger on another loopback address answers at the request socket.
-	c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), r.ch.asks.LocalAddr().Port())))
+	c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9)}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), requests.LocalAddr().Port())))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -268,7 +275,7 @@ func TestAnswersOnlyFromServersAsked(t *testing.T) {
 }
 
 func TestEarlyMessagesAreStoredAtOnce(t *testing.T) {
-	r := start(t, 1, newArchive(t), func(c *Config) { c.Start = arbiter.Live })
+	r := start(t, 1, newArchive(t), startLive)
 	r.send(0, packet(10, 12))
 	r.send(0, packet(12, 14))
 	r.send(0, packet(20, 22))
@@ -304,7 +311,7 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	const budget = time.Minute
 	clock := &skipping{Clock: mcast.NewClock()}
 	r := start(t, 1, archive, func(c *Config) {
-		c.UntilEnd, c.Rerequest, c.NakBudget, c.Clock = true, []netip.AddrPort{srv}, budget, clock
+		c.UntilEnd, c.Receiver.Servers, c.Receiver.Arbiter.Gap.Budget, c.Receiver.Clock = true, []receiver.Server{{Addr: srv}}, budget, clock
 	})
 	r.send(0, packet(1, 2))
 	r.send(0, packet(2, 3))
@@ -343,7 +350,7 @@ func TestEndTimeout(t *testing.T) {
 }
 
 func TestBadDatagramsAreCountedAndNothingElse(t *testing.T) {
-	r := start(t, 1, newArchive(t), func(c *Config) { c.Start = arbiter.Live })
+	r := start(t, 1, newArchive(t), startLive)
 	bad := [][]byte{{}, packet(1, 3)[:19], packet(1, 3)[:25], append(packet(1, 3), 0), control(0, 0), control(^moldcast.Seq(0)-1, 9)}
 	for _, b := range bad {
 		r.send(0, b)
@@ -353,28 +360,5 @@ func TestBadDatagramsAreCountedAndNothingElse(t *testing.T) {
 	st := r.until("the good ones", func(s Status) bool { return s.Packets == 2 })
 	if st.Malformed != uint64(len(bad)) || st.Messages != 2 {
 		t.Errorf("malformed %d, messages %d; want %d and 2", st.Malformed, st.Messages, len(bad))
-	}
-}
-
-func TestValidate(t *testing.T) {
-	line := Line{Addr: netip.MustParseAddrPort("239.255.0.1:26400")}
-	six := Line{Addr: netip.MustParseAddrPort("[ff02::1]:26400")}
-	for name, cfg := range map[string]Config{
-		"no line":      {},
-		"same twice":   {Lines: []Line{line, line}},
-		"IPv6":         {Lines: []Line{six}},
-		"no port":      {Lines: []Line{line}, RerequestSource: true},
-		"many":         {Lines: make([]Line, MaxLines+1)},
-		"negative":     {Lines: []Line{line}, EndTimeout: -1},
-		"no interface": {Lines: []Line{line}, Interface: "nosuch0"},
-	} {
-		_, err := New(cfg)
-		if want := ErrConfig; name == "no interface" {
-			if !errors.Is(err, mcast.ErrInterface) {
-				t.Errorf("%s: %v", name, err)
-			}
-		} else if !errors.Is(err, want) {
-			t.Errorf("%s: %v", name, err)
-		}
 	}
 }

@@ -1,18 +1,15 @@
 package capture
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net"
 	"net/netip"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 // MaxLines is the most lines of one channel.
@@ -36,129 +33,73 @@ func (l Line) String() string {
 	return s
 }
 
-// Config is what one channel captures, and how.
+// Config configures one channel.
 type Config struct {
 	Channel   string
-	Lines     []Line             // 1..MaxLines, all different
-	Interface string             // of the lines that name none; empty: the system's choice
-	Sessions  []moldcast.Session // to record; empty: all
+	Lines     []Line // 1 to MaxLines
+	Interface string // of the groups that name none; empty lets the system choose
+	Receiver  receiver.Config
+	Acks      AckConfig
 
-	Rerequest       []netip.AddrPort // request servers, asked in turn
-	RerequestSource bool             // also ask the address that the stream comes from …
-	RerequestPort   uint16           // … at this port
-	Windows         []uint64         // how many of the newest messages each of Rerequest holds, then the source; 0, or missing: not known
+	UntilEnd   bool          // stop when all sessions have ended and are repaired
+	EndTimeout time.Duration // stop with ErrEndTimeout after so long without a packet; 0 is never
 
-	// Recovery names the recovery streams of peers, host:port. A gap longer than
-	// RecoveryThreshold (default 10000) messages is fetched from one of them;
-	// without request servers, every gap is.
-	Recovery          []string
-	RecoveryThreshold uint64
-	RecoveryBytes     int64                                                    // a stream pauses while this many bytes wait to be written, which leaves room for the lines; default 16 MiB
-	DialRecovery      func(ctx context.Context, addr string) (net.Conn, error) // default TCP
-	RecoveryUser      string                                                   // of the logins there, at most 6 bytes …
-	RecoveryPassword  string                                                   // … and at most 10
-
-	NakRetry   time.Duration // least time before a request is repeated; default 2 ms
-	NakRate    int           // most requests a second; default 20000. They begin with 1000, and become more only while answers come
-	Requests   *gap.Budget   // of several channels together, which then must have one Clock; may be nil
-	NakBudget  time.Duration // how long a gap is asked for before it is a hole; default 10 s
-	MaxRequest int           // most messages one request asks for; default moldcast.MaxCount
-	Stall      bool          // never give a gap up
-	// Feed is what the sender does; its Covers is CoversChannel here: lines with
-	// numbers of their own are channels of their own.
-	Feed moldcast.Feed
-
-	HeartbeatInterval time.Duration // how often an idle line is heard; default 1 s
-
-	Start arbiter.Start // where a session that is not held yet begins
-
-	Acks AckConfig // once Acknowledge was called
-
-	UntilEnd   bool          // end when every session has ended, by more than one packet's word; not while the archive fails
-	EndTimeout time.Duration // end with ErrEndTimeout after so long without a packet; 0: never
-
-	// Hurry is closed when a stop must take less than a second. It may be nil.
-	Hurry <-chan struct{}
-
-	RecvBuffer int           // bytes of socket receive buffer asked for; default 32 MiB
-	RX         mcast.Backend // how the lines are received
-	RingSize   int           // bytes of a receive ring; default mcast.DefaultRingSize
-	RingSlots  int           // datagrams between a line's thread and the engine; default 8192
-
-	Clock mcast.Clock  // default the system's
-	Log   *slog.Logger // default none
-	Seed  uint64       // of the jitter of requests and reconnects; 0: from the clock
+	RX       mcast.Backend // Open uses that of the first channel for all
+	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 }
 
-// EnsureDefaults fills what is zero.
-func (c *Config) EnsureDefaults() {
-	def := func(d *time.Duration, v time.Duration) {
-		if *d == 0 {
-			*d = v
-		}
-	}
-	if c.Channel == "" {
-		c.Channel = "default"
-	}
-	def(&c.NakRetry, 2*time.Millisecond)
-	def(&c.NakBudget, 10*time.Second)
-	def(&c.HeartbeatInterval, time.Second)
-	c.Feed.EnsureDefaults()
-	if c.RecvBuffer == 0 {
-		c.RecvBuffer = 32 << 20
-	}
-	if c.RecoveryThreshold == 0 {
-		c.RecoveryThreshold = 10_000
-	}
-	if c.RecoveryBytes == 0 {
-		c.RecoveryBytes = 16 << 20
-	}
-	if c.DialRecovery == nil {
-		c.DialRecovery = dialPeer
-	}
-	if c.Start == arbiter.StartAuto && len(c.Recovery) > 0 {
-		c.Start = arbiter.Beginning
-	}
-	if c.Clock == nil {
-		c.Clock = mcast.NewClock()
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
-	if c.Seed == 0 {
-		c.Seed = uint64(c.Clock.Wall())
-	}
-}
+// Errors of Open and Run wrap these.
+var (
+	ErrConfig     = errors.New("capture configuration")
+	ErrEndTimeout = errors.New("no packet for the end timeout")
+)
 
-// ErrConfig is wrapped by what Validate finds.
-var ErrConfig = errors.New("capture configuration")
+const socketBuffer = 32 << 20
 
-// Validate reports the first thing that is wrong with c.
-func (c *Config) Validate() error {
-	switch {
-	case len(c.Lines) == 0:
-		return fmt.Errorf("%w: channel %s has no line", ErrConfig, c.Channel)
-	case len(c.Lines) > MaxLines:
-		return fmt.Errorf("%w: channel %s has %d lines; at most %d", ErrConfig, c.Channel, len(c.Lines), MaxLines)
-	case c.RerequestSource && c.RerequestPort == 0:
-		return fmt.Errorf("%w: channel %s asks the stream's source but no port is given", ErrConfig, c.Channel)
-	case len(c.RecoveryUser) > 6 || len(c.RecoveryPassword) > 10:
-		return fmt.Errorf("%w: channel %s has a recovery user of more than 6 bytes, or a password of more than 10", ErrConfig, c.Channel)
-	case c.NakRate < 0, c.NakRetry < 0, c.NakBudget < 0, c.EndTimeout < 0, c.HeartbeatInterval < 0:
-		return fmt.Errorf("%w: channel %s has a negative limit", ErrConfig, c.Channel)
-	}
+// listen returns the sockets of c. If several is set, errors name the channel.
+func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
-		if !l.Addr.Addr().Is4() {
-			return fmt.Errorf("%w: line %v is not IPv4", ErrConfig, l)
+		line := mcast.ListenConfig{
+			Addr: l.Addr, Interface: l.Interface, Source: l.Source, Name: moldcast.LineName(i),
+			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log,
 		}
-		for _, o := range c.Lines[:i] {
-			if o == l {
-				return fmt.Errorf("%w: line %v is given twice; lines must differ in group, port, interface or source", ErrConfig, l)
-			}
+		if l.Addr.Addr().IsMulticast() {
+			line.Interface = cmp.Or(l.Interface, c.Interface)
 		}
+		if several {
+			line.Name = c.Channel + "/" + line.Name
+		}
+		lines = append(lines, line)
 	}
-	return nil
+	return lines
 }
 
-// ErrEndTimeout: no packet came for Config.EndTimeout.
-var ErrEndTimeout = errors.New("no packet for the end timeout")
+// Open opens the sockets of one or more channels. Lines with the same group and
+// port must differ in source or interface. Nothing is open after an error.
+func Open(cfgs ...Config) (channels []*Channel, err error) {
+	var lines [][]mcast.ListenConfig
+	for _, cfg := range cfgs {
+		if n := len(cfg.Lines); n < 1 || n > MaxLines {
+			return nil, fmt.Errorf("%w: channel %s has %d lines; want 1 to %d", ErrConfig, cfg.Channel, n, MaxLines)
+		}
+		lines = append(lines, cfg.listen(len(cfgs) > 1))
+	}
+	inboxes, err := mcast.OpenInboxes(lines, cfgs[0].RX)
+	if err != nil {
+		return nil, err
+	}
+	for i, cfg := range cfgs {
+		c, err := New(cfg, inboxes[i])
+		if err != nil {
+			for _, c := range channels {
+				c.Close()
+			}
+			for _, inbox := range inboxes {
+				inbox.Close()
+			}
+			return nil, fmt.Errorf("channel %s: %w", cfg.Channel, err)
+		}
+		channels = append(channels, c)
+	}
+	return channels, nil
+}

@@ -3,31 +3,29 @@ package capture
 import (
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // The states of a channel.
 const (
 	StateOK       = "ok"
-	StateDegraded = "degraded" // for the reasons that are named with it
-	StateEnded    = "ended"    // every session seen has ended, and is repaired
-	StateStopped  = "stopped"  // the capture has
-	StateFailed   = "failed"   // it has, for the reason in Status.Error
+	StateDegraded = "degraded" // Status.Reasons says why.
+	StateEnded    = "ended"    // All sessions have ended, and no gap is open.
+	StateStopped  = "stopped"
+	StateFailed   = "failed" // Status.Error says why.
 )
 
-// Why a channel is degraded.
+// The reasons for StateDegraded.
 const (
-	ReasonGap        = "gap"         // messages are missing, and asked or waited for
-	ReasonStorage    = "storage"     // messages are not stored, or a journal cannot be sealed
-	ReasonLineSilent = "line_silent" // a line was not heard for three heartbeats, another was
-	ReasonNoPackets  = "no_packets"  // no line was
+	ReasonGap        = "gap"         // Messages are missing and not lost yet.
+	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
+	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
+	ReasonNoPackets  = "no_packets"  // All lines are silent.
 )
 
-// Reasons are all of these.
-var Reasons = []string{ReasonGap, ReasonStorage, ReasonLineSilent, ReasonNoPackets}
-
-// Degradation is one reason for which a channel is degraded now.
+// Degradation is one reason why a channel is degraded now.
 type Degradation struct {
 	Reason string    `json:"reason"`
 	Since  time.Time `json:"since"`
@@ -35,29 +33,7 @@ type Degradation struct {
 	Text   string    `json:"text"`
 }
 
-// OpenGaps is what is missing of a channel, and asked or waited for.
-type OpenGaps struct {
-	Gaps     int        `json:"gaps"`
-	Messages uint64     `json:"messages"`
-	NextTry  *time.Time `json:"next_try,omitempty"` // of the ranges below; none: nobody to ask
-	Ranges   []OpenGap  `json:"ranges"`             // the first few
-}
-
-// OpenGap is a range of them.
-type OpenGap struct {
-	Session  moldcast.Session `json:"session"`
-	Take     int              `json:"take"`
-	FirstSeq moldcast.Seq     `json:"first_seq"`
-	LastSeq  moldcast.Seq     `json:"last_seq"`
-	Since    time.Time        `json:"since"`
-	Tries    int              `json:"tries"` // requests since the last answer for it
-	NextTry  *time.Time       `json:"next_try,omitempty"`
-}
-
-// maxOpenGaps is how many ranges a Status lists.
-const maxOpenGaps = 8
-
-// Degraded is how long, and how often, a channel was degraded for one reason.
+// Degraded says how often and how long a channel was degraded for one reason.
 type Degraded struct {
 	Reason  string  `json:"reason"`
 	Now     bool    `json:"now"`
@@ -65,260 +41,166 @@ type Degraded struct {
 	Seconds float64 `json:"seconds"`
 }
 
-const (
-	// A gap is said in the log when it stays: a second is longer than an answer
-	// takes.
-	sayGapAfter = moldcast.Instant(time.Second)
-	// A reason that comes and goes is not said again for so long.
-	sayAgainAfter = moldcast.Instant(10 * time.Second)
-)
-
-// condition is one thing that may be wrong. The zero value is well.
+// A condition is one problem that comes and goes.
 type condition struct {
-	on     bool
-	said   bool // in the log
-	since  moldcast.Instant
-	quiet  moldcast.Instant // not said before
-	unsaid uint64           // times since it was said last
-	times  uint64
-	past   moldcast.Instant // how long it was so before
+	on, logged bool
+	since      moldcast.Instant
+	quietUntil moldcast.Instant // It is not logged again before.
+	times      uint64
+	past       time.Duration
 }
 
-// set takes note of how it is at now, if it is wrong since since. It reports
-// that it just became well, and was said to be wrong.
-func (c *condition) set(now moldcast.Instant, on bool, since moldcast.Instant) (mended bool) {
+// set updates c. It reports whether a problem has ended that was logged.
+func (c *condition) set(now moldcast.Instant, on bool, since moldcast.Instant) (resolved bool) {
 	switch {
 	case on && !c.on:
-		c.on, c.since = true, min(since, now)
+		c.since = since
 		c.times++
-		c.unsaid++
 	case !on && c.on:
-		c.on = false
-		c.past += now - c.since
-		if mended = c.said; mended {
-			c.said, c.quiet = false, now+sayAgainAfter
+		c.past += now.Sub(c.since)
+		if resolved = c.logged; resolved {
+			c.logged, c.quietUntil = false, now.Add(warnEvery)
 		}
 	}
-	return mended
+	c.on = on
+	return resolved
 }
 
-// due reports that it is to be said now: it has lasted so long.
-func (c *condition) due(now, lasted moldcast.Instant) bool {
-	if !c.on || c.said || now-c.since < lasted || now < c.quiet {
-		return false
+// shouldLog returns true once for a problem that has lasted a second.
+func (c *condition) shouldLog(now moldcast.Instant) bool {
+	due := c.on && !c.logged && now.Sub(c.since) >= time.Second && now >= c.quietUntil
+	c.logged = c.logged || due
+	return due
+}
+
+func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
+	d.Times += c.times
+	if d.Seconds += c.past.Seconds(); c.on {
+		d.Now = true
+		d.Seconds += now.Sub(c.since).Seconds()
 	}
-	c.said = true
-	return true
 }
 
-// lasts is how long it is and was so.
-func (c *condition) lasts(now moldcast.Instant) moldcast.Instant {
-	if c.on {
-		return c.past + now - c.since
-	}
-	return c.past
-}
-
-// health is what may be wrong with a channel. Owner: the engine.
 type health struct {
-	began   moldcast.Instant
-	gap     condition
-	storage condition
-	nothing condition
-	silent  []condition // by line
+	gap, storage, noPackets condition
+	lines                   []condition
+	failing                 bool // as logged last
+
+	warned   arbiter.Counters // at the last warning about counters
+	warnedAt moldcast.Instant
 }
 
-func newHealth(lines int, now moldcast.Instant) health {
-	return health{began: now, silent: make([]condition, lines)}
-}
-
-// watchGaps takes note of whether a gap is open: after every batch, so that
-// none is too short for it.
+// watchGaps runs after every batch, so that it also counts short gaps.
 func (c *Channel) watchGaps(now moldcast.Instant) {
-	n := 0
-	for _, s := range c.arb.Sessions() {
-		n += s.OpenGaps()
+	open := false
+	for t := range c.receiver.Arbiter.Takes {
+		open = open || t.Repairing()
+		if rec := recordingOf(t); now >= rec.lag.due {
+			rec.lag.note(now, rec.Recording.Recording)
+		}
 	}
-	g := &c.health.gap
-	if n == 0 && !g.on {
+	if g := &c.health.gap; g.set(now, open, now) {
+		c.log.Info("no gap is open any more", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
+	}
+}
+
+// watch updates the other conditions, and logs those that last.
+func (c *Channel) watch(now moldcast.Instant) {
+	h := &c.health
+	if h.gap.shouldLog(now) {
+		o := c.openGaps()
+		c.log.Warn("degraded: a gap stays open", "reason", ReasonGap, "since", c.wall(h.gap.since), "gaps", o.Gaps, "messages", o.Messages)
+	}
+	// The archive logs a failed seal itself, and Run returns a final failure.
+	st := c.sink.storage()
+	h.storage.set(now, st.Degraded(), now)
+	if st.Failing() != h.failing && c.sink.archive.Err() == nil {
+		if h.failing = st.Failing(); h.failing {
+			c.log.Error("archive fails: messages are received but not stored", "since", st.Since, "err", st.Error, "do", st.Advice)
+		} else {
+			c.log.Warn("archive works again", "failed_for", now.Sub(h.storage.since).Round(time.Millisecond))
+		}
+	}
+	c.watchLines(now)
+	c.watchCounters(now)
+}
+
+func (c *Channel) watchLines(now moldcast.Instant) {
+	h, arb := &c.health, c.receiver.Arbiter
+	expected, allSilent := !arb.Ending(), now.Sub(c.lastPacket()) > arb.Silence()
+	// Without heartbeats, an idle feed is silent on all lines.
+	if h.noPackets.set(now, expected && allSilent && c.feed().Heartbeats != moldcast.HeartbeatNone, c.lastPacket()) && !allSilent {
+		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
+	}
+	logAll := h.noPackets.shouldLog(now)
+	for i := range h.lines {
+		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.began)
+		if l.set(now, expected && now.Sub(last) > arb.Silence() && (l.on || !allSilent), last) && expected {
+			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
+		}
+		if logAll {
+			c.warnSilent("degraded: no packets", ReasonNoPackets, i)
+		} else if l.shouldLog(now) {
+			c.warnSilent("degraded: line is silent", ReasonLineSilent, i)
+		}
+	}
+}
+
+func (c *Channel) warnSilent(message, reason string, line int) {
+	info := c.inbox.Line(line)
+	c.log.Warn(message, "reason", reason, "line", moldcast.LineName(line), "group", info.Addr, "interface", info.Interface, "check", c.inbox.Diagnose(line))
+}
+
+// watchCounters logs what the path of a datagram only counts.
+func (c *Channel) watchCounters(now moldcast.Instant) {
+	h, n := &c.health, c.receiver.Arbiter.Counters
+	if h.warnedAt != 0 && now.Sub(h.warnedAt) < warnEvery {
 		return
 	}
-	since := now
-	if !g.on {
-		for _, s := range c.arb.Sessions() {
-			if s.OpenGaps() > 0 {
-				_, at := s.OpenMissing()
-				since = min(since, at)
-			}
-		}
+	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible {
+		c.log.Warn("packets that contradict the stream were dropped; check for another sender on the group", "conflicts", n.Conflicts, "implausible", n.Implausible)
+		h.warnedAt = now
 	}
-	open := now - g.since
-	if g.set(now, n > 0, since) {
-		c.cfg.Log.Info("no gap is open any more", "channel", c.cfg.Channel, "after", time.Duration(open), "messages_lost", c.arb.Counters().MessagesLost)
+	if n.QueueDropped > h.warned.QueueDropped && !h.failing {
+		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
+		h.warnedAt = now
 	}
+	h.warned = n
 }
 
-// watch takes note of everything else, and says in the log what lasts.
-func (c *Channel) watch(now moldcast.Instant) {
-	h, log := &c.health, c.cfg.Log
-	if h.gap.due(now, sayGapAfter) {
-		o := c.openGaps(now)
-		args := []any{"channel", c.cfg.Channel, "reason", ReasonGap, "since", c.wall(h.gap.since), "gaps", o.Gaps, "messages", o.Messages, "times", h.gap.unsaid}
-		if len(o.Ranges) > 0 {
-			r := o.Ranges[0]
-			args = append(args, "session", r.Session, "first_seq", r.FirstSeq, "tries", r.Tries) // it may be a part of a gap: its end says little
-		}
-		log.Warn("degraded: a gap stays open", args...)
-		h.gap.unsaid = 0
-	}
-	// What the archive's trouble is, look says.
-	since := now
-	if s := c.lastStorage.Since; s != nil {
-		since = now - moldcast.Instant(c.clock.Wall()-moldcast.StampOf(*s))
-	}
-	h.storage.set(now, c.lastStorage.Degraded(), since)
-
-	live, silence := 0, c.silence()
-	for i := range h.silent {
-		if c.live(now, i) {
-			live++
-		}
-	}
-	quiet := c.arb.Done() // nothing more is to come
-	var last moldcast.Instant
-	for i := range h.silent {
-		l := &h.silent[i]
-		heard := c.heardAt(i)
-		last = max(last, heard)
-		was := now - l.since
-		if l.set(now, (live > 0 || l.on) && !quiet && now-heard > silence, heard) && !quiet {
-			log.Info("recovered: line is heard again", "channel", c.cfg.Channel, "line", moldcast.LineName(i), "after", time.Duration(was))
-		}
-		if l.due(now, 0) {
-			log.Warn("degraded: line is silent", "channel", c.cfg.Channel, "reason", ReasonLineSilent, "line", moldcast.LineName(i), "since", c.wall(l.since), "times", l.unsaid)
-			l.unsaid = 0
-		}
-	}
-	n := &h.nothing
-	was := now - n.since
-	idle := quiet || c.cfg.Feed.Heartbeats == moldcast.HeartbeatNone // silence means nothing then
-	if n.set(now, live == 0 && !idle && now-last > silence, last) && !idle {
-		log.Info("recovered: packets come again", "channel", c.cfg.Channel, "after", time.Duration(was))
-	}
-	if n.due(now, 0) {
-		log.Warn("degraded: no packets", "channel", c.cfg.Channel, "reason", ReasonNoPackets, "since", c.wall(n.since), "times", n.unsaid)
-		n.unsaid = 0
-	}
-}
-
-// heardAt is when a line was heard last; when the capture began, if never.
-func (c *Channel) heardAt(line int) moldcast.Instant {
-	if now, _, ever := c.arb.Heard(line); ever {
-		return now
-	}
-	return c.health.began
-}
-
-// live reports whether a line was heard within three heartbeats.
-func (c *Channel) live(now moldcast.Instant, line int) bool {
-	at, _, ever := c.arb.Heard(line)
-	return ever && now-at <= c.silence()
-}
-
-// silence is how long a line that is live is not heard at most.
-func (c *Channel) silence() moldcast.Instant {
-	return 3 * moldcast.Instant(c.arb.Config().Gap.HeartbeatInterval)
-}
-
-// wall is the wall clock at an instant.
+// wall converts an instant to the wall clock.
 func (c *Channel) wall(at moldcast.Instant) time.Time {
-	return (c.clock.Wall() - moldcast.Stamp(c.clock.Now()-at)).Time()
+	return c.clock.Wall().Time().Add(at.Sub(c.clock.Now()))
 }
 
-// openGaps lists what is open.
-func (c *Channel) openGaps(now moldcast.Instant) *OpenGaps {
-	o := &OpenGaps{Ranges: []OpenGap{}}
-	at := func(i moldcast.Instant) *time.Time {
-		if i == moldcast.Never {
-			return nil
-		}
-		t := c.wall(i)
-		return &t
-	}
-	next := moldcast.Instant(moldcast.Never)
-	for _, s := range c.arb.Sessions() {
-		n := s.OpenGaps()
-		if n == 0 {
-			continue
-		}
-		o.Gaps += n
-		m, _ := s.OpenMissing()
-		o.Messages += m
-		take := 0
-		if x, ok := s.Ref.(*session); ok {
-			take = x.rec.Ref().Take
-		}
-		s.Gaps(func(g gap.Gap) bool {
-			if len(o.Ranges) == maxOpenGaps {
-				return false
-			}
-			if g.Settled && !g.Lost {
-				next = min(next, g.NextTry)
-				o.Ranges = append(o.Ranges, OpenGap{
-					Session: s.Name(), Take: take, FirstSeq: g.First, LastSeq: g.Range.Next - 1,
-					Since: c.wall(g.Opened), Tries: g.Tries, NextTry: at(g.NextTry),
-				})
-			}
-			return true
-		})
-	}
-	o.NextTry = at(next)
-	return o
-}
-
-// degraded fills in the state of st and what it is made of.
-func (c *Channel) degraded(st *Status) {
-	now := c.clock.Now()
-	c.watchGaps(now)
-	c.watch(now)
+// addHealth sets the state of st and its reasons.
+func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	h := &c.health
+	st.State, st.Reasons = StateOK, []Degradation{}
+	if c.receiver.Arbiter.Ended() {
+		st.State = StateEnded
+	}
 	add := func(cond *condition, reason, line, text string) {
-		if cond.on {
-			st.Reasons = append(st.Reasons, Degradation{Reason: reason, Since: c.wall(cond.since), Line: line, Text: text})
+		if n := len(st.Degraded); n == 0 || st.Degraded[n-1].Reason != reason {
+			st.Degraded = append(st.Degraded, Degraded{Reason: reason})
 		}
-	}
-	st.Reasons = []Degradation{}
-	if h.gap.on {
-		st.Open = c.openGaps(now)
-		add(&h.gap, ReasonGap, "", count(st.Open.Messages, "message")+" missing in "+count(uint64(st.Open.Gaps), "gap"))
-	}
-	add(&h.storage, ReasonStorage, "", st.Storage.Error)
-	add(&h.nothing, ReasonNoPackets, "", "no packet on any line")
-	total := Degraded{Reason: ReasonLineSilent}
-	for i := range h.silent {
-		l := &h.silent[i]
-		add(l, ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, another is not")
-		total.Now = total.Now || l.on
-		total.Times += l.times
-		total.Seconds += time.Duration(l.lasts(now)).Seconds()
-	}
-	of := func(reason string, cond *condition) Degraded {
-		return Degraded{Reason: reason, Now: cond.on, Times: cond.times, Seconds: time.Duration(cond.lasts(now)).Seconds()}
-	}
-	st.Degraded = []Degraded{of(ReasonGap, &h.gap), of(ReasonStorage, &h.storage), total, of(ReasonNoPackets, &h.nothing)}
-	switch {
-	case len(st.Reasons) > 0:
-		st.State = StateDegraded
-		since := st.Reasons[0].Since
-		for _, r := range st.Reasons {
-			if r.Since.Before(since) {
-				since = r.Since
+		if cond.addTo(&st.Degraded[len(st.Degraded)-1], now); cond.on {
+			since := c.wall(cond.since)
+			st.State, st.Reasons = StateDegraded, append(st.Reasons, Degradation{reason, since, line, text})
+			if st.Since == nil || since.Before(*st.Since) {
+				st.Since = &since
 			}
 		}
-		st.Since = &since
-	case c.arb.Done():
-		st.State = StateEnded
-	default:
-		st.State = StateOK
 	}
+	open := &OpenGaps{}
+	if h.gap.on {
+		open = c.openGaps()
+		st.Open = open
+	}
+	add(&h.gap, ReasonGap, "", english.Plural(int(open.Messages), "message", "")+" missing in "+english.Plural(open.Gaps, "gap", ""))
+	add(&h.storage, ReasonStorage, "", st.Storage.Error)
+	for i := range h.lines {
+		add(&h.lines[i], ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, another is not")
+	}
+	add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -92,9 +91,9 @@ func TestSharedSocket(t *testing.T) {
 	own := netip.MustParseAddrPort("127.0.0.1:0")
 	var cfgs []Config
 	for i, src := range []string{"127.0.0.2", "127.0.0.3"} {
-		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Start: arbiter.Beginning, Lines: []Line{{Addr: own}, {Addr: addr, Source: netip.MustParseAddr(src)}}})
+		cfgs = append(cfgs, Config{Channel: string(rune('a' + i)), Lines: []Line{{Addr: own}, {Addr: addr, Source: netip.MustParseAddr(src)}}})
 	}
-	channels, err := Open(cfgs)
+	channels, err := Open(cfgs...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +128,7 @@ func TestSharedSocket(t *testing.T) {
 // Two channels with the same line would count all on both.
 func TestSameLineOfTwoChannels(t *testing.T) {
 	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))}}
-	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}})
+	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}...)
 	if !errors.Is(err, mcast.ErrSameLine) {
 		t.Fatalf("%v, want ErrSameLine", err)
 	}
@@ -152,9 +151,9 @@ func (r brokenRX) ReadBatch([]mcast.Datagram) (int, error) { return 0, r.err }
 func TestChannelFailsAlone(t *testing.T) {
 	lines := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}
 	channels, err := Open([]Config{
-		{Channel: "bad", Lines: lines, Start: arbiter.Beginning},
-		{Channel: "good", Lines: lines, Start: arbiter.Beginning},
-	})
+		{Channel: "bad", Lines: lines},
+		{Channel: "good", Lines: lines},
+	}...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,13 +189,13 @@ func TestOpenAllOrNothing(t *testing.T) {
 	defer taken.Close()
 	free := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
 	cfgs := []Config{
-		{Channel: "a", Lines: []Line{{Addr: free}}, Rerequest: []netip.AddrPort{free}},
+		{Channel: "a", Lines: []Line{{Addr: free}}},
 		{Channel: "b", Lines: []Line{{Addr: netip.MustParseAddrPort(taken.LocalAddr().String())}}},
 	}
-	if _, err := Open(cfgs); err == nil || !strings.Contains(err.Error(), "b/A") {
+	if _, err := Open(cfgs...); err == nil || !strings.Contains(err.Error(), "b/A") {
 		t.Fatalf("%v, want the line that is taken", err)
 	}
-	again, err := Open(cfgs[:1])
+	again, err := Open(cfgs[:1]...)
 	if err != nil {
 		t.Fatalf("something was left open: %v", err)
 	}

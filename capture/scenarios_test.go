@@ -62,7 +62,6 @@ func scenarios() []scenario {
 		of("disorder to depth 1000 of one of two", func(x *scenario) { x.lines = []link{disorder(1000), clean} }),
 		of("disorder to depth 100 of both, and nobody to ask", func(x *scenario) {
 			x.lines, x.servers = []link{disorder(100), disorder(100)}, nil
-			x.tune = func(c *Config) { c.Start = 1 }
 		}),
 		of("two framings, one behind", func(x *scenario) {
 			x.lines = []link{{pack: 7, Impair: impair.Config{Loss: 0.05}}, {pack: 11, delay: 800 * time.Microsecond, Impair: impair.Config{Loss: 0.05}}}
@@ -117,7 +116,7 @@ func scenarios() []scenario {
 		of("a restarted server has forgotten", func(x *scenario) {
 			x.lines = []link{{pack: 10, down: []window{{0.3, 0.5}}}}
 			x.servers = []serving{{restart: 0.4}}
-			x.tune = func(c *Config) { c.NakBudget = 10 * time.Second }
+			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 10 * time.Second }
 			x.requests, x.after = 25, 20*time.Second
 			x.lost = func(w *world) moldcast.Range {
 				first := w.seen[sess].Missing(moldcast.Range{First: 1, Next: w.n + 1})[0].First
@@ -126,7 +125,7 @@ func scenarios() []scenario {
 		}),
 		of("a server lacks some of what is missing", func(x *scenario) {
 			x.lines, x.servers = []link{{down: []window{{0.3, 0.5}}}}, []serving{{lacks: []window{{0.4003, 0.4103}}}}
-			x.tune = func(c *Config) { c.NakBudget = 4 * time.Second }
+			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 4 * time.Second }
 			x.requests, x.after = 8, 10*time.Second
 			x.lost = func(w *world) moldcast.Range { return w.messagesOf(x.servers[0].lacks[0]) }
 		}),

@@ -1,319 +1,269 @@
 package capture
 
 import (
-	"encoding/json"
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/hist"
-	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/store"
 )
 
-// Status is a snapshot of a channel: an element of `channels` in /status and
-// in the stopped event.
+// Status is a snapshot of a channel. It is an element of "channels" in /status
+// and in the stopped event.
 type Status struct {
-	Channel          string          `json:"channel"`
-	Feed             moldcast.Feed   `json:"feed"`            // what the sender does, as configured
-	State            string          `json:"state"`           // StateOK …
-	Error            string          `json:"error,omitempty"` // of StateFailed
-	Since            *time.Time      `json:"since,omitempty"` // of StateDegraded
-	Reasons          []Degradation   `json:"reasons"`         // of the same
-	Open             *OpenGaps       `json:"open,omitempty"`  // where ReasonGap is one
-	Degraded         []Degraded      `json:"degraded"`        // for each of Reasons: how often and long so far
-	Rate             Rate            `json:"rate_per_second"`
-	Verdicts         Verdicts        `json:"verdicts"`
-	Lines            []LineStatus    `json:"lines"`
-	Repair           Seconds         `json:"repair_seconds"` // how long gaps that were recovered had been missing
-	Sockets          []SocketStatus  `json:"sockets"`
-	Recovering       []Recovering    `json:"recovering"` // ranges that recovery streams bring
-	arbiter.Counters                 // behind the lines': who looks for the last of a name finds the channel's
-	Storage          Storage         `json:"storage"`
-	Acks             *AckStatus      `json:"acks,omitempty"` // where any are sent
-	Sessions         []SessionStatus `json:"sessions"`
+	Channel    string                `json:"channel"`
+	Feed       moldcast.Feed         `json:"feed"`
+	State      string                `json:"state"`
+	Error      string                `json:"error,omitempty"` // of StateFailed
+	Since      *time.Time            `json:"since,omitempty"` // of StateDegraded
+	Reasons    []Degradation         `json:"reasons"`
+	Open       *OpenGaps             `json:"open,omitempty"`
+	Degraded   []Degraded            `json:"degraded"`
+	Rate       Rate                  `json:"rate_per_second"`
+	Verdicts   Verdicts              `json:"verdicts"`
+	Lines      []LineStatus          `json:"lines"`
+	Repair     Seconds               `json:"repair_seconds"` // how long recovered gaps were open
+	Sockets    []SocketStatus        `json:"sockets"`
+	Recovering []receiver.Recovering `json:"recovering"`
+	arbiter.Counters
+	Storage  Storage         `json:"storage"`
+	Acks     *AckStatus      `json:"acks,omitempty"`
+	Sessions []SessionStatus `json:"sessions"`
 
-	// Measured is what Lines and Repair are made of.
-	Measured *arbiter.SessionStats `json:"-"`
+	// Measured has the histograms behind Lines and Repair.
+	Measured *arbiter.Stats `json:"-"`
 }
 
-// Verdicts is what became of messages, each counted once in one of the first
-// six; WrongSession counts datagrams.
+// Verdicts count what became of the messages. WrongSession counts datagrams.
 type Verdicts struct {
 	InOrder      uint64 `json:"in_order"`
-	Early        uint64 `json:"early"` // beyond something missing
-	Fill         uint64 `json:"fill"`  // of something missing
-	Stale        uint64 `json:"stale"`
+	Early        uint64 `json:"early"` // stored above a gap
+	Fill         uint64 `json:"fill"`  // stored into a gap
+	Stale        uint64 `json:"stale"` // stored after they were lost
 	Duplicate    uint64 `json:"duplicate"`
 	Conflict     uint64 `json:"conflict"`
-	Overflow     uint64 `json:"overflow"` // no room
+	Overflow     uint64 `json:"overflow"` // refused by the archive
 	WrongSession uint64 `json:"wrong_session"`
 }
 
-// LineStatus is what one line brought since the capture started, or, on
-// record, in one run of a session.
+// LineStatus describes the quality of one line.
 type LineStatus struct {
 	Line       string     `json:"line"`
 	Addr       string     `json:"addr"`
-	State      string     `json:"state,omitempty"` // live or silent
-	LastHeard  *time.Time `json:"last_heard,omitempty"`
-	Packets    uint64     `json:"packets"`
-	Heartbeats uint64     `json:"heartbeats"`
-	Messages   uint64     `json:"messages"`
-	Bytes      uint64     `json:"bytes"`
-	Taken      uint64     `json:"taken"`
-	Repeated   uint64     `json:"repeated"`
-	Lost       uint64     `json:"lost"`
-	Missing    uint64     `json:"missing"`
-	Compared   uint64     `json:"compared"`
-	First      uint64     `json:"first"`
-	Skew       Seconds    `json:"skew_seconds"`
-	Disorder   Messages   `json:"disorder_messages"`
+	State      string     `json:"state,omitempty"`
+	LastPacket *time.Time `json:"last_packet,omitempty"`
+	arbiter.LineCounters
+	Skew     Seconds  `json:"skew_seconds"`
+	Disorder Messages `json:"disorder_messages"`
 }
 
 // The states of a line.
 const (
 	LineLive   = "live"
-	LineSilent = "silent" // nothing for three heartbeats
+	LineSilent = "silent" // for three heartbeat intervals
 )
 
-// Seconds is a distribution of times. A quantile is at most an eighth above
-// the true one; the maximum is exact.
-type Seconds struct {
-	Count uint64  `json:"count"`
-	P50   float64 `json:"p50"`
-	P99   float64 `json:"p99"`
-	Max   float64 `json:"max"`
-}
-
-func secondsOf(h *hist.Histogram) Seconds {
-	return Seconds{h.Count(), seconds(h.Quantile(0.5)), seconds(h.Quantile(0.99)), seconds(h.Max())}
-}
-
-func seconds(ns int64) float64 { return float64(ns) / 1e9 }
-
-// Messages is a distribution of depths, likewise.
-type Messages struct {
+// Distribution summarizes a histogram. A quantile is at most an eighth too high.
+type Distribution[T any] struct {
 	Count uint64 `json:"count"`
-	P50   int64  `json:"p50"`
-	P99   int64  `json:"p99"`
-	Max   int64  `json:"max"`
+	P50   T      `json:"p50"`
+	P99   T      `json:"p99"`
+	Max   T      `json:"max"`
 }
+
+// Distributions of times, and of distances in messages.
+type (
+	Seconds  = Distribution[float64]
+	Messages = Distribution[int64]
+)
 
 func messagesOf(h *hist.Histogram) Messages {
 	return Messages{h.Count(), h.Quantile(0.5), h.Quantile(0.99), h.Max()}
 }
 
-// SocketStatus is a socket that one or more lines, or answers, are received
-// on, and the ring between its thread and the engine.
-type SocketStatus struct {
-	Addr          string   `json:"addr"`  // of the first line
-	Lines         []string `json:"lines"` // none: of answers
-	RX            string   `json:"rx"`    // udp, or ring: a receive ring
-	Received      uint64   `json:"received"`
-	QueueDropped  uint64   `json:"queue_dropped"`
-	KernelDropped uint64   `json:"kernel_dropped"`
-	RingDepth     int      `json:"ring_depth"` // datagrams that wait now
-	RingHigh      int      `json:"ring_high"`  // most that the engine found waiting
-	RingSlots     int      `json:"ring_slots"`
+func secondsOf(h *hist.Histogram) Seconds {
+	ns := messagesOf(h)
+	return Seconds{ns.Count, float64(ns.P50) / 1e9, float64(ns.P99) / 1e9, float64(ns.Max) / 1e9}
 }
 
-// SessionStatus is a session that the channel captured since it started.
+// SocketStatus counts the datagrams of one line before they are parsed.
+type SocketStatus struct {
+	Addr          string `json:"addr"`
+	Line          string `json:"line"`
+	RX            string `json:"rx"` // udp or ring
+	Received      uint64 `json:"received"`
+	QueueDropped  uint64 `json:"queue_dropped"`
+	KernelDropped uint64 `json:"kernel_dropped"`
+}
+
+// SessionStatus describes a take. NextSeq, DurableSeq and HeadSeq are exclusive.
 type SessionStatus struct {
 	Session    moldcast.Session `json:"session"`
 	Take       int              `json:"take"`
-	State      string           `json:"state"` // live or ended: by an End of Session, or its sender goes on as another take or session
+	State      string           `json:"state"` // live, or ended if it has an end or is not the current take
 	FirstSeq   moldcast.Seq     `json:"first_seq"`
-	NextSeq    moldcast.Seq     `json:"next_seq"`    // exclusive
-	DurableSeq moldcast.Seq     `json:"durable_seq"` // exclusive
-	HeadSeq    moldcast.Seq     `json:"head_seq"`    // exclusive
-	Holes      int              `json:"holes"`       // missing ranges below head, and up to the end where that is known
+	NextSeq    moldcast.Seq     `json:"next_seq"`
+	DurableSeq moldcast.Seq     `json:"durable_seq"`
+	HeadSeq    moldcast.Seq     `json:"head_seq"`
+	Holes      int              `json:"holes"` // including open gaps
 	Segments   int              `json:"segments"`
-	Lag        uint64           `json:"lag"`         // head - durable, in messages: what is not durable, or lies beyond an open gap
-	LagSeconds float64          `json:"lag_seconds"` // for how long
-	Timing     *Timing          `json:"timing,omitempty"`
+	Lag        uint64           `json:"lag"`              // HeadSeq - DurableSeq
+	LagSeconds float64          `json:"lag_seconds"`      // for how long
+	Timing     *Timing          `json:"timing,omitempty"` // nil if the take is closed
+
+	view *store.View
 }
 
-// Timing is what the schedule of requests has measured of a session that is
-// open, and what it makes of it.
+// Timing describes the requests of an open take. 0 means unknown.
 type Timing struct {
-	SkewP99   float64 `json:"skew_p99_seconds"`   // between the lines, as the engine saw them lately; 0: one line
-	Settle    float64 `json:"settle_seconds"`     // how long something missing may be mere disorder now
-	RoundTrip float64 `json:"round_trip_seconds"` // of requests, smoothed; 0: not known
-	Serves    uint64  `json:"server_window"`      // how many of the newest messages a request server surely still has; 0: not known
+	Settle    float64 `json:"settle_seconds"` // until a skipped message is requested
+	RoundTrip float64 `json:"round_trip_seconds"`
+	Window    uint64  `json:"server_window"` // see Channel.Window
 }
 
-// Holes is the number of holes over all sessions.
-func (s Status) Holes() int {
-	n := 0
-	for _, x := range s.Sessions {
-		n += x.Holes
-	}
-	return n
+// OpenGaps describes the messages that are missing and not lost yet.
+type OpenGaps struct {
+	Gaps     int       `json:"gaps"`
+	Messages uint64    `json:"messages"`
+	Ranges   []OpenGap `json:"ranges"` // the first 8
 }
 
-func verdicts(c *arbiter.Counters) Verdicts {
-	return Verdicts{
-		InOrder: c.InOrder, Early: c.Early, Fill: c.Filled, Stale: c.Stale, Duplicate: c.Duplicates,
-		Conflict: c.Conflicts, Overflow: c.QueueDropped, WrongSession: c.WrongSession,
-	}
+// OpenGap is one of OpenGaps.
+type OpenGap struct {
+	Session  moldcast.Session `json:"session"`
+	Take     int              `json:"take"`
+	FirstSeq moldcast.Seq     `json:"first_seq"`
+	LastSeq  moldcast.Seq     `json:"last_seq"`
+	Since    time.Time        `json:"since"`
+	Tries    int              `json:"tries"` // since the last progress
 }
 
-// status is the snapshot. Owner: the engine.
-func (c *Channel) status() Status {
-	st := Status{Channel: c.cfg.Channel, Feed: c.cfg.Feed, Counters: c.arb.Counters(), Measured: c.arb.LineStats(c.clock.Now())}
-	st.Verdicts = verdicts(&st.Counters) // before datagrams are added that never came this far
-	st.Lines = lineStatus(st.Measured, c.Lines())
-	c.heard(st.Lines)
-	st.Rate = c.rate.value(ratePoint{c.clock.Now(), st.Packets, st.Messages, st.Bytes})
-	st.Recovering = c.recovering()
-	st.Repair = secondsOf(&st.Measured.Repair)
-	c.mu.Lock()
-	st.Sessions = append(make([]SessionStatus, 0, len(c.mu.recent)+4), c.mu.recent...)
-	c.mu.Unlock()
-	for i := range c.cfg.Lines {
-		st.addSocket(c.inbox.Line(i), i)
-	}
-	if c.asks != nil {
-		st.addSocket(c.inbox.Line(moldcast.AnswerLine))
-	}
-	st.WrongSession += c.foreign
-	st.Storage = c.storage()
-	st.Acks = c.acks.status()
-	for _, s := range c.arb.Sessions() {
-		if x, ok := s.Ref.(*session); ok {
-			ss := sessionStatus(s, x)
-			ss.LagSeconds = x.lag.behind(c.clock.Now(), ss.DurableSeq).Seconds()
-			g := s.Stats()
-			ss.Timing = &Timing{g.Skew.Seconds(), g.Settle.Seconds(), g.RoundTrip.Seconds(), s.Serves(c.clock.Now(), servesFor)}
-			st.Sessions = append(st.Sessions, ss)
-		}
-	}
-	c.degraded(&st)
-	return st
-}
-
-// addSocket takes up what a socket and its ring count.
-func (s *Status) addSocket(n mcast.LineInfo, lines ...int) {
-	s.QueueDropped += n.QueueDropped
-	s.KernelDropped += n.KernelDropped
-	s.Malformed += n.Truncated + n.Invalid
-	names := make([]string, len(lines))
-	for i, l := range lines {
-		names[i] = moldcast.LineName(l)
-	}
-	s.Sockets = append(s.Sockets, SocketStatus{
-		Addr: n.Addr.String(), Lines: names, RX: n.Backend.String(),
-		Received: n.Received, QueueDropped: n.QueueDropped, KernelDropped: n.KernelDropped,
-		RingDepth: int(n.Queued),
-	})
-}
-
-func lineStatus(st *arbiter.SessionStats, addrs []string) []LineStatus {
-	out := make([]LineStatus, len(st.Lines))
-	for i := range st.Lines {
-		l := &st.Lines[i]
-		out[i] = LineStatus{
-			Line: moldcast.LineName(i), Addr: addrs[i],
-			Packets: l.Packets, Heartbeats: l.Heartbeats, Messages: l.Messages, Bytes: l.Bytes,
-			Taken: l.Taken, Repeated: l.Repeated, Lost: l.Lost, Missing: l.Missing,
-			Compared: l.Compared, First: l.First, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
-		}
-	}
-	return out
-}
-
-// heard says of each line when it was heard, and whether it still is.
-func (c *Channel) heard(lines []LineStatus) {
-	for i := range lines {
-		lines[i].State = LineSilent
-		if c.live(c.clock.Now(), i) {
-			lines[i].State = LineLive
-		}
-		if _, stamp, ever := c.arb.Heard(i); ever {
-			t := stamp.Time()
-			lines[i].LastHeard = &t
-		}
-	}
-}
-
-func sessionStatus(s *arbiter.Session, x *session) SessionStatus {
-	st := SessionStatus{Session: s.Name(), Take: x.rec.Ref().Take, State: s.State().String(), FirstSeq: s.First(), Holes: len(x.rec.View().Holes())}
-	if x.over {
-		st.State = arbiter.StateEnded.String()
-	}
-	st.watermarks(x)
-	return st
-}
-
-// withSegments adds the number of sealed segments to each session of st. That
-// number still changes after a session is closed.
-func (c *Channel) withSegments(st Status) Status {
-	st.Sessions = slices.Clone(st.Sessions)
-	for i, s := range st.Sessions {
-		for _, view := range c.archive.Named(s.Session) {
-			if ref := view.Ref(); ref.Channel == st.Channel && ref.Take == s.Take {
-				st.Sessions[i].Segments = view.Info().Segments
-			}
-		}
-	}
-	return st
-}
-
-func (s *SessionStatus) watermarks(x *session) {
-	s.NextSeq, s.DurableSeq, s.HeadSeq = x.rec.Watermarks()
-	s.Lag = uint64(max(s.HeadSeq, s.DurableSeq) - s.DurableSeq)
-}
-
-// count is n of something, in words.
-func count(n uint64, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return fmt.Sprintf("%d %s", n, what)
-}
-
-// CaptureStats is what is put on record of a session: what this capture
-// measured of it.
+// CaptureStats are stored with a recording by each capture of it.
 type CaptureStats struct {
 	Lines  []LineStatus `json:"lines"`
 	Repair Seconds      `json:"repair_seconds"`
 }
 
-// recordEvery is how often what is measured is put on record, so that a
-// capture that is killed loses no more of it.
-const recordEvery = moldcast.Instant(time.Minute)
-
-// record puts on record what was measured of s, unless nothing came since; over
-// says that it is closed.
-func (c *Channel) record(s *arbiter.Session, x *session, over bool) {
-	now := c.clock.Now()
-	st := s.LineStats(now, over)
-	var packets uint64
-	for i := range st.Lines {
-		packets += st.Lines[i].Packets
+// Holes is the number of holes in all sessions.
+func (s Status) Holes() (n int) {
+	for _, session := range s.Sessions {
+		n += session.Holes
 	}
-	if packets == x.recorded && !over {
-		return
-	}
-	x.recorded = packets
-	b, err := json.Marshal(CaptureStats{lineStatus(st, c.Lines()), secondsOf(&st.Repair)})
-	if err != nil {
-		return // it has no member that cannot be marshalled
-	}
-	x.rec.Captured(x.began, c.clock.Wall(), b)
+	return n
 }
 
-// recordDue does so for all sessions now and then.
-func (c *Channel) recordDue(now moldcast.Instant) {
-	if now < c.nextRecord {
-		return
+// Status returns a snapshot, or the last one after Run. It fails if ctx ends first.
+func (c *Channel) Status(ctx context.Context) (Status, error) {
+	st := new(Status)
+	snapshot := func() {
+		c.watchGaps(c.clock.Now())
+		c.watch(c.clock.Now())
+		*st = c.status()
 	}
-	c.nextRecord = now + recordEvery
-	for _, s := range c.arb.Sessions() {
-		if x, ok := s.Ref.(*session); ok {
-			c.record(s, x, false)
+	if c.receiver.Do(ctx, snapshot) {
+		return st.withSegments(), nil
+	}
+	select {
+	case <-c.stopped:
+		return c.final.withSegments(), nil
+	case <-ctx.Done():
+		return Status{}, fmt.Errorf("channel %s: %w", c.Name(), ctx.Err())
+	}
+}
+
+// withSegments adds the numbers of segments, which still change after Run.
+func (s Status) withSegments() Status {
+	s.Sessions = slices.Clone(s.Sessions)
+	for i := range s.Sessions {
+		s.Sessions[i].Segments = s.Sessions[i].view.Info().Segments
+	}
+	return s
+}
+
+func (c *Channel) status() Status {
+	now, arb := c.clock.Now(), c.receiver.Arbiter
+	st := Status{
+		Channel: c.Name(), Feed: c.feed(), Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
+		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sessions(now),
+	}
+	n := &arb.Counters
+	st.Verdicts = Verdicts{
+		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), Stale: n.Stale,
+		Duplicate: n.Duplicates, Conflict: n.Conflicts, Overflow: n.QueueDropped, WrongSession: n.WrongSession,
+	}
+	st.Lines, st.Repair = c.lineStatus(st.Measured), secondsOf(&st.Measured.Repair)
+	for i := range st.Lines {
+		l, socket := &st.Lines[i], c.inbox.Line(i)
+		l.State = LineSilent
+		if last := c.receiver.LastPacket(i); last != 0 {
+			if l.LastPacket = new(c.wall(last)); now.Sub(last) <= arb.Silence() {
+				l.State = LineLive
+			}
+		}
+		st.Sockets = append(st.Sockets, SocketStatus{l.Addr, l.Line, socket.Backend.String(), socket.Received, socket.QueueDropped, socket.KernelDropped})
+	}
+	c.addHealth(&st, now)
+	return st
+}
+
+// lineStatus also extends measured to the lines that have delivered nothing.
+func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
+	for i, addr := range c.Lines() {
+		if i == len(measured.Lines) {
+			measured.Lines = append(measured.Lines, arbiter.LineStats{})
+		}
+		l := &measured.Lines[i]
+		lines = append(lines, LineStatus{
+			Line: moldcast.LineName(i), Addr: addr, LineCounters: l.LineCounters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
+		})
+	}
+	return lines
+}
+
+func (c *Channel) sessions(now moldcast.Instant) []SessionStatus {
+	list := []SessionStatus{}
+	for _, rec := range c.sink.closed {
+		list = append(list, rec.status())
+	}
+	for t := range c.receiver.Arbiter.Takes {
+		rec := recordingOf(t)
+		st := rec.status()
+		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
+		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds(), t.Gaps().Window(now)}
+		list = append(slices.DeleteFunc(list, func(closed SessionStatus) bool { return closed.view == st.view }), st)
+	}
+	return list
+}
+
+func (r *recording) status() SessionStatus {
+	st := SessionStatus{Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(r.View().Holes()), view: r.View()}
+	if r.ended || r.replaced {
+		st.State = StateEnded
+	}
+	st.FirstSeq, _ = r.View().Bounds()
+	st.NextSeq, st.DurableSeq, st.HeadSeq = r.Watermarks()
+	st.Lag = moldcast.Range{First: st.DurableSeq, Next: st.HeadSeq}.Len()
+	return st
+}
+
+func (c *Channel) openGaps() *OpenGaps {
+	const maxRanges = 8
+	o := &OpenGaps{Ranges: []OpenGap{}}
+	for t := range c.receiver.Arbiter.Takes {
+		if !t.Repairing() {
+			continue
+		}
+		for g := range t.Gaps().Gaps {
+			o.Gaps++
+			if o.Messages += g.Len(); len(o.Ranges) < maxRanges {
+				o.Ranges = append(o.Ranges, OpenGap{t.Session(), recordingOf(t).Ref().Take, g.First, g.Next - 1, c.wall(g.Opened), g.Tries})
+			}
 		}
 	}
+	return o
 }

@@ -47,9 +47,9 @@ func advice(err error) string {
 	return "remove the cause of the error"
 }
 
-// storage returns the state of the archive. Only the engine may call it.
-func (c *Channel) storage() Storage {
-	h := c.archive.Health()
+// storage returns the state of the archive.
+func (s *sink) storage() Storage {
+	h := s.archive.Health()
 	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}
 	report := func(state string, err error, since time.Time) {
 		since = since.UTC()
@@ -58,25 +58,10 @@ func (c *Channel) storage() Storage {
 	switch {
 	case h.Err != nil:
 		report(storageFailing, h.Err, h.Since)
-	case c.openErr != nil:
-		report(storageFailing, c.openErr, c.openErrSince)
+	case s.openErr != nil:
+		report(storageFailing, s.openErr, s.openErrSince)
 	case h.SealErr != nil:
 		report(storageDegraded, h.SealErr, h.Since)
 	}
 	return st
-}
-
-// look logs when storing stops or resumes. The archive logs a failed seal
-// itself, and Run returns a final failure.
-func (c *Channel) look(st Storage) {
-	last := c.lastStorage
-	c.lastStorage = st
-	switch {
-	case st.Failing() == last.Failing() || c.archive.Err() != nil:
-	case st.Failing():
-		c.cfg.Log.Error("archive fails: messages are received but not stored", "channel", c.cfg.Channel,
-			"since", st.Since, "err", st.Error, "do", st.Advice)
-	default:
-		c.cfg.Log.Warn("archive works again", "channel", c.cfg.Channel, "failed_for", time.Since(*last.Since).Round(time.Millisecond))
-	}
 }

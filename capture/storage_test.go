@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 // lockedBuffer is a log that is written and read at once.
@@ -53,7 +53,7 @@ func degradedByStorage(st Status) bool {
 func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 	t.Parallel()
 	var log lockedBuffer
-	r := startStoring(t, func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
+	r := startStoring(t, func(c *Config) { c.Receiver.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	r.fillDisk()
 	if s := r.until("the reason", degradedByStorage).Storage; s.Since == nil || !strings.Contains(s.Error, "full") || !strings.Contains(s.Advice, "free room") {
 		t.Fatalf("storage %+v", s)
@@ -74,7 +74,7 @@ func TestOpenFailureShowsAndIsRetried(t *testing.T) {
 	r.send(0, packet(1, 2))
 	r.send(0, packet(2, 3))
 	st := r.until("the failure", func(s Status) bool { return s.Storage.Failing() })
-	if !strings.Contains(st.Storage.Advice, "write access") || st.Storage.Since == nil || st.QueueDropped == 0 {
+	if !strings.Contains(st.Storage.Advice, "write access") || st.Storage.Since == nil || st.QueueDropped != 0 {
 		t.Fatalf("storage %+v, %d dropped", st.Storage, st.QueueDropped)
 	}
 	r.archive.disk.noMkdir.Store(false)
@@ -103,7 +103,7 @@ func TestStopDoesNotWaitForRoom(t *testing.T) {
 func TestUntilEndWaitsForRoom(t *testing.T) {
 	t.Parallel()
 	srv := server(t, 21, func(int) bool { return false })
-	r := startStoring(t, func(c *Config) { c.UntilEnd, c.Rerequest = true, []netip.AddrPort{srv} })
+	r := startStoring(t, func(c *Config) { c.UntilEnd, c.Receiver.Servers = true, []receiver.Server{{Addr: srv}} })
 	r.fillDisk()
 	r.send(0, packet(11, 21))
 	r.send(0, control(21, moldcast.EndCount))

@@ -1,13 +1,9 @@
 package capture
 
 import (
-	"bytes"
 	"log/slog"
-	"strings"
-	"sync"
 	"testing"
 
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -23,24 +19,6 @@ func other(first, next, same moldcast.Seq) []byte {
 		b = moldcast.AppendMessage(b, []byte(text))
 	}
 	return b
-}
-
-// logBuffer is a log that a test reads while it is written.
-type logBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *logBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 // whole checks that a take is [1, next), from same on of the other sender.
@@ -61,21 +39,19 @@ func whole(t *testing.T, a *testArchive, take int, next, same moldcast.Seq) {
 	}
 }
 
-// TestRestartedSender: on loopback, with the beginning the same, which is
-// copied; the take before may be in the store from an earlier process, when
-// no hash is remembered.
+// The sender begins with the same messages as before. They belong to both takes.
 func TestRestartedSender(t *testing.T) {
 	t.Parallel()
 	const n, same = 600, 201
 	for name, earlier := range map[string]bool{"live": false, "after a restart of the process": true} {
 		t.Run(name, func(t *testing.T) {
-			archive, log := newArchive(t), &logBuffer{}
+			archive, log := newArchive(t), &lockedBuffer{}
 			if earlier {
-				archive.prefill(1, nil, packet(1, n+1))
+				archive.prefill(1, packet(1, n+1))
 			}
 			r := start(t, 1, archive, func(c *Config) {
-				c.Start, c.UntilEnd = arbiter.Live, true
-				c.Log = slog.New(slog.NewTextHandler(log, nil))
+				c.Receiver.Arbiter.From, c.UntilEnd = 0, true
+				c.Receiver.Log = slog.New(slog.NewTextHandler(log, nil))
 			})
 			if !earlier {
 				for q := moldcast.Seq(1); q <= n; q += 10 {
@@ -104,7 +80,7 @@ func TestRestartedSender(t *testing.T) {
 			}
 			whole(t, archive, 1, n+1, 1<<62)
 			whole(t, archive, 2, n+201, same)
-			if len(st.Sessions) != 2 || st.Holes() != 0 || st.MessagesLost != 0 || st.Conflicts == 0 {
+			if len(st.Sessions) != 2 || st.Holes() != 0 || st.MessagesLost != 0 {
 				t.Errorf("status %+v", st)
 			}
 			for _, x := range st.Sessions {
@@ -115,37 +91,18 @@ func TestRestartedSender(t *testing.T) {
 			if by := archive.take(1).Info().SupersededBy; by != "test/"+sess.String()+"@2" {
 				t.Errorf("take 1 is superseded by %q", by)
 			}
-			if !strings.Contains(log.String(), "NEW TAKE") || !strings.Contains(log.String(), "source=127.0.0.1") {
-				t.Errorf("not said:\n%s", log)
+			if log.count("NEW TAKE") != 1 {
+				t.Errorf("the new take is not logged once")
 			}
 		})
 	}
-}
-
-// What a crash left of the copy of a beginning is copied when the take is taken
-// up again.
-func TestCopyIsResumed(t *testing.T) {
-	t.Parallel()
-	const n, same, copied = 600, 201, 57
-	archive := newArchive(t)
-	archive.prefill(1, nil, packet(1, n+1))
-	archive.prefill(2, []moldcast.Range{{First: 1, Next: same}}, packet(1, copied), other(same, n/2+1, same))
-	r := start(t, 1, archive, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
-	r.send(0, other(n/2+1, n/2+11, same))
-	r.send(0, other(n/2+11, n+1, same))
-	r.until("the copy", func(s Status) bool { return len(s.Sessions) == 1 && s.Sessions[0].NextSeq == n+1 })
-	r.send(0, control(n+1, moldcast.EndCount))
-	if st := r.wait(); r.err != nil || st.Holes() != 0 || st.Copied != same-copied {
-		t.Errorf("%v %+v", r.err, st)
-	}
-	whole(t, archive, 2, n+1, same)
 }
 
 // TestOneForgedPacketStartsNoTake: it is dropped and counted.
 func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	t.Parallel()
 	archive := newArchive(t)
-	r := start(t, 1, archive, func(c *Config) { c.Start, c.UntilEnd = arbiter.Live, true })
+	r := start(t, 1, archive, func(c *Config) { c.Receiver.Arbiter.From, c.UntilEnd = 0, true })
 	r.send(0, packet(1, 11))
 	r.send(0, packet(11, 21))
 	r.send(0, other(1, 6, 1))

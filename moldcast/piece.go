@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"bytes"
 	"fmt"
 	"time"
 )
@@ -34,6 +35,9 @@ type Piece struct {
 	Line  uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags PieceFlags
 }
+
+// Clone returns a copy that does not alias m.
+func (m Messages) Clone() Messages { return Messages{bytes.Clone(m.b), m.n} }
 
 // AnswerLine is the line of what answered a request.
 const AnswerLine = 0xFF

@@ -4,20 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
-
-// Seq, Range and Instant are those of the gap machine.
-type (
-	Seq     = gap.Seq
-	Range   = gap.Range
-	Instant = gap.Instant
-	Set     = gap.Set
-)
-
-// Never is the instant of a timer that is not set.
-const Never = gap.Never
 
 // Sizes and counts of MoldUDP64 1.00. All integers are big-endian.
 const (

@@ -347,3 +347,12 @@ func BenchmarkParse(b *testing.B) {
 		})
 	}
 }
+func dataPacket(s Session, r Range) []byte {
+	b := AppendHeader(nil, s, r.First, uint16(r.Len()))
+	for q := r.First; q < r.Next; q++ {
+		b = AppendMessage(b, fmt.Append(nil, q))
+	}
+	return b
+}
+
+var testSession = Session{'T', 'E', 'S', 'T', ' ', ' ', ' ', ' ', ' ', ' '}

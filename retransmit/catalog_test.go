@@ -601,7 +601,7 @@ func TestCurrentTake(t *testing.T) {
 	}
 	for marks, want := range []int{0b000: 3, 0b001: 3, 0b010: 3, 0b011: 3, 0b100: 2, 0b101: 2, 0b110: 1, 0b111: 3} {
 		for i, w := range takes {
-			w.Supersede([]string{"", "other"}[marks>>i&1])
+			w.SetCurrent(marks>>i&1 == 0)
 		}
 		check(want)
 	}

@@ -31,15 +31,14 @@ func (n *notes) merge(newer notes) {
 // facts describe a whole recording. Every run stores them, and the copy with
 // the highest revision counts.
 type facts struct {
-	Revision     uint64           `json:"revision"`
-	Start        moldcast.Seq     `json:"start,omitempty"` // the first message that is wanted
-	Known        moldcast.Seq     `json:"known,omitempty"` // one past the highest lost or refused message
-	End          moldcast.Seq     `json:"end,omitempty"`   // from the End of Session
-	SupersededBy string           `json:"superseded_by,omitempty"`
-	Groups       []string         `json:"groups,omitempty"`
-	Feed         moldcast.Feed    `json:"feed,omitzero"`
-	SharedTake   int              `json:"shared_take,omitempty"` // see Recording.Share
-	Shared       []moldcast.Range `json:"shared,omitempty"`
+	Revision     uint64        `json:"revision"`
+	Start        moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
+	Known        moldcast.Seq  `json:"known,omitempty"` // one past the highest lost or refused message
+	End          moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
+	SupersededBy string        `json:"superseded_by,omitempty"`
+	Groups       []string      `json:"groups,omitempty"`
+	Feed         moldcast.Feed `json:"feed,omitzero"`
+	NotCurrent   bool          `json:"not_current,omitempty"` // see Recording.SetCurrent
 }
 
 // holeNote gives the reason why a half-open range is missing.

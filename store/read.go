@@ -310,13 +310,19 @@ func (v *View) appendTail(a *answer) (held, inTail bool) {
 // compareBuffers keeps Compare from allocating. An import calls it for each packet.
 var compareBuffers = sync.Pool{New: func() any { return new([2048]byte) }}
 
-// Compare compares m with the stored messages from first on, and returns the
-// first one that differs. A message that is not held agrees with anything.
-func (v *View) Compare(first moldcast.Seq, m moldcast.Messages) (at moldcast.Seq, differs bool, err error) {
+// Comparison counts the messages that equal, or differ from, stored ones.
+type Comparison struct {
+	Same, Different int
+	At              moldcast.Seq // the first one that differs
+}
+
+// Compare compares m with the stored messages from first on. Unless cold is set,
+// it returns ErrCold instead of reading the disk.
+func (v *View) Compare(first moldcast.Seq, m moldcast.Messages, cold bool) (c Comparison, err error) {
 	buf := compareBuffers.Get().(*[2048]byte)
 	defer compareBuffers.Put(buf)
-	for at = first; m.Len() > 0; {
-		framed, n, err := v.Append(buf[:0], at, m.Len(), len(buf), true)
+	for at := first; m.Len() > 0; {
+		framed, n, err := v.Append(buf[:0], at, m.Len(), len(buf), cold)
 		if _, hole := errors.AsType[*moldcast.HoleError](err); hole || err == ErrBelow {
 			m.Next()
 			at++
@@ -326,15 +332,17 @@ func (v *View) Compare(first moldcast.Seq, m moldcast.Messages) (at moldcast.Seq
 			break
 		}
 		if err != nil {
-			return 0, false, err
+			return c, err
 		}
 		for stored := moldcast.MessagesOf(framed, n); stored.Len() > 0; at++ {
-			if !bytes.Equal(stored.Next(), m.Next()) {
-				return at, true, nil
+			if bytes.Equal(stored.Next(), m.Next()) {
+				c.Same++
+			} else {
+				c.Different, c.At = c.Different+1, cmp.Or(c.At, at)
 			}
 		}
 	}
-	return 0, false, nil
+	return c, nil
 }
 
 // timeOf returns the time of a message next to a hole, or 0 if it is unknown.

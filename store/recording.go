@@ -21,9 +21,7 @@ const (
 	// While Append refuses messages, their range is recorded at once and then so often.
 	refusalEvery = 10 * time.Second
 
-	// These keep a record of notes below maxRecord.
-	maxStats  = 64 << 10
-	maxShared = 10_000
+	maxStats = 64 << 10 // keeps a record of notes below maxRecord
 )
 
 var errNotWriter = errors.New("the archive was opened for reading")
@@ -78,6 +76,34 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 		return nil, errors.Join(fmt.Errorf("session %v: %w", ref, err), unlock(lock))
 	}
 	return r, nil
+}
+
+// RecordNew creates the next take of a session.
+func (a *Archive) RecordNew(channel string, s moldcast.Session) (*Recording, error) {
+	takes, err := a.Takes(channel, s)
+	if err != nil {
+		return nil, err
+	}
+	ref := Ref{Channel: channel, Session: s, Take: 1}
+	if len(takes) > 0 {
+		ref.Take += takes[len(takes)-1].Take
+	}
+	return a.Record(ref)
+}
+
+// CurrentTake returns the highest take of a session that is current, or else the
+// highest one. Its Take is 0 if the archive does not have the session.
+func (a *Archive) CurrentTake(channel string, s moldcast.Session) (Ref, error) {
+	takes, err := a.Takes(channel, s)
+	if err != nil || len(takes) == 0 {
+		return Ref{}, err
+	}
+	for _, ref := range slices.Backward(takes) {
+		if v, err := a.View(ref); err != nil || !v.Activity().Superseded {
+			return ref, err
+		}
+	}
+	return takes[len(takes)-1], nil
 }
 
 func (r *Recording) open() error {
@@ -301,9 +327,10 @@ func (r *Recording) Mark(m moldcast.Mark) {
 // Withdraw cancels the End of Session, because the sender did not send it.
 func (r *Recording) Withdraw() {
 	r.update(func(l *ledger) bool {
+		changed := l.End != 0 || l.Known != 0
 		l.End, l.Known = 0, 0
 		l.settled.Remove(onward(l.head()))
-		return true
+		return changed
 	})
 }
 
@@ -327,24 +354,9 @@ func (r *Recording) Feed(f moldcast.Feed) {
 	r.update(func(l *ledger) bool { return set(&l.Feed, f) })
 }
 
-// Share records that ranges are equal in an older take, so that an interrupted
-// copy from there can continue. Only the first 10,000 ranges are recorded.
-func (r *Recording) Share(take int, ranges []moldcast.Range) {
-	r.update(func(l *ledger) bool {
-		l.SharedTake, l.Shared = take, slices.Clone(ranges[:min(len(ranges), maxShared)])
-		return true
-	})
-}
-
-// Shared returns the ranges given to Share that are still missing.
-func (r *Recording) Shared() (take int, missing []moldcast.Range) {
-	r.view.mu.Lock()
-	defer r.view.mu.Unlock()
-	l := &r.view.ledger
-	for _, shared := range l.Shared {
-		missing = append(missing, l.held.Missing(shared.Intersect(onward(l.floor())))...)
-	}
-	return l.SharedTake, missing
+// SetCurrent records whether this take answers for its session name. A new take does.
+func (r *Recording) SetCurrent(current bool) {
+	r.update(func(l *ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
 // Captured records the counters of a capture as a JSON document of at most

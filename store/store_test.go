@@ -133,7 +133,8 @@ func TestShow(t *testing.T) {
 
 		want := moldcast.AppendMessage(be.AppendUint64(nil, 20), message(day1, 20))
 		equal(t, "root", must(v.Root(ctx, between(1, 21))), []RangeHash{{between(20, 21), sha256.Sum256(want)}})
-		at, differs, err := v.Compare(5, packet(day2, 5, 40).Msgs)
+		compared, err := v.Compare(5, packet(day2, 5, 40).Msgs, true)
+		at, differs := compared.At, compared.Different > 0
 		equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")
 	})
 }

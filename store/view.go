@@ -166,7 +166,7 @@ func (v *View) Ref() Ref { return v.ref }
 type Activity struct {
 	Local      bool           // this Archive has an open Recording of it
 	Writing    bool           // this or another process has one, even if the session has ended
-	Superseded bool           // another recording has taken its place; see Recording.Supersede
+	Superseded bool           // another take answers for its name; see Recording.SetCurrent
 	LastTime   moldcast.Stamp // time of the newest message, or 0
 }
 
@@ -175,7 +175,7 @@ func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	local := v.recording != nil
-	return Activity{Local: local, Writing: local || v.writtenElsewhere, Superseded: v.ledger.SupersededBy != "", LastTime: v.ledger.bounds.To}
+	return Activity{Local: local, Writing: local || v.writtenElsewhere, Superseded: v.ledger.NotCurrent, LastTime: v.ledger.bounds.To}
 }
 
 // Bounds returns the first sequence and one past the highest stored message.

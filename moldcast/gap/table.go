@@ -1,257 +1,336 @@
 package gap
 
-import "time"
+import (
+	"cmp"
+	"math/rand/v2"
+	"time"
 
-// openGap puts r, which begins at head, into the table.
-func (m *Machine) openGap(r Range) bool {
-	if m.holding && m.lengthen(r) {
-		return true
-	}
-	if m.order.len() >= m.c.MaxGaps && !m.evict(true) {
-		m.stats.Overflows++
-		return false
-	}
-	id := m.addLoss(r)
-	p := m.addPiece(piece{first: r.First, next: r.Next, loss: id})
-	m.order.push(entry{r.First, p})
-	m.unsettled.push(fresh{id, m.losses[id].gen})
-	return true
+	"github.com/google/btree"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/hist"
+)
+
+// maxParts bounds a table to about 60 MB. Beyond it the lowest range is lost
+// and no longer requested. It stays a hole of the recording.
+const maxParts = 1 << 18
+
+type state uint8
+
+const (
+	settling state = iota
+	ready
+	requested
+	resting
+)
+
+// An origin is what the parts of one gap share.
+type origin struct {
+	first  moldcast.Seq
+	opened moldcast.Instant
+	left   uint64 // messages
+	old    bool   // it is from before the start
+	isGap  bool   // it has settled
 }
 
-// evict makes room in a full table by giving up a range that is lost, or, with
-// old, one from before this run. Without it, a table full of ranges that nobody
-// will ever bring would keep out all that is to come.
-func (m *Machine) evict(old bool) bool {
-	var id uint32
+// A part is a missing range with one state. Its range, state and order change
+// only between remove and insert.
+type part struct {
+	moldcast.Range
+	gap           *origin
+	before, after moldcast.Stamp // the times of its neighbours, or 0
+
+	state    state
+	due      moldcast.Instant // when the state ends
+	deadline moldcast.Instant // when the budget ends; 0 before the first request
+	lost     bool
+
+	tries   int // since the last progress
+	source  int // of the last request
+	sent    moldcast.Instant
+	lacking uint64 // a bit for each source that does not hold it
+	refused bool   // a stream has reported that it does not hold it
+
+	continues bool   // it follows directly on an answer
+	fromEnd   bool   // the next or outstanding request is only for its end
+	step      uint64 // the length of that end
+}
+
+// rank puts ranges that are likely to be answered before those that are not.
+func (p *part) rank() int {
 	switch {
-	case m.ready[slow].len() > 0:
-		id = m.ready[slow].items[0].id
-	case m.waiting.len() > 0:
-		id = m.waiting.items[0].id
-	case old && m.ready[background].len() > 0:
-		id = m.ready[background].items[0].id
-	case m.deep > 0 && m.dispensable(m.order.items()[0].id, old):
-		id = m.order.items()[0].id
-	default:
-		return false
+	case p.lost && p.tries > 0:
+		return 3
+	case p.tries > quickTries:
+		return 2
+	case p.gap.old || p.lost:
+		return 1
 	}
-	p := &m.pieces[id]
-	r := Range{p.first, p.next}
-	m.drop(m.find(r.First))
-	m.giveUp(r)
-	m.stats.Evicted++
-	m.setNext()
-	return true
+	return 0
 }
 
-// lengthen adds r, which begins at head, to the gap that ends there, if it is
-// still to be asked for: what cannot be taken in is one gap, not one a packet.
-func (m *Machine) lengthen(r Range) bool {
-	n := m.order.len()
-	if n == 0 {
-		return false
-	}
-	id := m.order.items()[n-1].id
-	p := &m.pieces[id]
-	l := &m.losses[p.loss]
-	if p.next != r.First || l.next != r.First || l.lost || p.state != settling && p.state != ready || m.isReserved(r) {
-		return false
-	}
-	p.next, l.next = r.Next, r.Next
-	l.missing += r.Len()
-	m.stats.MessagesMissing += r.Len()
-	return true
-}
-
-// dispensable reports whether a piece is deep, and lost or, with old, from
-// before this run.
-func (m *Machine) dispensable(id uint32, old bool) bool {
-	p := &m.pieces[id]
-	l := &m.losses[p.loss]
-	return p.state == deep && (l.slow || old && l.old)
-}
-
-func (m *Machine) addLoss(r Range) uint32 {
-	var id uint32
-	if n := len(m.freeLosses); n > 0 {
-		id = m.freeLosses[n-1]
-		m.freeLosses = m.freeLosses[:n-1]
-	} else {
-		id = uint32(len(m.losses))
-		m.losses = append(m.losses, loss{})
-	}
-	l := &m.losses[id]
-	*l = loss{first: r.First, next: r.Next, missing: r.Len(), opened: m.now, base: m.clock(), gen: l.gen + 1, used: true}
-	if !m.timed {
-		l.young, m.young = true, true
-	}
-	m.open++
-	m.stats.MessagesMissing += r.Len()
-	return id
-}
-
-func (m *Machine) dropLoss(id uint32) {
-	l := &m.losses[id]
-	if l.settled && !l.slow && !l.young {
-		m.budgets.remove(id)
-	}
-	if !l.lost {
-		m.open--
-		if l.settled {
-			m.openSettled--
-		}
-	}
-	l.used, l.young = false, false
-	l.gen++
-	m.freeLosses = append(m.freeLosses, id)
-}
-
-func (m *Machine) addPiece(p piece) uint32 {
-	if n := len(m.freePieces); n > 0 {
-		id := m.freePieces[n-1]
-		m.freePieces = m.freePieces[:n-1]
-		m.pieces[id] = p
-		return id
-	}
-	m.pieces = append(m.pieces, p)
-	return uint32(len(m.pieces) - 1)
-}
-
-// find is the index in order of the first piece that ends beyond q.
-func (m *Machine) find(q Seq) int {
-	items := m.order.items()
-	lo, hi := 0, len(items)
-	for lo < hi {
-		mid := int(uint(lo+hi) >> 1)
-		if items[mid].first > q {
-			hi = mid
-		} else {
-			lo = mid + 1
-		}
-	}
-	if lo > 0 && m.pieces[items[lo-1].id].next > q {
-		return lo - 1
-	}
-	return lo
-}
-
-// cut splits the piece at index i before q, which lies inside it; both parts
-// keep its state.
-func (m *Machine) cut(i int, q Seq) {
-	id := m.order.items()[i].id
-	rest := m.pieces[id]
-	rest.first, rest.span = q, 0
-	m.pieces[id].next = q
-	to := m.addPiece(rest)
-	m.order.splice(i+1, i+1, 1)
-	m.order.items()[i+1] = entry{q, to}
-	switch rest.state {
-	case ready:
-		m.ready[m.class(&rest)].push(to, uint64(q))
-	case waiting:
-		m.waiting.push(to, m.waiting.key(id))
-	case paused:
-		m.paused.push(to, m.paused.key(id))
-	case deep:
-		m.deep++
-	case flying:
-		m.flights[rest.flight].pieces++
-	}
-}
-
-// rest takes the piece out of the heap or flight that its state stands for,
-// and leaves it settling.
-func (m *Machine) rest(id uint32) {
-	p := &m.pieces[id]
-	switch p.state {
-	case ready:
-		m.ready[m.class(p)].remove(id)
-	case waiting:
-		m.waiting.remove(id)
-	case paused:
-		m.paused.remove(id)
-	case deep:
-		m.deep--
-	case flying:
-		fl := &m.flights[p.flight]
-		fl.pieces--
-		if fl.pieces == 0 {
-			m.expiries.remove(p.flight)
-			m.freeFl = append(m.freeFl, p.flight)
-		}
-	}
-	p.state = settling
-}
-
-// fill takes sub, which lies in the piece at index i and touches an end of it,
-// out of the table.
-func (m *Machine) fill(i int, sub Range, answer bool) {
-	id := m.order.items()[i].id
-	p := &m.pieces[id]
+func requestedEarlier(a, b *part) bool {
+	order := cmp.Compare(a.rank(), b.rank())
 	switch {
-	case p.first == sub.First && p.next == sub.Next:
-		m.countReordered(i)
-		m.rest(id)
-		m.freePieces = append(m.freePieces, id)
-		m.order.splice(i, i+1, 0)
-	case p.first == sub.First:
-		p.first, p.span = sub.Next, 0
-		m.order.items()[i].first = sub.Next
-		if p.state == ready {
-			m.ready[m.class(p)].change(id, uint64(p.first))
+	case order != 0:
+	case a.rank() == 1:
+		order = cmp.Compare(b.gap.first, a.gap.first)
+	case a.rank() > 1:
+		return dueEarlier(a, b)
+	}
+	return cmp.Or(order, cmp.Compare(a.First, b.First)) < 0
+}
+
+func dueEarlier(a, b *part) bool { return a.due < b.due || a.due == b.due && a.First < b.First }
+
+// timeAt interpolates the time of message q between the neighbours of p.
+func (p *part) timeAt(q moldcast.Seq) moldcast.Stamp {
+	if p.before == 0 || p.after == 0 {
+		return cmp.Or(p.before, p.after)
+	}
+	share := float64(q-p.First+1) / (float64(p.Len()) + 1)
+	return p.before + moldcast.Stamp(share*float64(p.after-p.before))
+}
+
+// Schedule holds the missing ranges of one recording. One goroutine owns it.
+type Schedule struct {
+	cfg      Config
+	owner    Owner
+	counters *Counters
+	random   *rand.Rand
+
+	parts  *btree.BTreeG[*part] // all, by sequence
+	queue  *btree.BTreeG[*part] // the ready ones
+	timers *btree.BTreeG[*part] // the others
+	key    part                 // for searches without allocation
+
+	open, settling uint64       // messages
+	settledBelow   moldcast.Seq // no part below is settling
+	overtaken      moldcast.Seq // messages below are counted in OutOfOrder
+	repairTimes    hist.Histogram
+
+	sources      []source
+	preferred    int              // the source that answered last
+	perAnswer    uint64           // messages in a full answer
+	nextRequest  moldcast.Instant // when the queue can move again
+	nextLost     moldcast.Instant // when a lost range may be requested again
+	revivedUntil moldcast.Instant // see Busy
+}
+
+// New returns a Schedule in which nothing is missing.
+func New(cfg Config, owner Owner, counters *Counters) *Schedule {
+	const degree = 16
+	cfg.EnsureDefaults()
+	s := &Schedule{
+		cfg: cfg, owner: owner, counters: counters, perAnswer: 32,
+		random: rand.New(rand.NewPCG(cfg.Seed, 0)),
+		parts:  btree.NewG(degree, func(a, b *part) bool { return a.Next < b.Next }),
+		queue:  btree.NewG(degree, requestedEarlier),
+		timers: btree.NewG(degree, dueEarlier),
+	}
+	for _, src := range cfg.Sources {
+		s.sources = append(s.sources, source{Source: src})
+	}
+	return s
+}
+
+func (s *Schedule) insert(p *part) {
+	s.parts.ReplaceOrInsert(p)
+	s.listOf(p).ReplaceOrInsert(p)
+	s.count(p, 1)
+}
+
+func (s *Schedule) remove(p *part) {
+	s.parts.Delete(p)
+	s.listOf(p).Delete(p)
+	s.count(p, -1)
+}
+
+func (s *Schedule) listOf(p *part) *btree.BTreeG[*part] {
+	if p.state == ready {
+		return s.queue
+	}
+	return s.timers
+}
+
+// count adds p to the totals, or subtracts it if sign is -1.
+func (s *Schedule) count(p *part, sign int) {
+	if p.state == settling {
+		s.settling += uint64(sign) * p.Len()
+	} else if !p.lost {
+		s.open += uint64(sign) * p.Len()
+	}
+	if p.state == requested {
+		s.sources[p.source].outstanding += sign
+	}
+}
+
+// find returns the lowest part that overlaps r, or nil.
+func (s *Schedule) find(r moldcast.Range) (found *part) {
+	if r.Empty() {
+		return nil
+	}
+	s.key.Next = r.First + 1
+	s.parts.AscendGreaterOrEqual(&s.key, func(p *part) bool {
+		if p.First < r.Next {
+			found = p
 		}
-	default:
-		p.next = sub.First
-	}
-	if i == 0 {
-		m.setNext()
-	}
-	l := &m.losses[p.loss]
-	l.missing -= sub.Len()
-	m.stats.MessagesMissing -= sub.Len()
-	if l.settled {
-		m.stats.MessagesRecovered += sub.Len()
-		l.base = m.clock()
-	}
-	if l.missing == 0 {
-		if l.settled {
-			m.stats.GapsRecovered++
-			m.repair.Add(int64(m.now - l.opened))
+		return false
+	})
+	return found
+}
+
+// below returns the part that contains the message before q, or nil.
+func (s *Schedule) below(q moldcast.Seq) *part {
+	return s.find(moldcast.Range{First: q - 1, Next: q})
+}
+
+// each calls change for every part that overlaps r. The part is out of the
+// table during the call, and returns to it unless it has become empty.
+func (s *Schedule) each(r moldcast.Range, change func(*part)) {
+	for p := s.find(r); p != nil; p = s.find(r) {
+		r.First = p.Next
+		s.remove(p)
+		if change(p); !p.Empty() {
+			s.insert(p)
 		}
-		m.dropLoss(p.loss)
+	}
+}
+
+// split makes q a border between parts.
+func (s *Schedule) split(q moldcast.Seq) {
+	if p := s.below(q); p != nil && q < p.Next {
+		s.remove(p)
+		upper, at := *p, p.timeAt(q)
+		p.Next, p.after = q, at
+		upper.First, upper.before, upper.continues = q, at, false
+		s.insert(p)
+		s.insert(&upper)
+	}
+}
+
+// Add notes that the live stream has skipped a range above all others. It
+// becomes a gap after the time settle, or earlier through Settle.
+func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
+	// Without this, a full disk would open a gap for every packet.
+	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) {
+		s.remove(p)
+		p.Next, p.after, p.lacking, p.deadline = h.Range.Next, h.After, 0, 0
+		p.gap.left += h.Range.Len()
+		s.insert(p)
 		return
 	}
-	if l.slow && answer {
-		m.hurry(p.loss)
-	}
+	p := newPart(now, h)
+	p.due = now.Add(settle)
+	s.settledBelow = min(s.settledBelow, p.First)
+	s.insert(p)
 }
 
-// countReordered counts the messages that overtook the piece at index i, which
-// is being filled. If the piece below has not settled, it counts them later.
-func (m *Machine) countReordered(i int) {
-	items := m.order.items()
-	settled := func(i int) bool { return m.losses[m.pieces[items[i].id].loss].settled }
-	if settled(i) || i > 0 && !settled(i-1) {
+// AddOld notes a gap from before the start. It must not overlap another one.
+func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
+	p := newPart(now, h)
+	p.gap.old = !s.cfg.OldestFirst
+	s.becomeGap(now, p)
+	s.insert(p)
+}
+
+func newPart(now moldcast.Instant, h moldcast.Hole) *part {
+	gap := &origin{first: h.Range.First, opened: now, left: h.Range.Len()}
+	return &part{Range: h.Range, gap: gap, before: h.Before, after: h.After}
+}
+
+// Settle notes that every line has passed the messages below q.
+func (s *Schedule) Settle(now moldcast.Instant, q moldcast.Seq) {
+	s.each(moldcast.Range{First: s.settledBelow, Next: q}, func(p *part) {
+		if p.state == settling && p.Next <= q {
+			s.becomeGap(now, p)
+		}
+	})
+	s.settledBelow = max(s.settledBelow, q)
+}
+
+func (s *Schedule) becomeGap(now moldcast.Instant, p *part) {
+	if !p.gap.isGap {
+		p.gap.isGap = true
+		s.counters.GapsOpened++
+	}
+	p.state, p.due = ready, now
+}
+
+// Missing returns the first missing range within r, which is empty if there is
+// none. It also returns a time for it between those of its neighbours, or 0.
+func (s *Schedule) Missing(r moldcast.Range) (moldcast.Range, moldcast.Stamp) {
+	p := s.find(r)
+	if p == nil {
+		return moldcast.Range{}, 0
+	}
+	r = r.Intersect(p.Range)
+	return r, p.timeAt(r.First)
+}
+
+// Forget removes a range that is no longer wanted, or that never existed.
+func (s *Schedule) Forget(r moldcast.Range) {
+	s.split(r.First)
+	s.split(r.Next)
+	s.each(r, func(p *part) {
+		p.gap.left -= p.Len()
+		p.Next = p.First
+	})
+}
+
+// Live is the source of messages that were not requested.
+const Live = -1
+
+// Arrival describes messages that were stored.
+type Arrival struct {
+	moldcast.Range
+	Time   moldcast.Stamp
+	Source int          // or Live
+	Head   moldcast.Seq // one past the highest message of the recording
+}
+
+// Fill removes the messages that have arrived.
+func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
+	if p := s.below(a.First); p != nil && p.Next == a.First {
+		p.after = a.Time
+	}
+	s.each(a.Range, func(p *part) {
+		s.countFill(now, p, a)
+		answered := a.Source != Live && !s.streaming(p)
+		if answered {
+			s.learn(now, p, a)
+		}
+		if p.deadline = 0; a.Source != Live {
+			p.tries = 0
+		}
+		if answered {
+			s.becomeGap(now, p)
+		}
+		if p.First < a.First {
+			lower := *p
+			lower.Next, lower.after, lower.continues = a.First, a.Time, false
+			lower.fromEnd, lower.step = answered, 2*uint64(p.Next-a.First)
+			s.insert(&lower)
+		}
+		p.First, p.before = min(a.Next, p.Next), a.Time
+		p.continues, p.fromEnd, p.step = answered, false, 0
+	})
+}
+
+func (s *Schedule) countFill(now moldcast.Instant, p *part, a Arrival) {
+	n := p.Intersect(a.Range).Len()
+	p.gap.left -= n
+	if !p.gap.isGap {
+		s.counters.OutOfOrder += moldcast.Range{First: max(p.Next, s.overtaken), Next: a.Head}.Len()
+		s.overtaken = a.Head
 		return
 	}
-	end := m.head
-	if i+1 < len(items) {
-		end = items[i+1].first
+	s.counters.MessagesRecovered += n
+	if p.lost {
+		s.counters.Stale += n
+		s.revivedUntil = now.Add(time.Second)
 	}
-	m.stats.Reordered += uint64(end - m.pieces[items[i].id].next)
-}
-
-func (m *Machine) setNext() {
-	m.next = m.head
-	if items := m.order.items(); len(items) > 0 {
-		m.next = items[0].first
+	if p.gap.left == 0 {
+		s.counters.GapsRecovered++
+		s.repairTimes.Add(int64(now - p.gap.opened))
 	}
-}
-
-// later is t + d, at most Never.
-func later(t Instant, d time.Duration) Instant {
-	if s := t + Instant(d); s >= t {
-		return s
-	}
-	return Never
 }

@@ -18,24 +18,25 @@ const module = "github.com/moldtape/moldtape"
 // allowed is every arrow between moldtape's packages. A package that is not
 // listed here may not exist; an arrow that is not listed fails the test.
 var allowed = map[string][]string{
-	"moldcast":           {"moldcast/gap"},
+	"moldcast":           {},
 	"moldcast/hist":      {},
 	"moldcast/testenv":   {},
-	"moldcast/gap":       {"moldcast/hist"},
-	"moldcast/mcast":     {"moldcast", "moldcast/impair", "moldcast/gap", "moldcast/rejoin"},
-	"moldcast/rejoin":    {"moldcast", "moldcast/gap", "moldcast/soup"},
-	"moldcast/soup":      {"moldcast", "moldcast/gap"},
-	"capture":            {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/soup", "capture/arbiter", "store"},
-	"capture/arbiter":    {"moldcast", "moldcast/gap", "moldcast/hist"},
+	"moldcast/mcast":     {"moldcast", "moldcast/impair"},
+	"moldcast/soup":      {"moldcast"},
+	"moldcast/feed":      {"moldcast"},
+	"moldcast/gap":       {"moldcast", "moldcast/hist"},
+	"moldcast/arbiter":   {"moldcast", "moldcast/feed", "moldcast/gap", "moldcast/hist"},
+	"moldcast/receiver":  {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
+	"capture":            {"moldcast", "moldcast/arbiter", "moldcast/hist", "moldcast/mcast", "moldcast/receiver", "store"},
 	"capture/capfile":    {"moldcast"},
-	"store":              {"moldcast", "moldcast/gap", "store/block"},
+	"store":              {"moldcast", "store/block"},
 	"store/block":        {"moldcast"},
 	"retransmit":         {"moldcast", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
 	"moldcast/admit":     {"moldcast"},
-	"replay":             {"moldcast", "moldcast/gap", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "store"},
+	"replay":             {"moldcast", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "store"},
 	"moldcast/impair":    {"moldcast"},
 	"moldcast/publisher": {"moldcast", "moldcast/impair", "moldcast/mcast"},
-	"replay/pace":        {"moldcast", "moldcast/gap"},
+	"replay/pace":        {"moldcast"},
 }
 
 // fenced third-party modules: only the packages named may import them.
@@ -46,7 +47,7 @@ var fenced = map[string][]string{
 }
 
 // pure packages may not reach for sockets, files, clocks' goroutines or locks.
-var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/rejoin", "capture/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

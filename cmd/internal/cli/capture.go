@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -157,11 +157,11 @@ func (e *env) capture(c *cobra.Command, f *captureFlags) error {
 func (e *env) openChannels(cfgs []capture.Config, origin string) ([]*capture.Channel, error) {
 	lines := 0
 	for i := range cfgs {
-		cfgs[i].Log, cfgs[i].Hurry = e.log, e.hurry.Done()
+		cfgs[i].Receiver.Log = e.log
 		lines += len(cfgs[i].Lines)
 	}
 	raiseProcs(min(lines, maxRaise) + 3) // Answers, requests and sealing have threads too.
-	channels, err := capture.Open(cfgs)
+	channels, err := capture.Open(cfgs...)
 	for _, wrong := range []error{capture.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine} {
 		if errors.Is(err, wrong) {
 			return nil, usagef("%s: %v", origin, err)

@@ -20,10 +20,12 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
@@ -202,34 +204,39 @@ func (d *demo) run(ctx context.Context) error {
 type expected struct {
 	gen  *itch.Generator
 	next moldcast.Seq
-	err  error
 }
 
 func (d *demo) expect() *expected {
 	return &expected{gen: itch.NewGenerator(d.messages, d.seed), next: 1}
 }
 
-// check takes the next message of the stream.
-func (x *expected) check(seq moldcast.Seq, data []byte) {
-	if x.err != nil {
-		return
+// check compares the next messages of the stream.
+func (x *expected) check(p moldcast.Piece) error {
+	if p.First != x.next {
+		return fmt.Errorf("message %d arrived where %d was expected", p.First, x.next)
 	}
-	want, ok := x.gen.Next()
-	switch {
-	case !ok || seq != x.next:
-		x.err = fmt.Errorf("message %d came where %d was expected", seq, x.next)
-	case !bytes.Equal(want, data):
-		x.err = fmt.Errorf("message %d is not what was published", seq)
+	for ; p.Msgs.Len() > 0; x.next++ {
+		if want, ok := x.gen.Next(); !ok || !bytes.Equal(want, p.Msgs.Next()) {
+			return fmt.Errorf("message %d is not what was published", x.next)
+		}
 	}
-	x.next++
+	return nil
 }
 
-// done is the first difference; a stream must hold n messages.
+// done checks that the stream had n messages.
 func (x *expected) done(n int) error {
-	if x.err == nil && x.next != moldcast.Seq(n)+1 {
-		x.err = fmt.Errorf("the stream ends after message %d of %d", x.next-1, n)
+	if x.next != moldcast.Seq(n)+1 {
+		return fmt.Errorf("the stream ends after message %d of %d", x.next-1, n)
 	}
-	return x.err
+	return nil
+}
+
+// receiver configures a receiver of the whole session.
+func (d *demo) receiver(server netip.AddrPort, heartbeat time.Duration) receiver.Config {
+	return receiver.Config{
+		Servers: []receiver.Server{{Addr: server}}, Log: d.log,
+		Arbiter: arbiter.Config{From: 1, Heartbeat: heartbeat, Gap: gap.Config{Budget: time.Minute, Seed: d.seed}},
+	}
 }
 
 // generated is a Generator as a Publisher's source.
@@ -271,9 +278,9 @@ func (d *demo) record(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ch, err := capture.New(capture.Config{
+	channels, err := capture.Open(capture.Config{
 		Channel: "demo", Lines: []capture.Line{{Addr: group}}, Interface: demoIface,
-		Rerequest: []netip.AddrPort{requests.LocalAddr()}, UntilEnd: true, EndTimeout: time.Minute, Log: d.log, Seed: d.seed,
+		Receiver: d.receiver(requests.LocalAddr(), moldcast.DefaultHeartbeat), UntilEnd: true, EndTimeout: time.Minute,
 	})
 	if err != nil {
 		requests.Close()
@@ -287,7 +294,7 @@ func (d *demo) record(ctx context.Context) error {
 	publishing, stop := context.WithCancel(ctx)
 	published := make(chan error, 1)
 	go func() { published <- pub.Run(publishing, generated{itch.NewGenerator(d.messages, d.seed)}) }()
-	status, err := ch.Run(ctx, archive)
+	status, err := channels[0].Run(ctx, archive)
 	stop() // the capture has everything: no need for the publisher to linger
 	err = errors.Join(err, <-published)
 	st := pub.Stats()
@@ -331,8 +338,8 @@ func (d *demo) measure(archive *store.Archive, ref store.Ref) error {
 		if err != nil {
 			return err
 		}
-		for m, seq := p.Msgs, p.First; m.Len() > 0; seq++ {
-			x.check(seq, m.Next())
+		if err := x.check(p); err != nil {
+			return err
 		}
 	}
 	info := view.Info()
@@ -430,23 +437,13 @@ func (d *demo) replay(ctx context.Context, archive *store.Archive, ref store.Ref
 	if err != nil {
 		return err
 	}
-	line, err := mcast.Listen(mcast.ListenConfig{Addr: group, Interface: demoIface, RecvBuffer: 32 << 20, Log: d.log})
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: demoIface, RecvBuffer: 32 << 20, Log: d.log}}}, mcast.UDPBackend)
 	if err != nil {
 		return err
 	}
-	asks, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0"), RecvBuffer: 32 << 20, Log: d.log})
-	if err != nil {
-		line.Close()
-		return err
-	}
+	defer inboxes[0].Close()
 	x := d.expect()
-	sub, err := mcast.NewSubscriber(mcast.SubscriberConfig{
-		Receiver: moldcast.ReceiverConfig{
-			Session: &d.session, From: 1, Ordered: true, OnMessage: x.check,
-			Gap: gap.Config{Budget: time.Minute, RequestsPerSecond: 20_000, Seed: d.seed},
-		},
-		Lines: []mcast.Socket{line}, Requests: asks, Servers: []netip.AddrPort{server}, Log: d.log,
-	})
+	sub, err := receiver.NewListener(d.receiver(server, 100*time.Millisecond), inboxes[0], receiver.Delivery{Messages: x.check})
 	if err != nil {
 		return err
 	}

@@ -2,11 +2,9 @@ package cli
 
 import (
 	"bufio"
-	"context"
+	"cmp"
 	"errors"
 	"io"
-	"log/slog"
-	"net/netip"
 	"os"
 	"time"
 
@@ -16,8 +14,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 type listenFlags struct {
@@ -77,11 +75,10 @@ type listenSummary struct {
 	Lost       uint64 `json:"lost"`
 	NAKSent    uint64 `json:"nak_sent"`
 
-	Streamed      uint64 `json:"streamed"`       // messages that recovery streams brought first
-	Reconnects    uint64 `json:"reconnects"`     // connections to recovery servers after one that broke off or could not be had
-	Restarts      uint64 `json:"restarts"`       // times that all that waited was dropped: the buffer was full
-	BufferDropped uint64 `json:"buffer_dropped"` // messages that were, or found no room
-	Conflicts     uint64 `json:"conflicts"`      // messages of recovery servers that were other than those heard
+	Streamed      uint64 `json:"streamed"`       // messages from recovery streams
+	Reconnects    uint64 `json:"reconnects"`     // connections to recovery streams that failed
+	BufferDropped uint64 `json:"buffer_dropped"` // messages that found the buffer full and were requested again
+	Conflicts     uint64 `json:"conflicts"`      // messages that contradict delivered ones
 
 	SnapshotSeq      moldcast.Seq `json:"snapshot_seq"`      // where the snapshot is that delivery began with; 0: with none
 	SnapshotRestarts uint64       `json:"snapshot_restarts"` // snapshots that were not taken, since the next message did not follow
@@ -95,7 +92,7 @@ func (e *env) listen(c *cobra.Command, f *listenFlags) error {
 	if err != nil {
 		return err
 	}
-	cfg := mcast.SubscriberConfig{Clock: mcast.NewClock(), Log: e.log}
+	cfg := receiver.Config{Log: e.log}
 	if err := f.servers(&cfg); err != nil {
 		return err
 	}
@@ -107,48 +104,15 @@ func (e *env) listen(c *cobra.Command, f *listenFlags) error {
 	case e.json && f.output == "-":
 		return usagef("--json and --output - both want stdout: write the output to a file")
 	}
-	// The first signal ends Run; so do the last message wanted and a failed
-	// write.
-	ctx, stop := context.WithCancel(c.Context())
-	defer stop()
-	l := &listener{limit: f.count, stop: stop, log: e.log}
-	cfg.Receiver = moldcast.ReceiverConfig{Ordered: f.ordered, OnMessage: l.message, OnLost: l.lost, Gap: gap.Config{Budget: f.nakBudget}}
-	cfg.OnIdle = l.idle
-	if err := f.recover.apply(&cfg, f.nakBudget); err != nil {
+	cfg.Arbiter.Gap.Budget = f.nakBudget
+	delivery := receiver.Delivery{Unordered: !f.ordered}
+	if err := f.recover.apply(&cfg, &delivery); err != nil {
 		return err
 	}
-	if f.recover.snapshot != "" {
-		file := &snapshotFile{name: f.recover.snapshot, told: func(seq moldcast.Seq, bytes uint64) error {
-			return e.printEvent(f, snapshotEvent{"snapshot", seq, bytes, f.recover.snapshot})
-		}}
+	if file, ok := delivery.Snapshot.(*snapshotFile); ok {
+		file.report = func() error { return e.printEvent(f, snapshotEvent{"snapshot", file.seq, file.size, file.name}) }
 		defer file.drop()
-		cfg.Recovery.Snapshot = file
 	}
-	return e.runListener(ctx, f, group, cfg, l)
-}
-
-func (f *listenFlags) servers(cfg *mcast.SubscriberConfig) error {
-	for _, s := range f.rerequest {
-		if s == "source" {
-			if f.rerequestPort == 0 {
-				return usagef("--rerequest source needs --rerequest-port PORT")
-			}
-			cfg.SourcePort = f.rerequestPort
-			continue
-		}
-		a, err := resolve4("--rerequest", s)
-		if err != nil {
-			return err
-		}
-		cfg.Servers = append(cfg.Servers, a)
-	}
-	if f.rerequestPort != 0 && cfg.SourcePort == 0 {
-		return usagef("--rerequest-port goes with --rerequest source")
-	}
-	return nil
-}
-
-func (e *env) runListener(ctx context.Context, f *listenFlags, group netip.AddrPort, cfg mcast.SubscriberConfig, l *listener) error {
 	backend, ring, err := f.rx.parse()
 	if err != nil {
 		return err
@@ -157,46 +121,42 @@ func (e *env) runListener(ctx context.Context, f *listenFlags, group netip.AddrP
 	if err != nil {
 		return socketError("--group", err)
 	}
-	line := inboxes[0]
-	cfg.Inbox = line
-	if len(f.rerequest) > 0 {
-		s, err := mcast.Listen(mcast.ListenConfig{Log: e.log})
-		if err != nil {
-			line.Close()
-			return socketError("--rerequest", err)
-		}
-		cfg.Requests = s
-	}
-	closeSockets := func() {
-		line.Close()
-		if cfg.Requests != nil {
-			cfg.Requests.Close()
-		}
-	}
-	sub, err := mcast.NewSubscriber(cfg)
+	defer inboxes[0].Close()
+	out, err := e.openMessages(f)
 	if err != nil {
-		closeSockets()
 		return err
 	}
-	raiseProcs(2)
-	l.stamp = sub.Stamp
-	if l.out, err = e.openMessages(f); err != nil {
-		closeSockets()
-		return err
-	}
-	err = e.printEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{line.Line(0).Addr.String()}}}})
+	delivery.Messages, delivery.Flush = out.deliver, out.flush
+	l, err := receiver.NewListener(cfg, inboxes[0], delivery)
 	if err == nil {
-		err = sub.Run(ctx)
-	} else {
-		closeSockets()
+		err = e.printEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}}})
 	}
-	if closeErr := l.close(); err == nil {
-		err = closeErr
+	if err == nil {
+		raiseProcs(2)
+		err = l.Run(c.Context())
 	}
-	if err != nil {
+	if err = cmp.Or(err, out.close()); err != nil {
 		return err
 	}
-	return e.reportListen(f, l, sub.Stats())
+	return e.reportListen(f, l, out.n)
+}
+
+func (f *listenFlags) servers(cfg *receiver.Config) error {
+	source := false
+	for _, s := range f.rerequest {
+		server, err := config.RequestServer(s, f.rerequestPort)
+		if err != nil {
+			return usagef("--rerequest %v", err)
+		}
+		cfg.Servers, source = append(cfg.Servers, server), source || !server.Addr.IsValid()
+	}
+	switch {
+	case source && f.rerequestPort == 0:
+		return usagef("--rerequest source needs --rerequest-port PORT")
+	case !source && f.rerequestPort != 0:
+		return usagef("--rerequest-port goes with --rerequest source")
+	}
+	return nil
 }
 
 // printEvent prints an event on stdout, or on stderr where stdout carries the
@@ -219,17 +179,18 @@ type snapshotEvent struct {
 	File  string       `json:"file"`
 }
 
-func (e *env) reportListen(f *listenFlags, l *listener, st mcast.SubscriberStats) error {
+func (e *env) reportListen(f *listenFlags, l *receiver.Listener, delivered uint64) error {
+	st := l.Counters()
 	sum := listenSummary{
-		Received: st.Received, Delivered: l.n, Duplicates: st.Duplicates, OutOfOrder: st.OutOfOrder,
-		Gaps: st.Gaps, Recovered: st.Recovered, Lost: st.Lost, NAKSent: st.NAKSent,
-		Streamed: st.Streamed, Reconnects: st.Recovery.Reconnects, Restarts: st.Restarts, BufferDropped: st.Dropped, Conflicts: st.Recovery.Conflicts,
-		SnapshotSeq: st.Recovery.Snapshot, SnapshotRestarts: st.Recovery.SnapshotRestarts,
+		Received: st.Messages + st.Duplicates, Delivered: delivered, Duplicates: st.Duplicates, OutOfOrder: st.OutOfOrder,
+		Gaps: st.GapsOpened, Recovered: st.MessagesRecovered, Lost: st.MessagesLost, NAKSent: st.NaksSent,
+		Streamed: st.Streamed, Reconnects: l.StreamFailures.Load(), BufferDropped: l.Arbiter.Counters.QueueDropped, Conflicts: st.Conflicts,
+		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts,
 	}
 	e.log.Info("received", "received", sum.Received, "delivered", sum.Delivered, "duplicates", sum.Duplicates,
 		"out_of_order", sum.OutOfOrder, "gaps", sum.Gaps, "recovered", sum.Recovered, "lost", sum.Lost, "nak_sent", sum.NAKSent,
-		"streamed", sum.Streamed, "reconnects", sum.Reconnects, "restarts", sum.Restarts, "buffer_dropped", sum.BufferDropped, "conflicts", sum.Conflicts,
-		"malformed", st.Malformed, "wrong_session", st.WrongSession, "queue_dropped", st.QueueDropped, "kernel_dropped", st.KernelDropped)
+		"streamed", sum.Streamed, "reconnects", sum.Reconnects, "buffer_dropped", sum.BufferDropped, "conflicts", sum.Conflicts,
+		"malformed", st.Malformed, "wrong_session", st.WrongSession, "queue_dropped", st.QueueDropped-sum.BufferDropped, "kernel_dropped", st.KernelDropped)
 	if e.json {
 		if err := e.printJSON(sum); err != nil {
 			return err
@@ -241,81 +202,19 @@ func (e *env) reportListen(f *listenFlags, l *listener, st mcast.SubscriberStats
 	return nil
 }
 
-// listener takes what the receiver delivers; the subscriber's goroutine owns
-// it.
-type listener struct {
-	out   *messages
-	limit uint64 // 0: none
-	n     uint64
-	stamp func() moldcast.Stamp
-	stop  func()
-	log   *slog.Logger
-	err   error
-
-	losses int // ranges that were lost
-}
-
-// maxLossLogs is how many ranges that are lost are logged one by one.
-const maxLossLogs = 20
-
-func (l *listener) message(seq moldcast.Seq, data []byte) {
-	if l.err != nil || l.limit > 0 && l.n == l.limit {
-		return
-	}
-	if err := l.out.write(seq, l.stamp(), data); err != nil {
-		l.fail(seq, err)
-		return
-	}
-	if l.n++; l.n == l.limit {
-		l.stop()
-	}
-}
-
-func (l *listener) lost(r moldcast.Range) {
-	switch l.losses++; {
-	case l.losses <= maxLossLogs:
-		l.log.Warn("messages are lost", "range", r, "messages", r.Len())
-	case l.losses == maxLossLogs+1:
-		l.log.Warn("further losses are counted only")
-	}
-}
-
-// idle brings what was delivered to whoever reads along.
-func (l *listener) idle() {
-	if l.err == nil {
-		if err := l.out.flush(); err != nil {
-			l.fail(0, err)
-		}
-	}
-}
-
-func (l *listener) close() error {
-	if err := l.out.close(); err != nil && l.err == nil {
-		l.fail(0, err)
-	}
-	return l.err
-}
-
-func (l *listener) fail(seq moldcast.Seq, err error) {
-	if errors.Is(err, binaryfile.ErrEmpty) {
-		l.err = faultf("message %d: %w (--format ndjson)", seq, err)
-	} else {
-		l.err = faultf("--output: %w", err)
-	}
-	l.stop()
-}
-
 // messages writes delivered messages in one of the formats.
 type messages struct {
 	file  io.Closer // nil: not ours
 	bin   *binaryfile.Writer
 	lines *bufio.Writer
 	buf   []byte
+
+	n, limit uint64 // messages; a limit of 0 is none
 }
 
 // openMessages opens the output of listen.
 func (e *env) openMessages(f *listenFlags) (*messages, error) {
-	m := &messages{}
+	m := &messages{limit: f.count}
 	var w io.Writer
 	switch {
 	case f.format == "none" || f.output == "":
@@ -335,6 +234,20 @@ func (e *env) openMessages(f *listenFlags) (*messages, error) {
 		m.bin = binaryfile.NewWriter(w)
 	}
 	return m, nil
+}
+
+func (m *messages) deliver(p moldcast.Piece) error {
+	for seq := p.First; p.Msgs.Len() > 0; seq++ {
+		if err := m.write(seq, p.Heard, p.Msgs.Next()); errors.Is(err, binaryfile.ErrEmpty) {
+			return faultf("message %d: %w (--format ndjson)", seq, err)
+		} else if err != nil {
+			return faultf("--output: %w", err)
+		}
+		if m.n++; m.n == m.limit {
+			return receiver.ErrDone
+		}
+	}
+	return nil
 }
 
 func (m *messages) write(seq moldcast.Seq, at moldcast.Stamp, data []byte) error {

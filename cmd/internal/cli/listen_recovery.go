@@ -1,8 +1,7 @@
 package cli
 
 import (
-	"context"
-	"net"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -12,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/credentials"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/moldcast/rejoin"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
@@ -35,14 +34,14 @@ type recoverFlags struct {
 }
 
 func newRecoverFlags() recoverFlags {
-	return recoverFlags{budget: rejoin.DefaultBudget, bytes: moldcast.DefaultBufferBytes, snapshotBytes: rejoin.DefaultSnapshotBytes}
+	return recoverFlags{budget: time.Minute, bytes: receiver.DefaultBufferBytes, snapshotBytes: 1 << 30}
 }
 
 func (f *recoverFlags) add(c *cobra.Command) {
 	fl := c.Flags()
 	fl.StringArrayVar(&f.servers, "recovery", nil, "recovery stream of a capture or an archive, `HOST:PORT` (repeat for more): long gaps are fetched from it")
-	fl.Uint64Var(&f.threshold, "recovery-threshold", rejoin.DefaultThreshold, "fetch gaps of more than `N` messages from --recovery; without --rerequest every gap is")
-	fl.Var(config.Duration{P: &f.budget}, "recovery-budget", "how long --recovery may bring nothing that is missing before it is left to requests, or lost")
+	fl.Uint64Var(&f.threshold, "recovery-threshold", gap.DefaultThreshold, "fetch gaps of more than `N` messages from --recovery; without --rerequest every gap is")
+	fl.Var(config.Duration{P: &f.budget}, "recovery-budget", "how long --recovery may be unreachable before a gap is lost")
 	fl.StringVar(&f.start, "start", "", "where the session begins, `beginning|live` (default beginning with --recovery, else live)")
 	fl.StringVar(&f.fromSeq, "from-seq", "", "begin at sequence `N`")
 	fl.StringVar(&f.session, "session", "", "session to receive, `NAME` (default: the first that is heard)")
@@ -55,9 +54,9 @@ func (f *recoverFlags) add(c *cobra.Command) {
 	fl.Var(config.Size{P: &f.snapshotBytes}, "snapshot-bytes", "most of --snapshot: a larger one is not taken")
 }
 
-// apply sets what the flags say; budget is --nak-budget.
-func (f *recoverFlags) apply(cfg *mcast.SubscriberConfig, budget time.Duration) error {
-	r := &cfg.Receiver
+// apply adds the flags to cfg and delivery.
+func (f *recoverFlags) apply(cfg *receiver.Config, delivery *receiver.Delivery) error {
+	r := &cfg.Arbiter
 	switch f.start {
 	case "", "beginning", "live":
 	default:
@@ -81,12 +80,12 @@ func (f *recoverFlags) apply(cfg *mcast.SubscriberConfig, budget time.Duration) 
 		if err != nil {
 			return usagef("--session: %v", err)
 		}
-		r.Session = &s
+		r.Sessions = []moldcast.Session{s}
 	}
 	if f.bytes < 64<<10 || f.bytes > 1<<40 {
 		return usagef("--buffer-bytes %d: want 64KiB..1TiB", f.bytes)
 	}
-	r.BufferBytes, r.BufferMessages = int(f.bytes), f.messages
+	delivery.BufferBytes, delivery.BufferMessages = int(f.bytes), int(min(f.messages, math.MaxInt))
 	if len(f.servers) == 0 {
 		if f.snapshot != "" || f.files != (credentials.ClientFiles{}) {
 			return usagef("--snapshot, --recovery-login, --recovery-tls and --recovery-tls-ca need --recovery HOST:PORT")
@@ -108,44 +107,32 @@ func (f *recoverFlags) apply(cfg *mcast.SubscriberConfig, budget time.Duration) 
 	if err != nil {
 		return usagef("--recovery: %v", err)
 	}
-	c := rejoin.Config{Servers: len(f.servers), Budget: f.budget, User: client.User, Password: client.Password, Seed: uint64(time.Now().UnixNano())}
-	if len(cfg.Servers) > 0 || cfg.SourcePort != 0 {
-		c.Threshold, c.Requests = f.threshold, budget
-	}
-	if err := f.snapshots(cfg, &c); err != nil {
-		return err
-	}
-	c.EnsureDefaults()
-	if err := c.Validate(); err != nil {
-		return usagef("--recovery: %v", err)
-	}
-	cfg.Recovery = &mcast.RecoveryConfig{Config: c, Names: f.servers, Dial: func(ctx context.Context, i int) (net.Conn, error) {
-		return client.Dial(ctx, f.servers[i])
-	}}
-	return nil
+	cfg.Peers = receiver.Peers{Addrs: f.servers, User: client.User, Password: client.Password, Dial: client.Dial}
+	r.Gap.Threshold, r.Gap.Patience = f.threshold, max(0, f.budget-r.Gap.Budget)
+	return f.snapshots(cfg, delivery)
 }
 
-// snapshots sets what --snapshot says; the owner makes c.Snapshot.
-func (f *recoverFlags) snapshots(cfg *mcast.SubscriberConfig, c *rejoin.Config) error {
+// snapshots applies --snapshot.
+func (f *recoverFlags) snapshots(cfg *receiver.Config, delivery *receiver.Delivery) error {
 	switch {
 	case f.snapshot == "":
 		return nil
-	case !cfg.Receiver.Ordered:
+	case delivery.Unordered:
 		return usagef("--snapshot goes with --ordered")
 	case f.start == "live":
 		return usagef("--snapshot and --start live exclude each other")
 	case !isDir(filepath.Dir(f.snapshot)) || isDir(f.snapshot):
 		return usagef("--snapshot %q: want a file in a directory that exists", f.snapshot)
-	case len(c.User) > soup.MaxSnapshotName:
-		return usagef("--recovery-login: user %q: --snapshot wants at most %d characters", c.User, soup.MaxSnapshotName)
+	case len(cfg.Peers.User) > soup.MaxSnapshotName:
+		return usagef("--recovery-login: user %q: --snapshot wants at most %d characters", cfg.Peers.User, soup.MaxSnapshotName)
 	case f.snapshotBytes < 1:
 		return usagef("--snapshot-bytes %d: want at least 1", f.snapshotBytes)
 	}
+	file := &snapshotFile{name: f.snapshot, limit: uint64(f.snapshotBytes)}
 	if f.fromSeq != "" {
-		c.SnapshotAt = cfg.Receiver.From
+		file.latest = cfg.Arbiter.From
 	}
-	cfg.Receiver.From = 1
-	c.SnapshotBytes = uint64(f.snapshotBytes)
+	cfg.Arbiter.From, delivery.Snapshot = 1, file
 	return nil
 }
 
@@ -157,14 +144,22 @@ func isDir(name string) bool {
 // snapshotFile writes a snapshot under another name, FILE.partial, until it is
 // whole.
 type snapshotFile struct {
-	name string
-	told func(seq moldcast.Seq, bytes uint64) error // it is there
-	file *os.File                                   // under another name
+	name   string
+	latest moldcast.Seq
+	limit  uint64       // bytes
+	report func() error // is called when the file is complete
+
+	file *os.File
 	seq  moldcast.Seq
 	size uint64
 }
 
+func (s *snapshotFile) Latest() moldcast.Seq { return s.latest }
+
 func (s *snapshotFile) Begin(seq moldcast.Seq, size uint64) (err error) {
+	if size > s.limit {
+		return faultf("the snapshot at %d has %d bytes, more than --snapshot-bytes %d", seq, size, s.limit)
+	}
 	s.drop()
 	s.seq, s.size = seq, size
 	s.file, err = os.Create(s.name + ".partial")
@@ -190,7 +185,7 @@ func (s *snapshotFile) Done() error {
 		_ = dir.Sync()
 		dir.Close()
 	}
-	return s.told(s.seq, s.size)
+	return s.report()
 }
 
 // drop removes what is not whole.

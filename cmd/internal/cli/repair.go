@@ -179,12 +179,8 @@ func (r *repairRun) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	shared, err := repair.Shared(ctx, w, r.archive, r.env.log)
-	if err == nil {
-		r.started = true
-		r.report.Result, err = repair.Run(ctx, w, r.sources, r.env.log)
-	}
-	r.report.Filled = append(r.report.Filled, shared...)
+	r.started = true
+	r.report.Result, err = repair.Run(ctx, w, r.sources, r.env.log)
 	if errors.As(err, &r.failed) {
 		err = nil
 	}

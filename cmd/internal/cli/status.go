@@ -249,7 +249,7 @@ func printStatus(w io.Writer, d httpd.Document, readers bool) error {
 			fmt.Fprintf(w, "\n%s: failed: %s", c.Channel, c.Error)
 		}
 		for _, f := range c.Recovering {
-			fmt.Fprintf(w, "\n%s: %s %d..%d is fetched from %s (%s): %s so far", c.Channel, f.Session, f.FirstSeq, f.LastSeq, f.Peer, f.State, count(f.Messages, "message"))
+			fmt.Fprintf(w, "\n%s: %s %d..%d is fetched from %s: %s so far", c.Channel, f.Session, f.FirstSeq, f.LastSeq, f.Peer, count(f.Messages, "message"))
 		}
 		if len(c.Reasons) > 0 || len(c.Recovering) > 0 || c.Error != "" {
 			fmt.Fprintln(w)
@@ -297,9 +297,6 @@ func printStreams(w io.Writer, s *httpd.Streams, now time.Time, each bool) error
 }
 
 func printOpen(w io.Writer, o *capture.OpenGaps) {
-	if o.NextTry != nil {
-		fmt.Fprintf(w, "; next try %s", shortTime(o.NextTry))
-	}
 	for _, g := range o.Ranges {
 		fmt.Fprintf(w, "\n  %s@%d %d..%d, tried %s", g.Session, g.Take, g.FirstSeq, g.LastSeq, count(uint64(g.Tries), "time"))
 	}

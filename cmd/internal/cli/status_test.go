@@ -16,6 +16,8 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 var statusTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -25,8 +27,7 @@ func degradedFor(name, reason string, d time.Duration) capture.Status {
 	since := statusTime.Add(-d)
 	st := capture.Status{Channel: name, State: capture.StateDegraded, Since: &since, Reasons: []capture.Degradation{{Reason: reason, Since: since, Text: "so it is"}}}
 	if reason == capture.ReasonGap {
-		next := statusTime.Add(2 * time.Millisecond)
-		st.Open = &capture.OpenGaps{Gaps: 3, Messages: 7, NextTry: &next, Ranges: []capture.OpenGap{
+		st.Open = &capture.OpenGaps{Gaps: 3, Messages: 7, Ranges: []capture.OpenGap{
 			{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 1, FirstSeq: 4, LastSeq: 9, Tries: 2},
 		}}
 	}
@@ -85,7 +86,7 @@ func TestStatusReasonsApart(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, got, _ := strings.Cut(out.String(), "two: gap since ")
-	for _, want := range []string{"so it is; next try ", "DAY@1 4..9, tried 2 times", "the disk is full; free room\n", "no packet on any line\n"} {
+	for _, want := range []string{"so it is", "DAY@1 4..9, tried 2 times", "the disk is full; free room\n", "no packet on any line\n"} {
 		_, rest, ok := strings.Cut(got, want)
 		if !ok {
 			t.Fatalf("no %q in its place:\n%s", want, out.String())
@@ -147,7 +148,7 @@ func TestStatusTable(t *testing.T) {
 		{
 			Channel: "itch", State: capture.StateOK, Rate: capture.Rate{Messages: 12345.6},
 			Lines: []capture.LineStatus{
-				{Line: "A", Addr: "239.0.0.1:1", State: "live", Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
+				{Line: "A", Addr: "239.0.0.1:1", State: "live", LineCounters: arbiter.LineCounters{Packets: 1500, Messages: 2000, Repeated: 10, Lost: 10, Compared: 1000, First: 750}, Skew: capture.Seconds{Count: 250, P50: 12e-6, P99: 345.6e-6, Max: 0.0123}},
 				{Line: "B", Addr: "239.0.0.2:1", State: "silent"},
 			},
 			Sessions: []capture.SessionStatus{
@@ -162,7 +163,7 @@ func TestStatusTable(t *testing.T) {
 	d.Streams = &httpd.Streams{Readers: 2, States: map[string]int{"live": 1, "waiting": 1, "gap": 0}, List: []httpd.Reader{
 		{Addr: "10.0.0.1:5", User: "ann", Session: moldcast.Session([]byte("DAY1      ")), State: "waiting", Place: 3, NextSeq: 7, Lag: 93, Queued: 2048, Since: statusTime.Add(-time.Minute)},
 	}}
-	d.Channels[0].Recovering = []capture.Recovering{{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Peer: "10.0.0.1:9", State: "streaming", FirstSeq: 5, LastSeq: 99, Messages: 1}}
+	d.Channels[0].Recovering = []receiver.Recovering{{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Peer: "10.0.0.1:9", FirstSeq: 5, LastSeq: 99, Messages: 1}}
 	var out bytes.Buffer
 	if err := printStatus(&out, d, true); err != nil {
 		t.Fatal(err)
@@ -174,9 +175,9 @@ func TestStatusTable(t *testing.T) {
 		"itch ok DAY@2 900 800 700 1 50ms 12,346 0",
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
-		"itch: DAY 5..99 is fetched from 10.0.0.1:9 (streaming): 1 message so far",
+		"itch: DAY 5..99 is fetched from 10.0.0.1:9: 1 message so far",
 		"slow degraded - - - - - - 0 0",
-		"slow: gap since 2026-01-02T03:03:05.000000Z: so it is; next try 2026-01-02T03:04:05.002000Z DAY@1 4..9, tried 2 times … and 2 more",
+		"slow: gap since 2026-01-02T03:03:05.000000Z: so it is DAY@1 4..9, tried 2 times … and 2 more",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, out.String())

@@ -3,28 +3,22 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"math/bits"
 	"net"
 	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/cmd/internal/credentials"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
-
-// slotBytes is what one datagram takes in a ring.
-const slotBytes = 2048
-
-// slots is how many datagrams a ring holds that takes at most so many bytes: a
-// power of two, as all rings.
-func slots(size int64) int { return 1 << (bits.Len64(uint64(size/slotBytes)) - 1) }
 
 // StoreOptions returns the options of the archive. n must be valid.
 func (n *Node) StoreOptions() store.Options {
@@ -100,13 +94,11 @@ func (c *Channel) Names() []string {
 	return names
 }
 
-// Capture is the configuration of each channel of n, which is valid, by the
-// names that Names gives, in their order. Names of servers are resolved, files
-// of logins and certificates are read; those that cannot be are what is wrong.
-func (n *Node) Capture() ([]capture.Config, []Problem) {
+// Capture returns the configuration of each channel, in the order of Names. n must
+// be valid. The problems are names that do not resolve and files that cannot be read.
+func (n *Node) Capture() (out []capture.Config, _ []Problem) {
 	var ps problems
-	out := make([]capture.Config, 0, len(n.Channels))
-	clock, requests := mcast.NewClock(), gap.NewBudget(n.NakRateTotal, nil)
+	clock, requests := mcast.NewClock(), gap.NewLimit(n.NakRateTotal)
 	rx, _ := mcast.ParseBackend(n.RX)
 	key, err := ReadAckKey(n.AckKey)
 	if err != nil {
@@ -115,65 +107,65 @@ func (n *Node) Capture() ([]capture.Config, []Problem) {
 	for i := range n.Channels {
 		c := &n.Channels[i]
 		cfg := capture.Config{
-			RX: rx, RingSize: int(n.RXRing),
-			Channel: c.Name, Interface: c.Interface,
-			NakRetry: c.NakRetry, NakRate: c.NakRate, NakBudget: c.NakBudget, Requests: requests, Clock: clock,
-			Stall:    c.OnLoss == "stall",
-			UntilEnd: n.UntilEnd, EndTimeout: n.EndTimeout,
-			RingSlots: slots(c.RingBytes),
-			Recovery:  c.Recovery, RecoveryThreshold: uint64(c.Threshold), RecoveryBytes: n.QueueBytes / 4,
-			Feed: c.Feed(), HeartbeatInterval: c.HeartbeatInterval,
-		}
-		cfg.Acks = n.acks(c, i, key, &ps)
-		if peers := (credentials.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}); peers != (credentials.ClientFiles{}) {
-			client, err := peers.Open()
-			if err != nil {
-				ps.add(path("channels", i, "recovery"), ": %v", err)
-				continue
-			}
-			cfg.DialRecovery, cfg.RecoveryUser, cfg.RecoveryPassword = client.Dial, client.User, client.Password
-		}
-		switch c.Start {
-		case "beginning":
-			cfg.Start = arbiter.Beginning
-		case "live":
-			cfg.Start = arbiter.Live
+			RX: rx, RingSize: int(n.RXRing), Interface: c.Interface, UntilEnd: n.UntilEnd, EndTimeout: n.EndTimeout,
+			Acks: n.acks(c, i, key, &ps), Receiver: c.receiver(i, &ps),
 		}
 		for _, s := range c.Lines {
 			l, _ := parseLine(s)
 			cfg.Lines = append(cfg.Lines, l)
 		}
-		for _, s := range c.Sessions {
-			name, _ := moldcast.ParseSession(s)
-			cfg.Sessions = append(cfg.Sessions, name)
-		}
-		var source uint64 // the window of the stream's source, which comes last
-		for j, s := range c.Rerequest {
-			addr, window, _ := parseServer(s)
-			if addr == "source" {
-				cfg.RerequestSource, cfg.RerequestPort, source = true, uint16(c.RerequestPort), window
-				continue
-			}
-			a, err := ResolveServer(addr)
-			if err != nil {
-				ps.add(path("channels", i, "rerequest", j), " %v", err)
-				continue
-			}
-			cfg.Rerequest, cfg.Windows = append(cfg.Rerequest, a), append(cfg.Windows, window)
-		}
-		cfg.Windows = append(cfg.Windows, source)
-		names := c.Names()
-		if c.SequenceCovers != string(moldcast.CoversLine) {
-			out = append(out, cfg)
-			continue
-		}
-		for l, name := range names {
+		for line, name := range c.Names() {
 			one := cfg
-			one.Channel, one.Lines = name, cfg.Lines[l:l+1]
+			one.Channel, one.Receiver.Clock, one.Receiver.Arbiter.Gap.Pace = name, clock, gap.NewPace(c.NakRate, requests)
+			if c.Feed().Covers == moldcast.CoversLine {
+				one.Lines = cfg.Lines[line : line+1]
+			}
 			out = append(out, one)
 		}
 	}
 	return out, ps
+}
+
+// receiver returns the receiver of the channel with the index i.
+func (c *Channel) receiver(i int, ps *problems) receiver.Config {
+	cfg := receiver.Config{Framing: feed.MoldUDP64{Feed: c.Feed()}, Arbiter: arbiter.Config{
+		Heartbeat: c.HeartbeatInterval,
+		Gap:       gap.Config{Retry: c.NakRetry, Budget: c.NakBudget, Threshold: uint64(c.Threshold)},
+	}}
+	if c.OnLoss == "stall" {
+		cfg.Arbiter.Gap.Budget = gap.Forever
+	}
+	if c.Start == "beginning" || c.Start == "" && len(c.Rerequest)+len(c.Recovery) > 0 {
+		cfg.Arbiter.From = 1
+	}
+	for _, s := range c.Sessions {
+		name, _ := moldcast.ParseSession(s)
+		cfg.Arbiter.Sessions = append(cfg.Arbiter.Sessions, name)
+	}
+	for j, s := range c.Rerequest {
+		server, err := RequestServer(s, uint16(c.RerequestPort))
+		if err != nil {
+			ps.add(path("channels", i, "rerequest", j), " %v", err)
+		}
+		cfg.Servers = append(cfg.Servers, server)
+	}
+	client, err := credentials.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}.Open()
+	if err != nil {
+		ps.add(path("channels", i, "recovery"), ": %v", err)
+		return cfg
+	}
+	cfg.Peers = receiver.Peers{Addrs: c.Recovery, User: client.User, Password: client.Password, Dial: client.Dial}
+	return cfg
+}
+
+// RequestServer resolves HOST:PORT or "source", with an optional ",window=N".
+func RequestServer(s string, sourcePort uint16) (receiver.Server, error) {
+	addr, window, err := parseServer(s)
+	server := receiver.Server{Addr: netip.AddrPortFrom(netip.Addr{}, sourcePort), Window: window}
+	if err == nil && addr != "source" {
+		server.Addr, err = ResolveServer(addr)
+	}
+	return server, err
 }
 
 // ResolveServer looks up host:port with a port that can be sent to.

@@ -12,7 +12,7 @@ import (
 
 // Unset is the value of a number that was not given, where that is not the same
 // as any number: Node.Keep and MaxBytes, by which nothing is removed then, and
-// the bounds of memory, which EnsureDefaults chooses.
+// NakRateTotal, which EnsureDefaults chooses.
 const Unset = -1
 
 // Node is everything that a capture node is told: by flags, or by a file. The
@@ -80,7 +80,6 @@ type Channel struct {
 	HeartbeatInterval time.Duration
 	Snapshot          string
 
-	RingBytes int64 // of each line, and of answers; only in a file
 	NakRetry  time.Duration
 	NakRate   int
 	NakBudget time.Duration
@@ -110,8 +109,7 @@ func DefaultChannel() Channel {
 		Name:           "default",
 		SequenceCovers: string(moldcast.CoversChannel), Increments: string(moldcast.Consecutive), Restart: string(moldcast.RestartSession),
 		Heartbeats: string(moldcast.HeartbeatNext), HeartbeatInterval: time.Second, Snapshot: string(moldcast.NoSnapshot),
-		RingBytes: Unset,
-		NakRetry:  2 * time.Millisecond, NakRate: defNakRate, NakBudget: 10 * time.Second,
+		NakRetry: 2 * time.Millisecond, NakRate: defNakRate, NakBudget: 10 * time.Second,
 		Threshold: 10_000, OnLoss: "record",
 	}
 }
@@ -183,7 +181,6 @@ func (c *Channel) Fields() []Field {
 		{"heartbeats", "heartbeats", "`next|last|none`: heartbeats carry the sequence of the next message, or of the last one; or there are none", text{&c.Heartbeats}},
 		{"heartbeat_interval", "heartbeat-interval", "how often an idle line is heard; one that is not for three of them is silent", Duration{&c.HeartbeatInterval}},
 		{"snapshot", "snapshot", "`none|next|last`: what a snapshot of the feed names: the sequence that follows it, or its last; only kept on record", text{&c.Snapshot}},
-		{"ring_bytes", "", "", Optional{Size{&c.RingBytes}, func() bool { return c.RingBytes < 0 }}},
 		{"nak_retry", "nak-retry", "least time before a request is repeated", Duration{&c.NakRetry}},
 		{"nak_rate", "nak-rate", "most requests a second, `N`: what the servers bear. They begin with 1000, and become more only while there is something to ask for and the answers come", integer{&c.NakRate}},
 		{"nak_budget", "nak-budget", "how long a gap is asked for before it is recorded as a hole", Duration{&c.NakBudget}},
@@ -204,31 +201,12 @@ func OfChannel(flag string) bool {
 	return false
 }
 
-// The default memory of rings: of all together, and the limits of each.
-const (
-	allRings            = 512 << 20
-	mostRing, leastRing = 16 << 20, 1 << 20
-)
-
-// EnsureDefaults chooses the settings that depend on the channels. The rings
-// share 512 MiB, with 1 to 16 MiB each. The total request rate is the highest
-// rate of one channel.
+// EnsureDefaults sets the total request rate to the highest rate of one channel.
 func (n *Node) EnsureDefaults() {
-	rings, most := 0, 1
-	for i := range n.Channels {
-		rings += len(n.Channels[i].Lines)
-		if len(n.Channels[i].Rerequest) > 0 {
-			rings++ // of answers
-		}
-	}
-	for i := range n.Channels {
-		c := &n.Channels[i]
-		if c.RingBytes < 0 {
-			c.RingBytes = int64(min(max(allRings/max(rings, 1), leastRing), mostRing))
-		}
-		most = max(most, c.NakRate)
-	}
 	if n.NakRateTotal < 0 {
-		n.NakRateTotal = most
+		n.NakRateTotal = 1
+		for _, c := range n.Channels {
+			n.NakRateTotal = max(n.NakRateTotal, c.NakRate)
+		}
 	}
 }

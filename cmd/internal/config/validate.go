@@ -295,9 +295,6 @@ func (c *Channel) validate(at string, ps *problems) {
 	if c.HeartbeatInterval < time.Millisecond || c.HeartbeatInterval > time.Minute {
 		ps.add(at+".heartbeat_interval", " %v: want 1ms to 1m", c.HeartbeatInterval)
 	}
-	if c.RingBytes < 128<<10 || c.RingBytes > maxRing {
-		ps.add(at+".ring_bytes", " %d: want 128KiB to 1GiB", c.RingBytes)
-	}
 	if c.NakBudget <= 0 {
 		ps.add(at+".nak_budget", " 0: want a time above 0; {on_loss} stall never gives a gap up")
 	}

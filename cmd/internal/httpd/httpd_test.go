@@ -25,8 +25,8 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/capture/arbiter"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -36,6 +36,8 @@ func fill(v reflect.Value, from uint64) uint64 {
 		if f := v.Field(i); f.Kind() == reflect.Uint64 {
 			from++
 			f.SetUint(from)
+		} else if v.Type().Field(i).Anonymous {
+			from = fill(f, from)
 		}
 	}
 	return from
@@ -53,12 +55,12 @@ func sample(name string, from uint64) capture.Status {
 			{Reason: capture.ReasonStorage}, {Reason: capture.ReasonLineSilent}, {Reason: capture.ReasonNoPackets},
 		},
 		Lines: []capture.LineStatus{
-			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastHeard: &heard},
+			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastPacket: &heard},
 			{Line: "B", Addr: "239.255.0.2:1", State: capture.LineSilent},
 		},
-		Sockets:  []capture.SocketStatus{{Addr: "239.255.0.1:1", Lines: []string{"A"}, Received: 9, RingDepth: 1, RingHigh: 7, RingSlots: 8192}},
+		Sockets:  []capture.SocketStatus{{Addr: "239.255.0.1:1", Line: "A", Received: 7}},
 		Storage:  capture.Storage{State: "ok", WaitingBytes: 77},
-		Measured: &arbiter.SessionStats{Lines: make([]arbiter.LineStats, 2)},
+		Measured: &arbiter.Stats{Lines: make([]arbiter.LineStats, 2)},
 		Sessions: []capture.SessionStatus{
 			{Session: moldcast.Session{'D', 'A', 'Y', 0xFF}, Take: 2, State: "live", FirstSeq: 1, NextSeq: 90, DurableSeq: 80, HeadSeq: 100, Holes: 1, Lag: 20, LagSeconds: 0.25, Timing: &capture.Timing{Settle: 0.0002}},
 			{Session: moldcast.Session{'O', 'L', 'D'}, Take: 1, State: "ended"},
@@ -220,8 +222,8 @@ func TestMetrics(t *testing.T) {
 		{"storage_up", []string{"channel=x"}, 1},
 		{"line_up", []string{"channel=x", "line=A"}, 1},
 		{"line_up", []string{"channel=x", "line=B"}, 0},
-		{"line_last_heard_seconds", []string{"channel=x", "line=A"}, 1_700_000_000.5},
-		{"ring_high", []string{"channel=y", "lines=A"}, 7},
+		{"line_last_packet_seconds", []string{"channel=x", "line=A"}, 1_700_000_000.5},
+		{"socket_received_total", []string{"channel=y", "line=A"}, 7},
 		{"watermark_lag_messages", []string{"channel=y", "session=DAY%FF%00%00%00%00%00%00", "take=2"}, 20},
 		{"watermark_lag_seconds", []string{"channel=y", "take=2"}, 0.25},
 		{"session_holes", []string{"channel=y", "take=2"}, 1},

@@ -185,13 +185,10 @@ func channel(e emit, c *capture.Status) {
 	}
 	e.histogram("repair_seconds", "How long gaps that were recovered had been missing.", &c.Measured.Repair, 17, 36, perSecond)
 	for _, k := range c.Sockets {
-		x := e.with("socket", k.Addr, "lines", strings.Join(k.Lines, ","))
+		x := e.with("socket", k.Addr, "line", k.Line)
 		x.counter("socket_received_total", "Datagrams received.", float64(k.Received))
 		x.counter("socket_queue_dropped_total", "Datagrams for which the ring had no room.", float64(k.QueueDropped))
 		x.counter("socket_kernel_dropped_total", "Datagrams for which the socket's buffer had no room.", float64(k.KernelDropped))
-		x.gauge("ring_depth", "Datagrams that wait in the ring.", float64(k.RingDepth))
-		x.gauge("ring_high", "Most that ever waited.", float64(k.RingHigh))
-		x.gauge("ring_slots", "How many it holds.", float64(k.RingSlots))
 	}
 	for _, x := range c.Sessions {
 		if x.Timing == nil {
@@ -211,9 +208,9 @@ func counters(e emit, v reflect.Value) {
 // fields are the numbers of a struct, by their names in JSON.
 func fields(v reflect.Value) map[string]uint64 {
 	out := map[string]uint64{}
-	for i := range v.NumField() {
-		if name := v.Type().Field(i).Tag.Get("json"); name != "-" {
-			out[name] = v.Field(i).Uint()
+	for _, f := range reflect.VisibleFields(v.Type()) {
+		if name := f.Tag.Get("json"); name != "-" && !f.Anonymous {
+			out[name] = v.FieldByIndex(f.Index).Uint()
 		}
 	}
 	return out
@@ -222,8 +219,8 @@ func fields(v reflect.Value) map[string]uint64 {
 func line(e emit, c *capture.Status, i int) {
 	l, m := &c.Lines[i], &c.Measured.Lines[i]
 	e.flag("line_up", "Whether the line was heard within three heartbeats.", l.State == capture.LineLive)
-	if l.LastHeard != nil {
-		e.gauge("line_last_heard_seconds", "When it was heard last, in seconds since 1970.", sinceEpoch(*l.LastHeard))
+	if l.LastPacket != nil {
+		e.gauge("line_last_packet_seconds", "When its last packet arrived, in seconds since 1970.", sinceEpoch(*l.LastPacket))
 	}
 	e.counter("line_packets_total", "Packets of the line.", float64(l.Packets))
 	e.counter("line_heartbeats_total", "Of these, without messages.", float64(l.Heartbeats))

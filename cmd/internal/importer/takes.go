@@ -231,7 +231,8 @@ func (x *Session) judge(l *line, p moldcast.Piece, back bool) (parts []part, at 
 	defer func() { x.parts = parts }()
 	if len(x.older) == 0 {
 		for seq, m := p.First, p.Msgs; m.Len() > 0; {
-			q, differs, err := x.view.Compare(seq, m)
+			compared, err := x.view.Compare(seq, m, true)
+			q, differs := compared.At, compared.Different > 0
 			if err != nil {
 				return parts, 0, 0, fmt.Errorf("%v: %w", x.ref, err)
 			}
@@ -388,7 +389,8 @@ func (x *Session) join(t *take) error {
 		}
 		var left []heldPiece
 		for _, h := range l.held {
-			_, differs, err := t.view.Compare(h.First, h.Msgs)
+			compared, err := t.view.Compare(h.First, h.Msgs, true)
+			_, differs := compared.At, compared.Different > 0
 			if err != nil {
 				return fmt.Errorf("%v: %w", t.ref, err)
 			}

@@ -205,7 +205,8 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 	defer enough()
 	// It may answer for the holes alone, and that is not silence.
 	err := src.Fetch(asking, Want{Ranges: slices.Clone(left.Ranges()), Rough: true, Signs: signs}, func(p moldcast.Piece) error {
-		q, differs, err := r.w.View().Compare(p.First, p.Msgs)
+		compared, err := r.w.View().Compare(p.First, p.Msgs, true)
+		q, differs := compared.At, compared.Different > 0
 		if err != nil {
 			return stop{fmt.Errorf("comparing %v: %w", p.Range(), err)}
 		}

@@ -2,11 +2,11 @@ package repair
 
 import (
 	"math/bits"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // search decides what a request server is asked for, and when, to bring what
@@ -67,7 +67,7 @@ type search struct {
 	signRound    int
 	sign         int
 	sent         int
-	rand         gap.Random
+	rand         rand.PCG
 	kept, lost   int // of what the server surely has, since the rate was judged
 
 	requests      int
@@ -565,7 +565,7 @@ func (s *search) Poll(now moldcast.Instant) (moldcast.Range, bool) {
 	s.flying = append(s.flying, id)
 	s.begun[g.first] = id
 	wait := s.patience(g.lit, int(g.tries))
-	wait += time.Duration(s.rand.Next() % uint64(wait/4))
+	wait += time.Duration(s.rand.Uint64() % uint64(wait/4))
 	s.waiting.push(entry{uint64(s.now + moldcast.Instant(wait)), id, g.gen})
 	return moldcast.Range{First: g.first, Next: min(g.next, g.first+moldcast.MaxCount)}, true
 }

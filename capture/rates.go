@@ -1,0 +1,67 @@
+package capture
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Rate is the average per second over the last four seconds.
+type Rate struct {
+	Packets  float64 `json:"packets"`
+	Messages float64 `json:"messages"`
+	Bytes    float64 `json:"bytes"`
+}
+
+type sample struct {
+	at       moldcast.Instant
+	counters arbiter.Counters
+}
+
+func (c *Channel) sample(now moldcast.Instant) {
+	const kept = int(4 * time.Second / reviewEvery)
+	c.samples = append(c.samples[max(0, len(c.samples)-kept):], sample{now, c.receiver.Arbiter.Counters})
+}
+
+func (c *Channel) rate(now moldcast.Instant) Rate {
+	if len(c.samples) == 0 || now == c.samples[0].at {
+		return Rate{}
+	}
+	from, to, seconds := &c.samples[0].counters, &c.receiver.Arbiter.Counters, now.Sub(c.samples[0].at).Seconds()
+	return Rate{float64(to.Packets-from.Packets) / seconds, float64(to.Messages-from.Messages) / seconds, float64(to.Bytes-from.Bytes) / seconds}
+}
+
+// A lag remembers when the messages arrived that are not durable yet.
+type lag struct {
+	points []lagPoint
+	due    moldcast.Instant
+}
+
+type lagPoint struct {
+	at   moldcast.Instant
+	head moldcast.Seq
+}
+
+// note adds a point. The distance between points grows with the lag, so that a
+// lag of a year needs fewer than 200.
+func (l *lag) note(now moldcast.Instant, rec *store.Recording) {
+	_, durable, head := rec.Watermarks()
+	l.due = now.Add(10 * time.Millisecond)
+	l.points = slices.DeleteFunc(l.points, func(p lagPoint) bool { return p.head <= durable })
+	if n := len(l.points); n == 0 || now.Sub(l.points[n-1].at) >= l.age(now, durable)/8 {
+		l.points = append(l.points, lagPoint{now, head})
+	}
+}
+
+// age is the time since the oldest message arrived that is not durable.
+func (l *lag) age(now moldcast.Instant, durable moldcast.Seq) time.Duration {
+	for _, p := range l.points {
+		if p.head > durable {
+			return now.Sub(p.at)
+		}
+	}
+	return 0
+}

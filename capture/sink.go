@@ -1,0 +1,233 @@
+package capture
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/store"
+	"golang.org/x/time/rate"
+)
+
+const (
+	maxClosed  = 256         // recordings that Status still lists
+	statsEvery = time.Minute // A killed capture loses only so much of its statistics.
+)
+
+// A sink opens the recordings of a channel.
+type sink struct {
+	channel *Channel
+	archive *store.Archive
+
+	loads    map[moldcast.Session]chan loaded
+	closed   []*recording
+	stopping bool // Calls now wait for the disk.
+
+	openErr      error
+	openErrSince time.Time
+	holeWarning  rate.Sometimes
+
+	background sync.WaitGroup
+	reading    atomic.Bool // a comparison reads the disk
+	closeErr   atomic.Pointer[error]
+}
+
+// loaded is the current take of a session. rec is nil if there is none.
+type loaded struct {
+	rec  *store.Recording
+	held moldcast.Held
+	err  error
+}
+
+func newSink(c *Channel) *sink {
+	return &sink{channel: c, loads: map[moldcast.Session]chan loaded{}, holeWarning: rate.Sometimes{Interval: warnEvery}}
+}
+
+// Load works in the background, because it may have to scan a whole journal.
+func (s *sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
+	result := s.loads[name]
+	if result == nil {
+		result = make(chan loaded, 1)
+		s.loads[name] = result
+		closing := slices.Clone(s.closed)
+		s.background.Go(func() {
+			result <- s.load(name, closing)
+			s.channel.inbox.Kick()
+		})
+	}
+	if len(result) == 0 && !s.stopping {
+		return nil, arbiter.ErrPending
+	}
+	l := <-result
+	delete(s.loads, name)
+	if s.noteOpen(l.err); l.rec == nil {
+		return nil, l.err
+	}
+	s.channel.acks.follow(l.rec)
+	return []arbiter.Stored{{Recording: s.wrap(l.rec, l.held), Held: l.held}}, nil
+}
+
+func (s *sink) load(name moldcast.Session, closing []*recording) (l loaded) {
+	for _, r := range closing {
+		if r.Ref().Session == name {
+			<-r.released
+		}
+	}
+	ref, err := s.archive.CurrentTake(s.channel.Name(), name)
+	if err != nil || ref.Take == 0 {
+		return loaded{err: err}
+	}
+	if l.rec, l.err = s.archive.Record(ref); l.err == nil {
+		l.held = l.rec.Held()
+	}
+	return l
+}
+
+func (s *sink) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+	rec, err := s.archive.RecordNew(s.channel.Name(), name)
+	if s.noteOpen(err); err != nil {
+		return nil, err
+	}
+	if cause != "" {
+		s.channel.log.Warn("NEW TAKE: the session name is used again, so a new recording begins", "session", name, "take", rec.Ref().Take, "why", cause)
+	}
+	return s.wrap(rec, moldcast.Held{}), nil
+}
+
+func (s *sink) noteOpen(err error) {
+	if s.openErr == nil {
+		s.openErrSince = time.Now()
+	}
+	s.openErr = err
+}
+
+func (s *sink) wrap(rec *store.Recording, held moldcast.Held) *recording {
+	c := s.channel
+	rec.Lines(c.Lines())
+	rec.Feed(c.feed())
+	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
+	log.Info("session", "held", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	return &recording{
+		Recording: Recording{rec, s.archive}, sink: s, log: log, ended: held.Ended,
+		began: c.clock.Wall(), statsAt: c.clock.Now(), released: make(chan struct{}),
+	}
+}
+
+// close closes all recordings and waits until they are durable.
+func (s *sink) close() error {
+	s.stopping = true
+	s.channel.receiver.Arbiter.Close(s.channel.clock.Now())
+	s.background.Wait()
+	if err := s.closeErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// A recording is a take that a channel writes.
+type recording struct {
+	Recording
+	sink     *sink
+	log      *slog.Logger
+	released chan struct{} // is closed when the archive has closed it
+
+	ended, replaced bool
+	began           moldcast.Stamp
+	statsAt         moldcast.Instant
+	stats           []byte // as stored last
+	lag             lag
+}
+
+func recordingOf(t *arbiter.Take) *recording { return t.Recording().(*recording) }
+
+// Compare reads old messages into the archive's cache in the background.
+func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
+	s := r.sink
+	c, err := r.View().Compare(first, m, s.stopping)
+	if err != store.ErrCold {
+		return arbiter.MatchOf(c.Same, c.Different)
+	}
+	if s.reading.CompareAndSwap(false, true) {
+		kept := m.Clone()
+		s.background.Go(func() {
+			defer s.reading.Store(false)
+			r.Recording.Compare(first, kept)
+		})
+	}
+	return arbiter.Pending
+}
+
+func (r *recording) Mark(m moldcast.Mark) {
+	r.Recording.Mark(m)
+	if m.Kind == moldcast.End && !r.ended {
+		r.ended = true
+		r.log.Info("end of session", "end", m.Next, "missing_ranges", len(r.View().Holes()))
+	}
+}
+
+func (r *recording) Withdraw() {
+	if r.Recording.Withdraw(); r.ended {
+		r.ended = false
+		r.log.Warn("the session continues after its End of Session")
+	}
+}
+
+func (r *recording) SetCurrent(current bool) {
+	r.Recording.SetCurrent(current)
+	if r.replaced = !current; current {
+		r.sink.channel.acks.follow(r.Recording.Recording)
+	}
+}
+
+func (r *recording) Lose(lost moldcast.Range) {
+	r.Recording.Lose(lost)
+	r.sink.holeWarning.Do(func() {
+		args := []any{"range", lost, "messages", lost.Len()}
+		if cfg := &r.sink.channel.cfg.Receiver; len(cfg.Servers)+len(cfg.Peers.Addrs) == 0 {
+			args = append(args, "hint", "there is no request server (--rerequest) and no recovery stream (--recovery)")
+		} else if first, _ := r.View().Bounds(); lost.First == first {
+			args = append(args, "hint", "with --start live, a session begins at its first received message")
+		}
+		r.log.Warn("hole on record; it is filled if its messages still arrive", args...)
+	})
+}
+
+// Close works in the background, because it waits for a sync.
+func (r *recording) Close(t, next *arbiter.Take) {
+	s := r.sink
+	if next != nil {
+		r.replaced = true
+		r.Supersede(recordingOf(next).Ref().String())
+		if !r.ended && next.Session() != t.Session() {
+			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
+		}
+	}
+	r.storeStats(t)
+	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
+	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
+	s.background.Go(func() {
+		defer close(r.released)
+		// After a full disk the archive writes the rest later, or its Close fails.
+		if err := r.Recording.Close(); err != nil && !errors.Is(err, store.ErrDiskFull) {
+			s.closeErr.CompareAndSwap(nil, new(fmt.Errorf("session %v: %w", r.Ref(), err)))
+		}
+	})
+}
+
+// storeStats stores the quality of the lines with the recording.
+func (r *recording) storeStats(t *arbiter.Take) {
+	c, measured := r.sink.channel, t.Stats()
+	stats, _ := json.Marshal(CaptureStats{c.lineStatus(measured), secondsOf(&measured.Repair)}) // All fields can be encoded.
+	if r.statsAt = c.clock.Now(); !bytes.Equal(stats, r.stats) {
+		r.stats = stats
+		r.Captured(r.began, c.clock.Wall(), stats)
+	}
+}

@@ -1,0 +1,152 @@
+package arbiter
+
+import (
+	"errors"
+	"net/netip"
+	"reflect"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+// Config configures an Arbiter. A zero field selects its default.
+type Config struct {
+	Sessions  []moldcast.Session // are accepted; empty accepts all
+	From      moldcast.Seq       // where a new take begins; 0 is its first packet
+	Feed      moldcast.Feed
+	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
+	Gap       gap.Config
+
+	// KeepOpen keeps takes open until Close. Otherwise a take that is over is
+	// closed after a minute of silence.
+	KeepOpen bool
+
+	// Offline is for packets from a file. Jumps need no confirmation, and the
+	// numbers of sessions, takes and sources are not limited.
+	Offline bool
+}
+
+// Packet is a parsed datagram with its origin.
+type Packet struct {
+	feed.Packet
+	Line   int // 0 to 254
+	Sender netip.AddrPort
+	Stamp  moldcast.Stamp // the arrival time
+}
+
+// Errors with which a Sink controls the Arbiter. After any other error the
+// packets wait in memory, and the call is repeated.
+var (
+	ErrPending  = errors.New("the disk is being read")      // The call is repeated at once.
+	ErrUnwanted = errors.New("the recording is not wanted") // The packets count as wrong_session.
+)
+
+// Sink provides the recordings. No method of a Sink or Recording may change the
+// Arbiter.
+type Sink interface {
+	// Load returns the stored takes that packets may continue, the current one last.
+	Load(name moldcast.Session) ([]Stored, error)
+
+	// Create begins a new take. The cause is a sentence for the log, and is empty
+	// for the first take of a session.
+	Create(name moldcast.Session, cause string) (Recording, error)
+}
+
+// Stored is a take that existed before.
+type Stored struct {
+	Recording Recording
+	Held      moldcast.Held
+}
+
+// Recording stores the messages of one take.
+type Recording interface {
+	// Append copies the messages that are not stored yet, and returns their
+	// number. After an error they stay missing.
+	Append(p moldcast.Piece) (stored int, err error)
+
+	// Room reports whether repairs from first on could be stored now.
+	Room(first moldcast.Seq) bool
+
+	// CompareRecent counts the messages that equal, or differ from, the newest
+	// stored ones. It runs for every duplicate, so it must use only memory.
+	CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int)
+
+	// Compare compares with all stored messages. Only decisions about takes use it.
+	Compare(first moldcast.Seq, m moldcast.Messages) Match
+
+	// Start sets the first sequence, or lowers it.
+	Start(first moldcast.Seq)
+
+	// Mark stores a heartbeat or a confirmed End of Session.
+	Mark(m moldcast.Mark)
+
+	// Withdraw cancels the End of Session and the lost ranges above the head.
+	Withdraw()
+
+	// Lose records that a range is lost. Its messages may still arrive.
+	Lose(r moldcast.Range)
+
+	// SetCurrent says whether the take answers for its session name.
+	SetCurrent(current bool)
+
+	// Close is the last call. If the sender has continued with another take or
+	// session, next is that one, and else nil.
+	Close(t, next *Take)
+}
+
+// Match is the result of a comparison with stored messages.
+type Match uint8
+
+// The results of a comparison.
+const (
+	Unknown   Match = iota // None of the messages is stored.
+	Same                   // All stored ones are equal.
+	Different              // At least one differs.
+	Pending                // The disk is being read. The call is repeated.
+)
+
+// MatchOf converts the counts of CompareRecent.
+func MatchOf(same, different int) Match {
+	switch {
+	case different > 0:
+		return Different
+	case same > 0:
+		return Same
+	}
+	return Unknown
+}
+
+// Counters of a channel only grow. After its decision, every datagram counts in
+// one of Packets, Malformed, Implausible and WrongSession.
+type Counters struct {
+	Packets    uint64 `json:"packets"`    // datagrams of lines and answers, including heartbeats
+	Messages   uint64 `json:"messages"`   // stored for the first time
+	Bytes      uint64 `json:"bytes"`      // their payload
+	Duplicates uint64 `json:"duplicates"` // messages that were stored before
+	gap.Counters
+	QueueDropped  uint64 `json:"queue_dropped"`     // messages or datagrams that found a queue full; they stay missing
+	KernelDropped uint64 `json:"kernel_dropped"`    // datagrams that found a socket full
+	Malformed     uint64 `json:"malformed"`         // datagrams that did not parse
+	Implausible   uint64 `json:"implausible"`       // datagrams of a run that was not confirmed
+	Conflicts     uint64 `json:"conflicts"`         // messages of packets that contradict stored bytes
+	WrongSession  uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
+	NaksSent      uint64 `json:"naks_sent"`         // requests to request servers
+	Streamed      uint64 `json:"messages_streamed"` // messages stored from recovery streams
+
+	Early uint64 `json:"-"` // stored messages above an open gap
+	Late  uint64 `json:"-"` // stored messages below the head
+}
+
+// Add adds the counters of another channel.
+func (c *Counters) Add(o Counters) { addFields(reflect.ValueOf(c).Elem(), reflect.ValueOf(o)) }
+
+// addFields adds two structs of counters.
+func addFields(sum, v reflect.Value) {
+	for _, f := range reflect.VisibleFields(v.Type()) {
+		if field := sum.FieldByIndex(f.Index); !f.Anonymous {
+			field.SetUint(field.Uint() + v.FieldByIndex(f.Index).Uint())
+		}
+	}
+}

@@ -1,0 +1,297 @@
+package arbiter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	// newDay is the silence after which a session name is assumed to be reused.
+	newDay = 12 * time.Hour
+
+	// takeoverWait is how long a stream must pause before another address replaces it.
+	takeoverWait = 20 * time.Millisecond
+
+	// diskWait is how much longer than usual a decision waits for the disk.
+	diskWait = 10 * time.Second
+)
+
+// A verdict says what becomes of a run. Any other value than these begins
+// another take, and is its cause.
+type verdict string
+
+const (
+	wait      verdict = "wait"
+	join      verdict = "join"
+	reject    verdict = "reject"
+	firstTake verdict = ""
+)
+
+// evidence is what time and the other packets say about a run.
+type evidence struct {
+	final     bool // the decision cannot wait any longer
+	unopposed bool // it is final, and the established stream has not continued
+	confirmed bool
+}
+
+// ifConfirmed returns v for a confirmed run, and rejects any other in the end.
+func (e evidence) ifConfirmed(v verdict) verdict {
+	switch {
+	case e.confirmed:
+		return v
+	case e.final:
+		return reject
+	}
+	return wait
+}
+
+func (a *Arbiter) decideAll(s *session, force bool) {
+	for i := 0; i < len(s.sources) && s.runs > 0; i++ {
+		if src := s.sources[i]; src.run != nil {
+			a.decide(src, force)
+		}
+	}
+}
+
+// decide ends the run of src if enough is known, or if force is set.
+func (a *Arbiter) decide(src *source, force bool) {
+	s, r := src.session, src.run
+	if a.now < s.retryAt {
+		return
+	}
+	force = force || a.waiting > maxWaiting || a.now >= r.due.Add(diskWait)
+	v := firstTake
+	if r.home != nil {
+		if !a.compare(r, force) {
+			return
+		}
+		v = a.judge(r, a.weigh(r, force))
+	}
+	switch {
+	case v == wait:
+		a.doubt(s, r)
+		return
+	case v == reject:
+		a.reject(src)
+		return
+	case v == join && (r.same > 0 || r.known):
+		a.join(src)
+		return
+	}
+	switch other, pending := a.otherTake(src, v != join); {
+	case other != nil:
+		a.move(src, other)
+	case pending && !force:
+	case v == join:
+		a.join(src)
+	default:
+		a.beginTake(src, string(v))
+	}
+}
+
+func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
+	e.final = force || a.now >= r.due || r.rivals >= confirmPackets || r.rivals > 0 && r.data == 0
+	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < maxDelay
+	switch {
+	case r.streak >= confirmPackets:
+		e.confirmed = !r.stranger || e.final || a.now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
+	case r.different >= confirmPackets:
+		e.confirmed = e.final // Two senders use the name at the same time.
+	default:
+		e.confirmed = r.streak >= 2 && e.unopposed
+	}
+	return e
+}
+
+// judge applies the table of the package documentation.
+func (a *Arbiter) judge(r *run, e evidence) verdict {
+	t := r.home
+	back := goesBack(r.First, r.from)
+	conflict := r.different > 1 || r.different == 1 && r.agreeing == 0
+	// A standby that repeats the newest numbers appears only in a running session.
+	if conflict && (back || t.ended || t.active == 0 || a.nextDay(r)) {
+		return e.ifConfirmed("the sender repeats sequence numbers with other messages")
+	}
+	if a.cfg.Feed.Restart == moldcast.RestartSequence && r.known && r.First == 1 && r.from > maxBack {
+		e.confirmed = r.rivalAt == 0 && r.data >= confirmPackets
+		return e.ifConfirmed("the sequence numbers begin again")
+	}
+	// A single packet is enough here, because nothing speaks against it.
+	alone := e
+	alone.confirmed = e.confirmed || e.unopposed
+	if r.stranger && !alone.confirmed && r.sample(t) != Same {
+		return e.ifConfirmed(wait)
+	}
+	switch {
+	case t.ended && r.Next > t.end && r.same == 0 && (r.First > t.end || !a.recent(t.claim.at)):
+		alone.confirmed = alone.confirmed && r.ends < r.compared
+		return alone.ifConfirmed("messages follow the End of Session")
+	case back:
+		return a.judgeBack(r, e)
+	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
+		return e.ifConfirmed(wait)
+	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
+		return join
+	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger || !r.homeLive):
+		return a.judgeAhead(r, e)
+	}
+	return join
+}
+
+// judgeBack judges a run that goes back and has no conflict.
+func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
+	t := r.home
+	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0
+	switch {
+	case slowLine, r.Next >= r.from, r.rivals >= 2, r.known && r.fills >= confirmPackets:
+		return join
+	case !e.final:
+		return wait
+	case !e.confirmed || r.same > 0 || !r.consecutive || r.ends == r.compared:
+		return join
+	}
+	earlier := t.active == 0 && r.packets[0].Stamp < t.lastStamp // Files are imported in any order.
+	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest
+	if earlier || connects && !a.nextDay(r) || r.data == 0 && r.First > 1 {
+		return join
+	}
+	return "the sequence numbers begin again"
+}
+
+// judgeAhead judges a run that has no message in common with its home.
+func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
+	switch match := a.probe(r, e.final); {
+	case match == Pending:
+		return wait
+	case match == Different:
+		return "a source of repairs holds other messages than the archive"
+	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
+		return "the session was silent for 12 hours"
+	}
+	return join
+}
+
+// nextDay reports whether a long silence lies between r and its home.
+func (a *Arbiter) nextDay(r *run) bool {
+	if t := r.home; t.active == 0 {
+		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= newDay
+	}
+	return r.began.Sub(r.home.active) >= newDay
+}
+
+// otherTake looks for an open take that holds the bytes of the run of src. After
+// a restart, it also accepts a take that another line has just begun.
+func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending bool) {
+	r, newer := src.run, true
+	for _, t := range slices.Backward(src.session.takes) {
+		if t == r.home {
+			newer = false
+			continue
+		}
+		switch r.sample(t) {
+		case Same:
+			return t, false
+		case Pending:
+			pending = true
+		case Unknown:
+			if found == nil && newer && (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(src.line) {
+				found = t
+			}
+		}
+	}
+	return found, pending
+}
+
+// join adds the run of src to its home.
+func (a *Arbiter) join(src *source) {
+	r, t := src.run, src.run.home
+	packets := a.endRun(src)
+	if src.take != t {
+		src.position = position{take: t, high: min(r.First, t.known), port: r.port}
+		if !r.homeLive {
+			// A sender that repeats the take is compared until it reaches the head.
+			src.high = t.head
+		}
+	} else if r.fills >= confirmPackets && r.same == 0 && r.rivalAt == 0 {
+		src.high = r.First // The stream is here, and its highest packet was a stray.
+	}
+	if t.active == 0 && r.First > t.known {
+		t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
+		t.known = r.First
+	}
+	if !r.homeLive {
+		t.joined = a.now
+	}
+	src.active, t.active = a.now, a.now
+	t.acceptAll(src, packets)
+}
+
+// reject discards the run of src, except what lies before an equal packet.
+func (a *Arbiter) reject(src *source) {
+	r := src.run
+	packets := a.endRun(src)
+	for i, p := range slices.Backward(packets) {
+		switch {
+		case p.match == Same && !r.stranger:
+			r.home.acceptAll(&source{session: src.session, line: src.line, position: position{high: r.from}}, packets[:i+1])
+			return
+		case r.different > 0:
+			a.Counters.Packets++
+			a.Counters.Conflicts += uint64(p.Msgs.Len())
+		default:
+			a.Counters.Implausible++
+		}
+	}
+}
+
+// move lets src follow another take, beginning with its run.
+func (a *Arbiter) move(src *source, t *Take) {
+	r := src.run
+	packets := a.endRun(src)
+	src.previous, src.disputed = src.position, nil
+	src.position = position{take: t, high: r.First, port: r.port, active: a.now}
+	if t.active == 0 && t.lowest != 0 {
+		src.high = t.head
+	}
+	if r.home != nil && r.home.followers() == 0 {
+		r.home.confirmEnd()
+	}
+	t.active = a.now
+	t.accept(src, &packets[0].Packet)
+	for _, p := range packets[1:] {
+		a.route(src.session, &p.Packet) // The run may contain the next restart.
+	}
+	a.elect(src.session)
+}
+
+// beginTake creates a take for the run of src.
+func (a *Arbiter) beginTake(src *source, cause string) {
+	s, r := src.session, src.run
+	if len(s.takes) >= maxTakes && !a.cfg.Offline {
+		i := slices.IndexFunc(s.takes, (*Take).unused)
+		if i < 0 {
+			a.reject(src)
+			return
+		}
+		a.closeTake(s.takes[i])
+	}
+	rec, err := a.sink.Create(s.name, cause)
+	if err == ErrUnwanted {
+		a.Counters.WrongSession += uint64(len(a.endRun(src)))
+		return
+	}
+	if err != nil {
+		s.retryAt = a.now.Add(sinkRetry)
+		return
+	}
+	s.distrust()
+	t := a.newTake(s, rec)
+	if s.current == nil {
+		s.current = t
+	}
+	rec.SetCurrent(t == s.current)
+	t.start(r.First, r.packets[0].Stamp)
+	a.move(src, t)
+}

@@ -1,0 +1,42 @@
+// Package arbiter judges the packets of one channel: each message is new, a
+// duplicate, a conflict, or part of another take. It is pure: it takes the time
+// as an argument, and passes its decisions to a [Sink].
+//
+// # Sources and takes
+//
+// A take is one recording under a session name. A source is a sender's address
+// on one line, and it follows one take. A packet that continues its source is
+// stored at once, even if earlier messages are missing (take.go). If a message
+// arrives twice with different bytes, the first bytes count.
+//
+// Any other packet begins a run, which waits in memory for a decision (run.go,
+// decide.go). The packets of the established stream pass it meanwhile. A run is
+// confirmed by 16 packets in a row, or by 2 if the established stream on its
+// line stays silent for two heartbeat intervals. So a few forged packets change
+// nothing, and a real restart loses nothing.
+//
+//	the run                                      if confirmed      else
+//	goes back, with other bytes                  another take      conflicts
+//	goes back, below all stored messages         another take      same take
+//	goes back, with the same bytes               same take         same take
+//	continues after the End of Session           another take      implausible
+//	is more than 100,000 above the head          see below         implausible
+//	comes from a new address beside a live one   see below         implausible
+//
+// To go back means to begin more than 1,000 below the highest message of the
+// source, or in the first quarter of the session. Another take is an open one
+// that holds the same bytes, or a new one. A new take inherits nothing.
+//
+// After a start or a pause, a run may lie above the head, where nothing can be
+// compared. Then the highest stored message is requested (repairs.go). If the
+// answer differs, the run is a new take. Without an answer it is a new take only
+// after 12 hours of silence.
+//
+// The current take is the one that answers requests. It changes after three
+// silent heartbeat intervals, or when all its sources have left it.
+//
+// # Limits
+//
+// MoldUDP64 has no authentication. A packet with the sender's address and with
+// messages that have not arrived yet is stored, whoever sent it.
+package arbiter

@@ -1,0 +1,322 @@
+package arbiter
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	maxJump        = 100_000 // messages above the head that need no confirmation
+	maxBack        = 1000    // messages below the highest that are no restart
+	confirmPackets = 16
+	nearPackets    = 4                      // may be lost in a row by chance
+	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
+	packetCost     = 160                    // bytes of memory beside the messages
+)
+
+// A position is where a source is in a take.
+type position struct {
+	take   *Take
+	high   moldcast.Seq // one past its highest message
+	passed moldcast.Seq // it has sent two packets at or above this
+	newest moldcast.Seq // the first sequence of its newest packet
+	port   uint16       // a restarted sender usually has another UDP port
+	active moldcast.Instant
+}
+
+// A source is one sender on one line.
+type source struct {
+	session *session
+	line    int
+	addr    netip.Addr
+	position
+	previous position // before its last restart
+	run      *run     // nil unless packets wait for a decision
+	size     int      // the most messages in one packet
+	disputed *Packet  // see Take.dispute
+}
+
+// A queue holds copies of packets.
+type queue struct {
+	packets []*waitingPacket
+	bytes   int
+}
+
+type waitingPacket struct {
+	Packet
+	match Match // with the home of its run
+}
+
+func (p *Packet) clone() Packet {
+	c := *p
+	c.Msgs, c.Header = p.Msgs.Clone(), bytes.Clone(p.Header)
+	return c
+}
+
+// enqueue copies p. If memory is short it keeps only the first packet of a
+// queue, so that the dropped ones become a gap.
+func (a *Arbiter) enqueue(q *queue, p *Packet) {
+	if a.waiting > maxWaiting && len(q.packets) > 0 {
+		a.drop(&waitingPacket{Packet: *p})
+		return
+	}
+	size := packetCost + len(p.Msgs.Framed())
+	q.packets = append(q.packets, &waitingPacket{Packet: p.clone()})
+	q.bytes += size
+	a.waiting += size
+}
+
+func (a *Arbiter) dequeue(q *queue) []*waitingPacket {
+	packets := q.packets
+	a.waiting -= q.bytes
+	*q = queue{}
+	return packets
+}
+
+// drop counts packets that could not be stored.
+func (a *Arbiter) drop(packets ...*waitingPacket) {
+	for _, p := range packets {
+		a.Counters.Packets++
+		a.Counters.QueueDropped += uint64(p.Msgs.Len())
+	}
+}
+
+// A run is a series of packets that does not simply continue a take.
+type run struct {
+	queue
+	moldcast.Range       // from its lowest to its highest number
+	home           *Take // the take that it would continue; nil in a new session
+	from           moldcast.Seq
+	port           uint16
+	began, due     moldcast.Instant
+
+	known    bool // its source follows home
+	stranger bool // another live source on its line follows home
+	homeLive bool // home was receiving packets when the run began
+
+	// These count packets, and are the result of compare.
+	compared, data, ends   int
+	same, different, fills int
+	agreeing               int  // equal packets since the last conflict
+	streak                 int  // packets since the last equal or rival one
+	consecutive            bool // one packet has exactly continued another
+	doubted                bool // see Arbiter.doubt
+
+	// A rival is a packet that continues home on the same line.
+	rivals  int // since the last packet of the run
+	rivalAt moldcast.Instant
+
+	probe probe
+}
+
+// goesBack reports whether q is too far below high to be a standby's repetition.
+// The quarter stands for "from 1" if the first packets of a restart are lost.
+func goesBack(q, high moldcast.Seq) bool {
+	return q < high && (high-q > maxBack || q <= max(1, high/4))
+}
+
+func distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
+
+// near reports whether at most so many packets of src lie between a and b.
+func (src *source) near(a, b moldcast.Seq, packets int) bool {
+	return distance(a, b) <= moldcast.Seq(packets*src.size)
+}
+
+// route passes a packet to the take of its source, or to a run.
+func (a *Arbiter) route(s *session, p *Packet) {
+	src := a.source(s, p)
+	if src == nil {
+		a.Counters.WrongSession++
+		return
+	}
+	src.size = max(src.size, p.Msgs.Len())
+	if !a.recent(src.active) {
+		// The sender may have restarted unseen.
+		src.position, src.previous = position{}, position{}
+	}
+	if src.previous.take != nil && src.run == nil {
+		a.returnIfContinued(src, p)
+	}
+	if src.take != nil && !src.runClaims(p) && a.continues(src, p) {
+		src.take.accept(src, p)
+		return
+	}
+	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
+		r.consecutive = false // Packets in no order are no stream.
+		if a.decide(src, true); src.run != r {
+			a.route(s, p)
+			return
+		}
+	}
+	a.hold(src, p)
+	a.decide(src, false)
+}
+
+// source finds or adds the source of p. In a full table it replaces one that
+// follows no take. It returns nil if there is none.
+func (a *Arbiter) source(s *session, p *Packet) *source {
+	for _, src := range s.sources {
+		if src.line == p.Line && src.addr == p.Sender.Addr() {
+			return src
+		}
+	}
+	if len(s.sources) >= maxSources && !a.cfg.Offline {
+		i := slices.IndexFunc(s.sources, func(src *source) bool { return !a.recent(src.active) })
+		if i < 0 {
+			return nil
+		}
+		if s.sources[i].run != nil {
+			a.reject(s.sources[i])
+		}
+		s.sources = slices.Delete(s.sources, i, i+1)
+	}
+	src := &source{session: s, line: p.Line, addr: p.Sender.Addr()}
+	s.sources = append(s.sources, src)
+	return src
+}
+
+// returnIfContinued moves src back to its previous take if p continues that one.
+// The packet is then late, or the restart was forged.
+func (a *Arbiter) returnIfContinued(src *source, p *Packet) {
+	old := src.previous
+	samePort := old.port == src.port
+	switch {
+	case !a.recent(old.active), samePort && src.near(src.high, old.high, nearPackets):
+		src.previous = position{} // The two takes cannot be distinguished any more.
+	case p.Sender.Port() != old.port, !src.near(p.First, old.high, confirmPackets):
+	case samePort && (src.near(p.First, src.high, nearPackets) || distance(p.First, src.high) < distance(p.First, old.high)):
+	case old.take.end != 0 && p.Range().Next > old.take.end:
+	case MatchOf(old.take.rec.CompareRecent(p.First, p.Msgs)) != Different:
+		src.position, src.previous = old, src.position
+	}
+}
+
+// runClaims reports whether p belongs to the run of src rather than to its take.
+func (src *source) runClaims(p *Packet) bool {
+	r, port := src.run, p.Sender.Port()
+	switch {
+	case r == nil:
+		return false
+	case (port == r.port) != (port == src.port):
+		return port == r.port
+	case r.different > 1 && r.rivals == 0 && src.near(p.First, r.Next, nearPackets):
+		return true
+	}
+	return distance(p.First, r.Next) <= distance(p.First, src.high)
+}
+
+// continues reports whether p belongs to the take of src without a doubt.
+func (a *Arbiter) continues(src *source, p *Packet) bool {
+	t := src.take
+	switch {
+	case goesBack(p.First, src.high):
+		return src.run == nil && t.fitsHole(p)
+	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
+		return false
+	case p.First > t.known && p.Sender.Port() != src.port:
+		return src.near(p.First, t.known, nearPackets)
+	}
+	return !a.jumps(p.First, t.known)
+}
+
+func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
+	return q > head && q-head > maxJump && !a.cfg.Offline && !a.sparse()
+}
+
+// sparse reports whether the feed skips numbers, which then are not missing.
+func (a *Arbiter) sparse() bool { return a.cfg.Feed.Increments == moldcast.Rising }
+
+// hold adds p to the run of src, and begins one if necessary.
+func (a *Arbiter) hold(src *source, p *Packet) {
+	s, r := src.session, src.run
+	if r == nil {
+		r = &run{
+			Range: p.Range(), home: cmp.Or(src.take, s.current), known: src.take != nil,
+			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
+		}
+		if r.home != nil {
+			r.from, r.homeLive = cmp.Or(src.high, r.home.head), a.recent(r.home.active)
+			r.stranger = !r.known && r.home.followedOn(src.line)
+		}
+		src.run = r
+		s.runs++
+	} else if p.First == r.Next {
+		r.consecutive = true
+	}
+	r.First, r.Next, r.rivals = min(r.First, p.First), max(r.Next, p.Range().Next), 0
+	a.enqueue(&r.queue, p)
+}
+
+func (a *Arbiter) endRun(src *source) []*waitingPacket {
+	r := src.run
+	src.run = nil
+	src.session.runs--
+	return a.dequeue(&r.queue)
+}
+
+// noteRival tells the runs on a line that the established stream continues.
+func (s *session) noteRival(rival *source, now moldcast.Instant) {
+	for _, src := range s.sources {
+		if r := src.run; r != nil && src.line == rival.line && r.home == rival.take {
+			r.rivals++
+			r.streak, r.rivalAt = 0, now
+		}
+	}
+}
+
+// compare compares the new packets of r with its home. It returns false while
+// the disk is being read, unless the decision cannot wait.
+func (a *Arbiter) compare(r *run, force bool) bool {
+	for _, p := range r.packets[r.compared:] {
+		if p.Kind == moldcast.Data {
+			if p.match = r.home.compare(&p.Packet); p.match == Pending && !force {
+				return false
+			}
+			r.data++
+		}
+		r.compared++
+		r.streak++
+		switch {
+		case p.Kind == moldcast.End:
+			r.ends++
+		case p.match == Different:
+			r.different++
+			r.agreeing = 0
+		case p.match == Same:
+			a.agree(r)
+		case r.home.fitsHole(&p.Packet):
+			r.fills++
+		}
+	}
+	return true
+}
+
+func (a *Arbiter) agree(r *run) {
+	r.same++
+	if r.agreeing++; r.different < 2 {
+		r.streak = 0
+	}
+	if r.agreeing >= confirmPackets && r.different < 2 {
+		r.different = 0 // One damaged packet among equal ones is no restart.
+	}
+	// A restarted sender may begin with the same messages. They are kept for its
+	// take, and nothing new waits behind them.
+	const maxEqual = 8 << 20
+	if r.same == r.data && r.bytes < maxEqual {
+		r.due = a.now.Add(2 * a.cfg.Heartbeat)
+	}
+}
+
+// sample compares both ends of r with a take.
+func (r *run) sample(t *Take) (result Match) {
+	n := min(len(r.packets), confirmPackets)
+	for _, p := range slices.Concat(r.packets[:n], r.packets[max(n, len(r.packets)-n):]) {
+		result = max(result, t.compare(&p.Packet))
+	}
+	return result
+}

@@ -1,0 +1,406 @@
+package arbiter
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+// So long a skipped message may be out of order, with one line and with several.
+const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
+
+// Take is an open recording. Only the owner of the Arbiter may use it.
+type Take struct {
+	arbiter *Arbiter
+	session *session
+	rec     Recording
+	gaps    *gap.Schedule
+
+	first        moldcast.Seq // where the recording begins
+	floor        moldcast.Seq // nothing below is wanted
+	lowest, head moldcast.Seq // the bounds of the stored messages; lowest is 0 without any
+	known        moldcast.Seq // one past the highest message that is known to exist
+
+	began  moldcast.Instant
+	active moldcast.Instant // when a source last continued it; 0 if it is only loaded
+	joined moldcast.Instant // when it last continued after a silence
+	closed bool
+
+	packets               int
+	firstStamp, lastStamp moldcast.Stamp // of its packets
+	headStamp             moldcast.Stamp // of its highest message
+
+	claim claim
+	end   moldcast.Seq // from an End of Session, or 0
+	ended bool         // the end is confirmed
+
+	sender *source // receives the requests of --rerequest source
+	checks []check // for each source of repairs
+	wanted moldcast.Range
+	lines  []line
+	race   race
+}
+
+// A claim is a heartbeat above the head, or an End of Session. It has no bytes
+// to compare, so it counts only while its source does not contradict it.
+type claim struct {
+	by   *source
+	at   moldcast.Instant
+	mark moldcast.Mark
+	from moldcast.Seq // what was known before
+}
+
+func (a *Arbiter) newTake(s *session, rec Recording) *Take {
+	t := &Take{arbiter: a, session: s, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
+	t.gaps = gap.New(a.cfg.Gap, requester{t}, &a.Counters.Counters)
+	s.takes = append(s.takes, t)
+	return t
+}
+
+// start begins an empty take whose first packet has the sequence q.
+func (t *Take) start(q moldcast.Seq, stamp moldcast.Stamp) {
+	if !t.arbiter.sparse() {
+		t.floor = max(t.floor, t.arbiter.cfg.From)
+	}
+	t.first = cmp.Or(t.floor, q)
+	t.known = max(t.first, q)
+	t.rec.Start(t.first)
+	t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.first, Next: q}, After: stamp})
+}
+
+// resume continues a stored take.
+func (t *Take) resume(h moldcast.Held) {
+	t.first, t.floor, t.known = h.First, h.Floor, h.Head
+	t.end, t.ended, t.headStamp, t.lastStamp = h.End, h.Ended, h.HeadTime, h.HeadTime
+	var stored moldcast.Set
+	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
+	for _, hole := range h.Holes {
+		stored.Remove(hole.Range)
+		t.addOld(hole)
+	}
+	t.lowest, t.head = stored.Bounds().First, max(stored.Bounds().Next, h.Floor)
+}
+
+func (t *Take) addOld(h moldcast.Hole) {
+	if !h.Range.Empty() && h.Range.First != 0 && !t.arbiter.sparse() {
+		t.gaps.AddOld(t.arbiter.now, h)
+	}
+}
+
+// Session is the name of the take.
+func (t *Take) Session() moldcast.Session { return t.session.name }
+
+// Recording is what the Sink returned for the take.
+func (t *Take) Recording() Recording { return t.rec }
+
+// Gaps holds the missing ranges. The caller must not change it.
+func (t *Take) Gaps() *gap.Schedule { return t.gaps }
+
+// Repairing reports whether a gap is open. A take that is only loaded has none.
+func (t *Take) Repairing() bool { return t.active != 0 && t.gaps.Open() > 0 }
+
+// Current reports whether the take answers for its session name.
+func (t *Take) Current() bool { return t == t.session.current }
+
+// Forget stops requesting and storing the messages below floor.
+func (t *Take) Forget(floor moldcast.Seq) {
+	if floor > t.floor {
+		t.floor, t.first, t.known = floor, max(t.first, floor), max(t.known, floor)
+		t.gaps.Forget(moldcast.Range{First: 1, Next: floor})
+	}
+}
+
+func (t *Take) followedBy(src *source) bool { return src.take == t && t.arbiter.recent(src.active) }
+
+func (t *Take) followedOn(line int) bool {
+	return slices.ContainsFunc(t.session.sources, func(src *source) bool { return src.line == line && t.followedBy(src) })
+}
+
+func (t *Take) followers() (n int) {
+	for _, src := range t.session.sources {
+		if t.followedBy(src) {
+			n++
+		}
+	}
+	return n
+}
+
+func (t *Take) unused() bool {
+	return !t.Current() && !slices.ContainsFunc(t.session.sources, func(src *source) bool {
+		return t.followedBy(src) || src.run != nil && src.run.home == t
+	})
+}
+
+// established reports whether t has received more than a few stray packets.
+func (t *Take) established() bool {
+	return t.packets > 1 && (t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
+}
+
+// successor returns the take with which the sender has continued, or nil.
+func (t *Take) successor() *Take {
+	a := t.arbiter
+	if !t.Current() {
+		return t.session.current
+	}
+	for o := range a.Takes {
+		if a.now.Sub(t.active) > closeAfter && o.session != t.session && o.began >= t.active && o.established() {
+			return o
+		}
+	}
+	return nil
+}
+
+// over reports whether no more live messages are expected.
+func (t *Take) over() bool {
+	return t.ended || t.followers() == 0 && (!t.established() || t.successor() != nil)
+}
+
+// SettleTime is how long a skipped message may be out of order.
+func (t *Take) SettleTime() time.Duration {
+	if t.followers() > 1 {
+		return settleLines
+	}
+	return settleOneLine
+}
+
+func (t *Take) compare(p *Packet) Match {
+	if p.Kind != moldcast.Data || p.First >= t.head {
+		return Unknown
+	}
+	return t.rec.Compare(p.First, p.Msgs)
+}
+
+// fitsHole reports whether all messages of p are missing between stored ones.
+func (t *Take) fitsHole(p *Packet) bool {
+	missing, _ := t.gaps.Missing(p.Range())
+	return p.First > t.lowest && missing == p.Range()
+}
+
+func (t *Take) acceptAll(src *source, packets []*waitingPacket) {
+	for _, p := range packets {
+		if p.match == Different {
+			t.dispute(src, &p.Packet)
+		} else {
+			t.accept(src, &p.Packet)
+		}
+	}
+}
+
+// accept stores the new messages of a packet that belongs to t.
+func (t *Take) accept(src *source, p *Packet) {
+	a := t.arbiter
+	var same, different, stored int
+	if p.Kind == moldcast.Data && p.First < t.head {
+		if same, different = t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
+			t.dispute(src, p)
+			return
+		}
+	}
+	if t.first == 0 {
+		t.start(p.First, p.Stamp) // An earlier process has left the take empty.
+	}
+	a.Counters.Packets++
+	t.packets++
+	t.firstStamp, t.lastStamp = cmp.Or(t.firstStamp, p.Stamp), p.Stamp
+	if p.Range().Next > src.high || p.First == src.high {
+		t.advance(src, p)
+	}
+	switch {
+	case p.Kind != moldcast.Data:
+		t.mark(src, p)
+	case same == p.Msgs.Len():
+		a.Counters.Duplicates += uint64(same)
+	default:
+		stored = t.store(p.piece(), gap.Live)
+	}
+	t.measure(p, stored)
+	if t.gaps.Settling() {
+		t.settle()
+	}
+}
+
+func (p *Packet) piece() moldcast.Piece {
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Heard: p.Stamp, Line: uint8(p.Line)}
+}
+
+// dispute counts a packet that contradicts stored messages. It may also hold new
+// messages of a standby. They are stored if the next packet continues them.
+func (t *Take) dispute(src *source, p *Packet) {
+	t.arbiter.Counters.Packets++
+	t.arbiter.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.head}).Len()
+	if p.Range().Next > t.head {
+		rest := p.clone()
+		_, rest.Msgs = rest.Msgs.Split(int(t.head - p.First))
+		rest.First, src.disputed = t.head, &rest
+	}
+}
+
+// advance notes that p continues the stream of src.
+func (t *Take) advance(src *source, p *Packet) {
+	a, next := t.arbiter, p.Range().Next
+	if d := src.disputed; d != nil && d.Range().Next == p.First {
+		t.store(d.piece(), gap.Live)
+	}
+	if p.Kind == moldcast.Data {
+		src.high, src.port = next, p.Sender.Port()
+	}
+	src.passed, src.newest, src.disputed = src.newest, p.First, nil
+	src.active, t.active = a.now, a.now
+	if t.sender == nil || t.sender.take != t || a.now.Sub(t.sender.active) > a.Silence()/2 {
+		t.sender = src
+	}
+	if t.session.runs > 0 {
+		t.session.noteRival(src, a.now)
+	}
+	c := &t.claim
+	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || t.end != 0 && p.Kind == moldcast.Heartbeat)
+	if contradicts || t.end != 0 && next > t.end {
+		t.withdraw()
+	}
+	if p.Kind == moldcast.Data && t.end == 0 && next >= c.mark.Next {
+		c.by = nil
+	}
+}
+
+// withdraw cancels the claim, and with it the messages that only it announced.
+func (t *Take) withdraw() {
+	if real := max(t.head, t.first, t.claim.from); t.claim.by != nil && real < t.known {
+		t.gaps.Forget(moldcast.Range{First: real, Next: t.known})
+		t.known = real
+	}
+	t.claim, t.end, t.ended = claim{}, 0, false
+	t.rec.Withdraw()
+}
+
+// mark handles a heartbeat or an End of Session.
+func (t *Take) mark(src *source, p *Packet) {
+	a := t.arbiter
+	m := moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line)}
+	newEnd := p.Kind == moldcast.End && p.First >= t.head && t.end == 0
+	if newEnd || p.First > t.known {
+		if t.claim.by == nil {
+			t.claim.from = t.known
+		}
+		t.claim.by, t.claim.at, t.claim.mark = src, a.now, m
+		t.skipTo(p.First, 0)
+	}
+	switch {
+	case newEnd:
+		t.end = p.First
+		t.gaps.Forget(moldcast.Range{First: t.end, Next: t.known})
+		t.known = max(t.end, t.first)
+	case p.Kind == moldcast.Heartbeat:
+		t.rec.Mark(m)
+	case t.ended && p.First == t.end:
+		t.rec.Mark(m)
+		a.sawEnd = true
+	}
+}
+
+func (t *Take) review() {
+	a := t.arbiter
+	// A sender that continues would have sent a heartbeat by now.
+	if a.now.Sub(t.claim.at) >= a.cfg.Heartbeat*5/4 {
+		t.confirmEnd()
+	}
+	for i := range t.lines {
+		t.lines[i].age(a.now)
+	}
+}
+
+func (t *Take) confirmEnd() {
+	if t.end != 0 && !t.ended {
+		t.ended, t.arbiter.sawEnd = true, true
+		t.rec.Mark(t.claim.mark)
+	}
+}
+
+// skipTo notes that the messages below q exist. stamp is the time of q, or 0.
+func (t *Take) skipTo(q moldcast.Seq, stamp moldcast.Stamp) {
+	if q > t.known && !t.arbiter.sparse() {
+		hole := moldcast.Hole{Range: moldcast.Range{First: t.known, Next: q}, Before: t.headStamp, After: stamp}
+		t.gaps.Add(t.arbiter.now, hole, t.SettleTime())
+	}
+	t.known = max(t.known, q)
+}
+
+// settle turns the ranges that all live sources have passed into gaps.
+func (t *Take) settle() {
+	passed := t.known
+	for _, src := range t.session.sources {
+		if t.followedBy(src) {
+			passed = min(passed, src.passed)
+		}
+	}
+	t.gaps.Settle(t.arbiter.now, passed)
+}
+
+// store appends a piece, updates what is missing, and returns the number of new
+// messages.
+func (t *Take) store(p moldcast.Piece, source int) int {
+	c := &t.arbiter.Counters
+	if p.First < t.floor {
+		unwanted := min(t.floor-p.First, moldcast.Seq(p.Msgs.Len()))
+		c.Duplicates += uint64(unwanted)
+		if _, p.Msgs = p.Msgs.Split(int(unwanted)); p.Msgs.Len() == 0 {
+			return 0
+		}
+		p.First = t.floor
+	}
+	r := p.Range()
+	t.skipTo(r.First, p.Time)
+	stored, err := t.rec.Append(p)
+	if err != nil {
+		c.QueueDropped += r.Len()
+		t.extendDown(r.First, r.First, p.Time)
+		t.skipTo(r.Next, p.Time)
+		return 0
+	}
+	t.count(p, stored)
+	t.extendDown(r.First, r.Next, p.Time)
+	inOrder := r.First == t.head && t.head == t.known
+	t.known, t.lowest = max(t.known, r.Next), min(cmp.Or(t.lowest, r.First), r.First)
+	if r.Next > t.head {
+		t.head, t.headStamp = r.Next, p.Time
+	}
+	if !inOrder {
+		t.gaps.Fill(t.arbiter.now, gap.Arrival{Range: r, Time: p.Time, Source: source, Head: t.head})
+	}
+	return stored
+}
+
+// extendDown lets the take begin at first if that is lower. The messages from
+// missing up to its old beginning become a gap.
+func (t *Take) extendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
+	if first < t.first {
+		t.addOld(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.first}, Before: stamp})
+		t.first = first
+		t.rec.Start(first)
+	}
+}
+
+func (t *Take) count(p moldcast.Piece, stored int) {
+	c := &t.arbiter.Counters
+	c.Messages += uint64(stored)
+	c.Duplicates += uint64(p.Msgs.Len() - stored)
+	// The new messages of a packet are its last ones, unless it fills a gap.
+	skip := p.Msgs.Len() - stored
+	if p.Range().Next <= t.head {
+		c.Late += uint64(stored)
+		if missing, _ := t.gaps.Missing(p.Range()); !missing.Empty() {
+			skip = min(skip, int(missing.First-p.First))
+		}
+	} else if t.gaps.Open() > 0 || t.gaps.Settling() {
+		c.Early += uint64(stored)
+	}
+	_, fresh := p.Msgs.Split(skip)
+	fresh, _ = fresh.Split(stored)
+	c.Bytes += payload(fresh)
+}
+
+func payload(m moldcast.Messages) uint64 {
+	return uint64(len(m.Framed()) - m.Len()*moldcast.LengthSize)
+}

@@ -1,0 +1,168 @@
+// Package gap knows which messages of a recording are missing, and decides when
+// to request them and from which source. It is pure: every method takes the
+// time, and there is no goroutine, socket or clock.
+//
+// A missing range passes through these states until its messages arrive:
+//
+//	settling ──► ready ──► requested ──► resting ──► ready …
+//
+// While it settles, it may only be out of order. Then it is a gap. After
+// Config.Budget without progress it is lost: it is reported once, and still
+// requested every few seconds.
+//
+// Gaps of the live stream are requested oldest first. Gaps from before the
+// start follow newest first, because senders forget old messages first.
+//
+// A request server answers from the first requested message or not at all. So
+// if a range gets no answer, every second retry requests only its end. The
+// length of that end doubles after an answer and shrinks after none. This finds
+// the oldest message in a sender's ring without a model of the sender.
+package gap
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/hist"
+)
+
+// Defaults and limits of a Config.
+const (
+	DefaultRetry     = 2 * time.Millisecond
+	DefaultBudget    = 10 * time.Second
+	DefaultThreshold = 10_000
+	DefaultRate      = 20_000
+
+	Forever        = time.Duration(math.MaxInt64) // a Budget that never ends
+	MaxSources     = 64
+	MaxOutstanding = 64 // unanswered requests to one source
+)
+
+// Source describes a source of repairs.
+type Source struct {
+	// Stream is set for a recovery stream. It delivers a whole range, and the
+	// caller reports its end with Finish. A request server sends one packet.
+	Stream bool
+
+	// Window is the number of newest messages that it holds, or 0 if unknown.
+	// Older ones are not requested from it.
+	Window uint64
+}
+
+// Config configures a Schedule. A zero field selects its default.
+type Config struct {
+	Sources   []Source      // at most MaxSources
+	Retry     time.Duration // the least time before a request is repeated
+	Budget    time.Duration // a gap without progress for this long is lost
+	Patience  time.Duration // is added to Budget while the streams cannot be reached
+	Threshold uint64        // a gap of more messages goes to a stream first
+	Pace      *Pace         // is shared by the schedules of a channel
+	Seed      uint64        // of the jitter
+
+	// OldestFirst treats gaps from before the start like live ones. A consumer
+	// that delivers in order needs them first.
+	OldestFirst bool
+}
+
+// EnsureDefaults fills the fields that are zero.
+func (c *Config) EnsureDefaults() {
+	c.Retry = cmp.Or(c.Retry, DefaultRetry)
+	c.Budget = cmp.Or(c.Budget, DefaultBudget)
+	c.Threshold = cmp.Or(c.Threshold, DefaultThreshold)
+	if c.Pace == nil {
+		c.Pace = NewPace(DefaultRate, nil)
+	}
+}
+
+// Owner carries out the decisions of a Schedule. Its methods must not change
+// the Schedule.
+type Owner interface {
+	// Usable reports whether a source may receive requests now.
+	Usable(source int) bool
+
+	// Room reports whether messages from first on could be stored now. While
+	// they could not, they are not requested and their budget does not run.
+	Room(first moldcast.Seq) bool
+
+	// Request sends a request.
+	Request(source int, r moldcast.Range)
+
+	// Lose records that a range is lost.
+	Lose(r moldcast.Range)
+}
+
+// Counters only grow. Several schedules may share them.
+type Counters struct {
+	OutOfOrder        uint64 `json:"out_of_order"`       // messages that overtook others without causing a gap
+	GapsOpened        uint64 `json:"gaps_opened"`        // ranges that were still missing after they had settled
+	GapsRecovered     uint64 `json:"gaps_recovered"`     // gaps that were filled completely
+	MessagesRecovered uint64 `json:"messages_recovered"` // messages that arrived for a gap
+	MessagesLost      uint64 `json:"messages_lost"`      // messages whose budget ended
+	Stale             uint64 `json:"stale"`              // lost messages that arrived after all
+}
+
+// Gap is a range that is missing and not lost yet.
+type Gap struct {
+	moldcast.Range
+	Opened moldcast.Instant
+	Tries  int // requests since the last progress
+}
+
+// Gaps yields the open gaps in order.
+func (s *Schedule) Gaps(yield func(Gap) bool) {
+	var g Gap
+	more := true
+	s.parts.Ascend(func(p *part) bool {
+		switch {
+		case p.lost || p.state == settling:
+		case p.First == g.Next:
+			g.Next = p.Next
+		default:
+			more = g.Empty() || yield(g)
+			g = Gap{p.Range, p.gap.opened, p.tries}
+		}
+		return more
+	})
+	if more && !g.Empty() {
+		yield(g)
+	}
+}
+
+// Open is the number of messages in open gaps.
+func (s *Schedule) Open() uint64 { return s.open }
+
+// Settling reports whether a range is missing that may only be out of order.
+func (s *Schedule) Settling() bool { return s.settling > 0 }
+
+// Complete reports whether nothing is missing or lost.
+func (s *Schedule) Complete() bool { return s.parts.Len() == 0 }
+
+// Busy reports whether more messages are expected: some are missing and not
+// lost, or lost ones are arriving.
+func (s *Schedule) Busy(now moldcast.Instant) bool {
+	return s.open > 0 || s.Settling() || !s.Complete() && now < s.revivedUntil
+}
+
+// RepairTimes holds how long the recovered gaps were open, in ns.
+func (s *Schedule) RepairTimes() *hist.Histogram { return &s.repairTimes }
+
+// RoundTrip is the smoothed round trip of the server that answered last, or 0.
+func (s *Schedule) RoundTrip() time.Duration {
+	if len(s.sources) == 0 {
+		return 0
+	}
+	return s.sources[s.preferred].roundTrip
+}
+
+// Window is the number of newest messages that a request server holds for
+// certain, judged by its answers of the last seconds. It is 0 without answers.
+func (s *Schedule) Window(now moldcast.Instant) (messages uint64) {
+	for _, src := range s.sources {
+		if now < src.depthUntil {
+			messages = max(messages, src.depth)
+		}
+	}
+	return messages
+}

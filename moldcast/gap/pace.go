@@ -1,0 +1,56 @@
+package gap
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"golang.org/x/time/rate"
+)
+
+// unansweredRate is the number of requests per second that may stay unanswered.
+const unansweredRate = 1000
+
+// Pace limits the requests of one channel. Each answer permits one more
+// request, so the rate exceeds 1,000 per second only while servers keep up.
+type Pace struct {
+	unanswered, channel, process *rate.Limiter
+	credit                       int // answers that have not permitted a request yet
+}
+
+// NewLimit allows perSecond requests, and a quarter of them at once.
+func NewLimit(perSecond int) *rate.Limiter {
+	return rate.NewLimiter(rate.Limit(perSecond), max(1, perSecond/4))
+}
+
+// NewPace allows at most perSecond requests. Channels with the same clock may
+// share the limit of their process, which may be nil.
+func NewPace(perSecond int, process *rate.Limiter) *Pace {
+	return &Pace{unanswered: NewLimit(unansweredRate), channel: NewLimit(perSecond), process: process}
+}
+
+// Allow reports whether a request may be sent now, and counts it if so.
+func (p *Pace) Allow(now moldcast.Instant) bool {
+	at := time.Unix(0, int64(now))
+	if p.credit == 0 && p.unanswered.TokensAt(at) < 1 || p.channel.TokensAt(at) < 1 {
+		return false
+	}
+	if p.process != nil && !p.process.AllowN(at, 1) {
+		return false
+	}
+	if p.credit > 0 {
+		p.credit--
+	} else {
+		p.unanswered.AllowN(at, 1)
+	}
+	return p.channel.AllowN(at, 1)
+}
+
+func (p *Pace) answered() { p.credit = min(p.credit+1, MaxOutstanding) }
+
+// Backoff returns least, doubled for each failure, but no more than most.
+func Backoff(least, most time.Duration, failures int) time.Duration {
+	for ; failures > 0 && least < most; failures-- {
+		least *= 2
+	}
+	return min(least, most)
+}

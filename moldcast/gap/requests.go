@@ -1,0 +1,289 @@
+package gap
+
+import (
+	"cmp"
+	"math/bits"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	maxRetry   = 250 * time.Millisecond
+	quickTries = 4 // after so many, more than chance is wrong with a range
+
+	// A lost range is requested every 1 to 10 s, and all together 100 times a second.
+	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
+	lostSpacing                = 10 * time.Millisecond
+
+	paceWait  = time.Millisecond
+	roomWait  = 20 * time.Millisecond
+	depthLife = 5 * time.Second // so long an answer shows what its server holds
+)
+
+// source is what a Schedule knows of a source of repairs.
+type source struct {
+	Source
+	outstanding int
+	roundTrip   time.Duration // smoothed; 0 before the first answer
+	depth       uint64        // how far below the head it has answered
+	depthUntil  moldcast.Instant
+}
+
+func (s *Schedule) streaming(p *part) bool {
+	return p.state == requested && s.sources[p.source].Stream
+}
+
+// Poll sends the requests that are due and reports lost ranges. head is one past
+// the highest known message. Call Poll after every change, and at the instant
+// that it returns.
+func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instant {
+	for s.parts.Len() > maxParts {
+		p, _ := s.parts.Min()
+		s.remove(p)
+		s.becomeLost(p)
+	}
+	for p, ok := s.timers.Min(); ok && p.due <= now; p, ok = s.timers.Min() {
+		s.remove(p)
+		if p.state == requested {
+			s.fail(now, p)
+		} else {
+			s.becomeGap(now, p)
+		}
+		s.insert(p)
+	}
+	s.nextRequest = moldcast.Never
+	for p, ok := s.queue.Min(); ok && s.serve(now, p, head); {
+		p, ok = s.queue.Min()
+	}
+	if p, ok := s.timers.Min(); ok {
+		return min(p.due, s.nextRequest)
+	}
+	return s.nextRequest
+}
+
+// serve requests the first part of the queue, or lets it rest. It returns false
+// if the whole queue must wait.
+func (s *Schedule) serve(now moldcast.Instant, p *part, head moldcast.Seq) bool {
+	if p.lost && p.tries > 0 && now < s.nextLost {
+		s.nextRequest = s.nextLost
+		return false
+	}
+	room := s.owner.Room(p.First)
+	source, full := s.choose(p, head)
+	if room && (full || source >= 0 && !s.cfg.Pace.Allow(now)) {
+		s.nextRequest = now.Add(paceWait)
+		return false
+	}
+	if room && source >= 0 && !s.sources[source].Stream {
+		s.spread(p)
+	}
+	s.remove(p)
+	defer s.insert(p)
+	p.deadline, p.sent = cmp.Or(p.deadline, now.Add(s.cfg.Budget)), now
+	switch {
+	case !room:
+		p.state, p.due, p.deadline = resting, now.Add(roomWait), 0
+	case source < 0:
+		p.tries++
+		s.rest(now, p)
+	default:
+		s.request(p, source, head)
+	}
+	return true
+}
+
+// choose returns the source for the next request of p, or -1. It also reports
+// whether the queue must wait for outstanding requests.
+func (s *Schedule) choose(p *part, head moldcast.Seq) (chosen int, full bool) {
+	start := s.preferred
+	if p.tries > 0 {
+		start = p.source + 1
+	}
+	chosen = -1
+	var hasServer, serverFull, streamFull bool
+	for k := range s.sources {
+		i := (start + k) % len(s.sources)
+		src := &s.sources[i]
+		hasServer = hasServer || !src.Stream
+		switch {
+		case p.lacking&(1<<i) != 0 || src.oldest(head) >= p.Next || !s.owner.Usable(i):
+		case src.outstanding >= MaxOutstanding:
+			serverFull, streamFull = serverFull || !src.Stream, streamFull || src.Stream
+		case src.Stream == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
+			return i, false
+		case chosen < 0:
+			chosen = i
+		}
+	}
+	// A slow stream must not delay the ranges that a request server can repair.
+	return chosen, serverFull || chosen < 0 && streamFull && !hasServer
+}
+
+// oldest is the lowest message that may be requested from src.
+func (src *source) oldest(head moldcast.Seq) moldcast.Seq {
+	if src.Window == 0 {
+		return 0
+	}
+	return head - min(head, moldcast.Seq(src.Window))
+}
+
+// spread splits a long range that is being answered, so that its parts are
+// requested in parallel. The last answer of each part is not full, so a part
+// keeps at least 8 answers.
+func (s *Schedule) spread(p *part) {
+	if p.continues && p.Len() >= 16*s.perAnswer && s.queue.Len() < MaxOutstanding {
+		s.split(p.First + moldcast.Seq(min(p.Len()/2, MaxOutstanding*s.perAnswer)))
+	}
+}
+
+func (s *Schedule) request(p *part, source int, head moldcast.Seq) {
+	src, r := &s.sources[source], p.Range
+	if p.lost && p.tries > 0 {
+		s.nextLost = p.sent.Add(lostSpacing)
+	}
+	p.state, p.source, p.due, p.continues = requested, source, moldcast.Never, false
+	p.tries++
+	if !src.Stream {
+		if p.fromEnd {
+			p.step = min(cmp.Or(p.step, 4*s.perAnswer), p.Len())
+			r.First = r.Next - moldcast.Seq(p.step)
+		}
+		r.First = max(r.First, src.oldest(head))
+		r.Next = r.First + moldcast.Seq(min(r.Len(), moldcast.MaxCount))
+		p.due = p.sent.Add(s.timeout(source))
+	}
+	s.owner.Request(source, r)
+}
+
+// timeout is how long the answer of a source may take.
+func (s *Schedule) timeout(source int) time.Duration {
+	return max(s.cfg.Retry, min(4*s.sources[source].roundTrip, maxRetry))
+}
+
+// fail handles a request that was not answered.
+func (s *Schedule) fail(now moldcast.Instant, p *part) {
+	switch {
+	case p.source != s.preferred && len(s.sources) > 1 && s.random.IntN(2) == 0:
+		// Otherwise one of two sources would get only the requests for the end.
+	case !p.fromEnd:
+		p.fromEnd = p.Len() > s.perAnswer || p.tries >= quickTries || p.lost
+	case p.step > 1:
+		p.fromEnd, p.step = false, max(1, p.step/4)
+	default:
+		// The source lacks both ends, but it may hold something between them.
+		p.fromEnd, p.step = false, 1+s.random.Uint64N(p.Len())
+	}
+	// Neighbours that both fail become one range again, with one series of retries.
+	if n := s.below(p.First); n != nil && n.state == resting && n.gap == p.gap && n.lost == p.lost &&
+		n.lacking == p.lacking && min(n.tries, p.tries) > quickTries {
+		s.remove(n)
+		p.First, p.before = n.First, n.before
+	}
+	s.rest(now, p)
+}
+
+// rest sets the time of the next try, and checks the budget.
+func (s *Schedule) rest(now moldcast.Instant, p *part) {
+	p.state, p.deadline = resting, cmp.Or(p.deadline, now.Add(s.cfg.Budget))
+	if len(s.sources) == 0 {
+		if p.due = p.deadline; p.lost || now >= p.deadline {
+			s.becomeLost(p)
+			p.due = moldcast.Never
+		}
+		return
+	}
+	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
+	expired := now >= p.deadline && (p.refused || now >= p.deadline.Add(s.cfg.Patience))
+	// The tries keep a process that was suspended from giving up at once.
+	if expired && p.tries >= quickTries || nowhere && s.cfg.Budget != Forever {
+		s.becomeLost(p)
+	}
+	wait := Backoff(s.timeout(p.source), max(maxRetry, s.cfg.Retry), p.tries-1)
+	if p.refused && s.sources[p.source].Stream {
+		wait *= 4 // Each try costs the peer a login.
+	}
+	if p.lost && now >= s.revivedUntil || nowhere {
+		wait, p.lacking = Backoff(minLostRetry, maxLostRetry, p.tries-1), 0
+	}
+	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
+	if !p.lost && p.deadline > now {
+		p.due = min(p.due, p.deadline)
+	}
+}
+
+func (s *Schedule) becomeLost(p *part) {
+	if !p.lost {
+		p.lost, p.tries = true, 1
+		s.counters.MessagesLost += p.Len()
+		s.owner.Lose(p.Range)
+	}
+}
+
+// learn updates what is known of the server that has answered for p.
+func (s *Schedule) learn(now moldcast.Instant, p *part, a Arrival) {
+	src := &s.sources[a.Source]
+	if src.Stream {
+		return
+	}
+	s.preferred = a.Source
+	s.cfg.Pace.answered()
+	if a.Next < p.Next {
+		s.perAnswer = (s.perAnswer + a.Len()) / 2
+	}
+	if depth := max(uint64(a.Head-a.First), src.Window); depth >= src.depth || now >= src.depthUntil {
+		src.depth, src.depthUntil = depth, now.Add(depthLife)
+	}
+	// After a retry the answer may belong to an earlier request. The sample is
+	// then only a lower bound.
+	if sample := now.Sub(p.sent); p.tries == 1 || p.tries > 1 && sample > src.roundTrip {
+		src.roundTrip = (7*cmp.Or(src.roundTrip, sample) + sample) / 8
+	}
+}
+
+// Outcome says why a stream has not delivered a range.
+type Outcome uint8
+
+// The outcomes of a stream.
+const (
+	Failed  Outcome = iota // The connection ended.
+	NotYet                 // The peer may still receive the range.
+	Lacking                // The peer has lost it. If all sources have, it is lost at once.
+	Ended                  // The session of the peer has ended before the range.
+)
+
+// Finish notes that a stream delivers no more of r.
+func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, outcome Outcome) {
+	s.split(r.First)
+	s.split(r.Next)
+	if s.find(r) == nil {
+		s.cfg.Pace.answered()
+	}
+	s.each(r, func(p *part) {
+		if p.state == requested && p.source == source {
+			p.tries, p.refused = max(p.tries, 1), p.refused || outcome != Failed
+			if outcome >= Lacking {
+				p.lacking |= 1 << source
+			}
+			s.rest(now, p)
+		}
+	})
+}
+
+// Hurry ends the rest of the ranges in r, because a client waits for them or a
+// source has become usable.
+func (s *Schedule) Hurry(now moldcast.Instant, r moldcast.Range) {
+	if p := s.find(r); p != nil && p.state == resting && p.First < r.First {
+		p.fromEnd, p.step = true, uint64(p.Next-r.First)
+	} else if p != nil && p.state == resting {
+		p.fromEnd = false
+	}
+	s.each(r, func(p *part) {
+		if p.state == resting {
+			p.state, p.due = ready, now
+			if p.lost {
+				p.tries = 0 // This moves it before the other lost ranges.
+			}
+		}
+	})
+}

@@ -1,0 +1,175 @@
+package receiver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/soup"
+)
+
+const (
+	snapshotTries = 20
+	peerLine      = 1 // A Listener treats the position of a peer like heartbeats of this line.
+	lastSeq       = moldcast.Seq(math.MaxInt64)
+)
+
+// Snapshot receives an application's state after all messages below a sequence.
+// Its methods run on another goroutine than Run, before any delivery. Their
+// errors end the Listener.
+type Snapshot interface {
+	// Latest is the highest acceptable sequence. 0 selects the newest snapshot.
+	Latest() moldcast.Seq
+
+	// Begin announces a snapshot of size bytes, and discards any earlier one.
+	Begin(seq moldcast.Seq, size uint64) error
+
+	Write(b []byte) error
+
+	// Done reports that the snapshot is complete and connects to the stream.
+	Done() error
+}
+
+var errNoSnapshot = errors.New("the peer has no snapshot")
+
+// usePeers fetches the snapshot, and follows the peers while the line is silent.
+// So a session can be received after its sender has stopped.
+func (l *Listener) usePeers(ctx context.Context) {
+	began := l.cfg.Clock.Now()
+	silent := func() bool { return l.cfg.Clock.Now().Sub(max(l.LastPacket(0), began)) > l.Arbiter.Silence() }
+	for turn, pause := 0, minReconnect; sleep(ctx, pause); turn++ {
+		var follow, join bool
+		if !l.Do(ctx, func() { follow, join = l.session != nil && silent(), l.take != nil && l.take.paused }) {
+			return
+		}
+		if pause = minReconnect; join {
+			l.join(ctx)
+		} else if follow {
+			l.follow(ctx, l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)], silent)
+			pause = streamIdle
+		}
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// follow reports the head and the end of a peer to the arbiter, which then
+// requests the messages like any others.
+func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) {
+	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, lastSeq))
+	if err != nil {
+		return
+	}
+	defer conn.close()
+	for more := true; more; {
+		e, err := conn.read(lastSeq, streamTimeout)
+		if err != nil {
+			return
+		}
+		p := arbiter.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
+		if p.Session, p.First, p.Kind = conn.session, max(conn.next, e.Range.Next), moldcast.Heartbeat; e.Kind == soup.End {
+			p.Kind = moldcast.End
+		}
+		offer := func() {
+			// The second packet confirms a long jump.
+			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
+			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
+			more = silent() && e.Kind != soup.End && (l.take == nil || !l.take.paused)
+		}
+		if !l.Do(ctx, offer) {
+			return
+		}
+	}
+}
+
+// join fetches a snapshot while the live stream is buffered, and then starts the
+// delivery. If no peer has a snapshot, it starts without one.
+func (l *Listener) join(ctx context.Context) {
+	log, addrs := l.cfg.Log, slices.Clone(l.cfg.Peers.Addrs)
+	log.Info("recovering: the live stream is buffered until a snapshot has arrived")
+	var seq moldcast.Seq
+	var err error
+	for failures := 0; len(addrs) > 0 && seq == 0 && err == nil; {
+		i := failures % len(addrs)
+		var failed error
+		if seq, failed, err = l.fetchSnapshot(ctx, addrs[i]); failed == errNoSnapshot {
+			addrs = slices.Delete(addrs, i, i+1)
+		} else if failed != nil {
+			if !sleep(ctx, gap.Backoff(minReconnect, maxReconnect, failures)) {
+				return
+			}
+			log.Warn("the snapshot is fetched again", "peer", addrs[i], "err", failed)
+			if failures++; failures == snapshotTries {
+				err = fmt.Errorf("no snapshot after %d tries: %w", failures, failed)
+			}
+		}
+	}
+	if seq == 0 && err == nil {
+		log.Warn("no peer has a snapshot; delivery begins without one")
+	}
+	l.Do(ctx, func() {
+		d := l.take
+		l.err, l.SnapshotSeq = cmp.Or(l.err, err), seq
+		d.first, d.paused = cmp.Or(seq, l.delivery.Snapshot.Latest(), 1), false
+		d.advance(moldcast.Range{Next: d.first})
+		l.forgetDelivered()
+	})
+}
+
+// fetchSnapshot returns the sequence of a snapshot, or a failure of the peer, or
+// an error of the Snapshot.
+func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast.Seq, failed, err error) {
+	snapshot := l.delivery.Snapshot
+	login := l.cfg.Peers.login(*l.session, snapshot.Latest())
+	login.User = soup.SnapshotLogin(login.User)
+	conn, failed := l.cfg.connect(ctx, addr, login)
+	if failed != nil {
+		return 0, failed, nil
+	}
+	defer conn.close()
+	for err == nil {
+		e, failed := conn.read(lastSeq, streamTimeout)
+		switch {
+		case failed != nil:
+			return 0, failed, nil
+		case e.Kind == soup.NoSnapshot:
+			return 0, errNoSnapshot, nil
+		case e.Kind == soup.Snapshot:
+			seq, err = e.First, snapshot.Begin(e.First, e.Size)
+		case e.Kind == soup.SnapshotBytes:
+			err = snapshot.Write(e.Bytes)
+		case e.Kind == soup.SnapshotDone && l.connects(ctx, conn, seq):
+			return seq, nil, snapshot.Done()
+		case e.Kind == soup.SnapshotDone:
+			l.Do(ctx, func() { l.SnapshotRestarts++ })
+			return 0, fmt.Errorf("message %d, which follows the snapshot, is missing", seq), nil
+		}
+	}
+	return 0, nil, err
+}
+
+// connects reports whether the message after a snapshot is buffered, is held by
+// the peer, or was not sent yet.
+func (l *Listener) connects(ctx context.Context, conn *connection, seq moldcast.Seq) bool {
+	buffered := false
+	if l.Do(ctx, func() { buffered = l.take.done.Contains(seq) }) && buffered {
+		return true
+	}
+	e, err := conn.read(lastSeq, streamTimeout)
+	return e.Kind == soup.Data || e.Kind == soup.End || errors.Is(err, os.ErrDeadlineExceeded)
+}

@@ -1,0 +1,256 @@
+package receiver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/google/btree"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"golang.org/x/time/rate"
+)
+
+// DefaultBufferBytes is the default of Delivery.BufferBytes.
+const DefaultBufferBytes = 64 << 20
+
+const (
+	recentBytes = 4 << 20 // of the ring that duplicates are compared with
+	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
+)
+
+// Delivery says how a Listener passes messages to an application. The functions
+// run on the goroutine of Run. Their error ends it, and ErrDone counts as none.
+type Delivery struct {
+	Messages func(moldcast.Piece) error // The piece is valid during the call.
+	Flush    func() error               // follows each batch; may be nil
+
+	// Unordered delivers messages on arrival. Otherwise they wait in a buffer for
+	// their predecessors. Those that do not fit are requested again later.
+	Unordered      bool
+	BufferBytes    int
+	BufferMessages int // 0 is no limit
+
+	// Snapshot receives the state that delivery begins with. It may be nil.
+	Snapshot Snapshot
+}
+
+// Listener is a Receiver that delivers each message of one take once. It takes
+// the first session that arrives.
+type Listener struct {
+	*Receiver
+	SnapshotSeq      moldcast.Seq // where delivery began after a snapshot, or 0
+	SnapshotRestarts uint64       // snapshots that did not connect to the stream
+
+	delivery Delivery
+	session  *moldcast.Session // nil until it is known
+	take     *delivered        // nil before the first packet
+	err      error
+}
+
+// NewListener is like New, with a Delivery in the place of the sink.
+func NewListener(cfg Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err error) {
+	d.BufferBytes = cmp.Or(d.BufferBytes, DefaultBufferBytes)
+	l = &Listener{delivery: d}
+	if len(cfg.Arbiter.Sessions) == 1 {
+		l.session = &cfg.Arbiter.Sessions[0]
+	}
+	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
+	cfg.Arbiter.KeepOpen = true
+	l.Receiver, err = New(cfg, inbox, l)
+	return l, err
+}
+
+// Run delivers until the session has ended or ctx is done. It fails if the
+// sender restarts, or if the session ends before the first wanted message.
+func (l *Listener) Run(ctx context.Context) error {
+	var peers sync.WaitGroup
+	defer peers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if len(l.cfg.Peers.Addrs) > 0 {
+		peers.Go(func() { l.usePeers(ctx) })
+	}
+	err := l.Receiver.Run(ctx, l.step)
+	l.Arbiter.Close(l.cfg.Clock.Now())
+	if l.err == ErrDone {
+		return err
+	}
+	return cmp.Or(err, l.err)
+}
+
+func (l *Listener) step(moldcast.Instant) error {
+	if l.err == nil && l.delivery.Flush != nil {
+		l.err = l.delivery.Flush()
+	}
+	d := l.take
+	if d == nil || d.paused || l.err != nil {
+		return l.err
+	}
+	l.forgetDelivered()
+	switch {
+	case d.end == 0 || d.next < d.end:
+		return nil
+	case d.first > d.end:
+		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
+	}
+	return ErrDone
+}
+
+// forgetDelivered ends the requests for lost messages that delivery has passed.
+func (l *Listener) forgetDelivered() {
+	for t := range l.Arbiter.Takes {
+		if t.Recording() == l.take {
+			t.Forget(l.take.next)
+		}
+	}
+}
+
+// Load implements arbiter.Sink.
+func (l *Listener) Load(name moldcast.Session) ([]arbiter.Stored, error) {
+	if l.session == nil {
+		l.session = &name
+	}
+	if *l.session != name {
+		return nil, arbiter.ErrUnwanted
+	}
+	return nil, nil
+}
+
+// Create implements arbiter.Sink. A later take delivers nothing. It exists so
+// that the arbiter can distinguish a restart from forged packets.
+func (l *Listener) Create(moldcast.Session, string) (arbiter.Recording, error) {
+	d := &delivered{
+		listener: l, recent: moldcast.NewRing(recentBytes), paused: l.take != nil || l.delivery.Snapshot != nil,
+		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
+		warn:   rate.Sometimes{First: 20, Interval: 10 * time.Second},
+	}
+	l.take = cmp.Or(l.take, d)
+	return d, nil
+}
+
+// delivered is the recording of a Listener.
+type delivered struct {
+	listener *Listener
+	recent   *moldcast.Ring
+	warn     rate.Sometimes
+
+	first, next, end moldcast.Seq // everything from first to next is delivered or lost
+	done             moldcast.Set // is delivered, buffered or lost
+	paused           bool         // until the snapshot has arrived
+
+	buffer          *btree.BTreeG[moldcast.Piece]
+	bytes, messages int // in the buffer
+}
+
+var errBufferFull = errors.New("the buffer is full")
+
+func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
+	if d != d.listener.take {
+		d.recent.Add(p)
+		return 0, nil
+	}
+	if !d.immediate(p.First) && d.full() {
+		return 0, errBufferFull
+	}
+	for p.Msgs.Len() > 0 {
+		part, done := d.done.Cut(p.Range())
+		piece := p
+		piece.Msgs, p.Msgs = p.Msgs.Split(int(part.Len()))
+		if p.First = part.Next; done {
+			continue
+		}
+		stored += piece.Msgs.Len()
+		d.recent.Add(piece)
+		if d.immediate(piece.First) {
+			d.deliver(piece)
+		} else {
+			piece.Msgs = piece.Msgs.Clone()
+			d.buffer.ReplaceOrInsert(piece)
+			d.count(piece, 1)
+		}
+		d.advance(part)
+	}
+	return stored, nil
+}
+
+func (d *delivered) immediate(q moldcast.Seq) bool {
+	return !d.paused && (q <= d.next || d.listener.delivery.Unordered)
+}
+
+func (d *delivered) full() bool {
+	limits := &d.listener.delivery
+	return d.bytes >= limits.BufferBytes || limits.BufferMessages > 0 && d.messages >= limits.BufferMessages
+}
+
+func (d *delivered) count(p moldcast.Piece, sign int) {
+	d.bytes += sign * (pieceCost + len(p.Msgs.Framed()))
+	d.messages += sign * p.Msgs.Len()
+}
+
+func (d *delivered) deliver(p moldcast.Piece) {
+	if l := d.listener; l.err == nil && p.Range().Next > d.first {
+		if p.First < d.first {
+			_, p.Msgs = p.Msgs.Split(int(d.first - p.First))
+			p.First = d.first
+		}
+		l.err = l.delivery.Messages(p)
+	}
+}
+
+// advance marks r as done, and delivers the buffered messages that follow.
+func (d *delivered) advance(r moldcast.Range) {
+	if d.done.Add(r); d.paused {
+		return
+	}
+	d.next = d.done.Ranges()[0].Next
+	for p, ok := d.buffer.Min(); ok && p.First < d.next; p, ok = d.buffer.Min() {
+		d.buffer.DeleteMin()
+		d.count(p, -1)
+		d.deliver(p)
+	}
+}
+
+func (d *delivered) Start(first moldcast.Seq) {
+	if first > d.first {
+		d.first = first
+		d.advance(moldcast.Range{Next: first})
+	}
+}
+
+func (d *delivered) Room(first moldcast.Seq) bool {
+	return !d.paused && (d.immediate(first) || !d.full())
+}
+
+func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
+	return d.recent.Compare(first, m)
+}
+
+func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
+	return arbiter.MatchOf(d.recent.Compare(first, m))
+}
+
+func (d *delivered) Mark(m moldcast.Mark) {
+	if m.Kind == moldcast.End {
+		d.end = m.Next
+	}
+}
+
+func (d *delivered) Withdraw() { d.end = 0 }
+
+func (d *delivered) Lose(r moldcast.Range) {
+	d.warn.Do(func() { d.listener.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
+	d.advance(r)
+}
+
+func (d *delivered) SetCurrent(current bool) {
+	if l := d.listener; !current && d == l.take && (d.end == 0 || d.next < d.end) {
+		l.err = cmp.Or(l.err, fmt.Errorf("the sender restarted session %v; the messages below %d were delivered", *l.session, d.next))
+	}
+}
+
+func (d *delivered) Close(_, _ *arbiter.Take) {}

@@ -1,0 +1,298 @@
+// Package receiver is the goroutine that owns a feed. It passes the datagrams of
+// the lines to an arbiter, and sends the arbiter's requests to the sources of
+// repairs. New messages go to the caller's sink.
+//
+//	lines ───► inbox ───► framing ───► arbiter ───► sink
+//	             ▲                      ▲   │ requests
+//	     request servers   recovery streams ◄┘
+package receiver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+const (
+	batchSize = 256 // datagrams between two polls of the arbiter
+	maxCalls  = 256 // that wait for the goroutine
+	stepEvery = 50 * time.Millisecond
+
+	// A stop reads the sockets until they are quiet, and then repairs the last gaps.
+	stopQuiet  = 20 * time.Millisecond
+	stopRead   = 300 * time.Millisecond
+	stopRepair = 100 * time.Millisecond
+)
+
+// Server is a MoldUDP64 request server.
+type Server struct {
+	// Addr may have only a port. Requests then go to the sender of the stream.
+	Addr netip.AddrPort
+
+	// Window is the number of newest messages that it holds. The default is the
+	// window of the feed.
+	Window uint64
+}
+
+// Peers are servers of recovery streams.
+type Peers struct {
+	Addrs          []string // HOST:PORT
+	User, Password string   // at most 6 and 10 bytes
+
+	// Dial opens a connection. The default is plain TCP.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Config configures a Receiver. A zero field selects its default.
+type Config struct {
+	Arbiter arbiter.Config // New sets its Feed and Gap.Sources.
+	Framing feed.Framing   // default MoldUDP64
+	Servers []Server
+	Peers   Peers
+
+	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
+	Clock    mcast.Clock
+	Log      *slog.Logger
+}
+
+// EnsureDefaults fills the fields that are zero, except Requests.
+func (c *Config) EnsureDefaults() {
+	if c.Framing == nil {
+		c.Framing = feed.MoldUDP64{}
+	}
+	if c.Clock == nil {
+		c.Clock = mcast.NewClock()
+	}
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
+	if c.Peers.Dial == nil {
+		c.Peers.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+	}
+	c.Arbiter.Gap.Seed = cmp.Or(c.Arbiter.Gap.Seed, uint64(c.Clock.Wall()))
+}
+
+// A source of repairs is a request server or a recovery stream.
+type source interface {
+	// request starts a request and does not wait. The messages go to Arbiter.Repair.
+	request(req arbiter.Request)
+}
+
+// Receiver receives one channel. Other goroutines than that of Run may call only
+// Do and Post.
+type Receiver struct {
+	Arbiter        *arbiter.Arbiter
+	StreamFailures atomic.Uint64 // connections to peers that failed
+
+	cfg     Config
+	inbox   *mcast.Inbox
+	sources []source // the servers, then the peers
+	streams []*stream
+	calls   chan func()
+	stopped chan struct{}
+
+	packet     arbiter.Answer // is reused for each datagram
+	lastPacket [moldcast.AnswerLine]moldcast.Instant
+	outbox     outbox
+	linesLeft  bool // the lines are ignored during the last repairs
+}
+
+// New returns a Receiver for the lines of inbox. The caller closes the inbox,
+// which then also closes the socket for requests.
+func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
+	cfg.EnsureDefaults()
+	if n := len(cfg.Servers) + len(cfg.Peers.Addrs); n > gap.MaxSources {
+		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
+	}
+	login := cfg.Peers.login(moldcast.Session{}, 1)
+	if err := login.Validate(); err != nil {
+		return nil, err
+	}
+	if len(cfg.Servers) > 0 && cfg.Requests == nil {
+		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
+		if err != nil {
+			return nil, fmt.Errorf("socket for requests: %w", err)
+		}
+		cfg.Requests = conn
+	}
+	if cfg.Requests != nil {
+		inbox.Attach(cfg.Requests, moldcast.AnswerLine)
+	}
+	r := &Receiver{cfg: cfg, inbox: inbox, calls: make(chan func(), maxCalls), stopped: make(chan struct{})}
+	properties := cfg.Framing.Properties()
+	var kinds []gap.Source
+	for _, s := range cfg.Servers {
+		r.sources = append(r.sources, server{r, s.Addr})
+		kinds = append(kinds, gap.Source{Window: cmp.Or(s.Window, properties.Window)})
+	}
+	for _, addr := range cfg.Peers.Addrs {
+		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
+		kinds = append(kinds, gap.Source{Stream: true})
+	}
+	cfg.Arbiter.Feed, cfg.Arbiter.Gap.Sources = properties.Feed, kinds
+	r.Arbiter = arbiter.New(cfg.Arbiter, sink)
+	return r, nil
+}
+
+// ErrDone is returned by a step function to end Run without an error.
+var ErrDone = errors.New("the receiver is done")
+
+// Run receives until ctx is done, a socket fails, or step returns an error. It
+// calls step after each batch of packets and at least every 50 ms. Afterwards
+// the caller closes the Arbiter. Run may be called once.
+func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) error) (err error) {
+	defer context.AfterFunc(ctx, r.inbox.Kick)()
+	streaming, stopStreams := context.WithCancel(context.Background())
+	var streams sync.WaitGroup
+	for _, s := range r.streams {
+		streams.Go(func() { s.run(streaming) })
+	}
+	for err == nil && ctx.Err() == nil {
+		now, idle := r.work()
+		if err = cmp.Or(r.inbox.Err(), step(now)); err == nil && idle > 0 {
+			r.inbox.Wait(min(idle, stepEvery))
+		}
+	}
+	if err == ErrDone {
+		err = nil
+	} else {
+		r.finish()
+	}
+	close(r.stopped)
+	stopStreams()
+	streams.Wait()
+	r.streams = nil
+	return err
+}
+
+// work handles one batch. It returns how long the goroutine may then sleep.
+func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
+	now = r.cfg.Clock.Now()
+	n := 0
+	for ; n < batchSize; n++ {
+		d := r.inbox.Pop()
+		if d == nil {
+			break
+		}
+		r.receive(now, d)
+	}
+	for range len(r.calls) {
+		(<-r.calls)()
+	}
+	now = r.cfg.Clock.Now()
+	requests, next := r.Arbiter.Poll(now)
+	for _, req := range requests {
+		r.sources[req.Source].request(req)
+	}
+	r.outbox.send(r.cfg.Requests)
+	if n == batchSize {
+		return now, 0
+	}
+	return now, next.Sub(now)
+}
+
+func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
+	p := &r.packet.Packet
+	p.Line, p.Sender, p.Stamp = d.Line, d.Src, d.Stamp
+	switch {
+	case d.Line == moldcast.AnswerLine:
+		r.receiveAnswer(now, d)
+	case r.linesLeft:
+	case d.Line < 0:
+		r.Arbiter.Counters.WrongSession++
+	case r.cfg.Framing.Parse(d.Data, &p.Packet) != nil:
+		r.Arbiter.Counters.Malformed++
+	default:
+		r.lastPacket[d.Line] = now
+		if !r.receiveOnGroup(now) {
+			r.Arbiter.Offer(now, p)
+		}
+	}
+}
+
+// finish stores what the kernel has received, and repairs the last gaps.
+// Otherwise every stop on a lossy line would leave holes.
+func (r *Receiver) finish() {
+	last, since := r.lastPacket, r.cfg.Clock.Now()
+	r.workUntil(stopRead, func(now moldcast.Instant) bool {
+		if last != r.lastPacket {
+			last, since = r.lastPacket, now
+		}
+		return now.Sub(since) >= stopQuiet && r.inbox.Idle()
+	})
+	r.linesLeft = true
+	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
+}
+
+// workUntil works until done or for the time limit. A pause of the whole machine
+// hardly counts, because the sockets could not be read during it.
+func (r *Receiver) workUntil(limit time.Duration, done func(now moldcast.Instant) bool) {
+	before := r.cfg.Clock.Now()
+	for spent := time.Duration(0); spent < limit; {
+		now, idle := r.work()
+		if done(now) {
+			return
+		}
+		r.inbox.Wait(min(idle, time.Millisecond))
+		spent += min(now.Sub(before), limit/10)
+		before = now
+	}
+}
+
+// Post queues fn for the goroutine of Run. It returns false if the queue is full.
+func (r *Receiver) Post(fn func()) bool {
+	select {
+	case r.calls <- fn:
+		r.inbox.Kick()
+		return true
+	default:
+		return false
+	}
+}
+
+// Do runs fn on the goroutine of Run and waits for it. It returns false if Run
+// has ended, or if ctx is done. In the second case fn may still run later.
+func (r *Receiver) Do(ctx context.Context, fn func()) bool {
+	done := make(chan struct{})
+	call, calls := func() { fn(); close(done) }, r.calls
+	for {
+		select {
+		case calls <- call:
+			calls = nil
+			r.inbox.Kick()
+		case <-done:
+			return true
+		case <-r.stopped:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// LastPacket is when a line last delivered a valid packet, or 0.
+func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[line] }
+
+// Counters returns the counters of the arbiter together with those of the sockets.
+func (r *Receiver) Counters() arbiter.Counters {
+	c, sockets := r.Arbiter.Counters, r.inbox.Counters()
+	c.QueueDropped += sockets.QueueDropped
+	c.KernelDropped += sockets.KernelDropped
+	c.Malformed += sockets.Truncated + sockets.Invalid
+	return c
+}
