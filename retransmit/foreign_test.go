@@ -72,6 +72,7 @@ func foreign(addr string, next uint64, most int) (msgs [][]byte, ended bool, err
 // A client that knows nothing of ours gets the whole session, byte for byte,
 // however often it is cut off and comes back for the rest.
 func TestForeignClient(t *testing.T) {
+	t.Parallel()
 	v := &tape{first: 1, head: 50_000, end: 50_000, cold: 40_000}
 	s := tcp(t, StreamConfig{Recordings: v})
 	for _, most := range []int{1 << 30, 7_001} {
@@ -97,6 +98,7 @@ func TestForeignClient(t *testing.T) {
 // Those who stop reading, on sockets, hold up nobody,
 // and are disconnected.
 func TestStalledOnTCP(t *testing.T) {
+	t.Parallel()
 	v := &tape{first: 1, head: 4_000_000, end: 4_000_000}
 	const lazy = 4
 	withLazyClients := func(stall time.Duration) *StreamServer {
@@ -130,6 +132,7 @@ func TestStalledOnTCP(t *testing.T) {
 // By TLS it is the same stream; who speaks none is counted, and who stops
 // reading is disconnected.
 func TestStreamTLS(t *testing.T) {
+	t.Parallel()
 	web := httptest.NewTLSServer(http.NotFoundHandler()) // for its certificate
 	defer web.Close()
 	trust := web.Client().Transport.(*http.Transport).TLSClientConfig

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -31,7 +32,16 @@ func TestAnswersLeaveFromTheRequestedAddress(t *testing.T) {
 			}
 			run(t, dir, 0, "import", "in.bin", "--format", "binaryfile", "--archive", "a", "--channel", "ch", "--session", "E2E")
 			port := netip.MustParseAddrPort(moldtape(t, dir, args...).event("ready")["retransmit"].(string)).Port()
-			for _, host := range []int{7, 8, 1, 7} { // An archive needs the disk for the first answer.
+			if args[0] == "capture" || args[0] == "retransmit" {
+				// The first answer needs the disk. A retry would be answered from memory.
+				c := dial(t, fmt.Sprintf("127.0.0.7:%d", port))
+				_, _ = c.Write(request(3, 1))
+				_ = c.SetReadDeadline(time.Now().Add(hang))
+				if _, err := c.Read(make([]byte, 1500)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, host := range []int{7, 8, 1} {
 				r := moldcast.Request{Session: session, First: 3, Count: 1}
 				if got := newAsker(t, fmt.Sprintf("127.0.0.%d:%d", host, port)).ask(r, r); !bytes.Equal(got, packet(3, 4)) {
 					t.Errorf("127.0.0.%d answered %x", host, got)

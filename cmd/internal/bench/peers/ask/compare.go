@@ -272,7 +272,7 @@ func (b *trials) lag(storm bool) (float64, error) {
 	}
 	defer os.RemoveAll(dir)
 	node, ready, err := harness.Start(harness.OnCore(b.server, b.program, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
-		"--archive", dir, "--log-level", "error"))
+		"--rate-per-client", "0", "--archive", dir, "--log-level", "error"))
 	if err != nil {
 		return 0, err
 	}
