@@ -136,7 +136,8 @@ func (t *Take) unused() bool {
 
 // established reports whether t has received more than a few stray packets.
 func (t *Take) established() bool {
-	return t.packets > 1 && (t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
+	checked := slices.ContainsFunc(t.checks, func(c check) bool { return c.match == Same })
+	return t.packets > 1 && (checked || t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
 }
 
 // successor returns the take with which the sender has continued, or nil.

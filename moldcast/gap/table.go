@@ -55,26 +55,36 @@ type part struct {
 	step      uint64 // the length of that end
 }
 
-// rank puts ranges that are likely to be answered before those that are not.
+// The queue puts ranges that are likely to be answered before those that are not.
+const (
+	rankLive = iota
+	rankRetried
+	rankOld
+	rankFailing
+	rankLost
+)
+
 func (p *part) rank() int {
 	switch {
 	case p.lost && p.tries > 0:
-		return 3
+		return rankLost
 	case p.tries > quickTries:
-		return 2
+		return rankFailing
 	case p.gap.old || p.lost:
-		return 1
+		return rankOld
+	case p.tries > 0:
+		return rankRetried
 	}
-	return 0
+	return rankLive
 }
 
 func requestedEarlier(a, b *part) bool {
 	order := cmp.Compare(a.rank(), b.rank())
 	switch {
 	case order != 0:
-	case a.rank() == 1:
+	case a.rank() == rankOld:
 		order = cmp.Compare(b.gap.first, a.gap.first)
-	case a.rank() > 1:
+	case a.rank() != rankLive:
 		return dueEarlier(a, b)
 	}
 	return cmp.Or(order, cmp.Compare(a.First, b.First)) < 0

@@ -19,7 +19,7 @@ const (
 	streamTimeout = 3 * time.Second        // for a connection, and between messages
 	streamIdle    = time.Second            // an unused connection is closed after this
 	catchUp       = 250 * time.Millisecond // for a peer that has not received the range yet
-	maxSkip       = 10_000                 // messages that are cheaper to read than a new login
+	maxSkip       = 5000                   // messages that are cheaper to read than a new login
 
 	minReconnect, maxReconnect = 50 * time.Millisecond, 2 * time.Second
 )

@@ -1,0 +1,303 @@
+package arbiter_test
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/btree"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+type (
+	Seq   = moldcast.Seq
+	Range = moldcast.Range
+)
+
+const (
+	latency   = 100 * time.Microsecond
+	perAnswer = 40
+	epoch     = moldcast.Stamp(1_700_000_000 * time.Second)
+)
+
+var day, _ = moldcast.ParseSession("DAY")
+
+// A message is one letter, which stands for the content of a take, and its sequence.
+func messages(letter byte, r Range) moldcast.Messages {
+	b := make([]byte, 0, 11*r.Len())
+	for q := r.First; q < r.Next; q++ {
+		b = binary.BigEndian.AppendUint64(append(b, 0, 9, letter), uint64(q))
+	}
+	return moldcast.MessagesOf(b, int(r.Len()))
+}
+
+// A world is an arbiter with an archive, a network and servers, in injected time.
+type world struct {
+	t       testing.TB
+	cfg     arbiter.Config
+	arbiter *arbiter.Arbiter // nil while the node is down
+	random  *rand.Rand
+	log     *strings.Builder // or nil
+
+	now, wake moldcast.Instant
+	events    *btree.BTreeG[event]
+	serial    int
+
+	takes    []*take
+	full     bool // the archive refuses messages
+	slow     bool // the disk has not answered yet
+	servers  []server
+	requests int
+
+	loss, repeat, late, requestLoss float64
+}
+
+type event struct {
+	at     moldcast.Instant
+	serial int
+	run    func()
+}
+
+// A server is a source of repairs. It holds nothing while its letter is 0.
+type server struct {
+	letter byte
+	held   Range
+}
+
+func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
+	w := &world{t: t, cfg: cfg, random: testenv.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
+	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })
+	w.start()
+	return w
+}
+
+func (w *world) start() { w.arbiter = arbiter.New(w.cfg, w) }
+
+func (w *world) stop() {
+	w.arbiter.Close(w.now)
+	w.arbiter = nil
+}
+
+func (w *world) logf(format string, args ...any) {
+	if w.log != nil {
+		fmt.Fprintf(w.log, "%v: %s\n", w.now.Sub(1).Round(100*time.Microsecond), fmt.Sprintf(format, args...))
+	}
+}
+
+func (w *world) after(d time.Duration, run func()) {
+	w.serial++
+	w.events.ReplaceOrInsert(event{w.now.Add(d), w.serial, run})
+}
+
+// wait lets time pass. It polls the arbiter only when its contract demands it.
+func (w *world) wait(d time.Duration) {
+	for end := w.now.Add(d); ; {
+		w.poll()
+		e, ok := w.events.Min()
+		switch {
+		case ok && e.at <= min(w.wake, end):
+			w.events.DeleteMin()
+			w.now = max(w.now, e.at)
+			e.run()
+		case w.wake <= end:
+			w.now = max(w.now+1, w.wake)
+		default:
+			w.now = end
+			return
+		}
+	}
+}
+
+func (w *world) poll() {
+	if w.wake = moldcast.Never; w.arbiter == nil {
+		return
+	}
+	var requests []arbiter.Request
+	requests, w.wake = w.arbiter.Poll(w.now)
+	for _, r := range requests {
+		if r.Empty() || r.First == 0 || r.Len() > moldcast.MaxCount && !w.cfg.Gap.Sources[r.Source].Stream {
+			w.t.Fatalf("the request %+v is not valid", r)
+		}
+		w.requests++
+		w.logf("%s %v from %d", map[bool]string{false: "request", true: "check"}[r.Check], r.Range, r.Source)
+		if a := w.arbiter; w.random.Float64() >= w.requestLoss {
+			w.after(2*latency, func() { w.answer(a, r) })
+		}
+	}
+}
+
+func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
+	s, stream := w.servers[r.Source], w.cfg.Gap.Sources[r.Source].Stream
+	if a != w.arbiter {
+		return
+	}
+	if part := r.Intersect(s.held); s.letter != 0 && !part.Empty() && (stream || part.First == r.First) {
+		if !stream {
+			part.Next = min(part.Next, part.First+perAnswer)
+		}
+		p := arbiter.Answer{Source: r.Source}
+		p.Session, p.First, p.Msgs, p.Stamp = r.Session, part.First, messages(s.letter, part), epoch+moldcast.Stamp(w.now)
+		a.Repair(w.now, &p)
+	}
+	if stream && s.letter != 0 && r.Intersect(s.held) != r.Range {
+		a.Finish(w.now, r, gap.Lacking)
+	} else if stream {
+		a.Finish(w.now, r, gap.Failed)
+	}
+}
+
+func packet(line int, host byte, letter byte, r Range) (p arbiter.Packet) {
+	p.Session, p.First, p.Msgs = day, r.First, messages(letter, r)
+	p.Line, p.Sender = line, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, host}), 5000)
+	if r.Empty() {
+		p.Kind = moldcast.Heartbeat
+	}
+	return p
+}
+
+func (w *world) offer(p arbiter.Packet) {
+	if p.Stamp = epoch + moldcast.Stamp(w.now); w.arbiter != nil {
+		w.arbiter.Offer(w.now, &p)
+	}
+}
+
+// send passes a packet through a line that loses, repeats and delays.
+func (w *world) send(p arbiter.Packet) {
+	for copies := 1; copies > 0 && w.random.Float64() >= w.loss; copies-- {
+		delay := latency
+		if w.random.Float64() < w.late {
+			delay += time.Duration(w.random.Int64N(int64(4 * time.Millisecond)))
+		}
+		if w.after(delay, func() { w.offer(p) }); w.random.Float64() < w.repeat {
+			copies++
+		}
+	}
+}
+
+func (w *world) Load(name moldcast.Session) ([]arbiter.Stored, error) {
+	if w.slow {
+		return nil, arbiter.ErrPending
+	}
+	for _, t := range slices.Backward(w.takes) {
+		if t.name == name && t.current {
+			h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
+			for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
+				h.Holes = append(h.Holes, moldcast.Hole{Range: r})
+			}
+			t.closed = false
+			return []arbiter.Stored{{Recording: t, Held: h}}, nil
+		}
+	}
+	return nil, nil
+}
+
+func (w *world) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+	if cause != "" {
+		w.logf("new take: %s", cause)
+	}
+	t := &take{world: w, name: name, letters: map[byte]*moldcast.Set{}}
+	w.takes = append(w.takes, t)
+	return t, nil
+}
+
+// A take is a recording in memory.
+type take struct {
+	*world
+	name            moldcast.Session
+	held            moldcast.Set
+	letters         map[byte]*moldcast.Set
+	first, end      Seq
+	time            moldcast.Stamp
+	current, closed bool
+}
+
+func (t *take) Append(p moldcast.Piece) (stored int, err error) {
+	if t.full {
+		return 0, errors.New("full")
+	}
+	if t.closed || Seq(binary.BigEndian.Uint64(p.Msgs.Framed()[3:])) != p.First {
+		t.t.Fatalf("%v is stored under wrong numbers, or after Close", p.Range())
+	}
+	letter := p.Msgs.Framed()[2]
+	if t.letters[letter] == nil {
+		t.letters[letter] = new(moldcast.Set)
+	}
+	for rest := p.Range(); !rest.Empty(); {
+		part, held := t.held.Cut(rest)
+		if rest.First = part.Next; !held {
+			t.held.Add(part)
+			t.letters[letter].Add(part)
+			stored += int(part.Len())
+		}
+	}
+	if t.time = max(t.time, p.Time); p.Flags&moldcast.Repaired != 0 {
+		t.logf("repaired %v with the time %v", p.Range(), time.Duration(p.Time-epoch).Round(100*time.Microsecond))
+	}
+	return stored, nil
+}
+
+func (t *take) count(first Seq, m moldcast.Messages) (same, different int) {
+	for q := first; m.Len() > 0; q++ {
+		if set := t.letters[m.Next()[0]]; set != nil && set.Contains(q) {
+			same++
+		} else if t.held.Contains(q) {
+			different++
+		}
+	}
+	return same, different
+}
+
+func (t *take) CompareRecent(first Seq, m moldcast.Messages) (same, different int) {
+	const ring = 2000
+	if first+ring < t.held.Bounds().Next {
+		return 0, 0
+	}
+	return t.count(first, m)
+}
+
+func (t *take) Compare(first Seq, m moldcast.Messages) arbiter.Match {
+	if t.slow {
+		return arbiter.Pending
+	}
+	return arbiter.MatchOf(t.count(first, m))
+}
+
+func (t *take) Mark(m moldcast.Mark) {
+	if m.Kind == moldcast.End {
+		t.end = m.Next
+	}
+}
+
+func (t *take) Room(Seq) bool            { return !t.full }
+func (t *take) Start(first Seq)          { t.first = first }
+func (t *take) Withdraw()                { t.end = 0 }
+func (t *take) Lose(r Range)             { t.logf("lost %v", r) }
+func (t *take) SetCurrent(current bool)  { t.current = current }
+func (t *take) Close(_, _ *arbiter.Take) { t.closed = true }
+
+// String lists the ranges of each letter.
+func (t *take) String() string {
+	var parts []string
+	for _, letter := range slices.Sorted(maps.Keys(t.letters)) {
+		if ranges := t.letters[letter].Ranges(); len(ranges) > 0 {
+			parts = append(parts, fmt.Sprintf("%c%v", letter, ranges))
+		}
+	}
+	if t.end != 0 {
+		parts = append(parts, "ended")
+	}
+	if t.current {
+		parts = append(parts, "current")
+	}
+	return strings.Join(parts, " ")
+}

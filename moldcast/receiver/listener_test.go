@@ -1,0 +1,235 @@
+package receiver
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
+)
+
+var (
+	day, _  = moldcast.ParseSession("DAY")
+	group   = netip.MustParseAddrPort("239.255.0.1:26400")
+	venue   = netip.MustParseAddrPort("10.1.0.1:26401")
+	forger  = netip.MustParseAddrPort("10.6.6.6:26401")
+	fromOne = arbiter.Config{From: 1}
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func packet(letter byte, first, next moldcast.Seq) []byte {
+	b := moldcast.AppendHeader(nil, day, first, uint16(next-first))
+	for q := first; q < next; q++ {
+		b = moldcast.AppendMessage(b, binary.BigEndian.AppendUint64([]byte{letter}, uint64(q)))
+	}
+	return b
+}
+
+// A rig is a Listener and a venue on a network in virtual time.
+type rig struct {
+	*Listener
+	network   *mcast.Network
+	line      mcast.Socket
+	head      atomic.Uint64
+	delivered moldcast.Set
+	result    chan error
+}
+
+// listen runs play beside a Listener, which must deliver only the letter a.
+func listen(t *testing.T, network mcast.NetworkConfig, cfg Config, d Delivery, play func(*testing.T, *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		network.Latency = 100 * time.Microsecond
+		r := &rig{network: must(mcast.NewNetwork(network)), result: make(chan error, 1)}
+		r.line = r.dial(venue)
+		r.head.Store(1)
+		server, inbox := must(r.network.Listen(mcast.ListenConfig{Addr: venue})), mcast.NewInbox()
+		defer server.Close()
+		go r.answer(server)
+		inbox.Attach(must(r.network.Listen(mcast.ListenConfig{Addr: group})), 0)
+		cfg.Requests = must(r.network.Listen(mcast.ListenConfig{}))
+		d.Messages = func(p moldcast.Piece) error {
+			part, again := r.delivered.Cut(p.Range())
+			if again || part != p.Range() || !d.Unordered && p.First < r.delivered.Bounds().Next ||
+				!bytes.HasSuffix(packet('a', p.First, p.Range().Next), p.Msgs.Framed()) {
+				t.Errorf("%v is wrong after %v", p.Range(), r.delivered.Ranges())
+			}
+			r.delivered.Add(p.Range())
+			return nil
+		}
+		r.Listener = must(NewListener(cfg, inbox, d))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		go func() {
+			defer inbox.Close()
+			r.result <- cmp.Or(r.Run(ctx), ctx.Err())
+		}()
+		play(t, r)
+	})
+}
+
+func (r *rig) dial(host netip.AddrPort) mcast.Socket {
+	return must(r.network.Dial(mcast.SendConfig{Addr: group, Bind: netip.AddrPortFrom(host.Addr(), 5000)}))
+}
+
+func (r *rig) answer(server mcast.Socket) {
+	for d := make([]mcast.Datagram, 1); ; {
+		if _, err := server.ReadBatch(d); err != nil {
+			return
+		}
+		q := must(moldcast.ParseRequest(d[0].Data))
+		if next := min(q.Range().Next, q.First+40, moldcast.Seq(r.head.Load())); next > q.First {
+			_, _ = server.WriteBatch([]mcast.Datagram{{Data: packet('a', q.First, next), Dst: d[0].Src}})
+		}
+	}
+}
+
+func (r *rig) publish(letter byte, first, last moldcast.Seq) {
+	for q := first; q <= last; q += 10 {
+		r.head.Store(uint64(q + 10))
+		must(r.line.Send([][]byte{packet(letter, q, q+10)}))
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// end ends the session, and checks the result of Run and the delivered ranges.
+func (r *rig) end(t *testing.T, wantErr, want string) {
+	t.Helper()
+	for range 5 {
+		must(r.line.Send([][]byte{moldcast.AppendHeader(nil, day, moldcast.Seq(r.head.Load()), moldcast.EndCount)}))
+	}
+	r.wait(t, wantErr, want)
+}
+
+func (r *rig) wait(t *testing.T, wantErr, want string) {
+	t.Helper()
+	if err := <-r.result; !strings.Contains(fmt.Sprint(err), wantErr) || fmt.Sprint(r.delivered.Ranges()) != want {
+		t.Errorf("delivered %v with the error %v, want %s and %s", r.delivered.Ranges(), err, want, wantErr)
+	}
+}
+
+func TestLossyLineIsDeliveredCompletely(t *testing.T) {
+	network := mcast.NetworkConfig{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
+	for name, d := range map[string]Delivery{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferMessages: 200}} {
+		t.Run(name, func(t *testing.T) {
+			listen(t, network, Config{Arbiter: fromOne, Servers: []Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
+				r.publish('a', 10_001, 60_000)
+				r.end(t, "<nil>", "[1..60000]")
+			})
+		})
+	}
+}
+
+func TestDeliveryPassesALostRange(t *testing.T) {
+	listen(t, mcast.NetworkConfig{}, Config{}, Delivery{}, func(t *testing.T, r *rig) {
+		r.publish('a', 101, 200)
+		r.publish('a', 301, 400)
+		r.end(t, "<nil>", "[101..200 301..400]")
+	})
+}
+
+func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
+	listen(t, mcast.NetworkConfig{}, Config{}, Delivery{}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 1000)
+		r.publish('b', 1, 3000)
+		r.end(t, "restarted session DAY", "[1..1000]")
+	})
+}
+
+func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
+	cfg := Config{Arbiter: fromOne, Servers: []Server{{Addr: netip.AddrPortFrom(netip.Addr{}, venue.Port())}}}
+	listen(t, mcast.NetworkConfig{Multi: impair.Config{Loss: 0.03}}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+		foreign := r.dial(forger)
+		for q := moldcast.Seq(1); q < 50_000; q += 5000 {
+			must(foreign.Send([][]byte{{0}}))
+			r.publish('a', q, q+4999)
+			must(foreign.Send([][]byte{packet('x', 1, 5), packet('x', 5, 9), packet('x', q+5000, q+5010)}))
+		}
+		r.end(t, "<nil>", "[1..50000]")
+	})
+}
+
+// endedPeer serves a session with the messages 1..last.
+func endedPeer(last moldcast.Seq) Peers {
+	serve := func(conn net.Conn) {
+		login, _, err := soup.ReadFrame(conn, false)
+		if err != nil {
+			return
+		}
+		go func() { _, _ = io.Copy(io.Discard, conn) }()
+		q := min(login.Seq, last+1)
+		_, err = conn.Write(soup.AppendAccepted(nil, day, q))
+		for ; q <= last && err == nil; q += 1000 {
+			data, _ := soup.AppendData(nil, must(moldcast.Parse(packet('a', q, min(q+1000, last+1)))).Msgs)
+			_, err = conn.Write(data)
+		}
+		_, _ = conn.Write(soup.AppendEnd(nil))
+	}
+	return Peers{Addrs: []string{"peer"}, Dial: func(context.Context, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go serve(server)
+		return client, nil
+	}}
+}
+
+func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
+	cfg := Config{Arbiter: arbiter.Config{From: 1, Sessions: []moldcast.Session{day}}, Peers: endedPeer(200_000)}
+	for _, live := range []moldcast.Seq{0, 100} {
+		listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+			r.publish('a', 1, live)
+			r.wait(t, "<nil>", "[1..200000]")
+		})
+	}
+}
+
+func TestStartBeyondTheEndNamesTheEnd(t *testing.T) {
+	cfg := Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []Server{{Addr: venue}}}
+	for _, first := range []moldcast.Seq{1, 601} {
+		listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+			r.head.Store(601)
+			r.publish('a', first, 600)
+			r.end(t, "ended with message 600", "[]")
+		})
+	}
+	cfg.Peers = endedPeer(600)
+	listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) { r.wait(t, "ended with message 600", "[]") })
+}
+
+func TestDatagramsDoNotAllocate(t *testing.T) {
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	l := must(NewListener(Config{}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
+	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
+	twoLines := func() {
+		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
+		now, _ := l.work()
+		for d.Line = range 2 {
+			l.receive(now, &d)
+		}
+		l.receive(now, &garbage)
+		_ = l.step(now)
+		q += 40
+	}
+	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Counters().Messages != q-1 || l.Counters().Duplicates != q-1 {
+		t.Errorf("%v allocations a packet; %+v", n, l.Counters())
+	}
+}
