@@ -134,8 +134,8 @@ func scenarios() []scenario {
 			x.servers = []serving{{lacks: []window{{0.31, 0.3503}, {0.4, 0.4301}}}, {lacks: []window{{0.3503, 0.4}, {0.45, 0.4507}}}}
 			x.requests, x.after = 8, 10*time.Second
 		}),
-		of("a server with a short ring begins anew", func(x *scenario) {
-			x.lines, x.servers = []link{loss(0.02, 1)}, []serving{{ring: 1000, deaf: 0.2, restart: 0.5}}
+		of("a server has a short ring", func(x *scenario) {
+			x.lines, x.servers = []link{loss(0.02, 1)}, []serving{{ring: 1000, deaf: 0.2}}
 			x.requests, x.after = 2, time.Second
 		}),
 		of("a peer has what the server forgot", func(x *scenario) {

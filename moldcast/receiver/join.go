@@ -44,7 +44,9 @@ var errNoSnapshot = errors.New("the peer has no snapshot")
 // So a session can be received after its sender has stopped.
 func (l *Listener) usePeers(ctx context.Context) {
 	began := l.cfg.Clock.Now()
-	silent := func() bool { return l.cfg.Clock.Now().Sub(max(l.LastPacket(0), began)) > l.Arbiter.Silence() }
+	silent := func() bool {
+		return l.cfg.Clock.Now().Sub(max(l.LastPacket(0), began)) > l.Arbiter.Silence() && !l.Arbiter.Ending()
+	}
 	for turn, pause := 0, minReconnect; sleep(ctx, pause); turn++ {
 		var follow, join bool
 		if !l.Do(ctx, func() { follow, join = l.session != nil && silent(), l.take != nil && l.take.paused }) {
@@ -89,7 +91,7 @@ func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) 
 			// The second packet confirms a long jump.
 			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
 			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
-			more = silent() && e.Kind != soup.End && (l.take == nil || !l.take.paused)
+			more = silent() && (l.take == nil || !l.take.paused)
 		}
 		if !l.Do(ctx, offer) {
 			return
