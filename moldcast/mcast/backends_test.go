@@ -325,3 +325,21 @@ func TestBackendChoice(t *testing.T) {
 	}()
 	<-done
 }
+
+// On a UDP socket the filter finds no Ethernet header. It then takes the same
+// branch as for a packet with a VLAN tag, which not every kernel can produce.
+func TestPacketFilterBehindTags(t *testing.T) {
+	in := must[*Conn](t)(Listen(ListenConfig{}))
+	defer in.Close()
+	port := in.LocalAddr().Port()
+	groups := []destination{{0x7f000002, uint32(port) ^ 1}, {0x7f000003, uint32(port) ^ 1}, {0x7f000003, uint32(port)}}
+	if err := attachFilter(in.fd, packetFilter(1, groups)); err != nil {
+		t.Fatal(err)
+	}
+	for _, to := range []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"} {
+		must[int](t)(dial(t, address(to, port), SendConfig{}).Send([][]byte{[]byte(to)}))
+	}
+	if d := read(t, in, 1, 16)[0]; string(d.Data) != "127.0.0.3" {
+		t.Errorf("the filter accepts %s", d.Data)
+	}
+}
