@@ -80,7 +80,7 @@ func TestBackendsAgreeOnSources(t *testing.T) {
 	agree(t, both, 2, []string{"A:0.1.2.3", "A:240.0.0.1", "B:0.0.0.0", "B:0.1.2.3", "B:240.0.0.1"})
 }
 
-// TestBackendsAgree: on the same traffic both back ends hear the same.
+// TestBackendsAgree: on the same traffic both back ends receive the same.
 func TestBackendsAgree(t *testing.T) {
 	if !inNamespace(t) {
 		return
@@ -114,14 +114,14 @@ func TestBackendsAgree(t *testing.T) {
 	send(frame(one, port, "padded", func(u *udpFrame) { u.padding = 12 }))
 	send(frame(one, port, "unsummed", func(u *udpFrame) { u.noChecksum = true }))
 	send(frame(one, port, "whole", func(u *udpFrame) { u.fragment = 0x4000 }))
-	// Not to be heard.
+	// Not to be received.
 	send(frame("239.77.0.4", port, "other group", nil), frame(one, 5002, "other port", nil))
 	send(frame(only, port, "other source", func(u *udpFrame) { u.src = address("10.77.0.8", 1) }))
-	spoilt := frame(one, port, "bad checksum", nil)
-	spoilt[len(spoilt)-1]++
+	damaged := frame(one, port, "bad checksum", nil)
+	damaged[len(damaged)-1]++
 	header := frame(one, port, "bad header checksum", nil)
 	header[8]++
-	send(spoilt, header)
+	send(damaged, header)
 	send(frame(one, port, "from a group", func(u *udpFrame) { u.src = address(two, 1) }))
 	send(frame(one, port, "from loopback", func(u *udpFrame) { u.src = address("127.0.0.1", 1) }))
 	va.raw(append(ethernetTo([6]byte{2, 0, 0, 0, 0, 0x55}), frame(one, port, "another host's", nil)...))
@@ -147,7 +147,7 @@ func TestBackendsAgree(t *testing.T) {
 		"A:" + long("fragments", 20), "B:" + long("backwards", 20), "A:small fragments", "A:" + long("twice", 20), "A:" + long("huge", 20), "A:priority",
 	}
 	// Sockets: from the other end of the cable, and from this host itself.
-	// What loops back has an end of its own: a ring hears it by another way.
+	// What loops back has an end of its own: a ring receives it by another way.
 	for _, dev := range []string{"va", "vb"} {
 		s := must[*Conn](t)(Dial(SendConfig{Addr: address(one, port), Interface: dev}))
 		defer s.Close()
@@ -165,7 +165,7 @@ func TestBackendsAgree(t *testing.T) {
 	agree(t, both, 5, want)
 }
 
-// TestBackendsAgreeVLAN: a VLAN's device hears its VLAN, the trunk does not.
+// TestBackendsAgreeVLAN: a VLAN's device receives its VLAN, the trunk does not.
 func TestBackendsAgreeVLAN(t *testing.T) {
 	if !inNamespace(t) {
 		return
@@ -200,7 +200,7 @@ func TestBackendsAgreeVLAN(t *testing.T) {
 }
 
 // TestBackendsAgreeBridge: what a bridge, or a device on top, takes from a port
-// is heard there alone.
+// is received there alone.
 func TestBackendsAgreeBridge(t *testing.T) {
 	if !inNamespace(t) {
 		return
@@ -235,7 +235,7 @@ func TestBackendsAgreeBridge(t *testing.T) {
 	}
 }
 
-// TestBackendsAgreeLoopback: each packet is heard once on the loopback, where
+// TestBackendsAgreeLoopback: each packet is received once on the loopback, where
 // it goes out and comes in.
 func TestBackendsAgreeLoopback(t *testing.T) {
 	if !inNamespace(t) {
@@ -320,7 +320,7 @@ func TestBackendChoice(t *testing.T) {
 			t.Errorf("got %v", b)
 		}
 		if strings.Count(log.String(), "level=INFO") != 1 || !strings.Contains(log.String(), "CAP_NET_RAW") {
-			t.Errorf("said %q", log.String())
+			t.Errorf("logged %q", log.String())
 		}
 	}()
 	<-done

@@ -192,7 +192,7 @@ func TestConnKernelDrops(t *testing.T) {
 	}
 }
 
-// TestConnGroupsApart: a socket hears its own group only, though another
+// TestConnGroupsApart: a socket receives its own group only, though another
 // socket of the host joined one on the same port.
 func TestConnGroupsApart(t *testing.T) {
 	a := join(t, "239.255.50.3", ListenConfig{})
@@ -202,7 +202,7 @@ func TestConnGroupsApart(t *testing.T) {
 	must[int](t)(dial(t, b.LocalAddr(), SendConfig{}).Send([][]byte{[]byte("b")}))
 	for s, want := range map[*Conn]string{a: "a", b: "b", second: "a"} {
 		if got := read(t, s, 1, 16); string(got[0].Data) != want {
-			t.Errorf("%v hears %q", s.LocalAddr(), got[0].Data)
+			t.Errorf("%v receives %q", s.LocalAddr(), got[0].Data)
 		}
 		// Nor what others joined on another interface.
 		if all, err := unix.GetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL); all != 0 || err != nil {
@@ -266,20 +266,20 @@ func TestConnErrors(t *testing.T) {
 	}
 }
 
-// TestConnBufferLog: a receive buffer that is smaller than asked for is told,
+// TestConnBufferLog: a receive buffer that is smaller than requested is logged,
 // with what helps.
 func TestConnBufferLog(t *testing.T) {
 	var text bytes.Buffer
 	s := must[*Conn](t)(Listen(ListenConfig{Addr: loopback, Log: slog.New(slog.NewTextHandler(&text, nil))}))
 	defer s.Close()
 	if got := s.RecvBuffer(); (got >= DefaultRecvBuffer) != (text.Len() == 0) {
-		t.Errorf("got %d bytes, said %q", got, text.String())
+		t.Errorf("got %d bytes, logged %q", got, text.String())
 	}
 	text.Reset()
 	huge := must[*Conn](t)(Listen(ListenConfig{Addr: loopback, RecvBuffer: 1<<31 - 1, Log: slog.New(slog.NewTextHandler(&text, nil))}))
 	defer huge.Close()
 	if !strings.Contains(text.String(), "sysctl -w net.core.rmem_max=") || !strings.Contains(text.String(), "got=") {
-		t.Errorf("said %q", text.String())
+		t.Errorf("logged %q", text.String())
 	}
 }
 

@@ -33,7 +33,7 @@ func TestReadErrors(t *testing.T) {
 		{name: "interrupted", errnos: []unix.Errno{unix.EINTR, unix.EINTR}},
 		{name: "nothing there after all", errnos: []unix.Errno{unix.EAGAIN}},
 		{name: "no memory, no network", errnos: []unix.Errno{unix.ENOBUFS, unix.ENOMEM, unix.ENETDOWN, unix.ENETUNREACH, unix.EHOSTUNREACH}, counted: 5},
-		{name: "nobody heard a request", errnos: []unix.Errno{unix.ECONNREFUSED, unix.ECONNREFUSED}, counted: 2},
+		{name: "nobody received a request", errnos: []unix.Errno{unix.ECONNREFUSED, unix.ECONNREFUSED}, counted: 2},
 		{name: "not a socket any more", errnos: []unix.Errno{unix.ENETDOWN, unix.EBADF}, counted: 1, fatal: unix.EBADF},
 		{name: "our mistake", errnos: []unix.Errno{unix.EFAULT}, fatal: unix.EFAULT},
 	} {

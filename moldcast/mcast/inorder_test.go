@@ -71,7 +71,7 @@ func FuzzMemberOf(f *testing.F) {
 	})
 }
 
-// sniffer hears every frame on an interface.
+// sniffer receives every frame on an interface.
 func sniffer(t *testing.T, dev string) func() []byte {
 	t.Helper()
 	ifi := must[*net.Interface](t)(net.InterfaceByName(dev))
@@ -97,7 +97,7 @@ func sniffer(t *testing.T, dev string) func() []byte {
 }
 
 // Frames are those of the system's stack: hardware addresses, source, TTL and
-// flags; receivers hear them, in order with what is too long for one.
+// flags; receivers receive them, in order with what is too long for one.
 func TestPacketFrames(t *testing.T) {
 	if !inNamespace(t) {
 		return

@@ -87,7 +87,7 @@ func write(t *testing.T, file, value string) {
 }
 
 // cable makes the two ends of a cable, va and vb, with addresses; a host that
-// has both takes what it sent itself for forged, unless told.
+// has both takes what it sent itself for forged, unless accept_local is set.
 func cable(t *testing.T) {
 	t.Helper()
 	ip(t, "link set lo up")

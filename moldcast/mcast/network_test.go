@@ -48,7 +48,7 @@ func TestNetwork(t *testing.T) {
 		if got := must[int](t)(out.ReadBatch(ds)); got != 2 || ds[0].Src == ds[1].Src {
 			t.Errorf("%d answers, from %v and %v", got, ds[0].Src, ds[1].Src)
 		}
-		// Nobody else heard anything; closing ends a read.
+		// Nobody else received anything; closing ends a read.
 		done := make(chan string, 2)
 		for _, e := range []*Endpoint{other, only} {
 			go func() {

@@ -7,8 +7,10 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -21,6 +23,7 @@ type pump struct {
 	bindings []*binding
 	epoll    int
 	running  sync.WaitGroup
+	backlog  atomic.Bool // a socket has filled a whole batch
 
 	mu      sync.Mutex   // held while datagrams are between the kernel and the queues
 	ring    *receiveRing // nil with UDPBackend
@@ -34,6 +37,10 @@ const (
 	ringEvent = -1
 	linkEvent = -2
 )
+
+// udpPause lets datagrams accumulate after the sockets were emptied, so that a
+// busy line does not wake the pump for each one. The kernel adds up to 50 µs.
+var udpPause = unix.Timespec{Nsec: 50_000}
 
 func (p *pump) open() error {
 	c := p.bindings[0].config()
@@ -111,6 +118,14 @@ func (p *pump) run() {
 			p.fail(err)
 			return
 		}
+		if p.backlog.Swap(false) {
+			continue
+		}
+		// The woken receivers wait for this processor. Hand it over before blocking.
+		runtime.Gosched()
+		if p.ring == nil {
+			_ = unix.Nanosleep(&udpPause, nil)
+		}
 	}
 }
 
@@ -162,6 +177,9 @@ func (p *pump) readSocket(b *binding) error {
 	n, err := b.conn.TryReadBatch(p.batch)
 	if errors.Is(err, net.ErrClosed) {
 		return nil // The other sockets are still in use.
+	}
+	if n == BatchSize {
+		p.backlog.Store(true)
 	}
 	for i := range n {
 		d := &p.batch[i]
