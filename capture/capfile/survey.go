@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"hash/maphash"
 	"net/netip"
 	"slices"
 
@@ -12,12 +11,9 @@ import (
 )
 
 const (
-	maxFlows      = 1 << 14 // that a survey tells apart
+	maxFlows      = 1 << 14 // of a survey
 	maxSessions   = 1 << 10 // of a flow
-	maxSamples    = 1 << 10 // messages of a session whose hash is kept, to compare lines
-	sampleAll     = 256     // the first so many are all kept
-	sampleEvery   = 64      // then those whose sequence is a multiple of this
-	tolerateShare = 10      // one in so many may be wrong in a flow that is taken
+	tolerateShare = 10      // One in so many datagrams of a stream may be wrong.
 )
 
 // Flow is what a file sends to one address and port, and what a Survey makes
@@ -31,7 +27,6 @@ type Flow struct {
 	TrustSums bool               // its UDP checksums are mostly right, so that a wrong one means damage
 
 	sumGood, sumBad, ipBad int64
-	faulty                 int64
 	tried                  [2]tried
 }
 
@@ -40,19 +35,10 @@ type tried struct {
 	valid, malformed, implausible int64
 	why                           string // of the first malformed
 	binary                        moldcast.Session
-	last                          *seen // what came last
-	lastName                      moldcast.Session
-	sessions                      map[moldcast.Session]*seen
+	last                          *sample // of the last packet
+	sessions                      map[moldcast.Session]*sample
 	order                         []moldcast.Session
-	overflow                      int64
-	beyond                        [2]seen // sessions beyond those
-}
-
-// seen samples the messages of a session.
-type seen struct {
-	n      int
-	binary bool // its name is not plausible
-	sample map[moldcast.Seq]uint64
+	overflow                      bool // it has more than maxSessions
 }
 
 // SurveyOptions of a Survey.
@@ -74,7 +60,6 @@ type Survey struct {
 	flows    map[netip.AddrPort]*Flow
 	order    []*Flow
 	recent   [2]*Flow // newest first
-	seed     maphash.Seed
 	scratch  []byte
 	overflow int64
 
@@ -84,7 +69,7 @@ type Survey struct {
 
 // NewSurvey starts a survey.
 func NewSurvey(o SurveyOptions) *Survey {
-	return &Survey{o: o, flows: make(map[netip.AddrPort]*Flow), seed: maphash.MakeSeed()}
+	return &Survey{o: o, flows: make(map[netip.AddrPort]*Flow)}
 }
 
 // Add looks at one datagram, read with Options.Checksums.
@@ -124,7 +109,6 @@ func (s *Survey) Add(p *Packet) {
 			return
 		}
 	default:
-		f.faulty++
 		return
 	}
 	for i := range f.tried {
@@ -151,7 +135,7 @@ func (s *Survey) flow(dst netip.AddrPort) *Flow {
 	return f
 }
 
-// mostly: so many are bad that they are how the file was made, not damage.
+// mostly reports whether too many checksums are wrong for damage to be the cause.
 func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
 func (s *Survey) try(t *tried, proto Protocol, b []byte) {
@@ -168,67 +152,33 @@ func (s *Survey) try(t *tried, proto Protocol, b []byte) {
 		return
 	}
 	t.valid++
-	x := t.last
-	if x == nil || p.Session != t.lastName {
-		x = t.session(p.Session)
-		t.last, t.lastName = x, p.Session
+	if t.last == nil || p.Session != t.last.name {
+		t.last = t.session(p.Session)
 	}
-	if x.binary {
-		if t.implausible == 0 {
-			t.binary = p.Session
-		}
+	if t.last.binary {
+		t.binary = p.Session
 		t.implausible++
 	}
-	if x.sample == nil {
-		t.overflow++
-		return
-	}
-	if len(x.sample) >= maxSamples {
-		return
-	}
-	seq := p.First
-	if x.n >= sampleAll {
-		if next := (seq + sampleEvery - 1) / sampleEvery * sampleEvery; next < seq || next >= p.Range().Next {
-			x.n += p.Msgs.Len()
-			return
-		}
-	}
-	for m := p.Msgs; m.Len() > 0; seq++ {
-		d := m.Next()
-		if x.n < sampleAll || seq%sampleEvery == 0 {
-			if _, ok := x.sample[seq]; !ok {
-				x.sample[seq] = maphash.Bytes(s.seed, d)
-			}
-		}
-		x.n++
-	}
+	t.last.add(&p)
 }
 
-// session is what was seen of a session; without a sample where there are too
-// many to tell apart.
-func (t *tried) session(name moldcast.Session) *seen {
-	x := t.sessions[name]
-	if x != nil {
+// session finds or adds the sample of a session. A full table does not keep it.
+func (t *tried) session(name moldcast.Session) *sample {
+	if x := t.sessions[name]; x != nil {
 		return x
 	}
-	if len(t.sessions) == maxSessions {
-		if Plausible(name) {
-			return &t.beyond[0]
-		}
-		t.beyond[1].binary = true
-		return &t.beyond[1]
-	}
-	x = &seen{binary: !Plausible(name), sample: make(map[moldcast.Seq]uint64)}
 	if t.sessions == nil {
-		t.sessions = make(map[moldcast.Session]*seen)
+		t.sessions = map[moldcast.Session]*sample{}
 	}
-	t.sessions[name] = x
-	t.order = append(t.order, name)
+	x := &sample{name: name, binary: !Plausible(name), stride: 1, hashes: map[moldcast.Seq]uint32{}}
+	if t.overflow = len(t.order) == maxSessions; !t.overflow {
+		t.sessions[name], t.order = x, append(t.order, name)
+	}
 	return x
 }
 
-// Plausible: a session name of printable characters, padded with spaces or
-// NULs; or all NULs. MoldUDP64 1.00 calls it alphanumeric.
+// Plausible reports whether a session name has only printable characters, apart
+// from trailing NULs. MoldUDP64 1.00 calls it alphanumeric.
 func Plausible(s moldcast.Session) bool {
 	name := bytes.TrimRight(s[:], "\x00")
 	for _, c := range name {
@@ -255,8 +205,7 @@ func explain(proto Protocol, b []byte, err error) string {
 	return err.Error()
 }
 
-// littleEndian: the datagram would be a downstream packet if its integers were
-// little-endian.
+// littleEndian reports whether b is a packet with little-endian integers.
 func littleEndian(b []byte) bool {
 	le := binary.LittleEndian
 	if len(b) < moldcast.HeaderSize {
@@ -319,7 +268,7 @@ func (t *tried) refuse(f *Flow, forced bool) string {
 		return fmt.Sprintf("%d of %d datagrams are framed otherwise (%s)", t.malformed, total, t.why)
 	case t.implausible*tolerateShare > t.valid:
 		return fmt.Sprintf("session %x is binary, as in MEMX Memoir", t.binary[:])
-	case t.overflow > 0 || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
+	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
 		return fmt.Sprintf("%d session names in %d datagrams", len(t.order), t.valid)
 	}
 	return ""
@@ -379,52 +328,4 @@ func (s *Survey) near(p *Packet) *Flow {
 		}
 	}
 	return nil
-}
-
-// Channels groups the flows that carry streams: flows are lines of one channel
-// when they share a session and, where they hold the same sequences of it,
-// mostly agree. Each group and the list are in order of appearance.
-func (s *Survey) Channels() [][]*Flow {
-	var groups [][]*Flow
-next:
-	for _, f := range s.order {
-		if f.Protocol == 0 {
-			continue
-		}
-		for i, g := range groups {
-			if slices.ContainsFunc(g, func(o *Flow) bool { return sameChannel(f, o) }) {
-				groups[i] = append(g, f)
-				continue next
-			}
-		}
-		groups = append(groups, []*Flow{f})
-	}
-	return groups
-}
-
-func sameChannel(a, b *Flow) bool {
-	if a.Protocol != b.Protocol {
-		return false
-	}
-	shared := false
-	for name, x := range a.tried[a.Protocol-1].sessions {
-		y := b.tried[b.Protocol-1].sessions[name]
-		if y == nil {
-			continue
-		}
-		common, agree := 0, 0
-		for seq, h := range x.sample {
-			if g, ok := y.sample[seq]; ok {
-				common++
-				if g == h {
-					agree++
-				}
-			}
-		}
-		if common >= 8 && agree*2 < common {
-			return false
-		}
-		shared = true
-	}
-	return shared
 }

@@ -192,7 +192,9 @@ func TestSurveyChannels(t *testing.T) {
 	a, b, c := groupA.String(), groupB.String(), groupC.String()
 	for _, x := range []struct{ name, got, want string }{
 		{"two lines", describe(stream(groupA, "S", "x", 1, 100), stream(groupB, "S", "x", 50, 100)), a + "+" + b},
-		{"lines apart in time", describe(stream(groupA, "S", "x", 1, 10), stream(groupB, "S", "x", 1000, 10)), a + "+" + b},
+		{"lines apart in time", describe(stream(groupA, "S", "x", 1, 10), stream(groupB, "S", "x", 1000, 10)), a + " " + b},
+		{"a line begins late", describe(stream(groupA, "S", "x", 1, 100_000), stream(groupB, "S", "x", 99_000, 2000)), a + "+" + b},
+		{"only the beginning is equal", describe(stream(groupA, "S", "x", 1, 9000), stream(groupB, "S", "x", 1, 2000), stream(groupB, "S", "y", 2001, 7000)), a + " " + b},
 		{"other sessions", describe(stream(groupA, "S", "x", 1, 10), stream(groupB, "T", "x", 1, 10)), a + " " + b},
 		{"one name, two sequence spaces", describe(stream(groupA, "S", "x", 1, 100), stream(groupB, "S", "y", 1, 100)), a + " " + b},
 		{"one message differs", describe(stream(groupA, "S", "x", 1, 100), append(stream(groupB, "S", "x", 1, 99), stream(groupB, "S", "y", 100, 1)...)), a + "+" + b},

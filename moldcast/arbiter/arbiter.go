@@ -52,7 +52,8 @@ type session struct {
 	takes   []*Take // oldest first
 	current *Take
 	sources []*source
-	runs    int // of the sources
+	runs    int      // of the sources
+	answers []Packet // of a file; see offerAnswer
 }
 
 // New returns an Arbiter without sessions.
@@ -156,6 +157,7 @@ func (a *Arbiter) load(s *session) {
 		for _, st := range stored {
 			s.current = a.newTake(s, st.Recording)
 			s.current.resume(st.Held)
+			s.current.history = st.History
 		}
 		s.loaded = true
 		for _, p := range a.dequeue(&s.early) {
@@ -200,6 +202,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 	for _, s := range a.sessions {
 		a.load(s)
 		a.decideAll(s, false)
+		a.storeAnswers(s, false)
 		for _, t := range s.takes {
 			next = min(next, t.poll())
 		}
@@ -222,7 +225,7 @@ func (a *Arbiter) review(s *session) {
 			a.closeTake(t)
 		}
 	}
-	if len(s.takes) == 0 && s.runs == 0 && (s.loaded || !s.admitted && !a.recent(s.active)) {
+	if len(s.takes)+len(s.answers) == 0 && s.runs == 0 && (s.loaded || !s.admitted && !a.recent(s.active)) {
 		a.closeSession(s)
 	}
 }
@@ -265,6 +268,7 @@ func (a *Arbiter) closeTake(t *Take) {
 func (a *Arbiter) closeSession(s *session) {
 	s.retryAt = 0
 	a.load(s)
+	a.storeAnswers(s, true)
 	// A decision can begin another run, if the sender restarted twice.
 	for range maxTakes {
 		a.decideAll(s, true)

@@ -26,6 +26,9 @@ type Config struct {
 	// Offline is for packets from a file. Jumps need no confirmation, and the
 	// numbers of sessions, takes and sources are not limited.
 	Offline bool
+
+	// Refused, if set, receives the packets of a file that contradict their take.
+	Refused func(Recording, *Packet)
 }
 
 // Packet is a parsed datagram with its origin.
@@ -34,6 +37,7 @@ type Packet struct {
 	Line   int // 0 to 254
 	Sender netip.AddrPort
 	Stamp  moldcast.Stamp // the arrival time
+	Origin *Origin        // nil unless it is from a file
 }
 
 // Errors with which a Sink controls the Arbiter. After any other error the
@@ -58,6 +62,7 @@ type Sink interface {
 type Stored struct {
 	Recording Recording
 	Held      moldcast.Held
+	History   History
 }
 
 // Recording stores the messages of one take.

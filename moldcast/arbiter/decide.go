@@ -61,6 +61,7 @@ func (a *Arbiter) decide(src *source, force bool) {
 	if a.now < s.retryAt {
 		return
 	}
+	a.prolong(r)
 	force = force || a.waiting > maxWaiting || a.now >= r.due.Add(diskWait)
 	v := firstTake
 	if r.home != nil {
@@ -72,6 +73,9 @@ func (a *Arbiter) decide(src *source, force bool) {
 	switch {
 	case v == wait:
 		a.doubt(s, r)
+		return
+	case v == reject && a.cfg.Offline:
+		a.salvage(src)
 		return
 	case v == reject:
 		a.reject(src)
@@ -145,6 +149,8 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	t := r.home
 	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0
 	switch {
+	case a.cfg.Offline && r.same == 0 && r.data > 0 && a.nextDay(r):
+		return "the session was silent for 12 hours"
 	case slowLine, r.Next >= r.from, r.rivals >= 2, r.known && r.fills >= confirmPackets:
 		return join
 	case !e.final:
@@ -152,7 +158,9 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	case !e.confirmed || r.same > 0 || !r.consecutive || r.ends == r.compared:
 		return join
 	}
-	earlier := t.active == 0 && r.packets[0].Stamp < t.lastStamp // Files are imported in any order.
+	// The parts of a session are imported in any order.
+	first := r.packets[0]
+	earlier := t.active == 0 && first.Stamp <= t.lastStamp || a.cfg.Offline && !first.timed()
 	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest
 	if earlier || connects && !a.nextDay(r) || r.data == 0 && r.First > 1 {
 		return join
@@ -175,6 +183,9 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 
 // nextDay reports whether a long silence lies between r and its home.
 func (a *Arbiter) nextDay(r *run) bool {
+	if a.cfg.Offline {
+		return r.home.apart(&r.packets[0].Packet) >= newDay
+	}
 	if t := r.home; t.active == 0 {
 		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= newDay
 	}
@@ -210,7 +221,9 @@ func (a *Arbiter) join(src *source) {
 	packets := a.endRun(src)
 	if src.take != t {
 		src.position = position{take: t, high: min(r.First, t.known), port: r.port}
-		if !r.homeLive {
+		first := &packets[0].Packet
+		part := a.cfg.Offline && (r.same == 0 || first.timed() && t.apart(first) <= a.Silence())
+		if !r.homeLive && !part {
 			// A sender that repeats the take is compared until it reaches the head.
 			src.high = t.head
 		}

@@ -213,27 +213,26 @@ func (r *run) noteAnswer(p *Answer) {
 // should continue.
 func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	a.now = now
+	if p.Source == gap.Live {
+		a.offerAnswer(&p.Packet)
+		return true
+	}
 	s := a.find(p.Session)
 	if s == nil || p.Kind != moldcast.Data {
 		a.Counters.WrongSession++
 		return false
 	}
-	stream := p.Source != gap.Live && a.cfg.Gap.Sources[p.Source].Stream
+	stream := a.cfg.Gap.Sources[p.Source].Stream
 	if !stream {
 		a.Counters.Packets++
 	}
-	t := s.current
-	if p.Source != gap.Live {
-		t = s.takeOf(p)
-	}
+	t := s.takeOf(p)
 	if t == nil || stream && !t.rec.Room(p.First) {
 		return false
 	}
 	if _, different := t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
 		a.Counters.Conflicts += uint64(different)
-		if p.Source != gap.Live {
-			t.checks[p.Source] = check{match: Different}
-		}
+		t.checks[p.Source] = check{match: Different}
 		return false
 	}
 	if stored := t.repair(p); stream {

@@ -55,6 +55,9 @@ type waitingPacket struct {
 func (p *Packet) clone() Packet {
 	c := *p
 	c.Msgs, c.Header = p.Msgs.Clone(), bytes.Clone(p.Header)
+	if p.Origin != nil {
+		c.Origin = new(*p.Origin)
+	}
 	return c
 }
 
@@ -144,6 +147,9 @@ func (a *Arbiter) route(s *session, p *Packet) {
 	}
 	if src.take != nil && !src.runClaims(p) && a.continues(src, p) {
 		src.take.accept(src, p)
+		return
+	}
+	if a.recognize(src, p) {
 		return
 	}
 	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
@@ -236,7 +242,7 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 	s, r := src.session, src.run
 	if r == nil {
 		r = &run{
-			Range: p.Range(), home: cmp.Or(src.take, s.current), known: src.take != nil,
+			Range: p.Range(), home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
 			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
 		}
 		if r.home != nil {

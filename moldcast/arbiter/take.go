@@ -32,6 +32,7 @@ type Take struct {
 	packets               int
 	firstStamp, lastStamp moldcast.Stamp // of its packets
 	headStamp             moldcast.Stamp // of its highest message
+	history               History
 
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0
@@ -137,7 +138,7 @@ func (t *Take) unused() bool {
 // established reports whether t has received more than a few stray packets.
 func (t *Take) established() bool {
 	checked := slices.ContainsFunc(t.checks, func(c check) bool { return c.match == Same })
-	return t.packets > 1 && (checked || t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
+	return t.arbiter.cfg.Offline || t.packets > 1 && (checked || t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
 }
 
 // successor returns the take with which the sender has continued, or nil.
@@ -205,6 +206,7 @@ func (t *Take) accept(src *source, p *Packet) {
 	}
 	a.Counters.Packets++
 	t.packets++
+	t.history.include(p.Stamp)
 	t.firstStamp, t.lastStamp = cmp.Or(t.firstStamp, p.Stamp), p.Stamp
 	if p.Range().Next > src.high || p.First == src.high {
 		t.advance(src, p)
@@ -224,12 +226,16 @@ func (t *Take) accept(src *source, p *Packet) {
 }
 
 func (p *Packet) piece() moldcast.Piece {
+	if o := p.Origin; o != nil {
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Heard: o.Heard, Line: o.Line, Flags: o.Flags}
+	}
 	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Heard: p.Stamp, Line: uint8(p.Line)}
 }
 
 // dispute counts a packet that contradicts stored messages. It may also hold new
 // messages of a standby. They are stored if the next packet continues them.
 func (t *Take) dispute(src *source, p *Packet) {
+	t.refuse(p)
 	t.arbiter.Counters.Packets++
 	t.arbiter.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.head}).Len()
 	if p.Range().Next > t.head {

@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/cmd/internal/importer"
@@ -39,7 +38,8 @@ func newImportCmd(e *env) *cobra.Command {
 		Short: "Bring capture files and message files into the archive",
 		Long: `Bring files into the archive: pcap and pcapng (plain, .gz or .zst), NASDAQ
 BinaryFILE, and ndjson. MoldUDP64 and IEX-TP streams in a capture file are found
-by themselves; lines with the same session are merged. Gaps that the files leave
+automatically. Groups are merged as lines of one channel if their common messages
+agree. A session name that is used again begins a new take, as in a capture. Gaps
 are recorded as holes. Importing a file again adds nothing. "-" reads stdin.`,
 		Example: `  moldtape import nasdaq.pcap
   moldtape import 12302019.NASDAQ_ITCH50.gz --session 20191230 --itch`,
@@ -82,13 +82,14 @@ type importRun struct {
 	nextSeq  moldcast.Seq // of the next message of a file without sequences
 	index    int64        // how many such messages there were
 
-	inputs []*input
-	kinds  []string
-	im     *importer.Importer
-	sum    importSummary
-	first  string // the first fault or conflict, for the last line
-	more   int64
-	tick   func(n int) // progress
+	inputs  []*input
+	kinds   []string
+	reading *input
+	im      *importer.Importer
+	sum     importSummary
+	first   string // the first fault or conflict, for the last line
+	more    int64
+	tick    func(n int) // progress
 }
 
 // configure reads the flags.
@@ -186,7 +187,7 @@ func (r *importRun) run(ctx context.Context, names []string) error {
 // store imports the files and seals the archive. After an error or a signal,
 // the messages that were read so far are kept.
 func (r *importRun) store(ctx context.Context) ([]importer.Result, error) {
-	r.im = importer.New(r.env.openBatch, time.Now)
+	r.im = importer.New(importer.Config{Open: r.env.openBatch, Refused: r.refused, Log: r.env.log})
 	stop := r.progress()
 	err := r.all(ctx)
 	stop()
@@ -256,7 +257,7 @@ func (r *importRun) openAll(names []string) error {
 	return nil
 }
 
-// kind tells the format of a file: as --format says, else by its first bytes,
+// kind returns the format of a file: as --format says, else by its first bytes,
 // else by its name.
 func (r *importRun) kind(in *input) (string, error) {
 	if r.flags.format != "" {
@@ -293,7 +294,7 @@ func (r *importRun) all(ctx context.Context) error {
 	var streams *streamSet
 	for i, in := range r.inputs {
 		var err error
-		r.im.File(isCapture(r.kinds[i]))
+		r.reading = in
 		switch {
 		case isCapture(r.kinds[i]):
 			if streams == nil {
@@ -307,10 +308,7 @@ func (r *importRun) all(ctx context.Context) error {
 		default:
 			err = r.messages(ctx, in, r.binary)
 		}
-		for _, s := range r.im.Sessions() {
-			r.unconfirmed(s, true)
-		}
-		if err != nil {
+		if err = cmp.Or(r.im.EndFile(), err); err != nil {
 			return err
 		}
 	}

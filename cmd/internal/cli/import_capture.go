@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/cmd/internal/importer"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // streamSet is what the first reading of the captures found.
@@ -19,14 +21,15 @@ type streamSet struct {
 	target map[*capfile.Flow]target
 }
 
+// A target is where the packets of a flow go.
 type target struct {
-	channel string
-	group   string
-	answer  bool // unicast beside a multicast line: retransmissions
+	name    string
+	channel *importer.Channel
+	line    uint8 // moldcast.AnswerLine for retransmissions
 }
 
-// survey reads every capture once to find its streams. What is wrong with a
-// file is said in the second reading.
+// survey reads every capture once to find its streams. The second reading
+// reports the faults of the files.
 func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 	set := &streamSet{
 		survey: capfile.NewSurvey(capfile.SurveyOptions{Only: r.filter, Protocol: r.protocol}),
@@ -56,21 +59,59 @@ func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 		}
 	}
 	set.survey.Finish()
-	for _, g := range set.survey.Channels() {
-		multicast := false
-		for _, f := range g {
-			multicast = multicast || f.Dst.Addr().IsMulticast()
-		}
-		name := r.flags.channel
-		for _, f := range g {
-			if name == "" && (f.Dst.Addr().IsMulticast() || !multicast) {
-				name = channelOf(f.Dst)
-			}
-		}
-		for _, f := range g {
-			set.target[f] = target{channel: name, group: f.Dst.String(), answer: multicast && !f.Dst.Addr().IsMulticast()}
+	r.assignChannels(set)
+	r.listFlows(set)
+	for _, in := range r.inputs {
+		if flowsOf[in] != nil {
+			r.noStream(in, set.survey, flowsOf[in], damaged[in])
 		}
 	}
+	return set, nil
+}
+
+// assignChannels sets the target of each stream.
+func (r *importRun) assignChannels(set *streamSet) {
+	channels := set.survey.Channels()
+	for i, flows := range channels {
+		lead := flows[0].Dst
+		name := r.channelName(flows, channels[:i])
+		channel := r.im.Channel(name)
+		for _, f := range flows {
+			t := target{name, channel, moldcast.AnswerLine}
+			if f.Dst.Addr().IsMulticast() || !lead.Addr().IsMulticast() {
+				t.line = channel.Line(f.Dst.String())
+			}
+			set.target[f] = t
+		}
+	}
+}
+
+// channelName names the channel of flows, and warns if an earlier channel has the
+// same session name. --channel merges them unless their messages differ.
+func (r *importRun) channelName(flows capfile.Channel, earlier []capfile.Channel) string {
+	own := channelOf(flows[0].Dst)
+	relation, other := capfile.Unrelated, netip.AddrPort{}
+	for _, c := range earlier {
+		if rel := c.Relation(flows...); rel > relation {
+			relation, other = rel, c[0].Dst
+		}
+	}
+	log := r.env.log.With("group", flows[0].Dst, "other", other)
+	switch {
+	case relation == capfile.Unrelated:
+	case relation == capfile.Differing:
+		log.Warn("two groups have the same session name but different messages, so they become separate channels", "channel", own)
+		return own
+	case r.flags.channel == "":
+		log.Warn("two groups have the same session name but no common message, so they become separate channels", "hint", "--channel NAME merges them")
+	default:
+		log.Warn("two groups have the same session name but no common message; --channel merges them")
+	}
+	return cmp.Or(r.flags.channel, own)
+}
+
+// listFlows adds the streams and the refused flows to the summary.
+func (r *importRun) listFlows(set *streamSet) {
 	for _, f := range set.survey.Flows() {
 		if f.Protocol == 0 {
 			if len(r.sum.Refused) < maxFaultsListed {
@@ -78,24 +119,15 @@ func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 			}
 			continue
 		}
-		s := importStream{Group: f.Dst.String(), Protocol: f.Protocol.String(), Channel: set.target[f].channel, Datagrams: f.Datagrams}
+		s := importStream{Group: f.Dst.String(), Protocol: f.Protocol.String(), Channel: set.target[f].name, Datagrams: f.Datagrams}
 		for _, n := range f.Sessions {
 			s.Sessions = append(s.Sessions, n.String())
 		}
 		r.sum.Streams = append(r.sum.Streams, s)
 	}
-	// A file that has no stream at all is a fault, said in one line.
-	for _, in := range r.inputs {
-		if flowsOf[in] == nil {
-			continue
-		}
-		r.noStream(in, set.survey, flowsOf[in], damaged[in])
-	}
-	return set, nil
 }
 
-// channelOf is a group and port as a channel: an IPv6 address without its
-// brackets, which a channel cannot have.
+// channelOf converts a group and port to a valid channel name.
 func channelOf(a netip.AddrPort) string {
 	if a.Addr().Is4() {
 		return a.String()
@@ -103,6 +135,7 @@ func channelOf(a netip.AddrPort) string {
 	return strings.NewReplacer("[", "", "]", "", "%", "-").Replace(a.String())
 }
 
+// noStream reports a fault if none of the flows of a file is a stream.
 func (r *importRun) noStream(in *input, s *capfile.Survey, flows map[netip.AddrPort]bool, damaged bool) {
 	var why []string
 	for _, f := range s.Flows() {
@@ -166,14 +199,9 @@ func (r *importRun) packets(ctx context.Context, in *input, each func(*capfile.P
 
 // capture imports one capture file.
 func (r *importRun) capture(ctx context.Context, in *input, sum *importFile, set *streamSet) error {
-	type open struct {
-		flow    *capfile.Flow
-		session moldcast.Session
-		s       *importer.Session
-		line    uint8
-		answer  bool
-	}
-	var last open
+	var lastFlow *capfile.Flow
+	var to target
+	out := arbiter.Packet{Origin: new(arbiter.Origin)}
 	var scratch []byte
 	err := r.packets(ctx, in, func(p *capfile.Packet) error {
 		flow, fault := set.survey.Judge(p)
@@ -194,8 +222,7 @@ func (r *importRun) capture(ctx context.Context, in *input, sum *importFile, set
 		if r.session != nil && pk.Session != *r.session {
 			return nil
 		}
-		known := last.s != nil && pk.Session == last.session
-		if !known && len(r.filter) == 0 && !capfile.Plausible(pk.Session) {
+		if pk.Session != out.Session && len(r.filter) == 0 && !capfile.Plausible(pk.Session) {
 			name := pk.Session
 			return bad(fmt.Sprintf("implausible session %x", name[:]))
 		}
@@ -203,29 +230,19 @@ func (r *importRun) capture(ctx context.Context, in *input, sum *importFile, set
 			return bad(fmt.Sprintf("message of %d bytes, the longest is %d", n, moldcast.MaxMessage))
 		}
 		sum.Packets++
-		if !known || flow != last.flow {
-			t := set.target[flow]
-			s, err := r.im.Session(t.channel, pk.Session)
-			if err != nil {
-				return err
-			}
-			last = open{flow, pk.Session, s, moldcast.AnswerLine, t.answer}
-			if !t.answer {
-				last.line = s.Line(t.group)
-			}
+		if flow != lastFlow {
+			lastFlow, to = flow, set.target[flow]
 		}
-		stamp := p.Stamp
-		if stamp == 0 {
-			stamp = moldcast.StampOf(in.time)
+		out.Packet.Packet, out.Line, out.Sender, out.Stamp = pk, int(to.line), p.Src, p.Stamp
+		if p.Stamp == 0 {
+			out.Stamp = moldcast.StampOf(in.time)
 		}
-		if pk.Kind != moldcast.Data {
-			return last.s.Mark(moldcast.Mark{Kind: pk.Kind, Next: pk.First, Stamp: stamp, Line: last.line})
+		*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Heard: out.Stamp, Line: to.line}
+		if to.line == moldcast.AnswerLine {
+			out.Line, out.Origin.Flags = 0, moldcast.Repaired
+			return to.channel.AddAnswer(&out)
 		}
-		piece := moldcast.Piece{First: pk.First, Msgs: pk.Msgs, Time: stamp, Heard: stamp, Line: last.line}
-		if last.answer {
-			piece.Flags, piece.Time = moldcast.Repaired, last.s.Between(pk.First, stamp)
-		}
-		return r.add(last.s, piece, in, p.Pos, p.Frame)
+		return to.channel.Add(&out)
 	})
 	if err == nil || ctx.Err() != nil {
 		return err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,56 +16,44 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // importMTU packs what comes without packet boundaries.
 const importMTU = 1500
 
-// packer makes pieces of messages that come one by one.
+// A packer combines the messages of a file into packets.
 type packer struct {
-	r     *importRun
-	in    *input
-	open  func() (*importer.Session, error) // with the first message
-	s     *importer.Session
-	p     moldcast.Piece
-	buf   []byte
-	n     int
-	pos   int64 // of the first message
-	size  int   // most framed bytes
-	count int
+	channel *importer.Channel
+	size    int // the most framed bytes of a packet
+
+	packet arbiter.Packet // First is 0 before the first message
+	origin arbiter.Origin
+	buf    []byte
+	n      int // messages in buf
 }
 
 func (k *packer) flush() error {
 	if k.n == 0 {
 		return nil
 	}
-	p := k.p
-	p.Msgs = moldcast.MessagesOf(k.buf, k.n)
-	k.n = 0
-	if k.s == nil {
-		s, err := k.open()
-		if err != nil {
-			return err
-		}
-		k.s = s
-	}
-	err := k.r.add(k.s, p, k.in, k.pos, 0)
-	k.buf = k.buf[:0]
-	return err
+	k.packet.Msgs, k.packet.Origin = moldcast.MessagesOf(k.buf, k.n), &k.origin
+	k.buf, k.n = k.buf[:0], 0
+	return k.channel.Add(&k.packet)
 }
 
-// add takes one message; it joins the piece where all but its sequence is the
-// same, the sequence follows, and there is room.
-func (k *packer) add(seq moldcast.Seq, like moldcast.Piece, data []byte, pos int64) error {
-	if k.n > 0 && (seq != k.p.First+moldcast.Seq(k.n) || like.Time != k.p.Time || like.Heard != k.p.Heard ||
-		like.Line != k.p.Line || like.Flags != k.p.Flags || k.n >= k.count ||
-		len(k.buf)+moldcast.LengthSize+len(data) > k.size) {
+// add appends a message to the packet if it continues it and fits. Otherwise it
+// begins the next packet.
+func (k *packer) add(seq moldcast.Seq, at moldcast.Stamp, o *arbiter.Origin, data []byte) error {
+	continues := seq == k.packet.First+moldcast.Seq(k.n) && at == k.packet.Stamp &&
+		o.Heard == k.origin.Heard && o.Line == k.origin.Line && o.Flags == k.origin.Flags
+	if !continues || k.n >= moldcast.MaxCount || len(k.buf)+moldcast.LengthSize+len(data) > k.size {
 		if err := k.flush(); err != nil {
 			return err
 		}
 	}
 	if k.n == 0 {
-		k.p, k.p.First, k.pos = like, seq, pos
+		k.packet.First, k.packet.Stamp, k.origin = seq, at, *o
 	}
 	k.buf = moldcast.AppendMessage(k.buf, data)
 	k.n++
@@ -86,24 +75,20 @@ func (r *importRun) messages(ctx context.Context, in *input, read func(context.C
 		return fmt.Errorf("%s: %w", in.name, err)
 	}
 	defer closer()
-	channel := r.flags.channel
-	if channel == "" {
-		channel = "default"
-	}
-	open := func() (*importer.Session, error) { return r.im.Session(channel, *r.session) }
 	faults := r.more
-	k := &packer{r: r, in: in, open: open, size: moldcast.PayloadSize(importMTU) - moldcast.HeaderSize, count: moldcast.MaxCount}
+	k := &packer{channel: r.im.Channel(cmp.Or(r.flags.channel, "default")), size: moldcast.PayloadSize(importMTU) - moldcast.HeaderSize}
+	k.packet.Session = *r.session
 	err = read(ctx, in, content, k)
 	if ferr := k.flush(); err == nil {
 		err = ferr
 	}
-	if err == nil && k.s == nil && r.more == faults {
+	if err == nil && k.packet.First == 0 && r.more == faults {
 		r.say(in.name + ": holds no message")
 	}
 	return err
 }
 
-// stamps gives the times of messages that bring none.
+// stamps generates times for messages that have none.
 type stamps struct {
 	base moldcast.Stamp
 	rate float64
@@ -132,7 +117,7 @@ func (s *stamps) next(i int64, data []byte) moldcast.Stamp {
 	return s.base
 }
 
-// isFileFault: err tells of the content of a file, not of reading it.
+// isFileFault reports whether err concerns the content of a file.
 func isFileFault(err error) bool {
 	var pe *fs.PathError
 	return !errors.As(err, &pe)
@@ -185,7 +170,7 @@ func (r *importRun) binary(ctx context.Context, in *input, content io.Reader, k 
 			return nil
 		}
 		now := t.next(r.index, data)
-		if err := k.add(seq, moldcast.Piece{Time: now, Heard: now}, data, pos); err != nil {
+		if err := k.add(seq, now, &arbiter.Origin{Pos: pos, Untimed: true, Heard: now}, data); err != nil {
 			return err
 		}
 	}
@@ -230,13 +215,12 @@ func (r *importRun) ndjson(ctx context.Context, in *input, content io.Reader, k 
 			r.fault(importFault{File: in.name, Position: pos, Line: line, Reason: err.Error()})
 			return nil
 		}
-		if m.Time == 0 {
+		o := arbiter.Origin{Pos: pos, Untimed: m.Time == 0, Heard: m.Heard, Line: m.Line, Flags: m.Flags}
+		if o.Untimed {
 			m.Time = t.next(r.index, m.Data)
-			if m.Heard == 0 {
-				m.Heard = m.Time
-			}
+			o.Heard = cmp.Or(m.Heard, m.Time)
 		}
-		if err := k.add(seq, moldcast.Piece{Time: m.Time, Heard: m.Heard, Line: m.Line, Flags: m.Flags}, m.Data, pos); err != nil {
+		if err := k.add(seq, m.Time, &o, m.Data); err != nil {
 			return err
 		}
 		if !m.More {

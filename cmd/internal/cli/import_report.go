@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/importer"
 	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
 )
@@ -106,7 +107,7 @@ func (r *importRun) progress() (stop func()) {
 	}
 }
 
-// fault takes up something that could not be imported.
+// fault records something that could not be imported.
 func (r *importRun) fault(f importFault) {
 	r.sum.Faults++
 	if len(r.sum.FaultList) < maxFaultsListed {
@@ -125,8 +126,7 @@ func (r *importRun) say(line string) {
 	}
 }
 
-// readFault sorts an error of reading a file: a fault of the file is taken up
-// (nil), an error of the system is returned.
+// readFault records a fault in the content of a file. It returns any other error.
 func (r *importRun) readFault(in *input, err error) error {
 	var cf *capfile.FormatError
 	var lf *ndjson.LineError
@@ -145,35 +145,9 @@ func (r *importRun) readFault(in *input, err error) error {
 	return nil
 }
 
-// add stores a piece; a conflict is taken up and the import goes on.
-func (r *importRun) add(s *importer.Session, p moldcast.Piece, in *input, pos, frame int64) error {
-	takes := s.Take
-	err := s.Add(p, importer.Place{File: in.name, Pos: pos, Frame: frame})
-	r.unconfirmed(s, false)
-	if s.Take != takes {
-		r.env.log.Warn("NEW TAKE: the file shows that the session was restarted under its own name", "channel", s.Channel, "session", s.Session, "take", s.Take,
-			"file", in.name, "byte", pos)
-	}
-	if err == nil {
-		return nil
-	}
-	var c *importer.Conflict
-	if errors.As(err, &c) {
-		r.conflict(c)
-		return nil
-	}
-	return err
-}
-
-func (r *importRun) conflict(c *importer.Conflict) {
-	r.fault(importFault{File: c.Place.File, Position: c.Place.Pos, Frame: c.Place.Frame, Reason: c.Error()})
-}
-
-// unconfirmed takes up the conflicts that no second packet made a restart.
-func (r *importRun) unconfirmed(s *importer.Session, end bool) {
-	for _, c := range s.Unconfirmed(end) {
-		r.conflict(c)
-	}
+// refused records a packet of the current file that was not stored.
+func (r *importRun) refused(at *arbiter.Origin, reason string) {
+	r.fault(importFault{File: r.reading.name, Position: at.Pos, Frame: at.Frame, Reason: reason})
 }
 
 // print writes the summary.
@@ -228,7 +202,7 @@ func resultName(s importer.Result) string {
 	return name
 }
 
-// lost takes up the messages that a failing disk did not take.
+// lost records the messages that a failing disk did not store.
 func (r *importRun) lost(s importer.Result) {
 	for _, l := range s.Lost {
 		r.fault(importFault{Session: resultName(s), FirstSeq: l.First, LastSeq: l.Next - 1, Reason: "not stored for certain: import the file again once the disk takes them"})

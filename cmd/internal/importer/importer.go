@@ -1,285 +1,156 @@
-// Package importer writes what files hold into an archive: it opens a writer
-// for each session when its first message comes, stores what is not held,
-// compares what is, and at the end puts the gaps on record. What was imported
-// before adds nothing.
-//
-// A message is compared with every take of its session: equal to any it is
-// known, and tells which take the line is at; what is new goes there. One that
-// differs from all is a conflict, unless the file shows by itself that the
-// sender was restarted: the line goes back down, to sequences that the same file
-// brought before with other bytes. Then a new take begins where the line went
-// back to; what is the same in both is copied. Since a capture file can hold a
-// forged packet, two in a row on a line must show it there.
+// Package importer writes the packets of files into an archive. An arbiter for
+// each channel judges them as in a capture, with the times of the file as its
+// clock. Every message is stored, found to be stored already, or reported.
 package importer
 
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/store"
 )
 
-// maxPending bounds the marks that wait for the message after them.
-const maxPending = 4096
+const (
+	pollEvery   = 25 * time.Millisecond
+	untimedStep = 100 * time.Microsecond // between the packets of a file without times
+	maxStep     = 24 * time.Hour         // keeps damaged times from overflowing the clock
+	maxRewind   = time.Minute            // A line that goes further back in time begins another file.
+)
 
-// Importer owns the writers of one import. It is not safe for concurrent use.
+// Config configures an Importer. All fields are required.
+type Config struct {
+	// Open opens the archive. It is called for the first packet.
+	Open func() (*store.Archive, error)
+
+	// Refused reports a packet of the current file whose messages were not stored.
+	Refused func(at *arbiter.Origin, reason string)
+
+	Log *slog.Logger
+}
+
+// Importer is one import. It is not safe for concurrent use.
 type Importer struct {
-	open     func() (*store.Archive, error)
-	clock    func() time.Time
+	cfg      Config
 	archive  *store.Archive
-	sessions map[key]*Session
-	order    []*Session
-	file     int
-	confirm  bool // of the file: see File
+	channels []*Channel
+	takes    []*take // in the order in which they were opened
+	byRef    map[store.Ref]*take
+	err      error // the first failure of the archive; it ends the import
 }
 
-type key struct {
-	channel string
-	session moldcast.Session
-}
+// New returns an Importer. The caller must call Finish.
+func New(cfg Config) *Importer { return &Importer{cfg: cfg, byRef: map[store.Ref]*take{}} }
 
-// New makes an Importer. open gives the archive, and is called when there is a
-// first session to write; Finish closes it.
-func New(open func() (*store.Archive, error), clock func() time.Time) *Importer {
-	return &Importer{open: open, clock: clock, sessions: make(map[key]*Session)}
-}
-
-// Session is one session being written: all its takes.
-type Session struct {
-	*take // the latest
-
-	im     *Importer
-	name   moldcast.Session
-	older  []*take
-	groups []string // by the numbers that Line gave
-
-	file        int          // that what follows belongs to
-	lines       []*line      // by number; nil: it brought nothing of the file yet
-	parts       []part       // scratch of judge
-	seen        moldcast.Set // what the file brought since it went back to a new take
-	unconfirmed []*Conflict
-	end         ending
-}
-
-// take is one recording of a session. It is opened for writing when there is
-// something to write.
-type take struct {
-	Result
-
-	ref    store.Ref
-	w      *store.Recording // nil: it was only read so far
-	view   *store.View
-	groups []string
-	fresh  bool // nothing was held when it was opened
-	ended  bool
-	made   int // the file that began it; 0: it was there
-
-	heard heard
-
-	// A heartbeat has no sequence of its own by which a second import of it
-	// could be told. It is recorded where the messages around it were new.
-	adding  int // so many more known messages may come before that ends
-	decided bool
-	pending []moldcast.Mark
-
-	scratch []byte
-}
-
-// Result is what an import did to one session: a value of `import --json`.
-type Result struct {
-	Channel    string       `json:"channel"`
-	Session    string       `json:"session"`
-	Take       int          `json:"take"`
-	FirstSeq   moldcast.Seq `json:"first_seq"`
-	NextSeq    moldcast.Seq `json:"next_seq"`
-	HeadSeq    moldcast.Seq `json:"head_seq"`
-	Messages   uint64       `json:"messages"`   // stored for the first time, and durable
-	Duplicates uint64       `json:"duplicates"` // held already, the same
-	Conflicts  uint64       `json:"conflicts"`  // held already, other bytes: not stored
-	Heartbeats uint64       `json:"heartbeats"`
-	Ended      bool         `json:"ended"`
-	Holes      int          `json:"holes"`
-	HoleList   []Hole       `json:"hole_list"`
-	NotStored  uint64       `json:"not_stored"` // new, and not durable: the disk failed
-
-	Lost []moldcast.Range `json:"-"` // what NotStored counts
-}
-
-// Hole is a missing range, both ends inclusive.
-type Hole struct {
-	FirstSeq moldcast.Seq        `json:"first_seq"`
-	LastSeq  moldcast.Seq        `json:"last_seq"`
-	Reason   moldcast.HoleReason `json:"reason"`
-}
-
-// Session opens a session for writing, at its latest take, or gives the one
-// that is open.
-func (im *Importer) Session(channel string, s moldcast.Session) (*Session, error) {
-	if x := im.sessions[key{channel, s}]; x != nil {
-		return x, nil
+// fail keeps the first error, and returns it.
+func (im *Importer) fail(err error) error {
+	if im.err == nil {
+		im.err = err
 	}
-	if im.archive == nil {
-		a, err := im.open()
-		if err != nil {
-			return nil, err
+	return im.err
+}
+
+// Channel receives the packets of one channel.
+type Channel struct {
+	im      *Importer
+	name    string
+	arbiter *arbiter.Arbiter
+	groups  []string // of the lines
+
+	now, nextPoll moldcast.Instant
+	latest        moldcast.Stamp                      // in this file
+	lastOnLine    [moldcast.AnswerLine]moldcast.Stamp // in this file
+}
+
+// Channel finds or adds a channel.
+func (im *Importer) Channel(name string) *Channel {
+	if i := slices.IndexFunc(im.channels, func(c *Channel) bool { return c.name == name }); i >= 0 {
+		return im.channels[i]
+	}
+	c := &Channel{im: im, name: name, now: 1}
+	c.arbiter = arbiter.New(arbiter.Config{
+		Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
+		Refused: func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
+	}, sink{c})
+	im.channels = append(im.channels, c)
+	return c
+}
+
+// Line returns the number of the line with that group and port.
+func (c *Channel) Line(group string) uint8 { return lineIn(&c.groups, group) }
+
+// lineIn finds or adds a group. Groups beyond the highest line share its number.
+func lineIn(groups *[]string, group string) uint8 {
+	if i := slices.Index(*groups, group); i >= 0 {
+		return uint8(i)
+	}
+	if len(*groups) < moldcast.AnswerLine {
+		*groups = append(*groups, group)
+	}
+	return uint8(len(*groups) - 1)
+}
+
+// Add imports a packet, which must have an Origin. An error ends the import.
+func (c *Channel) Add(p *arbiter.Packet) error {
+	if p.Origin.Untimed {
+		c.advance(untimedStep)
+	} else {
+		if time.Duration(c.lastOnLine[p.Line]-p.Stamp) > maxRewind {
+			c.endFile()
 		}
-		im.archive = a
+		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
+		c.latest, c.lastOnLine[p.Line] = max(c.latest, p.Stamp), p.Stamp
 	}
-	x := &Session{im: im, name: s}
-	takes, err := im.archive.Takes(channel, s)
-	if err != nil {
-		return nil, err
-	}
-	if len(takes) == 0 {
-		takes = []store.Ref{{Channel: channel, Session: s, Take: 1}}
-	}
-	for _, ref := range takes[:len(takes)-1] {
-		t := newTake(ref)
-		if t.view, err = im.archive.View(ref); err != nil {
-			return nil, err
-		}
-		x.older = append(x.older, t)
-	}
-	x.take = newTake(takes[len(takes)-1])
-	if err := x.take.open(im); err != nil {
-		return nil, err
-	}
-	x.groups = slices.Clone(x.take.groups)
-	im.sessions[key{channel, s}] = x
-	im.order = append(im.order, x)
-	return x, nil
+	c.arbiter.Offer(c.now, p)
+	return c.im.err
 }
 
-// Line is the number of the line with that group and port; a new one is put on
-// record.
-func (x *Session) Line(group string) uint8 {
-	i := slices.Index(x.groups, group)
-	if i < 0 {
-		if len(x.groups) == moldcast.AnswerLine {
-			return moldcast.AnswerLine - 1
-		}
-		i = len(x.groups)
-		x.groups = append(x.groups, group)
-		x.take.lineOf(x, uint8(i))
-	}
-	return uint8(i)
+// AddAnswer is Add for the answer of a request server.
+func (c *Channel) AddAnswer(p *arbiter.Packet) error {
+	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
+	return c.im.err
 }
 
-// Conflict is a message that the archive holds with other bytes.
-type Conflict struct {
-	Channel, Session string
-	Seq              moldcast.Seq
-	Place            Place
+func (c *Channel) advance(step time.Duration) {
+	// Each packet has its own instant, so that the arbiter sees their order.
+	if c.now = c.now.Add(min(max(step, 1), maxStep)); c.now >= c.nextPoll {
+		c.nextPoll = c.now.Add(pollEvery)
+		c.arbiter.Poll(c.now)
+	}
 }
 
-// Place is where a piece is in a file.
-type Place struct {
-	File  string
-	Pos   int64 // byte, in the uncompressed file
-	Frame int64 // of a capture file
+func (c *Channel) endFile() {
+	c.arbiter.Close(c.now)
+	c.now, c.latest = c.now.Add(c.arbiter.Silence()), 0
+	clear(c.lastOnLine[:])
+	if n := c.arbiter.Counters.QueueDropped; n > 0 {
+		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))
+	}
 }
 
-func (e *Conflict) Error() string {
-	return fmt.Sprintf("%s/%s: message %d differs from the one in the archive", e.Channel, e.Session, e.Seq)
+// EndFile decides about the packets that still wait. The next file is then judged
+// as it would be in an import of its own. An error ends the import.
+func (im *Importer) EndFile() error {
+	for _, c := range im.channels {
+		c.endFile()
+	}
+	return im.err
 }
 
-// Mark records a heartbeat or End of Session, unless the messages around it
-// were imported before.
-func (x *Session) Mark(m moldcast.Mark) error {
-	x.turn()
-	t := x.lineFor(m.Line).cur
-	if t.w == nil {
-		if err := t.open(x.im); err != nil {
-			return err
-		}
-	}
-	m.Line = t.lineOf(x, m.Line)
-	if m.Kind == moldcast.Heartbeat {
-		t.Heartbeats++
-	}
-	if m.Kind == moldcast.End {
-		x.ended(t, m)
-	}
-	switch {
-	case m.Kind == moldcast.End && !t.ended:
-		t.ended = true
-		t.w.Mark(m)
-	case t.fresh || t.decided && t.adding > 0:
-		t.w.Mark(m)
-	case len(t.pending) < maxPending:
-		t.pending = append(t.pending, m)
-	}
-	return nil
-}
-
-// Between is the time that belongs to a retransmission of seq: interpolated by
-// sequence between the nearest messages heard live on both sides (one only: its
-// time; none: heard).
-func (x *Session) Between(seq moldcast.Seq, heard moldcast.Stamp) moldcast.Stamp {
-	return x.heard.between(seq, heard)
-}
-
-// Sessions is every session opened, in order.
-func (im *Importer) Sessions() []*Session { return im.order }
-
-// dropUnsynced removes from the result what a failed disk may not have stored.
-func (t *take) dropUnsynced() {
-	if t.Lost = t.w.Unsynced(); len(t.Lost) == 0 {
-		return
-	}
-	var durable moldcast.Set
-	for _, r := range t.view.Coverage() {
-		durable.Add(r)
-	}
-	for _, r := range t.Lost {
-		t.NotStored += r.Len()
-		durable.Remove(r)
-	}
-	t.Messages -= min(t.Messages, t.NotStored)
-	t.FirstSeq, t.NextSeq, t.HeadSeq, t.Ended = 0, 0, 0, false
-	if rs := durable.Ranges(); len(rs) > 0 {
-		t.FirstSeq, t.NextSeq, t.HeadSeq = rs[0].First, rs[0].Next, rs[len(rs)-1].Next
-	}
-	t.HoleList = slices.DeleteFunc(t.HoleList, func(h Hole) bool { return h.FirstSeq >= t.HeadSeq })
-	t.Holes = len(t.HoleList)
-}
-
-// close records the new holes of t, makes it durable and completes its result.
-func (t *take) close(now time.Time) error {
-	for _, h := range t.view.Holes() {
-		if h.Time == 0 && h.Reason == moldcast.NotCaptured {
-			h.Time = moldcast.StampOf(now)
-			t.w.Hole(h)
-		}
-	}
-	t.describe()
-	if err := t.w.Close(); err != nil {
-		t.dropUnsynced()
-		return fmt.Errorf("%v: %w", t.ref, err)
-	}
-	return nil
-}
-
-// Finish makes all recordings durable, calls seal and closes the archive. It
-// returns the first error. The results are valid with an error too.
+// Finish follows the last EndFile. It makes all recordings durable, calls seal
+// and closes the archive. The results are valid with an error too.
 func (im *Importer) Finish(seal func(*store.Archive) error) (results []Result, err error) {
 	if im.archive == nil {
 		return nil, nil
 	}
-	for _, x := range im.order {
-		for _, t := range append(x.older, x.take) {
-			switch {
-			case t.w != nil:
-				err = cmp.Or(err, t.close(im.clock()))
-			case t.Duplicates+t.Conflicts > 0:
-				t.describe()
-			default:
-				continue
-			}
-			results = append(results, t.Result)
+	for _, t := range im.takes {
+		if err = cmp.Or(err, t.finish()); t.used {
+			results = append(results, t.result)
 		}
 	}
 	if err == nil {

@@ -1,0 +1,123 @@
+package capfile
+
+import (
+	"cmp"
+	"hash/crc32"
+	"maps"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const maxSamples = 2048 // messages of one session of a flow
+
+// A sample holds the hashes of the messages whose sequence is a multiple of
+// stride. So any two samples of overlapping flows select the same messages.
+type sample struct {
+	name   moldcast.Session
+	binary bool           // the name is not plausible
+	bounds moldcast.Range // of all messages
+	stride moldcast.Seq   // a power of two
+	hashes map[moldcast.Seq]uint32
+}
+
+func (s *sample) add(p *moldcast.Packet) {
+	r := p.Range()
+	s.bounds = moldcast.Range{First: min(cmp.Or(s.bounds.First, r.First), r.First), Next: max(s.bounds.Next, r.Next)}
+	if (r.First-1)|(s.stride-1) >= r.Next-1 {
+		return // The packet ends before the next multiple.
+	}
+	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
+		if data := m.Next(); q%s.stride == 0 {
+			s.hashes[q] = cmp.Or(s.hashes[q], crc32.ChecksumIEEE(data))
+		}
+	}
+	for len(s.hashes) > maxSamples {
+		s.stride *= 2
+		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ uint32) bool { return q%s.stride != 0 })
+	}
+}
+
+// Relation says what two streams have in common.
+type Relation uint8
+
+// The relations. Of several sessions or flows, the highest one counts.
+const (
+	Unrelated   Relation = iota // They share no session name.
+	Disjoint                    // They share a name, and their ranges lie apart.
+	Interleaved                 // Their ranges overlap, but no common message was found.
+	Agreeing                    // At least three quarters of their common messages are equal.
+	Differing
+)
+
+func (s *sample) relation(o *sample) Relation {
+	common, different := 0, 0
+	for q, ours := range s.hashes {
+		if theirs, ok := o.hashes[q]; ok {
+			if common++; ours != theirs {
+				different++
+			}
+		}
+	}
+	switch {
+	case different*4 > common:
+		return Differing
+	case common > 0:
+		return Agreeing
+	case s.bounds.Intersect(o.bounds).Empty():
+		return Disjoint
+	}
+	return Interleaved
+}
+
+// Channel lists the streams of one channel, multicast ones first.
+type Channel []*Flow
+
+// Relation compares c with other streams.
+func (c Channel) Relation(others ...*Flow) (r Relation) {
+	for _, f := range c {
+		for _, o := range others {
+			for name, ours := range f.tried[f.Protocol-1].sessions {
+				if theirs := o.tried[f.Protocol-1].sessions[name]; theirs != nil {
+					r = max(r, ours.relation(theirs))
+				}
+			}
+		}
+	}
+	return r
+}
+
+// Channels groups the streams. Streams are lines of one channel only if their
+// common messages agree. A unicast stream may hold retransmissions, which no line
+// has. It also joins a multicast channel that fits it better than all others.
+func (s *Survey) Channels() (channels []Channel) {
+	for _, multicast := range []bool{true, false} {
+		for _, f := range s.order {
+			if f.Protocol == 0 || f.Dst.Addr().IsMulticast() != multicast {
+				continue
+			}
+			if i := f.channelIn(channels); i >= 0 {
+				channels[i] = append(channels[i], f)
+			} else {
+				channels = append(channels, Channel{f})
+			}
+		}
+	}
+	return channels
+}
+
+// channelIn returns the index of the channel that f belongs to, or -1.
+func (f *Flow) channelIn(channels []Channel) int {
+	found, best := -1, Unrelated
+	for i, c := range channels {
+		switch r := c.Relation(f); {
+		case r == Agreeing:
+			return i
+		case r == Differing || f.Dst.Addr().IsMulticast() || !c[0].Dst.Addr().IsMulticast():
+		case r > best:
+			found, best = i, r
+		case r == best:
+			found = -1
+		}
+	}
+	return found
+}

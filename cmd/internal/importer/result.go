@@ -1,0 +1,77 @@
+package importer
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Result is what an import did to one take. It is an element of `import --json`.
+type Result struct {
+	Channel    string       `json:"channel"`
+	Session    string       `json:"session"`
+	Take       int          `json:"take"`
+	FirstSeq   moldcast.Seq `json:"first_seq"`
+	NextSeq    moldcast.Seq `json:"next_seq"`
+	HeadSeq    moldcast.Seq `json:"head_seq"`
+	Messages   uint64       `json:"messages"`   // stored for the first time, and durable
+	Duplicates uint64       `json:"duplicates"` // stored before, with the same bytes
+	Conflicts  uint64       `json:"conflicts"`  // stored before, with other bytes
+	Heartbeats uint64       `json:"heartbeats"`
+	Ended      bool         `json:"ended"`
+	Holes      int          `json:"holes"`
+	HoleList   []Hole       `json:"hole_list"`
+	NotStored  uint64       `json:"not_stored"` // new, but not durable because the disk failed
+
+	Lost []moldcast.Range `json:"-"` // what NotStored counts
+}
+
+// Hole is a missing range, both ends inclusive.
+type Hole struct {
+	FirstSeq moldcast.Seq        `json:"first_seq"`
+	LastSeq  moldcast.Seq        `json:"last_seq"`
+	Reason   moldcast.HoleReason `json:"reason"`
+}
+
+// finish records the new holes of t, makes it durable and completes its result.
+func (t *take) finish() error {
+	i, r := t.View().Info(), &t.result
+	r.Channel, r.Session, r.Take = i.Channel, i.Session, i.Take
+	r.FirstSeq, r.NextSeq, r.HeadSeq = i.FirstSeq, i.NextSeq, i.HeadSeq
+	r.Holes, r.HoleList = i.Holes, []Hole{}
+	_, r.Ended = t.View().Ended()
+	for _, h := range t.View().Holes() {
+		r.HoleList = append(r.HoleList, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
+		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
+			t.Hole(h)
+		}
+	}
+	if err := t.Recording.Close(); err != nil {
+		r.dropUnsynced(t.View().Coverage(), t.Unsynced())
+		return fmt.Errorf("%v: %w", t.Ref(), err)
+	}
+	return nil
+}
+
+// dropUnsynced removes from the result what a failed disk may not have stored.
+func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
+	if res.Lost = unsynced; len(res.Lost) == 0 {
+		return
+	}
+	var durable moldcast.Set
+	for _, r := range held {
+		durable.Add(r)
+	}
+	for _, r := range res.Lost {
+		res.NotStored += r.Len()
+		durable.Remove(r)
+	}
+	res.Messages -= min(res.Messages, res.NotStored)
+	res.FirstSeq, res.NextSeq, res.HeadSeq, res.Ended = 0, 0, 0, false
+	if rs := durable.Ranges(); len(rs) > 0 {
+		res.FirstSeq, res.NextSeq, res.HeadSeq = rs[0].First, rs[0].Next, rs[len(rs)-1].Next
+	}
+	res.HoleList = slices.DeleteFunc(res.HoleList, func(h Hole) bool { return h.FirstSeq >= res.HeadSeq })
+	res.Holes = len(res.HoleList)
+}

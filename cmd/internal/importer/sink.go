@@ -1,0 +1,225 @@
+package importer
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/store"
+)
+
+// maxMarks bounds the heartbeats of a take that a repeated import recognizes.
+const maxMarks = 1 << 20
+
+// A sink opens the takes of a channel. They stay open until Finish.
+type sink struct{ *Channel }
+
+func (s sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
+	stored, err := s.load(name)
+	if s.im.fail(err) != nil {
+		return nil, arbiter.ErrUnwanted
+	}
+	return stored, nil
+}
+
+func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
+	im := s.im
+	if im.archive == nil {
+		if im.archive, err = im.cfg.Open(); err != nil {
+			return nil, err
+		}
+	}
+	refs, err := im.archive.Takes(s.name, name)
+	if err != nil || len(refs) == 0 {
+		return nil, err
+	}
+	current, err := im.archive.CurrentTake(s.name, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, ref := range append(slices.DeleteFunc(refs, func(r store.Ref) bool { return r == current }), current) {
+		t := im.byRef[ref]
+		if t == nil {
+			rec, err := im.archive.Record(ref)
+			if err != nil {
+				return nil, err
+			}
+			t = s.wrap(rec)
+		}
+		held := t.Held()
+		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
+		stored = append(stored, arbiter.Stored{Recording: t, Held: held, History: t.history()})
+	}
+	return stored, nil
+}
+
+func (s sink) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+	rec, err := s.im.archive.RecordNew(s.name, name)
+	if err != nil {
+		s.im.fail(err)
+		return nil, arbiter.ErrUnwanted
+	}
+	if cause != "" {
+		s.im.cfg.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
+			"channel", s.name, "session", name, "take", rec.Ref().Take, "why", cause)
+	}
+	t := s.wrap(rec)
+	t.created, t.used = true, true
+	return t, nil
+}
+
+func (s sink) wrap(rec *store.Recording) *take {
+	t := &take{Recording: capture.Recording{Recording: rec, Archive: s.im.archive}, channel: s.Channel}
+	s.im.takes, s.im.byRef[rec.Ref()] = append(s.im.takes, t), t
+	return t
+}
+
+// A take is a recording that the import has opened.
+type take struct {
+	capture.Recording
+	channel *Channel
+	result  Result
+	created bool // by the current file
+	used    bool // a packet belonged to it
+
+	lines []uint8                // its own number for each line of the channel
+	marks map[moldcast.Mark]bool // the stored ones; nil until they are needed
+}
+
+func (t *take) check(err error) {
+	if err != nil {
+		t.channel.im.fail(fmt.Errorf("%v: %w", t.Ref(), err))
+	}
+}
+
+func (t *take) history() arbiter.History {
+	h := arbiter.History{Holds: t.holds}
+	if info := t.View().Info(); info.FirstTime != nil && info.LastTime != nil {
+		h.From, h.To = moldcast.StampOf(*info.FirstTime), moldcast.StampOf(*info.LastTime)
+	} else if m, err := t.View().Marks(0).Next(); err == nil {
+		h.From, h.To = m.Stamp, m.Stamp
+	}
+	return h
+}
+
+func (t *take) holds(p *arbiter.Packet) bool {
+	stored, err := t.View().Cursor(p.First).Next()
+	return err == nil && stored.Time == p.Stamp && t.Compare(p.First, p.Msgs) == arbiter.Same
+}
+
+// line converts a line of the channel, because the take may have other groups.
+func (t *take) line(number uint8) uint8 {
+	if int(number) >= len(t.channel.groups) {
+		return number
+	}
+	for len(t.lines) <= int(number) {
+		groups := t.View().Groups()
+		t.lines = append(t.lines, lineIn(&groups, t.channel.groups[len(t.lines)]))
+		t.Lines(groups)
+	}
+	return t.lines[number]
+}
+
+func (t *take) Append(p moldcast.Piece) (int, error) {
+	if err := t.channel.im.err; err != nil {
+		return 0, err // A comparison may have failed.
+	}
+	t.used, p.Line = true, t.line(p.Line)
+	stored, err := t.Recording.Append(p)
+	if t.check(err); err == nil {
+		t.result.Messages += uint64(stored)
+		t.result.Duplicates += uint64(p.Msgs.Len() - stored)
+	}
+	return stored, err
+}
+
+func (t *take) compare(first moldcast.Seq, m moldcast.Messages) store.Comparison {
+	if same, _ := t.View().CompareRecent(first, m); same == m.Len() {
+		return store.Comparison{Same: same}
+	}
+	c, err := t.View().Compare(first, m, true)
+	t.check(err)
+	return c
+}
+
+func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
+	c := t.compare(first, m)
+	return arbiter.MatchOf(c.Same, c.Different)
+}
+
+// CompareRecent also reads the disk, so that no conflict passes as a duplicate.
+// It reports no equal messages, so that Append receives and counts them.
+func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
+	return 0, t.compare(first, m).Different
+}
+
+func (t *take) refuse(p *arbiter.Packet) {
+	c := t.compare(p.First, p.Msgs)
+	t.used = true
+	t.result.Duplicates += uint64(c.Same)
+	t.result.Conflicts += uint64(c.Different)
+	reason := fmt.Sprintf("%v: message %d differs from the one in the archive", t.Ref(), c.At)
+	switch {
+	case c.Same == p.Msgs.Len():
+		return
+	case c.Different == 0:
+		reason = fmt.Sprintf("%v: messages %v were not stored, because they follow a conflict or the End of Session", t.Ref(), p.Range())
+	case c.Same+c.Different < p.Msgs.Len():
+		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
+	}
+	t.channel.im.cfg.Refused(p.Origin, reason)
+}
+
+// Mark stores a heartbeat or an End of Session unless it is stored already.
+func (t *take) Mark(m moldcast.Mark) {
+	t.used, m.Line = true, t.line(m.Line)
+	if m.Kind == moldcast.End {
+		if end, _ := t.View().Ended(); end != m.Next {
+			t.Recording.Mark(m)
+		}
+		return
+	}
+	if t.result.Heartbeats++; t.marks == nil {
+		t.check(t.loadMarks())
+	}
+	if !t.marks[m] {
+		t.Recording.Mark(m)
+	}
+	if len(t.marks) < maxMarks {
+		t.marks[m] = true
+	}
+}
+
+func (t *take) loadMarks() error {
+	t.marks = map[moldcast.Mark]bool{}
+	for c := t.View().Marks(0); len(t.marks) < maxMarks; {
+		m, err := c.Next()
+		if err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+		t.marks[m] = true
+	}
+	return nil
+}
+
+// Room is always true, because Append waits for the disk.
+func (t *take) Room(moldcast.Seq) bool { return true }
+
+// Lose does nothing, because a later file may hold the range.
+func (t *take) Lose(moldcast.Range) {}
+
+// SetCurrent does nothing, because importing an old file again must not make its
+// take the current one. Close decides about new takes.
+func (t *take) SetCurrent(bool) {}
+
+func (t *take) Close(closed, _ *arbiter.Take) {
+	if t.created {
+		t.created = false
+		t.Recording.SetCurrent(closed.Current())
+	}
+}
