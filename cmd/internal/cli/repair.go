@@ -5,32 +5,35 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/credentials"
 	"github.com/moldtape/moldtape/cmd/internal/repair"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 )
 
 type repairFlags struct {
 	from   []string
 	budget time.Duration
+	files  credentials.ClientFiles
 }
 
 func newRepairCmd(e *env) *cobra.Command {
 	f := repairFlags{budget: 10 * time.Second}
 	c := &cobra.Command{
 		Use:   "repair SESSION [--from ADDR|ARCHIVE]...",
-		Short: "Fill the holes and damage of a recording from a request server or another archive",
+		Short: "Fill the holes and damage of a recording from a server or another archive",
 		Long: `Fill the missing and damaged ranges of a recording. Each --from is used in turn:
-a request server (host:port), or the directory of another archive. An archive
-also supplies the original times and packets, and its snapshots.
+a request server (HOST:PORT), a recovery stream (tcp://HOST:PORT), or the
+directory of another archive. An archive also supplies the original times and
+packets, and its snapshots.
 
 The messages next to each hole are compared with the source first. If they
 differ, the source has another take, and the repair stops. Each fill is written
@@ -46,8 +49,11 @@ cannot be repaired; its capture requests what is missing.`,
 		RunE:    func(c *cobra.Command, args []string) error { return e.repair(c.Context(), args[0], f) },
 	}
 	fl := c.Flags()
-	fl.StringArrayVar(&f.from, "from", nil, "request server `ADDR` (host:port), or directory of another archive (repeat)")
-	fl.Var(config.Duration{P: &f.budget}, "nak-budget", "how long a server is asked that answers nothing, or nothing more")
+	fl.StringArrayVar(&f.from, "from", nil, "request server `ADDR` (HOST:PORT), recovery stream (tcp://HOST:PORT), or directory of another archive (repeat)")
+	fl.Var(config.Duration{P: &f.budget}, "nak-budget", "how long a server may be silent")
+	fl.StringVar(&f.files.Login, "recovery-login", "", "`FILE` with one line USER:PASSWORD for recovery streams")
+	fl.BoolVar(&f.files.TLS, "recovery-tls", false, "use TLS for recovery streams")
+	fl.StringVar(&f.files.CA, "recovery-tls-ca", "", "use TLS, and trust only the certificates in this PEM `FILE`")
 	e.addArchive(c)
 	e.addJSON(c, "one JSON document on stdout")
 	return c
@@ -134,7 +140,6 @@ func (r *repairRun) closeSources() {
 	for _, done := range r.closers {
 		done()
 	}
-	r.closers = nil
 }
 
 func (r *repairRun) run(ctx context.Context) error {
@@ -151,7 +156,6 @@ func (r *repairRun) run(ctx context.Context) error {
 		return err
 	}
 	err = r.fill(ctx)
-	r.closeSources() // This also ends their progress lines.
 	err = cmp.Or(err, auditRepair(r.archive, r.ref, r.report.Filled), r.env.seal(r.env.hurry, r.archive))
 	if err != nil || len(faults) == 0 {
 		return err
@@ -247,7 +251,7 @@ func errCaptured(ref store.Ref) error {
 	return faultf("%v is being captured: the capture requests what is missing; repair the recording after the capture has stopped", ref)
 }
 
-// repairSource opens one --from. done lets go of it.
+// repairSource opens one --from. The function done closes it.
 func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.Source, done func(), err error) {
 	if st, err := os.Stat(s); err == nil && st.IsDir() {
 		if same(s, e.archiveDir()) {
@@ -264,49 +268,31 @@ func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.S
 		}
 		return from, func() { a.Close() }, nil
 	}
-	addr, err := resolve4("--from", s)
+	cfg, err := f.receiverFor(s)
+	cfg.Log = e.log
+	return &repair.Server{Session: ref.Session, Config: cfg, Budget: f.budget}, func() {}, err
+}
+
+// receiverFor configures a receiver for a --from that names a server.
+func (f repairFlags) receiverFor(from string) (cfg receiver.Config, err error) {
+	if peer, ok := strings.CutPrefix(from, "tcp://"); ok {
+		client, err := f.files.Open()
+		if err := cmp.Or(config.PeerAddr(peer), err); err != nil {
+			return cfg, usagef("--from %s: %v", from, err)
+		}
+		cfg.Peers = receiver.Peers{Addrs: []string{peer}, User: client.User, Password: client.Password, Dial: client.Dial}
+		return cfg, nil
+	}
+	addr, err := resolve4("--from", from)
 	if err != nil {
-		return nil, nil, usagef("--from %q: want the host:port of a request server (IPv4), or the directory of another archive", s)
+		return cfg, usagef("--from %q: want the host:port of a request server (IPv4), tcp://host:port of a recovery stream, or the directory of another archive", from)
 	}
-	server := &repair.Server{Session: ref.Session, Addr: addr, Budget: f.budget, Log: e.log}
-	return server, e.repairProgress(server), nil
-}
-
-// repairProgress keeps a line on a terminal about what is asked of a server.
-func (e *env) repairProgress(s *repair.Server) (stop func()) {
-	if !isTerminal(e.stderr) {
-		return func() {}
+	host := addr.Addr().Unmap()
+	if host.IsUnspecified() { // This host answers from a real address.
+		host = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
-	var now atomic.Pointer[string]
-	s.Tell = func(p repair.Progress) {
-		line := repairLine(s.Name(), p)
-		now.Store(&line)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		e.statusLine(ctx, func() string {
-			if line := now.Load(); line != nil {
-				return *line
-			}
-			return ""
-		})
-	}()
-	return func() { cancel(); <-done }
-}
-
-func repairLine(server string, p repair.Progress) string {
-	what, done := "holes", "filled"
-	if p.Rough {
-		what, done = "ranges around holes", "compared"
-	}
-	line := fmt.Sprintf("%s asked for %s of %s %s  %s %s, %s unanswered", server, humanize.Comma(int64(p.Asked)), humanize.Comma(int64(p.Ranges)), what,
-		count(p.Brought, "message"), done, humanize.Comma(int64(p.Unanswered)))
-	if p.AtMost > 0 {
-		line += fmt.Sprintf("  at most %v more, unless it answers", p.AtMost.Round(time.Second))
-	}
-	return line
+	cfg.Servers = []receiver.Server{{Addr: netip.AddrPortFrom(host, addr.Port())}}
+	return cfg, nil
 }
 
 // same reports whether two paths name one directory.

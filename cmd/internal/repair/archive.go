@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Archive is another archive's recording as a Source: its pieces as they are
-// there, with their times, boundaries, lines and flags.
+// Archive is a recording of another archive as a Source. Its packets keep their
+// times, boundaries, lines and flags.
 type Archive struct {
 	a    *store.Archive
 	v    *store.View
@@ -57,9 +57,12 @@ func (s *Archive) Name() string { return s.name }
 // Coverage implements Source.
 func (s *Archive) Coverage() ([]moldcast.Range, bool) { return s.v.Coverage(), true }
 
-// Fetch implements Source. What that archive lacks, or cannot read, is left.
-func (s *Archive) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) error) error {
-	for _, r := range w.Ranges {
+// Reach implements Source.
+func (s *Archive) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
+
+// Fetch implements Source. It skips missing and damaged messages.
+func (s *Archive) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
+	for _, r := range want {
 		if err := s.fetch(ctx, r, fn); err != nil {
 			return err
 		}

@@ -1,23 +1,20 @@
-// Package repair fills the holes of one recorded session from others that
-// hold its messages: request servers, and other archives.
+// Package repair fills the holes of a recording from request servers, recovery
+// streams and other archives.
 //
-// For each source in turn, two things are done. First what both sides hold at
-// the edges of the holes is compared, byte by byte: all of the leaf (4096
-// messages) that an edge lies in, and where the source has none of that, the
-// nearest that both hold, as far as the source can tell. One difference ends
-// the repair: the source has another take, and takes are never mixed. Then
-// what is missing is fetched, stored where it belongs, and put on record with
-// its source.
+// Each source is first compared with up to 4,096 stored messages on each side of
+// every hole. One difference ends the repair, because the source then has another
+// take. Otherwise its messages are stored, and each fill is recorded with its source.
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/bits"
-	"slices"
+	"sort"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -27,31 +24,20 @@ import (
 // a hole.
 const leafMessages = 4096
 
-// Source has messages of the session.
+// Source holds messages of the session. Lists of ranges are sorted and disjoint.
 type Source interface {
-	// Name says where the messages come from: it goes on record.
+	// Name is recorded with each fill.
 	Name() string
 
-	// Fetch gives fn what the source has of what is wanted; in any order, each
-	// message once. A piece with Time 0 has no time of its own. An error of fn
-	// ends it, and is returned.
-	Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) error) error
+	// Reach precedes Fetch. It fails if the source answers for none of the ranges.
+	Reach(ctx context.Context, edges, holes []moldcast.Range) error
 
-	// Coverage is what it holds, sorted and disjoint; ok is false where that
-	// cannot be known beforehand.
+	// Fetch passes each wanted message that the source holds to fn once, in any
+	// order. Piece.Time is 0 if it is unknown. An error of fn ends the call.
+	Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error
+
+	// Coverage lists what the source holds, if that is known.
 	Coverage() (held []moldcast.Range, ok bool)
-}
-
-// Want is what a source is to give.
-type Want struct {
-	Ranges []moldcast.Range // sorted and disjoint
-
-	// For sources that tell only by their answers. Rough: what lies behind a
-	// message that the source lacks is looked for in few places, but where the
-	// source has what comes after it. Signs are where it may have something, though it has
-	// nothing of Ranges: they are asked for only to find whether it answers.
-	Rough bool
-	Signs []moldcast.Range
 }
 
 // Conflict says that a source holds other messages under the same sequences.
@@ -83,7 +69,7 @@ func (e *SourcesError) Error() string {
 
 func (e *SourcesError) Unwrap() []error { return e.Errs }
 
-// Filled is a range that was brought in.
+// Filled is a range that was stored.
 type Filled struct {
 	FirstSeq moldcast.Seq `json:"first_seq"`
 	LastSeq  moldcast.Seq `json:"last_seq"`
@@ -99,19 +85,18 @@ type Hole struct {
 
 // Result is what a repair did.
 type Result struct {
-	Holes     int      `json:"holes"` // that there were
+	Holes     int      `json:"holes"` // before the repair
 	Messages  uint64   `json:"messages"`
 	Compared  uint64   `json:"compared"` // messages at the edges of holes, found the same
 	Filled    []Filled `json:"filled"`
 	Remaining []Hole   `json:"hole_list"` // that are left
 }
 
-// Run fills the holes of w from the sources, in turn. Errors: *Conflict, or
-// those of reading and storing. After a source that fails otherwise the next
-// one is asked; where holes are left in the end, it is a *SourcesError. The
-// result is valid with an error too. The fills are durable once w is closed.
+// Run fills the holes of w from each source in turn. A *Conflict or an error of
+// the archive ends it. If a source has failed and holes remain, the error is a
+// *SourcesError. The result is always valid, and durable once w is closed.
 func Run(ctx context.Context, w *store.Recording, sources []Source, log *slog.Logger) (Result, error) {
-	r := &run{w: w, log: log, res: Result{Filled: []Filled{}, Remaining: []Hole{}}}
+	r := &run{w: w, log: log, logged: time.Now(), res: Result{Filled: []Filled{}, Remaining: []Hole{}}}
 	r.res.Holes = len(w.Held().Holes)
 	var err error
 	for _, src := range sources {
@@ -137,6 +122,7 @@ type run struct {
 	log    *slog.Logger
 	res    Result
 	failed []error // of sources
+	logged time.Time
 }
 
 // stop is an error that ends the repair, not only the source.
@@ -166,7 +152,7 @@ func (r *run) from(ctx context.Context, src Source) error {
 	return nil
 }
 
-// joined makes one of holes that adjoin, whatever their reasons.
+// joined merges adjacent holes, whatever their reasons.
 func joined(in []moldcast.Hole) (out []moldcast.Hole) {
 	for _, h := range in {
 		if n := len(out); n > 0 && out[n-1].Range.Next == h.Range.First {
@@ -180,62 +166,65 @@ func joined(in []moldcast.Hole) (out []moldcast.Hole) {
 
 // compare compares what both sides hold at the edges of holes.
 func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) error {
-	cov := r.w.View().Coverage()
-	var common []moldcast.Range
-	theirs, known := src.Coverage()
-	if known {
-		common = intersect(cov, theirs)
+	edges := r.edges(src, holes)
+	if err := src.Reach(ctx, edges, rangesOf(holes)); err != nil {
+		return err
 	}
-	var left moldcast.Set // to be compared, and not yet
-	signs := make([]moldcast.Range, len(holes))
-	for i, h := range holes {
-		signs[i] = h.Range
-		lo, hi := h.Range.First, h.Range.Next
-		if known { // the nearest that both hold
-			lo, hi = nearest(common, h.Range)
-		}
-		for _, leaf := range []moldcast.Range{below(lo), above(hi)} {
-			for _, part := range within(cov, leaf) {
-				left.Add(part)
-			}
-		}
-	}
-	var same moldcast.Set
-	asking, enough := context.WithCancel(ctx)
-	defer enough()
-	// It may answer for the holes alone, and that is not silence.
-	err := src.Fetch(asking, Want{Ranges: slices.Clone(left.Ranges()), Rough: true, Signs: signs}, func(p moldcast.Piece) error {
-		compared, err := r.w.View().Compare(p.First, p.Msgs, true)
-		q, differs := compared.At, compared.Different > 0
+	before := r.res.Compared
+	err := src.Fetch(ctx, edges, func(p moldcast.Piece) error {
+		c, err := r.w.View().Compare(p.First, p.Msgs, true)
 		if err != nil {
 			return stop{fmt.Errorf("comparing %v: %w", p.Range(), err)}
 		}
-		if differs {
-			return stop{&Conflict{Session: r.w.Ref().String(), Source: src.Name(), Seq: q, Hole: closest(holes, q)}}
+		if c.Different > 0 {
+			return stop{&Conflict{Session: r.w.Ref().String(), Source: src.Name(), Seq: c.At, Hole: closest(holes, c.At)}}
 		}
-		for _, part := range within(cov, p.Range()) {
-			same.Add(part)
-		}
-		if left.Remove(p.Range()); left.Len() == 0 {
-			enough()
-		}
+		r.res.Compared += uint64(c.Same)
+		r.progress(src)
 		return nil
 	})
-	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
-		err = nil
-	}
-	r.res.Compared += same.Count()
-	if err == nil && same.Count() == 0 {
-		r.log.Warn("nothing that both hold could be compared", "session", r.w.Ref(), "source", src.Name())
+	if err == nil && r.res.Compared == before {
+		r.log.Warn("the source holds none of the messages next to the holes, so it could not be compared", "session", r.w.Ref(), "source", src.Name())
 	}
 	return err
 }
 
+// edges returns the stored messages that src may hold and that are nearest to holes.
+func (r *run) edges(src Source, holes []moldcast.Hole) []moldcast.Range {
+	common := r.w.View().Coverage()
+	if theirs, known := src.Coverage(); known {
+		common = intersect(common, theirs)
+	}
+	var near moldcast.Set
+	for _, h := range holes {
+		i := sort.Search(len(common), func(i int) bool { return common[i].First >= h.Range.Next })
+		if i > 0 {
+			near.Add(below(common[i-1].Next))
+		}
+		if i < len(common) {
+			near.Add(above(common[i].First))
+		}
+	}
+	return intersect(common, near.Ranges())
+}
+
+func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
+	for _, h := range holes {
+		ranges = append(ranges, h.Range)
+	}
+	return ranges
+}
+
+// progress logs the state of a long repair.
+func (r *run) progress(src Source) {
+	if time.Since(r.logged) >= 5*time.Second {
+		r.logged = time.Now()
+		r.log.Info("repairing", "session", r.w.Ref(), "source", src.Name(), "compared", r.res.Compared, "filled", r.res.Messages)
+	}
+}
+
 // below is the part of a leaf that ends before next.
 func below(next moldcast.Seq) moldcast.Range {
-	if next <= 1 {
-		return moldcast.Range{}
-	}
 	return moldcast.Range{First: max(1, (next-1)&^(leafMessages-1)), Next: next}
 }
 
@@ -246,30 +235,6 @@ func above(first moldcast.Seq) moldcast.Range {
 		end++
 	}
 	return moldcast.Range{First: first, Next: end}
-}
-
-// nearest is the end of what lies in ranges below hole, and the beginning of
-// what lies above.
-func nearest(ranges []moldcast.Range, hole moldcast.Range) (lo, hi moldcast.Seq) {
-	hi = ^moldcast.Seq(0)
-	for _, c := range ranges {
-		if c.First < hole.First {
-			lo = min(c.Next, hole.First)
-		}
-		if c.Next > hole.Next {
-			return lo, max(c.First, hole.Next)
-		}
-	}
-	return lo, hi
-}
-
-func within(ranges []moldcast.Range, in moldcast.Range) (out []moldcast.Range) {
-	for _, c := range ranges {
-		if part := c.Intersect(in); !part.Empty() {
-			out = append(out, part)
-		}
-	}
-	return out
 }
 
 // intersect is what lies in both of a and b, sorted and disjoint each.
@@ -307,12 +272,8 @@ func closest(holes []moldcast.Hole, q moldcast.Seq) moldcast.Range {
 
 // fill fetches what is missing and stores it.
 func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error {
-	want := make([]moldcast.Range, len(holes))
-	for i, h := range holes {
-		want[i] = h.Range
-	}
 	var got moldcast.Set
-	err := src.Fetch(ctx, Want{Ranges: want, Signs: want}, func(p moldcast.Piece) error {
+	err := src.Fetch(ctx, rangesOf(holes), func(p moldcast.Piece) error {
 		if p.Time == 0 {
 			p.Time = timeOf(holes, p.First, p.Heard)
 		}
@@ -321,6 +282,7 @@ func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error
 			return stop{fmt.Errorf("storing %v: %w", p.Range(), err)}
 		}
 		r.res.Messages += uint64(n)
+		r.progress(src)
 		if n > 0 {
 			got.Add(p.Range())
 		}
@@ -330,7 +292,7 @@ func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error
 	return err
 }
 
-// filled puts on record what was filled.
+// filled records the source of each range.
 func (r *run) filled(ranges []moldcast.Range, source string) {
 	for _, f := range ranges {
 		r.w.Filled(f, source)
@@ -339,30 +301,13 @@ func (r *run) filled(ranges []moldcast.Range, source string) {
 	}
 }
 
-// timeOf is the time of message q of a hole: interpolated by sequence between
-// the messages on its sides; with one of them its time, with none when q was
-// heard.
-func timeOf(holes []moldcast.Hole, q moldcast.Seq, heard moldcast.Stamp) moldcast.Stamp {
-	for _, h := range holes {
-		if !h.Range.Contains(q) {
-			continue
-		}
-		switch {
-		case h.Before == 0 && h.After == 0:
-			return heard
-		case h.Before == 0:
-			return h.After
-		case h.After == 0:
-			return h.Before
-		}
-		// The clock may have been set back between the two.
-		from, to, sign := h.Before, h.After, moldcast.Stamp(1)
-		if to < from {
-			from, to, sign = to, from, -1
-		}
-		hi, lo := bits.Mul64(uint64(to)-uint64(from), uint64(q-h.Range.First)+1)
-		d, _ := bits.Div64(hi, lo, h.Range.Len()+1) // q lies before the end: the quotient fits
-		return h.Before + sign*moldcast.Stamp(d)
+// timeOf interpolates the time of message q between the neighbours of its hole.
+// Without any neighbour it is the time of arrival.
+func timeOf(holes []moldcast.Hole, q moldcast.Seq, arrival moldcast.Stamp) moldcast.Stamp {
+	h := holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
+	if h.Before == 0 || h.After == 0 {
+		return cmp.Or(h.Before, h.After, arrival)
 	}
-	return heard
+	step := float64(h.After-h.Before) / (float64(h.Range.Len()) + 1)
+	return h.Before + moldcast.Stamp(step*float64(q-h.Range.First+1))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -76,7 +77,7 @@ func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *Server {
 		t.Fatal(err)
 	}
 	s := answerOn(t, sock, fn)
-	s.Listen = func(c mcast.ListenConfig) (mcast.Socket, error) { return network.Listen(c) }
+	s.Listen = func() (mcast.Socket, error) { return network.Listen(mcast.ListenConfig{}) }
 	return s
 }
 
@@ -96,18 +97,7 @@ func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byt
 		}
 	}()
 	s, _ := moldcast.ParseSession("S")
-	return &Server{Session: s, Addr: sock.LocalAddr(), Budget: 500 * time.Millisecond, Log: slog.New(slog.DiscardHandler)}
-}
-
-// counted counts how often a Source is asked.
-type counted struct {
-	Source
-	n int
-}
-
-func (c *counted) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) error) error {
-	c.n++
-	return c.Source.Fetch(ctx, w, fn)
+	return &Server{Session: s, Config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, Budget: 500 * time.Millisecond}
 }
 
 // A server that has forgotten what is next to the hole fills it all the same;
@@ -230,16 +220,15 @@ func TestSilentServer(t *testing.T) {
 	})
 	good.Budget = 5 * time.Minute // not used up: it answers for all
 	res, err := Run(t.Context(), w, []Source{silent, good}, slog.New(slog.DiscardHandler))
-	if err != nil || len(res.Remaining) != 0 || res.Messages != 99 || res.Filled[0].Source != good.Addr.String() {
+	if err != nil || len(res.Remaining) != 0 || res.Messages != 99 || res.Filled[0].Source != good.Name() {
 		t.Fatalf("%+v %v", res, err)
 	}
 	// Alone, it fails after one budget, in so many words.
 	silent = answer(t, func(moldcast.Request) [][]byte { return nil })
 	silent.Budget = 50 * time.Millisecond
-	once := &counted{Source: silent}
-	res, err = Run(t.Context(), holed(t), []Source{once}, slog.New(slog.DiscardHandler))
-	if s := (*SilentError)(nil); !errors.As(err, &s) || s.Addr != silent.Addr || len(res.Remaining) != 1 || once.n != 1 {
-		t.Errorf("%+v %v, asked %d times", res, err, once.n)
+	res, err = Run(t.Context(), holed(t), []Source{silent}, slog.New(slog.DiscardHandler))
+	if s := (*SilentError)(nil); !errors.As(err, &s) || s.Server != silent.Name() || len(res.Remaining) != 1 {
+		t.Errorf("%+v %v", res, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -248,4 +237,30 @@ func TestSilentServer(t *testing.T) {
 	}
 }
 
-// What a crash kept from being copied from an older take is, without a source.
+// A server may go down after any answer. If it returns within the budget, the
+// repair completes. Otherwise the repair ends with the budget.
+func TestOutage(t *testing.T) {
+	const budget = time.Minute
+	for _, outage := range []time.Duration{budget / 2, time.Hour} {
+		for answers := range 30 {
+			synctest.Test(t, func(t *testing.T) {
+				w, began, left := holed(t), time.Now(), answers
+				src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+					if left--; left < 0 && time.Since(began) < outage {
+						return nil
+					}
+					return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), message)}
+				})
+				src.Budget = budget
+				res, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
+				_, ok := errors.AsType[*SilentError](err)
+				if outage < budget {
+					ok = err == nil && res.Messages == 99 && res.Compared == 101
+				}
+				if took := time.Since(began); !ok || took > budget+time.Second {
+					t.Errorf("down for %v after %d answers: %+v, %v after %v", outage, answers, res, err, took)
+				}
+			})
+		}
+	}
+}

@@ -1,246 +1,200 @@
 package repair
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"net"
-	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
-// Server is a request server as a Source: asked on the schedule of a search,
-// and believed only from its address, for its session, and for what was asked.
+// A request server is silent both if it is down and if it lacks the messages.
+// A request for a message that it has sent before distinguishes the two.
+const (
+	checkAfter     = 250 * time.Millisecond // of silence
+	checksPerRange = 4                      // After so many, the server lacks the range.
+)
+
+// streamThrough is the number of unwanted messages that cost less than a login.
+const streamThrough = 10_000
+
+// Server is a request server or a recovery stream as a Source.
 type Server struct {
 	Session moldcast.Session
-	Addr    netip.AddrPort
-	Budget  time.Duration // how long it is asked without any answer
-	Log     *slog.Logger
-	Clock   mcast.Clock // nil: the system's
+	Config  receiver.Config // names one server or one peer
+	Budget  time.Duration   // how long it may be silent
 
-	// Listen makes the socket to ask from; nil: the system's.
-	Listen func(mcast.ListenConfig) (mcast.Socket, error)
+	// Listen opens a socket for requests. The default is a UDP socket.
+	Listen func() (mcast.Socket, error)
 
-	// Tell is told how far a Fetch is, four times a second and at its end; nil:
-	// nobody.
-	Tell func(Progress)
-
-	peer peer
+	known moldcast.Seq // the highest message that it has sent
 }
 
-// SilentError says that a server answered nothing.
+// SilentError reports a server that has sent nothing for its whole budget.
 type SilentError struct {
-	Addr   netip.AddrPort
+	Server string
 	Budget time.Duration
 	Before bool // it had answered before
 }
 
 func (e *SilentError) Error() string {
 	if e.Before {
-		return fmt.Sprintf("the server %v does not answer any more, for %v: neither for what is missing nor for what it had answered for", e.Addr, e.Budget)
+		return fmt.Sprintf("the server %s has stopped answering for %v", e.Server, e.Budget)
 	}
-	return fmt.Sprintf("the server %v does not answer: not one answer to any request within %v", e.Addr, e.Budget)
+	return fmt.Sprintf("the server %s does not answer: not one answer to any request within %v", e.Server, e.Budget)
 }
+
+func (s *Server) stream() bool { return len(s.Config.Servers) == 0 }
 
 // Name implements Source.
-func (s *Server) Name() string { return s.Addr.String() }
+func (s *Server) Name() string {
+	if s.stream() {
+		return "tcp://" + s.Config.Peers.Addrs[0]
+	}
+	return s.Config.Servers[0].Addr.String()
+}
 
-// Coverage implements Source: a server tells only by its answers.
+// Coverage implements Source. A server does not list what it holds.
 func (s *Server) Coverage() ([]moldcast.Range, bool) { return nil, false }
 
-// Fetch implements Source. What the server does not answer for is left. The
-// error is *SilentError where it has answered nothing for as long as the
-// budget; it may have brought something before.
-func (s *Server) Fetch(ctx context.Context, w Want, fn func(moldcast.Piece) error) error {
-	if len(w.Ranges) == 0 {
+// Reach implements Source. It waits for one message, or returns a *SilentError.
+func (s *Server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
+	// The holes come second, because their messages cannot be stored yet.
+	first := min(checkAfter, s.Budget/2)
+	if s.await(ctx, edges, first) == nil {
 		return nil
 	}
-	listen := s.Listen
-	if listen == nil {
-		listen = func(c mcast.ListenConfig) (mcast.Socket, error) { return mcast.Listen(c) }
-	}
-	sock, err := listen(mcast.ListenConfig{Log: s.Log})
-	if err != nil {
-		return fmt.Errorf("socket: %w", err)
-	}
-	f := &fetching{Server: s, fn: fn, sock: sock, rx: mcast.NewInbox(), search: newSearch(&s.peer, w, s.Budget)}
-	f.addr = netip.AddrPortFrom(s.Addr.Addr().Unmap(), s.Addr.Port())
-	if f.addr.Addr().IsUnspecified() { // this host; its answers come from a real address
-		f.addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), f.addr.Port())
-	}
-	f.clock = s.Clock
-	if f.clock == nil {
-		f.clock = mcast.NewClock()
-	}
-	f.rx.Attach(sock, moldcast.AnswerLine)
-	defer f.rx.Close()
-	return f.run(ctx)
+
+	return s.await(ctx, slices.Concat(edges, holes), s.Budget-first)
 }
 
-// fetching is the state of one Fetch.
-type fetching struct {
+// await waits for any message of the ranges.
+func (s *Server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
+	f := s.newFetch(among, func(moldcast.Piece) error { return receiver.ErrDone })
+	if err := f.run(ctx, limit, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
+		return err
+	}
+	return &SilentError{s.Name(), s.Budget, s.known != 0}
+}
+
+// Fetch implements Source. It returns a *SilentError if the server goes down.
+func (s *Server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
+	f, silence := s.newFetch(want, fn), checkAfter
+	if s.stream() {
+		silence *= 2 // A login takes several round trips.
+	}
+	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.Budget) }
+	// An outage may have used up the budget of a range. So the rest is requested
+	// again until that yields nothing.
+	for round := 0; f.wanted.Len() > 0; round++ {
+		before := f.wanted.Count()
+		err := f.run(ctx, min(s.Budget, checksPerRange*silence), silence, check)
+		if err != nil || round > 0 && f.wanted.Count() == before {
+			return err
+		}
+	}
+	return nil
+}
+
+// A fetch is the sink of a receiver. It presents the wanted ranges as the holes
+// of a recording, and passes on the messages that arrive for them.
+type fetch struct {
 	*Server
-	addr   netip.AddrPort
-	clock  mcast.Clock
-	fn     func(moldcast.Piece) error
-	rx     *mcast.Inbox
-	sock   mcast.Socket
-	search *search
-	out    []mcast.Datagram
-	arena  []byte
-	began  moldcast.Instant
-	told   moldcast.Instant
-	logged moldcast.Instant
+	wanted  moldcast.Set // and not received yet
+	deliver func(moldcast.Piece) error
+
+	quietSince time.Time
+	err        error // of deliver
 }
 
-// run asks until all that the server has was brought.
-func (f *fetching) run(ctx context.Context) error {
-	defer context.AfterFunc(ctx, f.rx.Kick)()
-	for {
-		// All that has come counts before a request is taken for unanswered.
-		for more := true; more; {
-			var err error
-			if more, err = f.drain(); err != nil {
-				return err
-			}
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-		}
-		now := f.clock.Now()
-		if err := f.ask(now); err != nil {
-			return err
-		}
-		f.tell(now)
-		if f.search.Done() {
-			break
-		}
-		if err := f.rx.Err(); err != nil {
-			return fmt.Errorf("receiving answers: %w", err)
-		}
-		at := f.search.Deadline()
-		if at <= now {
-			continue
-		}
-		f.rx.Wait(time.Duration(at - now))
+func (s *Server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
+	f := &fetch{Server: s, deliver: deliver}
+	for _, r := range want {
+		f.wanted.Add(r)
 	}
-	for _, r := range f.search.Left() {
-		f.Log.Debug("not answered", "session", f.Session, "source", f.addr, "range", r)
-	}
-	if f.search.Silent() {
-		return &SilentError{f.Addr, f.Budget, f.peer.heard}
-	}
-	return nil
+	return f
 }
 
-const (
-	tellEvery = moldcast.Instant(time.Second / 4)
-	logEvery  = moldcast.Instant(5 * time.Second)
-)
-
-// tell tells how far it is; the log, at the beginning and the end of what may
-// take long, and in between now and then.
-func (f *fetching) tell(now moldcast.Instant) {
-	done := f.search.Done()
-	if f.told == 0 {
-		f.began, f.logged = now, now
-		if !f.search.rough {
-			f.logged = -logEvery
-		}
-	}
-	if f.told != 0 && now-f.told < tellEvery && !done {
-		return
-	}
-	f.told = now
-	p := f.search.Progress()
-	if f.Tell != nil {
-		f.Tell(p)
-	}
-	switch {
-	case done && !p.Rough:
-		f.Log.Info("asked a request server for what is missing", "session", f.Session, "source", f.addr, "ranges", p.Ranges,
-			"messages", p.Messages, "filled", p.Brought, "unanswered", p.Messages-p.Brought, "requests", p.Requests,
-			"took", time.Duration(now-f.began).Round(time.Millisecond))
-	case done || now-f.logged < logEvery:
-	default:
-		f.logged = now
-		what := "asking a request server for what is missing"
-		if p.Rough {
-			what = "comparing with what a request server has"
-		}
-		f.Log.Info(what, "session", f.Session, "source", f.addr, "ranges", p.Ranges, "asked", p.Asked, "messages", p.Messages,
-			"answered", p.Brought, "unanswered", p.Unanswered, "at_most", p.AtMost.Round(100*time.Millisecond))
-	}
-}
-
-// drain takes the answers that have come; it reports whether there are more.
-func (f *fetching) drain() (more bool, err error) {
-	for range 256 {
-		d := f.rx.Pop()
-		if d == nil {
-			return false, nil
-		}
-		if d.Src != f.addr {
-			continue
-		}
-		p, err := moldcast.Parse(d.Data)
-		if err != nil || p.Session != f.Session || p.Kind != moldcast.Data {
-			continue
-		}
-		if err := f.take(d.Stamp, p); err != nil {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-// take gives on what of an answer was asked for.
-func (f *fetching) take(stamp moldcast.Stamp, p moldcast.Packet) error {
-	r, msgs := p.Range(), p.Msgs
-	for !r.Empty() {
-		part, wanted := f.search.Wanted(r)
-		var these moldcast.Messages
-		these, msgs = msgs.Split(int(part.Len()))
-		r.First = part.Next
-		if !wanted {
-			continue
-		}
-		f.search.Took(part)
-		err := f.fn(moldcast.Piece{
-			First: part.First, Msgs: these, Heard: stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired,
-		})
-		if err != nil {
+// run receives until each hole is filled or has used up its budget. It calls
+// onSilence whenever no message has arrived for the time silence.
+func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilence func() error) (err error) {
+	cfg := f.Config
+	cfg.EnsureDefaults()
+	cfg.Arbiter.KeepOpen, cfg.Arbiter.Gap.Budget = true, budget
+	if f.Listen != nil {
+		if cfg.Requests, err = f.Listen(); err != nil {
 			return err
 		}
 	}
-	f.search.Answered(f.clock.Now(), p.Range())
-	return nil
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	r, err := receiver.New(cfg, inbox, f)
+	if err != nil {
+		return err
+	}
+	r.Arbiter.Resume(cfg.Clock.Now(), f.Session)
+	f.quietSince = time.Now()
+	err = r.Run(ctx, func(moldcast.Instant) (err error) {
+		switch {
+		case f.err != nil:
+			return f.err
+		case f.wanted.Len() == 0 || !r.Arbiter.Busy():
+			return receiver.ErrDone
+		case time.Since(f.quietSince) >= silence:
+			err = onSilence()
+			f.quietSince = time.Now()
+		}
+		return err
+	})
+	return cmp.Or(err, ctx.Err())
 }
 
-// ask sends the requests that are due.
-func (f *fetching) ask(now moldcast.Instant) error {
-	for more := true; more; {
-		f.out, f.arena = f.out[:0], f.arena[:0]
-		for len(f.out) < mcast.BatchSize {
-			r, ok := f.search.Poll(now)
-			if !ok {
-				more = false
-				break
-			}
-			at := len(f.arena)
-			f.arena = moldcast.AppendRequest(f.arena, moldcast.Request{Session: f.Session, First: r.First, Count: uint16(r.Len())})
-			f.out = append(f.out, mcast.Datagram{Data: f.arena[at:], Dst: f.addr})
+func (f *fetch) Load(moldcast.Session) ([]arbiter.Stored, error) {
+	var held moldcast.Held
+	for _, r := range f.wanted.Ranges() {
+		if n := len(held.Holes); n > 0 && f.stream() && r.First-held.Head <= streamThrough {
+			held.Holes[n-1].Range.Next = r.Next
+		} else {
+			held.Holes = append(held.Holes, moldcast.Hole{Range: r})
 		}
-		if len(f.out) == 0 {
-			return nil
-		}
-		if _, err := f.sock.WriteBatch(f.out); errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("asking: %w", err)
+		held.First, held.Head = cmp.Or(held.First, r.First), r.Next
+	}
+	return []arbiter.Stored{{Recording: f, Held: held}}, nil
+}
+
+func (f *fetch) Append(p moldcast.Piece) (int, error) {
+	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
+		part, wanted := f.wanted.Cut(rest.Range())
+		piece := rest
+		piece.Msgs, rest.Msgs = rest.Msgs.Split(int(part.Len()))
+		piece.Time, rest.First = 0, part.Next
+		if wanted {
+			f.wanted.Remove(part)
+			f.err = f.deliver(piece)
 		}
 	}
-	return nil
+	f.known, f.quietSince = max(f.known, p.Range().Next-1), time.Now()
+	return p.Msgs.Len(), nil
 }
+
+// Compare accepts the source, because Run compares far more than the arbiter would.
+func (f *fetch) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
+
+// The other methods concern live lines, and a repair has none.
+
+func (*fetch) Create(moldcast.Session, string) (arbiter.Recording, error) {
+	return nil, arbiter.ErrUnwanted
+}
+func (*fetch) CompareRecent(moldcast.Seq, moldcast.Messages) (int, int) { return 0, 0 }
+func (*fetch) Room(moldcast.Seq) bool                                   { return true }
+func (*fetch) Start(moldcast.Seq)                                       {}
+func (*fetch) Mark(moldcast.Mark)                                       {}
+func (*fetch) Withdraw()                                                {}
+func (*fetch) Lose(moldcast.Range)                                      {}
+func (*fetch) SetCurrent(bool)                                          {}
+func (*fetch) Close(_, _ *arbiter.Take)                                 {}

@@ -16,10 +16,9 @@ type Restored struct {
 	Source string       `json:"source"`
 }
 
-// Snapshots copies to ref of a the snapshots of the other archive that a lacks,
-// or has damaged: not those that were removed from it. What of the other is
-// damaged, or is another than what a has on record, is left, and is in the error
-// beside what was copied.
+// Snapshots copies the snapshots that are missing or damaged in a, except removed
+// ones. It skips those that are damaged in the source or that differ from the
+// recorded ones, and lists them in the error.
 func (s *Archive) Snapshots(ctx context.Context, a *store.Archive, ref store.Ref, by string) (done []Restored, err error) {
 	from := s.v.Ref()
 	list, err := s.a.Snapshots(from)
