@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/crc32"
 	"maps"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -17,10 +18,15 @@ type sample struct {
 	binary bool           // the name is not plausible
 	bounds moldcast.Range // of all messages
 	stride moldcast.Seq   // a power of two
-	hashes map[moldcast.Seq]uint32
+	hashes map[moldcast.Seq]timedHash
 }
 
-func (s *sample) add(p *moldcast.Packet) {
+type timedHash struct {
+	sum uint32
+	at  moldcast.Stamp
+}
+
+func (s *sample) add(p *moldcast.Packet, at moldcast.Stamp) {
 	r := p.Range()
 	s.bounds = moldcast.Range{First: min(cmp.Or(s.bounds.First, r.First), r.First), Next: max(s.bounds.Next, r.Next)}
 	if (r.First-1)|(s.stride-1) >= r.Next-1 {
@@ -28,12 +34,12 @@ func (s *sample) add(p *moldcast.Packet) {
 	}
 	for q, m := r.First, p.Msgs; m.Len() > 0; q++ {
 		if data := m.Next(); q%s.stride == 0 {
-			s.hashes[q] = cmp.Or(s.hashes[q], crc32.ChecksumIEEE(data))
+			s.hashes[q] = cmp.Or(s.hashes[q], timedHash{crc32.ChecksumIEEE(data), at})
 		}
 	}
 	for len(s.hashes) > maxSamples {
 		s.stride *= 2
-		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ uint32) bool { return q%s.stride != 0 })
+		maps.DeleteFunc(s.hashes, func(q moldcast.Seq, _ timedHash) bool { return q%s.stride != 0 })
 	}
 }
 
@@ -52,10 +58,11 @@ const (
 func (s *sample) relation(o *sample) Relation {
 	common, different := 0, 0
 	for q, ours := range s.hashes {
-		if theirs, ok := o.hashes[q]; ok {
-			if common++; ours != theirs {
-				different++
-			}
+		// A difference means nothing if the name may have been reused on another day.
+		if theirs, ok := o.hashes[q]; ok && ours.sum == theirs.sum {
+			common++
+		} else if ok && time.Duration(ours.at-theirs.at).Abs() < 12*time.Hour {
+			common, different = common+1, different+1
 		}
 	}
 	switch {

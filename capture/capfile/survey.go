@@ -113,7 +113,7 @@ func (s *Survey) Add(p *Packet) {
 	}
 	for i := range f.tried {
 		if proto := Protocol(i + 1); s.o.Protocol == 0 || s.o.Protocol == proto {
-			s.try(&f.tried[i], proto, p.Payload)
+			s.try(&f.tried[i], proto, p)
 		}
 	}
 }
@@ -138,7 +138,8 @@ func (s *Survey) flow(dst netip.AddrPort) *Flow {
 // mostly reports whether too many checksums are wrong for damage to be the cause.
 func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
-func (s *Survey) try(t *tried, proto Protocol, b []byte) {
+func (s *Survey) try(t *tried, proto Protocol, d *Packet) {
+	b := d.Payload
 	if proto == IEXTP && t.why != "" && !hasIEX(b) { // of most flows every packet
 		t.malformed++
 		return
@@ -159,7 +160,7 @@ func (s *Survey) try(t *tried, proto Protocol, b []byte) {
 		t.binary = p.Session
 		t.implausible++
 	}
-	t.last.add(&p)
+	t.last.add(&p, d.Stamp)
 }
 
 // session finds or adds the sample of a session. A full table does not keep it.
@@ -170,7 +171,7 @@ func (t *tried) session(name moldcast.Session) *sample {
 	if t.sessions == nil {
 		t.sessions = map[moldcast.Session]*sample{}
 	}
-	x := &sample{name: name, binary: !Plausible(name), stride: 1, hashes: map[moldcast.Seq]uint32{}}
+	x := &sample{name: name, binary: !Plausible(name), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
 	if t.overflow = len(t.order) == maxSessions; !t.overflow {
 		t.sessions[name], t.order = x, append(t.order, name)
 	}

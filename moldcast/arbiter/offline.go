@@ -40,7 +40,7 @@ func (p *Packet) timed() bool { return p.Origin != nil && !p.Origin.Untimed }
 func (t *Take) apart(p *Packet) time.Duration {
 	before := time.Duration(t.history.From - p.Stamp)
 	switch {
-	case t.history.From == 0:
+	case t.history.From == 0, !p.timed() && p.First == t.known:
 		return 0
 	case before > time.Hour && p.First > t.known && p.timed():
 		return max(before, newDay) // Higher numbers cannot precede their take.

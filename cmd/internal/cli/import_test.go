@@ -318,11 +318,11 @@ func TestImportConflict(t *testing.T) {
 	if got := exported(t, ar, "S")[39]; got != "40 +39 m40" {
 		t.Error("it was written over:", got)
 	}
-	// The rest of a packet is looked at too.
+	// A single packet with a conflict is refused as a whole, and that is reported.
 	p := dataOf("S", lineA, 200, 49, 4, "m")
 	copy(p.data[moldcast.HeaderSize+2:], "x49")
-	s, _ = importJSON(t, ar, 1, "--channel", lineA.String(), captureFile(t, "y.pcap", p))
-	if s.Conflicts != 1 || s.Messages != 1 || s.Duplicates != 2 {
+	s, errs = importJSON(t, ar, 1, "--channel", lineA.String(), captureFile(t, "y.pcap", p))
+	if s.Conflicts != 1 || s.Messages != 0 || s.Duplicates != 2 || !strings.Contains(errs, "(49..52) may be missing") {
 		t.Errorf("%+v", s)
 	}
 }

@@ -1,0 +1,228 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// timeline builds packets from steps that are separated by commas:
+//
+//	AB x1..50   the messages x1 to x50 on the lines A and B, ten a packet
+//	R x1..50    the same as retransmissions
+//	A end 51    an End of Session; "beat" gives 20 heartbeats
+//	@24h        sets the time; "/5s" sets the time between packets
+func timeline(t *testing.T, steps string) (ds []dgram) {
+	groups := map[rune]netip.AddrPort{'A': lineA, 'B': lineB, 'R': client}
+	at, pace := moldcast.Stamp(0), moldcast.Stamp(time.Millisecond)
+	for step := range strings.SplitSeq(steps, ", ") {
+		lines, what, _ := strings.Cut(step, " ")
+		send := func(d dgram) {
+			for i, line := range lines {
+				ds = append(ds, dgram{t0 + at + moldcast.Stamp(i), groups[line], d.data})
+			}
+			at += pace
+		}
+		scan := func(format string, to ...any) bool { _, err := fmt.Sscanf(what, format, to...); return err == nil }
+		var tag string
+		var first, last int
+		switch d, _ := time.ParseDuration(step[1:]); {
+		case step[0] == '@':
+			at = moldcast.Stamp(d)
+		case step[0] == '/':
+			pace = moldcast.Stamp(d)
+		case scan("end %d", &first):
+			send(control(lineA, 0, first, moldcast.EndCount))
+		case scan("beat %d", &first):
+			for range 20 {
+				send(control(lineA, 0, first, 0))
+			}
+		case scan("%1s%d..%d", &tag, &first, &last):
+			for q := first; q <= last; q += 10 {
+				send(dataOf("S", lineA, 0, q, min(10, last+1-q), tag))
+			}
+		default:
+			t.Fatalf("bad step %q", step)
+		}
+	}
+	return ds
+}
+
+// messageFile writes the messages of ds as ndjson.
+func messageFile(t testing.TB, name string, ds ...dgram) string {
+	var b []byte
+	for _, d := range ds {
+		for p, _ := moldcast.Parse(d.data); p.Msgs.Len() > 0; p.First++ {
+			b = fmt.Appendf(b, "{\"seq\":%d,\"time\":%q,\"data\":%q}\n",
+				p.First, d.at.Time().Format(time.RFC3339Nano), base64.StdEncoding.EncodeToString(p.Msgs.Next()))
+		}
+	}
+	return tempFile(t, name, b)
+}
+
+// checkTakes compares the recordings of an archive with a list like "a1..9 | b1..5 b8..9".
+func checkTakes(t *testing.T, dir, want string) {
+	t.Helper()
+	a, err := store.Open(dir, store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	infos, _ := a.Sessions()
+	var takes []string
+	for _, info := range infos {
+		v, _ := a.View(info.Ref())
+		var runs []string
+		for _, r := range v.Coverage() {
+			var first string
+			for q := r.First; q < r.Next; q++ {
+				b, _, err := v.Append(nil, q, 1, 100, true)
+				if err != nil || string(b[3:]) != fmt.Sprint(q) {
+					t.Fatalf("message %d is %q, %v", q, b, err)
+				}
+				if first == "" || first[0] != b[2] {
+					first, runs = string(b[2:]), append(runs, "")
+				}
+				runs[len(runs)-1] = fmt.Sprintf("%s..%d", first, q)
+			}
+		}
+		takes = append(takes, strings.Join(runs, " "))
+	}
+	if got := strings.Join(takes, " | "); got != want {
+		t.Fatalf("the archive holds %s, want %s", got, want)
+	}
+}
+
+// The takes do not depend on how the parts are spread over files and imports, or
+// on an earlier import that was cut short. A repetition changes nothing.
+func TestImportTakes(t *testing.T) {
+	for _, c := range []struct{ name, parts, want string }{
+		{"next day", "A a1..1000; @24h, A b1..1400", "a1..1000 | b1..1400"},
+		{"previous day", "@24h, A b1..1400; A a1..1000", "b1..1400 | a1..1000"},
+		{"sparse days", "/10s, A a1..50; @24h, /10s, A b1..90", "a1..50 | b1..90"},
+		{"equal beginning", "AB a1..1000; @24h, AB a1..300, AB b301..1400", "a1..1000 | a1..300 b301..1400"},
+		{"joined after an End", "A a1..1000, A end 1001; @1h, A beat 1501, A b1501..1900", "a1..1000 | b1501..1900"},
+		{"joined a day later", "A a1..1000; @24h, A b1501..1900", "a1..1000 | b1501..1900"},
+		{"joined day first", "@24h, A b1501..1900; A a1..1000", "b1501..1900 | a1..1000"},
+		{"restarts", "AB a1..3000; @1s, AB b1..250; @2s, AB c1..400", "a1..3000 | b1..250 | c1..400"},
+		{"heartbeats", "/1s, AB beat 1, AB a1..90, AB beat 91, AB end 91, AB end 91, AB end 91; @24h, /1s, AB beat 1, AB b1..200", "a1..90 | b1..200"},
+		{"parts 3 1 2", "@2h, A a4001..6000; A a1..2000; @1h, A a2001..4000", "a1..6000"},
+		{"parts 2 3 1", "@1h, A a2001..4000; @2h, A a4001..6000, A end 6001; A a1..2100", "a1..6000"},
+		{"parts of two days", "A a1..500; @24h, A b1..300; @1h, A a501..900; @25h, A b301..1000", "a1..900 | b1..1000"},
+		{"answers", "R a1..10, A a21..50, R a61..70, R a11..20; @1s, A a51..60, A a71..90, R a91..99", "a1..99"},
+		{"answers of two days", "A a1..50, A a61..90, @9s, R a51..60; @24h, R b91..99, A b1..20, R b21..30, A b31..90", "a1..90 | b1..99"},
+	} {
+		for format, write := range map[string]func(testing.TB, string, ...dgram) string{"pcap": captureFile, "ndjson": messageFile} {
+			if format == "ndjson" && (strings.ContainsAny(c.parts, "BR") || strings.Contains(c.parts, "end")) {
+				continue // A message file has no lines, answers or ends.
+			}
+			var files []string
+			var all []dgram
+			for part := range strings.SplitSeq(c.parts, "; ") {
+				ds := timeline(t, part)
+				files, all = append(files, write(t, "x."+format, ds...)), append(all, ds...)
+			}
+			whole := write(t, "x."+format, all...)
+			for way, imports := range map[string][][]string{
+				"imports": slices.Collect(slices.Chunk(files, 1)), "files": {files}, "file": {{whole}},
+				"resumed": {{write(t, "x."+format, all[:len(all)*9/10]...)}, {whole}},
+			} {
+				t.Run(c.name+"/"+format+"/"+way, func(t *testing.T) {
+					t.Parallel()
+					ar := archiveDir(t)
+					run := func() string {
+						for _, names := range imports {
+							importJSON(t, ar, 0, append([]string{"--session", "S"}, names...)...)
+						}
+						checkTakes(t, ar, c.want)
+						return archiveState(t, ar)
+					}
+					if d := cmp.Diff(run(), run()); d != "" {
+						t.Error(d)
+					}
+				})
+			}
+		}
+	}
+}
+
+// Packets that are not stored are reported, also by a repeated import.
+func TestImportReportsRefusedPackets(t *testing.T) {
+	for _, c := range []struct {
+		steps, want string
+		faults      int64
+	}{
+		{"A a1..2000, A x1..20, A a2001..5000", "a1..5000", 2},
+		{"A a1..2000, A b1981..5000", "a1..2000 b2001..5000", 2},
+		{"A a1..100, A x1..10", "a1..100", 1},
+	} {
+		ar, file := archiveDir(t), captureFile(t, "x.pcap", timeline(t, c.steps)...)
+		for range 2 {
+			if s, _ := importJSON(t, ar, 1, file); s.Faults != c.faults {
+				t.Errorf("%s: %+v", c.steps, s.FaultList)
+			}
+			checkTakes(t, ar, c.want)
+		}
+	}
+}
+
+// A capture would drop a single packet from another address as implausible.
+func TestImportKeepsStrayPacket(t *testing.T) {
+	read := func(steps string) []byte {
+		b, _ := os.ReadFile(captureFile(t, "x.pcap", timeline(t, steps)...))
+		return b
+	}
+	// The address 255.255.0.0 has the same checksum as 0.0.0.0.
+	stray := patched(read("@20ms, A a51..60")[24:], 16+14+12, 255, 255)
+	ar := archiveDir(t)
+	importJSON(t, ar, 0, tempFile(t, "x.pcap", slices.Concat(read("A a1..50, A a61..100"), stray, read("@30ms, A a101..500")[24:])))
+	checkTakes(t, ar, "a1..500")
+}
+
+func TestImportTakesWithoutTimes(t *testing.T) {
+	for parts, want := range map[string]string{
+		"a1..1000 b1..1400":                "a1..1000 | b1..1400",
+		"a1..1400 b1..1000":                "a1..1400 | b1..1000",
+		"a4001..6000 a1..2000 a2001..4000": "a1..6000",
+	} {
+		ar := archiveDir(t)
+		for part := range strings.FieldsSeq(parts + " " + parts) {
+			var content []byte
+			for _, d := range timeline(t, "A "+part) {
+				content = append(content, d.data[moldcast.HeaderSize:]...)
+			}
+			first, _, _ := strings.Cut(part[1:], ".")
+			importJSON(t, ar, 0, tempFile(t, "x.itch", content), "--session", "S", "--first-seq", first)
+		}
+		checkTakes(t, ar, want)
+	}
+}
+
+func TestImportSeparatesGroups(t *testing.T) {
+	for _, c := range []struct{ steps, channel, want string }{
+		{"A a1..100, B b5001..5100", "", "a1..100 | b5001..5100"},
+		{"A a1..10, B b11..20, A a21..30", "", "a1..10 a21..30 | b11..20"},
+		{"A a1..100, B b98..200", "", "a1..100 | b98..200"},
+		{"A a1..100, B b501..510, B b521..530, R b511..520", "", "a1..100 | b501..530"},
+		{"A a1..100, B b1..200", "0", "a1..100 | b1..200"},
+		{"A a1..100, B a101..200", "0", "a1..200"},
+	} {
+		var out bytes.Buffer
+		ar, file := archiveDir(t), captureFile(t, "x.pcap", timeline(t, c.steps)...)
+		code := Main([]string{"import", file, "--archive", ar, "--channel", c.channel}, strings.NewReader(""), new(bytes.Buffer), &out)
+		if code != 0 || !strings.Contains(out.String(), "same session name") || strings.Contains(out.String(), "NEW TAKE") {
+			t.Errorf("%s: exit %d, %s", c.steps, code, &out)
+		}
+		checkTakes(t, ar, c.want)
+	}
+}

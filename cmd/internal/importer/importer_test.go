@@ -1,0 +1,50 @@
+package importer
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/store"
+)
+
+// start begins an import. The function that it returns adds a packet on two lines.
+func start(t *testing.T, dir string) (next func() error) {
+	im := New(Config{
+		Open:    func() (*store.Archive, error) { return store.OpenWriter(dir, store.Options{Batch: true}) },
+		Refused: func(_ *arbiter.Origin, reason string) { t.Error(reason) },
+		Log:     slog.New(slog.DiscardHandler),
+	})
+	t.Cleanup(func() {
+		if _, err := im.Finish(func(*store.Archive) error { return nil }); err != nil {
+			t.Error(err)
+		}
+	})
+	c, p := im.Channel("C"), &arbiter.Packet{Origin: new(arbiter.Origin)}
+	p.Session, _ = moldcast.ParseSession("S")
+	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)
+	return func() (err error) {
+		p.First++
+		p.Stamp += 1000
+		for p.Line = 0; p.Line < 2 && err == nil; p.Line++ {
+			err = c.Add(p)
+		}
+		return err
+	}
+}
+
+func TestAddDoesNotAllocate(t *testing.T) {
+	next := start(t, t.TempDir())
+	if n := testing.AllocsPerRun(20_000, func() { _ = next() }); n != 0 || next() != nil {
+		t.Errorf("%v allocations for each packet, %v", n, next())
+	}
+}
+
+func TestRefusesSessionThatIsWritten(t *testing.T) {
+	dir := t.TempDir()
+	if first, second := start(t, dir)(), start(t, dir)(); first != nil || !errors.Is(second, store.ErrLocked) {
+		t.Error(first, second)
+	}
+}
