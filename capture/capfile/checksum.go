@@ -3,27 +3,14 @@ package capfile
 import (
 	"encoding/binary"
 	"math/bits"
-	"net/netip"
 )
 
 // gopacket computes checksums only when it writes, two bytes at a time; those
 // that are read, and those of a Writer, are computed here.
 
-// udpSumRight checks the checksum of a UDP header and payload, which is over a
-// pseudo header too (RFC 768, RFC 8200 section 8.1).
-func udpSumRight(src, dst netip.Addr, b []byte) bool {
-	return fold(sum(b, pseudo(src, dst, len(b)))) == 0xffff
-}
-
-func pseudo(src, dst netip.Addr, n int) uint64 {
-	acc := uint64(protoUDP) + uint64(n)
-	if src.Is4() {
-		s, d := src.As4(), dst.As4()
-		return sum(d[:], sum(s[:], acc))
-	}
-	s, d := src.As16(), dst.As16()
-	return sum(d[:], sum(s[:], acc))
-}
+// pseudo sums the pseudo header of a UDP datagram of n bytes (RFC 768, RFC 8200
+// section 8.1). addrs holds the source and the destination.
+func pseudo(addrs []byte, n int) uint64 { return sum(addrs, protoUDP+uint64(n)) }
 
 // sum adds b to a ones' complement sum as big-endian words; fold makes 16 bits
 // of it. acc may be a sum itself, or anything below 2^63.

@@ -5,16 +5,15 @@
 //
 // [NewReader] takes pcap (microsecond and nanosecond, both byte orders) and
 // pcapng (any resolution and offset, several sections and interfaces), plain
-// or compressed with gzip or zstd. The format is told by the first bytes,
+// or compressed with gzip or zstd. The format is recognized by the first bytes,
 // never by a name. Link types: Ethernet with any depth of VLAN tags, raw IP,
 // Linux cooked (SLL, SLL2), null and loopback. IPv4 and IPv6, fragments
 // reassembled. A datagram ends where its UDP length says: padding, trailers
 // and frame check sequences after it are not looked at.
 //
-// Link, IPv4 and UDP headers are decoded, and files written, by gopacket, which
-// only this package imports. Where it misreads or trusts a file, code of this
-// package stands in, and says why at its place; and for the frames that nearly
-// all of a feed are, which are read the same several times as fast.
+// This package decodes the headers itself, because gopacket misreads several
+// valid frames and is too slow for a feed. The tests build their frames with
+// gopacket, and it writes pcapng.
 //
 // # What is relied on
 //

@@ -2,8 +2,8 @@ package capfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -21,7 +21,6 @@ const (
 type fragKey struct {
 	src, dst netip.Addr
 	id       uint32
-	proto    uint8
 }
 
 // partial is a datagram of which some fragments are missing.
@@ -47,9 +46,10 @@ type defrag struct {
 	free  []*partial
 }
 
-// add offers one fragment. true: the datagram that it completes, its payload
-// the UDP header and all behind it, valid until the next call.
-func (d *defrag) add(p Packet, k fragKey, off int, more bool, body []byte) (Packet, bool) {
+// add stores a fragment. If that completes a datagram, add updates p and returns
+// the datagram with its UDP header, which is valid until the next call.
+func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
+	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id}
 	if d.byKey == nil {
 		d.byKey = make(map[fragKey]*partial)
 	}
@@ -67,26 +67,23 @@ func (d *defrag) add(p Packet, k fragKey, off int, more bool, body []byte) (Pack
 		} else {
 			x = new(partial)
 		}
-		*x = partial{p: p, key: k, buf: x.buf[:0], spans: x.spans[:0], total: -1}
+		*x = partial{p: *p, key: k, buf: x.buf[:0], spans: x.spans[:0], total: -1}
 		d.byKey[k] = x
 		d.order = append(d.order, x)
 	}
 	if p.Dst.Port() != 0 {
 		x.p.Src, x.p.Dst = p.Src, p.Dst
 	}
-	x.put(off, more, body)
+	x.put(ip.offset, ip.more, ip.data)
 	if x.total < 0 || len(x.spans) != 1 || x.spans[0] != (span{0, x.total}) {
-		return Packet{}, false
+		return nil, false
 	}
 	d.remove(x)
-	whole := p
-	whole.Src, whole.Dst = x.p.Src, x.p.Dst
-	whole.Payload = x.buf[:x.total]
+	p.Src, p.Dst = x.p.Src, x.p.Dst
 	if x.bad {
-		whole.Fault = Disagree
-		whole.Payload = nil
+		p.Fault = Disagree
 	}
-	return whole, true
+	return x.buf[:x.total], true
 }
 
 func (x *partial) put(off int, more bool, body []byte) {
@@ -133,48 +130,13 @@ func (x *partial) put(off int, more bool, body []byte) {
 
 func (d *defrag) remove(x *partial) {
 	delete(d.byKey, x.key)
-	for i, o := range d.order {
-		if o == x {
-			d.order = append(d.order[:i], d.order[i+1:]...)
-			break
-		}
-	}
+	d.order = slices.DeleteFunc(d.order, func(o *partial) bool { return o == x })
 	d.free = append(d.free, x)
 }
 
-// drop gives up on x.
+// drop reports x as incomplete.
 func (d *defrag) drop(x *partial) {
-	d.out = append(d.out, x.incomplete())
+	x.p.Fault = Incomplete
+	d.out = append(d.out, x.p)
 	d.remove(x)
-}
-
-func (x *partial) incomplete() Packet {
-	p := x.p
-	p.Fault, p.Payload = Incomplete, nil
-	if len(x.spans) > 0 && x.spans[0].from == 0 && x.spans[0].to >= 8 {
-		p.Src = netip.AddrPortFrom(p.Src.Addr(), binary.BigEndian.Uint16(x.buf))
-		p.Dst = netip.AddrPortFrom(p.Dst.Addr(), binary.BigEndian.Uint16(x.buf[2:]))
-	}
-	return p
-}
-
-// evicted gives a datagram that was given up.
-func (d *defrag) evicted() (Packet, bool) {
-	if len(d.out) == 0 {
-		return Packet{}, false
-	}
-	p := d.out[0]
-	d.out = d.out[1:]
-	return p, true
-}
-
-// oldest gives up the oldest datagram that still waits.
-func (d *defrag) oldest() (Packet, bool) {
-	if len(d.order) == 0 {
-		return Packet{}, false
-	}
-	x := d.order[0]
-	p := x.incomplete()
-	d.remove(x)
-	return p, true
 }

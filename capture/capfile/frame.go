@@ -1,13 +1,11 @@
 package capfile
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
-
-	"github.com/google/gopacket"
-	"github.com/google/gopacket/layers"
 )
 
 // Link types (www.tcpdump.org/linktypes.html).
@@ -38,130 +36,179 @@ func linkDetail(t uint32) string {
 
 const protoUDP = 17
 
-// decode finds the UDP datagram of a frame; false: there is none, or not yet.
-func (r *Reader) decode(f *frame) (Packet, bool) {
-	p := Packet{Stamp: f.stamp, Pos: f.pos, Frame: f.num}
-	ip, there, ok := r.dec.parse(f.link, f.data)
-	switch {
-	case !ok:
-		return r.other()
-	case !there:
-		return faulty(p, Cut)
-	case ip == layers.LayerTypeIPv4:
-		return r.ipv4(p)
+var be = binary.BigEndian
+
+// unwrap removes the link header and the VLAN tags of a frame. It returns the
+// EtherType of the rest, or 0.
+func unwrap(link uint32, b []byte) (etherType uint16, rest []byte) {
+	switch raw := link == linkRaw || link == linkRawBSD || link == linkRawOpen; {
+	case link == linkEthernet && len(b) >= etherSize:
+		etherType, b = be.Uint16(b[12:]), b[etherSize:]
+	case link == linkSLL && len(b) >= 16:
+		etherType, b = be.Uint16(b[14:]), b[16:]
+	case link == linkSLL2 && len(b) >= 20:
+		etherType, b = be.Uint16(b), b[20:]
+	case raw && len(b) == 0:
+	case link == linkIPv4, raw && b[0]>>4 == 4:
+		etherType = etherTypeIPv4
+	case link == linkIPv6, raw && b[0]>>4 == 6:
+		etherType = etherTypeIPv6
+	case (link == linkNull || link == linkLoop) && len(b) >= 4:
+		// The address family has the byte order of the capturing host.
+		switch min(be.Uint32(b), binary.LittleEndian.Uint32(b)) {
+		case 2:
+			return etherTypeIPv4, b[4:]
+		case 10, 24, 28, 30: // Linux, NetBSD, FreeBSD, macOS
+			return etherTypeIPv6, b[4:]
+		}
 	}
-	return r.ipv6(p)
+	for len(b) >= 4 && isVLAN(etherType) {
+		etherType, b = be.Uint16(b[2:]), b[4:]
+	}
+	return etherType, b
 }
 
-func (r *Reader) other() (Packet, bool) {
-	r.stats.Other++
-	return Packet{}, false
+// isVLAN knows 802.1Q, 802.1ad and the older QinQ types.
+func isVLAN(t uint16) bool {
+	return t == etherTypeVLAN || t == 0x88a8 || t == 0x9100 || t == 0x9200 || t == 0x9300
 }
 
-// faulty gives p with a fault; the first found stays.
-func faulty(p Packet, f Fault) (Packet, bool) {
-	if p.Fault == Whole {
-		p.Fault = f
+// decode sets p to the UDP datagram of a frame. Like the functions below, it
+// returns false for another protocol, and for a fragment that completes nothing.
+func (r *Reader) decode(f *frame, p *Packet) bool {
+	*p = Packet{Stamp: f.stamp, Pos: f.pos, Frame: f.num}
+	switch etherType, b := unwrap(f.link, f.data); etherType {
+	case etherTypeIPv4:
+		return r.ipv4(p, b)
+	case etherTypeIPv6:
+		return r.ipv6(p, b)
 	}
-	return p, true
+	return false
 }
 
-// ipv4 goes on from what the decoder found.
-func (r *Reader) ipv4(p Packet) (Packet, bool) {
-	ip := &r.dec.ip4
-	if !ip.placed {
-		return faulty(p, ip.fault)
+// fail keeps the first fault of p. It returns true, because p is still reported.
+func (p *Packet) fail(f Fault) bool {
+	p.Fault = cmp.Or(p.Fault, f)
+	return true
+}
+
+// setPorts reads the first four bytes of a UDP header.
+func (p *Packet) setPorts(b []byte) {
+	p.Src = netip.AddrPortFrom(p.Src.Addr(), be.Uint16(b))
+	p.Dst = netip.AddrPortFrom(p.Dst.Addr(), be.Uint16(b[2:]))
+}
+
+// An ipPayload is a UDP datagram, or a fragment of one.
+type ipPayload struct {
+	data   []byte
+	addrs  []byte // source and destination, for the checksum
+	cut    bool   // the packet is longer than its frame
+	id     uint32
+	offset int
+	more   bool // fragments follow
+}
+
+// ipv4 reads the header of RFC 791.
+func (r *Reader) ipv4(p *Packet, b []byte) bool {
+	if len(b) < ipv4Size {
+		return p.fail(Cut)
 	}
-	src, dst := netip.AddrFrom4([4]byte(ip.SrcIP)), netip.AddrFrom4([4]byte(ip.DstIP))
-	p.Src, p.Dst = netip.AddrPortFrom(src, 0), netip.AddrPortFrom(dst, 0)
-	if ip.fault != Whole {
-		return faulty(p, ip.fault)
+	// Segmentation offload leaves the length 0.
+	head, size := int(b[0]&15)*4, cmp.Or(int(be.Uint16(b[2:])), min(len(b), 65535))
+	if b[0]>>4 != 4 || head < ipv4Size || head > size {
+		return p.fail(BadHeader)
 	}
-	if r.o.Checksums && fold(sum(ip.Contents, 0)) != 0xffff {
+	p.Src = netip.AddrPortFrom(netip.AddrFrom4([4]byte(b[12:])), 0)
+	p.Dst = netip.AddrPortFrom(netip.AddrFrom4([4]byte(b[16:])), 0)
+	if head > len(b) {
+		return p.fail(Cut)
+	}
+	if r.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
-	if ip.Protocol != layers.IPProtocolUDP {
-		if p.Fault != Whole {
-			return p, true // which protocol it was is as doubtful as the rest
+	if b[9] != protoUDP {
+		return p.Fault != Whole // The protocol may be the damaged field.
+	}
+	flags := be.Uint16(b[6:])
+	return r.udp(p, &ipPayload{
+		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b),
+		id: uint32(be.Uint16(b[4:])), offset: int(flags&0x1fff) * 8, more: flags&0x2000 != 0,
+	})
+}
+
+// ipv6 reads the header and the extension headers of RFC 8200.
+func (r *Reader) ipv6(p *Packet, b []byte) bool {
+	const hopByHop, routing, fragment, options, mobility = 0, 43, 44, 60, 135
+	if len(b) < ipv6Size {
+		return p.fail(Cut)
+	}
+	if b[0]>>4 != 6 {
+		return p.fail(BadHeader)
+	}
+	p.Src = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[8:])), 0)
+	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
+	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
+	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
+	for next != protoUDP {
+		h, length := ip.data, 8
+		switch {
+		case ip.more || ip.offset > 0, !slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next):
+			return false
+		case len(h) < length:
+		case next == fragment:
+			ip.offset, ip.more, ip.id = int(be.Uint16(h[2:])&^7), h[3]&1 != 0, be.Uint32(h[4:])
+		default:
+			length += int(h[1]) * 8
 		}
-		return r.other()
+		if len(h) < length {
+			return p.fail(Cut)
+		}
+		next, ip.data = h[0], h[length:]
 	}
-	if ip.fragment() {
-		r.stats.Fragments++
-		more := ip.Flags&layers.IPv4MoreFragments != 0
-		return r.fragment(p, fragKey{src, dst, uint32(ip.Id), protoUDP}, int(ip.FragOffset)*8, more, ip.cut, ip.Payload)
-	}
-	return r.udp(p, ip.Payload, ip.cut)
+	return r.udp(p, &ip)
 }
 
-// fragment offers one fragment; a datagram that it completes is yielded.
-func (r *Reader) fragment(p Packet, k fragKey, off int, more, cut bool, body []byte) (Packet, bool) {
-	if off == 0 && len(body) >= 4 {
-		p.Src = netip.AddrPortFrom(k.src, binary.BigEndian.Uint16(body))
-		p.Dst = netip.AddrPortFrom(k.dst, binary.BigEndian.Uint16(body[2:]))
+// fragment adds a fragment, and reads the datagram if it is complete.
+func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
+	if ip.offset == 0 && len(ip.data) >= 4 {
+		p.setPorts(ip.data)
 	}
 	switch {
-	case p.Fault != Whole:
-		return p, true
-	case cut:
-		return faulty(p, Cut)
-	case more && len(body)%8 != 0, off+len(body) > 65535:
-		return faulty(p, BadHeader)
+	case p.Fault != Whole || ip.cut:
+		return p.fail(Cut)
+	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
+		return p.fail(BadHeader)
 	}
-	whole, ok := r.frag.add(p, k, off, more, body)
-	if !ok {
-		return Packet{}, false
+	data, complete := r.frag.add(p, ip)
+	if !complete || p.Fault != Whole {
+		return complete
 	}
-	if whole.Fault != Whole {
-		return whole, true
-	}
-	r.dec.udp.DecodeFromBytes(whole.Payload, gopacket.NilDecodeFeedback) // udp finds its errors again
-	return r.udp(whole, whole.Payload, false)
+	*ip = ipPayload{data: data, addrs: ip.addrs}
+	return r.udp(p, ip)
 }
 
-// ipv6 goes on from what the decoder found.
-func (r *Reader) ipv6(p Packet) (Packet, bool) {
-	ip := &r.dec.ip6
-	r.stats.Fragments += int64(ip.fragments)
-	if ip.src.IsValid() {
-		p.Src, p.Dst = netip.AddrPortFrom(ip.src, 0), netip.AddrPortFrom(ip.dst, 0)
+// udp reads the header of RFC 768.
+func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
+	b := ip.data
+	if ip.more || ip.offset > 0 {
+		return r.fragment(p, ip)
 	}
-	switch {
-	case ip.fault != Whole:
-		return faulty(p, ip.fault)
-	case ip.next != protoUDP:
-		return r.other()
-	case ip.fragment:
-		return r.fragment(p, fragKey{ip.src, ip.dst, ip.id, protoUDP}, ip.off, ip.more, ip.cut, ip.payload)
-	}
-	return r.udp(p, ip.payload, ip.cut)
-}
-
-// udp goes on from the UDP layer, which the decoder read from b. Its header
-// fields are set also where the layer gives an error, if b has 8 bytes.
-func (r *Reader) udp(p Packet, b []byte, cut bool) (Packet, bool) {
-	u := &r.dec.udp
 	if len(b) < udpSize {
-		p.Payload = nil
-		return faulty(p, Cut)
+		return p.fail(Cut)
 	}
-	p.Src = netip.AddrPortFrom(p.Src.Addr(), uint16(u.SrcPort))
-	p.Dst = netip.AddrPortFrom(p.Dst.Addr(), uint16(u.DstPort))
-	n := int(u.Length)
-	if n < udpSize { // layers.UDP takes 0 for a jumbogram, which nothing here can be
-		p.Payload = nil
-		return faulty(p, BadHeader)
+	p.setPorts(b)
+	n := int(be.Uint16(b[4:]))
+	if n < udpSize {
+		return p.fail(BadHeader)
 	}
-	if n > len(b) {
-		p.Payload = b[udpSize:]
-		if cut {
-			return faulty(p, Cut)
-		}
-		return faulty(p, BadHeader)
+	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
+	switch {
+	case n > len(b) && ip.cut:
+		return p.fail(Cut)
+	case n > len(b):
+		return p.fail(BadHeader)
+	case r.o.Checksums && be.Uint16(b[6:]) != 0 && fold(sum(b[:n], pseudo(ip.addrs, n))) != 0xffff:
+		return p.fail(BadUDPSum)
 	}
-	p.Payload = slices.Clip(u.Payload)
-	if r.o.Checksums && u.Checksum != 0 && !udpSumRight(p.Src.Addr(), p.Dst.Addr(), b[:n]) {
-		return faulty(p, BadUDPSum)
-	}
-	return p, true
+	return true
 }

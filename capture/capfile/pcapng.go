@@ -47,8 +47,6 @@ type ngReader struct {
 	last   moldcast.Stamp // for simple packets, which have no time
 }
 
-func newPcapng() *ngReader { return new(ngReader) }
-
 func (n *ngReader) next(s *source, f *frame) error {
 	for {
 		at := s.pos

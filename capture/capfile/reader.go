@@ -53,15 +53,6 @@ type Packet struct {
 	Fault    Fault          // Whole, or Payload is only what is there
 }
 
-// Stats counts what a Reader met.
-type Stats struct {
-	Frames    int64 // records
-	Datagrams int64 // UDP datagrams yielded, faulty ones included
-	Other     int64 // frames that are not UDP over IP
-	Fragments int64 // frames that were fragments
-	Faulty    int64 // datagrams yielded with a Fault
-}
-
 // Options of a Reader.
 type Options struct {
 	// Checksums turns on the check of IPv4 header and UDP checksums. A
@@ -72,18 +63,13 @@ type Options struct {
 // Reader yields the UDP datagrams of a capture file. It is not safe for
 // concurrent use, and owns its file position and buffers.
 type Reader struct {
-	s      source
-	f      framer
-	frame  frame
-	o      Options
-	dec    decoder
-	frag   defrag
-	err    error
-	stats  Stats
-	format string
-	close  func()
-
-	general bool // tests: no frame is taken for a plain one
+	s     source
+	f     framer
+	frame frame
+	o     Options
+	frag  defrag
+	err   error
+	close func()
 }
 
 // NewReader reads r as a capture file; see the package doc for what it takes.
@@ -97,7 +83,6 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		return nil, err
 	}
 	x := &Reader{s: newSource(in, compressed), o: o, close: closer}
-	x.dec.init()
 	if err := x.open(); err != nil {
 		closer()
 		return nil, err
@@ -110,15 +95,15 @@ func (r *Reader) open() error {
 	if err != nil && err != io.EOF {
 		return err
 	}
-	switch sniff(b) {
+	switch Sniff(b) {
 	case "pcap":
 		p, err := newPcap(&r.s)
 		if err != nil {
 			return err
 		}
-		r.f, r.format = p, "pcap"
+		r.f = p
 	case "pcapng":
-		r.f, r.format = newPcapng(), "pcapng"
+		r.f = new(ngReader)
 	default:
 		detail := fmt.Sprintf("it begins with %x", b)
 		if len(b) == 0 {
@@ -129,8 +114,9 @@ func (r *Reader) open() error {
 	return nil
 }
 
-// sniff tells the format by the first four bytes; "" for others.
-func sniff(b []byte) string {
+// Sniff returns "pcap", "pcapng" or "" for the first four bytes of an
+// uncompressed file.
+func Sniff(b []byte) string {
 	if len(b) < 4 {
 		return ""
 	}
@@ -142,20 +128,6 @@ func sniff(b []byte) string {
 	}
 	return ""
 }
-
-// Sniff tells whether content that begins with b is "pcap" or "pcapng"; "" for
-// neither. Four bytes are enough. Compressed content must be given
-// decompressed.
-func Sniff(b []byte) string { return sniff(b) }
-
-// Format is "pcap" or "pcapng".
-func (r *Reader) Format() string { return r.format }
-
-// Stats is what was met so far.
-func (r *Reader) Stats() Stats { return r.stats }
-
-// Pos is the byte position reached in the uncompressed file.
-func (r *Reader) Pos() int64 { return r.s.pos }
 
 // Close frees the decoder; the file stays the caller's.
 func (r *Reader) Close() { r.close() }
@@ -170,56 +142,27 @@ func (r *Reader) Next() (p Packet, err error) {
 // where the file cannot be read further, or with the error of the underlying
 // reader; every later call gives the same again, and p is zero. It never panics.
 func (r *Reader) Read(p *Packet) (err error) {
-	if r.err != nil {
-		return r.rest(p)
-	}
-	at, num := r.s.pos, r.stats.Frames+1
+	var at, num int64
 	defer func() {
 		if v := recover(); v != nil {
 			r.err = &FormatError{Pos: at, Frame: num, Err: errInternal, Detail: fmt.Sprint(v)}
 			*p, err = Packet{}, r.err
 		}
 	}()
-	for {
-		at, num = r.s.pos, r.stats.Frames+1
-		if len(r.frag.out) > 0 {
-			return r.rest(p)
-		}
-		if err := r.f.next(&r.s, &r.frame); err != nil {
-			r.err = err
-			return r.rest(p)
-		}
-		r.stats.Frames++
-		if !r.general && r.plain(&r.frame, p) {
-			r.stats.Datagrams++
-			return nil
-		}
-		if q, ok := r.decode(&r.frame); ok {
-			r.yield(p, &q)
-			return nil
+	for len(r.frag.out) == 0 {
+		switch {
+		case r.err == nil:
+			at, num = r.s.pos, r.frame.num+1
+			if r.err = r.f.next(&r.s, &r.frame); r.err == nil && r.decode(&r.frame, p) {
+				return nil
+			}
+		case len(r.frag.order) > 0: // The file has ended before these fragments.
+			r.frag.drop(r.frag.order[0])
+		default:
+			*p = Packet{}
+			return r.err
 		}
 	}
-}
-
-func (r *Reader) yield(p, found *Packet) {
-	r.stats.Datagrams++
-	if found.Fault != Whole {
-		r.stats.Faulty++
-	}
-	*p = *found
-}
-
-// rest gives datagrams that miss fragments and were given up; at the end of the
-// file, also those that still wait, then the error.
-func (r *Reader) rest(p *Packet) error {
-	q, ok := r.frag.evicted()
-	if !ok && r.err != nil {
-		q, ok = r.frag.oldest()
-	}
-	if !ok {
-		*p = Packet{}
-		return r.err
-	}
-	r.yield(p, &q)
+	*p, r.frag.out = r.frag.out[0], r.frag.out[1:]
 	return nil
 }

@@ -142,13 +142,10 @@ const (
 
 // to sets the head for another destination.
 func (e *encoder) to(dst netip.AddrPort) {
-	be := binary.BigEndian
 	a := dst.Addr().Unmap()
 	b := e.head[:0]
-	var src netip.Addr
 	if a.Is4() {
 		d := a.As4()
-		src = netip.IPv4Unspecified()
 		if a.IsMulticast() {
 			b = append(b, 0x01, 0x00, 0x5e, d[1]&0x7f, d[2], d[3])
 		} else {
@@ -163,7 +160,6 @@ func (e *encoder) to(dst netip.AddrPort) {
 		e.ipSum = sum(b[etherSize:], 0)
 	} else {
 		d := a.As16()
-		src = netip.IPv6Unspecified()
 		if a.IsMulticast() {
 			b = append(b, 0x33, 0x33, d[12], d[13], d[14], d[15])
 		} else {
@@ -181,7 +177,7 @@ func (e *encoder) to(dst netip.AddrPort) {
 	b = be.AppendUint16(b, dst.Port())
 	b = append(b, 0, 0, 0, 0)
 	e.dst, e.head = dst, b
-	e.pseudo = sum(b[e.udp:], pseudo(src, a, 0))
+	e.pseudo = sum(b[e.udp:], pseudo(a.AsSlice(), 0))
 }
 
 // append appends an Ethernet frame with one UDP datagram to dst, of a payload
@@ -190,7 +186,6 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 	if dst != e.dst || len(e.head) == 0 {
 		e.to(dst)
 	}
-	be := binary.BigEndian
 	at := len(b)
 	b = append(b, e.head...)
 	for _, p := range payload {
@@ -217,5 +212,5 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 	return b
 }
 
-// ownMAC is from whom frames are: locally administered.
+// ownMAC is the source of all frames. It is locally administered.
 var ownMAC = [6]byte{0x02}

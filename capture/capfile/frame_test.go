@@ -4,16 +4,15 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"io"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// What is taken for a plain frame is read as gopacket reads it, whatever of it
-// is changed, cut off or hung on.
-func TestPlainAsGeneral(t *testing.T) {
+// No change to the headers of a frame makes the decoder panic.
+func TestDamagedHeaders(t *testing.T) {
 	var rs []record
 	add := func(b []byte) { rs = append(rs, record{stamp: noon + moldcast.Stamp(len(rs)), data: b}) }
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -55,35 +54,20 @@ func TestPlainAsGeneral(t *testing.T) {
 			}
 		}
 	}
-	file := pcapEth(rs...)
-	for _, sums := range []bool{true, false} {
-		x, err := NewReader(bytes.NewReader(file), Options{Checksums: sums})
-		if err != nil {
-			t.Fatal(err)
-		}
-		y, err := NewReader(bytes.NewReader(file), Options{Checksums: sums})
-		if err != nil {
-			t.Fatal(err)
-		}
-		y.general = true
-		for err == nil {
-			var p Packet
-			p, err = x.Next()
-			if diff := differ(p, err, y); diff != "" {
-				t.Fatalf("frame %d, %x: %s", p.Frame, rs[p.Frame-1].data, diff)
+	for _, link := range []uint32{linkEthernet, linkNull, linkRaw, linkIPv4, linkIPv6, linkSLL, linkSLL2} {
+		// Other link headers replace the two addresses and the type of Ethernet.
+		framed := slices.Clone(rs)
+		for i, r := range rs {
+			if len(r.data) >= etherSize {
+				framed[i].data = cat(map[uint32][]byte{
+					linkEthernet: r.data[:14], linkNull: {r.data[12] / 4, 0, 0, r.data[13]},
+					linkSLL: cat([]byte{0, 0}, r.data[:14]), linkSLL2: cat(r.data[12:14], make([]byte, 18)),
+				}[link], r.data[etherSize:])
 			}
 		}
-		if err != io.EOF || x.Stats() != y.Stats() || x.Stats().Frames != int64(len(rs)) {
-			t.Fatalf("%v, %+v, and %+v", err, x.Stats(), y.Stats())
-		}
-		n := 0
-		for _, r := range rs {
-			if x.plain(&frame{link: linkEthernet, data: r.data}, new(Packet)) {
-				n++
-			}
-		}
-		if n < 1000 || n > len(rs)-1000 {
-			t.Errorf("%d of %d frames are plain", n, len(rs))
+		got, err := readAll(t, bytes.NewReader(pcapOf(binary.LittleEndian, magicNano, link, framed...)))
+		if err != nil || len(got) < 1000 {
+			t.Errorf("link type %d: %d datagrams, %v", link, len(got), err)
 		}
 	}
 }
