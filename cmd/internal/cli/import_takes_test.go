@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -153,6 +154,45 @@ func TestImportTakes(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// Two lines lose, repeat and reorder packets, while the sender restarts twice. The
+// import is cut short anywhere, completed and repeated.
+func TestImportImpairedLines(t *testing.T) {
+	for seed := range uint64(testenv.Size(300, 10)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			rng := testenv.Rand(seed, 15)
+			pause := []time.Duration{time.Second, time.Minute, 24 * time.Hour}[seed%3]
+			var all []dgram
+			var want []string
+			for i, tag := range "abc" {
+				messages := fmt.Sprintf("%c1..%d", tag, 300+rng.IntN(3000))
+				want = append(want, messages)
+				for pair := range slices.Chunk(timeline(t, fmt.Sprintf("@%v, AB %s", time.Duration(i)*pause, messages)), 2) {
+					line := rng.IntN(2)
+					late := pair[line]
+					late.at += moldcast.Stamp(3 * time.Millisecond)
+					switch n := rng.IntN(100); {
+					case n < 6:
+						all = append(all, pair[1-line])
+					case n < 10:
+						all = append(all, pair[1-line], late)
+					case n < 14:
+						all = append(all, pair[0], pair[1], late)
+					default:
+						all = append(all, pair...)
+					}
+				}
+			}
+			slices.SortStableFunc(all, func(a, b dgram) int { return int(a.at - b.at) })
+			ar, file := archiveDir(t), captureFile(t, "x.pcap", all...)
+			runCLI(t, ar, "import", captureFile(t, "x.pcap", all[:10+rng.IntN(len(all)-10)]...))
+			for range 2 {
+				importJSON(t, ar, 0, file)
+				checkTakes(t, ar, strings.Join(want, " | "))
+			}
+		})
 	}
 }
 

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"slices"
@@ -85,6 +86,9 @@ type take struct {
 	created bool // by the current file
 	used    bool // a packet belonged to it
 
+	// The arbiter compares a waiting packet twice, at different times.
+	waiting, accepted reader
+
 	lines []uint8                // its own number for each line of the channel
 	marks map[moldcast.Mark]bool // the stored ones; nil until they are needed
 }
@@ -136,9 +140,30 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	return stored, err
 }
 
-func (t *take) compare(first moldcast.Seq, m moldcast.Messages) store.Comparison {
-	if same, _ := t.View().CompareRecent(first, m); same == m.Len() {
-		return store.Comparison{Same: same}
+// A reader speeds up comparisons with the disk that proceed in order.
+type reader struct {
+	cursor *store.Cursor
+	piece  moldcast.Piece
+}
+
+// equal reports whether m is stored as one packet that begins at first.
+func (r *reader) equal(v *store.View, first moldcast.Seq, m moldcast.Messages) bool {
+	if r.piece.First != first {
+		if r.cursor == nil || r.cursor.Seq() != first {
+			r.cursor = v.Cursor(first)
+		}
+		r.piece, _ = r.cursor.Next() // The full comparison reports errors.
+	}
+	return r.piece.First == first && bytes.HasPrefix(r.piece.Msgs.Framed(), m.Framed())
+}
+
+func (t *take) compare(r *reader, first moldcast.Seq, m moldcast.Messages) store.Comparison {
+	if same, _ := t.View().CompareRecent(first, m); same == m.Len() || same == 0 && r.equal(t.View(), first, m) {
+		return store.Comparison{Same: m.Len()}
+	}
+	all := moldcast.Range{First: first, Next: first + moldcast.Seq(m.Len())}
+	if part, stored := t.View().Covers(all); part == all && !stored {
+		return store.Comparison{}
 	}
 	c, err := t.View().Compare(first, m, true)
 	t.check(err)
@@ -146,18 +171,18 @@ func (t *take) compare(first moldcast.Seq, m moldcast.Messages) store.Comparison
 }
 
 func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
-	c := t.compare(first, m)
+	c := t.compare(&t.waiting, first, m)
 	return arbiter.MatchOf(c.Same, c.Different)
 }
 
 // CompareRecent also reads the disk, so that no conflict passes as a duplicate.
 // It reports no equal messages, so that Append receives and counts them.
 func (t *take) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
-	return 0, t.compare(first, m).Different
+	return 0, t.compare(&t.accepted, first, m).Different
 }
 
 func (t *take) refuse(p *arbiter.Packet) {
-	c := t.compare(p.First, p.Msgs)
+	c := t.compare(&t.accepted, p.First, p.Msgs)
 	t.used = true
 	t.result.Duplicates += uint64(c.Same)
 	t.result.Conflicts += uint64(c.Different)
