@@ -68,7 +68,7 @@ const (
 	LineSilent = "silent" // for three heartbeat intervals
 )
 
-// Distribution summarizes a histogram. A quantile is at most an eighth too high.
+// Distribution summarizes a histogram. A quantile is at most 1/32 too high.
 type Distribution[T any] struct {
 	Count uint64 `json:"count"`
 	P50   T      `json:"p50"`

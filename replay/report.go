@@ -68,7 +68,7 @@ type Share struct {
 // recorder measures lateness and rates in a fixed amount of memory.
 type recorder struct {
 	paced   bool
-	late    hist.Fine
+	late    hist.Histogram
 	windows [4]struct{ due, sent window }
 	line    timeline
 }

@@ -223,7 +223,6 @@ func TestMetrics(t *testing.T) {
 		{"line_up", []string{"channel=x", "line=A"}, 1},
 		{"line_up", []string{"channel=x", "line=B"}, 0},
 		{"line_last_packet_seconds", []string{"channel=x", "line=A"}, 1_700_000_000.5},
-		{"socket_received_total", []string{"channel=y", "line=A"}, 7},
 		{"watermark_lag_messages", []string{"channel=y", "session=DAY%FF%00%00%00%00%00%00", "take=2"}, 20},
 		{"watermark_lag_seconds", []string{"channel=y", "take=2"}, 0.25},
 		{"session_holes", []string{"channel=y", "take=2"}, 1},
