@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // streamPeer is the recovery stream of another node, in memory: it holds
@@ -397,10 +398,7 @@ func TestRecoveryAsksForNothingThatIsStreamed(t *testing.T) {
 // The stream is cut at every byte of it; what is fetched next is what is
 // missing then.
 func TestRecoveryStreamCutAtEveryByte(t *testing.T) {
-	step := 1
-	if testing.Short() {
-		step = 7
-	}
+	step := testenv.Size(1, 11)
 	for cut := 1; cut < 33+60*17; cut += step {
 		p := &streamPeer{first: 9941, head: 10003, cuts: []int{cut}}
 		virtual(t, false, func(c *Config) { c.Receiver.Arbiter.Gap.Threshold = 20; c.Receiver.Arbiter.From = 0 }, func(l *late) {

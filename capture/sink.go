@@ -210,6 +210,13 @@ func (r *recording) Close(t, next *arbiter.Take) {
 			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
 		}
 	}
+	// Only a heartbeat has announced these, so the archive does not know them yet.
+	_, head := r.View().Bounds()
+	for g := range t.Gaps().Gaps {
+		if g.First >= head && !r.ended && t.Repairing() {
+			r.Hole(moldcast.Hole{Range: g.Range, Reason: moldcast.NotCaptured})
+		}
+	}
 	r.storeStats(t)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)

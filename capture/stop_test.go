@@ -25,3 +25,14 @@ func TestStopOnALossyLineLeavesNoHole(t *testing.T) {
 		}
 	})
 }
+
+func TestStopRecordsATailThatOnlyAHeartbeatAnnounced(t *testing.T) {
+	virtual(t, false, startLive, func(l *late) {
+		l.offer(control(l.head+7, 0))
+		l.stop()
+		l.done <- <-l.done
+		if missing := l.archive.take(1).Info().Missing; missing != 7 {
+			t.Errorf("%d messages are missing, want 7", missing)
+		}
+	})
+}
