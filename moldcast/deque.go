@@ -1,9 +1,7 @@
 package moldcast
 
-// deque is an ordered list in one slice that is as cheap to change at its
-// front as at its back: what lies between the change and the nearer end is
-// moved. Gaps are filled oldest first and opened at the far end, so both ends
-// are where the work is.
+// A deque is a sorted list in one slice. A change moves only the items up to the
+// nearer end, because gaps open at the back and close at the front.
 type deque[T any] struct {
 	buf []T
 	lo  int // buf[:lo] is room at the front

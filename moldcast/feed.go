@@ -1,7 +1,9 @@
 package moldcast
 
-// Feed is what a sender does that its packets do not say: facts of a channel,
-// recorded with its sessions. The zero value of a field is its default.
+import "cmp"
+
+// Feed describes how a sender numbers its messages. It is stored with each
+// recording. The default of a field is its first value below.
 type Feed struct {
 	Covers     Covers     `json:"sequence_covers"`
 	Increments Increments `json:"increments"`
@@ -10,64 +12,40 @@ type Feed struct {
 	Snapshot   Snapshot   `json:"snapshot"`
 }
 
-// EnsureDefaults fills what is empty.
+// The properties of a Feed.
+type (
+	Covers     string // what one series of numbers covers
+	Increments string // how numbers follow each other
+	Restart    string // how a restart of the sender shows
+	Heartbeats string // which sequence a heartbeat carries
+	Snapshot   string // which sequence a snapshot of the venue names
+)
+
+// The values of the properties.
+const (
+	CoversChannel Covers = "channel" // All lines are copies of one stream.
+	CoversLine    Covers = "line"    // Each line has its own numbers.
+
+	Consecutive Increments = "consecutive" // A skipped number is a missing message.
+	Rising      Increments = "rising"      // A skipped number need not exist.
+
+	RestartSession  Restart = "session"  // The session name changes.
+	RestartSequence Restart = "sequence" // The numbers begin at 1 again.
+
+	HeartbeatNext Heartbeats = "next" // the next message, as in MoldUDP64
+	HeartbeatLast Heartbeats = "last" // the last message, or 0 before the first
+	HeartbeatNone Heartbeats = "none"
+
+	NoSnapshot   Snapshot = "none"
+	SnapshotNext Snapshot = "next" // the first message that it does not contain
+	SnapshotLast Snapshot = "last" // the last message that it contains
+)
+
+// EnsureDefaults fills the fields that are empty.
 func (f *Feed) EnsureDefaults() {
-	def(&f.Covers, CoversChannel)
-	def(&f.Increments, Consecutive)
-	def(&f.Restart, RestartSession)
-	def(&f.Heartbeats, HeartbeatNext)
-	def(&f.Snapshot, NoSnapshot)
+	f.Covers = cmp.Or(f.Covers, CoversChannel)
+	f.Increments = cmp.Or(f.Increments, Consecutive)
+	f.Restart = cmp.Or(f.Restart, RestartSession)
+	f.Heartbeats = cmp.Or(f.Heartbeats, HeartbeatNext)
+	f.Snapshot = cmp.Or(f.Snapshot, NoSnapshot)
 }
-
-func def[T ~string](v *T, to T) {
-	if *v == "" {
-		*v = to
-	}
-}
-
-// Covers is what one sequence of numbers covers.
-type Covers string
-
-// What a sequence covers.
-const (
-	CoversChannel Covers = "channel" // all lines: they are copies of one stream
-	CoversLine    Covers = "line"    // each line its own: they are streams of their own
-)
-
-// Increments is how numbers follow each other.
-type Increments string
-
-// How numbers follow each other.
-const (
-	Consecutive Increments = "consecutive" // a number that is skipped is a message that is missing
-	Rising      Increments = "rising"      // numbers only rise: one that is skipped need not exist
-)
-
-// Restart is what marks that a sender began anew.
-type Restart string
-
-// What marks a restart.
-const (
-	RestartSession  Restart = "session"  // another session name
-	RestartSequence Restart = "sequence" // the same name, and numbers from 1 again
-)
-
-// Heartbeats is what a heartbeat carries.
-type Heartbeats string
-
-// What a heartbeat carries.
-const (
-	HeartbeatNext Heartbeats = "next" // the sequence of the next message, as MoldUDP64 has it
-	HeartbeatLast Heartbeats = "last" // that of the last one, 0 before the first
-	HeartbeatNone Heartbeats = "none" // nothing to go by: no loss of a tail is revealed by them
-)
-
-// Snapshot is what a snapshot of the feed aligns with.
-type Snapshot string
-
-// What a snapshot aligns with.
-const (
-	NoSnapshot   Snapshot = "none" // there is none, or it is not known
-	SnapshotNext Snapshot = "next" // it names the sequence of the first message that is not in it
-	SnapshotLast Snapshot = "last" // it names that of the last message in it
-)

@@ -1,7 +1,6 @@
 package moldcast
 
 import (
-	"bytes"
 	"fmt"
 	"time"
 )
@@ -18,28 +17,22 @@ func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 // PieceFlags says how a piece came to be stored.
 type PieceFlags uint8
 
-// Repaired: the piece answered a request. Its Time was interpolated between
-// its live neighbours, and its boundaries are not those of an original packet.
-// What comes from another archive keeps what it has there.
+// Repaired marks the answer to a request. Its Time is interpolated, and its
+// boundaries are not those of an original packet.
 const Repaired PieceFlags = 1 << 0
 
-// Piece is a run of consecutive messages of one packet, with all that an
-// archive keeps of it: the unit in which messages enter and leave a store.
-// Usually it is the whole packet; where part of the packet was held already,
-// the rest.
+// Piece holds consecutive messages of one packet, usually all of them. It is the
+// unit in which messages enter and leave an archive.
 type Piece struct {
 	First Seq
 	Msgs  Messages // at least one
-	Time  Stamp    // when the messages belong
-	Heard Stamp    // when the stored copy arrived; equal to Time for what was heard live
+	Time  Stamp    // when a replay sends the messages
+	Heard Stamp    // when they arrived; equal to Time unless they are repaired
 	Line  uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags PieceFlags
 }
 
-// Clone returns a copy that does not alias m.
-func (m Messages) Clone() Messages { return Messages{bytes.Clone(m.b), m.n} }
-
-// AnswerLine is the line of what answered a request.
+// AnswerLine is the line of answers to requests.
 const AnswerLine = 0xFF
 
 // LineName returns "A" to "Z" for the lines 0 to 25, and else the number.
@@ -53,7 +46,7 @@ func LineName(line int) string {
 // Range is the sequences of p.
 func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
-// Mark is a heartbeat or End of Session as it was heard.
+// Mark is a received heartbeat or End of Session.
 type Mark struct {
 	Kind  Kind // Heartbeat or End
 	Next  Seq  // the sequence it carried: one past the last message sent
@@ -67,8 +60,7 @@ type Hole struct {
 	Reason HoleReason
 	Time   Stamp // when it was put on record; 0 where there is no record
 
-	// Before and After are the times of the messages on either side (0: none):
-	// what a fill's Time is interpolated from.
+	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
 }
 
@@ -77,32 +69,28 @@ type HoleReason string
 
 // The reasons of a hole.
 const (
-	NotCaptured   HoleReason = "not_captured"  // no record says more
-	Unrecoverable HoleReason = "unrecoverable" // waited and, if there was anybody, asked for until the budget was spent
-	Damaged       HoleReason = "damaged"       // was stored; the disk gave it back wrong
+	NotCaptured   HoleReason = "not_captured"  // has no other reason on record
+	Unrecoverable HoleReason = "unrecoverable" // did not arrive within the budget
+	Damaged       HoleReason = "damaged"       // was stored, but fails its checksum
 	Pruned        HoleReason = "pruned"        // was stored; retention removed it
 
-	// Absent: numbers of the session only rise (Rising), and none of these was
-	// heard. Such ranges are no holes, and no list of holes has them.
+	// Absent marks the skipped numbers of a Rising feed. They are not listed as holes.
 	Absent HoleReason = "absent"
 )
 
-// HoleError is what a reader meets at a range that an archive lacks.
+// HoleError reports that a reader has reached a hole.
 type HoleError struct{ Hole Hole }
 
 func (e *HoleError) Error() string {
 	return fmt.Sprintf("hole %v (%s)", e.Hole.Range, e.Hole.Reason)
 }
 
-// Held is what an archive holds of a session: what a capture resumes from.
+// Held describes the stored take that a receiver continues.
 type Held struct {
 	First, Next, Head Seq // Next: no hole below; Head: one past the highest. All 0 for a new session
 	Holes             []Hole
 	HeadTime          Stamp // time of the highest message, 0 if none: the next gap's Before
 	Ended             bool
 	End               Seq // one past the last message, when Ended
-
-	// Floor: nothing lower is wanted: retention removed what was held there, or
-	// around it. 0: nothing was removed.
-	Floor Seq
+	Floor             Seq // retention has removed everything below; or 0
 }

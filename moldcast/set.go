@@ -2,12 +2,9 @@ package moldcast
 
 import "slices"
 
-// Set is a set of sequences, kept as sorted, disjoint ranges that never touch:
-// the coverage of an archive, or what is missing. The zero value is empty.
-// Not for use by several goroutines at once.
-//
-// Adding in order costs O(1) and does not allocate; elsewhere a binary search,
-// and moving what lies between the change and the nearer end.
+// Set is a set of sequences, kept as sorted ranges that do not touch. The zero
+// value is empty. It is not safe for concurrent use. Adding in order takes
+// constant time and does not allocate.
 type Set struct {
 	list  deque[Range]
 	count uint64

@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -136,6 +137,9 @@ func MessagesOf(b []byte, n int) Messages { return Messages{b: b, n: n} }
 
 // Len is the number of messages.
 func (m Messages) Len() int { return m.n }
+
+// Clone returns a copy that does not alias m.
+func (m Messages) Clone() Messages { return Messages{bytes.Clone(m.b), m.n} }
 
 // Framed returns the messages with their length fields, as on the wire.
 func (m Messages) Framed() []byte { return m.b }
