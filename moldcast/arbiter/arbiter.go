@@ -128,7 +128,7 @@ func (a *Arbiter) makeRoom() bool {
 	return i >= 0
 }
 
-// admits decides whether a name becomes a recording. One message is enough,
+// admits decides whether a name becomes a recording. One packet is enough,
 // unless new names arrive so fast that they would flood the archive.
 func (a *Arbiter) admits(s *session, p *Packet) bool {
 	n := len(s.early.packets)
@@ -138,7 +138,7 @@ func (a *Arbiter) admits(s *session, p *Packet) bool {
 	case a.cfg.Offline || len(a.cfg.Sessions) > 0 || a.sustained(n, s.early.packets[0].Stamp, p.Stamp):
 		return true
 	}
-	return (p.Kind == moldcast.Data || n > 1) && a.newSessions.AllowN(time.Unix(0, int64(a.now)), 1)
+	return a.newSessions.AllowN(time.Unix(0, int64(a.now)), 1)
 }
 
 // sustained reports whether packets are a stream, and not a few strays.
@@ -256,11 +256,10 @@ func (a *Arbiter) closeTake(t *Take) {
 	t.closed = true
 	s.takes = slices.DeleteFunc(s.takes, func(o *Take) bool { return o == t })
 	for _, src := range s.sources {
-		if src.take == t {
-			src.position = position{}
-		}
-		if src.previous.take == t {
-			src.previous = position{}
+		for _, at := range []*position{&src.position, &src.previous, &src.last} {
+			if at.take == t {
+				*at = position{}
+			}
 		}
 	}
 }

@@ -31,7 +31,8 @@ const (
 
 // evidence is what time and the other packets say about a run.
 type evidence struct {
-	final     bool // the decision cannot wait any longer
+	forced    bool // the decision cannot wait any longer
+	final     bool // the usual time for it is over
 	unopposed bool // it is final, and the established stream has not continued
 	confirmed bool
 }
@@ -69,6 +70,9 @@ func (a *Arbiter) decide(src *source, force bool) {
 			return
 		}
 		v = a.judge(r, a.weigh(r, force))
+	} else if len(r.packets) == 1 && r.Empty() && !a.cfg.Offline && len(a.cfg.Sessions) == 0 {
+		// A single packet without messages is not worth a recording.
+		v = evidence{final: force || !a.recent(r.began)}.ifConfirmed(wait)
 	}
 	switch {
 	case v == wait:
@@ -96,6 +100,7 @@ func (a *Arbiter) decide(src *source, force bool) {
 }
 
 func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
+	e.forced = force
 	e.final = force || a.now >= r.due || r.rivals >= confirmPackets || r.rivals > 0 && r.data == 0
 	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < maxDelay
 	switch {
@@ -112,10 +117,22 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 // judge applies the table of the package documentation.
 func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
+	stranger := r.stranger && (t.lowest != 0 || r.data == 0)
+	if stranger && !a.cfg.Offline && (r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
+		// A pause of the sender is no proof for so little. In the end it is kept
+		// only if it simply continues the take.
+		if !e.final || e.unopposed && !e.forced {
+			return wait
+		}
+		if r.different > 0 || a.jumps(r.First, t.known) || r.data == 0 && r.compared <= strayPackets {
+			return reject
+		}
+	}
 	back := goesBack(r.First, r.from)
 	conflict := r.different > 1 || r.different == 1 && r.agreeing == 0
-	// A standby that repeats the newest numbers appears only in a running session.
-	if conflict && (back || t.ended || t.active == 0 || a.nextDay(r)) {
+	// A standby repeats only the newest numbers of a running session.
+	standby := !back && !t.ended && t.active != 0 && !a.nextDay(r) && (r.homeLive || distance(r.First, r.from) <= maxRepeat)
+	if conflict && !standby {
 		return e.ifConfirmed("the sender repeats sequence numbers with other messages")
 	}
 	if a.cfg.Feed.Restart == moldcast.RestartSequence && r.known && r.First == 1 && r.from > maxBack {
@@ -125,20 +142,22 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 	// A single packet is enough here, because nothing speaks against it.
 	alone := e
 	alone.confirmed = e.confirmed || e.unopposed
-	if r.stranger && !alone.confirmed && r.sample(t) != Same {
+	if stranger && !alone.confirmed && r.sample(t) != Same {
 		return e.ifConfirmed(wait)
 	}
 	switch {
-	case t.ended && r.Next > t.end && r.same == 0 && (r.First > t.end || !a.recent(t.claim.at)):
+	case t.ended && r.Next > t.end && r.same == 0 && (r.First > t.end || !r.homeLive || !a.recent(t.claim.at)):
 		alone.confirmed = alone.confirmed && r.ends < r.compared
 		return alone.ifConfirmed("messages follow the End of Session")
+	case r.data == 0 && r.First > 1 && r.Next < t.head && !r.homeLive:
+		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
 	case back:
 		return a.judgeBack(r, e)
 	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
 		return e.ifConfirmed(wait)
 	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
 		return join
-	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger || !r.homeLive):
+	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):
 		return a.judgeAhead(r, e)
 	}
 	return join
@@ -161,7 +180,7 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	// The parts of a session are imported in any order.
 	first := r.packets[0]
 	earlier := t.active == 0 && first.Stamp <= t.lastStamp || a.cfg.Offline && !first.timed()
-	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest
+	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest && (a.cfg.Offline || r.Len() <= maxBack)
 	if earlier || connects && !a.nextDay(r) || r.data == 0 && r.First > 1 {
 		return join
 	}
@@ -170,11 +189,13 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 
 // judgeAhead judges a run that has no message in common with its home.
 func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
-	switch match := a.probe(r, e.final); {
+	switch match := a.probe(r, e.forced || r.rivals >= confirmPackets); {
 	case match == Pending:
 		return wait
 	case match == Different:
 		return "a source of repairs holds other messages than the archive"
+	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && r.ends < r.compared:
+		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
 	}

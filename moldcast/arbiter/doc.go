@@ -21,10 +21,10 @@
 //	goes back, with the same bytes               same take         same take
 //	continues after the End of Session           another take      implausible
 //	is more than 100,000 above the head          see below         implausible
-//	comes from a new address beside a live one   see below         implausible
+//	comes from a new address on its line         see below         implausible
 //
 // To go back means to begin more than 1,000 below the highest message of the
-// source, or in the first quarter of the session. Another take is an open one
+// source, or near 1. Another take is an open one
 // that holds the same bytes, or a new one. A new take inherits nothing.
 //
 // After a start or a pause, a run may lie above the head, where nothing can be

@@ -161,7 +161,12 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 	if p.sources == nil {
 		p.sources = make([]probeResult, len(a.cfg.Gap.Sources))
 	}
-	final = final || a.now.Sub(r.began) >= checkLimit && p.rounds >= probeRounds
+	// While no source answers, waiting delays no repair.
+	limit := checkLimit
+	if r.First > r.home.known && !slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.run != Unknown }) {
+		limit *= 3
+	}
+	final = final || a.now.Sub(r.began) >= limit && p.rounds >= probeRounds
 	open := false
 	for _, s := range p.sources {
 		compared := s.home == Same || s.home == Different
@@ -174,7 +179,7 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		return Unknown
 	}
 	if a.now >= p.due {
-		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit, p.rounds/probeRounds))
+		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit/4, p.rounds/probeRounds))
 		p.rounds++
 		sender, newest := r.packets[0].Sender.Addr(), r.dataAt(r.Next)
 		for source := range p.sources {

@@ -13,6 +13,8 @@ import (
 const (
 	maxJump        = 100_000 // messages above the head that need no confirmation
 	maxBack        = 1000    // messages below the highest that are no restart
+	maxRepeat      = 100     // the same in a short session, or after a pause
+	strayPackets   = 2       // may be forged
 	confirmPackets = 16
 	nearPackets    = 4                      // may be lost in a row by chance
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
@@ -35,10 +37,13 @@ type source struct {
 	line    int
 	addr    netip.Addr
 	position
-	previous position // before its last restart
-	run      *run     // nil unless packets wait for a decision
-	size     int      // the most messages in one packet
-	disputed *Packet  // see Take.dispute
+	previous position         // before its last restart
+	last     position         // before its last pause
+	stamp    moldcast.Stamp   // of its newest packet
+	storedAt moldcast.Instant // when it last delivered a new message
+	run      *run             // nil unless packets wait for a decision
+	size     int              // the most messages in one packet
+	disputed *Packet          // see Take.dispute
 }
 
 // A queue holds copies of packets.
@@ -99,7 +104,8 @@ type run struct {
 	began, due     moldcast.Instant
 
 	known    bool // its source follows home
-	stranger bool // another live source on its line follows home
+	stranger bool // home has had only other senders on its line
+	newPort  bool // its source used another port before a pause
 	homeLive bool // home was receiving packets when the run began
 
 	// These count packets, and are the result of compare.
@@ -118,9 +124,9 @@ type run struct {
 }
 
 // goesBack reports whether q is too far below high to be a standby's repetition.
-// The quarter stands for "from 1" if the first packets of a restart are lost.
+// The first packets of a restart may be lost, so "from 1" means nearer to 1.
 func goesBack(q, high moldcast.Seq) bool {
-	return q < high && (high-q > maxBack || q <= max(1, high/4))
+	return q < high && (high-q > maxBack || q <= max(1, high/4) || q <= high/2 && high-q > maxRepeat)
 }
 
 func distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
@@ -138,10 +144,12 @@ func (a *Arbiter) route(s *session, p *Packet) {
 		return
 	}
 	src.size = max(src.size, p.Msgs.Len())
-	if !a.recent(src.active) {
-		// The sender may have restarted unseen.
-		src.position, src.previous = position{}, position{}
+	// During a pause the sender may have restarted. Arrival times show a pause
+	// even if this process was suspended.
+	if src.take != nil && (!a.recent(src.active) || a.paused(src.stamp, p)) {
+		src.last, src.position, src.previous = src.position, position{}, position{}
 	}
+	src.stamp = p.Stamp
 	if src.previous.take != nil && src.run == nil {
 		a.returnIfContinued(src, p)
 	}
@@ -161,6 +169,10 @@ func (a *Arbiter) route(s *session, p *Packet) {
 	}
 	a.hold(src, p)
 	a.decide(src, false)
+}
+
+func (a *Arbiter) paused(since moldcast.Stamp, p *Packet) bool {
+	return since != 0 && time.Duration(p.Stamp-since) > a.Silence()
 }
 
 // source finds or adds the source of p. In a full table it replaces one that
@@ -245,9 +257,13 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 			Range: p.Range(), home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
 			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
 		}
-		if r.home != nil {
-			r.from, r.homeLive = cmp.Or(src.high, r.home.head), a.recent(r.home.active)
-			r.stranger = !r.known && r.home.followedOn(src.line)
+		if t := r.home; t != nil {
+			r.from, r.homeLive = cmp.Or(src.high, t.head), a.recent(t.active) && !a.paused(t.lastStamp, p)
+			r.newPort = src.last.take == t && src.last.port != r.port
+			r.stranger = !src.belongsTo(t) && slices.ContainsFunc(s.sources, func(o *source) bool { return o.line == src.line && o.belongsTo(t) })
+			if !r.homeLive {
+				t.confirmEnd()
+			}
 		}
 		src.run = r
 		s.runs++
@@ -257,6 +273,8 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 	r.First, r.Next, r.rivals = min(r.First, p.First), max(r.Next, p.Range().Next), 0
 	a.enqueue(&r.queue, p)
 }
+
+func (src *source) belongsTo(t *Take) bool { return src.take == t || src.last.take == t }
 
 func (a *Arbiter) endRun(src *source) []*waitingPacket {
 	r := src.run

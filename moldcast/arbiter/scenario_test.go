@@ -115,6 +115,12 @@ func restartUnseen(name string, down time.Duration, serverLoss float64, want str
 var scenarios = []scenario{
 	restart("restart at 3000", 3000, 0),
 	restart("restart at 250", 250, 0),
+	{"a restart whose first 100 messages are lost", func(w *world) {
+		w.sender('a', 0).upTo(400).rest()
+		s := w.sender('b', 0)
+		s.next = 101
+		s.upTo(1000).rest()
+	}, "a[1..400] b[1..1000] current"},
 	restart("restart of two lines", 3000, 0, 1),
 	forged("forged near the head", 9, moldcast.Data, 2995),
 	forged("forged at 1", 9, moldcast.Data, 1),

@@ -138,7 +138,7 @@ func (t *Take) unused() bool {
 // established reports whether t has received more than a few stray packets.
 func (t *Take) established() bool {
 	checked := slices.ContainsFunc(t.checks, func(c check) bool { return c.match == Same })
-	return t.arbiter.cfg.Offline || t.packets > 1 && (checked || t.end != 0 || t.arbiter.sustained(t.packets, t.firstStamp, t.lastStamp))
+	return t.arbiter.cfg.Offline || t.packets > strayPackets || t.packets > 1 && (checked || t.head-t.lowest > 2*maxRepeat)
 }
 
 // successor returns the take with which the sender has continued, or nil.
@@ -157,7 +157,7 @@ func (t *Take) successor() *Take {
 
 // over reports whether no more live messages are expected.
 func (t *Take) over() bool {
-	return t.ended || t.followers() == 0 && (!t.established() || t.successor() != nil)
+	return t.ended || t.followers() == 0 && (t.packets < confirmPackets || t.successor() != nil)
 }
 
 // SettleTime is how long a skipped message may be out of order.
@@ -219,9 +219,22 @@ func (t *Take) accept(src *source, p *Packet) {
 	default:
 		stored = t.store(p.piece(), gap.Live)
 	}
+	t.noteSender(src, stored > 0)
 	t.measure(p, stored)
 	if t.gaps.Settling() {
 		t.settle()
+	}
+}
+
+// noteSender chooses the sender of t. It changes only when it has stopped, or
+// when another source delivers the new messages.
+func (t *Take) noteSender(src *source, stored bool) {
+	a, old := t.arbiter, t.sender
+	if stored {
+		src.storedAt = a.now
+	}
+	if src.take == t && (old == nil || !t.followedBy(old) || stored && (old.storedAt == 0 || a.now.Sub(old.storedAt) > maxDelay)) {
+		t.sender = src
 	}
 }
 
@@ -256,9 +269,6 @@ func (t *Take) advance(src *source, p *Packet) {
 	}
 	src.passed, src.newest, src.disputed = src.newest, p.First, nil
 	src.active, t.active = a.now, a.now
-	if t.sender == nil || t.sender.take != t || a.now.Sub(t.sender.active) > a.Silence()/2 {
-		t.sender = src
-	}
 	if t.session.runs > 0 {
 		t.session.noteRival(src, a.now)
 	}
@@ -286,7 +296,7 @@ func (t *Take) withdraw() {
 func (t *Take) mark(src *source, p *Packet) {
 	a := t.arbiter
 	m := moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line)}
-	newEnd := p.Kind == moldcast.End && p.First >= t.head && t.end == 0
+	newEnd := p.Kind == moldcast.End && t.end == 0 && (p.First >= t.head || t.strayAbove(p.First))
 	if newEnd || p.First > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
@@ -297,14 +307,21 @@ func (t *Take) mark(src *source, p *Packet) {
 	switch {
 	case newEnd:
 		t.end = p.First
-		t.gaps.Forget(moldcast.Range{First: t.end, Next: t.known})
-		t.known = max(t.end, t.first)
+		t.gaps.Forget(moldcast.Range{First: max(t.end, t.head), Next: t.known})
+		t.known = max(t.end, t.first, t.head)
 	case p.Kind == moldcast.Heartbeat:
 		t.rec.Mark(m)
 	case t.ended && p.First == t.end:
 		t.rec.Mark(m)
 		a.sawEnd = true
 	}
+}
+
+// strayAbove reports whether a gap begins at q, and only a few messages follow
+// it. They may be forged, and must not keep the session from ending.
+func (t *Take) strayAbove(q moldcast.Seq) bool {
+	missing, _ := t.gaps.Missing(moldcast.Range{First: q - 1, Next: t.head})
+	return missing.First == q && q > t.lowest && t.head-missing.Next <= maxRepeat
 }
 
 func (t *Take) review() {

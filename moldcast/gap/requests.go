@@ -10,6 +10,7 @@ import (
 
 const (
 	maxRetry   = 250 * time.Millisecond
+	maxTimeout = 2 * time.Second
 	quickTries = 4 // after so many, more than chance is wrong with a range
 
 	// A lost range is requested every 1 to 10 s, and all together 100 times a second.
@@ -156,9 +157,11 @@ func (s *Schedule) request(p *part, source int, head moldcast.Seq) {
 	s.owner.Request(source, r)
 }
 
-// timeout is how long the answer of a source may take.
+// timeout is how long the answer of a source may take. It exceeds maxRetry only
+// for a server that is so slow that retries would flood it.
 func (s *Schedule) timeout(source int) time.Duration {
-	return max(s.cfg.Retry, min(4*s.sources[source].roundTrip, maxRetry))
+	roundTrip := s.sources[source].roundTrip
+	return max(s.cfg.Retry, min(4*roundTrip, maxRetry), min(2*roundTrip, maxTimeout))
 }
 
 // fail handles a request that was not answered.

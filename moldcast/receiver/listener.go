@@ -112,10 +112,7 @@ func (l *Listener) forgetDelivered() {
 
 // Load implements arbiter.Sink.
 func (l *Listener) Load(name moldcast.Session) ([]arbiter.Stored, error) {
-	if l.session == nil {
-		l.session = &name
-	}
-	if *l.session != name {
+	if l.session != nil && *l.session != name {
 		return nil, arbiter.ErrUnwanted
 	}
 	return nil, nil
@@ -123,7 +120,12 @@ func (l *Listener) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from forged packets.
-func (l *Listener) Create(moldcast.Session, string) (arbiter.Recording, error) {
+func (l *Listener) Create(name moldcast.Session, _ string) (arbiter.Recording, error) {
+	if l.session == nil {
+		l.session = &name
+	} else if *l.session != name {
+		return nil, arbiter.ErrUnwanted
+	}
 	d := &delivered{
 		listener: l, recent: moldcast.NewRing(recentBytes), paused: l.take != nil || l.delivery.Snapshot != nil,
 		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
@@ -253,4 +255,12 @@ func (d *delivered) SetCurrent(current bool) {
 	}
 }
 
-func (d *delivered) Close(_, _ *arbiter.Take) {}
+// Close gives up the open gaps, so that the buffered messages are delivered.
+func (d *delivered) Close(t, _ *arbiter.Take) {
+	for g := range t.Gaps().Gaps {
+		if !d.paused && d.listener.err == nil && (d.end == 0 || g.First < d.end) {
+			d.listener.Arbiter.Counters.MessagesLost += g.Len()
+			d.Lose(g.Range)
+		}
+	}
+}
