@@ -33,8 +33,8 @@ func newExportCmd(e *env) *cobra.Command {
 		Use:   "export SESSION -o FILE",
 		Short: "Write a recorded session to a file",
 		Long: `Write a recorded session, or a range of it, to a file: pcap and pcapng (with the
-original packet boundaries and nanosecond times, to the recorded group and
-port; an End of Session that is on record comes last), NASDAQ BinaryFILE, ndjson,
+original packet boundaries and nanosecond times, to the group of the first
+line; an End of Session that is on record comes last), NASDAQ BinaryFILE, ndjson,
 or raw payloads. A name that ends in .gz or .zst is compressed. The file appears under its name when it is complete; "-" is
 stdout.
 
@@ -366,25 +366,16 @@ func (x *exporter) captureSink(w io.Writer, format string, groups []string, grou
 	if err != nil {
 		return err
 	}
-	dst := make([]netip.AddrPort, len(groups))
-	for i, g := range groups {
-		if a, err := netip.ParseAddrPort(g); err == nil && a.Port() != 0 {
-			dst[i] = netip.AddrPortFrom(a.Addr().WithZone(""), a.Port())
+	// Each message is stored from only one line, so all go to the first group.
+	to := group
+	if len(groups) > 0 {
+		if a, err := netip.ParseAddrPort(groups[0]); err == nil && a.Port() != 0 {
+			to = netip.AddrPortFrom(a.Addr().WithZone(""), a.Port())
 		}
 	}
 	var head []byte
 	var last moldcast.Stamp
-	to := group
 	x.piece = func(p moldcast.Piece) error {
-		to = group
-		// A retransmission goes to the first line, as the original would have.
-		line := int(p.Line)
-		if p.Line == moldcast.AnswerLine {
-			line = 0
-		}
-		if line < len(dst) && dst[line].IsValid() {
-			to = dst[line]
-		}
 		head = moldcast.AppendHeader(head[:0], x.session, p.First, uint16(p.Msgs.Len()))
 		err := b.Write(p.Time, to, head, p.Msgs.Framed())
 		if err != nil {
