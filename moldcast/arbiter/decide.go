@@ -62,6 +62,13 @@ func (a *Arbiter) decide(src *source, force bool) {
 	if a.now < s.retryAt {
 		return
 	}
+	if r.home == nil && s.current != nil {
+		// Another source has begun the session meanwhile.
+		for _, p := range a.endRun(src) {
+			a.route(s, &p.Packet)
+		}
+		return
+	}
 	a.prolong(r)
 	force = force || a.waiting > maxWaiting || a.now >= r.due.Add(diskWait)
 	v := firstTake

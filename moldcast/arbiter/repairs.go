@@ -63,6 +63,8 @@ type probeResult struct {
 	runAnswers int
 }
 
+func (r probeResult) lacksHome() bool { return r.home == Unknown && r.runAnswers >= probeRounds }
+
 // requester connects a take with its schedule.
 type requester struct{ *Take }
 
@@ -161,19 +163,20 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 	if p.sources == nil {
 		p.sources = make([]probeResult, len(a.cfg.Gap.Sources))
 	}
-	// While no source answers, waiting delays no repair.
+	// The wait delays the repair of live gaps, but only if a source answers at all.
 	limit := checkLimit
-	if r.First > r.home.known && !slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.run != Unknown }) {
+	if r.First > r.home.known && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
 		limit *= 3
 	}
-	final = final || a.now.Sub(r.began) >= limit && p.rounds >= probeRounds
+	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == Pending })
+	final = final || a.now.Sub(r.began) >= limit && p.rounds >= probeRounds && !reading
 	open := false
 	for _, s := range p.sources {
 		compared := s.home == Same || s.home == Different
 		if compared && (s.run == Same || s.run == Unknown && (final || r.data == 0)) {
 			return s.home
 		}
-		open = open || s.run != Different && (s.runAnswers < probeRounds || s.home == Pending)
+		open = open || s.run != Different && !s.lacksHome()
 	}
 	if final || !open {
 		return Unknown

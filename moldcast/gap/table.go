@@ -309,7 +309,10 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		if answered {
 			s.learn(now, p, a)
 		}
-		if p.deadline = 0; a.Source != Live {
+		if p.deadline != 0 {
+			p.deadline = now.Add(s.cfg.Budget)
+		}
+		if a.Source != Live {
 			p.tries = 0
 		}
 		if answered {
