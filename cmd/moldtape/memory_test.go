@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -62,11 +63,12 @@ func recordChannels(t *testing.T, rx string) int {
 			}
 		}
 	}
-	pace := pacer{rate: rate}
+	pace, start := pacer{rate: rate}, time.Now()
 	for q := moldcast.Seq(1); q <= each; q += perPacket {
 		send(packet(q, q+perPacket))
 		pace.wait(q * channels)
 	}
+	t.Logf("sent %.0f messages/s", channels*each/time.Since(start).Seconds())
 	eventually(t, "every message is received", func() bool {
 		send(moldcast.AppendHeader(nil, session, each+1, 0))
 		received := 0

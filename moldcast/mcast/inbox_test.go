@@ -185,10 +185,15 @@ func TestStalledChannelLeavesOthersAlone(t *testing.T) {
 		if c.QueueDropped == 0 || c.Queued*size < MinRingSize*3/4 || c.Queued*size > 2*MinRingSize {
 			t.Errorf("%+v", c)
 		}
-		for n := range int(c.Queued) {
-			if !bytes.Equal(stalled.Pop().Data, numbered(n, size)) {
-				t.Fatalf("queued datagram %d is wrong", n)
+		// The limit depends on the other queue, so a drop may precede a queued datagram.
+		last := -1
+		for range c.Queued {
+			data := stalled.Pop().Data
+			n := int(binary.BigEndian.Uint32(data))
+			if n <= last || !bytes.Equal(data, numbered(n, size)) {
+				t.Fatalf("queued datagram %d after %d is wrong", n, last)
 			}
+			last = n
 		}
 	})
 }
