@@ -1,6 +1,7 @@
 package receiver
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/soup"
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -43,7 +45,7 @@ var errNoSnapshot = errors.New("the peer has no snapshot")
 // usePeers fetches the snapshot, and follows the peers while the line is silent.
 // So a session can be received after its sender has stopped.
 func (l *Listener) usePeers(ctx context.Context) {
-	began := l.cfg.Clock.Now()
+	began, warn := l.cfg.Clock.Now(), rate.Sometimes{Interval: 10 * time.Second}
 	silent := func() bool {
 		return l.cfg.Clock.Now().Sub(max(l.LastPacket(0), began)) > l.Arbiter.Silence() && !l.Arbiter.Ending()
 	}
@@ -55,7 +57,10 @@ func (l *Listener) usePeers(ctx context.Context) {
 		if pause = minReconnect; join {
 			l.join(ctx)
 		} else if follow {
-			l.follow(ctx, l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)], silent)
+			addr := l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)]
+			if err := l.follow(ctx, addr, silent); err != nil && ctx.Err() == nil {
+				warn.Do(func() { l.cfg.Log.Warn("the line is silent, and a recovery stream fails", "peer", addr, "err", err) })
+			}
 			pause = streamIdle
 		}
 	}
@@ -72,16 +77,18 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // follow reports the head and the end of a peer to the arbiter, which then
 // requests the messages like any others.
-func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) {
+func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) error {
 	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, lastSeq))
 	if err != nil {
-		return
+		return err
 	}
 	defer conn.close()
 	for more := true; more; {
 		e, err := conn.read(lastSeq, streamTimeout)
-		if err != nil {
-			return
+		if errors.Is(err, os.ErrDeadlineExceeded) && conn.next != lastSeq {
+			return nil // The peer is idle.
+		} else if err != nil {
+			return err
 		}
 		p := arbiter.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
 		if p.Session, p.First, p.Kind = conn.session, max(conn.next, e.Range.Next), moldcast.Heartbeat; e.Kind == soup.End {
@@ -94,9 +101,10 @@ func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) 
 			more = silent() && (l.take == nil || !l.take.paused)
 		}
 		if !l.Do(ctx, offer) {
-			return
+			break
 		}
 	}
+	return nil
 }
 
 // join fetches a snapshot while the live stream is buffered, and then starts the
@@ -128,6 +136,9 @@ func (l *Listener) join(ctx context.Context) {
 		d := l.take
 		l.err, l.SnapshotSeq = cmp.Or(l.err, err), seq
 		d.first, d.paused = cmp.Or(seq, l.delivery.Snapshot.Latest(), 1), false
+		if d.first < d.next {
+			l.err = cmp.Or(l.err, errors.New("the peers no longer have a snapshot"))
+		}
 		d.advance(moldcast.Range{Next: d.first})
 		l.forgetDelivered()
 	})
@@ -136,6 +147,9 @@ func (l *Listener) join(ctx context.Context) {
 // fetchSnapshot returns the sequence of a snapshot, or a failure of the peer, or
 // an error of the Snapshot.
 func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast.Seq, failed, err error) {
+	if l.contradicts(ctx, addr) {
+		return 0, errors.New("the peer holds other messages than the live stream"), nil
+	}
 	snapshot := l.delivery.Snapshot
 	login := l.cfg.Peers.login(*l.session, snapshot.Latest())
 	login.User = soup.SnapshotLogin(login.User)
@@ -158,18 +172,45 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 		case e.Kind == soup.SnapshotDone && l.connects(ctx, conn, seq):
 			return seq, nil, snapshot.Done()
 		case e.Kind == soup.SnapshotDone:
-			l.Do(ctx, func() { l.SnapshotRestarts++ })
+			l.Do(ctx, func() {
+				// Other sources may repair what follows the snapshot until the next try.
+				l.SnapshotRestarts++
+				l.take.next = max(l.take.next, seq)
+				l.forgetDelivered()
+			})
 			return 0, fmt.Errorf("message %d, which follows the snapshot, is missing", seq), nil
 		}
 	}
 	return 0, nil, err
 }
 
+// contradicts reports whether a peer holds another take than the live stream.
+func (l *Listener) contradicts(ctx context.Context, addr string) bool {
+	var live moldcast.Piece
+	if !l.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
+		return false
+	}
+	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, live.First))
+	if err != nil {
+		return false
+	}
+	defer conn.close()
+	if _, err := conn.read(lastSeq, streamTimeout); err != nil {
+		return false
+	}
+	e, _ := conn.read(lastSeq, soup.Beat)
+	return e.Kind == soup.End && e.First <= live.First ||
+		e.Kind == soup.Data && e.First == live.First && !bytes.Equal(e.Msgs.Next(), live.Msgs.Next())
+}
+
 // connects reports whether the message after a snapshot is buffered, is held by
 // the peer, or was not sent yet.
 func (l *Listener) connects(ctx context.Context, conn *connection, seq moldcast.Seq) bool {
-	buffered := false
-	if l.Do(ctx, func() { buffered = l.take.done.Contains(seq) }) && buffered {
+	var buffered, forgotten bool
+	if !l.Do(ctx, func() { buffered, forgotten = l.take.buffered(seq), seq < l.take.next }) || forgotten {
+		return false
+	}
+	if buffered {
 		return true
 	}
 	e, err := conn.read(lastSeq, streamTimeout)

@@ -80,6 +80,9 @@ func (l *Listener) Run(ctx context.Context) error {
 	if l.err == ErrDone {
 		return err
 	}
+	if l.err == nil && l.take != nil && l.take.paused {
+		l.err = errors.New("no snapshot has arrived, so nothing was delivered")
+	}
 	return cmp.Or(err, l.err)
 }
 
@@ -141,7 +144,7 @@ type delivered struct {
 	recent   *moldcast.Ring
 	warn     rate.Sometimes
 
-	first, next, end moldcast.Seq // everything from first to next is delivered or lost
+	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
 	done             moldcast.Set // is delivered, buffered or lost
 	paused           bool         // until the snapshot has arrived
 
@@ -182,6 +185,14 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 
 func (d *delivered) immediate(q moldcast.Seq) bool {
 	return !d.paused && (q <= d.next || d.listener.delivery.Unordered)
+}
+
+func (d *delivered) buffered(q moldcast.Seq) (found bool) {
+	d.buffer.DescendLessOrEqual(moldcast.Piece{First: q}, func(p moldcast.Piece) bool {
+		found = p.Range().Contains(q)
+		return false
+	})
+	return found
 }
 
 func (d *delivered) full() bool {
@@ -225,7 +236,7 @@ func (d *delivered) Start(first moldcast.Seq) {
 }
 
 func (d *delivered) Room(first moldcast.Seq) bool {
-	return !d.paused && (d.immediate(first) || !d.full())
+	return d.next != 0 && (d.immediate(first) || !d.full())
 }
 
 func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
