@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	maxRetry   = 250 * time.Millisecond
-	maxTimeout = 2 * time.Second
-	quickTries = 4 // after so many, more than chance is wrong with a range
+	maxRetry    = 250 * time.Millisecond
+	maxTimeout  = 2 * time.Second
+	searchTries = 10 // after so many, requests begin at random places
+	quickTries  = 4  // after so many, more than chance is wrong with a range
 
 	// A lost range is requested every 1 to 10 s, and all together 100 times a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
@@ -171,11 +172,13 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 		// Otherwise one of two sources would get only the requests for the end.
 	case !p.fromEnd:
 		p.fromEnd = p.Len() > s.perAnswer || p.tries >= quickTries || p.lost
-	case p.step > 1:
+	case p.tries < searchTries:
 		p.fromEnd, p.step = false, max(1, p.step/4)
+	case p.tries%4 == 0:
+		p.fromEnd, p.step = false, 1
 	default:
 		// The source lacks both ends, but it may hold something between them.
-		p.fromEnd, p.step = false, 1+s.random.Uint64N(p.Len())
+		p.step = 1 + s.random.Uint64N(p.Len())
 	}
 	// Neighbours that both fail become one range again, with one series of retries.
 	if n := s.below(p.First); n != nil && n.state == resting && n.gap == p.gap && n.lost == p.lost &&

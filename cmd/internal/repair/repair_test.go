@@ -264,3 +264,25 @@ func TestOutage(t *testing.T) {
 		}
 	}
 }
+
+func TestServerThatRestartsIsRefused(t *testing.T) {
+	for answers := 1; answers < 30; answers++ {
+		synctest.Test(t, func(t *testing.T) {
+			w, began, left := holed(t), time.Now(), answers
+			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+				text := message
+				if left--; left < 0 && time.Since(began) < 2*time.Second {
+					return nil
+				} else if left < 0 {
+					text = func(moldcast.Seq) string { return "other" }
+				}
+				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
+			})
+			src.Budget = time.Minute
+			_, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
+			if c, _ := w.View().Compare(1, framed(1, 300, message), true); err == nil || c.Different > 0 {
+				t.Errorf("restart after %d answers: %d foreign messages, error %v", answers, c.Different, err)
+			}
+		})
+	}
+}

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -32,7 +33,8 @@ type Server struct {
 	// Listen opens a socket for requests. The default is a UDP socket.
 	Listen func() (mcast.Socket, error)
 
-	known moldcast.Seq // the highest message that it has sent
+	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
+	knownData []byte
 }
 
 // SilentError reports a server that has sent nothing for its whole budget.
@@ -146,7 +148,9 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 		case f.wanted.Len() == 0 || !r.Arbiter.Busy():
 			return receiver.ErrDone
 		case time.Since(f.quietSince) >= silence:
-			err = onSilence()
+			if err = onSilence(); err != receiver.ErrDone {
+				f.err = err // The receiver still passes on answers while it stops.
+			}
 			f.quietSince = time.Now()
 		}
 		return err
@@ -159,6 +163,10 @@ func (f *fetch) Load(moldcast.Session) ([]arbiter.Stored, error) {
 	for _, r := range f.wanted.Ranges() {
 		if n := len(held.Holes); n > 0 && f.stream() && r.First-held.Head <= streamThrough {
 			held.Holes[n-1].Range.Next = r.Next
+		} else if r.First < f.known && f.known < r.Next && !f.stream() {
+			// The server may lack both ends, so the requests also begin where it has answered.
+			lower, upper := moldcast.Range{First: r.First, Next: f.known}, moldcast.Range{First: f.known, Next: r.Next}
+			held.Holes = append(held.Holes, moldcast.Hole{Range: lower}, moldcast.Hole{Range: upper})
 		} else {
 			held.Holes = append(held.Holes, moldcast.Hole{Range: r})
 		}
@@ -168,6 +176,12 @@ func (f *fetch) Load(moldcast.Session) ([]arbiter.Stored, error) {
 }
 
 func (f *fetch) Append(p moldcast.Piece) (int, error) {
+	msgs := p.Msgs
+	if data := msgs.Next(); p.First > f.known {
+		f.known, f.knownData = p.First, append(f.knownData[:0], data...)
+	} else if p.First == f.known && !bytes.Equal(data, f.knownData) {
+		f.err = fmt.Errorf("the server %s has restarted: message %d has changed", f.Name(), f.known)
+	}
 	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
 		part, wanted := f.wanted.Cut(rest.Range())
 		piece := rest
@@ -178,7 +192,7 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 			f.err = f.deliver(piece)
 		}
 	}
-	f.known, f.quietSince = max(f.known, p.Range().Next-1), time.Now()
+	f.quietSince = time.Now()
 	return p.Msgs.Len(), nil
 }
 
