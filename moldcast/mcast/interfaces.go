@@ -21,8 +21,8 @@ func (in *Inbox) Diagnose(line int) string {
 	if ifi != nil && !running(ifi) {
 		hints = append(hints, fmt.Sprintf("the link is down: check the cable and ip link show %s", ifi.Name))
 	}
-	// The filter does not apply to a receive ring or to the loopback.
-	if info.Backend == UDPBackend && !isLoopback(ifi) && !info.Addr.Addr().IsLoopback() {
+	// The filter does not apply to a receive ring.
+	if info.Backend == UDPBackend {
 		if keys := reversePathFilters(info.Interface); len(keys) > 0 {
 			hints = append(hints, fmt.Sprintf("rp_filter drops packets if there is no route back to their sender: add a route, or run sysctl -w %s=0", strings.Join(keys, "=0 ")))
 		}
