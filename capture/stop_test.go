@@ -2,6 +2,7 @@ package capture
 
 import (
 	"context"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,4 +36,20 @@ func TestStopRecordsATailThatOnlyAHeartbeatAnnounced(t *testing.T) {
 			t.Errorf("%d messages are missing, want 7", missing)
 		}
 	})
+}
+
+// Packets that wait in the kernel are stored before a stop or a timeout.
+func TestStopStoresWhatTheKernelHasReceived(t *testing.T) {
+	stopped, stop := context.WithCancel(t.Context())
+	stop()
+	for _, ctx := range []context.Context{stopped, t.Context()} {
+		c := must(Open(Config{Channel: "test", Lines: []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}, EndTimeout: 1}))[0]
+		line := from(t, "127.0.0.1", c.Lines()[0])
+		for q := moldcast.Seq(1); q <= 100; q++ {
+			send(t, line, packet(q, q+1))
+		}
+		if st, _ := c.Run(ctx, newArchive(t).Archive); st.Messages != 100 {
+			t.Errorf("%d messages are stored, want 100", st.Messages)
+		}
+	}
 }

@@ -158,7 +158,7 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		return alone.ifConfirmed("messages follow the End of Session")
 	case r.data == 0 && r.First > 1 && r.Next < t.head && !r.homeLive:
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
-	case back:
+	case back, !r.homeLive && r.fills > 0 && r.same+r.different == 0:
 		return a.judgeBack(r, e)
 	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
 		return e.ifConfirmed(wait)
@@ -175,7 +175,7 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	t := r.home
 	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0
 	switch {
-	case a.cfg.Offline && r.same == 0 && r.data > 0 && a.nextDay(r):
+	case a.cfg.Offline && r.same == 0 && r.data > 0 && r.packets[0].timed() && a.nextDay(r):
 		return "the session was silent for 12 hours"
 	case slowLine, r.Next >= r.from, r.rivals >= 2, r.known && r.fills >= confirmPackets:
 		return join

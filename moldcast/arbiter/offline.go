@@ -85,8 +85,7 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 // prolong lets a run of a file wait through a silence. Files often lack the
 // heartbeats that would confirm it, and no client waits for the decision.
 func (a *Arbiter) prolong(r *run) {
-	const enough = 8 << 20 // bytes
-	if a.cfg.Offline && r.rivalAt == 0 && r.bytes < enough && a.now.Sub(r.began) < newDay/2 {
+	if a.cfg.Offline && r.rivalAt == 0 && (r.same == 0 || r.bytes < maxEqual) && a.now.Sub(r.began) < newDay {
 		r.due = max(r.due, a.now+1)
 	}
 }

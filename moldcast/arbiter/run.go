@@ -18,6 +18,7 @@ const (
 	confirmPackets = 16
 	nearPackets    = 4                      // may be lost in a row by chance
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
+	maxEqual       = 8 << 20                // bytes of a run that only repeats stored messages
 	packetCost     = 160                    // bytes of memory beside the messages
 )
 
@@ -257,6 +258,9 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 			Range: p.Range(), home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
 			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
 		}
+		if !r.known && src.last.take != nil && p.First == src.last.high {
+			r.home = src.last.take
+		}
 		if t := r.home; t != nil {
 			r.from, r.homeLive = cmp.Or(src.high, t.head), a.recent(t.active) && !a.paused(t.lastStamp, p)
 			r.newPort = src.last.take == t && src.last.port != r.port
@@ -330,7 +334,6 @@ func (a *Arbiter) agree(r *run) {
 	}
 	// A restarted sender may begin with the same messages. They are kept for its
 	// take, and nothing new waits behind them.
-	const maxEqual = 8 << 20
 	if r.same == r.data && r.bytes < maxEqual {
 		r.due = a.now.Add(2 * a.cfg.Heartbeat)
 	}

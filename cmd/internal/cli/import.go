@@ -288,20 +288,25 @@ func (r *importRun) kind(in *input) (string, error) {
 
 func isCapture(kind string) bool { return kind == formatPcap || kind == formatPcapng }
 
-// all imports every file: the captures after a first reading of all of them,
-// which finds the streams.
+// all imports every file. A first reading of the captures finds their streams.
 func (r *importRun) all(ctx context.Context) error {
-	var streams *streamSet
-	for i, in := range r.inputs {
-		var err error
+	streams, err := r.survey(ctx)
+	if err != nil {
+		return err
+	}
+	order := make([]int, len(r.inputs))
+	for i := range order {
+		order[i] = i
+	}
+	// Restarts of the sender show only in the order of time.
+	if len(streams.began) == len(order) {
+		slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(streams.began[a], streams.began[b]) })
+	}
+	for _, i := range order {
+		in := r.inputs[i]
 		r.reading = in
 		switch {
 		case isCapture(r.kinds[i]):
-			if streams == nil {
-				if streams, err = r.survey(ctx); err != nil {
-					return err
-				}
-			}
 			err = r.capture(ctx, in, &r.sum.Files[i], streams)
 		case r.kinds[i] == formatNDJSON:
 			err = r.messages(ctx, in, r.ndjson)

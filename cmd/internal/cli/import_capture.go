@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture/capfile"
@@ -19,6 +21,7 @@ import (
 type streamSet struct {
 	survey *capfile.Survey
 	target map[*capfile.Flow]target
+	began  []moldcast.Stamp // the time of the first message of each capture
 }
 
 // A target is where the packets of a flow go.
@@ -44,13 +47,18 @@ func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 		flows := make(map[netip.AddrPort]bool)
 		flowsOf[in] = flows
 		var last [2]netip.AddrPort // of which nearly all packets are
+		var began moldcast.Stamp
 		err := r.packets(ctx, in, func(p *capfile.Packet) error {
 			set.survey.Add(p)
+			if began == 0 && hasMessages(p) {
+				began = p.Stamp
+			}
 			if p.Dst != last[0] && p.Dst != last[1] && len(flows) < 1<<14 {
 				flows[p.Dst], last = true, [2]netip.AddrPort{p.Dst, last[0]}
 			}
 			return nil
 		})
+		set.began = append(set.began, cmp.Or(began, math.MaxInt64))
 		var cf *capfile.FormatError
 		if errors.As(err, &cf) {
 			damaged[in] = true
@@ -67,6 +75,13 @@ func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 		}
 	}
 	return set, nil
+}
+
+func hasMessages(p *capfile.Packet) bool {
+	return slices.ContainsFunc([]capfile.Protocol{capfile.MoldUDP64, capfile.IEXTP}, func(protocol capfile.Protocol) bool {
+		parsed, err := protocol.Parse(p.Payload, new([]byte))
+		return err == nil && parsed.Kind == moldcast.Data
+	})
 }
 
 // assignChannels sets the target of each stream.

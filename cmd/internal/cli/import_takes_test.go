@@ -120,6 +120,7 @@ func TestImportTakes(t *testing.T) {
 		{"parts 3 1 2", "@2h, A a4001..6000; A a1..2000; @1h, A a2001..4000", "a1..6000"},
 		{"parts 2 3 1", "@1h, A a2001..4000; @2h, A a4001..6000, A end 6001; A a1..2100", "a1..6000"},
 		{"parts of two days", "A a1..500; @24h, A b1..300; @1h, A a501..900; @25h, A b301..1000", "a1..900 | b1..1000"},
+		{"restart into a hole", "A a1..1000, A a2501..3000; @1h, A b2101..4000", "a1..1000 a2501..3000 | b2101..4000"},
 		{"answers", "R a1..10, A a21..50, R a61..70, R a11..20; @1s, A a51..60, A a71..90, R a91..99", "a1..99"},
 		{"answers of two days", "A a1..50, A a61..90, @9s, R a51..60; @24h, R b91..99, A b1..20, R b21..30, A b31..90", "a1..90 | b1..99"},
 	} {
@@ -145,7 +146,11 @@ func TestImportTakes(t *testing.T) {
 						for _, names := range imports {
 							importJSON(t, ar, 0, append([]string{"--session", "S"}, names...)...)
 						}
-						checkTakes(t, ar, c.want)
+						want := strings.Split(c.want, " | ")
+						if way == "files" && format == "pcap" {
+							slices.Sort(want) // One import reads its captures in the order of time.
+						}
+						checkTakes(t, ar, strings.Join(want, " | "))
 						return archiveState(t, ar)
 					}
 					if d := cmp.Diff(run(), run()); d != "" {
