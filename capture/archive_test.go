@@ -106,7 +106,7 @@ func (a *testArchive) prefill(take int, packets ...[]byte) {
 	}
 	for _, b := range packets {
 		p, _ := moldcast.Parse(b)
-		if _, err := rec.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: moldcast.StampOf(time.Now()), Heard: moldcast.StampOf(time.Now())}); err != nil {
+		if _, err := rec.Append(moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: moldcast.StampOf(time.Now()), Arrival: moldcast.StampOf(time.Now())}); err != nil {
 			a.t.Fatal(err)
 		}
 	}

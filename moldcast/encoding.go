@@ -16,15 +16,15 @@ var be = binary.BigEndian
 // AppendPiece appends p without its sequence. It has 1 to 65535 messages.
 func AppendPiece(dst []byte, p *Piece) []byte {
 	size := uint32(len(p.Msgs.Framed()))
-	if p.Heard != p.Time {
+	if p.Arrival != p.Time {
 		size |= hasArrival
 	}
 	dst = be.AppendUint32(dst, size)
 	dst = be.AppendUint16(dst, uint16(p.Msgs.Len()))
 	dst = append(dst, p.Line, byte(p.Flags))
 	dst = be.AppendUint64(dst, uint64(p.Time))
-	if p.Heard != p.Time {
-		dst = be.AppendUint64(dst, uint64(p.Heard))
+	if p.Arrival != p.Time {
+		dst = be.AppendUint64(dst, uint64(p.Arrival))
 	}
 	return append(dst, p.Msgs.Framed()...)
 }
@@ -45,7 +45,7 @@ func ParsePiece(p *Piece, b []byte, first Seq) int {
 	}
 	p.First, p.Line, p.Flags = first, b[6], PieceFlags(b[7])
 	p.Time = Stamp(be.Uint64(b[8:]))
-	p.Heard = Stamp(be.Uint64(b[start-arrivalSize:]))
+	p.Arrival = Stamp(be.Uint64(b[start-arrivalSize:]))
 	p.Msgs = MessagesOf(b[start:end:end], int(count))
 	return end
 }

@@ -24,12 +24,12 @@ const Repaired PieceFlags = 1 << 0
 // Piece holds consecutive messages of one packet, usually all of them. It is the
 // unit in which messages enter and leave an archive.
 type Piece struct {
-	First Seq
-	Msgs  Messages // at least one
-	Time  Stamp    // when a replay sends the messages
-	Heard Stamp    // when they arrived; equal to Time unless they are repaired
-	Line  uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
-	Flags PieceFlags
+	First   Seq
+	Msgs    Messages // at least one
+	Time    Stamp    // when a replay sends the messages
+	Arrival Stamp    // when they arrived; equal to Time unless they are repaired
+	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
+	Flags   PieceFlags
 }
 
 // AnswerLine is the line of answers to requests.

@@ -48,7 +48,7 @@ func (t *tape) add(seq moldcast.Seq, n int, at int64, size int) *tape {
 	if err != nil {
 		panic(err)
 	}
-	t.pieces = append(t.pieces, moldcast.Piece{First: seq, Msgs: m, Time: moldcast.Stamp(day0 + at), Heard: moldcast.Stamp(day0 + at)})
+	t.pieces = append(t.pieces, moldcast.Piece{First: seq, Msgs: m, Time: moldcast.Stamp(day0 + at), Arrival: moldcast.Stamp(day0 + at)})
 	slices.SortStableFunc(t.pieces, func(a, b moldcast.Piece) int { return int(a.First) - int(b.First) })
 	if t.first == 0 {
 		t.first = seq

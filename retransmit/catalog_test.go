@@ -68,7 +68,7 @@ func (f feed) write(t testing.TB, w *store.Recording, from, to moldcast.Seq) {
 			k++
 		}
 		stamp := moldcast.Stamp(1_700_000_000_000_000_000 + int64(q-f.first)*1000)
-		n, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(buf, k), Time: stamp, Heard: stamp})
+		n, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(buf, k), Time: stamp, Arrival: stamp})
 		if err != nil || n != k {
 			t.Fatalf("append %d: %d of %d stored: %v", q, n, k, err)
 		}

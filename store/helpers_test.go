@@ -80,7 +80,7 @@ func packet(ref Ref, first, next seq) moldcast.Piece {
 	for q := first; q < next; q++ {
 		framed = moldcast.AppendMessage(framed, message(ref, q))
 	}
-	return moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(framed, int(next-first)), Time: stamp(first), Heard: stamp(first)}
+	return moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(framed, int(next-first)), Time: stamp(first), Arrival: stamp(first)}
 }
 
 // fill appends a range in packets of five messages.

@@ -430,6 +430,6 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 }
 
 func samePiece(a, b *moldcast.Piece) bool {
-	return a.First == b.First && a.Time == b.Time && a.Heard == b.Heard && a.Line == b.Line && a.Flags == b.Flags &&
+	return a.First == b.First && a.Time == b.Time && a.Arrival == b.Arrival && a.Line == b.Line && a.Flags == b.Flags &&
 		bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed())
 }

@@ -114,7 +114,7 @@ func (s *statistics) addRepaired(p *moldcast.Piece) {
 	if s.GapsOmitted == 0 {
 		g := &s.Gaps[len(s.Gaps)-1]
 		g.LastSeq = s.repairedTo - 1
-		if arrival := p.Heard.Time(); arrival.After(g.Closed) {
+		if arrival := p.Arrival.Time(); arrival.After(g.Closed) {
 			g.Closed = arrival
 		}
 	}

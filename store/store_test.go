@@ -38,7 +38,7 @@ func TestAgainstModel(t *testing.T) {
 				x := draw(t)
 				p := packet(day1, x.First, x.Next)
 				if rapid.Bool().Draw(t, "repaired") {
-					p.Line, p.Flags, p.Heard = moldcast.AnswerLine, moldcast.Repaired, p.Time+7
+					p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+7
 				}
 				for _, part := range want.Missing(x) {
 					origin[part.First] = clip(p, part)
@@ -111,7 +111,7 @@ func TestShow(t *testing.T) {
 		fill(r, 20, 1500)
 		fill(r, 1510, 2500)
 		p := packet(day1, 1500, 1510)
-		p.Line, p.Flags, p.Heard = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
+		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
 		must(r.Append(p))
 		r.Filled(p.Range(), "peer")
 		r.Captured(1, 2, []byte(`{"n":1}`))

@@ -17,9 +17,9 @@ type Origin struct {
 	Untimed    bool  // the file has no times, so Packet.Stamp does not show an order
 
 	// These are stored with the messages.
-	Heard moldcast.Stamp
-	Line  uint8
-	Flags moldcast.PieceFlags
+	Arrival moldcast.Stamp
+	Line    uint8
+	Flags   moldcast.PieceFlags
 }
 
 // History describes when a stored take was received. Only Config.Offline needs it.

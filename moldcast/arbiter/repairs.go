@@ -302,7 +302,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
-		piece := moldcast.Piece{First: missing.First, Time: cmp.Or(at, p.Stamp), Heard: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired}
+		piece := moldcast.Piece{First: missing.First, Time: cmp.Or(at, p.Stamp), Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired}
 		_, msgs = msgs.Split(int(missing.First - rest.First))
 		piece.Msgs, msgs = msgs.Split(int(missing.Len()))
 		stored += uint64(t.store(piece, p.Source))

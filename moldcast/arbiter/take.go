@@ -240,9 +240,9 @@ func (t *Take) noteSender(src *source, stored bool) {
 
 func (p *Packet) piece() moldcast.Piece {
 	if o := p.Origin; o != nil {
-		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Heard: o.Heard, Line: o.Line, Flags: o.Flags}
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: o.Arrival, Line: o.Line, Flags: o.Flags}
 	}
-	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Heard: p.Stamp, Line: uint8(p.Line)}
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line)}
 }
 
 // dispute counts a packet that contradicts stored messages. It may also hold new

@@ -47,9 +47,9 @@ func market(random *rand.Rand, packets, symbols int) []moldcast.Piece {
 			framed = moldcast.AppendMessage(framed, m)
 		}
 		arrival := moldcast.Stamp(now/1000+random.Uint64N(4)) * 1000
-		p := moldcast.Piece{First: next, Msgs: moldcast.MessagesOf(framed, count), Time: arrival, Heard: arrival}
+		p := moldcast.Piece{First: next, Msgs: moldcast.MessagesOf(framed, count), Time: arrival, Arrival: arrival}
 		if random.IntN(100) == 0 {
-			p.First, p.Heard, p.Line, p.Flags = next+7, arrival+5e6, moldcast.AnswerLine, moldcast.Repaired
+			p.First, p.Arrival, p.Line, p.Flags = next+7, arrival+5e6, moldcast.AnswerLine, moldcast.Repaired
 		}
 		pieces[i], next = p, p.Range().Next
 	}
@@ -124,12 +124,12 @@ func TestAnyPacketsSurvive(t *testing.T) {
 				framed = moldcast.AppendMessage(framed, m)
 			}
 			want[i] = moldcast.Piece{
-				First: next + moldcast.Seq(rapid.Uint64Max(1<<58).Draw(t, "gap")),
-				Msgs:  moldcast.MessagesOf(framed, len(messages)),
-				Time:  moldcast.Stamp(rapid.Int64().Draw(t, "time")),
-				Heard: moldcast.Stamp(rapid.Int64().Draw(t, "arrival")),
-				Line:  rapid.Byte().Draw(t, "line"),
-				Flags: moldcast.PieceFlags(rapid.Byte().Draw(t, "flags")),
+				First:   next + moldcast.Seq(rapid.Uint64Max(1<<58).Draw(t, "gap")),
+				Msgs:    moldcast.MessagesOf(framed, len(messages)),
+				Time:    moldcast.Stamp(rapid.Int64().Draw(t, "time")),
+				Arrival: moldcast.Stamp(rapid.Int64().Draw(t, "arrival")),
+				Line:    rapid.Byte().Draw(t, "line"),
+				Flags:   moldcast.PieceFlags(rapid.Byte().Draw(t, "flags")),
 			}
 			next = want[i].Range().Next
 		}

@@ -169,7 +169,7 @@ func (r secondReader) packets(n int, framed []byte) (pieces []moldcast.Piece) {
 		time += (tick*elapsed/unit + signed(steps[i])) * unit
 		pieces = append(pieces, moldcast.Piece{
 			First: moldcast.Seq(next + gaps[i]), Msgs: moldcast.MessagesOf(framed[:size], int(counts[i])),
-			Time: moldcast.Stamp(time), Heard: moldcast.Stamp(time + signed(delays[i])),
+			Time: moldcast.Stamp(time), Arrival: moldcast.Stamp(time + signed(delays[i])),
 			Line: uint8(origins[i] % 256), Flags: moldcast.PieceFlags(origins[i] / 256),
 		})
 		next, framed = next+gaps[i]+counts[i], framed[size:]

@@ -42,7 +42,7 @@ func (w *packetWriter) add(p *moldcast.Piece) {
 	f := &w.fields
 	f[fieldGap] = append(f[fieldGap], uint64(p.First-w.next))
 	f[fieldCount] = append(f[fieldCount], uint64(p.Msgs.Len()))
-	f[fieldDelay] = append(f[fieldDelay], zigzag(int64(p.Heard-p.Time)))
+	f[fieldDelay] = append(f[fieldDelay], zigzag(int64(p.Arrival-p.Time)))
 	f[fieldOrigin] = append(f[fieldOrigin], uint64(p.Flags)<<8|uint64(p.Line))
 	w.next, w.time = p.First+moldcast.Seq(p.Msgs.Len()), p.Time
 }
@@ -127,7 +127,7 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 		} else {
 			time += moldcast.Stamp(byClock + rest)
 		}
-		p.Time, p.Heard = time, time+moldcast.Stamp(unzigzag(f[fieldDelay][i]))
+		p.Time, p.Arrival = time, time+moldcast.Stamp(unzigzag(f[fieldDelay][i]))
 		p.Line, p.Flags = uint8(f[fieldOrigin][i]), moldcast.PieceFlags(f[fieldOrigin][i]>>8)
 	}
 	if left > 0 {

@@ -80,7 +80,7 @@ func TestEndless(t *testing.T) {
 	e, next, last := &Endless{Feed: f}, moldcast.Seq(1), moldcast.Stamp(0)
 	for i := range 10 {
 		p := e.Next()
-		if p.First != next || p.Time <= last || p.Heard != p.Time {
+		if p.First != next || p.Time <= last || p.Arrival != p.Time {
 			t.Fatalf("packet %d: %v at %d, want from %d after %d", i, p.Range(), p.Time, next, last)
 		}
 		next, last = p.Range().Next, p.Time

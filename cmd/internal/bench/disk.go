@@ -81,7 +81,7 @@ func (e *Endless) Next() moldcast.Piece {
 	p := e.Feed.Pieces[e.i]
 	p.First += e.base
 	p.Time += e.shift
-	p.Heard += e.shift
+	p.Arrival += e.shift
 	e.i++
 	return p
 }

@@ -30,7 +30,7 @@ type Feed struct {
 func (f *Feed) Add(framed []byte, n int, at moldcast.Stamp) {
 	framed = bytes.Clone(framed)
 	f.Pieces = append(f.Pieces, moldcast.Piece{
-		First: moldcast.Seq(1 + f.Count), Msgs: moldcast.MessagesOf(framed, n), Time: at, Heard: at,
+		First: moldcast.Seq(1 + f.Count), Msgs: moldcast.MessagesOf(framed, n), Time: at, Arrival: at,
 	})
 	f.Rows = append(f.Rows, framed...)
 	f.Count += n

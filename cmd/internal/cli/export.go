@@ -333,7 +333,7 @@ func (x *exporter) sink(w io.Writer, format string, groups []string, group netip
 			for seq, m := p.First, p.Msgs; m.Len() > 0; seq++ {
 				d := m.Next()
 				line = ndjson.Append(line[:0], ndjson.Message{
-					Seq: seq, Time: p.Time, Heard: p.Heard, Line: p.Line, Flags: p.Flags, More: m.Len() > 0, Data: d,
+					Seq: seq, Time: p.Time, Arrival: p.Arrival, Line: p.Line, Flags: p.Flags, More: m.Len() > 0, Data: d,
 				})
 				if _, err := b.Write(line); err != nil {
 					return err

@@ -67,7 +67,7 @@ func flippable(t *testing.T) string {
 				b = moldcast.AppendMessage(b, flipMessage(q+i))
 			}
 			at := t0 + moldcast.Stamp(q)*1000
-			_, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(b, 8), Time: at, Heard: at, Flags: flags})
+			_, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(b, 8), Time: at, Arrival: at, Flags: flags})
 			noError(t, err)
 		}
 	}

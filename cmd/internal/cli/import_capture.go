@@ -252,7 +252,7 @@ func (r *importRun) capture(ctx context.Context, in *input, sum *importFile, set
 		if p.Stamp == 0 {
 			out.Stamp = moldcast.StampOf(in.time)
 		}
-		*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Heard: out.Stamp, Line: to.line}
+		*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
 		if to.line == moldcast.AnswerLine {
 			out.Line, out.Origin.Flags = 0, moldcast.Repaired
 			return to.channel.AddAnswer(&out)

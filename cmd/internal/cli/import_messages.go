@@ -46,7 +46,7 @@ func (k *packer) flush() error {
 // begins the next packet.
 func (k *packer) add(seq moldcast.Seq, at moldcast.Stamp, o *arbiter.Origin, data []byte) error {
 	continues := seq == k.packet.First+moldcast.Seq(k.n) && at == k.packet.Stamp &&
-		o.Heard == k.origin.Heard && o.Line == k.origin.Line && o.Flags == k.origin.Flags
+		o.Arrival == k.origin.Arrival && o.Line == k.origin.Line && o.Flags == k.origin.Flags
 	if !continues || k.n >= moldcast.MaxCount || len(k.buf)+moldcast.LengthSize+len(data) > k.size {
 		if err := k.flush(); err != nil {
 			return err
@@ -170,7 +170,7 @@ func (r *importRun) binary(ctx context.Context, in *input, content io.Reader, k 
 			return nil
 		}
 		now := t.next(r.index, data)
-		if err := k.add(seq, now, &arbiter.Origin{Pos: pos, Untimed: true, Heard: now}, data); err != nil {
+		if err := k.add(seq, now, &arbiter.Origin{Pos: pos, Untimed: true, Arrival: now}, data); err != nil {
 			return err
 		}
 	}
@@ -215,10 +215,10 @@ func (r *importRun) ndjson(ctx context.Context, in *input, content io.Reader, k 
 			r.fault(importFault{File: in.name, Position: pos, Line: line, Reason: err.Error()})
 			return nil
 		}
-		o := arbiter.Origin{Pos: pos, Untimed: m.Time == 0, Heard: m.Heard, Line: m.Line, Flags: m.Flags}
+		o := arbiter.Origin{Pos: pos, Untimed: m.Time == 0, Arrival: m.Arrival, Line: m.Line, Flags: m.Flags}
 		if o.Untimed {
 			m.Time = t.next(r.index, m.Data)
-			o.Heard = cmp.Or(m.Heard, m.Time)
+			o.Arrival = cmp.Or(m.Arrival, m.Time)
 		}
 		if err := k.add(seq, m.Time, &o, m.Data); err != nil {
 			return err

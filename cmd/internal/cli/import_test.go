@@ -127,11 +127,11 @@ func exported(t testing.TB, archive, session string, args ...string) []string {
 	var all []string
 	for l := range strings.Lines(out) {
 		var m struct {
-			Seq         uint64
-			Time, Heard time.Time
-			Line        int
-			Flags       []string
-			Data        string
+			Seq           uint64
+			Time, Arrival time.Time
+			Line          int
+			Flags         []string
+			Data          string
 		}
 		if err := json.Unmarshal([]byte(l), &m); err != nil {
 			t.Fatal(err, l)
@@ -141,8 +141,8 @@ func exported(t testing.TB, archive, session string, args ...string) []string {
 			t.Fatal(err)
 		}
 		s := fmt.Sprintf("%d +%d", m.Seq, m.Time.UnixNano()-int64(t0))
-		if !m.Heard.IsZero() {
-			s += fmt.Sprintf(" heard +%d", m.Heard.UnixNano()-int64(t0))
+		if !m.Arrival.IsZero() {
+			s += fmt.Sprintf(" heard +%d", m.Arrival.UnixNano()-int64(t0))
 		}
 		if m.Line != 0 {
 			s += fmt.Sprintf(" line %d", m.Line)

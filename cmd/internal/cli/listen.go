@@ -238,7 +238,7 @@ func (e *env) openMessages(f *listenFlags) (*messages, error) {
 
 func (m *messages) deliver(p moldcast.Piece) error {
 	for seq := p.First; p.Msgs.Len() > 0; seq++ {
-		if err := m.write(seq, p.Heard, p.Msgs.Next()); errors.Is(err, binaryfile.ErrEmpty) {
+		if err := m.write(seq, p.Arrival, p.Msgs.Next()); errors.Is(err, binaryfile.ErrEmpty) {
 			return faultf("message %d: %w (--format ndjson)", seq, err)
 		} else if err != nil {
 			return faultf("--output: %w", err)
@@ -255,7 +255,7 @@ func (m *messages) write(seq moldcast.Seq, at moldcast.Stamp, data []byte) error
 	case m.bin != nil:
 		return m.bin.Write(data)
 	case m.lines != nil:
-		m.buf = ndjson.Append(m.buf[:0], ndjson.Message{Seq: seq, Time: at, Heard: at, Data: data})
+		m.buf = ndjson.Append(m.buf[:0], ndjson.Message{Seq: seq, Time: at, Arrival: at, Data: data})
 		_, err := m.lines.Write(m.buf)
 		return err
 	}

@@ -16,7 +16,7 @@ func TestPruneAfterAClockStep(t *testing.T) {
 	noError(t, err)
 	w, err := a.Record(flipRef)
 	noError(t, err)
-	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: t0, Heard: t0})
+	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("m")), 1), Time: t0, Arrival: t0})
 	noError(t, err)
 	noError(t, w.Close())
 	noError(t, a.Seal(t.Context(), nil))

@@ -70,7 +70,7 @@ func TestReplayOfManyChannelsInSegments(t *testing.T) {
 			m := message{ms: ch%4 + i*step, channel: ch, seq: moldcast.Seq(i + 1)}
 			b := moldcast.AppendMessage(nil, []byte(text(ch, m.seq)))
 			at := moldcast.StampOf(recordedDay.Add(time.Duration(m.ms) * time.Millisecond))
-			if _, err := w.Append(moldcast.Piece{First: m.seq, Msgs: moldcast.MessagesOf(b, 1), Time: at, Heard: at}); err != nil {
+			if _, err := w.Append(moldcast.Piece{First: m.seq, Msgs: moldcast.MessagesOf(b, 1), Time: at, Arrival: at}); err != nil {
 				t.Fatal(err)
 			}
 			all = append(all, m)

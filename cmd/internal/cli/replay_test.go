@@ -40,7 +40,7 @@ func record(t *testing.T, name string, first, last moldcast.Seq, skip moldcast.R
 		}
 		b := moldcast.AppendMessage(nil, fmt.Appendf(nil, "message %d", q))
 		at := moldcast.StampOf(recordedDay.Add(time.Duration(q-first) * time.Second))
-		if _, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(b, 1), Time: at, Heard: at}); err != nil {
+		if _, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(b, 1), Time: at, Arrival: at}); err != nil {
 			t.Fatal(err)
 		}
 	}

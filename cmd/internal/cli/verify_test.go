@@ -38,7 +38,7 @@ func TestReadingALiveSession(t *testing.T) {
 	defer a.Close()
 	w, err := a.Record(flipRef)
 	noError(t, err)
-	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("first")), 1), Time: t0, Heard: t0})
+	_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("first")), 1), Time: t0, Arrival: t0})
 	noError(t, err)
 	noError(t, a.Flush(t.Context()))
 	for command, want := range map[string]string{

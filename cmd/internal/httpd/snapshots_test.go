@@ -33,7 +33,7 @@ func recorded(t *testing.T) (*store.Archive, store.Ref) {
 	for range 9 {
 		framed = moldcast.AppendMessage(framed, []byte("m"))
 	}
-	if _, err := w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(framed, 9), Heard: 1, Time: 1}); err != nil {
+	if _, err := w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(framed, 9), Arrival: 1, Time: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Close(); err != nil {

@@ -25,9 +25,9 @@ func fast(b []byte) (m Message, ok bool) {
 	if m.Time, b, ok = fastTime(b); !ok {
 		return m, false
 	}
-	m.Heard = m.Time
+	m.Arrival = m.Time
 	if rest, has := cut(b, `,"heard":`); has {
-		if m.Heard, b, ok = fastTime(rest); !ok {
+		if m.Arrival, b, ok = fastTime(rest); !ok {
 			return m, false
 		}
 	}

@@ -26,13 +26,13 @@ import (
 
 // Message is one line.
 type Message struct {
-	Seq   moldcast.Seq // 0: the line named none
-	Time  moldcast.Stamp
-	Heard moldcast.Stamp
-	Line  uint8
-	Flags moldcast.PieceFlags
-	More  bool // the next message came in the same packet
-	Data  []byte
+	Seq     moldcast.Seq // 0: the line named none
+	Time    moldcast.Stamp
+	Arrival moldcast.Stamp
+	Line    uint8
+	Flags   moldcast.PieceFlags
+	More    bool // the next message came in the same packet
+	Data    []byte
 }
 
 // Append appends m as one line.
@@ -41,9 +41,9 @@ func Append(dst []byte, m Message) []byte {
 	dst = strconv.AppendUint(dst, uint64(m.Seq), 10)
 	dst = append(dst, `,"time":`...)
 	dst = appendTime(dst, m.Time)
-	if m.Heard != m.Time {
+	if m.Arrival != m.Time {
 		dst = append(dst, `,"heard":`...)
-		dst = appendTime(dst, m.Heard)
+		dst = appendTime(dst, m.Arrival)
 	}
 	if m.Line != 0 {
 		dst = append(dst, `,"line":`...)
@@ -114,12 +114,12 @@ func NewReader(r io.Reader) *Reader { return &Reader{br: bufio.NewReaderSize(r, 
 func (r *Reader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
 
 type wire struct {
-	Seq   json.RawMessage `json:"seq"`
-	Time  json.RawMessage `json:"time"`
-	Heard json.RawMessage `json:"heard"`
-	Line  json.RawMessage `json:"line"`
-	Flags json.RawMessage `json:"flags"`
-	Data  json.RawMessage `json:"data"`
+	Seq     json.RawMessage `json:"seq"`
+	Time    json.RawMessage `json:"time"`
+	Arrival json.RawMessage `json:"heard"`
+	Line    json.RawMessage `json:"line"`
+	Flags   json.RawMessage `json:"flags"`
+	Data    json.RawMessage `json:"data"`
 }
 
 // Next gives the next message; empty lines are passed. It ends with io.EOF, a
@@ -196,9 +196,9 @@ func parse(b []byte) (m Message, err error) {
 	if m.Time, err = stamp("time", w.Time); err != nil {
 		return Message{}, err
 	}
-	m.Heard = m.Time
-	if len(w.Heard) > 0 {
-		if m.Heard, err = stamp("heard", w.Heard); err != nil {
+	m.Arrival = m.Time
+	if len(w.Arrival) > 0 {
+		if m.Arrival, err = stamp("heard", w.Arrival); err != nil {
 			return Message{}, err
 		}
 	}

@@ -14,12 +14,12 @@ import (
 )
 
 func TestForm(t *testing.T) {
-	got := string(Append(nil, Message{Seq: 484311999, Time: 1473799831523595000, Heard: 1473799831523595000, Data: []byte{0, 1, 2}}))
+	got := string(Append(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
 	want := `{"seq":484311999,"time":"2016-09-13T20:50:31.523595Z","flags":[],"data":"AAEC"}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
-	got = string(Append(nil, Message{Seq: 1, Time: 1, Heard: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
+	got = string(Append(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
 	want = `{"seq":1,"time":"1970-01-01T00:00:00.000000001Z","heard":"1970-01-01T00:00:00.000000002Z","line":255,"flags":["repaired","more"],"data":""}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
@@ -31,13 +31,13 @@ func TestRoundTrip(t *testing.T) {
 		stamp := rapid.OneOf(rapid.Just(moldcast.Stamp(0)), rapid.Map(rapid.Int64Range(-9e18, 9e18), func(n int64) moldcast.Stamp { return moldcast.Stamp(n) }))
 		want := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Message {
 			m := Message{
-				Seq:   moldcast.Seq(rapid.Uint64().Draw(t, "seq")),
-				Time:  stamp.Draw(t, "time"),
-				Heard: stamp.Draw(t, "heard"),
-				Line:  rapid.Uint8().Draw(t, "line"),
-				Flags: moldcast.PieceFlags(rapid.Uint8Range(0, 1).Draw(t, "flags")),
-				More:  rapid.Bool().Draw(t, "more"),
-				Data:  rapid.SliceOf(rapid.Byte()).Draw(t, "data"),
+				Seq:     moldcast.Seq(rapid.Uint64().Draw(t, "seq")),
+				Time:    stamp.Draw(t, "time"),
+				Arrival: stamp.Draw(t, "heard"),
+				Line:    rapid.Uint8().Draw(t, "line"),
+				Flags:   moldcast.PieceFlags(rapid.Uint8Range(0, 1).Draw(t, "flags")),
+				More:    rapid.Bool().Draw(t, "more"),
+				Data:    rapid.SliceOf(rapid.Byte()).Draw(t, "data"),
 			}
 			if m.Data == nil {
 				m.Data = []byte{}
@@ -101,7 +101,7 @@ func TestFaults(t *testing.T) {
 }
 
 func FuzzReader(f *testing.F) {
-	f.Add(Append(nil, Message{Seq: 1, Time: 5, Heard: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
+	f.Add(Append(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
 	f.Add([]byte("{}\n{\"seq\":-1}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := NewReader(bytes.NewReader(b))
@@ -123,7 +123,7 @@ func FuzzReader(f *testing.F) {
 
 // What the fast way reads, the general way reads the same.
 func FuzzFast(f *testing.F) {
-	f.Add(bytes.TrimSpace(Append(nil, Message{Seq: 1, Time: 5, Heard: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
+	f.Add(bytes.TrimSpace(Append(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
 	f.Add([]byte(`{"seq":0,"time":null,"heard":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
 	f.Add([]byte(`{"seq":1,"time":"1970-01-01T00:00:00Z","flags":[],"data":""}`))
 	f.Add([]byte(`{"seq":07,"time":null,"flags":[],"data":"AA=="}`))
@@ -144,9 +144,9 @@ func FuzzFast(f *testing.F) {
 func TestFastReadsWhatIsWritten(t *testing.T) {
 	for _, m := range []Message{
 		{Seq: 1, Data: []byte{}},
-		{Seq: 484311999, Time: 1473799831523595000, Heard: 1473799831523595000, Data: []byte("abc")},
-		{Seq: 1 << 60, Time: 1, Heard: 2, Line: 255, Flags: moldcast.Repaired, More: true, Data: []byte("a")},
-		{Seq: 2, Time: 1, Heard: 1, More: true, Data: []byte("ab")},
+		{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte("abc")},
+		{Seq: 1 << 60, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true, Data: []byte("a")},
+		{Seq: 2, Time: 1, Arrival: 1, More: true, Data: []byte("ab")},
 	} {
 		if got, ok := fast(bytes.TrimSpace(Append(nil, m))); !ok || !cmp.Equal(got, m) {
 			t.Errorf("%+v, %v, want %+v", got, ok, m)

@@ -275,7 +275,7 @@ func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error
 	var got moldcast.Set
 	err := src.Fetch(ctx, rangesOf(holes), func(p moldcast.Piece) error {
 		if p.Time == 0 {
-			p.Time = timeOf(holes, p.First, p.Heard)
+			p.Time = timeOf(holes, p.First, p.Arrival)
 		}
 		n, err := r.w.Append(p)
 		if err != nil {

@@ -46,7 +46,7 @@ func holed(t *testing.T) *store.Recording {
 			q = 150
 		}
 		at := moldcast.Stamp(q) * second
-		if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, message), Time: at, Heard: at}); err != nil {
+		if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, message), Time: at, Arrival: at}); err != nil {
 			t.Fatal(err)
 		}
 	}
