@@ -127,11 +127,12 @@ func exported(t testing.TB, archive, session string, args ...string) []string {
 	var all []string
 	for l := range strings.Lines(out) {
 		var m struct {
-			Seq           uint64
-			Time, Arrival time.Time
-			Line          int
-			Flags         []string
-			Data          string
+			Seq     uint64
+			Time    time.Time
+			Arrival time.Time `json:"heard"`
+			Line    int
+			Flags   []string
+			Data    string
 		}
 		if err := json.Unmarshal([]byte(l), &m); err != nil {
 			t.Fatal(err, l)
