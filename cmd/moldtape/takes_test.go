@@ -125,6 +125,9 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 		c.answersWith(otherPacket)
 		c.stop()
 		wantTakes(t, dir, packet(1, 1001), otherPacket(1, 2001))
+		if out := run(t, dir, 0, "verify", "E2E@1"); strings.Contains(out, "no End of Session") == ended {
+			t.Errorf("ended %v, and verify prints %s", ended, out)
+		}
 	}
 }
 

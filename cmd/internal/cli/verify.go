@@ -181,7 +181,11 @@ func contentsText(list ...store.Verdict) string {
 		if v.NeverRecorded > 0 {
 			late = append(late, fmt.Sprintf("%s1..%d", name, v.NeverRecorded))
 		}
-		states[v.State] = append(states[v.State], strings.TrimSpace(name))
+		state := v.State
+		if v.SupersededBy != "" {
+			state = store.Opened // Its sender stopped without an End of Session.
+		}
+		states[state] = append(states[state], strings.TrimSpace(name))
 	}
 	text := count(messages, "message")
 	if len(list) != 1 {
