@@ -100,7 +100,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {
-		c.log.Info("no gap is open any more", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
+		c.log.Info("no gap is open any more; each is repaired or lost", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
 	}
 }
 
@@ -163,6 +163,10 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 	}
 	if n.QueueDropped > h.warned.QueueDropped && !h.failing {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
+		h.warnedAt = now
+	}
+	if n.UncheckedJoins > h.warned.UncheckedJoins {
+		c.log.Warn("a recording continues after an interruption, but no source could confirm that the sender has not restarted")
 		h.warnedAt = now
 	}
 	h.warned = n

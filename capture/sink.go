@@ -114,7 +114,7 @@ func (s *sink) wrap(rec *store.Recording, held moldcast.Held) *recording {
 	rec.Lines(c.Lines())
 	rec.Feed(c.feed())
 	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
-	log.Info("session", "held", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	log.Info("session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	return &recording{
 		Recording: Recording{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), statsAt: c.clock.Now(), released: make(chan struct{}),

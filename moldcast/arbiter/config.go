@@ -131,14 +131,15 @@ type Counters struct {
 	Bytes      uint64 `json:"bytes"`      // their payload
 	Duplicates uint64 `json:"duplicates"` // messages that were stored before
 	gap.Counters
-	QueueDropped  uint64 `json:"queue_dropped"`     // messages or datagrams that found a queue full; they stay missing
-	KernelDropped uint64 `json:"kernel_dropped"`    // datagrams that found a socket full
-	Malformed     uint64 `json:"malformed"`         // datagrams that did not parse
-	Implausible   uint64 `json:"implausible"`       // datagrams of a run that was not confirmed
-	Conflicts     uint64 `json:"conflicts"`         // messages of packets that contradict stored bytes
-	WrongSession  uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
-	NaksSent      uint64 `json:"naks_sent"`         // requests to request servers
-	Streamed      uint64 `json:"messages_streamed"` // messages stored from recovery streams
+	QueueDropped   uint64 `json:"queue_dropped"`     // messages or datagrams that found a queue full; they stay missing
+	KernelDropped  uint64 `json:"kernel_dropped"`    // datagrams that found a socket full
+	Malformed      uint64 `json:"malformed"`         // datagrams that did not parse
+	Implausible    uint64 `json:"implausible"`       // datagrams of a run that was not confirmed
+	Conflicts      uint64 `json:"conflicts"`         // messages of packets that contradict stored bytes
+	WrongSession   uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
+	NaksSent       uint64 `json:"naks_sent"`         // requests to request servers
+	Streamed       uint64 `json:"messages_streamed"` // messages stored from recovery streams
+	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a take continued above a gap although no source confirmed it
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

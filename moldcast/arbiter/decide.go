@@ -205,6 +205,8 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
+	case match == Unknown && r.First > r.home.known && !r.homeLive && !a.sparse():
+		a.Counters.UncheckedJoins++
 	}
 	return join
 }

@@ -110,13 +110,6 @@ func (e *Endpoint) Counters() Counters {
 	return e.counters
 }
 
-// Impairments counts what happened to the datagrams on their way to e.
-func (e *Endpoint) Impairments() (multi, uni impair.Counters) {
-	e.net.mu.Lock()
-	defer e.net.mu.Unlock()
-	return e.multi.Counters(), e.uni.Counters()
-}
-
 // Close implements Socket.
 func (e *Endpoint) Close() error {
 	e.net.mu.Lock()

@@ -45,20 +45,17 @@ var errNoSnapshot = errors.New("the peer has no snapshot")
 // usePeers fetches the snapshot, and follows the peers while the line is silent.
 // So a session can be received after its sender has stopped.
 func (l *Listener) usePeers(ctx context.Context) {
-	began, warn := l.cfg.Clock.Now(), rate.Sometimes{Interval: 10 * time.Second}
-	silent := func() bool {
-		return l.cfg.Clock.Now().Sub(max(l.LastPacket(0), began)) > l.Arbiter.Silence() && !l.Arbiter.Ending()
-	}
+	warn := rate.Sometimes{Interval: 10 * time.Second}
 	for turn, pause := 0, minReconnect; sleep(ctx, pause); turn++ {
 		var follow, join bool
-		if !l.Do(ctx, func() { follow, join = l.session != nil && silent(), l.take != nil && l.take.paused }) {
+		if !l.Do(ctx, func() { follow, join = l.session != nil && l.silent(l.cfg.Clock.Now()), l.take != nil && l.take.paused }) {
 			return
 		}
 		if pause = minReconnect; join {
 			l.join(ctx)
 		} else if follow {
 			addr := l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)]
-			if err := l.follow(ctx, addr, silent); err != nil && ctx.Err() == nil {
+			if err := l.follow(ctx, addr); err != nil && ctx.Err() == nil {
 				warn.Do(func() { l.cfg.Log.Warn("the line is silent, and a recovery stream fails", "peer", addr, "err", err) })
 			}
 			pause = streamIdle
@@ -77,7 +74,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // follow reports the head and the end of a peer to the arbiter, which then
 // requests the messages like any others.
-func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) error {
+func (l *Listener) follow(ctx context.Context, addr string) error {
 	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, lastSeq))
 	if err != nil {
 		return err
@@ -98,7 +95,7 @@ func (l *Listener) follow(ctx context.Context, addr string, silent func() bool) 
 			// The second packet confirms a long jump.
 			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
 			l.Arbiter.Offer(l.cfg.Clock.Now(), &p)
-			more = silent() && (l.take == nil || !l.take.paused)
+			more = l.silent(l.cfg.Clock.Now()) && (l.take == nil || !l.take.paused)
 		}
 		if !l.Do(ctx, offer) {
 			break

@@ -39,8 +39,8 @@ type Delivery struct {
 	Snapshot Snapshot
 }
 
-// Listener is a Receiver that delivers each message of one take once. It takes
-// the first session that arrives.
+// Listener is a Receiver that delivers each message of one take once. It has
+// one line, and takes the first session that arrives.
 type Listener struct {
 	*Receiver
 	SnapshotSeq      moldcast.Seq // where delivery began after a snapshot, or 0
@@ -50,6 +50,8 @@ type Listener struct {
 	session  *moldcast.Session // nil until it is known
 	take     *delivered        // nil before the first packet
 	err      error
+	began    moldcast.Instant
+	warned   bool // about the current silence
 }
 
 // NewListener is like New, with a Delivery in the place of the sink.
@@ -68,6 +70,7 @@ func NewListener(cfg Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err e
 // Run delivers until the session has ended or ctx is done. It fails if the
 // sender restarts, or if the session ends before the first wanted message.
 func (l *Listener) Run(ctx context.Context) error {
+	l.began = l.cfg.Clock.Now()
 	var peers sync.WaitGroup
 	defer peers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -86,7 +89,8 @@ func (l *Listener) Run(ctx context.Context) error {
 	return cmp.Or(err, l.err)
 }
 
-func (l *Listener) step(moldcast.Instant) error {
+func (l *Listener) step(now moldcast.Instant) error {
+	l.watchLine(now)
 	if l.err == nil && l.delivery.Flush != nil {
 		l.err = l.delivery.Flush()
 	}
@@ -102,6 +106,19 @@ func (l *Listener) step(moldcast.Instant) error {
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
 	}
 	return ErrDone
+}
+
+func (l *Listener) silent(now moldcast.Instant) bool {
+	return now.Sub(max(l.LastPacket(0), l.began)) > l.Arbiter.Silence() && !l.Arbiter.Ending()
+}
+
+// watchLine warns once for each silence.
+func (l *Listener) watchLine(now moldcast.Instant) {
+	warned := l.warned
+	if l.warned = l.silent(now); l.warned && !warned {
+		line := l.inbox.Line(0)
+		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
+	}
 }
 
 // forgetDelivered ends the requests for lost messages that delivery has passed.

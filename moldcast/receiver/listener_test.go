@@ -217,7 +217,7 @@ func TestStartBeyondTheEndNamesTheEnd(t *testing.T) {
 func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
-	l := must(NewListener(Config{}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
+	l := must(NewListener(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)

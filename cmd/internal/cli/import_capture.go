@@ -67,6 +67,9 @@ func (r *importRun) survey(ctx context.Context) (*streamSet, error) {
 		}
 	}
 	set.survey.Finish()
+	if n := set.survey.Overflow(); n > 0 {
+		r.env.log.Warn("the files have too many flows, so some were not examined; --filter G:P selects one", "datagrams", n)
+	}
 	r.assignChannels(set)
 	r.listFlows(set)
 	for _, in := range r.inputs {

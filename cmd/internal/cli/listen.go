@@ -99,6 +99,8 @@ func (e *env) listen(c *cobra.Command, f *listenFlags) error {
 	switch {
 	case f.format != "binaryfile" && f.format != "ndjson" && f.format != "none":
 		return usagef("--format %q: want binaryfile, ndjson or none", f.format)
+	case c.Flags().Changed("from-seq") && f.recover.fromSeq == "":
+		return usagef("--from-seq is empty: want a sequence number")
 	case f.nakBudget <= 0:
 		return usagef("--nak-budget %v: want more than 0", f.nakBudget)
 	case e.json && f.output == "-":
