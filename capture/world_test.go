@@ -215,10 +215,12 @@ func (x scenario) run(t *testing.T, seed uint64, n moldcast.Seq) {
 		} else {
 			w.watch()
 		}
-		cancel()
-		<-ran
+		// The senders stop first. A datagram that arrives while the channel closes its
+		// sockets would be counted by its port, but not by the channel.
 		close(w.stop)
 		w.busy.Wait()
+		cancel()
+		<-ran
 		if w.dies > 0 {
 			w.failed()
 		} else {
