@@ -53,7 +53,7 @@ func DialInOrder(c SendConfig) (InOrder, error) {
 
 // DialPacket is like DialInOrder, but builds the Ethernet frames itself. They
 // bypass routing, the firewall and the queueing discipline, which saves a third
-// of the CPU time. Receivers on this host do not get them; see HeardHere. It
+// of the CPU time. Receivers on this host do not get them; see JoinedHere. It
 // needs CAP_NET_RAW, a group and a named Ethernet interface, else the error wraps
 // ErrNoFrames.
 func DialPacket(c SendConfig) (InOrder, error) {
@@ -167,8 +167,8 @@ func (s *inOrder) Close() error {
 	return err
 }
 
-// HeardHere reports whether a socket of this host has joined group on an interface.
-func HeardHere(iface string, group netip.Addr) bool {
+// JoinedHere reports whether a socket of this host has joined group on an interface.
+func JoinedHere(iface string, group netip.Addr) bool {
 	list, _ := os.ReadFile("/proc/thread-self/net/igmp")
 	return memberOf(list, iface, group)
 }

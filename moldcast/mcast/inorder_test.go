@@ -166,7 +166,7 @@ func TestPacketFrames(t *testing.T) {
 	if k := packet.Counters(); k.Sent != 8+200+4 || k.SendErrors > 1 {
 		t.Errorf("%+v", k)
 	}
-	if HeardHere("va", group.Addr()) || !HeardHere("vb", group.Addr()) {
+	if JoinedHere("va", group.Addr()) || !JoinedHere("vb", group.Addr()) {
 		t.Error("who is a member is not known")
 	}
 }

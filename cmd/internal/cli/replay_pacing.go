@@ -91,18 +91,18 @@ func (f *pacingFlags) dial(e *env, c mcast.SendConfig) (mcast.InOrder, error) {
 }
 
 func (f *pacingFlags) open(e *env, c mcast.SendConfig) (s mcast.InOrder, by string, err error) {
-	heard := c.Addr.Addr().IsMulticast() && c.Interface != "" && mcast.HeardHere(c.Interface, c.Addr.Addr())
+	joined := c.Addr.Addr().IsMulticast() && c.Interface != "" && mcast.JoinedHere(c.Interface, c.Addr.Addr())
 	switch {
 	case f.tx == "udp":
 	case f.tx == "packet":
-		if heard {
+		if joined {
 			e.log.Warn("--tx packet: receivers on this host do not hear it", "group", c.Addr, "interface", c.Interface)
 		}
 		if s, err = mcast.DialPacket(c); errors.Is(err, mcast.ErrNoFrames) {
 			return nil, "", faultf("--tx packet: %v: give --tx udp", err)
 		}
 		return s, "packet", err
-	case heard:
+	case joined:
 		e.log.Debug("sent by UDP", "group", c.Addr, "why", "somebody on this host hears the group, who would not hear frames")
 	default:
 		s, err = mcast.DialPacket(c)
