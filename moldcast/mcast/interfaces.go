@@ -27,6 +27,11 @@ func (in *Inbox) Diagnose(line int) string {
 			hints = append(hints, fmt.Sprintf("rp_filter drops packets if there is no route back to their sender: add a route, or run sysctl -w %s=0", strings.Join(keys, "=0 ")))
 		}
 	}
+	for _, l := range in.lines {
+		if l.number == line && l.config.Source.IsValid() {
+			hints = append(hints, fmt.Sprintf("only packets from source=%v are received", l.config.Source))
+		}
+	}
 	if others := interfaceNames(info.Interface); ifi != nil && others != "" {
 		hints = append(hints, fmt.Sprintf("the feed may arrive on another interface (%s)", others))
 	}

@@ -49,7 +49,7 @@ started: what was sent before is fetched while it listens.`,
 	}
 	fl := c.Flags()
 	fl.StringVar(&f.group, "group", "", "multicast group to receive, `G:P`")
-	fl.StringArrayVar(&f.rerequest, "rerequest", nil, "`ADDR` to ask for what is missing, or source: the address that the stream comes from (repeat for more)")
+	fl.StringArrayVar(&f.rerequest, "rerequest", nil, "request server `HOST:PORT[,window=N]`, or source for the sender of the stream (repeat for more); with window=N it holds only the newest N messages")
 	fl.Uint16Var(&f.rerequestPort, "rerequest-port", 0, "port of --rerequest source")
 	fl.Uint64Var(&f.count, "count", 0, "stop after `N` messages; 0 is none")
 	fl.StringVar(&f.output, "output", "", "write the messages to `FILE`; - is stdout")
