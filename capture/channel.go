@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
@@ -46,6 +47,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
+	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, q moldcast.Seq) { r.(*recording).unchecked(q) }
 	c.sink, c.health.lines = newSink(c), make([]condition, len(cfg.Lines))
 	if c.receiver, err = receiver.New(cfg.Receiver, inbox, c.sink); err == nil && len(cfg.Acks.To) > 0 {
 		c.acks, err = newAcker(cfg.Acks, c.log)
@@ -137,6 +139,7 @@ func (c *Channel) review(now moldcast.Instant) {
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
+		rec.noteTail(t, now-moldcast.Instant(c.receiver.Arbiter.Silence()))
 		if now.Sub(rec.statsAt) >= statsEvery {
 			rec.storeStats(t)
 		}

@@ -158,15 +158,15 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		return
 	}
 	if n.Conflicts > h.warned.Conflicts || n.Implausible > h.warned.Implausible {
-		c.log.Warn("packets that contradict the stream were dropped; check for another sender on the group", "conflicts", n.Conflicts, "implausible", n.Implausible)
+		c.log.Warn("packets that contradict the stream were dropped; check for another sender on the group, or a source of repairs with another take", "conflicts", n.Conflicts, "implausible", n.Implausible)
 		h.warnedAt = now
 	}
 	if n.QueueDropped > h.warned.QueueDropped && !h.failing {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
 		h.warnedAt = now
 	}
-	if n.UncheckedJoins > h.warned.UncheckedJoins {
-		c.log.Warn("a recording continues after an interruption, but no source could confirm that the sender has not restarted")
+	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
+		c.log.Warn("packets arrive, but none is recorded; check --session, and source= of the lines", "wrong_session", n.WrongSession)
 		h.warnedAt = now
 	}
 	h.warned = n

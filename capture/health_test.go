@@ -121,3 +121,10 @@ func TestQualityOfLinesIsStoredDuringTheCapture(t *testing.T) {
 		}
 	})
 }
+
+func TestWrongSessionIsLogged(t *testing.T) {
+	virtual(t, false, func(c *Config) { c.Receiver.Arbiter.Sessions = []moldcast.Session{sessionOf(1)} }, func(l *late) {
+		l.sendFor(2 * time.Second)
+		l.logged("packets arrive, but none is recorded", 1)
+	})
+}

@@ -382,15 +382,16 @@ func TestRecoveryAsksForNothingThatIsStreamed(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		after := l.status()
-		if after.NaksSent != before.NaksSent || after.Streamed < before.Streamed+500 || after.MessagesLost != 0 {
+		const checks = 40 // The silent server gets about one a second.
+		if after.NaksSent > before.NaksSent+checks || after.Streamed < before.Streamed+500 || after.MessagesLost != 0 {
 			t.Errorf("before %+v, after %+v", before.Counters, after.Counters)
 		}
-		// A gap that the threshold leaves to requests is asked for meanwhile.
+		// A gap that the threshold leaves to requests is requested meanwhile.
 		l.head += 20
 		l.send(3)
 		time.Sleep(time.Second)
-		if st := l.status(); st.NaksSent == after.NaksSent {
-			t.Errorf("a short gap was not asked for: %+v", st.Counters)
+		if st := l.status(); st.NaksSent < after.NaksSent+5 {
+			t.Errorf("a short gap was not requested: %+v", st.Counters)
 		}
 	}, p)
 }

@@ -200,6 +200,27 @@ func (r *recording) Lose(lost moldcast.Range) {
 	})
 }
 
+// unchecked leaves a permanent record, because the archive cannot show it later.
+func (r *recording) unchecked(q moldcast.Seq) {
+	const text = "no source could confirm that these messages belong to the take; the sender may have restarted"
+	r.log.Warn(text, "from", q)
+	r.sink.background.Go(func() {
+		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: q, LastSeq: q, Reason: text}
+		if err := r.Archive.Audit(entry); err != nil {
+			r.log.Error("the audit log cannot be written", "err", err)
+		}
+	})
+}
+
+// noteTail records the highest gap if it opened before an instant. Only a
+// heartbeat may have announced it, and then the take would look complete after a
+// stop or a crash.
+func (r *recording) noteTail(t *arbiter.Take, before moldcast.Instant) {
+	if g, ok := t.Gaps().Highest(); ok && g.Opened < before && t.Repairing() {
+		r.Expect(g.Next)
+	}
+}
+
 // Close works in the background, because it waits for a sync.
 func (r *recording) Close(t, next *arbiter.Take) {
 	s := r.sink
@@ -210,13 +231,7 @@ func (r *recording) Close(t, next *arbiter.Take) {
 			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
 		}
 	}
-	// Only a heartbeat has announced these, so the archive does not know them yet.
-	_, head := r.View().Bounds()
-	for g := range t.Gaps().Gaps {
-		if g.First >= head && !r.ended && t.Repairing() {
-			r.Hole(moldcast.Hole{Range: g.Range, Reason: moldcast.NotCaptured})
-		}
-	}
+	r.noteTail(t, moldcast.Never)
 	r.storeStats(t)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)

@@ -582,12 +582,13 @@ func (w *world) verdict() {
 			t.Errorf("session %d ends at %d, %v", i, end, ok)
 		}
 	}
-	// Every datagram and message is in one counter.
+	// Every datagram and message is in one counter. Only the messages of an answer
+	// that arrives before its server is checked are in none.
 	if got := n.Packets + n.Malformed + n.Implausible + n.WrongSession; got != w.datagrams.Load() {
 		t.Errorf("%d datagrams counted, %d came: %+v", got, w.datagrams.Load(), n)
 	}
 	got := n.Messages + n.Duplicates + n.Conflicts + n.QueueDropped
-	if came := w.messages.Load() + n.Streamed; n.Malformed+n.Implausible+n.WrongSession == 0 && got != came && !w.peer {
+	if came := w.messages.Load() + n.Streamed; n.Malformed+n.Implausible+n.WrongSession == 0 && (got > came || got < came-w.answered.Load()) && !w.peer {
 		t.Errorf("%d messages counted, %d came: %+v", got, came, n)
 	}
 	if n.Early+n.Late > n.Messages || n.Messages != stored {

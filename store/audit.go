@@ -26,6 +26,7 @@ const (
 	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
 	AuditDamage          AuditEvent = "damage"       // a damaged file was replaced
 	AuditAcknowledged    AuditEvent = "acknowledged" // see Archive.Acknowledge
+	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
 )
 
 // AuditEntry is one line of the audit log.

@@ -33,7 +33,7 @@ func (n *notes) merge(newer notes) {
 type facts struct {
 	Revision     uint64        `json:"revision"`
 	Start        moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
-	Known        moldcast.Seq  `json:"known,omitempty"` // one past the highest lost or refused message
+	Known        moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
 	End          moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
 	SupersededBy string        `json:"superseded_by,omitempty"`
 	Groups       []string      `json:"groups,omitempty"`

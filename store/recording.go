@@ -302,6 +302,12 @@ func (r *Recording) Hole(h moldcast.Hole) {
 	})
 }
 
+// Expect records that the messages below next exist. Those that are not stored
+// are holes, but not lost ones: the durable watermark waits for them.
+func (r *Recording) Expect(next moldcast.Seq) {
+	r.update(func(l *ledger) bool { return l.origin() != 0 && next > l.limit() && !l.ended() && set(&l.Known, next) })
+}
+
 // Mark records a heartbeat or an End of Session.
 func (r *Recording) Mark(m moldcast.Mark) {
 	if m.Next == 0 || m.Kind == moldcast.Data {

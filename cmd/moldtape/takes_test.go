@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -128,6 +129,38 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 		if out := run(t, dir, 0, "verify", "E2E@1"); strings.Contains(out, "no End of Session") == ended {
 			t.Errorf("ended %v, and verify prints %s", ended, out)
 		}
+	}
+}
+
+// Without a source of repairs, nothing can show whether the sender has restarted.
+func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, first := range []moldcast.Seq{1, 1501} {
+		c := startServingCapture(t, dir)
+		sendAll(c.line, packet, first, first+999)
+		c.waitFor(1000)
+		c.stop()
+	}
+	if out := run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1501 `).MatchString(out) {
+		t.Errorf("audit prints %s", out)
+	}
+}
+
+func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := startServingCapture(t, dir, "--heartbeat-interval", "100ms")
+	sendAll(c.line, packet, 1, 1000)
+	c.waitFor(1000)
+	eventually(t, "another process sees the hole", func() bool {
+		_, _ = c.line.Write(moldcast.AppendHeader(nil, session, 1101, 0))
+		return strings.Contains(run(t, dir, 0, "sessions", "--json"), `"missing":100,`)
+	})
+	c.signal(syscall.SIGKILL)
+	c.exit(-1)
+	if out := run(t, dir, 1, "verify"); !strings.Contains(out, "100 missing: 1001..1100") {
+		t.Errorf("verify prints %s", out)
 	}
 }
 

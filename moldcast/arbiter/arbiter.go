@@ -69,6 +69,9 @@ func (a *Arbiter) Silence() time.Duration { return 3 * a.cfg.Heartbeat }
 // recent reports whether at lies within Silence. The instant 0 means never.
 func (a *Arbiter) recent(at moldcast.Instant) bool { return at != 0 && a.now.Sub(at) <= a.Silence() }
 
+// overdue reports whether a sender would have sent a heartbeat since at.
+func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.cfg.Heartbeat*5/4 }
+
 // Offer judges a packet of a line. It copies what it keeps. In all methods, now
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {

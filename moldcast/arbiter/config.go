@@ -23,12 +23,20 @@ type Config struct {
 	// closed after a minute of silence.
 	KeepOpen bool
 
+	// Compared says that the caller has compared the sources of repairs with the
+	// stored messages. They are then not checked again.
+	Compared bool
+
 	// Offline is for packets from a file. Jumps need no confirmation, and the
 	// numbers of sessions, takes and sources are not limited.
 	Offline bool
 
 	// Refused, if set, receives the packets of a file that contradict their take.
 	Refused func(Recording, *Packet)
+
+	// Unchecked, if set, is called when messages from a sequence on are added to a
+	// take although no comparison could show that they belong to it.
+	Unchecked func(Recording, moldcast.Seq)
 }
 
 // Packet is a parsed datagram with its origin.
@@ -37,6 +45,7 @@ type Packet struct {
 	Line   int // 0 to 254
 	Sender netip.AddrPort
 	Stamp  moldcast.Stamp // the arrival time
+	Age    time.Duration  // how long it has waited since then
 	Origin *Origin        // nil unless it is from a file
 }
 
@@ -139,7 +148,7 @@ type Counters struct {
 	WrongSession   uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
 	NaksSent       uint64 `json:"naks_sent"`         // requests to request servers
 	Streamed       uint64 `json:"messages_streamed"` // messages stored from recovery streams
-	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a take continued above a gap although no source confirmed it
+	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a stream or a source of repairs was believed without a comparison
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// newDay is the silence after which a session name is assumed to be reused.
-	newDay = 12 * time.Hour
+	// NewDay is the silence after which a session name is assumed to be reused.
+	NewDay = 12 * time.Hour
 
 	// takeoverWait is how long a stream must pause before another address replaces it.
 	takeoverWait = 20 * time.Millisecond
@@ -125,7 +125,7 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
 	stranger := r.stranger && (t.lowest != 0 || r.data == 0)
-	if stranger && !a.cfg.Offline && (r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
+	if stranger && !a.cfg.Offline && (r.earlier+r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
 		// A pause of the sender is no proof for so little. In the end it is kept
 		// only if it simply continues the take.
 		if !e.final || e.unopposed && !e.forced {
@@ -138,7 +138,8 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 	back := goesBack(r.First, r.from)
 	conflict := r.different > 1 || r.different == 1 && r.agreeing == 0
 	// A standby repeats only the newest numbers of a running session.
-	standby := !back && !t.ended && t.active != 0 && !a.nextDay(r) && (r.homeLive || distance(r.First, r.from) <= maxRepeat)
+	newest := !back && (r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2))
+	standby := newest && !t.ended && t.active != 0 && !a.nextDay(r)
 	if conflict && !standby {
 		return e.ifConfirmed("the sender repeats sequence numbers with other messages")
 	}
@@ -166,18 +167,50 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		return join
 	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):
 		return a.judgeAhead(r, e)
+	case r.First > r.from && !r.known && !r.stranger && !a.cfg.Offline && !a.sparse():
+		return a.judgeOtherLine(r, e)
 	}
+	return join
+}
+
+// judgeOtherLine judges a line that begins above the messages of the other lines.
+// Usually it is only faster, and they soon deliver the same bytes.
+func (a *Arbiter) judgeOtherLine(r *run, e evidence) verdict {
+	match := r.sample(r.home)
+	if match == Unknown && r.Next <= r.home.known {
+		return join // The other lines have announced these messages, and lost them.
+	} else if match == Unknown {
+		match = a.probe(r, e.forced)
+	}
+	switch {
+	case match == Different:
+		return e.ifConfirmed("the lines carry different messages")
+	case match == Same:
+		return join
+	case !e.final:
+		return wait
+	case !e.forced && !a.overdue(r.home.active):
+		return e.ifConfirmed("the lines carry different sequence numbers")
+	}
+	a.noteUnchecked(r.home, r.First)
 	return join
 }
 
 // judgeBack judges a run that goes back and has no conflict.
 func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	t := r.home
-	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0
+	// A line cannot be so slow that it delivers what was sent long before the take began.
+	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0 && (r.same+r.fills > 0 || a.recent(t.began))
+	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest && (a.cfg.Offline || r.Len() <= maxBack)
 	switch {
 	case a.cfg.Offline && r.same == 0 && r.data > 0 && r.packets[0].timed() && a.nextDay(r):
 		return "the session was silent for 12 hours"
-	case slowLine, r.Next >= r.from, r.rivals >= 2, r.known && r.fills >= confirmPackets:
+	case slowLine, r.Next >= r.from, r.known && r.fills >= confirmPackets:
+		return join
+	case t.end != 0 && r.same == 0 && r.data > 0 && !connects && !a.cfg.Offline:
+		// The old sender may still repeat its End of Session while the new one starts.
+		return e.ifConfirmed("the sequence numbers begin again")
+	case r.rivals >= 2:
 		return join
 	case !e.final:
 		return wait
@@ -187,7 +220,6 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	// The parts of a session are imported in any order.
 	first := r.packets[0]
 	earlier := t.active == 0 && first.Stamp <= t.lastStamp || a.cfg.Offline && !first.timed()
-	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest && (a.cfg.Offline || r.Len() <= maxBack)
 	if earlier || connects && !a.nextDay(r) || r.data == 0 && r.First > 1 {
 		return join
 	}
@@ -206,7 +238,7 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
 	case match == Unknown && r.First > r.home.known && !r.homeLive && !a.sparse():
-		a.Counters.UncheckedJoins++
+		a.noteUnchecked(r.home, r.First)
 	}
 	return join
 }
@@ -214,12 +246,12 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 // nextDay reports whether a long silence lies between r and its home.
 func (a *Arbiter) nextDay(r *run) bool {
 	if a.cfg.Offline {
-		return r.home.apart(&r.packets[0].Packet) >= newDay
+		return r.home.apart(&r.packets[0].Packet) >= NewDay
 	}
 	if t := r.home; t.active == 0 {
-		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= newDay
+		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= NewDay
 	}
-	return r.began.Sub(r.home.active) >= newDay
+	return r.began.Sub(r.home.active) >= NewDay
 }
 
 // otherTake looks for an open take that holds the bytes of the run of src. After
@@ -275,6 +307,7 @@ func (a *Arbiter) join(src *source) {
 func (a *Arbiter) reject(src *source) {
 	r := src.run
 	packets := a.endRun(src)
+	src.rejected = r
 	for i, p := range slices.Backward(packets) {
 		switch {
 		case p.match == Same && !r.stranger:

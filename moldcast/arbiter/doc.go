@@ -22,15 +22,20 @@
 //	continues after the End of Session           another take      implausible
 //	is more than 100,000 above the head          see below         implausible
 //	comes from a new address on its line         see below         implausible
+//	begins above the other, running lines        see below         implausible
 //
 // To go back means to begin more than 1,000 below the highest message of the
-// source, or near 1. Another take is an open one
-// that holds the same bytes, or a new one. A new take inherits nothing.
+// source, or near 1. Another take is an open one that holds the same bytes, or a
+// new one. A new take inherits nothing.
 //
 // After a start or a pause, a run may lie above the head, where nothing can be
-// compared. Then the highest stored message is requested (repairs.go). If the
-// answer differs, the run is a new take. Without an answer it is a new take only
-// after 12 hours of silence.
+// compared. Then the highest stored message and one of the run are requested
+// (probe.go). If a source holds both, the run continues the take. If the stored
+// one differs, the run is a new take. Without a proof it is a new take only after
+// 12 hours of silence, or if the other lines continue the take below it.
+//
+// A source of repairs may hold another take. So it must repeat a stored message
+// before its answers are stored, and again while the lines are silent (check.go).
 //
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its sources have left it.

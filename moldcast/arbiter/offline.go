@@ -43,7 +43,7 @@ func (t *Take) apart(p *Packet) time.Duration {
 	case t.history.From == 0, !p.timed() && p.First == t.known:
 		return 0
 	case before > time.Hour && p.First > t.known && p.timed():
-		return max(before, newDay) // Higher numbers cannot precede their take.
+		return max(before, NewDay) // Higher numbers cannot precede their take.
 	}
 	return max(0, before, time.Duration(p.Stamp-t.history.To))
 }
@@ -85,7 +85,7 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 // prolong lets a run of a file wait through a silence. Files often lack the
 // heartbeats that would confirm it, and no client waits for the decision.
 func (a *Arbiter) prolong(r *run) {
-	if a.cfg.Offline && r.rivalAt == 0 && (r.same == 0 || r.bytes < maxEqual) && a.now.Sub(r.began) < newDay {
+	if a.cfg.Offline && r.rivalAt == 0 && (r.same == 0 || r.bytes < maxEqual) && a.now.Sub(r.began) < NewDay {
 		r.due = max(r.due, a.now+1)
 	}
 }
@@ -136,7 +136,7 @@ func (a *Arbiter) storeAnswers(s *session, force bool) {
 		switch t := s.nearest(p); {
 		case !force && (s.runs > 0 || t == nil || t.apart(p) > a.Silence()):
 			return
-		case t == nil || t.first == 0 || t.apart(p) >= newDay:
+		case t == nil || t.first == 0 || t.apart(p) >= NewDay:
 			a.route(s, p)
 		case t.compare(p) == Different || t.ended && t.endsBefore(p):
 			t.refuse(p)

@@ -1,24 +1,12 @@
 package arbiter
 
 import (
-	"bytes"
 	"cmp"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
-)
-
-// An answer names its session but not its take. So where takes could be
-// confused, a stored message is requested first, and the answer is compared.
-const (
-	checkEvery = 10 * time.Millisecond
-	checkLimit = time.Second // without an answer, nothing can be compared
-
-	// A source lacks the stored message if it answers so often for the new one only.
-	probeRounds = 8
 )
 
 // Request is a request to send to a source of repairs.
@@ -26,7 +14,7 @@ type Request struct {
 	moldcast.Range
 	Session moldcast.Session
 	Source  int        // the index in gap.Config.Sources
-	Sender  netip.Addr // of the live stream; invalid if it is not known
+	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // the answer is only compared, and the request is repeated if needed
 
 	take *Take
@@ -36,34 +24,7 @@ type Request struct {
 type Answer struct {
 	Packet
 	Source int // the index in gap.Config.Sources, or gap.Live for an answer in a file
-
-	// FromSender is set if the source is the sender of the live stream. The
-	// answer then counts only for a take with that sender.
-	FromSender bool
 }
-
-// A check finds out whether a source of repairs holds the messages of a take.
-type check struct {
-	match  Match
-	seqs   [2]moldcast.Seq // are requested in turn
-	due    moldcast.Instant
-	tries  int
-	absent int // times that a stream has reported that it does not hold them
-}
-
-// A probe finds out whether a source holds both a run and its home.
-type probe struct {
-	due     moldcast.Instant
-	rounds  int
-	sources []probeResult
-}
-
-type probeResult struct {
-	home, run  Match
-	runAnswers int
-}
-
-func (r probeResult) lacksHome() bool { return r.home == Unknown && r.runAnswers >= probeRounds }
 
 // requester connects a take with its schedule.
 type requester struct{ *Take }
@@ -73,54 +34,35 @@ func (r requester) Room(first moldcast.Seq) bool { return r.rec.Room(first) }
 func (r requester) Lose(lost moldcast.Range)     { r.rec.Lose(lost) }
 
 func (r requester) Request(source int, missing moldcast.Range) {
-	a := r.arbiter
-	a.requests = append(a.requests, Request{missing, r.Session(), source, r.senderAddr(), false, r.Take})
-}
-
-// senderAddr is invalid after a single packet, which could name a victim.
-func (t *Take) senderAddr() netip.Addr {
-	if t.sender == nil || t.packets < 2 {
-		return netip.Addr{}
-	}
-	return t.sender.addr
+	r.request(Request{Range: missing, Source: source}, r.sender)
 }
 
 // requestOne requests the message q for a comparison.
-func (t *Take) requestOne(source int, q moldcast.Seq, sender netip.Addr) {
+func (t *Take) requestOne(source int, q moldcast.Seq, sender *source) {
 	if a := t.arbiter; a.cfg.Gap.Pace.Allow(a.now) {
-		a.requests = append(a.requests, Request{moldcast.Range{First: q, Next: q + 1}, t.Session(), source, sender, true, t})
+		t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, sender)
 	}
 }
 
-// doubt stops the repairs of a session until its sources are checked again,
-// because the run may be a restart.
-func (a *Arbiter) doubt(s *session, r *run) {
-	if !r.doubted && (r.different > 0 || r.same == 0 && r.fills == 0) {
-		r.doubted = true
-		s.distrust()
+// request completes req and queues it for Poll. The sender may be nil.
+func (t *Take) request(req Request, sender *source) {
+	a := t.arbiter
+	if a.cfg.Gap.Sources[req.Source].AtSender {
+		if sender == nil || sender.credit == 0 {
+			return
+		}
+		sender.credit--
+		req.Sender = sender.addr
 	}
+	req.Session, req.take = t.Session(), t
+	a.requests = append(a.requests, req)
 }
 
-func doubted(src *source) bool { return src.run != nil && src.run.doubted }
-
-func (s *session) distrust() {
-	for _, t := range s.takes {
-		clear(t.checks)
-	}
-}
-
-// usable reports whether the answers of a source belong to t.
-func (t *Take) usable(source int) bool {
-	a, s, c := t.arbiter, t.session, &t.checks[source]
-	if c.match != Unknown || t.active == 0 {
-		return c.match == Same
-	}
-	if s.runs > 0 && slices.ContainsFunc(s.sources, doubted) {
-		return false
-	}
-	// The venue's request server belongs to the live stream. A peer may hold
-	// another take, and is believed unchecked only if nothing can be compared.
-	return len(s.takes) == 1 && (!a.cfg.Gap.Sources[source].Stream || t.lowest == 0 || c.absent >= 2*len(c.seqs))
+// earnCredit permits more requests to src, because a datagram has come from it.
+// A forged address thereby gets only a few requests for each forged packet.
+func (src *source) earnCredit() {
+	const perDatagram, most = 4, 4096
+	src.credit = min(src.credit+perDatagram, most)
 }
 
 // poll sends the requests of t that are due, and returns when to call it again.
@@ -132,89 +74,9 @@ func (t *Take) poll() moldcast.Instant {
 	}
 	next := moldcast.Never
 	for source := range t.checks {
-		if c := &t.checks[source]; !t.usable(source) && t.lowest != 0 {
-			if a.now >= c.due {
-				t.sendCheck(source)
-			}
-			next = min(next, c.due)
-		}
+		next = min(next, t.pollCheck(source))
 	}
 	return min(next, t.gaps.Poll(a.now, t.known))
-}
-
-// sendCheck requests two messages in turn. A short ring holds only the newest
-// one, and a slow or incomplete peer only the older one.
-func (t *Take) sendCheck(source int) {
-	c := &t.checks[source]
-	c.seqs = [2]moldcast.Seq{t.head - 1, cmp.Or(c.seqs[1], t.head-1)}
-	// Takes may begin with the same messages, so only the newest ones tell them apart.
-	if missing, _ := t.gaps.Missing(moldcast.Range{First: 1, Next: t.head}); !missing.Empty() && len(t.session.takes) == 1 && t.session.runs == 0 {
-		c.seqs[1] = max(t.lowest, missing.First-1)
-	}
-	t.requestOne(source, c.seqs[c.tries%2], t.senderAddr())
-	c.due = t.arbiter.now.Add(gap.Backoff(checkEvery, checkLimit, c.tries/2))
-	c.tries++
-}
-
-// probe returns how the sources of r compare with its home. It is Pending while
-// answers may still arrive.
-func (a *Arbiter) probe(r *run, final bool) Match {
-	p := &r.probe
-	if p.sources == nil {
-		p.sources = make([]probeResult, len(a.cfg.Gap.Sources))
-	}
-	// The wait delays the repair of live gaps, but only if a source answers at all.
-	limit := checkLimit
-	if r.First > r.home.known && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
-		limit *= 3
-	}
-	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == Pending })
-	final = final || a.now.Sub(r.began) >= limit && p.rounds >= probeRounds && !reading
-	open := false
-	for _, s := range p.sources {
-		compared := s.home == Same || s.home == Different
-		if compared && (s.run == Same || s.run == Unknown && (final || r.data == 0)) {
-			return s.home
-		}
-		open = open || s.run != Different && !s.lacksHome()
-	}
-	if final || !open {
-		return Unknown
-	}
-	if a.now >= p.due {
-		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit/4, p.rounds/probeRounds))
-		p.rounds++
-		sender, newest := r.packets[0].Sender.Addr(), r.dataAt(r.Next)
-		for source := range p.sources {
-			if r.home.requestOne(source, r.home.head-1, sender); newest != nil {
-				r.home.requestOne(source, newest.First, sender)
-			}
-		}
-	}
-	return Pending
-}
-
-// dataAt returns the latest data packet of r that begins at or below q, or nil.
-func (r *run) dataAt(q moldcast.Seq) *Packet {
-	for _, p := range slices.Backward(r.packets) {
-		if p.Kind == moldcast.Data && p.First <= q {
-			return &p.Packet
-		}
-	}
-	return nil
-}
-
-func (r *run) noteAnswer(p *Answer) {
-	result := &r.probe.sources[p.Source]
-	if p.First < r.home.head {
-		result.home = cmp.Or(r.home.compare(&p.Packet), result.home)
-	} else if live := r.dataAt(p.First); live != nil && live.First == p.First {
-		ours, theirs := live.Msgs, p.Msgs
-		if result.run = Different; bytes.Equal(ours.Next(), theirs.Next()) {
-			result.run = Same
-			result.runAnswers++
-		}
-	}
 }
 
 // Repair stores the missing messages of an answer. It reports whether a stream
@@ -234,7 +96,7 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if !stream {
 		a.Counters.Packets++
 	}
-	t := s.takeOf(p)
+	t := a.takeOf(s, p)
 	if t == nil || stream && !t.rec.Room(p.First) {
 		return false
 	}
@@ -243,51 +105,45 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 		t.checks[p.Source] = check{match: Different}
 		return false
 	}
-	if stored := t.repair(p); stream {
+	c := &t.checks[p.Source]
+	stored := t.repair(p)
+	if stream {
 		a.Counters.Streamed += stored
+	}
+	if stored > 0 && c.match == Unknown && c.absent > 0 && !c.counted {
+		c.counted = true
+		a.noteUnchecked(t, p.First)
 	}
 	return true
 }
 
 // takeOf passes an answer to the probes and checks. It returns the take that the
 // answer belongs to, or nil.
-func (s *session) takeOf(p *Answer) (found *Take) {
+func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
+	// A server at the sender answers only for the takes and runs of that sender.
+	answersFor := func(src *source) bool {
+		return !a.cfg.Gap.Sources[p.Source].AtSender || src != nil && src.addr == p.Sender.Addr()
+	}
 	for _, src := range s.sources {
-		if r := src.run; r != nil && r.probe.sources != nil && (!p.FromSender || p.Sender.Addr() == src.addr) {
+		if src.addr == p.Sender.Addr() {
+			src.earnCredit()
+		}
+		if r := src.run; r != nil && r.probe.sources != nil && answersFor(src) {
 			r.noteAnswer(p)
 		}
 	}
 	for _, t := range s.takes {
-		if p.FromSender && p.Sender.Addr() != t.senderAddr() {
+		if !answersFor(t.sender) {
 			continue
 		}
-		if c := &t.checks[p.Source]; c.tries > 0 && c.match != Same && p.First >= c.seqs[1] {
+		if t.checks[p.Source].tries > 0 {
 			t.noteCheck(p)
 		}
-		if t.usable(p.Source) {
+		if t.believes(p.Source) {
 			found = t
 		}
 	}
 	return found
-}
-
-func (t *Take) noteCheck(p *Answer) {
-	switch c := &t.checks[p.Source]; t.compare(&p.Packet) {
-	case Different:
-		if c.match != Different && len(t.session.takes) == 1 && t.session.runs == 0 {
-			t.arbiter.Counters.Conflicts++
-		}
-		c.match = Different
-	case Same:
-		// A source holds one take at a time.
-		for _, other := range t.session.takes {
-			if other.checks[p.Source].match == Same {
-				other.checks[p.Source] = check{due: t.arbiter.now.Add(checkLimit)}
-			}
-		}
-		c.match = Same
-		t.gaps.Hurry(t.arbiter.now, moldcast.Range{First: 1, Next: t.known})
-	}
 }
 
 // repair stores the messages of p that are missing. An answer reveals no others.
@@ -342,6 +198,7 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 	t.wanted = moldcast.Range{First: min(cmp.Or(t.wanted.First, r.First), r.First), Next: t.first}
 	for source, kind := range a.cfg.Gap.Sources {
 		if !kind.Stream && (kind.Window == 0 || uint64(t.known-r.First) <= kind.Window) && a.cfg.Gap.Pace.Allow(now) {
+			t.pollCheck(source)
 			requester{t}.Request(source, r)
 		}
 	}

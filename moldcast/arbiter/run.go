@@ -43,7 +43,9 @@ type source struct {
 	stamp    moldcast.Stamp   // of its newest packet
 	storedAt moldcast.Instant // when it last delivered a new message
 	run      *run             // nil unless packets wait for a decision
+	rejected *run             // the last one, without its packets
 	size     int              // the most messages in one packet
+	credit   int              // requests that may still be sent to its address
 	disputed *Packet          // see Take.dispute
 }
 
@@ -100,6 +102,7 @@ type run struct {
 	queue
 	moldcast.Range       // from its lowest to its highest number
 	home           *Take // the take that it would continue; nil in a new session
+	sender         *source
 	from           moldcast.Seq
 	port           uint16
 	began, due     moldcast.Instant
@@ -112,6 +115,7 @@ type run struct {
 	// These count packets, and are the result of compare.
 	compared, data, ends   int
 	same, different, fills int
+	earlier                int  // packets of rejected runs that it continues
 	agreeing               int  // equal packets since the last conflict
 	streak                 int  // packets since the last equal or rival one
 	consecutive            bool // one packet has exactly continued another
@@ -144,6 +148,7 @@ func (a *Arbiter) route(s *session, p *Packet) {
 		a.Counters.WrongSession++
 		return
 	}
+	src.earnCredit()
 	src.size = max(src.size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
@@ -237,7 +242,7 @@ func (a *Arbiter) continues(src *source, p *Packet) bool {
 		return src.run == nil && t.fitsHole(p)
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
 		return false
-	case p.First > t.known && p.Sender.Port() != src.port:
+	case p.First > t.known && (p.Sender.Port() != src.port || a.overdue(t.active)):
 		return src.near(p.First, t.known, nearPackets)
 	}
 	return !a.jumps(p.First, t.known)
@@ -255,7 +260,7 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 	s, r := src.session, src.run
 	if r == nil {
 		r = &run{
-			Range: p.Range(), home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
+			Range: p.Range(), sender: src, home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
 			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
 		}
 		if !r.known && src.last.take != nil && p.First == src.last.high {
@@ -268,14 +273,24 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 			if !r.homeLive {
 				t.confirmEnd()
 			}
+			r.continueRejected(src.rejected)
 		}
-		src.run = r
+		src.run, src.rejected = r, nil
 		s.runs++
 	} else if p.First == r.Next {
 		r.consecutive = true
 	}
 	r.First, r.Next, r.rivals = min(r.First, p.First), max(r.Next, p.Range().Next), 0
 	a.enqueue(&r.queue, p)
+}
+
+// continueRejected lets r inherit the evidence of a run that it exactly continues.
+// On a very quiet feed, each packet of a restart comes too late for the last one.
+func (r *run) continueRejected(old *run) {
+	if old != nil && old.home == r.home && old.Next == r.First && r.home.active <= old.began {
+		r.First, r.consecutive = old.First, true
+		r.earlier, r.streak, r.different = old.earlier+old.compared, old.streak, old.different
+	}
 }
 
 func (src *source) belongsTo(t *Take) bool { return src.take == t || src.last.take == t }

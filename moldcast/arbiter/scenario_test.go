@@ -155,6 +155,25 @@ var scenarios = []scenario{
 		s.next = 1501
 		s.upTo(2000).rest()
 	}, "a[1..1000] ended b[1..2000] current"},
+	{"joined late; line A pauses and restarts before line B", func(w *world) {
+		old, restarted := w.sender('a', 0, 1), w.sender('b', 0)
+		old.next, old.ring = 50_001, 100
+		old.upTo(51_000).lines = []int{1}
+		for old.upTo(71_000); restarted.next < 20_000; w.wait(time.Millisecond) {
+			restarted.emit(moldcast.Data, 5)
+			old.emit(moldcast.Data, 5)
+		}
+		restarted.lines = []int{0, 1}
+		restarted.upTo(30_000).rest()
+	}, "a[…] b[1..30000] current"},
+	{"a gap is open, and the sender restarts while the line is cut", func(w *world) {
+		s := w.sender('a', 0).upTo(1000)
+		w.requestLoss = 1
+		s.upTo(3000).wait(2 * time.Second)
+		s, w.requestLoss = w.sender('b'), 0.2
+		s.upTo(5000).rest().lines = []int{0}
+		s.upTo(6000).rest()
+	}, "a[…] b[1..6000] current"},
 	{"joined at 1501, then a restart", func(w *world) {
 		s := w.sender('a', 0)
 		s.next, s.ring = 1501, 100
@@ -183,10 +202,16 @@ func TestTakesOnLossyLines(t *testing.T) {
 }
 
 // In an hour of random faults, no take mixes two senders, and the current take
-// equals what the sender has sent whenever the sender rests.
+// equals what the sender has sent whenever the sender rests. Half of the nodes
+// also have a request server that holds another take.
 func TestHostileHour(t *testing.T) {
 	for seed := range uint64(testenv.Size(30, 2)) {
 		w := lossyWorld(t, seed)
+		if seed%4 == 1 || seed%4 == 2 {
+			w.stop()
+			w.cfg.Gap.Sources, w.servers = []gap.Source{{}, {}}, []server{{}, {'z', Range{First: 1, Next: 1 << 40}}}
+			w.start()
+		}
 		s, restarts := w.sender('A', []int{0, 1}[:1+seed%2]...).upTo(300).rest(), 0
 		for w.now < moldcast.Instant(time.Hour) {
 			letter := s.letter
@@ -282,7 +307,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 		for _, r := range missing.Ranges() {
 			fewest += math.Ceil(float64(r.Len())/perAnswer) / (1 - c.requestLoss)
 		}
-		ratio, duplicates := float64(w.requests)/fewest, w.arbiter.Counters.Duplicates
+		ratio, duplicates := float64(w.datagrams)/fewest, w.arbiter.Counters.Duplicates
 		t.Logf("%s: %.2f times the fewest requests, %d duplicates", c.name, ratio, duplicates)
 		if got := fmt.Sprint(w.takes); got != "[a[1..600000] current]" || ratio > 1.3 || c.lines == 1 && duplicates > missing.Count()/20 {
 			t.Errorf("%s: %s", c.name, got)
@@ -313,8 +338,12 @@ func TestUnansweredRequestsAreLimited(t *testing.T) {
 	if w.wait(time.Millisecond); w.requests != gap.MaxOutstanding {
 		t.Errorf("%d requests are outstanding", w.requests)
 	}
-	if w.wait(10 * time.Second); w.requests < 9000 || w.requests > 10_300 {
-		t.Errorf("%d requests in 10 s", w.requests)
+	for range 10 {
+		w.offer(packet(0, 1, 'a', Range{First: 10_000, Next: 10_000}))
+		w.wait(time.Second)
+	}
+	if w.datagrams < 9000 || w.datagrams > 10_300 {
+		t.Errorf("%d requests in 10 s", w.datagrams)
 	}
 	if w.wait(20 * time.Second); w.arbiter.Counters.MessagesLost != 4999 {
 		t.Errorf("%d messages are lost", w.arbiter.Counters.MessagesLost)

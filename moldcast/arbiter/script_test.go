@@ -18,9 +18,11 @@ import (
 )
 
 // TestRules runs the scripts in testdata. The command "new" starts with an empty
-// archive, and "then" continues. The argument "quiet" hides requests and repairs.
+// archive, and "then" continues. The argument "quiet" hides requests and repairs,
+// and "no-checks" hides only the requests for a comparison.
 //
-//	A 1..100 [x] [host=N] [port=N] [session=S]   packets of 10 messages on line A, 0.2 ms apart
+//	A 1..100 [x] [host=N] [port=N] [session=S] [age=MS]
+//	                     packets of 10 messages on line A, 0.2 ms apart
 //	A heartbeat=N, A end=N
 //	server I x 1..100    source I holds these messages
 //	wait D, skip D       time passes, with or without the timers
@@ -42,6 +44,9 @@ func TestRules(t *testing.T) {
 			if d.HasArg("quiet") {
 				out = regexp.MustCompile(`.*: (request|check|repaired) .*\n`).ReplaceAllString(out, "")
 			}
+			if d.HasArg("no-checks") {
+				out = regexp.MustCompile(`.*: check .*\n`).ReplaceAllString(out, "")
+			}
 			return out + w.summary()
 		})
 	})
@@ -54,7 +59,7 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
-		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Source{Stream: i >= servers, Window: window})
+		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Source{Stream: i >= servers, AtSender: d.HasArg("at-sender"), Window: window})
 	}
 	if d.HasArg("only-day") {
 		cfg.Sessions = []moldcast.Session{day}
@@ -111,6 +116,8 @@ func (w *world) sendWords(words []string) {
 			p.Sender = packet(0, byte(n), 0, Range{}).Sender
 		case key == "port":
 			p.Sender = netip.AddrPortFrom(p.Sender.Addr(), uint16(n))
+		case key == "age":
+			p.Age = time.Duration(n) * time.Millisecond
 		case key == "session":
 			p.Session, _ = moldcast.ParseSession(value)
 		case len(key) == 1:

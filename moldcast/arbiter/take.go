@@ -27,6 +27,7 @@ type Take struct {
 	began  moldcast.Instant
 	active moldcast.Instant // when a source last continued it; 0 if it is only loaded
 	joined moldcast.Instant // when it last continued after a silence
+	behind bool             // its newest packet has waited long in a queue
 	closed bool
 
 	packets               int
@@ -268,7 +269,7 @@ func (t *Take) advance(src *source, p *Packet) {
 		src.high, src.port = next, p.Sender.Port()
 	}
 	src.passed, src.newest, src.disputed = src.newest, p.First, nil
-	src.active, t.active = a.now, a.now
+	src.active, t.active, t.behind = a.now, a.now, p.Age > maxDelay
 	if t.session.runs > 0 {
 		t.session.noteRival(src, a.now)
 	}
@@ -326,8 +327,7 @@ func (t *Take) strayAbove(q moldcast.Seq) bool {
 
 func (t *Take) review() {
 	a := t.arbiter
-	// A sender that continues would have sent a heartbeat by now.
-	if a.now.Sub(t.claim.at) >= a.cfg.Heartbeat*5/4 {
+	if a.overdue(t.claim.at) {
 		t.confirmEnd()
 	}
 	for i := range t.lines {

@@ -53,11 +53,12 @@ type world struct {
 	events    *btree.BTreeG[event]
 	serial    int
 
-	takes    []*take
-	full     bool // the archive refuses messages
-	slow     bool // the disk has not answered yet
-	servers  []server
-	requests int
+	takes     []*take
+	full      bool // the archive refuses messages
+	slow      bool // the disk has not answered yet
+	servers   []server
+	requests  int // without checks
+	datagrams int // with checks
 
 	loss, repeat, late, requestLoss float64
 }
@@ -128,7 +129,10 @@ func (w *world) poll() {
 		if r.Empty() || r.First == 0 || r.Len() > moldcast.MaxCount && !w.cfg.Gap.Sources[r.Source].Stream {
 			w.t.Fatalf("the request %+v is not valid", r)
 		}
-		w.requests++
+		if !r.Check {
+			w.requests++
+		}
+		w.datagrams++
 		w.logf("%s %v from %d", map[bool]string{false: "request", true: "check"}[r.Check], r.Range, r.Source)
 		if a := w.arbiter; w.random.Float64() >= w.requestLoss {
 			w.after(2*latency, func() { w.answer(a, r) })
@@ -147,6 +151,7 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		}
 		p := arbiter.Answer{Source: r.Source}
 		p.Session, p.First, p.Msgs, p.Stamp = r.Session, part.First, messages(s.letter, part), epoch+moldcast.Stamp(w.now)
+		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
 		a.Repair(w.now, &p)
 	}
 	if stream && s.letter != 0 && r.Intersect(s.held) != r.Range {

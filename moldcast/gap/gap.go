@@ -46,6 +46,9 @@ type Source struct {
 	// caller reports its end with Finish. A request server sends one packet.
 	Stream bool
 
+	// AtSender is set for a request server at the address of the live stream.
+	AtSender bool
+
 	// Window is the number of newest messages that it holds, or 0 if unknown.
 	// Older ones are not requested from it.
 	Window uint64
@@ -128,6 +131,14 @@ func (s *Schedule) Gaps(yield func(Gap) bool) {
 	if more && !g.Empty() {
 		yield(g)
 	}
+}
+
+// Highest returns the end of the highest missing range, if that is an open gap.
+func (s *Schedule) Highest() (g Gap, ok bool) {
+	if p, ok := s.parts.Max(); ok && !p.lost && p.state != settling {
+		return Gap{p.Range, p.gap.opened, p.tries}, true
+	}
+	return Gap{}, false
 }
 
 // Open is the number of messages in open gaps.

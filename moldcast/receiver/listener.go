@@ -52,6 +52,8 @@ type Listener struct {
 	err      error
 	began    moldcast.Instant
 	warned   bool // about the current silence
+
+	wrongSession sync.Once
 }
 
 // NewListener is like New, with a Delivery in the place of the sink.
@@ -63,6 +65,9 @@ func NewListener(cfg Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err e
 	}
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
+	cfg.Arbiter.Unchecked = func(_ arbiter.Recording, q moldcast.Seq) {
+		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "from", q)
+	}
 	l.Receiver, err = New(cfg, inbox, l)
 	return l, err
 }
@@ -118,6 +123,9 @@ func (l *Listener) watchLine(now moldcast.Instant) {
 	if l.warned = l.silent(now); l.warned && !warned {
 		line := l.inbox.Line(0)
 		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
+	}
+	if c := &l.Arbiter.Counters; c.WrongSession > 0 && c.Packets == 0 && now.Sub(l.began) > l.Arbiter.Silence() {
+		l.wrongSession.Do(func() { l.cfg.Log.Warn("packets arrive, but none is of the wanted session; check --session") })
 	}
 }
 

@@ -138,7 +138,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	var kinds []gap.Source
 	for _, s := range cfg.Servers {
 		r.sources = append(r.sources, server{r, s.Addr})
-		kinds = append(kinds, gap.Source{Window: cmp.Or(s.Window, properties.Window)})
+		kinds = append(kinds, gap.Source{AtSender: !s.Addr.Addr().IsValid(), Window: cmp.Or(s.Window, properties.Window)})
 	}
 	for _, addr := range cfg.Peers.Addrs {
 		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
@@ -183,12 +183,13 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 // work handles one batch. It returns how long the goroutine may then sleep.
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
-	n := 0
+	wall, n := r.cfg.Clock.Wall(), 0
 	for ; n < batchSize; n++ {
 		d := r.inbox.Pop()
 		if d == nil {
 			break
 		}
+		r.packet.Age = time.Duration(wall - d.Stamp)
 		r.receive(now, d)
 	}
 	for range len(r.calls) {

@@ -77,7 +77,7 @@ func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
 		r.Arbiter.Counters.Malformed++
 		return
 	}
-	p.Packet.Packet.Packet, p.FromSender = parsed, !r.cfg.Servers[p.Source].Addr.IsValid()
+	p.Packet.Packet.Packet = parsed
 	r.Arbiter.Repair(now, p)
 }
 
@@ -85,7 +85,7 @@ func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
 // the group, and reports whether it was one.
 func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
 	p := &r.packet
-	p.Source, p.FromSender = slices.IndexFunc(r.cfg.Servers, func(s Server) bool { return s.Addr == p.Sender }), false
+	p.Source = slices.IndexFunc(r.cfg.Servers, func(s Server) bool { return s.Addr == p.Sender })
 	if p.Source < 0 || !r.Arbiter.Retransmitted(&p.Packet) {
 		return false
 	}

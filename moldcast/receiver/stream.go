@@ -136,7 +136,11 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 	if c := s.conn; c != nil && (c.session != req.Session || c.next > req.First || req.First-c.next > maxSkip) {
 		s.disconnect()
 	}
-	for timeout := streamTimeout; !req.Empty(); {
+	timeout := streamTimeout
+	if s.conn != nil && req.Check {
+		timeout = soup.Beat // No login reports that the peer lacks the message.
+	}
+	for !req.Empty() {
 		if s.conn == nil {
 			if s.conn, err = cfg.connect(ctx, s.addr, cfg.Peers.login(req.Session, req.First)); err != nil {
 				return err

@@ -184,6 +184,7 @@ func newAuditCmd(e *env) *cobra.Command {
 		Use:   "audit",
 		Short: "Print the audit log and check its chain",
 		Long: `Print each removal, hold, release, repair and snapshot, with user, time and reason.
+An entry "unchecked" marks where a capture could not rule out a restart of the sender.
 
 Each line of audit.log holds the SHA-256 of the line before it. A line that was
 changed, removed or inserted breaks this chain, and the exit code is 1. The chain

@@ -127,7 +127,7 @@ func (s *Server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) er
 func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilence func() error) (err error) {
 	cfg := f.Config
 	cfg.EnsureDefaults()
-	cfg.Arbiter.KeepOpen, cfg.Arbiter.Gap.Budget = true, budget
+	cfg.Arbiter.KeepOpen, cfg.Arbiter.Compared, cfg.Arbiter.Gap.Budget = true, true, budget
 	if f.Listen != nil {
 		if cfg.Requests, err = f.Listen(); err != nil {
 			return err
@@ -196,14 +196,12 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 	return p.Msgs.Len(), nil
 }
 
-// Compare accepts the source, because Run compares far more than the arbiter would.
-func (f *fetch) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
-
 // The other methods concern live lines, and a repair has none.
 
 func (*fetch) Create(moldcast.Session, string) (arbiter.Recording, error) {
 	return nil, arbiter.ErrUnwanted
 }
+func (*fetch) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match    { return arbiter.Unknown }
 func (*fetch) CompareRecent(moldcast.Seq, moldcast.Messages) (int, int) { return 0, 0 }
 func (*fetch) Room(moldcast.Seq) bool                                   { return true }
 func (*fetch) Start(moldcast.Seq)                                       {}

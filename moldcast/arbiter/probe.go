@@ -1,0 +1,144 @@
+package arbiter
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+// A probe finds out whether a source holds both a run and its home. A source that
+// holds only the home proves nothing, because it may have missed the restart too.
+type probe struct {
+	due     moldcast.Instant
+	rounds  int
+	sources []probeResult
+}
+
+type probeResult struct {
+	home, run  Match
+	runAnswers int
+	waiting    *Packet // the answer for the home, while the disk is being read
+}
+
+func (r probeResult) lacksHome() bool { return r.home == Unknown && r.runAnswers >= serverRounds }
+
+// probe returns how the sources of r compare with its home. It is Pending while
+// answers may still arrive.
+func (a *Arbiter) probe(r *run, final bool) Match {
+	p := &r.probe
+	r.updateProbe()
+	// The wait delays the repair of live gaps, but only if a source answers at all.
+	limit := checkLimit
+	if r.First > r.home.known && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
+		limit *= 3
+	}
+	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == Pending })
+	final = final || a.now.Sub(r.began) >= limit && p.rounds >= serverRounds && !reading
+	match, open := r.conclusion()
+	if final || !open {
+		return match
+	}
+	if a.now >= p.due {
+		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit/4, p.rounds/serverRounds))
+		p.rounds++
+		for source := range p.sources {
+			if newest := r.newest(); newest != 0 {
+				r.home.requestOne(source, newest, r.sender)
+			}
+			r.home.requestOne(source, r.home.head-1, r.sender)
+		}
+	}
+	return Pending
+}
+
+// updateProbe begins the probe, or repeats the comparisons that wait for the disk.
+func (r *run) updateProbe() {
+	p := &r.probe
+	if p.sources == nil {
+		// A short ring may have shown other messages during the silence, and have forgotten them.
+		p.sources = make([]probeResult, len(r.home.checks))
+		for i, c := range r.home.checks {
+			if c.match == Different {
+				p.sources[i].home = Different
+			}
+		}
+	}
+	for i, s := range p.sources {
+		if s.home == Pending {
+			p.sources[i].home = r.home.compare(s.waiting)
+		}
+	}
+}
+
+// conclusion returns what the answers show so far, and whether more could change it.
+func (r *run) conclusion() (match Match, open bool) {
+	for _, s := range r.probe.sources {
+		switch {
+		case s.home == Same && (s.run == Same || r.newest() == 0):
+			return Same, false
+		case s.run == Different || s.lacksHome():
+		case s.home == Different && s.run == Same && r.data > 0:
+			return Different, false
+		case s.home == Different:
+			// This source may itself hold a third take, so the others come first.
+			match, open = Different, open || r.data > 0
+		default:
+			open = true
+		}
+	}
+	return match, open
+}
+
+// newest returns a message of r that its home does not hold, or 0. In a run
+// without messages, it is the last one that a heartbeat announces.
+func (r *run) newest() moldcast.Seq {
+	if p := r.dataAt(r.Next); p != nil {
+		return p.First
+	}
+	if r.First > r.home.head {
+		return r.First - 1
+	}
+	return 0
+}
+
+// dataAt returns the latest data packet of r that begins at or below q, or nil.
+func (r *run) dataAt(q moldcast.Seq) *Packet {
+	for _, p := range slices.Backward(r.packets) {
+		if p.Kind == moldcast.Data && p.First <= q {
+			return &p.Packet
+		}
+	}
+	return nil
+}
+
+func (r *run) noteAnswer(p *Answer) {
+	result, live := &r.probe.sources[p.Source], r.dataAt(p.First)
+	switch {
+	case p.First < r.home.head:
+		if result.home = cmp.Or(r.home.compare(&p.Packet), result.home); result.home == Pending {
+			result.waiting = new(p.clone())
+		}
+	case r.data == 0 && p.First == r.newest():
+		result.noteRun()
+	case live == nil || live.First != p.First:
+	case sameFirstMessage(live.Msgs, p.Msgs):
+		result.noteRun()
+	default:
+		result.run = Different
+	}
+}
+
+func sameFirstMessage(a, b moldcast.Messages) bool { return bytes.Equal(a.Next(), b.Next()) }
+
+// noteRun notes that the source holds the run. It may just have begun a take for
+// it, so it must send the message of the home again.
+func (r *probeResult) noteRun() {
+	if r.run != Same && r.home != Different {
+		r.home = Unknown
+	}
+	r.run = Same
+	r.runAnswers++
+}
