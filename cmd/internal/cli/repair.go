@@ -36,8 +36,9 @@ directory of another archive. An archive also supplies the original times and
 packets, and its snapshots.
 
 The messages next to each hole are compared with the source first. If they
-differ, the source has another take, and the repair stops. Each fill is written
-to the audit log. Ctrl-C keeps what was filled.
+differ, the source has another take, and the repair stops. From an archive with
+several takes, the one with equal messages is used. Each fill is written to the
+audit log. Ctrl-C keeps what was filled.
 
 A damaged file that costs no message is acknowledged in the audit log, also
 without --from. After that, verify lists it as a note instead of a fault.
@@ -74,18 +75,11 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	if f.budget <= 0 {
 		return usagef("--nak-budget %v: want more than 0", f.budget)
 	}
-	ref, err := e.findIdle(name)
+	job := &repairRun{env: e}
+	defer job.closeSources()
+	err := job.openSources(name, f)
 	if err != nil {
 		return err
-	}
-	job := &repairRun{env: e, ref: ref, report: repairReport{Session: ref.String()}}
-	defer job.closeSources()
-	for _, s := range f.from {
-		src, done, err := e.repairSource(s, ref, f)
-		if err != nil {
-			return err
-		}
-		job.sources, job.closers = append(job.sources, src), append(job.closers, done)
 	}
 	if job.archive, err = e.openBatch(); err != nil {
 		return err
@@ -104,25 +98,6 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	return interrupted(ctx, err)
 }
 
-// findIdle finds a recording that no process writes. It only reads, so a wrong
-// --archive creates nothing.
-func (e *env) findIdle(name string) (store.Ref, error) {
-	a, err := e.openArchive()
-	if err != nil {
-		return store.Ref{}, err
-	}
-	defer a.Close()
-	ref, err := a.Find(name)
-	if err != nil {
-		return ref, err
-	}
-	v, err := a.View(ref)
-	if err == nil && v.Activity().Writing {
-		err = errCaptured(ref)
-	}
-	return ref, err
-}
-
 // repairRun is the repair of one recording.
 type repairRun struct {
 	env     *env
@@ -134,6 +109,38 @@ type repairRun struct {
 	started bool // report describes the holes
 	report  repairReport
 	failed  *repair.SourcesError // set if sources failed and holes remain
+}
+
+// openSources finds a recording that no process writes, and opens its sources. It
+// only reads, so a wrong --archive creates nothing.
+func (r *repairRun) openSources(name string, f repairFlags) error {
+	a, err := r.env.openArchive()
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	if r.ref, err = a.Find(name); err != nil {
+		return err
+	}
+	r.report.Session = r.ref.String()
+	ours, err := a.View(r.ref)
+	if err != nil {
+		return err
+	}
+	if ours.Activity().Writing {
+		return errCaptured(r.ref)
+	}
+	for _, s := range f.from {
+		switch src, done, err := r.env.repairSource(s, ours, f); {
+		case errors.Is(err, store.ErrNotFound) && len(f.from) > 1:
+			r.env.log.Warn("a source does not hold the session", "err", err)
+		case err != nil:
+			return err
+		default:
+			r.sources, r.closers = append(r.sources, src), append(r.closers, done)
+		}
+	}
+	return nil
 }
 
 func (r *repairRun) closeSources() {
@@ -200,6 +207,8 @@ func (r *repairRun) verdict() error {
 		}
 		if len(r.sources) == 0 {
 			text += "; --from host:port or --from DIR names a source of the messages"
+		} else {
+			text += "; no source holds these messages"
 		}
 		return faultf("%s", text)
 	}
@@ -252,7 +261,7 @@ func errCaptured(ref store.Ref) error {
 }
 
 // repairSource opens one --from. The function done closes it.
-func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.Source, done func(), err error) {
+func (e *env) repairSource(s string, ours *store.View, f repairFlags) (src repair.Source, done func(), err error) {
 	if st, err := os.Stat(s); err == nil && st.IsDir() {
 		if same(s, e.archiveDir()) {
 			return nil, nil, usagef("--from %s: is the archive to repair; want another one", s)
@@ -261,7 +270,7 @@ func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.S
 		if err != nil {
 			return nil, nil, fmt.Errorf("--from %s: %w", s, err)
 		}
-		from, err := repair.OpenArchive(a, ref, e.log)
+		from, err := repair.OpenArchive(a, ours, e.log)
 		if err != nil {
 			a.Close()
 			return nil, nil, fmt.Errorf("--from %s: %w", s, err)
@@ -270,7 +279,7 @@ func (e *env) repairSource(s string, ref store.Ref, f repairFlags) (src repair.S
 	}
 	cfg, err := f.receiverFor(s)
 	cfg.Log = e.log
-	return &repair.Server{Session: ref.Session, Config: cfg, Budget: f.budget}, func() {}, err
+	return &repair.Server{Session: ours.Ref().Session, Config: cfg, Budget: f.budget}, func() {}, err
 }
 
 // receiverFor configures a receiver for a --from that names a server.

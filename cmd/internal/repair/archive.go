@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -20,35 +22,54 @@ type Archive struct {
 	log  *slog.Logger
 }
 
-// OpenArchive looks for ref in a: the same channel, session and take, or the
-// one recording that a has of the session. Errors wrap store.ErrNotFound or
-// store.ErrAmbiguous.
-func OpenArchive(a *store.Archive, ref store.Ref, log *slog.Logger) (*Archive, error) {
-	v, err := a.View(ref)
-	if errors.Is(err, store.ErrNotFound) {
-		var all []store.Info
-		if all, err = a.Sessions(); err != nil {
-			return nil, err
-		}
-		var found []store.Ref
-		for _, i := range all {
-			if r := i.Ref(); r.Session == ref.Session {
-				found = append(found, r)
-			}
-		}
-		switch len(found) {
-		case 0:
-			return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
-		case 1:
-			v, err = a.View(found[0])
-		default:
-			return nil, fmt.Errorf("%w: %s has %v, not %v", store.ErrAmbiguous, a.Dir(), found, ref)
-		}
-	}
+// OpenArchive selects the recording of a that can repair ours. Take numbers are
+// local to an archive, so it prefers a take with equal messages, and then one
+// that cannot be compared. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+func OpenArchive(a *store.Archive, ours *store.View, log *slog.Logger) (*Archive, error) {
+	ref := ours.Ref()
+	all, err := a.Sessions()
 	if err != nil {
 		return nil, err
 	}
-	return &Archive{a: a, v: v, name: a.Dir() + ":" + v.Ref().String(), log: log}, nil
+	byMatch := map[arbiter.Match][]store.Ref{}
+	for _, info := range all {
+		if r := info.Ref(); r.Session == ref.Session {
+			v, err := a.View(r)
+			if err != nil {
+				return nil, err
+			}
+			match := compareNewest(ours, v)
+			byMatch[match] = append(byMatch[match], r)
+		}
+	}
+	// Run refuses a different take, and names the message that differs.
+	for _, match := range []arbiter.Match{arbiter.Same, arbiter.Unknown, arbiter.Different} {
+		found := byMatch[match]
+		switch {
+		case len(found) == 0:
+			continue
+		case slices.Contains(found, ref):
+			found = []store.Ref{ref}
+		case len(found) > 1 && match == arbiter.Unknown:
+			return nil, fmt.Errorf("%w: %s has %v, not %v", store.ErrAmbiguous, a.Dir(), found, ref)
+		}
+		v, err := a.View(found[len(found)-1])
+		return &Archive{a: a, v: v, name: fmt.Sprintf("%s:%v", a.Dir(), found[len(found)-1]), log: log}, err
+	}
+	return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
+}
+
+// compareNewest compares the highest message that two recordings hold, because
+// takes may begin with the same messages. A damaged one counts as not held.
+func compareNewest(ours, theirs *store.View) arbiter.Match {
+	common := intersect(ours.Coverage(), theirs.Coverage())
+	if len(common) == 0 {
+		return arbiter.Unknown
+	}
+	q := common[len(common)-1].Next - 1
+	framed, n, _ := theirs.Append(nil, q, 1, 1, true)
+	c, _ := ours.Compare(q, moldcast.MessagesOf(framed, n), true)
+	return arbiter.MatchOf(c.Same, c.Different)
 }
 
 // Name implements Source.

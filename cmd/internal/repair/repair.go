@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -135,9 +136,10 @@ func (r *run) from(ctx context.Context, src Source) error {
 	if len(holes) == 0 {
 		return nil
 	}
+	before := r.res.Compared
 	err := r.compare(ctx, src, holes)
 	if err == nil {
-		err = r.fill(ctx, src, holes)
+		err = r.fill(ctx, src, holes, r.res.Compared > before)
 	}
 	var end stop
 	switch {
@@ -170,8 +172,7 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 	if err := src.Reach(ctx, edges, rangesOf(holes)); err != nil {
 		return err
 	}
-	before := r.res.Compared
-	err := src.Fetch(ctx, edges, func(p moldcast.Piece) error {
+	return src.Fetch(ctx, edges, func(p moldcast.Piece) error {
 		c, err := r.w.View().Compare(p.First, p.Msgs, true)
 		if err != nil {
 			return stop{fmt.Errorf("comparing %v: %w", p.Range(), err)}
@@ -183,10 +184,6 @@ func (r *run) compare(ctx context.Context, src Source, holes []moldcast.Hole) er
 		r.progress(src)
 		return nil
 	})
-	if err == nil && r.res.Compared == before {
-		r.log.Warn("the source holds none of the messages next to the holes, so it could not be compared", "session", r.w.Ref(), "source", src.Name())
-	}
-	return err
 }
 
 // edges returns the stored messages that src may hold and that are nearest to holes.
@@ -270,12 +267,18 @@ func closest(holes []moldcast.Hole, q moldcast.Seq) moldcast.Range {
 	return best
 }
 
-// fill fetches what is missing and stores it.
-func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole) error {
+// fill fetches what is missing and stores it. If the source could not be compared,
+// only the times of its messages can show that they are from another day.
+func (r *run) fill(ctx context.Context, src Source, holes []moldcast.Hole, compared bool) error {
+	if !compared {
+		r.log.Warn("the source holds none of the messages next to the holes, so it could not be compared", "session", r.w.Ref(), "source", src.Name())
+	}
 	var got moldcast.Set
 	err := src.Fetch(ctx, rangesOf(holes), func(p moldcast.Piece) error {
 		if p.Time == 0 {
 			p.Time = timeOf(holes, p.First, p.Arrival)
+		} else if apart := time.Duration(p.Time - timeOf(holes, p.First, p.Time)).Abs(); !compared && apart >= arbiter.NewDay {
+			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
 		n, err := r.w.Append(p)
 		if err != nil {
