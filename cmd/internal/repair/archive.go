@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -23,53 +22,60 @@ type Archive struct {
 }
 
 // OpenArchive selects the recording of a that can repair ours. Take numbers are
-// local to an archive, so it prefers a take with equal messages, and then one
-// that cannot be compared. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// local to an archive, so it prefers the take whose messages are equal furthest.
+// Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func OpenArchive(a *store.Archive, ours *store.View, log *slog.Logger) (*Archive, error) {
 	ref := ours.Ref()
 	all, err := a.Sessions()
 	if err != nil {
 		return nil, err
 	}
-	byMatch := map[arbiter.Match][]store.Ref{}
+	var best []*store.View // equally good ones
+	var bestScore moldcast.Seq
 	for _, info := range all {
-		if r := info.Ref(); r.Session == ref.Session {
-			v, err := a.View(r)
-			if err != nil {
-				return nil, err
-			}
-			match := compareNewest(ours, v)
-			byMatch[match] = append(byMatch[match], r)
-		}
-	}
-	// Run refuses a different take, and names the message that differs.
-	for _, match := range []arbiter.Match{arbiter.Same, arbiter.Unknown, arbiter.Different} {
-		found := byMatch[match]
-		switch {
-		case len(found) == 0:
+		if info.Ref().Session != ref.Session {
 			continue
-		case slices.Contains(found, ref):
-			found = []store.Ref{ref}
-		case len(found) > 1 && match == arbiter.Unknown:
-			return nil, fmt.Errorf("%w: %s has %v, not %v", store.ErrAmbiguous, a.Dir(), found, ref)
 		}
-		v, err := a.View(found[len(found)-1])
-		return &Archive{a: a, v: v, name: fmt.Sprintf("%s:%v", a.Dir(), found[len(found)-1]), log: log}, err
+		v, err := a.View(info.Ref())
+		if err != nil {
+			return nil, err
+		}
+		if score := agreement(ours, v); best == nil || score > bestScore {
+			best, bestScore = []*store.View{v}, score
+		} else if score == bestScore {
+			best = append(best, v)
+		}
 	}
-	return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
+	i := slices.IndexFunc(best, func(v *store.View) bool { return v.Ref() == ref })
+	switch {
+	case best == nil:
+		return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
+	case i < 0 && len(best) > 1 && bestScore == incomparable:
+		return nil, fmt.Errorf("%w: %s has %v and %v, not %v", store.ErrAmbiguous, a.Dir(), best[0].Ref(), best[1].Ref(), ref)
+	}
+	v := best[max(i, 0)] // Run refuses a different take, and names the message that differs.
+	return &Archive{a: a, v: v, name: a.Dir() + ":" + v.Ref().String(), log: log}, nil
 }
 
-// compareNewest compares the highest message that two recordings hold, because
-// takes may begin with the same messages. A damaged one counts as not held.
-func compareNewest(ours, theirs *store.View) arbiter.Match {
+// The lowest results of agreement.
+const different, incomparable = 0, 1
+
+// agreement compares the highest message that two recordings hold, because takes
+// may begin with the same messages. If it is equal, the result is one past it.
+func agreement(ours, theirs *store.View) moldcast.Seq {
 	common := intersect(ours.Coverage(), theirs.Coverage())
 	if len(common) == 0 {
-		return arbiter.Unknown
+		return incomparable
 	}
-	q := common[len(common)-1].Next - 1
-	framed, n, _ := theirs.Append(nil, q, 1, 1, true)
-	c, _ := ours.Compare(q, moldcast.MessagesOf(framed, n), true)
-	return arbiter.MatchOf(c.Same, c.Different)
+	next := common[len(common)-1].Next
+	framed, n, _ := theirs.Append(nil, next-1, 1, 1, true) // A damaged message cannot be compared.
+	switch c, _ := ours.Compare(next-1, moldcast.MessagesOf(framed, n), true); {
+	case c.Different > 0:
+		return different
+	case c.Same > 0:
+		return next
+	}
+	return incomparable
 }
 
 // Name implements Source.
