@@ -22,14 +22,15 @@ const (
 
 // A check finds out whether a source of repairs holds the messages of a take.
 type check struct {
-	match Match
-	at    moldcast.Instant // when the source last sent equal bytes
+	match      Match
+	equalAt    moldcast.Instant // when the source last sent equal bytes
+	answeredAt moldcast.Instant // when it last sent missing messages
 
-	seqs  [2]moldcast.Seq // are requested in turn
-	due   moldcast.Instant
-	tries int // since the last equal bytes
+	newest, older moldcast.Seq // are requested in turn
+	due           moldcast.Instant
+	tries         int // since the last equal bytes
 
-	absent  int          // rounds in which the source did not hold seqs
+	absent  int          // rounds in which the source held neither of them
 	witness moldcast.Seq // another message that a server has sent in this round, or 0
 	counted bool         // in Counters.UncheckedJoins
 }
@@ -53,39 +54,61 @@ func (t *Take) alone() bool {
 	return t.active != 0 && len(s.takes) == 1 && (s.runs == 0 || !slices.ContainsFunc(s.sources, doubted))
 }
 
-// upToDate reports whether a restart of a source would have been noticed. That
-// is not so while the lines are silent, or while their packets wait in a queue.
-func (t *Take) upToDate(source int) bool {
-	a, checked := t.arbiter, t.checks[source].at
-	switch {
+// upToDate reports whether a restart of a source since an instant would have been
+// noticed. That is not so while the lines are silent, or while their packets wait
+// in a queue.
+func (t *Take) upToDate(since moldcast.Instant) bool {
+	switch a := t.arbiter; {
 	case a.cfg.Compared || t.lowest == 0:
 		return true
-	case t.behind:
-		return checked != 0 && a.now.Sub(checked) <= maxDelay
+	case t.behind && !a.overdue(t.active):
+		return since != 0 && a.now.Sub(since) <= maxDelay
+	default:
+		return !a.overdue(max(t.active, since))
 	}
-	return !a.overdue(max(t.active, checked))
 }
 
-// trusts reports whether a source needs no check now.
-func (t *Take) trusts(source int) bool { return t.believes(source) && t.upToDate(source) }
-
-// usable reports whether a source may receive requests. The first request to a
-// server directly follows the check, so that the check does not delay a repair.
+// usable reports whether a source may receive requests. A check delays no repair:
+// a source that keeps answering stays usable, and the first request to a server
+// directly follows its check.
 func (t *Take) usable(source int) bool {
-	unchecked := t.checks[source].match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Stream
-	return t.trusts(source) || unchecked && t.alone() && t.upToDate(source)
+	c := &t.checks[source]
+	unchecked := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Stream
+	return t.believes(source) && t.upToDate(max(c.equalAt, c.answeredAt)) || unchecked && t.alone() && !t.arbiter.overdue(t.active)
 }
 
 // doubt stops the repairs of a session until its sources are checked again,
 // because the run may be a restart.
 func (a *Arbiter) doubt(s *session, r *run) {
-	if !r.doubted && (r.different > 0 || r.same == 0 && r.fills == 0) {
+	if !r.doubted && (r.different > 0 || r.same == 0 && r.fills == 0 && !r.afterCut()) {
 		r.doubted = true
 		s.distrust()
 	}
 }
 
 func doubted(src *source) bool { return src.run != nil && src.run.doubted }
+
+// mayRestart reports whether a sender of t seems to have restarted: a doubted run
+// has gone back in t, or a newer take is being received.
+func (t *Take) mayRestart() bool {
+	return slices.ContainsFunc(t.session.sources, func(src *source) bool {
+		newer := src.take != nil && src.take.began > t.began && src.take.followedBy(src)
+		return newer || doubted(src) && src.run.home == t && goesBack(src.run.First, src.run.from)
+	})
+}
+
+// recheck reports whether an answer must wait for another check. A server that
+// suddenly sends the first messages, which it has lacked so far, may have restarted.
+func (t *Take) recheck(p *Answer) bool {
+	c := &t.checks[p.Source]
+	if c.match != Same || p.First > t.first+maxRepeat || !t.gaps.Failing(p.First) {
+		return false
+	}
+	if t.rechecked = !t.rechecked; t.rechecked {
+		*c = check{}
+	}
+	return t.rechecked
+}
 
 func (s *session) distrust() {
 	for _, t := range s.takes {
@@ -95,13 +118,17 @@ func (s *session) distrust() {
 
 // pollCheck checks a source if necessary, and returns when to call it again.
 func (t *Take) pollCheck(source int) moldcast.Instant {
-	if t.trusts(source) || t.lowest == 0 || !t.rec.Room(t.firstMissing()) {
+	a, c := t.arbiter, &t.checks[source]
+	switch {
+	case t.believes(source) && t.upToDate(c.equalAt), t.lowest == 0, !t.rec.Room(t.firstMissing()):
 		return moldcast.Never
-	}
-	if t.arbiter.now >= t.checks[source].due {
+	case a.now < c.due:
+	case a.cfg.Gap.Pace.Allow(a.now):
 		t.sendCheck(source)
+	default:
+		return a.now.Add(time.Millisecond)
 	}
-	return t.checks[source].due
+	return c.due
 }
 
 // firstMissing returns the lowest missing message, or else the head.
@@ -111,15 +138,23 @@ func (t *Take) firstMissing() moldcast.Seq {
 }
 
 // sendCheck requests two messages in turn. A short ring holds only the newest
-// one, and a slow or incomplete peer only the older one.
+// one, and an incomplete peer only the older one.
 func (t *Take) sendCheck(source int) {
 	c := &t.checks[source]
-	c.seqs = [2]moldcast.Seq{t.head - 1, cmp.Or(c.seqs[1], t.head-1)}
-	// Takes may begin with the same messages, so only the newest ones tell them apart.
-	if len(t.session.takes) == 1 && t.session.runs == 0 {
-		c.seqs[1] = max(t.lowest, t.firstMissing()-1)
+	if c.tries%2 == 0 {
+		c.newest = t.head - 1
 	}
-	t.requestOne(source, c.seqs[c.tries%2], t.sender)
+	// Takes may begin with the same messages, so only the newest ones tell them apart.
+	if c.older = cmp.Or(c.older, c.newest); len(t.session.takes) == 1 && t.session.runs == 0 {
+		c.older = max(t.lowest, t.firstMissing()-1)
+	}
+	// A server that is slightly behind holds the newest message one round later.
+	if c.tries%2 == 0 || c.newest != c.older && !t.arbiter.cfg.Gap.Sources[source].Stream {
+		t.requestOne(source, c.newest, t.sender)
+	}
+	if c.tries%2 == 1 {
+		t.requestOne(source, c.older, t.sender)
+	}
 	if c.witness != 0 {
 		t.requestOne(source, c.witness, t.sender)
 		c.witness = 0
@@ -145,7 +180,7 @@ func (t *Take) noteCheck(p *Answer) {
 			a.Counters.Conflicts++
 		}
 		c.match = Different
-	case p.First >= c.seqs[1]:
+	case p.First >= min(c.older, c.newest):
 		t.confirm(p.Source)
 	}
 }
@@ -161,7 +196,7 @@ func (t *Take) confirm(source int) {
 			other.checks[source] = check{due: now.Add(checkLimit)}
 		}
 	}
-	t.checks[source] = check{match: Same, at: now}
+	t.checks[source] = check{match: Same, equalAt: now}
 }
 
 // noteUnchecked reports that the messages from q on may belong to another take.

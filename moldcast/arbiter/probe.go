@@ -32,7 +32,7 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 	r.updateProbe()
 	// The wait delays the repair of live gaps, but only if a source answers at all.
 	limit := checkLimit
-	if r.First > r.home.known && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
+	if r.First > r.home.known && !r.afterCut() && !slices.ContainsFunc(p.sources, probeResult.lacksHome) {
 		limit *= 3
 	}
 	reading := slices.ContainsFunc(p.sources, func(s probeResult) bool { return s.home == Pending })
@@ -41,12 +41,17 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 	if final || !open {
 		return match
 	}
-	if a.now >= p.due {
+	if a.now >= p.due && a.cfg.Gap.Pace.Allow(a.now) {
 		p.due = a.now.Add(gap.Backoff(checkEvery, checkLimit/4, p.rounds/serverRounds))
 		p.rounds++
+		// A short ring holds only the end of the run, and a slow source only its start.
+		q := r.newest()
+		if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
+			q = first.First
+		}
 		for source := range p.sources {
-			if newest := r.newest(); newest != 0 {
-				r.home.requestOne(source, newest, r.sender)
+			if q != 0 {
+				r.home.requestOne(source, q, r.sender)
 			}
 			r.home.requestOne(source, r.home.head-1, r.sender)
 		}
@@ -82,7 +87,7 @@ func (r *run) conclusion() (match Match, open bool) {
 		case s.run == Different || s.lacksHome():
 		case s.home == Different && s.run == Same && r.data > 0:
 			return Different, false
-		case s.home == Different:
+		case s.home == Different && !r.afterCut():
 			// This source may itself hold a third take, so the others come first.
 			match, open = Different, open || r.data > 0
 		default:
@@ -90,6 +95,11 @@ func (r *run) conclusion() (match Match, open bool) {
 		}
 	}
 	return match, open
+}
+
+// afterCut reports whether r only follows a short loss of the same socket's packets.
+func (r *run) afterCut() bool {
+	return r.known && r.homeLive && r.port == r.sender.port && r.First > r.from
 }
 
 // newest returns a message of r that its home does not hold, or 0. In a run

@@ -39,30 +39,21 @@ func (r requester) Request(source int, missing moldcast.Range) {
 
 // requestOne requests the message q for a comparison.
 func (t *Take) requestOne(source int, q moldcast.Seq, sender *source) {
-	if a := t.arbiter; a.cfg.Gap.Pace.Allow(a.now) {
-		t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, sender)
-	}
+	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, sender)
 }
 
 // request completes req and queues it for Poll. The sender may be nil.
 func (t *Take) request(req Request, sender *source) {
 	a := t.arbiter
 	if a.cfg.Gap.Sources[req.Source].AtSender {
-		if sender == nil || sender.credit == 0 {
+		if sender == nil || sender.credit == 0 && !sender.answered {
 			return
 		}
-		sender.credit--
+		sender.credit = max(0, sender.credit-1)
 		req.Sender = sender.addr
 	}
 	req.Session, req.take = t.Session(), t
 	a.requests = append(a.requests, req)
-}
-
-// earnCredit permits more requests to src, because a datagram has come from it.
-// A forged address thereby gets only a few requests for each forged packet.
-func (src *source) earnCredit() {
-	const perDatagram, most = 4, 4096
-	src.credit = min(src.credit+perDatagram, most)
 }
 
 // poll sends the requests of t that are due, and returns when to call it again.
@@ -100,6 +91,9 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if t == nil || stream && !t.rec.Room(p.First) {
 		return false
 	}
+	if p.First < t.lowest && (t.mayRestart() || !stream && t.recheck(p)) {
+		return false // The answers of a restarted sender would make its run look like a repetition.
+	}
 	if _, different := t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
 		a.Counters.Conflicts += uint64(different)
 		t.checks[p.Source] = check{match: Different}
@@ -109,6 +103,9 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	stored := t.repair(p)
 	if stream {
 		a.Counters.Streamed += stored
+	}
+	if stored > 0 && t == s.takes[len(s.takes)-1] { // The source will leave an older take.
+		c.answeredAt = now
 	}
 	if stored > 0 && c.match == Unknown && c.absent > 0 && !c.counted {
 		c.counted = true
@@ -125,9 +122,7 @@ func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 		return !a.cfg.Gap.Sources[p.Source].AtSender || src != nil && src.addr == p.Sender.Addr()
 	}
 	for _, src := range s.sources {
-		if src.addr == p.Sender.Addr() {
-			src.earnCredit()
-		}
+		src.answered = src.answered || src.addr == p.Sender.Addr()
 		if r := src.run; r != nil && r.probe.sources != nil && answersFor(src) {
 			r.noteAnswer(p)
 		}

@@ -20,6 +20,8 @@ const (
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
 	maxEqual       = 8 << 20                // bytes of a run that only repeats stored messages
 	packetCost     = 160                    // bytes of memory beside the messages
+
+	creditPerPacket, maxCredit = 4, 4096 // requests
 )
 
 // A position is where a source is in a take.
@@ -45,8 +47,12 @@ type source struct {
 	run      *run             // nil unless packets wait for a decision
 	rejected *run             // the last one, without its packets
 	size     int              // the most messages in one packet
-	credit   int              // requests that may still be sent to its address
 	disputed *Packet          // see Take.dispute
+
+	// Its address may be forged. Until it has answered, it gets only a few requests
+	// for each of its packets.
+	answered bool
+	credit   int
 }
 
 // A queue holds copies of packets.
@@ -148,7 +154,7 @@ func (a *Arbiter) route(s *session, p *Packet) {
 		a.Counters.WrongSession++
 		return
 	}
-	src.earnCredit()
+	src.credit = min(src.credit+creditPerPacket, maxCredit)
 	src.size = max(src.size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.

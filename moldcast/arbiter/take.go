@@ -39,11 +39,12 @@ type Take struct {
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
 
-	sender *source // receives the requests of --rerequest source
-	checks []check // for each source of repairs
-	wanted moldcast.Range
-	lines  []line
-	race   race
+	sender    *source // receives the requests of --rerequest source
+	checks    []check // for each source of repairs
+	rechecked bool    // see recheck
+	wanted    moldcast.Range
+	lines     []line
+	race      race
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes

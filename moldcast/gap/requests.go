@@ -82,7 +82,10 @@ func (s *Schedule) serve(now moldcast.Instant, p *part, head moldcast.Seq) bool 
 	}
 	s.remove(p)
 	defer s.insert(p)
-	p.deadline, p.sent = cmp.Or(p.deadline, now.Add(s.cfg.Budget)), now
+	// The budget does not run while a range waits in the queue for its first request.
+	if p.sent = now; p.tries == 0 || p.deadline == 0 {
+		p.deadline = now.Add(s.cfg.Budget)
+	}
 	switch {
 	case !room:
 		p.state, p.due, p.deadline = resting, now.Add(roomWait), 0

@@ -19,7 +19,7 @@ import (
 const DefaultBufferBytes = 64 << 20
 
 const (
-	recentBytes = 4 << 20 // of the ring that duplicates are compared with
+	recentBytes = 4 << 20 // of each ring that duplicates are compared with
 	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
 )
 
@@ -155,7 +155,8 @@ func (l *Listener) Create(name moldcast.Session, _ string) (arbiter.Recording, e
 		return nil, arbiter.ErrUnwanted
 	}
 	d := &delivered{
-		listener: l, recent: moldcast.NewRing(recentBytes), paused: l.take != nil || l.delivery.Snapshot != nil,
+		listener: l, paused: l.take != nil || l.delivery.Snapshot != nil,
+		newest: moldcast.NewRing(recentBytes), repaired: moldcast.NewRing(recentBytes),
 		buffer: btree.NewG(16, func(a, b moldcast.Piece) bool { return a.First < b.First }),
 		warn:   rate.Sometimes{First: 20, Interval: 10 * time.Second},
 	}
@@ -166,8 +167,12 @@ func (l *Listener) Create(name moldcast.Session, _ string) (arbiter.Recording, e
 // delivered is the recording of a Listener.
 type delivered struct {
 	listener *Listener
-	recent   *moldcast.Ring
 	warn     rate.Sometimes
+
+	// Sources of repairs are checked with the highest message. A long repair must
+	// not displace it, so the messages below head have their own ring.
+	newest, repaired *moldcast.Ring
+	head             moldcast.Seq
 
 	first, next, end moldcast.Seq // nothing below next is wanted any more; next is 0 until that is known
 	done             moldcast.Set // is delivered, buffered or lost
@@ -181,7 +186,7 @@ var errBufferFull = errors.New("the buffer is full")
 
 func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 	if d != d.listener.take {
-		d.recent.Add(p)
+		d.remember(p)
 		return 0, nil
 	}
 	if !d.immediate(p.First) && d.full() {
@@ -195,7 +200,7 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 			continue
 		}
 		stored += piece.Msgs.Len()
-		d.recent.Add(piece)
+		d.remember(piece)
 		if d.immediate(piece.First) {
 			d.deliver(piece)
 		} else {
@@ -206,6 +211,15 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		d.advance(part)
 	}
 	return stored, nil
+}
+
+func (d *delivered) remember(p moldcast.Piece) {
+	if next := p.Range().Next; next > d.head {
+		d.head = next
+		d.newest.Add(p)
+	} else {
+		d.repaired.Add(p)
+	}
 }
 
 func (d *delivered) immediate(q moldcast.Seq) bool {
@@ -265,11 +279,16 @@ func (d *delivered) Room(first moldcast.Seq) bool {
 }
 
 func (d *delivered) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same, different int) {
-	return d.recent.Compare(first, m)
+	same, different = d.newest.Compare(first, m)
+	if same+different < m.Len() {
+		moreSame, moreDifferent := d.repaired.Compare(first, m)
+		return min(same+moreSame, m.Len()), different + moreDifferent
+	}
+	return same, different
 }
 
 func (d *delivered) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
-	return arbiter.MatchOf(d.recent.Compare(first, m))
+	return arbiter.MatchOf(d.CompareRecent(first, m))
 }
 
 func (d *delivered) Mark(m moldcast.Mark) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
@@ -50,7 +51,7 @@ type rig struct {
 	*Listener
 	network   *mcast.Network
 	line      mcast.Socket
-	head      atomic.Uint64
+	low, head atomic.Uint64 // of what the venue answers
 	delivered moldcast.Set
 	result    chan error
 }
@@ -97,7 +98,7 @@ func (r *rig) answer(server mcast.Socket) {
 			return
 		}
 		q := must(moldcast.ParseRequest(d[0].Data))
-		if next := min(q.Range().Next, q.First+40, moldcast.Seq(r.head.Load())); next > q.First {
+		if next := min(q.Range().Next, q.First+40, moldcast.Seq(r.head.Load())); next > q.First && uint64(q.First) >= r.low.Load() {
 			_, _ = server.WriteBatch([]mcast.Datagram{{Data: packet('a', q.First, next), Dst: d[0].Src}})
 		}
 	}
@@ -232,4 +233,26 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Counters().Messages != q-1 || l.Counters().Duplicates != q-1 {
 		t.Errorf("%v allocations a packet; %+v", n, l.Counters())
 	}
+}
+
+// The server is checked again while the line is silent. That must not disturb a
+// long repair, and must still be possible after more than the listener remembers.
+func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
+	cfg := Config{Arbiter: fromOne, Servers: []Server{{Addr: venue}}}
+	cfg.Arbiter.Gap.Pace, cfg.Arbiter.Gap.Budget = gap.NewPace(1000, nil), time.Minute
+	listen(t, mcast.NetworkConfig{}, cfg, Delivery{Unordered: true}, func(t *testing.T, r *rig) {
+		r.low.Store(101)
+		r.publish('a', 600_001, 600_100)
+		time.Sleep(13 * time.Second)
+		r.low.Store(1 << 40) // The server is down for a while.
+		time.Sleep(2 * time.Second)
+		r.low.Store(101)
+		time.Sleep(5 * time.Second)
+		r.Do(t.Context(), func() {
+			if n := r.delivered.Count(); n != 600_000 {
+				t.Errorf("%d messages are delivered while the line is silent", n)
+			}
+		})
+		r.end(t, "<nil>", "[101..600100]")
+	})
 }
