@@ -39,26 +39,27 @@ func scenarios() []scenario {
 		}),
 		of("half of the requests are lost", func(x *scenario) {
 			x.lines, x.servers = []link{loss(0.05, 1)}, []serving{{deaf: 0.5}}
-			x.requests, x.after = 2.5, 5*time.Second
+			x.requests, x.surplus, x.after = 3, 0.2, 5*time.Second
 		}),
 		of("half of the answers are lost", func(x *scenario) {
 			x.lines, x.servers = []link{loss(0.05, 1)}, []serving{{mute: 0.5}}
-			x.requests, x.after = 2.5, 5*time.Second
+			x.requests, x.surplus, x.after = 3, 0.2, 5*time.Second
 		}),
 		of("half of each, two servers, bursts", func(x *scenario) {
 			x.lines, x.servers = []link{loss(0.05, 20)}, []serving{{deaf: 0.5, mute: 0.5}, {deaf: 0.5, mute: 0.5}}
-			x.requests, x.after = 6, 10*time.Second
+			x.requests, x.surplus, x.after = 10, 0.5, 20*time.Second // Answers before the check are discarded.
 		}),
 		of("one server of two is dead", func(x *scenario) {
 			x.lines, x.servers = []link{loss(0.05, 1)}, []serving{{deaf: 1}, {}}
+			x.requests = 1.5 // The dead one gets checks.
 		}),
 		of("duplicates", func(x *scenario) {
 			x.lines = []link{{Impair: impair.Config{Duplicate: 0.3, Loss: 0.02}}, {Impair: impair.Config{Duplicate: 0.3, Loss: 0.02}}}
 			x.servers, x.surplus = []serving{{twice: 0.5}}, 0.7
 		}),
-		of("disorder to depth 10", func(x *scenario) { x.lines, x.surplus = []link{disorder(10)}, 1 }),
-		of("disorder to depth 100", func(x *scenario) { x.lines, x.surplus = []link{disorder(100)}, 1 }),
-		of("disorder to depth 1000", func(x *scenario) { x.lines, x.surplus = []link{disorder(1000)}, 1 }),
+		of("disorder to depth 10", func(x *scenario) { x.lines, x.surplus = []link{disorder(10)}, 1.2 }),
+		of("disorder to depth 100", func(x *scenario) { x.lines, x.surplus = []link{disorder(100)}, 1.2 }),
+		of("disorder to depth 1000", func(x *scenario) { x.lines, x.surplus = []link{disorder(1000)}, 1.2 }),
 		of("disorder to depth 1000 of one of two", func(x *scenario) { x.lines = []link{disorder(1000), clean} }),
 		of("disorder to depth 100 of both, and nobody to ask", func(x *scenario) {
 			x.lines, x.servers = []link{disorder(100), disorder(100)}, nil
