@@ -212,9 +212,9 @@ func (r *recording) unchecked(q moldcast.Seq) {
 	})
 }
 
-// noteTail records the highest gap if it opened before an instant. Only a
-// heartbeat may have announced it, and then the take would look complete after a
-// stop or a crash.
+// noteTail records the highest gap if it opened before an instant. The archive
+// does not know a gap that only a heartbeat has announced. Without this record,
+// the take would look complete after a stop or a crash.
 func (r *recording) noteTail(t *arbiter.Take, before moldcast.Instant) {
 	if g, ok := t.Gaps().Highest(); ok && g.Opened < before && t.Repairing() {
 		r.Expect(g.Next)

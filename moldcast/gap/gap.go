@@ -133,7 +133,8 @@ func (s *Schedule) Gaps(yield func(Gap) bool) {
 	}
 }
 
-// Highest returns the end of the highest missing range, if that is an open gap.
+// Highest returns the highest missing range, unless it is settling or lost. The
+// result may be only the upper part of its gap.
 func (s *Schedule) Highest() (g Gap, ok bool) {
 	if p, ok := s.parts.Max(); ok && !p.lost && p.state != settling {
 		return Gap{p.Range, p.gap.opened, p.tries}, true

@@ -138,7 +138,8 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 	}
 	timeout := streamTimeout
 	if s.conn != nil && req.Check {
-		timeout = soup.Beat // No login reports that the peer lacks the message.
+		// On an open connection, only silence shows that the peer lacks the message.
+		timeout = soup.Beat
 	}
 	for !req.Empty() {
 		if s.conn == nil {
