@@ -149,6 +149,9 @@ type CaptureStats struct {
 	Repair Seconds      `json:"repair_seconds"`
 }
 
+// Verdict says what the take holds and lacks now.
+func (s SessionStatus) Verdict() store.Verdict { return s.view.Verdict() }
+
 // Holes is the number of holes in all sessions.
 func (s Status) Holes() (n int) {
 	for _, session := range s.Sessions {

@@ -283,3 +283,11 @@ func newRareLog(log *slog.Logger, kinds int) rareLog {
 
 // due reports whether a line of this kind may be logged now.
 func (l rareLog) due(kind int) bool { return l.kinds[kind].Allow() }
+
+// KernelDropped counts the requests for which the socket had no room.
+func (s *Server) KernelDropped() uint64 {
+	if conn, ok := s.cfg.Conn.(*mcast.Conn); ok {
+		return conn.Counters().KernelDropped
+	}
+	return 0
+}

@@ -214,6 +214,10 @@ func (a *Archive) View(r Ref) (*View, error) {
 	return v, v.Refresh()
 }
 
+// Loaded returns a recording as it was last read, without using the disk. It is
+// empty unless Sessions, View, Verify or Refresh has read the recording.
+func (a *Archive) Loaded(r Ref) *View { return a.view(r) }
+
 // view returns the one View of a recording, which may not be loaded yet.
 func (a *Archive) view(r Ref) *View {
 	a.mu.Lock()

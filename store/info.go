@@ -3,8 +3,10 @@ package store
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -33,9 +35,10 @@ type Info struct {
 	Messages       uint64       `json:"messages"`
 	Missing        uint64       `json:"missing"` // messages in holes
 	Holes          int          `json:"holes"`
-	BytesRaw       uint64       `json:"bytes_raw"`  // messages with their length fields
-	BytesDisk      uint64       `json:"bytes_disk"` // segments and journal records
-	FirstTime      *time.Time   `json:"first_time"` // nil without messages
+	NeverRecorded  uint64       `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
+	BytesRaw       uint64       `json:"bytes_raw"`      // messages with their length fields
+	BytesDisk      uint64       `json:"bytes_disk"`     // segments and journal records
+	FirstTime      *time.Time   `json:"first_time"`     // nil without messages
 	LastTime       *time.Time   `json:"last_time"`
 	Segments       int          `json:"segments"` // sealed ones
 	PrunedMessages uint64       `json:"pruned_messages"`
@@ -114,6 +117,25 @@ func holeInfos(holes []moldcast.Hole) []HoleInfo {
 	return infos
 }
 
+// String returns a text such as "5..9 (lost)".
+func (h HoleInfo) String() string { return fmt.Sprintf("%d..%d (%s)", h.FirstSeq, h.LastSeq, h.Reason) }
+
+// DescribeFills counts the messages that repairs took from each source.
+func DescribeFills(fills []Fill) string {
+	messages := map[string]uint64{}
+	for _, f := range fills {
+		messages[f.Source] += uint64(f.LastSeq-f.FirstSeq) + 1
+	}
+	var parts []string
+	for _, source := range slices.Sorted(maps.Keys(messages)) {
+		parts = append(parts, fmt.Sprintf("%d from %s", messages[source], source))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// Verdict returns Info with the holes. Damage shows only after it was read; see Archive.Verify.
+func (v *View) Verdict() Verdict { return Verdict{v.Info(), holeInfos(v.Holes())} }
+
 // Info describes the recording.
 func (v *View) Info() Info {
 	v.mu.Lock()
@@ -129,6 +151,9 @@ func (v *View) Info() Info {
 		i.State = Ended
 	case v.recording != nil || v.writtenElsewhere:
 		i.State = Live
+	}
+	if !l.rising() {
+		i.NeverRecorded = uint64(max(l.origin(), 1) - 1)
 	}
 	for h := range l.eachHole {
 		i.Holes++

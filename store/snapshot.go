@@ -274,6 +274,19 @@ func (a *Archive) OpenSnapshot(r Ref, q moldcast.Seq) (*SnapshotReader, error) {
 	return nil, fmt.Errorf("%v: %w at or before %d; the oldest is at %d", r, ErrNoSnapshot, q, slices.Min(later))
 }
 
+// OpenValidSnapshot is like OpenSnapshot, but skips snapshots beyond the end of
+// the session. They were stored before the end was known, and describe no state.
+func (a *Archive) OpenValidSnapshot(r Ref, q moldcast.Seq) (*SnapshotReader, error) {
+	v, err := a.View(r)
+	if err != nil {
+		return nil, err
+	}
+	if end, ended := v.Ended(); ended && (q == 0 || q > end) {
+		q = end
+	}
+	return a.OpenSnapshot(r, q)
+}
+
 func (v *View) openSnapshot(s *storedSnapshot) (*SnapshotReader, error) {
 	r := &SnapshotReader{ref: v.ref, stored: s, hash: sha256.New()}
 	if end, ended := v.Ended(); ended && s.Seq > end {

@@ -30,8 +30,7 @@ type Report struct {
 // or they were never recorded because the capture joined late.
 type Verdict struct {
 	Info
-	HoleList      []HoleInfo `json:"hole_list"`
-	NeverRecorded uint64     `json:"never_recorded"` // the messages 1..NeverRecorded
+	HoleList []HoleInfo `json:"hole_list"`
 }
 
 // Fault is damage in one file.
@@ -198,12 +197,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *View) {
 			}
 		}
 	}
-	verdict := Verdict{Info: v.Info(), HoleList: holeInfos(v.Holes())}
-	v.mu.Lock()
-	if !v.ledger.rising() {
-		verdict.NeverRecorded = uint64(max(v.ledger.origin(), 1) - 1)
-	}
-	v.mu.Unlock()
+	verdict := v.Verdict()
 	c.Recordings = append(c.Recordings, verdict)
 	c.Sessions++
 	c.Messages += verdict.Messages

@@ -158,7 +158,7 @@ func TestFloodOfOneClient(t *testing.T) {
 	d := time.Duration(testenv.Size(20, 1)) * time.Second
 	dir := t.TempDir()
 	const perClient = 2000
-	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--rate-per-client", fmt.Sprint(perClient))
+	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "rate_per_client="+fmt.Sprint(perClient))
 	ready := node.event("ready")
 	line, addr, http := lineAddrs(t, ready)[0], ready["retransmit"].(string), ready["http"].(string)
 	const before = 2000
@@ -347,7 +347,7 @@ func TestDutyBeyondTheWindow(t *testing.T) {
 	dir := t.TempDir()
 	const ring = 2000
 	src := newSource(t, ring, 0)
-	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--retransmit-duty", "beyond-window", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0")
+	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--set", "retransmit_duty=beyond-window", "--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	ready := node.event("ready")
 	line, http := lineAddrs(t, ready)[0], ready["http"].(string)
 	stop := make(chan struct{})

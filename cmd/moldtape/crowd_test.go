@@ -104,7 +104,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 	const rate = 4000 // while it is measured
 	dir := t.TempDir()
 	src := newSource(t, 1<<40, 0)
-	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--recovery-stall", "1h", "--nak-budget", "1h", "--http", "127.0.0.1:0",
+	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--set", "recovery_stall=1h", "--nak-budget", "1h", "--http", "127.0.0.1:0",
 		"--until-end", "--log-level", "warn")
 	ready := node.event("ready")
 	http, peer := ready["http"].(string), ready["recovery"].(string)

@@ -22,7 +22,7 @@ func TestRisingFeed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer asked.Close()
-	p := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--increments", "rising", "--snapshot", "last",
+	p := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--set", "increments=rising", "--set", "snapshot=last",
 		"--rerequest", asked.LocalAddr().String(), "--archive", "a", "--until-end", "--strict", "--sync", "5ms")
 	lines := lineAddrs(t, p.event("ready"))
 
@@ -142,7 +142,7 @@ func replayRising(t *testing.T, dir, packets string, want []moldcast.Seq) {
 func TestSequencePerLine(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	p := moldtape(t, dir, "capture", "--channel", "x", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--sequence-covers", "line", "--archive", "a", "--until-end", "--strict")
+	p := moldtape(t, dir, "capture", "--channel", "x", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--set", "sequence_covers=line", "--archive", "a", "--until-end", "--strict")
 	ready := p.event("ready")
 	list := ready["channels"].([]any)
 	if len(list) != 2 {

@@ -132,7 +132,7 @@ func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
 	wantFiles(t, dir, 1, 0)
 
 	left := journalFiles(t, dir)[0]
-	c = startRecorder(t, dir, "--sync", "0", "--segment-time", "0", "--retransmit-listen", "127.0.0.1:0")
+	c = startRecorder(t, dir, "--sync", "0", "--set", "segment_time=0", "--retransmit-listen", "127.0.0.1:0")
 	r := moldcast.Request{Session: session, First: 1, Count: 10}
 	if !bytes.Equal(newAsker(t, c.ready["retransmit"].(string)).ask(r, r), packet(1, 11)) {
 		t.Error("the answer from the old journal is wrong")

@@ -32,7 +32,7 @@ func newQuorumRig(t *testing.T) *quorumRig {
 // capture starts a node into archive name.
 func (r *quorumRig) capture(name string, args ...string) {
 	p := moldtape(r.t, r.dir, append([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--rerequest", r.requests,
-		"--ack", r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--nak-budget", "1h"}, args...)...)
+		"--set", "ack=" + r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--nak-budget", "1h"}, args...)...)
 	r.nodes[name], r.http[name] = p, p.event("ready")["http"].(string)
 }
 

@@ -66,7 +66,7 @@ func TestReadOnlyArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{
-		{"capture", "--line", "127.0.0.1:0", "--until-end", "--end-timeout", "2s"},
+		{"capture", "--line", "127.0.0.1:0", "--until-end", "--set", "end_timeout=2s"},
 		{"import", input, "--session", "NEW", "--channel", "new"},
 		{"hold", "E2E", "--reason", "case"},
 		{"prune", "--keep", "0"},

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/rogpeppe/go-internal/testscript"
 )

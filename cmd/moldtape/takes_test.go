@@ -78,7 +78,7 @@ func wantTakes(t *testing.T, dir string, want ...[]byte) {
 func TestForgedPacketsChangeNoRecording(t *testing.T) {
 	t.Parallel()
 	dir, end := t.TempDir(), moldcast.AppendHeader(nil, session, 1001, moldcast.EndCount)
-	c := startServingCapture(t, dir, "--until-end", "--heartbeat-interval", "1m")
+	c := startServingCapture(t, dir, "--until-end", "--set", "heartbeat_interval=1m")
 	sendAll(c.line, packet, 1, 1000)
 	c.waitFor(1000)
 	for _, forger := range []*net.UDPConn{from(t, 9, c.line.RemoteAddr().String()), c.line} {
@@ -150,7 +150,7 @@ func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
 func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	c := startServingCapture(t, dir, "--heartbeat-interval", "100ms")
+	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
 	sendAll(c.line, packet, 1, 1000)
 	c.waitFor(1000)
 	eventually(t, "another process sees the hole", func() bool {

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
 )
 

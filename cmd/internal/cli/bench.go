@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
-	"github.com/moldtape/moldtape/cmd/internal/config"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -342,3 +342,5 @@ func benchNumber(v float64) string {
 	}
 	return fmt.Sprintf("%.3f", v)
 }
+
+func (e *env) benchCommand() command { return command{legacy: newBenchCmd(e)} }

@@ -1,106 +1,112 @@
 package cli
 
 import (
-	"encoding/json"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
-
-	"github.com/spf13/cobra"
+	"io"
+	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-func newConfigCmd(e *env) *cobra.Command {
-	c := &cobra.Command{
-		Use:     "config",
-		Short:   "Check the configuration file of a capture node, or print an example",
-		Example: "  moldtape config example > node.yaml && moldtape config check node.yaml",
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usagef("config: unknown command %q; want check or example", args[0])
-			}
-			return nil
-		},
-		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
+func (e *env) configCommand() command {
+	return command{
+		use:     "config",
+		short:   "List the configuration keys, check a file, or print an example.",
+		example: "moldtape config example >node.yaml\nmoldtape config check node.yaml",
+		sub: []command{{
+			use:     "keys",
+			short:   "List every key with its type, default and meaning.",
+			long:    "Set a key in the file of --config, or with --set KEY=VALUE.",
+			example: "moldtape config keys\nmoldtape config keys --json",
+			run:     e.configKeys,
+		}, {
+			use:     "check FILE",
+			short:   "Check the configuration file of a capture.",
+			long:    "It lists the faults with line and column. It opens no socket and no other file.\nWith --json, it prints all settings, including the defaults.",
+			example: "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
+			run:     e.configCheck,
+		}, {
+			use:     "example",
+			short:   "Print a configuration file for two channels.",
+			example: "moldtape config example\nmoldtape config example >node.yaml",
+			run: func(context.Context, []string) error {
+				_, err := e.stdout.Write(config.Example)
+				return err
+			},
+		}},
 	}
-	check := &cobra.Command{
-		Use:   "check FILE",
-		Short: "Say everything that is wrong in a file, or what it comes to",
-		Long: `Read a configuration file as capture --config does, without opening a socket or
-resolving a name. Every fault is told on stderr as FILE:LINE:COLUMN: what is wrong
-and what is accepted; exit 2. Without one, a summary; with --json, all settings
-with their defaults.`,
-		Example: "  moldtape config check node.yaml --json",
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return usagef("config check: want one FILE; see `moldtape config check --help`")
-			}
-			return nil
-		},
-		RunE: func(_ *cobra.Command, args []string) error { return e.configCheck(args[0]) },
-	}
-	e.addJSON(check, "one JSON document on stdout: the effective configuration, or the faults")
-	example := &cobra.Command{
-		Use:     "example",
-		Short:   "Print an example of a configuration file",
-		Example: "  moldtape config example > node.yaml",
-		Args:    noArgs,
-		RunE: func(*cobra.Command, []string) error {
-			_, err := e.stdout.Write(config.Example)
-			return err
-		},
-	}
-	c.AddCommand(check, example)
-	return c
 }
 
-func (e *env) configCheck(name string) error {
-	file, err := config.ReadFile(name, config.Default(), nil)
+// keyInfo is an element of "config keys --json".
+type keyInfo struct {
+	Key      string   `json:"key"`
+	Type     string   `json:"type"`
+	Default  string   `json:"default"`
+	Help     string   `json:"help"`
+	Section  string   `json:"section"`
+	Commands []string `json:"commands"` // empty for all
+}
+
+func listKeys() (keys []keyInfo) {
+	for _, f := range config.New().AllKeys() {
+		kind := f.Type()
+		if f.IsList() {
+			kind = "list of " + kind
+		}
+		keys = append(keys, keyInfo{f.Name, kind, f.Default, f.Help, f.Section, append([]string{}, f.Commands...)})
+	}
+	return keys
+}
+
+func (e *env) configKeys(context.Context, []string) error {
+	keys := listKeys()
+	return e.printResult(keys, func(w io.Writer) {
+		t := term.NewTable(w)
+		for i, k := range keys {
+			if i == 0 || k.Section != keys[i-1].Section {
+				fmt.Fprintf(t, "\n%s\n", map[bool]string{false: k.Section, true: "Channel (in a file: below defaults or channels)"}[k.Section == "Channel"])
+				t.Row("  KEY", "TYPE", "DEFAULT", "USED BY", "MEANING")
+			}
+			t.Row("  "+k.Key, k.Type, cmp.Or(k.Default, "-"), cmp.Or(strings.Join(k.Commands, ","), "all"), k.Help)
+		}
+		t.Flush()
+	})
+}
+
+// checkResult is "config check --json".
+type checkResult struct {
+	OK     bool           `json:"ok"`
+	Faults config.Faults  `json:"faults,omitempty"`
+	Config *config.Config `json:"config,omitempty"`
+}
+
+func (e *env) configCheck(_ context.Context, args []string) error {
+	cfg, err := config.Load("capture", args[0], e.overrides)
 	var faults config.Faults
-	switch {
-	case errors.As(err, &faults):
-		if e.json {
-			if perr := e.printJSON(struct {
-				OK     bool          `json:"ok"`
-				Faults config.Faults `json:"faults"`
-			}{Faults: faults}); perr != nil {
-				return perr
-			}
-		}
+	if errors.As(err, &faults) {
 		for _, f := range faults {
-			fmt.Fprintln(e.stderr, f)
+			e.notef("%v", f)
 		}
-		return &exitError{code: exitUsage}
-	case err != nil:
-		return usagef("config check: %w", err)
+		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
-	if e.json {
-		return e.printJSON(struct {
-			OK     bool           `json:"ok"`
-			Config json.Marshaler `json:"config"`
-		}{true, file.Node})
-	}
-	n := &file.Node
-	t := table(e.stdout)
-	row(t, "CHANNEL", "LINES", "SESSIONS", "REREQUEST", "RECOVERY", "RETRANSMIT")
-	for i := range n.Channels {
-		c := &n.Channels[i]
-		row(t, c.Name, listed(c.Lines, "none"), listed(c.Sessions, "all"), listed(c.Rerequest, "none"), listed(c.Recovery, "none"), listed([]string{c.RetransmitListen}, "-"))
-	}
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	fmt.Fprintf(e.stderr, "%s: %s, no fault\n", name, count(len(n.Channels), "channel"))
-	return nil
+	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
+		t := term.NewTable(w, "CHANNEL", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+		for _, c := range cfg.Channels {
+			t.Row(c.Name, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+		}
+		t.Flush()
+		fmt.Fprintf(w, "%s: %s, no fault\n", args[0], term.Count(len(cfg.Channels), "channel"))
+	})
 }
 
-// listed is a cell of a table: the first of a list and how many more.
-func listed(list []string, none string) string {
-	if len(list) == 0 || list[0] == "" {
+// firstOf returns the first item of a list, and how many follow.
+func firstOf[T any](list []T, none string) string {
+	if len(list) == 0 {
 		return none
 	}
-	if len(list) > 1 {
-		return fmt.Sprintf("%s +%d", list[0], len(list)-1)
-	}
-	return list[0]
+	return strings.TrimSuffix(fmt.Sprintf("%v +%d", list[0], len(list)-1), " +0")
 }

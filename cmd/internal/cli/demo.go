@@ -18,11 +18,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -83,7 +83,6 @@ at a scaled speed. Every byte is compared at each step.`,
 	fs.Uint64Var(&f.seed, "seed", 1, "of messages, link and requests, `N`")
 	fs.IntVar(&f.requests, "requests", 1000, "random requests for old messages, `N`")
 	fs.Float64Var(&f.speed, "speed", 4, "of the second replay, times the original, `X`")
-	fs.StringVar(&e.archive, "archive", "", "new archive `DIR` that is kept (default a temporary one)")
 	e.addJSON(c, "print the report as one JSON object")
 	return c
 }
@@ -117,7 +116,7 @@ type demo struct {
 }
 
 func runDemo(ctx context.Context, e *env, f *demoFlags) error {
-	d := &demo{env: e, demoFlags: f, dir: e.archive}
+	d := &demo{env: e, demoFlags: f, dir: e.cfg.Archive}
 	d.session, _ = moldcast.ParseSession("DEMO")
 	// The publisher forgets a third of the messages at least, so that old ones
 	// are answered by nobody but the archive.
@@ -164,7 +163,7 @@ func (d *demo) run(ctx context.Context) error {
 	if err := step(&d.rep.capture, d.record, "capture"); err != nil {
 		return err
 	}
-	archive, err := store.Open(d.dir, d.storeOptions())
+	archive, err := store.Open(d.dir, d.storeOptions(store.Options{}))
 	if err != nil {
 		return err
 	}
@@ -269,7 +268,7 @@ func (d *demo) record(ctx context.Context) error {
 	if entries, _ := os.ReadDir(d.dir); len(entries) > 0 {
 		return usagef("--archive %s: the directory is not empty; the demo wants a new one", d.dir)
 	}
-	archive, err := store.OpenWriter(d.dir, d.storeOptions())
+	archive, err := store.OpenWriter(d.dir, d.storeOptions(store.Options{}))
 	if err != nil {
 		return err
 	}
@@ -485,3 +484,5 @@ func (d *demo) print() {
 	}
 	w.Flush()
 }
+
+func (e *env) demoCommand() command { return command{legacy: newDemoCmd(e)} }

@@ -9,14 +9,15 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
-	"github.com/moldtape/moldtape/cmd/internal/ndjson"
-	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
 	"github.com/spf13/cobra"
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 )
 
 type exportFlags struct {
@@ -128,7 +129,7 @@ func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
 	if err != nil {
 		return err
 	}
-	out, err := createOutput(fl.output, e.stdout)
+	out, err := capfile.CreateCompressed(fl.output, e.stdout)
 	if err != nil {
 		return err
 	}
@@ -139,10 +140,10 @@ func (e *env) export(ctx context.Context, name string, fl exportFlags) error {
 	}
 	stop()
 	if err != nil {
-		out.discard()
+		out.Discard()
 		return interrupted(ctx, fmt.Errorf("%v: %w", ref, err))
 	}
-	if err := out.commit(); err != nil {
+	if err := out.Commit(); err != nil {
 		return err
 	}
 	return e.printExport(ref, x)
@@ -395,3 +396,5 @@ func (x *exporter) captureSink(w io.Writer, format string, groups []string, grou
 	}
 	return nil
 }
+
+func (e *env) exportCommand() command { return command{legacy: newExportCmd(e)} }

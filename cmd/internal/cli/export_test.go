@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -70,7 +69,7 @@ func TestExportInterrupted(t *testing.T) {
 	if err := os.WriteFile(out, []byte("before"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	e := &env{stdout: io.Discard, stderr: io.Discard, archive: ar, log: slog.New(slog.DiscardHandler)}
+	e := testEnv(t, ar, io.Discard)
 	err := e.export(&countdown{context.Background(), 0}, "S", exportFlags{output: out, group: "239.255.0.1:26400", allowHoles: true})
 	if !errors.Is(err, errInterrupted) {
 		t.Fatal(err)

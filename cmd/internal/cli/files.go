@@ -1,18 +1,12 @@
 package cli
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
-
-	"github.com/klauspost/compress/gzip"
-	"github.com/klauspost/compress/zstd"
 )
 
 // File formats of import and export.
@@ -119,118 +113,5 @@ func (in *input) close() {
 	in.f.Close()
 	if in.temp {
 		os.Remove(in.f.Name())
-	}
-}
-
-// output is a file that appears under its name only when it is complete;
-// compressed where the name ends in .gz or .zst.
-type output struct {
-	io.Writer
-	finish []func() error // in order
-	temp   string         // to be renamed to name
-	name   string
-	f      *os.File
-}
-
-// createOutput opens name for writing; "-" is stdout. What is not a regular
-// file (a device, a pipe) is written directly.
-func createOutput(name string, stdout io.Writer) (*output, error) {
-	o, w, err := openOutput(name, stdout)
-	if err != nil {
-		return nil, err
-	}
-	buf := bufio.NewWriterSize(w, 1<<18)
-	o.Writer = buf
-	switch filepath.Ext(strings.ToLower(name)) {
-	case ".gz":
-		z := gzip.NewWriter(buf)
-		o.Writer, o.finish = z, append(o.finish, z.Close)
-	case ".zst":
-		z, err := zstd.NewWriter(buf, zstd.WithEncoderConcurrency(1))
-		if err != nil {
-			o.discard()
-			return nil, err
-		}
-		o.Writer, o.finish = z, append(o.finish, z.Close)
-	}
-	o.finish = append(o.finish, buf.Flush)
-	return o, nil
-}
-
-// openOutput is createOutput up to where the bytes go, as they are.
-func openOutput(name string, stdout io.Writer) (o *output, w io.Writer, err error) {
-	o, w = &output{name: name}, stdout
-	if name != "-" {
-		if real, err := filepath.EvalSymlinks(name); err == nil {
-			o.name = real
-		}
-		st, err := os.Stat(o.name)
-		switch {
-		case err == nil && st.IsDir():
-			return nil, nil, fmt.Errorf("%s: is a directory", name)
-		case err == nil && !st.Mode().IsRegular():
-			o.f, err = os.OpenFile(o.name, os.O_WRONLY, 0)
-			if err != nil {
-				return nil, nil, err
-			}
-		default:
-			o.temp = filepath.Join(filepath.Dir(o.name), fmt.Sprintf(".%s.%d.tmp", filepath.Base(o.name), os.Getpid()))
-			o.f, err = os.OpenFile(o.temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o666)
-			if err != nil { // *fs.PathError, of the hidden name: that given is told
-				return nil, nil, fmt.Errorf("%s: cannot be written: %w", name, errors.Unwrap(err))
-			}
-		}
-		w = o.f
-	}
-	return o, w, nil
-}
-
-// commit completes the file and gives it its name.
-func (o *output) commit() error {
-	for _, f := range o.finish {
-		if err := f(); err != nil {
-			o.discard()
-			return err
-		}
-	}
-	if o.f == nil {
-		return nil
-	}
-	if o.temp != "" {
-		if err := o.f.Sync(); err != nil {
-			o.discard()
-			return err
-		}
-	}
-	if err := o.f.Close(); err != nil {
-		o.discard()
-		return err
-	}
-	if o.temp == "" {
-		return nil
-	}
-	if err := os.Rename(o.temp, o.name); err != nil {
-		os.Remove(o.temp)
-		return err
-	}
-	// The name is durable once its directory is.
-	d, err := os.Open(filepath.Dir(o.name))
-	if err != nil {
-		return nil // one that may be written to and not read: nothing can be done
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // not every file system has that
-		return fmt.Errorf("%s: its directory: %w", o.name, err)
-	}
-	return nil
-}
-
-// discard leaves no trace of the file; what stood under its name stays.
-func (o *output) discard() {
-	if o.f != nil {
-		o.f.Close()
-	}
-	if o.temp != "" {
-		os.Remove(o.temp)
 	}
 }

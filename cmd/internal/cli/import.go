@@ -11,12 +11,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/cmd/internal/importer"
-	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
-	"github.com/spf13/cobra"
 )
 
 type importFlags struct {
@@ -319,3 +320,5 @@ func (r *importRun) all(ctx context.Context) error {
 	}
 	return nil
 }
+
+func (e *env) importCommand() command { return command{legacy: newImportCmd(e)} }

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/cmd/internal/importer"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
-	"github.com/moldtape/moldtape/cmd/internal/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // importMTU packs what comes without packet boundaries.

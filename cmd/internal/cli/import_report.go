@@ -6,13 +6,14 @@ import (
 	"strconv"
 
 	"github.com/dustin/go-humanize"
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/importer"
-	"github.com/moldtape/moldtape/cmd/internal/ndjson"
-	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	"github.com/moldtape/moldtape/cmd/internal/importer"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // maxFaultsListed bounds the faults that are listed; all are counted.

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -20,10 +19,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
@@ -90,15 +90,6 @@ func tempFile(t testing.TB, name string, b []byte) string {
 		t.Fatal(err)
 	}
 	return path
-}
-
-// runCLI runs moldtape on an archive.
-func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, stderr string) {
-	t.Helper()
-	var out, errs bytes.Buffer
-	args = append(args, "--archive", archive, "--log-level", "error")
-	code = Main(args, strings.NewReader(""), &out, &errs)
-	return code, out.String(), errs.String()
 }
 
 // importJSON imports with --json and expects an exit code.
@@ -588,7 +579,8 @@ func TestImportInterrupted(t *testing.T) {
 	content := binaryFile(t, msgs...)
 	ar := archiveDir(t)
 	var out bytes.Buffer
-	e := &env{stdout: &out, stderr: io.Discard, archive: ar, json: true, hurry: t.Context(), log: slog.New(slog.DiscardHandler)}
+	e := testEnv(t, ar, &out)
+	e.json = true
 	s, _ := moldcast.ParseSession("S")
 	r := &importRun{env: e, nextSeq: 1, session: &s}
 	err := r.run(&countdown{context.Background(), 3}, []string{tempFile(t, "x.itch", content)})

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
-	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/ndjson"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -112,7 +112,7 @@ func (e *env) listen(c *cobra.Command, f *listenFlags) error {
 		return err
 	}
 	if file, ok := delivery.Snapshot.(*snapshotFile); ok {
-		file.report = func() error { return e.printEvent(f, snapshotEvent{"snapshot", file.seq, file.size, file.name}) }
+		file.report = func() error { return e.listenEvent(f, snapshotEvent{"snapshot", file.seq, file.size, file.name}) }
 		defer file.drop()
 	}
 	backend, ring, err := f.rx.parse()
@@ -131,7 +131,7 @@ func (e *env) listen(c *cobra.Command, f *listenFlags) error {
 	delivery.Messages, delivery.Flush = out.deliver, out.flush
 	l, err := receiver.NewListener(cfg, inboxes[0], delivery)
 	if err == nil {
-		err = e.printEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}}})
+		err = e.listenEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}}})
 	}
 	if err == nil {
 		raiseProcs(2)
@@ -163,13 +163,11 @@ func (f *listenFlags) servers(cfg *receiver.Config) error {
 
 // printEvent prints an event on stdout, or on stderr where stdout carries the
 // messages.
-func (e *env) printEvent(f *listenFlags, event any) error {
+func (e *env) listenEvent(f *listenFlags, event any) error {
 	if f.output != "-" {
 		return e.printJSON(event)
 	}
-	other := *e
-	other.stdout = e.stderr
-	return other.printJSON(event)
+	return writeJSON(e.stderr, event)
 }
 
 // snapshotEvent says that --snapshot is there: the state after all messages
@@ -283,3 +281,5 @@ func (m *messages) close() error {
 	}
 	return err
 }
+
+func (e *env) listenCommand() command { return command{legacy: newListenCmd(e)} }

@@ -15,11 +15,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/cmd/internal/binaryfile"
-	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/itch"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/retransmit"
@@ -374,3 +374,5 @@ func (s *binarySource) Next() ([]byte, error) {
 	}
 	return nil, fmt.Errorf("%s: %w", s.name, err)
 }
+
+func (e *env) publishCommand() command { return command{legacy: newPublishCmd(e)} }

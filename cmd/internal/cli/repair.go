@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/credentials"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/cmd/internal/repair"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/retransmit/credentials"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -230,7 +230,7 @@ func auditRepair(a *store.Archive, ref store.Ref, filled []repair.Filled) error 
 		x.Messages += uint64(f.LastSeq-f.FirstSeq) + 1
 		x.FirstSeq, x.LastSeq = min(x.FirstSeq, f.FirstSeq), max(x.LastSeq, f.LastSeq)
 	}
-	reason := count(len(fills), "range") + " filled: " + fillText(fills)
+	reason := count(len(fills), "range") + " filled: " + store.DescribeFills(fills)
 	x.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return a.Audit(x)
 }
@@ -266,7 +266,7 @@ func (e *env) repairSource(s string, ours *store.View, f repairFlags) (src repai
 		if same(s, e.archiveDir()) {
 			return nil, nil, usagef("--from %s: is the archive to repair; want another one", s)
 		}
-		a, err := store.Open(s, e.storeOptions())
+		a, err := store.Open(s, e.storeOptions(store.Options{}))
 		if err != nil {
 			return nil, nil, fmt.Errorf("--from %s: %w", s, err)
 		}
@@ -340,3 +340,5 @@ func (e *env) printRepair(r repairReport) {
 	}
 	fmt.Fprintln(e.stderr, line)
 }
+
+func (e *env) repairCommand() command { return command{legacy: newRepairCmd(e)} }

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -641,3 +641,5 @@ func (v *publishedView) Append(dst []byte, first moldcast.Seq, count, size int, 
 }
 
 func (v *publishedView) Block(q moldcast.Seq) any { return v.view.Block(q) }
+
+func (e *env) replayCommand() command { return command{legacy: newReplayCmd(e)} }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay"

@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -43,7 +42,7 @@ func TestReplayOfManyChannelsInSegments(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	e := &env{stderr: io.Discard, log: slog.New(slog.DiscardHandler)}
+	e := testEnv(t, "", io.Discard)
 	out := new(keep)
 	cfg := replay.Config{Pace: pace.Config{Max: true}, Loop: 2}
 	type message struct {

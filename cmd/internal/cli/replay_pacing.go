@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/cmd/internal/pacereport"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"

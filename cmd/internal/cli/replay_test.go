@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"log/slog"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
@@ -86,7 +87,9 @@ func TestFaultStartAtATime(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var said bytes.Buffer
-			e := &env{stderr: &said, log: slog.New(slog.DiscardHandler)}
+			e := testEnv(t, "", io.Discard)
+			e.stderr = term.NewStderr(&said)
+			e.stderr.WaitUntil = t.Context()
 			s := &replayStream{ref: ref, Stream: replay.Stream{View: v}}
 			none, err := e.replayRange(s, &tt.flags)
 			if err != nil {

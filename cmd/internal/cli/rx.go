@@ -3,7 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 

@@ -1,126 +1,79 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
-	"os"
-	"strings"
-	"text/tabwriter"
 	"time"
 
-	"github.com/dustin/go-humanize"
-	"github.com/spf13/cobra"
-
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 )
 
-func newSessionsCmd(e *env) *cobra.Command {
-	c := &cobra.Command{
-		Use:   "sessions",
-		Short: "List the recorded sessions",
-		Long: `List the recorded sessions of an archive.
+type sessionsFlags struct {
+	Since   config.Since       `name:"since" arg:"TIME|DUR" help:"List only recordings with messages since then: yesterday, 2026-12-23, 7d."`
+	Channel config.ChannelName `name:"channel" help:"List only this channel."`
+}
 
-NEXT is the first message that is missing, and HEAD is one past the highest.
-MISSING counts the messages in holes; "moldtape show" lists them. FIRST is above
-1 if the capture joined late, or if messages were pruned.
-
-A session is live while a process records it. It is ended after its End of
-Session, or if its sender continued as another take or session. Else it is open.`,
-		Example: "  moldtape sessions --archive /var/lib/moldtape --json",
-		Args:    noArgs,
-		RunE:    func(*cobra.Command, []string) error { return e.sessions() },
+func (e *env) sessionsCommand() command {
+	var f sessionsFlags
+	return command{
+		use:   "sessions",
+		short: "List the recordings, and what is missing in them.",
+		long: `A recording is "live" while a process writes it. It is "ended" after End of Session,
+or when a newer session or take has replaced it. Otherwise it is "open".`,
+		example: "moldtape sessions --since yesterday\nmoldtape sessions --channel itch --tz America/New_York",
+		groups:  []string{"Which recordings: since channel"},
+		flags:   &f,
+		run: func(context.Context, []string) error {
+			return e.withArchive(func(a *store.Archive) error { return e.sessions(a, f) })
+		},
 	}
-	e.addArchive(c)
-	e.addJSON(c, "a JSON list on stdout")
-	return c
 }
 
-// openArchive opens the archive of --archive for reading.
-func (e *env) openArchive() (*store.Archive, error) {
-	return store.Open(e.archiveDir(), e.storeOptions())
-}
-
-// openBatch opens or creates the archive for a job that can wait for the disk.
-func (e *env) openBatch() (*store.Archive, error) {
-	o := e.storeOptions()
-	o.Batch, o.Sync = true, time.Second
-	return store.OpenWriter(e.archiveDir(), o)
-}
-
-// storeOptions are those that every command shares: the log, and this host's
-// name for what is put on record.
-func (e *env) storeOptions() store.Options {
-	o := store.Options{Log: e.log}
-	if host, err := os.Hostname(); err == nil {
-		o.Node = host
-	}
-	return o
-}
-
-func (e *env) sessions() error {
-	a, err := e.openArchive()
+func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
+	all, err := a.Sessions()
 	if err != nil {
 		return err
 	}
-	defer a.Close()
-	list, err := a.Sessions()
-	if err != nil {
-		return err
+	since := f.Since.At(e.zone.Now())
+	infos := []store.Info{}
+	var verdicts []store.Verdict
+	for _, info := range all {
+		if f.matches(info, since) {
+			e.warnFault(info)
+			infos, verdicts = append(infos, info), append(verdicts, a.Loaded(info.Ref()).Verdict())
+		}
 	}
-	for _, s := range list {
-		e.warnFault(s)
-	}
-	if e.json {
-		return e.printJSON(list)
-	}
-	if len(list) == 0 {
-		fmt.Fprintln(e.stderr, "no sessions in", a.Dir())
-		return nil
-	}
-	t := table(e.stdout)
-	row(t, "SESSION", "STATE", "FIRST", "NEXT", "HEAD", "MESSAGES", "MISSING", "RAW", "DISK", "FROM", "TO", "HOLD")
-	for _, s := range list {
-		row(t, s.Ref(), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, comma(s.Messages), comma(s.Missing),
-			humanize.IBytes(s.BytesRaw), humanize.IBytes(s.BytesDisk), shortTime(s.FirstTime), shortTime(s.LastTime), yesNo(s.Hold != nil))
-	}
-	return t.Flush()
+	return e.printResult(infos, func(w io.Writer) {
+		if len(infos) == 0 {
+			e.notef("%s has %s, and none is listed", a.Dir(), term.Count(len(all), "recording"))
+			return
+		}
+		e.printSessions(w, verdicts)
+	})
 }
 
-// warnFault warns if damage may have made the description s incomplete.
-func (e *env) warnFault(s store.Info) {
-	if s.Fault != "" {
-		fmt.Fprintf(e.stderr, "moldtape: %v: %s; run `moldtape verify`\n", s.Ref(), s.Fault)
-	}
+func (f sessionsFlags) matches(info store.Info, since time.Time) bool {
+	recent := since.IsZero() || info.State == store.Live || info.LastTime != nil && !info.LastTime.Before(since)
+	return recent && (f.Channel == "" || info.Channel == string(f.Channel))
 }
 
-// warnPartial warns if the session may have more messages than a command reads.
-func (e *env) warnPartial(s store.Info) {
-	e.warnFault(s)
-	if s.State == store.Live && s.Messages > 0 {
-		fmt.Fprintf(e.stderr, "moldtape: %v is still being recorded; its newest message is %d\n", s.Ref(), s.HeadSeq-1)
+func (e *env) printSessions(w io.Writer, list []store.Verdict) {
+	t := term.NewTable(w, "RECORDING", "STATE", e.zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
+	complete := true
+	for _, r := range list {
+		state := string(r.State)
+		if r.Hold != nil {
+			state += ",hold"
+		}
+		t.Row(r.Ref(), state, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing), term.Bytes(r.BytesDisk))
+		complete = complete && r.Holes == 0
 	}
-}
-
-// table aligns the cells of rows.
-func table(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) }
-
-func row(t *tabwriter.Writer, cells ...any) {
-	text := make([]string, len(cells))
-	for i, c := range cells {
-		text[i] = fmt.Sprint(c)
+	t.Flush()
+	if lacks(list) {
+		// Only verify reads the messages, so only verify may say "complete".
+		fmt.Fprintf(w, "%s: %s\n", map[bool]string{true: "late start", false: "incomplete"}[complete], describeContents(list))
 	}
-	fmt.Fprintln(t, strings.Join(text, "\t"))
-}
-
-// shortTime prints a time for people, in UTC, to the microsecond.
-func shortTime(t *time.Time) string { return timeText(t, "2006-01-02T15:04:05.000000Z") }
-
-// fullTime prints all of a time, in UTC.
-func fullTime(t *time.Time) string { return timeText(t, "2006-01-02T15:04:05.000000000Z") }
-
-func timeText(t *time.Time, form string) string {
-	if t == nil {
-		return "-"
-	}
-	return t.UTC().Format(form)
 }

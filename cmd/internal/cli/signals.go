@@ -17,9 +17,9 @@ const (
 	exitLimit = 900 * time.Millisecond
 )
 
-// watchSignals returns a context that the first SIGINT or SIGTERM cancels.
-// SIGTERM also cancels e.hurry. A second signal cancels it with the cause
-// errInterrupted, and ends the process if the command does not return in time.
+// watchSignals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels.
+// The last two also cancel e.hurry. A second signal cancels it with the
+// cause errInterrupted, and ends the process if the command does not return in time.
 func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	running, finish := context.WithCancel(context.Background())
 	hurry, startHurry := context.WithCancelCause(running)
@@ -27,6 +27,9 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	e.hurry = hurry
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	if !signal.Ignored(syscall.SIGHUP) { // With nohup, the process outlives its terminal.
+		signal.Notify(signals, syscall.SIGHUP)
+	}
 	go func() {
 		var first time.Time
 		var exit <-chan time.Time
@@ -35,10 +38,10 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 			case <-running.Done():
 				return
 			case <-exit:
-				e.queue.finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
+				e.stderr.Finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
 				os.Exit(exitInterrupted)
 			case s := <-signals:
-				if s == syscall.SIGTERM {
+				if s != os.Interrupt {
 					startHurry(nil)
 				}
 				cancel()

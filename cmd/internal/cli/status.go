@@ -347,3 +347,5 @@ func secondsText(s float64) string {
 }
 
 func perSecond(r float64) string { return humanize.Comma(int64(r + 0.5)) }
+
+func (e *env) statusCommand() command { return command{legacy: newStatusCmd(e)} }

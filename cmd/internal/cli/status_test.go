@@ -60,7 +60,8 @@ func TestStatusExitCode(t *testing.T) {
 			addr := strings.TrimPrefix(node.URL, "http://")
 			for _, asJSON := range []bool{false, true} {
 				var out bytes.Buffer
-				e := &env{stdout: &out, stderr: io.Discard, json: asJSON}
+				e := testEnv(t, "", &out)
+				e.json = asJSON
 				checkExit(t, e.status(context.Background(), addr, false, false), c.err)
 				if asJSON {
 					var got httpd.Document
@@ -125,7 +126,7 @@ func TestStatusOfNoNode(t *testing.T) {
 		{answer(200, "{}"), "no moldtape node"},
 		{answer(302, ""), "no moldtape node: 302"},
 	} {
-		e := &env{stdout: io.Discard, stderr: io.Discard}
+		e := testEnv(t, "", io.Discard)
 		checkExit(t, e.status(context.Background(), c.addr, false, false), c.want)
 	}
 }

@@ -1,14 +1,13 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
-	"net"
 	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/credentials"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -16,167 +15,153 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/credentials"
 	"github.com/moldtape/moldtape/store"
 )
 
-// StoreOptions returns the options of the archive. n must be valid.
-func (n *Node) StoreOptions() store.Options {
+// StoreOptions returns the options of a capture's archive.
+func (s *Storage) StoreOptions() store.Options {
 	// The store reads 0 as its default, so an explicit 0 becomes the nearest value.
 	const never = 100 * 365 * 24 * time.Hour
 	o := store.Options{
-		Sync: max(n.Sync, time.Nanosecond), SegmentSize: n.SegmentSize, SegmentTime: cmp.Or(n.SegmentTime, never),
-		QueueBytes: n.QueueBytes,
+		Sync: max(s.Sync, time.Nanosecond), SegmentSize: int64(s.SegmentSize),
+		SegmentTime: cmp.Or(s.SegmentTime, never), QueueBytes: int64(s.QueueBytes),
 	}
-	if n.MaxBytes > 0 {
+	if s.MaxBytes > 0 {
 		// The journal counts against the limit, and must not displace all segments.
-		o.SegmentSize = min(o.SegmentSize, max(n.MaxBytes/4, store.MinSegmentSize))
+		o.SegmentSize = min(o.SegmentSize, max(int64(s.MaxBytes)/4, store.MinSegmentSize))
 	}
-	if n.MinFree != Unset {
-		o.MinFree = max(n.MinFree, 1)
+	if s.MinFree != nil {
+		o.MinFree = max(int64(*s.MinFree), 1)
 	}
 	return o
 }
 
-// Retention is what is to be removed; false: nothing ever.
-func (n *Node) Retention() (store.Retention, bool) {
-	return store.Retention{Keep: n.Keep, MaxBytes: n.MaxBytes}, n.Keep >= 0 || n.MaxBytes >= 0
+// Retention returns what a capture deletes, and false if it deletes nothing.
+func (s *Storage) Retention() (store.Retention, bool) {
+	return store.Retention{Keep: cmp.Or(s.Keep, -1), MaxBytes: int64(cmp.Or(s.MaxBytes, -1))}, s.Keep > 0 || s.MaxBytes > 0
 }
 
-// Admission returns the limits for clients. The node must be valid.
-func (n *Node) Admission() admit.Config {
-	allow, _ := ParseAllow(n.Allow)
-	return Admission(allow, n.RatePerClient, n.RateTotal)
-}
-
-// Duty is which requests are answered.
-func (n *Node) Duty() retransmit.Duty {
-	if n.RetransmitDuty == DutyBeyondWindow {
-		return retransmit.BeyondWindow
-	}
-	return retransmit.Always
-}
-
-// The values of RetransmitDuty.
-const (
-	DutyAlways       = "always"
-	DutyBeyondWindow = "beyond-window"
-)
-
-// Admission converts configured limits. An explicit rate per client applies to
-// clients on this host, too.
-func Admission(allow []netip.Prefix, perClient, total Rate) admit.Config {
-	c := admit.Config{Allow: allow, Client: cmp.Or(perClient.Requests, admit.Unlimited), Total: cmp.Or(total.Requests, admit.Unlimited)}
-	if perClient.Explicit {
+// Admission returns the limits for clients. An explicit rate per client also
+// applies to clients on this host.
+func (r *Requests) Admission() admit.Config {
+	c := admit.Config{Allow: r.Allow, Total: cmp.Or(r.RateTotal, admit.Unlimited)}
+	if r.RatePerClient != nil {
+		c.Client = cmp.Or(*r.RatePerClient, admit.Unlimited)
 		c.Loopback = c.Client
 	}
 	return c
 }
 
-// Feed is what the sender of c does.
-func (c *Channel) Feed() moldcast.Feed {
-	return moldcast.Feed{
-		Covers: moldcast.Covers(c.SequenceCovers), Increments: moldcast.Increments(c.Increments), Restart: moldcast.Restart(c.Restart),
-		Heartbeats: moldcast.Heartbeats(c.Heartbeats), Snapshot: moldcast.Snapshot(c.Snapshot),
-	}
+// Backend returns how multicast is received.
+func (n *Node) Backend() mcast.Backend {
+	backend, _ := mcast.ParseBackend(n.RX) // The tag admits only valid names.
+	return backend
 }
 
-// Names are those under which c is recorded: its own, or one for each line that
-// has numbers of its own.
+// ReadAckKey returns the key of acknowledgements without its line end, or nil if none is set.
+func (c *Config) ReadAckKey() ([]byte, error) {
+	const shortest, longest = 16, 4096
+	if c.AckKey == "" {
+		return nil, nil
+	}
+	key, err := readFile(c.AckKey, longest+2)
+	key = bytes.TrimSuffix(bytes.TrimSuffix(key, []byte("\n")), []byte("\r"))
+	if err == nil && (len(key) < shortest || len(key) > longest) {
+		err = fmt.Errorf("%s has a key of %d bytes; want %d..%d", c.AckKey, len(key), shortest, longest)
+	}
+	if err != nil {
+		return nil, c.Wrong("ack_key", err)
+	}
+	return key, nil
+}
+
+// Names returns the channels that c is recorded as. There are several if each line has its own numbers.
 func (c *Channel) Names() []string {
 	if c.SequenceCovers != string(moldcast.CoversLine) {
-		return []string{c.Name}
+		return []string{string(c.Name)}
 	}
 	names := make([]string, len(c.Lines))
 	for i := range names {
-		names[i] = c.Name + "." + moldcast.LineName(i)
+		names[i] = string(c.Name) + "." + moldcast.LineName(i)
 	}
 	return names
 }
 
-// Capture returns the configuration of each channel, in the order of Names. n must
-// be valid. The problems are names that do not resolve and files that cannot be read.
-func (n *Node) Capture() (out []capture.Config, _ []Problem) {
-	var ps problems
-	clock, requests := mcast.NewClock(), gap.NewLimit(n.NakRateTotal)
-	rx, _ := mcast.ParseBackend(n.RX)
-	key, err := ReadAckKey(n.AckKey)
+// Capture returns the configuration of each channel, in the order of Names. It
+// resolves host names and reads files. The error is of type Faults.
+func (c *Config) Capture() (configs []capture.Config, err error) {
+	key, err := c.ReadAckKey()
 	if err != nil {
-		ps.add("ack_key", " %v", err)
+		return nil, err
 	}
-	for i := range n.Channels {
-		c := &n.Channels[i]
+	highestRate := 0
+	for _, channel := range c.Channels {
+		highestRate = max(highestRate, channel.NakRate)
+	}
+	clock, totalRate := mcast.NewClock(), gap.NewLimit(cmp.Or(c.NakRateTotal, highestRate))
+	for i, channel := range c.Channels {
 		cfg := capture.Config{
-			RX: rx, RingSize: int(n.RXRing), Interface: c.Interface, UntilEnd: n.UntilEnd, EndTimeout: n.EndTimeout,
-			Acks: n.acks(c, i, key, &ps), Receiver: c.receiver(i, &ps),
+			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
+			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key},
 		}
-		for _, s := range c.Lines {
-			l, _ := parseLine(s)
-			cfg.Lines = append(cfg.Lines, l)
+		if cfg.Receiver, err = c.receiver(&channel, channelPath(i, "")); err != nil {
+			return nil, err
 		}
-		for line, name := range c.Names() {
-			one := cfg
-			one.Channel, one.Receiver.Clock, one.Receiver.Arbiter.Gap.Pace = name, clock, gap.NewPace(c.NakRate, requests)
-			if c.Feed().Covers == moldcast.CoversLine {
-				one.Lines = cfg.Lines[line : line+1]
+		for _, publisher := range channel.Ack {
+			addr, err := publisher.Resolve()
+			if err != nil {
+				return nil, c.Wrong(channelPath(i, "ack"), err)
 			}
-			out = append(out, one)
+			cfg.Acks.To = append(cfg.Acks.To, addr)
+		}
+		for line, name := range channel.Names() {
+			cfg.Channel, cfg.Receiver.Clock, cfg.Receiver.Arbiter.Gap.Pace = name, clock, gap.NewPace(channel.NakRate, totalRate)
+			if channel.SequenceCovers == string(moldcast.CoversLine) {
+				cfg.Lines = channel.Lines[line : line+1]
+			}
+			configs = append(configs, cfg)
 		}
 	}
-	return out, ps
+	return configs, nil
 }
 
-// receiver returns the receiver of the channel with the index i.
-func (c *Channel) receiver(i int, ps *problems) receiver.Config {
-	cfg := receiver.Config{Framing: feed.MoldUDP64{Feed: c.Feed()}, Arbiter: arbiter.Config{
-		Heartbeat: c.HeartbeatInterval,
-		Gap:       gap.Config{Retry: c.NakRetry, Budget: c.NakBudget, Threshold: uint64(c.Threshold)},
+// Receiver returns the receiver that Defaults describes. The error is of type Faults.
+func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defaults, "defaults.") }
+
+func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
+	cfg.Framing = feed.MoldUDP64{Feed: moldcast.Feed{
+		Covers: moldcast.Covers(channel.SequenceCovers), Increments: moldcast.Increments(channel.Increments),
+		Restart: moldcast.Restart(channel.Restart), Heartbeats: moldcast.Heartbeats(channel.Heartbeats),
+		Snapshot: moldcast.Snapshot(channel.Snapshot),
 	}}
-	if c.OnLoss == "stall" {
+	cfg.Arbiter = arbiter.Config{
+		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
+		Gap: gap.Config{Retry: channel.NakRetry, Budget: channel.NakBudget, Threshold: channel.RecoveryThreshold},
+	}
+	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Budget = gap.Forever
 	}
-	if c.Start == "beginning" || c.Start == "" && len(c.Rerequest)+len(c.Recovery) > 0 {
+	if channel.Start == "beginning" || channel.Start == "" && len(channel.Rerequest)+len(channel.Recovery) > 0 {
 		cfg.Arbiter.From = 1
 	}
-	for _, s := range c.Sessions {
-		name, _ := moldcast.ParseSession(s)
-		cfg.Arbiter.Sessions = append(cfg.Arbiter.Sessions, name)
-	}
-	for j, s := range c.Rerequest {
-		server, err := RequestServer(s, uint16(c.RerequestPort))
-		if err != nil {
-			ps.add(path("channels", i, "rerequest", j), " %v", err)
+	for _, s := range channel.Rerequest {
+		host, port, _ := splitAddress(string(s.Addr))
+		addr := netip.AddrPortFrom(netip.Addr{}, port) // The receiver inserts the sender's address.
+		if host != "source" {
+			if addr, err = s.Addr.Resolve(); err != nil {
+				return cfg, c.Wrong(prefix+"rerequest", err)
+			}
 		}
-		cfg.Servers = append(cfg.Servers, server)
+		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: addr, Window: s.Window})
 	}
-	client, err := credentials.ClientFiles{Login: c.RecoveryLogin, TLS: c.RecoveryTLS, CA: c.RecoveryTLSCA}.Open()
+	client, err := credentials.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
 	if err != nil {
-		ps.add(path("channels", i, "recovery"), ": %v", err)
-		return cfg
+		return cfg, c.Wrong(prefix+"recovery", err)
 	}
-	cfg.Peers = receiver.Peers{Addrs: c.Recovery, User: client.User, Password: client.Password, Dial: client.Dial}
-	return cfg
-}
-
-// RequestServer resolves HOST:PORT or "source", with an optional ",window=N".
-func RequestServer(s string, sourcePort uint16) (receiver.Server, error) {
-	addr, window, err := parseServer(s)
-	server := receiver.Server{Addr: netip.AddrPortFrom(netip.Addr{}, sourcePort), Window: window}
-	if err == nil && addr != "source" {
-		server.Addr, err = ResolveServer(addr)
+	cfg.Peers = receiver.Peers{User: client.User, Password: client.Password, Dial: client.Dial}
+	for _, peer := range channel.Recovery {
+		cfg.Peers.Addrs = append(cfg.Peers.Addrs, string(peer))
 	}
-	return server, err
-}
-
-// ResolveServer looks up host:port with a port that can be sent to.
-func ResolveServer(s string) (netip.AddrPort, error) {
-	if err := serverAddr(s); err != nil {
-		return netip.AddrPort{}, err
-	}
-	a, err := net.ResolveUDPAddr("udp4", s)
-	if err != nil || a.IP == nil || a.Port == 0 {
-		return netip.AddrPort{}, fmt.Errorf("%q: want the host:port of a server, IPv4", s)
-	}
-	ap := a.AddrPort()
-	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port()), nil
+	return cfg, nil
 }

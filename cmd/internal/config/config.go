@@ -1,212 +1,159 @@
+// Package config defines, reads and checks the settings of moldtape.
+//
+// The struct Config is the only list of configuration keys. The file, --set, the
+// flags that set a key, "config keys" and the tables in the guides all come from
+// its tags. Field describes the tags.
+//
+// # The file
+//
+// The file is one YAML document. The keys of Config stand at the top level, and
+// the keys of Channel stand below these two:
+//
+//	defaults:   settings for every channel
+//	channels:   a list; each entry has a name, lines, and its own settings
+//
+// Values are written as on the command line. A key that can be repeated is a
+// list, and the list of a channel replaces the list in defaults. The command
+// line overrides the file, for all channels.
 package config
 
 import (
-	"slices"
+	_ "embed"
+	"net/netip"
 	"time"
 
+	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
-	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/store"
 )
 
-// Unset is the value of a number that was not given, where that is not the same
-// as any number: Node.Keep and MaxBytes, by which nothing is removed then, and
-// NakRateTotal, which EnsureDefaults chooses.
-const Unset = -1
+// Example is a configuration file for a capture node with two channels.
+//
+//go:embed example.yaml
+var Example []byte
 
-// Node is everything that a capture node is told: by flags, or by a file. The
-// fields that are text are checked by Validate, and understood by Build.
-type Node struct {
-	Archive string // "": the command's default
+// Config holds all settings. A key without a default is zero or nil until it is set.
+type Config struct {
+	Common
+	Storage  `for:"capture"`
+	Node     `for:"capture"`
+	Requests `for:"capture retransmit publish replay"`
+	Streams  `for:"capture retransmit"`
+	Replay   `for:"replay"`
+	Publish  `for:"publish"`
+	Listen   `for:"listen"`
 
-	Sync        time.Duration
-	SegmentSize int64
-	SegmentTime time.Duration
-	MinFree     int64
-	QueueBytes  int64 // limit of the journal's write buffer
-	Keep        time.Duration
-	MaxBytes    int64
-	RetainEvery time.Duration
-
-	RetransmitListen string
-	RetransmitDuty   string // always or beyond-window
-	MTU              int
-	Allow            []string
-	RatePerClient    Rate
-	RateTotal        Rate
-	Streams          Streams
-	HTTP             string
-	Pprof            bool
-	AckKey           string // a file
-	SnapshotMax      int64  // bytes
-
-	NakRateTotal int    // requests a second, of all channels
-	RX           string // auto, udp or ring
-	RXRing       int64  // bytes of each receive ring
-
-	UntilEnd   bool
-	EndTimeout time.Duration
-	Strict     bool
-
-	LogLevel  string // "": the command's default
-	LogFormat string
-
+	// Defaults apply to every channel. Commands other than capture read them directly.
+	Defaults Channel
+	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
+
+	places map[string]place // where each key was set, by its path, such as channels[2].lines
 }
 
-// Channel is what one channel is told.
+// Common are the keys of all commands.
+type Common struct {
+	Archive   string `name:"archive" arg:"DIR" help:"The archive. The default is $MOLDTAPE_ARCHIVE, or else ./archive."`
+	Zone      Zone   `name:"tz" help:"The time zone of typed times and of tables. The default is the system's."`
+	LogLevel  string `name:"log_level" default:"info" oneof:"debug|info|warn|error" help:"The lowest level that is logged."`
+	LogFormat string `name:"log_format" default:"text" oneof:"text|json" help:"The format of the log on stderr."`
+}
+
+// Storage are the keys that control how a capture writes its archive.
+type Storage struct {
+	Sync        time.Duration `name:"sync" default:"50ms" help:"Sync received messages to disk within this time."`
+	SegmentSize Size          `name:"segment_size" default:"1GiB" range:"16KiB.." help:"Seal the journal when it has this size."`
+	SegmentTime time.Duration `name:"segment_time" default:"1h" help:"Seal the journal when it has this age. With 0, only the size counts."`
+	MinFree     *Size         `name:"min_free" help:"Pause storing below this free space. The default is 1GiB, or 5 % of a small disk."`
+	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
+	Keep        time.Duration `name:"keep" range:"1ms.." help:"Delete segments that were sealed this long ago, such as 90d."`
+	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size."`
+	RetainEvery time.Duration `name:"retain_every" default:"1m" range:"1s.." help:"Apply keep and max_bytes at this interval."`
+}
+
+// Node are the keys of a capture node as a whole.
+type Node struct {
+	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
+	EndTimeout   time.Duration `name:"end_timeout" help:"Exit with 1 after this time without a packet."`
+	Strict       bool          `name:"strict" for:"capture listen replay" help:"Exit with 1 if messages are missing."`
+	HTTP         Address       `name:"http" for:"capture retransmit replay" help:"Serve HTTP on this address, without authentication."`
+	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
+	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`
+	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
+	RXRing       Size          `name:"rx_ring" default:"32MiB" range:"4MiB..1GiB" for:"capture listen" help:"The size of the receive ring of each interface."`
+	NakRateTotal int           `name:"nak_rate_total" range:"1..1000000" help:"The most requests per second of all channels. The default is the highest nak_rate."`
+	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
+}
+
+// Requests are the keys of a request server.
+type Requests struct {
+	RetransmitListen Address        `name:"retransmit_listen" help:"Answer retransmission requests on this UDP address."`
+	Allow            []netip.Prefix `name:"allow" help:"Serve only this network. The default is all private networks."`
+	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
+	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 on this host."`
+	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
+	RetransmitDuty   string         `name:"retransmit_duty" default:"always" oneof:"always|beyond-window" needs:"retransmit_listen" for:"capture" help:"With beyond-window, ignore requests that the sender still answers."`
+}
+
+// Streams are the keys of a server of recovery streams.
+type Streams struct {
+	RecoveryListen  Address       `name:"recovery_listen" help:"Serve recovery streams (SoupBinTCP) on this TCP address."`
+	RecoveryReaders int           `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time."`
+	RecoveryReads   int           `name:"recovery_reads" default:"2" range:"1..256" needs:"recovery_listen" help:"The most disk reads at one time. Other readers wait."`
+	RecoveryCache   Size          `name:"recovery_cache" default:"32MiB" range:"1MiB..16GiB" needs:"recovery_listen" help:"The size of the cache that all readers share."`
+	RecoveryStall   time.Duration `name:"recovery_stall" default:"15s" range:"1s.." needs:"recovery_listen" help:"Disconnect a reader that reads nothing for this time."`
+	RecoveryUsers   string        `name:"recovery_users" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
+	RecoveryTLSCert string        `name:"recovery_tls_cert" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
+	RecoveryTLSKey  string        `name:"recovery_tls_key" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
+}
+
+// Replay are the keys of the replay command.
+type Replay struct {
+	TTL *int `name:"ttl" range:"0..255" for:"replay publish" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
+}
+
+// Publish are the keys of the publish command.
+type Publish struct {
+	GateTimeout time.Duration `name:"gate_timeout" default:"10m" help:"With --gate, exit with 1 if no archive advances for this time; 0 waits forever."`
+}
+
+// Listen are the keys of the listen command.
+type Listen struct {
+	BufferBytes Size `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap."`
+}
+
+// Channel are the keys of one channel.
 type Channel struct {
-	Name      string
-	Lines     []string // G:P[,interface=NAME][,source=ADDR]
-	Interface string
-	Sessions  []string
+	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
+	Lines     []capture.Line     `name:"lines" help:"A line to receive: GROUP:PORT[,interface=NAME][,source=ADDR]."`
+	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish replay" help:"The network interface for multicast."`
+	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
+	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
 
-	Rerequest        []string // HOST:PORT or source, and [,window=N]
-	RerequestPort    int
-	Recovery         []string // recovery streams of peers, HOST:PORT
-	Threshold        int      // of recovery
-	RecoveryLogin    string   // file of the user and password of the logins there
-	RecoveryTLS      bool
-	RecoveryTLSCA    string   // file of who vouches for the peers
-	Ack              []string // publishers that what is durable is acknowledged to, HOST:PORT
-	RetransmitListen string   // of this channel alone, as the next; only in a file
-	RecoveryListen   string
+	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N]."`
+	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
+	NakRetry          time.Duration `name:"nak_retry" default:"2ms" range:"1us..250ms" help:"The shortest time before a request is repeated."`
+	NakRate           int           `name:"nak_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`
+	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After nak_budget, record a hole, or continue to request the gap."`
+	Recovery          []Peer        `name:"recovery" for:"capture listen" help:"Fetch long gaps from this recovery stream."`
+	RecoveryThreshold uint64        `name:"recovery_threshold" default:"10000" range:"1.." for:"capture listen" help:"A gap is long if it has more messages than this."`
+	RecoveryLogin     string        `name:"recovery_login" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Log in to recovery streams with the line USER:PASSWORD in this file."`
+	RecoveryTLS       bool          `name:"recovery_tls" needs:"recovery" for:"capture listen repair" help:"Connect to recovery streams with TLS."`
+	RecoveryTLSCA     string        `name:"recovery_tls_ca" arg:"FILE" needs:"recovery" for:"capture listen repair" help:"Connect with TLS, and trust only these PEM certificates."`
+	Ack               []Unicast     `name:"ack" help:"Acknowledge durable messages to this publisher."`
 
-	SequenceCovers    string
-	Increments        string
-	Restart           string
-	Heartbeats        string
-	HeartbeatInterval time.Duration
-	Snapshot          string
+	RetransmitListen Address `name:"retransmit_listen" help:"Answer requests for only this channel on this UDP address."`
+	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
 
-	NakRetry  time.Duration
-	NakRate   int
-	NakBudget time.Duration
-	OnLoss    string
-	Start     string // "": beginning where there is a request server or a recovery peer, else live
+	HeartbeatInterval time.Duration `name:"heartbeat_interval" default:"1s" range:"1ms..1m" for:"capture publish replay" help:"The time between heartbeats. A line is silent after three of them."`
+	Heartbeats        string        `name:"heartbeats" default:"next" oneof:"next|last|none" help:"The message whose number a heartbeat carries."`
+	SequenceCovers    string        `name:"sequence_covers" default:"channel" oneof:"channel|line" help:"With line, each line has its own numbers and is recorded as CHANNEL.A, CHANNEL.B."`
+	Increments        string        `name:"increments" default:"consecutive" oneof:"consecutive|rising" help:"With rising, a skipped number is not a gap."`
+	Restart           string        `name:"restart" default:"session" oneof:"session|sequence" help:"With sequence, number 1 always begins a new take."`
+	Snapshot          string        `name:"snapshot" default:"none" oneof:"none|next|last" help:"The message whose number the venue's snapshots carry. It is only noted."`
 }
 
-// What the flags of receiving say.
-const (
-	RXUsage     = "how multicast is received, `auto|udp|ring`: by UDP sockets, or by a ring shared with the kernel, at a fraction of the CPU (needs CAP_NET_RAW); auto is the ring where it can be"
-	RXRingUsage = "memory of the receive ring of each interface"
-)
+// Keys returns the keys at the top level of a file, bound to c.
+func (c *Config) Keys() []Field { return Fields(c) }
 
-// Default is a node of no channel.
-func Default() Node {
-	return Node{
-		Sync: store.DefaultSync, SegmentSize: store.DefaultSegmentSize, SegmentTime: store.DefaultSegmentTime,
-		QueueBytes: store.DefaultQueueBytes, MinFree: Unset, Keep: Unset, MaxBytes: Unset, RetainEvery: time.Minute, NakRateTotal: Unset,
-		RX: mcast.Auto.String(), RXRing: mcast.DefaultRingSize,
-		RetransmitDuty: DutyAlways, MTU: 1500, Streams: DefaultStreams(), RatePerClient: Rate{Requests: admit.DefaultClient}, RateTotal: Rate{Requests: admit.DefaultTotal},
-	}
-}
-
-// DefaultChannel is a channel of no line.
-func DefaultChannel() Channel {
-	return Channel{
-		Name:           "default",
-		SequenceCovers: string(moldcast.CoversChannel), Increments: string(moldcast.Consecutive), Restart: string(moldcast.RestartSession),
-		Heartbeats: string(moldcast.HeartbeatNext), HeartbeatInterval: time.Second, Snapshot: string(moldcast.NoSnapshot),
-		NakRetry: 2 * time.Millisecond, NakRate: defNakRate, NakBudget: 10 * time.Second,
-		Threshold: 10_000, OnLoss: "record",
-	}
-}
-
-// Field is one setting of a node or channel.
-type Field struct {
-	Key   string // in the file
-	Flag  string // without the dashes; "": only in the file
-	Usage string // of the flag
-	Value Value
-}
-
-// Fields are the settings of n itself, those of its channels aside, in the
-// order in which they are shown.
-func (n *Node) Fields() []Field {
-	fields := []Field{
-		{"archive", "archive", "archive `DIR` (default $MOLDTAPE_ARCHIVE, else ./archive)", text{&n.Archive}},
-		{"sync", "sync", "longest time a received message is not yet durable; 0: synced as soon as it is stored", Duration{&n.Sync}},
-		{"segment_size", "segment-size", "seal the journal into segments when it holds this many uncompressed bytes", Size{&n.SegmentSize}},
-		{"segment_time", "segment-time", "seal the journal into segments after this long; 0: by size only", Duration{&n.SegmentTime}},
-		{"min_free", "", "", Optional{Size{&n.MinFree}, func() bool { return n.MinFree < 0 }}},
-		{"queue_bytes", "", "", Size{&n.QueueBytes}},
-		{"keep", "keep", "while capturing, remove segments that were sealed this long ago, like 90d", Optional{Duration{&n.Keep}, func() bool { return n.Keep < 0 }}},
-		{"max_bytes", "max-bytes", "while capturing, remove the oldest segments until the archive takes at most this much", Optional{Size{&n.MaxBytes}, func() bool { return n.MaxBytes < 0 }}},
-		{"retain_every", "retain-every", "how often --keep and --max-bytes are applied", Duration{&n.RetainEvery}},
-		{"retransmit_listen", "retransmit-listen", "serve requests for all that is archived on this UDP `HOST:PORT`", text{&n.RetransmitListen}},
-		{"retransmit_duty", "retransmit-duty", "`always|beyond-window`: answer all requests, or leave to the sender what it surely still answers itself", text{&n.RetransmitDuty}},
-		{"mtu", "mtu", "MTU of answers, in `BYTES`", integer{&n.MTU}},
-		{"allow", "allow", "answer only clients in this `CIDR` (repeat; default loopback, private, shared and link-local addresses)", texts{&n.Allow}},
-		{"rate_per_client", "rate-per-client", "requests a second answered to one client, 0 for no limit (unless it is set, a client on this host gets ten times the default)", &n.RatePerClient},
-		{"rate_total", "rate-total", "requests a second answered in all, 0 for no limit", &n.RateTotal},
-		{"http", "http", "serve /status, /metrics, /healthz and /readyz on this TCP `HOST:PORT`, to whoever reaches it: there is no authentication", text{&n.HTTP}},
-		{"snapshot_max", "snapshot-max", "over --http, take snapshots of applications of at most this much, from whoever reaches it (PUT /snapshots/CHANNEL/SESSION?seq=N); 0: none", Size{&n.SnapshotMax}},
-		{"pprof", "pprof", "serve /debug/pprof/ on --http too", boolean{&n.Pprof}},
-		{"ack_key", "ack-key", "make acknowledgements with the key in `FILE` (16 to 4096 bytes), as publish --ack-key", text{&n.AckKey}},
-		{"nak_rate_total", "nak-rate-total", "most requests a second of all channels together, `N` (default the highest --nak-rate of one)", Optional{integer{&n.NakRateTotal}, func() bool { return n.NakRateTotal < 0 }}},
-		{"rx", "rx", RXUsage, text{&n.RX}},
-		{"rx_ring", "rx-ring", RXRingUsage, Size{&n.RXRing}},
-		{"until_end", "until-end", "stop when every session has ended, is repaired and durable", boolean{&n.UntilEnd}},
-		{"end_timeout", "end-timeout", "stop with exit 1 after this long without a packet; 0: never", Duration{&n.EndTimeout}},
-		{"strict", "strict", "exit 1 if messages were lost or holes are left", boolean{&n.Strict}},
-		{"log_level", "", "", text{&n.LogLevel}},
-		{"log_format", "", "", text{&n.LogFormat}},
-	}
-	at := slices.IndexFunc(fields, func(f Field) bool { return f.Key == "http" })
-	return slices.Insert(fields, at, n.Streams.Fields()...)
-}
-
-// Fields are the settings of c.
-func (c *Channel) Fields() []Field {
-	return []Field{
-		{"name", "channel", "`NAME` of the channel: letters, digits and ._:-", text{&c.Name}},
-		{"lines", "line", "line to receive, `G:P[,interface=NAME][,source=ADDR]`; repeat for B, C …", texts{&c.Lines}},
-		{"interface", "interface", "interface `NAME` of lines that name none", text{&c.Interface}},
-		{"sessions", "session", "record only this session `NAME` (repeat; default all)", texts{&c.Sessions}},
-		{"rerequest", "rerequest", "request server `HOST:PORT[,window=N]`, or source with --rerequest-port (repeat); one is not asked for what is more than N messages back", texts{&c.Rerequest}},
-		{"rerequest_port", "rerequest-port", "`PORT` of --rerequest source", integer{&c.RerequestPort}},
-		{"recovery", "recovery", "recovery stream of a peer, `HOST:PORT` (repeat): long gaps are fetched from it", texts{&c.Recovery}},
-		{"recovery_threshold", "recovery-threshold", "fetch gaps of more than `N` messages from --recovery; without a request server every gap is", integer{&c.Threshold}},
-		{"recovery_login", "recovery-login", "log in to --recovery as `FILE` says, in one line USER:PASSWORD", text{&c.RecoveryLogin}},
-		{"recovery_tls", "recovery-tls", "--recovery by TLS", boolean{&c.RecoveryTLS}},
-		{"recovery_tls_ca", "recovery-tls-ca", "--recovery by TLS, with peers that a certificate of this PEM `FILE` vouches for, instead of the system's", text{&c.RecoveryTLSCA}},
-		{"ack", "ack", "acknowledge what is durable to the publisher at `HOST:PORT`, its --ack-listen (repeat for more)", texts{&c.Ack}},
-		{"retransmit_listen", "", "", text{&c.RetransmitListen}},
-		{"recovery_listen", "", "", text{&c.RecoveryListen}},
-		{"sequence_covers", "sequence-covers", "`channel|line`: the lines are copies of one stream, or each has numbers of its own and is recorded as CHANNEL.A, CHANNEL.B …", text{&c.SequenceCovers}},
-		{"increments", "increments", "`consecutive|rising`: a number that is skipped is a message that is missing, or need not exist", text{&c.Increments}},
-		{"restart", "restart", "`session|sequence`: with sequence, numbers from 1 begin a new take even if the bytes are the same", text{&c.Restart}},
-		{"heartbeats", "heartbeats", "`next|last|none`: heartbeats carry the sequence of the next message, or of the last one; or there are none", text{&c.Heartbeats}},
-		{"heartbeat_interval", "heartbeat-interval", "time between the heartbeats of the sender; a line is silent after three of them", Duration{&c.HeartbeatInterval}},
-		{"snapshot", "snapshot", "`none|next|last`: what a snapshot of the feed names: the sequence that follows it, or its last; only kept on record", text{&c.Snapshot}},
-		{"nak_retry", "nak-retry", "least time before a request is repeated", Duration{&c.NakRetry}},
-		{"nak_rate", "nak-rate", "send at most `N` requests a second; at most 1000 a second may stay unanswered", integer{&c.NakRate}},
-		{"nak_budget", "nak-budget", "how long a gap is asked for before it is recorded as a hole", Duration{&c.NakBudget}},
-		{"on_loss", "on-loss", "`record|stall`: after the budget the hole is on record, or never given up", text{&c.OnLoss}},
-		{"start", "start", "where a new session begins, `beginning|live` (default beginning where there is a request server or a recovery peer, else live)", text{&c.Start}},
-	}
-}
-
-// OfChannel reports whether a flag is a setting of a channel: such flags
-// cannot be mixed with a file.
-func OfChannel(flag string) bool {
-	var c Channel
-	for _, f := range c.Fields() {
-		if f.Flag == flag {
-			return true
-		}
-	}
-	return false
-}
-
-// EnsureDefaults sets the total request rate to the highest rate of one channel.
-func (n *Node) EnsureDefaults() {
-	if n.NakRateTotal < 0 {
-		n.NakRateTotal = 1
-		for _, c := range n.Channels {
-			n.NakRateTotal = max(n.NakRateTotal, c.NakRate)
-		}
-	}
-}
+// Keys returns the keys of a channel, bound to c.
+func (c *Channel) Keys() []Field { return fieldsOf(c, "Channel", "capture") }

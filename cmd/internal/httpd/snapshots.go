@@ -181,14 +181,7 @@ func (s *Snapshots) get(w http.ResponseWriter, r *http.Request, ref store.Ref) e
 			return err
 		}
 	}
-	view, err := s.Archive.View(ref)
-	if err != nil {
-		return err
-	}
-	if end, ended := view.Ended(); ended && (q == 0 || q > end) {
-		q = end // A snapshot beyond the end is no state of the session.
-	}
-	snap, err := s.Archive.OpenSnapshot(ref, q)
+	snap, err := s.Archive.OpenValidSnapshot(ref, q)
 	if err != nil {
 		return err
 	}

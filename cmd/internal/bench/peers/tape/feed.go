@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 	"sort"
 
-	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // feeds are the ways messages are packed: as on Nasdaq and IEX, busier, and

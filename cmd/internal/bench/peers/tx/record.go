@@ -10,8 +10,8 @@ import (
 	"os"
 	"os/exec"
 
-	"github.com/moldtape/moldtape/cmd/internal/itch"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
+	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
 )
 
 // Flag values of the contract beside those of package config: probabilities

@@ -1,0 +1,112 @@
+package capture
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Channels are the channels of one node. They write to one archive.
+type Channels []*Channel
+
+// Run runs all channels until each has ended; see Channel.Run. A channel that
+// fails does not stop the others.
+func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Logger) error {
+	errs := make([]error, len(cs))
+	var running sync.WaitGroup
+	for i, c := range cs {
+		running.Go(func() {
+			if _, errs[i] = c.Run(ctx, archive); errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
+				log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", errs[i])
+			}
+		})
+	}
+	running.Wait()
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	if len(errs) > 1 {
+		return fmt.Errorf("%d of %d channels failed: %w", len(errs), len(cs), errors.Join(errs...))
+	}
+	return errors.Join(errs...)
+}
+
+// Close closes the sockets. It must not be called during Run.
+func (cs Channels) Close() {
+	for _, c := range cs {
+		c.Close()
+	}
+}
+
+// Status returns a snapshot of each channel. It fails if ctx ends first.
+func (cs Channels) Status(ctx context.Context) ([]Status, error) {
+	all := make([]Status, len(cs))
+	for i, c := range cs {
+		var err error
+		if all[i], err = c.Status(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// Want calls Channel.Want. Only the channels that record the session react.
+func (cs Channels) Want(s moldcast.Session, r moldcast.Range) {
+	for _, c := range cs {
+		c.Want(s, r)
+	}
+}
+
+// Window returns the smallest Channel.Window that is known, or 0.
+func (cs Channels) Window(s moldcast.Session) (window uint64) {
+	for _, c := range cs {
+		if n := c.Window(s); n > 0 && (window == 0 || n < window) {
+			window = n
+		}
+	}
+	return window
+}
+
+// Acknowledge starts the acknowledgements in the name of the archive. They need
+// a record of this start, so on a full disk it retries until ctx is done.
+func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log *slog.Logger) {
+	const retry = 10 * time.Second
+	id, err := archive.Identify()
+	for ; err != nil; id, err = archive.Identify() {
+		log.Error("nothing is acknowledged until the archive can record this start", "err", err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(retry):
+		}
+	}
+	node := &AckNode{ID: moldcast.NodeID(id.ID), Place: placeOf(archive.Dir()), Epoch: id.Starts}
+	for _, c := range cs {
+		c.Acknowledge(node)
+	}
+	log.Info("acknowledging", "node", node.ID, "start", node.Epoch)
+}
+
+// placeOf identifies a directory on this machine. It is never 0. With it, a
+// publisher can distinguish an archive from its copy.
+func placeOf(dir string) uint64 {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	if real, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = real
+	}
+	machine, _ := os.ReadFile("/etc/machine-id")
+	host, _ := os.Hostname()
+	sum := sha256.Sum256(fmt.Appendf(nil, "moldtape archive\x00%s\x00%s\x00%s\x00", machine, host, dir))
+	return binary.BigEndian.Uint64(sum[:]) | 1
+}

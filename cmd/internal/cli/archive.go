@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/user"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+)
+
+func (e *env) archiveDir() string {
+	return cmp.Or(e.cfg.Archive, os.Getenv("MOLDTAPE_ARCHIVE"), "archive")
+}
+
+// storeOptions adds the log and the name of this host to o.
+func (e *env) storeOptions(o store.Options) store.Options {
+	o.Log = e.log
+	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
+	return o
+}
+
+// withArchive opens the archive for reading while use runs.
+func (e *env) withArchive(use func(*store.Archive) error) error {
+	a, err := store.Open(e.archiveDir(), e.storeOptions(store.Options{}))
+	if err != nil {
+		return err
+	}
+	return cmp.Or(use(a), a.Close())
+}
+
+// withRecording opens the archive and finds the one recording that name means.
+func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
+	return e.withArchive(func(a *store.Archive) error {
+		ref, err := a.SelectOne(e.zone.Now(), name)
+		if err != nil {
+			return err
+		}
+		return use(a, ref)
+	})
+}
+
+// openBatch opens or creates the archive for a job that can wait for the disk.
+func (e *env) openBatch() (*store.Archive, error) {
+	return store.OpenWriter(e.archiveDir(), e.storeOptions(store.Options{Batch: true, Sync: time.Second}))
+}
+
+// seal turns the journals of a into segments.
+func (e *env) seal(ctx context.Context, a *store.Archive) error {
+	update, end := e.progress("seal")
+	defer end()
+	if err := a.Seal(ctx, update); err != nil {
+		return fmt.Errorf("%w; the journal is kept, and the next writing command seals it", err)
+	}
+	return nil
+}
+
+// progress shows the progress of the store on a terminal.
+func (e *env) progress(name string) (update func(store.Progress), end func()) {
+	bar, end := term.Bar(e.stderr, name)
+	return func(p store.Progress) { bar(p.Done, p.Total) }, end
+}
+
+// warnFault warns if damage may have made the description of a recording incomplete.
+func (e *env) warnFault(info store.Info) {
+	if info.Fault != "" {
+		e.notef("moldtape: %v: %s; run `moldtape verify`", info.Ref(), info.Fault)
+	}
+}
+
+// warnPartial warns if a recording may have more messages than a command reads.
+func (e *env) warnPartial(info store.Info) {
+	e.warnFault(info)
+	if info.State == store.Live && info.Messages > 0 {
+		e.notef("moldtape: %v is still being recorded; its newest message is %d", info.Ref(), info.HeadSeq-1)
+	}
+}
+
+// who returns USER@HOST for the audit log.
+func who() string {
+	name := os.Getenv("USER")
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if host, _ := os.Hostname(); host != "" {
+		name += "@" + host
+	}
+	return name
+}

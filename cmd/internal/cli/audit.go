@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+)
+
+func (e *env) holdCommand() command {
+	return e.changeHold((*store.Archive).Hold, command{
+		use:     "hold RECORDING --reason TEXT",
+		short:   "Protect a recording from prune and from the retention of a capture.",
+		example: "moldtape hold itch/000007525B --reason 'case 2026-17'\nmoldtape hold itch/2026-12-23 --reason 'case 2026-18'",
+	})
+}
+
+func (e *env) releaseCommand() command {
+	return e.changeHold((*store.Archive).Release, command{
+		use:     "release RECORDING --reason TEXT",
+		short:   "End the hold of a recording.",
+		example: "moldtape release itch/000007525B --reason 'case closed'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
+	})
+}
+
+// changeHold adds to c the flag and the call that hold and release share.
+func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by string) error, c command) command {
+	var f struct {
+		Reason string `name:"reason" help:"The reason, for the audit log."`
+	}
+	c.groups, c.flags = []string{"Flags: reason"}, &f
+	c.run = func(_ context.Context, args []string) error {
+		if f.Reason == "" || len(f.Reason) > store.MaxReason {
+			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
+		}
+		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
+			if err := change(a, ref, f.Reason, who()); err != nil {
+				return err
+			}
+			info := a.Loaded(ref).Info()
+			return e.printResult(info, func(io.Writer) {
+				e.notef("%v is %s", ref, map[bool]string{true: "on hold", false: "released"}[info.Hold != nil])
+			})
+		})
+	}
+	return c
+}
+
+func (e *env) auditCommand() command {
+	return command{
+		use:   "audit",
+		short: "List who deleted, held or repaired what, and check the log's hash chain.",
+		long: `Each line of the log holds the SHA-256 of the line before it. A changed line breaks this chain
+and gives exit code 1. The chain cannot show that the last lines are missing, so keep a copy of them.
+An entry "unchecked" marks where a capture could not rule out a restart of the sender.`,
+		example: "moldtape audit\nmoldtape audit --json",
+		run:     func(context.Context, []string) error { return e.withArchive(e.audit) },
+	}
+}
+
+// auditResult is "audit --json".
+type auditResult struct {
+	Entries []store.AuditEntry `json:"entries"`
+	OK      bool               `json:"ok"`
+	Breaks  []store.Break      `json:"breaks"`
+}
+
+func (e *env) audit(a *store.Archive) error {
+	entries, breaks, err := a.AuditLog()
+	if err != nil {
+		return err
+	}
+	result := auditResult{append([]store.AuditEntry{}, entries...), len(breaks) == 0, append([]store.Break{}, breaks...)}
+	if err := e.printResult(result, func(w io.Writer) { e.printAudit(w, result) }); err != nil || result.OK {
+		return err
+	}
+	for _, b := range breaks {
+		e.notef("audit.log %v", b)
+	}
+	return fmt.Errorf("the chain of the audit log has %s", term.Count(len(breaks), "break"))
+}
+
+func (e *env) printAudit(w io.Writer, r auditResult) {
+	if len(r.Entries) > 0 {
+		t := term.NewTable(w, e.zone.Title("TIME"), "EVENT", "RECORDING", "FILE", "MESSAGES", "BY", "REASON")
+		for _, x := range r.Entries {
+			messages := ""
+			if x.FirstSeq != 0 {
+				messages = fmt.Sprintf("%d..%d", x.FirstSeq, x.LastSeq)
+			}
+			t.Row(e.zone.Time(&x.Time), x.Event, x.Session, x.File, messages, x.By, x.Reason)
+		}
+		t.Flush()
+	}
+	if r.OK {
+		e.notef("%s: the chain is unbroken", term.Count(len(r.Entries), "line"))
+	}
+}

@@ -1,0 +1,32 @@
+package cli
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+)
+
+// runCLI runs moldtape on an archive.
+func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	args = append(args, "--archive", archive, "--log-level", "error")
+	code = Main(args, strings.NewReader(""), &out, &errs)
+	return code, out.String(), errs.String()
+}
+
+// testEnv returns the env of a command that works on an archive and logs nothing.
+func testEnv(t testing.TB, archive string, stdout io.Writer) *env {
+	e := &env{stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(io.Discard), hurry: t.Context()}
+	e.overrides = []config.Override{{Key: "archive", Value: archive}, {Key: "tz", Value: "UTC"}}
+	if err := e.setUp("test"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { e.stderr.Finish("", time.Minute) })
+	return e
+}

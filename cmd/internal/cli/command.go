@@ -1,0 +1,143 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+)
+
+// A command describes one command. build turns it into one of cobra.
+type command struct {
+	// use is the name and the arguments, and may end with the required flags:
+	// "export RECORDING -o FILE". [X] is optional, and X... can be repeated.
+	use string
+
+	short, long string // one sentence, and a few lines that follow it
+	example     string // two command lines
+
+	// groups lists the flags in the order of the help, as "Title: flag flag".
+	// A flag is a field of the struct that flags points to; see config.Field.
+	// Any other flag sets the configuration key of its name, or is written flag=key.
+	groups []string
+	flags  any
+
+	// realTime is set if the command receives, answers or sends. It then drops
+	// log lines when stderr is full. Other commands wait, such as for a pager.
+	realTime bool
+
+	run func(ctx context.Context, args []string) error
+	sub []command
+
+	legacy *cobra.Command
+}
+
+const groupsAnnotation = "groups"
+
+func (e *env) build(spec command) *cobra.Command {
+	if spec.legacy != nil {
+		spec.legacy.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return e.setUp(c.Name()) }
+		return spec.legacy
+	}
+	c := &cobra.Command{
+		Use: spec.use, Short: spec.short, Long: spec.long, Example: spec.example,
+		Args: checkArgs, ValidArgsFunction: e.completeArgs,
+		Annotations: map[string]string{groupsAnnotation: strings.Join(spec.groups, "\n")},
+	}
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if spec.run == nil {
+			return c.Help()
+		}
+		if !spec.realTime {
+			e.stderr.WaitUntil = c.Context()
+		}
+		if err := e.setUp(c.Name()); err != nil {
+			return err
+		}
+		return spec.run(c.Context(), args)
+	}
+	var own []config.Field
+	if spec.flags != nil {
+		own = config.Fields(spec.flags)
+		config.SetDefaults(own)
+	}
+	for _, group := range spec.groups {
+		_, names, _ := strings.Cut(group, ":")
+		for name := range strings.FieldsSeq(names) {
+			e.addFlag(c, c.Flags(), name, own)
+		}
+	}
+	for _, sub := range spec.sub {
+		c.AddCommand(e.build(sub))
+	}
+	return c
+}
+
+// addFlag adds one entry of command.groups.
+func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own []config.Field) {
+	name, key, _ := strings.Cut(entry, "=")
+	field, isOwn := config.Find(own, name)
+	var value pflag.Value = field
+	if !isOwn {
+		field, _ = config.New().Key(cmp.Or(key, strings.ReplaceAll(name, "-", "_")))
+		value = keyFlag{field, e, name}
+	}
+	flag := flags.VarPF(value, name, map[string]string{"output": "o"}[name], field.Help)
+	if field.IsList() {
+		flag.Usage += " (repeat)"
+	}
+	if field.Type() == "bool" {
+		flag.NoOptDefVal = "true"
+	}
+	_ = c.RegisterFlagCompletionFunc(name, e.completeFlag(name, field)) // It fails only for an unknown flag.
+}
+
+// A keyFlag sets a configuration key, after the file is read.
+type keyFlag struct {
+	config.Field
+	env  *env
+	flag string
+}
+
+func (f keyFlag) Set(value string) error {
+	f.env.overrides = append(f.env.overrides, config.Override{Key: f.Name, Value: value, Flag: "--" + f.flag})
+	return nil
+}
+
+// checkArgs compares the arguments and the required flags with the usage line.
+func checkArgs(c *cobra.Command, args []string) error {
+	least, most := 0, 0
+	words := strings.Fields(c.Use)[1:]
+	for ; len(words) > 0 && !strings.HasPrefix(words[0], "-"); words = words[1:] {
+		if most++; !strings.HasPrefix(words[0], "[") {
+			least++
+		}
+		if strings.Contains(words[0], "...") {
+			most = math.MaxInt
+		}
+	}
+	usage := usageLine(c)
+	switch {
+	case len(args) > 0 && c.HasSubCommands():
+		return usagef("there is no command %q; `%s --help` lists the commands", args[0], c.CommandPath())
+	case len(args) > most:
+		return usagef("the argument %q is not expected; want `%s`", args[most], usage)
+	case len(args) < least:
+		return usagef("an argument is missing; want `%s`", usage)
+	}
+	for ; len(words) > 0; words = words[2:] {
+		flag := c.Flags().Lookup(strings.TrimPrefix(words[0], "--"))
+		if flag == nil {
+			flag = c.Flags().ShorthandLookup(words[0][1:])
+		}
+		if !flag.Changed {
+			return usagef("%s is required; want `%s`", words[0], usage)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+)
+
+// usageLine returns a text such as "moldtape export RECORDING -o FILE".
+func usageLine(c *cobra.Command) string {
+	if c.HasSubCommands() {
+		return c.CommandPath() + " COMMAND"
+	}
+	return c.CommandPath() + strings.TrimPrefix(c.Use, c.Name())
+}
+
+// printHelp writes the help of c. Only that of the root lists the common flags.
+func printHelp(c *cobra.Command, _ []string) {
+	w := c.OutOrStdout()
+	fmt.Fprintf(w, "%s\n\nUsage: %s [flags]\n", strings.TrimSpace(c.Short+"\n"+c.Long), usageLine(c))
+	if c.Example != "" {
+		fmt.Fprintf(w, "\nExamples:\n  %s\n", strings.ReplaceAll(c.Example, "\n", "\n  "))
+	}
+	t := term.NewTable(w)
+	defer t.Flush()
+	if c.HasSubCommands() {
+		fmt.Fprintln(t, "\nCommands:")
+	}
+	for _, sub := range c.Commands() {
+		if sub.IsAvailableCommand() {
+			t.Row("  "+sub.Name(), sub.Short)
+		}
+	}
+	addRow := func(f *pflag.Flag) {
+		name, help := describeFlag(f)
+		t.Row("  "+name, help)
+	}
+	for group := range strings.Lines(c.Annotations[groupsAnnotation]) {
+		title, entries, _ := strings.Cut(group, ":")
+		fmt.Fprintf(t, "\n%s:\n", title)
+		for entry := range strings.FieldsSeq(entries) {
+			name, _, _ := strings.Cut(entry, "=")
+			addRow(c.Flags().Lookup(name))
+		}
+	}
+	if c.HasParent() {
+		fmt.Fprintln(t, "\n`moldtape --help` lists the flags of all commands, such as --archive, --json and --set.")
+		return
+	}
+	fmt.Fprintln(t, "\nFlags of all commands:")
+	c.PersistentFlags().VisitAll(addRow)
+	fmt.Fprintln(t, "\nA RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
+}
+
+// describeFlag returns the two cells of a flag in the help and in the guides.
+func describeFlag(f *pflag.Flag) (name, help string) {
+	placeholder, help := pflag.UnquoteUsage(f)
+	name = strings.TrimSpace("--" + f.Name + " " + placeholder)
+	if f.Shorthand != "" {
+		name = "-" + f.Shorthand + ", " + name
+	}
+	if f.DefValue != "" && f.DefValue != "false" {
+		help += " (default " + f.DefValue + ")"
+	}
+	return name, help
+}
+
+// completeArgs offers recordings where the usage line has one, and files for a FILE.
+func (e *env) completeArgs(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	words := strings.Fields(c.Use)[1:]
+	word := ""
+	if len(args) < len(words) {
+		word = words[len(args)]
+	} else if len(words) > 0 {
+		word = words[0]
+	}
+	switch {
+	case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && word == "RECORDING":
+		return append(e.completeRefs(store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
+	case strings.Contains(word, "FILE"):
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return nil, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeFlag offers channels, interfaces and the words of a choice.
+func (e *env) completeFlag(name string, field config.Field) cobra.CompletionFunc {
+	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+		words := field.Choices()
+		switch {
+		case name == "channel":
+			words = slices.Compact(e.completeRefs(func(r store.Ref) string { return r.Channel }))
+		case name == "interface":
+			interfaces, _ := net.Interfaces()
+			for _, i := range interfaces {
+				words = append(words, i.Name)
+			}
+		case len(words) == 0:
+			return nil, cobra.ShellCompDirectiveDefault
+		}
+		return words, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// completeRefs returns a word for each recording. Completion has no place for errors.
+func (e *env) completeRefs(word func(store.Ref) string) (words []string) {
+	e.overrides = slices.DeleteFunc(e.overrides, func(o config.Override) bool { return o.Key != "archive" })
+	if e.setUp("completion") != nil {
+		return nil
+	}
+	_ = e.withArchive(func(a *store.Archive) error {
+		refs, err := a.Refs()
+		for _, ref := range refs {
+			words = append(words, word(ref))
+		}
+		return err
+	})
+	return words
+}

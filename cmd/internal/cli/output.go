@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+)
+
+// checkedWriter keeps the first write error, so that a command whose output was
+// lost cannot succeed. Commands therefore need not check each write to stdout.
+type checkedWriter struct {
+	w   io.Writer
+	err atomic.Pointer[error]
+}
+
+func (c *checkedWriter) Write(b []byte) (int, error) {
+	n, err := c.w.Write(b)
+	if err != nil {
+		wrapped := fmt.Errorf("stdout: %w", err)
+		c.err.CompareAndSwap(nil, &wrapped)
+	}
+	return n, err
+}
+
+func (c *checkedWriter) failure() error {
+	if err := c.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// printResult prints the result of a short command: v with --json, and else what text writes.
+func (e *env) printResult(v any, text func(w io.Writer)) error {
+	if e.json {
+		return writeJSON(e.stdout, v)
+	}
+	text(e.stdout)
+	return nil
+}
+
+// printEvent prints the start or the summary of a long-running command. It is
+// like printResult, but also prints JSON if stdout is not a terminal.
+func (e *env) printEvent(v any, text func(w io.Writer)) error {
+	return e.printEventOn(e.stdout, v, text)
+}
+
+// printEventOn is printEvent for stdout or stderr. Events go to stderr while stdout carries data.
+func (e *env) printEventOn(w io.Writer, v any, text func(w io.Writer)) error {
+	e.flushLog()
+	if !e.forPeople(w) {
+		return writeJSON(w, v)
+	}
+	e.stderr.Flush(stderrHurry)
+	text(w)
+	return nil
+}
+
+// forPeople reports whether events on stdout or stderr are text.
+func (e *env) forPeople(w io.Writer) bool {
+	if w == e.stdout {
+		w = e.stdout.w
+	}
+	return !e.json && term.IsTerminal(w)
+}
+
+// printReady announces that the sockets of a command are open.
+func (e *env) printReady(r node.Ready) error { return e.printReadyOn(e.stdout, r) }
+
+func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
+	r.Event = "ready"
+	return e.printEventOn(w, r, func(w io.Writer) {
+		var parts []string
+		add := func(what, addr string) {
+			if addr != "" {
+				parts = append(parts, what+" on "+addr)
+			}
+		}
+		for _, c := range r.Channels {
+			add("receives "+c.Channel, strings.Join(c.Lines, " and "))
+			add("answers requests for "+c.Channel, c.Retransmit)
+			add("serves recovery streams of "+c.Channel, c.Recovery)
+		}
+		add("answers requests", r.Retransmit)
+		add("serves recovery streams", r.Recovery)
+		add("receives acknowledgements", r.Ack)
+		add("serves HTTP", r.HTTP)
+		fmt.Fprintf(w, "moldtape %s.\n", strings.Join(parts, ", "))
+	})
+}
+
+// notef writes a remark for people on stderr.
+func (e *env) notef(format string, args ...any) { fmt.Fprintf(e.stderr, format+"\n", args...) }
+
+// writeJSON writes v as one line.
+func writeJSON(w io.Writer, v any) error {
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	return enc.Encode(v)
+}

@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"errors"
+	"runtime/debug"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+)
+
+// root returns the tree of all commands, with the flags that they share.
+func (e *env) root() *cobra.Command {
+	cobra.EnableCommandSorting = false
+	root := e.build(command{
+		use:     "moldtape",
+		short:   "Record, repair, serve and replay MoldUDP64 market data feeds.",
+		example: "moldtape demo\nmoldtape capture --help",
+		sub: []command{
+			e.demoCommand(), e.captureCommand(), e.statusCommand(), e.configCommand(),
+			e.sessionsCommand(), e.showCommand(), e.verifyCommand(), e.repairCommand(),
+			e.retransmitCommand(), e.replayCommand(), e.importCommand(), e.exportCommand(),
+			e.pruneCommand(), e.holdCommand(), e.releaseCommand(), e.auditCommand(), e.snapshotCommand(),
+			e.publishCommand(), e.listenCommand(), e.benchCommand(),
+		},
+	})
+	root.Version, root.SilenceErrors, root.SilenceUsage = version(), true, true
+	root.SetIn(e.stdin)
+	root.SetOut(e.stdout)
+	root.SetErr(e.stderr)
+	root.SetHelpFunc(printHelp)
+	root.SetFlagErrorFunc(flagError)
+	e.addCommonFlags(root)
+	return root
+}
+
+func (e *env) addCommonFlags(root *cobra.Command) {
+	flags := root.PersistentFlags()
+	flags.SortFlags = false
+	for _, name := range []string{"archive", "interface", "tz", "log-level", "log-format"} {
+		e.addFlag(root, flags, name, nil)
+	}
+	flags.BoolVar(&e.json, "json", false, "Print the result as JSON.")
+	flags.StringVar(&e.configFile, "config", "", "Read keys from this YAML `FILE`.")
+	flags.Func("set", "Set a `KEY=VALUE`; \"moldtape config keys\" lists the keys. (repeat)", func(s string) error {
+		key, value, ok := strings.Cut(s, "=")
+		if !ok {
+			return errors.New("want KEY=VALUE, such as mtu=9000")
+		}
+		e.overrides = append(e.overrides, config.Override{Key: strings.ReplaceAll(key, "-", "_"), Value: value, Flag: "--set " + key})
+		return nil
+	})
+}
+
+func flagError(c *cobra.Command, err error) error {
+	var invalid *pflag.InvalidValueError
+	var unknown *pflag.NotExistError
+	if errors.As(err, &invalid) {
+		return usagef("--%s %q: %v", invalid.GetFlag().Name, invalid.GetValue(), invalid.Unwrap())
+	}
+	if errors.As(err, &unknown) {
+		if key, ok := config.New().Key(strings.ReplaceAll(unknown.GetSpecifiedName(), "-", "_")); ok && key.UsedBy(c.Name()) {
+			return usagef("%v; it is a key, so use --set %s=VALUE", err, key.Name)
+		}
+	}
+	return usagef("%v; see `%s --help`", err, c.CommandPath())
+}
+
+// version returns the version of the module, its commit and the version of Go.
+func version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "unknown"
+	}
+	v := info.Main.Version
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			v += " " + s.Value
+		}
+	}
+	return v + " " + info.GoVersion
+}

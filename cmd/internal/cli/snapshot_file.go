@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+)
+
+// snapshotResult is the JSON of "snapshot put" and "snapshot get".
+type snapshotResult struct {
+	Session string `json:"session"`
+	store.SnapshotInfo
+}
+
+func (e *env) snapshotPut(ctx context.Context, c snapshotCall) error {
+	source := e.stdin
+	if name := c.args[1]; name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		source = file
+	}
+	info, err := c.archive.PutSnapshot(c.ref, c.Seq, cancelableReader{ctx, source}, who())
+	if err != nil {
+		return err
+	}
+	return e.printResult(snapshotResult{c.ref.String(), info}, func(io.Writer) {
+		e.notef("%v: snapshot at %d stored, %s, SHA-256 %s", c.ref, info.Seq, term.Count(info.Bytes, "byte"), info.Sum)
+	})
+}
+
+func (e *env) snapshotGet(ctx context.Context, c snapshotCall) error {
+	if e.json && c.Output == "-" {
+		return usagef("--json and -o - both use stdout: want -o FILE")
+	}
+	info, err := e.copySnapshot(ctx, c)
+	if damaged, ok := errors.AsType[*store.SnapshotError](err); ok {
+		return fmt.Errorf("%w; --seq %d fetches the one before, and `moldtape repair --from` restores it from another archive", err, damaged.Seq-1)
+	} else if err != nil {
+		return err
+	}
+	return e.printResult(snapshotResult{c.ref.String(), info}, func(io.Writer) {
+		e.notef("%v: snapshot at %d, %s; continue with message %[2]d", c.ref, info.Seq, term.Count(info.Bytes, "byte"))
+	})
+}
+
+func (e *env) copySnapshot(ctx context.Context, c snapshotCall) (info store.SnapshotInfo, err error) {
+	snapshot, err := c.archive.OpenValidSnapshot(c.ref, c.Seq)
+	if err != nil {
+		return info, err
+	}
+	defer snapshot.Close()
+	out, err := capfile.Create(c.Output, e.stdout)
+	if err != nil {
+		return info, err
+	}
+	defer out.Discard()
+	if _, err := io.Copy(out, cancelableReader{ctx, snapshot}); err != nil {
+		return info, err
+	}
+	return snapshot.Info(), out.Commit()
+}
+
+// cancelableReader fails once its context is done.
+type cancelableReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (c cancelableReader) Read(b []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.r.Read(b)
+}

@@ -1,0 +1,111 @@
+package config
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/store"
+)
+
+const maxChannels = 256
+
+// pathsOf returns where a key is set: at the top level, in defaults or in channels.
+func (c *Config) pathsOf(key string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.places)), func(path string) bool {
+		return path != key && !strings.HasSuffix(path, "."+key)
+	})
+}
+
+// checkNeeds finds keys that have no effect without another one. A user who sets
+// passwords or TLS must not believe that they protect anything then.
+func (c *Config) checkNeeds(command string) (faults Faults) {
+	for _, f := range c.AllKeys() {
+		for _, name := range strings.Fields(f.tag.Get("needs")) {
+			needed, _ := c.Key(name)
+			if paths := c.pathsOf(f.Name); len(paths) > 0 && len(c.pathsOf(name)) == 0 && needed.UsedBy(command) {
+				faults = append(faults, c.faultf(paths[0], " has no effect without %s; set both or neither", name))
+			}
+		}
+	}
+	return faults
+}
+
+func (c *Config) checkChannels() (faults Faults) {
+	if len(c.Channels) > maxChannels {
+		return Faults{c.faultf(channelPath(maxChannels, "name"), ": there are too many channels; want at most %d", maxChannels)}
+	}
+	names, lines := map[string]bool{}, map[capture.Line]bool{}
+	for i := range c.Channels {
+		channel := &c.Channels[i]
+		faultf := func(key, format string, args ...any) {
+			faults = append(faults, c.faultf(channelPath(i, key), format, args...))
+		}
+		for _, name := range channel.Names() {
+			switch {
+			case channel.Name == "":
+				faultf("name", " is missing; each channel needs one")
+			case names[name]:
+				faultf("name", ": two channels are named %s; want different names", name)
+			case !store.ValidChannel(name):
+				faultf("name", ": %s is longer than 64 characters; want a shorter name", name)
+			}
+			names[name] = true
+		}
+		if n := len(channel.Lines); n == 0 && len(faults) == 0 && c.places["channels[0]"].file == "" {
+			return Faults{{Text: "--line is required: want GROUP:PORT, such as 239.255.0.1:26400, or --config FILE"}}
+		} else if n == 0 || n > capture.MaxLines {
+			faultf("lines", ": the channel has %d lines; want 1..%d", n, capture.MaxLines)
+		}
+		for _, line := range channel.Lines {
+			if line.Interface == "" && line.Addr.Addr().IsMulticast() {
+				line.Interface = channel.Interface
+			}
+			if lines[line] && line.Addr.Port() != 0 {
+				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source", line)
+			}
+			lines[line] = true
+		}
+		if channel.Start == "beginning" && channel.Increments == "rising" {
+			faultf("start", ": the first number is unknown if numbers only rise; want live")
+		}
+	}
+	return faults
+}
+
+// checkListeners finds ports that are used twice, which would stop the node at its start.
+func (c *Config) checkListeners() (faults Faults) {
+	type listener struct {
+		network, host, path string
+		port                uint16
+	}
+	var taken []listener
+	check := func(network, path string, addr Address) listener {
+		host, port, _ := splitAddress(string(addr))
+		all := func(host string) bool { return host == "" || host == "0.0.0.0" || host == "::" }
+		for _, other := range taken {
+			if port != 0 && other.port == port && other.network == network && (other.host == host || all(other.host) || all(host)) {
+				faults = append(faults, c.faultf(path, ": %s already uses port %d", other.path, port))
+			}
+		}
+		return listener{network, host, path, port}
+	}
+	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
+	add("tcp", "http", c.HTTP)
+	add("udp", "retransmit_listen", c.RetransmitListen)
+	add("tcp", "recovery_listen", c.RecoveryListen)
+	for i, channel := range c.Channels {
+		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen)
+		add("tcp", channelPath(i, "recovery_listen"), channel.RecoveryListen)
+	}
+	// Unicast lines may share a port with each other, but not with a server.
+	for i, channel := range c.Channels {
+		for _, line := range channel.Lines {
+			if !line.Addr.Addr().IsMulticast() {
+				check("udp", channelPath(i, "lines"), Address(line.Addr.String()))
+			}
+		}
+	}
+	return faults
+}

@@ -1,0 +1,173 @@
+package config
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+)
+
+const maxFileSize = 4 << 20 // bytes
+
+// readFile reads at most limit bytes. A longer file is an error.
+func readFile(name string, limit int64) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if int64(len(data)) > limit {
+		return nil, fmt.Errorf("%s is longer than %d bytes", name, limit)
+	}
+	return data, err
+}
+
+// A decoder applies a YAML document to a Config. It walks the nodes itself, so
+// that it reports every fault with its position, and keeps 000010059B a name.
+type decoder struct {
+	config *Config
+	file   string
+	faults Faults
+}
+
+func (c *Config) readFile(name string) Faults {
+	data, err := readFile(name, maxFileSize)
+	if err != nil {
+		return Faults{{Text: "the configuration file cannot be read: " + err.Error()}}
+	}
+	d := &decoder{config: c, file: name}
+	start := &yaml.Node{Line: 1, Column: 1}
+	var first, second yaml.Node
+	documents := yaml.NewDecoder(bytes.NewReader(data))
+	if err = documents.Decode(&first); err == nil {
+		err = documents.Decode(&second)
+	}
+	var syntax *yaml.LoadError
+	switch {
+	case err == nil:
+		d.faultf(&second, "", "the file has a second document; want one")
+	case errors.As(err, &syntax):
+		d.faultf(&yaml.Node{Line: syntax.Mark.Line, Column: syntax.Mark.Column}, "", "this is not YAML: %s", syntax.Message)
+	case !errors.Is(err, io.EOF):
+		d.faultf(start, "", "this is not YAML: %v", err)
+	case len(first.Content) == 0:
+		d.faultf(start, "", "the file is empty; `moldtape config example` prints one")
+	default:
+		c.places["channels[0]"] = d.place(start, "") // for a file without channels
+		d.document(first.Content[0])
+	}
+	return d.faults
+}
+
+func (d *decoder) place(n *yaml.Node, name string) place {
+	return place{file: d.file, line: max(n.Line, 1), column: max(n.Column, 1), name: name}
+}
+
+func (d *decoder) faultf(n *yaml.Node, path, format string, args ...any) {
+	d.faults = append(d.faults, d.place(n, "").fault(path, fmt.Sprintf(format, args...)))
+}
+
+func (d *decoder) document(root *yaml.Node) {
+	c := d.config
+	sections := d.mapping(root, "", c.Keys(), "defaults", "channels")
+	if n := sections["defaults"]; n != nil {
+		d.mapping(n, "defaults.", slices.DeleteFunc(c.Defaults.Keys(), func(f Field) bool {
+			return f.Name == "name" || f.Name == "lines" || strings.HasSuffix(f.Name, "_listen")
+		}))
+	}
+	if n := sections["channels"]; n != nil {
+		for i, item := range d.list(n, "channels") {
+			channel := c.Defaults
+			channel.Name = ""
+			c.places[fmt.Sprintf("channels[%d]", i)] = d.place(item, "")
+			d.mapping(item, channelPath(i, ""), channel.Keys())
+			c.Channels = append(c.Channels, channel)
+		}
+	}
+}
+
+// mapping sets the keys of n. It returns the nodes of the named sections.
+func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ...string) map[string]*yaml.Node {
+	values := map[string]*yaml.Node{}
+	if n = cmp.Or(n.Alias, n); n.Kind != yaml.MappingNode {
+		d.faultf(n, strings.TrimSuffix(prefix, "."), "want lines of the form KEY: VALUE")
+		return nil
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		key, value := pair[0], cmp.Or(pair[1].Alias, pair[1])
+		switch f, known := Find(keys, key.Value); {
+		case values[key.Value] != nil:
+			d.faultf(key, prefix+key.Value, "%s is set twice", key.Value)
+		case known:
+			d.setting(value, prefix+key.Value, f)
+		case !slices.Contains(sections, key.Value):
+			d.faultf(key, prefix+key.Value, "%s", d.misplaced(key.Value, prefix))
+		}
+		values[key.Value] = value
+	}
+	return values
+}
+
+// misplaced explains a key that is not accepted below prefix.
+func (d *decoder) misplaced(name, prefix string) string {
+	switch key, known := d.config.Key(name); {
+	case !known:
+		return fmt.Sprintf("there is no key %.64q; `moldtape config keys` lists the keys", name)
+	case key.Section != "Channel":
+		return name + " is a key of the node; move it to the top level"
+	case prefix == "" && name != "name" && name != "lines":
+		return name + " is a key of a channel; move it below defaults or channels"
+	}
+	return name + " differs for each channel; move it below channels"
+}
+
+func (d *decoder) list(n *yaml.Node, path string) []*yaml.Node {
+	if n.Kind != yaml.SequenceNode {
+		d.faultf(n, path, "%s: want a list, such as [a, b]", path)
+		return nil
+	}
+	return n.Content
+}
+
+func (d *decoder) setting(n *yaml.Node, path string, f Field) {
+	d.config.places[path] = d.place(n, f.Name)
+	items := []*yaml.Node{n}
+	if f.IsList() {
+		f.value.SetZero()
+		items = d.list(n, path)
+	}
+	for _, item := range items {
+		item = cmp.Or(item.Alias, item)
+		text := item.Value
+		switch {
+		case f.Name == "lines" && item.Kind == yaml.MappingNode:
+			text = lineText(item)
+		case item.Kind != yaml.ScalarNode || item.Tag == "!!null":
+			d.faultf(item, path, "%s: want one value; omit the key to use its default", f.Name)
+			continue
+		}
+		if err := f.Set(text); err != nil {
+			d.faultf(item, path, "%s %.100q: %v", f.Name, text, err)
+		}
+	}
+}
+
+// lineText converts {group: G:P, interface: NAME} to G:P,interface=NAME.
+func lineText(n *yaml.Node) string {
+	var text string
+	for pair := range slices.Chunk(n.Content, 2) {
+		if key, value := pair[0].Value, cmp.Or(pair[1].Alias, pair[1]).Value; key == "group" {
+			text = value + text
+		} else {
+			text += "," + key + "=" + value
+		}
+	}
+	return text
+}

@@ -1,0 +1,218 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"net/netip"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+	_ "time/tzdata" // A minimal host or container has no time zone files.
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+type (
+	// Size is a number of bytes. KB, MB … are powers of 1000, and KiB, MiB … of 1024.
+	Size int64
+	// ChannelName is a valid name of a channel.
+	ChannelName string
+	// Address is a local HOST:PORT. The host may be empty, and port 0 means any free port.
+	Address string
+	// Peer is the HOST:PORT of a TCP server. The host is resolved at each connection.
+	Peer string
+	// Unicast is the HOST:PORT of a UDP server with an IPv4 address.
+	Unicast string
+	// Group is an IPv4 multicast group with a port.
+	Group struct{ netip.AddrPort }
+	// Zone is the name of a time zone. The empty name means the system's.
+	Zone string
+	// Server is a request server. The host "source" means the sender of the feed.
+	Server struct {
+		Addr   Unicast
+		Window uint64 // how many of the newest messages it holds; 0 if unknown
+	}
+)
+
+// A kind tells how to parse a type.
+type kind struct {
+	placeholder string
+	parse       func(string) (any, error)
+}
+
+var kinds = map[reflect.Type]kind{}
+
+// addKind registers a type whose parse errors all mean "want " + form.
+func addKind[T any](placeholder, form string, parse func(string) (T, bool)) {
+	kinds[reflect.TypeFor[T]()] = kind{placeholder, func(s string) (any, error) {
+		if v, ok := parse(s); ok {
+			return v, nil
+		}
+		return nil, errors.New("want " + form)
+	}}
+}
+
+func succeeded[T any](v T, err error) (T, bool) { return v, err == nil }
+
+func init() {
+	addKind("TEXT", "", func(s string) (string, bool) { return s, true })
+	addKind("bool", "true or false", func(s string) (bool, bool) { return succeeded(strconv.ParseBool(s)) })
+	addKind("N", "a whole number", func(s string) (int, bool) { return succeeded(strconv.Atoi(s)) })
+	addKind("N", "a whole number from 0", func(s string) (uint64, bool) { return succeeded(strconv.ParseUint(s, 10, 64)) })
+	addKind("N", "a number", parseNumber)
+	addKind("N", "a sequence number, 1..18446744073709551614", ParseSeq)
+	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
+	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
+	addKind("TIME", TimeForms, ParseTime)
+	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
+		_, err := time.LoadLocation(s)
+		return Zone(s), err == nil
+	})
+	addKind("NAME", "1 to 64 of A-Z a-z 0-9 . _ : -", func(s string) (ChannelName, bool) { return ChannelName(s), store.ValidChannel(s) })
+	addKind("NAME", "1 to 10 printable characters, other bytes as %XX", func(s string) (moldcast.Session, bool) { return succeeded(moldcast.ParseSession(s)) })
+	addKind("CIDR", "a network, such as 10.20.0.0/16", parseNetwork)
+	addKind("ADDR", "a unicast HOST:PORT, such as 0.0.0.0:26401", ParseAddress)
+	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
+	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
+	addKind("ADDR", "HOST:PORT or source:PORT, then [,window=N]", parseServer)
+	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR], such as 239.255.0.1:26400", parseLine)
+	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
+		a, err := netip.ParseAddrPort(s)
+		return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
+	})
+	addKind("G:P", "an address and port, such as 239.255.0.1:26400", func(s string) (netip.AddrPort, bool) { return succeeded(netip.ParseAddrPort(s)) })
+}
+
+func parseNumber(s string) (float64, bool) {
+	f, err := strconv.ParseFloat(s, 64)
+	return f, err == nil && !math.IsNaN(f) && !math.IsInf(f, 0)
+}
+
+// ParseSeq reads a sequence number, 1..2^64-2.
+func ParseSeq(s string) (moldcast.Seq, bool) {
+	n, err := strconv.ParseUint(s, 10, 64)
+	return moldcast.Seq(n), err == nil && n > 0 && n < math.MaxUint64
+}
+
+// ParseDuration reads a duration of Go, or days such as 90d. It refuses negative values.
+func ParseDuration(s string) (time.Duration, bool) {
+	if days, ok := strings.CutSuffix(s, "d"); ok {
+		n, ok := parseNumber(days)
+		ns := n * 24 * float64(time.Hour)
+		return time.Duration(ns), ok && ns >= 0 && ns < math.MaxInt64
+	}
+	d, err := time.ParseDuration(s)
+	return d, err == nil && d >= 0
+}
+
+func parseSize(s string) (Size, bool) {
+	// The library ignores commas, so it would read 1,5GB as 15 GB.
+	n, err := humanize.ParseBytes(s)
+	return Size(n), err == nil && n <= math.MaxInt64 && !strings.Contains(s, ",")
+}
+
+// parseNetwork also accepts a single address.
+func parseNetwork(s string) (netip.Prefix, bool) {
+	if a, err := netip.ParseAddr(s); err == nil {
+		return netip.PrefixFrom(a, a.BitLen()), a.Zone() == ""
+	}
+	p, err := netip.ParsePrefix(s)
+	return p.Masked(), err == nil
+}
+
+// splitAddress splits a HOST:PORT that is not a multicast address.
+func splitAddress(s string) (host string, port uint16, ok bool) {
+	host, digits, err := net.SplitHostPort(s)
+	n, portErr := strconv.ParseUint(digits, 10, 16)
+	ip, _ := netip.ParseAddr(host)
+	return host, uint16(n), err == nil && portErr == nil && !ip.IsMulticast()
+}
+
+// ParseAddress checks a local address. The empty text means none.
+func ParseAddress(s string) (Address, bool) {
+	_, _, ok := splitAddress(s)
+	return Address(s), ok || s == ""
+}
+
+// ParsePeer checks the address of a TCP server.
+func ParsePeer(s string) (Peer, bool) {
+	host, port, ok := splitAddress(s)
+	return Peer(s), ok && host != "" && port != 0
+}
+
+// ParseUnicast checks the address of a UDP server.
+func ParseUnicast(s string) (Unicast, bool) {
+	_, ok := ParsePeer(s)
+	numeric, err := netip.ParseAddrPort(s)
+	return Unicast(s), ok && (err != nil || numeric.Addr().Unmap().Is4())
+}
+
+func parseServer(s string) (Server, bool) {
+	addr, window, hasWindow := strings.Cut(s, ",window=")
+	unicast, ok := ParseUnicast(addr)
+	n, err := strconv.ParseUint(window, 10, 64)
+	return Server{unicast, n}, ok && (!hasWindow || err == nil && n > 0)
+}
+
+func parseLine(s string) (capture.Line, bool) {
+	parts := strings.Split(s, ",")
+	addr, err := netip.ParseAddrPort(parts[0])
+	line, ok := capture.Line{Addr: addr}, err == nil && addr.Addr().Is4()
+	for _, part := range parts[1:] {
+		switch key, value, _ := strings.Cut(part, "="); {
+		case key == "interface" && value != "" && line.Interface == "":
+			line.Interface = value
+		case key == "source" && !line.Source.IsValid():
+			line.Source, _ = netip.ParseAddr(value)
+			ok = ok && line.Source.Is4() && !line.Source.IsMulticast()
+		default:
+			ok = false
+		}
+	}
+	return line, ok
+}
+
+func (s Server) String() string {
+	if s.Window == 0 {
+		return string(s.Addr)
+	}
+	return fmt.Sprintf("%s,window=%d", s.Addr, s.Window)
+}
+
+// Location returns the time zone.
+func (z Zone) Location() *time.Location {
+	if loc, err := time.LoadLocation(string(z)); err == nil && z != "" {
+		return loc
+	}
+	return time.Local
+}
+
+// ResolveUDP looks up the IPv4 address to listen on.
+func (a Address) ResolveUDP() (netip.AddrPort, error) {
+	udp, err := net.ResolveUDPAddr("udp4", string(a))
+	if err != nil {
+		return netip.AddrPort{}, fmt.Errorf("the host has no IPv4 address: %w", err)
+	}
+	ip, ok := netip.AddrFromSlice(udp.IP.To4())
+	if !ok {
+		ip = netip.IPv4Unspecified()
+	}
+	return netip.AddrPortFrom(ip, uint16(udp.Port)), nil
+}
+
+// Resolve looks up the IPv4 address to send to. The host 0.0.0.0 becomes
+// 127.0.0.1, because the answers of this host come from there.
+func (u Unicast) Resolve() (netip.AddrPort, error) {
+	a, err := Address(u).ResolveUDP()
+	if a.Addr().IsUnspecified() {
+		a = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), a.Port())
+	}
+	return a, err
+}

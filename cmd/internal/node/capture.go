@@ -1,0 +1,180 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/store"
+)
+
+const (
+	// maxLineThreads bounds RaiseProcs. Of many lines, only a few block at one time.
+	maxLineThreads = 16
+	// serverGrace is how long a slow client may delay an urgent exit.
+	serverGrace = 600 * time.Millisecond
+)
+
+// Capture is a node that records.
+type Capture struct {
+	node
+	stopping atomic.Bool
+}
+
+// OpenCapture joins the lines, opens the archive and binds the servers. The lines
+// come first, so that packets are buffered while the archive opens.
+func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Capture, error) {
+	configs, err := o.Config.Capture()
+	if err != nil {
+		return nil, err
+	}
+	lines := 0
+	for i := range configs {
+		configs[i].Receiver.Log = o.Log
+		lines += len(configs[i].Lines)
+	}
+	RaiseProcs(min(lines, maxLineThreads) + 3) // Answers, requests and sealing have threads too.
+	n := &Capture{node: node{Options: o}}
+	if n.channels, err = capture.Open(configs...); err != nil {
+		return nil, err
+	}
+	if n.Archive, err = openArchive(); err != nil {
+		n.channels.Close()
+		return nil, err
+	}
+	if err := n.prepare(); err != nil {
+		n.Close()
+		return nil, err
+	}
+	return n, nil
+}
+
+// prepare locks the channels and adds the tasks.
+func (n *Capture) prepare() (err error) {
+	c := n.Config
+	for _, channel := range n.channels {
+		if err := n.Archive.LockChannel(channel.Name()); err != nil {
+			return err
+		}
+		n.Ready.Channels = append(n.Ready.Channels, ReadyChannel{Channel: channel.Name(), Lines: channel.Lines()})
+	}
+	var only []string // With one channel, a login needs no session name.
+	if len(c.Channels) == 1 {
+		only = c.Channels[0].Names()
+	}
+	if n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen, nil); err != nil {
+		return err
+	}
+	if n.Ready.Recovery, err = n.serveStreams(c.RecoveryListen, only); err != nil {
+		return err
+	}
+	for _, channel := range c.Channels {
+		if err := n.serveChannel(channel); err != nil {
+			return fmt.Errorf("channel %s: %w", channel.Name, err)
+		}
+	}
+	if rules, ok := c.Retention(); ok {
+		r := capture.Retention{Rules: rules, Every: c.RetainEvery, By: n.User, Log: n.Log}
+		n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) })
+	}
+	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
+		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
+	}
+	return n.serveHTTP(httpd.Config{
+		Status: n.status, Pprof: c.Pprof, Snapshots: &httpd.Snapshots{Archive: n.Archive, Max: int64(c.SnapshotMax)},
+	})
+}
+
+// serveChannel binds the addresses that serve only this channel.
+func (n *Capture) serveChannel(channel config.Channel) error {
+	names := channel.Names()
+	requests, requestErr := n.serveRequests(channel.RetransmitListen, names)
+	streams, streamErr := n.serveStreams(channel.RecoveryListen, names)
+	for i := range n.Ready.Channels {
+		if ready := &n.Ready.Channels[i]; slices.Contains(names, ready.Channel) {
+			ready.Retransmit, ready.Recovery = requests, streams
+		}
+	}
+	return errors.Join(requestErr, streamErr)
+}
+
+func (n *Capture) status(ctx context.Context) ([]capture.Status, error) {
+	if n.stopping.Load() {
+		return nil, errors.New("the node is stopping")
+	}
+	return n.channels.Status(ctx)
+}
+
+// Run records until ctx is done or every channel has ended. It then stops the
+// servers, but does not wait long for them once hurry is done. It does not seal.
+func (n *Capture) Run(ctx, hurry context.Context) error {
+	defer context.AfterFunc(ctx, func() { n.stopping.Store(true) })()
+	abandon := make(chan struct{})
+	defer context.AfterFunc(hurry, func() { time.AfterFunc(serverGrace, func() { close(abandon) }) })()
+	serving, stopServing := context.WithCancel(context.Background())
+	ended := n.start(serving, func(err error) { n.Log.Error("a server has stopped; the capture continues", "err", err) })
+	err := n.channels.Run(ctx, n.Archive, n.Log)
+	n.stopping.Store(true)
+	stopServing()
+	select {
+	case <-ended:
+	case <-abandon:
+	}
+	return err
+}
+
+// Close closes the lines and the archive. It returns the first failure of the archive.
+func (n *Capture) Close() error {
+	n.channels.Close()
+	failure, err := n.Archive.Err(), n.Archive.Close()
+	if failure != nil {
+		return failure
+	}
+	return err
+}
+
+// Stopped is the event at the end of a capture. Its counters are the sums of all channels.
+type Stopped struct {
+	Event string `json:"event"`
+	arbiter.Counters
+	Holes         int              `json:"holes"`
+	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
+	Channels      []capture.Status `json:"channels"`
+
+	// These are set if exactly one session was recorded.
+	FirstSeq   *moldcast.Seq `json:"first_seq,omitempty"`
+	NextSeq    *moldcast.Seq `json:"next_seq,omitempty"`
+	DurableSeq *moldcast.Seq `json:"durable_seq,omitempty"`
+	HeadSeq    *moldcast.Seq `json:"head_seq,omitempty"`
+
+	Recordings []store.Verdict `json:"-"`
+}
+
+// Stopped returns the summary after Run. It does not use the disk.
+func (n *Capture) Stopped() Stopped {
+	s := Stopped{Event: "stopped"}
+	s.Channels, _ = n.channels.Status(context.Background()) // It fails only if the context ends.
+	var sessions []capture.SessionStatus
+	for _, c := range s.Channels {
+		s.Counters.Add(c.Counters)
+		s.Holes += c.Holes()
+		sessions = append(sessions, c.Sessions...)
+	}
+	for _, session := range sessions {
+		verdict := session.Verdict()
+		s.Recordings, s.NeverRecorded = append(s.Recordings, verdict), s.NeverRecorded+verdict.NeverRecorded
+	}
+	if len(sessions) == 1 {
+		only := &sessions[0]
+		s.FirstSeq, s.NextSeq, s.DurableSeq, s.HeadSeq = &only.FirstSeq, &only.NextSeq, &only.DurableSeq, &only.HeadSeq
+	}
+	return s
+}

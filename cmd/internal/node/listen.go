@@ -1,0 +1,113 @@
+package node
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"runtime"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/credentials"
+)
+
+// Ready is the event that a command prints when its sockets are open.
+type Ready struct {
+	Event      string         `json:"event"`
+	Channels   []ReadyChannel `json:"channels,omitempty"`
+	Retransmit string         `json:"retransmit,omitempty"`
+	Recovery   string         `json:"recovery,omitempty"`
+	HTTP       string         `json:"http,omitempty"`
+	Ack        string         `json:"ack,omitempty"`
+}
+
+// ReadyChannel has the addresses of one channel.
+type ReadyChannel struct {
+	Channel    string   `json:"channel"`
+	Lines      []string `json:"lines"`
+	Retransmit string   `json:"retransmit,omitempty"`
+	Recovery   string   `json:"recovery,omitempty"`
+}
+
+// RaiseProcs adds processors for threads that wait in system calls. Each of them
+// holds a processor for a while after it blocks, and on few cores a receiver would
+// have to wait for it. A GOMAXPROCS in the environment takes precedence.
+func RaiseProcs(threads int) {
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + threads)
+	}
+}
+
+// ListenRequests opens a request server on keys.RetransmitListen. It sets the
+// socket, the limits and the MTU of cfg. The server's Run closes the socket.
+func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Server, error) {
+	addr, err := keys.RetransmitListen.ResolveUDP()
+	if err == nil {
+		cfg.Conn, err = retransmit.Listen(addr, cfg.Log)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot answer requests on %s: %w", keys.RetransmitListen, err)
+	}
+	cfg.Admit, cfg.MTU = keys.Admission(), keys.MTU
+	if keys.RetransmitDuty == "beyond-window" {
+		cfg.Duty = retransmit.BeyondWindow
+	}
+	server, err := retransmit.New(cfg)
+	if err != nil {
+		cfg.Conn.Close()
+	}
+	return server, err
+}
+
+// listenStreams opens a server of recovery streams on addr.
+func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Catalog, log *slog.Logger) (_ *retransmit.StreamServer, err error) {
+	cfg := retransmit.StreamConfig{
+		Recordings: catalog, Allow: c.Allow, Log: log,
+		Readers: c.RecoveryReaders, Reads: c.RecoveryReads, Cache: int64(c.RecoveryCache), Stall: c.RecoveryStall,
+	}
+	if cfg.TLS, err = credentials.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey); err != nil {
+		return nil, c.Wrong("recovery_tls_cert", err)
+	}
+	if c.RecoveryUsers != "" {
+		users, err := credentials.ReadUsers(c.RecoveryUsers)
+		if err != nil {
+			return nil, c.Wrong("recovery_users", err)
+		}
+		if cfg.Authorise = users.Allowed; cfg.TLS == nil {
+			log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
+		}
+	}
+	if cfg.Listener, err = listenTCP(addr); err != nil {
+		return nil, fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
+	}
+	server, err := retransmit.NewStream(cfg)
+	if err != nil {
+		cfg.Listener.Close()
+	}
+	return server, err
+}
+
+// ListenHTTP opens the socket of --http. It warns if other hosts can reach it.
+func ListenHTTP(addr config.Address, log *slog.Logger) (net.Listener, error) {
+	l, err := listenTCP(addr)
+	if err != nil {
+		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", addr, err)
+	}
+	if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
+		log.Warn("other hosts can reach the HTTP port, and it has no authentication", "http", l.Addr().String())
+	}
+	return l, nil
+}
+
+// listenTCP keeps to the family of a numeric address. Otherwise 0.0.0.0 would include [::].
+func listenTCP(addr config.Address) (net.Listener, error) {
+	network := "tcp"
+	if numeric, err := netip.ParseAddrPort(string(addr)); err == nil {
+		if network = "tcp6"; numeric.Addr().Unmap().Is4() {
+			network = "tcp4"
+		}
+	}
+	return net.Listen(network, string(addr))
+}

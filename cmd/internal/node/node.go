@@ -1,0 +1,173 @@
+// Package node assembles the running process of "capture" and "retransmit" from a
+// configuration: the channels, the archive, and the servers around them.
+package node
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Options are what a node needs from its command.
+type Options struct {
+	Config     *config.Config
+	Log        *slog.Logger
+	Version    string
+	User       string        // for the audit log
+	LogDropped func() uint64 // counts the log lines that were lost
+}
+
+// node is what both kinds of node have. Its sockets open first, and its tasks start later.
+type node struct {
+	Options
+	Archive *store.Archive
+	Ready   Ready
+
+	channels capture.Channels // empty if the node only serves
+	follower *retransmit.Follower
+	requests []*retransmit.Server
+	streams  []*retransmit.StreamServer
+	tasks    []func(context.Context) error
+}
+
+// start runs the tasks until ctx is done. It reports their errors to failed, and
+// closes the returned channel when all have ended.
+func (n *node) start(ctx context.Context, failed func(error)) <-chan struct{} {
+	var running sync.WaitGroup
+	for _, task := range n.tasks {
+		running.Go(func() {
+			if err := task(ctx); err != nil {
+				failed(err)
+			}
+		})
+	}
+	ended := make(chan struct{})
+	go func() {
+		running.Wait()
+		close(ended)
+	}()
+	return ended
+}
+
+// addTask adds a task that cannot fail.
+func (n *node) addTask(run func(context.Context)) {
+	n.tasks = append(n.tasks, func(ctx context.Context) error {
+		run(ctx)
+		return nil
+	})
+}
+
+// addServer adds a task that waits until the archive is loaded. Until then,
+// requests and logins wait in their socket, and the channels already receive.
+func (n *node) addServer(run func(context.Context) error) {
+	if n.follower == nil {
+		n.follower = retransmit.NewFollower(n.Archive, n.Log)
+		n.addTask(n.follower.Run)
+	}
+	n.tasks = append(n.tasks, func(ctx context.Context) error {
+		n.follower.WaitLoaded(ctx)
+		return run(ctx)
+	})
+}
+
+// serveRequests answers requests for the named channels, or for all, unless addr
+// is empty. It returns the address that was bound.
+func (n *node) serveRequests(addr config.Address, channels []string) (string, error) {
+	if addr == "" {
+		return "", nil
+	}
+	keys, cfg := n.Config.Requests, retransmit.Config{Source: retransmit.NewCatalog(n.Archive, channels, n.Log), Log: n.Log}
+	keys.RetransmitListen = addr
+	if len(n.channels) > 0 {
+		upstream := slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
+			return len(channels) > 0 && !slices.Contains(channels, c.Name())
+		})
+		cfg.Upstream, cfg.Windows = upstream, upstream
+	}
+	server, err := ListenRequests(keys, cfg)
+	if err != nil {
+		return "", err
+	}
+	n.requests = append(n.requests, server)
+	n.addServer(server.Run)
+	return server.Addr().String(), nil
+}
+
+// serveStreams is like serveRequests, for recovery streams.
+func (n *node) serveStreams(addr config.Address, channels []string) (string, error) {
+	if addr == "" {
+		return "", nil
+	}
+	catalog := retransmit.NewCatalog(n.Archive, channels, n.Log)
+	for _, c := range n.channels {
+		catalog.Captured = append(catalog.Captured, c.Name())
+	}
+	server, err := listenStreams(n.Config, addr, catalog, n.Log)
+	if err != nil {
+		return "", err
+	}
+	n.streams = append(n.streams, server)
+	n.addServer(server.Run)
+	return server.Addr().String(), nil
+}
+
+// serveHTTP adds the servers of the node to cfg and serves it, if --http is set.
+func (n *node) serveHTTP(cfg httpd.Config) error {
+	if n.Config.HTTP == "" {
+		return nil
+	}
+	l, err := ListenHTTP(n.Config.HTTP, n.Log)
+	if err != nil {
+		return err
+	}
+	n.Ready.HTTP = l.Addr().String()
+	cfg.Archive, cfg.Version, cfg.LogDropped, cfg.Log = n.Archive.Dir(), n.Version, n.LogDropped, n.Log
+	if len(n.requests) > 0 {
+		cfg.Requests, cfg.Clients = n.requestStats, n.clients
+	}
+	if len(n.streams) > 0 {
+		cfg.Streams, cfg.Readers = n.streamStats, n.readers
+	}
+	n.addTask(func(ctx context.Context) {
+		if err := httpd.New(cfg).Serve(ctx, l); err != nil {
+			n.Log.Error("the HTTP server has stopped; the node continues", "err", err)
+		}
+	})
+	return nil
+}
+
+func (n *node) requestStats() (sum retransmit.Stats) {
+	for _, s := range n.requests {
+		sum.Add(s.Stats())
+	}
+	return sum
+}
+
+func (n *node) clients(most int) (list []httpd.Clients) {
+	for _, s := range n.requests {
+		top, forgotten := s.Clients(most)
+		list = append(list, httpd.Clients{Server: s.Addr().String(), Clients: top, Forgotten: forgotten})
+	}
+	return list
+}
+
+func (n *node) streamStats() (sum retransmit.StreamStats) {
+	for _, s := range n.streams {
+		sum.Add(s.Stats())
+	}
+	return sum
+}
+
+func (n *node) readers() (all []retransmit.ReaderInfo) {
+	for _, s := range n.streams {
+		all = append(all, s.Readers()...)
+	}
+	return all
+}

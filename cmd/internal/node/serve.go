@@ -1,0 +1,68 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Server is a node that only serves an archive.
+type Server struct{ node }
+
+// OpenServer loads the archive and binds the servers. They serve the named
+// channels, or all if none is named.
+func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server, err error) {
+	n := &Server{node{Options: o, Archive: archive}}
+	if err := archive.Refresh(); err != nil {
+		return nil, err
+	}
+	for _, name := range channels {
+		if !slices.ContainsFunc(archive.Views(), func(v *store.View) bool { return v.Ref().Channel == name }) {
+			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
+		}
+	}
+	if n.Ready.Retransmit, err = n.serveRequests(n.Config.RetransmitListen, channels); err != nil {
+		return nil, err
+	}
+	if n.Ready.Recovery, err = n.serveStreams(n.Config.RecoveryListen, channels); err != nil {
+		return nil, err
+	}
+	catalog := retransmit.NewCatalog(archive, channels, n.Log)
+	served := func(context.Context) ([]httpd.Served, string, error) {
+		return httpd.Describe(catalog.Views()), n.follower.Problem(), nil
+	}
+	n.Log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
+	return n, n.serveHTTP(httpd.Config{Served: served, Snapshots: &httpd.Snapshots{Archive: archive, Channels: channels}})
+}
+
+// Run serves until ctx is done or a server fails.
+func (n *Server) Run(ctx context.Context) error {
+	serving, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	<-n.start(serving, fail)
+	if err := context.Cause(serving); !errors.Is(err, context.Cause(ctx)) {
+		return err
+	}
+	return nil
+}
+
+// Counters returns the totals of the servers by their names in JSON.
+func (n *Server) Counters() map[string]uint64 {
+	totals := map[string]uint64{}
+	for _, c := range n.requestStats().Counters() {
+		totals[c.Name] = c.Value
+	}
+	for _, s := range n.requests {
+		totals["kernel_dropped"] += s.KernelDropped()
+	}
+	for _, s := range n.streams {
+		for _, c := range s.Stats().Counters() {
+			totals["recovery_"+c.Name] += c.Value
+		}
+	}
+	return totals
+}

@@ -1,0 +1,126 @@
+package term
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/lmittmann/tint"
+)
+
+// Logger returns a logger that writes JSON or text to q. If a message repeats more
+// than three times in a minute, the rest becomes one line with a count at the end
+// of that minute. The function flush writes the pending counts at once.
+func (q *Stderr) Logger(json bool, level slog.Level) (log *slog.Logger, flush func()) {
+	q.notice.Store(slog.New(newHandler(q.out, json, level)))
+	all := &repeats{minutes: map[string]*minute{}}
+	return slog.New(repeatFilter{Handler: newHandler(q, json, level), repeats: all}), all.flush
+}
+
+func newHandler(w io.Writer, json bool, level slog.Level) slog.Handler {
+	switch {
+	case json:
+		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds})
+	case IsTerminal(w):
+		return tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: withoutStackTrace, TimeFormat: time.TimeOnly})
+	}
+	return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: withoutStackTrace})
+}
+
+// withoutStackTrace reduces an error to its message. Those of Pebble would print a stack trace.
+func withoutStackTrace(_ []string, a slog.Attr) slog.Attr {
+	if err, ok := a.Value.Any().(error); ok {
+		a.Value = slog.StringValue(err.Error())
+	}
+	return a
+}
+
+// inSeconds gives durations the unit that they have in all other JSON.
+func inSeconds(_ []string, a slog.Attr) slog.Attr {
+	if a.Value.Kind() == slog.KindDuration {
+		a.Value = slog.Float64Value(a.Value.Duration().Seconds())
+	}
+	return a
+}
+
+const (
+	repeatsLogged = 3    // in a minute
+	maxCounted    = 4096 // different messages; others are logged each time
+)
+
+// repeatFilter passes the first repeats of each message to its Handler.
+type repeatFilter struct {
+	slog.Handler
+	*repeats
+	scope string // the attributes of the logger, so that each channel has its own count
+}
+
+type repeats struct {
+	mu      sync.Mutex
+	minutes map[string]*minute
+}
+
+// A minute begins with the first occurrence of a message.
+type minute struct {
+	count   int
+	newest  slog.Record
+	handler slog.Handler
+	timer   *time.Timer
+}
+
+func (f repeatFilter) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return repeatFilter{f.Handler.WithAttrs(attrs), f.repeats, fmt.Sprint(f.scope, attrs)}
+}
+
+func (f repeatFilter) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level > slog.LevelDebug && f.count(r) > repeatsLogged {
+		return nil
+	}
+	return f.Handler.Handle(ctx, r)
+}
+
+// count returns how often the message has occurred in its current minute.
+func (f repeatFilter) count(r slog.Record) int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	key := f.scope + r.Message
+	m := f.minutes[key]
+	if m == nil {
+		if len(f.minutes) == maxCounted {
+			return 1
+		}
+		m = &minute{handler: f.Handler, timer: time.AfterFunc(time.Minute, func() {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.endMinute(key)
+		})}
+		f.minutes[key] = m
+	}
+	m.count, m.newest = m.count+1, r.Clone()
+	return m.count
+}
+
+// endMinute logs the newest repeat with the number of lines that it stands for. The caller holds mu.
+func (r *repeats) endMinute(key string) {
+	m := r.minutes[key]
+	if m == nil {
+		return
+	}
+	delete(r.minutes, key)
+	m.timer.Stop()
+	if m.count > repeatsLogged {
+		m.newest.Add("repeated", m.count-repeatsLogged)
+		_ = m.handler.Handle(context.Background(), m.newest) // Stderr counts its own failures.
+	}
+}
+
+func (r *repeats) flush() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key := range r.minutes {
+		r.endMinute(key)
+	}
+}

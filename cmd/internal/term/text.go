@@ -1,0 +1,109 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"math/big"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// Comma formats a number from 0 with commas between thousands.
+func Comma[N ~int | ~int64 | ~uint64](n N) string {
+	return humanize.BigComma(new(big.Int).SetUint64(uint64(n)))
+}
+
+// Count returns texts such as "1 hole" and "1,200 holes".
+func Count[N ~int | ~int64 | ~uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return Comma(n) + " " + noun
+}
+
+// Bytes returns texts such as "1.5 MiB".
+func Bytes(n uint64) string { return humanize.IBytes(n) }
+
+// Brief rounds a duration to three digits, or to whole seconds.
+func Brief(d time.Duration) time.Duration {
+	unit := time.Nanosecond
+	for unit < time.Second && d.Abs() >= 1000*unit {
+		unit *= 10
+	}
+	return d.Round(unit)
+}
+
+// Seconds is Brief for a number of seconds.
+func Seconds(s float64) time.Duration { return Brief(time.Duration(s * float64(time.Second))) }
+
+// Some joins the first five items, and counts the others.
+func Some(items []string) string {
+	const most = 5
+	if len(items) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
+	}
+	return strings.Join(items, ", ")
+}
+
+// A Table aligns rows in columns. Nothing is written before Flush.
+type Table struct{ *tabwriter.Writer }
+
+// NewTable begins a table, with a row of titles if there are any.
+func NewTable(w io.Writer, titles ...any) Table {
+	t := Table{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
+	if len(titles) > 0 {
+		t.Row(titles...)
+	}
+	return t
+}
+
+// Row adds a row.
+func (t Table) Row(cells ...any) {
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		texts[i] = fmt.Sprint(cell)
+	}
+	fmt.Fprintln(t, strings.Join(texts, "\t"))
+}
+
+// Rowf adds a row of a label and a formatted text.
+func (t Table) Rowf(label, format string, args ...any) { t.Row(label, fmt.Sprintf(format, args...)) }
+
+// A Zone formats times in one time zone. The times do not name it, so a table
+// should name it once.
+type Zone struct{ *time.Location }
+
+// Now returns the current time in the zone.
+func (z Zone) Now() time.Time { return time.Now().In(z.Location) }
+
+// Time formats t to the second. It returns "-" for nil.
+func (z Zone) Time(t *time.Time) string { return z.format(t, time.DateTime) }
+
+// Exact formats t to the nanosecond. It returns "-" for nil.
+func (z Zone) Exact(t *time.Time) string { return z.format(t, time.DateTime+".000000000") }
+
+func (z Zone) format(t *time.Time, layout string) string {
+	if t == nil {
+		return "-"
+	}
+	return t.In(z.Location).Format(layout)
+}
+
+// Title returns a column title that names the zone.
+func (z Zone) Title(title string) string { return fmt.Sprintf("%s (%v)", title, z) }
+
+// String returns the name of the zone, such as America/New_York.
+func (z Zone) String() string {
+	if name := z.Location.String(); name != "Local" {
+		return name
+	}
+	link, _ := os.Readlink("/etc/localtime")
+	if _, name, ok := strings.Cut(link, "zoneinfo/"); ok {
+		return strings.TrimPrefix(name, "Etc/")
+	}
+	return z.Now().Format("MST")
+}
