@@ -1,0 +1,98 @@
+package impair
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// A setting is one NAME=VALUE of the text form.
+type setting struct {
+	name  string
+	field any // a pointer into a Config
+}
+
+func (c *Config) settings() []setting {
+	return []setting{
+		{"loss", &c.Loss}, {"drop-every", &c.DropEvery}, {"burst", &c.BurstLoss}, {"burst-length", &c.BurstLen},
+		{"duplicate", &c.Duplicate}, {"reorder", &c.Reorder}, {"depth", &c.Depth}, {"jitter", &c.Jitter}, {"seed", &c.Seed},
+	}
+}
+
+// UnmarshalText replaces c by a list such as loss=0.01,reorder=0.01,seed=7.
+//
+//	loss=P                  lose a packet with probability P
+//	drop-every=N            lose every N-th packet
+//	burst=P,burst-length=N  lose N packets in a row with probability P
+//	duplicate=P             send a packet twice
+//	reorder=P[,depth=N]     send a packet after at most N later ones
+//	jitter=DUR              delay each packet by up to DUR
+//	seed=N                  select the random sequence; the default is 1
+func (c *Config) UnmarshalText(text []byte) error {
+	*c = Config{Seed: 1}
+	settings, seen := c.settings(), map[string]bool{}
+	for part := range strings.SplitSeq(string(text), ",") {
+		name, value, _ := strings.Cut(part, "=")
+		i := slices.IndexFunc(settings, func(s setting) bool { return s.name == name })
+		switch {
+		case i < 0:
+			return fmt.Errorf("%q is unknown; want loss=P, duplicate=P, reorder=P, depth=N, burst=P, burst-length=N, drop-every=N, jitter=DUR or seed=N", name)
+		case seen[name]:
+			return fmt.Errorf("%s is given twice", name)
+		}
+		seen[name] = true
+		if form, ok := settings[i].parse(value); !ok {
+			return fmt.Errorf("%s: want %s", part, form)
+		}
+	}
+	switch {
+	case seen["burst"] != seen["burst-length"]:
+		return errors.New("want both burst and burst-length, such as burst=0.001,burst-length=20")
+	case seen["depth"] && !seen["reorder"]:
+		return fmt.Errorf("depth needs reorder, such as reorder=0.01,depth=%d", c.Depth)
+	}
+	return c.Validate()
+}
+
+// parse sets the field, and returns the accepted form.
+func (s setting) parse(text string) (form string, ok bool) {
+	var err error
+	switch p := s.field.(type) {
+	case *float64:
+		*p, err = strconv.ParseFloat(text, 64)
+		return "a probability, 0..1", err == nil && *p >= 0 && *p <= 1
+	case *int:
+		*p, err = strconv.Atoi(text)
+		return "a number of packets from 1", err == nil && *p >= 1
+	case *time.Duration:
+		*p, err = time.ParseDuration(text)
+		return "a duration, such as 2ms", err == nil
+	case *uint64:
+		*p, err = strconv.ParseUint(text, 10, 64)
+	}
+	return "a whole number from 0", err == nil
+}
+
+// String returns the form that UnmarshalText reads.
+func (c Config) String() string {
+	var parts []string
+	add := func(name string, value any, isSet bool) {
+		if isSet {
+			parts = append(parts, fmt.Sprintf("%s=%v", name, value))
+		}
+	}
+	add("loss", c.Loss, c.Loss > 0)
+	add("drop-every", c.DropEvery, c.DropEvery > 0)
+	add("burst", c.BurstLoss, c.BurstLoss > 0)
+	add("burst-length", c.BurstLen, c.BurstLoss > 0)
+	add("duplicate", c.Duplicate, c.Duplicate > 0)
+	add("reorder", c.Reorder, c.Reorder > 0)
+	add("depth", c.Depth, c.Reorder > 0 && cmp.Or(c.Depth, DefaultDepth) != DefaultDepth)
+	add("jitter", c.Jitter, c.Jitter > 0)
+	add("seed", c.Seed, true)
+	return strings.Join(parts, ",")
+}
