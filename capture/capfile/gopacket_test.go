@@ -162,12 +162,12 @@ func TestWriterKeepsErrors(t *testing.T) {
 		}
 		for range 20 {
 			if !errors.Is(err, syscall.ENOSPC) {
-				t.Fatalf("%d: %v", f, err)
+				t.Fatalf("%v: %v", f, err)
 			}
 			err = w.Write(noon, groupA, make([]byte, 1400))
 		}
 		if err := w.Flush(); !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("%d: flush: %v", f, err)
+			t.Errorf("%v: flush: %v", f, err)
 		}
 	}
 }

@@ -22,15 +22,6 @@ var ErrTooLong = errors.New("payload longer than a UDP datagram")
 // after 2106-02-07); pcapng can hold those after.
 var ErrPcapTime = errors.New("time outside 1970..2106, which is all pcap can hold")
 
-// Format of a capture file that is written.
-type Format uint8
-
-// The formats.
-const (
-	Pcap   Format = iota // nanosecond pcap, little-endian
-	Pcapng               // one section, one interface, nanoseconds
-)
-
 const (
 	etherSize = 14
 	ipv4Size  = 20
@@ -72,7 +63,7 @@ func NewWriter(w io.Writer, f Format) (*Writer, error) {
 		x.file = file
 		return x, err
 	}
-	return nil, fmt.Errorf("capture file format %d", f)
+	return nil, fmt.Errorf("capture file format %q", f)
 }
 
 // Write writes one datagram to dst, whose payload is that of all parts together.

@@ -183,7 +183,7 @@ func TestWriterDoesNotAllocate(t *testing.T) {
 		p := mold("S", 1, "one", "two")
 		w.Write(noon, groupA, p)
 		if n := testing.AllocsPerRun(10_000, func() { w.Write(noon, groupA, p[:20], p[20:]) }); n != 0 {
-			t.Errorf("format %d: %v allocations a packet", f, n)
+			t.Errorf("format %v: %v allocations a packet", f, n)
 		}
 	}
 }
@@ -214,7 +214,7 @@ func TestWriterParts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {
-			t.Errorf("format %d: they differ", f)
+			t.Errorf("format %v: they differ", f)
 		}
 		all, err := readAll(t, &a)
 		if err != nil || len(all) != 3*len(whole) {

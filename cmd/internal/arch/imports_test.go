@@ -28,7 +28,7 @@ var allowed = map[string][]string{
 	"moldcast/arbiter":           {"moldcast", "moldcast/feed", "moldcast/gap", "moldcast/hist"},
 	"moldcast/receiver":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
 	"capture":                    {"moldcast", "moldcast/arbiter", "moldcast/hist", "moldcast/mcast", "moldcast/receiver", "store"},
-	"capture/capfile":            {"moldcast"},
+	"capture/capfile":            {"moldcast", "capture/capfile/binaryfile", "capture/capfile/ndjson"},
 	"capture/capfile/binaryfile": {"moldcast"},
 	"capture/capfile/ndjson":     {"moldcast"},
 	"moldcast/itch":              {"moldcast"},

@@ -1,0 +1,95 @@
+package capfile
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// DefaultGroup is the destination of written frames if the real one is unknown.
+var DefaultGroup = netip.MustParseAddrPort("239.255.0.1:26400")
+
+// A MessageWriter writes pieces in any Format. It buffers, so call Flush at the end.
+type MessageWriter struct {
+	// Session and Group go into the headers of pcap and pcapng. They may change between writes.
+	Session moldcast.Session
+	Group   netip.AddrPort
+
+	format  Format
+	buffer  *bufio.Writer
+	frames  *Writer // nil unless the format has frames
+	scratch []byte
+	latest  moldcast.Stamp // the highest time written
+}
+
+// NewMessageWriter returns a writer to w. Its Group is DefaultGroup.
+func NewMessageWriter(w io.Writer, format Format) (m *MessageWriter, err error) {
+	m = &MessageWriter{Group: DefaultGroup, format: format, buffer: bufio.NewWriterSize(w, writeBuffer)}
+	switch format {
+	case Pcap, Pcapng:
+		m.frames, err = NewWriter(m.buffer, format)
+	case BinaryFile, NDJSON, Raw:
+	default:
+		err = fmt.Errorf("format %q: want pcap, pcapng, binaryfile, ndjson or raw", format)
+	}
+	return m, err
+}
+
+// Write writes the messages of p. In pcap and pcapng they become one MoldUDP64 packet.
+// If a message is empty and the format is BinaryFile, Write stops there with binaryfile.ErrEmpty.
+func (m *MessageWriter) Write(p moldcast.Piece) error {
+	if m.frames != nil {
+		m.latest = max(m.latest, p.Time)
+		return m.writeFrame(p.Time, p.First, uint16(p.Msgs.Len()), p.Msgs.Framed())
+	}
+	for seq := p.First; p.Msgs.Len() > 0; seq++ {
+		out := p.Msgs.Next()
+		switch m.format {
+		case BinaryFile:
+			if len(out) == 0 {
+				return fmt.Errorf("message %d: %w", seq, binaryfile.ErrEmpty)
+			}
+			m.scratch = moldcast.AppendMessage(m.scratch[:0], out) // BinaryFILE has the framing of MoldUDP64.
+			out = m.scratch
+		case NDJSON:
+			m.scratch = ndjson.Append(m.scratch[:0], ndjson.Message{
+				Seq: seq, Time: p.Time, Arrival: p.Arrival, Line: p.Line, Flags: p.Flags, More: p.Msgs.Len() > 0, Data: out,
+			})
+			out = m.scratch
+		}
+		if _, err := m.buffer.Write(out); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// WriteEnd writes an End of Session with the time of the latest piece. The argument
+// is one past the last message. Only pcap and pcapng can hold it; other formats ignore it.
+func (m *MessageWriter) WriteEnd(next moldcast.Seq) error {
+	if m.frames == nil {
+		return nil
+	}
+	return m.writeFrame(m.latest, next, moldcast.EndCount, nil)
+}
+
+func (m *MessageWriter) writeFrame(at moldcast.Stamp, seq moldcast.Seq, count uint16, framed []byte) error {
+	m.scratch = moldcast.AppendHeader(m.scratch[:0], m.Session, seq, count)
+	if err := m.frames.Write(at, m.Group, m.scratch, framed); err != nil {
+		return fmt.Errorf("message %d: %w", seq, err)
+	}
+	return nil
+}
+
+// Flush writes the buffered data. It may be called at any time.
+func (m *MessageWriter) Flush() error {
+	if m.frames != nil {
+		return m.frames.Flush()
+	}
+	return m.buffer.Flush()
+}
