@@ -27,11 +27,12 @@ type NodeID [16]byte
 
 func (n NodeID) String() string { return hex.EncodeToString(n[:]) }
 
-// MarshalText is String.
+// MarshalText returns the same text as String.
 func (n NodeID) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
 
-// Ack reports to a publisher what an archive holds durably of a session. Each
-// one is complete, so a lost one only causes a delay. On the wire, big-endian:
+// Ack reports to a publisher which messages of a session an archive has on disk.
+// Each Ack holds the whole state, so losing one only causes a delay. Its format
+// on the wire is big-endian:
 //
 //	 0  "MA", version 1, 0
 //	 4  Session [10], Node [16]
@@ -45,19 +46,19 @@ type Ack struct {
 	Counter uint64 // counts the acknowledgements of an epoch, from 1
 	Held    Range  // synced and without a hole; may be empty
 	Checked Seq    // a message in Held, or 0
-	Check   uint64 // its AckCheck, which reveals another stream with the same name
+	Check   uint64 // the AckCheck of that message; it reveals another stream with the same name
 }
 
 // Errors of AckCodec.Parse.
 var (
 	ErrAckSize    = errors.New("acknowledgement is not 102 bytes")
-	ErrAckTag     = errors.New("tag of the acknowledgement does not match: damaged, or of another key")
-	ErrAckVersion = errors.New("acknowledgement of another version")
-	ErrAckRange   = errors.New("numbers of the acknowledgement contradict each other")
+	ErrAckTag     = errors.New("acknowledgement is damaged, or was signed with another key")
+	ErrAckVersion = errors.New("acknowledgement has an unknown version")
+	ErrAckRange   = errors.New("acknowledgement has contradictory numbers")
 )
 
-// AckCodec encodes and authenticates acknowledgements. An empty key only detects
-// damage. It is not safe for concurrent use.
+// AckCodec encodes and authenticates acknowledgements. With an empty key it only
+// detects damage. It is not safe for concurrent use.
 type AckCodec struct {
 	mac hash.Hash
 	sum []byte // scratch
@@ -76,7 +77,7 @@ func (c *AckCodec) tag(b []byte) []byte {
 	return c.sum[:ackTag]
 }
 
-// Append appends a, AckSize bytes.
+// Append appends the AckSize bytes that encode a.
 func (c *AckCodec) Append(dst []byte, a Ack) []byte {
 	at := len(dst)
 	dst = be.AppendUint16(dst, ackMagic)

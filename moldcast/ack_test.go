@@ -19,8 +19,7 @@ func someAck() Ack {
 	}
 }
 
-// TestAckLayout holds the layout of the package documentation to the byte.
-func TestAckLayout(t *testing.T) {
+func TestAckHasTheDocumentedLayout(t *testing.T) {
 	got := NewAckCodec(nil).Append([]byte{0xEE}, someAck())
 	want := "ee" + "4d41" + "01" + "00" + hex.EncodeToString(ackSession[:]) + "01020300000000000000000000000000" +
 		"0000000000000004" + "0000000000000005" + "0000000000000006" +
@@ -33,7 +32,7 @@ func TestAckLayout(t *testing.T) {
 	}
 }
 
-func TestAckRefused(t *testing.T) {
+func TestInvalidAcksAreRefused(t *testing.T) {
 	plain, keyed := NewAckCodec(nil), NewAckCodec([]byte("0123456789abcdef"))
 	whole := plain.Append(nil, someAck())
 	change := func(f func(*Ack)) []byte {
@@ -78,8 +77,7 @@ func TestAckRefused(t *testing.T) {
 	}
 }
 
-// TestAckDamage: no flip of a bit passes.
-func TestAckDamage(t *testing.T) {
+func TestAckDetectsEveryChangedBit(t *testing.T) {
 	c := NewAckCodec(nil)
 	b := c.Append(nil, someAck())
 	for i := range len(b) * 8 {
@@ -91,7 +89,7 @@ func TestAckDamage(t *testing.T) {
 	}
 }
 
-func TestAckRoundTrip(t *testing.T) {
+func TestAnyAckSurvivesEncoding(t *testing.T) {
 	c := NewAckCodec([]byte("a key of some length"))
 	rapid.Check(t, func(t *rapid.T) {
 		a := Ack{

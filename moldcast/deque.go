@@ -7,7 +7,7 @@ type deque[T any] struct {
 	lo  int // buf[:lo] is room at the front
 }
 
-// items aliases the list until the next change.
+// items returns the list without a copy. The result is valid until the next change.
 func (d *deque[T]) items() []T { return d.buf[d.lo:] }
 
 func (d *deque[T]) len() int { return len(d.buf) - d.lo }
@@ -20,7 +20,7 @@ func (d *deque[T]) push(v T) {
 	d.buf = append(d.buf, v)
 }
 
-// splice turns items()[i:j] into k items for the caller to set.
+// splice replaces items()[i:j] with k items. The caller must set their values.
 func (d *deque[T]) splice(i, j, k int) {
 	n := d.len()
 	by := k - (j - i)

@@ -1,6 +1,6 @@
-// Package moldcast implements MoldUDP64: the wire format, a Ring of the newest
-// messages, a Sender, and the acknowledgements of archives. Its types take the
-// time as an argument, and own no socket, goroutine, lock or clock.
+// Package moldcast implements the MoldUDP64 protocol. It has the wire format, a
+// Sender, a Ring of the newest messages, and the acknowledgements of archives.
+// Its types take the time as an argument. They own no socket, goroutine or lock.
 //
 // # Wire format (NASDAQ MoldUDP64 1.00; all integers big-endian)
 //
@@ -10,5 +10,5 @@
 //	end        count 0xFFFF; sequence of the next message
 //	request    session[10]  first sequence u64  requested count u16
 //
-// Sequences count messages, from 1. A message may be empty.
+// Each message has a sequence number, or sequence for short, from 1. A message may be empty.
 package moldcast

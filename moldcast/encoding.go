@@ -13,7 +13,7 @@ const (
 
 var be = binary.BigEndian
 
-// AppendPiece appends p without its sequence. It has 1 to 65535 messages.
+// AppendPiece appends p without its sequence. The piece must have 1 to 65535 messages.
 func AppendPiece(dst []byte, p *Piece) []byte {
 	size := uint32(len(p.Msgs.Framed()))
 	if p.Arrival != p.Time {
@@ -29,8 +29,8 @@ func AppendPiece(dst []byte, p *Piece) []byte {
 	return append(dst, p.Msgs.Framed()...)
 }
 
-// ParsePiece sets p to the piece at the beginning of b, and returns its size or
-// 0. It does not check the length fields of the messages.
+// ParsePiece sets p to the piece at the beginning of b, and returns its size. It
+// returns 0 if b has no whole piece. It does not check the lengths of the messages.
 func ParsePiece(p *Piece, b []byte, first Seq) int {
 	if len(b) < pieceHeader {
 		return 0

@@ -14,9 +14,9 @@ type Feed struct {
 
 // The properties of a Feed.
 type (
-	Covers     string // what one series of numbers covers
-	Increments string // how numbers follow each other
-	Restart    string // how a restart of the sender shows
+	Covers     string // whether the lines share their sequence numbers
+	Increments string // whether the sender may skip numbers
+	Restart    string // what changes when the sender restarts
 	Heartbeats string // which sequence a heartbeat carries
 	Snapshot   string // which sequence a snapshot of the venue names
 )

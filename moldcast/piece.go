@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Stamp is a wall-clock time: ns since 1970-01-01T00:00:00Z. 0 is "none".
+// Stamp is a wall-clock time in ns since 1970 (UTC). The value 0 means unknown.
 type Stamp int64
 
-// Time is s in UTC.
+// Time converts s to a time in UTC.
 func (s Stamp) Time() time.Time { return time.Unix(0, int64(s)).UTC() }
 
-// StampOf is t as a Stamp; t must lie in 1678..2262.
+// StampOf converts t, which must lie in the years 1678 to 2262.
 func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 
-// PieceFlags says how a piece came to be stored.
+// PieceFlags says how a piece was obtained.
 type PieceFlags uint8
 
 // Repaired marks the answer to a request. Its Time is interpolated, and its
@@ -43,7 +43,7 @@ func LineName(line int) string {
 	return fmt.Sprint(line)
 }
 
-// Range is the sequences of p.
+// Range returns the sequence numbers of the messages in p.
 func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
 // Mark is a received heartbeat or End of Session.
@@ -58,7 +58,7 @@ type Mark struct {
 type Hole struct {
 	Range  Range
 	Reason HoleReason
-	Time   Stamp // when it was put on record; 0 where there is no record
+	Time   Stamp // when the hole was recorded, or 0
 
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
@@ -69,10 +69,10 @@ type HoleReason string
 
 // The reasons of a hole.
 const (
-	NotCaptured   HoleReason = "not_captured"  // has no other reason on record
-	Unrecoverable HoleReason = "unrecoverable" // did not arrive within the budget
-	Damaged       HoleReason = "damaged"       // was stored, but fails its checksum
-	Pruned        HoleReason = "pruned"        // was stored; retention removed it
+	NotCaptured   HoleReason = "not_captured"  // No other reason was recorded.
+	Unrecoverable HoleReason = "unrecoverable" // The messages were lost, and no repair succeeded in time.
+	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
+	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
 
 	// Absent marks the skipped numbers of a Rising feed. They are not listed as holes.
 	Absent HoleReason = "absent"
@@ -87,10 +87,12 @@ func (e *HoleError) Error() string {
 
 // Held describes the stored take that a receiver continues.
 type Held struct {
-	First, Next, Head Seq // Next: no hole below; Head: one past the highest. All 0 for a new session
+	// First is the first message, Next the first missing one, and Head is one past
+	// the highest. All three are 0 for a new session.
+	First, Next, Head Seq
 	Holes             []Hole
-	HeadTime          Stamp // time of the highest message, 0 if none: the next gap's Before
+	HeadTime          Stamp // the time of the highest message, or 0
 	Ended             bool
 	End               Seq // one past the last message, when Ended
-	Floor             Seq // retention has removed everything below; or 0
+	Floor             Seq // retention has deleted all messages below it; may be 0
 }

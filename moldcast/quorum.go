@@ -10,7 +10,7 @@ import (
 // DefaultArchives is the default of QuorumConfig.Archives.
 const DefaultArchives = 64
 
-// silentAfter is the time without an acknowledgement that makes an archive silent.
+// An archive is silent if it has sent no acknowledgement for silentAfter.
 const silentAfter = Instant(3 * AckKeepAlive)
 
 // QuorumConfig configures a Quorum. Session and K are required.
@@ -18,7 +18,7 @@ type QuorumConfig struct {
 	Session  Session
 	First    Seq            // as in SenderConfig
 	K        int            // archives that must hold a message, 1..Archives
-	Archives int            // most archives that are tracked, 1..4096
+	Archives int            // limit of the archives that are tracked, 1..4096
 	Allow    []netip.Prefix // networks that may acknowledge; nil: all
 	Key      []byte         // see AckCodec
 }
@@ -29,13 +29,13 @@ type AckVerdict uint8
 // The verdicts. Only AckTaken changes the quorum.
 const (
 	AckTaken        AckVerdict = iota
-	AckNotAllowed              // from outside QuorumConfig.Allow
-	AckMalformed               // of another size or version, or its numbers contradict each other
-	AckUnauthentic             // damaged, or of another key
-	AckOtherSession            // of another session
-	AckOld                     // not newer than the last one of that archive
-	AckFull                    // the table of archives is full
-	AckVerdicts                // number of verdicts
+	AckNotAllowed              // Its source is outside QuorumConfig.Allow.
+	AckMalformed               // Its size, version or numbers are invalid.
+	AckUnauthentic             // It is damaged, or was signed with another key.
+	AckOtherSession            // It is for another session.
+	AckOld                     // It is not newer than the last one of its archive.
+	AckFull                    // The table of archives is full.
+	AckVerdicts                // The number of verdicts.
 )
 
 var ackVerdictNames = [AckVerdicts]string{"taken", "not_allowed", "malformed", "unauthentic", "other_session", "old", "full"}
@@ -47,23 +47,23 @@ type QuorumStats struct {
 	Verdicts [AckVerdicts]uint64
 	Lowered  uint64 // times that an archive held less than before
 	Replaced uint64 // archives replaced by a new one at the same place
-	Evicted  uint64 // silent archives that made room for another
+	Evicted  uint64 // silent archives that were dropped from a full table
 }
 
-// ArchiveState is whether an archive counts.
+// ArchiveState says whether an archive counts towards the quorum.
 type ArchiveState uint8
 
-// The states of an archive. Only a whole one counts.
+// The states of an archive. Only ArchiveWhole counts.
 const (
 	ArchiveWhole    ArchiveState = iota
-	ArchiveLate                  // it misses the beginning of the session
-	ArchiveOther                 // it holds another stream under the session's name
-	ArchiveUnproven              // it held more than was sent, and no message was compared yet
+	ArchiveLate                  // It lacks the beginning of the session.
+	ArchiveOther                 // It holds another stream under the same name.
+	ArchiveUnproven              // It reported more than was sent, and no message is compared yet.
 )
 
 func (s ArchiveState) String() string { return [...]string{"whole", "late", "other", "unproven"}[s] }
 
-// MarshalText is String.
+// MarshalText returns the same text as String.
 func (s ArchiveState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // ArchiveView is what a Quorum knows of an archive.
@@ -76,8 +76,8 @@ type ArchiveView struct {
 	LastAck Instant
 }
 
-// Quorum computes how far at least K archives hold a session durably. It is not
-// safe for concurrent use.
+// Quorum computes which messages of a session at least K archives have on disk.
+// It is not safe for concurrent use.
 //
 //   - An archive counts once, by its NodeID. A copy of an archive has the same one.
 //   - Its newest acknowledgement counts, even if it reports less than before.
@@ -106,18 +106,18 @@ type archive struct {
 func NewQuorum(c QuorumConfig) (*Quorum, error) {
 	c.First, c.Archives = cmp.Or(c.First, 1), cmp.Or(c.Archives, DefaultArchives)
 	if c.K < 1 || c.K > c.Archives || c.Archives > 4096 {
-		return nil, fmt.Errorf("quorum of %d among %d archives: want at least 1 among at most 4096", c.K, c.Archives)
+		return nil, fmt.Errorf("quorum of %d with %d archives: want a quorum from 1 to the number of archives, and at most 4096 archives", c.K, c.Archives)
 	}
 	return &Quorum{cfg: c, codec: NewAckCodec(c.Key), rows: make([]archive, 0, c.Archives)}, nil
 }
 
-// K is how many archives must hold a message.
+// K returns the number of archives that must hold a message.
 func (q *Quorum) K() int { return q.cfg.K }
 
-// Stats is a snapshot.
+// Stats returns a copy of the totals.
 func (q *Quorum) Stats() QuorumStats { return q.stats }
 
-// Offer processes a datagram. The sender s is that of the session.
+// Offer processes a datagram. The argument s is the Sender of the session.
 func (q *Quorum) Offer(now Instant, from netip.Addr, datagram []byte, s *Sender) AckVerdict {
 	v := q.offer(now, from.Unmap(), datagram, s)
 	q.stats.Verdicts[v]++
@@ -212,8 +212,8 @@ func (q *Quorum) vote(r *archive) Seq {
 	return r.Held.Next
 }
 
-// Seq returns the sequence below which K archives hold everything durably, at most
-// sent. It falls if an archive loses messages.
+// Seq returns the sequence below which K archives have all messages on disk. The
+// result is at most sent. It decreases if an archive loses messages.
 func (q *Quorum) Seq(sent Seq) Seq {
 	q.votes = q.votes[:0]
 	for i := range q.rows {

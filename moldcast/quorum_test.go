@@ -86,7 +86,7 @@ func (r *quorumRig) state(n byte, want ArchiveState) {
 	r.t.Fatalf("archive %d is not known", n)
 }
 
-func TestQuorumSeq(t *testing.T) {
+func TestQuorumAdvancesWithKArchives(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
 	r.seq(1)
 	r.offer(1, ack(1, 1, 1, 1, 50), AckTaken)
@@ -101,8 +101,7 @@ func TestQuorumSeq(t *testing.T) {
 	r.seq(101) // everything
 }
 
-// Each sequence space: at 1, at a large first, and at its end.
-func TestQuorumFirst(t *testing.T) {
+func TestQuorumWorksFromAnyFirstSequence(t *testing.T) {
 	for _, first := range []Seq{1, 484_311_999, ^Seq(0) - 20} {
 		r := newQuorumRig(t, 10, 0, QuorumConfig{K: 1, First: first})
 		r.seq(first)
@@ -113,8 +112,7 @@ func TestQuorumFirst(t *testing.T) {
 	}
 }
 
-// One archive never counts twice, whoever speaks for it.
-func TestQuorumOnce(t *testing.T) {
+func TestQuorumCountsEachArchiveOnce(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
 	r.offer(1, ack(1, 1, 1, 1, 101), AckTaken)
 	r.offer(1, ack(1, 2, 1, 1, 101), AckTaken)
@@ -127,7 +125,7 @@ func TestQuorumOnce(t *testing.T) {
 	}
 }
 
-func TestQuorumOld(t *testing.T) {
+func TestQuorumIgnoresOldAcks(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
 	r.offer(1, ack(1, 2, 5, 1, 50), AckTaken)
 	for _, old := range []Ack{ack(1, 2, 5, 1, 60), ack(1, 2, 4, 1, 40), ack(1, 1, 9, 1, 90)} {
@@ -138,9 +136,9 @@ func TestQuorumOld(t *testing.T) {
 	r.seq(60)
 }
 
-// An archive that comes to hold less counts for no more: within a start, after
-// a start, and for its beginning.
-func TestQuorumLowered(t *testing.T) {
+// An archive may report less while it runs or after a restart. It may also lose its
+// beginning.
+func TestQuorumFallsWhenAnArchiveHoldsLess(t *testing.T) {
 	for name, less := range map[string]Ack{
 		"take":    ack(1, 1, 2, 1, 20),
 		"restart": ack(1, 2, 1, 1, 20),
@@ -167,8 +165,7 @@ func TestQuorumLowered(t *testing.T) {
 	}
 }
 
-// An archive that took the place of one that is gone ends its vote.
-func TestQuorumReplaced(t *testing.T) {
+func TestQuorumDropsAReplacedArchive(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
 	at := func(a Ack, place uint64) Ack { a.Place = place; return a }
 	r.offer(1, at(ack(1, 1, 1, 1, 80), 7), AckTaken)
@@ -185,7 +182,7 @@ func TestQuorumReplaced(t *testing.T) {
 	}
 }
 
-func TestQuorumLate(t *testing.T) {
+func TestQuorumIgnoresALateArchive(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
 	r.offer(1, ack(1, 1, 1, 2, 101), AckTaken)
 	r.state(1, ArchiveLate)
@@ -194,8 +191,7 @@ func TestQuorumLate(t *testing.T) {
 	r.seq(101)
 }
 
-// No acknowledgement counts for more than was sent.
-func TestQuorumAhead(t *testing.T) {
+func TestQuorumNeverExceedsWhatWasSent(t *testing.T) {
 	r := newQuorumRig(t, 10, 0, QuorumConfig{K: 1})
 	r.offer(1, ack(1, 1, 1, 1, 1000), AckTaken)
 	r.state(1, ArchiveUnproven)
@@ -211,9 +207,8 @@ func TestQuorumAhead(t *testing.T) {
 	r.seq(1011)
 }
 
-// An archive that recorded another stream under the same name counts for
-// nothing of this one, until it records this one.
-func TestQuorumOther(t *testing.T) {
+// The archive counts again once it records the right stream.
+func TestQuorumIgnoresAnotherStreamOfTheSameName(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
 	a := ack(1, 1, 1, 1, 80)
 	a.Check++
@@ -228,8 +223,8 @@ func TestQuorumOther(t *testing.T) {
 	r.seq(3)
 }
 
-// What has left the ring proves nothing, and what was proven stands.
-func TestQuorumGone(t *testing.T) {
+// An earlier comparison stays valid after its message has left the ring.
+func TestQuorumComparesOnlyMessagesInTheRing(t *testing.T) {
 	r := newQuorumRig(t, 1000, 16, QuorumConfig{K: 1})
 	a := ack(1, 1, 1, 1, 80)
 	a.Check++
@@ -243,8 +238,7 @@ func TestQuorumGone(t *testing.T) {
 	r.state(1, ArchiveOther)
 }
 
-// A silent archive counts for what it held, and is shown as silent.
-func TestQuorumSilent(t *testing.T) {
+func TestQuorumStillCountsASilentArchive(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
 	r.offer(second, ack(1, 1, 1, 1, 80), AckTaken)
 	for _, c := range []struct {
@@ -259,7 +253,7 @@ func TestQuorumSilent(t *testing.T) {
 	}
 }
 
-func TestQuorumRefused(t *testing.T) {
+func TestQuorumCountsRefusedAcksByReason(t *testing.T) {
 	key := []byte("0123456789abcdef")
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1, Key: key, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}})
 	whole := r.c.Append(nil, ack(1, 1, 1, 1, 80))
@@ -297,9 +291,8 @@ func TestQuorumRefused(t *testing.T) {
 	}
 }
 
-// The table is bounded: a new archive gets the place of the silent one that
-// counts least, or none.
-func TestQuorumFull(t *testing.T) {
+// The silent archive that holds the fewest messages is evicted first.
+func TestFullQuorumEvictsOnlySilentArchives(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1, Archives: 3})
 	r.offer(1, ack(1, 1, 1, 1, 80), AckTaken)
 	r.offer(1, ack(2, 1, 1, 1, 60), AckTaken)
@@ -317,7 +310,7 @@ func TestQuorumFull(t *testing.T) {
 	}
 }
 
-func TestQuorumConfig(t *testing.T) {
+func TestQuorumRefusesInvalidLimits(t *testing.T) {
 	for _, c := range []QuorumConfig{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}} {
 		if _, err := NewQuorum(c); err == nil {
 			t.Errorf("%+v was taken", c)
@@ -325,8 +318,7 @@ func TestQuorumConfig(t *testing.T) {
 	}
 }
 
-// Neither a storm of acknowledgements nor asking allocates.
-func TestQuorumAllocates(t *testing.T) {
+func TestQuorumDoesNotAllocate(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
 	a, b := ack(1, 1, 1, 1, 80), ack(2, 1, 1, 1, 90)
 	r.offer(1, a, AckTaken)

@@ -8,8 +8,8 @@ import (
 	"github.com/google/btree"
 )
 
-// ringPage is the unit in which a Ring grows and forgets. A larger piece gets a
-// page of its own.
+// ringPage is the unit in which a Ring allocates and reuses memory. A larger
+// piece gets a page of its own.
 const ringPage = 16 << 10
 
 // Ring holds the most recently added messages and finds them by sequence. It
@@ -48,9 +48,9 @@ type ringRun struct {
 	from, to int32 // its part of page.pieces
 }
 
-// NewRing returns an empty ring of at most so many bytes, but at least one page
-// of 16 KiB. A piece takes 16 or 24 bytes beside its framed messages. The index
-// is not counted: 4 bytes a piece, or about 100 for a piece out of order.
+// NewRing returns an empty ring with a size limit in bytes. It may always use one
+// page of 16 KiB. A piece takes 16 or 24 bytes besides its framed messages. The
+// limit excludes the index: 4 bytes per piece, or about 100 if it is out of order.
 func NewRing(bytes int) *Ring {
 	byFirst := func(a, b ringRun) bool { return a.First < b.First }
 	return &Ring{limit: bytes, pinned: math.MaxUint64, closed: btree.NewG(16, byFirst)}
@@ -87,7 +87,7 @@ func (r *Ring) Store(p *Piece) (data []byte, offset int) {
 	return pg.data, offset
 }
 
-// Position identifies the present moment for Pin.
+// Position returns the current write position, for a later call of Pin.
 func (r *Ring) Position() uint64 { return r.pages }
 
 // Pin sets a new size limit in bytes. Whatever is stored after position stays

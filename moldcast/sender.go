@@ -20,9 +20,9 @@ type SenderConfig struct {
 	Session        Session
 	First          Seq           // sequence of the first message; default 1
 	Ring           int           // messages kept for requests, 1..2^30
-	RingBytes      int           // most memory for these messages, 64 KiB..1 GiB
+	RingBytes      int           // memory limit for these messages, 64 KiB..1 GiB
 	MTU            int           // bytes of an IPv4 packet, 64..65535
-	PacketMessages int           // most messages of a packet, 1..65534; default as many as fit
+	PacketMessages int           // limit of messages per packet, 1..65534; default as many as fit
 	Heartbeat      time.Duration // silence after which a heartbeat is sent
 }
 
@@ -48,7 +48,7 @@ func (c *SenderConfig) Validate() error {
 	case c.MTU < 64 || c.MTU > 65535:
 		return fmt.Errorf("MTU %d: want 64..65535", c.MTU)
 	case c.PacketMessages < 1 || c.PacketMessages > MaxCount:
-		return fmt.Errorf("%d messages a packet: want 1..%d", c.PacketMessages, MaxCount)
+		return fmt.Errorf("%d messages per packet: want 1..%d", c.PacketMessages, MaxCount)
 	case c.Heartbeat < 0:
 		return fmt.Errorf("heartbeat %v: want more than 0", c.Heartbeat)
 	}
@@ -60,7 +60,7 @@ var (
 	ErrTooLong   = errors.New("message longer than 65485 bytes")
 	ErrRingFull  = errors.New("ring is full of messages that were not sent yet")
 	ErrFinished  = errors.New("session has ended")
-	ErrExhausted = errors.New("no sequence left below 2^64-1")
+	ErrExhausted = errors.New("session has used its last sequence number")
 )
 
 // Sender packs the messages of a session into packets, and keeps the newest in a
@@ -100,13 +100,13 @@ func NewSender(c SenderConfig) (*Sender, error) {
 // Config returns the configuration with its defaults.
 func (s *Sender) Config() SenderConfig { return s.cfg }
 
-// Published is one past the last message given to Publish.
+// Published returns the sequence after the last message that was passed to Publish.
 func (s *Sender) Published() Seq { return s.sent + Seq(s.unsent.n) }
 
-// Sent is one past the last message that Next returned.
+// Sent returns the sequence after the last message that Next returned.
 func (s *Sender) Sent() Seq { return s.sent }
 
-// Kept is the range of sent messages that Append can return.
+// Kept returns the range of sent messages that Append can return.
 func (s *Sender) Kept() Range {
 	return Range{First: max(s.cfg.First, s.ring.floor, s.ring.lowest()), Next: s.sent}
 }
@@ -188,7 +188,7 @@ func (s *Sender) Poll(now Instant, dst []byte) ([]byte, bool) {
 	return AppendHeader(dst, s.cfg.Session, s.sent, 0), true
 }
 
-// Deadline is the time of the next Poll, unless a packet is sent before.
+// Deadline returns the time of the next Poll. Sending a packet postpones it.
 func (s *Sender) Deadline() Instant { return s.deadline }
 
 // Append appends up to count framed messages from first on, in at most size

@@ -73,7 +73,7 @@ func equal(t testing.TB, what string, got, want any) {
 	}
 }
 
-func TestSenderPackets(t *testing.T) {
+func TestSenderPacksMessagesUpToTheMTU(t *testing.T) {
 	// 64 - 28 - 20 leaves 16 bytes for framed messages.
 	s := newTestSender(t, SenderConfig{MTU: 64})
 	equal(t, "opening", drain(t, s, 1), []string{"heartbeat 1"})
@@ -93,7 +93,7 @@ func TestSenderPackets(t *testing.T) {
 	equal(t, "nothing to flush", drain(t, s, 6), []string(nil))
 }
 
-func TestSenderPacketMessages(t *testing.T) {
+func TestSenderLimitsMessagesPerPacket(t *testing.T) {
 	s := newTestSender(t, SenderConfig{PacketMessages: 2})
 	mustPublish(t, s, "a", "b", "c")
 	equal(t, "two a packet", drain(t, s, 1), []string{"data 1 [a b]"})
@@ -104,7 +104,7 @@ func TestSenderPacketMessages(t *testing.T) {
 	}
 }
 
-func TestSenderHeartbeats(t *testing.T) {
+func TestIdleSenderSendsHeartbeats(t *testing.T) {
 	const ms = Instant(time.Millisecond)
 	s := newTestSender(t, SenderConfig{First: 484311999, Heartbeat: 50 * time.Millisecond})
 	equal(t, "first of all", s.Deadline(), Instant(0))
@@ -126,7 +126,7 @@ func TestSenderHeartbeats(t *testing.T) {
 	equal(t, "stats", s.Stats(), SenderStats{Messages: 2, Bytes: 2, Packets: 2, Heartbeats: 3, Ends: 2})
 }
 
-func TestSenderEndOfEmptySession(t *testing.T) {
+func TestSenderEndsAnEmptySession(t *testing.T) {
 	s := newTestSender(t, SenderConfig{})
 	s.Finish()
 	equal(t, "deadline", s.Deadline(), Instant(0))
@@ -142,7 +142,7 @@ func answerFrom(s *Sender, first Seq, count uint16) []byte {
 	return append(AppendHeader(nil, s.Config().Session, first, uint16(n)), framed...)
 }
 
-func TestSenderAppend(t *testing.T) {
+func TestSenderAnswersFromItsRing(t *testing.T) {
 	for _, first := range []Seq{1, 65530, 484311999, ^Seq(0) - 20} {
 		s := newTestSender(t, SenderConfig{First: first, Ring: 6, MTU: 64, PacketMessages: 3})
 		for i := range 10 {
@@ -157,7 +157,7 @@ func TestSenderAppend(t *testing.T) {
 	}
 }
 
-func TestSenderLimits(t *testing.T) {
+func TestSenderRefusesWhatExceedsItsLimits(t *testing.T) {
 	s := newTestSender(t, SenderConfig{Ring: 3})
 	if err := s.Publish(make([]byte, MaxMessage+1)); !errors.Is(err, ErrTooLong) {
 		t.Errorf("too long: %v", err)
@@ -200,9 +200,8 @@ func TestSenderLimits(t *testing.T) {
 	}
 }
 
-// TestSenderRing drives a Sender with random messages and checks each packet
-// and each answer against a plain list of the messages.
-func TestSenderRing(t *testing.T) {
+// Each packet and each answer is compared with the list.
+func TestSenderMatchesAListOfRandomMessages(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		first := Seq(rapid.SampledFrom([]uint64{1, 60000, 484311999, 1<<63 - 5, ^uint64(0) - 5000}).Draw(rt, "first"))
 		c := SenderConfig{
@@ -298,7 +297,7 @@ func TestSenderRing(t *testing.T) {
 	})
 }
 
-func TestSenderAllocs(t *testing.T) {
+func TestSenderDoesNotAllocate(t *testing.T) {
 	s := newTestSender(t, SenderConfig{Ring: 1024, RingBytes: 64 << 10})
 	msg := make([]byte, 40)
 	buf := make([]byte, 0, 2048)

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Seq is the sequence number of a message in its session: 1..2^64-2. 0 is
-// never a message; 2^64-1 only ever appears as an exclusive end.
+// Seq is the sequence number of a message in its session, from 1 to 2^64-2. The
+// value 2^64-1 appears only as the exclusive end of a Range.
 type Seq uint64
 
 // Range is the half-open range of sequences [First, Next).
 type Range struct{ First, Next Seq }
 
-// Len is the number of sequences in r; 0 when r is empty or inverted.
+// Len returns the number of sequences in r. It is 0 if Next is not above First.
 func (r Range) Len() uint64 {
 	if r.Next <= r.First {
 		return 0
@@ -26,14 +26,14 @@ func (r Range) Empty() bool { return r.Next <= r.First }
 // Contains reports whether s lies in r.
 func (r Range) Contains(s Seq) bool { return r.First <= s && s < r.Next }
 
-// Intersect is what r and o have in common; empty (but not the zero Range)
-// when they are apart.
+// Intersect returns the sequences that are in both r and o. If there are none,
+// the result is empty, but it need not be the zero Range.
 func (r Range) Intersect(o Range) Range {
 	return Range{First: max(r.First, o.First), Next: max(max(r.First, o.First), min(r.Next, o.Next))}
 }
 
-// String prints r inclusively, "from..to", as on the command line; an empty
-// range prints as "none".
+// String returns "FIRST..LAST" with both ends inclusive, as on the command line.
+// It returns "none" for an empty range.
 func (r Range) String() string {
 	if r.Empty() {
 		return "none"
@@ -41,8 +41,8 @@ func (r Range) String() string {
 	return strconv.FormatUint(uint64(r.First), 10) + ".." + strconv.FormatUint(uint64(r.Next-1), 10)
 }
 
-// Instant is a monotonic time in ns, of an arbitrary origin: for timers only,
-// never stored, never compared with a wall clock.
+// Instant is a monotonic time in ns with an arbitrary origin. Use it only for
+// timers. Do not store it or compare it with a wall clock.
 type Instant int64
 
 // Never is the instant of a timer that is not set.

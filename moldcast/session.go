@@ -39,17 +39,17 @@ func (s Session) String() string {
 	return string(b)
 }
 
-// MarshalText is String.
+// MarshalText returns the same text as String.
 func (s Session) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText is ParseSession.
+// UnmarshalText reads a name as ParseSession does.
 func (s *Session) UnmarshalText(b []byte) (err error) {
 	*s, err = ParseSession(string(b))
 	return err
 }
 
-// ParseSession reads the printed form of a session: 1 to 10 bytes, %XX for
-// any byte, padded on the right with spaces. It wraps ErrSessionName.
+// ParseSession reads a name of 1 to 10 bytes and pads it on the right with spaces.
+// Any byte may be written as %XX. Errors wrap ErrSessionName.
 func ParseSession(text string) (Session, error) {
 	s := Session{' ', ' ', ' ', ' ', ' ', ' ', ' ', ' ', ' ', ' '}
 	bad := func(why string) (Session, error) {
@@ -60,11 +60,11 @@ func ParseSession(text string) (Session, error) {
 		c := text[i]
 		if c == '%' {
 			if i+2 >= len(text) {
-				return bad("cut escape")
+				return bad("incomplete escape")
 			}
 			value, err := strconv.ParseUint(text[i+1:i+3], 16, 8)
 			if err != nil {
-				return bad("wrong escape " + text[i:i+3])
+				return bad("invalid escape " + text[i:i+3])
 			}
 			c = byte(value)
 			i += 2

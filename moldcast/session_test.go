@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestSessionText(t *testing.T) {
+func TestSessionNamesArePaddedAndEscaped(t *testing.T) {
 	for _, tc := range []struct{ text, wire string }{
 		{"000010059B", "000010059B"},
 		{"1567326030", "1567326030"},
@@ -47,7 +47,7 @@ func TestSessionText(t *testing.T) {
 	}
 }
 
-func TestSessionErrors(t *testing.T) {
+func TestInvalidSessionNamesAreExplained(t *testing.T) {
 	for text, why := range map[string]string{
 		"":                        "empty",
 		"12345678901":             "longer than 10 bytes",
@@ -58,10 +58,10 @@ func TestSessionErrors(t *testing.T) {
 		"CH@2":                    `character '@'`,
 		"caf\xc3\xa9":             "character",
 		"a\x00":                   `character '\x00'`,
-		"a%":                      "cut escape",
-		"a%4":                     "cut escape",
-		"%4G":                     "wrong escape %4G",
-		"%G4":                     "wrong escape %G4",
+		"a%":                      "incomplete escape",
+		"a%4":                     "incomplete escape",
+		"%4G":                     "invalid escape %4G",
+		"%G4":                     "invalid escape %G4",
 	} {
 		_, err := ParseSession(text)
 		if !errors.Is(err, ErrSessionName) || !strings.Contains(err.Error(), why) {
@@ -70,7 +70,7 @@ func TestSessionErrors(t *testing.T) {
 	}
 }
 
-func TestSessionJSON(t *testing.T) {
+func TestSessionIsAStringInJSON(t *testing.T) {
 	s := Session{'A', ' ', 'B', 0, 0, 0, 0, 0, 0, 0}
 	b, err := json.Marshal(map[Session]Session{s: s})
 	if err != nil || string(b) != `{"A%20B%00%00%00%00%00%00%00":"A%20B%00%00%00%00%00%00%00"}` {
@@ -85,9 +85,8 @@ func TestSessionJSON(t *testing.T) {
 	}
 }
 
-// TestSessionRoundTrip: every ten bytes have one printed form, safe as a file
-// name, which gives them back.
-func TestSessionRoundTrip(t *testing.T) {
+// The printed form must also be safe as a file name.
+func TestAnySessionSurvivesPrintingAndParsing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSession(t)
 		for i := rapid.IntRange(0, 10).Draw(t, "pad"); i < 10; i++ {

@@ -10,7 +10,7 @@ type Set struct {
 	count uint64
 }
 
-// after is the index of the first range that ends beyond q.
+// after returns the index of the first range that ends beyond q.
 func (s *Set) after(q Seq) int {
 	rs := s.list.items()
 	lo, hi := 0, len(rs)
@@ -25,7 +25,7 @@ func (s *Set) after(q Seq) int {
 	return lo
 }
 
-// Add puts r into s, merging it with what it overlaps or touches.
+// Add puts r into s. It merges r with the ranges that it overlaps or touches.
 func (s *Set) Add(r Range) {
 	if r.Empty() {
 		return
@@ -92,8 +92,8 @@ func (s *Set) Contains(q Seq) bool {
 	return i < len(rs) && rs[i].First <= q
 }
 
-// Cut is the leading part of r that is wholly in s (held) or wholly outside.
-// It is not empty unless r is.
+// Cut returns the longest leading part of r that is entirely in s or entirely
+// outside it, and whether it is in s. The part is empty only if r is empty.
 func (s *Set) Cut(r Range) (part Range, held bool) {
 	if r.Empty() {
 		return r, false
@@ -109,18 +109,18 @@ func (s *Set) Cut(r Range) (part Range, held bool) {
 	return Range{r.First, min(r.Next, rs[i].First)}, false
 }
 
-// Len is the number of ranges.
+// Len returns the number of ranges.
 func (s *Set) Len() int { return s.list.len() }
 
-// Count is the number of sequences.
+// Count returns the number of sequences.
 func (s *Set) Count() uint64 { return s.count }
 
-// Ranges lists the ranges in order. They alias s: read only, valid until s
-// changes.
+// Ranges lists the ranges in order. The caller must not change the slice. It is
+// valid until s changes.
 func (s *Set) Ranges() []Range { return s.list.items() }
 
-// Bounds runs from the lowest sequence to one past the highest; the zero Range
-// when s is empty.
+// Bounds returns the smallest range that contains all of s. It returns the zero
+// Range if s is empty.
 func (s *Set) Bounds() Range {
 	rs := s.list.items()
 	if len(rs) == 0 {
@@ -129,7 +129,7 @@ func (s *Set) Bounds() Range {
 	return Range{rs[0].First, rs[len(rs)-1].Next}
 }
 
-// Missing lists, in order and in a new slice, the parts of in that s lacks.
+// Missing returns the parts of a range that are not in s, in order and in a new slice.
 func (s *Set) Missing(in Range) []Range {
 	var out []Range
 	for !in.Empty() {
@@ -142,7 +142,7 @@ func (s *Set) Missing(in Range) []Range {
 	return out
 }
 
-// Clone is an independent copy of s.
+// Clone returns an independent copy of s.
 func (s *Set) Clone() Set {
 	return Set{list: deque[Range]{buf: slices.Clone(s.list.items())}, count: s.count}
 }

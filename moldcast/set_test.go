@@ -12,7 +12,7 @@ import (
 // late join in the middle of a real day, and the end of the number space.
 var origins = []Seq{1, 484311999, ^Seq(0) - 200}
 
-func TestSetTable(t *testing.T) {
+func TestSetMergesAndSplitsRanges(t *testing.T) {
 	for _, at := range origins {
 		r := func(a, b Seq) Range { return Range{at + a, at + b} }
 		for _, tc := range []struct {
@@ -59,7 +59,7 @@ func TestSetTable(t *testing.T) {
 	}
 }
 
-func TestSetWholeSpace(t *testing.T) {
+func TestSetHoldsTheWholeSequenceSpace(t *testing.T) {
 	var s Set
 	s.Add(Range{0, ^Seq(0)})
 	s.Remove(Range{5, 6})
@@ -75,8 +75,7 @@ func TestSetWholeSpace(t *testing.T) {
 	}
 }
 
-// TestSetModel compares a Set with a map, operation by operation.
-func TestSetModel(t *testing.T) {
+func TestSetBehavesLikeAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const span = 120
 		at := rapid.SampledFrom(origins).Draw(t, "at")

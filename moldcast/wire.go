@@ -12,8 +12,8 @@ const (
 	HeaderSize  = 20         // session[10], first sequence u64, count u16
 	RequestSize = 20         // session[10], first sequence u64, requested count u16
 	EndCount    = 0xFFFF     // the count that marks End of Session; never a message count
-	MaxCount    = 0xFFFF - 1 // most messages of one packet or request
-	LengthSize  = 2          // length u16 before each message, itself not counted
+	MaxCount    = 0xFFFF - 1 // limit of messages in one packet or request
+	LengthSize  = 2          // the u16 before each message; its value excludes these 2 bytes
 
 	// MaxMessage is the longest message that fits one IPv4 UDP datagram:
 	// 65507 - HeaderSize - LengthSize.
@@ -23,17 +23,17 @@ const (
 	MaxDatagram = 65507
 )
 
-// PayloadSize is the UDP payload that fits one IPv4 packet of the given MTU
-// (without IP options): mtu - 20 - 8.
+// PayloadSize returns the largest UDP payload that fits the MTU. It subtracts an
+// IPv4 header of 20 bytes and a UDP header of 8.
 func PayloadSize(mtu int) int { return mtu - 28 }
 
 // Errors of Parse and ParseRequest. They are never wrapped, to avoid allocation.
 var (
 	ErrShort       = errors.New("shorter than a 20-byte header")
-	ErrTruncated   = errors.New("message blocks shorter than the count says")
+	ErrTruncated   = errors.New("packet ends before its last message")
 	ErrTrailing    = errors.New("bytes after the last message block")
 	ErrSeqZero     = errors.New("sequence 0")
-	ErrSeqOverflow = errors.New("sequence + count beyond 2^64-1")
+	ErrSeqOverflow = errors.New("sequence number plus count exceeds 2^64-1")
 	ErrRequestSize = errors.New("request is not 20 bytes")
 	ErrCountZero   = errors.New("request for 0 messages")
 )
@@ -63,12 +63,12 @@ func (k Kind) String() string {
 // Packet is a parsed downstream packet.
 type Packet struct {
 	Session Session
-	First   Seq  // of the first message; next expected in a heartbeat and at the end
+	First   Seq  // of the first message; in a Heartbeat or End, of the next message
 	Kind    Kind // Data has at least one message, the others none
 	Msgs    Messages
 }
 
-// Range is [First, First+count); empty for heartbeats and ends.
+// Range returns the sequences of the messages. It is empty unless the kind is Data.
 func (p Packet) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
 // Parse reads a downstream packet and checks all of its framing. The result aliases
@@ -107,7 +107,7 @@ func Parse(b []byte) (Packet, error) {
 }
 
 // Messages is a validated sequence of message blocks, each {length u16, data}.
-// It aliases the buffer that it was parsed from and is valid as long as that.
+// It points into the buffer that it was parsed from, so that buffer must not change.
 type Messages struct {
 	b []byte
 	n int
@@ -135,7 +135,7 @@ func ParseMessages(b []byte, n int) (Messages, error) {
 // MessagesOf is ParseMessages without the check. A wrong b makes iteration panic.
 func MessagesOf(b []byte, n int) Messages { return Messages{b: b, n: n} }
 
-// Len is the number of messages.
+// Len returns the number of messages.
 func (m Messages) Len() int { return m.n }
 
 // Clone returns a copy that does not alias m.
@@ -178,16 +178,16 @@ func (m Messages) Fit(count, size int) int {
 	return k
 }
 
-// AppendHeader appends a downstream header; count 0 is a heartbeat, EndCount
-// an End of Session.
+// AppendHeader appends a downstream header. The count 0 makes a heartbeat, and
+// EndCount makes an End of Session.
 func AppendHeader(dst []byte, s Session, first Seq, count uint16) []byte {
 	dst = append(dst, s[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(first))
 	return binary.BigEndian.AppendUint16(dst, count)
 }
 
-// AppendMessage appends one message block. len(data) is at most 65535; a
-// datagram carries at most MaxMessage.
+// AppendMessage appends data after its length, which must be at most 65535. Only a
+// message of up to MaxMessage bytes fits a datagram.
 func AppendMessage(dst, data []byte) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(data)))
 	return append(dst, data...)

@@ -25,7 +25,7 @@ func span(first, next Seq) Range { return Range{First: first, Next: next} }
 
 func join(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyValidPackets(t *testing.T) {
 	const name = "000010059B"
 	var s Session
 	copy(s[:], name)
@@ -91,9 +91,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestMessageCannotGrow: what Next gives ends where the message ends, so that
-// an append to it does not write over the next one.
-func TestMessageCannotGrow(t *testing.T) {
+func TestAppendToAMessageLeavesTheNextIntact(t *testing.T) {
 	p, err := Parse(join(header("S         ", 1, 2), []byte{0, 1, 'a', 0, 1, 'b'}))
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +102,7 @@ func TestMessageCannotGrow(t *testing.T) {
 	}
 }
 
-func TestParseRequest(t *testing.T) {
+func TestParseRequestAcceptsOnlyValidRequests(t *testing.T) {
 	const name = "1567326030"
 	for _, tc := range []struct {
 		name string
@@ -137,15 +135,14 @@ func TestParseRequest(t *testing.T) {
 	}
 }
 
-// TestAppendRequestClips: 65535 is never asked for.
-func TestAppendRequestClips(t *testing.T) {
+func TestRequestNeverHasTheCount65535(t *testing.T) {
 	b := AppendRequest(nil, Request{First: 9, Count: 0xFFFF})
 	if !bytes.Equal(b, header(string(make([]byte, 10)), 9, 0xFFFE)) {
 		t.Fatalf("% x", b)
 	}
 }
 
-func TestKindString(t *testing.T) {
+func TestKindsHaveNames(t *testing.T) {
 	got := fmt.Sprint(Data, Heartbeat, End, Kind(9))
 	if got != "data heartbeat end kind(9)" {
 		t.Fatal(got)
@@ -164,9 +161,8 @@ func drawSession(t *rapid.T) (s Session) {
 	return s
 }
 
-// TestPacketRoundTrip: what is encoded is parsed back, whole and in any two
-// parts, and only a whole datagram is taken.
-func TestPacketRoundTrip(t *testing.T) {
+// The messages can be split anywhere, and a truncated datagram is refused.
+func TestAnyPacketSurvivesEncoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSession(t)
 		msgs := drawMessages(t, 20)
@@ -226,7 +222,7 @@ func TestPacketRoundTrip(t *testing.T) {
 	})
 }
 
-func TestRequestRoundTrip(t *testing.T) {
+func TestAnyRequestSurvivesEncoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := Request{
 			Session: drawSession(t),

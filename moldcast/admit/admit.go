@@ -1,4 +1,4 @@
-// Package admit decides whether a client may have an answer now.
+// Package admit protects a request server with an allow-list and rate limits.
 //
 // An answer is about 75 times as large as its request, and the source address
 // of a datagram can be forged. An unguarded server is therefore an amplifier.
@@ -100,7 +100,7 @@ type admission struct {
 }
 
 // New returns an Admitter with full buckets. A bucket holds the tokens of a
-// quarter of a second. If those are fewer than 64, it holds up to a second's.
+// quarter of a second, but at least 64. It never holds more than those of a second.
 func New(c Config) *Admitter {
 	withBurst := func(rate float64) (float64, int) {
 		return rate, int(max(1, min(rate/4, 1e9), min(rate, inFlight)))

@@ -17,7 +17,7 @@ func host(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 }
 
-func TestSources(t *testing.T) {
+func TestOnlyAllowedUnicastSourcesAreAdmitted(t *testing.T) {
 	everyone := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	for _, c := range []struct {
 		allow   []netip.Prefix
@@ -38,7 +38,7 @@ func TestSources(t *testing.T) {
 	}
 }
 
-func TestRepeatedRequests(t *testing.T) {
+func TestOnlyAnImmediateRepetitionIsRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		at   moldcast.Instant
 		from netip.AddrPort
@@ -60,8 +60,7 @@ func TestRepeatedRequests(t *testing.T) {
 	}
 }
 
-// A flood of one second gets the rate and the burst.
-func TestRates(t *testing.T) {
+func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 	const flood = 50_000
 	anyPort := func(addr string) func(int) netip.AddrPort {
 		return func(i int) netip.AddrPort { return netip.AddrPortFrom(netip.MustParseAddr(addr), uint16(1+i)) }
@@ -96,7 +95,7 @@ func TestRates(t *testing.T) {
 }
 
 // Forged sources neither cancel a debt nor take the tokens of a known client.
-func TestForgedSources(t *testing.T) {
+func TestForgedSourcesDoNotAffectKnownClients(t *testing.T) {
 	a, admitted := admit.New(admit.Config{Client: 2}), 0
 	a.Admit(0, host(0), request(0))
 	a.Answered(0, host(1).Addr(), 60_000)

@@ -44,7 +44,7 @@ func timeOf(now moldcast.Instant) time.Time { return time.Unix(0, int64(now)) }
 // Buckets has a Bucket for each of up to 4,096 clients. A client is an IPv4
 // address or an IPv6 /64 network.
 //
-// Only a full bucket passes to another client, so no debt is ever forgotten.
+// Only a full bucket is reused for another client, so no debt is ever forgotten.
 // Clients that find no place share one bucket.
 type Buckets struct {
 	shared   Bucket

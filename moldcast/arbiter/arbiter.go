@@ -15,7 +15,7 @@ const (
 	maxSources  = 64        // of one session
 	maxWaiting  = 128 << 20 // bytes of all packets that wait for a decision
 
-	freeSessions = 64          // per hour may begin with a single packet
+	freeSessions = 64          // new sessions per hour that need no more than one packet
 	closeAfter   = time.Minute // of silence, if the take is over
 	sinkRetry    = 100 * time.Millisecond
 	reviewEvery  = 25 * time.Millisecond
@@ -66,7 +66,7 @@ func New(cfg Config, sink Sink) *Arbiter {
 // Silence is the time after which a sender counts as silent.
 func (a *Arbiter) Silence() time.Duration { return 3 * a.cfg.Heartbeat }
 
-// recent reports whether at lies within Silence. The instant 0 means never.
+// recent reports whether at is at most Silence ago. The instant 0 means never.
 func (a *Arbiter) recent(at moldcast.Instant) bool { return at != 0 && a.now.Sub(at) <= a.Silence() }
 
 // overdue reports whether a sender would have sent a heartbeat since at.
@@ -144,7 +144,7 @@ func (a *Arbiter) admits(s *session, p *Packet) bool {
 	return a.newSessions.AllowN(time.Unix(0, int64(a.now)), 1)
 }
 
-// sustained reports whether packets are a stream, and not a few strays.
+// sustained reports whether packets are a stream, and not a few stray packets.
 func (a *Arbiter) sustained(packets int, first, last moldcast.Stamp) bool {
 	return packets >= confirmPackets || time.Duration(last-first) >= a.cfg.Heartbeat/2
 }

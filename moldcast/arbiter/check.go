@@ -13,10 +13,10 @@ import (
 // first, and the answer is compared.
 const (
 	checkEvery = 10 * time.Millisecond
-	checkLimit = time.Second // without an answer, nothing can be compared
+	checkLimit = time.Second // after this time without an answer, no comparison is possible
 
-	// A source lacks the stored messages after so many rounds in which it has only
-	// sent others. A stream reports that, but a server's answer may be lost.
+	// If a source sends only other messages for this many rounds, it lacks the stored
+	// ones. A stream reports that at once, but the answer of a server may be lost.
 	serverRounds, streamRounds = 8, 4
 )
 
@@ -35,8 +35,8 @@ type check struct {
 	counted bool         // in Counters.UncheckedJoins
 }
 
-// believes reports whether the answers of a source belong to t. It believes
-// without a comparison only if none is possible, and no other take is in sight.
+// believes reports whether the answers of a source belong to t. It needs a
+// comparison, unless none is possible and there is no sign of another take.
 func (t *Take) believes(source int) bool {
 	c, rounds := &t.checks[source], serverRounds
 	if t.arbiter.cfg.Gap.Sources[source].Stream {
@@ -54,9 +54,9 @@ func (t *Take) alone() bool {
 	return t.active != 0 && len(s.takes) == 1 && (s.runs == 0 || !slices.ContainsFunc(s.sources, doubted))
 }
 
-// upToDate reports whether a restart of a source since an instant would have been
-// noticed. That is not so while the lines are silent, or while their packets wait
-// in a queue.
+// upToDate reports whether the lines would have shown a restart of the sender since
+// the given instant. They would not while they are silent, or while their packets
+// wait in a queue.
 func (t *Take) upToDate(since moldcast.Instant) bool {
 	switch a := t.arbiter; {
 	case a.cfg.Compared || t.lowest == 0:
@@ -144,7 +144,7 @@ func (t *Take) sendCheck(source int) {
 	if c.tries%2 == 0 {
 		c.newest = t.head - 1
 	}
-	// Takes may begin with the same messages, so only the newest ones tell them apart.
+	// Takes may begin with the same messages, so only the newest ones distinguish them.
 	if c.older = cmp.Or(c.older, c.newest); len(t.session.takes) == 1 && t.session.runs == 0 {
 		c.older = max(t.lowest, t.firstMissing()-1)
 	}

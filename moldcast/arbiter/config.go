@@ -13,7 +13,7 @@ import (
 
 // Config configures an Arbiter. A zero field selects its default.
 type Config struct {
-	Sessions  []moldcast.Session // are accepted; empty accepts all
+	Sessions  []moldcast.Session // the names to accept; empty accepts all
 	From      moldcast.Seq       // where a new take begins; 0 is its first packet
 	Feed      moldcast.Feed
 	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
@@ -132,7 +132,7 @@ func MatchOf(same, different int) Match {
 	return Unknown
 }
 
-// Counters of a channel only grow. After its decision, every datagram counts in
+// Counters of a channel only grow. Once it is judged, every datagram counts in
 // one of Packets, Malformed, Implausible and WrongSession.
 type Counters struct {
 	Packets    uint64 `json:"packets"`    // datagrams of lines and answers, including heartbeats
@@ -148,7 +148,7 @@ type Counters struct {
 	WrongSession   uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
 	NaksSent       uint64 `json:"naks_sent"`         // requests to request servers
 	Streamed       uint64 `json:"messages_streamed"` // messages stored from recovery streams
-	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a stream or a source of repairs was believed without a comparison
+	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a stream or a source of repairs was accepted without a comparison
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

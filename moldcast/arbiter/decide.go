@@ -18,8 +18,8 @@ const (
 	diskWait = 10 * time.Second
 )
 
-// A verdict says what becomes of a run. Any other value than these begins
-// another take, and is its cause.
+// A verdict says what happens to a run. Any value other than the constants below
+// begins another take, and its text gives the reason.
 type verdict string
 
 const (
@@ -32,12 +32,12 @@ const (
 // evidence is what time and the other packets say about a run.
 type evidence struct {
 	forced    bool // the decision cannot wait any longer
-	final     bool // the usual time for it is over
+	final     bool // the normal waiting time is over
 	unopposed bool // it is final, and the established stream has not continued
 	confirmed bool
 }
 
-// ifConfirmed returns v for a confirmed run, and rejects any other in the end.
+// ifConfirmed returns v for a confirmed run, and finally rejects an unconfirmed one.
 func (e evidence) ifConfirmed(v verdict) verdict {
 	switch {
 	case e.confirmed:
@@ -126,8 +126,8 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
 	stranger := r.stranger && (t.lowest != 0 || r.data == 0)
 	if stranger && !a.cfg.Offline && (r.earlier+r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
-		// A pause of the sender is no proof for so little. In the end it is kept
-		// only if it simply continues the take.
+		// A pause of the sender does not confirm such a short run. In the end, the
+		// run is kept only if it simply continues the take.
 		if !e.final || e.unopposed && !e.forced {
 			return wait
 		}
@@ -147,7 +147,7 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		e.confirmed = r.rivalAt == 0 && r.data >= confirmPackets
 		return e.ifConfirmed("the sequence numbers begin again")
 	}
-	// A single packet is enough here, because nothing speaks against it.
+	// A single packet is enough here, because nothing contradicts it.
 	alone := e
 	alone.confirmed = e.confirmed || e.unopposed
 	if stranger && !alone.confirmed && r.sample(t) != Same {
@@ -290,7 +290,7 @@ func (a *Arbiter) join(src *source) {
 			src.high = t.head
 		}
 	} else if r.fills >= confirmPackets && r.same == 0 && r.rivalAt == 0 {
-		src.high = r.First // The stream is here, and its highest packet was a stray.
+		src.high = r.First // The stream continues here. Its highest packet was a stray one.
 	}
 	if t.active == 0 && r.First > t.known {
 		t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})

@@ -1,6 +1,7 @@
-// Package arbiter judges the packets of one channel: each message is new, a
-// duplicate, a conflict, or part of another take. It is pure: it takes the time
-// as an argument, and passes its decisions to a [Sink].
+// Package arbiter merges the lines of one channel into recordings. It decides
+// whether each message is new, a duplicate, a conflict, or part of another take.
+// It does no I/O: it takes the time as an argument, and passes its decisions to
+// a [Sink].
 //
 // # Sources and takes
 //
@@ -10,10 +11,11 @@
 // arrives twice with different bytes, the first bytes count.
 //
 // Any other packet begins a run, which waits in memory for a decision (run.go,
-// decide.go). The packets of the established stream pass it meanwhile. A run is
-// confirmed by 16 packets in a row, or by 2 if the established stream on its
-// line stays silent for two heartbeat intervals. So a few forged packets change
-// nothing, and a real restart loses nothing.
+// decide.go). The established stream is stored meanwhile. The home of a run is
+// the take that it would continue. A run is confirmed by 16 packets in a row, or
+// by 2 if the established stream on its line stays silent for two heartbeat
+// intervals. So a few forged packets change nothing, and a real restart loses
+// nothing.
 //
 //	the run                                      if confirmed      else
 //	goes back, with other bytes                  another take      conflicts

@@ -63,7 +63,7 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 func (r *run) updateProbe() {
 	p := &r.probe
 	if p.sources == nil {
-		// A short ring may have shown other messages during the silence, and have forgotten them.
+		// During the silence a source may have sent other messages, which it no longer holds.
 		p.sources = make([]probeResult, len(r.home.checks))
 		for i, c := range r.home.checks {
 			if c.match == Different {

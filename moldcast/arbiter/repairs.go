@@ -199,8 +199,8 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 	}
 }
 
-// Retransmitted reports whether p holds known numbers, and another socket than
-// its own sends the live stream on its line.
+// Retransmitted reports whether p looks like an answer. That is so if its numbers
+// are known, and the live stream on its line comes from a different socket.
 func (a *Arbiter) Retransmitted(p *Packet) bool {
 	s := a.find(p.Session)
 	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.sources, func(src *source) bool {

@@ -12,11 +12,11 @@ import (
 
 const (
 	maxJump        = 100_000 // messages above the head that need no confirmation
-	maxBack        = 1000    // messages below the highest that are no restart
+	maxBack        = 1000    // a step back by up to this many messages is not a restart
 	maxRepeat      = 100     // the same in a short session, or after a pause
-	strayPackets   = 2       // may be forged
+	strayPackets   = 2       // this many packets may be forged
 	confirmPackets = 16
-	nearPackets    = 4                      // may be lost in a row by chance
+	nearPackets    = 4                      // this many packets in a row may be lost by chance
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
 	maxEqual       = 8 << 20                // bytes of a run that only repeats stored messages
 	packetCost     = 160                    // bytes of memory beside the messages
@@ -173,7 +173,7 @@ func (a *Arbiter) route(s *session, p *Packet) {
 		return
 	}
 	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
-		r.consecutive = false // Packets in no order are no stream.
+		r.consecutive = false // Packets in random order are not a stream.
 		if a.decide(src, true); src.run != r {
 			a.route(s, p)
 			return
@@ -240,7 +240,7 @@ func (src *source) runClaims(p *Packet) bool {
 	return distance(p.First, r.Next) <= distance(p.First, src.high)
 }
 
-// continues reports whether p belongs to the take of src without a doubt.
+// continues reports whether p certainly belongs to the take of src.
 func (a *Arbiter) continues(src *source, p *Packet) bool {
 	t := src.take
 	switch {
@@ -291,7 +291,7 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 }
 
 // continueRejected lets r inherit the evidence of a run that it exactly continues.
-// On a very quiet feed, each packet of a restart comes too late for the last one.
+// On a very quiet feed, each packet of a restart arrives after the previous run was rejected.
 func (r *run) continueRejected(old *run) {
 	if old != nil && old.home == r.home && old.Next == r.First && r.home.active <= old.began {
 		r.First, r.consecutive = old.First, true
@@ -308,7 +308,7 @@ func (a *Arbiter) endRun(src *source) []*waitingPacket {
 	return a.dequeue(&r.queue)
 }
 
-// noteRival tells the runs on a line that the established stream continues.
+// noteRival notes in each run on a line that the established stream continues.
 func (s *session) noteRival(rival *source, now moldcast.Instant) {
 	for _, src := range s.sources {
 		if r := src.run; r != nil && src.line == rival.line && r.home == rival.take {
@@ -351,7 +351,7 @@ func (a *Arbiter) agree(r *run) {
 		r.streak = 0
 	}
 	if r.agreeing >= confirmPackets && r.different < 2 {
-		r.different = 0 // One damaged packet among equal ones is no restart.
+		r.different = 0 // One damaged packet among equal ones is not a restart.
 	}
 	// A restarted sender may begin with the same messages. They are kept for its
 	// take, and nothing new waits behind them.

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
-// So long a skipped message may be out of order, with one line and with several.
+// A skipped message may be out of order for this long, with one line or with several.
 const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
 
 // Take is an open recording. Only the owner of the Arbiter may use it.
@@ -39,7 +39,7 @@ type Take struct {
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
 
-	sender    *source // receives the requests of --rerequest source
+	sender    *source // receives the requests of --rerequest source:PORT
 	checks    []check // for each source of repairs
 	rechecked bool    // see recheck
 	wanted    moldcast.Range

@@ -13,7 +13,7 @@ type Framing interface {
 	// Append writes the datagram that Parse read, byte for byte.
 	Append(dst []byte, p *Packet) []byte
 
-	// Properties are what a receiver must know of the feed.
+	// Properties returns how the feed numbers and repeats its messages.
 	Properties() Properties
 }
 

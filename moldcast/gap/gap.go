@@ -1,14 +1,14 @@
-// Package gap knows which messages of a recording are missing, and decides when
-// to request them and from which source. It is pure: every method takes the
-// time, and there is no goroutine, socket or clock.
+// Package gap schedules the requests for the missing messages of a recording. It
+// decides when to request them, and from which source. Every method takes the
+// time as an argument, and there is no goroutine, socket or clock.
 //
 // A missing range passes through these states until its messages arrive:
 //
 //	settling ──► ready ──► requested ──► resting ──► ready …
 //
-// While it settles, it may only be out of order. Then it is a gap. After
-// Config.Budget without progress it is lost: it is reported once, and still
-// requested every few seconds.
+// While it settles, its messages may just be out of order. Afterwards it is a gap.
+// After Config.Budget without progress, it is lost. A lost range is reported
+// once, and is still requested every few seconds.
 //
 // Gaps of the live stream are requested oldest first. Gaps from before the
 // start follow newest first, because senders forget old messages first.

@@ -11,16 +11,16 @@ import (
 const (
 	maxRetry    = 250 * time.Millisecond
 	maxTimeout  = 2 * time.Second
-	searchTries = 10 // after so many, requests begin at random places
-	quickTries  = 4  // after so many, more than chance is wrong with a range
+	searchTries = 10 // after this many tries, requests begin at random places
+	quickTries  = 4  // after this many tries, random loss is an unlikely cause
 
-	// A lost range is requested every 1 to 10 s, and all together 100 times a second.
+	// Each lost range is requested every 1 to 10 s. Together they get 100 requests a second.
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
 	lostSpacing                = 10 * time.Millisecond
 
 	paceWait  = time.Millisecond
 	roomWait  = 20 * time.Millisecond
-	depthLife = 5 * time.Second // so long an answer shows what its server holds
+	depthLife = 5 * time.Second // for this long, an answer shows what its server holds
 )
 
 // source is what a Schedule knows of a source of repairs.
@@ -279,8 +279,8 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 	})
 }
 
-// Hurry ends the rest of the ranges in r, because a client waits for them or a
-// source has become usable.
+// Hurry makes the resting ranges in r ready at once, because a client waits for
+// them or a source has become usable.
 func (s *Schedule) Hurry(now moldcast.Instant, r moldcast.Range) {
 	if p := s.find(r); p != nil && p.state == resting && p.First < r.First {
 		p.fromEnd, p.step = true, uint64(p.Next-r.First)

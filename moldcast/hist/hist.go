@@ -1,5 +1,5 @@
-// Package hist counts values, such as nanoseconds, in log-linear buckets. It does
-// not allocate. A quantile is at most 1/32 above the true one.
+// Package hist provides histograms for measurements such as latencies. Its buckets
+// are log-linear, so a quantile is at most 1/32 too high. It does not allocate.
 package hist
 
 import (
@@ -7,8 +7,8 @@ import (
 	"math/bits"
 )
 
-// Each power of two has 1<<subBits buckets. Values from 1<<topBits on, which is
-// 18 minutes in nanoseconds, count in the last bucket.
+// Each power of two has 1<<subBits buckets. The last bucket also counts all
+// values from 1<<topBits on. In nanoseconds, that is 18 minutes.
 const (
 	topBits = 40
 	subBits = 5
@@ -21,7 +21,7 @@ func bucket(v int64) int {
 	return shift<<subBits + int(v>>shift)
 }
 
-// top is the highest value of bucket i.
+// top returns the highest value of bucket i.
 func top(i int) int64 {
 	if i == buckets-1 {
 		return math.MaxInt64
@@ -30,14 +30,15 @@ func top(i int) int64 {
 	return int64(i-shift<<subBits+1)<<shift - 1
 }
 
-// Histogram takes 9 KB. The zero value is empty. It is not safe for concurrent use.
+// Histogram counts values in 9 KB of memory. The zero value is empty. It is not
+// safe for concurrent use.
 type Histogram struct {
 	counts [buckets]uint64
 	n, sum uint64
 	max    int64
 }
 
-// Add counts v; a negative one as 0.
+// Add counts v. A negative value counts as 0.
 func (h *Histogram) Add(v int64) {
 	v = max(v, 0)
 	h.counts[bucket(v)]++
@@ -59,17 +60,17 @@ func (h *Histogram) Merge(o *Histogram) {
 	h.max = max(h.max, o.max)
 }
 
-// Count is how many values were added.
+// Count returns the number of values.
 func (h *Histogram) Count() uint64 { return h.n }
 
-// Sum is that of all values.
+// Sum returns the sum of all values.
 func (h *Histogram) Sum() uint64 { return h.sum }
 
-// Max is the highest value; 0 when empty.
+// Max returns the highest value, or 0 if there is none.
 func (h *Histogram) Max() int64 { return h.max }
 
-// Quantile is a value that the share q (0..1) of all does not exceed: the top
-// of its bucket, and never above Max. 0 when empty.
+// Quantile returns the q-quantile, for q from 0 to 1. It rounds up to the top of a
+// bucket, but not above Max. It returns 0 if there are no values.
 func (h *Histogram) Quantile(q float64) int64 {
 	if h.n == 0 {
 		return 0
@@ -85,8 +86,9 @@ func (h *Histogram) Quantile(q float64) int64 {
 	return h.max
 }
 
-// Octaves calls fn with 2^k-1 for k in [from, to), and how many values are not
-// above it: the cumulative buckets of a coarser histogram. to is at most 40.
+// Octaves reports cumulative counts for a coarser histogram. For each k in
+// [from, to), it calls fn with 2^k-1 and the number of values up to that. The
+// argument to must be at most 40.
 func (h *Histogram) Octaves(from, to int, fn func(top int64, count uint64)) {
 	i, seen := 0, uint64(0)
 	for k := from; k < to; k++ {

@@ -80,8 +80,7 @@ func TestBackendsAgreeOnSources(t *testing.T) {
 	agree(t, both, 2, []string{"A:0.1.2.3", "A:240.0.0.1", "B:0.0.0.0", "B:0.1.2.3", "B:240.0.0.1"})
 }
 
-// TestBackendsAgree: on the same traffic both back ends receive the same.
-func TestBackendsAgree(t *testing.T) {
+func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -165,8 +164,7 @@ func TestBackendsAgree(t *testing.T) {
 	agree(t, both, 5, want)
 }
 
-// TestBackendsAgreeVLAN: a VLAN's device receives its VLAN, the trunk does not.
-func TestBackendsAgreeVLAN(t *testing.T) {
+func TestBackendsReceiveAVLANOnlyOnItsDevice(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -199,9 +197,7 @@ func TestBackendsAgreeVLAN(t *testing.T) {
 	agree(t, both, 3, []string{"A:untagged", "B:VLAN 200", "C:VLAN 201"})
 }
 
-// TestBackendsAgreeBridge: what a bridge, or a device on top, takes from a port
-// is received there alone.
-func TestBackendsAgreeBridge(t *testing.T) {
+func TestBackendsReceiveBridgedPacketsOnlyOnTheUpperDevice(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -235,9 +231,8 @@ func TestBackendsAgreeBridge(t *testing.T) {
 	}
 }
 
-// TestBackendsAgreeLoopback: each packet is received once on the loopback, where
-// it goes out and comes in.
-func TestBackendsAgreeLoopback(t *testing.T) {
+// On the loopback interface, each packet is both outgoing and incoming.
+func TestBackendsReceiveLoopbackPacketsOnce(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -258,8 +253,7 @@ func TestBackendsAgreeLoopback(t *testing.T) {
 	agree(t, both, 1, want)
 }
 
-// TestBackendChoice: which back end each line gets.
-func TestBackendChoice(t *testing.T) {
+func TestEachLineGetsASuitableBackend(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -328,7 +322,7 @@ func TestBackendChoice(t *testing.T) {
 
 // On a UDP socket the filter finds no Ethernet header. It then takes the same
 // branch as for a packet with a VLAN tag, which not every kernel can produce.
-func TestPacketFilterBehindTags(t *testing.T) {
+func TestPacketFilterFindsTheHeaderBehindTags(t *testing.T) {
 	in := must[*Conn](t)(Listen(ListenConfig{}))
 	defer in.Close()
 	port := in.LocalAddr().Port()

@@ -150,7 +150,7 @@ func (s *Conn) updateLocal() error {
 	return os.NewSyscallError("getsockname", err)
 }
 
-// join joins the group on the interface with an index. With 0 the routes decide.
+// join joins the group on an interface. With index 0, the routing table selects it.
 func (s *Conn) join(index int) (err error) {
 	if len(s.sources) == 0 {
 		err = s.changeMembership(unix.MCAST_JOIN_GROUP, index, s.local.Addr())
@@ -192,7 +192,7 @@ func (s *Conn) LocalAddr() netip.AddrPort { return s.local }
 // RecvBuffer returns the size of the receive buffer that Listen obtained, in bytes.
 func (s *Conn) RecvBuffer() int { return s.recvBuffer }
 
-// Counters may be called by any goroutine, also after Close.
+// Counters returns the totals of s. Any goroutine may call it, also after Close.
 func (s *Conn) Counters() Counters {
 	s.inUse.RLock()
 	defer s.inUse.RUnlock()

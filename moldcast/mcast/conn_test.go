@@ -52,7 +52,7 @@ func read(t testing.TB, s Socket, want, size int) (out []Datagram) {
 	return out
 }
 
-func TestConnMulticast(t *testing.T) {
+func TestConnSendsAndReceivesMulticast(t *testing.T) {
 	in := join(t, "239.255.50.1", ListenConfig{})
 	out := dial(t, in.LocalAddr(), SendConfig{})
 	long := bytes.Repeat([]byte("0123456789"), 6551)[:moldcast.MaxDatagram]
@@ -78,9 +78,8 @@ func TestConnMulticast(t *testing.T) {
 	}
 }
 
-// TestConnUnicast: batches in and out of one socket, each to its own address;
-// what cannot be sent does not keep the rest.
-func TestConnUnicast(t *testing.T) {
+// A datagram that cannot be sent does not stop the rest of its batch.
+func TestConnSendsEachDatagramToItsAddress(t *testing.T) {
 	server := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
 	defer server.Close()
 	a, b := dial(t, server.LocalAddr(), SendConfig{}), dial(t, server.LocalAddr(), SendConfig{Bind: loopback})
@@ -117,9 +116,7 @@ func TestConnUnicast(t *testing.T) {
 	}
 }
 
-// TestConnAnswersFromAddressAsked: a socket bound to any address answers from
-// the one that was asked.
-func TestConnAnswersFromAddressAsked(t *testing.T) {
+func TestConnAnswersFromTheAddressOfTheRequest(t *testing.T) {
 	server := must[*Conn](t)(Listen(ListenConfig{}))
 	defer server.Close()
 	asker := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
@@ -139,9 +136,7 @@ func TestConnAnswersFromAddressAsked(t *testing.T) {
 	}
 }
 
-// TestConnRefused: an ICMP echo of an earlier datagram neither ends nor
-// starves anything.
-func TestConnRefused(t *testing.T) {
+func TestConnSurvivesICMPErrors(t *testing.T) {
 	gone := must[*Conn](t)(Listen(ListenConfig{Addr: loopback}))
 	addr := gone.LocalAddr()
 	gone.Close()
@@ -162,7 +157,7 @@ func TestConnRefused(t *testing.T) {
 	}
 }
 
-func TestConnTruncated(t *testing.T) {
+func TestConnMarksTruncatedDatagrams(t *testing.T) {
 	in := must[*Conn](t)(Listen(ListenConfig{Addr: loopback, MaxDatagram: 64}))
 	out := dial(t, in.LocalAddr(), SendConfig{})
 	must[int](t)(out.Send([][]byte{make([]byte, 64), make([]byte, 65), []byte("ok")}))
@@ -173,8 +168,7 @@ func TestConnTruncated(t *testing.T) {
 	in.Close()
 }
 
-// TestConnKernelDrops: what finds the receive buffer full is counted.
-func TestConnKernelDrops(t *testing.T) {
+func TestConnCountsKernelDrops(t *testing.T) {
 	in := join(t, "239.255.50.2", ListenConfig{RecvBuffer: 20000})
 	out := dial(t, in.LocalAddr(), SendConfig{})
 	const sent = 500
@@ -192,9 +186,8 @@ func TestConnKernelDrops(t *testing.T) {
 	}
 }
 
-// TestConnGroupsApart: a socket receives its own group only, though another
-// socket of the host joined one on the same port.
-func TestConnGroupsApart(t *testing.T) {
+// Another socket of the host has joined a different group on the same port.
+func TestConnReceivesOnlyItsOwnGroup(t *testing.T) {
 	a := join(t, "239.255.50.3", ListenConfig{})
 	b := join(t, "239.255.50.4", ListenConfig{Addr: a.LocalAddr()})
 	second := join(t, "239.255.50.3", ListenConfig{Addr: a.LocalAddr()})
@@ -238,7 +231,7 @@ func TestConnCloseEndsRead(t *testing.T) {
 	}
 }
 
-func TestConnErrors(t *testing.T) {
+func TestConnRefusesInvalidConfigurations(t *testing.T) {
 	group := netip.MustParseAddrPort("239.255.50.6:26400")
 	_, err := Listen(ListenConfig{Addr: group, Interface: "nosuch0"})
 	if !errors.Is(err, ErrInterface) || !strings.Contains(err.Error(), `"nosuch0"`) || !strings.Contains(err.Error(), "lo") {
@@ -266,9 +259,7 @@ func TestConnErrors(t *testing.T) {
 	}
 }
 
-// TestConnBufferLog: a receive buffer that is smaller than requested is logged,
-// with what helps.
-func TestConnBufferLog(t *testing.T) {
+func TestSmallReceiveBufferIsLoggedWithAdvice(t *testing.T) {
 	var text bytes.Buffer
 	s := must[*Conn](t)(Listen(ListenConfig{Addr: loopback, Log: slog.New(slog.NewTextHandler(&text, nil))}))
 	defer s.Close()
@@ -283,7 +274,7 @@ func TestConnBufferLog(t *testing.T) {
 	}
 }
 
-func TestTTL(t *testing.T) {
+func TestTTLDefaultsToZeroOnLoopback(t *testing.T) {
 	group := netip.MustParseAddrPort("239.255.50.7:26400")
 	seven := 7
 	for _, c := range []struct {

@@ -7,11 +7,11 @@
 //	UDP sockets or ──▶ pump ──▶ one queue for ──▶ Inbox.Pop
 //	a receive ring              each line
 //
-// A pump never waits for a receiver. If a queue is full, it drops the datagram
-// and counts it, so a stalled channel does not affect the others. Nothing is
-// allocated for a datagram. A pump also joins its groups again after an outage
-// of their interface. Both kinds of [Backend] deliver the same datagrams with the
-// same timestamps.
+// A pump is a goroutine that reads sockets. It never waits for a receiver. If a
+// queue is full, it drops the datagram and counts it, so a stalled channel does
+// not affect the others. Nothing is allocated for a datagram. A pump also joins
+// its groups again after an outage of their interface. Both kinds of [Backend]
+// deliver the same datagrams with the same timestamps.
 //
 // A goroutine that waits in a system call holds a Go processor for a moment.
 // On few cores, a program should raise GOMAXPROCS for its busy sockets.

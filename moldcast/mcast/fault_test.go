@@ -21,9 +21,8 @@ func failing(call uintptr, errnos ...unix.Errno) func(uintptr) unix.Errno {
 	}
 }
 
-// Reads survive what a network does to a socket, and count it; what a program
-// did to it ends them.
-func TestReadErrors(t *testing.T) {
+// Temporary errors are counted.
+func TestOnlyPermanentErrorsEndReading(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		errnos  []unix.Errno
@@ -67,9 +66,9 @@ func TestReadErrors(t *testing.T) {
 	}
 }
 
-// All datagrams are tried; what the system has no room for is tried again, and
-// what it refuses is counted and skipped.
-func TestWriteErrors(t *testing.T) {
+// A datagram is retried if the kernel has no room, and skipped if the kernel refuses
+// it.
+func TestWritesAreRetriedOrCountedAndSkipped(t *testing.T) {
 	full := slices.Repeat([]unix.Errno{unix.ENOBUFS}, sendTries+1)
 	for _, c := range []struct {
 		name    string

@@ -183,7 +183,7 @@ func (in *Inbox) Counters() (c RXCounters) {
 	return c
 }
 
-// Line describes the line with a number. It returns zeros if there is none.
+// Line describes one line. It returns zeros if no line has the given number.
 func (in *Inbox) Line(number int) (info LineInfo) {
 	for _, l := range in.lines {
 		if l.number == number {
@@ -229,7 +229,7 @@ func (l *line) flush() {
 	}
 }
 
-// fail reports a permanent failure. Closing a socket is none.
+// fail reports a permanent failure. It ignores the error of a closed socket.
 func (l *line) fail(err error) {
 	if !errors.Is(err, net.ErrClosed) {
 		failure := fmt.Errorf("receiving on %v: %w", l.config.Addr, err)

@@ -71,7 +71,7 @@ func numbered(n, size int) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint32(nil, uint32(n)), size/4+1)[:size]
 }
 
-func TestInboxOrderAndWait(t *testing.T) {
+func TestInboxWaitsAndPopsInOrderOfArrival(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := must[*Network](t)(NewNetwork(NetworkConfig{Latency: time.Millisecond}))
 		in := NewInbox()
@@ -147,7 +147,7 @@ func TestInboxLosesNothingSilently(t *testing.T) {
 }
 
 // The kernel's drops are counted although no datagram follows them.
-func TestLastKernelDrops(t *testing.T) {
+func TestLastKernelDropsAreCounted(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, b Backend) {
 		in, out := open(t, b, groupLine(1)), dial(t, groupLine(1).Addr, SendConfig{})
 		stalled := &in.lines[0].origin.(*binding).pump.mu
@@ -214,7 +214,7 @@ func TestIdleSeesTheKernel(t *testing.T) {
 	})
 }
 
-func TestHundredsOfGroups(t *testing.T) {
+func TestHundredsOfGroupsCanBeReceived(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, b Backend) {
 		files := func() int { return len(must[[]os.DirEntry](t)(os.ReadDir("/proc/self/fd"))) }
 		before := files()
@@ -247,7 +247,7 @@ func TestHundredsOfGroups(t *testing.T) {
 	})
 }
 
-func TestLinesBySource(t *testing.T) {
+func TestLinesOnOneAddressAreSeparatedBySource(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, b Backend) {
 		sources := []netip.AddrPort{address("127.0.51.1", 0), address("127.0.51.2", 0), address("127.0.51.3", 0)}
 		for _, c := range []struct {
@@ -296,7 +296,7 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 	})
 }
 
-func TestDiagnose(t *testing.T) {
+func TestDiagnoseNamesTheReversePathFilter(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -323,7 +323,7 @@ func TestDiagnose(t *testing.T) {
 		t.Error(text)
 	}
 	ip(t, "link del vb")
-	if text := ring.Diagnose(0); !strings.Contains(text, `"vb" is not there`) {
+	if text := ring.Diagnose(0); !strings.Contains(text, `"vb" does not exist`) {
 		t.Error(text)
 	}
 }

@@ -19,8 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// Whatever the payload, the receiver's own rules find the frame in order.
-func TestFrameHeadProperties(t *testing.T) {
+func TestFrameHeaderIsValidForAnyPayload(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		payload := rapid.SliceOfN(rapid.Byte(), 0, 1500).Draw(t, "payload")
 		src := netip.AddrPortFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.ByteRange(1, 223), 4, 4).Draw(t, "source"))), rapid.Uint16Range(1, math.MaxUint16).Draw(t, "port"))
@@ -45,7 +44,7 @@ func TestFrameHeadProperties(t *testing.T) {
 	})
 }
 
-func TestMemberOf(t *testing.T) {
+func TestMembershipIsReadFromTheIGMPList(t *testing.T) {
 	var group, hex = netip.MustParseAddr("239.255.1.2"), "0201FFEF"
 	if binary.NativeEndian.Uint16([]byte{0, 1}) == 1 {
 		hex = "EFFF0102"
@@ -96,9 +95,9 @@ func sniffer(t *testing.T, dev string) func() []byte {
 	}
 }
 
-// Frames are those of the system's stack: hardware addresses, source, TTL and
-// flags; receivers receive them, in order with what is too long for one.
-func TestPacketFrames(t *testing.T) {
+// Hardware addresses, source, TTL and flags must match. A datagram that is too long
+// for a frame keeps its place in the order.
+func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -171,8 +170,7 @@ func TestPacketFrames(t *testing.T) {
 	}
 }
 
-// A VLAN, and a bond, are interfaces like any other.
-func TestPacketFramesByVLANAndBond(t *testing.T) {
+func TestDirectFramesWorkOnVLANsAndBonds(t *testing.T) {
 	for _, kind := range []string{"vlan", "bond"} {
 		t.Run(kind, func(t *testing.T) {
 			if !inNamespace(t) {
@@ -216,8 +214,7 @@ func TestPacketFramesByVLANAndBond(t *testing.T) {
 	}
 }
 
-// What stands in the way is an error that says so, and none of it is sent.
-func TestPacketRefuses(t *testing.T) {
+func TestDialPacketExplainsWhyItRefuses(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -237,9 +234,8 @@ func TestPacketRefuses(t *testing.T) {
 	}
 }
 
-// While a link is down nothing counts as sent; when it is back the same socket
-// goes on, from where it was.
-func TestSendingWhileTheLinkIsDown(t *testing.T) {
+// The same socket continues when the link is up again.
+func TestNothingCountsAsSentWhileTheLinkIsDown(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -275,9 +271,8 @@ func TestSendingWhileTheLinkIsDown(t *testing.T) {
 	}
 }
 
-// What the queue of an interface drops is not taken for sent: tried until it
-// has room, everything arrives.
-func TestSendingIntoAFullQueue(t *testing.T) {
+// Every datagram arrives if the caller retries until the queue has room.
+func TestFullDeviceQueueIsReported(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -316,8 +311,7 @@ func TestSendingIntoAFullQueue(t *testing.T) {
 	}
 }
 
-// The first n went, in order, and what is said not to have been sent was not.
-func TestInOrderErrors(t *testing.T) {
+func TestInOrderReportsExactlyWhatWasSent(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		errnos []unix.Errno

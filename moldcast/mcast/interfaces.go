@@ -57,7 +57,7 @@ func lookupInterface(name string) (*net.Interface, error) {
 	}
 	ifi, err := net.InterfaceByName(name)
 	if err != nil {
-		return nil, fmt.Errorf("%w %q is not there; have %s", ErrInterface, name, interfaceNames(""))
+		return nil, fmt.Errorf("%w %q does not exist (have: %s)", ErrInterface, name, interfaceNames(""))
 	}
 	return ifi, nil
 }

@@ -60,7 +60,7 @@ func (l *link) update(p *pump) {
 		return
 	}
 	l.joined = true
-	l.log.Info("interface is back: groups joined again", "interface", ifi.Name)
+	l.log.Info("interface is back: its groups were joined again", "interface", ifi.Name)
 }
 
 // wentDown reads the waiting notifications. It reports whether the interface was

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// After every kind of outage the groups are joined again, and both back ends receive.
-func TestRejoin(t *testing.T) {
+// The test covers every kind of outage, with both back ends.
+func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}

@@ -46,7 +46,7 @@ type Datagram struct {
 	Local netip.Addr
 
 	Stamp     moldcast.Stamp // the arrival time in the kernel
-	Line      int            // set by Inbox.Pop; -1 if no line names the source
+	Line      int            // set by Inbox.Pop; -1 if no line accepts its source
 	Truncated bool           // Data holds only the first MaxDatagram bytes
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/impair"
 )
 
-func TestNetwork(t *testing.T) {
+func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := must[*Network](t)(NewNetwork(NetworkConfig{Latency: 3 * time.Millisecond, Queue: 4}))
 		group := netip.MustParseAddrPort("239.255.1.1:26400")
@@ -72,9 +72,7 @@ func TestNetwork(t *testing.T) {
 	})
 }
 
-// TestNetworkQuiet: what a link holds back to reorder comes when it goes
-// quiet.
-func TestNetworkQuiet(t *testing.T) {
+func TestQuietNetworkReleasesReorderedDatagrams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := must[*Network](t)(NewNetwork(NetworkConfig{Uni: impair.Config{Reorder: 1}}))
 		in := must[*Endpoint](t)(n.Listen(ListenConfig{}))

@@ -92,7 +92,7 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 // opener is the state of OpenInboxes.
 type opener struct {
 	backend   Backend
-	sets      [][]*binding // each has one interface, and is all multicast or all unicast
+	sets      [][]*binding // the bindings of a set share an interface, and are all multicast or all unicast
 	pumps     []*pump
 	explained bool // the fallback to UDP was logged
 }
@@ -172,7 +172,7 @@ func (o *opener) addPump(set []*binding, backend Backend) error {
 }
 
 // binding is one address on one interface: a UDP socket and the lines that share
-// it. It is their origin.
+// it. It implements origin.
 type binding struct {
 	lines []*line
 	conn  *Conn

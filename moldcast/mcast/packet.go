@@ -49,7 +49,7 @@ func (p *udpPacket) parse(ip []byte, verified bool) bool {
 }
 
 // martian reports whether the kernel rejects the source of a multicast packet
-// from a network (ip_mc_validate_source). It checks no packets on the loopback.
+// from a network (ip_mc_validate_source). The kernel skips this check on lo.
 func (p *udpPacket) martian() bool {
 	if p.src == [4]byte{} {
 		return p.dst.addr>>8 != 0xe00000 // Only 224.0.0.0/24 accepts this source.

@@ -64,7 +64,7 @@ func slowSum(b []byte) uint16 {
 	return uint16(s)
 }
 
-func TestSum(t *testing.T) {
+func TestSumIsTheInternetChecksum(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		b := rapid.SliceOfN(rapid.Byte(), 0, 200).Draw(t, "bytes")
 		if rapid.Bool().Draw(t, "ones") {
@@ -93,8 +93,7 @@ func aFrame(change func(*udpFrame)) *udpFrame {
 	return u
 }
 
-// TestParse: the rules of the kernel's own stack.
-func TestParse(t *testing.T) {
+func TestParseChecksPacketsAsTheKernelDoes(t *testing.T) {
 	type frame struct {
 		ip      []byte
 		checked bool

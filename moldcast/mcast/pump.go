@@ -269,7 +269,7 @@ func (p *pump) close() {
 	unix.Close(p.epoll)
 }
 
-// leave leaves all groups on the interface with an index.
+// leave leaves all groups on the interface with the given index.
 func (p *pump) leave(index int) {
 	for _, b := range p.bindings {
 		b.conn.leave(index)

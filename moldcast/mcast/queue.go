@@ -26,7 +26,7 @@ type entry struct {
 	stamp      moldcast.Stamp
 	src, local [4]byte
 	port, size uint16
-	foreign    bool // no line names the source
+	foreign    bool // no line accepts its source
 	end        bool // this is no datagram: the queue continues in the next chunk
 }
 
@@ -86,7 +86,7 @@ func (p *pool) release(q *queue) {
 }
 
 // queue carries the datagrams of one line from one producer to one consumer.
-// They take the pool's lock once for each chunk, and no other.
+// Their only lock is that of the pool, which they take once for each chunk.
 type queue struct {
 	pool   *pool
 	chunks int // guarded by pool.mu
@@ -97,7 +97,7 @@ type queue struct {
 	write  cursor
 	pushed uint64
 
-	_      [64]byte // So have the consumer's.
+	_      [64]byte // The consumer's fields have their own cache line.
 	read   cursor
 	popped atomic.Uint64
 }

@@ -112,7 +112,7 @@ func (r *receiveRing) close() {
 	r.mem, r.fd = nil, -1
 }
 
-// boundTo reports whether r is open on the interface with an index.
+// boundTo reports whether r is open on the interface with the given index.
 func (r *receiveRing) boundTo(index int) bool {
 	name, _ := unix.Getsockname(r.fd)
 	addr, ok := name.(*unix.SockaddrLinklayer)
@@ -166,7 +166,7 @@ func (r *receiveRing) readBlock() bool {
 		r.readFrame(h, frame)
 		frame = frame[h.Next_offset:]
 	}
-	header.Num_pkts = 0 // for filling
+	header.Num_pkts = 0 // The method filling relies on this.
 	atomic.StoreUint32(&header.Block_status, unix.TP_STATUS_KERNEL)
 	r.next++
 	return true
@@ -201,7 +201,7 @@ var (
 	reject = bpf.RetConstant{}
 )
 
-// packetFilter accepts UDP packets for the groups on the interface with an index.
+// packetFilter accepts UDP packets for the groups on the interface with the given index.
 func packetFilter(index int, groups []destination) []bpf.Instruction {
 	// loadDestination puts the port into X and the address into scratch word 0.
 	loadDestination := func(ip uint32) []bpf.Instruction {

@@ -92,8 +92,8 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 	return sent, first
 }
 
-// sendUntilError sends messages in order until the kernel refuses one. Unless
-// patient is set, it waits only once for room, and only in the socket buffer.
+// sendUntilError sends messages in order until the kernel refuses one. If patient
+// is false, it waits for room only once, and only for room in the socket buffer.
 func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent int, err error) {
 	for tries := 1; sent < len(messages); tries++ {
 		if s.closed.Load() {

@@ -24,7 +24,7 @@ const (
 )
 
 // Delivery says how a Listener passes messages to an application. The functions
-// run on the goroutine of Run. Their error ends it, and ErrDone counts as none.
+// run on the goroutine of Run. An error ends Run, which returns nil for ErrDone.
 type Delivery struct {
 	Messages func(moldcast.Piece) error // The piece is valid during the call.
 	Flush    func() error               // follows each batch; may be nil

@@ -1,6 +1,6 @@
-// Package receiver is the goroutine that owns a feed. It passes the datagrams of
-// the lines to an arbiter, and sends the arbiter's requests to the sources of
-// repairs. New messages go to the caller's sink.
+// Package receiver receives a feed and repairs its gaps. One goroutine passes the
+// datagrams of the lines to an arbiter, and sends the arbiter's requests to the
+// sources of repairs. New messages go to the caller's sink.
 //
 //	lines ───► inbox ───► framing ───► arbiter ───► sink
 //	             ▲                      ▲   │ requests
@@ -93,7 +93,7 @@ type source interface {
 	request(req arbiter.Request)
 }
 
-// Receiver receives one channel. Other goroutines than that of Run may call only
+// Receiver receives one channel. Goroutines other than that of Run may call only
 // Do and Post.
 type Receiver struct {
 	Arbiter        *arbiter.Arbiter

@@ -172,13 +172,13 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 			outcome = gap.Ended
 		}
 		if e.Kind != soup.Accepted {
-			s.disconnect() // Numbers are implied, so only a new login passes a hole.
+			s.disconnect() // Messages carry no numbers, so only a new login can skip a hole.
 		}
 		if !absent.Empty() {
 			s.finish(ctx, absent, outcome)
 			req.First = absent.Next
 		} else if s.conn == nil {
-			return nil // The hole lies before the range. The next try logs in behind it.
+			return nil // The hole lies before the range. The next try logs in after it.
 		}
 	}
 	return nil

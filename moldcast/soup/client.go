@@ -45,8 +45,8 @@ type Event struct {
 const batchBytes = 64 << 10
 
 // Client is the receiving end of one connection. Its owner sends the Output,
-// passes received bytes to Receive, and calls Poll at the Deadline. Every error
-// ends the connection.
+// passes received bytes to Receive, and calls Poll at the Deadline. After any
+// error, the owner must close the connection.
 type Client struct {
 	login          Login
 	state          clientState

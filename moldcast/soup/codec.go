@@ -41,7 +41,7 @@ const (
 
 // The timers of the protocol.
 const (
-	Beat         = time.Second      // An idle end sends a heartbeat this often.
+	Beat         = time.Second      // An idle client or server sends a heartbeat this often.
 	Silence      = 15 * time.Second // A peer that sends nothing for this long has failed.
 	LoginTimeout = 30 * time.Second // A server waits this long for the login.
 )

@@ -14,16 +14,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// TestScripts runs testdata/script. One script, one machine, one timeline.
+// TestClientFollowsTheScripts runs testdata/script. Each script has one client and one timeline.
 // Commands:
 //
 //	client [session=S] [seq=N] [user=U] [password=P] [timeout=MS]
 //	run     one line each, T VERB ARG…; T is a duration on the timeline. Prints
-//	        what came of it: events, "-> bytes" to be sent, errors.
+//	        the results: events, "-> bytes" to be sent, errors.
 //	          in "BYTES"     bytes arrive (a Go string literal)
 //	          poll           Poll, then the next deadline
 //	          logout
-func TestScripts(t *testing.T) {
+func TestClientFollowsTheScripts(t *testing.T) {
 	datadriven.Walk(t, filepath.Join("testdata", "script"), func(t *testing.T, path string) {
 		var c *Client
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

@@ -28,9 +28,8 @@ func snapshotFrames(dst []byte, seq moldcast.Seq, b []byte, step int) []byte {
 	return AppendSnapshot(dst, SnapshotPacket{Kind: SnapshotEnd, Size: uint64(len(b))})
 }
 
-// What a server sends of a snapshot is what the client gets, however the stream
-// is cut; then come the messages, from its sequence.
-func TestSnapshotToClient(t *testing.T) {
+// The messages then follow from the sequence of the snapshot.
+func TestSnapshotArrivesIntactInAnyChunks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		state := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "state")
 		if rapid.IntRange(0, 9).Draw(t, "large") == 0 {
@@ -72,8 +71,7 @@ func TestSnapshotToClient(t *testing.T) {
 	})
 }
 
-// Who asks for a snapshot keeps the name by which a server knows it.
-func TestSnapshotLogin(t *testing.T) {
+func TestSnapshotLoginKeepsTheUserName(t *testing.T) {
 	for _, tc := range []struct {
 		user, name string
 		wants      bool
@@ -88,8 +86,7 @@ func TestSnapshotLogin(t *testing.T) {
 	}
 }
 
-// What is no snapshot as announced is an error, of one type, and never done.
-func TestSnapshotWrong(t *testing.T) {
+func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 	begin := SnapshotPacket{Kind: SnapshotBegin, Seq: 7, Size: 4, Sum: sha256.Sum256([]byte("abcd"))}
 	data := func(at uint64, s string) SnapshotPacket {
 		return SnapshotPacket{Kind: SnapshotData, At: at, Data: []byte(s)}
@@ -146,8 +143,7 @@ func TestSnapshotWrong(t *testing.T) {
 	}
 }
 
-// A snapshot is taken without an allocation a packet.
-func TestSnapshotAllocations(t *testing.T) {
+func TestSnapshotPacketsDoNotAllocate(t *testing.T) {
 	c := NewClient(0, Login{User: SnapshotUser, Session: Blank})
 	if _, _, err := c.Receive(0, acceptedFrame(7)); err != nil {
 		t.Fatal(err)

@@ -13,9 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// any chunking of the stream gives the same events, and keeps no more than a
-// frame.
-func TestAnyChunking(t *testing.T) {
+// The client also buffers at most one frame.
+func TestAnyChunkingGivesTheSameEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		stream := appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", rapid.Uint64Range(1, 100).Draw(t, "first")))
 		for range rapid.IntRange(0, 30).Draw(t, "frames") {
@@ -57,8 +56,7 @@ func TestAnyChunking(t *testing.T) {
 	})
 }
 
-// What a server sends, a client takes: the messages, from the number accepted.
-func TestServerToClient(t *testing.T) {
+func TestClientReceivesWhatTheServerSends(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := Login{
 			User: rapid.StringMatching(`[a-z]{0,6}`).Draw(t, "user"), Password: rapid.StringMatching(`[a-z]{0,10}`).Draw(t, "password"),
@@ -104,8 +102,7 @@ func TestServerToClient(t *testing.T) {
 	})
 }
 
-// A message that no frame can carry ends the data before it.
-func TestTooLong(t *testing.T) {
+func TestDataEndsBeforeAMessageThatIsTooLong(t *testing.T) {
 	framed := moldcast.AppendMessage(nil, []byte("short"))
 	framed = moldcast.AppendMessage(framed, make([]byte, MaxMessage+1))
 	if b, n := AppendData(nil, moldcast.MessagesOf(framed, 2)); n != 1 || len(b) != HeaderSize+5 {
@@ -113,8 +110,7 @@ func TestTooLong(t *testing.T) {
 	}
 }
 
-// A stream of data costs no allocation, neither to send nor to take.
-func TestAllocations(t *testing.T) {
+func TestDataFramesDoNotAllocate(t *testing.T) {
 	framed := []byte{}
 	for range 1000 {
 		framed = moldcast.AppendMessage(framed, []byte("forty bytes of a message, more or less.."))
@@ -237,7 +233,7 @@ func readFrames(r io.Reader, loggedIn bool) (text string) {
 	}
 }
 
-func TestReadFrame(t *testing.T) {
+func TestServerAcceptsOnlyValidFrames(t *testing.T) {
 	login := func(numbers string) string {
 		return string(appendFrame(nil, 'L', "me    secret    DAY1      "+numbers))
 	}
@@ -265,7 +261,7 @@ func TestReadFrame(t *testing.T) {
 }
 
 // Both ends send names padded on the left, and accept either padding.
-func TestSessionPadding(t *testing.T) {
+func TestSessionsMayBePaddedOnEitherSide(t *testing.T) {
 	for left, right := range map[string]string{"      DAY1": "DAY1      ", "       A B": "A B       ", "0123456789": "0123456789", " BOTH     ": " BOTH     "} {
 		for _, ours := range []string{left, right} {
 			session := moldcast.Session([]byte(ours))

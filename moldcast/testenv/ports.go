@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// portsTried counts the ports that ReservePort has tried. It always goes on to
-// the next one, so that a late datagram of one test cannot reach another.
+// portsTried counts the ports that ReservePort has tried. Each call continues
+// with the next port, so that a late datagram of one test cannot reach another.
 var portsTried atomic.Int32
 
 // ReservePort returns a UDP port that belongs to the test until it ends. Use it
