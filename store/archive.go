@@ -70,9 +70,9 @@ func Open(dir string, o Options) (*Archive, error) {
 	case err != errIdentity:
 		return nil, err
 	case a.dir.missing("."):
-		return nil, fmt.Errorf("%w: %s does not exist; --archive names another", ErrNotArchive, dir)
+		return nil, fmt.Errorf("%w: %s does not exist; check --archive", ErrNotArchive, dir)
 	case a.dir.missing(recordingsDir):
-		return nil, fmt.Errorf("%w: %s has no %s; --archive names another", ErrNotArchive, dir, identityFile)
+		return nil, fmt.Errorf("%w: %s has no %s; check --archive", ErrNotArchive, dir, identityFile)
 	}
 	return a, nil
 }
@@ -130,7 +130,7 @@ func (a *Archive) initialize() error {
 	if identityErr != nil && !(slices.Contains(names, journalDir) && slices.Contains(names, recordingsDir)) {
 		for _, name := range names {
 			if !slices.Contains([]string{journalDir, recordingsDir, identityFile + tempSuffix, "lost+found"}, name) {
-				return fmt.Errorf("%w: %s is not empty and has no valid %s; --archive names another", ErrNotArchive, a.Dir(), identityFile)
+				return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, a.Dir(), identityFile)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
-// Package store is the archive. Messages are appended to a journal as they
-// arrive. In the background each journal is sealed into compressed, immutable
-// segments. A [Recording] writes, and a [View] reads both forms alike.
+// Package store keeps recorded messages in an archive on disk. They are appended
+// to a journal as they arrive. In the background each journal is sealed into
+// compressed, immutable segments. A [Recording] writes, and a [View] reads both
+// forms alike. README.md is the guide for operators.
 //
 //	archive.json          format version, ID, the last journal number
 //	audit.log             removals, holds, repairs, snapshots
@@ -10,7 +11,7 @@
 //	  000011.sst          what journal 11 held of this recording: a Pebble table
 //	  snapshots/SEQ       the state of an application
 //
-// # The way of a message
+// # The path of a message
 //
 //  1. Append copies it into the tail of its recording (recording.go, tail.go).
 //     The ledger knows what is held and what is missing (ledger.go).
@@ -34,10 +35,18 @@
 //	magic u32, CRC-32C of the rest u32, length of the body u32, kind u8, run u16,
 //	bytes of messages u32, first u64, next u64, earliest i64, latest i64, body
 //
-// A journal begins with two slots of 128 KiB (slot.go). They assign each run to
-// its recording and say what the last sync covered. So a reader can distinguish
-// damage from an unfinished write. The body of a record of messages is a series
-// of packets, whose messages are framed as on the wire:
+// A journal begins with two slots of 128 KiB (slot.go). A run is the part of a
+// journal that belongs to one recording. The slots assign each run to its
+// recording and say what the last sync covered. So a reader can distinguish
+// damage from an unfinished write. A slot has this format:
+//
+//	CRC-32C of the rest u32, size u32, magic u32, serial u64, synced length u64,
+//	then for each run: u8 length and name of the channel, session[10], take u32,
+//	and seven u64: first and next of the run, its messages, and the first,
+//	durable, known and end sequences of the recording
+//
+// The body of a record of messages is a series of packets, whose messages are
+// framed as on the wire:
 //
 //	size u32, count u16, line u8, flags u8, time i64, [arrival time i64], messages
 //
@@ -52,8 +61,8 @@
 //
 // A record that fails its checksum is never served. Its messages are a hole with
 // the reason "damaged" until a repair stores them again. Everything else that a
-// reader needs exists twice: the slot, the manifest line as the seal, and the
-// index of a table as the headers of its records.
+// reader needs exists twice. A journal has two slots, the seal repeats the
+// manifest line, and the headers of the records repeat the index of a table.
 //
 // The archive cannot show that a whole journal or recording was deleted, or the
 // last lines of a manifest together with their segments. To prove that later,

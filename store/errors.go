@@ -28,6 +28,6 @@ var (
 	// Errors of snapshots.
 	ErrNoSnapshot     = errors.New("no snapshot")
 	ErrSnapshotExists = errors.New("there is another snapshot at that sequence already")
-	ErrSnapshotSeq    = errors.New("no sequence for a snapshot")
+	ErrSnapshotSeq    = errors.New("invalid sequence for a snapshot")
 	ErrPruned         = errors.New("pruned")
 )

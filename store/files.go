@@ -96,7 +96,7 @@ func (d directory) missing(name string) bool {
 }
 
 // checkPresent returns an error if the whole archive is missing. A missing file
-// is then no damage, because the archive may be mounted again.
+// is then not damage, because the archive may be mounted again.
 func (d directory) checkPresent() error {
 	if d.missing(recordingsDir) && d.missing(identityFile) {
 		return fmt.Errorf("%w: %s was removed, moved or unmounted", ErrNotArchive, d.root)

@@ -380,7 +380,7 @@ func (r *run) reconcile(synced slotRun, growing bool) (damaged []moldcast.Range)
 		l.Known, l.End = max(l.Known, synced.known), max(l.End, synced.end)
 		r.notes.Facts = new(l.facts)
 	}
-	// If no synced message is missing, the open gaps are no damage.
+	// If no synced message is missing, the open gaps are not damage.
 	if r.Messages-r.beyondSync >= synced.messages {
 		return nil
 	}

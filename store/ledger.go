@@ -71,7 +71,7 @@ func (l *ledger) reasonAt(q moldcast.Seq) int {
 	return sort.Search(len(l.reasons), func(i int) bool { return l.reasons[i].Next > q })
 }
 
-// rising reports whether the sender skips numbers, which then are no holes.
+// rising reports whether the sender skips numbers, which then are not holes.
 func (l *ledger) rising() bool { return l.Feed.Increments == moldcast.Rising }
 
 // floor is one past the pruned messages below the lowest one that is held or

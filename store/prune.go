@@ -53,7 +53,7 @@ const maxClockStep = 7 * 24 * time.Hour
 //
 // An age is the sum of the steps from seal to seal, and then to now. A step that
 // is negative or longer than maxClockStep counts as zero, so a clock that is
-// wrong by years makes nothing old. The result ignored counts such large steps.
+// wrong by years makes nothing old. The second result counts the long steps.
 func ages(segments []*segment, now time.Time) (ages []time.Duration, ignored int) {
 	ages = make([]time.Duration, len(segments))
 	var sum time.Duration
@@ -97,7 +97,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string
 		p.ClockSteps = 0
 	}
 	if int64(p.ClockSteps) > a.clockSteps.Swap(int64(p.ClockSteps)) {
-		a.opts.Log.Warn("steps of more than 7 days between seals do not count as age; check the clock, or use prune --before", "steps", p.ClockSteps)
+		a.opts.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", p.ClockSteps)
 	}
 	return p.PruneReport, err
 }

@@ -18,7 +18,7 @@ const (
 	maxPacket = 64 << 10 // a larger piece is stored as several packets
 	noteCost  = 256      // bytes that a note counts against Options.QueueBytes
 
-	// While Append refuses messages, their range is recorded at once and then so often.
+	// While Append refuses messages, their range is recorded at once and then at this interval.
 	refusalEvery = 10 * time.Second
 
 	maxStats = 64 << 10 // keeps a record of notes below maxRecord

@@ -142,7 +142,7 @@ func (m *meter) add(done uint64) {
 }
 
 // sealAll seals every finished journal. One that fails does not stop the others.
-// A left-behind journal that is unreadable is no failure of the current job.
+// A left-behind journal that is unreadable does not fail the current job.
 func (s *sealer) sealAll() (failure, unreadable error) {
 	defer signal(s.sealed)
 	journals, failure := s.archive.listJournals()

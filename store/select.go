@@ -13,7 +13,8 @@ import (
 // Refs lists all recordings by channel, session and take. It opens none of them.
 func (a *Archive) Refs() ([]Ref, error) { return a.refs("", "") }
 
-// Select resolves what Find does, and these names, each also after "CHANNEL/":
+// Select resolves the names that Find accepts, and the following ones. Each of
+// them may also follow "CHANNEL/".
 //
 //	latest      the recording with the newest message
 //	2026-12-23  the recordings that began on that day, or else those that span it

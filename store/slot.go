@@ -13,7 +13,7 @@ const (
 	firstRecord = 2 * slotSize
 	slotHeader  = 28
 	slotRunSize = 70  // without the channel name and its length
-	maxRuns     = 960 // so many fit into a slot with the longest channel names
+	maxRuns     = 960 // this many fit into a slot with the longest channel names
 )
 
 // A slot says what the last finished sync of a journal covered. A journal has

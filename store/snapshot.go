@@ -185,7 +185,7 @@ func (a *Archive) writeSnapshot(f vfs.File, s *storedSnapshot, src io.Reader) er
 			s.Sum = hex.EncodeToString(h.Sum(nil))
 			return f.Sync()
 		}
-		// A snapshot gives up before the capture would have to.
+		// The margin leaves the last free space to the capture.
 		if err := a.checkFree(true); err != nil {
 			return err
 		}

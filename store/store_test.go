@@ -17,9 +17,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestAgainstModel applies random operations. The writer and a reader that
-// follows it must always show exactly the appended packets.
-func TestAgainstModel(t *testing.T) {
+// The writer and a reader that follows it must always show exactly the appended
+// packets.
+func TestRandomOperationsMatchAModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := newDisk()
 		d.opts.SegmentSize = MinSegmentSize
@@ -104,7 +104,7 @@ func inEachForm(t *testing.T, write func(*Recording), test func(*testing.T, *Arc
 	}
 }
 
-func TestShow(t *testing.T) {
+func TestShowDescribesARecording(t *testing.T) {
 	inEachForm(t, func(r *Recording) {
 		r.Lines([]string{"239.0.0.1:1"})
 		r.Start(11)
@@ -152,7 +152,7 @@ func TestSkippedNumbersAreNoHoles(t *testing.T) {
 	})
 }
 
-func TestExtremePackets(t *testing.T) {
+func TestExtremePacketsAreStoredUnchanged(t *testing.T) {
 	huge := moldcast.AppendMessage(nil, make([]byte, 65535))
 	inEachForm(t, func(r *Recording) {
 		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(bytes.Repeat(huge, 40), 40)}))
@@ -166,7 +166,7 @@ func TestExtremePackets(t *testing.T) {
 	})
 }
 
-func TestMarksAcrossSealing(t *testing.T) {
+func TestMarksSurviveSealing(t *testing.T) {
 	a := newDisk().writer()
 	defer a.Close()
 	r := must(a.Record(day1))
@@ -196,8 +196,8 @@ func TestHeldHasTheTimesAroundHoles(t *testing.T) {
 	equal(t, "times", []any{h.Holes[0].Before, h.Holes[0].After, h.HeadTime}, []any{stamp(96), stamp(201), stamp(296)})
 }
 
-// TestReadersBesideWriter uses a real disk, so the locks are real.
-func TestReadersBesideWriter(t *testing.T) {
+// The test uses a real disk, so the locks are real.
+func TestReadersFollowAWriter(t *testing.T) {
 	dir := t.TempDir()
 	a := must(OpenWriter(dir, Options{SegmentSize: MinSegmentSize, BlockSize: 4 << 10, MinFree: 1, Batch: true}))
 	defer a.Close()
@@ -229,7 +229,7 @@ func TestReadersBesideWriter(t *testing.T) {
 	}
 }
 
-func TestTwoWriters(t *testing.T) {
+func TestTwoWritersShareAnArchive(t *testing.T) {
 	dir, o := t.TempDir(), Options{MinFree: 1}
 	a, b := must(OpenWriter(dir, o)), must(OpenWriter(dir, o))
 	defer a.Close()
@@ -292,7 +292,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 	}
 }
 
-func TestSnapshots(t *testing.T) {
+func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
 	d := newDisk()
 	a, peer := d.writer(), newDisk().writer()
 	defer a.Close()

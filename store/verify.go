@@ -342,7 +342,7 @@ func (j *journal) faults() (faults []Fault) {
 		r.view.mu.Lock()
 		for _, h := range r.notes.Holes {
 			if h.Reason == moldcast.Damaged {
-				faults = append(faults, r.view.fault(j.name(), h.seqs(), "they are damaged in session "+r.view.ref.String()))
+				faults = append(faults, r.view.fault(j.name(), h.seqs(), "they are damaged in recording "+r.view.ref.String()))
 			}
 		}
 		r.view.mu.Unlock()

@@ -216,7 +216,7 @@ func (v *View) Pruned() []moldcast.Range {
 	return slices.Clone(v.ledger.pruned.Ranges())
 }
 
-// Joinable is the lowest sequence from which on nothing was pruned.
+// Joinable returns the sequence after the highest pruned message, or 0.
 func (v *View) Joinable() moldcast.Seq {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 
 const (
 	writeEvery = 10 * time.Millisecond
-	writeSize  = 512 << 10 // so many waiting bytes are written at once
+	writeSize  = 512 << 10 // a write begins at once when this many bytes wait
 	idleEvery  = 100 * time.Millisecond
 
 	// The end of a session finishes the journal after endDelay, because senders
@@ -23,7 +23,7 @@ const (
 	endDelay = 5 * time.Second
 	endEvery = time.Minute
 
-	// The newest messages stay in memory, up to so many bytes.
+	// The newest messages stay in memory, up to these sizes in bytes.
 	tailOfOne = 8 << 20
 	tailOfAll = 64 << 20
 )

@@ -187,7 +187,7 @@ func FuzzAnyPlan(f *testing.F) {
 	})
 }
 
-func TestExtremeBlocks(t *testing.T) {
+func TestExtremeBlocksSurvive(t *testing.T) {
 	random := testenv.Rand(1, 3)
 	for name, pieces := range map[string][]moldcast.Piece{
 		"no packets":       nil,

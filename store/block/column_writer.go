@@ -27,7 +27,7 @@ const (
 	shortColumn  = 64 // bytes; the format requires this minimum for a code table
 	sparseCount  = 12 // bytes that are not 0, and one more for each sparseShare
 	sparseShare  = 32
-	minSaving    = 64 // an entropy coder must save one byte in so many
+	minSaving    = 64 // an entropy coder must save at least 1/minSaving of the bytes
 	fseTableLog  = 9  // a larger table takes longer to build than to use
 	largeSection = 16 << 10
 )
@@ -121,8 +121,8 @@ func (w *columnWriter) splitColumn(column, by []byte) {
 // A splitter has the next position in each part of a split column.
 type splitter struct{ zero, other int }
 
-// next returns the position of a row. It has no branch, because by is too random
-// for the processor to predict.
+// next returns the position of a row. It has no branch, because the processor
+// cannot predict the values of the splitting column.
 func (s splitter) next(by byte) (int, splitter) {
 	isOther := (int(by) + 0xFF) >> 8
 	return s.zero + (s.other-s.zero)*isOther, splitter{s.zero + 1 - isOther, s.other + isOther}

@@ -1,13 +1,14 @@
-// Package block compresses the packets of a sealed segment. It knows no feed's
-// messages, and it has no I/O, clock or goroutine.
+// Package block compresses the packets of a sealed segment. It needs no knowledge
+// of a feed's message types, and it has no I/O, clock or goroutine.
 //
-// Messages of the same length and type, a shape, have their fields at the same
-// offsets. So the bytes at one offset form a column of similar values. A column
-// is often smaller as the difference to an earlier message: a timestamp to the
-// previous one, a price to the last one with the same key (the instrument).
-// [Learn] chooses the keys and the references once for a segment. A [Builder]
-// applies that [Plan]. Rare shapes remain rows and are compressed with zstd, and
-// so does a whole block if columns gain nothing.
+// Messages of the same length and type form a shape, and have their fields at the
+// same offsets. So the bytes at one offset form a column of similar values. A
+// column often gets smaller if it stores differences to an earlier message, the
+// reference. For a timestamp, that is the previous message. For a price, it is the
+// last message with the same key (the instrument). [Learn] chooses the keys and
+// the references once for a segment, and a [Builder] applies that [Plan]. Messages
+// of rare shapes remain rows, which are compressed with zstd. If columns gain
+// nothing, the whole block is stored as rows.
 //
 // Read plan.go first, then messages.go, packets.go and column_writer.go.
 //

@@ -97,8 +97,9 @@ func (s *keySearch) candidates() []key {
 	return keys
 }
 
-// promise counts how many more bytes match the last member with the same key than
-// match the previous member. It looks at the first end bytes of some members.
+// promise estimates the gain of a key. It counts the bytes that match the last member
+// with that key, minus those that match the previous member. It reads only the
+// first end bytes of some members.
 func (e *excerpt) promise(k key, end int) (score int) {
 	const slotBits, every = 12, 8
 	var lastOf [1 << slotBits]uint32

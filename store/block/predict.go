@@ -14,7 +14,7 @@ const padding = maxLength + wordSize
 //	| padding: zeros | length type body | length type body | … | padding: any bytes |
 //
 // A reference that does not exist has the position 0, so it predicts zeros. Bodies
-// are read and written in whole words, so the last one needs room behind it.
+// are read and written in whole words, so the last one needs room after it.
 type tape struct {
 	buf   []byte
 	size  int // bytes of the messages
@@ -55,7 +55,7 @@ type history struct {
 	ofKeyAndShape []uint32
 }
 
-// reset prepares h for a block with so many shapes and messages.
+// reset prepares h for a block with the given numbers of shapes and messages.
 func (h *history) reset(shapes, messages int) {
 	keys := min(messages, maxKeys)
 	*h = history{shapes: shapes, ofKey: resized(h.ofKey, keys)[:0], ofKeyAndShape: resized(h.ofKeyAndShape, keys*shapes)[:0]}

@@ -89,5 +89,5 @@ func (s *sorter) selectKey(value uint64) keyState {
 	}
 }
 
-// hash is Knuth's multiplicative hash, with a result of so many bits.
+// hash is Knuth's multiplicative hash, reduced to the given number of bits.
 func hash(value uint64, bits uint) uint64 { return value * 0x9E3779B97F4A7C15 >> (64 - bits) }
