@@ -17,7 +17,7 @@ var s1 = session("S1")
 
 const payload1500 = 1472
 
-func TestAnswer(t *testing.T) {
+func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 	const top = ^moldcast.Seq(0)
 	fixed := func(n int) func(int) int { return func(int) int { return n } }
 	view := func(first moldcast.Seq, n, size int) *memView { return newMemView(first, n, fixed(size)) }
@@ -182,10 +182,9 @@ func checkAnswer(t interface {
 	}
 }
 
-// For any view and any request: an answer is exactly the longest prefix of
-// what was asked that is published, held and fits; and where there is none,
-// the reason is the true one.
-func TestAnswerProperty(t *testing.T) {
+// The test uses random views and requests. A request without an answer must count
+// under the right reason.
+func TestAnswerIsTheLongestPrefixThatFits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		first := rapid.SampledFrom([]moldcast.Seq{1, 2, 484311999, ^moldcast.Seq(0) - 60}).Draw(t, "first")
 		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 40, 40, 40, 700, 1450, 1451, 9000}), 0, 60).Draw(t, "sizes")

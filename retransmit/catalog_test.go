@@ -197,10 +197,9 @@ func (a *asker) expect(r moldcast.Request, want []byte) {
 	}
 }
 
-// random asks n random requests, of which some have no answer, and checks
-// that each is answered exactly right: the next datagram that comes is always
-// the answer to the next request that has one. Nothing is asked for that was
-// sent before as a whole: it might come while that answer lingers.
+// random sends n random requests, some of which have no answer. The next datagram
+// must always be the exact answer to the next request that has one. No request is
+// repeated, because the server may still be handling the first copy.
 func (a *asker) random(f feed, s moldcast.Session, head moldcast.Seq, n int, seed uint64) {
 	a.t.Helper()
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -238,10 +237,9 @@ func (a *asker) random(f feed, s moldcast.Session, head moldcast.Seq, n int, see
 	}
 }
 
-// 50 000 messages in a real archive: 300 random requests are answered exactly
-// right while the session is written, after it is closed, and from the archive
-// as another process finds it, all of it cold.
-func TestRandomRequestsFromArchive(t *testing.T) {
+// The requests are sent while the session is written, after it is closed, and to a
+// second Archive that has nothing in memory.
+func TestArchiveAnswersRandomRequestsExactly(t *testing.T) {
 	for _, first := range []moldcast.Seq{1, 484311999} {
 		f := feed{first: first, n: 50_000, hole: moldcast.Range{First: first + 20_000, Next: first + 20_100}}
 		s := testSession(t, "S1")
@@ -281,8 +279,7 @@ func TestRandomRequestsFromArchive(t *testing.T) {
 	}
 }
 
-// An answer from memory is as full as one from disk: where the rest is cold,
-// the whole of it is.
+// An answer that begins in memory and continues on disk is still a full packet.
 func TestCatalogAnswersAcrossColdBlocks(t *testing.T) {
 	f := feed{first: 1, n: 5000}
 	s := testSession(t, "S1")
@@ -326,8 +323,7 @@ func TestCatalogAnswersAcrossColdBlocks(t *testing.T) {
 	}
 }
 
-// A hot answer through the source allocates nothing: from the tail of a
-// session that is written, and from blocks in the cache.
+// The answers come from the tail of an open recording, and from cached blocks.
 func TestCatalogDoesNotAllocate(t *testing.T) {
 	f := feed{first: 1, n: 4000} // too few to start a seal
 	s := testSession(t, "S1")
@@ -390,7 +386,7 @@ func within(t *testing.T, what string, ok func() bool) {
 }
 
 // A Follower finds the messages, sessions and takes of another process.
-func TestCatalogKeepsUp(t *testing.T) {
+func TestCatalogFollowsAnotherProcess(t *testing.T) {
 	f := feed{first: 1, n: 50_500}
 	s1, s2 := testSession(t, "S1"), testSession(t, "S2")
 	dir := filepath.Join(t.TempDir(), "archive")
@@ -429,8 +425,7 @@ func TestCatalogKeepsUp(t *testing.T) {
 	within(t, "a new take", func() bool { return head(s1) == 200 })
 }
 
-// Lookups go on while sessions come and go.
-func TestCatalogConcurrency(t *testing.T) {
+func TestLookupsWorkWhileSessionsChange(t *testing.T) {
 	f := feed{first: 1, n: 1000}
 	a := testArchive(t, filepath.Join(t.TempDir(), "archive"))
 	src := retransmit.NewCatalog(a, nil, quiet)
@@ -509,7 +504,7 @@ func openReader(t *testing.T, dir string) *store.Archive {
 	return a
 }
 
-func TestCatalogChoice(t *testing.T) {
+func TestCatalogChoosesOneRecordingForAName(t *testing.T) {
 	type rec struct {
 		channel, session string
 		take             int
@@ -566,7 +561,7 @@ func TestCatalogChoice(t *testing.T) {
 }
 
 // The current take follows the marks, in this process and in another.
-func TestCurrentTake(t *testing.T) {
+func TestCatalogServesTheCurrentTake(t *testing.T) {
 	dir, s := t.TempDir(), testSession(t, "S1")
 	here := testArchive(t, dir)
 	there := openReader(t, dir)
@@ -609,7 +604,7 @@ func TestCurrentTake(t *testing.T) {
 
 // Simultaneous logins for a recording that nobody has read share one state and
 // stay connected. Either padding of the login finds either padding of the name.
-func TestSimultaneousFirstLogins(t *testing.T) {
+func TestSimultaneousFirstLoginsStayConnected(t *testing.T) {
 	paddings := []string{"S1        ", "        S1"}
 	for _, stored := range paddings {
 		dir := t.TempDir()

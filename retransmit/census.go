@@ -12,7 +12,7 @@ import (
 
 const (
 	censusSize   = 1024 // clients that have their own counters
-	censusSample = 8    // A new client replaces the least active of so many.
+	censusSample = 8    // A new client replaces the least active one in a sample of this size.
 )
 
 // Client holds the counters of one address.

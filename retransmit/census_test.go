@@ -8,9 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-// Every request is counted with its client as it is counted in all, and it is
-// told what it asked for, and when it may again.
-func TestClients(t *testing.T) {
+// The list also shows the last request of a client, and when the next one is
+// permitted.
+func TestEachClientHasItsOwnCounters(t *testing.T) {
 	v := newMemView(100, 1000, func(int) int { return 40 })
 	s := run(t, Config{Source: memSource{s1: v}, Clock: &testClock{},
 		Admit: admit.Config{Client: 4}})

@@ -16,9 +16,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// However many readers there are, and wherever they begin, each piece is read
-// and encoded once; each gets its own.
-func TestCrowdShares(t *testing.T) {
+// Each chunk is read and encoded once, wherever the readers begin.
+func TestReadersShareReadsAndEncoding(t *testing.T) {
 	const crowd, head, end = 30, 20_001, 26_001
 	v := &tape{first: 1, head: head, cold: head, disk: 5 * time.Millisecond, growing: true}
 	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -53,9 +52,9 @@ func TestCrowdShares(t *testing.T) {
 	})
 }
 
-// Readers that want different pieces get them in turns, one each; who waits
-// knows its place, and is kept alive. One that has all there is waits for no disk.
-func TestCrowdInLine(t *testing.T) {
+// A waiting reader receives heartbeats and its place in the queue. A live reader
+// does not wait for the disk.
+func TestReadersTakeTurnsAtTheDisk(t *testing.T) {
 	const crowd = 20
 	v := &tape{first: 1, head: 100*chunkMessages + 1, cold: 100 * chunkMessages, disk: 200 * time.Millisecond, growing: true}
 	world(t, v, StreamConfig{Reads: 1}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -73,7 +72,7 @@ func TestCrowdInLine(t *testing.T) {
 				took[i] = time.Since(start)
 				place := slices.IndexFunc(c.debug, func(d string) bool { return strings.HasPrefix(d, "waiting for the archive: place ") })
 				if c.check(t, moldcast.Seq(1+i*3*chunkMessages), c.m.Next()); i > 10 && (place < 0 || c.beats == 0) {
-					t.Errorf("reader %d: %d heartbeats, told %q", i, c.beats, c.debug)
+					t.Errorf("reader %d: %d heartbeats, debug texts %q", i, c.beats, c.debug)
 				}
 			})
 		}
@@ -88,12 +87,12 @@ func TestCrowdInLine(t *testing.T) {
 			t.Errorf("%d wait: %+v", waiting, s.Readers())
 		}
 		synctest.Wait()
-		told := len(live.got)
+		gotBefore := len(live.got)
 		v.set(func() { v.head += 10 })
 		<-time.After(100 * time.Millisecond)
 		synctest.Wait()
-		if len(live.got) != told+10 {
-			t.Errorf("the live reader got %d, not 10", len(live.got)-told)
+		if len(live.got) != gotBefore+10 {
+			t.Errorf("the live reader got %d, not 10", len(live.got)-gotBefore)
 		}
 		others.Wait()
 		if lo, hi := slices.Min(took[:]), slices.Max(took[:]); hi-lo > crowd*2*v.disk {
@@ -104,8 +103,8 @@ func TestCrowdInLine(t *testing.T) {
 	})
 }
 
-// Who is not authorised is told so, not at once; who is reads.
-func TestStreamUsers(t *testing.T) {
+// A wrong login is rejected after a delay.
+func TestStreamAcceptsOnlyAuthorisedUsers(t *testing.T) {
 	v := &tape{first: 1, head: 10, end: 10}
 	may := func(user, password string) bool { return user == "ann" && password == "secret" }
 	world(t, v, StreamConfig{Authorise: may}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -146,7 +145,7 @@ func tcp(t *testing.T, cfg StreamConfig) *StreamServer {
 
 // Each reader gets exactly its messages up to the next hole, whatever the sizes
 // of the messages, the other readers and the state of the cache.
-func TestRandomCrowds(t *testing.T) {
+func TestEachOfManyReadersGetsExactlyItsMessages(t *testing.T) {
 	for seed := range uint64(testenv.Size(200, 12)) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		padding := []int{0, 100, 1400, 65_000}[seed%4]

@@ -26,7 +26,7 @@ type Upstream interface {
 
 const (
 	diskReads   = 4               // at the same time
-	maxDeferred = 1024            // At 1 ms a read, they end before a receiver's slowest retry.
+	maxDeferred = 1024            // At 1 ms per read, all finish before a receiver's slowest retry.
 	clientShare = maxDeferred / 4 // for one address
 
 	// These limits keep clients from flooding the venue through Upstream.

@@ -10,9 +10,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
-// Over whatever many connections: once so many were wrong, even the right
-// password is not looked at, and is again when time has passed.
-func TestStreamManyWrong(t *testing.T) {
+// The attempts count across connections. During the block, even the right password
+// is refused.
+func TestManyWrongPasswordsBlockAnAddressForAWhile(t *testing.T) {
 	looked := 0
 	may := func(_, password string) bool { looked++; return password == "secret" }
 	v := &tape{first: 1, head: 10, end: 10}

@@ -26,8 +26,8 @@ type Windows interface {
 const dutyTime = 2 * time.Second
 
 // ignored is a hash table of the requests that were left to the sender. It
-// holds only the time until which a slot is taken. A collision therefore causes
-// a needless answer, and never a second silence.
+// holds only the time until which a slot is taken. A collision can therefore
+// cause a needless answer, but a retry is never ignored.
 type ignored [4093]moldcast.Instant
 
 // senderAnswers reports whether r is left to the sender.

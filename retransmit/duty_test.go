@@ -11,9 +11,8 @@ type testWindow map[moldcast.Session]uint64
 
 func (w testWindow) Window(s moldcast.Session) uint64 { return w[s] }
 
-// What the sender serves is left to it once; a request that comes again was not
-// answered by it.
-func TestDuty(t *testing.T) {
+// A repeated request is answered, because the sender has evidently not answered it.
+func TestBeyondWindowLeavesTheFirstRequestToTheSender(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	s2 := session("S2")
 	clock := &testClock{}

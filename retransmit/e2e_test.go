@@ -89,10 +89,9 @@ func mixed(i int) int {
 	return 20 + i*7%60
 }
 
-// 300 random requests over 50 000 messages are answered exactly right, and
-// between them whatever has no answer has none: the next datagram received is
-// always the answer to the next good request.
-func TestRandomRequestsOnLoopback(t *testing.T) {
+// Requests without an answer are mixed in. The next datagram must always answer the
+// next valid request.
+func TestRandomRequestsAreAnsweredExactlyOnLoopback(t *testing.T) {
 	const n = 50_000
 	for _, first := range []moldcast.Seq{1, 484311999, ^moldcast.Seq(0) - n} {
 		v := newMemView(first, n, mixed)
@@ -151,10 +150,9 @@ func TestRandomRequestsOnLoopback(t *testing.T) {
 	}
 }
 
-// A receiver recovers 100 000 messages as it really does: up to 64 requests
-// in flight, the rest of each asked for at once when an answer comes. Defaults
-// refuse none of it, and all arrives to the byte.
-func TestLongGapOnLoopback(t *testing.T) {
+// The test acts like a real receiver. It keeps up to 64 requests in flight, and
+// requests the rest of a range as soon as an answer arrives.
+func TestDefaultLimitsPermitTheRepairOfALongGap(t *testing.T) {
 	const n = 100_000
 	v := newMemView(1, n, func(i int) int { return 20 + i%40 })
 	s, stop := serve(t, Config{Source: memSource{s1: v}})
@@ -183,7 +181,7 @@ func TestLongGapOnLoopback(t *testing.T) {
 		}
 		end, ok := wanted[p.First]
 		if !ok || p.Range().Next > end {
-			t.Fatalf("answer %v was not asked for", p.Range())
+			t.Fatalf("answer %v was not requested", p.Range())
 		}
 		checkAnswer(t, b, v, s1, p.Range())
 		got += p.Msgs.Len()

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A feed polls less often for each reader, so that a crowd needs fewer writes.
+// Each reader lengthens the interval of polls, so that many readers need fewer writes.
 const (
 	pollEvery     = 10 * time.Millisecond
 	pollPerReader = 50 * time.Microsecond

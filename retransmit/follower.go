@@ -51,8 +51,8 @@ func (f *Follower) refresh() {
 	}
 }
 
-// WaitLoaded returns after the first refresh, or when ctx is done. A server that
-// ran earlier would reject sessions that the archive holds.
+// WaitLoaded returns after the first refresh, or when ctx is done. A server must
+// wait for it, or it would reject sessions that the archive holds.
 func (f *Follower) WaitLoaded(ctx context.Context) {
 	select {
 	case <-f.loaded:

@@ -69,9 +69,9 @@ func foreign(addr string, next uint64, most int) (msgs [][]byte, ended bool, err
 	return msgs, false, nil
 }
 
-// A client that knows nothing of ours gets the whole session, byte for byte,
-// however often it is cut off and comes back for the rest.
-func TestForeignClient(t *testing.T) {
+// The client shares no code with package soup. It reconnects after each
+// interruption.
+func TestIndependentClientGetsTheWholeSession(t *testing.T) {
 	t.Parallel()
 	v := &tape{first: 1, head: 50_000, end: 50_000, cold: 40_000}
 	s := tcp(t, StreamConfig{Recordings: v})
@@ -95,9 +95,8 @@ func TestForeignClient(t *testing.T) {
 	}
 }
 
-// Those who stop reading, on sockets, hold up nobody,
-// and are disconnected.
-func TestStalledOnTCP(t *testing.T) {
+// They must not delay other readers.
+func TestStalledTCPReadersAreDisconnected(t *testing.T) {
 	t.Parallel()
 	v := &tape{first: 1, head: 4_000_000, end: 4_000_000}
 	const lazy = 4
@@ -129,9 +128,8 @@ func TestStalledOnTCP(t *testing.T) {
 	}
 }
 
-// By TLS it is the same stream; who speaks none is counted, and who stops
-// reading is disconnected.
-func TestStreamTLS(t *testing.T) {
+// A client without TLS is counted, and a client that stops reading is disconnected.
+func TestStreamWorksOverTLS(t *testing.T) {
 	t.Parallel()
 	web := httptest.NewTLSServer(http.NotFoundHandler()) // for its certificate
 	defer web.Close()

@@ -172,9 +172,9 @@ func (l *link) close() *ending {
 	return l.ending()
 }
 
-// pacedConn takes a turn for each copy to the kernel, but not while it waits
-// for the client. There are fewer turns than processors, so a capture finds a
-// free processor beside any number of readers.
+// pacedConn limits how many readers copy data to the kernel at one time. It holds a
+// turn during each copy, but not while it waits for the client. There are fewer
+// turns than processors, so a capture always finds a free processor.
 type pacedConn struct {
 	net.Conn
 	raw   syscall.RawConn // nil unless it is TCP

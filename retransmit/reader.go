@@ -32,20 +32,20 @@ func explained(why StreamEnd, level slog.Level, text string) *ending {
 	return &ending{why, soup.AppendDebug(nil, text), level, text}
 }
 
-// unreadable keeps the error from the client, because it may contain paths.
+// unreadable sends only text to the client, because the error may contain paths.
 func unreadable(text string, err error) *ending {
 	return &ending{StreamFailed, soup.AppendDebug(nil, text), slog.LevelError, err.Error()}
 }
 
 var (
 	notAuthorised   = soup.AppendRejected(nil, soup.NotAuthorised)
-	endNotAllowed   = &ending{StreamNotAllowed, notAuthorised, slog.LevelWarn, "--allow names the networks that are served"}
+	endNotAllowed   = &ending{StreamNotAllowed, notAuthorised, slog.LevelWarn, "the client is outside the allowed networks; add its network to the key allow"}
 	endUnauthorised = &ending{StreamUnauthorised, notAuthorised, slog.LevelWarn, "wrong user or password, or too many attempts"}
 	endRejected     = &ending{why: StreamRejected, frame: soup.AppendRejected(nil, soup.SessionNotAvailable)}
 	endFull         = explained(StreamFull, slog.LevelWarn, "no room for another reader; try again later")
 	endNoLogin      = explained(StreamNoLogin, slog.LevelDebug, "no login was received in time")
 	endSilent       = explained(StreamSilent, slog.LevelDebug, "no heartbeat was received in time")
-	endMoved        = explained(StreamMoved, slog.LevelDebug, "the session began anew; log in again")
+	endMoved        = explained(StreamMoved, slog.LevelDebug, "another take of the session is now current; log in again")
 	endStopped      = explained(StreamStopped, slog.LevelDebug, "the server is stopping")
 )
 

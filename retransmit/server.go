@@ -235,7 +235,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) {
 	switch {
 	case o.why == NotAllowed && s.log.due(int(o.why)):
 		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
-			"help", "--allow names the networks that are answered")
+			"help", "to answer this client, add its network to the key allow")
 	case o.why == ReadFailed && s.log.due(int(o.why)):
 		s.log.Error("archive cannot be read for a request", "session", r.Session, "range", r.Range(), "error", o.err)
 	}

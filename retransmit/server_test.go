@@ -112,8 +112,7 @@ func counted(st Stats) string {
 	return strings.TrimSpace(b.String())
 }
 
-// Every reason that a request has no answer is counted as what it is.
-func TestReasons(t *testing.T) {
+func TestUnansweredRequestsAreCountedByReason(t *testing.T) {
 	v := newMemView(100, 1000, func(int) int { return 40 })
 	v.missing = func(q moldcast.Seq) bool { return q == 500 }
 	bad := newMemView(1, 10, func(int) int { return 40 })
@@ -182,7 +181,7 @@ func TestRatesAreCounted(t *testing.T) {
 	}
 }
 
-func TestSendFailure(t *testing.T) {
+func TestSendFailuresAreCountedAndLoggedOnce(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	conn := newTestConn()
 	var log bytes.Buffer
@@ -197,7 +196,7 @@ func TestSendFailure(t *testing.T) {
 		t.Fatal(counted(st))
 	}
 	if n := strings.Count(log.String(), "no buffer space"); n != 1 {
-		t.Fatalf("said %d times:\n%s", n, &log)
+		t.Fatalf("logged %d times:\n%s", n, &log)
 	}
 }
 
@@ -259,7 +258,7 @@ func (r running) settle() {
 	}
 }
 
-func TestColdReadFails(t *testing.T) {
+func TestFailedDiskReadIsCountedAndLogged(t *testing.T) {
 	v := newMemView(1, 100, func(int) int { return 40 })
 	v.cold = func(moldcast.Seq) bool { return true }
 	v.fail = errors.New("checksum")
@@ -277,7 +276,7 @@ func TestColdReadFails(t *testing.T) {
 		t.Fatal(counted(st))
 	}
 	if !strings.Contains(log.String(), "archive cannot be read") {
-		t.Fatalf("said nothing: %s", &log)
+		t.Fatalf("logged nothing: %s", &log)
 	}
 }
 
@@ -288,8 +287,7 @@ func (alwaysCold) Append(dst []byte, _ moldcast.Seq, _, _ int, _ bool) ([]byte, 
 	return dst, 0, store.ErrCold
 }
 
-// A socket that fails is the end of Run, with its error.
-func TestConnFailure(t *testing.T) {
+func TestSocketFailureEndsRun(t *testing.T) {
 	boom := errors.New("boom")
 	s, err := New(Config{Conn: failingConn{newTestConn(), boom}, Source: memSource{}})
 	if err != nil {
@@ -307,7 +305,7 @@ type failingConn struct {
 
 func (c failingConn) ReadBatch([]mcast.Datagram) (int, error) { return 0, c.err }
 
-// The way of a hot request allocates nothing, whatever becomes of it.
+// This holds for every request that needs no disk read, even if it is refused.
 func TestHotPathDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
 		return // the race detector allocates
@@ -388,7 +386,7 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigurationsAreRefused(t *testing.T) {
 	for _, mtu := range []int{127, 65536} {
 		if _, err := New(Config{MTU: mtu}); err == nil {
 			t.Errorf("MTU %d was accepted", mtu)
@@ -401,7 +399,7 @@ func TestConfig(t *testing.T) {
 
 // Answers from memory, from disk and from upstream leave from the address that
 // their request was sent to.
-func TestAnswerSource(t *testing.T) {
+func TestAnswerComesFromTheAddressOfTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(1, 1000, mixed)}
 		v.cold = func(q moldcast.Seq) bool { return q < 100 }

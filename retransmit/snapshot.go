@@ -59,13 +59,13 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		case io.EOF:
 			send(soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: at})
 		default:
-			r.end(unreadable("the snapshot cannot be read; log in again for the one before", err))
+			r.end(unreadable("the snapshot cannot be read; log in again to get the previous one", err))
 		}
 	}
 }
 
-// skipDamagedFor is how long logins get the snapshot before a damaged one. A
-// repair may have restored it afterwards.
+// skipDamagedFor is how long a damaged snapshot is skipped. It is then tried again,
+// because a repair may have restored it.
 const skipDamagedFor = time.Minute
 
 type snapshotKey struct {
@@ -88,7 +88,7 @@ func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
 	for lowest := max(r.Joinable(), first, 1); q >= lowest; {
 		file, err := r.catalog.archive.OpenSnapshot(r.Ref(), q)
 		if bad, ok := errors.AsType[*store.SnapshotError](err); ok {
-			r.catalog.log.Error("a snapshot is damaged; the one before is sent", "err", err,
+			r.catalog.log.Error("a snapshot is damaged; the previous one is sent instead", "err", err,
 				"help", "`moldtape repair --from` restores it from another archive")
 			q = bad.Seq - 1
 			continue

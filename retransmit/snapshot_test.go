@@ -93,9 +93,8 @@ func askSnapshotAs(p *pipes, l soup.Login) *snapshotClient {
 	return c
 }
 
-// A user that the server knows asks by its own name and password; SNAP is
-// nobody's.
-func TestStreamSnapshotUsers(t *testing.T) {
+// The anonymous user SNAP is refused if the server has a list of users.
+func TestSnapshotLoginNeedsAKnownUser(t *testing.T) {
 	v := &stated{tape: &tape{first: 1, head: 10, end: 10}, snaps: map[moldcast.Seq][]byte{5: []byte("state")}}
 	may := func(user, password string) bool { return user == "ann" && password == "secret" }
 	world2(t, v, StreamConfig{Authorise: may}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -115,10 +114,9 @@ func TestStreamSnapshotUsers(t *testing.T) {
 	})
 }
 
-// A client that asks gets the newest snapshot at or before its sequence, and from
-// that on every message, into what is live; without one the session from its
-// start. One that does not ask gets none.
-func TestStreamSnapshot(t *testing.T) {
+// A client gets the newest snapshot at or before its sequence, and then all later
+// messages. If there is no snapshot, it gets the session from the start.
+func TestStreamBeginsWithTheRequestedSnapshot(t *testing.T) {
 	large := bytes.Repeat([]byte("state"), 60_000)
 	v := &stated{tape: &tape{first: 1, head: 101, growing: true}, snaps: map[moldcast.Seq][]byte{20: large, 60: {}, 101: []byte("at the head")}}
 	world2(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -139,11 +137,11 @@ func TestStreamSnapshot(t *testing.T) {
 			v.set(func() { v.head = 101 })
 			x.check(t, first, until)
 			if x.none != (c.at == 0) || x.begun != c.at || x.done != c.at || !bytes.Equal(x.state, v.snaps[c.at]) {
-				t.Errorf("asked for %d: none %v, begun %d, done %d, %d bytes", c.ask, x.none, x.begun, x.done, len(x.state))
+				t.Errorf("requested %d: none %v, begun %d, done %d, %d bytes", c.ask, x.none, x.begun, x.done, len(x.state))
 			}
 		}
 		plain := connect(p, soup.Login{User: "snap", Session: day1, Seq: 20})
-		plain.other = func(e soup.Event) { t.Errorf("not asked for: %+v", e) }
+		plain.other = func(e soup.Event) { t.Errorf("not requested: %+v", e) }
 		plain.run(func() bool { return plain.m.Next() == 101 })
 		plain.check(t, 20, 101)
 	})
@@ -152,9 +150,8 @@ func TestStreamSnapshot(t *testing.T) {
 	}
 }
 
-// At a hole the snapshot is sent all the same, and then the hole is told, from its
-// very sequence; where it cannot be read on the client is told, and gets no more.
-func TestStreamSnapshotFaults(t *testing.T) {
+// A snapshot is sent even if a hole follows it. A read error ends the stream.
+func TestSnapshotStreamReportsHolesAndReadErrors(t *testing.T) {
 	v := &stated{tape: &tape{first: 1, head: 101, holes: []moldcast.Hole{{Range: moldcast.Range{First: 15, Next: 30}, Reason: moldcast.Unrecoverable}}}, snaps: map[moldcast.Seq][]byte{20: make([]byte, 100_000)}}
 	world2(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
 		x := askSnapshot(p, 0)

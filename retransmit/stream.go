@@ -52,8 +52,8 @@ type StreamConfig struct {
 	Allow      []netip.Prefix                   // default admit.DefaultAllow
 	Authorise  func(user, password string) bool // must not wait; nil admits every user
 	TLS        *tls.Config
-	Readers    int           // most connections, default 1024; each may hold a chunk outside the cache
-	Reads      int           // most disk reads at a time, default 2
+	Readers    int           // limit of connections, default 1024; each may hold a chunk outside the cache
+	Reads      int           // limit of disk reads at a time, default 2
 	Cache      int64         // bytes of chunks kept for other readers: at least 1 MiB, default 32 MiB
 	Stall      time.Duration // how long a client may read nothing, default 15 s
 	Log        *slog.Logger

@@ -270,9 +270,8 @@ func (c *client) check(t *testing.T, first, next moldcast.Seq) {
 	}
 }
 
-// History, then live, to the end, from wherever a login asks: no message is
-// missing or repeated at the joint.
-func TestStreamFromHistoryIntoLive(t *testing.T) {
+// No message is missing or repeated at the transition, wherever the login begins.
+func TestStreamContinuesFromStoredToLiveMessages(t *testing.T) {
 	for _, c := range []struct{ ask, want moldcast.Seq }{{1, 100}, {100, 100}, {5000, 5000}, {0, 20099}, {20100, 20100}, {99999, 20100}} {
 		t.Run(fmt.Sprint(c.ask), func(t *testing.T) {
 			v := &tape{first: 100, head: 20100, growing: true}
@@ -299,9 +298,8 @@ func TestStreamFromHistoryIntoLive(t *testing.T) {
 	}
 }
 
-// At a gap that is open the stream waits; what is on record as a hole is told,
-// and ends it; a login there is accepted behind it.
-func TestStreamAtHoles(t *testing.T) {
+// A login within a hole is accepted at the first message after it.
+func TestStreamWaitsAtAGapAndEndsAtAHole(t *testing.T) {
 	hole := moldcast.Hole{Range: moldcast.Range{First: 50, Next: 60}, Reason: moldcast.NotCaptured}
 	v := &tape{first: 1, head: 100, growing: true, holes: []moldcast.Hole{hole}}
 	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -369,9 +367,8 @@ func TestStreamAtHoles(t *testing.T) {
 	}
 }
 
-// One that reads nothing is disconnected, and told; it does not hold up
-// another.
-func TestStreamStalledReader(t *testing.T) {
+// It receives the reason, and it does not delay another reader.
+func TestStalledReaderIsDisconnected(t *testing.T) {
 	v := &tape{first: 1, head: 100000, end: 100000}
 	world(t, v, StreamConfig{Stall: 5 * time.Second}, func(t *testing.T, s *StreamServer, p *pipes) {
 		lazy := connect(p, soup.Login{Session: day1, Seq: 1})
@@ -416,8 +413,7 @@ func TestStreamStalledReader(t *testing.T) {
 	})
 }
 
-// A slow reader is served for as long as it gets on, at its pace.
-func TestStreamSlowReader(t *testing.T) {
+func TestSlowReaderIsServedWhileItMakesProgress(t *testing.T) {
 	v := &tape{first: 1, head: 3000, end: 3000}
 	world(t, v, StreamConfig{Stall: 3 * time.Second}, func(t *testing.T, s *StreamServer, p *pipes) {
 		c := connect(p, soup.Login{Session: day1, Seq: 1})
@@ -428,8 +424,7 @@ func TestStreamSlowReader(t *testing.T) {
 	})
 }
 
-// How connections end, each counted under its name.
-func TestStreamEnds(t *testing.T) {
+func TestEachEndOfAStreamIsCountedByReason(t *testing.T) {
 	for _, c := range []struct {
 		name StreamEnd
 		fn   func(t *testing.T, v *tape, p *pipes) *client
@@ -486,7 +481,7 @@ func TestStreamEnds(t *testing.T) {
 			}()
 			c.run(nil).check(t, 7, 10)
 			return c
-		}, "the session began anew"},
+		}, "another take of the session"},
 		{StreamFull, func(t *testing.T, v *tape, p *pipes) *client {
 			for range 2 {
 				go connect(p, soup.Login{Session: day1, Seq: 7}).run(nil)
@@ -511,7 +506,7 @@ func TestStreamEnds(t *testing.T) {
 				s = srv
 				got := c.fn(t, v, p)
 				if c.says != "" && !slices.ContainsFunc(got.debug, func(d string) bool { return strings.Contains(d, c.says) }) {
-					t.Errorf("said %q, want %q", got.debug, c.says)
+					t.Errorf("debug texts %q, want %q", got.debug, c.says)
 				}
 			})
 			if n := s.Stats().Ends[c.name]; n == 0 {
@@ -521,18 +516,17 @@ func TestStreamEnds(t *testing.T) {
 	}
 }
 
-// Who connects and says nothing cannot keep out who reads; who reads keeps its
-// place.
-func TestStreamMuteGiveWay(t *testing.T) {
+// A reader that has logged in keeps its place.
+func TestConnectionsWithoutALoginGiveWayToReaders(t *testing.T) {
 	v := &tape{first: 1, head: 10, growing: true}
 	world(t, v, StreamConfig{Readers: 2}, func(t *testing.T, s *StreamServer, p *pipes) {
-		said := func(conn net.Conn) string {
+		readText := func(conn net.Conn) string {
 			b := make([]byte, 100)
 			n, _ := conn.Read(b)
 			return string(b[:n])
 		}
 		mute := [2]net.Conn{p.dial(), p.dial()}
-		if got := said(p.dial()); !strings.Contains(got, "no room for another reader") {
+		if got := readText(p.dial()); !strings.Contains(got, "no room for another reader") {
 			t.Errorf("at once: %q", got)
 		}
 		time.Sleep(muteTime)
@@ -543,12 +537,12 @@ func TestStreamMuteGiveWay(t *testing.T) {
 			synctest.Wait()
 		}
 		for _, conn := range mute {
-			if got := said(conn); got != "" {
+			if got := readText(conn); got != "" {
 				t.Errorf("mute: %q", got)
 			}
 		}
 		time.Sleep(2 * muteTime)
-		if got := said(p.dial()); !strings.Contains(got, "no room for another reader") {
+		if got := readText(p.dial()); !strings.Contains(got, "no room for another reader") {
 			t.Errorf("readers gave way: %q", got)
 		}
 		synctest.Wait()
@@ -576,9 +570,9 @@ func TestStreamStopSendsTheRest(t *testing.T) {
 	}
 }
 
-// On TCP, what is not in the allow-list is told so; and the last words arrive
-// though the client goes on sending.
-func TestStreamOnTCP(t *testing.T) {
+// A client outside the allow-list is rejected. The last frames arrive even if the
+// client continues to send.
+func TestRefusalsAndLastFramesArriveOverTCP(t *testing.T) {
 	run := func(allow ...netip.Prefix) (*StreamServer, func()) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -652,7 +646,7 @@ func TestPauseOfTheServerIsNoStall(t *testing.T) {
 
 // A reader that waits at a gap leaves a take that is no longer current. The take
 // can become current again.
-func TestStreamTakeChangesAtAGap(t *testing.T) {
+func TestReaderAtAGapLeavesAReplacedTake(t *testing.T) {
 	v := &tape{first: 1, head: 100, growing: true, holes: []moldcast.Hole{{Range: moldcast.Range{First: 50, Next: 60}, Reason: moldcast.NotCaptured}}}
 	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
 		slow := connect(p, soup.Login{Session: day1, Seq: 1}) // It keeps the feed alive.

@@ -54,8 +54,8 @@ func (w *wishes) all() string {
 	return fmt.Sprint(w.got)
 }
 
-// However many clients ask for a hole, upstream hears of it once in 50 ms, and
-// each is answered when it is filled.
+// Upstream gets a range at most once in 50 ms, however many clients request it. Each
+// client is answered when the range is filled.
 func TestHoleIsWantedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(100, 1000, func(int) int { return 40 })}
@@ -89,9 +89,8 @@ func TestHoleIsWantedOnce(t *testing.T) {
 	})
 }
 
-// What does not come in time is counted as what it is; so is what waits when
-// the server stops.
-func TestHoleThatStays(t *testing.T) {
+// A request that still waits when the server stops is counted, too.
+func TestRequestForAnUnfilledHoleIsCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(100, 1000, func(int) int { return 40 })}
 		r := run(t, Config{Source: memSource{s1: v}, Upstream: &wishes{}})
@@ -126,7 +125,7 @@ func (absentView) Append(dst []byte, first moldcast.Seq, _, _ int, _ bool) ([]by
 	return dst, 0, &moldcast.HoleError{Hole: moldcast.Hole{Range: moldcast.Range{First: first, Next: first + 1}, Reason: moldcast.Absent}}
 }
 
-// What retention removed is not fetched again because somebody asks for it.
+// A client's request must not restore messages that retention has deleted.
 func TestPrunedIsNotWanted(t *testing.T) {
 	up := &wishes{}
 	v := prunedView{newMemView(50, 100, func(int) int { return 40 })}

@@ -18,7 +18,7 @@ type memView struct {
 	missing     func(moldcast.Seq) bool // nil: nothing
 	cold        func(moldcast.Seq) bool // nil: nothing
 	fail        error                   // of a cold read
-	entered     chan struct{}           // told at each cold read
+	entered     chan struct{}           // signals each cold read
 	release     chan struct{}           // waited for in each cold read
 	coldReads   atomic.Int64
 	block       func(moldcast.Seq) any // nil: each message is its own
