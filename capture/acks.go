@@ -39,7 +39,7 @@ type AckStatus struct {
 const (
 	ackBusy   = 5 * time.Millisecond      // between polls while a watermark moves
 	ackIdle   = 50 * time.Millisecond     // between polls otherwise, and between checked messages
-	ackClosed = 5 * moldcast.AckKeepAlive // so long a closed recording is still acknowledged
+	ackClosed = 5 * moldcast.AckKeepAlive // a closed recording is still acknowledged for this long
 )
 
 // An acker polls the current takes on its own goroutine and acknowledges them.

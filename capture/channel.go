@@ -19,7 +19,7 @@ import (
 
 const (
 	reviewEvery = 500 * time.Millisecond
-	warnEvery   = 10 * time.Second // A lasting problem is logged so often.
+	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
 )
 
 // Channel captures one channel. The goroutine of Run owns its fields, and any
@@ -55,7 +55,7 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	return c, err
 }
 
-// Name is the name of the channel.
+// Name returns the name of the channel.
 func (c *Channel) Name() string { return c.cfg.Channel }
 
 // Lines returns the addresses on which the lines are received.

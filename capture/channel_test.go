@@ -148,7 +148,7 @@ func (r *rig) fillDisk() Status {
 }
 
 // server answers requests for [1, end) on loopback; drop says which request,
-// counted from 1, is not heard.
+// counted from 1, is dropped.
 func server(t *testing.T, end moldcast.Seq, drop func(n int) bool) netip.AddrPort {
 	t.Helper()
 	c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -246,8 +246,8 @@ func TestGapsAreRequested(t *testing.T) {
 	}
 }
 
-func TestAnswersOnlyFromServersAsked(t *testing.T) {
-	srv := server(t, 1, func(int) bool { return true }) // hears, never answers
+func TestAnswersAreAcceptedOnlyFromConfiguredServers(t *testing.T) {
+	srv := server(t, 1, func(int) bool { return true }) // It never answers.
 	requests, err := mcast.Listen(mcast.ListenConfig{})
 	if err != nil {
 		t.Fatal(err)
@@ -341,7 +341,7 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	}
 }
 
-func TestEndTimeout(t *testing.T) {
+func TestEndTimeoutStopsASilentChannel(t *testing.T) {
 	r := start(t, 1, newArchive(t), func(c *Config) { c.EndTimeout = 30 * time.Millisecond })
 	r.wait()
 	if !errors.Is(r.err, ErrEndTimeout) {

@@ -12,14 +12,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
-// MaxLines is the most lines of one channel.
+// MaxLines is the largest number of lines in one channel.
 const MaxLines = 16
 
 // Line is one copy of a channel's stream.
 type Line struct {
 	Addr      netip.AddrPort // IPv4 group and port to join, or a unicast address to bind
 	Interface string         // to join on; empty: Config.Interface
-	Source    netip.Addr     // only datagrams from here, when valid
+	Source    netip.Addr     // if valid, only datagrams from this address are received
 }
 
 func (l Line) String() string {
@@ -42,16 +42,16 @@ type Config struct {
 	Acks      AckConfig
 
 	UntilEnd   bool          // stop when all sessions have ended and are repaired
-	EndTimeout time.Duration // stop with ErrEndTimeout after so long without a packet; 0 is never
+	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
-	RX       mcast.Backend // Open uses that of the first channel for all
+	RX       mcast.Backend // Open uses the value of the first channel for all channels
 	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
 }
 
 // Errors of Open and Run wrap these.
 var (
 	ErrConfig     = errors.New("capture configuration")
-	ErrEndTimeout = errors.New("no packet for the end timeout")
+	ErrEndTimeout = errors.New("no packet for the end_timeout of")
 )
 
 const socketBuffer = 32 << 20

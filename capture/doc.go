@@ -1,5 +1,5 @@
-// Package capture is the capture node. Each of its channels is a receiver that
-// writes to the archive.
+// Package capture records multicast feeds into an archive. Each channel is a
+// receiver with its own goroutine.
 //
 //	lines, repairs ──► receiver ──► sink ──► store.Recording
 //

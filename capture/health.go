@@ -45,7 +45,7 @@ type Degraded struct {
 type condition struct {
 	on, logged bool
 	since      moldcast.Instant
-	quietUntil moldcast.Instant // It is not logged again before.
+	quietUntil moldcast.Instant // The problem is not logged again before this instant.
 	times      uint64
 	past       time.Duration
 }
@@ -100,7 +100,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {
-		c.log.Info("no gap is open any more; each is repaired or lost", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
+		c.log.Info("all gaps are now repaired or recorded as lost", "after", now.Sub(g.since), "messages_lost", c.receiver.Arbiter.Counters.MessagesLost)
 	}
 }
 
@@ -166,7 +166,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		h.warnedAt = now
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
-		c.log.Warn("packets arrive, but none is recorded; check --session, and source= of the lines", "wrong_session", n.WrongSession)
+		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
 		h.warnedAt = now
 	}
 	h.warned = n
@@ -204,7 +204,7 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	add(&h.gap, ReasonGap, "", english.Plural(int(open.Messages), "message", "")+" missing in "+english.Plural(open.Gaps, "gap", ""))
 	add(&h.storage, ReasonStorage, "", st.Storage.Error)
 	for i := range h.lines {
-		add(&h.lines[i], ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, another is not")
+		add(&h.lines[i], ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, but another line delivers packets")
 	}
 	add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
 }

@@ -76,8 +76,8 @@ func (cs Channels) Window(s moldcast.Session) (window uint64) {
 	return window
 }
 
-// Acknowledge starts the acknowledgements in the name of the archive. They need
-// a record of this start, so on a full disk it retries until ctx is done.
+// Acknowledge starts the acknowledgements in the name of the archive. The archive
+// must first record this start. On a full disk, that is retried until ctx is done.
 func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log *slog.Logger) {
 	const retry = 10 * time.Second
 	id, err := archive.Identify()
@@ -93,7 +93,7 @@ func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log 
 	for _, c := range cs {
 		c.Acknowledge(node)
 	}
-	log.Info("acknowledging", "node", node.ID, "start", node.Epoch)
+	log.Info("acknowledgements to the publisher begin", "node", node.ID, "start", node.Epoch)
 }
 
 // placeOf identifies a directory on this machine. It is never 0. With it, a

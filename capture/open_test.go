@@ -84,9 +84,9 @@ func send(t *testing.T, c *net.UDPConn, b []byte) {
 	}
 }
 
-// Channels share a socket, told apart by source: a datagram counts on one. What
-// no line names is the first channel's to count, once.
-func TestSharedSocket(t *testing.T) {
+// Each datagram counts on one channel. One from an unknown source counts on the
+// first.
+func TestChannelsShareASocketBySource(t *testing.T) {
 	addr := netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))
 	own := netip.MustParseAddrPort("127.0.0.1:0")
 	var cfgs []Config
@@ -125,8 +125,7 @@ func TestSharedSocket(t *testing.T) {
 	}
 }
 
-// Two channels with the same line would count all on both.
-func TestSameLineOfTwoChannels(t *testing.T) {
+func TestTwoChannelsCannotHaveTheSameLine(t *testing.T) {
 	l := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:" + testenv.ReservePort(t))}}
 	_, err := Open([]Config{{Channel: "a", Lines: l}, {Channel: "b", Lines: l}}...)
 	if !errors.Is(err, mcast.ErrSameLine) {
@@ -147,7 +146,7 @@ type brokenRX struct {
 
 func (r brokenRX) ReadBatch([]mcast.Datagram) (int, error) { return 0, r.err }
 
-// A line that fails for good ends its channel; the others go on.
+// A permanent failure of a line ends only its own channel.
 func TestChannelFailsAlone(t *testing.T) {
 	lines := []Line{{Addr: netip.MustParseAddrPort("127.0.0.1:0")}}
 	channels, err := Open([]Config{
@@ -180,8 +179,7 @@ func TestChannelFailsAlone(t *testing.T) {
 	}
 }
 
-// What cannot be opened ends the node at the start, and leaves nothing open.
-func TestOpenAllOrNothing(t *testing.T) {
+func TestFailedOpenLeavesNothingOpen(t *testing.T) {
 	taken, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)

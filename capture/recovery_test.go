@@ -40,9 +40,9 @@ type streamPeer struct {
 	down        bool // connections are refused
 	garbage     bool
 
-	told   moldcast.Seq
-	logins []moldcast.Seq
-	conns  int
+	announcedGap moldcast.Seq
+	logins       []moldcast.Seq
+	conns        int
 }
 
 func (p *streamPeer) set(fn func()) {
@@ -189,8 +189,8 @@ func (p *streamPeer) fill(m *soupServer) {
 	q := m.Next()
 	if part, hole := p.holes.Cut(moldcast.Range{First: q, Next: p.head}); q < p.head && hole {
 		m.Hole(part)
-	} else if part, open := p.open.Cut(moldcast.Range{First: q, Next: p.head}); q < p.head && open && p.told != q {
-		p.told = q
+	} else if part, open := p.open.Cut(moldcast.Range{First: q, Next: p.head}); q < p.head && open && p.announcedGap != q {
+		p.announcedGap = q
 		m.Gap(part)
 	} else if q == p.head && p.ended {
 		m.End()
@@ -226,7 +226,7 @@ func (p *streamPeer) data(now moldcast.Instant, m *soupServer) []byte {
 }
 
 // late is a channel without sockets in virtual time, whose one line the test
-// plays; it has heard nothing below 10001.
+// plays; it has received nothing below 10001.
 type late struct {
 	t       *testing.T
 	c       *Channel
@@ -357,9 +357,8 @@ func (l *late) exactly(first moldcast.Seq, holes ...moldcast.Range) {
 	}
 }
 
-// A node that starts late fetches the beginning while the line goes on; no
-// request goes out for what the stream brings.
-func TestRecoveryOfTheBeginning(t *testing.T) {
+// The line continues meanwhile, and nothing that the stream delivers is requested.
+func TestLateStartFetchesTheBeginningFromAPeer(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003}
 	virtual(t, true, nil, func(l *late) {
 		st := l.whole(time.Minute)
@@ -373,7 +372,7 @@ func TestRecoveryOfTheBeginning(t *testing.T) {
 	}, p)
 }
 
-func TestRecoveryAsksForNothingThatIsStreamed(t *testing.T) {
+func TestRecoveryRequestsNothingThatIsStreamed(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003, slow: 100 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
 		before := l.until("streaming", time.Minute, func(st Status) bool { return len(st.Recovering) == 1 && st.Recovering[0].Messages > 0 })
@@ -396,9 +395,8 @@ func TestRecoveryAsksForNothingThatIsStreamed(t *testing.T) {
 	}, p)
 }
 
-// The stream is cut at every byte of it; what is fetched next is what is
-// missing then.
-func TestRecoveryStreamCutAtEveryByte(t *testing.T) {
+// The next connection fetches only what is still missing.
+func TestRecoveryResumesAfterACutAtAnyByte(t *testing.T) {
 	step := testenv.Size(1, 11)
 	for cut := 1; cut < 33+60*17; cut += step {
 		p := &streamPeer{first: 9941, head: 10003, cuts: []int{cut}}
@@ -415,16 +413,15 @@ func TestRecoveryStreamCutAtEveryByte(t *testing.T) {
 	}
 }
 
-// A peer that is silent holds nothing up: requests take over, then the next
-// peer.
-func TestRecoverySilentPeer(t *testing.T) {
+// Requests take over, and then the next peer.
+func TestSilentPeerDoesNotDelayRecovery(t *testing.T) {
 	mute := &streamPeer{first: 1, head: 10003, mute: 500}
 	virtual(t, true, nil, func(l *late) {
 		time.Sleep(4 * time.Second)
 		before := l.status().NaksSent
 		time.Sleep(4 * time.Second)
 		if st := l.status(); st.NaksSent == before {
-			t.Errorf("nothing is asked for: %+v", st.Counters)
+			t.Errorf("nothing is requested: %+v", st.Counters)
 		}
 		mute.set(func() { mute.mute = 0 })
 		l.whole(time.Minute)
@@ -441,8 +438,7 @@ func TestRecoverySilentPeer(t *testing.T) {
 	}, mute, other)
 }
 
-// What a peer has is not held up by what it waits for itself.
-func TestRecoveryAroundAnOpenGapOfThePeer(t *testing.T) {
+func TestRecoverySkipsAnOpenGapOfThePeer(t *testing.T) {
 	p := &streamPeer{first: 1, head: 1 << 40}
 	p.open.Add(moldcast.Range{First: 10030, Next: 10060})
 	virtual(t, true, func(c *Config) { c.Receiver.Arbiter.From = 0; c.Receiver.Arbiter.Gap.Budget = time.Hour }, func(l *late) {
@@ -459,9 +455,9 @@ func TestRecoveryAroundAnOpenGapOfThePeer(t *testing.T) {
 	}, p)
 }
 
-// Peers with holes fill each other's; what no peer has is on record after the
-// budget, and is fetched when one has it after all.
-func TestRecoveryPeersWithHoles(t *testing.T) {
+// A range that no peer has becomes a hole after the budget. It is still fetched if a
+// peer gets it later.
+func TestPeersFillEachOthersHoles(t *testing.T) {
 	hole := func(first, next moldcast.Seq) *streamPeer {
 		p := &streamPeer{first: 1, head: 10003}
 		p.holes.Add(moldcast.Range{First: first, Next: next})
@@ -493,9 +489,9 @@ func TestRecoveryPeersWithHoles(t *testing.T) {
 	}, a)
 }
 
-// Of a peer that holds other messages, of another take, nothing is stored, also
-// where nothing is held before what is fetched: what is held behind it tells.
-func TestRecoveryProvesAPeerFirst(t *testing.T) {
+// Nothing is stored from a peer with another take. If no message precedes the gap,
+// one after it is compared.
+func TestRecoveryChecksAPeerFirst(t *testing.T) {
 	lying, good := &streamPeer{first: 1, head: 20000, lies: true}, &streamPeer{first: 1, head: 20000}
 	virtual(t, false, nil, func(l *late) {
 		st := l.whole(time.Minute)
@@ -516,9 +512,8 @@ func TestRecoveryProvesAPeerFirst(t *testing.T) {
 	}, short)
 }
 
-// A peer that holds other messages changes nothing; nor does one that is no
-// peer at all.
-func TestRecoveryBadPeers(t *testing.T) {
+// A bad peer holds other messages, or does not use the protocol at all.
+func TestBadPeersChangeNothing(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		bad  *streamPeer
@@ -546,8 +541,7 @@ func TestRecoveryBadPeers(t *testing.T) {
 	}
 }
 
-// A stream pauses while the disk is full, and loses nothing.
-func TestRecoveryFullStore(t *testing.T) {
+func TestRecoveryPausesWhileTheDiskIsFull(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003, slow: 5 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
 		l.archive.disk.full.Store(true)
@@ -582,8 +576,7 @@ func TestRecoveryLeavesRoomForTheLines(t *testing.T) {
 	}, p)
 }
 
-// With UntilEnd, a capture waits for a peer as long as it makes progress.
-func TestRecoveryPastTheEnd(t *testing.T) {
+func TestUntilEndWaitsForAPeerThatMakesProgress(t *testing.T) {
 	for name, c := range map[string]struct {
 		peer    *streamPeer // starts 3 s after the end
 		missing uint64
@@ -612,9 +605,8 @@ func TestRecoveryPastTheEnd(t *testing.T) {
 	}
 }
 
-// Without servers every gap is fetched, the short ones in one go where they
-// are near.
-func TestRecoveryWithoutServers(t *testing.T) {
+// Short gaps that are close together share one login.
+func TestPeersRepairEveryGapWithoutRequestServers(t *testing.T) {
 	p := &streamPeer{first: 1, head: 1 << 40, slow: 2 * time.Millisecond}
 	virtual(t, false, startLive, func(l *late) {
 		for range 20 {
@@ -632,9 +624,8 @@ func TestRecoveryWithoutServers(t *testing.T) {
 	}, p)
 }
 
-// What requests do not bring is fetched, however short it is, before it is
-// lost.
-func TestRecoveryOfWhatRequestsDoNotBring(t *testing.T) {
+// Even a short gap is fetched from a peer before it counts as lost.
+func TestPeersRepairWhatRequestsDoNot(t *testing.T) {
 	p := &streamPeer{first: 1, head: 1 << 40}
 	virtual(t, true, startLive, func(l *late) {
 		l.head += 3
@@ -651,8 +642,7 @@ func TestRecoveryOfWhatRequestsDoNotBring(t *testing.T) {
 	}, p)
 }
 
-// What went missing just now is fetched before what is long missing.
-func TestRecoveryOfLiveGapsFirst(t *testing.T) {
+func TestRecoveryFetchesLiveGapsFirst(t *testing.T) {
 	p := &streamPeer{first: 1, head: 1 << 40, slow: 10 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
 		l.until("streaming", time.Minute, func(st Status) bool { return st.Streamed > 100 })
@@ -671,8 +661,7 @@ func TestRecoveryOfLiveGapsFirst(t *testing.T) {
 	}, p)
 }
 
-// A restarted sender ends the fetch of the take before: none of it comes into
-// the new one.
+// After a restart of the sender, no message of the old take enters the new one.
 func TestRecoveryEndsWithTheTake(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003, slow: 100 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
@@ -691,8 +680,7 @@ func TestRecoveryEndsWithTheTake(t *testing.T) {
 	}, p)
 }
 
-// A stop in the middle leaves nothing behind.
-func TestRecoveryStops(t *testing.T) {
+func TestStopDuringRecoveryLeavesNothingRunning(t *testing.T) {
 	p := &streamPeer{first: 1, head: 10003, slow: 100 * time.Millisecond}
 	virtual(t, true, nil, func(l *late) {
 		l.until("streaming", time.Minute, func(st Status) bool { return st.Streamed > 0 })

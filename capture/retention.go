@@ -40,7 +40,7 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 // log reports removals, and each time the archive crosses its size limit.
 func (r Retention) log(report store.PruneReport, wasOver bool) {
 	if report.Removed > 0 {
-		r.Log.Info("retention", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)
+		r.Log.Info("retention has deleted segments", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)
 	}
 	switch over := report.Over > 0; {
 	case over && !wasOver:

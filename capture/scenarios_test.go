@@ -109,8 +109,8 @@ func scenarios() []scenario {
 			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 3 * time.Millisecond, Impair: impair.Config{Loss: 0.05}}}, 3
 		}),
 		of("sessions follow each other, and a line is far behind", func(x *scenario) {
-			// What the first line loses is asked for: the second would bring it,
-			// but later than a gap settles.
+			// The losses of the first line are requested, because the second line
+			// delivers them only after the gap has settled.
 			x.lines, x.sessions = []link{loss(0.05, 1), {delay: 30 * time.Millisecond, Impair: impair.Config{Loss: 0.05}}}, 3
 			x.aside = 0.012
 		}),

@@ -19,7 +19,7 @@ import (
 
 const (
 	maxClosed  = 256         // recordings that Status still lists
-	statsEvery = time.Minute // A killed capture loses only so much of its statistics.
+	statsEvery = time.Minute // A killed capture loses the statistics of at most this time.
 )
 
 // A sink opens the recordings of a channel.
@@ -114,7 +114,7 @@ func (s *sink) wrap(rec *store.Recording, held moldcast.Held) *recording {
 	rec.Lines(c.Lines())
 	rec.Feed(c.feed())
 	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
-	log.Info("session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	return &recording{
 		Recording: Recording{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), statsAt: c.clock.Now(), released: make(chan struct{}),
@@ -196,7 +196,7 @@ func (r *recording) Lose(lost moldcast.Range) {
 		} else if first, _ := r.View().Bounds(); lost.First == first {
 			args = append(args, "hint", "with --start live, a session begins at its first received message")
 		}
-		r.log.Warn("hole on record; it is filled if its messages still arrive", args...)
+		r.log.Warn("messages are lost; the hole is filled if they still arrive", args...)
 	})
 }
 
@@ -212,7 +212,7 @@ func (r *recording) unchecked(q moldcast.Seq) {
 	})
 }
 
-// noteTail records the highest gap if it opened before an instant. The archive
+// noteTail records the highest gap if it opened before the given instant. The archive
 // does not know a gap that only a heartbeat has announced. Without this record,
 // the take would look complete after a stop or a crash.
 func (r *recording) noteTail(t *arbiter.Take, before moldcast.Instant) {

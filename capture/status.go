@@ -113,7 +113,7 @@ type SessionStatus struct {
 	Holes      int              `json:"holes"` // including open gaps
 	Segments   int              `json:"segments"`
 	Lag        uint64           `json:"lag"`              // HeadSeq - DurableSeq
-	LagSeconds float64          `json:"lag_seconds"`      // for how long
+	LagSeconds float64          `json:"lag_seconds"`      // the age of the oldest message that is not durable
 	Timing     *Timing          `json:"timing,omitempty"` // nil if the take is closed
 
 	view *store.View

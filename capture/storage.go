@@ -38,7 +38,7 @@ func (s Storage) Failing() bool { return s.State == storageFailing }
 func advice(err error) string {
 	switch {
 	case errors.Is(err, store.ErrDiskFull), errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		return "free room on the file system of the archive; the capture then continues and requests what is missing"
+		return "free some space on the file system of the archive; the capture then continues and requests what is missing"
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.EIO):
 		return "check the kernel's log and the disk"
 	case errors.Is(err, fs.ErrPermission):

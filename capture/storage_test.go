@@ -55,12 +55,12 @@ func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 	var log lockedBuffer
 	r := startStoring(t, func(c *Config) { c.Receiver.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	r.fillDisk()
-	if s := r.until("the reason", degradedByStorage).Storage; s.Since == nil || !strings.Contains(s.Error, "full") || !strings.Contains(s.Advice, "free room") {
+	if s := r.until("the reason", degradedByStorage).Storage; s.Since == nil || !strings.Contains(s.Error, "full") || !strings.Contains(s.Advice, "free some space") {
 		t.Fatalf("storage %+v", s)
 	}
 	r.archive.disk.full.Store(false)
 	r.until("room", func(s Status) bool { return !s.Storage.Degraded() && log.count("archive works again") > 0 })
-	for _, text := range []string{"archive fails", "free room", "archive works again"} {
+	for _, text := range []string{"archive fails", "free some space", "archive works again"} {
 		if n := log.count(text); n != 1 {
 			t.Errorf("%q is logged %d times", text, n)
 		}

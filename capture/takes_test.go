@@ -40,7 +40,7 @@ func whole(t *testing.T, a *testArchive, take int, next, same moldcast.Seq) {
 }
 
 // The sender begins with the same messages as before. They belong to both takes.
-func TestRestartedSender(t *testing.T) {
+func TestRestartedSenderBeginsANewTake(t *testing.T) {
 	t.Parallel()
 	const n, same = 600, 201
 	for name, earlier := range map[string]bool{"live": false, "after a restart of the process": true} {
@@ -98,7 +98,7 @@ func TestRestartedSender(t *testing.T) {
 	}
 }
 
-// TestOneForgedPacketStartsNoTake: it is dropped and counted.
+// The packet is dropped and counted.
 func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	t.Parallel()
 	archive := newArchive(t)

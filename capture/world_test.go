@@ -70,7 +70,7 @@ type link struct {
 
 // serving is a request server.
 type serving struct {
-	deaf, mute, twice float64       // shares of requests not heard, of answers lost, and sent twice
+	deaf, mute, twice float64       // shares of lost requests, lost answers and duplicated answers
 	ring              moldcast.Seq  // how many of the newest it has; 0: all
 	silent            []window      // it does nothing
 	restart           float64       // from then on it has only what is sent later; 0: never
@@ -107,14 +107,14 @@ type world struct {
 	mu   sync.Mutex
 	head map[moldcast.Session]moldcast.Seq  // one past the last that was sent
 	low  moldcast.Seq                       // the first that a restarted server has of the first session
-	seen map[moldcast.Session]*moldcast.Set // what the lines brought
+	seen map[moldcast.Session]*moldcast.Set // what the lines delivered
 	late []uint64                           // packets that came out of order, by line
 
 	most struct { // seen by the sampler
 		gaps    int
 		reasons map[string]bool
 	}
-	answered  atomic.Uint64 // messages that answers brought
+	answered  atomic.Uint64 // messages that answers delivered
 	datagrams atomic.Uint64 // that the channel's sockets gave
 	messages  atomic.Uint64 // in them
 
@@ -372,8 +372,8 @@ func (w *world) serve(i int, x serving, e *mcast.Endpoint) {
 			if x.ring > 0 && head > x.ring {
 				first = max(first, head-x.ring)
 			}
-			heard, brought, twice := rng.Float64() >= x.deaf, rng.Float64() >= x.mute, rng.Float64() < x.twice
-			if w.in(x.silent) || !heard || !brought || r.First < first || r.First >= head {
+			requestArrives, answerArrives, twice := rng.Float64() >= x.deaf, rng.Float64() >= x.mute, rng.Float64() < x.twice
+			if w.in(x.silent) || !requestArrives || !answerArrives || r.First < first || r.First >= head {
 				continue
 			}
 			next, lacking := min(r.Range().Next, head, r.First+mostAnswer), false
@@ -631,7 +631,7 @@ func scenarioSize() (n moldcast.Seq, seeds int) {
 	return 12_000, 1
 }
 
-func TestScenarios(t *testing.T) {
+func TestCaptureIsCorrectInEveryScenario(t *testing.T) {
 	t.Parallel()
 	n, seeds := scenarioSize()
 	for _, x := range scenarios() {

@@ -183,7 +183,7 @@ func (d *fillingDisk) overflow() {
 	if code, m := httpGet(t, d.http, "/healthz"); code != 503 || m["status"] != "degraded" {
 		t.Errorf("healthz: %d %v", code, m)
 	}
-	if text := run(t, d.dir, 1, "status", d.http); !strings.Contains(text, "the disk is full") || !strings.Contains(text, "free room") {
+	if text := run(t, d.dir, 1, "status", d.http); !strings.Contains(text, "the disk is full") || !strings.Contains(text, "free some space") {
 		t.Errorf("status: %s", text)
 	}
 	a := newAsker(t, d.server)
