@@ -23,7 +23,7 @@ var sess = moldcast.Session{'T', 'E', 'S', 'T', ' ', ' ', ' ', ' ', ' ', ' '}
 
 func body(q moldcast.Seq) string { return fmt.Sprintf("message %d", q) }
 
-// packet is [first, next) as one datagram.
+// packet returns the messages [first, next) as one datagram.
 func packet(first, next moldcast.Seq) []byte {
 	b := moldcast.AppendHeader(nil, sess, first, uint16(next-first))
 	for q := first; q < next; q++ {
@@ -36,7 +36,7 @@ func control(next moldcast.Seq, count uint16) []byte {
 	return moldcast.AppendHeader(nil, sess, next, count)
 }
 
-// rig is a channel on loopback lines, running.
+// rig is a running channel with lines on the loopback interface.
 type rig struct {
 	t       *testing.T
 	ch      *Channel
@@ -54,7 +54,7 @@ func start(t *testing.T, lines int, archive *testArchive, tune func(*Config)) *r
 	for range lines {
 		cfg.Lines = append(cfg.Lines, Line{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
 	}
-	// Lines on port 0 differ once they are bound; Validate wants them apart.
+	// Lines on port 0 get different ports when they are bound.
 	for i := 1; i < lines; i++ {
 		cfg.Lines[i].Addr = netip.AddrPortFrom(netip.MustParseAddr(fmt.Sprintf("127.0.0.%d", i+1)), 0)
 	}
@@ -96,7 +96,7 @@ func (r *rig) send(line int, b []byte) {
 	}
 }
 
-// until waits for a status that ok likes.
+// until waits for a status for which ok returns true.
 func (r *rig) until(what string, ok func(Status) bool) Status {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -147,8 +147,8 @@ func (r *rig) fillDisk() Status {
 	return r.until("a full disk", func(s Status) bool { return s.Storage.Failing() })
 }
 
-// server answers requests for [1, end) on loopback; drop says which request,
-// counted from 1, is dropped.
+// server answers requests for [1, end) on loopback. It ignores the n-th request,
+// counted from 1, if drop returns true.
 func server(t *testing.T, end moldcast.Seq, drop func(n int) bool) netip.AddrPort {
 	t.Helper()
 	c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -179,7 +179,8 @@ func server(t *testing.T, end moldcast.Seq, drop func(n int) bool) netip.AddrPor
 func TestTwoLinesFillEachOther(t *testing.T) {
 	const n = 3000
 	r := start(t, 2, newArchive(t), func(c *Config) { c.UntilEnd, c.Receiver.Arbiter.From = true, 0 })
-	// A packs 7, B 11; B loses each 13th packet, A each 12th that B did not lose.
+	// Line A has 7 messages per packet, and B has 11. B loses every 13th packet. A
+	// loses every 12th, unless B has lost those messages.
 	a, b := moldcast.Seq(1), moldcast.Seq(1)
 	var lost moldcast.Set // by B
 	lostA := 0
@@ -319,13 +320,13 @@ func TestRefusedMessagesAreRepaired(t *testing.T) {
 	r.fillDisk()
 	for q := moldcast.Seq(3); q <= n; q++ {
 		r.send(0, packet(q, q+1))
-		if q%200 == 0 { // a receive buffer holds so many
+		if q%200 == 0 { // The receive buffer holds this many packets.
 			r.until("the packets", func(s Status) bool { return s.Packets == uint64(q) })
 		}
 	}
 	clock.by.Store(int64(4 * budget))
 	var st Status
-	for range 3 { // the engine looks at the time between two answers
+	for range 3 { // The channel reads the clock between two calls.
 		st = r.until("several budgets", func(Status) bool { return true })
 	}
 	if st.QueueDropped != n-2 || st.NaksSent != 0 || st.MessagesLost != 0 || st.Messages != 2 {

@@ -46,7 +46,7 @@ func runNode(t *testing.T, channels []*Channel) *node {
 	return n
 }
 
-// until waits for what a channel's status shows.
+// until waits until the status of a channel meets a condition.
 func (n *node) until(channel int, what string, ok func(Status) bool) {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), time.Minute)
@@ -138,7 +138,7 @@ func TestTwoChannelsCannotHaveTheSameLine(t *testing.T) {
 	}
 }
 
-// brokenRX is a receiver whose socket failed for good.
+// brokenRX is a receiver whose socket has failed permanently.
 type brokenRX struct {
 	mcast.Socket
 	err error

@@ -24,17 +24,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// streamPeer is the recovery stream of another node, in memory: it holds
-// [first, head) of the session but the holes.
+// streamPeer is the recovery server of another node, in memory. It holds the range
+// [first, head) of the session, except the holes.
 type streamPeer struct {
 	mu          sync.Mutex
 	first, head moldcast.Seq
 	ended       bool
 	holes       moldcast.Set
 	lies        bool          // sends other messages
-	cuts        []int         // the n-th connection ends after so many bytes; -1: it is refused
+	cuts        []int         // the n-th connection ends after this many bytes; -1 refuses it
 	mute        moldcast.Seq  // goes silent before this message; 0: never
-	open        moldcast.Set  // what it waits for itself
+	open        moldcast.Set  // its own open gaps
 	slow        time.Duration // between two writes of 100 bytes
 	rejects     bool
 	down        bool // connections are refused
@@ -57,7 +57,7 @@ func (p *streamPeer) asked() []moldcast.Seq {
 	return append([]moldcast.Seq(nil), p.logins...)
 }
 
-// dial is Config.DialRecovery over the peers, which are numbered.
+// dial connects to the peers, whose addresses are their numbers.
 func dialPeers(peers ...*streamPeer) func(context.Context, string) (net.Conn, error) {
 	return func(_ context.Context, addr string) (net.Conn, error) {
 		var i int
@@ -82,7 +82,7 @@ func dialPeers(peers ...*streamPeer) func(context.Context, string) (net.Conn, er
 	}
 }
 
-// cutConn ends after so many bytes.
+// cutConn is a connection that ends after a given number of bytes.
 type cutConn struct {
 	net.Conn
 	left int
@@ -225,8 +225,8 @@ func (p *streamPeer) data(now moldcast.Instant, m *soupServer) []byte {
 	return out
 }
 
-// late is a channel without sockets in virtual time, whose one line the test
-// plays; it has received nothing below 10001.
+// late is a channel without sockets, in virtual time. The test plays its only line.
+// It has received nothing below 10001.
 type late struct {
 	t       *testing.T
 	c       *Channel
@@ -238,8 +238,8 @@ type late struct {
 	log     lockedBuffer
 }
 
-// virtual runs fn with one, in a bubble. servers: there are some, which answer
-// nothing.
+// virtual runs fn with a late channel in a synctest bubble. With servers, the channel
+// has request servers that never answer.
 func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), peers ...*streamPeer) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -339,7 +339,7 @@ func (l *late) whole(limit time.Duration) Status {
 	})
 }
 
-// exactly checks that [first, head) is stored, each once, but for holes.
+// exactly checks that [first, head) is stored exactly once, except the holes.
 func (l *late) exactly(first moldcast.Seq, holes ...moldcast.Range) {
 	l.t.Helper()
 	msgs := l.archive.messages(l.archive.take(1))
@@ -504,7 +504,7 @@ func TestRecoveryChecksAPeerFirst(t *testing.T) {
 		}
 	}, lying, good)
 
-	// One that has not come that far yet cannot be proven, and is of use.
+	// A peer that is still behind cannot be checked, but it is used.
 	short := &streamPeer{first: 1, head: 10001}
 	virtual(t, false, nil, func(l *late) {
 		l.whole(time.Minute)

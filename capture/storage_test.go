@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
-// lockedBuffer is a log that is written and read at once.
+// lockedBuffer is a log that may be read while it is written.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -7,8 +7,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// other is [first, next) as a restarted sender sends it: the messages below
-// same as before.
+// other returns the packet [first, next) of a restarted sender. Its messages below
+// same equal those before the restart.
 func other(first, next, same moldcast.Seq) []byte {
 	b := moldcast.AppendHeader(nil, sess, first, uint16(next-first))
 	for q := first; q < next; q++ {
@@ -21,7 +21,8 @@ func other(first, next, same moldcast.Seq) []byte {
 	return b
 }
 
-// whole checks that a take is [1, next), from same on of the other sender.
+// whole checks that a take holds [1, next). From same on, the messages must be
+// those of the restarted sender.
 func whole(t *testing.T, a *testArchive, take int, next, same moldcast.Seq) {
 	t.Helper()
 	msgs := a.messages(a.take(take))

@@ -27,10 +27,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// A scenario is what befalls a whole channel in virtual time: its lines, its
-// request servers, a peer, its sockets and its clock, over an in-memory
-// network. Times are shares of the run, from the first message (0) to the last
-// (1) of all sessions.
+// A scenario describes the faults of a channel's lines, request servers, peer,
+// sockets and clock. It runs on a network in memory, in virtual time. Times are
+// fractions of the run, from the first message (0) to the last one (1).
 type scenario struct {
 	name     string
 	lines    []link
@@ -38,23 +37,23 @@ type scenario struct {
 	peer     bool     // the recovery stream of a peer has everything
 	sessions int      // one after the other; default 1
 	steps    []step   // of the wall clock
-	deaf     []window // reads of the lines fail: what comes meanwhile is gone
+	deaf     []window // reads of the lines fail, and their packets are lost
 	refused  []window // the system refuses half of the requests
-	dies     float64  // when the socket of the first line fails for good; 0: never
-	slow     int      // so many times as long between messages
+	dies     float64  // when the socket of the first line fails permanently; 0 is never
+	slow     int      // multiplies the time between messages
 	tune     func(*Config)
 
-	lost   func(*world) moldcast.Range // cannot be had; nil: nothing
+	lost   func(*world) moldcast.Range // the messages that no source holds; may be nil
 	reason string                      // why it is degraded now and then, besides gaps
 	check  func(*testing.T, *world)
 	may
 }
 
-// may is what a scenario may cost, and a little.
+// may holds the limits of a scenario's costs, with a small margin.
 type may struct {
 	requests float64       // for each answer that is needed
-	surplus  float64       // of the messages needed, those that come for nothing
-	aside    float64       // of all messages, so many requests more, and six times as many messages for nothing
+	surplus  float64       // needless messages for each needed one
+	aside    float64       // extra requests per message; each also permits six needless messages
 	after    time.Duration // until all is repaired, from the last message
 }
 
@@ -71,7 +70,7 @@ type link struct {
 // serving is a request server.
 type serving struct {
 	deaf, mute, twice float64       // shares of lost requests, lost answers and duplicated answers
-	ring              moldcast.Seq  // how many of the newest it has; 0: all
+	ring              moldcast.Seq  // the number of newest messages that it holds; 0 is all
 	silent            []window      // it does nothing
 	restart           float64       // from then on it has only what is sent later; 0: never
 	think             time.Duration // before an answer
@@ -89,7 +88,7 @@ const (
 	mostAnswer = 20                     // messages of an answer
 )
 
-// world is a scenario under way.
+// world is a running scenario.
 type world struct {
 	scenario
 	t       *testing.T
@@ -115,14 +114,14 @@ type world struct {
 		reasons map[string]bool
 	}
 	answered  atomic.Uint64 // messages that answers delivered
-	datagrams atomic.Uint64 // that the channel's sockets gave
+	datagrams atomic.Uint64 // that the channel's sockets delivered
 	messages  atomic.Uint64 // in them
 
 	status   Status
 	repaired time.Duration // after the last message
 }
 
-// steppedClock is the system's, whose wall clock is set now and then.
+// steppedClock is the system's clock with steps in its wall time.
 type steppedClock struct {
 	*mcast.SystemClock
 	off atomic.Int64
@@ -148,7 +147,7 @@ func packetOf(s moldcast.Session, first, next moldcast.Seq) []byte {
 
 func (w *world) gap() time.Duration { return between * time.Duration(w.slow) }
 
-// length of the run.
+// length returns the duration of the run.
 func (w *world) length() time.Duration {
 	return w.gap() * time.Duration(w.n) * time.Duration(w.sessions)
 }
@@ -165,7 +164,7 @@ func (w *world) in(ws []window) bool {
 	return false
 }
 
-// messagesOf is a share of the messages of a session.
+// messagesOf returns the messages of a session within a window.
 func (w *world) messagesOf(x window) moldcast.Range {
 	at := func(f float64) moldcast.Seq { return 1 + moldcast.Seq(f*float64(w.n)) }
 	return moldcast.Range{First: at(x.from), Next: at(x.to)}
@@ -397,8 +396,8 @@ func (w *world) serve(i int, x serving, e *mcast.Endpoint) {
 
 var errDead = os.NewSyscallError("recvmmsg", syscall.EBADF)
 
-// port is a socket of the channel: it fails by the script, and counts what it
-// gives.
+// port is a socket of the channel. It fails as the scenario says, and counts the
+// datagrams that it delivers.
 type port struct {
 	*mcast.Endpoint
 	w          *world
@@ -486,8 +485,8 @@ func (p *port) WriteBatch(ds []mcast.Datagram) (sent int, first error) {
 	return sent, first
 }
 
-// watch looks at the channel until all sessions have ended and nothing is
-// missing that can be had.
+// watch polls the channel until all sessions have ended and every repairable gap
+// is repaired.
 func (w *world) watch() {
 	holes := 0
 	if w.lost != nil {
@@ -524,8 +523,8 @@ func (w *world) watch() {
 	}
 }
 
-// failed checks how a channel ends whose socket did: with the error, and what
-// was stored until then.
+// failed checks a channel whose socket has failed. It must return the error, and
+// keep the messages that it stored before.
 func (w *world) failed() {
 	msgs := w.archive.messages(w.archive.take(1))
 	n := moldcast.Seq(len(msgs))
@@ -542,7 +541,7 @@ func (w *world) failed() {
 	}
 }
 
-// verdict checks what is true of every scenario, and its own bounds.
+// verdict checks the rules of all scenarios, and the limits of this one.
 func (w *world) verdict() {
 	t, st := w.t, w.status
 	var cannot moldcast.Set
@@ -605,7 +604,7 @@ func (w *world) verdict() {
 	if w.reason != "" && !w.most.reasons[w.reason] {
 		t.Errorf("it was never degraded for the reason %s", w.reason)
 	}
-	// What it cost. What came late on all lines is needed, and comes twice.
+	// Check the costs. A packet that is late on all lines is requested, and arrives twice.
 	late := slices.Min(w.late)
 	all := w.aside * float64(w.n) * float64(w.sessions)
 	needed += late
@@ -622,8 +621,8 @@ func (w *world) verdict() {
 	}
 }
 
-// scenarioSize is how many messages a session has, and how many seeds are
-// played.
+// scenarioSize returns the number of messages in a session, and the number of
+// seeds.
 func scenarioSize() (n moldcast.Seq, seeds int) {
 	if testenv.Long() {
 		return 20_000, 3

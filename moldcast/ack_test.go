@@ -109,7 +109,7 @@ func TestAnyAckSurvivesEncoding(t *testing.T) {
 	})
 }
 
-// FuzzAck: whatever is parsed is valid, and appends to the same bytes.
+// FuzzAck checks that a parsed Ack is valid and encodes to the same bytes.
 func FuzzAck(f *testing.F) {
 	c := NewAckCodec(nil)
 	whole := c.Append(nil, someAck())
@@ -121,7 +121,7 @@ func FuzzAck(f *testing.F) {
 		if len(b) < ackBody {
 			return
 		}
-		b = append(bytes.Clone(b[:ackBody]), c.tag(b[:ackBody])...) // else hardly any passes
+		b = append(bytes.Clone(b[:ackBody]), c.tag(b[:ackBody])...) // Without a valid tag, almost no input would parse.
 		a, err := c.Parse(b)
 		if err != nil {
 			return

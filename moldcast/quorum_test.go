@@ -13,7 +13,7 @@ var (
 	second  = Instant(time.Second)
 )
 
-// quorumRig is a sender of n messages, all sent, and a quorum beside it.
+// quorumRig is a quorum with a sender that has sent all its messages.
 type quorumRig struct {
 	t *testing.T
 	s *Sender
@@ -50,7 +50,7 @@ func (r *quorumRig) send(n int) {
 	}
 }
 
-// ack is of node n, which holds [first, next) of the stream.
+// ack returns an acknowledgement of node n, which holds [first, next) of the stream.
 func ack(n byte, epoch, counter uint64, first, next Seq) Ack {
 	a := Ack{Session: ackSession, Node: NodeID{n}, Epoch: epoch, Counter: counter, Held: Range{First: first, Next: next}}
 	if next > first {
@@ -90,11 +90,11 @@ func TestQuorumAdvancesWithKArchives(t *testing.T) {
 	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
 	r.seq(1)
 	r.offer(1, ack(1, 1, 1, 1, 50), AckTaken)
-	r.seq(1) // of one alone
+	r.seq(1) // One archive is not enough.
 	r.offer(1, ack(2, 1, 1, 1, 30), AckTaken)
 	r.seq(30)
 	r.offer(1, ack(3, 1, 1, 1, 40), AckTaken)
-	r.seq(40) // the second of three
+	r.seq(40) // The second highest of three counts.
 	r.offer(1, ack(2, 1, 2, 1, 101), AckTaken)
 	r.seq(50)
 	r.offer(1, ack(1, 1, 2, 1, 101), AckTaken)
@@ -196,7 +196,7 @@ func TestQuorumNeverExceedsWhatWasSent(t *testing.T) {
 	r.offer(1, ack(1, 1, 1, 1, 1000), AckTaken)
 	r.state(1, ArchiveUnproven)
 	r.seq(1)
-	r.send(1000) // what it held is not of this stream only because its number was sent
+	r.send(1000) // Reaching the archive's number does not prove that it holds this stream.
 	r.state(1, ArchiveUnproven)
 	r.seq(1)
 	r.offer(1, ack(1, 1, 2, 1, 1000), AckTaken) // now its message 999 can be compared

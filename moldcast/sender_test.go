@@ -31,7 +31,7 @@ func mustPublish(t testing.TB, s *Sender, msgs ...string) {
 	}
 }
 
-// drain is every packet that is ready, printed: "data 1 [a b]".
+// drain describes each packet that is ready, such as "data 1 [a b]".
 func drain(t testing.TB, s *Sender, now Instant) (out []string) {
 	t.Helper()
 	for {

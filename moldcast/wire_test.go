@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// header is a downstream header by hand, so that the codec does not test
-// itself.
+// header builds a downstream header by hand, so that the test does not rely on
+// the codec.
 func header(session string, first uint64, count uint16) []byte {
 	b := []byte(session)
 	for i := 56; i >= 0; i -= 8 {
@@ -149,7 +149,7 @@ func TestKindsHaveNames(t *testing.T) {
 	}
 }
 
-// drawMessages gives messages, most of them small and some empty.
+// drawMessages returns random messages. Most are small, and some are empty.
 func drawMessages(t *rapid.T, most int) [][]byte {
 	return rapid.SliceOfN(rapid.SliceOfN(rapid.Byte(), 0, 40), 1, most).Draw(t, "messages")
 }

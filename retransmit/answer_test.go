@@ -139,7 +139,7 @@ func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 	})
 }
 
-// errView has messages and gives none.
+// errView has messages, but fails to read them.
 type errView struct{ err error }
 
 func (errView) Block(q moldcast.Seq) any           { return q }
@@ -156,7 +156,7 @@ type growing struct {
 
 func (v growing) Bounds() (first, head moldcast.Seq) { return v.first, v.published }
 
-// partialView names the hole along with what is held before it.
+// partialView returns the messages before a hole together with its error.
 type partialView struct{ *memView }
 
 func (v partialView) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {

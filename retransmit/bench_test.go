@@ -10,8 +10,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-// BenchmarkHotAnswer is a request from memory to its datagram, in batches,
-// without a socket.
+// BenchmarkHotAnswer measures answers from memory, in batches and without a
+// socket.
 func BenchmarkHotAnswer(b *testing.B) {
 	for _, msg := range []int{40, 400} {
 		for _, count := range []int{1, 64} {

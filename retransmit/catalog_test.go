@@ -23,7 +23,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// feed is a made-up session: what message q must be.
+// feed generates the messages of a session.
 type feed struct {
 	first moldcast.Seq
 	n     int
@@ -76,8 +76,8 @@ func (f feed) write(t testing.TB, w *store.Recording, from, to moldcast.Seq) {
 	}
 }
 
-// answer is the datagram that is right for a request, by the rules alone; nil
-// for none.
+// answer computes the expected answer to a request without the server. It returns
+// nil if there must be none.
 func (f feed) answer(s moldcast.Session, head moldcast.Seq, r moldcast.Request, payload int) []byte {
 	next := min(head, r.Range().Next)
 	if r.Session != s || r.First < f.first || f.hole.Contains(r.First) || r.First >= next {
@@ -131,8 +131,8 @@ func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Sessi
 	return w
 }
 
-// serveSource runs a server on a loopback socket until the function that it
-// returns, or the test's end.
+// serveSource runs a server on a loopback socket. The returned function stops it,
+// and so does the end of the test.
 func serveSource(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() retransmit.Stats) {
 	t.Helper()
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), nil)
@@ -157,7 +157,7 @@ func serveSource(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() 
 	return conn.LocalAddr(), stop
 }
 
-// asker asks over a socket of its own.
+// asker sends requests from its own socket.
 type asker struct {
 	t testing.TB
 	*net.UDPConn
@@ -308,7 +308,7 @@ func TestCatalogAnswersAcrossColdBlocks(t *testing.T) {
 		got, n, err := v.Append(nil, q, 100, size, false)
 		switch {
 		case errors.Is(err, store.ErrCold):
-			if n >= 100 { // n: of so many behind q it knows that they are in memory
+			if n >= 100 { // n counts the messages from q on that are in memory.
 				t.Fatalf("%d: cold with %d messages, %d bytes", q, n, len(got))
 			}
 			cold++
@@ -354,7 +354,7 @@ func TestCatalogDoesNotAllocate(t *testing.T) {
 				q = first
 			}
 		}
-		// The writer allocates at the same time: what is ours is in every round.
+		// The writer allocates, too. Only an allocation in every round is the server's.
 		n := testing.AllocsPerRun(200, run)
 		for range 9 {
 			n = min(n, testing.AllocsPerRun(200, run))
@@ -370,10 +370,10 @@ func TestCatalogDoesNotAllocate(t *testing.T) {
 	check("cache", 100)
 }
 
-// ever is longer than any machine needs for what comes to pass at all.
+// ever is a timeout that even a very slow machine does not reach.
 const ever = 5 * time.Minute
 
-// within polls until ok, or fails after a time that no machine needs.
+// within polls until ok returns true. It fails the test after a long timeout.
 func within(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)

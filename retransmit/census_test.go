@@ -47,7 +47,7 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 			sum += n
 		}
 	}
-	if sum != st.Requests-1 { // the forged one is no client's
+	if sum != st.Requests-1 { // The forged request counts for no client.
 		t.Errorf("%d of %d", sum, st.Requests)
 	}
 	if got, _ := s.Clients(1); len(got) != 1 {

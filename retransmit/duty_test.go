@@ -29,8 +29,8 @@ func TestBeyondWindowLeavesTheFirstRequestToTheSender(t *testing.T) {
 	step("requests=1 within_window=1", ask(host(1), s1, 900, 1))
 	step("requests=2 answered=1 messages=1 bytes=62 within_window=1", ask(host(1), s1, 899, 1))
 	step("requests=3 answered=2 messages=2 bytes=124 within_window=1", ask(host(1), s1, 900, 1))                // again
-	step("requests=4 answered=2 messages=2 bytes=124 within_window=2", ask(host(2), s1, 900, 1))                // another's first
-	step("requests=5 answered=3 messages=3 bytes=186 within_window=2", ask(host(2), s2, 900, 1))                // nothing is known
+	step("requests=4 answered=2 messages=2 bytes=124 within_window=2", ask(host(2), s1, 900, 1))                // the first request of another client
+	step("requests=5 answered=3 messages=3 bytes=186 within_window=2", ask(host(2), s2, 900, 1))                // the window is unknown
 	step("requests=6 answered=3 messages=3 bytes=186 beyond_head=1 within_window=2", ask(host(2), s1, 5000, 1)) // there is nothing to leave
 	clock.now.Add(int64(dutyTime))
 	step("requests=7 answered=3 messages=3 bytes=186 beyond_head=1 within_window=3", ask(host(2), s1, 900, 1)) // long ago

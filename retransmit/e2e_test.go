@@ -13,8 +13,8 @@ import (
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
 
-// serve runs a Server on a real socket of the loopback until the returned
-// function, which gives its counters, or the test ends.
+// serve runs a Server on a loopback socket until the test ends. The returned
+// function stops it earlier and returns its counters.
 func serve(t *testing.T, cfg Config) (*Server, func() Stats) {
 	t.Helper()
 	conn, err := Listen(loopback, nil)
@@ -118,7 +118,7 @@ func TestRandomRequestsAreAnsweredExactlyOnLoopback(t *testing.T) {
 				c.send(bad[rnd.IntN(len(bad))])
 				wantBad++
 			}
-			// Over all of it and never the same: its answer might linger.
+			// Requests cover the whole session. None is repeated, because it might still be pending.
 			at := i*(n/300) + rnd.IntN(n/300)
 			if at%1000 == 777 {
 				at++
@@ -130,7 +130,7 @@ func TestRandomRequestsAreAnsweredExactlyOnLoopback(t *testing.T) {
 
 			c.send(moldcast.AppendRequest(nil, r))
 			got := c.receive()
-			// What is right is worked out here by itself: count, hole, head, size.
+			// The expected answer is computed here from the count, the hole, the head and the size.
 			k, size := 0, moldcast.HeaderSize
 			for k < int(r.Count) && at+k < n && (at+k)%1000 != 777 {
 				if size += moldcast.LengthSize + mixed(at+k); size > 1472 && k > 0 {

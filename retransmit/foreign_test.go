@@ -18,9 +18,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
-// foreign speaks SoupBinTCP as its specification has it, and shares no code
-// with package soup: it logs in for the next message, reads until the session
-// ends or most messages came, and returns them with whether it ended.
+// foreign is a SoupBinTCP client that shares no code with package soup. It logs in
+// for the next message, and reads until the session ends or it has most messages.
+// It returns the messages, and whether the session has ended.
 func foreign(addr string, next uint64, most int) (msgs [][]byte, ended bool, err error) {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -34,10 +34,10 @@ func foreign(addr string, next uint64, most int) (msgs [][]byte, ended bool, err
 	accepted := false
 	beat := time.Time{}
 	for len(msgs) < most {
-		if time.Since(beat) >= time.Second { // else it is taken for dead
+		if time.Since(beat) >= time.Second { // Without heartbeats the server would disconnect it.
 			beat = time.Now()
 			_ = conn.SetDeadline(beat.Add(time.Minute))
-			_, _ = conn.Write([]byte("\x00\x01R")) // if it fails, reading tells why
+			_, _ = conn.Write([]byte("\x00\x01R")) // The next read reports any failure.
 		}
 		var size [2]byte
 		if _, err := io.ReadFull(conn, size[:]); err != nil {
@@ -166,7 +166,7 @@ func TestStreamWorksOverTLS(t *testing.T) {
 	}
 	ends(s, StreamProtocol, 1)
 
-	cfg.Stall = 300 * time.Millisecond // for the handshake too: lest a machine be too slow for it, again
+	cfg.Stall = 300 * time.Millisecond // This also limits the handshake, so a slow machine must retry it.
 	s = tcp(t, cfg)
 	for limit := time.Now().Add(time.Minute); s.Stats().Ends[StreamStalled] == 0; {
 		if time.Now().After(limit) {

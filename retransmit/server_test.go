@@ -89,7 +89,7 @@ func ask(from netip.AddrPort, s moldcast.Session, first moldcast.Seq, count uint
 	return mcast.Datagram{Src: from, Data: moldcast.AppendRequest(nil, moldcast.Request{Session: s, First: first, Count: count})}
 }
 
-// checkConserved checks that every request has exactly one fate.
+// checkConserved checks that every request is counted exactly once.
 func checkConserved(t *testing.T, st Stats) {
 	t.Helper()
 	sum := st.Answered + uint64(st.Pending)
@@ -101,7 +101,7 @@ func checkConserved(t *testing.T, st Stats) {
 	}
 }
 
-// counted is the counters that are not zero, as text.
+// counted returns the counters that are not zero, as text.
 func counted(st Stats) string {
 	var b strings.Builder
 	for _, c := range st.Counters() {
@@ -207,7 +207,7 @@ type running struct {
 	stop func() error
 }
 
-// serving has a server run until stop, which answers with what Run did.
+// serving runs a server until stop is called, which returns the result of Run.
 func serving(run func(context.Context) error) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -231,8 +231,8 @@ func run(t testing.TB, cfg Config) running {
 	return running{s, conn, stop}
 }
 
-// send hands a batch over and returns when it has been dealt with: the empty
-// batch behind it is only read then.
+// send returns when the server has handled a batch. The server reads the empty
+// batch that follows only then.
 func (r running) send(in ...mcast.Datagram) {
 	for len(in) > 0 {
 		n := min(len(in), mcast.BatchSize)
@@ -280,7 +280,7 @@ func TestFailedDiskReadIsCountedAndLogged(t *testing.T) {
 	}
 }
 
-// alwaysCold claims to be cold also where it may read.
+// alwaysCold returns ErrCold even if it may read the disk.
 type alwaysCold struct{ *memView }
 
 func (alwaysCold) Append(dst []byte, _ moldcast.Seq, _, _ int, _ bool) ([]byte, int, error) {
@@ -348,8 +348,8 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// FuzzBatch: any datagram has exactly one fate, and an answer is one to what
-// was asked.
+// FuzzBatch checks that each datagram is counted once, and that each answer matches
+// its request.
 func FuzzBatch(f *testing.F) {
 	f.Add([]byte{}, uint16(5000), uint32(0x0a000001))
 	f.Add(ask(client1, s1, 1, 10).Data, uint16(5000), uint32(0x0a000001))

@@ -165,7 +165,7 @@ func TestSnapshotStreamReportsHolesAndReadErrors(t *testing.T) {
 		if y.done != 0 || len(y.state) != 32<<10 || len(y.got) != 0 || !strings.Contains(strings.Join(y.debug, "\n"), "snapshot cannot be read") {
 			t.Errorf("done %d, %d bytes, %q", y.done, len(y.state), y.debug)
 		}
-		// One that leaves in the middle, and one that never reads, leave nothing open.
+		// The snapshot is closed if a client leaves in the middle, or never reads.
 		v.broken = nil
 		z := askSnapshot(p, 0)
 		z.run(func() bool { return len(z.state) > 0 })

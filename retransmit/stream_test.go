@@ -22,8 +22,7 @@ import (
 
 var day1 = moldcast.Session([]byte("DAY1      "))
 
-// tape is a Recording in memory, and the only one there is: message q is
-// "message q", whatever is missing.
+// tape is a single Recording in memory. Its message q has the text "message q".
 type tape struct {
 	mu          sync.Mutex
 	first, head moldcast.Seq
@@ -32,8 +31,8 @@ type tape struct {
 	holes       []moldcast.Hole
 	padding     int // the most spaces after a message
 	fail        error
-	cold        moldcast.Seq  // what is below is on disk
-	disk        time.Duration // that a read there takes
+	cold        moldcast.Seq  // the messages below it are on disk
+	disk        time.Duration // the duration of a disk read
 	next        *tape         // another take
 }
 
@@ -141,13 +140,13 @@ func world(t *testing.T, v *tape, cfg StreamConfig, fn func(t *testing.T, s *Str
 	world2(t, v, cfg, fn)
 }
 
-// world2 is world of any Recordings.
+// world2 is like world, but accepts any Recordings.
 func world2(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *testing.T, s *StreamServer, p *pipes)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { serveInMemory(t, v, cfg, fn) })
 }
 
-// serveInMemory is world2 in a bubble that is there already.
+// serveInMemory is like world2, but runs in an existing synctest bubble.
 func serveInMemory(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *testing.T, s *StreamServer, p *pipes)) {
 	t.Helper()
 	p := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
@@ -173,7 +172,7 @@ func serveInMemory(t *testing.T, v Recordings, cfg StreamConfig, fn func(t *test
 	}
 }
 
-// client reads a stream to its end, whatever that is.
+// client reads a stream until it ends for any reason.
 type client struct {
 	conn  net.Conn
 	m     *soup.Client
@@ -257,7 +256,7 @@ func (c *client) event(e soup.Event) {
 	}
 }
 
-// check compares what came with what the tape holds of [first, next).
+// check compares the received messages with the range [first, next) of the tape.
 func (c *client) check(t *testing.T, first, next moldcast.Seq) {
 	t.Helper()
 	if c.first != first || len(c.got) != int(next-first) {
@@ -330,7 +329,7 @@ func TestStreamWaitsAtAGapAndEndsAtAHole(t *testing.T) {
 			t.Errorf("end %d", c.end)
 		}
 	})
-	// Filled after all, it goes on.
+	// The stream continues when the gap is filled.
 	v = &tape{first: 1, head: 100, growing: true, holes: []moldcast.Hole{hole}}
 	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
 		a := connect(p, soup.Login{Session: day1, Seq: 1})
@@ -340,8 +339,8 @@ func TestStreamWaitsAtAGapAndEndsAtAHole(t *testing.T) {
 		}()
 		a.run(nil).check(t, 1, 100)
 	})
-	// That the end is on record makes no hole of what is being repaired; that
-	// nobody repairs it any more does.
+	// A gap is not a hole just because the session has ended. It becomes one when
+	// the capture stops repairing it.
 	for _, repaired := range []bool{true, false} {
 		v = &tape{first: 1, head: 100, end: 100, growing: true, holes: []moldcast.Hole{hole}}
 		world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
@@ -375,7 +374,7 @@ func TestStalledReaderIsDisconnected(t *testing.T) {
 		if _, err := lazy.conn.Write(lazy.m.Output(0)); err != nil {
 			t.Fatal(err)
 		}
-		// It takes some, which ends within a frame.
+		// The client reads a little, and stops within a frame.
 		head := make([]byte, 1000)
 		n := 0
 		for n < len(head) {
@@ -562,7 +561,7 @@ func TestStreamStopSendsTheRest(t *testing.T) {
 	world(t, v, StreamConfig{}, func(t *testing.T, s *StreamServer, p *pipes) {
 		c = connect(p, soup.Login{Session: day1, Seq: 1})
 		go func() { c.run(nil); close(ended) }()
-		<-time.After(1003 * time.Millisecond) // between two looks
+		<-time.After(1003 * time.Millisecond) // between two polls
 		v.set(func() { v.head, v.end = 500, 500 })
 	})
 	if c.check(t, 1, 500); c.end != 500 {

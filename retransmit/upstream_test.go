@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// lacking is a blockless view that lacks [500, 600) until it is filled.
+// lacking is a view in memory that lacks [500, 600) until it is filled.
 type lacking struct {
 	*memView
 	mu     sync.Mutex

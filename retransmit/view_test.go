@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// memView is a View in memory: message q of a session is the framed form of
-// what size and fill say, held or not, hot or cold.
+// memView is a View in memory. Its functions decide which messages are missing, and
+// which need a disk read.
 type memView struct {
 	first, head moldcast.Seq
 	offsets     []int // of message first+i in framed; one more at the end
@@ -21,11 +21,11 @@ type memView struct {
 	entered     chan struct{}           // signals each cold read
 	release     chan struct{}           // waited for in each cold read
 	coldReads   atomic.Int64
-	block       func(moldcast.Seq) any // nil: each message is its own
+	block       func(moldcast.Seq) any // nil gives each message its own block
 }
 
-// newMemView holds n messages from first, of size(i) bytes each; message q
-// begins with q, as far as it has room.
+// newMemView returns n messages from first on, each of size(i) bytes. A message
+// begins with as much of its sequence number as fits.
 func newMemView(first moldcast.Seq, n int, size func(i int) int) *memView {
 	v := &memView{first: first, head: first + moldcast.Seq(n), offsets: []int{0}}
 	var buf [8]byte

@@ -22,8 +22,8 @@ func listenBoth(t *testing.T, lines []ListenConfig) [2]*Inbox {
 	return [2]*Inbox{open(t, UDPBackend, lines...), open(t, RingBackend, lines...)}
 }
 
-// agree checks that both back ends receive the same datagrams, until ends of them
-// began with "end". The form of want is "line:first 20 bytes".
+// agree checks that both back ends receive the same datagrams. It stops after the
+// given number of "end" datagrams. The form of want is "line:first 20 bytes".
 func agree(t *testing.T, both [2]*Inbox, ends int, want []string) {
 	t.Helper()
 	slices.Sort(want)
@@ -113,7 +113,7 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	send(frame(one, port, "padded", func(u *udpFrame) { u.padding = 12 }))
 	send(frame(one, port, "unsummed", func(u *udpFrame) { u.noChecksum = true }))
 	send(frame(one, port, "whole", func(u *udpFrame) { u.fragment = 0x4000 }))
-	// Not to be received.
+	// These must not be received.
 	send(frame("239.77.0.4", port, "other group", nil), frame(one, 5002, "other port", nil))
 	send(frame(only, port, "other source", func(u *udpFrame) { u.src = address("10.77.0.8", 1) }))
 	damaged := frame(one, port, "bad checksum", nil)
@@ -124,7 +124,7 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	send(frame(one, port, "from a group", func(u *udpFrame) { u.src = address(two, 1) }))
 	send(frame(one, port, "from loopback", func(u *udpFrame) { u.src = address("127.0.0.1", 1) }))
 	va.raw(append(ethernetTo([6]byte{2, 0, 0, 0, 0, 0x55}), frame(one, port, "another host's", nil)...))
-	// Fragments: in order, not so, twice, some of other groups, one missing.
+	// Fragments come in order, reordered, duplicated, for other groups, and incomplete.
 	send(fragments(frame(one, port, long("fragments", 4000), nil), 1, 1480)...)
 	backwards := fragments(frame(two, port, long("backwards", 5000), nil), 2, 1480)
 	slices.Reverse(backwards)
@@ -138,15 +138,15 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	bad := frame(one, port, long("bad fragments", 3000), nil)
 	bad[2000]++
 	send(fragments(bad, 8, 1480)...)
-	// VLANs: priority is no VLAN, others are not this interface's.
+	// A priority tag is not a VLAN. Packets of real VLANs belong to other interfaces.
 	va.send([][]byte{frame(one, port, "priority", nil)}, 5<<13)
 	va.send([][]byte{frame(one, port, "VLAN 100", nil)}, 100)
 	want := []string{
 		"A:plain", "B:plain", "C:plain", "D:plain", "A:", "A:" + long("full", 20), "A:options", "A:padded", "A:unsummed", "A:whole",
 		"A:" + long("fragments", 20), "B:" + long("backwards", 20), "A:small fragments", "A:" + long("twice", 20), "A:" + long("huge", 20), "A:priority",
 	}
-	// Sockets: from the other end of the cable, and from this host itself.
-	// What loops back has an end of its own: a ring receives it by another way.
+	// Sockets send from the other end of the cable, and from this host itself.
+	// Looped packets need their own end mark, because they bypass the ring.
 	for _, dev := range []string{"va", "vb"} {
 		s := must[*Conn](t)(Dial(SendConfig{Addr: address(one, port), Interface: dev}))
 		defer s.Close()
@@ -288,14 +288,14 @@ func TestEachLineGetsASuitableBackend(t *testing.T) {
 			t.Errorf("%s: got %v, %v", c.name, got, err)
 		}
 	}
-	// Without the right: an error that says what is missing, or sockets.
+	// Without CAP_NET_RAW, RingBackend fails with an explanation, and Auto uses UDP.
 	drop := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var caps [2]unix.CapUserData
 	if err := unix.Capget(&drop, &caps[0]); err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan struct{})
-	go func() { // capabilities are the thread's
+	go func() { // Capabilities belong to a thread.
 		defer close(done)
 		lockForever()
 		caps[0].Effective &^= 1 << unix.CAP_NET_RAW

@@ -197,7 +197,7 @@ func TestConnReceivesOnlyItsOwnGroup(t *testing.T) {
 		if got := read(t, s, 1, 16); string(got[0].Data) != want {
 			t.Errorf("%v receives %q", s.LocalAddr(), got[0].Data)
 		}
-		// Nor what others joined on another interface.
+		// The socket also ignores a group that others joined on another interface.
 		if all, err := unix.GetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL); all != 0 || err != nil {
 			t.Errorf("IP_MULTICAST_ALL is %d, %v", all, err)
 		}

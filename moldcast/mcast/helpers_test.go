@@ -18,7 +18,7 @@ func must[T any](t testing.TB) func(T, error) T {
 	}
 }
 
-// buffers are n empty datagrams to read into.
+// buffers returns n empty datagrams to read into.
 func buffers(n, size int) []Datagram {
 	ds := make([]Datagram, n)
 	for i := range ds {

@@ -125,9 +125,9 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 		}
 		for _, b := range [][]byte{want, got} {
 			copy(b[18:], []byte{0, 0})   // identification
-			copy(b[24:], []byte{0, 0})   // its checksum with it
-			copy(b[34:36], []byte{0, 0}) // each its own source port
-			copy(b[40:42], []byte{0, 0}) // a card's business with the other
+			copy(b[24:], []byte{0, 0})   // the IP checksum, which covers it
+			copy(b[34:36], []byte{0, 0}) // the source port, which differs between sockets
+			copy(b[40:42], []byte{0, 0}) // the UDP checksum, which the kernel may leave to the card
 		}
 		if !bytes.Equal(got, want) {
 			t.Errorf("%d bytes:\n got %x\nwant %x", size, got[:42], want[:42])
@@ -151,7 +151,7 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 			t.Fatalf("datagram %d: %d bytes from %v, want %d from %v", i, len(d.Data), d.Src, len(batch[i]), packet.LocalAddr())
 		}
 	}
-	// An MTU that shrinks meanwhile.
+	// The MTU shrinks while the socket is open.
 	ip(t, "link set va mtu 1000")
 	ip(t, "link set vb mtu 1000")
 	if n := must[int](t)(packet.Send(batch[:4])); n != 4 {

@@ -69,7 +69,7 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 	}
 }
 
-// igmpReports are the IGMP reports that go by on an interface.
+// igmpReports receives the IGMP reports on an interface.
 type igmpReports struct{ fd int }
 
 func igmp(t *testing.T, dev string) *igmpReports {

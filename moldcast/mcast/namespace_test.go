@@ -20,11 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nested says that the test runs in namespaces of its own, made by itself.
+// nested marks the child process that runs a test in new namespaces.
 const nested = "MOLDTAPE_TEST_NESTED"
 
-// inNamespace runs the test again in a user and a network namespace of its own,
-// where it may do everything; ok is true in there.
+// inNamespace runs the test again in new user and network namespaces, where it has
+// all privileges. It returns true only within them.
 func inNamespace(t *testing.T) (ok bool) {
 	t.Helper()
 	if os.Getenv(nested) != "" {
@@ -65,8 +65,8 @@ func inNamespace(t *testing.T) (ok bool) {
 	return false
 }
 
-// ip runs ip(8), or ends the test: that a kernel has no such device is no
-// fault, anything else is.
+// ip runs ip(8). It skips the test if the kernel lacks the type of device, and
+// fails it after any other error.
 func ip(t *testing.T, args string) {
 	t.Helper()
 	out, err := exec.Command("ip", strings.Fields(args)...).CombinedOutput()
@@ -86,8 +86,8 @@ func write(t *testing.T, file, value string) {
 	}
 }
 
-// cable makes the two ends of a cable, va and vb, with addresses; a host that
-// has both takes what it sent itself for forged, unless accept_local is set.
+// cable creates the veth pair va and vb with addresses. It sets accept_local, because
+// the kernel would otherwise drop packets from its own addresses as forged.
 func cable(t *testing.T) {
 	t.Helper()
 	ip(t, "link set lo up")
@@ -104,7 +104,7 @@ func cable(t *testing.T) {
 	untilRunning(t, "va", "vb")
 }
 
-// untilRunning waits until interfaces carry packets: a new one drops them.
+// untilRunning waits until interfaces carry packets. A new one drops them at first.
 func untilRunning(t *testing.T, devs ...string) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
@@ -118,7 +118,7 @@ func untilRunning(t *testing.T, devs ...string) {
 	}
 }
 
-// injector puts frames on an interface, as they are.
+// injector sends raw frames on an interface.
 type injector struct {
 	t     *testing.T
 	fd    int
@@ -178,8 +178,8 @@ func fragments(packet []byte, id uint16, size int) (out [][]byte) {
 	return out
 }
 
-// segments sends payload as one super-packet of datagrams of size bytes; false
-// where the kernel has no such thing.
+// segments sends payload with UDP_SEGMENT, in datagrams of size bytes. It returns
+// false if the kernel does not support that.
 func segments(t *testing.T, s *Conn, payload []byte, size int) bool {
 	t.Helper()
 	if err := unix.SetsockoptInt(s.fd, unix.SOL_UDP, unix.UDP_SEGMENT, size); err != nil {
@@ -196,13 +196,13 @@ func address(s string, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(netip.MustParseAddr(s), port)
 }
 
-// lockForever keeps a goroutine on a thread that ends with it: what was
-// changed in the thread is not to be met again.
+// lockForever makes the thread end with its goroutine, so that no other goroutine
+// inherits changes to the thread.
 func lockForever() { runtime.LockOSThread() }
 
 func textLog(b io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
 
-// syncBuffer is a log that may be looked at while it is written.
+// syncBuffer is a log that may be read while it is written.
 type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

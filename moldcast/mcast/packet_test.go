@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// udpFrame is an IPv4 UDP datagram as it lies behind a link header.
+// udpFrame describes an IPv4 UDP packet without its link header.
 type udpFrame struct {
 	src, dst   netip.AddrPort
 	options    []byte // of IP, a multiple of 4 bytes
@@ -169,8 +169,8 @@ func fixHeader(ip []byte) {
 	binary.BigEndian.PutUint16(ip[10:], ^slowSum(ip[:max(int(ip[0]&15)*4, 20)]))
 }
 
-// FuzzParse: an IP packet of any content is read within its bounds, and what
-// comes out of it lies in it.
+// FuzzParse checks that any IP packet is read within its bounds, and that the
+// payload is a part of it.
 func FuzzParse(f *testing.F) {
 	for _, change := range []func(*udpFrame){
 		nil,

@@ -100,8 +100,8 @@ func step(t *testing.T, out *strings.Builder, c *Client, line string) {
 	}
 }
 
-// drive gives b to c and prints what came, one message a line, so that it does
-// not depend on how events gather them.
+// drive passes b to c and prints the events. Each message gets its own line, so the
+// output does not depend on how messages are batched.
 func drive(out *strings.Builder, c *Client, now moldcast.Instant, b []byte) error {
 	for len(b) > 0 {
 		n, events, err := c.Receive(now, b)

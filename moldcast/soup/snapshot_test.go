@@ -14,7 +14,7 @@ import (
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
-// acceptedFrame is A.
+// acceptedFrame returns a Login Accepted frame.
 func acceptedFrame(seq uint64) []byte {
 	return appendFrame(nil, typeAccepted, "DAY1      "+fmt.Sprintf("%20d", seq))
 }
@@ -136,7 +136,7 @@ func TestSnapshotThatDiffersFromItsAnnouncementIsAnError(t *testing.T) {
 			}
 		}
 	}
-	// To who did not ask, an unsequenced packet is out of turn, as ever.
+	// An unsequenced packet is an error if the client did not request a snapshot.
 	var out strings.Builder
 	if err := drive(&out, NewClient(0, Login{Session: Blank}), 0, AppendSnapshot(acceptedFrame(7), begin)); !errors.Is(err, ErrType) {
 		t.Errorf("not asked: %v", err)
@@ -165,7 +165,7 @@ func TestSnapshotPacketsDoNotAllocate(t *testing.T) {
 	}
 }
 
-// What is parsed is what was appended, and nothing else is taken.
+// Only packets that AppendSnapshot can produce are parsed.
 func FuzzSnapshot(f *testing.F) {
 	for _, p := range []SnapshotPacket{
 		{Kind: SnapshotNone}, {Kind: SnapshotBegin, Seq: 7, Size: 9, Sum: [32]byte{1, 31: 2}},

@@ -152,7 +152,7 @@ func FuzzClient(f *testing.F) {
 		if strings.Contains(whole.String(), "untyped") {
 			t.Error(whole.String())
 		}
-		for first := range 5 { // so many bytes, then two at a time
+		for first := range 5 { // The first chunk has this size, and the others have two bytes.
 			var cut strings.Builder
 			c := NewClient(0, Login{Session: Blank, Seq: 7})
 			k := min(first, len(b))
@@ -182,7 +182,7 @@ func FuzzServer(f *testing.F) {
 	})
 }
 
-// BenchmarkData frames messages for a stream, and takes them from it again.
+// BenchmarkData frames messages for a stream, and parses them again.
 func BenchmarkData(b *testing.B) {
 	for _, size := range []int{40, 400} {
 		var framed []byte
