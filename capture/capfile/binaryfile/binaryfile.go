@@ -1,11 +1,11 @@
-// Package binaryfile reads and writes NASDAQ's BinaryFILE framing: each
-// message behind its length, a big-endian u16; a length of zero ends the file.
+// Package binaryfile reads and writes Nasdaq's BinaryFILE format. Each message
+// follows its length, which is a big-endian u16. A length of zero ends the file.
 //
 //	{ length u16, payload }…  [ 00 00 ]
 //
-// Whole days as NASDAQ publishes them end with the zero, excerpts just end.
-// Both are read; the Writer writes none, so that an excerpt comes out as it
-// went in. A message of length zero cannot be carried: it would be the end.
+// Nasdaq's files of whole days end with the zero length, but excerpts do not. The
+// Reader accepts both. The Writer omits it, so an excerpt is written back unchanged.
+// The format cannot hold an empty message.
 package binaryfile
 
 import (
@@ -19,17 +19,17 @@ import (
 // MaxMessage is the longest message of a file.
 const MaxMessage = 65535
 
-// What reading and writing can find wrong.
+// The errors of reading and writing.
 var (
 	ErrCut     = errors.New("the file ends inside a message")
-	ErrEmpty   = errors.New("BinaryFILE cannot carry an empty message: its zero length means the end; use ndjson")
-	ErrTooLong = errors.New("message longer than 65535 bytes")
+	ErrEmpty   = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
+	ErrTooLong = errors.New("the message is longer than 65535 bytes")
 )
 
-// Error says where a file is wrong. Err is ErrCut or the error of the
+// Error is a read error with its position. Err is ErrCut or the error of the
 // underlying reader.
 type Error struct {
-	Pos int64 // of the message's length, bytes from the start of the content
+	Pos int64 // of the length field, in bytes from the start
 	Err error
 }
 
@@ -45,19 +45,19 @@ type Reader struct {
 	ended bool
 }
 
-// NewReader reads r.
+// NewReader returns a Reader of r.
 func NewReader(r io.Reader) *Reader {
 	return &Reader{br: bufio.NewReaderSize(r, MaxMessage+2+1)}
 }
 
-// Pos is the byte position of the message to come; after the end, of the end.
+// Pos returns the byte position of the next message, or of the end.
 func (r *Reader) Pos() int64 { return r.pos }
 
-// Ended reports whether the zero length of the end was read.
+// Ended reports whether a zero length has ended the file.
 func (r *Reader) Ended() bool { return r.ended }
 
-// Next is the next message, 1 to 65535 bytes, valid until the next call. It
-// ends with io.EOF or an *Error, which then stays.
+// Next returns the next message, which is valid until the next call. The error
+// is io.EOF or an *Error, and all later calls return it again.
 func (r *Reader) Next() ([]byte, error) {
 	if r.err != nil {
 		return nil, r.err
@@ -78,7 +78,7 @@ func (r *Reader) Next() ([]byte, error) {
 	if err != nil {
 		return nil, r.fail(len(b), err)
 	}
-	_, _ = r.br.Discard(2 + n) // leaves b as it is until the next Peek
+	_, _ = r.br.Discard(2 + n) // b stays valid until the next Peek.
 	r.pos += int64(2 + n)
 	return b[2 : 2+n : 2+n], nil
 }
@@ -95,18 +95,18 @@ func (r *Reader) fail(got int, err error) error {
 	return r.err
 }
 
-// Rest reads to the end of what underlies r and tells how many bytes follow
-// the zero length. Not for a pipe, whose end may never come.
+// Rest counts the bytes after the zero length. It reads to the end of the input,
+// so it may block on a pipe.
 func (r *Reader) Rest() (int64, error) { return io.Copy(io.Discard, r.br) }
 
-// Writer writes messages. It buffers: Flush at the end.
+// Writer writes messages. It buffers, so call Flush at the end.
 type Writer struct{ bw *bufio.Writer }
 
-// NewWriter writes to w.
+// NewWriter returns a Writer to w.
 func NewWriter(w io.Writer) *Writer { return &Writer{bw: bufio.NewWriterSize(w, 1<<16)} }
 
-// Write writes one message of 1 to 65535 bytes: ErrEmpty, ErrTooLong, or the
-// error of the underlying writer.
+// Write writes one message of 1 to 65535 bytes. The error is ErrEmpty,
+// ErrTooLong, or that of the underlying writer.
 func (w *Writer) Write(msg []byte) error {
 	switch {
 	case len(msg) == 0:
@@ -114,7 +114,7 @@ func (w *Writer) Write(msg []byte) error {
 	case len(msg) > MaxMessage:
 		return ErrTooLong
 	}
-	// Not a local array, which would be allocated.
+	// A local array for the length would escape to the heap.
 	if err := w.bw.WriteByte(byte(len(msg) >> 8)); err != nil {
 		return err
 	}
@@ -125,5 +125,5 @@ func (w *Writer) Write(msg []byte) error {
 	return err
 }
 
-// Flush writes out what is buffered.
+// Flush writes the buffered data.
 func (w *Writer) Flush() error { return w.bw.Flush() }

@@ -23,7 +23,7 @@ func readAll(r *Reader) (msgs [][]byte, err error) {
 	}
 }
 
-func TestRead(t *testing.T) {
+func TestReaderStopsAtTheEndOrAFault(t *testing.T) {
 	long := append([]byte{0xFF, 0xFF}, make([]byte, MaxMessage)...)
 	for _, c := range []struct {
 		name  string
@@ -59,7 +59,7 @@ func TestRead(t *testing.T) {
 					t.Errorf("got %v, want %v at byte %d", err, c.err, c.pos)
 				}
 				if _, again := r.Next(); again != err {
-					t.Errorf("the error does not stay: %v", again)
+					t.Errorf("the error is not repeated: %v", again)
 				}
 			}
 		})
@@ -76,7 +76,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-func TestWrite(t *testing.T) {
+func TestWriterRefusesEmptyAndLongMessages(t *testing.T) {
 	var b bytes.Buffer
 	w := NewWriter(&b)
 	if err := w.Write(nil); !errors.Is(err, ErrEmpty) {
@@ -148,7 +148,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestAllocs(t *testing.T) {
+func TestMessagesDoNotAllocate(t *testing.T) {
 	in := bytes.Repeat([]byte{0, 3, 1, 2, 3}, 5000)
 	r := NewReader(bytes.NewReader(in))
 	w := NewWriter(io.Discard)

@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// fast reads a line that is in the very form that Append gives it, some five
-// times as fast as the general way; false where it is in any other.
+// fast reads a line that has exactly the form that Append writes, and returns
+// false for any other. It is about five times as fast as parse.
 func fast(b []byte) (m Message, ok bool) {
 	var n uint64
 	if b, ok = cut(b, `{"seq":`); !ok {
@@ -26,7 +26,7 @@ func fast(b []byte) (m Message, ok bool) {
 		return m, false
 	}
 	m.Arrival = m.Time
-	if rest, has := cut(b, `,"heard":`); has {
+	if rest, has := cut(b, `,"arrival":`); has {
 		if m.Arrival, b, ok = fastTime(rest); !ok {
 			return m, false
 		}
@@ -69,7 +69,7 @@ func cut(b []byte, lead string) ([]byte, bool) {
 	return b[len(lead):], true
 }
 
-// number reads at most so many figures, the first of which is 0 only alone.
+// number reads a decimal number of up to most digits, without leading zeros.
 func number(b []byte, most int) (n uint64, rest []byte, ok bool) {
 	i := 0
 	for i < len(b) && b[i] >= '0' && b[i] <= '9' {
@@ -82,7 +82,7 @@ func number(b []byte, most int) (n uint64, rest []byte, ok bool) {
 	return n, b[i:], i == 1 || i > 0 && b[0] != '0'
 }
 
-// fastTime reads a time in UTC, or null.
+// fastTime reads a time or null.
 func fastTime(b []byte) (moldcast.Stamp, []byte, bool) {
 	if rest, ok := cut(b, "null"); ok {
 		return 0, rest, true
@@ -99,5 +99,5 @@ func fastTime(b []byte) (moldcast.Stamp, []byte, bool) {
 		return 0, b, false
 	}
 	s := moldcast.StampOf(t)
-	return s, b[end+2:], s != 0 // 0 means none: the general way refuses it
+	return s, b[end+2:], s != 0 // parse reports the error for 0.
 }

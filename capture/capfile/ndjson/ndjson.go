@@ -1,12 +1,15 @@
-// Package ndjson writes and reads messages as JSON, one object a line:
+// Package ndjson reads and writes messages as JSON, with one object on each line:
 //
-//	{"seq":7,"time":"2016-09-13T20:50:31.523595Z","heard":"…","line":1,"flags":["repaired"],"data":"AAEC"}
+//	{"seq":7,"time":"2016-09-13T20:50:31.523595Z","arrival":"…","line":1,"flags":["repaired"],"data":"AAEC"}
 //
-// heard stands only where it differs from time, line only where it is not 0
-// (255 is a retransmission). flags are "repaired" (the message answered a
-// request) and "more" (the next message came in the same packet). data is the
-// payload in standard base64. A time of null is none. Reading back what was
-// written restores all of it.
+//	seq      the sequence number
+//	time     the time for a replay, in RFC 3339; null if it is unknown
+//	arrival  when the message was received; omitted if it equals time
+//	line     the line that delivered it; 255 is a retransmission, and 0 is omitted
+//	flags    "repaired" if it answered a request; "more" if the next message is in the same packet
+//	data     the message in standard base64
+//
+// The Reader requires only data, and ignores unknown fields. It restores everything that Append wrote.
 package ndjson
 
 import (
@@ -26,12 +29,12 @@ import (
 
 // Message is one line.
 type Message struct {
-	Seq     moldcast.Seq // 0: the line named none
+	Seq     moldcast.Seq // 0 if the line has none
 	Time    moldcast.Stamp
 	Arrival moldcast.Stamp
 	Line    uint8
 	Flags   moldcast.PieceFlags
-	More    bool // the next message came in the same packet
+	More    bool // The next message is in the same packet.
 	Data    []byte
 }
 
@@ -42,7 +45,7 @@ func Append(dst []byte, m Message) []byte {
 	dst = append(dst, `,"time":`...)
 	dst = appendTime(dst, m.Time)
 	if m.Arrival != m.Time {
-		dst = append(dst, `,"heard":`...)
+		dst = append(dst, `,"arrival":`...)
 		dst = appendTime(dst, m.Arrival)
 	}
 	if m.Line != 0 {
@@ -76,10 +79,10 @@ func appendTime(dst []byte, s moldcast.Stamp) []byte {
 // BOM is the byte order mark that some programs put at the start of UTF-8.
 const BOM = "\xef\xbb\xbf"
 
-// MaxLine bounds a line: base64 of the longest message, and room.
+// MaxLine bounds a line. It is enough for the longest message in base64.
 const MaxLine = 256 << 10
 
-// LineError says where a file is wrong.
+// LineError is a fault in a file, with its position.
 type LineError struct {
 	Pos  int64 // byte position of the line
 	Line int64 // its number, from 1
@@ -90,13 +93,13 @@ func (e *LineError) Error() string { return fmt.Sprintf("byte %d (line %d): %v",
 
 func (e *LineError) Unwrap() error { return e.Err }
 
-// What a line can be besides wrong JSON.
+// The faults of a line, apart from invalid JSON.
 var (
-	ErrLineTooLong = errors.New("line longer than 256 KiB")
+	ErrLineTooLong = errors.New("the line is longer than 256 KiB")
 	ErrCut         = errors.New("the file ends inside a line")
-	ErrNoData      = errors.New("no data")
-	ErrTime        = errors.New("time outside 1678..2262")
-	ErrTimeZero    = errors.New("time 1970-01-01T00:00:00Z cannot be kept, it means that there is none: leave it out, or give another")
+	ErrNoData      = errors.New(`the field "data" is missing`)
+	ErrTime        = errors.New("the time is outside the years 1679..2261")
+	ErrTimeZero    = errors.New("the time 1970-01-01T00:00:00Z cannot be stored; omit it or use another")
 )
 
 // Reader reads lines.
@@ -107,23 +110,23 @@ type Reader struct {
 	err  error
 }
 
-// NewReader reads r.
+// NewReader returns a Reader of r.
 func NewReader(r io.Reader) *Reader { return &Reader{br: bufio.NewReaderSize(r, MaxLine)} }
 
-// Pos is the byte position of the line to come, and its number.
+// Pos returns the byte position and the number of the next line.
 func (r *Reader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
 
 type wire struct {
 	Seq     json.RawMessage `json:"seq"`
 	Time    json.RawMessage `json:"time"`
-	Arrival json.RawMessage `json:"heard"`
+	Arrival json.RawMessage `json:"arrival"`
 	Line    json.RawMessage `json:"line"`
 	Flags   json.RawMessage `json:"flags"`
 	Data    json.RawMessage `json:"data"`
 }
 
-// Next gives the next message; empty lines are passed. It ends with io.EOF, a
-// *LineError or the error of the underlying reader, which then stays.
+// Next returns the next message, and skips empty lines. The error is io.EOF, a
+// *LineError or that of the underlying reader. All later calls return it again.
 func (r *Reader) Next() (Message, error) {
 	for r.err == nil {
 		b, err := r.br.ReadSlice('\n')
@@ -153,7 +156,7 @@ func (r *Reader) Next() (Message, error) {
 		}
 		m, bad := parse(text)
 		if bad != nil {
-			if err == io.EOF { // the last line, without its end: cut, not wrong
+			if err == io.EOF { // A last line without a newline was probably truncated.
 				bad = fmt.Errorf("%w (%v)", ErrCut, bad)
 			}
 			r.err = &LineError{at, r.line, bad}
@@ -198,7 +201,7 @@ func parse(b []byte) (m Message, err error) {
 	}
 	m.Arrival = m.Time
 	if len(w.Arrival) > 0 {
-		if m.Arrival, err = stamp("heard", w.Arrival); err != nil {
+		if m.Arrival, err = stamp("arrival", w.Arrival); err != nil {
 			return Message{}, err
 		}
 	}
@@ -221,7 +224,7 @@ func parse(b []byte) (m Message, err error) {
 	return m, nil
 }
 
-// given: a member that is there, and not null.
+// given reports whether a field is present and not null.
 func given(v json.RawMessage) bool { return len(v) > 0 && string(v) != "null" }
 
 func wrong(member string, v json.RawMessage, want string) error {
@@ -233,13 +236,13 @@ func wrong(member string, v json.RawMessage, want string) error {
 	return fmt.Errorf("%s is %s: want %s", member, text, want)
 }
 
-// notJSON says in a file's words what is wrong with a line.
+// notJSON describes an error of the JSON decoder without naming Go types.
 func notJSON(err error) error {
 	var s *json.SyntaxError
 	if errors.As(err, &s) {
-		return fmt.Errorf("no JSON object: at its byte %d: %s", s.Offset, s.Error())
+		return fmt.Errorf("invalid JSON at byte %d of the line: %s", s.Offset, s.Error())
 	}
-	return errors.New("no JSON object: a line is {\"seq\":…,\"data\":…}")
+	return errors.New("the line is not a JSON object; want {\"seq\":…,\"data\":…}")
 }
 
 func stamp(member string, v json.RawMessage) (moldcast.Stamp, error) {

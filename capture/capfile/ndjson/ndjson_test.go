@@ -13,14 +13,14 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestForm(t *testing.T) {
+func TestAppendWritesTheDocumentedForm(t *testing.T) {
 	got := string(Append(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
 	want := `{"seq":484311999,"time":"2016-09-13T20:50:31.523595Z","flags":[],"data":"AAEC"}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
 	got = string(Append(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
-	want = `{"seq":1,"time":"1970-01-01T00:00:00.000000001Z","heard":"1970-01-01T00:00:00.000000002Z","line":255,"flags":["repaired","more"],"data":""}` + "\n"
+	want = `{"seq":1,"time":"1970-01-01T00:00:00.000000001Z","arrival":"1970-01-01T00:00:00.000000002Z","line":255,"flags":["repaired","more"],"data":""}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
@@ -33,7 +33,7 @@ func TestRoundTrip(t *testing.T) {
 			m := Message{
 				Seq:     moldcast.Seq(rapid.Uint64().Draw(t, "seq")),
 				Time:    stamp.Draw(t, "time"),
-				Arrival: stamp.Draw(t, "heard"),
+				Arrival: stamp.Draw(t, "arrival"),
 				Line:    rapid.Uint8().Draw(t, "line"),
 				Flags:   moldcast.PieceFlags(rapid.Uint8Range(0, 1).Draw(t, "flags")),
 				More:    rapid.Bool().Draw(t, "more"),
@@ -64,7 +64,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-func TestFaults(t *testing.T) {
+func TestFaultsNameTheirPosition(t *testing.T) {
 	good := `{"seq":1,"time":null,"flags":[],"data":"AA=="}` + "\n"
 	for _, c := range []struct {
 		name, in string
@@ -78,7 +78,7 @@ func TestFaults(t *testing.T) {
 		{"time", good + `{"seq":2,"time":"0001-01-01T00:00:00Z","data":""}` + "\n", ErrTime, 47},
 		{"flag", good + `{"seq":2,"flags":["new"],"data":""}` + "\n", nil, 47},
 		{"text", good + "seq 2\n", nil, 47},
-		{"heard", good + `{"seq":2,"heard":"now","data":""}` + "\n", nil, 47},
+		{"arrival", good + `{"seq":2,"arrival":"now","data":""}` + "\n", nil, 47},
 	} {
 		r := NewReader(strings.NewReader(c.in))
 		if _, err := r.Next(); err != nil {
@@ -90,10 +90,10 @@ func TestFaults(t *testing.T) {
 			t.Errorf("%s: %v, want %v at byte %d", c.name, err, c.want, c.pos)
 		}
 		if _, again := r.Next(); again != err {
-			t.Errorf("%s: the fault does not stay: %v", c.name, again)
+			t.Errorf("%s: the error is not repeated: %v", c.name, again)
 		}
 	}
-	// What other programs write: no flags, other order, the last line open.
+	// Other programs may omit flags and the last newline, and reorder the fields.
 	r := NewReader(strings.NewReader(` {"data":"AQ==", "seq":5, "extra":1}`))
 	if m, err := r.Next(); err != nil || m.Seq != 5 || len(m.Data) != 1 {
 		t.Errorf("%+v, %v", m, err)
@@ -121,10 +121,10 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// What the fast way reads, the general way reads the same.
+// Both parsers give the same result for every line that fast accepts.
 func FuzzFast(f *testing.F) {
 	f.Add(bytes.TrimSpace(Append(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
-	f.Add([]byte(`{"seq":0,"time":null,"heard":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
+	f.Add([]byte(`{"seq":0,"time":null,"arrival":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
 	f.Add([]byte(`{"seq":1,"time":"1970-01-01T00:00:00Z","flags":[],"data":""}`))
 	f.Add([]byte(`{"seq":07,"time":null,"flags":[],"data":"AA=="}`))
 	f.Add([]byte("{\"seq\":7,\"time\":null,\"flags\":[],\"data\":\"AA\r\n==\"}"))
@@ -140,7 +140,6 @@ func FuzzFast(f *testing.F) {
 	})
 }
 
-// Every line that was written is read the fast way.
 func TestFastReadsWhatIsWritten(t *testing.T) {
 	for _, m := range []Message{
 		{Seq: 1, Data: []byte{}},

@@ -31,6 +31,8 @@ var allowed = map[string][]string{
 	"capture/capfile":            {"moldcast", "capture/capfile/binaryfile", "capture/capfile/ndjson"},
 	"capture/capfile/binaryfile": {"moldcast"},
 	"capture/capfile/ndjson":     {"moldcast"},
+	"capture/exporter":           {"moldcast", "capture/capfile", "store"},
+	"capture/importer":           {"moldcast", "moldcast/arbiter", "moldcast/gap", "moldcast/itch", "capture", "capture/capfile", "capture/capfile/binaryfile", "capture/capfile/ndjson", "store"},
 	"moldcast/itch":              {"moldcast"},
 	"retransmit/credentials":     {"moldcast/soup"},
 	"store":                      {"moldcast", "store/block"},

@@ -49,6 +49,18 @@ func TestExportClipsPackets(t *testing.T) {
 	}
 }
 
+func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
+	ar, out := archiveDir(t), filepath.Join(t.TempDir(), "x.pcap")
+	importJSON(t, ar, 0, captureFile(t, "x.pcap", timeline(t, "AB a1..10, B a11..20, A a21..30, B a31..40, AB end 41")...))
+	for want, args := range map[string][]string{lineA.String(): nil, "239.9.9.9:9": {"--group", "239.9.9.9:9"}} {
+		mustExit(t, 0, ar, append([]string{"export", "latest", "-o", out}, args...)...)
+		s, _ := importJSON(t, archiveDir(t), 0, out)
+		if len(s.Streams) != 1 || s.Streams[0].Group != want || s.Messages != 40 || !s.Sessions[0].Ended {
+			t.Errorf("%v: %+v", args, s)
+		}
+	}
+}
+
 // Messages that are missing before End of Session are a hole.
 func TestExportWithoutTail(t *testing.T) {
 	ar := archiveDir(t)
@@ -62,16 +74,16 @@ func TestExportWithoutTail(t *testing.T) {
 	}
 }
 
-func TestExportInterrupted(t *testing.T) {
+func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 	ar := exportArchive(t)
 	dir := t.TempDir()
 	out := filepath.Join(dir, "x.pcap")
 	if err := os.WriteFile(out, []byte("before"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	e := testEnv(t, ar, io.Discard)
-	err := e.export(&countdown{context.Background(), 0}, "S", exportFlags{output: out, group: "239.255.0.1:26400", allowHoles: true})
-	if !errors.Is(err, errInterrupted) {
+	c := testEnv(t, ar, io.Discard).exportCommand()
+	*c.flags.(*exportFlags) = exportFlags{Output: out, AllowHoles: true}
+	if err := c.run(&countdown{t.Context(), 10}, []string{"S"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	if b, err := os.ReadFile(out); err != nil || string(b) != "before" {
@@ -82,7 +94,7 @@ func TestExportInterrupted(t *testing.T) {
 	}
 }
 
-func TestExportTo(t *testing.T) {
+func TestExportToLinksAndDevices(t *testing.T) {
 	ar := exportArchive(t)
 	args := []string{"export", "S", "--format", "raw", "--to-seq", "100"}
 	code, want, errs := runCLI(t, ar, append(args, "-o", "-")...)
@@ -103,12 +115,12 @@ func TestExportTo(t *testing.T) {
 	if b, err := os.ReadFile(filepath.Join(dir, "target")); err != nil || !bytes.Equal(b, []byte(want)) {
 		t.Errorf("%d bytes, %v", len(b), err)
 	}
-	// A device is written to as it is.
+	// A device is written directly.
 	if code, _, errs := runCLI(t, ar, append(args, "-o", os.DevNull)...); code != 0 {
 		t.Error(errs)
 	}
 	if st, err := os.Stat(os.DevNull); err != nil || st.Mode().IsRegular() {
-		t.Fatal("the device is gone")
+		t.Fatal("the device was replaced")
 	}
 	for name, text := range map[string]string{dir: "directory", filepath.Join(dir, "none", "x"): "no such file"} {
 		if code, _, errs := runCLI(t, ar, append(args, "-o", name)...); code != 1 || !strings.Contains(errs, text) {

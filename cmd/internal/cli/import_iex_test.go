@@ -18,7 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// iexOf is an IEX-TP packet; without messages a heartbeat.
+// iexOf returns an IEX-TP packet. Without messages, it is a heartbeat.
 func iexOf(session uint32, at moldcast.Stamp, first int, msgs ...string) dgram {
 	le := binary.LittleEndian
 	var body []byte
@@ -36,7 +36,7 @@ func iexOf(session uint32, at moldcast.Stamp, first int, msgs ...string) dgram {
 	return dgram{t0 + at, lineA, append(h, body...)}
 }
 
-// iexDay is a session with heartbeats before, in and behind its five messages.
+// iexDay is a session with heartbeats before, between and after its five messages.
 func iexDay() []dgram {
 	ms := moldcast.Stamp(time.Millisecond)
 	return []dgram{
@@ -48,7 +48,7 @@ func iexDay() []dgram {
 	}
 }
 
-// By itself, and where it is asked for; and not where another protocol is.
+// IEX-TP is detected, unless --protocol names another protocol.
 func TestImportIEX(t *testing.T) {
 	file := captureFile(t, "iex.pcap", iexDay()...)
 	for _, args := range [][]string{{file}, {file, "--protocol", "iex-tp"}, {file, "--filter", lineA.String()}} {
@@ -76,7 +76,7 @@ func TestImportIEX(t *testing.T) {
 	}
 }
 
-// What is missing is a hole, also where a heartbeat goes past it first.
+// Missing messages are a hole, also if a heartbeat reveals the gap.
 func TestImportIEXHole(t *testing.T) {
 	ds := iexDay()
 	ds[2] = iexOf(0x2a, ds[2].at-t0, 4)
@@ -87,8 +87,7 @@ func TestImportIEXHole(t *testing.T) {
 	}
 }
 
-// Numbers that begin again at 1 under one session id are a take each; another
-// id is another session.
+// A restart at 1 with the same session id begins a take. Another id begins a session.
 func TestImportIEXRestarts(t *testing.T) {
 	sec := moldcast.Stamp(time.Second)
 	file := captureFile(t, "iex.pcap",
@@ -118,8 +117,8 @@ func TestImportIEXRestarts(t *testing.T) {
 	}
 }
 
-// The last packet is cut by the end of the file, by the snapshot length of the
-// capture, or says itself that it is longer: named, the rest is there.
+// The last packet is truncated by the end of the file or the snapshot length, or has
+// a wrong length field. It is reported, and the other packets are stored.
 func TestImportIEXCut(t *testing.T) {
 	const n = 100
 	var ds []dgram
@@ -153,9 +152,8 @@ func TestImportIEXCut(t *testing.T) {
 	}
 }
 
-// sameAgain exports a session that came as IEX-TP as a capture, which is of
-// MoldUDP64, and imports that: the same messages, packets and times, and so the
-// same capture.
+// sameAgain exports an IEX-TP session as a MoldUDP64 capture file and imports that.
+// The messages, packets and times must be the same.
 func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out.pcap")
@@ -215,8 +213,7 @@ func TestIEXRoundTrip(t *testing.T) {
 	replayed(t, ar, "0000002a", got)
 }
 
-// replayed replays to a socket here, and compares its packets with those that
-// were exported.
+// replayed replays to a local socket, and compares the packets with the export.
 func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 	t.Helper()
 	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -259,7 +256,7 @@ func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 	}
 }
 
-// A real file of IEX, there and back.
+// A real IEX file survives an import and an export.
 func TestCorpusIEXRoundTrip(t *testing.T) {
 	file := filepath.Join(corpusDir(t), "iex-tops-2017", "TOPS16.pcap.gz")
 	ar := archiveDir(t)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"encoding/base64"
 	"fmt"
 	"net/netip"
@@ -263,12 +262,33 @@ func TestImportSeparatesGroups(t *testing.T) {
 		{"A a1..100, B b1..200", "0", "a1..100 | b1..200"},
 		{"A a1..100, B a101..200", "0", "a1..200"},
 	} {
-		var out bytes.Buffer
-		ar, file := archiveDir(t), captureFile(t, "x.pcap", timeline(t, c.steps)...)
-		code := Main([]string{"import", file, "--archive", ar, "--channel", c.channel}, strings.NewReader(""), new(bytes.Buffer), &out)
-		if code != 0 || !strings.Contains(out.String(), "same session name") || strings.Contains(out.String(), "NEW TAKE") {
-			t.Errorf("%s: exit %d, %s", c.steps, code, &out)
+		ar, args := archiveDir(t), []string{"import", captureFile(t, "x.pcap", timeline(t, c.steps)...)}
+		if c.channel != "" {
+			args = append(args, "--channel", c.channel)
+		}
+		if report, _ := mustExit(t, 0, ar, args...); !strings.Contains(report, "same session name") || strings.Contains(report, "S@2") {
+			t.Errorf("%s: %s", c.steps, report)
 		}
 		checkTakes(t, ar, c.want)
+	}
+}
+
+func TestReplacedTakesHaveEnded(t *testing.T) {
+	ar := archiveDir(t)
+	for _, steps := range []string{"A a1..100", "@24h, A b1..200, @48h, A c1..300", "A a1..100"} {
+		importJSON(t, ar, 0, captureFile(t, "x.pcap", timeline(t, steps)...))
+	}
+	a, err := store.Open(ar, store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	infos, _ := a.Sessions()
+	var got []string
+	for _, info := range infos {
+		got = append(got, fmt.Sprint(info.State, " ", strings.TrimPrefix(info.SupersededBy, info.Channel)))
+	}
+	if d := cmp.Diff([]string{"ended /S@2", "ended /S@3", "open "}, got); d != "" {
+		t.Error(d)
 	}
 }

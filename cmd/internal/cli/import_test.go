@@ -22,6 +22,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -36,7 +37,7 @@ var (
 
 const t0 = moldcast.Stamp(1473799831_000000000)
 
-// dgram is one datagram of a made-up capture file.
+// dgram is one datagram of a generated capture file.
 type dgram struct {
 	at   moldcast.Stamp
 	to   netip.AddrPort
@@ -93,13 +94,13 @@ func tempFile(t testing.TB, name string, b []byte) string {
 }
 
 // importJSON imports with --json and expects an exit code.
-func importJSON(t testing.TB, archive string, want int, args ...string) (importSummary, string) {
+func importJSON(t testing.TB, archive string, want int, args ...string) (importer.Report, string) {
 	t.Helper()
 	code, out, errs := runCLI(t, archive, append([]string{"import", "--json"}, args...)...)
 	if code != want {
 		t.Fatalf("import %v: exit %d, want %d; %s", args, code, want, errs)
 	}
-	var s importSummary
+	var s importer.Report
 	if out != "" {
 		if err := json.Unmarshal([]byte(out), &s); err != nil {
 			t.Fatalf("%v in %s", err, out)
@@ -120,7 +121,7 @@ func exported(t testing.TB, archive, session string, args ...string) []string {
 		var m struct {
 			Seq     uint64
 			Time    time.Time
-			Arrival time.Time `json:"heard"`
+			Arrival time.Time `json:"arrival"`
 			Line    int
 			Flags   []string
 			Data    string
@@ -134,7 +135,7 @@ func exported(t testing.TB, archive, session string, args ...string) []string {
 		}
 		s := fmt.Sprintf("%d +%d", m.Seq, m.Time.UnixNano()-int64(t0))
 		if !m.Arrival.IsZero() {
-			s += fmt.Sprintf(" heard +%d", m.Arrival.UnixNano()-int64(t0))
+			s += fmt.Sprintf(" arrival +%d", m.Arrival.UnixNano()-int64(t0))
 		}
 		if m.Line != 0 {
 			s += fmt.Sprintf(" line %d", m.Line)
@@ -154,7 +155,7 @@ func TestImportMergesLines(t *testing.T) {
 	f := captureFile(t, "x.pcap",
 		dataTo(lineA, 10, 1, 2), dataTo(lineB, 11, 1, 1), dataTo(lineB, 12, 2, 2), // A lacks 3
 		dataTo(lineA, 20, 4, 1), dataTo(lineB, 21, 4, 1),
-		dataTo(lineB, 30, 6, 1), // nobody has 5
+		dataTo(lineB, 30, 6, 1), // Both lines lack 5.
 		control(lineA, 40, 7, 0), control(lineB, 41, 7, moldcast.EndCount))
 	s, _ := importJSON(t, ar, 0, f)
 	if len(s.Sessions) != 1 {
@@ -222,7 +223,7 @@ func readPackets(t testing.TB, path string) []capfile.Packet {
 	}
 }
 
-// archiveState is all that an archive holds, to see that nothing changed.
+// archiveState describes an archive, so that a test can detect changes.
 func archiveState(t testing.TB, dir string) string {
 	t.Helper()
 	code, out, errs := runCLI(t, dir, "sessions", "--json")
@@ -274,14 +275,14 @@ func TestImportHeartbeatOnly(t *testing.T) {
 	}
 }
 
-func TestImportBelievesJumps(t *testing.T) {
+func TestImportAcceptsSequenceJumps(t *testing.T) {
 	ar := archiveDir(t)
 	const far = 1 << 62
 	s, _ := importJSON(t, ar, 0, captureFile(t, "x.pcap", dataTo(lineA, 1, 7, 1), dataTo(lineA, 2, far, 1)))
 	if r := s.Sessions[0]; r.FirstSeq != 7 || r.NextSeq != 8 || r.HeadSeq != far+1 || fmt.Sprint(r.HoleList) != fmt.Sprintf("[{8 %d not_captured}]", far-1) {
 		t.Errorf("%+v", r)
 	}
-	// A sequence that cannot be is a fault.
+	// An impossible sequence number is a fault.
 	b := dataTo(lineA, 3, 9, 1)
 	binary.BigEndian.PutUint64(b.data[10:], ^uint64(0))
 	var ds []dgram
@@ -294,7 +295,7 @@ func TestImportBelievesJumps(t *testing.T) {
 	}
 }
 
-func TestImportConflict(t *testing.T) {
+func TestImportKeepsStoredMessageInConflict(t *testing.T) {
 	ar := archiveDir(t)
 	var ds []dgram
 	for i := range 50 {
@@ -307,7 +308,7 @@ func TestImportConflict(t *testing.T) {
 		t.Errorf("%+v %s", s, errs)
 	}
 	if got := exported(t, ar, "S")[39]; got != "40 +39 m40" {
-		t.Error("it was written over:", got)
+		t.Error("the message was overwritten:", got)
 	}
 	// A single packet with a conflict is refused as a whole, and that is reported.
 	p := dataOf("S", lineA, 200, 49, 4, "m")
@@ -318,7 +319,7 @@ func TestImportConflict(t *testing.T) {
 	}
 }
 
-func TestImportAnswers(t *testing.T) {
+func TestImportMarksRetransmissions(t *testing.T) {
 	ar := archiveDir(t)
 	s, _ := importJSON(t, ar, 0, captureFile(t, "x.pcap",
 		dataTo(lineA, 100, 1, 1),
@@ -327,7 +328,7 @@ func TestImportAnswers(t *testing.T) {
 	if r := s.Sessions[0]; r.Channel != lineA.String() || r.Holes != 0 {
 		t.Errorf("%+v", r)
 	}
-	want := []string{"1 +100 m1", "2 +200 heard +900 line 255 repaired more m2", "3 +200 heard +900 line 255 repaired more m3", "4 +200 heard +900 line 255 repaired m4", "5 +500 m5"}
+	want := []string{"1 +100 m1", "2 +200 arrival +900 line 255 repaired more m2", "3 +200 arrival +900 line 255 repaired more m3", "4 +200 arrival +900 line 255 repaired m4", "5 +500 m5"}
 	if d := cmp.Diff(want, exported(t, ar, "S")); d != "" {
 		t.Error(d)
 	}
@@ -336,7 +337,7 @@ func TestImportAnswers(t *testing.T) {
 func TestImportSessionsAndChannels(t *testing.T) {
 	f := captureFile(t, "x.pcap",
 		dataOf("S", lineA, 1, 1, 1, "m"), dataOf("T", lineA, 2, 1, 1, "m"), dataOf("U", lineB, 3, 1, 1, "m"))
-	names := func(s importSummary) (n []string) {
+	names := func(s importer.Report) (n []string) {
 		for _, r := range s.Sessions {
 			n = append(n, r.Channel+"/"+r.Session)
 		}
@@ -358,14 +359,14 @@ func TestImportSessionsAndChannels(t *testing.T) {
 			t.Errorf("%v: %s", c.args, d)
 		}
 	}
-	// Lines in files of their own are lines all the same.
+	// Lines in separate files are merged, too.
 	s, _ := importJSON(t, archiveDir(t), 0, captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 1), dataTo(lineA, 2, 2, 1)), captureFile(t, "b.pcap", dataTo(lineB, 1, 1, 1), dataTo(lineB, 3, 3, 1)))
 	if len(s.Sessions) != 1 || s.Sessions[0].Messages != 3 || s.Sessions[0].Duplicates != 1 {
 		t.Errorf("%+v", s.Sessions)
 	}
 }
 
-// One import takes any number of sessions, and leaves all of them sealed.
+// One import accepts any number of sessions, and leaves all of them sealed.
 func TestImportManySessions(t *testing.T) {
 	const sessions = 300
 	var ds []dgram
@@ -426,7 +427,7 @@ func TestImportDamagedCaptures(t *testing.T) {
 			t.Errorf("%s: an archive was made", name)
 		}
 	}
-	// The other files are imported all the same.
+	// The other files are still imported.
 	s, _ := importJSON(t, archiveDir(t), 1, tempFile(t, "bad.pcap", good[:at+30]), tempFile(t, "good.pcap", good))
 	if s.Messages != 40 || s.Faults != 1 {
 		t.Errorf("%+v", s)
@@ -484,11 +485,11 @@ func TestImportBinaryFile(t *testing.T) {
 	}
 	for _, c := range []struct {
 		args []string
-		want []time.Duration // after midnight
+		want []time.Duration // after midnight UTC
 	}{
 		{nil, []time.Duration{21 * time.Hour, 21 * time.Hour, 21 * time.Hour, 21 * time.Hour}},
 		{[]string{"--rate", "1000"}, []time.Duration{21 * time.Hour, 21*time.Hour + time.Millisecond, 21*time.Hour + 2*time.Millisecond, 21*time.Hour + 3*time.Millisecond}},
-		{[]string{"--itch"}, []time.Duration{9 * time.Hour, 9 * time.Hour, 9 * time.Hour, 9*time.Hour + 1}},
+		{[]string{"--itch"}, []time.Duration{14 * time.Hour, 14 * time.Hour, 14 * time.Hour, 14*time.Hour + 1}},
 	} {
 		ar := archiveDir(t)
 		args := append([]string{path, "--session", "S", "--first-seq", "100"}, c.args...)
@@ -511,7 +512,7 @@ func TestImportBinaryFile(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%v: times %v, want %v", c.args, got, c.want)
 		}
-		// It comes out as it went in, and a second time adds nothing.
+		// The export equals the input, and a second import adds nothing.
 		back := filepath.Join(t.TempDir(), "y.itch")
 		if code, _, errs := runCLI(t, ar, "export", "S", "-o", back); code != 0 {
 			t.Fatal(errs)
@@ -523,7 +524,7 @@ func TestImportBinaryFile(t *testing.T) {
 			t.Errorf("%v: again: %+v", c.args, s)
 		}
 	}
-	// Faults, each with its position; what is before is there.
+	// Each fault has a position, and the messages before it are stored.
 	long := append(binary.BigEndian.AppendUint16(nil, moldcast.MaxMessage+1), make([]byte, moldcast.MaxMessage+1)...)
 	for _, c := range []struct {
 		name string
@@ -531,7 +532,7 @@ func TestImportBinaryFile(t *testing.T) {
 		text string
 	}{
 		{"cut", content[:len(content)-3], fmt.Sprintf("byte %d: ", len(content)-22)},
-		{"long", append(binaryFile(t, short), long...), fmt.Sprintf("byte 7: message of %d bytes, the longest is 65485", moldcast.MaxMessage+1)},
+		{"long", append(binaryFile(t, short), long...), fmt.Sprintf("byte 7: the message has %d bytes, but the limit is 65485", moldcast.MaxMessage+1)},
 		{"rest", append(bytes.Clone(content), 0, 0, 1, 2, 3), "3 bytes after the zero length"},
 	} {
 		s, errs := importJSON(t, archiveDir(t), 1, tempFile(t, "x.itch", c.file), "--session", "S")
@@ -539,7 +540,7 @@ func TestImportBinaryFile(t *testing.T) {
 			t.Errorf("%s: %+v %s", c.name, s, errs)
 		}
 	}
-	// The longest that goes.
+	// The longest valid message is accepted.
 	most := append(binary.BigEndian.AppendUint16(nil, moldcast.MaxMessage), make([]byte, moldcast.MaxMessage)...)
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, tempFile(t, "x.itch", most), "--session", "S")
@@ -550,15 +551,15 @@ func TestImportBinaryFile(t *testing.T) {
 	if p := readPackets(t, out); len(p) != 1 || len(p[0].Payload) != moldcast.MaxDatagram || p[0].Dst.String() != "239.255.0.1:26400" {
 		t.Error(len(p))
 	}
-	// Sequences go on over several files.
+	// Sequence numbers continue across files.
 	s, _ := importJSON(t, archiveDir(t), 0, path, tempFile(t, "y.itch", content), "--session", "S")
 	if s.Sessions[0].NextSeq != 9 {
 		t.Errorf("%+v", s.Sessions[0])
 	}
 }
 
-// countdown is a context that is cancelled when its error was asked for n
-// times: in the middle of a file, at a known place.
+// countdown is a context that is cancelled after n calls of Err. It interrupts
+// a command at a known position.
 type countdown struct {
 	context.Context
 	n int
@@ -571,7 +572,7 @@ func (c *countdown) Err() error {
 	return nil
 }
 
-func TestImportInterrupted(t *testing.T) {
+func TestInterruptedImportKeepsWhatItRead(t *testing.T) {
 	var msgs [][]byte
 	for i := range 5000 {
 		msgs = append(msgs, fmt.Appendf(nil, "message %d", i))
@@ -582,12 +583,11 @@ func TestImportInterrupted(t *testing.T) {
 	e := testEnv(t, ar, &out)
 	e.json = true
 	s, _ := moldcast.ParseSession("S")
-	r := &importRun{env: e, nextSeq: 1, session: &s}
-	err := r.run(&countdown{context.Background(), 3}, []string{tempFile(t, "x.itch", content)})
-	if !errors.Is(err, errInterrupted) {
+	err := e.importFiles(&countdown{t.Context(), 3}, []string{tempFile(t, "x.itch", content)}, importFlags{Session: &s})
+	if !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	var sum importSummary
+	var sum importer.Report
 	if err := json.Unmarshal(out.Bytes(), &sum); err != nil || !sum.Interrupted || sum.Messages != 3*1024 {
 		t.Fatalf("%v %+v", err, sum)
 	}
@@ -595,10 +595,51 @@ func TestImportInterrupted(t *testing.T) {
 		t.Errorf("%d messages are durable", len(got))
 	}
 	checkSealed(t, ar)
-	// It goes on where it was cut short.
+	// A second import stores the rest.
 	again, _ := importJSON(t, ar, 0, tempFile(t, "x.itch", content), "--session", "S")
 	if again.Messages != 5000-3*1024 || again.Duplicates != 3*1024 {
 		t.Errorf("%+v", again)
+	}
+}
+
+func TestImportReadsITCHTimesInNewYork(t *testing.T) {
+	open := make([]byte, 20)
+	itch.PutTimestamp(open, 9*time.Hour+30*time.Minute)
+	modified := time.Date(2021, 7, 14, 2, 0, 0, 0, time.UTC) // It is still July 13 in New York.
+	for name, want := range map[string]string{
+		"12302019.NASDAQ_ITCH50": "2019-12-30T14:30:00Z",
+		"07302019.NASDAQ_ITCH50": "2019-07-30T13:30:00Z",
+		"S121318-v50.txt":        "2018-12-13T14:30:00Z",
+		"20190530.BX_ITCH_50":    "2019-05-30T13:30:00Z",
+		"day-2019-03-10.itch":    "2019-03-10T13:30:00Z", // Summer time began at 02:00.
+		"day-2019-11-03.itch":    "2019-11-03T14:30:00Z", // Summer time ended at 02:00.
+		"part-01020304.itch":     "2021-07-13T13:30:00Z",
+		"02302019.NASDAQ_ITCH50": "2021-07-13T13:30:00Z",
+	} {
+		ar, path := archiveDir(t), tempFile(t, name, binaryFile(t, open))
+		if err := os.Chtimes(path, modified, modified); err != nil {
+			t.Fatal(err)
+		}
+		report, _ := mustExit(t, 0, ar, "import", path, "--format", "binaryfile", "--session", "S", "--itch", "--tz", "Asia/Tokyo")
+		got, _ := mustExit(t, 0, ar, "export", "S", "-o", "-", "--format", "ndjson")
+		if !strings.Contains(got, want) || !strings.Contains(report, "the trading day is "+want[:10]) {
+			t.Errorf("%s: want %s, got %s%s", name, want, got, report)
+		}
+	}
+}
+
+func TestImportListsTheFirstHundredFaults(t *testing.T) {
+	var ds []dgram
+	for i := range 3000 {
+		d := dataTo(lineA, moldcast.Stamp(i), i+1, 1)
+		if i%25 == 24 {
+			d.data = d.data[:len(d.data)-1]
+		}
+		ds = append(ds, d)
+	}
+	s, errs := importJSON(t, archiveDir(t), 1, captureFile(t, "x.pcap", ds...))
+	if s.Faults != 120 || len(s.FaultList) != 100 || strings.Count(errs, "malformed") != 100 || !strings.Contains(errs, "and 20 more faults") {
+		t.Errorf("%d faults, %d listed: %s", s.Faults, len(s.FaultList), errs)
 	}
 }
 
@@ -627,7 +668,8 @@ func TestImportUsage(t *testing.T) {
 		{[]string{filepath.Join(t.TempDir(), "none.pcap")}, 1, "none.pcap"},
 		{[]string{t.TempDir()}, 1, "directory"},
 		{[]string{pcap, "--filter", "239.9.9.9:9"}, 1, "239.9.9.9:9"},
-		{[]string{pcap, "--session", "T"}, 1, "there is S"},
+		{[]string{pcap, "--filter", "239.9.9.9:0"}, 1, "239.9.9.9:0"},
+		{[]string{pcap, "--session", "T"}, 1, "(have: S)"},
 	} {
 		code, _, errs := runCLI(t, archiveDir(t), append([]string{"import"}, c.args...)...)
 		if code != c.code || !strings.Contains(errs, c.text) || strings.Count(errs, "\n") != 1 {
@@ -695,7 +737,7 @@ func TestCorpusImport(t *testing.T) {
 		if tshark, err := exec.LookPath("tshark"); err == nil && name != "x.pcapng.zst" {
 			a, b := sharkFields(t, tshark, orig), sharkFields(t, tshark, out)
 			if a != b || strings.Count(a, "\n") != 2036 {
-				t.Errorf("%s: Wireshark reads otherwise than in the original", name)
+				t.Errorf("%s: Wireshark decodes it differently from the original", name)
 			}
 		}
 	}
@@ -753,8 +795,7 @@ func TestCorpusImportSingles(t *testing.T) {
 	}
 }
 
-// Cut and damaged copies of a real file: exit 1 with the place wherever the
-// damage can be seen, what is whole is there.
+// Detectable damage in a real file gives exit code 1, and its position is reported.
 func TestCorpusImportDamaged(t *testing.T) {
 	orig, err := os.ReadFile(filepath.Join(corpusDir(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
 	if err != nil {
@@ -773,7 +814,7 @@ func TestCorpusImportDamaged(t *testing.T) {
 		}
 		ar := archiveDir(t)
 		code, out, errs := runCLI(t, ar, "import", "--json", tempFile(t, "x.pcap", b))
-		var s importSummary
+		var s importer.Report
 		if err := json.Unmarshal([]byte(out), &s); err != nil {
 			t.Fatal(err, errs)
 		}

@@ -5,9 +5,10 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 )
 
-// Result is what an import did to one take. It is an element of `import --json`.
+// Result is what an import did to one take. It is an element of Report.Sessions.
 type Result struct {
 	Channel    string       `json:"channel"`
 	Session    string       `json:"session"`
@@ -24,7 +25,8 @@ type Result struct {
 	HoleList   []Hole       `json:"hole_list"`
 	NotStored  uint64       `json:"not_stored"` // new, but not durable because the disk failed
 
-	Lost []moldcast.Range `json:"-"` // what NotStored counts
+	Ref  store.Ref        `json:"-"`
+	lost []moldcast.Range // what NotStored counts
 }
 
 // Hole is a missing range, both ends inclusive.
@@ -37,7 +39,7 @@ type Hole struct {
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
 	i, r := t.View().Info(), &t.result
-	r.Channel, r.Session, r.Take = i.Channel, i.Session, i.Take
+	r.Ref, r.Channel, r.Session, r.Take = t.Ref(), i.Channel, i.Session, i.Take
 	r.FirstSeq, r.NextSeq, r.HeadSeq = i.FirstSeq, i.NextSeq, i.HeadSeq
 	r.Holes, r.HoleList = i.Holes, []Hole{}
 	_, r.Ended = t.View().Ended()
@@ -56,14 +58,14 @@ func (t *take) finish() error {
 
 // dropUnsynced removes from the result what a failed disk may not have stored.
 func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
-	if res.Lost = unsynced; len(res.Lost) == 0 {
+	if res.lost = unsynced; len(res.lost) == 0 {
 		return
 	}
 	var durable moldcast.Set
 	for _, r := range held {
 		durable.Add(r)
 	}
-	for _, r := range res.Lost {
+	for _, r := range res.lost {
 		res.NotStored += r.Len()
 		durable.Remove(r)
 	}

@@ -15,8 +15,8 @@ import (
 // maxMarks bounds the heartbeats of a take that a repeated import recognizes.
 const maxMarks = 1 << 20
 
-// A sink opens the takes of a channel. They stay open until Finish.
-type sink struct{ *Channel }
+// A sink opens the takes of a channel. They stay open until the import ends.
+type sink struct{ *channel }
 
 func (s sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 	stored, err := s.load(name)
@@ -29,7 +29,7 @@ func (s sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
 	im := s.im
 	if im.archive == nil {
-		if im.archive, err = im.cfg.Open(); err != nil {
+		if im.archive, err = im.Open(); err != nil {
 			return nil, err
 		}
 	}
@@ -58,22 +58,23 @@ func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
 }
 
 func (s sink) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+	previous, _ := s.im.archive.CurrentTake(s.name, name) // Load has reported a failure already.
 	rec, err := s.im.archive.RecordNew(s.name, name)
 	if err != nil {
 		s.im.fail(err)
 		return nil, arbiter.ErrUnwanted
 	}
 	if cause != "" {
-		s.im.cfg.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
+		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
 			"channel", s.name, "session", name, "take", rec.Ref().Take, "why", cause)
 	}
 	t := s.wrap(rec)
-	t.created, t.used = true, true
+	t.created, t.used, t.previous = true, true, s.im.byRef[previous]
 	return t, nil
 }
 
 func (s sink) wrap(rec *store.Recording) *take {
-	t := &take{Recording: capture.Recording{Recording: rec, Archive: s.im.archive}, channel: s.Channel}
+	t := &take{Recording: capture.Recording{Recording: rec, Archive: s.im.archive}, channel: s.channel}
 	s.im.takes, s.im.byRef[rec.Ref()] = append(s.im.takes, t), t
 	return t
 }
@@ -81,10 +82,11 @@ func (s sink) wrap(rec *store.Recording) *take {
 // A take is a recording that the import has opened.
 type take struct {
 	capture.Recording
-	channel *Channel
-	result  Result
-	created bool // by the current file
-	used    bool // a packet belonged to it
+	channel  *channel
+	result   Result
+	created  bool  // by the current file
+	used     bool  // a packet belonged to it
+	previous *take // the current take of the name when this one was created, or nil
 
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
@@ -195,7 +197,7 @@ func (t *take) refuse(p *arbiter.Packet) {
 	case c.Same+c.Different < p.Msgs.Len():
 		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
 	}
-	t.channel.im.cfg.Refused(p.Origin, reason)
+	t.channel.im.faultAt(Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame}, reason)
 }
 
 // Mark stores a heartbeat or an End of Session unless it is stored already.
@@ -242,9 +244,14 @@ func (t *take) Lose(moldcast.Range) {}
 // take the current one. Close decides about new takes.
 func (t *take) SetCurrent(bool) {}
 
-func (t *take) Close(closed, _ *arbiter.Take) {
-	if t.created {
-		t.created = false
-		t.Recording.SetCurrent(closed.Current())
+func (t *take) Close(closed, next *arbiter.Take) {
+	if !t.created {
+		return
+	}
+	t.created = false
+	t.Recording.SetCurrent(closed.Current())
+	// A stray take replaces nothing: it is not current, and no take continues it.
+	if t.previous != nil && (closed.Current() || next != nil) {
+		t.previous.Supersede(t.Ref().String())
 	}
 }

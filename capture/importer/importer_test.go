@@ -12,24 +12,24 @@ import (
 
 // start begins an import. The function that it returns adds a packet on two lines.
 func start(t *testing.T, dir string) (next func() error) {
-	im := New(Config{
-		Open:    func() (*store.Archive, error) { return store.OpenWriter(dir, store.Options{Batch: true}) },
-		Refused: func(_ *arbiter.Origin, reason string) { t.Error(reason) },
-		Log:     slog.New(slog.DiscardHandler),
+	im := newImporter(Config{
+		Open: func() (*store.Archive, error) { return store.OpenWriter(dir, store.Options{Batch: true}) },
+		Seal: func(*store.Archive) error { return nil },
+		Log:  slog.New(slog.DiscardHandler),
 	})
 	t.Cleanup(func() {
-		if _, err := im.Finish(func(*store.Archive) error { return nil }); err != nil {
+		if err := im.finish(); err != nil {
 			t.Error(err)
 		}
 	})
-	c, p := im.Channel("C"), &arbiter.Packet{Origin: new(arbiter.Origin)}
+	c, p := im.channel("C"), &arbiter.Packet{Origin: new(arbiter.Origin)}
 	p.Session, _ = moldcast.ParseSession("S")
 	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)
 	return func() (err error) {
 		p.First++
 		p.Stamp += 1000
 		for p.Line = 0; p.Line < 2 && err == nil; p.Line++ {
-			err = c.Add(p)
+			err = c.add(p)
 		}
 		return err
 	}

@@ -1,0 +1,174 @@
+// Package exporter writes a range of a recording to a file, in any format of package capfile.
+package exporter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// progressEvery is the number of packets between two calls of Config.Progress.
+const progressEvery = 1024
+
+// Config configures an export.
+type Config struct {
+	File   string    // It is compressed if the name ends in .gz or .zst.
+	Stdout io.Writer // the file "-"
+	Format capfile.Format
+
+	Range      moldcast.Range // It must overlap the recording. Its parts outside are holes.
+	AllowHoles bool           // skip missing and damaged messages instead of failing
+
+	// Group is the destination of all packets in pcap and pcapng. The default is
+	// the group of the first line, or capfile.DefaultGroup if none is recorded.
+	Group netip.AddrPort
+
+	Progress func(done, total uint64) // in sequence numbers; required
+}
+
+// Report is the result of `export --json`.
+type Report struct {
+	Channel  string           `json:"channel"`
+	Session  string           `json:"session"`
+	Take     int              `json:"take"`
+	File     string           `json:"file"`
+	Format   capfile.Format   `json:"format"`
+	FirstSeq moldcast.Seq     `json:"first_seq"` // of the range
+	NextSeq  moldcast.Seq     `json:"next_seq"`  // one past the range
+	Packets  uint64           `json:"packets"`
+	Messages uint64           `json:"messages"`
+	Bytes    uint64           `json:"bytes"` // of the messages, without framing
+	Holes    int              `json:"holes"` // that were skipped
+	HoleList []store.HoleInfo `json:"hole_list,omitempty"`
+}
+
+type exporter struct {
+	Config
+	view   *store.View
+	writer *capfile.MessageWriter
+	report Report
+}
+
+// Export writes the range. The file gets its name only when it is complete, so an
+// earlier file survives an error.
+func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
+	ref := v.Ref()
+	x := exporter{Config: cfg, view: v, report: Report{
+		Channel: ref.Channel, Session: ref.Session.String(), Take: ref.Take,
+		File: cfg.File, Format: cfg.Format, FirstSeq: cfg.Range.First, NextSeq: cfg.Range.Next,
+	}}
+	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
+	if err != nil {
+		return Report{}, err
+	}
+	defer out.Discard()
+	if x.writer, err = capfile.NewMessageWriter(out.Writer, cfg.Format); err != nil {
+		return Report{}, err
+	}
+	x.writer.Session, x.writer.Group = ref.Session, x.group()
+	if err := x.write(ctx); err != nil {
+		return Report{}, fmt.Errorf("%v: %w", ref, err)
+	}
+	return x.report, out.Commit()
+}
+
+// group chooses one destination for all packets. Each message is stored from only
+// one line, so packets to their original groups would leave gaps on every group.
+func (x *exporter) group() netip.AddrPort {
+	if x.Group.IsValid() {
+		return x.Group
+	}
+	for _, recorded := range x.view.Groups() {
+		if group, err := netip.ParseAddrPort(recorded); err == nil {
+			return group
+		}
+	}
+	return capfile.DefaultGroup
+}
+
+func (x *exporter) write(ctx context.Context) error {
+	held := x.view.Extent()
+	inside := x.Range.Intersect(held)
+	before := moldcast.Range{First: x.Range.First, Next: inside.First}
+	if err := x.skip(before, moldcast.NotCaptured, fmt.Sprintf("the recording begins at %d", held.First)); err != nil {
+		return err
+	}
+	if err := x.copy(ctx, inside); err != nil {
+		return err
+	}
+	after := moldcast.Range{First: inside.Next, Next: x.Range.Next}
+	if err := x.skip(after, moldcast.NotCaptured, fmt.Sprintf("the recording ends at %d", held.Next-1)); err != nil {
+		return err
+	}
+	if end, ended := x.view.Ended(); ended && end == x.Range.Next && x.report.Messages > 0 {
+		if err := x.writer.WriteEnd(end); err != nil {
+			return err
+		}
+	}
+	return x.writer.Flush()
+}
+
+// copy writes a range that lies within the recording.
+func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
+	sparse := x.view.Feed().Increments == moldcast.Rising // Such a feed skips numbers.
+	for c := x.view.Cursor(rest.First); !rest.Empty() && ctx.Err() == nil; {
+		p, err := c.Next()
+		if missing, ok := errors.AsType[*moldcast.HoleError](err); ok {
+			h := missing.Hole
+			if err := x.skip(h.Range.Intersect(rest), h.Reason, string(h.Reason)); err != nil {
+				return err
+			}
+			rest.First = max(rest.First, h.Range.Next)
+			continue
+		}
+		switch {
+		case sparse && (err == io.EOF || err == nil && p.First >= rest.Next):
+			return nil
+		case err == io.EOF:
+			return fmt.Errorf("the recording ends at message %d, before %d: %w", rest.First, rest.Next, io.ErrUnexpectedEOF)
+		case err != nil:
+			return err
+		case p.First < rest.First || p.First > rest.First && !sparse:
+			return fmt.Errorf("the archive returned message %d instead of %d", p.First, rest.First)
+		}
+		if p.Range().Next > rest.Next {
+			p.Msgs, _ = p.Msgs.Split(int(rest.Next - p.First))
+		}
+		if err := x.writer.Write(p); err != nil {
+			return err
+		}
+		rest.First = p.Range().Next
+		x.report.Messages += uint64(p.Msgs.Len())
+		x.report.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
+		if x.report.Packets++; x.report.Packets%progressEvery == 0 {
+			x.Progress(uint64(rest.First-x.Range.First), x.Range.Len())
+		}
+	}
+	return ctx.Err()
+}
+
+// skip adds a hole to the report, or fails with the explanation if holes are not allowed.
+func (x *exporter) skip(r moldcast.Range, reason moldcast.HoleReason, explanation string) error {
+	if r.Empty() {
+		return nil
+	}
+	if x.AllowHoles {
+		x.report.Holes++
+		x.report.HoleList = append(x.report.HoleList, store.HoleInfo{FirstSeq: r.First, LastSeq: r.Next - 1, Reason: reason})
+		return nil
+	}
+	advice := "--allow-holes leaves it out"
+	switch reason {
+	case moldcast.Pruned:
+		advice += fmt.Sprintf(", and --from-seq %d begins after all pruned messages", x.view.Joinable())
+	case moldcast.Damaged:
+		advice += ", and `moldtape repair` fills it"
+	}
+	return fmt.Errorf("hole %v (%s); %s", r, explanation, advice)
+}

@@ -1,0 +1,96 @@
+package importer
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+const (
+	pollEvery   = 25 * time.Millisecond
+	untimedStep = 100 * time.Microsecond // between the packets of a file without times
+	maxStep     = 24 * time.Hour         // keeps damaged times from overflowing the clock
+	maxRewind   = time.Minute            // A line that goes further back in time begins another file.
+)
+
+// A channel receives the packets of one channel.
+type channel struct {
+	im      *importer
+	name    string
+	arbiter *arbiter.Arbiter
+	groups  []string // of the lines
+
+	now, nextPoll moldcast.Instant
+	latest        moldcast.Stamp                      // in this file
+	lastOnLine    [moldcast.AnswerLine]moldcast.Stamp // in this file
+}
+
+// channel finds or adds a channel.
+func (im *importer) channel(name string) *channel {
+	if i := slices.IndexFunc(im.channels, func(c *channel) bool { return c.name == name }); i >= 0 {
+		return im.channels[i]
+	}
+	c := &channel{im: im, name: name, now: 1}
+	c.arbiter = arbiter.New(arbiter.Config{
+		Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
+		Refused: func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
+	}, sink{c})
+	im.channels = append(im.channels, c)
+	return c
+}
+
+// lineIn finds or adds a group. Groups beyond the highest line share its number.
+func lineIn(groups *[]string, group string) uint8 {
+	if i := slices.Index(*groups, group); i >= 0 {
+		return uint8(i)
+	}
+	if len(*groups) < moldcast.AnswerLine {
+		*groups = append(*groups, group)
+	}
+	return uint8(len(*groups) - 1)
+}
+
+// add imports a packet, which must have an Origin. An error ends the import.
+func (c *channel) add(p *arbiter.Packet) error {
+	if p.Origin.Untimed {
+		c.advance(untimedStep)
+	} else {
+		if time.Duration(c.lastOnLine[p.Line]-p.Stamp) > maxRewind {
+			c.endFile()
+		}
+		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
+		c.latest, c.lastOnLine[p.Line] = max(c.latest, p.Stamp), p.Stamp
+	}
+	c.arbiter.Offer(c.now, p)
+	return c.im.err
+}
+
+// addAnswer is add for the answer of a request server.
+func (c *channel) addAnswer(p *arbiter.Packet) error {
+	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
+	return c.im.err
+}
+
+func (c *channel) advance(step time.Duration) {
+	// Each packet has its own instant, so that the arbiter sees their order.
+	if c.now = c.now.Add(min(max(step, 1), maxStep)); c.now >= c.nextPoll {
+		c.nextPoll = c.now.Add(pollEvery)
+		c.arbiter.Poll(c.now)
+	}
+}
+
+// endFile decides about the packets that still wait. The next file is then judged
+// as it would be in an import of its own.
+func (c *channel) endFile() {
+	c.arbiter.Close(c.now)
+	c.now, c.latest = c.now.Add(c.arbiter.Silence()), 0
+	clear(c.lastOnLine[:])
+	if n := c.arbiter.Counters.QueueDropped; n > 0 {
+		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))
+	}
+}

@@ -1,0 +1,87 @@
+package importer
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A file is an input that can be read more than once.
+type file struct {
+	File
+	content  *os.File
+	size     int64
+	modified time.Time
+	began    moldcast.Stamp // the time of the first message of a capture file
+}
+
+// openFile opens a file. The name "-" means stdin.
+func openFile(name string, stdin io.Reader) (*file, error) {
+	if name == "-" {
+		return spool(name, stdin)
+	}
+	content, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := content.Stat(); err == nil && info.Mode().IsRegular() {
+		return &file{File: File{Name: name}, content: content, size: info.Size(), modified: info.ModTime()}, nil
+	}
+	defer content.Close()
+	return spool(name, content)
+}
+
+// spool copies a stream to a temporary file.
+func spool(name string, r io.Reader) (*file, error) {
+	content, err := os.CreateTemp("", "moldtape-")
+	if err != nil {
+		return nil, err
+	}
+	os.Remove(content.Name()) // The open file stays readable, and even a killed import leaves nothing behind.
+	size, err := io.Copy(content, r)
+	if err != nil {
+		content.Close()
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return &file{File: File{Name: name}, content: content, size: size, modified: time.Now()}, nil
+}
+
+// fromStart returns a new reader of the whole file.
+func (f *file) fromStart() io.Reader { return io.NewSectionReader(f.content, 0, 1<<62) }
+
+// detectFormat returns the format that the first bytes or the name imply, or "".
+func (f *file) detectFormat() capfile.Format {
+	byName := capfile.FormatOf(f.Name)
+	content, _, closeContent, err := capfile.Decompress(f.fromStart())
+	if err != nil {
+		return byName
+	}
+	defer closeContent()
+	head, _ := io.ReadAll(io.LimitReader(content, 4)) // The import itself reports errors.
+	if format := capfile.Sniff(head); format != "" {
+		return capfile.Format(format)
+	}
+	if byName == "" && bytes.HasPrefix(bytes.TrimPrefix(head, []byte(ndjson.BOM)), []byte("{")) {
+		return capfile.NDJSON
+	}
+	return byName
+}
+
+// A progressReader adds the bytes that it reads to the progress of an import.
+type progressReader struct {
+	r  io.Reader
+	im *importer
+}
+
+func (p progressReader) Read(b []byte) (int, error) {
+	n, err := p.r.Read(b)
+	p.im.done += uint64(n)
+	p.im.Progress(p.im.done, p.im.total)
+	return n, err
+}

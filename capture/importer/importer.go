@@ -1,0 +1,182 @@
+// Package importer stores the messages of pcap, pcapng, BinaryFILE and ndjson files in an archive.
+//
+// Each channel has an arbiter, as in a live capture, and the times in the file are its
+// clock. Every message is stored, found to be stored already, or reported as a fault.
+// Importing a file again adds nothing.
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// checkEvery is the number of records between two checks for cancellation.
+const checkEvery = 1024
+
+// Config configures an import.
+type Config struct {
+	Format  capfile.Format    // of all files; if empty, the content or the name of each file decides
+	Channel string            // if empty, the group and port of a stream, or "default"
+	Session *moldcast.Session // names the session of message files, and selects one of capture files
+
+	// These apply to capture files, which are pcap and pcapng.
+	Filter   []netip.AddrPort // if set, only these destinations are imported, even with odd session names
+	Protocol capfile.Protocol // 0 means any
+
+	// These apply to message files, which are BinaryFILE and ndjson. Without Rate and
+	// ITCH, a message that has no time gets the modification time of its file.
+	FirstSeq moldcast.Seq // of the first message that has no number; 0 means 1
+	Rate     float64      // messages per second, beginning at the modification time
+	ITCH     bool         // use the ITCH 5.0 timestamps, which are in New York time
+
+	// These are required.
+	Stdin    io.Reader                      // the file "-"
+	Open     func() (*store.Archive, error) // called for the first packet, so a useless file creates no archive
+	Seal     func(*store.Archive) error     // called last, if all messages are durable
+	Progress func(done, total uint64)       // in bytes read
+	Log      *slog.Logger
+}
+
+// A UsageError means that the Config does not fit the files. Nothing was imported.
+type UsageError string
+
+func (e UsageError) Error() string { return string(e) }
+
+// importer is the state of one import.
+type importer struct {
+	Config
+	report Report
+
+	files       []*file
+	current     *file  // the file that is being read
+	done, total uint64 // bytes
+
+	nextSeq  moldcast.Seq // for the next message without a number
+	messages int64        // read from message files so far
+
+	archive  *store.Archive
+	channels []*channel
+	takes    []*take // in the order in which they were opened
+	byRef    map[store.Ref]*take
+	err      error // the first failure of the archive; it ends the import
+}
+
+// Import imports the named files. Bad content is not an error: the Report lists it as a fault.
+// After an error or a cancellation, the messages that were read so far are kept.
+// The Report is nil only if the import could not begin.
+func Import(ctx context.Context, cfg Config, names []string) (*Report, error) {
+	im := newImporter(cfg)
+	defer func() {
+		for _, f := range im.files {
+			f.content.Close()
+		}
+	}()
+	if err := im.openFiles(names); err != nil {
+		return nil, err
+	}
+	readErr := im.readFiles(ctx)
+	storeErr := im.finish()
+	im.report.Interrupted = errors.Is(readErr, context.Canceled)
+	if im.report.Interrupted {
+		return &im.report, cmp.Or(storeErr, readErr)
+	}
+	err := cmp.Or(readErr, storeErr)
+	if err == nil && len(im.report.Sessions) == 0 && im.report.Faults == 0 && cfg.Session != nil {
+		im.report.faultf("", "--session %v: the files have no such session (have: %s)", *cfg.Session, im.report.sessionNames())
+	}
+	return &im.report, err
+}
+
+func newImporter(cfg Config) *importer {
+	return &importer{Config: cfg, report: newReport(), nextSeq: max(cfg.FirstSeq, 1), byRef: map[store.Ref]*take{}}
+}
+
+func (im *importer) openFiles(names []string) error {
+	if i := slices.Index(names, "-"); i >= 0 && slices.Contains(names[i+1:], "-") {
+		return UsageError("- means stdin, which can be read only once")
+	}
+	captures := 0
+	for _, name := range names {
+		f, err := openFile(name, im.Stdin)
+		if err != nil {
+			return err
+		}
+		im.files, im.report.Files = append(im.files, f), append(im.report.Files, &f.File)
+		if f.Format = cmp.Or(im.Format, f.detectFormat()); f.Format == "" || f.Format == capfile.Raw {
+			return UsageError(name + ": the format is unknown; want --format pcap, pcapng, binaryfile or ndjson")
+		}
+		im.total += uint64(f.size)
+		if f.Format.HasFrames() {
+			im.total += uint64(f.size) // The survey reads it, too.
+			captures++
+		}
+	}
+	switch {
+	case captures < len(names) && im.Session == nil:
+		return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name")
+	case captures == 0 && (len(im.Filter) > 0 || im.Protocol != 0):
+		return UsageError("--filter and --protocol: want a pcap or pcapng file")
+	case captures == len(names) && (im.Rate > 0 || im.ITCH || im.FirstSeq > 1):
+		return UsageError("--rate, --itch and --first-seq: want a binaryfile or ndjson file")
+	}
+	return nil
+}
+
+func (im *importer) readFiles(ctx context.Context) error {
+	streams, err := im.survey(ctx)
+	if err != nil {
+		return err
+	}
+	// A restart of the sender can be recognized only in the order of time. Message files have no start time.
+	if !slices.ContainsFunc(im.files, func(f *file) bool { return !f.Format.HasFrames() }) {
+		slices.SortStableFunc(im.files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
+	}
+	for _, f := range im.files {
+		if im.current = f; f.Format.HasFrames() {
+			err = im.importCapture(ctx, f, streams)
+		} else {
+			err = im.importMessages(ctx, f)
+		}
+		for _, c := range im.channels {
+			c.endFile()
+		}
+		if im.err != nil {
+			return im.err
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
+
+// fail keeps the first error, and returns it.
+func (im *importer) fail(err error) error {
+	im.err = cmp.Or(im.err, err)
+	return im.err
+}
+
+// finish makes all recordings durable, adds them to the report, and seals and closes the archive.
+func (im *importer) finish() (err error) {
+	if im.archive == nil {
+		return nil
+	}
+	for _, t := range im.takes {
+		if err = cmp.Or(err, t.finish()); t.used {
+			im.report.add(t.result)
+		}
+	}
+	if err == nil {
+		err = im.Seal(im.archive)
+	}
+	return cmp.Or(err, im.archive.Close())
+}

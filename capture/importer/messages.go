@@ -1,0 +1,162 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/capture/capfile/ndjson"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+)
+
+// packMTU limits the packets that are built from a BinaryFILE, which has no packet boundaries.
+const packMTU = 1500
+
+// A message is a record of a message file. Fields that the file lacks are 0.
+type message struct {
+	ndjson.Message
+	pos, line int64
+}
+
+// A source reads the next message into m. It sets the position also if it fails.
+type source func(m *message) error
+
+func binarySource(content io.Reader) source {
+	r := binaryfile.NewReader(content)
+	return func(m *message) (err error) {
+		m.pos, m.More = r.Pos(), true
+		if m.Data, err = r.Next(); err == nil {
+			return nil
+		} else if err != io.EOF {
+			return errors.Unwrap(err)
+		}
+		n, err := r.Rest()
+		if n > 0 {
+			return fmt.Errorf("there are %d bytes after the zero length that ends the file", n)
+		}
+		return cmp.Or(err, io.EOF)
+	}
+}
+
+func ndjsonSource(content io.Reader) source {
+	r := ndjson.NewReader(content)
+	return func(m *message) (err error) {
+		m.pos, m.line = r.Pos()
+		m.Message, err = r.Next()
+		if bad, ok := err.(*ndjson.LineError); ok {
+			m.pos, m.line, err = bad.Pos, bad.Line, bad.Err
+		}
+		return err
+	}
+}
+
+// importMessages imports a BinaryFILE or ndjson file up to its first fault.
+func (im *importer) importMessages(ctx context.Context, f *file) error {
+	content, _, closeContent, err := capfile.Decompress(progressReader{f.fromStart(), im})
+	if err != nil {
+		return im.readFailed(&message{}, err)
+	}
+	defer closeContent()
+	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"))}
+	k.packet.Session, k.packet.Origin = *im.Session, &k.origin
+	if k.clock, err = im.clockFor(f); err != nil {
+		return err
+	}
+	var next source
+	if f.Format == capfile.NDJSON {
+		next, k.size = ndjsonSource(content), moldcast.MaxMessage+moldcast.LengthSize
+	} else {
+		next, k.size = binarySource(content), moldcast.PayloadSize(packMTU)-moldcast.HeaderSize
+	}
+	return cmp.Or(im.packMessages(ctx, next, k), k.flush())
+}
+
+func (im *importer) packMessages(ctx context.Context, next source, k *packer) error {
+	for m := new(message); ; im.messages++ {
+		if im.messages%checkEvery == 0 && ctx.Err() != nil {
+			return ctx.Err()
+		}
+		err := next(m)
+		seq := cmp.Or(m.Seq, im.nextSeq)
+		switch {
+		case err == io.EOF:
+			if k.packet.First == 0 {
+				im.report.faultf(im.current.Name, "the file holds no message")
+			}
+			return nil
+		case err != nil:
+			return im.readFailed(m, err)
+		case seq == math.MaxUint64:
+			return im.readFailed(m, errors.New("the sequence number is above 2^64-2"))
+		}
+		im.nextSeq = seq + 1
+		if len(m.Data) > moldcast.MaxMessage {
+			return im.readFailed(m, errTooLong(m.Data))
+		}
+		if err := k.add(seq, m); err != nil {
+			return err
+		}
+	}
+}
+
+// readFailed reports bad content as a fault at m. It returns an error of the file system.
+func (im *importer) readFailed(m *message, err error) error {
+	if errors.As(err, new(*fs.PathError)) {
+		return err
+	}
+	im.faultAt(Fault{Position: m.pos, Line: m.line}, err.Error())
+	return nil
+}
+
+// A packer combines the messages of a file into packets.
+type packer struct {
+	channel *channel
+	clock   clock
+	size    int // the limit of len(framed)
+
+	packet arbiter.Packet // First is 0 before the first message.
+	origin arbiter.Origin
+	framed []byte
+	count  int // messages in framed
+}
+
+// add appends m to the packet if it continues it and fits. Otherwise m begins the next packet.
+func (k *packer) add(seq moldcast.Seq, m *message) error {
+	at, arrival := m.Time, m.Arrival
+	if at == 0 {
+		at = k.clock(m.Data)
+		arrival = cmp.Or(arrival, at)
+	}
+	continues := seq == k.packet.First+moldcast.Seq(k.count) && at == k.packet.Stamp &&
+		arrival == k.origin.Arrival && m.Line == k.origin.Line && m.Flags == k.origin.Flags
+	if !continues || k.count >= moldcast.MaxCount || len(k.framed)+moldcast.LengthSize+len(m.Data) > k.size {
+		if err := k.flush(); err != nil {
+			return err
+		}
+	}
+	if k.count == 0 {
+		k.packet.First, k.packet.Stamp = seq, at
+		k.origin = arbiter.Origin{Pos: m.pos, Untimed: m.Time == 0, Arrival: arrival, Line: m.Line, Flags: m.Flags}
+	}
+	k.framed = moldcast.AppendMessage(k.framed, m.Data)
+	if k.count++; m.More {
+		return nil
+	}
+	return k.flush()
+}
+
+func (k *packer) flush() error {
+	if k.count == 0 {
+		return nil
+	}
+	k.packet.Msgs = moldcast.MessagesOf(k.framed, k.count)
+	k.framed, k.count = k.framed[:0], 0
+	return k.channel.add(&k.packet)
+}

@@ -1,0 +1,153 @@
+package importer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// maxListed bounds the lists of faults, notes and refused flows.
+const maxListed = 100
+
+// Report is the result of `import --json`.
+type Report struct {
+	Files       []*File  `json:"files"`
+	Streams     []Flow   `json:"streams"`
+	Refused     []Flow   `json:"refused"` // the first 100 flows that are not streams
+	Sessions    []Result `json:"sessions"`
+	Messages    uint64   `json:"messages"` // This and the next four are sums over Sessions.
+	Duplicates  uint64   `json:"duplicates"`
+	Conflicts   uint64   `json:"conflicts"`
+	NotStored   uint64   `json:"not_stored"`
+	Holes       int      `json:"holes"`
+	Faults      int64    `json:"faults"`
+	FaultList   []Fault  `json:"fault_list"` // the first 100
+	Notes       []string `json:"notes"`      // the first 100 assumptions and oddities; they are not faults
+	Interrupted bool     `json:"interrupted"`
+}
+
+// File is one input.
+type File struct {
+	Name    string         `json:"file"`
+	Format  capfile.Format `json:"format"`
+	Packets int64          `json:"packets"` // valid datagrams of streams; 0 for a message file
+}
+
+// Flow is the datagrams to one destination. A stream has no Reason, and a refused flow has only that.
+type Flow struct {
+	Group     string   `json:"group"`
+	Datagrams int64    `json:"datagrams"`
+	Protocol  string   `json:"protocol,omitempty"`
+	Channel   string   `json:"channel,omitempty"`
+	Sessions  []string `json:"sessions,omitempty"`
+	Reason    string   `json:"reason,omitempty"`
+}
+
+// Fault is something that could not be imported.
+type Fault struct {
+	File     string `json:"file"`
+	Position int64  `json:"position"`        // in bytes of the uncompressed file
+	Frame    int64  `json:"frame,omitempty"` // in a capture file
+	Line     int64  `json:"line,omitempty"`  // in a text file
+	Reason   string `json:"reason"`
+
+	// These are set instead of a position if the disk failed.
+	Session  string       `json:"session,omitempty"`
+	FirstSeq moldcast.Seq `json:"first_seq,omitempty"`
+	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
+
+	place string // the other fields as text
+}
+
+func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason, ": ") }
+
+// newReport returns a Report whose empty lists are [] in JSON.
+func newReport() Report {
+	return Report{Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{}, Notes: []string{}}
+}
+
+func appendBounded[T any](list []T, item T) []T {
+	if len(list) >= maxListed {
+		return list
+	}
+	return append(list, item)
+}
+
+func (r *Report) notef(format string, args ...any) {
+	r.Notes = appendBounded(r.Notes, fmt.Sprintf(format, args...))
+}
+
+func (r *Report) addFault(f Fault) {
+	r.Faults++
+	r.FaultList = appendBounded(r.FaultList, f)
+}
+
+// faultf adds a fault of a whole file, or of all files if the name is empty.
+func (r *Report) faultf(file, format string, args ...any) {
+	r.addFault(Fault{File: file, Reason: fmt.Sprintf(format, args...), place: file})
+}
+
+// faultAt adds a fault at a position in the current file.
+func (im *importer) faultAt(f Fault, reason string) {
+	f.File, f.Reason = im.current.Name, reason
+	f.place = fmt.Sprintf("%s: byte %d", f.File, f.Position)
+	if f.Frame > 0 {
+		f.place += fmt.Sprintf(" (frame %d)", f.Frame)
+	} else if f.Line > 0 {
+		f.place += fmt.Sprintf(" (line %d)", f.Line)
+	}
+	im.report.addFault(f)
+}
+
+func (r *Report) add(s Result) {
+	r.Sessions = append(r.Sessions, s)
+	r.Messages += s.Messages
+	r.Duplicates += s.Duplicates
+	r.Conflicts += s.Conflicts
+	r.NotStored += s.NotStored
+	r.Holes += s.Holes
+	for _, lost := range s.lost {
+		r.addFault(Fault{
+			Session: s.Ref.String(), FirstSeq: lost.First, LastSeq: lost.Next - 1,
+			place:  fmt.Sprintf("%v: messages %v", s.Ref, lost),
+			Reason: "they may not be stored; import the file again when the disk works",
+		})
+	}
+}
+
+func (r *Report) addFlows(s *streams) {
+	for _, f := range s.Flows() {
+		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}
+		if f.Protocol == 0 {
+			flow.Reason = f.Why
+			r.Refused = appendBounded(r.Refused, flow)
+			continue
+		}
+		flow.Protocol, flow.Channel = f.Protocol.String(), s.targets[f].channel.name
+		for _, name := range f.Sessions {
+			flow.Sessions = append(flow.Sessions, name.String())
+		}
+		r.Streams = append(r.Streams, flow)
+	}
+}
+
+// sessionNames lists the sessions of all streams.
+func (r *Report) sessionNames() string {
+	var names []string
+	for _, s := range r.Streams {
+		names = append(names, s.Sessions...)
+	}
+	slices.Sort(names)
+	return joinSome(slices.Compact(names), 20, ", ")
+}
+
+// joinSome joins the first n items, and counts the others.
+func joinSome(items []string, n int, separator string) string {
+	if len(items) <= n {
+		return strings.Join(items, separator)
+	}
+	return fmt.Sprintf("%s%sand %d more", strings.Join(items[:n], separator), separator, len(items)-n)
+}

@@ -1,0 +1,154 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// maxDestinations bounds the destinations that are remembered for one file.
+const maxDestinations = 1 << 14
+
+// streams is the result of the first pass over the capture files.
+type streams struct {
+	*capfile.Survey
+	targets map[*capfile.Flow]target
+}
+
+// A target is where the packets of a stream go.
+type target struct {
+	channel *channel
+	line    uint8 // moldcast.AnswerLine for retransmissions
+}
+
+// A sighting is what the first pass found in one file.
+type sighting struct {
+	file         *file
+	destinations map[netip.AddrPort]bool
+	damaged      bool // The second pass reports the damage.
+}
+
+// survey reads every capture file once to find the streams and their channels.
+func (im *importer) survey(ctx context.Context) (*streams, error) {
+	s := &streams{capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Protocol: im.Protocol}), map[*capfile.Flow]target{}}
+	var sightings []sighting
+	for _, f := range im.files {
+		if f.Format.HasFrames() {
+			seen, err := im.surveyFile(ctx, f, s)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", f.Name, err)
+			}
+			sightings = append(sightings, seen)
+		}
+	}
+	s.Finish()
+	if n := s.Overflow(); n > 0 {
+		im.report.notef("the files have too many flows, so %d datagrams were not examined; --filter G:P selects a flow", n)
+	}
+	im.assignChannels(s)
+	im.report.addFlows(s)
+	for _, seen := range sightings {
+		im.requireStream(seen, s)
+	}
+	return s, nil
+}
+
+func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighting, error) {
+	seen := sighting{file: f, destinations: map[netip.AddrPort]bool{}}
+	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
+	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
+		s.Add(p)
+		if f.began == 0 && hasMessages(p) {
+			f.began = p.Stamp
+		}
+		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
+			seen.destinations[p.Dst], recent = true, [2]netip.AddrPort{p.Dst, recent[0]}
+		}
+		return nil
+	})
+	f.began = cmp.Or(f.began, math.MaxInt64)
+	if seen.damaged = errors.As(err, new(*capfile.FormatError)); seen.damaged {
+		err = nil
+	}
+	return seen, err
+}
+
+func hasMessages(p *capfile.Packet) bool {
+	return slices.ContainsFunc([]capfile.Protocol{capfile.MoldUDP64, capfile.IEXTP}, func(protocol capfile.Protocol) bool {
+		parsed, err := protocol.Parse(p.Payload, new([]byte))
+		return err == nil && parsed.Kind == moldcast.Data
+	})
+}
+
+// assignChannels sets the target of each stream. A unicast stream that
+// accompanies a multicast stream carries its retransmissions.
+func (im *importer) assignChannels(s *streams) {
+	channels := s.Channels()
+	for i, flows := range channels {
+		c := im.channel(im.channelName(flows, channels[:i]))
+		for _, f := range flows {
+			t := target{c, moldcast.AnswerLine}
+			if f.Dst.Addr().IsMulticast() || !flows[0].Dst.Addr().IsMulticast() {
+				t.line = lineIn(&c.groups, f.Dst.String())
+			}
+			s.targets[f] = t
+		}
+	}
+}
+
+// channelName names the channel of flows. It adds a note if an earlier channel has the same session name.
+func (im *importer) channelName(flows capfile.Channel, earlier []capfile.Channel) string {
+	group := flows[0].Dst
+	own := fmt.Sprintf("%v:%d", group.Addr(), group.Port()) // A channel name cannot have the brackets of IPv6.
+	relation, other := capfile.Unrelated, netip.AddrPort{}
+	for _, c := range earlier {
+		if r := c.Relation(flows...); r > relation {
+			relation, other = r, c[0].Dst
+		}
+	}
+	const both = "%v and %v have the same session name but "
+	switch {
+	case relation == capfile.Unrelated:
+	case relation == capfile.Differing:
+		im.report.notef(both+"different messages, so they are separate channels", other, group)
+		return own
+	case im.Channel == "":
+		im.report.notef(both+"no common message, so they are separate channels; --channel NAME merges them", other, group)
+	default:
+		im.report.notef(both+"no common message; they are merged because of --channel", other, group)
+	}
+	return cmp.Or(im.Channel, own)
+}
+
+// requireStream reports a fault if no flow of a file is a stream.
+func (im *importer) requireStream(seen sighting, s *streams) {
+	var reasons []string
+	for _, f := range s.Flows() {
+		if !seen.destinations[f.Dst] {
+			continue
+		}
+		if f.Protocol != 0 {
+			return
+		}
+		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
+	}
+	const none = "no MoldUDP64 or IEX-TP stream"
+	switch name := seen.file.Name; {
+	case len(reasons) > 0 && len(im.Filter) > 0:
+		im.report.faultf(name, none+" (%s)", joinSome(reasons, 3, "; "))
+	case len(reasons) > 0:
+		im.report.faultf(name, none+" (%s); --filter G:P imports a flow anyway", joinSome(reasons, 3, "; "))
+	case seen.damaged:
+	case len(im.Filter) > 0:
+		im.report.faultf(name, none+" matches --filter %v", im.Filter)
+	default:
+		im.report.faultf(name, none+": it holds no UDP over IP")
+	}
+}
