@@ -4,104 +4,75 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
+	"math"
+	"reflect"
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
 
-// What a feed is written as, is read back from, and stored as is the feed.
-func TestFeed(t *testing.T) {
-	f := Generated(1000, 4)
-	file, err := f.Pcap()
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := &Feed{}
-	if err := packets(file, func(p *capfile.Packet) {
-		m, err := moldcast.Parse(p.Payload)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got.Add(m.Msgs.Framed(), m.Msgs.Len(), p.Stamp)
-	}); err != nil {
-		t.Fatal(err)
-	}
-	same := func(what string, got *Feed) {
-		t.Helper()
-		if !bytes.Equal(got.Rows, f.Rows) || got.Count != f.Count || len(got.Pieces) != len(f.Pieces) {
-			t.Fatalf("%s: %d messages in %d packets, want %d in %d", what, got.Count, len(got.Pieces), f.Count, len(f.Pieces))
-		}
-		for i, p := range got.Pieces {
-			if w := f.Pieces[i]; p.First != w.First || p.Time != w.Time || !bytes.Equal(p.Msgs.Framed(), w.Msgs.Framed()) {
-				t.Fatalf("%s: packet %d is %v at %d, want %v at %d", what, i, p.Range(), p.Time, w.Range(), w.Time)
-			}
-		}
-	}
-	same("pcap", got)
-
-	dir := t.TempDir() + "/archive"
-	s, err := MeasureStore(context.Background(), dir, store.Options{}, f, 0, f.Count)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if s.Messages != f.Count || s.Raw != len(f.Rows) || s.Disk == 0 {
-		t.Fatalf("%+v", s)
+func TestStoredFeedIsReadBackUnchanged(t *testing.T) {
+	f, dir := Generate(1000, 4), t.TempDir()
+	s, err := f.Store(t.Context(), dir, store.Options{}, f.Messages)
+	check(t, err)
+	if s.Messages != f.Messages || s.Bytes != f.Bytes || s.Disk == 0 {
+		t.Fatalf("stored %+v of %d messages and %d bytes", s, f.Messages, f.Bytes)
 	}
 	a, err := store.Open(dir, store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	defer a.Close()
-	ref, err := a.Find("BENCH")
-	if err != nil {
-		t.Fatal(err)
-	}
-	v, err := a.View(ref)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err = FeedOf("x", v, 1<<30); err != nil {
-		t.Fatal(err)
-	}
-	same("archive", got)
-
-	got.Cut(len(f.Pieces[0].Msgs.Framed()) + 1)
-	if len(got.Pieces) != 1 || got.Count != 4 || !bytes.Equal(got.Rows, f.Pieces[0].Msgs.Framed()) {
-		t.Fatalf("cut to one packet it has %d", len(got.Pieces))
-	}
-}
-
-// An endless feed goes on in numbers and times.
-func TestEndless(t *testing.T) {
-	f := Generated(10, 4)
-	e, next, last := &Endless{Feed: f}, moldcast.Seq(1), moldcast.Stamp(0)
-	for i := range 10 {
-		p := e.Next()
-		if p.First != next || p.Time <= last || p.Arrival != p.Time {
-			t.Fatalf("packet %d: %v at %d, want from %d after %d", i, p.Range(), p.Time, next, last)
-		}
-		next, last = p.Range().Next, p.Time
-		if want := f.Pieces[i%3].Msgs.Framed(); !bytes.Equal(p.Msgs.Framed(), want) {
-			t.Fatalf("packet %d holds other messages", i)
+	check(t, a.Refresh())
+	for limit, want := range map[int][]moldcast.Piece{math.MaxInt: f.Pieces, 1: f.Pieces[:1]} {
+		got, err := ReadRecording(a.Views()[0], limit)
+		check(t, err)
+		if !reflect.DeepEqual(got.Pieces, want) {
+			t.Errorf("limit %d: the %d packets differ from the %d stored ones", limit, len(got.Pieces), len(want))
 		}
 	}
 }
 
-// What is interrupted says so, and is at an end.
-func TestInterrupted(t *testing.T) {
-	ctx, cancel := context.WithCancel(context.Background())
+func TestRepeatedFeedContinuesNumbersAndTimes(t *testing.T) {
+	f := Generate(10, 4)
+	for i := 1; i < 10; i++ {
+		p, before := f.Packet(i), f.Packet(i-1)
+		if p.First != before.Range().Next || p.Time <= before.Time || p.Arrival != p.Time {
+			t.Fatalf("packet %d is %v at %d, after %v at %d", i, p.Range(), p.Time, before.Range(), before.Time)
+		}
+		if !bytes.Equal(p.Msgs.Framed(), f.Pieces[i%3].Msgs.Framed()) {
+			t.Fatalf("packet %d has other messages", i)
+		}
+	}
+}
+
+func TestGeneratedPacketsHaveTheRequestedSize(t *testing.T) {
+	if got := Generate(20_000, 1.35).messagesPerPacket(); math.Abs(got-1.35) > 0.02 {
+		t.Errorf("a packet has %.3f messages, want 1.35", got)
+	}
+	full := Generate(20_000, FullPackets).Pieces
+	for _, p := range full[:len(full)-1] {
+		if size := len(p.Msgs.Framed()); size > packetRoom || size < packetRoom-60 {
+			t.Fatalf("a full packet has %d of %d bytes", size, packetRoom)
+		}
+	}
+}
+
+func TestEveryPartStopsWhenInterrupted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	f := Generated(100, 4)
-	if _, err := AppendSynced(ctx, t.TempDir(), time.Hour); !errors.Is(err, context.Canceled) {
-		t.Errorf("append: %v", err)
+	for _, part := range []string{"receive", "store", "seal", "answer", "replay"} {
+		o := Options{Feed: Generate(100, 4), Dir: t.TempDir(), Only: []string{part}, Time: time.Hour, Rate: 1, Log: slog.New(slog.DiscardHandler)}
+		if _, err := Run(ctx, o); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s returned %v", part, err)
+		}
 	}
-	if _, err := MeasureStore(ctx, t.TempDir()+"/a", store.Options{}, f, time.Hour, 0); !errors.Is(err, context.Canceled) {
-		t.Errorf("store: %v", err)
-	}
-	if _, err := MeasureLag(ctx, t.TempDir()+"/b", store.Options{}, f, 1000, time.Hour); !errors.Is(err, context.Canceled) {
-		t.Errorf("lag: %v", err)
-	}
+}
+
+// Such messages need answers above the MTU, and a block holds only a few of them.
+func TestLargeMessagesAreAnsweredAndReplayed(t *testing.T) {
+	o := Options{Feed: noiseFeed(2, 30_000), Dir: t.TempDir(), Only: []string{"answer", "replay"}, Time: time.Millisecond, Rate: 1000, Log: slog.New(slog.DiscardHandler)}
+	_, err := Run(t.Context(), o)
+	check(t, err)
 }

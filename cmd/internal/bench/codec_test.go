@@ -1,6 +1,8 @@
 package bench
 
 import (
+	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -41,8 +43,19 @@ func realFeed(t testing.TB, path string) *Feed {
 	if dir == "" {
 		t.Skip("MOLDTAPE_CORPUS is not set")
 	}
-	f, err := ReadFeed(filepath.Join(dir, path))
+	f, err := ReadFile(filepath.Join(dir, path), math.MaxInt)
 	check(t, err)
+	return f
+}
+
+// noiseFeed returns n packets, each with one message that cannot be compressed.
+func noiseFeed(n, size int) *Feed {
+	f := &Feed{Name: "noise"}
+	noise := make([]byte, n*size)
+	_, _ = rand.NewChaCha8([32]byte{1}).Read(noise) // It never fails.
+	for m := range slices.Chunk(noise, size) {
+		f.add(moldcast.AppendMessage(nil, m), 1, moldcast.Stamp(1_772_445_600_000_000_000+f.Messages*packetGap))
+	}
 	return f
 }
 
@@ -90,17 +103,17 @@ func checkSize(t *testing.T, f *Feed, goal float64) {
 			t.Errorf("block %d takes %d bytes, and %d as rows", i, len(data), len(asRows[i]))
 		}
 	}
-	sealed, err := MeasureStore(t.Context(), t.TempDir(), store.Options{}, f, 0, f.Count)
+	sealed, err := f.Store(t.Context(), t.TempDir(), store.Options{}, f.Messages)
 	check(t, err)
-	each := func(size int) float64 { return float64(size) / float64(f.Count) }
+	each := func(size int) float64 { return float64(size) / float64(f.Messages) }
 	headers := recordHeader * len(blocks)
-	t.Logf("bytes per message: blocks %.2f, as rows %.2f, segment %.2f", each(columns+headers), each(rows+headers), each(int(sealed.Disk)))
-	if each(max(columns+headers, int(sealed.Disk)-perSegment)) > 1.05*goal {
+	t.Logf("bytes per message: blocks %.2f, as rows %.2f, segment %.2f", each(columns+headers), each(rows+headers), each(sealed.Disk))
+	if each(max(columns+headers, sealed.Disk-perSegment)) > 1.05*goal {
 		t.Errorf("the goal is %.2f", goal)
 	}
 }
 
-func TestSizeOfGenerated(t *testing.T) { checkSize(t, Generated(200_000, 4), 5.85) }
+func TestSizeOfGenerated(t *testing.T) { checkSize(t, Generate(200_000, 4), 5.85) }
 
 func TestSizeOfCorpus(t *testing.T) {
 	for _, f := range realFeeds {
@@ -111,15 +124,15 @@ func TestSizeOfCorpus(t *testing.T) {
 // The plan must also suit messages that occur only late in a segment, even if a
 // repair has added an old sequence to it.
 func TestSizeAfterChangeOfFeed(t *testing.T) {
-	size := func(f *Feed) int64 {
-		s, err := MeasureStore(t.Context(), t.TempDir(), store.Options{BlockSize: 64 << 10}, f, 0, f.Count)
+	size := func(f *Feed) int {
+		s, err := f.Store(t.Context(), t.TempDir(), store.Options{BlockSize: 64 << 10}, f.Messages)
 		check(t, err)
 		return s.Disk
 	}
-	f, late := NoiseFeed(2000, 1000), Generated(100_000, 4)
+	f, late := noiseFeed(2000, 1000), Generate(100_000, 4)
 	apart := size(f) + size(late)
 	for _, p := range late.Pieces {
-		f.Add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
+		f.add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
 	}
 	for i := 1; i < len(f.Pieces); i++ {
 		f.Pieces[i].First += 50_000_000
@@ -132,8 +145,8 @@ func TestSizeAfterChangeOfFeed(t *testing.T) {
 // withLargeFeeds runs a benchmark for generated messages and for the two largest
 // real feeds.
 func withLargeFeeds(b *testing.B, run func(*testing.B, *Feed)) {
-	b.Run("generated_4", func(b *testing.B) { run(b, Generated(750_000, 4)) })
-	b.Run("generated_full", func(b *testing.B) { run(b, Generated(750_000, 42)) })
+	b.Run("generated_4", func(b *testing.B) { run(b, Generate(750_000, 4)) })
+	b.Run("generated_full", func(b *testing.B) { run(b, Generate(750_000, FullPackets)) })
 	for _, f := range realFeeds[len(realFeeds)-2:] {
 		b.Run(filepath.Base(f.path), func(b *testing.B) { run(b, realFeed(b, f.path)) })
 	}
@@ -160,15 +173,14 @@ func BenchmarkCodec(b *testing.B) {
 			}
 		}
 		for name, d := range took {
-			b.ReportMetric(float64(b.N*len(f.Rows))/d.Seconds()/1e6, name+"-MB/s")
+			b.ReportMetric(float64(b.N*f.Bytes)/d.Seconds()/1e6, name+"-MB/s")
 		}
 	})
 }
 
 func reportLatency(b *testing.B, name string, times []time.Duration) {
-	slices.Sort(times)
-	b.ReportMetric(times[len(times)/2].Seconds()*1e3, name+"-p50-ms")
-	b.ReportMetric(times[len(times)*99/100].Seconds()*1e3, name+"-p99-ms")
+	b.ReportMetric(Quantile(times, 0.5).Seconds()*1e3, name+"-p50-ms")
+	b.ReportMetric(Quantile(times, 0.99).Seconds()*1e3, name+"-p99-ms")
 }
 
 // BenchmarkSegment measures the whole seal in CPU time, including learning and
@@ -178,12 +190,12 @@ func BenchmarkSegment(b *testing.B) {
 	withLargeFeeds(b, func(b *testing.B, f *Feed) {
 		for b.Loop() {
 			dir := b.TempDir()
-			s, err := MeasureStore(b.Context(), dir, store.Options{}, f, 0, messages)
+			s, err := f.Store(b.Context(), dir, store.Options{}, messages)
 			check(b, err)
-			b.ReportMetric(float64(s.Raw)/s.SealCPU.Seconds()/1e6, "seal-MB/s")
+			b.ReportMetric(float64(s.Bytes)/s.SealCPU.Seconds()/1e6, "seal-MB/s")
 			a, err := store.Open(dir, store.Options{})
 			check(b, err)
-			v, err := a.View(store.Ref{Channel: "bench", Session: session, Take: 1})
+			v, err := a.View(store.Ref{Channel: "bench", Session: Session, Take: 1})
 			check(b, err)
 			var times []time.Duration
 			for _, i := range testenv.Rand(1, 1).Perm(messages / apart) {
@@ -202,12 +214,15 @@ func BenchmarkSegment(b *testing.B) {
 // messages per second. In 50 s one journal of 1 GiB is sealed and removed.
 func BenchmarkDurable(b *testing.B) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1)) // as in a capture
-	f := Generated(750_000, 4)
+	f := Generate(750_000, 4)
 	lags := map[string][]time.Duration{}
 	for b.Loop() {
 		for name, o := range map[string]store.Options{"alone": {SegmentSize: 1 << 40}, "sealing": {}} {
-			more, err := MeasureLag(b.Context(), b.TempDir(), o, f, 1e6, 50*time.Second)
+			a, err := store.OpenWriter(b.TempDir(), o)
 			check(b, err)
+			more, err := f.syncDelays(b.Context(), a, 1e6, 50*time.Second)
+			check(b, err)
+			check(b, a.Close())
 			lags[name] = append(lags[name], more...)
 		}
 	}

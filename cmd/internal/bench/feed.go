@@ -3,13 +3,11 @@ package bench
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
-	"net/netip"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
@@ -18,171 +16,157 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Feed is the messages of one session, packet by packet, in memory.
+// Session is the name under which every feed is stored and sent.
+var Session, _ = moldcast.ParseSession("BENCH")
+
+// FullPackets makes Generate fill every packet.
+const FullPackets = 1000
+
+const (
+	packetRoom = 1500 - 28 - moldcast.HeaderSize // for messages, in an IP packet of 1500 bytes
+	packetGap  = 10_000                          // ns between packets that have no time of their own
+)
+
+// A Feed holds the packets of one session in memory. Its messages are numbered from 1.
 type Feed struct {
-	Name   string
-	Pieces []moldcast.Piece
-	Rows   []byte // all messages, framed as on the wire
-	Count  int    // messages
+	Name     string
+	Pieces   []moldcast.Piece // one for each packet
+	Messages int
+	Bytes    int // of the messages, with their length fields
 }
 
-// Add adds a packet of n framed messages; its bytes are copied.
-func (f *Feed) Add(framed []byte, n int, at moldcast.Stamp) {
-	framed = bytes.Clone(framed)
+// add appends a copy of a packet of n framed messages.
+func (f *Feed) add(framed []byte, n int, at moldcast.Stamp) {
 	f.Pieces = append(f.Pieces, moldcast.Piece{
-		First: moldcast.Seq(1 + f.Count), Msgs: moldcast.MessagesOf(framed, n), Time: at, Arrival: at,
+		First: moldcast.Seq(1 + f.Messages), Msgs: moldcast.MessagesOf(bytes.Clone(framed), n), Time: at, Arrival: at,
 	})
-	f.Rows = append(f.Rows, framed...)
-	f.Count += n
+	f.Messages += n
+	f.Bytes += len(framed)
 }
 
-// most is how much of a file is read: it is all in memory.
-const most = 1 << 30
+func (f *Feed) bytesPerMessage() float64   { return float64(f.Bytes) / float64(f.Messages) }
+func (f *Feed) messagesPerPacket() float64 { return float64(f.Messages) / float64(len(f.Pieces)) }
 
-// ErrNoStream is a capture file without a stream that is known.
-var ErrNoStream = errors.New("no stream of messages in it")
-
-// ReadFeed reads a capture file, of which it takes the stream with the most
-// messages, or a BinaryFILE (.itch, .rows, .bin; one message a packet, 10 µs apart).
-func ReadFeed(path string) (*Feed, error) {
-	if i, err := os.Stat(path); err == nil && (!i.Mode().IsRegular() || i.Size() > most) {
-		return nil, fmt.Errorf("want a file of at most %d bytes", most)
-	}
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	f := &Feed{Name: filepath.Base(path)}
-	switch filepath.Ext(path) {
-	case ".itch", ".rows", ".bin":
-		r := binaryfile.NewReader(bytes.NewReader(b))
-		for at := moldcast.Stamp(0); ; at += 10_000 {
-			m, err := r.Next()
-			if err != nil {
-				return f, end(err)
-			}
-			f.Add(moldcast.AppendMessage(nil, m), 1, at)
-		}
-	}
-	survey := capfile.NewSurvey(capfile.SurveyOptions{})
-	if err := packets(b, survey.Add); err != nil {
-		return nil, err
-	}
-	survey.Finish()
-	flows := slices.DeleteFunc(survey.Flows(), func(w *capfile.Flow) bool { return w.Protocol == 0 })
-	if len(flows) == 0 {
-		return nil, ErrNoStream
-	}
-	busiest := slices.MaxFunc(flows, func(a, b *capfile.Flow) int { return int(a.Datagrams - b.Datagrams) })
-	var scratch []byte
-	return f, packets(b, func(p *capfile.Packet) {
-		if w, _ := survey.Judge(p); w != busiest {
-			return
-		}
-		if m, err := busiest.Protocol.Parse(p.Payload, &scratch); err == nil && m.Kind == moldcast.Data {
-			f.Add(m.Msgs.Framed(), m.Msgs.Len(), p.Stamp)
-		}
-	})
+// Packet returns packet i of an endless repetition of f, in which numbers and times continue to rise.
+func (f *Feed) Packet(i int) moldcast.Piece {
+	n := len(f.Pieces)
+	p, round := f.Pieces[i%n], i/n
+	p.First += moldcast.Seq(round * f.Messages)
+	p.Time += moldcast.Stamp(round) * (f.Pieces[n-1].Time - f.Pieces[0].Time + packetGap)
+	p.Arrival = p.Time
+	return p
 }
 
-// Pcap is f as a capture file, as `moldtape export` writes it.
-func (f *Feed) Pcap() ([]byte, error) {
-	var out bytes.Buffer
-	w, err := capfile.NewWriter(&out, capfile.Pcap)
-	if err != nil {
-		return nil, err
-	}
-	to := netip.MustParseAddrPort("239.255.0.1:26400")
-	var payload []byte
-	for _, p := range f.Pieces {
-		payload = moldcast.AppendHeader(payload[:0], session, p.First, uint16(p.Msgs.Len()))
-		if err := w.Write(p.Time, to, append(payload, p.Msgs.Framed()...)); err != nil {
-			return nil, err
+// Generate returns n ITCH messages. A packet has perPacket of them on average, or as many as fit.
+func Generate(n int, perPacket float64) *Feed {
+	const midnight = moldcast.Stamp(1_473_724_800_000_000_000)
+	f := &Feed{Name: "generated"}
+	generator, random := itch.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
+	var framed []byte
+	for m, ok := generator.Next(); ok; {
+		count, want, sent := 0, int(perPacket+random.Float64()), midnight
+		for framed = framed[:0]; ok && count < want && len(framed)+moldcast.LengthSize+len(m) <= packetRoom; count++ {
+			framed = moldcast.AppendMessage(framed, m)
+			timeOfDay, _ := itch.Timestamp(m)
+			sent = midnight + moldcast.Stamp(timeOfDay)
+			m, ok = generator.Next()
 		}
+		delay := moldcast.Stamp(40_000 + len(framed)*8%3_001) // as in a network
+		f.add(framed, count, sent+delay)
 	}
-	err = w.Flush()
-	return out.Bytes(), err
+	return f
 }
 
-// FeedOf is what a recording holds from its first message on, up to most
-// framed bytes; holes are passed over.
-func FeedOf(name string, v *store.View, most int) (*Feed, error) {
-	f := &Feed{Name: name}
-	c := v.Cursor(0)
-	for len(f.Rows) < most {
-		p, err := c.Next()
-		var hole *moldcast.HoleError
-		switch {
-		case errors.As(err, &hole):
-		case err != nil:
-			return f, end(err)
-		default:
-			f.Add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
+// ReadRecording returns about the first limit bytes of a recording. It skips holes.
+func ReadRecording(v *store.View, limit int) (*Feed, error) {
+	f := &Feed{Name: v.Ref().String()}
+	for cursor := v.Cursor(0); f.Bytes < limit; {
+		p, err := cursor.Next()
+		if err == nil {
+			f.add(p.Msgs.Framed(), p.Msgs.Len(), p.Time)
+		} else if !errors.As(err, new(*moldcast.HoleError)) {
+			return f, ignoreEOF(err)
 		}
 	}
 	return f, nil
 }
 
-// Cut leaves the packets that fit into most framed bytes, at least one.
-func (f *Feed) Cut(most int) {
-	n, count, bytes := 0, 0, 0
-	for _, p := range f.Pieces {
-		if n > 0 && bytes+len(p.Msgs.Framed()) > most {
-			break
+// ReadFile returns the messages in about the first limit bytes of a file. The
+// names *.itch and *.bin mean a BinaryFILE, which gives one message per packet.
+// Any other file is a capture file, and gives its busiest stream.
+func ReadFile(path string, limit int) (*Feed, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	f := &Feed{Name: filepath.Base(path)}
+	if ext := filepath.Ext(path); ext == ".itch" || ext == ".bin" {
+		return f, f.readMessages(file, limit)
+	}
+	return f, f.readCapture(file, limit)
+}
+
+func (f *Feed) readMessages(file io.Reader, limit int) error {
+	for r := binaryfile.NewReader(file); f.Bytes < limit; {
+		m, err := r.Next()
+		if err != nil {
+			return ignoreEOF(err)
 		}
-		n, count, bytes = n+1, count+p.Msgs.Len(), bytes+len(p.Msgs.Framed())
+		f.add(moldcast.AppendMessage(nil, m), 1, moldcast.Stamp(f.Messages*packetGap))
 	}
-	f.Pieces, f.Count, f.Rows = f.Pieces[:n], count, f.Rows[:bytes]
+	return nil
 }
 
-// session is under which name everything is measured.
-var session = moldcast.Session{'B', 'E', 'N', 'C', 'H', ' ', ' ', ' ', ' ', ' '}
-
-func end(err error) error {
-	if err == io.EOF {
-		return nil
+func (f *Feed) readCapture(file io.ReadSeeker, limit int) error {
+	survey := capfile.NewSurvey(capfile.SurveyOptions{})
+	if err := eachDatagram(file, limit, survey.Add); err != nil {
+		return err
 	}
-	return err
+	survey.Finish()
+	flows := slices.DeleteFunc(survey.Flows(), func(flow *capfile.Flow) bool { return flow.Protocol == 0 })
+	if len(flows) == 0 {
+		return errors.New("the file has no stream of a known protocol")
+	}
+	busiest := slices.MaxFunc(flows, func(a, b *capfile.Flow) int { return int(a.Datagrams - b.Datagrams) })
+	var scratch []byte
+	return eachDatagram(file, limit, func(d *capfile.Packet) {
+		if flow, _ := survey.Judge(d); flow != busiest {
+			return
+		}
+		if p, err := busiest.Protocol.Parse(d.Payload, &scratch); err == nil && p.Kind == moldcast.Data {
+			f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
+		}
+	})
 }
 
-func packets(file []byte, fn func(*capfile.Packet)) error {
-	raw, _, done, err := capfile.Decompress(bytes.NewReader(file))
+// eachDatagram reads a capture file from its start, up to limit bytes of payload.
+func eachDatagram(file io.ReadSeeker, limit int, use func(*capfile.Packet)) error {
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	plain, _, done, err := capfile.Decompress(file)
 	if err != nil {
 		return err
 	}
 	defer done()
-	r, err := capfile.NewReader(raw, capfile.Options{Checksums: true})
+	r, err := capfile.NewReader(plain, capfile.Options{})
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	var p capfile.Packet
-	for err = r.Read(&p); err == nil; err = r.Read(&p) {
-		fn(&p)
+	for d := new(capfile.Packet); limit > 0; limit -= len(d.Payload) {
+		if err := r.Read(d); err != nil {
+			return ignoreEOF(err)
+		}
+		use(d)
 	}
-	return end(err)
+	return nil
 }
 
-// Generated is n messages of the generator, perPacket a packet.
-func Generated(n, perPacket int) *Feed {
-	f := &Feed{Name: fmt.Sprintf("generator/packet=%d", perPacket)}
-	g := itch.NewGenerator(n, 1)
-	midnight := moldcast.Stamp(1_473_724_800_000_000_000)
-	var framed []byte
-	var at time.Duration
-	for k := 0; ; {
-		m, ok := g.Next()
-		if ok {
-			framed = moldcast.AppendMessage(framed, m)
-			at, _ = itch.Timestamp(m)
-			k++
-		}
-		if k > 0 && (k == perPacket || !ok) {
-			f.Add(framed, k, midnight+moldcast.Stamp(at)+40_000+moldcast.Stamp(len(framed)*8%3_001))
-			framed, k = framed[:0], 0
-		}
-		if !ok {
-			return f
-		}
+func ignoreEOF(err error) error {
+	if err == io.EOF {
+		return nil
 	}
+	return err
 }

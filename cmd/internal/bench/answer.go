@@ -1,0 +1,129 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
+)
+
+// InFlight is the number of open requests in Requester.FromMemory.
+const InFlight = 64
+
+// answer measures a request server without rate limits.
+func (r *run) answer(ctx context.Context) (err error) {
+	a, messages, err := r.openSealed(ctx)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	keys := config.Requests{RetransmitListen: "127.0.0.1:0", RatePerClient: new(0.0)}
+	server, err := node.ListenRequests(keys, retransmit.Config{Source: retransmit.NewCatalog(a, nil, r.Log), Log: r.Log})
+	if err != nil {
+		return err
+	}
+	serving, stop := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() { done <- server.Run(serving) }()
+	defer func() {
+		stop()
+		err = cmp.Or(<-done, err)
+	}()
+
+	// The first requests are more than a block apart, so each one finds the cache empty.
+	client := Requester{server.Addr(), messages}
+	cold, err := client.oneByOne(ctx, 1+int(1.25*store.DefaultBlockSize/r.Feed.bytesPerMessage()))
+	if err != nil {
+		return err
+	}
+	hot, err := client.FromMemory(ctx, r.Time)
+	r.add("from memory", hot.Requests, "requests/s")
+	r.add("from memory", hot.Messages, "messages/s")
+	r.add("from a sealed block", 1e3/cold.Requests, "ms per request")
+	return err
+}
+
+// A Requester sends requests to a server on this host, which has the first Messages of Session.
+type Requester struct {
+	Server   netip.AddrPort
+	Messages int
+}
+
+// AnswerRates are per second.
+type AnswerRates struct{ Requests, Messages float64 }
+
+// FromMemory fills the server's cache. Then it requests full packets at random places, for d.
+func (c Requester) FromMemory(ctx context.Context, d time.Duration) (AnswerRates, error) {
+	if _, err := c.oneByOne(ctx, max(1, c.Messages/500)); err != nil {
+		return AnswerRates{}, err
+	}
+	places, end := rand.New(rand.NewPCG(1, 2)).Perm(c.Messages), time.Now().Add(d)
+	return c.exchange(ctx, InFlight, func(i int) (moldcast.Request, bool) {
+		// The count changes with each pass, because the server ignores a quickly repeated request.
+		first, count := 1+places[i%len(places)], 100+i/len(places)%1000
+		return moldcast.Request{Session: Session, First: moldcast.Seq(first), Count: uint16(count)}, i < InFlight || time.Now().Before(end)
+	})
+}
+
+// oneByOne requests single messages that are step apart, and waits for each answer.
+func (c Requester) oneByOne(ctx context.Context, step int) (AnswerRates, error) {
+	return c.exchange(ctx, 1, func(i int) (moldcast.Request, bool) {
+		return moldcast.Request{Session: Session, First: moldcast.Seq(1 + i*step), Count: 1}, i*step < c.Messages
+	})
+}
+
+// exchange sends requests until next returns false. At most window of them are unanswered.
+func (c Requester) exchange(ctx context.Context, window int, next func(i int) (moldcast.Request, bool)) (AnswerRates, error) {
+	conn, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
+	if err != nil {
+		return AnswerRates{}, err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	context.AfterFunc(ctx, func() { conn.Close() })
+	watchdog := time.AfterFunc(time.Minute, func() { cancel(errors.New("a request was not answered within a minute")) })
+	defer watchdog.Stop()
+
+	out, in := make([]mcast.Datagram, window), make([]mcast.Datagram, window)
+	for i := range window {
+		out[i].Dst, in[i].Data = c.Server, make([]byte, 0, moldcast.MaxDatagram)
+	}
+	sent, answered, messages, start := 0, 0, 0, time.Now()
+	for more := true; more || answered < sent; watchdog.Reset(time.Minute) {
+		// Requests go out in batches. Otherwise the client's system calls would be the limit.
+		n := 0
+		for free := window - (sent - answered); more && n < free && free >= window/4; {
+			var request moldcast.Request
+			if request, more = next(sent + n); more {
+				out[n].Data = moldcast.AppendRequest(out[n].Data[:0], request)
+				n++
+			}
+		}
+		if sent += n; sent == answered {
+			break
+		}
+		if _, err = conn.WriteBatch(out[:n]); err == nil {
+			n, err = conn.ReadBatch(in)
+		}
+		for i := 0; i < n && err == nil; i++ {
+			var p moldcast.Packet
+			p, err = moldcast.Parse(in[i].Data)
+			answered, messages = answered+1, messages+p.Msgs.Len()
+		}
+		if err != nil {
+			return AnswerRates{}, cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	seconds := time.Since(start).Seconds()
+	return AnswerRates{float64(answered) / seconds, float64(messages) / seconds}, nil
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
+)
+
+// These are the paths that writeArchive and export write.
+const archiveDir, pcapFile = "archive", "feed.pcap"
+
+// writeArchive replaces the archive by a sealed one with n messages of a feed.
+func writeArchive(feed *bench.Feed, n int) bench.Stored {
+	return must(feed.Store(context.Background(), archiveDir, store.Options{}, n))
+}
+
+// export writes the archive as a pcap, and returns the CPU time.
+func export() time.Duration {
+	check(os.RemoveAll(pcapFile))
+	return run(moldtape(archiveDir, "export", "BENCH", "-o", pcapFile, "--group", group.String()))
+}
+
+// size measures goal 3. The size of an archive includes all its files.
+func (s *session) size() {
+	feed := bench.Generate(s.scaled(200_000), medium.messages)
+	writeArchive(feed, feed.Messages)
+	export()
+	n := float64(feed.Messages)
+	s.add(row{
+		figure: fmt.Sprintf("size on disk, bytes per message (%s)", medium.name), own: diskBytes(archiveDir) / n,
+		tool: "pcap with `zstd -3`", other: compressedBytes(must(os.ReadFile(pcapFile)), "zstd", "-3") / n, lowerIsBetter: true, goal: 3, limit: 0.4,
+	})
+	corpus := os.Getenv("MOLDTAPE_CORPUS")
+	if corpus == "" {
+		s.notef("Real ITCH was not measured, because MOLDTAPE_CORPUS is not set.")
+		return
+	}
+	for _, pattern := range []string{"*/nasdaq*.pcap", "*/*.itch"} {
+		for _, path := range must(filepath.Glob(filepath.Join(corpus, pattern))) {
+			s.sizeOfITCH(must(bench.ReadFile(path, math.MaxInt)))
+		}
+	}
+}
+
+func (s *session) sizeOfITCH(feed *bench.Feed) {
+	writeArchive(feed, feed.Messages)
+	var messages []byte
+	for _, p := range feed.Pieces {
+		messages = append(messages, p.Msgs.Framed()...)
+	}
+	n := float64(feed.Messages)
+	s.add(row{
+		figure: fmt.Sprintf("the same for %s of real ITCH (%s)", term.Count(feed.Messages, "message"), feed.Name), own: diskBytes(archiveDir) / n,
+		tool: "the messages alone with `xz -9e`", other: compressedBytes(messages, "xz", "-9e") / n, lowerIsBetter: true, goal: 3, limit: 1,
+	})
+}
+
+func compressedBytes(input []byte, compressor, level string) float64 {
+	cmd := exec.Command(compressor, level)
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), os.Stderr
+	return float64(len(must(cmd.Output())))
+}
+
+// diskBytes returns the size of a file, or of all files below a directory.
+func diskBytes(path string) (total float64) {
+	check(filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			total += float64(info.Size())
+		}
+		return err
+	}))
+	return total
+}
+
+// files measures goal 7. The time of an import includes its seal.
+func (s *session) files() {
+	for _, p := range s.packings {
+		writeArchive(s.generate(p), s.scaled(2_000_000))
+		m := s.medians(func() []float64 {
+			defer os.RemoveAll("imported")
+			exportCPU := export()
+			importCPU := run(moldtape("imported", "import", pcapFile))
+			megabytes := diskBytes(pcapFile) / 1e6
+			return []float64{megabytes / exportCPU.Seconds(), megabytes / importCPU.Seconds()}
+		})
+		for i, command := range []string{"export", "import"} {
+			s.add(row{figure: fmt.Sprintf("`%s` of a pcap, MB/s per core (%s)", command, p.name), own: m[0][i], goal: 7, limit: 150})
+		}
+	}
+}

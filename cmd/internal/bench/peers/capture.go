@@ -1,0 +1,112 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+)
+
+// neverFull is a segment size that no step reaches.
+const neverFull = "3GiB"
+
+// capture measures goals 1 and 2, and the second half of goal 4.
+func (s *session) capture() {
+	for _, p := range s.packings {
+		tx := newSender(s.generate(p))
+		easy := load{s.compareRates(p, tx) / 2, s.length} // All recorders sustain it.
+		s.compareCPU(p, tx, easy)
+		sealing := s.record(moldtapeRecorder("4MiB"), tx, easy) // It seals during the step.
+		figure := fmt.Sprintf("packets lost while sealing, at %s packets/s (%s)", bench.Number(sealing.rate), p.name)
+		s.add(row{figure: figure, own: float64(sealing.lost), lowerIsBetter: true, goal: 4})
+		check(unix.Close(tx.fd))
+	}
+}
+
+// A search narrows down the highest packet rate that a recorder sustains.
+type search struct {
+	low, high     float64 // high is infinite before the first step
+	senderLimited bool    // The recorder sustained the top speed of the sender.
+}
+
+// next returns the rate to try. The first one is infinite.
+func (r *search) next() float64 { return (max(r.low, r.high/8) + r.high) / 2 }
+
+// update takes the outcome of trying next: the rate that was sent, and whether it was sustained.
+func (r *search) update(sent float64, sustained bool) {
+	tried := r.next()
+	switch {
+	case !sustained:
+		r.high = sent
+	case math.IsInf(tried, 1):
+		*r = search{sent, sent, true}
+	case sent < 0.98*tried: // The sender fell behind, so higher rates cannot be shown.
+		r.low, r.high = max(r.low, sent), tried
+	default:
+		r.low = sent
+	}
+}
+
+func (r *search) done(precision float64) bool { return r.low >= (1-precision)*r.high }
+
+// compareRates finds the loss-free rate of each recorder, and returns the lowest.
+func (s *session) compareRates(p packing, tx *sender) float64 {
+	const mostSteps = 10
+	recorders := []recorder{moldtapeRecorder(neverFull), dumpcap(), tcpdump()}
+	searches := []search{{high: math.Inf(1)}, {high: math.Inf(1)}, {high: math.Inf(1)}}
+	for range mostSteps {
+		for i, r := range recorders {
+			if !searches[i].done(s.precision) {
+				searches[i].update(s.sustains(r, tx, load{searches[i].next(), s.length / 2}))
+			}
+		}
+	}
+	for i, r := range recorders {
+		if searches[i].low == 0 {
+			check(fmt.Errorf("%s loses packets even at %.0f packets/s", r.name, searches[i].high))
+		} else if searches[i].senderLimited {
+			s.notef("With %s, the sender limited the loss-free rate of %s.", p.name, r.name)
+		}
+	}
+	own, figure := searches[0].low, fmt.Sprintf("capture without loss, packets/s (%s)", p.name)
+	s.add(row{figure: figure, own: own, tool: "`dumpcap`", other: searches[1].low, goal: 1, limit: 1})
+	s.add(row{figure: figure, own: own, tool: "`tcpdump`", other: searches[2].low, goal: 1, limit: 0.9})
+	return min(own, searches[1].low, searches[2].low)
+}
+
+// sustains reports whether a recorder loses nothing and keeps no backlog, which
+// would lead to a loss later. It tries twice, because other load can spoil one step.
+func (s *session) sustains(r recorder, tx *sender, l load) (sent float64, ok bool) {
+	for try := 0; try < 2 && !ok; try++ {
+		result := s.record(r, tx, l)
+		sent, ok = result.rate, result.lost == 0 && result.backlog <= 250*time.Millisecond
+	}
+	return sent, ok
+}
+
+// compareCPU compares the CPU time per packet, without and with compression.
+func (s *session) compareCPU(p packing, tx *sender, l load) {
+	trial := func(r recorder, seal bool) func() []float64 {
+		r.seal = seal
+		return func() []float64 {
+			result := s.record(r, tx, l)
+			if result.lost != 0 {
+				s.notef("With %s, %s lost %d packets in a measurement of CPU time.", p.name, r.name, result.lost)
+			}
+			return []float64{result.cpu}
+		}
+	}
+	own := moldtapeRecorder(neverFull)
+	m := s.medians(trial(own, false), trial(dumpcap(), false), trial(tcpdump(), false), trial(own, true), trial(dumpcap(), true))
+	limit := 1.0
+	if p == full {
+		limit = 4
+	}
+	figure := fmt.Sprintf("CPU time of a capture per packet, without sealing (%s)", p.name)
+	s.add(row{figure: figure, unit: " µs", own: m[0][0], tool: "`dumpcap`", other: m[1][0], lowerIsBetter: true, goal: 2, limit: limit})
+	s.add(row{figure: figure, unit: " µs", own: m[0][0], tool: "`tcpdump`", other: m[2][0], lowerIsBetter: true})
+	s.add(row{figure: "the same with sealing", unit: " µs", own: m[3][0], tool: "`dumpcap` and `zstd -3`", other: m[4][0], lowerIsBetter: true})
+}

@@ -1,0 +1,129 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+)
+
+// store measures goal 8, and the first half of goal 4. The archive is written by
+// this process, which has one core. JetStream has one core and a client on another.
+func (s *session) store() {
+	// The journal stays below the size at which a seal starts in the background.
+	messages := min(s.scaled(6_000_000), 16_000_000)
+	feed, fullFeed := s.generate(medium), s.generate(full)
+	m := s.medians(func() []float64 {
+		x := writeArchive(feed, messages)
+		return append(storeCost(x.Messages, x.Time, x.CPU), storeCost(x.Messages, x.Time+x.SealTime, x.CPU+x.SealCPU)...)
+	}, func() (figures []float64) {
+		withJetStream(nats.S2Compression, func(j jetStream) {
+			n, start, startCPU := s.scaled(100_000), time.Now(), j.server.cpu()
+			j.publish(feed, n)
+			figures = storeCost(n, time.Since(start), j.server.cpu()-startCPU)
+		})
+		return figures
+	}, func() []float64 {
+		x := writeArchive(fullFeed, messages)
+		return []float64{float64(x.Bytes) / 1e6 / x.SealCPU.Seconds()}
+	})
+	const tool = "NATS JetStream"
+	stored, sealed, other := m[0][:2], m[0][2:], m[1]
+	s.add(row{figure: "messages stored per second", own: stored[0], tool: tool, other: other[0], goal: 8, limit: 6})
+	s.add(row{figure: "messages stored and sealed per second", own: sealed[0], tool: tool, other: other[0]})
+	s.add(row{figure: "CPU time per stored message", unit: " µs", own: stored[1], tool: tool, other: other[1], lowerIsBetter: true, goal: 8, limit: 0.1})
+	s.add(row{figure: "the same with sealing", unit: " µs", own: sealed[1], tool: tool, other: other[1], lowerIsBetter: true})
+	s.add(row{figure: "sealing, MB/s of messages per core (full packets)", own: m[2][0], goal: 4, limit: 80})
+}
+
+// storeCost returns messages per second, and µs of CPU time per message.
+func storeCost(messages int, elapsed, cpu time.Duration) []float64 {
+	return []float64{float64(messages) / elapsed.Seconds(), cpu.Seconds() * 1e6 / float64(messages)}
+}
+
+// answer measures goal 5. Both servers hold the same messages, and have the same
+// number of requests in flight. Moldtape answers with a full packet, JetStream with one message.
+func (s *session) answer() {
+	feed := bench.Generate(min(200_000, s.scaled(200_000)), medium.messages)
+	writeArchive(feed, feed.Messages)
+	client := bench.Requester{Server: netip.MustParseAddrPort("127.0.0.1:27711"), Messages: feed.Messages}
+	argv := moldtape(archiveDir, "retransmit", "--listen", client.Server.String(), "--set", "rate_per_client=0", "--set", "rate_total=0")
+	defer serve(argv, moldtapeReady).kill()
+	withJetStream(nats.NoCompression, func(j jetStream) {
+		j.publish(feed, feed.Messages)
+		m := s.medians(
+			func() []float64 { return []float64{must(client.FromMemory(context.Background(), s.length)).Requests} },
+			func() []float64 { return []float64{j.get(feed.Messages, s.length)} })
+		s.add(row{figure: "requests answered per second, from memory", own: m[0][0], tool: "NATS JetStream, direct gets", other: m[1][0], goal: 5, limit: 2})
+	})
+}
+
+const streamName, subject = "PEERS", "m"
+
+// A jetStream is a client of one stream in the file store of a NATS server.
+type jetStream struct {
+	server *process
+	conn   *nats.Conn
+	stream nats.JetStreamContext
+}
+
+// withJetStream runs a server with an empty stream on the tool's core, while use runs.
+func withJetStream(compression nats.StoreCompression, use func(jetStream)) {
+	const dir = "jetstream"
+	defer os.RemoveAll(dir)
+	server := serve([]string{"nats-server", "--addr", "127.0.0.1", "--jetstream", "--store_dir", dir}, "Server is ready")
+	defer server.kill()
+	conn := must(nats.Connect(nats.DefaultURL))
+	defer conn.Close()
+	stream := must(conn.JetStream(nats.PublishAsyncMaxPending(512), nats.MaxWait(patience)))
+	must(stream.AddStream(&nats.StreamConfig{
+		Name: streamName, Subjects: []string{subject}, Storage: nats.FileStorage, AllowDirect: true, Compression: compression,
+	}))
+	use(jetStream{server, conn, stream})
+}
+
+// publish publishes at least n messages of a feed one by one, and waits until all are stored.
+func (j jetStream) publish(feed *bench.Feed, n int) {
+	for i := 0; n > 0; i++ {
+		for messages := feed.Packet(i).Msgs; messages.Len() > 0; n-- {
+			must(j.stream.PublishAsync(subject, messages.Next(), nats.StallWait(patience)))
+		}
+	}
+	select {
+	case <-j.stream.PublishAsyncComplete():
+	case <-time.After(patience):
+		j.server.fail(errors.New("it did not acknowledge all messages"))
+	}
+}
+
+// get requests random ones of the first n messages for d, and returns the answers per second.
+func (j jetStream) get(n int, d time.Duration) float64 {
+	inbox, answers := j.conn.NewInbox(), make(chan *nats.Msg, 2*bench.InFlight)
+	defer must(j.conn.ChanSubscribe(inbox, answers)).Unsubscribe()
+	random := rand.New(rand.NewPCG(1, 2))
+	request := func() {
+		check(j.conn.PublishRequest("$JS.API.DIRECT.GET."+streamName, inbox, fmt.Appendf(nil, `{"seq":%d}`, 1+random.IntN(n))))
+	}
+	for range bench.InFlight {
+		request()
+	}
+	start, end := time.Now(), time.After(d)
+	for answered := 0; ; answered++ {
+		select {
+		case answer := <-answers:
+			if answer.Header.Get("Nats-Sequence") == "" {
+				j.server.fail(fmt.Errorf("a direct get returned no message: %v", answer.Header))
+			}
+			request()
+		case <-end:
+			return float64(answered) / time.Since(start).Seconds()
+		}
+	}
+}

@@ -1,0 +1,156 @@
+// Peers compares moldtape with known tools, and prints one Markdown table.
+// Start it with run.sh, which builds moldtape and NATS, and creates the network.
+// All files are written to the current directory.
+//
+// The tools of a comparison take turns, and each figure is a median. A tool runs
+// on one core. This program runs on another, and is the sender or the client.
+//
+// The goals are:
+//
+//  1. A capture is loss-free at the packet rate of dumpcap, and at 0.9 of that of tcpdump.
+//  2. A capture needs at most the CPU time of dumpcap, or four times that for full packets.
+//  3. An archive has at most 0.4 of the size of a pcap with zstd -3. For real ITCH, it
+//     is no larger than the messages alone with xz -9e.
+//  4. A core seals 80 MB of messages per second, and a capture loses nothing meanwhile.
+//  5. Twice as many requests are answered from memory as by NATS JetStream.
+//  6. A replay has 1/1000 of the median lateness of tcpreplay, and 1/50 of its p99. It
+//     drifts by at most 0.05 %, and reaches 1.15 times the top speed.
+//  7. A core imports or exports 150 MB of a pcap per second.
+//  8. Six times as many messages are stored as by JetStream, each with a tenth of the CPU time.
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"net"
+	"os"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+)
+
+// The two ends of the veth pair that run.sh creates.
+const sendInterface, receiveInterface = "tx0", "rx0"
+
+// An effort says how thorough a session is.
+type effort struct {
+	runs      int           // of each tool
+	length    time.Duration // of one run; amounts of data grow with it
+	precision float64       // of a loss-free rate, as a fraction
+	packings  []packing
+}
+
+// A packing is a number of messages per packet.
+type packing struct {
+	name     string
+	messages float64
+}
+
+var (
+	small  = packing{"1.35 messages per packet", 1.35} // as on Nasdaq and IEX
+	medium = packing{"4 messages per packet", 4}
+	full   = packing{"full packets", bench.FullPackets}
+
+	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}}
+	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}}
+	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}}
+)
+
+// A session is one run of this program.
+type session struct {
+	effort
+	table
+	verbose bool
+}
+
+func main() {
+	log.SetFlags(log.Ltime)
+	s := &session{effort: fullEffort}
+	flag.BoolVar(&s.verbose, "v", false, "log each step of a capture")
+	flag.BoolFunc("quick", "measure for five minutes", func(string) error { s.effort = quickEffort; return nil })
+	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
+	only := flag.String("only", "", "measure only this part")
+	flag.Parse()
+	if _, err := net.InterfaceByName(sendInterface); err != nil {
+		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
+	}
+	names := []string{"size", "capture", "store", "answer", "replay", "files"}
+	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files}
+	if parts[*only] != nil {
+		names = []string{*only}
+	} else if *only != "" {
+		log.Fatalf("--only %s: want one of %v", *only, names)
+	}
+	var failures error
+	for _, name := range names {
+		log.Printf("measuring %s", name)
+		failures = errors.Join(failures, runPart(name, parts[name]))
+	}
+	s.print(os.Stdout)
+	if failures != nil {
+		log.Fatal(failures)
+	}
+}
+
+// A failure ends one part. The table still has the results of the others.
+type failure struct{ error }
+
+// check ends the current part if err is not nil. Deferred calls stop its tools.
+func check(err error) {
+	if err != nil {
+		panic(failure{err})
+	}
+}
+
+// must is check for a call with a result.
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+func runPart(name string, measure func()) (err error) {
+	defer func() {
+		switch v := recover().(type) {
+		case nil:
+		case failure:
+			err = fmt.Errorf("%s failed: %w", name, v)
+		default:
+			panic(v)
+		}
+	}()
+	pinSelf(ownCore)
+	measure()
+	return nil
+}
+
+// medians runs the trials in turns, so that other load affects all of them. A
+// trial returns a list of figures, and the result has their medians for each trial.
+func (s *session) medians(trials ...func() []float64) [][]float64 {
+	results := make([][][]float64, len(trials)) // by trial, run and figure
+	for range s.runs {
+		for i, trial := range trials {
+			results[i] = append(results[i], trial())
+		}
+	}
+	medians := make([][]float64, len(trials))
+	for i, runs := range results {
+		for figure := range runs[0] {
+			var values []float64
+			for _, figures := range runs {
+				values = append(values, figures[figure])
+			}
+			medians[i] = append(medians[i], bench.Quantile(values, 0.5))
+		}
+	}
+	return medians
+}
+
+// scaled returns an amount for the length of a run, given that for one second.
+func (s *session) scaled(perSecond int) int { return int(float64(perSecond) * s.length.Seconds()) }
+
+// generate returns a feed that is much larger than a block, so that repeating it does not help the codec.
+func (s *session) generate(p packing) *bench.Feed {
+	return bench.Generate(min(750_000, s.scaled(750_000)), p.messages)
+}

@@ -1,0 +1,108 @@
+package main
+
+import (
+	"fmt"
+	"log"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+)
+
+// bufferMiB is the size of every recorder's ring in the kernel.
+const bufferMiB = 32
+
+// A recorder is a tool that writes the packets of the group to disk.
+type recorder struct {
+	name  string
+	argv  []string
+	joins bool // It joins the group itself.
+
+	// These are patterns in its output. The last two match a number of packets; dropped may be empty.
+	ready, received, dropped string
+
+	// With seal, a step ends with compressed files. The tool is stopped by SIGINT
+	// instead of SIGTERM, and then compress runs unless it is nil.
+	seal     bool
+	compress []string
+}
+
+// moldtapeRecorder seals in the background whenever its journal has segmentSize.
+func moldtapeRecorder(segmentSize string) recorder {
+	return recorder{
+		name: "moldtape", joins: true,
+		argv: moldtape("step/archive", "capture", "--line", group.String(), "--interface", receiveInterface,
+			"--segment-size", segmentSize, "--set", "rx=ring", "--set", fmt.Sprintf("rx_ring=%dMiB", bufferMiB)),
+		ready: moldtapeReady, received: `"packets":(\d+)`, dropped: `"queue_dropped":(\d+)`,
+	}
+}
+
+func dumpcap() recorder {
+	const file = "step/dumpcap.pcapng"
+	return recorder{
+		name:  "`dumpcap`",
+		argv:  []string{"dumpcap", "-q", "-i", receiveInterface, "-B", strconv.Itoa(bufferMiB), "-w", file, "-f", groupFilter},
+		ready: `File: `, received: `Packets captured: (\d+)`,
+		compress: []string{"zstd", "-3", "-q", file},
+	}
+}
+
+// tcpdump does not read its last block after a signal. Therefore all packets that the kernel kept for it count.
+func tcpdump() recorder {
+	return recorder{
+		name: "`tcpdump`",
+		argv: []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(bufferMiB << 10), "-Z", "root",
+			"-w", "step/tcpdump.pcap", groupFilter},
+		ready: `listening on`, received: `(\d+) packets? received by filter`, dropped: `(\d+) packets? dropped by kernel`,
+	}
+}
+
+var groupFilter = fmt.Sprint("udp dst port ", group.Port())
+
+// A step is the result of sending one load to one recorder.
+type step struct {
+	rate    float64       // packets per second that were sent
+	lost    int           // packets
+	backlog time.Duration // how long the recorder worked after the last packet
+	cpu     float64       // µs per packet
+}
+
+// record starts a recorder, sends a load to it, and stops it.
+func (s *session) record(r recorder, tx *sender, l load) step {
+	check(os.Mkdir("step", 0o700))
+	defer os.RemoveAll("step")
+	if !r.joins {
+		defer joinSilently().Close()
+	}
+	p := serve(r.argv, r.ready)
+	defer p.kill()
+
+	// Reception is measured after a warm-up, when the tool has its memory. A seal covers all packets.
+	var warmPackets int
+	var warmCPU time.Duration
+	packets := tx.send(l, func(packets int) { warmPackets, warmCPU = packets, p.cpu() })
+	result := step{rate: float64(packets) / l.length.Seconds(), backlog: p.waitUntilIdle()}
+	receiveCPU, sealCPU := finish(r, p)
+	result.cpu = 1e6 * ((receiveCPU-warmCPU).Seconds()/float64(packets-warmPackets) + sealCPU.Seconds()/float64(packets))
+	if result.lost = packets - p.count(r.received); r.dropped != "" {
+		result.lost += p.count(r.dropped)
+	}
+	if s.verbose {
+		log.Printf("%s at %.0f packets/s: %d lost, backlog %v, %.2f µs", r.name, result.rate, result.lost, result.backlog, result.cpu)
+	}
+	return result
+}
+
+// finish stops a recorder. It returns the CPU time of receiving and that of sealing.
+func finish(r recorder, p *process) (receiving, sealing time.Duration) {
+	if !r.seal {
+		p.stop(syscall.SIGTERM)
+		return p.cpu(), 0
+	}
+	receiving = p.cpu()
+	p.stop(syscall.SIGINT)
+	if sealing = p.cpu() - receiving; r.compress != nil {
+		sealing += run(r.compress)
+	}
+	return receiving, sealing
+}

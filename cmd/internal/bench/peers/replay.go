@@ -1,0 +1,127 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// replay measures goal 6. Both tools send the same packets over the veth pair, and may use both cores.
+func (s *session) replay() {
+	pinSelf(bothCores)
+	const tool = "`tcpreplay`"
+	own := moldtape(archiveDir, "replay", "BENCH", "--group", group.String(), "--interface", sendInterface, "--linger", "0s")
+	feed := prepareReplay(s.scaled(40_000))
+	m := s.medians(
+		func() []float64 { return observe(own, feed) },
+		func() []float64 {
+			return observe([]string{"tcpreplay", "-q", "-K", "-i", sendInterface, pcapFile}, feed)
+		})
+	figure := fmt.Sprintf("median lateness of packets in a replay of %g s", (4 * s.length).Seconds())
+	s.add(row{figure: figure, unit: " ms", own: m[0][0], tool: tool, other: m[1][0], lowerIsBetter: true, goal: 6, limit: 0.001})
+	s.add(row{figure: "the same, p99", unit: " ms", own: m[0][1], tool: tool, other: m[1][1], lowerIsBetter: true, goal: 6, limit: 0.02})
+	s.add(row{figure: "drift of that replay", unit: " %", own: m[0][2], lowerIsBetter: true, goal: 6, limit: 0.05})
+
+	n := len(prepareReplay(s.scaled(300_000)).Pieces)
+	m = s.medians(
+		func() []float64 { return topSpeed(append(own, "--speed", "max"), n) },
+		func() []float64 {
+			return topSpeed([]string{"tcpreplay", "-q", "-K", "-t", "-i", sendInterface, pcapFile}, n)
+		})
+	s.add(row{figure: "top speed of a replay, packets/s", own: m[0][0], tool: "`tcpreplay -K -t`", other: m[1][0], goal: 6, limit: 1.15})
+}
+
+// prepareReplay writes an archive and a pcap of n packets at 10,000 packets per second.
+// A tenth of the packets comes in bursts, 5 µs apart. The other gaps are exponential.
+func prepareReplay(n int) *bench.Feed {
+	const meanGap, burstGap, burstLength = 100_000, 5_000, 20
+	feed := bench.Generate(n*int(medium.messages), medium.messages)
+	random, at, burst := rand.New(rand.NewPCG(1, 2)), feed.Pieces[0].Time, 0
+	for i := range feed.Pieces {
+		feed.Pieces[i].Time = at
+		if burst > 0 {
+			at, burst = at+burstGap, burst-1
+			continue
+		}
+		at += moldcast.Stamp(random.ExpFloat64() * meanGap / 0.9)
+		if random.IntN(9*burstLength) == 0 {
+			burst = burstLength
+		}
+	}
+	writeArchive(feed, feed.Messages)
+	export()
+	return feed
+}
+
+// observe runs a replay of feed while tcpdump records when its packets arrive. It returns the figures of lateness.
+func observe(argv []string, feed *bench.Feed) []float64 {
+	const file = "observed.pcap"
+	withMessages := groupFilter + " and udp[26:2] != 0 and udp[26:2] != 0xffff" // no heartbeat, no End of Session
+	observer := serve([]string{"tcpdump", "-i", receiveInterface, "-n", "-p", "--time-stamp-precision=nano", "-s", "512", "-B", "65536",
+		"-Z", "root", "-c", strconv.Itoa(len(feed.Pieces)), "-w", file, withMessages}, "listening on")
+	defer observer.kill()
+	start(bothCores, argv).wait()
+	observer.wait() // It exits when all packets have arrived.
+	return lateness(feed.Pieces, must(bench.ReadFile(file, math.MaxInt)).Pieces)
+}
+
+// lateness compares the times of packets with their schedule, which begins at the
+// first packet. It returns the p50 and p99 of the deviation in ms, and the drift in
+// percent. The drift is how much later the last tenth is than the first, per time between them.
+func lateness(scheduled, observed []moldcast.Piece) []float64 {
+	n := len(scheduled)
+	if len(observed) != n {
+		check(fmt.Errorf("%d of %d packets arrived", len(observed), n))
+	}
+	var deviations []float64
+	tenth, gained := n/10, 0.0
+	for i := range n {
+		late := float64((observed[i].Time - observed[0].Time) - (scheduled[i].Time - scheduled[0].Time))
+		deviations = append(deviations, math.Abs(late)/1e6)
+		if i < tenth {
+			gained -= late / float64(tenth)
+		} else if i >= n-tenth {
+			gained += late / float64(tenth)
+		}
+	}
+	drift := math.Abs(gained) / (0.9 * float64(scheduled[n-1].Time-scheduled[0].Time))
+	return []float64{bench.Quantile(deviations, 0.5), bench.Quantile(deviations, 0.99), 100 * drift}
+}
+
+// topSpeed returns the packets per second by the counter of the interface. It
+// leaves out the first and the last tenth, and with them the tool's start and exit.
+func topSpeed(argv []string, packets int) []float64 {
+	type sample struct {
+		packets int
+		time    time.Time
+	}
+	before := packetsSent()
+	p := start(bothCores, argv)
+	var first, last sample
+	for begin := time.Now(); p.running() && time.Since(begin) < patience; time.Sleep(2 * time.Millisecond) {
+		if n := packetsSent() - before; n >= packets/10 && n <= packets*9/10 {
+			last = sample{n, time.Now()}
+			first = cmp.Or(first, last)
+		}
+	}
+	p.wait()
+	if last.packets == first.packets {
+		p.fail(fmt.Errorf("%d packets were too few to measure a rate", packetsSent()-before))
+	}
+	return []float64{float64(last.packets-first.packets) / last.time.Sub(first.time).Seconds()}
+}
+
+// packetsSent returns the counter of the sending interface. /sys would show another namespace.
+func packetsSent() int {
+	const column = 9 // after 8 counters of reception and the bytes sent
+	_, counters, _ := strings.Cut(string(must(os.ReadFile("/proc/self/net/dev"))), sendInterface+":")
+	return must(strconv.Atoi(strings.Fields(counters)[column]))
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"log"
+
+	"github.com/moldtape/moldtape/cmd/internal/bench"
+)
+
+// A row compares one figure of moldtape with that of a known tool.
+type row struct {
+	figure, unit  string
+	own           float64
+	tool          string // empty if no tool is compared
+	other         float64
+	lowerIsBetter bool
+
+	goal  int     // its number; 0 if the row only informs
+	limit float64 // of own/other, or of own if there is no tool
+}
+
+// reached reports whether the row meets its goal.
+func (r row) reached() bool {
+	value := r.own
+	if r.tool != "" {
+		value /= r.other
+	}
+	if r.lowerIsBetter {
+		return value <= r.limit
+	}
+	return value >= r.limit
+}
+
+// String returns the row in Markdown.
+func (r row) String() string {
+	own := bench.Number(r.own) + r.unit
+	if r.tool == "" {
+		return fmt.Sprintf("| %s | %s | – | – |", r.figure, own)
+	}
+	ratio, verdict := bench.Number(r.own/r.other), "worse"
+	if r.own < r.other/20 {
+		ratio = "1/" + bench.Number(r.other/r.own)
+	}
+	if ratio == "1" {
+		verdict = "equal"
+	} else if r.lowerIsBetter == (r.own < r.other) {
+		verdict = "better"
+	}
+	return fmt.Sprintf("| %s | %s | %s: %s%s | %s (%s) |", r.figure, own, r.tool, bench.Number(r.other), r.unit, ratio, verdict)
+}
+
+// A table collects the results.
+type table struct {
+	rows  []row
+	notes []string // sentences below the table
+}
+
+// add keeps a row, and logs it with the verdict on its goal.
+func (t *table) add(r row) {
+	t.rows = append(t.rows, r)
+	if r.goal == 0 {
+		log.Print(r)
+	} else {
+		log.Printf("%v goal %d, limit %g, reached: %t", r, r.goal, r.limit, r.reached())
+	}
+}
+
+func (t *table) notef(format string, args ...any) {
+	t.notes = append(t.notes, fmt.Sprintf(format, args...))
+}
+
+func (t *table) print(w io.Writer) {
+	fmt.Fprintln(w, "| figure | moldtape | known tool | ratio |\n|---|---|---|---|")
+	for _, r := range t.rows {
+		fmt.Fprintln(w, r)
+	}
+	fmt.Fprintln(w)
+	for _, note := range t.notes {
+		fmt.Fprintln(w, "-", note)
+	}
+}

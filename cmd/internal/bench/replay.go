@@ -1,0 +1,56 @@
+package bench
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/pace"
+)
+
+// replay measures how late packets are sent at Options.Rate, and the top speed.
+func (r *run) replay(ctx context.Context) error {
+	a, stored, err := r.openSealed(ctx)
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	// This socket receives nothing. It reserves a port that no other receiver uses.
+	reserved, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
+	if err != nil {
+		return err
+	}
+	defer reserved.Close()
+	out, err := mcast.DialInOrder(mcast.SendConfig{Addr: netip.AddrPortFrom(group, reserved.LocalAddr().Port()), Interface: loopback})
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+
+	// play replays as many packets as packetRate sends in Options.Time.
+	play := func(pacing pace.Config, packetRate float64) (replay.Report, error) {
+		messages := int((2 + packetRate*r.Time.Seconds()) * r.Feed.messagesPerPacket())
+		within := moldcast.Range{First: 1, Next: moldcast.Seq(1 + min(messages, stored))}
+		player, err := replay.New(replay.Config{
+			Streams: []replay.Stream{{Session: Session, Sender: out, View: a.Views()[0], Range: within}},
+			Pace:    pacing, Loop: max(1, messages/stored), Log: r.Log,
+		})
+		if err != nil {
+			return replay.Report{}, err
+		}
+		return player.Run(ctx)
+	}
+	paced, err := play(pace.Config{Rate: r.Rate * r.Feed.messagesPerPacket()}, r.Rate)
+	if err != nil {
+		return err
+	}
+	lateness := "lateness at " + Number(r.Rate) + " packets/s"
+	r.add(lateness+", p50", paced.PacingError.P50*1e6, "µs")
+	r.add(lateness+", p99", paced.PacingError.P99*1e6, "µs")
+	r.add(lateness+", drift", paced.Drift*1e6, "µs")
+	fastest, err := play(pace.Config{Max: true}, 400_000) // a usual top speed
+	r.add("top speed", fastest.PacketRate, "packets/s")
+	return err
+}
