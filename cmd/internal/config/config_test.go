@@ -1,0 +1,219 @@
+package config
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// load reads a file with the given content. Each of sets is KEY=VALUE.
+func load(t testing.TB, command, content string, sets ...string) (*Config, error) {
+	name := filepath.Join(t.TempDir(), "f")
+	if err := os.WriteFile(name, []byte(content), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	var overrides []Override
+	for _, s := range sets {
+		key, value, _ := strings.Cut(s, "=")
+		overrides = append(overrides, Override{key, value, "--set " + key})
+	}
+	return Load(command, name, overrides)
+}
+
+// The scripts have the commands "check", which lists the faults of a file, and
+// "show", which lists the settings that differ from the defaults. The arguments
+// are those of --set, and command=NAME if it is not capture.
+func TestFilesAndOverrides(t *testing.T) {
+	datadriven.Walk(t, "testdata/files", func(t *testing.T, path string) {
+		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+			command, sets := "capture", []string{}
+			for _, arg := range d.CmdArgs {
+				if arg.Key == "command" {
+					command = arg.Vals[0]
+				} else {
+					sets = append(sets, arg.Key+"="+arg.Vals[0])
+				}
+			}
+			c, err := load(t, command, d.Input, sets...)
+			var b strings.Builder
+			if faults, ok := errors.AsType[Faults](err); ok {
+				for _, f := range faults {
+					fmt.Fprintln(&b, strings.Replace(f.String(), f.File, filepath.Base("/"+f.File), min(len(f.File), 1)))
+				}
+				return b.String()
+			}
+			if d.Cmd == "check" {
+				return "ok\n"
+			}
+			listChanges(&b, "", New().Keys(), c.Keys())
+			for i := range c.Channels {
+				listChanges(&b, channelPath(i, ""), New().Defaults.Keys(), c.Channels[i].Keys())
+			}
+			return b.String()
+		})
+	})
+}
+
+func listChanges(b *strings.Builder, prefix string, defaults, got []Field) {
+	for i, f := range got {
+		if !reflect.DeepEqual(defaults[i].effective(), f.effective()) {
+			fmt.Fprintf(b, "%s%s: %v\n", prefix, f.Name, f.effective())
+		}
+	}
+}
+
+func TestTheExampleIsValid(t *testing.T) {
+	c, err := load(t, "capture", string(Example))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if channels, err := c.Capture(); err != nil || len(channels) != 2 {
+		t.Errorf("%d channels, %v", len(channels), err)
+	}
+}
+
+func TestEveryKeyIsDescribed(t *testing.T) {
+	c := New()
+	for _, f := range c.AllKeys() {
+		if !strings.HasSuffix(f.Help, ".") || f.Type() == "" {
+			t.Errorf("%s: help %q, type %q", f.Name, f.Help, f.Type())
+		}
+		for bound := range strings.SplitSeq(f.tag.Get("range"), "..") {
+			if bound != "" && f.Set(bound) != nil {
+				t.Errorf("%s refuses its own bound %s", f.Name, bound)
+			}
+		}
+		for needed := range strings.FieldsSeq(f.tag.Get("needs")) {
+			if _, ok := c.Key(needed); !ok {
+				t.Errorf("%s needs the unknown key %s", f.Name, needed)
+			}
+		}
+	}
+}
+
+// A program that uses the packages directly behaves like the commands.
+func TestDefaultsAgreeWithThePackages(t *testing.T) {
+	c := New()
+	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.RXRing, c.MTU, c.RateTotal,
+		c.Defaults.NakRetry, c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold, c.Defaults.HeartbeatInterval)
+	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes, mcast.DefaultRingSize,
+		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultRetry, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold, moldcast.DefaultHeartbeat)
+	if got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestAnExplicitZeroIsNotTheStoresDefault(t *testing.T) {
+	if o := New().StoreOptions(); o.MinFree != 0 || o.SegmentTime != time.Hour {
+		t.Errorf("defaults: %+v", o)
+	}
+	c, err := load(t, "capture", "{sync: 0, segment_time: 0, min_free: 0, segment_size: 16KiB, queue_bytes: 4MiB}", "lines=239.1.1.1:5")
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := c.StoreOptions()
+	if o.Sync != 1 || o.MinFree != 1 || o.SegmentTime < 10_000*time.Hour {
+		t.Errorf("zeroes: %+v", o)
+	}
+	a, err := store.OpenWriter(t.TempDir(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Close()
+}
+
+func TestRequestServersKeepTheirPortAndWindow(t *testing.T) {
+	c, err := load(t, "listen", `defaults: {rerequest: ['127.0.0.1:5,window=1000', 'source:7,window=50', '0.0.0.0:6']}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := c.Receiver()
+	if got, want := fmt.Sprint(cfg.Servers), "[{127.0.0.1:5 1000} {invalid AddrPort 50} {127.0.0.1:6 0}]"; err != nil || got != want || cfg.Servers[1].Addr.Port() != 7 {
+		t.Errorf("servers %s, %v; want %s", got, err, want)
+	}
+}
+
+// No file causes a panic, and every valid one can be printed and built.
+func FuzzLoad(f *testing.F) {
+	f.Add(string(Example))
+	for _, s := range []string{
+		"", "\x00", "a: b\n  c: d", "channels: &x [*x]", "defaults: 5\nchannels: {}", "channels:\n  - ", "<<: {a: 1}", "? [a]\n: b",
+		"channels: [{name: a, lines: [{group: '239.1.1.1:5'}], rerequest: ['127.0.0.1:5,window=9', 'source:7'], ack: ['10.0.0.1:5']}]",
+	} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, content string) {
+		c, err := load(t, "capture", content)
+		if err != nil {
+			if faults, ok := errors.AsType[Faults](err); !ok || faults.Error() == "" {
+				t.Fatalf("the error %T has no fault", err)
+			}
+			return
+		}
+		if _, err := json.Marshal(c); err != nil {
+			t.Fatal(err)
+		}
+		for i := range c.Channels { // A host name would be looked up.
+			channel := &c.Channels[i]
+			channel.Ack = nil
+			for k, s := range channel.Rerequest {
+				if _, err := netip.ParseAddrPort(string(s.Addr)); err != nil {
+					channel.Rerequest[k].Addr = "source:7"
+				}
+			}
+		}
+		_, _ = c.Capture()
+	})
+}
+
+func TestTypedTimesBecomeInstants(t *testing.T) {
+	zone := Zone("America/New_York").Location()
+	at := func(s string) time.Time {
+		instant, err := time.ParseInLocation("2006-01-02 15:04", s, zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return instant
+	}
+	now := at("2026-12-25 00:10")
+	for _, c := range []struct{ name, typed, first, last, want string }{
+		{"winter", "09:30", "2026-12-23 04:00", "2026-12-23 20:00", "2026-12-23T14:30:00Z"},
+		{"summer", "09:30:00.5", "2026-07-01 04:00", "2026-07-01 20:00", "2026-07-01T13:30:00.5Z"},
+		{"before midnight", "23:50", "2026-12-22 18:00", "2026-12-23 17:00", "2026-12-23T04:50:00Z"},
+		{"after midnight", "00:10", "2026-12-22 18:00", "2026-12-23 17:00", "2026-12-23T05:10:00Z"},
+		{"the first of several days", "09:30", "2026-12-20 18:00", "2026-12-24 17:00", "2026-12-21T14:30:00Z"},
+		{"the clocks change at night", "09:30", "2026-03-07 18:00", "2026-03-08 17:00", "2026-03-08T13:30:00Z"},
+		{"just before the recording", "09:30", "2026-12-23 09:31", "2026-12-23 16:00", "2026-12-23T14:30:00Z"},
+		{"just after the recording", "16:05", "2026-12-23 09:31", "2026-12-23 16:00", "2026-12-23T21:05:00Z"},
+		{"just before, across midnight", "23:59", "2026-12-23 00:01", "2026-12-23 16:00", "2026-12-23T04:59:00Z"},
+		{"yesterday in the zone", "yesterday 09:30", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-24T14:30:00Z"},
+		{"a date and a time", "2026-12-23T09:30", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T14:30:00Z"},
+		{"a date", "2026-12-23", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T05:00:00Z"},
+		{"RFC 3339 ignores the zone", "2026-12-23T09:30:00+01:00", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T08:30:00Z"},
+	} {
+		typed, ok := ParseTime(c.typed)
+		if got := typed.Within(at(c.first), at(c.last), now).UTC().Format(time.RFC3339Nano); !ok || got != c.want {
+			t.Errorf("%s: %q is %s (%v), want %s", c.name, c.typed, got, ok, c.want)
+		}
+	}
+	for _, wrong := range []string{"", "noon", "25:00", "9", "yesterday noon", "09:30 yesterday", "2026-13-01", "9999-01-01", "0001-01-01T00:00:00Z"} {
+		if _, ok := ParseTime(wrong); ok {
+			t.Errorf("%q is accepted", wrong)
+		}
+	}
+}
