@@ -21,14 +21,18 @@ func (a *Archive) Refs() ([]Ref, error) { return a.refs("", "") }
 //	yesterday   the recordings of the last day before today on which one began
 //
 // A session of the same name takes precedence. Days are those of the time zone
-// of now. Errors wrap ErrNotFound or ErrAmbiguous.
+// of now. Each recording is returned once. Errors wrap ErrNotFound or ErrAmbiguous.
 func (a *Archive) Select(now time.Time, names ...string) (refs []Ref, err error) {
 	for _, name := range names {
 		selected, err := a.selectName(now, name)
 		if err != nil {
 			return nil, err
 		}
-		refs = append(refs, selected...)
+		for _, ref := range selected {
+			if !slices.Contains(refs, ref) {
+				refs = append(refs, ref)
+			}
+		}
 	}
 	return refs, nil
 }

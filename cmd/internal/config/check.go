@@ -53,9 +53,7 @@ func (c *Config) checkChannels() (faults Faults) {
 			}
 			names[name] = true
 		}
-		if n := len(channel.Lines); n == 0 && len(faults) == 0 && c.places["channels[0]"].file == "" {
-			return Faults{{Text: "--line is required: want GROUP:PORT, such as 239.255.0.1:26400, or --config FILE"}}
-		} else if n == 0 || n > capture.MaxLines {
+		if n := len(channel.Lines); n == 0 || n > capture.MaxLines {
 			faultf("lines", ": the channel has %d lines; want 1..%d", n, capture.MaxLines)
 		}
 		for _, line := range channel.Lines {

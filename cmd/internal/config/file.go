@@ -60,7 +60,6 @@ func (c *Config) readFile(name string) Faults {
 	case len(first.Content) == 0:
 		d.faultf(start, "", "the file is empty; `moldtape config example` prints one")
 	default:
-		c.places["channels[0]"] = d.place(start, "") // for a file without channels
 		d.document(first.Content[0])
 	}
 	return d.faults

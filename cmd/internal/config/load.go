@@ -91,7 +91,9 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 	}
 	faults := c.checkNeeds(command)
 	if command == "capture" {
-		if len(c.Channels) == 0 {
+		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
+			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}
+		} else if len(c.Channels) == 0 {
 			c.Channels = []Channel{c.Defaults}
 		}
 		faults = slices.Concat(faults, c.checkChannels(), c.checkListeners())

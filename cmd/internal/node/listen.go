@@ -44,10 +44,10 @@ func RaiseProcs(threads int) {
 // socket, the limits and the MTU of cfg. The server's Run closes the socket.
 func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Server, error) {
 	addr, err := keys.RetransmitListen.ResolveUDP()
-	if err == nil {
-		cfg.Conn, err = retransmit.Listen(addr, cfg.Log)
-	}
 	if err != nil {
+		return nil, config.Faults{{Text: fmt.Sprintf("cannot answer requests on %s: %v", keys.RetransmitListen, err)}}
+	}
+	if cfg.Conn, err = retransmit.Listen(addr, cfg.Log); err != nil {
 		return nil, fmt.Errorf("cannot answer requests on %s: %w", keys.RetransmitListen, err)
 	}
 	cfg.Admit, cfg.MTU = keys.Admission(), keys.MTU

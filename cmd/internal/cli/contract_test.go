@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the tables of flags and keys into the guides")
+
+// commandsOf returns c and all commands below it.
+func commandsOf(c *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{c}
+	for _, sub := range c.Commands() {
+		all = append(all, commandsOf(sub)...)
+	}
+	return all
+}
+
+func ownFlags(c *cobra.Command) (flags []*pflag.Flag) {
+	for group := range strings.Lines(c.Annotations[groupsAnnotation]) {
+		_, entries, _ := strings.Cut(group, ":")
+		for entry := range strings.FieldsSeq(entries) {
+			name, _, _ := strings.Cut(entry, "=")
+			flags = append(flags, c.Flags().Lookup(name))
+		}
+	}
+	return flags
+}
+
+func TestHelpFitsOneScreen(t *testing.T) {
+	for _, c := range commandsOf(testEnv(t, "", io.Discard).root()) {
+		_, help, _ := runCLI(t, "", append(strings.Fields(c.CommandPath())[1:], "--help")...)
+		if n := len(ownFlags(c)); n > 20 {
+			t.Errorf("%s has %d flags, want at most 20", c.CommandPath(), n)
+		}
+		if n := strings.Count(help, "\n"); n > 46 {
+			t.Errorf("the help of %s has %d lines, want at most 46", c.CommandPath(), n)
+		}
+		for line := range strings.Lines(help) {
+			if len(line) > 121 {
+				t.Errorf("the help of %s has a line of more than 120 columns: %s", c.CommandPath(), line)
+			}
+		}
+	}
+}
+
+// Each command has two examples, and the program accepts their flags and arguments.
+func TestExamplesAreValid(t *testing.T) {
+	word := regexp.MustCompile(`'[^']*'|\S+`)
+	for _, c := range commandsOf(testEnv(t, "", io.Discard).root()) {
+		examples := strings.Split(strings.ReplaceAll(c.Example, "\\\n", ""), "\n")
+		if len(examples) != 2 {
+			t.Errorf("%s has %d examples, want 2", c.CommandPath(), len(examples))
+		}
+		for _, example := range examples {
+			line := regexp.MustCompile(`moldtape ([^>|]*)`).FindStringSubmatch(example)[1]
+			var args []string
+			for _, w := range word.FindAllString(line, -1) {
+				args = append(args, strings.Trim(w, "'"))
+			}
+			e := testEnv(t, "", io.Discard)
+			e.overrides = nil
+			root := e.root()
+			for _, sub := range commandsOf(root) {
+				sub.RunE = func(c *cobra.Command, _ []string) error {
+					if e.configFile != "" {
+						return nil
+					}
+					return e.setUp(c.Name())
+				}
+			}
+			root.SetArgs(args)
+			if err := root.Execute(); err != nil {
+				t.Errorf("%s: %v", example, err)
+			}
+		}
+	}
+}
+
+func TestCommandFilesStaySmall(t *testing.T) {
+	files, _ := filepath.Glob("*.go")
+	for _, name := range files {
+		text, _ := os.ReadFile(name)
+		if n := strings.Count(string(text), "\n"); n > 150 && !strings.HasSuffix(name, "_test.go") {
+			t.Errorf("%s has %d lines, want at most 150: move logic into another package", name, n)
+		}
+	}
+}
+
+// generatedTables returns the Markdown for each marker: "commands", "flags COMMAND" and "keys SECTION".
+func generatedTables(root *cobra.Command) map[string]string {
+	tables := map[string]string{}
+	add := func(marker, header string, cells ...string) {
+		if tables[marker] == "" {
+			tables[marker] = header + "\n" + strings.Repeat("|---", len(cells)) + "|\n"
+		}
+		for _, cell := range cells {
+			tables[marker] += "| " + strings.ReplaceAll(cell, "|", `\|`) + " "
+		}
+		tables[marker] += "|\n"
+	}
+	addFlag := func(marker string, f *pflag.Flag) {
+		name, help := describeFlag(f)
+		add(marker, "| flag | meaning |", "`"+name+"`", help)
+	}
+	root.PersistentFlags().VisitAll(func(f *pflag.Flag) { addFlag("flags common", f) })
+	for _, c := range root.Commands() {
+		add("commands", "| command | job |", "`"+strings.TrimPrefix(usageLine(c), "moldtape ")+"`", c.Short)
+		for _, f := range ownFlags(c) {
+			addFlag("flags "+c.Name(), f)
+		}
+	}
+	for _, k := range listKeys() {
+		add("keys "+k.Section, "| key | type | default | meaning |", "`"+k.Key+"`", k.Type, k.Default, k.Help)
+	}
+	return tables
+}
+
+// After a change to a flag or key, run: go test ./cmd/internal/cli -run Guides -rewrite
+func TestGuidesAreCurrent(t *testing.T) {
+	tables, used := generatedTables(testEnv(t, "", io.Discard).root()), map[string]bool{}
+	section := regexp.MustCompile(`(?ms)^<!-- ((?:commands|flags|keys)[ \w]*?) -->\n.*?^<!-- end -->`)
+	for _, folder := range []string{"capture", "cmd", "moldcast", "replay", "retransmit", "store"} {
+		name := filepath.Join("..", "..", "..", folder, "README.md")
+		old, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := section.ReplaceAllStringFunc(string(old), func(s string) string {
+			marker := section.FindStringSubmatch(s)[1]
+			if used[marker] = true; tables[marker] == "" {
+				t.Errorf("%s: there is no table %q", name, marker)
+			}
+			return fmt.Sprintf("<!-- %s -->\n%s<!-- end -->", marker, tables[marker])
+		})
+		if *rewrite {
+			if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		} else if text != string(old) {
+			t.Errorf("%s is out of date; run: go test ./cmd/internal/cli -run Guides -rewrite", name)
+		}
+		if n := strings.Count(text, "\n"); n > 250 {
+			t.Errorf("%s has %d lines, want at most 250", name, n)
+		}
+		checkLinks(t, name, text)
+	}
+	for marker := range tables {
+		if strings.HasPrefix(marker, "keys") && !used[marker] {
+			t.Errorf("no guide has the table %q", marker)
+		}
+	}
+	readme, _ := os.ReadFile("../../../README.md")
+	checkLinks(t, "../../../README.md", string(readme))
+}
+
+// checkLinks checks that each link into the repository leads to a file, and to a heading if it names one.
+func checkLinks(t *testing.T, name, text string) {
+	t.Helper()
+	for _, link := range regexp.MustCompile(`\]\(([^:#)]*)(#[^)]*)?\)`).FindAllStringSubmatch(text, -1) {
+		target := name
+		if link[1] != "" {
+			target = filepath.Join(filepath.Dir(name), link[1])
+		}
+		_, err := os.Stat(target)
+		content, _ := os.ReadFile(target)
+		found := link[2] == ""
+		for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(string(content), -1) {
+			plain := regexp.MustCompile(`[^\w -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
+			found = found || link[2] == "#"+strings.ReplaceAll(plain, " ", "-")
+		}
+		if err != nil || !found {
+			t.Errorf("%s: the link %s leads nowhere", name, link[0][1:])
+		}
+	}
+}
