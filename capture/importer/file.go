@@ -30,10 +30,14 @@ func openFile(name string, stdin io.Reader) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info, err := content.Stat(); err == nil && info.Mode().IsRegular() {
+	info, err := content.Stat()
+	if err == nil && info.Mode().IsRegular() {
 		return &file{File: File{Name: name}, content: content, size: info.Size(), modified: info.ModTime()}, nil
 	}
 	defer content.Close()
+	if err == nil && info.IsDir() {
+		return nil, fmt.Errorf("%s is a directory; name the files in it", name)
+	}
 	return spool(name, content)
 }
 
