@@ -69,16 +69,19 @@ func (c *Cursor) nextHeld() (moldcast.Piece, error) {
 // SeqAt returns the lowest message whose time is at or after t. If t is not
 // after the earliest message, it returns the first sequence of the recording.
 // If t is after the latest message, it returns the head.
-func (v *View) SeqAt(t moldcast.Stamp) (moldcast.Seq, error) {
+func (v *View) SeqAt(t moldcast.Stamp) (moldcast.Seq, error) { return v.SeqAtFrom(0, t) }
+
+// SeqAtFrom is SeqAt for the messages at or after from. It never returns less than from.
+func (v *View) SeqAtFrom(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	v.mu.Lock()
 	l, stored := &v.ledger, v.files
-	first, head, earliest := l.first(), l.head(), l.bounds.From
+	first, head, earliest := max(l.first(), from), max(l.head(), from), l.bounds.From
 	start := head
 	if v.recording != nil {
 		start = firstAbsent(&l.synced, first) // The rest may be in no index yet.
 	}
 	for _, r := range stored.runs {
-		start = min(start, r.firstAfter(t))
+		start = min(start, r.firstAfter(from, t))
 	}
 	v.mu.Unlock()
 	if t <= earliest {
@@ -89,12 +92,12 @@ func (v *View) SeqAt(t moldcast.Stamp) (moldcast.Seq, error) {
 			continue
 		}
 		if table, err := s.table(); err == nil && table.fault == nil {
-			start = min(start, table.firstAfter(t))
+			start = min(start, table.firstAfter(from, t))
 		} else {
 			start = s.Bounds.First // The cursor reports the problem.
 		}
 	}
-	for c := v.Cursor(start); ; {
+	for c := v.Cursor(max(start, from)); ; {
 		p, err := c.Next()
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && hole.Hole.Reason == moldcast.Damaged:

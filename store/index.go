@@ -171,14 +171,14 @@ func unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
 }
 
 // firstAfter returns the beginning of the first extent with a message at or
-// after t, or maxSeq.
-func (x *index) firstAfter(t moldcast.Stamp) moldcast.Seq {
+// after t, or maxSeq. It skips the extents that end before from.
+func (x *index) firstAfter(from moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
 	first := maxSeq
 	x.extents.Ascend(func(e indexEntry) bool {
-		if e.To >= t {
+		if e.To >= t && e.Next > from {
 			first = e.First
 		}
-		return e.To < t
+		return first == maxSeq
 	})
 	return first
 }

@@ -3,9 +3,11 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -50,19 +52,23 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err
 	if f.ToSeq != 0 {
 		want.Next = f.ToSeq + 1
 	}
-	from, now := *info.FirstTime, e.zone.Now()
+	now := e.zone.Now()
+	var from, last time.Time
+	if f.FromTime.IsSet() || f.ToTime.IsSet() {
+		from, last = steady.Span(v, held)
+	}
 	if f.FromTime.IsSet() {
-		from = f.FromTime.Within(from, *info.LastTime, now)
-		if want.First, err = v.SeqAt(moldcast.StampOf(from)); err != nil {
+		from = f.FromTime.Within(from, last, now)
+		if want.First, err = steady.SeqAt(v, 0, moldcast.StampOf(from)); err != nil {
 			return want, err
 		}
 	}
 	if f.ToTime.IsSet() {
-		to := f.ToTime.Within(from, *info.LastTime, now)
+		to := f.ToTime.Within(from, last, now)
 		if f.FromTime.IsSet() && to.Before(from) {
 			return want, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 		}
-		if want.Next, err = v.SeqAt(moldcast.StampOf(to)); err != nil {
+		if want.Next, err = steady.SeqAt(v, want.First, moldcast.StampOf(to)); err != nil {
 			return want, err
 		}
 	}

@@ -1,0 +1,74 @@
+package steady_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/steady"
+	"github.com/moldtape/moldtape/store"
+)
+
+var open = time.Date(2026, 3, 2, 14, 30, 0, 0, time.UTC)
+
+func at(seconds int) moldcast.Stamp {
+	return moldcast.StampOf(open.Add(time.Duration(seconds) * time.Second))
+}
+
+// record stores packets of two messages, from sequence 1 on, and returns the view.
+func record(t *testing.T, sealed bool, seconds ...int) *store.View {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	a, err := store.OpenWriter(t.TempDir(), store.Options{BlockSize: 4 << 10, Batch: true})
+	check(err)
+	t.Cleanup(func() { a.Close() })
+	session, _ := moldcast.ParseSession("TAPE")
+	w, err := a.Record(store.Ref{Channel: "c", Session: session})
+	check(err)
+	msgs := moldcast.MessagesOf(moldcast.AppendMessage(moldcast.AppendMessage(nil, make([]byte, 700)), make([]byte, 700)), 2)
+	for i, s := range seconds {
+		_, err := w.Append(moldcast.Piece{First: moldcast.Seq(2*i + 1), Msgs: msgs, Time: at(s), Arrival: at(s)})
+		check(err)
+	}
+	check(w.Close())
+	if sealed {
+		check(a.Seal(t.Context(), nil))
+	}
+	v, err := a.View(w.Ref())
+	check(err)
+	return v
+}
+
+func TestSearchesIgnoreOutliers(t *testing.T) {
+	const far = 18 * 3600
+	for name, c := range map[string]struct {
+		seconds     []int
+		first, last int
+		packetAt    map[int]int // from a time to the index of a packet
+	}{
+		"ahead":        {[]int{0, 1, far, 3, 4, 5, 6, 7, 8}, 0, 8, map[int]int{1: 1, 4: 4, 8: 8, 9: 9}},
+		"behind":       {[]int{0, 1, -far, 3, 4}, 0, 4, map[int]int{-5: 0, 3: 3}},
+		"first ahead":  {[]int{far, 1, 2, 3}, 1, 3, map[int]int{0: 0, 2: 2}},
+		"first behind": {[]int{-far, 1, 2, 3}, 1, 3, map[int]int{2: 2}},
+		"last ahead":   {[]int{0, 1, 2, far}, 0, 2, map[int]int{2: 2, 3: 4}},
+		"long pause":   {[]int{0, 1, far, far + 1}, 0, far + 1, map[int]int{2: 2, far + 1: 3}},
+		"step":         {[]int{40, 50, 60, 24, 34, 54, 64}, 40, 64, map[int]int{50: 1, 55: 2, 61: 6}},
+	} {
+		for _, sealed := range []bool{false, true} {
+			v := record(t, sealed, c.seconds...)
+			if first, last := steady.Span(v, v.Extent()); !first.Equal(at(c.first).Time()) || !last.Equal(at(c.last).Time()) {
+				t.Errorf("%s: the span is %v to %v", name, first, last)
+			}
+			for second, packet := range c.packetAt {
+				if seq, err := steady.SeqAt(v, 0, at(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
+					t.Errorf("%s: second %d is at %d, %v; want %d", name, second, seq, err, 2*packet+1)
+				}
+			}
+		}
+	}
+}
