@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// endless is a source of packets 1 µs apart, one piece again and again.
+// endless is a source that repeats one piece every microsecond.
 type endless struct {
 	next moldcast.Seq
 	msgs moldcast.Messages
@@ -21,12 +21,12 @@ func (e *endless) Next() (moldcast.Piece, error) {
 	return p, nil
 }
 
-// drain is a Sender that takes everything.
+// drain is a Sender that accepts everything.
 type drain struct{ packets int }
 
 func (d *drain) Send(b [][]byte) (int, error) { d.packets += len(b); return len(b), nil }
 
-// jump is a Waiter whose clock jumps to where it is asked to wait for.
+// jump is a Waiter whose clock jumps to the end of each wait.
 type jump struct{ now moldcast.Instant }
 
 func (j *jump) Now() moldcast.Instant { return j.now }
@@ -48,7 +48,7 @@ func endlessStream(s Sender) Stream {
 	}
 }
 
-// runningConductor is the sender's end of a replay whose read-ahead is full.
+// runningConductor returns a conductor whose read-ahead is full.
 func runningConductor(t testing.TB, c Config) *conductor {
 	p, err := New(c)
 	if err != nil {
@@ -67,8 +67,6 @@ func runningConductor(t testing.TB, c Config) *conductor {
 	return cd
 }
 
-// From the queue to the batch, and in the read-ahead behind it, nothing is
-// allocated: paced and not, packets as they were and repacked.
 func TestSendingDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
 		t.Log("the race detector allocates: counted without it")

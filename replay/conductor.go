@@ -5,9 +5,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/replay/steady"
 )
 
-const maxHoleLogs = 20
+// maxLogs bounds the log lines about holes, and those about recorded times.
+const maxLogs = 20
 
 // The conductor sends each item at its time. One thread owns it.
 type conductor struct {
@@ -36,6 +38,8 @@ type conductor struct {
 	rep                 Report
 	recorder            recorder
 	holesMet            int
+	offset              moldcast.Stamp // the schedule is this much ahead of the recorded times
+	passed, total       float64        // sequence numbers of all streams in this loop
 	firstTime           moldcast.Stamp // recorded time of the first packet
 	firstSent, firstDue moldcast.Instant
 }
@@ -47,6 +51,9 @@ func newConductor(p *Player, s *pace.Schedule) *conductor {
 
 func (c *conductor) run() (err error) {
 	now := c.clock.Now()
+	if c.cfg.StartAt != 0 && c.cfg.StartAt < c.clock.Wall() {
+		c.cfg.Log.Warn("the start time has passed, so the replay starts now", "start_at", c.cfg.StartAt.Time())
+	}
 	c.startAt = now + moldcast.Instant(max(0, c.cfg.StartAt-c.clock.Wall()))
 	c.beginLoop(now)
 	for done := false; !done && err == nil; {
@@ -65,13 +72,13 @@ func (c *conductor) run() (err error) {
 }
 
 func (c *conductor) beginLoop(now moldcast.Instant) {
-	c.outlets, c.impaired = nil, nil
+	c.outlets, c.impaired, c.passed, c.total = nil, nil, 0, 0
 	c.status.Ended, c.steps, c.nextBeat = false, steps{}, now
 	c.schedule.Pause(now)
 	c.schedule.Rewind(now)
 	for i, s := range c.cfg.Streams {
-		o := &outlet{sender: s.Sender, space: (*c.player.spaces.Load())[i]}
-		c.outlets = append(c.outlets, o)
+		o := &outlet{sender: s.Sender, space: (*c.player.spaces.Load())[i], next: s.Range.First}
+		c.outlets, c.total = append(c.outlets, o), c.total+float64(s.Range.Len())
 		if o.lines, _ = s.Sender.(*Impaired); o.lines != nil {
 			c.impaired = append(c.impaired, o)
 		}
@@ -86,6 +93,7 @@ func (c *conductor) read(from origin) {
 		c.ahead.close()
 	}
 	c.chunk, c.items, c.drained, c.status.Waiting = chunk{}, nil, false, false
+	c.offset = 0
 	c.limiter.Forget()
 	c.ahead = c.player.startReadAhead(from, c.schedule.Speed())
 }
@@ -135,6 +143,7 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	s, full := &c.status, c.ahead.full.Load()
 	if full && c.fetch() {
 		next, s.Waiting = &c.items[0], false
+		c.moveTo(c.outlets[next.stream], next.First)
 	}
 	if !s.Paused || c.drained {
 		c.steps = steps{}
@@ -144,7 +153,8 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	} else {
 		c.schedule.Pause(now)
 	}
-	s.Position, s.Packets, s.Messages = c.schedule.Position(now), c.rep.Packets, c.rep.Messages
+	s.Position, s.Percent = c.position(now), 100*c.passed/c.total
+	s.Packets, s.Messages = c.rep.Packets, c.rep.Messages
 	if !c.cfg.Pace.Max {
 		s.Speed = c.schedule.Speed()
 	}
@@ -156,6 +166,17 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 		c.settled = nil
 	}
 	return next
+}
+
+// position returns the recorded time at now, or 0 before the first packet.
+func (c *conductor) position(now moldcast.Instant) moldcast.Stamp {
+	return c.schedule.Position(now) - c.offset
+}
+
+// moveTo sets the position of a stream.
+func (c *conductor) moveTo(o *outlet, seq moldcast.Seq) {
+	c.passed += float64(int64(seq - o.next))
+	o.next = seq
 }
 
 // fetch reports whether an item is ready. It never blocks.
@@ -219,24 +240,35 @@ func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 }
 
 func (c *conductor) meetHole(o *outlet, it *item) error {
-	text := "hole skipped"
+	text := "a hole was skipped"
 	switch c.cfg.OnHole {
 	case Stop:
 		c.rep.Holes++
 		return &StopError{o.space.session, it.Range, it.reason}
 	case Wait:
-		c.status.Waiting, text = true, "hole: waiting until it is filled"
+		c.status.Waiting, text = true, "the replay waits until a hole is filled"
 	case Skip:
 		if c.rep.Holes++; it.reason == moldcast.Damaged {
 			c.rep.Damaged++
 		}
 	}
-	if c.holesMet++; c.holesMet <= maxHoleLogs {
+	if c.holesMet++; c.holesMet <= maxLogs {
 		c.cfg.Log.Warn(text, "session", o.space.session.String(), "messages", it.Range.String(), "reason", string(it.reason))
-	} else if c.holesMet == maxHoleLogs+1 {
+	} else if c.holesMet == maxLogs+1 {
 		c.cfg.Log.Warn("further holes are only counted")
 	}
 	return nil
+}
+
+// meetFault reports a packet whose recorded time was corrected.
+func (c *conductor) meetFault(o *outlet, it *item) {
+	text, count := "a packet has a wrong time, which is ignored", &c.rep.TimeOutliers
+	if it.fault.Kind == steady.Step {
+		text, count = "the clock of the recording was set back; the schedule continues from the new time", &c.rep.ClockSteps
+	}
+	if *count++; *count <= maxLogs {
+		c.cfg.Log.Warn(text, "session", o.space.session.String(), "seq", it.First, "jump", it.fault.Jump)
+	}
 }
 
 // account records packets whose Send began at a time and has just returned.
@@ -256,8 +288,12 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			c.status.MostLate = max(c.status.MostLate, c.status.Late)
 		}
 		o.space.sent(it.Range, o.afterSeek)
-		o.afterSeek = false
+		o.afterSeek, c.offset = false, max(c.offset, it.offset)
+		if it.fault.Kind != steady.None {
+			c.meetFault(o, it)
+		}
 	}
+	c.moveTo(o, items[len(items)-1].Next)
 	c.rep.Elapsed = time.Duration(o.lastSent - c.firstSent).Seconds()
 	c.rep.Scheduled = time.Duration(dues[len(items)-1] - c.firstDue).Seconds()
 }

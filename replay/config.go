@@ -7,18 +7,18 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net/netip"
 	"strconv"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
 )
 
 // source is a *store.Cursor. Tests replace it to control time and faults.
-type source interface {
-	Next() (moldcast.Piece, error)
-}
+type source = steady.Source
 
 // markSource is a *store.MarkCursor, except in tests.
 type markSource interface {
@@ -34,15 +34,16 @@ type Sender interface {
 // Stream is one recording and its destination.
 type Stream struct {
 	Session moldcast.Session // published under this name; streams to one group need different ones
+	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
 	Sender  Sender
 	View    *store.View    // the recording
 	Range   moldcast.Range // the messages to publish; not empty
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
 	sparse bool // the feed may skip numbers, so a jump is not a hole
-	open   func(from moldcast.Seq) (source, error)
+	open   steady.Opener
 	marks  func(from moldcast.Seq) markSource
-	seqAt  func(moldcast.Stamp) (moldcast.Seq, error)
+	seqAt  func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
 // bind makes s read its View.
@@ -57,7 +58,7 @@ func (s *Stream) bind() {
 		return v.Cursor(from), nil
 	}
 	s.marks = func(from moldcast.Seq) markSource { return v.Marks(from) }
-	s.seqAt = v.SeqAt
+	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return steady.SeqAt(v, from, t) }
 }
 
 // HoleAction says what a replay does at a hole.
@@ -94,6 +95,8 @@ type Config struct {
 	Heartbeat time.Duration // real silence before a heartbeat; default 1 s
 	Linger    time.Duration // how long End of Session is repeated
 
+	RequestWindow uint64 // a Space serves only this many of the newest messages; 0 is all
+
 	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB
 	SendRetry time.Duration // how long a failing Sender is retried; default 5 s
 	Spin      Spin
@@ -129,17 +132,17 @@ func (c *Config) validate() error {
 	case len(c.Streams) == 0 || len(c.Streams) > math.MaxUint16:
 		return fault("%d streams, want 1..%d", len(c.Streams), math.MaxUint16)
 	case c.Loop < 1:
-		return fault("%d loops", c.Loop)
+		return fault("%d loops, want at least 1", c.Loop)
 	case !(c.CatchUp >= pace.MinCatchUp) || c.CatchUp > pace.MaxCatchUp && !math.IsInf(c.CatchUp, 1):
-		return fault("catching up %v times as fast: want %v..%v, or no limit", c.CatchUp, pace.MinCatchUp, float64(pace.MaxCatchUp))
+		return fault("catch-up factor %v: want %v..%v, or no limit", c.CatchUp, pace.MinCatchUp, float64(pace.MaxCatchUp))
 	case c.Spin > SpinNever:
-		return fault("spin %d", c.Spin)
+		return fault("spin mode %d is unknown", c.Spin)
 	case c.MTU < 68 || c.MTU > 65535:
 		return fault("MTU %d outside 68..65535", c.MTU)
 	case c.ReadAhead < 256<<10:
 		return fault("read-ahead of %d bytes, want at least 256 KiB", c.ReadAhead)
 	case c.Heartbeat < 0 || c.Linger < 0 || c.SendRetry < 0:
-		return fault("negative duration")
+		return fault("a duration is negative")
 	}
 	for i, s := range c.Streams {
 		switch {

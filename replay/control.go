@@ -63,14 +63,16 @@ func (p *Player) StepMessages(n int) {
 
 // SeekBy moves forwards or backwards by a recorded duration; see SeekTo.
 func (p *Player) SeekBy(d time.Duration) {
-	p.command(func(c *conductor) { c.seek(c.schedule.Position(c.clock.Now())+moldcast.Stamp(d), -1, 0) })
+	p.command(func(c *conductor) { c.seek(c.position(c.clock.Now())+moldcast.Stamp(d), -1, 0) })
 }
 
 // SeekTo moves to the first messages at or after t. It has no effect before the
-// first packet, or when the loop has ended.
+// first packet, or when the loop has ended. After a step of the recorded clock, some
+// times occur twice. A seek forwards then finds the next occurrence, and a seek
+// backwards finds the first.
 func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
 
-// SeekSeq moves one stream to seq, and the others to its recorded time t.
+// SeekSeq moves one stream to seq, and the others to its time t from steady.TimeOf.
 func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 	p.command(func(c *conductor) { c.seek(t, stream, seq) })
 }
@@ -79,19 +81,31 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	if c.rep.Packets == 0 || c.status.Ended {
 		return
 	}
-	t = max(t, c.firstTime)
-	c.schedule.Pause(c.clock.Now())
-	c.schedule.Seek(c.clock.Now(), t)
-	for _, o := range c.outlets {
-		o.afterSeek, o.ending = true, false
+	now := c.clock.Now()
+	backwards := t <= c.position(now)
+	rewind := backwards && stream < 0 && t <= c.firstTime
+	if rewind {
+		t = c.firstTime
+	}
+	c.schedule.Pause(now)
+	c.schedule.Seek(now, t)
+	from := make([]moldcast.Seq, len(c.outlets))
+	for i, o := range c.outlets {
+		if backwards {
+			c.moveTo(o, o.space.first)
+		}
+		from[i], o.afterSeek, o.ending = o.next, true, false
 		o.space.ended.Store(false)
 	}
 	c.nextBeat = 0
 	c.read(func(i int) (moldcast.Seq, error) {
-		if i == stream {
+		switch {
+		case i == stream:
 			return seq, nil
+		case rewind:
+			return from[i], nil
 		}
-		return c.cfg.Streams[i].seqAt(t)
+		return c.cfg.Streams[i].seqAt(from[i], t)
 	})
 }
 

@@ -9,8 +9,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// Orders are done, and the status shows it, once they are settled.
-func TestSettled(t *testing.T) {
+func TestSettledWaitsForTheEffectOfCommands(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		tp := new(tape)
@@ -71,8 +70,7 @@ func TestSettled(t *testing.T) {
 	})
 }
 
-// Where nothing takes orders, waiting ends with the context.
-func TestSettledIsBounded(t *testing.T) {
+func TestSettledEndsWithItsContext(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p, err := New(Config{Streams: []Stream{train(0).stream(newWire(t))}, Pace: pace.Config{Max: true}})
 		if err != nil {

@@ -10,12 +10,9 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// The faults that other programs shipped are tests named TestFault…, here, in
-// package pace and in cmd/internal/cli (starting at a time).
+// The tests named TestFault… each rule out a fault that other replay tools have had.
 
-// A pause of 3 s in the midst of a recording at original speed: every packet,
-// byte for byte, at its time, and behind the pause at 3 s after it, not one
-// sooner to make up for it.
+// A recorded pause of 3 s delays all later packets by exactly 3 s.
 func TestFaultPauseShortensTheRest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := new(tape)
@@ -50,7 +47,7 @@ func TestFaultPauseShortensTheRest(t *testing.T) {
 				shifted++
 			}
 			if got := int64(s.at - data[0].at); got != due {
-				t.Fatalf("packet %d went at %v, want %v", i, time.Duration(got), time.Duration(due))
+				t.Fatalf("packet %d was sent at %v, want %v", i, time.Duration(got), time.Duration(due))
 			}
 			want := moldcast.AppendHeader(nil, sessionA, piece.First, uint16(piece.Msgs.Len()))
 			if !bytes.Equal(s.raw, append(want, piece.Msgs.Framed()...)) {
@@ -58,13 +55,12 @@ func TestFaultPauseShortensTheRest(t *testing.T) {
 			}
 		}
 		if shifted < 500 || shifted > 1500 || rep.PacingError.Max != 0 || rep.Drift != 0 {
-			t.Errorf("%d packets behind the pause, report %+v", shifted, rep)
+			t.Errorf("%d packets after the pause, report %+v", shifted, rep)
 		}
 	})
 }
 
-// After two hours the distances are those of the recording, not none: 100 µs
-// apart at the very end.
+// After two hours, packets are still 100 µs apart, as they were recorded.
 func TestFaultFullSpeedAfterHours(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
@@ -89,8 +85,8 @@ func TestFaultFullSpeedAfterHours(t *testing.T) {
 	})
 }
 
-// A sender that is away for 20 ms catches up at no more than twice the pace of
-// the recording, and is on time again; without a limit it sends all at once.
+// After a stall of 20 ms, the replay catches up at twice the recorded pace.
+// Without a limit, it sends all late packets at once.
 func TestFaultCatchingUpIsABurst(t *testing.T) {
 	for _, by := range []float64{2, pace.MaxCatchUp} {
 		bubble(t, func(t *testing.T) {
@@ -117,8 +113,7 @@ func TestFaultCatchingUpIsABurst(t *testing.T) {
 	}
 }
 
-// A reader that is slower than the schedule makes packets late, and is told of;
-// it does not stop the clock.
+// A slow source makes packets late and is counted. It does not stop the clock.
 func TestFaultSlowReaderShiftsTheSchedule(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
@@ -134,7 +129,7 @@ func TestFaultSlowReaderShiftsTheSchedule(t *testing.T) {
 		w := newWire(t)
 		rep := play(t, Config{Streams: []Stream{tp.stream(w)}, ReadAhead: 256 << 10})
 		if got := w.times(); got[len(got)-1] != 10*s1 {
-			t.Errorf("the last went at %v, want 10 s", time.Duration(got[len(got)-1]))
+			t.Errorf("the last was sent at %v, want 10 s", time.Duration(got[len(got)-1]))
 		}
 		if rep.Starved == 0 || rep.PacingError.Max == 0 {
 			t.Errorf("report %+v: nothing of a slow reader", rep)
@@ -142,14 +137,13 @@ func TestFaultSlowReaderShiftsTheSchedule(t *testing.T) {
 	})
 }
 
-// A day of 64 channels on one clock: one is busy, the others speak now and
-// then. Each packet goes at its time, all in order of their stamps.
+// One of 64 channels is busy. Each packet is sent at its time, in order of time.
 func TestManySparseChannelsAndABusyOne(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const channels, day = 64, 86_400 * s1
 		order := newWire(t) // all of them
 		var c Config
-		want := map[string]int64{} // when each packet goes
+		want := map[string]int64{} // when each packet is due
 		for ch := range int64(channels) {
 			tp := new(tape)
 			step := 600*s1 + ch*7*ms
@@ -178,7 +172,7 @@ func TestManySparseChannelsAndABusyOne(t *testing.T) {
 			var ch int64
 			fmt.Sscanf(s.pkt.Session.String(), "CH%d", &ch)
 			if at := want[fmt.Sprint(ch, s.pkt.First)]; int64(s.at-data[0].at) != at {
-				t.Fatalf("packet %d: %s %d went at %v, want %v", i, s.pkt.Session, s.pkt.First, s.at-data[0].at, time.Duration(at))
+				t.Fatalf("packet %d: %s %d was sent at %v, want %v", i, s.pkt.Session, s.pkt.First, s.at-data[0].at, time.Duration(at))
 			}
 		}
 		if rep.Starved != 0 || rep.Drift != 0 || len(rep.Timeline) > maxSpans {

@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/steady"
 )
 
 type kind uint8
@@ -21,9 +22,11 @@ type item struct {
 	moldcast.Range
 	kind   kind
 	stream uint16
-	time   moldcast.Stamp
-	data   []byte // of a packet: framed messages in a feed, the datagram in a chunk
+	time   moldcast.Stamp // corrected by package steady
+	data   []byte         // of a packet: framed messages in a feed, the datagram in a chunk
 	reason moldcast.HoleReason
+	offset moldcast.Stamp // was added to the recorded time to correct steps
+	fault  steady.Fault   // of the recorded time of a packet
 }
 
 // A feed turns the pieces of one recording into items.
@@ -34,12 +37,13 @@ type feed struct {
 	size   int    // most framed bytes of a repacked packet
 	window uint64 // recorded ns within which pieces are repacked
 
-	src     source
+	src     *steady.Reader
 	pos     moldcast.Seq // of the next item
 	holeEnd moldcast.Seq // if above pos, a hole comes before rest
 	reason  moldcast.HoleReason
 	rest    moldcast.Messages // read and not used yet
 	time    moldcast.Stamp    // of rest; it never decreases
+	fault   steady.Fault      // of rest, until an item carries it
 	joined  []byte
 
 	heartbeats markFeed
@@ -47,10 +51,10 @@ type feed struct {
 	deferred   item // follows head if that is a heartbeat
 }
 
-// start opens the recording at a sequence, and reads the first item.
-func (f *feed) start(from moldcast.Seq) (err error) {
-	f.pos, f.holeEnd, f.rest = from, 0, moldcast.Messages{}
-	if f.src, err = f.open(from); err != nil {
+// restart opens the recording again at head, which is a hole.
+func (f *feed) restart() error {
+	f.pos, f.holeEnd, f.rest = f.head.First, 0, moldcast.Messages{}
+	if err := f.src.Reopen(f.pos); err != nil {
 		return err
 	}
 	return f.advance()
@@ -66,7 +70,7 @@ func (f *feed) advance() error {
 	at, due, err := f.heartbeats.before(&f.head)
 	if due {
 		f.deferred = f.head
-		f.head.kind, f.head.time, f.head.data = heartbeat, at, nil
+		f.head.kind, f.head.time, f.head.data, f.head.fault = heartbeat, at, nil, steady.Fault{}
 	}
 	return err
 }
@@ -76,7 +80,7 @@ func (f *feed) read() error {
 	if err := f.fill(); err != nil {
 		return err
 	}
-	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time}
+	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
 	switch {
 	case f.pos < f.holeEnd:
 		f.head.kind, f.head.reason = hole, f.reason
@@ -98,6 +102,9 @@ func (f *feed) take(n int) []byte {
 	taken, rest := f.rest.Split(n)
 	f.rest, f.pos = rest, f.pos+moldcast.Seq(n)
 	f.head.Next, f.head.time = f.pos, f.time
+	if f.fault.Kind != steady.None {
+		f.head.fault, f.fault = f.fault, steady.Fault{}
+	}
 	return taken.Framed()
 }
 
@@ -107,7 +114,7 @@ func (f *feed) join() error {
 	for start := f.time; ; {
 		err := f.fill()
 		n := f.rest.Fit(moldcast.MaxCount, f.size-len(f.joined))
-		if err != nil || n == 0 || max(f.pos, f.holeEnd) > f.head.Next || uint64(f.time-start) > f.window {
+		if err != nil || n == 0 || f.fault.Kind != steady.None || max(f.pos, f.holeEnd) > f.head.Next || uint64(f.time-start) > f.window {
 			f.head.data = f.joined
 			return err
 		}
@@ -118,7 +125,7 @@ func (f *feed) join() error {
 // fill reads until it finds messages, a hole, or the end of the range.
 func (f *feed) fill() error {
 	for limit := f.Range.Next; f.rest.Len() == 0 && f.holeEnd <= f.pos && f.pos < limit; {
-		p, err := f.src.Next()
+		p, fault, err := f.src.Next()
 		switch h, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && h.Hole.Range.First < limit:
 			f.holeEnd, f.reason = min(h.Hole.Range.Next, limit), h.Hole.Reason
@@ -129,7 +136,7 @@ func (f *feed) fill() error {
 		case p.Range().Next > f.pos:
 			f.rest, _ = p.Msgs.Split(int(min(p.Range().Next, limit) - p.First))
 			_, f.rest = f.rest.Split(int(max(f.pos, p.First) - p.First))
-			f.time = max(f.time, p.Time)
+			f.time, f.fault = max(f.time, p.Time), fault
 			f.skipTo(p.First)
 		}
 	}

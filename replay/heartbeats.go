@@ -37,13 +37,14 @@ func (m *markFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 			}
 			m.pending = true
 		}
-		if m.mark.Stamp > e.time {
+		at = m.mark.Stamp + e.offset
+		if at > e.time {
 			break
 		}
 		m.pending = false
-		if m.mark.Stamp >= m.latest && m.first(m.mark) {
-			m.latest = m.mark.Stamp
-			return m.latest, true, nil
+		if at >= m.latest && m.first(m.mark) {
+			m.latest = at
+			return at, true, nil
 		}
 	}
 	m.latest = max(m.latest, e.time)

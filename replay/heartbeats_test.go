@@ -22,7 +22,7 @@ func (l *markList) Next() (moldcast.Mark, error) {
 	return k, nil
 }
 
-// withMarks gives s heartbeats at ns after day0: {at, line, next}.
+// withMarks adds recorded heartbeats to s. Each is {ns after day0, line, next}.
 func withMarks(s Stream, marks ...[3]int64) Stream {
 	s.marks = func(moldcast.Seq) markSource {
 		var l markList
@@ -34,7 +34,7 @@ func withMarks(s Stream, marks ...[3]int64) Stream {
 	return s
 }
 
-// onWire says what went, and when in ms.
+// onWire lists the sent packets with their times in ms.
 func onWire(w *wire) (out []string) {
 	for _, s := range w.out {
 		out = append(out, fmt.Sprintf("%d %v %d", s.at.Milliseconds(), s.pkt.Kind, s.pkt.First))
@@ -49,9 +49,9 @@ func TestRecordedHeartbeats(t *testing.T) {
 		{-500 * ms, 0, 1},                  // before the first
 		{900 * ms, 0, 2}, {901 * ms, 1, 2}, // both lines
 		{1700 * ms, 1, 2},                    // lost on line A
-		{3300 * ms, 0, 2}, {3302 * ms, 1, 2}, // more than a second of silence: one of silence between
+		{3300 * ms, 0, 2}, {3302 * ms, 1, 2}, // a generated heartbeat precedes these
 		{3350 * ms, 1, 1},                                       // a line that lags
-		{3700 * ms, 0, 3}, {3900 * ms, 0, 9}, {9000 * ms, 0, 4}, // what is missing is not foretold; behind the last
+		{3700 * ms, 0, 3}, {3900 * ms, 0, 9}, {9000 * ms, 0, 4}, // a number that lies ahead; after the last packet
 	}
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -65,7 +65,7 @@ func TestRecordedHeartbeats(t *testing.T) {
 			t.Errorf("report %+v", rep)
 		}
 	})
-	// Where their times mean nothing, silence alone counts.
+	// Without recorded timing, only silence causes heartbeats.
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		c := Config{Streams: []Stream{withMarks(train(0, 3500*ms).stream(w), marks...)}}
@@ -75,7 +75,7 @@ func TestRecordedHeartbeats(t *testing.T) {
 	})
 }
 
-// In a pause heartbeats of silence go on, and recorded ones shift with the rest.
+// During a pause, generated heartbeats continue and recorded ones are postponed.
 func TestRecordedHeartbeatsInAPause(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)

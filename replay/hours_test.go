@@ -8,20 +8,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// leg is a part of a replay: from real time on, recorded time runs from place
-// on at speed.
+// leg is a part of a replay with one speed. At the time real, the recorded time is place.
 type leg struct {
 	real, place int64 // ns from the first packet
 	speed       float64
 }
 
-// when is the real time at which the recorded time place is reached in legs,
-// from the leg k on.
+// when returns the real time at which the recorded time place is reached, from leg k on.
 func (l leg) when(place int64) int64 { return l.real + int64(float64(place-l.place)/l.speed) }
 
-// Two hours of two sessions, three times over, with pauses, changes of speed
-// and seeks in between: each packet goes within 2 ns of where one anchor puts
-// it, at the end as at the beginning.
+// Two sessions of two hours are played three times, with pauses, seeks and changes
+// of speed. Each packet is sent within 2 ns of its exact time.
 func TestHoursWithControlAndLoops(t *testing.T) {
 	const hours, loops = 7200 * s1, 3
 	bubble(t, func(t *testing.T) {
@@ -33,7 +30,7 @@ func TestHoursWithControlAndLoops(t *testing.T) {
 		for k := range places {
 			tp := &tape{first: 1}
 			seq := moldcast.Seq(1)
-			// The first and the last packet of both are at the same times.
+			// Both sessions begin and end at the same times.
 			for at := int64(0); ; {
 				tp.pieces = append(tp.pieces, moldcast.Piece{First: seq, Msgs: moldcast.MessagesOf(body, 1), Time: moldcast.Stamp(day0 + at)})
 				places[k] = append(places[k], at)
@@ -86,7 +83,7 @@ func TestHoursWithControlAndLoops(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Loops begin where the one before has ended, at the speed that it had.
+		// Each loop begins at the end of the previous one, and keeps its speed.
 		round := legs[len(legs)-1].when(hours)
 		data := w.data()
 		seen := map[string]bool{}
@@ -106,7 +103,7 @@ func TestHoursWithControlAndLoops(t *testing.T) {
 				want = legs[leg].when(places[k][s.pkt.First-1])
 			}
 			if d := got - want; d < -2 || d > 2 {
-				t.Fatalf("loop %d, leg %d: packet %d of %s went at %v, want %v", loop, leg, s.pkt.First, s.pkt.Session, time.Duration(got), time.Duration(want))
+				t.Fatalf("loop %d, leg %d: packet %d of %s was sent at %v, want %v", loop, leg, s.pkt.First, s.pkt.Session, time.Duration(got), time.Duration(want))
 			}
 			seen[s.pkt.Session.String()] = true
 			packets++

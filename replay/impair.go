@@ -16,8 +16,8 @@ type Link struct {
 	Line *impair.Line // nil: not impaired
 }
 
-// Harm describes one impaired packet on one line.
-type Harm struct {
+// Outcome describes one impaired packet on one line.
+type Outcome struct {
 	Line     string
 	Packet   uint64 // counts the data packets of the line, from 1
 	Session  moldcast.Session
@@ -30,7 +30,7 @@ type Harm struct {
 // Heartbeats and End of Session are never impaired.
 type Impaired struct {
 	links   []*link
-	note    func(Harm)
+	note    func(Outcome)
 	now     moldcast.Instant // of the last advance
 	offered int              // packets of a failed Send that are on the lines already
 }
@@ -42,7 +42,7 @@ type link struct {
 }
 
 // NewImpaired combines lines. Unless note is nil, it receives each impaired packet.
-func NewImpaired(links []Link, note func(Harm)) *Impaired {
+func NewImpaired(links []Link, note func(Outcome)) *Impaired {
 	s := &Impaired{note: note}
 	for _, l := range links {
 		if l.Line == nil {
@@ -64,7 +64,7 @@ func (s *Impaired) Send(batch [][]byte) (int, error) {
 		for _, l := range s.links {
 			if fate := l.Line.Offer(s.now, b, l.enqueue); s.note != nil && fate != (impair.Fate{}) {
 				p, _ := moldcast.Parse(b) // The read-ahead has encoded it.
-				s.note(Harm{l.Name, l.Line.Counters().Offered, p.Session, p.First, p.Msgs.Len(), fate})
+				s.note(Outcome{l.Name, l.Line.Counters().Offered, p.Session, p.First, p.Msgs.Len(), fate})
 			}
 		}
 	}

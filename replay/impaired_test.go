@@ -22,7 +22,7 @@ func line(t *testing.T, name string, next Sender, c impair.Config) Link {
 	return Link{Name: name, Next: next, Line: l}
 }
 
-// every is a recording of n packets d ns apart.
+// every returns a recording of n packets, d ns apart.
 func every(n int, d int64) *tape {
 	var at []int64
 	for i := range int64(n) {
@@ -31,11 +31,11 @@ func every(n int, d int64) *tape {
 	return train(at...)
 }
 
-// Two lines are harmed apart, and what is noted is what went: whatever the
-// speed, and with calls that fail on the way.
+// Two lines are impaired independently. The outcomes match the sent packets at any
+// speed, and also if some sends fail.
 func TestImpaired(t *testing.T) {
-	harm := impair.Config{Loss: 0.1, BurstLoss: 0.005, BurstLen: 4, Duplicate: 0.1, Reorder: 0.1, Depth: 4, Seed: 5}
-	run := func(t *testing.T, p pace.Config) (a, b *wire, notes []Harm, rep Report) {
+	impairment := impair.Config{Loss: 0.1, BurstLoss: 0.005, BurstLen: 4, Duplicate: 0.1, Reorder: 0.1, Depth: 4, Seed: 5}
+	run := func(t *testing.T, p pace.Config) (a, b *wire, notes []Outcome, rep Report) {
 		bubble(t, func(t *testing.T) {
 			a, b = newWire(t), newWire(t)
 			for i, w := range []*wire{a, b} {
@@ -47,9 +47,9 @@ func TestImpaired(t *testing.T) {
 					return 99, nil
 				}
 			}
-			other := harm
-			other.Seed = impair.Derive(harm.Seed, 1)
-			s := NewImpaired([]Link{line(t, "A", a, harm), line(t, "B", b, other)}, func(h Harm) { notes = append(notes, h) })
+			other := impairment
+			other.Seed = impair.Derive(impairment.Seed, 1)
+			s := NewImpaired([]Link{line(t, "A", a, impairment), line(t, "B", b, other)}, func(h Outcome) { notes = append(notes, h) })
 			rep = play(t, Config{Streams: []Stream{every(1000, 10*ms).stream(s)}, Pace: p, Linger: 3 * time.Second})
 		})
 		return a, b, notes, rep
@@ -93,32 +93,32 @@ func TestImpaired(t *testing.T) {
 			t.Errorf("line %s: %d out of order", name, late)
 		}
 		if e := w.of(moldcast.End); len(e) < 2 || w.out[len(w.out)-len(e)].pkt.Kind != moldcast.End {
-			t.Errorf("line %s: %d ends, or data behind them", name, len(e))
+			t.Errorf("line %s: %d ends, or data after them", name, len(e))
 		}
 	}
 	if slices.Equal(a.firsts(), b.firsts()) {
-		t.Error("both lines are harmed alike")
+		t.Error("both lines are impaired alike")
 	}
 	for _, p := range []pace.Config{{}, {Speed: 50}, {Max: true}, {Rate: 3}} {
 		a2, b2, notes2, _ := run(t, p)
 		if !slices.Equal(notes, notes2) {
-			t.Errorf("%+v: the same seed harms other packets", p)
+			t.Errorf("%+v: the same seed impairs other packets", p)
 		}
-		if p.Rate == 0 { // else heartbeats come between, and let go what waits
+		if p.Rate == 0 { // Otherwise heartbeats release the reordered packets.
 			equal(t, "line A", a2.firsts(), a.firsts())
 			equal(t, "line B", b2.firsts(), b.firsts())
 		}
 	}
 }
 
-// Delayed packets go at their own time: others, and other streams, at theirs.
+// A delayed packet does not delay other packets or streams.
 func TestJitterLeavesOthersAlone(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		a, b, c := newWire(t), newWire(t), newWire(t)
 		const most = 35 * time.Millisecond
 		delays := map[moldcast.Seq]time.Duration{}
 		s := NewImpaired([]Link{line(t, "A", a, impair.Config{Jitter: most, Seed: 3}), {Name: "B", Next: b}},
-			func(h Harm) { delays[h.First] = h.Fate.Delay })
+			func(h Outcome) { delays[h.First] = h.Fate.Delay })
 		x, y := every(500, 10*ms).stream(s), every(500, 10*ms).stream(c)
 		y.Session = name("OTHER")
 		rep := play(t, Config{Streams: []Stream{x, y}, Linger: time.Second})
@@ -131,7 +131,7 @@ func TestJitterLeavesOthersAlone(t *testing.T) {
 		for _, s := range a.data() {
 			want := time.Duration(s.pkt.First-1)*10*time.Millisecond + delays[s.pkt.First]
 			if got := s.at - b.data()[0].at; got != want {
-				t.Fatalf("packet %d went at %v, want %v", s.pkt.First, got, want)
+				t.Fatalf("packet %d was sent at %v, want %v", s.pkt.First, got, want)
 			}
 		}
 		if len(a.data()) != 500 || slices.IsSorted(a.firsts()) {
@@ -146,13 +146,12 @@ func TestJitterLeavesOthersAlone(t *testing.T) {
 		}
 		e := a.of(moldcast.End)
 		if len(e) == 0 || a.out[len(a.out)-len(e)].pkt.Kind != moldcast.End {
-			t.Error("data behind the end")
+			t.Error("data after the end")
 		}
 	})
 }
 
-// What is held back when a replay is cut short goes all the same: it counts as
-// sent.
+// An interrupted replay still sends the packets that it held back, since they count as sent.
 func TestImpairedCutShort(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -165,13 +164,12 @@ func TestImpairedCutShort(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := w.firsts(); len(got) != int(rep.Packets) || p.Published(0) != moldcast.Seq(len(got))+1 {
-			t.Errorf("%d packets went, report %+v, published %d", len(got), rep, p.Published(0))
+			t.Errorf("%d packets were sent, report %+v, published %d", len(got), rep, p.Published(0))
 		}
 	})
 }
 
-// A packet goes through the lines once, however often its sending fails, and
-// counts when all that came of it went on every line.
+// A packet is impaired once, however often its send fails. It counts when all lines have sent it.
 func TestImpairedRetries(t *testing.T) {
 	for broken := range 12 { // calls that fail, at each place in turn
 		a, b := newWire(t), newWire(t)
@@ -211,15 +209,14 @@ func TestImpairedRetries(t *testing.T) {
 	}
 }
 
-// Nothing is allocated for a packet on its way through the lines.
 func TestImpairedDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
 		t.Log("the race detector allocates: counted without it")
 		return
 	}
-	harm := impair.Config{Loss: 0.1, Duplicate: 0.1, Reorder: 0.2, Jitter: time.Millisecond}
+	impairment := impair.Config{Loss: 0.1, Duplicate: 0.1, Reorder: 0.2, Jitter: time.Millisecond}
 	noted := 0
-	s := NewImpaired([]Link{line(t, "A", new(drain), harm), line(t, "B", new(drain), harm)}, func(Harm) { noted++ })
+	s := NewImpaired([]Link{line(t, "A", new(drain), impairment), line(t, "B", new(drain), impairment)}, func(Outcome) { noted++ })
 	batch := make([][]byte, batchSize)
 	for i := range batch {
 		batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, 1, 1), make([]byte, 100))

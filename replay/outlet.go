@@ -22,6 +22,7 @@ type outlet struct {
 	sender    Sender
 	lines     *Impaired // the sender, if it has that type
 	space     *Space
+	next      moldcast.Seq // the position in the recording; unlike space, it follows seeks
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 

@@ -35,25 +35,11 @@ func (e *StopError) Error() string {
 
 func (e *StopError) Unwrap() error { return ErrHole }
 
-// Status is the progress of a replay.
-type Status struct {
-	Packets, Messages uint64
-	Position          moldcast.Stamp // recorded time
-	Speed             float64        // messages a second with Pace.Rate; 0 with Pace.Max
-	Paused            bool           // by the user
-	Waiting           bool           // for a hole to be filled
-	Ended             bool           // every stream has ended in this loop
-	Loop, Loops       int            // from 1
-	Late, MostLate    time.Duration  // lateness of the last packet, and the maximum
-}
-
-// Over reports whether the last loop has ended.
-func (s Status) Over() bool { return s.Ended && s.Loop >= s.Loops }
-
 // Player runs one replay. It is safe for concurrent use.
 type Player struct {
-	cfg    Config
-	spaces atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
+	cfg         Config
+	first, last time.Time                // see Span
+	spaces      atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
 
 	commands      chan func(*conductor)
 	wake          chan struct{} // interrupts a wait of the conductor
@@ -79,15 +65,22 @@ func New(c Config) (*Player, error) {
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
 	p.status = Status{Loop: 1, Loops: c.Loop}
 	p.newSpaces(1)
+	var silence time.Duration
+	p.first, p.last, silence = SpanOf(c.Streams)
+	if silence >= time.Hour && c.Pace == (pace.Config{Speed: c.Pace.Speed}) {
+		c.Log.Warn("the recordings lie far apart, and nothing is sent between them", "silence", silence.Round(time.Second))
+	}
 	return p, nil
 }
 
 // newSpaces begins a loop. Receivers may still request messages of the previous one.
 func (p *Player) newSpaces(loop int) {
 	var all []*Space
-	for i, s := range p.cfg.Streams {
+	for _, s := range p.cfg.Streams {
 		name, _ := LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
-		all = append(all, newSpace(name, i, s.Range.First))
+		space := newSpace(name, s.Range.First)
+		space.view, space.window = s.View, p.cfg.RequestWindow
+		all = append(all, space)
 	}
 	if old := p.spaces.Load(); old != nil {
 		all = append(all, (*old)[:len(all)]...)
@@ -108,11 +101,19 @@ func (p *Player) Space(s moldcast.Session) (*Space, bool) {
 	return nil, false
 }
 
+// Config returns the configuration with its defaults. The caller must not change the streams.
+func (p *Player) Config() Config { return p.cfg }
+
+// Span returns the recorded times of the first and the last message of the replay.
+func (p *Player) Span() (first, last time.Time) { return p.first, p.last }
+
 // Status returns the progress.
 func (p *Player) Status() Status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.status
+	status := p.status
+	status.Stopping = p.quit.Load()
+	return status
 }
 
 func (p *Player) wakeUp() {

@@ -31,9 +31,7 @@ func TestOriginalPacketsAtOriginalTimes(t *testing.T) {
 	})
 }
 
-// Two hours, a packet each 0.75 s in the mean, through a sender that takes 50 µs a packet:
-// what each packet is late by does not add up, and the end is not at full
-// speed.
+// Each send takes 50 µs, for two hours. The lateness must not accumulate.
 func TestFaultDriftOverHours(t *testing.T) {
 	for _, speed := range []float64{1, 3} {
 		bubble(t, func(t *testing.T) {
@@ -58,7 +56,7 @@ func TestFaultDriftOverHours(t *testing.T) {
 				want := int64(float64(tp.pieces[i].Time-tp.pieces[0].Time) / speed)
 				worst = max(worst, got-want, want-got)
 			}
-			// Two packets that lie closer than a send takes queue up, briefly.
+			// A packet that follows within the time of a send waits briefly.
 			if worst > 10*int64(takes) {
 				t.Errorf("speed %v: a packet was %v off its time", speed, time.Duration(worst))
 			}
@@ -96,7 +94,7 @@ func TestFaultSpeedSlowsDown(t *testing.T) {
 	}
 }
 
-// Gaps below a millisecond are waited for, each of them.
+// Gaps below a millisecond are kept.
 func TestFaultShortGapsSkipped(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
@@ -167,18 +165,7 @@ func TestFaultEqualStampsLoseTheirOrder(t *testing.T) {
 	})
 }
 
-// A step of the recorder's wall clock neither stalls nor reorders.
-func TestBackwardStamps(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w := newWire(t)
-		play(t, Config{Streams: []Stream{train(0, 10*ms, -3600*s1, 5*ms, 20*ms).stream(w)}})
-		equal(t, "order", w.firsts(), []moldcast.Seq{1, 2, 3, 4, 5})
-		equal(t, "times", w.times(), []int64{0, 10 * ms, 10 * ms, 10 * ms, 20 * ms})
-	})
-}
-
-// Three sessions on one clock: each packet at its own time, also where one of
-// them begins later or ends sooner.
+// Three sessions share one clock, although they begin and end at different times.
 func TestFaultSeveralSessionsNotOnOneClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		wires := []*wire{newWire(t), newWire(t), newWire(t)}
@@ -224,8 +211,7 @@ func TestRangeCutsPackets(t *testing.T) {
 	})
 }
 
-// messages is the sequences on the wire; each body must be the one of its
-// sequence.
+// messages returns the sent sequence numbers, and checks the body of each message.
 func messages(w *wire) []moldcast.Seq {
 	var out []moldcast.Seq
 	for _, s := range w.data() {
@@ -280,7 +266,6 @@ func TestHoleAtTheStart(t *testing.T) {
 	})
 }
 
-// A source that jumps without a word is held to it.
 func TestSilentJumpIsAHole(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := holed()
@@ -348,8 +333,7 @@ func TestHoleWait(t *testing.T) {
 		}
 		equal(t, "order", w.firsts(), []moldcast.Seq{1, 3, 4, 5, 7, 9})
 		at := w.times()
-		// The clock stood while a message was missing: the rhythm around it is
-		// the recorded one.
+		// The clock was stopped at the hole, so the recorded spacing is kept.
 		if d := at[1]; d < 34*s1 || d > 34*s1+s1/2 {
 			t.Errorf("message 3 came %v after 1, want 30 s of waiting and 4 s of time", time.Duration(d))
 		}
@@ -458,7 +442,7 @@ func TestInterrupted(t *testing.T) {
 			t.Errorf("stopped after %v", time.Since(w.since))
 		}
 	})
-	// In the linger everything was said: nothing is cut short.
+	// An interruption of the linger is no error.
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		_, result, cancel := start(t, Config{Streams: []Stream{train(0).stream(w)}, Linger: time.Hour})
@@ -514,7 +498,7 @@ func TestPauseBeforeTheStart(t *testing.T) {
 		after(time.Second)
 		p.Pause()
 		after(time.Second)
-		p.Resume() // still before the time that was asked for
+		p.Resume() // still before the start time
 		if _, err := result(); err != nil {
 			t.Fatal(err)
 		}
@@ -562,7 +546,7 @@ func TestStep(t *testing.T) {
 	})
 }
 
-// What is left of steps at the end of a loop does not go on in the next.
+// Steps that remain at the end of a loop are dropped.
 func TestStepsEndWithTheLoop(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -618,7 +602,7 @@ func TestSeek(t *testing.T) {
 	})
 }
 
-// A seek beyond the range ends it; the end is that of the range.
+// A seek beyond the range sends the End of Session of the range.
 func TestSeekBeyondTheRange(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -715,14 +699,14 @@ func TestLoopSession(t *testing.T) {
 	}
 }
 
-// What a sender refuses is tried again, in order, and published only then.
+// Refused packets are retried in order. They count as published only afterwards.
 func TestSendTrouble(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := train(0, 0, 0, 0, 0, s1)
 		w := newWire(t)
 		w.fails = func(call int) (int, error) {
 			switch {
-			case call == 1: // behind the heartbeat
+			case call == 1: // after the heartbeat
 				return 2, errBroken
 			case call > 0 && call < 6:
 				return 0, errBroken
@@ -768,7 +752,6 @@ func TestSendTroubleIsBounded(t *testing.T) {
 	})
 }
 
-// A user who has enough does not wait for the tries to end.
 func TestSendTroubleIsInterruptible(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -791,8 +774,7 @@ func TestSendTroubleIsInterruptible(t *testing.T) {
 	})
 }
 
-// Each packet is held to its own due time, also in a batch that went in two
-// parts.
+// Each packet is compared with its own due time, also if a batch is sent in two parts.
 func TestLatenessOfABatchInParts(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -811,8 +793,8 @@ func TestLatenessOfABatchInParts(t *testing.T) {
 		}
 		rep := play(t, Config{Streams: []Stream{train(at...).stream(w)}, CatchUp: math.Inf(1)})
 		equal(t, "batches", w.sizes[:4], []int{1, 1, 5, 5})
-		// The first is 10 ms late, five are 9 to 5 ms, and after 1 ms of waiting
-		// five are 5 to 1 ms.
+		// The first packet is 10 ms late, and the next five are 9 to 5 ms late.
+		// After a wait of 1 ms, the last five are 5 to 1 ms late.
 		if p := rep.PacingError; p.P50 < 0.0049 || p.P50 > 0.0053 || p.Max != 0.01 {
 			t.Errorf("pacing error %+v", p)
 		}
@@ -838,7 +820,7 @@ func TestPublished(t *testing.T) {
 			{moldcast.Range{First: 400, Next: 500}, moldcast.Range{First: 400, Next: 400}},
 		} {
 			if got := sp.Clip(tt.ask); got != tt.want {
-				t.Errorf("asked %v: %v, want %v", tt.ask, got, tt.want)
+				t.Errorf("requested %v: %v, want %v", tt.ask, got, tt.want)
 			}
 		}
 		if _, ok := p.Space(name("OTHER")); ok {
@@ -859,7 +841,7 @@ func TestRepack(t *testing.T) {
 	}
 	tp.add(seq, 1, 3*s1, 3000) // longer than the MTU
 	tp.add(seq+1, 1, 3*s1, 5)
-	tp.add(seq+4, 1, 3*s1, 5) // behind a hole
+	tp.add(seq+4, 1, 3*s1, 5) // after a hole
 	for _, paced := range []bool{true, false} {
 		bubble(t, func(t *testing.T) {
 			w := newWire(t)
@@ -882,12 +864,12 @@ func TestRepack(t *testing.T) {
 				if !paced {
 					continue
 				}
-				// No message early, none more than the wait late.
+				// No message is early, or later than the wait for a fuller packet.
 				for i := range s.pkt.Msgs.Len() {
 					if k := int(s.pkt.First) + i - 1; k < 600 {
 						due := time.Duration(int64(tp.pieces[k/2].Time) - day0)
 						if late := s.at - started - due; k > 40 && (late < -time.Millisecond || late > time.Millisecond) {
-							t.Fatalf("message %d went %v late", k+1, late)
+							t.Fatalf("message %d was sent %v late", k+1, late)
 						}
 					}
 				}

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"io"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -11,11 +12,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/replay/steady"
 )
 
-// Whatever the packets, holes, range, order of stamps and way to pack: what
-// goes is each held message of the range once, in order, with its own bytes,
-// never before its time.
+// Each stored message of the range is sent once, in order, unchanged and on time.
+// This holds for any packets, holes, range, recorded times and packing.
 func TestEveryMessageOnceInOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		base := rapid.SampledFrom([]moldcast.Seq{1, 484311999, ^moldcast.Seq(0) - 400}).Draw(rt, "base")
@@ -55,13 +56,12 @@ func TestEveryMessageOnceInOrder(t *testing.T) {
 
 		due := make(map[moldcast.Seq]moldcast.Stamp)
 		var want []moldcast.Seq
-		high := moldcast.Stamp(0)
-		for _, p := range tp.pieces {
+		corrected, _ := new(steady.Clock).NewReader(tp.open, r.First)
+		for p, _, err := corrected.Next(); err != io.EOF; p, _, err = corrected.Next() {
 			for q := p.First; q < p.Range().Next; q++ {
 				if r.Contains(q) {
 					want = append(want, q)
-					high = max(high, p.Time)
-					due[q] = high
+					due[q] = p.Time
 				}
 			}
 		}
@@ -96,7 +96,7 @@ func TestEveryMessageOnceInOrder(t *testing.T) {
 			}
 			last := s.pkt.Range().Next - 1
 			if want := due[last] - due[data[0].pkt.Range().Next-1]; s.at-data[0].at != time.Duration(want) {
-				rt.Fatalf("packet %d went %v after the first, want %v", i, s.at-data[0].at, time.Duration(want))
+				rt.Fatalf("packet %d was sent %v after the first, want %v", i, s.at-data[0].at, time.Duration(want))
 			}
 		}
 		if c.Packets == Original && r == tp.Range() {

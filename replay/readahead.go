@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/steady"
 )
 
 const (
@@ -33,6 +34,7 @@ type origin func(stream int) (moldcast.Seq, error)
 type readAhead struct {
 	player  *Player
 	spaces  []*Space
+	clock   steady.Clock
 	current chunk
 	cancel  context.CancelFunc
 
@@ -80,7 +82,11 @@ func (r *readAhead) newFeed(i int, from origin, speed float64) (*feed, error) {
 			f.heartbeats.src = f.marks(first)
 		}
 	}
-	return f, f.start(first)
+	f.pos = first
+	if f.src, err = r.clock.NewReader(f.open, first); err != nil {
+		return nil, err
+	}
+	return f, f.advance()
 }
 
 // run merges the streams by time, and by their order where times are equal.
@@ -169,7 +175,7 @@ func (r *readAhead) waitForFill(ctx context.Context, f *feed) (err error) {
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-time.After(holePoll):
-			err = f.start(f.head.First)
+			err = f.restart()
 		}
 	}
 	return err

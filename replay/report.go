@@ -10,7 +10,7 @@ import (
 // Report summarizes a replay.
 type Report struct {
 	Packets  uint64 `json:"packets"`  // data packets that were sent
-	Messages uint64 `json:"messages"` // in them
+	Messages uint64 `json:"messages"` // in those packets
 	Bytes    uint64 `json:"bytes"`    // of message data, without framing
 
 	Elapsed     float64 `json:"elapsed_seconds"`   // from the first packet to the last, as sent
@@ -20,20 +20,38 @@ type Report struct {
 	// Drift is the mean lateness in the last tenth of the time minus that in the first.
 	Drift float64 `json:"drift_seconds"`
 
-	PacketRate  float64  `json:"packets_per_second"`  // over Elapsed; 0 where that is 0
+	PacketRate  float64  `json:"packets_per_second"`  // over Elapsed; 0 if that is 0
 	MessageRate float64  `json:"messages_per_second"` // the same
 	Busiest     []Window `json:"busiest_windows"`     // of 1, 10, 100 and 1000 ms
 
-	Holes          uint64 `json:"holes"`           // missing ranges met and not filled
+	Holes          uint64 `json:"holes"`           // missing ranges that were not filled
 	Damaged        uint64 `json:"damaged"`         // skipped holes that are damage in the archive
 	RequestsServed uint64 `json:"requests_served"` // set by the caller
 	Heartbeats     uint64 `json:"heartbeats"`      // recorded or generated
 	SendErrors     uint64 `json:"send_errors"`     // failed calls of Send
-	TX             string `json:"tx"`              // how packets were sent; set by the caller
+	TX             string `json:"tx"`              // udp, packet or both; see Network.AddTo
 	Starved        uint64 `json:"starved"`         // times that the read-ahead ran empty
+
+	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops
+	TimeOutliers uint64 `json:"time_outliers"` // packets whose recorded time was ignored
+
+	Impaired []LineReport `json:"impaired,omitempty"` // see Network.AddTo
 
 	Timeline []Span  `json:"-"` // at most 512 spans of equal length, from the first due packet on
 	Lateness []Share `json:"-"` // a cumulative histogram with powers of two
+}
+
+// LineReport counts the data packets of one recording on one impaired line.
+type LineReport struct {
+	Session    string `json:"session"` // the recording
+	Line       string `json:"line"`
+	Packets    uint64 `json:"packets"` // before the impairment
+	Lost       uint64 `json:"lost"`
+	Duplicated uint64 `json:"duplicated"`
+	Reordered  uint64 `json:"reordered"`
+	Delayed    uint64 `json:"delayed"`
+	Early      uint64 `json:"early"`      // sent before their delay ended, because too many were waiting
+	Impairment string `json:"impairment"` // the text form of impair.Config
 }
 
 // Errors are quantiles of the lateness in seconds, within 3 %. They are 0 with

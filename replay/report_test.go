@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The most in any window, against all windows, one by one.
+// The busiest window is compared with a search of all windows.
 func TestWindowProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		step := moldcast.Instant(rapid.IntRange(1, 50).Draw(t, "step"))
@@ -37,7 +37,7 @@ func TestWindowProperties(t *testing.T) {
 	})
 }
 
-// However long a replay is, its course fits, and loses no packet.
+// The timeline stays bounded and counts every packet, however long the replay is.
 func TestTimelineProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l timeline

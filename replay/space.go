@@ -5,16 +5,18 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 )
 
 // maxSkipped bounds the list of ranges that seeks have skipped.
 const maxSkipped = 256
 
-// Space records what one stream has published in one loop. A request server must
-// not answer with anything else. It is safe for concurrent use.
+// Space records what one stream has published in one loop. It implements
+// retransmit.View for exactly those messages. It is safe for concurrent use.
 type Space struct {
 	session moldcast.Session
-	stream  int
+	view    *store.View
+	window  uint64 // see Config.RequestWindow
 	first   moldcast.Seq
 	next    atomic.Uint64
 	ended   atomic.Bool
@@ -23,17 +25,11 @@ type Space struct {
 	skipped moldcast.Set
 }
 
-func newSpace(session moldcast.Session, stream int, first moldcast.Seq) *Space {
-	s := &Space{session: session, stream: stream, first: first}
+func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
+	s := &Space{session: session, first: first}
 	s.next.Store(uint64(first))
 	return s
 }
-
-// Stream is the index in Config.Streams.
-func (s *Space) Stream() int { return s.stream }
-
-// First is the beginning of the stream's range.
-func (s *Space) First() moldcast.Seq { return s.first }
 
 // Published is one past the highest message sent, or First.
 func (s *Space) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }
@@ -52,6 +48,29 @@ func (s *Space) Clip(r moldcast.Range) moldcast.Range {
 	}
 	return moldcast.Range{First: r.First, Next: r.First}
 }
+
+// Bounds returns the first message that may be served, and Published.
+func (s *Space) Bounds() (first, head moldcast.Seq) {
+	first, head = s.first, s.Published()
+	if s.window > 0 && uint64(head-first) > s.window {
+		first = head - moldcast.Seq(s.window)
+	}
+	return first, head
+}
+
+// Append is store.View.Append. It reports a hole for a message that a seek has
+// skipped, or that has left the window.
+func (s *Space) Append(dst []byte, first moldcast.Seq, count, size int, cold bool) ([]byte, int, error) {
+	r := s.Clip(moldcast.Range{First: first, Next: first + moldcast.Seq(count)})
+	if lowest, _ := s.Bounds(); first < lowest || r.Empty() {
+		r.Next = first + 1
+		return dst, 0, &moldcast.HoleError{Hole: moldcast.Hole{Range: r, Reason: moldcast.NotCaptured}}
+	}
+	return s.view.Append(dst, first, int(r.Len()), size, cold)
+}
+
+// Block is store.View.Block.
+func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }
 
 func (s *Space) sent(r moldcast.Range, afterSeek bool) {
 	next := s.Published()

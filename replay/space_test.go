@@ -8,12 +8,12 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Whatever seeks do, Clip never names a message that was not sent; and while
-// the list of skipped ranges is not full, none that was sent is missed.
+// After any seeks, Clip returns only messages that were sent. It returns all of them
+// unless the list of skipped ranges is full.
 func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const first, size = 10, 400
-		s := newSpace(sessionA, 0, first)
+		s := newSpace(sessionA, first)
 		sent := make(map[moldcast.Seq]bool)
 		pos := moldcast.Seq(first)
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
@@ -31,7 +31,7 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 		for q := moldcast.Seq(first - 3); q < first+size+10; q++ {
 			r := s.Clip(moldcast.Range{First: q, Next: q + 20})
 			if r.First != q || r.Empty() == sent[q] {
-				t.Fatalf("asked from %d: %v; sent: %v", q, r, sent[q])
+				t.Fatalf("requested from %d: %v; sent: %v", q, r, sent[q])
 			}
 			for k := r.First; k < r.Next; k++ {
 				if !sent[k] {
@@ -39,15 +39,15 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 				}
 			}
 			if r.Len() < 20 && !r.Empty() && sent[r.Next] {
-				t.Fatalf("asked from %d: ends at %d, which was sent", q, r.Next)
+				t.Fatalf("requested from %d: ends at %d, which was sent", q, r.Next)
 			}
 		}
 	})
 }
 
-// The list is bounded: what no longer fits is not answered for.
+// If the list is full, some published messages are no longer served.
 func TestSpaceSkippedIsBounded(t *testing.T) {
-	s := newSpace(sessionA, 0, 1)
+	s := newSpace(sessionA, 1)
 	q := moldcast.Seq(1)
 	for range 2 * maxSkipped {
 		q += 10
@@ -61,7 +61,7 @@ func TestSpaceSkippedIsBounded(t *testing.T) {
 			t.Fatalf("answers for %d, which was not sent", k)
 		}
 	}
-	// Going back cuts ranges in two: the bound holds.
+	// A seek backwards splits ranges, and the list must stay bounded.
 	for k := moldcast.Seq(5); k < q; k += 10 {
 		s.sent(moldcast.Range{First: k, Next: k + 1}, true)
 		if n := len(s.skipped.Ranges()); n > maxSkipped {

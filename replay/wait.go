@@ -4,8 +4,9 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Waiter is the clock of a Player. Only the conductor's thread uses it.
@@ -26,6 +27,9 @@ const (
 	SpinAlways             // never sleeps, and uses a whole core
 	SpinNever              // only sleeps: 50 to 150 µs late
 )
+
+// SpinNames are the names of the ways to wait, by their value.
+var SpinNames = []string{"auto", "always", "never"}
 
 const (
 	minLead       = 30 * time.Microsecond

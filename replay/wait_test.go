@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Until never returns early, however long the wait, and adapts within bounds.
+// Until never returns early, and the lead stays within its bounds.
 func TestSystemWaiterIsNeverEarly(t *testing.T) {
 	for i, spin := range []Spin{SpinAuto, SpinAlways, SpinNever, SpinAuto, SpinAlways} {
 		w := NewWaiter(spin)
@@ -47,8 +47,7 @@ func TestSystemWaiterWakes(t *testing.T) {
 	}
 }
 
-// The lead rises at once with late sleeps, by half at most, and falls slowly
-// with good ones.
+// A late sleep raises the lead by at most half. Punctual sleeps lower it slowly.
 func TestLead(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	first := w.lead
@@ -82,8 +81,7 @@ func TestLead(t *testing.T) {
 	}
 }
 
-// Where packets are closer than the lead there is no sleep to learn from: the
-// lead falls all the same, until it sleeps again.
+// Dense packets leave no sleep to learn from. The lead must still fall until the waiter sleeps again.
 func TestLeadDoesNotStick(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	w.lead = maxLead
@@ -96,7 +94,7 @@ func TestLeadDoesNotStick(t *testing.T) {
 	}
 }
 
-// A thread that lost its core while it was spinning only sleeps for a while.
+// A thread that was preempted in a spin only sleeps for a while.
 func TestRest(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	w.origin = time.Now().Add(-time.Hour)

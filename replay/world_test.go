@@ -19,12 +19,11 @@ const (
 	ms = int64(time.Millisecond)
 	s1 = int64(time.Second)
 
-	// day0 is when the recordings of these tests begin: stamps are ns since
-	// 1970.
+	// day0 is the start of the recordings in these tests, in ns since 1970.
 	day0 = int64(1_473_799_891_000_000_000)
 )
 
-// tape is a recording. Sources of it may be open several at a time.
+// tape is a recording. Several sources can read it at once.
 type tape struct {
 	mu     sync.Mutex       // holes are filled while it is read
 	pieces []moldcast.Piece // by sequence
@@ -32,11 +31,10 @@ type tape struct {
 	head   moldcast.Seq
 	why    moldcast.HoleReason
 	slow   time.Duration // virtual time that each piece takes to read
-	fail   error         // what the end gives instead of io.EOF
+	fail   error         // replaces io.EOF
 }
 
-// add puts a packet at seq of n messages at at ns after day0, each message
-// with size bytes that say where they belong.
+// add stores a packet of n messages with size bytes each. Its time is at, in ns after day0.
 func (t *tape) add(seq moldcast.Seq, n int, at int64, size int) *tape {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,17 +79,16 @@ func (t *tape) open(from moldcast.Seq) (source, error) {
 	return &reel{tape: t, pos: from}, nil
 }
 
-func (t *tape) seqAt(at moldcast.Stamp) (moldcast.Seq, error) {
+func (t *tape) seqAt(from moldcast.Seq, at moldcast.Stamp) (moldcast.Seq, error) {
 	for _, p := range t.pieces {
-		if p.Time >= at {
+		if p.Time >= at && p.First >= from {
 			return p.First, nil
 		}
 	}
 	return t.head, nil
 }
 
-// reel is a source. It gives its pieces in one buffer, which it overwrites, as
-// a store may.
+// reel is a source. It overwrites the previous piece, which the interface permits.
 type reel struct {
 	tape *tape
 	pos  moldcast.Seq
@@ -142,18 +139,18 @@ func (t *tape) reason() moldcast.HoleReason {
 	return t.why
 }
 
-// sent is a datagram as it went.
+// sent is a datagram on the wire.
 type sent struct {
 	at  time.Duration // since the bubble began
 	pkt moldcast.Packet
 	raw []byte
 }
 
-// wire is a Sender that keeps what went.
+// wire is a Sender that records the datagrams.
 type wire struct {
 	t     *testing.T
 	since time.Time
-	mu    sync.Mutex // of out, which is looked at meanwhile
+	mu    sync.Mutex // guards out
 	out   []sent
 	sizes []int // of batches
 	takes time.Duration
@@ -167,7 +164,7 @@ func (w *wire) Send(batch [][]byte) (int, error) {
 	n, err := len(batch), error(nil)
 	if w.fails != nil {
 		if k, e := w.fails(w.calls); e != nil {
-			n, err = min(k, n-1), e // an error says why n is short
+			n, err = min(k, n-1), e // An error means that n is short.
 		}
 	}
 	w.calls++
@@ -202,7 +199,7 @@ func (w *wire) of(k moldcast.Kind) []sent {
 
 func (w *wire) data() []sent { return w.of(moldcast.Data) }
 
-// times is when data went, in ns after the first.
+// times returns when the data packets were sent, in ns after the first.
 func (w *wire) times() []int64 {
 	var out []int64
 	data := w.data()
@@ -291,7 +288,7 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 	synctest.Test(t, f)
 }
 
-// after waits d of virtual time, until everything else has come to rest.
+// after waits for d of virtual time, and then until all other goroutines block.
 func after(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()

@@ -127,7 +127,7 @@ func replayRising(t *testing.T, dir, packets string, want []moldcast.Seq) {
 			}
 		}
 	}()
-	run(t, dir, 0, "replay", "E2E", "--archive", "a", "--group", to.LocalAddr().String(), "--packets", packets, "--rate", "5000", "--on-hole", "stop", "--strict", "--linger", "0s")
+	run(t, dir, 0, "replay", "E2E", "--archive", "a", "--group", to.LocalAddr().String(), "--set", "packets="+packets, "--rate", "5000", "--on-hole", "stop", "--strict", "--linger", "0s")
 	select {
 	case got := <-replayed:
 		if !slices.Equal(got, want) {

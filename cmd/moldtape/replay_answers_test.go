@@ -33,7 +33,7 @@ func tapeOf(t *testing.T, dir string, first moldcast.Seq, n int, step time.Durat
 	run(t, dir, 0, "import", file, "--archive", "a", "--channel", "ch", "--session", "TAPE")
 }
 
-// driven is a replay that is driven over HTTP and asked over UDP.
+// driven is a replay that a test controls over HTTP and sends requests to.
 type driven struct {
 	t          *testing.T
 	proc       *proc
@@ -49,7 +49,7 @@ func drive(t *testing.T, dir string, args ...string) *driven {
 	return &driven{t: t, proc: p, http: ready["http"].(string), retransmit: ready["retransmit"].(string)}
 }
 
-// post obeys once what was told before has been done.
+// post sends a command, and returns the status after its effect.
 func (d *driven) post(what string) map[string]any {
 	d.t.Helper()
 	res, err := http.Post("http://"+d.http+"/"+what, "", nil)
@@ -73,17 +73,17 @@ func name(t *testing.T, s string) moldcast.Session {
 	return n
 }
 
-// want asks for count messages from first on, and wants those up to next, or no
-// answer where next is 0; held is a message that is answered.
+// want requests count messages from first on. It expects those up to next, or no
+// answer if next is 0. The server must have the message held of the session heldIn.
 func (d *driven) want(session string, first moldcast.Seq, count uint16, next moldcast.Seq, heldIn string, held moldcast.Seq) {
 	d.t.Helper()
 	r := moldcast.Request{Session: name(d.t, session), First: first, Count: count}
 	sentinel := r
 	if next == 0 {
-		d.asked++ // one that is asked again at once has no answer
+		d.asked++ // The server ignores an immediate repeat of a request.
 		sentinel = moldcast.Request{Session: name(d.t, heldIn), First: held, Count: d.asked}
 	}
-	got := newAsker(d.t, d.retransmit).ask(r, sentinel) // by a socket without late answers
+	got := newAsker(d.t, d.retransmit).ask(r, sentinel) // A new socket receives no late answers.
 	if next == 0 {
 		if got != nil {
 			d.t.Errorf("%s %d: answered with %x", session, first, got)
@@ -102,8 +102,7 @@ func (d *driven) want(session string, first moldcast.Seq, count uint16, next mol
 	}
 }
 
-// Requests during a replay are answered for what was published so far, and only
-// that: behind a seek back, a seek forward, and loop by loop.
+// Only published messages are served, also after seeks and in each loop.
 func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -111,10 +110,10 @@ func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 	tapeOf(t, dir, first, 60, step)
 	d := drive(t, dir, "--group", "239.255.78.1:26400", "--speed", "0.001", "--as-session", "LOOP", "--loop", "2", "--linger", "100ms")
 	d.post("pause")
-	told := d.post("step?packets=20")
-	next := moldcast.Seq(told["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
-	if next != first+20 && next != first+21 { // the first may have gone before the pause
-		t.Fatalf("told %v", told)
+	status := d.post("step?packets=20")
+	next := moldcast.Seq(status["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
+	if next != first+20 && next != first+21 { // The first packet may precede the pause.
+		t.Fatalf("status %v", status)
 	}
 	want := func(first moldcast.Seq, count uint16, next moldcast.Seq) {
 		t.Helper()
@@ -135,24 +134,23 @@ func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 	d.post("step?packets=1")
 	want(first+50, 4, first+51)
 	want(next-2, 9, next)
-	want(next, 1, 0) // passed over
+	want(next, 1, 0) // skipped by the seek
 	want(first+49, 1, 0)
 	want(first+51, 1, 0)
 
-	// The second loop is a session of its own, of which nothing is answered
-	// before it was published; the first is answered for as long as the second.
+	// The second loop is a new session. The first is still served while it runs.
 	d.post("step?packets=9") // the last of the first loop
-	d.post("resume")         // the first of the second goes at once, the next after 100 s
+	d.post("resume")         // The second loop sends one packet at once, and the next after 100 s.
 	for deadline := time.Now().Add(hang); num(t, httpStatus(t, d.http), "loop") != 2; <-time.After(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("no second loop: %v", httpStatus(t, d.http))
 		}
 	}
 	d.post("pause")
-	told = d.post("step?packets=20")
-	two := moldcast.Seq(told["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
+	status = d.post("step?packets=20")
+	two := moldcast.Seq(status["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
 	if two <= first || two >= first+60 {
-		t.Fatalf("told %v", told)
+		t.Fatalf("status %v", status)
 	}
 	d.want("LOOP2", first, 60, two, "LOOP2", first)
 	d.want("LOOP2", two, 1, 0, "LOOP2", first)
@@ -162,16 +160,15 @@ func TestReplayAnswersForWhatWasPublished(t *testing.T) {
 	d.proc.exit(130)
 }
 
-// With a ring only the newest are answered for, as by a sender with such a one.
-func TestReplayAnswersFromARing(t *testing.T) {
+func TestReplayAnswersOnlyWithinItsRequestWindow(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	tapeOf(t, dir, 1, 60, time.Hour)
-	d := drive(t, dir, "--group", "239.255.78.2:26400", "--ring", "10")
+	d := drive(t, dir, "--group", "239.255.78.2:26400", "--set", "request_window=10")
 	d.post("pause")
 	for _, n := range []int{5, 25} {
-		told := d.post(fmt.Sprintf("step?packets=%d", n))
-		next := moldcast.Seq(told["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
+		status := d.post(fmt.Sprintf("step?packets=%d", n))
+		next := moldcast.Seq(status["sessions"].([]any)[0].(map[string]any)["next_seq"].(float64))
 		low := moldcast.Seq(1)
 		if next > 11 {
 			low = next - 10

@@ -17,17 +17,17 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// rawLine receives datagrams, and knows nothing of what they are.
+// rawLine receives datagrams without parsing them.
 type rawLine struct {
 	conn  *net.UDPConn
 	mu    sync.Mutex
 	got   []string
 	at    []time.Time
-	takes int    // how often it was taken from
+	takes int    // calls of take
 	over  string // the fence that was read last
 }
 
-// fence begins a datagram that a test sends behind all others.
+// fence begins a datagram that a test sends after all others.
 const fence = "over"
 
 func newRawLine(t *testing.T) *rawLine {
@@ -59,7 +59,7 @@ func newRawLine(t *testing.T) *rawLine {
 
 func (l *rawLine) addr() string { return l.conn.LocalAddr().String() }
 
-// take is what has come: all that was sent before.
+// take returns all datagrams that were sent before the call.
 func (l *rawLine) take(t *testing.T) (got []string, at []time.Time) {
 	t.Helper()
 	c := dial(t, l.addr())
@@ -77,11 +77,11 @@ func (l *rawLine) take(t *testing.T) (got []string, at []time.Time) {
 		}
 		l.mu.Unlock()
 	}
-	t.Fatal("nothing is read")
+	t.Fatal("the fence was not received")
 	return nil, nil
 }
 
-// describe says what a datagram is, for a difference that can be read.
+// describe summarizes datagrams for a readable diff.
 func describe(all []string) (out []string) {
 	for _, d := range all {
 		out = append(out, fmt.Sprintf("%d +%d, %d bytes", binary.BigEndian.Uint64([]byte(d)[10:]), binary.BigEndian.Uint16([]byte(d)[18:]), len(d)))
@@ -138,7 +138,7 @@ func TestReplayOfHeartbeatsAndRepairs(t *testing.T) {
 	}
 
 	raw, started := newRawLine(t), time.Now()
-	out := run(t, dir, 0, "replay", "E2E", "--group", raw.addr(), "--speed", "0.5", "--heartbeat", "1h", "--linger", "0s", "--json")
+	out := run(t, dir, 0, "replay", "E2E", "--group", raw.addr(), "--speed", "0.5", "--set", "heartbeat_interval=1m", "--linger", "0s", "--json")
 	got, received := raw.take(t)
 	repaired := slices.Index(got, string(packet(lost, lost+1)))
 	beatsBefore := min(max(repaired-len(want), 0), len(beats))

@@ -11,8 +11,8 @@ import (
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
-// send plays dues through a limiter as a sender does, in batches; a batch
-// begun at now takes what cost says. It returns when each packet went.
+// send passes dues through a limiter in batches, and returns the time at which each
+// packet is sent. cost returns the duration of a batch.
 func send(l *Limiter, dues []Instant, cost func(now Instant, n int) Instant) []Instant {
 	var out []Instant
 	now := Instant(0)
@@ -33,7 +33,7 @@ func send(l *Limiter, dues []Instant, cost func(now Instant, n int) Instant) []I
 	return out
 }
 
-// busiest is most of the times in any span of w.
+// busiest returns the highest number of times in any period of length w.
 func busiest(times []Instant, w Instant) (most int) {
 	first := 0
 	for i, t := range times {
@@ -53,7 +53,7 @@ func every(d Instant, n int) []Instant {
 	return out
 }
 
-// stall is a sender that takes 2 µs a call, and once, from at on, d.
+// stall is a sender that needs 2 µs per call, and d for the first call from at on.
 func stall(at, d Instant) func(Instant, int) Instant {
 	return func(now Instant, _ int) Instant {
 		if at != 0 && now >= at {
@@ -64,9 +64,8 @@ func stall(at, d Instant) func(Instant, int) Instant {
 	}
 }
 
-// Ten packets a ms, and the sender is away for 20 ms: what is late comes at
-// twice the pace of the recording, not in one heap, and after 40 ms all is on
-// time again.
+// The sender stalls for 20 ms at ten packets per ms. Late packets then follow at twice
+// the recorded pace, and the replay is on time again after 40 ms.
 func TestCatchUpIsNoBurst(t *testing.T) {
 	const step = Instant(100_000)
 	dues := every(step, 2000)
@@ -82,15 +81,15 @@ func TestCatchUpIsNoBurst(t *testing.T) {
 	for i, at := range times {
 		late := at - dues[i]
 		if late < 0 || late > 3000 && (dues[i] < away || dues[i] > back+21*Instant(ms)) {
-			t.Fatalf("packet %d went %d ns late", i, late)
+			t.Fatalf("packet %d was sent %d ns late", i, late)
 		}
 		if late > 21*Instant(ms) {
-			t.Fatalf("packet %d went %d ns late", i, late)
+			t.Fatalf("packet %d was sent %d ns late", i, late)
 		}
 	}
 }
 
-// A burst of the recording stays a burst, late or not.
+// A recorded burst stays a burst when it is late.
 func TestCatchUpKeepsBursts(t *testing.T) {
 	var dues []Instant
 	for i := range Instant(50) {
@@ -108,8 +107,7 @@ func TestCatchUpKeepsBursts(t *testing.T) {
 	}
 }
 
-// A sender that is slower than the limit allows for, as on a machine that is
-// busy with other things, does not fall behind for ever.
+// A sender that is too slow for the limit still catches up eventually.
 func TestCatchUpNeverFallsBehindForGood(t *testing.T) {
 	for _, turn := range []Instant{300_000, Instant(ms), 5 * Instant(ms), 6 * Instant(ms)} {
 		dues := every(100_000, 50_000) // 5 s
@@ -125,8 +123,7 @@ func TestCatchUpNeverFallsBehindForGood(t *testing.T) {
 	}
 }
 
-// Taken off its core for 20 ms out of 25, a sender would be late for ever at
-// twice the pace: it is allowed more in time.
+// A sender that runs for only 5 of 25 ms cannot catch up at twice the pace, so the limit rises.
 func TestCatchUpOnABusyMachine(t *testing.T) {
 	dues := every(100_000, 50_000) // 5 s
 	l := NewLimiter(2)
@@ -147,8 +144,7 @@ func TestCatchUpOnABusyMachine(t *testing.T) {
 	}
 }
 
-// The last packet of what is made up for and the first that is on time again
-// keep their distance too; not so behind a seek.
+// The first punctual packet keeps its distance from the last late one, except after a seek.
 func TestCatchUpEndsWithoutABurst(t *testing.T) {
 	l := NewLimiter(2)
 	a, away := Instant(sec), 900*Instant(1000)
@@ -172,9 +168,8 @@ func TestCatchUpOff(t *testing.T) {
 	}
 }
 
-// Whatever the recording, the stall and the factor: nothing early, nothing out
-// of order, on time again when it must be, and no span of the sending holds
-// more than the schedule has in a span as long as the rule says.
+// For any recording, stall and factor, no packet is early or out of order. The replay
+// catches up in time, and never exceeds the rate that the factor permits.
 func TestCatchUpProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		k := rapid.SampledFrom([]float64{1.1, 1.5, 2, 4}).Draw(t, "factor")
@@ -193,14 +188,14 @@ func TestCatchUpProperties(t *testing.T) {
 		again := at + d + Instant(float64(d)/(k-1)) + Instant(ms)
 		for i := range times {
 			if times[i] < dues[i] {
-				t.Fatalf("packet %d went %d ns early", i, dues[i]-times[i])
+				t.Fatalf("packet %d was sent %d ns early", i, dues[i]-times[i])
 			}
 			if late := times[i] - dues[i]; times[i] > again && late > 100_000 {
 				t.Fatalf("packet %d: still %d ns late", i, late)
 			}
 		}
 		for _, w := range []Instant{100_000, Instant(ms), 10 * Instant(ms)} {
-			// A call may go 2 µs after its release, so a span may seem shorter.
+			// A call may begin 2 µs after its release, so a period may seem shorter.
 			span := Instant(k*float64(w+slack+4000)) + 1
 			if got, most := busiest(times, w), busiest(dues, span); got > most {
 				t.Fatalf("%d packets in %d ns; the schedule has %d in %d", got, w, most, span)

@@ -3,7 +3,7 @@
 //	due = anchor + (position of the packet - position at the anchor) / speed
 //
 // The position is recorded time without the periods that MaxIdle removes. It never
-// decreases, so a backward step of the recorded clock stalls nothing. Only a start,
+// decreases, so a packet with an earlier time is due at once. Only a start,
 // pause, seek or change of speed moves the anchor. Each due time is computed from
 // it with 128-bit integers, so it is exact to 1 ns even after hours.
 package pace
@@ -41,7 +41,7 @@ type Config struct {
 	Speed   float64       // MinSpeed..MaxSpeed; 2 is twice as fast as recorded; 0 is 1
 	Rate    float64       // messages a second, regardless of the recorded times
 	Max     bool          // everything is due at once
-	MaxIdle time.Duration // longest quiet time of the replay, in real time; 0: none is cut
+	MaxIdle time.Duration // longest pause of the replay, in real time; 0 keeps all pauses
 }
 
 // EnsureDefaults fills in the fields that are zero.
@@ -55,9 +55,9 @@ func (c Config) Validate() error {
 	case c.Rate != 0 && !(c.Rate >= MinRate && c.Rate <= MaxRate):
 		return fmt.Errorf("%w: rate %v outside %v..%v", ErrConfig, c.Rate, MinRate, float64(MaxRate))
 	case c.Max && c.Rate != 0:
-		return fmt.Errorf("%w: both a rate and no pacing at all", ErrConfig)
+		return fmt.Errorf("%w: Rate and Max exclude each other", ErrConfig)
 	case c.MaxIdle < 0:
-		return fmt.Errorf("%w: negative longest quiet time %v", ErrConfig, c.MaxIdle)
+		return fmt.Errorf("%w: MaxIdle %v is negative", ErrConfig, c.MaxIdle)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ type Schedule struct {
 	placed bool   // first and high are set
 	first  Stamp  // the stamp of position 0
 	high   Stamp  // running maximum of the stamps of packets sent
-	cut    uint64 // recorded ns taken out of quiet times so far
+	cut    uint64 // recorded ns that MaxIdle has removed so far
 	msgs   uint64 // messages sent
 }
 

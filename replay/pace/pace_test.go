@@ -7,8 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 const (
@@ -24,8 +25,7 @@ func mustNew(t interface{ Fatal(...any) }, c Config) *Schedule {
 	return s
 }
 
-// dues runs a recording of one-message packets through a schedule that starts
-// at 1000 and returns the due times less that.
+// dues returns the due times of single messages, relative to the start of the schedule.
 func dues(s *Schedule, stamps ...int64) []int64 {
 	s.Start(1000)
 	var out []int64
@@ -114,8 +114,7 @@ func TestStopped(t *testing.T) {
 	}
 }
 
-// A pause of any length shifts what follows by its length: neither jumped over
-// nor made up for.
+// A pause shifts all later due times by exactly its length.
 func TestPause(t *testing.T) {
 	s := mustNew(t, Config{Speed: 2})
 	s.Start(0)
@@ -158,7 +157,7 @@ func TestScale(t *testing.T) {
 	for range 10 {
 		r.Sent(0, 1)
 	}
-	r.Scale(Instant(sec), 2) // ten messages have gone, the eleventh is due now
+	r.Scale(Instant(sec), 2) // ten messages were sent, and the eleventh is due now
 	for i, want := range []int64{sec, sec + 50*ms, sec + 100*ms} {
 		if got := int64(r.Due(0)); got != want {
 			t.Errorf("rate, message %d: due %d, want %d", i, got, want)
@@ -203,7 +202,7 @@ func TestStep(t *testing.T) {
 	s.Sent(Stamp(10*sec), 1)
 	s.Start(Instant(60 * sec))
 	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
-		t.Errorf("due %d, want 2 s behind the step", got)
+		t.Errorf("due %d, want 2 s after the step", got)
 	}
 	s.Step(Stamp(12 * sec)) // runs: nothing happens
 	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
@@ -232,8 +231,8 @@ func TestPosition(t *testing.T) {
 	}
 }
 
-// Two hours of packets at about 50 Hz, each sent late by some µs, at any
-// speed: the last is due where plain arithmetic on big numbers puts it.
+// Packets are sent slightly late for two hours. The last due time still equals the
+// result of exact arithmetic, at any speed.
 func TestNoDriftOverHours(t *testing.T) {
 	for _, speed := range []float64{1, 0.001, 0.3, 1.7, 3, 333.333, 1000} {
 		s := mustNew(t, Config{Speed: speed})
@@ -261,8 +260,7 @@ func exact(d int64, speed float64) int64 {
 	return n.Div(n, big.NewInt(int64(math.Round(speed*1e9)))).Int64()
 }
 
-// Whatever happens to the clock, due times do not fall, and a pause shifts them
-// by its length.
+// Due times never decrease, and a pause shifts them by its length.
 func TestScheduleProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		speed := rapid.Float64Range(MinSpeed, MaxSpeed).Draw(t, "speed")
@@ -285,8 +283,8 @@ func TestScheduleProperties(t *testing.T) {
 				s.Pause(now)
 				s.Start(now + Instant(p))
 				after := s.Due(Stamp(stamp))
-				// Each re-base rounds the position down once: at most 1 ns of
-				// recorded time, 1/speed of real time, and 1 of the due time.
+				// Each move of the anchor rounds the position down by at most 1 ns of recorded
+				// time. The due time is rounded by another 1 ns.
 				want := before + Instant(p)
 				if diff := after - want; diff < -1 || float64(diff) > 1/speed+2 {
 					t.Fatalf("pause of %d: due %d, want %d", p, after, want)

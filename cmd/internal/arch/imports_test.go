@@ -39,10 +39,13 @@ var allowed = map[string][]string{
 	"store/block":                {"moldcast"},
 	"retransmit":                 {"moldcast", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
 	"moldcast/admit":             {"moldcast"},
-	"replay":                     {"moldcast", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "store"},
+	"replay":                     {"moldcast", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "replay/steady", "store"},
 	"moldcast/impair":            {"moldcast"},
 	"moldcast/publisher":         {"moldcast", "moldcast/impair", "moldcast/mcast"},
 	"replay/pace":                {"moldcast"},
+	"replay/steady":              {"moldcast", "store"},
+	"replay/remote":              {"moldcast", "replay", "replay/pace", "replay/steady"},
+	"replay/htmlreport":          {"replay"},
 }
 
 // fenced third-party modules: only the packages named may import them.

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/replay"
 )
 
 const (
@@ -52,7 +53,7 @@ func usagef(format string, args ...any) error {
 }
 
 // usageErrors are the errors of other packages that mean a wrong setting.
-var usageErrors = []error{capture.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
+var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
 
 // env is what the commands of one run share.
 type env struct {

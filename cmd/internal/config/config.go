@@ -109,6 +109,15 @@ type Streams struct {
 // Replay are the keys of the replay command.
 type Replay struct {
 	TTL *int `name:"ttl" range:"0..255" for:"replay publish" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
+
+	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
+	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
+	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`
+	TX            string        `name:"tx" default:"auto" oneof:"auto|udp|packet" help:"The send method. With packet, it needs less CPU time, but CAP_NET_RAW."`
+	SendRetry     time.Duration `name:"send_retry" default:"5s" range:"1ms.." help:"Exit with 1 if no packet can be sent for this time."`
+	MaxLateness   time.Duration `name:"max_lateness" help:"Exit with 1 at the end if a packet was later than this."`
+	ImpairLog     string        `name:"impair_log" arg:"FILE" help:"List each impaired packet in this file, as one line of JSON."`
+	RequestWindow uint64        `name:"request_window" needs:"retransmit_listen" help:"Answer requests for only this many of the newest messages."`
 }
 
 // Publish are the keys of the publish command.

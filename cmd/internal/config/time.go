@@ -82,6 +82,14 @@ func (t Time) Within(first, last, now time.Time) time.Time {
 	return after
 }
 
+// Fixed returns the Time that always means the instant of Within.
+func (t Time) Fixed(first, last, now time.Time) Time {
+	if t.IsSet() {
+		t.instant = t.Within(first, last, now)
+	}
+	return t
+}
+
 // on returns the time of day, some days after the date of day.
 func (t Time) on(day time.Time, days int, zone *time.Location) time.Time {
 	year, month, date := day.Date()

@@ -1,4 +1,4 @@
-package pacereport
+package htmlreport
 
 import (
 	"encoding/xml"
@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/replay"
 )
 
-// render is the page, which must be well formed and ask for nothing.
+// render returns the page. It must be well formed and load no other resource.
 func render(t *testing.T, p Page) string {
 	t.Helper()
 	var b strings.Builder
@@ -34,7 +34,7 @@ func render(t *testing.T, p Page) string {
 	}
 }
 
-func TestPage(t *testing.T) {
+func TestPageShowsFiguresAndPlots(t *testing.T) {
 	r := &replay.Report{
 		Packets: 30, Messages: 90, Bytes: 900, Elapsed: 2.048, Scheduled: 2.0479, PacketRate: 14.6,
 		PacingError: replay.Errors{P50: 1.5e-6, P99: 0.00025, P999: 0.004, Max: 0.0041}, Drift: -2e-7,
@@ -46,9 +46,9 @@ func TestPage(t *testing.T) {
 		},
 		Lateness: []replay.Share{{Most: 1023, Packets: 10}, {Most: 1 << 22, Packets: 30}},
 	}
-	s := render(t, Page{Sessions: []string{"nq/TAPE", "b/<T&PE>"}, How: "speed 1", Report: r})
+	s := render(t, Page{Sessions: []string{"nq/TAPE", "b/<T&PE>"}, Settings: "speed 1", Report: r})
 	for _, want := range []string{
-		"nq/TAPE, b/&lt;T&amp;PE&gt;: speed 1", "p50 1.5µs, p99 250µs, p99.9 4ms, most 4.1ms", "-200ns", "15 packets/s",
+		"nq/TAPE, b/&lt;T&amp;PE&gt;: speed 1", "p50 1.5µs, p99 250µs, p99.9 4ms, max 4.1ms", "-200ns", "15 packets/s",
 		"<td>1ms</td><td>7</td><td>8</td>", "21/s", "750ms",
 	} {
 		if !strings.Contains(s, want) {
@@ -60,22 +60,21 @@ func TestPage(t *testing.T) {
 	}
 	// 9 packets in the first second, of at most 21: at 10 + 180 * (1 - 9/21).
 	if !strings.Contains(s, `points="206.7,112.9 480.0,190.0 753.3,10.0"`) {
-		t.Error("the curve of what was sent is another")
+		t.Error("the curve of the sent packets is wrong")
 	}
 }
 
-// A replay that sent nothing, or was not paced, is a page too.
-func TestPageOfLittle(t *testing.T) {
+func TestEmptyOrUnpacedReplayHasAPage(t *testing.T) {
 	if s := render(t, Page{Report: new(replay.Report)}); strings.Contains(s, "<svg") {
-		t.Error("a plot of nothing")
+		t.Error("an empty report has a plot")
 	}
 	r := &replay.Report{Packets: 5, Busiest: []replay.Window{{Length: 1, Sent: 5}}, Timeline: []replay.Span{{Length: time.Millisecond, Scheduled: 5, Sent: 5}}}
 	if s := render(t, Page{Report: r}); strings.Count(s, "<svg") != 1 || strings.Contains(s, "scheduled</span>") || !strings.Contains(s, "<td>1s</td><td>–</td><td>5</td>") {
-		t.Errorf("a schedule of what had none:\n%s", s)
+		t.Errorf("an unpaced replay shows a schedule:\n%s", s)
 	}
 }
 
-func TestPerSecond(t *testing.T) {
+func TestRatesAreAbbreviated(t *testing.T) {
 	for n, want := range map[float64]string{0: "0/s", 21: "21/s", 999: "999/s", 27_800: "27.8k/s", 1_500_000: "1.5M/s"} {
 		if got := perSecond(n); got != want {
 			t.Errorf("%v: %s, want %s", n, got, want)

@@ -1,6 +1,5 @@
-// Package pacereport writes the page of `replay --report`: what the schedule
-// was and how the packets went, in one HTML file that needs nothing else.
-package pacereport
+// Package htmlreport shows the timing of a replay on one self-contained HTML page.
+package htmlreport
 
 import (
 	"fmt"
@@ -13,10 +12,10 @@ import (
 	"github.com/moldtape/moldtape/replay"
 )
 
-// Page is what is shown.
+// Page is the content of a page.
 type Page struct {
-	Sessions []string // that were replayed
-	How      string   // paced and sent, in words
+	Sessions []string // the replayed recordings
+	Settings string   // the pacing and the impairment, in words
 	Report   *replay.Report
 }
 
@@ -31,11 +30,12 @@ func Write(w io.Writer, p Page) error {
 	row("achieved", fmt.Sprintf("%.0f packets/s, %.0f messages/s", r.PacketRate, r.MessageRate))
 	if paced {
 		e := r.PacingError
-		row("late", fmt.Sprintf("p50 %s, p99 %s, p99.9 %s, most %s", nice(e.P50), nice(e.P99), nice(e.P999), nice(e.Max)))
+		row("late", fmt.Sprintf("p50 %s, p99 %s, p99.9 %s, max %s", nice(e.P50), nice(e.P99), nice(e.P999), nice(e.Max)))
 		row("drift over the run", nice(r.Drift))
 		v.Late, v.Share = latePlot(r.Timeline), sharePlot(r.Lateness)
 	}
-	row("holes, failed sends, starved", fmt.Sprintf("%d, %d, %d", r.Holes, r.SendErrors, r.Starved))
+	row("holes, failed sends, waits for the disk", fmt.Sprintf("%d, %d, %d", r.Holes, r.SendErrors, r.Starved))
+	row("clock steps, wrong packet times", fmt.Sprintf("%d, %d", r.ClockSteps, r.TimeOutliers))
 	for _, b := range r.Busiest {
 		v.Windows = append(v.Windows, [3]string{nice(b.Length), orDash(b.Scheduled, paced), fmt.Sprint(b.Sent)})
 	}
@@ -56,7 +56,7 @@ func orDash(n uint64, ok bool) string {
 	return fmt.Sprint(n)
 }
 
-// nice is a number of seconds in words.
+// nice formats seconds as a rounded duration.
 func nice(s float64) string {
 	d := time.Duration(math.Round(s * 1e9))
 	for _, unit := range []time.Duration{time.Second, time.Millisecond, time.Microsecond} {
@@ -67,13 +67,13 @@ func nice(s float64) string {
 	return d.String()
 }
 
-// The area of a plot in its picture.
+// The position and size of the plot area in its SVG image.
 const (
 	left, top     = 70, 10
 	width, height = 820, 180
 )
 
-// plot is one picture: curves in an area with marks at its edges.
+// plot is one image with curves and the marks of its axes.
 type plot struct {
 	Curves []curve
 	X, Y   []mark
@@ -89,7 +89,7 @@ type mark struct {
 	Text string
 }
 
-// add adds a curve; x and y give a point's place in the area, 0..1.
+// add adds a curve of n points. x and y return their coordinates, 0..1.
 func (p *plot) add(name, class string, n int, x, y func(i int) float64) {
 	var b strings.Builder
 	for i := range n {
@@ -100,7 +100,7 @@ func (p *plot) add(name, class string, n int, x, y func(i int) float64) {
 
 func clamp(v float64) float64 { return min(max(v, 0), 1) }
 
-// ratePlot shows packets a second, as scheduled and as sent.
+// ratePlot shows packets per second, as scheduled and as sent.
 func ratePlot(spans []replay.Span, paced bool) *plot {
 	if len(spans) == 0 {
 		return nil
@@ -132,7 +132,7 @@ func perSecond(n float64) string {
 	return fmt.Sprintf("%.3g/s", n)
 }
 
-// timeAxis marks the time and gives the place of a span.
+// timeAxis marks the time axis. It returns the x coordinate of each span.
 func timeAxis(p *plot, spans []replay.Span) func(i int) float64 {
 	last := spans[len(spans)-1]
 	end := last.From + last.Length
@@ -175,15 +175,15 @@ func latePlot(spans []replay.Span) *plot {
 	return p
 }
 
-// sharePlot shows which part of the packets went later than what.
+// sharePlot shows the share of the packets that exceed each lateness.
 func sharePlot(shares []replay.Share) *plot {
 	total := float64(shares[len(shares)-1].Packets)
 	if total == 0 {
 		return nil
 	}
 	p := new(plot)
-	const parts = 6 // decades of the part that is later
-	p.add("part of the packets later than", "b", len(shares), func(i int) float64 { return decade(shares[i].Most.Seconds()) }, func(i int) float64 {
+	const parts = 6 // decades of the y axis
+	p.add("share of the packets that were later", "b", len(shares), func(i int) float64 { return decade(shares[i].Most.Seconds()) }, func(i int) float64 {
 		return (math.Log10(max(1-float64(shares[i].Packets)/total, 1e-9)) + parts) / parts
 	})
 	for d := 0; d <= decades; d += 2 {
@@ -206,16 +206,16 @@ polyline{fill:none;stroke-width:1.2}.a{stroke:#d97706}.b{stroke:#2563eb}
 span.a{color:#d97706}span.b{color:#2563eb}
 </style></head><body>
 <h1>replay</h1>
-<p>{{range $i, $s := .Sessions}}{{if $i}}, {{end}}{{$s}}{{end}}: {{.How}}</p>
+<p>{{range $i, $s := .Sessions}}{{if $i}}, {{end}}{{$s}}{{end}}: {{.Settings}}</p>
 <table>{{range .Rows}}<tr><td>{{index . 0}}</td><td>{{index . 1}}</td></tr>
 {{end}}</table>
 <h2>Busiest windows</h2>
 <table><tr><th>window</th><th>packets scheduled</th><th>packets sent</th></tr>
 {{range .Windows}}<tr><td>{{index . 0}}</td><td>{{index . 1}}</td><td>{{index . 2}}</td></tr>
 {{end}}</table>
-{{with .Rate}}<h2>Packets a second</h2>{{template "plot" .}}{{end}}
+{{with .Rate}}<h2>Packets per second</h2>{{template "plot" .}}{{end}}
 {{with .Late}}<h2>Lateness over time</h2>{{template "plot" .}}{{end}}
-{{with .Share}}<h2>How late</h2>{{template "plot" .}}{{end}}
+{{with .Share}}<h2>Distribution of lateness</h2>{{template "plot" .}}{{end}}
 </body></html>
 {{define "plot"}}<p>{{range .Curves}}<span class="{{.Class}}">— {{.Name}}</span> {{end}}</p>
 <svg width="920" height="215" viewBox="0 0 920 215"><rect x="70" y="10" width="820" height="180"/>

@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/htmlreport"
+	"github.com/moldtape/moldtape/replay/remote"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// play runs the replay beside its servers and the terminal, and reports on it.
+func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Network, page string) error {
+	node.RaiseProcs(1) // The player has a thread of its own.
+	player, err := replay.New(cfg)
+	if err != nil {
+		return err
+	}
+	var tasks errgroup.Group
+	beside, stop := context.WithCancel(context.Background())
+	defer stop()
+	requests, err := e.serveReplay(beside, &tasks, player)
+	if err != nil {
+		stop()
+		return cmp.Or(err, tasks.Wait())
+	}
+	tasks.Go(func() error { e.replayConsole(beside, player); return nil })
+	report, runErr := player.Run(ctx)
+	stop()
+	serveErr := tasks.Wait()
+	if network.AddTo(&report); requests != nil {
+		report.RequestsServed = requests.Stats().Answered
+	}
+	outputErr := e.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
+	if page != "" {
+		outputErr = cmp.Or(outputErr, htmlreport.Save(page, player.Config(), &report, runErr))
+	}
+	switch err := cmp.Or(runErr, outputErr, serveErr); {
+	case errors.Is(err, replay.ErrInterrupted):
+		return errInterrupted
+	case err != nil:
+		return err
+	case report.Damaged > 0:
+		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
+	case e.cfg.Strict && report.Holes > 0:
+		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
+	case e.cfg.MaxLateness > 0 && report.PacingError.Max > e.cfg.MaxLateness.Seconds():
+		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), e.cfg.MaxLateness)
+	}
+	return nil
+}
+
+// replaySource is the source of a replay's request server.
+type replaySource struct{ *replay.Player }
+
+func (p replaySource) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }
+
+// serveReplay starts the request server and the HTTP server, if they are configured.
+func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests *retransmit.Server, err error) {
+	var ready node.Ready
+	if e.cfg.RetransmitListen != "" {
+		if requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Source: replaySource{player}, Log: e.log}); err != nil {
+			return nil, err
+		}
+		ready.Retransmit = requests.Addr().String()
+		tasks.Go(func() error { return requests.Run(ctx) })
+	}
+	if e.cfg.HTTP != "" {
+		l, err := node.ListenHTTP(e.cfg.HTTP, e.log)
+		if err != nil {
+			return nil, err
+		}
+		ready.HTTP = l.Addr().String()
+		handler := remote.Handler(remote.Config{Player: player, Addr: string(e.cfg.HTTP), ParseTime: func(s string) (time.Time, error) {
+			if t, ok := config.ParseTime(s); ok {
+				first, last := player.Span()
+				return t.Within(first, last, e.zone.Now()), nil
+			}
+			return time.Time{}, errors.New("want " + config.TimeForms)
+		}})
+		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, e.log) })
+	}
+	if ready.Retransmit == "" && ready.HTTP == "" {
+		return nil, nil
+	}
+	return requests, e.printReady(ready)
+}

@@ -1,0 +1,84 @@
+package replay
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/store"
+)
+
+const impairLogQueue = 16 << 10 // entries
+
+// impairLog writes one line of JSON for each impaired packet. It has a goroutine
+// of its own, so the disk delays the replay only when the queue is full. It never
+// omits an entry. A nil impairLog writes nothing.
+type impairLog struct {
+	queue chan impairEntry
+	done  chan error
+}
+
+type impairEntry struct {
+	Recording      string           `json:"recording"`
+	Line           string           `json:"line"`
+	Packet         uint64           `json:"packet"`
+	Session        moldcast.Session `json:"session"`
+	First          moldcast.Seq     `json:"first_seq"`
+	Messages       int              `json:"messages"`
+	Lost           string           `json:"lost,omitempty"`
+	Reorder        int              `json:"reorder,omitempty"`
+	Delay          float64          `json:"delay_seconds,omitempty"`
+	Duplicate      bool             `json:"duplicate,omitempty"`
+	DuplicateDelay float64          `json:"duplicate_delay_seconds,omitempty"`
+}
+
+var lossNames = [...]string{impair.Alone: "alone", impair.InBurst: "burst"}
+
+func createImpairLog(path string) (*impairLog, error) {
+	file, err := os.Create(path)
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot create the impairment log: %w", ErrConfig, err)
+	}
+	l := &impairLog{queue: make(chan impairEntry, impairLogQueue), done: make(chan error, 1)}
+	go func() {
+		w := bufio.NewWriterSize(file, 64<<10)
+		enc := json.NewEncoder(w)
+		var entry impairEntry
+		for entry = range l.queue {
+			_ = enc.Encode(&entry) // Flush returns the first error.
+		}
+		l.done <- cmp.Or(w.Flush(), file.Close())
+	}()
+	return l, nil
+}
+
+// recorder returns the function that logs the packets of one recording.
+func (l *impairLog) recorder(ref store.Ref) func(Outcome) {
+	if l == nil {
+		return nil
+	}
+	recording := ref.String()
+	return func(o Outcome) {
+		f := o.Fate
+		l.queue <- impairEntry{
+			Recording: recording, Line: o.Line, Packet: o.Packet, Session: o.Session, First: o.First, Messages: o.Messages,
+			Lost: lossNames[f.Lost], Reorder: f.Reorder, Delay: f.Delay.Seconds(),
+			Duplicate: f.Duplicate, DuplicateDelay: f.DuplicateDelay.Seconds(),
+		}
+	}
+}
+
+func (l *impairLog) close() error {
+	if l == nil {
+		return nil
+	}
+	close(l.queue)
+	if err := <-l.done; err != nil {
+		return fmt.Errorf("the impairment log is incomplete: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,262 @@
+package replay
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Destination is a group or a unicast address, optionally for one channel only.
+type Destination struct {
+	Channel string
+	Addr    netip.AddrPort
+}
+
+// UnmarshalText reads [CHANNEL=]ADDRESS:PORT.
+func (d *Destination) UnmarshalText(text []byte) (err error) {
+	channel, addr, named := strings.Cut(string(text), "=")
+	if !named {
+		channel, addr = "", channel
+	}
+	d.Channel = channel
+	d.Addr, err = netip.ParseAddrPort(addr)
+	if ip := d.Addr.Addr(); err != nil || !ip.Is4() || ip.IsUnspecified() || d.Addr.Port() == 0 || named && !store.ValidChannel(channel) {
+		return errors.New("want [CHANNEL=]GROUP:PORT, such as 239.255.0.1:26400")
+	}
+	return nil
+}
+
+// AddLine gives each stream one more line. The destinations are one for all
+// streams, one for each stream in their order, or one for each channel.
+func AddLine(streams []Stream, to []Destination) error {
+	byChannel := slices.ContainsFunc(to, func(d Destination) bool { return d.Channel != "" })
+	if !byChannel && len(to) != 1 && len(to) != len(streams) {
+		return fmt.Errorf("there are %d addresses; want one for all recordings, or one for each (%d)", len(to), len(streams))
+	}
+	used := make([]bool, len(to))
+	for i := range streams {
+		channel, place := streams[i].View.Ref().Channel, i%len(to)
+		if byChannel {
+			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == channel })
+		}
+		if place < 0 {
+			return fmt.Errorf("the channel %s has no address; want %s=GROUP:PORT", channel, channel)
+		}
+		streams[i].Lines, used[place] = append(streams[i].Lines, to[place].Addr), true
+	}
+	if i := slices.Index(used, false); i >= 0 {
+		return fmt.Errorf("%v would not be used; want one CHANNEL=GROUP:PORT for each replayed channel", to[i].Addr)
+	}
+	return nil
+}
+
+// CheckNames returns an error if receivers could not tell two streams apart. If the
+// streams share a request server, their names must differ even on different lines.
+func CheckNames(streams []Stream, sharedServer bool) error {
+	for i, a := range streams {
+		for _, b := range streams[i+1:] {
+			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
+			switch {
+			case a.Session != b.Session:
+			case shared >= 0:
+				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])
+			case sharedServer:
+				return fmt.Errorf("%v and %v would both be session %s at the request server", a.View.Ref(), b.View.Ref(), a.Session)
+			}
+		}
+	}
+	return nil
+}
+
+// Impairment applies to one line of each stream, or to all lines that have none of their own.
+type Impairment struct {
+	Line   string // "A", "B", or empty
+	Config impair.Config
+}
+
+// UnmarshalText reads the text form of impair.Config, which may also contain line=A or line=B.
+func (m *Impairment) UnmarshalText(text []byte) error {
+	var rest []string
+	for part := range strings.SplitSeq(string(text), ",") {
+		if line, ok := strings.CutPrefix(part, "line="); !ok {
+			rest = append(rest, part)
+		} else if m.Line != "" || line != "A" && line != "B" {
+			return errors.New("want either line=A or line=B")
+		} else {
+			m.Line = line
+		}
+	}
+	return m.Config.UnmarshalText([]byte(strings.Join(rest, ",")))
+}
+
+// ErrImpairment is wrapped by the errors of Connect for impairments that do not fit the lines.
+var ErrImpairment = errors.New("wrong impairment")
+
+// NetworkConfig configures a Network.
+type NetworkConfig struct {
+	Socket    mcast.SendConfig // without Addr
+	TX        string           // "udp", "packet" for Ethernet frames, or else frames where they work
+	Impair    []Impairment
+	ImpairLog string // the file that lists impaired packets; may be empty
+}
+
+// Network holds the sockets and the impaired lines of a replay.
+type Network struct {
+	cfg      NetworkConfig
+	sockets  map[netip.AddrPort]mcast.InOrder
+	tx       string
+	impaired []impairedLine
+	log      *impairLog
+}
+
+type impairedLine struct {
+	LineReport
+	line *impair.Line
+}
+
+// Connect opens one socket for each address in Stream.Lines, and sets each Stream.Sender.
+func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
+	c.Socket.Log = cmp.Or(c.Socket.Log, slog.New(slog.DiscardHandler))
+	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}}
+	if err := checkLines(streams, c.Impair); err != nil {
+		return nil, err
+	}
+	if c.ImpairLog != "" {
+		if n.log, err = createImpairLog(c.ImpairLog); err != nil {
+			return nil, err
+		}
+	}
+	for i := range streams {
+		if streams[i].Sender, err = n.connect(&streams[i], i); err != nil {
+			return nil, cmp.Or(err, n.Close())
+		}
+	}
+	return n, nil
+}
+
+func checkLines(streams []Stream, impairments []Impairment) error {
+	for _, s := range streams {
+		if len(s.Lines) > 1 && s.Lines[0] == s.Lines[1] {
+			return fmt.Errorf("%w: lines A and B both go to %v; want different addresses", ErrConfig, s.Lines[0])
+		}
+	}
+	for i, m := range impairments {
+		if m.Line == "B" && len(streams[0].Lines) < 2 {
+			return fmt.Errorf("%w: there is no line B", ErrImpairment)
+		}
+		if slices.ContainsFunc(impairments[:i], func(o Impairment) bool { return o.Line == m.Line }) {
+			return fmt.Errorf("%w: two apply to the same line; want one for all lines, or one with line=A and one with line=B", ErrImpairment)
+		}
+	}
+	return nil
+}
+
+// connect returns the Sender of the stream with an index.
+func (n *Network) connect(s *Stream, index int) (Sender, error) {
+	var links []Link
+	for i, addr := range s.Lines {
+		socket, err := n.socket(addr)
+		if err != nil {
+			return nil, fmt.Errorf("cannot send to %v: %w", addr, err)
+		}
+		link := Link{Name: moldcast.LineName(i), Next: socket}
+		if c := n.impairment(link.Name); !c.Harmless() {
+			report := LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
+			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
+			if link.Line, err = impair.New(c); err != nil {
+				return nil, err
+			}
+			n.impaired = append(n.impaired, impairedLine{report, link.Line})
+		}
+		links = append(links, link)
+	}
+	if len(links) == 1 && links[0].Line == nil {
+		return links[0].Next, nil
+	}
+	return NewImpaired(links, n.log.recorder(s.View.Ref())), nil
+}
+
+func (n *Network) impairment(line string) (c impair.Config) {
+	for _, m := range n.cfg.Impair {
+		if m.Line == line {
+			return m.Config
+		} else if m.Line == "" {
+			c = m.Config
+		}
+	}
+	return c
+}
+
+// socket returns the socket for an address. Streams to one address share it.
+func (n *Network) socket(addr netip.AddrPort) (mcast.InOrder, error) {
+	if s, ok := n.sockets[addr]; ok {
+		return s, nil
+	}
+	s, tx, err := n.dial(addr)
+	if err != nil {
+		return nil, err
+	}
+	if n.tx != "" && n.tx != tx {
+		tx = "both"
+	}
+	n.sockets[addr], n.tx = s, tx
+	return s, nil
+}
+
+// dial prefers Ethernet frames, which need less CPU time but bypass receivers on this host.
+func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err error) {
+	c := n.cfg.Socket
+	c.Addr = addr
+	joined := addr.Addr().IsMulticast() && c.Interface != "" && mcast.JoinedHere(c.Interface, addr.Addr())
+	switch {
+	case n.cfg.TX == "udp":
+	case n.cfg.TX == "packet":
+		if joined {
+			c.Log.Warn("receivers on this host do not get Ethernet frames", "group", addr, "interface", c.Interface)
+		}
+		s, err = mcast.DialPacket(c)
+		return s, "packet", err
+	case joined:
+		c.Log.Debug("the replay uses UDP because a receiver on this host has joined the group", "group", addr)
+	default:
+		if s, err = mcast.DialPacket(c); !errors.Is(err, mcast.ErrNoFrames) {
+			return s, "packet", err
+		}
+		log := c.Log.Debug
+		if errors.Is(err, os.ErrPermission) { // The user can change this cause.
+			log = c.Log.Info
+		}
+		log("the replay uses UDP", "group", addr, "reason", err)
+	}
+	s, err = mcast.DialInOrder(c)
+	return s, "udp", err
+}
+
+// AddTo sets TX and Impaired in the report of a finished replay.
+func (n *Network) AddTo(r *Report) {
+	r.TX = n.tx
+	for _, l := range n.impaired {
+		c := l.line.Counters()
+		l.Packets, l.Lost, l.Duplicated = c.Offered, c.Lost, c.Duplicated
+		l.Reordered, l.Delayed, l.Early = c.Reordered, c.Delayed, c.Early
+		r.Impaired = append(r.Impaired, l.LineReport)
+	}
+}
+
+// Close closes the sockets. It returns an error if the impairment log is incomplete.
+func (n *Network) Close() error {
+	for _, s := range n.sockets {
+		s.Close()
+	}
+	return n.log.close()
+}

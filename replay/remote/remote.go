@@ -1,0 +1,200 @@
+// Package remote controls a replay over HTTP. It has no authentication.
+//
+//	GET  /status
+//	POST /pause, /resume, /stop
+//	POST /speed?x=2                           the speed, or the rate if the replay has one
+//	POST /seek?time=T
+//	POST /seek?seq=N[&session=NAME]           NAME is required with several recordings
+//	POST /step[?packets=N | ?messages=N]      pauses and sends at once
+//
+// Each answer is a Status in JSON. A wrong request gets 400 and one line of text.
+// A POST from the page of another site gets 403.
+package remote
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/replay/steady"
+)
+
+const (
+	settleTime = 2 * time.Second // the longest wait for the effect of a command
+	maxSteps   = 1_000_000
+)
+
+// Config configures a Handler.
+type Config struct {
+	Player    *replay.Player
+	Addr      string // HOST:PORT as the user wrote it; commands may use that host name
+	ParseTime func(string) (time.Time, error)
+}
+
+type server struct {
+	Config
+	streams []replay.Stream
+}
+
+// Handler returns the handler of all paths.
+func Handler(c Config) http.Handler {
+	s, p, mux := &server{c, c.Player.Config().Streams}, c.Player, http.NewServeMux()
+	plain := func(do func()) func(url.Values) error {
+		return func(url.Values) error { do(); return nil }
+	}
+	mux.Handle("GET /status", s.endpoint(plain(func() {})))
+	mux.Handle("POST /pause", s.endpoint(plain(p.Pause)))
+	mux.Handle("POST /resume", s.endpoint(plain(p.Resume)))
+	mux.Handle("POST /stop", s.endpoint(plain(p.Quit)))
+	mux.Handle("POST /speed", s.endpoint(s.speed, "x"))
+	mux.Handle("POST /seek", s.endpoint(s.seek, "seq", "time", "session"))
+	mux.Handle("POST /step", s.endpoint(s.step, "packets", "messages"))
+	return http.NewCrossOriginProtection().Handler(mux)
+}
+
+// endpoint runs a command that accepts the named parameters, and answers with the status.
+func (s *server) endpoint(command func(url.Values) error, names ...string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost && !s.isOwnHost(r.Host) {
+			http.Error(w, fmt.Sprintf("the host name %q is refused; use an IP address, localhost, or the name that the replay listens on", r.Host), http.StatusForbidden)
+			return
+		}
+		values, err := parseQuery(r.URL.RawQuery, names)
+		if err == nil {
+			err = command(values)
+		}
+		if err != nil {
+			http.Error(w, r.URL.Path[1:]+": "+err.Error(), http.StatusBadRequest)
+			return
+		}
+		if r.Method == http.MethodPost {
+			ctx, cancel := context.WithTimeout(r.Context(), settleTime)
+			defer cancel()
+			_ = s.Player.Settled(ctx) // After a timeout, the status shows the progress.
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(s.status())
+	}
+}
+
+// isOwnHost guards against DNS rebinding: another site can point its name at this
+// host, and a browser then sees one origin. Browsers always send a host.
+func (s *server) isOwnHost(hostPort string) bool {
+	nameOf := func(hostPort string) string {
+		return strings.ToLower(strings.TrimSuffix((&url.URL{Host: hostPort}).Hostname(), "."))
+	}
+	host := nameOf(hostPort)
+	_, err := netip.ParseAddr(host)
+	return err == nil || host == "" || host == "localhost" || host == nameOf(s.Addr)
+}
+
+// parseQuery accepts each of the names at most once, and nothing else.
+func parseQuery(query string, names []string) (url.Values, error) {
+	values, err := url.ParseQuery(query)
+	if err != nil {
+		return nil, fmt.Errorf("the query cannot be read: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		switch {
+		case len(names) == 0:
+			return nil, fmt.Errorf("the parameter %q is unknown; want none", name)
+		case !slices.Contains(names, name):
+			return nil, fmt.Errorf("the parameter %q is unknown; want %s", name, strings.Join(names, ", "))
+		case len(values[name]) > 1:
+			return nil, fmt.Errorf("%s is given %d times", name, len(values[name]))
+		}
+	}
+	return values, nil
+}
+
+func (s *server) speed(v url.Values) error {
+	least, most, unit := pace.MinSpeed, float64(pace.MaxSpeed), "times as fast as recorded"
+	if c := s.Player.Config().Pace; c.Max {
+		return errors.New("the replay is not paced, so its speed cannot be set")
+	} else if c.Rate != 0 {
+		least, most, unit = pace.MinRate, pace.MaxRate, "messages per second"
+	}
+	x, err := strconv.ParseFloat(v.Get("x"), 64)
+	if err != nil || !(x >= least && x <= most) {
+		return fmt.Errorf("x %q: want %v..%v %s", v.Get("x"), least, most, unit)
+	}
+	s.Player.SetSpeed(x)
+	return nil
+}
+
+func (s *server) step(v url.Values) error {
+	name, step := "packets", s.Player.StepPackets
+	switch {
+	case len(v) > 1:
+		return errors.New("want either packets or messages")
+	case len(v) == 0:
+		v.Set(name, "1")
+	case v.Has("messages"):
+		name, step = "messages", s.Player.StepMessages
+	}
+	n, err := strconv.Atoi(v.Get(name))
+	if err != nil || n < 1 || n > maxSteps {
+		return fmt.Errorf("%s %q: want 1..%d", name, v.Get(name), maxSteps)
+	}
+	step(n)
+	return nil
+}
+
+func (s *server) seek(v url.Values) error {
+	switch status := s.Player.Status(); {
+	case v.Has("seq") == v.Has("time"):
+		return errors.New("want seq=N or time=T")
+	case status.Packets == 0:
+		return errors.New("nothing was sent yet")
+	case status.Ended:
+		return errors.New("the replay or its current loop has ended")
+	case v.Has("seq"):
+		return s.seekSeq(v.Get("session"), v.Get("seq"))
+	case v.Has("session"):
+		return errors.New("a time applies to all sessions; want session only with seq")
+	}
+	t, err := s.ParseTime(v.Get("time"))
+	if err != nil {
+		return fmt.Errorf("time %q: %w", v.Get("time"), err)
+	}
+	s.Player.SeekTo(moldcast.StampOf(t))
+	return nil
+}
+
+func (s *server) seekSeq(session, text string) error {
+	var names []string
+	index := -1
+	for i, stream := range s.streams {
+		names = append(names, stream.View.Ref().String())
+		if index < 0 && (session == names[i] || session == stream.Session.String() || session == "" && len(s.streams) == 1) {
+			index = i
+		}
+	}
+	if index < 0 {
+		return fmt.Errorf("session %q: want one of %s", session, strings.Join(names, ", "))
+	}
+	stream := s.streams[index]
+	n, err := strconv.ParseUint(text, 10, 64)
+	seq := moldcast.Seq(n)
+	if err != nil || !stream.Range.Contains(seq) {
+		return fmt.Errorf("seq %q: want %v, which is the replayed range of %s", text, stream.Range, names[index])
+	}
+	t, err := steady.TimeOf(stream.View, seq)
+	if err != nil {
+		return fmt.Errorf("no message at or after %d can be read: %w", seq, err)
+	}
+	s.Player.SeekSeq(index, seq, t)
+	return nil
+}

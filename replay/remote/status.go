@@ -1,0 +1,72 @@
+package remote
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
+)
+
+// Status is the answer to every request.
+type Status struct {
+	State    string     `json:"state"` // see replay.Status.State
+	Loop     int        `json:"loop"`  // from 1
+	Loops    int        `json:"loops"`
+	Position *time.Time `json:"position"` // recorded time; null before the first packet
+	Pace     string     `json:"pace"`     // speed, rate or max
+	Speed    float64    `json:"speed"`    // messages per second with rate; 0 with max
+	Late     float64    `json:"late_seconds"`
+	MostLate float64    `json:"late_max_seconds"`
+	Packets  uint64     `json:"packets"`
+	Messages uint64     `json:"messages"`
+	End      time.Time  `json:"end_time"` // recorded time of the last message
+	Percent  float64    `json:"percent"`  // of the sequence numbers in this loop
+	Sessions []Session  `json:"sessions"`
+}
+
+// Session is the status of one recording.
+type Session struct {
+	Session   string           `json:"session"`    // as recorded
+	Published moldcast.Session `json:"as_session"` // on the wire
+	State     string           `json:"state"`      // starting, playing, paused or ended
+	Lines     []netip.AddrPort `json:"lines"`
+	FirstSeq  moldcast.Seq     `json:"first_seq"` // of the replayed range
+	NextSeq   moldcast.Seq     `json:"next_seq"`  // one past the highest message sent; a seek does not move it
+	EndSeq    moldcast.Seq     `json:"end_seq"`   // one past the replayed range
+}
+
+func (s *server) status() Status {
+	now := s.Player.Status()
+	_, end := s.Player.Span()
+	out := Status{
+		State: now.State(), Loop: now.Loop, Loops: now.Loops, Pace: "speed", Speed: now.Speed,
+		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
+		End: end.UTC(), Percent: now.Percent,
+	}
+	if c := s.Player.Config().Pace; c.Max {
+		out.Pace = "max"
+	} else if c.Rate != 0 {
+		out.Pace = "rate"
+	}
+	if now.Position != 0 {
+		out.Position = new(now.Position.Time().UTC())
+	}
+	for i, stream := range s.streams {
+		name, _ := replay.LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
+		session := Session{
+			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
+			FirstSeq: stream.Range.First, NextSeq: s.Player.Published(i), EndSeq: stream.Range.Next,
+		}
+		switch space, ok := s.Player.Space(name); {
+		case ok && space.Ended():
+			session.State = "ended"
+		case session.NextSeq == session.FirstSeq:
+			session.State = "starting"
+		case now.Paused:
+			session.State = "paused"
+		}
+		out.Sessions = append(out.Sessions, session)
+	}
+	return out
+}

@@ -1,0 +1,94 @@
+package replay
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/steady"
+)
+
+// Status is the progress of a replay.
+type Status struct {
+	Packets, Messages uint64
+	Position          moldcast.Stamp // recorded time; 0 before the first packet
+	Percent           float64        // of the sequence numbers in this loop, which no fault of a clock distorts
+	Speed             float64        // messages per second with Pace.Rate; 0 with Pace.Max
+	Paused            bool           // by the user
+	Waiting           bool           // for a hole to be filled
+	Stopping          bool           // the replay was interrupted
+	Ended             bool           // every stream has ended in this loop
+	Loop, Loops       int            // from 1
+	Late, MostLate    time.Duration  // lateness of the last packet, and the maximum
+}
+
+// Over reports whether the last loop has ended.
+func (s Status) Over() bool { return s.Ended && s.Loop >= s.Loops }
+
+// State returns starting, playing, paused, waiting, stopping or ended.
+func (s Status) State() string {
+	switch {
+	case s.Over():
+		return "ended"
+	case s.Stopping:
+		return "stopping"
+	case s.Paused:
+		return "paused"
+	case s.Waiting:
+		return "waiting"
+	case s.Packets == 0:
+		return "starting"
+	}
+	return "playing"
+}
+
+// Line describes s in one line for a terminal. It shows times in the zone of end,
+// which is the recorded time of the last message.
+func (s Status) Line(end time.Time) string {
+	position := "--:--:--.-"
+	if s.Ended {
+		s.Position = moldcast.StampOf(end) // The clock continues during the linger.
+	}
+	if s.Position != 0 {
+		position = s.Position.Time().In(end.Location()).Format("15:04:05.0")
+	}
+	line := fmt.Sprintf("%s of %s %3d%%  ", position, end.Format("15:04:05 MST"), int(s.Percent))
+	switch state := s.State(); {
+	case state == "waiting":
+		line += "waiting at a hole"
+	case state != "playing":
+		line += state
+	case s.Speed == 0:
+		line += "speed max"
+	default:
+		line += fmt.Sprintf("speed %.6g  late %.3f ms", s.Speed, s.Late.Seconds()*1000)
+	}
+	if s.Loops > 1 {
+		line += fmt.Sprintf("  loop %d/%d", s.Loop, s.Loops)
+	}
+	return line
+}
+
+// SpanOf returns the recorded times of the first and the last message of all
+// streams, and the longest period between them that no stream covers.
+func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
+	type span struct{ first, last time.Time }
+	var spans []span
+	for _, s := range streams {
+		if s.View != nil && s.View.Info().FirstTime != nil {
+			first, last := steady.Span(s.View, s.Range)
+			spans = append(spans, span{first, last})
+		}
+	}
+	slices.SortFunc(spans, func(a, b span) int { return a.first.Compare(b.first) })
+	for i, s := range spans {
+		if i == 0 {
+			first, last = s.first, s.last
+		}
+		if silence = max(silence, s.first.Sub(last)); s.last.After(last) {
+			last = s.last
+		}
+	}
+	return first, last, silence
+}
