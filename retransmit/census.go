@@ -2,6 +2,7 @@ package retransmit
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -70,33 +71,59 @@ func (c *census) add(addr netip.Addr) *Client {
 	return client
 }
 
-// ClientStatus is a Client with its present state.
+// ClientStatus describes one client of one server.
 type ClientStatus struct {
-	Client
-	Wait    time.Duration // until the rates permit its next request
-	Quiet   time.Duration // since its newest request
-	Allowed bool          // it is in an allowed network
+	Addr     netip.Addr        `json:"client"`
+	Server   netip.AddrPort    `json:"server"`
+	Requests uint64            `json:"received"`
+	Answered uint64            `json:"answered"`
+	Bytes    uint64            `json:"bytes"`
+	Refused  map[string]uint64 `json:"refused"` // by the reasons that have occurred
+	Last     time.Time         `json:"last"`    // of the newest request
+
+	// These describe the newest valid request. Session is nil if there was none.
+	Session   *moldcast.Session `json:"session"`
+	FirstSeq  moldcast.Seq      `json:"first_seq"`
+	LastSeq   moldcast.Seq      `json:"last_seq"`
+	LowestSeq moldcast.Seq      `json:"lowest_seq"` // of all its requests for that session
+
+	AgainSeconds float64 `json:"again_seconds"` // until the rates permit its next request
+	Allowed      bool    `json:"allowed"`       // it is in an allowed network
 }
 
 // Clients returns the n clients with the most requests, and the number of
 // clients whose counters were dropped. Any goroutine may call it.
 func (s *Server) Clients(n int) (list []ClientStatus, forgotten uint64) {
-	list = make([]ClientStatus, 0, censusSize)
+	clients := make([]Client, 0, censusSize)
 	s.mu.Lock()
 	for _, c := range s.census.clients {
-		list = append(list, ClientStatus{Client: *c})
+		clients = append(clients, *c)
 	}
+	forgotten = s.census.forgotten
 	s.mu.Unlock() // Sorting must not delay answers.
-	slices.SortFunc(list, func(a, b ClientStatus) int {
+	slices.SortFunc(clients, func(a, b Client) int {
 		return cmp.Or(cmp.Compare(b.Requests, a.Requests), a.Addr.Compare(b.Addr))
 	})
-	list = list[:min(n, len(list))]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range list {
-		c, now := &list[i], s.cfg.Clock.Now()
-		c.Wait, c.Quiet = s.admitter.Wait(now, c.Addr), time.Duration(now-c.Last)
-		c.Allowed = admit.Allowed(s.cfg.Admit.Allow, c.Addr)
+	for i := range min(n, len(clients)) {
+		list = append(list, s.describe(&clients[i]))
 	}
-	return list, s.census.forgotten
+	return list, forgotten
+}
+
+func (s *Server) describe(c *Client) ClientStatus {
+	s.mu.Lock()
+	now := s.cfg.Clock.Now()
+	wait := s.admitter.Wait(now, c.Addr)
+	s.mu.Unlock()
+	status := ClientStatus{
+		Addr: c.Addr, Server: s.Addr(), Requests: c.Requests, Answered: c.Answered, Bytes: c.Bytes,
+		Refused: byName[Reason](c.Refused[:]), Last: time.Now().Add(-now.Sub(c.Last)).UTC(),
+		AgainSeconds: wait.Seconds(), Allowed: admit.Allowed(s.cfg.Admit.Allow, c.Addr),
+	}
+	maps.DeleteFunc(status.Refused, func(_ string, n uint64) bool { return n == 0 })
+	if c.Lowest > 0 {
+		status.Session, status.LowestSeq = new(c.Session), c.Lowest
+		status.FirstSeq, status.LastSeq = c.Range.First, max(c.Range.First, c.Range.Next-1)
+	}
+	return status
 }

@@ -3,7 +3,6 @@ package retransmit
 import (
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
@@ -25,18 +24,18 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 		t.Fatalf("%+v", top)
 	}
 	one := top[0]
-	if one.Addr != host(1).Addr() || one.Requests != 6 || one.Answered != 3 || one.Refused[Repeated] != 1 || one.Refused[BelowFirst] != 1 || one.Refused[ClientRate] != 1 ||
-		one.Session != s1 || one.Range != (moldcast.Range{First: 800, Next: 801}) || one.Lowest != 5 {
+	if one.Addr != host(1).Addr() || one.Requests != 6 || one.Answered != 3 || one.Refused[Repeated.String()] != 1 || one.Refused[BelowFirst.String()] != 1 || one.Refused[ClientRate.String()] != 1 ||
+		len(one.Refused) != 3 || *one.Session != s1 || one.FirstSeq != 800 || one.LastSeq != 800 || one.LowestSeq != 5 {
 		t.Errorf("%+v", one)
 	}
-	if one.Wait != 250e6 {
-		t.Errorf("may again after %v", one.Wait)
+	if one.AgainSeconds != 0.25 {
+		t.Errorf("the next request is permitted after %v s", one.AgainSeconds)
 	}
 	two := top[1]
-	if two.Refused[UnknownSession] != 1 || two.Refused[Malformed] != 1 || two.Wait != 0 {
+	if two.Refused[UnknownSession.String()] != 1 || two.Refused[Malformed.String()] != 1 || two.AgainSeconds != 0 {
 		t.Errorf("%+v", two)
 	}
-	if top[2].Refused[NotAllowed] != 1 || top[2].Allowed || !two.Allowed {
+	if top[2].Refused[NotAllowed.String()] != 1 || top[2].Allowed || !two.Allowed {
 		t.Errorf("%+v", top[2])
 	}
 	st := s.Stats()
@@ -64,5 +63,20 @@ func TestActiveClientSurvivesForgedSources(t *testing.T) {
 	list, forgotten := r.Clients(1 << 20)
 	if len(list) != censusSize || forgotten != 4*censusSize+1 || list[0].Addr != client1.Addr() || list[0].Requests != 2 {
 		t.Errorf("%d clients, %d forgotten, first %+v", len(list), forgotten, list[0])
+	}
+}
+
+func TestReportListsTheMostActiveClientsOfAllServers(t *testing.T) {
+	a, b := run(t, Config{Source: memSource{}}), run(t, Config{Source: memSource{}})
+	for i := range reportedClients {
+		a.send(ask(host(i), s1, 1, 1))
+	}
+	b.send(mcast.Datagram{Src: client1, Data: []byte{1}}, mcast.Datagram{Src: client1, Data: []byte{2}})
+	r := Servers{a.Server, b.Server}.Report()
+	if r.Requests != reportedClients+2 || r.Refused["malformed"] != 2 || len(r.Refused) != int(Reasons) || len(r.Top) != reportedClients {
+		t.Fatalf("%+v", r)
+	}
+	if top := r.Top[0]; top.Addr != client1.Addr() || top.Requests != 2 || top.Session != nil {
+		t.Errorf("%+v", top)
 	}
 }

@@ -65,7 +65,7 @@ type reader struct {
 }
 
 func newReader(ctx context.Context, s *StreamServer, conn net.Conn) *reader {
-	r := &reader{link: newLink(ctx, s, conn), server: s, since: time.Now(), info: ReaderInfo{Addr: conn.RemoteAddr().String()}}
+	r := &reader{link: newLink(ctx, s, conn), server: s, since: time.Now(), info: ReaderInfo{Addr: conn.RemoteAddr().String(), State: ReaderLogin}}
 	if tcp, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
 		r.host = tcp.AddrPort().Addr()
 	}
@@ -83,7 +83,7 @@ func (r *reader) describe() (info ReaderInfo) {
 			info.Lag = uint64(r.feed.head - info.Next)
 		}
 	})
-	info.For, info.Queued = time.Since(r.since), r.socket.queued()
+	info.Since, info.Queued = r.since.UTC(), r.socket.queued()
 	return info
 }
 

@@ -46,16 +46,16 @@ func (r Reason) String() string {
 // Stats holds the counters of a Server. While the server is idle, Requests is
 // the sum of Answered, Unanswered and Pending.
 type Stats struct {
-	Requests   uint64 // datagrams received
-	Answered   uint64
-	Cold       uint64 // answers that waited for the disk or for Upstream
-	Messages   uint64 // in answers, including those that the kernel refused
-	Bytes      uint64 // UDP payload of the same answers
-	Wanted     uint64 // ranges passed to Upstream
-	Arrived    uint64 // requests whose missing messages arrived in time
-	Pending    int    // requests that wait now
-	Clients    int    // that have their own counters now
-	Unanswered [Reasons]uint64
+	Requests   uint64          `json:"received"` // datagrams
+	Answered   uint64          `json:"answered"`
+	Cold       uint64          `json:"cold"`     // answers that waited for the disk or for Upstream
+	Messages   uint64          `json:"messages"` // in answers, including those that the kernel refused
+	Bytes      uint64          `json:"bytes"`    // UDP payload of the same answers
+	Wanted     uint64          `json:"wanted"`   // ranges passed to Upstream
+	Arrived    uint64          `json:"arrived"`  // requests whose missing messages arrived in time
+	Pending    int             `json:"pending"`  // requests that wait now
+	Clients    int             `json:"clients"`  // that have their own counters now
+	Unanswered [Reasons]uint64 `json:"-"`
 }
 
 // Add adds the counters of another server.
@@ -126,17 +126,17 @@ func (e StreamEnd) String() string {
 // StreamStats holds the counters of a StreamServer. Connections is the sum of
 // Readers and Ends.
 type StreamStats struct {
-	Connections     uint64
-	Messages        uint64 // sent
-	Bytes           uint64 // of sent messages with their framing, and of snapshots
-	Chunks          uint64 // writes of messages
-	ChunksEncoded   uint64 // times that a chunk was begun or extended
-	MessagesEncoded uint64
-	Reads           uint64 // disk reads for chunks
-	Readers         int    // open connections
-	Waiting         int    // readers that wait for the disk now
-	CacheBytes      int64  // memory of the cached chunks
-	Ends            [StreamEnds]uint64
+	Connections     uint64             `json:"connections"`
+	Messages        uint64             `json:"messages"`       // sent
+	Bytes           uint64             `json:"bytes"`          // of sent messages with their framing, and of snapshots
+	Chunks          uint64             `json:"chunks"`         // writes of messages
+	ChunksEncoded   uint64             `json:"chunks_encoded"` // times that a chunk was begun or extended
+	MessagesEncoded uint64             `json:"messages_encoded"`
+	Reads           uint64             `json:"reads"`       // disk reads for chunks
+	Readers         int                `json:"readers"`     // open connections
+	Waiting         int                `json:"waiting"`     // readers that wait for the disk now
+	CacheBytes      int64              `json:"cache_bytes"` // memory of the cached chunks
+	Ends            [StreamEnds]uint64 `json:"-"`
 }
 
 // Add adds the counters of another server.
@@ -169,31 +169,26 @@ func (s StreamStats) Counters() []Counter {
 }
 
 // ReaderState says what the reader of a recovery stream is doing.
-type ReaderState uint8
+type ReaderState string
 
 // The states of a reader.
 const (
-	ReaderLogin   ReaderState = iota // Its login is not accepted yet.
-	ReaderHistory                    // It receives stored messages.
-	ReaderWaiting                    // It waits for the disk.
-	ReaderGap                        // It waits for missing messages.
-	ReaderLive                       // It has reached the head.
-	ReaderStates                     // The number of states.
+	ReaderLogin   ReaderState = "login"   // Its login is not accepted yet.
+	ReaderHistory ReaderState = "history" // It receives stored messages.
+	ReaderWaiting ReaderState = "waiting" // It waits for the disk.
+	ReaderGap     ReaderState = "gap"     // It waits for missing messages.
+	ReaderLive    ReaderState = "live"    // It has reached the head.
 )
-
-func (s ReaderState) String() string {
-	return [ReaderStates]string{"login", "history", "waiting", "gap", "live"}[s]
-}
 
 // ReaderInfo describes the reader of a recovery stream.
 type ReaderInfo struct {
-	Addr    string
-	User    string // any bytes
-	Session moldcast.Session
-	State   ReaderState
-	Place   int           // in the queue for the disk, from 1; else 0
-	Next    moldcast.Seq  // the first message that is not written to the connection
-	Lag     uint64        // messages between Next and the head
-	Queued  int           // written bytes that the client has not acknowledged
-	For     time.Duration // since it connected
+	Addr    string           `json:"addr"`
+	User    string           `json:"user,omitempty"` // any bytes
+	Session moldcast.Session `json:"session"`
+	State   ReaderState      `json:"state"`
+	Place   int              `json:"place,omitempty"` // in the queue for the disk, from 1; else 0
+	Next    moldcast.Seq     `json:"next_seq"`        // the first message that is not written to the connection
+	Lag     uint64           `json:"lag"`             // messages between Next and the head
+	Queued  int              `json:"queued_bytes"`    // written bytes that the client has not acknowledged
+	Since   time.Time        `json:"since"`           // when it connected
 }

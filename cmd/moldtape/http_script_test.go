@@ -6,15 +6,13 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
-
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// httpCall METHOD URL CODE [REGEXP] makes one request and checks the status of
-// the answer, and its body, of one line. UNTIL is a GET that is made until the
-// body matches.
+// httpCall is the script command "http METHOD URL CODE [REGEXP]". It checks the
+// status code and the one-line body. The method UNTIL repeats a GET until the body matches.
 func httpCall(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 3 {
 		ts.Fatalf("usage: http METHOD URL CODE [REGEXP]")

@@ -13,9 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// What retransmit serves, and to whom, is told over HTTP and by `status`; an
-// archive that goes away is told too, and mends.
-func TestRetransmitHTTP(t *testing.T) {
+func TestRetransmitReportsClientsReadersAndArchiveFaults(t *testing.T) {
 	t.Parallel()
 	const n = 500
 	dir := t.TempDir()
@@ -43,7 +41,7 @@ func TestRetransmitHTTP(t *testing.T) {
 		t.Fatal("no answer")
 	}
 	if a.ask(moldcast.Request{Session: moldcast.Session([]byte("NOBODY    ")), First: 1, Count: 1}, moldcast.Request{Session: session, First: 9, Count: 1}) != nil {
-		t.Fatal("an answer of no session")
+		t.Fatal("an unknown session was answered")
 	}
 	reader, err := net.Dial("tcp", ready["recovery"].(string))
 	if err != nil {
@@ -61,7 +59,7 @@ func TestRetransmitHTTP(t *testing.T) {
 		}
 		t.Fatalf("%s: %v", what, s)
 	}
-	// The counters follow the answers, and the asker may have repeated a request.
+	// The counters follow the answers, and the client may have repeated a request.
 	await("a reader and the counters", func(s map[string]any) bool {
 		q, streams := s["requests"].(map[string]any), s["streams"].(map[string]any)
 		return num(t, streams, "readers") == 1 && len(streams["list"].([]any)) == 1 && num(t, q, "answered") >= 2 &&
@@ -113,7 +111,7 @@ func TestRetransmitHTTP(t *testing.T) {
 	if err := os.Rename(archive, away); err != nil {
 		t.Fatal(err)
 	}
-	await("an archive that is gone", func(s map[string]any) bool { return s["state"] == "degraded" })
+	await("a missing archive", func(s map[string]any) bool { return s["state"] == "degraded" })
 	if code, m := httpGet(t, http, "/readyz"); code != 503 || !strings.Contains(m["reasons"].([]any)[0].(string), "archive") {
 		t.Errorf("readyz: %d %v", code, m)
 	}
@@ -121,9 +119,9 @@ func TestRetransmitHTTP(t *testing.T) {
 	if err := os.Rename(away, archive); err != nil {
 		t.Fatal(err)
 	}
-	await("an archive that is back", func(s map[string]any) bool { return s["state"] == "ok" })
+	await("a restored archive", func(s map[string]any) bool { return s["state"] == "ok" })
 
-	// A damaged session is told, and no reason to start the process anew.
+	// A damaged session is reported, but it is no reason for a restart.
 	if err := os.Truncate(glob(t, archive, "recordings/other/*/*.sst")[0], 10); err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +133,7 @@ func TestRetransmitHTTP(t *testing.T) {
 	if code, m := httpGet(t, http, "/healthz"); code != 200 {
 		t.Errorf("healthz: %d %v", code, m)
 	}
-	if out := run(t, dir, 1, "status", http); !strings.Contains(out, "other/BAD") || !strings.Contains(out, "damaged, not served: 1..500") {
+	if out := run(t, dir, 1, "status", http); !strings.Contains(out, "other/BAD") || !strings.Contains(out, "1..500 are damaged and not served") {
 		t.Errorf("status: %s", out)
 	}
 	p.signal(syscall.SIGTERM)

@@ -134,21 +134,22 @@ func MatchOf(same, different int) Match {
 
 // Counters of a channel only grow. Once it is judged, every datagram counts in
 // one of Packets, Malformed, Implausible and WrongSession.
+// Each field with a help tag is also a metric.
 type Counters struct {
-	Packets    uint64 `json:"packets"`    // datagrams of lines and answers, including heartbeats
-	Messages   uint64 `json:"messages"`   // stored for the first time
-	Bytes      uint64 `json:"bytes"`      // their payload
-	Duplicates uint64 `json:"duplicates"` // messages that were stored before
+	Packets    uint64 `json:"packets" help:"Packets received from lines and request servers, including heartbeats."`
+	Messages   uint64 `json:"messages" help:"Messages stored."`
+	Bytes      uint64 `json:"bytes" help:"Payload bytes of the stored messages."`
+	Duplicates uint64 `json:"duplicates" help:"Messages that were received again, usually from the other line."`
 	gap.Counters
-	QueueDropped   uint64 `json:"queue_dropped"`     // messages or datagrams that found a queue full; they stay missing
-	KernelDropped  uint64 `json:"kernel_dropped"`    // datagrams that found a socket full
-	Malformed      uint64 `json:"malformed"`         // datagrams that did not parse
-	Implausible    uint64 `json:"implausible"`       // datagrams of a run that was not confirmed
-	Conflicts      uint64 `json:"conflicts"`         // messages of packets that contradict stored bytes
-	WrongSession   uint64 `json:"wrong_session"`     // datagrams of an unwanted session or sender
-	NaksSent       uint64 `json:"naks_sent"`         // requests to request servers
-	Streamed       uint64 `json:"messages_streamed"` // messages stored from recovery streams
-	UncheckedJoins uint64 `json:"unchecked_joins"`   // times that a stream or a source of repairs was accepted without a comparison
+	QueueDropped   uint64 `json:"queue_dropped" help:"Messages or packets dropped because a queue was full."`
+	KernelDropped  uint64 `json:"kernel_dropped" help:"Packets that the kernel dropped because a receive buffer was full."`
+	Malformed      uint64 `json:"malformed" help:"Packets that could not be parsed."`
+	Implausible    uint64 `json:"implausible" help:"Packets ignored because no other packet confirmed their sequence numbers."`
+	Conflicts      uint64 `json:"conflicts" help:"Messages in packets that contradict stored messages."`
+	WrongSession   uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
+	NaksSent       uint64 `json:"naks_sent" help:"Retransmission requests sent."`
+	Streamed       uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
+	UncheckedJoins uint64 `json:"unchecked_joins" help:"Times that a stream or repair source was accepted without a comparison."`
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

@@ -11,17 +11,18 @@ import (
 
 // LineCounters describe the accepted packets of one line. All except Missing
 // only grow.
+// Each field with a help tag is also a metric.
 type LineCounters struct {
-	Packets    uint64 `json:"packets"`
-	Heartbeats uint64 `json:"heartbeats"` // packets without messages
-	Messages   uint64 `json:"messages"`
-	Bytes      uint64 `json:"bytes"`    // their payload
-	Taken      uint64 `json:"taken"`    // messages that were new
-	Repeated   uint64 `json:"repeated"` // messages that this line had delivered or lost before
-	Lost       uint64 `json:"lost"`     // messages that it skipped and did not deliver within a second
-	Missing    uint64 `json:"missing"`  // messages that it skipped more recently
-	Compared   uint64 `json:"compared"` // packets whose arrival was compared with another line
-	First      uint64 `json:"first"`    // those of them that arrived first
+	Packets    uint64 `json:"packets" help:"Packets received on the line."`
+	Heartbeats uint64 `json:"heartbeats" help:"Packets without messages received on the line."`
+	Messages   uint64 `json:"messages" help:"Messages received on the line."`
+	Bytes      uint64 `json:"bytes" help:"Payload bytes received on the line."`
+	Taken      uint64 `json:"taken" help:"Messages that were stored from this line."`
+	Repeated   uint64 `json:"repeated" help:"Messages that the line had delivered or lost before."`
+	Lost       uint64 `json:"lost" help:"Messages that the line skipped and did not deliver within a second."`
+	Missing    uint64 `json:"missing"` // messages that it skipped more recently
+	Compared   uint64 `json:"compared" help:"Packets whose arrival time was compared with another line."`
+	First      uint64 `json:"first" help:"Compared packets that arrived on this line first."`
 }
 
 // LineStats describe the quality of one line.

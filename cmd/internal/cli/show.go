@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -98,7 +99,7 @@ func (e *env) captureRows(t term.Table, c store.CaptureInfo) {
 	_ = json.Unmarshal(c.Stats, &stats) // Unreadable counters are left out.
 	for _, l := range stats.Lines {
 		t.Row(e.zone.Time(&c.Began), e.zone.Time(&c.Until), cmp.Or(c.Node, "-"), l.Line, term.Comma(l.Packets),
-			lossText(l), firstText(l), term.Seconds(l.Skew.P99), l.Disorder.Max)
+			status.LossText(l), status.FirstText(l), term.Seconds(l.Skew.P99), l.Disorder.Max)
 	}
 }
 

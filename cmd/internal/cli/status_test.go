@@ -2,14 +2,14 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,14 +18,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 var statusTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// degradedFor is a channel that has been degraded so long.
+// degradedFor returns a channel that has been degraded for the time d.
 func degradedFor(name, reason string, d time.Duration) capture.Status {
 	since := statusTime.Add(-d)
-	st := capture.Status{Channel: name, State: capture.StateDegraded, Since: &since, Reasons: []capture.Degradation{{Reason: reason, Since: since, Text: "so it is"}}}
+	st := capture.Status{Channel: name, State: capture.StateDegraded, Since: &since, Reasons: []capture.Degradation{{Reason: reason, Since: since, Text: "details"}}}
 	if reason == capture.ReasonGap {
 		st.Open = &capture.OpenGaps{Gaps: 3, Messages: 7, Ranges: []capture.OpenGap{
 			{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Take: 1, FirstSeq: 4, LastSeq: 9, Tries: 2},
@@ -34,7 +35,38 @@ func degradedFor(name, reason string, d time.Duration) capture.Status {
 	return st
 }
 
-func TestStatusExitCode(t *testing.T) {
+// fakeNode returns the address of a server that calls answer for each request.
+func fakeNode(t *testing.T, answer http.HandlerFunc) string {
+	server := httptest.NewServer(answer)
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+// statusOf runs "status" against a node that answers with d. It expects exit code 1
+// and the problem on stderr, or exit code 0 if problem is empty.
+func statusOf(t *testing.T, d httpd.Document, problem string, flags ...string) string {
+	t.Helper()
+	d.State, d.Role, d.Time = "ok", cmp.Or(d.Role, httpd.RoleCapture), statusTime
+	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) { httpd.WriteJSON(w, 200, d) })
+	code, stdout, stderr := runCLI(t, "", append([]string{"status", addr, "--tz", "Asia/Tokyo"}, flags...)...)
+	if code != min(len(problem), exitFault) || !strings.Contains(stderr, problem) {
+		t.Errorf("exit code %d with %q, want %q", code, stderr, problem)
+	}
+	return stdout
+}
+
+// wantInOrder ignores the width of columns.
+func wantInOrder(t *testing.T, output string, parts ...string) {
+	t.Helper()
+	rest, ok := strings.Join(strings.Fields(output), " "), false
+	for _, part := range parts {
+		if _, rest, ok = strings.Cut(rest, part); !ok {
+			t.Fatalf("%q is missing or out of order in\n%s", part, output)
+		}
+	}
+}
+
+func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 	ok := capture.Status{Channel: "fine", State: capture.StateOK}
 	ended := capture.Status{Channel: "done", State: capture.StateEnded}
 	for _, c := range []struct {
@@ -48,104 +80,76 @@ func TestStatusExitCode(t *testing.T) {
 		{"a gap that stays", []capture.Status{ok, degradedFor("g", capture.ReasonGap, time.Second)}, "degraded: g (gap)"},
 		{"one has failed, one has stopped", []capture.Status{ok, {Channel: "f", State: capture.StateFailed, Error: "socket"}, {Channel: "s", State: capture.StateStopped}}, "degraded: f (failed: socket)"},
 		{"stopped", []capture.Status{ended, {Channel: "s", State: capture.StateStopped}}, ""},
-		{"of a later version", []capture.Status{{Channel: "x", State: "elsewhere"}}, `degraded: x (state "elsewhere" is not known here)`},
+		{"of a later version", []capture.Status{{Channel: "x", State: "elsewhere"}}, `degraded: x (unknown state "elsewhere")`},
 		{"silent", []capture.Status{degradedFor("a", capture.ReasonNoPackets, 0), degradedFor("b", capture.ReasonLineSilent, 0)}, "degraded: a (no_packets); b (line_silent)"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := httpd.Document{Node: httpd.Node{State: httpd.Worst(c.channels), Time: statusTime}, Channels: c.channels}
-			node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-				_ = json.NewEncoder(w).Encode(d)
-			}))
-			defer node.Close()
-			addr := strings.TrimPrefix(node.URL, "http://")
-			for _, asJSON := range []bool{false, true} {
-				var out bytes.Buffer
-				e := testEnv(t, "", &out)
-				e.json = asJSON
-				checkExit(t, e.status(context.Background(), addr, false, false), c.err)
-				if asJSON {
-					var got httpd.Document
-					if err := json.Unmarshal(out.Bytes(), &got); err != nil || len(got.Channels) != len(c.channels) {
-						t.Errorf("%v: %s", err, out.Bytes())
-					}
-				} else if c.err != "" && !strings.Contains(out.String(), "so it is") && !strings.Contains(out.String(), "failed") && !strings.Contains(out.String(), "elsewhere") {
-					t.Errorf("the reason is not shown:\n%s", out.String())
-				}
+			d := httpd.Document{Captured: c.channels}
+			statusOf(t, d, c.err)
+			var got httpd.Document
+			if out := statusOf(t, d, c.err, "--json"); json.Unmarshal([]byte(out), &got) != nil || len(got.Captured) != len(c.channels) {
+				t.Errorf("%s", out)
 			}
 		})
 	}
 }
 
-// What belongs to one reason stands with it, whichever comes last.
-func TestStatusReasonsApart(t *testing.T) {
+func TestStatusShowsDetailsWithTheirReason(t *testing.T) {
 	c := degradedFor("two", capture.ReasonGap, time.Minute)
-	c.Reasons = append(c.Reasons, capture.Degradation{Reason: capture.ReasonStorage, Since: statusTime, Text: "the disk is full"},
-		capture.Degradation{Reason: capture.ReasonNoPackets, Since: statusTime, Text: "no packet on any line"})
-	c.Storage.Advice = "free room"
-	var out bytes.Buffer
-	if err := printStatus(&out, httpd.Document{Node: httpd.Node{Time: statusTime}, Channels: []capture.Status{c}}, false); err != nil {
-		t.Fatal(err)
-	}
-	_, got, _ := strings.Cut(out.String(), "two: gap since ")
-	for _, want := range []string{"so it is", "DAY@1 4..9, tried 2 times", "the disk is full; free room\n", "no packet on any line\n"} {
-		_, rest, ok := strings.Cut(got, want)
-		if !ok {
-			t.Fatalf("no %q in its place:\n%s", want, out.String())
-		}
-		got = rest
-	}
+	c.Reasons = append(c.Reasons, capture.Degradation{Reason: capture.ReasonStorage, Text: "the disk is full"},
+		capture.Degradation{Reason: capture.ReasonNoPackets, Text: "no packet on any line"})
+	c.Storage.Advice = "delete files"
+	wantInOrder(t, statusOf(t, httpd.Document{Captured: []capture.Status{c}}, "two (gap, storage, no_packets)"),
+		"two: gap since", "details DAY 4..9, requested 2 times", "the disk is full; delete files two: no_packets")
 }
 
-// checkExit: exit 1 with a text that holds want; none where that is empty.
-func checkExit(t *testing.T, err error, want string) {
-	t.Helper()
-	var x *exitError
-	switch {
-	case want == "" && err != nil:
-		t.Errorf("%v", err)
-	case want != "" && (!errors.As(err, &x) || x.code != exitFault || !strings.Contains(err.Error(), want)):
-		t.Errorf("%v, want exit 1 with %q", err, want)
-	}
-}
-
-// What does not answer, or is no node, is exit 1 and said.
-func TestStatusOfNoNode(t *testing.T) {
+func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
 	answer := func(code int, body string) string {
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.WriteHeader(code)
-			_, _ = io.WriteString(w, body)
-		}))
-		t.Cleanup(srv.Close)
-		return strings.TrimPrefix(srv.URL, "http://")
+		return fakeNode(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, code) })
 	}
-	for _, c := range []struct{ addr, want string }{
-		{"127.0.0.1:1", "no answer: dial tcp"},
-		{answer(503, "channel x has stopped\n"), "the node does not do its work: channel x has stopped"},
-		{answer(404, "nothing"), "no moldtape node: 404"},
-		{answer(200, "<html>"), "no moldtape node"},
-		{answer(200, "{}"), "no moldtape node"},
-		{answer(302, ""), "no moldtape node: 302"},
+	for addr, want := range map[string]string{
+		"127.0.0.1:1":                       "does not answer: dial tcp",
+		answer(503, "the node is stopping"): "is not working: the node is stopping",
+		answer(404, "nothing"):              "not a moldtape node: it answers with HTTP status 404",
+		answer(302, ""):                     "not a moldtape node: it answers with HTTP status 302",
+		answer(200, "<html>"):               "not a moldtape node",
+		answer(200, "{}"):                   "not a moldtape node",
 	} {
-		e := testEnv(t, "", io.Discard)
-		checkExit(t, e.status(context.Background(), c.addr, false, false), c.want)
+		if code, stdout, stderr := runCLI(t, "", "status", addr); code != exitFault || stdout != "" || !strings.Contains(stderr, want) {
+			t.Errorf("exit code %d with %q and %q, want %q", code, stdout, stderr, want)
+		}
 	}
 }
 
-// What a node says of itself cannot steer a terminal.
-func TestStatusIsPlain(t *testing.T) {
+func TestStatusOfANodeCannotControlTheTerminal(t *testing.T) {
+	d := httpd.Document{Captured: []capture.Status{{Channel: "a\x1b[2Jb", State: capture.StateFailed, Error: "x\r\u009by"}}}
+	wantInOrder(t, statusOf(t, d, "a?[2Jb (failed: x??y)"), "a?[2Jb failed", "x??y")
+}
+
+func TestStatusWatchContinuesAfterAnError(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var requests atomic.Int64
+	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+		switch requests.Add(1) {
+		case 1:
+			w.WriteHeader(503)
+		case 2:
+			fmt.Fprintln(w, `{"state":"ok"}`)
+		default:
+			interrupt()
+		}
+	})
 	var out bytes.Buffer
-	d := httpd.Document{Channels: []capture.Status{{Channel: "a\x1b[2Jb", State: capture.StateFailed, Error: "x\r\u009by"}}}
-	if err := printStatus(plainWriter{&out}, d, true); err != nil {
-		t.Fatal(err)
-	}
-	if s := out.String(); !strings.Contains(s, "a?[2Jb") || !strings.Contains(s, "x??y") || strings.ContainsAny(s, "\x1b\r\u009b") {
-		t.Errorf("%q", s)
+	e := testEnv(t, "", &out)
+	e.json = true
+	if err := e.watchStatus(ctx, addr, statusFlags{}); err != nil || out.String() != `{"state":"ok"}`+"\n" {
+		t.Errorf("%q, %v", out.String(), err)
 	}
 }
 
-func TestStatusTable(t *testing.T) {
-	since := statusTime
-	d := httpd.Document{Channels: []capture.Status{
+func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
+	d := httpd.Document{Captured: []capture.Status{
 		{
 			Channel: "itch", State: capture.StateOK, Rate: capture.Rate{Messages: 12345.6},
 			Lines: []capture.LineStatus{
@@ -159,81 +163,47 @@ func TestStatusTable(t *testing.T) {
 		},
 		degradedFor("slow", capture.ReasonGap, time.Minute),
 	}}
-	d.Channels[1].Since = &since
-	d.Time = statusTime
-	d.Streams = &httpd.Streams{Readers: 2, States: map[string]int{"live": 1, "waiting": 1, "gap": 0}, List: []httpd.Reader{
-		{Addr: "10.0.0.1:5", User: "ann", Session: moldcast.Session([]byte("DAY1      ")), State: "waiting", Place: 3, NextSeq: 7, Lag: 93, Queued: 2048, Since: statusTime.Add(-time.Minute)},
+	day := moldcast.Session([]byte("DAY       "))
+	d.Captured[0].Recovering = []receiver.Recovering{{Session: day, Peer: "10.0.0.1:9", FirstSeq: 5, LastSeq: 99, Messages: 1}}
+	d.Streams = &retransmit.StreamReport{States: map[retransmit.ReaderState]int{"live": 1, "waiting": 1, "gap": 0}, List: []retransmit.ReaderInfo{
+		{Addr: "10.0.0.1:5", User: "ann", Session: day, State: "waiting", Place: 3, Next: 7, Lag: 93, Queued: 2048, Since: statusTime.Add(-time.Minute)},
 	}}
-	d.Channels[0].Recovering = []receiver.Recovering{{Session: moldcast.Session{'D', 'A', 'Y', ' ', ' ', ' ', ' ', ' ', ' ', ' '}, Peer: "10.0.0.1:9", FirstSeq: 5, LastSeq: 99, Messages: 1}}
-	var out bytes.Buffer
-	if err := printStatus(&out, d, true); err != nil {
-		t.Fatal(err)
-	}
-	got := strings.Join(strings.Fields(out.String()), " ")
-	for _, want := range []string{
-		"2 readers of recovery streams: 1 live, 1 waiting",
-		"10.0.0.1:5 ann DAY1 waiting (3) 7 93 2.0 KiB 1m0s",
+	d.Streams.Readers = 2
+	wantInOrder(t, statusOf(t, d, "slow (gap)", "--readers"),
 		"itch ok DAY@2 900 800 700 1 50ms 12,346 0",
+		"slow degraded - - - - - - 0 0",
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
-		"itch: DAY 5..99 is fetched from 10.0.0.1:9: 1 message so far",
-		"slow degraded - - - - - - 0 0",
-		"slow: gap since 2026-01-02T03:03:05.000000Z: so it is DAY@1 4..9, tried 2 times … and 2 more",
-	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("no %q in\n%s", want, out.String())
-		}
-	}
+		"itch: fetching DAY 5..99 from 10.0.0.1:9, 1 message so far",
+		"slow: gap since 2026-01-02 12:03:05 (Asia/Tokyo): details DAY 4..9, requested 2 times … and 2 more",
+		"2 readers of recovery streams: live 1, waiting 1",
+		"10.0.0.1:5 ann DAY waiting (3) 7 93 2.0 KiB 1m0s")
 }
 
-// With --readers and --clients it is said that there is none.
-func TestStatusOfNobody(t *testing.T) {
-	for _, c := range []struct {
-		streams *httpd.Streams
-		each    bool
-		want    string
-	}{
-		{nil, true, "the node serves no recovery stream (--recovery-listen)"},
-		{new(httpd.Streams), true, "no reader of a recovery stream is connected"},
-		{nil, false, ""},
-		{new(httpd.Streams), false, ""},
-	} {
-		var out bytes.Buffer
-		if err := printStreams(&out, c.streams, statusTime, c.each); err != nil || strings.TrimSpace(out.String()) != c.want {
-			t.Errorf("%+v: %q %v", c, out.String(), err)
-		}
-	}
-	var out bytes.Buffer
-	if err := printClients(&out, httpd.Node{Requests: new(httpd.Requests)}); err != nil || out.String() != "no client has asked for anything yet\n" {
-		t.Errorf("%q %v", out.String(), err)
-	}
+func TestStatusSaysThatThereAreNoClientsOrReaders(t *testing.T) {
+	var d httpd.Document
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "has no request server", "serves no recovery streams")
+	d.Requests, d.Streams = new(retransmit.Report), new(retransmit.StreamReport)
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "No request has been received", "No reader")
 }
 
-func TestStatusOfServing(t *testing.T) {
-	d := httpd.Serving{Node: httpd.Node{Error: "archive\x1b gone", Requests: &httpd.Requests{Received: 9, Answered: 6, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}}}
-	many := httpd.Served{Channel: "many", State: capture.StateOK}
-	for i := range shownServed + 3 {
-		many.Sessions = append(many.Sessions, httpd.ServedSession{Session: fmt.Sprintf("S%d", i), Take: 1, State: "ended", HeadSeq: 1234})
+func TestStatusShowsWhenAClientIsAllowedAgain(t *testing.T) {
+	d := httpd.Document{Requests: &retransmit.Report{Top: []retransmit.ClientStatus{
+		{Allowed: true}, {Allowed: true, AgainSeconds: 0.25}, {Refused: map[string]uint64{"not_allowed": 3}},
+	}}}
+	wantInOrder(t, statusOf(t, d, "", "--clients"), " now -", " in 250ms -", " never not_allowed 3")
+}
+
+func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
+	many := retransmit.ServedChannel{Channel: "many", State: "ok"}
+	for i := range 13 {
+		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", HeadSeq: 1234})
 	}
-	d.Channels = []httpd.Served{many, {Channel: "bad", State: capture.StateDegraded, Sessions: []httpd.ServedSession{{Session: "B", Take: 2, State: "open", Fault: "a segment is missing"}}}}
-	var out bytes.Buffer
-	if err := printServing(plainWriter{&out}, d, true); err != nil {
-		t.Fatal(err)
-	}
-	got := strings.Join(strings.Fields(out.String()), " ")
-	for _, want := range []string{"many ok S3 ended 0 0 1234", "S12 ended", "and 3 older", "bad degraded B@2 open", "bad/B@2: a segment is missing", "archive? gone", "9 requests: 6 answered, refused: repeated 2, missing 1"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("no %q in\n%s", want, out.String())
-		}
-	}
-	if strings.Contains(got, "S2 ") || strings.Contains(got, "empty") {
-		t.Errorf("too much:\n%s", out.String())
-	}
-	if bad := strings.Join(failingServed(d), "; "); bad != "archive\x1b gone; bad (B@2)" {
-		t.Errorf("%q", bad)
-	}
-	d.Error, d.Channels = "", d.Channels[:1]
-	if bad := failingServed(d); bad != nil {
-		t.Errorf("%q", bad)
-	}
+	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
+	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
+	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) many ok S3 ended 0 0 1234", "S12 ended", "and 3 older", "9 requests: 6 answered, refused: repeated 2, missing 1")
+
+	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "open", Fault: "a segment is missing"}
+	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})
+	wantInOrder(t, statusOf(t, d, "no archive; bad (B@2)"), "bad degraded B@2 open", "bad/B@2: a segment is missing", "no archive")
 }

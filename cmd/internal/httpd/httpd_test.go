@@ -7,12 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
+	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,7 +32,7 @@ import (
 	"github.com/moldtape/moldtape/retransmit"
 )
 
-// fill gives every number of a struct another value.
+// fill gives every counter of a struct a different value.
 func fill(v reflect.Value, from uint64) uint64 {
 	for i := range v.NumField() {
 		if f := v.Field(i); f.Kind() == reflect.Uint64 {
@@ -43,19 +45,19 @@ func fill(v reflect.Value, from uint64) uint64 {
 	return from
 }
 
-// sample is a channel of which everything is told.
+// sample returns a channel that has every kind of metric.
 func sample(name string, from uint64) capture.Status {
-	heard := time.Unix(1_700_000_000, 500_000_000).UTC()
+	received := time.Unix(1_700_000_000, 500_000_000).UTC()
 	st := capture.Status{
-		Channel: name, State: capture.StateDegraded, Since: &heard,
-		Reasons: []capture.Degradation{{Reason: capture.ReasonGap, Since: heard, Text: "3 messages missing in 1 gap"}},
+		Channel: name, State: capture.StateDegraded, Since: &received,
+		Reasons: []capture.Degradation{{Reason: capture.ReasonGap, Since: received, Text: "3 messages missing in 1 gap"}},
 		Open:    &capture.OpenGaps{Gaps: 1, Messages: 3},
 		Degraded: []capture.Degraded{
 			{Reason: capture.ReasonGap, Now: true, Times: 4, Seconds: 2.5},
 			{Reason: capture.ReasonStorage}, {Reason: capture.ReasonLineSilent}, {Reason: capture.ReasonNoPackets},
 		},
 		Lines: []capture.LineStatus{
-			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastPacket: &heard},
+			{Line: "A", Addr: "239.255.0.1:1", State: capture.LineLive, LastPacket: &received},
 			{Line: "B", Addr: "239.255.0.2:1", State: capture.LineSilent},
 		},
 		Sockets:  []capture.SocketStatus{{Addr: "239.255.0.1:1", Line: "A", Received: 7}},
@@ -81,44 +83,77 @@ func sample(name string, from uint64) capture.Status {
 	return st
 }
 
-func server(t *testing.T, cfg Config) (*Server, string) {
+// serve starts a node on an archive with the messages 1..9 of c/S, unless cfg has one.
+func serve(t *testing.T, cfg Config) (url string) {
 	t.Helper()
-	s := New(cfg)
+	if cfg.Archive == nil {
+		cfg.Archive, _ = recorded(t)
+	}
+	cfg.LogDropped = func() uint64 { return 0 }
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
-	go func() { done <- s.Serve(ctx, l) }()
+	go func() { done <- Serve(t.Context(), l, Handler(t.Context(), cfg), slog.New(slog.DiscardHandler)) }()
 	t.Cleanup(func() {
-		stop()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
-	return s, "http://" + l.Addr().String()
+	return "http://" + l.Addr().String()
 }
 
-func get(t *testing.T, url string) (int, string) {
+// do sends a request. The headers are pairs of name and value.
+func do(t *testing.T, method, url string, body io.Reader, headers ...string) (*http.Response, string) {
 	t.Helper()
-	resp, err := http.Get(url)
+	r, err := http.NewRequest(method, url, body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for pair := range slices.Chunk(headers, 2) {
+		r.Header.Set(pair[0], pair[1])
+	}
+	r.Host, r.Close = r.Header.Get("Host"), true
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
+	b, _ := io.ReadAll(resp.Body) // Some tests expect a short body.
+	return resp, string(b)
+}
+
+func get(t *testing.T, url string) (int, string) {
+	t.Helper()
+	resp, body := do(t, "GET", url, nil)
+	return resp.StatusCode, body
+}
+
+func always(d Document) func(context.Context) (Document, error) {
+	return func(context.Context) (Document, error) { return d, nil }
+}
+
+func capturing(channels ...capture.Status) Document {
+	return Document{Role: RoleCapture, Captured: channels}
+}
+
+// scrape returns the metrics after the linter of Prometheus has accepted them.
+func scrape(t *testing.T, url string) map[string]*dto.MetricFamily {
+	t.Helper()
+	_, text := get(t, url+"/metrics")
+	if problems, err := promlint.New(strings.NewReader(text)).Lint(); err != nil || len(problems) > 0 {
+		t.Errorf("%v %v", problems, err)
+	}
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	all, err := parser.TextToMetricFamilies(strings.NewReader(text))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return resp.StatusCode, string(b)
+	return all
 }
 
-func always(st ...capture.Status) func(context.Context) ([]capture.Status, error) {
-	return func(context.Context) ([]capture.Status, error) { return st, nil }
-}
-
-// value is that of the metric with these labels, given as name=value.
+// value returns the metric with these labels, each written as name=value.
 func value(t *testing.T, all map[string]*dto.MetricFamily, name string, labels ...string) *dto.Metric {
 	t.Helper()
 	f := all[name]
@@ -142,39 +177,26 @@ next:
 	return nil
 }
 
-// contract is every counter that the command line's reference names.
+// contract lists the counters that scripts rely on.
 const contract = `packets messages bytes duplicates out_of_order gaps_opened gaps_recovered messages_recovered messages_lost stale
-	queue_dropped kernel_dropped malformed implausible conflicts wrong_session naks_sent messages_streamed`
+	queue_dropped kernel_dropped malformed implausible conflicts wrong_session naks_sent messages_streamed unchecked_joins`
 
-// TestMetrics: Prometheus' own parser reads them, its linter has nothing to
-// say, and they say the same as /status.
-func TestMetrics(t *testing.T) {
-	var requests retransmit.Stats
-	fill(reflect.ValueOf(&requests).Elem(), 500)
-	requests.Unanswered[retransmit.Missing] = 13
-	var streams retransmit.StreamStats
-	fill(reflect.ValueOf(&streams).Elem(), 700)
-	streams.Ends[retransmit.StreamStalled] = 17
-	_, url := server(t, Config{
-		Status: always(sample("x", 1000), sample("y", 2000)), Requests: func() retransmit.Stats { return requests },
-		Streams: func() retransmit.StreamStats { return streams },
-		Readers: func() []retransmit.ReaderInfo {
-			return []retransmit.ReaderInfo{{State: retransmit.ReaderLive}, {State: retransmit.ReaderHistory, Lag: 70, Queued: 5}, {State: retransmit.ReaderHistory, Lag: 9, Queued: 6}}
-		}, Archive: t.TempDir(), Version: "v1",
-	})
-	code, text := get(t, url+"/metrics")
-	if code != 200 {
-		t.Fatalf("%d %s", code, text)
+func TestMetricsAgreeWithStatus(t *testing.T) {
+	d := capturing(sample("x", 1000), sample("y", 2000))
+	requests := &retransmit.Report{Refused: map[string]uint64{"missing": 13}}
+	fill(reflect.ValueOf(requests).Elem(), 500)
+	for i := range maxClientMetrics + 5 {
+		addr := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
+		requests.Top = append(requests.Top, retransmit.ClientStatus{Addr: addr, Refused: map[string]uint64{"client_rate": 9, "empty": 1}})
 	}
-	problems, err := promlint.New(strings.NewReader(text)).Lint()
-	if err != nil || len(problems) > 0 {
-		t.Errorf("%v %v", problems, err)
+	streams := &retransmit.StreamReport{
+		Ended: map[string]uint64{"stalled": 17}, States: map[retransmit.ReaderState]int{retransmit.ReaderHistory: 2},
+		List: []retransmit.ReaderInfo{{Lag: 70, Queued: 5}, {Lag: 9, Queued: 6}},
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	all, err := parser.TextToMetricFamilies(strings.NewReader(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	fill(reflect.ValueOf(streams).Elem(), 700)
+	d.Requests, d.Streams = requests, streams
+	url := serve(t, Config{Describe: always(d), Version: "v1"})
+	all := scrape(t, url)
 
 	_, body := get(t, url+"/status")
 	var doc map[string]any
@@ -191,12 +213,12 @@ func TestMetrics(t *testing.T) {
 		for _, name := range strings.Fields(contract) {
 			m := value(t, all, "moldtape_"+name+"_total", label)
 			if want, ok := c[name].(float64); !ok || m.GetCounter().GetValue() != want || want == 0 {
-				t.Errorf("%s of %s is %v, status says %v", name, label, m.GetCounter().GetValue(), c[name])
+				t.Errorf("%s of %s is %v, /status has %v", name, label, m.GetCounter().GetValue(), c[name])
 			}
 		}
 		for name, n := range c["verdicts"].(map[string]any) {
 			if m := value(t, all, "moldtape_verdicts_total", label, "verdict="+name); m.GetCounter().GetValue() != n {
-				t.Errorf("verdict %s: %v, status says %v", name, m, n)
+				t.Errorf("verdict %s: %v, /status has %v", name, m, n)
 			}
 		}
 		for _, l := range c["lines"].([]any) {
@@ -204,7 +226,7 @@ func TestMetrics(t *testing.T) {
 			line := "line=" + l["line"].(string)
 			for _, name := range []string{"packets", "heartbeats", "messages", "bytes", "taken", "repeated", "lost", "compared", "first"} {
 				if m := value(t, all, "moldtape_line_"+name+"_total", label, line); m.GetCounter().GetValue() != l[name] {
-					t.Errorf("%s %s: %v, status says %v", line, name, m, l[name])
+					t.Errorf("%s %s: %v, /status has %v", line, name, m, l[name])
 				}
 			}
 		}
@@ -253,17 +275,17 @@ func TestMetrics(t *testing.T) {
 	if got := value(t, all, "moldtape_stream_readers", "state=history").GetGauge().GetValue(); got != 2 {
 		t.Errorf("%v readers of history", got)
 	}
-	if n := len(all["moldtape_stream_ended_total"].Metric); n != int(retransmit.StreamEnds) {
-		t.Errorf("%d ends", n)
+	if n := len(all["moldtape_client_requests_total"].Metric); n != maxClientMetrics {
+		t.Errorf("%d clients have metrics", n)
 	}
-	if n := len(all["moldtape_requests_refused_total"].Metric); n != int(retransmit.Reasons) {
-		t.Errorf("%d reasons", n)
+	if got := value(t, all, "moldtape_client_refused_total", "client=10.0.0.1").GetCounter().GetValue(); got != 10 {
+		t.Errorf("%v requests of the client were refused", got)
 	}
 	if n := len(all["moldtape_watermark_lag_messages"].Metric); n != 2 {
-		t.Errorf("%d sessions: those that are closed too", n)
+		t.Errorf("%d sessions have metrics; closed ones must have none", n)
 	}
 	if all["go_goroutines"] == nil || all["process_resident_memory_bytes"] == nil {
-		t.Error("nothing of the process")
+		t.Error("the metrics of the process are missing")
 	}
 
 	repair := value(t, all, "moldtape_repair_seconds", "channel=x").GetHistogram()
@@ -285,79 +307,70 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// The room on the disk is looked up beside the requests.
-func TestDisk(t *testing.T) {
-	dir := t.TempDir()
-	d := &disk{dir: dir}
-	if d.usage() != nil {
-		t.Error("known before it was looked up")
-	}
-	d.look()
-	if u := d.usage(); u == nil || u.SizeBytes == 0 || u.FreeBytes > u.SizeBytes {
-		t.Errorf("%+v", u)
-	}
-	if err := os.Remove(dir); err != nil {
-		t.Fatal(err)
-	}
-	d.look()
-	if d.usage() != nil {
-		t.Error("known of a disk that is not there")
+func TestStatusReportsTheDisk(t *testing.T) {
+	url := serve(t, Config{Describe: always(capturing())})
+	var d Document
+	eventually(t, func() bool {
+		_, body := get(t, url+"/status")
+		return json.Unmarshal([]byte(body), &d) == nil && d.Disk != nil
+	})
+	if d.Disk.SizeBytes == 0 || d.Disk.FreeBytes > d.Disk.SizeBytes {
+		t.Errorf("%+v", d.Disk)
 	}
 }
 
 func TestHealthAndReadiness(t *testing.T) {
-	bad := sample("bad", 0)
-	bad.Storage = capture.Storage{State: "failing", Error: "no space left", Advice: "free room"}
-	failed := sample("gone", 0)
-	failed.State, failed.Error = capture.StateFailed, "the socket is gone"
+	full, failed := sample("full", 0), sample("failed", 0)
+	full.Storage = capture.Storage{State: "failing", Error: "no space left"}
+	failed.State, failed.Error = capture.StateFailed, "the socket is closed"
+	damaged := Document{Role: RoleRetransmit, Served: []retransmit.ServedChannel{{Channel: "b", State: "degraded"}}}
 	for _, c := range []struct {
-		name              string
-		channels          []capture.Status
-		err               error
-		healthz, readyz   int
-		inHealth, inReady string
+		name            string
+		d               Document
+		err             error
+		code            int
+		healthz, readyz string
 	}{
-		{"degraded by a gap alone", []capture.Status{sample("x", 0)}, nil, 200, 200, `"status":"ok"`, `{"ready":true}`},
-		{"an archive that fails", []capture.Status{sample("x", 0), bad}, nil, 503, 503, `"channel":"bad"`, `channel bad: the archive cannot be written: no space left`},
-		{"a channel that failed", []capture.Status{failed, sample("x", 0)}, nil, 503, 503, `"channel":"gone","state":"failed","error":"the socket is gone"`, `channel gone has failed: the socket is gone`},
-		{"an engine that is gone", nil, errors.New("channel x has stopped"), 503, 503, `"status":"stopping","error":"channel x has stopped"`, `not capturing: channel x has stopped`},
+		{"open gap", capturing(sample("x", 0)), nil, 200, `{"status":"ok"}`, `{"ready":true}`},
+		{"full disk", capturing(sample("x", 0), full), nil, 503, `"channel":"full"`, `channel full: the archive cannot be written: no space left`},
+		{"failed channel", capturing(failed), nil, 503, `"state":"failed","error":"the socket is closed"`, `channel failed has failed: the socket is closed`},
+		{"stopping", Document{}, errors.New("it stops"), 503, `"status":"stopping","error":"it stops"`, `{"ready":false,"reasons":["it stops"]}`},
+		{"damaged recording", damaged, nil, 200, `{"status":"ok"}`, `{"ready":true}`},
+		{"missing archive", Document{Role: RoleRetransmit, Error: "no directory"}, nil, 503, `"status":"degraded","error":"no directory"`, `"reasons":["no directory"]`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			_, url := server(t, Config{Status: func(context.Context) ([]capture.Status, error) { return c.channels, c.err }})
-			if code, body := get(t, url+"/healthz"); code != c.healthz || !strings.Contains(body, c.inHealth) {
-				t.Errorf("healthz: %d %s", code, body)
+			url := serve(t, Config{Describe: func(context.Context) (Document, error) { return c.d, c.err }})
+			for path, want := range map[string]string{"/healthz": c.healthz, "/readyz": c.readyz} {
+				if code, body := get(t, url+path); code != c.code || !strings.Contains(body, want) {
+					t.Errorf("%s: %d %s", path, code, body)
+				}
 			}
-			if code, body := get(t, url+"/readyz"); code != c.readyz || !strings.Contains(body, c.inReady) {
-				t.Errorf("readyz: %d %s", code, body)
-			}
-			if code, _ := get(t, url+"/metrics"); (code == 200) != (c.err == nil) {
-				t.Errorf("metrics: %d", code)
+			for _, path := range []string{"/status", "/metrics"} {
+				if code, _ := get(t, url+path); (code == 200) != (c.err == nil) {
+					t.Errorf("%s: %d", path, code)
+				}
 			}
 		})
 	}
 }
 
-func TestWorst(t *testing.T) {
-	of := func(states ...string) (out []capture.Status) {
-		for _, s := range states {
-			out = append(out, capture.Status{State: s})
-		}
-		return out
-	}
-	for want, states := range map[string][]capture.Status{
-		"ok": of("ended", "ok"), "ended": of("ended", "ended"), "degraded": of("ok", "degraded", "ended"),
-		"failed": of("degraded", "failed", "ok", "stopped"),
+func TestNodeHasTheWorstStateOfItsChannels(t *testing.T) {
+	for want, states := range map[string]string{
+		"ok": "ended ok", "ended": "ended stopped", "degraded": "ok degraded ended", "failed": "degraded failed ok stopped",
 	} {
-		if got := Worst(states); got != want {
-			t.Errorf("%s, want %s", got, want)
+		d := capturing()
+		for state := range strings.FieldsSeq(states) {
+			d.Captured = append(d.Captured, capture.Status{State: state})
+		}
+		if got := d.worstState(); got != want {
+			t.Errorf("%s: %s, want %s", states, got, want)
 		}
 	}
 }
 
-func TestPprofOnlyWhenAsked(t *testing.T) {
-	for _, on := range []bool{false, true} {
-		_, url := server(t, Config{Status: always(), Pprof: on})
-		want := map[bool]int{false: 404, true: 200}[on]
+func TestProfilesAreOffByDefault(t *testing.T) {
+	for on, want := range map[bool]int{false: 404, true: 200} {
+		url := serve(t, Config{Pprof: on})
 		for _, path := range []string{"/debug/pprof/", "/debug/pprof/goroutine?debug=1", "/debug/pprof/cmdline"} {
 			if code, _ := get(t, url+path); code != want {
 				t.Errorf("%s: %d, want %d", path, code, want)
@@ -366,15 +379,13 @@ func TestPprofOnlyWhenAsked(t *testing.T) {
 	}
 }
 
-// TestEngineIsSpared: whatever the number of clients, the engine is asked once
-// in MaxAge.
-func TestEngineIsSpared(t *testing.T) {
-	var asked atomic.Int64
-	_, url := server(t, Config{Status: func(context.Context) ([]capture.Status, error) {
-		asked.Add(1)
-		return []capture.Status{sample("x", 0)}, nil
+func TestClientsShareOneStatus(t *testing.T) {
+	var calls atomic.Int64
+	url := serve(t, Config{Describe: func(context.Context) (Document, error) {
+		calls.Add(1)
+		return capturing(sample("x", 0)), nil
 	}})
-	begin := time.Now()
+	began := time.Now()
 	var all sync.WaitGroup
 	for i := range 8 {
 		all.Go(func() {
@@ -386,63 +397,49 @@ func TestEngineIsSpared(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if most := int64(time.Since(begin)/MaxAge) + 1; asked.Load() > most {
-		t.Errorf("the engine was asked %d times in %v", asked.Load(), time.Since(begin))
+	if most := int64(time.Since(began)/maxAge) + 1; calls.Load() > most {
+		t.Errorf("the node was described %d times in %v", calls.Load(), time.Since(began))
 	}
 }
 
-// TestBusyConnections: where one more connection comes, the oldest that only
-// waits is closed, and none whose request is being answered; where all are, the
-// new one is.
-func TestBusyConnections(t *testing.T) {
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+func TestNewConnectionReplacesOnlyAnIdleOne(t *testing.T) {
+	conns := &connections{busy: map[net.Conn]bool{}}
+	open := func(busy bool) net.Conn {
+		c, _ := net.Pipe()
+		conns.track(c, http.StateNew)
+		conns.busy[c] = busy
+		return c
 	}
-	defer inner.Close()
-	l := &limited{Listener: inner, max: 2}
-	pair := func() (client, server net.Conn) {
-		client, server = net.Pipe()
-		t.Cleanup(func() { client.Close() })
-		return client, l.admit(server)
+	closed := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
+	oldest, idle := open(true), open(false)
+	for range maxConns - 1 {
+		open(true)
 	}
-	closed := func(c net.Conn) bool {
-		_ = c.SetReadDeadline(time.Now().Add(time.Millisecond))
-		_, err := c.Read(make([]byte, 1))
-		return errors.Is(err, io.EOF)
+	if closed(oldest) || !closed(idle) {
+		t.Error("the oldest idle connection was not the one closed")
 	}
-	ca, a := pair()
-	cb, b := pair()
-	a.(*limitedConn).set(true)
-	cc, c := pair()
-	if closed(ca) || !closed(cb) || closed(cc) {
-		t.Error("not the oldest that waits was closed")
+	if !closed(open(false)) {
+		t.Error("a connection was accepted while all others were busy")
 	}
-	c.(*limitedConn).set(true)
-	if _, d := pair(); d != nil {
-		t.Error("one was admitted beside two that are busy")
-	}
-	b.Close() // it is no longer one of them
-	a.Close()
-	if _, d := pair(); d == nil {
-		t.Error("a connection that was closed still counts")
+	conns.track(oldest, http.StateClosed)
+	if closed(open(false)) {
+		t.Error("a closed connection still counts")
 	}
 }
 
-// TestEngineThatHangs: who asks is answered that it does, and nobody waits for
-// longer than he likes.
-func TestEngineThatHangs(t *testing.T) {
-	s := New(Config{Status: func(ctx context.Context) ([]capture.Status, error) {
+func TestHangingChannelGives503(t *testing.T) {
+	a, _ := recorded(t)
+	h := Handler(t.Context(), Config{Archive: a, Describe: func(ctx context.Context) (Document, error) {
 		<-ctx.Done()
-		return nil, ctx.Err()
+		return Document{}, ctx.Err()
 	}})
 	var all sync.WaitGroup
 	for range 10 {
 		all.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			w := httptest.NewRecorder()
-			s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/status", nil))
+			h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "/status", nil))
 			if w.Code != 503 {
 				t.Errorf("%d %s", w.Code, w.Body)
 			}
@@ -451,10 +448,8 @@ func TestEngineThatHangs(t *testing.T) {
 	all.Wait()
 }
 
-// TestHostileClients: connections that say nothing, or too much, keep nobody
-// else out, and none is served that should not be.
-func TestHostileClients(t *testing.T) {
-	_, url := server(t, Config{Status: always(sample("x", 0))})
+func TestSilentClientsLockNobodyOut(t *testing.T) {
+	url := serve(t, Config{Describe: always(capturing())})
 	addr := strings.TrimPrefix(url, "http://")
 	for i := range 3 * maxConns {
 		c, err := net.Dial("tcp", addr)
@@ -474,7 +469,7 @@ func TestHostileClients(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	go fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: x\r\nX-Long: %s\r\n\r\n", strings.Repeat("x", 1<<20)) // cut off on the way
+	go fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: x\r\nX-Long: %s\r\n\r\n", strings.Repeat("x", 1<<20)) // The server stops reading.
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err == nil && resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("a header of 1 MB: %s", resp.Status)

@@ -1,12 +1,13 @@
 package httpd
 
 import (
+	"cmp"
+	"maps"
 	"net/http"
 	"reflect"
 	"runtime"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -14,232 +15,240 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
-// metrics answers /metrics in a form that Prometheus reads. It is the status,
-// said otherwise: the same snapshot, under other names.
-func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
-	d, err := s.document(r.Context())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	reg := prometheus.NewRegistry()
-	reg.MustRegister(snapshot{d}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if dropped := s.cfg.LogDropped; dropped != nil {
-		opts := prometheus.CounterOpts{Name: "moldtape_log_dropped_total", Help: "Log lines that were dropped because stderr was full or closed."}
-		reg.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(dropped()) }))
-	}
-	promhttp.HandlerFor(reg, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+const (
+	// maxClientMetrics keeps forged source addresses from flooding the metrics database.
+	maxClientMetrics = 20
+	nanosPerSecond   = 1e9
+
+	upHelp = "1 if the channel is neither degraded nor failed."
+)
+
+func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector{d, s.LogDropped()}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
-// snapshot is an answer as a Collector.
-type snapshot struct{ d answer }
-
-// Describe says nothing: what there is depends on the node.
-func (snapshot) Describe(chan<- *prometheus.Desc) {}
-
-// emit makes the metrics of one set of labels.
-type emit struct {
-	ch     chan<- prometheus.Metric
-	names  []string
-	values []string
+// A collector turns one Document into metrics.
+type collector struct {
+	*Document
+	logDropped uint64
 }
 
-// with is e with more labels, given as name, value, ….
-func (e emit) with(labels ...string) emit {
-	e.names, e.values = append([]string(nil), e.names...), append([]string(nil), e.values...)
-	for i := 0; i < len(labels); i += 2 {
-		e.names, e.values = append(e.names, labels[i]), append(e.values, strings.ToValidUTF8(labels[i+1], "?"))
+// Describe declares no metrics, because they depend on the node.
+func (collector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (d collector) Collect(out chan<- prometheus.Metric) {
+	e := emitter{out, prometheus.Labels{}}
+	e.with("version", d.Version).with("goversion", runtime.Version()).gauge("build_info", "Always 1. The labels name the build.", 1)
+	e.gauge("start_time_seconds", "Unix time at which the node started.", float64(d.Started.UnixNano())/nanosPerSecond)
+	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
+	if d.Role == RoleRetransmit {
+		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}
+	if d.Disk != nil {
+		e.gauge("disk_free_bytes", "Free space on the file system of the archive.", float64(d.Disk.FreeBytes))
+		e.gauge("disk_size_bytes", "Size of the file system of the archive.", float64(d.Disk.SizeBytes))
+	}
+	if d.Requests != nil {
+		e.requests(d.Requests)
+	}
+	if d.Streams != nil {
+		e.streams(d.Streams)
+	}
+	for _, c := range d.Captured {
+		e.with("channel", c.Channel).captured(&c)
+	}
+	for _, c := range d.Served {
+		e.with("channel", c.Channel).served(c)
+	}
+}
+
+func (e emitter) requests(r *retransmit.Report) {
+	e.counter("requests_total", "Retransmission requests received.", r.Requests)
+	e.counter("requests_answered_total", "Requests answered.", r.Answered)
+	e.counter("requests_cold_total", "Answers that waited for the disk or for an upstream server.", r.Cold)
+	e.counter("answer_messages_total", "Messages sent in answers.", r.Messages)
+	e.counter("answer_bytes_total", "UDP payload bytes of answers.", r.Bytes)
+	e.gauge("requests_pending", "Requests that wait for the disk or for an upstream server.", float64(r.Pending))
+	e.counter("requests_wanted_total", "Missing ranges that were requested upstream for a client.", r.Wanted)
+	e.counter("requests_arrived_total", "Requests answered after their missing messages arrived.", r.Arrived)
+	e.gauge("request_clients", "Clients that have their own counters.", float64(r.Clients))
+	for reason, n := range r.Refused {
+		e.with("reason", reason).counter("requests_refused_total", "Requests not answered, by reason.", n)
+	}
+	for _, c := range r.Top[:min(len(r.Top), maxClientMetrics)] {
+		var refused uint64
+		for _, n := range c.Refused {
+			refused += n
+		}
+		e := e.with("client", c.Addr.String()).with("server", c.Server.String())
+		e.counter("client_requests_total", "Requests received from one of the 20 most active clients.", c.Requests)
+		e.counter("client_answered_total", "Requests of the client that were answered.", c.Answered)
+		e.counter("client_answer_bytes_total", "UDP payload bytes sent to the client.", c.Bytes)
+		e.counter("client_refused_total", "Requests of the client that were not answered.", refused)
+	}
+}
+
+func (e emitter) streams(r *retransmit.StreamReport) {
+	for state, n := range r.States {
+		e.with("state", string(state)).gauge("stream_readers", "Readers of recovery streams, by state.", float64(n))
+	}
+	var lag, queued float64
+	for _, reader := range r.List {
+		lag, queued = max(lag, float64(reader.Lag)), queued+float64(reader.Queued)
+	}
+	e.gauge("stream_lag_messages", "Messages between the slowest reader and the head.", lag)
+	e.gauge("stream_queued_bytes", "Bytes sent to readers and not yet acknowledged.", queued)
+	e.gauge("stream_waiting", "Readers that wait for the disk.", float64(r.Waiting))
+	e.gauge("stream_cache_bytes", "Memory of the cache that the readers share.", float64(r.CacheBytes))
+	e.counter("stream_chunks_total", "Chunks of messages sent to readers.", r.Chunks)
+	e.counter("stream_chunks_encoded_total", "Times that a shared chunk was begun or extended.", r.ChunksEncoded)
+	e.counter("stream_reads_total", "Disk reads for recovery streams.", r.Reads)
+	e.counter("stream_connections_total", "Connections of readers.", r.Connections)
+	e.counter("stream_messages_total", "Messages sent to readers.", r.Messages)
+	e.counter("stream_bytes_total", "Bytes sent to readers, including framing and snapshots.", r.Bytes)
+	for how, n := range r.Ended {
+		e.with("how", how).counter("stream_ended_total", "Connections that have ended, by cause.", n)
+	}
+}
+
+func (e emitter) captured(c *capture.Status) {
+	e.counters("", c.Counters)
+	for field, n := range reflect.ValueOf(c.Verdicts).Fields() {
+		e.with("verdict", field.Tag.Get("json")).counter("verdicts_total", "Received messages by outcome. For wrong_session, it counts packets.", n.Uint())
+	}
+	e.flag("up", upHelp, c.State != capture.StateDegraded && c.State != capture.StateFailed)
+	for _, d := range c.Degraded {
+		e := e.with("reason", d.Reason)
+		e.flag("degraded", "1 while the channel is degraded for this reason.", d.Now)
+		e.counter("degradations_total", "Times that the channel became degraded.", d.Times)
+		e.emit("degraded_seconds_total", "Time for which the channel was degraded.", prometheus.CounterValue, d.Seconds)
+	}
+	open := cmp.Or(c.Open, new(capture.OpenGaps))
+	e.gauge("open_gaps", "Gaps that are being repaired.", float64(open.Gaps))
+	e.gauge("open_gap_messages", "Messages missing in open gaps.", float64(open.Messages))
+	var recovering float64
+	for _, r := range c.Recovering {
+		recovering += float64(r.LastSeq - r.FirstSeq + 1)
+	}
+	e.gauge("recovering_messages", "Messages that recovery streams have yet to deliver.", recovering)
+	e.histogram("repair_seconds", "Time from the start of a gap until it was filled.", &c.Measured.Repair, buckets{17, 36, nanosPerSecond})
+	e.flag("storage_up", "1 if received messages can be stored.", !c.Storage.Failing())
+	e.gauge("storage_waiting_bytes", "Bytes of all channels that wait to be written to the journal.", float64(c.Storage.WaitingBytes))
+	e.gauge("storage_unsealed_journals", "Finished journals that wait to be sealed.", float64(c.Storage.Unsealed))
+	for i, l := range c.Lines {
+		e.with("line", l.Line).line(l, &c.Measured.Lines[i].Skew, &c.Measured.Lines[i].Disorder)
+	}
+	for _, s := range c.Sockets {
+		e := e.with("socket", s.Addr).with("line", s.Line)
+		e.counter("socket_received_total", "Packets received by the socket.", s.Received)
+		e.counter("socket_queue_dropped_total", "Packets dropped because the queue behind the socket was full.", s.QueueDropped)
+		e.counter("socket_kernel_dropped_total", "Packets dropped because the receive buffer was full.", s.KernelDropped)
+	}
+	for _, s := range c.Sessions {
+		if s.Timing != nil { // A closed session no longer changes.
+			e.with("session", s.Session.String()).with("take", strconv.Itoa(s.Take)).session(s)
+		}
+	}
+}
+
+func (e emitter) line(l capture.LineStatus, skew, disorder *hist.Histogram) {
+	e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
+	if l.LastPacket != nil {
+		e.gauge("line_last_packet_seconds", "Unix time of the newest packet of the line.", float64(l.LastPacket.UnixNano())/nanosPerSecond)
+	}
+	e.counters("line_", l.LineCounters)
+	e.gauge("line_missing", "Messages that the line skipped within the last second.", float64(l.Missing))
+	e.histogram("line_skew_seconds", "Delay of packets that arrived on another line first.", skew, buckets{8, 30, nanosPerSecond})
+	e.histogram("line_disorder_messages", "Distance of a late packet from the newest message of its line.", disorder, buckets{1, 20, 1})
+}
+
+func (e emitter) session(s capture.SessionStatus) {
+	e.watermarks(retransmit.ServedSession{FirstSeq: s.FirstSeq, NextSeq: s.NextSeq, DurableSeq: s.DurableSeq, HeadSeq: s.HeadSeq, Segments: s.Segments, Holes: s.Holes})
+	e.gauge("watermark_lag_messages", "Messages between the durable watermark and the head.", float64(s.Lag))
+	e.gauge("watermark_lag_seconds", "Age of the oldest message above the durable watermark.", s.LagSeconds)
+	e.gauge("settle_seconds", "Time until a skipped message is requested.", s.Timing.Settle)
+	e.gauge("round_trip_seconds", "Smoothed round-trip time of requests, or 0 if unknown.", s.Timing.RoundTrip)
+}
+
+func (e emitter) served(c retransmit.ServedChannel) {
+	e.flag("up", upHelp, c.State == retransmit.ServedOK)
+	e.gauge("served_sessions", "Sessions of the channel that are served.", float64(len(c.Sessions)))
+	for _, s := range c.Sessions {
+		if s.State == store.Live { // An archive may hold thousands of other sessions.
+			e.with("session", s.Session).with("take", strconv.Itoa(s.Take)).watermarks(s)
+		}
+	}
+}
+
+func (e emitter) watermarks(s retransmit.ServedSession) {
+	e.gauge("session_first_seq", "First sequence number of the recording.", float64(s.FirstSeq))
+	e.gauge("session_next_seq", "First sequence number that is not stored.", float64(s.NextSeq))
+	e.gauge("session_durable_seq", "Every message below this number is on disk or recorded as lost.", float64(s.DurableSeq))
+	e.gauge("session_head_seq", "One past the highest stored sequence number.", float64(s.HeadSeq))
+	e.gauge("session_segments", "Sealed segments of the recording.", float64(s.Segments))
+	e.gauge("session_holes", "Missing ranges of the recording, including open gaps.", float64(s.Holes))
+}
+
+// An emitter sends metrics with one set of labels.
+type emitter struct {
+	out    chan<- prometheus.Metric
+	labels prometheus.Labels
+}
+
+// with returns an emitter with one more label.
+func (e emitter) with(name, value string) emitter {
+	e.labels = maps.Clone(e.labels)
+	e.labels[name] = strings.ToValidUTF8(value, "?")
 	return e
 }
 
-func (e emit) desc(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc("moldtape_"+name, help, e.names, nil)
+func (e emitter) desc(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc("moldtape_"+name, help, nil, e.labels)
 }
 
-func (e emit) counter(name, help string, v float64) {
-	e.ch <- prometheus.MustNewConstMetric(e.desc(name, help), prometheus.CounterValue, v, e.values...)
+func (e emitter) emit(name, help string, kind prometheus.ValueType, v float64) {
+	e.out <- prometheus.MustNewConstMetric(e.desc(name, help), kind, v)
 }
 
-func (e emit) gauge(name, help string, v float64) {
-	e.ch <- prometheus.MustNewConstMetric(e.desc(name, help), prometheus.GaugeValue, v, e.values...)
+func (e emitter) counter(name, help string, n uint64) {
+	e.emit(name, help, prometheus.CounterValue, float64(n))
 }
 
-func (e emit) flag(name, help string, v bool) {
-	n := 0.0
-	if v {
-		n = 1
-	}
-	e.gauge(name, help, n)
-}
-
-// histogram gives h with a bucket for each power of two from 2^from to 2^to;
-// so many of h's values are one of the unit.
-func (e emit) histogram(name, help string, h *hist.Histogram, from, to int, unit float64) {
-	buckets := make(map[float64]uint64, to-from+1)
-	h.Octaves(from, to+1, func(top int64, n uint64) { buckets[float64(top)/unit] = n })
-	e.ch <- prometheus.MustNewConstHistogram(e.desc(name, help), h.Count(), float64(h.Sum())/unit, buckets, e.values...)
-}
-
-const perSecond = 1e9 // ns
-
-// Collect gives the metrics.
-func (s snapshot) Collect(ch chan<- prometheus.Metric) {
-	e := emit{ch: ch}
-	e.with("version", s.d.Version, "goversion", runtime.Version()).gauge("build_info", "What was built; always 1.", 1)
-	e.gauge("start_time_seconds", "When the node began, in seconds since 1970.", sinceEpoch(s.d.Started))
-	if s.d.Role == RoleRetransmit {
-		e.flag("archive_up", "Whether the archive as a whole can be read.", s.d.Error == "")
-	}
-	if k := s.d.Disk; k != nil {
-		e.gauge("disk_free_bytes", "Room on the archive's disk.", float64(k.FreeBytes))
-		e.gauge("disk_size_bytes", "Size of the archive's disk.", float64(k.SizeBytes))
-	}
-	if q := s.d.Requests; q != nil {
-		q.collect(e)
-		collectClients(e, q.Top)
-	}
-	if k := s.d.Streams; k != nil {
-		k.collect(e)
-	}
-	for i := range s.d.captured {
-		c := &s.d.captured[i]
-		channel(e.with("channel", c.Channel), c)
-	}
-	for i := range s.d.served {
-		c := &s.d.served[i]
-		c.collect(e.with("channel", c.Channel))
-	}
-}
-
-func sinceEpoch(t time.Time) float64 { return float64(t.UnixNano()) / perSecond }
-
-func (q *Requests) collect(e emit) {
-	e.counter("requests_total", "Requests received.", float64(q.Received))
-	e.counter("requests_answered_total", "Requests answered.", float64(q.Answered))
-	e.counter("requests_cold_total", "Requests answered from the disk.", float64(q.Cold))
-	e.counter("answer_messages_total", "Messages in answers.", float64(q.Messages))
-	e.counter("answer_bytes_total", "Bytes of answers.", float64(q.Bytes))
-	e.gauge("requests_pending", "Requests that wait for the disk.", float64(q.Pending))
-	e.counter("requests_wanted_total", "Ranges that were lacking and asked for upstream.", float64(q.Wanted))
-	e.counter("requests_arrived_total", "Requests that waited for what was asked for upstream, and were answered.", float64(q.Arrived))
-	e.gauge("request_clients", "Clients that are remembered.", float64(q.Clients))
-	for reason, n := range q.Refused {
-		e.with("reason", reason).counter("requests_refused_total", "Requests without an answer, by reason.", float64(n))
-	}
-}
-
-func (k *Streams) collect(e emit) {
-	for state, n := range k.States {
-		e.with("state", state).gauge("stream_readers", "Readers of recovery streams, by what they do.", float64(n))
-	}
-	var lag, queued float64
-	for _, r := range k.List {
-		lag, queued = max(lag, float64(r.Lag)), queued+float64(r.Queued)
-	}
-	e.gauge("stream_lag_messages", "How far behind the head the last of them is.", lag)
-	e.gauge("stream_queued_bytes", "Bytes written to them that they have not taken.", queued)
-	e.gauge("stream_waiting", "Reads for them that wait in line for the archive.", float64(k.Waiting))
-	e.gauge("stream_cache_bytes", "Bytes of the streams kept in memory.", float64(k.CacheBytes))
-	e.counter("stream_chunks_total", "Pieces of the streams sent.", float64(k.Chunks))
-	e.counter("stream_chunks_encoded_total", "Pieces made, for all readers together.", float64(k.Encoded))
-	e.counter("stream_reads_total", "Of these, those read from disk.", float64(k.Reads))
-	e.counter("stream_connections_total", "Connections of readers.", float64(k.Connections))
-	e.counter("stream_messages_total", "Messages sent to them.", float64(k.Messages))
-	e.counter("stream_bytes_total", "Bytes of these, framing included.", float64(k.Bytes))
-	for how, n := range k.Ended {
-		e.with("how", how).counter("stream_ended_total", "Connections that ended, by how.", float64(n))
-	}
-}
-
-func channel(e emit, c *capture.Status) {
-	counters(e, reflect.ValueOf(c.Counters))
-	for name, n := range fields(reflect.ValueOf(c.Verdicts)) {
-		e.with("verdict", name).counter("verdicts_total", "Messages by what became of them; of wrong_session, datagrams.", float64(n))
-	}
-	e.flag("up", "Whether the channel is ok, or has ended.", severity(c.State) < 2)
-	for _, d := range c.Degraded {
-		r := e.with("reason", d.Reason)
-		r.flag("degraded", "Whether the channel is degraded now, by reason.", d.Now)
-		r.counter("degradations_total", "How often it was.", float64(d.Times))
-		r.counter("degraded_seconds_total", "For how long it was.", d.Seconds)
-	}
-	var open capture.OpenGaps
-	if c.Open != nil {
-		open = *c.Open
-	}
-	e.gauge("open_gaps", "Gaps that are asked or waited for.", float64(open.Gaps))
-	e.gauge("open_gap_messages", "Messages missing in them.", float64(open.Messages))
-	left := uint64(0)
-	for _, r := range c.Recovering {
-		left += uint64(r.LastSeq - r.FirstSeq + 1)
-	}
-	e.gauge("recovering_messages", "Messages that are being fetched from recovery streams.", float64(left))
-	e.flag("storage_up", "Whether what is received is stored.", !c.Storage.Failing())
-	e.gauge("storage_waiting_bytes", "Bytes of all channels that wait to be written to the journal.", float64(c.Storage.WaitingBytes))
-	e.gauge("storage_unsealed_journals", "Finished journals of the archive that wait to be sealed.", float64(c.Storage.Unsealed))
-	for i := range c.Lines {
-		line(e.with("line", c.Lines[i].Line), c, i)
-	}
-	e.histogram("repair_seconds", "How long gaps that were recovered had been missing.", &c.Measured.Repair, 17, 36, perSecond)
-	for _, k := range c.Sockets {
-		x := e.with("socket", k.Addr, "line", k.Line)
-		x.counter("socket_received_total", "Datagrams received.", float64(k.Received))
-		x.counter("socket_queue_dropped_total", "Datagrams for which the ring had no room.", float64(k.QueueDropped))
-		x.counter("socket_kernel_dropped_total", "Datagrams for which the socket's buffer had no room.", float64(k.KernelDropped))
-	}
-	for _, x := range c.Sessions {
-		if x.Timing == nil {
-			continue // closed
-		}
-		session(e.with("session", x.Session.String(), "take", strconv.Itoa(x.Take)), &x)
-	}
-}
-
-// counters are named as everywhere.
-func counters(e emit, v reflect.Value) {
-	for name, n := range fields(v) {
-		e.counter(name+"_total", "See the reference: "+name+".", float64(n))
-	}
-}
-
-// fields are the numbers of a struct, by their names in JSON.
-func fields(v reflect.Value) map[string]uint64 {
-	out := map[string]uint64{}
+// counters sends the fields of a struct that have a help tag, under their names in JSON.
+func (e emitter) counters(prefix string, counters any) {
+	v := reflect.ValueOf(counters)
 	for _, f := range reflect.VisibleFields(v.Type()) {
-		if name := f.Tag.Get("json"); name != "-" && !f.Anonymous {
-			out[name] = v.FieldByIndex(f.Index).Uint()
+		if help := f.Tag.Get("help"); help != "" {
+			e.counter(prefix+f.Tag.Get("json")+"_total", help, v.FieldByIndex(f.Index).Uint())
 		}
 	}
-	return out
 }
 
-func line(e emit, c *capture.Status, i int) {
-	l, m := &c.Lines[i], &c.Measured.Lines[i]
-	e.flag("line_up", "Whether the line was heard within three heartbeats.", l.State == capture.LineLive)
-	if l.LastPacket != nil {
-		e.gauge("line_last_packet_seconds", "When its last packet arrived, in seconds since 1970.", sinceEpoch(*l.LastPacket))
+func (e emitter) gauge(name, help string, v float64) { e.emit(name, help, prometheus.GaugeValue, v) }
+
+func (e emitter) flag(name, help string, on bool) {
+	if on {
+		e.gauge(name, help, 1)
+	} else {
+		e.gauge(name, help, 0)
 	}
-	e.counter("line_packets_total", "Packets of the line.", float64(l.Packets))
-	e.counter("line_heartbeats_total", "Of these, without messages.", float64(l.Heartbeats))
-	e.counter("line_messages_total", "Messages of the line.", float64(l.Messages))
-	e.counter("line_bytes_total", "Their payload.", float64(l.Bytes))
-	e.counter("line_taken_total", "Messages that nobody had brought before.", float64(l.Taken))
-	e.counter("line_repeated_total", "Messages that the line had brought before.", float64(l.Repeated))
-	e.counter("line_lost_total", "Messages that the line did not bring.", float64(l.Lost))
-	e.gauge("line_missing", "Messages that it may still bring.", float64(l.Missing))
-	e.counter("line_compared_total", "Packets compared with another line's.", float64(l.Compared))
-	e.counter("line_first_total", "Of these, those that came first.", float64(l.First))
-	e.histogram("line_skew_seconds", "How much later than another line's the others came.", &m.Skew, 8, 30, perSecond)
-	e.histogram("line_disorder_messages", "How far behind its newest message the line brought what it had gone past.", &m.Disorder, 1, 20, 1)
 }
 
-func session(e emit, x *capture.SessionStatus) {
-	watermarks(e, x.FirstSeq, x.NextSeq, x.DurableSeq, x.HeadSeq, x.Segments, x.Holes)
-	e.gauge("watermark_lag_messages", "head - durable.", float64(x.Lag))
-	e.gauge("watermark_lag_seconds", "For how long something is held that is not durable, or lies beyond a hole.", x.LagSeconds)
-	e.gauge("settle_seconds", "How long something missing may be mere disorder.", x.Timing.Settle)
-	e.gauge("round_trip_seconds", "Of requests, smoothed; 0: not known.", x.Timing.RoundTrip)
+// buckets are the powers of two from 2^from to 2^to, divided by unit.
+type buckets struct {
+	from, to int
+	unit     float64
+}
+
+func (e emitter) histogram(name, help string, h *hist.Histogram, b buckets) {
+	counts := map[float64]uint64{}
+	h.Octaves(b.from, b.to+1, func(top int64, n uint64) { counts[float64(top)/b.unit] = n })
+	e.out <- prometheus.MustNewConstHistogram(e.desc(name, help), h.Count(), float64(h.Sum())/b.unit, counts)
 }

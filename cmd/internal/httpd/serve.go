@@ -2,49 +2,117 @@ package httpd
 
 import (
 	"context"
-	"errors"
+	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 )
 
-// newServer has the limits of whatever moldtape serves over HTTP.
-func newServer(h http.Handler, log *slog.Logger) *http.Server {
-	return &http.Server{
-		Handler: marked(h), ConnContext: connContext,
-		ReadTimeout: readTime, WriteTimeout: writeTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeader,
+const (
+	maxConns     = 64
+	maxHeader    = 16 << 10
+	readTimeout  = 5 * time.Second
+	writeTimeout = 20 * time.Second
+	idleTimeout  = time.Minute
+	stopTimeout  = 500 * time.Millisecond
+)
+
+// Serve serves h on l with bounded connections, headers and times. When ctx is
+// done, it waits up to half a second for running requests and returns nil.
+func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
+	conns := &connections{busy: map[net.Conn]bool{}}
+	s := &http.Server{
+		Handler: conns.markBusy(h), ConnState: conns.track,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
-}
-
-// lastAnswers is how long an answer under way may take once Serve is to end.
-const lastAnswers = 500 * time.Millisecond
-
-// Serve serves h on l, within the limits of a node's server, until ctx is done,
-// which is no error. Answers under way are still given.
-func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
-	s := newServer(h, log)
-	done := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() {
-		defer close(done)
-		last, cancel := context.WithTimeout(context.Background(), lastAnswers)
-		defer cancel()
-		if s.Shutdown(last) != nil {
-			s.Close()
-		}
-	})
-	err := serve(context.Background(), s, l)
-	if !stop() {
-		<-done
-	}
-	return err
-}
-
-func serve(ctx context.Context, s *http.Server, l net.Listener) error {
-	defer context.AfterFunc(ctx, func() { s.Close() })()
-	if err := s.Serve(&limited{Listener: l, max: maxConns}); !errors.Is(err, http.ErrServerClosed) {
+	defer s.Close()
+	failed := make(chan error, 1)
+	go func() { failed <- s.Serve(l) }()
+	select {
+	case err := <-failed:
 		return err
+	case <-ctx.Done():
 	}
+	stopping, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	_ = s.Shutdown(stopping) // Close ends the requests that remain.
+	<-failed
 	return nil
+}
+
+// connections limits the open connections to maxConns. A new one replaces the
+// oldest one without a running request, so silent clients lock nobody out.
+type connections struct {
+	mu   sync.Mutex
+	open []net.Conn // oldest first
+	busy map[net.Conn]bool
+}
+
+type connKey struct{}
+
+func (cs *connections) track(c net.Conn, state http.ConnState) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	switch state {
+	case http.StateNew:
+		if cs.open = append(cs.open, c); len(cs.open) > maxConns {
+			// If all others are busy, this finds the new connection.
+			i := slices.IndexFunc(cs.open, func(c net.Conn) bool { return !cs.busy[c] })
+			cs.open[i].Close()
+			cs.open = slices.Delete(cs.open, i, i+1)
+		}
+	case http.StateClosed, http.StateHijacked:
+		cs.open = slices.DeleteFunc(cs.open, func(other net.Conn) bool { return other == c })
+		delete(cs.busy, c)
+	}
+}
+
+// markBusy does not rely on http.StateActive, which includes a client that sends half a header.
+func (cs *connections) markBusy(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		set := func(busy bool) {
+			cs.mu.Lock()
+			defer cs.mu.Unlock()
+			cs.busy[r.Context().Value(connKey{}).(net.Conn)] = busy
+		}
+		set(true)
+		defer set(false)
+		h.ServeHTTP(w, r)
+	})
+}
+
+// RefuseOtherSites answers 403 if a web page of another site tries to change something.
+//
+// A site can also make its own name resolve to this host. A browser must therefore
+// use an IP address, localhost, or the host in addr. Other clients send no Origin.
+func RefuseOtherSites(addr string, h http.Handler) http.Handler {
+	hostOf := func(addr string) string {
+		return strings.ToLower(strings.TrimSuffix((&url.URL{Host: addr}).Hostname(), "."))
+	}
+	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		host := hostOf(r.Host)
+		_, err := netip.ParseAddr(host)
+		trusted := err == nil || host == "localhost" || host == hostOf(addr)
+		if !trusted && r.Header.Get("Origin") != "" && r.Method != http.MethodGet && r.Method != http.MethodHead {
+			http.Error(w, fmt.Sprintf("the host name %q may belong to another site; use an IP address, localhost or the name in --http", host), http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	}))
+}
+
+// WriteJSON answers with v as one line.
+func WriteJSON(w http.ResponseWriter, code int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(v) // It fails if the client has left.
 }

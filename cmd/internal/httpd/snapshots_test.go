@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// recorded is an archive that holds messages 1 to 9 of c/S.
+// recorded returns an archive that holds messages 1 to 9 of c/S.
 func recorded(t *testing.T) (*store.Archive, store.Ref) {
 	t.Helper()
 	a, err := store.OpenWriter(filepath.Join(t.TempDir(), "a"), store.Options{})
@@ -42,27 +41,10 @@ func recorded(t *testing.T) (*store.Archive, store.Ref) {
 	return a, w.Ref()
 }
 
-func do(t *testing.T, method, url string, body io.Reader) (*http.Response, string) {
-	t.Helper()
-	r, err := http.NewRequest(method, url, body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	b, _ := io.ReadAll(resp.Body)
-	return resp, string(b)
-}
-
-// A snapshot that is put is got, and listed; what cannot be is told by a status
-// and a reason; nothing is taken where none is to be.
-func TestSnapshotsOverHTTP(t *testing.T) {
+func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 	a, ref := recorded(t)
-	_, url := server(t, Config{Status: always(), Snapshots: &Snapshots{Archive: a, Max: 1 << 20}})
-	_, closed := server(t, Config{Status: always(), Snapshots: &Snapshots{Archive: a}})
+	url := serve(t, Config{Archive: a, SnapshotMax: 1 << 20})
+	closed := serve(t, Config{Archive: a})
 	at := url + "/snapshots/c/S"
 	state := bytes.Repeat([]byte("state"), 100_000)
 	resp, text := do(t, "PUT", at+"?seq=7", bytes.NewReader(state))
@@ -79,10 +61,10 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 		{"PUT", at + "?seq=3", "other", 409, "another snapshot"},
 		{"PUT", at, "x", 400, "want a sequence"},
 		{"PUT", at + "?seq=0", "x", 400, "want a sequence"},
-		{"PUT", at + "?seq=8", strings.Repeat("x", 1<<20+1), 413, "1048576 at most"},
+		{"PUT", at + "?seq=8", strings.Repeat("x", 1<<20+1), 413, "snapshot_max is 1048576"},
 		{"PUT", url + "/snapshots/c/T?seq=8", "x", 404, "no such session"},
 		{"PUT", url + "/snapshots/c/..%2f..%2fetc?seq=8", "x", 404, "no such session"},
-		{"PUT", closed + "/snapshots/c/S?seq=8", "x", 403, "--snapshot-max"},
+		{"PUT", closed + "/snapshots/c/S?seq=8", "x", 403, "snapshot_max"},
 		{"GET", at + "?seq=6", "", 200, "old"},
 		{"GET", at + "?seq=2", "", 404, "no snapshot at or before 2"},
 		{"GET", at + "?seq=x", "", 400, "want a sequence"},
@@ -95,11 +77,11 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 			t.Errorf("%s %s: %s %q, want %d %q", c.method, c.url, resp.Status, text, c.code, c.want)
 		}
 	}
-	// One whose length is not told is cut where it is too long.
+	// The limit also applies to a body without Content-Length.
 	if resp, text := do(t, "PUT", at+"?seq=8", io.MultiReader(bytes.NewReader(make([]byte, 1<<20)), strings.NewReader("x"))); resp.StatusCode != 413 {
 		t.Error(resp.Status, text)
 	}
-	// One that breaks off is the client's fault, and not stored.
+	// An incomplete upload is an error of the client, and is not stored.
 	conn, err := net.Dial("tcp", strings.TrimPrefix(url, "http://"))
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +89,7 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 	defer conn.Close()
 	fmt.Fprintf(conn, "PUT /snapshots/c/S?seq=9 HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nstate")
 	_ = conn.(*net.TCPConn).CloseWrite()
-	if b, _ := io.ReadAll(conn); !bytes.HasPrefix(b, []byte("HTTP/1.1 400 ")) || !bytes.Contains(b, []byte("the upload broke off")) {
+	if b, _ := io.ReadAll(conn); !bytes.HasPrefix(b, []byte("HTTP/1.1 400 ")) || !bytes.Contains(b, []byte("the upload is incomplete")) {
 		t.Errorf("%q", b)
 	}
 	resp, text = do(t, "GET", at, nil)
@@ -120,7 +102,7 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 		t.Errorf("%s %v", text, err)
 	}
 
-	// What is damaged behind what was sent is cut short, before it with a reason.
+	// Early damage gives an error. Later damage gives a short body.
 	name := filepath.Join(a.Dir(), "recordings", "c", "S@1", "snapshots", "7")
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -142,11 +124,29 @@ func TestSnapshotsOverHTTP(t *testing.T) {
 	}
 }
 
-// Uploads that get nowhere hold a place each, no more, and leave nothing; there
-// is one again when they go.
-func TestSnapshotUploadsAreFew(t *testing.T) {
+func TestUploadsFromOtherSitesAreRefused(t *testing.T) {
+	url := serve(t, Config{Addr: "tape.example:80", SnapshotMax: 100})
+	for _, c := range []struct {
+		host, origin string
+		code         int
+	}{
+		{"127.0.0.1", "http://evil.example", 403},
+		{"evil.example", "http://evil.example", 403}, // Its name resolves to this host.
+		{"tape.example:80", "http://tape.example:80", 200},
+		{"localhost:80", "http://localhost:80", 200},
+		{"[::1]:80", "http://[::1]:80", 200},
+		{"alias.example", "", 200}, // This client is no browser.
+	} {
+		resp, text := do(t, "PUT", url+"/snapshots/c/S?seq=3", strings.NewReader("x"), "Host", c.host, "Origin", c.origin)
+		if resp.StatusCode != c.code {
+			t.Errorf("%+v: %s %s", c, resp.Status, text)
+		}
+	}
+}
+
+func TestStalledUploadsAreBoundedAndLeaveNothing(t *testing.T) {
 	a, _ := recorded(t)
-	_, url := server(t, Config{Status: always(), Snapshots: &Snapshots{Archive: a, Max: 1 << 30, patience: time.Hour}})
+	url := serve(t, Config{Archive: a, SnapshotMax: 1 << 30, uploadSlack: time.Hour})
 	dir := filepath.Join(a.Dir(), "recordings", "c", "S@1", "snapshots")
 	var conns []net.Conn
 	for i := range maxUploads {
@@ -176,7 +176,7 @@ func eventually(t *testing.T, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(5 * time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("not in time")
+			t.Fatal("the condition never became true")
 		}
 	}
 }

@@ -88,9 +88,7 @@ func (n *Capture) prepare() (err error) {
 	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
 	}
-	return n.serveHTTP(httpd.Config{
-		Status: n.status, Pprof: c.Pprof, Snapshots: &httpd.Snapshots{Archive: n.Archive, Max: int64(c.SnapshotMax)},
-	})
+	return n.serveHTTP(n.describe, httpd.Config{Pprof: c.Pprof, SnapshotMax: int64(c.SnapshotMax)})
 }
 
 // serveChannel binds the addresses that serve only this channel.
@@ -106,11 +104,13 @@ func (n *Capture) serveChannel(channel config.Channel) error {
 	return errors.Join(requestErr, streamErr)
 }
 
-func (n *Capture) status(ctx context.Context) ([]capture.Status, error) {
+func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	if n.stopping.Load() {
-		return nil, errors.New("the node is stopping")
+		return d, errors.New("the node is stopping")
 	}
-	return n.channels.Status(ctx)
+	d.Role = httpd.RoleCapture
+	d.Captured, err = n.channels.Status(ctx)
+	return d, err
 }
 
 // Run records until ctx is done or every channel has ended. It then stops the

@@ -32,8 +32,8 @@ type node struct {
 
 	channels capture.Channels // empty if the node only serves
 	follower *retransmit.Follower
-	requests []*retransmit.Server
-	streams  []*retransmit.StreamServer
+	requests retransmit.Servers
+	streams  retransmit.StreamServers
 	tasks    []func(context.Context) error
 }
 
@@ -118,8 +118,9 @@ func (n *node) serveStreams(addr config.Address, channels []string) (string, err
 	return server.Addr().String(), nil
 }
 
-// serveHTTP adds the servers of the node to cfg and serves it, if --http is set.
-func (n *node) serveHTTP(cfg httpd.Config) error {
+// serveHTTP serves the node, if --http is set. The function describe returns
+// the role and the channels.
+func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error), cfg httpd.Config) error {
 	if n.Config.HTTP == "" {
 		return nil
 	}
@@ -128,46 +129,16 @@ func (n *node) serveHTTP(cfg httpd.Config) error {
 		return err
 	}
 	n.Ready.HTTP = l.Addr().String()
-	cfg.Archive, cfg.Version, cfg.LogDropped, cfg.Log = n.Archive.Dir(), n.Version, n.LogDropped, n.Log
-	if len(n.requests) > 0 {
-		cfg.Requests, cfg.Clients = n.requestStats, n.clients
-	}
-	if len(n.streams) > 0 {
-		cfg.Streams, cfg.Readers = n.streamStats, n.readers
+	cfg.Addr, cfg.Archive, cfg.Version, cfg.LogDropped = string(n.Config.HTTP), n.Archive, n.Version, n.LogDropped
+	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
+		d, err := describe(ctx)
+		d.Requests, d.Streams = n.requests.Report(), n.streams.Report()
+		return d, err
 	}
 	n.addTask(func(ctx context.Context) {
-		if err := httpd.New(cfg).Serve(ctx, l); err != nil {
+		if err := httpd.Serve(ctx, l, httpd.Handler(ctx, cfg), n.Log); err != nil {
 			n.Log.Error("the HTTP server has stopped; the node continues", "err", err)
 		}
 	})
 	return nil
-}
-
-func (n *node) requestStats() (sum retransmit.Stats) {
-	for _, s := range n.requests {
-		sum.Add(s.Stats())
-	}
-	return sum
-}
-
-func (n *node) clients(most int) (list []httpd.Clients) {
-	for _, s := range n.requests {
-		top, forgotten := s.Clients(most)
-		list = append(list, httpd.Clients{Server: s.Addr().String(), Clients: top, Forgotten: forgotten})
-	}
-	return list
-}
-
-func (n *node) streamStats() (sum retransmit.StreamStats) {
-	for _, s := range n.streams {
-		sum.Add(s.Stats())
-	}
-	return sum
-}
-
-func (n *node) readers() (all []retransmit.ReaderInfo) {
-	for _, s := range n.streams {
-		all = append(all, s.Readers()...)
-	}
-	return all
 }

@@ -32,11 +32,11 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 		return nil, err
 	}
 	catalog := retransmit.NewCatalog(archive, channels, n.Log)
-	served := func(context.Context) ([]httpd.Served, string, error) {
-		return httpd.Describe(catalog.Views()), n.follower.Problem(), nil
+	describe := func(context.Context) (httpd.Document, error) {
+		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
 	}
 	n.Log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
-	return n, n.serveHTTP(httpd.Config{Served: served, Snapshots: &httpd.Snapshots{Archive: archive, Channels: channels}})
+	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
 }
 
 // Run serves until ctx is done or a server fails.
@@ -53,7 +53,7 @@ func (n *Server) Run(ctx context.Context) error {
 // Counters returns the totals of the servers by their names in JSON.
 func (n *Server) Counters() map[string]uint64 {
 	totals := map[string]uint64{}
-	for _, c := range n.requestStats().Counters() {
+	for _, c := range n.requests.Stats().Counters() {
 		totals[c.Name] = c.Value
 	}
 	for _, s := range n.requests {

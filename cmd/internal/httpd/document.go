@@ -1,0 +1,79 @@
+package httpd
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// The role of a node is the name of its command.
+const (
+	RoleCapture    = "capture"
+	RoleRetransmit = "retransmit"
+)
+
+// Document is the answer of /status.
+type Document struct {
+	State    string                   `json:"state"`           // the worst state of a channel
+	Error    string                   `json:"error,omitempty"` // why the archive cannot be read
+	Version  string                   `json:"version"`
+	Role     string                   `json:"role"`
+	Started  time.Time                `json:"started"`
+	Time     time.Time                `json:"time"` // of this status
+	Disk     *Disk                    `json:"disk,omitempty"`
+	Requests *retransmit.Report       `json:"requests,omitempty"`
+	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
+
+	// The role selects which of these is "channels" in JSON.
+	Captured []capture.Status           `json:"-"`
+	Served   []retransmit.ServedChannel `json:"-"`
+}
+
+// Disk is the space on the file system of the archive.
+type Disk struct {
+	FreeBytes uint64 `json:"free_bytes"` // available to this user
+	SizeBytes uint64 `json:"size_bytes"`
+}
+
+// jsonForm returns a value that encodes and decodes d with the channels of its role.
+func (d *Document) jsonForm() any {
+	type fields Document // This type lacks the JSON methods.
+	var channels any = &d.Captured
+	if d.Role == RoleRetransmit {
+		channels = &d.Served
+	}
+	return &struct {
+		*fields
+		Channels any `json:"channels"`
+	}{(*fields)(d), channels}
+}
+
+// MarshalJSON implements json.Marshaler.
+func (d Document) MarshalJSON() ([]byte, error) { return json.Marshal(d.jsonForm()) }
+
+// UnmarshalJSON implements json.Unmarshaler. It reads the role first.
+func (d *Document) UnmarshalJSON(b []byte) error {
+	if err := json.Unmarshal(b, &struct{ Role *string }{&d.Role}); err != nil {
+		return err
+	}
+	return json.Unmarshal(b, d.jsonForm())
+}
+
+// worstState returns "ended" for a capture whose channels have all ended or stopped.
+func (d *Document) worstState() string {
+	if d.Error != "" || slices.ContainsFunc(d.Served, func(c retransmit.ServedChannel) bool { return c.State != retransmit.ServedOK }) {
+		return capture.StateDegraded
+	}
+	if d.Role == RoleRetransmit {
+		return capture.StateOK
+	}
+	for _, state := range []string{capture.StateFailed, capture.StateDegraded, capture.StateOK} {
+		if slices.ContainsFunc(d.Captured, func(c capture.Status) bool { return c.State == state }) {
+			return state
+		}
+	}
+	return capture.StateEnded
+}

@@ -1,0 +1,233 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+const maxServedSessions = 10 // of a channel; the newest ones are shown
+
+// Tables selects what Format shows.
+type Tables struct {
+	Zone    term.Zone
+	Clients bool // the clients of the request server, instead of the channels
+	Readers bool // each reader of a recovery stream
+}
+
+// Format returns the tables. They contain no control characters except line ends.
+func (o Tables) Format(d httpd.Document) string {
+	w := new(strings.Builder)
+	switch {
+	case o.Clients:
+		printClients(w, d.Requests, d.Time)
+	case d.Role == httpd.RoleRetransmit:
+		o.printServed(w, d)
+	default:
+		printSessions(w, d.Captured)
+		printLines(w, d.Captured)
+		for _, c := range d.Captured {
+			o.printProblems(w, c)
+		}
+	}
+	if r := d.Streams; r != nil && r.Readers > 0 {
+		fmt.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
+	}
+	if o.Readers {
+		printReaders(w, d.Streams, d.Time)
+	}
+	return plain(w.String())
+}
+
+// plain keeps text from the network from controlling the terminal.
+func plain(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && unicode.IsControl(r) {
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+// printSessions lists the open sessions of each channel, or else its last one.
+func printSessions(w io.Writer, channels []capture.Status) {
+	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLAG\tMSGS/S\tLOST")
+	defer t.Flush()
+	for _, c := range channels {
+		name, state, rate, lost := c.Channel, c.State, term.Comma(int64(c.Rate.Messages+0.5)), term.Comma(c.MessagesLost)
+		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil })
+		if len(c.Sessions) == 0 {
+			t.Row(name, state, "-", "-", "-", "-", "-", "-", rate, lost)
+		} else if len(shown) == 0 {
+			shown = c.Sessions[len(c.Sessions)-1:]
+		}
+		for _, s := range shown {
+			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, term.Seconds(s.LagSeconds), rate, lost)
+			name, state, rate, lost = "", "", "", ""
+		}
+	}
+}
+
+func printLines(w io.Writer, channels []capture.Status) {
+	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tLOST\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX")
+	defer t.Flush()
+	for _, c := range channels {
+		for _, l := range c.Lines {
+			skew := "-\t-\t-"
+			if l.Skew.Count > 0 {
+				skew = fmt.Sprintf("%v\t%v\t%v", term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max))
+			}
+			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew, l.Disorder.Max)
+		}
+	}
+}
+
+func (o Tables) printProblems(w io.Writer, c capture.Status) {
+	if len(c.Reasons) > 0 || len(c.Recovering) > 0 || c.Error != "" {
+		fmt.Fprintln(w)
+	}
+	for _, r := range c.Reasons {
+		if r.Reason == capture.ReasonStorage && c.Storage.Advice != "" {
+			r.Text += "; " + c.Storage.Advice
+		}
+		fmt.Fprintf(w, "%s: %s since %s (%v): %s\n", c.Channel, r.Reason, o.Zone.Time(&r.Since), o.Zone, r.Text)
+		if r.Reason != capture.ReasonGap || c.Open == nil {
+			continue
+		}
+		for _, g := range c.Open.Ranges {
+			fmt.Fprintf(w, "  %s %d..%d, requested %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "time"))
+		}
+		if n := c.Open.Gaps - len(c.Open.Ranges); n > 0 {
+			fmt.Fprintf(w, "  … and %d more\n", n)
+		}
+	}
+	if c.Error != "" {
+		fmt.Fprintf(w, "%s: failed: %s\n", c.Channel, c.Error)
+	}
+	for _, r := range c.Recovering {
+		fmt.Fprintf(w, "%s: fetching %s %d..%d from %s, %s so far\n", c.Channel, r.Session, r.FirstSeq, r.LastSeq, r.Peer, term.Count(r.Messages, "message"))
+	}
+}
+
+func (o Tables) printServed(w io.Writer, d httpd.Document) {
+	faults := ""
+	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"))
+	for _, c := range d.Served {
+		name, state, older := c.Channel, c.State, max(0, len(c.Sessions)-maxServedSessions)
+		for i, s := range c.Sessions {
+			if s.Fault != "" {
+				faults += fmt.Sprintf("%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
+			}
+			if i >= older {
+				t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime))
+				name, state = "", ""
+			}
+		}
+		if older > 0 {
+			t.Row("", "", fmt.Sprintf("and %d older", older))
+		}
+	}
+	t.Flush()
+	if text := strings.TrimSpace(faults + d.Error); text != "" {
+		fmt.Fprintf(w, "\n%s\n", text)
+	}
+	if r := d.Requests; r != nil {
+		fmt.Fprintf(w, "\n%s: %s answered, refused: %s\n", term.Count(r.Requests, "request"), term.Comma(r.Answered), countsText(r.Refused))
+	}
+}
+
+func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
+	switch {
+	case r == nil:
+		fmt.Fprintln(w, "The node has no request server.")
+		return
+	case len(r.Top) == 0:
+		fmt.Fprintln(w, "No request has been received yet.")
+		return
+	}
+	t := term.NewTable(w, "CLIENT\tSERVER\tREQUESTS\tANSWERED\tBYTES\tLAST REQUEST\tLOWEST\tIDLE\tALLOWED\tREFUSED")
+	for _, c := range r.Top {
+		last, lowest, allowed := "-", "-", "now"
+		if c.Session != nil {
+			last, lowest = fmt.Sprintf("%v %d..%d", *c.Session, c.FirstSeq, c.LastSeq), fmt.Sprint(c.LowestSeq)
+		}
+		if !c.Allowed {
+			allowed = "never"
+		} else if c.AgainSeconds > 0 {
+			allowed = "in " + term.Seconds(c.AgainSeconds).String()
+		}
+		t.Row(c.Addr, c.Server, term.Comma(c.Requests), term.Comma(c.Answered), term.Comma(c.Bytes),
+			last, lowest, term.Brief(max(0, now.Sub(c.Last))), allowed, countsText(c.Refused))
+	}
+	t.Flush()
+	if r.Forgotten > 0 {
+		fmt.Fprintf(w, "\nThe counters of %s with few requests were dropped.\n", term.Count(r.Forgotten, "client"))
+	}
+}
+
+func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {
+	switch {
+	case r == nil:
+		fmt.Fprintln(w, "\nThe node serves no recovery streams.")
+		return
+	case len(r.List) == 0:
+		fmt.Fprintln(w, "\nNo reader of a recovery stream is connected.")
+		return
+	}
+	t := term.NewTable(w, "READER\tUSER\tSESSION\tSTATE\tNEXT\tLAG\tQUEUED\tCONNECTED")
+	defer t.Flush()
+	for _, x := range r.List {
+		state := string(x.State)
+		if x.Place > 0 {
+			state += fmt.Sprintf(" (%d)", x.Place)
+		}
+		t.Row(x.Addr, cmp.Or(x.User, "-"), x.Session, state, x.Next, x.Lag, term.Bytes(uint64(max(x.Queued, 0))), now.Sub(x.Since).Round(time.Second))
+	}
+}
+
+// countsText lists the counts above 0, the highest first.
+func countsText[K ~string, N int | uint64](counts map[K]N) string {
+	names := slices.Sorted(maps.Keys(counts))
+	slices.SortStableFunc(names, func(a, b K) int { return cmp.Compare(counts[b], counts[a]) })
+	var parts []string
+	for _, name := range names {
+		if counts[name] > 0 {
+			parts = append(parts, string(name)+" "+term.Comma(counts[name]))
+		}
+	}
+	return cmp.Or(strings.Join(parts, ", "), "-")
+}
+
+// takeName returns SESSION or SESSION@TAKE.
+func takeName(session string, take int) string {
+	if take > 1 {
+		return fmt.Sprintf("%s@%d", session, take)
+	}
+	return session
+}
+
+// FirstText returns the share of compared packets that arrived on this line first.
+func FirstText(l capture.LineStatus) string {
+	if l.Compared == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f%%", 100*float64(l.First)/float64(l.Compared))
+}
+
+// LossText returns the number and the share of messages that a line has lost.
+func LossText(l capture.LineStatus) string {
+	if expected := l.Messages - l.Repeated + l.Lost; l.Lost > 0 && expected > 0 {
+		return fmt.Sprintf("%s (%.3g%%)", term.Comma(l.Lost), 100*float64(l.Lost)/float64(expected))
+	}
+	return term.Comma(l.Lost)
+}

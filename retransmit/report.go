@@ -1,0 +1,162 @@
+package retransmit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+const reportedClients = 100
+
+// Servers are the request servers of one process.
+type Servers []*Server
+
+// Report describes request servers. It is "requests" in /status.
+type Report struct {
+	Stats
+	Refused   map[string]uint64 `json:"refused"`           // by Reason
+	Top       []ClientStatus    `json:"top_clients"`       // the 100 with the most requests, in that order
+	Forgotten uint64            `json:"forgotten_clients"` // whose counters were dropped
+}
+
+// Stats returns the sums of all servers.
+func (servers Servers) Stats() (sum Stats) {
+	for _, s := range servers {
+		sum.Add(s.Stats())
+	}
+	return sum
+}
+
+// Report returns nil if there is no server. Any goroutine may call it.
+func (servers Servers) Report() *Report {
+	if len(servers) == 0 {
+		return nil
+	}
+	r := &Report{Stats: servers.Stats(), Top: []ClientStatus{}}
+	r.Refused = byName[Reason](r.Unanswered[:])
+	for _, s := range servers {
+		top, forgotten := s.Clients(reportedClients)
+		r.Top, r.Forgotten = append(r.Top, top...), r.Forgotten+forgotten
+	}
+	slices.SortStableFunc(r.Top, func(a, b ClientStatus) int { return cmp.Compare(b.Requests, a.Requests) })
+	r.Top = r.Top[:min(len(r.Top), reportedClients)]
+	return r
+}
+
+// StreamServers are the servers of recovery streams of one process.
+type StreamServers []*StreamServer
+
+// StreamReport describes servers of recovery streams. It is "streams" in /status.
+type StreamReport struct {
+	StreamStats
+	States map[ReaderState]int `json:"states"` // counts the readers
+	Ended  map[string]uint64   `json:"ended"`  // connections by StreamEnd
+	List   []ReaderInfo        `json:"list"`   // by server, oldest first
+}
+
+// Report returns nil if there is no server. Any goroutine may call it.
+func (servers StreamServers) Report() *StreamReport {
+	if len(servers) == 0 {
+		return nil
+	}
+	r := &StreamReport{List: []ReaderInfo{}}
+	for _, s := range servers {
+		r.Add(s.Stats())
+		r.List = append(r.List, s.Readers()...)
+	}
+	r.Ended = byName[StreamEnd](r.Ends[:])
+	r.States = map[ReaderState]int{ReaderLogin: 0, ReaderHistory: 0, ReaderWaiting: 0, ReaderGap: 0, ReaderLive: 0}
+	for _, reader := range r.List {
+		r.States[reader.State]++
+	}
+	return r
+}
+
+// byName turns counters that are indexed by K into a map.
+func byName[K Reason | StreamEnd](counters []uint64) map[string]uint64 {
+	named := map[string]uint64{}
+	for i, n := range counters {
+		named[fmt.Sprint(K(i))] = n
+	}
+	return named
+}
+
+// The states of a ServedChannel.
+const (
+	ServedOK       = "ok"
+	ServedDegraded = "degraded" // A session has a Fault.
+)
+
+// ServedChannel describes the recordings of a channel. It is an element of
+// "channels" in the /status of a node that does not capture.
+type ServedChannel struct {
+	Channel  string          `json:"channel"`
+	State    string          `json:"state"`
+	Sessions []ServedSession `json:"sessions"` // ordered by LastTime
+}
+
+// ServedSession is the part of store.Info that concerns the clients of a server.
+type ServedSession struct {
+	Session    string       `json:"session"`
+	Take       int          `json:"take"`
+	State      store.State  `json:"state"`
+	FirstSeq   moldcast.Seq `json:"first_seq"`
+	NextSeq    moldcast.Seq `json:"next_seq"`
+	DurableSeq moldcast.Seq `json:"durable_seq"`
+	HeadSeq    moldcast.Seq `json:"head_seq"`
+	Messages   uint64       `json:"messages"`
+	Holes      int          `json:"holes"`
+	Segments   int          `json:"segments"`
+	LastTime   *time.Time   `json:"last_time"`
+	Fault      string       `json:"fault,omitempty"` // why messages cannot be served
+}
+
+// Report describes the served recordings by channel.
+func (c *Catalog) Report() []ServedChannel {
+	all := []ServedChannel{}
+	for _, v := range c.Views() {
+		i := v.Info()
+		if len(all) == 0 || all[len(all)-1].Channel != i.Channel {
+			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
+		}
+		channel, fault := &all[len(all)-1], cmp.Or(i.Fault, describeDamage(v.Holes()))
+		if fault != "" {
+			channel.State = ServedDegraded
+		}
+		channel.Sessions = append(channel.Sessions, ServedSession{
+			Session: i.Session, Take: i.Take, State: i.State,
+			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
+			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault,
+		})
+	}
+	var never time.Time
+	for _, channel := range all {
+		slices.SortStableFunc(channel.Sessions, func(a, b ServedSession) int {
+			return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never))
+		})
+	}
+	return all
+}
+
+// describeDamage names the damaged ranges. It is empty if there are none.
+func describeDamage(holes []moldcast.Hole) string {
+	const most = 4
+	var ranges []string
+	for _, h := range holes {
+		if h.Reason == moldcast.Damaged {
+			ranges = append(ranges, h.Range.String())
+		}
+	}
+	if len(ranges) == 0 {
+		return ""
+	}
+	if len(ranges) > most {
+		ranges = append(ranges[:most], fmt.Sprintf("and %d more ranges", len(ranges)-most))
+	}
+	return "the messages " + strings.Join(ranges, ", ") + " are damaged and not served; `moldtape repair` restores them from another source"
+}
