@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	holed     = 6000 // messages of an archive with holes, four a packet
-	holeEvery = 40   // of which one packet in ten is missing
+	holed     = 6000 // messages of the recording, four in each packet
+	holeEvery = 40   // One packet in ten is missing.
 )
 
 // missing reports whether q is in a hole.
 func missing(q moldcast.Seq) bool { return (q-1)%holeEvery >= 20 && (q-1)%holeEvery < 24 }
 
-// holedArchive is what a capture keeps that nobody answers, of 150 holes.
+// holedArchive captures a recording with 150 holes.
 func holedArchive(t *testing.T) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -39,7 +39,7 @@ func holedArchive(t *testing.T) (dir string) {
 	return dir
 }
 
-// some answers requests for what it has; the others it only counts.
+// some starts a server that has only some messages. It counts the requests for others.
 func some(t *testing.T, has func(moldcast.Seq) bool) (addr string, unanswered *atomic.Int64) {
 	t.Helper()
 	unanswered = new(atomic.Int64)
@@ -76,10 +76,9 @@ func parseReport(t *testing.T, out string) (r report) {
 	return r
 }
 
-// A server that has the newest of an archive's holes only, as a sender's ring
-// does, fills these, and those that are left are exit 1, long before the budget
-// of each could have run. One that lacks others has its own.
-func TestRepairFromShortRing(t *testing.T) {
+// A sender's ring has only the newest messages. The repair must not wait a whole
+// budget for each older hole.
+func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 	t.Parallel()
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole
@@ -88,7 +87,7 @@ func TestRepairFromShortRing(t *testing.T) {
 	if r.Holes != 150 || r.Messages != 37*4+2 || len(r.Left) != 113 || r.Left[0].First != 21 || r.Left[112].Last != 4502 {
 		t.Fatalf("%+v", r)
 	}
-	// Three requests at least for each message, and no storm of them.
+	// Each message is requested at least three times, but there is no flood.
 	if n := unanswered.Load(); n < 112*4*3 || n > 20_000 {
 		t.Errorf("%d requests for what it lacks", n)
 	}
@@ -108,12 +107,11 @@ func TestRepairFromShortRing(t *testing.T) {
 	}
 }
 
-// Ctrl-C while a server does not answer any more: what it brought is kept.
-func TestRepairInterrupted(t *testing.T) {
+func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 	t.Parallel()
 	dir := holedArchive(t)
 	var left atomic.Int64
-	left.Store(20) // holes that it answers for
+	left.Store(20) // The server falls silent after so many holes.
 	addr, unanswered := some(t, func(q moldcast.Seq) bool {
 		if left.Load() <= 0 {
 			return false
@@ -125,10 +123,10 @@ func TestRepairInterrupted(t *testing.T) {
 	})
 	p := moldtape(t, dir, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json")
 	deadline := time.Now().Add(hang)
-	for range 200 { // it asks on
+	for range 200 { // The repair continues to request.
 		for was := unanswered.Load(); unanswered.Load() == was; {
 			if time.Now().After(deadline) {
-				t.Fatal("it asks no more")
+				t.Fatal("the requests have stopped")
 			}
 			<-time.After(time.Millisecond)
 		}
@@ -144,7 +142,7 @@ func TestRepairInterrupted(t *testing.T) {
 	if r.OK || r.Messages == 0 || len(r.Left) == 0 || len(r.Left) >= 150 {
 		t.Fatalf("%+v", r)
 	}
-	// Nothing of it is undone, and the rest comes next time.
+	// The next repair fills only the rest.
 	addr, _ = some(t, func(moldcast.Seq) bool { return true })
 	again := parseReport(t, run(t, dir, 0, "repair", "E2E", "--from", addr, "--json"))
 	if !again.OK || again.Holes != len(r.Left) || again.Messages+r.Messages != 150*4 {

@@ -97,7 +97,8 @@ type source interface {
 // Do and Post.
 type Receiver struct {
 	Arbiter        *arbiter.Arbiter
-	StreamFailures atomic.Uint64 // connections to peers that failed
+	StreamFailures atomic.Uint64         // connections to peers that failed
+	StreamError    atomic.Pointer[error] // why the last of them failed
 
 	cfg     Config
 	inbox   *mcast.Inbox

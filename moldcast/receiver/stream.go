@@ -120,6 +120,7 @@ func (s *stream) noteResult(ctx context.Context, req arbiter.Request, err error)
 	s.retryAt = cfg.Clock.Now().Add(gap.Backoff(minReconnect, maxReconnect, s.failures))
 	s.failures++
 	s.receiver.StreamFailures.Add(1)
+	s.receiver.StreamError.Store(&err)
 }
 
 func (s *stream) finish(ctx context.Context, req arbiter.Request, outcome gap.Outcome) {

@@ -1,8 +1,14 @@
-// Package credentials is what either end of a recovery stream is told by files
-// of users and passwords, and of TLS.
+// Package credentials reads the logins and TLS certificates of recovery streams
+// from files, for clients and for servers.
 //
-// SoupBinTCP sends user and password as they are: at most 6 and 10 bytes of
-// ASCII, without trailing spaces. Only TLS keeps them from who listens.
+// A client's login file has one line, and a server's file has one line for each user:
+//
+//	USER:PASSWORD
+//	USER:SALT:HASH   HASH is the SHA-256 of SALT followed by the password, in hexadecimal
+//
+// Empty lines and lines that begin with # are ignored. A user has 1 to 6 ASCII
+// characters, and a password at most 10, both without spaces. SoupBinTCP sends them
+// in clear text, so only TLS protects them.
 package credentials
 
 import (
@@ -24,29 +30,24 @@ import (
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
-// Bounds of the fields of a login, bytes, and of a file.
 const (
-	MaxUser     = 6
-	MaxPassword = 10
-
-	maxFile  = 16 << 20
-	maxUsers = 65536
+	maxUser     = 6
+	maxPassword = 10
+	maxFile     = 16 << 20
+	maxUsers    = 65536
+	dialTimeout = 5 * time.Second // includes the TLS handshake
 )
 
-// DialTimeout bounds how long a connection may take, its TLS handshake
-// included.
-const DialTimeout = 5 * time.Second
-
-// ClientFiles is how the streams of peers are dialed, as flags and files say.
+// ClientFiles configures a Client.
 type ClientFiles struct {
-	Login string // file of one line, USER:PASSWORD; empty: no name
+	Login string // the login file; without one, the login is blank
 	TLS   bool
-	CA    string // file of PEM certificates that vouch for a peer, and no others; implies TLS; empty: those of the system
+	CA    string // PEM certificates that replace those of the system; implies TLS
 }
 
-// Client dials recovery streams. It may be used from any goroutine.
+// Client dials recovery streams. It is safe for concurrent use.
 type Client struct {
-	User, Password string // of a login
+	User, Password string
 	tls            *tls.Config
 }
 
@@ -57,7 +58,7 @@ func (f ClientFiles) Open() (*Client, error) {
 		n := 0
 		err := lines(f.Login, func(line string) (err error) {
 			if n++; n > 1 {
-				return errors.New("more than one line: want USER:PASSWORD")
+				return errors.New("the file has more than one line; want USER:PASSWORD")
 			}
 			user, password, ok := strings.Cut(line, ":")
 			if !ok {
@@ -65,7 +66,7 @@ func (f ClientFiles) Open() (*Client, error) {
 			}
 			c.User, c.Password = user, password
 			if user == soup.SnapshotUser {
-				return fmt.Errorf("user %q is not for messages: it asks for a snapshot", user)
+				return fmt.Errorf("user %q is reserved for requests of snapshots", user)
 			}
 			return checkLogin(user, password)
 		})
@@ -73,7 +74,7 @@ func (f ClientFiles) Open() (*Client, error) {
 		case err != nil:
 			return nil, err
 		case n == 0:
-			return nil, fmt.Errorf("%s is empty: want USER:PASSWORD", f.Login)
+			return nil, fmt.Errorf("%s is empty; want USER:PASSWORD", f.Login)
 		}
 	}
 	if f.TLS || f.CA != "" {
@@ -86,37 +87,33 @@ func (f ClientFiles) Open() (*Client, error) {
 		}
 		c.tls.RootCAs = x509.NewCertPool()
 		if !c.tls.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s holds no certificate: want PEM", f.CA)
+			return nil, fmt.Errorf("%s holds no certificate; want PEM", f.CA)
 		}
 	}
 	return c, nil
 }
 
-// Dial connects to the recovery stream at addr, host:port; the host is the name
-// that a certificate must be for.
+// Dial connects to the recovery stream at HOST:PORT. With TLS, the certificate
+// must be valid for HOST.
 func (c *Client) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{Timeout: DialTimeout}
+	dialer := &net.Dialer{Timeout: dialTimeout}
 	if c.tls == nil {
-		return d.DialContext(ctx, "tcp", addr)
+		return dialer.DialContext(ctx, "tcp", addr)
 	}
-	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
-	defer cancel()
-	t := tls.Dialer{NetDialer: &d, Config: c.tls}
-	conn, err := t.DialContext(ctx, "tcp", addr)
-	if err != nil && ctx.Err() == nil {
+	conn, err := (&tls.Dialer{NetDialer: dialer, Config: c.tls}).DialContext(ctx, "tcp", addr)
+	if err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
-	return conn, err
+	return conn, nil
 }
 
-// ServerTLS is what a server of recovery streams needs for TLS; nil where both
-// names are empty.
+// ServerTLS reads the PEM certificate and key of a server. It returns nil if both names are empty.
 func ServerTLS(cert, key string) (*tls.Config, error) {
 	switch {
 	case cert == "" && key == "":
 		return nil, nil
 	case cert == "" || key == "":
-		return nil, errors.New("a certificate and its key go together")
+		return nil, errors.New("TLS needs both a certificate and its key")
 	}
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
@@ -125,7 +122,7 @@ func ServerTLS(cert, key string) (*tls.Config, error) {
 	return &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}, nil
 }
 
-// Users are those who may log in. It may be used from any goroutine.
+// Users lists who may log in. It is safe for concurrent use.
 type Users struct {
 	byName map[string]secret
 }
@@ -135,9 +132,7 @@ type secret struct {
 	hash [sha256.Size]byte
 }
 
-// ReadUsers reads a file of lines USER:SALT:HASH, HASH being the SHA-256 of SALT
-// and password, one right behind the other, in hexadecimal. Empty lines and
-// those that begin with # say nothing.
+// ReadUsers reads a server's file of users.
 func ReadUsers(name string) (*Users, error) {
 	u := &Users{byName: map[string]secret{}}
 	err := lines(name, func(line string) error {
@@ -147,17 +142,17 @@ func ReadUsers(name string) (*Users, error) {
 		raw, err := hex.DecodeString(hash)
 		switch {
 		case !ok || err != nil || len(raw) != len(s.hash):
-			return errors.New("want USER:SALT:HASH, HASH the 64 hexadecimal digits of the SHA-256 of SALT and password")
+			return errors.New("want USER:SALT:HASH, where HASH is the SHA-256 of SALT and password in 64 hexadecimal digits")
 		case salt == "":
-			return errors.New("no SALT: want USER:SALT:HASH")
+			return errors.New("SALT is empty; want USER:SALT:HASH")
 		case len(u.byName) == maxUsers:
-			return fmt.Errorf("more than %d users", maxUsers)
+			return fmt.Errorf("the file has more than %d users", maxUsers)
 		}
 		if err := checkLogin(user, ""); err != nil {
 			return err
 		}
 		if _, twice := u.byName[user]; twice {
-			return fmt.Errorf("user %q is there twice", user)
+			return fmt.Errorf("user %q is listed twice", user)
 		}
 		s.salt = salt
 		copy(s.hash[:], raw)
@@ -168,13 +163,13 @@ func ReadUsers(name string) (*Users, error) {
 		return nil, err
 	}
 	if len(u.byName) == 0 {
-		return nil, fmt.Errorf("%s names no user: want lines USER:SALT:HASH", name)
+		return nil, fmt.Errorf("%s names no user; want lines USER:SALT:HASH", name)
 	}
 	return u, nil
 }
 
-// Allowed reports whether the password is the user's. How long it takes does
-// not tell whether there is such a user.
+// Allowed reports whether the password is the user's. Its duration does not
+// reveal whether the user exists.
 func (u *Users) Allowed(user, password string) bool {
 	s, known := u.byName[user]
 	if !known {
@@ -184,16 +179,16 @@ func (u *Users) Allowed(user, password string) bool {
 	return subtle.ConstantTimeCompare(got[:], s.hash[:]) == 1 && known
 }
 
-// checkLogin reports what no login can carry.
+// checkLogin returns an error if SoupBinTCP cannot carry the login.
 func checkLogin(user, password string) error {
 	switch {
-	case user == "" || len(user) > MaxUser:
-		return fmt.Errorf("user %q: want 1 to %d characters", user, MaxUser)
-	case len(password) > MaxPassword:
-		return fmt.Errorf("password of %d characters: want at most %d", len(password), MaxPassword)
+	case user == "" || len(user) > maxUser:
+		return fmt.Errorf("user %q: want 1 to %d characters", user, maxUser)
+	case len(password) > maxPassword:
+		return fmt.Errorf("the password has %d characters; want at most %d", len(password), maxPassword)
 	}
 	if strings.HasSuffix(user, soup.SnapshotMark) {
-		return fmt.Errorf("user %q: a %s at the end asks for a snapshot, and is part of no name", user, soup.SnapshotMark)
+		return fmt.Errorf("user %q: a %s at the end requests a snapshot; want a name without it", user, soup.SnapshotMark)
 	}
 	for _, b := range []byte(user + password) {
 		if b <= ' ' || b > '~' {
@@ -203,8 +198,7 @@ func checkLogin(user, password string) error {
 	return nil
 }
 
-// lines calls fn with each line of a file that says something; an error says
-// where.
+// lines calls fn for each line that is not empty or a comment. It adds the place to errors.
 func lines(name string, fn func(string) error) error {
 	data, err := readFile(name)
 	if err != nil {
@@ -234,7 +228,7 @@ func readFile(name string) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is no file", name)
+		return nil, fmt.Errorf("%s is not a regular file", name)
 	case info.Size() > maxFile:
 		return nil, fmt.Errorf("%s is larger than %d bytes", name, maxFile)
 	}

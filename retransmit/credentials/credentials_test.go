@@ -28,8 +28,8 @@ func write(t *testing.T, text string) string {
 	return name
 }
 
-func TestUsers(t *testing.T) {
-	file := fmt.Sprintf("# who may\n\nann:s1:%x\nbob:s2:%X\n", sha256.Sum256([]byte("s1secret")), sha256.Sum256([]byte("s2")))
+func TestOnlyTheRightPasswordIsAllowed(t *testing.T) {
+	file := fmt.Sprintf("# comment\n\nann:s1:%x\nbob:s2:%X\n", sha256.Sum256([]byte("s1secret")), sha256.Sum256([]byte("s2")))
 	u, err := ReadUsers(write(t, file))
 	if err != nil {
 		t.Fatal(err)
@@ -44,17 +44,17 @@ func TestUsers(t *testing.T) {
 	}
 }
 
-func TestFaultyFiles(t *testing.T) {
+func TestErrorsNameTheLine(t *testing.T) {
 	hash := strings.Repeat("0", 64)
 	for text, want := range map[string]string{
 		"":                                   "names no user",
 		"ann:" + hash:                        ":1: want USER:SALT:HASH",
-		"ann::" + hash:                       ":1: no SALT",
+		"ann::" + hash:                       ":1: SALT is empty",
 		"# x\nann:s:00":                      ":2: want USER:SALT:HASH",
 		"annabel:s:" + hash:                  ":1: user \"annabel\": want 1 to 6",
 		"a b:s:" + hash:                      ":1: user and password: want ASCII",
 		"bob+:s:" + hash:                     ":1: user \"bob+\": a + at the end",
-		"a:s:" + hash + "\na:s:" + hash:      ":2: user \"a\" is there twice",
+		"a:s:" + hash + "\na:s:" + hash:      ":2: user \"a\" is listed twice",
 		"a:s:" + strings.Repeat("x", 70_000): ":1: ",
 	} {
 		if _, err := ReadUsers(write(t, text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -62,12 +62,12 @@ func TestFaultyFiles(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"":                    "is empty: want USER:PASSWORD",
+		"":                    "is empty; want USER:PASSWORD",
 		"ann":                 ":1: want USER:PASSWORD",
-		"ann:secret\nbob:too": ":2: more than one line",
-		"SNAP:secret":         ":1: user \"SNAP\" is not for messages",
+		"ann:secret\nbob:too": ":2: the file has more than one line",
+		"SNAP:secret":         ":1: user \"SNAP\" is reserved",
 		"ann+:secret":         ":1: user \"ann+\": a + at the end",
-		"ann:12345678901":     ":1: password of 11 characters",
+		"ann:12345678901":     ":1: the password has 11 characters",
 	} {
 		if _, err := (ClientFiles{Login: write(t, text)}).Open(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
@@ -76,7 +76,7 @@ func TestFaultyFiles(t *testing.T) {
 	if _, err := (ClientFiles{CA: write(t, "no PEM")}).Open(); err == nil || !strings.Contains(err.Error(), "holds no certificate") {
 		t.Error(err)
 	}
-	if _, err := (ClientFiles{Login: t.TempDir()}).Open(); err == nil || !strings.Contains(err.Error(), "is no file") {
+	if _, err := (ClientFiles{Login: t.TempDir()}).Open(); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
 		t.Error(err)
 	}
 	if _, err := ServerTLS("cert", ""); err == nil {
@@ -84,8 +84,7 @@ func TestFaultyFiles(t *testing.T) {
 	}
 }
 
-// A client that knows who vouches for the server connects; another does not.
-func TestTLS(t *testing.T) {
+func TestClientTrustsOnlyItsCA(t *testing.T) {
 	cert, key := pair(t)
 	cfg, err := ServerTLS(cert, key)
 	if err != nil {
@@ -122,7 +121,7 @@ func TestTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.Dial(t.Context(), l.Addr().String()); err == nil {
-		t.Error("connected to a server that nobody vouches for")
+		t.Error("connected to a server with an untrusted certificate")
 	}
 }
 

@@ -36,6 +36,7 @@ var allowed = map[string][]string{
 	"moldcast/itch":              {"moldcast"},
 	"retransmit/credentials":     {"moldcast/soup"},
 	"store":                      {"moldcast", "store/block"},
+	"store/repair":               {"moldcast", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
 	"store/block":                {"moldcast"},
 	"retransmit":                 {"moldcast", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
 	"moldcast/admit":             {"moldcast"},

@@ -5,26 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
 
-// Archive is a recording of another archive as a Source. Its packets keep their
+// An archiveSource is a recording of another archive. Its packets keep their
 // times, boundaries, lines and flags.
-type Archive struct {
-	a    *store.Archive
-	v    *store.View
-	name string
-	log  *slog.Logger
+type archiveSource struct {
+	archive *store.Archive
+	view    *store.View
 }
 
-// OpenArchive selects the recording of a that can repair ours. Take numbers are
+// matchingTake selects the recording of a that can repair ours. Take numbers are
 // local to an archive, so it prefers the take whose messages are equal furthest.
 // Errors wrap store.ErrNotFound or store.ErrAmbiguous.
-func OpenArchive(a *store.Archive, ours *store.View, log *slog.Logger) (*Archive, error) {
+func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Sessions()
 	if err != nil {
@@ -53,8 +50,7 @@ func OpenArchive(a *store.Archive, ours *store.View, log *slog.Logger) (*Archive
 	case i < 0 && len(best) > 1 && bestScore == incomparable:
 		return nil, fmt.Errorf("%w: %s has %v and %v, not %v", store.ErrAmbiguous, a.Dir(), best[0].Ref(), best[1].Ref(), ref)
 	}
-	v := best[max(i, 0)] // Run refuses a different take, and names the message that differs.
-	return &Archive{a: a, v: v, name: a.Dir() + ":" + v.Ref().String(), log: log}, nil
+	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
 }
 
 // The lowest results of agreement.
@@ -78,17 +74,14 @@ func agreement(ours, theirs *store.View) moldcast.Seq {
 	return incomparable
 }
 
-// Name implements Source.
-func (s *Archive) Name() string { return s.name }
+func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Ref().String() }
 
-// Coverage implements Source.
-func (s *Archive) Coverage() ([]moldcast.Range, bool) { return s.v.Coverage(), true }
+func (s *archiveSource) Coverage() []moldcast.Range { return s.view.Coverage() }
 
-// Reach implements Source.
-func (s *Archive) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
+func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
 
-// Fetch implements Source. It skips missing and damaged messages.
-func (s *Archive) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
+// Fetch skips missing and damaged messages.
+func (s *archiveSource) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
 	for _, r := range want {
 		if err := s.fetch(ctx, r, fn); err != nil {
 			return err
@@ -97,8 +90,8 @@ func (s *Archive) Fetch(ctx context.Context, want []moldcast.Range, fn func(mold
 	return nil
 }
 
-func (s *Archive) fetch(ctx context.Context, r moldcast.Range, fn func(moldcast.Piece) error) error {
-	c := s.v.Cursor(r.First)
+func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(moldcast.Piece) error) error {
+	c := s.view.Cursor(r.First)
 	for ctx.Err() == nil {
 		p, err := c.Next()
 		var hole *moldcast.HoleError
@@ -115,7 +108,7 @@ func (s *Archive) fetch(ctx context.Context, r moldcast.Range, fn func(moldcast.
 		case p.First >= r.Next:
 			return nil
 		}
-		if over := p.Range().Next; over > r.Next {
+		if p.Range().Next > r.Next {
 			p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
 		}
 		if err := fn(p); err != nil {

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
 // A request server is silent both if it is down and if it lacks the messages.
@@ -24,78 +27,89 @@ const (
 // streamThrough is the number of unwanted messages that cost less than a login.
 const streamThrough = 10_000
 
-// Server is a request server or a recovery stream as a Source.
-type Server struct {
-	Session moldcast.Session
-	Config  receiver.Config // names one server or one peer
-	Budget  time.Duration   // how long it may be silent
+// A server is a request server or a recovery stream.
+type server struct {
+	session moldcast.Session
+	config  receiver.Config // names one server or one peer
+	budget  time.Duration   // how long it may be silent
 
-	// Listen opens a socket for requests. The default is a UDP socket.
-	Listen func() (mcast.Socket, error)
+	// listen opens a socket for requests. The default is a UDP socket.
+	listen func() (mcast.Socket, error)
 
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
 	knownData []byte
+	streamErr error // of the last connection, unless a message has arrived since
 }
 
-// SilentError reports a server that has sent nothing for its whole budget.
-type SilentError struct {
-	Server string
-	Budget time.Duration
-	Before bool // it had answered before
-}
+// errSilent means that a server has sent nothing for its whole budget.
+var errSilent = errors.New("does not answer")
 
-func (e *SilentError) Error() string {
-	if e.Before {
-		return fmt.Sprintf("the server %s has stopped answering for %v", e.Server, e.Budget)
+// failure explains why no message arrives.
+func (s *server) failure() error {
+	switch rejected, ok := errors.AsType[*soup.RejectedError](s.streamErr); {
+	case s.unauthorised():
+		return fmt.Errorf("the server %s rejects the login (%v); check recovery_login, and that the server allows this host", s.Name(), rejected.Code)
+	case ok:
+		return fmt.Errorf("the server %s rejects the login to session %v (%v)", s.Name(), s.session, rejected.Code)
+	case s.streamErr != nil:
+		return fmt.Errorf("the server %s %w within %v: %w", s.Name(), errSilent, s.budget, s.streamErr)
+	case s.known != 0:
+		return fmt.Errorf("the server %s %w any more; it was silent for %v", s.Name(), errSilent, s.budget)
 	}
-	return fmt.Sprintf("the server %s does not answer: not one answer to any request within %v", e.Server, e.Budget)
+	return fmt.Errorf("the server %s %w within %v; it is down, or lacks the messages", s.Name(), errSilent, s.budget)
 }
 
-func (s *Server) stream() bool { return len(s.Config.Servers) == 0 }
+// unauthorised reports whether more tries are useless. They would also lock this host out.
+func (s *server) unauthorised() bool {
+	rejected, ok := errors.AsType[*soup.RejectedError](s.streamErr)
+	return ok && rejected.Code == soup.NotAuthorised
+}
 
-// Name implements Source.
-func (s *Server) Name() string {
+func (s *server) stream() bool { return len(s.config.Servers) == 0 }
+
+func (s *server) Name() string {
 	if s.stream() {
-		return "tcp://" + s.Config.Peers.Addrs[0]
+		return "tcp://" + s.config.Peers.Addrs[0]
 	}
-	return s.Config.Servers[0].Addr.String()
+	return s.config.Servers[0].Addr.String()
 }
 
-// Coverage implements Source. A server does not list what it holds.
-func (s *Server) Coverage() ([]moldcast.Range, bool) { return nil, false }
+// Coverage is everything, because a server does not list what it holds.
+func (s *server) Coverage() []moldcast.Range {
+	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
+}
 
-// Reach implements Source. It waits for one message, or returns a *SilentError.
-func (s *Server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
+// Reach waits for one message.
+func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
 	// The holes come second, because their messages cannot be stored yet.
-	first := min(checkAfter, s.Budget/2)
+	first := min(checkAfter, s.budget/2)
 	if s.await(ctx, edges, first) == nil {
 		return nil
 	}
-
-	return s.await(ctx, slices.Concat(edges, holes), s.Budget-first)
+	return s.await(ctx, slices.Concat(edges, holes), s.budget-first)
 }
 
 // await waits for any message of the ranges.
-func (s *Server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
+func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
 	f := s.newFetch(among, func(moldcast.Piece) error { return receiver.ErrDone })
 	if err := f.run(ctx, limit, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
 	}
-	return &SilentError{s.Name(), s.Budget, s.known != 0}
+	return s.failure()
 }
 
-// Fetch implements Source. It returns a *SilentError if the server goes down.
-func (s *Server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
+// Fetch fails if the server goes down.
+func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
 	f, silence := s.newFetch(want, fn), checkAfter
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
 	}
-	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.Budget) }
+	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.budget) }
 	// An outage may have used up the budget of a range. So the rest is requested
 	// again until that yields nothing.
 	for round := 0; f.wanted.Len() > 0; round++ {
 		before := f.wanted.Count()
-		err := f.run(ctx, min(s.Budget, checksPerRange*silence), silence, check)
+		err := f.run(ctx, min(s.budget, checksPerRange*silence), silence, check)
 		if err != nil || round > 0 && f.wanted.Count() == before {
 			return err
 		}
@@ -106,7 +120,7 @@ func (s *Server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldc
 // A fetch is the sink of a receiver. It presents the wanted ranges as the holes
 // of a recording, and passes on the messages that arrive for them.
 type fetch struct {
-	*Server
+	*server
 	wanted  moldcast.Set // and not received yet
 	deliver func(moldcast.Piece) error
 
@@ -114,8 +128,8 @@ type fetch struct {
 	err        error // of deliver
 }
 
-func (s *Server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
-	f := &fetch{Server: s, deliver: deliver}
+func (s *server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
+	f := &fetch{server: s, deliver: deliver}
 	for _, r := range want {
 		f.wanted.Add(r)
 	}
@@ -125,11 +139,14 @@ func (s *Server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) er
 // run receives until each hole is filled or has used up its budget. It calls
 // onSilence whenever no message has arrived for the time silence.
 func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilence func() error) (err error) {
-	cfg := f.Config
+	if f.unauthorised() {
+		return f.failure()
+	}
+	cfg := f.config
 	cfg.EnsureDefaults()
 	cfg.Arbiter.KeepOpen, cfg.Arbiter.Compared, cfg.Arbiter.Gap.Budget = true, true, budget
-	if f.Listen != nil {
-		if cfg.Requests, err = f.Listen(); err != nil {
+	if f.listen != nil {
+		if cfg.Requests, err = f.listen(); err != nil {
 			return err
 		}
 	}
@@ -139,12 +156,17 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 	if err != nil {
 		return err
 	}
-	r.Arbiter.Resume(cfg.Clock.Now(), f.Session)
+	r.Arbiter.Resume(cfg.Clock.Now(), f.session)
 	f.quietSince = time.Now()
 	err = r.Run(ctx, func(moldcast.Instant) (err error) {
+		if failure := r.StreamError.Swap(nil); failure != nil {
+			f.streamErr = *failure
+		}
 		switch {
 		case f.err != nil:
 			return f.err
+		case f.unauthorised():
+			return f.failure()
 		case f.wanted.Len() == 0 || !r.Arbiter.Busy():
 			return receiver.ErrDone
 		case time.Since(f.quietSince) >= silence:
@@ -192,7 +214,7 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 			f.err = f.deliver(piece)
 		}
 	}
-	f.quietSince = time.Now()
+	f.quietSince, f.streamErr = time.Now(), nil
 	return p.Msgs.Len(), nil
 }
 

@@ -28,8 +28,13 @@ func framed(first moldcast.Seq, n int, text func(moldcast.Seq) string) moldcast.
 
 const second = moldcast.Stamp(time.Second)
 
-// holed is a recording of 1..200 without 51..149: its message q is of second q.
+// holed returns a recording of 1..200 without 51..149.
 func holed(t *testing.T) *store.Recording {
+	return recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 201})
+}
+
+// recording stores the given messages. Message q has the time of q seconds.
+func recording(t *testing.T, ranges ...moldcast.Range) *store.Recording {
 	t.Helper()
 	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
 	if err != nil {
@@ -41,21 +46,19 @@ func holed(t *testing.T) *store.Recording {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { w.Close(); a.Close() })
-	for q := moldcast.Seq(1); q <= 200; q++ {
-		if q == 51 {
-			q = 150
-		}
-		at := moldcast.Stamp(q) * second
-		if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, message), Time: at, Arrival: at}); err != nil {
-			t.Fatal(err)
+	for _, r := range ranges {
+		for q := r.First; q < r.Next; q++ {
+			at := moldcast.Stamp(q) * second
+			if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, message), Time: at, Arrival: at}); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 	return w
 }
 
-// answer is a request server that answers by fn, which is given each request
-// and returns datagrams. It counts the requests.
-func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *Server {
+// answer starts a request server that sends the datagrams that fn returns.
+func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
 	sock, err := mcast.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")})
 	if err != nil {
@@ -64,9 +67,8 @@ func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *Server {
 	return answerOn(t, sock, fn)
 }
 
-// answerInBubble is answer on a network of its own: in a bubble, where no time
-// passes but by waiting, a budget is used up by nothing else.
-func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *Server {
+// answerInBubble is answer on a simulated network, where a slow machine cannot use up a budget.
+func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
 	network, err := mcast.NewNetwork(mcast.NetworkConfig{Latency: time.Millisecond})
 	if err != nil {
@@ -77,11 +79,11 @@ func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *Server {
 		t.Fatal(err)
 	}
 	s := answerOn(t, sock, fn)
-	s.Listen = func() (mcast.Socket, error) { return network.Listen(mcast.ListenConfig{}) }
+	s.listen = func() (mcast.Socket, error) { return network.Listen(mcast.ListenConfig{}) }
 	return s
 }
 
-func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byte) *Server {
+func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byte) *server {
 	t.Cleanup(func() { sock.Close() })
 	go func() {
 		ds := make([]mcast.Datagram, 1)
@@ -97,12 +99,10 @@ func answerOn(t *testing.T, sock mcast.Socket, fn func(moldcast.Request) [][]byt
 		}
 	}()
 	s, _ := moldcast.ParseSession("S")
-	return &Server{Session: s, Config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, Budget: 500 * time.Millisecond}
+	return &server{session: s, config: receiver.Config{Servers: []receiver.Server{{Addr: sock.LocalAddr()}}}, budget: 500 * time.Millisecond}
 }
 
-// A server that has forgotten what is next to the hole fills it all the same;
-// one that has nothing of the hole costs one budget.
-func TestForgetfulServer(t *testing.T) {
+func TestServerMayLackTheEdgesOrTheHole(t *testing.T) {
 	for _, test := range []struct {
 		from, next moldcast.Seq
 		left       int
@@ -114,8 +114,8 @@ func TestForgetfulServer(t *testing.T) {
 				}
 				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7, int(test.next-r.First)), message)}
 			})
-			res, err := Run(t.Context(), holed(t), []Source{src}, slog.New(slog.DiscardHandler))
-			if err != nil || len(res.Remaining) != test.left {
+			res, err := fill(t.Context(), holed(t), []source{src}, slog.New(slog.DiscardHandler))
+			if err != nil || res.failures != nil || len(res.Remaining) != test.left {
 				t.Errorf("%d..%d: %+v %v", test.from, test.next-1, res, err)
 			}
 		})
@@ -126,7 +126,9 @@ func packet(s moldcast.Session, first moldcast.Seq, n int, text func(moldcast.Se
 	return append(moldcast.AppendHeader(nil, s, first, uint16(n)), framed(first, n, text).Framed()...)
 }
 
-func TestFromServer(t *testing.T) { synctest.Test(t, fromServer) }
+func TestOnlyMissingMessagesAreStoredWithInterpolatedTimes(t *testing.T) {
+	synctest.Test(t, fromServer)
+}
 
 func fromServer(t *testing.T) {
 	w := holed(t)
@@ -135,16 +137,15 @@ func fromServer(t *testing.T) {
 	src := answerInBubble(t, func(r moldcast.Request) [][]byte {
 		n := min(int(r.Count), 7)
 		if r.First <= 100 && 100 < r.First+moldcast.Seq(n) {
-			n = int(100 - r.First) // it has lost message 100
+			n = int(100 - r.First) // The server lacks message 100.
 		}
 		out := [][]byte{
 			packet(stranger, r.First, 3, lie),
-			packet(r.Session, 5000, 3, lie), // not asked for
+			packet(r.Session, 5000, 3, lie), // This was not requested.
 			{1, 2, 3},
 		}
 		if n > 0 {
-			// More than was asked for, on both sides: those are held. But never 100,
-			// wherever the requests happen to begin.
+			// The answer begins before the request, but it never includes message 100.
 			before := min(2, r.First-1)
 			if r.First > 100 {
 				before = min(before, r.First-101)
@@ -153,7 +154,7 @@ func fromServer(t *testing.T) {
 		}
 		return out
 	})
-	res, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
+	res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +178,7 @@ func fromServer(t *testing.T) {
 			t.Errorf("message %d: flags %d, line %d", at, p.Flags, p.Line)
 		}
 		if p.Time != moldcast.Stamp(at)*second {
-			t.Errorf("message %d is of %v, want second %d", at, p.Time.Time(), at)
+			t.Errorf("message %d has the time %v, want second %d", at, p.Time.Time(), at)
 		}
 		for ; p.Msgs.Len() > 0; at++ {
 			if got := string(p.Msgs.Next()); got != message(at) {
@@ -187,8 +188,7 @@ func fromServer(t *testing.T) {
 	}
 }
 
-// One message next to the hole differs: another take, and nothing is stored.
-func TestFromOtherTake(t *testing.T) { synctest.Test(t, fromOtherTake) }
+func TestOneDifferentMessageEndsTheRepair(t *testing.T) { synctest.Test(t, fromOtherTake) }
 
 func fromOtherTake(t *testing.T) {
 	w := holed(t)
@@ -200,9 +200,9 @@ func fromOtherTake(t *testing.T) {
 			return message(q)
 		})}
 	})
-	res, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
-	var c *Conflict
-	if !errors.As(err, &c) || c.Seq != 150 || c.Hole != (moldcast.Range{First: 51, Next: 150}) {
+	res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+	var c *ConflictError
+	if !errors.As(err, &c) || c.Seq != 150 {
 		t.Fatalf("%v", err)
 	}
 	if res.Messages != 0 || len(res.Remaining) != 1 {
@@ -210,36 +210,35 @@ func fromOtherTake(t *testing.T) {
 	}
 }
 
-// Who does not answer costs the budget, and the next source is asked.
-func TestSilentServer(t *testing.T) {
+func TestSilentServerIsSkipped(t *testing.T) {
 	w := holed(t)
 	silent := answer(t, func(moldcast.Request) [][]byte { return nil })
-	silent.Budget = 50 * time.Millisecond
+	silent.budget = 50 * time.Millisecond
 	good := answer(t, func(r moldcast.Request) [][]byte {
 		return [][]byte{packet(r.Session, r.First, min(int(r.Count), 20), message)}
 	})
-	good.Budget = 5 * time.Minute // not used up: it answers for all
-	res, err := Run(t.Context(), w, []Source{silent, good}, slog.New(slog.DiscardHandler))
+	good.budget = 5 * time.Minute // It is not used up, because every request is answered.
+	res, err := fill(t.Context(), w, []source{silent, good}, slog.New(slog.DiscardHandler))
 	if err != nil || len(res.Remaining) != 0 || res.Messages != 99 || res.Filled[0].Source != good.Name() {
 		t.Fatalf("%+v %v", res, err)
 	}
-	// Alone, it fails after one budget, in so many words.
+	// Without another source, the hole remains.
 	silent = answer(t, func(moldcast.Request) [][]byte { return nil })
-	silent.Budget = 50 * time.Millisecond
-	res, err = Run(t.Context(), holed(t), []Source{silent}, slog.New(slog.DiscardHandler))
-	if s := (*SilentError)(nil); !errors.As(err, &s) || s.Server != silent.Name() || len(res.Remaining) != 1 {
+	silent.budget = 50 * time.Millisecond
+	res, err = fill(t.Context(), holed(t), []source{silent}, slog.New(slog.DiscardHandler))
+	if err != nil || !errors.Is(errors.Join(res.failures...), errSilent) || len(res.Remaining) != 1 {
 		t.Errorf("%+v %v", res, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := Run(ctx, holed(t), []Source{silent}, slog.New(slog.DiscardHandler)); !errors.Is(err, context.Canceled) {
+	if _, err := fill(ctx, holed(t), []source{silent}, slog.New(slog.DiscardHandler)); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 }
 
 // A server may go down after any answer. If it returns within the budget, the
 // repair completes. Otherwise the repair ends with the budget.
-func TestOutage(t *testing.T) {
+func TestServerMayPauseWithinItsBudget(t *testing.T) {
 	const budget = time.Minute
 	for _, outage := range []time.Duration{budget / 2, time.Hour} {
 		for answers := range 30 {
@@ -251,11 +250,11 @@ func TestOutage(t *testing.T) {
 					}
 					return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), message)}
 				})
-				src.Budget = budget
-				res, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
-				_, ok := errors.AsType[*SilentError](err)
+				src.budget = budget
+				res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+				ok := errors.Is(errors.Join(res.failures...), errSilent)
 				if outage < budget {
-					ok = err == nil && res.Messages == 99 && res.Compared == 101
+					ok = err == nil && res.failures == nil && res.Messages == 99 && res.Compared == 101
 				}
 				if took := time.Since(began); !ok || took > budget+time.Second {
 					t.Errorf("down for %v after %d answers: %+v, %v after %v", outage, answers, res, err, took)
@@ -278,10 +277,56 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 				}
 				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
 			})
-			src.Budget = time.Minute
-			_, err := Run(t.Context(), w, []Source{src}, slog.New(slog.DiscardHandler))
+			src.budget = time.Minute
+			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			err = errors.Join(append(res.failures, err)...)
 			if c, _ := w.View().Compare(1, framed(1, 300, message), true); err == nil || c.Different > 0 {
 				t.Errorf("restart after %d answers: %d foreign messages, error %v", answers, c.Different, err)
+			}
+		})
+	}
+}
+
+func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
+	const joined = 2*stepMessages + 100
+	for name, c := range map[string]struct {
+		has       func(q moldcast.Seq) bool
+		differs   moldcast.Seq
+		wantFirst moldcast.Seq
+	}{
+		"everything":        {func(moldcast.Seq) bool { return true }, 0, 1},
+		"a later beginning": {func(q moldcast.Seq) bool { return q >= 5000 }, 0, 5000},
+		"a hole":            {func(q moldcast.Seq) bool { return q != 20_000 }, 0, 20_001},
+		"a hole at a step":  {func(q moldcast.Seq) bool { return q != joined-stepMessages-1 }, 0, joined - stepMessages},
+		"nothing earlier":   {func(q moldcast.Seq) bool { return q >= joined }, 0, joined},
+		"nothing in common": {func(q moldcast.Seq) bool { return q < joined }, 0, joined},
+		"another take":      {func(moldcast.Seq) bool { return true }, joined + 49, joined},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := recording(t, moldcast.Range{First: joined, Next: joined + 50})
+			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+				n := 0
+				for n < min(int(r.Count), 80) && c.has(r.First+moldcast.Seq(n)) {
+					n++
+				}
+				if n == 0 {
+					return nil
+				}
+				return [][]byte{packet(r.Session, r.First, n, func(q moldcast.Seq) string {
+					if q == c.differs {
+						return "another"
+					}
+					return message(q)
+				})}
+			})
+			src.budget = time.Minute
+			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			if err != nil || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
+				t.Errorf("%s: %+v, %v", name, res, err)
+			}
+			n := int(joined + 50 - c.wantFirst)
+			if got, err := w.View().Compare(c.wantFirst, framed(c.wantFirst, n, message), true); err != nil || int(got.Same) != n {
+				t.Errorf("%s: %+v, %v", name, got, err)
 			}
 		})
 	}

@@ -1,0 +1,206 @@
+// Package repair fills the holes and the damaged ranges of a recording from request
+// servers, recovery streams and other archives.
+//
+// A session name does not identify its messages, because a sender may restart under
+// the same name. So each source is first compared with up to 4,096 stored messages
+// on each side of every hole. One difference ends the repair. Otherwise the missing
+// messages are stored, and each fill is recorded with its source.
+//
+// The messages before a late join are fetched too, if a source has them and matches
+// the first stored messages. They are optional: a failure there is only logged.
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ErrSameArchive means that a source is the archive that is to be repaired.
+var ErrSameArchive = errors.New("this is the archive to repair; want another one")
+
+// A Job repairs one recording. Call Select, add the sources in the order of their
+// use, and call Run and Close. All fields are required.
+type Job struct {
+	By  string // the user, for the audit log
+	Log *slog.Logger
+
+	// Hurry limits the last seal, which also runs after an interruption.
+	Hurry context.Context
+
+	// Progress begins to show the progress of a step.
+	Progress func(step string) (update func(store.Progress), end func())
+
+	ours     *store.View
+	oursDir  string
+	sources  []source
+	archives []*archiveSource // a subset of sources
+}
+
+// Report is the result of a Job, and the output of "repair --json".
+type Report struct {
+	Session      string        `json:"session"`
+	OK           bool          `json:"ok"`
+	Snapshots    []Restored    `json:"snapshots,omitempty"`    // copied from another archive
+	Acknowledged []store.Fault `json:"acknowledged,omitempty"` // damage that costs no message
+	Faults       []store.Fault `json:"faults,omitempty"`       // damage that remains
+	Result
+}
+
+// Select chooses the recording. The archive may be opened for reading, and must
+// stay open until the sources are added.
+func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
+	j.oursDir = a.Dir()
+	if j.ours, err = a.View(ref); err == nil && j.ours.Activity().Writing {
+		return errCaptured(ref)
+	}
+	return err
+}
+
+func errCaptured(ref store.Ref) error {
+	return fmt.Errorf("%v is being captured, and the capture requests what is missing; repair it after the capture has stopped", ref)
+}
+
+// AddServer adds the one request server or recovery stream that cfg names. The
+// server has failed if it is silent for the time budget.
+func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
+	cfg.Log = j.Log
+	j.sources = append(j.sources, &server{session: j.ours.Ref().Session, config: cfg, budget: budget})
+}
+
+// AddArchive adds another archive, which also supplies original times, packet
+// boundaries and snapshots. The error wraps store.ErrNotFound if it lacks the session.
+func (j *Job) AddArchive(dir string) error {
+	theirs, _ := os.Stat(dir) // Open reports a missing directory.
+	if ours, _ := os.Stat(j.oursDir); os.SameFile(ours, theirs) {
+		return ErrSameArchive
+	}
+	a, err := store.Open(dir, store.Options{Log: j.Log})
+	if err != nil {
+		return err
+	}
+	v, err := matchingTake(a, j.ours)
+	if err != nil {
+		a.Close()
+		return err
+	}
+	src := &archiveSource{a, v}
+	j.sources, j.archives = append(j.sources, src), append(j.archives, src)
+	return nil
+}
+
+// Close closes the sources.
+func (j *Job) Close() {
+	for _, src := range j.archives {
+		src.archive.Close() // It was only read.
+	}
+}
+
+// Run repairs the recording in a, which is opened for writing, and closes a. It
+// fails if holes or faults remain. The report is nil if the repair could not begin.
+// What was filled before an error or an interruption is kept.
+func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
+	report, err := j.repair(ctx, a)
+	if err = cmp.Or(err, a.Close()); report != nil {
+		err = cmp.Or(err, j.verdict(report))
+		report.OK = err == nil
+	}
+	return report, err
+}
+
+func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
+	ref := j.ours.Ref()
+	// Journals that a crash left behind must not change during the verification.
+	if err := j.seal(ctx, a); err != nil {
+		return nil, err
+	}
+	// The verification turns each damaged block into a hole.
+	faults, err := j.verify(ctx, a)
+	if err != nil {
+		return nil, err
+	}
+	report := &Report{Session: ref.String()}
+	if report.Snapshots, err = j.restoreSnapshots(ctx, a); err != nil {
+		return nil, err
+	}
+	w, err := a.Record(ref)
+	if errors.Is(err, store.ErrLocked) {
+		return nil, errCaptured(ref)
+	} else if err != nil {
+		return nil, err
+	}
+	report.Result, err = fill(ctx, w, j.sources, j.Log)
+	if err = cmp.Or(w.Close(), err, j.audit(a, report.Filled), j.seal(j.Hurry, a)); err != nil || len(faults) == 0 {
+		return report, err
+	}
+	if report.Acknowledged, err = a.Acknowledge(ctx, ref, j.By); err == nil {
+		report.Faults, err = j.verify(ctx, a)
+	}
+	return report, err
+}
+
+func (j *Job) seal(ctx context.Context, a *store.Archive) error {
+	update, end := j.Progress("seal")
+	defer end()
+	if err := a.Seal(ctx, update); err != nil {
+		return fmt.Errorf("%w; the journal is kept, and the next writing command seals it", err)
+	}
+	return nil
+}
+
+func (j *Job) verify(ctx context.Context, a *store.Archive) ([]store.Fault, error) {
+	update, end := j.Progress("verify")
+	defer end()
+	report, err := a.Verify(ctx, []store.Ref{j.ours.Ref()}, update)
+	return report.Faults, err
+}
+
+// audit writes one entry for all fills.
+func (j *Job) audit(a *store.Archive, filled []Filled) error {
+	if len(filled) == 0 {
+		return nil
+	}
+	entry := store.AuditEntry{Event: store.AuditRepair, Session: j.ours.Ref().String(), By: j.By, FirstSeq: filled[0].FirstSeq}
+	var fills []store.Fill
+	for _, f := range filled {
+		fills = append(fills, store.Fill{FirstSeq: f.FirstSeq, LastSeq: f.LastSeq, Source: f.Source})
+		entry.Messages += uint64(f.LastSeq-f.FirstSeq) + 1
+		entry.FirstSeq, entry.LastSeq = min(entry.FirstSeq, f.FirstSeq), max(entry.LastSeq, f.LastSeq)
+	}
+	reason := count(len(fills), "range") + " filled: " + store.DescribeFills(fills)
+	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
+	return a.Audit(entry)
+}
+
+// verdict returns an error if holes or faults remain.
+func (j *Job) verdict(r *Report) error {
+	if len(r.Remaining) == 0 {
+		if len(r.Faults) > 0 {
+			return fmt.Errorf("%s: %s left, the first is %v", r.Session, count(len(r.Faults), "fault"), r.Faults[0])
+		}
+		return nil
+	}
+	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, count(len(r.Remaining), "hole"), r.Remaining[0].FirstSeq, r.Remaining[0].LastSeq)
+	switch {
+	case len(j.sources) == 0:
+		return fmt.Errorf("%w; name a source of these messages with --from", err)
+	case len(r.failures) == 0:
+		return fmt.Errorf("%w; no source has these messages", err)
+	}
+	for _, failure := range r.failures {
+		err = fmt.Errorf("%w; %w", err, failure)
+	}
+	return err
+}
+
+func count(n int, noun string) string { return english.Plural(n, noun, "") }
