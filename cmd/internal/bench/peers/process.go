@@ -87,8 +87,11 @@ func (p *process) find(pattern string) []string {
 	return regexp.MustCompile(pattern).FindStringSubmatch(string(must(os.ReadFile(p.output))))
 }
 
-// count returns the number that the group of pattern matches in the output.
+// count returns the number that the group of pattern matches in the output. An empty pattern gives 0.
 func (p *process) count(pattern string) int {
+	if pattern == "" {
+		return 0
+	}
 	match := p.find(pattern)
 	if match == nil {
 		p.fail(fmt.Errorf("its output lacks %s", pattern))

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"strconv"
 	"syscall"
@@ -18,8 +19,8 @@ type recorder struct {
 	argv  []string
 	joins bool // It joins the group itself.
 
-	// These are patterns in its output. The last two match a number of packets; dropped may be empty.
-	ready, received, dropped string
+	// These are patterns in its output. All but the first match a number. The last two may be empty.
+	ready, received, droppedPackets, droppedMessages string
 
 	// With seal, a step ends with compressed files. The tool is stopped by SIGINT
 	// instead of SIGTERM, and then compress runs unless it is nil.
@@ -33,7 +34,7 @@ func moldtapeRecorder(segmentSize string) recorder {
 		name: "moldtape", joins: true,
 		argv: moldtape("step/archive", "capture", "--line", group.String(), "--interface", receiveInterface,
 			"--segment-size", segmentSize, "--set", "rx=ring", "--set", fmt.Sprintf("rx_ring=%dMiB", bufferMiB)),
-		ready: moldtapeReady, received: `"packets":(\d+)`, dropped: `"queue_dropped":(\d+)`,
+		ready: moldtapeReady, received: `"packets":(\d+)`, droppedMessages: `"queue_dropped":(\d+)`,
 	}
 }
 
@@ -53,7 +54,7 @@ func tcpdump() recorder {
 		name: "`tcpdump`",
 		argv: []string{"tcpdump", "-i", receiveInterface, "-n", "-s", "0", "-B", strconv.Itoa(bufferMiB << 10), "-Z", "root",
 			"-w", "step/tcpdump.pcap", groupFilter},
-		ready: `listening on`, received: `(\d+) packets? received by filter`, dropped: `(\d+) packets? dropped by kernel`,
+		ready: `listening on`, received: `(\d+) packets? received by filter`, droppedPackets: `(\d+) packets? dropped by kernel`,
 	}
 }
 
@@ -84,9 +85,8 @@ func (s *session) record(r recorder, tx *sender, l load) step {
 	result := step{rate: float64(packets) / l.length.Seconds(), backlog: p.waitUntilIdle()}
 	receiveCPU, sealCPU := finish(r, p)
 	result.cpu = 1e6 * ((receiveCPU-warmCPU).Seconds()/float64(packets-warmPackets) + sealCPU.Seconds()/float64(packets))
-	if result.lost = packets - p.count(r.received); r.dropped != "" {
-		result.lost += p.count(r.dropped)
-	}
+	packetsPerMessage := float64(len(tx.feed.Pieces)) / float64(tx.feed.Messages)
+	result.lost = packets - p.count(r.received) + p.count(r.droppedPackets) + int(math.Ceil(float64(p.count(r.droppedMessages))*packetsPerMessage))
 	if s.verbose {
 		log.Printf("%s at %.0f packets/s: %d lost, backlog %v, %.2f µs", r.name, result.rate, result.lost, result.backlog, result.cpu)
 	}
