@@ -138,6 +138,17 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
+// Start runs the server in the background. The function stop returns the result of Run.
+func (s *Server) Start() (stop func() error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	result := make(chan error, 1)
+	go func() { result <- s.Run(ctx) }()
+	return sync.OnceValue(func() error {
+		cancel()
+		return <-result
+	})
+}
+
 // A request is comparable, and it has everything that addresses its answer.
 type request struct {
 	moldcast.Request

@@ -1,24 +1,25 @@
-// Package itch makes messages of the shape of Nasdaq TotalView-ITCH 5.0, for
-// demonstrations and tests, and reads the timestamp of real ones. It is no
-// ITCH codec.
+// Package itch generates synthetic Nasdaq TotalView-ITCH 5.0 messages for tests and
+// demonstrations, and reads the timestamps of real ones. It decodes no other field.
 //
-// Every ITCH 5.0 message begins with type (1 byte), stock locate u16, tracking
-// number u16 and timestamp (6 bytes: ns since midnight); integers are
-// big-endian.
+// Every ITCH 5.0 message begins with this header. Integers are big-endian.
+//
+//	0  type u8
+//	1  stock locate u16
+//	3  tracking number u16
+//	5  timestamp u48, in nanoseconds since midnight at the venue
 package itch
 
 import (
 	"encoding/binary"
+	"io"
 	"math/rand/v2"
 	"time"
 )
 
-// headerSize is type, stock locate, tracking number and timestamp.
 const headerSize = 11
 
-// Timestamp reads the time of day of an ITCH 5.0 message: 6 bytes at offset 5.
-// It reports false where msg is too short for one, or the time is no time of
-// day.
+// Timestamp returns the time of day of a message. It returns false if the message
+// is too short, or if the time is 24 hours or more.
 func Timestamp(msg []byte) (time.Duration, bool) {
 	if len(msg) < headerSize {
 		return 0, false
@@ -27,8 +28,7 @@ func Timestamp(msg []byte) (time.Duration, bool) {
 	return d, d < 24*time.Hour
 }
 
-// PutTimestamp writes the time of day of an ITCH 5.0 message of at least 11
-// bytes.
+// PutTimestamp sets the time of day of a message, which must have at least 11 bytes.
 func PutTimestamp(msg []byte, d time.Duration) {
 	binary.BigEndian.PutUint16(msg[5:], uint16(d>>32))
 	binary.BigEndian.PutUint32(msg[7:], uint32(d))
@@ -41,8 +41,8 @@ type kind struct {
 	share int // of 1000
 }
 
-// kinds are the types that an order book is made of, their sizes by the
-// specification, their shares like those of the open of a real day.
+// kinds are the message types of an order book. The sizes are those of the
+// specification, and the shares resemble the open of a real day.
 var kinds = [...]kind{
 	{'A', 36, 370}, // add order
 	{'D', 19, 280}, // delete
@@ -55,9 +55,9 @@ var kinds = [...]kind{
 }
 
 const (
-	symbols  = 200
-	maxLive  = 4096 // orders open at a time
-	firstDay = 9*time.Hour + 30*time.Minute
+	symbols    = 200
+	maxLive    = 4096 // orders open at a time
+	marketOpen = 9*time.Hour + 30*time.Minute
 )
 
 // order is an open order.
@@ -68,8 +68,8 @@ type order struct {
 	price  uint32 // 1/10000 dollar
 }
 
-// Generator makes messages: the same seed gives the same messages on every
-// machine (its arithmetic is of integers alone). One goroutine owns it.
+// A Generator produces messages. It uses only integer arithmetic, so a seed gives
+// the same messages on every machine. It is not safe for concurrent use.
 type Generator struct {
 	rng    *rand.Rand
 	left   int
@@ -81,17 +81,17 @@ type Generator struct {
 	buf    [64]byte
 }
 
-// NewGenerator makes a Generator of n messages.
+// NewGenerator returns a Generator of n messages.
 func NewGenerator(n int, seed uint64) *Generator {
-	g := &Generator{rng: rand.New(rand.NewPCG(seed, 0x49544348)), left: n, now: firstDay}
+	g := &Generator{rng: rand.New(rand.NewPCG(seed, 0x49544348)), left: n, now: marketOpen}
 	for i := range g.prices {
 		g.prices[i] = uint32(5_0000 + g.rng.IntN(500_0000))
 	}
 	return g
 }
 
-// Next is the next message, 19 to 44 bytes, valid until the next call; false
-// after the last.
+// Next returns a message of 19 to 44 bytes, which is valid until the next call.
+// It returns false after the last message.
 func (g *Generator) Next() ([]byte, bool) {
 	if g.left <= 0 {
 		return nil, false
@@ -112,20 +112,32 @@ func (g *Generator) Next() ([]byte, bool) {
 	return m, true
 }
 
-// tick advances the clock as trading does: many messages close together, then
-// a pause. The day starts again rather than run out.
+// A Source is a Generator with the method of publisher.Source.
+type Source struct{ generator *Generator }
+
+// NewSource returns a Source with the messages of NewGenerator.
+func NewSource(n int, seed uint64) Source { return Source{NewGenerator(n, seed)} }
+
+// Next returns a message that is valid until the next call, or io.EOF.
+func (s Source) Next() ([]byte, error) {
+	if m, ok := s.generator.Next(); ok {
+		return m, nil
+	}
+	return nil, io.EOF
+}
+
+// tick advances the clock in bursts, as trading does. At midnight it returns to the open.
 func (g *Generator) tick() {
 	step := time.Duration(g.rng.IntN(4_000))
 	if g.rng.IntN(20) == 0 {
 		step += time.Duration(g.rng.IntN(800_000))
 	}
 	if g.now += step; g.now >= 24*time.Hour {
-		g.now = firstDay
+		g.now = marketOpen
 	}
 }
 
-// pick draws a type by its share. With no order open it can only be an add;
-// with the most that are kept open, only a delete.
+// pick draws a type by its share. An empty book needs an add, and a full one a delete.
 func (g *Generator) pick() kind {
 	switch {
 	case len(g.live) == 0:
@@ -162,14 +174,14 @@ func (g *Generator) add(m []byte) {
 	}
 }
 
-// move lets the price of a symbol wander by a few cents.
+// move changes the price of a symbol by up to three cents.
 func (g *Generator) move(locate int) uint32 {
 	p := int64(g.prices[locate]) + int64(g.rng.IntN(7)-3)*100
 	g.prices[locate] = uint32(max(p, 100))
 	return g.prices[locate]
 }
 
-// change is a message about an open order.
+// change fills in a message that changes an open order.
 func (g *Generator) change(m []byte) {
 	// Young orders change most.
 	i := max(g.rng.IntN(len(g.live)), g.rng.IntN(len(g.live)))
@@ -177,10 +189,10 @@ func (g *Generator) change(m []byte) {
 	binary.BigEndian.PutUint16(m[1:], o.locate)
 	binary.BigEndian.PutUint64(m[11:], o.ref)
 	part := min(o.shares, uint32(1+g.rng.IntN(4))*100)
-	gone := false
+	closed := false
 	switch m[0] {
 	case 'D':
-		gone = true
+		closed = true
 	case 'U': // original and new reference, shares, price
 		g.ref += 1 + uint64(g.rng.IntN(8))
 		o.ref, o.price = g.ref, g.move(int(o.locate)-1)
@@ -196,12 +208,12 @@ func (g *Generator) change(m []byte) {
 			binary.BigEndian.PutUint32(m[32:], o.price)
 		}
 		o.shares -= part
-		gone = o.shares == 0
+		closed = o.shares == 0
 	case 'X': // shares
 		binary.BigEndian.PutUint32(m[19:], part)
 		o.shares -= part
-		gone = o.shares == 0
-	case 'P': // side, shares, stock, price, match number: of an order never shown
+		closed = o.shares == 0
+	case 'P': // side, shares, stock, price, match number; the order was hidden
 		g.match++
 		binary.BigEndian.PutUint64(m[11:], 0)
 		m[19] = 'B'
@@ -210,12 +222,12 @@ func (g *Generator) change(m []byte) {
 		binary.BigEndian.PutUint32(m[32:], o.price)
 		binary.BigEndian.PutUint64(m[36:], g.match)
 	}
-	if gone {
+	if closed {
 		g.live = append(g.live[:i], g.live[i+1:]...)
 	}
 }
 
-// putStock writes a made-up symbol, padded with spaces.
+// putStock writes a synthetic symbol, padded with spaces.
 func putStock(dst []byte, locate int) {
 	for i := range dst {
 		dst[i] = ' '

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestTimestamp(t *testing.T) {
+func TestTimestampReadsOnlyTimesOfDay(t *testing.T) {
 	m := make([]byte, 11)
 	for _, d := range []time.Duration{0, 1, 9*time.Hour + 30*time.Minute + 17, 24*time.Hour - 1} {
 		PutTimestamp(m, d)
@@ -19,7 +19,7 @@ func TestTimestamp(t *testing.T) {
 	}
 	PutTimestamp(m, 24*time.Hour)
 	if _, ok := Timestamp(m); ok {
-		t.Error("midnight of the next day is taken for a time of day")
+		t.Error("midnight of the next day was accepted as a time of day")
 	}
 	if _, ok := Timestamp(m[:10]); ok {
 		t.Error("a message of 10 bytes has a timestamp")
@@ -31,9 +31,8 @@ func TestTimestamp(t *testing.T) {
 	}
 }
 
-// TestGeneratorIsTheSame pins the output: files that were made with a seed
-// can be made again.
-func TestGeneratorIsTheSame(t *testing.T) {
+// Users recreate files from a seed, so the output must never change.
+func TestSeedGivesTheSameMessagesInEveryVersion(t *testing.T) {
 	h := sha256.New()
 	g := NewGenerator(20000, 1)
 	for m, ok := g.Next(); ok; m, ok = g.Next() {
@@ -45,7 +44,7 @@ func TestGeneratorIsTheSame(t *testing.T) {
 	}
 }
 
-func TestGenerator(t *testing.T) {
+func TestGeneratorKeepsTimeOrderAndSharesOfTypes(t *testing.T) {
 	const n = 50000
 	g := NewGenerator(n, 7)
 	other := NewGenerator(n, 8)
@@ -77,6 +76,6 @@ func TestGenerator(t *testing.T) {
 		}
 	}
 	if n := testing.AllocsPerRun(1000, func() { other.left++; other.Next() }); n != 0 {
-		t.Errorf("%v allocations a message", n)
+		t.Errorf("%v allocations per message", n)
 	}
 }

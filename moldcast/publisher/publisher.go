@@ -13,10 +13,11 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"golang.org/x/time/rate"
 )
 
 const (
@@ -25,6 +26,9 @@ const (
 	batchBytes = 16 << 10              // a larger batch is sent at once
 	stopGap    = 50 * time.Millisecond // between the Ends of Session of a stopped publisher
 )
+
+// MinRate and MaxRate limit Config.Rate, in messages per second.
+const MinRate, MaxRate = 1e-3, 1e9
 
 // Source provides the messages in order.
 type Source interface {
@@ -37,7 +41,7 @@ type Config struct {
 	Sender moldcast.SenderConfig
 	Out    mcast.Socket  // dialled to the group
 	Impair impair.Config // for data packets; Jitter is not supported
-	Rate   float64       // messages a second, 0.001..1e9; 0: unlimited
+	Rate   float64       // messages per second; 0 is no limit
 	Live   bool          // the Source may block, so messages do not wait for a full packet
 	Linger time.Duration // how long End of Session is repeated
 	Log    *slog.Logger  // nil: silent
@@ -83,8 +87,8 @@ func New(c Config) (*Publisher, error) {
 		return nil, errors.Join(senderErr, lineErr)
 	case c.Out == nil || c.Impair.Jitter != 0:
 		return nil, errors.New("a publisher needs a socket, and cannot delay packets")
-	case !(c.Rate == 0 || c.Rate >= 1e-3 && c.Rate <= 1e9):
-		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages a second", c.Rate)
+	case !(c.Rate == 0 || c.Rate >= MinRate && c.Rate <= MaxRate):
+		return nil, fmt.Errorf("rate %v: want 0, or 0.001..1e9 messages per second", c.Rate)
 	case (c.Quorum == nil) != (c.Acks == nil) || c.Gate && c.Quorum == nil:
 		return nil, errors.New("a gate needs a quorum, and a quorum needs a socket")
 	}
@@ -100,7 +104,7 @@ func (p *Publisher) Bounds() (first, head moldcast.Seq) {
 	return p.sender.Kept().First, p.sender.Sent()
 }
 
-// Append is moldcast.Sender.Append.
+// Append copies messages from the ring; see moldcast.Sender.Append.
 func (p *Publisher) Append(dst []byte, first moldcast.Seq, count, size int) (out []byte, n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -138,7 +142,7 @@ func (p *Publisher) Run(ctx context.Context, src Source) error {
 	if errors.Is(err, io.EOF) || err == ctx.Err() {
 		err = nil
 	} else {
-		p.cfg.Log.Warn("messages ended early, ending the session", "err", err)
+		p.cfg.Log.Warn("publishing failed, so the session ends early", "err", err)
 	}
 	p.flush()
 	gateErr := p.waitForQuorum(ctx)

@@ -73,7 +73,7 @@ func publish(t testing.TB, ctx context.Context, c Config, src Source) (*recorder
 	return out, p.Stats(), err
 }
 
-func TestPublisherFillsPackets(t *testing.T) {
+func TestPacketsAreFilledAndTheEndIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, st, err := publish(t, t.Context(), Config{
 			Sender: moldcast.SenderConfig{PacketMessages: 4}, Linger: 2500 * time.Millisecond,
@@ -88,7 +88,7 @@ func TestPublisherFillsPackets(t *testing.T) {
 	})
 }
 
-func TestPublisherDropEvery(t *testing.T) {
+func TestDropEverySkipsOnlyDataPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, st, err := publish(t, t.Context(), Config{
 			Sender: moldcast.SenderConfig{PacketMessages: 1},
@@ -104,7 +104,7 @@ func TestPublisherDropEvery(t *testing.T) {
 	})
 }
 
-func TestPublisherHoldsBack(t *testing.T) {
+func TestReorderedPacketsPrecedeTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{
 			Sender: moldcast.SenderConfig{PacketMessages: 1},
@@ -117,7 +117,7 @@ func TestPublisherHoldsBack(t *testing.T) {
 	})
 }
 
-func TestPublisherRate(t *testing.T) {
+func TestRateSpacesMessagesAndHeartbeatsFillPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{Rate: 0.5, Sender: moldcast.SenderConfig{Heartbeat: 1500 * time.Millisecond}}, &numbers{n: 3})
 		want := []string{"heartbeat 1+0", "data 1+1", "heartbeat 2+0", "data 2+1", "heartbeat 3+0", "data 3+1", "end 4+0"}
@@ -143,7 +143,7 @@ func (p *piped) Next() ([]byte, error) {
 	return []byte(m), nil
 }
 
-func TestPublisherLive(t *testing.T) {
+func TestLiveMessagesDoNotWaitForAFullPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		src := &piped{c: make(chan string)}
 		go func() {
@@ -161,7 +161,7 @@ func TestPublisherLive(t *testing.T) {
 		for i, p := range out.packets {
 			got = append(got, fmt.Sprint(out.at[i].Round(time.Millisecond), " ", p))
 		}
-		// Whether b goes with a is a matter of scheduling.
+		// The scheduler decides whether a and b share a packet.
 		text := strings.ReplaceAll(strings.Join(got, ", "), "800ms data 2+1, 800ms data 3+1", "800ms data 2+2")
 		want := "0s heartbeat 1+0, 300ms heartbeat 1+0, 400ms data 1+1, 700ms heartbeat 2+0, 800ms data 2+2, " +
 			"1.1s heartbeat 4+0, 1.2s data 4+1, 1.2s end 5+0"
@@ -171,7 +171,7 @@ func TestPublisherLive(t *testing.T) {
 	})
 }
 
-func TestPublisherStop(t *testing.T) {
+func TestCancellingEndsTheSessionWithoutLingering(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2250*time.Millisecond)
 		defer cancel()
@@ -197,7 +197,7 @@ func (b *broken) Next() ([]byte, error) {
 	return []byte("x"), nil
 }
 
-func TestPublisherSourceFailsAtOnce(t *testing.T) {
+func TestSourceThatFailsAtOnceDoesNotLinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{Linger: time.Hour}, &broken{})
 		if want := []string{"heartbeat 1+0", "end 1+0"}; !errors.Is(err, errBroken) || !reflect.DeepEqual(out.packets, want) {
@@ -206,7 +206,7 @@ func TestPublisherSourceFailsAtOnce(t *testing.T) {
 	})
 }
 
-func TestPublisherSourceFails(t *testing.T) {
+func TestFailingSourceEndsTheSession(t *testing.T) {
 	for _, live := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			out, _, err := publish(t, t.Context(), Config{Live: live}, &broken{n: 3})
@@ -234,7 +234,7 @@ func TestRingHoldsExactlyTheNewestMessages(t *testing.T) {
 }
 
 // The ring holds 61 to 100. Two archives are needed, and one is complete.
-func TestGate(t *testing.T) {
+func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 	for name, c := range map[string]struct {
 		first   moldcast.Seq
 		next    []moldcast.Seq // of the second archive, every 8 s from 1 s on

@@ -7,15 +7,16 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"golang.org/x/time/rate"
 )
 
 // Errors of a Publisher with Config.Gate.
 var (
 	ErrGate     = errors.New("stopped before the quorum held everything; no End of Session was sent")
-	ErrGateLost = errors.New("the quorum cannot hold everything: archives miss messages that have left the ring; no End of Session was sent")
+	ErrGateLost = errors.New("the quorum cannot hold everything: archives lack messages that have left the ring; no End of Session was sent")
 )
 
 // gatePoll is the interval at which archives acknowledge progress.
@@ -69,7 +70,7 @@ func (p *Publisher) receiveAcks() {
 		p.mu.Unlock()
 		if verdict == moldcast.AckUnauthentic {
 			wrongKey.Do(func() {
-				log.Warn("acknowledgements that do not authenticate (another --ack-key?)", "from", d.Src, "so_far", after.Verdicts[verdict])
+				log.Warn("an acknowledgement is not authentic; check that ack_key is the same on both sides", "from", d.Src, "total", after.Verdicts[verdict])
 			})
 		} else if after.Lowered > before.Lowered {
 			lowered.Do(func() { log.Warn("an archive holds less than before", "from", d.Src, "quorum_seq", p.Quorum().Seq) })
@@ -93,15 +94,15 @@ func (p *Publisher) waitForQuorum(ctx context.Context) error {
 			p.cfg.Log.Info("End of Session waits for the quorum", "quorum", q.K, "archives_complete", q.Complete(),
 				"archives_seen", len(q.Archives), "quorum_seq", q.Seq, "sent_seq", q.Sent, "lag_messages", q.Sent-q.Seq)
 			if len(stuck) > 0 {
-				p.cfg.Log.Warn("archives miss messages that have left the ring; repair them from another archive: capture --recovery, --rerequest, or repair --from",
-					"ring_from", ring, "archives_beyond", strings.Join(stuck, ", "), "gate_timeout", p.cfg.GateTimeout)
+				p.cfg.Log.Warn("archives lack messages that have left the ring; repair them from another archive",
+					"ring_from", ring, "archives", strings.Join(stuck, ", "), "gate_timeout", p.cfg.GateTimeout)
 			}
 		})
 		switch {
 		case ctx.Err() != nil:
 			return ErrGate
 		case able < q.K && p.cfg.GateTimeout > 0 && time.Since(lastHope) >= p.cfg.GateTimeout:
-			return fmt.Errorf("%w: nothing new for %v", ErrGateLost, p.cfg.GateTimeout)
+			return fmt.Errorf("%w after %v without progress", ErrGateLost, p.cfg.GateTimeout)
 		}
 		p.idle(ctx, q.At+gatePoll, nil)
 	}

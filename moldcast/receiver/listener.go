@@ -37,6 +37,12 @@ type Delivery struct {
 
 	// Snapshot receives the state that delivery begins with. It may be nil.
 	Snapshot Snapshot
+
+	// Count ends Run after this many delivered messages. 0 is no limit.
+	Count uint64
+
+	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
+	Timeout time.Duration
 }
 
 // Listener is a Receiver that delivers each message of one take once. It has
@@ -52,6 +58,10 @@ type Listener struct {
 	err      error
 	began    moldcast.Instant
 	warned   bool // about the current silence
+
+	delivered   uint64           // messages
+	received    uint64           // messages up to lastMessage
+	lastMessage moldcast.Instant // from any source
 
 	wrongSession sync.Once
 }
@@ -96,6 +106,9 @@ func (l *Listener) Run(ctx context.Context) error {
 
 func (l *Listener) step(now moldcast.Instant) error {
 	l.watchLine(now)
+	if l.err == nil && l.timedOut(now) {
+		return fmt.Errorf("no packet arrived on %v for %v", l.inbox.Line(0).Addr, l.delivery.Timeout)
+	}
 	if l.err == nil && l.delivery.Flush != nil {
 		l.err = l.delivery.Flush()
 	}
@@ -111,6 +124,15 @@ func (l *Listener) step(now moldcast.Instant) error {
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
 	}
 	return ErrDone
+}
+
+func (l *Listener) timedOut(now moldcast.Instant) bool {
+	if n := l.Arbiter.Counters.Messages; n != l.received {
+		l.received, l.lastMessage = n, now
+	}
+	quiet := now.Sub(max(l.began, l.lastMessage, l.LastPacket(0)))
+	ended := l.take != nil && l.take.end != 0 // The budgets of the last gaps then limit the wait.
+	return l.delivery.Timeout > 0 && quiet >= l.delivery.Timeout && !ended && !l.Arbiter.Ending() && l.inbox.Idle()
 }
 
 func (l *Listener) silent(now moldcast.Instant) bool {
@@ -250,8 +272,22 @@ func (d *delivered) deliver(p moldcast.Piece) {
 			_, p.Msgs = p.Msgs.Split(int(d.first - p.First))
 			p.First = d.first
 		}
-		l.err = l.delivery.Messages(p)
+		l.err = l.pass(p)
 	}
+}
+
+// pass hands p to the application, up to Delivery.Count.
+func (l *Listener) pass(p moldcast.Piece) error {
+	var done error
+	if left := l.delivery.Count - l.delivered; l.delivery.Count > 0 && left <= uint64(p.Msgs.Len()) {
+		p.Msgs, _ = p.Msgs.Split(int(left))
+		done = ErrDone
+	}
+	err := l.delivery.Messages(p)
+	if err == nil || err == ErrDone {
+		l.delivered += uint64(p.Msgs.Len())
+	}
+	return cmp.Or(err, done)
 }
 
 // advance marks r as done, and delivers the buffered messages that follow.

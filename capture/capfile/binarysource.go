@@ -1,0 +1,84 @@
+package capfile
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A BinarySource reads the messages of a BinaryFILE for a publisher. The file may
+// be compressed with gzip or zstd.
+type BinarySource struct {
+	// Live is set if Next may wait for another process, as it does on a pipe.
+	Live bool
+
+	name        string
+	in          io.Reader
+	file        *os.File // nil for stdin
+	reader      *binaryfile.Reader
+	freeDecoder func()
+}
+
+// OpenBinarySource opens a file, or stdin for the name "-". It reads nothing yet,
+// so that a publisher can send heartbeats while a pipe is empty.
+func OpenBinarySource(name string, stdin io.Reader) (*BinarySource, error) {
+	if name == "-" {
+		return &BinarySource{Live: true, name: "stdin", in: stdin}, nil
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	info, err := file.Stat()
+	if err != nil || info.IsDir() {
+		file.Close()
+		return nil, fmt.Errorf("%s is not a readable file; want a BinaryFILE", name)
+	}
+	return &BinarySource{Live: !info.Mode().IsRegular(), name: name, in: file, file: file}, nil
+}
+
+// Next returns a message that is valid until the next call, or io.EOF. Any other
+// error names the file and the byte.
+func (s *BinarySource) Next() ([]byte, error) {
+	msg, err := s.next()
+	if err != nil && err != io.EOF {
+		return nil, fmt.Errorf("%s: %w", s.name, err)
+	}
+	return msg, err
+}
+
+func (s *BinarySource) next() ([]byte, error) {
+	if s.reader == nil {
+		content, _, free, err := Decompress(s.in)
+		if err != nil {
+			return nil, err
+		}
+		s.reader, s.freeDecoder = binaryfile.NewReader(content), free
+	}
+	at := s.reader.Pos()
+	msg, err := s.reader.Next()
+	if len(msg) > moldcast.MaxMessage {
+		return nil, fmt.Errorf("byte %d: the message has %d bytes; a datagram carries at most %d", at, len(msg), moldcast.MaxMessage)
+	}
+	if s.reader.Ended() && !s.Live { // A pipe may stay open after the end mark.
+		if n, err := s.reader.Rest(); err != nil {
+			return nil, fmt.Errorf("byte %d: %w", s.reader.Pos(), err)
+		} else if n > 0 {
+			return nil, fmt.Errorf("byte %d: a length of zero ends the file, but %d bytes follow", at, n)
+		}
+	}
+	return msg, err
+}
+
+// Close closes the file. If the source is live, another goroutine may still be in Next.
+func (s *BinarySource) Close() {
+	if !s.Live && s.reader != nil {
+		s.freeDecoder()
+	}
+	if s.file != nil {
+		s.file.Close()
+	}
+}

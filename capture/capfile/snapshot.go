@@ -1,0 +1,69 @@
+package capfile
+
+import (
+	"fmt"
+	"os"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A SnapshotFile stores the snapshot that a listener receives. It implements
+// receiver.Snapshot. The file appears only when the snapshot is complete.
+// Call Discard in any case.
+type SnapshotFile struct {
+	Name     string
+	MaxSeq   moldcast.Seq // the highest acceptable sequence; 0 selects the newest snapshot
+	MaxBytes uint64
+
+	// Stored is called when the file has appeared.
+	Stored func(seq moldcast.Seq, size uint64) error
+
+	out  *Output // nil before Begin
+	seq  moldcast.Seq
+	size uint64
+}
+
+// Check returns an error if the file cannot be written. It refuses a pipe, because
+// a transfer may have to start again.
+func (s *SnapshotFile) Check() error {
+	if info, err := os.Stat(s.Name); s.Name == "-" || err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file", s.Name)
+	}
+	defer s.Discard()
+	return s.Begin(0, 0)
+}
+
+// Latest returns MaxSeq.
+func (s *SnapshotFile) Latest() moldcast.Seq { return s.MaxSeq }
+
+// Begin starts a new transfer, and discards an earlier one.
+func (s *SnapshotFile) Begin(seq moldcast.Seq, size uint64) (err error) {
+	if size > s.MaxBytes {
+		return fmt.Errorf("the snapshot at %d has %d bytes, and the limit is %d; raise snapshot_bytes", seq, size, s.MaxBytes)
+	}
+	s.Discard()
+	s.seq, s.size = seq, size
+	s.out, err = Create(s.Name, nil)
+	return err
+}
+
+// Write appends the next bytes of the snapshot.
+func (s *SnapshotFile) Write(b []byte) error {
+	_, err := s.out.Write(b)
+	return err
+}
+
+// Done syncs the file and gives it its name.
+func (s *SnapshotFile) Done() error {
+	if err := s.out.Commit(); err != nil {
+		return err
+	}
+	return s.Stored(s.seq, s.size)
+}
+
+// Discard deletes an incomplete snapshot.
+func (s *SnapshotFile) Discard() {
+	if s.out != nil {
+		s.out.Discard()
+	}
+}

@@ -1,0 +1,41 @@
+package receiver
+
+import "github.com/moldtape/moldtape/moldcast"
+
+// Summary has the totals of a Listener for JSON. They count messages, unless noted.
+type Summary struct {
+	Received   uint64 `json:"received"` // including duplicates
+	Delivered  uint64 `json:"delivered"`
+	Duplicates uint64 `json:"duplicates"`
+	OutOfOrder uint64 `json:"out_of_order"`
+	Gaps       uint64 `json:"gaps"`
+	Recovered  uint64 `json:"recovered"`
+	Lost       uint64 `json:"lost"`
+	NAKSent    uint64 `json:"nak_sent"` // requests
+
+	Streamed      uint64 `json:"streamed"`       // from recovery streams
+	Reconnects    uint64 `json:"reconnects"`     // failed connections to recovery streams
+	BufferDropped uint64 `json:"buffer_dropped"` // found the buffer full, and were requested again
+	Conflicts     uint64 `json:"conflicts"`      // contradict delivered messages
+
+	// These count packets.
+	Malformed     uint64 `json:"malformed"`
+	WrongSession  uint64 `json:"wrong_session"`
+	QueueDropped  uint64 `json:"queue_dropped"`
+	KernelDropped uint64 `json:"kernel_dropped"`
+
+	SnapshotSeq      moldcast.Seq `json:"snapshot_seq"` // see Listener
+	SnapshotRestarts uint64       `json:"snapshot_restarts"`
+}
+
+// Summary returns the totals. Call it after Run.
+func (l *Listener) Summary() Summary {
+	c, bufferDropped := l.Counters(), l.Arbiter.Counters.QueueDropped
+	return Summary{
+		Received: c.Messages + c.Duplicates, Delivered: l.delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
+		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: c.MessagesLost, NAKSent: c.NaksSent,
+		Streamed: c.Streamed, Reconnects: l.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,
+		Malformed: c.Malformed, WrongSession: c.WrongSession, QueueDropped: c.QueueDropped - bufferDropped, KernelDropped: c.KernelDropped,
+		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts,
+	}
+}
