@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// quorumRig is archives that acknowledge to publishers on one address.
+// A quorumRig runs captures that acknowledge to a publisher.
 type quorumRig struct {
 	t                    *testing.T
 	dir                  string
@@ -29,14 +29,14 @@ func newQuorumRig(t *testing.T) *quorumRig {
 	return r
 }
 
-// capture starts a node into archive name.
+// capture starts a capture into the archive name.
 func (r *quorumRig) capture(name string, args ...string) {
 	p := moldtape(r.t, r.dir, append([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--rerequest", r.requests,
 		"--set", "ack=" + r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--nak-budget", "1h"}, args...)...)
 	r.nodes[name], r.http[name] = p, p.event("ready")["http"].(string)
 }
 
-// kill is kill -9. The result is up to where the archive held everything.
+// kill sends SIGKILL to a capture, and returns the next_seq of its archive.
 func (r *quorumRig) kill(name, session string) int {
 	r.t.Helper()
 	r.nodes[name].signal(syscall.SIGKILL)
@@ -68,9 +68,9 @@ func (r *quorumRig) reach(name, session string, seq int) (s map[string]any) {
 	return s
 }
 
-// told waits until what a node holds durably by now has been acknowledged, which
-// it is with the next but one at the latest.
-func (r *quorumRig) told(name string) {
+// awaitAck waits until a node has acknowledged all its durable messages. The first
+// acknowledgement may be older than the call, so it waits for two.
+func (r *quorumRig) awaitAck(name string) {
 	r.t.Helper()
 	sent, first := 0, true
 	waitStatus(r.t, r.http[name], func(c map[string]any) bool {
@@ -82,17 +82,17 @@ func (r *quorumRig) told(name string) {
 	})
 }
 
-// publish publishes what is given to the process by feed.
+// publish starts a publisher that reads the messages of feed.
 func (r *quorumRig) publish(session string, args ...string) *proc {
 	p := launch(r.t, r.dir, true, append([]string{"publish", "--json", "--group", r.group, "--interface", "lo", "--session", session, "--input", "-",
-		"--rate", "4000", "--retransmit-listen", r.requests, "--ack-listen", r.ack, "--gate", "--heartbeat", "100ms", "--linger", "0s"}, args...)...)
+		"--rate", "4000", "--retransmit-listen", r.requests, "--ack-listen", r.ack, "--gate", "--set", "heartbeat_interval=100ms", "--linger", "0s"}, args...)...)
 	if got := p.event("ready")["ack"]; got != r.ack {
 		r.t.Fatalf("acknowledgements at %v, want %v", got, r.ack)
 	}
 	return p
 }
 
-// feed gives a publisher messages [first, next); the last ones end its input.
+// feed writes the messages [first, next) to a publisher. It closes the input after last.
 func (r *quorumRig) feed(p *proc, first, next, last int) {
 	r.t.Helper()
 	if _, err := p.in.Write(binaryFile(moldcast.Seq(first), moldcast.Seq(next))); err != nil {
@@ -126,10 +126,9 @@ func (r *quorumRig) summary(p *proc, code int) (s published) {
 	return s
 }
 
-// Of three archives one is killed: the quorum of two goes on. A second one is
-// killed: it stops where that one was, and End of Session waits. Stopped then,
-// the publisher sends none. An archive that is started again lets it go on.
-func TestQuorumOfArchives(t *testing.T) {
+// A quorum of two among three archives survives one kill and stops at the second.
+// End of Session then waits until an archive returns.
+func TestGateNeedsTheQuorumOfArchives(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	const n = 12_000
@@ -144,7 +143,7 @@ func TestQuorumOfArchives(t *testing.T) {
 	r.feed(p, 4000, 8000, n)
 	for _, name := range []string{"a2", "a3"} {
 		r.reach(name, "Q1", 8000)
-		r.told(name)
+		r.awaitAck(name)
 	}
 	second := r.kill("a2", "Q1")
 	r.feed(p, 8000, n+1, n)
@@ -157,21 +156,21 @@ func TestQuorumOfArchives(t *testing.T) {
 	if s.Quorum.Seq <= first || s.Quorum.Seq > second {
 		t.Errorf("quorum at %d, archives at %d and %d", s.Quorum.Seq, first, second)
 	}
-	var told []int
+	var acked []int
 	for _, a := range s.Quorum.Archives {
 		if a.State != "whole" {
 			t.Errorf("archive %+v", a)
 		}
-		told = append(told, a.Durable)
+		acked = append(acked, a.Durable)
 	}
-	if slices.Sort(told); s.Quorum.Seq != told[len(told)-2] {
-		t.Errorf("quorum at %d of %v", s.Quorum.Seq, told)
+	if slices.Sort(acked); s.Quorum.Seq != acked[len(acked)-2] {
+		t.Errorf("quorum at %d of %v", s.Quorum.Seq, acked)
 	}
 	if x := r.reach("a3", "Q1", n+1); x["state"] != "live" {
-		t.Errorf("a3 heard an end: %v", x)
+		t.Errorf("a3 received End of Session: %v", x)
 	}
 
-	// The same with two of two, and the killed one comes back.
+	// Now both of two archives are needed, and the killed one returns.
 	r.capture("a1")
 	p = r.publish("Q2", "--quorum", "2")
 	r.feed(p, 1, 4000, n)
@@ -189,9 +188,8 @@ func TestQuorumOfArchives(t *testing.T) {
 	}
 }
 
-// An archive that restarts with less is not counted for what it lost: neither
-// where its session is gone, nor where it is a new archive at the old place.
-func TestQuorumOfLostArchive(t *testing.T) {
+// An archive restarts without its recording, or a new archive takes its place.
+func TestQuorumDoesNotCountMessagesThatAnArchiveLost(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	const n = 6000
@@ -200,19 +198,19 @@ func TestQuorumOfLostArchive(t *testing.T) {
 			r := newQuorumRig(t)
 			r.capture("a1")
 			r.capture("a2")
-			// What has left the ring, nobody has.
-			p := r.publish("LOST", "--quorum", "2", "--ring", "1000", "--gate-timeout", "2s")
-			// What it acknowledges is in the ring until the end, so that there is hope
-			// until it comes back with less.
+			// No server has the messages that have left the ring.
+			p := r.publish("LOST", "--quorum", "2", "--ring", "1000", "--set", "gate_timeout=2s")
+			// The ring keeps the messages after this one, so the gate waits until a1
+			// returns with less.
 			const killed = 5600
-			for at := 1; at < n; at += 400 { // nothing leaves the ring that they miss
+			for at := 1; at < n; at += 400 { // Small steps keep every gap inside the ring.
 				r.feed(p, at, at+400, n)
 				r.reach("a2", "LOST", at+400)
 				if at+400 <= killed+1 {
 					r.reach("a1", "LOST", at+400)
 				}
 				if at+400 == killed+1 {
-					r.told("a1")
+					r.awaitAck("a1")
 					r.kill("a1", "LOST")
 				}
 			}
@@ -222,12 +220,12 @@ func TestQuorumOfLostArchive(t *testing.T) {
 				}
 			}
 			r.reach("a2", "LOST", n+1)
-			r.capture("a1", "--rerequest", "127.0.0.1:9") // so that what is lost stays so
+			r.capture("a1", "--rerequest", "127.0.0.1:9") // Nothing answers there.
 			waitStatus(t, r.http["a1"], func(c map[string]any) bool {
 				a, _ := c["acks"].(map[string]any)
 				return a != nil && num(t, a, "sent") > 0
 			})
-			// Nobody can bring it, and it is not waited for for ever.
+			// The messages cannot be repaired, so the gate times out.
 			if s := r.summary(p, 1); s.Ended || s.Quorum.Seq != 1 || len(s.Quorum.Archives) != 2 {
 				t.Errorf("summary %+v", s)
 			}

@@ -63,7 +63,7 @@ func TestListenJoinsLate(t *testing.T) {
 				return 0
 			}
 			publisher := moldtape(t, dir, "publish", "--interface", "lo", "--group", line, "--session", "DAY1", "--input", input,
-				"--rate", "15000", "--loss", "0.2", "--packet-messages", "3", "--ring", fmt.Sprint(total),
+				"--rate", "15000", "--impair", "loss=0.2", "--packet-messages", "3", "--ring", fmt.Sprint(total),
 				"--retransmit-listen", answers, "--linger", "5m", "--log-level", "warn") // it answers until all is there
 			publisher.event("ready")
 			wait("half way", func() bool { return head() > total/2 })
@@ -71,7 +71,7 @@ func TestListenJoinsLate(t *testing.T) {
 				server.allow(total * 8) // about a quarter: it is in the midst of it until the capture dies
 			}
 			listen := moldtape(t, dir, "listen", "--interface", "lo", "--group", line, "--recovery", server.l.Addr().String(),
-				"--recovery-budget", "1h", "--output", output, "--json", "--strict", "--log-level", "warn")
+				"--set", "recovery_budget=1h", "--output", output, "--json", "--strict", "--log-level", "warn")
 			listen.event("ready")
 			if kill {
 				wait("in the midst of it", func() bool { return size() > total*4 })

@@ -11,6 +11,9 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
+	"runtime"
+	"strconv"
 	"text/tabwriter"
 	"time"
 
@@ -19,6 +22,7 @@ import (
 	newconfig "github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -71,4 +75,73 @@ func interrupted(ctx context.Context, err error) error {
 		return errInterrupted
 	}
 	return err
+}
+
+// multicastFlags are those of every command that joins or sends by multicast.
+type multicastFlags struct {
+	iface string
+	ttl   *int // nil: as the interface asks for
+}
+
+func (m *multicastFlags) add(c *cobra.Command, send bool) {
+	c.Flags().StringVar(&m.iface, "interface", "", "interface `NAME` for multicast (default: the system's choice)")
+	if send {
+		c.Flags().Var(ttlValue{&m.ttl}, "ttl", "TTL of multicast, 0..255 (default 1; 0 where the interface is a loopback)")
+	}
+}
+
+type ttlValue struct{ n **int }
+
+func (v ttlValue) String() string {
+	if v.n == nil || *v.n == nil {
+		return ""
+	}
+	return strconv.Itoa(**v.n)
+}
+func (v ttlValue) Type() string { return "N" }
+func (v ttlValue) Set(s string) error {
+	n, err := strconv.ParseUint(s, 10, 8)
+	if err != nil {
+		return fmt.Errorf("%q is no TTL; want 0..255", s)
+	}
+	ttl := int(n)
+	*v.n = &ttl
+	return nil
+}
+
+// sendTo is the socket configuration for a group.
+func (m *multicastFlags) sendTo(e *env, group netip.AddrPort) mcast.SendConfig {
+	return mcast.SendConfig{Addr: group, Interface: m.iface, TTL: m.ttl, Log: e.log}
+}
+
+// raiseProcs makes room for threads that wait in system calls: each holds one
+// of Go's processors for a while after it blocks, and on few cores an engine
+// would have to wait for it. A GOMAXPROCS of the environment stands.
+func raiseProcs(threads int) {
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + threads)
+	}
+}
+
+// socketError tells a wrong interface or address (exit 2) from a system that
+// refuses (exit 1).
+func socketError(flag string, err error) error {
+	if errors.Is(err, mcast.ErrInterface) {
+		return usagef("--interface: %v", err)
+	}
+	if errors.Is(err, mcast.ErrAddress) {
+		return usagef("%s: %v", flag, err)
+	}
+	return faultf("%s: %w", flag, err)
+}
+
+// freeGroup is a multicast group with a port that nobody uses at the moment.
+func freeGroup() (netip.AddrPort, error) {
+	c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		return netip.AddrPort{}, err
+	}
+	defer c.Close()
+	port := c.LocalAddr().(*net.UDPAddr).AddrPort().Port()
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 255, 0, 1}), port), nil
 }

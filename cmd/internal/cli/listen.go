@@ -1,285 +1,115 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
-	"errors"
+	"context"
+	"fmt"
 	"io"
-	"os"
-	"time"
 
-	"github.com/spf13/cobra"
-
-	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
-	"github.com/moldtape/moldtape/capture/capfile/ndjson"
-	config "github.com/moldtape/moldtape/cmd/internal/oldconfig"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
 type listenFlags struct {
-	group         string
-	rerequest     []string
-	rerequestPort uint16
-	count         uint64
-	output        string
-	format        string
-	ordered       bool
-	nakBudget     time.Duration
-	strict        bool
-	recover       recoverFlags
-	multicast     multicastFlags
-	rx            rxFlags
+	Group    config.Group      `name:"group" help:"The multicast group."`
+	Session  *moldcast.Session `name:"session" help:"Receive only this session. The default is the first that arrives."`
+	Start    string            `name:"start" oneof:"beginning|live" help:"The default is beginning with --recovery, and else live."`
+	FromSeq  moldcast.Seq      `name:"from-seq" help:"Begin with this sequence number."`
+	Snapshot string            `name:"snapshot" arg:"FILE" help:"Store the newest snapshot up to --from-seq here, and continue after it."`
+	Output   string            `name:"output" arg:"FILE" help:"Write the messages to this file; - is stdout."`
+	Format   string            `name:"format" default:"binaryfile" oneof:"binaryfile|ndjson" help:"The format of the output."`
+	Ordered  bool              `name:"ordered" default:"true" help:"With --ordered=false, messages do not wait for a gap."`
+	Count    uint64            `name:"count" help:"Stop after this many messages."`
 }
 
-func newListenCmd(e *env) *cobra.Command {
-	f := listenFlags{nakBudget: 10 * time.Second, recover: newRecoverFlags()}
-	c := &cobra.Command{
-		Use:   "listen",
-		Short: "Receive a group as a MoldCast receiver",
-		Long: `Receive a multicast group as a MoldCast receiver: detect gaps, ask for what is
-missing, and write the messages in order, each once. Ends at End of Session.
-With --recovery it begins with the first message of the session, whenever it is
-started: what was sent before is fetched while it listens.`,
-		Example: `  moldtape listen --group 239.255.0.1:26400 --interface lo \
-      --rerequest 127.0.0.1:26401 --recovery 127.0.0.1:26403 --output day.itch --strict`,
-		Args: noArgs,
-		RunE: func(c *cobra.Command, _ []string) error { return e.listen(c, &f) },
+func (e *env) listenCommand() command {
+	var f listenFlags
+	return command{
+		use:   "listen --group G:P",
+		short: "Receive a MoldUDP64 session, repair its gaps, and write each message once.",
+		long:  "It stops at End of Session. With --output -, the ready event and the summary go to stderr.",
+		example: `moldtape listen --group 239.255.0.1:26400 --interface lo --rerequest source:26401 -o - --format ndjson
+moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itch --strict`,
+		groups: []string{
+			"What to receive: group session start from-seq snapshot",
+			"How to repair gaps: rerequest recovery nak-budget",
+			"What to write: output format ordered",
+			"When to stop: count strict",
+		},
+		flags:    &f,
+		realTime: true,
+		run:      func(ctx context.Context, _ []string) error { return e.listen(ctx, f) },
 	}
-	fl := c.Flags()
-	fl.StringVar(&f.group, "group", "", "multicast group to receive, `G:P`")
-	fl.StringArrayVar(&f.rerequest, "rerequest", nil, "request server `HOST:PORT[,window=N]`, or source for the sender of the stream (repeat for more); with window=N it holds only the newest N messages")
-	fl.Uint16Var(&f.rerequestPort, "rerequest-port", 0, "port of --rerequest source")
-	fl.Uint64Var(&f.count, "count", 0, "stop after `N` messages; 0 is none")
-	fl.StringVar(&f.output, "output", "", "write the messages to `FILE`; - is stdout")
-	fl.StringVar(&f.format, "format", "binaryfile", "of the output: binaryfile, ndjson or none")
-	fl.BoolVar(&f.ordered, "ordered", true, "deliver in order; false delivers a message as soon as it arrives")
-	fl.Var(config.Duration{P: &f.nakBudget}, "nak-budget", "how long a gap is asked for before it is lost")
-	fl.BoolVar(&f.strict, "strict", false, "exit 1 if messages were lost")
-	f.recover.add(c)
-	f.multicast.add(c, false)
-	f.rx.add(c)
-	e.addJSON(c, "print the summary as JSON on stdout")
-	return c
 }
 
-// listenSummary is `listen --json`.
-type listenSummary struct {
-	Received   uint64 `json:"received"`
-	Delivered  uint64 `json:"delivered"`
-	Duplicates uint64 `json:"duplicates"`
-	OutOfOrder uint64 `json:"out_of_order"`
-	Gaps       uint64 `json:"gaps"`
-	Recovered  uint64 `json:"recovered"`
-	Lost       uint64 `json:"lost"`
-	NAKSent    uint64 `json:"nak_sent"`
-
-	Streamed      uint64 `json:"streamed"`       // messages from recovery streams
-	Reconnects    uint64 `json:"reconnects"`     // connections to recovery streams that failed
-	BufferDropped uint64 `json:"buffer_dropped"` // messages that found the buffer full and were requested again
-	Conflicts     uint64 `json:"conflicts"`      // messages that contradict delivered ones
-
-	SnapshotSeq      moldcast.Seq `json:"snapshot_seq"`      // where the snapshot is that delivery began with; 0: with none
-	SnapshotRestarts uint64       `json:"snapshot_restarts"` // snapshots that were not taken, since the next message did not follow
-}
-
-func (e *env) listen(c *cobra.Command, f *listenFlags) error {
-	if f.group == "" {
-		return usagef("--group is required: an IPv4 multicast group, like 239.255.0.1:26400")
-	}
-	group, err := parseGroup("--group", f.group)
-	if err != nil {
-		return err
-	}
-	cfg := receiver.Config{Log: e.log}
-	if err := f.servers(&cfg); err != nil {
-		return err
-	}
+// receiver checks the flags, and adds them to the receiver that the keys describe.
+func (f *listenFlags) receiver(keys *config.Config) (receiver.Config, error) {
+	cfg, err := keys.Receiver()
+	recovers, snapshot := len(cfg.Peers.Addrs) > 0, f.Snapshot != ""
 	switch {
-	case f.format != "binaryfile" && f.format != "ndjson" && f.format != "none":
-		return usagef("--format %q: want binaryfile, ndjson or none", f.format)
-	case c.Flags().Changed("from-seq") && f.recover.fromSeq == "":
-		return usagef("--from-seq is empty: want a sequence number")
-	case f.nakBudget <= 0:
-		return usagef("--nak-budget %v: want more than 0", f.nakBudget)
-	case e.json && f.output == "-":
-		return usagef("--json and --output - both want stdout: write the output to a file")
+	case err != nil:
+		return cfg, err
+	case f.FromSeq != 0 && f.Start != "":
+		return cfg, usagef("--from-seq and --start: want only one of them")
+	case snapshot && !recovers:
+		return cfg, usagef("--snapshot: want --recovery ADDR, which serves the snapshot")
+	case snapshot && (!f.Ordered || f.Start == "live"):
+		return cfg, usagef("--snapshot: want ordered delivery, and no --start live")
+	case snapshot && len(cfg.Peers.User) > soup.MaxSnapshotName:
+		return cfg, usagef("--snapshot: the user %q has more than %d characters; want a shorter one in recovery_login", cfg.Peers.User, soup.MaxSnapshotName)
 	}
-	cfg.Arbiter.Gap.Budget = f.nakBudget
-	delivery := receiver.Delivery{Unordered: !f.ordered}
-	if err := f.recover.apply(&cfg, &delivery); err != nil {
-		return err
+	a := &cfg.Arbiter
+	a.From = f.FromSeq
+	if snapshot || f.Start == "beginning" || recovers && f.Start == "" && f.FromSeq == 0 {
+		a.From = 1
 	}
-	if file, ok := delivery.Snapshot.(*snapshotFile); ok {
-		file.report = func() error { return e.listenEvent(f, snapshotEvent{"snapshot", file.seq, file.size, file.name}) }
-		defer file.drop()
+	if f.Session != nil {
+		a.Sessions = []moldcast.Session{*f.Session}
 	}
-	backend, ring, err := f.rx.parse()
+	if recovers {
+		a.Gap.Patience = max(0, keys.RecoveryBudget-a.Gap.Budget)
+	}
+	return cfg, nil
+}
+
+func (e *env) listen(ctx context.Context, f listenFlags) error {
+	cfg, err := f.receiver(e.cfg)
 	if err != nil {
 		return err
 	}
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: f.multicast.iface, RingSize: ring, Log: e.log}}}, backend)
+	cfg.Log = e.log
+	line := mcast.ListenConfig{Addr: f.Group.AddrPort, Interface: e.cfg.Defaults.Interface, RingSize: int(e.cfg.RXRing), Log: e.log}
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, e.cfg.Backend())
 	if err != nil {
-		return socketError("--group", err)
+		return fmt.Errorf("group %v: %w", f.Group, err)
 	}
 	defer inboxes[0].Close()
-	out, err := e.openMessages(f)
+	out, err := e.openListenOutput(f)
 	if err != nil {
 		return err
 	}
-	delivery.Messages, delivery.Flush = out.deliver, out.flush
-	l, err := receiver.NewListener(cfg, inboxes[0], delivery)
+	l, err := receiver.NewListener(cfg, inboxes[0], out.Delivery)
 	if err == nil {
-		err = e.listenEvent(f, ready{Event: "ready", Channels: []readyChannel{{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}}})
+		channel := node.ReadyChannel{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}
+		err = e.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})
 	}
-	if err == nil {
-		raiseProcs(2)
-		err = l.Run(c.Context())
+	if err != nil {
+		return cmp.Or(err, out.close())
 	}
-	if err = cmp.Or(err, out.close()); err != nil {
-		return err
+	node.RaiseProcs(2) // The line and the answers each have a reader.
+	err = cmp.Or(l.Run(ctx), out.close())
+	s := l.Summary()
+	if err == nil && ctx.Err() == nil && f.FromSeq > 1 && s.Delivered+s.Lost == 0 && s.SnapshotSeq == 0 {
+		e.log.Warn("the session ended before --from-seq, so nothing was delivered", "from_seq", f.FromSeq)
 	}
-	return e.reportListen(f, l, out.n)
-}
-
-func (f *listenFlags) servers(cfg *receiver.Config) error {
-	source := false
-	for _, s := range f.rerequest {
-		server, err := config.RequestServer(s, f.rerequestPort)
-		if err != nil {
-			return usagef("--rerequest %v", err)
-		}
-		cfg.Servers, source = append(cfg.Servers, server), source || !server.Addr.IsValid()
-	}
-	switch {
-	case source && f.rerequestPort == 0:
-		return usagef("--rerequest source needs --rerequest-port PORT")
-	case !source && f.rerequestPort != 0:
-		return usagef("--rerequest-port goes with --rerequest source")
-	}
-	return nil
-}
-
-// printEvent prints an event on stdout, or on stderr where stdout carries the
-// messages.
-func (e *env) listenEvent(f *listenFlags, event any) error {
-	if f.output != "-" {
-		return e.printJSON(event)
-	}
-	return writeJSON(e.stderr, event)
-}
-
-// snapshotEvent says that --snapshot is there: the state after all messages
-// below Seq. Those that are delivered begin with it.
-type snapshotEvent struct {
-	Event string       `json:"event"`
-	Seq   moldcast.Seq `json:"seq"`
-	Bytes uint64       `json:"bytes"`
-	File  string       `json:"file"`
-}
-
-func (e *env) reportListen(f *listenFlags, l *receiver.Listener, delivered uint64) error {
-	st := l.Counters()
-	sum := listenSummary{
-		Received: st.Messages + st.Duplicates, Delivered: delivered, Duplicates: st.Duplicates, OutOfOrder: st.OutOfOrder,
-		Gaps: st.GapsOpened, Recovered: st.MessagesRecovered, Lost: st.MessagesLost, NAKSent: st.NaksSent,
-		Streamed: st.Streamed, Reconnects: l.StreamFailures.Load(), BufferDropped: l.Arbiter.Counters.QueueDropped, Conflicts: st.Conflicts,
-		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts,
-	}
-	e.log.Info("received", "received", sum.Received, "delivered", sum.Delivered, "duplicates", sum.Duplicates,
-		"out_of_order", sum.OutOfOrder, "gaps", sum.Gaps, "recovered", sum.Recovered, "lost", sum.Lost, "nak_sent", sum.NAKSent,
-		"streamed", sum.Streamed, "reconnects", sum.Reconnects, "buffer_dropped", sum.BufferDropped, "conflicts", sum.Conflicts,
-		"malformed", st.Malformed, "wrong_session", st.WrongSession, "queue_dropped", st.QueueDropped-sum.BufferDropped, "kernel_dropped", st.KernelDropped)
-	if e.json {
-		if err := e.printJSON(sum); err != nil {
-			return err
-		}
-	}
-	if f.strict && sum.Lost > 0 {
-		return faultf("--strict: %s lost", count(sum.Lost, "message"))
-	}
-	return nil
-}
-
-// messages writes delivered messages in one of the formats.
-type messages struct {
-	file  io.Closer // nil: not ours
-	bin   *binaryfile.Writer
-	lines *bufio.Writer
-	buf   []byte
-
-	n, limit uint64 // messages; a limit of 0 is none
-}
-
-// openMessages opens the output of listen.
-func (e *env) openMessages(f *listenFlags) (*messages, error) {
-	m := &messages{limit: f.count}
-	var w io.Writer
-	switch {
-	case f.format == "none" || f.output == "":
-		return m, nil
-	case f.output == "-":
-		w = e.stdout
-	default:
-		file, err := os.Create(f.output)
-		if err != nil {
-			return nil, faultf("--output: %w", err)
-		}
-		w, m.file = file, file
-	}
-	if f.format == "ndjson" {
-		m.lines = bufio.NewWriterSize(w, 1<<16)
-	} else {
-		m.bin = binaryfile.NewWriter(w)
-	}
-	return m, nil
-}
-
-func (m *messages) deliver(p moldcast.Piece) error {
-	for seq := p.First; p.Msgs.Len() > 0; seq++ {
-		if err := m.write(seq, p.Arrival, p.Msgs.Next()); errors.Is(err, binaryfile.ErrEmpty) {
-			return faultf("message %d: %w (--format ndjson)", seq, err)
-		} else if err != nil {
-			return faultf("--output: %w", err)
-		}
-		if m.n++; m.n == m.limit {
-			return receiver.ErrDone
-		}
-	}
-	return nil
-}
-
-func (m *messages) write(seq moldcast.Seq, at moldcast.Stamp, data []byte) error {
-	switch {
-	case m.bin != nil:
-		return m.bin.Write(data)
-	case m.lines != nil:
-		m.buf = ndjson.Append(m.buf[:0], ndjson.Message{Seq: seq, Time: at, Arrival: at, Data: data})
-		_, err := m.lines.Write(m.buf)
-		return err
-	}
-	return nil
-}
-
-func (m *messages) flush() error {
-	switch {
-	case m.bin != nil:
-		return m.bin.Flush()
-	case m.lines != nil:
-		return m.lines.Flush()
-	}
-	return nil
-}
-
-func (m *messages) close() error {
-	err := m.flush()
-	if m.file != nil {
-		if closeErr := m.file.Close(); err == nil {
-			err = closeErr
-		}
+	err = cmp.Or(err, e.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) }))
+	if err == nil && e.cfg.Strict && s.Lost > 0 {
+		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
 	}
 	return err
 }
-
-func (e *env) listenCommand() command { return command{legacy: newListenCmd(e)} }

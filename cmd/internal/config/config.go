@@ -73,7 +73,7 @@ type Storage struct {
 // Node are the keys of a capture node as a whole.
 type Node struct {
 	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
-	EndTimeout   time.Duration `name:"end_timeout" help:"Exit with 1 after this time without a packet."`
+	EndTimeout   time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
 	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing."`
 	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve HTTP on this address, without authentication."`
 	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
@@ -81,7 +81,7 @@ type Node struct {
 	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
 	RXRing       Size          `name:"rx_ring" default:"32MiB" range:"4MiB..1GiB" for:"capture listen" help:"The size of the receive ring of each interface."`
 	NakRateTotal int           `name:"nak_rate_total" range:"1..1000000" help:"The most requests per second of all channels. The default is the highest nak_rate."`
-	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
+	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
 
 // Requests are the keys of a request server.
@@ -122,12 +122,19 @@ type Replay struct {
 
 // Publish are the keys of the publish command.
 type Publish struct {
-	GateTimeout time.Duration `name:"gate_timeout" default:"10m" help:"With --gate, exit with 1 if no archive advances for this time; 0 waits forever."`
+	AckListen   Address        `name:"ack_listen" needs:"quorum" help:"Receive the acknowledgements of archives on this UDP address."`
+	AckAllow    []netip.Prefix `name:"ack_allow" needs:"quorum" help:"Accept acknowledgements only from this network. The default is all private networks."`
+	Quorum      int            `name:"quorum" range:"1..64" needs:"ack_listen" help:"Report which messages this many archives hold durably."`
+	Gate        bool           `name:"gate" needs:"quorum" help:"Send End of Session only when the quorum holds every message."`
+	GateTimeout time.Duration  `name:"gate_timeout" default:"10m" needs:"gate" help:"Exit with 1 if the quorum needs messages that left the ring, and no archive advances for this time; 0 is never."`
 }
 
 // Listen are the keys of the listen command.
 type Listen struct {
-	BufferBytes Size `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap."`
+	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap."`
+	BufferMessages int           `name:"buffer_messages" range:"0.." help:"The most messages in that buffer. The default is no limit."`
+	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost."`
+	SnapshotBytes  Size          `name:"snapshot_bytes" default:"1GiB" range:"1.." help:"Exit with 1 if the snapshot is larger than this."`
 }
 
 // Channel are the keys of one channel.

@@ -1,5 +1,5 @@
-// Package node assembles the running process of "capture" and "retransmit" from a
-// configuration: the channels, the archive, and the servers around them.
+// Package node assembles the running process of "capture", "retransmit" and "publish"
+// from a configuration: the channels, the archive, and the servers around them.
 package node
 
 import (

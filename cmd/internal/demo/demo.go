@@ -1,0 +1,331 @@
+// Package demo runs the main job of moldtape in one process on the loopback
+// interface. It publishes over a lossy link, records, answers requests from the
+// archive, and replays twice. Each step compares every byte with the original.
+package demo
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Speed is that of the second replay.
+const Speed = 4
+
+const (
+	maxRate     = 100_000 // messages per second
+	ringSeconds = 2       // A busy machine has this long to request a message from the ring.
+	patience    = time.Minute
+	loopback    = "lo"
+)
+
+// Options are the flags of the demo.
+type Options struct {
+	Messages  int     `name:"messages" default:"200000" range:"10..100000000" help:"Publish this many messages."`
+	Requests  int     `name:"requests" default:"1000" range:"0.." help:"Send this many requests for old messages to the archive."`
+	Seed      uint64  `name:"seed" default:"1" help:"The seed of the messages, the link and the requests."`
+	Loss      float64 `name:"loss" default:"0.02" range:"0..0.5" arg:"P" help:"The share of packets that are lost."`
+	Duplicate float64 `name:"duplicate" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive twice."`
+	Reorder   float64 `name:"reorder" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive late."`
+
+	Archive string // an empty directory; the default is a temporary one
+	Log     *slog.Logger
+}
+
+// Report has the results of the steps that succeeded.
+type Report struct {
+	Published          uint64  `json:"published"`
+	LinkLost           uint64  `json:"link_lost"` // The three counts of the link are packets.
+	LinkDuplicated     uint64  `json:"link_duplicated"`
+	LinkReordered      uint64  `json:"link_reordered"`
+	Recovered          uint64  `json:"recovered"`
+	Stored             uint64  `json:"stored"`
+	BytesPerMessage    float64 `json:"bytes_per_message"` // on disk
+	RawBytesPerMessage float64 `json:"raw_bytes_per_message"`
+	Requests           uint64  `json:"requests"`
+	Replayed           uint64  `json:"replayed"` // messages of both replays
+	FastSeconds        float64 `json:"fast_replay_seconds"`
+	PacedSeconds       float64 `json:"paced_replay_seconds"`
+	PacingP50          float64 `json:"pacing_error_p50_seconds"`
+	PacingP99          float64 `json:"pacing_error_p99_seconds"`
+	OK                 bool    `json:"ok"`
+}
+
+type demo struct {
+	Options
+	report  Report
+	keys    *config.Config
+	ref     store.Ref
+	ring    int // messages that the publisher keeps
+	archive *store.Archive
+	view    *store.View    // of the recording
+	server  netip.AddrPort // answers from the archive
+}
+
+// Run runs all steps. Its error names the step that failed.
+func Run(ctx context.Context, o Options) (_ Report, err error) {
+	if o.Archive == "" {
+		if o.Archive, err = os.MkdirTemp("", "moldtape-demo-"); err != nil {
+			return Report{}, err
+		}
+		defer os.RemoveAll(o.Archive)
+	}
+	// A third of the messages leave the ring, so that only the archive has them.
+	d := &demo{Options: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
+	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
+	d.keys.Defaults.Interface, d.keys.RetransmitListen = loopback, "127.0.0.1:0"
+	node.RaiseProcs(3) // The line, the answers and the archive's server each have a reader.
+	if err = d.record(ctx); err != nil {
+		return d.report, fmt.Errorf("capture: %w", err)
+	}
+	err = d.useArchive(ctx)
+	d.report.OK = err == nil
+	return d.report, err
+}
+
+// join receives a multicast group on a free port.
+func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
+	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: d.Log}
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, mcast.UDPBackend)
+	if err != nil {
+		return nil, line.Addr, err
+	}
+	return inboxes[0], inboxes[0].Line(0).Addr, nil
+}
+
+// receiver configures a receiver of the whole session.
+func (d *demo) receiver(server netip.AddrPort) receiver.Config {
+	return receiver.Config{
+		Servers: []receiver.Server{{Addr: server}}, Log: d.Log,
+		Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Budget: patience, Seed: d.Seed}},
+	}
+}
+
+// alongside runs send in the background until receive returns.
+func alongside(ctx context.Context, send func(context.Context) error, receive func() error) error {
+	ctx, stop := context.WithCancel(ctx)
+	sent := make(chan error, 1)
+	go func() { sent <- send(ctx) }()
+	err := receive()
+	stop()
+	if sendErr := <-sent; !errors.Is(sendErr, context.Canceled) {
+		return errors.Join(err, sendErr)
+	}
+	return err
+}
+
+// record publishes over the lossy link, and captures into the archive.
+func (d *demo) record(ctx context.Context) (err error) {
+	archive, err := store.OpenWriter(d.Archive, store.Options{Log: d.Log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(err, archive.Close()) }()
+	inbox, group, err := d.join()
+	if err != nil {
+		return err
+	}
+	defer inbox.Close()
+	pub, err := node.OpenPublisher(d.keys, group, publisher.Config{
+		Sender: moldcast.SenderConfig{Session: d.ref.Session, Ring: d.ring, RingBytes: 1 << 30, PacketMessages: 4},
+		Impair: impair.Config{Loss: d.Loss, Duplicate: d.Duplicate, Reorder: d.Reorder, Depth: 4, Seed: d.Seed},
+		Rate:   min(maxRate, float64(d.ring)/ringSeconds), Linger: patience, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	defer pub.Close()
+	channel, err := capture.New(capture.Config{
+		Channel: d.ref.Channel, Lines: []capture.Line{{Addr: group}}, UntilEnd: true, EndTimeout: patience,
+		Receiver: d.receiver(netip.MustParseAddrPort(pub.Ready.Retransmit)),
+	}, inbox)
+	if err != nil {
+		return err
+	}
+	publish := func(ctx context.Context) error { return pub.Run(ctx, itch.NewSource(d.Messages, d.Seed)) }
+	return alongside(ctx, publish, func() error {
+		status, err := channel.Run(ctx, archive)
+		r, sent := &d.report, pub.Stats()
+		r.LinkLost, r.LinkDuplicated, r.LinkReordered = sent.Impair.Lost, sent.Impair.Duplicated, sent.Impair.Reordered
+		r.Published, r.Recovered, r.Stored = sent.Messages, status.MessagesRecovered, status.Messages
+		if err == nil && r.Stored != uint64(d.Messages) {
+			return fmt.Errorf("only %d of %d messages were stored", r.Stored, d.Messages)
+		}
+		return cmp.Or(err, archive.Seal(ctx, nil))
+	})
+}
+
+// useArchive reads, serves and replays the recording.
+func (d *demo) useArchive(ctx context.Context) (err error) {
+	if d.archive, err = store.Open(d.Archive, store.Options{Log: d.Log}); err != nil {
+		return err
+	}
+	defer d.archive.Close()
+	if d.view, err = d.archive.View(d.ref); err != nil {
+		return err
+	}
+	if err := d.read(); err != nil {
+		return fmt.Errorf("archive: %w", err)
+	}
+	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Source: retransmit.NewCatalog(d.archive, nil, d.Log), Log: d.Log})
+	if err != nil {
+		return err
+	}
+	d.server = server.Addr()
+	defer server.Start()()
+	if err := d.request(ctx); err != nil {
+		return fmt.Errorf("requests: %w", err)
+	}
+	if d.report.FastSeconds, err = d.replay(ctx, pace.Config{Max: true}); err != nil {
+		return fmt.Errorf("replay at full speed: %w", err)
+	}
+	if d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: Speed}); err != nil {
+		return fmt.Errorf("replay at speed %d: %w", Speed, err)
+	}
+	return nil
+}
+
+// An original compares messages with the published ones, in rising order.
+type original struct {
+	generator  *itch.Generator
+	next, last moldcast.Seq
+}
+
+func (d *demo) original() *original {
+	return &original{itch.NewGenerator(d.Messages, d.Seed), 1, moldcast.Seq(d.Messages)}
+}
+
+func (o *original) compare(p moldcast.Piece) error {
+	if p.First != o.next {
+		return fmt.Errorf("message %d arrived instead of %d", p.First, o.next)
+	}
+	for ; p.Msgs.Len() > 0; o.next++ {
+		if want, ok := o.generator.Next(); !ok || !bytes.Equal(want, p.Msgs.Next()) {
+			return fmt.Errorf("message %d differs from the published one", o.next)
+		}
+	}
+	return nil
+}
+
+func (o *original) checkEnd() error {
+	if o.next <= o.last {
+		return fmt.Errorf("the messages end after %d of %d", o.next-1, o.last)
+	}
+	return nil
+}
+
+// read compares the recording, and measures its size.
+func (d *demo) read() error {
+	info := d.view.Info()
+	d.report.BytesPerMessage = float64(info.BytesDisk) / float64(d.Messages)
+	d.report.RawBytesPerMessage = float64(info.BytesRaw) / float64(d.Messages)
+	for want, cursor := d.original(), d.view.Cursor(1); ; {
+		p, err := cursor.Next()
+		if errors.Is(err, io.EOF) {
+			return want.checkEnd()
+		}
+		if err != nil {
+			return err
+		}
+		if err := want.compare(p); err != nil {
+			return err
+		}
+	}
+}
+
+// request sends random requests for messages that have left the publisher's ring.
+// It compares the answers with the recording, which read has checked.
+func (d *demo) request(ctx context.Context) error {
+	conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(d.server))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	random, buf := rand.New(rand.NewPCG(d.Seed, 2)), make([]byte, moldcast.MaxDatagram)
+	for ; d.report.Requests < uint64(d.Requests) && ctx.Err() == nil; d.report.Requests++ {
+		r := moldcast.Request{Session: d.ref.Session, First: moldcast.Seq(1 + random.IntN(d.Messages-d.ring)), Count: uint16(1 + random.IntN(60))}
+		p, err := answer(conn, r, buf)
+		if err != nil {
+			return err
+		}
+		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), true)
+		if err != nil || p.Session != r.Session || n == 0 || n > int(r.Count) || !bytes.Equal(p.Msgs.Framed(), want) {
+			return errors.Join(fmt.Errorf("the answer to %v is wrong", r.Range()), err)
+		}
+	}
+	return ctx.Err()
+}
+
+// answer repeats a request until it is answered. It skips late answers to earlier requests.
+func answer(conn *net.UDPConn, r moldcast.Request, buf []byte) (moldcast.Packet, error) {
+	for range 50 {
+		_, err := conn.Write(moldcast.AppendRequest(nil, r))
+		err = cmp.Or(err, conn.SetReadDeadline(time.Now().Add(200*time.Millisecond)))
+		for err == nil {
+			var n int
+			n, err = conn.Read(buf)
+			if p, parseErr := moldcast.Parse(buf[:n]); parseErr == nil && p.First == r.First && p.Msgs.Len() <= int(r.Count) {
+				return p, nil
+			}
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return moldcast.Packet{}, err
+		}
+	}
+	return moldcast.Packet{}, fmt.Errorf("the request for %v was not answered", r.Range())
+}
+
+// replay sends the recording to a listener, which repairs its gaps from the archive.
+func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, err error) {
+	inbox, group, err := d.join()
+	if err != nil {
+		return 0, err
+	}
+	defer inbox.Close()
+	out, err := mcast.DialInOrder(mcast.SendConfig{Addr: group, Interface: loopback, Log: d.Log})
+	if err != nil {
+		return 0, err
+	}
+	defer out.Close()
+	want := d.original()
+	stream := replay.Stream{Session: d.ref.Session, Sender: out, View: d.view, Range: moldcast.Range{First: 1, Next: want.last + 1}}
+	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: 100 * time.Millisecond, Linger: patience, Log: d.Log})
+	listener, err := receiver.NewListener(d.receiver(d.server), inbox, receiver.Delivery{Messages: want.compare, Timeout: patience})
+	if err := cmp.Or(playerErr, err); err != nil {
+		return 0, err
+	}
+	play := func(ctx context.Context) error {
+		r, err := player.Run(ctx)
+		d.report.PacingP50, d.report.PacingP99 = r.PacingError.P50, r.PacingError.P99
+		return err
+	}
+	began := time.Now()
+	err = alongside(ctx, play, func() error { return cmp.Or(listener.Run(ctx), want.checkEnd()) })
+	d.report.Replayed += uint64(want.next - 1)
+	return time.Since(began).Seconds(), err
+}
