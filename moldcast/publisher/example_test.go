@@ -1,0 +1,62 @@
+package publisher_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+)
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// This example publishes a message on the loopback interface, and receives it.
+func Example() {
+	ctx, group := context.Background(), netip.MustParseAddrPort("239.255.0.1:0") // Port 0 selects a free port.
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: "lo"}}}, mcast.UDPBackend)
+	check(err)
+	defer inboxes[0].Close()
+	listener, err := receiver.NewListener(receiver.Config{}, inboxes[0], receiver.Delivery{
+		Messages: func(p moldcast.Piece) error {
+			for seq := p.First; p.Msgs.Len() > 0; seq++ {
+				fmt.Printf("message %d has type %c\n", seq, p.Msgs.Next()[0])
+			}
+			return nil
+		},
+	})
+	check(err)
+
+	session, err := moldcast.ParseSession("DAY1")
+	check(err)
+	out, err := mcast.Dial(mcast.SendConfig{Addr: inboxes[0].Line(0).Addr, Interface: "lo"})
+	check(err)
+	sender, err := publisher.New(publisher.Config{Sender: moldcast.SenderConfig{Session: session}, Out: out})
+	check(err)
+	go func() { check(sender.Run(ctx, itch.NewSource(1, 1))) }() // A source needs only Next() ([]byte, error).
+	check(listener.Run(ctx))                                     // It returns after End of Session.
+	// Output: message 1 has type A
+}
+
+func TestGuideShowsTheExample(t *testing.T) {
+	guide, err := os.ReadFile("../README.md")
+	check(err)
+	source, err := os.ReadFile("example_test.go")
+	check(err)
+	_, code, found := strings.Cut(string(guide), "```go\n")
+	code, _, _ = strings.Cut(code, "```")
+	if !found || !strings.Contains(string(source), code) {
+		t.Error("the Go code in moldcast/README.md differs from Example; copy the function there")
+	}
+}
