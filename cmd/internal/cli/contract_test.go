@@ -112,7 +112,6 @@ func generatedTables(root *cobra.Command) map[string]string {
 		name, help := describeFlag(f)
 		add(marker, "| flag | meaning |", "`"+name+"`", help)
 	}
-	root.PersistentFlags().VisitAll(func(f *pflag.Flag) { addFlag("flags common", f) })
 	for _, c := range root.Commands() {
 		add("commands", "| command | job |", "`"+strings.TrimPrefix(usageLine(c), "moldtape ")+"`", c.Short)
 		for _, f := range ownFlags(c) {
@@ -120,6 +119,9 @@ func generatedTables(root *cobra.Command) map[string]string {
 		}
 	}
 	for _, k := range listKeys() {
+		if k.Section == "Common" || k.Section == "Node" {
+			k.Section = "Common Node"
+		}
 		add("keys "+k.Section, "| key | type | default | meaning |", "`"+k.Key+"`", k.Type, k.Default, k.Help)
 	}
 	return tables
