@@ -28,6 +28,8 @@ type channel struct {
 	now, nextPoll moldcast.Instant
 	latest        moldcast.Stamp                      // in this file
 	lastOnLine    [moldcast.AnswerLine]moldcast.Stamp // in this file
+	previous      position                            // in this file
+	held          *arbiter.Packet                     // waits for the next one; see outlier.go
 }
 
 // channel finds or adds a channel.
@@ -55,8 +57,8 @@ func lineIn(groups *[]string, group string) uint8 {
 	return uint8(len(*groups) - 1)
 }
 
-// add imports a packet, which must have an Origin. An error ends the import.
-func (c *channel) add(p *arbiter.Packet) error {
+// offer advances the clock to a packet and passes it to the arbiter.
+func (c *channel) offer(p *arbiter.Packet) {
 	if p.Origin.Untimed {
 		c.advance(untimedStep)
 	} else {
@@ -64,14 +66,14 @@ func (c *channel) add(p *arbiter.Packet) error {
 			c.endFile()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
-		c.latest, c.lastOnLine[p.Line] = max(c.latest, p.Stamp), p.Stamp
+		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), p.Stamp, positionOf(p)
 	}
 	c.arbiter.Offer(c.now, p)
-	return c.im.err
 }
 
 // addAnswer is add for the answer of a request server.
 func (c *channel) addAnswer(p *arbiter.Packet) error {
+	c.release(p)
 	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
 	return c.im.err
 }
@@ -87,8 +89,9 @@ func (c *channel) advance(step time.Duration) {
 // endFile decides about the packets that still wait. The next file is then judged
 // as it would be in an import of its own.
 func (c *channel) endFile() {
+	c.release(nil)
 	c.arbiter.Close(c.now)
-	c.now, c.latest = c.now.Add(c.arbiter.Silence()), 0
+	c.now, c.latest, c.previous = c.now.Add(c.arbiter.Silence()), 0, position{}
 	clear(c.lastOnLine[:])
 	if n := c.arbiter.Counters.QueueDropped; n > 0 {
 		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))

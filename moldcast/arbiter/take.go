@@ -242,7 +242,7 @@ func (t *Take) noteSender(src *source, stored bool) {
 
 func (p *Packet) piece() moldcast.Piece {
 	if o := p.Origin; o != nil {
-		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: o.Arrival, Line: o.Line, Flags: o.Flags}
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags}
 	}
 	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line)}
 }
