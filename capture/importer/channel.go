@@ -29,7 +29,7 @@ type channel struct {
 	latest        moldcast.Stamp                      // in this file
 	lastOnLine    [moldcast.AnswerLine]moldcast.Stamp // in this file
 	previous      position                            // in this file
-	held          *arbiter.Packet                     // waits for the next one; see outlier.go
+	held          []*arbiter.Packet                   // at most three; see outlier.go
 }
 
 // channel finds or adds a channel.
@@ -63,7 +63,7 @@ func (c *channel) offer(p *arbiter.Packet) {
 		c.advance(untimedStep)
 	} else {
 		if time.Duration(c.lastOnLine[p.Line]-p.Stamp) > maxRewind {
-			c.endFile()
+			c.decideAll()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
 		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), p.Stamp, positionOf(p)
@@ -73,7 +73,7 @@ func (c *channel) offer(p *arbiter.Packet) {
 
 // addAnswer is add for the answer of a request server.
 func (c *channel) addAnswer(p *arbiter.Packet) error {
-	c.release(p)
+	c.releaseAll()
 	c.arbiter.Repair(c.now, &arbiter.Answer{Packet: *p, Source: gap.Live})
 	return c.im.err
 }
@@ -86,10 +86,15 @@ func (c *channel) advance(step time.Duration) {
 	}
 }
 
-// endFile decides about the packets that still wait. The next file is then judged
-// as it would be in an import of its own.
+// endFile must be called after the last packet of each file.
 func (c *channel) endFile() {
-	c.release(nil)
+	c.releaseAll()
+	c.decideAll()
+}
+
+// decideAll decides about the packets that wait in the arbiter. What follows is
+// then judged as it would be in an import of its own.
+func (c *channel) decideAll() {
 	c.arbiter.Close(c.now)
 	c.now, c.latest, c.previous = c.now.Add(c.arbiter.Silence()), 0, position{}
 	clear(c.lastOnLine[:])

@@ -2,6 +2,7 @@ package importer
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -9,7 +10,7 @@ import (
 )
 
 // A silence of arbiter.NewDay begins a new take, but one packet with a wrong time
-// must not. So a packet that is so far from its predecessor waits for the next one.
+// must not. So a packet that is so far from its predecessor waits for the next two.
 // If it turns out to be alone, it is judged by the time of a neighbour. Its own
 // time is stored all the same.
 
@@ -32,35 +33,53 @@ func (at position) continuesWith(p *arbiter.Packet) bool {
 
 // add imports a packet, which must have an Origin. An error ends the import.
 func (c *channel) add(p *arbiter.Packet) error {
-	c.release(p)
-	if p.Origin.Untimed || !c.previous.farFrom(p) {
+	if len(c.held) == 0 && !c.suspicious(p) {
 		c.offer(p)
 		return c.im.err
 	}
 	held, origin := *p, *p.Origin
 	held.Origin, held.Msgs = &origin, moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
-	c.held = &held
+	c.held = append(c.held, &held)
+	for len(c.held) == 3 || len(c.held) > 0 && !c.suspicious(c.held[0]) {
+		c.releaseFirst()
+	}
 	return c.im.err
 }
 
-// release offers the packet that waits, if there is one. At the end of a file, next is nil.
-func (c *channel) release(next *arbiter.Packet) {
-	p := c.held
-	if p == nil {
-		return
+func (c *channel) suspicious(p *arbiter.Packet) bool {
+	return !p.Origin.Untimed && c.previous.farFrom(p)
+}
+
+// releaseAll offers the packets that wait, because no other one follows.
+func (c *channel) releaseAll() {
+	for len(c.held) > 0 {
+		c.releaseFirst()
 	}
-	c.held = nil
-	judgeAt := func(neighbour moldcast.Stamp) { p.Origin.Time, p.Stamp = p.Stamp, neighbour }
-	switch own := positionOf(p); {
-	case next == nil || next.Origin.Untimed:
-		if c.previous.continuesWith(p) {
-			judgeAt(c.previous.stamp)
+}
+
+func (c *channel) releaseFirst() {
+	p, following := c.held[0], c.held[1:]
+	if c.suspicious(p) {
+		if stamp := c.neighbourOf(p, following); stamp != 0 {
+			p.Origin.Time, p.Stamp = p.Stamp, stamp
 		}
-	case !own.farFrom(next):
-	case !c.previous.farFrom(next):
-		judgeAt(c.previous.stamp)
-	case c.previous.stamp == 0 && own.continuesWith(next):
-		judgeAt(next.Stamp)
 	}
+	c.held = following
 	c.offer(p)
+}
+
+// neighbourOf returns the time by which a suspicious packet is judged, or 0 if it is not alone.
+func (c *channel) neighbourOf(p *arbiter.Packet, following []*arbiter.Packet) moldcast.Stamp {
+	own := positionOf(p)
+	switch {
+	case len(following) == 0 && c.previous.continuesWith(p):
+		return c.previous.stamp
+	case len(following) == 0 || slices.ContainsFunc(following, func(q *arbiter.Packet) bool { return !own.farFrom(q) }):
+		return 0
+	case !c.previous.farFrom(following[0]):
+		return c.previous.stamp
+	case c.previous.stamp == 0 && own.continuesWith(following[0]):
+		return following[0].Stamp
+	}
+	return 0
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 
@@ -50,10 +51,9 @@ func (e *env) retransmit(ctx context.Context, a *store.Archive, f retransmitFlag
 	if err := n.Run(ctx); err != nil {
 		return err
 	}
-	totals, stopped := n.Counters(), map[string]any{"event": "stopped"}
-	for name, value := range totals {
-		stopped[name] = value
-	}
+	totals := n.Counters()
+	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
+	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
 	return e.printEvent(stopped, func(w io.Writer) {
 		fmt.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
 		if n.Ready.Recovery != "" {
