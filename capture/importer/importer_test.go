@@ -44,7 +44,11 @@ func TestAddDoesNotAllocate(t *testing.T) {
 
 func TestRefusesSessionThatIsWritten(t *testing.T) {
 	dir := t.TempDir()
-	if first, second := start(t, dir)(), start(t, dir)(); first != nil || !errors.Is(second, store.ErrLocked) {
-		t.Error(first, second)
+	first, second := start(t, dir), start(t, dir)
+	if err := errors.Join(first(), first()); err != nil { // The first packets of a file wait.
+		t.Fatal(err)
+	}
+	if err := errors.Join(second(), second()); !errors.Is(err, store.ErrLocked) {
+		t.Error(err)
 	}
 }
