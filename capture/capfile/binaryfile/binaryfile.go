@@ -1,10 +1,10 @@
-// Package binaryfile reads and writes Nasdaq's BinaryFILE format. Each message
+// Package binaryfile reads Nasdaq's BinaryFILE format. Each message
 // follows its length, which is a big-endian u16. A length of zero ends the file.
 //
 //	{ length u16, payload }…  [ 00 00 ]
 //
 // Nasdaq's files of whole days end with the zero length, but excerpts do not. The
-// Reader accepts both. The Writer omits it, so an excerpt is written back unchanged.
+// Reader accepts both. capfile.MessageWriter omits it, so an excerpt is exported unchanged.
 // The format cannot hold an empty message.
 package binaryfile
 
@@ -21,9 +21,8 @@ const MaxMessage = 65535
 
 // The errors of reading and writing.
 var (
-	ErrCut     = errors.New("the file ends inside a message")
-	ErrEmpty   = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
-	ErrTooLong = errors.New("the message is longer than 65535 bytes")
+	ErrCut   = errors.New("the file ends inside a message")
+	ErrEmpty = errors.New("BinaryFILE cannot hold an empty message, because length 0 ends the file; use --format ndjson")
 )
 
 // Error is a read error with its position. Err is ErrCut or the error of the
@@ -98,32 +97,3 @@ func (r *Reader) fail(got int, err error) error {
 // Rest counts the bytes after the zero length. It reads to the end of the input,
 // so it may block on a pipe.
 func (r *Reader) Rest() (int64, error) { return io.Copy(io.Discard, r.br) }
-
-// Writer writes messages. It buffers, so call Flush at the end.
-type Writer struct{ bw *bufio.Writer }
-
-// NewWriter returns a Writer to w.
-func NewWriter(w io.Writer) *Writer { return &Writer{bw: bufio.NewWriterSize(w, 1<<16)} }
-
-// Write writes one message of 1 to 65535 bytes. The error is ErrEmpty,
-// ErrTooLong, or that of the underlying writer.
-func (w *Writer) Write(msg []byte) error {
-	switch {
-	case len(msg) == 0:
-		return ErrEmpty
-	case len(msg) > MaxMessage:
-		return ErrTooLong
-	}
-	// A local array for the length would escape to the heap.
-	if err := w.bw.WriteByte(byte(len(msg) >> 8)); err != nil {
-		return err
-	}
-	if err := w.bw.WriteByte(byte(len(msg))); err != nil {
-		return err
-	}
-	_, err := w.bw.Write(msg)
-	return err
-}
-
-// Flush writes the buffered data.
-func (w *Writer) Flush() error { return w.bw.Flush() }

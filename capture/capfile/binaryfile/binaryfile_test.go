@@ -76,35 +76,12 @@ func TestReaderStopsAtTheEndOrAFault(t *testing.T) {
 	}
 }
 
-func TestWriterRefusesEmptyAndLongMessages(t *testing.T) {
-	var b bytes.Buffer
-	w := NewWriter(&b)
-	if err := w.Write(nil); !errors.Is(err, ErrEmpty) {
-		t.Errorf("empty: %v", err)
-	}
-	if err := w.Write(make([]byte, MaxMessage+1)); !errors.Is(err, ErrTooLong) {
-		t.Errorf("too long: %v", err)
-	}
-	if err := errors.Join(w.Write([]byte("a")), w.Write([]byte("bc")), w.Flush()); err != nil {
-		t.Fatal(err)
-	}
-	if got := b.String(); got != "\x00\x01a\x00\x02bc" {
-		t.Errorf("%q", got)
-	}
-}
-
-func TestRoundTrip(t *testing.T) {
+func TestReaderReturnsEveryMessage(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		msgs := rapid.SliceOf(rapid.SliceOfN(rapid.Byte(), 1, 300)).Draw(rt, "msgs")
 		var b bytes.Buffer
-		w := NewWriter(&b)
 		for _, m := range msgs {
-			if err := w.Write(m); err != nil {
-				rt.Fatal(err)
-			}
-		}
-		if err := w.Flush(); err != nil {
-			rt.Fatal(err)
+			b.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(m))), m...))
 		}
 		got, err := readAll(NewReader(iotest.HalfReader(&b)))
 		if err != io.EOF || len(got) != len(msgs) {
@@ -151,13 +128,10 @@ func FuzzRead(f *testing.F) {
 func TestMessagesDoNotAllocate(t *testing.T) {
 	in := bytes.Repeat([]byte{0, 3, 1, 2, 3}, 5000)
 	r := NewReader(bytes.NewReader(in))
-	w := NewWriter(io.Discard)
 	if n := testing.AllocsPerRun(4000, func() {
-		m, err := r.Next()
-		if err != nil {
+		if _, err := r.Next(); err != nil {
 			t.Fatal(err)
 		}
-		_ = w.Write(m)
 	}); n != 0 {
 		t.Errorf("%v allocations a message", n)
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -455,18 +454,11 @@ func TestImportRefusesOtherProtocols(t *testing.T) {
 	}
 }
 
-func binaryFile(t testing.TB, msgs ...[]byte) []byte {
-	var b bytes.Buffer
-	w := binaryfile.NewWriter(&b)
+func binaryFile(msgs ...[]byte) (content []byte) {
 	for _, m := range msgs {
-		if err := w.Write(m); err != nil {
-			t.Fatal(err)
-		}
+		content = moldcast.AppendMessage(content, m)
 	}
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
+	return content
 }
 
 func TestImportBinaryFile(t *testing.T) {
@@ -478,7 +470,7 @@ func TestImportBinaryFile(t *testing.T) {
 		return m
 	}
 	short := []byte("short")
-	content := binaryFile(t, msg(9*time.Hour, 1), msg(9*time.Hour, 2), short, msg(9*time.Hour+1, 3))
+	content := binaryFile(msg(9*time.Hour, 1), msg(9*time.Hour, 2), short, msg(9*time.Hour+1, 3))
 	path := tempFile(t, "x.itch", append(content, 0, 0))
 	if err := os.Chtimes(path, day, day); err != nil {
 		t.Fatal(err)
@@ -532,7 +524,7 @@ func TestImportBinaryFile(t *testing.T) {
 		text string
 	}{
 		{"cut", content[:len(content)-3], fmt.Sprintf("byte %d: ", len(content)-22)},
-		{"long", append(binaryFile(t, short), long...), fmt.Sprintf("byte 7: the message has %d bytes, but the limit is 65485", moldcast.MaxMessage+1)},
+		{"long", append(binaryFile(short), long...), fmt.Sprintf("byte 7: the message has %d bytes, but the limit is 65485", moldcast.MaxMessage+1)},
 		{"rest", append(bytes.Clone(content), 0, 0, 1, 2, 3), "3 bytes after the zero length"},
 	} {
 		s, errs := importJSON(t, archiveDir(t), 1, tempFile(t, "x.itch", c.file), "--session", "S")
@@ -577,7 +569,7 @@ func TestInterruptedImportKeepsWhatItRead(t *testing.T) {
 	for i := range 5000 {
 		msgs = append(msgs, fmt.Appendf(nil, "message %d", i))
 	}
-	content := binaryFile(t, msgs...)
+	content := binaryFile(msgs...)
 	ar := archiveDir(t)
 	var out bytes.Buffer
 	e := testEnv(t, ar, &out)
@@ -616,7 +608,7 @@ func TestImportReadsITCHTimesInNewYork(t *testing.T) {
 		"part-01020304.itch":     "2021-07-13T13:30:00Z",
 		"02302019.NASDAQ_ITCH50": "2021-07-13T13:30:00Z",
 	} {
-		ar, path := archiveDir(t), tempFile(t, name, binaryFile(t, open))
+		ar, path := archiveDir(t), tempFile(t, name, binaryFile(open))
 		if err := os.Chtimes(path, modified, modified); err != nil {
 			t.Fatal(err)
 		}
@@ -645,7 +637,7 @@ func TestImportListsTheFirstHundredFaults(t *testing.T) {
 
 func TestImportUsage(t *testing.T) {
 	pcap := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1))
-	bin := tempFile(t, "x.itch", binaryFile(t, []byte("m")))
+	bin := tempFile(t, "x.itch", binaryFile([]byte("m")))
 	for _, c := range []struct {
 		args []string
 		code int
