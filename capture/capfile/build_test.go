@@ -10,10 +10,11 @@ import (
 
 	"github.com/google/gopacket"
 	"github.com/google/gopacket/layers"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Frames for the tests are made by gopacket, files by hand.
+// gopacket builds the frames for the tests. The files are built by hand.
 
 var (
 	groupA = netip.MustParseAddrPort("233.54.12.111:26477")
@@ -88,7 +89,7 @@ func ethernet(t testing.TB, ip []byte, vlans ...uint16) []byte {
 type record struct {
 	stamp moldcast.Stamp
 	data  []byte
-	orig  int // 0: all of it
+	orig  int // 0 means len(data).
 }
 
 // pcapOf writes records as a classic file.
@@ -177,19 +178,24 @@ func mold(session string, first uint64, msgs ...string) []byte {
 
 func readAll(t testing.TB, r io.Reader) ([]Packet, error) {
 	t.Helper()
+	all, _, err := readWithNotes(r)
+	return all, err
+}
+
+func readWithNotes(r io.Reader) ([]Packet, []Note, error) {
 	x, err := NewReader(r, Options{Checksums: true})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer x.Close()
 	var all []Packet
 	for {
 		p, err := x.Next()
 		if err == io.EOF {
-			return all, nil
+			return all, x.Notes(), nil
 		}
 		if err != nil {
-			return all, err
+			return all, x.Notes(), err
 		}
 		p.Payload = append([]byte(nil), p.Payload...)
 		all = append(all, p)

@@ -43,7 +43,7 @@ func (s *sample) add(p *moldcast.Packet, at moldcast.Stamp) {
 	}
 }
 
-// Relation says what two streams have in common.
+// Relation describes what two streams have in common.
 type Relation uint8
 
 // The relations. Of several sessions or flows, the highest one counts.

@@ -5,23 +5,41 @@ import (
 	"math/bits"
 )
 
-// gopacket computes checksums only when it writes, two bytes at a time; those
-// that are read, and those of a Writer, are computed here.
+// The sums are computed here because gopacket adds only two bytes at a time.
+
+// sumState is the result of checking a UDP checksum.
+type sumState uint8
+
+const (
+	sumAbsent sumState = iota
+	sumRight
+	sumWrong
+)
+
+// checkUDP checks a datagram with its header. A checksum of 0 is absent (RFC 768).
+// So is the sum of the pseudo header, which Linux leaves for the network card to complete.
+func checkUDP(b, addrs []byte) sumState {
+	switch field, partial := be.Uint16(b[6:]), pseudo(addrs, len(b)); {
+	case field == 0, field == fold(partial):
+		return sumAbsent
+	case fold(sum(b, partial)) == 0xffff:
+		return sumRight
+	}
+	return sumWrong
+}
 
 // pseudo sums the pseudo header of a UDP datagram of n bytes (RFC 768, RFC 8200
 // section 8.1). addrs holds the source and the destination.
 func pseudo(addrs []byte, n int) uint64 { return sum(addrs, protoUDP+uint64(n)) }
 
-// sum adds b to a ones' complement sum as big-endian words; fold makes 16 bits
-// of it. acc may be a sum itself, or anything below 2^63.
+// sum adds b to a ones' complement sum as big-endian words. acc must be below 2^63.
 func sum(b []byte, acc uint64) uint64 {
 	return acc + uint64(bits.ReverseBytes16(fold(words(b, 0))))
 }
 
-// words adds b to a ones' complement sum as little-endian words of 32 bits:
-// folded, that is the same as of 16 bits, and swapped, as of big-endian ones
-// (RFC 1071 section 2). b is at most 64 KiB, so the sum of its words is below
-// 2^46; acc is anything below 2^63.
+// words adds b to a ones' complement sum as little-endian words of 32 bits.
+// Folding and swapping the result gives the sum of big-endian words (RFC 1071
+// section 2). It cannot overflow if b has at most 64 KiB and acc is below 2^63.
 func words(b []byte, acc uint64) uint64 {
 	le := binary.LittleEndian
 	for ; len(b) >= 32; b = b[32:] {
@@ -45,6 +63,7 @@ func words(b []byte, acc uint64) uint64 {
 	return acc
 }
 
+// fold reduces a sum to 16 bits.
 func fold(acc uint64) uint16 {
 	acc = acc>>32 + acc&0xffffffff // below 2^33
 	acc = acc>>32 + acc&0xffffffff

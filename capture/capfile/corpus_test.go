@@ -114,6 +114,15 @@ func TestCorpusOthers(t *testing.T) {
 	}
 }
 
+// Every UDP checksum in this file is wrong, as tshark confirms.
+func TestCorpusWithoutRightChecksumsHasNoFaults(t *testing.T) {
+	all, _ := readAll(t, bytes.NewReader(corpusFile(t, "iex-tops-2017/TOPS16.pcap.gz")))
+	faults, flow := judgeAll(all)
+	if len(faults) != 0 || flow.Checksums != (Checksums{NotComputed: 13022}) {
+		t.Errorf("%d faults, %+v", len(faults), flow.Checksums)
+	}
+}
+
 func TestCorpusNasdaq(t *testing.T) {
 	all, err := readAll(t, bytes.NewReader(corpusFile(t, "nasdaq-totalview-2016/nasdaq.pcap")))
 	if err != nil || len(all) != 2047 {
@@ -138,9 +147,7 @@ func TestCorpusNasdaq(t *testing.T) {
 	}
 }
 
-// Cut and damaged copies: never a panic, every frame before the damage whole,
-// the fault of the file named where it is.
-func TestCorpusDamaged(t *testing.T) {
+func TestCorpusKeepsEveryFrameBeforeDamage(t *testing.T) {
 	file := corpusFile(t, "nasdaq-totalview-2016/nasdaq.pcap")
 	all, err := readAll(t, bytes.NewReader(file))
 	if err != nil {

@@ -1,35 +1,98 @@
-// Package capfile reads UDP datagrams out of capture files, finds the
-// sequenced streams among them, and writes such files.
+// Package capfile reads UDP datagrams from capture files, finds the sequenced
+// streams among them, and writes such files.
 //
-// # Reading
+// # File formats
 //
-// [NewReader] takes pcap (microsecond and nanosecond, both byte orders) and
-// pcapng (any resolution and offset, several sections and interfaces), plain
-// or compressed with gzip or zstd. The format is recognized by the first bytes,
-// never by a name. Link types: Ethernet with any depth of VLAN tags, raw IP,
-// Linux cooked (SLL, SLL2), null and loopback. IPv4 and IPv6, fragments
-// reassembled. A datagram ends where its UDP length says: padding, trailers
-// and frame check sequences after it are not looked at.
+// [NewReader] accepts pcap and pcapng in both byte orders, plain or compressed
+// with gzip or zstd. It recognizes the format by the first bytes. Byte positions
+// refer to the uncompressed file. Sizes below are in bytes.
 //
-// This package decodes the headers itself, because gopacket misreads several
-// valid frames and is too slow for a feed. The tests build their frames with
-// gopacket, and it writes pcapng.
+// A pcap file has one header and then records. The magic is 0xa1b2c3d4 if
+// fractions are microseconds, and 0xa1b23c4d if they are nanoseconds.
 //
-// # What is relied on
+//	header  magic 4, version 2+2, unused 8, snap length 4, link type 4
+//	record  seconds 4, fraction 4, captured length 4, original length 4, data
 //
-// The bytes are foreign. No length in them is believed before it is checked
-// against a fixed cap ([MaxFrame]) and against what the file holds, so memory
-// is bounded whatever a file claims. Records are read in order; the first one
-// that cannot be whole ends the reading with a [*FormatError] that names its
-// byte position, and everything before it has been yielded. A frame that is
-// whole as a record but whose datagram is not (cut by the snap length, a wrong
-// checksum, a missing fragment) is yielded with its [Fault], so that a caller
-// can name it. Byte positions count in the uncompressed file.
+// A pcapng file is a sequence of blocks. Other block types are skipped. Of the
+// options, only the time resolution (9) and offset (14) of an interface are used.
 //
-// # Finding streams
+//	block              type 4, total length 4, body padded to 4, total length 4
+//	option             code 2, length 2, value padded to 4
+//	section 0x0a0d0d0a magic 0x1a2b3c4d 4, version 2+2, section length 8, options
+//	interface 1        link type 2, unused 2, snap length 4, options
+//	old packet 2       interface 2, drops 2, time 4+4, captured 4, original 4, data
+//	simple packet 3    original length 4, data
+//	packet 6           interface 4, time 4+4, captured 4, original 4, data, options
 //
-// [Survey] looks at every datagram of a file and judges each flow (one
-// destination address and port): a flow is MoldUDP64 or IEX-TP when its
-// datagrams are framed exactly so, consistently, and its session names are
-// plausible; else it says why not.
+// # Frames
+//
+// The link types are Ethernet, raw IP, Linux cooked (SLL, SLL2), null and loopback.
+// IPv4 and IPv6 fragments are reassembled. These headers are removed, in any
+// combination. "Type" is the EtherType of what follows.
+//
+//	VLAN, QinQ   0x8100, 0x88a8, 0x9100, 0x9200, 0x9300: tag 2, type 2
+//	Arista time  0xd28b: subtype 0x0001, version 2, time 8 (version 0x?1?) or 6 (0x?2?), type 2
+//	Cisco time   0x88b5: time 6, type 2
+//	other tags   VN-Tag 0x8926: 4, type 2; E-Tag 0x893f and Cisco MetaData 0x8909: 6, type 2
+//	PBB          0x88e7: tag 4, Ethernet
+//	SNAP         a length up to 1500: aa aa 03 00 00 00, type 2
+//	MPLS         0x8847, 0x8848: labels of 4, then IP, or Ethernet with an optional control word 4
+//	IP in IP     IP protocols 4 and 41
+//	GRE          IP protocol 47: flags 2, type 2, optional checksum 4, key 4 and sequence 4
+//	ERSPAN I     GRE type 0x88be without a sequence: Ethernet
+//	ERSPAN II    GRE type 0x88be with a sequence: header 8, Ethernet
+//	ERSPAN III   GRE type 0x22eb: header 12, optional subheader 8, Ethernet or IP
+//	VXLAN        UDP ports 4789 and 8472: flags 0x08, unused 3, network 3, unused 1, Ethernet
+//
+// A frame with any other header is skipped, and [Reader.Notes] names and counts it.
+// A datagram ends at its UDP length, so padding and trailers are ignored. Its time
+// is always that of the record, never one from a header or a trailer.
+//
+// The package decodes frames itself, because gopacket misreads several valid ones
+// and is too slow for a feed.
+//
+// # Damaged files
+//
+// Every length is checked against [MaxFrame] and the file, so memory is bounded.
+// One odd field does not cost the rest of the file:
+//
+//   - A fraction of one second or more is carried over into the seconds.
+//   - A time that is missing, zero or out of range is interpolated between the
+//     neighboring frames. The search for the next time ends after 4,096 frames or
+//     4 MiB, and then the previous time is used.
+//   - A record with one invalid length or interface number is reported as [BadRecord].
+//   - A datagram that is cut, damaged or incomplete is delivered with its [Fault].
+//
+// If the next record cannot be found, as in a cut file, reading ends with a
+// [*FormatError]. Every datagram before that position has been delivered.
+//
+// # Streams
+//
+// A flow consists of the datagrams to one address and port, including port 0.
+// [Survey] accepts a flow as a stream if at least 90 % of its datagrams are valid
+// MoldUDP64 or IEX-TP with plausible session names. Otherwise it gives the reason.
+// Package moldcast describes MoldUDP64. IEX-TP 1.25 is little-endian:
+//
+//	header   version 0x01, reserved 1, message protocol 2, channel 4, session 4, payload length 2,
+//	         message count 2, stream offset 8, first sequence 8, send time 8
+//	message  length 2, data
+//
+// Receive offload (GRO) merges several datagrams under one UDP header.
+// [Protocol.Split] separates them again.
+//
+// UDP checksums are judged for each flow and file. If some are right, the wrong ones
+// are faults. If none is right, or at most one in 4,096 by chance, the capture point
+// computed none. Merged datagrams are judged apart from the others. A checksum of 0
+// and the partial sum of transmit offload are never faults. See [Checksums].
+//
+// # Writing
+//
+// [Writer] writes frames that tcpreplay can send and a UDP socket receives:
+//
+//	Ethernet  from 02:00:00:00:00:01 to the group's address, or to broadcast for a unicast
+//	          destination; padded to 60 bytes
+//	IP        from 192.0.2.123 or 2001:db8::123, TTL 1; fragmented above 1,500 bytes
+//	UDP       from the destination's port, with a valid checksum
+//
+// A receiver with reverse path filtering (rp_filter) needs a route to that source.
 package capfile

@@ -5,26 +5,25 @@ import (
 	"fmt"
 )
 
-// What can be wrong with a file. A *FormatError wraps one of them.
+// A *FormatError wraps one of these errors.
 var (
 	ErrFormat     = errors.New("neither pcap nor pcapng")
 	ErrTruncated  = errors.New("the file ends inside a record")
-	ErrLength     = errors.New("a length that cannot be")
-	ErrTime       = errors.New("a time that cannot be")
-	ErrBlock      = errors.New("a block that contradicts itself")
+	ErrLength     = errors.New("invalid length")
+	ErrBlock      = errors.New("invalid block")
 	ErrVersion    = errors.New("unknown format version")
 	ErrLinkType   = errors.New("unsupported link type")
 	ErrCompressed = errors.New("the compressed data is damaged")
 	errInternal   = errors.New("the record could not be decoded")
 )
 
-// FormatError says where a file stops being readable. All that stands before
-// Pos was yielded.
+// FormatError reports where a file stops being readable. Every datagram before
+// Pos has been delivered.
 type FormatError struct {
-	Pos    int64  // byte position of the record at fault, in the uncompressed file
-	Frame  int64  // number of the frame at fault, from 1 as Wireshark counts; 0 outside frames
-	Err    error  // one of the sentinels of this package
-	Detail string // what was found there
+	Pos    int64  // byte position of the record in the uncompressed file
+	Frame  int64  // counts from 1, as in Wireshark; 0 if the record is no frame
+	Err    error  // one of the errors of this package
+	Detail string // describes what was found
 }
 
 func (e *FormatError) Error() string {
@@ -40,3 +39,7 @@ func (e *FormatError) Error() string {
 }
 
 func (e *FormatError) Unwrap() error { return e.Err }
+
+func formatError(pos int64, err error, format string, args ...any) *FormatError {
+	return &FormatError{Pos: pos, Err: err, Detail: fmt.Sprintf(format, args...)}
+}

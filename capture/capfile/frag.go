@@ -8,48 +8,47 @@ import (
 )
 
 const (
-	// maxPartial bounds the datagrams that wait for fragments: 64 KiB each at
-	// most. The oldest goes when one more comes.
+	// maxPartial bounds the incomplete datagrams, each of up to 64 KiB. A further
+	// one replaces the oldest.
 	maxPartial = 128
 
-	// partialAge is how far apart the fragments of a datagram may be: beyond
-	// it the identification was used again (RFC 791 gives a datagram 15 s to
-	// RFC 8200's 60 s).
+	// partialAge is the longest time between the fragments of a datagram. After it,
+	// the identification may have been reused (RFC 791 allows 15 s, RFC 8200 60 s).
 	partialAge = 30 * time.Second
 )
 
 type fragKey struct {
 	src, dst netip.Addr
 	id       uint32
+	protocol byte
 }
 
 // partial is a datagram of which some fragments are missing.
 type partial struct {
-	p     Packet // of the first fragment that came
+	p     Packet // of the first fragment that was read
 	key   fragKey
 	buf   []byte
-	spans []span // held, sorted, apart
-	total int    // length of all, -1 until the last fragment came
-	bad   bool   // fragments overlap and disagree
+	spans []span // the received ranges, sorted and disjoint
+	total int    // -1 until the last fragment is read
+	bad   bool   // Fragments overlap with different bytes.
 }
 
 type span struct{ from, to int }
 
-// defrag reassembles IPv4 and IPv6 fragments. Zero value is ready. It is by hand:
-// ip4defrag bounds neither datagrams nor bytes, keeps the caller's memory, joins
-// fragments that overlap and disagree, never completes a datagram with a
-// fragment that came twice, and adds offsets in 16 bits, which wrap.
+// defrag reassembles IPv4 and IPv6 fragments. The zero value is ready to use.
+// It replaces ip4defrag, which has no memory bound, accepts conflicting overlaps
+// and never completes a datagram with a duplicate fragment.
 type defrag struct {
 	byKey map[fragKey]*partial
 	order []*partial // oldest first
-	out   []Packet   // incomplete ones that had to go
+	out   []Packet   // incomplete datagrams to report
 	free  []*partial
 }
 
 // add stores a fragment. If that completes a datagram, add updates p and returns
 // the datagram with its UDP header, which is valid until the next call.
 func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
-	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id}
+	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id, ip.protocol}
 	if d.byKey == nil {
 		d.byKey = make(map[fragKey]*partial)
 	}
@@ -71,15 +70,15 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		d.byKey[k] = x
 		d.order = append(d.order, x)
 	}
-	if p.Dst.Port() != 0 {
-		x.p.Src, x.p.Dst = p.Src, p.Dst
+	if !p.NoPort {
+		x.p.Src, x.p.Dst, x.p.NoPort = p.Src, p.Dst, false
 	}
 	x.put(ip.offset, ip.more, ip.data)
 	if x.total < 0 || len(x.spans) != 1 || x.spans[0] != (span{0, x.total}) {
 		return nil, false
 	}
 	d.remove(x)
-	p.Src, p.Dst = x.p.Src, x.p.Dst
+	p.Src, p.Dst, p.NoPort = x.p.Src, x.p.Dst, x.p.NoPort
 	if x.bad {
 		p.Fault = Disagree
 	}
@@ -97,7 +96,7 @@ func (x *partial) put(off int, more bool, body []byte) {
 	if end == off {
 		return
 	}
-	for len(x.buf) < end {
+	if len(x.buf) < end {
 		x.buf = append(x.buf, make([]byte, end-len(x.buf))...)
 	}
 	at := 0
@@ -137,6 +136,9 @@ func (d *defrag) remove(x *partial) {
 // drop reports x as incomplete.
 func (d *defrag) drop(x *partial) {
 	x.p.Fault = Incomplete
+	if x.key.protocol != protoUDP || isVXLANPort(x.p.Dst.Port()) {
+		x.p.forgetAddresses() // A tunnel may carry any stream.
+	}
 	d.out = append(d.out, x.p)
 	d.remove(x)
 }

@@ -1,9 +1,9 @@
 package capfile
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
-	"fmt"
 	"net/netip"
 	"slices"
 )
@@ -30,59 +30,90 @@ func linkSupported(t uint32) bool {
 	return false
 }
 
-func linkDetail(t uint32) string {
-	return fmt.Sprintf("%d; supported are Ethernet (1), raw IP (101, 228, 229), Linux cooked (113, 276), null (0) and loopback (108)", t)
-}
+const supportedLinks = "Ethernet (1), raw IP (101, 228, 229), Linux cooked (113, 276), null (0) and loopback (108)"
 
-const protoUDP = 17
+// IP protocol numbers.
+const (
+	protoIPv4 = 4
+	protoUDP  = 17
+	protoIPv6 = 41
+	protoGRE  = 47
+)
 
 var be = binary.BigEndian
 
-// unwrap removes the link header and the VLAN tags of a frame. It returns the
-// EtherType of the rest, or 0.
-func unwrap(link uint32, b []byte) (etherType uint16, rest []byte) {
-	switch raw := link == linkRaw || link == linkRawBSD || link == linkRawOpen; {
+// unwrap removes the link header of a frame, and returns the EtherType of the rest.
+func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
+	switch {
 	case link == linkEthernet && len(b) >= etherSize:
-		etherType, b = be.Uint16(b[12:]), b[etherSize:]
+		return be.Uint16(b[12:]), b[etherSize:], true
 	case link == linkSLL && len(b) >= 16:
-		etherType, b = be.Uint16(b[14:]), b[16:]
+		return be.Uint16(b[14:]), b[16:], true
 	case link == linkSLL2 && len(b) >= 20:
-		etherType, b = be.Uint16(b), b[20:]
-	case raw && len(b) == 0:
-	case link == linkIPv4, raw && b[0]>>4 == 4:
-		etherType = etherTypeIPv4
-	case link == linkIPv6, raw && b[0]>>4 == 6:
-		etherType = etherTypeIPv6
+		return be.Uint16(b), b[20:], true
+	case link == linkIPv4:
+		return etherTypeIPv4, b, true
+	case link == linkIPv6:
+		return etherTypeIPv6, b, true
+	case (link == linkRaw || link == linkRawBSD || link == linkRawOpen) && len(b) > 0:
+		return ipEtherType(b[0]), b, ipEtherType(b[0]) != 0
 	case (link == linkNull || link == linkLoop) && len(b) >= 4:
 		// The address family has the byte order of the capturing host.
 		switch min(be.Uint32(b), binary.LittleEndian.Uint32(b)) {
 		case 2:
-			return etherTypeIPv4, b[4:]
+			return etherTypeIPv4, b[4:], true
 		case 10, 24, 28, 30: // Linux, NetBSD, FreeBSD, macOS
-			return etherTypeIPv6, b[4:]
+			return etherTypeIPv6, b[4:], true
 		}
 	}
-	for len(b) >= 4 && isVLAN(etherType) {
-		etherType, b = be.Uint16(b[2:]), b[4:]
-	}
-	return etherType, b
-}
-
-// isVLAN knows 802.1Q, 802.1ad and the older QinQ types.
-func isVLAN(t uint16) bool {
-	return t == etherTypeVLAN || t == 0x88a8 || t == 0x9100 || t == 0x9200 || t == 0x9300
+	return 0, nil, false
 }
 
 // decode sets p to the UDP datagram of a frame. Like the functions below, it
 // returns false for another protocol, and for a fragment that completes nothing.
 func (r *Reader) decode(f *frame, p *Packet) bool {
-	*p = Packet{Stamp: f.stamp, Pos: f.pos, Frame: f.num}
-	switch etherType, b := unwrap(f.link, f.data); etherType {
-	case etherTypeIPv4:
-		return r.ipv4(p, b)
-	case etherTypeIPv6:
-		return r.ipv6(p, b)
+	*p = Packet{}
+	p.Stamp, p.Pos, p.Frame, p.File, p.NoPort = f.stamp, f.pos, f.num, r.o.File, true
+	r.inTunnel = false
+	switch etherType, b, ok := unwrap(f.link, f.data); {
+	case f.invalid:
+		return p.fail(BadRecord)
+	case ok:
+		return r.network(p, etherType, b)
+	case linkSupported(f.link):
+		return r.skip(shortHeader)
 	}
+	return r.skip(header{linkField, f.link})
+}
+
+// network removes tags and labels until it finds an IP header.
+func (r *Reader) network(p *Packet, etherType uint16, b []byte) bool {
+	for {
+		switch {
+		case etherType == etherTypeIPv4:
+			return r.ipv4(p, b)
+		case etherType == etherTypeIPv6:
+			return r.ipv6(p, b)
+		case isVLAN(etherType) && len(b) >= 4:
+			etherType, b = be.Uint16(b[2:]), b[4:]
+			continue
+		}
+		switch next, size := shim(etherType, b); {
+		case size > len(b), isVLAN(etherType):
+			return r.skip(shortHeader)
+		case size > 0:
+			etherType, b = next, b[size:]
+		case 0 < etherType && etherType <= maxLLCLength && int(etherType) <= len(b):
+			return r.skip(llcHeader)
+		default:
+			return r.skip(header{etherField, uint32(etherType)})
+		}
+	}
+}
+
+// skip counts the current frame under h, and returns false.
+func (r *Reader) skip(h header) bool {
+	r.notes.skipped(h, r.frame.num)
 	return false
 }
 
@@ -96,16 +127,18 @@ func (p *Packet) fail(f Fault) bool {
 func (p *Packet) setPorts(b []byte) {
 	p.Src = netip.AddrPortFrom(p.Src.Addr(), be.Uint16(b))
 	p.Dst = netip.AddrPortFrom(p.Dst.Addr(), be.Uint16(b[2:]))
+	p.NoPort = false
 }
 
-// An ipPayload is a UDP datagram, or a fragment of one.
+// An ipPayload is the content of an IP packet, which may be a fragment.
 type ipPayload struct {
-	data   []byte
-	addrs  []byte // source and destination, for the checksum
-	cut    bool   // the packet is longer than its frame
-	id     uint32
-	offset int
-	more   bool // fragments follow
+	data     []byte
+	addrs    []byte // source and destination, for the checksum
+	cut      bool   // The packet is longer than its frame.
+	protocol byte
+	id       uint32
+	offset   int
+	more     bool // More fragments follow.
 }
 
 // ipv4 reads the header of RFC 791.
@@ -126,12 +159,9 @@ func (r *Reader) ipv4(p *Packet, b []byte) bool {
 	if r.o.Checksums && fold(words(b[:head], 0)) != 0xffff {
 		p.Fault = BadIPSum
 	}
-	if b[9] != protoUDP {
-		return p.Fault != Whole // The protocol may be the damaged field.
-	}
 	flags := be.Uint16(b[6:])
-	return r.udp(p, &ipPayload{
-		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b),
+	return r.transport(p, &ipPayload{
+		data: b[head:min(size, len(b))], addrs: b[12:20], cut: size > len(b), protocol: b[9],
 		id: uint32(be.Uint16(b[4:])), offset: int(flags&0x1fff) * 8, more: flags&0x2000 != 0,
 	})
 }
@@ -149,11 +179,9 @@ func (r *Reader) ipv6(p *Packet, b []byte) bool {
 	p.Dst = netip.AddrPortFrom(netip.AddrFrom16([16]byte(b[24:])), 0)
 	next, size := b[6], ipv6Size+cmp.Or(int(be.Uint16(b[4:])), len(b)-ipv6Size)
 	ip := ipPayload{data: b[ipv6Size:min(size, len(b))], addrs: b[8:40], cut: size > len(b)}
-	for next != protoUDP {
+	for !ip.isFragment() && slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next) {
 		h, length := ip.data, 8
 		switch {
-		case ip.more || ip.offset > 0, !slices.Contains([]byte{hopByHop, routing, fragment, options, mobility}, next):
-			return false
 		case len(h) < length:
 		case next == fragment:
 			ip.offset, ip.more, ip.id = int(be.Uint16(h[2:])&^7), h[3]&1 != 0, be.Uint32(h[4:])
@@ -165,12 +193,33 @@ func (r *Reader) ipv6(p *Packet, b []byte) bool {
 		}
 		next, ip.data = h[0], h[length:]
 	}
-	return r.udp(p, &ip)
+	ip.protocol = next
+	return r.transport(p, &ip)
+}
+
+func (ip *ipPayload) isFragment() bool { return ip.more || ip.offset > 0 }
+
+// transport decodes the content of an IP packet.
+func (r *Reader) transport(p *Packet, ip *ipPayload) bool {
+	switch proto := ip.protocol; {
+	case proto != protoUDP && proto != protoGRE && proto != protoIPv4 && proto != protoIPv6:
+		r.skip(header{protocolField, uint32(proto)})
+		return p.Fault != Whole // The protocol may be the damaged field.
+	case ip.isFragment():
+		return r.fragment(p, ip)
+	case proto == protoUDP:
+		return r.udp(p, ip)
+	case proto == protoGRE:
+		return r.gre(p, ip.data)
+	case proto == protoIPv4:
+		return r.enterTunnel(p, etherTypeIPv4, ip.data)
+	}
+	return r.enterTunnel(p, etherTypeIPv6, ip.data)
 }
 
 // fragment adds a fragment, and reads the datagram if it is complete.
 func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
-	if ip.offset == 0 && len(ip.data) >= 4 {
+	if ip.protocol == protoUDP && ip.offset == 0 && len(ip.data) >= 4 {
 		p.setPorts(ip.data)
 	}
 	switch {
@@ -179,20 +228,20 @@ func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
 	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
 		return p.fail(BadHeader)
 	}
+	if r.inTunnel { // The outer packet may lie in a buffer that add reuses.
+		ip.data, ip.addrs = bytes.Clone(ip.data), bytes.Clone(ip.addrs)
+	}
 	data, complete := r.frag.add(p, ip)
 	if !complete || p.Fault != Whole {
 		return complete
 	}
-	*ip = ipPayload{data: data, addrs: ip.addrs}
-	return r.udp(p, ip)
+	*ip = ipPayload{data: data, addrs: ip.addrs, protocol: ip.protocol}
+	return r.transport(p, ip)
 }
 
 // udp reads the header of RFC 768.
 func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
 	b := ip.data
-	if ip.more || ip.offset > 0 {
-		return r.fragment(p, ip)
-	}
 	if len(b) < udpSize {
 		return p.fail(Cut)
 	}
@@ -203,12 +252,16 @@ func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
 	switch {
+	case isVXLAN(p.Dst.Port(), p.Payload):
+		return r.enterTunnel(p, etherTypeEthernet, p.Payload[vxlanSize:])
 	case n > len(b) && ip.cut:
 		return p.fail(Cut)
 	case n > len(b):
 		return p.fail(BadHeader)
-	case r.o.Checksums && be.Uint16(b[6:]) != 0 && fold(sum(b[:n], pseudo(ip.addrs, n))) != 0xffff:
-		return p.fail(BadUDPSum)
+	case r.o.Checksums:
+		if p.sum = checkUDP(b[:n], ip.addrs); p.sum == sumWrong {
+			return p.fail(BadUDPSum)
+		}
 	}
 	return true
 }

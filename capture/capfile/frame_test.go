@@ -43,7 +43,7 @@ func TestDamagedHeaders(t *testing.T) {
 					b[at] = f[at] + byte(k-30)
 				}
 				add(b)
-				// The same with no checksum to tell it by.
+				// Repeat the damage with checksums that do not reveal it.
 				b = bytes.Clone(b)
 				if ip > etherSize-1 && len(b) >= ip+28 {
 					binary.BigEndian.PutUint16(b[ip+10:], 0)
@@ -72,7 +72,7 @@ func TestDamagedHeaders(t *testing.T) {
 	}
 }
 
-// sumSlow is the sum of RFC 1071, as it stands there.
+// sumSlow computes the sum of RFC 1071 byte by byte.
 func sumSlow(b []byte, acc uint64) uint64 {
 	for i, c := range b {
 		acc += uint64(c) << (8 * (1 - i%2))

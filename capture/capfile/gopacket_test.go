@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// What gopacket would read or write wrongly, and this package must not.
+// These tests cover what gopacket reads or writes wrongly.
 
 // appendFrame appends the frame that a Writer makes.
 func appendFrame(b []byte, dst netip.AddrPort, payload []byte) []byte {
@@ -71,7 +71,7 @@ func TestLayersThatGopacketMisreads(t *testing.T) {
 	}{
 		{"older QinQ", linkEthernet, tags(0x9100, 0x9200, 0x9300), Whole, groupA},
 		{"twelve tags", linkEthernet, tags(0x88a8, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100, 0x8100), Whole, groupA},
-		{"bridged Ethernet", linkEthernet, cat(mac, []byte{0x65, 0x58}, ethernet(t, v4)), none, netip.AddrPort{}},
+		{"bridged Ethernet", linkEthernet, cat(mac, []byte{0x65, 0x58}, ethernet(t, v4)), Whole, groupA},
 		{"cut behind Ethernet", linkEthernet, ethernet(t, v4)[:14], Cut, netip.AddrPort{}},
 		{"cut behind IPv4", linkRaw, v4[:20], Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
 		{"SLL with a long address", linkSLL, cat([]byte{0, 1, 0, 32, 0, 20, 1, 2, 3, 4, 5, 6, 7, 8, 8, 0}, v4), Whole, groupA},
@@ -82,7 +82,7 @@ func TestLayersThatGopacketMisreads(t *testing.T) {
 		{"IPv4 option of two bytes", linkRaw, withOptions(0x99, 2, 0, 0), Whole, groupA},
 		{"IPv4 option beyond the header", linkRaw, withOptions(0x99, 40, 0, 0), Whole, groupA},
 		{"cut in the options", linkRaw, withOptions(0x94, 4, 0, 0)[:22], Cut, netip.AddrPortFrom(groupA.Addr(), 0)},
-		{"IPv4 in IPv4", linkRaw, tunnel(4), none, netip.AddrPort{}},
+		{"IPv4 in IPv4", linkRaw, tunnel(4), Whole, groupA},
 		{"IPv4 in IPIP", linkRaw, tunnel(94), none, netip.AddrPort{}},
 		{"UDP length 0", linkRaw, patch(v4, 24, 0, 0), BadHeader, groupA},
 		{"UDP length 5", linkRaw, patch(v4, 24, 0, 5), BadHeader, groupA},
@@ -131,7 +131,7 @@ func TestWriterPads(t *testing.T) {
 	}
 }
 
-// An IPv4 address in IPv6 clothes goes as IPv4, its lengths too.
+// An IPv4-mapped address is written as IPv4, with the size limit of IPv4.
 func TestWriterMappedAddress(t *testing.T) {
 	mapped := netip.AddrPortFrom(netip.AddrFrom16(groupA.Addr().As16()), groupA.Port())
 	for _, f := range []Format{Pcap, Pcapng} {
@@ -150,7 +150,7 @@ type full struct{}
 
 func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// What the system says is told as it is, from each format and each record.
+// Every format returns the error of the system unchanged, and repeats it.
 func TestWriterKeepsErrors(t *testing.T) {
 	for _, f := range []Format{Pcap, Pcapng} {
 		w, err := NewWriter(full{}, f)
@@ -172,13 +172,13 @@ func TestWriterKeepsErrors(t *testing.T) {
 	}
 }
 
-// Of a group, 23 bits go into the MAC address (RFC 1112); 32 in IPv6 (RFC 2464).
+// The MAC address holds 23 bits of an IPv4 group (RFC 1112) and 32 of an IPv6 group (RFC 2464).
 func TestWriterMulticastMAC(t *testing.T) {
 	for dst, want := range map[string]string{
 		"239.255.0.1:1":       "01005e7f0001",
 		"239.127.0.1:1":       "01005e7f0001",
 		"[ff15::abcd:ef01]:1": "3333abcdef01",
-		"10.1.2.3:1":          "02000a010203",
+		"10.1.2.3:1":          "ffffffffffff",
 	} {
 		if got := fmt.Sprintf("%x", appendFrame(nil, netip.MustParseAddrPort(dst), nil)[:6]); got != want {
 			t.Errorf("%s: %s, want %s", dst, got, want)

@@ -8,30 +8,28 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// MaxFrame is the longest captured length that is believed: 256 KiB, what
-// tcpdump and Wireshark write at most.
+// MaxFrame is the largest captured length that is accepted. It is also the
+// limit of tcpdump and Wireshark.
 const MaxFrame = 256 << 10
 
 // frame is one record of a file.
 type frame struct {
-	data  []byte // valid until the next one
-	orig  int    // length on the wire
-	stamp moldcast.Stamp
-	link  uint32
-	pos   int64 // of the record
-	num   int64 // from 1
+	data    []byte         // is valid until the next record is read
+	stamp   moldcast.Stamp // 0 if the record has no usable time
+	link    uint32
+	invalid bool  // The record is inconsistent, but its end was found.
+	pos     int64 // of the record
+	num     int64 // counts from 1
 }
 
 // framer reads the records of one container format.
 type framer interface {
-	// next sets f to the next record. It gives io.EOF after the last whole one,
-	// and a *FormatError or a read error where it can go no further.
+	// next sets f to the next record. It returns io.EOF after the last one, and
+	// a *FormatError or a read error if it cannot continue.
 	next(s *source, f *frame) error
 }
 
-// pcap file header (24 bytes): magic u32, version u16 u16, zone i32, accuracy
-// u32, snap length u32, link type u32. Record header (16 bytes): seconds u32,
-// fraction u32, captured length u32, original length u32.
+// The package doc describes the layout.
 const (
 	pcapHeader = 24
 	pcapRecord = 16
@@ -40,80 +38,94 @@ const (
 	magicNano  = 0xa1b23c4d
 )
 
-// pcapReader is by hand: pcapgo.Reader wraps a lying fraction into a believable
-// time, refuses a captured length above the original one or the snap length,
-// allocates what the snap length claims and cuts the link type to 8 bits. With
-// all that checked before it is called, a record is decoded already.
+// pcapReader replaces pcapgo.Reader, which refuses a captured length above the
+// original or the snap length. It also allocates whatever the snap length claims,
+// and cuts the link type to 8 bits.
 type pcapReader struct {
 	order order
-	unit  uint32 // fractions in a second
-	ns    int64  // nanoseconds in a fraction
+	unit  int64 // nanoseconds in one unit of the fraction
 	link  uint32
 	num   int64
+	notes *notes
 }
 
-func newPcap(s *source) (*pcapReader, error) {
+func newPcap(s *source, n *notes) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {
-		return nil, short(s, b, err, 0, "file header")
+		return nil, truncated(s.pos, 0, err, "file header")
 	}
-	p := &pcapReader{unit: 1e6}
-	switch le, be := binary.LittleEndian.Uint32(b), binary.BigEndian.Uint32(b); {
-	case le == magicMicro:
-	case le == magicNano:
-		p.unit = 1e9
-	case be == magicMicro:
+	p := &pcapReader{unit: 1e3, notes: n}
+	if magic := binary.BigEndian.Uint32(b); magic == magicMicro || magic == magicNano {
 		p.order = big
-	case be == magicNano:
-		p.order, p.unit = big, 1e9
 	}
-	p.ns = int64(1e9 / p.unit)
+	if p.order.u32(b) == magicNano {
+		p.unit = 1
+	}
 	if v := p.order.u16(b[4:]); v != 2 {
-		return nil, &FormatError{Pos: s.pos + 4, Err: ErrVersion, Detail: fmt.Sprintf("pcap version %d.%d, want 2.4", v, p.order.u16(b[6:]))}
+		return nil, formatError(s.pos+4, ErrVersion, "pcap version %d.%d, want 2.4", v, p.order.u16(b[6:]))
 	}
-	p.link = p.order.u32(b[20:]) & 0xffff // the upper bits tell of frame check sequences
+	p.link = p.order.u32(b[20:]) & 0xffff // The upper bits describe frame check sequences.
 	if !linkSupported(p.link) {
-		return nil, &FormatError{Pos: s.pos + 20, Err: ErrLinkType, Detail: linkDetail(p.link)}
+		return nil, formatError(s.pos+20, ErrLinkType, "%d; supported are %s", p.link, supportedLinks)
 	}
 	s.pass(pcapHeader)
 	return p, nil
 }
 
 func (p *pcapReader) next(s *source, f *frame) error {
-	at := s.pos
-	num := p.num + 1
 	h, err := s.peek(pcapRecord)
+	if len(h) == 0 && err == io.EOF {
+		return io.EOF
+	}
+	p.num++
 	if err != nil {
-		if len(h) == 0 && err == io.EOF {
-			return io.EOF
-		}
-		return short(s, h, err, num, "record header")
+		return truncated(s.pos, p.num, err, "record header")
 	}
-	sec, frac := p.order.u32(h), p.order.u32(h[4:])
-	n, orig := p.order.u32(h[8:]), p.order.u32(h[12:])
+	seconds, fraction := int64(p.order.u32(h)), int64(p.order.u32(h[4:]))*p.unit
+	n, original := p.order.u32(h[8:]), p.order.u32(h[12:])
+	// If only the captured length is damaged, the original length leads to the next record.
+	invalid := n != original && !p.endsAfter(s, n) && p.endsAfter(s, original)
+	if invalid {
+		n = original
+	}
 	if n > MaxFrame {
-		return &FormatError{Pos: at, Frame: num, Err: ErrLength, Detail: fmt.Sprintf("captured length %d, most is %d", n, MaxFrame)}
-	}
-	if frac >= p.unit {
-		return &FormatError{Pos: at, Frame: num, Err: ErrTime, Detail: fmt.Sprintf("fraction %d of %d in a second", frac, p.unit)}
+		err := formatError(s.pos, ErrLength, "captured length %d, the limit is %d", n, MaxFrame)
+		err.Frame = p.num
+		return err
 	}
 	b, err := s.peek(pcapRecord + int(n))
 	if err != nil {
-		return short(s, b, err, num, fmt.Sprintf("%d of %d bytes are there", max(0, len(b)-pcapRecord), n))
+		return truncated(s.pos, p.num, err, fmt.Sprintf("%d of %d bytes are present", len(b)-pcapRecord, n))
 	}
+	if fraction >= 1e9 {
+		p.notes.corrected(TimeCarried, p.num)
+	}
+	f.data, f.stamp, f.link = b[pcapRecord:], moldcast.Stamp(seconds*1e9+fraction), p.link
+	f.invalid, f.pos, f.num = invalid, s.pos, p.num
 	s.pass(len(b))
-	p.num = num
-	*f = frame{
-		data: b[pcapRecord:], orig: max(int(min(orig, 1<<30)), int(n)), stamp: moldcast.Stamp(int64(sec)*1e9 + int64(frac)*p.ns),
-		link: p.link, pos: at, num: num,
-	}
 	return nil
 }
 
-// short is the error for a record that b does not hold whole.
-func short(s *source, b []byte, err error, num int64, detail string) error {
+// endsAfter reports whether the end of the file or a plausible record follows,
+// if the current record has n bytes of data.
+func (p *pcapReader) endsAfter(s *source, n uint32) bool {
+	if n > MaxFrame {
+		return false
+	}
+	end := pcapRecord + int(n)
+	b, err := s.peek(end + pcapRecord)
+	if err != nil {
+		return len(b) == end
+	}
+	const day = 24 * 3600
+	apart, captured := int64(p.order.u32(b[end:]))-int64(p.order.u32(b)), p.order.u32(b[end+8:])
+	return -day < apart && apart < day && 0 < captured && captured <= MaxFrame
+}
+
+// truncated converts io.EOF inside the record at pos to a *FormatError.
+func truncated(pos, frame int64, err error, detail string) error {
 	if err != io.EOF {
 		return err
 	}
-	return &FormatError{Pos: s.pos, Frame: num, Err: ErrTruncated, Detail: detail}
+	return &FormatError{Pos: pos, Frame: frame, Err: ErrTruncated, Detail: detail}
 }

@@ -1,6 +1,7 @@
 package capfile
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -10,239 +11,220 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Block types of pcapng (draft-ietf-opsawg-pcapng). Every block is: type u32,
-// total length u32, body, total length u32 again; the length counts all and is
-// a multiple of 4. Options are: code u16, length u16, value padded to 4.
+// The package doc describes the layout of these blocks.
 const (
-	ngSection   = 0x0A0D0D0A // byte-order magic u32, version u16 u16, section length i64, options
-	ngInterface = 1          // link type u16, reserved u16, snap length u32, options
-	ngOldPacket = 2          // interface u16, drops u16, time u32 u32, captured u32, original u32, data
-	ngSimple    = 3          // original u32, data
-	ngPacket    = 6          // interface u32, time u32 u32, captured u32, original u32, data, options
+	ngSection   = 0x0A0D0D0A
+	ngInterface = 1
+	ngOldPacket = 2
+	ngSimple    = 3
+	ngPacket    = 6
 
 	ngByteOrder = 0x1A2B3C4D
 	ngOptResol  = 9
 	ngOptOffset = 14
 
-	ngMaxInterfaces = 1 << 16 // of a section
+	ngMinBlock      = 12
 	ngMaxParsed     = MaxFrame + 256<<10
+	ngMaxInterfaces = 1 << 16 // in one section
+	ngMaxSearches   = 1000    // in one file, because each search may read ngMaxParsed bytes
 )
 
 type ngIface struct {
 	link   uint32
 	snap   uint32
 	base2  bool
-	exp    uint8 // a time unit is 10^-exp or 2^-exp seconds
-	offset int64 // seconds
+	exp    uint8 // A time unit is 10^-exp or 2^-exp seconds.
+	offset int64 // in seconds
 }
 
-// ngReader is by hand: pcapgo.NgReader panics on options shorter than their
-// type, divides by zero for resolutions below 2^-63 s, reads whole seconds as µs
-// and rounds binary fractions, believes a captured length beyond its block, and
-// cuts the link type to 8 bits. To fence that means to parse every block first.
+// ngReader replaces pcapgo.NgReader, which panics on short options and very fine
+// resolutions. It also misreads whole seconds and binary fractions, accepts a
+// captured length beyond its block, and cuts the link type to 8 bits.
 type ngReader struct {
-	order  order
-	ifaces []ngIface
-	num    int64
-	last   moldcast.Stamp // for simple packets, which have no time
+	order    order
+	ifaces   []ngIface
+	num      int64
+	searches int
 }
 
 func (n *ngReader) next(s *source, f *frame) error {
 	for {
-		at := s.pos
-		fault := func(err error, format string, args ...any) error {
-			return &FormatError{Pos: at, Err: err, Detail: fmt.Sprintf(format, args...)}
+		h, err := s.peek(ngMinBlock)
+		if len(h) == 0 && err == io.EOF {
+			return io.EOF
+		} else if err != nil {
+			return truncated(s.pos, 0, err, "block header")
 		}
-		h, err := s.peek(12)
-		if err != nil {
-			if len(h) == 0 && err == io.EOF {
-				return io.EOF
-			}
-			return short(s, h, err, 0, "block header")
-		}
-		typ := n.order.u32(h)
-		if typ == ngSection { // the same in both byte orders
-			switch {
-			case binary.LittleEndian.Uint32(h[8:]) == ngByteOrder:
-				n.order = little
-			case binary.BigEndian.Uint32(h[8:]) == ngByteOrder:
-				n.order = big
-			default:
-				return fault(ErrBlock, "section with byte-order magic %x", h[8:12])
-			}
-		}
-		total := n.order.u32(h[4:])
-		if total < 12 || total%4 != 0 {
-			return fault(ErrLength, "block of %d bytes", total)
-		}
-		switch typ {
-		case ngSection, ngInterface, ngOldPacket, ngSimple, ngPacket:
-		default:
-			// Of no interest, and maybe large: passed without being kept.
-			if err := n.pass(s, total); err != nil {
-				return err
-			}
-			continue
-		}
-		if total > ngMaxParsed {
-			return fault(ErrLength, "block of %d bytes, most is %d", total, ngMaxParsed)
-		}
-		b, err := s.peek(int(total))
-		if err != nil {
-			return short(s, b, err, n.frameNum(typ), fmt.Sprintf("%d of %d bytes are there", len(b), total))
-		}
-		if t := n.order.u32(b[total-4:]); t != total {
-			return fault(ErrBlock, "block length %d before and %d behind", total, t)
-		}
-		s.pass(int(total))
-		body := b[8 : total-4]
-		switch typ {
-		case ngSection:
-			if len(body) < 16 {
-				return fault(ErrBlock, "section header of %d bytes", len(body))
-			}
-			if v := n.order.u16(body[4:]); v != 1 {
-				return fault(ErrVersion, "pcapng version %d", v)
-			}
-			n.ifaces = n.ifaces[:0]
+		switch typ, total := n.order.u32(h), n.order.u32(h[4:]); typ {
+		case ngOldPacket, ngSimple, ngPacket:
+			return n.packetBlock(s, typ, total, f)
+		case ngSection: // This type reads the same in both byte orders.
+			err = n.sectionBlock(s, h)
 		case ngInterface:
-			if len(n.ifaces) == ngMaxInterfaces {
-				return fault(ErrBlock, "more than %d interfaces", ngMaxInterfaces)
-			}
-			i, why := n.iface(body)
-			if why != "" {
-				return fault(ErrBlock, "interface %d: %s", len(n.ifaces), why)
-			}
-			n.ifaces = append(n.ifaces, i)
+			err = n.interfaceBlock(s, total)
 		default:
-			if err := n.packet(typ, body, f); err != nil {
-				err.Pos, err.Frame = at, n.num+1
-				return err
-			}
-			n.num++
-			f.pos, f.num = at, n.num
+			err = n.skipBlock(s, total)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// body checks both lengths of the current block. If they agree, it passes the
+// block and returns the bytes between them.
+func (n *ngReader) body(s *source, total uint32) ([]byte, error) {
+	if total < ngMinBlock || total%4 != 0 || total > ngMaxParsed {
+		return nil, formatError(s.pos, ErrLength, "block of %d bytes, want a multiple of 4 up to %d", total, ngMaxParsed)
+	}
+	b, err := s.peek(int(total))
+	if err != nil {
+		return nil, truncated(s.pos, 0, err, fmt.Sprintf("%d of %d bytes are present", len(b), total))
+	}
+	if last := n.order.u32(b[total-4:]); last != total {
+		return nil, formatError(s.pos, ErrBlock, "length %d at its start and %d at its end", total, last)
+	}
+	s.pass(len(b))
+	return b[8 : total-4], nil
+}
+
+// skipBlock passes a block of any size without buffering it.
+func (n *ngReader) skipBlock(s *source, total uint32) error {
+	if total <= ngMaxParsed || total%4 != 0 {
+		_, err := n.body(s, total)
+		return err
+	}
+	at := s.pos
+	if done, err := s.skip(int64(total)); err != nil {
+		return truncated(at, 0, err, fmt.Sprintf("%d of %d bytes are present", done, total))
+	}
+	return nil
+}
+
+func (n *ngReader) sectionBlock(s *source, h []byte) error {
+	at := s.pos
+	n.order = order(binary.BigEndian.Uint32(h[8:]) == ngByteOrder)
+	if n.order.u32(h[8:]) != ngByteOrder {
+		return formatError(at, ErrBlock, "section with byte-order magic %x", h[8:12])
+	}
+	b, err := n.body(s, n.order.u32(h[4:]))
+	switch {
+	case err != nil:
+		return err
+	case len(b) < 16:
+		return formatError(at, ErrBlock, "section header of %d bytes", len(b))
+	case n.order.u16(b[4:]) != 1:
+		return formatError(at, ErrVersion, "pcapng version %d", n.order.u16(b[4:]))
+	}
+	n.ifaces = n.ifaces[:0]
+	return nil
+}
+
+func (n *ngReader) interfaceBlock(s *source, total uint32) error {
+	at := s.pos
+	b, err := n.body(s, total)
+	switch {
+	case err != nil:
+		return err
+	case len(b) < 8:
+		return formatError(at, ErrBlock, "interface description of %d bytes", len(b))
+	case len(n.ifaces) == ngMaxInterfaces:
+		return formatError(at, ErrBlock, "more than %d interfaces", ngMaxInterfaces)
+	}
+	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), exp: 6}
+	for b = b[8:]; len(b) >= 4 && n.order.u16(b) != 0; {
+		code, size, value := n.order.u16(b), int(n.order.u16(b[2:])), b[4:]
+		switch {
+		case size > len(value): // The resolution may be unknown, so every time could be wrong.
+			return formatError(at, ErrBlock, "interface %d: option %d has %d of %d bytes", len(n.ifaces), code, len(value), size)
+		case code == ngOptResol && size >= 1:
+			i.base2, i.exp = value[0]&0x80 != 0, value[0]&0x7f
+		case code == ngOptOffset && size >= 8:
+			i.offset = int64(n.order.u64(value))
+		}
+		b = value[min(len(value), (size+3)&^3):]
+	}
+	n.ifaces = append(n.ifaces, i)
+	return nil
+}
+
+// packetBlock reads a packet. It marks an inconsistent one as invalid if it can
+// find the end of the block.
+func (n *ngReader) packetBlock(s *source, typ, total uint32, f *frame) error {
+	n.num++
+	*f = frame{pos: s.pos, num: n.num}
+	b, err := n.body(s, total)
+	if err == nil {
+		f.invalid = !n.packet(typ, b, f)
+		return nil
+	}
+	if fault, ok := err.(*FormatError); ok {
+		fault.Frame = n.num
+		if size := n.findEnd(s, total); size > 0 {
+			s.pass(size)
+			f.invalid = true
 			return nil
 		}
 	}
+	return err
 }
 
-func (n *ngReader) frameNum(typ uint32) int64 {
-	if typ == ngSection || typ == ngInterface {
+// findEnd returns the size of a block of which one length is damaged, or 0.
+func (n *ngReader) findEnd(s *source, total uint32) int {
+	if n.searches++; n.searches > ngMaxSearches {
 		return 0
 	}
-	return n.num + 1
+	b, _ := s.peek(ngMaxParsed) // The caller reports a read error if no end is found.
+	if int64(total) <= int64(len(b)) && total >= ngMinBlock && n.startsBlock(b[total:]) {
+		return int(total)
+	}
+	for size := ngMinBlock; size <= len(b); size += 4 {
+		if n.order.u32(b[size-4:]) == uint32(size) && n.startsBlock(b[size:]) {
+			return size
+		}
+	}
+	return 0
 }
 
-// pass skips a block and checks its second length.
-func (n *ngReader) pass(s *source, total uint32) error {
-	at := s.pos
-	if k, err := s.skip(int64(total) - 4); err != nil {
-		if err != io.EOF {
-			return err
-		}
-		return &FormatError{Pos: at, Err: ErrTruncated, Detail: fmt.Sprintf("%d of %d bytes are there", k, total)}
+// startsBlock reports whether b is empty or begins with a block whose lengths agree.
+func (n *ngReader) startsBlock(b []byte) bool {
+	if len(b) < ngMinBlock {
+		return len(b) == 0
 	}
-	b, err := s.peek(4)
-	if err != nil {
-		if err != io.EOF {
-			return err
-		}
-		return &FormatError{Pos: at, Err: ErrTruncated, Detail: fmt.Sprintf("%d of %d bytes are there", int(total)-4+len(b), total)}
-	}
-	if t := n.order.u32(b); t != total {
-		return &FormatError{Pos: at, Err: ErrBlock, Detail: fmt.Sprintf("block length %d before and %d behind", total, t)}
-	}
-	s.pass(4)
-	return nil
+	total := n.order.u32(b[4:])
+	return total >= ngMinBlock && int64(total) <= int64(len(b)) && n.order.u32(b[total-4:]) == total
 }
 
-func (n *ngReader) iface(b []byte) (ngIface, string) {
-	if len(b) < 8 {
-		return ngIface{}, fmt.Sprintf("description of %d bytes", len(b))
-	}
-	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), exp: 6}
-	for o := b[8:]; len(o) >= 4; {
-		code, size := n.order.u16(o), int(n.order.u16(o[2:]))
-		o = o[4:]
-		if code == 0 {
-			break
-		}
-		if size > len(o) {
-			return ngIface{}, fmt.Sprintf("option %d of %d bytes, %d are there", code, size, len(o))
-		}
-		v := o[:size]
-		switch {
-		case code == ngOptResol && size >= 1:
-			i.base2, i.exp = v[0]&0x80 != 0, v[0]&0x7f
-			if !i.base2 && i.exp > 19 {
-				return ngIface{}, fmt.Sprintf("time resolution of 10^-%d s", i.exp)
-			}
-		case code == ngOptOffset && size >= 8:
-			i.offset = int64(n.order.u64(v))
-		}
-		o = o[min(len(o), (size+3)&^3):]
-	}
-	return i, ""
-}
-
-func (n *ngReader) packet(typ uint32, b []byte, f *frame) *FormatError {
-	fault := func(err error, format string, args ...any) *FormatError {
-		return &FormatError{Err: err, Detail: fmt.Sprintf(format, args...)}
-	}
-	var id, captured, orig uint32
-	var units uint64
-	switch typ {
-	case ngSimple:
-		if len(b) < 4 {
-			return fault(ErrBlock, "simple packet of %d bytes", len(b))
-		}
-		orig = n.order.u32(b)
-		captured = orig
-		b = b[4:]
-	default:
-		if len(b) < 20 {
-			return fault(ErrBlock, "packet of %d bytes", len(b))
-		}
-		id = n.order.u32(b)
-		if typ == ngOldPacket {
-			id = uint32(n.order.u16(b))
-		}
-		units = uint64(n.order.u32(b[4:]))<<32 | uint64(n.order.u32(b[8:]))
-		captured, orig = n.order.u32(b[12:]), n.order.u32(b[16:])
-		b = b[20:]
-	}
-	if int64(id) >= int64(len(n.ifaces)) {
-		return fault(ErrBlock, "interface %d of %d", id, len(n.ifaces))
-	}
-	i := &n.ifaces[id]
-	stamp := n.last
+// packet sets f from the body of a packet block, and reports whether the body is consistent.
+func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
 	if typ == ngSimple {
-		if i.snap > 0 {
-			captured = min(captured, i.snap)
+		if len(b) < 4 || len(n.ifaces) == 0 {
+			return false
 		}
-		captured = min(captured, uint32(len(b)))
-	} else {
-		ns, ok := i.stamp(units)
-		if !ok {
-			return fault(ErrTime, "%d units", units)
-		}
-		stamp = ns
-		n.last = ns
+		captured := min(n.order.u32(b), cmp.Or(n.ifaces[0].snap, MaxFrame), uint32(len(b)-4))
+		f.data, f.link = b[4:][:captured], n.ifaces[0].link
+		return true
 	}
-	if captured > MaxFrame {
-		return fault(ErrLength, "captured length %d, most is %d", captured, MaxFrame)
+	if len(b) < 20 {
+		return false
 	}
-	if int64(captured) > int64(len(b)) {
-		return fault(ErrLength, "captured length %d, the block has room for %d", captured, len(b))
+	id, captured := n.order.u32(b), n.order.u32(b[12:])
+	if typ == ngOldPacket {
+		id = uint32(n.order.u16(b))
 	}
-	*f = frame{data: b[:captured], orig: max(int(min(orig, 1<<30)), int(captured)), stamp: stamp, link: i.link}
-	return nil
+	if id >= uint32(len(n.ifaces)) || captured > uint32(len(b)-20) {
+		return false
+	}
+	i, units := &n.ifaces[id], uint64(n.order.u32(b[4:]))<<32|uint64(n.order.u32(b[8:]))
+	f.data, f.link, f.stamp = b[20:][:captured], i.link, i.stamp(units)
+	return true
 }
 
 var pow10 = [...]uint64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10}
 
-// stamp is a time in units of the interface as ns since 1970.
-func (i *ngIface) stamp(units uint64) (moldcast.Stamp, bool) {
+// stamp converts a time in the units of the interface. It returns 0 for a time
+// outside 1970..2262.
+func (i *ngIface) stamp(units uint64) moldcast.Stamp {
 	var hi, lo uint64
 	switch {
 	case i.base2:
@@ -255,16 +237,11 @@ func (i *ngIface) stamp(units uint64) (moldcast.Stamp, bool) {
 		}
 	case i.exp <= 9:
 		hi, lo = bits.Mul64(units, pow10[9-i.exp])
-	default:
+	case i.exp <= 19:
 		lo = units / pow10[i.exp-9]
 	}
 	if hi != 0 || lo > math.MaxInt64 || i.offset > 1<<33 || i.offset < -1<<33 {
-		return 0, false
+		return 0
 	}
-	ns := int64(lo)
-	off := i.offset * 1e9
-	if off > 0 && ns > math.MaxInt64-off {
-		return 0, false
-	}
-	return moldcast.Stamp(ns + off), true
+	return moldcast.Stamp(max(0, int64(lo)+i.offset*1e9)) // An overflow is negative.
 }

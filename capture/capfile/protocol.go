@@ -11,7 +11,7 @@ import (
 // Protocol is the framing of a stream.
 type Protocol uint8
 
-// The protocols that are found. 0 is none.
+// The known protocols. The zero value means none.
 const (
 	MoldUDP64 Protocol = iota + 1
 	IEXTP
@@ -27,23 +27,57 @@ func (p Protocol) String() string {
 	return "none"
 }
 
-// iexHeader is the size of an IEX-TP header (IEX Transport Protocol 1.25; all
-// little-endian): version u8, reserved u8, message protocol u16, channel u32,
-// session u32, payload length u16, message count u16, stream offset u64, first
-// sequence u64, send time i64. Then count × { length u16, data }.
+// iexHeader is the size of an IEX-TP header. The package doc describes its layout.
 const iexHeader = 40
 
 var errIEX = errors.New("no IEX-TP header")
 
-// Parse reads one datagram as a downstream packet of p. Errors are those of
-// moldcast.Parse, bare, and for IEX-TP one more. A MoldUDP64 packet aliases b;
-// one of IEX-TP aliases *scratch, which is grown as needed: its lengths are
-// rewritten to wire order.
+// Parse reads one downstream packet. A MoldUDP64 packet aliases b. An IEX-TP packet
+// aliases *scratch, where its lengths are converted to big-endian. If the error is
+// moldcast.ErrTrailing, b may hold several packets: see Split.
 func (p Protocol) Parse(b []byte, scratch *[]byte) (moldcast.Packet, error) {
 	if p == IEXTP {
 		return parseIEX(b, scratch)
 	}
 	return moldcast.Parse(b)
+}
+
+// Split returns the datagrams that receive offload has merged into b. It returns
+// nil unless b consists exactly of two or more valid packets.
+func (p Protocol) Split(b []byte, scratch *[]byte) (parts [][]byte) {
+	if p.firstSize(b) >= len(b) {
+		return nil
+	}
+	var session moldcast.Session
+	for len(b) > 0 {
+		size := min(p.firstSize(b), len(b))
+		packet, err := p.Parse(b[:size], scratch)
+		if err != nil {
+			return nil
+		}
+		// Garbage easily passes for a heartbeat, so another session needs more evidence.
+		newSession := Plausible(packet.Session) && (packet.Kind == moldcast.Data || packet.First == 1)
+		if len(parts) > 0 && packet.Session != session && !newSession {
+			return nil
+		}
+		session, parts, b = packet.Session, append(parts, b[:size]), b[size:]
+	}
+	return parts
+}
+
+// firstSize returns the size that the first packet in b claims, or len(b) if it has no header.
+func (p Protocol) firstSize(b []byte) int {
+	switch {
+	case p == IEXTP && hasIEX(b):
+		return iexHeader + int(binary.LittleEndian.Uint16(b[12:]))
+	case p == IEXTP, len(b) < moldcast.HeaderSize:
+		return len(b)
+	}
+	size, count := moldcast.HeaderSize, be.Uint16(b[18:])
+	for ; count != moldcast.EndCount && count > 0 && size+moldcast.LengthSize <= len(b); count-- {
+		size += moldcast.LengthSize + int(be.Uint16(b[size:]))
+	}
+	return size
 }
 
 // hasIEX reports whether b begins as an IEX-TP header does.

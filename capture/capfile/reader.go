@@ -9,71 +9,74 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Fault says why a datagram is not whole.
+// Fault describes why a datagram is not whole.
 type Fault uint8
 
 // The faults of a datagram.
 const (
-	Whole      Fault = iota
-	Cut              // the frame holds less than its lengths say
-	BadHeader        // an IP or UDP header that contradicts itself
-	BadIPSum         // IPv4 header checksum wrong
-	BadUDPSum        // UDP checksum wrong
-	Incomplete       // fragments are missing
-	Disagree         // fragments overlap with different bytes
+	Whole Fault = iota
+	Cut
+	BadHeader
+	BadIPSum
+	BadUDPSum
+	Incomplete
+	Disagree
+	BadRecord
 )
 
-func (f Fault) String() string {
-	switch f {
-	case Whole:
-		return "whole"
-	case Cut:
-		return "the captured frame is shorter than the datagram"
-	case BadHeader:
-		return "the IP or UDP header contradicts itself"
-	case BadIPSum:
-		return "the IP header checksum is wrong"
-	case BadUDPSum:
-		return "the UDP checksum is wrong"
-	case Incomplete:
-		return "fragments of the datagram are missing"
-	case Disagree:
-		return "fragments of the datagram disagree"
-	}
-	return fmt.Sprintf("fault(%d)", uint8(f))
+var faultTexts = [...]string{
+	Whole:      "whole",
+	Cut:        "the captured frame is shorter than the datagram",
+	BadHeader:  "the IP or UDP header is inconsistent",
+	BadIPSum:   "the IP header checksum is wrong",
+	BadUDPSum:  "the UDP checksum is wrong",
+	Incomplete: "fragments of the datagram are missing",
+	Disagree:   "fragments of the datagram overlap with different bytes",
+	BadRecord:  "the record has an invalid length or interface number",
 }
+
+func (f Fault) String() string { return faultTexts[f] }
 
 // Packet is one UDP datagram of a file.
 type Packet struct {
-	Stamp    moldcast.Stamp // of the frame (of the last fragment); 0 where the file has none
-	Src, Dst netip.AddrPort // port 0 where it was not captured; both invalid where the IP header was not
-	Payload  []byte         // by the UDP length; valid until the next call of Next or Read
+	Stamp    moldcast.Stamp // of the frame, or of the last fragment; 0 if no frame nearby has a time
+	Src, Dst netip.AddrPort // are invalid if the IP header was not captured
+	Payload  []byte         // is valid until the next call of Next or Read
 	Pos      int64          // byte position of the frame's record in the uncompressed file
-	Frame    int64          // number of the frame, from 1 as Wireshark counts
-	Fault    Fault          // Whole, or Payload is only what is there
+	Frame    int64          // counts from 1, as in Wireshark
+	File     int32          // is copied from Options
+	Fault    Fault          // If it is not Whole, Payload may be incomplete or damaged.
+	NoPort   bool           // The UDP header was not captured, so the ports are unknown.
+
+	sum sumState
 }
 
-// Options of a Reader.
+// Options configures a Reader.
 type Options struct {
-	// Checksums turns on the check of IPv4 header and UDP checksums. A
-	// datagram with a wrong one is yielded with its Fault.
+	// Checksums enables the check of IPv4 header and UDP checksums. A datagram
+	// with a wrong one is delivered with its Fault.
 	Checksums bool
+
+	// File tells the files of one Survey apart, since each may have its own capture point.
+	File int32
 }
 
-// Reader yields the UDP datagrams of a capture file. It is not safe for
-// concurrent use, and owns its file position and buffers.
+// Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
 type Reader struct {
-	s     source
-	f     framer
-	frame frame
-	o     Options
-	frag  defrag
-	err   error
-	close func()
+	s        source
+	f        framer
+	frame    frame
+	ahead    lookAhead
+	inTunnel bool // The current frame has a tunnel header.
+	o        Options
+	frag     defrag
+	notes    notes
+	err      error
+	close    func()
 }
 
-// NewReader reads r as a capture file; see the package doc for what it takes.
-// Errors: *FormatError, or what reading r gives. Close frees the decoder.
+// NewReader opens r as a capture file. It returns a *FormatError or an error of r.
+// The caller must call Close.
 func NewReader(r io.Reader, o Options) (*Reader, error) {
 	in, compressed, closer, err := Decompress(r)
 	if err != nil {
@@ -83,6 +86,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		return nil, err
 	}
 	x := &Reader{s: newSource(in, compressed), o: o, close: closer}
+	x.notes.byHeader = map[header]*Note{}
 	if err := x.open(); err != nil {
 		closer()
 		return nil, err
@@ -97,21 +101,16 @@ func (r *Reader) open() error {
 	}
 	switch Sniff(b) {
 	case "pcap":
-		p, err := newPcap(&r.s)
-		if err != nil {
-			return err
-		}
-		r.f = p
+		r.f, err = newPcap(&r.s, &r.notes)
+		return err
 	case "pcapng":
 		r.f = new(ngReader)
-	default:
-		detail := fmt.Sprintf("it begins with %x", b)
-		if len(b) == 0 {
-			detail = "it is empty"
-		}
-		return &FormatError{Err: ErrFormat, Detail: detail}
+		return nil
 	}
-	return nil
+	if len(b) == 0 {
+		return formatError(0, ErrFormat, "it is empty")
+	}
+	return formatError(0, ErrFormat, "it begins with %x", b)
 }
 
 // Sniff returns "pcap", "pcapng" or "" for the first four bytes of an
@@ -129,18 +128,18 @@ func Sniff(b []byte) string {
 	return ""
 }
 
-// Close frees the decoder; the file stays the caller's.
+// Close frees the decompressor. It does not close the file.
 func (r *Reader) Close() { r.close() }
 
-// Next gives the next datagram: Read, by value.
+// Next is like Read, but returns the datagram by value.
 func (r *Reader) Next() (p Packet, err error) {
 	err = r.Read(&p)
 	return p, err
 }
 
-// Read sets p to the next datagram. It ends with io.EOF, with a *FormatError
-// where the file cannot be read further, or with the error of the underlying
-// reader; every later call gives the same again, and p is zero. It never panics.
+// Read sets p to the next datagram. It ends with io.EOF, a *FormatError or an error
+// of the underlying reader. Then p is zero, and later calls return the same error.
+// It never panics.
 func (r *Reader) Read(p *Packet) (err error) {
 	var at, num int64
 	defer func() {
@@ -153,7 +152,7 @@ func (r *Reader) Read(p *Packet) (err error) {
 		switch {
 		case r.err == nil:
 			at, num = r.s.pos, r.frame.num+1
-			if r.err = r.f.next(&r.s, &r.frame); r.err == nil && r.decode(&r.frame, p) {
+			if r.err = r.nextFrame(); r.err == nil && r.decode(&r.frame, p) {
 				return nil
 			}
 		case len(r.frag.order) > 0: // The file has ended before these fragments.

@@ -14,15 +14,15 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"pgregory.net/rapid"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"pgregory.net/rapid"
 )
 
 const noon = moldcast.Stamp(1473799831523595123)
 
-// Every container carries the same two datagrams.
-func TestContainers(t *testing.T) {
+func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 	a, b := mold("S", 1, "one"), mold("S", 2, "two", "three")
 	fa, fb := ethernet(t, ipUDP(t, groupA, a)), ethernet(t, ipUDP(t, groupA, b))
 	le, be := binary.LittleEndian, binary.BigEndian
@@ -105,7 +105,7 @@ func TestOldAndSimplePacketBlocks(t *testing.T) {
 		t.Fatalf("%d packets, %v", len(got), err)
 	}
 	for i, p := range got {
-		// A simple packet has no time: it goes with the one before.
+		// A simple packet has no time. The last one of a file gets that of its predecessor.
 		if p.Fault != Whole || p.Stamp != noon/1e3*1e3 || !bytes.Equal(p.Payload, mold("S", 1, "one")) {
 			t.Errorf("packet %d: %+v", i, p)
 		}
@@ -165,7 +165,7 @@ func TestLinkTypes(t *testing.T) {
 						t.Errorf("%+v", p)
 					}
 				}
-				// Cut anywhere, it is never taken for whole.
+				// A frame that is cut anywhere is never whole.
 				for n := 0; n < len(c.data)-1; n += 1 + n/12 {
 					if c.name == "trailer" && n >= len(c.data)-8 {
 						break
@@ -215,12 +215,12 @@ func fragments(t testing.TB, dst netip.AddrPort, id uint16, payload []byte, size
 	return out
 }
 
-func TestFragments(t *testing.T) {
+func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 	big := mold("S", 1, strings.Repeat("x", 4000), strings.Repeat("y", 900))
 	for _, dst := range []netip.AddrPort{groupA, group6} {
 		t.Run(dst.Addr().String(), func(t *testing.T) {
 			rapid.Check(t, func(rt *rapid.T) {
-				// Several datagrams, their fragments in any order, some twice.
+				// The fragments of several datagrams arrive in any order.
 				n := rapid.IntRange(1, 4).Draw(rt, "datagrams")
 				var all [][]byte
 				for i := range n {
@@ -278,13 +278,13 @@ func TestFragmentFaults(t *testing.T) {
 	late.stamp += moldcast.Stamp(partialAge) + 1
 	check("identification used again", []Fault{Incomplete, Incomplete}, frame(fs[0]), frame(fs[1]), late)
 
-	// The address of one that misses fragments is told where the first is there.
+	// An incomplete datagram has a port if its first fragment is present.
 	got, _ := readAll(t, bytes.NewReader(pcapEth(frame(fs[1]), frame(fs[0]))))
 	if len(got) != 1 || got[0].Dst != groupA || got[0].Frame != 1 {
 		t.Errorf("%+v", got)
 	}
 
-	// Any number of datagrams that stay incomplete take bounded memory; each is named.
+	// Any number of datagrams that stay incomplete need bounded memory, and each is reported.
 	var rs []record
 	const n = 3000
 	for i := range n {
@@ -341,13 +341,13 @@ func TestDatagramFaults(t *testing.T) {
 			t.Errorf("%s: %+v, %v, want %v", c.name, got, err, c.want)
 		}
 	}
-	// A UDP checksum of 0 is none (IPv4).
+	// A UDP checksum of 0 is absent.
 	none := mutate(udp+6, 0)
 	none[udp+7] = 0
 	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: none}))); len(got) != 1 || got[0].Fault != Whole {
 		t.Errorf("without checksum: %+v", got)
 	}
-	// The datagram ends by the UDP length also where the IP packet goes on.
+	// The datagram ends at its UDP length, even if the IP packet is longer.
 	long := cat(good, []byte("trailer!"))
 	binary.BigEndian.PutUint16(long[ip+2:], uint16(len(long)-ip))
 	long[ip+10], long[ip+11] = 0, 0
@@ -355,7 +355,7 @@ func TestDatagramFaults(t *testing.T) {
 	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: long}))); len(got) != 1 || got[0].Fault != Whole || !bytes.Equal(got[0].Payload, mold("S", 1, "one")) {
 		t.Errorf("trailer within the IP packet: %+v", got)
 	}
-	// Checksums are not looked at unless asked for.
+	// Checksums are checked only on request.
 	x, err := NewReader(bytes.NewReader(pcapEth(record{data: mutate(udp+8+21, 'x')})), Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -365,9 +365,7 @@ func TestDatagramFaults(t *testing.T) {
 	}
 }
 
-// TestFileFaults: each fault is named with its kind and the position of the
-// record, and the frames before it are there.
-func TestFileFaults(t *testing.T) {
+func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 	le := binary.LittleEndian
 	f := ethernet(t, ipUDP(t, groupA, mold("S", 1, "one")))
 	r := record{stamp: noon, data: f}
@@ -397,22 +395,15 @@ func TestFileFaults(t *testing.T) {
 		{"link type", patch(two, 20, 105), ErrLinkType, 20, 0},
 		{"cut in the record header", two[:24+rec+7], ErrTruncated, 24 + rec, 1},
 		{"cut in the frame", two[:len(two)-1], ErrTruncated, 24 + rec, 1},
-		{"1 GB claimed", patch(two, 24+rec+8, huge...), ErrLength, 24 + rec, 1},
-		{"256 KiB claimed", patch(two, 24+rec+8, 0, 0, 4, 0), ErrTruncated, 24 + rec, 1},
-		{"fraction", patch(two, 24+rec+4, 0xff, 0xff, 0xff, 0xff), ErrTime, 24 + rec, 1},
+		{"1 GB claimed twice", patch(two, 24+rec+8, cat(huge, huge)...), ErrLength, 24 + rec, 1},
+		{"256 KiB claimed twice", patch(two, 24+rec+8, 0, 0, 4, 0, 0, 0, 4, 0), ErrTruncated, 24 + rec, 1},
 		{"ng magic", patch(ng, 8, 9), ErrBlock, 0, 0},
 		{"ng version", patch(ng, 12, 2), ErrVersion, 0, 0},
 		{"ng cut", ng[:len(ng)-5], ErrTruncated, secondAt, 1},
 		{"ng cut header", ng[:secondAt+3], ErrTruncated, secondAt, 1},
-		{"ng 1 GB block", patch(ng, secondAt+4, huge...), ErrLength, secondAt, 1},
-		{"ng odd block", patch(ng, secondAt+4, 33), ErrLength, secondAt, 1},
-		{"ng empty block", patch(ng, secondAt+4, 0, 0, 0, 0), ErrLength, secondAt, 1},
-		{"ng lengths differ", patch(ng, len(ng)-4, 12), ErrBlock, secondAt, 1},
-		{"ng interface", patch(ng, secondAt+8, 1), ErrBlock, secondAt, 1},
-		{"ng captured", patch(ng, secondAt+20, 0xff), ErrLength, secondAt, 1},
-		{"ng captured 1 GB", patch(ng, secondAt+20, huge...), ErrLength, secondAt, 1},
-		{"ng time", patch(ng, secondAt+12, 0xff, 0xff, 0xff, 0xff), ErrTime, secondAt, 1},
-		{"ng resolution", cat(section(le), iface(le, linkEthernet, option(le, ngOptResol, 0x7f)...)), ErrBlock, ifaceAt, 0},
+		{"ng both lengths", patch(patch(ng, len(ng)-4, 12), secondAt+4, huge...), ErrLength, secondAt, 1},
+		{"ng interface lengths", patch(ng, firstAt-4, 12), ErrBlock, ifaceAt, 0},
+		{"ng option", cat(section(le), iface(le, linkEthernet, 9, 0, 99, 0)), ErrBlock, ifaceAt, 0},
 		{"ng unknown block cut", cat(ng, block(le, 77, make([]byte, 1000))[:500]), ErrTruncated, len(ng), 2},
 		{"ng unknown 1 GB", cat(ng, patch(block(le, 77, make([]byte, 8)), 4, huge...)), ErrTruncated, len(ng), 2},
 	} {
@@ -429,7 +420,7 @@ func TestFileFaults(t *testing.T) {
 			t.Fatalf("prefix of %d: %d frames, %v", n, len(got), err)
 		}
 	}
-	// So does damaged compression.
+	// A cut gzip file does the same.
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	z.Write(two)
@@ -438,7 +429,7 @@ func TestFileFaults(t *testing.T) {
 	if !errors.Is(err, ErrCompressed) || len(got) != 2 {
 		t.Errorf("cut gzip: %d frames, %v", len(got), err)
 	}
-	// An error of the system is not one of the file.
+	// A read error is no FormatError.
 	var fe *FormatError
 	_, err = readAll(t, io.MultiReader(bytes.NewReader(two), iotest.ErrReader(io.ErrClosedPipe)))
 	if !errors.Is(err, io.ErrClosedPipe) || errors.As(err, &fe) {
@@ -446,10 +437,9 @@ func TestFileFaults(t *testing.T) {
 	}
 }
 
-// A small file that claims much gets little memory.
 func TestLyingLengthAllocatesLittle(t *testing.T) {
 	f := pcapEth(record{data: make([]byte, 60)})
-	copy(f[24+8:], []byte{0, 0, 0, 0x40})
+	copy(f[24+8:], []byte{0, 0, 0, 0x40, 0, 0, 0, 0x40})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := readAll(t, bytes.NewReader(f)); err == nil {
@@ -525,7 +515,11 @@ func seeds(f *testing.F) []record {
 			rs = append(rs, record{stamp: noon, data: ethernet(f, p)})
 		}
 	}
-	return rs
+	ip := ipUDP(f, groupA, cat(m, mold("S", 3, "merged")))
+	for _, w := range wrappings(f) {
+		rs = append(rs, record{data: ethernetOf(w.etherType, w.wrap(ip))}) // These have no time.
+	}
+	return append(rs, rs[0])
 }
 
 func FuzzPcap(f *testing.F) {

@@ -11,14 +11,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// bufferSize holds the largest record, so that frames are handed out without
-// copying.
+// bufferSize holds the largest record, so that frames need no copy.
 const bufferSize = 640 << 10
 
-// Decompress gives the content of r: that of a gzip or zstd file where r
-// begins with the magic of one, else r itself. Several members one behind the
-// other are read as one. The returned close function frees the decoder; it
-// does not close r. Memory is bounded: a zstd window above 128 MiB is refused.
+// Decompress returns the content of r, which may be plain, gzip or zstd.
+// Concatenated members are read as one. A zstd window above 128 MiB is refused.
+// The returned function frees the decompressor, but does not close r.
 func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err error) {
 	br := bufio.NewReaderSize(r, 1<<16)
 	magic, err := br.Peek(4)
@@ -46,9 +44,9 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 type source struct {
 	r          io.Reader
 	buf        []byte
-	at, end    int   // of buf, what is not passed yet
+	at, end    int   // buf[at:end] is unread.
 	pos        int64 // of buf[at]
-	err        error // that r gave, told once what is in buf does not do
+	err        error // is returned when the buffer is exhausted
 	compressed bool
 }
 
@@ -56,9 +54,8 @@ func newSource(r io.Reader, compressed bool) source {
 	return source{r: r, buf: make([]byte, bufferSize), compressed: compressed}
 }
 
-// peek gives the next n bytes, n <= bufferSize; they stay valid until the next
-// peek. Fewer come with io.EOF at the end of the file, and with another error
-// where reading failed.
+// peek returns the next n bytes, where n <= bufferSize. They are valid until the
+// next peek. If it returns fewer, it also returns io.EOF or a read error.
 func (s *source) peek(n int) ([]byte, error) {
 	if s.end-s.at < n {
 		return s.fill(n)
@@ -66,7 +63,7 @@ func (s *source) peek(n int) ([]byte, error) {
 	return s.buf[s.at : s.at+n], nil
 }
 
-// fill is peek where the buffer does not hold that much.
+// fill is the slow path of peek.
 func (s *source) fill(n int) ([]byte, error) {
 	s.end = copy(s.buf, s.buf[s.at:s.end])
 	s.at = 0
@@ -86,10 +83,10 @@ func (s *source) fill(n int) ([]byte, error) {
 	return s.buf[:s.end], s.fault(s.end)
 }
 
-// maxEmpty is how often a reader may give neither bytes nor an error.
+// maxEmpty limits consecutive reads that return neither bytes nor an error.
 const maxEmpty = 100
 
-// fault is the error of reading, n bytes from pos on.
+// fault returns the read error that occurred n bytes after pos.
 func (s *source) fault(n int) error {
 	if s.err != io.EOF && s.compressed {
 		return &FormatError{Pos: s.pos + int64(n), Err: ErrCompressed, Detail: s.err.Error()}
@@ -97,13 +94,13 @@ func (s *source) fault(n int) error {
 	return s.err
 }
 
-// pass passes n bytes that peek gave.
+// pass consumes n bytes that peek returned.
 func (s *source) pass(n int) {
 	s.at += n
 	s.pos += int64(n)
 }
 
-// skip passes n bytes that need not be in the buffer.
+// skip consumes n bytes that need not be in the buffer.
 func (s *source) skip(n int64) (int64, error) {
 	for done := int64(0); ; {
 		k := int(min(n-done, int64(s.end-s.at)))

@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// feedFile is a capture file of at least size bytes, in memory, of a feed of
-// per messages a packet on average; 0: full packets.
+// feedFile returns a capture file of at least size bytes. Its packets hold per
+// messages on average, or are full if per is 0.
 func feedFile(t testing.TB, f Format, per float64, size int) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -69,7 +69,7 @@ var feeds = []struct {
 	{"pcapng/messages=full", Pcapng, 0},
 }
 
-// eachFeed runs a benchmark over the packets of each file; each gets one.
+// eachFeed runs a benchmark over the packets of each file.
 func eachFeed(b *testing.B, each func(b *testing.B, file []byte) func(*Packet)) {
 	for _, x := range feeds {
 		b.Run(x.name, func(b *testing.B) { reading(b, feedFile(b, x.f, x.per, 16<<20), each) })
@@ -101,12 +101,12 @@ func through(t testing.TB, file []byte, do func(*Packet)) {
 	}
 }
 
-// Records, layers and checksums.
+// This measures records, headers and checksums.
 func BenchmarkReader(b *testing.B) {
 	eachFeed(b, func(*testing.B, []byte) func(*Packet) { return func(*Packet) {} })
 }
 
-// The first reading of an import.
+// This measures the first pass of an import.
 func BenchmarkSurvey(b *testing.B) {
 	eachFeed(b, func(*testing.B, []byte) func(*Packet) {
 		s := NewSurvey(SurveyOptions{})
@@ -114,7 +114,7 @@ func BenchmarkSurvey(b *testing.B) {
 	})
 }
 
-// The second, up to the messages.
+// This measures the second pass, up to the messages.
 func BenchmarkJudge(b *testing.B) {
 	eachFeed(b, func(b *testing.B, file []byte) func(*Packet) {
 		s := NewSurvey(SurveyOptions{})
@@ -124,7 +124,7 @@ func BenchmarkJudge(b *testing.B) {
 		return func(p *Packet) {
 			f, fault := s.Judge(p)
 			if f == nil || fault != Whole {
-				return // routers talk there too
+				return // The corpus also holds router traffic.
 			}
 			if _, err := f.Protocol.Parse(p.Payload, &scratch); err != nil {
 				b.Fatal(err)

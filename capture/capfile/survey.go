@@ -2,6 +2,7 @@ package capfile
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -11,50 +12,84 @@ import (
 )
 
 const (
-	maxFlows      = 1 << 14 // of a survey
-	maxSessions   = 1 << 10 // of a flow
-	tolerateShare = 10      // One in so many datagrams of a stream may be wrong.
+	maxFlows      = 1 << 14 // in a survey
+	maxSessions   = 1 << 10 // in a flow
+	tolerateShare = 10      // One in so many datagrams of a stream may be malformed.
+
+	// A random checksum is right once in 65,536 times. So a flow's checksums
+	// count only if more than one in chanceShare is right.
+	chanceShare = 4096
 )
 
-// Flow is what a file sends to one address and port, and what a Survey makes
-// of it.
+// Flow describes the datagrams to one address and port.
 type Flow struct {
 	Dst       netip.AddrPort
-	Protocol  Protocol // 0: no stream that is known; Why says the reason
-	Why       string
+	Protocol  Protocol // 0 if the flow is no known stream
+	Why       string   // is the reason if Protocol is 0
 	Datagrams int64
+	Merged    int64              // counts the datagrams that Protocol.Split divides
 	Sessions  []moldcast.Session // in order of appearance, at most 1024
-	TrustSums bool               // its UDP checksums are mostly right, so that a wrong one means damage
+	Checksums Checksums
 
-	sumGood, sumBad, ipBad int64
-	tried                  [2]tried
+	tallies []tally
+	ipBad   int64
+	stray   bool // Its datagrams belong to another flow, and their destination is damaged.
+	tried   [2]tried
 }
 
-// tried is how a flow fares when read as one protocol.
+// Checksums counts the UDP checksums of a flow.
+type Checksums struct {
+	Right       int64 `json:"right"`
+	Wrong       int64 `json:"wrong"`        // These datagrams are damaged.
+	NotComputed int64 `json:"not_computed"` // Damage to these datagrams cannot be detected.
+}
+
+// A tally counts the checksums of a flow in one file. Merged datagrams have their
+// own tally, because receive offload usually invalidates their checksums.
+type tally struct {
+	file   int32
+	merged bool
+	count  [sumWrong + 1]int64
+}
+
+// trusted reports whether a wrong checksum means damage.
+func (t *tally) trusted() bool { return t.count[sumRight]*chanceShare > t.count[sumWrong] }
+
+// tally finds or adds a tally.
+func (f *Flow) tally(file int32, merged bool) *tally {
+	for i := len(f.tallies) - 1; i >= 0; i-- {
+		if t := &f.tallies[i]; t.file == file && t.merged == merged {
+			return t
+		}
+	}
+	f.tallies = append(f.tallies, tally{file: file, merged: merged})
+	return &f.tallies[len(f.tallies)-1]
+}
+
+// tried is the result of reading a flow as one protocol.
 type tried struct {
-	valid, malformed, implausible int64
-	why                           string // of the first malformed
-	binary                        moldcast.Session
-	last                          *sample // of the last packet
-	sessions                      map[moldcast.Session]*sample
-	order                         []moldcast.Session
-	overflow                      bool // it has more than maxSessions
+	valid, malformed, implausible, merged int64
+
+	why      string           // explains the first malformed datagram
+	binary   moldcast.Session // is an implausible name
+	last     *sample          // of the last packet
+	sessions map[moldcast.Session]*sample
+	order    []moldcast.Session
+	overflow bool // The flow has more than maxSessions.
 }
 
-// SurveyOptions of a Survey.
+// SurveyOptions configures a Survey.
 type SurveyOptions struct {
-	// Only names the flows that are looked at; none: all. A flow that is named
-	// is taken where any of its datagrams is framed right, however its
-	// sessions look.
+	// Only restricts the survey to these flows, unless it is empty. Such a flow is
+	// a stream if any of its datagrams is valid, whatever its session names are.
 	Only []netip.AddrPort
 
-	// Protocol narrows to one; 0: all.
+	// Protocol restricts the survey to one protocol, unless it is 0.
 	Protocol Protocol
 }
 
-// Survey finds the streams among the datagrams of one or more files. Add every
-// datagram, then Finish. Memory is bounded by the number of flows and sessions
-// it tells apart. It owns its flows.
+// Survey finds the streams among the datagrams of one or more files. Call Add for
+// every datagram, then Finish. The numbers of flows and sessions are bounded.
 type Survey struct {
 	o        SurveyOptions
 	flows    map[netip.AddrPort]*Flow
@@ -63,8 +98,8 @@ type Survey struct {
 	scratch  []byte
 	overflow int64
 
-	ipGood, ipBad, sumGood, sumBad int64
-	trustIP                        bool
+	ipGood, ipBad int64
+	sums          [sumWrong + 1]int64 // of all datagrams, including those outside Only
 }
 
 // NewSurvey starts a survey.
@@ -72,17 +107,18 @@ func NewSurvey(o SurveyOptions) *Survey {
 	return &Survey{o: o, flows: make(map[netip.AddrPort]*Flow)}
 }
 
-// Add looks at one datagram, read with Options.Checksums.
+// Add examines one datagram, which must have been read with Options.Checksums.
 func (s *Survey) Add(p *Packet) {
 	if p.Fault == BadIPSum {
 		s.ipBad++
 	} else if p.Dst.IsValid() {
 		s.ipGood++
 	}
-	if p.Dst.Port() == 0 || len(s.o.Only) > 0 && !slices.Contains(s.o.Only, p.Dst) {
+	s.sums[p.sum]++
+	if p.NoPort || len(s.o.Only) > 0 && !slices.Contains(s.o.Only, p.Dst) {
 		return
 	}
-	f := s.flow(p.Dst)
+	f := s.Flow(p.Dst)
 	if f == nil {
 		if len(s.flows) == maxFlows {
 			s.overflow++
@@ -93,35 +129,45 @@ func (s *Survey) Add(p *Packet) {
 		s.order = append(s.order, f)
 	}
 	f.Datagrams++
-	switch p.Fault {
-	case Whole:
-		f.sumGood++
-		s.sumGood++
-	case BadUDPSum:
-		f.sumBad++
-		s.sumBad++
-		if !mostly(f.sumBad, f.sumGood) {
-			return // damaged: says nothing of the flow
-		}
-	case BadIPSum:
+	if p.Fault == BadIPSum {
 		f.ipBad++
-		if !mostly(s.ipBad, s.ipGood) {
-			return
-		}
-	default:
-		return
 	}
-	for i := range f.tried {
-		if proto := Protocol(i + 1); s.o.Protocol == 0 || s.o.Protocol == proto {
-			s.try(&f.tried[i], proto, p)
-		}
+	if s.headerFault(p) == Whole {
+		s.examine(f, p)
 	}
 }
 
-// flow is the flow to dst, nil where there is none. Nearly all packets are of
-// one of two lines.
-func (s *Survey) flow(dst netip.AddrPort) *Flow {
-	r := &s.recent
+// headerFault returns the fault of p apart from its UDP checksum. If many IP
+// checksums are wrong, the network card was left to compute them.
+func (s *Survey) headerFault(p *Packet) Fault {
+	if p.Fault == BadUDPSum || p.Fault == BadIPSum && mostly(s.ipBad, s.ipGood) {
+		return Whole
+	}
+	return p.Fault
+}
+
+// examine counts the checksum of p, and parses p unless it is known to be damaged.
+func (s *Survey) examine(f *Flow, p *Packet) {
+	if p.sum == sumWrong {
+		t := f.tally(p.File, s.isMerged(p))
+		if t.count[sumWrong]++; !t.trusted() {
+			s.tryAll(f, p)
+		}
+		return
+	}
+	if earlier := f.Datagrams - 1; p.sum == sumRight && earlier < chanceShare && f.tally(p.File, false).count[sumWrong] == earlier {
+		f.tried = [2]tried{} // The first right checksum shows that all earlier datagrams were damaged.
+	}
+	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
+}
+
+func (s *Survey) isMerged(p *Packet) bool {
+	return MoldUDP64.Split(p.Payload, &s.scratch) != nil || IEXTP.Split(p.Payload, &s.scratch) != nil
+}
+
+// Flow returns the flow to dst, or nil.
+func (s *Survey) Flow(dst netip.AddrPort) *Flow {
+	r := &s.recent // Nearly all packets belong to one of two lines.
 	if f := r[0]; f != nil && f.Dst == dst {
 		return f
 	}
@@ -138,19 +184,36 @@ func (s *Survey) flow(dst netip.AddrPort) *Flow {
 // mostly reports whether too many checksums are wrong for damage to be the cause.
 func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
-func (s *Survey) try(t *tried, proto Protocol, d *Packet) {
-	b := d.Payload
-	if proto == IEXTP && t.why != "" && !hasIEX(b) { // of most flows every packet
-		t.malformed++
-		return
+// tryAll parses p as each protocol, and reports whether it holds several packets.
+func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
+	for i := range f.tried {
+		switch t, proto := &f.tried[i], Protocol(i+1); {
+		case s.o.Protocol != 0 && s.o.Protocol != proto:
+		case proto == IEXTP && t.why != "" && !hasIEX(p.Payload): // This shortcut serves most packets.
+			t.malformed++
+		default:
+			merged = s.try(t, proto, p.Payload, p.Stamp) || merged
+		}
 	}
+	return merged
+}
+
+func (s *Survey) try(t *tried, proto Protocol, b []byte, at moldcast.Stamp) (merged bool) {
 	p, err := proto.Parse(b, &s.scratch)
 	if err != nil {
+		parts := proto.Split(b, &s.scratch)
+		for _, part := range parts {
+			s.try(t, proto, part, at)
+		}
+		if parts != nil {
+			t.merged++
+			return true
+		}
 		t.malformed++
 		if t.why == "" {
 			t.why = explain(proto, b, err)
 		}
-		return
+		return false
 	}
 	t.valid++
 	if t.last == nil || p.Session != t.last.name {
@@ -160,7 +223,8 @@ func (s *Survey) try(t *tried, proto Protocol, d *Packet) {
 		t.binary = p.Session
 		t.implausible++
 	}
-	t.last.add(&p, d.Stamp)
+	t.last.add(&p, at)
+	return false
 }
 
 // session finds or adds the sample of a session. A full table does not keep it.
@@ -190,18 +254,16 @@ func Plausible(s moldcast.Session) bool {
 	return true
 }
 
-// explain says why a datagram is not of the protocol.
+// explain describes why a datagram does not belong to the protocol.
 func explain(proto Protocol, b []byte, err error) string {
-	if proto != MoldUDP64 {
-		return err.Error()
-	}
-	if err == moldcast.ErrTruncated {
-		if len(b) == moldcast.RequestSize {
-			return "20 bytes with a count and no messages, as a request has"
-		}
-		if littleEndian(b) {
-			return "its integers are little-endian, as in an older MoldUDP"
-		}
+	switch {
+	case proto != MoldUDP64:
+	case len(b) > vxlanSize+etherSize && be.Uint32(b) == 0x08000000 && leadsToIP(b[vxlanSize+12:]):
+		return "it looks like VXLAN, which is decoded only on ports 4789 and 8472"
+	case err == moldcast.ErrTruncated && len(b) == moldcast.RequestSize:
+		return "it has a count but no messages, like a retransmission request"
+	case err == moldcast.ErrTruncated && littleEndian(b):
+		return "its integers are little-endian, as in an older MoldUDP"
 	}
 	return err.Error()
 }
@@ -222,43 +284,63 @@ func littleEndian(b []byte) bool {
 	return len(b) == 0
 }
 
-// Finish judges every flow. Call it once, after the last Add.
+// Finish classifies every flow. Call it once, after the last Add.
 func (s *Survey) Finish() {
-	s.trustIP = !mostly(s.ipBad, s.ipGood)
+	var verified []*Flow
 	for _, f := range s.order {
-		f.TrustSums = !mostly(f.sumBad, f.sumGood) ||
-			// A few wrong ones to an address of their own, in a file whose
-			// checksums are right: it is the address that is damaged.
-			f.sumGood == 0 && f.sumBad < 4 && !mostly(s.sumBad, s.sumGood)
-		f.judge(s)
+		for _, t := range f.tallies {
+			if t.trusted() {
+				f.Checksums.Right += t.count[sumRight]
+				f.Checksums.Wrong += t.count[sumWrong]
+			} else {
+				f.Checksums.NotComputed += t.count[sumRight] + t.count[sumWrong]
+			}
+			f.Checksums.NotComputed += t.count[sumAbsent]
+		}
+		if f.Checksums.Right > 0 {
+			verified = append(verified, f)
+		}
+	}
+	for _, f := range s.order {
+		// A few wrong checksums next to a flow with right ones mean a damaged destination.
+		f.stray = f.Datagrams < 4 && len(f.tallies) == 1 && !f.tallies[0].merged && f.tallies[0].count[sumWrong] == f.Datagrams &&
+			slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
+		f.classify(s)
 	}
 }
 
-func (f *Flow) judge(s *Survey) {
-	if f.ipBad == f.Datagrams && s.trustIP || f.sumBad == f.Datagrams && f.TrustSums {
+// resembles reports whether dst may be the destination of f, changed by the damage
+// that caused fault. Only in IPv4 does the IP checksum protect the address.
+func (f *Flow) resembles(dst netip.AddrPort, fault Fault) bool {
+	addressSuspect := fault == BadIPSum || fault == BadUDPSum && dst.Addr().Is6()
+	return f.Dst.Addr() == dst.Addr() || addressSuspect && f.Dst.Port() == dst.Port()
+}
+
+func (f *Flow) classify(s *Survey) {
+	if f.stray || f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood) {
 		f.Why = "every checksum is wrong, while those of other flows are right"
 		return
 	}
-	forced := len(s.o.Only) > 0
 	for i := range f.tried {
 		t := &f.tried[i]
-		proto := Protocol(i + 1)
 		if t.valid+t.malformed == 0 {
 			continue
 		}
-		if why := t.refuse(f, forced); why == "" {
-			f.Protocol, f.Sessions, f.Why = proto, t.order, ""
+		why := t.refuse(len(s.o.Only) > 0)
+		if why == "" {
+			f.Protocol, f.Sessions, f.Merged, f.Why = Protocol(i+1), t.order, t.merged, ""
 			return
-		} else if f.Why == "" {
-			f.Why = why
 		}
+		f.Why = cmp.Or(f.Why, why)
 	}
-	if f.Why == "" {
-		f.Why = "no datagram is whole"
+	f.Why = cmp.Or(f.Why, "no datagram is whole")
+	if name := tunnelPorts[f.Dst.Port()]; name != "" {
+		f.Why += "; the port is that of " + name + ", which is not decoded"
 	}
 }
 
-func (t *tried) refuse(f *Flow, forced bool) string {
+// refuse returns the reason why the flow is no stream of this protocol, or "".
+func (t *tried) refuse(forced bool) string {
 	total := t.valid + t.malformed
 	switch {
 	case t.valid == 0:
@@ -266,7 +348,7 @@ func (t *tried) refuse(f *Flow, forced bool) string {
 	case forced:
 		return ""
 	case t.malformed*tolerateShare > total:
-		return fmt.Sprintf("%d of %d datagrams are framed otherwise (%s)", t.malformed, total, t.why)
+		return fmt.Sprintf("%d of %d datagrams are malformed (%s)", t.malformed, total, t.why)
 	case t.implausible*tolerateShare > t.valid:
 		return fmt.Sprintf("session %x is binary, as in MEMX Memoir", t.binary[:])
 	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
@@ -275,58 +357,41 @@ func (t *tried) refuse(f *Flow, forced bool) string {
 	return ""
 }
 
-// Flows is every flow, in order of appearance.
+// Flows returns every flow, in order of appearance.
 func (s *Survey) Flows() []*Flow { return s.order }
 
-// Flow is the flow to dst; nil where there was none.
-func (s *Survey) Flow(dst netip.AddrPort) *Flow { return s.flow(dst) }
-
-// Overflow counts the datagrams of flows beyond the 16384 that are told apart.
+// Overflow counts the datagrams that were ignored because the table of 16,384 flows was full.
 func (s *Survey) Overflow() int64 { return s.overflow }
 
-// Judge says of a datagram, after Finish, which stream it belongs to (nil: to
-// none) and what is wrong with it. A checksum that is wrong throughout a file
-// or a flow, as a capture on the sending machine has it, is no fault. A damaged
-// datagram belongs to a stream also where only its address fits.
+// Judge returns the stream of a datagram, or nil, and its fault. Call it after Finish.
+// A checksum that the capture point did not compute is no fault. A datagram whose
+// destination is damaged or unknown is attributed to a stream that it may belong to.
 func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
-	f := s.flow(p.Dst)
-	if f != nil && f.Protocol == 0 {
-		f = nil
+	var f *Flow
+	if !p.NoPort {
+		f = s.Flow(p.Dst)
 	}
-	switch p.Fault {
-	case Whole:
-		return f, Whole
-	case BadIPSum:
-		if !s.trustIP {
-			return f, Whole
-		}
-	case BadUDPSum:
-		if f != nil && !f.TrustSums {
-			return f, Whole
-		}
-		if f == nil && mostly(s.sumBad, s.sumGood) {
-			return nil, Whole
+	fault := s.headerFault(p)
+	if fault == Whole && p.sum == sumWrong && s.isDamaged(f, p) {
+		fault = BadUDPSum
+	}
+	switch {
+	case f != nil && f.Protocol != 0:
+		return f, fault
+	case fault == BadIPSum, fault == BadUDPSum, fault != Whole && p.NoPort:
+		for _, f := range s.order {
+			if f.Protocol != 0 && (!p.Dst.IsValid() || f.resembles(p.Dst, fault)) {
+				return f, fault
+			}
 		}
 	}
-	if f == nil {
-		f = s.near(p)
-	}
-	return f, p.Fault
+	return nil, fault
 }
 
-// near is a stream that a damaged datagram may be of: one with the same
-// address, or the first where not even that is known.
-func (s *Survey) near(p *Packet) *Flow {
-	if p.Dst.Port() != 0 && p.Fault != BadIPSum && p.Fault != BadUDPSum {
-		return nil // its destination is good, and another
+// isDamaged reports whether the wrong UDP checksum of p means damage. f may be nil.
+func (s *Survey) isDamaged(f *Flow, p *Packet) bool {
+	if f == nil {
+		return !mostly(s.sums[sumWrong], s.sums[sumRight]) && !s.isMerged(p)
 	}
-	for _, f := range s.order {
-		if f.Protocol == 0 {
-			continue
-		}
-		if !p.Dst.IsValid() || f.Dst.Addr() == p.Dst.Addr() || p.Fault == BadIPSum && f.Dst.Port() == p.Dst.Port() {
-			return f
-		}
-	}
-	return nil
+	return f.stray || f.Checksums.Wrong > 0 && f.tally(p.File, s.isMerged(p)).trusted()
 }

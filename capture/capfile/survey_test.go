@@ -11,11 +11,14 @@ import (
 )
 
 func whole(dst netip.AddrPort, payload []byte) Packet {
-	return Packet{Stamp: noon, Src: sender, Dst: dst, Payload: payload}
+	return Packet{Stamp: noon, Src: sender, Dst: dst, Payload: payload, sum: sumRight}
 }
 
 func bad(f Fault, p Packet) Packet {
-	p.Fault = f
+	p.Fault, p.sum = f, sumAbsent
+	if f == BadUDPSum {
+		p.sum = sumWrong
+	}
 	return p
 }
 
@@ -46,7 +49,7 @@ func many(n int, f func(i int) Packet) []Packet {
 	return out
 }
 
-func TestSurveyFlows(t *testing.T) {
+func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 	nul := mold("x", 1, "one")
 	copy(nul, make([]byte, 10))
 	binary := bytes.Clone(nul)
@@ -86,7 +89,7 @@ func TestSurveyFlows(t *testing.T) {
 			t.Errorf("%s: %v, %q; want %v, %q", c.name, f.Protocol, f.Why, c.proto, c.why)
 		}
 	}
-	// Named, a flow is taken whatever its sessions; what is not framed so is not.
+	// A selected flow may have any session name, but must have valid packets.
 	only := SurveyOptions{Only: []netip.AddrPort{groupA}}
 	s := surveyOf([]Packet{whole(groupA, binary), whole(groupB, mold("S", 1, "one"))}, only)
 	if s.Flow(groupA).Protocol != MoldUDP64 || s.Flow(groupB) != nil {
@@ -100,7 +103,7 @@ func TestSurveyFlows(t *testing.T) {
 	}
 }
 
-// FuzzIEX: of what is taken, the messages are those of the datagram.
+// The messages of an accepted packet encode to the same datagram.
 func FuzzIEX(f *testing.F) {
 	f.Add(iex(0x43cd0000, 7, "one", "", "three"))
 	f.Add(iex(1, 9))
@@ -126,7 +129,7 @@ func FuzzIEX(f *testing.F) {
 			msgs = append(msgs, string(m.Next()))
 		}
 		again := iex(session, uint64(p.First), msgs...)
-		for _, skipped := range [][2]int{{2, 8}, {16, 24}, {32, 40}} { // what no message needs
+		for _, skipped := range [][2]int{{2, 8}, {16, 24}, {32, 40}} { // Parse ignores these fields.
 			copy(again[skipped[0]:skipped[1]], b[skipped[0]:skipped[1]])
 		}
 		if !bytes.Equal(again, b) {
@@ -208,14 +211,13 @@ func TestSurveyChannels(t *testing.T) {
 	}
 }
 
-// Judge tells damage from what is no fault.
-func TestSurveyJudge(t *testing.T) {
+func TestDamagedDatagramIsAttributedToItsStream(t *testing.T) {
 	good := many(30, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) })
 	p := whole(groupA, mold("S", 31, "m"))
 	near := netip.AddrPortFrom(groupA.Addr(), groupA.Port()+1)
 	elsewhere := netip.MustParseAddrPort("10.0.0.1:53")
 	noPort := netip.AddrPortFrom(groupA.Addr(), 0)
-	moved := func(dst netip.AddrPort) Packet { q := p; q.Dst = dst; return q }
+	moved := func(dst netip.AddrPort) Packet { q := p; q.Dst, q.NoPort = dst, dst.Port() == 0; return q }
 	for _, c := range []struct {
 		name string
 		p    Packet
@@ -231,7 +233,7 @@ func TestSurveyJudge(t *testing.T) {
 		{"cut before the address", bad(Cut, moved(netip.AddrPort{})), true, Cut},
 		{"cut, of another", bad(Cut, moved(elsewhere)), false, Cut},
 		{"whole, of another", func() Packet { q := moved(elsewhere); q.Payload = []byte("query"); return q }(), false, Whole},
-		{"checksum, of another", bad(BadUDPSum, moved(elsewhere)), false, BadUDPSum},
+		{"checksum, of another", bad(BadUDPSum, whole(elsewhere, []byte("query"))), false, Whole},
 	} {
 		s := surveyOf(append(append([]Packet{}, good...), c.p), SurveyOptions{})
 		f, fault := s.Judge(&c.p)

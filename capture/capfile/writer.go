@@ -2,6 +2,7 @@ package capfile
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,14 +13,14 @@ import (
 	"github.com/google/gopacket"
 	"github.com/google/gopacket/layers"
 	"github.com/google/gopacket/pcapgo"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// ErrTooLong: a payload that no UDP datagram can carry.
+// ErrTooLong reports a payload that no UDP datagram can carry.
 var ErrTooLong = errors.New("payload longer than a UDP datagram")
 
-// ErrPcapTime: a stamp that pcap's 32-bit seconds cannot hold (before 1970 or
-// after 2106-02-07); pcapng can hold those after.
+// ErrPcapTime reports a time before 1970, or one after 2106-02-07 in pcap.
 var ErrPcapTime = errors.New("time outside 1970..2106, which is all pcap can hold")
 
 const (
@@ -29,153 +30,174 @@ const (
 	udpSize   = 8
 )
 
-// Writer writes UDP datagrams as Ethernet frames: from 0.0.0.0 (::) and the
-// destination's own port, TTL 1, not fragmented, checksums valid, to the MAC
-// address of the multicast group (RFC 1112 section 6.4, RFC 2464 section 7),
-// padded to the 60 bytes that Ethernet needs. A datagram above the MTU goes as
-// one large frame. It buffers: Flush at the end.
-type Writer struct {
-	w      *bufio.Writer
-	format Format
-	file   interface { // of pcapng
-		WritePacket(gopacket.CaptureInfo, []byte) error
-	}
-	enc   encoder
-	frame []byte // of pcapng
-}
+const (
+	mtu         = 1500
+	minFrame    = 60
+	writeBuffer = 1 << 18
+)
 
-// writeBuffer holds any frame, and many of most.
-const writeBuffer = 1 << 18
+// The source of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
+// addresses. These are reserved for documentation (RFC 5737, RFC 3849).
+var (
+	sourceMAC  = [6]byte{0x02, 0, 0, 0, 0, 0x01} // locally administered
+	sourceIPv4 = netip.MustParseAddr("192.0.2.123")
+	sourceIPv6 = netip.MustParseAddr("2001:db8::123")
+)
+
+// Writer writes UDP datagrams as Ethernet frames that can be sent again. The package
+// doc describes the frames. The caller must call Flush at the end.
+type Writer struct {
+	w        *bufio.Writer
+	ng       *pcapgo.NgWriter // nil for pcap
+	enc      encoder
+	frame    []byte
+	fragment []byte
+	lastID   uint32 // identifies the last fragmented datagram
+}
 
 // NewWriter writes the file header to w. A *bufio.Writer of 256 KiB or more is
-// used as it is.
-func NewWriter(w io.Writer, f Format) (*Writer, error) {
-	x := &Writer{w: bufio.NewWriterSize(w, writeBuffer), format: f}
+// used without a further buffer.
+func NewWriter(w io.Writer, f Format) (x *Writer, err error) {
+	x = &Writer{w: bufio.NewWriterSize(w, writeBuffer)}
 	switch f {
 	case Pcap:
-		file := pcapgo.NewWriterNanos(x.w)
-		return x, file.WriteFileHeader(MaxFrame, layers.LinkTypeEthernet)
+		return x, pcapgo.NewWriterNanos(x.w).WriteFileHeader(MaxFrame, layers.LinkTypeEthernet)
 	case Pcapng:
-		// It takes x.w for its own buffer, as that is large enough.
-		file, err := pcapgo.NewNgWriterInterface(x.w,
+		// pcapgo adopts x.w as its buffer, so Flush serves both formats.
+		x.ng, err = pcapgo.NewNgWriterInterface(x.w,
 			pcapgo.NgInterface{LinkType: layers.LinkTypeEthernet, SnapLength: MaxFrame},
 			pcapgo.NgWriterOptions{SectionInfo: pcapgo.NgSectionInfo{Application: "moldtape"}})
-		x.file = file
 		return x, err
 	}
-	return nil, fmt.Errorf("capture file format %q", f)
+	return nil, fmt.Errorf("format %q: want pcap or pcapng", f)
 }
 
-// Write writes one datagram to dst, whose payload is that of all parts together.
-// Errors: ErrTooLong, ErrPcapTime, or what writing gives.
+// Write writes one datagram to dst. Its payload is the concatenation of the parts.
+// It returns ErrTooLong, ErrPcapTime or a write error.
 func (w *Writer) Write(stamp moldcast.Stamp, dst netip.AddrPort, payload ...[]byte) error {
 	size := 0
 	for _, p := range payload {
 		size += len(p)
 	}
-	most := moldcast.MaxDatagram
+	limit := moldcast.MaxDatagram
 	if dst.Addr().Unmap().Is6() {
-		most = 65535 - udpSize
+		limit = 65535 - udpSize
 	}
-	if size > most {
+	if size > limit {
 		return fmt.Errorf("%w: %d bytes", ErrTooLong, size)
 	}
-	if stamp < 0 || w.format == Pcap && int64(stamp)/1e9 > math.MaxUint32 {
+	if stamp < 0 || w.ng == nil && int64(stamp)/1e9 > math.MaxUint32 {
 		return fmt.Errorf("%w: %v", ErrPcapTime, stamp.Time())
 	}
-	if w.format == Pcapng {
-		w.frame = w.enc.append(w.frame[:0], dst, size, payload)
-		n := len(w.frame)
-		err := w.file.WritePacket(gopacket.CaptureInfo{Timestamp: stamp.Time(), CaptureLength: n, Length: n}, w.frame)
-		if err != nil {
-			if e := w.w.Flush(); e != nil {
-				return e // pcapgo keeps only the text of what the system said
-			}
-		}
-		return err
+	w.frame = w.enc.append(append(w.frame[:0], make([]byte, pcapRecord)...), dst, size, payload)
+	if len(w.frame) > pcapRecord+etherSize+mtu {
+		return w.writeFragments(stamp)
 	}
-	// As pcapgo's, in ns and little-endian; in the buffer that it is written from.
-	if w.w.Available() < pcapRecord+maxHead+size+leastFrame {
-		if err := w.w.Flush(); err != nil {
+	return w.writeRecord(stamp, w.frame)
+}
+
+// writeFragments writes w.frame as IP fragments, because an interface refuses a
+// frame above its MTU.
+func (w *Writer) writeFragments(stamp moldcast.Stamp) error {
+	const fragmentHeader, step = 44, (mtu - ipv6Size - 8) &^ 7
+	head, data := w.frame[:pcapRecord+w.enc.udp], w.frame[pcapRecord+w.enc.udp:]
+	w.lastID++
+	for offset := 0; offset < len(data); offset += step {
+		part, more := data[offset:min(offset+step, len(data))], uint16(0)
+		if offset+step < len(data) {
+			more = 1
+		}
+		b := append(w.fragment[:0], head...)
+		if ip := b[pcapRecord+etherSize:]; len(ip) == ipv4Size {
+			be.PutUint16(ip[2:], uint16(ipv4Size+len(part)))
+			be.PutUint16(ip[4:], uint16(w.lastID))
+			be.PutUint16(ip[6:], more<<13|uint16(offset/8))
+			clear(ip[10:12])
+			be.PutUint16(ip[10:], ^fold(sum(ip, 0)))
+		} else {
+			be.PutUint16(ip[4:], uint16(8+len(part)))
+			ip[6] = fragmentHeader
+			b = be.AppendUint16(append(b, protoUDP, 0), uint16(offset)|more)
+			b = be.AppendUint32(b, w.lastID)
+		}
+		w.fragment = pad(append(b, part...), pcapRecord)
+		if err := w.writeRecord(stamp, w.fragment); err != nil {
 			return err
 		}
 	}
-	b := append(w.w.AvailableBuffer(), make([]byte, pcapRecord)...)
-	b = w.enc.append(b, dst, size, payload)
-	le, n := binary.LittleEndian, uint32(len(b)-pcapRecord)
+	return nil
+}
+
+// writeRecord writes the frame in b, which begins with room for a pcap record header.
+func (w *Writer) writeRecord(stamp moldcast.Stamp, b []byte) error {
+	n := len(b) - pcapRecord
+	if w.ng != nil {
+		err := w.ng.WritePacket(gopacket.CaptureInfo{Timestamp: stamp.Time(), CaptureLength: n, Length: n}, b[pcapRecord:])
+		if err != nil {
+			return cmp.Or(w.w.Flush(), err) // pcapgo keeps only the text of a write error.
+		}
+		return nil
+	}
+	le := binary.LittleEndian
 	le.PutUint32(b, uint32(int64(stamp)/1e9))
 	le.PutUint32(b[4:], uint32(int64(stamp)%1e9))
-	le.PutUint32(b[8:], n)
-	le.PutUint32(b[12:], n)
+	le.PutUint32(b[8:], uint32(n))
+	le.PutUint32(b[12:], uint32(n))
 	_, err := w.w.Write(b)
 	return err
 }
 
-// Flush writes what is buffered.
+// Flush writes the buffered data.
 func (w *Writer) Flush() error { return w.w.Flush() }
 
-// encoder makes Ethernet frames. gopacket's layers sum two bytes at a time.
+// encoder builds Ethernet frames from cached headers. It is much faster than gopacket's layers.
 type encoder struct {
 	dst    netip.AddrPort
-	head   []byte // of a datagram to dst, lengths and checksums 0
-	udp    int    // of head, where the UDP header begins
-	ipSum  uint64 // of an IPv4 header; 0 for IPv6
-	pseudo uint64 // … and the pseudo header and ports
+	head   []byte // holds the headers for dst, with zero lengths and checksums
+	udp    int    // offset of the UDP header in head
+	ipSum  uint64 // sum of the IPv4 header; 0 for IPv6
+	pseudo uint64 // sum of the pseudo header and the ports
 }
 
-const (
-	leastFrame    = 60
-	maxHead       = etherSize + ipv6Size + udpSize
-	etherTypeIPv4 = 0x0800
-	etherTypeIPv6 = 0x86dd
-	etherTypeVLAN = 0x8100
-)
+// macOf maps a group to its MAC address (RFC 1112 section 6.4, RFC 2464 section 7).
+// The MAC address of a host is unknown, but every host accepts a broadcast.
+func macOf(a netip.Addr) []byte {
+	switch d := a.As16(); {
+	case !a.IsMulticast():
+		return layers.EthernetBroadcast
+	case a.Is4():
+		return []byte{0x01, 0x00, 0x5e, d[13] & 0x7f, d[14], d[15]}
+	default:
+		return []byte{0x33, 0x33, d[12], d[13], d[14], d[15]}
+	}
+}
 
-// to sets the head for another destination.
-func (e *encoder) to(dst netip.AddrPort) {
+// setDestination builds the headers for dst.
+func (e *encoder) setDestination(dst netip.AddrPort) {
+	const ttl, dontFragment = 1, 0x40
 	a := dst.Addr().Unmap()
-	b := e.head[:0]
+	b := append(append(e.head[:0], macOf(a)...), sourceMAC[:]...)
+	var addrs []byte
 	if a.Is4() {
-		d := a.As4()
-		if a.IsMulticast() {
-			b = append(b, 0x01, 0x00, 0x5e, d[1]&0x7f, d[2], d[3])
-		} else {
-			b = append(b, 0x02, 0x00, d[0], d[1], d[2], d[3])
-		}
-		b = append(b, ownMAC[:]...)
-		b = be.AppendUint16(b, etherTypeIPv4)
-		b = append(b, 0x45, 0, 0, 0)
-		b = append(b, 0, 0, 0x40, 0, 1, protoUDP, 0, 0) // not to be fragmented; TTL 1
-		b = append(b, 0, 0, 0, 0)
-		b = append(b, d[:]...)
-		e.ipSum = sum(b[etherSize:], 0)
+		addrs = append(sourceIPv4.AsSlice(), a.AsSlice()...)
+		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
+		e.ipSum = sum(addrs, sum(b[etherSize:], 0))
 	} else {
-		d := a.As16()
-		if a.IsMulticast() {
-			b = append(b, 0x33, 0x33, d[12], d[13], d[14], d[15])
-		} else {
-			b = append(b, 0x02, 0x00, d[12], d[13], d[14], d[15])
-		}
-		b = append(b, ownMAC[:]...)
-		b = be.AppendUint16(b, etherTypeIPv6)
-		b = append(b, 0x60, 0, 0, 0, 0, 0, protoUDP, 1)
-		b = append(b, make([]byte, 16)...)
-		b = append(b, d[:]...)
+		addrs = append(sourceIPv6.AsSlice(), a.AsSlice()...)
+		b = append(be.AppendUint16(b, etherTypeIPv6), 0x60, 0, 0, 0, 0, 0, protoUDP, ttl)
 		e.ipSum = 0
 	}
+	b = append(b, addrs...)
 	e.udp = len(b)
-	b = be.AppendUint16(b, dst.Port())
-	b = be.AppendUint16(b, dst.Port())
-	b = append(b, 0, 0, 0, 0)
-	e.dst, e.head = dst, b
-	e.pseudo = sum(b[e.udp:], pseudo(a.AsSlice(), 0))
+	b = be.AppendUint16(be.AppendUint16(b, dst.Port()), dst.Port())
+	e.dst, e.head = dst, append(b, 0, 0, 0, 0)
+	e.pseudo = sum(b[e.udp:], pseudo(addrs, 0))
 }
 
-// append appends an Ethernet frame with one UDP datagram to dst, of a payload
-// of n bytes in parts.
+// append appends a frame with one datagram to dst. The parts of payload have n bytes in total.
 func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) []byte {
 	if dst != e.dst || len(e.head) == 0 {
-		e.to(dst)
+		e.setDestination(dst)
 	}
 	at := len(b)
 	b = append(b, e.head...)
@@ -191,17 +213,15 @@ func (e *encoder) append(b []byte, dst netip.AddrPort, n int, payload [][]byte) 
 		be.PutUint16(ip[4:], uint16(size))
 	}
 	be.PutUint16(udp[4:], uint16(size))
-	// The length is in the pseudo header too.
-	check := ^fold(sum(udp[udpSize:], e.pseudo+2*size))
-	if check == 0 {
-		check = 0xffff // 0 would say that there is none (RFC 768)
-	}
-	be.PutUint16(udp[6:], check)
-	if short := leastFrame - (len(b) - at); short > 0 {
-		b = append(b, make([]byte, short)...)
+	// The length is also in the pseudo header. A result of 0 would mean "no checksum" (RFC 768).
+	be.PutUint16(udp[6:], cmp.Or(^fold(sum(udp[udpSize:], e.pseudo+2*size)), 0xffff))
+	return pad(b, at)
+}
+
+// pad extends the frame that begins at b[at] to the minimum size of Ethernet.
+func pad(b []byte, at int) []byte {
+	if missing := minFrame - (len(b) - at); missing > 0 {
+		b = append(b, make([]byte, missing)...)
 	}
 	return b
 }
-
-// ownMAC is the source of all frames. It is locally administered.
-var ownMAC = [6]byte{0x02}

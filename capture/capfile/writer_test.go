@@ -16,9 +16,10 @@ import (
 	"github.com/google/gopacket"
 	"github.com/google/gopacket/layers"
 	"github.com/google/gopacket/pcapgo"
+	"pgregory.net/rapid"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"pgregory.net/rapid"
 )
 
 type sent struct {
@@ -45,17 +46,15 @@ func write(t testing.TB, f Format, all []sent) []byte {
 	return b.Bytes()
 }
 
-// What is written is read back by this package and by gopacket, the same.
-func TestWriter(t *testing.T) {
+func TestWrittenFileIsReadBackHereAndByGopacket(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		all := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) sent {
 			return sent{
-				stamp:   moldcast.Stamp(rapid.Int64Range(0, (1<<32-1)*1e9).Draw(t, "stamp")),
+				stamp:   moldcast.Stamp(rapid.Int64Range(1, (1<<32-1)*1e9).Draw(t, "stamp")),
 				dst:     rapid.SampledFrom([]netip.AddrPort{groupA, groupB, group6, netip.MustParseAddrPort("239.255.0.1:65535"), netip.MustParseAddrPort("127.0.0.1:1")}).Draw(t, "dst"),
 				payload: rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "payload"),
 			}
 		}), 1, 10).Draw(rt, "packets")
-		all = append(all, sent{stamp: 1, dst: groupA, payload: bytes.Repeat([]byte{7}, moldcast.MaxDatagram)})
 		for _, f := range []Format{Pcap, Pcapng} {
 			file := write(t, f, all)
 			got, err := readAll(t, bytes.NewReader(file))
@@ -76,7 +75,7 @@ func TestWriter(t *testing.T) {
 			for i, p := range got {
 				w := all[i]
 				if p.Stamp != w.stamp || p.Dst != w.dst || p.Fault != Whole || !bytes.Equal(p.Payload, w.payload) ||
-					!p.Src.Addr().IsUnspecified() || p.Src.Port() != w.dst.Port() {
+					!p.Src.Addr().IsGlobalUnicast() || p.Src.Port() != w.dst.Port() {
 					rt.Fatalf("%+v, want %+v", p, w)
 				}
 				data, ci, err := oracle.ReadPacketData()
@@ -106,21 +105,21 @@ func TestWriter(t *testing.T) {
 	})
 }
 
-// Frames are those that gopacket makes of the same headers.
+// gopacket builds the same frames from the same headers.
 func TestFramesAsGopacket(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dst := rapid.SampledFrom([]netip.AddrPort{groupA, group6, netip.MustParseAddrPort("127.0.0.1:1"), netip.MustParseAddrPort("[2001:db8::1]:9")}).Draw(rt, "dst")
-		payload := rapid.SliceOfN(rapid.Byte(), 0, 1500).Draw(rt, "payload")
+		payload := rapid.SliceOfN(rapid.Byte(), 0, 1400).Draw(rt, "payload")
 		got := appendFrame(nil, dst, payload)
 		ether := &layers.Ethernet{SrcMAC: got[6:12], DstMAC: got[:6], EthernetType: layers.EthernetTypeIPv4}
 		udp := &layers.UDP{SrcPort: layers.UDPPort(dst.Port()), DstPort: layers.UDPPort(dst.Port())}
 		var ip interface {
 			gopacket.NetworkLayer
 			gopacket.SerializableLayer
-		} = &layers.IPv4{Version: 4, Flags: layers.IPv4DontFragment, TTL: 1, Protocol: layers.IPProtocolUDP, SrcIP: make([]byte, 4), DstIP: dst.Addr().AsSlice()}
+		} = &layers.IPv4{Version: 4, Flags: layers.IPv4DontFragment, TTL: 1, Protocol: layers.IPProtocolUDP, SrcIP: sourceIPv4.AsSlice(), DstIP: dst.Addr().AsSlice()}
 		if dst.Addr().Is6() {
 			ether.EthernetType = layers.EthernetTypeIPv6
-			ip = &layers.IPv6{Version: 6, HopLimit: 1, NextHeader: layers.IPProtocolUDP, SrcIP: make([]byte, 16), DstIP: dst.Addr().AsSlice()}
+			ip = &layers.IPv6{Version: 6, HopLimit: 1, NextHeader: layers.IPProtocolUDP, SrcIP: sourceIPv6.AsSlice(), DstIP: dst.Addr().AsSlice()}
 		}
 		if err := udp.SetNetworkLayerForChecksum(ip); err != nil {
 			rt.Fatal(err)
@@ -133,6 +132,39 @@ func TestFramesAsGopacket(t *testing.T) {
 			rt.Fatalf("%x\nwant %x", got, want.Bytes())
 		}
 	})
+}
+
+// The conditions are those of an Ethernet interface and of the receive path of Linux.
+func TestWrittenFramesOfAnySizeCanBeSentAndReceived(t *testing.T) {
+	var all []sent
+	for _, dst := range []netip.AddrPort{groupA, group6} {
+		for _, around := range []int{12, 1462, 2 * 1448, 9000, moldcast.MaxDatagram - 12} {
+			for size := around - 12; size <= around+12; size++ {
+				all = append(all, sent{noon, dst, bytes.Repeat([]byte("payload"), size)[:size]})
+			}
+		}
+	}
+	for _, format := range []Format{Pcap, Pcapng} {
+		file := write(t, format, all)
+		got, err := readAll(t, bytes.NewReader(file))
+		if err != nil || len(got) != len(all) {
+			t.Fatalf("%d datagrams of %d, %v", len(got), len(all), err)
+		}
+		for i, p := range got {
+			if p.Fault != Whole || p.sum == sumWrong || !p.Src.Addr().IsGlobalUnicast() || !bytes.Equal(p.Payload, all[i].payload) {
+				t.Fatalf("%d bytes from %v to %v: %v", len(all[i].payload), p.Src, p.Dst, p.Fault)
+			}
+		}
+	}
+	frames, err := pcapgo.NewReader(bytes.NewReader(write(t, Pcap, all)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for b, _, err := frames.ReadPacketData(); err == nil; b, _, err = frames.ReadPacketData() {
+		if len(b) < 60 || len(b) > 1514 || b[0]&1 == 0 || b[6]&1 != 0 {
+			t.Fatalf("frame of %d bytes from %x to %x", len(b), b[6:12], b[:6])
+		}
+	}
 }
 
 func TestWriterRefuses(t *testing.T) {
@@ -157,7 +189,7 @@ func TestWriterRefuses(t *testing.T) {
 	}
 }
 
-// A checksum that comes out as 0 is sent as 0xffff: 0 would say there is none.
+// A checksum of 0 is written as 0xffff, because 0 means that it is absent.
 func TestWriterChecksumZero(t *testing.T) {
 	for i := range 1 << 16 {
 		b := appendFrame(nil, groupA, []byte{byte(i >> 8), byte(i)})
@@ -188,8 +220,8 @@ func TestWriterDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// A payload in parts, of any length, makes the same file as the whole; and so do
-// destinations that take turns.
+// A payload in parts, of any length, gives the same file as the whole payload.
+// The destinations alternate.
 func TestWriterParts(t *testing.T) {
 	whole := bytes.Repeat([]byte("payload "), 20)
 	for _, f := range []Format{Pcap, Pcapng} {
@@ -247,7 +279,7 @@ func BenchmarkWriter(b *testing.B) {
 	}
 }
 
-// Wireshark decodes what is written, checksums included.
+// Wireshark decodes the file, reassembles its fragments and accepts its checksums.
 func TestWriterTshark(t *testing.T) {
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {
@@ -263,7 +295,7 @@ func TestWriterTshark(t *testing.T) {
 		if err := os.WriteFile(path, write(t, f, all), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.Command(tshark, "-r", path, "-d", fmt.Sprintf("udp.port==%d,moldudp64", groupA.Port()),
+		cmd := exec.Command(tshark, "-r", path, "-Y", "udp", "-d", fmt.Sprintf("udp.port==%d,moldudp64", groupA.Port()),
 			"-o", "ip.check_checksum:TRUE", "-o", "udp.check_checksum:TRUE", "-T", "fields", "-e", "frame.time_epoch",
 			"-e", "ip.checksum.status", "-e", "udp.checksum.status", "-e", "moldudp64.session", "-e", "moldudp64.sequence", "-e", "moldudp64.count")
 		cmd.Env = append(os.Environ(), "HOME="+t.TempDir())

@@ -1,0 +1,129 @@
+package capfile
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// The kinds of a Note.
+const (
+	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
+	TimeInterpolated = "time_interpolated" // The frame had no usable time.
+	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
+	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
+)
+
+// A Note counts the frames of a file that were corrected or skipped for one reason.
+type Note struct {
+	Kind       string `json:"kind"`
+	Header     string `json:"header,omitempty"` // set for NotDecoded and NotUDP
+	Frames     int64  `json:"frames"`
+	FirstFrame int64  `json:"first_frame"`
+}
+
+func (n Note) String() string {
+	what := map[string]string{
+		TimeCarried:      "the fraction of a second is 1 s or more and was carried over",
+		TimeInterpolated: "the time is missing and was interpolated",
+		NotDecoded:       n.Header + " is not decoded, so its content was skipped",
+		NotUDP:           n.Header + " was skipped",
+	}[n.Kind]
+	if n.Frames == 1 {
+		return fmt.Sprintf("%s (frame %d)", what, n.FirstFrame)
+	}
+	return fmt.Sprintf("%s (%d frames, first frame %d)", what, n.Frames, n.FirstFrame)
+}
+
+// A header identifies the place where the decoding of a frame stopped.
+type header struct {
+	field  string // one of the constants below, or a complete name
+	number uint32
+}
+
+const (
+	linkField     = "link type %d"
+	etherField    = "EtherType 0x%04x"
+	protocolField = "IP protocol %d"
+)
+
+var (
+	shortHeader = header{field: "an incomplete or invalid link or tunnel header"}
+	llcHeader   = header{field: "IEEE 802.2 LLC"}
+	otherHeader = header{field: "a further header"}
+)
+
+// otherProtocols do not carry a feed. Any other header may hide one.
+var otherProtocols = map[header]string{
+	{etherField, 0x0806}: "ARP", {etherField, 0x8808}: "flow control", {etherField, 0x8809}: "LACP",
+	{etherField, 0x88cc}: "LLDP", {etherField, 0x88f7}: "PTP", {etherField, 0x9000}: "loop test",
+	{protocolField, 1}: "ICMP", {protocolField, 2}: "IGMP", {protocolField, 6}: "TCP",
+	{protocolField, 58}: "ICMPv6", {protocolField, 88}: "EIGRP", {protocolField, 89}: "OSPF",
+	{protocolField, 103}: "PIM", {protocolField, 112}: "VRRP", {protocolField, 132}: "SCTP",
+	llcHeader: llcHeader.field,
+}
+
+// wrappers names headers that are not decoded, or not in every variant.
+var wrappers = map[header]string{
+	{etherField, 0x8864}: "PPPoE", {etherField, 0x88e5}: "MACsec", {etherField, 0x8903}: "Cisco FabricPath",
+	{etherField, 0x22f3}: "TRILL", {etherField, 0x894f}: "NSH", {etherField, etherTypeArista}: "Arista",
+	{etherField, etherTypeMPLS}: "MPLS", {etherField, etherTypeERSPAN3}: "ERSPAN III",
+	{protocolField, protoGRE}: "GRE", {protocolField, 50}: "IPsec ESP", {protocolField, 51}: "IPsec AH",
+	{protocolField, 115}: "L2TP", {linkField, 105}: "IEEE 802.11", {linkField, 197}: "Endace ERF",
+}
+
+// maxNotes bounds the notes of a file. Further headers share one note.
+const maxNotes = 32
+
+// notes collects the notes of a file in order of appearance.
+type notes struct {
+	list     []*Note
+	byHeader map[header]*Note
+}
+
+// corrected counts a frame whose time was changed.
+func (n *notes) corrected(kind string, frame int64) {
+	key := header{field: kind}
+	if n.byHeader[key] == nil {
+		n.add(key, Note{Kind: kind, FirstFrame: frame})
+	}
+	n.byHeader[key].Frames++
+}
+
+// skipped counts a frame that was not decoded beyond h.
+func (n *notes) skipped(h header, frame int64) {
+	if n.byHeader[h] == nil && len(n.list) >= maxNotes && otherProtocols[h] == "" {
+		h = otherHeader
+	}
+	if n.byHeader[h] == nil {
+		note := Note{Kind: NotDecoded, Header: h.String(), FirstFrame: frame}
+		if otherProtocols[h] != "" {
+			note.Kind = NotUDP
+		}
+		n.add(h, note)
+	}
+	n.byHeader[h].Frames++
+}
+
+func (n *notes) add(key header, note Note) {
+	n.byHeader[key], n.list = &note, append(n.list, &note)
+}
+
+func (h header) String() string {
+	if h.field != linkField && h.field != etherField && h.field != protocolField {
+		return h.field
+	}
+	number := fmt.Sprintf(h.field, h.number)
+	if name := cmp.Or(otherProtocols[h], wrappers[h]); name != "" {
+		return name + " (" + number + ")"
+	}
+	return number
+}
+
+// Notes lists what was corrected or skipped so far, in order of appearance.
+func (r *Reader) Notes() []Note {
+	list := make([]Note, len(r.notes.list))
+	for i, n := range r.notes.list {
+		list[i] = *n
+	}
+	return list
+}

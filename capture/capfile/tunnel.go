@@ -1,0 +1,145 @@
+package capfile
+
+import "net/netip"
+
+// EtherTypes. GRE uses the same numbers.
+const (
+	etherTypeIPv4      = 0x0800
+	etherTypeIPv6      = 0x86dd
+	etherTypeVLAN      = 0x8100
+	etherTypeEthernet  = 0x6558
+	etherTypeMPLS      = 0x8847
+	etherTypeMPLSGroup = 0x8848
+	etherTypeERSPAN    = 0x88be
+	etherTypeERSPAN3   = 0x22eb
+	etherTypeArista    = 0xd28b
+	etherTypeCiscoTime = 0x88b5
+	etherTypeCiscoMeta = 0x8909
+	etherTypeVNTag     = 0x8926
+	etherTypeETag      = 0x893f
+	etherTypePBB       = 0x88e7
+
+	maxLLCLength = 1500 // Up to this value the field is a length, not a type.
+)
+
+// isVLAN knows 802.1Q, 802.1ad and the older QinQ types.
+func isVLAN(t uint16) bool {
+	return t == etherTypeVLAN || t == 0x88a8 || t == 0x9100 || t == 0x9200 || t == 0x9300
+}
+
+// ipEtherType returns the EtherType of an IP packet that begins with first, or 0.
+func ipEtherType(first byte) uint16 { return [16]uint16{4: etherTypeIPv4, 6: etherTypeIPv6}[first>>4] }
+
+// leadsToIP reports whether b begins with the EtherType of IP or of a VLAN tag.
+func leadsToIP(b []byte) bool {
+	t := be.Uint16(b)
+	return t == etherTypeIPv4 || t == etherTypeIPv6 || isVLAN(t)
+}
+
+// shim measures the header at the start of b, and returns the EtherType of what
+// follows it. The size is 0 for an unknown header, and may exceed len(b).
+func shim(etherType uint16, b []byte) (next uint16, size int) {
+	var h [24]byte // The copy saves a length check for each field.
+	copy(h[:], b)
+	typeAt := func(at int) (uint16, int) { return be.Uint16(h[at:]), at + 2 }
+	switch etherType {
+	case etherTypeEthernet:
+		return typeAt(12)
+	case etherTypeVNTag:
+		return typeAt(4)
+	case etherTypeETag, etherTypeCiscoMeta:
+		return typeAt(6)
+	case etherTypeCiscoTime:
+		if leadsToIP(h[6:]) { // IEEE 802 also assigns this type to experiments.
+			return typeAt(6)
+		}
+	case etherTypeArista:
+		switch be.Uint32(h[:]) & 0xffff00f0 { // The mask keeps the subtype and the width of the time.
+		case 0x00010010:
+			return typeAt(12)
+		case 0x00010020:
+			return typeAt(10)
+		}
+	case etherTypePBB:
+		return etherTypeEthernet, 4
+	case etherTypeMPLS, etherTypeMPLSGroup:
+		return mpls(h[:])
+	case etherTypeERSPAN:
+		return etherTypeEthernet, 8
+	case etherTypeERSPAN3:
+		size = 12 + 8*int(h[11]&1)
+		switch frameType := h[10] >> 2 & 0x1f; {
+		case frameType == 0:
+			return etherTypeEthernet, size
+		case frameType == 2 && ipEtherType(h[size]) != 0:
+			return ipEtherType(h[size]), size
+		}
+	}
+	if etherType <= maxLLCLength && string(h[:6]) == "\xaa\xaa\x03\x00\x00\x00" { // SNAP, RFC 1042
+		return typeAt(6)
+	}
+	return 0, 0
+}
+
+// mpls measures one label. MPLS does not name its payload, so the content decides (RFC 4928).
+func mpls(h []byte) (next uint16, size int) {
+	switch bottom, payload := h[2]&1 != 0, h[4:]; {
+	case !bottom:
+		return etherTypeMPLS, 4
+	case ipEtherType(payload[0]) != 0:
+		return ipEtherType(payload[0]), 4
+	case payload[0] == 0 && leadsToIP(payload[16:]): // A pseudowire has a control word.
+		return etherTypeEthernet, 8
+	case leadsToIP(payload[12:]):
+		return etherTypeEthernet, 4
+	}
+	return 0, 0
+}
+
+// gre reads the header of RFC 2784 and RFC 2890.
+func (r *Reader) gre(p *Packet, b []byte) bool {
+	const checksum, key, sequence, routingOrVersion = 0x8000, 0x2000, 0x1000, 0x4007
+	if len(b) < 4 {
+		return r.skip(shortHeader)
+	}
+	flags, etherType, size := be.Uint16(b), be.Uint16(b[2:]), 4
+	for _, field := range [...]uint16{checksum, key, sequence} {
+		if flags&field != 0 {
+			size += 4
+		}
+	}
+	switch {
+	case flags&routingOrVersion != 0:
+		return r.skip(header{protocolField, protoGRE})
+	case len(b) < size:
+		return r.skip(shortHeader)
+	case etherType == etherTypeERSPAN && flags&sequence == 0: // Type I has no header of its own.
+		etherType = etherTypeEthernet
+	}
+	return r.enterTunnel(p, etherType, b[size:])
+}
+
+const vxlanSize = 8
+
+// isVXLANPort knows the port of RFC 7348 and the default of Linux.
+func isVXLANPort(port uint16) bool { return port == 4789 || port == 8472 }
+
+// isVXLAN checks the flags too, because a feed may use the same port.
+func isVXLAN(port uint16, payload []byte) bool {
+	return isVXLANPort(port) && len(payload) >= vxlanSize && payload[0]&0x7f == 0x08
+}
+
+// tunnelPorts names the tunnels over UDP that are not decoded.
+var tunnelPorts = map[uint16]string{
+	1701: "L2TP", 2152: "GTP-U", 4754: "GRE in UDP", 4790: "VXLAN-GPE", 6081: "Geneve", 6635: "MPLS in UDP", 37008: "TZSP",
+}
+
+// enterTunnel decodes the content of a tunnel. The outer addresses and checksums
+// are discarded, because the inner packet has its own.
+func (r *Reader) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
+	p.forgetAddresses()
+	p.Payload, p.Fault, r.inTunnel = nil, Whole, true
+	return r.network(p, etherType, b)
+}
+
+func (p *Packet) forgetAddresses() { p.Src, p.Dst, p.NoPort = netip.AddrPort{}, netip.AddrPort{}, true }
