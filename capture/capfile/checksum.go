@@ -20,10 +20,10 @@ const (
 // So is the sum of the pseudo header, which Linux leaves for the network card to complete.
 func checkUDP(b, addrs []byte) sumState {
 	switch field, partial := be.Uint16(b[6:]), pseudo(addrs, len(b)); {
+	case field != 0 && fold(sum(b, partial)) == 0xffff:
+		return sumRight
 	case field == 0, field == fold(partial):
 		return sumAbsent
-	case fold(sum(b, partial)) == 0xffff:
-		return sumRight
 	}
 	return sumWrong
 }

@@ -151,7 +151,7 @@ func TestWrittenFramesOfAnySizeCanBeSentAndReceived(t *testing.T) {
 			t.Fatalf("%d datagrams of %d, %v", len(got), len(all), err)
 		}
 		for i, p := range got {
-			if p.Fault != Whole || p.sum == sumWrong || !p.Src.Addr().IsGlobalUnicast() || !bytes.Equal(p.Payload, all[i].payload) {
+			if p.Fault != Whole || p.sum != sumRight || !p.Src.Addr().IsGlobalUnicast() || !bytes.Equal(p.Payload, all[i].payload) {
 				t.Fatalf("%d bytes from %v to %v: %v", len(all[i].payload), p.Src, p.Dst, p.Fault)
 			}
 		}

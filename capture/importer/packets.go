@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture/capfile"
@@ -14,11 +15,12 @@ import (
 
 // readPackets calls each for every datagram of a capture file.
 func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet) error) error {
-	r, err := capfile.NewReader(progressReader{f.fromStart(), im}, capfile.Options{Checksums: true})
+	r, err := capfile.NewReader(progressReader{f.fromStart(), im}, capfile.Options{Checksums: true, File: int32(slices.Index(im.files, f))})
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+	defer func() { f.FrameNotes = r.Notes() }()
 	var p capfile.Packet
 	for n := 0; err == nil; n++ {
 		if n%checkEvery == 0 && ctx.Err() != nil {
@@ -50,7 +52,7 @@ type captureReader struct {
 	file    *file
 	streams *streams
 
-	flow    *capfile.Flow // of the previous packet
+	flow    *capfile.Flow // of the current packet
 	target  target        // of flow
 	out     arbiter.Packet
 	scratch []byte
@@ -58,35 +60,55 @@ type captureReader struct {
 
 func (c *captureReader) add(p *capfile.Packet) error {
 	flow, fault := c.streams.Judge(p)
-	if flow == nil {
+	switch {
+	case flow == nil:
 		return nil
+	case fault != capfile.Whole:
+		return c.reject(p, fault.String())
+	case flow != c.flow:
+		c.flow, c.target = flow, c.streams.targets[flow]
 	}
-	reject := func(reason string) error {
-		c.im.faultAt(Fault{Position: p.Pos, Frame: p.Frame}, reason)
-		return nil
+	return c.addPayload(p, p.Payload)
+}
+
+// reject reports a fault of p. It returns nil, because the import continues.
+func (c *captureReader) reject(p *capfile.Packet, reason string) error {
+	c.im.faultAt(Fault{Position: p.Pos, Frame: p.Frame}, reason)
+	return nil
+}
+
+// addMerged imports the packets that receive offload has merged. It rejects any other payload with cause.
+func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
+	parts := c.flow.Protocol.Split(p.Payload, &c.scratch)
+	if parts == nil {
+		return c.reject(p, "malformed: "+cause.Error())
 	}
-	if fault != capfile.Whole {
-		return reject(fault.String())
+	for _, part := range parts {
+		if err := c.addPayload(p, part); err != nil {
+			return err
+		}
 	}
-	parsed, err := flow.Protocol.Parse(p.Payload, &c.scratch)
+	return nil
+}
+
+// addPayload imports the payload of p, or one part of it.
+func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
+	parsed, err := c.flow.Protocol.Parse(payload, &c.scratch)
 	switch {
 	case err != nil:
-		return reject("malformed: " + err.Error())
+		return c.addMerged(p, err)
 	case c.im.Session != nil && parsed.Session != *c.im.Session:
 		return nil
 	case parsed.Session != c.out.Session && len(c.im.Filter) == 0 && !capfile.Plausible(parsed.Session):
-		return reject(fmt.Sprintf("implausible session %x", [10]byte(parsed.Session)))
+		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(parsed.Session)))
 	}
 	// Only an IPv6 datagram is long enough to need this check.
 	for m := parsed.Msgs; len(m.Framed()) > moldcast.MaxMessage+moldcast.LengthSize; {
 		if data := m.Next(); len(data) > moldcast.MaxMessage {
-			return reject(errTooLong(data).Error())
+			return c.reject(p, errTooLong(data).Error())
 		}
 	}
 	c.file.Packets++
-	if flow != c.flow {
-		c.flow, c.target = flow, c.streams.targets[flow]
-	}
 	out, to := &c.out, c.target
 	out.Packet.Packet, out.Line, out.Sender, out.Stamp = parsed, int(to.line), p.Src, p.Stamp
 	if p.Stamp == 0 {

@@ -34,6 +34,8 @@ type File struct {
 	Name    string         `json:"file"`
 	Format  capfile.Format `json:"format"`
 	Packets int64          `json:"packets"` // valid datagrams of streams; 0 for a message file
+
+	FrameNotes []capfile.Note `json:"frame_notes,omitempty"` // counts the frames that were corrected or skipped
 }
 
 // Flow is the datagrams to one destination. A stream has no Reason, and a refused flow has only that.
@@ -44,6 +46,9 @@ type Flow struct {
 	Channel   string   `json:"channel,omitempty"`
 	Sessions  []string `json:"sessions,omitempty"`
 	Reason    string   `json:"reason,omitempty"`
+
+	Merged    int64             `json:"merged,omitempty"` // datagrams that held several packets
+	Checksums capfile.Checksums `json:"checksums,omitzero"`
 }
 
 // Fault is something that could not be imported.
@@ -130,7 +135,15 @@ func (r *Report) addFlows(s *streams) {
 		for _, name := range f.Sessions {
 			flow.Sessions = append(flow.Sessions, name.String())
 		}
+		flow.Merged, flow.Checksums = f.Merged, f.Checksums
 		r.Streams = append(r.Streams, flow)
+		if f.Merged > 0 {
+			r.notef("%v: %d of %d datagrams were merged by receive offload and have been split", f.Dst, f.Merged, f.Datagrams)
+		}
+		if n := f.Checksums.NotComputed; n > 0 {
+			r.notef("%v: the capture point computed no UDP checksum for %d of %d datagrams, so damage to them cannot be detected",
+				f.Dst, n, f.Datagrams)
+		}
 	}
 }
 

@@ -32,7 +32,8 @@ type target struct {
 type sighting struct {
 	file         *file
 	destinations map[netip.AddrPort]bool
-	damaged      bool // The second pass reports the damage.
+	damaged      bool          // The second pass reports the damage.
+	unassigned   capfile.Fault // of a frame whose UDP header could not be read
 }
 
 // survey reads every capture file once to find the streams and their channels.
@@ -65,6 +66,10 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
+		if p.NoPort {
+			seen.unassigned = p.Fault
+			return nil
+		}
 		if f.began == 0 && hasMessages(p) {
 			f.began = p.Stamp
 		}
@@ -73,6 +78,11 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 		}
 		return nil
 	})
+	for _, note := range f.FrameNotes {
+		if note.Kind != capfile.NotUDP {
+			im.report.notef("%s: %v", f.Name, note)
+		}
+	}
 	f.began = cmp.Or(f.began, math.MaxInt64)
 	if seen.damaged = errors.As(err, new(*capfile.FormatError)); seen.damaged {
 		err = nil
@@ -83,7 +93,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 func hasMessages(p *capfile.Packet) bool {
 	return slices.ContainsFunc([]capfile.Protocol{capfile.MoldUDP64, capfile.IEXTP}, func(protocol capfile.Protocol) bool {
 		parsed, err := protocol.Parse(p.Payload, new([]byte))
-		return err == nil && parsed.Kind == moldcast.Data
+		return err == nil && parsed.Kind == moldcast.Data || protocol.Split(p.Payload, new([]byte)) != nil
 	})
 }
 
@@ -146,9 +156,34 @@ func (im *importer) requireStream(seen sighting, s *streams) {
 	case len(reasons) > 0:
 		im.report.faultf(name, none+" (%s); --filter G:P imports a flow anyway", joinSome(reasons, 3, "; "))
 	case seen.damaged:
-	case len(im.Filter) > 0:
+	case len(seen.destinations) > 0 && len(im.Filter) > 0:
 		im.report.faultf(name, none+" matches --filter %v", im.Filter)
 	default:
-		im.report.faultf(name, none+": it holds no UDP over IP")
+		im.report.faultf(name, none+": %s", seen.whyNoFlow())
 	}
+}
+
+// whyNoFlow explains a file without flows. It denies UDP only if every frame was understood.
+func (seen sighting) whyNoFlow() string {
+	var reasons, others []string
+	for _, note := range seen.file.FrameNotes {
+		switch note.Kind {
+		case capfile.NotDecoded:
+			reasons = append(reasons, note.String())
+		case capfile.NotUDP:
+			others = append(others, note.Header)
+		}
+	}
+	if seen.unassigned != capfile.Whole {
+		reasons = append(reasons, "no UDP header could be read: "+seen.unassigned.String())
+	}
+	switch {
+	case len(seen.destinations) > 0:
+		return "its flows were not examined"
+	case len(reasons) > 0:
+		return joinSome(reasons, 3, "; ")
+	case len(others) > 0:
+		return "it holds no UDP over IP, only " + joinSome(others, 5, ", ")
+	}
+	return "it holds no UDP over IP"
 }

@@ -227,8 +227,8 @@ func TestImportKeepsStrayPacket(t *testing.T) {
 		b, _ := os.ReadFile(captureFile(t, "x.pcap", timeline(t, steps)...))
 		return b
 	}
-	// The address 255.255.0.0 has the same checksum as 0.0.0.0.
-	stray := patched(read("@20ms, A a51..60")[24:], 16+14+12, 255, 255)
+	// The address 2.123.192.0 has the same checksum as the writer's 192.0.2.123.
+	stray := patched(read("@20ms, A a51..60")[24:], 16+14+12, 2, 123, 192, 0)
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, tempFile(t, "x.pcap", slices.Concat(read("A a1..50, A a61..100"), stray, read("@30ms, A a101..500")[24:])))
 	checkTakes(t, ar, "a1..500")

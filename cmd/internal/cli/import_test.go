@@ -399,7 +399,7 @@ func TestImportDamagedCaptures(t *testing.T) {
 		text  string
 	}{
 		{"cut", good[:at+30], 29, 29, fmt.Sprintf("byte %d (frame 30): the file ends inside a record", at)},
-		{"length", patched(good, at+8, 0xff, 0xff, 0xff, 0x7f), 29, 29, fmt.Sprintf("byte %d (frame 30): a length", at)},
+		{"length", patched(good, at+8, 0xff, 0xff, 0xff, 0x7f), 29, 39, fmt.Sprintf("byte %d (frame 30): the record has an invalid length", at)},
 		{"payload", patched(good, at+16+14+20+8+20+2, 'x'), 29, 39, fmt.Sprintf("byte %d (frame 30): the UDP checksum", at)},
 		{"address", patched(good, at+16+14+18, 'x'), 29, 39, fmt.Sprintf("byte %d (frame 30): the IP header checksum", at)},
 	} {

@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// These are offsets in a record of captureFile.
+const (
+	atSeconds, atFraction, atCaptured = 0, 4, 8
+	atEtherType, atIP, atUDP          = 16 + 12, 16 + 14, 16 + 34
+)
+
+// editedCapture writes ten packets of one message each, and calls edit for each record.
+func editedCapture(t *testing.T, edit func(i int, record []byte)) string {
+	var ds []dgram
+	for i := range 10 {
+		ds = append(ds, dataTo(lineA, moldcast.Stamp(i*1000), i+1, 1))
+	}
+	path := captureFile(t, "a.pcap", ds...)
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range readPackets(t, path) {
+		edit(i, b[p.Pos:])
+	}
+	return tempFile(t, "edited.pcap", b)
+}
+
+func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
+	fifth := func(at int, v ...byte) func(int, []byte) {
+		return func(i int, record []byte) {
+			if i == 4 {
+				copy(record[at:], v)
+			}
+		}
+	}
+	every := func(at int, v ...byte) func(int, []byte) {
+		return func(_ int, record []byte) { copy(record[at:], v) }
+	}
+	for name, c := range map[string]struct {
+		edit   func(int, []byte)
+		stored string // is part of stdout
+		report string // is part of stdout or stderr
+		exit   int
+	}{
+		"fraction of 1 s":  {fifth(atFraction, binary.LittleEndian.AppendUint32(nil, 1e9)...), "1..10  10 new", "carried over (frame 5)", 0},
+		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10  10 new", "carried over (frame 5)", 0},
+		"no time":          {fifth(atSeconds, make([]byte, 8)...), "1..10  10 new", "interpolated (frame 5)", 0},
+		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..10  9 new", "(frame 5): the record has an invalid length", 1},
+		"unknown header":   {fifth(atEtherType, 0x88, 0xe5), "1..10  9 new", "MACsec (EtherType 0x88e5) is not decoded", 0},
+		"zero checksums":   {every(atUDP+6, 0, 0), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
+		"none right":       {every(atUDP+6, 1, 2), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
+		"most are damaged": {func(i int, record []byte) { record[atUDP+8+22] += byte(i % 9) }, "1..10  2 new", "(frame 9): the UDP checksum is wrong", 1},
+		"only unknown":     {every(atEtherType, 0x12, 0x34), "", "stream: EtherType 0x1234 is not decoded, so its content was skipped (10 frames", 1},
+		"only bad headers": {every(atIP, 0x41), "", "stream: no UDP header could be read", 1},
+		"only ARP":         {every(atEtherType, 0x08, 0x06), "", "no UDP over IP, only ARP", 1},
+	} {
+		exit, out, errs := runCLI(t, archiveDir(t), "import", editedCapture(t, c.edit))
+		if exit != c.exit || !strings.Contains(out, c.stored) || !strings.Contains(out+errs, c.report) {
+			t.Errorf("%s: exit %d\n%s%s", name, exit, out, errs)
+		}
+	}
+	r, _ := importJSON(t, archiveDir(t), 0, editedCapture(t, fifth(atSeconds, make([]byte, 8)...)))
+	want := []capfile.Note{{Kind: "time_interpolated", Frames: 1, FirstFrame: 5}}
+	if !slices.Equal(r.Files[0].FrameNotes, want) || r.Streams[0].Checksums != (capfile.Checksums{Right: 10}) {
+		t.Errorf("%+v, %+v", r.Files[0], r.Streams)
+	}
+}
+
+func TestImportSplitsMergedDatagramsButRejectsGarbage(t *testing.T) {
+	for session, ds := range map[string][]dgram{
+		"S":        {dataTo(lineA, 0, 1, 2), control(lineA, 0, 3, 0), dataTo(lineA, 0, 3, 3), control(lineA, 0, 6, moldcast.EndCount)},
+		"0000002a": iexDay(),
+	} {
+		merged := dgram{at: t0, to: lineA}
+		for i := range ds {
+			ds[i].at, merged.data = t0, append(merged.data, ds[i].data...)
+		}
+		apart, together := archiveDir(t), archiveDir(t)
+		importJSON(t, apart, 0, captureFile(t, "apart.pcap", ds...))
+		r, _ := importJSON(t, together, 0, captureFile(t, "merged.pcap", merged))
+		if r.Messages != 5 || r.Streams[0].Merged != 1 || !slices.Equal(exported(t, apart, session), exported(t, together, session)) {
+			t.Errorf("%s: %+v", session, r)
+		}
+		garbage := dgram{t0, lineA, slices.Concat(merged.data, []byte("trailing garbage of some length"))}
+		r, _ = importJSON(t, archiveDir(t), 1, captureFile(t, "garbage.pcap", merged, merged, merged, garbage))
+		if r.Faults != 1 || r.FaultList[0].Frame != 4 {
+			t.Errorf("%s: %+v", session, r.FaultList)
+		}
+	}
+}
+
+func TestImportAcceptsPortZero(t *testing.T) {
+	to := netip.AddrPortFrom(lineA.Addr(), 0)
+	file := captureFile(t, "a.pcap", dataTo(to, 0, 1, 3))
+	for _, args := range [][]string{{file}, {file, "--filter", to.String()}} {
+		if r, _ := importJSON(t, archiveDir(t), 0, args...); r.Messages != 3 || r.Streams[0].Group != to.String() {
+			t.Errorf("%v: %+v", args, r)
+		}
+	}
+}
