@@ -114,7 +114,7 @@ func TestCorpusOthers(t *testing.T) {
 	}
 }
 
-// Every UDP checksum in this file is wrong, as tshark confirms.
+// This file has the partial checksums of transmit offload. One is right by chance.
 func TestCorpusWithoutRightChecksumsHasNoFaults(t *testing.T) {
 	all, _ := readAll(t, bytes.NewReader(corpusFile(t, "iex-tops-2017/TOPS16.pcap.gz")))
 	faults, flow := judgeAll(all)

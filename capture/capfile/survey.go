@@ -53,7 +53,9 @@ type tally struct {
 }
 
 // trusted reports whether a wrong checksum means damage.
-func (t *tally) trusted() bool { return t.count[sumRight]*chanceShare > t.count[sumWrong] }
+func (t *tally) trusted() bool {
+	return t.count[sumRight]*chanceShare > t.count[sumWrong]+t.count[sumAbsent]
+}
 
 // tally finds or adds a tally.
 func (f *Flow) tally(file int32, merged bool) *tally {
