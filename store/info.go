@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -128,7 +131,8 @@ func DescribeFills(fills []Fill) string {
 	}
 	var parts []string
 	for _, source := range slices.Sorted(maps.Keys(messages)) {
-		parts = append(parts, fmt.Sprintf("%d from %s", messages[source], source))
+		n := int64(messages[source])
+		parts = append(parts, fmt.Sprintf("%s %s from %s", humanize.Comma(n), english.PluralWord(int(n), "message", ""), source))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -100,7 +100,7 @@ func TestStatusShowsDetailsWithTheirReason(t *testing.T) {
 		capture.Degradation{Reason: capture.ReasonNoPackets, Text: "no packet on any line"})
 	c.Storage.Advice = "delete files"
 	wantInOrder(t, statusOf(t, httpd.Document{Captured: []capture.Status{c}}, "two (gap, storage, no_packets)"),
-		"two: gap since", "details DAY 4..9, requested 2 times", "the disk is full; delete files two: no_packets")
+		"two: gap since", "details DAY 4..9, 2 attempts", "the disk is full; delete files two: no_packets")
 }
 
 func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
@@ -175,7 +175,7 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
 		"itch: fetching DAY 5..99 from 10.0.0.1:9, 1 message so far",
-		"slow: gap since 2026-01-02 12:03:05 (Asia/Tokyo): details DAY 4..9, requested 2 times … and 2 more",
+		"slow: gap since 2026-01-02 12:03:05 (Asia/Tokyo): details DAY 4..9, 2 attempts … and 2 more",
 		"2 readers of recovery streams: live 1, waiting 1",
 		"10.0.0.1:5 ann DAY waiting (3) 7 93 2.0 KiB 1m0s")
 }

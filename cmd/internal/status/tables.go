@@ -105,7 +105,7 @@ func (o Tables) printProblems(w io.Writer, c capture.Status) {
 			continue
 		}
 		for _, g := range c.Open.Ranges {
-			fmt.Fprintf(w, "  %s %d..%d, requested %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "time"))
+			fmt.Fprintf(w, "  %s %d..%d, %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "attempt"))
 		}
 		if n := c.Open.Gaps - len(c.Open.Ranges); n > 0 {
 			fmt.Fprintf(w, "  … and %d more\n", n)
