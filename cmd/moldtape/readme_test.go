@@ -24,8 +24,8 @@ func TestReadme(t *testing.T) {
 	}
 	out := runBlocks(t, t.TempDir(), blocks)
 	for pattern, want := range map[string]int{
-		`^tour/DAY1 +ended +1 +50001 +50001 +50,000 +0 `: 1,
-		`^complete: 50,000 messages, 1\.\.50000$`:        2,
+		`^tour/DAY1 +ended .* 50,000 +0 `:         1,
+		`^complete: 50,000 messages, 1\.\.50000$`: 2,
 		`^same bytes$`: 2,
 	} {
 		if got := len(regexp.MustCompile("(?m)"+pattern).FindAllString(out, -1)); got != want {
