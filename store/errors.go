@@ -7,8 +7,8 @@ import "errors"
 var (
 	ErrNotArchive = errors.New("not an archive")
 	ErrLocked     = errors.New("in use by another process")
-	ErrNotFound   = errors.New("no such session")
-	ErrAmbiguous  = errors.New("session name is ambiguous")
+	ErrNotFound   = errors.New("no such recording")
+	ErrAmbiguous  = errors.New("the name is ambiguous")
 	ErrClosed     = errors.New("the archive or recording is closed")
 
 	// Errors of Recording.Append. The messages can be appended again later.
@@ -22,7 +22,7 @@ var (
 
 	// Errors of legal holds.
 	ErrOnHold    = errors.New("the session is on hold")
-	ErrNotOnHold = errors.New("the session is not on hold")
+	ErrNotOnHold = errors.New("the recording is not on hold")
 	ErrReason    = errors.New("want a reason of 1 to 4096 bytes")
 
 	// Errors of snapshots.

@@ -33,17 +33,11 @@ type command struct {
 
 	run func(ctx context.Context, args []string) error
 	sub []command
-
-	legacy *cobra.Command
 }
 
 const groupsAnnotation = "groups"
 
 func (e *env) build(spec command) *cobra.Command {
-	if spec.legacy != nil {
-		spec.legacy.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return e.setUp(c.Name()) }
-		return spec.legacy
-	}
 	c := &cobra.Command{
 		Use: spec.use, Short: spec.short, Long: spec.long, Example: spec.example,
 		Args: checkArgs, ValidArgsFunction: e.completeArgs,

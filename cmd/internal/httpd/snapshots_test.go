@@ -62,14 +62,14 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 		{"PUT", at, "x", 400, "want a sequence"},
 		{"PUT", at + "?seq=0", "x", 400, "want a sequence"},
 		{"PUT", at + "?seq=8", strings.Repeat("x", 1<<20+1), 413, "snapshot_max is 1048576"},
-		{"PUT", url + "/snapshots/c/T?seq=8", "x", 404, "no such session"},
-		{"PUT", url + "/snapshots/c/..%2f..%2fetc?seq=8", "x", 404, "no such session"},
+		{"PUT", url + "/snapshots/c/T?seq=8", "x", 404, "no such recording"},
+		{"PUT", url + "/snapshots/c/..%2f..%2fetc?seq=8", "x", 404, "no such recording"},
 		{"PUT", closed + "/snapshots/c/S?seq=8", "x", 403, "snapshot_max"},
 		{"GET", at + "?seq=6", "", 200, "old"},
 		{"GET", at + "?seq=2", "", 404, "no snapshot at or before 2"},
 		{"GET", at + "?seq=x", "", 400, "want a sequence"},
 		{"GET", closed + "/snapshots/c/S?seq=3", "", 200, "old"},
-		{"GET", url + "/snapshots/c/T", "", 404, "no such session"},
+		{"GET", url + "/snapshots/c/T", "", 404, "no such recording"},
 		{"DELETE", at + "?seq=3", "", 405, ""},
 	} {
 		resp, text := do(t, c.method, c.url, strings.NewReader(c.body))
