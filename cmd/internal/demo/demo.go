@@ -34,13 +34,13 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// Speed is that of the second replay.
-const Speed = 4
-
 const (
+	Speed = 4 // of the second replay
+
 	maxRate     = 100_000 // messages per second
 	ringSeconds = 2       // A busy machine has this long to request a message from the ring.
 	patience    = time.Minute
+	heartbeat   = 100 * time.Millisecond // A listener waits about this long after End of Session.
 	loopback    = "lo"
 )
 
@@ -78,13 +78,12 @@ type Report struct {
 
 type demo struct {
 	Options
-	report  Report
-	keys    *config.Config
-	ref     store.Ref
-	ring    int // messages that the publisher keeps
-	archive *store.Archive
-	view    *store.View    // of the recording
-	server  netip.AddrPort // answers from the archive
+	report Report
+	keys   *config.Config
+	ref    store.Ref
+	ring   int            // messages that the publisher keeps
+	view   *store.View    // of the recording
+	server netip.AddrPort // answers from the archive
 }
 
 // Run runs all steps. Its error names the step that failed.
@@ -119,10 +118,10 @@ func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
 }
 
 // receiver configures a receiver of the whole session.
-func (d *demo) receiver(server netip.AddrPort) receiver.Config {
+func (d *demo) receiver(server netip.AddrPort, interval time.Duration) receiver.Config {
 	return receiver.Config{
 		Servers: []receiver.Server{{Addr: server}}, Log: d.Log,
-		Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Budget: patience, Seed: d.Seed}},
+		Arbiter: arbiter.Config{From: 1, Heartbeat: interval, Gap: gap.Config{Budget: patience, Seed: d.Seed}},
 	}
 }
 
@@ -162,7 +161,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 	defer pub.Close()
 	channel, err := capture.New(capture.Config{
 		Channel: d.ref.Channel, Lines: []capture.Line{{Addr: group}}, UntilEnd: true, EndTimeout: patience,
-		Receiver: d.receiver(netip.MustParseAddrPort(pub.Ready.Retransmit)),
+		Receiver: d.receiver(netip.MustParseAddrPort(pub.Ready.Retransmit), moldcast.DefaultHeartbeat),
 	}, inbox)
 	if err != nil {
 		return err
@@ -182,17 +181,18 @@ func (d *demo) record(ctx context.Context) (err error) {
 
 // useArchive reads, serves and replays the recording.
 func (d *demo) useArchive(ctx context.Context) (err error) {
-	if d.archive, err = store.Open(d.Archive, store.Options{Log: d.Log}); err != nil {
+	archive, err := store.Open(d.Archive, store.Options{Log: d.Log})
+	if err != nil {
 		return err
 	}
-	defer d.archive.Close()
-	if d.view, err = d.archive.View(d.ref); err != nil {
+	defer archive.Close()
+	if d.view, err = archive.View(d.ref); err != nil {
 		return err
 	}
 	if err := d.read(); err != nil {
 		return fmt.Errorf("archive: %w", err)
 	}
-	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Source: retransmit.NewCatalog(d.archive, nil, d.Log), Log: d.Log})
+	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Source: retransmit.NewCatalog(archive, nil, d.Log), Log: d.Log})
 	if err != nil {
 		return err
 	}
@@ -241,9 +241,8 @@ func (o *original) checkEnd() error {
 
 // read compares the recording, and measures its size.
 func (d *demo) read() error {
-	info := d.view.Info()
-	d.report.BytesPerMessage = float64(info.BytesDisk) / float64(d.Messages)
-	d.report.RawBytesPerMessage = float64(info.BytesRaw) / float64(d.Messages)
+	info, n := d.view.Info(), float64(d.Messages)
+	d.report.BytesPerMessage, d.report.RawBytesPerMessage = float64(info.BytesDisk)/n, float64(info.BytesRaw)/n
 	for want, cursor := d.original(), d.view.Cursor(1); ; {
 		p, err := cursor.Next()
 		if errors.Is(err, io.EOF) {
@@ -314,8 +313,8 @@ func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, 
 	defer out.Close()
 	want := d.original()
 	stream := replay.Stream{Session: d.ref.Session, Sender: out, View: d.view, Range: moldcast.Range{First: 1, Next: want.last + 1}}
-	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: 100 * time.Millisecond, Linger: patience, Log: d.Log})
-	listener, err := receiver.NewListener(d.receiver(d.server), inbox, receiver.Delivery{Messages: want.compare, Timeout: patience})
+	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: heartbeat, Linger: patience, Log: d.Log})
+	listener, err := receiver.NewListener(d.receiver(d.server, heartbeat), inbox, receiver.Delivery{Messages: want.compare, Timeout: patience})
 	if err := cmp.Or(playerErr, err); err != nil {
 		return 0, err
 	}
