@@ -22,9 +22,9 @@ func TestPruneAfterAClockStep(t *testing.T) {
 	noError(t, a.Seal(t.Context(), nil))
 	noError(t, a.Close())
 	for _, c := range []struct{ flag, want string }{
-		{"--keep=90d", "use --before DATE"},
-		{"--before=2001-05-01", "0 segments removed"},
-		{"--before=2001-05-01T12:00:01Z", "1 segment removed"},
+		{"--keep=90d", "use --before"},
+		{"--before=2001-05-01", "0 segments deleted"},
+		{"--before=2001-05-01T12:00:01Z", "1 segment deleted"},
 	} {
 		if _, stderr := mustExit(t, 0, dir, "prune", c.flag); !strings.Contains(stderr, c.want) {
 			t.Errorf("prune %s: want %q in:\n%s", c.flag, c.want, stderr)

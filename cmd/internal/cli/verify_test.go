@@ -15,9 +15,9 @@ func TestVerifyVerdict(t *testing.T) {
 	for want, packets := range map[string][]dgram{
 		"complete: 20 messages, 1..20":                                                          {data(1, 10), data(11, 10), end},
 		"complete: 20 messages, 1..20; no End of Session":                                       {data(1, 10), data(11, 10)},
-		"complete: 15 messages, 6..20; never recorded: 1..5":                                    {data(6, 5), data(11, 10), end},
+		"complete: 15 messages, 6..20; joined late, never recorded: 1..5":                                    {data(6, 5), data(11, 10), end},
 		"incomplete: 15 messages, 1..15; 5 missing: 16..20 (not_captured)":                      {data(1, 10), data(11, 5), end},
-		"incomplete: 12 messages, 6..20; 3 missing: 8..10 (not_captured); never recorded: 1..5": {data(6, 2), data(11, 10), end},
+		"incomplete: 12 messages, 6..20; 3 missing: 8..10 (not_captured); joined late, never recorded: 1..5": {data(6, 2), data(11, 10), end},
 	} {
 		archive, code := archiveDir(t), 0
 		importJSON(t, archive, 0, captureFile(t, "x.pcap", packets...))
