@@ -69,7 +69,7 @@ func runningConductor(t testing.TB, c Config) *conductor {
 
 func TestSendingDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
-		t.Log("the race detector allocates: counted without it")
+		t.Log("the race detector allocates, so this test runs only without it")
 		return
 	}
 	for _, c := range []Config{

@@ -65,7 +65,7 @@ func TestSettledWaitsForTheEffectOfCommands(t *testing.T) {
 		if _, err := result(); err != nil && err != ErrInterrupted {
 			t.Error(err)
 		}
-		settle() // over: at once
+		settle() // The replay has ended, so this returns at once.
 		cancel()
 	})
 }
@@ -80,7 +80,7 @@ func TestSettledEndsWithItsContext(t *testing.T) {
 		defer cancel()
 		p.Pause()
 		if p.Settled(ctx) == nil {
-			t.Error("settled, and nothing runs")
+			t.Error("Settled succeeded although the player is not running")
 		}
 	})
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// The tests named TestFault… each rule out a fault that other replay tools have had.
+// The tests in this file rule out faults that other replay tools have had.
 
 // A recorded pause of 3 s delays all later packets by exactly 3 s.
-func TestFaultPauseShortensTheRest(t *testing.T) {
+func TestRecordedPauseDelaysAllLaterPackets(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := new(tape)
 		at, seq := int64(0), moldcast.Seq(1)
@@ -61,7 +61,7 @@ func TestFaultPauseShortensTheRest(t *testing.T) {
 }
 
 // After two hours, packets are still 100 µs apart, as they were recorded.
-func TestFaultFullSpeedAfterHours(t *testing.T) {
+func TestSpacingIsKeptAfterHours(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
 		for i := range int64(721) {
@@ -87,7 +87,7 @@ func TestFaultFullSpeedAfterHours(t *testing.T) {
 
 // After a stall of 20 ms, the replay catches up at twice the recorded pace.
 // Without a limit, it sends all late packets at once.
-func TestFaultCatchingUpIsABurst(t *testing.T) {
+func TestCatchingUpIsRateLimited(t *testing.T) {
 	for _, by := range []float64{2, pace.MaxCatchUp} {
 		bubble(t, func(t *testing.T) {
 			var at []int64
@@ -114,7 +114,7 @@ func TestFaultCatchingUpIsABurst(t *testing.T) {
 }
 
 // A slow source makes packets late and is counted. It does not stop the clock.
-func TestFaultSlowReaderShiftsTheSchedule(t *testing.T) {
+func TestSlowSourceDoesNotShiftTheSchedule(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
 		for i := range int64(40) {
@@ -132,16 +132,16 @@ func TestFaultSlowReaderShiftsTheSchedule(t *testing.T) {
 			t.Errorf("the last was sent at %v, want 10 s", time.Duration(got[len(got)-1]))
 		}
 		if rep.Starved == 0 || rep.PacingError.Max == 0 {
-			t.Errorf("report %+v: nothing of a slow reader", rep)
+			t.Errorf("the report does not show the slow source: %+v", rep)
 		}
 	})
 }
 
 // One of 64 channels is busy. Each packet is sent at its time, in order of time.
-func TestManySparseChannelsAndABusyOne(t *testing.T) {
+func TestSparseChannelsAndABusyOneStayOnTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const channels, day = 64, 86_400 * s1
-		order := newWire(t) // all of them
+		order := newWire(t) // receives the packets of all channels
 		var c Config
 		want := map[string]int64{} // when each packet is due
 		for ch := range int64(channels) {

@@ -44,7 +44,7 @@ func onWire(w *wire) (out []string) {
 
 // A recorded heartbeat is sent at its time, once for all lines, with the next
 // sequence. Heartbeats before the first packet and after the last are skipped.
-func TestRecordedHeartbeats(t *testing.T) {
+func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
 	marks := [][3]int64{
 		{-500 * ms, 0, 1},                  // before the first
 		{900 * ms, 0, 2}, {901 * ms, 1, 2}, // both lines
@@ -76,7 +76,7 @@ func TestRecordedHeartbeats(t *testing.T) {
 }
 
 // During a pause, generated heartbeats continue and recorded ones are postponed.
-func TestRecordedHeartbeatsInAPause(t *testing.T) {
+func TestPausePostponesRecordedHeartbeats(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{withMarks(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2})}})
@@ -100,7 +100,7 @@ func (s slowSender) Now() moldcast.Instant {
 }
 
 // A session opens with a heartbeat even if its first packet is ready at once.
-func TestOpeningHeartbeat(t *testing.T) {
+func TestSessionOpensWithAHeartbeat(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, err := New(Config{Streams: []Stream{train(0).stream(w)}, Waiter: slowSender{virtual{time.Now()}}})

@@ -8,18 +8,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// leg is a part of a replay with one speed. At the time real, the recorded time is place.
+// leg is a part of a replay with one speed. It begins at the real time "real" and the
+// recorded time "place".
 type leg struct {
 	real, place int64 // ns from the first packet
 	speed       float64
 }
 
-// when returns the real time at which the recorded time place is reached, from leg k on.
+// when returns the real time at which the leg reaches the recorded time place.
 func (l leg) when(place int64) int64 { return l.real + int64(float64(place-l.place)/l.speed) }
 
 // Two sessions of two hours are played three times, with pauses, seeks and changes
 // of speed. Each packet is sent within 2 ns of its exact time.
-func TestHoursWithControlAndLoops(t *testing.T) {
+func TestTimesStayExactOverHoursOfControlAndLoops(t *testing.T) {
 	const hours, loops = 7200 * s1, 3
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)

@@ -33,7 +33,7 @@ func every(n int, d int64) *tape {
 
 // Two lines are impaired independently. The outcomes match the sent packets at any
 // speed, and also if some sends fail.
-func TestImpaired(t *testing.T) {
+func TestLinesAreImpairedIndependentlyAndRepeatably(t *testing.T) {
 	impairment := impair.Config{Loss: 0.1, BurstLoss: 0.005, BurstLen: 4, Duplicate: 0.1, Reorder: 0.1, Depth: 4, Seed: 5}
 	run := func(t *testing.T, p pace.Config) (a, b *wire, notes []Outcome, rep Report) {
 		bubble(t, func(t *testing.T) {
@@ -87,7 +87,7 @@ func TestImpaired(t *testing.T) {
 			}
 		}
 		if fmt.Sprint(copies) != fmt.Sprint(want) {
-			t.Errorf("line %s: what came is not what is noted", name)
+			t.Errorf("line %s: the sent packets differ from the reported outcomes", name)
 		}
 		if late < 50 || slices.IsSorted(w.firsts()) {
 			t.Errorf("line %s: %d out of order", name, late)
@@ -152,7 +152,7 @@ func TestJitterLeavesOthersAlone(t *testing.T) {
 }
 
 // An interrupted replay still sends the packets that it held back, since they count as sent.
-func TestImpairedCutShort(t *testing.T) {
+func TestInterruptedReplaySendsHeldPackets(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		s := NewImpaired([]Link{line(t, "A", w, impair.Config{Reorder: 1, Depth: 50, Jitter: 5 * time.Second})}, nil)
@@ -170,8 +170,8 @@ func TestImpairedCutShort(t *testing.T) {
 }
 
 // A packet is impaired once, however often its send fails. It counts when all lines have sent it.
-func TestImpairedRetries(t *testing.T) {
-	for broken := range 12 { // calls that fail, at each place in turn
+func TestRetriedPacketIsImpairedOnce(t *testing.T) {
+	for broken := range 12 { // Each send call fails in turn.
 		a, b := newWire(t), newWire(t)
 		calls := 0
 		fail := func(int) (int, error) {
@@ -211,7 +211,7 @@ func TestImpairedRetries(t *testing.T) {
 
 func TestImpairedDoesNotAllocate(t *testing.T) {
 	if testenv.Race {
-		t.Log("the race detector allocates: counted without it")
+		t.Log("the race detector allocates, so this test runs only without it")
 		return
 	}
 	impairment := impair.Config{Loss: 0.1, Duplicate: 0.1, Reorder: 0.2, Jitter: time.Millisecond}

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-func TestOriginalPacketsAtOriginalTimes(t *testing.T) {
+func TestOriginalPacketsAreSentAtOriginalTimes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := new(tape).add(7, 3, 0, 20).add(10, 1, 250*us, 0).add(11, 40, 251*us, 30).add(51, 1, 3*s1, 60000)
 		w := newWire(t)
@@ -32,7 +32,7 @@ func TestOriginalPacketsAtOriginalTimes(t *testing.T) {
 }
 
 // Each send takes 50 µs, for two hours. The lateness must not accumulate.
-func TestFaultDriftOverHours(t *testing.T) {
+func TestLatenessDoesNotAccumulateOverHours(t *testing.T) {
 	for _, speed := range []float64{1, 3} {
 		bubble(t, func(t *testing.T) {
 			tp := new(tape)
@@ -70,7 +70,7 @@ func TestFaultDriftOverHours(t *testing.T) {
 	}
 }
 
-func TestFaultSpeedSlowsDown(t *testing.T) {
+func TestSpeedAndRateScaleTheSchedule(t *testing.T) {
 	at := []int64{0, 100 * us, 1 * s1, 10 * s1}
 	for _, tt := range []struct {
 		pace pace.Config
@@ -95,7 +95,7 @@ func TestFaultSpeedSlowsDown(t *testing.T) {
 }
 
 // Gaps below a millisecond are kept.
-func TestFaultShortGapsSkipped(t *testing.T) {
+func TestShortGapsAreKept(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
 		for i := range int64(500) {
@@ -130,7 +130,7 @@ func TestClockStartsWhenReadAheadEnds(t *testing.T) {
 	})
 }
 
-func TestFaultClockBeforeReadAheadIsFull(t *testing.T) {
+func TestClockStartsWhenReadAheadIsFull(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		// Two packets fill a chunk.
 		const n, full = 60, 2 * chunks
@@ -150,7 +150,7 @@ func TestFaultClockBeforeReadAheadIsFull(t *testing.T) {
 	})
 }
 
-func TestFaultEqualStampsLoseTheirOrder(t *testing.T) {
+func TestEqualStampsKeepTheirOrder(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := new(tape)
 		var want []moldcast.Seq
@@ -161,12 +161,12 @@ func TestFaultEqualStampsLoseTheirOrder(t *testing.T) {
 		w := newWire(t)
 		play(t, Config{Streams: []Stream{tp.stream(w)}})
 		equal(t, "order", w.firsts(), want)
-		equal(t, "batches", w.sizes[:7], []int{1, 64, 36, 64, 36, 64, 36}) // a heartbeat opens
+		equal(t, "batches", w.sizes[:7], []int{1, 64, 36, 64, 36, 64, 36}) // The first batch is the opening heartbeat.
 	})
 }
 
 // Three sessions share one clock, although they begin and end at different times.
-func TestFaultSeveralSessionsNotOnOneClock(t *testing.T) {
+func TestSessionsShareOneClock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		wires := []*wire{newWire(t), newWire(t), newWire(t)}
 		tapes := []*tape{train(1*s1, 2*s1, 9*s1), train(0, 2*s1, 3*s1), train(5*s1, 5*s1+1)}
@@ -252,7 +252,7 @@ func TestHoleSkipKeepsTime(t *testing.T) {
 	})
 }
 
-func TestHoleAtTheStart(t *testing.T) {
+func TestHoleAtTheStartIsCounted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		s := holed().stream(w)
@@ -295,7 +295,7 @@ func (m mute) Next() (moldcast.Piece, error) {
 	}
 }
 
-func TestHoleStop(t *testing.T) {
+func TestHoleStopEndsTheReplay(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := holed()
 		tp.why = moldcast.Damaged
@@ -313,14 +313,14 @@ func TestHoleStop(t *testing.T) {
 	})
 }
 
-func TestHoleWait(t *testing.T) {
+func TestHoleWaitContinuesWhenTheHoleIsFilled(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := holed()
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{tp.stream(w)}, OnHole: Wait})
 		after(30 * time.Second)
 		if !p.Status().Waiting {
-			t.Error("does not say that it waits")
+			t.Error("the status does not show that the replay is waiting")
 		}
 		equal(t, "before the fill", w.firsts(), []moldcast.Seq{1})
 		tp.add(3, 1, 4*s1, 9) // half of it
@@ -350,13 +350,13 @@ func TestHoleWait(t *testing.T) {
 		}
 		for _, h := range w.of(moldcast.Heartbeat) {
 			if h.at > 10*time.Second && h.at < 29*time.Second && h.pkt.First != 3 {
-				t.Errorf("heartbeat carries %d while 3 is waited for", h.pkt.First)
+				t.Errorf("a heartbeat carries %d while the replay waits for 3", h.pkt.First)
 			}
 		}
 	})
 }
 
-func TestHoleWaitInterrupted(t *testing.T) {
+func TestHoleWaitCanBeInterrupted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		_, result, cancel := start(t, Config{Streams: []Stream{holed().stream(w)}, OnHole: Wait})
@@ -369,7 +369,7 @@ func TestHoleWaitInterrupted(t *testing.T) {
 	})
 }
 
-func TestSourceFails(t *testing.T) {
+func TestFailingSourceStopsWithoutEndOfSession(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := train(0, s1)
 		tp.fail = errBroken
@@ -384,7 +384,7 @@ func TestSourceFails(t *testing.T) {
 	})
 }
 
-func TestHeartbeatsAndEnd(t *testing.T) {
+func TestHeartbeatsFillSilenceAndTheEndIsRepeated(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		s := train(0, 3500*ms, 3600*ms).stream(w)
@@ -412,7 +412,7 @@ func TestHeartbeatsAndEnd(t *testing.T) {
 	})
 }
 
-func TestStartAt(t *testing.T) {
+func TestStartAtDelaysTheFirstPacket(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		at := moldcast.StampOf(time.Now().Add(90*time.Second + 5))
@@ -427,7 +427,7 @@ func TestStartAt(t *testing.T) {
 	})
 }
 
-func TestInterrupted(t *testing.T) {
+func TestInterruptionIsAnErrorExceptWhileLingering(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		tp := train(0, s1, 2*s1, 100*s1)
@@ -442,7 +442,7 @@ func TestInterrupted(t *testing.T) {
 			t.Errorf("stopped after %v", time.Since(w.since))
 		}
 	})
-	// An interruption of the linger is no error.
+	// An interruption while lingering is not an error.
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		_, result, cancel := start(t, Config{Streams: []Stream{train(0).stream(w)}, Linger: time.Hour})
@@ -454,7 +454,7 @@ func TestInterrupted(t *testing.T) {
 	})
 }
 
-func TestRunOnce(t *testing.T) {
+func TestSecondRunIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p, result, _ := start(t, Config{Streams: []Stream{train(0).stream(newWire(t))}})
 		if _, err := result(); err != nil {
@@ -466,7 +466,7 @@ func TestRunOnce(t *testing.T) {
 	})
 }
 
-func TestFaultResumeJumpsOverThePause(t *testing.T) {
+func TestResumeContinuesWhereThePauseBegan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, 1*s1, 2*s1, 3*s1, 4*s1).stream(w)}})
@@ -491,7 +491,7 @@ func TestFaultResumeJumpsOverThePause(t *testing.T) {
 	})
 }
 
-func TestPauseBeforeTheStart(t *testing.T) {
+func TestPauseBeforeTheStartKeepsTheStartTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, s1).stream(w)}, StartAt: moldcast.StampOf(time.Now().Add(10 * time.Second))})
@@ -508,7 +508,7 @@ func TestPauseBeforeTheStart(t *testing.T) {
 	})
 }
 
-func TestScale(t *testing.T) {
+func TestScaleChangesTheSpeedOfARunningReplay(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, 10*s1, 30*s1).stream(w)}})
@@ -528,7 +528,7 @@ func TestScale(t *testing.T) {
 	})
 }
 
-func TestStep(t *testing.T) {
+func TestStepSendsPacketsDuringAPause(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, 0, 10*s1, 20*s1, 21*s1).stream(w)}})
@@ -563,7 +563,7 @@ func TestStepsEndWithTheLoop(t *testing.T) {
 	})
 }
 
-func TestSeek(t *testing.T) {
+func TestSeekMovesForwardsAndBackwards(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
 		for i := range int64(100) {
@@ -577,17 +577,17 @@ func TestSeek(t *testing.T) {
 		sp, _ := p.Space(sessionA)
 		if p.Published(0) != 15 || sp.Clip(moldcast.Range{First: 2, Next: 9}) != (moldcast.Range{First: 2, Next: 4}) ||
 			!sp.Clip(moldcast.Range{First: 4, Next: 9}).Empty() || sp.Clip(moldcast.Range{First: 14, Next: 99}) != (moldcast.Range{First: 14, Next: 15}) {
-			t.Errorf("published %d, but what the seek passed over must not be", p.Published(0))
+			t.Errorf("published %d, but skipped messages must not count as published", p.Published(0))
 		}
 		p.SeekBy(-9 * time.Second) // to 4.5 s
 		after(3 * time.Second)
 		if got := sp.Clip(moldcast.Range{First: 2, Next: 9}); got != (moldcast.Range{First: 2, Next: 4}) {
-			t.Errorf("answers %v", got)
+			t.Errorf("the replay serves %v", got)
 		}
 		if got := sp.Clip(moldcast.Range{First: 6, Next: 99}); got != (moldcast.Range{First: 6, Next: 9}) {
-			t.Errorf("answers %v of what was published after going back", got)
+			t.Errorf("after a seek backwards, the replay serves %v of the published messages", got)
 		}
-		p.SeekTo(moldcast.Stamp(day0 - s1)) // before the first: to the first
+		p.SeekTo(moldcast.Stamp(day0 - s1)) // A seek before the first packet goes to the first packet.
 		after(500 * time.Millisecond)
 		p.SeekTo(moldcast.Stamp(day0 + 98*s1))
 		rep, err := result()
@@ -603,7 +603,7 @@ func TestSeek(t *testing.T) {
 }
 
 // A seek beyond the range sends the End of Session of the range.
-func TestSeekBeyondTheRange(t *testing.T) {
+func TestSeekBeyondTheRangeEndsTheSession(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		s := train(0, 10*s1, 20*s1, 30*s1).stream(w)
@@ -621,7 +621,7 @@ func TestSeekBeyondTheRange(t *testing.T) {
 	})
 }
 
-func TestSeekInAPause(t *testing.T) {
+func TestSeekKeepsTheReplayPaused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, 10*s1, 20*s1, 30*s1).stream(w)}})
@@ -638,7 +638,7 @@ func TestSeekInAPause(t *testing.T) {
 	})
 }
 
-func TestQuit(t *testing.T) {
+func TestQuitInterruptsTheReplay(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		p, result, _ := start(t, Config{Streams: []Stream{train(0, s1, 100*s1).stream(w)}})
@@ -659,12 +659,12 @@ func TestLoopsAreSessionsOfTheirOwn(t *testing.T) {
 		after(5 * time.Second) // in the third loop
 		for _, n := range []string{"LOOP03", "LOOP02"} {
 			if sp, ok := p.Space(name(n)); !ok || sp.Published() < 2 {
-				t.Errorf("%s is not answered for", n)
+				t.Errorf("%s is not served", n)
 			}
 		}
 		for _, n := range []string{"LOOP", "LOOP01", "LOOP04"} {
 			if _, ok := p.Space(name(n)); ok {
-				t.Errorf("%s is answered for", n)
+				t.Errorf("%s is served", n)
 			}
 		}
 		rep, err := result()
@@ -682,7 +682,7 @@ func TestLoopsAreSessionsOfTheirOwn(t *testing.T) {
 	})
 }
 
-func TestLoopSession(t *testing.T) {
+func TestLoopSessionAppendsTheLoopNumber(t *testing.T) {
 	for _, tt := range []struct {
 		base        string
 		loop, loops int
@@ -700,7 +700,7 @@ func TestLoopSession(t *testing.T) {
 }
 
 // Refused packets are retried in order. They count as published only afterwards.
-func TestSendTrouble(t *testing.T) {
+func TestRefusedPacketsAreRetriedInOrder(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := train(0, 0, 0, 0, 0, s1)
 		w := newWire(t)
@@ -716,7 +716,7 @@ func TestSendTrouble(t *testing.T) {
 		p, result, _ := start(t, Config{Streams: []Stream{tp.stream(w)}})
 		after(2 * time.Millisecond)
 		if p.Published(0) != 3 {
-			t.Errorf("published %d while the sender takes nothing, want 3", p.Published(0))
+			t.Errorf("published %d while the sender accepts nothing, want 3", p.Published(0))
 		}
 		rep, err := result()
 		if err != nil {
@@ -729,7 +729,7 @@ func TestSendTrouble(t *testing.T) {
 	})
 }
 
-func TestSendTroubleIsBounded(t *testing.T) {
+func TestSendRetriesAreBounded(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		w.fails = func(call int) (int, error) {
@@ -752,7 +752,7 @@ func TestSendTroubleIsBounded(t *testing.T) {
 	})
 }
 
-func TestSendTroubleIsInterruptible(t *testing.T) {
+func TestSendRetriesCanBeInterrupted(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		w.fails = func(call int) (int, error) {
@@ -775,7 +775,7 @@ func TestSendTroubleIsInterruptible(t *testing.T) {
 }
 
 // Each packet is compared with its own due time, also if a batch is sent in two parts.
-func TestLatenessOfABatchInParts(t *testing.T) {
+func TestLatenessIsMeasuredPerPacket(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		w.fails = func(call int) (int, error) {
@@ -801,7 +801,7 @@ func TestLatenessOfABatchInParts(t *testing.T) {
 	})
 }
 
-func TestPublished(t *testing.T) {
+func TestOnlyPublishedMessagesAreServed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
 		s := new(tape).add(1, 10, 0, 4).add(11, 10, s1, 4).add(21, 10, 2*s1, 4).stream(w)
@@ -824,7 +824,7 @@ func TestPublished(t *testing.T) {
 			}
 		}
 		if _, ok := p.Space(name("OTHER")); ok {
-			t.Error("answers for another session")
+			t.Error("the replay serves an unknown session")
 		}
 		if _, err := result(); err != nil || p.Published(0) != 31 {
 			t.Errorf("%v, published %d", err, p.Published(0))
@@ -832,7 +832,7 @@ func TestPublished(t *testing.T) {
 	})
 }
 
-func TestRepack(t *testing.T) {
+func TestRepackFillsPacketsAndSendsNothingEarly(t *testing.T) {
 	tp := new(tape)
 	seq := moldcast.Seq(1)
 	for i := range int64(300) { // 100 µs apart, with a second between the hundreds
@@ -900,7 +900,7 @@ func TestOriginalNeverExceedsADatagram(t *testing.T) {
 	})
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRefused(t *testing.T) {
 	w := newWire(t)
 	ok := func() Config { return Config{Streams: []Stream{train(0).stream(w)}} }
 	for i, spoil := range []func(*Config){

@@ -10,7 +10,7 @@ import (
 )
 
 // The busiest window is compared with a search of all windows.
-func TestWindowProperties(t *testing.T) {
+func TestBusiestWindowAgreesWithAFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		step := moldcast.Instant(rapid.IntRange(1, 50).Draw(t, "step"))
 		w := window{step: step}
@@ -38,7 +38,7 @@ func TestWindowProperties(t *testing.T) {
 }
 
 // The timeline stays bounded and counts every packet, however long the replay is.
-func TestTimelineProperties(t *testing.T) {
+func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l timeline
 		due := moldcast.Instant(rapid.Int64Range(1, s1).Draw(t, "first"))
@@ -71,7 +71,7 @@ func TestTimelineProperties(t *testing.T) {
 	})
 }
 
-func TestDrift(t *testing.T) {
+func TestReportMeasuresDrift(t *testing.T) {
 	r := newRecorder(true)
 	for i := range moldcast.Instant(10_000) { // 100 s, 100 ppm slow
 		due := moldcast.Instant(s1) + i*moldcast.Instant(10*ms)
@@ -79,7 +79,7 @@ func TestDrift(t *testing.T) {
 	}
 	var rep Report
 	r.fill(&rep)
-	if rep.Drift < 0.0085 || rep.Drift > 0.0095 { // of the middle of the tenths
+	if rep.Drift < 0.0085 || rep.Drift > 0.0095 { // The drift is measured between the middles of the first and the last tenth.
 		t.Errorf("drift %v s, want 9 ms", rep.Drift)
 	}
 	if n := testing.AllocsPerRun(100, func() { r.add(moldcast.Instant(200*s1), moldcast.Instant(300*s1)) }); n != 0 {

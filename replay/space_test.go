@@ -35,7 +35,7 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 			}
 			for k := r.First; k < r.Next; k++ {
 				if !sent[k] {
-					t.Fatalf("answers for %d, which was not sent", k)
+					t.Fatalf("message %d is served, but was not sent", k)
 				}
 			}
 			if r.Len() < 20 && !r.Empty() && sent[r.Next] {
@@ -58,7 +58,7 @@ func TestSpaceSkippedIsBounded(t *testing.T) {
 	}
 	for k := moldcast.Seq(1); k < q; k++ {
 		if r := s.Clip(moldcast.Range{First: k, Next: k + 1}); !r.Empty() && (k-1)%10 != 0 {
-			t.Fatalf("answers for %d, which was not sent", k)
+			t.Fatalf("message %d is served, but was not sent", k)
 		}
 	}
 	// A seek backwards splits ranges, and the list must stay bounded.

@@ -37,7 +37,7 @@ func TestSystemWaiterWakes(t *testing.T) {
 			wake <- struct{}{}
 			at := w.Now() + moldcast.Instant(d)
 			if w.Until(at, wake); w.Now() >= at {
-				t.Errorf("spin %d: slept through", spin)
+				t.Errorf("spin %d: the waiter did not wake up", spin)
 			}
 			done := make(chan struct{})
 			go func() { w.Until(at, wake); close(done) }()
@@ -48,7 +48,7 @@ func TestSystemWaiterWakes(t *testing.T) {
 }
 
 // A late sleep raises the lead by at most half. Punctual sleeps lower it slowly.
-func TestLead(t *testing.T) {
+func TestLeadRisesQuicklyAndFallsSlowly(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	first := w.lead
 	w.learn(first)
@@ -77,7 +77,7 @@ func TestLead(t *testing.T) {
 		w.learn(-time.Second) // a signal cut the sleep short
 	}
 	if w.lead != minLead {
-		t.Errorf("lead %v, want the least", w.lead)
+		t.Errorf("lead %v, want the minimum", w.lead)
 	}
 }
 
@@ -89,18 +89,18 @@ func TestLeadDoesNotStick(t *testing.T) {
 		if i > 10_000 {
 			t.Fatalf("lead %v", w.lead)
 		}
-		w.rest = 0 // as on a machine that is quiet
+		w.rest = 0 // A quiet machine causes no rest.
 		w.Until(w.Now()+moldcast.Instant(5*time.Microsecond), nil)
 	}
 }
 
-// A thread that was preempted in a spin only sleeps for a while.
-func TestRest(t *testing.T) {
+// After it is preempted while spinning, the waiter sleeps instead of spinning for a while.
+func TestPreemptedWaiterStopsSpinningForAWhile(t *testing.T) {
 	w := NewWaiter(SpinAuto)
 	w.origin = time.Now().Add(-time.Hour)
 	stopped := 0
 	for deadline := time.Now().Add(20 * time.Second); w.rest == 0 && time.Now().Before(deadline); stopped++ {
-		w.single = true // Gosched: lets the other goroutine have the core
+		w.single = true // This makes the waiter yield the core to the other goroutine.
 		done := make(chan struct{})
 		go func() {
 			for end := time.Now().Add(time.Millisecond); time.Now().Before(end); {
@@ -113,13 +113,13 @@ func TestRest(t *testing.T) {
 		runtime.GOMAXPROCS(old)
 	}
 	if w.rest == 0 {
-		t.Fatal("it never noticed that it was not running")
+		t.Fatal("the waiter never noticed that it was preempted")
 	}
 	w.rest = w.Now() + moldcast.Instant(time.Hour)
 	w.lead = maxLead
 	before := w.lead
 	at := w.Now() + moldcast.Instant(100*time.Microsecond)
 	if w.Until(at, nil); w.Now() < at || w.lead == before-before/1024 {
-		t.Error("it spun while it was to rest")
+		t.Error("the waiter spun during its rest")
 	}
 }

@@ -25,7 +25,7 @@ const (
 
 // tape is a recording. Several sources can read it at once.
 type tape struct {
-	mu     sync.Mutex       // holes are filled while it is read
+	mu     sync.Mutex       // Holes are filled while sources read.
 	pieces []moldcast.Piece // by sequence
 	first  moldcast.Seq
 	head   moldcast.Seq
@@ -152,9 +152,9 @@ type wire struct {
 	since time.Time
 	mu    sync.Mutex // guards out
 	out   []sent
-	sizes []int // of batches
+	sizes []int // the size of each batch
 	takes time.Duration
-	fails func(n int) (int, error) // of the n-th call
+	fails func(n int) (int, error) // gives the result of the n-th call
 	calls int
 }
 
@@ -241,7 +241,7 @@ func name(s string) moldcast.Session {
 	return n
 }
 
-// stream is a Stream of t into w.
+// stream returns a Stream that sends t to w.
 func (t *tape) stream(w Sender) Stream {
 	return Stream{Session: sessionA, Sender: w, Range: t.Range(), open: t.open, seqAt: t.seqAt}
 }

@@ -41,7 +41,7 @@ func serialize(t testing.TB, ls ...gopacket.SerializableLayer) []byte {
 	return bytes.Clone(b.Bytes())
 }
 
-// ipUDP is an IP packet with one UDP datagram to dst.
+// ipUDP returns an IP packet with one UDP datagram to dst.
 func ipUDP(t testing.TB, dst netip.AddrPort, payload []byte) []byte {
 	t.Helper()
 	udp := &layers.UDP{SrcPort: 4000, DstPort: layers.UDPPort(dst.Port())}
@@ -55,7 +55,7 @@ func ipUDP(t testing.TB, dst netip.AddrPort, payload []byte) []byte {
 	return serialize(t, ip, udp, gopacket.Payload(payload))
 }
 
-// udpFor is only the UDP header and payload.
+// udpFor returns only the UDP header and payload.
 func udpFor(t testing.TB, dst netip.AddrPort, payload []byte) []byte {
 	b := ipUDP(t, dst, payload)
 	if dst.Addr().Is4() {
@@ -116,7 +116,7 @@ func pcapOf(order binary.AppendByteOrder, magic uint32, link uint32, rs ...recor
 
 func pcapEth(rs ...record) []byte { return pcapOf(binary.LittleEndian, magicNano, linkEthernet, rs...) }
 
-// block is a pcapng block in either byte order.
+// block returns a pcapng block in either byte order.
 func block(order binary.AppendByteOrder, typ uint32, body []byte) []byte {
 	for len(body)%4 != 0 {
 		body = append(body, 0)
@@ -163,7 +163,7 @@ func enhanced(order binary.AppendByteOrder, id uint32, units uint64, data []byte
 
 func cat(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 
-// mold is a packet of messages.
+// mold returns a MoldUDP64 packet with the given messages.
 func mold(session string, first uint64, msgs ...string) []byte {
 	s, err := moldcast.ParseSession(session)
 	if err != nil {

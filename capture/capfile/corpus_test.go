@@ -31,7 +31,7 @@ func corpusFile(t testing.TB, name string) []byte {
 }
 
 // The sessions, sequences and counts are what tshark shows.
-func TestCorpusSingles(t *testing.T) {
+func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 	nasdaq, ise, ntp := "Nasdaq.Equities.TotalView.Itch.v5.0/", "Ise.OrderComboFeed.v1.1/", "Ntp.Itch.v1.05/"
 	want := map[string]string{
 		nasdaq + "OrderDeleteMessage.pcap":                 "000010059B 14757722+1",
@@ -84,7 +84,7 @@ func TestCorpusSingles(t *testing.T) {
 	}
 }
 
-func TestCorpusOthers(t *testing.T) {
+func TestCorpusOtherProtocolsAreRecognized(t *testing.T) {
 	for name, why := range map[string]string{
 		"old-moldudp-32bit.pcap": "little-endian",
 		"memx-memoir.pcap":       "session 02125553453164e486c8 is binary",
@@ -123,7 +123,7 @@ func TestCorpusWithoutRightChecksumsHasNoFaults(t *testing.T) {
 	}
 }
 
-func TestCorpusNasdaq(t *testing.T) {
+func TestCorpusNasdaqIsReadCompletely(t *testing.T) {
 	all, err := readAll(t, bytes.NewReader(corpusFile(t, "nasdaq-totalview-2016/nasdaq.pcap")))
 	if err != nil || len(all) != 2047 {
 		t.Fatal(len(all), err)
@@ -169,13 +169,13 @@ func TestCorpusKeepsEveryFrameBeforeDamage(t *testing.T) {
 		if err != nil && !errors.As(err, &fe) {
 			t.Fatal(err)
 		}
-		// The frames that end before the damage.
+		// Count the frames that end before the damage.
 		n := 0
 		for n < len(all)-1 && all[n+1].Pos <= int64(at) {
 			n++
 		}
 		if len(got) < n {
-			t.Fatalf("damage at byte %d: %d frames, want %d at least; %v", at, len(got), n, err)
+			t.Fatalf("damage at byte %d: %d frames, want at least %d; %v", at, len(got), n, err)
 		}
 		for i := range n {
 			if got[i].Pos != all[i].Pos || got[i].Fault != Whole || !bytes.Equal(got[i].Payload, all[i].Payload) {

@@ -12,7 +12,7 @@ import (
 )
 
 // No change to the headers of a frame makes the decoder panic.
-func TestDamagedHeaders(t *testing.T) {
+func TestDamagedHeadersCauseNoPanic(t *testing.T) {
 	var rs []record
 	add := func(b []byte) { rs = append(rs, record{stamp: noon + moldcast.Stamp(len(rs)), data: b}) }
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -39,7 +39,7 @@ func TestDamagedHeaders(t *testing.T) {
 				if k < 8 {
 					b[at] = f[at] ^ 1<<k
 				}
-				if k > 20 && len(b) > ip+20 { // a length below, at or above what is right
+				if k > 20 && len(b) > ip+20 { // The length is below, at or above the correct one.
 					b[at] = f[at] + byte(k-30)
 				}
 				add(b)
@@ -80,7 +80,7 @@ func sumSlow(b []byte, acc uint64) uint64 {
 	return acc
 }
 
-func TestSum(t *testing.T) {
+func TestChecksumAgreesWithRFC1071(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, fill := range []byte{0, 0xff, 1} {
 		b := bytes.Repeat([]byte{fill}, 65535)

@@ -21,7 +21,7 @@ func appendFrame(b []byte, dst netip.AddrPort, payload []byte) []byte {
 	return e.append(b, dst, len(payload), [][]byte{payload})
 }
 
-func TestLayersThatGopacketMisreads(t *testing.T) {
+func TestLayersThatGopacketMisreadsAreDecoded(t *testing.T) {
 	be := binary.BigEndian
 	m := mold("S", 1, "one")
 	v4, v6 := ipUDP(t, groupA, m), ipUDP(t, group6, m)
@@ -103,8 +103,9 @@ func TestLayersThatGopacketMisreads(t *testing.T) {
 	}
 }
 
-// A record may claim a shorter original, and the header any snap length.
-func TestPcapLengthsThatGopacketRefuses(t *testing.T) {
+// A record may state an original length below its captured length. The header may state
+// any snap length.
+func TestPcapLengthsThatGopacketRefusesAreAccepted(t *testing.T) {
 	f := pcapEth(record{stamp: noon, data: ethernet(t, ipUDP(t, groupA, mold("S", 1, "one")))})
 	copy(f[24+12:], []byte{1, 0, 0, 0})
 	for _, snap := range [][]byte{{0, 0, 0, 0}, {20, 0, 0, 0}, {0xff, 0xff, 0xff, 0xff}} {
@@ -116,7 +117,7 @@ func TestPcapLengthsThatGopacketRefuses(t *testing.T) {
 }
 
 // A short frame is padded, and read back by its UDP length.
-func TestWriterPads(t *testing.T) {
+func TestWriterPadsShortFrames(t *testing.T) {
 	for n := range 20 {
 		payload := bytes.Repeat([]byte{'x'}, n)
 		if f := appendFrame(nil, groupA, payload); len(f) != max(60, 42+n) || !bytes.Equal(f[42:42+n], payload) || bytes.Trim(f[42+n:], "\x00") != nil {
@@ -132,7 +133,7 @@ func TestWriterPads(t *testing.T) {
 }
 
 // An IPv4-mapped address is written as IPv4, with the size limit of IPv4.
-func TestWriterMappedAddress(t *testing.T) {
+func TestWriterTreatsMappedAddressesAsIPv4(t *testing.T) {
 	mapped := netip.AddrPortFrom(netip.AddrFrom16(groupA.Addr().As16()), groupA.Port())
 	for _, f := range []Format{Pcap, Pcapng} {
 		got, err := readAll(t, bytes.NewReader(write(t, f, []sent{{noon, mapped, mold("S", 1, "one")}, {noon, group6, mold("S", 2)}})))
@@ -141,7 +142,7 @@ func TestWriterMappedAddress(t *testing.T) {
 		}
 		w, _ := NewWriter(io.Discard, f)
 		if err := w.Write(noon, mapped, make([]byte, moldcast.MaxDatagram+1)); !errors.Is(err, ErrTooLong) {
-			t.Errorf("more than IPv4 carries: %v", err)
+			t.Errorf("a payload above the IPv4 limit gives %v", err)
 		}
 	}
 }
@@ -173,7 +174,7 @@ func TestWriterKeepsErrors(t *testing.T) {
 }
 
 // The MAC address holds 23 bits of an IPv4 group (RFC 1112) and 32 of an IPv6 group (RFC 2464).
-func TestWriterMulticastMAC(t *testing.T) {
+func TestWriterDerivesTheMACFromTheGroup(t *testing.T) {
 	for dst, want := range map[string]string{
 		"239.255.0.1:1":       "01005e7f0001",
 		"239.127.0.1:1":       "01005e7f0001",

@@ -43,7 +43,7 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		file []byte
-		unit moldcast.Stamp // of its times
+		unit moldcast.Stamp // the resolution of the file's times
 	}{
 		{"pcap µs le", pcapOf(le, magicMicro, linkEthernet, rs...), 1e3},
 		{"pcap µs be", pcapOf(be, magicMicro, linkEthernet, rs...), 1e3},
@@ -89,7 +89,7 @@ func TestEveryContainerYieldsTheSameDatagrams(t *testing.T) {
 	}
 }
 
-func TestOldAndSimplePacketBlocks(t *testing.T) {
+func TestOldAndSimplePacketBlocksAreRead(t *testing.T) {
 	le := binary.LittleEndian
 	f := ethernet(t, ipUDP(t, groupA, mold("S", 1, "one")))
 	old := le.AppendUint16(nil, 0) // interface
@@ -112,7 +112,7 @@ func TestOldAndSimplePacketBlocks(t *testing.T) {
 	}
 }
 
-func TestLinkTypes(t *testing.T) {
+func TestEveryLinkTypeIsDecoded(t *testing.T) {
 	payload := mold("S", 7, "seven")
 	for _, dst := range []netip.AddrPort{groupA, group6} {
 		ip := ipUDP(t, dst, payload)
@@ -165,7 +165,7 @@ func TestLinkTypes(t *testing.T) {
 						t.Errorf("%+v", p)
 					}
 				}
-				// A frame that is cut anywhere is never whole.
+				// A truncated frame is never reported as complete.
 				for n := 0; n < len(c.data)-1; n += 1 + n/12 {
 					if c.name == "trailer" && n >= len(c.data)-8 {
 						break
@@ -253,7 +253,7 @@ func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestFragmentFaults(t *testing.T) {
+func TestFaultyFragmentsAreReported(t *testing.T) {
 	big := mold("S", 1, strings.Repeat("x", 4000))
 	frame := func(b []byte) record { return record{stamp: noon, data: ethernet(t, b)} }
 	fs := fragments(t, groupA, 1, big, 1480)
@@ -284,7 +284,7 @@ func TestFragmentFaults(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 
-	// Any number of datagrams that stay incomplete need bounded memory, and each is reported.
+	// Incomplete datagrams use bounded memory, and each one is reported.
 	var rs []record
 	const n = 3000
 	for i := range n {
@@ -304,15 +304,15 @@ func TestFragmentFaults(t *testing.T) {
 			t.Fatal(p, err)
 		}
 		if count++; len(x.frag.order) > maxPartial || len(x.frag.out) > 2 || len(x.frag.free) > maxPartial {
-			t.Fatal("unbounded", len(x.frag.order), len(x.frag.out), len(x.frag.free))
+			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.out), len(x.frag.free))
 		}
 	}
 	if count != n {
-		t.Errorf("%d named, want %d", count, n)
+		t.Errorf("%d datagrams were reported, want %d", count, n)
 	}
 }
 
-func TestDatagramFaults(t *testing.T) {
+func TestFaultyDatagramsAreReported(t *testing.T) {
 	good := ethernet(t, ipUDP(t, groupA, mold("S", 1, "one")))
 	mutate := func(at int, v byte) []byte {
 		b := bytes.Clone(good)
@@ -341,7 +341,7 @@ func TestDatagramFaults(t *testing.T) {
 			t.Errorf("%s: %+v, %v, want %v", c.name, got, err, c.want)
 		}
 	}
-	// A UDP checksum of 0 is absent.
+	// A UDP checksum of 0 means that there is no checksum.
 	none := mutate(udp+6, 0)
 	none[udp+7] = 0
 	if got, _ := readAll(t, bytes.NewReader(pcapEth(record{data: none}))); len(got) != 1 || got[0].Fault != Whole {
@@ -413,14 +413,14 @@ func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 			t.Errorf("%s: %d frames, %v; want %d frames, %v at byte %d", c.name, len(got), err, c.frames, c.want, c.pos)
 		}
 	}
-	// Each prefix gives the whole records in it.
+	// Each prefix of a file yields its complete records.
 	for n := 24; n <= len(two); n++ {
 		got, err := readAll(t, bytes.NewReader(two[:n]))
 		if want := (n - 24) / rec; len(got) != want || (err == nil) != ((n-24)%rec == 0) {
 			t.Fatalf("prefix of %d: %d frames, %v", n, len(got), err)
 		}
 	}
-	// A cut gzip file does the same.
+	// A truncated gzip file does the same.
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	z.Write(two)
@@ -429,7 +429,7 @@ func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 	if !errors.Is(err, ErrCompressed) || len(got) != 2 {
 		t.Errorf("cut gzip: %d frames, %v", len(got), err)
 	}
-	// A read error is no FormatError.
+	// A read error is not a FormatError.
 	var fe *FormatError
 	_, err = readAll(t, io.MultiReader(bytes.NewReader(two), iotest.ErrReader(io.ErrClosedPipe)))
 	if !errors.Is(err, io.ErrClosedPipe) || errors.As(err, &fe) {
@@ -437,13 +437,13 @@ func TestUnreadableRecordIsReportedAfterEarlierFrames(t *testing.T) {
 	}
 }
 
-func TestLyingLengthAllocatesLittle(t *testing.T) {
+func TestWrongLengthAllocatesLittle(t *testing.T) {
 	f := pcapEth(record{data: make([]byte, 60)})
 	copy(f[24+8:], []byte{0, 0, 0, 0x40, 0, 0, 0, 0x40})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if _, err := readAll(t, bytes.NewReader(f)); err == nil {
-		t.Fatal("taken")
+		t.Fatal("the wrong length was accepted")
 	}
 	runtime.ReadMemStats(&after)
 	if n := after.TotalAlloc - before.TotalAlloc; n > 4<<20 {
@@ -496,7 +496,7 @@ func fuzzReader(t *testing.T, b []byte) {
 			t.Fatalf("%+v in a file of %d", p, len(b))
 		}
 		if p.Fault == Whole && p.Pos < last && p.Frame == 0 {
-			t.Fatal("position went back")
+			t.Fatal("the position decreased")
 		}
 		last = p.Pos
 		s.Add(&p)

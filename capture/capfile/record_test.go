@@ -68,7 +68,7 @@ func TestMissingTimesAreInterpolated(t *testing.T) {
 	} {
 		rs := recordsAt(t, c.have...)
 		for i, file := range containers(rs) {
-			// A cut record at the end must not take the queued frames with it.
+			// A truncated last record must not cause the loss of the queued frames.
 			got, notes, err := readWithNotes(bytes.NewReader(cat(file, []byte("cut"))))
 			if !errors.Is(err, ErrTruncated) || len(got) != len(rs) {
 				t.Fatalf("%s, container %d: %d datagrams, %v", name, i, len(got), err)

@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// feedFile returns a capture file of at least size bytes. Its packets hold per
-// messages on average, or are full if per is 0.
+// feedFile returns a capture file of at least size bytes. The argument per is the average
+// number of messages in a packet. If it is 0, the packets are full.
 func feedFile(t testing.TB, f Format, per float64, size int) []byte {
 	t.Helper()
 	var b bytes.Buffer

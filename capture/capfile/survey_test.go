@@ -62,7 +62,7 @@ func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 		name  string
 		all   []Packet
 		proto Protocol
-		why   string // part of it
+		why   string // a part of the expected reason
 	}{
 		{"one packet", []Packet{whole(groupA, mold("S", 1, "one"))}, MoldUDP64, ""},
 		{"one heartbeat", []Packet{whole(groupA, mold("S", 1))}, MoldUDP64, ""},
@@ -99,7 +99,7 @@ func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 		t.Error("little-endian with a filter")
 	}
 	if s := surveyOf([]Packet{whole(groupA, mold("S", 1, "one"))}, SurveyOptions{Protocol: IEXTP}); s.Flow(groupA).Protocol != 0 {
-		t.Error("MoldUDP64 taken where IEX-TP was asked for")
+		t.Error("MoldUDP64 was accepted although IEX-TP was selected")
 	}
 }
 
@@ -138,7 +138,7 @@ func FuzzIEX(f *testing.F) {
 	})
 }
 
-func TestIEX(t *testing.T) {
+func TestIEXPacketsAreParsedOrRefused(t *testing.T) {
 	var scratch []byte
 	p, err := IEXTP.Parse(iex(0x43cd0000, 7, "one", "", "three"), &scratch)
 	if err != nil || p.Session.String() != "43cd0000" || p.First != 7 || p.Msgs.Len() != 3 {
@@ -165,12 +165,12 @@ func TestIEX(t *testing.T) {
 		"count 0":       func() []byte { b := iex(1, 1, "a", "b"); b[14] = 0; return b }(),
 	} {
 		if p, err := IEXTP.Parse(b, &scratch); err == nil {
-			t.Errorf("%s: taken as %+v", name, p)
+			t.Errorf("%s: accepted as %+v", name, p)
 		}
 	}
 }
 
-func TestSurveyChannels(t *testing.T) {
+func TestSurveyGroupsLinesIntoChannels(t *testing.T) {
 	stream := func(dst netip.AddrPort, session, flavour string, from, n int) []Packet {
 		return many(n, func(i int) Packet {
 			return whole(dst, mold(session, uint64(from+i), fmt.Sprint(flavour, from+i)))
@@ -246,12 +246,12 @@ func TestDamagedDatagramIsAttributedToItsStream(t *testing.T) {
 	}
 	all := many(30, func(i int) Packet { return bad(BadUDPSum, whole(groupA, mold("S", uint64(i+1), "m"))) })
 	if f, fault := surveyOf(all, SurveyOptions{}).Judge(&all[3]); f == nil || fault != Whole {
-		t.Error("checksums wrong throughout are a fault")
+		t.Error("a flow with only wrong checksums was reported as faulty")
 	}
 }
 
 // Any number of flows and sessions takes bounded memory.
-func TestSurveyBounds(t *testing.T) {
+func TestSurveyUsesBoundedMemory(t *testing.T) {
 	s := NewSurvey(SurveyOptions{})
 	pkt := mold("S", 1, "m")
 	for i := range maxFlows + 100 {

@@ -106,7 +106,7 @@ func TestWrittenFileIsReadBackHereAndByGopacket(t *testing.T) {
 }
 
 // gopacket builds the same frames from the same headers.
-func TestFramesAsGopacket(t *testing.T) {
+func TestWrittenFramesEqualThoseOfGopacket(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dst := rapid.SampledFrom([]netip.AddrPort{groupA, group6, netip.MustParseAddrPort("127.0.0.1:1"), netip.MustParseAddrPort("[2001:db8::1]:9")}).Draw(rt, "dst")
 		payload := rapid.SliceOfN(rapid.Byte(), 0, 1400).Draw(rt, "payload")
@@ -167,7 +167,7 @@ func TestWrittenFramesOfAnySizeCanBeSentAndReceived(t *testing.T) {
 	}
 }
 
-func TestWriterRefuses(t *testing.T) {
+func TestWriterRefusesInvalidDatagrams(t *testing.T) {
 	for _, c := range []struct {
 		f    Format
 		s    sent
@@ -190,7 +190,7 @@ func TestWriterRefuses(t *testing.T) {
 }
 
 // A checksum of 0 is written as 0xffff, because 0 means that it is absent.
-func TestWriterChecksumZero(t *testing.T) {
+func TestWriterNeverWritesChecksumZero(t *testing.T) {
 	for i := range 1 << 16 {
 		b := appendFrame(nil, groupA, []byte{byte(i >> 8), byte(i)})
 		switch {
@@ -200,7 +200,7 @@ func TestWriterChecksumZero(t *testing.T) {
 			return
 		}
 	}
-	t.Fatal("no payload whose checksum is 0")
+	t.Fatal("no payload had the checksum 0")
 }
 
 func TestWriterDoesNotAllocate(t *testing.T) {
@@ -222,7 +222,7 @@ func TestWriterDoesNotAllocate(t *testing.T) {
 
 // A payload in parts, of any length, gives the same file as the whole payload.
 // The destinations alternate.
-func TestWriterParts(t *testing.T) {
+func TestPayloadInPartsGivesTheSameFile(t *testing.T) {
 	whole := bytes.Repeat([]byte("payload "), 20)
 	for _, f := range []Format{Pcap, Pcapng} {
 		var a, b bytes.Buffer
@@ -246,7 +246,7 @@ func TestWriterParts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(a.Bytes(), b.Bytes()) {
-			t.Errorf("format %v: they differ", f)
+			t.Errorf("format %v: the files differ", f)
 		}
 		all, err := readAll(t, &a)
 		if err != nil || len(all) != 3*len(whole) {
@@ -280,7 +280,7 @@ func BenchmarkWriter(b *testing.B) {
 }
 
 // Wireshark decodes the file, reassembles its fragments and accepts its checksums.
-func TestWriterTshark(t *testing.T) {
+func TestWiresharkAcceptsWrittenFiles(t *testing.T) {
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {
 		return

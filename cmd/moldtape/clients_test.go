@@ -18,23 +18,23 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// moody is a sender that answers requests while it is willing, and counts
-// those for each first sequence.
-type moody struct {
+// switchedServer is a request server that answers only while enabled is set. It counts the
+// requests for each first sequence.
+type switchedServer struct {
 	conn    *net.UDPConn
-	willing atomic.Bool
+	enabled atomic.Bool
 	mu      sync.Mutex
 	asked   map[moldcast.Seq]int
 }
 
-func newMoody(t *testing.T) *moody {
+func newSwitchedServer(t *testing.T) *switchedServer {
 	t.Helper()
-	m := &moody{asked: map[moldcast.Seq]int{}}
+	m := &switchedServer{asked: map[moldcast.Seq]int{}}
 	m.conn = answers(t, func(q moldcast.Request) []byte {
 		m.mu.Lock()
 		m.asked[q.First]++
 		m.mu.Unlock()
-		if !m.willing.Load() {
+		if !m.enabled.Load() {
 			return nil
 		}
 		return packet(q.First, min(q.Range().Next, q.First+25))
@@ -42,14 +42,14 @@ func newMoody(t *testing.T) *moody {
 	return m
 }
 
-func (m *moody) count(q moldcast.Seq) int {
+func (m *switchedServer) count(q moldcast.Seq) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.asked[q]
 }
 
-// all is how many requests it has read.
-func (m *moody) all() (n int) {
+// all returns the total number of received requests.
+func (m *switchedServer) all() (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, k := range m.asked {
@@ -58,7 +58,7 @@ func (m *moody) all() (n int) {
 	return n
 }
 
-// from is a socket of a client with an address of its own.
+// from returns a client socket with its own source address.
 func from(t *testing.T, host byte, to string) *net.UDPConn {
 	t.Helper()
 	a := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))
@@ -74,13 +74,13 @@ func request(first moldcast.Seq, count uint16) []byte {
 	return moldcast.AppendRequest(nil, moldcast.Request{Session: session, First: first, Count: count})
 }
 
-// A hole is on record. However many clients ask for it, the sender is asked for
-// it once in 50 ms; when it answers, it is stored, and the clients have it. So it
-// is with what lies below the start of a session that was joined late.
-func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
+// Many clients request the messages of a recorded hole. The node sends at most one request
+// in 50 ms to the sender. It stores the answer and then serves the clients. The same
+// applies to the messages before a late join.
+func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	src := newMoody(t)
+	src := newSwitchedServer(t)
 	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.conn.LocalAddr().String(), "--start", "live", "--nak-budget", "100ms",
 		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	ready := node.event("ready")
@@ -93,12 +93,12 @@ func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
 	waitStatus(t, http, func(s map[string]any) bool { return num(t, s, "messages_lost") == 10 })
 
 	for _, want := range []moldcast.Range{{First: 1100, Next: 1110}, {First: 980, Next: 990}} {
-		src.willing.Store(false)
-		waitStatus(t, http, func(s map[string]any) bool { return src.all() >= num(t, s, "naks_sent") }) // it has read what was sent before
+		src.enabled.Store(false)
+		waitStatus(t, http, func(s map[string]any) bool { return src.all() >= num(t, s, "naks_sent") }) // The server has read all earlier requests.
 		before, began := src.count(want.First), time.Now()
 		var clients sync.WaitGroup
 		var missing atomic.Int64
-		clients.Go(func() { <-time.After(400 * time.Millisecond); src.willing.Store(true) })
+		clients.Go(func() { <-time.After(400 * time.Millisecond); src.enabled.Store(true) })
 		const hosts = 12
 		missing.Store(hosts)
 		for h := range byte(hosts) {
@@ -126,13 +126,13 @@ func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
 		if missing.Load() > 0 {
 			t.Errorf("%v: %d clients have no answer", want, missing.Load())
 		}
-		// And now and then by itself.
+		// The node also repeats requests on its own.
 		if most := int(took/(50*time.Millisecond)) + 3; asked > most {
-			t.Errorf("%v: asked for %d times in %v, for %d clients", want, asked, took, hosts)
+			t.Errorf("%v: requested %d times in %v, for %d clients", want, asked, took, hosts)
 		}
-		t.Logf("%v: asked for %d times in %v, for %d clients", want, asked, took, hosts)
+		t.Logf("%v: requested %d times in %v, for %d clients", want, asked, took, hosts)
 	}
-	// What lies between was fetched too.
+	// The messages in between were fetched too.
 	waitStatus(t, http, func(s map[string]any) bool { return num(t, s, "messages") == 220 })
 	st := httpStatus(t, http)
 	requests := st["requests"].(map[string]any)
@@ -150,10 +150,9 @@ func TestWhatIsLackingIsAskedForOnce(t *testing.T) {
 	}
 }
 
-// A client floods the port. Another is answered all the same, what goes out is
-// bounded by the budget, and nothing is lost on the line; the node says who it
-// was.
-func TestFloodOfOneClient(t *testing.T) {
+// One client floods the request port. Another client is still answered, the answers stay
+// within the budget, and the capture loses nothing. The status names the flooding client.
+func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
 	t.Parallel()
 	d := time.Duration(testenv.Size(20, 1)) * time.Second
 	dir := t.TempDir()
@@ -163,7 +162,7 @@ func TestFloodOfOneClient(t *testing.T) {
 	line, addr, http := lineAddrs(t, ready)[0], ready["retransmit"].(string), ready["http"].(string)
 	const before = 2000
 	next := moldcast.Seq(1)
-	// Nobody repairs: no more is under way than the smallest buffer holds.
+	// There is no request server, so the packets in flight must fit into the smallest socket buffer.
 	publish := func() {
 		_, _ = line.Write(packet(next, next+10))
 		if next += 10; next%1000 == 1 {
@@ -234,7 +233,7 @@ func TestFloodOfOneClient(t *testing.T) {
 		answered := false
 		for try, end := 0, time.Now().Add(hang); !answered; try++ {
 			if time.Now().After(end) {
-				t.Fatalf("%d has no answer, after %d others", q, asked)
+				t.Fatalf("request %d was not answered, after %d other requests", q, asked)
 			}
 			_, _ = victim.Write(request(q, 5))
 			_ = victim.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -243,7 +242,7 @@ func TestFloodOfOneClient(t *testing.T) {
 				if err != nil {
 					break
 				}
-				if answered = bytes.Equal(b[:n], packet(q, q+5)); answered { // else a late answer to a retry
+				if answered = bytes.Equal(b[:n], packet(q, q+5)); answered { // Otherwise it is a late answer to a retry.
 					break
 				}
 			}
@@ -257,16 +256,16 @@ func TestFloodOfOneClient(t *testing.T) {
 	clients := run(t, dir, 0, "status", "--clients", http)
 	close(stop)
 	all.Wait()
-	t.Logf("%d requests flooded in %v; of %d of another client %d were answered at once\n%s", flooded.Load(), took, asked, first, clients)
+	t.Logf("the flood sent %d requests in %v; another client sent %d, and %d were answered at once\n%s", flooded.Load(), took, asked, first, clients)
 
 	requests := st["requests"].(map[string]any)
-	most := perClient * (took.Seconds() + 0.25) * 2 // and a second's worth of slack for a clock that is read later
+	most := perClient * (took.Seconds() + 0.25) * 2 // This includes a margin, because the node reads its clock later.
 	if out := num(t, requests, "answered"); float64(out) > most+perClient {
-		t.Errorf("%d answers went out in %v, the budgets are %v", out, took, most)
+		t.Errorf("%d answers were sent in %v, but the budget is %v", out, took, most)
 	}
 	top := requests["top_clients"].([]any)[0].(map[string]any)
 	if top["client"] != "127.0.0.2" || num(t, top["refused"].(map[string]any), "client_rate") == 0 || top["session"] != "E2E" || num(t, top, "lowest_seq") != 1 {
-		t.Errorf("most asked %v", top)
+		t.Errorf("the most active client is %v", top)
 	}
 	if !strings.Contains(clients, "127.0.0.2") || !strings.Contains(clients, "127.0.0.3") || !strings.Contains(clients, "client_rate") {
 		t.Errorf("status --clients:\n%s", clients)
@@ -279,8 +278,8 @@ func TestFloodOfOneClient(t *testing.T) {
 	}
 }
 
-// Channels with ports of their own answer there for themselves alone.
-func TestRequestPortOfOneChannel(t *testing.T) {
+// A channel with its own request port answers there only for its own sessions.
+func TestRequestPortOfAChannelServesOnlyThatChannel(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n" +
@@ -339,9 +338,9 @@ func TestRequestPortOfOneChannel(t *testing.T) {
 	node.exit(0)
 }
 
-// A node that leaves to the sender what that still has: a request is left to it
-// once, one for what has left its ring is answered.
-func TestDutyBeyondTheWindow(t *testing.T) {
+// The node ignores the first request for a message that the sender still has. It answers a
+// repeated request, and any request for a message that has left the sender's ring.
+func TestNodeLeavesRecentRequestsToTheSender(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
@@ -367,7 +366,7 @@ func TestDutyBeyondTheWindow(t *testing.T) {
 			}
 			q += 10
 			head.Store(uint64(q))
-			// What was lost does not leave the ring before it is asked for.
+			// Lost messages must stay in the ring until the node has requested them.
 			for i%20 == 19 {
 				_, s, err := get(http, "/status")
 				if err == nil {
@@ -400,7 +399,7 @@ func TestDutyBeyondTheWindow(t *testing.T) {
 	a := newAsker(t, ready["retransmit"].(string))
 	old := moldcast.Request{Session: session, First: 5, Count: 3}
 	if a.ask(old, old) == nil {
-		t.Error("what has left the ring is not answered")
+		t.Error("a request for messages that have left the ring was not answered")
 	}
 	waitStatus(t, http, func(s map[string]any) bool {
 		return num(t, s["sessions"].([]any)[0].(map[string]any), "next_seq") > 2*ring
@@ -411,11 +410,11 @@ func TestDutyBeyondTheWindow(t *testing.T) {
 		left = a.ask(young, old) == nil &&
 			num(t, httpStatus(t, http)["requests"].(map[string]any)["refused"].(map[string]any), "within_window") > 0
 		if left && a.ask(young, young) == nil {
-			t.Error("what the sender did not answer is not answered either")
+			t.Error("a repeated request was not answered")
 		}
 	}
 	if !left {
-		t.Errorf("nothing is left to the sender, whose window is %d", window)
+		t.Errorf("no request was left to the sender, whose window is %d", window)
 	}
 	end()
 	sender.Wait()
@@ -423,6 +422,6 @@ func TestDutyBeyondTheWindow(t *testing.T) {
 	node.event("stopped")
 	node.exit(0)
 	if window > ring {
-		t.Errorf("window %d of a ring of %d", window, ring)
+		t.Errorf("the window is %d, but the ring holds only %d", window, ring)
 	}
 }

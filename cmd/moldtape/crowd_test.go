@@ -19,10 +19,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// crowdReader reads a recovery stream from its start to its end, and keeps of
-// it what tells two apart.
+// crowdReader reads a whole recovery stream, and keeps only counts and a checksum.
 type crowdReader struct {
-	messages, bytes int // framing included in these
+	messages, bytes int // The bytes include the framing.
 	sum             uint32
 	ended           bool
 	err             error
@@ -59,7 +58,7 @@ func (r *crowdReader) run(addr string) {
 		_ = conn.SetReadDeadline(time.Now().Add(hang))
 		n, err := conn.Read(buf[have:])
 		have += n
-		at, from := 0, 0 // frames seen, and those of messages among them that are not summed
+		at, from := 0, 0 // Frames end at at. The messages in buf[from:at] are not in the checksum yet.
 		flush := func() {
 			r.sum = crc32.Update(r.sum, castagnoli, buf[from:at])
 			r.bytes += at - from
@@ -88,11 +87,10 @@ func (r *crowdReader) run(addr string) {
 	}
 }
 
-// A crowd that reads from the start while a node captures: each gets the whole
-// session, byte for byte, read and encoded about once for all of them, and the
-// capture loses nothing. How much later than before messages are durable is
-// logged, as a ratio.
-func TestCrowdBesideCapture(t *testing.T) {
+// Many clients read a session from its start while a node captures it. Each client
+// receives every byte, and the capture loses nothing. The node reads and encodes each
+// message about once for all clients. The test logs how much the load delays durability.
+func TestManyReadersGetTheSessionWhileCaptureLosesNothing(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	crowd, history := 300, moldcast.Seq(200_000)
@@ -101,7 +99,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const rate = 4000 // while it is measured
+	const rate = 4000 // messages per second during the measurement
 	dir := t.TempDir()
 	src := newSource(t, 1<<40, 0)
 	node := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--set", "recovery_stall=1h", "--nak-budget", "1h", "--http", "127.0.0.1:0",
@@ -121,11 +119,11 @@ func TestCrowdBesideCapture(t *testing.T) {
 		fast.wait(next)
 	}
 	waitStatus(t, http, func(c map[string]any) bool {
-		_, _ = line.Write(moldcast.AppendHeader(nil, session, next, 0)) // what was dropped last is told with the next
+		_, _ = line.Write(moldcast.AppendHeader(nil, session, next, 0)) // The kernel reports drops with the next datagram.
 		return num(t, c, "messages") == int(next-1)
 	})
 
-	// lags publishes until done, and samples how late durable is: once at least.
+	// lags publishes until done, and takes at least one sample of the time until a message is durable.
 	lags := func(done func() bool) (p99 float64) {
 		p := pacer{rate: rate}
 		start := next
@@ -170,7 +168,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 			took = time.Since(start)
 		}
 		if time.Now().After(limit) {
-			t.Fatalf("the crowd is not through: %v", states["states"])
+			t.Fatalf("some readers have not caught up: %v", states["states"])
 		}
 		return false
 	})
@@ -221,7 +219,7 @@ func TestCrowdBesideCapture(t *testing.T) {
 		before, peak, 1e3*calm, 1e3*storm, storm/calm, num(t, channel, "queue_dropped"), num(t, channel, "kernel_dropped"))
 }
 
-// memory is what a node has resident, MB.
+// memory returns the resident memory of a process, in MB.
 func memory(t *testing.T, p *proc) float64 {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(p.cmd.Process.Pid), "statm"))

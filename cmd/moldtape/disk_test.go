@@ -21,8 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// big is the seq-th message of the streams here: 1000 bytes that do not
-// compress, so that disks fill.
+// big returns the message seq. Its 1000 bytes do not compress, so that disks fill quickly.
 func big(seq moldcast.Seq) []byte {
 	r := rand.New(rand.NewPCG(uint64(seq), 12))
 	b := make([]byte, 0, 1008)
@@ -49,11 +48,11 @@ func bigFile(next moldcast.Seq) []byte {
 	return b
 }
 
-// nested says that the test runs in a namespace of its own, made by itself.
+// nested is set if the test has started itself again in its own namespaces.
 const nested = "MOLDTAPE_TEST_NESTED"
 
-// tmpfs mounts a file system of so many bytes. Who may not mount runs the test
-// again in namespaces of its own; ok is false in the outer one.
+// tmpfs mounts a file system of size bytes. Without the right to mount, it runs the test
+// again in new namespaces. It then returns ok = false to the outer test.
 func tmpfs(t *testing.T, size int) (dir string, ok bool) {
 	t.Helper()
 	dir = t.TempDir()
@@ -83,12 +82,11 @@ func tmpfs(t *testing.T, size int) (dir string, ok bool) {
 	out, err := c.CombinedOutput()
 	switch exit := (*exec.ExitError)(nil); {
 	case err == nil:
-		t.Logf("in namespaces of its own:\n%s", out)
+		t.Logf("in new namespaces:\n%s", out)
 	case errors.As(err, &exit):
-		t.Errorf("in namespaces of its own: %v\n%s", err, out)
+		t.Errorf("in new namespaces: %v\n%s", err, out)
 	default:
-		// The store's tests of a full disk, with a file system that fails, run
-		// in any case.
+		// The store's tests still cover a full disk, with a simulated file system.
 		t.Logf("nothing can be mounted here: %v", err)
 	}
 	return "", false
@@ -103,7 +101,7 @@ type feed struct {
 	pace pacer
 }
 
-// send sends the next n messages, but for every skip-th.
+// send sends the next n messages, but omits one in every skip.
 func (f *feed) send(n, skip int) {
 	f.t.Helper()
 	for i := range n {
@@ -116,7 +114,7 @@ func (f *feed) send(n, skip int) {
 	}
 }
 
-// heartbeat says what comes next.
+// heartbeat announces the next sequence number.
 func (f *feed) heartbeat() {
 	_, _ = f.out.Write(moldcast.AppendHeader(nil, session, f.next, 0))
 }
@@ -138,7 +136,7 @@ func durableSeq(t *testing.T, s map[string]any) moldcast.Seq {
 	return moldcast.Seq(num(t, s["sessions"].([]any)[0].(map[string]any), "durable_seq"))
 }
 
-// onlyChannel is the only channel of /status.
+// onlyChannel returns the only channel of /status.
 func onlyChannel(t *testing.T, addr string) map[string]any {
 	t.Helper()
 	return httpStatus(t, addr)["channels"].([]any)[0].(map[string]any)
@@ -202,7 +200,7 @@ func (d *fillingDisk) makeRoom() {
 
 // On a full disk a capture still receives and answers. It requests the dropped
 // messages when there is room. After a stop the next capture requests them.
-func TestFullDisk(t *testing.T) {
+func TestCaptureSurvivesAFullDisk(t *testing.T) {
 	t.Parallel()
 	dir, ok := tmpfs(t, 64<<20)
 	if !ok {
@@ -226,12 +224,12 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("stopped: %v", stopped)
 	}
 	if n := strings.Count(d.capture.err.String(), "archive fails"); n != 2 {
-		t.Errorf("the log says %d times that the archive fails", n)
+		t.Errorf("the log reports the archive failure %d times", n)
 	}
 	d.makeRoom()
 	run(t, dir, 1, "verify")
 	if !bytes.Equal(exported(t, dir, "E2E", "--allow-holes"), bigFile(stored)) {
-		t.Error("the export differs from what was durable")
+		t.Error("the export differs from the durable messages")
 	}
 
 	d.start("--until-end", "--strict")
@@ -244,9 +242,9 @@ func TestFullDisk(t *testing.T) {
 	run(t, dir, 0, "verify")
 }
 
-// What an import reports as new is what is on the disk; what did not come there
-// is told, and comes with another import.
-func TestImportFullDisk(t *testing.T) {
+// The messages that an import reports as new are on the disk. It reports the others as not
+// stored, and a second import stores them.
+func TestImportReportsWhatAFullDiskLost(t *testing.T) {
 	t.Parallel()
 	const next = 28_001 // 28 MB
 	dir, ok := tmpfs(t, 24<<20)
@@ -282,7 +280,7 @@ func TestImportFullDisk(t *testing.T) {
 	out := filepath.Join(work, "out.bin")
 	run(0, "export", "E2E", "-o", out, "--to-seq", fmt.Sprint(sum.Messages))
 	if got, err := os.ReadFile(out); err != nil || !bytes.Equal(got, bigFile(moldcast.Seq(sum.Messages+1))) {
-		t.Errorf("what was reported as new is not there: %v", err)
+		t.Errorf("the archive lacks messages that were reported as new: %v", err)
 	}
 	second := moldtape(t, work, "import", file, "--session", "E2F", "--archive", archive)
 	second.exit(1)
@@ -302,7 +300,7 @@ func TestImportFullDisk(t *testing.T) {
 
 // A capture whose archive is removed or moved exits with one line. It creates
 // nothing in its place.
-func TestVanishedArchive(t *testing.T) {
+func TestCaptureExitsIfItsArchiveVanishes(t *testing.T) {
 	t.Parallel()
 	for name, vanish := range map[string]func(string) error{
 		"removed": os.RemoveAll,

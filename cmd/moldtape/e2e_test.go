@@ -22,16 +22,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// hang is how long a test waits for what must come. It tells a hang from a
-// machine that is busy, or stands still for a while, and nothing else.
+// hang is the timeout for events that must occur. It is long, so that a busy machine does
+// not fail a test.
 const hang = 5 * time.Minute
 
-// proc is the built binary, running.
+// proc is a running moldtape process.
 type proc struct {
 	t     *testing.T
 	cmd   *exec.Cmd
-	in    io.WriteCloser // stdin, where there is one
-	lines chan string    // of stdout
+	in    io.WriteCloser // stdin, or nil
+	lines chan string    // the lines of stdout
 	over  chan error
 	err   bytes.Buffer // stderr
 	once  sync.Once
@@ -43,7 +43,7 @@ func moldtape(t *testing.T, dir string, args ...string) *proc {
 	return launch(t, dir, false, args...)
 }
 
-// launch is moldtape with a stdin that the test writes to, or without.
+// launch starts the binary in dir. If stdin is set, the test can write to its input.
 func launch(t *testing.T, dir string, stdin bool, args ...string) *proc {
 	t.Helper()
 	return prepare(t, dir, args...).start(stdin)
@@ -58,7 +58,7 @@ func prepare(t *testing.T, dir string, args ...string) *proc {
 	}
 	p := &proc{t: t, lines: make(chan string, 64), over: make(chan error, 1)}
 	p.cmd = exec.Command(self, args...)
-	p.cmd.Args[0] = "moldtape" // the test binary is moldtape under that name
+	p.cmd.Args[0] = "moldtape" // Under this name, the test binary runs as moldtape.
 	p.cmd.Dir = dir
 	p.cmd.Stderr = &p.err
 	return p
@@ -100,7 +100,7 @@ func (p *proc) start(stdin bool) *proc {
 	return p
 }
 
-// event waits for the next line of stdout, a JSON object with that event.
+// event waits for the next line of stdout, which must be a JSON object with that event name.
 func (p *proc) event(name string) map[string]any {
 	p.t.Helper()
 	select {
@@ -119,7 +119,7 @@ func (p *proc) event(name string) map[string]any {
 	return nil
 }
 
-// exit waits for the end and checks the code.
+// exit waits until the process exits, and checks its exit code.
 func (p *proc) exit(code int) {
 	p.t.Helper()
 	p.once.Do(func() {
@@ -131,7 +131,7 @@ func (p *proc) exit(code int) {
 					p.lines = nil
 				}
 			case <-timeout:
-				p.t.Fatalf("moldtape %v does not end: %s", p.cmd.Args[1:], p.err.String())
+				p.t.Fatalf("moldtape %v did not exit: %s", p.cmd.Args[1:], p.err.String())
 			}
 		}
 		<-p.over
@@ -161,8 +161,7 @@ func run(t *testing.T, dir string, code int, args ...string) string {
 	return out.String()
 }
 
-// ended repeats End of Session, of which any one may be lost, until the capture
-// has stopped.
+// ended repeats End of Session until the capture has stopped, because any packet may be lost.
 func (p *proc) ended(next moldcast.Seq, lines ...*net.UDPConn) (stopped map[string]any) {
 	p.t.Helper()
 	done := make(chan struct{})
@@ -184,7 +183,7 @@ func (p *proc) ended(next moldcast.Seq, lines ...*net.UDPConn) (stopped map[stri
 	return p.event("stopped")
 }
 
-// lines of a ready event, in order.
+// lineAddrs connects to each line of a ready event, in order.
 func lineAddrs(t *testing.T, ready map[string]any) []*net.UDPConn {
 	t.Helper()
 	var out []*net.UDPConn
@@ -210,7 +209,7 @@ func dial(t *testing.T, addr string) *net.UDPConn {
 
 var session = moldcast.Session{'E', '2', 'E', ' ', ' ', ' ', ' ', ' ', ' ', ' '}
 
-// message is the seq-th of the test stream: its length and bytes follow from seq.
+// message appends the test message seq to dst. Its length and bytes depend only on seq.
 func message(dst []byte, seq moldcast.Seq) []byte {
 	r := rand.New(rand.NewPCG(uint64(seq), 11))
 	n := 8 + r.IntN(40)
@@ -232,7 +231,7 @@ func packet(first, next moldcast.Seq) []byte {
 // source is a sender whose datagrams and requests a test controls.
 type source struct {
 	t    *testing.T
-	ring moldcast.Seq // how many of the newest it answers for; 0: none
+	ring moldcast.Seq // the number of newest messages that it can retransmit
 	conn *net.UDPConn
 
 	mu struct {
@@ -242,14 +241,15 @@ type source struct {
 	}
 }
 
-// newSource answers requests for its ring, but for a share of them.
-func newSource(t *testing.T, ring int, deaf float64) *source {
+// newSource starts a request server for a ring. It ignores the share dropRate of all requests.
+func newSource(t *testing.T, ring int, dropRate float64) *source {
 	t.Helper()
-	return newSourceOf(t, ring, deaf, 25, packet)
+	return newSourceOf(t, ring, dropRate, 25, packet)
 }
 
-// newSourceOf is newSource of other messages, of which most go into a packet.
-func newSourceOf(t *testing.T, ring int, deaf float64, most moldcast.Seq, packet func(first, next moldcast.Seq) []byte) *source {
+// newSourceOf is like newSource, but packet builds the answers. The argument most limits
+// the messages in an answer.
+func newSourceOf(t *testing.T, ring int, dropRate float64, most moldcast.Seq, packet func(first, next moldcast.Seq) []byte) *source {
 	t.Helper()
 	s := &source{t: t, ring: moldcast.Seq(ring)}
 	s.mu.sent = 1
@@ -259,7 +259,7 @@ func newSourceOf(t *testing.T, ring int, deaf float64, most moldcast.Seq, packet
 		s.mu.seen++
 		sent := s.mu.sent
 		s.mu.Unlock()
-		if rng.Float64() < deaf || q.First >= sent || q.First+s.ring < sent {
+		if rng.Float64() < dropRate || q.First >= sent || q.First+s.ring < sent {
 			return nil
 		}
 		return packet(q.First, min(q.Range().Next, sent, q.First+most))
@@ -267,15 +267,15 @@ func newSourceOf(t *testing.T, ring int, deaf float64, most moldcast.Seq, packet
 	return s
 }
 
-// answers reads requests until the test ends, and sends what of gives to each;
-// nil: nothing.
+// answers serves requests until the test ends. It sends the result of the function, unless
+// that is nil.
 func answers(t *testing.T, of func(moldcast.Request) []byte) *net.UDPConn {
 	t.Helper()
 	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = conn.SetReadBuffer(4 << 20) // many channels may ask at once
+	_ = conn.SetReadBuffer(4 << 20) // Many channels may send requests at once.
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -306,10 +306,10 @@ func (s *source) published(next moldcast.Seq) {
 	s.mu.Unlock()
 }
 
-// pacer holds a test back so that it does not outrun two shared cores. Time in
-// which the test did not run is not made up for by a burst.
+// pacer limits the send rate of a test, so that two shared cores can keep up. It sends no
+// burst after a stall.
 type pacer struct {
-	rate float64 // messages a second
+	rate float64 // messages per second
 	sent moldcast.Seq
 	due  time.Time
 }
@@ -326,7 +326,7 @@ func (p *pacer) wait(sent moldcast.Seq) {
 	}
 }
 
-// binaryFile is messages [first, next) in BinaryFILE framing, without an end.
+// binaryFile returns the messages [first, next) in BinaryFILE framing, without an end marker.
 func binaryFile(first, next moldcast.Seq) []byte {
 	var b []byte
 	for q := first; q < next; q++ {
@@ -355,8 +355,8 @@ func num(t *testing.T, m map[string]any, key string) int {
 	return int(f)
 }
 
-// A feed that loses, repeats and reorders, and a request server that hears
-// only four fifths of the requests: the archive is byte-identical.
+// The feed loses, repeats and reorders packets, and the request server ignores one request
+// in five. The archive still holds every byte.
 func TestLossyFeedIsCapturedWhole(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
@@ -415,8 +415,8 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 	run(t, dir, 0, "verify")
 }
 
-// Two lines that each lose 8 % of their packets, in different places, packed
-// unlike, and nobody to ask.
+// Two lines are packed differently, and each loses a different 8 % of its packets. There
+// is no request server.
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
@@ -427,7 +427,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	lost := [2]int{}
 	at := [2]moldcast.Seq{1, 1}
 	size := [2]moldcast.Seq{7, 11}
-	var lostBy1 moldcast.Range // what B lost last
+	var lostBy1 moldcast.Range // the last range that B lost
 	sent := 0
 	for at[0] <= n || at[1] <= n {
 		l := 1
@@ -447,7 +447,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 			if _, err := lines[l].Write(packet(r.First, r.Next)); err != nil {
 				t.Fatal(err)
 			}
-			if sent++; sent%64 == 0 { // no more under way than the smallest buffer holds: nobody repairs
+			if sent++; sent%64 == 0 { // There is no request server, so the packets in flight must fit into the smallest socket buffer.
 				waitStatus(t, http, func(s map[string]any) bool { return num(t, s, "packets") >= sent })
 			}
 		}
@@ -456,7 +456,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 	stopped := capture.ended(n+1, lines...)
 	capture.exit(0)
 	if lost[0]*7 < int(n)*6/100 || lost[1]*11 < int(n)*7/100 {
-		t.Fatalf("lines lost %v packets: too few", lost)
+		t.Fatalf("the lines lost only %v packets", lost)
 	}
 	if num(t, stopped, "naks_sent") != 0 || num(t, stopped, "messages") != int(n) || num(t, stopped, "messages_lost") != 0 {
 		t.Errorf("stopped: %v", stopped)
@@ -478,8 +478,8 @@ func newAsker(t *testing.T, addr string) *asker {
 	return &asker{t, addr, dial(t, addr)}
 }
 
-// ask is the answer, nil where a later request is answered first: requests
-// that must have no answer are followed by one that has.
+// ask returns the answer to r, or nil if there is none. The sentinel is a request that is
+// always answered. If its answer arrives first, the server has ignored r.
 func (a *asker) ask(r moldcast.Request, sentinel moldcast.Request) []byte {
 	a.t.Helper()
 	send := func(r moldcast.Request) {
@@ -506,7 +506,7 @@ func (a *asker) ask(r moldcast.Request, sentinel moldcast.Request) []byte {
 		if err != nil {
 			continue
 		}
-		if try > 0 { // what else comes is late, and no answer to what is asked next
+		if try > 0 { // Discard late answers, so that the next request does not read them.
 			a.c.Close()
 			a.c = dial(a.t, a.addr)
 		}
@@ -522,8 +522,7 @@ func (a *asker) ask(r moldcast.Request, sentinel moldcast.Request) []byte {
 	}
 }
 
-// checkAnswers sends random requests over [1, head) and some that nobody may
-// answer.
+// checkAnswers sends random requests within [1, head), and some that must not be answered.
 func checkAnswers(t *testing.T, addr string, requests int, head moldcast.Seq) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(uint64(head), 3))
@@ -559,8 +558,8 @@ func checkAnswers(t *testing.T, addr string, requests int, head moldcast.Seq) {
 	}
 }
 
-// A sender with a ring of 500 messages; the archive answers for all that was
-// published, while it captures and after a restart.
+// The sender's ring holds 500 messages. The archive answers for all published messages,
+// during the capture and after a restart.
 func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(50_000, 15_000))
@@ -579,7 +578,7 @@ func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 			}
 		}
 		q = next
-		if i%60 == 59 { // not beyond what the ring can repair
+		if i%60 == 59 { // Gaps must stay within the ring.
 			waitStatus(t, ready["http"].(string), func(s map[string]any) bool { return num(t, s, "messages") == int(q-1) })
 		}
 	}
@@ -590,7 +589,7 @@ func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 	waitStatus(t, ready["http"].(string), func(s map[string]any) bool { return num(t, s, "messages") == int(n) })
 	checkAnswers(t, ready["retransmit"].(string), requests, n+1)
 
-	// Rubbish at the request port and at the line ends nothing.
+	// Invalid datagrams on the request port or the line do not stop the capture.
 	junk := dial(t, ready["retransmit"].(string))
 	for _, b := range [][]byte{{}, {1}, make([]byte, 19), make([]byte, 21), bytes.Repeat([]byte{0xFF}, 1400)} {
 		_, _ = junk.Write(b)
@@ -612,7 +611,7 @@ func TestArchiveAnswersBeyondTheRing(t *testing.T) {
 	server.exit(0)
 }
 
-// waitStatus asks /status until the only channel's counters please ok.
+// waitStatus polls /status until ok returns true for the only channel.
 func waitStatus(t *testing.T, addr string, ok func(map[string]any) bool) {
 	t.Helper()
 	deadline := time.Now().Add(hang)
@@ -624,7 +623,7 @@ func waitStatus(t *testing.T, addr string, ok func(map[string]any) bool) {
 		}
 		<-time.After(5 * time.Millisecond)
 	}
-	t.Fatalf("status stays %v", last)
+	t.Fatalf("timeout; the last status is %v", last)
 }
 
 func httpStatus(t *testing.T, addr string) map[string]any {
@@ -664,7 +663,7 @@ func get(addr, path string) (code int, m map[string]any, err error) {
 	return code, m, nil
 }
 
-// What the kernel holds for a capture when it is told to stop is stored too.
+// A stopping capture also stores the datagrams that are still in its socket buffer.
 func TestStopReadsOutTheSocket(t *testing.T) {
 	t.Parallel()
 	n := testenv.Size(3000, 600) // The sample fits into the smallest socket buffer.
@@ -693,8 +692,8 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 	}
 }
 
-// kill -9 under load: what was durable is there, the capture resumes, and the
-// rest is repaired.
+// A capture is killed under load. The durable messages survive, and the next capture
+// requests the rest.
 func TestKilledCaptureResumes(t *testing.T) {
 	t.Parallel()
 	const n = 12_000
@@ -726,7 +725,7 @@ func TestKilledCaptureResumes(t *testing.T) {
 			capture.exit(-1)
 			got := exported(t, dir, "E2E", "--to-seq", fmt.Sprint(durable-1))
 			if !bytes.Equal(got, binaryFile(1, moldcast.Seq(durable))) {
-				t.Fatalf("after the kill the archive is not what was durable up to %d", durable)
+				t.Fatalf("after the kill, the archive differs from the durable messages up to %d", durable)
 			}
 			capture, out, http = start()
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A feed whose numbers only rise, over two lines that lose and disorder: what
-// any of them brought is recorded, nothing is a hole, and a replay that stops
-// at holes sends all of it under its numbers.
-func TestRisingFeed(t *testing.T) {
+// The sequence numbers of this feed rise but are not consecutive. Two lines lose and
+// reorder its packets. Every message from either line is recorded, and there is no hole. A
+// replay that stops at holes sends all messages with their original numbers.
+func TestRisingFeedIsRecordedWithoutHoles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	asked, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -38,7 +38,7 @@ func TestRisingFeed(t *testing.T) {
 			_, _ = lines[0].Write(b)
 		}
 		if i%5 == 0 || i%3 == 0 {
-			_, _ = lines[1].Write(b) // as it happens, later or earlier than what follows on the other
+			_, _ = lines[1].Write(b) // It may arrive before or after the next packet of the other line.
 		}
 		if i%50 == 49 {
 			<-time.After(time.Millisecond)
@@ -68,7 +68,7 @@ func TestRisingFeed(t *testing.T) {
 	}
 	run(t, dir, 0, "verify", "--archive", "a")
 
-	// What is exported, without --allow-holes.
+	// The export succeeds without --allow-holes.
 	var got []moldcast.Seq
 	for line := range strings.Lines(run(t, dir, 0, "export", "E2E", "--archive", "a", "-o", "-", "--format", "ndjson")) {
 		var m struct {
@@ -79,7 +79,7 @@ func TestRisingFeed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if string(m.Data) != string(message(nil, m.Seq)) {
-			t.Fatalf("other bytes at %d", m.Seq)
+			t.Fatalf("the bytes differ at %d", m.Seq)
 		}
 		got = append(got, m.Seq)
 	}
@@ -92,18 +92,18 @@ func TestRisingFeed(t *testing.T) {
 	}
 	_ = asked.SetReadDeadline(time.Now())
 	if n, err := asked.Read(make([]byte, 64)); err == nil {
-		t.Errorf("%d bytes were asked for", n)
+		t.Errorf("the capture sent a request of %d bytes", n)
 	}
 }
 
-// replayRising replays the session to a socket: its messages are want.
+// replayRising replays the session to a socket, and checks that it receives the messages in want.
 func replayRising(t *testing.T, dir, packets string, want []moldcast.Seq) {
 	to, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer to.Close()
-	_ = to.SetReadBuffer(4 << 20) // for all of it, should nobody read for a while
+	_ = to.SetReadBuffer(4 << 20) // The buffer holds the whole replay, in case the reader stalls.
 	replayed := make(chan []moldcast.Seq, 1)
 	go func() {
 		var got []moldcast.Seq
@@ -138,8 +138,8 @@ func replayRising(t *testing.T, dir, packets string, want []moldcast.Seq) {
 	}
 }
 
-// Lines with numbers of their own are recorded apart.
-func TestSequencePerLine(t *testing.T) {
+// Lines with independent sequence numbers are recorded as separate channels.
+func TestLinesWithOwnSequencesAreRecordedSeparately(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := moldtape(t, dir, "capture", "--channel", "x", "--line", "127.0.0.1:0", "--line", "127.0.0.2:0", "--set", "sequence_covers=line", "--archive", "a", "--until-end", "--strict")

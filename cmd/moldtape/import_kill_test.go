@@ -13,7 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// importArgs imports messages [first, next) of a file written to dir.
+// importArgs writes the messages [first, next) to a file in dir, and returns the arguments
+// that import it.
 func importArgs(t *testing.T, dir string, first, next moldcast.Seq) []string {
 	t.Helper()
 	file := filepath.Join(dir, fmt.Sprintf("%d-%d.bin", first, next))
@@ -27,8 +28,8 @@ func importArgs(t *testing.T, dir string, first, next moldcast.Seq) []string {
 	return []string{"import", file, "--session", "E2E", "--first-seq", fmt.Sprint(first)}
 }
 
-// killed runs the binary for at most so long, and reports whether it was
-// killed in the middle.
+// killed runs the binary and kills it after the given time. It reports whether the process
+// was still running.
 func killed(t *testing.T, dir string, after time.Duration, args ...string) bool {
 	t.Helper()
 	self, err := os.Executable()
@@ -50,8 +51,8 @@ func killed(t *testing.T, dir string, after time.Duration, args ...string) bool 
 	return err != nil
 }
 
-// kill -9 of an import at random moments, over and over on one archive: run
-// again it completes, and the archive has the content of one undisturbed.
+// Imports into one archive are killed repeatedly at random moments. A final import
+// completes, and the archive equals that of an undisturbed import.
 func TestKilledImportResumes(t *testing.T) {
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(30_000, 6000))
@@ -66,11 +67,11 @@ func TestKilledImportResumes(t *testing.T) {
 	run(t, whole, 0, b...)
 	root := run(t, whole, 0, "verify", "--root")
 	if !bytes.Equal(exported(t, whole, "E2E"), bigFile(n+1)) {
-		t.Fatal("two files that overlap do not merge")
+		t.Fatal("two overlapping files were not merged")
 	}
 
 	hits := 0
-	const least = 3 // an import is killed, though the machine was slower when took was measured
+	const least = 3 // Some imports must be killed, even if the machine was slower when took was measured.
 	for round := 0; round < testenv.Size(5, 2) || hits < least && round < 20; round++ {
 		dir := t.TempDir()
 		order := [][]string{a, b}
@@ -81,7 +82,7 @@ func TestKilledImportResumes(t *testing.T) {
 			for range 4 {
 				if killed(t, dir, time.Duration(rng.Int64N(int64(took))), args...) {
 					hits++
-				} else { // this machine is quicker now than it was
+				} else { // The machine is faster now than during the measurement.
 					took = took * 3 / 4
 				}
 			}
@@ -96,6 +97,6 @@ func TestKilledImportResumes(t *testing.T) {
 	}
 	t.Logf("%d imports were killed, within %v", hits, took.Round(time.Millisecond))
 	if hits < least {
-		t.Error("hardly any import was killed")
+		t.Error("too few imports were killed")
 	}
 }

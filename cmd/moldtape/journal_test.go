@@ -106,7 +106,7 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 		t.Errorf("verify: %s", out)
 	}
 	if r := (moldcast.Request{Session: session, First: 191, Count: 10}); !bytes.Equal(newAsker(t, server).ask(r, r), packet(191, 201)) {
-		t.Error("the answer behind the gap is wrong")
+		t.Error("the answer after the gap is wrong")
 	}
 	replica := startRecorder(t, t.TempDir())
 	run(t, dir, 0, "replay", "E2E", "--group", replica.line.RemoteAddr().String(), "--speed", "max", "--on-hole", "skip", "--linger", "0s")

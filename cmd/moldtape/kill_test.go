@@ -14,8 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// durableAt is the durable watermark of the only session; 0 before there is
-// one.
+// durableAt returns the durable watermark of the only session, or 0 if there is no session yet.
 func durableAt(t *testing.T, http string) int {
 	t.Helper()
 	sessions, _ := httpStatus(t, http)["channels"].([]any)[0].(map[string]any)["sessions"].([]any)
@@ -25,10 +24,10 @@ func durableAt(t *testing.T, http string) int {
 	return num(t, sessions[0].(map[string]any), "durable_seq")
 }
 
-// Five kill -9 at random moments, while about 3 MB a second come and segments
-// of 1 MiB are begun and sealed: after each, everything below the last durable
-// watermark that was reported is there, byte for byte; in the end all is.
-func TestFiveKillsUnderLoad(t *testing.T) {
+// The capture is killed five times at random moments. It receives about 3 MB/s and seals
+// segments of 1 MiB. After each kill, every message below the last reported durable
+// watermark is intact. In the end, the session is complete.
+func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 	t.Parallel()
 	const (
 		first = moldcast.Seq(484311999)
@@ -50,15 +49,15 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 	out := dial(t, line)
 	stream := binaryFile(first, last)
 
-	// The sender goes on while no capture runs, which makes a gap. It only holds
-	// back some messages for each kill to come, so that the session does not end
-	// early on a slow machine.
+	// The sender continues while no capture runs, which causes a gap. It reserves some
+	// messages for each remaining kill, so that the session does not end early on a slow
+	// machine.
 	var kills atomic.Uint64
 	var feed sync.WaitGroup
 	stop := make(chan struct{})
 	defer feed.Wait()
 	defer close(stop)
-	sent := make(chan struct{}) // all of it
+	sent := make(chan struct{}) // closed when all messages are sent
 	feed.Add(1)
 	go func() {
 		defer feed.Done()
@@ -71,7 +70,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 			}
 			b := packet(q, next)
 			src.published(next)
-			_, _ = out.Write(b) // refused while nobody listens
+			_, _ = out.Write(b) // The write fails while no capture runs.
 			q = next
 			p.wait(q - first)
 			select {
@@ -99,7 +98,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		moment := time.After(time.Duration(50+rng.IntN(500)) * time.Millisecond)
 		before := durable
 	wait:
-		for { // as a rule it gets on; the moment is random all the same
+		for { // The capture usually makes progress first, but the moment of the kill is still random.
 			select {
 			case <-moment:
 				if durable > before {
@@ -120,7 +119,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 		got := exported(t, dir, "E2E", "--to-seq", fmt.Sprint(durable-1))
 		want := wantFile(stream, first, moldcast.Seq(durable))
 		if !bytes.Equal(got, want) {
-			t.Fatalf("kill %d: the export is not what was durable up to %d: %d bytes, want %d", kill, durable, len(got), len(want))
+			t.Fatalf("kill %d: the export differs from the durable messages up to %d: %d bytes, want %d", kill, durable, len(got), len(want))
 		}
 		capture, http = start()
 		kills.Add(1)
@@ -140,7 +139,7 @@ func TestFiveKillsUnderLoad(t *testing.T) {
 	}
 }
 
-// wantFile is the part of stream, which begins at first, before next.
+// wantFile returns the messages before next. The stream begins at first.
 func wantFile(stream []byte, first, next moldcast.Seq) []byte {
 	at := 0
 	for range next - first {
@@ -149,10 +148,9 @@ func wantFile(stream []byte, first, next moldcast.Seq) []byte {
 	return stream[:at]
 }
 
-// Sessions that do not begin at 1, and of which nothing but heartbeats was
-// heard, go on at the right sequence after a kill: nothing below is asked for
-// or missing.
-func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
+// A session may begin above 1, and may have only heartbeats so far. After a kill, it
+// resumes at the right sequence. No earlier message is requested or reported as missing.
+func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
@@ -187,7 +185,7 @@ func TestKilledSessionsGoOnWhereTheyWere(t *testing.T) {
 			capture.exit(-1)
 
 			capture, _ = start()
-			q += 40 // what is lost meanwhile is a gap
+			q += 40 // The messages sent during the restart form a gap.
 			for range 20 {
 				src.published(q + 10)
 				send(packet(q, q+10))

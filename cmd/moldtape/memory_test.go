@@ -18,7 +18,7 @@ import (
 
 // A node records 64 channels of two lines, at 150,000 messages/s in all, in less
 // than 600 MB. With CAP_NET_RAW, "auto" uses receive rings.
-func TestMemoryOf64Channels(t *testing.T) {
+func Test64ChannelsStayWithinTheMemoryBudget(t *testing.T) {
 	testenv.LongOnly(t)
 	for _, rx := range []string{"auto", "udp"} {
 		t.Run(rx, func(t *testing.T) {

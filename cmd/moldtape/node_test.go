@@ -18,12 +18,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// A node of 64 channels of two lossy lines each, in one process: all are
-// complete, and `stopped` is the sum of them. They all
-// share the port of line B, told apart by source. They ask one server, which on
-// a busy machine may leave any of them without an answer for long: what it has
-// is waited for.
-func TestNodeOf64Channels(t *testing.T) {
+// One process records 64 channels with two lossy lines each. All recordings are complete,
+// and the "stopped" event has their totals. The channels share the port of line B and
+// differ in the source address. They also share one request server, which may answer late
+// on a busy machine, so the test waits for its answers.
+func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 	t.Parallel()
 	const channels = 64
 	total := moldcast.Seq(testenv.Size(20_000, 2000))
@@ -71,7 +70,7 @@ func TestNodeOf64Channels(t *testing.T) {
 				next := min(q+moldcast.Seq(1+(n+i)%30), total+1)
 				b := packet(q, next)
 				for l, conn := range conns {
-					if (n+i)%(7+2*l) != 0 { // every 63rd is lost on both
+					if (n+i)%(7+2*l) != 0 { // One packet in 63 is lost on both lines.
 						_, _ = conn.Write(b)
 					}
 				}
@@ -127,11 +126,11 @@ func TestNodeOf64Channels(t *testing.T) {
 		}
 	}
 	if sums["messages_recovered"] == 0 {
-		t.Error("nothing was lost on both lines: the test shows little")
+		t.Error("no packet was lost on both lines, so recovery was not tested")
 	}
 	t.Logf("%v messages, %v recovered, %v requests, at most %d MiB", sums["messages"], sums["messages_recovered"], sums["naks_sent"], p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss>>10)
 	if rss := p.cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss; rss > 2<<20 {
-		t.Errorf("the node took %d MiB", rss>>10)
+		t.Errorf("the node used %d MiB", rss>>10)
 	}
 
 	var sessions []map[string]any
@@ -151,9 +150,9 @@ func TestNodeOf64Channels(t *testing.T) {
 	run(t, dir, 0, "verify", "--archive", "a")
 }
 
-// A channel whose directory cannot be written is that channel's trouble: the
-// others are recorded, and /status says which it is.
-func TestChannelWithoutDisk(t *testing.T) {
+// The directory of one channel is not writable. The other channels are still recorded, and
+// /status names the failing one.
+func TestUnwritableChannelDoesNotAffectOthers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n  - {name: bad, lines: ['127.0.0.1:0']}\n  - {name: good, lines: ['127.0.0.1:0']}\n"

@@ -16,7 +16,7 @@ import (
 )
 
 // The README stays short, and its blocks print what its text promises.
-func TestReadme(t *testing.T) {
+func TestReadmeIsShortAndItsCommandsWork(t *testing.T) {
 	t.Parallel()
 	text, blocks := readme(t)
 	if lines := strings.Count(text, "\n"); lines > 200 || len(text) > 12_000 {

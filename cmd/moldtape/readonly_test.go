@@ -13,10 +13,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// A capture is killed, and its file system returns read-only. Reading commands
-// see everything, and writing commands name the cause. When the file system is
-// writable again, the capture continues.
-func TestReadOnlyArchive(t *testing.T) {
+// A capture is killed, and its file system is remounted read-only. Reading commands see
+// everything, and writing commands name the cause. When the file system is writable again,
+// the capture continues.
+func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 	t.Parallel()
 	dir, ok := tmpfs(t, 256<<20)
 	if !ok {
@@ -73,8 +73,8 @@ func TestReadOnlyArchive(t *testing.T) {
 	} {
 		p := moldtape(t, work, append(args, "--archive", archive)...)
 		p.exit(1)
-		if said := p.err.String(); !strings.Contains(said, "read-only file system") {
-			t.Errorf("%v: %s", args, said)
+		if stderr := p.err.String(); !strings.Contains(stderr, "read-only file system") {
+			t.Errorf("%v: %s", args, stderr)
 		}
 	}
 

@@ -11,29 +11,29 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// narrow forwards connections to an address that may change, at most so many
-// bytes a second from there, and none once what was allowed is used up.
-type narrow struct {
+// throttle is a TCP proxy whose target can change. It limits the bytes per second from the
+// target, and stalls when its allowance is used up.
+type throttle struct {
 	t    *testing.T
 	l    net.Listener
 	rate int
 
 	mu      sync.Mutex
 	to      string
-	left    int // bytes
+	left    int // the remaining allowance, in bytes
 	allowed sync.Cond
 }
 
-// unlimited is more than there is.
+// unlimited is an allowance that no test uses up.
 const unlimited = 1 << 40
 
-func newNarrow(t *testing.T, rate int) *narrow {
+func newThrottle(t *testing.T, rate int) *throttle {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &narrow{t: t, l: l, rate: rate, left: unlimited}
+	n := &throttle{t: t, l: l, rate: rate, left: unlimited}
 	n.allowed.L = &n.mu
 	var all sync.WaitGroup
 	t.Cleanup(func() { l.Close(); n.allow(unlimited); all.Wait() })
@@ -49,7 +49,7 @@ func newNarrow(t *testing.T, rate int) *narrow {
 	return n
 }
 
-func (n *narrow) forward(in net.Conn) {
+func (n *throttle) forward(in net.Conn) {
 	defer in.Close()
 	n.mu.Lock()
 	to := n.to
@@ -86,16 +86,16 @@ func (n *narrow) forward(in net.Conn) {
 	}
 }
 
-// allow lets so many bytes more through, about, from now on.
-func (n *narrow) allow(bytes int) {
+// allow sets the allowance. The proxy may exceed it slightly.
+func (n *throttle) allow(bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.left = bytes
 	n.allowed.Broadcast()
 }
 
-// more lets so many bytes more through if nothing is left of what was allowed.
-func (n *narrow) more(bytes int) {
+// more renews the allowance if it is used up.
+func (n *throttle) more(bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.left == 0 {
@@ -104,7 +104,7 @@ func (n *narrow) more(bytes int) {
 	}
 }
 
-func (n *narrow) take(bytes int) {
+func (n *throttle) take(bytes int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for n.left == 0 {
@@ -113,7 +113,7 @@ func (n *narrow) take(bytes int) {
 	n.left = max(0, n.left-bytes)
 }
 
-func (n *narrow) set(to string) {
+func (n *throttle) set(to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.to = to
@@ -145,7 +145,7 @@ func (f *feedNodes) run(src *source, stop <-chan struct{}) {
 		}
 		for _, lines := range f.lines {
 			for _, l := range lines {
-				_, _ = l.Write(b) // refused while nobody listens
+				_, _ = l.Write(b) // The write fails while no capture runs.
 			}
 		}
 		ended := f.end
@@ -165,21 +165,20 @@ func (f *feedNodes) head() moldcast.Seq {
 	return f.next
 }
 
-// A node that starts when the sender has long forgotten the beginning, and a
-// peer that has all of it, over a slow connection: kill -9 of the node in the
-// middle, then of the peer, while both lines go on. The node ends with the
-// complete session; so does the peer, which fetches what it missed from the
-// node.
-func TestLateNodeIsComplete(t *testing.T) {
+// A node starts after the sender has dropped the beginning of the session. It fetches the
+// beginning from a peer over a slow connection. During the transfer, first the node and
+// then the peer are killed, while both lines continue. The node ends with the complete
+// session. So does the peer, which fetches its own gap from the node.
+func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	dirs := map[string]string{"early": t.TempDir(), "late": t.TempDir()}
 	src := newSource(t, 2000, 0)
 	feed := &feedNodes{lines: map[string][]*net.UDPConn{}}
 	rate := 200_000
-	toEarly, toLate := newNarrow(t, rate), newNarrow(t, rate)
+	toEarly, toLate := newThrottle(t, rate), newThrottle(t, rate)
 	lines := map[string][]any{}
-	start := func(name string, peer, of *narrow) (*proc, string) {
+	start := func(name string, peer, of *throttle) (*proc, string) {
 		args := []string{"capture", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
 			"--recovery-threshold", "1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
@@ -207,7 +206,7 @@ func TestLateNodeIsComplete(t *testing.T) {
 	channel := func(http string) map[string]any {
 		return httpStatus(t, http)["channels"].([]any)[0].(map[string]any)
 	}
-	// what is left of the beginning, and how much a stream has brought of it.
+	// recovering returns how many messages are left to recover, and how many the stream has delivered.
 	recovering := func(http string) (left, got int) {
 		for _, r := range channel(http)["recovering"].([]any) {
 			r := r.(map[string]any)
@@ -219,12 +218,12 @@ func TestLateNodeIsComplete(t *testing.T) {
 		t.Helper()
 		for end := time.Now().Add(hang); !ok(); <-time.After(10 * time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("not %s: early %v\nlate %v", what, channel(earlyHTTP), "")
+				t.Fatalf("timeout while waiting until %s: early %v", what, channel(earlyHTTP))
 			}
 		}
 	}
-	wait("sent enough", func() bool { return feed.head() > 30_000 })
-	const part = 150_000 // bytes: it stays in the middle until it is killed
+	wait("enough is sent", func() bool { return feed.head() > 30_000 })
+	const part = 150_000 // This allowance, in bytes, stalls the transfer until the kill.
 	toEarly.allow(part)
 	late, lateHTTP := start("late", toEarly, toLate)
 	middle := func() bool {
@@ -232,16 +231,16 @@ func TestLateNodeIsComplete(t *testing.T) {
 		if got > 1000 && left > 5000 {
 			return true
 		}
-		toEarly.more(part) // a connection that is dead took some, or what was sent while the node was
+		toEarly.more(part) // A dead connection or the messages sent during the downtime may have used up the allowance.
 		return false
 	}
-	wait("in the middle of it", middle)
+	wait("the recovery is under way", middle)
 	late.signal(syscall.SIGKILL)
 	late.exit(-1)
 	toEarly.allow(part)
 	late, lateHTTP = start("late", toEarly, toLate)
 
-	wait("in the middle of it again", middle)
+	wait("the recovery is under way again", middle)
 	early.signal(syscall.SIGKILL)
 	early.exit(-1)
 	toEarly.allow(unlimited)

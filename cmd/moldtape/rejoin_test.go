@@ -14,12 +14,11 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// A receiver that was away for the first half of a session, over a line that
-// loses a fifth of all packets, without a request server: a capture's recovery
-// stream brings the half, and what is lost since, while it listens. What it
-// writes is the publisher's input, byte for byte; also where the capture dies
-// by kill -9 in the midst of that, and one takes its place.
-func TestListenJoinsLate(t *testing.T) {
+// A receiver misses the first half of a session. Its line loses one packet in five, and it
+// has no request server. A capture's recovery stream supplies the first half and all later
+// losses. The output equals the publisher's input, even if the capture is killed and
+// replaced during the recovery.
+func TestLateListenerRecoversEveryMessage(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
@@ -46,7 +45,7 @@ func TestListenJoinsLate(t *testing.T) {
 				}
 			}
 			line := "239.255.67.1:" + testenv.ReservePort(t)
-			server := newNarrow(t, 1_500_000)
+			server := newThrottle(t, 1_500_000)
 			answers := "127.0.0.1:" + testenv.ReservePort(t)
 			capture := func() (*proc, string) {
 				p := moldtape(t, dir, "capture", "--interface", "lo", "--line", line, "--rerequest", answers,
@@ -64,11 +63,11 @@ func TestListenJoinsLate(t *testing.T) {
 			}
 			publisher := moldtape(t, dir, "publish", "--interface", "lo", "--group", line, "--session", "DAY1", "--input", input,
 				"--rate", "15000", "--impair", "loss=0.2", "--packet-messages", "3", "--ring", fmt.Sprint(total),
-				"--retransmit-listen", answers, "--linger", "5m", "--log-level", "warn") // it answers until all is there
+				"--retransmit-listen", answers, "--linger", "5m", "--log-level", "warn") // The publisher answers requests until the capture is complete.
 			publisher.event("ready")
 			wait("half way", func() bool { return head() > total/2 })
 			if kill {
-				server.allow(total * 8) // about a quarter: it is in the midst of it until the capture dies
+				server.allow(total * 8) // This is about a quarter, so the recovery is still running when the capture is killed.
 			}
 			listen := moldtape(t, dir, "listen", "--interface", "lo", "--group", line, "--recovery", server.l.Addr().String(),
 				"--set", "recovery_budget=1h", "--output", output, "--json", "--strict", "--log-level", "warn")

@@ -39,8 +39,8 @@ func holedArchive(t *testing.T) (dir string) {
 	return dir
 }
 
-// some starts a server that has only some messages. It counts the requests for others.
-func some(t *testing.T, has func(moldcast.Seq) bool) (addr string, unanswered *atomic.Int64) {
+// partialServer starts a server that has only some messages. It counts the requests for others.
+func partialServer(t *testing.T, has func(moldcast.Seq) bool) (addr string, unanswered *atomic.Int64) {
 	t.Helper()
 	unanswered = new(atomic.Int64)
 	conn := answers(t, func(q moldcast.Request) []byte {
@@ -57,7 +57,7 @@ func some(t *testing.T, has func(moldcast.Seq) bool) (addr string, unanswered *a
 	return conn.LocalAddr().String(), unanswered
 }
 
-// report is `repair --json`.
+// report is the output of `repair --json`.
 type report struct {
 	OK       bool
 	Holes    int
@@ -82,28 +82,28 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 	t.Parallel()
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole
-	addr, unanswered := some(t, func(q moldcast.Seq) bool { return q >= from })
+	addr, unanswered := partialServer(t, func(q moldcast.Seq) bool { return q >= from })
 	r := parseReport(t, run(t, dir, 1, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json"))
 	if r.Holes != 150 || r.Messages != 37*4+2 || len(r.Left) != 113 || r.Left[0].First != 21 || r.Left[112].Last != 4502 {
 		t.Fatalf("%+v", r)
 	}
 	// Each message is requested at least three times, but there is no flood.
 	if n := unanswered.Load(); n < 112*4*3 || n > 20_000 {
-		t.Errorf("%d requests for what it lacks", n)
+		t.Errorf("%d requests for messages that the server lacks", n)
 	}
-	addr, _ = some(t, func(q moldcast.Seq) bool { return q < 3000 && q/500%2 == 0 || q > 4000 })
+	addr, _ = partialServer(t, func(q moldcast.Seq) bool { return q < 3000 && q/500%2 == 0 || q > 4000 })
 	r = parseReport(t, run(t, dir, 1, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json"))
 	for _, h := range r.Left {
 		if h.First < 3000 && h.First/500%2 == 0 || h.First > 4000 {
 			t.Errorf("%d..%d is left", h.First, h.Last)
 		}
 	}
-	addr, _ = some(t, func(moldcast.Seq) bool { return true })
+	addr, _ = partialServer(t, func(moldcast.Seq) bool { return true })
 	if r = parseReport(t, run(t, dir, 0, "repair", "E2E", "--from", addr, "--json")); !r.OK || len(r.Left) > 0 {
 		t.Fatalf("%+v", r)
 	}
 	if !bytes.Equal(exported(t, dir, "E2E"), binaryFile(1, holed+1)) {
-		t.Error("what was repaired differs from what was sent")
+		t.Error("the repaired messages differ from the sent ones")
 	}
 }
 
@@ -112,7 +112,7 @@ func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 	dir := holedArchive(t)
 	var left atomic.Int64
 	left.Store(20) // The server falls silent after so many holes.
-	addr, unanswered := some(t, func(q moldcast.Seq) bool {
+	addr, unanswered := partialServer(t, func(q moldcast.Seq) bool {
 		if left.Load() <= 0 {
 			return false
 		}
@@ -143,7 +143,7 @@ func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 		t.Fatalf("%+v", r)
 	}
 	// The next repair fills only the rest.
-	addr, _ = some(t, func(moldcast.Seq) bool { return true })
+	addr, _ = partialServer(t, func(moldcast.Seq) bool { return true })
 	again := parseReport(t, run(t, dir, 0, "repair", "E2E", "--from", addr, "--json"))
 	if !again.OK || again.Holes != len(r.Left) || again.Messages+r.Messages != 150*4 {
 		t.Fatalf("%+v, and then %+v", r, again)

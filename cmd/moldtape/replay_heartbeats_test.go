@@ -93,12 +93,12 @@ func mark(next moldcast.Seq, count uint16) []byte {
 	return moldcast.AppendHeader(nil, session, next, count)
 }
 
-// A replay sends each recorded heartbeat once, although two lines carried it. It
-// sends a repaired message halfway between its neighbours, and nothing early.
+// A replay sends each recorded heartbeat once, although two lines carried it. It sends a
+// repaired message halfway between its neighbours, and nothing early.
 //
-// A busy machine may delay any packet, so the expectation follows from the times
-// of this run. TestRecordedHeartbeats in replay checks exact times.
-func TestReplayOfHeartbeatsAndRepairs(t *testing.T) {
+// A busy machine may delay any packet, so the expectation follows from the times of this
+// run. The tests of package replay check exact times.
+func TestReplaySendsRecordedHeartbeatsAndRepairedMessages(t *testing.T) {
 	t.Parallel()
 	const (
 		step      = 80 * time.Millisecond

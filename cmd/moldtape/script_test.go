@@ -58,9 +58,9 @@ func runScripts(t *testing.T, folder string) {
 		},
 		Condition: func(cond string) (bool, error) {
 			switch cond {
-			case "corpus": // real capture files are at hand
+			case "corpus": // Real capture files are available.
 				return os.Getenv("MOLDTAPE_CORPUS") != "", nil
-			case "netns": // a pair of interfaces can be made, in a namespace of its own
+			case "netns": // A pair of interfaces can be created in a new network namespace.
 				return exec.Command("unshare", "-n", "ip", "link", "add", "va", "type", "veth", "peer", "name", "vb").Run() == nil, nil
 			}
 			return false, fmt.Errorf("unknown condition %q", cond)
@@ -78,8 +78,8 @@ func runScripts(t *testing.T, folder string) {
 	})
 }
 
-// waitFor FILE REGEXP [VAR...] waits until the file, written by a background
-// command, has a line that matches, and sets each VAR to a group of the match.
+// waitFor FILE REGEXP [VAR...] waits until a background command writes a matching line to
+// the file. It sets each VAR to a group of the match.
 func waitFor(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: waitfor FILE REGEXP [VAR...]")

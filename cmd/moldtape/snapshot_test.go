@@ -7,7 +7,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// flipBit FILE OFFSET turns a bit of that byte.
+// flipBit FILE OFFSET inverts one bit of the byte at OFFSET.
 func flipBit(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: flip FILE OFFSET")

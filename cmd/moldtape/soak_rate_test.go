@@ -16,33 +16,32 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// rated is a node of one line that a test publishes to at rates of its choice.
-type rated struct {
+// rateRig publishes at chosen rates to a node with one line.
+type rateRig struct {
 	t    *testing.T
 	node *proc
 	http string
 	src  *source
 	line *mcast.Conn
-	port int // of the line
+	port int // the UDP port of the line
 	next moldcast.Seq
 
-	hold bool // the node is stopped until the kernel drops
+	hold bool // If set, the node is suspended until the kernel drops datagrams.
 }
 
-// rateStep is what came of publishing at a rate for a while.
+// rateStep is the result of publishing at one rate.
 type rateStep struct {
-	rate    float64 // messages a second, as sent
-	dropped int     // datagrams by the kernel, and messages by the node
-	opened  int     // gaps
-	cpu     float64 // of the node, ns a message
+	rate    float64 // messages per second, as sent
+	dropped int     // datagrams that the kernel dropped, plus messages that the node dropped
+	opened  int     // gaps that opened
+	cpu     float64 // the node's CPU time, in ns per message
 }
 
-// lossWanted is how many messages a node that is stopped loses, about.
+// lossWanted is roughly how many messages a suspended node loses.
 const lossWanted = 200_000
 
-// publish sends at a rate, in messages a second, and waits until all is
-// recorded.
-func (r *rated) publish(rate float64, d time.Duration) (s rateStep) {
+// publish sends rate messages per second, and waits until all are recorded.
+func (r *rateRig) publish(rate float64, d time.Duration) (s rateStep) {
 	r.t.Helper()
 	before, cpu, first := r.channel(), r.cpu(), r.next
 	began := time.Now()
@@ -51,7 +50,7 @@ func (r *rated) publish(rate float64, d time.Duration) (s rateStep) {
 		r.node.signal(syscall.SIGSTOP)
 	}
 	p := pacer{rate: rate}
-	var full moldcast.Seq // where the kernel began to drop
+	var full moldcast.Seq // the sequence at which the kernel began to drop
 	for held := r.hold; held || time.Since(began) < d; {
 		var batch [][]byte
 		for range 8 {
@@ -67,16 +66,16 @@ func (r *rated) publish(rate float64, d time.Duration) (s rateStep) {
 		} else if held = full == 0 || r.next-full < lossWanted; !held {
 			r.node.signal(syscall.SIGCONT)
 		} else if r.next-first > 50_000_000 {
-			r.t.Fatal("no buffer is that large")
+			r.t.Fatal("the kernel drops nothing although the node is suspended")
 		}
 	}
 	s.rate = float64(r.next-first) / time.Since(began).Seconds()
 	for end := time.Now().Add(2 * hang); ; <-time.After(20 * time.Millisecond) {
-		_, _ = r.line.Send([][]byte{moldcast.AppendHeader(nil, session, r.next, 0)}) // what was dropped last is told with the next
+		_, _ = r.line.Send([][]byte{moldcast.AppendHeader(nil, session, r.next, 0)}) // The kernel reports drops with the next datagram.
 		if x := r.session(); num(r.t, x, "next_seq") == int(r.next) && num(r.t, x, "durable_seq") == int(r.next) {
 			break
 		} else if time.Now().After(end) {
-			r.t.Fatalf("%d were published, not repaired: %v, %v", r.next-1, x, r.channel()["open"])
+			r.t.Fatalf("%d messages were published, but some were not repaired: %v, %v", r.next-1, x, r.channel()["open"])
 		}
 	}
 	after := r.channel()
@@ -88,12 +87,12 @@ func (r *rated) publish(rate float64, d time.Duration) (s rateStep) {
 	return s
 }
 
-func (r *rated) channel() map[string]any {
+func (r *rateRig) channel() map[string]any {
 	r.t.Helper()
 	return httpStatus(r.t, r.http)["channels"].([]any)[0].(map[string]any)
 }
 
-func (r *rated) session() map[string]any {
+func (r *rateRig) session() map[string]any {
 	r.t.Helper()
 	if s := r.channel()["sessions"].([]any); len(s) == 1 {
 		return s[0].(map[string]any)
@@ -101,9 +100,9 @@ func (r *rated) session() map[string]any {
 	return map[string]any{"next_seq": 0.0, "durable_seq": 0.0}
 }
 
-// kernelDrops is what the kernel dropped at the socket of the line, also while
-// the node does not run.
-func (r *rated) kernelDrops() string {
+// kernelDrops returns the drop counter of the line's socket. It also works while the node
+// is suspended.
+func (r *rateRig) kernelDrops() string {
 	r.t.Helper()
 	b, err := os.ReadFile("/proc/net/udp")
 	if err != nil {
@@ -118,8 +117,8 @@ func (r *rated) kernelDrops() string {
 	return ""
 }
 
-// cpu is what the node has used, in seconds.
-func (r *rated) cpu() float64 {
+// cpu returns the CPU time of the node, in seconds.
+func (r *rateRig) cpu() float64 {
 	r.t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", r.node.cmd.Process.Pid))
 	if err != nil {
@@ -132,14 +131,14 @@ func (r *rated) cpu() float64 {
 	return (user + system) / 100 // USER_HZ
 }
 
-// TestSoakRate finds the highest rate at which nothing is dropped, on one line,
-// by steps; there no gap opens. At twice that much, or as fast as the sender
-// can, what the kernel drops is asked for, and in the end all is recorded.
-// Where the sender is no faster than the node, that is stopped for a moment.
-func TestSoakRate(t *testing.T) {
+// The test raises the rate on one line in steps, to find the highest rate without drops or
+// gaps. Then it sends at twice that rate, or as fast as it can. The node requests the
+// dropped messages, and the recording is complete. If the sender cannot overload the node,
+// the test suspends the node briefly.
+func TestSoakRecoversDropsAboveTheHighestRate(t *testing.T) {
 	testenv.LongOnly(t)
 	dir := t.TempDir()
-	r := &rated{t: t, next: 1, src: newSourceOf(t, 1<<40, 0, 30, soakPacket)}
+	r := &rateRig{t: t, next: 1, src: newSourceOf(t, 1<<40, 0, 30, soakPacket)}
 	r.node = moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", r.src.addr(), "--until-end", "--strict", "--nak-budget", "1h",
 		"--http", "127.0.0.1:0", "--log-level", "warn")
 	ready := r.node.event("ready")
@@ -154,7 +153,7 @@ func TestSoakRate(t *testing.T) {
 
 	const least, growth = 10_000, 1.5
 	step := min(max(*soakFor/15, 100*time.Millisecond), 2*time.Second)
-	r.publish(least, step) // the session is there, the rings are touched
+	r.publish(least, step) // This warm-up creates the session and touches the rings.
 	var none float64       // the highest rate without a drop
 	for rate, slower := 4.0*least, 0; slower < 2; rate *= growth {
 		s := r.publish(rate, step)
@@ -167,7 +166,7 @@ func TestSoakRate(t *testing.T) {
 			t.Logf("the sender is no faster than %.0f", none)
 		}
 	}
-	// What a step was lucky with need not last.
+	// A short step may have passed by chance.
 	for ; none >= least; none /= growth {
 		if s := r.publish(none, 2*step); s.dropped == 0 {
 			if s.opened > 0 {
@@ -179,12 +178,12 @@ func TestSoakRate(t *testing.T) {
 	twice := r.publish(2*max(none, least), 2*step)
 	stopped := ""
 	if twice.dropped == 0 {
-		// The sender is no faster than the node: that is held up.
+		// The sender cannot overload the node, so the node is suspended.
 		r.hold = true
 		twice = r.publish(2*max(none, least), step)
 		stopped = ", the node stopped until the kernel dropped,"
 		if twice.dropped == 0 {
-			t.Error("the kernel dropped, and the node does not say so")
+			t.Error("the node does not report the kernel's drops")
 		}
 	}
 

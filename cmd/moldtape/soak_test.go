@@ -29,12 +29,12 @@ import (
 )
 
 var (
-	soakFor  = flag.Duration("soak", 2*time.Second, "how long TestSoak publishes to a node; that it is flat is judged from 1m on")
+	soakFor  = flag.Duration("soak", 2*time.Second, "how long TestSoakLosesNothingAndLeaksNothing publishes to a node; that it is flat is judged from 1m on")
 	soakRate = flag.Float64("soak-rate", 20_000, "messages a second that it publishes, on each of two lines")
 )
 
-// soakMessage is the seq-th message of a soak: 16 to 63 bytes that follow from
-// seq and cannot be compressed.
+// soakMessage appends the message seq to dst. Its 16 to 63 bytes depend only on seq, and
+// cannot be compressed.
 func soakMessage(dst []byte, seq moldcast.Seq) []byte {
 	x := uint64(seq)
 	next := func() uint64 { // splitmix64
@@ -61,11 +61,11 @@ func soakPacket(first, next moldcast.Seq) []byte {
 	return b
 }
 
-// soakStream takes the stream of a soak in BinaryFILE framing, and fails at the
-// first byte that differs.
+// soakStream is a writer that expects the soak messages in BinaryFILE framing. It fails at
+// the first byte that differs.
 type soakStream struct {
-	next moldcast.Seq // message
-	want []byte       // what is left of the one before
+	next moldcast.Seq // the next expected message
+	want []byte       // the remaining bytes of the current message
 	msg  []byte
 }
 
@@ -94,36 +94,36 @@ func exportIs(t *testing.T, dir string, first, next moldcast.Seq) {
 		t.Fatal(err)
 	}
 	c := &soakStream{next: first}
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	cmd := exec.Command(self, "export", "E2E", "-o", "-", "--format", "binaryfile", "--from-seq", fmt.Sprint(first), "--to-seq", fmt.Sprint(next-1))
-	cmd.Args[0], cmd.Dir, cmd.Stdout, cmd.Stderr = "moldtape", dir, c, &said
+	cmd.Args[0], cmd.Dir, cmd.Stdout, cmd.Stderr = "moldtape", dir, c, &stderr
 	if err := cmd.Run(); err != nil || c.next != next || len(c.want) > 0 {
-		t.Fatalf("export of %d..%d: %v at message %d: %s", first, next-1, err, c.next, said.String())
+		t.Fatalf("export of %d..%d: %v at message %d: %s", first, next-1, err, c.next, stderr.String())
 	}
 }
 
-// soak is a node under load: a sender that loses on both lines, a server that
-// is deaf to a tenth of the requests, a reader of the recovery stream, one who
-// asks for messages, and now and then an export and a verify beside it.
+// soak is a node under load. The sender loses packets on both lines, and its server
+// ignores one request in ten. One client reads the recovery stream, and another requests
+// messages. An export and a verify run from time to time.
 type soak struct {
 	t   *testing.T
 	dir string
 	src *source
 
-	segment int // bytes, of a segment
+	segment int // the segment size, in bytes
 
 	node    *proc
-	addrs   map[string]string // flag of the node: the address it has
+	addrs   map[string]string // the node's addresses, by flag
 	lines   []*net.UDPConn
 	durable atomic.Uint64
 
-	stop, done  chan struct{} // the sender ends the session; all is over
+	stop, done  chan struct{} // stop makes the sender end the session; done ends the test
 	busy        sync.WaitGroup
 	end         moldcast.Seq // one past the last message, once the sender has ended
 	cut         int          // packets lost on both lines
-	followed    moldcast.Seq // where the reader is
-	connections atomic.Int64 // it was given
-	asked, got  int          // requests, and their answers
+	followed    moldcast.Seq // the position of the reader
+	connections atomic.Int64 // accepted logins of the reader
+	asked, got  int          // sent requests, and received answers
 	fault       atomic.Pointer[string]
 }
 
@@ -132,7 +132,7 @@ func (s *soak) failf(format string, args ...any) {
 	s.fault.CompareAndSwap(nil, &text)
 }
 
-// start starts the node, at the addresses it had before.
+// start starts the node. After a restart, it uses the same addresses.
 func (s *soak) start() {
 	args := []string{"capture", "--rerequest", s.src.addr(), "--until-end", "--strict", "--nak-budget", "1h",
 		"--segment-size", fmt.Sprint(s.segment), "--sync", "20ms", "--log-level", "warn"}
@@ -154,12 +154,12 @@ func (s *soak) start() {
 	}
 }
 
-// send publishes until stop, and then says that the session has ended.
+// send publishes until stop is closed, and then sends End of Session.
 func (s *soak) send(rate float64) {
 	rng := testenv.Rand(1, 2)
 	p := pacer{rate: rate}
 	q := moldcast.Seq(1)
-	burst := 0 // packets that line B loses yet
+	burst := 0 // packets that line B will still lose
 	for {
 		select {
 		case <-s.stop:
@@ -184,7 +184,7 @@ func (s *soak) send(rate float64) {
 		}
 		a := rng.Float64() >= 0.03
 		if a {
-			_, _ = s.lines[0].Write(b) // refused while nobody listens
+			_, _ = s.lines[0].Write(b) // The write fails while no capture runs.
 		}
 		if burst == 0 {
 			_, _ = s.lines[1].Write(b)
@@ -196,7 +196,7 @@ func (s *soak) send(rate float64) {
 	}
 }
 
-// ask asks the node for messages that it has said are durable.
+// ask requests messages that the node has reported as durable.
 func (s *soak) ask() {
 	conn, err := net.Dial("udp4", s.addrs["retransmit"])
 	if err != nil {
@@ -222,7 +222,7 @@ func (s *soak) ask() {
 		for answered := false; err == nil && !answered; {
 			var n int
 			if n, err = conn.Read(buf); err != nil {
-				break // late, or the node is down
+				break // The answer is late, or the node is down.
 			}
 			p, bad := moldcast.Parse(buf[:n])
 			if bad != nil || p.Msgs.Len() == 0 {
@@ -230,7 +230,7 @@ func (s *soak) ask() {
 				return
 			}
 			if p.First != q.First {
-				continue // of an earlier one
+				continue // This answers an earlier request.
 			}
 			if !bytes.Equal(soakPacket(p.First, p.First+moldcast.Seq(p.Msgs.Len())), buf[:n]) {
 				s.failf("the answer to %d differs from what was published", q.First)
@@ -239,13 +239,12 @@ func (s *soak) ask() {
 			answered = true
 		}
 		if !errors.Is(err, syscall.ECONNREFUSED) {
-			s.asked++ // of a node that is there
+			s.asked++ // Only requests to a running node count.
 		}
 	}
 }
 
-// follow reads the recovery stream from the first message to the end, over as
-// many connections as it takes.
+// follow reads the recovery stream from the first message to the end. It reconnects when necessary.
 func (s *soak) follow() {
 	s.followed = 1
 	for {
@@ -262,7 +261,7 @@ func (s *soak) follow() {
 	}
 }
 
-// read is one connection of it. over: with the end of the session.
+// read reads the stream over one connection. The result over reports that the session has ended.
 func (s *soak) read() (over bool, err error) {
 	conn, err := net.Dial("tcp", s.addrs["recovery"])
 	if err != nil {
@@ -296,7 +295,7 @@ func (s *soak) read() (over bool, err error) {
 		}
 		switch head[2] {
 		case 'A':
-			// After a kill the node may be behind what it had sent.
+			// After a kill, the node may have fewer messages than it had sent.
 			seq, err := strconv.ParseUint(strings.TrimSpace(string(b[10:])), 10, 64)
 			if err != nil || moldcast.Seq(seq) > s.followed {
 				s.failf("login at %d was accepted at %q: %v", s.followed, b, err)
@@ -318,7 +317,7 @@ func (s *soak) read() (over bool, err error) {
 	}
 }
 
-// usage is what the node takes of the system.
+// usage holds the system resources that the node uses.
 type usage struct{ at, rss, goroutines, files float64 }
 
 func (s *soak) usage() usage {
@@ -337,7 +336,7 @@ func (s *soak) usage() usage {
 	return usage{rss: rss * float64(os.Getpagesize()) / (1 << 20), files: float64(len(files)), goroutines: metric(s.t, s.addrs["http"], "go_goroutines")}
 }
 
-// metric is a number of /metrics.
+// metric returns one value from /metrics.
 func metric(t *testing.T, addr, name string) float64 {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -363,9 +362,9 @@ func metric(t *testing.T, addr, name string) float64 {
 	return 0
 }
 
-// flat checks that a quantity does not grow, nor fall: the median slope between
-// any two samples (Theil-Sen), over all the time, is at most a share of the
-// median.
+// flat checks that a quantity neither grows nor falls. It takes the median slope of all
+// pairs of samples (Theil-Sen). The change over the whole run must be at most a share of
+// the median value.
 func flat(t *testing.T, name string, all []usage, of func(usage) float64, share, least float64) {
 	t.Helper()
 	var values, slopes []float64
@@ -381,22 +380,23 @@ func flat(t *testing.T, name string, all []usage, of func(usage) float64, share,
 	growth := slopes[len(slopes)/2] * (all[len(all)-1].at - all[0].at)
 	t.Logf("%s: %.0f at first, %.0f at last, median %.0f, %.0f to %.0f; growth %+.1f in %.0f s", name, of(all[0]), of(all[len(all)-1]), median, values[0], values[len(values)-1], growth, all[len(all)-1].at-all[0].at)
 	if limit := max(share*median, least); growth > limit {
-		t.Errorf("%s is not flat: %+.1f, of which %.1f may be", name, growth, limit)
+		t.Errorf("%s changed by %+.1f, but the limit is %.1f", name, growth, limit)
 	}
 }
 
-func TestSoak(t *testing.T) {
+func TestSoakLosesNothingAndLeaksNothing(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Run("steady", func(t *testing.T) { runSoak(t, *soakFor, 0) })
 	t.Run("restarts", func(t *testing.T) { runSoak(t, *soakFor/2, max(*soakFor/12, 500*time.Millisecond)) })
 }
 
-// runSoak soaks a node for d; restart > 0: it is killed, or stopped, that often.
+// runSoak runs a node under load for d. If restart is positive, the node is killed or
+// stopped at that interval.
 func runSoak(t *testing.T, d, restart time.Duration) {
 	s := &soak{t: t, dir: t.TempDir(), stop: make(chan struct{}), done: make(chan struct{})}
 	s.src = newSourceOf(t, 1<<40, 0.1, 20, soakPacket)
-	// An archive keeps 64 sealed segments open: there are as many, and all else
-	// that fills once has, before it is to be flat.
+	// An archive keeps 64 sealed segments open. This cache and all others must be full before
+	// the usage is checked.
 	s.segment = max(int(*soakRate*40*d.Seconds()/4/64), 256<<10)
 	s.start()
 	var over sync.Once
@@ -437,14 +437,14 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 				if num(t, st, "messages_lost") != 0 {
 					t.Errorf("stopped %v", st)
 				}
-				s.node.exit(min(num(t, st, "holes"), 1)) // strict
+				s.node.exit(min(num(t, st, "holes"), 1)) // In strict mode, holes give exit code 1.
 			}
-			// The reader has seen the node, however short what is left of its life is.
+			// Wait until the reader has connected, because the next restart may follow soon.
 			before := s.connections.Load()
 			s.start()
 			for end := time.Now().Add(hang); s.connections.Load() == before && s.fault.Load() == nil; <-time.After(5 * time.Millisecond) {
 				if time.Now().After(end) {
-					t.Fatal("the reader does not come back")
+					t.Fatal("the reader did not reconnect")
 				}
 			}
 			nextRestart = since() + restart
@@ -463,7 +463,7 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 		t.Fatal(*f)
 	}
 
-	// Complete, and to the byte.
+	// The recording is complete, and every byte is correct.
 	total := int(s.end - 1)
 	if num(t, stopped, "durable_seq") != int(s.end) || num(t, stopped, "holes") != 0 {
 		t.Errorf("stopped %v; %d were published", stopped, total)
@@ -485,7 +485,7 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 		total, since().Truncate(time.Second), s.cut, num(t, stopped, "naks_sent"), num(t, stopped, "messages_recovered"),
 		num(t, stopped, "kernel_dropped"), num(t, stopped, "queue_dropped"), s.followed, s.connections.Load(), s.got, s.asked, exports, restarts)
 	if s.cut == 0 || num(t, stopped, "naks_sent") == 0 || s.got < s.asked/2 {
-		t.Error("that shows little")
+		t.Error("the load was too small to prove anything")
 	}
 	if restart > 0 {
 		return
@@ -493,7 +493,7 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 	if d < time.Minute {
 		for _, u := range samples {
 			if u.rss > 1024 || u.goroutines > 500 || u.files > 500 {
-				t.Fatalf("the node took %+v", u)
+				t.Fatalf("the node used %+v", u)
 			}
 		}
 		return
@@ -504,8 +504,8 @@ func runSoak(t *testing.T, d, restart time.Duration) {
 	flat(t, "files", warm, func(u usage) float64 { return u.files }, 0.1, 5)
 }
 
-// beside exports a part of what other processes can read by now, and verifies
-// all of it. It returns how many exports there were.
+// beside exports a part of the durable messages, and verifies the archive. It returns the
+// number of exports.
 func (s *soak) beside(rng *rand.Rand) int {
 	t := s.t
 	var list []struct {
@@ -516,7 +516,7 @@ func (s *soak) beside(rng *rand.Rand) int {
 		t.Fatal(err)
 	}
 	if len(list) != 1 || list[0].Durable < list[0].First+2 {
-		return 0 // nothing is durable yet
+		return 0 // Nothing is durable yet.
 	}
 	first := list[0].First + moldcast.Seq(rng.Uint64N(uint64(list[0].Durable-list[0].First)-1))
 	exportIs(t, s.dir, first, min(first+50_000, list[0].Durable))

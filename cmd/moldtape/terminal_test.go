@@ -96,7 +96,7 @@ func TestSIGHUPIsIgnoredUnderNohup(t *testing.T) {
 	}
 	// Without a terminal, the last line of the log reports the late join.
 	if log := strings.TrimSpace(p.err.String()); !strings.Contains(log[strings.LastIndexByte(log, '\n')+1:], "joined late, never recorded: 1..50") {
-		t.Errorf("the log ends otherwise:\n%s", log)
+		t.Errorf("the log does not end with the late join:\n%s", log)
 	}
 }
 

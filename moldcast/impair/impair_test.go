@@ -22,12 +22,11 @@ func mustNew(t interface{ Fatal(...any) }, c Config) *Line {
 	return l
 }
 
-// run offers n packets that carry their number, at instants of at, and keeps
-// what came out.
+// run records the fates of the offered packets, and the output of a Line.
 type run struct {
 	fates []Fate
 	out   []int
-	when  []moldcast.Instant // what came out came out at
+	when  []moldcast.Instant // the time of each output packet
 }
 
 func (r *run) emit(now moldcast.Instant) func([]byte) {
@@ -50,7 +49,7 @@ func offer(l *Line, n int, at func(i int) moldcast.Instant) *run {
 		now = next
 		binary.BigEndian.PutUint64(b[:], uint64(i))
 		r.fates = append(r.fates, l.Offer(now, b[:], r.emit(now)))
-		clear(b[:]) // what is held is a copy
+		clear(b[:]) // The Line must copy the packets that it holds back.
 	}
 	l.Settle(now, r.emit(now))
 	for l.Waiting() > 0 {
@@ -62,7 +61,7 @@ func offer(l *Line, n int, at func(i int) moldcast.Instant) *run {
 
 func together(int) moldcast.Instant { return 1 }
 
-func TestRates(t *testing.T) {
+func TestImpairmentsOccurAtTheConfiguredRates(t *testing.T) {
 	const n = 200_000
 	tests := []struct {
 		name                    string
@@ -104,20 +103,20 @@ func TestRates(t *testing.T) {
 				what      string
 				got, want float64
 			}{{"lost", lost, tt.lost}, {"twice", twice, tt.twice}, {"late", late, tt.late}, {"slow", slow, tt.slow}} {
-				// Bursts make the spread of the mean some times that of draws on their own.
+				// Bursts make the mean vary several times more than independent losses do.
 				if math.Abs(x.got/n-x.want) > 5*math.Sqrt(x.want*(1-x.want)*10/n)+1e-5 {
 					t.Errorf("%s: %v of the packets, want %v", x.what, x.got/n, x.want)
 				}
 			}
 			c := l.Counters()
 			if c.Offered != n || float64(c.Lost) != lost || float64(c.Duplicated) != twice || float64(c.Reordered) != late || len(r.out) != int(c.Offered-c.Lost+c.Duplicated) {
-				t.Errorf("counters %+v, %d came out", c, len(r.out))
+				t.Errorf("counters %+v, %d packets were emitted", c, len(r.out))
 			}
 		})
 	}
 }
 
-func TestBurstLength(t *testing.T) {
+func TestBurstsHaveTheConfiguredLength(t *testing.T) {
 	r := offer(mustNew(t, Config{BurstLoss: 0.01, BurstLen: 7, Seed: 3}), 50_000, together)
 	length, bursts := 0, 0
 	for _, f := range r.fates {
@@ -138,8 +137,8 @@ func TestBurstLength(t *testing.T) {
 	}
 }
 
-// To change one probability changes no fate under another.
-func TestFatesStandAlone(t *testing.T) {
+// A change of one probability does not change the other impairments.
+func TestImpairmentsAreIndependent(t *testing.T) {
 	all := offer(mustNew(t, Config{Duplicate: 0.3, Reorder: 0.3, Jitter: time.Second, Seed: 5}), 2000, together)
 	some := offer(mustNew(t, Config{Reorder: 0.3, Loss: 0.2, Seed: 5}), 2000, together)
 	for i, f := range some.fates {
@@ -149,10 +148,10 @@ func TestFatesStandAlone(t *testing.T) {
 	}
 }
 
-// Whatever is asked for: the same seed gives the same fates whenever packets
-// come; what came out is what the fates say, at most Depth packets late, and
-// not before its delay.
-func TestWhatTheFatesSay(t *testing.T) {
+// For any configuration, the same seed gives the same fates, regardless of arrival times.
+// The output matches the fates. A packet is at most Depth packets late, and never leaves
+// before its delay ends.
+func TestOutputMatchesTheReportedFates(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		p := func(name string) float64 {
 			return rapid.SampledFrom([]float64{0, 0.05, 0.5, 1}).Draw(rt, name)
@@ -168,20 +167,20 @@ func TestWhatTheFatesSay(t *testing.T) {
 		a := offer(mustNew(rt, c), n, func(i int) moldcast.Instant { return moldcast.Instant(i) * step })
 		b := offer(mustNew(rt, c), n, together)
 		if !slices.Equal(a.fates, b.fates) {
-			rt.Fatal("fates depend on when packets come")
+			rt.Fatal("the fates depend on arrival times")
 		}
 		depth := c.Depth
 		if depth == 0 {
 			depth = DefaultDepth
 		}
 		copies := make([]int, n)
-		overtaken := make([]int, n) // by packets of a higher number
+		overtaken := make([]int, n) // counts the later packets that overtook each packet
 		for i, k := range a.out {
 			copies[k]++
 			if c.Jitter > 0 {
 				at := moldcast.Instant(k) * step
 				if late := a.when[i] - at; late > moldcast.Instant(depth)*step+moldcast.Instant(c.Jitter) {
-					rt.Fatalf("packet %d came out %d late", k, late)
+					rt.Fatalf("packet %d was emitted %d late", k, late)
 				}
 				continue
 			}
@@ -199,13 +198,13 @@ func TestWhatTheFatesSay(t *testing.T) {
 			case f.Lost != NotLost:
 				want = 0
 				if f.Duplicate || f.Reorder > 0 || f.Delay > 0 {
-					rt.Fatalf("packet %d is lost and more: %+v", k, f)
+					rt.Fatalf("packet %d is lost but has other impairments: %+v", k, f)
 				}
 			case f.Duplicate:
 				want = 2
 			}
 			if copies[k] != want {
-				rt.Fatalf("packet %d came out %d times, its fate is %+v", k, copies[k], f)
+				rt.Fatalf("packet %d was emitted %d times, but its fate is %+v", k, copies[k], f)
 			}
 			if f.Reorder > depth || c.Jitter == 0 && overtaken[k] > depth {
 				rt.Fatalf("packet %d: %+v, overtaken by %d, depth %d", k, f, overtaken[k], depth)
@@ -215,7 +214,7 @@ func TestWhatTheFatesSay(t *testing.T) {
 			}
 		}
 		if !slices.IsSorted(a.when) {
-			rt.Fatal("came out before others, and later")
+			rt.Fatal("the output times are out of order")
 		}
 	})
 }
@@ -229,7 +228,7 @@ func TestDelaysAreBounded(t *testing.T) {
 		l.Offer(1, b, r.emit(1))
 	}
 	if c := l.Counters(); l.Waiting() != MaxDelayed || c.Early != 100 || len(r.out) != 100 {
-		t.Errorf("%d wait, %d came out, %+v", l.Waiting(), len(r.out), c)
+		t.Errorf("%d packets are waiting, %d were emitted, %+v", l.Waiting(), len(r.out), c)
 	}
 	l = mustNew(t, Config{Jitter: MaxJitter, Seed: 1})
 	for range 2 * MaxDelayedBytes / 60000 {
@@ -241,11 +240,11 @@ func TestDelaysAreBounded(t *testing.T) {
 	n := l.Waiting()
 	l.Flush(func([]byte) { n-- })
 	if n != 0 || l.Deadline() != moldcast.Never || l.delayed.bytes != 0 {
-		t.Errorf("%d are left of a flush, deadline %d", n, l.Deadline())
+		t.Errorf("%d packets are left after a flush, deadline %d", n, l.Deadline())
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRefused(t *testing.T) {
 	for _, c := range []Config{
 		{Loss: -0.1}, {DropEvery: -1}, {Loss: 1.1}, {Loss: math.NaN()}, {Duplicate: 2}, {Reorder: -1}, {BurstLoss: 2, BurstLen: 1},
 		{BurstLoss: 0.1}, {BurstLoss: 0.1, BurstLen: MaxBurst + 1}, {Depth: -1}, {Depth: MaxDepth + 1}, {Jitter: -1}, {Jitter: MaxJitter + 1},
@@ -272,7 +271,7 @@ func TestOfferDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// BenchmarkOffer is one packet through a line, with what it is to become of.
+// BenchmarkOffer measures one packet through a Line, including the choice of its fate.
 func BenchmarkOffer(b *testing.B) {
 	for name, c := range map[string]Config{
 		"none": {Seed: 9}, "loss": {Loss: 0.02, BurstLoss: 0.01, BurstLen: 3, Seed: 9}, "reorder": {Reorder: 0.1, Seed: 9}, "jitter": {Jitter: time.Millisecond, Seed: 9},
@@ -293,7 +292,7 @@ func BenchmarkOffer(b *testing.B) {
 	}
 }
 
-func TestDropEvery(t *testing.T) {
+func TestDropEveryDropsAtFixedIntervals(t *testing.T) {
 	r := offer(mustNew(t, Config{DropEvery: 3}), 10, together)
 	if want := []int{0, 1, 3, 4, 6, 7, 9}; !slices.Equal(r.out, want) {
 		t.Errorf("got %v, want %v", r.out, want)

@@ -24,7 +24,7 @@ func TestTimestampReadsOnlyTimesOfDay(t *testing.T) {
 	if _, ok := Timestamp(m[:10]); ok {
 		t.Error("a message of 10 bytes has a timestamp")
 	}
-	// A system event, as on the wire.
+	// This is a system event in its wire format.
 	event, _ := hex.DecodeString("5300000000" + "0a2d4c6f1c2a" + "4f")
 	if got, ok := Timestamp(event); !ok || got != 0x0a2d4c6f1c2a {
 		t.Errorf("%v, %v", got, ok)

@@ -132,7 +132,7 @@ func TestRateSpacesMessagesAndHeartbeatsFillPauses(t *testing.T) {
 	})
 }
 
-// piped is a source that waits.
+// piped is a source that blocks until a message is available.
 type piped struct{ c chan string }
 
 func (p *piped) Next() ([]byte, error) {

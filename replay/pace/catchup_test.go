@@ -72,7 +72,7 @@ func TestCatchUpIsNoBurst(t *testing.T) {
 	away, back := dues[500], dues[500]+20*Instant(ms)
 	free, limited := Limiter{}, NewLimiter(2)
 	if n := busiest(send(&free, dues, stall(away, 20*Instant(ms))), Instant(ms)); n < 200 {
-		t.Fatalf("without a limit %d packets in a ms: the test shows nothing", n)
+		t.Fatalf("only %d packets per ms without a limit, so the limit is not tested", n)
 	}
 	times := send(&limited, dues, stall(away, 20*Instant(ms)))
 	if n := busiest(times, Instant(ms)); n > 24 {
@@ -124,7 +124,7 @@ func TestCatchUpNeverFallsBehindForGood(t *testing.T) {
 }
 
 // A sender that runs for only 5 of 25 ms cannot catch up at twice the pace, so the limit rises.
-func TestCatchUpOnABusyMachine(t *testing.T) {
+func TestCatchUpLimitRisesOnABusyMachine(t *testing.T) {
 	dues := every(100_000, 50_000) // 5 s
 	l := NewLimiter(2)
 	next := dues[0] + 5*Instant(ms)
@@ -155,11 +155,11 @@ func TestCatchUpEndsWithoutABurst(t *testing.T) {
 	}
 	l.Forget()
 	if got := l.Release(b); got != b {
-		t.Errorf("released %d ns after its due time, and there is nothing before it", got-b)
+		t.Errorf("released %d ns after its due time, although no packet precedes it", got-b)
 	}
 }
 
-func TestCatchUpOff(t *testing.T) {
+func TestCatchUpWithoutALimitDelaysNothing(t *testing.T) {
 	for _, l := range []Limiter{{}, NewLimiter(math.Inf(1))} {
 		l.Sent(5, 100)
 		if got := l.Release(50); got != 50 {
@@ -170,7 +170,7 @@ func TestCatchUpOff(t *testing.T) {
 
 // For any recording, stall and factor, no packet is early or out of order. The replay
 // catches up in time, and never exceeds the rate that the factor permits.
-func TestCatchUpProperties(t *testing.T) {
+func TestCatchUpKeepsOrderAndRateForAnyStall(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		k := rapid.SampledFrom([]float64{1.1, 1.5, 2, 4}).Draw(t, "factor")
 		dues := []Instant{Instant(sec)}

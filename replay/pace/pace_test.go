@@ -36,7 +36,7 @@ func dues(s *Schedule, stamps ...int64) []int64 {
 	return out
 }
 
-func TestDue(t *testing.T) {
+func TestDueTimesFollowTheConfiguredPace(t *testing.T) {
 	const day = int64(1_473_799_891_000_000_000) // stamps are ns since 1970
 	tests := []struct {
 		name   string
@@ -86,7 +86,7 @@ func TestRateCountsMessages(t *testing.T) {
 	}
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRefused(t *testing.T) {
 	bad := []Config{
 		{Speed: 0.0009}, {Speed: 1000.1}, {Speed: -1}, {Speed: math.NaN()}, {Speed: math.Inf(1)},
 		{Rate: -1}, {Rate: math.NaN()}, {Rate: 2e9}, {Rate: 5, Max: true}, {MaxIdle: -1},
@@ -98,7 +98,7 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-func TestStopped(t *testing.T) {
+func TestNothingIsDueWhileStopped(t *testing.T) {
 	s := mustNew(t, Config{})
 	if d := s.Due(5); d != moldcast.Never {
 		t.Errorf("due %d before the start", d)
@@ -110,19 +110,19 @@ func TestStopped(t *testing.T) {
 		t.Errorf("due %d in a pause", d)
 	}
 	if s.Running() {
-		t.Error("runs in a pause")
+		t.Error("the clock runs during a pause")
 	}
 }
 
 // A pause shifts all later due times by exactly its length.
-func TestPause(t *testing.T) {
+func TestPauseShiftsDueTimesByItsLength(t *testing.T) {
 	s := mustNew(t, Config{Speed: 2})
 	s.Start(0)
 	s.Sent(0, 1)
 	s.Pause(Instant(1 * sec)) // at recorded 2 s
-	s.Pause(Instant(2 * sec)) // already
+	s.Pause(Instant(2 * sec)) // A second pause changes nothing.
 	s.Start(Instant(61 * sec))
-	s.Start(Instant(99 * sec)) // already
+	s.Start(Instant(99 * sec)) // A second start changes nothing.
 	for _, p := range []struct{ stamp, due int64 }{{1 * sec, 60*sec + sec/2}, {2 * sec, 61 * sec}, {3 * sec, 61*sec + sec/2}, {10 * sec, 65 * sec}} {
 		if got := int64(s.Due(Stamp(p.stamp))); got != p.due {
 			t.Errorf("stamp %d: due %d, want %d", p.stamp, got, p.due)
@@ -130,7 +130,7 @@ func TestPause(t *testing.T) {
 	}
 }
 
-func TestScale(t *testing.T) {
+func TestScaleChangesTheSpeedFromNowOn(t *testing.T) {
 	s := mustNew(t, Config{})
 	s.Start(0)
 	s.Sent(0, 1)
@@ -149,7 +149,7 @@ func TestScale(t *testing.T) {
 	s.Scale(Instant(11*sec), 0)
 	s.Scale(Instant(11*sec), math.NaN())
 	if s.Speed() != MaxSpeed {
-		t.Errorf("speed %v after what is no factor", s.Speed())
+		t.Errorf("speed %v after an invalid factor", s.Speed())
 	}
 
 	r := mustNew(t, Config{Rate: 10})
@@ -166,7 +166,7 @@ func TestScale(t *testing.T) {
 	}
 }
 
-func TestSeek(t *testing.T) {
+func TestSeekMakesItsTargetDueAtOnce(t *testing.T) {
 	s := mustNew(t, Config{MaxIdle: 5 * time.Second})
 	s.Start(0)
 	s.Sent(0, 1)
@@ -193,7 +193,7 @@ func TestSeek(t *testing.T) {
 	}
 }
 
-func TestStep(t *testing.T) {
+func TestStepMovesOnlyAPausedClock(t *testing.T) {
 	s := mustNew(t, Config{})
 	s.Start(0)
 	s.Sent(0, 1)
@@ -204,13 +204,13 @@ func TestStep(t *testing.T) {
 	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
 		t.Errorf("due %d, want 2 s after the step", got)
 	}
-	s.Step(Stamp(12 * sec)) // runs: nothing happens
+	s.Step(Stamp(12 * sec)) // A running clock ignores a step.
 	if got := int64(s.Due(Stamp(12 * sec))); got != 62*sec {
 		t.Errorf("due %d after a step of a running clock", got)
 	}
 }
 
-func TestPosition(t *testing.T) {
+func TestPositionFollowsTheClockAndStopsInAPause(t *testing.T) {
 	s := mustNew(t, Config{Speed: 2})
 	if s.Position(5) != 0 {
 		t.Error("a position before the first packet")
@@ -261,7 +261,7 @@ func exact(d int64, speed float64) int64 {
 }
 
 // Due times never decrease, and a pause shifts them by its length.
-func TestScheduleProperties(t *testing.T) {
+func TestDueTimesNeverDecrease(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		speed := rapid.Float64Range(MinSpeed, MaxSpeed).Draw(t, "speed")
 		idle := time.Duration(rapid.SampledFrom([]int64{0, 1, 1000, sec}).Draw(t, "idle"))
@@ -270,7 +270,7 @@ func TestScheduleProperties(t *testing.T) {
 		s.Start(now)
 		stamp := rapid.Int64Range(0, 1<<60).Draw(t, "first")
 		last := now
-		slack := Instant(2) // what rounding at re-bases may add, in ns
+		slack := Instant(2) // the rounding error from moving the anchor, in ns
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			op := rapid.IntRange(0, 9).Draw(t, "op")
 			if op < 2 {

@@ -67,7 +67,8 @@ func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	return answerOn(t, sock, fn)
 }
 
-// answerInBubble is answer on a simulated network, where a slow machine cannot use up a budget.
+// answerInBubble is like answer, but uses a simulated network. A slow machine cannot use
+// up a budget there.
 func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
 	network, err := mcast.NewNetwork(mcast.NetworkConfig{Latency: time.Millisecond})

@@ -108,7 +108,7 @@ func FuzzRead(f *testing.F) {
 			again = append(binary.BigEndian.AppendUint16(again, uint16(len(m))), m...)
 		}
 		if !bytes.HasPrefix(in, again) {
-			t.Fatalf("%x was read of %x", again, in)
+			t.Fatalf("read %x from the input %x", again, in)
 		}
 		if bad := (*Error)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, ErrCut)) {
 			t.Fatalf("%v at byte %d", err, n)
@@ -133,6 +133,6 @@ func TestMessagesDoNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n != 0 {
-		t.Errorf("%v allocations a message", n)
+		t.Errorf("%v allocations per message", n)
 	}
 }

@@ -26,7 +26,7 @@ func TestAppendWritesTheDocumentedForm(t *testing.T) {
 	}
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestWrittenMessagesAreReadBackUnchanged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		stamp := rapid.OneOf(rapid.Just(moldcast.Stamp(0)), rapid.Map(rapid.Int64Range(-9e18, 9e18), func(n int64) moldcast.Stamp { return moldcast.Stamp(n) }))
 		want := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Message {

@@ -15,8 +15,8 @@ import (
 
 const module = "github.com/moldtape/moldtape"
 
-// allowed is every arrow between moldtape's packages. A package that is not
-// listed here may not exist; an arrow that is not listed fails the test.
+// allowed lists the permitted imports between moldtape's packages. The test fails for any
+// package or import that is not listed.
 var allowed = map[string][]string{
 	"moldcast":                   {},
 	"moldcast/hist":              {},
@@ -49,19 +49,19 @@ var allowed = map[string][]string{
 	"replay/htmlreport":          {"replay"},
 }
 
-// fenced third-party modules: only the packages named may import them.
+// fenced lists third-party modules, and the only packages that may import them.
 var fenced = map[string][]string{
 	"github.com/cockroachdb/pebble": {"store"},
 	"github.com/google/gopacket":    {"capture/capfile"},
 	"github.com/spf13/cobra":        {"cmd"},
 }
 
-// pure packages may not reach for sockets, files, clocks' goroutines or locks.
+// A pure package must not use sockets, files, goroutines or locks.
 var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 
-func TestImportRule(t *testing.T) {
+func TestPackagesImportOnlyWhatIsAllowed(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	seen := map[string]bool{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -74,7 +74,7 @@ func TestImportRule(t *testing.T) {
 			}
 			if path != root {
 				if _, err := os.Stat(filepath.Join(path, "go.mod")); err == nil {
-					return filepath.SkipDir // a nested module has its own rules
+					return filepath.SkipDir // A nested module has its own rules.
 				}
 			}
 			return nil

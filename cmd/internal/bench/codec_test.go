@@ -152,7 +152,7 @@ func withLargeFeeds(b *testing.B, run func(*testing.B, *Feed)) {
 	}
 }
 
-// BenchmarkCodec compares columns with zstd of the rows. They take turns.
+// BenchmarkCodec compares the column codec with zstd on rows. It alternates between them.
 func BenchmarkCodec(b *testing.B) {
 	withLargeFeeds(b, func(b *testing.B, f *Feed) {
 		blocks, plan := blocksOf(b, f)

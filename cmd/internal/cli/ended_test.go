@@ -20,9 +20,9 @@ func oneSession(t *testing.T, archive string) store.Info {
 	return list[0]
 }
 
-// A session that several files hold has ended where one of them says so, in
-// whatever order they come; and so has what its export is imported to.
-func TestImportEndedSet(t *testing.T) {
+// A session in several files has ended if any of them holds End of Session, in any order
+// of the files. An export and a new import keep that state.
+func TestImportKeepsTheEndOfSessionFromAnyFile(t *testing.T) {
 	a := captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 3), dataTo(lineA, 2, 4, 3))
 	b := captureFile(t, "b.pcap", dataTo(lineA, 3, 7, 3), control(lineA, 4, 10, moldcast.EndCount), control(lineA, 5, 10, moldcast.EndCount))
 	for _, runs := range [][][]string{{{a, b}}, {{b, a}}, {{a}, {b}}, {{b}, {a}}, {{a, b}, {a}, {b}}} {
@@ -46,7 +46,7 @@ func TestImportEndedSet(t *testing.T) {
 }
 
 // A tail that was lost before the End of Session is a hole of the export.
-func TestExportLostTail(t *testing.T) {
+func TestExportReportsALostTailAsAHole(t *testing.T) {
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 3), control(lineA, 4, 10, moldcast.EndCount)))
 	out := filepath.Join(t.TempDir(), "x.raw")

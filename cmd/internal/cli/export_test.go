@@ -62,7 +62,7 @@ func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
 }
 
 // Messages that are missing before End of Session are a hole.
-func TestExportWithoutTail(t *testing.T) {
+func TestExportTreatsAMissingTailAsAHole(t *testing.T) {
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1), dataTo(lineA, 2, 2, 1), control(lineA, 3, 7, moldcast.EndCount)))
 	args := []string{"export", "S", "-o", "-", "--format", "raw"}
@@ -94,7 +94,7 @@ func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 	}
 }
 
-func TestExportToLinksAndDevices(t *testing.T) {
+func TestExportDoesNotReplaceLinksOrDevices(t *testing.T) {
 	ar := exportArchive(t)
 	args := []string{"export", "S", "--format", "raw", "--to-seq", "100"}
 	code, want, errs := runCLI(t, ar, append(args, "-o", "-")...)

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// The recording of flippable.
+// These constants describe the recording that flippable creates.
 const (
 	flipMessages = 3200
 	flipSealed   = 2000 // later messages are in the journal
@@ -109,7 +109,7 @@ func exportLines(t *testing.T, archive string, flags ...string) (lines []string,
 	return slices.Collect(strings.Lines(stdout)), stderr
 }
 
-// lostRanges returns the lines of all that got lacks. Any other difference fails.
+// lostRanges returns the ranges that are in all but not in got. Any other difference fails the test.
 func lostRanges(t *testing.T, got, all []string) (lost moldcast.Set) {
 	t.Helper()
 	for i, line := range all {
@@ -125,8 +125,8 @@ func lostRanges(t *testing.T, got, all []string) (lost moldcast.Set) {
 	return lost
 }
 
-// checkLoss returns the ranges of all that the archive has lost. It checks that
-// they hold at most size bytes, and that verify and export name them.
+// checkLoss compares the archive with the complete export, and returns the lost ranges. It
+// checks that they hold at most size bytes, and that verify and export name them.
 func checkLoss(t *testing.T, archive string, all []string, size int) []moldcast.Range {
 	t.Helper()
 	got, skipped := exportLines(t, archive, "--allow-holes")
@@ -172,9 +172,9 @@ func checkSealed(t *testing.T, archive string) {
 	}
 }
 
-// One flipped bit in any file never changes a message. It costs at most one block
-// or journal record, which is named, and which a repair restores.
-func TestFlippedBits(t *testing.T) {
+// One flipped bit in any file never changes a message. At most one block or journal record
+// is lost. The loss is reported, and a repair restores it.
+func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 	good := flippable(t)
 	all, _ := exportLines(t, good)
 	files := []string{
@@ -259,7 +259,7 @@ func checkReplayWithout(t *testing.T, archive string, lost moldcast.Range) {
 }
 
 // The messages of a deleted segment are damaged holes. The others can be read.
-func TestDeletedSegment(t *testing.T) {
+func TestDeletedSegmentBecomesAHole(t *testing.T) {
 	good, bad := flippable(t), flippable(t)
 	all, _ := exportLines(t, good)
 	noError(t, os.Remove(filepath.Join(bad, flipDir, "000002.sst")))
@@ -282,7 +282,7 @@ func TestDeletedSegment(t *testing.T) {
 }
 
 // A recording is not repaired while another process writes it.
-func TestRepairBesideCapture(t *testing.T) {
+func TestRepairRefusesARecordingInUse(t *testing.T) {
 	dir := flippable(t)
 	a, err := store.OpenWriter(dir, store.Options{})
 	noError(t, err)

@@ -49,7 +49,7 @@ func iexDay() []dgram {
 }
 
 // IEX-TP is detected, unless --protocol names another protocol.
-func TestImportIEX(t *testing.T) {
+func TestImportDetectsIEX(t *testing.T) {
 	file := captureFile(t, "iex.pcap", iexDay()...)
 	for _, args := range [][]string{{file}, {file, "--protocol", "iex-tp"}, {file, "--filter", lineA.String()}} {
 		ar := archiveDir(t)
@@ -77,7 +77,7 @@ func TestImportIEX(t *testing.T) {
 }
 
 // Missing messages are a hole, also if a heartbeat reveals the gap.
-func TestImportIEXHole(t *testing.T) {
+func TestImportRecordsIEXGapsAsHoles(t *testing.T) {
 	ds := iexDay()
 	ds[2] = iexOf(0x2a, ds[2].at-t0, 4)
 	ds[3] = iexOf(0x2a, ds[3].at-t0, 4, "", "five")
@@ -88,7 +88,7 @@ func TestImportIEXHole(t *testing.T) {
 }
 
 // A restart at 1 with the same session id begins a take. Another id begins a session.
-func TestImportIEXRestarts(t *testing.T) {
+func TestImportSeparatesIEXRestarts(t *testing.T) {
 	sec := moldcast.Stamp(time.Second)
 	file := captureFile(t, "iex.pcap",
 		iexOf(0x2a, 1*sec, 1, "a1", "a2"), iexOf(0x2a, 2*sec, 3, "a3"),
@@ -119,7 +119,7 @@ func TestImportIEXRestarts(t *testing.T) {
 
 // The last packet is truncated by the end of the file or the snapshot length, or has
 // a wrong length field. It is reported, and the other packets are stored.
-func TestImportIEXCut(t *testing.T) {
+func TestImportReportsATruncatedIEXPacket(t *testing.T) {
 	const n = 100
 	var ds []dgram
 	for i := range n {
@@ -188,12 +188,12 @@ func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(one, two) {
-		t.Error("exported again, it is another capture")
+		t.Error("a second export gives a different capture file")
 	}
 	return readPackets(t, out)
 }
 
-func TestIEXRoundTrip(t *testing.T) {
+func TestIEXSurvivesExportAndReplay(t *testing.T) {
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "iex.pcap", iexDay()...))
 	got := sameAgain(t, ar, "0000002a", lineA.String())
@@ -248,16 +248,16 @@ func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 		p := next()
 		got := moldcast.AppendHeader(nil, p.Session, p.First, uint16(p.Msgs.Len()))
 		if got = append(got, p.Msgs.Framed()...); !bytes.Equal(got, w.Payload) {
-			t.Fatalf("%v is replayed as another packet", p.Range())
+			t.Fatalf("%v is replayed as a different packet", p.Range())
 		}
 	}
 	if p := next(); p.Kind != moldcast.End {
-		t.Errorf("%v behind the last packet", p.Kind)
+		t.Errorf("%v follows the last packet", p.Kind)
 	}
 }
 
 // A real IEX file survives an import and an export.
-func TestCorpusIEXRoundTrip(t *testing.T) {
+func TestCorpusIEXSurvivesExport(t *testing.T) {
 	file := filepath.Join(corpusDir(t), "iex-tops-2017", "TOPS16.pcap.gz")
 	ar := archiveDir(t)
 	s, errs := importJSON(t, ar, 0, file, "--strict")

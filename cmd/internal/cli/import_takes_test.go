@@ -106,7 +106,7 @@ func checkTakes(t *testing.T, dir, want string) {
 
 // The takes do not depend on how the parts are spread over files and imports, or
 // on an earlier import that was cut short. A repetition changes nothing.
-func TestImportTakes(t *testing.T) {
+func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 	for _, c := range []struct{ name, parts, want string }{
 		{"next day", "A a1..1000; @24h, A b1..1400", "a1..1000 | b1..1400"},
 		{"previous day", "@24h, A b1..1400; A a1..1000", "b1..1400 | a1..1000"},
@@ -164,7 +164,7 @@ func TestImportTakes(t *testing.T) {
 
 // Two lines lose, repeat and reorder packets, while the sender restarts twice. The
 // import is cut short anywhere, completed and repeated.
-func TestImportImpairedLines(t *testing.T) {
+func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	for seed := range uint64(testenv.Size(300, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := testenv.Rand(seed, 15)
@@ -234,7 +234,7 @@ func TestImportKeepsStrayPacket(t *testing.T) {
 	checkTakes(t, ar, "a1..500")
 }
 
-func TestImportTakesWithoutTimes(t *testing.T) {
+func TestImportSeparatesTakesWithoutTimes(t *testing.T) {
 	for parts, want := range map[string]string{
 		"a1..1000 b1..1400":                "a1..1000 | b1..1400",
 		"a1..1400 b1..1000":                "a1..1400 | b1..1000",

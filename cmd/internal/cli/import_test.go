@@ -266,7 +266,7 @@ func TestImportTwiceAddsNothing(t *testing.T) {
 	}
 }
 
-func TestImportHeartbeatOnly(t *testing.T) {
+func TestImportOfAHeartbeatCreatesAnEmptySession(t *testing.T) {
 	ar := archiveDir(t)
 	s, _ := importJSON(t, ar, 0, captureFile(t, "x.pcap", control(lineA, 1, 3466217, 0)))
 	if r := s.Sessions[0]; r.FirstSeq != 3466217 || r.NextSeq != 3466217 || r.Messages != 0 || r.Holes != 0 || r.Heartbeats != 1 {
@@ -333,7 +333,7 @@ func TestImportMarksRetransmissions(t *testing.T) {
 	}
 }
 
-func TestImportSessionsAndChannels(t *testing.T) {
+func TestImportAssignsSessionsToChannels(t *testing.T) {
 	f := captureFile(t, "x.pcap",
 		dataOf("S", lineA, 1, 1, 1, "m"), dataOf("T", lineA, 2, 1, 1, "m"), dataOf("U", lineB, 3, 1, 1, "m"))
 	names := func(s importer.Report) (n []string) {
@@ -366,7 +366,7 @@ func TestImportSessionsAndChannels(t *testing.T) {
 }
 
 // One import accepts any number of sessions, and leaves all of them sealed.
-func TestImportManySessions(t *testing.T) {
+func TestImportSealsAnyNumberOfSessions(t *testing.T) {
 	const sessions = 300
 	var ds []dgram
 	for i := range 5 * sessions {
@@ -380,7 +380,7 @@ func TestImportManySessions(t *testing.T) {
 	checkSealed(t, ar)
 }
 
-func TestImportDamagedCaptures(t *testing.T) {
+func TestImportKeepsMessagesBeforeDamage(t *testing.T) {
 	var ds []dgram
 	for i := range 40 {
 		ds = append(ds, dataTo(lineA, moldcast.Stamp(i), i+1, 1))
@@ -389,8 +389,8 @@ func TestImportDamagedCaptures(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rec := (len(good) - 24 - 9*(16+14+20+8+20+4)) / 31 // of two-digit messages
-	at := 24 + 9*(16+14+20+8+20+4) + 20*rec            // of the record of message 30
+	rec := (len(good) - 24 - 9*(16+14+20+8+20+4)) / 31 // the size of a record with a two-digit message
+	at := 24 + 9*(16+14+20+8+20+4) + 20*rec            // the offset of the record of message 30
 	for _, c := range []struct {
 		name  string
 		file  []byte
@@ -410,7 +410,7 @@ func TestImportDamagedCaptures(t *testing.T) {
 			continue
 		}
 		if got := exported(t, ar, "S", "--to-seq", "29"); len(got) != c.first {
-			t.Errorf("%s: %d messages before it", c.name, len(got))
+			t.Errorf("%s: %d messages before the damage", c.name, len(got))
 		}
 	}
 	for name, b := range map[string][]byte{
@@ -423,7 +423,7 @@ func TestImportDamagedCaptures(t *testing.T) {
 			t.Errorf("%s: %s", name, errs)
 		}
 		if _, err := os.Stat(ar); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s: an archive was made", name)
+			t.Errorf("%s: an archive was created", name)
 		}
 	}
 	// The other files are still imported.
@@ -461,7 +461,7 @@ func binaryFile(msgs ...[]byte) (content []byte) {
 	return content
 }
 
-func TestImportBinaryFile(t *testing.T) {
+func TestImportNumbersAndTimesABinaryFile(t *testing.T) {
 	day := time.Date(2019, 12, 30, 21, 0, 0, 0, time.UTC)
 	msg := func(d time.Duration, tag byte) []byte {
 		m := make([]byte, 20)
@@ -635,7 +635,7 @@ func TestImportListsTheFirstHundredFaults(t *testing.T) {
 	}
 }
 
-func TestImportUsage(t *testing.T) {
+func TestImportExplainsWrongUsage(t *testing.T) {
 	pcap := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1))
 	bin := tempFile(t, "x.itch", binaryFile([]byte("m")))
 	for _, c := range []struct {
@@ -685,7 +685,7 @@ func corpusDir(t testing.TB) string {
 	return dir
 }
 
-func TestCorpusImport(t *testing.T) {
+func TestCorpusImportAndExportKeepEveryPacket(t *testing.T) {
 	orig := filepath.Join(corpusDir(t), "nasdaq-totalview-2016", "nasdaq.pcap")
 	ar := archiveDir(t)
 	s, _ := importJSON(t, ar, 0, orig)
@@ -746,7 +746,7 @@ func sharkFields(t testing.TB, tshark, path string) string {
 	return string(out)
 }
 
-func TestCorpusImportSingles(t *testing.T) {
+func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(corpusDir(t), "mold64-singles", "*", "*.pcap"))
 	if err != nil || len(files) != 18 {
 		t.Fatal(len(files), err)
@@ -788,7 +788,7 @@ func TestCorpusImportSingles(t *testing.T) {
 }
 
 // Detectable damage in a real file gives exit code 1, and its position is reported.
-func TestCorpusImportDamaged(t *testing.T) {
+func TestCorpusImportReportsDamage(t *testing.T) {
 	orig, err := os.ReadFile(filepath.Join(corpusDir(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
 	if err != nil {
 		t.Fatal(err)
@@ -818,11 +818,11 @@ func TestCorpusImportDamaged(t *testing.T) {
 		}
 		for _, f := range s.FaultList {
 			if f.Position > int64(at) || f.Position < int64(at)-1600 {
-				t.Errorf("damage at byte %d: named at %d: %s", at, f.Position, f.Reason)
+				t.Errorf("damage at byte %d was reported at %d: %s", at, f.Position, f.Reason)
 			}
 		}
 	}
 	if seen < rounds/2 {
-		t.Errorf("%d of %d seen", seen, rounds)
+		t.Errorf("%d of %d faults were detected", seen, rounds)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// --keep does not trust a step of years. It points to --before, which does.
-func TestPruneAfterAClockStep(t *testing.T) {
+// --keep does not trust a clock step of years. Its message suggests --before, which ignores the step.
+func TestPruneKeepDistrustsAClockStep(t *testing.T) {
 	dir := archiveDir(t)
 	a, err := store.OpenWriter(dir, store.Options{Clock: func() time.Time { return time.Date(2001, 5, 1, 12, 0, 0, 0, time.UTC) }})
 	noError(t, err)

@@ -38,7 +38,7 @@ func load(t testing.TB, command, content string, sets ...string) (*Config, error
 // The scripts have the commands "check", which lists the faults of a file, and
 // "show", which lists the settings that differ from the defaults. The arguments
 // are those of --set, and command=NAME if it is not capture.
-func TestFilesAndOverrides(t *testing.T) {
+func TestFilesAndOverridesAreCheckedAndMerged(t *testing.T) {
 	datadriven.Walk(t, "testdata/files", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			command, sets := "capture", []string{}

@@ -83,7 +83,7 @@ func sample(name string, from uint64) capture.Status {
 	return st
 }
 
-// serve starts a node on an archive with the messages 1..9 of c/S, unless cfg has one.
+// serve starts a node. If cfg has no archive, it uses one with the messages 1..9 of c/S.
 func serve(t *testing.T, cfg Config) (url string) {
 	t.Helper()
 	if cfg.Archive == nil {
@@ -319,7 +319,7 @@ func TestStatusReportsTheDisk(t *testing.T) {
 	}
 }
 
-func TestHealthAndReadiness(t *testing.T) {
+func TestHealthAndReadinessFollowTheChannels(t *testing.T) {
 	full, failed := sample("full", 0), sample("failed", 0)
 	full.Storage = capture.Storage{State: "failing", Error: "no space left"}
 	failed.State, failed.Error = capture.StateFailed, "the socket is closed"
@@ -462,7 +462,7 @@ func TestSilentClientsLockNobodyOut(t *testing.T) {
 		}
 	}
 	if code, _ := get(t, url+"/status"); code != 200 {
-		t.Errorf("%d beside silent clients", code)
+		t.Errorf("status %d while silent clients are connected", code)
 	}
 	c, err := net.Dial("tcp", addr)
 	if err != nil {

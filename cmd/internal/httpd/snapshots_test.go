@@ -135,7 +135,7 @@ func TestUploadsFromOtherSitesAreRefused(t *testing.T) {
 		{"tape.example:80", "http://tape.example:80", 200},
 		{"localhost:80", "http://localhost:80", 200},
 		{"[::1]:80", "http://[::1]:80", 200},
-		{"alias.example", "", 200}, // This client is no browser.
+		{"alias.example", "", 200}, // This client is not a browser.
 	} {
 		resp, text := do(t, "PUT", url+"/snapshots/c/S?seq=3", strings.NewReader("x"), "Host", c.host, "Origin", c.origin)
 		if resp.StatusCode != c.code {
