@@ -13,17 +13,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// corpus is the folder of real files.
-func corpus(t testing.TB) string {
-	dir := os.Getenv("MOLDTAPE_CORPUS")
-	if dir == "" {
-		t.Skip("MOLDTAPE_CORPUS is not set")
-	}
-	return dir
-}
-
 func corpusFile(t testing.TB, name string) []byte {
-	b, err := os.ReadFile(filepath.Join(corpus(t), name))
+	b, err := os.ReadFile(filepath.Join(testenv.Corpus(t), name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +44,7 @@ func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 		ntp + "Seconds.pcap":                               "1567326030 3524316+2",
 		ntp + "TradeExecutedMessage.pcap":                  "1567326030 3781390+8",
 	}
-	files, err := filepath.Glob(filepath.Join(corpus(t), "mold64-singles", "*", "*.pcap"))
+	files, err := filepath.Glob(filepath.Join(testenv.Corpus(t), "mold64-singles", "*", "*.pcap"))
 	if err != nil || len(files) != len(want) {
 		t.Fatalf("%d files, want %d, %v", len(files), len(want), err)
 	}

@@ -21,32 +21,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// big returns the message seq. Its 1000 bytes do not compress, so that disks fill quickly.
-func big(seq moldcast.Seq) []byte {
+// big appends the message seq to b. Its 1000 bytes do not compress, so that disks fill quickly.
+func big(b []byte, seq moldcast.Seq) []byte {
 	r := rand.New(rand.NewPCG(uint64(seq), 12))
-	b := make([]byte, 0, 1008)
-	for len(b) < 1000 {
+	for range 1000 / 8 {
 		x := r.Uint64()
 		b = append(b, byte(x), byte(x>>8), byte(x>>16), byte(x>>24), byte(x>>32), byte(x>>40), byte(x>>48), byte(x>>56))
 	}
 	return b
 }
 
-func bigPacket(first, next moldcast.Seq) []byte {
-	b := moldcast.AppendHeader(nil, session, first, uint16(next-first))
-	for q := first; q < next; q++ {
-		b = moldcast.AppendMessage(b, big(q))
-	}
-	return b
-}
+func bigPacket(first, next moldcast.Seq) []byte { return packetOf(big, first, next) }
 
-func bigFile(next moldcast.Seq) []byte {
-	var b []byte
-	for q := moldcast.Seq(1); q < next; q++ {
-		b = moldcast.AppendMessage(b, big(q))
-	}
-	return b
-}
+func bigFile(next moldcast.Seq) []byte { return appendMessages(nil, big, 1, next) }
 
 // nested is set if the test has started itself again in its own namespaces.
 const nested = "MOLDTAPE_TEST_NESTED"
@@ -160,7 +147,7 @@ func (d *fillingDisk) start(more ...string) {
 
 // waitDurable returns when everything sent is durable and the node is healthy.
 func (d *fillingDisk) waitDurable() {
-	eventually(d.t, "everything is durable", func() bool {
+	testenv.Eventually(d.t, "everything is durable", func() bool {
 		d.heartbeat()
 		code, _ := httpGet(d.t, d.http, "/healthz")
 		return code == 200 && durableAt(d.t, d.http) == int(d.next)
@@ -310,7 +297,7 @@ func TestCaptureExitsIfItsArchiveVanishes(t *testing.T) {
 			t.Parallel()
 			c := startRecorder(t, t.TempDir(), "--log-level", "error")
 			c.store(1, 201)
-			eventually(t, "the messages are durable", func() bool { return durableAt(t, c.http) == 201 })
+			testenv.Eventually(t, "the messages are durable", func() bool { return durableAt(t, c.http) == 201 })
 			archive := filepath.Join(c.dir, "archive")
 			if err := vanish(archive); err != nil {
 				t.Fatal(err)

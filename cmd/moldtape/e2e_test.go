@@ -220,13 +220,23 @@ func message(dst []byte, seq moldcast.Seq) []byte {
 	return dst
 }
 
-func packet(first, next moldcast.Seq) []byte {
-	b := moldcast.AppendHeader(nil, session, first, uint16(next-first))
+// appendMessages appends the messages [first, next) of a stream, each after its length.
+func appendMessages(b []byte, stream func([]byte, moldcast.Seq) []byte, first, next moldcast.Seq) []byte {
+	var m []byte
 	for q := first; q < next; q++ {
-		b = moldcast.AppendMessage(b, message(nil, q))
+		m = stream(m[:0], q)
+		b = moldcast.AppendMessage(b, m)
 	}
 	return b
 }
+
+// packetOf returns a packet with the messages [first, next) of a stream.
+func packetOf(stream func([]byte, moldcast.Seq) []byte, first, next moldcast.Seq) []byte {
+	header := moldcast.AppendHeader(make([]byte, 0, 1500), session, first, uint16(next-first))
+	return appendMessages(header, stream, first, next)
+}
+
+func packet(first, next moldcast.Seq) []byte { return packetOf(message, first, next) }
 
 // source is a sender whose datagrams and requests a test controls.
 type source struct {
@@ -327,13 +337,7 @@ func (p *pacer) wait(sent moldcast.Seq) {
 }
 
 // binaryFile returns the messages [first, next) in BinaryFILE framing, without an end marker.
-func binaryFile(first, next moldcast.Seq) []byte {
-	var b []byte
-	for q := first; q < next; q++ {
-		b = moldcast.AppendMessage(b, message(nil, q))
-	}
-	return b
-}
+func binaryFile(first, next moldcast.Seq) []byte { return appendMessages(nil, message, first, next) }
 
 func exported(t *testing.T, dir, name string, args ...string) []byte {
 	t.Helper()

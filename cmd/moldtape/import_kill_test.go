@@ -18,11 +18,7 @@ import (
 func importArgs(t *testing.T, dir string, first, next moldcast.Seq) []string {
 	t.Helper()
 	file := filepath.Join(dir, fmt.Sprintf("%d-%d.bin", first, next))
-	var b []byte
-	for q := first; q < next; q++ {
-		b = moldcast.AppendMessage(b, big(q))
-	}
-	if err := os.WriteFile(file, b, 0o644); err != nil {
+	if err := os.WriteFile(file, appendMessages(nil, big, first, next), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	return []string{"import", file, "--session", "E2E", "--first-seq", fmt.Sprint(first)}

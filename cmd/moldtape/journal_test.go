@@ -10,19 +10,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(hang); !ok(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timeout while waiting until %s", what)
-		}
-	}
-}
 
 func glob(t *testing.T, dir, pattern string) []string {
 	t.Helper()
@@ -91,7 +82,7 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 	c := startRecorder(t, dir)
 	server := moldtape(t, dir, "retransmit", "--listen", "127.0.0.1:0").event("ready")["retransmit"].(string)
 	visible := func(text string) {
-		eventually(t, "sessions shows "+text, func() bool { return strings.Contains(run(t, dir, 0, "sessions", "--json"), text) })
+		testenv.Eventually(t, "sessions shows "+text, func() bool { return strings.Contains(run(t, dir, 0, "sessions", "--json"), text) })
 	}
 	c.store(1, 101)
 	c.store(121, 201)
@@ -140,7 +131,7 @@ func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
 	if refused := fmt.Sprint(httpStatus(t, c.http)["requests"].(map[string]any)["refused"]); strings.Contains(refused, "unknown_session:1") {
 		t.Errorf("the first request did not wait for the old journal: %s", refused)
 	}
-	eventually(t, "the old journal is sealed", func() bool { _, err := os.Stat(left); return err != nil })
+	testenv.Eventually(t, "the old journal is sealed", func() bool { _, err := os.Stat(left); return err != nil })
 	c.store(501, 1001)
 	c.signal(syscall.SIGINT)
 	c.exit(0)
@@ -188,7 +179,7 @@ func TestFailingSealLosesNothing(t *testing.T) {
 		t.Errorf("readyz: %d %v", code, m)
 	}
 	c.store(1001, 2001)
-	eventually(t, "the later messages are durable", func() bool { return durableAt(t, c.http) == 2001 })
+	testenv.Eventually(t, "the later messages are durable", func() bool { return durableAt(t, c.http) == 2001 })
 	c.ended(2001, c.line)
 	c.exit(1)
 	if err := os.RemoveAll(obstacle); err != nil {

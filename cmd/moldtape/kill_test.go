@@ -177,7 +177,7 @@ func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
 				q += 10
 			}
 			src.published(q)
-			eventually(t, "the journal has the session", func() bool {
+			testenv.Eventually(t, "the journal has the session", func() bool {
 				send(moldcast.AppendHeader(nil, session, q, 0))
 				return durableAt(t, http) == int(q) && strings.Contains(run(t, dir, 0, "sessions", "--json"), fmt.Sprintf(`"durable_seq":%d,`, q))
 			})

@@ -69,7 +69,7 @@ func recordChannels(t *testing.T, rx string) int {
 		pace.wait(q * channels)
 	}
 	t.Logf("sent %.0f messages/s", channels*each/time.Since(start).Seconds())
-	eventually(t, "every message is received", func() bool {
+	testenv.Eventually(t, "every message is received", func() bool {
 		send(moldcast.AppendHeader(nil, session, each+1, 0))
 		received := 0
 		for _, c := range httpStatus(t, http)["channels"].([]any) {

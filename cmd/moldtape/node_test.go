@@ -91,7 +91,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all sessions have messages on disk", func() bool {
+	testenv.Eventually(t, "all sessions have messages on disk", func() bool {
 		out := run(t, dir, 0, "sessions", "--archive", "a", "--json")
 		return strings.Count(out, `"state":"live"`) == channels && !strings.Contains(out, `"messages":0,`)
 	})

@@ -27,20 +27,20 @@ func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
 		answer, err := moldcast.Parse(buf[:n])
 		return err == nil && answer.First == first
 	}
-	eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
+	testenv.Eventually(t, "the last message is answered", func() bool { return answered(allowed, 1000) })
 	// The second round would read a late answer to the first.
 	for _, q := range []moldcast.Seq{501, 502} {
 		if answered(stranger, 600) || answered(tooOld, 500) {
 			t.Error("a request from outside --allow or --ring was answered")
 		}
-		eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })
+		testenv.Eventually(t, "the ring is answered", func() bool { return answered(allowed, q) })
 	}
 
 	began := time.Now()
 	for i := range 50_000 {
 		_, _ = tooOld.Write(request(moldcast.Seq(501+i%400), uint16(1+i/400)))
 	}
-	eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
+	testenv.Eventually(t, "the flood is over", func() bool { return answered(allowed, 999) })
 	most := admit.DefaultLoopback * (0.3 + time.Since(began).Seconds()) // with its burst
 	p.signal(syscall.SIGTERM)
 	var summary struct{ Requests, Answered float64 }

@@ -37,10 +37,7 @@ func TestReadmeIsShortAndItsCommandsWork(t *testing.T) {
 // The README's last two blocks deliver all messages of a real capture file.
 func TestReadmeWithCorpus(t *testing.T) {
 	t.Parallel()
-	corpus := os.Getenv("MOLDTAPE_CORPUS")
-	if corpus == "" {
-		t.Skip("MOLDTAPE_CORPUS is not set")
-	}
+	testenv.Corpus(t)
 	_, blocks := readme(t)
 	dir := t.TempDir()
 	out := runBlocks(t, dir, append([]string{`PCAP=$MOLDTAPE_CORPUS/nasdaq-totalview-2016/nasdaq.pcap`}, blocks[len(blocks)-2:]...))

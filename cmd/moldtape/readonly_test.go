@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // A capture is killed, and its file system is remounted read-only. Reading commands see
@@ -36,7 +37,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		f.heartbeat()
 		return num(t, s, "messages") == 1500 && durableSeq(t, s) == 1501
 	})
-	eventually(t, "there is a segment to prune", func() bool {
+	testenv.Eventually(t, "there is a segment to prune", func() bool {
 		return !strings.Contains(run(t, work, 0, "sessions", "--archive", archive, "--json"), `"segments":0`)
 	})
 	remount := func(flags uintptr) error { return unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT|flags, "") }

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -36,14 +35,6 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				}
 				return int(st.Size())
 			}
-			wait := func(what string, ok func() bool) {
-				t.Helper()
-				for end := time.Now().Add(hang); !ok(); <-time.After(5 * time.Millisecond) {
-					if time.Now().After(end) {
-						t.Fatalf("not %s", what)
-					}
-				}
-			}
 			line := "239.255.67.1:" + testenv.ReservePort(t)
 			server := newThrottle(t, 1_500_000)
 			answers := "127.0.0.1:" + testenv.ReservePort(t)
@@ -65,7 +56,7 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				"--rate", "15000", "--impair", "loss=0.2", "--packet-messages", "3", "--ring", fmt.Sprint(total),
 				"--retransmit-listen", answers, "--linger", "5m", "--log-level", "warn") // The publisher answers requests until the capture is complete.
 			publisher.event("ready")
-			wait("half way", func() bool { return head() > total/2 })
+			testenv.Eventually(t, "half of the session is sent", func() bool { return head() > total/2 })
 			if kill {
 				server.allow(total * 8) // This is about a quarter, so the recovery is still running when the capture is killed.
 			}
@@ -73,7 +64,7 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				"--set", "recovery_budget=1h", "--output", output, "--json", "--strict", "--log-level", "warn")
 			listen.event("ready")
 			if kill {
-				wait("in the midst of it", func() bool { return size() > total*4 })
+				testenv.Eventually(t, "the recovery is under way", func() bool { return size() > total*4 })
 				node.signal(syscall.SIGKILL)
 				node.exit(-1)
 				node, _ = capture()

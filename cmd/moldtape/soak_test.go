@@ -51,15 +51,7 @@ func soakMessage(dst []byte, seq moldcast.Seq) []byte {
 	return dst[:end]
 }
 
-func soakPacket(first, next moldcast.Seq) []byte {
-	b := moldcast.AppendHeader(make([]byte, 0, 1500), session, first, uint16(next-first))
-	var m []byte
-	for q := first; q < next; q++ {
-		m = soakMessage(m[:0], q)
-		b = moldcast.AppendMessage(b, m)
-	}
-	return b
-}
+func soakPacket(first, next moldcast.Seq) []byte { return packetOf(soakMessage, first, next) }
 
 // soakStream is a writer that expects the soak messages in BinaryFILE framing. It fails at
 // the first byte that differs.

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // fullPipe returns a pipe in which the next write blocks.
@@ -43,7 +45,7 @@ func TestCaptureDoesNotDependOnTheReaderOfStderr(t *testing.T) {
 				c := &recorder{proc: p, http: ready["http"].(string), line: lineAddrs(t, ready)[0]}
 				c.store(1, 501)
 				checkAnswers(t, ready["retransmit"].(string), 20, 501)
-				eventually(t, "only a closed reader costs lines", func() bool {
+				testenv.Eventually(t, "only a closed reader costs lines", func() bool {
 					return (metric(t, c.http, "moldtape_log_dropped_total") > 0) == (reader == "closes")
 				})
 				if reader == "returns" {

@@ -17,11 +17,8 @@ import (
 
 // otherPacket is like packet, with other messages.
 func otherPacket(first, next moldcast.Seq) []byte {
-	b := moldcast.AppendHeader(nil, session, first, uint16(next-first))
-	for q := first; q < next; q++ {
-		b = moldcast.AppendMessage(b, message([]byte("other"), q))
-	}
-	return b
+	other := func(dst []byte, q moldcast.Seq) []byte { return message(append(dst, "other"...), q) }
+	return packetOf(other, first, next)
 }
 
 // servingCapture is a capture with one line, HTTP and a request server.
@@ -153,7 +150,7 @@ func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
 	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
 	sendAll(c.line, packet, 1, 1000)
 	c.waitFor(1000)
-	eventually(t, "another process sees the hole", func() bool {
+	testenv.Eventually(t, "another process sees the hole", func() bool {
 		_, _ = c.line.Write(moldcast.AppendHeader(nil, session, 1101, 0))
 		return strings.Contains(run(t, dir, 0, "sessions", "--json"), `"missing":100,`)
 	})

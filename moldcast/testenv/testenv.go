@@ -1,8 +1,9 @@
-// Package testenv holds the settings and ports that all tests share. Only
-// tests import it. It reads two environment variables:
+// Package testenv holds the settings and helpers that all tests share. Only
+// tests import it. It reads three environment variables:
 //
-//	MOLDTAPE_LONG=1   runs the long tests too, and all tests at their full size
-//	MOLDTAPE_SEED=N   selects other random inputs; the default is 0
+//	MOLDTAPE_LONG=1       runs the long tests too, and all tests at their full size
+//	MOLDTAPE_SEED=N       selects other random inputs; the default is 0
+//	MOLDTAPE_CORPUS=DIR   names the folder of real capture files
 //
 // Importing the package fixes the seed of all property tests, so that a commit
 // is tested with the same inputs in every run.
@@ -16,6 +17,7 @@ import (
 	"os"
 	"strconv"
 	"testing"
+	"time"
 
 	_ "pgregory.net/rapid" // registers the flag that init sets
 )
@@ -60,5 +62,27 @@ func LongOnly(t *testing.T) {
 	t.Helper()
 	if !Long() {
 		t.Skip("this test is long: set MOLDTAPE_LONG=1 to run it")
+	}
+}
+
+// Corpus returns the folder of real capture files. It skips the test if
+// MOLDTAPE_CORPUS is not set.
+func Corpus(t testing.TB) string {
+	t.Helper()
+	dir := os.Getenv("MOLDTAPE_CORPUS")
+	if dir == "" {
+		t.Skip("MOLDTAPE_CORPUS is not set")
+	}
+	return dir
+}
+
+// Eventually polls until ok returns true. The timeout is long, so that only a
+// hang fails the test, and a busy machine does not.
+func Eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(5 * time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timeout while waiting until %s", what)
+		}
 	}
 }

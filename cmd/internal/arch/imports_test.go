@@ -56,7 +56,7 @@ var fenced = map[string][]string{
 	"github.com/spf13/cobra":        {"cmd"},
 }
 
-// A pure package must not use sockets, files, goroutines or locks.
+// A pure package must not use sockets, files, contexts or locks.
 var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}

@@ -3,7 +3,6 @@ package bench
 import (
 	"math"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"reflect"
 	"runtime"
@@ -39,11 +38,7 @@ func check(t testing.TB, err error) {
 }
 
 func realFeed(t testing.TB, path string) *Feed {
-	dir := os.Getenv("MOLDTAPE_CORPUS")
-	if dir == "" {
-		t.Skip("MOLDTAPE_CORPUS is not set")
-	}
-	f, err := ReadFile(filepath.Join(dir, path), math.MaxInt)
+	f, err := ReadFile(filepath.Join(testenv.Corpus(t), path), math.MaxInt)
 	check(t, err)
 	return f
 }

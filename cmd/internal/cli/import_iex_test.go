@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // iexOf returns an IEX-TP packet. Without messages, it is a heartbeat.
@@ -258,7 +259,7 @@ func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 
 // A real IEX file survives an import and an export.
 func TestCorpusIEXSurvivesExport(t *testing.T) {
-	file := filepath.Join(corpusDir(t), "iex-tops-2017", "TOPS16.pcap.gz")
+	file := filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz")
 	ar := archiveDir(t)
 	s, errs := importJSON(t, ar, 0, file, "--strict")
 	if errs != "" || len(s.Sessions) != 1 || s.Sessions[0].Messages != 57_674 || s.Holes != 0 || s.Streams[0].Protocol != "iex-tp" {

@@ -677,16 +677,8 @@ func TestImportExplainsWrongUsage(t *testing.T) {
 	}
 }
 
-func corpusDir(t testing.TB) string {
-	dir := os.Getenv("MOLDTAPE_CORPUS")
-	if dir == "" {
-		t.Skip("MOLDTAPE_CORPUS is not set")
-	}
-	return dir
-}
-
 func TestCorpusImportAndExportKeepEveryPacket(t *testing.T) {
-	orig := filepath.Join(corpusDir(t), "nasdaq-totalview-2016", "nasdaq.pcap")
+	orig := filepath.Join(testenv.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap")
 	ar := archiveDir(t)
 	s, _ := importJSON(t, ar, 0, orig)
 	if len(s.Sessions) != 1 {
@@ -747,7 +739,7 @@ func sharkFields(t testing.TB, tshark, path string) string {
 }
 
 func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
-	files, err := filepath.Glob(filepath.Join(corpusDir(t), "mold64-singles", "*", "*.pcap"))
+	files, err := filepath.Glob(filepath.Join(testenv.Corpus(t), "mold64-singles", "*", "*.pcap"))
 	if err != nil || len(files) != 18 {
 		t.Fatal(len(files), err)
 	}
@@ -776,12 +768,12 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 		t.Error(d)
 	}
 	for _, f := range []string{"memx-memoir.pcap", "old-moldudp-32bit.pcap"} {
-		_, errs := importJSON(t, archiveDir(t), 1, filepath.Join(corpusDir(t), "not-mold64", f))
+		_, errs := importJSON(t, archiveDir(t), 1, filepath.Join(testenv.Corpus(t), "not-mold64", f))
 		if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "no MoldUDP64 or IEX-TP stream") {
 			t.Error(f, errs)
 		}
 	}
-	s, _ = importJSON(t, archiveDir(t), 0, filepath.Join(corpusDir(t), "iex-tops-2017", "TOPS16.pcap.gz"))
+	s, _ = importJSON(t, archiveDir(t), 0, filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz"))
 	if r := s.Sessions[0]; r.Session != "43cd0000" || r.Messages != 57674 || r.FirstSeq != 1 || r.Holes != 0 {
 		t.Errorf("%+v", r)
 	}
@@ -789,7 +781,7 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 
 // Detectable damage in a real file gives exit code 1, and its position is reported.
 func TestCorpusImportReportsDamage(t *testing.T) {
-	orig, err := os.ReadFile(filepath.Join(corpusDir(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
+	orig, err := os.ReadFile(filepath.Join(testenv.Corpus(t), "nasdaq-totalview-2016", "nasdaq.pcap"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,6 +29,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -310,7 +311,7 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 func TestStatusReportsTheDisk(t *testing.T) {
 	url := serve(t, Config{Describe: always(capturing())})
 	var d Document
-	eventually(t, func() bool {
+	testenv.Eventually(t, "the status reports the disk", func() bool {
 		_, body := get(t, url+"/status")
 		return json.Unmarshal([]byte(body), &d) == nil && d.Disk != nil
 	})

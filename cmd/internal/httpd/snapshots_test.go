@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -158,25 +159,16 @@ func TestStalledUploadsAreBoundedAndLeaveNothing(t *testing.T) {
 		fmt.Fprintf(c, "PUT /snapshots/c/S?seq=%d HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\nhalf", i+1)
 		conns = append(conns, c)
 	}
-	eventually(t, func() bool { names, _ := os.ReadDir(dir); return len(names) == maxUploads })
+	testenv.Eventually(t, "all uploads have started", func() bool { names, _ := os.ReadDir(dir); return len(names) == maxUploads })
 	if resp, text := do(t, "PUT", url+"/snapshots/c/S?seq=9", strings.NewReader("x")); resp.StatusCode != 503 || resp.Header.Get("Retry-After") == "" {
 		t.Error(resp.Status, text)
 	}
 	for _, c := range conns {
 		c.Close()
 	}
-	eventually(t, func() bool {
+	testenv.Eventually(t, "a new upload is accepted", func() bool {
 		resp, _ := do(t, "PUT", url+"/snapshots/c/S?seq=9", strings.NewReader("x"))
 		return resp.StatusCode == 200
 	})
-	eventually(t, func() bool { names, _ := os.ReadDir(dir); return len(names) == 1 })
-}
-
-func eventually(t *testing.T, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(5 * time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the condition never became true")
-		}
-	}
+	testenv.Eventually(t, "the stalled uploads are removed", func() bool { names, _ := os.ReadDir(dir); return len(names) == 1 })
 }
