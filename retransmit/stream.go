@@ -194,8 +194,12 @@ func (s *StreamServer) remove(r *reader, e *ending) {
 	if e.level > slog.LevelInfo && s.log.due(int(e.why)) {
 		level = e.level
 	}
+	session := "" // The connection may have ended before its login.
+	if r.info.Session != (moldcast.Session{}) {
+		session = r.info.Session.String()
+	}
 	s.log.Log(r.ctx, level, "recovery stream ended", "from", r.info.Addr, "user", r.info.User,
-		"session", r.info.Session, "next", r.info.Next, "why", e.Error())
+		"session", session, "next", r.info.Next, "why", e.Error())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readers = slices.DeleteFunc(s.readers, func(other *reader) bool { return other == r })

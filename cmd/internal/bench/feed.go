@@ -134,8 +134,14 @@ func (f *Feed) readCapture(file io.ReadSeeker, limit int) error {
 		if flow, _ := survey.Judge(d); flow != busiest {
 			return
 		}
-		if p, err := busiest.Protocol.Parse(d.Payload, &scratch); err == nil && p.Kind == moldcast.Data {
-			f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
+		parts := busiest.Protocol.Split(d.Payload, &scratch)
+		if parts == nil {
+			parts = [][]byte{d.Payload}
+		}
+		for _, part := range parts {
+			if p, err := busiest.Protocol.Parse(part, &scratch); err == nil && p.Kind == moldcast.Data {
+				f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
+			}
 		}
 	})
 }
