@@ -15,6 +15,7 @@ import (
 // A file is an input that can be read more than once.
 type file struct {
 	File
+	number   int32 // the position on the command line; it identifies the file in both readings
 	content  *os.File
 	size     int64
 	modified time.Time

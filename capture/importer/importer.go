@@ -111,6 +111,7 @@ func (im *importer) openFiles(names []string) error {
 		if err != nil {
 			return err
 		}
+		f.number = int32(len(im.files))
 		im.files, im.report.Files = append(im.files, f), append(im.report.Files, &f.File)
 		if f.Format = cmp.Or(im.Format, f.detectFormat()); f.Format == "" || f.Format == capfile.Raw {
 			return UsageError(name + ": the format is unknown; want --format pcap, pcapng, binaryfile or ndjson")

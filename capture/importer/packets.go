@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture/capfile"
@@ -15,7 +14,7 @@ import (
 
 // readPackets calls each for every datagram of a capture file.
 func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile.Packet) error) error {
-	r, err := capfile.NewReader(progressReader{f.fromStart(), im}, capfile.Options{Checksums: true, File: int32(slices.Index(im.files, f))})
+	r, err := capfile.NewReader(progressReader{f.fromStart(), im}, capfile.Options{Checksums: true, File: f.number})
 	if err != nil {
 		return err
 	}

@@ -108,3 +108,21 @@ func TestImportAcceptsPortZero(t *testing.T) {
 		}
 	}
 }
+
+// The checksums of each file are judged apart, although the files are read in the order of time.
+func TestImportFindsDamageInWhateverOrderTheFilesAreNamed(t *testing.T) {
+	damaged := editedCapture(t, func(i int, record []byte) {
+		if i == 4 {
+			record[atUDP+8+22]++
+		}
+	})
+	laterWithoutChecksums := editedCapture(t, func(_ int, record []byte) {
+		record[atSeconds]++
+		copy(record[atUDP+6:], []byte{1, 2})
+	})
+	for _, files := range [][]string{{damaged, laterWithoutChecksums}, {laterWithoutChecksums, damaged}} {
+		if r, errs := importJSON(t, archiveDir(t), 1, files...); r.Messages != 10 || r.Faults != 1 || r.Conflicts != 0 {
+			t.Errorf("%d messages, %d faults, %d conflicts\n%s", r.Messages, r.Faults, r.Conflicts, errs)
+		}
+	}
+}
