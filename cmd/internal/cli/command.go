@@ -31,6 +31,9 @@ type command struct {
 	// log lines when stderr is full. Other commands wait, such as for a pager.
 	realTime bool
 
+	// loadsItself is set if the command calls config.Load, and needs no log.
+	loadsItself bool
+
 	run func(ctx context.Context, args []string) error
 	sub []command
 }
@@ -50,8 +53,10 @@ func (e *env) build(spec command) *cobra.Command {
 		if !spec.realTime {
 			e.stderr.WaitUntil = c.Context()
 		}
-		if err := e.setUp(c.Name()); err != nil {
-			return err
+		if !spec.loadsItself {
+			if err := e.setUp(c.Name()); err != nil {
+				return err
+			}
 		}
 		return spec.run(c.Context(), args)
 	}

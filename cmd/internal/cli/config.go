@@ -24,11 +24,12 @@ func (e *env) configCommand() command {
 			example: "moldtape config keys\nmoldtape config keys --json",
 			run:     e.configKeys,
 		}, {
-			use:     "check FILE",
-			short:   "Check the configuration file of a capture.",
-			long:    "It lists the faults with line and column. It opens no socket and no other file.\nWith --json, it prints all settings, including the defaults.",
-			example: "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
-			run:     e.configCheck,
+			use:         "check FILE",
+			short:       "Check the configuration file of a capture.",
+			long:        "It lists the faults with line and column. It opens no socket and no other file.\nWith --json, it prints all settings, including the defaults.",
+			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
+			run:         e.configCheck,
+			loadsItself: true,
 		}, {
 			use:     "example",
 			short:   "Print a configuration file for two channels.",

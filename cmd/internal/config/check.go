@@ -1,8 +1,7 @@
 package config
 
 import (
-	"maps"
-	"slices"
+	"reflect"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture"
@@ -11,24 +10,40 @@ import (
 
 const maxChannels = 256
 
-// pathsOf returns where a key is set: at the top level, in defaults or in channels.
-func (c *Config) pathsOf(key string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.places)), func(path string) bool {
-		return path != key && !strings.HasSuffix(path, "."+key)
-	})
+// changed returns the names of the keys that differ from their defaults.
+func changed(keys, defaults []Field) map[string]bool {
+	names := map[string]bool{}
+	for i, f := range keys {
+		names[f.Name] = !reflect.DeepEqual(f.effective(), defaults[i].effective())
+	}
+	return names
 }
 
 // checkNeeds finds keys that have no effect without another one. A user who sets
 // passwords or TLS must not believe that they protect anything then.
 func (c *Config) checkNeeds(command string) (faults Faults) {
-	for _, f := range c.AllKeys() {
-		for _, name := range strings.Fields(f.tag.Get("needs")) {
-			needed, _ := c.Key(name)
-			if paths := c.pathsOf(f.Name); len(paths) > 0 && len(c.pathsOf(name)) == 0 && needed.UsedBy(command) {
-				faults = append(faults, c.faultf(paths[0], " has no effect without %s; set both or neither", name))
+	check := func(prefix string, keys []Field, isSet map[string]bool) {
+		for _, f := range keys {
+			for _, name := range strings.Fields(f.tag.Get("needs")) {
+				if needed, _ := c.Key(name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
+					faults = append(faults, c.faultf(prefix+f.Name, " has no effect without %s; set both or neither", name))
+				}
 			}
 		}
 	}
+	defaults, channels := New(), c.Channels
+	if len(channels) == 0 {
+		channels = []Channel{c.Defaults}
+	}
+	inNode := changed(c.Keys(), defaults.Keys())
+	for i := range channels {
+		inChannel := changed(channels[i].Keys(), defaults.Defaults.Keys())
+		check(channelPath(i, ""), channels[i].Keys(), inChannel)
+		for name, isSet := range inChannel { // One channel is enough for a key of the node.
+			inNode[name] = inNode[name] || isSet
+		}
+	}
+	check("", c.Keys(), inNode)
 	return faults
 }
 

@@ -14,7 +14,8 @@
 //
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
-// line overrides the file, for all channels.
+// line overrides the file, for all channels. From a file with channels, commands
+// other than capture and status take only the Common keys.
 package config
 
 import (

@@ -83,6 +83,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		if faults := c.readFile(file); len(faults) > 0 {
 			return nil, faults.err()
 		}
+		c.keepKeysOf(command)
 	}
 	for _, o := range overrides {
 		if err := c.override(command, o); err != nil {
@@ -99,6 +100,21 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 		faults = slices.Concat(faults, c.checkChannels(), c.checkListeners())
 	}
 	return c, faults.err()
+}
+
+// keepKeysOf resets the keys of the file that are not meant for the command. A file
+// with channels describes a capture node, and no other command may take its ports.
+func (c *Config) keepKeysOf(command string) {
+	ofOtherNode := len(c.Channels) > 0 && command != "capture" && command != "status"
+	for _, f := range c.AllKeys() {
+		if !f.UsedBy(command) || ofOtherNode && f.Section != "Common" {
+			f.value.SetZero()
+			SetDefaults([]Field{f})
+		}
+	}
+	if command != "capture" {
+		c.Channels = nil
+	}
 }
 
 // override applies o. The text of the error follows the name of the flag.
