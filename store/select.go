@@ -16,7 +16,7 @@ func (a *Archive) Refs() ([]Ref, error) { return a.refs("", "") }
 // Select resolves the names that Find accepts, and the following ones. Each of
 // them may also follow "CHANNEL/".
 //
-//	latest      the recording with the newest message
+//	latest      the recording with the newest message, or all if several channels are live
 //	2026-12-23  the recordings that began on that day, or else those that span it
 //	yesterday   the recordings of the last day before today on which one began
 //
@@ -74,7 +74,14 @@ func (a *Archive) SelectOne(now time.Time, name string) (Ref, error) {
 
 func selectByTime(infos []Info, word string, now time.Time) []Ref {
 	if word == "latest" && len(infos) > 0 {
-		return []Ref{slices.MaxFunc(infos, func(a, b Info) int { return a.LastTime.Compare(*b.LastTime) }).Ref()}
+		newest := slices.MaxFunc(infos, func(a, b Info) int { return a.LastTime.Compare(*b.LastTime) })
+		refs := []Ref{newest.Ref()}
+		for _, info := range infos { // Among live channels, the newest one would be a matter of chance.
+			if info.State == Live && newest.State == Live && info.Channel != newest.Channel {
+				refs = append(refs, info.Ref())
+			}
+		}
+		return refs
 	}
 	dayOf := func(t *time.Time) string { return t.In(now.Location()).Format(time.DateOnly) }
 	day := word

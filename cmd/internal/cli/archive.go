@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"os/user"
+	"path"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -39,8 +41,19 @@ func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) err
 		if err != nil {
 			return err
 		}
+		e.noteSelected(a, []string{name}, ref)
 		return use(a, ref)
 	})
+}
+
+// noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
+func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) {
+	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
+		return
+	}
+	for _, ref := range refs {
+		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(a.Loaded(ref).Info().FirstTime), e.zone)
+	}
 }
 
 // openBatch opens or creates the archive for a job that can wait for the disk.

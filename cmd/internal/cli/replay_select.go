@@ -15,6 +15,7 @@ func (e *env) selectStreams(a *store.Archive, f *replayFlags, names []string) ([
 	if err != nil {
 		return nil, err
 	}
+	e.noteSelected(a, names, refs...)
 	if n := len(f.AsSession); n != 0 && n != len(refs) {
 		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(refs), n)
 	}

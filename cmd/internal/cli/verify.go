@@ -59,6 +59,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	if err != nil {
 		return err
 	}
+	e.noteSelected(a, names, refs...)
 	var r verifyReport
 	update, end := e.progress("verify")
 	r.Report, err = a.Verify(ctx, refs, update)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -51,6 +52,10 @@ const (
 	maxCounted    = 4096 // different messages; others are logged each time
 )
 
+// subjects are the attributes that make a message a different one. Otherwise the
+// failure of a fourth channel would be hidden as a repeat.
+var subjects = []string{"channel", "session", "recording", "line", "interface", "file"}
+
 // repeatFilter passes the first repeats of each message to its Handler.
 type repeatFilter struct {
 	slog.Handler
@@ -87,6 +92,12 @@ func (f repeatFilter) count(r slog.Record) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	key := f.scope + r.Message
+	r.Attrs(func(a slog.Attr) bool {
+		if slices.Contains(subjects, a.Key) {
+			key += " " + a.String()
+		}
+		return true
+	})
 	m := f.minutes[key]
 	if m == nil {
 		if len(f.minutes) == maxCounted {

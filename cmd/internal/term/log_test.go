@@ -56,6 +56,9 @@ func TestRepeatedMessagesAreLoggedOnceWithACount(t *testing.T) {
 				log.With("channel", "a").Warn("lost", "i", i)
 			}
 			log.With("channel", "b").Warn("lost")
+			for _, name := range []string{"c", "d", "e", "f", "g"} {
+				log.Warn("lost", "channel", name)
+			}
 			time.Sleep(time.Minute + time.Second)
 			synctest.Wait()
 			for range 4 {
@@ -63,7 +66,8 @@ func TestRepeatedMessagesAreLoggedOnceWithACount(t *testing.T) {
 			}
 		})
 		want := []string{
-			"channel=a i=0", "channel=a i=1", "channel=a i=2", "channel=b", "channel=a i=9 repeated=7",
+			"channel=a i=0", "channel=a i=1", "channel=a i=2", "channel=b",
+			"channel=c", "channel=d", "channel=e", "channel=f", "channel=g", "channel=a i=9 repeated=7",
 			"channel=a", "channel=a", "channel=a", "channel=a repeated=1",
 		}
 		if diff := cmp.Diff(want, regexp.MustCompile(`channel=.*`).FindAllString(got, -1)); diff != "" {
