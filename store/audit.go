@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -57,6 +59,18 @@ type Hold struct {
 func (a *Archive) Audit(e AuditEntry) error {
 	e.Prev, e.Time, e.Node = "", a.opts.Clock().UTC(), a.opts.Node
 	return a.appendLine(auditFile, e)
+}
+
+// checkAuditWritable fails if the audit log cannot be opened for writing. A removal
+// takes effect in the manifest, so it must not begin if it cannot be logged.
+func (a *Archive) checkAuditWritable() error {
+	f, err := a.dir.fs.OpenReadWrite(a.dir.path(auditFile), vfs.WriteCategoryUnspecified)
+	if err == nil {
+		return f.Close()
+	} else if diskFull(err) {
+		return nil // The removal makes room; see logRemoval.
+	}
+	return err
 }
 
 // AuditLog returns the intact entries of the audit log and the breaks of its

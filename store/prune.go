@@ -192,6 +192,9 @@ func (p *pruner) removeSegment(s *segment, reason string) error {
 			return nil
 		}
 		if !p.DryRun {
+			if err := v.archive.checkAuditWritable(); err != nil {
+				return err
+			}
 			if err := s.logRemoval(func() error { return v.appendManifest(manifestEntry{Removed: &s.sealedFile}) }); err != nil {
 				return err
 			}
