@@ -140,12 +140,12 @@ func TestStatusLineShowsProgressInEightyColumns(t *testing.T) {
 	end := time.Date(2026, 3, 2, 16, 0, 0, 0, time.FixedZone("EST", -5*3600))
 	at := moldcast.StampOf(end.Add(-time.Hour))
 	for want, s := range map[string]Status{
-		"--:--:--.- of 16:00:00 EST   0%  starting":                                {Speed: 1},
-		"15:00:00.0 of 16:00:00 EST  84%  speed 1e+09  late 123.457 ms  loop 9/12": {Position: at, Packets: 1, Percent: 84.9, Speed: 1e9, Late: 123456789, Loop: 9, Loops: 12},
-		"15:00:00.0 of 16:00:00 EST   0%  speed max":                               {Position: at, Packets: 1},
-		"15:00:00.0 of 16:00:00 EST   0%  paused":                                  {Position: at, Paused: true},
-		"15:00:00.0 of 16:00:00 EST   0%  waiting at a hole":                       {Position: at, Waiting: true},
-		"16:00:00.0 of 16:00:00 EST 100%  ended":                                   {Position: at, Percent: 100, Ended: true},
+		"--:--:--.- of 16:00:00.0 EST   0%  starting":                                {Speed: 1},
+		"15:00:00.0 of 16:00:00.0 EST  84%  speed 1e+09  late 123.457 ms  loop 9/12": {Position: at, Packets: 1, Percent: 84.9, Speed: 1e9, Late: 123456789, Loop: 9, Loops: 12},
+		"15:00:00.0 of 16:00:00.0 EST   0%  speed max":                               {Position: at, Packets: 1},
+		"15:00:00.0 of 16:00:00.0 EST   0%  paused":                                  {Position: at, Paused: true},
+		"15:00:00.0 of 16:00:00.0 EST   0%  waiting at a hole":                       {Position: at, Waiting: true},
+		"16:00:00.0 of 16:00:00.0 EST 100%  ended":                                   {Position: at, Percent: 100, Ended: true},
 	} {
 		if got := s.Line(end); got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -76,7 +76,7 @@ func (s *Impaired) Send(batch [][]byte) (int, error) {
 	return len(batch), nil
 }
 
-// mark sends a batch of one heartbeat or End of Session, after reordered packets.
+// mark first sends the packets that wait for reordering, and then one heartbeat or End of Session.
 func (s *Impaired) mark(batch [][]byte) error {
 	s.settle()
 	err := s.advance(s.now)

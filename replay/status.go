@@ -53,7 +53,7 @@ func (s Status) Line(end time.Time) string {
 	if s.Position != 0 {
 		position = s.Position.Time().In(end.Location()).Format("15:04:05.0")
 	}
-	line := fmt.Sprintf("%s of %s %3d%%  ", position, end.Format("15:04:05 MST"), int(s.Percent))
+	line := fmt.Sprintf("%s of %s %3d%%  ", position, end.Format("15:04:05.0 MST"), int(s.Percent))
 	switch state := s.State(); {
 	case state == "waiting":
 		line += "waiting at a hole"

@@ -100,7 +100,7 @@ type ServedChannel struct {
 	Sessions []ServedSession `json:"sessions"` // ordered by LastTime
 }
 
-// ServedSession is the part of store.Info that concerns the clients of a server.
+// ServedSession has the fields of store.Info that a client needs.
 type ServedSession struct {
 	Session    string       `json:"session"`
 	Take       int          `json:"take"`

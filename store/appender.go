@@ -77,7 +77,7 @@ func (p *appender) full(pending int) bool {
 }
 
 // accepts reports whether the journal can hold a run of a recording. A segment
-// has the number of its journal, so that number must be new to the recording.
+// gets the number of its journal, so the recording must not have that segment yet.
 func (p *appender) accepts(v *View) bool {
 	_, ok := p.ids[v]
 	return ok || len(p.written) < maxRuns && p.number > v.lastSegment.Load() && !p.slot.holds(v.ref)

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -326,7 +327,7 @@ func (r *run) checkSealed(ctx context.Context, s *segment) error {
 	if sum != s.SHA256 && !s.removed.Load() {
 		return fmt.Errorf("%s is damaged, and the journal still has its messages; move the journal into an empty archive and repair from there", s.name())
 	}
-	// The process that wrote the line may have stopped before its sync.
+	// An earlier process may have written this line of the manifest and stopped before it synced.
 	return dir.sync(r.view.ref.file(manifestFile))
 }
 

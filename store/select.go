@@ -57,6 +57,9 @@ func (a *Archive) selectName(now time.Time, name string) ([]Ref, error) {
 	if refs := selectByTime(infos, word, now); len(refs) > 0 {
 		return refs, nil
 	}
+	if word == "yesterday" {
+		return nil, fmt.Errorf("%w, and none began before today", findErr)
+	}
 	return nil, findErr
 }
 

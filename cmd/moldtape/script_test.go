@@ -15,11 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rogpeppe/go-internal/testscript"
+
 	"github.com/moldtape/moldtape/cmd/internal/cli"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/rogpeppe/go-internal/testscript"
 )
 
 // The scripts drive the built binary: testscript re-executes the test binary
@@ -60,6 +61,8 @@ func runScripts(t *testing.T, folder string) {
 			switch cond {
 			case "corpus": // Real capture files are available.
 				return os.Getenv("MOLDTAPE_CORPUS") != "", nil
+			case "root":
+				return os.Geteuid() == 0, nil
 			case "netns": // A pair of interfaces can be created in a new network namespace.
 				return exec.Command("unshare", "-n", "ip", "link", "add", "va", "type", "veth", "peer", "name", "vb").Run() == nil, nil
 			}

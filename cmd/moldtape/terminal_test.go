@@ -50,7 +50,7 @@ func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
 	terminal.Close()
 	lines := bufio.NewReader(screen)
 	ready, _ := lines.ReadString('\n')
-	addr := regexp.MustCompile(`^moldtape receives default on (\S+)\.\r\n`).FindStringSubmatch(ready)
+	addr := regexp.MustCompile(`^moldtape receives on (\S+)\.\r\n`).FindStringSubmatch(ready)
 	if addr == nil {
 		t.Fatalf("the first line is %q", ready)
 	}
@@ -63,7 +63,7 @@ func TestCaptureOnATerminalEndsWithFiveLines(t *testing.T) {
 	}
 	_, _ = line.Write(moldcast.AppendHeader(nil, session, 201, moldcast.EndCount))
 	summary, _ := io.ReadAll(lines) // It ends with EIO when the process exits.
-	want := `\Arecorded +90 new messages of default/E2E\r\nrepaired .*\nignored .*\narchive .*, compressed\r\n` +
+	want := `\Arecorded +90 new messages of default/E2E\r\nrepaired .*\nignored .*\nsize .*, compressed, in the folder archive\r\n` +
 		`incomplete: 90 messages, 101\.\.200; 10 missing: 141\.\.150 \(\w+\); joined late, never recorded: 1\.\.100\r\n\z`
 	if err := p.cmd.Wait(); err != nil || !regexp.MustCompile(want).Match(summary) {
 		t.Errorf("%v; the summary is:\n%s%s", err, summary, p.err.String())
@@ -108,4 +108,15 @@ func runUnder(t *testing.T, p *proc, wrapper ...string) {
 		t.Fatal(err)
 	}
 	p.cmd.Args = append(wrapper, p.cmd.Args...) // TestMain has put moldtape on the path.
+}
+
+func TestCtrlCStopsAnImportThatWaitsForStdin(t *testing.T) {
+	t.Parallel()
+	p := launch(t, t.TempDir(), true, "import", "-")
+	// The pipe holds less than this, so the import is reading when Write returns.
+	if _, err := p.in.Write(make([]byte, 2<<20)); err != nil {
+		t.Fatal(err)
+	}
+	p.signal(syscall.SIGINT)
+	p.exit(130)
 }

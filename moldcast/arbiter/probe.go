@@ -143,8 +143,8 @@ func (r *run) noteAnswer(p *Answer) {
 
 func sameFirstMessage(a, b moldcast.Messages) bool { return bytes.Equal(a.Next(), b.Next()) }
 
-// noteRun notes that the source holds the run. It may just have begun a take for
-// it, so it must send the message of the home again.
+// noteRun records that the source has the new messages. It may have just begun a
+// new take with them, so the stored message must be compared with it again.
 func (r *probeResult) noteRun() {
 	if r.run != Same && r.home != Different {
 		r.home = Unknown

@@ -59,7 +59,7 @@ func (t *Take) request(req Request, sender *source) {
 // poll sends the requests of t that are due, and returns when to call it again.
 func (t *Take) poll() moldcast.Instant {
 	a := t.arbiter
-	// After a long silence, the name may belong to a take that was never seen.
+	// Requests stop after a long silence, because the sender may have reused the session name.
 	if t.gaps.Complete() || t.active == 0 || a.now.Sub(t.active) > closeAfter && !t.gaps.Busy(a.now) {
 		return moldcast.Never
 	}

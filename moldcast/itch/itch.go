@@ -157,7 +157,7 @@ func (g *Generator) pick() kind {
 // add opens an order. Layout: order reference u64, side, shares u32, stock[8],
 // price u32, and for F the attribution[4].
 func (g *Generator) add(m []byte) {
-	// Few symbols make most of the traffic.
+	// Most messages belong to a few symbols.
 	locate := min(g.rng.IntN(symbols), g.rng.IntN(symbols))
 	price := g.move(locate)
 	g.ref += 1 + uint64(g.rng.IntN(8))

@@ -94,7 +94,7 @@ func routeInterface(group netip.Addr) (string, error) {
 }
 
 func noRoute(to netip.Addr) error {
-	return fmt.Errorf("%w: no route for %v: name the interface", ErrInterface, to)
+	return fmt.Errorf("%w: there is no route to %v; add --interface NAME", ErrInterface, to)
 }
 
 // addresses returns the IPv4 addresses of an interface.

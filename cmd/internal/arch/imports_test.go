@@ -37,6 +37,7 @@ var allowed = map[string][]string{
 	"retransmit/credentials":     {"moldcast/soup"},
 	"store":                      {"moldcast", "store/block"},
 	"store/repair":               {"moldcast", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
+	"store/when":                 {},
 	"store/block":                {"moldcast"},
 	"retransmit":                 {"moldcast", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
 	"moldcast/admit":             {"moldcast"},

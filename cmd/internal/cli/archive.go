@@ -7,8 +7,11 @@ import (
 	"os"
 	"os/user"
 	"path"
+	"path/filepath"
 	"slices"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -16,6 +19,20 @@ import (
 
 func (e *env) archiveDir() string {
 	return cmp.Or(e.cfg.Archive, os.Getenv("MOLDTAPE_ARCHIVE"), "archive")
+}
+
+// checkOwner keeps root from writing to the archive of another user. The new files
+// would belong to root, and the service could no longer write them.
+func (e *env) checkOwner() error {
+	var st unix.Stat_t
+	if os.Geteuid() != 0 || unix.Stat(filepath.Join(e.archiveDir(), "archive.json"), &st) != nil || st.Uid == 0 {
+		return nil
+	}
+	owner := fmt.Sprintf("'#%d'", st.Uid)
+	if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
+		owner = u.Username
+	}
+	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.archiveDir(), owner)
 }
 
 // storeOptions adds the log and the name of this host to o.

@@ -12,6 +12,7 @@ import (
 func (e *env) holdCommand() command {
 	return e.changeHold((*store.Archive).Hold, command{
 		use:     "hold RECORDING --reason TEXT",
+		writes:  true,
 		short:   "Protect a recording from prune and from the retention of a capture.",
 		example: "moldtape hold itch/000007525B --reason 'case 2026-17'\nmoldtape hold itch/2026-12-23 --reason 'case 2026-18'",
 	})
@@ -20,6 +21,7 @@ func (e *env) holdCommand() command {
 func (e *env) releaseCommand() command {
 	return e.changeHold((*store.Archive).Release, command{
 		use:     "release RECORDING --reason TEXT",
+		writes:  true,
 		short:   "End the hold of a recording.",
 		example: "moldtape release itch/000007525B --reason 'case closed'\nmoldtape release itch/2026-12-23 --reason 'wrong day'",
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -14,8 +15,9 @@ import (
 
 func (e *env) captureCommand() command {
 	return command{
-		use:   "capture",
-		short: "Record multicast feeds and repair their gaps.",
+		use:    "capture",
+		writes: true,
+		short:  "Record multicast feeds and repair their gaps.",
 		long: `Ctrl-C and --until-end compress the journal before the exit. SIGTERM exits within a second
 and leaves that to the next start. In both cases, all received messages are on disk.`,
 		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --rerequest 10.1.2.3:26400
@@ -88,11 +90,11 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 		state = "not yet compressed"
 	}
 	t := term.NewTable(w)
-	t.Rowf("recorded", "%s of %s", term.Count(s.Messages, "new message"), cmp.Or(term.Some(names), "no session"))
+	t.Row("recorded", strings.TrimSuffix(term.Count(s.Messages, "new message")+" of "+term.Some(names), " of "))
 	t.Rowf("repaired", "%s in %s, with %s", term.Count(s.MessagesRecovered, "message"), term.Count(s.GapsRecovered, "gap"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
-	t.Rowf("archive", "%s in %s, %s", term.Bytes(bytes), e.archiveDir(), state)
+	t.Rowf("size", "%s, %s, in the folder %s", term.Bytes(bytes), state, e.archiveDir())
 	t.Flush()
 	if len(s.Recordings) == 0 {
 		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface and --session.")

@@ -12,7 +12,10 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -63,6 +66,8 @@ type env struct {
 
 	// hurry is done when the process must exit within a second; see watchSignals.
 	hurry context.Context
+	// mayBlock is set if the command can hang in a pipe, and is safe to abandon.
+	mayBlock atomic.Bool
 
 	// The parser of the flags sets these.
 	json       bool
@@ -122,4 +127,19 @@ func (e *env) setUp(command string) (err error) {
 	e.log, e.flushLog = e.stderr.Logger(e.cfg.LogFormat == "json", level)
 	e.zone = term.Zone{Location: e.cfg.Zone.Location()}
 	return nil
+}
+
+// prepare does what the description of a command demands before it runs.
+func (e *env) prepare(c *cobra.Command, spec command) error {
+	if !spec.realTime {
+		e.stderr.WaitUntil = c.Context()
+		e.mayBlock.Store(true)
+	}
+	if spec.loadsItself {
+		return nil
+	}
+	if err := e.setUp(c.Name()); err != nil || !spec.writes {
+		return err
+	}
+	return e.checkOwner()
 }

@@ -31,6 +31,9 @@ type command struct {
 	// log lines when stderr is full. Other commands wait, such as for a pager.
 	realTime bool
 
+	// writes is set if the command changes the archive.
+	writes bool
+
 	// loadsItself is set if the command calls config.Load, and needs no log.
 	loadsItself bool
 
@@ -50,13 +53,8 @@ func (e *env) build(spec command) *cobra.Command {
 		if spec.run == nil {
 			return c.Help()
 		}
-		if !spec.realTime {
-			e.stderr.WaitUntil = c.Context()
-		}
-		if !spec.loadsItself {
-			if err := e.setUp(c.Name()); err != nil {
-				return err
-			}
+		if err := e.prepare(c, spec); err != nil {
+			return err
 		}
 		return spec.run(c.Context(), args)
 	}

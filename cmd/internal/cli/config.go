@@ -26,7 +26,7 @@ func (e *env) configCommand() command {
 		}, {
 			use:         "check FILE",
 			short:       "Check the configuration file of a capture.",
-			long:        "It lists the faults with line and column. It opens no socket and no other file.\nWith --json, it prints all settings, including the defaults.",
+			long:        "It lists the faults with line and column. It does not look for interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
 			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
 			run:         e.configCheck,
 			loadsItself: true,
@@ -66,15 +66,13 @@ func listKeys() (keys []keyInfo) {
 func (e *env) configKeys(context.Context, []string) error {
 	keys := listKeys()
 	return e.printResult(keys, func(w io.Writer) {
-		t := term.NewTable(w)
 		for i, k := range keys {
 			if i == 0 || k.Section != keys[i-1].Section {
-				fmt.Fprintf(t, "\n%s\n", map[bool]string{false: k.Section, true: "Channel (in a file: below defaults or channels)"}[k.Section == "Channel"])
-				t.Row("  KEY", "TYPE", "DEFAULT", "USED BY", "MEANING")
+				fmt.Fprintf(w, "\n%s\n", strings.Replace(k.Section, "Channel", "Channel (in a file: below defaults or channels)", 1))
 			}
-			t.Row("  "+k.Key, k.Type, cmp.Or(k.Default, "-"), cmp.Or(strings.Join(k.Commands, ","), "all"), k.Help)
+			fmt.Fprintf(w, "  %-18s  %s; for %s\n      %s\n",
+				k.Key, strings.TrimSuffix(k.Type+", default "+k.Default, ", default "), cmp.Or(strings.Join(k.Commands, ", "), "all commands"), k.Help)
 		}
-		t.Flush()
 	})
 }
 

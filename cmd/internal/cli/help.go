@@ -52,11 +52,12 @@ func printHelp(c *cobra.Command, _ []string) {
 		}
 	}
 	if c.HasParent() {
-		fmt.Fprintln(t, "\n`moldtape --help` lists the flags of all commands, such as --archive, --json and --set.")
+		fmt.Fprintln(t, "\n`moldtape --help` lists the flags of all commands, such as --archive, --interface, --tz, --json and --set.")
 		return
 	}
 	fmt.Fprintln(t, "\nFlags of all commands:")
 	c.PersistentFlags().VisitAll(addRow)
+	t.Row("  --version", "Print the version.")
 	fmt.Fprintln(t, "\nA RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
 }
 
@@ -68,7 +69,7 @@ func describeFlag(f *pflag.Flag) (name, help string) {
 		name = "-" + f.Shorthand + ", " + name
 	}
 	if f.DefValue != "" && f.DefValue != "false" {
-		help += " (default " + f.DefValue + ")"
+		help += " (default: " + f.DefValue + ")"
 	}
 	return name, help
 }

@@ -31,8 +31,9 @@ type importFlags struct {
 func (e *env) importCommand() command {
 	var f importFlags
 	return command{
-		use:   "import FILE...",
-		short: "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
+		use:    "import FILE...",
+		writes: true,
+		short:  "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
 		long: `It finds MoldUDP64 and IEX-TP streams by itself, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
 Files may be compressed with gzip or zstd, and - means stdin.`,
@@ -57,7 +58,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,
 		Filter: f.Filter, Protocol: map[string]capfile.Protocol{"moldudp64": capfile.MoldUDP64, "iex-tp": capfile.IEXTP}[f.Protocol],
 		FirstSeq: f.FirstSeq, Rate: f.Rate, ITCH: f.ITCH,
-		Stdin: e.stdin, Open: e.openBatch, Progress: update, Log: e.log,
+		Stdin: cancelable(ctx, e.stdin), Open: e.openBatch, Progress: update, Log: e.log,
 		Seal: func(a *store.Archive) error {
 			endBar()
 			return e.seal(e.hurry, a)

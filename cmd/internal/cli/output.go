@@ -81,7 +81,7 @@ func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
 			}
 		}
 		for _, c := range r.Channels {
-			add("receives "+c.Channel, strings.Join(c.Lines, " and "))
+			add(strings.TrimSuffix("receives channel "+c.Channel, " channel default"), strings.Join(c.Lines, " and "))
 			add("answers requests for "+c.Channel, c.Retransmit)
 			add("serves recovery streams of "+c.Channel, c.Recovery)
 		}

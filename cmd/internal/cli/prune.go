@@ -11,21 +11,23 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 type pruneFlags struct {
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
-	Before   config.Time    `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
+	Before   when.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
 
 func (e *env) pruneCommand() command {
 	var f pruneFlags
 	return command{
-		use:   "prune",
-		short: "Delete the oldest segments by age, size or date.",
-		long: `Recordings on hold are kept. Each deletion is written to the audit log first.
+		use:    "prune",
+		writes: true,
+		short:  "Delete the oldest segments by age, size or date.",
+		long: `Recordings on hold are kept. Each deletion is written to the audit log.
 --keep ignores a pause of more than 7 days between two seals, so a wrong clock deletes nothing.
 For an archive that is rarely written, use --before.`,
 		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune --before 2026-01-31",

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 // RangeFlags select a part of a recording. The type is exported, so that
@@ -16,8 +16,8 @@ import (
 type RangeFlags struct {
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End with this sequence number."`
-	FromTime config.Time  `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   config.Time  `name:"to-time" help:"End before this time."`
+	FromTime when.Time    `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   when.Time    `name:"to-time" help:"End before this time."`
 }
 
 const rangeGroup = "Which messages: from-seq to-seq from-time to-time"
@@ -58,13 +58,13 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err
 		from, last = steady.Span(v, held)
 	}
 	if f.FromTime.IsSet() {
-		from = f.FromTime.Within(from, last, now)
+		from = f.FromTime.From(from, last, now)
 		if want.First, err = steady.SeqAt(v, 0, moldcast.StampOf(from)); err != nil {
 			return want, err
 		}
 	}
 	if f.ToTime.IsSet() {
-		to := f.ToTime.Within(from, last, now)
+		to := f.ToTime.Until(from, last, now)
 		if f.FromTime.IsSet() && to.Before(from) {
 			return want, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 		}

@@ -23,8 +23,9 @@ type repairFlags struct {
 func (e *env) repairCommand() command {
 	var f repairFlags
 	return command{
-		use:   "repair RECORDING",
-		short: "Fill the holes and damaged ranges of a recording from a server or another archive.",
+		use:    "repair RECORDING",
+		writes: true,
+		short:  "Fill the holes and damaged ranges of a recording from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
 are fetched too, if a source has them. Damage that costs no message is acknowledged, also without --from.
 The exit code is 1 if holes or faults remain. Ctrl-C keeps what was filled.`,

@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/replay/htmlreport"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 type replayFlags struct {
@@ -26,7 +27,7 @@ type replayFlags struct {
 	Speed     config.Factor        `name:"speed" help:"Play X times as fast as recorded: 0.001..1000, or max. The default is 1."`
 	Rate      *float64             `name:"rate" range:"0..1e9" help:"Send N messages per second, whatever their times are; 0 is no limit."`
 	MaxIdle   time.Duration        `name:"max-idle" help:"Shorten longer pauses to this time."`
-	StartAt   config.Time          `name:"start-at" help:"Send the first packet at this time of today, or RFC 3339."`
+	StartAt   when.Time            `name:"start-at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Loop      int                  `name:"loop" default:"1" range:"1.." help:"Play N times, as the sessions NAME1, NAME2 … of --as-session."`
 	OnHole    string               `name:"on-hole" default:"skip" oneof:"skip|stop|wait" help:"At a hole, continue, exit with 1, or wait until it is repaired."`
 	Linger    time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
@@ -41,7 +42,7 @@ func (e *env) replayCommand() command {
 		long: `The packets keep their messages and sequence numbers. Several recordings share one clock.
 Keys: ` + replayKeys,
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
-moldtape replay itch/latest --group 239.255.0.1:26400 --speed 4 --impair loss=0.01 --retransmit-listen :26401`,
+moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
 		groups: []string{
 			"Where to send: group line-b as-session impair",
 			rangeGroup,

@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -19,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/replay/htmlreport"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 // play runs the replay beside its servers and the terminal, and reports on it.
@@ -84,11 +84,11 @@ func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *re
 		}
 		ready.HTTP = l.Addr().String()
 		handler := remote.Handler(remote.Config{Player: player, Addr: string(e.cfg.HTTP), ParseTime: func(s string) (time.Time, error) {
-			if t, ok := config.ParseTime(s); ok {
+			if t, ok := when.Parse(s); ok {
 				first, last := player.Span()
-				return t.Within(first, last, e.zone.Now()), nil
+				return t.From(first, last, e.zone.Now()), nil
 			}
-			return time.Time{}, errors.New("want " + config.TimeForms)
+			return time.Time{}, errors.New("want " + when.Forms)
 		}})
 		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, e.log) })
 	}

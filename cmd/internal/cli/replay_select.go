@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
@@ -55,10 +54,13 @@ func (e *env) narrowStreams(streams []replay.Stream, f RangeFlags) ([]replay.Str
 	// A time of day must mean the same instant in all recordings.
 	if len(streams) > 1 {
 		first, last, _ := replay.SpanOf(streams)
-		if f.FromTime = f.FromTime.Fixed(first, last, e.zone.Now()); f.FromTime.IsSet() {
-			first = f.FromTime.At(time.Time{})
+		if f.FromTime.IsSet() {
+			first = f.FromTime.From(first, last, e.zone.Now())
+			f.FromTime = f.FromTime.FixedAt(first)
 		}
-		f.ToTime = f.ToTime.Fixed(first, last, e.zone.Now())
+		if f.ToTime.IsSet() {
+			f.ToTime = f.ToTime.FixedAt(f.ToTime.Until(first, last, e.zone.Now()))
+		}
 	}
 	var empty []error
 	for i := range streams {

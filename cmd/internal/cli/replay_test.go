@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 // recordedDay is when the recordings of these tests begin.
@@ -59,8 +59,8 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	const first = moldcast.Seq(484311999)
-	at := func(text string) config.Time {
-		parsed, _ := config.ParseTime(text)
+	at := func(text string) when.Time {
+		parsed, _ := when.Parse(text)
 		return parsed
 	}
 	tests := []struct {

@@ -48,7 +48,7 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 	}
 	return e.printResult(infos, func(w io.Writer) {
 		if len(infos) == 0 {
-			e.notef("%s has %s, and none is listed", a.Dir(), term.Count(len(all), "recording"))
+			e.notef("No recording matches. The archive has %d.", len(all))
 			return
 		}
 		e.printSessions(w, verdicts)

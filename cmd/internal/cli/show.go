@@ -85,7 +85,7 @@ func (e *env) printLists(w io.Writer, d store.Detail) {
 	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE", d.Lines, func(t term.Table, l store.LineInfo) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes))
 	})
-	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tLOST\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
+	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
 	rateRow := func(t term.Table, r store.Rate) {
 		t.Row(e.zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}

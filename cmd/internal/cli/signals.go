@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -15,6 +16,9 @@ const (
 
 	// exitLimit is how long a command may run after a second signal.
 	exitLimit = 900 * time.Millisecond
+
+	// blockedLimit is how long a command that may hang in a pipe runs after SIGTERM or SIGHUP.
+	blockedLimit = 5 * time.Second
 )
 
 // watchSignals returns a context that the first SIGINT, SIGTERM or SIGHUP cancels.
@@ -32,7 +36,7 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	}
 	go func() {
 		var first time.Time
-		var exit <-chan time.Time
+		var exit, blocked <-chan time.Time
 		for {
 			select {
 			case <-running.Done():
@@ -40,9 +44,15 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 			case <-exit:
 				e.stderr.Finish("moldtape: stopped by a second signal\n", time.Second-exitLimit)
 				os.Exit(exitInterrupted)
+			case <-blocked:
+				e.stderr.Finish("moldtape: stopped by a signal while it waited for input or output\n", stderrHurry)
+				os.Exit(exitInterrupted)
 			case s := <-signals:
 				if s != os.Interrupt {
 					startHurry(nil)
+					if e.mayBlock.Load() {
+						blocked = time.After(blockedLimit)
+					}
 				}
 				cancel()
 				if first.IsZero() {
@@ -58,4 +68,19 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 		signal.Stop(signals)
 		finish()
 	}
+}
+
+// cancelable returns a reader that fails once ctx is done, even while r blocks.
+// It begins to read r only when it is read itself.
+func cancelable(ctx context.Context, r io.Reader) io.Reader {
+	pr, pw := io.Pipe()
+	context.AfterFunc(ctx, func() { pw.CloseWithError(ctx.Err()) })
+	go func() {
+		_, err := pw.Write(nil) // This waits for the first Read.
+		if err == nil {
+			_, err = io.Copy(pw, r)
+		}
+		pw.CloseWithError(err)
+	}()
+	return pr
 }

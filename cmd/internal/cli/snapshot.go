@@ -24,6 +24,7 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 		sub: []command{
 			e.onSnapshots(e.snapshotPut, command{
 				use:     "put RECORDING FILE --seq N",
+				writes:  true,
 				short:   "Store a file, or stdin for -, as the snapshot at N.",
 				long:    "It never replaces a snapshot. The recording may be live.",
 				example: "moldtape snapshot put latest book.bin --seq 484312000\nbookd --dump | moldtape snapshot put latest - --seq 484312000",
@@ -42,6 +43,7 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 			}),
 			e.onSnapshots(snapshotRemove, command{
 				use:     "rm RECORDING --seq N",
+				writes:  true,
 				short:   "Delete the snapshot at N, unless the recording is on hold.",
 				example: "moldtape snapshot rm latest --seq 484312000\nmoldtape snapshot rm itch/000007525B --seq 1000",
 				groups:  []string{"Flags: seq"},

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ func (e *env) snapshotPut(ctx context.Context, c snapshotCall) error {
 		defer file.Close()
 		source = file
 	}
-	info, err := c.archive.PutSnapshot(c.ref, c.Seq, cancelableReader{ctx, source}, who())
+	info, err := c.archive.PutSnapshot(c.ref, c.Seq, cancelable(ctx, source), who())
 	if err != nil {
 		return err
 	}
@@ -63,21 +64,9 @@ func (e *env) copySnapshot(ctx context.Context, c snapshotCall) (info store.Snap
 		return info, err
 	}
 	defer out.Discard()
-	if _, err := io.Copy(out, cancelableReader{ctx, snapshot}); err != nil {
-		return info, err
+	defer context.AfterFunc(ctx, out.Discard)()
+	if _, err := io.Copy(out, snapshot); err != nil || ctx.Err() != nil {
+		return info, cmp.Or(ctx.Err(), err)
 	}
 	return snapshot.Info(), out.Commit()
-}
-
-// cancelableReader fails once its context is done.
-type cancelableReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (c cancelableReader) Read(b []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.r.Read(b)
 }

@@ -27,8 +27,9 @@ func (e *env) statusCommand() command {
 		short: "Show the state of a running capture or retransmit.",
 		long: `ADDR is the --http address of the node. The exit code is 1 if the node is degraded or does not answer.
 HEAD follows the highest stored message, NEXT is the first missing one, and DURABLE the first one not synced.
-FIRST is the share of packets that a line delivered first. SKEW is the delay of its other packets.`,
-		example: "moldtape status 127.0.0.1:26480\nmoldtape status --config node.yaml --watch",
+A line MISSED messages that another line or a repair may have supplied. FIRST is the share of packets that
+it delivered first, and SKEW the delay of the others. DISORDER is how many messages a late packet was behind.`,
+		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml --watch",
 		groups:  []string{"What to show: watch clients readers"},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
@@ -56,7 +57,7 @@ func (e *env) nodeAddress(args []string) (string, error) {
 		addr = strings.TrimSuffix(strings.TrimPrefix(args[0], "http://"), "/")
 	}
 	if addr == "" {
-		return "", usagef("the address is missing; want HOST:PORT, such as 127.0.0.1:26480, or a --config file with the key http")
+		return "", usagef("the address is missing; want HOST:PORT, such as 127.0.0.1:8080, or a --config file with the key http")
 	}
 	if host, port, err := net.SplitHostPort(addr); err == nil {
 		addr = net.JoinHostPort(cmp.Or(host, "localhost"), port)

@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 type (
@@ -70,7 +71,7 @@ func init() {
 	addKind("N", "a sequence number, 1..18446744073709551614", ParseSeq)
 	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
-	addKind("TIME", TimeForms, ParseTime)
+	addKind("TIME", when.Forms, when.Parse)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil
@@ -215,4 +216,31 @@ func (u Unicast) Resolve() (netip.AddrPort, error) {
 		a = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), a.Port())
 	}
 	return a, err
+}
+
+// Since is a point in the past: a time, or a duration before now.
+type Since struct {
+	time when.Time
+	ago  *time.Duration
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Since) UnmarshalText(text []byte) error {
+	if d, ok := ParseDuration(string(text)); ok {
+		s.ago = &d
+	} else if s.time, ok = when.Parse(string(text)); !ok {
+		return errors.New("want a duration, such as 7d, or " + when.Forms)
+	}
+	return nil
+}
+
+// At returns the instant, or the zero time if s is not set.
+func (s Since) At(now time.Time) time.Time {
+	switch {
+	case s.ago != nil:
+		return now.Add(-*s.ago)
+	case s.time.IsSet():
+		return s.time.At(now)
+	}
+	return time.Time{}
 }

@@ -98,7 +98,7 @@ func Run(ctx context.Context, o Options) (_ Report, err error) {
 	d := &demo{Options: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
 	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
 	d.keys.Defaults.Interface, d.keys.RetransmitListen = loopback, "127.0.0.1:0"
-	node.RaiseProcs(3) // The line, the answers and the archive's server each have a reader.
+	node.RaiseProcs(3) // Three threads read sockets: multicast, answers and requests.
 	if err = d.record(ctx); err != nil {
 		return d.report, fmt.Errorf("capture: %w", err)
 	}

@@ -79,7 +79,7 @@ func printSessions(w io.Writer, channels []capture.Status) {
 }
 
 func printLines(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tLOST\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX")
+	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX")
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {

@@ -1,0 +1,135 @@
+// Package when reads the times that users type, and finds them in a recording.
+package when
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Forms describes what Parse accepts.
+const Forms = "a time, such as 09:30, 09:30:00.5, 'yesterday 09:30', '2026-12-23 09:30' or 2026-12-23T14:30:00Z"
+
+// A Time is a time as the user typed it. It needs a time zone, and often a
+// recording, to become an instant. The zero Time is not set.
+type Time struct {
+	text    string
+	instant time.Time // set for RFC 3339
+	day     string    // today, yesterday, YYYY-MM-DD, or empty for a time of day
+	clock   time.Time // only the time of day counts
+}
+
+// Parse reads RFC 3339, a day, a time of day, or a day and a time of day.
+func Parse(s string) (Time, bool) {
+	t := Time{text: s}
+	if instant, err := time.Parse(time.RFC3339Nano, s); err == nil {
+		t.instant = instant
+		return t, fitsStamp(instant)
+	}
+	day, clock, hasClock := strings.Cut(strings.Replace(s, "T", " ", 1), " ")
+	if date, err := time.Parse(time.DateOnly, day); err == nil && fitsStamp(date) || day == "today" || day == "yesterday" {
+		if t.day = day; !hasClock {
+			return t, true
+		}
+	} else {
+		clock = s
+	}
+	for _, layout := range []string{"15:04", time.TimeOnly} { // Go accepts a fraction after the seconds.
+		if parsed, err := time.Parse(layout, clock); err == nil {
+			t.clock = parsed
+			return t, true
+		}
+	}
+	return t, false
+}
+
+// fitsStamp reports whether t fits into 64 bits of ns since 1970.
+func fitsStamp(t time.Time) bool { return t.Year() > 1678 && t.Year() < 2262 }
+
+// IsSet reports whether a time was given.
+func (t Time) IsSet() bool { return t.text != "" }
+
+// String returns the time as it was typed.
+func (t Time) String() string { return t.text }
+
+// At returns the instant in the time zone of now. A time of day means today.
+func (t Time) At(now time.Time) time.Time {
+	switch date, err := time.Parse(time.DateOnly, t.day); {
+	case !t.instant.IsZero():
+		return t.instant
+	case err == nil:
+		return t.on(date, now.Location())[0]
+	case t.day == "yesterday":
+		return t.on(now.AddDate(0, 0, -1), now.Location())[0]
+	}
+	return t.on(now, now.Location())[0]
+}
+
+// nearby is how far across midnight a time of day may lie outside of a recording.
+const nearby = 6 * time.Hour
+
+// From is like At for the start of a range in a recording from first to last.
+// A time of day means its first occurrence in the recording. If there is none, it
+// lies before the recording if that is the same day or nearby, and else after it.
+func (t Time) From(first, last, now time.Time) time.Time {
+	before, after := t.around(first, now)
+	if after.After(last) && (sameDay(before, first, now) || first.Sub(before) < nearby) {
+		return before
+	}
+	return after
+}
+
+// Until is From for the end of a range. It prefers a time after the recording.
+func (t Time) Until(first, last, now time.Time) time.Time {
+	before, after := t.around(first, now)
+	if sameDay(after, last, now) || after.Sub(last) < nearby {
+		return after
+	}
+	return before
+}
+
+func sameDay(a, b, now time.Time) bool {
+	return a.In(now.Location()).Format(time.DateOnly) == b.In(now.Location()).Format(time.DateOnly)
+}
+
+// around returns the last occurrence before an instant, and the first one from it on.
+func (t Time) around(instant, now time.Time) (before, after time.Time) {
+	if t.day != "" || !t.instant.IsZero() {
+		return t.At(now), t.At(now)
+	}
+	for day := instant.In(now.Location()).AddDate(0, 0, -1); ; day = day.AddDate(0, 0, 1) {
+		for _, after = range t.on(day, now.Location()) {
+			if !after.Before(instant) {
+				return before, after
+			}
+			before = after
+		}
+	}
+}
+
+// FixedAt returns a Time that always means the instant, and keeps the typed text.
+func (t Time) FixedAt(instant time.Time) Time {
+	t.instant = instant
+	return t
+}
+
+// on returns the occurrences of the time of day on the date of day. There are two
+// where the clocks are set back. A time that they skip is read with the earlier offset.
+func (t Time) on(day time.Time, zone *time.Location) (instants []time.Time) {
+	year, month, date := day.Date()
+	wall := time.Date(year, month, date, t.clock.Hour(), t.clock.Minute(), t.clock.Second(), t.clock.Nanosecond(), time.UTC)
+	offsetAt := func(instant time.Time) time.Duration {
+		_, seconds := instant.In(zone).Zone()
+		return time.Duration(seconds) * time.Second
+	}
+	earlier, later := offsetAt(wall.Add(-24*time.Hour)), offsetAt(wall.Add(24*time.Hour))
+	for _, offset := range slices.Compact([]time.Duration{earlier, later}) {
+		if instant := wall.Add(-offset); offsetAt(instant) == offset {
+			instants = append(instants, instant)
+		}
+	}
+	if len(instants) == 0 {
+		return []time.Time{wall.Add(-earlier)}
+	}
+	return instants
+}
