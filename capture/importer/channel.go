@@ -26,10 +26,13 @@ type channel struct {
 	groups  []string // of the lines
 
 	now, nextPoll moldcast.Instant
-	latest        moldcast.Stamp                      // in this file
-	lastOnLine    [moldcast.AnswerLine]moldcast.Stamp // in this file
-	previous      position                            // in this file
-	held          []*arbiter.Packet                   // at most three; see outlier.go
+
+	// These describe the current file.
+	latest, previous moldcast.Stamp // the highest time, and that of the last packet
+	lastOnLine       [moldcast.AnswerLine]position
+	held             []*arbiter.Packet // at most a window; see outlier.go
+	outliers         int
+	firstOutlier     moldcast.Seq
 }
 
 // channel finds or adds a channel.
@@ -62,11 +65,11 @@ func (c *channel) offer(p *arbiter.Packet) {
 	if p.Origin.Untimed {
 		c.advance(untimedStep)
 	} else {
-		if time.Duration(c.lastOnLine[p.Line]-p.Stamp) > maxRewind {
+		if time.Duration(c.lastOnLine[p.Line].stamp-p.Stamp) > maxRewind {
 			c.decideAll()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
-		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), p.Stamp, positionOf(p)
+		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), positionOf(p), p.Stamp
 	}
 	c.arbiter.Offer(c.now, p)
 }
@@ -89,6 +92,7 @@ func (c *channel) advance(step time.Duration) {
 // endFile must be called after the last packet of each file.
 func (c *channel) endFile() {
 	c.releaseAll()
+	c.noteOutliers()
 	c.decideAll()
 }
 
@@ -96,7 +100,7 @@ func (c *channel) endFile() {
 // then judged as it would be in an import of its own.
 func (c *channel) decideAll() {
 	c.arbiter.Close(c.now)
-	c.now, c.latest, c.previous = c.now.Add(c.arbiter.Silence()), 0, position{}
+	c.now, c.latest, c.previous = c.now.Add(c.arbiter.Silence()), 0, 0
 	clear(c.lastOnLine[:])
 	if n := c.arbiter.Counters.QueueDropped; n > 0 {
 		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))

@@ -45,10 +45,11 @@ func TestAddDoesNotAllocate(t *testing.T) {
 func TestRefusesSessionThatIsWritten(t *testing.T) {
 	dir := t.TempDir()
 	first, second := start(t, dir), start(t, dir)
-	if err := errors.Join(first(), first()); err != nil { // The first packets of a file wait.
-		t.Fatal(err)
+	var firstErr, secondErr error
+	for range window { // The first packets of a file wait.
+		firstErr, secondErr = first(), second()
 	}
-	if err := errors.Join(second(), second()); !errors.Is(err, store.ErrLocked) {
-		t.Error(err)
+	if firstErr != nil || !errors.Is(secondErr, store.ErrLocked) {
+		t.Error(firstErr, secondErr)
 	}
 }

@@ -9,12 +9,18 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
-// A silence of arbiter.NewDay begins a new take, but one packet with a wrong time
-// must not. So a packet that is so far from its predecessor waits for the next two.
-// If it turns out to be alone, it is judged by the time of a neighbour. Its own
-// time is stored all the same.
+// A silence of arbiter.NewDay begins a new take, but a few packets with wrong times
+// must not. So a packet that is so far from its predecessor waits for its followers.
+// If few of them share its time, it may be an outlier. The arbiter judges an outlier
+// by the time of a neighbour, but its own time is stored.
 
-// A position is what is remembered of the previous packet of a file.
+const (
+	maxOutliers = 8                 // packets within a window
+	window      = 2*maxOutliers + 1 // packets; the outliers are then a minority
+	maxLost     = 256               // messages between an outlier and its neighbour; a few full packets
+)
+
+// A position is what is remembered of the previous packet of a line.
 type position struct {
 	stamp   moldcast.Stamp // 0 before the first packet
 	session moldcast.Session
@@ -23,13 +29,11 @@ type position struct {
 
 func positionOf(p *arbiter.Packet) position { return position{p.Stamp, p.Session, p.Range().Next} }
 
-func (at position) farFrom(p *arbiter.Packet) bool {
-	return at.stamp == 0 || time.Duration(p.Stamp-at.stamp).Abs() >= arbiter.NewDay
+func (at position) continuesWith(p *arbiter.Packet) bool {
+	return at.stamp != 0 && at.session == p.Session && at.next <= p.First && p.First-at.next <= maxLost
 }
 
-func (at position) continuesWith(p *arbiter.Packet) bool {
-	return at.stamp != 0 && at.session == p.Session && at.next == p.First
-}
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < arbiter.NewDay }
 
 // add imports a packet, which must have an Origin. An error ends the import.
 func (c *channel) add(p *arbiter.Packet) error {
@@ -40,14 +44,14 @@ func (c *channel) add(p *arbiter.Packet) error {
 	held, origin := *p, *p.Origin
 	held.Origin, held.Msgs = &origin, moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
 	c.held = append(c.held, &held)
-	for len(c.held) == 3 || len(c.held) > 0 && !c.suspicious(c.held[0]) {
+	for len(c.held) == window || len(c.held) > 0 && !c.suspicious(c.held[0]) {
 		c.releaseFirst()
 	}
 	return c.im.err
 }
 
 func (c *channel) suspicious(p *arbiter.Packet) bool {
-	return !p.Origin.Untimed && c.previous.farFrom(p)
+	return !p.Origin.Untimed && (c.previous == 0 || !sameDay(c.previous, p.Stamp))
 }
 
 // releaseAll offers the packets that wait, because no other one follows.
@@ -58,28 +62,66 @@ func (c *channel) releaseAll() {
 }
 
 func (c *channel) releaseFirst() {
-	p, following := c.held[0], c.held[1:]
-	if c.suspicious(p) {
-		if stamp := c.neighbourOf(p, following); stamp != 0 {
-			p.Origin.Time, p.Stamp = p.Stamp, stamp
+	p := c.held[0]
+	if stamp := c.neighbourOf(p); stamp != 0 {
+		p.Origin.Time, p.Stamp = p.Stamp, stamp
+		if c.outliers++; c.outliers == 1 {
+			c.firstOutlier = p.First
 		}
 	}
-	c.held = following
+	c.held = c.held[1:]
 	c.offer(p)
 }
 
-// neighbourOf returns the time by which a suspicious packet is judged, or 0 if it is not alone.
-func (c *channel) neighbourOf(p *arbiter.Packet, following []*arbiter.Packet) moldcast.Stamp {
-	own := positionOf(p)
+// heldOnDay counts the waiting packets whose time is near stamp.
+func (c *channel) heldOnDay(stamp moldcast.Stamp) (n int) {
+	for _, p := range c.held {
+		if sameDay(p.Stamp, stamp) {
+			n++
+		}
+	}
+	return n
+}
+
+// neighbourOf returns the time by which the first waiting packet p is judged, or 0 if p is no outlier.
+func (c *channel) neighbourOf(p *arbiter.Packet) moldcast.Stamp {
 	switch {
-	case len(following) == 0 && c.previous.continuesWith(p):
-		return c.previous.stamp
-	case len(following) == 0 || slices.ContainsFunc(following, func(q *arbiter.Packet) bool { return !own.farFrom(q) }):
+	case !c.suspicious(p) || c.heldOnDay(p.Stamp) > maxOutliers:
 		return 0
-	case !c.previous.farFrom(following[0]):
-		return c.previous.stamp
-	case c.previous.stamp == 0 && own.continuesWith(following[0]):
-		return following[0].Stamp
+	case c.previous == 0:
+		return c.neighbourAtStart(p)
+	case c.heldOnDay(c.previous) > 0: // The times return.
+		return c.previous
+	case len(c.held) <= maxOutliers && c.lastOnLine[p.Line].continuesWith(p): // The file ends.
+		return c.previous
 	}
 	return 0
+}
+
+// neighbourAtStart is neighbourOf for the first packet of a file. The majority has the
+// right time. It must continue the line of p, or else p is the rest of another day.
+func (c *channel) neighbourAtStart(p *arbiter.Packet) moldcast.Stamp {
+	inMajority := func(q *arbiter.Packet) bool { return 2*c.heldOnDay(q.Stamp) > len(c.held) }
+	var at position
+	for _, q := range c.held {
+		switch {
+		case q.Line != p.Line:
+		case !inMajority(q):
+			at = positionOf(q)
+		case at.continuesWith(q):
+			return c.held[slices.IndexFunc(c.held, inMajority)].Stamp
+		default:
+			return 0
+		}
+	}
+	return 0
+}
+
+// noteOutliers reports the outliers of the current file.
+func (c *channel) noteOutliers() {
+	if c.outliers > 0 {
+		c.im.report.notef("%s: channel %s: a wrong time, %g h or more from its neighbours, was stored but begins no new take "+
+			"(packets: %d, first at sequence %d)", c.im.current.Name, c.name, arbiter.NewDay.Hours(), c.outliers, c.firstOutlier)
+	}
+	c.outliers = 0
 }

@@ -201,6 +201,45 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	}
 }
 
+func TestImportIsNotSplitByAFewWrongTimes(t *testing.T) {
+	for _, c := range []struct {
+		steps string
+		wrong []int // indexes of the packets whose time is 18 h off
+		want  string
+	}{
+		{"AB a1..500", []int{0}, "a1..500"},
+		{"AB a1..500", []int{0, 1}, "a1..500"},
+		{"AB a1..500", []int{50, 51}, "a1..500"},
+		{"AB a1..500", []int{98, 99}, "a1..500"},
+		{"A a31..40, B a1..30, AB a41..500, B a31..40", []int{0}, "a1..500"},
+		{"A a1..500", []int{20, 22}, "a1..500"},
+		{"A a1..500", []int{20, 21, 22, 23, 24, 25, 26, 27}, "a1..500"},
+		{"A a1..10, A a21..500", []int{0}, "a1..10 a21..500"},
+		{"A a1..480, A a491..500", []int{48}, "a1..480 a491..500"},
+		{"A a1..500, @42h, A b501..900", []int{53}, "a1..500 | b501..900"},
+		{"A a1..500, @24h, A b1501..1510", nil, "a1..500 | b1501..1510"},
+		{"A a1..10, @24h, A b1501..1900", nil, "a1..10 | b1501..1900"},
+		{"A a1..10, @24h, A b1..400", nil, "a1..10 | b1..400"},
+	} {
+		for _, off := range []time.Duration{18 * time.Hour, -18 * time.Hour} {
+			t.Run(fmt.Sprint(c.steps, c.wrong, off), func(t *testing.T) {
+				ds := timeline(t, c.steps)
+				for _, i := range c.wrong {
+					ds[i].at += moldcast.Stamp(off)
+				}
+				ar, file := archiveDir(t), captureFile(t, "x.pcap", ds...)
+				for range 2 {
+					s, _ := importJSON(t, ar, 0, file)
+					checkTakes(t, ar, c.want)
+					if noted := strings.Contains(fmt.Sprint(s.Notes), "wrong time"); noted != (c.wrong != nil) {
+						t.Errorf("the notes are %q", s.Notes)
+					}
+				}
+			})
+		}
+	}
+}
+
 // Packets that are not stored are reported, also by a repeated import.
 func TestImportReportsRefusedPackets(t *testing.T) {
 	for _, c := range []struct {
