@@ -47,6 +47,7 @@
 // A frame with any other header is skipped, and [Reader.Notes] names and counts it.
 // A datagram ends at its UDP length, so padding and trailers are ignored. Its time
 // is always that of the record, never one from a header or a trailer.
+// If it has no UDP checksum, that of a VXLAN packet around it counts.
 //
 // The package decodes frames itself, because gopacket misreads several valid ones
 // and is too slow for a feed.
@@ -59,7 +60,7 @@
 //   - A fraction of one second or more is carried over into the seconds.
 //   - A time that is missing, zero or out of range is interpolated between the
 //     neighboring frames. The search for the next time ends after 4,096 frames or
-//     4 MiB, and then the previous time is used.
+//     4 MiB, and then the previous time is used. Without one, the time is 0.
 //   - A record with one invalid length or interface number is reported as [BadRecord].
 //   - A datagram that is cut, damaged or incomplete is delivered with its [Fault].
 //

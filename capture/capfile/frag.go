@@ -73,12 +73,13 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	if !p.NoPort {
 		x.p.Src, x.p.Dst, x.p.NoPort = p.Src, p.Dst, false
 	}
+	x.p.sum = max(x.p.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
 	x.put(ip.offset, ip.more, ip.data)
 	if x.total < 0 || len(x.spans) != 1 || x.spans[0] != (span{0, x.total}) {
 		return nil, false
 	}
 	d.remove(x)
-	p.Src, p.Dst, p.NoPort = x.p.Src, x.p.Dst, x.p.NoPort
+	p.Src, p.Dst, p.NoPort, p.sum = x.p.Src, x.p.Dst, x.p.NoPort, x.p.sum
 	if x.bad {
 		p.Fault = Disagree
 	}

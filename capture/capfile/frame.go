@@ -251,6 +251,10 @@ func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
 		return p.fail(BadHeader)
 	}
 	p.Payload = slices.Clip(b[udpSize:min(n, len(b))])
+	// A datagram without a checksum keeps the result of the VXLAN packet around it.
+	if r.o.Checksums && n <= len(b) && be.Uint16(b[6:]) != 0 {
+		p.sum = checkUDP(b[:n], ip.addrs)
+	}
 	switch {
 	case isVXLAN(p.Dst.Port(), p.Payload):
 		return r.enterTunnel(p, etherTypeEthernet, p.Payload[vxlanSize:])
@@ -258,10 +262,8 @@ func (r *Reader) udp(p *Packet, ip *ipPayload) bool {
 		return p.fail(Cut)
 	case n > len(b):
 		return p.fail(BadHeader)
-	case r.o.Checksums:
-		if p.sum = checkUDP(b[:n], ip.addrs); p.sum == sumWrong {
-			return p.fail(BadUDPSum)
-		}
+	case p.sum == sumWrong:
+		return p.fail(BadUDPSum)
 	}
 	return true
 }

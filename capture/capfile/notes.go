@@ -9,6 +9,7 @@ import (
 const (
 	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
 	TimeInterpolated = "time_interpolated" // The frame had no usable time.
+	TimeMissing      = "time_missing"      // Neither the frame nor one nearby has a usable time.
 	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
 )
@@ -25,6 +26,7 @@ func (n Note) String() string {
 	what := map[string]string{
 		TimeCarried:      "the fraction of a second is 1 s or more and was carried over",
 		TimeInterpolated: "the time is missing and was interpolated",
+		TimeMissing:      "the time is missing, so an import uses the modification time of the file",
 		NotDecoded:       n.Header + " is not decoded, so its content was skipped",
 		NotUDP:           n.Header + " was skipped",
 	}[n.Kind]
@@ -80,7 +82,7 @@ type notes struct {
 	byHeader map[header]*Note
 }
 
-// corrected counts a frame whose time was changed.
+// corrected counts a frame whose time was changed or is missing.
 func (n *notes) corrected(kind string, frame int64) {
 	key := header{field: kind}
 	if n.byHeader[key] == nil {

@@ -55,15 +55,15 @@ func TestMissingTimesAreInterpolated(t *testing.T) {
 	type times = []moldcast.Stamp
 	long := func(at moldcast.Stamp) times { return slices.Repeat(times{at}, maxAheadFrames) }
 	for name, c := range map[string]struct {
-		have, want   times
-		interpolated int64
+		have, want times
+		noted      int64
 	}{
 		"one":               {times{10, 0, 30}, times{10, 20, 30}, 1},
 		"two runs":          {times{10, 0, 0, 40, 0, 42}, times{10, 20, 30, 40, 41, 42}, 3},
 		"at the start":      {times{0, 0, 30}, times{30, 30, 30}, 2},
 		"at the end":        {times{10, 0, 0}, times{10, 10, 10}, 2},
 		"clock set back":    {times{30, 0, 10}, times{30, 30, 10}, 1},
-		"no time at all":    {times{0, 0}, times{0, 0}, 0},
+		"no time at all":    {times{0, 0}, times{0, 0}, 2},
 		"beyond the search": {slices.Concat(times{10}, long(0), times{0, 30}), slices.Concat(times{10}, long(10), times{20, 30}), maxAheadFrames + 1},
 	} {
 		rs := recordsAt(t, c.have...)
@@ -78,7 +78,7 @@ func TestMissingTimesAreInterpolated(t *testing.T) {
 					t.Fatalf("%s, container %d: %+v, want time %d", name, i, p, c.want[k])
 				}
 			}
-			if append(notes, Note{})[0].Frames != c.interpolated {
+			if append(notes, Note{})[0].Frames != c.noted {
 				t.Errorf("%s, container %d: notes %v", name, i, notes)
 			}
 		}

@@ -40,7 +40,7 @@ func (r *Reader) nextFrame() error {
 
 // interpolate queues r.frame and its successors up to one that has a time. It
 // spaces them evenly between before and that time. If only one of the two times
-// is known, all frames get it.
+// is known, all frames get it. If neither is known, their time stays 0.
 func (r *Reader) interpolate(before moldcast.Stamp) {
 	a, f := &r.ahead, &r.frame
 	*a = lookAhead{frames: a.frames[:0], data: a.data[:0]}
@@ -56,11 +56,15 @@ func (r *Reader) interpolate(before moldcast.Stamp) {
 	}
 	before = cmp.Or(before, after)
 	step := max(0, after-before) / moldcast.Stamp(len(a.frames))
+	kind := TimeInterpolated
+	if before == 0 {
+		kind = TimeMissing
+	}
 	for i := range a.frames {
-		if f := &a.frames[i]; f.stamp == 0 && before != 0 {
+		if f := &a.frames[i]; f.stamp == 0 {
 			f.stamp = before + step*moldcast.Stamp(i+1)
 			if !f.invalid {
-				r.notes.corrected(TimeInterpolated, f.num)
+				r.notes.corrected(kind, f.num)
 			}
 		}
 	}

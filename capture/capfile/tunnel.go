@@ -86,7 +86,7 @@ func mpls(h []byte) (next uint16, size int) {
 	switch bottom, payload := h[2]&1 != 0, h[4:]; {
 	case !bottom:
 		return etherTypeMPLS, 4
-	case ipEtherType(payload[0]) != 0:
+	case ipEtherType(payload[0]) != 0 && payload[0] >= 0x45: // An IPv4 header has at least five words.
 		return ipEtherType(payload[0]), 4
 	case payload[0] == 0 && leadsToIP(payload[16:]): // A pseudowire has a control word.
 		return etherTypeEthernet, 8
@@ -134,7 +134,7 @@ var tunnelPorts = map[uint16]string{
 	1701: "L2TP", 2152: "GTP-U", 4754: "GRE in UDP", 4790: "VXLAN-GPE", 6081: "Geneve", 6635: "MPLS in UDP", 37008: "TZSP",
 }
 
-// enterTunnel decodes the content of a tunnel. The outer addresses and checksums
+// enterTunnel decodes the content of a tunnel. The outer addresses and faults
 // are discarded, because the inner packet has its own.
 func (r *Reader) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()

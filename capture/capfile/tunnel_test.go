@@ -66,6 +66,7 @@ func wrappings(t testing.TB) []wrapping {
 		tag("MPLS multicast with three labels", 0x8848, label+label+bottom),
 		tag("MPLS pseudowire", 0x8847, bottom+zeros(4)+eth),
 		tag("pseudowire without control word", 0x8847, bottom+eth),
+		tag("pseudowire to an address that begins with 4", 0x8847, bottom+"\x44"+eth[1:]),
 		overIP("IP in IP", 4, ""),
 		overIP("GRE", 47, "\x00\x00"+v4),
 		overIP("GRE with all options", 47, "\xb0\x00"+v4+zeros(12)),
@@ -113,8 +114,8 @@ func TestWiresharkFindsTheDatagramInEveryWrapping(t *testing.T) {
 	if err != nil {
 		return
 	}
-	all := slices.DeleteFunc(wrappings(t), func(w wrapping) bool { // Wireshark does not recognize these two.
-		return w.name == "pseudowire without control word" || w.name == "ERSPAN III with IP"
+	all := slices.DeleteFunc(wrappings(t), func(w wrapping) bool { // Wireshark does not recognize these.
+		return strings.HasPrefix(w.name, "pseudowire") || w.name == "ERSPAN III with IP"
 	})
 	var rs []record
 	for _, w := range all {
@@ -178,6 +179,26 @@ func TestNestedTunnelsAreReassembledAtEveryLevel(t *testing.T) {
 			rt.Fatalf("%+v, %v", got, err)
 		}
 	})
+}
+
+func TestChecksumOfVXLANProtectsADatagramWithoutOne(t *testing.T) {
+	inner := ipUDP(t, groupA, mold("S", 1, "one"))
+	clear(inner[ipv4Size+6:][:2])
+	for _, packets := range [][][]byte{{inner}, splitIPv4(t, inner, 1)} {
+		for _, want := range []Fault{Whole, BadUDPSum} {
+			var rs []record
+			for i, ip := range packets {
+				outer := ipUDP(t, collector, cat([]byte{8, 0, 0, 0, 0, 0, 7, 0}, ethernetOf(etherTypeIPv4, ip)))
+				if i == 0 && want == BadUDPSum {
+					outer[len(outer)-1]++
+				}
+				rs = append(rs, record{stamp: noon, data: ethernet(t, outer)})
+			}
+			if got, err := readAll(t, bytes.NewReader(pcapEth(rs...))); err != nil || len(got) != 1 || got[0].Fault != want {
+				t.Errorf("%d fragments: %+v, %v; want %v", len(packets), got, err, want)
+			}
+		}
+	}
 }
 
 func TestIncompleteTunnelPacketIsAFaultOfTheStream(t *testing.T) {
