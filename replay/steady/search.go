@@ -8,11 +8,15 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+func readerAt(v *store.View, seq moldcast.Seq) *Reader {
+	r, _ := new(Clock).NewReader(func(from moldcast.Seq) (Source, error) { return v.Cursor(from), nil }, seq)
+	return r
+}
+
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time
 // of an outlier is corrected, but steps before the packet are not added.
 func packetAt(v *store.View, seq moldcast.Seq) (moldcast.Piece, error) {
-	r, _ := new(Clock).NewReader(func(from moldcast.Seq) (Source, error) { return v.Cursor(from), nil }, seq)
-	for {
+	for r := readerAt(v, seq); ; {
 		if p, _, err := r.Next(); !isHole(err) {
 			return p, err
 		}
@@ -29,7 +33,13 @@ func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 
 // SeqAt is store.View.SeqAtFrom, except that it never stops at an outlier. A time
 // that occurs twice because of a step means its first occurrence at or after from.
+// A search from the start also finds a time that occurs only after a step.
 func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+	if from <= v.Extent().First {
+		if seq, found := afterEarlyStep(v, t); found {
+			return seq, nil
+		}
+	}
 	for {
 		seq, err := v.SeqAtFrom(from, t)
 		if err != nil {
@@ -44,6 +54,33 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 		}
 		from = p.Range().Next
 	}
+}
+
+// afterEarlyStep finds a time before that of the first packet. Only a step that is
+// longer than the recording so far leads there. The index cannot find it.
+func afterEarlyStep(v *store.View, t moldcast.Stamp) (seq moldcast.Seq, found bool) {
+	const maxPackets = 1 << 20 // Without a limit, one early outlier would cause a scan of the whole recording.
+	earliest := v.Info().FirstTime
+	if earliest == nil || t < moldcast.StampOf(*earliest) {
+		return 0, false
+	}
+	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= Tolerance {
+		return 0, false
+	}
+	r, stepped := readerAt(v, 0), false
+	for range maxPackets {
+		p, _, err := r.Next()
+		if isHole(err) {
+			continue
+		} else if err != nil {
+			break // The ordinary search reports an error if it concerns the result.
+		}
+		recorded := p.Time - r.Offset()
+		if stepped = stepped || recorded <= t; stepped && recorded >= t {
+			return p.First, true
+		}
+	}
+	return 0, false
 }
 
 // Span returns the recorded times of the first and the last stored message in r;

@@ -51,13 +51,15 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 		first, last int
 		packetAt    map[int]int // from a time to the index of a packet
 	}{
-		"ahead":        {[]int{0, 1, far, 3, 4, 5, 6, 7, 8}, 0, 8, map[int]int{1: 1, 4: 4, 8: 8, 9: 9}},
-		"behind":       {[]int{0, 1, -far, 3, 4}, 0, 4, map[int]int{-5: 0, 3: 3}},
-		"first ahead":  {[]int{far, 1, 2, 3}, 1, 3, map[int]int{0: 0, 2: 2}},
-		"first behind": {[]int{-far, 1, 2, 3}, 1, 3, map[int]int{2: 2}},
-		"last ahead":   {[]int{0, 1, 2, far}, 0, 2, map[int]int{2: 2, 3: 4}},
-		"long pause":   {[]int{0, 1, far, far + 1}, 0, far + 1, map[int]int{2: 2, far + 1: 3}},
-		"step":         {[]int{40, 50, 60, 24, 34, 54, 64}, 40, 64, map[int]int{50: 1, 55: 2, 61: 6}},
+		"ahead":             {[]int{0, 1, far, 3, 4, 5, 6, 7, 8}, 0, 8, map[int]int{1: 1, 4: 4, 8: 8, 9: 9}},
+		"behind":            {[]int{0, 1, -far, 3, 4}, 0, 4, map[int]int{-5: 0, 3: 3}},
+		"first ahead":       {[]int{far, 1, 2, 3}, 1, 3, map[int]int{0: 0, 2: 2}},
+		"first behind":      {[]int{-far, 1, 2, 3}, 1, 3, map[int]int{2: 2}},
+		"last ahead":        {[]int{0, 1, 2, far}, 0, 2, map[int]int{2: 2, 3: 4}},
+		"long pause":        {[]int{0, 1, far, far + 1}, 0, far + 1, map[int]int{2: 2, far + 1: 3}},
+		"step":              {[]int{40, 50, 60, 24, 34, 54, 64}, 40, 64, map[int]int{50: 1, 55: 2, 61: 6, 20: 0, 24: 3, 30: 4, 40: 0}},
+		"step near the end": {[]int{40, 41, 42, 6, 7, 8}, 40, 8, map[int]int{7: 4, 20: 0, 41: 1}},
+		"two ahead":         {[]int{0, 1, far, far + 1, 4, 5}, 0, 5, map[int]int{1: 1, 5: 5}},
 	} {
 		for _, sealed := range []bool{false, true} {
 			v := record(t, sealed, c.seconds...)

@@ -7,9 +7,13 @@
 //   - Disorder of up to Tolerance is normal for two lines. Such a packet gets the
 //     highest time. So does a repaired packet that lies further back.
 //   - An outlier is a packet whose neighbours agree with each other, but not with it.
-//     It also gets the highest time.
+//     It also gets the highest time. Up to eight packets in a row are outliers if
+//     they are more than EdgePause off and the times then return.
 //   - After a step, the next packet lies back as well. The size of the step is added
 //     to all later times, so they keep their spacing.
+//
+// In a slow feed, a step back resembles an outlier. So a packet is no outlier if it
+// keeps the previous interval to the packet before it or, if it lies back, after it.
 //
 // A step forwards looks like a pause and is kept. The first and the last packet have
 // only one neighbour. They are outliers if they are out of order, or if a pause of
@@ -32,8 +36,9 @@ const (
 )
 
 const (
-	lookBehind = 1024 // messages; more than fit into an Ethernet frame
-	lookAhead  = 64   // packets and holes
+	lookBehind  = 1024 // messages; more than fit into an Ethernet frame
+	lookAhead   = 64   // packets and holes
+	maxOutliers = 8    // packets in a row
 )
 
 // Source returns packets as store.Cursor does. Each is valid until the next call.
@@ -79,6 +84,7 @@ type Reader struct {
 
 	seen, begun bool           // a packet was read; a packet was returned
 	high        moldcast.Stamp // the highest recorded time since the last step
+	interval    moldcast.Stamp // by which high last advanced
 	step        *step          // the last step
 	earlier     moldcast.Stamp // the sum of the steps before it
 }
@@ -125,13 +131,17 @@ func (r *Reader) Next() (moldcast.Piece, Fault, error) {
 // correct moves r.high to the time at which p is sent.
 func (r *Reader) correct(p *moldcast.Piece) Fault {
 	kind, t := r.judge(p), p.Time
+	if kind == None && r.seen && t > r.high {
+		r.interval = t - r.high
+	}
 	switch {
 	case kind == Step && r.begun:
 		r.stepBack(t)
 	case kind == Outlier && !r.begun:
 		// The replay must not begin with the pause before its first packet.
-		if next := r.followers(p, 1); len(next) > 0 {
-			r.high = next[0]
+		if next := r.followers(p, maxOutliers); len(next) > 0 {
+			normal := func(later moldcast.Stamp) bool { return !r.seen || distance(later, r.high) <= uint64(EdgePause) }
+			r.high = next[max(0, slices.IndexFunc(next, normal))]
 		}
 	case kind == None && r.begun:
 		r.high = max(r.high, t)
@@ -156,8 +166,12 @@ func (r *Reader) judge(p *moldcast.Piece) Kind {
 		return r.judgeFirst(p)
 	}
 	t, jump := p.Time, distance(p.Time, r.high)
-	if jump <= uint64(Tolerance) || t < r.high && p.Flags&moldcast.Repaired != 0 {
+	if jump <= uint64(Tolerance) || r.inRhythm(r.high, t) || t < r.high && p.Flags&moldcast.Repaired != 0 {
 		return None
+	}
+	returns := func(later moldcast.Stamp) bool { return distance(later, r.high) < distance(later, t) }
+	if jump > uint64(EdgePause) && slices.ContainsFunc(r.followers(p, maxOutliers), returns) {
+		return Outlier
 	}
 	next := r.followers(p, 1)
 	if p.Flags&moldcast.Repaired != 0 {
@@ -170,14 +184,18 @@ func (r *Reader) judge(p *moldcast.Piece) Kind {
 		return None
 	}
 	after := slices.Min(next)
-	across := distance(after, r.high)
 	switch {
-	case across < distance(after, t) && (t < r.high || across < jump):
-		return Outlier
-	case t < r.high:
+	case t < r.high && (!returns(after) || r.inRhythm(t, after)):
 		return Step
+	case t < r.high || returns(after) && distance(after, r.high) < jump:
+		return Outlier
 	}
 	return None
+}
+
+// inRhythm reports whether b follows a after the previous interval, give or take a quarter.
+func (r *Reader) inRhythm(a, b moldcast.Stamp) bool {
+	return distance(b-a, r.interval) <= uint64(r.interval/4)
 }
 
 // judgeFirst needs two followers, because the second packet may be the outlier.
