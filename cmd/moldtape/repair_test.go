@@ -110,20 +110,17 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
 	t.Parallel()
 	dir := holedArchive(t)
-	var left atomic.Int64
-	left.Store(20) // The server falls silent after so many holes.
+	// The repair compares, fetches, compares again, stores, and fetches more. Then the server falls silent.
+	step := 0
 	addr, unanswered := partialServer(t, func(q moldcast.Seq) bool {
-		if left.Load() <= 0 {
-			return false
+		if step%2 == 0 && q == holed || step%2 == 1 && missing(q) {
+			step++
 		}
-		if missing(q) && !missing(q+1) {
-			left.Add(-1)
-		}
-		return true
+		return step < 4
 	})
 	p := moldtape(t, dir, "repair", "E2E", "--from", addr, "--nak-budget", "1h", "--json")
 	deadline := time.Now().Add(hang)
-	for range 200 { // The repair continues to request.
+	for range 20 { // The repair continues to request.
 		for was := unanswered.Load(); unanswered.Load() == was; {
 			if time.Now().After(deadline) {
 				t.Fatal("the requests have stopped")

@@ -22,7 +22,17 @@ const (
 	edgeMessages = 4096  // An edge of a hole extends to the next multiple of this.
 	stepMessages = 16384 // of the messages before a late join, so many are in memory at a time
 	logEvery     = 5 * time.Second
+
+	// The messages for holes wait in a batch until their source is checked again.
+	batchBytes = 4 << 20
+	batchTime  = time.Second
+	pieceBytes = 64 // the memory of a piece without its messages
+
+	witnessMessages = 32 // They usually fit into one answer.
 )
+
+// errOtherTake is wrapped by each error that shows a source to have other messages.
+var errOtherTake = errors.New("another take")
 
 // A source holds messages of the session. Lists of ranges are sorted and disjoint.
 type source interface {
@@ -49,6 +59,8 @@ type ConflictError struct {
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("%s: message %d of %s differs from the stored one; the source has another take, so it is not used", e.Session, e.Seq, e.Source)
 }
+
+func (e *ConflictError) Unwrap() error { return errOtherTake }
 
 // Filled is a range that was stored. Both ends are inclusive.
 type Filled struct {
@@ -83,10 +95,16 @@ type filler struct {
 	log      *slog.Logger
 	progress rate.Sometimes
 	fatal    error // ends the repair; other errors end only the use of one source
+	refused  error // of the first source that has another take before a late join
+
+	// witnesses are the highest stored messages that the current source has sent. Two takes
+	// may begin with the same messages, and a server forgets its highest ones last.
+	witnesses moldcast.Set
 }
 
 // fill uses each source in turn. A *ConflictError or an error of the archive ends
-// it. The result is always valid, and it is durable once w is closed.
+// it. It also fails if the beginning is still missing and a source of it has another
+// take. The result is always valid, and it is durable once w is closed.
 func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
 	f := &filler{w: w, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.Result = Result{Holes: len(w.View().Holes()), Filled: []Filled{}, Remaining: []Hole{}}
@@ -109,7 +127,11 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
 		log.Warn("a source has failed, but others had all missing messages", "session", w.Ref(), "err", errors.Join(f.failures...))
 	}
-	f.NeverRecorded = w.View().Info().NeverRecorded
+	if f.NeverRecorded = w.View().Info().NeverRecorded; f.NeverRecorded > 0 && f.refused != nil {
+		return f.Result, cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
+	} else if f.refused != nil {
+		log.Warn("a source was refused, but another had the messages before the late join", "session", w.Ref(), "err", f.refused)
+	}
 	return f.Result, f.fatal
 }
 
@@ -122,27 +144,44 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	for _, h := range holes {
 		missing = append(missing, h.Range)
 	}
-	compared, err := f.compare(ctx, src, edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage())), missing)
+	edges := edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage()))
+	if err := src.Reach(ctx, edges, missing); err != nil {
+		return err
+	}
+	same, err := f.compare(ctx, src, edges, 0)
 	if errors.As(err, new(*ConflictError)) {
 		f.fatal = err
 	}
 	if err != nil {
 		return err
 	}
-	if !compared {
+	if same == 0 {
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
 	}
 	var stored moldcast.Set
 	defer f.recordSource(&stored, src)
-	return src.Fetch(ctx, missing, func(p moldcast.Piece) error {
+	var batch []moldcast.Piece
+	var size int
+	var due time.Time // The first piece is stored at once, so that there is a witness.
+	err = src.Fetch(ctx, missing, func(p moldcast.Piece) error {
 		// Without a comparison, only the times can show that messages are from another day.
 		if p.Time == 0 {
 			p.Time = interpolate(holes, p.First, p.Arrival)
-		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); !compared && apart >= arbiter.NewDay {
+		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
-		return f.store(p, &stored)
+		batch, size = append(batch, clonePiece(p)), size+pieceBytes+len(p.Msgs.Framed())
+		if size < batchBytes && time.Now().Before(due) {
+			return nil
+		}
+		err := f.store(ctx, src, batch, &stored)
+		batch, size, due = batch[:0], 0, time.Now().Add(batchTime)
+		return err
 	})
+	if err != nil {
+		return err
+	}
+	return f.store(ctx, src, batch, &stored)
 }
 
 // fillBeginning fetches the messages before a late join, unless retention has
@@ -152,19 +191,33 @@ func (f *filler) fillBeginning(ctx context.Context, src source) {
 	if info.NeverRecorded == 0 || info.FirstTime == nil || f.w.Floor() > 0 {
 		return
 	}
-	if err := f.extendBackwards(ctx, src, info); err != nil && f.fatal == nil && ctx.Err() == nil {
+	if err := f.extendBackwards(ctx, src, info); errors.Is(err, errOtherTake) {
+		f.refused = cmp.Or(f.refused, err)
+	} else if err != nil && f.fatal == nil && ctx.Err() == nil {
 		f.log.Warn("the messages before the late join were not fetched", "session", f.w.Ref(), "err", err)
 	}
 }
 
 // extendBackwards stores only messages that adjoin the recording. A source that
-// lacks some of the earlier messages therefore creates no hole.
+// lacks some of the earlier messages therefore creates no hole. Nor does a crash,
+// because the highest piece is stored first. The seal restores the order.
 func (f *filler) extendBackwards(ctx context.Context, src source, info store.Info) error {
-	edge := []moldcast.Range{{First: info.FirstSeq, Next: info.FirstSeq + min(edgeMessages, info.HeadSeq-info.FirstSeq)}}
-	if compared, err := f.compare(ctx, src, intersect(edge, f.w.View().Coverage()), nil); err != nil {
+	var edge moldcast.Set
+	for _, r := range f.w.View().Coverage() {
+		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), edgeMessages-edge.Count()))})
+	}
+	if edge.Count() == 0 {
+		return errors.New("no stored message is readable, so no source can be compared")
+	}
+	if err := src.Reach(ctx, edge.Ranges(), nil); err != nil {
 		return err
-	} else if !compared {
-		return fmt.Errorf("%s has none of the first stored messages, so it cannot be compared", src.Name())
+	}
+	// Only one side can be compared, so all of it is required.
+	joined := moldcast.StampOf(*info.FirstTime)
+	if same, err := f.compare(ctx, src, edge.Ranges(), joined); err != nil {
+		return err
+	} else if same < edge.Count() {
+		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", src.Name(), same, edge.Count())
 	}
 	var stored moldcast.Set
 	defer f.recordSource(&stored, src)
@@ -174,64 +227,124 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		if err != nil {
 			return err
 		}
-		for _, p := range pieces {
-			p.Time = cmp.Or(p.Time, moldcast.StampOf(*info.FirstTime))
-			if err := f.store(p, &stored); err != nil {
-				return err
-			}
+		for i := range pieces {
+			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
 		}
-		if next = step.First; len(pieces) == 0 || pieces[0].First > next {
+		if err := f.store(ctx, src, pieces, &stored); err != nil {
+			return err
+		}
+		if next = step.First; !stored.Contains(next) {
 			break
 		}
 	}
 	return nil
 }
 
-// fetchEnd returns the longest end of r that src holds without a gap, in order.
+// fetchEnd returns the longest end of r that src holds without a gap, highest piece first.
 func fetchEnd(ctx context.Context, src source, r moldcast.Range) (pieces []moldcast.Piece, err error) {
 	err = src.Fetch(ctx, []moldcast.Range{r}, func(p moldcast.Piece) error {
-		p.Msgs = moldcast.MessagesOf(slices.Clone(p.Msgs.Framed()), p.Msgs.Len())
-		pieces = append(pieces, p)
+		pieces = append(pieces, clonePiece(p))
 		return nil
 	})
-	slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
-	i := len(pieces)
-	for ; i > 0 && pieces[i-1].Range().Next == r.Next; i-- {
-		r.Next = pieces[i-1].First
+	slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(b.First, a.First) })
+	n := 0
+	for ; n < len(pieces) && pieces[n].Range().Next == r.Next; n++ {
+		r.Next = pieces[n].First
 	}
-	return pieces[i:], err
+	return pieces[:n], err
 }
 
-// compare reports whether src holds any message of edges. It returns a
-// *ConflictError if one of them differs from the stored message.
-func (f *filler) compare(ctx context.Context, src source, edges, holes []moldcast.Range) (compared bool, err error) {
-	if err := src.Reach(ctx, edges, holes); err != nil {
-		return false, err
-	}
+func clonePiece(p moldcast.Piece) moldcast.Piece {
+	p.Msgs = moldcast.MessagesOf(slices.Clone(p.Msgs.Framed()), p.Msgs.Len())
+	return p
+}
+
+// compare begins the use of a source, and counts the messages of edges that it holds. It
+// returns a *ConflictError if one of them differs from the stored message. Unless firstTime
+// is 0, the source must have received the first of them at about that time.
+func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range, firstTime moldcast.Stamp) (same uint64, err error) {
+	f.witnesses.Clear()
 	err = src.Fetch(ctx, edges, func(p moldcast.Piece) error {
-		c, err := f.w.View().Compare(p.First, p.Msgs, true)
+		n, err := f.match(src, p)
 		if err != nil {
-			f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
-			return f.fatal
+			return err
 		}
-		if c.Different > 0 {
-			return &ConflictError{f.w.Ref().String(), src.Name(), c.At}
+		if apart := time.Duration(p.Time - firstTime).Abs(); firstTime != 0 && p.Time != 0 && p.First <= edges[0].First && apart >= arbiter.NewDay {
+			return fmt.Errorf("%s is probably %w: its message %d was received %v from the stored one", src.Name(), errOtherTake, p.First, apart.Round(time.Minute))
 		}
-		f.Compared, compared = f.Compared+uint64(c.Same), compared || c.Same > 0
+		if n == p.Range().Len() {
+			f.addWitnesses(p.Range())
+		}
+		f.Compared, same = f.Compared+n, same+n
 		f.logProgress()
 		return nil
 	})
-	return compared, err
+	return same, err
 }
 
-func (f *filler) store(p moldcast.Piece, stored *moldcast.Set) error {
-	n, err := f.w.Append(p)
+// match counts the messages of p that equal stored ones. It returns a *ConflictError if one differs.
+func (f *filler) match(src source, p moldcast.Piece) (same uint64, err error) {
+	c, err := f.w.View().Compare(p.First, p.Msgs, true)
 	if err != nil {
-		f.fatal = fmt.Errorf("cannot store %v: %w", p.Range(), err)
-		return f.fatal
+		f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
+		return 0, f.fatal
 	}
-	if f.Messages += uint64(n); n > 0 {
-		stored.Add(p.Range())
+	if c.Different > 0 {
+		return 0, &ConflictError{f.w.Ref().String(), src.Name(), c.At}
+	}
+	return uint64(c.Same), nil
+}
+
+func (f *filler) addWitnesses(r moldcast.Range) {
+	for f.witnesses.Add(r); f.witnesses.Count() > witnessMessages; {
+		lowest := f.witnesses.Ranges()[0]
+		lowest.Next = lowest.First + moldcast.Seq(min(lowest.Len(), f.witnesses.Count()-witnessMessages))
+		f.witnesses.Remove(lowest)
+	}
+}
+
+// recheck compares the witnesses again. A server may restart with other messages between
+// any two answers, so only a later comparison shows that an answer belongs to this take.
+func (f *filler) recheck(ctx context.Context, src source) error {
+	if _, isArchive := src.(*archiveSource); isArchive {
+		return nil
+	}
+	var same uint64
+	err := src.Fetch(ctx, f.witnesses.Ranges(), func(p moldcast.Piece) error {
+		n, err := f.match(src, p)
+		same += n
+		return err
+	})
+	if conflict, ok := errors.AsType[*ConflictError](err); ok {
+		return errRestarted(src, conflict.Seq)
+	} else if err == nil && same < f.witnesses.Count() {
+		return fmt.Errorf("the server %s no longer has the messages %v, so it cannot be compared again", src.Name(), f.witnesses.Bounds())
+	}
+	return err
+}
+
+func errRestarted(src source, changed moldcast.Seq) error {
+	return fmt.Errorf("the server %s has restarted with %w: message %d has changed", src.Name(), errOtherTake, changed)
+}
+
+// store appends pieces in their order, if src still has the same take.
+func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece, stored *moldcast.Set) error {
+	if len(pieces) == 0 {
+		return nil
+	}
+	if err := f.recheck(ctx, src); err != nil {
+		return err
+	}
+	for _, p := range pieces {
+		n, err := f.w.Append(p)
+		if err != nil {
+			f.fatal = fmt.Errorf("cannot store %v: %w", p.Range(), err)
+			return f.fatal
+		}
+		if f.Messages += uint64(n); n > 0 {
+			stored.Add(p.Range())
+			f.addWitnesses(p.Range())
+		}
 	}
 	f.logProgress()
 	return nil

@@ -6,8 +6,12 @@
 // on each side of every hole. One difference ends the repair. Otherwise the missing
 // messages are stored, and each fill is recorded with its source.
 //
-// The messages before a late join are fetched too, if a source has them and matches
-// the first stored messages. They are optional: a failure there is only logged.
+// A server may also restart during the repair. So its messages wait in a batch, and
+// are stored only after it has matched some stored messages again.
+//
+// The messages before a late join are fetched too, if a source matches all of the
+// first 4,096 stored messages. They are optional, so a source that lacks them is only
+// logged. A source with another take is a failure, unless another source has them.
 package repair
 
 import (

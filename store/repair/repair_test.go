@@ -1,11 +1,14 @@
 package repair
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +39,13 @@ func holed(t *testing.T) *store.Recording {
 // recording stores the given messages. Message q has the time of q seconds.
 func recording(t *testing.T, ranges ...moldcast.Range) *store.Recording {
 	t.Helper()
+	_, w := recordingFrom(t, 0, ranges...)
+	return w
+}
+
+// recordingFrom is like recording, but the times count from start.
+func recordingFrom(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range) (*store.Archive, *store.Recording) {
+	t.Helper()
 	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
 	if err != nil {
 		t.Fatal(err)
@@ -48,13 +58,20 @@ func recording(t *testing.T, ranges ...moldcast.Range) *store.Recording {
 	t.Cleanup(func() { w.Close(); a.Close() })
 	for _, r := range ranges {
 		for q := r.First; q < r.Next; q++ {
-			at := moldcast.Stamp(q) * second
+			at := start + moldcast.Stamp(q)*second
 			if _, err := w.Append(moldcast.Piece{First: q, Msgs: framed(q, 1, message), Time: at, Arrival: at}); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	return w
+	return a, w
+}
+
+// archiveOf returns a source with the messages of recordingFrom.
+func archiveOf(t *testing.T, start moldcast.Stamp, ranges ...moldcast.Range) source {
+	t.Helper()
+	a, w := recordingFrom(t, start, ranges...)
+	return &archiveSource{a, w.View()}
 }
 
 // answer starts a request server that sends the datagrams that fn returns.
@@ -266,25 +283,32 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 }
 
 func TestServerThatRestartsIsRefused(t *testing.T) {
-	for answers := 1; answers < 30; answers++ {
-		synctest.Test(t, func(t *testing.T) {
-			w, began, left := holed(t), time.Now(), answers
-			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
-				text := message
-				if left--; left < 0 && time.Since(began) < 2*time.Second {
-					return nil
-				} else if left < 0 {
-					text = func(moldcast.Seq) string { return "other" }
-				}
-				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
-			})
-			src.budget = time.Minute
-			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-			err = errors.Join(append(res.failures, err)...)
-			if c, _ := w.View().Compare(1, framed(1, 300, message), true); err == nil || c.Different > 0 {
-				t.Errorf("restart after %d answers: %d foreign messages, error %v", answers, c.Different, err)
+	for name, held := range map[string][]moldcast.Range{
+		"a hole":      {{First: 1, Next: 51}, {First: 150, Next: 201}},
+		"a late join": {{First: 150, Next: 201}},
+	} {
+		for _, outage := range []time.Duration{0, 100 * time.Millisecond, 2 * time.Second} {
+			for answers := 1; answers < 30; answers++ {
+				synctest.Test(t, func(t *testing.T) {
+					w, began, left := recording(t, held...), time.Now(), answers
+					src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+						text := message
+						if left--; left < 0 && time.Since(began) < outage {
+							return nil
+						} else if left < 0 {
+							text = func(moldcast.Seq) string { return "other" }
+						}
+						return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7), text)}
+					})
+					src.budget = time.Minute
+					res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+					err = errors.Join(append(res.failures, err)...)
+					if c, _ := w.View().Compare(1, framed(1, 300, message), true); err == nil || c.Different > 0 {
+						t.Errorf("%s, down for %v after %d answers: %d foreign messages, error %v", name, outage, answers, c.Different, err)
+					}
+				})
 			}
-		})
+		}
 	}
 }
 
@@ -301,6 +325,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 		"a hole at a step":  {func(q moldcast.Seq) bool { return q != joined-stepMessages-1 }, 0, joined - stepMessages},
 		"nothing earlier":   {func(q moldcast.Seq) bool { return q >= joined }, 0, joined},
 		"nothing in common": {func(q moldcast.Seq) bool { return q < joined }, 0, joined},
+		"part of the edge":  {func(q moldcast.Seq) bool { return q < joined+49 }, 0, joined},
 		"another take":      {func(moldcast.Seq) bool { return true }, joined + 49, joined},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -322,7 +347,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 			})
 			src.budget = time.Minute
 			res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
-			if err != nil || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
+			if (err != nil) != (c.differs != 0) || res.failures != nil || len(res.Remaining) > 0 || res.NeverRecorded != uint64(c.wantFirst-1) || res.Messages != uint64(joined-c.wantFirst) {
 				t.Errorf("%s: %+v, %v", name, res, err)
 			}
 			n := int(joined + 50 - c.wantFirst)
@@ -330,5 +355,45 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 				t.Errorf("%s: %+v, %v", name, got, err)
 			}
 		})
+	}
+}
+
+func TestMessagesBeforeALateJoinAreNotTakenFromAnotherDay(t *testing.T) {
+	const day = moldcast.Stamp(24 * time.Hour)
+	for _, next := range []moldcast.Seq{101, 200} {
+		_, w := recordingFrom(t, day, moldcast.Range{First: 100, Next: 200})
+		yesterday := archiveOf(t, 0, moldcast.Range{First: 1, Next: next})
+		res, err := fill(t.Context(), w, []source{yesterday}, slog.New(slog.DiscardHandler))
+		if err == nil || res.Messages != 0 {
+			t.Errorf("the source ends before %d: %+v, %v", next, res, err)
+		}
+		// It is no failure if another source has the messages.
+		today := archiveOf(t, day, moldcast.Range{First: 1, Next: 200})
+		res, err = fill(t.Context(), w, []source{yesterday, today}, slog.New(slog.DiscardHandler))
+		if err != nil || len(res.Filled) != 1 || res.Filled[0] != (Filled{1, 99, today.Name()}) {
+			t.Errorf("the source ends before %d, and a good one follows: %+v, %v", next, res, err)
+		}
+	}
+}
+
+// A crash leaves a prefix of the journal.
+func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
+	a, w := recordingFrom(t, 0, moldcast.Range{First: 100, Next: 110})
+	src := archiveOf(t, 0, moldcast.Range{First: 1, Next: 110})
+	if _, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil {
+		t.Fatal(err)
+	}
+	if err := a.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	journal, err := os.ReadFile(filepath.Join(a.Dir(), "journal", "000001"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for q := moldcast.Seq(100); q > 0; q-- {
+		var found bool
+		if _, journal, found = bytes.Cut(journal, framed(q, 1, message).Framed()); !found {
+			t.Fatalf("message %d does not follow message %d in the journal", q, q+1)
+		}
 	}
 }

@@ -202,7 +202,7 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 	if data := msgs.Next(); p.First > f.known {
 		f.known, f.knownData = p.First, append(f.knownData[:0], data...)
 	} else if p.First == f.known && !bytes.Equal(data, f.knownData) {
-		f.err = fmt.Errorf("the server %s has restarted: message %d has changed", f.Name(), f.known)
+		f.err = errRestarted(f.server, f.known)
 	}
 	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
 		part, wanted := f.wanted.Cut(rest.Range())

@@ -28,7 +28,7 @@ func (e *env) repairCommand() command {
 		short:  "Fill the holes and damaged ranges of a recording from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
 are fetched too, if a source has them. Damage that costs no message is acknowledged, also without --from.
-The exit code is 1 if holes or faults remain. Ctrl-C keeps what was filled.`,
+The exit code is 1 if holes or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.`,
 		example: "moldtape repair yesterday --from 10.1.2.3:26400\nmoldtape repair itch/000007525B --from /mnt/peer/moldtape --from tcp://peer:26478",
 		groups:  []string{"Sources, in the order of use: from nak-budget"},
 		flags:   &f,
