@@ -180,7 +180,7 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 	lines := map[string][]any{}
 	start := func(name string, peer, of *throttle) (*proc, string) {
 		args := []string{"capture", "--rerequest", src.addr(), "--recovery-listen", "127.0.0.1:0", "--recovery", peer.l.Addr().String(),
-			"--recovery-threshold", "1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
+			"--set", "recovery_threshold=1000", "--nak-budget", "1h", "--http", "127.0.0.1:0", "--sync", "20ms", "--log-level", "warn"}
 		if lines[name] == nil {
 			lines[name] = []any{"127.0.0.1:" + testenv.ReservePort(t), "127.0.0.2:" + testenv.ReservePort(t)}
 		}
