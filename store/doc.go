@@ -14,7 +14,7 @@
 // # The path of a message
 //
 //  1. Append copies it into the tail of its recording (recording.go, tail.go).
-//     The ledger knows what is held and what is missing (ledger.go).
+//     The ledger tracks the stored and the missing ranges (ledger.go).
 //  2. The writer appends all tails to the journal within 10 ms, and syncs every
 //     Options.Sync. Then the durable watermark moves (writer.go, appender.go).
 //  3. The sealer writes one segment for each recording of a finished journal.

@@ -11,9 +11,11 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 )
 
+// The help lists the commands in the order of a day's work.
+func init() { cobra.EnableCommandSorting = false }
+
 // root returns the tree of all commands, with the flags that they share.
 func (e *env) root() *cobra.Command {
-	cobra.EnableCommandSorting = false
 	root := e.build(command{
 		use:     "moldtape",
 		short:   "Record, repair, serve and replay MoldUDP64 market data feeds.",
