@@ -46,6 +46,9 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 	a, ref := recorded(t)
 	url := serve(t, Config{Archive: a, SnapshotMax: 1 << 20})
 	closed := serve(t, Config{Archive: a})
+	// The server closes the connection when it refuses a body. A client that is still
+	// sending a large one could see a reset instead of the answer.
+	tight := serve(t, Config{Archive: a, SnapshotMax: 4}) + "/snapshots/c/S"
 	at := url + "/snapshots/c/S"
 	state := bytes.Repeat([]byte("state"), 100_000)
 	resp, text := do(t, "PUT", at+"?seq=7", bytes.NewReader(state))
@@ -62,7 +65,7 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 		{"PUT", at + "?seq=3", "other", 409, "another snapshot"},
 		{"PUT", at, "x", 400, "want a sequence"},
 		{"PUT", at + "?seq=0", "x", 400, "want a sequence"},
-		{"PUT", at + "?seq=8", strings.Repeat("x", 1<<20+1), 413, "snapshot_max is 1048576"},
+		{"PUT", tight + "?seq=8", "12345", 413, "snapshot_max is 4"},
 		{"PUT", url + "/snapshots/c/T?seq=8", "x", 404, "no such recording"},
 		{"PUT", url + "/snapshots/c/..%2f..%2fetc?seq=8", "x", 404, "no such recording"},
 		{"PUT", closed + "/snapshots/c/S?seq=8", "x", 403, "snapshot_max"},
@@ -79,7 +82,7 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 		}
 	}
 	// The limit also applies to a body without Content-Length.
-	if resp, text := do(t, "PUT", at+"?seq=8", io.MultiReader(bytes.NewReader(make([]byte, 1<<20)), strings.NewReader("x"))); resp.StatusCode != 413 {
+	if resp, text := do(t, "PUT", tight+"?seq=8", io.MultiReader(strings.NewReader("12345"))); resp.StatusCode != 413 {
 		t.Error(resp.Status, text)
 	}
 	// An incomplete upload is an error of the client, and is not stored.
