@@ -12,6 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
@@ -30,7 +31,9 @@ type Channel struct {
 	log      *slog.Logger
 	inbox    *mcast.Inbox
 	receiver *receiver.Receiver
+	feed     feed.Properties
 	sink     *sink
+	copies   *sink  // of the lines as received, or nil
 	acks     *acker // or nil
 
 	began, nextReview moldcast.Instant
@@ -48,7 +51,12 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, q moldcast.Seq) { r.(*recording).unchecked(q) }
-	c.sink, c.health.lines = newSink(c), make([]condition, len(cfg.Lines))
+	c.feed, cfg.Receiver.Lines = cfg.Receiver.Framing.Properties(), len(cfg.Lines)
+	c.sink, c.health.lines = newSink(c, c.feed), make([]condition, len(cfg.Lines))
+	if cfg.RecordLines {
+		c.copies = newSink(c, feed.Raw{}.Properties())
+		cfg.Receiver.LineCopies = c.copies
+	}
 	if c.receiver, err = receiver.New(cfg.Receiver, inbox, c.sink); err == nil && len(cfg.Acks.To) > 0 {
 		c.acks, err = newAcker(cfg.Acks, c.log)
 	}
@@ -66,7 +74,10 @@ func (c *Channel) Lines() (addrs []string) {
 	return addrs
 }
 
-func (c *Channel) feed() moldcast.Feed { return c.cfg.Receiver.Framing.Properties().Feed }
+// silence is the time after which a line counts as silent.
+func (c *Channel) silence() time.Duration {
+	return 3 * cmp.Or(c.cfg.Receiver.Arbiter.Heartbeat, c.feed.Quiet, time.Second)
+}
 
 // Close closes the sockets. It must not be called during Run.
 func (c *Channel) Close() {
@@ -83,6 +94,9 @@ func (c *Channel) Close() {
 func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, error) {
 	defer c.Close()
 	c.sink.archive, c.began = archive, c.clock.Now()
+	if c.copies != nil {
+		c.copies.archive = archive
+	}
 	var acks sync.WaitGroup
 	durable := make(chan struct{})
 	if c.acks != nil {
@@ -91,7 +105,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	err := c.receiver.Run(ctx, c.step)
 	c.inbox.Close()
 	c.windows.Store(nil)
-	if err = errors.Join(err, c.sink.close()); err != nil {
+	if err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies)); err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
 	}
 	close(durable)

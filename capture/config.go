@@ -41,6 +41,9 @@ type Config struct {
 	Receiver  receiver.Config
 	Acks      AckConfig
 
+	// RecordLines also keeps each line as received, in the channels CHANNEL.A, CHANNEL.B and so on.
+	RecordLines bool
+
 	UntilEnd   bool          // stop when all sessions have ended and are repaired
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 

@@ -4,8 +4,10 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // The states of a channel.
@@ -127,15 +129,15 @@ func (c *Channel) watch(now moldcast.Instant) {
 
 func (c *Channel) watchLines(now moldcast.Instant) {
 	h, arb := &c.health, c.receiver.Arbiter
-	expected, allSilent := !arb.Ending(), now.Sub(c.lastPacket()) > arb.Silence()
+	expected, allSilent := !arb.Ending(), now.Sub(c.lastPacket()) > c.silence()
 	// Without heartbeats, an idle feed is silent on all lines.
-	if h.noPackets.set(now, expected && allSilent && c.feed().Heartbeats != moldcast.HeartbeatNone, c.lastPacket()) && !allSilent {
+	if h.noPackets.set(now, expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone, c.lastPacket()) && !allSilent {
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}
 	logAll := h.noPackets.shouldLog(now)
 	for i := range h.lines {
 		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.began)
-		if l.set(now, expected && now.Sub(last) > arb.Silence() && (l.on || !allSilent), last) && expected {
+		if l.set(now, expected && now.Sub(last) > c.silence() && (l.on || !allSilent), last) && expected {
 			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}
 		if logAll {
@@ -167,6 +169,10 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 	}
 	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
+		h.warnedAt = now
+	}
+	if n.Malformed > h.warned.Malformed && n.Packets == 0 {
+		c.log.Warn("packets arrive, but they are not of this feed; check --feed", "feed", c.feed.Name, "malformed", n.Malformed, "why", c.receiver.Malformed())
 		h.warnedAt = now
 	}
 	h.warned = n

@@ -93,7 +93,7 @@ func TestSilenceDegrades(t *testing.T) {
 func TestFeedWithoutHeartbeatsMayBeSilent(t *testing.T) {
 	virtual(t, false, func(c *Config) {
 		twoLines(c)
-		c.Receiver.Framing = feed.MoldUDP64{Feed: moldcast.Feed{Heartbeats: moldcast.HeartbeatNone}}
+		c.Receiver.Framing = feed.Raw{}
 	}, func(l *late) {
 		time.Sleep(10 * time.Second)
 		l.want("ok")

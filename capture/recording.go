@@ -7,7 +7,7 @@ import (
 )
 
 // Recording connects a recording of the archive with an arbiter. Its Compare
-// waits for the disk. A type that embeds it adds the Close of arbiter.Recording.
+// waits for the disk. A type that embeds it adds Lose and Close of arbiter.Recording.
 type Recording struct {
 	*store.Recording
 	Archive *store.Archive
@@ -25,9 +25,4 @@ func (r Recording) CompareRecent(first moldcast.Seq, m moldcast.Messages) (same,
 func (r Recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
 	c, _ := r.View().Compare(first, m, true)
 	return arbiter.MatchOf(c.Same, c.Different)
-}
-
-// Lose implements arbiter.Recording.
-func (r Recording) Lose(lost moldcast.Range) {
-	r.Hole(moldcast.Hole{Range: lost, Reason: moldcast.Unrecoverable})
 }

@@ -11,10 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
-	"golang.org/x/time/rate"
 )
 
 const (
@@ -25,9 +27,10 @@ const (
 // A sink opens the recordings of a channel.
 type sink struct {
 	channel *Channel
+	feed    feed.Properties
 	archive *store.Archive
 
-	loads    map[moldcast.Session]chan loaded
+	loads    map[arbiter.ID]chan loaded
 	closed   []*recording
 	stopping bool // Calls now wait for the disk.
 
@@ -47,19 +50,27 @@ type loaded struct {
 	err  error
 }
 
-func newSink(c *Channel) *sink {
-	return &sink{channel: c, loads: map[moldcast.Session]chan loaded{}, holeWarning: rate.Sometimes{Interval: warnEvery}}
+func newSink(c *Channel, f feed.Properties) *sink {
+	return &sink{channel: c, feed: f, loads: map[arbiter.ID]chan loaded{}, holeWarning: rate.Sometimes{Interval: warnEvery}}
+}
+
+// place returns the channel and the feed of the recordings of a unit.
+func (s *sink) place(unit uint32) (channel string, f moldcast.Feed) {
+	return s.feed.Channel(s.channel.Name(), unit), moldcast.Feed{Name: s.feed.Name, Unit: unit, LineCopy: s == s.channel.copies}
 }
 
 // Load works in the background, because it may have to scan a whole journal.
-func (s *sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
-	result := s.loads[name]
+func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+	if s.feed.Counts == feed.CountsArrivals {
+		return nil, nil // A raw feed continues no take.
+	}
+	result := s.loads[id]
 	if result == nil {
 		result = make(chan loaded, 1)
-		s.loads[name] = result
+		s.loads[id] = result
 		closing := slices.Clone(s.closed)
 		s.background.Go(func() {
-			result <- s.load(name, closing)
+			result <- s.load(id, closing)
 			s.channel.inbox.Kick()
 		})
 	}
@@ -67,21 +78,25 @@ func (s *sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 		return nil, arbiter.ErrPending
 	}
 	l := <-result
-	delete(s.loads, name)
+	delete(s.loads, id)
 	if s.noteOpen(l.err); l.rec == nil {
 		return nil, l.err
 	}
 	s.channel.acks.follow(l.rec)
-	return []arbiter.Stored{{Recording: s.wrap(l.rec, l.held), Held: l.held}}, nil
+	return []arbiter.Stored{{Recording: s.wrap(l.rec, id, l.held), Session: l.rec.Ref().Session, Held: l.held}}, nil
 }
 
-func (s *sink) load(name moldcast.Session, closing []*recording) (l loaded) {
+func (s *sink) load(id arbiter.ID, closing []*recording) (l loaded) {
+	channel, f := s.place(id.Unit)
 	for _, r := range closing {
-		if r.Ref().Session == name {
+		if r.Ref().Channel == channel && (r.Ref().Session == id.Session || s.feed.Dated()) {
 			<-r.released
 		}
 	}
-	ref, err := s.archive.CurrentTake(s.channel.Name(), name)
+	ref, err := s.archive.CurrentTake(channel, id.Session)
+	if s.feed.Dated() && ref.Take == 0 && err == nil {
+		ref, err = s.archive.NewestTake(channel, f) // The session may have begun on an earlier day.
+	}
 	if err != nil || ref.Take == 0 {
 		return loaded{err: err}
 	}
@@ -91,15 +106,16 @@ func (s *sink) load(name moldcast.Session, closing []*recording) (l loaded) {
 	return l
 }
 
-func (s *sink) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
-	rec, err := s.archive.RecordNew(s.channel.Name(), name)
+func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+	channel, _ := s.place(id.Unit)
+	rec, err := s.archive.RecordNew(channel, id.Session)
 	if s.noteOpen(err); err != nil {
 		return nil, err
 	}
-	if cause != "" {
-		s.channel.log.Warn("NEW TAKE: the session name is used again, so a new recording begins", "session", name, "take", rec.Ref().Take, "why", cause)
+	if cause != "" && rec.Ref().Take > 1 {
+		s.channel.log.Warn("NEW TAKE: the session name is used again, so a new recording begins", "session", id.Session, "take", rec.Ref().Take, "why", cause)
 	}
-	return s.wrap(rec, moldcast.Held{}), nil
+	return s.wrap(rec, id, moldcast.Held{}), nil
 }
 
 func (s *sink) noteOpen(err error) {
@@ -109,10 +125,11 @@ func (s *sink) noteOpen(err error) {
 	s.openErr = err
 }
 
-func (s *sink) wrap(rec *store.Recording, held moldcast.Held) *recording {
+func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *recording {
 	c := s.channel
 	rec.Lines(c.Lines())
-	rec.Feed(c.feed())
+	_, f := s.place(id.Unit)
+	rec.Feed(f)
 	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	return &recording{
@@ -121,10 +138,13 @@ func (s *sink) wrap(rec *store.Recording, held moldcast.Held) *recording {
 	}
 }
 
-// close closes all recordings and waits until they are durable.
-func (s *sink) close() error {
+// close closes all recordings and waits until they are durable. s may be nil.
+func (s *sink) close(arb *arbiter.Arbiter) error {
+	if s == nil {
+		return nil
+	}
 	s.stopping = true
-	s.channel.receiver.Arbiter.Close(s.channel.clock.Now())
+	arb.Close(s.channel.clock.Now())
 	s.background.Wait()
 	if err := s.closeErr.Load(); err != nil {
 		return *err
@@ -182,16 +202,22 @@ func (r *recording) Withdraw() {
 
 func (r *recording) SetCurrent(current bool) {
 	r.Recording.SetCurrent(current)
-	if r.replaced = !current; current {
+	if r.replaced = !current; current && r.sink == r.sink.channel.sink {
 		r.sink.channel.acks.follow(r.Recording.Recording)
 	}
 }
 
 func (r *recording) Lose(lost moldcast.Range) {
-	r.Recording.Lose(lost)
+	reason := moldcast.Unrecoverable
+	if !r.sink.feed.Requests {
+		reason = moldcast.NoRetransmission
+	}
+	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
 	r.sink.holeWarning.Do(func() {
 		args := []any{"range", lost, "messages", lost.Len()}
-		if cfg := &r.sink.channel.cfg.Receiver; len(cfg.Servers)+len(cfg.Peers.Addrs) == 0 {
+		if cfg := &r.sink.channel.cfg.Receiver; !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0 {
+			args = append(args, "hint", "only another line or another moldtape node (--recovery) can repair this feed")
+		} else if len(cfg.Servers)+len(cfg.Peers.Addrs) == 0 {
 			args = append(args, "hint", "there is no request server (--rerequest) and no recovery stream (--recovery)")
 		} else if first, _ := r.View().Bounds(); lost.First == first {
 			args = append(args, "hint", "with --start live, a session begins at its first received message")
@@ -227,7 +253,7 @@ func (r *recording) Close(t, next *arbiter.Take) {
 	if next != nil {
 		r.replaced = true
 		r.Supersede(recordingOf(next).Ref().String())
-		if !r.ended && next.Session() != t.Session() {
+		if !r.ended && next.Session() != t.Session() && !s.feed.Dated() {
 			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/hist"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
@@ -17,7 +18,7 @@ import (
 // and in the stopped event.
 type Status struct {
 	Channel    string                `json:"channel"`
-	Feed       moldcast.Feed         `json:"feed"`
+	Feed       feed.Properties       `json:"feed"`
 	State      string                `json:"state"`
 	Error      string                `json:"error,omitempty"` // of StateFailed
 	Since      *time.Time            `json:"since,omitempty"` // of StateDegraded
@@ -34,6 +35,9 @@ type Status struct {
 	Storage  Storage         `json:"storage"`
 	Acks     *AckStatus      `json:"acks,omitempty"`
 	Sessions []SessionStatus `json:"sessions"`
+
+	// LineCopies are the recordings of Config.RecordLines. The counters do not include them.
+	LineCopies []SessionStatus `json:"line_copies,omitempty"`
 
 	// Measured has the histograms behind Lines and Repair.
 	Measured *arbiter.Stats `json:"-"`
@@ -103,6 +107,7 @@ type SocketStatus struct {
 
 // SessionStatus describes a take. NextSeq, DurableSeq and HeadSeq are exclusive.
 type SessionStatus struct {
+	Channel    string           `json:"channel"` // with the unit or line, if the feed has several
 	Session    moldcast.Session `json:"session"`
 	Take       int              `json:"take"`
 	State      string           `json:"state"` // live, or ended if it has an end or is not the current take
@@ -181,9 +186,11 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 
 // withSegments adds the numbers of segments, which still change after Run.
 func (s Status) withSegments() Status {
-	s.Sessions = slices.Clone(s.Sessions)
-	for i := range s.Sessions {
-		s.Sessions[i].Segments = s.Sessions[i].view.Info().Segments
+	s.Sessions, s.LineCopies = slices.Clone(s.Sessions), slices.Clone(s.LineCopies)
+	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
+		for i := range list {
+			list[i].Segments = list[i].view.Info().Segments
+		}
 	}
 	return s
 }
@@ -191,8 +198,11 @@ func (s Status) withSegments() Status {
 func (c *Channel) status() Status {
 	now, arb := c.clock.Now(), c.receiver.Arbiter
 	st := Status{
-		Channel: c.Name(), Feed: c.feed(), Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
-		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sessions(now),
+		Channel: c.Name(), Feed: c.feed, Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
+		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sink.sessions(arb, now),
+	}
+	if c.copies != nil {
+		st.LineCopies = c.copies.sessions(c.receiver.LineCopies, now)
 	}
 	n := &arb.Counters
 	st.Verdicts = Verdicts{
@@ -204,7 +214,7 @@ func (c *Channel) status() Status {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
 		l.State = LineSilent
 		if last := c.receiver.LastPacket(i); last != 0 {
-			if l.LastPacket = new(c.wall(last)); now.Sub(last) <= arb.Silence() {
+			if l.LastPacket = new(c.wall(last)); now.Sub(last) <= c.silence() {
 				l.State = LineLive
 			}
 		}
@@ -228,12 +238,12 @@ func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
 	return lines
 }
 
-func (c *Channel) sessions(now moldcast.Instant) []SessionStatus {
+func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionStatus {
 	list := []SessionStatus{}
-	for _, rec := range c.sink.closed {
+	for _, rec := range s.closed {
 		list = append(list, rec.status())
 	}
-	for t := range c.receiver.Arbiter.Takes {
+	for t := range arb.Takes {
 		rec := recordingOf(t)
 		st := rec.status()
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
@@ -244,7 +254,7 @@ func (c *Channel) sessions(now moldcast.Instant) []SessionStatus {
 }
 
 func (r *recording) status() SessionStatus {
-	st := SessionStatus{Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(r.View().Holes()), view: r.View()}
+	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(r.View().Holes()), view: r.View()}
 	if r.ended || r.replaced {
 		st.State = StateEnded
 	}

@@ -4,14 +4,29 @@ import "encoding/binary"
 
 // A Ring and the journal of an archive store a piece in the same big-endian form:
 // size u32 of the framed messages, count u16, line u8, flags u8, time u64, an
-// optional arrival time u64, and the framed messages.
+// optional arrival time u64, an optional Header, and the framed messages.
 const (
 	pieceHeader = 16
 	arrivalSize = 8
 	hasArrival  = 1 << 31 // set in the size if the arrival time differs from the time
+	hasHeader   = 1 << 30 // set in the size if the Header is not zero
+
+	// EncodedHeaderSize is the number of bytes that Header.Append writes.
+	EncodedHeaderSize = 24
 )
 
 var be = binary.BigEndian
+
+// Append appends the fields of h in their order, big-endian.
+func (h Header) Append(dst []byte) []byte {
+	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.Sent)), h.Offset)
+	return be.AppendUint32(be.AppendUint32(dst, h.Size), h.Flags)
+}
+
+// ParseHeader reads what Header.Append wrote. b must have EncodedHeaderSize bytes.
+func ParseHeader(b []byte) Header {
+	return Header{Sent: Stamp(be.Uint64(b)), Offset: be.Uint64(b[8:]), Size: be.Uint32(b[16:]), Flags: be.Uint32(b[20:])}
+}
 
 // AppendPiece appends p without its sequence. The piece must have 1 to 65535 messages.
 func AppendPiece(dst []byte, p *Piece) []byte {
@@ -19,12 +34,18 @@ func AppendPiece(dst []byte, p *Piece) []byte {
 	if p.Arrival != p.Time {
 		size |= hasArrival
 	}
+	if p.Header != (Header{}) {
+		size |= hasHeader
+	}
 	dst = be.AppendUint32(dst, size)
 	dst = be.AppendUint16(dst, uint16(p.Msgs.Len()))
 	dst = append(dst, p.Line, byte(p.Flags))
 	dst = be.AppendUint64(dst, uint64(p.Time))
 	if p.Arrival != p.Time {
 		dst = be.AppendUint64(dst, uint64(p.Arrival))
+	}
+	if size&hasHeader != 0 {
+		dst = p.Header.Append(dst)
 	}
 	return append(dst, p.Msgs.Framed()...)
 }
@@ -39,13 +60,20 @@ func ParsePiece(p *Piece, b []byte, first Seq) int {
 	if size&hasArrival != 0 {
 		start += arrivalSize
 	}
-	end := start + int(size&^hasArrival)
+	afterTimes := start
+	if size&hasHeader != 0 {
+		start += EncodedHeaderSize
+	}
+	end := start + int(size&^(hasArrival|hasHeader))
 	if end > len(b) || count == 0 {
 		return 0
 	}
 	p.First, p.Line, p.Flags = first, b[6], PieceFlags(b[7])
 	p.Time = Stamp(be.Uint64(b[8:]))
-	p.Arrival = Stamp(be.Uint64(b[start-arrivalSize:]))
+	p.Arrival = Stamp(be.Uint64(b[afterTimes-arrivalSize:]))
+	if p.Header = (Header{}); size&hasHeader != 0 {
+		p.Header = ParseHeader(b[afterTimes:])
+	}
 	p.Msgs = MessagesOf(b[start:end:end], int(count))
 	return end
 }

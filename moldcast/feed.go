@@ -1,51 +1,24 @@
 package moldcast
 
-import "cmp"
+// DefaultFeed is the name of the MoldUDP64 framing.
+const DefaultFeed = "moldudp64"
 
-// Feed describes how a sender numbers its messages. It is stored with each
-// recording. The default of a field is its first value below.
+// Feed says from which packets the messages of a recording came. Package feed
+// needs it to write these packets again.
 type Feed struct {
-	Covers     Covers     `json:"sequence_covers"`
-	Increments Increments `json:"increments"`
-	Restart    Restart    `json:"restart"`
-	Heartbeats Heartbeats `json:"heartbeats"`
-	Snapshot   Snapshot   `json:"snapshot"`
+	Name string `json:"name"`           // of the framing
+	Unit uint32 `json:"unit,omitempty"` // see feed.Packet
+
+	// LineCopy marks a raw recording of one line, beside the repaired recording.
+	LineCopy bool `json:"line_copy,omitempty"`
 }
 
-// The properties of a Feed.
-type (
-	Covers     string // whether the lines share their sequence numbers
-	Increments string // whether the sender may skip numbers
-	Restart    string // what changes when the sender restarts
-	Heartbeats string // which sequence a heartbeat carries
-	Snapshot   string // which sequence a snapshot of the venue names
-)
-
-// The values of the properties.
-const (
-	CoversChannel Covers = "channel" // All lines are copies of one stream.
-	CoversLine    Covers = "line"    // Each line has its own numbers.
-
-	Consecutive Increments = "consecutive" // A skipped number is a missing message.
-	Rising      Increments = "rising"      // A skipped number need not exist.
-
-	RestartSession  Restart = "session"  // The session name changes.
-	RestartSequence Restart = "sequence" // The numbers begin at 1 again.
-
-	HeartbeatNext Heartbeats = "next" // the next message, as in MoldUDP64
-	HeartbeatLast Heartbeats = "last" // the last message, or 0 before the first
-	HeartbeatNone Heartbeats = "none"
-
-	NoSnapshot   Snapshot = "none"
-	SnapshotNext Snapshot = "next" // the first message that it does not contain
-	SnapshotLast Snapshot = "last" // the last message that it contains
-)
-
-// EnsureDefaults fills the fields that are empty.
-func (f *Feed) EnsureDefaults() {
-	f.Covers = cmp.Or(f.Covers, CoversChannel)
-	f.Increments = cmp.Or(f.Increments, Consecutive)
-	f.Restart = cmp.Or(f.Restart, RestartSession)
-	f.Heartbeats = cmp.Or(f.Heartbeats, HeartbeatNext)
-	f.Snapshot = cmp.Or(f.Snapshot, NoSnapshot)
+// Header holds the fields of a venue's packet header that cannot be derived from
+// the messages. It is zero if the feed has none, or if they were not received.
+// A part of a packet keeps the header of the whole packet.
+type Header struct {
+	Sent   Stamp  // the venue's send time
+	Offset uint64 // the framed bytes of all earlier messages, if the venue counts them
+	Size   uint32 // the framed bytes of the whole packet's messages
+	Flags  uint32 // all other fields; the framing defines the bits
 }

@@ -18,7 +18,7 @@ func StampOf(t time.Time) Stamp { return Stamp(t.UnixNano()) }
 type PieceFlags uint8
 
 // Repaired marks the answer to a request. Its Time is interpolated, and its
-// boundaries are not those of an original packet.
+// boundaries need not be those of an original packet.
 const Repaired PieceFlags = 1 << 0
 
 // Piece holds consecutive messages of one packet, usually all of them. It is the
@@ -30,6 +30,7 @@ type Piece struct {
 	Arrival Stamp    // when they arrived; equal to Time unless they are repaired
 	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags   PieceFlags
+	Header  Header
 }
 
 // AnswerLine is the line of answers to requests.
@@ -46,12 +47,18 @@ func LineName(line int) string {
 // Range returns the sequence numbers of the messages in p.
 func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
-// Mark is a received heartbeat or End of Session.
+// Mark is a received packet that uses no sequence numbers.
 type Mark struct {
-	Kind  Kind // Heartbeat or End
-	Next  Seq  // the sequence it carried: one past the last message sent
+	Kind  Kind // not Data
 	Stamp Stamp
 	Line  uint8
+
+	// Next is one past the last message that was sent before it. It is 0 if the
+	// packet has no number, and has arrived before all numbered packets of its take.
+	Next Seq
+
+	// Datagram is the venue's packet, unless the other fields describe it.
+	Datagram []byte
 }
 
 // Hole is a missing range of an archive.
@@ -74,8 +81,9 @@ const (
 	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
 	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
 
-	// Absent marks the skipped numbers of a Rising feed. They are not listed as holes.
-	Absent HoleReason = "absent"
+	// NoRetransmission marks lost messages of a venue whose request protocol moldtape
+	// does not speak. No line and no other moldtape node has delivered them.
+	NoRetransmission HoleReason = "no_retransmission"
 )
 
 // HoleError reports that a reader has reached a hole.

@@ -49,7 +49,7 @@ type ringRun struct {
 }
 
 // NewRing returns an empty ring with a size limit in bytes. It may always use one
-// page of 16 KiB. A piece takes 16 or 24 bytes besides its framed messages. The
+// page of 16 KiB. A piece takes 16 to 48 bytes besides its framed messages. The
 // limit excludes the index: 4 bytes per piece, or about 100 if it is out of order.
 func NewRing(bytes int) *Ring {
 	byFirst := func(a, b ringRun) bool { return a.First < b.First }
@@ -69,7 +69,7 @@ func (r *Ring) Add(p Piece) {
 // 1 to 65535 messages. Store returns the used part of the newest page, which ends
 // with the encoded piece, and the offset of that piece. See Pin.
 func (r *Ring) Store(p *Piece) (data []byte, offset int) {
-	need := pieceHeader + arrivalSize + len(p.Msgs.b)
+	need := pieceHeader + arrivalSize + EncodedHeaderSize + len(p.Msgs.b)
 	if r.newest == nil || len(r.newest.data)+need > ringPage {
 		r.closeRun()
 		r.addPage(max(need, ringPage))

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"testing"
 
-	_ "github.com/moldtape/moldtape/moldcast/testenv"
 	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // ringPiece returns messages whose bytes depend on their sequence and on salt.

@@ -45,7 +45,8 @@ type Kind uint8
 const (
 	Data Kind = iota
 	Heartbeat
-	End // End of Session
+	End         // End of Session
+	Unsequenced // Its messages use no sequence numbers. MoldUDP64 has no such packet.
 )
 
 func (k Kind) String() string {
@@ -56,6 +57,8 @@ func (k Kind) String() string {
 		return "heartbeat"
 	case End:
 		return "end"
+	case Unsequenced:
+		return "unsequenced"
 	}
 	return "kind(" + fmt.Sprint(uint8(k)) + ")"
 }

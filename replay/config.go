@@ -49,7 +49,6 @@ type Stream struct {
 // bind makes s read its View.
 func (s *Stream) bind() {
 	v := s.View
-	s.sparse = v.Feed().Increments == moldcast.Rising
 	s.open = func(from moldcast.Seq) (source, error) {
 		// Another process may have filled the hole that the replay waits for.
 		if err := v.Refresh(); err != nil {

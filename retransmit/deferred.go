@@ -99,7 +99,7 @@ func (s *Server) want(now moldcast.Instant, r request, v View) bool {
 	}
 	_, _, err := v.Append(nil, r.First, 1, 0, false)
 	if h, ok := errors.AsType[*moldcast.HoleError](err); ok {
-		if h.Hole.Reason == moldcast.Absent || h.Hole.Reason == moldcast.Pruned {
+		if h.Hole.Reason == moldcast.Pruned {
 			return false
 		}
 		missing.Next = min(missing.Next, h.Hole.Range.Next)

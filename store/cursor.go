@@ -40,9 +40,8 @@ func (c *Cursor) Next() (moldcast.Piece, error) {
 		c.pieces, err = c.view.pieces(c.seq, true)
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole:
-			if c.seq = hole.Hole.Range.Next; hole.Hole.Reason != moldcast.Absent {
-				return moldcast.Piece{}, err
-			}
+			c.seq = hole.Hole.Range.Next
+			return moldcast.Piece{}, err
 		case err == ErrBelow:
 			c.seq, _ = c.view.Bounds()
 		case err == ErrBeyond:

@@ -16,9 +16,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
-	"golang.org/x/sys/unix"
 )
 
 // Names in the archive directory.

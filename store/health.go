@@ -9,8 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/dustin/go-humanize"
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Health describes the writing side of an archive.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/google/btree"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 

@@ -156,9 +156,7 @@ func (v *View) Info() Info {
 	case v.recording != nil || v.writtenElsewhere:
 		i.State = Live
 	}
-	if !l.rising() {
-		i.NeverRecorded = uint64(max(l.origin(), 1) - 1)
-	}
+	i.NeverRecorded = uint64(max(l.origin(), 1) - 1)
 	for h := range l.eachHole {
 		i.Holes++
 		i.Missing += h.Range.Len()

@@ -71,9 +71,6 @@ func (l *ledger) reasonAt(q moldcast.Seq) int {
 	return sort.Search(len(l.reasons), func(i int) bool { return l.reasons[i].Next > q })
 }
 
-// rising reports whether the sender skips numbers, which then are not holes.
-func (l *ledger) rising() bool { return l.Feed.Increments == moldcast.Rising }
-
 // floor is one past the pruned messages below the lowest one that is held or
 // damaged. A pruned range above it does not raise the floor, and hides nothing.
 func (l *ledger) floor() moldcast.Seq {
@@ -119,13 +116,7 @@ func (l *ledger) next() moldcast.Seq {
 
 // reach is the first message that is not in done, which is synced or settled.
 func (l *ledger) reach(done *moldcast.Set) moldcast.Seq {
-	if !l.rising() {
-		return min(firstAbsent(done, l.first()), l.limit())
-	}
-	if top := max(l.synced.Bounds().Next, l.first()); top < l.head() {
-		return top
-	}
-	return l.limit()
+	return min(firstAbsent(done, l.first()), l.limit())
 }
 
 // holeAt describes the range that begins at q, which is not held.
@@ -140,9 +131,6 @@ func (l *ledger) holeAt(q moldcast.Seq) moldcast.Hole {
 	}
 	r, damaged := l.damaged.Cut(r)
 	h := moldcast.Hole{Range: r, Reason: moldcast.NotCaptured}
-	if l.rising() {
-		h.Reason = moldcast.Absent
-	}
 	switch i := l.reasonAt(q); {
 	case damaged:
 		h.Reason = moldcast.Damaged
@@ -161,14 +149,7 @@ func (l *ledger) eachHole(yield func(moldcast.Hole) bool) {
 	limit := l.limit()
 	for q := firstAbsent(&l.held, l.first()); q < limit; q = firstAbsent(&l.held, q) {
 		h := l.holeAt(q)
-		if h.Reason == moldcast.Absent {
-			// There may be millions of skipped numbers before the next real hole.
-			intact, _ := l.damaged.Cut(onward(q))
-			if i := l.reasonAt(q); i < len(l.reasons) {
-				intact.Next = min(intact.Next, l.reasons[i].First)
-			}
-			h.Range = intact
-		} else if h.Reason != moldcast.Pruned && !yield(h) {
+		if h.Reason != moldcast.Pruned && !yield(h) {
 			return
 		}
 		q = h.Range.Next

@@ -9,8 +9,9 @@ import (
 	"sort"
 	"sync"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Block identifies the messages that one read fetches from disk. It is

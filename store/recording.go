@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -104,6 +105,20 @@ func (a *Archive) CurrentTake(channel string, s moldcast.Session) (Ref, error) {
 		}
 	}
 	return takes[len(takes)-1], nil
+}
+
+// NewestTake returns the current take of the session of a feed whose name sorts
+// last in a channel. Its Take is 0 if the channel has no recording of that feed.
+func (a *Archive) NewestTake(channel string, f moldcast.Feed) (Ref, error) {
+	refs, err := a.refs(channel, "")
+	for _, ref := range slices.Backward(refs) {
+		if v, err := a.View(ref); err != nil {
+			return Ref{}, err
+		} else if v.Feed() == f {
+			return a.CurrentTake(channel, ref.Session)
+		}
+	}
+	return Ref{}, err
 }
 
 func (r *Recording) open() error {
@@ -225,9 +240,6 @@ func (r *Recording) recordRefused() {
 	r.refused, r.refusedAt = timedRange{}, time.Now()
 	l.Start, l.Known = min(cmp.Or(l.origin(), maxSeq), refused.First), max(l.Known, refused.Next)
 	r.reviseFacts()
-	if l.rising() { // Nobody requests these numbers, so they are lost.
-		r.addHole(holeNote{refused.First, refused.Next, moldcast.NotCaptured, r.view.archive.now()})
-	}
 }
 
 // addHole stores the reason of a hole. The caller holds the mutex.
@@ -355,9 +367,10 @@ func (r *Recording) Lines(groups []string) {
 	})
 }
 
-// Feed records how the sender numbers its messages.
+// Feed records from which packets the messages come. Only the first call for a
+// recording counts, so that converted messages can fill its holes.
 func (r *Recording) Feed(f moldcast.Feed) {
-	r.update(func(l *ledger) bool { return set(&l.Feed, f) })
+	r.update(func(l *ledger) bool { return l.Feed.Name == "" && set(&l.Feed, f) })
 }
 
 // SetCurrent records whether this take answers for its session name. A new take does.

@@ -13,8 +13,9 @@ import (
 	"testing/iotest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/moldtape/moldtape/moldcast"
 	"pgregory.net/rapid"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // The writer and a reader that follows it must always show exactly the appended

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	pebbleblock "github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
 )

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -233,12 +234,12 @@ func (v *View) Ended() (end moldcast.Seq, ok bool) {
 	return v.ledger.End, true
 }
 
-// Feed says how the sender numbers its messages.
+// Feed says from which packets the messages came.
 func (v *View) Feed() moldcast.Feed {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	f := v.ledger.Feed
-	f.EnsureDefaults()
+	f.Name = cmp.Or(f.Name, moldcast.DefaultFeed)
 	return f
 }
 

@@ -12,8 +12,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 func durable(r *Recording) seq {

@@ -116,7 +116,6 @@ func (x *exporter) write(ctx context.Context) error {
 
 // copy writes a range that lies within the recording.
 func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
-	sparse := x.view.Feed().Increments == moldcast.Rising // Such a feed skips numbers.
 	for c := x.view.Cursor(rest.First); !rest.Empty() && ctx.Err() == nil; {
 		p, err := c.Next()
 		if missing, ok := errors.AsType[*moldcast.HoleError](err); ok {
@@ -128,13 +127,11 @@ func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
 			continue
 		}
 		switch {
-		case sparse && (err == io.EOF || err == nil && p.First >= rest.Next):
-			return nil
 		case err == io.EOF:
 			return fmt.Errorf("the recording ends at message %d, before %d: %w", rest.First, rest.Next, io.ErrUnexpectedEOF)
 		case err != nil:
 			return err
-		case p.First < rest.First || p.First > rest.First && !sparse:
+		case p.First != rest.First:
 			return fmt.Errorf("the archive returned message %d instead of %d", p.First, rest.First)
 		}
 		if p.Range().Next > rest.Next {

@@ -18,8 +18,8 @@ const maxMarks = 1 << 20
 // A sink opens the takes of a channel. They stay open until the import ends.
 type sink struct{ *channel }
 
-func (s sink) Load(name moldcast.Session) ([]arbiter.Stored, error) {
-	stored, err := s.load(name)
+func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+	stored, err := s.load(id.Session)
 	if s.im.fail(err) != nil {
 		return nil, arbiter.ErrUnwanted
 	}
@@ -57,7 +57,8 @@ func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
 	return stored, nil
 }
 
-func (s sink) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+	name := id.Session
 	previous, _ := s.im.archive.CurrentTake(s.name, name) // Load has reported a failure already.
 	rec, err := s.im.archive.RecordNew(s.name, name)
 	if err != nil {
@@ -91,8 +92,8 @@ type take struct {
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
 
-	lines []uint8                // its own number for each line of the channel
-	marks map[moldcast.Mark]bool // the stored ones; nil until they are needed
+	lines []uint8          // its own number for each line of the channel
+	marks map[markKey]bool // the stored ones; nil until they are needed
 }
 
 func (t *take) check(err error) {
@@ -212,16 +213,25 @@ func (t *take) Mark(m moldcast.Mark) {
 	if t.result.Heartbeats++; t.marks == nil {
 		t.check(t.loadMarks())
 	}
-	if !t.marks[m] {
+	if !t.marks[keyOf(m)] {
 		t.Recording.Mark(m)
 	}
 	if len(t.marks) < maxMarks {
-		t.marks[m] = true
+		t.marks[keyOf(m)] = true
 	}
 }
 
+// A markKey identifies a mark.
+type markKey struct {
+	next  moldcast.Seq
+	stamp moldcast.Stamp
+	line  uint8
+}
+
+func keyOf(m moldcast.Mark) markKey { return markKey{m.Next, m.Stamp, m.Line} }
+
 func (t *take) loadMarks() error {
-	t.marks = map[moldcast.Mark]bool{}
+	t.marks = map[markKey]bool{}
 	for c := t.View().Marks(0); len(t.marks) < maxMarks; {
 		m, err := c.Next()
 		if err == io.EOF {
@@ -229,7 +239,7 @@ func (t *take) loadMarks() error {
 		} else if err != nil {
 			return err
 		}
-		t.marks[m] = true
+		t.marks[keyOf(m)] = true
 	}
 	return nil
 }

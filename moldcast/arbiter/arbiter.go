@@ -5,8 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 const (
@@ -39,9 +40,10 @@ type Arbiter struct {
 	sawEnd      bool
 }
 
-// A session is everything that arrives under one name.
+// A session is everything that arrives under one name and unit. In a dated feed
+// the name is zero, and each take has its own.
 type session struct {
-	name   moldcast.Session
+	id     ID
 	active moldcast.Instant // when its last packet arrived
 
 	// Packets wait in early until the stored takes are loaded.
@@ -54,6 +56,7 @@ type session struct {
 	sources []*source
 	runs    int      // of the sources
 	answers []Packet // of a file; see offerAnswer
+	reset   reset
 }
 
 // New returns an Arbiter without sessions.
@@ -76,12 +79,10 @@ func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	a.now = now
-	s := a.session(p.Session)
+	s := a.session(p.id())
 	switch {
 	case s == nil:
 		a.Counters.WrongSession++
-	case p.Kind == moldcast.Heartbeat && a.cfg.Feed.Heartbeats == moldcast.HeartbeatNone:
-		a.Counters.Packets++
 	case s.loaded:
 		a.route(s, p)
 	default:
@@ -91,9 +92,21 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	}
 }
 
-func (a *Arbiter) find(name moldcast.Session) *session {
-	if a.last == nil || a.last.name != name {
-		i := slices.IndexFunc(a.sessions, func(s *session) bool { return s.name == name })
+func (p *Packet) id() ID { return ID{p.Session, p.Unit} }
+
+// named returns the session that requests and answers mean by a name, or nil.
+func (a *Arbiter) named(name moldcast.Session) *session {
+	for _, s := range a.sessions {
+		if s.id.Session == name || slices.ContainsFunc(s.takes, func(t *Take) bool { return t.name == name }) {
+			return s
+		}
+	}
+	return nil
+}
+
+func (a *Arbiter) find(id ID) *session {
+	if a.last == nil || a.last.id != id {
+		i := slices.IndexFunc(a.sessions, func(s *session) bool { return s.id == id })
 		if i < 0 {
 			return nil
 		}
@@ -103,13 +116,13 @@ func (a *Arbiter) find(name moldcast.Session) *session {
 }
 
 // session finds or adds a session. It returns nil if the name is refused.
-func (a *Arbiter) session(name moldcast.Session) *session {
-	s := a.find(name)
+func (a *Arbiter) session(id ID) *session {
+	s := a.find(id)
 	if s == nil {
-		if len(a.cfg.Sessions) > 0 && !slices.Contains(a.cfg.Sessions, name) || !a.makeRoom() {
+		if len(a.cfg.Sessions) > 0 && !slices.Contains(a.cfg.Sessions, id.Session) || !a.makeRoom() {
 			return nil
 		}
-		s = &session{name: name}
+		s = &session{id: id}
 		a.sessions = append(a.sessions, s)
 	}
 	s.active = a.now
@@ -154,11 +167,17 @@ func (a *Arbiter) load(s *session) {
 	if s.loaded || !s.admitted || a.now < s.retryAt {
 		return
 	}
-	stored, err := a.sink.Load(s.name)
+	id := s.id
+	if len(s.early.packets) > 0 {
+		id = a.idAt(s, s.early.packets[0].Stamp)
+	} else if len(s.answers) > 0 {
+		id = a.idAt(s, s.answers[0].Stamp)
+	}
+	stored, err := a.sink.Load(id)
 	switch err {
 	case nil:
 		for _, st := range stored {
-			s.current = a.newTake(s, st.Recording)
+			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
 			s.current.resume(st.Held)
 			s.current.history = st.History
 		}
@@ -179,7 +198,7 @@ func (a *Arbiter) load(s *session) {
 // It returns the current take, or nil if the sink did not load one.
 func (a *Arbiter) Resume(now moldcast.Instant, name moldcast.Session) *Take {
 	a.now = now
-	s := a.session(name)
+	s := a.session(ID{Session: name})
 	if s == nil {
 		return nil
 	}
@@ -223,8 +242,8 @@ func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
 		t.review()
-		idle := a.now.Sub(max(t.active, t.began)) > closeAfter && (t.active == 0 || !t.gaps.Busy(a.now))
-		if idle && s.runs == 0 && !a.cfg.KeepOpen && t.over() && (t != s.current || len(s.takes) == 1) {
+		idle := a.now.Sub(max(t.active, t.began, t.unnumberedAt)) > closeAfter && (t.active == 0 || !t.gaps.Busy(a.now))
+		if idle && s.runs == 0 && !a.cfg.KeepOpen && t.over() && !t.awaited() && (t != s.current || len(s.takes) == 1) {
 			a.closeTake(t)
 		}
 	}

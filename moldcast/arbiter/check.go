@@ -93,7 +93,7 @@ func doubted(src *source) bool { return src.run != nil && src.run.doubted }
 func (t *Take) mayRestart() bool {
 	return slices.ContainsFunc(t.session.sources, func(src *source) bool {
 		newer := src.take != nil && src.take.began > t.began && src.take.followedBy(src)
-		return newer || doubted(src) && src.run.home == t && goesBack(src.run.First, src.run.from)
+		return newer || doubted(src) && src.run.home == t && t.arbiter.goesBack(src.run.First, src.run.from)
 	})
 }
 

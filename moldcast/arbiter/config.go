@@ -15,7 +15,7 @@ import (
 type Config struct {
 	Sessions  []moldcast.Session // the names to accept; empty accepts all
 	From      moldcast.Seq       // where a new take begins; 0 is its first packet
-	Feed      moldcast.Feed
+	Feed      feed.Properties
 	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
 	Gap       gap.Config
 
@@ -56,20 +56,29 @@ var (
 	ErrUnwanted = errors.New("the recording is not wanted") // The packets count as wrong_session.
 )
 
+// ID names a sequence of messages. In a dated feed, Session is the name for the
+// day of the packet that is being judged.
+type ID struct {
+	Session moldcast.Session
+	Unit    uint32 // see feed.Packet
+}
+
 // Sink provides the recordings. No method of a Sink or Recording may change the
 // Arbiter.
 type Sink interface {
 	// Load returns the stored takes that packets may continue, the current one last.
-	Load(name moldcast.Session) ([]Stored, error)
+	// In a dated feed they may have the names of other days.
+	Load(id ID) ([]Stored, error)
 
 	// Create begins a new take. The cause is a sentence for the log, and is empty
 	// for the first take of a session.
-	Create(name moldcast.Session, cause string) (Recording, error)
+	Create(id ID, cause string) (Recording, error)
 }
 
 // Stored is a take that existed before.
 type Stored struct {
 	Recording Recording
+	Session   moldcast.Session // its name; only a dated feed needs it
 	Held      moldcast.Held
 	History   History
 }
@@ -93,7 +102,7 @@ type Recording interface {
 	// Start sets the first sequence, or lowers it.
 	Start(first moldcast.Seq)
 
-	// Mark stores a heartbeat or a confirmed End of Session.
+	// Mark copies a heartbeat, an unsequenced packet or a confirmed End of Session.
 	Mark(m moldcast.Mark)
 
 	// Withdraw cancels the End of Session and the lost ranges above the head.

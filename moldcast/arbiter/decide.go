@@ -1,6 +1,7 @@
 package arbiter
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -46,6 +47,12 @@ func (e evidence) ifConfirmed(v verdict) verdict {
 		return reject
 	}
 	return wait
+}
+
+// alone also accepts a single packet that nothing contradicts.
+func (e evidence) alone() evidence {
+	e.confirmed = e.confirmed || e.unopposed
+	return e
 }
 
 func (a *Arbiter) decideAll(s *session, force bool) {
@@ -135,31 +142,34 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 			return reject
 		}
 	}
-	back := goesBack(r.First, r.from)
+	back := a.goesBack(r.First, r.from)
 	conflict := r.different > 1 || r.different == 1 && r.agreeing == 0
 	// A standby repeats only the newest numbers of a running session.
 	newest := !back && (r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2))
 	standby := newest && !t.ended && t.active != 0 && !a.nextDay(r)
-	if conflict && !standby {
+	switch {
+	case a.endsHome(r, conflict):
+		return e.alone().ifConfirmed("the venue has reset its sequence numbers")
+	case conflict && !standby:
 		return e.ifConfirmed("the sender repeats sequence numbers with other messages")
-	}
-	if a.cfg.Feed.Restart == moldcast.RestartSequence && r.known && r.First == 1 && r.from > maxBack {
-		e.confirmed = r.rivalAt == 0 && r.data >= confirmPackets
-		return e.ifConfirmed("the sequence numbers begin again")
-	}
-	// A single packet is enough here, because nothing contradicts it.
-	alone := e
-	alone.confirmed = e.confirmed || e.unopposed
-	if stranger && !alone.confirmed && r.sample(t) != Same {
+	case stranger && !e.alone().confirmed && r.sample(t) != Same:
 		return e.ifConfirmed(wait)
 	}
+	return a.judgePlace(r, e)
+}
+
+// judgePlace judges a run without a conflict by where it lies in its home.
+func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
+	t, alone := r.home, e.alone()
 	switch {
+	case r.packets[0].Last && r.First == t.end:
+		return join
 	case t.ended && r.Next > t.end && r.same == 0 && (r.First > t.end || !r.homeLive || !a.recent(t.claim.at)):
 		alone.confirmed = alone.confirmed && r.ends < r.compared
 		return alone.ifConfirmed("messages follow the End of Session")
 	case r.data == 0 && r.First > 1 && r.Next < t.head && !r.homeLive:
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
-	case back, !r.homeLive && r.fills > 0 && r.same+r.different == 0:
+	case a.goesBack(r.First, r.from), !r.homeLive && r.fills > 0 && r.same+r.different == 0:
 		return a.judgeBack(r, e)
 	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
 		return e.ifConfirmed(wait)
@@ -167,7 +177,7 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		return join
 	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):
 		return a.judgeAhead(r, e)
-	case r.First > r.from && !r.known && !r.stranger && !a.cfg.Offline && !a.sparse():
+	case r.First > r.from && !r.known && !r.stranger && !a.cfg.Offline:
 		return a.judgeOtherLine(r, e)
 	}
 	return join
@@ -237,7 +247,7 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
-	case match == Unknown && r.First > r.home.known && !r.homeLive && !a.sparse():
+	case match == Unknown && r.First > r.home.known && !r.homeLive:
 		a.noteUnchecked(r.home, r.First)
 	}
 	return join
@@ -269,7 +279,8 @@ func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending b
 		case Pending:
 			pending = true
 		case Unknown:
-			if found == nil && newer && (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(src.line) {
+			begun := (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(src.line)
+			if found == nil && newer && (begun || restarted && t.awaited()) {
 				found = t
 			}
 		}
@@ -308,6 +319,12 @@ func (a *Arbiter) reject(src *source) {
 	r := src.run
 	packets := a.endRun(src)
 	src.rejected = r
+	packets = slices.DeleteFunc(packets, func(p *waitingPacket) bool {
+		if p.First == 0 { // Nothing speaks against a packet without a number.
+			a.routeUnnumbered(src, &p.Packet)
+		}
+		return p.First == 0
+	})
 	for i, p := range slices.Backward(packets) {
 		switch {
 		case p.match == Same && !r.stranger:
@@ -327,7 +344,7 @@ func (a *Arbiter) move(src *source, t *Take) {
 	r := src.run
 	packets := a.endRun(src)
 	src.previous, src.disputed = src.position, nil
-	src.position = position{take: t, high: r.First, port: r.port, active: a.now}
+	src.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
 	if t.active == 0 && t.lowest != 0 {
 		src.high = t.head
 	}
@@ -335,6 +352,7 @@ func (a *Arbiter) move(src *source, t *Take) {
 		r.home.confirmEnd()
 	}
 	t.active = a.now
+	packets[0].First = t.number(packets[0].First)
 	t.accept(src, &packets[0].Packet)
 	for _, p := range packets[1:] {
 		a.route(src.session, &p.Packet) // The run may contain the next restart.
@@ -345,29 +363,43 @@ func (a *Arbiter) move(src *source, t *Take) {
 // beginTake creates a take for the run of src.
 func (a *Arbiter) beginTake(src *source, cause string) {
 	s, r := src.session, src.run
+	switch t, err := a.createTake(s, r.packets[0].Stamp, cause); err {
+	case nil:
+		if r.reset {
+			t.floor = 0 // No lower numbers exist, so they are not requested.
+		}
+		t.start(t.number(r.First), r.packets[0].Stamp)
+		a.move(src, t)
+	case errTooManyTakes:
+		a.reject(src)
+	case ErrUnwanted:
+		a.Counters.WrongSession += uint64(len(a.endRun(src)))
+	default:
+		s.retryAt = a.now.Add(sinkRetry)
+	}
+}
+
+var errTooManyTakes = errors.New("too many takes are open")
+
+// createTake adds an empty take whose first packet arrived at the given time.
+func (a *Arbiter) createTake(s *session, began moldcast.Stamp, cause string) (*Take, error) {
 	if len(s.takes) >= maxTakes && !a.cfg.Offline {
 		i := slices.IndexFunc(s.takes, (*Take).unused)
 		if i < 0 {
-			a.reject(src)
-			return
+			return nil, errTooManyTakes
 		}
 		a.closeTake(s.takes[i])
 	}
-	rec, err := a.sink.Create(s.name, cause)
-	if err == ErrUnwanted {
-		a.Counters.WrongSession += uint64(len(a.endRun(src)))
-		return
-	}
+	id := a.idAt(s, began)
+	rec, err := a.sink.Create(id, cause)
 	if err != nil {
-		s.retryAt = a.now.Add(sinkRetry)
-		return
+		return nil, err
 	}
 	s.distrust()
-	t := a.newTake(s, rec)
-	if s.current == nil {
+	t := a.newTake(s, rec, id.Session)
+	if t.floor = a.cfg.From; s.current == nil {
 		s.current = t
 	}
 	rec.SetCurrent(t == s.current)
-	t.start(r.First, r.packets[0].Stamp)
-	a.move(src, t)
+	return t, nil
 }

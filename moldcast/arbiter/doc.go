@@ -42,6 +42,14 @@
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its sources have left it.
 //
+// # Other venues
+//
+// Each unit is judged on its own (venues.go). If a feed has no session names, the
+// rules above find its restarts, and each take is named after the day on which it
+// begins. A reset that the venue announces always begins a run, even if the new
+// number is higher. A take continues to count when 32-bit numbers roll over.
+// Packets without a number are stored as marks, from each line.
+//
 // # Limits
 //
 // MoldUDP64 has no authentication. A packet with the sender's address and with

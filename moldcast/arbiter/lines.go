@@ -119,7 +119,7 @@ func (t *Take) measure(p *Packet, stored int) {
 			l.Disorder.Add(int64(l.next - r.First))
 		}
 		l.Repeated += uint64(min(r.Next, l.next)-r.First) - late
-	case r.First > l.next && !t.arbiter.sparse():
+	case r.First > l.next:
 		l.skipped.Add(moldcast.Range{First: l.next, Next: r.First})
 	}
 	if l.skipped.Len() > maxSkipped {
@@ -150,7 +150,7 @@ func (l *line) age(now moldcast.Instant) {
 func (t *Take) closeLines() {
 	for i := range t.lines {
 		l := &t.lines[i]
-		if l.next != 0 && !t.arbiter.sparse() {
+		if l.next != 0 {
 			l.skipped.Add(moldcast.Range{First: l.next, Next: t.end})
 		}
 		l.Lost += l.remove(l.skipped.Bounds())

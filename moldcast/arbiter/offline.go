@@ -67,7 +67,12 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 		return false
 	}
 	for _, t := range src.session.takes {
-		if t == src.take || t.history.Holds == nil || t.apart(p) > 0 || !t.history.Holds(p) {
+		if t == src.take || t.history.Holds == nil || t.apart(p) > 0 {
+			continue
+		}
+		first := p.First
+		if p.First = t.number(first); !t.history.Holds(p) {
+			p.First = first
 			continue
 		}
 		if src.run != nil && src.run.data > 0 {
@@ -100,7 +105,10 @@ func (a *Arbiter) salvage(src *source) {
 	}
 	stray := &source{session: src.session, line: src.line, position: position{high: r.Next + 1}}
 	for _, p := range a.endRun(src) {
-		if p.match == Same || r.different == 0 && !t.endsBefore(&p.Packet) {
+		if p.First != 0 {
+			p.First = t.number(p.First)
+		}
+		if p.First == 0 || p.match == Same || r.different == 0 && !t.endsBefore(&p.Packet) {
 			t.accept(stray, &p.Packet)
 		} else {
 			t.refuse(&p.Packet)
@@ -119,7 +127,7 @@ func (t *Take) refuse(p *Packet) {
 // offerAnswer queues a retransmission of a file until its take is known.
 func (a *Arbiter) offerAnswer(p *Packet) {
 	const maxAnswers = 1 << 16
-	if s := a.session(p.Session); s != nil && p.Kind == moldcast.Data {
+	if s := a.session(p.id()); s != nil && p.Kind == moldcast.Data {
 		s.admitted, s.answers = true, append(s.answers, p.clone())
 		a.load(s)
 		a.storeAnswers(s, len(s.answers) >= maxAnswers)
@@ -134,7 +142,8 @@ func (a *Arbiter) storeAnswers(s *session, force bool) {
 			a.decideAll(s, true)
 		}
 		p := &s.answers[0]
-		switch t := s.nearest(p); {
+		t := s.nearest(p)
+		switch p.First = t.number(p.First); {
 		case !force && (s.runs > 0 || t == nil || t.apart(p) > a.Silence()):
 			return
 		case t == nil || t.first == 0 || t.apart(p) >= NewDay:

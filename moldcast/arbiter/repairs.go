@@ -78,7 +78,7 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 		a.offerAnswer(&p.Packet)
 		return true
 	}
-	s := a.find(p.Session)
+	s := a.named(p.Session)
 	if s == nil || p.Kind != moldcast.Data {
 		a.Counters.WrongSession++
 		return false
@@ -128,7 +128,7 @@ func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 		}
 	}
 	for _, t := range s.takes {
-		if !answersFor(t.sender) {
+		if !answersFor(t.sender) || t.name != p.Session {
 			continue
 		}
 		if t.checks[p.Source].tries > 0 {
@@ -153,7 +153,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
-		piece := moldcast.Piece{First: missing.First, Time: cmp.Or(at, p.Stamp), Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired}
+		piece := moldcast.Piece{First: missing.First, Time: cmp.Or(at, p.Stamp), Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
 		_, msgs = msgs.Split(int(missing.First - rest.First))
 		piece.Msgs, msgs = msgs.Split(int(missing.Len()))
 		stored += uint64(t.store(piece, p.Source))
@@ -181,8 +181,8 @@ func (a *Arbiter) Finish(now moldcast.Instant, r Request, outcome gap.Outcome) {
 // below the beginning is requested once, and extends the take if it is answered.
 func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.Range) {
 	a.now = now
-	s := a.find(name)
-	if s == nil || s.current == nil || a.sparse() {
+	s := a.named(name)
+	if s == nil || s.current == nil || s.current.name != name {
 		return
 	}
 	t := s.current
@@ -202,7 +202,7 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 // Retransmitted reports whether p looks like an answer. That is so if its numbers
 // are known, and the live stream on its line comes from a different socket.
 func (a *Arbiter) Retransmitted(p *Packet) bool {
-	s := a.find(p.Session)
+	s := a.find(p.id())
 	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.sources, func(src *source) bool {
 		return src.line == p.Line && src.take != nil && a.recent(src.active) &&
 			p.First < src.take.known && netip.AddrPortFrom(src.addr, src.port) != p.Sender

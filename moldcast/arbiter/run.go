@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 const (
@@ -49,6 +50,8 @@ type source struct {
 	size     int              // the most messages in one packet
 	disputed *Packet          // see Take.dispute
 
+	repeatable bool // of its newest packet; see feed.Packet
+
 	// Its address may be forged. Until it has answered, it gets only a few requests
 	// for each of its packets.
 	answered bool
@@ -68,7 +71,7 @@ type waitingPacket struct {
 
 func (p *Packet) clone() Packet {
 	c := *p
-	c.Msgs, c.Header = p.Msgs.Clone(), bytes.Clone(p.Header)
+	c.Msgs, c.Datagram = p.Msgs.Clone(), bytes.Clone(p.Datagram)
 	if p.Origin != nil {
 		c.Origin = new(*p.Origin)
 	}
@@ -82,7 +85,7 @@ func (a *Arbiter) enqueue(q *queue, p *Packet) {
 		a.drop(&waitingPacket{Packet: *p})
 		return
 	}
-	size := packetCost + len(p.Msgs.Framed())
+	size := packetCost + len(p.Msgs.Framed()) + len(p.Datagram)
 	q.packets = append(q.packets, &waitingPacket{Packet: p.clone()})
 	q.bytes += size
 	a.waiting += size
@@ -99,7 +102,9 @@ func (a *Arbiter) dequeue(q *queue) []*waitingPacket {
 func (a *Arbiter) drop(packets ...*waitingPacket) {
 	for _, p := range packets {
 		a.Counters.Packets++
-		a.Counters.QueueDropped += uint64(p.Msgs.Len())
+		if a.Counters.QueueDropped += uint64(p.Msgs.Len()); p.Kind == moldcast.Unsequenced {
+			a.Counters.QueueDropped++
+		}
 	}
 }
 
@@ -117,6 +122,7 @@ type run struct {
 	stranger bool // home has had only other senders on its line
 	newPort  bool // its source used another port before a pause
 	homeLive bool // home was receiving packets when the run began
+	reset    bool // see Arbiter.resets
 
 	// These count packets, and are the result of compare.
 	compared, data, ends   int
@@ -136,7 +142,10 @@ type run struct {
 
 // goesBack reports whether q is too far below high to be a standby's repetition.
 // The first packets of a restart may be lost, so "from 1" means nearer to 1.
-func goesBack(q, high moldcast.Seq) bool {
+func (a *Arbiter) goesBack(q, high moldcast.Seq) bool {
+	if a.cfg.Feed.RollsOver && q > feed.Lap && q < high {
+		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
+	}
 	return q < high && (high-q > maxBack || q <= max(1, high/4) || q <= high/2 && high-q > maxRepeat)
 }
 
@@ -149,11 +158,30 @@ func (src *source) near(a, b moldcast.Seq, packets int) bool {
 
 // route passes a packet to the take of its source, or to a run.
 func (a *Arbiter) route(s *session, p *Packet) {
+	if a.cfg.Feed.Counts == feed.CountsArrivals {
+		a.routeArrival(s, p)
+		return
+	}
 	src := a.source(s, p)
 	if src == nil {
 		a.Counters.WrongSession++
 		return
 	}
+	if a.cfg.Feed.RollsOver && p.First != 0 {
+		p.First = src.home(p).number(p.First)
+	}
+	if src.repeats(p) {
+		p.Kind, p.First, p.Msgs = moldcast.Unsequenced, 0, moldcast.Messages{}
+	}
+	if p.First == 0 {
+		a.routeUnnumbered(src, p)
+		return
+	}
+	src.repeatable = p.Repeatable
+	a.routeNumbered(src, p)
+}
+
+func (a *Arbiter) routeNumbered(src *source, p *Packet) {
 	src.credit = min(src.credit+creditPerPacket, maxCredit)
 	src.size = max(src.size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
@@ -172,10 +200,10 @@ func (a *Arbiter) route(s *session, p *Packet) {
 	if a.recognize(src, p) {
 		return
 	}
-	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
+	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (a.goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
 		r.consecutive = false // Packets in random order are not a stream.
 		if a.decide(src, true); src.run != r {
-			a.route(s, p)
+			a.route(src.session, p)
 			return
 		}
 	}
@@ -214,15 +242,15 @@ func (a *Arbiter) source(s *session, p *Packet) *source {
 // The packet is then late, or the restart was forged.
 func (a *Arbiter) returnIfContinued(src *source, p *Packet) {
 	old := src.previous
-	samePort := old.port == src.port
+	q, samePort := old.take.number(p.First), old.port == src.port
 	switch {
 	case !a.recent(old.active), samePort && src.near(src.high, old.high, nearPackets):
 		src.previous = position{} // The two takes cannot be distinguished any more.
-	case p.Sender.Port() != old.port, !src.near(p.First, old.high, confirmPackets):
-	case samePort && (src.near(p.First, src.high, nearPackets) || distance(p.First, src.high) < distance(p.First, old.high)):
-	case old.take.end != 0 && p.Range().Next > old.take.end:
-	case MatchOf(old.take.rec.CompareRecent(p.First, p.Msgs)) != Different:
-		src.position, src.previous = old, src.position
+	case p.Sender.Port() != old.port, !src.near(q, old.high, confirmPackets):
+	case samePort && (src.near(p.First, src.high, nearPackets) || distance(p.First, src.high) < distance(q, old.high)):
+	case old.take.end != 0 && q+moldcast.Seq(p.Msgs.Len()) > old.take.end:
+	case MatchOf(old.take.rec.CompareRecent(q, p.Msgs)) != Different:
+		p.First, src.position, src.previous = q, old, src.position
 	}
 }
 
@@ -244,8 +272,12 @@ func (src *source) runClaims(p *Packet) bool {
 func (a *Arbiter) continues(src *source, p *Packet) bool {
 	t := src.take
 	switch {
-	case goesBack(p.First, src.high):
+	case a.resets(src, p):
+		return false
+	case a.goesBack(p.First, src.high):
 		return src.run == nil && t.fitsHole(p)
+	case p.Last && p.First == t.end: // The venue repeats its last message with a new number.
+		return true
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
 		return false
 	case p.First > t.known && (p.Sender.Port() != src.port || a.overdue(t.active)):
@@ -255,23 +287,22 @@ func (a *Arbiter) continues(src *source, p *Packet) bool {
 }
 
 func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
-	return q > head && q-head > maxJump && !a.cfg.Offline && !a.sparse()
+	return q > head && q-head > maxJump && !a.cfg.Offline
 }
-
-// sparse reports whether the feed skips numbers, which then are not missing.
-func (a *Arbiter) sparse() bool { return a.cfg.Feed.Increments == moldcast.Rising }
 
 // hold adds p to the run of src, and begins one if necessary.
 func (a *Arbiter) hold(src *source, p *Packet) {
 	s, r := src.session, src.run
 	if r == nil {
 		r = &run{
-			Range: p.Range(), sender: src, home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
-			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat),
+			sender: src, home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
+			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat), reset: a.resets(src, p),
 		}
 		if !r.known && src.last.take != nil && p.First == src.last.high {
 			r.home = src.last.take
 		}
+		p.First = r.home.number(p.First)
+		r.Range = p.Range()
 		if t := r.home; t != nil {
 			r.from, r.homeLive = cmp.Or(src.high, t.head), a.recent(t.active) && !a.paused(t.lastStamp, p)
 			r.newPort = src.last.take == t && src.last.port != r.port
@@ -280,6 +311,9 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 				t.confirmEnd()
 			}
 			r.continueRejected(src.rejected)
+		}
+		if p.Reset {
+			s.reset = reset{r.home, p.First, a.now}
 		}
 		src.run, src.rejected = r, nil
 		s.runs++
@@ -328,7 +362,9 @@ func (a *Arbiter) compare(r *run, force bool) bool {
 			}
 			r.data++
 		}
-		r.compared++
+		if r.compared++; p.First == 0 {
+			continue
+		}
 		r.streak++
 		switch {
 		case p.Kind == moldcast.End:

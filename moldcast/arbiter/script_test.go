@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
@@ -63,9 +64,6 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	}
 	if d.HasArg("only-day") {
 		cfg.Sessions = []moldcast.Session{day}
-	}
-	if d.HasArg("rising") {
-		cfg.Feed.Increments = moldcast.Rising
 	}
 	return cfg
 }

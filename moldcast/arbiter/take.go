@@ -16,6 +16,7 @@ const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
 type Take struct {
 	arbiter *Arbiter
 	session *session
+	name    moldcast.Session
 	rec     Recording
 	gaps    *gap.Schedule
 
@@ -34,6 +35,10 @@ type Take struct {
 	firstStamp, lastStamp moldcast.Stamp // of its packets
 	headStamp             moldcast.Stamp // of its highest message
 	history               History
+
+	// These describe its newest packet without a sequence number.
+	unnumberedAt    moldcast.Instant
+	unnumberedStamp moldcast.Stamp
 
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0
@@ -54,10 +59,11 @@ type claim struct {
 	at   moldcast.Instant
 	mark moldcast.Mark
 	from moldcast.Seq // what was known before
+	last bool         // it comes from the last message of a session, which heartbeats may follow
 }
 
-func (a *Arbiter) newTake(s *session, rec Recording) *Take {
-	t := &Take{arbiter: a, session: s, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
+func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
+	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
 	t.gaps = gap.New(a.cfg.Gap, requester{t}, &a.Counters.Counters)
 	s.takes = append(s.takes, t)
 	return t
@@ -65,9 +71,6 @@ func (a *Arbiter) newTake(s *session, rec Recording) *Take {
 
 // start begins an empty take whose first packet has the sequence q.
 func (t *Take) start(q moldcast.Seq, stamp moldcast.Stamp) {
-	if !t.arbiter.sparse() {
-		t.floor = max(t.floor, t.arbiter.cfg.From)
-	}
 	t.first = cmp.Or(t.floor, q)
 	t.known = max(t.first, q)
 	t.rec.Start(t.first)
@@ -88,13 +91,13 @@ func (t *Take) resume(h moldcast.Held) {
 }
 
 func (t *Take) addOld(h moldcast.Hole) {
-	if !h.Range.Empty() && h.Range.First != 0 && !t.arbiter.sparse() {
+	if !h.Range.Empty() && h.Range.First != 0 {
 		t.gaps.AddOld(t.arbiter.now, h)
 	}
 }
 
 // Session is the name of the take.
-func (t *Take) Session() moldcast.Session { return t.session.name }
+func (t *Take) Session() moldcast.Session { return t.name }
 
 // Recording is what the Sink returned for the take.
 func (t *Take) Recording() Recording { return t.rec }
@@ -150,7 +153,7 @@ func (t *Take) successor() *Take {
 		return t.session.current
 	}
 	for o := range a.Takes {
-		if a.now.Sub(t.active) > closeAfter && o.session != t.session && o.began >= t.active && o.established() {
+		if a.now.Sub(t.active) > closeAfter && o.session != t.session && o.session.id.Unit == t.session.id.Unit && o.began >= t.active && o.established() {
 			return o
 		}
 	}
@@ -171,10 +174,10 @@ func (t *Take) SettleTime() time.Duration {
 }
 
 func (t *Take) compare(p *Packet) Match {
-	if p.Kind != moldcast.Data || p.First >= t.head {
+	if p.Kind != moldcast.Data || t.number(p.First) >= t.head {
 		return Unknown
 	}
-	return t.rec.Compare(p.First, p.Msgs)
+	return t.rec.Compare(t.number(p.First), p.Msgs)
 }
 
 // fitsHole reports whether all messages of p are missing between stored ones.
@@ -195,6 +198,10 @@ func (t *Take) acceptAll(src *source, packets []*waitingPacket) {
 
 // accept stores the new messages of a packet that belongs to t.
 func (t *Take) accept(src *source, p *Packet) {
+	if p.First == 0 {
+		t.acceptUnnumbered(p)
+		return
+	}
 	a := t.arbiter
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.head {
@@ -204,7 +211,8 @@ func (t *Take) accept(src *source, p *Packet) {
 		}
 	}
 	if t.first == 0 {
-		t.start(p.First, p.Stamp) // An earlier process has left the take empty.
+		t.floor = max(t.floor, a.cfg.From)
+		t.start(p.First, p.Stamp) // The take was created without a numbered packet.
 	}
 	a.Counters.Packets++
 	t.packets++
@@ -215,11 +223,15 @@ func (t *Take) accept(src *source, p *Packet) {
 	}
 	switch {
 	case p.Kind != moldcast.Data:
-		t.mark(src, p)
+		t.mark(src, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 	case same == p.Msgs.Len():
 		a.Counters.Duplicates += uint64(same)
 	default:
 		stored = t.store(p.piece(), gap.Live)
+	}
+	if p.Last && p.Range().Next >= t.head {
+		t.mark(src, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
+		t.claim.last = true
 	}
 	t.noteSender(src, stored > 0)
 	t.measure(p, stored)
@@ -242,9 +254,9 @@ func (t *Take) noteSender(src *source, stored bool) {
 
 func (p *Packet) piece() moldcast.Piece {
 	if o := p.Origin; o != nil {
-		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags}
+		return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: cmp.Or(o.Time, p.Stamp), Arrival: o.Arrival, Line: o.Line, Flags: o.Flags, Header: p.Header}
 	}
-	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line)}
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Time: p.Stamp, Arrival: p.Stamp, Line: uint8(p.Line), Header: p.Header}
 }
 
 // dispute counts a packet that contradicts stored messages. It may also hold new
@@ -275,7 +287,7 @@ func (t *Take) advance(src *source, p *Packet) {
 		t.session.noteRival(src, a.now)
 	}
 	c := &t.claim
-	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || t.end != 0 && p.Kind == moldcast.Heartbeat)
+	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || t.end != 0 && !c.last && p.Kind == moldcast.Heartbeat)
 	if contradicts || t.end != 0 && next > t.end {
 		t.withdraw()
 	}
@@ -295,25 +307,25 @@ func (t *Take) withdraw() {
 }
 
 // mark handles a heartbeat or an End of Session.
-func (t *Take) mark(src *source, p *Packet) {
+func (t *Take) mark(src *source, m moldcast.Mark) {
 	a := t.arbiter
-	m := moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line)}
-	newEnd := p.Kind == moldcast.End && t.end == 0 && (p.First >= t.head || t.strayAbove(p.First))
-	if newEnd || p.First > t.known {
+	newEnd := m.Kind == moldcast.End && t.end == 0 && (m.Next >= t.head || t.strayAbove(m.Next))
+	if newEnd || m.Next > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
 		}
 		t.claim.by, t.claim.at, t.claim.mark = src, a.now, m
-		t.skipTo(p.First, 0)
+		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
+		t.skipTo(m.Next, 0)
 	}
 	switch {
 	case newEnd:
-		t.end = p.First
+		t.end = m.Next
 		t.gaps.Forget(moldcast.Range{First: max(t.end, t.head), Next: t.known})
 		t.known = max(t.end, t.first, t.head)
-	case p.Kind == moldcast.Heartbeat:
+	case m.Kind == moldcast.Heartbeat:
 		t.rec.Mark(m)
-	case t.ended && p.First == t.end:
+	case t.ended && m.Next == t.end:
 		t.rec.Mark(m)
 		a.sawEnd = true
 	}
@@ -345,7 +357,7 @@ func (t *Take) confirmEnd() {
 
 // skipTo notes that the messages below q exist. stamp is the time of q, or 0.
 func (t *Take) skipTo(q moldcast.Seq, stamp moldcast.Stamp) {
-	if q > t.known && !t.arbiter.sparse() {
+	if q > t.known {
 		hole := moldcast.Hole{Range: moldcast.Range{First: t.known, Next: q}, Before: t.headStamp, After: stamp}
 		t.gaps.Add(t.arbiter.now, hole, t.SettleTime())
 	}

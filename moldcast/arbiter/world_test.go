@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/google/btree"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
@@ -189,7 +190,8 @@ func (w *world) send(p arbiter.Packet) {
 	}
 }
 
-func (w *world) Load(name moldcast.Session) ([]arbiter.Stored, error) {
+func (w *world) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+	name := id.Session
 	if w.slow {
 		return nil, arbiter.ErrPending
 	}
@@ -206,7 +208,8 @@ func (w *world) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 	return nil, nil
 }
 
-func (w *world) Create(name moldcast.Session, cause string) (arbiter.Recording, error) {
+func (w *world) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+	name := id.Session
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}

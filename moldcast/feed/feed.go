@@ -1,13 +1,29 @@
 // Package feed reads and writes the datagrams of market data feeds. Each venue
-// has its own framing, and the receiver sees only the resulting packets.
+// has its own [Framing] in its own file. The rest of moldtape sees only a [Packet].
+//
+// A framing converts the messages to the form of MoldUDP64: each follows its
+// length as a big-endian u16. If the venue counts a length field as a part of the
+// message, that field stays in the message.
+//
+// In the tables of this package, LE is little-endian and BE is big-endian. The
+// specifications are collected at github.com/Open-Markets-Initiative/Directory.
 package feed
 
-import "github.com/moldtape/moldtape/moldcast"
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
 
 // Framing reads and writes the datagrams of one venue's feed.
 type Framing interface {
-	// Parse reads a whole datagram into p, or returns an error. p aliases b.
-	// Parse does not allocate.
+	// Parse reads a whole datagram into p, or returns the reason why it is not of
+	// this feed. The result is valid until b changes or p is parsed into again.
+	// Parse allocates only if the datagram is the longest so far.
 	Parse(b []byte, p *Packet) error
 
 	// Append writes the datagram that Parse read, byte for byte.
@@ -17,21 +33,211 @@ type Framing interface {
 	Properties() Properties
 }
 
-// Packet is a datagram of any feed. In a heartbeat, First is always the next
-// sequence: a framing converts it if the venue sends the last one.
+// All lists the framings.
+var All = []Framing{MoldUDP64{}, IEX{}, MEMX{}, Cboe{}, NYSE{}, CME{}, CTA{}, Raw{}}
+
+// ByName returns a framing. The empty name means MoldUDP64.
+func ByName(name string) (Framing, error) {
+	var names []string
+	for _, f := range All {
+		if f.Properties().Name == name || name == "" {
+			return f, nil
+		}
+		names = append(names, f.Properties().Name)
+	}
+	return nil, fmt.Errorf("the feed %q is unknown; want one of %s", name, strings.Join(names, ", "))
+}
+
+// Packet is a datagram of any feed. It differs from a MoldUDP64 packet in this:
+//
+//   - Session is zero if the feed has no session names. See Properties.Dated.
+//   - First is 0 if the packet has no sequence number. In a heartbeat, First is
+//     always the next sequence, even if the venue sends the last one.
+//   - Msgs is empty unless the kind is Data.
 type Packet struct {
 	moldcast.Packet
 
-	// Header holds the header bytes that cannot be derived from the other
-	// fields. It is empty for MoldUDP64.
-	Header []byte
+	// Unit selects one of several sequences in a feed: a Cboe unit or an IEX channel.
+	// In a raw feed, the caller sets it to the line, counted from 1, or to 0 for the only line.
+	Unit uint32
+
+	Header moldcast.Header // of a Data packet
+
+	// Datagram is the whole input. A packet that is not Data is stored in this form.
+	// It is nil for MoldUDP64 and MEMX, whose other fields describe such a packet.
+	Datagram []byte
+
+	Reset bool // the venue announces that its numbers begin again at First
+	Last  bool // the last message ends the session
+
+	// Repeatable means that the venue may use this number for two packets in a row.
+	Repeatable bool
+
+	buffer []byte // holds converted messages
 }
 
-// Properties describe how a feed numbers and repeats its messages.
+// Properties describe a feed. The fields from Covers to Snapshot are the six things
+// that a receiver must know.
 type Properties struct {
-	moldcast.Feed // is stored with each recording
+	Name           string     `json:"name"`
+	Covers         Covers     `json:"sequence_covers"`
+	Counts         Counts     `json:"sequence_counts"`
+	Restart        Restart    `json:"restart"`
+	Heartbeats     Heartbeats `json:"heartbeats"`
+	Retransmission string     `json:"retransmission"` // the venue's service and its window, for people
+	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
-	// Window is the number of newest messages that the venue retransmits.
-	// It is 0 if the venue states no limit.
-	Window uint64
+	Requests  bool          `json:"-"` // moldtape can use the venue's retransmission service
+	RollsOver bool          `json:"-"` // see Lap
+	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
+	MaxCount  int           `json:"-"` // of the messages in one packet
+}
+
+// The types of the properties.
+type (
+	Covers     string // what has its own sequence numbers
+	Counts     string // what uses one sequence number
+	Restart    string // how a restart of the sender shows
+	Heartbeats string // which sequence a heartbeat carries on the wire
+)
+
+// The values of the properties.
+const (
+	CoversChannel Covers = "channel"
+	CoversUnit    Covers = "unit"
+	CoversLine    Covers = "line"
+
+	CountsMessages Counts = "messages"
+	CountsPackets  Counts = "packets"  // A stored message is a whole datagram.
+	CountsArrivals Counts = "arrivals" // The same, but the receiver assigns the numbers.
+
+	RestartSession  Restart = "session"  // The session name changes.
+	RestartSequence Restart = "sequence" // The numbers begin again, and there is no session name.
+
+	HeartbeatNext Heartbeats = "next"
+	HeartbeatLast Heartbeats = "last"
+	HeartbeatOwn  Heartbeats = "own" // A heartbeat is a numbered packet like any other.
+	HeartbeatNone Heartbeats = "none"
+)
+
+// Lap is the highest 32-bit sequence number. The number 1 follows it. A recording
+// continues to count instead, so its numbers are unique.
+const Lap moldcast.Seq = 1<<32 - 1
+
+// OnWire returns the 32-bit number of a sequence, which must not be 0.
+func OnWire(q moldcast.Seq) moldcast.Seq { return (q-1)%Lap + 1 }
+
+// Dated reports whether the feed has no session names, so that DateName provides them.
+func (p Properties) Dated() bool { return p.Restart == RestartSequence }
+
+// DateName names a session after the UTC date on which it begins: 20261225. With a
+// unit it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
+func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session {
+	name := began.Time().Format("20060102") + p.suffix(unit)
+	if p.Covers == CoversUnit {
+		name = name[2:] // A session name has only 10 bytes.
+	}
+	return moldcast.Session([]byte(fmt.Sprintf("%-10s", name)))
+}
+
+// Channel returns the channel in which a unit is recorded: CHANNEL.UNIT, or
+// CHANNEL if the feed has only one.
+func (p Properties) Channel(channel string, unit uint32) string { return channel + p.suffix(unit) }
+
+func (p Properties) suffix(unit uint32) string {
+	switch {
+	case p.Covers == CoversLine && unit > 0:
+		return "." + moldcast.LineName(int(unit-1))
+	case p.Covers == CoversUnit, p.Name == iexName && unit != iexUsualChannel:
+		return fmt.Sprint(".", unit)
+	}
+	return ""
+}
+
+var (
+	le = binary.LittleEndian
+	be = binary.BigEndian
+)
+
+// The errors of several framings. Like all errors of Parse, they are never wrapped,
+// because that would allocate.
+var (
+	errShort  = errors.New("shorter than the header")
+	errSize   = errors.New("the size in the header is not that of the datagram")
+	errLength = errors.New("a message is shorter than its own header")
+)
+
+// begin empties p for the datagram b.
+func (p *Packet) begin(b []byte) { *p = Packet{Datagram: b, buffer: p.buffer[:0]} }
+
+// add appends a message to p.
+func (p *Packet) add(message []byte) {
+	p.buffer = moldcast.AppendMessage(p.buffer, message)
+	p.Msgs = moldcast.MessagesOf(p.buffer, p.Msgs.Len()+1)
+}
+
+// withoutMessages makes p a packet that uses no sequence numbers.
+func (p *Packet) withoutMessages(kind moldcast.Kind, next moldcast.Seq) {
+	p.Kind, p.First, p.Msgs, p.Header, p.Last = kind, next, moldcast.Messages{}, moldcast.Header{}, false
+}
+
+// A layout describes messages that begin with their length, which counts itself.
+type layout struct {
+	header int // the bytes that each message has at least
+	length func(message []byte) int
+}
+
+// cut returns the first message in b, and the bytes that follow it.
+func (l layout) cut(b []byte) (message, rest []byte, err error) {
+	if len(b) < l.header {
+		return nil, nil, moldcast.ErrTruncated
+	}
+	switch n := l.length(b); {
+	case n < l.header:
+		return nil, nil, errLength
+	case n > len(b):
+		return nil, nil, moldcast.ErrTruncated
+	default:
+		return b[:n], b[n:], nil
+	}
+}
+
+// read adds count messages to p. It returns the last one, and the bytes that follow it.
+func (l layout) read(b []byte, count int, p *Packet) (last, rest []byte, err error) {
+	for rest = b; count > 0; count-- {
+		if last, rest, err = l.cut(rest); err != nil {
+			return nil, nil, err
+		}
+		p.add(last)
+	}
+	return last, rest, nil
+}
+
+// bareSize returns the size of the messages without the lengths of MoldUDP64.
+func bareSize(m moldcast.Messages) int { return len(m.Framed()) - m.Len()*moldcast.LengthSize }
+
+// appendBare appends the messages without the lengths of MoldUDP64.
+func appendBare(dst []byte, m moldcast.Messages) []byte {
+	for m.Len() > 0 {
+		dst = append(dst, m.Next()...)
+	}
+	return dst
+}
+
+// A u32 of nanoseconds can hold up to 4 whole seconds. The highest bits of
+// Header.Flags keep that number, so that even such a time is written as it was read.
+const excessShift = 29
+
+// newHeader returns the header of the messages in p, with a time in two fields.
+func newHeader(p *Packet, flags, seconds, nanos uint32) moldcast.Header {
+	return moldcast.Header{
+		Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos), Size: uint32(len(p.Msgs.Framed())),
+		Flags: flags | nanos/1e9<<excessShift,
+	}
+}
+
+// splitTime returns the time that newHeader received.
+func splitTime(h moldcast.Header) (seconds, nanos uint32) {
+	excess := h.Flags >> excessShift
+	return uint32(h.Sent/1e9) - excess, uint32(h.Sent%1e9) + excess*1e9
 }

@@ -3,8 +3,9 @@ package gap
 import (
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast"
 	"golang.org/x/time/rate"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // unansweredRate is the number of requests per second that may stay unanswered.

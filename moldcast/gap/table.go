@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/btree"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/hist"
 )

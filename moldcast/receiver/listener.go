@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/google/btree"
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"golang.org/x/time/rate"
 )
 
 // DefaultBufferBytes is the default of Delivery.BufferBytes.
@@ -161,8 +162,8 @@ func (l *Listener) forgetDelivered() {
 }
 
 // Load implements arbiter.Sink.
-func (l *Listener) Load(name moldcast.Session) ([]arbiter.Stored, error) {
-	if l.session != nil && *l.session != name {
+func (l *Listener) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+	if l.session != nil && *l.session != id.Session {
 		return nil, arbiter.ErrUnwanted
 	}
 	return nil, nil
@@ -170,10 +171,10 @@ func (l *Listener) Load(name moldcast.Session) ([]arbiter.Stored, error) {
 
 // Create implements arbiter.Sink. A later take delivers nothing. It exists so
 // that the arbiter can distinguish a restart from forged packets.
-func (l *Listener) Create(name moldcast.Session, _ string) (arbiter.Recording, error) {
+func (l *Listener) Create(id arbiter.ID, _ string) (arbiter.Recording, error) {
 	if l.session == nil {
-		l.session = &name
-	} else if *l.session != name {
+		l.session = &id.Session
+	} else if *l.session != id.Session {
 		return nil, arbiter.ErrUnwanted
 	}
 	d := &delivered{

@@ -42,8 +42,7 @@ type Server struct {
 	// Addr may have only a port. Requests then go to the sender of the stream.
 	Addr netip.AddrPort
 
-	// Window is the number of newest messages that it holds. The default is the
-	// window of the feed.
+	// Window is the number of newest messages that it holds, or 0 if that is unknown.
 	Window uint64
 }
 
@@ -62,6 +61,12 @@ type Config struct {
 	Framing feed.Framing   // default MoldUDP64
 	Servers []Server
 	Peers   Peers
+
+	// Lines is the number of lines. If a raw feed has several, each is a unit.
+	Lines int
+
+	// LineCopies, if set, also receives each line as a unit of a raw feed.
+	LineCopies arbiter.Sink
 
 	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
 	Clock    mcast.Clock
@@ -97,6 +102,7 @@ type source interface {
 // Do and Post.
 type Receiver struct {
 	Arbiter        *arbiter.Arbiter
+	LineCopies     *arbiter.Arbiter      // nil without Config.LineCopies
 	StreamFailures atomic.Uint64         // connections to peers that failed
 	StreamError    atomic.Pointer[error] // why the last of them failed
 
@@ -108,6 +114,9 @@ type Receiver struct {
 	stopped chan struct{}
 
 	packet     arbiter.Answer // is reused for each datagram
+	copied     arbiter.Packet // the same for LineCopies
+	unitByLine bool
+	malformed  error
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
 	outbox     outbox
 	linesLeft  bool // the lines are ignored during the last repairs
@@ -139,14 +148,18 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	var kinds []gap.Source
 	for _, s := range cfg.Servers {
 		r.sources = append(r.sources, server{r, s.Addr})
-		kinds = append(kinds, gap.Source{AtSender: !s.Addr.Addr().IsValid(), Window: cmp.Or(s.Window, properties.Window)})
+		kinds = append(kinds, gap.Source{AtSender: !s.Addr.Addr().IsValid(), Window: s.Window})
 	}
 	for _, addr := range cfg.Peers.Addrs {
 		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
 		kinds = append(kinds, gap.Source{Stream: true})
 	}
-	cfg.Arbiter.Feed, cfg.Arbiter.Gap.Sources = properties.Feed, kinds
+	cfg.Arbiter.Feed, cfg.Arbiter.Gap.Sources = properties, kinds
 	r.Arbiter = arbiter.New(cfg.Arbiter, sink)
+	r.unitByLine = properties.Covers == feed.CoversLine && cfg.Lines > 1
+	if cfg.LineCopies != nil {
+		r.LineCopies = arbiter.New(arbiter.Config{Feed: feed.Raw{}.Properties()}, cfg.LineCopies)
+	}
 	return r, nil
 }
 
@@ -155,7 +168,7 @@ var ErrDone = errors.New("the receiver is done")
 
 // Run receives until ctx is done, a socket fails, or step returns an error. It
 // calls step after each batch of packets and at least every 50 ms. Afterwards
-// the caller closes the Arbiter. Run may be called once.
+// the caller closes both arbiters. Run may be called once.
 func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) error) (err error) {
 	defer context.AfterFunc(ctx, r.inbox.Kick)()
 	streaming, stopStreams := context.WithCancel(context.Background())
@@ -202,6 +215,10 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 		r.sources[req.Source].request(req)
 	}
 	r.outbox.send(r.cfg.Requests)
+	if r.LineCopies != nil {
+		_, due := r.LineCopies.Poll(now)
+		next = min(next, due)
+	}
 	if n == batchSize {
 		return now, 0
 	}
@@ -217,13 +234,32 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 	case r.linesLeft:
 	case d.Line < 0:
 		r.Arbiter.Counters.WrongSession++
-	case r.cfg.Framing.Parse(d.Data, &p.Packet) != nil:
-		r.Arbiter.Counters.Malformed++
 	default:
-		r.lastPacket[d.Line] = now
-		if !r.receiveOnGroup(now) {
-			r.Arbiter.Offer(now, p)
-		}
+		r.copyLine(now, d)
+		r.receiveOnLine(now, d)
+	}
+}
+
+// copyLine keeps a datagram as it is, even if it is malformed.
+func (r *Receiver) copyLine(now moldcast.Instant, d *mcast.Datagram) {
+	if p := &r.copied; r.LineCopies != nil && (feed.Raw{}).Parse(d.Data, &p.Packet) == nil {
+		p.Unit, p.Line, p.Stamp = uint32(d.Line+1), d.Line, d.Stamp
+		r.LineCopies.Offer(now, p)
+	}
+}
+
+func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
+	p := &r.packet.Packet
+	if err := r.cfg.Framing.Parse(d.Data, &p.Packet); err != nil {
+		r.Arbiter.Counters.Malformed++
+		r.malformed = err
+		return
+	}
+	if r.lastPacket[d.Line] = now; r.unitByLine {
+		p.Unit = uint32(d.Line + 1)
+	}
+	if !r.receiveOnGroup(now) {
+		r.Arbiter.Offer(now, p)
 	}
 }
 
@@ -289,6 +325,9 @@ func (r *Receiver) Do(ctx context.Context, fn func()) bool {
 
 // LastPacket is when a line last delivered a valid packet, or 0.
 func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[line] }
+
+// Malformed returns why the last malformed datagram of a line was refused, or nil.
+func (r *Receiver) Malformed() error { return r.malformed }
 
 // Counters returns the counters of the arbiter together with those of the sockets.
 func (r *Receiver) Counters() arbiter.Counters {

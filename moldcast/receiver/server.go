@@ -77,7 +77,7 @@ func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
 		r.Arbiter.Counters.Malformed++
 		return
 	}
-	p.Packet.Packet.Packet = parsed
+	p.Packet.Packet.Packet, p.Header = parsed, moldcast.Header{}
 	r.Arbiter.Repair(now, p)
 }
 

@@ -12,9 +12,10 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"pgregory.net/rapid"
 )
 
 var be = binary.BigEndian

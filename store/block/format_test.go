@@ -7,6 +7,7 @@ import (
 	"github.com/klauspost/compress/fse"
 	"github.com/klauspost/compress/huff0"
 	"github.com/klauspost/compress/zstd"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 

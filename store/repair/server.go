@@ -180,7 +180,7 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 	return cmp.Or(err, ctx.Err())
 }
 
-func (f *fetch) Load(moldcast.Session) ([]arbiter.Stored, error) {
+func (f *fetch) Load(arbiter.ID) ([]arbiter.Stored, error) {
 	var held moldcast.Held
 	for _, r := range f.wanted.Ranges() {
 		if n := len(held.Holes); n > 0 && f.stream() && r.First-held.Head <= streamThrough {
@@ -220,7 +220,7 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 
 // The other methods concern live lines, and a repair has none.
 
-func (*fetch) Create(moldcast.Session, string) (arbiter.Recording, error) {
+func (*fetch) Create(arbiter.ID, string) (arbiter.Recording, error) {
 	return nil, arbiter.ErrUnwanted
 }
 func (*fetch) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match    { return arbiter.Unknown }

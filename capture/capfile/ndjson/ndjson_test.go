@@ -8,9 +8,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
 	"github.com/moldtape/moldtape/moldcast"
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
-	"pgregory.net/rapid"
 )
 
 func TestAppendWritesTheDocumentedForm(t *testing.T) {

@@ -66,9 +66,7 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 	if d.Hold != nil {
 		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, e.zone.Time(&d.Hold.Time))
 	}
-	if d.Feed.Increments == moldcast.Rising {
-		t.Row("feed", "numbers only rise; a skipped number is not a hole")
-	}
+	t.Row("feed", d.Feed.Name)
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
 	}

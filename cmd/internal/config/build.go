@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
@@ -76,19 +75,13 @@ func (c *Config) ReadAckKey() ([]byte, error) {
 	return key, nil
 }
 
-// Names returns the channels that c is recorded as. There are several if each line has its own numbers.
-func (c *Channel) Names() []string {
-	if c.SequenceCovers != string(moldcast.CoversLine) {
-		return []string{string(c.Name)}
-	}
-	names := make([]string, len(c.Lines))
-	for i := range names {
-		names[i] = string(c.Name) + "." + moldcast.LineName(i)
-	}
-	return names
+// framing returns the framing of c. The tag of Feed admits only valid names.
+func (c *Channel) framing() feed.Framing {
+	framing, _ := feed.ByName(c.Feed)
+	return framing
 }
 
-// Capture returns the configuration of each channel, in the order of Names. It
+// Capture returns the configuration of each channel. It
 // resolves host names and reads files. The error is of type Faults.
 func (c *Config) Capture() (configs []capture.Config, err error) {
 	key, err := c.ReadAckKey()
@@ -102,6 +95,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 	clock, totalRate := mcast.NewClock(), gap.NewLimit(cmp.Or(c.NakRateTotal, highestRate))
 	for i, channel := range c.Channels {
 		cfg := capture.Config{
+			Channel: string(channel.Name), RecordLines: channel.RecordLines,
 			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
 			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key},
 		}
@@ -115,13 +109,9 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			}
 			cfg.Acks.To = append(cfg.Acks.To, addr)
 		}
-		for line, name := range channel.Names() {
-			cfg.Channel, cfg.Receiver.Clock, cfg.Receiver.Arbiter.Gap.Pace = name, clock, gap.NewPace(channel.NakRate, totalRate)
-			if channel.SequenceCovers == string(moldcast.CoversLine) {
-				cfg.Lines = channel.Lines[line : line+1]
-			}
-			configs = append(configs, cfg)
-		}
+		cfg.Receiver.Framing, cfg.Receiver.Clock = channel.framing(), clock
+		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
+		configs = append(configs, cfg)
 	}
 	return configs, nil
 }
@@ -130,11 +120,6 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defaults, "defaults.") }
 
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
-	cfg.Framing = feed.MoldUDP64{Feed: moldcast.Feed{
-		Covers: moldcast.Covers(channel.SequenceCovers), Increments: moldcast.Increments(channel.Increments),
-		Restart: moldcast.Restart(channel.Restart), Heartbeats: moldcast.Heartbeats(channel.Heartbeats),
-		Snapshot: moldcast.Snapshot(channel.Snapshot),
-	}}
 	cfg.Arbiter = arbiter.Config{
 		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
 		Gap: gap.Config{Retry: channel.NakRetry, Budget: channel.NakBudget, Threshold: channel.RecoveryThreshold},

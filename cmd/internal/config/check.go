@@ -1,10 +1,14 @@
 package config
 
 import (
+	"fmt"
+	"math"
 	"reflect"
 	"strings"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -57,17 +61,13 @@ func (c *Config) checkChannels() (faults Faults) {
 		faultf := func(key, format string, args ...any) {
 			faults = append(faults, c.faultf(channelPath(i, key), format, args...))
 		}
-		for _, name := range channel.Names() {
-			switch {
-			case channel.Name == "":
-				faultf("name", " is missing; each channel needs one")
-			case names[name]:
-				faultf("name", ": two channels are named %s; want different names", name)
-			case !store.ValidChannel(name):
-				faultf("name", ": %s is longer than 64 characters; want a shorter name", name)
-			}
-			names[name] = true
+		switch name := string(channel.Name); {
+		case name == "":
+			faultf("name", " is missing; each channel needs one")
+		case names[name]:
+			faultf("name", ": two channels are named %s; want different names", name)
 		}
+		names[string(channel.Name)] = true
 		if n := len(channel.Lines); n == 0 || n > capture.MaxLines {
 			faultf("lines", ": the channel has %d lines; want 1..%d", n, capture.MaxLines)
 		}
@@ -80,11 +80,39 @@ func (c *Config) checkChannels() (faults Faults) {
 			}
 			lines[line] = true
 		}
-		if channel.Start == "beginning" && channel.Increments == "rising" {
-			faultf("start", ": the first number is unknown if numbers only rise; want live")
-		}
+		c.checkFeed(channel, faultf)
 	}
 	return faults
+}
+
+// checkFeed finds keys that do not suit the feed of a channel.
+func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
+	f, name := channel.framing().Properties(), string(channel.Name)
+	raw := f.Counts == feed.CountsArrivals
+	if len(channel.Rerequest) > 0 && !f.Requests {
+		faultf("rerequest", ": moldtape does not speak the request protocol of %s; use a second line, or recovery with another moldtape node", f.Name)
+	}
+	if len(channel.Sessions) > 0 && f.Dated() {
+		faultf("sessions", ": %s has no session names; remove it", f.Name)
+	}
+	if len(channel.Recovery) > 0 && raw {
+		faultf("recovery", ": a raw feed has no sequence numbers, so it cannot be repaired; remove it")
+	}
+	if channel.RecordLines && raw {
+		faultf("record_lines", ": a raw feed is always recorded line by line; remove it")
+	}
+	if f.Name == moldcast.DefaultFeed && !channel.RecordLines {
+		return
+	}
+	// The channel's units and lines are recorded as NAME.SUFFIX.
+	if name != "" && !store.ValidChannel(fmt.Sprint(name, ".", uint32(math.MaxUint32))) {
+		faultf("name", ": %s leaves no room for the number of a unit; want at most 53 characters", name)
+	}
+	for _, other := range c.Channels {
+		if strings.HasPrefix(string(other.Name), name+".") {
+			faultf("name", ": its units and lines are recorded as %s.SUFFIX; rename the channel %s", name, other.Name)
+		}
+	}
 }
 
 // checkListeners finds ports that are used twice, which would stop the node at its start.

@@ -141,6 +141,7 @@ type Listen struct {
 // Channel are the keys of one channel.
 type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
+	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
 	Lines     []capture.Line     `name:"lines" help:"A line to receive: GROUP:PORT[,interface=NAME][,source=ADDR]."`
 	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish replay" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
@@ -161,12 +162,8 @@ type Channel struct {
 	RetransmitListen Address `name:"retransmit_listen" help:"Answer requests for only this channel on this UDP address."`
 	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
 
-	HeartbeatInterval time.Duration `name:"heartbeat_interval" default:"1s" range:"1ms..1m" for:"capture publish replay" help:"The time between heartbeats. A line is silent after three of them."`
-	Heartbeats        string        `name:"heartbeats" default:"next" oneof:"next|last|none" help:"The message whose number a heartbeat carries."`
-	SequenceCovers    string        `name:"sequence_covers" default:"channel" oneof:"channel|line" help:"With line, each line has its own numbers and is recorded as CHANNEL.A, CHANNEL.B."`
-	Increments        string        `name:"increments" default:"consecutive" oneof:"consecutive|rising" help:"With rising, a skipped number is not a gap."`
-	Restart           string        `name:"restart" default:"session" oneof:"session|sequence" help:"With sequence, number 1 always begins a new take."`
-	Snapshot          string        `name:"snapshot" default:"none" oneof:"none|next|last" help:"The message whose number the venue's snapshots carry. It is only noted."`
+	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
+	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
 }
 
 // Keys returns the keys at the top level of a file, bound to c.

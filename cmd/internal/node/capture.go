@@ -68,7 +68,7 @@ func (n *Capture) prepare() (err error) {
 	}
 	var only []string // With one channel, a login needs no session name.
 	if len(c.Channels) == 1 {
-		only = c.Channels[0].Names()
+		only = []string{string(c.Channels[0].Name)}
 	}
 	if n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen, nil); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (n *Capture) prepare() (err error) {
 
 // serveChannel binds the addresses that serve only this channel.
 func (n *Capture) serveChannel(channel config.Channel) error {
-	names := channel.Names()
+	names := []string{string(channel.Name)}
 	requests, requestErr := n.serveRequests(channel.RetransmitListen, names)
 	streams, streamErr := n.serveStreams(channel.RecoveryListen, names)
 	for i := range n.Ready.Channels {
@@ -167,6 +167,9 @@ func (n *Capture) Stopped() Stopped {
 		s.Counters.Add(c.Counters)
 		s.Holes += c.Holes()
 		sessions = append(sessions, c.Sessions...)
+		for _, line := range c.LineCopies {
+			s.Recordings = append(s.Recordings, line.Verdict())
+		}
 	}
 	for _, session := range sessions {
 		verdict := session.Verdict()

@@ -1,0 +1,162 @@
+package arbiter
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+)
+
+// This file has the rules that MoldUDP64 does not need.
+
+const (
+	// maxRollOver is how many messages may be missing across a roll-over. After a
+	// longer gap, the low numbers count as a restart.
+	maxRollOver = 1 << 24
+
+	day = moldcast.Stamp(24 * time.Hour)
+)
+
+// idAt returns the ID under which the Sink stores what begins at a time.
+func (a *Arbiter) idAt(s *session, began moldcast.Stamp) ID {
+	if a.cfg.Feed.Dated() {
+		return ID{a.cfg.Feed.DateName(s.id.Unit, began), s.id.Unit}
+	}
+	return s.id
+}
+
+// number converts a sequence to the count of t, which continues after a roll-over.
+// It accepts a number from the wire, or one in the count of any take.
+func (t *Take) number(q moldcast.Seq) moldcast.Seq {
+	if t == nil || !t.arbiter.cfg.Feed.RollsOver {
+		return q
+	}
+	if q = feed.OnWire(q); t.known == 0 {
+		return q
+	}
+	switch q += t.known - feed.OnWire(t.known); {
+	case q < t.known && q+feed.Lap-t.known <= maxRollOver:
+		return q + feed.Lap
+	case q > max(t.known, feed.Lap) && q-t.known > feed.Lap/2:
+		return q - feed.Lap // The packet is from before the roll-over.
+	}
+	return q
+}
+
+// home returns the take that the packets of src are compared with, or nil.
+func (src *source) home(p *Packet) *Take {
+	if src.run != nil {
+		return src.run.home
+	}
+	if t := cmp.Or(src.take, src.last.take); t != nil {
+		return t
+	}
+	return src.session.nearest(p)
+}
+
+// A reset is the newest announcement of a venue that its numbers begin again.
+type reset struct {
+	home  *Take // the take that it ends
+	first moldcast.Seq
+	at    moldcast.Instant
+}
+
+// resets reports whether p is a reset, or follows one that only another line has delivered.
+func (a *Arbiter) resets(src *source, p *Packet) bool {
+	r := &src.session.reset
+	if p.First == src.high {
+		return false
+	}
+	return p.Reset || r.home != nil && r.home == src.take && a.recent(r.at) && p.First >= r.first &&
+		(r.first > src.high || p.First < src.high) && src.near(p.First, r.first, confirmPackets)
+}
+
+// endsHome reports whether r begins with a reset that its home does not contain.
+func (a *Arbiter) endsHome(r *run, conflict bool) bool {
+	t := r.home
+	if !r.reset || t.first == 0 || r.First == t.known || r.same > 0 {
+		return false
+	}
+	nextStart := r.data == 0 && (t.ended || a.nextDay(r))
+	return (r.First != t.first || conflict || nextStart) && r.sample(t) != Same
+}
+
+// repeats reports whether p reuses the previous number of src with other bytes,
+// as the venue may do. Such a packet is kept without its number.
+func (src *source) repeats(p *Packet) bool {
+	at := &src.position
+	if at.take == nil {
+		at = &src.last
+	}
+	return (p.Repeatable || src.repeatable) && p.Kind == moldcast.Data && src.run == nil && at.take != nil &&
+		p.Range().Next == at.high && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
+}
+
+// routeUnnumbered keeps a packet that has no sequence number with the take that
+// is being received.
+func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
+	if src.run != nil {
+		a.enqueue(&src.run.queue, p)
+		return
+	}
+	s, t := src.session, src.home(p)
+	if n := len(s.takes); n > 0 && s.takes[n-1].first == 0 {
+		t = s.takes[n-1]
+	}
+	// Reference data may precede the first numbered message of a day.
+	if t == nil || t.ended && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day {
+		id := a.idAt(s, p.Stamp)
+		if i := slices.IndexFunc(s.takes, func(t *Take) bool { return t.name == id.Session }); i >= 0 {
+			t = s.takes[i]
+		} else if created, _ := a.createTake(s, p.Stamp, ""); created != nil {
+			t = created
+		}
+	}
+	if t == nil {
+		a.drop(&waitingPacket{Packet: *p})
+		return
+	}
+	t.acceptUnnumbered(p)
+}
+
+func (t *Take) acceptUnnumbered(p *Packet) {
+	t.arbiter.Counters.Packets++
+	t.unnumberedAt, t.unnumberedStamp = t.arbiter.now, p.Stamp
+	t.measure(p, 0)
+	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: t.known, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+}
+
+// routeArrival gives a datagram of a raw feed the next number. Nothing can show
+// what was lost while no process ran, so each start begins a take. So does each day.
+func (a *Arbiter) routeArrival(s *session, p *Packet) {
+	p.Sender = netip.AddrPort{} // All senders share the numbers.
+	src := a.source(s, p)
+	if src.take == nil || p.Stamp/day > src.take.firstStamp/day {
+		p.First = 1
+		var t *Take
+		imported := func(t *Take) bool { return t.history.Holds != nil && t.history.Holds(p) }
+		if i := slices.IndexFunc(s.takes, imported); i >= 0 {
+			t = s.takes[i]
+		} else if t, _ = a.createTake(s, p.Stamp, ""); t == nil {
+			a.drop(&waitingPacket{Packet: *p})
+			return
+		}
+		src.position = position{take: t, high: 1}
+	}
+	p.First = src.high
+	src.take.accept(src, p)
+	src.high = p.First + 1
+}
+
+// awaited reports whether t must stay open although it is silent. That is so if it
+// waits for its first numbered packet, or if it holds the count of a raw feed.
+func (t *Take) awaited() bool {
+	s := t.session
+	if t.arbiter.cfg.Feed.Counts == feed.CountsArrivals {
+		return slices.ContainsFunc(s.sources, func(src *source) bool { return src.take == t })
+	}
+	return t.first == 0 && t.unnumberedAt != 0 && t == s.takes[len(s.takes)-1]
+}

@@ -1,0 +1,82 @@
+package feed
+
+import "github.com/moldtape/moldtape/moldcast"
+
+// repairedSize is the largest datagram that is made from repaired messages whose
+// packets are unknown. It fits an Ethernet frame.
+const repairedSize = 1472
+
+// An Encoder turns the pieces and marks of one recording into datagrams again. It
+// does not allocate, and belongs to one goroutine.
+//
+// A whole packet gives the datagram that the venue sent. Messages that were repaired
+// without their header get the time of their piece, and the other fields of the
+// previous packet.
+type Encoder struct {
+	framing  Framing
+	maxCount int
+	packet   Packet
+	previous moldcast.Header // with the offset of the message next
+	next     moldcast.Seq
+	trial    []byte
+}
+
+// NewEncoder returns an Encoder for a recording. To convert it to MoldUDP64, pass
+// the zero Feed. It fails if the feed is unknown.
+func NewEncoder(f moldcast.Feed, session moldcast.Session) (*Encoder, error) {
+	framing, err := ByName(f.Name)
+	if err != nil {
+		return nil, err
+	}
+	e := &Encoder{framing: framing, maxCount: framing.Properties().MaxCount}
+	e.packet.Session, e.packet.Unit = session, f.Unit
+	return e, nil
+}
+
+// Fit returns how many leading messages of p make one datagram. That is at least
+// one. It is all of them if p is a packet of the venue.
+func (e *Encoder) Fit(p *moldcast.Piece) int {
+	limit, n := moldcast.MaxDatagram, min(p.Msgs.Len(), e.maxCount)
+	if p.Flags&moldcast.Repaired != 0 && p.Header == (moldcast.Header{}) {
+		limit = repairedSize
+	}
+	// No framing adds more than the header of IEX-TP.
+	for e.packet.Kind = moldcast.Data; n > 1 && len(p.Msgs.Framed())+iexHeader > limit; n /= 2 {
+		e.packet.Msgs, _ = p.Msgs.Split(n)
+		if e.trial = e.framing.Append(e.trial[:0], &e.packet); len(e.trial) <= limit {
+			break
+		}
+	}
+	return n
+}
+
+// Append appends the datagram of p, which has no more messages than Fit allows.
+// Pieces should come in sequence order.
+func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
+	h, size := p.Header, uint32(len(p.Msgs.Framed()))
+	if h == (moldcast.Header{}) {
+		h = moldcast.Header{Sent: p.Time, Offset: e.previous.Offset}
+		if _, ok := e.framing.(NYSE); !ok { // NYSE's flag describes only its own packet.
+			h.Flags = e.previous.Flags &^ (7 << excessShift)
+		}
+	} else if h.Size > size && p.First == e.next {
+		h.Offset = e.previous.Offset
+	} else if h.Size > size {
+		h.Offset += uint64(h.Size - size) // A range has begun within the packet.
+	}
+	e.packet.Kind, e.packet.First, e.packet.Msgs, e.packet.Header = moldcast.Data, p.First, p.Msgs, h
+	e.previous, e.next = h, p.Range().Next
+	e.previous.Offset += uint64(size)
+	return e.framing.Append(dst, &e.packet)
+}
+
+// AppendMark appends the datagram of a mark. It appends nothing if the feed has no
+// such datagram. For example, only MoldUDP64 and MEMX have a packet for the end.
+func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
+	if _, ok := e.framing.(MoldUDP64); ok && m.Kind == moldcast.Unsequenced {
+		return dst
+	}
+	e.packet.withoutMessages(m.Kind, m.Next)
+	e.packet.Datagram = m.Datagram
+	return e.framing.Append(dst, &e.packet)
+}

@@ -1,0 +1,96 @@
+package feed
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// NYSE is the framing of the Pillar and XDP feeds. Source: NYSE Pillar Common
+// Client Specification 2.4p, sections 2, 4.1 and 5.
+//
+//	offset  type    field
+//	 0      u16 LE  size of the datagram
+//	 2      u8      delivery flag: 1 heartbeat, 10 failover, 11 original, 12 reset,
+//	                13 and 15 retransmitted, 17 to 20 refresh, 21 unavailable
+//	 3      u8      message count; 0 is a heartbeat with the next sequence
+//	 4      u32 LE  first sequence
+//	 8      u32 LE  send time, seconds since 1970
+//	12      u32 LE  nanoseconds
+//	16              messages, each with u16 LE size (counting itself), u16 LE type
+//
+// A Sequence Number Reset (type 1) uses the number 1. Its flag is 12, or 10 after a
+// failover. Packets with the flags 17 to 21 are outside the channel's sequence.
+type NYSE struct{}
+
+const (
+	nyseHeader       = 16
+	nyseResetMessage = 1
+
+	nyseHeartbeat, nyseFailover, nyseOriginal, nyseReset = 1, 10, 11, 12
+	nyseResent, nyseResentPart                           = 13, 15
+	nyseFirstRefresh, nyseUnavailable                    = 17, 21
+)
+
+var (
+	errNYSEFlag  = errors.New("the delivery flag is unknown")
+	nyseMessages = layout{header: 4, length: func(m []byte) int { return int(le.Uint16(m)) }}
+)
+
+// Properties implements Framing.
+func (NYSE) Properties() Properties {
+	return Properties{
+		Name: "nyse-pillar", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
+		Retransmission: "TCP requests for the whole day, answered on other groups",
+		Snapshot:       "refresh groups; each symbol has its own last sequence",
+		RollsOver:      true, Quiet: time.Second, MaxCount: math.MaxUint8,
+	}
+}
+
+// Parse implements Framing.
+func (NYSE) Parse(b []byte, p *Packet) error {
+	switch p.begin(b); {
+	case len(b) < nyseHeader:
+		return errShort
+	case int(le.Uint16(b)) != len(b):
+		return errSize
+	}
+	flag := b[2]
+	switch flag {
+	case nyseHeartbeat, nyseFailover, nyseOriginal, nyseReset, nyseResent, nyseResentPart:
+		p.First = moldcast.Seq(le.Uint32(b[4:]))
+	default:
+		if flag < nyseFirstRefresh || flag > nyseUnavailable {
+			return errNYSEFlag
+		}
+	}
+	switch last, rest, err := nyseMessages.read(b[nyseHeader:], int(b[3]), p); {
+	case err != nil:
+		return err
+	case len(rest) > 0:
+		return moldcast.ErrTrailing
+	case last == nil:
+		p.withoutMessages(moldcast.Heartbeat, p.First)
+	case p.First == 0:
+		p.withoutMessages(moldcast.Unsequenced, 0)
+	default:
+		p.Header = newHeader(p, uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
+		p.Reset = (flag == nyseReset || flag == nyseFailover) && le.Uint16(b[nyseHeader+2:]) == nyseResetMessage
+	}
+	return nil
+}
+
+// Append implements Framing.
+func (NYSE) Append(dst []byte, p *Packet) []byte {
+	if p.Kind != moldcast.Data {
+		return append(dst, p.Datagram...)
+	}
+	seconds, nanos := splitTime(p.Header)
+	dst = le.AppendUint16(dst, uint16(nyseHeader+bareSize(p.Msgs)))
+	dst = append(dst, cmp.Or(byte(p.Header.Flags), nyseOriginal), byte(p.Msgs.Len()))
+	dst = le.AppendUint32(dst, uint32(OnWire(p.First)))
+	return appendBare(le.AppendUint32(le.AppendUint32(dst, seconds), nanos), p.Msgs)
+}

@@ -1,0 +1,41 @@
+package feed
+
+import (
+	"errors"
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Raw is the framing of any other feed. Each datagram is one message. Parse leaves
+// First at 0, and the arbiter numbers the datagrams of each line as they arrive.
+// So a datagram that the network lost leaves no hole.
+type Raw struct{}
+
+var errTooLong = errors.New("longer than 65,535 bytes")
+
+// Properties implements Framing.
+func (Raw) Properties() Properties {
+	return Properties{
+		Name: "raw", Covers: CoversLine, Counts: CountsArrivals, Restart: RestartSequence, Heartbeats: HeartbeatNone,
+		Retransmission: "unknown", Snapshot: "unknown", MaxCount: 1,
+	}
+}
+
+// Parse implements Framing.
+func (Raw) Parse(b []byte, p *Packet) error {
+	if len(b) > math.MaxUint16 {
+		return errTooLong
+	}
+	p.begin(b)
+	p.add(b)
+	return nil
+}
+
+// Append implements Framing.
+func (Raw) Append(dst []byte, p *Packet) []byte {
+	if p.Kind != moldcast.Data {
+		return append(dst, p.Datagram...)
+	}
+	return appendBare(dst, p.Msgs)
+}
