@@ -275,7 +275,8 @@ func (a *Arbiter) continues(src *source, p *Packet) bool {
 	case a.resets(src, p):
 		return false
 	case a.goesBack(p.First, src.high):
-		return src.run == nil && t.fitsHole(p)
+		// After a roll-over, even the first packet of a restart may fit a hole.
+		return src.run == nil && t.fitsHole(p) && (!a.cfg.Feed.RollsOver || p.First <= feed.Lap)
 	case p.Last && p.First == t.end: // The venue repeats its last message with a new number.
 		return true
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
@@ -25,6 +26,8 @@ import (
 //	A 1..100 [x] [host=N] [port=N] [session=S] [age=MS]
 //	                     packets of 10 messages on line A, 0.2 ms apart
 //	A heartbeat=N, A end=N
+//	A 1..1 [reset] [last] [repeatable] [unit=N], A unsequenced
+//	                     packets of the venue that "new feed=NAME" selects
 //	server I x 1..100    source I holds these messages
 //	wait D, skip D       time passes, with or without the timers
 //	stop, start          the node
@@ -65,7 +68,18 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	if d.HasArg("only-day") {
 		cfg.Sessions = []moldcast.Session{day}
 	}
+	var name string
+	d.MaybeScanArgs(t, "feed", &name)
+	cfg.Feed = propertiesOf(t, name)
 	return cfg
+}
+
+func propertiesOf(t *testing.T, name string) feed.Properties {
+	framing, err := feed.ByName(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return framing.Properties()
 }
 
 func parseRange(s string) (r Range) {
@@ -110,6 +124,12 @@ func (w *world) sendWords(words []string) {
 			r.First = Seq(n)
 		case key == "end":
 			r.First, p.Kind = Seq(n), moldcast.End
+		case key == "unsequenced":
+			p.Kind = moldcast.Unsequenced
+		case key == "reset", key == "last", key == "repeatable":
+			p.Reset, p.Last, p.Repeatable = p.Reset || key == "reset", p.Last || key == "last", p.Repeatable || key == "repeatable"
+		case key == "unit":
+			p.Unit = uint32(n)
 		case key == "host":
 			p.Sender = packet(0, byte(n), 0, Range{}).Sender
 		case key == "port":

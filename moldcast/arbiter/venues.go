@@ -80,8 +80,10 @@ func (a *Arbiter) endsHome(r *run, conflict bool) bool {
 	if !r.reset || t.first == 0 || r.First == t.known || r.same > 0 {
 		return false
 	}
+	// The line that began the take may have lost the reset.
+	ownReset := r.First == t.first || r.First < t.first && t.first-r.First <= maxRepeat && a.recent(t.began)
 	nextStart := r.data == 0 && (t.ended || a.nextDay(r))
-	return (r.First != t.first || conflict || nextStart) && r.sample(t) != Same
+	return (!ownReset || conflict || nextStart) && r.sample(t) != Same
 }
 
 // repeats reports whether p reuses the previous number of src with other bytes,

@@ -16,6 +16,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
@@ -37,7 +38,7 @@ var day, _ = moldcast.ParseSession("DAY")
 func messages(letter byte, r Range) moldcast.Messages {
 	b := make([]byte, 0, 11*r.Len())
 	for q := r.First; q < r.Next; q++ {
-		b = binary.BigEndian.AppendUint64(append(b, 0, 9, letter), uint64(q))
+		b = binary.BigEndian.AppendUint64(append(b, 0, 9, letter), uint64(feed.OnWire(q)))
 	}
 	return moldcast.MessagesOf(b, int(r.Len()))
 }
@@ -55,8 +56,9 @@ type world struct {
 	serial    int
 
 	takes     []*take
-	full      bool // the archive refuses messages
-	slow      bool // the disk has not answered yet
+	offered   [256]*moldcast.Set // by letter
+	full      bool               // the archive refuses messages
+	slow      bool               // the disk has not answered yet
 	servers   []server
 	requests  int // without checks
 	datagrams int // with checks
@@ -172,6 +174,13 @@ func packet(line int, host byte, letter byte, r Range) (p arbiter.Packet) {
 }
 
 func (w *world) offer(p arbiter.Packet) {
+	if w.cfg.Feed.Dated() {
+		w.noteOffered(&p)
+		p.Session = moldcast.Session{}
+	}
+	if w.cfg.Feed.RollsOver && p.First != 0 {
+		p.First = feed.OnWire(p.First)
+	}
 	if p.Stamp = epoch + moldcast.Stamp(w.now); w.arbiter != nil {
 		w.arbiter.Offer(w.now, &p)
 	}
@@ -191,29 +200,27 @@ func (w *world) send(p arbiter.Packet) {
 }
 
 func (w *world) Load(id arbiter.ID) ([]arbiter.Stored, error) {
-	name := id.Session
 	if w.slow {
 		return nil, arbiter.ErrPending
 	}
 	for _, t := range slices.Backward(w.takes) {
-		if t.name == name && t.current {
+		if t.unit == id.Unit && t.current && (t.name == id.Session || w.cfg.Feed.Dated()) {
 			h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
 			for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
 				h.Holes = append(h.Holes, moldcast.Hole{Range: r})
 			}
 			t.closed = false
-			return []arbiter.Stored{{Recording: t, Held: h}}, nil
+			return []arbiter.Stored{{Recording: t, Session: t.name, Held: h}}, nil
 		}
 	}
 	return nil, nil
 }
 
 func (w *world) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
-	name := id.Session
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}
-	t := &take{world: w, name: name, letters: map[byte]*moldcast.Set{}}
+	t := &take{world: w, name: id.Session, unit: id.Unit, letters: map[byte]*moldcast.Set{}}
 	w.takes = append(w.takes, t)
 	return t, nil
 }
@@ -222,6 +229,8 @@ func (w *world) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 type take struct {
 	*world
 	name            moldcast.Session
+	unit            uint32
+	unsequenced     int
 	held            moldcast.Set
 	letters         map[byte]*moldcast.Set
 	first, end      Seq
@@ -233,7 +242,7 @@ func (t *take) Append(p moldcast.Piece) (stored int, err error) {
 	if t.full {
 		return 0, errors.New("full")
 	}
-	if t.closed || Seq(binary.BigEndian.Uint64(p.Msgs.Framed()[3:])) != p.First {
+	if t.closed || Seq(binary.BigEndian.Uint64(p.Msgs.Framed()[3:])) != feed.OnWire(p.First) && t.cfg.Feed.Counts != feed.CountsArrivals {
 		t.t.Fatalf("%v is stored under wrong numbers, or after Close", p.Range())
 	}
 	letter := p.Msgs.Framed()[2]
@@ -283,6 +292,8 @@ func (t *take) Compare(first Seq, m moldcast.Messages) arbiter.Match {
 func (t *take) Mark(m moldcast.Mark) {
 	if m.Kind == moldcast.End {
 		t.end = m.Next
+	} else if m.Kind == moldcast.Unsequenced {
+		t.unsequenced++
 	}
 }
 
@@ -300,6 +311,9 @@ func (t *take) String() string {
 		if ranges := t.letters[letter].Ranges(); len(ranges) > 0 {
 			parts = append(parts, fmt.Sprintf("%c%v", letter, ranges))
 		}
+	}
+	if t.unsequenced > 0 {
+		parts = append(parts, fmt.Sprint("unsequenced=", t.unsequenced))
 	}
 	if t.end != 0 {
 		parts = append(parts, "ended")

@@ -1,0 +1,75 @@
+package arbiter_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// reset sends the packet with which a venue announces a new number.
+func (s *sender) reset(to Seq) {
+	for _, line := range s.lines {
+		p := packet(line, s.host, s.letter, Range{First: to, Next: to + 1})
+		p.Reset = true
+		s.send(p)
+	}
+	s.next = to + 1
+	s.wait(5 * time.Millisecond)
+}
+
+// Each take must hold the messages of one side of the reset, although both lines
+// lose, repeat and reorder packets. A message is missing only if both lines lost it.
+func TestResetsOnTwoLossyLines(t *testing.T) {
+	for _, c := range []struct {
+		feed          string
+		from, to, new Seq
+	}{
+		{"nyse-pillar", 1, 3000, 1},
+		{"nyse-pillar", 1, 200, 1},
+		{"nyse-pillar", feed.Lap - 500, feed.Lap + 300, 1},
+		{"nyse-pillar", feed.Lap - 500, feed.Lap - 100, 1},
+		{"cta", 1, 3000, 10_000},
+		{"cta", 1, 3000, 2500},
+		{"cboe-pitch", 1, 3000, 1},
+		{"cboe-pitch", feed.Lap - 500, feed.Lap + 300, 1},
+		{"cboe-pitch", 7_000_000, 7_001_000, 1},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			for seed := range uint64(testenv.Size(300, 10)) {
+				w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, c.feed)}, seed)
+				w.loss, w.repeat, w.late = 0.03, 0.02, 0.02
+				s := w.sender('a', 0, 1)
+				s.next = c.from
+				s.upTo(c.to).wait(5 * time.Millisecond)
+				if s.letter, s.next = 'b', c.new; c.feed != "cboe-pitch" {
+					s.reset(c.new)
+				}
+				s.upTo(c.new + 1000).rest().stop()
+				if len(w.takes) != 2 || !w.holdsAll(w.takes[0], 'a') || !w.holdsAll(w.takes[1], 'b') {
+					t.Errorf("seed %d: %v", seed, w.takes)
+				}
+			}
+		})
+	}
+}
+
+// holdsAll reports whether t holds exactly the delivered messages with a letter.
+func (w *world) holdsAll(t *take, letter byte) bool {
+	return len(t.letters) == 1 && t.letters[letter] != nil && t.held.Count() == w.offered[letter].Count()
+}
+
+// noteOffered remembers the messages that a line has delivered.
+func (w *world) noteOffered(p *arbiter.Packet) {
+	if p.Kind == moldcast.Data {
+		letter := p.Msgs.Framed()[2]
+		if w.offered[letter] == nil {
+			w.offered[letter] = new(moldcast.Set)
+		}
+		w.offered[letter].Add(p.Range())
+	}
+}
