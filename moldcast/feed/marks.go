@@ -1,0 +1,141 @@
+package feed
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// The lines of a feed may be this many marks and this much time apart.
+const (
+	markWindow = 4096
+	maxLag     = moldcast.Stamp(5 * time.Second)
+)
+
+// MarkSource returns marks in order of arrival, and then io.EOF. Their datagrams
+// must stay valid. A *store.MarkCursor is one.
+type MarkSource interface {
+	Next() (moldcast.Mark, error)
+}
+
+// Marks restores the marks that a venue has sent from those of all lines. It drops
+// the copies of other lines, and keeps the repeats of one line. Equal marks are
+// counted for each line, and the highest count wins.
+type Marks struct {
+	src    MarkSource // nil at its end
+	window []heldMark // in order of arrival
+
+	// No mark is due before a piece that lies below both of these.
+	lowest   moldcast.Seq
+	earliest moldcast.Stamp
+}
+
+type heldMark struct {
+	moldcast.Mark
+	lines uint64 // a bit for each line that has delivered it
+}
+
+// NewMarks returns the Marks of src.
+func NewMarks(src MarkSource) *Marks { return &Marks{src: src} }
+
+// Before removes and returns the next mark that goes before a piece, which has the
+// sequence first and the recorded time t. Call it until ok is false.
+//
+// The position decides, and the time only exposes a stray mark. So a caller that needs
+// rising times must keep the Stamp between the times of the neighbouring pieces.
+func (m *Marks) Before(first moldcast.Seq, t moldcast.Stamp) (mark moldcast.Mark, ok bool, err error) {
+	if first < m.lowest && t < m.earliest {
+		return mark, false, nil
+	}
+	if err := m.fill(); err != nil {
+		return mark, false, err
+	}
+	m.lowest, m.earliest = math.MaxUint64, math.MaxInt64
+	for i := range m.window {
+		switch k := &m.window[i]; {
+		case k.Next > first:
+			m.lowest = min(m.lowest, k.Next)
+		case i > 0 && k.Stamp-maxLag > t: // Its number is too low.
+			m.earliest = min(m.earliest, k.Stamp-maxLag)
+		default:
+			if k.Stamp-maxLag > m.window[0].Stamp { // The number of the oldest one is too high.
+				i = 0
+			}
+			mark = m.window[i].Mark
+			copy(m.window[1:], m.window[:i])
+			m.window, m.lowest = m.window[1:], 0
+			return mark, true, nil
+		}
+	}
+	return mark, false, nil
+}
+
+// Rest removes and returns the next mark after the last piece.
+func (m *Marks) Rest() (mark moldcast.Mark, ok bool, err error) {
+	return m.Before(math.MaxUint64, math.MaxInt64)
+}
+
+// Fit returns how many leading messages of p go before the next mark. Only a repaired
+// piece can span one. Call it when Before has returned all marks before p.
+func (m *Marks) Fit(p *moldcast.Piece) int {
+	if p.Flags&moldcast.Repaired != 0 && p.First < m.lowest && m.lowest < p.Range().Next {
+		return int(m.lowest - p.First)
+	}
+	return p.Msgs.Len()
+}
+
+func (m *Marks) fill() error {
+	for m.src != nil && len(m.window) < markWindow {
+		switch k, err := m.src.Next(); {
+		case errors.Is(err, io.EOF):
+			m.src = nil
+		case err != nil:
+			return err
+		default:
+			m.add(k)
+		}
+	}
+	return nil
+}
+
+func (m *Marks) add(k moldcast.Mark) {
+	line := uint64(1) << (k.Line % 64)
+	at := m.original(k, line)
+	if at < 0 {
+		m.window = append(m.window, heldMark{k, line})
+		return
+	}
+	first := &m.window[at]
+	if first.lines |= line; first.Next != 0 {
+		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
+	}
+	// What only this line has delivered so far was sent before k.
+	for i := at + 1; i < len(m.window); i++ {
+		if only := m.window[i]; only.lines == line {
+			copy(m.window[at+1:], m.window[at:i])
+			m.window[at], at = only, at+1
+		}
+	}
+}
+
+// original returns the index of the mark of which k is a copy, or -1. It prefers the
+// oldest one after those that k's line shares with another line.
+func (m *Marks) original(k moldcast.Mark, line uint64) int {
+	at := -1
+	for i := range slices.Backward(m.window) {
+		switch o := &m.window[i]; {
+		case o.lines&line != 0:
+			if at >= 0 && o.lines != line {
+				return at
+			}
+		case o.Kind == k.Kind && k.Stamp-o.Stamp <= maxLag && (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram):
+			at = i
+		}
+	}
+	return at
+}

@@ -1,0 +1,55 @@
+package feed_test
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+)
+
+// markText is a MarkSource. Each mark is "LINE DATAGRAM NEXT SECOND,".
+type markText struct{ *strings.Reader }
+
+func (s markText) Next() (m moldcast.Mark, err error) {
+	var line string
+	if _, err := fmt.Fscanf(s, "%s %s %d %d,", &line, &m.Datagram, &m.Next, &m.Stamp); err != nil {
+		return m, io.EOF
+	}
+	m.Kind, m.Line, m.Stamp = moldcast.Unsequenced, line[0]-'A', m.Stamp*1e9
+	return m, nil
+}
+
+func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
+	// The pieces 1, 2 and 3 have the times 100, 200 and 300.
+	for _, c := range []struct{ name, marks, want string }{
+		{"before and after all", "A x 0 1, B x 0 1, A y 4 400,", "x 1 2 3 y"},
+		{"repeats of a line", "A h 2 101, B h 2 101, B h 2 102, A h 2 103, B h 2 103,", "1 h h h 2 3"},
+		{"union of a lagging line", "A x 2 101, A z 2 101, B x 2 102, B y 2 102, B z 2 102,", "1 x y z 2 3"},
+		{"position before time", "A y 3 201, B x 2 202, B y 3 203,", "1 x 2 y 3"},
+		{"equal times", "A x 2 200, A y 3 200,", "1 x 2 y 3"},
+		{"a line has lost the packet before", "A x 2 200, B x 3 201,", "1 2 x 3"},
+		{"equal marks around another", "A h 2 101, A x 2 102, B x 2 102, B h 2 103, A h 2 103,", "1 h x h 2 3"},
+		{"equal marks far apart", "A h 2 101, B h 2 150,", "1 h h 2 3"},
+		{"number too high", "A s 99 101, A x 2 150, A y 3 250,", "1 s x 2 y 3"},
+		{"number too low", "A x 2 150, A y 3 250, A s 1 260,", "1 x 2 y s 3"},
+		{"wrong time", "A s 2 999, A x 2 150, A y 3 1,", "1 s x 2 y 3"},
+	} {
+		m := feed.NewMarks(markText{strings.NewReader(c.marks)})
+		var got []string
+		for q := moldcast.Seq(1); q <= 3; q++ {
+			for k, ok, _ := m.Before(q, moldcast.Stamp(q)*100e9); ok; k, ok, _ = m.Before(q, moldcast.Stamp(q)*100e9) {
+				got = append(got, string(k.Datagram))
+			}
+			got = append(got, fmt.Sprint(q))
+		}
+		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
+			got = append(got, string(k.Datagram))
+		}
+		if s := strings.Join(got, " "); s != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, s, c.want)
+		}
+	}
+}
