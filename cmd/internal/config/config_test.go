@@ -110,9 +110,9 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 func TestDefaultsAgreeWithThePackages(t *testing.T) {
 	c := New()
 	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.RXRing, c.MTU, c.RateTotal,
-		c.Defaults.NakRetry, c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold, c.Defaults.HeartbeatInterval)
+		c.Defaults.NakRetry, c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold)
 	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes, mcast.DefaultRingSize,
-		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultRetry, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold, moldcast.DefaultHeartbeat)
+		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultRetry, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -1,0 +1,60 @@
+package receiver
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+// A discarder is a sink, and a recording that stores nothing.
+type discarder struct {
+	arbiter.Recording
+}
+
+func (*discarder) Load(arbiter.ID) ([]arbiter.Stored, error)            { return nil, nil }
+func (*discarder) Create(arbiter.ID, string) (arbiter.Recording, error) { return new(discarder), nil }
+func (*discarder) Start(moldcast.Seq)                                   {}
+func (*discarder) SetCurrent(bool)                                      {}
+
+func (*discarder) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
+
+func (*discarder) CompareRecent(_ moldcast.Seq, m moldcast.Messages) (same, different int) {
+	return m.Len(), 0
+}
+
+func (*discarder) Append(p moldcast.Piece) (int, error) {
+	return p.Msgs.Len(), nil
+}
+
+func TestNoFeedAllocatesForADatagram(t *testing.T) {
+	for name, message := range map[string]string{
+		"iex-tp": "Q1", "memx": "Q1", "cboe-pitch": "\x02Q", "nyse-pillar": "\x04\x00Q1", "cta": "\x00\x04TT", "raw": "Q1",
+		"cme-mdp3": "0123456789AB\x0a\x00\x00\x00456789",
+	} {
+		inbox := mcast.NewInbox()
+		cfg := Config{Framing: must(feed.ByName(name)), Arbiter: arbiter.Config{Heartbeat: time.Hour}, Lines: 2, LineCopies: new(discarder)}
+		r := must(New(cfg, inbox, new(discarder)))
+		encoder := must(feed.NewEncoder(moldcast.Feed{Name: name, Unit: 1}, moldcast.Session([]byte("0000000a  "))))
+		piece := moldcast.Piece{Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte(message)), 1)}
+		d := mcast.Datagram{Src: venue, Stamp: 1}
+		twoLines := func() {
+			piece.First++
+			if d.Data = encoder.Append(d.Data[:0], &piece); name == "cme-mdp3" {
+				copy(d.Data, []byte{byte(piece.First), byte(piece.First >> 8), 0, 0})
+			}
+			now, _ := r.work()
+			for d.Line = range 2 {
+				r.receive(now, &d)
+			}
+		}
+		n := testing.AllocsPerRun(5000, twoLines)
+		if c, sent := r.Counters(), 2*uint64(piece.First); n > 0 || c.Messages+c.Duplicates != sent || r.LineCopies.Counters.Messages != sent {
+			t.Errorf("%s: %v allocations a packet; %+v", name, n, c)
+		}
+		inbox.Close()
+	}
+}
