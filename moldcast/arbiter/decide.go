@@ -173,6 +173,8 @@ func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
 		return a.judgeBack(r, e)
 	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
 		return e.ifConfirmed(wait)
+	case a.jumps(r.First, t.known) && a.cfg.Feed.Dated() && !e.final && a.now.Sub(r.began) < maxDelay:
+		return wait // A slower line may still deliver a reset that explains the jump.
 	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
 		return join
 	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):

@@ -314,7 +314,7 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 			r.continueRejected(src.rejected)
 		}
 		if p.Reset {
-			s.reset = reset{r.home, p.First, a.now}
+			a.announce(s, reset{r.home, p.First, a.now})
 		}
 		src.run, src.rejected = r, nil
 		s.runs++

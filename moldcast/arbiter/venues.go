@@ -64,6 +64,16 @@ type reset struct {
 	at    moldcast.Instant
 }
 
+// announce notes a reset. A faster line may have lost it, and already be waiting in a run.
+func (a *Arbiter) announce(s *session, announced reset) {
+	s.reset = announced
+	for _, src := range s.sources {
+		if r := src.run; r != nil && a.resets(src, &r.packets[0].Packet) {
+			r.reset = true
+		}
+	}
+}
+
 // resets reports whether p is a reset, or follows one that only another line has delivered.
 func (a *Arbiter) resets(src *source, p *Packet) bool {
 	r := &src.session.reset
