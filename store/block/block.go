@@ -51,8 +51,11 @@ func (b *Builder) Add(p *moldcast.Piece) {
 }
 
 // Size is the uncompressed size in bytes: the messages with their lengths, but
-// at least 32 for each packet. The caller keeps it at or below MaxSize.
-func (b *Builder) Size() int { return max(b.tape.size, packetSize*b.packets.len()) }
+// at least 32 for each packet and 24 for each header. The caller keeps it at or
+// below MaxSize.
+func (b *Builder) Size() int {
+	return max(b.tape.size, packetSize*b.packets.len()+moldcast.EncodedHeaderSize*len(b.packets.headers.steps))
+}
 
 // Finish appends the compressed block to dst and empties the Builder.
 func (b *Builder) Finish(dst []byte) []byte {
@@ -110,6 +113,7 @@ type Decoder struct {
 	keys        []uint64 // of all groups
 	differences []byte   // of all groups
 	numbers     [packetFields][]uint64
+	headers     headerReader
 }
 
 // A Buffer holds a decoded block. A reader that needs only one block at a time can

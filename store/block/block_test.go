@@ -57,6 +57,19 @@ func market(random *rand.Rand, packets, symbols int) []moldcast.Piece {
 	return pieces
 }
 
+// withHeaders adds headers like those of IEX to the packets that are not repaired.
+func withHeaders(random *rand.Rand, pieces []moldcast.Piece) []moldcast.Piece {
+	pieces, offset := slices.Clone(pieces), uint64(1<<33)
+	for i, p := range pieces {
+		size := len(p.Msgs.Framed())
+		if p.Flags == 0 {
+			pieces[i].Header = moldcast.Header{Sent: p.Time - 7e6 + moldcast.Stamp(random.IntN(100)), Offset: offset, Size: uint32(size), Flags: 0x800400}
+		}
+		offset += uint64(size)
+	}
+	return pieces
+}
+
 // packetsOf returns count messages in packets of perPacket.
 func packetsOf(count, perPacket int, message func(i int) []byte) (pieces []moldcast.Piece) {
 	for first := 0; first < count; first += perPacket {
@@ -131,6 +144,9 @@ func TestAnyPacketsSurvive(t *testing.T) {
 				Arrival: moldcast.Stamp(rapid.Int64().Draw(t, "arrival")),
 				Line:    rapid.Byte().Draw(t, "line"),
 				Flags:   moldcast.PieceFlags(rapid.Byte().Draw(t, "flags")),
+			}
+			if rapid.Bool().Draw(t, "has a header") {
+				want[i].Header = rapid.Make[moldcast.Header]().Draw(t, "header")
 			}
 			next = want[i].Range().Next
 		}
@@ -212,6 +228,17 @@ func TestColumnsAreSmallerThanRows(t *testing.T) {
 	pieces := market(random, 5000, 100)
 	if columns, rows := roundTrip(t, b, pieces), roundTrip(t, NewBuilder(Plan{}), pieces); columns > rows*55/100 {
 		t.Errorf("columns take %d bytes, and rows %d", columns, rows)
+	}
+}
+
+// Only the send time costs anything. Its noise is that of the arrival time and 7 bits more.
+func TestHeadersAreCheap(t *testing.T) {
+	random := testenv.Rand(1, 10)
+	pieces := market(random, 3000, 100)
+	for _, b := range []*Builder{builderFor(pieces), NewBuilder(Plan{})} {
+		if extra := roundTrip(t, b, withHeaders(random, pieces)) - roundTrip(t, b, pieces); extra > 2*len(pieces) {
+			t.Errorf("%d headers take %d bytes", len(pieces), extra)
+		}
 	}
 }
 

@@ -10,7 +10,7 @@
 // of rare shapes remain rows, which are compressed with zstd. If columns gain
 // nothing, the whole block is stored as rows.
 //
-// Read plan.go first, then messages.go, packets.go and column_writer.go.
+// Read plan.go first, then messages.go, packets.go, headers.go and column_writer.go.
 //
 // # Format
 //
@@ -49,8 +49,11 @@
 //	    for each byte after the first: a COLUMN of differences; if split is not 0,
 //	        it is split by the differences that many bytes before
 //	uv sequence and uv time (ns since 1970) from which the first packet counts
-//	uv tick in ns, u8 offset, u8 order (1: big-endian, 0: little), u8 coarse (0, 1)
+//	uv tick in ns, u8 offset, u8 order (1: big-endian, 0: little), u8 options
 //	NUMBERS of the packets: gaps, then message counts, errors, delays, origins
+//	if there are packets with a header:
+//	    uv send time, uv offset and uv flags of a header of size 0 before the first
+//	    NUMBERS of those packets: lags, then skips, extra sizes, changed flags
 //
 // The output is each message after its big-endian u16 length. The state gives its
 // key number: 0 the next value of the block's counter (from 0, modulo 8192), 1 the
@@ -63,8 +66,15 @@
 // A packet begins gap sequences after the end of the previous one. The feed's clock
 // is the u32 at offset in its last message, whose first byte has offset 0. If that
 // message is too short, the clock stays (at first 0). Elapsed is the clock's change
-// as an int32, and 0 in the first packet. The time advances by (tick·elapsed/unit +
-// error)·unit, in int64 with division toward 0. The unit is 1000 if coarse, else 1.
-// The arrival time is the time plus delay. In error and delay, 0, 1, 2, 3 mean 0,
-// -1, 1, -2. Origin is 256·flags + line. [moldcast.Piece] explains these fields.
+// as an int32, and 0 in the first packet. The predicted step is tick·elapsed. The
+// time advances by (step/unit + error)·unit, in int64 with division toward 0. The
+// unit is 1000 if option bit 0 is set, else 1. The arrival time is the time plus
+// delay. In error, delay, lag and skip, 0, 1, 2, 3 mean 0, -1, 1, -2. Origin is
+// 256·flags + line, plus 65536 if the packet has a header.
+//
+// A header follows from the previous one. Its send time advances by tick·elapsed +
+// lag. If option bit 1 is set, that sum is the predicted step of the packet. Its
+// offset is skip, plus the previous offset and size unless that offset is 0. Its size
+// is that of the packet's output plus the extra size, modulo 2³². Its flags are the
+// previous ones XOR the changed flags. [moldcast.Piece] explains all these fields.
 package block

@@ -151,9 +151,25 @@ func (r secondReader) messages(n int) (out []byte) {
 func (r secondReader) packets(n int, framed []byte) (pieces []moldcast.Piece) {
 	next, time, tick, offset := uint64(uv(r.script)), uv(r.script), uv(r.script), int(u8(r.script))
 	order := []binary.ByteOrder{binary.LittleEndian, binary.BigEndian}[u8(r.script)]
-	unit := []int{1, 1000}[u8(r.script)]
+	options := u8(r.script)
+	unit := []int{1, 1000}[options%2]
 	gaps, counts, steps, delays, origins := r.numbers(n), r.numbers(n), r.numbers(n), r.numbers(n), r.numbers(n)
 	signed := func(u uint64) int { return []int{int(u / 2), -int(u/2) - 1}[u%2] }
+	var h moldcast.Header
+	var headers [][4]uint64
+	for _, origin := range origins {
+		if origin >= 65536 {
+			headers = append(headers, [4]uint64{})
+		}
+	}
+	if len(headers) > 0 {
+		h = moldcast.Header{Sent: moldcast.Stamp(uv(r.script)), Offset: uint64(uv(r.script)), Flags: uint32(uv(r.script))}
+		for field := range 4 {
+			for i, value := range r.numbers(len(headers)) {
+				headers[i][field] = value
+			}
+		}
+	}
 	var reading uint32
 	for i := range n {
 		var last []byte
@@ -166,12 +182,20 @@ func (r secondReader) packets(n int, framed []byte) (pieces []moldcast.Piece) {
 		if len(last) >= offset+4 {
 			reading = order.Uint32(last[offset:])
 		}
-		elapsed := int(int32(reading-before)) * min(i, 1)
-		time += (tick*elapsed/unit + signed(steps[i])) * unit
+		step, own := tick*int(int32(reading-before))*min(i, 1), moldcast.Header{}
+		if origins[i] >= 65536 {
+			f, sent := headers[0], step+signed(headers[0][0])
+			own = moldcast.Header{
+				Sent: h.Sent + moldcast.Stamp(sent), Offset: uint64(signed(f[1])) + (h.Offset+uint64(h.Size))*min(h.Offset, 1),
+				Size: uint32(size) + uint32(f[2]), Flags: h.Flags ^ uint32(f[3]),
+			}
+			h, headers, step = own, headers[1:], []int{step, sent}[options/2]
+		}
+		time += (step/unit + signed(steps[i])) * unit
 		pieces = append(pieces, moldcast.Piece{
 			First: moldcast.Seq(next + gaps[i]), Msgs: moldcast.MessagesOf(framed[:size], int(counts[i])),
 			Time: moldcast.Stamp(time), Arrival: moldcast.Stamp(time + signed(delays[i])),
-			Line: uint8(origins[i] % 256), Flags: moldcast.PieceFlags(origins[i] / 256),
+			Line: uint8(origins[i] % 256), Flags: moldcast.PieceFlags(origins[i] / 256), Header: own,
 		})
 		next, framed = next+gaps[i]+counts[i], framed[size:]
 	}

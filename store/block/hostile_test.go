@@ -43,7 +43,7 @@ func (p parts) join() []byte {
 func validBlocks() [][]byte {
 	random := testenv.Rand(1, 7)
 	b := builderFor(market(random, 2000, 8))
-	return [][]byte{encode(b, market(random, 3, 8)), encode(b, market(random, 60, 4)), encode(b, market(random, 250, 8))}
+	return [][]byte{encode(b, market(random, 3, 8)), encode(b, withHeaders(random, market(random, 60, 4))), encode(b, market(random, 250, 8))}
 }
 
 func mutate(random *rand.Rand, original []byte) []byte {

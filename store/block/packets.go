@@ -13,7 +13,7 @@ const (
 	fieldCount         // of its messages
 	fieldError         // its time, minus the predicted time
 	fieldDelay         // its arrival time, minus its time
-	fieldOrigin        // its line and flags
+	fieldOrigin        // its line, its flags, and whether it has a header
 	packetFields
 )
 
@@ -23,12 +23,14 @@ type packetWriter struct {
 	reading     uint32
 	first, next moldcast.Seq
 	start, time moldcast.Stamp // of the first and the last packet
-	steps       []step
+	steps       []step         // predicted by the clock
 	fields      [packetFields][]uint64
+	headers     headerWriter
+	bySent      []step // of the packets with a header, predicted by their send times
 }
 
 // A step is the time from one packet to the next, in ns.
-type step struct{ actual, byClock int64 }
+type step struct{ actual, predicted int64 }
 
 func (w *packetWriter) len() int { return len(w.steps) }
 
@@ -38,17 +40,24 @@ func (w *packetWriter) add(p *moldcast.Piece) {
 		w.first, w.next, w.start, w.time = p.First, p.First, p.Time, p.Time
 		w.clock.advance(&w.reading, last) // No time has elapsed in the first packet.
 	}
-	w.steps = append(w.steps, step{int64(p.Time - w.time), w.clock.advance(&w.reading, last)})
+	s := step{int64(p.Time - w.time), w.clock.advance(&w.reading, last)}
+	w.steps = append(w.steps, s)
+	origin := uint64(p.Flags)<<8 | uint64(p.Line)
+	if p.Header != (moldcast.Header{}) {
+		origin |= hasHeader
+		w.bySent = append(w.bySent, step{s.actual, w.headers.add(p, s.predicted)})
+	}
 	f := &w.fields
 	f[fieldGap] = append(f[fieldGap], uint64(p.First-w.next))
 	f[fieldCount] = append(f[fieldCount], uint64(p.Msgs.Len()))
 	f[fieldDelay] = append(f[fieldDelay], zigzag(int64(p.Arrival-p.Time)))
-	f[fieldOrigin] = append(f[fieldOrigin], uint64(p.Flags)<<8|uint64(p.Line))
+	f[fieldOrigin] = append(f[fieldOrigin], origin)
 	w.next, w.time = p.First+moldcast.Seq(p.Msgs.Len()), p.Time
 }
 
 func (w *packetWriter) reset() {
-	w.steps, w.reading = w.steps[:0], 0
+	w.steps, w.bySent, w.reading = w.steps[:0], w.bySent[:0], 0
+	w.headers.reset()
 	for i := range w.fields {
 		w.fields[i] = w.fields[i][:0]
 	}
@@ -57,42 +66,52 @@ func (w *packetWriter) reset() {
 // Many capture files have times in whole microseconds.
 const microsecond = 1000
 
+// The options of a block's times.
+const (
+	optionCoarse = 1 << iota
+	optionBySent
+)
+
 func (w *packetWriter) write(out *columnWriter) {
 	coarse := !slices.ContainsFunc(w.steps, func(s step) bool { return s.actual%microsecond != 0 })
-	c := w.clock
-	if !clockHelps(w.steps) {
+	// The clock of the plan does not suit times that were interpolated during a long repair.
+	c, byClock := w.clock, savedBits(w.steps)
+	if byClock <= 0 && savedBits(w.headers.steps) <= 0 {
 		c = clock{}
 	}
-	times := resized(w.fields[fieldError], w.len())
+	useSent := savedBits(w.bySent) > max(byClock, 0)
+	times, bySent := resized(w.fields[fieldError], w.len()), w.bySent
 	for i, s := range w.steps {
-		if c.tick == 0 {
-			s.byClock = 0
+		if useSent && w.fields[fieldOrigin][i]&hasHeader != 0 {
+			s, bySent = bySent[0], bySent[1:]
+		} else if c.tick == 0 {
+			s.predicted = 0
 		}
 		if coarse {
-			s = step{s.actual / microsecond, s.byClock / microsecond}
+			s = step{s.actual / microsecond, s.predicted / microsecond}
 		}
-		times[i] = zigzag(s.actual - s.byClock)
+		times[i] = zigzag(s.actual - s.predicted)
 	}
 	w.fields[fieldError] = times
 
 	out.number(uint64(w.first))
 	out.number(uint64(w.start))
 	out.number(c.tick)
-	out.script = append(out.script, c.offset, bit(c.bigEndian), bit(coarse))
+	out.script = append(out.script, c.offset, bit(c.bigEndian), optionCoarse*bit(coarse)|optionBySent*bit(useSent))
 	for _, values := range w.fields {
 		out.numbers(values)
 	}
+	w.headers.write(out, c.tick != 0)
 }
 
-// clockHelps reports whether the clock of the plan suits a block. It does not if
-// the times were interpolated during a long repair, for example.
-func clockHelps(steps []step) bool {
+// savedBits estimates how many bits the predictions save for each step.
+func savedBits(steps []step) float64 {
 	const enough = 128
-	saved := 0
-	for _, s := range spread(steps, enough) {
-		saved += bits.Len64(zigzag(s.actual)) - bits.Len64(zigzag(s.actual-s.byClock))
+	saved, sample := 0, spread(steps, enough)
+	for _, s := range sample {
+		saved += bits.Len64(zigzag(s.actual)) - bits.Len64(zigzag(s.actual-s.predicted))
 	}
-	return saved > 0
+	return float64(saved) / float64(max(len(sample), 1))
 }
 
 // readPackets divides the messages of the block into packets.
@@ -100,11 +119,12 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 	script, f := &d.in.script, &d.numbers
 	next, time := moldcast.Seq(script.uvarint()), moldcast.Stamp(script.uvarint())
 	c := clock{tick: script.uvarint(), offset: script.byte(), bigEndian: script.byte() != 0}
-	coarse := script.byte() != 0
+	options := script.byte()
 	for i := range f {
 		f[i] = resized(f[i], len(pieces))
 		d.in.numbers(f[i])
 	}
+	d.headers.open(&d.in, f[fieldOrigin])
 	framed, left := all.Framed(), uint64(all.Len())
 	var reading uint32
 	for i := range pieces {
@@ -121,11 +141,16 @@ func (d *Decoder) readPackets(pieces []moldcast.Piece, all moldcast.Messages) {
 		if i == 0 {
 			c.advance(&reading, last) // No time has elapsed in the first packet.
 		}
-		byClock, rest := c.advance(&reading, last), unzigzag(f[fieldError][i])
-		if coarse {
-			time += moldcast.Stamp((byClock/microsecond + rest) * microsecond)
+		predicted, rest := c.advance(&reading, last), unzigzag(f[fieldError][i])
+		if f[fieldOrigin][i]&hasHeader == 0 {
+			p.Header = moldcast.Header{}
+		} else if bySent := d.headers.next(p, predicted); options&optionBySent != 0 {
+			predicted = bySent
+		}
+		if options&optionCoarse != 0 {
+			time += moldcast.Stamp((predicted/microsecond + rest) * microsecond)
 		} else {
-			time += moldcast.Stamp(byClock + rest)
+			time += moldcast.Stamp(predicted + rest)
 		}
 		p.Time, p.Arrival = time, time+moldcast.Stamp(unzigzag(f[fieldDelay][i]))
 		p.Line, p.Flags = uint8(f[fieldOrigin][i]), moldcast.PieceFlags(f[fieldOrigin][i]>>8)
