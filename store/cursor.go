@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -108,91 +107,6 @@ func (v *View) SeqAtFrom(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, err
 			return p.First, err
 		}
 	}
-}
-
-// MarkCursor reads the heartbeats and ends of a recording in order of arrival.
-// It skips damaged ones, and belongs to one goroutine.
-type MarkCursor struct {
-	view *View
-	from moldcast.Seq
-
-	numbers []uint64 // of the journals and segments that are left
-	done    int      // marks of numbers[0] that were read
-	skip    int      // marks to pass over, after the file was opened again
-	file    *recordFile
-	extents []extent
-	marks   []moldcast.Mark
-}
-
-// Marks reads the written marks whose sequence is at least from.
-func (v *View) Marks(from moldcast.Seq) *MarkCursor {
-	c := &MarkCursor{view: v, from: from}
-	stored := v.contents()
-	for _, s := range stored.segments {
-		if s.LastMark >= max(from, 1) {
-			c.numbers = append(c.numbers, s.Number)
-		}
-	}
-	for _, r := range stored.runs {
-		c.numbers = append(c.numbers, r.journal.number)
-	}
-	slices.Sort(c.numbers)
-	return c
-}
-
-// Next returns the next mark, or io.EOF.
-func (c *MarkCursor) Next() (moldcast.Mark, error) {
-	for {
-		var err error
-		switch {
-		case len(c.marks) > 0:
-			m := c.marks[0]
-			c.marks = c.marks[1:]
-			if c.done++; c.done > c.skip && m.Next >= c.from {
-				return m, nil
-			}
-		case len(c.numbers) == 0:
-			return moldcast.Mark{}, io.EOF
-		case c.file == nil:
-			err = c.open()
-		case len(c.extents) == 0:
-			c.nextFile()
-		default:
-			c.marks, err = c.file.marks(c.extents[0])
-			c.extents = c.extents[1:]
-		}
-		if err == errStale { // The journal was sealed, or the segment was closed.
-			c.file, c.done, c.skip = nil, 0, max(c.done, c.skip)
-		} else if err != nil && !lostForGood(err) {
-			return moldcast.Mark{}, err
-		}
-	}
-}
-
-func (c *MarkCursor) nextFile() { c.numbers, c.file, c.done, c.skip = c.numbers[1:], nil, 0, 0 }
-
-func (c *MarkCursor) open() error {
-	if c.view.archive.closed.Load() {
-		return ErrClosed
-	}
-	for _, r := range c.view.contents().runs {
-		if r.journal.number == c.numbers[0] {
-			c.file, c.extents = &r.journal.recordFile, r.markExtents()
-			return nil
-		}
-	}
-	s := c.view.segment(c.numbers[0])
-	if s == nil || s.removed.Load() {
-		c.nextFile()
-		return nil
-	}
-	t, err := s.table()
-	if err != nil {
-		c.nextFile()
-		return err
-	}
-	c.file, c.extents = &t.recordFile, t.index.marks
-	return nil
 }
 
 // Root returns a SHA-256 for each range that is held within r. It covers the

@@ -41,26 +41,36 @@
 // damage from an unfinished write. A slot has this format:
 //
 //	CRC-32C of the rest u32, size u32, magic u32, serial u64, synced length u64,
-//	then for each run: u8 length and name of the channel, session[10], take u32,
-//	and seven u64: first and next of the run, its messages, and the first,
-//	durable, known and end sequences of the recording
+//	then for each run: u8 length of the channel, [unsequenced packets u64], the
+//	channel, session[10], take u32, and seven u64: first and next of the run, its
+//	messages, and the first, durable, known and end sequences of the recording
+//
+// Bit 7 of the length says that the count of unsequenced packets is present.
 //
 // The body of a record of messages is a series of packets, whose messages are
 // framed as on the wire:
 //
-//	size u32, count u16, line u8, flags u8, time i64, [arrival time i64], messages
+//	size u32, count u16, line u8, flags u8, time i64, [arrival time i64],
+//	[send time i64, offset u64, size u32, flags u32], messages
+//
+// Bit 31 of the first size says that the arrival time is present, and bit 30 the
+// [moldcast.Header]. The body of a record of marks is a series of [moldcast.Mark].
+// Bit 7 of the kind says that the datagram is present:
+//
+//	kind u8, line u8, next u64, time i64, [length u16, datagram]
 //
 // A segment has these keys:
 //
 //	'b' first u64    a record with a block of package block
-//	'm' counter u64  a record with heartbeats and ends
+//	'm' counter u64  a record with marks, in order of arrival
 //	'r'              kind, first, next, earliest and latest of each record
 //	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
 //
 // # Damage
 //
 // A record that fails its checksum is never served. Its messages are a hole with
-// the reason "damaged" until a repair stores them again. Everything else that a
+// the reason "damaged" until a repair stores them again. Slots and seals count the
+// unsequenced packets, so their loss shows too. Everything else that a
 // reader needs exists twice. A journal has two slots, the seal repeats the
 // manifest line, and the headers of the records repeat the index of a table.
 //

@@ -412,7 +412,12 @@ func (r *recordFile) pieces(e extent, s *scratch) (_ []moldcast.Piece, err error
 func (r *recordFile) marks(e extent) (marks []moldcast.Mark, err error) {
 	buf, err := r.read(e, nil)
 	for _, rec := range records(buf, r.magic) {
-		marks = rec.appendMarks(marks)
+		if rec.kind != kindMarks {
+			continue
+		}
+		for m := range parseMarks(rec.body) {
+			marks = append(marks, m)
+		}
 	}
 	return marks, err
 }

@@ -25,7 +25,7 @@ type Health struct {
 	Since    time.Time // when Err began, or else SealErr
 	Waiting  int64     // bytes in memory that are not written yet
 	Unsealed int       // finished journals that wait to be sealed
-	Dropped  uint64    // heartbeats and notes that were refused
+	Dropped  uint64    // marks and notes that were refused
 }
 
 // trouble is an error that has lasted for some time.

@@ -31,6 +31,8 @@ type Info struct {
 	Session        string       `json:"session"` // printed form
 	Take           int          `json:"take"`
 	State          State        `json:"state"`
+	Feed           string       `json:"feed"`                // the name of the framing
+	LineCopy       bool         `json:"line_copy,omitempty"` // see moldcast.Feed
 	FirstSeq       moldcast.Seq `json:"first_seq"`
 	NextSeq        moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
 	DurableSeq     moldcast.Seq `json:"durable_seq"`
@@ -41,13 +43,18 @@ type Info struct {
 	NeverRecorded  uint64       `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
 	BytesRaw       uint64       `json:"bytes_raw"`      // messages with their length fields
 	BytesDisk      uint64       `json:"bytes_disk"`     // segments and journal records
-	FirstTime      *time.Time   `json:"first_time"`     // nil without messages
+	FirstTime      *time.Time   `json:"first_time"`     // of the messages, or else of the venue's other packets, or nil
 	LastTime       *time.Time   `json:"last_time"`
 	Segments       int          `json:"segments"` // sealed ones
 	PrunedMessages uint64       `json:"pruned_messages"`
 	Hold           *Hold        `json:"hold"`
 	SupersededBy   string       `json:"superseded_by,omitempty"`
 	Fault          string       `json:"fault,omitempty"` // why the description may be incomplete
+
+	// Unsequenced counts the stored packets whose messages have no numbers, once for
+	// each line. UnsequencedLost counts those that were refused or found damaged.
+	Unsequenced     uint64 `json:"unsequenced,omitempty"`
+	UnsequencedLost uint64 `json:"unsequenced_lost,omitempty"`
 }
 
 // HoleInfo is a missing range. Both ends are inclusive.
@@ -143,12 +150,14 @@ func (v *View) Verdict() Verdict { return Verdict{v.Info(), holeInfos(v.Holes())
 // Info describes the recording.
 func (v *View) Info() Info {
 	v.mu.Lock()
+	defer v.mu.Unlock()
 	l := &v.ledger
 	i := Info{
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: Opened,
 		FirstSeq: l.first(), NextSeq: l.next(), DurableSeq: l.reach(&l.settled), HeadSeq: l.head(),
 		Messages: l.held.Count(), PrunedMessages: l.pruned.Count(), Segments: len(v.segments),
 		Hold: cmp.Or(v.hold, v.auditedHold()), SupersededBy: l.SupersededBy,
+		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), LineCopy: l.Feed.LineCopy,
 	}
 	switch {
 	case l.ended() || l.SupersededBy != "":
@@ -167,29 +176,38 @@ func (v *View) Info() Info {
 	if n := len(v.runs); n > 0 && v.writtenElsewhere && v.runs[n-1].journal.number > v.lastSegment.Load() {
 		i.DurableSeq = max(i.FirstSeq, min(i.DurableSeq, v.runs[n-1].durable))
 	}
+	v.sumFiles(&i)
+	return i
+}
+
+// sumFiles adds the totals of the runs and segments to i. The caller holds the mutex.
+func (v *View) sumFiles(i *Info) {
 	var bounds timedRange
-	if v.recording != nil && l.pruned.Len() == 0 && l.damaged.Len() == 0 {
+	var marks markTotals
+	if l := &v.ledger; v.recording != nil && l.pruned.Len() == 0 && l.damaged.Len() == 0 {
 		bounds = l.bounds // This includes the messages that are not written yet.
 	}
-	add := func(t totals, size int64) {
+	add := func(t *totals, size int64, lost, damaged uint64) {
 		bounds.include(t.Bounds)
+		marks.include(t.Marks)
 		i.BytesRaw += t.Raw
 		i.BytesDisk += uint64(size)
+		i.Unsequenced += t.Marks.Unsequenced - damaged
+		i.UnsequencedLost += lost + damaged
 	}
 	for _, r := range v.runs {
-		add(r.totals, r.size)
+		add(&r.totals, r.size, r.notes.LostMarks, r.damagedMarks)
 		if err := r.journal.scanErr.Load(); err != nil {
 			i.Fault = (*err).Error()
 		}
 	}
-	segments := v.segments
-	v.mu.Unlock()
-
-	for _, s := range segments {
-		add(s.totals, s.Size)
+	for _, s := range v.segments {
+		add(&s.totals, s.Size, s.LostMarks, s.damagedMarks)
+	}
+	if bounds.Next == 0 {
+		bounds.From, bounds.To = marks.From, marks.To
 	}
 	i.FirstTime, i.LastTime = timeOrNil(bounds.From), timeOrNil(bounds.To)
-	return i
 }
 
 // Sessions describes all recordings, by channel, session and take.
@@ -250,6 +268,10 @@ func (v *View) describeFiles(stats *statistics, all *notes) []SegmentInfo {
 			own.add(pieces)
 			return nil
 		})
+		err = cmp.Or(err, r.openMarks().each(func(marks []moldcast.Mark) error {
+			own.addMarks(marks)
+			return nil
+		}))
 		stats.merge(own)
 		v.mu.Lock()
 		all.merge(r.notes)

@@ -54,15 +54,18 @@ type run struct {
 	// durable is the watermark in the slot while another process writes the run.
 	durable moldcast.Seq
 	// beyondSync counts the messages that the last scan found after the synced
-	// length. The scan owns it.
-	beyondSync uint64
+	// length, and marksBeyondSync the unsequenced packets. The scan owns them.
+	beyondSync, marksBeyondSync uint64
+	// damagedMarks is the part of Marks.Unsequenced that cannot be read.
+	damagedMarks uint64
 }
 
-// totals count the messages of a run or segment.
+// totals count the messages and marks of a run or segment.
 type totals struct {
 	Bounds   timedRange `json:"bounds"`
 	Messages uint64     `json:"messages"`
 	Raw      uint64     `json:"bytes_raw"`
+	Marks    markTotals `json:"marks,omitzero"`
 }
 
 func (t *totals) count(r timedRange, raw uint64) {
@@ -77,7 +80,7 @@ func (r *run) enter(at int64, rec record) {
 	if !ok {
 		return // Only a faulty program writes such a record with a valid checksum.
 	}
-	v := r.view
+	marks, v := rec.markTotals(), r.view
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if r.sealed {
@@ -95,6 +98,8 @@ func (r *run) enter(at int64, rec record) {
 		if !r.journal.own {
 			v.ledger.addSynced(rec.seqs())
 		}
+	case kindMarks:
+		r.Marks.include(marks)
 	case kindNotes:
 		r.notes.merge(n)
 		if !r.journal.own {
@@ -122,16 +127,6 @@ func (r *run) extentAt(q moldcast.Seq) (e extent, ok bool) {
 		return found.clone(), true
 	}
 	return e, false
-}
-
-// markExtents returns the places of the marks of the run.
-func (r *run) markExtents() (extents []extent) {
-	r.view.mu.Lock()
-	defer r.view.mu.Unlock()
-	for i := range r.marks {
-		extents = append(extents, r.marks[i].clone())
-	}
-	return extents
 }
 
 // each reads the run in sequence order and calls visit for each extent. Damaged
@@ -323,7 +318,7 @@ func (j *journal) scanLocked(t journalTable) error {
 		j.runs = append(j.runs, j.archive.view(r.ref).attachScanned(j))
 	}
 	for _, r := range j.runs {
-		r.beyondSync = 0
+		r.beyondSync, r.marksBeyondSync = 0, 0
 	}
 	j.sectors.file = j
 	err = scanRecords(&j.sectors, j.magic, span{j.scanned, info.Size()}, func(at int64, rec record) bool {
@@ -337,6 +332,8 @@ func (j *journal) scanLocked(t journalTable) error {
 			j.scanned = at + rec.size()
 			if at >= t.length && rec.kind == kindPackets {
 				j.runs[rec.run].beyondSync += rec.seqs().Len()
+			} else if at >= t.length {
+				j.runs[rec.run].marksBeyondSync += rec.markTotals().Unsequenced
 			}
 		}
 		return !j.archive.closed.Load()
@@ -380,6 +377,10 @@ func (r *run) reconcile(synced slotRun, growing bool) (damaged []moldcast.Range)
 		l.Start = min(cmp.Or(l.Start, synced.first), cmp.Or(synced.first, l.Start))
 		l.Known, l.End = max(l.Known, synced.known), max(l.End, synced.end)
 		r.notes.Facts = new(l.facts)
+	}
+	if found := r.Marks.Unsequenced - r.marksBeyondSync; found < synced.unsequenced {
+		r.Marks.Unsequenced += synced.unsequenced - found
+		r.damagedMarks += synced.unsequenced - found
 	}
 	// If no synced message is missing, the open gaps are not damage.
 	if r.Messages-r.beyondSync >= synced.messages {

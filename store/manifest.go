@@ -37,7 +37,10 @@ type segment struct {
 	view    *View
 	loaded  time.Time // monotonic; the segment is at least this old
 	removed atomic.Bool
-	damaged moldcast.Set // guarded by the mutex of the View
+
+	// The mutex of the View guards the rest.
+	damaged      moldcast.Set
+	damagedMarks uint64 // the part of Marks.Unsequenced that cannot be read
 }
 
 func (s *segment) name() string { return s.view.ref.file(segmentName(s.Number)) }

@@ -15,11 +15,15 @@ type notes struct {
 	Holes    []holeNote    `json:"holes,omitempty"`
 	Fills    []Fill        `json:"fills,omitempty"`
 	Captures []CaptureInfo `json:"captures,omitempty"`
+
+	// LostMarks counts the unsequenced packets that were refused, or damaged in the journal.
+	LostMarks uint64 `json:"lost_marks,omitempty"`
 }
 
 // merge adds newer notes to n.
 func (n *notes) merge(newer notes) {
 	n.Facts = cmp.Or(newer.Facts, n.Facts)
+	n.LostMarks += newer.LostMarks
 	n.Holes = append(n.Holes, newer.Holes...)
 	n.Fills = append(n.Fills, newer.Fills...)
 	for _, c := range newer.Captures {

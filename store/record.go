@@ -28,7 +28,7 @@ type recordKind uint8
 const (
 	kindPackets recordKind = iota + 1 // consecutive messages, uncompressed
 	kindBlock                         // messages compressed by package block
-	kindMarks                         // heartbeats and ends
+	kindMarks                         // packets that use no sequence numbers
 	kindNotes                         // notes as JSON
 	kindBytes                         // a piece of a snapshot
 )
@@ -36,7 +36,6 @@ const (
 const (
 	recordHeader = 51
 	maxRecord    = 1 << 20 // with the header
-	markSize     = 18
 )
 
 var (
@@ -192,31 +191,4 @@ func clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
 		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
 	}
 	return p
-}
-
-// marksPerRecord keeps a record of marks below 16 KiB.
-const marksPerRecord = 900
-
-// marksRecord encodes marks. Next of the record is the highest Next among them.
-func marksRecord(marks []moldcast.Mark) record {
-	r := record{kind: kindMarks}
-	for _, m := range marks {
-		r.Next = max(r.Next, m.Next)
-		r.body = append(r.body, byte(m.Kind), m.Line)
-		r.body = be.AppendUint64(r.body, uint64(m.Next))
-		r.body = be.AppendUint64(r.body, uint64(m.Stamp))
-	}
-	return r
-}
-
-func (r record) appendMarks(dst []moldcast.Mark) []moldcast.Mark {
-	for b := r.body; r.kind == kindMarks && len(b) >= markSize; b = b[markSize:] {
-		dst = append(dst, moldcast.Mark{
-			Kind:  moldcast.Kind(b[0]),
-			Line:  b[1],
-			Next:  moldcast.Seq(be.Uint64(b[2:])),
-			Stamp: moldcast.Stamp(be.Uint64(b[10:])),
-		})
-	}
-	return dst
 }

@@ -40,9 +40,11 @@ type Recording struct {
 	queued       bool  // it is in the queue of the writer
 	waiting      int64 // its part of writer.waiting
 	factsChanged bool
-	marks        []moldcast.Mark
+	marks        []byte // encoded, and not taken by the writer yet
+	takenMarks   []byte // the writer's until its next take; then the two buffers change places
 	notes        []notes
 	refused      timedRange // by Append, and not recorded yet
+	refusedMarks uint64     // unsequenced packets, likewise
 	refusedAt    time.Time  // when refused messages were last recorded
 }
 
@@ -233,6 +235,10 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 // recordRefused records that the refused messages exist. Otherwise a recording
 // would look complete while the disk is full. The caller holds the mutex.
 func (r *Recording) recordRefused() {
+	if r.refusedMarks > 0 {
+		r.addNote(notes{LostMarks: r.refusedMarks}, 0)
+		r.refusedMarks, r.refusedAt = 0, time.Now()
+	}
 	l, refused := &r.view.ledger, r.refused.seqs()
 	if refused.Empty() {
 		return
@@ -320,18 +326,22 @@ func (r *Recording) Expect(next moldcast.Seq) {
 	r.update(func(l *ledger) bool { return l.origin() != 0 && next > l.limit() && !l.ended() && set(&l.Known, next) })
 }
 
-// Mark records a heartbeat or an End of Session.
+// Mark records a packet that uses no sequence numbers, and copies its datagram of at
+// most 65,535 bytes. A mark that is refused counts in Health.Dropped. An unsequenced
+// packet then also counts in Info.UnsequencedLost.
 func (r *Recording) Mark(m moldcast.Mark) {
-	if m.Next == 0 || m.Kind == moldcast.Data {
+	if m.Kind == moldcast.Data {
 		return
 	}
-	refused := r.writer.admit() != nil
+	refused := r.writer.admit() != nil || len(m.Datagram) > maxDatagram
 	r.update(func(l *ledger) bool {
 		if refused {
-			r.writer.dropped.Add(1)
+			r.refuseMark(m)
 		} else {
-			r.marks = append(r.marks, m)
-			r.enqueue(markSize)
+			before := len(r.marks)
+			r.marks = appendMark(r.marks, m)
+			r.enqueue(int64(len(r.marks) - before))
+			r.recordRefused()
 		}
 		changed := l.origin() == 0 && set(&l.Start, m.Next)
 		if m.Kind == moldcast.End && m.Next > l.End {
@@ -340,6 +350,16 @@ func (r *Recording) Mark(m moldcast.Mark) {
 		}
 		return changed
 	})
+}
+
+// refuseMark counts a mark that is not stored. The caller holds the mutex.
+func (r *Recording) refuseMark(m moldcast.Mark) {
+	if r.writer.dropped.Add(1); m.Kind != moldcast.Unsequenced {
+		return
+	}
+	if r.refusedMarks++; time.Since(r.refusedAt) >= refusalEvery {
+		r.recordRefused()
+	}
 }
 
 // Withdraw cancels the End of Session, because the sender did not send it.

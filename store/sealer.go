@@ -357,14 +357,12 @@ func (r *run) writeTable(ctx context.Context, name string, m *meter) (_ summary,
 	if err != nil {
 		return s, err
 	}
-	for _, e := range r.markExtents() {
-		marks, err := j.marks(e)
-		if err := cmp.Or(err, w.addMarks(marks)); err != nil {
-			return s, err
-		}
+	if err := r.openMarks().each(w.addMarks); err != nil {
+		return s, err
 	}
 	v.mu.Lock()
 	n := r.notes
+	n.LostMarks += r.damagedMarks
 	v.mu.Unlock()
 	err = w.addSeal(n)
 	return w.seal.summary, err
@@ -423,14 +421,32 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 		}
 		return nil
 	})
-	if err != nil {
+	if err := cmp.Or(err, r.compareMarks(t)); err != nil {
 		return err
 	}
 	_, err = readSeal(r.view.archive.dir, name)
 	return err
 }
 
+func (r *run) compareMarks(t *table) error {
+	var sealed []moldcast.Mark
+	extents := t.index.marks
+	return r.openMarks().each(func(marks []moldcast.Mark) (err error) {
+		for _, want := range marks {
+			if len(sealed) == 0 && len(extents) > 0 {
+				sealed, err = t.recordFile.marks(extents[0])
+				extents = extents[1:]
+			}
+			if err != nil || len(sealed) == 0 || !sameMark(sealed[0], want) {
+				return cmp.Or(err, fmt.Errorf("the %v packet before message %d differs from the journal", want.Kind, want.Next))
+			}
+			sealed = sealed[1:]
+		}
+		return nil
+	})
+}
+
 func samePiece(a, b *moldcast.Piece) bool {
 	return a.First == b.First && a.Time == b.Time && a.Arrival == b.Arrival && a.Line == b.Line && a.Flags == b.Flags &&
-		bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed())
+		a.Header == b.Header && bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed())
 }

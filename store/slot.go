@@ -12,8 +12,10 @@ const (
 	slotSize    = 128 << 10 // The unused part is never written.
 	firstRecord = 2 * slotSize
 	slotHeader  = 28
-	slotRunSize = 70  // without the channel name and its length
-	maxRuns     = 960 // this many fit into a slot with the longest channel names
+	slotRunSize = 70  // without the channel name, its length and the unsequenced packets
+	maxRuns     = 910 // this many fit into a slot with the longest channel names
+
+	hasUnsequenced = 1 << 7 // set in the length of the channel name
 )
 
 // A slot says what the last finished sync of a journal covered. A journal has
@@ -30,6 +32,8 @@ type slotRun struct {
 	ref      Ref
 	stored   moldcast.Range // bounds of the synced messages of the run
 	messages uint64         // how many they are
+
+	unsequenced uint64 // synced packets of the run
 
 	first, durable, known, end moldcast.Seq // of the recording
 }
@@ -50,7 +54,11 @@ func (s slot) encode(scratch []byte) []byte {
 	b = be.AppendUint64(b, s.serial)
 	b = be.AppendUint64(b, uint64(s.length))
 	for _, r := range s.runs {
-		b = append(b, byte(len(r.ref.Channel)))
+		if r.unsequenced == 0 {
+			b = append(b, byte(len(r.ref.Channel)))
+		} else {
+			b = be.AppendUint64(append(b, byte(len(r.ref.Channel))|hasUnsequenced), r.unsequenced)
+		}
 		b = append(b, r.ref.Channel...)
 		b = append(b, r.ref.Session[:]...)
 		b = be.AppendUint32(b, uint32(r.ref.Take))
@@ -70,7 +78,11 @@ func decodeSlot(b []byte) (s slot, ok bool) {
 	s = slot{magic: magic(be.Uint32(b[8:])), serial: be.Uint64(b[12:]), length: int64(be.Uint64(b[20:]))}
 	for in := bytes.NewBuffer(b[slotHeader:]); in.Len() > 0; {
 		var r slotRun
-		r.ref.Channel = string(in.Next(int(in.Next(1)[0])))
+		length := in.Next(1)[0]
+		if length&hasUnsequenced != 0 && in.Len() >= 8 {
+			r.unsequenced = be.Uint64(in.Next(8))
+		}
+		r.ref.Channel = string(in.Next(int(length &^ hasUnsequenced)))
 		if in.Len() < slotRunSize {
 			return s, false
 		}

@@ -15,12 +15,14 @@ type Rate struct {
 	Bytes    uint64    `json:"bytes"` // with length fields
 }
 
-// LineInfo counts the stored messages that one line delivered.
+// LineInfo counts the stored messages and unsequenced packets that one line delivered.
 type LineInfo struct {
 	Line     string `json:"line"` // "A", "B", …, or "answer" for retransmissions
 	Pieces   uint64 `json:"pieces"`
 	Messages uint64 `json:"messages"`
 	Bytes    uint64 `json:"bytes"` // with length fields
+
+	Unsequenced uint64 `json:"unsequenced,omitempty"`
 }
 
 // Gap is a range that was missing and was repaired. Both ends are inclusive.
@@ -86,6 +88,14 @@ func (s *statistics) add(pieces []moldcast.Piece) {
 	}
 }
 
+func (s *statistics) addMarks(marks []moldcast.Mark) {
+	for _, m := range marks {
+		if m.Kind == moldcast.Unsequenced {
+			s.addLine(m.Line, LineInfo{Unsequenced: 1})
+		}
+	}
+}
+
 func (s *statistics) addSecond(second int64, messages, size uint64) {
 	counts := entry(s.Seconds, second)
 	counts[0] += messages
@@ -100,6 +110,7 @@ func (s *statistics) addLine(line uint8, more LineInfo) {
 	l.Pieces += more.Pieces
 	l.Messages += more.Messages
 	l.Bytes += more.Bytes
+	l.Unsequenced += more.Unsequenced
 }
 
 func (s *statistics) addRepaired(p *moldcast.Piece) {

@@ -140,16 +140,21 @@ func TestShowDescribesARecording(t *testing.T) {
 	})
 }
 
-func TestSkippedNumbersAreNoHoles(t *testing.T) {
+func TestManyHolesAreKept(t *testing.T) {
 	inEachForm(t, func(r *Recording) {
-		r.Feed(moldcast.Feed{Increments: moldcast.Rising})
 		for q := seq(10); q <= 5000; q += 10 {
 			fill(r, q, q+2)
 		}
-	}, func(t *testing.T, a *Archive, v *View) {
-		equal(t, "messages", readAll(t, v).Count(), 1000)
-		equal(t, "next, durable", []seq{v.Info().NextSeq, v.Info().DurableSeq}, "[5002 5002]")
-		equal(t, "complete", must(a.Verify(ctx, nil, nil)).Complete, true)
+	}, func(t *testing.T, _ *Archive, v *View) {
+		equal(t, "messages, holes", []any{readAll(t, v).Count(), v.Info().Holes}, "[1000 499]")
+	})
+}
+
+func TestHeadersAreStored(t *testing.T) {
+	p := packet(day1, 1, 5)
+	p.Header = moldcast.Header{Sent: 1, Offset: 2, Size: 3, Flags: 4}
+	inEachForm(t, func(r *Recording) { must(r.Append(p)) }, func(t *testing.T, _ *Archive, v *View) {
+		equal(t, "packet", must(v.Cursor(1).Next()), p)
 	})
 }
 

@@ -43,8 +43,8 @@ type summary struct {
 	notes
 }
 
-// rangeList is a JSON array, or a base64 string of varints if it is long. A feed
-// that skips numbers has a range for almost every packet.
+// rangeList is a JSON array, or a base64 string of varints if it is long. A lossy
+// feed without retransmission has very many ranges.
 type rangeList []timedRange
 
 func (l rangeList) MarshalJSON() ([]byte, error) {
@@ -164,7 +164,7 @@ func (t *table) readIndex(r *sstable.Reader) error {
 	}
 	for i, row := range rows {
 		h := layout.Data[i]
-		if h.Length > 2*maxRecord || row.Range.seqs().Empty() {
+		if h.Length > 2*maxRecord || row.Kind == kindBlock && row.Range.seqs().Empty() {
 			return fmt.Errorf("value %d has an invalid size or range", i)
 		}
 		t.add(row.Kind, row.Range, span{int64(h.Offset), int64(h.Offset + h.Length)})
@@ -287,7 +287,12 @@ func (w *tableWriter) addMarks(marks []moldcast.Mark) error {
 	if err := w.finishBlock(); err != nil || len(marks) == 0 {
 		return err
 	}
-	r := marksRecord(marks)
+	r := record{kind: kindMarks}
+	for _, m := range marks {
+		r.Next, r.body = max(r.Next, m.Next), appendMark(r.body, m)
+		w.seal.Marks.count(m)
+	}
+	w.seal.statistics.addMarks(marks)
 	w.seal.LastMark = max(w.seal.LastMark, r.Next)
 	return w.addRecord(keyMarks, uint64(len(w.rows)), r)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 
@@ -13,7 +14,7 @@ import (
 
 // Report is the result of Verify.
 type Report struct {
-	Complete   bool      `json:"complete"` // there is no fault, and no recording has a hole
+	Complete   bool      `json:"complete"` // there is no fault, and no recording has a hole or has lost an unsequenced packet
 	Sessions   int       `json:"sessions"`
 	Segments   int       `json:"segments"`
 	Blocks     int       `json:"blocks"`
@@ -116,7 +117,8 @@ func (c *verifier) run(ctx context.Context, refs []Ref) error {
 		c.Faults = append(c.Faults, Fault{File: identityFile, Problem: err.Error()})
 	}
 	c.checkAudit(len(refs) == 0)
-	c.Bytes, c.Complete = c.meter.Done, len(c.Faults) == 0 && c.Missing == 0
+	lostMarks := slices.ContainsFunc(c.Recordings, func(v Verdict) bool { return v.UnsequencedLost > 0 })
+	c.Bytes, c.Complete = c.meter.Done, len(c.Faults) == 0 && c.Missing == 0 && !lostMarks
 	return nil
 }
 
@@ -176,6 +178,7 @@ func (c *verifier) addError(v *View, file string, err error) {
 func (c *verifier) checkRecording(ctx context.Context, v *View) {
 	for _, r := range v.contents().runs {
 		c.addError(v, r.journal.name(), r.each(ctx, func([]moldcast.Piece) error { return nil }))
+		c.addError(v, r.journal.name(), c.checkMarks(r.openMarks()))
 		v.mu.Lock()
 		size := r.size
 		v.mu.Unlock()
@@ -202,6 +205,22 @@ func (c *verifier) checkRecording(ctx context.Context, v *View) {
 	c.Sessions++
 	c.Messages += verdict.Messages
 	c.Missing += verdict.Missing
+}
+
+// checkMarks reads the marks of a file, and reports damaged unsequenced packets.
+func (c *verifier) checkMarks(f *markFile) error {
+	for {
+		if _, err := f.next(); err == io.EOF {
+			break
+		} else if err != nil && !lostForGood(err) {
+			return err
+		}
+	}
+	if f.left > 0 {
+		problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", f.left)
+		c.Faults = append(c.Faults, f.view.fault(f.name, moldcast.Range{}, problem))
+	}
+	return nil
 }
 
 // snapshotChanged reports whether another process has removed or replaced s.
@@ -255,12 +274,12 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 	} else if err != nil {
 		return err
 	}
+	faults := len(c.Faults)
 	damaged, err := c.decodeSegment(ctx, s)
 	if err != nil {
 		return err
 	}
 	c.Segments++
-	faults := len(c.Faults)
 	for _, r := range damaged {
 		s.markDamaged(r)
 		v.mu.Lock()
@@ -283,8 +302,8 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 	return nil
 }
 
-// decodeSegment decodes every block from disk, and returns the ranges of the
-// manifest that it did not find.
+// decodeSegment decodes every block and mark from disk. It returns the ranges of
+// the manifest that it did not find.
 func (c *verifier) decodeSegment(ctx context.Context, s *segment) (damaged []moldcast.Range, err error) {
 	var decoded moldcast.Set
 	rest := s.Size
@@ -312,7 +331,7 @@ func (c *verifier) decodeSegment(ctx context.Context, s *segment) (damaged []mol
 	for _, t := range s.Ranges {
 		damaged = append(damaged, decoded.Missing(t.seqs())...)
 	}
-	return damaged, nil
+	return damaged, c.checkMarks(s.openMarks(t))
 }
 
 // checkJournals reports on the journals that may hold one of the recordings.

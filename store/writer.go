@@ -334,13 +334,14 @@ func (w *writeLoop) take(r *Recording) (size int64) {
 	v := r.view
 	v.mu.Lock()
 	w.taken = v.tail.take(w.taken[:0])
-	for marks := range slices.Chunk(r.marks, marksPerRecord) {
-		w.taken = append(w.taken, marksRecord(marks))
+	size, marks, added, factsChanged := r.waiting, r.marks, r.notes, r.factsChanged
+	r.waiting, r.notes, r.factsChanged, r.queued = 0, nil, false, false
+	if r.marks, r.takenMarks = r.takenMarks[:0], marks; cap(marks) > keptMarks {
+		r.takenMarks = nil
 	}
-	size, added, factsChanged := r.waiting, r.notes, r.factsChanged
-	r.waiting, r.notes, r.marks, r.factsChanged, r.queued = 0, nil, r.marks[:0], false, false
 	v.mu.Unlock()
 
+	w.taken = appendMarkRecords(w.taken, marks)
 	if factsChanged {
 		w.taken = slices.Insert(w.taken, 0, v.factsRecord())
 	}

@@ -263,26 +263,23 @@ func TestDatagramsAndRequestsDoNotAllocate(t *testing.T) {
 }
 
 func TestRefusedMessagesAreMissing(t *testing.T) {
-	for _, increments := range []moldcast.Increments{moldcast.Consecutive, moldcast.Rising} {
-		d := newDisk()
-		virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-			r.Feed(moldcast.Feed{Increments: increments})
-			fill(r, 1, 10)
-			d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000})
+	d := newDisk()
+	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
+		fill(r, 1, 10)
+		d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000})
+		pass(time.Second)
+		for q := seq(10); q < 50; q += 10 {
+			_, err := r.Append(packet(day1, q, q+10))
+			wantError(t, err, ErrDiskFull)
 			pass(time.Second)
-			for q := seq(10); q < 50; q += 10 {
-				_, err := r.Append(packet(day1, q, q+10))
-				wantError(t, err, ErrDiskFull)
-				pass(time.Second)
-			}
-			equal(t, "complete on a full disk", d.crash(0).verify().Complete, false)
-			d.TestingSetDiskUsage(vfs.DiskUsage{})
-			pass(time.Second)
-			fill(r, 50, 60)
-			check(a.Seal(ctx, nil))
-			equal(t, "missing, acknowledged", []any{d.verify().Missing, r.Durable()}, "[40 1..9]")
-		})
-	}
+		}
+		equal(t, "complete on a full disk", d.crash(0).verify().Complete, false)
+		d.TestingSetDiskUsage(vfs.DiskUsage{})
+		pass(time.Second)
+		fill(r, 50, 60)
+		check(a.Seal(ctx, nil))
+		equal(t, "missing, acknowledged", []any{d.verify().Missing, r.Durable()}, "[40 1..9]")
+	})
 }
 
 func TestJournalLeavesRoomForItsSegments(t *testing.T) {
