@@ -199,7 +199,7 @@ func (t *Take) acceptAll(src *source, packets []*waitingPacket) {
 // accept stores the new messages of a packet that belongs to t.
 func (t *Take) accept(src *source, p *Packet) {
 	if p.First == 0 {
-		t.acceptUnnumbered(p)
+		t.acceptUnnumbered(src, p)
 		return
 	}
 	a := t.arbiter

@@ -131,14 +131,18 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 		a.drop(&waitingPacket{Packet: *p})
 		return
 	}
-	t.acceptUnnumbered(p)
+	t.acceptUnnumbered(src, p)
 }
 
-func (t *Take) acceptUnnumbered(p *Packet) {
+func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	t.arbiter.Counters.Packets++
 	t.unnumberedAt, t.unnumberedStamp = t.arbiter.now, p.Stamp
 	t.measure(p, 0)
-	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: t.known, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+	next := t.known
+	if src.take == t { // A line that lags is not as far as the take.
+		next = max(src.high, src.newest)
+	}
+	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 }
 
 // routeArrival gives a datagram of a raw feed the next number. Nothing can show
