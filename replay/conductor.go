@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -82,9 +83,17 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		if o.lines, _ = s.Sender.(*Impaired); o.lines != nil {
 			c.impaired = append(c.impaired, o)
 		}
-		c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
+		if o.venue, _ = s.newEncoder(); o.venue == nil { // New has checked the feed.
+			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
+		}
 	}
-	c.read(func(i int) (moldcast.Seq, error) { return c.cfg.Streams[i].Range.First, nil })
+	c.read(c.beginning)
+}
+
+// beginning is the origin of a loop.
+func (c *conductor) beginning(stream int) (moldcast.Seq, moldcast.Stamp, error) {
+	s := &c.cfg.Streams[stream]
+	return s.Range.First, s.Since, nil
 }
 
 // read replaces the read-ahead.
@@ -121,7 +130,7 @@ func (c *conductor) turn() (done bool, err error) {
 	switch {
 	case err != nil:
 		return true, err
-	case it != nil && (due <= now || it.kind == hole || c.steps != steps{}):
+	case it != nil && (due <= now || it.kind == hole || it.kind == omitted || c.steps != steps{}):
 		return false, c.play(it, now)
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
@@ -153,7 +162,7 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	} else {
 		c.schedule.Pause(now)
 	}
-	s.Position, s.Percent = c.position(now), 100*c.passed/c.total
+	s.Position, s.Percent = c.position(now), 100*c.passed/max(c.total, 1)
 	s.Packets, s.Messages = c.rep.Packets, c.rep.Messages
 	if !c.cfg.Pace.Max {
 		s.Speed = c.schedule.Speed()
@@ -215,6 +224,10 @@ func (c *conductor) play(it *item, now moldcast.Instant) error {
 		return c.meetHole(o, it)
 	case it.kind == end:
 		return c.end(o, it.First)
+	case it.kind == omitted:
+		c.rep.Unconverted++
+	case o.venue != nil:
+		return c.sendRecorded(o, it)
 	case !c.status.Paused:
 		c.heartbeat(o, it.First, now)
 	}
@@ -232,7 +245,7 @@ func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 		}
 		c.dues[i] = min(due, now)
 		c.limiter.Sent(c.dues[i], now)
-		c.schedule.Sent(it.time, int(it.Len()))
+		c.schedule.Sent(it.time, max(1, int(it.Len())))
 		c.batch = append(c.batch, it.data)
 	}
 	batch, c.items = c.items[:len(c.batch)], c.items[len(c.batch):]
@@ -278,10 +291,13 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		it := &items[i]
 		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
 		if c.rep.Packets++; c.rep.Packets == 1 {
-			c.firstTime, c.firstSent, c.firstDue = it.time, sent, dues[i]
+			c.firstTime, c.firstSent, c.firstDue = cmp.Or(c.firstTime, it.time), sent, dues[i]
 		}
 		c.rep.Messages += it.Len()
-		c.rep.Bytes += uint64(len(it.data)) - moldcast.HeaderSize - moldcast.LengthSize*it.Len()
+		c.rep.Bytes += uint64(it.size)
+		if it.Empty() {
+			c.rep.Unsequenced++
+		}
 		c.recorder.add(dues[i], sent)
 		if !c.cfg.Pace.Max {
 			c.status.Late = time.Duration(sent - dues[i])

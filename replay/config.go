@@ -37,18 +37,27 @@ type Stream struct {
 	Lines   []netip.AddrPort // the addresses of lines A and B, for Connect
 	Sender  Sender
 	View    *store.View    // the recording
-	Range   moldcast.Range // the messages to publish; not empty
+	Range   moldcast.Range // the messages to publish; only a native stream may have none
+	Convert bool           // send MoldUDP64, whatever the feed of the recording is
+
+	// Since and Until bound the marks of a native stream before its first message and
+	// after its last one. With 0, they are all sent unless Range omits messages on that side.
+	Since, Until moldcast.Stamp
+
+	uncorrected bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
-	sparse bool // the feed may skip numbers, so a jump is not a hole
-	open   steady.Opener
-	marks  func(from moldcast.Seq) markSource
-	seqAt  func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
+	open  steady.Opener
+	marks func(from moldcast.Seq) markSource
+	seqAt func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
 // bind makes s read its View.
 func (s *Stream) bind() {
 	v := s.View
+	if s.Until == 0 && s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
+		s.Until = moldcast.StampOf(time.Now()) // Later marks follow messages that are not in Range.
+	}
 	s.open = func(from moldcast.Seq) (source, error) {
 		// Another process may have filled the hole that the replay waits for.
 		if err := v.Refresh(); err != nil {
@@ -147,8 +156,13 @@ func (c *Config) validate() error {
 		switch {
 		case s.Sender == nil || s.View == nil && s.open == nil:
 			return fault("stream %d has no sender or no view", i)
-		case s.Range.Empty() || s.Range.First == 0:
+		case !s.Native() && (s.Range.Empty() || s.Range.First == 0):
 			return fault("stream %d has nothing to publish", i)
+		case s.Native() && (c.Loop > 1 || c.Packets == Repack || s.Session != s.View.Ref().Session):
+			return fault("stream %d must be converted before it can be renamed or repacked", i)
+		}
+		if _, err := s.newEncoder(); err != nil {
+			return fault("stream %d: %w", i, err)
 		}
 		if _, err := LoopSession(s.Session, 1, c.Loop); err != nil {
 			return err

@@ -78,7 +78,7 @@ func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 }
 
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
-	if c.rep.Packets == 0 || c.status.Ended {
+	if c.rep.Packets == 0 && c.firstTime == 0 || c.status.Ended {
 		return
 	}
 	now := c.clock.Now()
@@ -98,14 +98,15 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		o.space.ended.Store(false)
 	}
 	c.nextBeat = 0
-	c.read(func(i int) (moldcast.Seq, error) {
+	c.read(func(i int) (moldcast.Seq, moldcast.Stamp, error) {
 		switch {
 		case i == stream:
-			return seq, nil
+			return seq, t, nil
 		case rewind:
-			return from[i], nil
+			return c.beginning(i)
 		}
-		return c.cfg.Streams[i].seqAt(from[i], t)
+		first, err := c.cfg.Streams[i].seqAt(from[i], t)
+		return first, t, err
 	})
 }
 

@@ -13,6 +13,8 @@
 //   - A stream is sent in sequence order, whatever its recorded times are.
 //   - A packet counts as published when its Sender has accepted it, even if an
 //     impaired line then loses it.
+//   - A recording of another feed than MoldUDP64 is sent as the venue's datagrams,
+//     unless it is converted. See Stream.Native, and AsReceived for single lines.
 //   - End of Session is sent only at the end of a stream's range. After an
 //     interruption or a failure, receivers see silence and no false end.
 package replay

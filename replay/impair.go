@@ -33,6 +33,10 @@ type Impaired struct {
 	note    func(Outcome)
 	now     moldcast.Instant // of the last advance
 	offered int              // packets of a failed Send that are on the lines already
+
+	// The conductor describes each batch for note, since only it knows the framing.
+	session moldcast.Session
+	items   []item
 }
 
 type link struct {
@@ -60,11 +64,11 @@ func (l *link) enqueue(packet []byte) {
 
 // Send accepts all of batch or nothing. After an error, repeat the same batch.
 func (s *Impaired) Send(batch [][]byte) (int, error) {
-	for _, b := range batch[s.offered:] {
+	for i, b := range batch[s.offered:] {
 		for _, l := range s.links {
 			if fate := l.Line.Offer(s.now, b, l.enqueue); s.note != nil && fate != (impair.Fate{}) {
-				p, _ := moldcast.Parse(b) // The read-ahead has encoded it.
-				s.note(Outcome{l.Name, l.Line.Counters().Offered, p.Session, p.First, p.Msgs.Len(), fate})
+				it := &s.items[s.offered+i]
+				s.note(Outcome{l.Name, l.Line.Counters().Offered, s.session, it.First, int(it.Len()), fate})
 			}
 		}
 	}

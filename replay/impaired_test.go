@@ -221,6 +221,7 @@ func TestImpairedDoesNotAllocate(t *testing.T) {
 	for i := range batch {
 		batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, 1, 1), make([]byte, 100))
 	}
+	s.items = make([]item, len(batch))
 	now := moldcast.Instant(0)
 	step := func() {
 		now += 64_000

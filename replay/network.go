@@ -37,7 +37,8 @@ func (d *Destination) UnmarshalText(text []byte) (err error) {
 }
 
 // AddLine gives each stream one more line. The destinations are one for all
-// streams, one for each stream in their order, or one for each channel.
+// streams, one for each stream in their order, or one for each channel. A unit or
+// line without its own address uses that of its channel.
 func AddLine(streams []Stream, to []Destination) error {
 	byChannel := slices.ContainsFunc(to, func(d Destination) bool { return d.Channel != "" })
 	if !byChannel && len(to) != 1 && len(to) != len(streams) {
@@ -48,6 +49,9 @@ func AddLine(streams []Stream, to []Destination) error {
 		channel, place := streams[i].View.Ref().Channel, i%len(to)
 		if byChannel {
 			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == channel })
+		}
+		if place < 0 {
+			place = slices.IndexFunc(to, func(d Destination) bool { return d.Channel == baseChannel(streams[i].View) })
 		}
 		if place < 0 {
 			return fmt.Errorf("the channel %s has no address; want %s=GROUP:PORT", channel, channel)
@@ -68,6 +72,8 @@ func CheckNames(streams []Stream, sharedServer bool) error {
 			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
 			switch {
 			case a.Session != b.Session:
+			case a.Native() && b.Native() && (a.View.Ref().Channel == b.View.Ref().Channel || isRaw(a.View)):
+				// The venue has sent these takes to one group too, and raw datagrams have no name.
 			case shared >= 0:
 				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])
 			case sharedServer:

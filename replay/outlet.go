@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 const (
@@ -20,7 +22,8 @@ const (
 // An outlet is the conductor's state of one stream.
 type outlet struct {
 	sender    Sender
-	lines     *Impaired // the sender, if it has that type
+	lines     *Impaired     // the sender, if it has that type
+	venue     *feed.Encoder // nil unless the stream is native
 	space     *Space
 	next      moldcast.Seq // the position in the recording; unlike space, it follows seeks
 	lastSent  moldcast.Instant
@@ -33,6 +36,9 @@ type outlet struct {
 
 // send sends the whole batch, which holds items.
 func (c *conductor) send(o *outlet, items []item) error {
+	if o.lines != nil {
+		o.lines.session, o.lines.items = o.space.session, items
+	}
 	sent := 0
 	return c.retry(o, func() error {
 		began := c.clock.Now()
@@ -96,11 +102,15 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 			return nil
 		}
 	}
-	if err := c.retry(o, func() error { return c.sendMark(o, seq, moldcast.EndCount) }); err != nil {
-		return err
+	var linger time.Duration
+	if mark := c.makeMark(o, seq, moldcast.EndCount); len(mark) > 0 {
+		if err := c.retry(o, func() error { return c.sendMark(o, mark) }); err != nil {
+			return err
+		}
+		linger = c.cfg.Linger
 	}
 	now := c.clock.Now()
-	o.lastSent, o.lingerEnd, c.nextBeat = now, now+moldcast.Instant(c.cfg.Linger), now
+	o.lastSent, o.lingerEnd, c.nextBeat = now, now+moldcast.Instant(linger), now
 	o.space.ended.Store(true)
 	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
 	return nil
@@ -111,10 +121,34 @@ func (c *conductor) lingered(now moldcast.Instant) bool {
 	return c.status.Ended && !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return now < o.lingerEnd })
 }
 
+// makeMark returns a heartbeat or End of Session. A native stream needs only the
+// latter, which is empty if its feed has none.
+func (c *conductor) makeMark(o *outlet, seq moldcast.Seq, count uint16) []byte {
+	if o.venue != nil {
+		c.mark = o.venue.AppendMark(c.mark[:0], moldcast.Mark{Kind: moldcast.End, Next: seq})
+	} else {
+		c.mark = moldcast.AppendHeader(c.mark[:0], o.space.session, seq, count)
+	}
+	return c.mark
+}
+
+// sendRecorded sends a venue's heartbeat. With MaxIdle it does not move the schedule,
+// so the heartbeats of a shortened pause are sent at its end.
+func (c *conductor) sendRecorded(o *outlet, it *item) error {
+	if err := c.retry(o, func() error { return c.sendMark(o, it.data) }); err != nil {
+		return err
+	}
+	if c.cfg.Pace.MaxIdle == 0 {
+		c.schedule.Sent(it.time, 0)
+	}
+	c.firstTime = cmp.Or(c.firstTime, it.time)
+	c.rep.Heartbeats++
+	return nil
+}
+
 // sendMark sends a packet without messages.
-func (c *conductor) sendMark(o *outlet, seq moldcast.Seq, count uint16) error {
-	c.mark = moldcast.AppendHeader(c.mark[:0], o.space.session, seq, count)
-	c.batch = append(c.batch[:0], c.mark)
+func (c *conductor) sendMark(o *outlet, mark []byte) error {
+	c.batch = append(c.batch[:0], mark)
 	if o.lines != nil {
 		return o.lines.mark(c.batch)
 	}
@@ -130,7 +164,7 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 		seq, count = o.endSeq, moldcast.EndCount
 	}
 	o.lastSent = now
-	if c.sendMark(o, seq, count) != nil {
+	if c.sendMark(o, c.makeMark(o, seq, count)) != nil {
 		c.rep.SendErrors++
 	} else if count == 0 {
 		c.rep.Heartbeats++
@@ -147,6 +181,9 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 	interval := moldcast.Instant(c.cfg.Heartbeat)
 	for i, o := range c.outlets {
 		due, ended := o.lastSent+interval, o.space.Ended()
+		if o.venue != nil && !ended {
+			continue // Only its end is generated.
+		}
 		if due <= now && i != busy && (!ended || due <= o.lingerEnd) {
 			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
 				due = max(recorded, now) + interval/4 // The recorded one replaces it.

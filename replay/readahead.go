@@ -27,8 +27,9 @@ type chunk struct {
 	arena []byte // holds their datagrams
 }
 
-// origin returns the sequence at which a stream starts. It may read the disk.
-type origin func(stream int) (moldcast.Seq, error)
+// origin returns the sequence at which a stream starts, and the time as in Stream.Since.
+// It may read the disk.
+type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 
 // readAhead reads all streams into chunks. A seek or a new loop replaces it.
 type readAhead struct {
@@ -67,47 +68,51 @@ func (r *readAhead) close() {
 	}
 }
 
-func (r *readAhead) newFeed(i int, from origin, speed float64) (*feed, error) {
+func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) {
 	cfg := &r.player.cfg
-	f := &feed{Stream: &cfg.Streams[i], index: i, repack: cfg.Packets == Repack, window: math.MaxUint64}
+	f := &track{Stream: &cfg.Streams[i], index: i, repack: cfg.Packets == Repack, window: math.MaxUint64}
 	f.size = moldcast.PayloadSize(cfg.MTU) - moldcast.HeaderSize
-	first, err := from(i)
+	first, since, err := from(i)
 	if err != nil {
 		return nil, err
 	}
+	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	first = min(max(first, f.Range.First), f.Range.Next)
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		f.window = uint64(float64(repackWait) * speed)
-		if f.marks != nil && cfg.Pace.MaxIdle == 0 {
+		if f.marks != nil && f.encoder == nil && cfg.Pace.MaxIdle == 0 {
 			f.heartbeats.src = f.marks(first)
 		}
 	}
-	f.pos = first
+	if f.pos = first; f.foreign() {
+		f.openMarks(since)
+	}
 	if f.src, err = r.clock.NewReader(f.open, first); err != nil {
 		return nil, err
 	}
+	f.src.Uncorrected = f.uncorrected
 	return f, f.advance()
 }
 
 // run merges the streams by time, and by their order where times are equal.
 func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
-	var feeds []*feed
+	var tracks []*track
 	for i, s := range r.player.cfg.Streams {
-		f, err := r.newFeed(i, from, speed)
+		f, err := r.newTrack(i, from, speed)
 		if err != nil {
 			return fmt.Errorf("session %s: %w", s.Session, err)
 		}
-		feeds = append(feeds, f)
+		tracks = append(tracks, f)
 	}
-	byTime := func(a, b *feed) int { return cmp.Or(cmp.Compare(a.head.time, b.head.time), a.index-b.index) }
-	slices.SortFunc(feeds, byTime)
-	for len(feeds) > 0 {
-		f := feeds[0]
-		err := r.add(ctx, f.head)
+	byTime := func(a, b *track) int { return cmp.Or(cmp.Compare(a.head.time, b.head.time), a.index-b.index) }
+	slices.SortFunc(tracks, byTime)
+	for len(tracks) > 0 {
+		f := tracks[0]
+		err := r.add(ctx, f)
 		switch {
 		case err != nil:
 		case f.head.kind == end:
-			feeds = feeds[1:]
+			tracks = tracks[1:]
 			continue
 		case f.head.kind == hole && r.player.cfg.OnHole == Wait:
 			err = r.waitForFill(ctx, f)
@@ -117,16 +122,16 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 		if err != nil {
 			return fmt.Errorf("session %s: %w", f.Session, err)
 		}
-		place, _ := slices.BinarySearchFunc(feeds[1:], f, byTime)
-		copy(feeds, feeds[1:place+1])
-		feeds[place] = f
+		place, _ := slices.BinarySearchFunc(tracks[1:], f, byTime)
+		copy(tracks, tracks[1:place+1])
+		tracks[place] = f
 	}
 	return nil
 }
 
-// add copies an item into the current chunk.
-func (r *readAhead) add(ctx context.Context, it item) error {
-	c := &r.current
+// add copies the head of a track into the current chunk.
+func (r *readAhead) add(ctx context.Context, f *track) error {
+	c, it := &r.current, f.head
 	if len(c.items) == cap(c.items) || len(c.arena)+moldcast.HeaderSize+len(it.data) > cap(c.arena) {
 		if r.push(); len(r.free) == 0 {
 			r.becomeFull()
@@ -139,11 +144,12 @@ func (r *readAhead) add(ctx context.Context, it item) error {
 		c.items = slices.Grow(c.items[:0], chunkItems)
 		c.arena = slices.Grow(c.arena[:0], max(r.player.cfg.ReadAhead/chunks, 2*moldcast.MaxDatagram))
 	}
-	if at := len(c.arena); it.kind == packet {
+	at := len(c.arena)
+	if it.kind == packet && f.encoder == nil {
 		c.arena = moldcast.AppendHeader(c.arena, r.spaces[it.stream].session, it.First, uint16(it.Len()))
-		c.arena = append(c.arena, it.data...)
-		it.data = c.arena[at:]
 	}
+	c.arena = append(c.arena, it.data...)
+	it.data = c.arena[at:]
 	if c.items = append(c.items, it); r.starving.Load() {
 		r.push()
 	}
@@ -167,7 +173,7 @@ func (r *readAhead) push() {
 }
 
 // waitForFill reopens f until its head is no longer a hole.
-func (r *readAhead) waitForFill(ctx context.Context, f *feed) (err error) {
+func (r *readAhead) waitForFill(ctx context.Context, f *track) (err error) {
 	r.push()
 	r.becomeFull()
 	for f.head.kind == hole && err == nil {

@@ -13,6 +13,9 @@ type Report struct {
 	Messages uint64 `json:"messages"` // in those packets
 	Bytes    uint64 `json:"bytes"`    // of message data, without framing
 
+	Unsequenced uint64 `json:"unsequenced,omitempty"` // of Packets, those outside the venue's sequence
+	Unconverted uint64 `json:"unconverted,omitempty"` // such packets that MoldUDP64 could not carry
+
 	Elapsed     float64 `json:"elapsed_seconds"`   // from the first packet to the last, as sent
 	Scheduled   float64 `json:"scheduled_seconds"` // the same, as scheduled
 	PacingError Errors  `json:"pacing_error_seconds"`

@@ -76,7 +76,11 @@ func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 	type span struct{ first, last time.Time }
 	var spans []span
 	for _, s := range streams {
-		if s.View != nil && s.View.Info().FirstTime != nil {
+		if s.View != nil && s.View.Info().Messages == 0 {
+			if first, last := packetSpan(s.View); first != 0 {
+				spans = append(spans, span{first.Time(), last.Time()})
+			}
+		} else if s.View != nil && s.View.Info().FirstTime != nil {
 			first, last := steady.Span(s.View, s.Range)
 			spans = append(spans, span{first, last})
 		}

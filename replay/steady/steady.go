@@ -76,6 +76,8 @@ type step struct{ from, to moldcast.Stamp }
 
 // Reader reads one recording.
 type Reader struct {
+	Uncorrected bool // Next returns the recorded times
+
 	clock *Clock
 	open  Opener
 	src   Source
@@ -120,7 +122,12 @@ func (r *Reader) Next() (moldcast.Piece, Fault, error) {
 		} else if err != nil {
 			return p, Fault{}, err
 		}
-		fault := r.correct(&p)
+		var fault Fault
+		if r.Uncorrected {
+			r.high = p.Time
+		} else {
+			fault = r.correct(&p)
+		}
 		if p.Range().Next > r.from {
 			r.begun, p.Time = true, r.high+r.Offset()
 			return p, fault, nil

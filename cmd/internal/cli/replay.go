@@ -15,23 +15,23 @@ import (
 	"github.com/moldtape/moldtape/replay/htmlreport"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 type replayFlags struct {
 	RangeFlags
-	Group     []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"Send here. Give one for all, or one for each recording or channel."`
-	LineB     []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
-	AsSession []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
-	Impair    []replay.Impairment  `name:"impair" arg:"LIST" help:"Imitate a bad network: loss=0.01,reorder=0.01,duplicate=0.01[,line=B]."`
-	Speed     config.Factor        `name:"speed" help:"Play X times as fast as recorded: 0.001..1000, or max. The default is 1."`
-	Rate      *float64             `name:"rate" range:"0..1e9" help:"Send N messages per second, whatever their times are; 0 is no limit."`
-	MaxIdle   time.Duration        `name:"max-idle" help:"Shorten longer pauses to this time."`
-	StartAt   when.Time            `name:"start-at" help:"Start at this time: 09:30 (today) or RFC 3339."`
-	Loop      int                  `name:"loop" default:"1" range:"1.." help:"Play N times, as the sessions NAME1, NAME2 … of --as-session."`
-	OnHole    string               `name:"on-hole" default:"skip" oneof:"skip|stop|wait" help:"At a hole, continue, exit with 1, or wait until it is repaired."`
-	Linger    time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
-	Report    string               `name:"report" arg:"FILE" help:"Write an HTML page with plots of the rate and the lateness."`
+	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"Send here. Give one for all, or one for each recording or channel."`
+	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
+	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
+	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
+	AsSession  []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
+	Impair     []replay.Impairment  `name:"impair" arg:"LIST" help:"Imitate a bad network: loss=0.01,reorder=0.01,duplicate=0.01[,line=B]."`
+	Speed      config.Factor        `name:"speed" help:"Play X times as fast as recorded: 0.001..1000, or max. The default is 1."`
+	Rate       *float64             `name:"rate" range:"0..1e9" help:"Send N messages per second, whatever their times are; 0 is no limit."`
+	MaxIdle    time.Duration        `name:"max-idle" help:"Shorten longer pauses to this time."`
+	Loop       int                  `name:"loop" default:"1" range:"1.." help:"Play N times, as the sessions NAME1, NAME2 … of --as-session."`
+	OnHole     string               `name:"on-hole" default:"skip" oneof:"skip|stop|wait" help:"At a hole, continue, exit with 1, or wait until it is repaired."`
+	Linger     time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
+	Report     string               `name:"report" arg:"FILE" help:"Write an HTML page with plots of the rate and the lateness."`
 }
 
 func (e *env) replayCommand() command {
@@ -39,14 +39,14 @@ func (e *env) replayCommand() command {
 	return command{
 		use:   "replay RECORDING... --group G:P",
 		short: "Publish recordings again, at their recorded times or at another speed.",
-		long: `The packets keep their messages and sequence numbers. Several recordings share one clock.
+		long: `The packets are the venue's own, with the same numbers. Several recordings share one clock.
 Keys: ` + replayKeys,
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
 		groups: []string{
-			"Where to send: group line-b as-session impair",
+			"Where to send: group line-b as-received as as-session impair",
 			rangeGroup,
-			"When to send: speed rate max-idle start-at loop",
+			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
 			"What to serve and report: retransmit-listen linger http report",
 		},
@@ -91,10 +91,12 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 	} else if cfg.Pace.Max = math.IsInf(float64(f.Speed), 1); !cfg.Pace.Max {
 		cfg.Pace.Speed = float64(f.Speed)
 	}
-	if f.StartAt.IsSet() {
-		cfg.StartAt = moldcast.StampOf(f.StartAt.At(e.zone.Now()))
+	if e.cfg.StartAt.IsSet() {
+		cfg.StartAt = moldcast.StampOf(e.cfg.StartAt.At(e.zone.Now()))
 	}
-	switch {
+	switch needs := e.needsMoldUDP64(f); {
+	case f.AsReceived && (needs != "" || f.As != "" || len(f.Impair) > 0):
+		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
 	case f.Rate != nil && f.Speed != 0:
 		return cfg, usagef("--rate and --speed: want only one of them")
 	case cfg.Pace.Rate > 0 && cfg.Pace.Rate < pace.MinRate:
@@ -113,4 +115,19 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 		}
 	}
 	return cfg, f.check()
+}
+
+// needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
+func (e *env) needsMoldUDP64(f *replayFlags) string {
+	switch {
+	case f.Loop > 1:
+		return "--loop"
+	case len(f.AsSession) > 0:
+		return "--as-session"
+	case e.cfg.Packets == "repack":
+		return "packets=repack"
+	case e.cfg.RetransmitListen != "":
+		return "--retransmit-listen"
+	}
+	return ""
 }

@@ -43,6 +43,9 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 	if network.AddTo(&report); requests != nil {
 		report.RequestsServed = requests.Stats().Answered
 	}
+	if report.Unconverted > 0 {
+		e.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
+	}
 	outputErr := e.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
 	if page != "" {
 		outputErr = cmp.Or(outputErr, htmlreport.Save(page, player.Config(), &report, runErr))

@@ -2,8 +2,10 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 )
@@ -24,7 +26,10 @@ func (e *env) selectStreams(a *store.Archive, f *replayFlags, names []string) ([
 		if err != nil {
 			return nil, err
 		}
-		streams[i] = replay.Stream{Session: ref.Session, View: view, Range: view.Extent()}
+		streams[i] = replay.Stream{Session: ref.Session, View: view, Range: view.Extent(), Convert: f.As != ""}
+		if needs := e.needsMoldUDP64(f); needs != "" && streams[i].Native() {
+			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, ref, view.Feed().Name)
+		}
 	}
 	for i, name := range f.AsSession {
 		if _, err := replay.LoopSession(name, 1, f.Loop); err != nil {
@@ -43,29 +48,49 @@ func (e *env) selectStreams(a *store.Archive, f *replayFlags, names []string) ([
 	if streams, err = e.narrowStreams(streams, f.RangeFlags); err != nil {
 		return nil, err
 	}
+	if f.AsReceived {
+		return linesAsReceived(a, streams)
+	}
 	if err := replay.CheckNames(streams, e.cfg.RetransmitListen != ""); err != nil {
-		return nil, usagef("%v; give each its own name with --as-session", err)
+		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
 	}
 	return streams, nil
+}
+
+func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream, error) {
+	lines, err := replay.AsReceived(a, streams)
+	switch {
+	case errors.Is(err, replay.ErrNoCopies):
+		return nil, fmt.Errorf("--as-received: %w; `capture --set record_lines=true` records them", err)
+	case errors.Is(err, replay.ErrNoAddress):
+		return nil, usagef("--as-received: %v; add --line-b for line B, or replay one line without --as-received", err)
+	}
+	return lines, err
 }
 
 // narrowStreams applies the range flags. It drops the streams that they leave empty.
 func (e *env) narrowStreams(streams []replay.Stream, f RangeFlags) ([]replay.Stream, error) {
 	// A time of day must mean the same instant in all recordings.
-	if len(streams) > 1 {
+	var since, until moldcast.Stamp
+	if f.FromTime.IsSet() || f.ToTime.IsSet() {
 		first, last, _ := replay.SpanOf(streams)
 		if f.FromTime.IsSet() {
 			first = f.FromTime.From(first, last, e.zone.Now())
-			f.FromTime = f.FromTime.FixedAt(first)
+			f.FromTime, since = f.FromTime.FixedAt(first), moldcast.StampOf(first)
 		}
 		if f.ToTime.IsSet() {
-			f.ToTime = f.ToTime.FixedAt(f.ToTime.Until(first, last, e.zone.Now()))
+			last = f.ToTime.Until(first, last, e.zone.Now())
+			f.ToTime, until = f.ToTime.FixedAt(last), moldcast.StampOf(last)
 		}
 	}
 	var empty []error
 	for i := range streams {
 		s := &streams[i]
 		e.warnPartial(s.View.Info())
+		s.Since, s.Until = since, until
+		if s.Native() && s.Range.Empty() && f.FromSeq == 0 && f.ToSeq == 0 {
+			continue // It has only packets without numbers.
+		}
 		want, err := e.selectRange(f, s.View)
 		switch {
 		case errors.Is(err, errNothingSelected):

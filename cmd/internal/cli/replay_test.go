@@ -107,3 +107,27 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
+	a, ref := recordSeconds(t, "20260302", 1, 3, moldcast.Range{})
+	w, err := a.Record(ref)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Feed(moldcast.Feed{Name: "cme-mdp3"})
+	if err := errors.Join(w.Close(), a.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for args, want := range map[string]string{
+		"--as-session X":                  "--as-session needs MoldUDP64",
+		"--set packets=repack":            "add --as moldudp64",
+		"--retransmit-listen 127.0.0.1:0": "add --as moldudp64",
+		"--as-received":                   "record_lines=true",
+		"--as-received --as moldudp64":    "sends the lines unchanged",
+	} {
+		code, _, stderr := runCLI(t, a.Dir(), strings.Fields("replay 20260302 --group 127.0.0.1:9 "+args)...)
+		if code == 0 || !strings.Contains(stderr, want) {
+			t.Errorf("%s: code %d, %q; want %q", args, code, stderr, want)
+		}
+	}
+}

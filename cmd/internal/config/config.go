@@ -25,6 +25,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/when"
 )
 
 // Example is a configuration file for a capture node with two channels.
@@ -111,6 +112,7 @@ type Streams struct {
 type Replay struct {
 	TTL *int `name:"ttl" range:"0..255" for:"replay publish" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
+	StartAt       when.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
 	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`

@@ -2,19 +2,22 @@ package replay
 
 import (
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/replay/steady"
 )
 
 type kind uint8
 
 const (
-	packet    kind = iota
-	hole           // the range is missing
-	end            // First is one past the stream's range
-	heartbeat      // a recorded one; First is its sequence
+	packet    kind = iota // an unsequenced one has an empty range
+	hole                  // the range is missing
+	end                   // First is one past the stream's range
+	heartbeat             // a recorded one; First is its sequence
+	omitted               // an unsequenced packet that cannot be converted
 )
 
 // An item is one event of a stream.
@@ -22,15 +25,16 @@ type item struct {
 	moldcast.Range
 	kind   kind
 	stream uint16
+	size   uint32         // of the messages, without framing
 	time   moldcast.Stamp // corrected by package steady
-	data   []byte         // of a packet: framed messages in a feed, the datagram in a chunk
+	data   []byte         // the datagram; a track leaves the MoldUDP64 header to the chunk
 	reason moldcast.HoleReason
 	offset moldcast.Stamp // was added to the recorded time to correct steps
 	fault  steady.Fault   // of the recorded time of a packet
 }
 
-// A feed turns the pieces of one recording into items.
-type feed struct {
+// A track turns the pieces of one recording into items.
+type track struct {
 	*Stream
 	index  int
 	repack bool
@@ -46,13 +50,19 @@ type feed struct {
 	fault   steady.Fault      // of rest, until an item carries it
 	joined  []byte
 
+	encoder  *feed.Encoder       // nil unless the stream is native
+	flags    moldcast.PieceFlags // of rest
+	header   moldcast.Header     // of rest
+	datagram []byte
+	venue    venueMarks
+
 	heartbeats markFeed
 	head       item // valid until the next advance
 	deferred   item // follows head if that is a heartbeat
 }
 
 // restart opens the recording again at head, which is a hole.
-func (f *feed) restart() error {
+func (f *track) restart() error {
 	f.pos, f.holeEnd, f.rest = f.head.First, 0, moldcast.Messages{}
 	if err := f.src.Reopen(f.pos); err != nil {
 		return err
@@ -61,8 +71,8 @@ func (f *feed) restart() error {
 }
 
 // advance makes head the next item.
-func (f *feed) advance() error {
-	if f.head.kind == heartbeat {
+func (f *track) advance() error {
+	if f.head.kind == heartbeat && f.encoder == nil {
 		f.head = f.deferred
 	} else if err := f.read(); err != nil {
 		return err
@@ -75,18 +85,27 @@ func (f *feed) advance() error {
 	return err
 }
 
-// read makes head the next packet, hole or end.
-func (f *feed) read() error {
+// read makes head the next packet, hole, end, or mark of a venue.
+func (f *track) read() error {
 	if err := f.fill(); err != nil {
 		return err
 	}
 	f.head = item{Range: moldcast.Range{First: f.pos, Next: f.pos}, stream: uint16(f.index), time: f.time, offset: f.src.Offset()}
+	if f.venue.Marks != nil && f.pos >= f.holeEnd {
+		if found, err := f.readMark(); found || err != nil {
+			return err
+		}
+	}
 	switch {
 	case f.pos < f.holeEnd:
 		f.head.kind, f.head.reason = hole, f.reason
 		f.head.Next, f.pos = f.holeEnd, f.holeEnd
 	case f.rest.Len() == 0:
 		f.head.kind = end
+	case f.encoder != nil:
+		f.encode()
+	case f.tooLong():
+		return fmt.Errorf("message %d does not fit into a MoldUDP64 packet; replay the recording without conversion", f.pos)
 	case f.repack:
 		return f.join()
 	case len(f.rest.Framed()) > moldcast.MaxDatagram-moldcast.HeaderSize: // It was imported.
@@ -98,10 +117,11 @@ func (f *feed) read() error {
 }
 
 // take extends head by n messages of rest, and returns their framed bytes.
-func (f *feed) take(n int) []byte {
+func (f *track) take(n int) []byte {
 	taken, rest := f.rest.Split(n)
 	f.rest, f.pos = rest, f.pos+moldcast.Seq(n)
 	f.head.Next, f.head.time = f.pos, f.time
+	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
 	if f.fault.Kind != steady.None {
 		f.head.fault, f.fault = f.fault, steady.Fault{}
 	}
@@ -109,7 +129,7 @@ func (f *feed) take(n int) []byte {
 }
 
 // join fills head with consecutive messages that are close enough in time.
-func (f *feed) join() error {
+func (f *track) join() error {
 	f.joined = append(f.joined[:0], f.take(1)...) // It may exceed the MTU alone.
 	for start := f.time; ; {
 		err := f.fill()
@@ -123,31 +143,25 @@ func (f *feed) join() error {
 }
 
 // fill reads until it finds messages, a hole, or the end of the range.
-func (f *feed) fill() error {
+func (f *track) fill() error {
 	for limit := f.Range.Next; f.rest.Len() == 0 && f.holeEnd <= f.pos && f.pos < limit; {
 		p, fault, err := f.src.Next()
 		switch h, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && h.Hole.Range.First < limit:
 			f.holeEnd, f.reason = min(h.Hole.Range.Next, limit), h.Hole.Reason
 		case isHole || errors.Is(err, io.EOF) || p.First >= limit:
-			f.skipTo(limit)
+			f.holeEnd, f.reason = limit, moldcast.NotCaptured
 		case err != nil:
 			return err
 		case p.Range().Next > f.pos:
 			f.rest, _ = p.Msgs.Split(int(min(p.Range().Next, limit) - p.First))
+			if f.flags, f.header = p.Flags, p.Header; int(p.Header.Size) == len(p.Msgs.Framed()) {
+				f.header.Size = uint32(len(f.rest.Framed())) // The encoder takes a shorter part for the tail.
+			}
 			_, f.rest = f.rest.Split(int(max(f.pos, p.First) - p.First))
 			f.time, f.fault = max(f.time, p.Time), fault
-			f.skipTo(p.First)
+			f.holeEnd, f.reason = p.First, moldcast.NotCaptured // The source may have skipped numbers without a hole.
 		}
 	}
 	return nil
-}
-
-// skipTo handles the numbers below q that the source has skipped without a hole.
-func (f *feed) skipTo(q moldcast.Seq) {
-	if f.sparse {
-		f.pos = max(f.pos, q)
-	} else {
-		f.holeEnd, f.reason = q, moldcast.NotCaptured
-	}
 }

@@ -1,0 +1,112 @@
+package replay
+
+import (
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/replay/steady"
+)
+
+// This file has what only the recordings of other feeds than MoldUDP64 need.
+
+// Native reports whether s is sent in the packets of a venue that does not use
+// MoldUDP64. Such a stream has all recorded marks, and no generated heartbeats.
+func (s *Stream) Native() bool { return s.foreign() && !s.Convert }
+
+func (s *Stream) foreign() bool { return s.View != nil && s.View.Feed().Name != moldcast.DefaultFeed }
+
+// newEncoder returns nil unless s is native.
+func (s *Stream) newEncoder() (*feed.Encoder, error) {
+	if !s.Native() {
+		return nil, nil
+	}
+	return feed.NewEncoder(s.View.Feed(), s.Session)
+}
+
+// venueMarks selects the marks of a track.
+type venueMarks struct {
+	*feed.Marks // nil for a MoldUDP64 recording
+
+	first        moldcast.Seq   // where the track began
+	since, until moldcast.Stamp // bound the marks before first and after the range; 0 is no bound
+	latest       moldcast.Stamp // of the previous packet or mark
+	recorded     moldcast.Stamp // of the previous mark, even if it was not trusted
+}
+
+// openMarks begins at f.pos. After a seek, since is its time.
+func (f *track) openMarks(since moldcast.Stamp) {
+	held, from := f.View.Extent(), f.pos
+	if since == 0 && from > held.First {
+		since = math.MaxInt64
+	} else if from <= held.First {
+		from = 0
+	}
+	f.venue = venueMarks{Marks: feed.NewMarks(f.marks(from)), first: f.pos, since: since, until: f.Until}
+	if f.Until == 0 && f.Range.Next < held.Next {
+		f.venue.until = math.MinInt64
+	}
+}
+
+// readMark makes head the next mark that is due before rest, or before the end.
+func (f *track) readMark() (found bool, err error) {
+	v := &f.venue
+	for {
+		var m moldcast.Mark
+		switch {
+		case f.rest.Len() > 0:
+			m, found, err = v.Before(f.pos, f.time-f.head.offset)
+		case v.until != 0:
+			m, found, err = v.Before(f.pos, v.until)
+		default:
+			m, found, err = v.Rest()
+		}
+		switch {
+		case !found:
+			return false, err
+		case f.pos == v.first && m.Stamp < v.since, f.rest.Len() == 0 && v.until != 0 && m.Stamp >= v.until:
+		case m.Kind == moldcast.End: // The end of the range sends it, if the feed has one.
+		case f.encoder != nil:
+			f.datagram = f.encoder.AppendMark(f.datagram[:0], m)
+			f.head.kind, f.head.data, f.head.time = heartbeat, f.datagram, f.timeOf(m)
+			if m.Kind == moldcast.Unsequenced {
+				f.head.kind = packet
+			}
+			return true, nil
+		case m.Kind == moldcast.Unsequenced:
+			f.head.kind = omitted
+			return true, nil
+		}
+	}
+}
+
+// timeOf returns when a mark is sent. One with a wrong time follows the previous
+// item at once. A repaired piece has only an estimated time, so it waits for the mark.
+func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
+	v, at := &f.venue, m.Stamp+f.head.offset
+	switch received := f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0; {
+	case received && at <= f.time+moldcast.Stamp(steady.Tolerance):
+		v.latest = max(v.latest, min(at, f.time))
+	case !received && (f.time == 0 || at <= max(f.time, v.recorded)+moldcast.Stamp(steady.EdgePause)):
+		v.latest = max(v.latest, at)
+	case v.latest == 0:
+		v.latest = f.time
+	}
+	f.time, v.recorded = max(f.time, v.latest), at
+	return v.latest
+}
+
+// encode makes head the venue's next packet.
+func (f *track) encode() {
+	p := moldcast.Piece{First: f.pos, Msgs: f.rest, Time: f.time - f.head.offset, Flags: f.flags, Header: f.header}
+	p.Msgs, _ = p.Msgs.Split(f.venue.Fit(&p))
+	n := f.encoder.Fit(&p)
+	p.Msgs = moldcast.MessagesOf(f.take(n), n)
+	f.datagram = f.encoder.Append(f.datagram[:0], &p)
+	f.head.data, f.venue.latest = f.datagram, f.time
+}
+
+// tooLong reports whether the next message is a venue's, and too long for MoldUDP64.
+func (f *track) tooLong() bool {
+	return f.venue.Marks != nil && f.rest.Fit(1, moldcast.MaxDatagram-moldcast.HeaderSize) == 0
+}
