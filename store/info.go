@@ -13,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // State says whether a recording still grows.
@@ -31,8 +32,9 @@ type Info struct {
 	Session        string       `json:"session"` // printed form
 	Take           int          `json:"take"`
 	State          State        `json:"state"`
-	Feed           string       `json:"feed"`                // the name of the framing
-	LineCopy       bool         `json:"line_copy,omitempty"` // see moldcast.Feed
+	Feed           string       `json:"feed"`           // the name of the framing
+	Unit           uint32       `json:"unit,omitempty"` // see moldcast.Feed
+	LineCopy       bool         `json:"line_copy,omitempty"`
 	FirstSeq       moldcast.Seq `json:"first_seq"`
 	NextSeq        moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
 	DurableSeq     moldcast.Seq `json:"durable_seq"`
@@ -71,7 +73,7 @@ type Detail struct {
 	Ended        bool           `json:"ended"`
 	EndSeq       *moldcast.Seq  `json:"end_seq"` // one past the last message, if it has ended
 	Groups       []string       `json:"groups"`  // of the lines, in order
-	Feed         moldcast.Feed  `json:"feed"`
+	Feed         FeedInfo       `json:"feed"`
 	HoleList     []HoleInfo     `json:"hole_list"`
 	PrunedList   []HoleInfo     `json:"pruned_list"`
 	GapList      []Gap          `json:"gap_list"` // at most 1,000 of each segment
@@ -82,6 +84,13 @@ type Detail struct {
 	Lines        []LineInfo     `json:"lines"`
 	Rates        []Rate         `json:"rates"`           // of each minute, in order of time
 	Busiest      []Rate         `json:"busiest_seconds"` // the ten seconds with the most messages
+}
+
+// FeedInfo describes the feed of a recording.
+type FeedInfo struct {
+	feed.Properties
+	Unit     uint32 `json:"unit"`
+	LineCopy bool   `json:"line_copy"`
 }
 
 // SegmentInfo describes a segment, or the part of a journal that will become
@@ -108,6 +117,23 @@ func (i Info) Ref() Ref {
 	session, _ := moldcast.ParseSession(i.Session) // It was printed from a Session.
 	return Ref{Channel: i.Channel, Session: session, Take: i.Take}
 }
+
+// Properties describes the feed. Of an unknown feed it has only the name.
+func (i Info) Properties() feed.Properties {
+	framing, err := feed.ByName(i.Feed)
+	if err != nil {
+		return feed.Properties{Name: i.Feed}
+	}
+	return framing.Properties()
+}
+
+// BaseChannel returns the channel without the unit or the line that the feed has added.
+func (i Info) BaseChannel() string {
+	return strings.TrimSuffix(i.Channel, i.Properties().Channel("", i.Unit))
+}
+
+// In reports whether the recording is of a channel, or of one of its units or lines.
+func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseChannel() == channel }
 
 func timeOrNil(s moldcast.Stamp) *time.Time {
 	if s == 0 {
@@ -157,7 +183,7 @@ func (v *View) Info() Info {
 		FirstSeq: l.first(), NextSeq: l.next(), DurableSeq: l.reach(&l.settled), HeadSeq: l.head(),
 		Messages: l.held.Count(), PrunedMessages: l.pruned.Count(), Segments: len(v.segments),
 		Hold: cmp.Or(v.hold, v.auditedHold()), SupersededBy: l.SupersededBy,
-		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), LineCopy: l.Feed.LineCopy,
+		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy,
 	}
 	switch {
 	case l.ended() || l.SupersededBy != "":
@@ -231,10 +257,11 @@ func (a *Archive) Show(r Ref) (Detail, error) {
 		return Detail{}, err
 	}
 	_ = a.readHolds() // Verify reports an unreadable audit log.
-	d := Detail{Groups: v.Groups(), Feed: v.Feed(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
+	d := Detail{Groups: v.Groups(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
 	stats, all := newStatistics(), notes{Fills: []Fill{}, Captures: []CaptureInfo{}}
 	d.SegmentList = v.describeFiles(&stats, &all)
 	d.Info, d.HoleList = v.Info(), holeInfos(v.Holes())
+	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
 	d.GapList, d.FillList, d.CaptureList = append([]Gap{}, stats.Gaps...), all.Fills, all.Captures
 	if end, ok := v.Ended(); ok {
 		d.Ended, d.EndSeq = true, &end

@@ -111,11 +111,26 @@ func (a *Archive) Find(name string) (Ref, error) {
 	}
 	switch len(found) {
 	case 0:
-		return Ref{}, fmt.Errorf("%w: %s; the archive has %s", ErrNotFound, name, someOf(refs))
+		return Ref{}, fmt.Errorf("%w: %s; the archive has %s", ErrNotFound, name, someOf(similarFirst(refs, name)))
 	case 1:
 		return found[0], nil
 	}
 	return Ref{}, fmt.Errorf("%w: %s; name one of %s", ErrAmbiguous, name, someOf(found))
+}
+
+// similarFirst moves the recordings of the channel or the session in name to the front,
+// because an error lists only a few. The channel includes its units and lines.
+func similarFirst(refs []Ref, name string) []Ref {
+	word, _, _ := strings.Cut(name, "/")
+	var similar, others []Ref
+	for _, r := range refs {
+		if strings.HasPrefix(r.Channel+".", word+".") || strings.HasPrefix(r.Session.String(), word) {
+			similar = append(similar, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return append(similar, others...)
 }
 
 // someOf lists the first items for an error message.

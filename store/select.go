@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,17 +15,47 @@ import (
 func (a *Archive) Refs() ([]Ref, error) { return a.refs("", "") }
 
 // Select resolves the names that Find accepts, and the following ones. Each of
-// them may also follow "CHANNEL/".
+// them may also follow "CHANNEL/", which includes the units of that channel.
 //
-//	latest      the recording with the newest message, or all if several channels are live
+//	latest      the recording with the newest message, the latest of each other unit
+//	            of its channel, and the live recordings if it is live too
 //	2026-12-23  the recordings that began on that day, or else those that span it
 //	yesterday   the recordings of the last day before today on which one began
 //
-// A session of the same name takes precedence. Days are those of the time zone
-// of now. Each recording is returned once. Errors wrap ErrNotFound or ErrAmbiguous.
-func (a *Archive) Select(now time.Time, names ...string) (refs []Ref, err error) {
+// They select a line copy only if its own channel is named. A session of the same
+// name takes precedence. Days are those of the time zone of now. Each recording is
+// returned once. Errors wrap ErrNotFound or ErrAmbiguous.
+func (a *Archive) Select(now time.Time, names ...string) ([]Ref, error) {
+	return selector{archive: a, now: now}.all(names)
+}
+
+// SelectWithCopies is Select, but a day or "latest" also selects the line copies that
+// were recorded at the same time.
+func (a *Archive) SelectWithCopies(now time.Time, names ...string) ([]Ref, error) {
+	return selector{archive: a, now: now, copies: true}.all(names)
+}
+
+// SelectOne is Select for a name that must mean one recording.
+func (a *Archive) SelectOne(now time.Time, name string) (Ref, error) {
+	refs, err := a.Select(now, name)
+	if err != nil {
+		return Ref{}, err
+	}
+	if len(refs) > 1 {
+		return Ref{}, fmt.Errorf("%w: %s; name one of %s", ErrAmbiguous, name, someOf(refs))
+	}
+	return refs[0], nil
+}
+
+type selector struct {
+	archive *Archive
+	now     time.Time
+	copies  bool
+}
+
+func (s selector) all(names []string) (refs []Ref, err error) {
 	for _, name := range names {
-		selected, err := a.selectName(now, name)
+		selected, err := s.named(name)
 		if err != nil {
 			return nil, err
 		}
@@ -37,11 +68,11 @@ func (a *Archive) Select(now time.Time, names ...string) (refs []Ref, err error)
 	return refs, nil
 }
 
-func (a *Archive) selectName(now time.Time, name string) ([]Ref, error) {
-	ref, findErr := a.Find(name)
+func (s selector) named(name string) (refs []Ref, err error) {
+	ref, findErr := s.archive.Find(name)
 	channel, word, hasChannel := strings.Cut(name, "/")
 	if !hasChannel {
-		word = name
+		channel, word = "", name
 	}
 	_, dateErr := time.Parse(time.DateOnly, word)
 	if findErr == nil {
@@ -49,42 +80,71 @@ func (a *Archive) selectName(now time.Time, name string) ([]Ref, error) {
 	} else if !errors.Is(findErr, ErrNotFound) || word != "latest" && word != "yesterday" && dateErr != nil {
 		return nil, findErr
 	}
-	infos, err := a.Sessions()
+	infos, err := s.archive.Sessions()
 	if err != nil {
 		return nil, err
 	}
-	infos = slices.DeleteFunc(infos, func(i Info) bool { return i.FirstTime == nil || hasChannel && i.Channel != channel })
-	if refs := selectByTime(infos, word, now); len(refs) > 0 {
-		return refs, nil
+	infos = slices.DeleteFunc(infos, func(i Info) bool { return i.FirstTime == nil || hasChannel && !i.In(channel) })
+	selected := selectByTime(candidates(infos, channel), word, s.now)
+	for _, info := range selected {
+		refs = append(refs, info.Ref())
 	}
-	if word == "yesterday" {
+	for _, info := range infos {
+		if s.copies && slices.ContainsFunc(selected, info.copies) {
+			refs = append(refs, info.Ref())
+		}
+	}
+	switch {
+	case len(refs) > 0:
+		return refs, nil
+	case word == "yesterday":
 		return nil, fmt.Errorf("%w, and none began before today", findErr)
 	}
 	return nil, findErr
 }
 
-// SelectOne is Select for a name that must mean one recording.
-func (a *Archive) SelectOne(now time.Time, name string) (Ref, error) {
-	refs, err := a.selectName(now, name)
-	if err != nil {
-		return Ref{}, err
-	}
-	if len(refs) > 1 {
-		return Ref{}, fmt.Errorf("%w: %s; name one of %s", ErrAmbiguous, name, someOf(refs))
-	}
-	return refs[0], nil
+// copies reports whether i is a line copy of the time of a repaired recording.
+func (i Info) copies(o Info) bool {
+	return i.LineCopy && !o.LineCopy && o.In(i.BaseChannel()) && !i.FirstTime.After(*o.LastTime) && !o.FirstTime.After(*i.LastTime)
 }
 
-func selectByTime(infos []Info, word string, now time.Time) []Ref {
-	if word == "latest" && len(infos) > 0 {
-		newest := slices.MaxFunc(infos, func(a, b Info) int { return a.LastTime.Compare(*b.LastTime) })
-		refs := []Ref{newest.Ref()}
-		for _, info := range infos { // Among live channels, the newest one would be a matter of chance.
-			if info.State == Live && newest.State == Live && info.Channel != newest.Channel {
-				refs = append(refs, info.Ref())
+// candidates returns the recordings that a time may select. Unit 2 precedes unit 10.
+func candidates(all []Info, channel string) []Info {
+	infos := slices.DeleteFunc(slices.Clone(all), func(i Info) bool { return i.LineCopy && i.Channel != channel })
+	// The heartbeats of a night must not hide the recording of the day before.
+	idle := func(i Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced == 0 }
+	if slices.ContainsFunc(infos, func(i Info) bool { return !idle(i) }) {
+		infos = slices.DeleteFunc(infos, idle)
+	}
+	slices.SortStableFunc(infos, func(a, b Info) int {
+		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit))
+	})
+	return infos
+}
+
+func selectLatest(infos []Info) (selected []Info) {
+	latest := map[string]Info{} // of each channel; "" stands for all
+	for _, info := range infos {
+		for _, channel := range []string{"", info.Channel} {
+			if other, ok := latest[channel]; !ok || info.LastTime.After(*other.LastTime) {
+				latest[channel] = info
 			}
 		}
-		return refs
+	}
+	newest := latest[""]
+	for _, info := range infos {
+		// Among units and live channels, the newest one would be a matter of chance.
+		ofUnit := info.BaseChannel() == newest.BaseChannel() && info.Ref() == latest[info.Channel].Ref()
+		if ofUnit || info.State == Live && newest.State == Live && info.Channel != newest.Channel {
+			selected = append(selected, info)
+		}
+	}
+	return selected
+}
+
+func selectByTime(infos []Info, word string, now time.Time) []Info {
+	if word == "latest" {
+		return selectLatest(infos)
 	}
 	dayOf := func(t *time.Time) string { return t.In(now.Location()).Format(time.DateOnly) }
 	day := word
@@ -96,12 +156,12 @@ func selectByTime(infos []Info, word string, now time.Time) []Ref {
 			}
 		}
 	}
-	var began, spanning []Ref
+	var began, spanning []Info
 	for _, info := range infos {
 		if first := dayOf(info.FirstTime); first == day {
-			began = append(began, info.Ref())
+			began = append(began, info)
 		} else if first < day && day <= dayOf(info.LastTime) {
-			spanning = append(spanning, info.Ref())
+			spanning = append(spanning, info)
 		}
 	}
 	if len(began) > 0 {
