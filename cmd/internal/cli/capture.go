@@ -100,5 +100,5 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface and --session.")
 		return
 	}
-	fmt.Fprintf(w, "%s: %s\n", verdictWord(s.Holes == 0), describeContents(s.Recordings))
+	fmt.Fprintf(w, "%s: %s\n", verdictWord(s.Holes == 0 && !hasLost(s.Recordings)), describeContents(s.Recordings))
 }

@@ -13,7 +13,7 @@ import (
 
 type sessionsFlags struct {
 	Since   config.Since       `name:"since" arg:"TIME|DUR" help:"List only recordings with messages since then: yesterday, 2026-12-23, 7d."`
-	Channel config.ChannelName `name:"channel" help:"List only this channel."`
+	Channel config.ChannelName `name:"channel" help:"List only this channel, with its units and lines."`
 }
 
 func (e *env) sessionsCommand() command {
@@ -57,23 +57,21 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 
 func (f sessionsFlags) matches(info store.Info, since time.Time) bool {
 	recent := since.IsZero() || info.State == store.Live || info.LastTime != nil && !info.LastTime.Before(since)
-	return recent && (f.Channel == "" || info.Channel == string(f.Channel))
+	return recent && (f.Channel == "" || info.In(string(f.Channel)))
 }
 
 func (e *env) printSessions(w io.Writer, list []store.Verdict) {
 	t := term.NewTable(w, "RECORDING", "STATE", e.zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
-	complete := true
 	for _, r := range list {
 		state := string(r.State)
 		if r.Hold != nil {
 			state += ",hold"
 		}
 		t.Row(r.Ref(), state, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing), term.Bytes(r.BytesDisk))
-		complete = complete && r.Holes == 0
 	}
 	t.Flush()
 	if lacks(list) {
 		// Only verify reads the messages, so only verify may say "complete".
-		fmt.Fprintf(w, "%s: %s\n", map[bool]string{true: "late start", false: "incomplete"}[complete], describeContents(list))
+		fmt.Fprintf(w, "%s: %s\n", map[bool]string{true: "late start", false: "incomplete"}[!hasLost(list)], describeContents(list))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -49,7 +50,14 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 			answers += line.Messages
 		}
 	}
-	t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
+	if d.Unsequenced+d.UnsequencedLost > 0 {
+		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
+	}
+	if isRaw(d.Info) {
+		t.Row("note", rawCaveat)
+	} else {
+		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
+	}
 	if len(d.FillList) > 0 {
 		t.Row("repaired", store.DescribeFills(d.FillList))
 	}
@@ -66,10 +74,27 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 	if d.Hold != nil {
 		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, e.zone.Time(&d.Hold.Time))
 	}
-	t.Row("feed", d.Feed.Name)
+	printFeed(t, d.Feed)
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
 	}
+}
+
+func printFeed(t term.Table, f store.FeedInfo) {
+	switch {
+	case f.LineCopy:
+		t.Rowf("feed", "%s, a copy of line %s as it was received", f.Name, moldcast.LineName(int(f.Unit)-1))
+	case f.Covers == feed.CoversUnit:
+		t.Rowf("feed", "%s, unit %d", f.Name, f.Unit)
+	default:
+		t.Row("feed", f.Name)
+	}
+	t.Row("  sequence covers", f.Covers)
+	t.Row("  sequence counts", f.Counts)
+	t.Row("  restart changes", f.Restart)
+	t.Row("  heartbeat number", f.Heartbeats)
+	t.Row("  retransmission", f.Retransmission)
+	t.Row("  snapshot", f.Snapshot)
 }
 
 func (e *env) printLists(w io.Writer, d store.Detail) {
@@ -80,8 +105,8 @@ func (e *env) printLists(w io.Writer, d store.Detail) {
 		t.Row(s.Segment, s.FirstSeq, s.LastSeq, s.Blocks, term.Comma(s.Messages), term.Bytes(s.BytesDisk), cmp.Or(s.Node, "-"), e.zone.Time(s.SealedAt), s.Fault)
 	})
 	printList(w, "snapshots\nSEQ\tBYTES\tSTORED\tSHA-256", d.SnapshotList, e.snapshotRow)
-	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE", d.Lines, func(t term.Table, l store.LineInfo) {
-		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes))
+	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l store.LineInfo) {
+		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
 	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
 	rateRow := func(t term.Table, r store.Rate) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -17,15 +18,25 @@ func verdictWord(complete bool) string {
 	return "incomplete"
 }
 
-// lacks reports whether a recording has a hole or began late.
+// rawCaveat keeps "complete" from promising too much.
+const rawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
+
+func isRaw(i store.Info) bool { return i.Properties().Counts == feed.CountsArrivals }
+
+// hasLost reports whether a recording has a hole or has lost an unsequenced packet.
+func hasLost(list []store.Verdict) bool {
+	return slices.ContainsFunc(list, func(v store.Verdict) bool { return v.Missing > 0 || v.UnsequencedLost > 0 })
+}
+
+// lacks reports whether a recording has lost something or began late.
 func lacks(list []store.Verdict) bool {
-	return slices.ContainsFunc(list, func(v store.Verdict) bool { return v.Missing > 0 || v.NeverRecorded > 0 })
+	return hasLost(list) || slices.ContainsFunc(list, func(v store.Verdict) bool { return v.NeverRecorded > 0 })
 }
 
 // describeContents says in one line what recordings hold and what they lack.
 func describeContents(list []store.Verdict) string {
-	var messages, missing, pruned uint64
-	var holes, late []string
+	var messages, missing, pruned, unsequenced, lost uint64
+	var holes, late, raw []string
 	states := map[store.State][]string{}
 	for _, v := range list {
 		name := ""
@@ -33,6 +44,10 @@ func describeContents(list []store.Verdict) string {
 			name = v.Ref().String() + " "
 		}
 		messages, missing, pruned = messages+v.Messages, missing+v.Missing, pruned+v.PrunedMessages
+		unsequenced, lost = unsequenced+v.Unsequenced, lost+v.UnsequencedLost
+		if isRaw(v.Info) {
+			raw = append(raw, strings.TrimSpace(name))
+		}
 		for _, h := range v.HoleList {
 			holes = append(holes, name+h.String())
 		}
@@ -51,11 +66,17 @@ func describeContents(list []store.Verdict) string {
 	} else if messages > 0 {
 		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
+	if unsequenced > 0 {
+		text += "; " + term.Count(unsequenced, "unsequenced packet")
+	}
+	if lost > 0 {
+		text += "; " + term.Count(lost, "unsequenced packet") + " lost"
+	}
 	text += clause(term.Comma(missing)+" missing", holes) + clause("joined late, never recorded", late)
 	if pruned > 0 {
 		text += "; " + term.Comma(pruned) + " pruned"
 	}
-	return text + clause("still live", states[store.Live]) + clause("no End of Session", states[store.Opened])
+	return text + clause("still live", states[store.Live]) + clause("no End of Session", states[store.Opened]) + clause(rawCaveat, raw)
 }
 
 // clause returns "; label: items", or nothing if there are no items.

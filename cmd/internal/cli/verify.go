@@ -55,7 +55,7 @@ type verifyRoot struct {
 }
 
 func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) error {
-	refs, err := a.Select(e.zone.Now(), names...)
+	refs, err := a.SelectWithCopies(e.zone.Now(), names...)
 	if err != nil {
 		return err
 	}

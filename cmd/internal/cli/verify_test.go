@@ -53,3 +53,33 @@ func TestReadingCommandsSeeALiveSession(t *testing.T) {
 		}
 	}
 }
+
+func TestReadingCommandsDescribeTheFeed(t *testing.T) {
+	dir := archiveDir(t)
+	a, err := store.OpenWriter(dir, store.Options{})
+	noError(t, err)
+	for channel, f := range map[string]moldcast.Feed{"cboe.17": {Name: "cboe-pitch", Unit: 17}, "cboe.B": {Name: "raw", Unit: 2, LineCopy: true}} {
+		w, err := a.RecordNew(channel, flipRef.Session)
+		noError(t, err)
+		if w.Feed(f); !f.LineCopy {
+			w.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: t0, Datagram: []byte("mapping")})
+		}
+		_, err = w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("first")), 1), Time: t0, Arrival: t0})
+		noError(t, err)
+	}
+	noError(t, a.Close())
+	for command, wants := range map[string][]string{
+		"show latest":                    {"cboe-pitch, unit 17", "a spin server", "1 packet stored from all lines, 0 lost"},
+		"show cboe/latest --json":        {`"feed":{"name":"cboe-pitch","sequence_covers":"unit",`, `"unit":17,"line_copy":false}`},
+		"show cboe.B/latest":             {"a copy of line B", rawCaveat},
+		"verify latest":                  {"complete: 2 messages in 2 recordings; 1 unsequenced packet;", rawCaveat + ": cboe.B/FLIP\n"},
+		"sessions --channel cboe --json": {`"feed":"cboe-pitch"`, `"feed":"raw"`},
+	} {
+		stdout, _ := mustExit(t, 0, dir, strings.Fields(command)...)
+		for _, want := range wants {
+			if !strings.Contains(stdout, want) {
+				t.Errorf("%s: want %q in:\n%s", command, want, stdout)
+			}
+		}
+	}
+}
