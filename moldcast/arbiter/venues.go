@@ -141,6 +141,8 @@ func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	next := t.known
 	if src.take == t { // A line that lags is not as far as the take.
 		next = max(src.high, src.newest)
+	} else if t.sender != nil && t.sender.line != src.line && p.Stamp-t.firstStamp < moldcast.Stamp(maxDelay) {
+		next = t.first // It has not reached the first message yet.
 	}
 	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 }

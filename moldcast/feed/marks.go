@@ -27,8 +27,9 @@ type MarkSource interface {
 // the copies of other lines, and keeps the repeats of one line. Equal marks are
 // counted for each line, and the highest count wins.
 type Marks struct {
-	src    MarkSource // nil at its end
-	window []heldMark // in order of arrival
+	src    MarkSource         // nil at its end
+	window []heldMark         // in the order in which they were sent, as far as that is known
+	lag    [64]moldcast.Stamp // of each line, as its newest copy of an unsequenced packet has shown
 
 	// No mark is due before a piece that lies below both of these.
 	lowest   moldcast.Seq
@@ -37,7 +38,8 @@ type Marks struct {
 
 type heldMark struct {
 	moldcast.Mark
-	lines uint64 // a bit for each line that has delivered it
+	lines uint64         // a bit for each line that has delivered it
+	sent  moldcast.Stamp // Stamp without the lag of its line
 }
 
 // NewMarks returns the Marks of src.
@@ -104,13 +106,20 @@ func (m *Marks) fill() error {
 }
 
 func (m *Marks) add(k moldcast.Mark) {
-	line := uint64(1) << (k.Line % 64)
+	line, lag := uint64(1)<<(k.Line%64), &m.lag[k.Line%64]
 	at := m.original(k, line)
 	if at < 0 {
-		m.window = append(m.window, heldMark{k, line})
+		at = len(m.window)
+		for at > 0 && m.window[at-1].lines&line == 0 && m.window[at-1].sent > k.Stamp-*lag {
+			at--
+		}
+		m.window = slices.Insert(m.window, at, heldMark{k, line, k.Stamp - *lag})
 		return
 	}
 	first := &m.window[at]
+	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
+		*lag = k.Stamp - first.sent
+	}
 	if first.lines |= line; first.Next != 0 {
 		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
 	}

@@ -28,6 +28,7 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 		{"before and after all", "A x 0 1, B x 0 1, A y 4 400,", "x 1 2 3 y"},
 		{"repeats of a line", "A h 2 101, B h 2 101, B h 2 102, A h 2 103, B h 2 103,", "1 h h h 2 3"},
 		{"union of a lagging line", "A x 2 101, A z 2 101, B x 2 102, B y 2 102, B z 2 102,", "1 x y z 2 3"},
+		{"each line has lost one", "A w 2 101, B w 2 104, A y 2 111, B x 2 113,", "1 w x y 2 3"},
 		{"position before time", "A y 3 201, B x 2 202, B y 3 203,", "1 x 2 y 3"},
 		{"equal times", "A x 2 200, A y 3 200,", "1 x 2 y 3"},
 		{"a line has lost the packet before", "A x 2 200, B x 3 201,", "1 2 x 3"},
