@@ -32,9 +32,6 @@ type Info struct {
 	Session        string       `json:"session"` // printed form
 	Take           int          `json:"take"`
 	State          State        `json:"state"`
-	Feed           string       `json:"feed"`           // the name of the framing
-	Unit           uint32       `json:"unit,omitempty"` // see moldcast.Feed
-	LineCopy       bool         `json:"line_copy,omitempty"`
 	FirstSeq       moldcast.Seq `json:"first_seq"`
 	NextSeq        moldcast.Seq `json:"next_seq"` // see Recording.Watermarks
 	DurableSeq     moldcast.Seq `json:"durable_seq"`
@@ -52,6 +49,10 @@ type Info struct {
 	Hold           *Hold        `json:"hold"`
 	SupersededBy   string       `json:"superseded_by,omitempty"`
 	Fault          string       `json:"fault,omitempty"` // why the description may be incomplete
+
+	Feed     string `json:"feed"`           // the name of the framing
+	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
+	LineCopy bool   `json:"line_copy,omitempty"`
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for
 	// each line. UnsequencedLost counts those that were refused or found damaged.
