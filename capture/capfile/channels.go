@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 const maxSamples = 2048 // messages of one session of a flow
@@ -14,7 +15,7 @@ const maxSamples = 2048 // messages of one session of a flow
 // A sample holds the hashes of the messages whose sequence is a multiple of
 // stride. So any two samples of overlapping flows select the same messages.
 type sample struct {
-	name   moldcast.Session
+	id     sequence
 	binary bool           // the name is not plausible
 	bounds moldcast.Range // of all messages
 	stride moldcast.Seq   // a power of two
@@ -48,7 +49,7 @@ type Relation uint8
 
 // The relations. Of several sessions or flows, the highest one counts.
 const (
-	Unrelated   Relation = iota // They share no session name.
+	Unrelated   Relation = iota // They share no session name, or no unit of a dated feed.
 	Disjoint                    // They share a name, and their ranges lie apart.
 	Interleaved                 // Their ranges overlap, but no common message was found.
 	Agreeing                    // At least three quarters of their common messages are equal.
@@ -83,8 +84,8 @@ type Channel []*Flow
 func (c Channel) Relation(others ...*Flow) (r Relation) {
 	for _, f := range c {
 		for _, o := range others {
-			for name, ours := range f.tried[f.Protocol-1].sessions {
-				if theirs := o.tried[f.Protocol-1].sessions[name]; theirs != nil {
+			for id, ours := range f.best.sessions {
+				if theirs := o.best.sessions[id]; theirs != nil && f.Feed == o.Feed {
 					r = max(r, ours.relation(theirs))
 				}
 			}
@@ -93,13 +94,19 @@ func (c Channel) Relation(others ...*Flow) (r Relation) {
 	return r
 }
 
+// IsAnswer reports whether f, as a member of c, holds retransmissions. Only MoldUDP64
+// and IEX-TP answer requests with unicast packets of the same framing.
+func (c Channel) IsAnswer(f *Flow) bool {
+	return (f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}) && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
+}
+
 // Channels groups the streams. Streams are lines of one channel only if their
 // common messages agree. A unicast stream may hold retransmissions, which no line
 // has. It also joins a multicast channel that fits it better than all others.
 func (s *Survey) Channels() (channels []Channel) {
 	for _, multicast := range []bool{true, false} {
 		for _, f := range s.order {
-			if f.Protocol == 0 || f.Dst.Addr().IsMulticast() != multicast {
+			if f.Feed == nil || f.Dst.Addr().IsMulticast() != multicast {
 				continue
 			}
 			if i := f.channelIn(channels); i >= 0 {
@@ -119,7 +126,7 @@ func (f *Flow) channelIn(channels []Channel) int {
 		switch r := c.Relation(f); {
 		case r == Agreeing:
 			return i
-		case r == Differing || f.Dst.Addr().IsMulticast() || !c[0].Dst.Addr().IsMulticast():
+		case r == Differing || !c.IsAnswer(f):
 		case r > best:
 			found, best = i, r
 		case r == best:

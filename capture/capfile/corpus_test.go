@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
@@ -59,8 +60,8 @@ func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 		}
 		got := ""
 		for _, p := range all {
-			f, fault := s.Judge(&p)
-			m, err := f.Protocol.Parse(p.Payload, nil)
+			_, fault := s.Judge(&p)
+			m, err := moldcast.Parse(p.Payload)
 			if fault != Whole || err != nil {
 				t.Fatalf("%s: %v, %v", name, fault, err)
 			}
@@ -78,7 +79,6 @@ func TestCorpusSinglePacketsAgreeWithTshark(t *testing.T) {
 func TestCorpusOtherProtocolsAreRecognized(t *testing.T) {
 	for name, why := range map[string]string{
 		"old-moldudp-32bit.pcap": "little-endian",
-		"memx-memoir.pcap":       "session 02125553453164e486c8 is binary",
 	} {
 		all, err := readAll(t, bytes.NewReader(corpusFile(t, "not-mold64/"+name)))
 		s := surveyOf(all, SurveyOptions{})
@@ -88,14 +88,13 @@ func TestCorpusOtherProtocolsAreRecognized(t *testing.T) {
 	}
 	all, err := readAll(t, bytes.NewReader(corpusFile(t, "iex-tops-2017/TOPS16.pcap.gz")))
 	s := surveyOf(all, SurveyOptions{})
-	if err != nil || len(all) != 13022 || len(s.Channels()) != 1 || s.Flows()[0].Protocol != IEXTP {
+	if err != nil || len(all) != 13022 || len(s.Channels()) != 1 || s.Flows()[0].Feed != (feed.IEX{}) {
 		t.Fatalf("IEX: %d packets, %v, %+v", len(all), err, s.Flows()[0])
 	}
 	n, most := 0, 0
-	var scratch []byte
+	var m feed.Packet
 	for _, p := range all {
-		m, err := IEXTP.Parse(p.Payload, &scratch)
-		if err != nil {
+		if err := s.Flows()[0].Feed.Parse(p.Payload, &m); err != nil {
 			t.Fatal(err)
 		}
 		n, most = n+m.Msgs.Len(), max(most, m.Msgs.Len())
@@ -126,7 +125,7 @@ func TestCorpusNasdaqIsReadCompletely(t *testing.T) {
 		if f == nil {
 			continue
 		}
-		m, err := f.Protocol.Parse(p.Payload, nil)
+		m, err := moldcast.Parse(p.Payload)
 		if fault != Whole || err != nil || m.First != next || m.Session.String() != "000007525B" || p.Dst != groupA {
 			t.Fatalf("frame %d: %v, %v, %v", p.Frame, fault, err, m)
 		}

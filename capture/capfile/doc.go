@@ -70,16 +70,13 @@
 // # Streams
 //
 // A flow consists of the datagrams to one address and port, including port 0.
-// [Survey] accepts a flow as a stream if at least 90 % of its datagrams are valid
-// MoldUDP64 or IEX-TP with plausible session names. Otherwise it gives the reason.
-// Package moldcast describes MoldUDP64. IEX-TP 1.25 is little-endian:
+// A framing of package feed fits a flow if at least 90 % of its datagrams are valid,
+// with plausible session names. [Survey] accepts a flow as a stream if exactly one
+// framing fits. Otherwise it names those that fit, or gives the reason of the nearest.
+// The raw framing is never tried unless it is selected. It then accepts every multicast flow.
 //
-//	header   version 0x01, reserved 1, message protocol 2, channel 4, session 4, payload length 2,
-//	         message count 2, stream offset 8, first sequence 8, send time 8
-//	message  length 2, data
-//
-// Receive offload (GRO) merges several datagrams under one UDP header.
-// [Protocol.Split] separates them again.
+// Receive offload (GRO) merges several datagrams under one UDP header. [Split]
+// separates them again, except in CME and raw feeds, whose packets have no size field.
 //
 // UDP checksums are judged for each flow and file. If some are right, the wrong ones
 // are faults. If none is right, or at most one in 4,096 by chance, the capture point

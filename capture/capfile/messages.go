@@ -78,6 +78,11 @@ func (m *MessageWriter) WriteEnd(next moldcast.Seq) error {
 	return m.writeFrame(m.latest, next, moldcast.EndCount, nil)
 }
 
+// WriteDatagram writes a packet of any feed. The format must be pcap or pcapng.
+func (m *MessageWriter) WriteDatagram(at moldcast.Stamp, datagram []byte) error {
+	return m.frames.Write(at, m.Group, datagram)
+}
+
 func (m *MessageWriter) writeFrame(at moldcast.Stamp, seq moldcast.Seq, count uint16, framed []byte) error {
 	m.scratch = moldcast.AppendHeader(m.scratch[:0], m.Session, seq, count)
 	if err := m.frames.Write(at, m.Group, m.scratch, framed); err != nil {

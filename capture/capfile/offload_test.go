@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // judgeAll returns the faults of all streams by frame, and the first flow.
@@ -24,24 +25,24 @@ func judgeAll(all []Packet) (map[int64]Fault, *Flow) {
 
 func TestMergedDatagramsAreSplitButGarbageIsNot(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		proto := rapid.SampledFrom([]Protocol{MoldUDP64, IEXTP}).Draw(rt, "protocol")
+		proto := rapid.SampledFrom([]feed.Framing{feed.MoldUDP64{}, feed.IEX{}}).Draw(rt, "protocol")
 		var parts [][]byte
 		seq := uint64(1)
 		for range rapid.IntRange(2, 8).Draw(rt, "parts") {
 			msgs := rapid.SliceOfN(rapid.StringN(0, 9, -1), 0, 3).Draw(rt, "messages")
-			parts = append(parts, map[Protocol][]byte{MoldUDP64: mold("S", seq, msgs...), IEXTP: iex(7, seq, msgs...)}[proto])
+			parts = append(parts, map[feed.Framing][]byte{feed.MoldUDP64{}: mold("S", seq, msgs...), feed.IEX{}: iex(7, seq, msgs...)}[proto])
 			seq += uint64(len(msgs))
 		}
-		if proto == MoldUDP64 && rapid.Bool().Draw(rt, "new session") {
+		if proto == (feed.MoldUDP64{}) && rapid.Bool().Draw(rt, "new session") {
 			end := mold("S", seq)
 			be.PutUint16(end[18:], moldcast.EndCount)
 			parts = append(parts, end, mold("T", 1), mold("T", 1, "one"))
 		}
-		merged, scratch := cat(parts...), new([]byte)
-		if got := proto.Split(merged, scratch); !slices.EqualFunc(got, parts, bytes.Equal) {
+		merged, scratch := cat(parts...), new(feed.Packet)
+		if got := Split(proto, merged, scratch); !slices.EqualFunc(got, parts, bytes.Equal) {
 			rt.Fatalf("parts %x, want %x", got, parts)
 		}
-		if f := surveyOf([]Packet{whole(groupA, merged)}, SurveyOptions{}).Flow(groupA); f.Protocol != proto || f.Merged != 1 {
+		if f := surveyOf([]Packet{whole(groupA, merged)}, SurveyOptions{}).Flow(groupA); f.Feed != proto || f.Merged != 1 {
 			rt.Fatalf("%+v", f)
 		}
 		fill := rapid.SampledFrom([]byte{0, 0xff, 'x'}).Draw(rt, "fill")
@@ -49,7 +50,7 @@ func TestMergedDatagramsAreSplitButGarbageIsNot(t *testing.T) {
 			bytes.Repeat([]byte{fill}, rapid.IntRange(1, 60).Draw(rt, "size")), bytes.Repeat([]byte{fill}, 20),
 			append(bytes.Repeat([]byte{fill}, 18), 0, 0), parts[0][:len(parts[0])-1],
 		} {
-			if proto.Split(cat(merged, garbage), scratch) != nil || proto.Split(cat(parts[0], garbage), scratch) != nil {
+			if Split(proto, cat(merged, garbage), scratch) != nil || Split(proto, cat(parts[0], garbage), scratch) != nil {
 				rt.Fatalf("garbage %x is accepted", garbage)
 			}
 		}
@@ -60,8 +61,8 @@ func FuzzSplit(f *testing.F) {
 	f.Add(cat(mold("S", 1, "one", ""), mold("S", 3), mold("T", 1, "two")))
 	f.Add(cat(iex(1, 1, "one"), iex(1, 2), iex(1, 2, "two")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, proto := range []Protocol{MoldUDP64, IEXTP} {
-			if parts := proto.Split(b, new([]byte)); parts != nil && (len(parts) < 2 || !bytes.Equal(cat(parts...), b)) {
+		for _, proto := range feed.All {
+			if parts := Split(proto, b, new(feed.Packet)); parts != nil && (len(parts) < 2 || !bytes.Equal(cat(parts...), b)) {
 				t.Fatalf("%v splits %x into %x", proto, b, parts)
 			}
 		}
@@ -105,7 +106,7 @@ func TestWrongChecksumsAreFaultsOnlyNextToRightOnes(t *testing.T) {
 	} {
 		faults, flow := judgeAll(checksumFile(t, letters))
 		sums := flow.Checksums
-		if !slices.Equal(slices.Sorted(maps.Keys(faults)), want) || flow.Protocol != MoldUDP64 ||
+		if !slices.Equal(slices.Sorted(maps.Keys(faults)), want) || flow.Feed != (feed.MoldUDP64{}) ||
 			sums.Wrong != int64(len(want)) || sums.Right+sums.Wrong+sums.NotComputed != int64(len(letters)) {
 			t.Errorf("%s: faults %v, %+v, %q; want faults at %v", letters, faults, sums, flow.Why, want)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
@@ -120,13 +121,13 @@ func BenchmarkJudge(b *testing.B) {
 		s := NewSurvey(SurveyOptions{})
 		through(b, file, s.Add)
 		s.Finish()
-		var scratch []byte
+		var scratch feed.Packet
 		return func(p *Packet) {
 			f, fault := s.Judge(p)
 			if f == nil || fault != Whole {
 				return // The corpus also holds router traffic.
 			}
-			if _, err := f.Protocol.Parse(p.Payload, &scratch); err != nil {
+			if err := f.Feed.Parse(p.Payload, &scratch); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -160,7 +161,7 @@ func TestImportDoesNotAllocate(t *testing.T) {
 	}
 	defer r.Close()
 	var p Packet
-	var scratch []byte
+	var scratch feed.Packet
 	s.Finish()
 	if n := testing.AllocsPerRun(20_000, func() {
 		if err := r.Read(&p); err != nil {
@@ -168,7 +169,7 @@ func TestImportDoesNotAllocate(t *testing.T) {
 		}
 		s.Add(&p)
 		f, _ := s.Judge(&p)
-		if _, err := f.Protocol.Parse(p.Payload, &scratch); err != nil {
+		if err := f.Feed.Parse(p.Payload, &scratch); err != nil {
 			t.Fatal(err)
 		}
 	}); n != 0 {

@@ -1,14 +1,11 @@
 package capfile
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/binary"
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 const (
@@ -24,17 +21,21 @@ const (
 // Flow describes the datagrams to one address and port.
 type Flow struct {
 	Dst       netip.AddrPort
-	Protocol  Protocol // 0 if the flow is no known stream
-	Why       string   // is the reason if Protocol is 0
+	Feed      feed.Framing // nil if the flow is no stream
+	Why       string       // is the reason if Feed is nil
+	Ambiguous bool         // Feed is nil because several framings fit.
 	Datagrams int64
-	Merged    int64              // counts the datagrams that Protocol.Split divides
-	Sessions  []moldcast.Session // in order of appearance, at most 1024
+	Merged    int64              // counts the datagrams that Split divides
+	Sessions  []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
 	Checksums Checksums
 
 	tallies []tally
 	ipBad   int64
 	stray   bool // Its datagrams belong to another flow, and their destination is damaged.
-	tried   [2]tried
+
+	tried   []tried
+	best    *tried // leads during the survey, and is the one of Feed afterwards
+	skipped int64  // datagrams that only best has read
 }
 
 // Checksums counts the UDP checksums of a flow.
@@ -68,26 +69,14 @@ func (f *Flow) tally(file int32, merged bool) *tally {
 	return &f.tallies[len(f.tallies)-1]
 }
 
-// tried is the result of reading a flow as one protocol.
-type tried struct {
-	valid, malformed, implausible, merged int64
-
-	why      string           // explains the first malformed datagram
-	binary   moldcast.Session // is an implausible name
-	last     *sample          // of the last packet
-	sessions map[moldcast.Session]*sample
-	order    []moldcast.Session
-	overflow bool // The flow has more than maxSessions.
-}
-
 // SurveyOptions configures a Survey.
 type SurveyOptions struct {
 	// Only restricts the survey to these flows, unless it is empty. Such a flow is
 	// a stream if any of its datagrams is valid, whatever its session names are.
 	Only []netip.AddrPort
 
-	// Protocol restricts the survey to one protocol, unless it is 0.
-	Protocol Protocol
+	// Feed is the framing of all streams. If it is nil, all but feed.Raw are tried.
+	Feed feed.Framing
 }
 
 // Survey finds the streams among the datagrams of one or more files. Call Add for
@@ -97,8 +86,10 @@ type Survey struct {
 	flows    map[netip.AddrPort]*Flow
 	order    []*Flow
 	recent   [2]*Flow // newest first
-	scratch  []byte
-	overflow int64
+	framings []feed.Framing
+	scratch  feed.Packet
+
+	overflow, dataPackets int64
 
 	ipGood, ipBad int64
 	sums          [sumWrong + 1]int64 // of all datagrams, including those outside Only
@@ -106,7 +97,11 @@ type Survey struct {
 
 // NewSurvey starts a survey.
 func NewSurvey(o SurveyOptions) *Survey {
-	return &Survey{o: o, flows: make(map[netip.AddrPort]*Flow)}
+	framings := []feed.Framing{o.Feed}
+	if o.Feed == nil {
+		framings = slices.DeleteFunc(slices.Clone(feed.All), func(f feed.Framing) bool { return f == feed.Raw{} })
+	}
+	return &Survey{o: o, framings: framings, flows: make(map[netip.AddrPort]*Flow)}
 }
 
 // Add examines one datagram, which must have been read with Options.Checksums.
@@ -127,6 +122,7 @@ func (s *Survey) Add(p *Packet) {
 			return
 		}
 		f = &Flow{Dst: p.Dst}
+		s.forget(f)
 		s.flows[p.Dst] = f
 		s.order = append(s.order, f)
 	}
@@ -158,13 +154,13 @@ func (s *Survey) examine(f *Flow, p *Packet) {
 		return
 	}
 	if earlier := f.Datagrams - 1; p.sum == sumRight && earlier < chanceShare && f.tally(p.File, false).count[sumWrong] == earlier {
-		f.tried = [2]tried{} // The first right checksum shows that all earlier datagrams were damaged.
+		s.forget(f) // The first right checksum shows that all earlier datagrams were damaged.
 	}
 	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
 }
 
 func (s *Survey) isMerged(p *Packet) bool {
-	return MoldUDP64.Split(p.Payload, &s.scratch) != nil || IEXTP.Split(p.Payload, &s.scratch) != nil
+	return slices.ContainsFunc(s.framings, func(f feed.Framing) bool { return Split(f, p.Payload, &s.scratch) != nil })
 }
 
 // Flow returns the flow to dst, or nil.
@@ -185,106 +181,6 @@ func (s *Survey) Flow(dst netip.AddrPort) *Flow {
 
 // mostly reports whether too many checksums are wrong for damage to be the cause.
 func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
-
-// tryAll parses p as each protocol, and reports whether it holds several packets.
-func (s *Survey) tryAll(f *Flow, p *Packet) (merged bool) {
-	for i := range f.tried {
-		switch t, proto := &f.tried[i], Protocol(i+1); {
-		case s.o.Protocol != 0 && s.o.Protocol != proto:
-		case proto == IEXTP && t.why != "" && !hasIEX(p.Payload): // This shortcut serves most packets.
-			t.malformed++
-		default:
-			merged = s.try(t, proto, p.Payload, p.Stamp) || merged
-		}
-	}
-	return merged
-}
-
-func (s *Survey) try(t *tried, proto Protocol, b []byte, at moldcast.Stamp) (merged bool) {
-	p, err := proto.Parse(b, &s.scratch)
-	if err != nil {
-		parts := proto.Split(b, &s.scratch)
-		for _, part := range parts {
-			s.try(t, proto, part, at)
-		}
-		if parts != nil {
-			t.merged++
-			return true
-		}
-		t.malformed++
-		if t.why == "" {
-			t.why = explain(proto, b, err)
-		}
-		return false
-	}
-	t.valid++
-	if t.last == nil || p.Session != t.last.name {
-		t.last = t.session(p.Session)
-	}
-	if t.last.binary {
-		t.binary = p.Session
-		t.implausible++
-	}
-	t.last.add(&p, at)
-	return false
-}
-
-// session finds or adds the sample of a session. A full table does not keep it.
-func (t *tried) session(name moldcast.Session) *sample {
-	if x := t.sessions[name]; x != nil {
-		return x
-	}
-	if t.sessions == nil {
-		t.sessions = map[moldcast.Session]*sample{}
-	}
-	x := &sample{name: name, binary: !Plausible(name), stride: 1, hashes: map[moldcast.Seq]timedHash{}}
-	if t.overflow = len(t.order) == maxSessions; !t.overflow {
-		t.sessions[name], t.order = x, append(t.order, name)
-	}
-	return x
-}
-
-// Plausible reports whether a session name has only printable characters, apart
-// from trailing NULs. MoldUDP64 1.00 calls it alphanumeric.
-func Plausible(s moldcast.Session) bool {
-	name := bytes.TrimRight(s[:], "\x00")
-	for _, c := range name {
-		if c < ' ' || c > '~' {
-			return false
-		}
-	}
-	return true
-}
-
-// explain describes why a datagram does not belong to the protocol.
-func explain(proto Protocol, b []byte, err error) string {
-	switch {
-	case proto != MoldUDP64:
-	case len(b) > vxlanSize+etherSize && be.Uint32(b) == 0x08000000 && leadsToIP(b[vxlanSize+12:]):
-		return "it looks like VXLAN, which is decoded only on ports 4789 and 8472"
-	case err == moldcast.ErrTruncated && len(b) == moldcast.RequestSize:
-		return "it has a count but no messages, like a retransmission request"
-	case err == moldcast.ErrTruncated && littleEndian(b):
-		return "its integers are little-endian, as in an older MoldUDP"
-	}
-	return err.Error()
-}
-
-// littleEndian reports whether b is a packet with little-endian integers.
-func littleEndian(b []byte) bool {
-	le := binary.LittleEndian
-	if len(b) < moldcast.HeaderSize {
-		return false
-	}
-	n := int(le.Uint16(b[18:]))
-	for b = b[moldcast.HeaderSize:]; n > 0; n-- {
-		if len(b) < 2 || int(le.Uint16(b))+2 > len(b) {
-			return false
-		}
-		b = b[int(le.Uint16(b))+2:]
-	}
-	return len(b) == 0
-}
 
 // Finish classifies every flow. Call it once, after the last Add.
 func (s *Survey) Finish() {
@@ -323,41 +219,14 @@ func (f *Flow) classify(s *Survey) {
 		f.Why = "every checksum is wrong, while those of other flows are right"
 		return
 	}
-	for i := range f.tried {
-		t := &f.tried[i]
-		if t.valid+t.malformed == 0 {
-			continue
-		}
-		why := t.refuse(len(s.o.Only) > 0)
-		if why == "" {
-			f.Protocol, f.Sessions, f.Merged, f.Why = Protocol(i+1), t.order, t.merged, ""
-			return
-		}
-		f.Why = cmp.Or(f.Why, why)
-	}
-	f.Why = cmp.Or(f.Why, "no datagram is whole")
-	if name := tunnelPorts[f.Dst.Port()]; name != "" {
+	f.Why = f.choose(len(s.o.Only) > 0)
+	if name := tunnelPorts[f.Dst.Port()]; name != "" && f.Feed == nil {
 		f.Why += "; the port is that of " + name + ", which is not decoded"
 	}
 }
 
-// refuse returns the reason why the flow is no stream of this protocol, or "".
-func (t *tried) refuse(forced bool) string {
-	total := t.valid + t.malformed
-	switch {
-	case t.valid == 0:
-		return t.why
-	case forced:
-		return ""
-	case t.malformed*tolerateShare > total:
-		return fmt.Sprintf("%d of %d datagrams are malformed (%s)", t.malformed, total, t.why)
-	case t.implausible*tolerateShare > t.valid:
-		return fmt.Sprintf("session %x is binary, as in MEMX Memoir", t.binary[:])
-	case t.overflow || len(t.order) > 16 && int64(len(t.order))*4 > t.valid:
-		return fmt.Sprintf("%d session names in %d datagrams", len(t.order), t.valid)
-	}
-	return ""
-}
+// DataPackets counts the packets with messages that any framing has read so far.
+func (s *Survey) DataPackets() int64 { return s.dataPackets }
 
 // Flows returns every flow, in order of appearance.
 func (s *Survey) Flows() []*Flow { return s.order }
@@ -378,11 +247,11 @@ func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
 		fault = BadUDPSum
 	}
 	switch {
-	case f != nil && f.Protocol != 0:
+	case f != nil && f.Feed != nil:
 		return f, fault
 	case fault == BadIPSum, fault == BadUDPSum, fault != Whole && p.NoPort:
 		for _, f := range s.order {
-			if f.Protocol != 0 && (!p.Dst.IsValid() || f.resembles(p.Dst, fault)) {
+			if f.Feed != nil && (!p.Dst.IsValid() || f.resembles(p.Dst, fault)) {
 				return f, fault
 			}
 		}

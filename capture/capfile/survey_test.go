@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 func whole(dst netip.AddrPort, payload []byte) Packet {
@@ -28,8 +29,8 @@ func iex(session uint32, first uint64, msgs ...string) []byte {
 		body = append(body, byte(len(m)), byte(len(m)>>8))
 		body = append(body, m...)
 	}
-	h := make([]byte, iexHeader)
-	h[0], h[3] = 1, 0x80
+	h := make([]byte, 40)
+	h[0], h[3], h[4] = 1, 0x80, 1
 	for i := range 4 {
 		h[8+i] = byte(session >> (8 * i))
 	}
@@ -53,7 +54,12 @@ func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 	nul := mold("x", 1, "one")
 	copy(nul, make([]byte, 10))
 	binary := bytes.Clone(nul)
-	copy(binary, "\x02\x12USE1")
+	copy(binary, "\x03\x12USE1")
+	memx := append([]byte{2}, binary[1:]...)
+	cboe := []byte{10, 0, 1, 7, 9, 0, 0, 0, 2, 0x20}
+	cboeOrNYSE := []byte{16, 0, 1, 0, 9, 0, 0, 0, 8, 0x20, 0, 0, 0, 0, 0, 0}
+	junk := many(100, func(int) Packet { return whole(groupA, []byte("x")) })
+	repeat := func(n int, b []byte) []Packet { return many(n, func(int) Packet { return whole(groupA, b) }) }
 	little := append(make([]byte, 0, 64), mold("S", 1, "payload")...)
 	little[10], little[17] = 1, 0
 	little[18], little[19] = 1, 0
@@ -61,112 +67,51 @@ func TestSurveyAcceptsStreamsAndExplainsOtherFlows(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		all   []Packet
-		proto Protocol
+		proto feed.Framing
 		why   string // a part of the expected reason
 	}{
-		{"one packet", []Packet{whole(groupA, mold("S", 1, "one"))}, MoldUDP64, ""},
-		{"one heartbeat", []Packet{whole(groupA, mold("S", 1))}, MoldUDP64, ""},
-		{"ten NULs", []Packet{whole(groupA, nul)}, MoldUDP64, ""},
-		{"empty datagram", []Packet{whole(groupA, nil)}, 0, "shorter"},
-		{"binary session", []Packet{whole(groupA, binary)}, 0, "session 02125553453100000000 is binary"},
-		{"little-endian", []Packet{whole(groupA, little)}, 0, "little-endian"},
-		{"request", []Packet{whole(groupA, moldcast.AppendRequest(nil, moldcast.Request{First: 1, Count: 9}))}, 0, "request"},
-		{"trailing", []Packet{whole(groupA, append(mold("S", 1, "one"), 0))}, 0, "after the last message"},
-		{"sequence 0", []Packet{whole(groupA, mold("S", 0, "one"))}, 0, "sequence 0"},
-		{"overflow", []Packet{whole(groupA, mold("S", ^uint64(0), "one"))}, 0, "2^64-1"},
-		{"a tenth otherwise", append(many(9, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) }), whole(groupA, []byte("x"))), MoldUDP64, ""},
-		{"a fifth otherwise", append(many(4, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) }), whole(groupA, []byte("x"))), 0, "1 of 5"},
-		{"a session each", many(40, func(i int) Packet { return whole(groupA, mold(fmt.Sprint("S", i), 1, "m")) }), 0, "40 session names"},
-		{"only cut", []Packet{bad(Cut, whole(groupA, mold("S", 1, "one")))}, 0, "no datagram is whole"},
-		{"offload: all checksums wrong", many(5, func(i int) Packet { return bad(BadUDPSum, whole(groupA, mold("S", uint64(i+1), "m"))) }), MoldUDP64, ""},
-		{"offload of IP", many(5, func(i int) Packet { return bad(BadIPSum, whole(groupA, mold("S", uint64(i+1), "m"))) }), MoldUDP64, ""},
-		{"iex", []Packet{whole(groupA, iex(0x43cd0000, 1, "one", "two"))}, IEXTP, ""},
-		{"iex heartbeat", []Packet{whole(groupA, iex(0x43cd0000, 1))}, IEXTP, ""},
-		{"iex short", []Packet{whole(groupA, iex(0x43cd0000, 1, "one")[:42])}, 0, ""},
+		{"one packet", []Packet{whole(groupA, mold("S", 1, "one"))}, feed.MoldUDP64{}, ""},
+		{"one heartbeat", []Packet{whole(groupA, mold("S", 1))}, feed.MoldUDP64{}, ""},
+		{"ten NULs", []Packet{whole(groupA, nul)}, feed.MoldUDP64{}, ""},
+		{"empty datagram", []Packet{whole(groupA, nil)}, nil, "shorter"},
+		{"binary session", []Packet{whole(groupA, binary)}, nil, "session 03125553453100000000 is binary"},
+		{"little-endian", []Packet{whole(groupA, little)}, nil, "little-endian"},
+		{"request", []Packet{whole(groupA, moldcast.AppendRequest(nil, moldcast.Request{First: 1, Count: 9}))}, nil, "request"},
+		{"trailing", []Packet{whole(groupA, append(mold("S", 1, "one"), 0))}, nil, "after the last message"},
+		{"sequence 0", []Packet{whole(groupA, mold("S", 0, "one"))}, nil, "sequence 0"},
+		{"overflow", []Packet{whole(groupA, mold("S", ^uint64(0), "one"))}, nil, "2^64-1"},
+		{"a tenth otherwise", append(many(9, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) }), whole(groupA, []byte("x"))), feed.MoldUDP64{}, ""},
+		{"a fifth otherwise", append(many(4, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) }), whole(groupA, []byte("x"))), nil, "1 of 5"},
+		{"a session each", many(40, func(i int) Packet { return whole(groupA, mold(fmt.Sprint("S", i), 1, "m")) }), nil, "40 session names"},
+		{"only cut", []Packet{bad(Cut, whole(groupA, mold("S", 1, "one")))}, nil, "no datagram is whole"},
+		{"offload: all checksums wrong", many(5, func(i int) Packet { return bad(BadUDPSum, whole(groupA, mold("S", uint64(i+1), "m"))) }), feed.MoldUDP64{}, ""},
+		{"offload of IP", many(5, func(i int) Packet { return bad(BadIPSum, whole(groupA, mold("S", uint64(i+1), "m"))) }), feed.MoldUDP64{}, ""},
+		{"memx", repeat(100, memx), feed.MEMX{}, ""},
+		{"cboe after junk", append(junk, repeat(1000, cboe)...), feed.Cboe{}, ""},
+		{"cboe after a little MoldUDP64", append(repeat(100, nul), repeat(1000, cboe)...), feed.Cboe{}, ""},
+		{"two feeds in turn", append(repeat(300, nul), repeat(200, cboe)...), nil, "as moldudp64, 200 of 500"},
+		{"broken cboe", repeat(1, []byte{10, 0, 1, 7, 9, 0, 0, 0, 3, 0x20}), nil, "as cboe-pitch"},
+		{"two framings fit", repeat(100, cboeOrNYSE), nil, "cboe-pitch and nyse-pillar, so choose one with --feed"},
+		{"iex", []Packet{whole(groupA, iex(0x43cd0000, 1, "one", "two"))}, feed.IEX{}, ""},
+		{"iex heartbeat", []Packet{whole(groupA, iex(0x43cd0000, 1))}, feed.IEX{}, ""},
+		{"iex short", []Packet{whole(groupA, iex(0x43cd0000, 1, "one")[:42])}, nil, ""},
 	} {
 		f := surveyOf(c.all, SurveyOptions{}).Flow(groupA)
-		if f.Protocol != c.proto || !strings.Contains(f.Why, c.why) || (f.Why == "") != (c.proto != 0) {
-			t.Errorf("%s: %v, %q; want %v, %q", c.name, f.Protocol, f.Why, c.proto, c.why)
+		if f.Feed != c.proto || !strings.Contains(f.Why, c.why) || (f.Why == "") != (c.proto != nil) {
+			t.Errorf("%s: %v, %q; want %v, %q", c.name, f.Feed, f.Why, c.proto, c.why)
 		}
 	}
 	// A selected flow may have any session name, but must have valid packets.
 	only := SurveyOptions{Only: []netip.AddrPort{groupA}}
 	s := surveyOf([]Packet{whole(groupA, binary), whole(groupB, mold("S", 1, "one"))}, only)
-	if s.Flow(groupA).Protocol != MoldUDP64 || s.Flow(groupB) != nil {
+	if s.Flow(groupA).Feed != (feed.MoldUDP64{}) || s.Flow(groupB) != nil {
 		t.Error("binary session with a filter:", s.Flow(groupA), s.Flow(groupB))
 	}
-	if s := surveyOf([]Packet{whole(groupA, little)}, only); s.Flow(groupA).Protocol != 0 {
+	if s := surveyOf([]Packet{whole(groupA, little)}, only); s.Flow(groupA).Feed != nil {
 		t.Error("little-endian with a filter")
 	}
-	if s := surveyOf([]Packet{whole(groupA, mold("S", 1, "one"))}, SurveyOptions{Protocol: IEXTP}); s.Flow(groupA).Protocol != 0 {
+	if s := surveyOf([]Packet{whole(groupA, mold("S", 1, "one"))}, SurveyOptions{Feed: feed.IEX{}}); s.Flow(groupA).Feed != nil {
 		t.Error("MoldUDP64 was accepted although IEX-TP was selected")
-	}
-}
-
-// The messages of an accepted packet encode to the same datagram.
-func FuzzIEX(f *testing.F) {
-	f.Add(iex(0x43cd0000, 7, "one", "", "three"))
-	f.Add(iex(1, 9))
-	f.Add(iex(1, ^uint64(0)-2, "a", "b"))
-	f.Add(iex(1, 1, "abc")[:43])
-	f.Add(append(iex(1, 1, "a"), 0))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		before := bytes.Clone(b)
-		var scratch []byte
-		p, err := IEXTP.Parse(b, &scratch)
-		if !bytes.Equal(b, before) {
-			t.Fatal("the datagram was changed")
-		}
-		if err != nil {
-			return
-		}
-		var session uint32
-		if _, err := fmt.Sscanf(p.Session.String(), "%08x", &session); err != nil || p.Range().Next < p.First {
-			t.Fatal(p, err)
-		}
-		var msgs []string
-		for m := p.Msgs; m.Len() > 0; {
-			msgs = append(msgs, string(m.Next()))
-		}
-		again := iex(session, uint64(p.First), msgs...)
-		for _, skipped := range [][2]int{{2, 8}, {16, 24}, {32, 40}} { // Parse ignores these fields.
-			copy(again[skipped[0]:skipped[1]], b[skipped[0]:skipped[1]])
-		}
-		if !bytes.Equal(again, b) {
-			t.Fatalf("%x was %x", again, b)
-		}
-	})
-}
-
-func TestIEXPacketsAreParsedOrRefused(t *testing.T) {
-	var scratch []byte
-	p, err := IEXTP.Parse(iex(0x43cd0000, 7, "one", "", "three"), &scratch)
-	if err != nil || p.Session.String() != "43cd0000" || p.First != 7 || p.Msgs.Len() != 3 {
-		t.Fatal(p, err)
-	}
-	for _, want := range []string{"one", "", "three"} {
-		if got := string(p.Msgs.Next()); got != want {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
-	good := iex(1, ^uint64(0)-2, "a", "b")
-	if _, err := IEXTP.Parse(good, &scratch); err != nil {
-		t.Error(err)
-	}
-	for name, b := range map[string][]byte{
-		"overflow":      iex(1, ^uint64(0)-1, "a", "b"),
-		"sequence 0":    iex(1, 0, "a"),
-		"trailing":      append(iex(1, 1, "a"), 0),
-		"cut":           iex(1, 1, "abc")[:43],
-		"version":       append([]byte{2}, iex(1, 1, "a")[1:]...),
-		"header":        iex(1, 1)[:39],
-		"count too big": func() []byte { b := iex(1, 1, "a"); b[14] = 2; return b }(),
-		"count small":   func() []byte { b := iex(1, 1, "a", "b"); b[14] = 1; return b }(),
-		"count 0":       func() []byte { b := iex(1, 1, "a", "b"); b[14] = 0; return b }(),
-	} {
-		if p, err := IEXTP.Parse(b, &scratch); err == nil {
-			t.Errorf("%s: accepted as %+v", name, p)
-		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
@@ -22,27 +23,31 @@ const (
 type channel struct {
 	im      *importer
 	name    string
+	feed    feed.Properties
 	arbiter *arbiter.Arbiter
 	groups  []string // of the lines
+	marks   knownMarks
 
 	now, nextPoll moldcast.Instant
 
 	// These describe the current file.
 	latest, previous moldcast.Stamp // the highest time, and that of the last packet
+	offered          moldcast.Stamp // of the last packet, even if the file has no times
 	lastOnLine       [moldcast.AnswerLine]position
 	held             []*arbiter.Packet // at most a window; see outlier.go
 	outliers         int
 	firstOutlier     moldcast.Seq
 }
 
-// channel finds or adds a channel.
-func (im *importer) channel(name string) *channel {
-	if i := slices.IndexFunc(im.channels, func(c *channel) bool { return c.name == name }); i >= 0 {
+// channel finds or adds a channel. Each feed has its own, even under the same name.
+func (im *importer) channel(name string, f feed.Framing) *channel {
+	props := f.Properties()
+	if i := slices.IndexFunc(im.channels, func(c *channel) bool { return c.name == name && c.feed == props }); i >= 0 {
 		return im.channels[i]
 	}
-	c := &channel{im: im, name: name, now: 1}
+	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
-		Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
+		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
 		Refused: func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
 	}, sink{c})
 	im.channels = append(im.channels, c)
@@ -69,8 +74,9 @@ func (c *channel) offer(p *arbiter.Packet) {
 			c.decideAll()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
-		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), positionOf(p), p.Stamp
+		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), c.lastOnLine[p.Line].after(p), p.Stamp
 	}
+	c.offered = p.Stamp
 	c.arbiter.Offer(c.now, p)
 }
 

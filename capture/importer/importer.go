@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -30,8 +31,8 @@ type Config struct {
 	Session *moldcast.Session // names the session of message files, and selects one of capture files
 
 	// These apply to capture files, which are pcap and pcapng.
-	Filter   []netip.AddrPort // if set, only these destinations are imported, even with odd session names
-	Protocol capfile.Protocol // 0 means any
+	Filter []netip.AddrPort // if set, only these destinations are imported, even with odd session names
+	Feed   feed.Framing     // if nil, the packets of each flow decide
 
 	// These apply to message files, which are BinaryFILE and ndjson. Without Rate and
 	// ITCH, a message that has no time gets the modification time of its file.
@@ -125,8 +126,8 @@ func (im *importer) openFiles(names []string) error {
 	switch {
 	case captures < len(names) && im.Session == nil:
 		return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name")
-	case captures == 0 && (len(im.Filter) > 0 || im.Protocol != 0):
-		return UsageError("--filter and --protocol: want a pcap or pcapng file")
+	case captures == 0 && (len(im.Filter) > 0 || im.Feed != nil):
+		return UsageError("--filter and --feed: want a pcap or pcapng file")
 	case captures == len(names) && (im.Rate > 0 || im.ITCH || im.FirstSeq > 1):
 		return UsageError("--rate, --itch and --first-seq: want a binaryfile or ndjson file")
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -22,7 +23,7 @@ func start(t *testing.T, dir string) (next func() error) {
 			t.Error(err)
 		}
 	})
-	c, p := im.channel("C"), &arbiter.Packet{Origin: new(arbiter.Origin)}
+	c, p := im.channel("C", feed.MoldUDP64{}), &arbiter.Packet{Origin: new(arbiter.Origin)}
 	p.Session, _ = moldcast.ParseSession("S")
 	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)
 	return func() (err error) {

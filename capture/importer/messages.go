@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 // packMTU limits the packets that are built from a BinaryFILE, which has no packet boundaries.
@@ -64,7 +65,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 		return im.readFailed(&message{}, err)
 	}
 	defer closeContent()
-	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"))}
+	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session, k.packet.Origin = *im.Session, &k.origin
 	if k.clock, err = im.clockFor(f); err != nil {
 		return err

@@ -22,15 +22,23 @@ const (
 
 // A position is what is remembered of the previous packet of a line.
 type position struct {
-	stamp   moldcast.Stamp // 0 before the first packet
-	session moldcast.Session
-	next    moldcast.Seq
+	stamp moldcast.Stamp // 0 before the first packet
+	id    arbiter.ID
+	next  moldcast.Seq // 0 before the first numbered packet
 }
 
-func positionOf(p *arbiter.Packet) position { return position{p.Stamp, p.Session, p.Range().Next} }
+func idOf(p *arbiter.Packet) arbiter.ID { return arbiter.ID{Session: p.Session, Unit: p.Unit} }
+
+// after returns the position of the line after p. A packet without a number changes only the time.
+func (at position) after(p *arbiter.Packet) position {
+	if p.First == 0 {
+		return position{p.Stamp, at.id, at.next}
+	}
+	return position{p.Stamp, idOf(p), p.Range().Next}
+}
 
 func (at position) continuesWith(p *arbiter.Packet) bool {
-	return at.stamp != 0 && at.session == p.Session && at.next <= p.First && p.First-at.next <= maxLost
+	return at.next != 0 && at.id == idOf(p) && at.next <= p.First && p.First-at.next <= maxLost
 }
 
 func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < arbiter.NewDay }
@@ -42,7 +50,7 @@ func (c *channel) add(p *arbiter.Packet) error {
 		return c.im.err
 	}
 	held, origin := *p, *p.Origin
-	held.Origin, held.Msgs = &origin, moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
+	held.Origin, held.Msgs, held.Datagram = &origin, p.Msgs.Clone(), bytes.Clone(p.Datagram)
 	c.held = append(c.held, &held)
 	for len(c.held) == window || len(c.held) > 0 && !c.suspicious(c.held[0]) {
 		c.releaseFirst()
@@ -107,7 +115,8 @@ func (c *channel) neighbourAtStart(p *arbiter.Packet) moldcast.Stamp {
 		switch {
 		case q.Line != p.Line:
 		case !inMajority(q):
-			at = positionOf(q)
+			at = at.after(q)
+		case q.First == 0 || q.Unit != p.Unit: // It cannot show whether the numbers continue.
 		case at.continuesWith(q):
 			return c.held[slices.IndexFunc(c.held, inMajority)].Stamp
 		default:

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,7 @@ type captureReader struct {
 	flow    *capfile.Flow // of the current packet
 	target  target        // of flow
 	out     arbiter.Packet
-	scratch []byte
+	session moldcast.Session // of the last accepted packet
 }
 
 func (c *captureReader) add(p *capfile.Packet) error {
@@ -78,7 +79,7 @@ func (c *captureReader) reject(p *capfile.Packet, reason string) error {
 
 // addMerged imports the packets that receive offload has merged. It rejects any other payload with cause.
 func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
-	parts := c.flow.Protocol.Split(p.Payload, &c.scratch)
+	parts := capfile.Split(c.flow.Feed, p.Payload, &c.out.Packet)
 	if parts == nil {
 		return c.reject(p, "malformed: "+cause.Error())
 	}
@@ -92,33 +93,42 @@ func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
 
 // addPayload imports the payload of p, or one part of it.
 func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
-	parsed, err := c.flow.Protocol.Parse(payload, &c.scratch)
+	out, to := &c.out, c.target
+	err := c.flow.Feed.Parse(payload, &out.Packet)
+	out.Unit, out.Line, out.Sender = cmp.Or(to.unit, out.Unit), int(to.line), p.Src
+	if out.Stamp = p.Stamp; p.Stamp == 0 {
+		out.Stamp = moldcast.StampOf(c.file.modified)
+	}
 	switch {
 	case err != nil:
 		return c.addMerged(p, err)
-	case c.im.Session != nil && parsed.Session != *c.im.Session:
+	case c.im.Session != nil && to.channel.sessionOf(out) != *c.im.Session:
 		return nil
-	case parsed.Session != c.out.Session && len(c.im.Filter) == 0 && !capfile.Plausible(parsed.Session):
-		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(parsed.Session)))
+	case out.Session != c.session && len(c.im.Filter) == 0 && !capfile.Plausible(c.flow.Feed, out.Session):
+		return c.reject(p, fmt.Sprintf("implausible session %x", [10]byte(out.Session)))
 	}
 	// Only an IPv6 datagram is long enough to need this check.
-	for m := parsed.Msgs; len(m.Framed()) > moldcast.MaxMessage+moldcast.LengthSize; {
+	for m := out.Msgs; len(m.Framed()) > moldcast.MaxMessage+moldcast.LengthSize; {
 		if data := m.Next(); len(data) > moldcast.MaxMessage {
 			return c.reject(p, errTooLong(data).Error())
 		}
 	}
 	c.file.Packets++
-	out, to := &c.out, c.target
-	out.Packet.Packet, out.Line, out.Sender, out.Stamp = parsed, int(to.line), p.Src, p.Stamp
-	if p.Stamp == 0 {
-		out.Stamp = moldcast.StampOf(c.file.modified)
-	}
+	c.session = out.Session
 	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
 	if to.line == moldcast.AnswerLine {
 		out.Line, out.Origin.Flags = 0, moldcast.Repaired
 		return to.channel.addAnswer(out)
 	}
 	return to.channel.add(out)
+}
+
+// sessionOf returns the name by which --session selects p. In a dated feed, that selects a UTC day.
+func (c *channel) sessionOf(p *arbiter.Packet) moldcast.Session {
+	if c.feed.Dated() {
+		return c.feed.DateName(p.Unit, p.Stamp)
+	}
+	return p.Session
 }
 
 func errTooLong(data []byte) error {

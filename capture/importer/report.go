@@ -42,7 +42,7 @@ type File struct {
 type Flow struct {
 	Group     string   `json:"group"`
 	Datagrams int64    `json:"datagrams"`
-	Protocol  string   `json:"protocol,omitempty"`
+	Feed      string   `json:"feed,omitempty"`
 	Channel   string   `json:"channel,omitempty"`
 	Sessions  []string `json:"sessions,omitempty"`
 	Reason    string   `json:"reason,omitempty"`
@@ -126,12 +126,15 @@ func (r *Report) add(s Result) {
 func (r *Report) addFlows(s *streams) {
 	for _, f := range s.Flows() {
 		flow := Flow{Group: f.Dst.String(), Datagrams: f.Datagrams}
-		if f.Protocol == 0 {
+		if f.Feed == nil {
 			flow.Reason = f.Why
 			r.Refused = appendBounded(r.Refused, flow)
+			if f.Ambiguous {
+				r.faultf("", "%v was not imported: %s", f.Dst, f.Why)
+			}
 			continue
 		}
-		flow.Protocol, flow.Channel = f.Protocol.String(), s.targets[f].channel.name
+		flow.Feed, flow.Channel = f.Feed.Properties().Name, s.targets[f].channel.name
 		for _, name := range f.Sessions {
 			flow.Sessions = append(flow.Sessions, name.String())
 		}

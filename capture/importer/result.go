@@ -10,20 +10,21 @@ import (
 
 // Result is what an import did to one take. It is an element of Report.Sessions.
 type Result struct {
-	Channel    string       `json:"channel"`
-	Session    string       `json:"session"`
-	Take       int          `json:"take"`
-	FirstSeq   moldcast.Seq `json:"first_seq"`
-	NextSeq    moldcast.Seq `json:"next_seq"`
-	HeadSeq    moldcast.Seq `json:"head_seq"`
-	Messages   uint64       `json:"messages"`   // stored for the first time, and durable
-	Duplicates uint64       `json:"duplicates"` // stored before, with the same bytes
-	Conflicts  uint64       `json:"conflicts"`  // stored before, with other bytes
-	Heartbeats uint64       `json:"heartbeats"`
-	Ended      bool         `json:"ended"`
-	Holes      int          `json:"holes"`
-	HoleList   []Hole       `json:"hole_list"`
-	NotStored  uint64       `json:"not_stored"` // new, but not durable because the disk failed
+	Channel     string       `json:"channel"`
+	Session     string       `json:"session"`
+	Take        int          `json:"take"`
+	FirstSeq    moldcast.Seq `json:"first_seq"`
+	NextSeq     moldcast.Seq `json:"next_seq"`
+	HeadSeq     moldcast.Seq `json:"head_seq"`
+	Messages    uint64       `json:"messages"`   // stored for the first time, and durable
+	Duplicates  uint64       `json:"duplicates"` // stored before, with the same bytes
+	Conflicts   uint64       `json:"conflicts"`  // stored before, with other bytes
+	Heartbeats  uint64       `json:"heartbeats"`
+	Unsequenced uint64       `json:"unsequenced"` // packets in the files, of all lines
+	Ended       bool         `json:"ended"`
+	Holes       int          `json:"holes"`
+	HoleList    []Hole       `json:"hole_list"`
+	NotStored   uint64       `json:"not_stored"` // new, but not durable because the disk failed
 
 	Ref  store.Ref        `json:"-"`
 	lost []moldcast.Range // what NotStored counts

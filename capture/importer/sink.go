@@ -2,46 +2,95 @@ package importer
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
-// maxMarks bounds the heartbeats of a take that a repeated import recognizes.
-const maxMarks = 1 << 20
+// maxEarlier is the number of earlier session names of a dated feed that are searched
+// for a take that is still running. The names between are those of stray takes.
+const maxEarlier = 8
 
 // A sink opens the takes of a channel. They stay open until the import ends.
 type sink struct{ *channel }
 
 func (s sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
-	stored, err := s.load(id.Session)
+	stored, err := s.load(id)
 	if s.im.fail(err) != nil {
 		return nil, arbiter.ErrUnwanted
 	}
 	return stored, nil
 }
 
-func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
+// place returns the channel and the feed of the recordings of a unit.
+func (s sink) place(unit uint32) (channel string, f moldcast.Feed) {
+	return s.feed.Channel(s.name, unit), moldcast.Feed{Name: s.feed.Name, Unit: unit}
+}
+
+// takes lists the recordings that the current file may continue or repeat, oldest first.
+// In a dated feed, they began on a day of the file, or were still running shortly before it.
+func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
+	channel, f := s.place(id.Unit)
+	if !s.feed.Dated() {
+		return s.im.archive.Takes(channel, id.Session)
+	}
+	inFile, earlier := map[moldcast.Session]bool{id.Session: true}, map[moldcast.Session]bool{}
+	for midnight := range s.im.current.days {
+		inFile[s.feed.DateName(id.Unit, midnight)] = true
+	}
+	refs, err := s.im.archive.Refs()
+	for _, ref := range slices.Backward(refs) {
+		if ref.Channel != channel {
+			continue
+		}
+		if !inFile[ref.Session] {
+			if bytes.Compare(ref.Session[:], id.Session[:]) > 0 {
+				continue
+			}
+			if earlier[ref.Session] = true; len(earlier) > maxEarlier {
+				continue
+			}
+		}
+		v, err := s.im.archive.View(ref)
+		if err != nil {
+			return nil, err
+		}
+		last := v.Info().LastTime
+		running := last != nil && s.offered.Time().Sub(*last) < arbiter.NewDay
+		if v.Feed() == f && (inFile[ref.Session] || running) {
+			found = append(found, ref)
+		}
+	}
+	slices.Reverse(found)
+	return found, err
+}
+
+func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	im := s.im
 	if im.archive == nil {
 		if im.archive, err = im.Open(); err != nil {
 			return nil, err
 		}
 	}
-	refs, err := im.archive.Takes(s.name, name)
+	refs, err := s.takes(id)
 	if err != nil || len(refs) == 0 {
 		return nil, err
 	}
-	current, err := im.archive.CurrentTake(s.name, name)
+	newest := refs[len(refs)-1]
+	current, err := im.archive.CurrentTake(newest.Channel, newest.Session)
 	if err != nil {
 		return nil, err
 	}
-	for _, ref := range append(slices.DeleteFunc(refs, func(r store.Ref) bool { return r == current }), current) {
+	if i := slices.Index(refs, current); i >= 0 {
+		refs = append(slices.Delete(refs, i, i+1), current)
+	}
+	for _, ref := range refs {
 		t := im.byRef[ref]
 		if t == nil {
 			rec, err := im.archive.Record(ref)
@@ -49,25 +98,28 @@ func (s sink) load(name moldcast.Session) (stored []arbiter.Stored, err error) {
 				return nil, err
 			}
 			t = s.wrap(rec)
+			s.marks.unread = append(s.marks.unread, t)
 		}
 		held := t.Held()
 		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
-		stored = append(stored, arbiter.Stored{Recording: t, Held: held, History: t.history()})
+		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: t.history()})
 	}
 	return stored, nil
 }
 
 func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
+	channel, f := s.place(id.Unit)
 	name := id.Session
-	previous, _ := s.im.archive.CurrentTake(s.name, name) // Load has reported a failure already.
-	rec, err := s.im.archive.RecordNew(s.name, name)
+	previous, _ := s.im.archive.CurrentTake(channel, name) // Load has reported a failure already.
+	rec, err := s.im.archive.RecordNew(channel, name)
 	if err != nil {
 		s.im.fail(err)
 		return nil, arbiter.ErrUnwanted
 	}
-	if cause != "" {
+	rec.Feed(f)
+	if cause != "" && rec.Ref().Take > 1 {
 		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
-			"channel", s.name, "session", name, "take", rec.Ref().Take, "why", cause)
+			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
 	}
 	t := s.wrap(rec)
 	t.created, t.used, t.previous = true, true, s.im.byRef[previous]
@@ -92,8 +144,7 @@ type take struct {
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
 
-	lines []uint8          // its own number for each line of the channel
-	marks map[markKey]bool // the stored ones; nil until they are needed
+	lines [moldcast.AnswerLine]uint8 // its own number for each line of the channel, plus 1; 0 if it has none yet
 }
 
 func (t *take) check(err error) {
@@ -114,7 +165,7 @@ func (t *take) history() arbiter.History {
 
 func (t *take) holds(p *arbiter.Packet) bool {
 	stored, err := t.View().Cursor(p.First).Next()
-	return err == nil && stored.Time == p.Stamp && t.Compare(p.First, p.Msgs) == arbiter.Same
+	return err == nil && stored.Time == cmp.Or(p.Origin.Time, p.Stamp) && t.Compare(p.First, p.Msgs) == arbiter.Same
 }
 
 // line converts a line of the channel, because the take may have other groups.
@@ -122,12 +173,17 @@ func (t *take) line(number uint8) uint8 {
 	if int(number) >= len(t.channel.groups) {
 		return number
 	}
-	for len(t.lines) <= int(number) {
+	if t.lines[number] == 0 {
 		groups := t.View().Groups()
-		t.lines = append(t.lines, lineIn(&groups, t.channel.groups[len(t.lines)]))
+		for n, group := range t.channel.groups[:number+1] {
+			// The lower lines keep their order, unless they may carry only other units.
+			if n == int(number) || t.channel.feed.Covers != feed.CoversUnit {
+				t.lines[n] = lineIn(&groups, group) + 1
+			}
+		}
 		t.Lines(groups)
 	}
-	return t.lines[number]
+	return t.lines[number] - 1
 }
 
 func (t *take) Append(p moldcast.Piece) (int, error) {
@@ -199,49 +255,6 @@ func (t *take) refuse(p *arbiter.Packet) {
 		reason += fmt.Sprintf(", so the rest of its packet (%v) may be missing", p.Range())
 	}
 	t.channel.im.faultAt(Fault{Position: p.Origin.Pos, Frame: p.Origin.Frame}, reason)
-}
-
-// Mark stores a heartbeat or an End of Session unless it is stored already.
-func (t *take) Mark(m moldcast.Mark) {
-	t.used, m.Line = true, t.line(m.Line)
-	if m.Kind == moldcast.End {
-		if end, _ := t.View().Ended(); end != m.Next {
-			t.Recording.Mark(m)
-		}
-		return
-	}
-	if t.result.Heartbeats++; t.marks == nil {
-		t.check(t.loadMarks())
-	}
-	if !t.marks[keyOf(m)] {
-		t.Recording.Mark(m)
-	}
-	if len(t.marks) < maxMarks {
-		t.marks[keyOf(m)] = true
-	}
-}
-
-// A markKey identifies a mark.
-type markKey struct {
-	next  moldcast.Seq
-	stamp moldcast.Stamp
-	line  uint8
-}
-
-func keyOf(m moldcast.Mark) markKey { return markKey{m.Next, m.Stamp, m.Line} }
-
-func (t *take) loadMarks() error {
-	t.marks = map[markKey]bool{}
-	for c := t.View().Marks(0); len(t.marks) < maxMarks; {
-		m, err := c.Next()
-		if err == io.EOF {
-			break
-		} else if err != nil {
-			return err
-		}
-		t.marks[keyOf(m)] = true
-	}
-	return nil
 }
 
 // Room is always true, because Append waits for the disk.

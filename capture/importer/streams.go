@@ -8,13 +8,17 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-// maxDestinations bounds the destinations that are remembered for one file.
-const maxDestinations = 1 << 14
+// These bound what is remembered of one file.
+const maxDestinations, maxDays = 1 << 14, 1 << 12
+
+const day = moldcast.Stamp(24 * time.Hour)
 
 // streams is the result of the first pass over the capture files.
 type streams struct {
@@ -25,7 +29,8 @@ type streams struct {
 // A target is where the packets of a stream go.
 type target struct {
 	channel *channel
-	line    uint8 // moldcast.AnswerLine for retransmissions
+	line    uint8  // moldcast.AnswerLine for retransmissions
+	unit    uint32 // of a raw feed with several lines, else 0
 }
 
 // A sighting is what the first pass found in one file.
@@ -38,7 +43,7 @@ type sighting struct {
 
 // survey reads every capture file once to find the streams and their channels.
 func (im *importer) survey(ctx context.Context) (*streams, error) {
-	s := &streams{capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Protocol: im.Protocol}), map[*capfile.Flow]target{}}
+	s := &streams{capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed}), map[*capfile.Flow]target{}}
 	var sightings []sighting
 	for _, f := range im.files {
 		if f.Format.HasFrames() {
@@ -64,14 +69,19 @@ func (im *importer) survey(ctx context.Context) (*streams, error) {
 func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighting, error) {
 	seen := sighting{file: f, destinations: map[netip.AddrPort]bool{}}
 	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
+	before, today := s.DataPackets(), moldcast.Stamp(0)
+	f.days = map[moldcast.Stamp]bool{}
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
 		if p.NoPort {
 			seen.unassigned = p.Fault
 			return nil
 		}
-		if f.began == 0 && hasMessages(p) {
+		if f.began == 0 && s.DataPackets() > before {
 			f.began = p.Stamp
+		}
+		if midnight := p.Stamp - p.Stamp%day; midnight != today && len(f.days) < maxDays {
+			f.days[midnight], today = true, midnight
 		}
 		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
 			seen.destinations[p.Dst], recent = true, [2]netip.AddrPort{p.Dst, recent[0]}
@@ -90,30 +100,33 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	return seen, err
 }
 
-func hasMessages(p *capfile.Packet) bool {
-	return slices.ContainsFunc([]capfile.Protocol{capfile.MoldUDP64, capfile.IEXTP}, func(protocol capfile.Protocol) bool {
-		parsed, err := protocol.Parse(p.Payload, new([]byte))
-		return err == nil && parsed.Kind == moldcast.Data || protocol.Split(p.Payload, new([]byte)) != nil
-	})
-}
-
-// assignChannels sets the target of each stream. A unicast stream that
-// accompanies a multicast stream carries its retransmissions.
+// assignChannels sets the target of each stream.
 func (im *importer) assignChannels(s *streams) {
 	channels := s.Channels()
+	rawLines := im.Feed == feed.Raw{} && im.Channel != "" && len(channels) > 1
+	if rawLines {
+		// A line must get the same letter from every file, whichever packet comes first.
+		slices.SortFunc(channels, func(a, b capfile.Channel) int {
+			return cmp.Or(slices.Index(im.Filter, a[0].Dst)-slices.Index(im.Filter, b[0].Dst), a[0].Dst.Compare(b[0].Dst))
+		})
+	}
 	for i, flows := range channels {
-		c := im.channel(im.channelName(flows, channels[:i]))
+		c := im.channel(im.channelName(flows, channels[:i]), flows[0].Feed)
 		for _, f := range flows {
-			t := target{c, moldcast.AnswerLine}
-			if f.Dst.Addr().IsMulticast() || !flows[0].Dst.Addr().IsMulticast() {
+			t := target{channel: c, line: moldcast.AnswerLine}
+			if !flows.IsAnswer(f) {
 				t.line = lineIn(&c.groups, f.Dst.String())
+			}
+			if rawLines {
+				t.unit = uint32(t.line) + 1
 			}
 			s.targets[f] = t
 		}
 	}
 }
 
-// channelName names the channel of flows. It adds a note if an earlier channel has the same session name.
+// channelName names the channel of flows. It adds a note if an earlier channel has the same session name,
+// or the same unit of a dated feed.
 func (im *importer) channelName(flows capfile.Channel, earlier []capfile.Channel) string {
 	group := flows[0].Dst
 	own := fmt.Sprintf("%v:%d", group.Addr(), group.Port()) // A channel name cannot have the brackets of IPv6.
@@ -124,8 +137,14 @@ func (im *importer) channelName(flows capfile.Channel, earlier []capfile.Channel
 		}
 	}
 	const both = "%v and %v have the same session name but "
-	switch {
-	case relation == capfile.Unrelated:
+	switch props := flows[0].Feed.Properties(); {
+	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals:
+	case props.Dated() && im.Channel == "":
+	case props.Dated() && relation != capfile.Agreeing:
+		// Without a session name, only equal messages show that two groups carry one sequence.
+		im.report.notef("%v and %v have no equal messages, so %v is a separate channel in spite of --channel", other, group, group)
+		return own
+	case props.Dated():
 	case relation == capfile.Differing:
 		im.report.notef(both+"different messages, so they are separate channels", other, group)
 		return own
@@ -144,22 +163,30 @@ func (im *importer) requireStream(seen sighting, s *streams) {
 		if !seen.destinations[f.Dst] {
 			continue
 		}
-		if f.Protocol != 0 {
+		if f.Feed != nil || f.Ambiguous { // An ambiguous flow has its own fault.
 			return
 		}
 		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
 	}
-	const none = "no MoldUDP64 or IEX-TP stream"
+	none := "no stream of a known feed"
+	if im.Feed != nil {
+		none = "no " + im.Feed.Properties().Name + " stream"
+	}
+	var advice string
+	if len(im.Filter) == 0 {
+		advice = "; --filter G:P imports a flow anyway"
+	}
+	if im.Feed != (feed.Raw{}) {
+		advice += "; --feed raw stores any datagrams"
+	}
 	switch name := seen.file.Name; {
-	case len(reasons) > 0 && len(im.Filter) > 0:
-		im.report.faultf(name, none+" (%s)", joinSome(reasons, 3, "; "))
 	case len(reasons) > 0:
-		im.report.faultf(name, none+" (%s); --filter G:P imports a flow anyway", joinSome(reasons, 3, "; "))
+		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
 	case seen.damaged:
 	case len(seen.destinations) > 0 && len(im.Filter) > 0:
-		im.report.faultf(name, none+" matches --filter %v", im.Filter)
+		im.report.faultf(name, "%s matches --filter %v", none, im.Filter)
 	default:
-		im.report.faultf(name, none+": %s", seen.whyNoFlow())
+		im.report.faultf(name, "%s: %s", none, seen.whyNoFlow())
 	}
 }
 

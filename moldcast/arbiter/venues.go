@@ -119,7 +119,8 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 		t = s.takes[n-1]
 	}
 	// Reference data may precede the first numbered message of a day.
-	if t == nil || t.ended && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day {
+	during := t != nil && p.timed() && t.apart(p) == 0 // A file is imported again.
+	if t == nil || t.ended && !during && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day {
 		id := a.idAt(s, p.Stamp)
 		if i := slices.IndexFunc(s.takes, func(t *Take) bool { return t.name == id.Session }); i >= 0 {
 			t = s.takes[i]

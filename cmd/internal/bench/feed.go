@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
 )
@@ -124,22 +125,22 @@ func (f *Feed) readCapture(file io.ReadSeeker, limit int) error {
 		return err
 	}
 	survey.Finish()
-	flows := slices.DeleteFunc(survey.Flows(), func(flow *capfile.Flow) bool { return flow.Protocol == 0 })
+	flows := slices.DeleteFunc(survey.Flows(), func(flow *capfile.Flow) bool { return flow.Feed == nil })
 	if len(flows) == 0 {
-		return errors.New("the file has no stream of a known protocol")
+		return errors.New("the file has no stream of a known feed")
 	}
 	busiest := slices.MaxFunc(flows, func(a, b *capfile.Flow) int { return int(a.Datagrams - b.Datagrams) })
-	var scratch []byte
+	var p feed.Packet
 	return eachDatagram(file, limit, func(d *capfile.Packet) {
 		if flow, _ := survey.Judge(d); flow != busiest {
 			return
 		}
-		parts := busiest.Protocol.Split(d.Payload, &scratch)
+		parts := capfile.Split(busiest.Feed, d.Payload, &p)
 		if parts == nil {
 			parts = [][]byte{d.Payload}
 		}
 		for _, part := range parts {
-			if p, err := busiest.Protocol.Parse(part, &scratch); err == nil && p.Kind == moldcast.Data {
+			if busiest.Feed.Parse(part, &p) == nil && p.Kind == moldcast.Data {
 				f.add(p.Msgs.Framed(), p.Msgs.Len(), d.Stamp)
 			}
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -22,7 +23,7 @@ type importFlags struct {
 	Channel  config.ChannelName `name:"channel" help:"Store in this channel. Default: the group and port, or \"default\"."`
 	Session  *moldcast.Session  `name:"session" help:"Name the session of binaryfile and ndjson, or select one session of a pcap."`
 	Filter   []netip.AddrPort   `name:"filter" help:"Import only this destination, even if its session names look wrong."`
-	Protocol string             `name:"protocol" arg:"NAME" oneof:"moldudp64|iex-tp" help:"Look only for moldudp64 or iex-tp."`
+	Feed     string             `name:"feed" arg:"NAME" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
 	Rate     float64            `name:"rate" range:"0.001..1e9" help:"Assign times at this many messages a second, from the file's modification time."`
 	ITCH     bool               `name:"itch" help:"Use the ITCH 5.0 timestamps, in New York time. The file's name or time gives the day."`
@@ -34,13 +35,13 @@ func (e *env) importCommand() command {
 		use:    "import FILE...",
 		writes: true,
 		short:  "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
-		long: `It finds MoldUDP64 and IEX-TP streams by itself, and merges A and B lines. Gaps become holes.
+		long: `It detects the streams of every feed but raw, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
 Files may be compressed with gzip or zstd, and - means stdin.`,
 		example: "moldtape import nasdaq.pcap\nmoldtape import 12302019.NASDAQ_ITCH50.gz --session 20191230 --itch",
 		groups: []string{
 			"All files: format channel session strict",
-			"pcap and pcapng: filter protocol",
+			"pcap and pcapng: filter feed",
 			"BinaryFILE and ndjson: first-seq rate itch",
 		},
 		flags: &f,
@@ -52,11 +53,15 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	if f.ITCH && f.Rate > 0 {
 		return usagef("--itch and --rate: want only one of them")
 	}
+	var framing feed.Framing
+	if f.Feed != "" {
+		framing, _ = feed.ByName(f.Feed) // The flag accepts only known names.
+	}
 	update, end := term.Bar(e.stderr, "import")
 	endBar := sync.OnceFunc(end)
 	r, err := importer.Import(ctx, importer.Config{
 		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,
-		Filter: f.Filter, Protocol: map[string]capfile.Protocol{"moldudp64": capfile.MoldUDP64, "iex-tp": capfile.IEXTP}[f.Protocol],
+		Filter: f.Filter, Feed: framing,
 		FirstSeq: f.FirstSeq, Rate: f.Rate, ITCH: f.ITCH,
 		Stdin: cancelable(ctx, e.stdin), Open: e.openBatch, Progress: update, Log: e.log,
 		Seal: func(a *store.Archive) error {
@@ -99,6 +104,9 @@ func printImport(w io.Writer, r *importer.Report) {
 			held = moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq}
 		}
 		fmt.Fprintf(w, "%v  %v  %s new, %s known", s.Ref, held, term.Comma(s.Messages), term.Comma(s.Duplicates))
+		if s.Unsequenced > 0 {
+			fmt.Fprintf(w, ", %s", term.Count(s.Unsequenced, "unsequenced packet"))
+		}
 		if s.Conflicts > 0 {
 			fmt.Fprintf(w, ", %s in conflict", term.Comma(s.Conflicts))
 		}

@@ -441,15 +441,15 @@ func patched(b []byte, at int, v ...byte) []byte {
 
 func TestImportRefusesOtherProtocols(t *testing.T) {
 	bin := dataTo(lineA, 1, 1, 1)
-	copy(bin.data, "\x02\x12USE1d\xe4")
+	copy(bin.data, "\x03\x12USE1d\xe4")
 	f := captureFile(t, "x.pcap", bin)
 	ar := archiveDir(t)
 	_, errs := importJSON(t, ar, 1, f)
-	if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "no MoldUDP64") || !strings.Contains(errs, "binary") || !strings.Contains(errs, "--filter") {
+	if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "--feed raw") || !strings.Contains(errs, "binary") || !strings.Contains(errs, "--filter") {
 		t.Error(errs)
 	}
 	s, _ := importJSON(t, ar, 0, f, "--filter", lineA.String())
-	if len(s.Sessions) != 1 || s.Sessions[0].Session != "%02%12USE1d%E4" {
+	if len(s.Sessions) != 1 || s.Sessions[0].Session != "%03%12USE1d%E4" {
 		t.Errorf("%+v", s.Sessions)
 	}
 }
@@ -655,7 +655,7 @@ func TestImportExplainsWrongUsage(t *testing.T) {
 		{[]string{pcap, "--filter", "239.1.1.1"}, 2, "--filter"},
 		{[]string{pcap, "--channel", "a/b"}, 2, "--channel"},
 		{[]string{pcap, "--format", "raw"}, 2, "--format"},
-		{[]string{pcap, "--protocol", "soup"}, 2, "--protocol"},
+		{[]string{pcap, "--feed", "soup"}, 2, "--feed"},
 		{[]string{pcap, "--nonsense"}, 2, "nonsense"},
 		{[]string{filepath.Join(t.TempDir(), "none.pcap")}, 1, "none.pcap"},
 		{[]string{t.TempDir()}, 1, "directory"},
@@ -767,9 +767,9 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
 	}
-	for _, f := range []string{"memx-memoir.pcap", "old-moldudp-32bit.pcap"} {
+	for _, f := range []string{"old-moldudp-32bit.pcap"} {
 		_, errs := importJSON(t, archiveDir(t), 1, filepath.Join(testenv.Corpus(t), "not-mold64", f))
-		if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "no MoldUDP64 or IEX-TP stream") {
+		if strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "no stream of a known feed") {
 			t.Error(f, errs)
 		}
 	}

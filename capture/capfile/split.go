@@ -1,0 +1,69 @@
+package capfile
+
+import (
+	"encoding/binary"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+)
+
+// Split returns the datagrams that receive offload has merged into b. It returns nil
+// unless b consists exactly of two or more valid packets. It overwrites scratch.
+func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
+	if size := claimedSize(f, b); size == 0 || size >= len(b) {
+		return nil
+	}
+	var session moldcast.Session
+	for p := scratch; len(b) > 0; {
+		size := min(claimedSize(f, b), len(b))
+		if f.Parse(b[:size], p) != nil {
+			return nil
+		}
+		// Garbage easily passes for a heartbeat, so another session needs more evidence.
+		newSession := Plausible(f, p.Session) && (p.Kind == moldcast.Data || p.First == 1)
+		if len(parts) > 0 && p.Session != session && !newSession {
+			return nil
+		}
+		session, parts, b = p.Session, append(parts, b[:size]), b[size:]
+	}
+	return parts
+}
+
+// claimedSize returns the size that the first packet in b claims, or 0 if it claims none.
+func claimedSize(f feed.Framing, b []byte) int {
+	const iexHeader, memxHeader, memxData = 40, 18, 2
+	le := binary.LittleEndian
+	switch f.(type) {
+	case feed.MoldUDP64:
+		return moldSize(b)
+	case feed.MEMX:
+		if len(b) > 0 && b[0] != memxData {
+			return memxHeader
+		}
+		return moldSize(b)
+	case feed.IEX:
+		if len(b) >= iexHeader {
+			return iexHeader + int(le.Uint16(b[12:]))
+		}
+	case feed.Cboe, feed.NYSE:
+		if len(b) >= 2 {
+			return int(le.Uint16(b))
+		}
+	case feed.CTA:
+		if len(b) >= 3 {
+			return int(be.Uint16(b[1:]))
+		}
+	}
+	return 0
+}
+
+func moldSize(b []byte) int {
+	if len(b) < moldcast.HeaderSize {
+		return 0
+	}
+	size, count := moldcast.HeaderSize, be.Uint16(b[18:])
+	for ; count != moldcast.EndCount && count > 0 && size+moldcast.LengthSize <= len(b); count-- {
+		size += moldcast.LengthSize + int(be.Uint16(b[size:]))
+	}
+	return size
+}
