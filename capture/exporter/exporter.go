@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -22,11 +23,13 @@ type Config struct {
 	Stdout io.Writer // the file "-"
 	Format capfile.Format
 
-	Range      moldcast.Range // It must overlap the recording. Its parts outside are holes.
+	AsMoldUDP64 bool // convert the packets of another feed in pcap and pcapng
+
+	Range      moldcast.Range // It must overlap the recording, unless that has only marks. Its parts outside are holes.
 	AllowHoles bool           // skip missing and damaged messages instead of failing
 
 	// Group is the destination of all packets in pcap and pcapng. The default is
-	// the group of the first line, or capfile.DefaultGroup if none is recorded.
+	// the group of the first line, or of a raw recording's own line, or else capfile.DefaultGroup.
 	Group netip.AddrPort
 
 	Progress func(done, total uint64) // in sequence numbers; required
@@ -46,6 +49,9 @@ type Report struct {
 	Bytes    uint64           `json:"bytes"` // of the messages, without framing
 	Holes    int              `json:"holes"` // that were skipped
 	HoleList []store.HoleInfo `json:"hole_list,omitempty"`
+
+	Unsequenced        uint64 `json:"unsequenced"`         // packets that were written
+	UnsequencedOmitted uint64 `json:"unsequenced_omitted"` // packets that the format cannot hold
 }
 
 type exporter struct {
@@ -53,6 +59,10 @@ type exporter struct {
 	view   *store.View
 	writer *capfile.MessageWriter
 	report Report
+
+	marks    *feed.Marks   // nil for a MoldUDP64 recording
+	encoder  *feed.Encoder // nil unless the export is native
+	datagram []byte
 }
 
 // Export writes the range. The file gets its name only when it is complete, so an
@@ -84,7 +94,11 @@ func (x *exporter) group() netip.AddrPort {
 	if x.Group.IsValid() {
 		return x.Group
 	}
-	for _, recorded := range x.view.Groups() {
+	groups := x.view.Groups()
+	if f := x.view.Feed(); f.Name == (feed.Raw{}).Properties().Name && f.Unit > 0 && int(f.Unit) <= len(groups) {
+		groups = groups[f.Unit-1:]
+	}
+	for _, recorded := range groups {
 		if group, err := netip.ParseAddrPort(recorded); err == nil {
 			return group
 		}
@@ -94,7 +108,13 @@ func (x *exporter) group() netip.AddrPort {
 
 func (x *exporter) write(ctx context.Context) error {
 	held := x.view.Extent()
+	if err := x.openVenue(); err != nil {
+		return err
+	}
 	inside := x.Range.Intersect(held)
+	if x.Range.Empty() {
+		inside = x.Range
+	}
 	before := moldcast.Range{First: x.Range.First, Next: inside.First}
 	if err := x.skip(before, moldcast.NotCaptured, fmt.Sprintf("the recording begins at %d", held.First)); err != nil {
 		return err
@@ -106,7 +126,10 @@ func (x *exporter) write(ctx context.Context) error {
 	if err := x.skip(after, moldcast.NotCaptured, fmt.Sprintf("the recording ends at %d", held.Next-1)); err != nil {
 		return err
 	}
-	if end, ended := x.view.Ended(); ended && end == x.Range.Next && x.report.Messages > 0 {
+	if err := x.writeLastMarks(ctx, held); err != nil {
+		return err
+	}
+	if end, ended := x.view.Ended(); ended && x.encoder == nil && end == x.Range.Next && x.report.Messages > 0 {
 		if err := x.writer.WriteEnd(end); err != nil {
 			return err
 		}
@@ -116,6 +139,7 @@ func (x *exporter) write(ctx context.Context) error {
 
 // copy writes a range that lies within the recording.
 func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
+	pieces := 0
 	for c := x.view.Cursor(rest.First); !rest.Empty() && ctx.Err() == nil; {
 		p, err := c.Next()
 		if missing, ok := errors.AsType[*moldcast.HoleError](err); ok {
@@ -137,13 +161,13 @@ func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
 		if p.Range().Next > rest.Next {
 			p.Msgs, _ = p.Msgs.Split(int(rest.Next - p.First))
 		}
-		if err := x.writer.Write(p); err != nil {
+		if err := x.writePiece(ctx, p); err != nil {
 			return err
 		}
 		rest.First = p.Range().Next
 		x.report.Messages += uint64(p.Msgs.Len())
 		x.report.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
-		if x.report.Packets++; x.report.Packets%progressEvery == 0 {
+		if pieces++; pieces%progressEvery == 0 {
 			x.Progress(uint64(rest.First-x.Range.First), x.Range.Len())
 		}
 	}

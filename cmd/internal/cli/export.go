@@ -15,6 +15,7 @@ import (
 type exportFlags struct {
 	Output     string         `name:"output" arg:"FILE" help:"Write this file, or stdout for -. A name with .gz or .zst is compressed."`
 	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw" help:"pcap, pcapng, binaryfile, ndjson or raw. Default: by the name, or pcap on stdout."`
+	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
 	AllowHoles bool           `name:"allow-holes" help:"Leave out missing and damaged messages instead of failing."`
 	RangeFlags
@@ -25,11 +26,11 @@ func (e *env) exportCommand() command {
 	return command{
 		use:   "export RECORDING -o FILE",
 		short: "Write a recording, or a part of it, to a file.",
-		long: `pcap and pcapng keep the packet boundaries and times. All packets go to one group.
+		long: `pcap and pcapng have the venue's own packets with their times. All packets go to one group.
 The file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.ndjson --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format group", rangeGroup + " allow-holes"},
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes"},
 		flags:  &f,
 		run: func(ctx context.Context, args []string) error {
 			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output))
@@ -38,13 +39,18 @@ The file appears only when it is complete.`,
 				return usagef("-o: want a FILE, or - for stdout")
 			case format == "" && f.Output != "-":
 				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson or raw", f.Output)
+			case f.As != "" && !cmp.Or(format, capfile.Pcap).HasFrames():
+				return usagef("--as: want the format pcap or pcapng")
 			case e.json && f.Output == "-":
 				return usagef("--json and -o - both use stdout; want -o FILE")
 			}
 			if err := f.check(); err != nil {
 				return err
 			}
-			cfg := exporter.Config{File: f.Output, Stdout: e.stdout, Format: cmp.Or(format, capfile.Pcap), Group: f.Group, AllowHoles: f.AllowHoles}
+			cfg := exporter.Config{
+				File: f.Output, Stdout: e.stdout, Format: cmp.Or(format, capfile.Pcap),
+				AsMoldUDP64: f.As != "", Group: f.Group, AllowHoles: f.AllowHoles,
+			}
 			return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
 				v, err := a.View(ref)
 				if err != nil {
@@ -57,8 +63,11 @@ The file appears only when it is complete.`,
 }
 
 func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg exporter.Config) (err error) {
-	e.warnPartial(v.Info())
-	if cfg.Range, err = e.selectRange(ranges, v); err != nil {
+	info := v.Info()
+	e.warnPartial(info)
+	if info.Messages+info.PrunedMessages == 0 && ranges == (RangeFlags{}) && cfg.Native(v.Feed()) {
+		cfg.Range = v.Extent() // The recording has only marks.
+	} else if cfg.Range, err = e.selectRange(ranges, v); err != nil {
 		return err
 	}
 	var endBar func()
@@ -73,6 +82,13 @@ func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg 
 		for _, h := range r.HoleList {
 			e.notef("%v: %v is left out", v.Ref(), h)
 		}
-		e.notef("%v  %v  %s in %s, %s", v.Ref(), cfg.Range, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
+		if n := r.UnsequencedOmitted; n > 0 {
+			e.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))
+		}
+		var written any = cfg.Range
+		if cfg.Range.Empty() {
+			written = "no message"
+		}
+		e.notef("%v  %v  %s in %s, %s", v.Ref(), written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 	})
 }

@@ -60,8 +60,8 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 		"zero checksums":   {every(atUDP+6, 0, 0), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
 		"none right":       {every(atUDP+6, 1, 2), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
 		"most are damaged": {func(i int, record []byte) { record[atUDP+8+22] += byte(i % 9) }, "1..10  2 new", "(frame 9): the UDP checksum is wrong", 1},
-		"only unknown":     {every(atEtherType, 0x12, 0x34), "", "stream: EtherType 0x1234 is not decoded, so its content was skipped (10 frames", 1},
-		"only bad headers": {every(atIP, 0x41), "", "stream: no UDP header could be read", 1},
+		"only unknown":     {every(atEtherType, 0x12, 0x34), "", "feed: EtherType 0x1234 is not decoded, so its content was skipped (10 frames", 1},
+		"only bad headers": {every(atIP, 0x41), "", "feed: no UDP header could be read", 1},
 		"only ARP":         {every(atEtherType, 0x08, 0x06), "", "no UDP over IP, only ARP", 1},
 	} {
 		exit, out, errs := runCLI(t, archiveDir(t), "import", editedCapture(t, c.edit))

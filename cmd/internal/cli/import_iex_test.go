@@ -49,13 +49,13 @@ func iexDay() []dgram {
 	}
 }
 
-// IEX-TP is detected, unless --protocol names another protocol.
+// IEX-TP is detected, unless --feed names another feed.
 func TestImportDetectsIEX(t *testing.T) {
 	file := captureFile(t, "iex.pcap", iexDay()...)
-	for _, args := range [][]string{{file}, {file, "--protocol", "iex-tp"}, {file, "--filter", lineA.String()}} {
+	for _, args := range [][]string{{file}, {file, "--feed", "iex-tp"}, {file, "--filter", lineA.String()}} {
 		ar := archiveDir(t)
 		s, errs := importJSON(t, ar, 0, append(args, "--strict")...)
-		if errs != "" || len(s.Sessions) != 1 || len(s.Streams) != 1 || s.Streams[0].Protocol != "iex-tp" {
+		if errs != "" || len(s.Sessions) != 1 || len(s.Streams) != 1 || s.Streams[0].Feed != "iex-tp" {
 			t.Fatalf("%q: %+v %s", args, s, errs)
 		}
 		r := s.Sessions[0]
@@ -69,10 +69,10 @@ func TestImportDetectsIEX(t *testing.T) {
 			t.Errorf("%q again: %+v", args, s)
 		}
 	}
-	if _, errs := importJSON(t, archiveDir(t), 1, file, "--protocol", "moldudp64"); !strings.Contains(errs, "no MoldUDP64 or IEX-TP stream") {
+	if _, errs := importJSON(t, archiveDir(t), 1, file, "--feed", "moldudp64"); !strings.Contains(errs, "no moldudp64 stream") {
 		t.Error(errs)
 	}
-	if _, errs := importJSON(t, archiveDir(t), 1, captureFile(t, "mold.pcap", dataTo(lineA, 0, 1, 2)), "--protocol", "iex-tp"); !strings.Contains(errs, "no IEX-TP header") {
+	if _, errs := importJSON(t, archiveDir(t), 1, captureFile(t, "mold.pcap", dataTo(lineA, 0, 1, 2)), "--feed", "iex-tp"); !strings.Contains(errs, "as iex-tp") {
 		t.Error(errs)
 	}
 }
@@ -158,12 +158,12 @@ func TestImportReportsATruncatedIEXPacket(t *testing.T) {
 func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out.pcap")
-	if code, _, errs := runCLI(t, ar, "export", session, "-o", out); code != 0 {
+	if code, _, errs := runCLI(t, ar, "export", session, "--as", "moldudp64", "-o", out); code != 0 {
 		t.Fatal(errs)
 	}
 	again := archiveDir(t)
 	s, errs := importJSON(t, again, 0, out, "--strict")
-	if errs != "" || len(s.Streams) != 1 || s.Streams[0].Protocol != "moldudp64" || len(s.Sessions) != 1 || s.Sessions[0].Channel != group {
+	if errs != "" || len(s.Streams) != 1 || s.Streams[0].Feed != "moldudp64" || len(s.Sessions) != 1 || s.Sessions[0].Channel != group {
 		t.Fatalf("%+v; %s", s, errs)
 	}
 	root := func(ar string) string {
@@ -222,7 +222,7 @@ func replayed(t *testing.T, ar, session string, want []capfile.Packet) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if code, _, errs := runCLI(t, ar, "replay", session, "--group", conn.LocalAddr().String(), "--speed", "max", "--linger", "0s"); code != 0 {
+	if code, _, errs := runCLI(t, ar, "replay", session, "--as", "moldudp64", "--group", conn.LocalAddr().String(), "--speed", "max", "--linger", "0s"); code != 0 {
 		t.Fatal(errs)
 	}
 	if err := conn.SetReadDeadline(time.Now().Add(2 * time.Minute)); err != nil {
@@ -262,9 +262,10 @@ func TestCorpusIEXSurvivesExport(t *testing.T) {
 	file := filepath.Join(testenv.Corpus(t), "iex-tops-2017", "TOPS16.pcap.gz")
 	ar := archiveDir(t)
 	s, errs := importJSON(t, ar, 0, file, "--strict")
-	if errs != "" || len(s.Sessions) != 1 || s.Sessions[0].Messages != 57_674 || s.Holes != 0 || s.Streams[0].Protocol != "iex-tp" {
+	if errs != "" || len(s.Sessions) != 1 || s.Sessions[0].Messages != 57_674 || s.Holes != 0 || s.Streams[0].Feed != "iex-tp" {
 		t.Fatalf("%+v; %s", s, errs)
 	}
+	wantDatagrams(t, exportAll(t, ar, s), datagramsOf(t, file))
 	got := sameAgain(t, ar, s.Sessions[0].Session, s.Sessions[0].Channel)
 	messages, data := 0, 0
 	for _, p := range got {
@@ -279,5 +280,13 @@ func TestCorpusIEXSurvivesExport(t *testing.T) {
 	}
 	if messages != 57_674 {
 		t.Errorf("%d messages in %d packets", messages, data)
+	}
+}
+
+func TestCorpusAnHourOfIEXIsExportedUnchanged(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, name := range []string{"deep.pcap.zst", "tops.pcap.zst"} {
+		file := filepath.Join(testenv.Corpus(t), "..", "feeds", "iex-2026", name)
+		roundTrip(t, datagramsOf(t, file), file)
 	}
 }
