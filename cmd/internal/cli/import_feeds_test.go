@@ -233,3 +233,34 @@ func TestImportReportsAFlowThatFitsTwoFeeds(t *testing.T) {
 		t.Error(r, errs)
 	}
 }
+
+// Each reset has the number 1, and a refresh packet and a heartbeat follow it.
+func TestImportRepeatsItsDecisionsAboutResets(t *testing.T) {
+	var all []dgram
+	add := func(flag, count byte, seq uint32, messages ...byte) {
+		le := binary.LittleEndian
+		b := le.AppendUint64(le.AppendUint32([]byte{byte(16 + len(messages)), 0, flag, count}, seq), uint64(len(all)))
+		all = append(all, dgram{t0 + moldcast.Stamp(len(all))*1e6, lineA, append(b, messages...)})
+	}
+	for take := range byte(3) {
+		add(12, 1, 1, 5, 0, 1, 0, take)
+		add(19, 1, 77, 4, 0, 35, 0)
+		add(1, 0, 2)
+		for seq := range uint32(20) {
+			add(11, 1, seq+2, 5, 0, 100, 0, take)
+		}
+	}
+	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	wantTakes(t, r, "c/20160913@1 1..21", "c/20160913@2 1..21", "c/20160913@3 1..21")
+}
+
+func TestImportKeepsACMEHeartbeatThatRepeatsANumber(t *testing.T) {
+	var all []dgram
+	for i, seq := range []uint32{1, 2, 2, 2, 3} {
+		if all = append(all, cmeOf(lineA, time.Duration(i)*time.Second, seq)); i == 2 || i == 3 {
+			all[i].data[16] = 12 // the template of a heartbeat
+		}
+	}
+	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	wantTakes(t, r, "c/20160913@1 1..3")
+}
