@@ -16,7 +16,7 @@ type Kind uint8
 // NoSnapshot or by the last three kinds.
 const (
 	Accepted      Kind = iota + 1 // Session; First, which may be above or below the requested number
-	Data                          // First, Msgs
+	Data                          // First, Msgs; Packets if the login requests them
 	Alive                         // a heartbeat
 	Gap                           // Range, for which the server waits
 	Hole                          // Range, which the server has lost; it closes the connection
@@ -34,6 +34,7 @@ type Event struct {
 	Session moldcast.Session // padded as in the login; on the right for a Blank login
 	First   moldcast.Seq
 	Msgs    moldcast.Messages
+	Packets []Packet // Each is complete.
 	Range   moldcast.Range
 	Text    string   // printable ASCII, at most 1,024 bytes
 	Size    uint64   // of the snapshot, in bytes
@@ -56,7 +57,7 @@ type Client struct {
 
 	partial []byte // the start of an incomplete frame
 	out     []byte
-	msgs    []byte // of the Data event
+	batch   batch
 	events  [2]Event
 }
 
@@ -102,10 +103,11 @@ func (c *Client) Logout() {
 // returns at most two events, which precede the error. An error is a
 // *RejectedError or wraps ErrProtocol.
 func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event, err error) {
-	c.msgs, events = c.msgs[:0], c.events[:0]
-	first, count := c.next, 0
+	c.batch.restart()
+	events, packets := c.events[:0], c.login.WantsPackets()
+	first := c.next - moldcast.Seq(c.batch.held)
 	var other Event
-	for n < len(b) && len(c.msgs) < batchBytes && other.Kind == 0 && err == nil {
+	for n < len(b) && c.batch.size < batchBytes && other.Kind == 0 && err == nil {
 		frame, used := c.cutFrame(b[n:])
 		n += used
 		c.received = max(c.received, now)
@@ -118,13 +120,17 @@ func (c *Client) Receive(now moldcast.Instant, b []byte) (n int, events []Event,
 		case c.next == math.MaxUint64:
 			err = ErrSequence
 		default:
-			c.msgs = moldcast.AppendMessage(c.msgs, frame[HeaderSize:])
-			c.next++
-			count++
+			if packets {
+				err = c.batch.check(frame[HeaderSize:])
+			}
+			if err == nil {
+				c.next++
+				c.batch.add(frame[HeaderSize:], c.next)
+			}
 		}
 	}
-	if count > 0 {
-		events = append(events, Event{Kind: Data, First: first, Msgs: moldcast.MessagesOf(c.msgs, count)})
+	if b := &c.batch; b.count > 0 {
+		events = append(events, Event{Kind: Data, First: first, Msgs: moldcast.MessagesOf(b.msgs[:b.size], b.count), Packets: b.packets})
 	}
 	if other.Kind != 0 {
 		events = append(events, other)
@@ -161,6 +167,8 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{}, ErrFrameSize
 	}
 	switch {
+	case c.batch.open.Next != 0 && c.state == streaming:
+		return Event{}, fmt.Errorf("%w: frame %q before its end", ErrPacket, typ)
 	case typ == typeDebug:
 		return c.debug(payload)
 	case typ == typeBeat:
@@ -175,6 +183,8 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 		return Event{Kind: End, First: c.next}, nil
 	case c.state == closed && (typ == typeSequenced || typ == typeUnsequenced):
 		return Event{}, nil // The server sent it before it received the logout.
+	case typ == typeUnsequenced && c.state == streaming && c.login.WantsPackets():
+		return Event{}, c.batch.begin(payload, c.next)
 	case typ == typeUnsequenced && c.login.WantsSnapshot():
 		return c.snapshotPacket(payload)
 	case c.state == beforeSnapshot || c.state == inSnapshot:

@@ -57,6 +57,7 @@ var (
 	ErrSession    = fmt.Errorf("%w: wrong session", ErrProtocol)
 	ErrSequence   = fmt.Errorf("%w: invalid sequence number", ErrProtocol)
 	ErrSnapshot   = fmt.Errorf("%w: invalid snapshot", ErrProtocol)
+	ErrPacket     = fmt.Errorf("%w: invalid packet", ErrProtocol)
 )
 
 // Code is the reason why a login was rejected.
@@ -93,6 +94,7 @@ type Login struct {
 	Session  moldcast.Session // or Blank
 	Seq      moldcast.Seq     // the first requested message; 0 means the newest
 	Timeout  int              // heartbeat timeout in ms, 1..99999; 0 makes a 3.0 login
+	Take     Take             // unless it is zero, the client requests packets
 }
 
 // Validate reports a field that does not fit the frame.
@@ -109,6 +111,9 @@ func (l *Login) Validate() error {
 }
 
 func appendLogin(dst []byte, l Login) []byte {
+	if l.WantsPackets() {
+		dst = appendTake(dst, l.Take)
+	}
 	payload, session := bytes.Repeat([]byte{' '}, 6+10), PadLeft(l.Session)
 	copy(payload, l.User)
 	copy(payload[6:], l.Password)

@@ -8,7 +8,7 @@
 //	client  L  login: user[6] password[10] session[10] sequence[20], in 4.1 also timeout[5]
 //	        R  heartbeat    O  logout    U, +  ignored
 //	server  A  accepted: session[10] sequence[20]    J  rejected: a Code
-//	        S  message    H  heartbeat    Z  end of session    +  debug text    U  snapshot
+//	        S  message    H  heartbeat    Z  end of session    +  debug text    U  snapshot, packet
 //
 // Numbers and session names are sent padded with spaces on the left. Padding on
 // the right is accepted, too.
@@ -29,4 +29,25 @@
 //	D  offset u64, 1 to 65525 bytes  data, in order
 //	E  size u64                      end
 //	N                                no snapshot; the messages begin at the start
+//
+// # Packets
+//
+// Packets are our second extension. They let a client store a venue's datagrams
+// as they were sent. The client requests them with a debug frame that directly
+// precedes its login. The text is "moldtape packets " and a [Take] in at most 512
+// bytes of JSON. The times are in ns since 1970.
+//
+//	moldtape packets {"channel":"bzx.3","feed":{"name":"cboe-pitch","unit":3},"from":1,"to":2}
+//
+// The server chooses the recording that fits the take. Frame A repeats the session
+// of the login, even if that recording has another name. The choice may be wrong,
+// so the client must compare messages before it stores any.
+//
+// A U frame then announces each packet. Its messages follow, without other frames
+// between them. With their lengths, they have at most 128 KiB.
+//
+//	P  count u16 (at least 1), and unless they are all zero, the fields of
+//	   moldcast.Header: sent u64, offset u64, size u32, flags u32
+//
+// If a stream begins within a packet, the rest has the header of the whole packet.
 package soup

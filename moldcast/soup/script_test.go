@@ -113,6 +113,10 @@ func drive(out *strings.Builder, c *Client, now moldcast.Instant, b []byte) erro
 			case Data:
 				for seq := e.First; e.Msgs.Len() > 0; seq++ {
 					fmt.Fprintf(out, "%d %q\n", seq, e.Msgs.Next())
+					if len(e.Packets) > 0 && e.Packets[0].Next == seq+1 {
+						fmt.Fprintf(out, "packet %v\n", e.Packets[0].Header)
+						e.Packets = e.Packets[1:]
+					}
 				}
 			case Alive:
 				fmt.Fprintln(out, "alive")

@@ -13,8 +13,24 @@ import (
 
 // ReadFrame reads one frame of a client, which may have logged in already. It
 // returns no login for a heartbeat or an ignored frame. The session of a login
-// is padded on the right. Errors come from r or wrap ErrProtocol.
+// is padded on the right. A request for packets and its login count as one frame.
+// Errors come from r or wrap ErrProtocol.
 func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error) {
+	if loggedIn {
+		return readFrame(r, afterLogin)
+	}
+	return readFrame(r, beforeLogin)
+}
+
+type serverState uint8
+
+const (
+	beforeLogin serverState = iota
+	afterTake
+	afterLogin
+)
+
+func readFrame(r io.Reader, state serverState) (login *Login, logout bool, err error) {
 	var buf [1 + loginSize + timeoutSize]byte
 	if _, err := io.ReadFull(r, buf[:2]); err != nil {
 		return nil, false, err
@@ -24,8 +40,12 @@ func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error
 		return nil, false, ErrEmptyFrame
 	}
 	n, err := io.ReadFull(r, buf[:min(size, len(buf))])
-	switch typ := buf[0]; {
+	switch typ, loggedIn := buf[0], state == afterLogin; {
 	case err != nil:
+	case state == afterTake && typ != typeLogin:
+		err = fmt.Errorf("%w: %q instead of the login", ErrType, typ)
+	case typ == typeDebug && !loggedIn && bytes.HasPrefix(buf[1:n], []byte(takePrefix)):
+		login, err = readTake(r, buf[1+len(takePrefix):n], size-1-len(takePrefix))
 	case typ == typeDebug, typ == typeUnsequenced && loggedIn:
 		_, err = io.CopyN(io.Discard, r, int64(size-n))
 	case size == 1 && (typ == typeClientBeat || typ == typeLogout):

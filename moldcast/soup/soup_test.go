@@ -146,15 +146,16 @@ func FuzzClient(f *testing.F) {
 	f.Add(appendFrame(nil, typeRejected, "S"))
 	f.Add([]byte{0, 0, 'S', 0xFF, 0xFF, 'S'})
 	f.Add(append(accepted, 0, 0, 'S'))
-	f.Fuzz(func(t *testing.T, b []byte) {
+	f.Add(frames(acceptedAt(7), "UP\x00\x02"+strings.Repeat("h", moldcast.EncodedHeaderSize), "Sa", "Sb", "UP\x00\x01", "Sc"))
+	check := func(t *testing.T, login Login, b []byte) {
 		var whole strings.Builder
-		err := drive(&whole, NewClient(0, Login{Session: Blank, Seq: 7}), 0, b)
+		err := drive(&whole, NewClient(0, login), 0, b)
 		if strings.Contains(whole.String(), "untyped") {
 			t.Error(whole.String())
 		}
 		for first := range 5 { // The first chunk has this size, and the others have two bytes.
 			var cut strings.Builder
-			c := NewClient(0, Login{Session: Blank, Seq: 7})
+			c := NewClient(0, login)
 			k := min(first, len(b))
 			errCut := drive(&cut, c, 0, b[:k])
 			for i := k; i < len(b) && errCut == nil; i += 2 {
@@ -164,10 +165,15 @@ func FuzzClient(f *testing.F) {
 				t.Errorf("whole:\n%s\ncut after %d:\n%s", whole.String(), first, cut.String())
 			}
 		}
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		check(t, Login{Session: Blank, Seq: 7}, b)
+		check(t, packetLogin, b)
 	})
 }
 
 func FuzzServer(f *testing.F) {
+	f.Add(appendLogin(nil, packetLogin))
 	f.Add(appendLogin(nil, Login{Session: Blank, Seq: 1}))
 	f.Add(appendLogin(nil, Login{Session: Blank, Seq: 1, Timeout: 5000}))
 	f.Add(appendFrame(appendFrame(appendLogin(nil, Login{}), typeClientBeat, ""), typeLogout, ""))

@@ -1,0 +1,129 @@
+package soup
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const (
+	takePrefix  = "moldtape packets " // begins the debug text that requests packets
+	maxTakeSize = 512                 // of the JSON that follows it
+	packetKind  = 'P'
+	packetSize  = 1 + 2          // of the payload without a header
+	maxPacket   = 2 * batchBytes // framed bytes, which exceed those of any datagram
+)
+
+// Take describes the client's recording of a venue's feed. A session name is not
+// enough, because two nodes may name the same messages after different days.
+type Take struct {
+	Channel string         `json:"channel"` // with the suffix of its unit
+	Feed    moldcast.Feed  `json:"feed"`
+	From    moldcast.Stamp `json:"from"` // The client has received it at least between these times.
+	To      moldcast.Stamp `json:"to"`
+}
+
+// WantsPackets reports whether the login requests the boundaries and headers of packets.
+func (l *Login) WantsPackets() bool { return l.Take != Take{} }
+
+func appendTake(dst []byte, t Take) []byte {
+	text, _ := json.Marshal(t) // All fields can be encoded.
+	return appendFrame(dst, typeDebug, takePrefix+string(text))
+}
+
+// readTake reads the rest of a request for packets, and the login that must follow.
+// The request has size bytes of JSON, of which start was read already.
+func readTake(r io.Reader, start []byte, size int) (*Login, error) {
+	if size > maxTakeSize {
+		return nil, ErrFrameSize
+	}
+	text := make([]byte, size)
+	if _, err := io.ReadFull(r, text[copy(text, start):]); err != nil {
+		return nil, err
+	}
+	var t Take
+	if json.Unmarshal(text, &t) != nil || t.Feed.Name == "" || min(t.From, t.To) < 0 {
+		return nil, fmt.Errorf("%w: the request does not describe a take", ErrPacket)
+	}
+	login, _, err := readFrame(r, afterTake)
+	if login != nil {
+		login.Take = t
+	}
+	return login, err
+}
+
+// AppendPacket is like AppendData, but it first announces the messages as one packet.
+func AppendPacket(dst []byte, msgs moldcast.Messages, h moldcast.Header) (out []byte, n int) {
+	payload := append(make([]byte, 0, packetSize+moldcast.EncodedHeaderSize), packetKind, 0, 0)
+	if h != (moldcast.Header{}) {
+		payload = h.Append(payload)
+	}
+	if out, n = AppendData(appendFrame(dst, typeUnsequenced, payload), msgs); n == 0 {
+		return dst, 0
+	}
+	binary.BigEndian.PutUint16(out[len(dst)+HeaderSize+1:], uint16(n))
+	return out, n
+}
+
+// Packet describes some messages of a Data event. It begins where the previous one ends.
+type Packet struct {
+	Next   moldcast.Seq // one past its last message
+	Header moldcast.Header
+}
+
+// A batch collects the messages of a Data event. The messages of an incomplete
+// packet stay for a later event.
+type batch struct {
+	msgs        []byte
+	held        int      // messages in msgs
+	count, size int      // the messages and bytes of msgs that are ready
+	packets     []Packet // that are ready
+	open        Packet   // is being received, unless it is zero
+}
+
+// restart drops what the previous event has reported.
+func (b *batch) restart() {
+	b.msgs, b.held = append(b.msgs[:0], b.msgs[b.size:]...), b.held-b.count
+	b.count, b.size, b.packets = 0, 0, b.packets[:0]
+}
+
+// add adds the message that precedes next.
+func (b *batch) add(message []byte, next moldcast.Seq) {
+	b.msgs = moldcast.AppendMessage(b.msgs, message)
+	if b.held++; next == b.open.Next {
+		b.packets, b.open = append(b.packets, b.open), Packet{}
+	}
+	if b.open.Next == 0 {
+		b.count, b.size = b.held, len(b.msgs)
+	}
+}
+
+// begin reads the announcement of a packet that begins at first.
+func (b *batch) begin(payload []byte, first moldcast.Seq) error {
+	if len(payload) != packetSize && len(payload) != packetSize+moldcast.EncodedHeaderSize {
+		return ErrFrameSize
+	}
+	count := moldcast.Seq(binary.BigEndian.Uint16(payload[1:]))
+	if payload[0] != packetKind || count == 0 || first > math.MaxUint64-count {
+		return fmt.Errorf("%w: kind %q with %d messages at %d", ErrPacket, payload[0], count, first)
+	}
+	if b.open.Next = first + count; len(payload) > packetSize {
+		b.open.Header = moldcast.ParseHeader(payload[packetSize:])
+	}
+	return nil
+}
+
+// check refuses a message that belongs to no packet, or makes its packet too long.
+func (b *batch) check(message []byte) error {
+	switch {
+	case b.open.Next == 0:
+		return fmt.Errorf("%w: a message is outside of any packet; the server may not be a current moldtape", ErrPacket)
+	case len(b.msgs)-b.size+moldcast.LengthSize+len(message) > maxPacket:
+		return fmt.Errorf("%w: longer than %d bytes", ErrPacket, maxPacket)
+	}
+	return nil
+}
