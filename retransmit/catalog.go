@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	framing "github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 )
@@ -19,7 +20,8 @@ import (
 //
 // A name means its current take. If several channels hold the name, a recording
 // of this process comes first, then a recording of another process, then the one
-// with the newest message.
+// with the newest message. If one of them is of a venue's feed, none answers,
+// because unrelated channels of such feeds have the same names.
 type Catalog struct {
 	// Captured lists the channels that this process captures. Set it before use.
 	Captured []string
@@ -50,7 +52,7 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 }
 
 // Recording implements Recordings. There is a current session only if the
-// catalog holds a single channel.
+// catalog holds a single channel, not counting the copies of lines.
 func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
 	if name == soup.Blank {
@@ -64,37 +66,87 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 	return v.Ref().Session, recording{v, c}, true
 }
 
+// Match implements Recordings. It considers the recordings of the same feed and unit,
+// which must also have the same name unless that is a date. It first chooses their
+// channel, and then the take that was received at the same time as the client's.
+func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
+	dated := framing.IsDated(t.Feed)
+	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
+		return v.Feed() != t.Feed || !c.serves(v) || !dated && v.Ref().Session != name
+	})
+	channel := cmp.Or(
+		onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel }),
+		onlyChannel(views, func(r store.Ref) bool { return r.Session == name }),
+		onlyChannel(views, func(store.Ref) bool { return true }),
+	)
+	var best *store.View
+	for _, v := range views {
+		if v.Ref().Channel == channel && (best == nil || overlap(v, t) >= overlap(best, t)) {
+			best = v
+		}
+	}
+	if best == nil {
+		return name, nil, false
+	}
+	return best.Ref().Session, recording{best, c}, true
+}
+
+// onlyChannel returns the channel of the views that match, or "" unless there is exactly one.
+func onlyChannel(views []*store.View, match func(store.Ref) bool) (channel string) {
+	for _, v := range views {
+		if r := v.Ref(); match(r) {
+			if channel != "" && channel != r.Channel {
+				return ""
+			}
+			channel = r.Channel
+		}
+	}
+	return channel
+}
+
+// overlap returns how long both were received. If it is negative, they were that far apart.
+func overlap(v *store.View, t soup.Take) moldcast.Stamp {
+	a := v.Activity()
+	return min(a.LastTime, t.To) - max(a.FirstTime, t.From)
+}
+
 // Views lists the recordings that are served, sorted by channel and session.
 func (c *Catalog) Views() (served []*store.View) {
 	for _, v := range c.archive.Views() {
-		if c.named(v.Ref().Session) == v {
+		if ofVenue(v) && c.serves(v) || !ofVenue(v) && c.named(v.Ref().Session) == v {
 			served = append(served, v)
 		}
 	}
 	return served
 }
 
-func (c *Catalog) serves(channel string) bool {
-	return len(c.channels) == 0 || slices.Contains(c.channels, channel)
+func (c *Catalog) serves(v *store.View) bool {
+	return len(c.channels) == 0 || slices.ContainsFunc(c.channels, v.InChannel)
 }
+
+func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed }
 
 // named returns the recording that answers for a name, or nil.
 func (c *Catalog) named(name moldcast.Session) (best *store.View) {
-	channels := 0
+	channels, ambiguous := 0, false
 	for v := range currentTakes(c.archive.Named(name)) {
-		if !c.serves(v.Ref().Channel) {
+		if !c.serves(v) {
 			continue
 		}
 		if channels++; best == nil {
 			best = v
 			continue
 		}
+		ambiguous = ambiguous || ofVenue(v) || ofVenue(best)
 		a, b := v.Activity(), best.Activity()
 		// Between two growing recordings the first channel wins. Their newest
 		// messages alternate, and a client must not get a mixture of both.
 		if rank(a) > rank(b) || rank(b) == 0 && a.LastTime > b.LastTime {
 			best = v
 		}
+	}
+	if ambiguous {
+		best = nil
 	}
 	if channels > 1 {
 		c.logChoice(name, best)
@@ -104,10 +156,10 @@ func (c *Catalog) named(name moldcast.Session) (best *store.View) {
 
 // current returns the recording that was written last. It returns nil unless
 // exactly one channel of the archive matches.
-func (c *Catalog) current(match func(channel string) bool) (best *store.View) {
+func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 	for v := range currentTakes(c.archive.Views()) {
 		switch {
-		case !match(v.Ref().Channel):
+		case !match(v) || v.Feed().LineCopy:
 		case best == nil:
 			best = v
 		case best.Ref().Channel != v.Ref().Channel:
@@ -159,10 +211,15 @@ func currentTakes(sorted []*store.View) iter.Seq[*store.View] {
 
 func (c *Catalog) logChoice(name moldcast.Session, v *store.View) {
 	c.mu.Lock()
-	changed := c.chosen[name] != v
+	old, logged := c.chosen[name]
 	c.chosen[name] = v
 	c.mu.Unlock()
-	if changed {
+	switch {
+	case logged && old == v:
+	case v == nil:
+		c.log.Warn("several channels hold a session: requests that name only the session are not answered", "session", name,
+			"help", "give each channel its own address, with retransmit --channel or the keys of the channel")
+	default:
 		c.log.Info("several channels hold a session: requests for it are answered from one", "session", name, "from", v.Ref())
 	}
 }
@@ -187,6 +244,6 @@ func (r recording) Growing() bool {
 	// then request what is missing.
 	channel := r.Ref().Channel
 	_, ended := r.Ended()
-	return !ended && slices.Contains(r.catalog.Captured, channel) &&
-		r.catalog.current(func(c string) bool { return c == channel }) == r.View
+	return !ended && slices.ContainsFunc(r.catalog.Captured, r.InChannel) &&
+		r.catalog.current(func(v *store.View) bool { return v.Ref().Channel == channel }) == r.View
 }

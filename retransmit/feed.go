@@ -25,12 +25,18 @@ const (
 // A feed polls one recording for all its readers, so a capture never has to
 // wake them. The mutex of the StreamServer guards the fields that change.
 type feed struct {
+	feedKey
 	name    moldcast.Session
-	rec     Recording
 	readers int
 	timer   *time.Timer
 	changed chan struct{} // closed and replaced when progress changes
 	progress
+}
+
+// Readers of packets have a feed of their own, so they never share a chunk with other readers.
+type feedKey struct {
+	rec     Recording
+	packets bool
 }
 
 type progress struct {
@@ -39,13 +45,13 @@ type progress struct {
 	moved bool // another take is the current one
 }
 
-// join returns the one feed of a recording. The caller holds the mutex.
-func (s *StreamServer) join(name moldcast.Session, rec Recording) *feed {
-	f := s.feeds[rec]
+// join returns the one feed of a key. The caller holds the mutex.
+func (s *StreamServer) join(name moldcast.Session, key feedKey) *feed {
+	f := s.feeds[key]
 	if f == nil {
-		f = &feed{name: name, rec: rec, changed: make(chan struct{})}
+		f = &feed{feedKey: key, name: name, changed: make(chan struct{})}
 		f.timer = time.AfterFunc(pollEvery, func() { s.locked(func() { s.poll(f) }) })
-		s.feeds[rec] = f
+		s.feeds[key] = f
 	}
 	f.readers++
 	s.poll(f)
@@ -57,7 +63,7 @@ func (s *StreamServer) leave(f *feed) {
 	if f.readers--; f.readers > 0 {
 		return
 	}
-	delete(s.feeds, f.rec)
+	delete(s.feeds, f.feedKey)
 	for _, key := range s.chunks.Keys() {
 		if key.feed == f {
 			s.chunks.Remove(key)
@@ -67,11 +73,15 @@ func (s *StreamServer) leave(f *feed) {
 
 // poll updates a feed and schedules the next poll. The caller holds the mutex.
 func (s *StreamServer) poll(f *feed) {
+	moved := false
+	if !f.packets { // A reader of packets wants its own take, even if that is not current.
+		_, current, found := s.cfg.Recordings.Recording(f.name)
+		moved = found && current != f.rec
+	}
 	// The head is read last, so it includes all that was stored before an end.
-	_, current, found := s.cfg.Recordings.Recording(f.name)
 	end, ended := f.rec.Ended()
 	_, head := f.rec.Bounds()
-	if now := (progress{max(head, end), ended, found && current != f.rec}); now != f.progress {
+	if now := (progress{max(head, end), ended, moved}); now != f.progress {
 		close(f.changed)
 		f.progress, f.changed = now, make(chan struct{})
 	}
@@ -81,8 +91,8 @@ func (s *StreamServer) poll(f *feed) {
 }
 
 const (
-	// A chunk ends at every multiple of chunkMessages. Readers that logged in at
-	// different sequences share their chunks from there on.
+	// A chunk ends at every multiple of chunkMessages, or with the packet that crosses
+	// it. Readers that logged in at different sequences share their chunks from there on.
 	chunkMessages = 2048
 	chunkBytes    = 96 << 10  // A chunk also ends when it has reached this size.
 	chunkMemory   = 128 << 10 // what a chunk counts against StreamConfig.Cache
@@ -92,6 +102,7 @@ const (
 // needs more of it extends it for all readers.
 type chunk struct {
 	extending *semaphore.Weighted
+	first     moldcast.Seq
 	content   atomic.Pointer[content]
 }
 
@@ -110,7 +121,7 @@ type content struct {
 // below the head. If that message is missing, the error is a *moldcast.HoleError.
 func (r *reader) nextFrames() (content, error) {
 	q := r.info.Next
-	if r.chunk == nil || q%chunkMessages == 0 || r.offset >= chunkBytes {
+	if r.chunk == nil || q/chunkMessages != r.chunk.first/chunkMessages || r.offset >= chunkBytes {
 		r.chunk, r.offset = r.server.chunkAt(chunkKey{r.feed, q}), 0
 	}
 	if r.chunk.content.Load().next == q {
@@ -128,13 +139,11 @@ func (s *StreamServer) chunkAt(key chunkKey) *chunk {
 	if c, ok := s.chunks.Get(key); ok {
 		return c
 	}
-	c := &chunk{extending: semaphore.NewWeighted(1)}
+	c := &chunk{extending: semaphore.NewWeighted(1), first: key.first}
 	c.content.Store(&content{next: key.first})
 	earlier, _, _ := s.chunks.PeekOrAdd(key, c)
 	return cmp.Or(earlier, c)
 }
-
-var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
 
 // extendChunk adds messages from q on, unless another reader does so first.
 func (r *reader) extendChunk(q moldcast.Seq) error {
@@ -147,14 +156,15 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 	if old.next > q {
 		return nil
 	}
+	encode := appendMessages
+	if r.feed.packets {
+		encode = appendPackets
+	}
 	return r.fromArchive(func(cold bool) error {
-		buf := readBuffers.Get().(*[chunkBytes]byte)
-		defer readBuffers.Put(buf)
-		stored, n, err := r.feed.rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(old.frames), cold)
-		if n == 0 {
-			return cmp.Or(err, io.ErrNoProgress)
+		frames, n, err := encode(r.feed.rec, old.frames, q, cold)
+		if err != nil {
+			return err
 		}
-		frames, n := soup.AppendData(slices.Grow(old.frames, len(stored)+n), moldcast.MessagesOf(stored, n))
 		if n == 0 { // The message is too long for a frame.
 			return &moldcast.HoleError{Hole: moldcast.Hole{Range: moldcast.Range{First: q, Next: q + 1}, Reason: moldcast.Unrecoverable}}
 		}
@@ -168,6 +178,36 @@ func (r *reader) extendChunk(q moldcast.Seq) error {
 		}
 		return nil
 	})
+}
+
+var readBuffers = sync.Pool{New: func() any { return new([chunkBytes]byte) }}
+
+// appendMessages appends messages from q on to the frames of a chunk, and returns their number.
+func appendMessages(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+	buf := readBuffers.Get().(*[chunkBytes]byte)
+	defer readBuffers.Put(buf)
+	stored, n, err := rec.Append(buf[:0], q, int(chunkMessages-q%chunkMessages), chunkBytes-len(frames), cold)
+	if n == 0 {
+		return nil, 0, cmp.Or(err, io.ErrNoProgress)
+	}
+	frames, n = soup.AppendData(slices.Grow(frames, len(stored)+n), moldcast.MessagesOf(stored, n))
+	return frames, n, nil
+}
+
+// appendPackets is like appendMessages, but it appends each packet up to its end.
+func appendPackets(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]byte, int, error) {
+	pieces, err := rec.Pieces(q, cold)
+	next := q
+	for _, p := range pieces {
+		if !p.Range().Contains(next) || next/chunkMessages != q/chunkMessages || len(frames) >= chunkBytes {
+			break
+		}
+		_, rest := p.Msgs.Split(int(next - p.First))
+		var n int
+		frames, n = soup.AppendPacket(frames, rest, p.Header)
+		next += moldcast.Seq(n)
+	}
+	return frames, int(next - q), err
 }
 
 // fromArchive tries memory first, so that live readers never wait for the disk.

@@ -52,11 +52,12 @@ var (
 // A reader is one client of a StreamServer. The goroutine of run owns it.
 type reader struct {
 	*link
-	server *StreamServer
-	host   netip.Addr // invalid unless the connection is TCP
-	since  time.Time
-	chunk  *chunk
-	offset int // of the next message in chunk
+	server  *StreamServer
+	host    netip.Addr // invalid unless the connection is TCP
+	since   time.Time
+	session moldcast.Session // the client's name for the recording
+	chunk   *chunk
+	offset  int // of the next message in chunk
 
 	// The owner changes these only under the mutex of the server.
 	info   ReaderInfo
@@ -118,12 +119,15 @@ func (r *reader) serve(l *soup.Login) {
 		r.end(endUnauthorised)
 		return
 	}
-	name, rec, ok := s.cfg.Recordings.Recording(l.Session)
+	name, rec, ok := s.find(l)
 	if !ok {
 		r.end(endRejected)
 		return
 	}
-	s.locked(func() { r.feed, r.info.Session = s.join(name, rec), name })
+	s.locked(func() { r.feed, r.info.Session = s.join(name, feedKey{rec, l.WantsPackets()}), name })
+	if r.session = name; l.WantsPackets() {
+		r.session = l.Session
+	}
 	if l.WantsSnapshot() {
 		r.sendSnapshot(l.Seq)
 	} else {
@@ -132,6 +136,13 @@ func (r *reader) serve(l *soup.Login) {
 	for r.ctx.Err() == nil {
 		r.step()
 	}
+}
+
+func (s *StreamServer) find(l *soup.Login) (moldcast.Session, Recording, bool) {
+	if l.WantsPackets() {
+		return s.cfg.Recordings.Match(l.Session, l.Take)
+	}
+	return s.cfg.Recordings.Recording(l.Session)
 }
 
 // firstAvailable returns the lowest sequence from q on that is not lost, but at
@@ -168,7 +179,7 @@ func (r *reader) holeAt(q moldcast.Seq, err error) (missing moldcast.Range, lost
 // accept accepts the login and starts the heartbeats.
 func (r *reader) accept(first moldcast.Seq) {
 	r.server.locked(func() { r.info.Next, r.info.State = first, ReaderHistory })
-	r.write(soup.AppendAccepted(nil, r.info.Session, first))
+	r.write(soup.AppendAccepted(nil, r.session, first))
 	r.tasks.Go(func() {
 		for r.waitIdle() {
 			frames := soup.AppendHeartbeat(nil)

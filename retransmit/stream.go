@@ -28,6 +28,9 @@ import (
 type Recording interface {
 	Held
 
+	// Pieces has the contract of store.View.Pieces.
+	Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error)
+
 	// Ended returns one past the last message if there is an End of Session.
 	Ended() (end moldcast.Seq, ok bool)
 
@@ -39,10 +42,14 @@ type Recording interface {
 	Snapshot(q moldcast.Seq) (Snapshot, error)
 }
 
-// Recordings finds the current take of a session, or of the current session for
-// soup.Blank. It must be safe for concurrent use, and it must not wait.
+// Recordings finds the recording for a login. It must be safe for concurrent use,
+// and it must not wait.
 type Recordings interface {
+	// Recording returns the current take of a session, or of the current session for soup.Blank.
 	Recording(s moldcast.Session) (name moldcast.Session, r Recording, ok bool)
+
+	// Match returns the recording that most likely has the messages of a client's take.
+	Match(s moldcast.Session, t soup.Take) (name moldcast.Session, r Recording, ok bool)
 }
 
 // StreamConfig configures a StreamServer. Only Listener and Recordings are required.
@@ -82,7 +89,7 @@ type StreamServer struct {
 
 	mu      sync.Mutex // never held during I/O
 	readers []*reader  // oldest first
-	feeds   map[Recording]*feed
+	feeds   map[feedKey]*feed
 	denials *admit.Buckets
 	tickets int // readers that have ever joined the queue for the disk
 	stats   StreamStats
@@ -99,7 +106,7 @@ func NewStream(cfg StreamConfig) (*StreamServer, error) {
 	return &StreamServer{
 		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), clock: mcast.NewClock(), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
-		feeds: map[Recording]*feed{}, denials: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst),
+		feeds: map[feedKey]*feed{}, denials: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst),
 	}, nil
 }
 

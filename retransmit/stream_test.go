@@ -48,6 +48,15 @@ func (v *tape) Recording(s moldcast.Session) (moldcast.Session, Recording, bool)
 	return day1, v, true
 }
 
+// A tape is not of a venue's feed.
+func (v *tape) Match(s moldcast.Session, _ soup.Take) (moldcast.Session, Recording, bool) {
+	return s, nil, false
+}
+
+func (v *tape) Pieces(moldcast.Seq, bool) ([]moldcast.Piece, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (v *tape) Snapshot(moldcast.Seq) (Snapshot, error) { return nil, store.ErrNoSnapshot }
 
 func (v *tape) set(fn func()) {

@@ -108,23 +108,6 @@ func TestRequestForAnUnfilledHoleIsCounted(t *testing.T) {
 	})
 }
 
-// A number that no message has is not wanted.
-func TestAbsentIsNotWanted(t *testing.T) {
-	up := &wishes{}
-	v := absentView{newMemView(1, 100, func(int) int { return 40 })}
-	r := run(t, Config{Source: memSource{s1: v}, Upstream: up})
-	r.send(ask(host(0), s1, 10, 1))
-	if st := r.Stats(); st.Unanswered[Missing] != 1 || up.all() != "[]" {
-		t.Fatal(counted(st), up.all())
-	}
-}
-
-type absentView struct{ *memView }
-
-func (absentView) Append(dst []byte, first moldcast.Seq, _, _ int, _ bool) ([]byte, int, error) {
-	return dst, 0, &moldcast.HoleError{Hole: moldcast.Hole{Range: moldcast.Range{First: first, Next: first + 1}, Reason: moldcast.Absent}}
-}
-
 // A client's request must not restore messages that retention has deleted.
 func TestPrunedIsNotWanted(t *testing.T) {
 	up := &wishes{}

@@ -114,6 +114,11 @@ func (v *View) pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
 	return nil, fmt.Errorf("session %v, message %d: %w", v.ref, q, errStale)
 }
 
+// Pieces returns the packets that one read yields, from q on. There may be gaps
+// between them, and the first may begin below q. The caller must not change them.
+// The flag cold and the errors are those of Append.
+func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) { return v.pieces(q, cold) }
+
 // lookUp returns copies of the packets from q on if they are in the tail, and
 // else their place on disk.
 func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {

@@ -3,6 +3,8 @@ package store
 import (
 	"cmp"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -168,6 +170,7 @@ type Activity struct {
 	Local      bool           // this Archive has an open Recording of it
 	Writing    bool           // this or another process has one, even if the session has ended
 	Superseded bool           // another take answers for its name; see Recording.SetCurrent
+	FirstTime  moldcast.Stamp // time of the oldest message, or 0
 	LastTime   moldcast.Stamp // time of the newest message, or 0
 }
 
@@ -176,7 +179,10 @@ func (v *View) Activity() Activity {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	local := v.recording != nil
-	return Activity{Local: local, Writing: local || v.writtenElsewhere, Superseded: v.ledger.NotCurrent, LastTime: v.ledger.bounds.To}
+	return Activity{
+		Local: local, Writing: local || v.writtenElsewhere, Superseded: v.ledger.NotCurrent,
+		FirstTime: v.ledger.bounds.From, LastTime: v.ledger.bounds.To,
+	}
 }
 
 // Bounds returns the first sequence and one past the highest stored message.
@@ -241,6 +247,18 @@ func (v *View) Feed() moldcast.Feed {
 	f := v.ledger.Feed
 	f.Name = cmp.Or(f.Name, moldcast.DefaultFeed)
 	return f
+}
+
+// InChannel reports whether the recording belongs to the named channel, or to one
+// of its units. A copy of a line is not a unit.
+func (v *View) InChannel(name string) bool {
+	suffix, ok := strings.CutPrefix(v.ref.Channel, name)
+	if !ok || suffix == "" {
+		return ok
+	}
+	f, unit := v.Feed(), suffix[1:]
+	return suffix[0] == '.' && f.Name != moldcast.DefaultFeed && !f.LineCopy &&
+		(unit == strconv.Itoa(int(f.Unit)) || unit == moldcast.LineName(int(f.Unit)-1))
 }
 
 // Groups lists the multicast groups of the lines, if they are known.

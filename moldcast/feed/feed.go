@@ -130,6 +130,12 @@ func OnWire(q moldcast.Seq) moldcast.Seq { return (q-1)%Lap + 1 }
 // Dated reports whether the feed has no session names, so that DateName provides them.
 func (p Properties) Dated() bool { return p.Restart == RestartSequence }
 
+// IsDated reports whether a recording is of a known feed that is Dated.
+func IsDated(f moldcast.Feed) bool {
+	framing, err := ByName(f.Name)
+	return err == nil && framing.Properties().Dated()
+}
+
 // DateName names a session after the UTC date on which it begins: 20261225. With a
 // unit it is 261225.17, and with a line 20261225.A. The names of a channel sort by date.
 func (p Properties) DateName(unit uint32, began moldcast.Stamp) moldcast.Session {

@@ -44,8 +44,11 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 			return
 		}
 		ref, err := s.Archive.Find(r.PathValue("channel") + "/" + r.PathValue("session"))
-		if err == nil && len(s.Channels) > 0 && !slices.Contains(s.Channels, ref.Channel) {
-			err = fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
+		if err == nil && len(s.Channels) > 0 {
+			var v *store.View
+			if v, err = s.Archive.View(ref); err == nil && !slices.ContainsFunc(s.Channels, v.InChannel) {
+				err = fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
+			}
 		}
 		if err == nil {
 			err = handle(w, r, ref)

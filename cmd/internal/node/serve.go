@@ -21,7 +21,7 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 		return nil, err
 	}
 	for _, name := range channels {
-		if !slices.ContainsFunc(archive.Views(), func(v *store.View) bool { return v.Ref().Channel == name }) {
+		if !slices.ContainsFunc(archive.Views(), func(v *store.View) bool { return v.InChannel(name) }) {
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
 		}
 	}
