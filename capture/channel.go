@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -53,6 +54,12 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, q moldcast.Seq) { r.(*recording).unchecked(q) }
 	c.feed, cfg.Receiver.Lines = cfg.Receiver.Framing.Properties(), len(cfg.Lines)
 	c.sink, c.health.lines = newSink(c, c.feed), make([]condition, len(cfg.Lines))
+	if c.feed.Name != moldcast.DefaultFeed {
+		cfg.Receiver.Peers.Take = func(req arbiter.Request) soup.Take {
+			channel, f := c.sink.place(req.Unit)
+			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
+		}
+	}
 	if cfg.RecordLines {
 		c.copies = newSink(c, feed.Raw{}.Properties())
 		cfg.Receiver.LineCopies = c.copies

@@ -36,7 +36,8 @@ type check struct {
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
-// comparison, unless none is possible and there is no sign of another take.
+// comparison, unless none is possible and there is no sign of another take. A venue's
+// feed always needs one, because the peer may have guessed the channel and the day.
 func (t *Take) believes(source int) bool {
 	c, rounds := &t.checks[source], serverRounds
 	if t.arbiter.cfg.Gap.Sources[source].Stream {
@@ -45,7 +46,7 @@ func (t *Take) believes(source int) bool {
 	if c.match != Unknown {
 		return c.match == Same
 	}
-	return t.arbiter.cfg.Compared || t.alone() && (t.lowest == 0 || c.absent >= rounds)
+	return t.arbiter.cfg.Compared || !t.arbiter.venue() && t.alone() && (t.lowest == 0 || c.absent >= rounds)
 }
 
 // alone reports whether t is the only take that answers could belong to.
@@ -180,6 +181,8 @@ func (t *Take) noteCheck(p *Answer) {
 			a.Counters.Conflicts++
 		}
 		c.match = Different
+	case c.match == Different && a.venue() && p.First < c.newest:
+		// Each day may begin with the same messages, so an older one proves nothing.
 	case p.First >= min(c.older, c.newest):
 		t.confirm(p.Source)
 	}

@@ -17,13 +17,28 @@ type Request struct {
 	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // the answer is only compared, and the request is repeated if needed
 
+	// A venue's feed needs these to describe the take to a peer.
+	Unit     uint32
+	From, To moldcast.Stamp // The take was received at least between these times.
+
 	take *Take
+}
+
+// Answer returns an answer without messages.
+func (r *Request) Answer() Answer {
+	p := Answer{Source: r.Source}
+	if p.Session = r.Session; r.take.arbiter.venue() {
+		p.take = r.take
+	}
+	return p
 }
 
 // Answer holds messages from a source of repairs.
 type Answer struct {
 	Packet
 	Source int // the index in gap.Config.Sources, or gap.Live for an answer in a file
+
+	take *Take // if the source has chosen its recording for that take
 }
 
 // requester connects a take with its schedule.
@@ -52,7 +67,8 @@ func (t *Take) request(req Request, sender *source) {
 		sender.credit = max(0, sender.credit-1)
 		req.Sender = sender.addr
 	}
-	req.Session, req.take = t.Session(), t
+	req.Session, req.Unit, req.take = t.Session(), t.session.id.Unit, t
+	req.From, req.To = cmp.Or(t.firstStamp, t.lastStamp), t.lastStamp
 	a.requests = append(a.requests, req)
 }
 
@@ -128,7 +144,7 @@ func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 		}
 	}
 	for _, t := range s.takes {
-		if !answersFor(t.sender) || t.name != p.Session {
+		if !answersFor(t.sender) || t.name != p.Session || p.take != nil && p.take != t {
 			continue
 		}
 		if t.checks[p.Source].tries > 0 {

@@ -20,6 +20,11 @@ const (
 	day = moldcast.Stamp(24 * time.Hour)
 )
 
+// venue reports whether the feed is not MoldUDP64.
+func (a *Arbiter) venue() bool {
+	return a.cfg.Feed.Name != "" && a.cfg.Feed.Name != moldcast.DefaultFeed
+}
+
 // idAt returns the ID under which the Sink stores what begins at a time.
 func (a *Arbiter) idAt(s *session, began moldcast.Stamp) ID {
 	if a.cfg.Feed.Dated() {

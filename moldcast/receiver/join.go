@@ -89,7 +89,7 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 			return err
 		}
 		p := arbiter.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
-		if p.Session, p.First, p.Kind = conn.session, max(conn.next, e.Range.Next), moldcast.Heartbeat; e.Kind == soup.End {
+		if p.Session, p.First, p.Kind = conn.login.Session, max(conn.next, e.Range.Next), moldcast.Heartbeat; e.Kind == soup.End {
 			p.Kind = moldcast.End
 		}
 		offer := func() {

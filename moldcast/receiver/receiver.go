@@ -24,6 +24,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
 const (
@@ -50,6 +51,10 @@ type Server struct {
 type Peers struct {
 	Addrs          []string // HOST:PORT
 	User, Password string   // at most 6 and 10 bytes
+
+	// Take describes the take of a request, so that peers send their packets. It is
+	// nil for MoldUDP64. Any goroutine may call it.
+	Take func(arbiter.Request) soup.Take
 
 	// Dial opens a connection. The default is plain TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)

@@ -134,7 +134,11 @@ func (s *stream) finish(ctx context.Context, req arbiter.Request, outcome gap.Ou
 // fetch delivers the messages of req that the peer holds.
 func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 	cfg := &s.receiver.cfg
-	if c := s.conn; c != nil && (c.session != req.Session || c.next > req.First || req.First-c.next > maxSkip) {
+	login := cfg.Peers.login(req.Session, req.First)
+	if cfg.Peers.Take != nil {
+		login.Take = cfg.Peers.Take(req)
+	}
+	if c := s.conn; c != nil && (!c.serves(login) || c.next > req.First || req.First-c.next > maxSkip) {
 		s.disconnect()
 	}
 	timeout := streamTimeout
@@ -144,7 +148,8 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 	}
 	for !req.Empty() {
 		if s.conn == nil {
-			if s.conn, err = cfg.connect(ctx, s.addr, cfg.Peers.login(req.Session, req.First)); err != nil {
+			login.Seq = req.First
+			if s.conn, err = cfg.connect(ctx, s.addr, login); err != nil {
 				return err
 			}
 		}
@@ -189,8 +194,8 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 // more are wanted.
 func (s *stream) deliver(ctx context.Context, req *arbiter.Request, e soup.Event) bool {
 	r, more := s.receiver, false
-	answer := arbiter.Answer{Source: req.Source}
-	answer.Session, answer.First, answer.Stamp = req.Session, req.First, r.cfg.Clock.Wall()
+	answer := req.Answer()
+	answer.First, answer.Stamp = req.First, r.cfg.Clock.Wall()
 	if _, answer.Msgs = e.Msgs.Split(min(int(req.First-e.First), e.Msgs.Len())); answer.Msgs.Len() == 0 {
 		return true
 	}
@@ -202,9 +207,29 @@ func (s *stream) deliver(ctx context.Context, req *arbiter.Request, e soup.Event
 		}
 		s.status.FirstSeq = rest.First
 		s.status.Messages += answer.Range().Len()
-		more = r.Arbiter.Repair(r.cfg.Clock.Now(), &answer)
+		more = r.repair(&answer, e.Packets)
 	})
 	return ran && more
+}
+
+// repair passes an answer to the arbiter, each of its packets on its own. The
+// packets may also cover messages before and after it.
+func (r *Receiver) repair(answer *arbiter.Answer, packets []soup.Packet) (more bool) {
+	now, rest := r.cfg.Clock.Now(), answer.Msgs
+	if len(packets) == 0 {
+		return r.Arbiter.Repair(now, answer)
+	}
+	for _, p := range packets {
+		if p.Next <= answer.First || rest.Len() == 0 {
+			continue
+		}
+		answer.Msgs, rest = rest.Split(min(int(p.Next-answer.First), rest.Len()))
+		if answer.Header = p.Header; !r.Arbiter.Repair(now, answer) {
+			return false
+		}
+		answer.First = p.Next
+	}
+	return true
 }
 
 func (p *Peers) login(session moldcast.Session, first moldcast.Seq) soup.Login {
@@ -218,8 +243,8 @@ type connection struct {
 	clock   mcast.Clock
 	unwatch func() bool
 
-	session moldcast.Session
-	next    moldcast.Seq // the message that read returns next
+	login soup.Login
+	next  moldcast.Seq // the message that read returns next
 
 	buffer, unparsed []byte
 	events           []soup.Event
@@ -238,8 +263,14 @@ func (c *Config) connect(ctx context.Context, addr string, login soup.Login) (*c
 	return &connection{
 		socket: socket, client: soup.NewClient(c.Clock.Now(), login), clock: c.Clock,
 		unwatch: context.AfterFunc(ctx, func() { socket.Close() }),
-		session: login.Session, next: login.Seq, buffer: make([]byte, 64<<10),
+		login:   login, next: login.Seq, buffer: make([]byte, 64<<10),
 	}, nil
+}
+
+// serves reports whether a login is for the same take as that of c.
+func (c *connection) serves(l soup.Login) bool {
+	l.Take.To = c.login.Take.To // It grows with the take.
+	return l.Session == c.login.Session && l.Take == c.login.Take
 }
 
 func (c *connection) close() {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -20,22 +21,26 @@ type archiveSource struct {
 
 // matchingTake selects the recording of a that can repair ours. Take numbers are
 // local to an archive, so it prefers the take whose messages are equal furthest.
-// Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// So are dates as session names. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Sessions()
 	if err != nil {
 		return nil, err
 	}
+	dated := feed.IsDated(ours.Feed())
 	var best []*store.View // equally good ones
 	var bestScore moldcast.Seq
 	for _, info := range all {
-		if info.Ref().Session != ref.Session {
+		if info.Ref().Session != ref.Session && !dated {
 			continue
 		}
 		v, err := a.View(info.Ref())
 		if err != nil {
 			return nil, err
+		}
+		if v.Feed() != ours.Feed() {
+			continue
 		}
 		if score := agreement(ours, v); best == nil || score > bestScore {
 			best, bestScore = []*store.View{v}, score

@@ -155,7 +155,10 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	if err != nil {
 		return err
 	}
-	if same == 0 {
+	if same == 0 && f.w.View().Feed().Name != moldcast.DefaultFeed {
+		// Other channels and days of a venue's feed use the same numbers, and often the same name.
+		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", src.Name())
+	} else if same == 0 {
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
 	}
 	var stored moldcast.Set
@@ -226,6 +229,10 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		pieces, err := fetchEnd(ctx, src, step)
 		if err != nil {
 			return err
+		}
+		if n := len(pieces); n > 1 && step.First > 1 && pieces[n-1].First == step.First {
+			// The step may have cut the lowest packet, so the next step fetches it whole.
+			pieces, step.First = pieces[:n-1], pieces[n-2].First
 		}
 		for i := range pieces {
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)

@@ -4,7 +4,8 @@
 // A session name does not identify its messages, because a sender may restart under
 // the same name. So each source is first compared with up to 4,096 stored messages
 // on each side of every hole. One difference ends the repair. Otherwise the missing
-// messages are stored, and each fill is recorded with its source.
+// messages are stored, and each fill is recorded with its source. For a venue's
+// feed, a source that has none of those messages is not used.
 //
 // A server may also restart during the repair. So its messages wait in a batch, and
 // are stored only after it has matched some stored messages again.
@@ -26,7 +27,10 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -79,6 +83,10 @@ func errCaptured(ref store.Ref) error {
 // server has failed if it is silent for the time budget.
 func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 	cfg.Log = j.Log
+	if f, times := j.ours.Feed(), j.ours.Activity(); f.Name != moldcast.DefaultFeed {
+		take := soup.Take{Channel: j.ours.Ref().Channel, Feed: f, From: times.FirstTime, To: times.LastTime}
+		cfg.Peers.Take = func(arbiter.Request) soup.Take { return take }
+	}
 	j.sources = append(j.sources, &server{session: j.ours.Ref().Session, config: cfg, budget: budget})
 }
 
