@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the tables of flags and keys into the guides")
@@ -182,6 +184,21 @@ func checkLinks(t *testing.T, name, text string) {
 		}
 		if err != nil || !found {
 			t.Errorf("%s: the link %s leads nowhere", name, link[0][1:])
+		}
+	}
+}
+
+// A struct tag cannot be computed, so the flags repeat the names of the framings.
+func TestFeedFlagsAcceptExactlyTheFramings(t *testing.T) {
+	var names []string
+	for _, f := range feed.All {
+		names = append(names, f.Properties().Name)
+	}
+	want := strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1]
+	for _, command := range []string{"capture", "import"} {
+		_, help, _ := runCLI(t, "", command, "--help")
+		if _, _, errs := runCLI(t, "", command, "--feed", "opra"); !strings.Contains(errs, "want "+want+"\n") || !strings.Contains(strings.Join(strings.Fields(help), " "), want) {
+			t.Errorf("%s: want %s in the help and in the error %s", command, want, errs)
 		}
 	}
 }
