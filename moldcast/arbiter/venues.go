@@ -126,9 +126,8 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 	// Reference data may precede the first numbered message of a day.
 	during := t != nil && p.timed() && t.apart(p) == 0 // A file is imported again.
 	if t == nil || t.ended && !during && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day {
-		id := a.idAt(s, p.Stamp)
-		if i := slices.IndexFunc(s.takes, func(t *Take) bool { return t.name == id.Session }); i >= 0 {
-			t = s.takes[i]
+		if newest := s.newestNamed(a.idAt(s, p.Stamp).Session); newest != nil {
+			t = newest
 		} else if created, _ := a.createTake(s, p.Stamp, ""); created != nil {
 			t = created
 		}
@@ -138,6 +137,16 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 		return
 	}
 	t.acceptUnnumbered(src, p)
+}
+
+// newestNamed returns the newest open take with a name, or nil.
+func (s *session) newestNamed(name moldcast.Session) *Take {
+	for _, t := range slices.Backward(s.takes) {
+		if t.name == name {
+			return t
+		}
+	}
+	return nil
 }
 
 func (t *Take) acceptUnnumbered(src *source, p *Packet) {
