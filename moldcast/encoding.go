@@ -12,7 +12,7 @@ const (
 	hasHeader   = 1 << 30 // set in the size if the Header is not zero
 
 	// EncodedHeaderSize is the number of bytes that Header.Append writes.
-	EncodedHeaderSize = 24
+	EncodedHeaderSize = 20
 )
 
 var be = binary.BigEndian
@@ -20,12 +20,12 @@ var be = binary.BigEndian
 // Append appends the fields of h in their order, big-endian.
 func (h Header) Append(dst []byte) []byte {
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(h.Sent)), h.Offset)
-	return be.AppendUint32(be.AppendUint32(dst, h.Size), h.Flags)
+	return be.AppendUint32(dst, h.Flags)
 }
 
 // ParseHeader reads what Header.Append wrote. b must have EncodedHeaderSize bytes.
 func ParseHeader(b []byte) Header {
-	return Header{Sent: Stamp(be.Uint64(b)), Offset: be.Uint64(b[8:]), Size: be.Uint32(b[16:]), Flags: be.Uint32(b[20:])}
+	return Header{Sent: Stamp(be.Uint64(b)), Offset: be.Uint64(b[8:]), Flags: be.Uint32(b[16:])}
 }
 
 // AppendPiece appends p without its sequence. The piece must have 1 to 65535 messages.

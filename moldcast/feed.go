@@ -15,10 +15,16 @@ type Feed struct {
 
 // Header holds the fields of a venue's packet header that cannot be derived from
 // the messages. It is zero if the feed has none, or if they were not received.
-// A part of a packet keeps the header of the whole packet.
 type Header struct {
 	Sent   Stamp  // the venue's send time
 	Offset uint64 // the framed bytes of all earlier messages, if the venue counts them
-	Size   uint32 // the framed bytes of the whole packet's messages
 	Flags  uint32 // all other fields; the framing defines the bits
+}
+
+// After returns the header for the rest of a packet, which follows so many framed bytes.
+func (h Header) After(bytes int) Header {
+	if h != (Header{}) {
+		h.Offset += uint64(bytes)
+	}
+	return h
 }

@@ -47,6 +47,14 @@ func LineName(line int) string {
 // Range returns the sequence numbers of the messages in p.
 func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
+// Cut removes the first n messages from p and returns them, 0 <= n <= p.Msgs.Len().
+func (p *Piece) Cut(n int) Piece {
+	head := *p
+	head.Msgs, p.Msgs = p.Msgs.Split(n)
+	p.First, p.Header = p.First+Seq(n), p.Header.After(len(head.Msgs.Framed()))
+	return head
+}
+
 // Mark is a received packet that uses no sequence numbers.
 type Mark struct {
 	Kind  Kind // not Data

@@ -49,7 +49,7 @@ type ringRun struct {
 }
 
 // NewRing returns an empty ring with a size limit in bytes. It may always use one
-// page of 16 KiB. A piece takes 16 to 48 bytes besides its framed messages. The
+// page of 16 KiB. A piece takes 16 to 44 bytes besides its framed messages. The
 // limit excludes the index: 4 bytes per piece, or about 100 if it is out of order.
 func NewRing(bytes int) *Ring {
 	byFirst := func(a, b ringRun) bool { return a.First < b.First }
@@ -59,9 +59,9 @@ func NewRing(bytes int) *Ring {
 // Add copies a piece into the ring. Pieces may come in any order. If a message
 // is added twice, readers get either copy.
 func (r *Ring) Add(p Piece) {
-	for rest := p.Msgs; rest.n > 0; p.First += Seq(p.Msgs.n) {
-		p.Msgs, rest = rest.Split(min(rest.n, MaxCount))
-		r.Store(&p)
+	for p.Msgs.n > 0 {
+		part := p.Cut(min(p.Msgs.n, MaxCount))
+		r.Store(&part)
 	}
 }
 

@@ -85,6 +85,8 @@ func (c *conductor) beginLoop(now moldcast.Instant) {
 		}
 		if o.venue, _ = s.newEncoder(); o.venue == nil { // New has checked the feed.
 			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
+		} else {
+			o.recordedEnd, _ = s.View.Ended()
 		}
 	}
 	c.read(c.beginning)

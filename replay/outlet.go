@@ -29,9 +29,10 @@ type outlet struct {
 	lastSent  moldcast.Instant
 	afterSeek bool // no packet was sent since a seek
 
-	ending    bool // End of Session waits for delayed packets
-	endSeq    moldcast.Seq
-	lingerEnd moldcast.Instant
+	ending      bool // End of Session waits for delayed packets
+	endSeq      moldcast.Seq
+	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
+	lingerEnd   moldcast.Instant
 }
 
 // send sends the whole batch, which holds items.
@@ -103,7 +104,7 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 		}
 	}
 	var linger time.Duration
-	if mark := c.makeMark(o, seq, moldcast.EndCount); len(mark) > 0 {
+	if mark := c.makeMark(o, seq, moldcast.EndCount); len(mark) > 0 && (o.venue == nil || seq == o.recordedEnd) {
 		if err := c.retry(o, func() error { return c.sendMark(o, mark) }); err != nil {
 			return err
 		}

@@ -119,7 +119,7 @@ func (f *track) read() error {
 // take extends head by n messages of rest, and returns their framed bytes.
 func (f *track) take(n int) []byte {
 	taken, rest := f.rest.Split(n)
-	f.rest, f.pos = rest, f.pos+moldcast.Seq(n)
+	f.rest, f.pos, f.header = rest, f.pos+moldcast.Seq(n), f.header.After(len(taken.Framed()))
 	f.head.Next, f.head.time = f.pos, f.time
 	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
 	if f.fault.Kind != steady.None {
@@ -154,13 +154,11 @@ func (f *track) fill() error {
 		case err != nil:
 			return err
 		case p.Range().Next > f.pos:
-			f.rest, _ = p.Msgs.Split(int(min(p.Range().Next, limit) - p.First))
-			if f.flags, f.header = p.Flags, p.Header; int(p.Header.Size) == len(p.Msgs.Framed()) {
-				f.header.Size = uint32(len(f.rest.Framed())) // The encoder takes a shorter part for the tail.
-			}
-			_, f.rest = f.rest.Split(int(max(f.pos, p.First) - p.First))
+			part := p.Cut(int(min(p.Range().Next, limit) - p.First))
+			part.Cut(int(max(f.pos, part.First) - part.First))
+			f.rest, f.flags, f.header = part.Msgs, part.Flags, part.Header
 			f.time, f.fault = max(f.time, p.Time), fault
-			f.holeEnd, f.reason = p.First, moldcast.NotCaptured // The source may have skipped numbers without a hole.
+			f.holeEnd, f.reason = part.First, moldcast.NotCaptured // The source may have skipped numbers without a hole.
 		}
 	}
 	return nil

@@ -202,9 +202,9 @@ func appendPackets(rec Recording, frames []byte, q moldcast.Seq, cold bool) ([]b
 		if !p.Range().Contains(next) || next/chunkMessages != q/chunkMessages || len(frames) >= chunkBytes {
 			break
 		}
-		_, rest := p.Msgs.Split(int(next - p.First))
+		p.Cut(int(next - p.First))
 		var n int
-		frames, n = soup.AppendPacket(frames, rest, p.Header)
+		frames, n = soup.AppendPacket(frames, p.Msgs, p.Header)
 		next += moldcast.Seq(n)
 	}
 	return frames, int(next - q), err

@@ -66,9 +66,9 @@ func newVenueTake(f moldcast.Feed, day byte, n int, began moldcast.Stamp) venueT
 		}
 		switch p.Msgs = moldcast.MessagesOf(framed, count); f {
 		case iex:
-			p.Header = moldcast.Header{Sent: 1e18 + moldcast.Stamp(i), Offset: offset, Size: uint32(len(framed)), Flags: 0x800400}
+			p.Header = moldcast.Header{Sent: 1e18 + moldcast.Stamp(i), Offset: offset, Flags: 0x800400}
 		case nyse:
-			p.Header = moldcast.Header{Sent: 1e18 + moldcast.Stamp(i), Size: uint32(len(framed)), Flags: 11}
+			p.Header = moldcast.Header{Sent: 1e18 + moldcast.Stamp(i), Flags: 11}
 		}
 		v.pieces, offset = append(v.pieces, p), offset+uint64(len(framed))
 	}
@@ -360,10 +360,10 @@ func TestPlainClientsGetAVenuesMessagesWithoutPackets(t *testing.T) {
 	for _, take := range []soup.Take{{Channel: "c", Feed: nyse}, {}} {
 		want := soup.AppendAccepted(nil, name, 3)
 		for _, p := range v.pieces[1:] {
-			if _, msgs := p.Msgs.Split(int(max(p.First, 3) - p.First)); take.Feed == nyse {
-				want, _ = soup.AppendPacket(want, msgs, p.Header)
+			if p.Cut(int(max(p.First, 3) - p.First)); take.Feed == nyse {
+				want, _ = soup.AppendPacket(want, p.Msgs, p.Header)
 			} else {
-				want, _ = soup.AppendData(want, msgs)
+				want, _ = soup.AppendData(want, p.Msgs)
 			}
 		}
 		conn, err := net.Dial("tcp", s.Addr().String())

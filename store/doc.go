@@ -51,7 +51,7 @@
 // framed as on the wire:
 //
 //	size u32, count u16, line u8, flags u8, time i64, [arrival time i64],
-//	[send time i64, offset u64, size u32, flags u32], messages
+//	[send time i64, offset u64, flags u32], messages
 //
 // Bit 31 of the first size says that the arrival time is present, and bit 30 the
 // [moldcast.Header]. The body of a record of marks is a series of [moldcast.Mark].

@@ -184,8 +184,7 @@ func (r record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []mold
 // clip returns the part of p that lies in r. They must overlap.
 func clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
 	if p.First < r.First {
-		_, p.Msgs = p.Msgs.Split(int(r.First - p.First))
-		p.First = r.First
+		p.Cut(int(r.First - p.First))
 	}
 	if p.Range().Next > r.Next {
 		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))

@@ -220,10 +220,7 @@ func (r *Recording) Append(p moldcast.Piece) (stored int, err error) {
 		if len(p.Msgs.Framed()) > maxPacket {
 			count = max(1, p.Msgs.Fit(count, maxPacket))
 		}
-		packet := p
-		packet.Msgs, p.Msgs = p.Msgs.Split(count)
-		p.First += moldcast.Seq(count)
-		if !known {
+		if packet := p.Cut(count); !known {
 			v.ledger.addHeld(timedRangeOf(&packet))
 			r.enqueue(v.tail.add(packet))
 			stored += count

@@ -152,7 +152,7 @@ func TestManyHolesAreKept(t *testing.T) {
 
 func TestHeadersAreStored(t *testing.T) {
 	p := packet(day1, 1, 5)
-	p.Header = moldcast.Header{Sent: 1, Offset: 2, Size: 3, Flags: 4}
+	p.Header = moldcast.Header{Sent: 1, Offset: 2, Flags: 4}
 	inEachForm(t, func(r *Recording) { must(r.Append(p)) }, func(t *testing.T, _ *Archive, v *View) {
 		equal(t, "packet", must(v.Cursor(1).Next()), p)
 	})

@@ -43,9 +43,7 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 		if x.report.Packets++; x.encoder == nil {
 			return x.writer.Write(p)
 		}
-		part := p
-		part.Msgs, p.Msgs = p.Msgs.Split(min(x.encoder.Fit(&p), x.marks.Fit(&p)))
-		p.First = part.Range().Next
+		part := p.Cut(min(x.encoder.Fit(&p), x.marks.Fit(&p)))
 		x.datagram = x.encoder.Append(x.datagram[:0], &part)
 		if err := x.writer.WriteDatagram(part.Time, x.datagram); err != nil {
 			return fmt.Errorf("message %d: %w", part.First, err)

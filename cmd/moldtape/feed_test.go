@@ -244,18 +244,12 @@ func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		takes := [][]datagram{slices.Concat(c.both(v.startOfDay()...), c.lossy(v.burst(40)), c.quiet(v), c.lossy(v.burst(40)), c.quiet(v))}
-		if feed == "memx" { // A replay would add the shutdown.
-			takes[0] = append(takes[0], c.both(v.endOfDay()...)...)
-		}
 		firsts := []uint64{1}
 		if feed == "cta" {
-			firsts = []uint64{2_000_000_000, 1}
+			firsts = []uint64{2_000_000_000, 1, 5000}
 		}
 		for _, first := range firsts {
 			takes = append(takes, slices.Concat(c.lossy(append(v.reset(first), v.burst(40)...)), c.quiet(v), c.lossy(v.burst(10))))
-		}
-		if feed == "cta" { // A short step looks like a gap until the announcement arrives.
-			takes = append(takes, slices.Concat(c.both(v.reset(5000)...), c.lossy(v.burst(40))))
 		}
 		takes[len(takes)-1] = append(takes[len(takes)-1], c.both(v.endOfDay()...)...)
 		c.await()
@@ -349,9 +343,6 @@ func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 			t.Errorf("the holes are %+v, want %+v", got, want)
 		}
 		run(t, c.dir, 1, "verify")
-		if feed == "memx" { // A replay always ends with a shutdown.
-			received = append(received, v.endOfDay()...)
-		}
 		wantDatagrams(t, "replay", replayTo(t, c.dir, newRawLine(t), name), bytesOf(received))
 	})
 }

@@ -173,7 +173,7 @@ func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
 		return a.judgeBack(r, e)
 	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
 		return e.ifConfirmed(wait)
-	case a.jumps(r.First, t.known) && a.cfg.Feed.Dated() && !e.final && a.now.Sub(r.began) < maxDelay:
+	case a.mayHideReset(r.sender, r.First, t) && !e.final && a.now.Sub(r.began) < maxDelay:
 		return wait // A slower line may still deliver a reset that explains the jump.
 	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
 		return join

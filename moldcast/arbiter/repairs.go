@@ -162,19 +162,18 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 	if t.wanted.Contains(p.First) {
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
-	rest, msgs, needless := p.Range(), p.Msgs, p.Range().Len()
-	for {
-		missing, at := t.gaps.Missing(rest)
+	rest := moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
+	for needless := p.Range().Len(); ; {
+		missing, at := t.gaps.Missing(rest.Range())
 		if missing.Empty() {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
-		piece := moldcast.Piece{First: missing.First, Time: cmp.Or(at, p.Stamp), Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
-		_, msgs = msgs.Split(int(missing.First - rest.First))
-		piece.Msgs, msgs = msgs.Split(int(missing.Len()))
+		rest.Cut(int(missing.First - rest.First))
+		piece := rest.Cut(int(missing.Len()))
+		piece.Time = cmp.Or(at, p.Stamp)
 		stored += uint64(t.store(piece, p.Source))
 		needless -= missing.Len()
-		rest.First = missing.Next
 	}
 }
 

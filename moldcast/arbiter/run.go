@@ -48,7 +48,7 @@ type source struct {
 	run      *run             // nil unless packets wait for a decision
 	rejected *run             // the last one, without its packets
 	size     int              // the most messages in one packet
-	disputed *Packet          // see Take.dispute
+	disputed *moldcast.Piece  // see Take.dispute
 
 	repeatable bool // of its newest packet; see feed.Packet
 
@@ -280,6 +280,8 @@ func (a *Arbiter) continues(src *source, p *Packet) bool {
 	case p.Last && p.First == t.end: // The venue repeats its last message with a new number.
 		return true
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
+		return false
+	case a.mayHideReset(src, p.First, t):
 		return false
 	case p.First > t.known && (p.Sender.Port() != src.port || a.overdue(t.active)):
 		return src.near(p.First, t.known, nearPackets)

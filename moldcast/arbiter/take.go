@@ -266,9 +266,9 @@ func (t *Take) dispute(src *source, p *Packet) {
 	t.arbiter.Counters.Packets++
 	t.arbiter.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.head}).Len()
 	if p.Range().Next > t.head {
-		rest := p.clone()
-		_, rest.Msgs = rest.Msgs.Split(int(t.head - p.First))
-		rest.First, src.disputed = t.head, &rest
+		rest := p.piece()
+		rest.Cut(int(t.head - p.First))
+		rest.Msgs, src.disputed = rest.Msgs.Clone(), &rest
 	}
 }
 
@@ -276,7 +276,7 @@ func (t *Take) dispute(src *source, p *Packet) {
 func (t *Take) advance(src *source, p *Packet) {
 	a, next := t.arbiter, p.Range().Next
 	if d := src.disputed; d != nil && d.Range().Next == p.First {
-		t.store(d.piece(), gap.Live)
+		t.store(*d, gap.Live)
 	}
 	if p.Kind == moldcast.Data {
 		src.high, src.port = next, p.Sender.Port()
@@ -382,10 +382,9 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 	if p.First < t.floor {
 		unwanted := min(t.floor-p.First, moldcast.Seq(p.Msgs.Len()))
 		c.Duplicates += uint64(unwanted)
-		if _, p.Msgs = p.Msgs.Split(int(unwanted)); p.Msgs.Len() == 0 {
+		if p.Cut(int(unwanted)); p.Msgs.Len() == 0 {
 			return 0
 		}
-		p.First = t.floor
 	}
 	r := p.Range()
 	t.skipTo(r.First, p.Time)

@@ -89,6 +89,15 @@ func (a *Arbiter) resets(src *source, p *Packet) bool {
 		(r.first > src.high || p.First < src.high) && src.near(p.First, r.first, confirmPackets)
 }
 
+// mayHideReset reports whether src may have skipped to q because it lost a reset.
+// A gap of a few packets is not delayed for that.
+func (a *Arbiter) mayHideReset(src *source, q moldcast.Seq, t *Take) bool {
+	if q <= t.known || !a.cfg.Feed.Dated() {
+		return false
+	}
+	return a.jumps(q, t.known) || a.cfg.Feed.ResetsUp && !src.near(q, t.known, nearPackets) && t.followers() > 1
+}
+
 // endsHome reports whether r begins with a reset that its home does not contain.
 func (a *Arbiter) endsHome(r *run, conflict bool) bool {
 	t := r.home

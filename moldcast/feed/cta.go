@@ -47,7 +47,7 @@ func (CTA) Properties() Properties {
 		Name: "cta", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatLast,
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "unknown",
-		RollsOver:      true, Quiet: 10 * time.Second, MaxCount: math.MaxUint8,
+		ResetsUp:       true, RollsOver: true, Quiet: 10 * time.Second, MaxCount: math.MaxUint8,
 	}
 }
 
@@ -85,7 +85,7 @@ func (CTA) Parse(b []byte, p *Packet) error {
 	case p.First == 0:
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	default:
-		p.Header = newHeader(p, uint32(b[0])<<16|uint32(b[3])<<8|uint32(b[4]), be.Uint32(b[10:]), be.Uint32(b[14:]))
+		p.Header = newHeader(uint32(b[0])<<16|uint32(b[3])<<8|uint32(b[4]), be.Uint32(b[10:]), be.Uint32(b[14:]))
 	}
 	return nil
 }

@@ -16,8 +16,7 @@ type Encoder struct {
 	framing  Framing
 	maxCount int
 	packet   Packet
-	previous moldcast.Header // with the offset of the message next
-	next     moldcast.Seq
+	previous moldcast.Header // with the offset of the next message
 	trial    []byte
 }
 
@@ -53,20 +52,15 @@ func (e *Encoder) Fit(p *moldcast.Piece) int {
 // Append appends the datagram of p, which has no more messages than Fit allows.
 // Pieces should come in sequence order.
 func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
-	h, size := p.Header, uint32(len(p.Msgs.Framed()))
+	h := p.Header
 	if h == (moldcast.Header{}) {
 		h = moldcast.Header{Sent: p.Time, Offset: e.previous.Offset}
 		if _, ok := e.framing.(NYSE); !ok { // NYSE's flag describes only its own packet.
 			h.Flags = e.previous.Flags &^ (7 << excessShift)
 		}
-	} else if h.Size > size && p.First == e.next {
-		h.Offset = e.previous.Offset
-	} else if h.Size > size {
-		h.Offset += uint64(h.Size - size) // A range has begun within the packet.
 	}
 	e.packet.Kind, e.packet.First, e.packet.Msgs, e.packet.Header = moldcast.Data, p.First, p.Msgs, h
-	e.previous, e.next = h, p.Range().Next
-	e.previous.Offset += uint64(size)
+	e.previous = h.After(len(p.Msgs.Framed()))
 	return e.framing.Append(dst, &e.packet)
 }
 

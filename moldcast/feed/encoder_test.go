@@ -19,11 +19,11 @@ func example(t *testing.T, name string) *feed.Packet {
 	panic("no example of " + name)
 }
 
-// part returns the messages of a packet from first to next, with the header of the whole packet.
+// part returns the messages of a packet from first to next.
 func part(p *feed.Packet, first, next moldcast.Seq) *moldcast.Piece {
-	_, msgs := p.Msgs.Split(int(first - p.First))
-	msgs, _ = msgs.Split(int(next - first))
-	return &moldcast.Piece{First: first, Msgs: msgs, Header: p.Header}
+	piece := pieceOf(p)
+	piece.Cut(int(first - p.First))
+	return new(piece.Cut(int(next - first)))
 }
 
 func TestPartsOfIEXPacketsHaveTheirOwnStreamOffset(t *testing.T) {
@@ -37,6 +37,8 @@ func TestPartsOfIEXPacketsHaveTheirOwnStreamOffset(t *testing.T) {
 		want   []uint64
 	}{
 		"a range begins in a packet":    {[]*moldcast.Piece{part(a, 8, 10), pieceOf(b)}, []uint64{103, 112}},
+		"a range lies in a packet":      {[]*moldcast.Piece{part(a, 8, 9)}, []uint64{103}},
+		"a hole begins in a packet":     {[]*moldcast.Piece{part(a, 7, 8), pieceOf(b)}, []uint64{100, 112}},
 		"a range ends in a packet":      {[]*moldcast.Piece{pieceOf(a), part(b, 10, 11)}, []uint64{100, 112}},
 		"a packet is cut twice":         {[]*moldcast.Piece{pieceOf(a), part(b, 10, 11), part(b, 11, 12)}, []uint64{100, 112, 115}},
 		"a hole ends in a packet":       {[]*moldcast.Piece{pieceOf(a), part(b, 11, 12)}, []uint64{100, 115}},

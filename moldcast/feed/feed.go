@@ -88,6 +88,8 @@ type Properties struct {
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
 	Requests  bool          `json:"-"` // moldtape can use the venue's retransmission service
+	Endless   bool          `json:"-"` // no packet or message ends a session
+	ResetsUp  bool          `json:"-"` // a reset may raise the numbers, and then looks like a gap to a line that lost it
 	RollsOver bool          `json:"-"` // see Lap
 	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
 	MaxCount  int           `json:"-"` // of the messages in one packet
@@ -234,12 +236,9 @@ func appendBare(dst []byte, m moldcast.Messages) []byte {
 // Header.Flags keep that number, so that even such a time is written as it was read.
 const excessShift = 29
 
-// newHeader returns the header of the messages in p, with a time in two fields.
-func newHeader(p *Packet, flags, seconds, nanos uint32) moldcast.Header {
-	return moldcast.Header{
-		Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos), Size: uint32(len(p.Msgs.Framed())),
-		Flags: flags | nanos/1e9<<excessShift,
-	}
+// newHeader returns a header whose time has two fields on the wire.
+func newHeader(flags, seconds, nanos uint32) moldcast.Header {
+	return moldcast.Header{Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos), Flags: flags | nanos/1e9<<excessShift}
 }
 
 // splitTime returns the time that newHeader received.

@@ -82,9 +82,7 @@ func (IEX) Parse(b []byte, p *Packet) error {
 	if p.Unit == iexUsualChannel {
 		copy(p.Session[8:], "  ")
 	}
-	p.Header = moldcast.Header{
-		Sent: moldcast.Stamp(le.Uint64(b[32:])), Offset: le.Uint64(b[16:]), Size: uint32(len(b) - iexHeader), Flags: le.Uint32(b) >> 8,
-	}
+	p.Header = moldcast.Header{Sent: moldcast.Stamp(le.Uint64(b[32:])), Offset: le.Uint64(b[16:]), Flags: le.Uint32(b) >> 8}
 	if count == 0 {
 		p.withoutMessages(moldcast.Heartbeat, p.First)
 	}

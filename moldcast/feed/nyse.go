@@ -46,7 +46,7 @@ func (NYSE) Properties() Properties {
 		Name: "nyse-pillar", Covers: CoversChannel, Counts: CountsMessages, Restart: RestartSequence, Heartbeats: HeartbeatNext,
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "refresh groups; each symbol has its own last sequence",
-		RollsOver:      true, Quiet: time.Second, MaxCount: math.MaxUint8,
+		Endless:        true, RollsOver: true, Quiet: time.Second, MaxCount: math.MaxUint8,
 	}
 }
 
@@ -77,7 +77,7 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 	case p.First == 0:
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	default:
-		p.Header = newHeader(p, uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
+		p.Header = newHeader(uint32(flag), le.Uint32(b[8:]), le.Uint32(b[12:]))
 		p.Reset = (flag == nyseReset || flag == nyseFailover) && le.Uint16(b[nyseHeader+2:]) == nyseResetMessage
 	}
 	return nil

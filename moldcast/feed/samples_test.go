@@ -149,7 +149,7 @@ func TestCorpusRunOfIEXHasConsecutiveNumbersAndOffsets(t *testing.T) {
 		if p.First != next || p.Kind == moldcast.Data && p.Header.Offset != offset {
 			t.Fatalf("got %d at the offset %d, want %d at %d", p.First, p.Header.Offset, next, offset)
 		}
-		next, offset = p.Range().Next, offset+uint64(p.Header.Size)
+		next, offset = p.Range().Next, offset+uint64(len(p.Msgs.Framed()))
 	}
 	if next != 1102 || heartbeats != 20 {
 		t.Errorf("the run ends at %d and has %d heartbeats, want 1102 and 20", next, heartbeats)

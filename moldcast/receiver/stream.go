@@ -194,42 +194,27 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 // more are wanted.
 func (s *stream) deliver(ctx context.Context, req *arbiter.Request, e soup.Event) bool {
 	r, more := s.receiver, false
-	answer := req.Answer()
-	answer.First, answer.Stamp = req.First, r.cfg.Clock.Wall()
-	if _, answer.Msgs = e.Msgs.Split(min(int(req.First-e.First), e.Msgs.Len())); answer.Msgs.Len() == 0 {
+	if e.Cut(min(int(req.First-e.First), e.Msgs.Len())); e.Msgs.Len() == 0 {
 		return true
 	}
-	req.First, s.failures = answer.Range().Next, 0
+	answer := req.Answer()
+	answer.Stamp = r.cfg.Clock.Wall()
+	req.First, s.failures = e.First+moldcast.Seq(e.Msgs.Len()), 0
 	rest := *req
 	ran := r.Do(ctx, func() {
 		if s.status.Messages == 0 {
 			s.status = Recovering{Session: rest.Session, Peer: s.addr, LastSeq: rest.Next - 1, Since: answer.Stamp.Time()}
 		}
 		s.status.FirstSeq = rest.First
-		s.status.Messages += answer.Range().Len()
-		more = r.repair(&answer, e.Packets)
+		s.status.Messages += uint64(e.Msgs.Len())
+		now := r.cfg.Clock.Now()
+		for more = true; more && e.Msgs.Len() > 0; {
+			answer.First = e.First
+			answer.Msgs, answer.Header = e.NextPacket()
+			more = r.Arbiter.Repair(now, &answer)
+		}
 	})
 	return ran && more
-}
-
-// repair passes an answer to the arbiter, each of its packets on its own. The
-// packets may also cover messages before and after it.
-func (r *Receiver) repair(answer *arbiter.Answer, packets []soup.Packet) (more bool) {
-	now, rest := r.cfg.Clock.Now(), answer.Msgs
-	if len(packets) == 0 {
-		return r.Arbiter.Repair(now, answer)
-	}
-	for _, p := range packets {
-		if p.Next <= answer.First || rest.Len() == 0 {
-			continue
-		}
-		answer.Msgs, rest = rest.Split(min(int(p.Next-answer.First), rest.Len()))
-		if answer.Header = p.Header; !r.Arbiter.Repair(now, answer) {
-			return false
-		}
-		answer.First = p.Next
-	}
-	return true
 }
 
 func (p *Peers) login(session moldcast.Session, first moldcast.Seq) soup.Login {
@@ -303,8 +288,7 @@ func (c *connection) read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 		}
 		e := c.events[0]
 		if rest := &c.events[0]; e.Kind == soup.Data && uint64(limit-e.First) < uint64(e.Msgs.Len()) {
-			e.Msgs, rest.Msgs = e.Msgs.Split(int(limit - e.First))
-			rest.First = limit
+			e = rest.Cut(int(limit - e.First))
 		} else {
 			c.events = c.events[1:]
 		}

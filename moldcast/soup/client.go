@@ -34,12 +34,37 @@ type Event struct {
 	Session moldcast.Session // padded as in the login; on the right for a Blank login
 	First   moldcast.Seq
 	Msgs    moldcast.Messages
-	Packets []Packet // Each is complete.
+	Packets []Packet // cover Msgs; see NextPacket
+	cut     int      // the framed bytes of Packets[0] that lie before Msgs
 	Range   moldcast.Range
 	Text    string   // printable ASCII, at most 1,024 bytes
 	Size    uint64   // of the snapshot, in bytes
 	Sum     [32]byte // its SHA-256
 	Bytes   []byte   // its next 1 to MaxSnapshotData bytes
+}
+
+// Cut removes the first n messages from a Data event, and returns them as an event.
+func (e *Event) Cut(n int) Event {
+	head := *e
+	head.Msgs, e.Msgs = e.Msgs.Split(n)
+	e.First += moldcast.Seq(n)
+	begin := head.First // of the packet in which the rest begins
+	for len(e.Packets) > 0 && e.Packets[0].Next <= e.First {
+		begin, e.Packets, e.cut = e.Packets[0].Next, e.Packets[1:], 0
+	}
+	_, inPacket := head.Msgs.Split(int(begin - head.First))
+	e.cut += len(inPacket.Framed())
+	return head
+}
+
+// NextPacket removes and returns the messages of the first packet of a Data event.
+// If the server sends no packets, that is all of them.
+func (e *Event) NextPacket() (moldcast.Messages, moldcast.Header) {
+	n, h := e.Msgs.Len(), moldcast.Header{}
+	if len(e.Packets) > 0 {
+		n, h = min(n, int(e.Packets[0].Next-e.First)), e.Packets[0].Header.After(e.cut)
+	}
+	return e.Cut(n).Msgs, h
 }
 
 // batchBytes is the size at which a Data event is complete.

@@ -47,7 +47,7 @@
 // between them. With their lengths, they have at most 128 KiB.
 //
 //	P  count u16 (at least 1), and unless they are all zero, the fields of
-//	   moldcast.Header: sent u64, offset u64, size u32, flags u32
+//	   moldcast.Header: sent u64, offset u64, flags u32
 //
-// If a stream begins within a packet, the rest has the header of the whole packet.
+// If a stream begins within a packet, the header has the offset of the first message sent.
 package soup

@@ -39,10 +39,10 @@ func TestRequestForPacketsPrecedesTheLogin(t *testing.T) {
 }
 
 func TestClientReportsOnlyWholePackets(t *testing.T) {
-	header := moldcast.Header{Sent: 1, Offset: 2, Size: 3, Flags: 4}
+	header := moldcast.Header{Sent: 1, Offset: 2, Flags: 4}
 	stream, _ := AppendPacket(frames(acceptedAt(7)), moldcast.MessagesOf([]byte("\x00\x01a\x00\x01b"), 2), header)
 	stream = append(stream, frames("H", "UP\x00\x01", "Sc", "UP\x00\x02", "Sd")...)
-	const want = "accepted DAY1 at 7\n7 \"a\"\n8 \"b\"\npacket {1 2 3 4}\nalive\n9 \"c\"\npacket {0 0 0 0}\n"
+	const want = "accepted DAY1 at 7\n7 \"a\"\n8 \"b\"\npacket {1 2 4}\nalive\n9 \"c\"\npacket {0 0 0}\n"
 	for cut := range stream {
 		var out strings.Builder
 		c := NewClient(0, packetLogin)

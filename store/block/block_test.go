@@ -63,7 +63,7 @@ func withHeaders(random *rand.Rand, pieces []moldcast.Piece) []moldcast.Piece {
 	for i, p := range pieces {
 		size := len(p.Msgs.Framed())
 		if p.Flags == 0 {
-			pieces[i].Header = moldcast.Header{Sent: p.Time - 7e6 + moldcast.Stamp(random.IntN(100)), Offset: offset, Size: uint32(size), Flags: 0x800400}
+			pieces[i].Header = moldcast.Header{Sent: p.Time - 7e6 + moldcast.Stamp(random.IntN(100)), Offset: offset, Flags: 0x800400}
 		}
 		offset += uint64(size)
 	}

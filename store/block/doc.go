@@ -52,8 +52,8 @@
 //	uv tick in ns, u8 offset, u8 order (1: big-endian, 0: little), u8 options
 //	NUMBERS of the packets: gaps, then message counts, errors, delays, origins
 //	if there are packets with a header:
-//	    uv send time, uv offset and uv flags of a header of size 0 before the first
-//	    NUMBERS of those packets: lags, then skips, extra sizes, changed flags
+//	    uv send time, uv offset and uv flags of the header before the first
+//	    NUMBERS of those packets: lags, then skips, changed flags
 //
 // The output is each message after its big-endian u16 length. The state gives its
 // key number: 0 the next value of the block's counter (from 0, modulo 8192), 1 the
@@ -74,7 +74,7 @@
 //
 // A header follows from the previous one. Its send time advances by tick·elapsed +
 // lag. If option bit 1 is set, that sum is the predicted step of the packet. Its
-// offset is skip, plus the previous offset and size unless that offset is 0. Its size
-// is that of the packet's output plus the extra size, modulo 2³². Its flags are the
-// previous ones XOR the changed flags. [moldcast.Piece] explains all these fields.
+// offset is skip plus the previous offset. Unless that is 0, the size of the output of
+// the previous packet with a header is added too. Its flags are the previous ones XOR
+// the changed flags. [moldcast.Piece] explains all these fields.
 package block

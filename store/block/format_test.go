@@ -156,15 +156,15 @@ func (r secondReader) packets(n int, framed []byte) (pieces []moldcast.Piece) {
 	gaps, counts, steps, delays, origins := r.numbers(n), r.numbers(n), r.numbers(n), r.numbers(n), r.numbers(n)
 	signed := func(u uint64) int { return []int{int(u / 2), -int(u/2) - 1}[u%2] }
 	var h moldcast.Header
-	var headers [][4]uint64
+	var headers [][3]uint64
 	for _, origin := range origins {
 		if origin >= 65536 {
-			headers = append(headers, [4]uint64{})
+			headers = append(headers, [3]uint64{})
 		}
 	}
 	if len(headers) > 0 {
 		h = moldcast.Header{Sent: moldcast.Stamp(uv(r.script)), Offset: uint64(uv(r.script)), Flags: uint32(uv(r.script))}
-		for field := range 4 {
+		for field := range 3 {
 			for i, value := range r.numbers(len(headers)) {
 				headers[i][field] = value
 			}
@@ -185,11 +185,9 @@ func (r secondReader) packets(n int, framed []byte) (pieces []moldcast.Piece) {
 		step, own := tick*int(int32(reading-before))*min(i, 1), moldcast.Header{}
 		if origins[i] >= 65536 {
 			f, sent := headers[0], step+signed(headers[0][0])
-			own = moldcast.Header{
-				Sent: h.Sent + moldcast.Stamp(sent), Offset: uint64(signed(f[1])) + (h.Offset+uint64(h.Size))*min(h.Offset, 1),
-				Size: uint32(size) + uint32(f[2]), Flags: h.Flags ^ uint32(f[3]),
-			}
+			own = moldcast.Header{Sent: h.Sent + moldcast.Stamp(sent), Offset: h.Offset + uint64(signed(f[1])), Flags: h.Flags ^ uint32(f[2])}
 			h, headers, step = own, headers[1:], []int{step, sent}[options/2]
+			h.Offset += uint64(size) * min(h.Offset, 1)
 		}
 		time += (step/unit + signed(steps[i])) * unit
 		pieces = append(pieces, moldcast.Piece{

@@ -6,7 +6,6 @@ import "github.com/moldtape/moldtape/moldcast"
 const (
 	fieldSent   = iota // its send time, minus the predicted one
 	fieldOffset        // its offset, minus the predicted one
-	fieldSize          // its size, minus that of the messages
 	fieldFlags         // the bits that differ from the previous header
 	headerFields
 )
@@ -21,27 +20,25 @@ type headerWriter struct {
 	fields      [headerFields][]uint64
 }
 
-// nextOffset predicts the offset after h. A feed that has no offsets stays at 0.
-func nextOffset(h moldcast.Header) uint64 {
-	if h.Offset == 0 {
-		return 0
+// following predicts the header after that of p. A feed that has no offsets stays at 0.
+func following(p *moldcast.Piece) moldcast.Header {
+	if p.Header.Offset == 0 {
+		return p.Header
 	}
-	return h.Offset + uint64(h.Size)
+	return p.Header.After(len(p.Msgs.Framed()))
 }
 
 // add returns the ns since the previous send time.
 func (w *headerWriter) add(p *moldcast.Piece, byClock int64) int64 {
 	h := p.Header
 	if len(w.steps) == 0 {
-		w.first = moldcast.Header{Sent: h.Sent, Offset: h.Offset, Flags: h.Flags}
-		w.last = w.first
+		w.first, w.last = h, h
 	}
 	elapsed, f := int64(h.Sent-w.last.Sent), &w.fields
 	w.steps = append(w.steps, step{elapsed, byClock})
-	f[fieldOffset] = append(f[fieldOffset], zigzag(int64(h.Offset-nextOffset(w.last))))
-	f[fieldSize] = append(f[fieldSize], uint64(h.Size-uint32(len(p.Msgs.Framed()))))
+	f[fieldOffset] = append(f[fieldOffset], zigzag(int64(h.Offset-w.last.Offset)))
 	f[fieldFlags] = append(f[fieldFlags], uint64(h.Flags^w.last.Flags))
-	w.last = h
+	w.last = following(p)
 	return elapsed
 }
 
@@ -102,10 +99,9 @@ func (r *headerReader) next(p *moldcast.Piece, byClock int64) int64 {
 	elapsed := byClock + unzigzag(f[fieldSent][i])
 	p.Header = moldcast.Header{
 		Sent:   r.last.Sent + moldcast.Stamp(elapsed),
-		Offset: nextOffset(r.last) + uint64(unzigzag(f[fieldOffset][i])),
-		Size:   uint32(len(p.Msgs.Framed())) + uint32(f[fieldSize][i]),
+		Offset: r.last.Offset + uint64(unzigzag(f[fieldOffset][i])),
 		Flags:  r.last.Flags ^ uint32(f[fieldFlags][i]),
 	}
-	r.last, r.row = p.Header, i+1
+	r.last, r.row = following(p), i+1
 	return elapsed
 }

@@ -206,10 +206,8 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 	}
 	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
 		part, wanted := f.wanted.Cut(rest.Range())
-		piece := rest
-		piece.Msgs, rest.Msgs = rest.Msgs.Split(int(part.Len()))
-		piece.Time, rest.First = 0, part.Next
-		if wanted {
+		piece := rest.Cut(int(part.Len()))
+		if piece.Time = 0; wanted {
 			f.wanted.Remove(part)
 			f.err = f.deliver(piece)
 		}
