@@ -104,6 +104,9 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	if c.copies != nil {
 		c.copies.archive = archive
 	}
+	if c.cfg.UntilEnd && c.feed.Endless {
+		c.log.Warn("--until-end will not stop the capture, because this feed has no end; set end_timeout, or send a signal", "feed", c.feed.Name)
+	}
 	var acks sync.WaitGroup
 	durable := make(chan struct{})
 	if c.acks != nil {

@@ -134,7 +134,7 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 	if h.noPackets.set(now, expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone, c.lastPacket()) && !allSilent {
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}
-	logAll := h.noPackets.shouldLog(now)
+	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)
 	for i := range h.lines {
 		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.began)
 		if l.set(now, expected && now.Sub(last) > c.silence() && (l.on || !allSilent), last) && expected {
@@ -151,6 +151,12 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 func (c *Channel) warnSilent(message, reason string, line int) {
 	info := c.inbox.Line(line)
 	c.log.Warn(message, "reason", reason, "line", moldcast.LineName(line), "group", info.Addr, "interface", info.Interface, "check", c.inbox.Diagnose(line))
+}
+
+// wrongFeed reports whether only malformed packets have arrived.
+func (c *Channel) wrongFeed() bool {
+	n := &c.receiver.Arbiter.Counters
+	return n.Malformed > 0 && n.Packets+n.WrongSession == 0
 }
 
 // watchCounters logs what the path of a datagram only counts.
@@ -171,7 +177,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
 		h.warnedAt = now
 	}
-	if n.Malformed > h.warned.Malformed && n.Packets == 0 {
+	if n.Malformed > h.warned.Malformed && c.wrongFeed() {
 		c.log.Warn("packets arrive, but they are not of this feed; check --feed", "feed", c.feed.Name, "malformed", n.Malformed, "why", c.receiver.Malformed())
 		h.warnedAt = now
 	}
@@ -212,5 +218,9 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	for i := range h.lines {
 		add(&h.lines[i], ReasonLineSilent, moldcast.LineName(i), "line "+moldcast.LineName(i)+" is silent, but another line delivers packets")
 	}
-	add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
+	if c.wrongFeed() {
+		add(&h.noPackets, ReasonNoPackets, "", "packets arrive, but none is "+c.feed.Name+"; check --feed")
+	} else {
+		add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
+	}
 }

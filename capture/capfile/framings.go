@@ -213,6 +213,7 @@ func (f *Flow) choose(selected bool) (why string) {
 	case len(fit) == 1:
 		near = fit[0]
 	case !selected || near.valid == 0:
+		f.Selectable = near.valid > 0
 		return "as " + near.framing.Properties().Name + ", " + near.refuse()
 	}
 	f.best, f.Feed, f.Sessions, f.Merged = near, near.framing, near.order, near.merged

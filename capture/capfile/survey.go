@@ -20,14 +20,15 @@ const (
 
 // Flow describes the datagrams to one address and port.
 type Flow struct {
-	Dst       netip.AddrPort
-	Feed      feed.Framing // nil if the flow is no stream
-	Why       string       // is the reason if Feed is nil
-	Ambiguous bool         // Feed is nil because several framings fit.
-	Datagrams int64
-	Merged    int64              // counts the datagrams that Split divides
-	Sessions  []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
-	Checksums Checksums
+	Dst        netip.AddrPort
+	Feed       feed.Framing // nil if the flow is no stream
+	Why        string       // is the reason if Feed is nil
+	Ambiguous  bool         // Feed is nil because several framings fit.
+	Selectable bool         // SurveyOptions.Only would make it a stream
+	Datagrams  int64
+	Merged     int64              // counts the datagrams that Split divides
+	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
+	Checksums  Checksums
 
 	tallies []tally
 	ipBad   int64

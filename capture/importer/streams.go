@@ -159,6 +159,7 @@ func (im *importer) channelName(flows capfile.Channel, earlier []capfile.Channel
 // requireStream reports a fault if no flow of a file is a stream.
 func (im *importer) requireStream(seen sighting, s *streams) {
 	var reasons []string
+	var advice string
 	for _, f := range s.Flows() {
 		if !seen.destinations[f.Dst] {
 			continue
@@ -167,16 +168,18 @@ func (im *importer) requireStream(seen sighting, s *streams) {
 			return
 		}
 		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
+		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
+			advice = "; --filter G:P imports a flow anyway"
+		}
 	}
 	none := "no stream of a known feed"
 	if im.Feed != nil {
 		none = "no " + im.Feed.Properties().Name + " stream"
 	}
-	var advice string
-	if len(im.Filter) == 0 {
-		advice = "; --filter G:P imports a flow anyway"
-	}
 	if im.Feed != (feed.Raw{}) {
+		if im.Feed != nil {
+			advice += "; without --feed, all known feeds are tried"
+		}
 		advice += "; --feed raw stores any datagrams"
 	}
 	switch name := seen.file.Name; {

@@ -143,7 +143,9 @@ func (l *Listener) silent(now moldcast.Instant) bool {
 // watchLine warns once for each silence.
 func (l *Listener) watchLine(now moldcast.Instant) {
 	warned := l.warned
-	if l.warned = l.silent(now); l.warned && !warned {
+	if l.warned = l.silent(now); l.warned && !warned && l.Malformed() != nil && l.Arbiter.Counters.Packets == 0 {
+		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; a replay of another feed needs --as moldudp64", "why", l.Malformed())
+	} else if l.warned && !warned {
 		line := l.inbox.Line(0)
 		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
 	}

@@ -97,7 +97,7 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("size", "%s, %s, in the folder %s", term.Bytes(bytes), state, e.archiveDir())
 	t.Flush()
 	if len(s.Recordings) == 0 {
-		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface and --session.")
+		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
 		return
 	}
 	fmt.Fprintf(w, "%s: %s\n", verdictWord(s.Holes == 0 && !hasLost(s.Recordings)), describeContents(s.Recordings))

@@ -93,9 +93,9 @@ func (e *env) configCheck(_ context.Context, args []string) error {
 		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
-		t := term.NewTable(w, "CHANNEL", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
+		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
 		for _, c := range cfg.Channels {
-			t.Row(c.Name, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
+			t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
 		}
 		t.Flush()
 		fmt.Fprintf(w, "%s: %s, no fault\n", args[0], term.Count(len(cfg.Channels), "channel"))

@@ -18,7 +18,7 @@ func init() { cobra.EnableCommandSorting = false }
 func (e *env) root() *cobra.Command {
 	root := e.build(command{
 		use:     "moldtape",
-		short:   "Record, repair, serve and replay MoldUDP64 market data feeds.",
+		short:   "Record, repair, serve and replay multicast market data feeds.",
 		example: "moldtape demo\nmoldtape capture --help",
 		sub: []command{
 			e.demoCommand(), e.captureCommand(), e.statusCommand(), e.configCommand(),

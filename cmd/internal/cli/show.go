@@ -11,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -78,23 +77,6 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)
 	}
-}
-
-func printFeed(t term.Table, f store.FeedInfo) {
-	switch {
-	case f.LineCopy:
-		t.Rowf("feed", "%s, a copy of line %s as it was received", f.Name, moldcast.LineName(int(f.Unit)-1))
-	case f.Covers == feed.CoversUnit:
-		t.Rowf("feed", "%s, unit %d", f.Name, f.Unit)
-	default:
-		t.Row("feed", f.Name)
-	}
-	t.Row("  sequence covers", f.Covers)
-	t.Row("  sequence counts", f.Counts)
-	t.Row("  restart changes", f.Restart)
-	t.Row("  heartbeat number", f.Heartbeats)
-	t.Row("  retransmission", f.Retransmission)
-	t.Row("  snapshot", f.Snapshot)
 }
 
 func (e *env) printLists(w io.Writer, d store.Detail) {

@@ -90,7 +90,7 @@ func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, arg
 	f, name := channel.framing().Properties(), string(channel.Name)
 	raw := f.Counts == feed.CountsArrivals
 	if len(channel.Rerequest) > 0 && !f.Requests {
-		faultf("rerequest", ": moldtape does not speak the request protocol of %s; use a second line, or recovery with another moldtape node", f.Name)
+		faultf("rerequest", ": channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", name, f.Name)
 	}
 	if len(channel.Sessions) > 0 && f.Dated() {
 		faultf("sessions", ": %s has no session names; remove it", f.Name)

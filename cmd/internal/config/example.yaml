@@ -13,6 +13,7 @@ defaults:                          # These settings apply to every channel.
 
 channels:
   - name: itch
+    feed: moldudp64                # This is the default. A channel of another feed needs "rerequest: []".
     lines:                         # Lines A and B carry the same messages.
       - 233.54.12.111:26477,interface=eth1
       - {group: 233.49.196.111:26477, interface: eth2, source: 206.200.43.72}
