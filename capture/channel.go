@@ -40,6 +40,7 @@ type Channel struct {
 	began, nextReview moldcast.Instant
 	health            health
 	samples           []sample
+	dropped           [MaxLines]uint64 // see noteDrops
 	windows           atomic.Pointer[map[moldcast.Session]uint64]
 
 	stopped chan struct{} // is closed when final is set
@@ -113,6 +114,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		acks.Go(func() { c.acks.run(durable) })
 	}
 	err := c.receiver.Run(ctx, c.step)
+	c.noteDrops(c.clock.Now())
 	c.inbox.Close()
 	c.windows.Store(nil)
 	if err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies)); err != nil {
@@ -159,6 +161,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
+	c.noteDrops(now)
 	windows := map[moldcast.Session]uint64{}
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
@@ -172,6 +175,22 @@ func (c *Channel) review(now moldcast.Instant) {
 		}
 	}
 	c.windows.Store(&windows)
+}
+
+// noteDrops turns the datagrams that this host has dropped into holes of the raw
+// recordings. Without sequence numbers, nothing else would show them.
+func (c *Channel) noteDrops(now moldcast.Instant) {
+	raw := c.receiver.LineCopies
+	if c.feed.Counts == feed.CountsArrivals {
+		raw = c.receiver.Arbiter
+	}
+	for i := 0; raw != nil && i < len(c.cfg.Lines); i++ {
+		line := c.inbox.Line(i)
+		if n := line.KernelDropped + line.QueueDropped; n > c.dropped[i] {
+			raw.Dropped(now, i, n-c.dropped[i])
+			c.dropped[i] = n
+		}
+	}
 }
 
 // Want requests missing messages at once, because a client waits for them. It

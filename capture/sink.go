@@ -209,13 +209,17 @@ func (r *recording) SetCurrent(current bool) {
 
 func (r *recording) Lose(lost moldcast.Range) {
 	reason := moldcast.Unrecoverable
-	if !r.sink.feed.Requests {
+	if r.sink.feed.Counts == feed.CountsArrivals {
+		reason = moldcast.NotCaptured // This host has dropped them.
+	} else if !r.sink.feed.Requests {
 		reason = moldcast.NoRetransmission
 	}
 	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
 	r.sink.holeWarning.Do(func() {
 		args := []any{"range", lost, "messages", lost.Len()}
-		if cfg := &r.sink.channel.cfg.Receiver; !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0 {
+		if cfg := &r.sink.channel.cfg.Receiver; reason == moldcast.NotCaptured {
+			args = append(args, "hint", "this host has dropped the datagrams; raise net.core.rmem_max or rx_ring")
+		} else if !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0 {
 			args = append(args, "hint", "only another line or another moldtape node (--recovery) can repair this feed")
 		} else if len(cfg.Servers)+len(cfg.Peers.Addrs) == 0 {
 			args = append(args, "hint", "there is no request server (--rerequest) and no recovery stream (--recovery)")

@@ -85,6 +85,10 @@ func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
 	if err := x.write(ctx); err != nil {
 		return Report{}, fmt.Errorf("%v: %w", ref, err)
 	}
+	// Reading the marks has revealed the damaged ones.
+	if lost := v.Info().UnsequencedLost; lost > 0 && x.encoder != nil && !cfg.AllowHoles {
+		return Report{}, fmt.Errorf("%v: %d unsequenced packets are lost or damaged; --allow-holes leaves them out", ref, lost)
+	}
 	return x.report, out.Commit()
 }
 

@@ -28,7 +28,8 @@ func (x *exporter) openVenue() (err error) {
 	if from <= x.view.Extent().First {
 		from = 0 // Marks may precede all numbers.
 	}
-	if x.marks = feed.NewMarks(x.view.Marks(from)); x.Native(f) {
+	x.marks = feed.NewMarks(len(x.view.Groups()), func() feed.MarkSource { return x.view.Marks(from) })
+	if x.Native(f) {
 		x.encoder, err = feed.NewEncoder(f, x.view.Ref().Session)
 	}
 	return err

@@ -83,6 +83,10 @@ func (a *Arbiter) decide(src *source, force bool) {
 		if !a.compare(r, force) {
 			return
 		}
+		if t := a.begunElsewhere(r); t != nil {
+			a.move(src, t)
+			return
+		}
 		v = a.judge(r, a.weigh(r, force))
 	} else if len(r.packets) == 1 && r.Empty() && !a.cfg.Offline && len(a.cfg.Sessions) == 0 {
 		// A single packet without messages is not worth a recording.
@@ -131,7 +135,8 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 // judge applies the table of the package documentation.
 func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
-	stranger := r.stranger && (t.lowest != 0 || r.data == 0)
+	echoed := a.echoed(r) && (!r.stranger || e.unopposed)
+	stranger := r.stranger && (t.lowest != 0 || r.data == 0) && !echoed
 	if stranger && !a.cfg.Offline && (r.earlier+r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
 		// A pause of the sender does not confirm such a short run. In the end, the
 		// run is kept only if it simply continues the take.
@@ -147,11 +152,18 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 	// A standby repeats only the newest numbers of a running session.
 	newest := !back && (r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2))
 	standby := newest && !t.ended && t.active != 0 && !a.nextDay(r)
+	restart := e
+	if a.cfg.Feed.Dated() && back || r.reset {
+		// No new name announces such a session, and nobody would send its packets again.
+		restart.confirmed = echoed || e.alone().confirmed
+	}
 	switch {
 	case a.endsHome(r, conflict):
-		return e.alone().ifConfirmed("the venue has reset its sequence numbers")
+		return restart.ifConfirmed("the venue has reset its sequence numbers")
 	case conflict && !standby:
-		return e.ifConfirmed("the sender repeats sequence numbers with other messages")
+		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
+	case a.beginsBelow(r):
+		return restart.ifConfirmed("the sequence numbers begin again")
 	case stranger && !e.alone().confirmed && r.sample(t) != Same:
 		return e.ifConfirmed(wait)
 	}

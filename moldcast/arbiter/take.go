@@ -36,9 +36,8 @@ type Take struct {
 	headStamp             moldcast.Stamp // of its highest message
 	history               History
 
-	// These describe its newest packet without a sequence number.
-	unnumberedAt    moldcast.Instant
-	unnumberedStamp moldcast.Stamp
+	unnumberedAt    moldcast.Instant // of its newest packet without a sequence number
+	unnumberedStamp moldcast.Stamp   // of the newest one that is no heartbeat
 
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0

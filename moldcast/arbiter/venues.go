@@ -1,6 +1,7 @@
 package arbiter
 
 import (
+	"bytes"
 	"cmp"
 	"net/netip"
 	"slices"
@@ -110,6 +111,45 @@ func (a *Arbiter) endsHome(r *run, conflict bool) bool {
 	return (!ownReset || conflict || nextStart) && r.sample(t) != Same
 }
 
+// beginsBelow reports whether r begins a session of a dated feed, far below a take that
+// was joined late. A new line of a new take may only be slow.
+func (a *Arbiter) beginsBelow(r *run) bool {
+	t := r.home
+	return a.cfg.Feed.Dated() && !a.cfg.Offline && r.First == 1 && r.data > 0 && t.lowest > r.Next+maxBack && (r.known || !a.recent(t.began))
+}
+
+// echoed reports whether another line waits with the same first packet as r. Only a
+// dated feed uses this, to store the beginning of a session at once.
+func (a *Arbiter) echoed(r *run) bool {
+	p := r.packets[0]
+	if !a.cfg.Feed.Dated() || p.Kind != moldcast.Data || r.same > 0 {
+		return false
+	}
+	return slices.ContainsFunc(r.sender.session.sources, func(o *source) bool {
+		if o.run == nil || o.line == r.sender.line {
+			return false
+		}
+		other := o.run.packets[0]
+		return other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
+	})
+}
+
+// begunElsewhere returns the take that another line has begun with the first packet of r, or nil.
+func (a *Arbiter) begunElsewhere(r *run) *Take {
+	if !a.cfg.Feed.Dated() || r.packets[0].match == Same {
+		return nil
+	}
+	for _, t := range slices.Backward(r.sender.session.takes) {
+		if t == r.home {
+			break
+		}
+		if t.active != 0 && t.compare(&r.packets[0].Packet) == Same {
+			return t
+		}
+	}
+	return nil
+}
+
 // repeats reports whether p reuses the previous number of src with other bytes,
 // as the venue may do. Such a packet is kept without its number.
 func (src *source) repeats(p *Packet) bool {
@@ -160,10 +200,12 @@ func (s *session) newestNamed(name moldcast.Session) *Take {
 
 func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	t.arbiter.Counters.Packets++
-	t.unnumberedAt, t.unnumberedStamp = t.arbiter.now, p.Stamp
+	if t.unnumberedAt = t.arbiter.now; p.Kind == moldcast.Unsequenced {
+		t.unnumberedStamp = p.Stamp
+	}
 	t.measure(p, 0)
 	next := t.known
-	if src.take == t { // A line that lags is not as far as the take.
+	if src.take == t { // A slower line has not reached the take's newest message.
 		next = max(src.high, src.newest)
 	} else if t.sender != nil && t.sender.line != src.line && p.Stamp-t.firstStamp < moldcast.Stamp(maxDelay) {
 		next = t.first // It has not reached the first message yet.
@@ -171,8 +213,8 @@ func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 }
 
-// routeArrival gives a datagram of a raw feed the next number. Nothing can show
-// what was lost while no process ran, so each start begins a take. So does each day.
+// routeArrival gives a datagram of a raw feed the next number. Such a feed cannot
+// show what was lost while moldtape was stopped. So a take begins at each start, and each day.
 func (a *Arbiter) routeArrival(s *session, p *Packet) {
 	p.Sender = netip.AddrPort{} // All senders share the numbers.
 	src := a.source(s, p)
@@ -191,6 +233,20 @@ func (a *Arbiter) routeArrival(s *session, p *Packet) {
 	p.First = src.high
 	src.take.accept(src, p)
 	src.high = p.First + 1
+}
+
+// Dropped reports that this host has dropped so many datagrams of a raw line. Their
+// numbers are skipped, so that the recording has a hole.
+func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) {
+	a.now = now
+	for _, s := range a.sessions {
+		for _, src := range s.sources {
+			if src.line == line && src.take != nil {
+				src.high += moldcast.Seq(datagrams)
+				src.take.skipTo(src.high, 0)
+			}
+		}
+	}
 }
 
 // awaited reports whether t must stay open although it is silent. That is so if it

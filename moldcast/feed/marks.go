@@ -11,10 +11,10 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// The lines of a feed may be this many marks and this much time apart.
 const (
-	markWindow = 4096
-	maxLag     = moldcast.Stamp(5 * time.Second)
+	markWindow = 4096                            // marks that are searched for an original
+	maxAhead   = markWindow / 4                  // marks that one line may be read ahead of another
+	maxLag     = moldcast.Stamp(5 * time.Second) // between the lines
 )
 
 // MarkSource returns marks in order of arrival, and then io.EOF. Their datagrams
@@ -27,7 +27,9 @@ type MarkSource interface {
 // the copies of other lines, and keeps the repeats of one line. Equal marks are
 // counted for each line, and the highest count wins.
 type Marks struct {
-	src    MarkSource         // nil at its end
+	lines  []*lineMarks       // that have more marks
+	leader *lineMarks         // was read last
+	ahead  int                // marks since the last copy
 	window []heldMark         // in the order in which they were sent, as far as that is known
 	lag    [64]moldcast.Stamp // of each line, as its newest copy of an unsequenced packet has shown
 
@@ -42,8 +44,23 @@ type heldMark struct {
 	sent  moldcast.Stamp // Stamp without the lag of its line
 }
 
-// NewMarks returns the Marks of src.
-func NewMarks(src MarkSource) *Marks { return &Marks{src: src} }
+// lineMarks reads the marks of one line, or of all lines from that one on.
+type lineMarks struct {
+	src         MarkSource
+	line, limit uint8
+	head        moldcast.Mark
+	isRead      bool // head is valid
+}
+
+// NewMarks returns the Marks of a recording with so many lines. It opens a source for
+// each line, because the copy of a mark may be stored any distance after it.
+func NewMarks(lines int, open func() MarkSource) *Marks {
+	m, last := new(Marks), uint8(min(max(lines, 1), 16)-1)
+	for line := range last + 1 {
+		m.lines = append(m.lines, &lineMarks{src: open(), line: line, limit: last})
+	}
+	return m
+}
 
 // Before removes and returns the next mark that goes before a piece, which has the
 // sequence first and the recorded time t. Call it until ok is false.
@@ -62,10 +79,10 @@ func (m *Marks) Before(first moldcast.Seq, t moldcast.Stamp) (mark moldcast.Mark
 		switch k := &m.window[i]; {
 		case k.Next > first:
 			m.lowest = min(m.lowest, k.Next)
-		case i > 0 && k.Stamp-maxLag > t: // Its number is too low.
+		case i > 0 && k.Stamp-maxLag > t: // It arrived long after the piece, so its sequence is wrong.
 			m.earliest = min(m.earliest, k.Stamp-maxLag)
 		default:
-			if k.Stamp-maxLag > m.window[0].Stamp { // The number of the oldest one is too high.
+			if k.Stamp-maxLag > m.window[0].Stamp { // The oldest mark has waited too long, so its sequence is wrong.
 				i = 0
 			}
 			mark = m.window[i].Mark
@@ -92,18 +109,43 @@ func (m *Marks) Fit(p *moldcast.Piece) int {
 }
 
 func (m *Marks) fill() error {
-	for m.src != nil && len(m.window) < markWindow {
-		switch k, err := m.src.Next(); {
-		case errors.Is(err, io.EOF):
-			m.src = nil
-		case err != nil:
+	for len(m.window) < markWindow {
+		l, err := m.nextLine()
+		if l == nil {
 			return err
-		default:
-			m.add(k)
 		}
+		l.isRead = false
+		m.add(l.head)
 	}
 	return nil
 }
+
+// nextLine returns the line whose next mark was sent first, or nil at the end.
+func (m *Marks) nextLine() (next *lineMarks, err error) {
+	for i, l := range slices.Backward(m.lines) {
+		for !l.isRead && err == nil {
+			l.head, err = l.src.Next()
+			l.isRead = err == nil && min(l.head.Line, l.limit) == l.line
+		}
+		if errors.Is(err, io.EOF) {
+			m.lines, err = slices.Delete(m.lines, i, i+1), nil
+		} else if err != nil {
+			return nil, err
+		} else if next == nil || m.sent(l) <= m.sent(next) {
+			next = l
+		}
+	}
+	// In a burst, a slow line must show its lag before the originals leave the window.
+	if m.ahead++; m.ahead > maxAhead && next == m.leader {
+		if i := slices.IndexFunc(m.lines, func(l *lineMarks) bool { return l != next && m.sent(l)-m.sent(next) <= maxLag }); i >= 0 {
+			next = m.lines[i]
+		}
+	}
+	m.leader = next
+	return next, nil
+}
+
+func (m *Marks) sent(l *lineMarks) moldcast.Stamp { return l.head.Stamp - m.lag[l.head.Line%64] }
 
 func (m *Marks) add(k moldcast.Mark) {
 	line, lag := uint64(1)<<(k.Line%64), &m.lag[k.Line%64]
@@ -117,6 +159,7 @@ func (m *Marks) add(k moldcast.Mark) {
 		return
 	}
 	first := &m.window[at]
+	m.ahead = 0
 	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
 		*lag = k.Stamp - first.sent
 	}

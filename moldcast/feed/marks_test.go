@@ -38,7 +38,7 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 		{"number too low", "A x 2 150, A y 3 250, A s 1 260,", "1 x 2 y s 3"},
 		{"wrong time", "A s 2 999, A x 2 150, A y 3 1,", "1 s x 2 y 3"},
 	} {
-		m := feed.NewMarks(markText{strings.NewReader(c.marks)})
+		m := feed.NewMarks(2, func() feed.MarkSource { return markText{strings.NewReader(c.marks)} })
 		var got []string
 		for q := moldcast.Seq(1); q <= 3; q++ {
 			for k, ok, _ := m.Before(q, moldcast.Stamp(q)*100e9); ok; k, ok, _ = m.Before(q, moldcast.Stamp(q)*100e9) {
@@ -51,6 +51,43 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 		}
 		if s := strings.Join(got, " "); s != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, s, c.want)
+		}
+	}
+}
+
+// A markList is a MarkSource in memory.
+type markList []moldcast.Mark
+
+func (l *markList) Next() (m moldcast.Mark, err error) {
+	if len(*l) == 0 {
+		return m, io.EOF
+	}
+	m, *l = (*l)[0], (*l)[1:]
+	return m, nil
+}
+
+// Line B is stored after all of line A: it lags in a burst, or it comes from another file.
+func TestCopiesAreFoundHoweverLateTheyAreStored(t *testing.T) {
+	const count = 10_000
+	for _, step := range []moldcast.Stamp{1e3, 1e9} {
+		var all markList
+		for line := range uint8(2) {
+			for i := range count {
+				if i%100 != 50*int(line)+1 {
+					stamp := moldcast.Stamp(i)*step + moldcast.Stamp(line)*50e6
+					all = append(all, moldcast.Mark{Kind: moldcast.Unsequenced, Line: line, Stamp: stamp, Datagram: fmt.Append(nil, i)})
+				}
+			}
+		}
+		m, n := feed.NewMarks(2, func() feed.MarkSource { return new(all) }), 0
+		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
+			if string(k.Datagram) != fmt.Sprint(n) {
+				t.Fatalf("step %d: mark %d is %s", step, n, k.Datagram)
+			}
+			n++
+		}
+		if n != count {
+			t.Errorf("step %d: got %d marks, want %d", step, n, count)
 		}
 	}
 }

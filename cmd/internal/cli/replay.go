@@ -77,8 +77,18 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 		case err != nil:
 			return err
 		}
-		return cmp.Or(e.play(ctx, cfg, network, f.Report), network.Close())
+		return cmp.Or(e.play(ctx, cfg, network, f.Report), network.Close(), e.checkUnsequenced(cfg))
 	})
+}
+
+// checkUnsequenced treats lost unsequenced packets like a hole. The replay has revealed the damaged ones.
+func (e *env) checkUnsequenced(cfg replay.Config) error {
+	for _, s := range cfg.Streams {
+		if lost := s.View.Info().UnsequencedLost; lost > 0 && s.Native() && (e.cfg.Strict || cfg.OnHole == replay.Stop) {
+			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), lost)
+		}
+	}
+	return nil
 }
 
 // replayConfig checks the flags that need no archive.
