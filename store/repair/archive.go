@@ -21,7 +21,7 @@ type archiveSource struct {
 
 // matchingTake selects the recording of a that can repair ours. Take numbers are
 // local to an archive, so it prefers the take whose messages are equal furthest.
-// So are dates as session names. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// Dates as session names are local too. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Sessions()
