@@ -118,7 +118,7 @@ func (a *Arbiter) beginsBelow(r *run) bool {
 	return a.cfg.Feed.Dated() && !a.cfg.Offline && r.First == 1 && r.data > 0 && t.lowest > r.Next+maxBack && (r.known || !a.recent(t.began))
 }
 
-// echoed reports whether another line waits with the same first packet as r. Only a
+// echoed reports whether a slower line waits with the same first packet as r. Only a
 // dated feed uses this, to store the beginning of a session at once.
 func (a *Arbiter) echoed(r *run) bool {
 	p := r.packets[0]
@@ -130,7 +130,8 @@ func (a *Arbiter) echoed(r *run) bool {
 			return false
 		}
 		other := o.run.packets[0]
-		return other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
+		later := cmp.Or(cmp.Compare(other.Stamp, p.Stamp), cmp.Compare(other.Line, p.Line)) > 0
+		return later && other.First == p.First && bytes.Equal(other.Msgs.Framed(), p.Msgs.Framed())
 	})
 }
 
