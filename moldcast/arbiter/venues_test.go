@@ -11,14 +11,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// reset sends the packet with which a venue announces a new number.
+// reset sends the packet with which a venue announces a new number. One line always
+// delivers it. If both lose it, a small step looks like a gap or like a standby.
 func (s *sender) reset(to Seq) {
-	for _, line := range s.lines {
+	loss, sure := s.loss, s.random.IntN(len(s.lines))
+	for i, line := range s.lines {
+		if s.loss = loss; i == sure {
+			s.loss = 0
+		}
 		p := packet(line, s.host, s.letter, Range{First: to, Next: to + 1})
 		p.Reset = true
 		s.send(p)
 	}
-	s.next = to + 1
+	s.next, s.loss = to+1, loss
 	s.wait(5 * time.Millisecond)
 }
 
