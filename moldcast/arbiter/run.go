@@ -315,7 +315,7 @@ func (a *Arbiter) hold(src *source, p *Packet) {
 			}
 			r.continueRejected(src.rejected)
 		}
-		if p.Reset {
+		if p.Reset && !r.home.beganWith(p) {
 			a.announce(s, reset{r.home, p.First, a.now})
 		}
 		src.run, src.rejected = r, nil

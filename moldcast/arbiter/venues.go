@@ -80,6 +80,15 @@ func (a *Arbiter) announce(s *session, announced reset) {
 	}
 }
 
+// beganWith reports whether p is only a copy of the reset that has begun t, which may be nil.
+func (t *Take) beganWith(p *Packet) bool {
+	if t == nil {
+		return false
+	}
+	match := t.compare(p)
+	return match == Same || match != Different && t.arbiter.recent(t.began) && distance(t.first, p.First) <= maxRepeat
+}
+
 // resets reports whether p is a reset, or follows one that only another line has delivered.
 func (a *Arbiter) resets(src *source, p *Packet) bool {
 	r := &src.session.reset
