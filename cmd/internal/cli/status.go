@@ -12,10 +12,11 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/status"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
 type statusFlags struct {
-	Watch   bool `name:"watch" help:"Refresh every second until Ctrl-C."`
+	Watch   bool `name:"watch" help:"Refresh every second until Ctrl-C. Channels with problems come first."`
 	Clients bool `name:"clients" help:"List the clients of the request server instead of the channels."`
 	Readers bool `name:"readers" help:"Also list the readers of recovery streams."`
 }
@@ -24,7 +25,7 @@ func (e *env) statusCommand() command {
 	var f statusFlags
 	return command{
 		use:   "status [ADDR]",
-		short: "Show the state of a running capture or retransmit.",
+		short: "Show the state of a running capture, retransmit or replay.",
 		long: `ADDR is the --http address of the node. The exit code is 1 if the node is degraded or does not answer.
 HEAD follows the highest stored message, NEXT is the first missing one, and DURABLE the first one not synced.
 A line MISSED messages that another line or a repair may have supplied. FIRST is the share of packets that
@@ -76,30 +77,31 @@ func (e *env) fetchStatus(ctx context.Context, addr string, f statusFlags) (http
 		return d, "", cmp.Or(ctx.Err(), err)
 	case e.json:
 		return d, string(json), nil
-	case d.Role == "":
-		return d, "", fmt.Errorf("%s is neither a capture nor a retransmit; use --json for a replay", addr)
+	case d.Role != httpd.RoleCapture && d.Role != httpd.RoleRetransmit:
+		text, err := status.FormatReplay(json, e.zone)
+		return d, text, err
 	}
-	return d, status.Tables{Zone: e.zone, Clients: f.Clients, Readers: f.Readers}.Format(d), nil
+	return d, status.Tables{Zone: e.zone, Clients: f.Clients, Readers: f.Readers, Watch: f.Watch}.Format(d), nil
 }
 
 // watchStatus continues after errors, so that it shows a node through a restart.
 func (e *env) watchStatus(ctx context.Context, addr string, f statusFlags) error {
-	const clearScreen = "\x1b[H\x1b[J"
 	for tick := time.Tick(time.Second); e.stdout.failure() == nil; {
 		_, text, err := e.fetchStatus(ctx, addr, f)
 		if ctx.Err() != nil {
 			break
 		}
-		heading := fmt.Sprintf("%s at %s (%v)\n\n", addr, e.zone.Time(new(time.Now())), e.zone)
-		switch redraw := e.forPeople(e.stdout); {
-		case redraw && err != nil:
-			fmt.Fprintln(e.stdout, clearScreen+heading+err.Error())
-		case redraw:
-			io.WriteString(e.stdout, clearScreen+heading+text)
-		case err != nil:
+		heading := fmt.Sprintf("%s at %s (%v)\n", addr, e.zone.Time(new(time.Now())), e.zone)
+		if err != nil {
+			text = err.Error() + "\n"
+		}
+		switch columns, rows, terminal := term.Size(e.stdout.w); {
+		case e.json && err != nil:
 			e.log.Warn("the status is not available", "err", err)
 		case e.json:
 			io.WriteString(e.stdout, text)
+		case terminal:
+			term.Redraw(e.stdout, heading+text, columns, rows)
 		default:
 			fmt.Fprintln(e.stdout, heading+text)
 		}

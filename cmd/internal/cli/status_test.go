@@ -15,9 +15,12 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/status"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -146,6 +149,26 @@ func TestStatusWatchContinuesAfterAnError(t *testing.T) {
 	if err := e.watchStatus(ctx, addr, statusFlags{}); err != nil || out.String() != `{"state":"ok"}`+"\n" {
 		t.Errorf("%q, %v", out.String(), err)
 	}
+}
+
+func TestStatusWatchShowsProblemsFirst(t *testing.T) {
+	d := httpd.Document{Role: httpd.RoleCapture, State: "degraded", Started: statusTime.Add(-time.Minute), Time: statusTime, Captured: []capture.Status{
+		{Channel: "fine", State: capture.StateOK}, {Channel: "lossy", State: capture.StateOK}, degradedFor("quiet", capture.ReasonNoPackets, 0),
+	}}
+	d.Captured[1].MessagesLost = 7
+	wantInOrder(t, status.Tables{Zone: term.Zone{Location: time.UTC}, Watch: true}.Format(d),
+		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: quiet (no_packets)", "lossy ok", "quiet degraded", "fine ok")
+}
+
+func TestStatusShowsAReplay(t *testing.T) {
+	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
+		httpd.WriteJSON(w, 200, remote.Status{State: "paused", Position: &statusTime, End: statusTime.Add(time.Hour), Percent: 41.5, Messages: 1200})
+	})
+	code, stdout, stderr := runCLI(t, "", "status", addr, "--tz", "UTC")
+	if code != 0 {
+		t.Errorf("exit code %d: %s", code, stderr)
+	}
+	wantInOrder(t, stdout, "REPLAY POSITION (UTC)", "paused 2026-01-02 03:04:05 2026-01-02 04:04:05 41% 1,200")
 }
 
 func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {

@@ -27,8 +27,8 @@ var client = http.Client{
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
-// Fetch returns the status of the node at HOST:PORT, and its JSON text. The
-// status of a replay has no Role.
+// Fetch returns the status of the node at HOST:PORT, and its JSON text. Of a
+// replay, only the text is complete.
 func Fetch(ctx context.Context, addr string) (d httpd.Document, text []byte, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/status", nil)
 	if err != nil {
@@ -55,7 +55,13 @@ func Fetch(ctx context.Context, addr string) (d httpd.Document, text []byte, err
 
 // Check returns an error that names the degraded channels, if there are any.
 func Check(d httpd.Document) error {
-	var problems []string
+	if problems := problemsOf(d); len(problems) > 0 {
+		return errors.New("the node is degraded: " + plain(strings.Join(problems, "; ")))
+	}
+	return nil
+}
+
+func problemsOf(d httpd.Document) (problems []string) {
 	if d.Error != "" {
 		problems = append(problems, d.Error)
 	}
@@ -76,10 +82,7 @@ func Check(d httpd.Document) error {
 		}
 		add(c.Channel, damaged)
 	}
-	if len(problems) == 0 {
-		return nil
-	}
-	return errors.New("the node is degraded: " + plain(strings.Join(problems, "; ")))
+	return problems
 }
 
 func reasonsOf(c capture.Status, now time.Time) (reasons []string) {

@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -23,11 +25,16 @@ type Tables struct {
 	Zone    term.Zone
 	Clients bool // the clients of the request server, instead of the channels
 	Readers bool // each reader of a recovery stream
+	Watch   bool // a summary and the channels with problems first, because a screen may not hold more
 }
 
 // Format returns the tables. They contain no control characters except line ends.
 func (o Tables) Format(d httpd.Document) string {
 	w := new(strings.Builder)
+	if o.Watch {
+		printSummary(w, d)
+		d.Captured = problemsFirst(d)
+	}
 	switch {
 	case o.Clients:
 		printClients(w, d.Requests, d.Time)
@@ -47,6 +54,48 @@ func (o Tables) Format(d httpd.Document) string {
 		printReaders(w, d.Streams, d.Time)
 	}
 	return plain(w.String())
+}
+
+// FormatReplay describes a replay from the JSON of its status.
+func FormatReplay(text []byte, zone term.Zone) (string, error) {
+	var s remote.Status
+	if err := json.Unmarshal(text, &s); err != nil {
+		return "", fmt.Errorf("the answer is not the status of a replay: %w", err)
+	}
+	w := new(strings.Builder)
+	t := term.NewTable(w, "REPLAY", zone.Title("POSITION"), "END\tDONE\tMESSAGES\tLATE")
+	t.Row(s.State, zone.Time(s.Position), zone.Time(&s.End), fmt.Sprintf("%d%%", int(s.Percent)), term.Comma(s.Messages), term.Seconds(s.Late))
+	t.Flush()
+	return plain(w.String()), nil
+}
+
+func printSummary(w io.Writer, d httpd.Document) {
+	fmt.Fprintf(w, "%s, started %v ago", d.Role, d.Time.Sub(d.Started).Round(time.Second))
+	if d.Role == httpd.RoleCapture {
+		var lost uint64
+		for _, c := range d.Captured {
+			lost += c.MessagesLost
+		}
+		fmt.Fprintf(w, ", %s lost since then", term.Count(lost, "message"))
+	}
+	if problems := problemsOf(d); len(problems) > 0 {
+		fmt.Fprintf(w, "\nDEGRADED: %s", term.Some(problems))
+	}
+	fmt.Fprint(w, "\n\n")
+}
+
+// problemsFirst returns the channels with losses, then the degraded ones, then the others.
+func problemsFirst(d httpd.Document) []capture.Status {
+	rank := func(c capture.Status) int {
+		switch {
+		case c.MessagesLost > 0:
+			return 0
+		case len(reasonsOf(c, d.Time)) > 0:
+			return 1
+		}
+		return 2
+	}
+	return slices.SortedStableFunc(slices.Values(d.Captured), func(a, b capture.Status) int { return rank(a) - rank(b) })
 }
 
 // plain keeps text from the network from controlling the terminal.

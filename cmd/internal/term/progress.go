@@ -21,22 +21,22 @@ func fileOf(stream any) *os.File {
 	return f
 }
 
-// Width returns the columns of a terminal, and false if the stream is none.
-func Width(stream any) (columns int, ok bool) {
+// Size returns the size of a terminal, and false if the stream is none.
+func Size(stream any) (columns, rows int, ok bool) {
 	f := fileOf(stream)
 	if f == nil {
-		return 0, false
+		return 0, 0, false
 	}
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	if err != nil || size.Col == 0 {
-		return 80, err == nil
+	if err != nil || size.Col == 0 || size.Row == 0 {
+		return 80, 24, err == nil
 	}
-	return int(size.Col), true
+	return int(size.Col), int(size.Row), true
 }
 
 // IsTerminal reports whether a stream is a terminal.
 func IsTerminal(stream any) bool {
-	_, ok := Width(stream)
+	_, _, ok := Size(stream)
 	return ok
 }
 
@@ -81,7 +81,7 @@ func StatusLine(w io.Writer, line func() string) (end func()) {
 				return
 			case <-tick:
 			}
-			if columns, _ := Width(w); InForeground(w) {
+			if columns, _, _ := Size(w); InForeground(w) {
 				// The cursor returns to the start, so a log line overwrites this one.
 				fmt.Fprintf(w, "%.*s%s\r", columns-1, line(), eraseRest)
 			}

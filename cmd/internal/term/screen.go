@@ -1,0 +1,37 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// Redraw replaces the screen of a terminal. It cuts the text to fit, because the
+// first lines would otherwise scroll away. Long rows of tables are cut, and other
+// long lines are wrapped.
+func Redraw(w io.Writer, text string, columns, rows int) {
+	const home, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
+	// The last column stays empty, because terminals differ in when they wrap.
+	width := max(columns-1, 2)
+	var lines []string
+	for line := range strings.SplitSeq(strings.TrimSuffix(text, "\n"), "\n") {
+		switch runes := []rune(line); {
+		case len(runes) <= width:
+			lines = append(lines, line)
+		case strings.Contains(line, "  "): // Only a Table has two spaces in a row.
+			cells := string(runes[:width-1]) // A part of a number would mislead, so the last cell goes.
+			lines = append(lines, cells[:strings.LastIndexByte(cells, ' ')+1]+"…")
+		default:
+			for part := range slices.Chunk(runes, width) {
+				lines = append(lines, string(part))
+			}
+		}
+	}
+	// The last row holds the cursor.
+	if shown := max(rows-2, 1); len(lines) > shown+1 {
+		lines = append(lines[:shown], fmt.Sprintf("… and %d more lines", len(lines)-shown))
+	}
+	// Erasing the whole screen first would flicker.
+	io.WriteString(w, home+strings.Join(lines, eraseLine+"\n")+eraseLine+"\n"+eraseBelow)
+}
