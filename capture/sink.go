@@ -37,6 +37,7 @@ type sink struct {
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
+	lastLoss     moldcast.Stamp
 
 	background sync.WaitGroup
 	reading    atomic.Bool // a comparison reads the disk
@@ -215,6 +216,7 @@ func (r *recording) Lose(lost moldcast.Range) {
 		reason = moldcast.NoRetransmission
 	}
 	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
+	r.sink.lastLoss = r.sink.channel.clock.Wall()
 	r.sink.holeWarning.Do(func() {
 		args := []any{"range", lost, "messages", lost.Len()}
 		if cfg := &r.sink.channel.cfg.Receiver; reason == moldcast.NotCaptured {

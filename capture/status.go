@@ -20,8 +20,9 @@ type Status struct {
 	Channel    string                `json:"channel"`
 	Feed       feed.Properties       `json:"feed"`
 	State      string                `json:"state"`
-	Error      string                `json:"error,omitempty"` // of StateFailed
-	Since      *time.Time            `json:"since,omitempty"` // of StateDegraded
+	Error      string                `json:"error,omitempty"`     // of StateFailed
+	Since      *time.Time            `json:"since,omitempty"`     // of StateDegraded
+	LastLoss   *time.Time            `json:"last_loss,omitempty"` // when this process last recorded a hole
 	Reasons    []Degradation         `json:"reasons"`
 	Open       *OpenGaps             `json:"open,omitempty"`
 	Degraded   []Degraded            `json:"degraded"`
@@ -200,6 +201,9 @@ func (c *Channel) status() Status {
 	st := Status{
 		Channel: c.Name(), Feed: c.feed, Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
 		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sink.sessions(arb, now),
+	}
+	if c.sink.lastLoss != 0 {
+		st.LastLoss = new(c.sink.lastLoss.Time())
 	}
 	if c.copies != nil {
 		st.LineCopies = c.copies.sessions(c.receiver.LineCopies, now)

@@ -34,8 +34,9 @@ type Document struct {
 
 // Disk is the space on the file system of the archive.
 type Disk struct {
-	FreeBytes uint64 `json:"free_bytes"` // available to this user
-	SizeBytes uint64 `json:"size_bytes"`
+	FreeBytes    uint64 `json:"free_bytes"` // available to this user
+	SizeBytes    uint64 `json:"size_bytes"`
+	ReserveBytes uint64 `json:"reserve_bytes"`
 }
 
 // jsonForm returns a value that encodes and decodes d with the channels of its role.

@@ -57,6 +57,7 @@ type server struct {
 	Config
 	started time.Time
 	disk    atomic.Pointer[Disk]
+	holes   holeSurvey
 
 	// The holder of turn owns last. Unlike with a mutex, a request can stop waiting.
 	turn    chan struct{}

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -29,7 +30,7 @@ const (
 
 func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{d, s.LogDropped()}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{d, s.LogDropped(), s.holes.latest(s.Archive, s.Channels)}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
@@ -37,6 +38,7 @@ func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 type collector struct {
 	*Document
 	logDropped uint64
+	missing    map[string]uint64 // by channel
 }
 
 // Describe declares no metrics, because they depend on the node.
@@ -46,7 +48,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (d collector) Collect(out chan<- prometheus.Metric) {
 	e := emitter{out, prometheus.Labels{}}
 	e.with("version", d.Version).with("goversion", runtime.Version()).gauge("build_info", "Always 1. The labels name the build.", 1)
-	e.gauge("start_time_seconds", "Unix time at which the node started.", float64(d.Started.UnixNano())/nanosPerSecond)
+	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
 	if d.Role == RoleRetransmit {
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
@@ -54,6 +56,10 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	if d.Disk != nil {
 		e.gauge("disk_free_bytes", "Free space on the file system of the archive.", float64(d.Disk.FreeBytes))
 		e.gauge("disk_size_bytes", "Size of the file system of the archive.", float64(d.Disk.SizeBytes))
+		e.gauge("disk_reserve_bytes", "Free space below which a capture stores nothing.", float64(d.Disk.ReserveBytes))
+	}
+	for channel, n := range d.missing {
+		e.with("channel", channel).gauge("missing_messages", "Messages in holes of the recordings of the last 7 days.", float64(n))
 	}
 	if d.Requests != nil {
 		e.requests(d.Requests)
@@ -124,6 +130,10 @@ func (e emitter) captured(c *capture.Status) {
 		e.with("verdict", field.Tag.Get("json")).counter("verdicts_total", "Received messages by outcome. For wrong_session, it counts packets.", n.Uint())
 	}
 	e.flag("up", upHelp, c.State != capture.StateDegraded && c.State != capture.StateFailed)
+	for _, state := range []string{capture.StateOK, capture.StateDegraded, capture.StateEnded, capture.StateStopped, capture.StateFailed} {
+		e.with("state", state).flag("channel_state", "1 if the channel is in this state.", c.State == state)
+	}
+	e.timestamp("last_loss_timestamp_seconds", "Unix time of the newest loss of this process, or 0.", c.LastLoss)
 	for _, d := range c.Degraded {
 		e := e.with("reason", d.Reason)
 		e.flag("degraded", "1 while the channel is degraded for this reason.", d.Now)
@@ -161,7 +171,7 @@ func (e emitter) captured(c *capture.Status) {
 func (e emitter) line(l capture.LineStatus, skew, disorder *hist.Histogram) {
 	e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
 	if l.LastPacket != nil {
-		e.gauge("line_last_packet_seconds", "Unix time of the newest packet of the line.", float64(l.LastPacket.UnixNano())/nanosPerSecond)
+		e.timestamp("line_last_packet_seconds", "Unix time of the newest packet of the line.", l.LastPacket)
 	}
 	e.counters("line_", l.LineCounters)
 	e.gauge("line_missing", "Messages that the line skipped within the last second.", float64(l.Missing))
@@ -232,6 +242,15 @@ func (e emitter) counters(prefix string, counters any) {
 }
 
 func (e emitter) gauge(name, help string, v float64) { e.emit(name, help, prometheus.GaugeValue, v) }
+
+// timestamp sends a Unix time, or 0 for nil.
+func (e emitter) timestamp(name, help string, t *time.Time) {
+	var seconds float64
+	if t != nil {
+		seconds = float64(t.UnixNano()) / nanosPerSecond
+	}
+	e.gauge(name, help, seconds)
+}
 
 func (e emitter) flag(name, help string, on bool) {
 	if on {
