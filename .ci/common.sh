@@ -40,8 +40,25 @@ if unshare -n true 2>/dev/null; then
   namespace=(unshare -n sh -c 'ip link set lo up && exec "$@"' sh)
 fi
 
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+log=$scratch/log
+
+# find_promtool exports MOLDTAPE_PROMTOOL. With it, a test also checks /metrics and
+# the dashboard. Debian's package is only unpacked, because installing it starts
+# a server. Debian 12 has promtool in the package prometheus.
+find_promtool() {
+  export MOLDTAPE_PROMTOOL
+  MOLDTAPE_PROMTOOL=$(command -v promtool) && return
+  if ! hash apt-get 2>/dev/null; then
+    echo "This script needs promtool, a part of Prometheus. Install it and run the script again." >&2
+    exit 1
+  fi
+  download() { (cd "$scratch" && { apt-get download -qq promtool || apt-get download -qq prometheus; }); }
+  download 2>/dev/null || { apt-get update -q >/dev/null && download; }
+  dpkg-deb --extract "$scratch"/prom*.deb "$scratch/prometheus"
+  MOLDTAPE_PROMTOOL=$scratch/prometheus/usr/bin/promtool
+}
 
 # gotest runs go test without cached results and without vet, which has its own
 # step. It leaves the output in $log, and repeats the names of failed tests below

@@ -1,0 +1,160 @@
+# Prometheus alert rules for moldtape. They expect the job name "moldtape".
+# A critical alert means that messages are lost now, or soon. A warning can wait for working hours.
+# In the commands, add --config FILE or --archive DIR, and run them as the user of the service.
+groups:
+  - name: moldtape
+    rules:
+      - alert: MoldtapeDown
+        expr: up{job="moldtape"} == 0 or absent(up{job="moldtape"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ or $labels.instance "The job moldtape" }} does not answer.'
+          action: Read `journalctl -u moldtape`, and run `systemctl restart moldtape`.
+
+      - alert: MoldtapeRestarting
+        expr: changes(moldtape_start_time_seconds[15m]) >= 3
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes.'
+          action: Read `journalctl -u moldtape`; the lines before each start name the cause.
+
+      - alert: MoldtapeChannelFailed
+        expr: moldtape_channel_state{state="failed"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} no longer records {{ $labels.channel }}.'
+          action: Run `moldtape status`, remove the cause that it names, and restart the node.
+
+      # The rule uses a time, because increase() misses a loss before the first scrape of a process.
+      - alert: MoldtapeMessagesLost
+        expr: time() - max_over_time(moldtape_last_loss_timestamp_seconds[15m]) < 15 * 60
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has lost messages of {{ $labels.channel }}.'
+          action: Run `moldtape status`, and check the lines and the request server while it still has the messages.
+
+      # The metric comes from the archive. The range bridges a restart.
+      - alert: MoldtapeHolesRemain
+        expr: last_over_time(moldtape_missing_messages[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ $value | humanize }} messages.'
+          action: >-
+            Find the recording with `moldtape sessions`.
+            After its end, run `moldtape repair RECORDING --from SOURCE`.
+
+      # The channels of a node share one disk, so they share one alert.
+      - alert: MoldtapeNotStoring
+        expr: count without (channel) (moldtape_storage_up == 0)
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} receives messages, but cannot store them.'
+          action: Run `moldtape status`; it names the cause and the remedy.
+
+      - alert: MoldtapeNotSealing
+        expr: >-
+          count without (channel, reason) (
+            moldtape_degraded{reason="storage"} == 1 and ignoring (reason) moldtape_storage_up == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot compress its journals, so the disk fills faster.'
+          action: Run `moldtape status`; it names the cause and the remedy.
+
+      # An open gap causes a lag of up to nak_budget, which is 10 s by default.
+      - alert: MoldtapeLagging
+        expr: max without (session, take) (moldtape_watermark_lag_seconds) > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.'
+          action: Run `moldtape status`. If it lists gaps, check the request server, and else the disk.
+
+      # The alert ends after an hour, because some feeds stop for the night without an End of Session.
+      # A node that starts after an End of Session does not know of it, so "unless" excepts that case.
+      - alert: MoldtapeFeedSilent
+        expr: >-
+          moldtape_degraded{reason="no_packets"} == 1
+          and ignoring (reason) increase(moldtape_packets_total[1h]) > 0
+          unless ignoring (reason) (
+            moldtape_packets_total == 0
+            and ignoring (state) max_over_time(moldtape_channel_state{state="ended"}[1h]) == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} has stopped without an End of Session.'
+          action: Check the interface, the route and the sender; `journalctl -u moldtape` has a diagnosis.
+
+      # This finds a feed that does not begin in the morning, or that stays silent. It also fires on holidays.
+      - alert: MoldtapeFeedAbsent
+        expr: increase(moldtape_messages_total[10m]) == 0 and increase(moldtape_messages_total[10m] offset 1w) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} has no messages, unlike a week ago at this time.'
+          action: If the venue is open, check the interface, the route and the sender.
+
+      - alert: MoldtapeLineSilent
+        expr: >-
+          moldtape_line_up == 0
+          and ignoring (line) moldtape_line_up == 1
+          and ignoring (line, reason) moldtape_degraded{reason="line_silent"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} is silent.'
+          action: Check that line, because the feed has no redundancy; `journalctl -u moldtape` has a diagnosis.
+
+      # The second half finds drops before the first scrape of a process.
+      - alert: MoldtapeHostDrops
+        expr: >-
+          sum without (channel) (
+            increase(moldtape_kernel_dropped_total[15m]) + increase(moldtape_queue_dropped_total[15m])) > 0
+          or (sum without (channel) (moldtape_kernel_dropped_total + moldtape_queue_dropped_total) > 0
+            and time() - moldtape_start_time_seconds < 15 * 60)
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has dropped packets that it had received.'
+          action: Check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring.
+
+      # Storing stops at the reserve. Only a capture has moldtape_storage_up.
+      - alert: MoldtapeDiskLow
+        expr: >-
+          moldtape_disk_free_bytes - moldtape_disk_reserve_bytes < 0.05 * moldtape_disk_size_bytes
+          and ignoring (channel) moldtape_storage_up
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} stops storing after {{ $value | humanize1024 }}B more.'
+          action: Free some space now, for example with `moldtape prune --keep 30d`. Try it with --dry-run first.
+
+      # The journal grows and is compressed at least once an hour. The maximum over two hours hides that sawtooth.
+      # Four days reach from a Friday to the next working day.
+      - alert: MoldtapeDiskFilling
+        expr: >-
+          predict_linear(max_over_time(moldtape_disk_free_bytes[2h])[1d:10m], 4 * 86400) < moldtape_disk_reserve_bytes
+          and ignoring (channel) moldtape_storage_up
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} will be full within four days.'
+          action: Set the key keep or max_bytes and restart the node, or enlarge the disk.
+
+      # Only retransmit has moldtape_archive_up.
+      - alert: MoldtapeArchiveUnreadable
+        expr: moldtape_archive_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot read its archive.'
+          action: Run `moldtape status`, and check the mount and the permissions of the archive.
+
+      - alert: MoldtapeArchiveDamaged
+        expr: moldtape_up == 0 and ignoring (channel) moldtape_archive_up == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot serve a damaged recording of {{ $labels.channel }}.'
+          action: Run `moldtape verify`, and then `moldtape repair RECORDING --from SOURCE`.
