@@ -186,8 +186,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 	}
 	for i := 0; raw != nil && i < len(c.cfg.Lines); i++ {
 		line := c.inbox.Line(i)
-		if n := line.KernelDropped + line.QueueDropped; n > c.dropped[i] {
-			raw.Dropped(now, i, n-c.dropped[i])
+		if n := line.KernelDropped + line.QueueDropped; n > c.dropped[i] && raw.Dropped(now, i, n-c.dropped[i]) {
 			c.dropped[i] = n
 		}
 	}

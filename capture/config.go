@@ -48,7 +48,11 @@ type Config struct {
 	EndTimeout time.Duration // stop with ErrEndTimeout after this time without a packet; 0 is no limit
 
 	RX       mcast.Backend // Open uses the value of the first channel for all channels
-	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize
+	RingSize int           // bytes of a receive ring; default mcast.DefaultRingSize, or KeptRingSize with a Keeper
+
+	// Keeper, if set, passes the sockets to the next process, so that a restart loses no
+	// packet. All channels of Open must have the same one, and must be stopped together.
+	Keeper mcast.Keeper
 }
 
 // Errors of Open and Run wrap these.
@@ -64,7 +68,11 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
 		line := mcast.ListenConfig{
 			Addr: l.Addr, Interface: l.Interface, Source: l.Source, Name: moldcast.LineName(i),
-			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log,
+			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
+		}
+		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.
+			line.RingSize = cmp.Or(c.RingSize, mcast.KeptRingSize)
+			line.RecvBuffer = max(socketBuffer, line.RingSize)
 		}
 		if l.Addr.Addr().IsMulticast() {
 			line.Interface = cmp.Or(l.Interface, c.Interface)

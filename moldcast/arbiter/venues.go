@@ -246,17 +246,20 @@ func (a *Arbiter) routeArrival(s *session, p *Packet) {
 }
 
 // Dropped reports that this host has dropped so many datagrams of a raw line. Their
-// numbers are skipped, so that the recording has a hole.
-func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) {
+// numbers are skipped, so that the recording has a hole. It returns false if the line has
+// no recording yet.
+func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (noted bool) {
 	a.now = now
 	for _, s := range a.sessions {
 		for _, src := range s.sources {
 			if src.line == line && src.take != nil {
 				src.high += moldcast.Seq(datagrams)
 				src.take.skipTo(src.high, 0)
+				noted = true
 			}
 		}
 	}
+	return noted
 }
 
 // awaited reports whether t must stay open although it is silent. That is so if it

@@ -28,10 +28,13 @@ type Conn struct {
 	local       netip.AddrPort
 	sources     []netip.Addr // of a source-specific join
 	dialled     bool
+	kept        bool // a Keeper holds a duplicate of fd
 	recvBuffer  int
 	maxDatagram int
 	reader      *reader                       // created by the first read
 	fault       func(call uintptr) unix.Errno // lets tests fail a system call
+
+	earlierDrops uint32 // the kernel's count before this process adopted the socket
 
 	kernelDropped, truncated, readErrors atomic.Uint64
 	sent, sendRetries, sendErrors        atomic.Uint64
@@ -71,16 +74,25 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 	return s, nil
 }
 
-func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
+// setOptions sets what can also be changed after the socket is bound.
+func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram, s.sources = c.MaxDatagram, c.sources
 	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
+	if c.Keeper != nil {
+		err = cmp.Or(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
+	}
 	if c.ring {
 		err = cmp.Or(err, attachFilter(s.fd, ownPacketsFilter))
 	} else if s.recvBuffer < c.RecvBuffer {
 		c.Log.Warn("receive buffer is smaller than requested: the kernel may drop bursts", "addr", c.Addr,
 			"requested", c.RecvBuffer, "got", s.recvBuffer, "help", fmt.Sprintf("sysctl -w net.core.rmem_max=%d", c.RecvBuffer/2))
 	}
+	return err
+}
+
+func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
+	err := c.setOptions(s)
 	if !c.Addr.Addr().IsMulticast() {
 		if ifi != nil {
 			if err := unix.BindToDevice(s.fd, ifi.Name); err != nil {
@@ -199,7 +211,7 @@ func (s *Conn) Counters() Counters {
 	// SO_RXQ_OVFL would report drops only with the next datagram, which may never come.
 	var info [unix.SK_MEMINFO_DROPS + 1]uint32
 	if known := s.kernelDropped.Load(); getWords(s.fd, unix.SOL_SOCKET, unix.SO_MEMINFO, info[:]) {
-		added := info[unix.SK_MEMINFO_DROPS] - uint32(known) // The kernel's counter wraps.
+		added := info[unix.SK_MEMINFO_DROPS] - s.earlierDrops - uint32(known) // The kernel's counter wraps.
 		s.kernelDropped.CompareAndSwap(known, known+uint64(added))
 	}
 	return Counters{
@@ -211,7 +223,12 @@ func (s *Conn) Counters() Counters {
 // Close ends running calls and frees the port. A second call does nothing.
 func (s *Conn) Close() error {
 	s.closing.Do(func() {
-		s.interrupt()
+		s.closed.Store(true)
+		// A shutdown wakes every thread that polls s, even if it returns ENOTCONN. It would
+		// also affect the next owner of a kept socket, for which only a pump waits.
+		if !s.kept {
+			_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
+		}
 		s.Counters() // Keep the last drops.
 		s.inUse.Lock()
 		defer s.inUse.Unlock()
@@ -222,13 +239,6 @@ func (s *Conn) Close() error {
 		}
 	})
 	return nil
-}
-
-// interrupt wakes every thread that polls s. Linux does that for an unconnected
-// socket, too, although it returns ENOTCONN.
-func (s *Conn) interrupt() {
-	s.closed.Store(true)
-	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR)
 }
 
 // injected returns the error that a test wants a system call to fail with, or 0.

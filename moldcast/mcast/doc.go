@@ -13,6 +13,9 @@
 // its groups again after an outage of their interface. Both kinds of [Backend]
 // deliver the same datagrams with the same timestamps.
 //
+// With a [Keeper], the sockets and rings outlive the process. The next process
+// continues with the first datagram that this one has not read.
+//
 // A goroutine that waits in a system call holds a Go processor for a moment.
 // On few cores, a program should raise GOMAXPROCS for its busy sockets.
 package mcast

@@ -33,7 +33,8 @@ type line struct {
 	number int
 	config ListenConfig // with the port and the interface that were chosen
 	origin origin
-	closed bool // guarded by the mutex of its pump
+
+	leaving, closed bool // guarded by the mutex of its pump; see Inbox.HandOver
 }
 
 // origin fills the queue of a line.

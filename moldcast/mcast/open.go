@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -75,8 +76,12 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 			}
 		}
 	}
-	for _, set := range o.sets {
-		if err := o.open(set); err != nil {
+	if len(all) > 0 && all[0].Keeper != nil {
+		o.claim(all[0].Keeper)
+		defer o.inherited.close()
+	}
+	for i, set := range o.sets {
+		if err := o.open(set, o.ringName(i)); err != nil {
 			for _, p := range o.pumps {
 				p.close()
 			}
@@ -94,6 +99,7 @@ type opener struct {
 	backend   Backend
 	sets      [][]*binding // the bindings of a set share an interface, and are all multicast or all unicast
 	pumps     []*pump
+	inherited inheritance
 	explained bool // the fallback to UDP was logged
 }
 
@@ -135,14 +141,14 @@ func (o *opener) plan(l *line) (err error) {
 }
 
 // open opens the sockets of a set, with a receive ring if possible.
-func (o *opener) open(set []*binding) error {
+func (o *opener) open(set []*binding, ringName string) error {
 	c := set[0].config()
 	multicast := c.Addr.Addr().IsMulticast()
 	if o.backend == RingBackend && !multicast {
 		return fmt.Errorf("%w for line %s: %w %v is unicast", ErrNoRing, c.Name, ErrAddress, c.Addr)
 	}
 	if o.backend != UDPBackend && multicast {
-		err := o.addPump(set, RingBackend)
+		err := o.addPump(&pump{backend: RingBackend, bindings: set, ringName: ringName})
 		switch {
 		case err == nil:
 			return nil
@@ -154,16 +160,16 @@ func (o *opener) open(set []*binding) error {
 		}
 	}
 	for part := range slices.Chunk(set, maxUDPSockets) {
-		if err := o.addPump(part, UDPBackend); err != nil {
+		if err := o.addPump(&pump{backend: UDPBackend, bindings: part}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (o *opener) addPump(set []*binding, backend Backend) error {
-	p := &pump{backend: backend, bindings: set, batch: newBatch(BatchSize), epoll: -1}
-	if err := p.open(); err != nil {
+func (o *opener) addPump(p *pump) error {
+	p.batch, p.epoll = newBatch(BatchSize), -1
+	if err := p.open(o.inherited); err != nil {
 		p.close()
 		return err
 	}
@@ -177,6 +183,7 @@ type binding struct {
 	lines []*line
 	conn  *Conn
 	pump  *pump
+	name  string // for a Keeper
 }
 
 func (b *binding) config() *ListenConfig { return &b.lines[0].config }
@@ -191,18 +198,35 @@ func (b *binding) add(l *line) error {
 	return nil
 }
 
-// listen opens the socket.
-func (b *binding) listen(p *pump) (err error) {
-	c := *b.config()
-	c.Source, c.sources, c.ring = netip.Addr{}, nil, p.backend == RingBackend
+// sources returns the sources to join, in order, or nil if a line accepts every source.
+func (b *binding) sources() (sources []netip.Addr) {
 	for _, l := range b.lines {
-		c.sources = append(c.sources, l.config.Source)
+		if !l.config.Source.IsValid() {
+			return nil
+		}
+		sources = append(sources, l.config.Source)
 	}
-	if slices.Contains(c.sources, netip.Addr{}) {
-		c.sources = nil // One line accepts every source.
+	slices.SortFunc(sources, netip.Addr.Compare)
+	return sources
+}
+
+// listen adopts the socket of the previous process, or else opens one.
+func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (err error) {
+	c := *b.config()
+	c.Source, c.sources, c.ring = netip.Addr{}, b.sources(), p.backend == RingBackend
+	fd, adopted := inherited.take(b.name)
+	if adopted {
+		if b.conn, err = adopt(fd, c, ifi); err != nil {
+			c.Log.Warn("a socket of the previous process cannot be used and is replaced", "line", c.Name, "err", err)
+		}
 	}
-	if b.conn, err = Listen(c); err != nil {
-		return fmt.Errorf("line %s: %w", c.Name, err)
+	if !adopted || err != nil {
+		if b.conn, err = Listen(c); err != nil {
+			return fmt.Errorf("line %s: %w", c.Name, err)
+		}
+		if b.conn.kept = c.Keeper != nil; b.conn.kept {
+			c.Keeper.Keep(b.name, b.conn.fd)
+		}
 	}
 	b.pump = p
 	for _, l := range b.lines {

@@ -21,6 +21,7 @@ import (
 type pump struct {
 	backend  Backend
 	bindings []*binding
+	ringName string // for a Keeper
 	epoll    int
 	running  sync.WaitGroup
 	backlog  atomic.Bool // a socket has filled a whole batch
@@ -42,7 +43,7 @@ const (
 // busy line does not wake the pump for each one. The kernel adds up to 50 µs.
 var udpPause = unix.Timespec{Nsec: 50_000}
 
-func (p *pump) open() error {
+func (p *pump) open(inherited inheritance) error {
 	c := p.bindings[0].config()
 	ifi, err := lookupInterface(c.Interface)
 	if err != nil {
@@ -59,7 +60,7 @@ func (p *pump) open() error {
 	}
 	var groups []netip.AddrPort
 	for i, b := range p.bindings {
-		if err := b.listen(p); err != nil {
+		if err := b.listen(p, ifi, inherited); err != nil {
 			return err
 		}
 		if err := p.watch(b.conn.fd, i); err != nil {
@@ -69,7 +70,7 @@ func (p *pump) open() error {
 	}
 	if p.backend == RingBackend {
 		p.ring = newReceiveRing(groups, c, p.deliver)
-		if err := p.openRing(ifi); err != nil {
+		if err := p.openRing(ifi, inherited); err != nil {
 			return err
 		}
 	}
@@ -83,8 +84,21 @@ func (p *pump) open() error {
 	return p.watch(p.link.fd, linkEvent)
 }
 
-func (p *pump) openRing(ifi *net.Interface) error {
-	err := p.ring.open(ifi)
+// openRing adopts the ring of the previous process, or else opens one.
+func (p *pump) openRing(ifi *net.Interface, inherited inheritance) (err error) {
+	c := p.bindings[0].config()
+	fd, adopted := inherited.take(p.ringName)
+	if adopted {
+		if err = p.ring.adopt(fd, ifi); err != nil {
+			c.Log.Warn("the receive ring of the previous process cannot be used and is replaced", "interface", ifi.Name, "err", err)
+			p.ring.close()
+		}
+	}
+	if !adopted || err != nil {
+		if err = p.ring.open(ifi); err == nil && c.Keeper != nil {
+			c.Keeper.Keep(p.ringName, p.ring.fd)
+		}
+	}
 	if err == nil {
 		err = p.watch(p.ring.fd, ringEvent)
 	}
@@ -99,6 +113,9 @@ func (p *pump) watch(fd, tag int) error {
 	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(tag)}
 	return os.NewSyscallError("epoll_ctl", unix.EpollCtl(p.epoll, unix.EPOLL_CTL_ADD, fd, &event))
 }
+
+// unwatch must precede a close, which has no effect on epoll while a Keeper holds a duplicate.
+func (p *pump) unwatch(fd int) { _ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_DEL, fd, nil) }
 
 func (p *pump) run() {
 	events := make([]unix.EpollEvent, len(p.bindings)+2)
@@ -214,6 +231,9 @@ func (p *pump) deliver(group int, e entry, data []byte) {
 func (p *pump) collect(b *binding) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.stopped {
+		return
+	}
 	if err := p.readSocket(b); err != nil {
 		p.fail(err)
 	}
@@ -243,8 +263,10 @@ func (p *pump) detach(b *binding, l *line) {
 	last := !slices.ContainsFunc(p.bindings, inUse)
 	if last {
 		p.stopped = true
-		b.conn.interrupt() // This wakes the pump.
+		// This wakes the pump, because the socket is always writable.
+		_ = unix.EpollCtl(p.epoll, unix.EPOLL_CTL_MOD, b.conn.fd, &unix.EpollEvent{Events: unix.EPOLLOUT})
 	} else if !inUse(b) {
+		p.unwatch(b.conn.fd)
 		b.conn.Close()
 	}
 	p.mu.Unlock()
@@ -281,8 +303,9 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 	// A packet socket does not follow an interface that was deleted and created again.
 	if p.ring != nil && !p.ring.boundTo(ifi.Index) {
 		p.readRing()
+		p.unwatch(p.ring.fd)
 		p.ring.close()
-		err = p.openRing(ifi)
+		err = p.openRing(ifi, nil)
 	}
 	for _, b := range p.bindings {
 		err = cmp.Or(err, b.conn.join(ifi.Index))

@@ -12,12 +12,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
+
 // reader holds the arguments of recvmmsg.
 type reader struct {
 	headers  [BatchSize]mmsghdr
 	buffers  [BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
 	sources  [BatchSize]unix.RawSockaddrInet4
-	controls [BatchSize][64]byte // for SCM_TIMESTAMPNS and IP_PKTINFO
+	controls [BatchSize][controlSize]byte
 
 	// overflow takes what exceeds the caller's buffers. It lies outside the Go heap,
 	// so it uses no memory until a long datagram arrives.

@@ -33,7 +33,7 @@ type receiveRing struct {
 	deliver func(group int, e entry, data []byte)
 
 	mem      []byte // nil while the ring is closed
-	next     int    // the number of blocks that were read
+	next     int    // the first unread block, counted around the ring
 	loopback bool
 
 	invalid, readErrors atomic.Uint64
@@ -98,9 +98,13 @@ func (r *receiveRing) allocate() error {
 		if n < r.size/blockSize {
 			r.log.Warn("receive ring is smaller than requested: the kernel may drop bursts", "requested", r.size, "got", n*blockSize)
 		}
-		r.mem, err = unix.Mmap(r.fd, 0, n*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
-		return os.NewSyscallError("mmap", err)
+		return r.mapBlocks(n)
 	}
+}
+
+func (r *receiveRing) mapBlocks(n int) (err error) {
+	r.mem, err = unix.Mmap(r.fd, 0, n*blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+	return os.NewSyscallError("mmap", err)
 }
 
 func (r *receiveRing) close() {
@@ -137,10 +141,10 @@ func (r *receiveRing) clearError() {
 
 func (r *receiveRing) blocks() int { return len(r.mem) / blockSize }
 
-// nextBlock returns the first unread block. The kernel writes the headers of
-// blocks and frames, so their offsets are trusted.
-func (r *receiveRing) nextBlock() (*unix.TpacketHdrV1, []byte) {
-	block := r.mem[r.next%r.blocks()*blockSize:][:blockSize]
+// block returns a block and its header. The kernel writes the headers of blocks
+// and frames, so their offsets are trusted.
+func (r *receiveRing) block(i int) (*unix.TpacketHdrV1, []byte) {
+	block := r.mem[i%r.blocks()*blockSize:][:blockSize]
 	return (*unix.TpacketHdrV1)(unsafe.Pointer(&block[unsafe.Offsetof(unix.TpacketBlockDesc{}.Hdr)])), block
 }
 
@@ -149,14 +153,14 @@ func (r *receiveRing) filling() bool {
 	if r.mem == nil {
 		return false
 	}
-	header, _ := r.nextBlock()
+	header, _ := r.block(r.next)
 	return atomic.LoadUint32(&header.Num_pkts) > 0
 }
 
 // readBlock delivers the datagrams of one block and returns it to the kernel. It
 // reports false if no block is finished.
 func (r *receiveRing) readBlock() bool {
-	header, block := r.nextBlock()
+	header, block := r.block(r.next)
 	if atomic.LoadUint32(&header.Block_status)&unix.TP_STATUS_USER == 0 {
 		return false
 	}
@@ -166,7 +170,7 @@ func (r *receiveRing) readBlock() bool {
 		r.readFrame(h, frame)
 		frame = frame[h.Next_offset:]
 	}
-	header.Num_pkts = 0 // The method filling relies on this.
+	header.Num_pkts, header.Seq_num = 0, 0 // The methods filling and adopt rely on this.
 	atomic.StoreUint32(&header.Block_status, unix.TP_STATUS_KERNEL)
 	r.next++
 	return true

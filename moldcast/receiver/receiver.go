@@ -190,7 +190,7 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	if err == ErrDone {
 		err = nil
 	} else {
-		r.finish()
+		r.finish(ctx.Err() != nil)
 	}
 	close(r.stopped)
 	stopStreams()
@@ -269,8 +269,9 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 }
 
 // finish stores what the kernel has received, and repairs the last gaps.
-// Otherwise every stop on a lossy line would leave holes.
-func (r *Receiver) finish() {
+// Otherwise every stop on a lossy line would leave holes. A receiver that fails
+// alone must not hand over, because it may share its sockets with others.
+func (r *Receiver) finish(handOver bool) {
 	last, since := r.lastPacket, r.cfg.Clock.Now()
 	r.workUntil(stopRead, func(now moldcast.Instant) bool {
 		if last != r.lastPacket {
@@ -278,6 +279,11 @@ func (r *Receiver) finish() {
 		}
 		return now.Sub(since) >= stopQuiet && r.inbox.Idle()
 	})
+	// This has no time limit, because the next process cannot receive what this one has read.
+	for handOver && !r.inbox.HandOver() {
+		_, idle := r.work()
+		r.inbox.Wait(min(idle, time.Millisecond))
+	}
 	r.linesLeft = true
 	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
 }

@@ -1,0 +1,184 @@
+package mcast
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+)
+
+// KeptRingSize is a RingSize that bridges a restart. The kernel uses one block of
+// a ring each millisecond, so this size lasts 2 seconds at up to 1 Gbit/s.
+const KeptRingSize = 256 << 20
+
+// A Keeper holds sockets open from one process to the next, such as systemd's file
+// descriptor store. The kernel then buffers the datagrams that arrive in between.
+type Keeper interface {
+	// Claim returns the descriptors that it holds under the given names, and drops
+	// all others. The caller closes those that it returns.
+	Claim(names []string) map[string]int
+
+	// Keep holds a duplicate of fd, and drops an earlier one of that name. The name
+	// consists of ASCII letters, digits, dots and hyphens. Any goroutine may call it.
+	Keep(name string, fd int)
+}
+
+// inheritance holds the descriptors of the previous process that are not in use yet.
+type inheritance map[string]int
+
+// take returns a descriptor that the caller then owns.
+func (h inheritance) take(name string) (fd int, ok bool) {
+	fd, ok = h[name]
+	delete(h, name)
+	return fd, ok
+}
+
+func (h inheritance) close() {
+	for _, fd := range h {
+		unix.Close(fd)
+	}
+}
+
+// claim names the sockets and rings, and claims those of the previous process.
+func (o *opener) claim(k Keeper) {
+	var names []string
+	for i, set := range o.sets {
+		for _, b := range set {
+			b.name = b.socketName()
+			names = append(names, b.name)
+		}
+		if o.backend != UDPBackend && set[0].config().Addr.Addr().IsMulticast() {
+			names = append(names, o.ringName(i))
+		}
+	}
+	o.inherited = k.Claim(names)
+}
+
+// socketName covers the settings that an open socket cannot change.
+func (b *binding) socketName() string {
+	c := b.config()
+	fixed := []any{c.Interface, b.sources()}
+	if c.Addr.Port() == 0 {
+		fixed = append(fixed, c.Name) // Several lines may let the kernel choose a port.
+	}
+	return fmt.Sprintf("line-%v-%d-%s", c.Addr.Addr(), c.Addr.Port(), digest(fixed...))
+}
+
+// ringName does not depend on the groups, so a ring survives when a line is added.
+func (o *opener) ringName(set int) string {
+	c := o.sets[set][0].config()
+	number := 0
+	for _, earlier := range o.sets[:set] {
+		if e := earlier[0].config(); e.Interface == c.Interface && e.Addr.Addr().IsMulticast() {
+			number++
+		}
+	}
+	return fmt.Sprintf("ring-%d-%s", number, digest(c.Interface, c.RingSize, blockSize))
+}
+
+func digest(values ...any) string {
+	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendln(nil, values...)))
+}
+
+// adopt is Listen for a socket that the previous process has bound. It closes fd after an error.
+func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
+	s := &Conn{fd: fd, kept: true}
+	// Beside a ring, even a moment without the filter would deliver datagrams twice.
+	if !c.ring {
+		_ = setOption(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // It fails if there is none.
+	}
+	if err := cmp.Or(os.NewSyscallError("fcntl", unix.SetNonblock(fd, true)), c.setOptions(s), s.updateLocal()); err != nil {
+		s.Close()
+		return nil, err
+	}
+	// The interface may have been down or created again. Otherwise these calls fail and change nothing.
+	if c.Addr.Addr().IsMulticast() {
+		_ = s.join(ifi.Index)
+	} else if ifi != nil {
+		_ = unix.BindToDevice(fd, ifi.Name)
+	}
+	s.earlierDrops = s.dropsBeforeBacklog()
+	return s, nil
+}
+
+// dropsBeforeBacklog returns the kernel's count of drops at the time when the oldest
+// waiting datagram arrived. The previous process has already reported those.
+func (s *Conn) dropsBeforeBacklog() uint32 {
+	total := uint32(s.Counters().KernelDropped)
+	s.kernelDropped.Store(0)
+	control := make([]byte, controlSize)
+	_, n, _, _, err := unix.Recvmsg(s.fd, make([]byte, 1), control, unix.MSG_PEEK)
+	if err != nil {
+		return total
+	}
+	messages, _ := unix.ParseSocketControlMessage(control[:n])
+	i := slices.IndexFunc(messages, func(m unix.SocketControlMessage) bool {
+		return m.Header.Level == unix.SOL_SOCKET && m.Header.Type == unix.SO_RXQ_OVFL
+	})
+	if i < 0 {
+		return 0 // The kernel omits a count of 0.
+	}
+	return binary.NativeEndian.Uint32(messages[i].Data)
+}
+
+// adopt is open for a ring of the previous process. It continues at the first
+// block that was not read.
+func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
+	r.fd, r.loopback = fd, isLoopback(ifi)
+	if !r.boundTo(ifi.Index) {
+		return errors.New("its interface was created again")
+	}
+	// Only a mapping of the exact size succeeds, and allocate may have halved it.
+	err := r.mapBlocks(r.size / blockSize)
+	for n := r.size / blockSize / 2; err != nil && n*blockSize >= MinRingSize; n /= 2 {
+		err = r.mapBlocks(n)
+	}
+	if err != nil {
+		return err
+	}
+	// The kernel numbers each block when it begins to fill it, and readBlock clears the number.
+	oldest := uint64(math.MaxUint64)
+	for i := range r.blocks() {
+		header, _ := r.block(i)
+		if number := atomic.LoadUint64(&header.Seq_num); number != 0 && number < oldest {
+			oldest, r.next = number, i
+		}
+	}
+	if oldest == math.MaxUint64 {
+		return errors.New("none of its blocks is in use")
+	}
+	return attachFilter(r.fd, packetFilter(ifi.Index, r.groups))
+}
+
+// HandOver leaves all further datagrams of the lines in the kernel, for the next
+// process. Inboxes share sockets and rings, so this takes effect only when all of
+// them have called it or are closed. It reports whether that has happened, and
+// everything that was read before has been popped. Without a Keeper it returns true.
+func (in *Inbox) HandOver() (done bool) {
+	done = true
+	for _, l := range in.lines {
+		if b, ok := l.origin.(*binding); ok && l.config.Keeper != nil {
+			done = b.pump.handOver(l) && l.len() == 0 && done
+		}
+	}
+	return done
+}
+
+// handOver stops the pump when no line wants more datagrams, and reports whether it has stopped.
+func (p *pump) handOver(l *line) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	l.leaving = true
+	p.stopped = !slices.ContainsFunc(p.bindings, func(b *binding) bool {
+		return slices.ContainsFunc(b.lines, func(l *line) bool { return !l.leaving && !l.closed })
+	})
+	return p.stopped
+}

@@ -1,0 +1,194 @@
+package mcast
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// keeper holds descriptors like a service manager.
+type keeper struct {
+	t    *testing.T
+	mu   sync.Mutex
+	fds  map[string]int
+	kept int // calls of Keep
+}
+
+func newKeeper(t *testing.T) *keeper {
+	k := &keeper{t: t, fds: map[string]int{}}
+	t.Cleanup(func() { k.Claim(nil) })
+	return k
+}
+
+func (k *keeper) dup(fd int) int {
+	return must[int](k.t)(unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0))
+}
+
+func (k *keeper) Claim(names []string) map[string]int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	claimed := map[string]int{}
+	for name, fd := range maps.Clone(k.fds) {
+		if slices.Contains(names, name) {
+			claimed[name] = k.dup(fd)
+		} else {
+			unix.Close(fd)
+			delete(k.fds, name)
+		}
+	}
+	return claimed
+}
+
+func (k *keeper) Keep(name string, fd int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if old, ok := k.fds[name]; ok {
+		unix.Close(old)
+	}
+	k.fds[name] = k.dup(fd)
+	k.kept++
+}
+
+func (k *keeper) line(n int) ListenConfig {
+	c := groupLine(n)
+	c.Keeper = k
+	return c
+}
+
+// A numberedStream sends numbered datagrams, and checks that each arrives once and in order.
+type numberedStream struct {
+	t              *testing.T
+	out            *Conn
+	sent, received int
+}
+
+func (s *numberedStream) send(n, size int) {
+	for range n {
+		must[int](s.t)(s.out.Send([][]byte{numbered(s.sent, size)}))
+		s.sent++
+	}
+}
+
+func (s *numberedStream) check(d *Datagram) {
+	s.t.Helper()
+	if !bytes.HasPrefix(d.Data, numbered(s.received, 4)) {
+		s.t.Fatalf("datagram %x, want number %d", d.Data[:4], s.received)
+	}
+	s.received++
+}
+
+func (s *numberedStream) receiveAll(in *Inbox) {
+	s.t.Helper()
+	for s.received < s.sent {
+		s.check(pop(s.t, in))
+	}
+}
+
+func (s *numberedStream) handOver(in *Inbox) {
+	s.t.Helper()
+	for !in.HandOver() {
+		s.check(pop(s.t, in))
+	}
+}
+
+func TestNextProcessContinuesWithTheFirstUnreadDatagram(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, backend Backend) {
+		k := newKeeper(t)
+		s := &numberedStream{t: t, out: dial(t, k.line(0).Addr, SendConfig{})}
+		// Each round uses at least one block, so the position goes around the ring.
+		for round := range MinRingSize/blockSize + 8 {
+			in := open(t, backend, k.line(0))
+			s.send(1, 100)
+			s.receiveAll(in)
+			s.send(round%4, 100)
+			s.handOver(in)
+			s.send(round%3, 100)
+			if in.Idle(); in.Pop() != nil {
+				t.Fatal("a datagram was read after the handover")
+			}
+			in.Close()
+			s.send(round%5, 100)
+		}
+		s.receiveAll(open(t, backend, k.line(0)))
+		if k.kept != len(k.fds) {
+			t.Errorf("%d sockets were opened for %d names", k.kept, len(k.fds))
+		}
+	})
+}
+
+func TestDropsDuringARestartAreCountedOnce(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, backend Backend) {
+		k := newKeeper(t)
+		line := k.line(0)
+		line.RecvBuffer = 64 << 10
+		s := &numberedStream{t: t, out: dial(t, line.Addr, SendConfig{})}
+		open(t, backend, line).Close()
+		for _, datagrams := range []int{5000, 3, 5000, 0} { // Neither the buffer nor the ring holds 5,000.
+			s.send(datagrams, 1400)
+			in := open(t, backend, line)
+			eventually(t, "all datagrams are received or counted", func() bool {
+				for d := in.Pop(); d != nil; d = in.Pop() {
+					s.check(d)
+				}
+				return s.received+int(in.Counters().KernelDropped) >= s.sent
+			})
+			if dropped := int(in.Counters().KernelDropped); dropped != s.sent-s.received || (dropped > 0) != (datagrams == 5000) {
+				t.Fatalf("%d of %d datagrams count as dropped, and %d are missing", dropped, datagrams, s.sent-s.received)
+			}
+			s.received = s.sent
+			in.Close()
+		}
+	})
+}
+
+func TestLinesSurviveARestartThatAddsAndRemovesOthers(t *testing.T) {
+	onBothBackends(t, func(t *testing.T, backend Backend) {
+		k := newKeeper(t)
+		stays := &numberedStream{t: t, out: dial(t, k.line(1).Addr, SendConfig{})}
+		added := &numberedStream{t: t, out: dial(t, k.line(2).Addr, SendConfig{})}
+		open(t, backend, k.line(0), k.line(1)).Close()
+		stays.send(5, 100)
+		inboxes := openAll(t, backend, []ListenConfig{k.line(2)}, []ListenConfig{k.line(1)})
+		added.send(5, 100)
+		added.receiveAll(inboxes[0])
+		stays.receiveAll(inboxes[1])
+		if JoinedHere("lo", k.line(0).Addr.Addr()) {
+			t.Error("the group of the removed line is still joined")
+		}
+
+		// One channel cannot stop a ring or a pump that another one still uses.
+		if inboxes[0].HandOver() {
+			t.Error("the handover is done before the other channel has begun it")
+		}
+		stays.send(5, 100)
+		stays.receiveAll(inboxes[1])
+		if !inboxes[1].HandOver() || !inboxes[0].HandOver() {
+			t.Error("the handover is not done")
+		}
+	})
+}
+
+func TestKeptLineWorksAfterItsInterfaceWasCreatedAgain(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	cable(t)
+	for _, backend := range []Backend{UDPBackend, RingBackend} {
+		line := newKeeper(t).line(0)
+		line.Interface = "vb"
+		open(t, backend, line).Close()
+		ip(t, "link del va")
+		cable(t)
+		in := open(t, backend, line)
+		out := must[*Conn](t)(Dial(SendConfig{Addr: line.Addr, Interface: "va", NoLoop: true}))
+		s := &numberedStream{t: t, out: out}
+		s.send(3, 100)
+		s.receiveAll(in)
+		out.Close()
+		in.Close()
+	}
+}
