@@ -2,7 +2,7 @@
 # .ci/run and .ci/explore source this file from the root of the repository.
 
 # The caller's environment must not change what is tested.
-unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_CROWD MOLDTAPE_ARCHIVE "${!RAPID_@}"
+unset MOLDTAPE_LONG MOLDTAPE_SEED MOLDTAPE_CROWD MOLDTAPE_ARCHIVE NOTIFY_SOCKET "${!RAPID_@}"
 
 export CGO_ENABLED=1 # The race detector needs it.
 

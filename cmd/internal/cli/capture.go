@@ -48,6 +48,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	if err := e.printReady(n.Ready); err != nil {
 		return cmp.Or(err, n.Close())
 	}
+	go n.FeedWatchdog(e.hurry) // It also runs while the journal is sealed.
 	runErr := n.Run(ctx, e.hurry)
 	sealed, sealErr := e.sealUnlessHurried(n.Archive)
 	stopped := n.Stopped()

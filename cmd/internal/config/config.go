@@ -81,7 +81,7 @@ type Node struct {
 	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`
 	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
-	RXRing       Size          `name:"rx_ring" default:"32MiB" range:"4MiB..1GiB" for:"capture listen" help:"The size of the receive ring of each interface."`
+	RXRing       Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
 	NakRateTotal int           `name:"nak_rate_total" range:"1..1000000" help:"The most requests per second of all channels. The default is the highest nak_rate."`
 	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }

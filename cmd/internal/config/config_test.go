@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/gap"
-	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -109,9 +108,9 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 // A program that uses the packages directly behaves like the commands.
 func TestDefaultsAgreeWithThePackages(t *testing.T) {
 	c := New()
-	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.RXRing, c.MTU, c.RateTotal,
+	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.MTU, c.RateTotal,
 		c.Defaults.NakRetry, c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold)
-	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes, mcast.DefaultRingSize,
+	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes,
 		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultRetry, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

@@ -11,8 +11,10 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/service"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -36,9 +38,13 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	if err != nil {
 		return nil, err
 	}
+	var keeper mcast.Keeper
+	if service.Managed() {
+		keeper = &service.Store{Log: o.Log}
+	}
 	lines := 0
 	for i := range configs {
-		configs[i].Receiver.Log = o.Log
+		configs[i].Receiver.Log, configs[i].Keeper = o.Log, keeper
 		lines += len(configs[i].Lines)
 	}
 	RaiseProcs(min(lines, maxLineThreads) + 3) // Answers, requests and sealing have threads too.
@@ -111,6 +117,15 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	d.Role = httpd.RoleCapture
 	d.Captured, err = n.channels.Status(ctx)
 	return d, err
+}
+
+// FeedWatchdog feeds the watchdog of systemd until ctx is done. Each channel must
+// first answer from its own loop, so a channel that hangs causes a restart.
+func (n *Capture) FeedWatchdog(ctx context.Context) {
+	service.FeedWatchdog(ctx, n.Log, func(ctx context.Context) error {
+		_, err := n.channels.Status(ctx)
+		return err
+	})
 }
 
 // Run records until ctx is done or every channel has ended. It then stops the

@@ -1,0 +1,118 @@
+// Package service talks to systemd, as described in sd_notify(3) and
+// sd_listen_fds(3). Outside a unit with Type=notify it does nothing.
+package service
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/activation"
+	"github.com/coreos/go-systemd/v22/daemon"
+	"golang.org/x/sys/unix"
+)
+
+// Managed reports whether a service manager has started this process and receives its notifications.
+func Managed() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
+
+// Ready reports that the start is complete.
+func Ready(log *slog.Logger) { notify(log, daemon.SdNotifyReady) }
+
+// notify replaces daemon.SdNotify, which cannot pass file descriptors. It only logs
+// a failure, because a capture must continue without its manager.
+func notify(log *slog.Logger, state string, fds ...int) {
+	if !Managed() {
+		return
+	}
+	var rights []byte
+	if len(fds) > 0 {
+		rights = unix.UnixRights(fds...)
+	}
+	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		defer unix.Close(socket)
+		// The manager's queue may be full for a moment, but a manager that hangs must not block the caller.
+		_ = unix.SetsockoptTimeval(socket, unix.SOL_SOCKET, unix.SO_SNDTIMEO, &unix.Timeval{Sec: 1})
+		for err = unix.EINTR; err == unix.EINTR; {
+			err = unix.Sendmsg(socket, []byte(state), rights, &unix.SockaddrUnix{Name: os.Getenv("NOTIFY_SOCKET")}, 0)
+		}
+	}
+	if err != nil {
+		log.Warn("the service manager cannot be notified; check NOTIFY_SOCKET", "state", state, "err", err)
+	}
+}
+
+// FeedWatchdog feeds the watchdog of the unit until ctx is done, but only while
+// check succeeds. It returns at once if the unit has no watchdog.
+func FeedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
+	limit, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		log.Warn("the watchdog is not fed", "err", err)
+	}
+	if limit == 0 {
+		return
+	}
+	every := max(limit/4, time.Millisecond)
+	for tick := time.Tick(every); ctx.Err() == nil; {
+		checking, cancel := context.WithTimeout(ctx, every)
+		if err := check(checking); err == nil {
+			notify(log, daemon.SdNotifyWatchdog)
+		} else if ctx.Err() == nil {
+			log.Error("the capture does not respond; the service manager restarts it if this lasts", "limit", limit, "err", err)
+		}
+		cancel()
+		select {
+		case <-tick:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Store is the file descriptor store of the unit. It implements mcast.Keeper.
+type Store struct {
+	Log *slog.Logger
+
+	mu     sync.Mutex
+	stored []string // names
+}
+
+// Claim implements mcast.Keeper. A process may call it once.
+func (s *Store) Claim(names []string) map[string]int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fds := map[string]int{}
+	for _, f := range activation.Files(true) {
+		name := f.Name()
+		if _, twice := fds[name]; !slices.Contains(names, name) {
+			s.Log.Warn("a socket of the previous process no longer fits the configuration and is closed", "socket", name)
+			notify(s.Log, "FDSTOREREMOVE=1\nFDNAME="+name)
+		} else if !twice {
+			// Unlike the file, its duplicate stays out of Go's network poller.
+			if fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0); err == nil {
+				fds[name] = fd
+			}
+			s.stored = append(s.stored, name)
+		}
+		f.Close()
+	}
+	if len(fds) > 0 {
+		s.Log.Info("the capture continues with the sockets of the previous process", "sockets", len(fds))
+	}
+	return fds
+}
+
+// Keep implements mcast.Keeper.
+func (s *Store) Keep(name string, fd int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(s.stored, name) {
+		notify(s.Log, "FDSTOREREMOVE=1\nFDNAME="+name)
+	} else {
+		s.stored = append(s.stored, name)
+	}
+	// Without FDPOLL=0, systemd closes a receive ring when its interface goes down.
+	notify(s.Log, "FDSTORE=1\nFDPOLL=0\nFDNAME="+name, fd)
+}

@@ -1,0 +1,40 @@
+package service
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"testing"
+)
+
+func TestWatchdogIsNotFedWhileTheCheckHangs(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	manager, err := net.ListenPacket("unixgram", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer manager.Close()
+	t.Setenv("NOTIFY_SOCKET", socket)
+	t.Setenv("WATCHDOG_USEC", "4000")
+	log := slog.New(slog.DiscardHandler)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	checks := 0
+	FeedWatchdog(ctx, log, func(ctx context.Context) error {
+		if checks++; checks <= 2 {
+			return nil
+		} else if checks == 6 {
+			stop()
+		}
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	Ready(log) // This marks the end of the notifications.
+	for _, want := range []string{"WATCHDOG=1", "WATCHDOG=1", "READY=1"} {
+		b := make([]byte, 64)
+		if n, _, err := manager.ReadFrom(b); string(b[:n]) != want {
+			t.Fatalf("got %q, %v; want %q", b[:n], err, want)
+		}
+	}
+}
