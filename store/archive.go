@@ -34,6 +34,7 @@ type Archive struct {
 	audited auditedHolds
 	tables  *lru.Cache[*segment, *table]
 	blocks  *lru.Cache[Block, []moldcast.Piece]
+	seals   *sealCache
 
 	closed     atomic.Bool
 	closeOnce  sync.Once
@@ -107,6 +108,7 @@ func newArchive(dir string, o Options) (*Archive, error) {
 	a := &Archive{
 		dir:      directory{o.FS, dir},
 		opts:     o,
+		seals:    newSealCache(),
 		views:    map[Ref]*View{},
 		named:    map[moldcast.Session][]*View{},
 		journals: map[uint64]*journal{},

@@ -125,21 +125,38 @@ func (w *writer) refuse(err error) {
 
 func diskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
+// Space describes the file system of an archive.
+type Space struct {
+	FreeBytes    uint64 `json:"free_bytes"` // available to this user
+	SizeBytes    uint64 `json:"size_bytes"`
+	ReserveBytes uint64 `json:"reserve_bytes"` // see Options.MinFree
+}
+
+// Space measures the disk. It returns nil if that fails.
+func (a *Archive) Space() *Space {
+	usage, err := a.dir.fs.GetDiskUsage(a.Dir())
+	if err != nil {
+		return nil
+	}
+	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(uint64(a.opts.MinFree), min(DefaultMinFree, usage.TotalBytes/20))}
+}
+
 // checkFree returns an error that wraps ErrDiskFull if the free space is below
 // Options.MinFree. With margin it requires a quarter more.
 func (a *Archive) checkFree(margin bool) error {
-	usage, err := a.dir.fs.GetDiskUsage(a.Dir())
-	if err == nil {
-		a.free.Store(int64(usage.AvailBytes))
+	space := a.Space()
+	if space == nil {
+		return nil // If the free space is unknown, the write decides.
 	}
-	need := cmp.Or(uint64(a.opts.MinFree), min(DefaultMinFree, usage.TotalBytes/20))
+	a.free.Store(int64(space.FreeBytes))
+	need := space.ReserveBytes
 	if margin {
 		need += need / 4
 	}
-	if err != nil || usage.AvailBytes >= need {
-		return nil // If the free space is unknown, the write decides.
+	if space.FreeBytes >= need {
+		return nil
 	}
-	return fmt.Errorf("%w: %s has %s free, and storing needs %s", ErrDiskFull, a.Dir(), humanize.IBytes(usage.AvailBytes), humanize.IBytes(need))
+	return fmt.Errorf("%w: %s has %s free, and storing needs %s", ErrDiskFull, a.Dir(), humanize.IBytes(space.FreeBytes), humanize.IBytes(need))
 }
 
 // checkSpace refuses messages while the disk is full. It reports whether that

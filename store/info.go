@@ -2,7 +2,6 @@ package store
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -193,10 +192,6 @@ func (v *View) Info() Info {
 		i.State = Live
 	}
 	i.NeverRecorded = uint64(max(l.origin(), 1) - 1)
-	for h := range l.eachHole {
-		i.Holes++
-		i.Missing += h.Range.Len()
-	}
 	if v.manifestErr != nil {
 		i.Fault = v.manifestErr.Error()
 	}
@@ -204,6 +199,10 @@ func (v *View) Info() Info {
 		i.DurableSeq = max(i.FirstSeq, min(i.DurableSeq, v.runs[n-1].durable))
 	}
 	v.sumFiles(&i)
+	for h := range v.eachHole {
+		i.Holes++
+		i.Missing += h.Range.Len()
+	}
 	return i
 }
 
@@ -250,8 +249,8 @@ func (a *Archive) Sessions() ([]Info, error) {
 	return infos, nil
 }
 
-// Show describes one recording in detail. It reads the seals, and the messages
-// that are not sealed yet. Errors wrap ErrNotFound for an unknown recording.
+// Show describes one recording in detail. It reads the seals.
+// Errors wrap ErrNotFound for an unknown recording.
 func (a *Archive) Show(r Ref) (Detail, error) {
 	v, err := a.View(r)
 	if err != nil {
@@ -260,10 +259,10 @@ func (a *Archive) Show(r Ref) (Detail, error) {
 	_ = a.readHolds() // Verify reports an unreadable audit log.
 	d := Detail{Groups: v.Groups(), SnapshotList: v.snapshotInfos(), PrunedList: []HoleInfo{}, Lines: []LineInfo{}}
 	stats, all := newStatistics(), notes{Fills: []Fill{}, Captures: []CaptureInfo{}}
-	d.SegmentList = v.describeFiles(&stats, &all)
+	d.SegmentList = v.sumStatistics(&stats, &all)
 	d.Info, d.HoleList = v.Info(), holeInfos(v.Holes())
 	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
-	d.GapList, d.FillList, d.CaptureList = append([]Gap{}, stats.Gaps...), all.Fills, all.Captures
+	d.GapList, d.FillList, d.CaptureList = joinGaps(append([]Gap{}, stats.Gaps...)), all.Fills, all.Captures
 	if end, ok := v.Ended(); ok {
 		d.Ended, d.EndSeq = true, &end
 	}
@@ -279,44 +278,49 @@ func (a *Archive) Show(r Ref) (Detail, error) {
 	return d, nil
 }
 
-// describeFiles lists the segments and runs, and sums their statistics and notes.
-func (v *View) describeFiles(stats *statistics, all *notes) []SegmentInfo {
-	infos, stored := []SegmentInfo{}, v.contents()
-	for _, s := range stored.segments {
-		sealed, err := readSeal(v.archive.dir, s.name())
-		stats.merge(sealed.statistics)
-		all.merge(s.notes)
-		info := s.describe(segmentName(s.Number), s.Size, err)
-		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
-		infos = append(infos, info)
+// sumStatistics lists the segments and runs, and sums their statistics and notes.
+func (v *View) sumStatistics(stats *statistics, all *notes) []SegmentInfo {
+	stored, infos := v.describeFiles()
+	setFault := func(i int, err error) {
+		if err != nil {
+			infos[i].Fault = err.Error()
+		}
 	}
-	for _, r := range stored.runs {
-		own := newStatistics()
-		err := r.each(context.Background(), func(pieces []moldcast.Piece) error {
-			own.add(pieces)
-			return nil
-		})
-		err = cmp.Or(err, r.openMarks().each(func(marks []moldcast.Mark) error {
-			own.addMarks(marks)
-			return nil
-		}))
-		stats.merge(own)
+	for i, s := range stored.segments {
+		sealed, err := readSeal(v.archive.dir, s.name())
+		setFault(i, err)
+		stats.merge(&sealed.statistics)
+		all.merge(s.notes)
+	}
+	for i, r := range stored.runs {
+		setFault(len(stored.segments)+i, r.stats.read(stats.merge))
 		v.mu.Lock()
 		all.merge(r.notes)
-		infos = append(infos, r.describe(r.journal.name(), r.size, err))
 		v.mu.Unlock()
 	}
 	return infos
 }
 
-func (t totals) describe(name string, size int64, fault error) SegmentInfo {
-	info := SegmentInfo{
+// describeFiles returns the files, and a description of each segment and then of each run.
+func (v *View) describeFiles() (files, []SegmentInfo) {
+	infos, stored := []SegmentInfo{}, v.contents()
+	for _, s := range stored.segments {
+		info := s.describe(segmentName(s.Number), s.Size)
+		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
+		infos = append(infos, info)
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, r := range stored.runs {
+		infos = append(infos, r.describe(r.journal.name(), r.size))
+	}
+	return stored, infos
+}
+
+func (t totals) describe(name string, size int64) SegmentInfo {
+	return SegmentInfo{
 		Segment: name, FirstSeq: t.Bounds.First, LastSeq: lastOf(t.Bounds.seqs()),
 		Messages: t.Messages, BytesRaw: t.Raw, BytesDisk: uint64(size),
 		FirstTime: timeOrNil(t.Bounds.From), LastTime: timeOrNil(t.Bounds.To),
 	}
-	if fault != nil {
-		info.Fault = fault.Error()
-	}
-	return info
 }

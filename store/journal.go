@@ -50,6 +50,7 @@ type run struct {
 	held   moldcast.Set
 	size   int64 // of its records
 	sealed bool  // a segment has replaced it
+	stats  runStatistics
 
 	// durable is the watermark in the slot while another process writes the run.
 	durable moldcast.Seq
@@ -80,11 +81,19 @@ func (r *run) enter(at int64, rec record) {
 	if !ok {
 		return // Only a faulty program writes such a record with a valid checksum.
 	}
+	if r.insert(at, rec, n) {
+		r.stats.addRecord(rec)
+	}
+}
+
+// insert adds a record to the index and the ledger. It reports whether the record
+// is new. It is not if a seal has counted it, or the damaged messages that it replaces.
+func (r *run) insert(at int64, rec record, n notes) (isNew bool) {
 	marks, v := rec.markTotals(), r.view
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if r.sealed {
-		return
+		return false
 	}
 	r.size += rec.size()
 	switch rec.kind {
@@ -107,6 +116,7 @@ func (r *run) enter(at int64, rec record) {
 		}
 	}
 	r.add(rec.kind, rec.timedRange, span{at, at + rec.size()})
+	return rec.kind != kindPackets || len(v.places.near(rec.seqs())) == 0
 }
 
 // checkForJournal reports whether a journal may contain r, and decodes its notes.

@@ -145,9 +145,9 @@ func (l *ledger) holeAt(q moldcast.Seq) moldcast.Hole {
 }
 
 // eachHole yields the missing ranges in order. Pruned ranges are not missing.
+// The ledger may change during the loop.
 func (l *ledger) eachHole(yield func(moldcast.Hole) bool) {
-	limit := l.limit()
-	for q := firstAbsent(&l.held, l.first()); q < limit; q = firstAbsent(&l.held, q) {
+	for q := firstAbsent(&l.held, l.first()); q < l.limit(); q = firstAbsent(&l.held, q) {
 		h := l.holeAt(q)
 		if h.Reason != moldcast.Pruned && !yield(h) {
 			return

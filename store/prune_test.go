@@ -13,8 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const day = 24 * time.Hour
-
 func TestRetentionAndTheClock(t *testing.T) {
 	days := func(from, to int) (all []int) {
 		for d := from; d < to; d++ {

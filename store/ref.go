@@ -46,6 +46,13 @@ func ValidChannel(name string) bool {
 	return channelPattern.MatchString(name) && name != "." && name != ".."
 }
 
+// ParseRef reads the result of Ref.String.
+func ParseRef(name string) (r Ref, ok bool) {
+	channel, session, found := strings.Cut(name, "/")
+	r, ok = parseRef(channel, session)
+	return r, ok && found
+}
+
 // parseRef reads SESSION or SESSION@TAKE.
 func parseRef(channel, name string) (r Ref, ok bool) {
 	session, take, hasTake := strings.Cut(name, "@")

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -39,7 +40,8 @@ const maxGaps = 1000
 
 // statistics describe the traffic in a segment or run.
 type statistics struct {
-	Seconds     map[int64]*[2]uint64 `json:"seconds"` // Unix time: messages and bytes
+	Seconds     map[int64]*[2]uint64 `json:"seconds"`            // Unix time: messages and bytes
+	Repaired    map[int64]uint64     `json:"repaired,omitempty"` // Unix time: retransmitted messages
 	Lines       map[uint8]*LineInfo  `json:"lines"`
 	Gaps        []Gap                `json:"gaps,omitempty"`
 	GapsOmitted int                  `json:"gaps_omitted,omitempty"`
@@ -48,7 +50,7 @@ type statistics struct {
 }
 
 func newStatistics() statistics {
-	return statistics{Seconds: map[int64]*[2]uint64{}, Lines: map[uint8]*LineInfo{}}
+	return statistics{Seconds: map[int64]*[2]uint64{}, Repaired: map[int64]uint64{}, Lines: map[uint8]*LineInfo{}}
 }
 
 // entry returns the value for a key, and creates it if necessary.
@@ -68,17 +70,16 @@ func lineName(line uint8) string {
 	return moldcast.LineName(int(line))
 }
 
-// add counts packets, which come in sequence order.
+// add counts packets. Unless they come in sequence order, the gaps need joinGaps.
 func (s *statistics) add(pieces []moldcast.Piece) {
-	secondOf := func(i int) int64 { return int64(pieces[i].Time) / int64(time.Second) }
 	var sum LineInfo // since the second or the line last changed
 	for i := range pieces {
 		p := &pieces[i]
 		sum.Pieces++
 		sum.Messages += uint64(p.Msgs.Len())
 		sum.Bytes += uint64(len(p.Msgs.Framed()))
-		if i+1 == len(pieces) || pieces[i+1].Line != p.Line || secondOf(i+1) != secondOf(i) {
-			s.addSecond(secondOf(i), sum.Messages, sum.Bytes)
+		if i+1 == len(pieces) || pieces[i+1].Line != p.Line || secondOf(pieces[i+1].Time) != secondOf(p.Time) {
+			s.addSecond(secondOf(p.Time), sum.Messages, sum.Bytes)
 			s.addLine(p.Line, sum)
 			sum = LineInfo{}
 		}
@@ -114,6 +115,7 @@ func (s *statistics) addLine(line uint8, more LineInfo) {
 }
 
 func (s *statistics) addRepaired(p *moldcast.Piece) {
+	s.Repaired[secondOf(p.Time)] += uint64(p.Msgs.Len())
 	switch {
 	case p.First == s.repairedTo:
 	case len(s.Gaps) == maxGaps:
@@ -131,7 +133,25 @@ func (s *statistics) addRepaired(p *moldcast.Piece) {
 	}
 }
 
-func (s *statistics) merge(o statistics) {
+// joinGaps sorts gaps and joins the adjacent ones. Answers to several requests arrive interleaved.
+func joinGaps(gaps []Gap) []Gap {
+	slices.SortFunc(gaps, func(a, b Gap) int { return cmp.Compare(a.FirstSeq, b.FirstSeq) })
+	joined := gaps[:0]
+	for _, g := range gaps {
+		if n := len(joined); n == 0 || joined[n-1].LastSeq+1 != g.FirstSeq {
+			joined = append(joined, g)
+			continue
+		}
+		last := &joined[len(joined)-1]
+		if last.LastSeq = g.LastSeq; g.Closed.After(last.Closed) {
+			last.Closed = g.Closed
+		}
+	}
+	return joined
+}
+
+// merge adds what Show needs.
+func (s *statistics) merge(o *statistics) {
 	for second := range o.Seconds {
 		counts := entry(o.Seconds, second)
 		s.addSecond(second, counts[0], counts[1])

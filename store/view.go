@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -83,6 +84,7 @@ func (v *View) load() error {
 // attach begins the run of the recording in a journal.
 func (v *View) attach(j *journal) *run {
 	r := &run{view: v, journal: j, index: newIndex(), durable: maxSeq}
+	r.stats.statistics = newStatistics()
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.runs = append(slices.Clip(v.runs), r)
@@ -162,6 +164,9 @@ func (v *View) logDamage(file string, r moldcast.Range) {
 	v.archive.opts.Log.Error("stored messages are damaged; repair can replace them", "session", v.ref, "file", file, "range", r)
 }
 
+// Archive returns the archive of the recording.
+func (v *View) Archive() *Archive { return v.archive }
+
 // Ref names the recording.
 func (v *View) Ref() Ref { return v.ref }
 
@@ -213,7 +218,24 @@ func (v *View) Coverage() []moldcast.Range {
 func (v *View) Holes() []moldcast.Hole {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Collect(v.ledger.eachHole)
+	return slices.Collect(v.eachHole)
+}
+
+// eachHole is ledger.eachHole for a caller that holds the mutex. It releases the
+// mutex now and then, so that very many holes do not delay Append.
+func (v *View) eachHole(yield func(moldcast.Hole) bool) {
+	const holesPerLock = 256
+	n := 0
+	for h := range v.ledger.eachHole {
+		if !yield(h) {
+			return
+		}
+		if n++; n%holesPerLock == 0 {
+			v.mu.Unlock()
+			runtime.Gosched()
+			v.mu.Lock()
+		}
+	}
 }
 
 // Pruned lists the ranges that retention has removed, in order.

@@ -1,0 +1,129 @@
+package store
+
+import (
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+)
+
+const (
+	day = 24 * time.Hour
+
+	forecastDays = 7 // A week has the quiet days too.
+	minHistory   = 10 * time.Minute
+	// usualShrinking estimates a segment from its journal until a seal has shown the true ratio.
+	usualShrinking = 0.25
+)
+
+// Forecast says when the disk of an archive will be full.
+type Forecast struct {
+	BytesPerDay      uint64  `json:"bytes_per_day"`      // sealed bytes, before retention
+	SecondsUntilFull *uint64 `json:"seconds_until_full"` // until storing pauses; nil if never, or if unknown
+	Text             string  `json:"text"`               // one sentence: the basis, or why there is no time
+}
+
+// usage is all that a Forecast depends on.
+type usage struct {
+	now         time.Time
+	files       []SegmentInfo // with messages of the last forecastDays and one more day
+	bytes, held uint64        // of all recordings, and of those on hold
+	space       *Space
+	retention   *Retention
+}
+
+// Forecast extrapolates the recent growth of the archive. The infos are the result of
+// Sessions. Space is nil if it is unknown, and r if nothing is pruned. It does no I/O.
+func (a *Archive) Forecast(infos []Info, space *Space, r *Retention) Forecast {
+	u := usage{now: a.opts.Clock(), space: space, retention: r}
+	recent := func(t *time.Time) bool { return t != nil && u.now.Sub(*t) < (forecastDays+1)*day }
+	for _, info := range infos {
+		if u.bytes += info.BytesDisk; info.Hold != nil {
+			u.held += info.BytesDisk
+		}
+		if !recent(info.LastTime) {
+			continue
+		}
+		_, files := a.view(info.Ref()).describeFiles()
+		for _, f := range files {
+			// Times in the future are wrong, or the clock is.
+			if recent(f.LastTime) && f.FirstTime != nil && f.FirstTime.Before(u.now) {
+				u.files = append(u.files, f)
+			}
+		}
+	}
+	return u.forecast()
+}
+
+func (u usage) forecast() Forecast {
+	var history time.Duration
+	for _, f := range u.files {
+		history = max(history, u.now.Sub(*f.FirstTime))
+	}
+	basis := "The archive has less than a day of recent messages, so this assumes that the feeds send all day"
+	if history >= day {
+		// Only whole days have the right share of the hours in which a feed is silent.
+		history = min(history.Truncate(day), forecastDays*day)
+		basis = "This is the average of the last " + english.Plural(int(history/day), "day", "")
+	}
+	var f Forecast
+	if history >= minHistory {
+		f.BytesPerDay = uint64(u.growth(history) * float64(day) / float64(history))
+	}
+	switch {
+	case u.space == nil:
+		f.Text = "The free space of the disk is unknown."
+	case u.space.FreeBytes <= u.space.ReserveBytes:
+		f.SecondsUntilFull, f.Text = new(uint64(0)), "The disk is full, and nothing is stored until space is freed."
+	case len(u.files) > 0 && history < minHistory:
+		f.Text = fmt.Sprintf("A forecast needs %.0f minutes of recording.", minHistory.Minutes())
+	case f.BytesPerDay == 0:
+		f.Text = fmt.Sprintf("The archive has no messages of the last %d days, so it does not grow.", forecastDays)
+	default:
+		u.extrapolate(&f, basis)
+	}
+	return f
+}
+
+// growth returns the bytes that the most recent period will occupy once it is sealed.
+func (u usage) growth(period time.Duration) (bytes float64) {
+	var sealed, raw float64
+	for _, f := range u.files {
+		if f.Sealed {
+			sealed, raw = sealed+float64(f.BytesDisk), raw+float64(f.BytesRaw)
+		}
+	}
+	for _, f := range u.files {
+		size := float64(f.BytesDisk)
+		if !f.Sealed && raw > 0 {
+			size = min(size, float64(f.BytesRaw)*sealed/raw)
+		} else if !f.Sealed {
+			size *= usualShrinking
+		}
+		if early := u.now.Sub(*f.FirstTime) - period; early > 0 {
+			size *= max(0, 1-early.Seconds()/f.LastTime.Sub(*f.FirstTime).Seconds())
+		}
+		bytes += size
+	}
+	return bytes
+}
+
+// extrapolate sets the time and the text of a forecast for an archive that grows.
+func (u usage) extrapolate(f *Forecast, basis string) {
+	room, perDay := float64(u.space.FreeBytes-u.space.ReserveBytes), float64(f.BytesPerDay)
+	const never = "The disk will not fill, because %s limits the archive, unless holds or other files take the space."
+	switch r := u.retention; {
+	case r == nil:
+		f.Text = basis + "; this process prunes nothing."
+	case r.MaxBytes >= 0 && float64(r.MaxBytes)-float64(u.bytes) < room:
+		f.Text = fmt.Sprintf(never, "max_bytes")
+		return
+	case r.Keep >= 0 && math.Ceil(r.Keep.Hours()/24)*perDay-float64(u.bytes-u.held) < room:
+		f.Text = fmt.Sprintf(never, "keep")
+		return
+	default:
+		f.Text = basis + "; retention keeps more than the disk can hold."
+	}
+	f.SecondsUntilFull = new(uint64(min(room/perDay*day.Seconds(), math.MaxInt64/2)))
+}
