@@ -8,7 +8,7 @@
 //	POST /step[?packets=N | ?messages=N]      pauses and sends at once
 //
 // Each answer is a Status in JSON. A wrong request gets 400 and one line of text.
-// A POST from the page of another site gets 403.
+// The caller must refuse requests from the pages of other sites, as the command does.
 package remote
 
 import (
@@ -18,7 +18,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -39,7 +38,6 @@ const (
 // Config configures a Handler.
 type Config struct {
 	Player    *replay.Player
-	Addr      string // HOST:PORT as the user wrote it; commands may use that host name
 	ParseTime func(string) (time.Time, error)
 }
 
@@ -61,16 +59,12 @@ func Handler(c Config) http.Handler {
 	mux.Handle("POST /speed", s.endpoint(s.speed, "x"))
 	mux.Handle("POST /seek", s.endpoint(s.seek, "seq", "time", "session"))
 	mux.Handle("POST /step", s.endpoint(s.step, "packets", "messages"))
-	return http.NewCrossOriginProtection().Handler(mux)
+	return mux
 }
 
 // endpoint runs a command that accepts the named parameters, and answers with the status.
 func (s *server) endpoint(command func(url.Values) error, names ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost && !s.isOwnHost(r.Host) {
-			http.Error(w, fmt.Sprintf("the host name %q is refused; use an IP address, localhost, or the name that the replay listens on", r.Host), http.StatusForbidden)
-			return
-		}
 		values, err := parseQuery(r.URL.RawQuery, names)
 		if err == nil {
 			err = command(values)
@@ -85,19 +79,8 @@ func (s *server) endpoint(command func(url.Values) error, names ...string) http.
 			_ = s.Player.Settled(ctx) // After a timeout, the status shows the progress.
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(s.status())
+		_ = json.NewEncoder(w).Encode(StatusOf(s.Player))
 	}
-}
-
-// isOwnHost guards against DNS rebinding: another site can point its name at this
-// host, and a browser then sees one origin. Browsers always send a host.
-func (s *server) isOwnHost(hostPort string) bool {
-	nameOf := func(hostPort string) string {
-		return strings.ToLower(strings.TrimSuffix((&url.URL{Host: hostPort}).Hostname(), "."))
-	}
-	host := nameOf(hostPort)
-	_, err := netip.ParseAddr(host)
-	return err == nil || host == "" || host == "localhost" || host == nameOf(s.Addr)
 }
 
 // parseQuery accepts each of the names at most once, and nothing else.

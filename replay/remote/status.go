@@ -10,6 +10,7 @@ import (
 
 // Status is the answer to every request.
 type Status struct {
+	Role     string     `json:"role"`  // always "replay"
 	State    string     `json:"state"` // see replay.Status.State
 	Loop     int        `json:"loop"`  // from 1
 	Loops    int        `json:"loops"`
@@ -20,8 +21,9 @@ type Status struct {
 	MostLate float64    `json:"late_max_seconds"`
 	Packets  uint64     `json:"packets"`
 	Messages uint64     `json:"messages"`
-	End      time.Time  `json:"end_time"` // recorded time of the last message
-	Percent  float64    `json:"percent"`  // of the sequence numbers in this loop
+	Start    time.Time  `json:"start_time"` // recorded time of the first message
+	End      time.Time  `json:"end_time"`   // recorded time of the last message
+	Percent  float64    `json:"percent"`    // of the sequence numbers in this loop
 	Sessions []Session  `json:"sessions"`
 }
 
@@ -36,15 +38,16 @@ type Session struct {
 	EndSeq    moldcast.Seq     `json:"end_seq"`   // one past the replayed range
 }
 
-func (s *server) status() Status {
-	now := s.Player.Status()
-	_, end := s.Player.Span()
+// StatusOf returns the current status of a replay.
+func StatusOf(p *replay.Player) Status {
+	now := p.Status()
+	start, end := p.Span()
 	out := Status{
 		State: now.State(), Loop: now.Loop, Loops: now.Loops, Pace: "speed", Speed: now.Speed,
 		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
-		End: end.UTC(), Percent: now.Percent,
+		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent,
 	}
-	if c := s.Player.Config().Pace; c.Max {
+	if c := p.Config().Pace; c.Max {
 		out.Pace = "max"
 	} else if c.Rate != 0 {
 		out.Pace = "rate"
@@ -52,13 +55,13 @@ func (s *server) status() Status {
 	if now.Position != 0 {
 		out.Position = new(now.Position.Time().UTC())
 	}
-	for i, stream := range s.streams {
+	for i, stream := range p.Config().Streams {
 		name, _ := replay.LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
 		session := Session{
 			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
-			FirstSeq: stream.Range.First, NextSeq: s.Player.Published(i), EndSeq: stream.Range.Next,
+			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
 		}
-		switch space, ok := s.Player.Space(name); {
+		switch space, ok := p.Space(name); {
 		case ok && space.Ended():
 			session.State = "ended"
 		case session.NextSeq == session.FirstSeq:

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 
@@ -90,9 +91,21 @@ func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
 		add("answers requests", r.Retransmit)
 		add("serves recovery streams", r.Recovery)
 		add("receives acknowledgements", r.Ack)
-		add("serves HTTP", r.HTTP)
+		add("serves its web console", consoleURL(r.HTTP))
 		fmt.Fprintf(w, "moldtape %s.\n", strings.Join(parts, ", "))
 	})
+}
+
+// consoleURL returns the URL for a bound address, if there is one. A browser cannot open a wildcard address.
+func consoleURL(addr string) string {
+	bound, err := netip.ParseAddrPort(addr)
+	switch {
+	case err != nil:
+		return ""
+	case bound.Addr().IsUnspecified():
+		return fmt.Sprintf("http://localhost:%d/", bound.Port())
+	}
+	return "http://" + addr + "/"
 }
 
 // notef writes a remark for people on stderr.

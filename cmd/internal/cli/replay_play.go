@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -13,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/htmlreport"
@@ -86,17 +88,26 @@ func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *re
 			return nil, err
 		}
 		ready.HTTP = l.Addr().String()
-		handler := remote.Handler(remote.Config{Player: player, Addr: string(e.cfg.HTTP), ParseTime: func(s string) (time.Time, error) {
-			if t, ok := when.Parse(s); ok {
-				first, last := player.Span()
-				return t.From(first, last, e.zone.Now()), nil
-			}
-			return time.Time{}, errors.New("want " + when.Forms)
-		}})
+		handler := e.replayHandler(ctx, player)
 		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, e.log) })
 	}
 	if ready.Retransmit == "" && ready.HTTP == "" {
 		return nil, nil
 	}
 	return requests, e.printReady(ready)
+}
+
+// replayHandler serves the commands of a replay and the console.
+func (e *env) replayHandler(ctx context.Context, player *replay.Player) http.Handler {
+	commands := remote.Handler(remote.Config{Player: player, ParseTime: func(s string) (time.Time, error) {
+		if t, ok := when.Parse(s); ok {
+			first, last := player.Span()
+			return t.From(first, last, e.zone.Now()), nil
+		}
+		return time.Time{}, errors.New("want " + when.Forms)
+	}})
+	return httpd.RefuseOtherSites(string(e.cfg.HTTP), web.Handler(ctx, web.Config{
+		Status:  func(context.Context) (any, error) { return remote.StatusOf(player), nil },
+		Archive: player.Config().Streams[0].View.Archive(),
+	}, commands))
 }

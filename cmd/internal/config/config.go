@@ -77,7 +77,7 @@ type Node struct {
 	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
 	EndTimeout   time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
 	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing."`
-	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve HTTP on this address, without authentication."`
+	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here, without authentication."`
 	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`
 	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`

@@ -1,5 +1,6 @@
 // Package httpd serves the status, health, metrics and snapshots of a node over HTTP.
 //
+//	GET /              the web console; package web serves its paths
 //	GET /status        a Document as JSON
 //	GET /metrics       the same numbers for Prometheus
 //	GET /healthz       200 if the process works, else 503
@@ -24,9 +25,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -47,8 +47,9 @@ type Config struct {
 	LogDropped func() uint64 // counts the log lines that were lost
 
 	Archive     *store.Archive
-	Channels    []string // whose snapshots are served; empty means all
-	SnapshotMax int64    // bytes of an upload; 0 refuses uploads
+	Channels    []string         // whose recordings and snapshots are served; empty means all
+	Retention   *store.Retention // nil if the node prunes nothing
+	SnapshotMax int64            // bytes of an upload; 0 refuses uploads
 
 	uploadSlack time.Duration // Tests add this to the deadlines of an upload.
 }
@@ -83,15 +84,18 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
 	}
-	return RefuseOtherSites(cfg.Addr, mux)
+	return RefuseOtherSites(cfg.Addr, web.Handler(ctx, web.Config{
+		Status:  func(ctx context.Context) (any, error) { return s.document(ctx) },
+		Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention,
+	}, mux))
 }
 
 // watchDisk has its own goroutine, so that a hanging disk blocks no request.
 func (s *server) watchDisk(ctx context.Context) {
 	for tick := time.Tick(diskEvery); ; {
 		var disk *Disk
-		if fs := new(unix.Statfs_t); unix.Statfs(s.Archive.Dir(), fs) == nil {
-			disk = &Disk{FreeBytes: fs.Bavail * uint64(fs.Bsize), SizeBytes: fs.Blocks * uint64(fs.Bsize)}
+		if space := s.Archive.Space(); space != nil {
+			disk = &Disk{FreeBytes: space.FreeBytes, SizeBytes: space.SizeBytes}
 		}
 		s.disk.Store(disk)
 		select {

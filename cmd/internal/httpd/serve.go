@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxConns     = 64
+	maxConns     = 64 // The console and the snapshots cannot occupy all, so /metrics and /healthz are answered.
 	maxHeader    = 16 << 10
 	readTimeout  = 5 * time.Second
 	writeTimeout = 20 * time.Second
@@ -93,7 +93,8 @@ func (cs *connections) markBusy(h http.Handler) http.Handler {
 // RefuseOtherSites answers 403 if a web page of another site tries to change something.
 //
 // A site can also make its own name resolve to this host. A browser must therefore
-// use an IP address, localhost, or the host in addr. Other clients send no Origin.
+// use an IP address, localhost, or the host in addr. Other clients send no Origin
+// and may use any name, except for a POST, which a form can send without an Origin.
 func RefuseOtherSites(addr string, h http.Handler) http.Handler {
 	hostOf := func(addr string) string {
 		return strings.ToLower(strings.TrimSuffix((&url.URL{Host: addr}).Hostname(), "."))
@@ -101,8 +102,9 @@ func RefuseOtherSites(addr string, h http.Handler) http.Handler {
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := hostOf(r.Host)
 		_, err := netip.ParseAddr(host)
-		trusted := err == nil || host == "localhost" || host == hostOf(addr)
-		if !trusted && r.Header.Get("Origin") != "" && r.Method != http.MethodGet && r.Method != http.MethodHead {
+		trusted := err == nil || host == "" || host == "localhost" || host == hostOf(addr)
+		mayBeBrowser := r.Header.Get("Origin") != "" || r.Method == http.MethodPost
+		if !trusted && mayBeBrowser && r.Method != http.MethodGet && r.Method != http.MethodHead {
 			http.Error(w, fmt.Sprintf("the host name %q may belong to another site; use an IP address, localhost or the name in --http", host), http.StatusForbidden)
 			return
 		}

@@ -87,14 +87,16 @@ func (n *Capture) prepare() (err error) {
 			return fmt.Errorf("channel %s: %w", channel.Name, err)
 		}
 	}
+	served := httpd.Config{Pprof: c.Pprof, SnapshotMax: int64(c.SnapshotMax)}
 	if rules, ok := c.Retention(); ok {
+		served.Retention = &rules
 		r := capture.Retention{Rules: rules, Every: c.RetainEvery, By: n.User, Log: n.Log}
 		n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) })
 	}
 	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {
 		n.addTask(func(ctx context.Context) { n.channels.Acknowledge(ctx, n.Archive, n.Log) })
 	}
-	return n.serveHTTP(n.describe, httpd.Config{Pprof: c.Pprof, SnapshotMax: int64(c.SnapshotMax)})
+	return n.serveHTTP(n.describe, served)
 }
 
 // serveChannel binds the addresses that serve only this channel.

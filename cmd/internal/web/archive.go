@@ -1,0 +1,137 @@
+package web
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"runtime"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// An answer is reused for costFactor times the CPU time that it took, within these limits.
+// So a huge archive or recording is updated less often, and does not cost more.
+const (
+	minAge, maxAge = time.Second, time.Minute
+	costFactor     = 300
+)
+
+type answer struct {
+	body    []byte
+	cost    time.Duration
+	expires time.Time
+}
+
+// A query returns a value for JSON, or an error with its HTTP status.
+type query func(url.Values) (value any, code int, err error)
+
+// shared runs one query at a time, and gives its answer to all who send the same URL.
+func (c *console) shared(run query) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case c.reading <- struct{}{}:
+		case <-r.Context().Done():
+			return
+		}
+		body, code, err := c.answer(r.URL, run)
+		if err != nil {
+			http.Error(w, err.Error(), code)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = w.Write(body) // It fails if the viewer has left.
+	}
+}
+
+// answer releases c.reading, so that a slow viewer does not hold it.
+func (c *console) answer(u *url.URL, run query) (body []byte, code int, err error) {
+	defer func() { <-c.reading }()
+	key := u.RequestURI()
+	last, _ := c.answers.Get(key)
+	if time.Now().Before(last.expires) {
+		return last.body, http.StatusOK, nil
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	began := threadTime()
+	value, code, err := run(u.Query())
+	if err != nil {
+		return nil, code, err
+	}
+	if body, err = json.Marshal(value); err != nil {
+		return nil, http.StatusBadRequest, err // A time of the query is beyond the year 9999 in UTC.
+	}
+	cost := threadTime() - began
+	age := costFactor * min(cost, last.cost) // The first answer also fills caches, which says nothing about the next.
+	c.answers.Add(key, answer{body, cost, time.Now().Add(min(max(age, minAge), maxAge))})
+	return body, code, nil
+}
+
+func threadTime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // Linux always has this clock.
+	return time.Duration(t.Nano())
+}
+
+func (c *console) shows(v *store.View) bool {
+	return len(c.Channels) == 0 || slices.ContainsFunc(c.Channels, v.InChannel)
+}
+
+func (c *console) recordings(query url.Values) (any, int, error) {
+	if len(query) > 0 { // Each query would have its own copy of a large answer.
+		return nil, http.StatusBadRequest, errors.New("/recordings has no parameters")
+	}
+	infos, err := c.Archive.Sessions()
+	if err != nil {
+		return nil, http.StatusServiceUnavailable, err
+	}
+	type recording struct {
+		Name string `json:"name"`
+		store.Info
+	}
+	list := []recording{}
+	for _, info := range infos {
+		if ref := info.Ref(); c.shows(c.Archive.Loaded(ref)) {
+			list = append(list, recording{ref.String(), info})
+		}
+	}
+	space := c.Archive.Space()
+	forecast := c.Archive.Forecast(infos, space, c.Retention) // Hidden channels fill the disk too.
+	return map[string]any{"recordings": list, "disk": space, "forecast": forecast}, http.StatusOK, nil
+}
+
+func (c *console) timeline(query url.Values) (any, int, error) {
+	var w store.Window
+	var err error
+	for name, t := range map[string]*time.Time{"from": &w.From, "to": &w.To} {
+		if text := query.Get(name); text != "" && t.UnmarshalText([]byte(text)) != nil {
+			return nil, http.StatusBadRequest, fmt.Errorf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
+		}
+	}
+	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), strconv.Itoa(store.DefaultSteps)))
+	ref, valid := store.ParseRef(query.Get("recording"))
+	switch {
+	case err != nil || w.Steps < 1 || w.Steps > store.MaxSteps:
+		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), store.MaxSteps)
+	case !w.To.IsZero() && w.To.Before(w.From):
+		return nil, http.StatusBadRequest, errors.New("to is before from")
+	case !valid:
+		return nil, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", query.Get("recording"))
+	}
+	v, err := c.Archive.View(ref)
+	switch {
+	case errors.Is(err, store.ErrNotFound) || v != nil && !c.shows(v): // The error would list hidden recordings.
+		return nil, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
+	case err != nil:
+		return nil, http.StatusServiceUnavailable, err
+	}
+	return v.Timeline(w), http.StatusOK, nil
+}

@@ -1,0 +1,130 @@
+// Package web serves the web console and its data; cmd/README.md lists the paths.
+// Viewers share every answer, and their number is bounded, so they cannot slow a capture down.
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// MaxRequests limits the event streams, and separately the requests that read the archive.
+const MaxRequests = 24
+
+const (
+	eventEvery   = time.Second
+	eventTimeout = 10 * time.Second // A viewer that accepts no data for this time is dropped.
+	policy       = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'"
+)
+
+//go:embed static
+var static embed.FS
+
+// Config describes what a console shows.
+type Config struct {
+	Status    func(context.Context) (any, error) // returns what /status encodes
+	Archive   *store.Archive
+	Channels  []string         // whose recordings are shown; empty means all
+	Retention *store.Retention // nil if this process prunes nothing
+}
+
+type console struct {
+	Config
+	ctx     context.Context
+	answers *lru.Cache[string, answer]
+	reading chan struct{} // held by the one request that reads the archive
+
+	eventMu  sync.Mutex
+	event    []byte
+	eventDue time.Time // of the next event
+}
+
+// Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
+func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
+	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1)}
+	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
+	viewers, readers, mux := make(chan struct{}, MaxRequests), make(chan struct{}, MaxRequests), http.NewServeMux()
+	mux.HandleFunc("GET /{$}", serveFile)
+	mux.HandleFunc("GET /static/{name}", serveFile)
+	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
+	mux.HandleFunc("GET /recordings", limit(readers, c.shared(c.recordings)))
+	mux.HandleFunc("GET /timeline", limit(readers, c.shared(c.timeline)))
+	mux.Handle("/", next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", policy)
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-cache")
+		mux.ServeHTTP(w, r)
+	})
+}
+
+func serveFile(w http.ResponseWriter, r *http.Request) {
+	name := cmp.Or(r.PathValue("name"), "index.html")
+	content, err := static.ReadFile("static/" + name)
+	if err != nil {
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("ETag", fmt.Sprintf(`"%x"`, sha256.Sum256(content)))
+	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
+}
+
+// limit runs a request only if one of the places is free.
+func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case places <- struct{}{}:
+			defer func() { <-places }()
+			serve(w, r)
+		default:
+			http.Error(w, "the console has too many viewers; close one, or try again later", http.StatusServiceUnavailable)
+		}
+	}
+}
+
+// serveEvents always sends the current event, so a slow viewer skips some and nothing is queued.
+func (c *console) serveEvents(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx holds the events back.
+	for control := http.NewResponseController(w); r.Method != http.MethodHead; {
+		event, due := c.currentEvent()
+		_ = control.SetWriteDeadline(time.Now().Add(eventTimeout)) // It replaces the timeout of the server.
+		if _, err := w.Write(event); err != nil || control.Flush() != nil {
+			return
+		}
+		select {
+		case <-time.After(time.Until(due)):
+		case <-r.Context().Done():
+			return
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// currentEvent lets the first viewer of each second produce the event for all. Without viewers, nothing runs.
+func (c *console) currentEvent() (event []byte, due time.Time) {
+	c.eventMu.Lock()
+	defer c.eventMu.Unlock()
+	if !time.Now().Before(c.eventDue) {
+		status, err := c.Status(c.ctx)
+		data, encodeErr := json.Marshal(status)
+		c.event, c.eventDue = fmt.Appendf(nil, "data: %s\n\n", data), time.Now().Add(eventEvery)
+		if err := cmp.Or(err, encodeErr); err != nil {
+			data, _ = json.Marshal(err.Error()) // Any string can be encoded.
+			c.event = fmt.Appendf(nil, "event: problem\ndata: %s\n\n", data)
+		}
+	}
+	return c.event, c.eventDue
+}
