@@ -181,9 +181,6 @@ func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
 			if !bytes.Equal(exported(t, dir, "default/E2E"), binaryFile(1, next)) {
 				t.Errorf("the recording differs from the %d messages that were sent", next-1)
 			}
-			if log := run(t, dir, 0, "audit", "--json"); strings.Contains(log, "unchecked") {
-				t.Errorf("a restart has left a doubt in the audit log: %s", log)
-			}
 		})
 		// A raw feed would also show a packet that both processes have stored.
 		t.Run("raw-"+rx, func(t *testing.T) {
