@@ -40,7 +40,7 @@ func printHelp(c *cobra.Command, _ []string) {
 		}
 	}
 	addRow := func(f *pflag.Flag) {
-		name, help := describeFlag(f)
+		name, help := DescribeFlag(f)
 		t.Row("  "+name, help)
 	}
 	for group := range strings.Lines(c.Annotations[groupsAnnotation]) {
@@ -61,8 +61,8 @@ func printHelp(c *cobra.Command, _ []string) {
 	fmt.Fprintln(t, "\nA RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
 }
 
-// describeFlag returns the two cells of a flag in the help and in the guides.
-func describeFlag(f *pflag.Flag) (name, help string) {
+// DescribeFlag returns the two cells of a flag in the help, the guides and the man pages.
+func DescribeFlag(f *pflag.Flag) (name, help string) {
 	placeholder, help := pflag.UnquoteUsage(f)
 	name = strings.TrimSpace("--" + f.Name + " " + placeholder)
 	if f.Shorthand != "" {

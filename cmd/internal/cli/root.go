@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"runtime/debug"
 	"strings"
@@ -13,6 +14,9 @@ import (
 
 // The help lists the commands in the order of a day's work.
 func init() { cobra.EnableCommandSorting = false }
+
+// Commands returns the tree of all commands for the man pages. They cannot be run.
+func Commands() *cobra.Command { return new(env).root() }
 
 // root returns the tree of all commands, with the flags that they share.
 func (e *env) root() *cobra.Command {
@@ -70,13 +74,16 @@ func flagError(c *cobra.Command, err error) error {
 	return usagef("%v; see `%s --help`", err, c.CommandPath())
 }
 
+// release is the version of a release. .ci/release sets it through the linker.
+var release string
+
 // version returns the version of the module, its commit and the version of Go.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return "unknown"
 	}
-	v := info.Main.Version
+	v := cmp.Or(release, info.Main.Version)
 	for _, s := range info.Settings {
 		if s.Key == "vcs.revision" {
 			v += " " + s.Value

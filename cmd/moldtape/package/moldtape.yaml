@@ -1,0 +1,14 @@
+# Replace EDIT-THIS-LINE below with your feed. Then run: systemctl enable --now moldtape
+# Check this file with:  moldtape config check /etc/moldtape/moldtape.yaml
+# List all keys with:    moldtape config keys
+
+archive: /var/lib/moldtape    # Another folder needs ReadWritePaths; see /usr/share/doc/moldtape/README.md.
+http: 127.0.0.1:8080          # The web console, status and metrics have no authentication.
+# keep: 90d                   # Nothing is deleted unless you set keep or max_bytes.
+
+channels:
+  - name: feed
+    feed: moldudp64
+    lines:                    # Write GROUP:PORT,interface=NAME. A second entry is line B.
+      - EDIT-THIS-LINE
+    # rerequest: [HOST:PORT]  # The venue's request server repairs gaps.
