@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 // The role of a node is the name of its command.
@@ -23,20 +24,13 @@ type Document struct {
 	Role     string                   `json:"role"`
 	Started  time.Time                `json:"started"`
 	Time     time.Time                `json:"time"` // of this status
-	Disk     *Disk                    `json:"disk,omitempty"`
+	Disk     *store.Space             `json:"disk,omitempty"`
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 
 	// The role selects which of these is "channels" in JSON.
 	Captured []capture.Status           `json:"-"`
 	Served   []retransmit.ServedChannel `json:"-"`
-}
-
-// Disk is the space on the file system of the archive.
-type Disk struct {
-	FreeBytes    uint64 `json:"free_bytes"` // available to this user
-	SizeBytes    uint64 `json:"size_bytes"`
-	ReserveBytes uint64 `json:"reserve_bytes"`
 }
 
 // jsonForm returns a value that encodes and decodes d with the channels of its role.

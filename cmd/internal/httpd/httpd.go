@@ -57,7 +57,7 @@ type Config struct {
 type server struct {
 	Config
 	started time.Time
-	disk    atomic.Pointer[Disk]
+	disk    atomic.Pointer[store.Space]
 	holes   holeSurvey
 
 	// The holder of turn owns last. Unlike with a mutex, a request can stop waiting.
@@ -93,11 +93,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 // watchDisk has its own goroutine, so that a hanging disk blocks no request.
 func (s *server) watchDisk(ctx context.Context) {
 	for tick := time.Tick(diskEvery); ; {
-		var disk *Disk
-		if space := s.Archive.Space(); space != nil {
-			disk = &Disk{FreeBytes: space.FreeBytes, SizeBytes: space.SizeBytes}
-		}
-		s.disk.Store(disk)
+		s.disk.Store(s.Archive.Space())
 		select {
 		case <-tick:
 		case <-ctx.Done():

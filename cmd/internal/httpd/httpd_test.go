@@ -315,7 +315,7 @@ func TestStatusReportsTheDisk(t *testing.T) {
 		_, body := get(t, url+"/status")
 		return json.Unmarshal([]byte(body), &d) == nil && d.Disk != nil
 	})
-	if d.Disk.SizeBytes == 0 || d.Disk.FreeBytes > d.Disk.SizeBytes {
+	if d.Disk.SizeBytes == 0 || d.Disk.ReserveBytes == 0 || d.Disk.FreeBytes > d.Disk.SizeBytes {
 		t.Errorf("%+v", d.Disk)
 	}
 }
