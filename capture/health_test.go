@@ -61,7 +61,13 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 		if lag, rate := st.Sessions[0].LagSeconds, st.Rate.Messages; lag < 4.5 || lag > 5 || rate < 9 || rate > 11 {
 			t.Errorf("the lag is %v s and the rate %v", lag, rate)
 		}
+		if lost := st.Sessions[0].Lost; lost != 0 {
+			t.Errorf("%d messages of an open gap count as lost", lost)
+		}
 		l.sendFor(6 * time.Second)
+		if s := l.status().Sessions[0]; s.Lost != 10 || s.LastLost.String() != "10003..10012 (unrecoverable)" {
+			t.Errorf("%d messages are lost, the last in %v", s.Lost, s.LastLost)
+		}
 		if d := l.want("ok").Degraded[0]; d.Reason != ReasonGap || d.Times != 1 || d.Now || math.Round(d.Seconds) != 10 {
 			t.Errorf("%+v", d)
 		}

@@ -122,6 +122,10 @@ type SessionStatus struct {
 	LagSeconds float64          `json:"lag_seconds"`      // the age of the oldest message that is not durable
 	Timing     *Timing          `json:"timing,omitempty"` // nil if the take is closed
 
+	// Lost counts the messages in holes that are not open gaps. It falls when a hole is filled.
+	Lost     uint64          `json:"lost,omitempty"`
+	LastLost *store.HoleInfo `json:"last_lost,omitempty"` // the highest of those holes
+
 	view *store.View
 }
 
@@ -245,11 +249,11 @@ func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
 func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionStatus {
 	list := []SessionStatus{}
 	for _, rec := range s.closed {
-		list = append(list, rec.status())
+		list = append(list, rec.status(false))
 	}
 	for t := range arb.Takes {
 		rec := recordingOf(t)
-		st := rec.status()
+		st := rec.status(true)
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
 		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds(), t.Gaps().Window(now)}
 		list = append(slices.DeleteFunc(list, func(closed SessionStatus) bool { return closed.view == st.view }), st)
@@ -257,10 +261,21 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 	return list
 }
 
-func (r *recording) status() SessionStatus {
-	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(r.View().Holes()), view: r.View()}
+// status describes r. In an open take, a hole that was never recorded as lost is still requested.
+func (r *recording) status(open bool) SessionStatus {
+	holes := r.View().Holes()
+	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(holes), view: r.View()}
 	if r.ended || r.replaced {
 		st.State = StateEnded
+	}
+	var last moldcast.Hole
+	for _, h := range holes {
+		if !open || h.Time != 0 || h.Reason != moldcast.NotCaptured {
+			st.Lost, last = st.Lost+h.Range.Len(), h
+		}
+	}
+	if st.Lost > 0 {
+		st.LastLost = &store.HoleInfo{FirstSeq: last.Range.First, LastSeq: last.Range.Next - 1, Reason: last.Reason}
 	}
 	st.FirstSeq, _ = r.View().Bounds()
 	st.NextSeq, st.DurableSeq, st.HeadSeq = r.Watermarks()
