@@ -135,7 +135,8 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	return &recording{
 		Recording: Recording{rec, s.archive}, sink: s, log: log, ended: held.Ended,
-		began: c.clock.Wall(), statsAt: c.clock.Now(), released: make(chan struct{}),
+		began: c.clock.Wall(), released: make(chan struct{}),
+		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
 }
 
