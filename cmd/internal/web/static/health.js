@@ -1,0 +1,96 @@
+// This module decides what is wrong, and says it in words. Red means that something is lost or failing.
+import {h, clock, count, nameOf, range, sentence, sum} from './dom.js';
+import {href} from './node.js';
+
+const holeReasons = {
+  unrecoverable: 'no line and no retransmission delivered them in time',
+  no_retransmission: 'no line delivered them, and moldtape cannot request them from this venue',
+  not_captured: 'the capture did not receive them',
+  damaged: 'the stored messages fail their checksum',
+};
+export const holeReason = reason => holeReasons[reason] ?? reason;
+
+// A problem has a tone, a word for the state, a text, and advice.
+const problem = (tone, word, text, ...advice) => ({tone, word, text, advice});
+
+function repairAdvice(name, {state}) {
+  const quoted = /^[\w./@%:-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`; // It is pasted into a shell.
+  return [state === 'live' ? 'When its capture has stopped, run ' : 'To fill the holes, run ',
+    h('code', null, `moldtape repair ${quoted} --from SOURCE`), '. ',
+    h('a', {href: href({view: 'day', recording: name})}, 'Show the timeline')];
+}
+
+function degradation(c, r) {
+  const text = sentence(`${r.text} (since ${clock(r.since)})`);
+  switch (r.reason) {
+    case 'gap':
+      return problem('warn', 'gap open', text, `The capture still waits for ${c.open.ranges.map(range).join(', ')}`,
+        c.open.gaps > c.open.ranges.length ? ' and more' : '', '. If this lasts, check the request server.');
+    case 'storage':
+      return problem('bad', `storage ${c.storage.state}`, text, sentence(c.storage.advice ?? 'see the log of the node'));
+    case 'line_silent':
+      return problem('warn', 'line silent', text, 'Check the interface and the multicast route of that line.');
+    default:
+      return problem('warn', 'no packets', text, 'If the venue is sending, check the interfaces and the groups.');
+  }
+}
+
+function capturedProblems(c) {
+  const losses = c.sessions.filter(s => s.lost).reverse().map(s => problem('bad', 'messages lost',
+    `${nameOf(s)} has lost ${count(s.lost, 'message')}, most recently ${range(s.last_lost)}: ` +
+    `${holeReason(s.last_lost.reason)}. `, repairAdvice(nameOf(s), s)));
+  const failure = c.error ? [problem('bad', 'failed', sentence(c.error), 'Remove the cause, and restart the node.')] : [];
+  return [...failure, ...losses, ...c.reasons.map(r => degradation(c, r))];
+}
+
+// awaited reports whether the holes of a recording are open gaps. A range becomes durable when it is recorded as lost.
+export const awaited = r => r.state === 'live' && BigInt(r.next_seq) >= BigInt(r.durable_seq);
+
+function servedProblems(c) {
+  return c.sessions.filter(s => s.fault || s.holes).reverse().map(s => {
+    const name = nameOf(s, c.channel);
+    if (s.fault) return problem('bad', 'fault', `${name}: ${s.fault}. `, 'Run ', h('code', null, 'moldtape verify'), '.');
+    if (awaited(s)) return problem('warn', 'gap open', `${name} has an open gap. `, 'Its capture still waits for it.');
+    return problem('bad', 'messages missing', `${name} has ${count(s.holes, 'hole')}, which cannot be served. `,
+      repairAdvice(name, s));
+  });
+}
+
+const tones = ['bad', 'warn', 'good', 'idle'];
+const worstFirst = (a, b) => tones.indexOf(a.tone) - tones.indexOf(b.tone);
+
+// channels returns the channels with their problems, a tone and a word. The worst come first.
+export function channels(status) {
+  const captures = status.role === 'capture';
+  return (status.channels ?? []).map(c => {
+    const problems = (captures ? capturedProblems(c) : servedProblems(c)).sort(worstFirst);
+    const healthy = c.state === 'ok' ? {tone: 'good', word: captures ? 'recording' : 'serving'}
+      : {tone: 'idle', word: c.state};
+    const {tone, word} = problems[0] ?? healthy;
+    return {...c, problems, tone, word};
+  }).sort(worstFirst);
+}
+
+// verdict returns the tone, the title and the detail for a capture or a retransmit node.
+export function verdict(status) {
+  if (status.error) return ['bad', 'The archive cannot be read', sentence(status.error)];
+  const all = channels(status), troubled = all.filter(c => c.problems.length);
+  if (troubled.length) {
+    const {tone, word} = troubled[0], same = troubled.filter(c => c.word === word);
+    const where = same.length === 1 ? `channel ${same[0].channel}` : count(same.length, 'channel');
+    const others = troubled.filter(c => c.word !== word).map(c => `${c.word} on ${c.channel}`);
+    return [tone, `${sentence(word).slice(0, -2)} on ${where}`, [
+      troubled.length === 1 ? same[0].problems[0].text : `${troubled.length} of ${all.length} channels need attention. `,
+      others.length > 0 && `Also: ${others.slice(0, 3).join(', ')}${others.length > 3 ? ', and more' : ''}. `,
+      tone === 'warn' && 'No message is recorded as lost.']];
+  }
+  if (status.role !== 'capture') {
+    const recordings = sum(all, c => c.sessions.length);
+    return recordings ? ['good', `Serving ${count(recordings, 'recording')}`, 'No recording has a hole.']
+      : ['idle', 'Nothing to serve', 'The archive has no recording yet.'];
+  }
+  const recording = all.filter(c => c.state === 'ok' && c.packets > 0).length;
+  if (recording) return ['good', `Recording ${count(recording, 'channel')}`, 'Nothing is lost, and no gap is open.'];
+  return all.some(c => c.state === 'ok') ? ['idle', 'Waiting for the first packet', 'The node listens on its lines.']
+    : ['idle', 'All sessions have ended', 'Nothing is lost.'];
+}

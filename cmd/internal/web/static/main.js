@@ -1,0 +1,43 @@
+// This module draws the frame of the console: the views of the role, and one verdict.
+import {h, patch, dateTime, sentence, zone} from './dom.js';
+import {node, connect, href, place} from './node.js';
+import {verdict} from './health.js';
+import {nowView} from './now.js';
+import {dayView} from './day.js';
+import {archiveView} from './archive.js';
+import {replayView, replayVerdict} from './replay.js';
+
+function overall() {
+  const {status, live, problem} = node, age = status && `The numbers below are from ${dateTime(node.received)}. `;
+  if (problem) return ['bad', 'No current status', [sentence(problem), age, 'The page keeps trying.']];
+  if (!live) return ['idle', 'Connecting', age];
+  return status.role === 'replay' ? replayVerdict(status) : verdict(status);
+}
+
+function draw() {
+  const {status, live} = node, here = place(), focused = document.activeElement, [tone, title, detail] = overall();
+  const first = status?.role === 'replay' ? ['replay', 'Replay', replayView] : ['now', 'Now', nowView];
+  const views = status ? [first, ['day', 'Day', dayView], ['archive', 'Archive', archiveView]] : [];
+  const [shown, , view] = views.find(([name]) => name === here.view) ?? first;
+  const tab = ([name, text]) =>
+    h('a', {href: href({view: name, recording: here.recording}), 'aria-current': name === shown ? 'page' : null}, text);
+  document.title = `${title} · moldtape`;
+  patch(document.body, [
+    h('header.top', null,
+      h('span.brand', null, 'moldtape', h('span.role', null, status?.role)),
+      h('nav', {'aria-label': 'Views'}, views.map(tab)),
+      h('span.link', {class: live ? 'good' : tone}, live ? location.host : 'not connected')),
+    h('section.verdict', {class: tone},
+      h('span.sign', {'aria-hidden': true}, {good: '✓', idle: '–'}[tone] ?? '!'),
+      h('div', null, h('h1', {'aria-live': 'polite'}, title), h('p', null, detail))),
+    h('main', {class: !live && 'stale'}, status && h('div.view', {key: shown}, view(status, here))),
+    h('footer', null, `Times are in ${zone}. `,
+      status?.started && `This node runs moldtape ${status.version.split(' ')[0]} since ${dateTime(status.started)}.`),
+  ]);
+  if (document.activeElement !== focused) focused?.focus({preventScroll: true}); // A row loses the focus when it moves.
+}
+
+for (const event of ['redraw', 'hashchange', 'resize']) addEventListener(event, draw);
+document.addEventListener('visibilitychange', connect);
+connect();
+draw();

@@ -1,0 +1,121 @@
+// The view Now shows each channel and line, and the clients of the node.
+import {h, bytes, card, clock, count, dateTime, duration, empty, nameOf, note, number, percent, pill, range, sub, sum,
+  table, tile, tiles} from './dom.js';
+import {node, href} from './node.js';
+import {awaited, channels} from './health.js';
+import {sparkline} from './chart.js';
+
+const maxNotes = 4, maxRows = 10;
+const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests', '#Repaired', '#Lost',
+  '#Durable up to');
+const served = table('Recording', 'State', '#Messages', '#First', '#Durable up to', '#Holes', '#Last message');
+const clients = table('Client', 'Last request', '#Requests', '#Answered', '#Sent', 'Refused');
+const readers = table('Reader', 'Session', 'State', '#Next', '#Messages behind');
+
+const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
+const lostOf = c => sum(c.sessions, s => s.lost);
+const durable = s => BigInt(s.durable_seq) > BigInt(s.first_seq) ? String(BigInt(s.durable_seq) - 1n) : '–';
+const toned = (n, tone) => h('span', {class: n ? tone : 'zero'}, number(n));
+const dayLink = (name, text) => h('a', {href: href({view: 'day', recording: name})}, text);
+const counts = byName => Object.entries(byName ?? {}).filter(([, n]) => n).sort((a, b) => b[1] - a[1])
+  .map(([name, n]) => `${name.replaceAll('_', ' ')} ${number(n)}`).join(', ');
+const wide = (columns, content) => h('tr.wide', null, h('td', {colspan: columns}, content));
+
+export function nowView(status) {
+  const all = channels(status), {requests, streams} = status;
+  return [
+    status.role === 'capture' ? captureCards(all, status) : servedCards(all, status),
+    requests && card('Clients', sub(`${number(requests.answered)} of ${count(requests.received, 'request')} answered`),
+      requests.top_clients.length ? clients.of(requests.top_clients.slice(0, maxRows).map(clientRow))
+        : empty('No request has been received yet.'), more(requests.clients, '--clients')),
+    streams?.readers > 0 && card('Readers of recovery streams', sub(counts(streams.states)),
+      readers.of(streams.list.slice(0, maxRows).map(r =>
+        readers.row({key: r.addr}, r.addr, r.session, r.state, r.next_seq, number(r.lag)))),
+      more(streams.readers, '--json')),
+  ];
+}
+
+const more = (n, flag) => n > maxRows && empty(`These are ${maxRows} of ${number(n)}. See moldtape status ${flag}.`);
+
+function clientRow(c) {
+  return clients.row({key: c.client + c.server}, [c.client, !c.allowed && sub('is not in an allowed network')],
+    [c.session ? `${c.session} ${range(c)}` : '–', sub(dateTime(c.last))],
+    number(c.received), number(c.answered), bytes(c.bytes), counts(c.refused) || '–');
+}
+
+function notes(c) {
+  return [c.problems.slice(0, maxNotes).map(p => note(p.tone, h('strong', null, p.text), p.advice)),
+    c.problems.length > maxNotes &&
+      note('idle', `The channel has ${count(c.problems.length - maxNotes, 'more problem')}.`)];
+}
+
+function captureCards(all, {disk}) {
+  const gaps = sum(all, c => c.open?.gaps), lost = sum(all, lostOf);
+  return [
+    tiles(
+      tile('Messages/s', number(sum(all, rateOf)), `${bytes(sum(all, c => c.rate_per_second.bytes))}/s`),
+      tile('Stored', number(sum(all, c => c.messages)), 'since the start'),
+      tile('Open gaps', number(gaps), `${count(sum(all, c => c.open?.messages), 'message')} awaited`, gaps && 'warn'),
+      tile('Repaired', number(sum(all, c => c.messages_recovered)),
+        `messages in ${count(sum(all, c => c.gaps_recovered), 'gap')}`),
+      tile('Lost', number(lost), 'messages', lost && 'bad'),
+      disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`)),
+    card('Channels', null, captured.of(all.map(channelRows), {class: 'channels'})),
+  ];
+}
+
+function channelRows(c) {
+  const s = c.sessions.findLast(s => s.state === 'live') ?? c.sessions.at(-1);
+  const live = c.sessions.filter(s => s.state === 'live').length;
+  const discarded = counts({dropped_by_the_kernel: c.kernel_dropped, dropped_from_a_full_queue: c.queue_dropped,
+    malformed: c.malformed, implausible: c.implausible, in_conflict: c.conflicts, of_another_session: c.wrong_session});
+  const remarks = [
+    ...c.recovering.map(r => `The capture fetches ${r.session} ${range(r)} from ${r.peer}; ${number(r.messages)} so far.`),
+    discarded && `Discarded since the start: ${discarded}.`].filter(Boolean);
+  const rows = [
+    captured.row({class: 'channel'},
+      [h('strong', null, c.channel), sub(s && [dayLink(nameOf(s), live > 1 ? nameOf(s) : s.session), ' · '],
+        live > 1 && `${live - 1} more · `, c.feed.name)],
+      pill(c.tone, c.word), sparkline(node.rates.get(c.channel)), h('strong', null, number(rateOf(c))),
+      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_recovered), toned(lostOf(c), 'bad'),
+      s ? [durable(s), sub(s.lag ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
+    c.lines.map(line => lineRow(c, line)),
+    c.problems.length + remarks.length > 0 && wide(9, [notes(c), remarks.map(text => note('idle', text))]),
+  ];
+  return rows.flat().filter(Boolean).map(row => ({...row, attrs: {...row.attrs, key: c.channel}}));
+}
+
+function lineRow(c, line) {
+  const rates = node.rates.get(`${c.channel} ${line.line}`);
+  const expected = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
+  const facts = [
+    line.state !== 'live' && (line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet'),
+    `missed ${number(line.lost)}` +
+      (line.lost ? ` (${percent(line.lost / (line.messages - line.repeated + line.lost))})` : ''),
+    line.state === 'live' && line.compared && `first in ${percent(line.first / line.compared)}`,
+    line.state === 'live' && line.skew_seconds.count && `skew ${duration(line.skew_seconds.p50)}`];
+  return h('tr.line', null,
+    h('td', null, h('b', null, `Line ${line.line} `), line.addr),
+    h('td', null, h('span.link', {class: line.state === 'live' ? 'good' : expected ? 'warn' : 'idle'}, line.state)),
+    h('td', null, sparkline(rates)), h('td.number', null, rates ? number(rates.at(-1)) : '–'),
+    h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
+}
+
+function servedCards(all, {requests, streams}) {
+  const rows = all.map(c => [
+    c.sessions.slice(-maxRows).reverse().map(s => served.row({key: nameOf(s, c.channel)},
+      dayLink(nameOf(s, c.channel), nameOf(s, c.channel)),
+      s.fault ? pill('bad', 'fault') : pill(s.state === 'live' ? 'good' : 'idle', s.state),
+      number(s.messages), s.first_seq, durable(s), toned(s.holes, awaited(s) ? 'warn' : 'bad'), dateTime(s.last_time))),
+    c.problems.length > 0 && wide(7, notes(c)),
+    c.sessions.length > maxRows && wide(7, sub(`The view Archive lists ${c.sessions.length - maxRows} older ones.`))]);
+  return [
+    tiles(
+      requests && [
+        tile('Requests', number(requests.received), `from ${count(requests.clients, 'client')}`),
+        tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
+        tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
+      streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`)),
+    card('Served recordings', null, all.length ? served.of(rows) : empty('The archive has no recording yet.')),
+  ];
+}

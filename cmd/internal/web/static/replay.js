@@ -1,0 +1,67 @@
+// The view Replay shows and controls a replay.
+import {h, button, card, clamp, clock, count, date, dateTime, duration, iso, note, number, pill, sentence, table, tile,
+  tiles} from './dom.js';
+import {node, redraw, request} from './node.js';
+import {loadTimeline, timeline} from './chart.js';
+import {keys, picker} from './day.js';
+
+const lateLimit = 0.1; // seconds
+const sessions = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Next', '#Last');
+let refusal = '';
+
+const isLate = s => s.state === 'playing' && s.late_seconds > lateLimit;
+const speedOf = s => ({max: 'maximum', rate: `${number(s.speed)}/s`})[s.pace] ?? `${Number(s.speed.toPrecision(4))}×`;
+
+export function replayVerdict(s) {
+  const what = s.sessions.length === 1 ? s.sessions[0].session : count(s.sessions.length, 'recording');
+  if (isLate(s)) return ['warn', `The replay is ${duration(s.late_seconds)} late`, 'If this lasts, lower the speed.'];
+  if (s.state === 'playing') return ['good', `Playing ${what}`, 'The packets are sent on schedule.'];
+  const detail = {paused: 'No message is sent until you resume or step.', ended: 'No more messages are sent.'}[s.state];
+  return ['idle', s.state === 'ended' ? 'The replay has ended' : `The replay is ${s.state}`, detail];
+}
+
+async function command(path, query) {
+  try {
+    node.status = await request(`${path}?${new URLSearchParams(query)}`, 'POST');
+    refusal = '';
+  } catch (error) {
+    refusal = sentence(`The command has failed: ${error.message}`);
+  }
+  redraw();
+}
+
+export function replayView(s, here) {
+  const start = Date.parse(s.start_time), end = Date.parse(s.end_time), paused = s.state === 'paused';
+  const position = clamp(Date.parse(s.position ?? s.start_time), start, end), stride = Math.max(1000, (end - start) / 100);
+  const names = s.sessions.map(session => session.session);
+  const name = names.includes(here.recording) ? here.recording : names[0];
+  const {data, placeholder} = loadTimeline(name, {from: start, to: Math.max(end, start + 1000)});
+  const seek = time => command('seek', {time: iso(clamp(time, start, end))});
+  const toggle = () => command(paused ? 'resume' : 'pause'), step = () => command('step');
+  const faster = () => command('speed', {x: s.speed * 2}), slower = () => command('speed', {x: s.speed / 2});
+  const onkeydown = keys({' ': toggle, '.': step, '+': faster, '=': faster, '-': slower, Home: () => seek(start),
+    ArrowLeft: () => seek(position - stride), ArrowRight: () => seek(position + stride),
+    PageDown: () => seek(position - 10 * stride), PageUp: () => seek(position + 10 * stride)});
+  return [
+    tiles(
+      tile('Position', clock(position, 10), date(position)),
+      tile('Progress', `${s.percent.toFixed(1)}%`,
+        [s.loops > 1 && `loop ${s.loop} of ${s.loops}, `, `ends at ${clock(end)}`]),
+      tile('Speed', speedOf(s), {speed: 'of the recorded pace', rate: 'messages', max: 'without pacing'}[s.pace]),
+      tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
+      tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
+    card('Timeline',
+      [names.length > 1 && picker('replay', names, name), h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
+        button(paused ? 'Resume' : 'Pause', toggle, {class: 'primary'}), button('Step', step),
+        s.pace !== 'max' && [button('Slower', slower), button('Faster', faster)])],
+      h('div', {role: 'alert'}, refusal && note('bad', refusal)),
+      placeholder ?? timeline(data, {onpick: seek, position, attrs: {onkeydown, role: 'slider', 'aria-label': 'Position',
+        'aria-valuemin': start, 'aria-valuemax': end, 'aria-valuenow': position, 'aria-valuetext': dateTime(position),
+        'aria-describedby': 'keys'}}),
+      h('p.hint', {id: 'keys'},
+        'Click to seek. Keys: ← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.')),
+    card('Sessions', null, sessions.of(s.sessions.map(x => sessions.row(null, x.session,
+      pill(x.state === 'playing' ? 'good' : 'idle', x.state), x.as_session, x.lines.join(', '), x.first_seq, x.next_seq,
+      String(BigInt(x.end_seq) - 1n))))),
+  ];
+}
