@@ -13,16 +13,18 @@ export GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd -gcflags=all=-dwarf=false -gcfla
 
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
-# Tests use tshark as an independent decoder, and ip to create interfaces.
-if ! hash tshark ip gcc 2>/dev/null; then
+# Tests use tshark as an independent decoder, ip to create interfaces, and chromium for the web console.
+if ! hash tshark ip gcc chromium 2>/dev/null; then
   if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
-    echo "This script needs tshark, ip (iproute2) and gcc. Install them and run it again." >&2
+    echo "This script needs tshark, ip (iproute2), gcc and chromium. Install them and run it again." >&2
     exit 1
   fi
   step "install tools"
   apt-get update -q >/dev/null
-  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev chromium >/dev/null
 fi
+
+export MOLDTAPE_NEED_BROWSER=1 # The browser test fails where it would be skipped.
 
 # Tests run without a network, so the modules must be there before.
 go mod download
