@@ -24,6 +24,9 @@
 //  4. A reader looks in the tail, the journals and the segments (read.go). In
 //     another process it scans the journal and follows its growth (journal.go).
 //
+// A [Timeline] needs only the counts of each second. A seal stores them, and a
+// journal's are kept in memory as its records are written or scanned (traffic.go).
+//
 // A process holds flock on its journals and on the directories that it writes.
 // A journal without a lock was left behind, and the next writer seals it.
 //

@@ -215,12 +215,15 @@ func (t *Timeline) addGaps(counted traffic) {
 	}
 }
 
-// addRestarts needs files that are sorted by time.
 func (t *Timeline) addRestarts(files []timelineFile) {
 	var captures []CaptureInfo
+	var ends []moldcast.Stamp // of the files that a capture may have written
 	for _, f := range files {
-		captures = append(captures, f.captures...)
+		if captures = append(captures, f.captures...); len(f.fills) == 0 {
+			ends = append(ends, f.To)
+		}
 	}
+	slices.Sort(ends)
 	slices.SortFunc(captures, func(a, b CaptureInfo) int { return cmp.Or(a.Began.Compare(b.Began), a.Until.Compare(b.Until)) })
 	for i := 1; i < len(captures); i++ {
 		ended, next := captures[i-1].Until, captures[i]
@@ -228,10 +231,8 @@ func (t *Timeline) addRestarts(files []timelineFile) {
 			continue // Each segment of one process has a copy.
 		}
 		// A killed process has stored messages after its last counters.
-		for ; len(files) > 0 && files[0].To.Time().Before(next.Began); files = files[1:] {
-			if last := files[0].To.Time(); last.After(ended) {
-				ended = last
-			}
+		if n, _ := slices.BinarySearch(ends, moldcast.StampOf(next.Began)); n > 0 && ends[n-1].Time().After(ended) {
+			ended = ends[n-1].Time()
 		}
 		t.addEvent(Event{Kind: EventRestart, From: ended, To: next.Began, Detail: next.Node})
 	}

@@ -54,7 +54,7 @@ func (c *console) shared(run query) http.HandlerFunc {
 // answer releases c.reading, so that a slow viewer does not hold it.
 func (c *console) answer(u *url.URL, run query) (body []byte, code int, err error) {
 	defer func() { <-c.reading }()
-	key := u.RequestURI()
+	key := u.Path + "?" + u.Query().Encode()
 	last, _ := c.answers.Get(key)
 	if time.Now().Before(last.expires) {
 		return last.body, http.StatusOK, nil
