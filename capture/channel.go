@@ -22,6 +22,9 @@ import (
 const (
 	reviewEvery = 500 * time.Millisecond
 	warnEvery   = 10 * time.Second // A lasting problem is logged at this interval.
+
+	// catchUpLimit is how long after its start a channel lets packets wait for the disk.
+	catchUpLimit = 30 * time.Second
 )
 
 // Channel captures one channel. The goroutine of Run owns its fields, and any
@@ -38,6 +41,7 @@ type Channel struct {
 	acks     *acker // or nil
 
 	began, nextReview moldcast.Instant
+	congestedAt       moldcast.Instant // see congested
 	health            health
 	samples           []sample
 	dropped           [MaxLines]uint64 // see noteDrops
@@ -60,6 +64,9 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 			channel, f := c.sink.place(req.Unit)
 			return soup.Take{Channel: channel, Feed: f, From: req.From, To: req.To}
 		}
+	}
+	if cfg.Keeper != nil {
+		cfg.Receiver.Congested = c.congested
 	}
 	if cfg.RecordLines {
 		c.copies = newSink(c, feed.Raw{}.Properties())
@@ -149,9 +156,27 @@ func (c *Channel) step(now moldcast.Instant) error {
 	return c.sink.archive.Err()
 }
 
-// lastPacket is when any line last delivered a packet, or when Run began.
+// congested leaves packets in the inbox while the archive scans the old journal, or
+// while its write buffer is full. The packets of a restart arrive all at once, and
+// the inbox holds far more of them than the arbiter and the write buffer.
+func (c *Channel) congested(now moldcast.Instant) bool {
+	if now.Sub(c.began) > catchUpLimit {
+		return false
+	}
+	archive := c.sink.archive
+	congested := c.sink.loading() || !archive.Room() && archive.Health().Err == nil
+	if congested {
+		c.congestedAt = now
+	}
+	return congested
+}
+
+// readingSince is when the channel began to read its lines without interruption.
+func (c *Channel) readingSince() moldcast.Instant { return max(c.began, c.congestedAt) }
+
+// lastPacket is when any line last delivered a packet, or else readingSince.
 func (c *Channel) lastPacket() moldcast.Instant {
-	last := c.began
+	last := c.readingSince()
 	for i := range c.cfg.Lines {
 		last = max(last, c.receiver.LastPacket(i))
 	}

@@ -136,7 +136,7 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 	}
 	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)
 	for i := range h.lines {
-		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.began)
+		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.readingSince())
 		if l.set(now, expected && now.Sub(last) > c.silence() && (l.on || !allSilent), last) && expected {
 			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}

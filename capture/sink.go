@@ -87,6 +87,16 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	return []arbiter.Stored{{Recording: s.wrap(l.rec, id, l.held), Session: l.rec.Ref().Session, Held: l.held}}, nil
 }
 
+// loading reports whether a call of Load still waits for the disk.
+func (s *sink) loading() bool {
+	for _, result := range s.loads {
+		if len(result) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 func (s *sink) load(id arbiter.ID, closing []*recording) (l loaded) {
 	channel, f := s.place(id.Unit)
 	for _, r := range closing {

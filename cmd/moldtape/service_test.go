@@ -199,6 +199,34 @@ func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
 	}
 }
 
+func TestPacketsOfARestartMayExceedTheWriteBuffer(t *testing.T) {
+	testenv.LongOnly(t) // It needs a large socket buffer.
+	const packets, messages = 10_000, 30 // about 11 MB
+	args := []string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "queue_bytes=4MiB"}
+	m := newManager(t)
+	p, ready := m.start(args...)
+	line, next := lineAddrs(t, ready)[0], moldcast.Seq(1)
+	sendAndStop := func(packets int, start func()) {
+		for range packets {
+			if _, err := line.Write(packet(next, next+messages)); err != nil {
+				t.Fatal(err)
+			}
+			next += messages
+		}
+		start()
+		waitStatus(t, ready["http"].(string), func(s map[string]any) bool {
+			return num(t, s, "messages")+num(t, s, "queue_dropped") >= packets*messages
+		})
+		p.signal(syscall.SIGTERM)
+		p.exit(0)
+	}
+	sendAndStop(20, func() {})
+	sendAndStop(packets, func() { p, ready = m.start(args...) })
+	if !bytes.Equal(exported(t, m.dir, "default/E2E"), binaryFile(1, next)) {
+		t.Errorf("the recording differs from the %d messages that were sent", next-1)
+	}
+}
+
 func TestCaptureFeedsTheWatchdog(t *testing.T) {
 	t.Parallel()
 	m := newManager(t)

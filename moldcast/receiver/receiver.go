@@ -73,6 +73,10 @@ type Config struct {
 	// LineCopies, if set, also receives each line as a unit of a raw feed.
 	LineCopies arbiter.Sink
 
+	// Congested, if set, is called before each batch. While it returns true, the
+	// datagrams stay in the inbox.
+	Congested func(now moldcast.Instant) bool
+
 	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
 	Clock    mcast.Clock
 	Log      *slog.Logger
@@ -203,7 +207,11 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	now = r.cfg.Clock.Now()
 	wall, n := r.cfg.Clock.Wall(), 0
-	for ; n < batchSize; n++ {
+	congested := r.cfg.Congested != nil && r.cfg.Congested(now)
+	if congested {
+		time.Sleep(time.Millisecond) // Inbox.Wait returns at once while datagrams wait.
+	}
+	for ; n < batchSize && !congested; n++ {
 		d := r.inbox.Pop()
 		if d == nil {
 			break
