@@ -40,7 +40,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ $value | humanize }} messages.'
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ printf "%.0f" $value }} messages.'
           action: >-
             Find the recording with `moldtape sessions`.
             After its end, run `moldtape repair RECORDING --from SOURCE`.
@@ -127,7 +127,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} stops storing after {{ $value | humanize1024 }}B more.'
+          summary: 'The disk of {{ $labels.instance }} is almost full.'
           action: Free some space now, for example with `moldtape prune --keep 30d`. Try it with --dry-run first.
 
       # The journal grows and is compressed at least once an hour. The maximum over two hours hides that sawtooth.
