@@ -73,7 +73,8 @@ func (v *View) Timeline(w Window) Timeline {
 	v.mu.Unlock()
 	pruned := v.prunedSpans()
 
-	t := &Timeline{Recording: v.ref.String(), FirstTime: info.FirstTime, LastTime: info.LastTime, Events: []Event{}, Fault: info.Fault}
+	t := &Timeline{Recording: v.ref.String(), Events: []Event{}, Fault: info.Fault}
+	t.FirstTime, t.LastTime = info.FirstTime, info.LastTime
 	for _, p := range pruned {
 		if t.FirstTime == nil || p.From.Time().Before(*t.FirstTime) {
 			t.FirstTime = new(p.From.Time())
@@ -95,7 +96,9 @@ func (v *View) Timeline(w Window) Timeline {
 		t.addEvent(Event{EventPruned, p.From.Time(), p.To.Time(), p.First, lastOf(p.seqs()), "removed by retention"})
 	}
 	t.trimEvents()
-	slices.SortFunc(t.Events, func(a, b Event) int { return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.FirstSeq, b.FirstSeq)) })
+	slices.SortFunc(t.Events, func(a, b Event) int {
+		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.FirstSeq, b.FirstSeq))
+	})
 	return *t
 }
 
@@ -224,7 +227,9 @@ func (t *Timeline) addRestarts(files []timelineFile) {
 		}
 	}
 	slices.Sort(ends)
-	slices.SortFunc(captures, func(a, b CaptureInfo) int { return cmp.Or(a.Began.Compare(b.Began), a.Until.Compare(b.Until)) })
+	slices.SortFunc(captures, func(a, b CaptureInfo) int {
+		return cmp.Or(a.Began.Compare(b.Began), a.Until.Compare(b.Until))
+	})
 	for i := 1; i < len(captures); i++ {
 		ended, next := captures[i-1].Until, captures[i]
 		if next.Began.Equal(captures[i-1].Began) {
@@ -255,7 +260,8 @@ func (t *Timeline) addHoles(v *View) {
 		}
 		// If no message is left, the manifest may still have their times.
 		from, to := cmp.Or(before, after, v.ledger.bounds.From), cmp.Or(after, v.ledger.bounds.To)
-		if first, end := t.addEvent(Event{EventHole, from.Time(), to.Time(), h.Range.First, lastOf(h.Range), string(h.Reason)}); first < end {
+		e := Event{EventHole, from.Time(), to.Time(), h.Range.First, lastOf(h.Range), string(h.Reason)}
+		if first, end := t.addEvent(e); first < end {
 			t.Missing[first] += h.Range.Len()
 		}
 	}
