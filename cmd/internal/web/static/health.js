@@ -35,12 +35,14 @@ function degradation(c, r) {
   }
 }
 
-function capturedProblems(c) {
+function capturedProblems(c, now) {
+  // Most gaps are repaired within milliseconds. They must not reorder the page.
+  const lasting = c.reasons.filter(r => r.reason !== 'gap' || new Date(now) - new Date(r.since) >= 500);
   const losses = c.sessions.filter(s => s.lost).reverse().map(s => problem('bad', 'messages lost',
     `${nameOf(s)} has lost ${count(s.lost, 'message')}, most recently ${range(s.last_lost)}: ` +
     `${holeReason(s.last_lost.reason)}. `, repairAdvice(nameOf(s), s)));
   const failure = c.error ? [problem('bad', 'failed', sentence(c.error), 'Remove the cause, and restart the node.')] : [];
-  return [...failure, ...losses, ...c.reasons.map(r => degradation(c, r))];
+  return [...failure, ...losses, ...lasting.map(r => degradation(c, r))];
 }
 
 // awaited reports whether the holes of a recording are open gaps. A range becomes durable when it is recorded as lost.
@@ -56,6 +58,11 @@ function servedProblems(c) {
   });
 }
 
+function calmState({state, packets}) {
+  if (state === 'ended' || state === 'stopped') return {tone: 'idle', word: state};
+  return packets === 0 ? {tone: 'idle', word: 'waiting'} : {tone: 'good', word: 'recording'};
+}
+
 const tones = ['bad', 'warn', 'good', 'idle'];
 const worstFirst = (a, b) => tones.indexOf(a.tone) - tones.indexOf(b.tone);
 
@@ -63,10 +70,8 @@ const worstFirst = (a, b) => tones.indexOf(a.tone) - tones.indexOf(b.tone);
 export function channels(status) {
   const captures = status.role === 'capture';
   return (status.channels ?? []).map(c => {
-    const problems = (captures ? capturedProblems(c) : servedProblems(c)).sort(worstFirst);
-    const healthy = c.state === 'ok' ? {tone: 'good', word: captures ? 'recording' : 'serving'}
-      : {tone: 'idle', word: c.state};
-    const {tone, word} = problems[0] ?? healthy;
+    const problems = (captures ? capturedProblems(c, status.time) : servedProblems(c)).sort(worstFirst);
+    const {tone, word} = problems[0] ?? calmState(c);
     return {...c, problems, tone, word};
   }).sort(worstFirst);
 }
@@ -89,8 +94,8 @@ export function verdict(status) {
     return recordings ? ['good', `Serving ${count(recordings, 'recording')}`, 'No recording has a hole.']
       : ['idle', 'Nothing to serve', 'The archive has no recording yet.'];
   }
-  const recording = all.filter(c => c.state === 'ok' && c.packets > 0).length;
-  if (recording) return ['good', `Recording ${count(recording, 'channel')}`, 'Nothing is lost, and no gap is open.'];
-  return all.some(c => c.state === 'ok') ? ['idle', 'Waiting for the first packet', 'The node listens on its lines.']
-    : ['idle', 'All sessions have ended', 'Nothing is lost.'];
+  const recording = all.filter(c => c.word === 'recording').length;
+  if (recording) return ['good', `Recording ${count(recording, 'channel')}`, 'Nothing is lost in the current sessions.'];
+  return all.some(c => c.word === 'waiting') ? ['idle', 'Waiting for the first packet', 'The node listens on its lines.']
+    : ['idle', 'All sessions have ended', 'Nothing is lost in them.'];
 }

@@ -1,5 +1,5 @@
 // This module draws the frame of the console: the views of the role, and one verdict.
-import {h, patch, dateTime, sentence, zone} from './dom.js';
+import {h, patch, dateTime, note, sentence, zone} from './dom.js';
 import {node, connect, href, place} from './node.js';
 import {verdict} from './health.js';
 import {nowView} from './now.js';
@@ -21,7 +21,7 @@ function draw() {
   const [shown, , view] = views.find(([name]) => name === here.view) ?? first;
   const tab = ([name, text]) =>
     h('a', {href: href({view: name, recording: here.recording}), 'aria-current': name === shown ? 'page' : null}, text);
-  document.title = `${title} · moldtape`;
+  document.title = document.hidden ? 'moldtape' : `${title} · moldtape`;
   patch(document.body, [
     h('header.top', null,
       h('span.brand', null, 'moldtape', h('span.role', null, status?.role)),
@@ -38,6 +38,8 @@ function draw() {
 }
 
 for (const event of ['redraw', 'hashchange', 'resize']) addEventListener(event, draw);
+// After a fault in a view, old numbers must not stay on the page.
+addEventListener('error', e => patch(document.body, [note('bad', `The page has failed: ${e.message}. See /status.`)]));
 document.addEventListener('visibilitychange', connect);
 connect();
 draw();

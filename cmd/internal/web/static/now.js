@@ -78,7 +78,7 @@ function channelRows(c) {
         live > 1 && `${live - 1} more · `, c.feed.name)],
       pill(c.tone, c.word), sparkline(node.rates.get(c.channel)), h('strong', null, number(rateOf(c))),
       toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_recovered), toned(lostOf(c), 'bad'),
-      s ? [durable(s), sub(s.lag ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
+      s ? [durable(s), sub(s.lag_seconds ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
     c.lines.map(line => lineRow(c, line)),
     c.problems.length + remarks.length > 0 && wide(9, [notes(c), remarks.map(text => note('idle', text))]),
   ];
