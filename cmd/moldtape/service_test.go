@@ -200,7 +200,7 @@ func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
 }
 
 func TestPacketsOfARestartMayExceedTheWriteBuffer(t *testing.T) {
-	testenv.LongOnly(t) // It needs a large socket buffer.
+	testenv.LongOnly(t)                  // It needs a large socket buffer.
 	const packets, messages = 10_000, 30 // about 11 MB
 	args := []string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "queue_bytes=4MiB"}
 	m := newManager(t)
