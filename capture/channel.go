@@ -136,7 +136,7 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 		c.final.State, c.final.Error = StateFailed, err.Error()
 	}
 	close(c.stopped)
-	return c.final, err
+	return c.final.withCounts(), err
 }
 
 // step runs between two batches of packets.

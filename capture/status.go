@@ -179,25 +179,41 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 		*st = c.status()
 	}
 	if c.receiver.Do(ctx, snapshot) {
-		return st.withSegments(), nil
+		return st.withCounts(), nil
 	}
 	select {
 	case <-c.stopped:
-		return c.final.withSegments(), nil
+		return c.final.withCounts(), nil
 	case <-ctx.Done():
 		return Status{}, fmt.Errorf("channel %s: %w", c.Name(), ctx.Err())
 	}
 }
 
-// withSegments adds the numbers of segments, which still change after Run.
-func (s Status) withSegments() Status {
+// withCounts adds the segments and holes of each take. They still change after Run,
+// and counting very many holes in the loop of the channel would delay its packets.
+func (s Status) withCounts() Status {
 	s.Sessions, s.LineCopies = slices.Clone(s.Sessions), slices.Clone(s.LineCopies)
 	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
 		for i := range list {
-			list[i].Segments = list[i].view.Info().Segments
+			list[i].count()
 		}
 	}
 	return s
+}
+
+func (s *SessionStatus) count() {
+	holes, open := s.view.Holes(), s.Timing != nil
+	s.Holes, s.Segments = len(holes), s.view.Info().Segments
+	var last moldcast.Hole
+	for _, h := range holes {
+		// In an open take, a hole that was never recorded as lost is still requested.
+		if !open || h.Time != 0 || h.Reason != moldcast.NotCaptured {
+			s.Lost, last = s.Lost+h.Range.Len(), h
+		}
+	}
+	if s.Lost > 0 {
+		s.LastLost = &store.HoleInfo{FirstSeq: last.Range.First, LastSeq: last.Range.Next - 1, Reason: last.Reason}
+	}
 }
 
 func (c *Channel) status() Status {
@@ -249,11 +265,11 @@ func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
 func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionStatus {
 	list := []SessionStatus{}
 	for _, rec := range s.closed {
-		list = append(list, rec.status(false))
+		list = append(list, rec.status())
 	}
 	for t := range arb.Takes {
 		rec := recordingOf(t)
-		st := rec.status(true)
+		st := rec.status()
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
 		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds(), t.Gaps().Window(now)}
 		list = append(slices.DeleteFunc(list, func(closed SessionStatus) bool { return closed.view == st.view }), st)
@@ -261,21 +277,10 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 	return list
 }
 
-// status describes r. In an open take, a hole that was never recorded as lost is still requested.
-func (r *recording) status(open bool) SessionStatus {
-	holes := r.View().Holes()
-	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Holes: len(holes), view: r.View()}
+func (r *recording) status() SessionStatus {
+	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", view: r.View()}
 	if r.ended || r.replaced {
 		st.State = StateEnded
-	}
-	var last moldcast.Hole
-	for _, h := range holes {
-		if !open || h.Time != 0 || h.Reason != moldcast.NotCaptured {
-			st.Lost, last = st.Lost+h.Range.Len(), h
-		}
-	}
-	if st.Lost > 0 {
-		st.LastLost = &store.HoleInfo{FirstSeq: last.Range.First, LastSeq: last.Range.Next - 1, Reason: last.Reason}
 	}
 	st.FirstSeq, _ = r.View().Bounds()
 	st.NextSeq, st.DurableSeq, st.HeadSeq = r.Watermarks()
