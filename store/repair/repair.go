@@ -76,7 +76,7 @@ func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
 }
 
 func errCaptured(ref store.Ref) error {
-	return fmt.Errorf("%v is being captured, and the capture requests what is missing; repair it after the capture has stopped", ref)
+	return fmt.Errorf("%v is being captured, and the capture requests what is missing; repair it a minute after its session has ended, or after the capture has stopped", ref)
 }
 
 // AddServer adds the one request server or recovery stream that cfg names. The

@@ -43,7 +43,8 @@ groups:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} lacks {{ printf "%.0f" $value }} messages.'
           action: >-
             Find the recording with `moldtape sessions`.
-            After its end, run `moldtape repair RECORDING --from SOURCE`.
+            A minute after its session has ended, or with the capture stopped, run
+            `moldtape repair RECORDING --from SOURCE`.
 
       # The channels of a node share one disk, so they share one alert.
       - alert: MoldtapeNotStoring
