@@ -85,8 +85,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
 	}
 	return RefuseOtherSites(cfg.Addr, web.Handler(ctx, web.Config{
-		Status:  func(ctx context.Context) (any, error) { return s.document(ctx) },
-		Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention,
+		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention,
 	}, mux))
 }
 
@@ -123,6 +122,15 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	d.State, d.Version, d.Started, d.Time, d.Disk = d.worstState(), s.Version, s.started, now.UTC(), s.disk.Load()
 	s.last, s.expires = &d, now.Add(maxAge)
 	return s.last, nil
+}
+
+// event avoids Document.MarshalJSON, because the encoder would parse its result again.
+func (s *server) event(ctx context.Context) (any, error) {
+	d, err := s.document(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return d.jsonForm(), nil
 }
 
 func (s *server) withDocument(handle func(http.ResponseWriter, *http.Request, *Document)) http.HandlerFunc {

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -26,8 +27,15 @@ const (
 
 type answer struct {
 	body    []byte
+	tag     string
 	cost    time.Duration
 	expires time.Time
+}
+
+// nextAge returns how long the answer after a is reused. It takes the lower cost,
+// because the first answer also fills caches, which says nothing about the next.
+func (a answer) nextAge(cost time.Duration) time.Duration {
+	return min(max(costFactor*min(cost, a.cost), minAge), maxAge)
 }
 
 // A query returns a value for JSON, or an error with its HTTP status.
@@ -41,38 +49,49 @@ func (c *console) shared(run query) http.HandlerFunc {
 		case <-r.Context().Done():
 			return
 		}
-		body, code, err := c.answer(r.URL, run)
+		a, code, err := c.answer(r.URL, run)
 		if err != nil {
 			http.Error(w, err.Error(), code)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(body) // It fails if the viewer has left.
+		w.Header().Set("ETag", a.tag) // Viewers poll, and a large list is costly to send.
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(a.body))
 	}
 }
 
 // answer releases c.reading, so that a slow viewer does not hold it.
-func (c *console) answer(u *url.URL, run query) (body []byte, code int, err error) {
+func (c *console) answer(u *url.URL, run query) (a answer, code int, err error) {
 	defer func() { <-c.reading }()
 	key := u.Path + "?" + u.Query().Encode()
 	last, _ := c.answers.Get(key)
 	if time.Now().Before(last.expires) {
-		return last.body, http.StatusOK, nil
+		return last, http.StatusOK, nil
 	}
+	a.cost = cpuTime(func() {
+		var value any
+		if value, code, err = run(u.Query()); err != nil {
+			return
+		}
+		if a.body, err = json.Marshal(value); err != nil {
+			code = http.StatusBadRequest // A time of the query is beyond the year 9999 in UTC.
+		}
+		a.tag = tagOf(a.body)
+	})
+	if err == nil {
+		a.expires = time.Now().Add(last.nextAge(a.cost))
+		c.answers.Add(key, a)
+	}
+	return a, code, err
+}
+
+// cpuTime runs f, and returns the CPU time that it took.
+func cpuTime(f func()) time.Duration {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	began := threadTime()
-	value, code, err := run(u.Query())
-	if err != nil {
-		return nil, code, err
-	}
-	if body, err = json.Marshal(value); err != nil {
-		return nil, http.StatusBadRequest, err // A time of the query is beyond the year 9999 in UTC.
-	}
-	cost := threadTime() - began
-	age := costFactor * min(cost, last.cost) // The first answer also fills caches, which says nothing about the next.
-	c.answers.Add(key, answer{body, cost, time.Now().Add(min(max(age, minAge), maxAge))})
-	return body, code, nil
+	f()
+	return threadTime() - began
 }
 
 func threadTime() time.Duration {

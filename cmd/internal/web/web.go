@@ -23,7 +23,10 @@ import (
 const MaxRequests = 24
 
 const (
-	eventEvery   = time.Second
+	// A large or expensive status is sent less often. The page waits longer than maxEventAge; see silenceLimit.
+	eventBytesPerSecond = 40_000
+	maxEventAge         = 5 * time.Second
+
 	eventTimeout = 10 * time.Second // A viewer that accepts no data for this time is dropped.
 	policy       = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'"
 )
@@ -45,9 +48,8 @@ type console struct {
 	answers *lru.Cache[string, answer]
 	reading chan struct{} // held by the one request that reads the archive
 
-	eventMu  sync.Mutex
-	event    []byte
-	eventDue time.Time // of the next event
+	eventMu sync.Mutex
+	event   answer
 }
 
 // Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
@@ -76,9 +78,11 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	w.Header().Set("ETag", fmt.Sprintf(`"%x"`, sha256.Sum256(content)))
+	w.Header().Set("ETag", tagOf(content))
 	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(content))
 }
+
+func tagOf(content []byte) string { return fmt.Sprintf(`"%x"`, sha256.Sum256(content)) }
 
 // limit runs a request only if one of the places is free.
 func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
@@ -98,13 +102,13 @@ func (c *console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx holds the events back.
 	for control := http.NewResponseController(w); r.Method != http.MethodHead; {
-		event, due := c.currentEvent()
+		event := c.currentEvent()
 		_ = control.SetWriteDeadline(time.Now().Add(eventTimeout)) // It replaces the timeout of the server.
-		if _, err := w.Write(event); err != nil || control.Flush() != nil {
+		if _, err := w.Write(event.body); err != nil || control.Flush() != nil {
 			return
 		}
 		select {
-		case <-time.After(time.Until(due)):
+		case <-time.After(time.Until(event.expires)):
 		case <-r.Context().Done():
 			return
 		case <-c.ctx.Done():
@@ -113,18 +117,24 @@ func (c *console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// currentEvent lets the first viewer of each second produce the event for all. Without viewers, nothing runs.
-func (c *console) currentEvent() (event []byte, due time.Time) {
+// currentEvent lets the first viewer produce the event for all. Without viewers, nothing runs.
+func (c *console) currentEvent() answer {
 	c.eventMu.Lock()
 	defer c.eventMu.Unlock()
-	if !time.Now().Before(c.eventDue) {
+	if time.Now().Before(c.event.expires) {
+		return c.event
+	}
+	var body []byte
+	cost := cpuTime(func() {
 		status, err := c.Status(c.ctx)
 		data, encodeErr := json.Marshal(status)
-		c.event, c.eventDue = fmt.Appendf(nil, "data: %s\n\n", data), time.Now().Add(eventEvery)
+		body = fmt.Appendf(nil, "data: %s\n\n", data)
 		if err := cmp.Or(err, encodeErr); err != nil {
 			data, _ = json.Marshal(err.Error()) // Any string can be encoded.
-			c.event = fmt.Appendf(nil, "event: problem\ndata: %s\n\n", data)
+			body = fmt.Appendf(nil, "event: problem\ndata: %s\n\n", data)
 		}
-	}
-	return c.event, c.eventDue
+	})
+	age := max(c.event.nextAge(cost), time.Duration(len(body))*time.Second/eventBytesPerSecond)
+	c.event = answer{body: body, cost: cost, expires: time.Now().Add(min(age, maxEventAge))}
+	return c.event
 }

@@ -123,6 +123,27 @@ func TestAnswersAreSharedForASecond(t *testing.T) {
 	})
 }
 
+func TestUnchangedAnswerIsNotSentAgain(t *testing.T) {
+	h := Handler(t.Context(), Config{Archive: archiveOf(t, 1, "c/S")}, http.NotFoundHandler())
+	r, again := httptest.NewRequest(http.MethodGet, "/recordings", nil), httptest.NewRecorder()
+	r.Header.Set("If-None-Match", request(t.Context(), h, "/recordings").Header().Get("ETag"))
+	if h.ServeHTTP(again, r); again.Code != http.StatusNotModified {
+		t.Errorf("an unchanged list gets %d", again.Code)
+	}
+}
+
+func TestLargeStatusIsSentLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		status := strings.Repeat("x", 10*eventBytesPerSecond)
+		h := Handler(t.Context(), Config{Status: func(context.Context) (any, error) { return status, nil }}, http.NotFoundHandler())
+		watching, cancel := context.WithTimeout(t.Context(), 2*maxEventAge+time.Second)
+		defer cancel()
+		if n := strings.Count(request(watching, h, "/events").Body.String(), "data:"); n != 3 {
+			t.Errorf("got %d events, want 3", n)
+		}
+	})
+}
+
 // stalledViewer accepts no data until its context is done.
 type stalledViewer struct {
 	http.ResponseWriter

@@ -1,6 +1,6 @@
 // This module holds what the page knows of the node, and the place in the URL.
 
-const silenceLimit = 5000, retryAfter = 1000, requestLimit = 30000; // in milliseconds
+const silenceLimit = 8000, retryAfter = 1000, requestLimit = 30000; // in milliseconds
 const historyLength = 60;
 
 export const node = {
@@ -8,7 +8,7 @@ export const node = {
   received: 0, // when it arrived
   live: false, // The status is current.
   problem: '', // why it is not
-  rates: new Map(), // messages per second in the last minute, by channel and by "channel line"
+  rates: new Map(), // messages per second at the last events, by channel and by "channel line"
 };
 
 export const redraw = () => dispatchEvent(new Event('redraw'));
