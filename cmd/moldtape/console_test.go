@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -148,12 +149,15 @@ func (f *consoleFeed) skip() (moldcast.Range, string) {
 	return moldcast.Range{First: f.next - 10, Next: f.next}, fmt.Sprintf(`%d\.\.%d`, f.next-10, f.next-1)
 }
 
-const hostileReason = "<img src=x onerror=alert(1)>"
+const (
+	consoleFirst  = 1<<53 + 1
+	hostileReason = "<img src=x onerror=alert(1)>"
+)
 
 // One browser follows a recording from its capture to its replay, because a browser starts slowly.
 func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	t.Parallel()
-	b, dir, feed := newBrowser(t), t.TempDir(), &consoleFeed{next: 1<<53 + 1}
+	b, dir, feed := newBrowser(t), t.TempDir(), &consoleFeed{next: consoleFirst}
 	var answering atomic.Bool
 	server := answers(t, func(q moldcast.Request) []byte {
 		if !answering.Load() {
@@ -200,11 +204,25 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	checkDay(b, repaired, lost)
 	checkArchive(b)
 
-	_, _ = feed.line.Write(packet(hole.First, hole.Next))
-	b.shows(".verdict.good", "Nothing is lost")
+	// The next process receives no packet, so only the archive knows of the hole.
+	stop(capture)
+	capture, _ = start(http, "100ms")
+	b.meanwhile = func() {}
+	b.shows(".verdict.bad", "Messages missing on channel default.*lacks 10 messages")
+	repairFromPeer(t, dir, consoleFirst, feed.next)
+	b.shows(".verdict:not(.bad)", "Waiting for the first packet|No packets")
 	stop(capture)
 	checkRetransmit(b, dir, hole.First)
 	checkReplay(b, dir)
+}
+
+// repairFromPeer fills the holes from another archive, which has the messages of a range.
+func repairFromPeer(t *testing.T, dir string, first, next moldcast.Seq) {
+	if err := os.WriteFile(filepath.Join(dir, "peer.bin"), binaryFile(first, next), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	run(t, dir, 0, "import", "peer.bin", "--format", "binaryfile", "--session", "E2E", "--first-seq", fmt.Sprint(first), "--archive", "peer")
+	run(t, dir, 0, "repair", "E2E", "--from", "peer")
 }
 
 func checkDay(b *browser, repaired, lost string) {

@@ -1,6 +1,6 @@
 // This module decides what is wrong, and says it in words. Red means that something is lost or failing.
 import {h, clock, count, nameOf, range, sentence, sum} from './dom.js';
-import {href} from './node.js';
+import {archive, href} from './node.js';
 
 const holeReasons = {
   unrecoverable: 'no line and no retransmission delivered them in time',
@@ -13,12 +13,15 @@ export const holeReason = reason => holeReasons[reason] ?? reason;
 // A problem has a tone, a word for the state, a text, and advice.
 const problem = (tone, word, text, ...advice) => ({tone, word, text, advice});
 
-function repairAdvice(name, {state}) {
+function repairAdvice(name, captured) {
   const quoted = /^[\w./@%:-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`; // It is pasted into a shell.
-  return [state === 'live' ? 'When its capture has stopped, run ' : 'To fill the holes, run ',
-    h('code', null, `moldtape repair ${quoted} --from SOURCE`), '. ',
+  return [captured ? 'A minute after its session has ended, or with the capture stopped, run ' : 'To fill the holes, run ',
+    h('code', null, `moldtape repair ${quoted} --from SOURCE --archive DIR`), '. ',
     h('a', {href: href({view: 'day', recording: name})}, 'Show the timeline')];
 }
+
+const faultProblem = (name, fault) =>
+  problem('bad', 'fault', `${name}: ${fault}. `, 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.');
 
 function degradation(c, r) {
   const text = sentence(`${r.text} (since ${clock(r.since)})`);
@@ -35,14 +38,32 @@ function degradation(c, r) {
   }
 }
 
+// This is the age at which the alert about holes ends too.
+const week = 7 * 86400 * 1000;
+
+// storedProblems finds what only the archive knows, such as the holes from before a restart.
+// Loading the list also makes the node notice a repair by another process.
+function storedProblems(c, now) {
+  const unit = r => r.feed !== 'moldudp64' && !r.line_copy && r.channel.replace(/\.\w+$/, '') === c.channel;
+  const flawed = (archive().data?.recordings ?? []).filter(r => r.fault || r.missing || r.unsequenced_lost);
+  return flawed.filter(r => (r.channel === c.channel || unit(r)) && new Date(now) - new Date(r.last_time ?? now) < week)
+    .reverse().flatMap(r => [
+      r.fault && faultProblem(r.name, r.fault),
+      r.missing && !awaited(r) && !c.sessions.some(s => nameOf(s) === r.name) && problem('bad', 'messages missing',
+        `${r.name} lacks ${count(r.missing, 'message')}. `, repairAdvice(r.name, r.state === 'live')),
+      r.unsequenced_lost && problem('bad', 'packets lost',
+        `${r.name} has lost ${count(r.unsequenced_lost, 'unsequenced packet')}. `, 'No repair can replace them.'),
+    ]).filter(Boolean);
+}
+
 function capturedProblems(c, now) {
   // Most gaps are repaired within milliseconds. They must not reorder the page.
   const lasting = c.reasons.filter(r => r.reason !== 'gap' || new Date(now) - new Date(r.since) >= 500);
   const losses = c.sessions.filter(s => s.lost).reverse().map(s => problem('bad', 'messages lost',
     `${nameOf(s)} has lost ${count(s.lost, 'message')}, most recently ${range(s.last_lost)}: ` +
-    `${holeReason(s.last_lost.reason)}. `, repairAdvice(nameOf(s), s)));
+    `${holeReason(s.last_lost.reason)}. `, repairAdvice(nameOf(s), Boolean(s.timing))));
   const failure = c.error ? [problem('bad', 'failed', sentence(c.error), 'Remove the cause, and restart the node.')] : [];
-  return [...failure, ...losses, ...lasting.map(r => degradation(c, r))];
+  return [...failure, ...losses, ...storedProblems(c, now), ...lasting.map(r => degradation(c, r))];
 }
 
 // awaited reports whether the holes of a recording are open gaps. A range becomes durable when it is recorded as lost.
@@ -51,10 +72,10 @@ export const awaited = r => r.state === 'live' && BigInt(r.next_seq) >= BigInt(r
 function servedProblems(c) {
   return c.sessions.filter(s => s.fault || s.holes).reverse().map(s => {
     const name = nameOf(s, c.channel);
-    if (s.fault) return problem('bad', 'fault', `${name}: ${s.fault}. `, 'Run ', h('code', null, 'moldtape verify'), '.');
+    if (s.fault) return faultProblem(name, s.fault);
     if (awaited(s)) return problem('warn', 'gap open', `${name} has an open gap. `, 'Its capture still waits for it.');
     return problem('bad', 'messages missing', `${name} has ${count(s.holes, 'hole')}, which cannot be served. `,
-      repairAdvice(name, s));
+      repairAdvice(name, s.state === 'live'));
   });
 }
 
