@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -171,7 +172,10 @@ func (p *proc) ended(next moldcast.Seq, lines ...*net.UDPConn) (stopped map[stri
 	all.Go(func() {
 		for {
 			for _, l := range lines {
-				_, _ = l.Write(moldcast.AppendHeader(nil, session, next, moldcast.EndCount))
+				// The capture closes its ports long before it stops. Another test may then get them.
+				if _, err := l.Write(moldcast.AppendHeader(nil, session, next, moldcast.EndCount)); errors.Is(err, syscall.ECONNREFUSED) {
+					return
+				}
 			}
 			select {
 			case <-done:
