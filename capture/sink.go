@@ -38,6 +38,7 @@ type sink struct {
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
 	lastLoss     moldcast.Stamp
+	messagesLost uint64 // at lastLoss
 
 	background sync.WaitGroup
 	reading    atomic.Bool // a comparison reads the disk
@@ -227,7 +228,10 @@ func (r *recording) Lose(lost moldcast.Range) {
 		reason = moldcast.NoRetransmission
 	}
 	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
-	r.sink.lastLoss = r.sink.channel.clock.Wall()
+	// After a restart, the old holes are lost again. That must not raise another alert.
+	if c := r.sink.channel; c.receiver.Arbiter.Counters.MessagesLost > r.sink.messagesLost {
+		r.sink.lastLoss, r.sink.messagesLost = c.clock.Wall(), c.receiver.Arbiter.Counters.MessagesLost
+	}
 	r.sink.holeWarning.Do(func() {
 		args := []any{"range", lost, "messages", lost.Len()}
 		if cfg := &r.sink.channel.cfg.Receiver; reason == moldcast.NotCaptured {

@@ -63,6 +63,20 @@ func TestMetricsShowAHoleAfterARestartUntilItIsRepaired(t *testing.T) {
 	p, ready := captureWithHole(t, dir)
 	addr := ready["http"].(string)
 	testenv.Eventually(t, "the time of the loss", func() bool { return metric(t, addr, lastLoss) > metric(t, addr, "moldtape_start_time_seconds") })
+	run(t, dir, 1, "status", addr)
+	p.signal(syscall.SIGTERM)
+	p.exit(0)
+
+	// The next process requests the hole again, but that is no new loss.
+	p = moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1ms")
+	ready = p.event("ready")
+	_, _ = lineAddrs(t, ready)[0].Write(packet(100, 101))
+	waitStatus(t, ready["http"].(string), func(s map[string]any) bool {
+		if s["last_loss"] != nil || num(t, s, "messages_lost") > 0 {
+			t.Fatalf("an old hole counts as a loss: %v", s)
+		}
+		return num(t, s, "packets") > 0 && s["open"] == nil
+	})
 	p.signal(syscall.SIGTERM)
 	p.exit(0)
 

@@ -224,7 +224,9 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 func (s *Schedule) becomeLost(p *part) {
 	if !p.lost {
 		p.lost, p.tries = true, 1
-		s.counters.MessagesLost += p.Len()
+		if !p.gap.counted {
+			s.counters.MessagesLost += p.Len()
+		}
 		s.owner.Lose(p.Range)
 	}
 }

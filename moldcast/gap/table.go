@@ -31,6 +31,8 @@ type origin struct {
 	left   uint64 // messages
 	old    bool   // it is from before the start
 	isGap  bool   // it has settled
+
+	counted bool // an earlier process has recorded it as lost
 }
 
 // A part is a missing range with one state. Its range, state and order change
@@ -239,7 +241,7 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 // AddOld notes a gap from before the start. It must not overlap another one.
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
-	p.gap.old = !s.cfg.OldestFirst
+	p.gap.old, p.gap.counted = !s.cfg.OldestFirst, h.Time != 0
 	s.becomeGap(now, p)
 	s.insert(p)
 }

@@ -26,7 +26,7 @@ func (e *env) statusCommand() command {
 	return command{
 		use:   "status [ADDR]",
 		short: "Show the state of a running capture, retransmit or replay.",
-		long: `ADDR is the --http address of the node. The exit code is 1 if the node is degraded or does not answer.
+		long: `ADDR is the --http address of the node. The exit code is 1 if it is degraded, lacks messages, or does not answer.
 HEAD follows the highest stored message, NEXT is the first missing one, and DURABLE the first one not synced.
 A line MISSED messages that another line or a repair may have supplied. FIRST is the share of packets that
 it delivered first, and SKEW the delay of the others. DISORDER is how many messages a late packet was behind.`,

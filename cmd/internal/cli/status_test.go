@@ -155,9 +155,9 @@ func TestStatusWatchShowsProblemsFirst(t *testing.T) {
 	d := httpd.Document{Role: httpd.RoleCapture, State: "degraded", Started: statusTime.Add(-time.Minute), Time: statusTime, Captured: []capture.Status{
 		{Channel: "fine", State: capture.StateOK}, {Channel: "lossy", State: capture.StateOK}, degradedFor("quiet", capture.ReasonNoPackets, 0),
 	}}
-	d.Captured[1].MessagesLost = 7
+	d.Captured[1].MessagesLost, d.Captured[1].Sessions = 7, []capture.SessionStatus{{Lost: 5}} // Two have arrived later.
 	wantInOrder(t, status.Tables{Zone: term.Zone{Location: time.UTC}, Watch: true}.Format(d),
-		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: quiet (no_packets)", "lossy ok", "quiet degraded", "fine ok")
+		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: lossy (5 messages lost), quiet (no_packets)", "lossy ok", "quiet degraded", "fine ok")
 }
 
 func TestStatusShowsAReplay(t *testing.T) {
@@ -193,8 +193,8 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 	}}
 	d.Streams.Readers = 2
 	wantInOrder(t, statusOf(t, d, "slow (gap)", "--readers"),
-		"itch ok DAY@2 900 800 700 1 50ms 12,346 0",
-		"slow degraded - - - - - - 0 0",
+		"itch ok DAY@2 900 800 700 1 0 50ms 12,346",
+		"slow degraded - - - - - 0 - 0",
 		"itch A 239.0.0.1:1 live 1,500 2,000 10 (0.5%) 75.0% 12µs 346µs 12.3ms 0",
 		"itch B 239.0.0.2:1 silent 0 0 0 - - - - 0",
 		"itch: fetching DAY 5..99 from 10.0.0.1:9, 1 message so far",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
 const (
@@ -98,5 +99,17 @@ func reasonsOf(c capture.Status, now time.Time) (reasons []string) {
 			reasons = append(reasons, r.Reason)
 		}
 	}
+	if lost := lostIn(c); lost > 0 {
+		reasons = append(reasons, term.Count(lost, "message")+" lost")
+	}
 	return reasons
+}
+
+// lostIn counts the messages that the sessions of c still lack. Unlike the counter
+// of lost messages, it falls after a repair.
+func lostIn(c capture.Status) (lost uint64) {
+	for _, s := range c.Sessions {
+		lost += s.Lost
+	}
+	return lost
 }

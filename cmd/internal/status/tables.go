@@ -88,7 +88,7 @@ func printSummary(w io.Writer, d httpd.Document) {
 func problemsFirst(d httpd.Document) []capture.Status {
 	rank := func(c capture.Status) int {
 		switch {
-		case c.MessagesLost > 0:
+		case lostIn(c) > 0:
 			return 0
 		case len(reasonsOf(c, d.Time)) > 0:
 			return 1
@@ -110,18 +110,18 @@ func plain(text string) string {
 
 // printSessions lists the open sessions of each channel, or else its last one.
 func printSessions(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLAG\tMSGS/S\tLOST")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S")
 	defer t.Flush()
 	for _, c := range channels {
-		name, state, rate, lost := c.Channel, c.State, term.Comma(int64(c.Rate.Messages+0.5)), term.Comma(c.MessagesLost)
+		name, state, rate, lost := c.Channel, c.State, term.Comma(int64(c.Rate.Messages+0.5)), term.Comma(lostIn(c))
 		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil })
 		if len(c.Sessions) == 0 {
-			t.Row(name, state, "-", "-", "-", "-", "-", "-", rate, lost)
+			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate)
 		} else if len(shown) == 0 {
 			shown = c.Sessions[len(c.Sessions)-1:]
 		}
 		for _, s := range shown {
-			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, term.Seconds(s.LagSeconds), rate, lost)
+			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, lost, term.Seconds(s.LagSeconds), rate)
 			name, state, rate, lost = "", "", "", ""
 		}
 	}

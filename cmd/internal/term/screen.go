@@ -1,9 +1,9 @@
 package term
 
 import (
+	"cmp"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 )
 
@@ -23,9 +23,7 @@ func Redraw(w io.Writer, text string, columns, rows int) {
 			cells := string(runes[:width-1]) // A part of a number would mislead, so the last cell goes.
 			lines = append(lines, cells[:strings.LastIndexByte(cells, ' ')+1]+"…")
 		default:
-			for part := range slices.Chunk(runes, width) {
-				lines = append(lines, string(part))
-			}
+			lines = append(lines, wrap(runes, width)...)
 		}
 	}
 	// The last row holds the cursor.
@@ -34,4 +32,17 @@ func Redraw(w io.Writer, text string, columns, rows int) {
 	}
 	// Erasing the whole screen first would flicker.
 	io.WriteString(w, home+strings.Join(lines, eraseLine+"\n")+eraseLine+"\n"+eraseBelow)
+}
+
+// wrap breaks a line after spaces. It breaks a word only if that is longer than a line.
+func wrap(line []rune, width int) (lines []string) {
+	for len(line) > width {
+		end := width
+		for end > 0 && line[end-1] != ' ' {
+			end--
+		}
+		end = cmp.Or(end, width)
+		lines, line = append(lines, string(line[:end])), line[end:]
+	}
+	return append(lines, string(line))
 }
