@@ -5,6 +5,7 @@ package main
 import (
 	"log"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
@@ -35,6 +36,8 @@ func main() {
 	for _, c := range root.Commands() {
 		root.Long += definition(c.Name(), c.Short)
 	}
+	root.Use += " COMMAND"
+	root.InitDefaultVersionFlag()
 	adapt(root)
 	header := &doc.GenManHeader{Source: "moldtape", Manual: "moldtape manual"}
 	if err := doc.GenManTree(root, header, os.Args[1]); err != nil {
@@ -47,7 +50,7 @@ func main() {
 func adapt(c *cobra.Command) {
 	c.DisableAutoGenTag = true
 	c.Use += " [flags]"
-	c.Long = c.Short + "\n\n" + c.Long + "\n\n# OPTIONS\n"
+	c.Long = c.Short + "\n\n" + strings.ReplaceAll(c.Long, ".\n", ".\n\n") + "\n\n# OPTIONS\n"
 	c.Flags().SortFlags = false
 	c.InitDefaultHelpFlag()
 	c.Flags().Lookup("help").Usage = "Print the help."
