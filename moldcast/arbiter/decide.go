@@ -189,12 +189,23 @@ func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
 		return wait // A slower line may still deliver a reset that explains the jump.
 	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
 		return join
+	case a.seamless(r):
+		return join
 	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):
 		return a.judgeAhead(r, e)
 	case r.First > r.from && !r.known && !r.stranger && !a.cfg.Offline:
 		return a.judgeOtherLine(r, e)
 	}
 	return join
+}
+
+// seamless reports whether r continues a stored take without a pause, so that the previous
+// process would have stored it at once. During a probe, the packets of a restart would
+// pile up, and then overflow the write buffer.
+func (a *Arbiter) seamless(r *run) bool {
+	t := r.home
+	pause := time.Duration(r.packets[0].Stamp - t.lastStamp)
+	return t.active == 0 && !a.cfg.Offline && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
 }
 
 // judgeOtherLine judges a line that begins above the messages of the other lines.

@@ -34,7 +34,8 @@
 // compared. Then the highest stored message and one of the run are requested
 // (probe.go). If a source holds both, the run continues the take. If the stored
 // one differs, the run is a new take. Without a proof it is a new take only after
-// 12 hours of silence, or if the other lines continue the take below it.
+// 12 hours of silence, or if the other lines continue the take below it. A run that
+// arrived within 100 ms of the highest stored message, and near it, needs no proof.
 //
 // A source of repairs may hold another take. So it must repeat a stored message
 // before its answers are stored, and again while the lines are silent (check.go).
