@@ -36,6 +36,9 @@ const (
 	stopQuiet  = 20 * time.Millisecond
 	stopRead   = 300 * time.Millisecond
 	stopRepair = 100 * time.Millisecond
+
+	// stopCatchUp is how long a stop continues to read while the inbox has a backlog.
+	stopCatchUp = 10 * time.Second
 )
 
 // Server is a MoldUDP64 request server.
@@ -74,7 +77,7 @@ type Config struct {
 	LineCopies arbiter.Sink
 
 	// Congested, if set, is called before each batch. While it returns true, the
-	// datagrams stay in the inbox.
+	// datagrams stay in the inbox, and a stop delays the handover of the sockets.
 	Congested func(now moldcast.Instant) bool
 
 	Requests mcast.Socket // sends requests and receives answers; default a new UDP socket
@@ -287,6 +290,12 @@ func (r *Receiver) finish(handOver bool) {
 		}
 		return now.Sub(since) >= stopQuiet && r.inbox.Idle()
 	})
+	// The kernel buffers far less than the inbox, so its turn must not begin with a backlog.
+	if handOver && r.cfg.Congested != nil {
+		r.workUntil(stopCatchUp, func(now moldcast.Instant) bool {
+			return !r.cfg.Congested(now) && r.inbox.Counters().Queued < batchSize
+		})
+	}
 	// This has no time limit, because the next process cannot receive what this one has read.
 	for handOver && !r.inbox.HandOver() {
 		_, idle := r.work()
