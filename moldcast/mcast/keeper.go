@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -23,7 +24,7 @@ const KeptRingSize = 256 << 20
 // descriptor store. The kernel then buffers the datagrams that arrive in between.
 type Keeper interface {
 	// Claim returns the descriptors that it holds under the given names, and drops
-	// all others. The caller closes those that it returns.
+	// all others, perhaps a moment later. The caller closes those that it returns.
 	Claim(names []string) map[string]int
 
 	// Keep holds a duplicate of fd, and drops an earlier one of that name. The name
@@ -86,6 +87,17 @@ func (o *opener) ringName(set int) string {
 
 func digest(values ...any) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE(fmt.Appendln(nil, values...)))
+}
+
+// listenWhenFree is Listen, but waits while a Keeper may still be closing a socket with the same port.
+func listenWhenFree(c ListenConfig) (*Conn, error) {
+	const pause, maxPauses = 5 * time.Millisecond, 100
+	s, err := Listen(c)
+	for n := 0; n < maxPauses && c.Keeper != nil && errors.Is(err, unix.EADDRINUSE); n++ {
+		time.Sleep(pause)
+		s, err = Listen(c)
+	}
+	return s, err
 }
 
 // adopt is Listen for a socket that the previous process has bound. It closes fd after an error.

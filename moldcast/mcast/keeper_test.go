@@ -3,9 +3,11 @@ package mcast
 import (
 	"bytes"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -170,6 +172,12 @@ func TestLinesSurviveARestartThatAddsAndRemovesOthers(t *testing.T) {
 			t.Error("the handover is not done")
 		}
 	})
+}
+
+func TestLineWaitsForThePortOfADroppedSocket(t *testing.T) {
+	dropped := must[*Conn](t)(Listen(ListenConfig{Addr: netip.MustParseAddrPort("127.0.0.1:0")}))
+	time.AfterFunc(20*time.Millisecond, func() { dropped.Close() }) // systemd closes it in its own time.
+	open(t, UDPBackend, ListenConfig{Addr: dropped.LocalAddr(), Keeper: newKeeper(t)})
 }
 
 func TestKeptLineWorksAfterItsInterfaceWasCreatedAgain(t *testing.T) {

@@ -221,7 +221,7 @@ func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (er
 		}
 	}
 	if !adopted || err != nil {
-		if b.conn, err = Listen(c); err != nil {
+		if b.conn, err = listenWhenFree(c); err != nil {
 			return fmt.Errorf("line %s: %w", c.Name, err)
 		}
 		if b.conn.kept = c.Keeper != nil; b.conn.kept {
