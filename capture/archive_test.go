@@ -25,6 +25,7 @@ type disk struct {
 	noSegment atomic.Bool
 	noJournal atomic.Bool
 	stall     atomic.Pointer[chan struct{}] // journal writes wait until it is closed
+	hangs     atomic.Pointer[chan struct{}] // the next mkdir sends to it, and then waits until it is closed
 }
 
 func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
@@ -39,6 +40,12 @@ func (d *disk) inject(op errorfs.Op) error {
 	journal := write && strings.Contains(op.Path, "journal")
 	if stall := d.stall.Load(); journal && stall != nil {
 		<-*stall
+	}
+	if op.Kind == errorfs.OpMkdirAll {
+		if hangs := d.hangs.Swap(nil); hangs != nil {
+			*hangs <- struct{}{}
+			<-*hangs
+		}
 	}
 	switch {
 	case op.Kind == errorfs.OpMkdirAll && d.noMkdir.Load():

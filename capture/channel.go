@@ -45,6 +45,7 @@ type Channel struct {
 	health            health
 	samples           []sample
 	dropped           [MaxLines]uint64 // see noteDrops
+	creating          atomic.Bool      // Run waits until the disk has created a recording
 	windows           atomic.Pointer[map[moldcast.Session]uint64]
 
 	stopped chan struct{} // is closed when final is set

@@ -59,6 +59,17 @@ func (cs Channels) Status(ctx context.Context) ([]Status, error) {
 	return all, nil
 }
 
+// Alive fails if ctx ends before the loop of each running channel has answered. A channel
+// that waits for the disk is alive: a restart would not help, and would lose its queued packets.
+func (cs Channels) Alive(ctx context.Context) error {
+	for _, c := range cs {
+		if !c.creating.Load() && !c.receiver.Do(ctx, func() {}) && ctx.Err() != nil {
+			return fmt.Errorf("channel %s: %w", c.Name(), ctx.Err())
+		}
+	}
+	return nil
+}
+
 // Want calls Channel.Want. Only the channels that record the session react.
 func (cs Channels) Want(s moldcast.Session, r moldcast.Range) {
 	for _, c := range cs {

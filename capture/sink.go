@@ -120,7 +120,9 @@ func (s *sink) load(id arbiter.ID, closing []*recording) (l loaded) {
 
 func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 	channel, _ := s.place(id.Unit)
+	s.channel.creating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
+	s.channel.creating.Store(false)
 	if s.noteOpen(err); err != nil {
 		return nil, err
 	}

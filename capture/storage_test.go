@@ -2,6 +2,7 @@ package capture
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -64,6 +65,28 @@ func TestFullDiskShowsInStatusAndLog(t *testing.T) {
 		if n := log.count(text); n != 1 {
 			t.Errorf("%q is logged %d times", text, n)
 		}
+	}
+}
+
+func TestChannelIsAliveWhileItWaitsForTheDiskButNotWhileItHangs(t *testing.T) {
+	t.Parallel()
+	r, hangs := start(t, 1, newArchive(t), func(*Config) {}), make(chan struct{})
+	ended, end := context.WithCancel(t.Context())
+	end()
+	r.archive.disk.hangs.Store(&hangs)
+	r.send(0, packet(1, 6))
+	<-hangs
+	if err := (Channels{r.ch}).Alive(ended); err != nil {
+		t.Errorf("the channel waits for the disk, but: %v", err)
+	}
+	close(hangs)
+	r.until("the messages", func(s Status) bool { return s.Messages == 5 })
+
+	stuck := make(chan struct{})
+	defer close(stuck)
+	r.ch.receiver.Post(func() { <-stuck })
+	if (Channels{r.ch}).Alive(ended) == nil {
+		t.Error("a channel that hangs is alive")
 	}
 }
 

@@ -124,10 +124,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 // FeedWatchdog feeds the watchdog of systemd until ctx is done. Each channel must
 // first answer from its own loop, so a channel that hangs causes a restart.
 func (n *Capture) FeedWatchdog(ctx context.Context) {
-	service.FeedWatchdog(ctx, n.Log, func(ctx context.Context) error {
-		_, err := n.channels.Status(ctx)
-		return err
-	})
+	service.FeedWatchdog(ctx, n.Log, n.channels.Alive)
 }
 
 // Run records until ctx is done or every channel has ended. It then stops the
