@@ -110,6 +110,9 @@ type timelineFile struct {
 	traffic  func() (traffic, error)
 }
 
+// ofRepair reports whether a repair has written the file. It then holds nothing else.
+func (f timelineFile) ofRepair() bool { return len(f.fills) > 0 }
+
 // timelineFiles lists the segments and runs. The caller holds the mutex.
 func (v *View) timelineFiles() []timelineFile {
 	files := make([]timelineFile, 0, len(v.segments)+len(v.runs))
@@ -199,11 +202,16 @@ func (t *Timeline) addTraffic(files []timelineFile) {
 				shared[s.unix] = total
 			}
 			t.Messages[step] += s.messages
+			if f.ofRepair() {
+				s.repaired = s.messages
+			}
 			t.Repaired[step] += s.repaired
 			t.Peak[step] = max(t.Peak[step], total)
 		}
 		earlierEnd = max(earlierEnd, secondOf(f.To))
-		t.addGaps(counted)
+		if !f.ofRepair() { // Its fills describe the same ranges, and name their source.
+			t.addGaps(counted)
+		}
 	}
 }
 
@@ -222,7 +230,7 @@ func (t *Timeline) addRestarts(files []timelineFile) {
 	var captures []CaptureInfo
 	var ends []moldcast.Stamp // of the files that a capture may have written
 	for _, f := range files {
-		if captures = append(captures, f.captures...); len(f.fills) == 0 {
+		if captures = append(captures, f.captures...); !f.ofRepair() {
 			ends = append(ends, f.To)
 		}
 	}
@@ -267,7 +275,7 @@ func (t *Timeline) addHoles(v *View) {
 	}
 }
 
-// addFill shows a repair at the time of its messages. It must follow addTraffic.
+// addFill shows a repair at the time of its messages.
 func (t *Timeline) addFill(v *View, f Fill) {
 	v.mu.Lock()
 	from, to := v.estimateTime(f.FirstSeq), v.estimateTime(f.LastSeq)
@@ -279,19 +287,7 @@ func (t *Timeline) addFill(v *View, f Fill) {
 	if f.Node != "" {
 		who += " on " + f.Node
 	}
-	first, end := t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who})
-	// The steps share the messages of the fill in proportion to their traffic.
-	var rest uint64
-	for _, n := range t.Messages[first:end] {
-		rest += n
-	}
-	for i, left := first, min(uint64(f.LastSeq-f.FirstSeq)+1, rest); left > 0; i++ {
-		share := min(left, uint64(math.Ceil(float64(t.Messages[i])*float64(left)/float64(rest))))
-		t.Repaired[i] = min(t.Repaired[i]+share, t.Messages[i])
-		if left, rest = left-share, rest-t.Messages[i]; rest == 0 {
-			break
-		}
-	}
+	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who})
 }
 
 // estimateTime is timeOf without I/O. It interpolates within a range of the index,

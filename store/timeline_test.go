@@ -93,7 +93,8 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 		})
 	}
 	process(func(r *Recording) {
-		fill(r, 3000, 4000)
+		fill(r, 3000, 3995)
+		must(r.Append(answerOf(3995, 4000))) // A request server has delivered these.
 		r.Filled(between(3000, 4000), "peer:1")
 	})
 	got := must(a.View(day1)).Timeline(Window{})
