@@ -16,14 +16,14 @@ export function archiveView() {
   const words = r => [r.name, r.state, r.word, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
   const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
   const size = sum(all, r => r.bytes_disk), incomplete = all.filter(r => r.tone === 'bad').length;
-  const left = forecast.seconds_until_full;
+  const {seconds_until_full: left, bytes_per_day: growth} = forecast, outlook = growth ? 'not expected' : 'not known yet';
   return [
     tiles(
       tile('Recordings', number(all.length), `${number(all.filter(r => r.hold).length)} on hold`),
       tile('Incomplete', number(incomplete), incomplete === 1 ? 'recording' : 'recordings', incomplete && 'bad'),
       tile('Size', bytes(size), count(sum(all, r => r.messages), 'message')),
-      tile('Growth', bytes(forecast.bytes_per_day), 'a day'),
-      tile('Disk full in', left === null ? '–' : duration(left), left === null ? 'not expected' : 'at this growth',
+      tile('Growth', growth ? bytes(growth) : '–', 'a day'),
+      tile('Disk full in', left === null ? '–' : duration(left), left !== null ? 'at this growth' : outlook,
         left !== null && left < 7 * day && (left > 0 ? 'warn' : 'bad'))),
     card('Disk', null, h('div.disk', null, disk && diskBar(disk, size), h('p', null, forecast.text))),
     card('Recordings',
@@ -31,7 +31,9 @@ export function archiveView() {
         'aria-label': 'Filter the recordings', oninput: e => { filter = e.target.value; redraw(); }}),
       matching.length ? list.of(matching.slice(0, maxRows).map(row))
         : empty(all.length ? 'No recording matches the filter.' : 'The archive has no recording yet.'),
-      matching.length > maxRows && empty(`These are the newest ${maxRows} of ${number(matching.length)}. Use the filter.`)),
+      matching.length > maxRows && empty(`These are the newest ${maxRows} of ${number(matching.length)}. Use the filter.`),
+      h('p.hint', null, 'This list does not read the messages. Only ', h('code', null, 'moldtape verify'),
+        ' finds damage on the disk.')),
   ];
 }
 

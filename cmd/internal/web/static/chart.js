@@ -25,7 +25,7 @@ const load = loader();
 // loadTimeline returns the data of a recording, or a placeholder to show instead. Without a zoom, it loads everything.
 export function loadTimeline(recording, zoom, info) {
   const query = {recording, steps: Math.round(chartWidth() / 3), ...zoom && {from: iso(zoom.from), to: iso(zoom.to)}};
-  const {data, error} = load(`timeline?${new URLSearchParams(query)}`, info?.state === 'live' ? 1900 : 15000);
+  const {data, error} = load(`timeline?${new URLSearchParams(query)}`, info?.state === 'live' ? 1900 : 5000);
   if (error) return {placeholder: note('bad', sentence(`The timeline cannot be loaded: ${error}`))};
   if (data?.recording !== recording) return {placeholder: empty('The timeline is loading.')};
   if (!data.first_time) return {placeholder: empty('The recording has no message yet.')};

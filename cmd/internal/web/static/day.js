@@ -1,11 +1,11 @@
 // The view Day shows the timeline of a recording, and what was missing in it.
-import {h, button, card, clamp, clock, count, date, dateTime, duration, empty, iso, note, number, pill, range, sentence,
-  sub, sum, table, tile, tiles} from './dom.js';
+import {h, button, card, clamp, clock, count, date, dateTime, duration, empty, hint, iso, note, number, pill, range,
+  sentence, sub, sum, table, tile, tiles} from './dom.js';
 import {archive, go, href, redraw} from './node.js';
 import {holeReason} from './health.js';
 import {eventClass, loadTimeline, pointer, timeline} from './chart.js';
 
-const leastSpan = 4000, maxChoices = 500;
+const leastSpan = 4000, maxChoices = 500, maxRepairs = 20;
 const events = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
 const kinds = {
   hole: ['bad', 'lost', e => sentence(holeReason(e.detail))],
@@ -36,7 +36,10 @@ export function dayView(status, here) {
   const choice = picker('day', recordings.map(r => r.name), name);
   if (!data) return card('Timeline', choice, placeholder);
   const {zoomBy, pan, onkeydown} = controls(data);
-  const holesFirst = data.events.toSorted((a, b) => (b.kind === 'hole') - (a.kind === 'hole'));
+  // Repairs are routine, so they come last and must not make the page endless.
+  const repairs = data.events.filter(e => e.kind === 'repair');
+  const listed = [...data.events.filter(e => e.kind !== 'repair'), ...repairs.slice(0, maxRepairs)];
+  const omitted = data.omitted_events + data.events.length - listed.length;
   return [
     card('Timeline',
       [choice, h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
@@ -47,12 +50,10 @@ export function dayView(status, here) {
       summary(data),
       timeline(data, {ondrag: (a, b) => go(zoomed(data, a, b)), attrs: {onkeydown, role: 'application',
         'aria-label': 'Timeline of messages per second', 'aria-describedby': 'keys'}}),
-      h('p.hint', {id: 'keys'},
-        'Drag to zoom. Keys: ← → move the readout, Shift with ← → pans, + and − zoom, 0 shows all.')),
+      hint('Drag to zoom.', '← → move the readout, Shift with ← → pans, + and − zoom, 0 shows all.')),
     card('Losses, repairs and restarts',
-      data.omitted_events > 0 && sub(`Zoom in to see ${count(data.omitted_events, 'more event')}.`),
-      data.events.length ? events.of(holesFirst.map(e => eventRow(data, e)))
-        : empty('Nothing was missing in this period.')),
+      omitted > 0 && sub(`Zoom in to see ${count(omitted, 'more event')}.`),
+      listed.length ? events.of(listed.map(e => eventRow(data, e))) : empty('Nothing was missing in this period.')),
   ];
 }
 

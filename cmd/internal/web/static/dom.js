@@ -53,6 +53,10 @@ export const tile = (label, value, detail, tone) =>
 export const card = (title, tools, ...body) =>
   h('section.card', {key: title, 'aria-label': title}, h('header', null, h('h2', null, title), tools), body);
 
+// hint explains how a chart is used. Its keys are hidden where there is no keyboard.
+export const hint = (text, keys) =>
+  h('p.hint', {id: 'keys'}, text, h('span.keys', null, ` With the focus on the chart: ${keys}`));
+
 // table has the methods row and of. A title that begins with "#" marks a column of numbers.
 export function table(...titles) {
   const columns = titles.map(title => ({label: title.replace('#', ''), class: title.startsWith('#') && 'number'}));
@@ -73,7 +77,7 @@ export const count = (n, word) => `${number(n)} ${word}${Number(n) === 1 ? '' : 
 export const percent = share => `${rough.format(100 * share)}%`;
 export const sum = (list, of) => list.reduce((total, item) => total + (of(item) ?? 0), 0);
 export const clamp = (x, least, most) => Math.max(least, Math.min(most, x));
-export const range = r => `${r.first_seq}..${r.last_seq}`;
+export const range = r => r.first_seq === r.last_seq ? r.first_seq : `${r.first_seq}..${r.last_seq}`;
 export const sentence = text => text.charAt(0).toUpperCase() + text.slice(1).replace(/\.?$/, '. ');
 export const nameOf = (s, channel = s.channel) => `${channel}/${s.session}${s.take > 1 ? `@${s.take}` : ''}`;
 

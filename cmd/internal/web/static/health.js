@@ -16,7 +16,8 @@ const problem = (tone, word, text, ...advice) => ({tone, word, text, advice});
 function repairAdvice(name, captured) {
   const quoted = /^[\w./@%:-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`; // It is pasted into a shell.
   return [captured ? 'A minute after its session has ended, or with the capture stopped, run ' : 'To fill the holes, run ',
-    h('code', null, `moldtape repair ${quoted} --from SOURCE --archive DIR`), '. ',
+    h('code', null, `moldtape repair ${quoted} --from SOURCE --archive DIR`),
+    '. SOURCE is a request server, another node, or a copy of the archive. ',
     h('a', {href: href({view: 'day', recording: name})}, 'Show the timeline')];
 }
 
@@ -28,7 +29,7 @@ function degradation(c, r) {
   switch (r.reason) {
     case 'gap':
       return problem('warn', 'gap open', text, `The capture still waits for ${c.open.ranges.map(range).join(', ')}`,
-        c.open.gaps > c.open.ranges.length ? ' and more' : '', '. If this lasts, check the request server.');
+        c.open.gaps > c.open.ranges.length ? ' and more' : '', '. If this lasts, check the sources of repairs.');
     case 'storage':
       return problem('bad', `storage ${c.storage.state}`, text, sentence(c.storage.advice ?? 'see the log of the node'));
     case 'line_silent':

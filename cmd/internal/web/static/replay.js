@@ -1,6 +1,6 @@
 // The view Replay shows and controls a replay.
-import {h, button, card, clamp, clock, count, date, dateTime, duration, iso, note, number, pill, sentence, table, tile,
-  tiles} from './dom.js';
+import {h, button, card, clamp, clock, count, date, dateTime, duration, hint, iso, note, number, pill, sentence, table,
+  tile, tiles} from './dom.js';
 import {node, redraw, request} from './node.js';
 import {loadTimeline, timeline} from './chart.js';
 import {keys, picker} from './day.js';
@@ -33,6 +33,7 @@ async function command(path, query) {
 export function replayView(s, here) {
   const start = Date.parse(s.start_time), end = Date.parse(s.end_time), paused = s.state === 'paused';
   const position = clamp(Date.parse(s.position ?? s.start_time), start, end), stride = Math.max(1000, (end - start) / 100);
+  const over = s.state === 'ended' && s.loop >= s.loops;
   const names = s.sessions.map(session => session.session);
   const name = names.includes(here.recording) ? here.recording : names[0];
   const {data, placeholder} = loadTimeline(name, {from: start, to: Math.max(end, start + 1000)});
@@ -51,15 +52,14 @@ export function replayView(s, here) {
       tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
       tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
     card('Timeline',
-      [names.length > 1 && picker('replay', names, name), h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
+      [names.length > 1 && picker('replay', names, name), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
         button(paused ? 'Resume' : 'Pause', toggle, {class: 'primary'}), button('Step', step),
         s.pace !== 'max' && [button('Slower', slower), button('Faster', faster)])],
       h('div', {role: 'alert'}, refusal && note('bad', refusal)),
       placeholder ?? timeline(data, {onpick: seek, position, attrs: {onkeydown, role: 'slider', 'aria-label': 'Position',
         'aria-valuemin': start, 'aria-valuemax': end, 'aria-valuenow': position, 'aria-valuetext': dateTime(position),
         'aria-describedby': 'keys'}}),
-      h('p.hint', {id: 'keys'},
-        'Click to seek. Keys: ← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.')),
+      hint('Click to seek.', '← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.')),
     card('Sessions', null, sessions.of(s.sessions.map(x => sessions.row(null, x.session,
       pill(x.state === 'playing' ? 'good' : 'idle', x.state), x.as_session, x.lines.join(', '), x.first_seq, x.next_seq,
       String(BigInt(x.end_seq) - 1n))))),
