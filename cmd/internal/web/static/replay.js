@@ -33,7 +33,7 @@ async function command(path, query) {
 export function replayView(s, here) {
   const start = Date.parse(s.start_time), end = Date.parse(s.end_time), paused = s.state === 'paused';
   const position = clamp(Date.parse(s.position ?? s.start_time), start, end), stride = Math.max(1000, (end - start) / 100);
-  const over = s.state === 'ended' && s.loop >= s.loops;
+  const over = s.state === 'ended';
   const names = s.sessions.map(session => session.session);
   const name = names.includes(here.recording) ? here.recording : names[0];
   const {data, placeholder} = loadTimeline(name, {from: start, to: Math.max(end, start + 1000)});
