@@ -204,7 +204,8 @@ func (c *Channel) review(now moldcast.Instant) {
 }
 
 // noteDrops turns the datagrams that this host has dropped into holes of the raw
-// recordings. Without sequence numbers, nothing else would show them.
+// recordings. Without sequence numbers, nothing else would show them. The kernel does
+// not say which line of a ring has lost a datagram, so each of them gets the hole.
 func (c *Channel) noteDrops(now moldcast.Instant) {
 	raw := c.receiver.LineCopies
 	if c.feed.Counts == feed.CountsArrivals {
@@ -212,7 +213,7 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 	}
 	for i := 0; raw != nil && i < len(c.cfg.Lines); i++ {
 		line := c.inbox.Line(i)
-		if n := line.KernelDropped + line.QueueDropped; n > c.dropped[i] && raw.Dropped(now, i, n-c.dropped[i]) {
+		if n := line.SharedDropped + line.QueueDropped; n > c.dropped[i] && raw.Dropped(now, i, n-c.dropped[i]) {
 			c.dropped[i] = n
 		}
 	}

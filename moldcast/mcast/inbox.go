@@ -68,6 +68,9 @@ type LineInfo struct {
 	Interface string         // empty if the line is not tied to an interface
 	Backend   Backend        // UDPBackend or RingBackend
 	RXCounters
+
+	// SharedDropped is KernelDropped of that first line. This line has lost at most as many.
+	SharedDropped uint64
 }
 
 // NewInbox returns an inbox without sockets. With Endpoints it works in a
@@ -190,6 +193,10 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 		if l.number == number {
 			info.Addr, info.Interface = l.config.Addr, l.config.Interface
 			info.Backend = l.count(&info.RXCounters)
+			if info.SharedDropped = info.KernelDropped; l.first() != l {
+				_, shared := l.first().origin.describe(l.first())
+				info.SharedDropped = shared.KernelDropped
+			}
 		}
 	}
 	return info
@@ -207,6 +214,17 @@ func (in *Inbox) Close() (err error) {
 		in.pool.release(l.queue)
 	}
 	return err
+}
+
+// first returns the first line of the socket or ring of l.
+func (l *line) first() *line {
+	b, ok := l.origin.(*binding)
+	if !ok {
+		return l
+	} else if b.pump.backend == RingBackend {
+		b = b.pump.bindings[0]
+	}
+	return b.lines[0]
 }
 
 // count adds the line's counters to c and returns its back end.

@@ -200,3 +200,18 @@ func TestKeptLineWorksAfterItsInterfaceWasCreatedAgain(t *testing.T) {
 		in.Close()
 	}
 }
+
+func TestEveryLineOfARingLearnsOfItsDrops(t *testing.T) {
+	if !inNamespace(t) {
+		return
+	}
+	ip(t, "link set lo up")
+	k := newKeeper(t)
+	open(t, RingBackend, k.line(0), k.line(1)).Close()
+	(&numberedStream{t: t, out: dial(t, k.line(1).Addr, SendConfig{})}).send(5000, 1400)
+	inboxes := openAll(t, RingBackend, []ListenConfig{k.line(0)}, []ListenConfig{k.line(1)})
+	first, second := inboxes[0].Line(0), inboxes[1].Line(0)
+	if second.SharedDropped == 0 || first.KernelDropped == 0 || second.KernelDropped != 0 {
+		t.Errorf("the lines report %+v and %+v", first, second)
+	}
+}

@@ -258,11 +258,11 @@ func (b *binding) detach(l *line) error {
 
 func (b *binding) describe(l *line) (Backend, Counters) {
 	switch p := b.pump; {
-	case l == b.lines[0] && p.backend == UDPBackend:
-		return p.backend, b.conn.Counters()
-	case l == p.bindings[0].lines[0]:
-		return p.backend, p.ring.counters()
-	default:
+	case l != l.first():
 		return p.backend, Counters{}
+	case p.backend == UDPBackend:
+		return p.backend, b.conn.Counters()
+	default:
+		return p.backend, p.ring.counters()
 	}
 }
