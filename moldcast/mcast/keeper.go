@@ -17,7 +17,8 @@ import (
 )
 
 // KeptRingSize is a RingSize that bridges a restart. The kernel uses one block of
-// a ring each millisecond, so this size lasts 2 seconds at up to 1 Gbit/s.
+// a ring each millisecond, and may drop single packets once three quarters are
+// full. So this size lasts 1.5 seconds at up to 1 Gbit/s.
 const KeptRingSize = 256 << 20
 
 // A Keeper holds sockets open from one process to the next, such as systemd's file
