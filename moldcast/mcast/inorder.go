@@ -30,7 +30,9 @@ var ErrNoFrames = errors.New("cannot send Ethernet frames directly")
 
 // DialInOrder is Dial for an InOrder. For multicast it also reports what the
 // kernel normally hides: a full device queue, and a named interface without a
-// carrier. If the link fails during a batch, more may be sent than is reported.
+// carrier. If the link fails during a batch, more may be sent than is reported,
+// so a retry can repeat up to BatchSize datagrams. A failure that has ended before
+// the next batch is complete is not noticed.
 func DialInOrder(c SendConfig) (InOrder, error) {
 	conn, err := Dial(c)
 	if err != nil {
@@ -86,6 +88,7 @@ type inOrder struct {
 	*Conn
 	w      writer
 	link   *unix.Ifreq  // names the interface; nil if it is not known
+	down   bool         // the link was down at the last check
 	frames *frameSocket // nil for DialInOrder
 }
 
@@ -132,15 +135,28 @@ func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
 
 // sendUDP sends datagrams up to the first that can be sent as a frame.
 func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
+	// If the link returns between the send and the check below, dropped packets count
+	// as sent. So after a failure, nothing is sent until one call has found the link up.
+	if s.down {
+		s.down = s.linkIsDown()
+		return 0, errLinkDown
+	}
 	for ; n < len(batch) && !s.frames.fits(batch[n]); n++ {
 		s.w.setPayload(n, batch[n])
 	}
 	n, err = s.sendUntilError(s.fd, s.w.headers[:n], false)
 	// The flags change before the interface drops packets. So if it is still up, they were sent.
-	if n > 0 && s.link != nil && (unix.IoctlIfreq(s.fd, unix.SIOCGIFFLAGS, s.link) != nil || s.link.Uint16()&linkUp != linkUp) {
-		return 0, os.NewSyscallError("sendmmsg", unix.ENETDOWN)
+	if s.down = s.linkIsDown(); s.down && n > 0 {
+		return 0, errLinkDown
 	}
 	return n, err
+}
+
+var errLinkDown = os.NewSyscallError("sendmmsg", unix.ENETDOWN)
+
+// linkIsDown reads the flags of the interface, if it is known.
+func (s *inOrder) linkIsDown() bool {
+	return s.link != nil && (unix.IoctlIfreq(s.fd, unix.SIOCGIFFLAGS, s.link) != nil || s.link.Uint16()&linkUp != linkUp)
 }
 
 // sendFrames sends datagrams up to the first that is too long for a frame.
