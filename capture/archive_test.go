@@ -25,6 +25,7 @@ type disk struct {
 	noSegment atomic.Bool
 	noJournal atomic.Bool
 	stall     atomic.Pointer[chan struct{}] // journal writes wait until it is closed
+	stallRead atomic.Pointer[chan struct{}] // the next read of a segment sends to it, and then waits until it is closed
 	hangs     atomic.Pointer[chan struct{}] // the next mkdir sends to it, and then waits until it is closed
 }
 
@@ -40,6 +41,12 @@ func (d *disk) inject(op errorfs.Op) error {
 	journal := write && strings.Contains(op.Path, "journal")
 	if stall := d.stall.Load(); journal && stall != nil {
 		<-*stall
+	}
+	if op.Kind == errorfs.OpFileReadAt && strings.Contains(op.Path, ".sst") {
+		if stall := d.stallRead.Swap(nil); stall != nil {
+			*stall <- struct{}{}
+			<-*stall
+		}
 	}
 	if op.Kind == errorfs.OpMkdirAll {
 		if hangs := d.hangs.Swap(nil); hangs != nil {

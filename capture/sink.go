@@ -22,6 +22,10 @@ import (
 const (
 	maxClosed  = 256         // recordings that Status still lists
 	statsEvery = time.Minute // A killed capture loses the statistics of at most this time.
+
+	// A read can be slow or fail, because a segment may be only in a bucket.
+	readRetry    = 100 * time.Millisecond
+	stopReadWait = 500 * time.Millisecond // for all comparisons at the end of a channel
 )
 
 // A sink opens the recordings of a channel.
@@ -32,11 +36,12 @@ type sink struct {
 
 	loads    map[arbiter.ID]chan loaded
 	closed   []*recording
-	stopping bool // Calls now wait for the disk.
+	stopping time.Time // since when calls wait for the disk, or zero
 
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
+	readWarning  rate.Sometimes
 	lastLoss     moldcast.Stamp
 	messagesLost uint64 // at lastLoss
 
@@ -53,7 +58,10 @@ type loaded struct {
 }
 
 func newSink(c *Channel, f feed.Properties) *sink {
-	return &sink{channel: c, feed: f, loads: map[arbiter.ID]chan loaded{}, holeWarning: rate.Sometimes{Interval: warnEvery}}
+	return &sink{
+		channel: c, feed: f, loads: map[arbiter.ID]chan loaded{},
+		holeWarning: rate.Sometimes{Interval: warnEvery}, readWarning: rate.Sometimes{Interval: warnEvery},
+	}
 }
 
 // place returns the channel and the feed of the recordings of a unit.
@@ -76,7 +84,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 			s.channel.inbox.Kick()
 		})
 	}
-	if len(result) == 0 && !s.stopping {
+	if len(result) == 0 && s.stopping.IsZero() {
 		return nil, arbiter.ErrPending
 	}
 	l := <-result
@@ -158,7 +166,7 @@ func (s *sink) close(arb *arbiter.Arbiter) error {
 	if s == nil {
 		return nil
 	}
-	s.stopping = true
+	s.stopping = time.Now()
 	arb.Close(s.channel.clock.Now())
 	s.background.Wait()
 	if err := s.closeErr.Load(); err != nil {
@@ -185,19 +193,27 @@ func recordingOf(t *arbiter.Take) *recording { return t.Recording().(*recording)
 
 // Compare reads old messages into the archive's cache in the background.
 func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
-	s := r.sink
-	c, err := r.View().Compare(first, m, s.stopping)
-	if err != store.ErrCold {
-		return arbiter.MatchOf(c.Same, c.Different)
+	for s := r.sink; ; time.Sleep(time.Millisecond) {
+		c, err := r.View().Compare(first, m, false)
+		if err != store.ErrCold {
+			return arbiter.MatchOf(c.Same, c.Different)
+		}
+		if s.reading.CompareAndSwap(false, true) {
+			go r.read(first, m.Clone()) // The end of the channel does not wait for it.
+		}
+		if time.Since(s.stopping) > stopReadWait {
+			return arbiter.Pending
+		}
 	}
-	if s.reading.CompareAndSwap(false, true) {
-		kept := m.Clone()
-		s.background.Go(func() {
-			defer s.reading.Store(false)
-			r.Recording.Compare(first, kept)
-		})
+}
+
+// read fills the archive's cache for a comparison.
+func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
+	defer r.sink.reading.Store(false)
+	if _, err := r.View().Compare(first, m, true); err != nil && !errors.Is(err, store.ErrClosed) {
+		r.sink.readWarning.Do(func() { r.log.Warn("stored messages cannot be read for a comparison", "err", err) })
+		time.Sleep(readRetry)
 	}
-	return arbiter.Pending
 }
 
 func (r *recording) Mark(m moldcast.Mark) {

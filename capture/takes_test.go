@@ -100,6 +100,26 @@ func TestRestartedSenderBeginsANewTake(t *testing.T) {
 }
 
 // The packet is dropped and counted.
+func TestStopKeepsARestartWhoseComparisonHangs(t *testing.T) {
+	t.Parallel()
+	archive, hangs := newArchive(t), make(chan struct{})
+	defer close(hangs)
+	archive.prefill(1, packet(1, 601))
+	if err := archive.Seal(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+	archive.disk.stallRead.Store(&hangs)
+	r := start(t, 1, archive, nil)
+	for q := moldcast.Seq(1); q <= 800; q += 20 {
+		r.send(0, other(q, q+20, 1))
+	}
+	<-hangs
+	r.cancel()
+	if r.wait(); r.err != nil || len(archive.messages(archive.take(2))) != 800 {
+		t.Errorf("error %v; want all 800 messages in the second take", r.err)
+	}
+}
+
 func TestOneForgedPacketStartsNoTake(t *testing.T) {
 	t.Parallel()
 	archive := newArchive(t)

@@ -240,6 +240,9 @@ func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
 	switch {
 	case a.cfg.Offline && r.same == 0 && r.data > 0 && r.packets[0].timed() && a.nextDay(r):
 		return "the session was silent for 12 hours"
+	case r.unproven() && e.confirmed && !slowLine:
+		// A needless take only stores messages twice. A wrong join would discard them.
+		return "the sequence numbers go back, and the stored messages cannot be read"
 	case slowLine, r.Next >= r.from, r.known && r.fills >= confirmPackets:
 		return join
 	case t.end != 0 && r.same == 0 && r.data > 0 && !connects && !a.cfg.Offline:
@@ -317,6 +320,9 @@ func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending b
 func (a *Arbiter) join(src *source) {
 	r, t := src.run, src.run.home
 	packets := a.endRun(src)
+	if r.unproven() {
+		a.noteUnchecked(t, r.First)
+	}
 	if src.take != t {
 		src.position = position{take: t, high: min(r.First, t.known), port: r.port}
 		first := &packets[0].Packet

@@ -28,7 +28,8 @@
 //
 // To go back means to begin more than 1,000 below the highest message of the
 // source, or near 1. Another take is an open one that holds the same bytes, or a
-// new one. A new take inherits nothing.
+// new one. A new take inherits nothing. A confirmed run that goes back is also
+// another take if the stored messages cannot be read within about 12 seconds.
 //
 // After a start or a pause, a run may lie above the head, where nothing can be
 // compared. Then the highest stored message and one of the run are requested

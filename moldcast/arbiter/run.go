@@ -132,6 +132,7 @@ type run struct {
 	streak                 int  // packets since the last equal or rival one
 	consecutive            bool // one packet has exactly continued another
 	doubted                bool // see Arbiter.doubt
+	unread                 bool // the stored messages for a packet could not be read in time
 
 	// A rival is a packet that continues home on the same line.
 	rivals  int // since the last packet of the run
@@ -364,6 +365,7 @@ func (a *Arbiter) compare(r *run, force bool) bool {
 				return false
 			}
 			r.data++
+			r.unread = r.unread || p.match == Pending
 		}
 		if r.compared++; p.First == 0 {
 			continue
@@ -383,6 +385,9 @@ func (a *Arbiter) compare(r *run, force bool) bool {
 	}
 	return true
 }
+
+// unproven reports whether r repeats numbers, and none of them could be compared.
+func (r *run) unproven() bool { return r.unread && r.same == 0 }
 
 func (a *Arbiter) agree(r *run) {
 	r.same++
