@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +15,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 const (
@@ -27,14 +29,17 @@ const (
 
 // Archive is an open archive. It is safe for concurrent use.
 type Archive struct {
-	dir     directory
-	opts    Options
-	writer  *writer // nil unless it was opened with OpenWriter
-	sealer  *sealer // nil like writer
-	audited auditedHolds
-	tables  *lru.Cache[*segment, *table]
-	blocks  *lru.Cache[Block, []moldcast.Piece]
-	seals   *sealCache
+	dir      directory
+	opts     Options
+	writer   *writer   // nil unless it was opened with OpenWriter
+	sealer   *sealer   // nil like writer
+	uploader *uploader // nil unless there is a writer and Options.Bucket
+	catalog  *catalog  // nil unless the archive is a bucket
+	buckets  buckets
+	audited  auditedHolds
+	tables   *lru.Cache[*segment, *table]
+	blocks   *lru.Cache[Block, []moldcast.Piece]
+	seals    *sealCache
 
 	closed     atomic.Bool
 	closeOnce  sync.Once
@@ -45,6 +50,7 @@ type Archive struct {
 	identityMu sync.Mutex // archive.json
 	changeMu   sync.Mutex // holds, removals and snapshots
 	appendMu   sync.Mutex // manifests and the audit log
+	uploadMu   sync.Mutex // uploads
 
 	refreshMu   sync.Mutex
 	refreshed   fingerprint // at the last refresh of all recordings
@@ -61,7 +67,13 @@ type Archive struct {
 
 // Open opens an existing archive for everything except Record and Seal. Reading
 // changes no file. Errors wrap ErrNotArchive if dir is no archive.
+//
+// The archive may also be s3://BUCKET/PREFIX. It then combines the segments of all
+// nodes, unless the URL ends with the ID of one.
 func Open(dir string, o Options) (*Archive, error) {
+	if bucket.IsURL(dir) {
+		return openBucket(dir, o)
+	}
 	a, err := newArchive(dir, o)
 	if err != nil {
 		return nil, err
@@ -83,6 +95,9 @@ func Open(dir string, o Options) (*Archive, error) {
 // empty or does not exist. Journals that other processes left behind are sealed
 // in the background. Errors wrap ErrNotArchive if dir contains other files.
 func OpenWriter(dir string, o Options) (*Archive, error) {
+	if bucket.IsURL(dir) {
+		return nil, fmt.Errorf("%s: %w", dir, ErrInBucket)
+	}
 	a, err := newArchive(dir, o)
 	if err != nil {
 		return nil, err
@@ -97,6 +112,10 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	a.writer, a.sealer = newWriter(a), newSealer(a)
 	a.writer.start(root)
 	go a.sealer.run()
+	if a.opts.Bucket != "" {
+		a.uploader = &uploader{archive: a, done: make(chan struct{})}
+		go a.uploader.run()
+	}
 	return a, nil
 }
 
@@ -114,6 +133,8 @@ func newArchive(dir string, o Options) (*Archive, error) {
 		journals: map[uint64]*journal{},
 	}
 	a.free.Store(math.MaxInt64)
+	a.buckets.cache = bucket.NewCache(o.CacheDir, o.CacheSize, o.Log)
+	a.buckets.ctx, a.buckets.cancel = context.WithCancel(context.Background())
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *segment, t *table) { t.close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
@@ -159,14 +180,22 @@ func (a *Archive) initialize() error {
 	return nil
 }
 
-// Dir returns the directory of the archive.
-func (a *Archive) Dir() string { return a.dir.root }
+// Dir returns the directory of the archive, or the URL of its bucket.
+func (a *Archive) Dir() string {
+	if a.catalog != nil {
+		return a.catalog.bucket.URL(a.catalog.only)
+	}
+	return a.dir.root
+}
 
 // Close makes everything durable and releases all files and locks. It does not
-// seal, and it interrupts a running seal. It returns Err.
+// seal, and it interrupts a running seal or upload. It returns Err.
 func (a *Archive) Close() error {
 	a.closeOnce.Do(func() {
 		a.closed.Store(true)
+		if a.buckets.cancel(); a.uploader != nil {
+			<-a.uploader.done
+		}
 		if a.writer != nil {
 			// The sealer stops first, because its unfinished file may fill the disk.
 			a.sealer.cancel()

@@ -58,7 +58,10 @@ type Hold struct {
 // Audit appends an entry to the audit log, durably. It sets Prev, Time and Node.
 func (a *Archive) Audit(e AuditEntry) error {
 	e.Prev, e.Time, e.Node = "", a.opts.Clock().UTC(), a.opts.Node
-	return a.appendLine(auditFile, e)
+	if err := a.appendLine(auditFile, e); err != nil || a.catalog == nil {
+		return err
+	}
+	return a.catalog.uploadAudit()
 }
 
 // checkAuditWritable fails if the audit log cannot be opened for writing. A removal
@@ -76,14 +79,23 @@ func (a *Archive) checkAuditWritable() error {
 // AuditLog returns the intact entries of the audit log and the breaks of its
 // chain. The chain cannot show that whole lines were removed from its end.
 func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) {
+	if a.catalog != nil {
+		f, err := a.catalog.findings()
+		return f.audit, f.breaks, err
+	}
 	var c chain
 	entries, err := readChain[AuditEntry](a.dir, auditFile, &c)
+	return entries, c.breaksOf(entries), err
+}
+
+// breaksOf returns the breaks of an audit log, which its entries may acknowledge.
+func (c *chain) breaksOf(entries []AuditEntry) []Break {
 	for _, e := range entries {
 		if e.Event == AuditAcknowledged {
 			c.acknowledge(e.SHA256)
 		}
 	}
-	return entries, c.breaks, err
+	return c.breaks
 }
 
 // change runs fn with the current manifest. Meanwhile no other process places a
@@ -134,6 +146,9 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 		case hold == nil:
 			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
 		}
+		if a.catalog != nil {
+			return a.catalog.changeHold(v, e)
+		}
 		// The audit log comes first, so that nothing changes without an entry.
 		if err := a.Audit(e); err != nil {
 			return err
@@ -147,29 +162,39 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 type auditedHolds struct {
 	mu sync.Mutex
 	chain
-	holds sync.Map // from the name of a recording to its *Hold
+	holds sync.Map // from the name of a recording, or the directory of a source, to its *Hold
 }
 
 // readHolds applies the lines that were added to the audit log.
 func (a *Archive) readHolds() error {
+	if a.catalog != nil {
+		return a.catalog.refresh(false)
+	}
 	h := &a.audited
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	entries, err := readChain[AuditEntry](a.dir, auditFile, &h.chain)
 	for _, e := range entries {
-		switch e.Event {
-		case AuditHold:
-			h.holds.Store(e.Session, &Hold{Reason: e.Reason, By: e.By, Time: e.Time})
-		case AuditRelease:
-			h.holds.Delete(e.Session)
-		}
+		h.note(e.Session, e)
 	}
 	return err
 }
 
-// auditedHold returns the hold that the last readHolds found, or nil.
+func (h *auditedHolds) note(name string, e AuditEntry) {
+	switch e.Event {
+	case AuditHold:
+		h.holds.Store(name, &Hold{Reason: e.Reason, By: e.By, Time: e.Time})
+	case AuditRelease:
+		h.holds.Delete(name)
+	}
+}
+
+// auditedHold returns the hold that the last readHolds found, or nil. The caller holds the mutex.
 func (v *View) auditedHold() *Hold {
 	value, _ := v.archive.audited.holds.Load(v.ref.String())
+	for i := 0; value == nil && i < len(v.sources); i++ {
+		value, _ = v.archive.audited.holds.Load(v.sources[i].dir)
+	}
 	hold, _ := value.(*Hold)
 	return hold
 }

@@ -79,6 +79,11 @@ func readChain[Entry any](d directory, name string, c *chain) (entries []Entry, 
 	if err != nil {
 		return nil, err
 	}
+	return parseChain[Entry](data, c), nil
+}
+
+// parseChain returns the intact entries among the whole lines at the position c.
+func parseChain[Entry any](data []byte, c *chain) (entries []Entry) {
 	for whole := range bytes.Lines(data) {
 		line, ended := whole[:len(whole)-1], whole[len(whole)-1] == '\n'
 		if !ended && !lostNewline(whole) {
@@ -99,7 +104,7 @@ func readChain[Entry any](d directory, name string, c *chain) (entries []Entry, 
 		c.offset += int64(len(whole))
 		c.prev, c.prevDamaged = hashOf(line), !readable
 	}
-	return entries, nil
+	return entries
 }
 
 func (c *chain) addBreak(line []byte, problem string) {

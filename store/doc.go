@@ -69,6 +69,21 @@
 //	'r'              kind, first, next, earliest and latest of each record
 //	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
 //
+// # Buckets
+//
+// An uploader copies the segments and the audit log to a bucket, and notes that in
+// the manifest (upload.go). A segment without a local file is read from there (remote.go).
+//
+//	NODE/archive.json                NODE is the ID of the local archive
+//	NODE/audit-OFFSET.log            the lines of its audit log from that byte on
+//	NODE/CHANNEL/SESSION@TAKE/
+//	  NUMBER-FIRST-NEXT.sst          a segment
+//	  NUMBER-FIRST-NEXT.seal         its line of the manifest; it makes the segment visible
+//	  NUMBER-FIRST-NEXT.removed      Prune has deleted the segment, if that is absent
+//
+// To open a bucket as an archive, a catalog reads all seals (catalog.go). It joins the
+// recordings of different nodes whose last common messages are equal (join.go).
+//
 // # Damage
 //
 // A record that fails its checksum is never served. Its messages are a hole with

@@ -9,6 +9,7 @@ var (
 	ErrLocked     = errors.New("in use by another process")
 	ErrNotFound   = errors.New("no such recording")
 	ErrAmbiguous  = errors.New("the name is ambiguous")
+	ErrInBucket   = errors.New("this needs an archive in a directory, not a bucket")
 	ErrClosed     = errors.New("the archive or recording is closed")
 
 	// Errors of Recording.Append. The messages can be appended again later.

@@ -28,6 +28,7 @@ const (
 	auditFile     = "audit.log"
 	journalDir    = "journal"
 	recordingsDir = "recordings"
+	uploadDir     = "upload" // it is empty; a process that uploads holds its lock
 	manifestFile  = "manifest.jsonl"
 	snapshotsDir  = "snapshots"
 	segmentSuffix = ".sst"
@@ -49,6 +50,13 @@ type directory struct {
 func (d directory) path(name string) string { return d.fs.PathJoin(d.root, name) }
 
 func (d directory) open(name string) (vfs.File, error) { return d.fs.Open(d.path(name)) }
+
+// An opener opens a file or an object for reading.
+type opener func() (vfs.File, error)
+
+func (d directory) opener(name string) opener {
+	return func() (vfs.File, error) { return d.open(name) }
+}
 
 func (d directory) create(name string) (vfs.File, error) {
 	return d.fs.Create(d.path(name), vfs.WriteCategoryUnspecified)
@@ -163,9 +171,9 @@ func (d directory) publish(temp, name string) error {
 	return d.syncParents(name)
 }
 
-// hash returns the SHA-256 of a file in hexadecimal.
-func (d directory) hash(ctx context.Context, name string) (sum string, size int64, err error) {
-	f, err := d.open(name)
+// hashFile returns the SHA-256 of a file in hexadecimal.
+func hashFile(ctx context.Context, open opener) (sum string, size int64, err error) {
+	f, err := open()
 	if err != nil {
 		return "", 0, err
 	}

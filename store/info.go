@@ -109,7 +109,9 @@ type SegmentInfo struct {
 	Node      string       `json:"node"` // that sealed it
 	SealedAt  *time.Time   `json:"sealed_time"`
 	SHA256    string       `json:"sha256,omitempty"`
-	Fault     string       `json:"fault,omitempty"` // why its statistics are missing
+	Object    string       `json:"object,omitempty"` // its URL, if it was uploaded
+	Moved     bool         `json:"moved,omitempty"`  // only the bucket holds it
+	Fault     string       `json:"fault,omitempty"`  // why its statistics are missing
 }
 
 // Ref names the recording.
@@ -228,7 +230,11 @@ func (v *View) sumFiles(i *Info) {
 		}
 	}
 	for _, s := range v.segments {
-		add(&s.totals, s.Size, s.LostMarks, s.damagedMarks)
+		if s.spare {
+			add(&totals{Bounds: s.Bounds}, s.Size, 0, 0)
+		} else {
+			add(&s.totals, s.Size, s.LostMarks, s.damagedMarks)
+		}
 	}
 	if bounds.Next == 0 {
 		bounds.From, bounds.To = marks.From, marks.To
@@ -287,10 +293,11 @@ func (v *View) sumStatistics(stats *statistics, all *notes) []SegmentInfo {
 		}
 	}
 	for i, s := range stored.segments {
-		sealed, err := readSeal(v.archive.dir, s.name())
-		setFault(i, err)
-		stats.merge(&sealed.statistics)
-		all.merge(s.notes)
+		if all.merge(s.notes); !s.spare {
+			sealed, err := readSeal(s.open)
+			setFault(i, err)
+			stats.merge(&sealed.statistics)
+		}
 	}
 	for i, r := range stored.runs {
 		setFault(len(stored.segments)+i, r.stats.read(stats.merge))
@@ -305,8 +312,11 @@ func (v *View) sumStatistics(stats *statistics, all *notes) []SegmentInfo {
 func (v *View) describeFiles() (files, []SegmentInfo) {
 	infos, stored := []SegmentInfo{}, v.contents()
 	for _, s := range stored.segments {
-		info := s.describe(segmentName(s.Number), s.Size)
+		info := s.describe(s.label(), s.Size)
 		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
+		if r := s.remote.Load(); r != nil {
+			info.Object, info.Moved = r.Bucket+"/"+r.Key, r.Moved
+		}
 		infos = append(infos, info)
 	}
 	v.mu.Lock()

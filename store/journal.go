@@ -197,6 +197,9 @@ func (a *Archive) closeJournal(j *journal) {
 // those that other processes write. A reader lists the journals before it reads
 // a manifest, so that it finds a message that is being sealed in one of them.
 func (a *Archive) listJournals() ([]*journal, error) {
+	if a.catalog != nil { // A bucket has no journals. Its new messages appear in its listing.
+		return nil, a.catalog.refresh(false)
+	}
 	a.listMu.Lock()
 	defer a.listMu.Unlock()
 	if a.closed.Load() {

@@ -22,6 +22,10 @@ type manifestEntry struct {
 	Snapshot        *storedSnapshot `json:"snapshot,omitempty"`
 	SnapshotRemoved moldcast.Seq    `json:"snapshot_removed,omitempty"`
 	Acknowledged    string          `json:"acknowledged,omitempty"` // identifies damage
+	Uploaded        *remote         `json:"uploaded,omitempty"`
+
+	origin *origin // see segment
+	spare  bool
 }
 
 // sealedFile describes the file of a segment.
@@ -37,13 +41,22 @@ type segment struct {
 	view    *View
 	loaded  time.Time // monotonic; the segment is at least this old
 	removed atomic.Bool
+	remote  atomic.Pointer[remote] // nil unless a bucket holds it
+
+	origin *origin // nil unless the archive is a bucket
+	spare  bool    // another node has recorded the same time, and the statistics count that copy
 
 	// The mutex of the View guards the rest.
 	damaged      moldcast.Set
 	damagedMarks uint64 // the part of Marks.Unsequenced that cannot be read
 }
 
-func (s *segment) name() string { return s.view.ref.file(segmentName(s.Number)) }
+func (s *segment) name() string {
+	if s.origin != nil {
+		return s.origin.key
+	}
+	return s.view.ref.file(segmentName(s.Number))
+}
 
 // manifest is what a View has read of its manifest. Its mutex is held during
 // I/O, and is taken before that of the View.
@@ -94,16 +107,36 @@ func (v *View) readLines() error {
 	breaks, offset := len(m.breaks), m.offset
 	entries, err := readChain[manifestEntry](v.archive.dir, v.ref.file(manifestFile), &m.chain)
 	m.searched = m.searched && len(m.breaks) == breaks && m.offset >= offset
+	v.applyLocked(entries)
+	return err
+}
+
+// apply changes the View as lines of its manifest would.
+func (v *View) apply(entries ...manifestEntry) {
+	v.manifest.mu.Lock()
+	defer v.manifest.mu.Unlock()
+	v.applyLocked(entries)
+}
+
+func (v *View) applyLocked(entries []manifestEntry) {
+	m := &v.manifest
 	var added, removed []*segment
 	for _, e := range entries {
 		switch file := cmp.Or(e.Sealed, e.Removed); {
 		case file != nil:
 			delete(m.unlisted, file.Number)
 			if m.segments[file.Number] == nil {
-				added = append(added, v.newSegment(*file))
+				s := v.newSegment(*file)
+				s.origin, s.spare = e.origin, e.spare
+				added = append(added, s)
 			}
 			if s := m.segments[file.Number]; e.Removed != nil && !s.removed.Swap(true) {
 				removed = append(removed, s)
+			}
+		case e.Uploaded != nil && m.segments[e.Uploaded.Number] != nil:
+			s := m.segments[e.Uploaded.Number]
+			if old := s.remote.Swap(e.Uploaded); old != nil && !old.Moved && e.Uploaded.Moved {
+				v.archive.tables.Remove(s) // An open file would keep its disk space.
 			}
 		case e.Hold != nil || e.Released:
 			m.hold = e.Hold
@@ -116,7 +149,6 @@ func (v *View) readLines() error {
 		}
 	}
 	v.changeSegments(added, removed)
-	return err
 }
 
 func (v *View) newSegment(file sealedFile) *segment {
@@ -127,7 +159,7 @@ func (v *View) newSegment(file sealedFile) *segment {
 }
 
 // searchDirectory compares the manifest with the files. A segment without a file
-// is damaged. A file without a line is loaded from its seal.
+// is damaged, unless it was uploaded. A file without a line is loaded from its seal.
 func (v *View) searchDirectory() error {
 	m, dir := &v.manifest, v.archive.dir
 	numbers, err := dir.numbers(v.ref.dir(), segmentSuffix)
@@ -145,7 +177,9 @@ func (v *View) searchDirectory() error {
 		return err
 	}
 	for _, s := range absent {
-		s.markDamaged(s.Bounds.seqs())
+		if s.remote.Load() == nil {
+			s.markDamaged(s.Bounds.seqs())
+		}
 	}
 	var added []*segment
 	for _, n := range numbers {
@@ -155,7 +189,7 @@ func (v *View) searchDirectory() error {
 		m.unlisted[n] = true
 		v.lastSegment.Store(max(v.lastSegment.Load(), n))
 		name := v.ref.file(segmentName(n))
-		if s, err := readSeal(dir, name); err == nil && s.Recording == v.ref.String() && s.Number == n {
+		if s, err := readSeal(dir.opener(name)); err == nil && s.Recording == v.ref.String() && s.Number == n {
 			size, _ := dir.size(name) // The size is only displayed.
 			added = append(added, v.newSegment(sealedFile{summary: s.summary, Size: size}))
 		}
@@ -227,7 +261,7 @@ func (s *segment) replaces(r *run) bool {
 }
 
 // places maps sequences to segments. It is sorted by first sequence. Ranges
-// overlap only where a repair has stored a second copy.
+// overlap only where a repair or another node has stored a second copy.
 type places []place
 
 type place struct {

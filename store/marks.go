@@ -191,6 +191,10 @@ type MarkCursor struct {
 	skip    int      // marks to pass over, after the file was opened again
 	file    *markFile
 	marks   []moldcast.Mark
+
+	// In a bucket, each further node adds only the marks after those of the nodes before.
+	rank          uint64
+	latest, since moldcast.Stamp
 }
 
 // Marks reads the marks whose Next is at least from, so 0 selects all. It reads only
@@ -218,7 +222,8 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		case len(c.marks) > 0:
 			m := c.marks[0]
 			c.marks = c.marks[1:]
-			if c.done++; c.done > c.skip && m.Next >= c.from {
+			c.latest = max(c.latest, m.Stamp)
+			if c.done++; c.done > c.skip && m.Next >= c.from && (c.rank == 0 || m.Stamp > c.since) {
 				return m, nil
 			}
 		case len(c.numbers) == 0:
@@ -249,6 +254,9 @@ func (c *MarkCursor) open() error {
 			c.file = r.openMarks()
 			return nil
 		}
+	}
+	if rank := c.numbers[0] >> rankShift; rank != c.rank {
+		c.rank, c.since = rank, c.latest
 	}
 	s := c.view.segment(c.numbers[0])
 	if s == nil || s.removed.Load() {

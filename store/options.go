@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 // Defaults and limits of Options.
@@ -50,6 +53,22 @@ type Options struct {
 	// waits instead of returning ErrBusy. Sealing runs at normal priority, and
 	// the end of a session does not start it.
 	Batch bool
+
+	// Bucket is s3://BUCKET/PREFIX, to which a writer uploads its segments. Prune
+	// keeps the segments that are not uploaded yet.
+	Bucket string
+
+	// KeepLocal is the age at which the local copy of an uploaded segment is
+	// removed. Readers then fetch it from the bucket. With 0 it stays.
+	KeepLocal time.Duration
+
+	// ObjectLock is the time for which the bucket must retain each new object.
+	ObjectLock time.Duration
+
+	// What is read from a bucket is kept in CacheDir, up to CacheSize bytes.
+	// Without them, only memory is used.
+	CacheDir  string
+	CacheSize int64
 }
 
 // withDefaults returns o with its defaults set, or the first invalid value.
@@ -66,6 +85,11 @@ func (o Options) withDefaults() (Options, error) {
 	o.SegmentTime = cmp.Or(o.SegmentTime, DefaultSegmentTime)
 	o.QueueBytes = cmp.Or(o.QueueBytes, DefaultQueueBytes)
 	o.BlockSize = cmp.Or(o.BlockSize, DefaultBlockSize)
+	if o.Bucket = strings.TrimSuffix(o.Bucket, "/"); o.Bucket != "" {
+		if err := bucket.CheckURL(o.Bucket); err != nil {
+			return o, err
+		}
+	}
 	switch {
 	case o.Sync < 0 || o.SegmentTime < 0:
 		return o, fmt.Errorf("sync %v, segment time %v: want durations that are not negative", o.Sync, o.SegmentTime)

@@ -42,6 +42,8 @@ type PruneReport struct {
 	Over         uint64      `json:"over_bytes"`    // part of BytesAfter above MaxBytes
 	Held         []string    `json:"held"`          // recordings on hold
 	Unreadable   []string    `json:"unreadable"`    // recordings kept because their manifest is damaged
+	Locked       []PruneItem `json:"locked"`        // kept by the object lock of a bucket
+	NotUploaded  int         `json:"not_uploaded"`  // segments kept because Options.Bucket lacks them
 	ClockSteps   int         `json:"clock_steps"`   // steps of the clock that did not count as age
 }
 
@@ -85,8 +87,13 @@ func ages(segments []*segment, now time.Time) (ages []time.Duration, ignored int
 // audit log. After an error, the report says what was removed until then.
 func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string) (PruneReport, error) {
 	p := pruner{by: by, joinable: map[*View]moldcast.Seq{}, snapshots: map[*View][]SnapshotInfo{}}
-	p.PruneReport = PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []PruneItem{}, Held: []string{}, Unreadable: []string{}}
+	p.PruneReport = PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []PruneItem{}, Locked: []PruneItem{}, Held: []string{}, Unreadable: []string{}}
 	err := cmp.Or(a.refresh(true), a.readHolds())
+	if err == nil && a.catalog != nil {
+		if err = a.catalog.checkHolds(); !dryRun {
+			a.abortUploads(ctx, a.catalog.bucket, "", day) // Their nodes may never return.
+		}
+	}
 	if err == nil {
 		err = p.run(ctx, a, r)
 	}
@@ -118,7 +125,12 @@ func (p *pruner) run(ctx context.Context, a *Archive, r Retention) (failure erro
 		v.manifest.mu.Unlock()
 		failure = cmp.Or(failure, p.survey(v))
 	}
-	slices.SortFunc(segments, func(a, b *segment) int { return cmp.Or(cmp.Compare(a.Number, b.Number), a.Sealed.Compare(b.Sealed)) })
+	slices.SortFunc(segments, func(a, b *segment) int {
+		if a.origin != nil { // Each node has its own numbers.
+			return cmp.Or(a.Sealed.Compare(b.Sealed), cmp.Compare(a.Number, b.Number))
+		}
+		return cmp.Or(cmp.Compare(a.Number, b.Number), a.Sealed.Compare(b.Sealed))
+	})
 	var age []time.Duration
 	age, p.ClockSteps = ages(segments, a.opts.Clock())
 	for i, s := range segments {
@@ -126,11 +138,11 @@ func (p *pruner) run(ctx context.Context, a *Archive, r Retention) (failure erro
 		switch _, allowed := p.joinable[s.view]; {
 		case !allowed || s.removed.Load():
 		case r.Keep >= 0 && age[i] >= r.Keep:
-			err = p.removeSegment(s, "age")
+			err = p.removeSegment(ctx, s, "age")
 		case s.Sealed.Before(r.Before):
-			err = p.removeSegment(s, "date")
-		case r.MaxBytes >= 0 && p.BytesAfter > uint64(r.MaxBytes):
-			err = p.removeSegment(s, "size")
+			err = p.removeSegment(ctx, s, "date")
+		case r.MaxBytes >= 0 && p.BytesAfter > uint64(r.MaxBytes) && s.occupied() > 0:
+			err = p.removeSegment(ctx, s, "size")
 		}
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
@@ -145,6 +157,9 @@ func (p *pruner) survey(v *View) error {
 	v.mu.Lock()
 	for _, r := range v.runs {
 		p.BytesJournal += uint64(r.size)
+	}
+	for _, s := range v.segments {
+		size -= min(size, uint64(s.Size)-s.occupied())
 	}
 	v.mu.Unlock()
 	p.snapshots[v] = v.snapshotInfos()
@@ -184,33 +199,61 @@ func (p *pruner) change(v *View, fn func() error) error {
 	})
 }
 
-func (p *pruner) removeSegment(s *segment, reason string) error {
+func (p *pruner) removeSegment(ctx context.Context, s *segment, reason string) error {
 	v := s.view
+	if s.waiting() {
+		p.NotUploaded++
+		return nil
+	}
 	return p.change(v, func() error {
 		if s.removed.Load() { // by another process
-			p.BytesAfter -= min(p.BytesAfter, uint64(s.Size))
+			p.BytesAfter -= min(p.BytesAfter, s.occupied())
 			return nil
 		}
+		item := PruneItem{
+			Session: v.ref.String(), Segment: s.label(), FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()),
+			Messages: s.Messages, Bytes: uint64(s.Size), Sealed: s.Sealed, Reason: reason,
+		}
+		locked, err := p.remove(ctx, s, reason)
+		if item.Reason = cmp.Or(locked, reason); locked != "" {
+			p.Locked = append(p.Locked, item)
+		}
+		if err != nil || locked != "" {
+			return err
+		}
 		if !p.DryRun {
-			if err := v.archive.checkAuditWritable(); err != nil {
-				return err
-			}
-			if err := s.logRemoval(func() error { return v.appendManifest(manifestEntry{Removed: &s.sealedFile}) }); err != nil {
-				return err
-			}
-			if err := p.deleteFile(s, reason); err != nil {
-				return err
-			}
 			p.Removed++
 		}
-		p.BytesAfter -= min(p.BytesAfter, uint64(s.Size))
-		p.Items = append(p.Items, PruneItem{
-			Session: v.ref.String(), Segment: segmentName(s.Number), FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()),
-			Messages: s.Messages, Bytes: uint64(s.Size), Sealed: s.Sealed, Reason: reason,
-		})
+		p.BytesAfter -= min(p.BytesAfter, s.occupied())
+		p.Items = append(p.Items, item)
 		p.joinable[v] = max(p.joinable[v], s.Bounds.Next)
 		return p.removeSnapshots(v)
 	})
+}
+
+// remove removes a segment unless this is a dry run, or says why a bucket keeps it.
+func (p *pruner) remove(ctx context.Context, s *segment, reason string) (locked string, err error) {
+	v := s.view
+	switch {
+	case s.origin != nil:
+		return s.removeObject(ctx, p.auditEntry(s, reason), p.DryRun)
+	case p.DryRun:
+		return "", nil
+	}
+	if err := v.archive.checkAuditWritable(); err != nil {
+		return "", err
+	}
+	if err := s.logRemoval(func() error { return v.appendManifest(manifestEntry{Removed: &s.sealedFile}) }); err != nil {
+		return "", err
+	}
+	return "", p.deleteFile(s, reason)
+}
+
+func (p *pruner) auditEntry(s *segment, reason string) AuditEntry {
+	return AuditEntry{
+		Event: AuditPrune, Session: s.view.ref.String(), By: p.by, Reason: reason, File: s.name(), SHA256: s.SHA256,
+		FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()), Messages: s.Messages, Bytes: uint64(s.Size),
+	}
 }
 
 // logRemoval writes a line about the removal of s. If the disk has no room even
@@ -227,11 +270,7 @@ func (s *segment) logRemoval(write func() error) error {
 // deleteFile deletes a segment that the manifest lists as removed.
 func (p *pruner) deleteFile(s *segment, reason string) error {
 	a := s.view.archive
-	entry := AuditEntry{
-		Event: AuditPrune, Session: s.view.ref.String(), By: p.by, Reason: reason, File: s.name(), SHA256: s.SHA256,
-		FirstSeq: s.Bounds.First, LastSeq: lastOf(s.Bounds.seqs()), Messages: s.Messages, Bytes: uint64(s.Size),
-	}
-	if err := s.logRemoval(func() error { return a.Audit(entry) }); err != nil {
+	if err := s.logRemoval(func() error { return a.Audit(p.auditEntry(s, reason)) }); err != nil {
 		return err
 	}
 	return cmp.Or(a.dir.remove(s.name()), a.dir.sync(s.view.ref.dir()))

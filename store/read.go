@@ -36,9 +36,11 @@ func (v *View) locate(q moldcast.Seq) (at location, ok bool) {
 			return location{run: r, within: r.seek(q).timedRange}, true
 		}
 	}
-	// A later segment is preferred, because it holds the result of a repair.
+	// A later segment is preferred, because it holds the result of a repair. Among
+	// nodes the lowest rank is preferred, so that the times come from one clock.
+	const ranks = ^uint64(1<<rankShift - 1)
 	for _, p := range v.places.near(moldcast.Range{First: q, Next: q + 1}) {
-		if q < p.Next && !p.segment.damaged.Contains(q) && (!ok || p.segment.Number > at.segment.Number) {
+		if q < p.Next && !p.segment.damaged.Contains(q) && (!ok || p.segment.Number^ranks > at.segment.Number^ranks) {
 			at, ok = location{segment: p.segment, within: p.timedRange}, true
 		}
 	}
@@ -170,7 +172,9 @@ func (s *segment) read(q moldcast.Seq) (pieces []moldcast.Piece, err error) {
 			suspect = moldcast.Range{First: q, Next: e.First}
 		default:
 			suspect = e.seqs()
-			pieces, err = t.pieces(*e, nil)
+			if pieces, err = t.pieces(*e, nil); notExist(err) { // An open object can vanish.
+				err = s.explain(err)
+			}
 		}
 	}
 	if err != nil && !lostForGood(err) {
@@ -180,6 +184,7 @@ func (s *segment) read(q moldcast.Seq) (pieces []moldcast.Piece, err error) {
 		s.view.archive.blocks.Add(Block{s.view, s.Number, suspect}, pieces)
 		return pieces, nil
 	}
+	s.forget() // The object may be restored, and the cache would outlive this process.
 	for _, lost := range s.markDamaged(suspect) {
 		s.view.logDamage(s.name(), lost)
 	}
@@ -192,7 +197,7 @@ func (s *segment) table() (*table, error) {
 	if t, ok := a.tables.Get(s); ok {
 		return t, nil
 	}
-	t, err := openTable(a.dir, s.name(), s.Magic)
+	t, err := openTable(s.open, s.Magic)
 	if err != nil {
 		return nil, s.explain(err)
 	}
@@ -208,8 +213,12 @@ func (s *segment) table() (*table, error) {
 
 // explain turns the error for a missing file into errStale if it was pruned.
 func (s *segment) explain(err error) error {
-	if notExist(err) && s.view.readManifest() == nil && s.removed.Load() {
-		return errStale
+	if notExist(err) && s.view.readManifest() == nil {
+		if err := s.noteRemoval(); err != nil {
+			return err
+		} else if s.removed.Load() {
+			return errStale
+		}
 	}
 	if err == nil {
 		return nil

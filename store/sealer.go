@@ -296,7 +296,7 @@ func (r *run) seal(ctx context.Context, m *meter) error {
 	if err := r.compareTable(ctx, temp); err != nil {
 		return fmt.Errorf("read back %s: %w", temp, err)
 	}
-	if s.SHA256, s.Size, err = dir.hash(ctx, temp); err != nil {
+	if s.SHA256, s.Size, err = hashFile(ctx, dir.opener(temp)); err != nil {
 		return err
 	}
 	if err := dir.publish(temp, name); err != nil {
@@ -320,7 +320,7 @@ func (r *run) checkSealed(ctx context.Context, s *segment) error {
 	if !s.replaces(r) {
 		return fmt.Errorf("%s comes from another archive; move that recording away", s.name())
 	}
-	sum, _, err := dir.hash(ctx, s.name())
+	sum, _, err := hashFile(ctx, s.open)
 	if err != nil && !lostForGood(err) {
 		return err
 	}
@@ -394,7 +394,7 @@ func (r *run) learn(ctx context.Context, blockSize int) (block.Plan, error) {
 
 // compareTable reads a new segment and compares every packet with the journal.
 func (r *run) compareTable(ctx context.Context, name string) error {
-	t, err := openTable(r.view.archive.dir, name, r.journal.magic)
+	t, err := openTable(r.view.archive.dir.opener(name), r.journal.magic)
 	if err != nil {
 		return err
 	}
@@ -424,7 +424,7 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 	if err := cmp.Or(err, r.compareMarks(t)); err != nil {
 		return err
 	}
-	_, err = readSeal(r.view.archive.dir, name)
+	_, err = readSeal(r.view.archive.dir.opener(name))
 	return err
 }
 

@@ -126,6 +126,9 @@ func (v *View) checkSnapshotSeq(seq moldcast.Seq) error {
 }
 
 func (v *View) putSnapshot(info SnapshotInfo, src io.Reader, e AuditEntry) (SnapshotInfo, error) {
+	if v.archive.catalog != nil {
+		return info, fmt.Errorf("store a snapshot: %w", ErrInBucket)
+	}
 	dir, name := v.archive.dir, v.ref.file(snapshotName(info.Seq))
 	s := &storedSnapshot{info, newMagic()}
 	temp := fmt.Sprintf("%s.%08x%s", name, s.Magic, tempSuffix)

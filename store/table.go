@@ -125,14 +125,16 @@ type indexRow struct {
 
 // openTable opens a segment whose records begin with m. If the structure of the
 // table is damaged, it finds the records by a scan, as in a journal.
-func openTable(d directory, name string, m magic) (*table, error) {
-	f, err := d.open(name)
+func openTable(open opener, m magic) (*table, error) {
+	f, err := open()
 	if err != nil {
 		return nil, err
 	}
 	t := &table{recordFile: recordFile{magic: m, f: f}, index: newIndex()}
 	if t.fault = withPebble(f, t.readIndex); t.fault == nil {
 		return t, nil
+	} else if failedRequest(t.fault) {
+		return nil, t.fault
 	}
 	t.index = newIndex()
 	err = scanRecords(&sectorReader{file: f}, m, span{0, math.MaxInt64}, func(at int64, r record) bool {
@@ -173,8 +175,8 @@ func (t *table) readIndex(r *sstable.Reader) error {
 }
 
 // readSeal reads the seal of a segment.
-func readSeal(d directory, name string) (s seal, err error) {
-	f, err := d.open(name)
+func readSeal(open opener) (s seal, err error) {
+	f, err := open()
 	if err != nil {
 		return s, err
 	}

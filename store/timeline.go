@@ -117,7 +117,9 @@ func (f timelineFile) ofRepair() bool { return len(f.fills) > 0 }
 func (v *View) timelineFiles() []timelineFile {
 	files := make([]timelineFile, 0, len(v.segments)+len(v.runs))
 	for _, s := range v.segments {
-		files = append(files, timelineFile{s.Bounds, s.Fills, s.Captures, s.traffic})
+		if !s.spare {
+			files = append(files, timelineFile{s.Bounds, s.Fills, s.Captures, s.traffic})
+		}
 	}
 	for _, r := range v.runs {
 		files = append(files, timelineFile{r.Bounds, r.notes.Fills, r.notes.Captures, r.traffic})

@@ -122,7 +122,7 @@ func (s *segment) traffic() (traffic, error) {
 	if t, ok := c.entries.Get(s); ok {
 		return t, nil
 	}
-	sealed, err := readSeal(s.view.archive.dir, s.name())
+	sealed, err := readSeal(s.open)
 	if err != nil {
 		return traffic{}, fmt.Errorf("the seal of %s cannot be read: %w", s.name(), err)
 	}

@@ -113,10 +113,13 @@ func (c *verifier) run(ctx context.Context, refs []Ref) error {
 		}
 	}
 	c.checkJournals(views)
-	if _, err := c.archive.readIdentity(); err != nil {
+	if c.archive.catalog != nil {
+		found, _ := c.archive.catalog.findings() // The error is reported by checkAudit.
+		c.Faults, c.Notes = append(c.Faults, found.faults...), append(c.Notes, found.notes...)
+	} else if _, err := c.archive.readIdentity(); err != nil {
 		c.Faults = append(c.Faults, Fault{File: identityFile, Problem: err.Error()})
 	}
-	c.checkAudit(len(refs) == 0)
+	c.checkAudit(len(refs) == 0 && c.archive.catalog == nil) // A hold may reach a bucket before its recording.
 	lostMarks := slices.ContainsFunc(c.Recordings, func(v Verdict) bool { return v.UnsequencedLost > 0 })
 	c.Bytes, c.Complete = c.meter.Done, len(c.Faults) == 0 && c.Missing == 0 && !lostMarks
 	return nil
@@ -192,6 +195,7 @@ func (c *verifier) checkRecording(ctx context.Context, v *View) {
 	for _, s := range slices.Backward(segments) {
 		c.addError(v, s.name(), c.checkSegment(ctx, s, listed))
 	}
+	c.checkCopies(ctx, v)
 	for _, info := range v.snapshotInfos() {
 		if s, _ := v.snapshot(info.Seq); s != nil && ctx.Err() == nil {
 			c.Snapshots++
@@ -251,6 +255,9 @@ func (c *verifier) checkManifest(v *View, loadErr error) listing {
 	}) {
 		c.changed = append(c.changed, v)
 	}
+	if c.archive.catalog != nil {
+		l = c.archive.catalog.listing(v)
+	}
 	c.checkChain(v.fault(name, moldcast.Range{}, ""), l.breaks, cmp.Or(loadErr, err))
 	v.manifest.mu.Lock()
 	defer v.manifest.mu.Unlock()
@@ -265,7 +272,8 @@ func (c *verifier) checkManifest(v *View, loadErr error) listing {
 func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing) error {
 	v, found := s.view, s.sealedFile
 	var err error
-	found.SHA256, found.Size, err = c.archive.dir.hash(ctx, s.name())
+	s.forget() // The cache would hide what the bucket holds now.
+	found.SHA256, found.Size, err = hashFile(ctx, s.open)
 	problem := "the file differs from its SHA-256 in the manifest"
 	if err = s.explain(err); notExist(err) {
 		problem = "the file is missing"
@@ -292,6 +300,8 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 	case len(c.Faults) > faults:
 	case s.Recording != v.ref.String():
 		return fmt.Errorf("the segment was recorded as %s; give the directory that name again", s.Recording)
+	case s.origin != nil && s.SHA256 == "":
+		return errors.New("its seal object is damaged, so its SHA-256 is unknown; every message has a copy that passes its checksum")
 	case !isListed:
 		c.addHarmless(v.fault(s.name(), moldcast.Range{}, "the file is not in the manifest"), manifestEntry{Sealed: &found}, false)
 	case found.SHA256 != want:
@@ -307,7 +317,7 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 func (c *verifier) decodeSegment(ctx context.Context, s *segment) (damaged []moldcast.Range, err error) {
 	var decoded moldcast.Set
 	rest := s.Size
-	t, err := openTable(c.archive.dir, s.name(), s.Magic)
+	t, err := openTable(s.open, s.Magic)
 	if err = s.explain(err); err != nil && !lostForGood(err) {
 		return nil, err
 	}

@@ -38,6 +38,7 @@ type View struct {
 type files struct {
 	segments []*segment // by number, without removed ones
 	runs     []*run     // that are not sealed
+	sources  []*source  // of a recording in a bucket, by rank
 }
 
 func newView(a *Archive, r Ref) *View {

@@ -35,7 +35,8 @@ var allowed = map[string][]string{
 	"capture/importer":           {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/gap", "moldcast/itch", "capture", "capture/capfile", "capture/capfile/binaryfile", "capture/capfile/ndjson", "store"},
 	"moldcast/itch":              {"moldcast"},
 	"retransmit/credentials":     {"moldcast/soup"},
-	"store":                      {"moldcast", "moldcast/feed", "store/block"},
+	"store":                      {"moldcast", "moldcast/feed", "store/block", "store/bucket"},
+	"store/bucket":               {},
 	"store/repair":               {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
 	"store/when":                 {},
 	"store/block":                {"moldcast"},
@@ -53,6 +54,7 @@ var allowed = map[string][]string{
 // fenced lists third-party modules, and the only packages that may import them.
 var fenced = map[string][]string{
 	"github.com/cockroachdb/pebble": {"store"},
+	"github.com/minio/minio-go":     {"store/bucket"},
 	"github.com/google/gopacket":    {"capture/capfile"},
 	"github.com/spf13/cobra":        {"cmd"},
 }
