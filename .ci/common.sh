@@ -62,6 +62,16 @@ find_promtool() {
   MOLDTAPE_PROMTOOL=$scratch/prometheus/usr/bin/promtool
 }
 
+# build_s3_server exports MOLDTAPE_VERSITYGW, the S3 server of the long tests. They
+# cannot download it in their network namespace. Without optimization, the first
+# build takes a third less time. The standard library comes from the build cache.
+build_s3_server() {
+  export MOLDTAPE_VERSITYGW=$scratch/versitygw
+  local quick='-N -l -dwarf=false'
+  go build -modfile=.ci/s3.mod -gcflags="github.com/...=$quick" -gcflags="golang.org/...=$quick" -ldflags='-s -w' \
+    -o "$MOLDTAPE_VERSITYGW" github.com/versity/versitygw/cmd/versitygw
+}
+
 # gotest runs go test without cached results and without vet, which has its own
 # step. It leaves the output in $log, and repeats the names of failed tests below
 # any long stack traces.

@@ -37,6 +37,7 @@ var allowed = map[string][]string{
 	"retransmit/credentials":     {"moldcast/soup"},
 	"store":                      {"moldcast", "moldcast/feed", "store/block", "store/bucket"},
 	"store/bucket":               {},
+	"store/bucket/s3test":        {},
 	"store/repair":               {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
 	"store/when":                 {},
 	"store/block":                {"moldcast"},
@@ -54,7 +55,7 @@ var allowed = map[string][]string{
 // fenced lists third-party modules, and the only packages that may import them.
 var fenced = map[string][]string{
 	"github.com/cockroachdb/pebble": {"store"},
-	"github.com/minio/minio-go":     {"store/bucket"},
+	"github.com/minio/minio-go":     {"store/bucket", "store/bucket/s3test"},
 	"github.com/google/gopacket":    {"capture/capfile"},
 	"github.com/spf13/cobra":        {"cmd"},
 }
