@@ -219,12 +219,18 @@ func (u *uploader) update(ctx context.Context, s *segment, m *meter) error {
 
 // send makes sure that the bucket holds a segment and then its seal, unless it was
 // pruned there. It sets the version in r.
-func (u *uploader) send(ctx context.Context, s *segment, r *remote) error {
+func (u *uploader) send(ctx context.Context, s *segment, r *remote) (err error) {
+	seal := sealObject{sealedFile: s.sealedFile}
+	if seal.SHA256 == "" { // Its line in the manifest is damaged.
+		if seal.SHA256, _, err = hashFile(ctx, s.open); err != nil {
+			return err
+		}
+	}
 	status, err := u.bucket.Stat(ctx, bucket.Object{Key: r.Key})
 	switch {
 	case err != nil && !notExist(err):
 		return err
-	case status.Tag != "" && status.Tag != s.SHA256:
+	case status.Tag != "" && status.Tag != seal.SHA256:
 		return fmt.Errorf("%s has other content, so a copy of this archive has the same ID; stop this one, and delete its %s", u.bucket.URL(r.Key), identityFile)
 	case status.Tag != "" && status.Size == s.Size:
 		r.Object = status.Object
@@ -236,7 +242,6 @@ func (u *uploader) send(ctx context.Context, s *segment, r *remote) error {
 			return err
 		}
 	}
-	seal := sealObject{sealedFile: s.sealedFile}
 	if seal.Tail, err = s.view.tailHash(ctx, s.Bounds.Next); err != nil {
 		return err
 	}
@@ -257,7 +262,7 @@ func (u *uploader) sendFile(ctx context.Context, s *segment, r *remote) error {
 	if err != nil {
 		return err
 	}
-	if tag != s.SHA256 {
+	if tag != cmp.Or(s.SHA256, tag) {
 		u.archive.opts.Log.Error("a damaged segment is uploaded; run verify and repair", "file", s.name())
 		tag = ""
 	}
