@@ -24,7 +24,7 @@ const (
 	// The bucket is listed at most this often, and for at most a tenth of the time.
 	listEvery = 2 * time.Second
 
-	parallelReads = 16
+	parallelReads = 32
 )
 
 var (

@@ -82,7 +82,7 @@ func newClient() (*minio.Client, error) {
 		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
 	}
 	transport, _ := minio.DefaultTransport(false) // It cannot fail.
-	transport.ResponseHeaderTimeout = patience
+	transport.ResponseHeaderTimeout, transport.MaxIdleConnsPerHost = patience, 64
 	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
 		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
 		if pem, _ := os.ReadFile(file); !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
