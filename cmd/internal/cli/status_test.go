@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 var statusTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -67,6 +68,13 @@ func wantInOrder(t *testing.T, output string, parts ...string) {
 			t.Fatalf("%q is missing or out of order in\n%s", part, output)
 		}
 	}
+}
+
+func TestStatusShowsTheUploadWithoutFailing(t *testing.T) {
+	d := httpd.Document{Upload: &store.Backlog{Bucket: "s3://tape/ny"}}
+	wantInOrder(t, statusOf(t, d, ""), "upload to s3://tape/ny: backlog of 0 segments CHANNEL")
+	d.Upload = &store.Backlog{Bucket: "s3://tape/ny", Segments: 2, Bytes: 900, Oldest: &statusTime, Error: "no\x1broute", Since: &statusTime}
+	wantInOrder(t, statusOf(t, d, ""), "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no?route")
 }
 
 func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {

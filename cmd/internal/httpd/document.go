@@ -25,6 +25,7 @@ type Document struct {
 	Started  time.Time                `json:"started"`
 	Time     time.Time                `json:"time"` // of this status
 	Disk     *store.Space             `json:"disk,omitempty"`
+	Upload   *store.Backlog           `json:"upload,omitempty"` // does not affect State
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 

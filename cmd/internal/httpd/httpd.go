@@ -38,7 +38,7 @@ const (
 
 // Config describes a node.
 type Config struct {
-	// Describe returns the Role, Error, Requests, Streams and channels of a Document.
+	// Describe returns the Role, Error, Upload, Requests, Streams and channels of a Document.
 	Describe func(context.Context) (Document, error)
 
 	Addr       string // the configured HOST:PORT; see RefuseOtherSites
@@ -157,8 +157,8 @@ type channelHealth struct {
 	Storage capture.Storage `json:"storage"`
 }
 
-// health ignores gaps, silent lines and damaged recordings, because a restart
-// does not fix them.
+// health ignores gaps, silent lines, damaged recordings and uploads, because a
+// restart does not fix them.
 func (s *server) health(ctx context.Context) (h health, code int) {
 	d, err := s.document(ctx)
 	if err != nil {

@@ -61,6 +61,12 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	for channel, n := range d.missing {
 		e.with("channel", channel).gauge("missing_messages", "Messages in holes of the recordings of the last 7 days.", float64(n))
 	}
+	if u := d.Upload; u != nil {
+		e.flag("upload_failing", "1 if the last upload to the bucket has failed.", u.Error != "")
+		e.gauge("upload_backlog_segments", "Sealed segments that the bucket does not hold yet.", float64(u.Segments))
+		e.gauge("upload_backlog_bytes", "Size of the segments that wait for their upload.", float64(u.Bytes))
+		e.gauge("upload_backlog_seconds", "Time since the oldest of them was sealed, or 0.", max(0, d.Time.Sub(*cmp.Or(u.Oldest, &d.Time)).Seconds()))
+	}
 	if d.Requests != nil {
 		e.requests(d.Requests)
 	}

@@ -116,7 +116,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	if n.stopping.Load() {
 		return d, errors.New("the node is stopping")
 	}
-	d.Role = httpd.RoleCapture
+	d.Role, d.Upload = httpd.RoleCapture, n.Archive.Backlog()
 	d.Captured, err = n.channels.Status(ctx)
 	return d, err
 }
@@ -162,6 +162,7 @@ type Stopped struct {
 	Holes         int              `json:"holes"`
 	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
 	Channels      []capture.Status `json:"channels"`
+	Upload        *store.Backlog   `json:"upload,omitempty"`
 
 	// These are set if exactly one session was recorded.
 	FirstSeq   *moldcast.Seq `json:"first_seq,omitempty"`
@@ -174,7 +175,7 @@ type Stopped struct {
 
 // Stopped returns the summary after Run. It does not use the disk.
 func (n *Capture) Stopped() Stopped {
-	s := Stopped{Event: "stopped"}
+	s := Stopped{Event: "stopped", Upload: n.Archive.Backlog()}
 	s.Channels, _ = n.channels.Status(context.Background()) // It fails only if the context ends.
 	var sessions []capture.SessionStatus
 	for _, c := range s.Channels {

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 const maxServedSessions = 10 // of a channel; the newest ones are shown
@@ -34,6 +35,9 @@ func (o Tables) Format(d httpd.Document) string {
 	if o.Watch {
 		printSummary(w, d)
 		d.Captured = problemsFirst(d)
+	}
+	if d.Upload != nil {
+		fmt.Fprintf(w, "upload to %s\n\n", BacklogText(d.Upload, o.Zone))
 	}
 	switch {
 	case o.Clients:
@@ -263,6 +267,18 @@ func takeName(session string, take int) string {
 		return fmt.Sprintf("%s@%d", session, take)
 	}
 	return session
+}
+
+// BacklogText says what a bucket still lacks, and why.
+func BacklogText(b *store.Backlog, zone term.Zone) string {
+	text := b.Bucket + ": backlog of " + term.Count(b.Segments, "segment")
+	if b.Segments > 0 {
+		text += fmt.Sprintf(", %s, the oldest sealed at %s (%v)", term.Bytes(b.Bytes), zone.Time(b.Oldest), zone)
+	}
+	if b.Error != "" {
+		text += fmt.Sprintf("; FAILING since %s: %s", zone.Time(b.Since), b.Error)
+	}
+	return text
 }
 
 // FirstText returns the share of compared packets that arrived on this line first.

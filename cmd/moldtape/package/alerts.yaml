@@ -64,6 +64,15 @@ groups:
           summary: '{{ $labels.instance }} cannot compress its journals, so the disk fills faster.'
           action: Run `moldtape status`; it names the cause and the remedy.
 
+      # The age finds an upload that works, but is slower than the feed.
+      - alert: MoldtapeNotUploading
+        expr: moldtape_upload_failing == 1 or moldtape_upload_backlog_seconds > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} cannot upload its segments in time, so only its disk has them.'
+          action: Run `moldtape status`; it shows the backlog and the error. Check the bucket and the network.
+
       # An open gap causes a lag of up to nak_budget, which is 10 s by default.
       - alert: MoldtapeLagging
         expr: max without (session, take) (moldtape_watermark_lag_seconds) > 30

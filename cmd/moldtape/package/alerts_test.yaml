@@ -198,3 +198,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeArchiveUnreadable",instance="unreadable"}', value: 1}
           - {labels: '{alertname="MoldtapeArchiveDamaged",instance="damaged"}', value: 1}
+
+  - name: An upload fails or falls behind, and a short outage does not count
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_upload_failing{instance="failing"}', values: 1x20}
+      - {series: 'moldtape_upload_backlog_seconds{instance="failing"}', values: 3000+60x20}
+      - {series: 'moldtape_upload_failing{instance="behind"}', values: 0x20}
+      - {series: 'moldtape_upload_backlog_seconds{instance="behind"}', values: 4000x20}
+      - {series: 'moldtape_upload_failing{instance="outage"}', values: 0x9 1x10}
+      - {series: 'moldtape_upload_backlog_seconds{instance="outage"}', values: 0x9 0+60x10}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeNotUploading",instance="failing"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotUploading",instance="behind"}', value: 1}

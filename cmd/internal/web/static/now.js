@@ -49,7 +49,13 @@ function notes(c) {
       note('idle', `The channel has ${count(c.problems.length - maxNotes, 'more problem')}.`)];
 }
 
-function captureCards(all, {disk}) {
+function uploadNote(u) {
+  const backlog = u.segments ? `${count(u.segments, 'segment')} (${bytes(u.bytes)})` : 'no sealed segment';
+  return note(u.error ? 'warn' : 'idle', `The bucket ${u.bucket} lacks ${backlog}. `,
+    u.error && h('strong', null, `The upload fails since ${dateTime(u.error_since)}: ${u.error}`));
+}
+
+function captureCards(all, {disk, upload}) {
   const gaps = sum(all, c => c.open?.gaps), lost = sum(all, lostOf);
   return [
     tiles(
@@ -60,6 +66,7 @@ function captureCards(all, {disk}) {
         `messages in ${count(sum(all, c => c.gaps_recovered), 'gap')}`),
       tile('Lost', number(lost), 'messages', lost && 'bad'),
       disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`)),
+    upload && uploadNote(upload),
     card('Channels', null, captured.of(all.map(channelRows), {class: 'channels'})),
   ];
 }
