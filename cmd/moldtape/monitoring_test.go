@@ -183,8 +183,10 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	dir := t.TempDir()
 	_, capture := captureWithHole(t, dir)
 	server := moldtape(t, dir, "retransmit", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0").event("ready")
+	uploader := prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "bucket=s3://tape/down")
+	uploader.cmd.Env = []string{"AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret"}
 	var nodes []string
-	for _, ready := range []map[string]any{capture, server} {
+	for _, ready := range []map[string]any{capture, server, uploader.start(false).event("ready")} {
 		addr := ready["http"].(string)
 		testenv.Eventually(t, "the disk is measured", func() bool { return strings.Contains(scrape(t, addr), "moldtape_disk_") })
 		nodes = append(nodes, scrape(t, addr))

@@ -38,7 +38,7 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. All fields are required.
+// use, and call Run and Close. Only Upload and Reading are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -48,6 +48,12 @@ type Job struct {
 
 	// Progress begins to show the progress of a step.
 	Progress func(step string) (update func(store.Progress), end func())
+
+	// Upload runs after the last seal.
+	Upload func(context.Context, *store.Archive) error
+
+	// Reading are the options of the archives that are sources.
+	Reading store.Options
 
 	ours     *store.View
 	oursDir  string
@@ -90,14 +96,15 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 	j.sources = append(j.sources, &server{session: j.ours.Ref().Session, config: cfg, budget: budget})
 }
 
-// AddArchive adds another archive, which also supplies original times, packet
+// AddArchive adds another archive or a bucket, which also supplies original times, packet
 // boundaries and snapshots. The error wraps store.ErrNotFound if it lacks the session.
 func (j *Job) AddArchive(dir string) error {
 	theirs, _ := os.Stat(dir) // Open reports a missing directory.
 	if ours, _ := os.Stat(j.oursDir); os.SameFile(ours, theirs) {
 		return ErrSameArchive
 	}
-	a, err := store.Open(dir, store.Options{Log: j.Log})
+	j.Reading.Log = j.Log
+	a, err := store.Open(dir, j.Reading)
 	if err != nil {
 		return err
 	}
@@ -123,6 +130,9 @@ func (j *Job) Close() {
 // What was filled before an error or an interruption is kept.
 func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	report, err := j.repair(ctx, a)
+	if report != nil && j.Upload != nil {
+		err = cmp.Or(err, j.Upload(j.Hurry, a))
+	}
 	if err = cmp.Or(err, a.Close()); report != nil {
 		err = cmp.Or(err, j.verdict(report))
 		report.OK = err == nil

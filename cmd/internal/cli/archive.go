@@ -17,34 +17,30 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-func (e *env) archiveDir() string {
-	return cmp.Or(e.cfg.Archive, os.Getenv("MOLDTAPE_ARCHIVE"), "archive")
-}
-
 // checkOwner keeps root from writing to the archive of another user. The new files
 // would belong to root, and the service could no longer write them.
 func (e *env) checkOwner() error {
 	var st unix.Stat_t
-	if os.Geteuid() != 0 || unix.Stat(filepath.Join(e.archiveDir(), "archive.json"), &st) != nil || st.Uid == 0 {
+	if os.Geteuid() != 0 || unix.Stat(filepath.Join(e.cfg.ArchiveName(), "archive.json"), &st) != nil || st.Uid == 0 {
 		return nil
 	}
 	owner := fmt.Sprintf("'#%d'", st.Uid)
 	if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
 		owner = u.Username
 	}
-	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.archiveDir(), owner)
+	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.cfg.ArchiveName(), owner)
 }
 
-// storeOptions adds the log and the name of this host to o.
+// storeOptions adds the log, the cache and the name of this host to o.
 func (e *env) storeOptions(o store.Options) store.Options {
 	o.Log = e.log
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
-	return o
+	return e.cfg.WithCache(o)
 }
 
 // withArchive opens the archive for reading while use runs.
 func (e *env) withArchive(use func(*store.Archive) error) error {
-	a, err := store.Open(e.archiveDir(), e.storeOptions(store.Options{}))
+	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(store.Options{Bucket: e.cfg.URL}))
 	if err != nil {
 		return err
 	}
@@ -75,7 +71,7 @@ func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) 
 
 // openBatch opens or creates the archive for a job that can wait for the disk.
 func (e *env) openBatch() (*store.Archive, error) {
-	return store.OpenWriter(e.archiveDir(), e.storeOptions(store.Options{Batch: true, Sync: time.Second}))
+	return e.cfg.OpenWriter(e.storeOptions(store.Options{Batch: true, Sync: time.Second}))
 }
 
 // seal turns the journals of a into segments.
@@ -84,6 +80,16 @@ func (e *env) seal(ctx context.Context, a *store.Archive) error {
 	defer end()
 	if err := a.Seal(ctx, update); err != nil {
 		return fmt.Errorf("%w; the journal is kept, and the next writing command seals it", err)
+	}
+	return nil
+}
+
+// upload waits until the bucket holds all segments of a, if there is a bucket.
+func (e *env) upload(ctx context.Context, a *store.Archive) error {
+	update, end := e.progress("upload")
+	defer end()
+	if err := a.Upload(ctx, update); err != nil {
+		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next writing command uploads them", err, a.Dir())
 	}
 	return nil
 }

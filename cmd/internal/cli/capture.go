@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 )
@@ -18,8 +19,8 @@ func (e *env) captureCommand() command {
 		use:    "capture",
 		writes: true,
 		short:  "Record multicast feeds and repair their gaps.",
-		long: `Ctrl-C and --until-end compress the journal before the exit. SIGTERM exits within a second
-and leaves that to the next start. In both cases, all received messages are on disk.`,
+		long: `Ctrl-C and --until-end compress the journal before the exit, and upload it if there is a bucket. SIGTERM
+exits within a second and leaves that to the next start. In both cases, all received messages are on disk.`,
 		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --rerequest 10.1.2.3:26400
 moldtape capture --config node.yaml`,
 		groups: []string{
@@ -40,7 +41,7 @@ func (e *env) nodeOptions() node.Options {
 
 func (e *env) capture(ctx context.Context, _ []string) error {
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
-		return store.OpenWriter(e.archiveDir(), e.storeOptions(e.cfg.StoreOptions()))
+		return e.cfg.OpenWriter(e.storeOptions(e.cfg.StoreOptions()))
 	})
 	if err != nil {
 		return err
@@ -66,20 +67,23 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	return nil
 }
 
-// sealUnlessHurried seals the journal, unless a signal demands a fast exit.
+// sealUnlessHurried seals the journal and uploads the segments, unless a signal demands a fast exit.
 func (e *env) sealUnlessHurried(a *store.Archive) (sealed bool, err error) {
 	if e.hurry.Err() == nil && a.Err() == nil {
-		if err := e.seal(e.hurry, a); err == nil || e.hurry.Err() == nil {
-			return err == nil, err
+		if err = e.seal(e.hurry, a); err == nil {
+			sealed, err = true, e.upload(e.hurry, a)
+		}
+		if err == nil || e.hurry.Err() == nil {
+			return sealed, err
 		}
 	}
 	if errors.Is(context.Cause(e.hurry), errInterrupted) {
-		return false, errInterrupted
+		return sealed, errInterrupted
 	}
-	return false, nil
+	return sealed, nil
 }
 
-// printStopped writes five lines. The last one says what is missing.
+// printStopped writes a few lines. The last one says what is missing.
 func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	var names []string
 	var bytes uint64
@@ -95,7 +99,13 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("repaired", "%s in %s, with %s", term.Count(s.MessagesRecovered, "message"), term.Count(s.GapsRecovered, "gap"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
-	t.Rowf("size", "%s, %s, in the folder %s", term.Bytes(bytes), state, e.archiveDir())
+	if !e.cfg.InBucket() {
+		state += ", in the folder " + e.cfg.ArchiveName()
+	}
+	t.Rowf("size", "%s, %s", term.Bytes(bytes), state)
+	if s.Upload != nil {
+		t.Row("upload", status.BacklogText(s.Upload, e.zone))
+	}
 	t.Flush()
 	if len(s.Recordings) == 0 {
 		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/demo"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 func (e *env) demoCommand() command {
@@ -24,6 +25,9 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 		run: func(ctx context.Context, _ []string) error {
 			// $MOLDTAPE_ARCHIVE is not used, because it names an archive with real data.
 			o.Archive, o.Log = e.cfg.Archive, e.log
+			if bucket.IsURL(o.Archive) {
+				return usagef("--archive %s: the demo writes to no bucket; want a new directory", o.Archive)
+			}
 			if entries, _ := os.ReadDir(o.Archive); len(entries) > 0 {
 				return usagef("--archive %s: the directory is not empty; want a new one", o.Archive)
 			}

@@ -37,7 +37,7 @@ func (e *env) importCommand() command {
 		short:  "Store the messages of pcap, pcapng, BinaryFILE or ndjson files in the archive.",
 		long: `It detects the streams of every feed but raw, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
-Files may be compressed with gzip or zstd, and - means stdin.`,
+Files may be compressed with gzip or zstd, and - means stdin. With a bucket, it ends when all is uploaded.`,
 		example: "moldtape import nasdaq.pcap\nmoldtape import 12302019.NASDAQ_ITCH50.gz --session 20191230 --itch",
 		groups: []string{
 			"All files: format channel session strict",
@@ -63,10 +63,14 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,
 		Filter: f.Filter, Feed: framing,
 		FirstSeq: f.FirstSeq, Rate: f.Rate, ITCH: f.ITCH,
-		Stdin: cancelable(ctx, e.stdin), Open: e.openBatch, Progress: update, Log: e.log,
+		Stdin: cancelable(ctx, e.stdin), Progress: update, Log: e.log,
+		Open: func() (*store.Archive, error) { return e.openImport(ctx) },
 		Seal: func(a *store.Archive) error {
 			endBar()
-			return e.seal(e.hurry, a)
+			if err := e.seal(e.hurry, a); err != nil {
+				return err
+			}
+			return e.upload(e.hurry, a)
 		},
 	}, names)
 	endBar()
@@ -91,6 +95,18 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
 	}
 	return nil
+}
+
+// openImport tries the bucket first, so that wrong credentials do not show only after a long import.
+func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
+	a, err := e.openBatch()
+	if err != nil {
+		return nil, err
+	}
+	if err := a.Upload(ctx, nil); err != nil {
+		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
+	}
+	return a, nil
 }
 
 // printImport writes the notes, and one line for each recording.

@@ -27,7 +27,7 @@ func (e *env) pruneCommand() command {
 		use:    "prune",
 		writes: true,
 		short:  "Delete the oldest segments by age, size or date.",
-		long: `Recordings on hold are kept. Each deletion is written to the audit log.
+		long: `Recordings on hold and locked segments are kept. Each deletion is written to the audit log.
 --keep ignores a pause of more than 7 days between two seals, so a wrong clock deletes nothing.
 For an archive that is rarely written, use --before.`,
 		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune --before 2026-01-31",
@@ -76,6 +76,12 @@ func (e *env) printPrune(w io.Writer, r store.PruneReport) {
 	for _, name := range r.Unreadable {
 		e.notef("%s is kept because its manifest is damaged; run `moldtape repair %[1]s`", name)
 	}
+	for _, i := range r.Locked {
+		e.notef("%s %d..%d is kept: %s", i.Session, i.FirstSeq, i.LastSeq, i.Reason)
+	}
+	if r.NotUploaded > 0 {
+		e.notef("%s kept because the bucket lacks a copy", term.Count(r.NotUploaded, "segment"))
+	}
 	what, verb := term.Count(r.Removed, "segment"), "deleted"
 	if r.DryRun {
 		what, verb = term.Count(len(r.Items), "segment"), "would be deleted"
@@ -97,6 +103,9 @@ func describeKept(r store.PruneReport) string {
 	}
 	if n := len(r.Unreadable); n > 0 {
 		parts = append(parts, term.Count(n, "recording")+" with a damaged manifest")
+	}
+	if n := len(r.Locked) + r.NotUploaded; n > 0 {
+		parts = append(parts, term.Count(n, "segment")+" locked or not uploaded")
 	}
 	if r.BytesJournal > 0 {
 		parts = append(parts, "messages that are not sealed yet")

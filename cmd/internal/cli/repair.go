@@ -13,11 +13,12 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/repair"
 )
 
 type repairFlags struct {
-	From []string `name:"from" arg:"SOURCE" help:"A request server HOST:PORT, a recovery stream tcp://HOST:PORT, or an archive."`
+	From []string `name:"from" arg:"SOURCE" help:"A request server HOST:PORT, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 }
 
 func (e *env) repairCommand() command {
@@ -37,7 +38,10 @@ The exit code is 1 if holes or faults remain, or a needed source is refused. Ctr
 }
 
 func (e *env) repair(ctx context.Context, name string, sources []string) error {
-	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress}
+	if e.cfg.InBucket() {
+		return usagef("--archive: a bucket cannot be repaired directly; repair the local archive of a node with the key bucket, or import a file that overlaps the hole")
+	}
+	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload, Reading: e.cfg.WithCache(store.Options{})}
 	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	err := e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
@@ -68,7 +72,7 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 }
 
 func (e *env) addRepairSource(job *repair.Job, from string) error {
-	if info, err := os.Stat(from); err == nil && info.IsDir() {
+	if info, err := os.Stat(from); err == nil && info.IsDir() || bucket.IsURL(from) {
 		if err = job.AddArchive(from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
 		} else if err != nil {
@@ -85,7 +89,7 @@ func (e *env) addRepairSource(job *repair.Job, from string) error {
 	}
 	server, ok := config.ParseUnicast(from)
 	if !ok {
-		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, or the directory of an archive", from)
+		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, the directory of an archive, or s3://BUCKET/PREFIX", from)
 	}
 	addr, err := server.Resolve()
 	if err != nil {

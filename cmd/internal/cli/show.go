@@ -83,7 +83,10 @@ func (e *env) printLists(w io.Writer, d store.Detail) {
 	printList(w, "holes\nFIRST\tLAST\tREASON\tRECORDED", d.HoleList, func(t term.Table, h store.HoleInfo) {
 		t.Row(h.FirstSeq, h.LastSeq, h.Reason, e.zone.Time(h.Time))
 	})
-	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tFAULT", d.SegmentList, func(t term.Table, s store.SegmentInfo) {
+	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tNOTE", d.SegmentList, func(t term.Table, s store.SegmentInfo) {
+		if s.Moved {
+			s.Fault = cmp.Or(s.Fault, "only in the bucket")
+		}
 		t.Row(s.Segment, s.FirstSeq, s.LastSeq, s.Blocks, term.Comma(s.Messages), term.Bytes(s.BytesDisk), cmp.Or(s.Node, "-"), e.zone.Time(s.SealedAt), s.Fault)
 	})
 	printList(w, "snapshots\nSEQ\tBYTES\tSTORED\tSHA-256", d.SnapshotList, e.snapshotRow)

@@ -15,7 +15,7 @@
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
 // line overrides the file, for all channels. From a file with channels, commands
-// other than capture and status take only the Common keys.
+// other than capture and status take only the Common and Bucket keys.
 package config
 
 import (
@@ -36,6 +36,7 @@ var Example []byte
 // Config holds all settings. A key without a default is zero or nil until it is set.
 type Config struct {
 	Common
+	Bucket
 	Storage  `for:"capture"`
 	Node     `for:"capture"`
 	Requests `for:"capture retransmit publish replay"`
@@ -54,7 +55,7 @@ type Config struct {
 
 // Common are the keys of all commands.
 type Common struct {
-	Archive   string `name:"archive" arg:"DIR" help:"The archive. The default is $MOLDTAPE_ARCHIVE, or else ./archive."`
+	Archive   string `name:"archive" arg:"DIR" help:"The archive, or s3://BUCKET/PREFIX. Default: $MOLDTAPE_ARCHIVE, else ./archive."`
 	Zone      Zone   `name:"tz" help:"The time zone of typed times and of tables. The default is the system's."`
 	LogLevel  string `name:"log_level" default:"info" oneof:"debug|info|warn|error" help:"The lowest level that is logged."`
 	LogFormat string `name:"log_format" default:"text" oneof:"text|json" help:"The format of the log on stderr."`
@@ -70,6 +71,14 @@ type Storage struct {
 	Keep        time.Duration `name:"keep" range:"1ms.." help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size."`
 	RetainEvery time.Duration `name:"retain_every" default:"1m" range:"1s.." help:"Apply keep and max_bytes at this interval."`
+}
+
+// Bucket are the keys of an object store.
+type Bucket struct {
+	URL        string        `name:"bucket" arg:"URL" for:"capture import repair prune" help:"Upload sealed segments to this s3://BUCKET/PREFIX."`
+	KeepLocal  time.Duration `name:"keep_local" range:"1ms.." for:"capture import repair prune" help:"Delete local copies of this age that the bucket holds, such as 7d."`
+	ObjectLock time.Duration `name:"object_lock" range:"1s.." for:"capture import repair prune" help:"Lock each new object for this time, such as 7y. Nobody can undo it."`
+	CacheSize  Size          `name:"cache_size" default:"1GiB" help:"Cache this much of a bucket on disk. With 0, only memory is used."`
 }
 
 // Node are the keys of a capture node as a whole.

@@ -86,6 +86,23 @@ func TestTheExampleIsValid(t *testing.T) {
 	}
 }
 
+func TestYearsAreNeverShorterThanCalendarYears(t *testing.T) {
+	for years := 1; years <= 30; years++ {
+		d, ok := ParseDuration(fmt.Sprint(years, "y"))
+		for year := 2024; year < 2028; year++ {
+			start := time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)
+			if extra := d - start.AddDate(years, 0, 0).Sub(start); !ok || extra < 0 || extra > 24*time.Hour {
+				t.Errorf("%dy from %d ends %v late", years, year, extra)
+			}
+		}
+	}
+	for _, text := range []string{"y", "-0.001y", "1000y", "1dy"} {
+		if _, ok := ParseDuration(text); ok {
+			t.Errorf("%s is accepted", text)
+		}
+	}
+}
+
 func TestEveryKeyIsDescribed(t *testing.T) {
 	c := New()
 	for _, f := range c.AllKeys() {

@@ -102,12 +102,16 @@ func ParseSeq(s string) (moldcast.Seq, bool) {
 	return moldcast.Seq(n), err == nil && n > 0 && n < math.MaxUint64
 }
 
-// ParseDuration reads a duration of Go, or days such as 90d. It refuses negative values.
+// ParseDuration reads a duration of Go, days such as 90d, or years such as 7y. It refuses negative values.
 func ParseDuration(s string) (time.Duration, bool) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		n, ok := parseNumber(days)
-		ns := n * 24 * float64(time.Hour)
-		return time.Duration(ns), ok && ns >= 0 && ns < math.MaxInt64
+	if inYears := strings.HasSuffix(s, "y"); inYears || strings.HasSuffix(s, "d") {
+		days, ok := parseNumber(s[:len(s)-1])
+		ok = ok && days >= 0
+		if inYears {
+			days = math.Ceil(days * 365.25) // A period that a law demands must not end a leap day early.
+		}
+		ns := days * 24 * float64(time.Hour)
+		return time.Duration(ns), ok && ns < math.MaxInt64
 	}
 	d, err := time.ParseDuration(s)
 	return d, err == nil && d >= 0

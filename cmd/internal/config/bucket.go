@@ -1,0 +1,81 @@
+package config
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+)
+
+// ArchiveName returns the directory or the URL of the archive.
+func (c *Config) ArchiveName() string {
+	return cmp.Or(c.Archive, os.Getenv("MOLDTAPE_ARCHIVE"), "archive")
+}
+
+// InBucket reports whether the archive is a bucket.
+func (c *Config) InBucket() bool { return bucket.IsURL(c.ArchiveName()) }
+
+func (c *Config) checkBucket() (faults Faults) {
+	check := func(key string, wrong bool, text any) {
+		if wrong {
+			faults = append(faults, c.faultf(key, ": %v", text))
+		}
+	}
+	archiveErr, bucketErr := bucket.CheckURL(c.ArchiveName()), bucket.CheckURL(c.URL)
+	check("archive", c.InBucket() && archiveErr != nil, archiveErr)
+	check("bucket", c.URL != "" && bucketErr != nil, bucketErr)
+	check("bucket", c.URL != "" && c.InBucket(), "the archive is a bucket already; remove the key, or make the archive a directory")
+	for key, isSet := range map[string]bool{"keep_local": c.KeepLocal > 0, "object_lock": c.ObjectLock > 0} {
+		check(key, isSet && c.URL == "" && !c.InBucket(), "it has no effect without a bucket; set the key bucket")
+	}
+	for key, isSet := range map[string]bool{"keep": c.Keep > 0, "max_bytes": c.MaxBytes > 0} {
+		check(key, isSet && c.InBucket(), "a capture deletes nothing from a bucket; use `moldtape prune --archive "+c.ArchiveName()+"`")
+	}
+	return faults
+}
+
+// WithCache adds the cache for reads from a bucket to o. Without a home directory, it is in memory.
+func (c *Config) WithCache(o store.Options) store.Options {
+	o.CacheDir, _ = ownDir("CACHE_DIRECTORY", "XDG_CACHE_HOME", ".cache")
+	o.CacheSize = int64(c.CacheSize)
+	return o
+}
+
+// OpenWriter opens the archive for writing, with its uploads. If the archive is a
+// bucket, the journal needs a local directory. That is the same at each start, so
+// that the next process uploads what this one leaves.
+func (c *Config) OpenWriter(o store.Options) (*store.Archive, error) {
+	o.Bucket, o.KeepLocal, o.ObjectLock = c.URL, c.KeepLocal, c.ObjectLock
+	if !c.InBucket() {
+		return store.OpenWriter(c.ArchiveName(), o)
+	}
+	state, err := ownDir("STATE_DIRECTORY", "XDG_STATE_HOME", ".local/state")
+	if err != nil {
+		return nil, fmt.Errorf("%s needs a local directory for its journal: %w; set $XDG_STATE_HOME", c.ArchiveName(), err)
+	}
+	o.Bucket, o.KeepLocal = strings.TrimRight(c.ArchiveName(), "/"), cmp.Or(c.KeepLocal, time.Nanosecond)
+	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.Bucket))
+	return store.OpenWriter(filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8])), o)
+}
+
+// ownDir returns the directory that a variable of systemd names. Outside a service, it is
+// moldtape below the directory in a variable of XDG, or below inHome.
+func ownDir(systemd, xdg, inHome string) (string, error) {
+	if dirs := filepath.SplitList(os.Getenv(systemd)); len(dirs) > 0 {
+		return dirs[0], nil
+	}
+	if base := os.Getenv(xdg); filepath.IsAbs(base) {
+		return filepath.Join(base, "moldtape"), nil
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(home, inHome, "moldtape"), nil
+}
