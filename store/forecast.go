@@ -22,6 +22,7 @@ type Forecast struct {
 	BytesPerDay      uint64  `json:"bytes_per_day"`      // sealed bytes, before retention
 	SecondsUntilFull *uint64 `json:"seconds_until_full"` // until storing pauses; nil if never, or if unknown
 	Text             string  `json:"text"`               // one sentence: the basis, or why there is no time
+	BytesLocal       uint64  `json:"bytes_local"`        // of all recordings, without what only a bucket holds
 }
 
 // usage is all that a Forecast depends on.
@@ -31,6 +32,7 @@ type usage struct {
 	bytes, held uint64        // of all recordings, and of those on hold
 	space       *Space
 	retention   *Retention
+	keepLocal   time.Duration // 0 unless uploads work
 }
 
 // Forecast extrapolates the recent growth of the archive. The infos are the result of
@@ -38,9 +40,16 @@ type usage struct {
 func (a *Archive) Forecast(infos []Info, space *Space, r *Retention) Forecast {
 	u := usage{now: a.opts.Clock(), space: space, retention: r}
 	recent := func(t *time.Time) bool { return t != nil && u.now.Sub(*t) < (forecastDays+1)*day }
+	if b := a.Backlog(); b != nil && b.Error == "" {
+		u.keepLocal = a.opts.KeepLocal
+	}
 	for _, info := range infos {
-		if u.bytes += info.BytesDisk; info.Hold != nil {
-			u.held += info.BytesDisk
+		size := info.BytesDisk
+		for _, s := range a.view(info.Ref()).contents().segments {
+			size -= min(size, uint64(s.Size)-s.occupied())
+		}
+		if u.bytes += size; info.Hold != nil {
+			u.held += size
 		}
 		if !recent(info.LastTime) {
 			continue
@@ -67,7 +76,7 @@ func (u usage) forecast() Forecast {
 		history = min(history.Truncate(day), forecastDays*day)
 		basis = "This is the average of the last " + english.Plural(int(history/day), "day", "")
 	}
-	var f Forecast
+	f := Forecast{BytesLocal: u.bytes}
 	if history >= minHistory {
 		f.BytesPerDay = uint64(u.growth(history) * float64(day) / float64(history))
 	}
@@ -113,7 +122,14 @@ func (u usage) growth(period time.Duration) (bytes float64) {
 func (u usage) extrapolate(f *Forecast, basis string) {
 	room, perDay := float64(u.space.FreeBytes-u.space.ReserveBytes), float64(f.BytesPerDay)
 	const never = "The disk will not fill, because %s limits the archive, unless holds or other files take the space."
+	localDays := u.keepLocal.Hours() / 24
+	localDays = min(math.Ceil(localDays), 4*localDays) // A feed may send all its messages in a quarter of the day.
 	switch r := u.retention; {
+	case u.keepLocal > 0 && localDays*perDay-float64(u.bytes-u.held) < room:
+		f.Text = fmt.Sprintf(never, "keep_local")
+		return
+	case r == nil && u.keepLocal > 0:
+		f.Text = basis + "; keep_local keeps more than the disk can hold."
 	case r == nil:
 		f.Text = basis + "; this process prunes nothing."
 	case r.MaxBytes >= 0 && float64(r.MaxBytes)-float64(u.bytes) < room:

@@ -29,6 +29,8 @@ func TestForecast(t *testing.T) {
 		"max_bytes fits":            {usage{files: daily, bytes: 10 * gb, retention: &Retention{Keep: -1, MaxBytes: 105 * gb}}, 2, never, "max_bytes limits"},
 		"max_bytes is too large":    {usage{files: daily, bytes: 10 * gb, retention: &Retention{Keep: -1, MaxBytes: 115 * gb}}, 2, 50, "keeps more"},
 		"keep fits":                 {usage{files: daily, bytes: 30 * gb, retention: &Retention{Keep: 60 * day, MaxBytes: -1}}, 2, never, "keep limits"},
+		"keep_local fits":           {usage{files: daily, keepLocal: 7 * day}, 2, never, "keep_local limits"},
+		"keep_local is too long":    {usage{files: daily, keepLocal: 60 * day}, 2, 50, "keep_local keeps more"},
 		"holds are never pruned":    {usage{files: daily, bytes: 30 * gb, held: 20 * gb, retention: &Retention{Keep: 60 * day, MaxBytes: -1}}, 2, 50, "keeps more"},
 	} {
 		c.now, c.space = now, cmp.Or(c.space, &Space{FreeBytes: 101 * gb, ReserveBytes: gb})

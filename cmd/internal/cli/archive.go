@@ -40,7 +40,7 @@ func (e *env) storeOptions(o store.Options) store.Options {
 
 // withArchive opens the archive for reading while use runs.
 func (e *env) withArchive(use func(*store.Archive) error) error {
-	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(store.Options{Bucket: e.cfg.URL}))
+	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(store.Options{Bucket: e.cfg.URL, ObjectLock: e.cfg.ObjectLock}))
 	if err != nil {
 		return err
 	}

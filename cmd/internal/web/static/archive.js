@@ -25,7 +25,7 @@ export function archiveView() {
       tile('Growth', growth ? bytes(growth) : '–', 'a day'),
       tile('Disk full in', left === null ? '–' : duration(left), left !== null ? 'at this growth' : outlook,
         left !== null && left < 7 * day && (left > 0 ? 'warn' : 'bad'))),
-    card('Disk', null, h('div.disk', null, disk && diskBar(disk, size), h('p', null, forecast.text))),
+    card('Disk', null, h('div.disk', null, disk && diskBar(disk, forecast.bytes_local), h('p', null, forecast.text))),
     card('Recordings',
       h('input', {type: 'search', value: filter, placeholder: 'Filter by name, date or state',
         'aria-label': 'Filter the recordings', oninput: e => { filter = e.target.value; redraw(); }}),
