@@ -50,6 +50,10 @@ func launch(t *testing.T, dir string, stdin bool, args ...string) *proc {
 	return prepare(t, dir, args...).start(stdin)
 }
 
+// environmentFile replaces the environment of the processes in its directory. It has
+// one NAME=VALUE per line.
+const environmentFile = ".environment"
+
 // prepare returns a process that is not started yet.
 func prepare(t *testing.T, dir string, args ...string) *proc {
 	t.Helper()
@@ -62,6 +66,9 @@ func prepare(t *testing.T, dir string, args ...string) *proc {
 	p.cmd.Args[0] = "moldtape" // Under this name, the test binary runs as moldtape.
 	p.cmd.Dir = dir
 	p.cmd.Stderr = &p.err
+	if text, err := os.ReadFile(filepath.Join(dir, environmentFile)); err == nil {
+		p.cmd.Env = strings.Split(string(text), "\n")
+	}
 	return p
 }
 
