@@ -20,12 +20,15 @@ type Retention struct {
 func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	tick := time.NewTicker(r.Every)
 	defer tick.Stop()
-	wasOver := false
+	wasOver, notUploaded := false, 0
 	for {
 		report, err := archive.Prune(ctx, r.Rules, false, r.By)
 		if err == nil {
 			r.log(report, wasOver)
-			wasOver = report.Over > 0
+			if report.NotUploaded > notUploaded {
+				r.Log.Warn("retention keeps segments that are not uploaded; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
+			}
+			wasOver, notUploaded = report.Over > 0, report.NotUploaded
 		} else if ctx.Err() == nil {
 			r.Log.Error("retention failed; it is tried again", "err", err)
 		}

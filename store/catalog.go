@@ -190,7 +190,7 @@ func (c *catalog) sources(seals []bucket.Object, listing map[string][]bucket.Obj
 		m, seal, stem := keyPattern.FindStringSubmatch(o.Key), c.seals[o], strings.TrimSuffix(o.Key, sealSuffix)
 		ref, ok := ParseRef(m[4])
 		if !ok || seal == nil || seal.Recording != ref.String() || seal.Number >= 1<<rankShift {
-			c.found.faults = append(c.found.faults, Fault{File: o.Key, Problem: "the seal is damaged or belongs to another recording, so its segment is not used"})
+			c.found.faults = append(c.found.faults, Fault{File: o.Key, Problem: "the seal is damaged or belongs to another recording, so its segment is not used; restore it, or delete it"})
 			continue
 		}
 		if last != nil && last.dir == path.Dir(o.Key) && last.segments[len(last.segments)-1].seal.Number == seal.Number {
@@ -202,7 +202,7 @@ func (c *catalog) sources(seals []bucket.Object, listing map[string][]bucket.Obj
 			ref.Take = 0
 			sessions[ref] = append(sessions[ref], last)
 		}
-		s := &origin{seal: seal, key: stem + segmentSuffix, versions: listing[stem+segmentSuffix]}
+		s := &origin{seal: seal, bucket: c.bucket.URL(""), key: stem + segmentSuffix, versions: listing[stem+segmentSuffix]}
 		s.removed = s.versions == nil && listing[stem+removedSuffix] != nil
 		last.segments = append(last.segments, s)
 	}
@@ -280,17 +280,6 @@ func (c *catalog) uploadAudit() (err error) {
 	defer a.uploadMu.Unlock()
 	c.audited, err = a.uploadAudit(a.buckets.ctx, c.bucket, c.node, c.audited)
 	return err
-}
-
-// listing returns what a manifest would say. A node's repair acknowledges damage in its audit log too.
-func (c *catalog) listing(v *View) listing {
-	l := listing{hashes: map[uint64]string{}}
-	for _, s := range v.contents().segments {
-		l.hashes[s.Number] = s.SHA256
-	}
-	found, _ := c.findings() // The error is reported by checkAudit.
-	l.breaksOf(found.audit)
-	return l
 }
 
 // checkHolds fails if a line of an audit log is damaged, because it may have been a hold.

@@ -6,6 +6,7 @@
 //	archive.json          format version, ID, the last journal number
 //	audit.log             removals, holds, repairs, snapshots
 //	journal/000012        everything that one process receives, on all channels
+//	upload/               exists if the archive uploads to a bucket
 //	recordings/CHANNEL/SESSION@TAKE/
 //	  manifest.jsonl      segments sealed and removed, holds, snapshots
 //	  000011.sst          what journal 11 held of this recording: a Pebble table

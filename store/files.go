@@ -28,7 +28,7 @@ const (
 	auditFile     = "audit.log"
 	journalDir    = "journal"
 	recordingsDir = "recordings"
-	uploadDir     = "upload" // it is empty; a process that uploads holds its lock
+	uploadDir     = "upload" // empty; it marks an archive that uploads, and it is locked meanwhile
 	manifestFile  = "manifest.jsonl"
 	snapshotsDir  = "snapshots"
 	segmentSuffix = ".sst"

@@ -110,7 +110,7 @@ type SegmentInfo struct {
 	SealedAt  *time.Time   `json:"sealed_time"`
 	SHA256    string       `json:"sha256,omitempty"`
 	Object    string       `json:"object,omitempty"` // its URL, if it was uploaded
-	Moved     bool         `json:"moved,omitempty"`  // only the bucket holds it
+	Moved     bool         `json:"moved,omitempty"`  // its local copy was removed
 	Fault     string       `json:"fault,omitempty"`  // why its statistics are missing
 }
 
@@ -315,7 +315,7 @@ func (v *View) describeFiles() (files, []SegmentInfo) {
 		info := s.describe(s.label(), s.Size)
 		info.Sealed, info.SealedAt, info.Node, info.Blocks, info.SHA256 = true, new(s.Sealed), s.Node, s.Blocks, s.SHA256
 		if r := s.remote.Load(); r != nil {
-			info.Object, info.Moved = r.Bucket+"/"+r.Key, r.Moved
+			info.Object, info.Moved = r.Bucket+"/"+r.Key, r.Moved && s.origin == nil
 		}
 		infos = append(infos, info)
 	}

@@ -19,7 +19,7 @@ const (
 	// are joined. They are the last common ones, because takes may begin alike.
 	joinWindow = 1 << 16
 
-	// In a joined recording, the upper bits of a segment's number are the rank of its source.
+	// In a joined recording, the upper bits of a segment's number are the rank of its source, from 1.
 	rankShift = 40
 )
 
@@ -33,10 +33,10 @@ type source struct {
 
 // origin is a segment in the listing of a bucket.
 type origin struct {
-	seal     *sealObject
-	key      string
-	versions []bucket.Object // oldest first; none if it is missing or removed
-	removed  bool
+	seal        *sealObject
+	bucket, key string
+	versions    []bucket.Object // oldest first; none if it is missing or removed
+	removed     bool
 }
 
 func sameSource(a, b *source) bool {
@@ -67,8 +67,14 @@ func (src *source) facts() (f facts, began moldcast.Stamp, sealed time.Time) {
 			f = *o.seal.Facts
 		}
 	}
-	return f, cmp.Or(bounds.From, math.MaxInt64), sealed
+	if bounds.From == 0 || src.patches() != nil {
+		return f, math.MaxInt64, sealed // It ranks last.
+	}
+	return f, bounds.From, sealed
 }
+
+// patches returns the directories of the sources whose holes this one fills, if any.
+func (src *source) patches() []string { return src.segments[0].seal.Patches }
 
 func (src *source) pruned() bool {
 	return !slices.ContainsFunc(src.segments, func(o *origin) bool { return !o.removed })
@@ -104,7 +110,7 @@ func (c *catalog) show(sessions map[Ref][]*source) error {
 func (c *catalog) join(all []*source) (map[int][]*source, error) {
 	// A pruned source can no longer be compared, and must not look like another take.
 	sources := slices.DeleteFunc(slices.Clone(all), func(src *source) bool {
-		return src.pruned() && slices.ContainsFunc(all, func(o *source) bool { return o.node != src.node && !o.pruned() })
+		return src.pruned() && slices.ContainsFunc(all, func(o *source) bool { return o.node != src.node && !o.pruned() && o.patches() == nil })
 	})
 	// In this order, a later upload does not change the number of a take.
 	slices.SortStableFunc(sources, func(a, b *source) int {
@@ -173,7 +179,10 @@ const different, incomparable = 0, 1
 // agreement compares the last common messages of two sources. If they are equal,
 // the result is one past the highest.
 func (c *catalog) agreement(x, y *View) (moldcast.Seq, error) {
-	if x.Feed() != y.Feed() {
+	switch a, b := x.sources[0], y.sources[0]; {
+	case slices.Contains(a.patches(), b.dir) || slices.Contains(b.patches(), a.dir):
+		return maxSeq, nil // The repair has compared its source.
+	case x.Feed() != y.Feed():
 		return different, nil
 	}
 	_, head := x.Bounds()
@@ -251,7 +260,7 @@ func (v *View) sealedTail() string {
 // viewOf returns a private View of one source.
 func (c *catalog) viewOf(src *source) *View {
 	v := newView(c.archive, src.ref)
-	c.fill(v, []*source{src})
+	v.fill([]*source{src})
 	return v
 }
 
@@ -274,7 +283,7 @@ func (c *catalog) showTakes(name Ref, takes map[int][]*source) (err error) {
 	}
 	for take, sources := range takes {
 		v := a.view(Ref{name.Channel, name.Session, take})
-		c.fill(v, sources)
+		v.fill(sources)
 		a.addLoaded(v)
 		err = cmp.Or(err, a.dir.mkdir(v.ref.dir()))
 	}
@@ -292,9 +301,9 @@ func continues(sources, old []*source) bool {
 	})
 }
 
-// fill adds the segments of the sources to a View.
-func (c *catalog) fill(v *View, sources []*source) {
-	joined := facts{Revision: math.MaxUint64} // No single segment replaces them.
+// fill adds the segments of the sources, which are sorted by rank.
+func (v *View) fill(sources []*source) {
+	var joined facts
 	var entries []manifestEntry
 	var covered timedRange // by the sources of lower rank
 	for rank, src := range sources {
@@ -303,14 +312,14 @@ func (c *catalog) fill(v *View, sources []*source) {
 		earlier := covered
 		for _, o := range src.segments {
 			file := o.seal.sealedFile
-			file.Number |= uint64(rank) << rankShift
-			file.Recording = v.ref.String()
+			file.Number |= uint64(rank+1) << rankShift
+			file.Recording, file.Facts = v.ref.String(), nil
 			middle := file.Bounds.From + (file.Bounds.To-file.Bounds.From)/2
-			e := manifestEntry{Sealed: &file, origin: o, spare: rank > 0 && middle <= earlier.To}
+			e := manifestEntry{Sealed: &file, origin: o, spare: rank > 0 && middle <= earlier.To && o.seal.Patches == nil}
 			if o.removed {
 				e.Sealed, e.Removed = nil, &file
 			}
-			r := &remote{Number: file.Number, Bucket: c.bucket.URL(""), Object: o.object(), Moved: true}
+			r := &remote{Number: file.Number, Bucket: o.bucket, Object: o.object(), Moved: true}
 			entries = append(entries, e, manifestEntry{Uploaded: r})
 			covered.include(file.Bounds)
 		}
@@ -340,6 +349,9 @@ func (f *facts) join(o facts) {
 // checkCopies compares all common messages of the nodes. Joining has compared only the last ones.
 func (c *verifier) checkCopies(ctx context.Context, v *View) {
 	catalog, sources := c.archive.catalog, v.contents().sources
+	if catalog == nil {
+		return
+	}
 	for i, x := range sources {
 		for _, y := range sources[:i] {
 			result, err := compareCopies(ctx, catalog.viewOf(x), catalog.viewOf(y), onward(0))

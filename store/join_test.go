@@ -160,3 +160,29 @@ func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
 	defer node.Close()
 	equal(t, "faults of one node", must(node.Verify(ctx, nil, nil)).Faults, []Fault{})
 }
+
+// The new segment has no message in common with the recording, and is joined all the same.
+func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
+	testenv.LongOnly(t)
+	server := startBucket(t)
+	url := "s3://" + s3test.Plain
+	node := uploadingNode(t, url)
+	for _, first := range []seq{1, 201, 301} {
+		addSegment(node, day1, first, first+100)
+	}
+	check(node.Upload(ctx, nil))
+	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, "-201-301.sst")[0].Key, func([]byte) []byte { return nil })
+
+	before := must(Open(url, Options{}))
+	defer before.Close()
+	equal(t, "holes", holesOf(must(before.View(day1))), []string{"101..200 not_captured", "201..300 damaged"})
+	patch := must(before.Loaded(day1).OpenPatch("/a", newDisk().opts))
+	repair(patch, day1)
+	check(errors.Join(patch.Upload(ctx, nil), patch.Close()))
+
+	after := must(Open(url, Options{}))
+	defer after.Close()
+	report := must(after.Verify(ctx, nil, nil))
+	equal(t, "complete, recordings, notes", []any{report.Complete, report.Sessions, len(report.Notes)}, []any{true, 1, 1})
+	equal(t, "messages", readAll(t, after.Loaded(day1)).Ranges(), []moldcast.Range{between(1, 401)})
+}

@@ -154,7 +154,9 @@ func (v *View) applyLocked(entries []manifestEntry) {
 func (v *View) newSegment(file sealedFile) *segment {
 	s := &segment{sealedFile: file, view: v, loaded: time.Now()}
 	v.manifest.segments[s.Number] = s
-	v.lastSegment.Store(max(v.lastSegment.Load(), s.Number))
+	if s.Number>>rankShift == 0 { // A number with a rank is not that of a local journal.
+		v.lastSegment.Store(max(v.lastSegment.Load(), s.Number))
+	}
 	return s
 }
 

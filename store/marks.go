@@ -223,7 +223,7 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 			m := c.marks[0]
 			c.marks = c.marks[1:]
 			c.latest = max(c.latest, m.Stamp)
-			if c.done++; c.done > c.skip && m.Next >= c.from && (c.rank == 0 || m.Stamp > c.since) {
+			if c.done++; c.done > c.skip && m.Next >= c.from && (c.since == 0 || m.Stamp > c.since) {
 				return m, nil
 			}
 		case len(c.numbers) == 0:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"path"
 	"strings"
 	"time"
 
@@ -88,6 +89,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Bucket = strings.TrimSuffix(o.Bucket, "/"); o.Bucket != "" {
 		if err := bucket.CheckURL(o.Bucket); err != nil {
 			return o, err
+		} else if nodePattern.MatchString(path.Base(o.Bucket)) {
+			return o, fmt.Errorf("%s names one node, which can only be read; remove its ID", o.Bucket)
 		}
 	}
 	switch {

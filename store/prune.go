@@ -43,7 +43,7 @@ type PruneReport struct {
 	Held         []string    `json:"held"`          // recordings on hold
 	Unreadable   []string    `json:"unreadable"`    // recordings kept because their manifest is damaged
 	Locked       []PruneItem `json:"locked"`        // kept by the object lock of a bucket
-	NotUploaded  int         `json:"not_uploaded"`  // segments kept because Options.Bucket lacks them
+	NotUploaded  int         `json:"not_uploaded"`  // segments kept because the archive has a bucket that lacks them
 	ClockSteps   int         `json:"clock_steps"`   // steps of the clock that did not count as age
 }
 
@@ -201,7 +201,8 @@ func (p *pruner) change(v *View, fn func() error) error {
 
 func (p *pruner) removeSegment(ctx context.Context, s *segment, reason string) error {
 	v := s.view
-	if s.waiting() {
+	// This process may lack the configuration of the one that uploads.
+	if s.waiting() || s.remote.Load() == nil && !v.archive.dir.missing(uploadDir) {
 		p.NotUploaded++
 		return nil
 	}

@@ -39,7 +39,8 @@ func (r *remote) sibling(suffix string) bucket.Object {
 // sealObject is the content of the object that makes a segment visible.
 type sealObject struct {
 	sealedFile
-	Tail string `json:"tail,omitempty"` // see View.tailHash
+	Tail    string   `json:"tail,omitempty"`    // see View.tailHash
+	Patches []string `json:"patches,omitempty"` // directories; see View.OpenPatch
 }
 
 // sourceDir is the directory of a recording in a bucket.
@@ -189,3 +190,19 @@ type objectInfo struct {
 }
 
 func (i objectInfo) Size() int64 { return i.size }
+
+// OpenPatch creates an archive in the empty directory dir, so that a recording of a
+// bucket can be repaired. The archive begins with the segments of v. What is added is
+// uploaded under a new node ID, and readers join it with v.
+func (v *View) OpenPatch(dir string, o Options) (*Archive, error) {
+	o.Bucket = v.archive.catalog.bucket.URL("")
+	a, err := OpenWriter(dir, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.dir.mkdir(v.ref.dir()); err != nil {
+		return nil, errors.Join(err, a.Close())
+	}
+	a.view(v.ref).fill(v.contents().sources)
+	return a, nil
+}

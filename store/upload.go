@@ -245,6 +245,9 @@ func (u *uploader) send(ctx context.Context, s *segment, r *remote) (err error) 
 	if seal.Tail, err = s.view.tailHash(ctx, s.Bounds.Next); err != nil {
 		return err
 	}
+	for _, src := range s.view.contents().sources {
+		seal.Patches = append(seal.Patches, src.dir)
+	}
 	content, _ := json.Marshal(seal) // It was read from JSON.
 	return u.bucket.Create(ctx, r.sibling(sealSuffix).Key, append(withChecksum(content), '\n'))
 }

@@ -255,8 +255,14 @@ func (c *verifier) checkManifest(v *View, loadErr error) listing {
 	}) {
 		c.changed = append(c.changed, v)
 	}
+	for _, s := range v.contents().segments {
+		if s.origin != nil {
+			l.hashes[s.Number] = s.SHA256
+		}
+	}
 	if c.archive.catalog != nil {
-		l = c.archive.catalog.listing(v)
+		entries, _, _ := c.archive.AuditLog() // The error is reported by checkAudit.
+		l.breaksOf(entries)                   // A repair acknowledges damage there too.
 	}
 	c.checkChain(v.fault(name, moldcast.Range{}, ""), l.breaks, cmp.Or(loadErr, err))
 	v.manifest.mu.Lock()
@@ -281,6 +287,8 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 		problem = err.Error()
 	} else if err != nil {
 		return err
+	} else if s.origin != nil && s.SHA256 == "" {
+		problem = "its seal object is damaged"
 	}
 	faults := len(c.Faults)
 	damaged, err := c.decodeSegment(ctx, s)
@@ -300,8 +308,6 @@ func (c *verifier) checkSegment(ctx context.Context, s *segment, listed listing)
 	case len(c.Faults) > faults:
 	case s.Recording != v.ref.String():
 		return fmt.Errorf("the segment was recorded as %s; give the directory that name again", s.Recording)
-	case s.origin != nil && s.SHA256 == "":
-		return errors.New("its seal object is damaged, so its SHA-256 is unknown; every message has a copy that passes its checksum")
 	case !isListed:
 		c.addHarmless(v.fault(s.name(), moldcast.Range{}, "the file is not in the manifest"), manifestEntry{Sealed: &found}, false)
 	case found.SHA256 != want:

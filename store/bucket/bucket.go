@@ -7,10 +7,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -73,7 +75,7 @@ func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
 	} else if until.After(time.Now()) {
 		s.Locked = "locked until " + until.UTC().Format(time.DateOnly)
 	}
-	return s, b.explain("find", o.Key, err)
+	return s, b.explain("check", o.Key, err)
 }
 
 func (b *Bucket) putOptions() minio.PutObjectOptions {
@@ -183,6 +185,9 @@ func (b *Bucket) explain(action, key string, err error) error {
 		advice = "; check the credentials and their permissions"
 	case b.lock > 0 && action == "write" && response.StatusCode == http.StatusBadRequest:
 		advice = "; object_lock needs a bucket that was created with object lock"
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		err = request.Err // Its URL would repeat the key.
 	}
 	cause := strings.TrimSuffix(cmp.Or(response.Message, err.Error()), ".")
 	return &Error{fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)}

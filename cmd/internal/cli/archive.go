@@ -71,7 +71,24 @@ func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) 
 
 // openBatch opens or creates the archive for a job that can wait for the disk.
 func (e *env) openBatch() (*store.Archive, error) {
-	return e.cfg.OpenWriter(e.storeOptions(store.Options{Batch: true, Sync: time.Second}))
+	return e.cfg.OpenWriter(e.batchOptions())
+}
+
+func (e *env) batchOptions() store.Options {
+	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, ObjectLock: e.cfg.ObjectLock})
+}
+
+// openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
+func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err error) {
+	if !e.cfg.InBucket() {
+		a, err = e.openBatch()
+		return a, func() {}, err
+	}
+	dir, err := os.MkdirTemp("", "moldtape-repair-")
+	if err == nil {
+		a, err = v.OpenPatch(dir, e.batchOptions())
+	}
+	return a, func() { os.RemoveAll(dir) }, err
 }
 
 // seal turns the journals of a into segments.

@@ -38,13 +38,12 @@ The exit code is 1 if holes or faults remain, or a needed source is refused. Ctr
 }
 
 func (e *env) repair(ctx context.Context, name string, sources []string) error {
-	if e.cfg.InBucket() {
-		return usagef("--archive: a bucket cannot be repaired directly; repair the local archive of a node with the key bucket, or import a file that overlaps the hole")
-	}
 	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload, Reading: e.cfg.WithCache(store.Options{})}
 	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
+	var ours *store.View
 	err := e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+		ours = a.Loaded(ref)
 		if err := job.Select(a, ref); err != nil {
 			return err
 		}
@@ -60,9 +59,13 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 	if err != nil {
 		return err
 	}
-	a, err := e.openBatch()
+	a, remove, err := e.openRepair(ours)
 	if err != nil {
 		return err
+	}
+	defer remove()
+	if e.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
+		job.Upload = func(ctx context.Context, a *store.Archive) error { return a.Upload(ctx, nil) }
 	}
 	report, err := job.Run(ctx, a)
 	if report == nil {
