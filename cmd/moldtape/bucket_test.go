@@ -146,6 +146,18 @@ func TestBucketJoinsTwoNodesWithDifferentLosses(t *testing.T) {
 	wantComplete(t, nodes[0], 1001)
 }
 
+func TestBucketIsRepairedFromALocalArchive(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	peer, dir := t.TempDir(), onBucket(t, s, plainURL)
+	importRanges(t, peer, 1, 301)
+	importRanges(t, onBucket(t, s, plainURL), 1, 101, 201, 301)
+	run(t, dir, 1, "verify")
+	run(t, dir, 0, "repair", "E2E", "--from", filepath.Join(peer, "archive"))
+	wantComplete(t, onBucket(t, s, plainURL), 301)
+}
+
 func TestBucketJoinsTakesOnlyIfTheirMessagesAreEqual(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()

@@ -125,6 +125,9 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 	if table := run(t, c.dir, 0, "status", c.http); !strings.Contains(table, plainURL) {
 		t.Errorf("status does not show the backlog:\n%s", table)
 	}
+	if r := prune(t, c.dir); r.Removed > 0 || r.NotUploaded < 3 {
+		t.Errorf("prune must keep what is not uploaded: %+v", r)
+	}
 
 	s.Intercept(nil)
 	testenv.Eventually(t, "the backlog is uploaded", func() bool {
