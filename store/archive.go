@@ -102,6 +102,11 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
+	if a.opts.Bucket != "" {
+		if _, err := a.bucket(a.opts.Bucket); err != nil {
+			return nil, err // The environment is wrong, and no retry would help.
+		}
+	}
 	if err := a.initialize(); err != nil {
 		return nil, err
 	}

@@ -202,7 +202,7 @@ func (p *pruner) change(v *View, fn func() error) error {
 func (p *pruner) removeSegment(ctx context.Context, s *segment, reason string) error {
 	v := s.view
 	// This process may lack the configuration of the one that uploads.
-	if s.waiting() || s.remote.Load() == nil && !v.archive.dir.missing(uploadDir) {
+	if s.waiting() || s.remote.Load() == nil && v.archive.Uploads() {
 		p.NotUploaded++
 		return nil
 	}

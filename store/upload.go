@@ -55,8 +55,9 @@ func (u *uploader) run() {
 // an empty archive it proves that the bucket can be written. It does nothing without
 // a bucket. The function progress may be nil. After an error, nothing is lost.
 func (a *Archive) Upload(ctx context.Context, progress func(Progress)) error {
-	for a.uploader != nil {
-		if err := a.uploader.pass(ctx, progress); err != ErrLocked {
+	u := cmp.Or(a.uploader, &uploader{archive: a}) // Without a writer, nothing runs in the background.
+	for a.opts.Bucket != "" {
+		if err := u.pass(ctx, progress); err != ErrLocked {
 			return cmp.Or(ctx.Err(), err)
 		}
 		select {
@@ -91,7 +92,7 @@ func (u *uploader) pass(ctx context.Context, progress func(Progress)) (failure e
 	if u.audited, err = a.uploadAudit(ctx, u.bucket, u.node, u.audited); err != nil {
 		return err
 	}
-	m := meter{Progress{Total: a.Backlog().Bytes}, progress}
+	m := meter{Progress{Total: u.backlog().Bytes}, progress}
 	for _, v := range a.Views() {
 		for _, s := range v.contents().segments {
 			err := u.update(ctx, s, &m)
@@ -289,11 +290,19 @@ type Backlog struct {
 	Since    *time.Time `json:"error_since,omitempty"`
 }
 
+// Uploads reports whether any process has tried to upload the archive to a bucket.
+func (a *Archive) Uploads() bool { return !a.dir.missing(uploadDir) }
+
 // Backlog returns nil unless the archive uploads to a bucket. It does no I/O.
 func (a *Archive) Backlog() *Backlog {
 	if a.uploader == nil {
 		return nil
 	}
+	return a.uploader.backlog()
+}
+
+func (u *uploader) backlog() *Backlog {
+	a := u.archive
 	b := &Backlog{Bucket: a.opts.Bucket}
 	for _, v := range a.Views() {
 		for _, s := range v.contents().segments {
@@ -306,7 +315,7 @@ func (a *Archive) Backlog() *Backlog {
 			}
 		}
 	}
-	if t := a.uploader.trouble.Load(); t != nil {
+	if t := u.trouble.Load(); t != nil {
 		b.Error, b.Since = t.err.Error(), new(t.since.UTC())
 	}
 	return b

@@ -65,6 +65,7 @@ type verifier struct {
 	archive  *Archive
 	meter    meter
 	harmless []harmless
+	failure  error   // of a request to a bucket; it says nothing about the data
 	changed  []*View // their manifests show actions that the audit log must have
 }
 
@@ -78,7 +79,8 @@ type harmless struct {
 // compares each file with the manifest, decodes every block, and checks the
 // journals and the audit log. It changes no file. Damage that it finds is a
 // hole in the Views of this Archive afterwards. The function progress may be
-// nil. Damage is not an error: it is in the report.
+// nil. Damage is not an error: it is in the report. A bucket that
+// cannot be read is an error.
 func (a *Archive) Verify(ctx context.Context, refs []Ref, progress func(Progress)) (Report, error) {
 	c := verifier{archive: a, meter: meter{report: progress}}
 	err := c.run(ctx, refs)
@@ -108,8 +110,8 @@ func (c *verifier) run(ctx context.Context, refs []Ref) error {
 		c.meter.Total += v.Info().BytesDisk
 	}
 	for _, v := range views {
-		if c.checkRecording(ctx, v); ctx.Err() != nil {
-			return ctx.Err()
+		if c.checkRecording(ctx, v); ctx.Err() != nil || c.failure != nil {
+			return cmp.Or(ctx.Err(), c.failure)
 		}
 	}
 	c.checkJournals(views)
@@ -173,7 +175,9 @@ func (v *View) fault(file string, r moldcast.Range, problem string) Fault {
 }
 
 func (c *verifier) addError(v *View, file string, err error) {
-	if err != nil && err != errStale {
+	if failedRequest(err) {
+		c.failure = cmp.Or(c.failure, err)
+	} else if err != nil && err != errStale {
 		c.Faults = append(c.Faults, v.fault(file, moldcast.Range{}, err.Error()))
 	}
 }
@@ -193,7 +197,9 @@ func (c *verifier) checkRecording(ctx context.Context, v *View) {
 	listed := c.checkManifest(v, err)
 	// A repair is in a later segment than the damage, so it is checked first.
 	for _, s := range slices.Backward(segments) {
-		c.addError(v, s.name(), c.checkSegment(ctx, s, listed))
+		if c.addError(v, s.name(), c.checkSegment(ctx, s, listed)); c.failure != nil {
+			return
+		}
 	}
 	c.checkCopies(ctx, v)
 	for _, info := range v.snapshotInfos() {

@@ -95,3 +95,16 @@ func TestBucketPruneKeepsAnotherToolsLegalHold(t *testing.T) {
 	}
 	wantComplete(t, dir, 101)
 }
+
+// No capture runs, so the command itself has to upload the hold.
+func TestBucketKeepsARecordingThatItsNodeHolds(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	node, key := machine(t, s), "bucket="+plainURL
+	run(t, node, 0, append(importArgs(t, node, 1, 101), "--set", key)...)
+	run(t, node, 0, "hold", "E2E", "--reason", "case 17", "--set", key)
+	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
+		t.Errorf("prune during the hold: %+v", r)
+	}
+}

@@ -105,7 +105,7 @@ type required struct{ *credentials.Chain }
 
 func (r required) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
 	value, err := r.Chain.RetrieveWithCredContext(c)
-	if err == nil && value.AccessKeyID == "" {
+	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
 		err = errors.New("there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use ~/.aws/credentials or an instance role")
 	}
 	return value, err

@@ -106,7 +106,7 @@ func (e *env) upload(ctx context.Context, a *store.Archive) error {
 	update, end := e.progress("upload")
 	defer end()
 	if err := a.Upload(ctx, update); err != nil {
-		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next writing command uploads them", err, a.Dir())
+		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next capture or import with the same settings uploads them", err, a.Dir())
 	}
 	return nil
 }

@@ -27,19 +27,26 @@ func (e *env) releaseCommand() command {
 	})
 }
 
+const holdAdvice = "a running capture uploads the change, or repeat the command with --archive s3://BUCKET/PREFIX"
+
 // changeHold adds to c the flag and the call that hold and release share.
 func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by string) error, c command) command {
 	var f struct {
 		Reason string `name:"reason" help:"The reason, for the audit log."`
 	}
 	c.groups, c.flags = []string{"Flags: reason"}, &f
-	c.run = func(_ context.Context, args []string) error {
+	c.run = func(ctx context.Context, args []string) error {
 		if f.Reason == "" || len(f.Reason) > store.MaxReason {
 			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
 		}
 		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
 			if err := change(a, ref, f.Reason, who()); err != nil {
 				return err
+			}
+			if err := a.Upload(ctx, nil); err != nil {
+				return fmt.Errorf("%v has changed in this archive, but not in its bucket: %w; %s", ref, err, holdAdvice)
+			} else if a.Uploads() && e.cfg.URL == "" {
+				e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
 			}
 			info := a.Loaded(ref).Info()
 			return e.printResult(info, func(io.Writer) {

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -21,6 +23,9 @@ func (c *Config) ArchiveName() string {
 // InBucket reports whether the archive is a bucket.
 func (c *Config) InBucket() bool { return bucket.IsURL(c.ArchiveName()) }
 
+// looksLikeURL finds mistyped URLs, which would otherwise become local directories.
+var looksLikeURL = regexp.MustCompile(`^[A-Za-z0-9]+:/`)
+
 func (c *Config) checkBucket() (faults Faults) {
 	check := func(key string, wrong bool, text any) {
 		if wrong {
@@ -28,7 +33,7 @@ func (c *Config) checkBucket() (faults Faults) {
 		}
 	}
 	archiveErr, bucketErr := bucket.CheckURL(c.ArchiveName()), bucket.CheckURL(c.URL)
-	check("archive", c.InBucket() && archiveErr != nil, archiveErr)
+	check("archive", looksLikeURL.MatchString(c.ArchiveName()) && archiveErr != nil, archiveErr)
 	check("bucket", c.URL != "" && bucketErr != nil, bucketErr)
 	check("bucket", c.URL != "" && c.InBucket(), "the archive is a bucket already; remove the key, or make the archive a directory")
 	for key, isSet := range map[string]bool{"keep_local": c.KeepLocal > 0, "object_lock": c.ObjectLock > 0} {
@@ -61,7 +66,26 @@ func (c *Config) OpenWriter(o store.Options) (*store.Archive, error) {
 	}
 	o.Bucket, o.KeepLocal = strings.TrimRight(c.ArchiveName(), "/"), cmp.Or(c.KeepLocal, time.Nanosecond)
 	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.Bucket))
-	return store.OpenWriter(filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8])), o)
+	dir := filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8]))
+	if _, err := os.Stat(dir); err != nil {
+		warnStranded(state, o)
+	}
+	return store.OpenWriter(dir, o)
+}
+
+// warnStranded names the directories that still hold messages for another bucket or
+// endpoint. After a typing error was corrected, no process would upload them.
+func warnStranded(state string, o store.Options) {
+	dirs, _ := fs.Glob(os.DirFS(state), "bucket-*") // The patterns are valid.
+	for _, dir := range dirs {
+		dir = filepath.Join(state, dir)
+		journals, _ := fs.Glob(os.DirFS(dir), "journal/*")
+		segments, _ := fs.Glob(os.DirFS(dir), "recordings/*/*/*.sst")
+		if len(journals)+len(segments) > 0 {
+			o.Log.Warn("a directory for another bucket or endpoint has messages that may not be uploaded; to upload them, run this",
+				"command", fmt.Sprintf("moldtape repair RECORDING --archive %s --set bucket=%s", dir, o.Bucket))
+		}
+	}
 }
 
 // ownDir returns the directory that a variable of systemd names. Outside a service, it is
