@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,7 +140,7 @@ func newArchive(dir string, o Options) (*Archive, error) {
 	}
 	a.free.Store(math.MaxInt64)
 	a.buckets.cache = bucket.NewCache(o.CacheDir, o.CacheSize, o.Log)
-	a.buckets.ctx, a.buckets.cancel = context.WithCancel(context.Background())
+	a.buckets.ctx, a.buckets.cancel = context.WithCancel(cmp.Or(o.Interrupt, context.Background()))
 	// The constructors fail only for sizes below 1.
 	a.tables, _ = lru.NewWithEvict(openTables, func(_ *segment, t *table) { t.close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
@@ -25,6 +26,8 @@ const (
 	listEvery = 2 * time.Second
 
 	parallelReads = 32
+
+	maxSmallObject = 256 << 20 // of a seal or a piece of an audit log, which are read into memory
 )
 
 var (
@@ -114,10 +117,12 @@ func (c *catalog) read() error {
 	}
 	var seals, pieces []bucket.Object
 	uploaded := false
-	c.found.notes = nil
+	c.found.faults, c.found.notes = nil, nil
 	for _, key := range slices.Sorted(maps.Keys(listing)) {
 		switch m := keyPattern.FindStringSubmatch(key); {
 		case m == nil:
+		case m[5] != "sst" && listing[key][0].Size > maxSmallObject:
+			c.found.faults = append(c.found.faults, Fault{File: key, Problem: "it is too large and is not used; restore it, or delete it"})
 		case m[3] != "": // The holds of other nodes apply too.
 			pieces = append(pieces, listing[key][0])
 		case c.only != "" && m[1] != c.only:
@@ -185,7 +190,6 @@ func (c *catalog) readSeals(objects []bucket.Object, listing map[string][]bucket
 func (c *catalog) sources(seals []bucket.Object, listing map[string][]bucket.Object) map[Ref][]*source {
 	sessions := map[Ref][]*source{}
 	var last *source
-	c.found.faults = nil
 	for _, o := range seals {
 		m, seal, stem := keyPattern.FindStringSubmatch(o.Key), c.seals[o], strings.TrimSuffix(o.Key, sealSuffix)
 		ref, ok := ParseRef(m[4])
@@ -227,7 +231,7 @@ func (c *catalog) readAudit(pieces []bucket.Object) error {
 		logs[path.Dir(o.Key)] = append(logs[path.Dir(o.Key)], contents[i]...)
 	}
 	c.pieces, c.found.audit, c.found.breaks = pieces, nil, nil
-	latest := map[string]AuditEntry{} // the last hold or release of each source
+	latest, inBucket := lastHolds{}, lastHolds{}
 	for _, node := range slices.Sorted(maps.Keys(logs)) {
 		var position chain
 		entries := parseChain[AuditEntry](logs[node], &position)
@@ -237,20 +241,29 @@ func (c *catalog) readAudit(pieces []bucket.Object) error {
 		}
 		for _, e := range entries {
 			ref, _ := ParseRef(e.Session)
-			dir := cmp.Or(e.File, sourceDir(node, ref))
-			other, known := latest[dir]
-			if (e.Event == AuditHold || e.Event == AuditRelease) && (!known || other.Prev == node || !e.Time.Before(other.Time)) {
-				e.Prev = node // Within one log, the order counts and not the clock.
-				latest[dir] = e
-			}
+			latest.add(cmp.Or(e.File, sourceDir(node, ref)), node, e)
+			inBucket.add(e.File, node, e)
 		}
 		c.found.audit = append(c.found.audit, entries...)
 	}
 	slices.SortStableFunc(c.found.audit, func(a, b AuditEntry) int { return a.Time.Compare(b.Time) })
 	for dir, e := range latest {
+		if inBucket[dir].Event == AuditHold { // A node does not know this hold, so its release cannot end it.
+			e = inBucket[dir]
+		}
 		c.archive.audited.note(dir, e)
 	}
 	return nil
+}
+
+// lastHolds has the last hold or release for the directory of each source.
+type lastHolds map[string]AuditEntry
+
+func (l lastHolds) add(dir, node string, e AuditEntry) {
+	if (e.Event == AuditHold || e.Event == AuditRelease) && (l[dir].Prev == node || !e.Time.Before(l[dir].Time)) {
+		e.Prev = node // Within one log, the order counts and not the clock.
+		l[dir] = e
+	}
 }
 
 // changeHold places or releases a hold on each node's part of a recording.
@@ -270,15 +283,19 @@ func (c *catalog) changeHold(v *View, e AuditEntry) error {
 			return err
 		}
 	}
-	return c.refresh(true)
+	err := c.refresh(true)
+	if hold, _ := v.protection(); err == nil && (hold != nil) != (e.Event == AuditHold) {
+		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.ref, e.Event)
+	}
+	return err
 }
 
-// uploadAudit uploads what this process has logged.
+// uploadAudit uploads what this process has logged, even after an interruption.
 func (c *catalog) uploadAudit() (err error) {
 	a := c.archive
 	a.uploadMu.Lock()
 	defer a.uploadMu.Unlock()
-	c.audited, err = a.uploadAudit(a.buckets.ctx, c.bucket, c.node, c.audited)
+	c.audited, err = a.uploadAudit(context.Background(), c.bucket, c.node, c.audited)
 	return err
 }
 

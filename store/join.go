@@ -47,7 +47,7 @@ func sameSource(a, b *source) bool {
 
 // object returns the oldest version of the right size, or else the newest one.
 func (o *origin) object() bucket.Object {
-	object := bucket.Object{Key: o.key, Size: o.seal.Size}
+	object := bucket.Object{Key: o.key, Size: 1} // If it is missing, a read of one byte shows that.
 	for _, object = range o.versions {
 		if object.Size == o.seal.Size {
 			break
@@ -235,15 +235,14 @@ func compareCopies(ctx context.Context, x, y *View, r moldcast.Range) (total Com
 
 // tailHash returns a hash of the last messages if the recording ends at next, and else "".
 // With it, readers join two complete recordings without reading their segments.
-func (v *View) tailHash(ctx context.Context, next moldcast.Seq) (string, error) {
-	if _, head := v.Bounds(); next != head {
-		return "", nil
+func (v *View) tailHash(ctx context.Context, next moldcast.Seq) string {
+	if _, head := v.Bounds(); next == head {
+		// An error must not stop the uploads. Earlier segments may be in a bucket that is gone.
+		if hashes, _ := v.Root(ctx, lastWindow(next)); len(hashes) > 0 {
+			return hashOf(fmt.Append(nil, hashes))
+		}
 	}
-	hashes, err := v.Root(ctx, lastWindow(next))
-	if len(hashes) == 0 {
-		return "", err
-	}
-	return hashOf(fmt.Append(nil, hashes)), nil
+	return ""
 }
 
 // sealedTail returns the tailHash that a source has uploaded for its highest message, or "".

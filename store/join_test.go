@@ -112,7 +112,7 @@ func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 	testenv.LongOnly(t)
 	startBucket(t)
-	url := "s3://" + s3test.Plain
+	url := plainURL
 	for _, part := range []moldcast.Range{between(101, 401), between(1, 201)} {
 		a := uploadingNode(t, url)
 		for first := part.First; first < part.Next; first += 100 {
@@ -141,7 +141,7 @@ func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
 	testenv.LongOnly(t)
 	startBucket(t)
-	url := "s3://" + s3test.Plain
+	url := plainURL
 	for sender := range senders {
 		a := uploadingNode(t, url)
 		r := must(a.Record(day1))
@@ -165,7 +165,7 @@ func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
 func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 	testenv.LongOnly(t)
 	server := startBucket(t)
-	url := "s3://" + s3test.Plain
+	url := plainURL
 	node := uploadingNode(t, url)
 	for _, first := range []seq{1, 201, 301} {
 		addSegment(node, day1, first, first+100)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"path"
@@ -70,6 +71,9 @@ type Options struct {
 	// Without them, only memory is used.
 	CacheDir  string
 	CacheSize int64
+
+	// Interrupt ends all reads from a bucket, as Close does. It may be nil.
+	Interrupt context.Context
 }
 
 // withDefaults returns o with its defaults set, or the first invalid value.

@@ -48,7 +48,7 @@ func sourceDir(node string, r Ref) string { return node + strings.TrimPrefix(r.d
 
 // buckets are those that an archive uses. Its manifests may name earlier ones.
 type buckets struct {
-	ctx    context.Context // ends when the archive is closed
+	ctx    context.Context // ends when the archive is closed or interrupted
 	cancel context.CancelFunc
 	cache  *bucket.Cache
 	opened sync.Map // from URL to *bucket.Bucket
@@ -109,29 +109,22 @@ func (s *segment) occupied() uint64 {
 	return uint64(s.Size)
 }
 
-// prunedInBucket reports whether Prune has selected the object of r for removal.
-func (a *Archive) prunedInBucket(ctx context.Context, r *remote) (bool, error) {
-	b, err := a.bucket(r.Bucket)
-	if err == nil {
-		_, err = b.Stat(ctx, r.sibling(removedSuffix))
-	}
-	if notExist(err) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // noteRemoval finds out whether the missing object of a segment was pruned.
 func (s *segment) noteRemoval() error {
 	r, v := s.remote.Load(), s.view
 	if r == nil || s.removed.Load() {
 		return nil
 	}
-	pruned, err := v.archive.prunedInBucket(v.archive.buckets.ctx, r)
-	if pruned {
-		v.apply(manifestEntry{Removed: &s.sealedFile})
+	b, err := v.archive.bucket(r.Bucket)
+	if err == nil {
+		_, err = b.Stat(v.archive.buckets.ctx, r.sibling(removedSuffix))
 	}
-	return err
+	if err == nil {
+		v.apply(manifestEntry{Removed: &s.sealedFile})
+	} else if !notExist(err) {
+		return err
+	}
+	return nil
 }
 
 // removeObject deletes every version of a segment in a bucket, or says why that is
@@ -155,7 +148,7 @@ func (s *segment) removeObject(ctx context.Context, e AuditEntry, dryRun bool) (
 	note := fmt.Appendf(nil, "%s by %s: %s\n", a.opts.Clock().UTC().Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
 	err = b.Create(ctx, r.sibling(removedSuffix).Key, note)
 	for i := 0; err == nil && i < len(versions); i++ {
-		err = b.Remove(a.buckets.ctx, versions[i]) // An interruption must not prevent the audit entry.
+		err = b.Remove(context.WithoutCancel(ctx), versions[i]) // An interruption must not prevent the audit entry.
 	}
 	if err != nil {
 		return "", err

@@ -6,8 +6,10 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"path"
 	"sync/atomic"
 	"time"
 
@@ -96,7 +98,8 @@ func (u *uploader) pass(ctx context.Context, progress func(Progress)) (failure e
 	for _, v := range a.Views() {
 		for _, s := range v.contents().segments {
 			err := u.update(ctx, s, &m)
-			if failedRequest(err) || ctx.Err() != nil {
+			// A missing permission for legal holds must not stop the uploads.
+			if e, failed := errors.AsType[*bucket.Error](err); failed && (s.waiting() || !e.Forbidden) || ctx.Err() != nil {
 				return cmp.Or(err, ctx.Err())
 			} else if err != nil && err != errStale {
 				failure = cmp.Or(failure, fmt.Errorf("%s: %w", s.name(), err)) // It does not stop the others.
@@ -120,11 +123,34 @@ func (u *uploader) connect(ctx context.Context) error {
 		return err
 	}
 	content, _ := json.Marshal(map[string]any{"format": formatVersion, "host": a.opts.Node}) // These values can be encoded.
-	if err = u.bucket.Create(ctx, node+"/"+identityFile, append(content, '\n')); err == nil {
+	if err := u.bucket.Create(ctx, node+"/"+identityFile, append(content, '\n')); err != nil {
+		return err
+	}
+	listing, err := u.bucket.List(ctx, node+"/")
+	if err == nil {
 		u.node, u.audited = node, 0
+		u.findLost(listing)
 		a.abortUploads(ctx, u.bucket, node+"/", 0)
 	}
 	return err
+}
+
+// findLost makes the segments wait again that are not below the ID of this node. The
+// bucket may have been emptied, or the endpoint or the ID may be another one.
+func (u *uploader) findLost(listing map[string][]bucket.Object) {
+	for _, v := range u.archive.Views() {
+		for _, s := range v.contents().segments {
+			switch r := s.remote.Load(); {
+			case r == nil || r.Bucket != u.archive.opts.Bucket:
+			case listing[r.sibling(removedSuffix).Key] != nil:
+			case listing[r.Key] != nil && listing[r.sibling(sealSuffix).Key] != nil:
+			case r.Moved:
+				s.forget() // The cache would hide the loss from an import.
+			default:
+				s.remote.Store(nil)
+			}
+		}
+	}
 }
 
 // abortUploads removes the unfinished uploads of segments below a prefix that have
@@ -160,9 +186,7 @@ func (a *Archive) uploadAudit(ctx context.Context, b *bucket.Bucket, node string
 	defer f.Close()
 	lines, err := io.ReadAll(io.NewSectionReader(f, known, max(0, size-known)))
 	if lines = lines[:bytes.LastIndexByte(lines, '\n')+1]; err == nil && len(lines) > 0 {
-		if err = b.Create(ctx, name(known), lines); err == nil {
-			known += int64(len(lines))
-		}
+		err = b.Create(ctx, name(known), lines) // Only the next listing counts it: a shorter attempt may arrive first.
 	}
 	return known, err
 }
@@ -228,24 +252,26 @@ func (u *uploader) send(ctx context.Context, s *segment, r *remote) (err error) 
 		}
 	}
 	status, err := u.bucket.Stat(ctx, bucket.Object{Key: r.Key})
-	switch {
-	case err != nil && !notExist(err):
+	if err != nil && !notExist(err) {
 		return err
-	case status.Tag != "" && status.Tag != seal.SHA256:
-		return fmt.Errorf("%s has other content, so a copy of this archive has the same ID; stop this one, and delete its %s", u.bucket.URL(r.Key), identityFile)
+	}
+	listing, err := u.bucket.List(ctx, fmt.Sprintf("%s/%06d-", path.Dir(r.Key), s.Number))
+	otherRange := len(listing) > 0 && listing[r.Key] == nil && listing[r.sibling(sealSuffix).Key] == nil
+	switch {
+	case err != nil:
+		return err
+	case otherRange || status.Tag != "" && status.Tag != seal.SHA256:
+		return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s", u.bucket.URL(path.Dir(r.Key)), s.Number, identityFile)
 	case status.Tag != "" && status.Size == s.Size:
 		r.Object = status.Object
+	case listing[r.sibling(removedSuffix).Key] != nil:
+		return nil
 	default:
-		if pruned, err := u.archive.prunedInBucket(ctx, r); pruned || err != nil {
-			return err
-		}
 		if err := u.sendFile(ctx, s, r); err != nil {
 			return err
 		}
 	}
-	if seal.Tail, err = s.view.tailHash(ctx, s.Bounds.Next); err != nil {
-		return err
-	}
+	seal.Tail = s.view.tailHash(ctx, s.Bounds.Next)
 	for _, src := range s.view.contents().sources {
 		seal.Patches = append(seal.Patches, src.dir)
 	}

@@ -167,9 +167,16 @@ func hasCode(err error, codes ...string) bool {
 }
 
 // Error is a request that failed. It says nothing about the stored data.
-type Error struct{ text string }
+type Error struct {
+	Forbidden bool // the store has refused it
+	canceled  bool
+	text      string
+}
 
 func (e *Error) Error() string { return e.text }
+
+// Is reveals only a cancellation. Another cause, such as a missing file, could pass for damage.
+func (e *Error) Is(target error) bool { return e.canceled && target == context.Canceled }
 
 // explain adds the place and some advice to an error of the client.
 func (b *Bucket) explain(action, key string, err error) error {
@@ -190,5 +197,6 @@ func (b *Bucket) explain(action, key string, err error) error {
 		err = request.Err // Its URL would repeat the key.
 	}
 	cause := strings.TrimSuffix(cmp.Or(response.Message, err.Error()), ".")
-	return &Error{fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)}
+	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)
+	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }

@@ -63,7 +63,7 @@ func Open(address string, cache *Cache, lock time.Duration) (*Bucket, error) {
 	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
 	var err error
 	if b.client, err = newClient(); err != nil {
-		return nil, &Error{fmt.Sprintf("%s: %v", address, err)}
+		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
 	}
 	return b, nil
 }

@@ -40,7 +40,8 @@ func (e *env) storeOptions(o store.Options) store.Options {
 
 // withArchive opens the archive for reading while use runs.
 func (e *env) withArchive(use func(*store.Archive) error) error {
-	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(store.Options{Bucket: e.cfg.URL, ObjectLock: e.cfg.ObjectLock}))
+	o := store.Options{Bucket: e.cfg.URL, ObjectLock: e.cfg.ObjectLock, Interrupt: e.interrupt}
+	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(o))
 	if err != nil {
 		return err
 	}

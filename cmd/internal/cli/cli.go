@@ -64,8 +64,8 @@ type env struct {
 	stdout *checkedWriter
 	stderr *term.Stderr
 
-	// hurry is done when the process must exit within a second; see watchSignals.
-	hurry context.Context
+	// interrupt is done after a signal, and hurry when the process must exit within a second; see watchSignals.
+	interrupt, hurry context.Context
 	// mayBlock is set if the command can hang in a pipe, and is safe to abandon.
 	mayBlock atomic.Bool
 

@@ -38,7 +38,8 @@ The exit code is 1 if holes or faults remain, or a needed source is refused. Ctr
 }
 
 func (e *env) repair(ctx context.Context, name string, sources []string) error {
-	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload, Reading: e.cfg.WithCache(store.Options{})}
+	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload}
+	job.Reading = e.cfg.WithCache(store.Options{Interrupt: ctx})
 	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	var ours *store.View

@@ -28,7 +28,7 @@ func (e *env) watchSignals() (ctx context.Context, stop func()) {
 	running, finish := context.WithCancel(context.Background())
 	hurry, startHurry := context.WithCancelCause(running)
 	ctx, cancel := context.WithCancel(hurry)
-	e.hurry = hurry
+	e.interrupt, e.hurry = ctx, hurry
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	if !signal.Ignored(syscall.SIGHUP) { // With nohup, the process outlives its terminal.

@@ -33,6 +33,7 @@ type Fate int
 const (
 	Pass        Fate = iota
 	Cut              // The proxy closes the connection, and the server receives nothing.
+	Forbid           // The server receives no credentials, so it denies access.
 	Stall            // The server receives half of the body, or nothing if there is no body.
 	StallAnswer      // The server executes the request, but the client receives no answer.
 )
@@ -117,6 +118,8 @@ func (p *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case fate == Cut:
 		return nil, io.ErrUnexpectedEOF
+	case fate == Forbid:
+		r.Header.Del("Authorization")
 	case fate == Stall && r.Body == nil:
 		return nil, stall.wait()
 	case fate == Stall:
