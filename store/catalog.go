@@ -299,8 +299,12 @@ func (c *catalog) uploadAudit() (err error) {
 	return err
 }
 
-// checkHolds fails if a line of an audit log is damaged, because it may have been a hold.
+// checkHolds fails if Prune might not see a hold. It may be on another node's copy,
+// or in a damaged line of an audit log.
 func (c *catalog) checkHolds() error {
+	if c.only != "" {
+		return fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
+	}
 	found, err := c.findings()
 	if i := slices.IndexFunc(found.breaks, func(b Break) bool { return !b.Acknowledged }); i >= 0 {
 		return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore that object", found.breaks[i])

@@ -90,7 +90,7 @@ func (a *Archive) Prune(ctx context.Context, r Retention, dryRun bool, by string
 	p.PruneReport = PruneReport{DryRun: dryRun, Items: []PruneItem{}, Snapshots: []PruneItem{}, Locked: []PruneItem{}, Held: []string{}, Unreadable: []string{}}
 	err := cmp.Or(a.refresh(true), a.readHolds())
 	if err == nil && a.catalog != nil {
-		if err = a.catalog.checkHolds(); !dryRun {
+		if err = a.catalog.checkHolds(); err == nil && !dryRun {
 			a.abortUploads(ctx, a.catalog.bucket, "", day) // Their nodes may never return.
 		}
 	}

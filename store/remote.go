@@ -146,15 +146,16 @@ func (s *segment) removeObject(ctx context.Context, e AuditEntry, dryRun bool) (
 	}
 	// A reader ignores this object while the segment exists, so it hides nothing.
 	note := fmt.Appendf(nil, "%s by %s: %s\n", a.opts.Clock().UTC().Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
-	err = b.Create(ctx, r.sibling(removedSuffix).Key, note)
+	if err = b.Create(ctx, r.sibling(removedSuffix).Key, note); err == nil {
+		err = a.Audit(e) // It comes first, so that nothing is deleted without an entry.
+	}
 	for i := 0; err == nil && i < len(versions); i++ {
-		err = b.Remove(context.WithoutCancel(ctx), versions[i]) // An interruption must not prevent the audit entry.
+		err = b.Remove(context.WithoutCancel(ctx), versions[i]) // What is logged is also done.
 	}
-	if err != nil {
-		return "", err
+	if err == nil {
+		s.view.apply(manifestEntry{Removed: &s.sealedFile})
 	}
-	s.view.apply(manifestEntry{Removed: &s.sealedFile})
-	return "", a.Audit(e)
+	return "", err
 }
 
 // label is the short name of a segment for tables.

@@ -13,9 +13,9 @@ import (
 // An object is fetched in chunks. The last one is larger, so that one request
 // yields the footer, the index and the seal of a table.
 const (
-	chunkSize = 256 << 10
+	chunkSize = 320 << 10 // more than a block, which therefore touches at most two chunks
 	tailSize  = 512 << 10
-	readAhead = 8 // chunks; at 20 ms for a request, that is 100 MB/s
+	readAhead = 8 // chunks; at 20 ms for a request, that is over 100 MB/s
 
 	// After a failed read, the next ones fail at once for this long. Otherwise they
 	// would occupy the goroutines that also answer requests from the local disk.
