@@ -10,48 +10,38 @@ import (
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
-// itchZone is the time zone of ITCH timestamps.
-const itchZone = "America/New_York"
-
 // A clock returns the time for a message that has none in its file.
 type clock func(data []byte) moldcast.Stamp
 
-func (im *importer) clockFor(f *file) (clock, error) {
+func (im *importer) clockFor(f *file) clock {
 	start := moldcast.StampOf(f.modified)
 	switch {
 	case im.ITCH:
 		return im.itchClock(f)
 	case im.Rate > 0:
 		step := 1e9 / im.Rate
-		return func([]byte) moldcast.Stamp { return start + moldcast.Stamp(math.Round(float64(im.messages)*step)) }, nil
+		return func([]byte) moldcast.Stamp { return start + moldcast.Stamp(math.Round(float64(im.messages)*step)) }
 	}
-	return func([]byte) moldcast.Stamp { return start }, nil
+	return func([]byte) moldcast.Stamp { return start }
 }
 
 // itchClock reads ITCH timestamps, and notes the trading day that it has chosen.
-func (im *importer) itchClock(f *file) (clock, error) {
-	zone, err := time.LoadLocation(itchZone)
-	if err != nil {
-		return nil, err
-	}
+func (im *importer) itchClock(f *file) clock {
+	zone := itch.Zone()
 	day, named := dateInName(f.Name)
 	source := "the date in the file name"
 	if !named {
 		day, source = f.modified.In(zone), "the file's modification time; a date in the name takes precedence"
 	}
-	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), itchZone, source)
-
-	// Counting back from noon keeps 09:30 at 09:30 on the two days when the clocks
-	// change at 02:00. It also keeps the order and the intervals of the messages.
-	noon := time.Date(day.Year(), day.Month(), day.Day(), 12, 0, 0, 0, zone)
-	midnight := moldcast.StampOf(noon.Add(-12 * time.Hour))
+	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, source)
+	midnight := moldcast.StampOf(itch.Midnight(day))
 	last := midnight
 	return func(data []byte) moldcast.Stamp {
 		if d, ok := itch.Timestamp(data); ok {
 			last = midnight + moldcast.Stamp(d)
 		}
 		return last // A message without a timestamp gets that of its predecessor.
-	}, nil
+	}
 }
 
 var dateCandidates = regexp.MustCompile(`\d{4}-\d\d-\d\d|S\d{6}\b|\d+`)

@@ -67,9 +67,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	defer closeContent()
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session, k.packet.Origin = *im.Session, &k.origin
-	if k.clock, err = im.clockFor(f); err != nil {
-		return err
-	}
+	k.clock = im.clockFor(f)
 	var next source
 	if f.Format == capfile.NDJSON {
 		next, k.size = ndjsonSource(content), moldcast.MaxMessage+moldcast.LengthSize

@@ -33,10 +33,16 @@ const (
 	iexName         = "iex-tp"
 	iexHeader       = 40
 	iexUsualChannel = 1
+	iexDEEP         = 0x8004
 	iexEndSize      = 10 // of the System Event: 'S', 'C' and a time
 )
 
 var errIEXVersion = errors.New("the version is not 1")
+
+// IsDEEP reports whether a packet of a feed with this header carries IEX DEEP.
+func IsDEEP(f moldcast.Feed, h moldcast.Header) bool {
+	return f.Name == iexName && h.Flags>>8 == iexDEEP
+}
 
 // Properties implements Framing.
 func (IEX) Properties() Properties {

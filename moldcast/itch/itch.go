@@ -14,6 +14,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"time"
+	_ "time/tzdata" // A minimal host or container has no time zone files.
 )
 
 const headerSize = 11
@@ -26,6 +27,20 @@ func Timestamp(msg []byte) (time.Duration, bool) {
 	}
 	d := time.Duration(uint64(binary.BigEndian.Uint16(msg[5:]))<<32 | uint64(binary.BigEndian.Uint32(msg[7:])))
 	return d, d < 24*time.Hour
+}
+
+// Zone returns the time zone of the timestamps.
+func Zone() *time.Location {
+	zone, _ := time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
+	return zone
+}
+
+// Midnight returns the instant from which timestamps count on the date of day.
+//
+// Counting back from noon keeps 09:30 at 09:30 on the two days when the clocks
+// change at 02:00. It also keeps the order and the intervals of the messages.
+func Midnight(day time.Time) time.Time {
+	return time.Date(day.Year(), day.Month(), day.Day(), 12, 0, 0, 0, Zone()).Add(-12 * time.Hour)
 }
 
 // PutTimestamp sets the time of day of a message, which must have at least 11 bytes.

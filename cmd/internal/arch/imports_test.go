@@ -39,6 +39,8 @@ var allowed = map[string][]string{
 	"store/bucket":               {},
 	"store/bucket/s3test":        {},
 	"store/repair":               {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
+	"moldcast/book":              {"moldcast", "moldcast/itch"},
+	"store/books":                {"moldcast", "moldcast/book", "moldcast/feed", "moldcast/itch", "store"},
 	"store/when":                 {},
 	"store/block":                {"moldcast"},
 	"retransmit":                 {"moldcast", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
@@ -61,7 +63,7 @@ var fenced = map[string][]string{
 }
 
 // A pure package must not use sockets, files, contexts or locks.
-var pure = []string{"moldcast", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/book", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 
