@@ -56,7 +56,7 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
 	if name == soup.Blank {
-		v = c.current(c.serves)
+		v = c.Current("")
 	} else if v = c.named(name); v == nil {
 		v = c.named(soup.PadLeft(name)) // Some senders pad their packets on the left.
 	}
@@ -152,6 +152,12 @@ func (c *Catalog) named(name moldcast.Session) (best *store.View) {
 		c.logChoice(name, best)
 	}
 	return best
+}
+
+// Current returns the recording that was written last on a channel. Without a name, it
+// returns nil unless the catalog holds a single channel, not counting the copies of lines.
+func (c *Catalog) Current(channel string) *store.View {
+	return c.current(func(v *store.View) bool { return c.serves(v) && (channel == "" || v.Ref().Channel == channel) })
 }
 
 // current returns the recording that was written last. It returns nil unless

@@ -291,8 +291,13 @@ func (p *pruner) removeLeftovers(v *View) error {
 	return cmp.Or(err, v.removeSnapshotLeftovers())
 }
 
-// removeSnapshots removes the snapshots that are followed by pruned messages.
+// removeSnapshots removes the snapshots and checkpoints that are followed by pruned messages.
 func (p *pruner) removeSnapshots(v *View) error {
+	if !p.DryRun && p.joinable[v] > 0 && v.archive.catalog == nil {
+		if err := v.removeCheckpoints(p.joinable[v]); err != nil {
+			return err
+		}
+	}
 	for len(p.snapshots[v]) > 0 && p.snapshots[v][0].Seq < p.joinable[v] {
 		s := p.snapshots[v][0]
 		p.snapshots[v] = p.snapshots[v][1:]

@@ -1,0 +1,89 @@
+package books
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+)
+
+// maxDisorder is how much later than a message an earlier one can be, by the
+// venue's times. An hour of real IEX DEEP has up to 0.17 s.
+const maxDisorder = moldcast.Stamp(time.Second)
+
+// Errors of At.
+var (
+	ErrNoSymbol = errors.New("no message has named the symbol")
+	ErrOutside  = errors.New("the time is outside the recording")
+)
+
+// Look is the book of a symbol at one moment. It is the result of `book --json`.
+type Look struct {
+	Recording string       `json:"recording"`
+	Symbol    string       `json:"symbol"`
+	At        time.Time    `json:"at"`
+	Seq       moldcast.Seq `json:"seq"`  // the last message that changed the book or reported a trade, or 0
+	Time      *time.Time   `json:"time"` // of that message
+	Status    book.Status  `json:"status"`
+	Fault     string       `json:"fault,omitempty"` // why the book is degraded
+	Bids      []book.Level `json:"bids"`            // best first
+	Asks      []book.Level `json:"asks"`
+	Trades    []book.Trade `json:"trades"` // the last book.RecentTrades, oldest first
+}
+
+// At returns the book after all messages up to and including a time, with at most
+// depth levels a side. The time 0 means the end, and the depth 0 all levels.
+// Errors wrap ErrNoSymbol, ErrOutside, or the error of ctx.
+func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, depth int) (Look, error) {
+	first, last := rec.Span()
+	// After the last message, the book is known only if the session has ended.
+	if _, ended := rec.view.Ended(); at != 0 && (at < first || at > last && !ended) {
+		return Look{}, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
+	}
+	at = cmp.Or(at, last)
+	if err := rec.Index(ctx, Start{Time: at}); err != nil {
+		return Look{}, err
+	}
+	r := rec.Reader(Start{Time: at}, symbol)
+	if err := r.applyUntil(ctx, at); err != nil {
+		return Look{}, err
+	}
+	b := r.Books.Book(symbol)
+	if b == nil {
+		return Look{}, fmt.Errorf("%v: %w %q up to that time", rec.view.Ref(), ErrNoSymbol, symbol)
+	}
+	look := Look{
+		Recording: rec.view.Ref().String(), Symbol: symbol, At: at.Time().UTC(), Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
+		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: append([]book.Trade{}, b.Trades...),
+	}
+	if b.Seq != 0 {
+		look.Time = new(b.Time.Time().UTC())
+	}
+	return look, nil
+}
+
+// applyUntil reads a little beyond a time, because only the messages of each
+// symbol are in the order of their times.
+func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
+	for passed := false; ; {
+		m, err := r.Peek()
+		switch err = cmp.Or(err, r.Poll(ctx)); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case passed && m.Hole != nil || m.Time-maxDisorder > at:
+			return nil
+		case m.Time > at:
+			passed = true
+			r.Skip()
+		default:
+			r.Apply()
+		}
+	}
+}

@@ -1,0 +1,273 @@
+// Package books reads the order books of a recording, at any moment.
+//
+// All times are the venue's own, from the messages. The first look at a day
+// builds all books from the start, and stores checkpoints with the recording.
+// Later looks begin at the nearest checkpoint, and build only the books they need.
+package books
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ErrNoBooks means that the messages of a recording are of another protocol.
+var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0 or IEX DEEP")
+
+// Recording gives access to the books of a recording. It belongs to one goroutine.
+type Recording struct {
+	// Interval is the least number of messages between two checkpoints. Tests lower it.
+	Interval uint64
+	// Progress, if set, is called now and then with the sequences that are done, and their total.
+	Progress func(done, total uint64)
+	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
+	NotStored error
+
+	view  *store.View
+	cfg   book.Config
+	first moldcast.Stamp
+}
+
+// Open finds the protocol of a recording from its first messages. Errors wrap
+// ErrNoBooks, or io.EOF if it has no message yet.
+func Open(v *store.View) (*Recording, error) {
+	const samples = 100
+	var first moldcast.Piece
+	var seen, fitting int
+	rec := &Recording{Interval: 1_000_000, view: v}
+	for c := v.Cursor(0); seen < samples; {
+		p, err := c.Next()
+		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+			continue
+		} else if err == io.EOF && seen > 0 {
+			break
+		} else if err == io.EOF {
+			return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), err)
+		} else if err != nil {
+			return nil, err
+		}
+		if seen == 0 {
+			first = p
+		}
+		if feed.IsDEEP(v.Feed(), p.Header) {
+			rec.cfg.Protocol = book.DEEP
+		}
+		for ; p.Msgs.Len() > 0; seen++ {
+			if book.IsITCH(p.Msgs.Next()) {
+				fitting++
+			}
+		}
+	}
+	// MoldUDP64 does not say what it carries.
+	if v.Feed().Name == moldcast.DefaultFeed && fitting > seen*3/4 {
+		rec.cfg = book.Config{Protocol: book.ITCH, Midnight: moldcast.StampOf(itch.Midnight(first.Time.Time().In(itch.Zone())))}
+	}
+	if rec.cfg.Protocol == "" {
+		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
+	}
+	rec.first = book.New(rec.cfg).TimeOf(first.Msgs.Next())
+	return rec, nil
+}
+
+// Span returns the venue's times of the first and the last stored message.
+func (rec *Recording) Span() (first, last moldcast.Stamp) {
+	const tail = 1000 // The very last message may not be the latest.
+	_, head := rec.view.Bounds()
+	r := rec.reader(book.New(rec.cfg), store.Checkpoint{Seq: head - min(head-1, tail)})
+	for last = rec.first; ; r.Skip() {
+		m, err := r.Peek()
+		if err != nil {
+			return rec.first, last
+		}
+		last = max(last, m.Time)
+	}
+}
+
+// Start says where a Reader must begin. A zero field sets no limit.
+type Start struct {
+	Seq  moldcast.Seq   // No message from here on is applied yet.
+	Time moldcast.Stamp // No message after this time is applied yet.
+}
+
+func (s Start) allows(c store.Checkpoint) bool {
+	return (s.Seq == 0 || c.Seq <= s.Seq) && (s.Time == 0 || c.Time <= s.Time)
+}
+
+// Reader returns a Reader at the last checkpoint that start allows, or else at
+// the beginning. It builds the books of some symbols, or all if none is given.
+func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
+	cfg := rec.cfg
+	if len(symbols) > 0 {
+		cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
+	}
+	for _, c := range slices.Backward(rec.view.Checkpoints()) {
+		if !start.allows(c) {
+			continue
+		}
+		if state, err := rec.view.ReadCheckpoint(c); err == nil {
+			if books, err := book.Load(cfg, state); err == nil {
+				return rec.reader(books, c)
+			}
+		}
+		rec.view.RemoveCheckpoint(c) // Index builds it again.
+	}
+	return rec.reader(book.New(cfg), store.Checkpoint{Seq: 1})
+}
+
+// spacing returns the number of messages from a checkpoint to the next. Large books
+// are stored less often, so that all checkpoints take less space than the messages.
+func (rec *Recording) spacing(c store.Checkpoint) uint64 {
+	const bytesPerMessage = 4
+	return max(rec.Interval, uint64(c.Bytes)/bytesPerMessage)
+}
+
+// Index stores the checkpoints that are needed to reach start quickly. What it has
+// stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
+func (rec *Recording) Index(ctx context.Context, start Start) error {
+	last, end := store.Checkpoint{Seq: 1}, rec.view.Extent().Next
+	for _, c := range rec.view.Checkpoints() {
+		if !start.allows(c) {
+			end = c.Seq
+			break
+		}
+		last = c
+	}
+	missing := rec.view.MissingBelow(end) - rec.view.MissingBelow(last.Seq)
+	if uint64(end-last.Seq)-missing <= rec.spacing(last) || rec.NotStored != nil {
+		return nil
+	}
+	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
+	r := rec.Reader(start)
+	for last = r.began; start.allows(last) && rec.NotStored == nil; {
+		for left := rec.spacing(last); left > 0; r.Apply() {
+			m, err := r.Peek()
+			switch err = cmp.Or(err, r.Poll(ctx)); {
+			case err == io.EOF:
+				return nil
+			case err != nil:
+				return err
+			case m.Hole == nil:
+				left--
+			}
+		}
+		state := r.Books.Save()
+		last = store.Checkpoint{Seq: r.Seq(), Time: r.Books.Clock, Missing: r.missing, Bytes: int64(len(state))}
+		rec.NotStored = rec.view.PutCheckpoint(last, state)
+	}
+	return nil
+}
+
+// Message is the next message of a recording, or the next hole.
+type Message struct {
+	Seq     moldcast.Seq
+	Time    moldcast.Stamp // of the venue; for a hole, the latest time before it
+	Arrival moldcast.Stamp
+	Hole    *moldcast.Hole // nil for a message
+}
+
+// Reader applies the messages of a recording to books, one at a time.
+type Reader struct {
+	Books *book.Books
+
+	rec     *Recording
+	began   store.Checkpoint
+	cursor  *store.Cursor
+	piece   moldcast.Piece // read ahead
+	next    Message
+	data    []byte // of next
+	peeked  bool
+	missing uint64 // messages below next.Seq that were not applied
+	polls   uint
+}
+
+func (rec *Recording) reader(books *book.Books, c store.Checkpoint) *Reader {
+	return &Reader{Books: books, rec: rec, began: c, cursor: rec.view.Cursor(c.Seq), next: Message{Seq: c.Seq}, missing: c.Missing}
+}
+
+// Seq returns the sequence of the next message. The books stand for all below it.
+func (r *Reader) Seq() moldcast.Seq { return r.next.Seq }
+
+// Outdated reports whether messages that the books lack have been repaired since.
+func (r *Reader) Outdated() bool {
+	return r.missing > 0 && r.missing > r.rec.view.MissingBelow(r.Seq())
+}
+
+// Peek returns what comes next, without applying it. It returns io.EOF until more
+// is stored. If it is called again at a hole, it looks whether that has been filled.
+func (r *Reader) Peek() (Message, error) {
+	if r.peeked && r.next.Hole == nil {
+		return r.next, nil
+	}
+	if r.peeked {
+		r.cursor = r.rec.view.Cursor(r.Seq())
+	}
+	r.peeked, r.next = false, Message{Seq: r.Seq(), Time: r.Books.Clock}
+	if r.piece.Msgs.Len() == 0 {
+		if err := r.read(); err != nil {
+			return Message{}, err
+		}
+	}
+	if r.peeked = true; r.next.Hole == nil {
+		r.data = r.piece.Msgs.Next()
+		r.next.Time, r.next.Arrival = r.Books.TimeOf(r.data), r.piece.Arrival
+	}
+	return r.next, nil
+}
+
+// read fetches a piece, or sets the hole of next.
+func (r *Reader) read() error {
+	p, err := r.cursor.Next()
+	if missing, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+		r.next.Hole = &missing.Hole
+	} else if err != nil {
+		return err
+	} else if p.First == r.Seq() {
+		r.piece = p
+		return nil
+	} else { // The cursor has skipped to the first message of the recording.
+		r.next.Hole = &moldcast.Hole{Range: moldcast.Range{Next: p.First}, Reason: moldcast.NotCaptured}
+		r.cursor = r.rec.view.Cursor(p.First)
+	}
+	r.next.Hole.Range.First = r.Seq()
+	return nil
+}
+
+// Apply applies what Peek has returned.
+func (r *Reader) Apply() *book.Event {
+	defer r.Skip()
+	if r.next.Hole != nil {
+		return r.Books.Lose(*r.next.Hole)
+	}
+	return r.Books.Apply(r.next.Seq, r.data)
+}
+
+// Skip passes what Peek has returned, without applying it.
+func (r *Reader) Skip() {
+	if h := r.next.Hole; h != nil {
+		r.next.Seq, r.missing = h.Range.Next, r.missing+h.Range.Len()
+	} else {
+		r.next.Seq++
+	}
+	r.peeked = false
+}
+
+// Poll is cheap enough for each message. Now and then it reports progress, and returns the error of ctx.
+func (r *Reader) Poll(ctx context.Context) error {
+	const every = 1 << 14
+	if r.polls++; r.polls%every != 0 {
+		return nil
+	}
+	if all := r.rec.view.Extent(); r.rec.Progress != nil && all.Contains(r.Seq()) {
+		r.rec.Progress(uint64(r.Seq()-all.First), all.Len())
+	}
+	return ctx.Err()
+}
