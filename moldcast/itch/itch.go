@@ -10,8 +10,10 @@
 package itch
 
 import (
+	"cmp"
 	"encoding/binary"
 	"io"
+	"math"
 	"math/rand/v2"
 	"time"
 	_ "time/tzdata" // A minimal host or container has no time zone files.
@@ -70,48 +72,71 @@ var kinds = [...]kind{
 }
 
 const (
-	symbols    = 200
-	maxLive    = 4096 // orders open at a time
 	marketOpen = 9*time.Hour + 30*time.Minute
+	cent       = 100 // Prices are in 1/10000 dollar.
+	depth      = 5   // New orders are less than this many cents from the middle.
 )
 
 // order is an open order.
 type order struct {
 	ref    uint64
 	locate uint16
+	side   byte
 	shares uint32
-	price  uint32 // 1/10000 dollar
+	price  uint32
+}
+
+// market is the state of one symbol.
+type market struct {
+	middle uint32    // No bid is above it, and every offer is.
+	orders [64]int32 // open at each price; distant prices share an element
+}
+
+func (m *market) ordersAt(price uint32) *int32 { return &m.orders[price/cent%uint32(len(m.orders))] }
+
+// Day describes a synthetic trading day. It begins with the System Event "start of
+// messages". Every change refers to an open order, and bids and offers never cross.
+type Day struct {
+	Messages int
+	Seed     uint64
+	Symbols  int // named ZAA, ZAB and so on; default 200, at most 65,535
+	Orders   int // limit of open orders; default 4,096. About ten messages add one.
 }
 
 // A Generator produces messages. It uses only integer arithmetic, so a seed gives
 // the same messages on every machine. It is not safe for concurrent use.
 type Generator struct {
-	rng    *rand.Rand
-	left   int
-	ref    uint64
-	match  uint64
-	now    time.Duration
-	prices [symbols]uint32
-	live   []order
-	buf    [64]byte
+	day     Day
+	rng     *rand.Rand
+	done    int
+	ref     uint64
+	match   uint64
+	now     time.Duration
+	markets []market // by stock locate - 1
+	live    []order
+	buf     [64]byte
 }
 
-// NewGenerator returns a Generator of n messages.
-func NewGenerator(n int, seed uint64) *Generator {
-	g := &Generator{rng: rand.New(rand.NewPCG(seed, 0x49544348)), left: n, now: marketOpen}
-	for i := range g.prices {
-		g.prices[i] = uint32(5_0000 + g.rng.IntN(500_0000))
+// NewGenerator returns a Generator of n messages, with the defaults of Day.
+func NewGenerator(n int, seed uint64) *Generator { return Day{Messages: n, Seed: seed}.Generator() }
+
+// Generator returns a Generator of the day's messages.
+func (d Day) Generator() *Generator {
+	d.Symbols, d.Orders = min(cmp.Or(d.Symbols, 200), math.MaxUint16), cmp.Or(d.Orders, 4096)
+	g := &Generator{day: d, rng: rand.New(rand.NewPCG(d.Seed, 0x49544348)), now: marketOpen}
+	for range d.Symbols {
+		g.markets = append(g.markets, market{middle: uint32(500+g.rng.IntN(50_000)) * cent})
 	}
 	return g
 }
 
-// Next returns a message of 19 to 44 bytes, which is valid until the next call.
+// Next returns a message of 12 to 44 bytes, which is valid until the next call.
 // It returns false after the last message.
 func (g *Generator) Next() ([]byte, bool) {
-	if g.left <= 0 {
+	if g.done >= g.day.Messages {
 		return nil, false
 	}
-	g.left--
+	g.done++
 	g.tick()
 	k := g.pick()
 	m := g.buf[:k.size]
@@ -119,6 +144,8 @@ func (g *Generator) Next() ([]byte, bool) {
 	m[0] = k.code
 	PutTimestamp(m, g.now)
 	switch k.code {
+	case 'S':
+		m[11] = 'O'
 	case 'A', 'F':
 		g.add(m)
 	default:
@@ -155,9 +182,11 @@ func (g *Generator) tick() {
 // pick draws a type by its share. An empty book needs an add, and a full one a delete.
 func (g *Generator) pick() kind {
 	switch {
+	case g.done == 1:
+		return kind{code: 'S', size: 12}
 	case len(g.live) == 0:
 		return kinds[0]
-	case len(g.live) == maxLive:
+	case len(g.live) == g.day.Orders:
 		return kinds[1]
 	}
 	n := g.rng.IntN(1000)
@@ -173,28 +202,41 @@ func (g *Generator) pick() kind {
 // price u32, and for F the attribution[4].
 func (g *Generator) add(m []byte) {
 	// Most messages belong to a few symbols.
-	locate := min(g.rng.IntN(symbols), g.rng.IntN(symbols))
-	price := g.move(locate)
+	locate := 1 + min(g.rng.IntN(len(g.markets)), g.rng.IntN(len(g.markets)))
 	g.ref += 1 + uint64(g.rng.IntN(8))
-	o := order{ref: g.ref, locate: uint16(locate + 1), shares: uint32(1+g.rng.IntN(10)) * 100, price: price}
+	o := order{ref: g.ref, locate: uint16(locate), side: "BS"[g.rng.IntN(2)], shares: uint32(1+g.rng.IntN(10)) * 100}
+	g.place(&o)
 	g.live = append(g.live, o)
 	binary.BigEndian.PutUint16(m[1:], o.locate)
 	binary.BigEndian.PutUint64(m[11:], o.ref)
-	m[19] = "BS"[g.rng.IntN(2)]
+	m[19] = o.side
 	binary.BigEndian.PutUint32(m[20:], o.shares)
-	putStock(m[24:32], locate)
+	putStock(m[24:32], o.locate)
 	binary.BigEndian.PutUint32(m[32:], o.price)
 	if len(m) == 40 {
 		copy(m[36:], "TAPE")
 	}
 }
 
-// move changes the price of a symbol by up to three cents.
-func (g *Generator) move(locate int) uint32 {
-	p := int64(g.prices[locate]) + int64(g.rng.IntN(7)-3)*100
-	g.prices[locate] = uint32(max(p, 100))
-	return g.prices[locate]
+// place gives an order a price on its side of the middle. First the middle may move
+// by a cent, but never past an open order, because then the book would cross.
+func (g *Generator) place(o *order) {
+	m := &g.markets[o.locate-1]
+	switch up := g.rng.IntN(2) == 0; {
+	case up && *m.ordersAt(m.middle + cent) == 0:
+		m.middle += cent
+	case !up && *m.ordersAt(m.middle) == 0 && m.middle > depth*cent:
+		m.middle -= cent
+	}
+	distance := uint32(min(g.rng.IntN(depth), g.rng.IntN(depth))) * cent
+	if o.price = m.middle - distance; o.side == 'S' {
+		o.price = m.middle + cent + distance
+	}
+	*m.ordersAt(o.price)++
 }
+
+// withdraw undoes place.
+func (g *Generator) withdraw(o *order) { *g.markets[o.locate-1].ordersAt(o.price)-- }
 
 // change fills in a message that changes an open order.
 func (g *Generator) change(m []byte) {
@@ -210,7 +252,9 @@ func (g *Generator) change(m []byte) {
 		closed = true
 	case 'U': // original and new reference, shares, price
 		g.ref += 1 + uint64(g.rng.IntN(8))
-		o.ref, o.price = g.ref, g.move(int(o.locate)-1)
+		o.ref = g.ref
+		g.withdraw(o)
+		g.place(o)
 		binary.BigEndian.PutUint64(m[19:], o.ref)
 		binary.BigEndian.PutUint32(m[27:], o.shares)
 		binary.BigEndian.PutUint32(m[31:], o.price)
@@ -233,21 +277,25 @@ func (g *Generator) change(m []byte) {
 		binary.BigEndian.PutUint64(m[11:], 0)
 		m[19] = 'B'
 		binary.BigEndian.PutUint32(m[20:], part)
-		putStock(m[24:32], int(o.locate)-1)
+		putStock(m[24:32], o.locate)
 		binary.BigEndian.PutUint32(m[32:], o.price)
 		binary.BigEndian.PutUint64(m[36:], g.match)
 	}
 	if closed {
-		g.live = append(g.live[:i], g.live[i+1:]...)
+		g.withdraw(o)
+		last := len(g.live) - 1
+		*o, g.live = g.live[last], g.live[:last]
 	}
 }
 
 // putStock writes a synthetic symbol, padded with spaces.
-func putStock(dst []byte, locate int) {
-	for i := range dst {
-		dst[i] = ' '
+func putStock(dst []byte, locate uint16) {
+	copy(dst, "ZAA     ")
+	n, last := int(locate-1), 2
+	for limit := 26 * 26; n >= limit; limit *= 26 {
+		last++
 	}
-	dst[0] = 'Z'
-	dst[1] = byte('A' + locate/26)
-	dst[2] = byte('A' + locate%26)
+	for i := last; i > 0; i, n = i-1, n/26 {
+		dst[i] = byte('A' + n%26)
+	}
 }

@@ -46,7 +46,7 @@ func Example() {
 	check(err)
 	go func() { check(sender.Run(ctx, itch.NewSource(1, 1))) }() // A source needs only Next() ([]byte, error).
 	check(listener.Run(ctx))                                     // It returns after End of Session.
-	// Output: message 1 has type A
+	// Output: message 1 has type S
 }
 
 func TestGuideShowsTheExample(t *testing.T) {
