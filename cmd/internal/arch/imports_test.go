@@ -41,6 +41,7 @@ var allowed = map[string][]string{
 	"store/repair":               {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
 	"moldcast/book":              {"moldcast", "moldcast/itch"},
 	"store/books":                {"moldcast", "moldcast/book", "moldcast/feed", "moldcast/itch", "store"},
+	"retransmit/fanout":          {"moldcast", "moldcast/admit", "moldcast/book", "store", "store/books"},
 	"store/when":                 {},
 	"store/block":                {"moldcast"},
 	"retransmit":                 {"moldcast", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
@@ -59,6 +60,7 @@ var fenced = map[string][]string{
 	"github.com/cockroachdb/pebble": {"store"},
 	"github.com/minio/minio-go":     {"store/bucket", "store/bucket/s3test"},
 	"github.com/google/gopacket":    {"capture/capfile"},
+	"github.com/gorilla/websocket":  {"retransmit/fanout"},
 	"github.com/spf13/cobra":        {"cmd"},
 }
 

@@ -1,0 +1,152 @@
+package fanout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/books"
+)
+
+const (
+	maxPerTick = 100_000 // messages; the rest waits in the archive
+	checkEvery = time.Second
+)
+
+// A follower builds books from the current recording of a channel.
+type follower struct {
+	view    *store.View
+	reader  *books.Reader
+	current func() *store.View
+	backlog bool // The last read has stopped at maxPerTick.
+
+	checked time.Time
+	missing uint64 // messages, at that time
+}
+
+func openArchive(cfg Config, channel string) opener {
+	return func(ctx context.Context) (source, error) {
+		f := &follower{current: func() *store.View { return cfg.Current(channel) }, backlog: true}
+		rec, err := f.open(ctx)
+		if err == nil {
+			err = rec.Index(ctx, books.Start{})
+		}
+		if err != nil {
+			return nil, err
+		}
+		for f.reader = rec.Reader(books.Start{}); f.backlog && err == nil; err = cmp.Or(err, ctx.Err()) {
+			_, err = f.read(func(*book.Event, moldcast.Seq) {})
+		}
+		return f.poll, err
+	}
+}
+
+// open waits for the first message, which shows the protocol.
+func (f *follower) open(ctx context.Context) (*books.Recording, error) {
+	for {
+		if f.view = f.current(); f.view != nil {
+			if rec, err := books.Open(f.view); !errors.Is(err, io.EOF) {
+				return rec, err
+			}
+		}
+		select {
+		case <-time.After(tickEvery):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// read applies the messages that are stored, and returns the state of the stream.
+func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, err error) {
+	f.backlog = false
+	if err := f.view.Refresh(); err != nil {
+		return Stopped, err
+	}
+	writing := f.view.Activity().Writing
+	for range maxPerTick {
+		m, err := f.reader.Peek()
+		switch {
+		case err == io.EOF:
+			if _, ended := f.view.Ended(); ended {
+				return Ended, nil
+			} else if writing {
+				return Live, nil
+			}
+			return Stopped, nil
+		case err != nil:
+			return Stopped, err
+		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && writing && m.Seq >= f.view.Extent().First:
+			return Delayed, nil // The capture either repairs the gap or records it as lost.
+		}
+		report(f.reader.Apply(), m.Seq)
+	}
+	f.backlog = true
+	return Delayed, nil
+}
+
+func (f *follower) poll(h *hub) error {
+	if h.header.State == Loading {
+		f.reportAll(h)
+	}
+	state, err := f.read(func(e *book.Event, seq moldcast.Seq) {
+		if e.Book != nil {
+			report(h.touch(e.Book.Symbol), e, seq)
+		}
+		if e.All {
+			f.reportAll(h)
+		}
+	})
+	h.header = Header{Recording: f.view.Ref().String(), Seq: f.reader.Seq() - 1, State: state}
+	if err != nil || f.backlog || time.Since(f.checked) < checkEvery {
+		return err
+	}
+	return f.check()
+}
+
+// check returns an error if the books must be built again.
+func (f *follower) check() error {
+	before := f.missing
+	f.checked, f.missing = time.Now(), f.view.MissingBelow(f.reader.Seq())
+	if v := f.current(); v != f.view {
+		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
+	}
+	// A long repair must not close the sessions again and again.
+	if f.missing == before && f.reader.Outdated() {
+		return errors.New("a hole was repaired, so the books are built again")
+	}
+	return nil
+}
+
+func (f *follower) reportAll(h *hub) {
+	for _, b := range f.reader.Books.All() {
+		describe(h.touch(b.Symbol), b, true)
+	}
+}
+
+func report(t *topic, e *book.Event, seq moldcast.Seq) {
+	for _, c := range e.Changes {
+		t.addChange(c.Side, Change{seq, c.Level})
+	}
+	if len(e.Changes) > 0 || e.Quote || t.update.Status == Unknown {
+		describe(t, e.Book, false)
+	}
+	if e.Trade != nil {
+		t.trades = append(t.trades, *e.Trade)
+	}
+}
+
+func describe(t *topic, b *book.Book, replaced bool) {
+	u := Update{Snapshot: replaced, Seq: b.Seq, Status: b.Status(), Fault: b.Fault}
+	if b.Seq != 0 {
+		u.Time = b.Time.Time().UTC()
+	}
+	t.levels = &b.Levels
+	t.describe(u)
+}

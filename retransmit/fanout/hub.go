@@ -1,0 +1,185 @@
+package fanout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/moldtape/moldtape/store/books"
+)
+
+const (
+	tickEvery   = 50 * time.Millisecond
+	reopenAfter = time.Second // from the failure of a source to the next attempt
+)
+
+// A source reports what is new to a hub, without waiting for more. An error means
+// that the stream cannot continue without a loss.
+type source func(*hub) error
+
+// An opener prepares a source, which may take minutes. The source ends with ctx.
+type opener func(ctx context.Context) (source, error)
+
+// A hub serves the sessions of one channel. Only joins is for other goroutines.
+type hub struct {
+	server *Server
+	joins  chan *session
+
+	header   Header
+	topics   map[string]*topic
+	listed   []*topic // those that the source has reported, in that order
+	touched  []*topic // in this tick
+	sessions []*session
+}
+
+// run serves one source after another. It opens one only for a session, and then
+// keeps it, so that sessions that reconnect find the books ready.
+func (h *hub) run(ctx context.Context, open opener) {
+	for {
+		h.header, h.topics, h.listed, h.touched = Header{State: Loading}, map[string]*topic{}, nil, nil
+		select {
+		case s := <-h.joins:
+			h.join(s)
+		case <-ctx.Done():
+			return
+		}
+		h.closeAll(ctx, h.serve(ctx, open))
+		select {
+		case <-time.After(reopenAfter):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// serve ticks until the source fails or ctx is done.
+func (h *hub) serve(ctx context.Context, open opener) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	opened := make(chan source, 1)
+	h.server.running.Go(func() {
+		if poll, err := open(ctx); err != nil {
+			fail(err)
+		} else {
+			opened <- poll
+		}
+	})
+	poll := func(*hub) error { return nil }
+	for tick := time.Tick(tickEvery); ; {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case poll = <-opened:
+		case <-tick:
+			// What the source has reported before an error is still valid.
+			err := poll(h)
+			h.publish(time.Now())
+			if err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// topic returns the topic of a symbol, which need not exist at the venue.
+func (h *hub) topic(symbol string) *topic {
+	t := h.topics[symbol]
+	if t == nil {
+		t = newTopic(symbol)
+		h.topics[symbol] = t
+	}
+	return t
+}
+
+// touch returns the topic of a symbol for which the source has news.
+func (h *hub) touch(symbol string) *topic {
+	t := h.topic(symbol)
+	if !t.listed {
+		t.listed, h.listed = true, append(h.listed, t)
+	}
+	if !t.touched {
+		t.touched, h.touched = true, append(h.touched, t)
+	}
+	return t
+}
+
+func (h *hub) join(s *session) {
+	for _, symbol := range s.symbols {
+		t := h.topic(symbol)
+		t.users++
+		s.subscribe(t)
+	}
+	s.lastReady = time.Now()
+	h.sessions = append(h.sessions, s)
+}
+
+// leave forgets the symbols that only this session has named.
+func (h *hub) leave(s *session) {
+	for _, symbol := range s.symbols {
+		t := h.topics[symbol]
+		if t.users--; t.users == 0 && !t.listed {
+			delete(h.topics, symbol)
+		}
+	}
+	s.subscriptions, s.trades = nil, nil
+}
+
+// publish ends a tick.
+func (h *hub) publish(now time.Time) {
+	for range len(h.joins) {
+		h.join(<-h.joins)
+	}
+	allWanted := slices.ContainsFunc(h.sessions, (*session).wantsAll)
+	for _, t := range h.touched {
+		if t.users > 0 || allWanted {
+			t.encode()
+		}
+	}
+	header := inner(encode(h.header))
+	h.sessions = slices.DeleteFunc(h.sessions, func(s *session) bool {
+		if s.wantsAll() {
+			for _, t := range h.listed[len(s.subscriptions):] {
+				s.subscribe(t)
+			}
+		}
+		ended := s.disconnected.Load() || !s.tick(now, h.header.State, header)
+		if ended {
+			h.leave(s)
+		}
+		return ended
+	})
+	for _, t := range h.touched {
+		t.endTick()
+	}
+	h.touched = h.touched[:0]
+}
+
+// closeAll gives each session its own time to come back, at the rate of logins.
+func (h *hub) closeAll(ctx context.Context, cause error) {
+	code := websocket.CloseServiceRestart
+	switch {
+	case ctx.Err() != nil:
+		cause = errStopping
+	case errors.Is(cause, books.ErrNoBooks):
+		code = websocket.CloseUnsupportedData
+	}
+	if cause != errStopping {
+		h.server.restarts.Add(1)
+		h.server.Log.Warn("all live sessions of a channel are closed", "sessions", len(h.sessions), "reason", cause)
+	}
+	header := inner(encode(h.header))
+	for i, s := range h.sessions {
+		advice := ""
+		if code == websocket.CloseServiceRestart {
+			wait := reopenAfter + time.Duration(i)*h.server.loginInterval()
+			advice = fmt.Sprintf("; retry in %d ms", wait.Milliseconds())
+		}
+		s.send(h.header.State, header) // A slow session gets its last trades too.
+		s.close(code, cause.Error(), advice)
+		h.leave(s)
+	}
+	h.sessions = nil
+}

@@ -1,0 +1,225 @@
+package fanout
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/store"
+)
+
+// The defaults of Config.
+const (
+	DefaultSessions = 2000
+	DefaultLogins   = 500
+)
+
+const (
+	maxSymbols     = 500 // of one session
+	maxSymbolBytes = 8
+	maxAllSessions = 16 // Each costs as much as hundreds of others.
+	maxRetryAfter  = 30 * time.Second
+	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
+)
+
+var errStopping = errors.New("the node stops")
+
+// Config configures a Server. It needs Log, and Current or Upstream.
+type Config struct {
+	Current  func(channel string) *store.View // see retransmit.Catalog.Current
+	Upstream string                           // the /live of another node; see CheckUpstream
+	Sessions int                              // at a time; 0 means DefaultSessions
+	Logins   int                              // a second; 0 means DefaultLogins
+	Log      *slog.Logger
+}
+
+// Stats are the counters of a Server.
+type Stats struct {
+	Sessions   int64  `json:"sessions"` // open now
+	Logins     uint64 `json:"logins"`
+	Refused    uint64 `json:"refused"` // logins that were told to come back later
+	Frames     uint64 `json:"frames"`
+	Bytes      uint64 `json:"bytes"`
+	Conflated  uint64 `json:"conflated"`   // times that a snapshot replaced the updates of a book
+	ClosedSlow uint64 `json:"closed_slow"` // sessions that could not keep up
+	Restarts   uint64 `json:"restarts"`    // times that the input of a channel failed or changed
+}
+
+// Server serves /live. It is safe for concurrent use.
+type Server struct {
+	Config
+	upgrader   websocket.Upgrader // It refuses the pages of other sites.
+	started    time.Time
+	running    sync.WaitGroup // hubs, sources and sessions
+	serving    context.Context
+	stop       func()
+	connected  context.Context
+	disconnect func()
+
+	logins, refused, frames, bytes, conflated, closedSlow, restarts atomic.Uint64
+
+	mu                    sync.Mutex
+	hubs                  map[string]*hub // by channel
+	sessions, allSessions int
+	admission             *admit.Buckets
+	promised              time.Duration // The latest refused client may come back at this time after started.
+}
+
+// New returns a Server that costs nothing until the first login.
+func New(cfg Config) *Server {
+	cfg.Sessions, cfg.Logins = cmp.Or(cfg.Sessions, DefaultSessions), cmp.Or(cfg.Logins, DefaultLogins)
+	s := &Server{Config: cfg, started: time.Now(), hubs: map[string]*hub{}}
+	s.admission = admit.NewBuckets(float64(cfg.Logins), cfg.Logins)
+	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
+	s.serving, s.stop = context.WithCancel(context.Background())
+	s.connected, s.disconnect = context.WithCancel(context.Background())
+	return s
+}
+
+// Run waits until ctx is done, and then closes all sessions.
+func (s *Server) Run(ctx context.Context) {
+	<-ctx.Done()
+	s.mu.Lock()
+	s.stop() // From now on, admit starts nothing.
+	s.mu.Unlock()
+	defer time.AfterFunc(stopTimeout, s.disconnect).Stop()
+	s.running.Wait()
+}
+
+// Stats returns the counters.
+func (s *Server) Stats() Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Stats{
+		Sessions: int64(s.sessions), Logins: s.logins.Load(), Refused: s.refused.Load(), Frames: s.frames.Load(),
+		Bytes: s.bytes.Load(), Conflated: s.conflated.Load(), ClosedSlow: s.closedSlow.Load(), Restarts: s.restarts.Load(),
+	}
+}
+
+// ServeHTTP runs a session.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	symbols, err := parseSymbols(r.URL.Query().Get("symbols"))
+	if err == nil && !websocket.IsWebSocketUpgrade(r) {
+		err = errors.New("/live needs a WebSocket client")
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	channel, err := s.channel(r.URL.Query().Get("channel"))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
+	}
+	client := &session{server: s, symbols: symbols, frames: make(chan frame, window+1)}
+	h, wait, err := s.admit(client, channel)
+	if err != nil {
+		s.refused.Add(1)
+		seconds := int(wait/time.Second) + 1
+		w.Header().Set("Retry-After", strconv.Itoa(seconds))
+		http.Error(w, fmt.Sprintf("%v; retry in %d s", err, seconds), http.StatusServiceUnavailable)
+		return
+	}
+	defer s.release(client)
+	if client.conn, err = s.upgrader.Upgrade(w, r, nil); err != nil {
+		return // Upgrade has answered.
+	}
+	s.logins.Add(1)
+	defer client.conn.Close()
+	defer context.AfterFunc(s.connected, func() { client.conn.Close() })()
+	select {
+	case h.joins <- client:
+		client.run()
+	case <-s.serving.Done():
+	}
+}
+
+// parseSymbols returns nil for all symbols.
+func parseSymbols(list string) ([]string, error) {
+	if list == "*" {
+		return nil, nil
+	}
+	symbols := slices.Compact(slices.Sorted(strings.SplitSeq(list, ",")))
+	if len(symbols) > maxSymbols || slices.ContainsFunc(symbols, func(s string) bool { return s == "" || len(s) > maxSymbolBytes }) {
+		return nil, fmt.Errorf("symbols: want 1 to %d names of at most %d characters, such as /live?symbols=AAPL,MSFT, or * for all", maxSymbols, maxSymbolBytes)
+	}
+	return symbols, nil
+}
+
+// channel returns the name of the hub for a login. A relay has only one.
+func (s *Server) channel(name string) (string, error) {
+	if s.Upstream != "" {
+		if name != "" && name != upstreamChannel(s.Upstream) {
+			return "", errors.New("this relay serves only the channel of its --relay; leave out channel=")
+		}
+		return "", nil
+	}
+	switch v := s.Current(name); {
+	case v != nil:
+		return v.Ref().Channel, nil
+	case name == "":
+		return "", errors.New("the archive has no channel or several; add channel=NAME, with a name from /recordings")
+	}
+	return "", fmt.Errorf("channel %.64q has no recording; /recordings lists the names", name)
+}
+
+func (s *Server) loginInterval() time.Duration { return time.Second / time.Duration(s.Logins) }
+
+// admit takes a place for a session, or says how long the client must wait.
+func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Duration, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Since(s.started)
+	everybody := s.admission.Of(moldcast.Instant(now), netip.IPv4Unspecified())
+	switch {
+	case s.serving.Err() != nil:
+		err = errStopping
+	case s.sessions >= s.Sessions:
+		err = fmt.Errorf("the node has its limit of %d sessions", s.Sessions)
+	case client.wantsAll() && s.allSessions >= maxAllSessions:
+		err = fmt.Errorf("the node has its limit of %d sessions for all symbols", maxAllSessions)
+	case everybody.Wait(moldcast.Instant(now)) > 0:
+		err = fmt.Errorf("the node admits %d logins a second", s.Logins)
+	}
+	if err != nil { // Refused clients come back in their order, at the rate of logins.
+		s.promised = min(max(s.promised, now)+s.loginInterval(), now+maxRetryAfter)
+		return nil, s.promised - now - 1, err
+	}
+	everybody.Take(moldcast.Instant(now))
+	s.running.Add(1)
+	if s.sessions++; client.wantsAll() {
+		s.allSessions++
+	}
+	if s.hubs[channel] == nil {
+		h, open := &hub{server: s, joins: make(chan *session, s.Logins)}, openArchive(s.Config, channel)
+		if s.Upstream != "" {
+			open = openUpstream(s.Upstream)
+		}
+		s.hubs[channel] = h
+		s.running.Go(func() { h.run(s.serving, open) })
+	}
+	return s.hubs[channel], 0, nil
+}
+
+func (s *Server) release(client *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sessions--; client.wantsAll() {
+		s.allSessions--
+	}
+	s.running.Done()
+}

@@ -1,0 +1,233 @@
+package fanout
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/gorilla/websocket"
+)
+
+const (
+	// Socket buffers would hide a slow reader for minutes. A client answers a ping only
+	// after it has read what precedes it, so pongs show how far it really is.
+	pingEvery = 5  // frames
+	window    = 10 // frames without a pong
+
+	heartbeatEvery = time.Second
+	behindAfter    = time.Second      // without room for a frame; then books are conflated
+	stoppedAfter   = 30 * time.Second // without room for a frame; then the session is closed
+
+	maxTrades    = 1 << 20 // queued bytes
+	maxAllTrades = 16 << 20
+)
+
+// A session is one WebSocket connection.
+type session struct {
+	server  *Server
+	conn    *websocket.Conn
+	symbols []string // nil means all
+
+	// The hub sends frames, sets farewell, and closes the channel. The channel has
+	// room for the window and one last frame.
+	frames       chan frame
+	farewell     []byte
+	answered     atomic.Uint64 // the frame of the last pong
+	disconnected atomic.Bool
+
+	// The hub owns the rest.
+	subscriptions       []subscription
+	trades              [][]byte
+	tradeBytes          int
+	sent                uint64 // frames
+	state               string // in the last frame
+	started             bool   // The first snapshots are sent.
+	lastSent, lastReady time.Time
+}
+
+// A subscription is the queue of one session for the book of one symbol.
+type subscription struct {
+	topic   *topic
+	stale   bool // A snapshot replaces all updates.
+	updates [][]byte
+	bytes   int
+}
+
+// A frame refers to shared bytes. Only its number is encoded for the session.
+type frame struct {
+	number        uint64
+	header        []byte
+	books, trades [][]byte
+}
+
+func (s *session) wantsAll() bool { return s.symbols == nil }
+
+// subscribe needs no snapshot after the start, because a symbol that is new then has had no levels.
+func (s *session) subscribe(t *topic) {
+	s.subscriptions = append(s.subscriptions, subscription{topic: t, stale: !s.started})
+}
+
+// tick queues what is new, and sends a frame if there is room. It returns false
+// if it has closed the session.
+func (s *session) tick(now time.Time, state string, header []byte) bool {
+	// A client could answer pings that it has not read, so the queue is checked too.
+	ready := s.sent < s.answered.Load()+window && len(s.frames) < window
+	if ready {
+		s.lastReady = now
+	}
+	waited := now.Sub(s.lastReady)
+	news := s.started && s.queue(waited > behindAfter)
+	limit := maxTrades
+	if s.wantsAll() {
+		limit = maxAllTrades
+	}
+	switch {
+	case ready && (news || state != s.state || now.Sub(s.lastSent) >= heartbeatEvery):
+		s.send(state, header)
+		s.lastSent = now
+	case waited > behindAfter && s.tradeBytes > limit:
+		s.closeSlow(fmt.Sprintf("too slow: more than %d MiB of trades are waiting; read faster, or name fewer symbols", limit>>20))
+		return false
+	case waited > stoppedAfter:
+		s.closeSlow(fmt.Sprintf("too slow: no ping was answered for %v; read the frames without pause", stoppedAfter))
+		return false
+	}
+	return true
+}
+
+// queue takes the updates and trades of this tick, and reports whether any are waiting.
+func (s *session) queue(behind bool) (waiting bool) {
+	for i := range s.subscriptions {
+		sub := &s.subscriptions[i]
+		t := sub.topic
+		if t.encodedTrades != nil {
+			s.trades, s.tradeBytes = append(s.trades, t.encodedTrades), s.tradeBytes+len(t.encodedTrades)
+		}
+		if t.encodedUpdate != nil && !sub.stale {
+			sub.updates, sub.bytes = append(sub.updates, t.encodedUpdate), sub.bytes+len(t.encodedUpdate)
+		}
+		// The updates of a deep book stay while they are the shorter way to its newest state.
+		conflate := behind && sub.bytes > t.snapshotSize()
+		if conflate {
+			s.server.conflated.Add(1)
+		}
+		if conflate || t.replaced {
+			*sub = subscription{topic: t, stale: true}
+		}
+		waiting = waiting || sub.stale || sub.bytes > 0
+	}
+	return waiting || len(s.trades) > 0
+}
+
+// send hands all that is queued to the writer.
+func (s *session) send(state string, header []byte) {
+	s.sent++
+	f := frame{number: s.sent, header: header}
+	if s.state, s.started = state, state != Loading; s.started {
+		f.trades, s.trades, s.tradeBytes = s.trades, nil, 0
+	}
+	for i := 0; s.started && i < len(s.subscriptions); i++ {
+		sub := &s.subscriptions[i]
+		if sub.stale {
+			f.books = append(f.books, sub.topic.snapshot())
+		}
+		f.books = append(f.books, sub.updates...)
+		clear(sub.updates)
+		*sub = subscription{topic: sub.topic, updates: sub.updates[:0]}
+	}
+	s.frames <- f
+}
+
+func (s *session) closeSlow(reason string) {
+	s.server.closedSlow.Add(1)
+	s.server.Log.Warn("a live session is closed", "client", s.conn.RemoteAddr(), "reason", reason)
+	s.close(websocket.ClosePolicyViolation, reason, "")
+}
+
+// close shortens the reason if necessary, but never the advice.
+func (s *session) close(code int, reason, advice string) {
+	const maxReason = 123 // RFC 6455, section 5.5
+	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason-len(advice))], "")
+	s.farewell = websocket.FormatCloseMessage(code, reason+advice)
+	close(s.frames)
+}
+
+// run writes frames until the hub or the client ends the session.
+func (s *session) run() {
+	defer s.disconnected.Store(true)
+	left := make(chan struct{})
+	go func() {
+		defer close(left)
+		s.read()
+	}()
+	for {
+		select {
+		case <-left:
+			return
+		case f, open := <-s.frames:
+			deadline := time.Now().Add(stoppedAfter)
+			if !open {
+				// The client gets time to read the reason. Closing at once would reset the connection.
+				_ = s.conn.WriteControl(websocket.CloseMessage, s.farewell, deadline) // Then read fails too.
+				_ = s.conn.NetConn().SetReadDeadline(deadline)
+				<-left
+				return
+			}
+			if s.write(f, deadline) != nil {
+				return
+			}
+		}
+	}
+}
+
+// read handles pongs until the connection ends. A client has nothing else to say.
+func (s *session) read() {
+	s.conn.SetReadLimit(1 << 10)
+	s.conn.SetPongHandler(func(text string) error {
+		if number, err := strconv.ParseUint(text, 10, 63); err == nil {
+			s.answered.Store(number)
+		}
+		return nil
+	})
+	for {
+		if _, _, err := s.conn.NextReader(); err != nil {
+			return
+		}
+	}
+}
+
+func (s *session) write(f frame, deadline time.Time) error {
+	_ = s.conn.SetWriteDeadline(deadline) // It always returns nil.
+	w, err := s.conn.NextWriter(websocket.TextMessage)
+	if err != nil {
+		return err
+	}
+	// The writer keeps its first error for Close.
+	size, _ := fmt.Fprintf(w, `{"frame":%d,%s`, f.number, f.header)
+	size += writeList(w, `,"books":[`, f.books) + writeList(w, `],"trades":[`, f.trades) + writeList(w, `]}`, nil)
+	if err := w.Close(); err != nil {
+		return err
+	}
+	s.server.frames.Add(1)
+	s.server.bytes.Add(uint64(size))
+	if f.number%pingEvery != 0 {
+		return nil
+	}
+	return s.conn.WriteControl(websocket.PingMessage, strconv.AppendUint(nil, f.number, 10), deadline)
+}
+
+func writeList(w io.Writer, opening string, items [][]byte) int {
+	size, _ := io.WriteString(w, opening)
+	for i, item := range items {
+		if i > 0 {
+			_, _ = io.WriteString(w, ",")
+			size++
+		}
+		_, _ = w.Write(item)
+		size += len(item)
+	}
+	return size
+}
