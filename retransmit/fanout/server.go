@@ -47,16 +47,16 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// Stats are the counters of a Server.
+// Stats are the counters of a Server. The help tags describe them in /metrics.
 type Stats struct {
 	Sessions   int64  `json:"sessions"` // open now
-	Logins     uint64 `json:"logins"`
-	Refused    uint64 `json:"refused"` // logins that were told to come back later
-	Frames     uint64 `json:"frames"`
-	Bytes      uint64 `json:"bytes"`
-	Conflated  uint64 `json:"conflated"`   // times that a snapshot replaced the updates of a book
-	ClosedSlow uint64 `json:"closed_slow"` // sessions that could not keep up
-	Restarts   uint64 `json:"restarts"`    // times that the input of a channel failed or changed
+	Logins     uint64 `json:"logins" help:"Live sessions that have begun."`
+	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
+	Frames     uint64 `json:"frames" help:"Frames sent to live sessions."`
+	Bytes      uint64 `json:"bytes" help:"Bytes of these frames."`
+	Conflated  uint64 `json:"conflated" help:"Times that a snapshot replaced the queued updates of a book."`
+	ClosedSlow uint64 `json:"closed_slow" help:"Live sessions closed because they could not keep up."`
+	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
 }
 
 // Server serves /live. It is safe for concurrent use.
@@ -113,9 +113,6 @@ func (s *Server) Stats() Stats {
 // ServeHTTP runs a session.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	symbols, err := parseSymbols(r.URL.Query().Get("symbols"))
-	if err == nil && !websocket.IsWebSocketUpgrade(r) {
-		err = errors.New("/live needs a WebSocket client")
-	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -123,6 +120,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	channel, err := s.channel(r.URL.Query().Get("channel"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
+		return
+	}
+	if !websocket.IsWebSocketUpgrade(r) { // It is checked last, so a plain request shows what else is wrong.
+		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
 		return
 	}
 	client := &session{server: s, symbols: symbols, frames: make(chan frame, window+1)}

@@ -89,7 +89,7 @@ func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *re
 		}
 		ready.HTTP = l.Addr().String()
 		handler := e.replayHandler(ctx, player)
-		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, e.log) })
+		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, httpd.Options{Log: e.log}) })
 	}
 	if ready.Retransmit == "" && ready.HTTP == "" {
 		return nil, nil

@@ -20,31 +20,45 @@ func (e *env) retransmitCommand() command {
 	var f retransmitFlags
 	return command{
 		use:   "retransmit",
-		short: "Answer retransmission requests and serve recovery streams from the archive.",
-		long:  "It also serves a session that another process is recording.",
+		short: "Answer retransmission requests, and serve recovery streams and order books from the archive.",
+		long:  "It also serves a session that another process is recording. With --http, /live has its order books.",
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --recovery-listen 0.0.0.0:26478 --channel itch`,
-		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel allow"},
+		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel allow relay"},
 		flags:    &f,
 		realTime: true,
-		run: func(ctx context.Context, _ []string) error {
-			if e.cfg.RetransmitListen == "" && e.cfg.RecoveryListen == "" {
-				return usagef("--listen or --recovery-listen is required: want HOST:PORT, such as 0.0.0.0:26477")
-			}
-			return e.withArchive(func(a *store.Archive) error { return e.retransmit(ctx, a, f) })
-		},
+		run:      func(ctx context.Context, _ []string) error { return e.retransmit(ctx, f) },
 	}
 }
 
-func (e *env) retransmit(ctx context.Context, a *store.Archive, f retransmitFlags) error {
+func (e *env) retransmit(ctx context.Context, f retransmitFlags) error {
 	var channels []string
 	for _, name := range f.Channels {
 		channels = append(channels, string(name))
 	}
-	n, err := node.OpenServer(e.nodeOptions(), a, channels)
-	if err != nil {
-		return err
+	switch listens := e.cfg.RetransmitListen != "" || e.cfg.RecoveryListen != ""; {
+	case !listens && e.cfg.HTTP == "":
+		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477")
+	case e.cfg.Relay != "" && (listens || len(channels) > 0):
+		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
+	case e.cfg.Relay != "":
+		n, err := node.OpenRelay(e.nodeOptions())
+		if err != nil {
+			return err
+		}
+		return e.serve(ctx, n)
 	}
+	return e.withArchive(func(a *store.Archive) error {
+		n, err := node.OpenServer(e.nodeOptions(), a, channels)
+		if err != nil {
+			return err
+		}
+		return e.serve(ctx, n)
+	})
+}
+
+// serve runs a node, and prints its totals at the end.
+func (e *env) serve(ctx context.Context, n *node.Server) error {
 	if err := e.printReady(n.Ready); err != nil {
 		return err
 	}
@@ -55,9 +69,14 @@ func (e *env) retransmit(ctx context.Context, a *store.Archive, f retransmitFlag
 	object, _ := json.Marshal(totals) // A map of numbers cannot fail.
 	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
 	return e.printEvent(stopped, func(w io.Writer) {
-		fmt.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
+		if n.Ready.Retransmit != "" {
+			fmt.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
+		}
 		if n.Ready.Recovery != "" {
 			fmt.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["recovery_messages"], "message"), term.Count(totals["recovery_connections"], "recovery stream"))
+		}
+		if n.Ready.HTTP != "" {
+			fmt.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "live session"))
 		}
 	})
 }

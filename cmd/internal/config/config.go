@@ -41,6 +41,7 @@ type Config struct {
 	Node     `for:"capture"`
 	Requests `for:"capture retransmit publish replay"`
 	Streams  `for:"capture retransmit"`
+	Live     `for:"retransmit"`
 	Replay   `for:"replay"`
 	Publish  `for:"publish"`
 	Listen   `for:"listen"`
@@ -115,6 +116,13 @@ type Streams struct {
 	RecoveryUsers   string        `name:"recovery_users" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
 	RecoveryTLSCert string        `name:"recovery_tls_cert" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
 	RecoveryTLSKey  string        `name:"recovery_tls_key" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
+}
+
+// Live are the keys of the live order books at /live.
+type Live struct {
+	Relay        string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws://HOST:PORT/live, and use no archive."`
+	LiveSessions int    `name:"live_sessions" default:"2000" range:"1..65536" needs:"http" help:"The most live sessions at one time."`
+	LiveLogins   int    `name:"live_logins" default:"500" range:"1..1000000" needs:"http" help:"The most logins per second. Other clients are told when to come back."`
 }
 
 // Replay are the keys of the replay command.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -28,6 +29,8 @@ type Document struct {
 	Upload   *store.Backlog           `json:"upload,omitempty"` // does not affect State
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
+	Live     *fanout.Stats            `json:"live,omitempty"`
+	Relay    string                   `json:"relay,omitempty"` // the upstream of a node that has no archive
 
 	// The role selects which of these is "channels" in JSON.
 	Captured []capture.Status           `json:"-"`

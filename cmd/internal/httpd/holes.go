@@ -22,7 +22,7 @@ type holeSurvey struct {
 // latest returns the result of the previous survey, or nil, and starts the next
 // one. A hanging disk therefore blocks no scrape. No channels means all of them.
 func (s *holeSurvey) latest(archive *store.Archive, channels []string) map[string]uint64 {
-	if s.busy.CompareAndSwap(false, true) {
+	if archive != nil && s.busy.CompareAndSwap(false, true) {
 		go func() {
 			began := time.Now()
 			s.missing.Store(new(countMissing(archive, channels)))

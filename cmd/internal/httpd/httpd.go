@@ -22,6 +22,7 @@ import (
 	"context"
 	"net/http"
 	_ "net/http/pprof" // It registers its handlers with http.DefaultServeMux.
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -38,7 +39,7 @@ const (
 
 // Config describes a node.
 type Config struct {
-	// Describe returns the Role, Error, Upload, Requests, Streams and channels of a Document.
+	// Describe returns the Role, Error, Upload, Requests, Streams, Live and channels of a Document.
 	Describe func(context.Context) (Document, error)
 
 	Addr       string // the configured HOST:PORT; see RefuseOtherSites
@@ -46,7 +47,10 @@ type Config struct {
 	Pprof      bool
 	LogDropped func() uint64 // counts the log lines that were lost
 
-	Archive     *store.Archive
+	Live  http.Handler   // nil unless the node serves order books
+	Allow []netip.Prefix // the networks that get them
+
+	Archive     *store.Archive   // nil for a relay
 	Channels    []string         // whose recordings and snapshots are served; empty means all
 	Retention   *store.Retention // nil if the node prunes nothing
 	SnapshotMax int64            // bytes of an upload; 0 refuses uploads
@@ -69,7 +73,6 @@ type server struct {
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
 	s := &server{Config: cfg, started: time.Now().UTC(), turn: make(chan struct{}, 1)}
-	go s.watchDisk(ctx)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.withDocument(func(w http.ResponseWriter, _ *http.Request, d *Document) {
 		WriteJSON(w, http.StatusOK, d)
@@ -77,15 +80,18 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	mux.HandleFunc("GET /metrics", s.withDocument(s.metrics))
 	mux.HandleFunc("GET /healthz", s.healthz)
 	mux.HandleFunc("GET /readyz", s.readyz)
-	uploads, downloads := make(chan struct{}, maxUploads), make(chan struct{}, maxDownloads)
-	mux.HandleFunc("PUT /snapshots/{channel}/{session}", s.transfer(uploads, s.putSnapshot))
-	mux.HandleFunc("GET /snapshots/{channel}/{session}", s.transfer(downloads, s.getSnapshot))
-	mux.HandleFunc("GET /snapshots/{channel}/{session}/list", s.transfer(downloads, s.listSnapshots))
+	if cfg.Archive != nil {
+		go s.watchDisk(ctx)
+		uploads, downloads := make(chan struct{}, maxUploads), make(chan struct{}, maxDownloads)
+		mux.HandleFunc("PUT /snapshots/{channel}/{session}", s.transfer(uploads, s.putSnapshot))
+		mux.HandleFunc("GET /snapshots/{channel}/{session}", s.transfer(downloads, s.getSnapshot))
+		mux.HandleFunc("GET /snapshots/{channel}/{session}/list", s.transfer(downloads, s.listSnapshots))
+	}
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
 	}
 	return RefuseOtherSites(cfg.Addr, web.Handler(ctx, web.Config{
-		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention,
+		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live, Allow: cfg.Allow,
 	}, mux))
 }
 

@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"bufio"
+	"container/list"
 	"context"
 	"encoding/json"
 	"errors"
@@ -96,7 +97,9 @@ func serve(t *testing.T, cfg Config) (url string) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	go func() { done <- Serve(t.Context(), l, Handler(t.Context(), cfg), slog.New(slog.DiscardHandler)) }()
+	go func() {
+		done <- Serve(t.Context(), l, Handler(t.Context(), cfg), Options{Log: slog.New(slog.DiscardHandler)})
+	}()
 	t.Cleanup(func() {
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -404,11 +407,11 @@ func TestClientsShareOneStatus(t *testing.T) {
 }
 
 func TestNewConnectionReplacesOnlyAnIdleOne(t *testing.T) {
-	conns := &connections{busy: map[net.Conn]bool{}}
+	conns := &connections{limit: maxConns, open: map[net.Conn]*list.Element{}}
 	open := func(busy bool) net.Conn {
 		c, _ := net.Pipe()
 		conns.track(c, http.StateNew)
-		conns.busy[c] = busy
+		conns.setBusy(c, busy)
 		return c
 	}
 	closed := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
@@ -425,6 +428,12 @@ func TestNewConnectionReplacesOnlyAnIdleOne(t *testing.T) {
 	conns.track(oldest, http.StateClosed)
 	if closed(open(false)) {
 		t.Error("a closed connection still counts")
+	}
+	session := open(true)
+	conns.track(session, http.StateHijacked)
+	conns.setBusy(session, false)
+	if _, kept := conns.open[session]; kept {
+		t.Error("a live session is remembered after its request")
 	}
 }
 

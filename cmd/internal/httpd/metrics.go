@@ -50,7 +50,7 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	e.with("version", d.Version).with("goversion", runtime.Version()).gauge("build_info", "Always 1. The labels name the build.", 1)
 	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
-	if d.Role == RoleRetransmit {
+	if d.Role == RoleRetransmit && d.Relay == "" {
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}
 	if d.Disk != nil {
@@ -72,6 +72,10 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if d.Streams != nil {
 		e.streams(d.Streams)
+	}
+	if d.Live != nil {
+		e.gauge("live_sessions", "Open WebSocket sessions of /live.", float64(d.Live.Sessions))
+		e.counters("live_", *d.Live)
 	}
 	for _, c := range d.Captured {
 		e.with("channel", c.Channel).captured(&c)

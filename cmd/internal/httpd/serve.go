@@ -1,6 +1,7 @@
 package httpd
 
 import (
+	"container/list"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,15 +24,21 @@ const (
 	stopTimeout  = 500 * time.Millisecond
 )
 
+// Options are the settings of Serve.
+type Options struct {
+	Log      *slog.Logger
+	Sessions int // This many more connections are accepted, so that all live sessions can log in at once.
+}
+
 // Serve serves h on l with bounded connections, headers and times. When ctx is
 // done, it waits up to half a second for running requests and returns nil.
-func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
-	conns := &connections{busy: map[net.Conn]bool{}}
+func Serve(ctx context.Context, l net.Listener, h http.Handler, o Options) error {
+	conns := &connections{limit: maxConns + o.Sessions, open: map[net.Conn]*list.Element{}}
 	s := &http.Server{
 		Handler: conns.markBusy(h), ConnState: conns.track,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelDebug),
 	}
 	defer s.Close()
 	failed := make(chan error, 1)
@@ -49,12 +55,15 @@ func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger
 	return nil
 }
 
-// connections limits the open connections to maxConns. A new one replaces the
-// oldest one without a running request, so silent clients lock nobody out.
+// connections limits the open connections. A new one replaces the one that has
+// been idle longest, so silent clients lock nobody out. A live session has left
+// the server, and does not count.
 type connections struct {
+	limit int
+
 	mu   sync.Mutex
-	open []net.Conn // oldest first
-	busy map[net.Conn]bool
+	open map[net.Conn]*list.Element // of idle; nil while a request runs
+	idle list.List                  // of net.Conn, the oldest first
 }
 
 type connKey struct{}
@@ -64,33 +73,49 @@ func (cs *connections) track(c net.Conn, state http.ConnState) {
 	defer cs.mu.Unlock()
 	switch state {
 	case http.StateNew:
-		if cs.open = append(cs.open, c); len(cs.open) > maxConns {
-			// If all others are busy, this finds the new connection.
-			i := slices.IndexFunc(cs.open, func(c net.Conn) bool { return !cs.busy[c] })
-			cs.open[i].Close()
-			cs.open = slices.Delete(cs.open, i, i+1)
+		if cs.open[c] = cs.idle.PushBack(c); len(cs.open) > cs.limit {
+			oldest := cs.idle.Front().Value.(net.Conn) // If all others are busy, this is the new one.
+			oldest.Close()
+			cs.forget(oldest)
 		}
 	case http.StateClosed, http.StateHijacked:
-		cs.open = slices.DeleteFunc(cs.open, func(other net.Conn) bool { return other == c })
-		delete(cs.busy, c)
+		cs.forget(c)
+	}
+}
+
+func (cs *connections) forget(c net.Conn) {
+	if e := cs.open[c]; e != nil {
+		cs.idle.Remove(e)
+	}
+	delete(cs.open, c)
+}
+
+func (cs *connections) setBusy(c net.Conn, busy bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if _, isOpen := cs.open[c]; !isOpen {
+		return // It was replaced, or has become a live session.
+	}
+	cs.forget(c)
+	if busy {
+		cs.open[c] = nil
+	} else {
+		cs.open[c] = cs.idle.PushBack(c)
 	}
 }
 
 // markBusy does not rely on http.StateActive, which includes a client that sends half a header.
 func (cs *connections) markBusy(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		set := func(busy bool) {
-			cs.mu.Lock()
-			defer cs.mu.Unlock()
-			cs.busy[r.Context().Value(connKey{}).(net.Conn)] = busy
-		}
-		set(true)
-		defer set(false)
+		c := r.Context().Value(connKey{}).(net.Conn)
+		cs.setBusy(c, true)
+		defer cs.setBusy(c, false)
 		h.ServeHTTP(w, r)
 	})
 }
 
 // RefuseOtherSites answers 403 if a web page of another site tries to change something.
+// For a live session it checks only the host name, because package fanout compares the Origin with it.
 //
 // A site can also make its own name resolve to this host. A browser must therefore
 // use an IP address, localhost, or the host in addr. Other clients send no Origin
@@ -104,7 +129,8 @@ func RefuseOtherSites(addr string, h http.Handler) http.Handler {
 		_, err := netip.ParseAddr(host)
 		trusted := err == nil || host == "" || host == "localhost" || host == hostOf(addr)
 		mayBeBrowser := r.Header.Get("Origin") != "" || r.Method == http.MethodPost
-		if !trusted && mayBeBrowser && r.Method != http.MethodGet && r.Method != http.MethodHead {
+		onlyReads := (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.Header.Get("Upgrade") == ""
+		if !trusted && mayBeBrowser && !onlyReads {
 			http.Error(w, fmt.Sprintf("the host name %q may belong to another site; use an IP address, localhost or the name in --http", host), http.StatusForbidden)
 			return
 		}

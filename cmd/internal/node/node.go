@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -34,6 +35,7 @@ type node struct {
 	follower *retransmit.Follower
 	requests retransmit.Servers
 	streams  retransmit.StreamServers
+	live     *fanout.Server // nil in a capture
 	tasks    []func(context.Context) error
 }
 
@@ -133,10 +135,17 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := describe(ctx)
 		d.Requests, d.Streams = n.requests.Report(), n.streams.Report()
+		if n.live != nil {
+			d.Live = new(n.live.Stats())
+		}
 		return d, err
 	}
+	options := httpd.Options{Log: n.Log}
+	if n.live != nil {
+		cfg.Live, cfg.Allow, options.Sessions = n.live, n.Config.Allow, n.Config.LiveSessions
+	}
 	n.addTask(func(ctx context.Context) {
-		if err := httpd.Serve(ctx, l, httpd.Handler(ctx, cfg), n.Log); err != nil {
+		if err := httpd.Serve(ctx, l, httpd.Handler(ctx, cfg), options); err != nil {
 			n.Log.Error("the HTTP server has stopped; the node continues", "err", err)
 		}
 	})

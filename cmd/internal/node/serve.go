@@ -3,14 +3,16 @@ package node
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
-// Server is a node that only serves an archive.
+// Server is a node that only serves: an archive, or the live books of another node.
 type Server struct{ node }
 
 // OpenServer loads the archive and binds the servers. They serve the named
@@ -32,11 +34,37 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 		return nil, err
 	}
 	catalog := retransmit.NewCatalog(archive, channels, n.Log)
+	if n.Config.HTTP != "" {
+		n.live = n.newLive(catalog.Current)
+		n.addServer(func(ctx context.Context) error {
+			n.live.Run(ctx)
+			return nil
+		})
+	}
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
 	}
 	n.Log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
 	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
+}
+
+// OpenRelay binds a node that passes on the live books of another node.
+func OpenRelay(o Options) (*Server, error) {
+	if err := fanout.CheckUpstream(o.Config.Relay); err != nil {
+		return nil, o.Config.Wrong("relay", err)
+	}
+	n := &Server{node{Options: o}}
+	n.live = n.newLive(nil)
+	n.addTask(n.live.Run)
+	describe := func(context.Context) (httpd.Document, error) {
+		return httpd.Document{Role: httpd.RoleRetransmit, Relay: o.Config.Relay}, nil
+	}
+	return n, n.serveHTTP(describe, httpd.Config{})
+}
+
+func (n *Server) newLive(current func(channel string) *store.View) *fanout.Server {
+	c := n.Config
+	return fanout.New(fanout.Config{Current: current, Upstream: c.Relay, Sessions: c.LiveSessions, Logins: c.LiveLogins, Log: n.Log})
 }
 
 // Run serves until ctx is done or a server fails.
@@ -62,6 +90,13 @@ func (n *Server) Counters() map[string]uint64 {
 	for _, s := range n.streams {
 		for _, c := range s.Stats().Counters() {
 			totals["recovery_"+c.Name] += c.Value
+		}
+	}
+	if n.live != nil {
+		for field, value := range reflect.ValueOf(n.live.Stats()).Fields() {
+			if value.CanUint() { // The number of open sessions is no total.
+				totals["live_"+field.Tag.Get("json")] = value.Uint()
+			}
 		}
 	}
 	return totals

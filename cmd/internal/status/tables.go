@@ -42,6 +42,8 @@ func (o Tables) Format(d httpd.Document) string {
 	switch {
 	case o.Clients:
 		printClients(w, d.Requests, d.Time)
+	case d.Relay != "":
+		fmt.Fprintf(w, "relay of %s\n", d.Relay)
 	case d.Role == httpd.RoleRetransmit:
 		o.printServed(w, d)
 	default:
@@ -53,6 +55,10 @@ func (o Tables) Format(d httpd.Document) string {
 	}
 	if r := d.Streams; r != nil && r.Readers > 0 {
 		fmt.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
+	}
+	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
+		fmt.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "live session"),
+			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
 	}
 	if o.Readers {
 		printReaders(w, d.Streams, d.Time)

@@ -136,14 +136,24 @@ func (c *console) timeline(query url.Values) (any, int, error) {
 		}
 	}
 	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), strconv.Itoa(store.DefaultSteps)))
-	ref, valid := store.ParseRef(query.Get("recording"))
 	switch {
 	case err != nil || w.Steps < 1 || w.Steps > store.MaxSteps:
 		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), store.MaxSteps)
 	case !w.To.IsZero() && w.To.Before(w.From):
 		return nil, http.StatusBadRequest, errors.New("to is before from")
-	case !valid:
-		return nil, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", query.Get("recording"))
+	}
+	v, code, err := c.view(query.Get("recording"))
+	if err != nil {
+		return nil, code, err
+	}
+	return v.Timeline(w), http.StatusOK, nil
+}
+
+// view returns a recording that the console shows, or an error with its HTTP status.
+func (c *console) view(name string) (*store.View, int, error) {
+	ref, valid := store.ParseRef(name)
+	if !valid {
+		return nil, http.StatusBadRequest, fmt.Errorf("recording %q: want CHANNEL/SESSION[@TAKE]", name)
 	}
 	v, err := c.Archive.View(ref)
 	switch {
@@ -152,5 +162,5 @@ func (c *console) timeline(query url.Values) (any, int, error) {
 	case err != nil:
 		return nil, http.StatusServiceUnavailable, err
 	}
-	return v.Timeline(w), http.StatusOK, nil
+	return v, http.StatusOK, nil
 }

@@ -11,11 +11,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -37,9 +39,13 @@ var static embed.FS
 // Config describes what a console shows.
 type Config struct {
 	Status    func(context.Context) (any, error) // returns what /status encodes
-	Archive   *store.Archive
-	Channels  []string         // whose recordings are shown; empty means all
-	Retention *store.Retention // nil if this process prunes nothing
+	Archive   *store.Archive                     // nil for a relay
+	Channels  []string                           // whose recordings are shown; empty means all
+	Retention *store.Retention                   // nil if this process prunes nothing
+
+	// Live serves /live. Without it the node has no /book either, because books must cost a capture nothing.
+	Live  http.Handler
+	Allow []netip.Prefix // the networks that get books; nil means admit.DefaultAllow
 }
 
 type console struct {
@@ -47,6 +53,7 @@ type console struct {
 	ctx     context.Context
 	answers *lru.Cache[string, answer]
 	reading chan struct{} // held by the one request that reads the archive
+	looking chan struct{} // held by the one request that builds a book
 
 	eventMu sync.Mutex
 	event   answer
@@ -54,14 +61,16 @@ type console struct {
 
 // Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
 func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
-	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1)}
+	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
 	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
 	viewers, readers, mux := make(chan struct{}, MaxRequests), make(chan struct{}, MaxRequests), http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
 	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
-	mux.HandleFunc("GET /recordings", limit(readers, c.shared(c.recordings)))
-	mux.HandleFunc("GET /timeline", limit(readers, c.shared(c.timeline)))
+	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
+	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(make(chan struct{}, maxLooks), c.serveBook))))
+	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Security-Policy", policy)
@@ -93,6 +102,30 @@ func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
 			serve(w, r)
 		default:
 			http.Error(w, "the console has too many viewers; close one, or try again later", http.StatusServiceUnavailable)
+		}
+	}
+}
+
+// withArchive refuses a request if the node is a relay.
+func (c *console) withArchive(serve http.HandlerFunc) http.HandlerFunc {
+	if c.Archive != nil {
+		return serve
+	}
+	return func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "a relay has no archive; ask the node that it relays", http.StatusNotFound)
+	}
+}
+
+// withBooks refuses a request if the node has no books, or if the client is not allowed.
+func (c *console) withBooks(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		switch client, _ := netip.ParseAddrPort(r.RemoteAddr); { // No network contains an invalid address.
+		case c.Live == nil:
+			http.Error(w, "this node builds no order books; run `moldtape retransmit --http ADDR` on its archive", http.StatusNotFound)
+		case !admit.Allowed(c.Allow, client.Addr()):
+			http.Error(w, fmt.Sprintf("%v is not in an allowed network; add it with --allow", client.Addr()), http.StatusForbidden)
+		default:
+			serve(w, r)
 		}
 	}
 }

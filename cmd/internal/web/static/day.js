@@ -18,8 +18,9 @@ const kinds = {
 export const newestFirst = recordings => recordings.toSorted((a, b) =>
   (b.state === 'live') - (a.state === 'live') || (a.state === 'live' ? 0 : new Date(b.last_time) - new Date(a.last_time)));
 
-export const picker = (view, names, chosen) => h('select',
-  {'aria-label': 'Recording', value: chosen, onchange: e => go({view, recording: e.target.value})},
+// picker goes to a place with the chosen recording.
+export const picker = (to, names, chosen) => h('select',
+  {'aria-label': 'Recording', value: chosen, onchange: e => go({...to, recording: e.target.value})},
   [...new Set([...names.slice(0, maxChoices), chosen])].map(name => h('option', {key: name, value: name}, name)));
 
 // missingArchive returns what a view shows while it has no list of recordings.
@@ -33,7 +34,7 @@ export function dayView(status, here) {
   if (!name) return empty('The archive has no recording yet.');
   const from = Date.parse(here.from), to = Date.parse(here.to), zoom = from < to ? {from, to} : null;
   const {data, placeholder} = loadTimeline(name, zoom, recordings.find(r => r.name === name));
-  const choice = picker('day', recordings.map(r => r.name), name);
+  const choice = picker({view: 'day'}, recordings.map(r => r.name), name);
   if (!data) return card('Timeline', choice, placeholder);
   const {zoomBy, pan, onkeydown} = controls(data);
   // Repairs are routine, so they come last and must not make the page endless.

@@ -5,6 +5,8 @@ import {verdict} from './health.js';
 import {nowView} from './now.js';
 import {dayView} from './day.js';
 import {archiveView} from './archive.js';
+import {bookView} from './book.js';
+import {unfollow} from './live.js';
 import {replayView, replayVerdict} from './replay.js';
 
 function overall() {
@@ -14,11 +16,18 @@ function overall() {
   return status.role === 'replay' ? replayVerdict(status) : verdict(status);
 }
 
+function viewsOf(status) {
+  const now = ['now', 'Now', nowView], day = ['day', 'Day', dayView], book = ['book', 'Book', bookView];
+  const archive = ['archive', 'Archive', archiveView];
+  if (status.role === 'replay') return [['replay', 'Replay', replayView], day, archive];
+  return status.relay ? [book, now] : [now, day, book, archive];
+}
+
 function draw() {
   const {status, live} = node, here = place(), focused = document.activeElement, [tone, title, detail] = overall();
-  const first = status?.role === 'replay' ? ['replay', 'Replay', replayView] : ['now', 'Now', nowView];
-  const views = status ? [first, ['day', 'Day', dayView], ['archive', 'Archive', archiveView]] : [];
-  const [shown, , view] = views.find(([name]) => name === here.view) ?? first;
+  const views = status ? viewsOf(status) : [];
+  const [shown, , view] = views.find(([name]) => name === here.view) ?? views[0] ?? [];
+  if (shown !== 'book') unfollow();
   const tab = ([name, text]) =>
     h('a', {href: href({view: name, recording: here.recording}), 'aria-current': name === shown ? 'page' : null}, text);
   document.title = document.hidden ? 'moldtape' : `${title} · moldtape`;

@@ -13,13 +13,13 @@ export const node = {
 
 export const redraw = () => dispatchEvent(new Event('redraw'));
 
-// place returns the view, the recording and the zoom. href returns a link to such a place.
+// place returns the view, the recording, and what the view adds. href returns a link to such a place.
 export const place = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
 export const href = to => '#' + new URLSearchParams(Object.entries(to).filter(([, value]) => value));
 export const go = to => { location.hash = href(to); };
 
 // parse keeps sequence numbers as text, because a JavaScript number is exact only up to 2^53.
-const parse = text => JSON.parse(text.replace(/(_seq"|"never_recorded"):\s*(\d+)/g, '$1:"$2"'));
+export const parse = text => JSON.parse(text.replace(/([_"]seq"|"never_recorded"):\s*(\d+)/g, '$1:"$2"'));
 
 let stream, timer;
 
@@ -69,10 +69,10 @@ function noteRates(before, status) {
   }
 }
 
-// request returns the JSON of an answer. It throws the text of a refusal.
+// request returns the JSON of an answer. It throws the text of a refusal, with the HTTP status as its cause.
 export async function request(url, method = 'GET') {
   const answer = await fetch(url, {method, signal: AbortSignal.timeout(requestLimit)}), text = await answer.text();
-  if (!answer.ok) throw new Error(text.trim() || `the node has answered with status ${answer.status}`);
+  if (!answer.ok) throw new Error(text.trim() || `the node has answered with status ${answer.status}`, {cause: answer.status});
   return parse(text);
 }
 

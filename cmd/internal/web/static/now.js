@@ -108,7 +108,7 @@ function lineRow(c, line) {
     h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
 }
 
-function servedCards(all, {requests, streams}) {
+function servedCards(all, {requests, streams, live, relay}) {
   const rows = all.map(c => [
     c.sessions.slice(-maxRows).reverse().map(s => served.row({key: nameOf(s, c.channel)},
       dayLink(nameOf(s, c.channel), nameOf(s, c.channel)),
@@ -122,7 +122,9 @@ function servedCards(all, {requests, streams}) {
         tile('Requests', number(requests.received), `from ${count(requests.clients, 'client')}`),
         tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
         tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
-      streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`)),
-    card('Served recordings', null, all.length ? served.of(rows) : empty('The archive has no recording yet.')),
+      streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
+      live && tile('Live sessions', number(live.sessions),
+        `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`)),
+    !relay && card('Served recordings', null, all.length ? served.of(rows) : empty('The archive has no recording yet.')),
   ];
 }

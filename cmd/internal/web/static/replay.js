@@ -52,7 +52,7 @@ export function replayView(s, here) {
       tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
       tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
     card('Timeline',
-      [names.length > 1 && picker('replay', names, name), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
+      [names.length > 1 && picker({view: 'replay'}, names, name), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
         button(paused ? 'Resume' : 'Pause', toggle, {class: 'primary'}), button('Step', step),
         s.pace !== 'max' && [button('Slower', slower), button('Faster', faster)])],
       h('div', {role: 'alert'}, refusal && note('bad', refusal)),

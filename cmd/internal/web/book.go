@@ -1,0 +1,134 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/books"
+)
+
+const (
+	maxLooks     = 8 // One runs, and the others wait.
+	defaultDepth = "10"
+
+	// The first two together stay below the write timeout of the server.
+	lookWait  = 4 * time.Second  // for its turn
+	lookLimit = 12 * time.Second // of its work
+	lookSlice = 2 * time.Second  // After this time it gives way, if the next look can continue its work.
+)
+
+// errLater marks the errors after which the same request will succeed.
+var errLater = errors.New("try again")
+
+// bookAnswer is the answer of /book. Without a symbol, it has no Look.
+type bookAnswer struct {
+	*books.Look
+	Recording string    `json:"recording"`
+	FirstTime time.Time `json:"first_time"` // of the venue
+	LastTime  time.Time `json:"last_time"`
+}
+
+type bookQuery struct {
+	symbol string
+	at     moldcast.Stamp // 0 means the end
+	depth  int
+}
+
+// serveBook does not take c.reading, because a look can take seconds.
+func (c *console) serveBook(w http.ResponseWriter, r *http.Request) {
+	q, err := parseBookQuery(r.URL.Query())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	v, code, err := c.view(r.URL.Query().Get("recording"))
+	if err != nil {
+		http.Error(w, err.Error(), code)
+		return
+	}
+	switch a, err := c.book(r.Context(), v, q); {
+	case err == nil:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(a) // It fails if the client has left.
+	case errors.Is(err, errLater):
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	case errors.Is(err, books.ErrNoBooks), errors.Is(err, books.ErrNoSymbol), errors.Is(err, books.ErrOutside), errors.Is(err, io.EOF):
+		http.Error(w, err.Error(), http.StatusNotFound)
+	default:
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	}
+}
+
+func parseBookQuery(query url.Values) (q bookQuery, err error) {
+	q.symbol = query.Get("symbol")
+	if q.depth, err = strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth)); err != nil || q.depth < 0 {
+		return q, fmt.Errorf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
+	}
+	if text := query.Get("at"); text != "" {
+		t, err := time.Parse(time.RFC3339, text)
+		if q.at = moldcast.StampOf(t); err != nil || q.at <= 0 || !q.at.Time().Equal(t) {
+			return q, fmt.Errorf("at %q: want a time such as 2026-12-23T14:30:00.25Z", text)
+		}
+	}
+	return q, nil
+}
+
+func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAnswer, error) {
+	rec, err := books.Open(v)
+	if err != nil {
+		return bookAnswer{}, err
+	}
+	first, last := rec.Span()
+	a := bookAnswer{Recording: v.Ref().String(), FirstTime: first.Time(), LastTime: last.Time()}
+	if q.symbol == "" {
+		return a, nil
+	}
+	select {
+	case c.looking <- struct{}{}:
+		defer func() { <-c.looking }()
+	case <-time.After(lookWait):
+		return a, fmt.Errorf("the node is building other books; %w", errLater)
+	case <-ctx.Done():
+		return a, ctx.Err()
+	}
+	look, err := boundedLook(ctx, v, rec, q)
+	a.Look = &look
+	return a, err
+}
+
+// boundedLook gives way only after it has stored a checkpoint. Otherwise each
+// attempt would repeat the same work, and large books would never be finished.
+func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q bookQuery) (books.Look, error) {
+	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
+	defer giveWay()
+	stored, checked, percent := len(v.Checkpoints()), time.Now(), 0.0
+	advanced := func() bool { return len(v.Checkpoints()) > stored }
+	rec.Progress = func(done, total uint64) {
+		if percent = 100 * float64(done) / float64(total); time.Since(checked) > lookSlice {
+			if checked = time.Now(); advanced() {
+				giveWay()
+			}
+		}
+	}
+	look, err := rec.At(ctx, q.symbol, q.at, q.depth)
+	switch {
+	case err == nil || !errors.Is(err, ctx.Err()):
+		return look, err
+	case advanced():
+		return look, fmt.Errorf("the books of %v are being built, and %.0f%% of it is read; %w", v.Ref(), percent, errLater)
+	case rec.NotStored != nil:
+		return look, fmt.Errorf("this book needs more than %v, because the node cannot store checkpoints (%v); use `moldtape book`", lookLimit, rec.NotStored)
+	}
+	return look, fmt.Errorf("this book needs more than %v; use `moldtape book`", lookLimit)
+}
