@@ -20,6 +20,8 @@ const (
 	maxUpstreamBooks = 1 << 16
 )
 
+var dialer = websocket.Dialer{HandshakeTimeout: upstreamTimeout}
+
 // CheckUpstream returns an error unless address can be the /live of another node.
 func CheckUpstream(address string) error {
 	u, err := url.Parse(address)
@@ -47,7 +49,6 @@ func openUpstream(address string) opener {
 		if strings.Contains(address, "?") {
 			separator = "&"
 		}
-		dialer := websocket.Dialer{HandshakeTimeout: upstreamTimeout}
 		conn, answer, err := dialer.DialContext(ctx, address+separator+"symbols=*", nil)
 		if errors.Is(err, websocket.ErrBadHandshake) {
 			text, _ := io.ReadAll(answer.Body) // The library has read it into memory.

@@ -1,0 +1,13 @@
+package fanout
+
+import (
+	"context"
+	"net"
+	"testing"
+)
+
+// SetDial makes relays connect in memory until the test ends.
+func SetDial(t *testing.T, dial func(context.Context, string, string) (net.Conn, error)) {
+	dialer.NetDialContext = dial
+	t.Cleanup(func() { dialer.NetDialContext = nil })
+}

@@ -1,0 +1,196 @@
+package fanout_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/retransmit/fanout"
+)
+
+// withOpenMarket runs a test whose books have orders before the first login.
+func withOpenMarket(t *testing.T, cfg fanout.Config, test func(*testing.T, *venue, *node)) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVenue(t)
+		v.trade(500, 0)
+		v.forget()
+		test(t, v, v.serve(cfg))
+	})
+}
+
+func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		fast, slow := n.connect("symbols=ZAA,ZAB", 0), n.connect("symbols=ZAA,ZAC", 600*time.Millisecond)
+		v.trade(30, 6*time.Second)
+		fast.wantEveryUpdate(v, "ZAA", "ZAB")
+		time.Sleep(8 * time.Second) // Without conflation it would need more than a minute.
+		slow.wantNewest(v, "ZAA", "ZAC")
+		if s := n.Stats(); s.Conflated == 0 || s.ClosedSlow != 0 || s.Sessions != 2 {
+			t.Errorf("stats: %+v", s)
+		}
+	})
+}
+
+func TestASessionIsClosedBeforeItWouldLoseATrade(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		conn, _, err := n.login("symbols=ZAA,ZAB,ZAC")
+		must(t, err)
+		v.trade(2000, 4*time.Second)
+		conn.SetReadDeadline(time.Now().Add(time.Second))
+		for err == nil {
+			_, _, err = conn.ReadMessage()
+		}
+		(&client{t: t, err: err}).wantClosed(websocket.ClosePolicyViolation, "1 MiB of trades")
+	})
+}
+
+func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		stopped, quiet := n.connect("symbols=ZAA", time.Hour), n.connect("symbols=ZAA", 0)
+		time.Sleep(75 * time.Second)
+		quiet.wantEveryUpdate(v, "ZAA")
+		if s := n.Stats(); s.ClosedSlow != 1 || s.Sessions != 1 {
+			t.Errorf("stats: %+v; the stopped session has %+v", s, stopped.last)
+		}
+	})
+}
+
+func TestSessionsWaitForARepair(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		c, late := n.connect("symbols=ZAA", 0), v.generate(10)
+		v.trade(10, time.Second)
+		c.wantState(fanout.Delayed, late.First-1, book.OK)
+		v.store(late)
+		v.trade(10, 0)
+		c.wantEveryUpdate(v, "ZAA")
+	})
+}
+
+func TestBooksAreDegradedFromAHoleUntilItsRepair(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		c, lost := n.connect("symbols=ZAA", 0), v.generate(10)
+		v.recording.Hole(moldcast.Hole{Range: lost.Range(), Reason: moldcast.Unrecoverable})
+		v.trade(10, time.Second)
+		c.wantState(fanout.Live, v.next-1, book.Degraded)
+		v.store(lost)
+		time.Sleep(4 * time.Second)
+		c.wantClosed(websocket.CloseServiceRestart, `repaired.*; retry in 1000 ms$`)
+		v.forget()
+		n.connect("symbols=ZAA", 0).wantNewest(v, "ZAA")
+	})
+}
+
+func TestALateJoinGivesDegradedBooks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVenue(t)
+		v.generate(100)
+		v.trade(100, 0)
+		v.serve(fanout.Config{}).connect("symbols=ZAA", 0).wantState(fanout.Live, 200, book.Degraded)
+	})
+}
+
+func TestASessionCanBeginBeforeItsSymbolAndEndsWithTheRecording(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVenue(t)
+		n := v.serve(fanout.Config{})
+		c := n.connect("symbols=ZAA", 0)
+		c.wantState(fanout.Loading, 0, "")
+		v.trade(1, 0)
+		c.wantState(fanout.Live, 1, fanout.Unknown)
+		v.trade(100, 0)
+		c.wantEveryUpdate(v, "ZAA")
+		must(t, v.recording.Close())
+		time.Sleep(time.Second)
+		c.wantState(fanout.Stopped, 101, book.OK)
+		v.begin("DAY2")
+		v.trade(10, 3*time.Second)
+		c.wantClosed(websocket.CloseServiceRestart, "itch/DAY1 is no longer the current recording; retry in")
+		v.forget()
+		n.connect("symbols=ZAA", 0).wantNewest(v, "ZAA")
+	})
+}
+
+func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newVenue(t)
+		v.store(moldcast.Piece{First: 1, Time: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("hello")), 1)})
+		v.serve(fanout.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "need Nasdaq ITCH 5.0 or IEX DEEP")
+	})
+}
+
+func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, origin *node) {
+		fanout.SetDial(t, origin.dial)
+		relay := serve(t, fanout.Config{Upstream: "ws://origin/live?channel=itch"})
+		all, one := relay.connect("symbols=*", 0), relay.connect("symbols=ZAA", 0)
+		v.trade(30, 2*time.Second)
+		all.wantEveryUpdate(v, "ZAA", "ZAB", "ZAC")
+		one.wantEveryUpdate(v, "ZAA")
+		if s := origin.Stats(); s.Sessions != 1 {
+			t.Errorf("the origin has %d sessions; want only the relay", s.Sessions)
+		}
+		origin.stop()
+		time.Sleep(time.Second)
+		one.wantClosed(websocket.CloseServiceRestart, `upstream.*the node stops.*; retry in 1002 ms$`)
+	})
+}
+
+func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
+	withOpenMarket(t, fanout.Config{Logins: 10}, func(t *testing.T, _ *venue, n *node) {
+		began := time.Now()
+		var clients sync.WaitGroup
+		for range 40 {
+			clients.Go(func() {
+				_, answer, err := n.login("symbols=ZAA")
+				if err != nil {
+					seconds, _ := strconv.Atoi(answer.Header.Get("Retry-After"))
+					time.Sleep(time.Duration(seconds) * time.Second)
+					_, _, err = n.login("symbols=ZAA")
+				}
+				if err != nil {
+					t.Errorf("a client came back when it was told to: %v", err)
+				}
+			})
+		}
+		clients.Wait()
+		if s, took := n.Stats(), time.Since(began); s.Refused != 30 || took != 3*time.Second {
+			t.Errorf("the logins took %v: %+v", took, s)
+		}
+	})
+}
+
+func TestWrongLoginsAreExplained(t *testing.T) {
+	withOpenMarket(t, fanout.Config{Sessions: 1}, func(t *testing.T, _ *venue, n *node) {
+		n.connect("symbols=ZAA", 0)
+		var many []string
+		for i := range 501 {
+			many = append(many, fmt.Sprint("S", i))
+		}
+		for _, c := range []struct {
+			query string
+			code  int
+			text  string
+		}{
+			{"", http.StatusBadRequest, "symbols: want"},
+			{"symbols=A,,B", http.StatusBadRequest, "symbols: want"},
+			{"symbols=" + strings.Join(many, ","), http.StatusBadRequest, "1 to 500 names"},
+			{"symbols=A&channel=other", http.StatusNotFound, `channel "other" has no recording`},
+			{"symbols=A", http.StatusServiceUnavailable, "limit of 1 sessions; retry in 1 s"},
+		} {
+			_, answer, _ := n.login(c.query)
+			if text, _ := io.ReadAll(answer.Body); answer.StatusCode != c.code || !strings.Contains(string(text), c.text) {
+				t.Errorf("%.40s: %s %q; want %d %q", c.query, answer.Status, text, c.code, c.text)
+			}
+		}
+	})
+}
