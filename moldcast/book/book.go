@@ -175,7 +175,7 @@ func (b *Book) quote() quote { return quote{b.Best(Bid), b.Best(Ask), b.Status()
 // New returns books that are degraded until a message starts the day.
 func New(cfg Config) *Books {
 	return &Books{
-		cfg: cfg, bySymbol: map[string]*Book{}, listings: make([]listing, 1<<16), byStock: map[stock]*Book{},
+		cfg: cfg, bySymbol: map[string]*Book{}, byStock: map[stock]*Book{},
 		fault: "the recording does not include the start of the day",
 	}
 }

@@ -50,17 +50,28 @@ func (bs *Books) applyITCH(m []byte) {
 	case 'R': // Stock Directory
 		bs.locate(m)
 	case 'H', 'A', 'F', 'E', 'C', 'X', 'D', 'U', 'P', 'Q', 'B':
-		if b := bs.locate(m); b != nil {
+		// Every shard must see an invalid side, not only the one that keeps the symbol.
+		if (m[0] == 'A' || m[0] == 'F') && m[19] != 'B' && m[19] != 'S' {
+			bs.malformed()
+		} else if b := bs.locate(m); b != nil {
 			bs.touch(b)
 			bs.changeITCH(b, m)
 		}
 	}
 }
 
+// listing grows the table on demand. A full one would take most of the time of a short look.
+func (bs *Books) listing(locate uint16) *listing {
+	if missing := int(locate) + 1 - len(bs.listings); missing > 0 {
+		bs.listings = append(bs.listings, make([]listing, missing)...)
+	}
+	return &bs.listings[locate]
+}
+
 // locate returns the book of a message, or nil.
 func (bs *Books) locate(m []byte) *Book {
 	locate := be.Uint16(m[1:])
-	l := &bs.listings[locate]
+	l := bs.listing(locate)
 	if at := itchStockAt[m[0]]; at > 0 && l.stock != stock(m[at:]) {
 		if l.stock != (stock{}) {
 			bs.degradeAll("message %d gives stock locate %d a second symbol", bs.seq, locate)
@@ -85,9 +96,6 @@ func (bs *Books) changeITCH(b *Book, m []byte) {
 		o := order{price: be.Uint32(m[32:]), shares: be.Uint32(m[20:])}
 		if m[19] == 'S' {
 			o.side = Ask
-		} else if m[19] != 'B' {
-			bs.malformed()
-			return
 		}
 		bs.add(b, ref, o)
 	case 'E', 'C': // Order Executed; C has its own price

@@ -46,7 +46,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	}
 	bs.Clock, bs.fault = moldcast.Stamp(d.uint()), string(d.bytes())
 	for locate := d.uint(); locate > 0; locate = d.uint() {
-		l := &bs.listings[uint16(locate-1)]
+		l := bs.listing(uint16(locate - 1))
 		be.PutUint64(l.stock[:], d.uint())
 		l.book = bs.open(l.stock.String())
 	}
