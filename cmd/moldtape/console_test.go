@@ -18,6 +18,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // browser is one tab. It fails the test if a page has an error, or requests something from another origin.
@@ -214,6 +216,69 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	stop(capture)
 	checkRetransmit(b, dir, hole.First)
 	checkReplay(b, dir)
+}
+
+func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	b, dir := newBrowser(t), t.TempDir()
+	ready := moldtape(t, dir, "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "100ms").event("ready")
+	line, day, next := lineAddrs(t, ready)[0], itch.Day{Messages: 1 << 30, Symbols: 1}.Generator(), moldcast.Seq(1)
+	send := func() {
+		next += 30
+		_, _ = line.Write(packetOf(func(dst []byte, _ moldcast.Seq) []byte {
+			m, _ := day.Next()
+			return append(dst, m...)
+		}, next-30, next))
+	}
+	b.meanwhile = send
+	b.do(chromedp.Navigate("http://" + ready["http"].(string) + "/#view=book"))
+	b.shows(".empty", "run moldtape retransmit")
+
+	source := moldtape(t, dir, "retransmit", "--http", "127.0.0.1:0")
+	http := source.event("ready")["http"].(string)
+	b.do(chromedp.Navigate("http://" + http + "/#view=book"))
+	b.press("[name=symbol]", "zaa"+kb.Enter)
+	b.shows(".state.good", "^Live")
+	for range 10 { // These reach the page as changes of its snapshot.
+		send()
+	}
+	b.meanwhile = func() {}
+	b.shows(".state.good", fmt.Sprintf(`up to message %d\.`, next-1))
+	b.until("document.querySelectorAll('.trades tbody tr').length === 10")
+	b.fitsAPhone()
+	const book = "document.querySelector('.book:not(.stale)')?.textContent"
+	live := evaluate[string](b, book)
+	b.press("[aria-pressed]", kb.Enter)
+	b.shows(".state", "^Recorded")
+	b.until("%s === %q", book, live)
+
+	// One nanosecond before its last trade, the book lacks that trade.
+	const lastTrade = "document.querySelector('.trades td')?.textContent"
+	traded := evaluate[string](b, lastTrade)
+	const layout = "15:04:05.000000000"
+	at, _ := time.Parse(layout, traded)
+	for _, typed := range []string{at.Add(-1).Format(layout), traded} {
+		evaluate[chromedp.Void](b, "document.querySelector('[name=at]').select()")
+		b.press("[name=at]", typed+kb.Enter)
+		b.shows(".state", "^Recorded.* at "+typed)
+		b.until("(%s === %q) === %v", lastTrade, traded, typed == traded)
+	}
+	b.press("[type=range]", kb.End+kb.Home)
+	b.shows(".state.warn", "no message has named the symbol")
+
+	relay := moldtape(t, dir, "retransmit", "--http", "127.0.0.1:0", "--relay", "ws://"+http+"/live").event("ready")["http"].(string)
+	b.do(chromedp.Navigate("http://" + relay + "/#symbol=ZAA"))
+	b.shows(".state.good", "^Live")
+	if n := metric(t, relay, "moldtape_live_sessions"); n != 1 {
+		t.Errorf("the relay counts %v sessions", n)
+	}
+	next += 30
+	send()
+	b.shows(".state.bad", "^Live, degraded.*are missing")
+	b.until("!%s", book)
+	source.signal(syscall.SIGTERM)
+	b.shows(".state.bad", "^Disconnected")
 }
 
 // repairFromPeer fills the holes from another archive, which has the messages of a range.

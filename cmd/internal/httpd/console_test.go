@@ -64,3 +64,20 @@ func TestCommandsForForeignHostNamesAreRefusedEvenWithoutAnOrigin(t *testing.T) 
 		}
 	}
 }
+
+func TestLiveSessionsOfBrowsersNeedATrustedHostName(t *testing.T) {
+	for _, c := range []struct {
+		host, origin string
+		accepted     bool
+	}{
+		{"127.0.0.1:80", "http://127.0.0.1:80", true},
+		{"evil.example", "http://evil.example", false},
+		{"tape.example", "", true},
+	} {
+		r, w := httptest.NewRequest(http.MethodGet, "/live", nil), httptest.NewRecorder()
+		r.Host, r.Header = c.host, http.Header{"Upgrade": {"websocket"}, "Origin": {c.origin}}
+		if RefuseOtherSites(":80", http.NotFoundHandler()).ServeHTTP(w, r); (w.Code == http.StatusNotFound) != c.accepted {
+			t.Errorf("%+v: %d %s", c, w.Code, w.Body)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import {follow, unfollow} from './live.js';
 const depth = 10, retryAfter = 1000, day = 86400000;
 const ladder = table('#Bid size', '#Bid', '#Ask', '#Ask size');
 const trades = table('Time', '#Price', '#Size', 'Kind');
+const askForSymbol = empty('Type a symbol, and press Enter.');
 const loadSpan = loader();
 
 // A state is a tone, a word, a text, and whether the levels may be shown as valid.
@@ -16,8 +17,8 @@ const sourceStates = {
   loading: state('idle', 'Loading', 'The node is building the books of the day.'),
   live: state('good', 'Live', '', true),
   delayed: state('warn', 'Delayed', 'The book is not current. The node waits for a repair, or has a backlog.'),
-  stopped: state('warn', 'Not live', 'No capture writes the recording. This is its last book.'),
-  ended: state('idle', 'Not live', 'The session has ended. This is its last book.'),
+  stopped: state('warn', 'Not live', 'No capture writes the recording.'),
+  ended: state('idle', 'Not live', 'The session has ended.'),
 };
 const remarks = {
   halted: 'Trading is halted, or orders wait for an auction.',
@@ -25,6 +26,8 @@ const remarks = {
 };
 
 const dollars = new Intl.NumberFormat('en-US', {minimumFractionDigits: 2, maximumFractionDigits: 4}).format;
+// An error may begin with the name of the recording, which must not get a capital letter.
+const errorText = (error, recording) => error.startsWith(recording) ? `${error}.` : sentence(error);
 const exact = time => `${clock(time)}.${(time.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0')}`;
 
 export function bookView(status, here) {
@@ -41,7 +44,7 @@ export function bookView(status, here) {
 
 function relayed(here) {
   return {
-    controls: card('Book', symbolField(here), !here.symbol && empty('Type a symbol, and press Enter.')),
+    controls: card('Book', symbolField(here), !here.symbol && askForSymbol),
     found: here.symbol && liveBook(null, here.symbol),
   };
 }
@@ -60,17 +63,17 @@ function archived(status, here) {
   const url = `book?${new URLSearchParams({recording})}`, loaded = loadSpan(url, growing ? 1900 : 30000);
   const {data: span, error} = loaded.url === url ? loaded : {};
   const tools = [picker({view: 'book', symbol}, recordings.map(r => r.name), recording), symbolField(now)];
-  return {
-    controls: card('Book', tools, error && note('idle', sentence(error)), span && symbol && timeControls(now, span),
-      !symbol && !error && empty('Type a symbol, and press Enter.')),
-    found: symbol && (at === 'live' ? liveBook(recording.split('/')[0], symbol) : span && pastBook(now)),
-  };
+  const found = symbol && (at === 'live' ? liveBook(recording.split('/')[0], symbol) : span && pastBook(now));
+  const controls = card('Book', tools,
+    error ? note('idle', errorText(error, recording))
+      : !symbol ? askForSymbol : span && timeControls(now, span, found?.book));
+  return {controls, found};
 }
 
 const symbolField = now => h('input', {name: 'symbol', placeholder: 'Symbol', 'aria-label': 'Symbol', maxlength: 8,
   spellcheck: 'false', value: now.symbol ?? '', onchange: e => go({...now, symbol: e.target.value.trim().toUpperCase()})});
 
-function timeControls(now, {first_time: first, last_time: last}) {
+function timeControls(now, {first_time: first, last_time: last}, book) {
   const live = now.at === 'live', at = !live && Date.parse(now.at) ? now.at : last;
   const min = Math.floor(Date.parse(first) / 1000), max = Math.floor(Date.parse(last) / 1000) + 1;
   const timeOf = second => second <= min ? first : second >= max ? last : iso(second * 1000);
@@ -80,13 +83,14 @@ function timeControls(now, {first_time: first, last_time: last}) {
     if (target.reportValidity()) go({...now, at: typed});
   };
   return h('div.controls', null,
-    button('Live', () => go({...now, at: live ? last : 'live'}), {'aria-pressed': String(live)}),
+    button('Live', () => go({...now, at: live ? book?.time ?? last : 'live'}), {'aria-pressed': String(live)}),
     sub(clock(first)),
     h('input', {type: 'range', 'aria-label': 'Time of the day', 'aria-valuetext': clock(at), min, max,
       value: at === last ? max : Math.floor(Date.parse(at) / 1000),
       oninput: e => location.replace(href({...now, at: timeOf(Number(e.target.value))}))}), // A drag is no history.
     sub(clock(last)),
-    h('input', {name: 'at', placeholder: 'HH:MM:SS.nanoseconds', 'aria-label': 'Time', value: live ? '' : exact(at), onchange}));
+    h('input', {name: 'at', placeholder: 'HH:MM:SS.nanoseconds', 'aria-label': 'Time',
+      value: live ? '' : exact(at), onchange}));
 }
 
 // parseTime returns RFC 3339, or null. A time of day means the first such time within the recording.
@@ -102,11 +106,12 @@ function parseTime(text, first, last) {
 function liveBook(channel, symbol) {
   if (document.hidden) return null;
   const {frame, book, trades, problem} = follow(channel, symbol, Boolean(channel));
-  const best = (side, sign) => [...side].sort(([a], [b]) => sign * (a - b)).slice(0, depth).map(([price, size]) => ({price, size}));
+  const best = (side, sign) =>
+    [...side].sort(([a], [b]) => sign * (a - b)).slice(0, depth).map(([price, size]) => ({price, size}));
   let source = sourceStates[book ? frame.state : 'loading'] ?? state('warn', 'Not live', frame.state);
   if (problem) source = state('bad', 'Disconnected', `${sentence(problem)}The page keeps trying.`);
   else if (!frame) source = state('idle', 'Connecting', '');
-  else if (source.valid) source = {...source, text: `${frame.recording} is complete up to message ${frame.seq}.`};
+  else if (book) source = {...source, text: `${source.text} This is ${frame.recording} up to message ${frame.seq}.`};
   return {followed: true, source, book: book && {...book, bids: best(book.bids, -1), asks: best(book.asks, 1), trades}};
 }
 
@@ -128,7 +133,8 @@ function pastBook({recording, symbol, at}) {
   }
   const book = past.book?.symbol === symbol && past.book.recording === recording ? past.book : null;
   if (past.url !== url) return {book, source: state('idle', 'Loading', 'The node reads the recording.')};
-  if (past.error) return {source: state(past.again ? 'idle' : 'warn', past.again ? 'Loading' : 'No book', sentence(past.error))};
+  if (past.again) return {source: state('idle', 'Loading', sentence(past.error))};
+  if (past.error) return {source: state('warn', 'No book', errorText(past.error, recording))};
   return {book, source: state('info', 'Recorded', `This is the book of ${date(book.at)} at ${exact(book.at)}.`, true)};
 }
 
@@ -150,12 +156,15 @@ function bookCards(book) {
   const priced = (label, x) => tile(label, x ? dollars(x.price) : '–', x && `${number(x.size)} shares`);
   return [
     tiles(priced('Best bid', bid), priced('Best ask', ask),
-      tile('Spread', bid && ask ? dollars(ask.price - bid.price) : '–', bid && ask && `around ${dollars((ask.price + bid.price) / 2)}`),
+      tile('Spread', bid && ask ? dollars(ask.price - bid.price) : '–',
+        bid && ask && `around ${dollars((ask.price + bid.price) / 2)}`),
       priced('Last trade', last),
       tile('Last change', book.time ? clock(book.time, 12) : '–', book.time && `message ${book.seq}`)),
-    card(`Levels of ${book.symbol}`, null, bid || ask ? ladder.of(levelRows(book), {class: 'ladder'}) : empty('The book is empty.')),
+    card(`Levels of ${book.symbol}`, null,
+      bid || ask ? ladder.of(levelRows(book), {class: 'ladder'}) : empty('The book is empty.')),
     card('Latest trades', null,
-      book.trades.length ? trades.of(book.trades.toReversed().map(tradeRow), {class: 'trades'}) : empty('No trade is known.')),
+      book.trades.length ? trades.of(book.trades.toReversed().map(tradeRow), {class: 'trades'})
+        : empty('No trade is known.')),
   ];
 }
 

@@ -72,8 +72,8 @@ function noteRates(before, status) {
 // request returns the JSON of an answer. It throws the text of a refusal, with the HTTP status as its cause.
 export async function request(url, method = 'GET') {
   const answer = await fetch(url, {method, signal: AbortSignal.timeout(requestLimit)}), text = await answer.text();
-  if (!answer.ok) throw new Error(text.trim() || `the node has answered with status ${answer.status}`, {cause: answer.status});
-  return parse(text);
+  if (answer.ok) return parse(text);
+  throw new Error(text.trim() || `the node has answered with status ${answer.status}`, {cause: answer.status});
 }
 
 // loader returns a function for views. It returns the last answer at once, and requests a newer one if the
