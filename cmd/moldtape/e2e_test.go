@@ -156,6 +156,20 @@ func (p *proc) signal(s syscall.Signal) {
 	}
 }
 
+// cpu returns the CPU time of the process, in seconds.
+func (p *proc) cpu() float64 {
+	p.t.Helper()
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	rest := string(b)[strings.LastIndexByte(string(b), ')'):]
+	var user, system float64
+	f := strings.Fields(rest)
+	_, _ = fmt.Sscan(f[12]+" "+f[13], &user, &system)
+	return (user + system) / 100 // USER_HZ
+}
+
 // run runs the binary to its end and returns stdout.
 func run(t *testing.T, dir string, code int, args ...string) string {
 	t.Helper()

@@ -43,7 +43,7 @@ const lossWanted = 200_000
 // publish sends rate messages per second, and waits until all are recorded.
 func (r *rateRig) publish(rate float64, d time.Duration) (s rateStep) {
 	r.t.Helper()
-	before, cpu, first := r.channel(), r.cpu(), r.next
+	before, cpu, first := r.channel(), r.node.cpu(), r.next
 	began := time.Now()
 	drops := r.kernelDrops()
 	if r.hold {
@@ -81,7 +81,7 @@ func (r *rateRig) publish(rate float64, d time.Duration) (s rateStep) {
 	after := r.channel()
 	grown := func(k string) int { return num(r.t, after, k) - num(r.t, before, k) }
 	s.dropped, s.opened = grown("kernel_dropped")+grown("queue_dropped"), grown("gaps_opened")
-	s.cpu = (r.cpu() - cpu) * 1e9 / float64(r.next-first)
+	s.cpu = (r.node.cpu() - cpu) * 1e9 / float64(r.next-first)
 	r.t.Logf("%7.0f messages a second wanted, %7.0f sent: %d dropped, %d gaps, %d recovered, %d requests, %.0f ns of the node's CPU a message",
 		rate, s.rate, s.dropped, s.opened, grown("messages_recovered"), grown("naks_sent"), s.cpu)
 	return s
@@ -115,20 +115,6 @@ func (r *rateRig) kernelDrops() string {
 	}
 	r.t.Fatalf("the kernel lists no socket of port %d", r.port)
 	return ""
-}
-
-// cpu returns the CPU time of the node, in seconds.
-func (r *rateRig) cpu() float64 {
-	r.t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", r.node.cmd.Process.Pid))
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	rest := string(b)[strings.LastIndexByte(string(b), ')'):]
-	var user, system float64
-	f := strings.Fields(rest)
-	_, _ = fmt.Sscan(f[12]+" "+f[13], &user, &system)
-	return (user + system) / 100 // USER_HZ
 }
 
 // The test raises the rate on one line in steps, to find the highest rate without drops or
