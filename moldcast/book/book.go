@@ -137,6 +137,7 @@ type Config struct {
 type Books struct {
 	Checks Checks
 	Clock  moldcast.Stamp // the latest time of all messages so far
+	Before func(*Book)    // is called with each new book, and before a book may change
 
 	cfg      Config
 	bySymbol map[string]*Book
@@ -176,7 +177,7 @@ func (b *Book) quote() quote { return quote{b.Best(Bid), b.Best(Ask), b.Status()
 func New(cfg Config) *Books {
 	return &Books{
 		cfg: cfg, bySymbol: map[string]*Book{}, byStock: map[stock]*Book{},
-		fault: "the recording does not include the start of the day",
+		fault: "the recording does not include the start of the day", Before: func(*Book) {},
 	}
 }
 
@@ -249,12 +250,14 @@ func (bs *Books) open(symbol string) *Book {
 	default:
 		b = &Book{Symbol: symbol, Fault: bs.fault, orders: map[uint64]order{}}
 		bs.bySymbol[symbol] = b
+		bs.Before(b)
 	}
 	return b
 }
 
 // touch makes b the book of the current message. It must precede every change of b.
 func (bs *Books) touch(b *Book) {
+	bs.Before(b)
 	bs.event.Book, bs.before = b, b.quote()
 	b.Seq, b.Time = bs.seq, bs.time
 }
@@ -291,7 +294,7 @@ func (bs *Books) degradeAll(format string, args ...any) {
 	}
 	bs.fault, bs.event.All = fmt.Sprintf(format, args...), true
 	for _, b := range bs.bySymbol {
-		if b.Fault == "" {
+		if bs.Before(b); b.Fault == "" {
 			b.Fault = bs.fault
 		}
 	}
@@ -315,7 +318,7 @@ func (bs *Books) systemEvent(code byte) {
 	}
 	bs.fault, bs.event.All = "", true
 	for _, b := range bs.bySymbol {
-		if code == 'O' {
+		if bs.Before(b); code == 'O' {
 			*b = Book{Symbol: b.Symbol, Seq: bs.seq, Time: bs.time, orders: map[uint64]order{}}
 		} else if b.Len() == 0 {
 			b.Fault = ""

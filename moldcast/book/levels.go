@@ -87,9 +87,12 @@ func (l *Levels) Set(side Side, level Level) bool {
 }
 
 // Best returns the highest bid or the lowest offer. It is zero if the side is empty.
-func (l *Levels) Best(side Side) Level {
-	if levels := l.sides[side]; len(levels) > 0 {
-		return levels[len(levels)-1]
+func (l *Levels) Best(side Side) Level { return l.At(side, 0) }
+
+// At returns the level that has i better ones, or zero.
+func (l *Levels) At(side Side, i int) Level {
+	if levels := l.sides[side]; i < len(levels) {
+		return levels[len(levels)-1-i]
 	}
 	return Level{}
 }

@@ -6,15 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 )
 
-// maxDisorder is how much later than a message an earlier one can be, by the
+// MaxDisorder is how much later than a message an earlier one can be, by the
 // venue's times. An hour of real IEX DEEP has up to 0.17 s.
-const maxDisorder = moldcast.Stamp(time.Second)
+const MaxDisorder = moldcast.Stamp(time.Second)
 
 // Errors of At.
 var (
@@ -67,6 +69,22 @@ func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, 
 	return look, nil
 }
 
+// Similar returns the symbols up to a time that share the longest beginning with symbol.
+// It is for the text of an error, and has none of its own.
+func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.Stamp) (similar []string) {
+	r := rec.Reader(Start{Time: at})
+	_ = r.applyUntil(ctx, cmp.Or(at, math.MaxInt64))
+	all := r.Books.All()
+	for n := len(symbol); n >= 0 && similar == nil; n-- {
+		for _, b := range all {
+			if strings.HasPrefix(b.Symbol, symbol[:n]) {
+				similar = append(similar, b.Symbol)
+			}
+		}
+	}
+	return similar
+}
+
 // applyUntil reads a little beyond a time, because only the messages of each
 // symbol are in the order of their times.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
@@ -77,7 +95,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 			return nil
 		case err != nil:
 			return err
-		case passed && m.Hole != nil || m.Time-maxDisorder > at:
+		case passed && m.Hole != nil || m.Time-MaxDisorder > at:
 			return nil
 		case m.Time > at:
 			passed = true

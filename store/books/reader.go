@@ -78,6 +78,9 @@ func Open(v *store.View) (*Recording, error) {
 	return rec, nil
 }
 
+// Ref returns the name of the recording.
+func (rec *Recording) Ref() store.Ref { return rec.view.Ref() }
+
 // Span returns the venue's times of the first and the last stored message.
 func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
