@@ -62,6 +62,18 @@ find_promtool() {
   MOLDTAPE_PROMTOOL=$scratch/prometheus/usr/bin/promtool
 }
 
+# find_duckdb exports MOLDTAPE_DUCKDB. A long test reads Parquet files with it. Debian has no package.
+find_duckdb() {
+  export MOLDTAPE_DUCKDB
+  MOLDTAPE_DUCKDB=$(command -v "${MOLDTAPE_DUCKDB:-duckdb}") && return
+  if ! hash micromamba 2>/dev/null; then
+    echo "This script needs duckdb, the command line program of DuckDB (duckdb.org). Install it and run the script again." >&2
+    exit 1
+  fi
+  micromamba create -qy -p "$scratch/duckdb" -c conda-forge duckdb-cli=1.5 >/dev/null
+  MOLDTAPE_DUCKDB=$scratch/duckdb/bin/duckdb
+}
+
 # build_s3_server exports MOLDTAPE_VERSITYGW, the S3 server of the long tests. They
 # cannot download it in their network namespace. Without optimization, the first
 # build takes a third less time. The standard library comes from the build cache.

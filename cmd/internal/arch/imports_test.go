@@ -33,6 +33,7 @@ var allowed = map[string][]string{
 	"capture/capfile/ndjson":     {"moldcast"},
 	"capture/exporter":           {"moldcast", "moldcast/feed", "capture/capfile", "store"},
 	"capture/importer":           {"moldcast", "moldcast/feed", "moldcast/arbiter", "moldcast/gap", "moldcast/itch", "capture", "capture/capfile", "capture/capfile/binaryfile", "capture/capfile/ndjson", "store"},
+	"capture/tables":             {"moldcast", "moldcast/book", "capture/capfile", "store", "store/books"},
 	"moldcast/itch":              {"moldcast"},
 	"retransmit/credentials":     {"moldcast/soup"},
 	"store":                      {"moldcast", "moldcast/feed", "store/block", "store/bucket"},
@@ -57,11 +58,12 @@ var allowed = map[string][]string{
 
 // fenced lists third-party modules, and the only packages that may import them.
 var fenced = map[string][]string{
-	"github.com/cockroachdb/pebble": {"store"},
-	"github.com/minio/minio-go":     {"store/bucket", "store/bucket/s3test"},
-	"github.com/google/gopacket":    {"capture/capfile"},
-	"github.com/gorilla/websocket":  {"retransmit/fanout"},
-	"github.com/spf13/cobra":        {"cmd"},
+	"github.com/cockroachdb/pebble":    {"store"},
+	"github.com/minio/minio-go":        {"store/bucket", "store/bucket/s3test"},
+	"github.com/google/gopacket":       {"capture/capfile"},
+	"github.com/gorilla/websocket":     {"retransmit/fanout"},
+	"github.com/parquet-go/parquet-go": {"capture/tables"},
+	"github.com/spf13/cobra":           {"cmd"},
 }
 
 // A pure package must not use sockets, files, contexts or locks.

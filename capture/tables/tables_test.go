@@ -1,0 +1,317 @@
+package tables_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	gocmp "github.com/google/go-cmp/cmp"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/tables"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/books"
+)
+
+var t0 = moldcast.StampOf(time.Date(2020, 12, 22, 14, 30, 0, 0, time.UTC))
+
+func at(d time.Duration) moldcast.Stamp { return t0 + moldcast.Stamp(d) }
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// record stores and seals what write appends, and returns its books and sequences.
+func record(t testing.TB, write func(*store.Recording)) (*books.Recording, moldcast.Range) {
+	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+	check(t, err)
+	t.Cleanup(func() { a.Close() })
+	session, _ := moldcast.ParseSession("DAY")
+	w, err := a.Record(store.Ref{Channel: "c", Session: session})
+	check(t, err)
+	write(w)
+	check(t, errors.Join(w.Close(), a.Seal(t.Context(), nil)))
+	rec, err := books.Open(w.View())
+	check(t, err)
+	return rec, w.View().Extent()
+}
+
+// recordDEEP stores a message for each line "TIME start", or "TIME bid|ask|trade SYMBOL SIZE DOLLARS".
+// The line "lost" leaves one out. Each message arrives 1 ns after its time.
+func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range) {
+	return record(t, func(w *store.Recording) {
+		w.Feed(moldcast.Feed{Name: "iex-tp", Unit: 1})
+		for i, line := range lines {
+			var since, kind, symbol string
+			var size uint32
+			var dollars float64
+			if fmt.Sscan(line, &since, &kind, &symbol, &size, &dollars); since == "lost" {
+				continue
+			}
+			d, err := time.ParseDuration(since)
+			check(t, err)
+			le := binary.LittleEndian
+			m := []byte(map[string]string{"start": "SO", "bid": "8\x01", "ask": "5\x01", "trade": "T\x00"}[kind])
+			m = fmt.Appendf(le.AppendUint64(m, uint64(at(d))), "%-8s", symbol)
+			m = le.AppendUint64(le.AppendUint64(le.AppendUint32(m, size), uint64(dollars*10_000)), 7)
+			_, err = w.Append(moldcast.Piece{
+				First: moldcast.Seq(i + 1), Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, m), 1),
+				Time: at(d) + 1, Arrival: at(d) + 1, Header: moldcast.Header{Flags: 0x8004 << 8},
+			})
+			check(t, err)
+		}
+	})
+}
+
+func recordITCH(t testing.TB, day itch.Day) (*books.Recording, moldcast.Range) {
+	return record(t, func(w *store.Recording) {
+		g, seq := day.Generator(), moldcast.Seq(1)
+		for m, ok := g.Next(); ok; m, ok = g.Next() {
+			framed, n := moldcast.AppendMessage(nil, m), 1
+			for ; n < 10 && int(seq)+n <= day.Messages; n++ {
+				m, _ = g.Next()
+				framed = moldcast.AppendMessage(framed, m)
+			}
+			_, err := w.Append(moldcast.Piece{First: seq, Msgs: moldcast.MessagesOf(framed, n), Time: t0 + moldcast.Stamp(seq), Arrival: t0 + moldcast.Stamp(seq)})
+			check(t, err)
+			seq += moldcast.Seq(n)
+		}
+	})
+}
+
+// exportCSV returns the lines of a table. Its times lose the day, the hour and the minute of t0.
+func exportCSV(ctx context.Context, rec *books.Recording, cfg tables.Config) ([]string, tables.Report, error) {
+	var out bytes.Buffer
+	cfg.File, cfg.Stdout, cfg.Format = "-", &out, tables.CSV
+	r, err := tables.Export(ctx, rec, cfg)
+	return strings.Fields(strings.ReplaceAll(out.String(), "2020-12-22T14:30:", "")), r, err
+}
+
+var smallDay = []string{
+	"1ns start",
+	"500ms bid A 100 10.5",
+	"1s bid A 200 10.25",
+	"1.1s ask A 300 11",
+	"900ms ask B 5 2", // It belongs to the sample at 1 s.
+	"1.500000001s trade A 40 11",
+	"2.5s ask B 0 2",
+	"lost",
+	"3s trade B 1 2",
+}
+
+func TestTablesHaveTheirRows(t *testing.T) {
+	rec, all := recordDEEP(t, smallDay...)
+	for name, c := range map[string]struct {
+		cfg      tables.Config
+		degraded uint64
+		want     string
+	}{
+		"trades": {tables.Config{What: tables.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
+			6,01.500000001Z,01.500000002Z,A,11,40,7,regular
+			9,03.000000000Z,03.000000001Z,B,2,1,7,regular`},
+		"quotes": {tables.Config{What: tables.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
+			2,00.500000000Z,00.500000001Z,A,10.5,100,,0,ok
+			4,01.100000000Z,01.100000001Z,A,10.5,100,11,300,ok
+			5,00.900000000Z,00.900000001Z,B,,0,2,5,ok
+			7,02.500000000Z,02.500000001Z,B,,0,,0,ok
+			8,02.500000000Z,,A,10.5,100,11,300,degraded
+			8,02.500000000Z,,B,,0,,0,degraded`},
+		"sampled quotes": {tables.Config{What: tables.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
+			`seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
+			5,02.000000000Z,,B,,0,2,5,ok`},
+		"book": {tables.Config{What: tables.Book}, 3, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
+			3,01.000000000Z,A,1,10.5,100,,0,ok
+			3,01.000000000Z,A,2,10.25,200,,0,ok
+			5,01.000000000Z,B,1,,0,2,5,ok
+			5,02.000000000Z,B,1,,0,2,5,ok
+			6,02.000000000Z,A,1,10.5,100,11,300,ok
+			6,02.000000000Z,A,2,10.25,200,,0,ok
+			6,03.000000000Z,A,1,10.5,100,11,300,degraded
+			6,03.000000000Z,A,2,10.25,200,,0,degraded
+			9,03.000000000Z,B,1,,0,,0,degraded`},
+	} {
+		c.cfg.Range, c.cfg.AllowHoles = all, true
+		got, r, err := exportCSV(t.Context(), rec, c.cfg)
+		check(t, err)
+		if diff := gocmp.Diff(strings.Fields(c.want), got); diff != "" || int(r.Rows) != len(got)-1 || r.Degraded != c.degraded || r.Holes != 1 || r.Late != 0 {
+			t.Errorf("%s: %+v\n%s", name, r, diff)
+		}
+	}
+}
+
+func TestOnlyHolesInTheRangeFail(t *testing.T) {
+	rec, all := recordDEEP(t, append(slices.Clone(smallDay), "4s trade B 1 2")...)
+	for _, c := range []struct {
+		cfg  tables.Config
+		hole string
+	}{
+		{tables.Config{Range: all}, "8"},
+		{tables.Config{Range: all, From: at(2600 * time.Millisecond)}, "8"}, // The lost message may be later.
+		{tables.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
+		{tables.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
+		{tables.Config{Range: all, From: at(4 * time.Second)}, ""},
+		{tables.Config{Range: all, To: at(2 * time.Second)}, ""},
+		{tables.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
+		{tables.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
+	} {
+		c.cfg.What, c.cfg.Format, c.cfg.File = tables.Trades, tables.Parquet, filepath.Join(t.TempDir(), "x.parquet")
+		_, err := tables.Export(t.Context(), rec, c.cfg)
+		_, absent := os.Stat(c.cfg.File)
+		if fails := c.hole != ""; fails != (absent != nil) || fails != strings.Contains(fmt.Sprint(err), "hole "+c.hole) {
+			t.Errorf("%+v: %v, and the file: %v", c.cfg, err, absent)
+		}
+	}
+}
+
+// disorderedDay has four symbols, whose times lag by up to 0.9 s, and a hole near the end.
+func disorderedDay(t *testing.T) (*books.Recording, moldcast.Range) {
+	random, lines := testenv.Rand(20, 1), []string{"1ns start"}
+	for i := range 400 {
+		symbol := random.IntN(4)
+		since := time.Duration(1000+i*25-symbol*300) * time.Millisecond
+		kind := []string{"bid", "bid", "trade"}[random.IntN(3)]
+		lines = append(lines, fmt.Sprintf("%v %s S%d %d %d", since, kind, symbol, random.IntN(3), 1+random.IntN(4)))
+	}
+	rec, all := recordDEEP(t, append(lines, "lost", "13s bid S0 1 1")...)
+	rec.Interval = 100
+	return rec, all
+}
+
+func TestSamplesEqualLooks(t *testing.T) {
+	rec, all := disorderedDay(t)
+	const every = 400 * time.Millisecond
+	got, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Every: every, Depth: 1, Range: all, AllowHoles: true})
+	check(t, err)
+	var want []string
+	for since := every; since <= 13*time.Second; since += every {
+		for _, symbol := range []string{"S0", "S1", "S2", "S3"} {
+			l, err := rec.At(t.Context(), symbol, at(since), 1)
+			if errors.Is(err, books.ErrNoSymbol) {
+				continue
+			}
+			check(t, err)
+			bid := ",0"
+			if len(l.Bids) > 0 {
+				bid = fmt.Sprintf("%v,%d", l.Bids[0].Price.Dollars(), l.Bids[0].Size)
+			}
+			want = append(want, fmt.Sprintf("%d,%012.9fZ,%s,1,%s,,0,%s", l.Seq, since.Seconds(), symbol, bid, l.Status))
+		}
+	}
+	slices.Sort(want)
+	if diff := gocmp.Diff(want, slices.Sorted(slices.Values(got[1:]))); diff != "" || r.Late != 0 {
+		t.Errorf("%d late\n%s", r.Late, diff)
+	}
+}
+
+func TestRangesArePartsOfTheWholeTable(t *testing.T) {
+	rec, all := disorderedDay(t)
+	for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
+		rows := func(cfg tables.Config, keep func(seq int, seconds float64) bool) []string {
+			cfg.What, cfg.AllowHoles, cfg.Range = what, true, cmp.Or(cfg.Range, all)
+			lines, _, err := exportCSV(t.Context(), rec, cfg)
+			check(t, err)
+			return slices.DeleteFunc(slices.Sorted(slices.Values(lines[1:])), func(line string) bool {
+				var seq int
+				var seconds float64
+				fmt.Sscanf(line, "%d,%fZ", &seq, &seconds)
+				return keep != nil && !keep(seq, seconds)
+			})
+		}
+		want := rows(tables.Config{}, func(_ int, seconds float64) bool { return seconds >= 5 && seconds < 7 })
+		if diff := gocmp.Diff(want, rows(tables.Config{From: at(5 * time.Second), To: at(7 * time.Second)}, nil)); diff != "" || len(want) == 0 {
+			t.Errorf("%s by time, %d rows:\n%s", what, len(want), diff)
+		}
+		want = rows(tables.Config{}, func(seq int, _ float64) bool { return seq >= 250 && seq < 320 })
+		if diff := gocmp.Diff(want, rows(tables.Config{Range: moldcast.Range{First: 250, Next: 320}}, nil)); diff != "" && what != tables.Book {
+			t.Errorf("%s by sequence:\n%s", what, diff)
+		}
+	}
+}
+
+func TestWrongTimesAreReported(t *testing.T) {
+	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "9s bid B 1 1", "2s bid A 2 1", "800000h bid B 2 1", "3s trade A 1 1")
+	if _, _, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 4") {
+		t.Errorf("samples for a century: %v", err)
+	}
+	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: moldcast.Range{First: 1, Next: 5}}); err != nil || r.Late != 1 {
+		t.Errorf("a change after its sample: %+v, %v", r, err)
+	}
+	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Trades, Range: all, To: at(4 * time.Second)}); err != nil || r.Rows != 1 {
+		t.Errorf("a trade after a wrong time: %+v, %v", r, err)
+	}
+}
+
+// DuckDB prints each Parquet file as CSV, which must equal our own.
+func TestDuckDBReadsParquet(t *testing.T) {
+	testenv.LongOnly(t)
+	duckdb, err := exec.LookPath(cmp.Or(os.Getenv("MOLDTAPE_DUCKDB"), "duckdb"))
+	if err != nil {
+		t.Fatalf("%v; install the command line program of DuckDB, or set MOLDTAPE_DUCKDB to it", err)
+	}
+	small, smallRange := recordDEEP(t, smallDay...)
+	large, largeRange := recordITCH(t, itch.Day{Messages: 100_000})
+	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, large: largeRange} {
+		for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
+			var want bytes.Buffer
+			cfg := tables.Config{File: "-", Stdout: &want, Format: tables.CSV, What: what, Depth: 3, Range: all, AllowHoles: true}
+			if first, last := rec.Span(); what == tables.Book {
+				cfg.Every = time.Duration(last-first) / 20
+			}
+			_, err := tables.Export(t.Context(), rec, cfg)
+			check(t, err)
+			cfg.File, cfg.Format = filepath.Join(t.TempDir(), "x.parquet"), tables.Parquet
+			_, err = tables.Export(t.Context(), rec, cfg)
+			check(t, err)
+			columns := "rfc(time) as time, rfc(arrival) as arrival"
+			if what == tables.Book {
+				columns = "rfc(time) as time"
+			}
+			got, err := exec.Command(duckdb, "-init", os.DevNull, "-csv", "-nullvalue", "",
+				"-c", "create macro rfc(t) as strftime(make_timestamp(epoch_ns(t) // 1000), '%Y-%m-%dT%H:%M:%S.%f') || printf('%03dZ', epoch_ns(t) % 1000)",
+				"-c", fmt.Sprintf("select * replace (%s) from '%s'", columns, cfg.File)).Output()
+			check(t, err)
+			if got := strings.ReplaceAll(string(got), ".0,", ","); got != want.String() {
+				t.Errorf("%s: DuckDB has\n%.1000s\nwant\n%.1000s", what, got, &want)
+			}
+		}
+	}
+}
+
+// Run it with -cpu 1 for the rate of one core.
+func BenchmarkExport(b *testing.B) {
+	rec, all := recordITCH(b, itch.Day{Messages: 3_000_000})
+	for _, format := range []capfile.Format{tables.Parquet, tables.CSV} {
+		for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
+			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {
+				var rows uint64
+				for b.Loop() {
+					r, err := tables.Export(b.Context(), rec, tables.Config{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
+					if check(b, err); r.Checks != (book.Checks{}) {
+						b.Fatalf("%+v", r)
+					}
+					rows += r.Rows
+				}
+				b.ReportMetric(float64(b.N)*float64(all.Len())/b.Elapsed().Seconds(), "msgs/s")
+				b.ReportMetric(float64(rows)/b.Elapsed().Seconds(), "rows/s")
+			})
+		}
+	}
+}
