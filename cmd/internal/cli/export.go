@@ -8,17 +8,19 @@ import (
 
 	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/capture/exporter"
+	"github.com/moldtape/moldtape/capture/tables"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 )
 
 type exportFlags struct {
 	Output     string         `name:"output" arg:"FILE" help:"Write this file, or stdout for -. A name with .gz or .zst is compressed."`
-	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw" help:"pcap, pcapng, binaryfile, ndjson or raw. Default: by the name, or pcap on stdout."`
+	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
 	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
 	AllowHoles bool           `name:"allow-holes" help:"Leave out missing and damaged messages instead of failing."`
 	RangeFlags
+	TableFlags
 }
 
 func (e *env) exportCommand() command {
@@ -27,44 +29,59 @@ func (e *env) exportCommand() command {
 		use:   "export RECORDING -o FILE",
 		short: "Write a recording, or a part of it, to a file.",
 		long: `pcap and pcapng have the venue's own packets with their times. All packets go to one group.
-The file appears only when it is complete.`,
+csv and parquet have a table from Nasdaq ITCH 5.0 or IEX DEEP. Its times are those in the messages.
+On stdout the default is pcap, or csv with --what. The file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
-			"moldtape export latest -o open.ndjson --tz America/New_York --from-time 09:30 --to-time 09:31",
-		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes"},
+			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
+		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
 		flags:  &f,
 		run: func(ctx context.Context, args []string) error {
-			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output))
+			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output), tables.FormatOf(f.Output))
+			if f.Output == "-" && f.What != "" {
+				format = cmp.Or(format, tables.CSV)
+			} else if f.Output == "-" {
+				format = cmp.Or(format, capfile.Pcap)
+			}
 			switch {
 			case f.Output == "":
 				return usagef("-o: want a FILE, or - for stdout")
-			case format == "" && f.Output != "-":
-				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson or raw", f.Output)
-			case f.As != "" && !cmp.Or(format, capfile.Pcap).HasFrames():
+			case format == "":
+				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", f.Output)
+			case f.As != "" && !format.HasFrames():
 				return usagef("--as: want the format pcap or pcapng")
 			case e.json && f.Output == "-":
 				return usagef("--json and -o - both use stdout; want -o FILE")
 			}
-			if err := f.check(); err != nil {
+			if err := cmp.Or(f.check(), f.checkTable(format)); err != nil {
 				return err
 			}
-			cfg := exporter.Config{
-				File: f.Output, Stdout: e.stdout, Format: cmp.Or(format, capfile.Pcap),
-				AsMoldUDP64: f.As != "", Group: f.Group, AllowHoles: f.AllowHoles,
-			}
-			return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-				v, err := a.View(ref)
-				if err != nil {
-					return err
+			return e.withView(args[0], func(v *store.View) error {
+				if f.What != "" {
+					return e.exportTable(ctx, v, f, format)
 				}
-				return e.export(ctx, v, f.RangeFlags, cfg)
+				return e.export(ctx, v, f.RangeFlags, exporter.Config{
+					File: f.Output, Stdout: e.stdout, Format: format,
+					AsMoldUDP64: f.As != "", Group: f.Group, AllowHoles: f.AllowHoles,
+				})
 			})
 		},
 	}
 }
 
+// withView opens the one recording that name means, and warns if it may be partial.
+func (e *env) withView(name string, use func(*store.View) error) error {
+	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+		v, err := a.View(ref)
+		if err != nil {
+			return err
+		}
+		e.warnPartial(v.Info())
+		return use(v)
+	})
+}
+
 func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg exporter.Config) (err error) {
 	info := v.Info()
-	e.warnPartial(info)
 	if info.Messages+info.PrunedMessages == 0 && ranges == (RangeFlags{}) && cfg.Native(v.Feed()) {
 		cfg.Range = v.Extent() // The recording has only marks.
 	} else if cfg.Range, err = e.selectRange(ranges, v); err != nil {

@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/capfile"
+	"github.com/moldtape/moldtape/capture/tables"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/books"
+)
+
+// TableFlags select a table. The type is exported for the same reason as RangeFlags.
+type TableFlags struct {
+	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book" help:"trades, quotes (best bid and offer) or book (samples of the levels)."`
+	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
+	Every   time.Duration `name:"every" range:"1ms..24h" help:"Write samples at this interval. Default: 1s for book, each change for quotes."`
+	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
+}
+
+func (f exportFlags) checkTable(format capfile.Format) error {
+	isTable, what := format == tables.CSV || format == tables.Parquet, tables.What(f.What)
+	suffix := filepath.Ext(strings.ToLower(f.Output))
+	switch {
+	case isTable && what == "":
+		return usagef("the format %s is a table; want --what trades, quotes or book", format)
+	case !isTable && what != "":
+		return usagef("--what: want the format csv or parquet")
+	case !isTable && f.Symbols != nil:
+		return usagef("--symbol: want --what, and the format csv or parquet")
+	case f.Symbols != nil && f.symbols() == nil:
+		return usagef("--symbol: want a name, such as AAPL")
+	case f.Every != 0 && what != tables.Quotes && what != tables.Book:
+		return usagef("--every: want --what quotes or book")
+	case f.Depth != nil && what != tables.Book:
+		return usagef("--depth: want --what book")
+	case isTable && f.Group.IsValid():
+		return usagef("--group: want the format pcap or pcapng")
+	case format == tables.Parquet && (suffix == ".gz" || suffix == ".zst"):
+		return usagef("-o %s: Parquet is compressed already; want a name without %s", f.Output, suffix)
+	}
+	return nil
+}
+
+// symbols returns the names in upper case, as both venues send them.
+func (f TableFlags) symbols() []string {
+	names := strings.Fields(strings.ToUpper(strings.ReplaceAll(strings.Join(f.Symbols, ","), ",", " ")))
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, format capfile.Format) (err error) {
+	cfg := tables.Config{
+		File: f.Output, Stdout: e.stdout, Format: format, AllowHoles: f.AllowHoles,
+		What: tables.What(f.What), Symbols: f.symbols(), Every: f.Every, Depth: 10,
+	}
+	if f.Depth != nil {
+		cfg.Depth = *f.Depth
+	}
+	if cfg.Range, err = e.selectRange(RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}, v); err != nil {
+		return err
+	}
+	var r tables.Report
+	err = e.withBooks(v, "export", func(rec *books.Recording) (err error) {
+		if cfg.From, cfg.To, err = e.selectTimes(f.RangeFlags, rec); err != nil {
+			return err
+		}
+		if r, err = tables.Export(ctx, rec, cfg); errors.Is(err, books.ErrNoSymbol) {
+			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	e.warnTable(r)
+	return e.printResult(r, func(io.Writer) { e.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
+}
+
+// selectTimes returns the venue's times that the flags select. 0 sets no limit.
+func (e *env) selectTimes(f RangeFlags, rec *books.Recording) (from, to moldcast.Stamp, err error) {
+	first, last := rec.Span()
+	begin, now := first.Time(), e.zone.Now()
+	if f.FromTime.IsSet() {
+		begin = f.FromTime.From(begin, last.Time(), now)
+		from = moldcast.StampOf(begin)
+	}
+	if f.ToTime.IsSet() {
+		to = moldcast.StampOf(f.ToTime.Until(begin, last.Time(), now))
+	}
+	switch {
+	case f.FromTime.IsSet() && f.ToTime.IsSet() && to < from:
+		err = usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+	case from > last || f.ToTime.IsSet() && to <= first:
+		err = e.suggestTimes(errNothingSelected, rec)
+	}
+	return from, to, err
+}
+
+// warnTable names everything that makes a table less than complete.
+func (e *env) warnTable(r tables.Report) {
+	for _, h := range r.HoleList {
+		e.notef("%s: %v is left out", r.Recording, h)
+	}
+	if r.Degraded > 0 {
+		e.notef("%s: DEGRADED books in %s of %s: %s", r.Recording, term.Comma(r.Degraded), term.Count(r.Rows, "row"), r.Fault)
+	}
+	if len(r.Unknown) > 0 {
+		e.notef("%s: no message has named %s", r.Recording, term.Some(r.Unknown))
+	}
+	if r.Late > 0 {
+		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
+	}
+	if c := r.Checks; c != (book.Checks{}) {
+		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "bad order"),
+			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
+	}
+}
