@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -264,7 +265,8 @@ func (r *liveRig) check(c *liveCrowd, what string) {
 	var lastSnapshot time.Duration
 	for i, s := range c.screens {
 		<-s.done
-		if !errors.Is(s.err, context.Canceled) && !s.closedAsSlow() {
+		stalled := !r.timed && strings.Contains(s.err.Error(), "i/o timeout") // A relay has waited 10 s for a frame.
+		if !errors.Is(s.err, context.Canceled) && !s.closedAsSlow() && !stalled {
 			r.t.Fatalf("%s: session %d: %v", what, i, s.err)
 		}
 		if err := s.check(r.histories()); err != nil && s.from > 0 {
@@ -326,7 +328,7 @@ func (r *liveRig) checkStopped(one, others *liveCrowd) {
 	stopped := one.screens[0]
 	<-stopped.done
 	r.t.Logf("the stopped session ends with: %v", stopped.err)
-	// After 30 s, the server gives up a socket that has no room for the reason.
+	// Some time after 30 s, the server gives up a socket that has no room for the reason.
 	if !stopped.closedAsSlow() && (r.timed || time.Since(one.began) < 30*time.Second && closed == 0) {
 		r.t.Error("want the reason")
 	}

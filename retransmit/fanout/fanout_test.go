@@ -3,6 +3,7 @@ package fanout_test
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -62,6 +63,27 @@ func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
 		if s := n.Stats(); s.ClosedSlow != 1 || s.Sessions != 1 {
 			t.Errorf("stats: %+v; the stopped session has %+v", s, stopped.last)
 		}
+	})
+}
+
+func TestAStoppedSessionWithAFullSocketIsCountedAndCanReadTheReason(t *testing.T) {
+	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+		unbuffered := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) {
+			server, client := net.Pipe()
+			n.conns <- server
+			return client, nil
+		}}
+		conn, _, err := unbuffered.Dial("ws://node/live?symbols=ZAA", nil)
+		must(t, err)
+		defer conn.Close()
+		time.Sleep(45 * time.Second)
+		if s := n.Stats(); s.ClosedSlow != 1 {
+			t.Errorf("stats: %+v", s)
+		}
+		for err == nil {
+			_, _, err = conn.ReadMessage()
+		}
+		(&client{t: t, err: err}).wantClosed(websocket.ClosePolicyViolation, "no ping was answered")
 	})
 }
 

@@ -168,15 +168,16 @@ func (s *session) run() {
 		case <-left:
 			return
 		case f, open := <-s.frames:
-			deadline := time.Now().Add(stoppedAfter)
 			if !open {
+				deadline := time.Now().Add(stoppedAfter)
 				// The client gets time to read the reason. Closing at once would reset the connection.
 				_ = s.conn.WriteControl(websocket.CloseMessage, s.farewell, deadline) // Then read fails too.
 				_ = s.conn.NetConn().SetReadDeadline(deadline)
 				<-left
 				return
 			}
-			if s.write(f, deadline) != nil {
+			// A full socket must outlast the hub's verdict, which is counted and logged.
+			if s.write(f, time.Now().Add(2*stoppedAfter)) != nil {
 				return
 			}
 		}
