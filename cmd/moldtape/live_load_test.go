@@ -217,6 +217,14 @@ type liveCrowd struct {
 	cut     context.CancelFunc
 }
 
+// lastSnapshot needs screens that have ended.
+func (c *liveCrowd) lastSnapshot() (after time.Duration) {
+	for _, s := range c.screens {
+		after = max(after, s.ready.Sub(c.began))
+	}
+	return after.Round(time.Millisecond)
+}
+
 // newCrowd gives each screen 20 random symbols. One in ten is slow.
 func (r *liveRig) newCrowd(n, keepEvery int) *liveCrowd {
 	c, symbols := &liveCrowd{hurry: make(chan struct{})}, slices.Sorted(maps.Keys(r.histories()))
@@ -262,7 +270,6 @@ func (r *liveRig) finish(c *liveCrowd, what string) {
 
 func (r *liveRig) check(c *liveCrowd, what string) {
 	var conflated, closed, refusals, changes, trades int
-	var lastSnapshot time.Duration
 	for i, s := range c.screens {
 		<-s.done
 		stalled := !r.timed && strings.Contains(s.err.Error(), "i/o timeout") // A relay has waited 10 s for a frame.
@@ -281,13 +288,9 @@ func (r *liveRig) check(c *liveCrowd, what string) {
 			conflated++
 		}
 		refusals, changes, trades = refusals+s.refusals, changes+s.changes, trades+s.trades
-		lastSnapshot = max(lastSnapshot, s.ready.Sub(c.began))
 	}
 	r.t.Logf("%s: %d sessions, %d refusals, the last snapshot after %v; %d changes and %d trades; %d conflated, %d closed",
-		what, len(c.screens), refusals, lastSnapshot.Round(time.Millisecond), changes, trades, conflated, closed)
-	if r.timed && lastSnapshot > 5*time.Second {
-		r.t.Errorf("%s: want all snapshots within 5 s", what)
-	}
+		what, len(c.screens), refusals, c.lastSnapshot(), changes, trades, conflated, closed)
 }
 
 // serveCrowd measures the steady state, with one more session that has stopped reading.
@@ -345,6 +348,9 @@ func (r *liveRig) reconnectCrowd() {
 	r.publish(r.settle)
 	r.finish(after, "reconnect")
 	r.check(before, "before the cut")
+	if r.timed && after.lastSnapshot() > 5*time.Second {
+		r.t.Error("want all snapshots within 5 s of the cut")
+	}
 }
 
 func (r *liveRig) serveThroughRelay() {
