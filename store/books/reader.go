@@ -127,9 +127,10 @@ func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
 }
 
 // spacing returns the number of messages from a checkpoint to the next. Large books
-// are stored less often, so that all checkpoints take less space than the messages.
+// are stored less often, so that all checkpoints take about as much space as the messages.
+// The 13.6 MB of 2 million orders then give a look of up to 0.8 s.
 func (rec *Recording) spacing(c store.Checkpoint) uint64 {
-	const bytesPerMessage = 4
+	const bytesPerMessage = 8
 	return max(rec.Interval, uint64(c.Bytes)/bytesPerMessage)
 }
 
