@@ -260,12 +260,14 @@ func (r *liveRig) await(c *liveCrowd, seq moldcast.Seq) {
 	})
 }
 
-// finish lets the slow screens catch up, cuts all, and checks what they have received.
-func (r *liveRig) finish(c *liveCrowd, what string) {
+// finish lets the slow screens catch up, and then cuts all.
+func (r *liveRig) finish(c *liveCrowd) {
 	close(c.hurry)
 	r.await(c, r.last())
 	c.cut()
-	r.check(c, what)
+	for _, s := range c.screens {
+		<-s.done
+	}
 }
 
 func (r *liveRig) check(c *liveCrowd, what string) {
@@ -315,8 +317,9 @@ func (r *liveRig) serveCrowd(calm time.Duration) {
 	if r.timed && (busy > calm*13/10 || took > 1.05*r.busy.Seconds()) {
 		r.t.Error("want the full rate, and at most 1.3 times")
 	}
-	r.finish(c, "first login")
-	r.checkStopped(one, c)
+	r.finish(c)
+	r.checkStopped(one, c) // It comes first, because the reason waits for only 30 s.
+	r.check(c, "first login")
 }
 
 func (r *liveRig) checkStopped(one, others *liveCrowd) {
@@ -325,11 +328,8 @@ func (r *liveRig) checkStopped(one, others *liveCrowd) {
 		stats := r.stats()
 		return num(r.t, stats, "closed_slow") > closed || num(r.t, stats, "sessions") == 0
 	})
-	close(one.hurry)
-	r.await(one, r.last())
-	one.cut()
+	r.finish(one)
 	stopped := one.screens[0]
-	<-stopped.done
 	r.t.Logf("the stopped session ends with: %v", stopped.err)
 	// Some time after 30 s, the server gives up a socket that has no room for the reason.
 	if !stopped.closedAsSlow() && (r.timed || time.Since(one.began) < 30*time.Second && closed == 0) {
@@ -346,7 +346,8 @@ func (r *liveRig) reconnectCrowd() {
 	before.cut()
 	r.connect(after, r.live)
 	r.publish(r.settle)
-	r.finish(after, "reconnect")
+	r.finish(after)
+	r.check(after, "reconnect")
 	r.check(before, "before the cut")
 	if r.timed && after.lastSnapshot() > 5*time.Second {
 		r.t.Error("want all snapshots within 5 s of the cut")
@@ -361,5 +362,6 @@ func (r *liveRig) serveThroughRelay() {
 	cpu := relay.cpu()
 	r.publish(r.settle)
 	r.t.Logf("the relay takes %.2f cores", (relay.cpu()-cpu)/r.settle.Seconds())
-	r.finish(c, "relay")
+	r.finish(c)
+	r.check(c, "relay")
 }
