@@ -148,12 +148,10 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 
 // read writes the rows of the range.
 func (x *exporter) read(ctx context.Context) error {
-	// One wrong time must not end the table early, so this many messages must be beyond it.
-	const enough = 100
-	r, beyond, passed := x.reader, 0, false
-	for r.Seq() < x.Range.Next && beyond < enough && x.err == nil {
+	r := x.reader
+	for r.Seq() < x.Range.Next && r.Books.Clock-books.MaxDisorder < x.To && x.err == nil {
 		m, err := r.Peek()
-		if err = cmp.Or(err, r.Poll(ctx)); passed && (err == io.EOF || m.Hole != nil) {
+		if err = cmp.Or(err, r.Poll(ctx)); r.Books.Clock >= x.To && (err == io.EOF || m.Hole != nil) {
 			break
 		} else if err == io.EOF {
 			if err := x.noteHole(moldcast.Hole{Range: moldcast.Range{First: r.Seq(), Next: x.Range.Next}, Reason: moldcast.NotCaptured}); err != nil {
@@ -165,9 +163,6 @@ func (x *exporter) read(ctx context.Context) error {
 		}
 		if err := x.apply(ctx, m); err != nil {
 			return err
-		}
-		if passed, beyond = m.Time >= x.To, beyond+1; m.Time-books.MaxDisorder < x.To {
-			beyond = 0
 		}
 	}
 	if x.sampler != nil {
@@ -223,7 +218,7 @@ func (x *exporter) openTrades(w io.Writer) (finish func()) {
 	x.onEvent = func(m books.Message, e *book.Event) {
 		if t := e.Trade; t != nil {
 			x.countRow(e.Book)
-			add(tradeRow{uint64(m.Seq), m.Time, m.Arrival, t.Symbol, t.Price.Dollars(), int64(min(t.Size, math.MaxInt64)), t.ID, string(t.Kind)})
+			add(tradeRow{uint64(m.Seq), e.Book.Time, m.Arrival, t.Symbol, t.Price.Dollars(), int64(min(t.Size, math.MaxInt64)), t.ID, string(t.Kind)})
 		}
 	}
 	return finish
@@ -244,7 +239,7 @@ func (x *exporter) openQuotes(w io.Writer) (finish func()) {
 	x.onEvent = func(m books.Message, e *book.Event) {
 		if e.Quote {
 			written[e.Book] = quote(e.Book)
-			write(e.Book, m)
+			write(e.Book, books.Message{Seq: m.Seq, Time: e.Book.Time, Arrival: m.Arrival})
 		}
 		if !e.All {
 			return

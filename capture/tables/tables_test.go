@@ -247,15 +247,23 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 }
 
 func TestWrongTimesAreReported(t *testing.T) {
-	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "9s bid B 1 1", "2s bid A 2 1", "800000h bid B 2 1", "3s trade A 1 1")
-	if _, _, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 4") {
+	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "2s bid A 2 1", "800000h bid B 2 1")
+	if _, _, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: moldcast.Range{First: 1, Next: 5}}); err != nil || r.Late != 1 {
+	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.Late != 1 {
 		t.Errorf("a change after its sample: %+v, %v", r, err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Trades, Range: all, To: at(4 * time.Second)}); err != nil || r.Rows != 1 {
-		t.Errorf("a trade after a wrong time: %+v, %v", r, err)
+}
+
+func TestATradeWithAWrongTimeKeepsItsPlaceAndItsTime(t *testing.T) {
+	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "800000h trade B 2 1", "1s trade A 1 1", "3s trade A 1 1")
+	rows, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Trades, Range: all, To: at(4 * time.Second)})
+	if err != nil || r.Rows != 3 || !strings.HasPrefix(rows[1], "3,2112-") {
+		t.Errorf("%q, %v", rows, err)
+	}
+	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); err != nil || r.Rows != 6 {
+		t.Errorf("samples: %+v, %v", r, err)
 	}
 }
 

@@ -154,6 +154,27 @@ func TestLaterLooksBeginAtTheNearestCheckpoint(t *testing.T) {
 	}
 }
 
+func TestAWrongTimeChangesNeitherBooksNorCheckpoints(t *testing.T) {
+	right, wrong := newDay(t, 3500), newDay(t, 3500)
+	for _, q := range []int{1, 500, 501, 3400} {
+		itch.PutTimestamp(wrong.messages[q-1], 23*time.Hour)
+	}
+	right.store(1, 3501)
+	wrong.store(1, 3501)
+	if first, last := wrong.open().Span(); first != timeOf(2) || last != timeOf(3500) {
+		t.Errorf("the span is from %v to %v", first, last)
+	}
+	for _, q := range []moldcast.Seq{400, 600, 2500, 3500} {
+		got, want := wrong.look(wrong.open(), q), right.look(right.open(), q)
+		if got.Seq != want.Seq || got.Status != book.OK || !slices.Equal(got.Bids, want.Bids) || !slices.Equal(got.Asks, want.Asks) {
+			t.Errorf("at message %d: got %+v, want %+v", q, got, want)
+		}
+	}
+	if from := wrong.open().Reader(books.Start{Time: timeOf(3500)}).Seq(); from < 2000 {
+		t.Errorf("a look at the end begins at %d", from)
+	}
+}
+
 func TestDamagedCheckpointsAreBuiltAgain(t *testing.T) {
 	d := newDay(t, 4500)
 	d.store(1, 4501)

@@ -88,17 +88,16 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 // applyUntil reads a little beyond a time, because only the messages of each
 // symbol are in the order of their times.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
-	for passed := false; ; {
+	for {
 		m, err := r.Peek()
 		switch err = cmp.Or(err, r.Poll(ctx)); {
 		case err == io.EOF:
 			return nil
 		case err != nil:
 			return err
-		case passed && m.Hole != nil || m.Time-MaxDisorder > at:
+		case m.Hole != nil && m.Time > at || m.Time-MaxDisorder > at:
 			return nil
 		case m.Time > at:
-			passed = true
 			r.Skip()
 		default:
 			r.Apply()

@@ -74,8 +74,9 @@ func Open(v *store.View) (*Recording, error) {
 	if rec.cfg.Protocol == "" {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
-	rec.first = book.New(rec.cfg).TimeOf(first.Msgs.Next())
-	return rec, nil
+	m, err := rec.reader(book.New(rec.cfg), store.Checkpoint{Seq: first.First}).Peek()
+	rec.first = m.Time
+	return rec, err
 }
 
 // Ref returns the name of the recording.
@@ -86,13 +87,10 @@ func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
 	_, head := rec.view.Bounds()
 	r := rec.reader(book.New(rec.cfg), store.Checkpoint{Seq: head - min(head-1, tail)})
-	for last = rec.first; ; r.Skip() {
-		m, err := r.Peek()
-		if err != nil {
-			return rec.first, last
-		}
-		last = max(last, m.Time)
+	for _, err := r.Peek(); err == nil; _, err = r.Peek() {
+		r.Skip()
 	}
+	return rec.first, max(rec.first, r.Books.Clock)
 }
 
 // Start says where a Reader must begin. A zero field sets no limit.
@@ -173,7 +171,7 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 // Message is the next message of a recording, or the next hole.
 type Message struct {
 	Seq     moldcast.Seq
-	Time    moldcast.Stamp // of the venue; for a hole, the latest time before it
+	Time    moldcast.Stamp // of the venue; for a hole or a wrong time, the latest time before it
 	Arrival moldcast.Stamp
 	Hole    *moldcast.Hole // nil for a message
 }
@@ -223,8 +221,34 @@ func (r *Reader) Peek() (Message, error) {
 	if r.peeked = true; r.next.Hole == nil {
 		r.data = r.piece.Msgs.Next()
 		r.next.Time, r.next.Arrival = r.Books.TimeOf(r.data), r.piece.Arrival
+		if r.next.Time-MaxDisorder > r.Books.Clock {
+			r.next.Time = r.checkJump(r.next.Time)
+		}
 	}
 	return r.next, nil
+}
+
+// checkJump returns the time of a message that is much later than all before it.
+// That time is wrong if one of the next messages continues where the others were.
+// It would end looks and tables early, and make all later checkpoints useless.
+func (r *Reader) checkJump(t moldcast.Stamp) moldcast.Stamp {
+	const witnesses = 100
+	before := r.Books.Clock
+	for c, seen := r.rec.view.Cursor(r.Seq()+1), 0; seen < witnesses; {
+		p, err := c.Next()
+		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+			continue
+		} else if err != nil {
+			break // The reader gets this error too.
+		}
+		for ; p.Msgs.Len() > 0 && seen < witnesses; seen++ {
+			// A message without a valid time has that of the clock, and proves nothing.
+			if next := r.Books.TimeOf(p.Msgs.Next()); next != before && next >= before-MaxDisorder && next < t-MaxDisorder {
+				return cmp.Or(before, next)
+			}
+		}
+	}
+	return t
 }
 
 // read fetches a piece, or sets the hole of next.
@@ -251,7 +275,10 @@ func (r *Reader) Apply() *book.Event {
 	if r.next.Hole != nil {
 		return r.Books.Lose(*r.next.Hole)
 	}
-	return r.Books.Apply(r.next.Seq, r.data)
+	before := r.Books.Clock
+	event := r.Books.Apply(r.next.Seq, r.data)
+	r.Books.Clock = before // Skip advances it, by the time that Peek has checked.
+	return event
 }
 
 // Skip passes what Peek has returned, without applying it.
@@ -261,7 +288,7 @@ func (r *Reader) Skip() {
 	} else {
 		r.next.Seq++
 	}
-	r.peeked = false
+	r.peeked, r.Books.Clock = false, max(r.Books.Clock, r.next.Time)
 }
 
 // Poll is cheap enough for each message. Now and then it reports progress, and returns the error of ctx.
