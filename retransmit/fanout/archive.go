@@ -17,6 +17,7 @@ import (
 const (
 	maxPerTick = 100_000 // messages; the rest waits in the archive
 	checkEvery = time.Second
+	quietAfter = 5 * time.Second // The archive does not show whether heartbeats still arrive.
 )
 
 // A follower builds books from the current recording of a channel.
@@ -69,20 +70,23 @@ func (f *follower) read(report func(*book.Event, moldcast.Seq)) (state string, e
 	if err := f.view.Refresh(); err != nil {
 		return Stopped, err
 	}
-	writing := f.view.Activity().Writing
+	capture := f.view.Activity()
 	for range maxPerTick {
 		m, err := f.reader.Peek()
 		switch {
 		case err == io.EOF:
-			if _, ended := f.view.Ended(); ended {
+			switch _, ended := f.view.Ended(); {
+			case ended:
 				return Ended, nil
-			} else if writing {
-				return Live, nil
+			case !capture.Writing:
+				return Stopped, nil
+			case time.Since(capture.LastTime.Time()) > quietAfter:
+				return Quiet, nil
 			}
-			return Stopped, nil
+			return Live, nil
 		case err != nil:
 			return Stopped, err
-		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && writing && m.Seq >= f.view.Extent().First:
+		case m.Hole != nil && m.Hole.Reason == moldcast.NotCaptured && capture.Writing && m.Seq >= f.view.Extent().First:
 			return Delayed, nil // The capture either repairs the gap or records it as lost.
 		}
 		report(f.reader.Apply(), m.Seq)

@@ -35,6 +35,8 @@ func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *tes
 		v.trade(30, 6*time.Second)
 		fast.wantEveryUpdate(v, "ZAA", "ZAB")
 		time.Sleep(8 * time.Second) // Without conflation it would need more than a minute.
+		v.store(v.generate(1))
+		time.Sleep(4 * time.Second)
 		slow.wantNewest(v, "ZAA", "ZAC")
 		if s := n.Stats(); s.Conflated == 0 || s.ClosedSlow != 0 || s.Sessions != 2 {
 			t.Errorf("stats: %+v", s)
@@ -59,6 +61,8 @@ func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
 	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
 		stopped, quiet := n.connect("symbols=ZAA", time.Hour), n.connect("symbols=ZAA", 0)
 		time.Sleep(75 * time.Second)
+		quiet.wantState(fanout.Quiet, v.next-1, book.OK) // A dead feed must not look live.
+		v.trade(1, 0)
 		quiet.wantEveryUpdate(v, "ZAA")
 		if s := n.Stats(); s.ClosedSlow != 1 || s.Sessions != 1 {
 			t.Errorf("stats: %+v; the stopped session has %+v", s, stopped.last)

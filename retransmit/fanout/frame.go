@@ -21,6 +21,7 @@ import (
 const (
 	Loading = "loading" // The books are being built. The frame has none.
 	Live    = "live"
+	Quiet   = "quiet"   // No message has arrived for 5 s. The feed or the capture may have failed.
 	Delayed = "delayed" // The node waits for the repair of a gap, or works through a backlog.
 	Stopped = "stopped" // No capture writes the recording.
 	Ended   = "ended"   // The venue has ended the session.

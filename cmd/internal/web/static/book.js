@@ -16,6 +16,7 @@ const state = (tone, word, text, valid = false) => ({tone, word, text, valid});
 const sourceStates = {
   loading: state('idle', 'Loading', 'The node is building the books of the day.'),
   live: state('good', 'Live', '', true),
+  quiet: state('warn', 'Quiet', 'No message has arrived for 5 s. The feed or the capture may have failed.', true),
   delayed: state('warn', 'Delayed', 'The book is not current. The node waits for a repair, or has a backlog.'),
   stopped: state('warn', 'Not live', 'No capture writes the recording.'),
   ended: state('idle', 'Not live', 'The session has ended.'),
