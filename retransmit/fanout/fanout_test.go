@@ -171,6 +171,25 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 	})
 }
 
+func TestARelayRefusesTimesThatItCannotPassOn(t *testing.T) {
+	for _, list := range []string{"books", "trades"} {
+		synctest.Test(t, func(t *testing.T) {
+			origin := &node{conns: make(chan net.Conn)}
+			defer close(origin.conns)
+			go http.Serve(origin, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				conn, _ := new(websocket.Upgrader).Upgrade(w, r, nil)
+				defer conn.Close()
+				const frame = `{"frame":1,"state":"live",%q:[{"symbol":"ZAA","time":"2020-01-01T00:00:00+24:00"}]}`
+				conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, frame, list))
+				conn.ReadMessage()
+			}))
+			fanout.SetDial(t, origin.dial)
+			relay := serve(t, fanout.Config{Upstream: "ws://origin/live"})
+			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "not in UTC")
+		})
+	}
+}
+
 func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
 	withOpenMarket(t, fanout.Config{Logins: 10}, func(t *testing.T, _ *venue, n *node) {
 		began := time.Now()

@@ -20,7 +20,10 @@ const (
 	maxUpstreamBooks = 1 << 16
 )
 
-var dialer = websocket.Dialer{HandshakeTimeout: upstreamTimeout}
+var (
+	dialer  = websocket.Dialer{HandshakeTimeout: upstreamTimeout}
+	errZone = errors.New("upstream: a time is not in UTC") // JSON reads zones that it cannot write.
+)
 
 // CheckUpstream returns an error unless address can be the /live of another node.
 func CheckUpstream(address string) error {
@@ -107,6 +110,9 @@ func (r *relay) poll(h *hub) error {
 
 func apply(h *hub, f Frame) error {
 	for _, u := range f.Books {
+		if u.Time.Location() != time.UTC {
+			return errZone
+		}
 		t := h.touch(u.Symbol)
 		if u.Snapshot {
 			t.levels = new(book.Levels)
@@ -122,6 +128,9 @@ func apply(h *hub, f Frame) error {
 		t.describe(u)
 	}
 	for _, trade := range f.Trades {
+		if trade.Time.Location() != time.UTC {
+			return errZone
+		}
 		t := h.touch(trade.Symbol)
 		t.trades = append(t.trades, trade)
 	}
