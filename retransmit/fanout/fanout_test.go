@@ -168,6 +168,9 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 		origin.stop()
 		time.Sleep(time.Second)
 		one.wantClosed(websocket.CloseServiceRestart, `upstream.*the node stops.*; retry in 1002 ms$`)
+		if s := relay.Stats(); !strings.Contains(s.LastRestart, "the node stops") {
+			t.Errorf("stats: %+v", s)
+		}
 	})
 }
 

@@ -57,6 +57,8 @@ type Stats struct {
 	Conflated  uint64 `json:"conflated" help:"Times that a snapshot replaced the queued updates of a book."`
 	ClosedSlow uint64 `json:"closed_slow" help:"Live sessions closed because they could not keep up."`
 	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
+
+	LastRestart string `json:"last_restart,omitempty"` // its time and reason
 }
 
 // Server serves /live. It is safe for concurrent use.
@@ -71,6 +73,8 @@ type Server struct {
 	disconnect func()
 
 	logins, refused, frames, bytes, conflated, closedSlow, restarts atomic.Uint64
+
+	lastRestart atomic.Value // string
 
 	mu                    sync.Mutex
 	hubs                  map[string]*hub // by channel
@@ -104,9 +108,11 @@ func (s *Server) Run(ctx context.Context) {
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	lastRestart, _ := s.lastRestart.Load().(string)
 	return Stats{
 		Sessions: int64(s.sessions), Logins: s.logins.Load(), Refused: s.refused.Load(), Frames: s.frames.Load(),
 		Bytes: s.bytes.Load(), Conflated: s.conflated.Load(), ClosedSlow: s.closedSlow.Load(), Restarts: s.restarts.Load(),
+		LastRestart: lastRestart,
 	}
 }
 
