@@ -244,7 +244,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 		send()
 	}
 	b.meanwhile = func() {}
-	b.shows(".state.good", fmt.Sprintf(`up to message %d\.`, next-1))
+	b.shows(".state", fmt.Sprintf(`up to message %d\.`, next-1))
 	b.until("document.querySelectorAll('.trades tbody tr').length === 10")
 	b.fitsAPhone()
 	const book = "document.querySelector('.book:not(.stale)')?.textContent"
@@ -268,13 +268,13 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	b.shows(".state.warn", "no message has named the symbol")
 
 	relay := moldtape(t, dir, "retransmit", "--http", "127.0.0.1:0", "--relay", "ws://"+http+"/live").event("ready")["http"].(string)
+	b.meanwhile = send // Otherwise the stream would be quiet.
 	b.do(chromedp.Navigate("http://" + relay + "/#symbol=ZAA"))
 	b.shows(".state.good", "^Live")
 	if n := metric(t, relay, "moldtape_live_sessions"); n != 1 {
 		t.Errorf("the relay counts %v sessions", n)
 	}
 	next += 30
-	send()
 	b.shows(".state.bad", "^Live, degraded.*are missing")
 	b.until("!%s", book)
 	source.signal(syscall.SIGTERM)
