@@ -229,12 +229,11 @@ func (r *Reader) Peek() (Message, error) {
 }
 
 // checkJump returns the time of a message that is much later than all before it.
-// That time is wrong if one of the next messages continues where the others were.
+// That time is wrong as soon as most of the messages after it are much earlier.
 // It would end looks and tables early, and make all later checkpoints useless.
 func (r *Reader) checkJump(t moldcast.Stamp) moldcast.Stamp {
 	const witnesses = 100
-	before := r.Books.Clock
-	for c, seen := r.rec.view.Cursor(r.Seq()+1), 0; seen < witnesses; {
+	for c, seen, against := r.rec.view.Cursor(r.Seq()+1), 0, 0; seen < witnesses; {
 		p, err := c.Next()
 		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 			continue
@@ -242,9 +241,14 @@ func (r *Reader) checkJump(t moldcast.Stamp) moldcast.Stamp {
 			break // The reader gets this error too.
 		}
 		for ; p.Msgs.Len() > 0 && seen < witnesses; seen++ {
-			// A message without a valid time has that of the clock, and proves nothing.
-			if next := r.Books.TimeOf(p.Msgs.Next()); next != before && next >= before-MaxDisorder && next < t-MaxDisorder {
-				return cmp.Or(before, next)
+			switch next := r.Books.TimeOf(p.Msgs.Next()); {
+			case next == r.Books.Clock: // The message may have no valid time.
+			case next >= t-MaxDisorder:
+				against--
+			default:
+				if against++; against > 0 {
+					return cmp.Or(r.Books.Clock, next)
+				}
 			}
 		}
 	}
