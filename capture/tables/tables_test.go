@@ -246,6 +246,18 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 	}
 }
 
+func TestEachExportHasTheSameOrder(t *testing.T) {
+	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "1s bid B 1 1", "1s bid C 1 1", "1.5s bid D 1 1", "lost", "2s bid A 2 1")
+	cfg := tables.Config{What: tables.Book, Range: all, AllowHoles: true}
+	want, _, err := exportCSV(t.Context(), rec, cfg)
+	check(t, err)
+	for range 20 {
+		if got, _, _ := exportCSV(t.Context(), rec, cfg); !slices.Equal(got, want) {
+			t.Fatal(gocmp.Diff(want, got))
+		}
+	}
+}
+
 func TestWrongTimesAreReported(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "2s bid A 2 1", "800000h bid B 2 1")
 	if _, _, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {

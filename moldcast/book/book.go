@@ -293,7 +293,7 @@ func (bs *Books) degradeAll(format string, args ...any) {
 		return
 	}
 	bs.fault, bs.event.All = fmt.Sprintf(format, args...), true
-	for _, b := range bs.bySymbol {
+	for _, b := range bs.All() {
 		if bs.Before(b); b.Fault == "" {
 			b.Fault = bs.fault
 		}
@@ -317,7 +317,7 @@ func (bs *Books) systemEvent(code byte) {
 		bs.orders = 0
 	}
 	bs.fault, bs.event.All = "", true
-	for _, b := range bs.bySymbol {
+	for _, b := range bs.All() {
 		if bs.Before(b); code == 'O' {
 			*b = Book{Symbol: b.Symbol, Seq: bs.seq, Time: bs.time, orders: map[uint64]order{}}
 		} else if b.Len() == 0 {
