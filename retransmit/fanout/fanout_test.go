@@ -158,7 +158,7 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, origin *node) {
 		fanout.SetDial(t, origin.dial)
 		relay := serve(t, fanout.Config{Upstream: "ws://origin/live?channel=itch"})
-		all, one := relay.connect("symbols=*", 0), relay.connect("symbols=ZAA", 0)
+		all, one := relay.connect("symbols=*", 0), relay.connect("symbols=zaa", 0)
 		v.trade(30, 2*time.Second)
 		all.wantEveryUpdate(v, "ZAA", "ZAB", "ZAC")
 		one.wantEveryUpdate(v, "ZAA")
@@ -167,7 +167,7 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 		}
 		origin.stop()
 		time.Sleep(time.Second)
-		one.wantClosed(websocket.CloseServiceRestart, `upstream.*the node stops.*; retry in 1002 ms$`)
+		one.wantClosed(websocket.CloseServiceRestart, `upstream: the node stops; retry in 1002 ms$`)
 		if s := relay.Stats(); !strings.Contains(s.LastRestart, "the node stops") {
 			t.Errorf("stats: %+v", s)
 		}

@@ -15,6 +15,7 @@ import (
 const (
 	tickEvery   = 50 * time.Millisecond
 	reopenAfter = time.Second // from the failure of a source to the next attempt
+	retryIn     = "; retry in "
 )
 
 // A source reports what is new to a hub, without waiting for more. An error means
@@ -176,7 +177,7 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 		advice := ""
 		if code == websocket.CloseServiceRestart {
 			wait := reopenAfter + time.Duration(i)*h.server.loginInterval()
-			advice = fmt.Sprintf("; retry in %d ms", wait.Milliseconds())
+			advice = fmt.Sprintf("%s%d ms", retryIn, wait.Milliseconds())
 		}
 		s.send(h.header.State, header) // A slow session gets its last trades too.
 		s.close(code, cause.Error(), advice)

@@ -76,7 +76,11 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	for number := uint64(1); ; number++ {
 		var f Frame
 		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
-		if err := conn.ReadJSON(&f); err != nil {
+		err := conn.ReadJSON(&f)
+		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
+			reason, _, _ := strings.Cut(closed.Text, retryIn) // The sessions of this node get their own times.
+			return errors.New(reason)
+		} else if err != nil {
 			return err
 		}
 		if f.Number != number {

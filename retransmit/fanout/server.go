@@ -160,7 +160,7 @@ func parseSymbols(list string) ([]string, error) {
 	if list == "*" {
 		return nil, nil
 	}
-	symbols := slices.Compact(slices.Sorted(strings.SplitSeq(list, ",")))
+	symbols := slices.Compact(slices.Sorted(strings.SplitSeq(strings.ToUpper(list), ","))) // Both venues send only upper case.
 	if len(symbols) > maxSymbols || slices.ContainsFunc(symbols, func(s string) bool { return s == "" || len(s) > maxSymbolBytes }) {
 		return nil, fmt.Errorf("symbols: want 1 to %d names of at most %d characters, such as /live?symbols=AAPL,MSFT, or * for all", maxSymbols, maxSymbolBytes)
 	}

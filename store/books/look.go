@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,31 +43,55 @@ type Look struct {
 // depth levels a side. The time 0 means the end, and the depth 0 all levels.
 // Errors wrap ErrNoSymbol, ErrOutside, or the error of ctx.
 func (rec *Recording) At(ctx context.Context, symbol string, at moldcast.Stamp, depth int) (Look, error) {
-	first, last := rec.Span()
-	// After the last message, the book is known only if the session has ended.
-	if _, ended := rec.view.Ended(); at != 0 && (at < first || at > last && !ended) {
-		return Look{}, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
-	}
-	at = cmp.Or(at, last)
-	if err := rec.Index(ctx, Start{Time: at}); err != nil {
+	books, at, err := rec.booksAt(ctx, at, symbol)
+	if err != nil {
 		return Look{}, err
 	}
-	r := rec.Reader(Start{Time: at}, symbol)
-	if err := r.applyUntil(ctx, at); err != nil {
-		return Look{}, err
-	}
-	b := r.Books.Book(symbol)
+	b := books.Book(symbol)
 	if b == nil {
 		return Look{}, fmt.Errorf("%v: %w %q up to that time", rec.view.Ref(), ErrNoSymbol, symbol)
 	}
+	return rec.look(b, at, depth), nil
+}
+
+// Overview is At for the best prices of all symbols. The books with the most levels come first.
+func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, error) {
+	books, at, err := rec.booksAt(ctx, at)
+	if err != nil {
+		return nil, err
+	}
+	all, looks := books.All(), []Look{}
+	slices.SortStableFunc(all, func(a, b *book.Book) int { return b.Len() - a.Len() })
+	for _, b := range all {
+		looks = append(looks, rec.look(b, at, 1))
+	}
+	return looks, nil
+}
+
+// booksAt also returns the time for which 0 stands.
+func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
+	first, last := rec.Span()
+	// After the last message, the book is known only if the session has ended.
+	if _, ended := rec.view.Ended(); at != 0 && (at < first || at > last && !ended) {
+		return nil, 0, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
+	}
+	at = cmp.Or(at, last)
+	if err := rec.Index(ctx, Start{Time: at}); err != nil {
+		return nil, 0, err
+	}
+	r := rec.Reader(Start{Time: at}, symbols...)
+	return r.Books, at, r.applyUntil(ctx, at)
+}
+
+func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
 	look := Look{
-		Recording: rec.view.Ref().String(), Symbol: symbol, At: at.Time().UTC(), Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
+		Recording: rec.view.Ref().String(), Symbol: b.Symbol, At: at.Time().UTC(), Seq: b.Seq, Status: b.Status(), Fault: b.Fault,
 		Bids: b.Top(book.Bid, depth), Asks: b.Top(book.Ask, depth), Trades: append([]book.Trade{}, b.Trades...),
 	}
 	if b.Seq != 0 {
 		look.Time = new(b.Time.Time().UTC())
 	}
-	return look, nil
+	return look
 }
 
 // Similar returns the symbols up to a time that share the longest beginning with symbol.

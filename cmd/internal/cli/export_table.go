@@ -81,6 +81,9 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 		return err
 	}
 	e.warnTable(r)
+	if r.Rows == 0 && (cfg.What == tables.Book || cfg.Every > 0) {
+		e.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
+	}
 	return e.printResult(r, func(io.Writer) { e.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
 }
 
@@ -119,7 +122,7 @@ func (e *env) warnTable(r tables.Report) {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
 	if c := r.Checks; c != (book.Checks{}) {
-		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "bad order"),
+		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
 			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
 	}
 }
