@@ -304,10 +304,15 @@ func TestFullDeviceQueueIsReported(t *testing.T) {
 	if full == 0 {
 		t.Error("the queue was never full")
 	}
-	for i, d := range read(t, in, len(batch), 512) {
-		if !bytes.Equal(d.Data, batch[i]) {
-			t.Fatalf("datagram %d is another", i)
-		}
+	// The queue is emptied on any CPU, and the receiving device has a backlog for each. So the order can change.
+	var received [][]byte
+	for _, d := range read(t, in, len(batch), 512) {
+		received = append(received, d.Data)
+	}
+	slices.SortFunc(received, bytes.Compare)
+	slices.SortFunc(batch, bytes.Compare)
+	if !slices.EqualFunc(received, batch, bytes.Equal) {
+		t.Error("a datagram is missing, repeated or changed")
 	}
 }
 
