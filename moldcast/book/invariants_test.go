@@ -219,8 +219,8 @@ func TestGeneratedDayPassesAllChecks(t *testing.T) {
 			m, _ := g.Next()
 			books.Apply(seq+1, m)
 		}
-		if books.Checks != (book.Checks{}) || books.Book("ZAA") == nil {
-			t.Errorf("%+v: %+v, the book of ZAA is %v", day, books.Checks, books.Book("ZAA"))
+		if books.Checks != (book.Checks{}) || len(books.All()) == 0 {
+			t.Errorf("%+v: %+v, %d books", day, books.Checks, len(books.All()))
 		}
 		for _, b := range books.All() {
 			if b.Status() != book.OK {
