@@ -115,7 +115,8 @@ func TestBucketOutageDelaysNoCapture(t *testing.T) {
 	t.Parallel()
 	s := s3test.Start(t)
 	s.Intercept(func(s3test.Request) s3test.Fate { return s3test.Cut })
-	args := []string{"--segment-size", "16KiB", "--set", "bucket=" + plainURL, "--set", "keep_local=1ms"}
+	// The test sends no heartbeats. With the default interval, 3 s of silence would degrade the node.
+	args := []string{"--segment-size", "16KiB", "--set", "bucket=" + plainURL, "--set", "keep_local=1ms", "--set", "heartbeat_interval=1m"}
 	c := startRecorder(t, machine(t, s), args...)
 	c.storeSegments(1, 3001)
 	testenv.Eventually(t, "the status has the backlog and its cause", func() bool {

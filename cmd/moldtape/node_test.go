@@ -159,7 +159,8 @@ func TestUnwritableChannelDoesNotAffectOthers(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "node.yaml"), []byte(file), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	p := moldtape(t, dir, "capture", "--config", "node.yaml", "--sync", "5ms")
+	// The test sends no heartbeats. With the default interval, 3 s of silence would degrade the good channel.
+	p := moldtape(t, dir, "capture", "--config", "node.yaml", "--sync", "5ms", "--set", "heartbeat_interval=1m")
 	ready := p.event("ready")
 	bad := filepath.Join(dir, "a", "recordings", "bad")
 	if err := os.RemoveAll(bad); err != nil {
