@@ -283,6 +283,7 @@ var datedFeeds = venueFeeds[2:] // They also have 32-bit numbers.
 
 // The reset follows so soon that its numbers are also those after the roll-over.
 func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, datedFeeds, func(t *testing.T, feed string) {
 		// The roll-over lies within a packet, or in a quiet period.
 		for _, below := range []int{26, numbersIn(newVenue(feed, 1).burst(30))} {

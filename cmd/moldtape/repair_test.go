@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 const (
@@ -79,6 +80,7 @@ func parseReport(t *testing.T, out string) (r report) {
 // A sender's ring has only the newest messages. The repair must not wait a whole
 // budget for each older hole.
 func TestRepairFillsWhatAServerStillHas(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := holedArchive(t)
 	const from = 4503 // in the middle of a hole

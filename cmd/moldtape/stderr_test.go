@@ -30,6 +30,7 @@ func fullPipe(t *testing.T) (r, w *os.File) {
 }
 
 func TestCaptureDoesNotDependOnTheReaderOfStderr(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for _, reader := range []string{"stalls", "closes", "returns"} {
 		for _, stop := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, 0} {
