@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/moldcast"
 	framing "github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -25,7 +26,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/repair"
 )
 
 var (

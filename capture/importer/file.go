@@ -7,9 +7,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
 )
 
 // A file is an input that can be read more than once.

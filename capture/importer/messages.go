@@ -9,11 +9,11 @@ import (
 	"io/fs"
 	"math"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
-	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
+	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 

@@ -8,9 +8,9 @@ import (
 	"io"
 	"strings"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 )
 
 // readPackets calls each for every datagram of a capture file.

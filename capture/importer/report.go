@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 )
 
 // maxListed bounds the lists of faults, notes and refused flows.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/retransmit/fanout"
+	"github.com/moldtape/moldtape/replay/books/live"
 )
 
 // A screen is a client of /live. It shares the CPU with the server, so it only counts
@@ -150,7 +150,7 @@ func (s *screen) closedAsSlow() bool {
 
 // history is all that happened to one symbol.
 type history struct {
-	changes [2][]fanout.Change // by side
+	changes [2][]live.Change // by side
 	trades  []book.Trade
 }
 
@@ -158,7 +158,7 @@ type history struct {
 func (h *history) between(from, to moldcast.Seq) (part history) {
 	for side, changes := range h.changes {
 		after := func(q moldcast.Seq) int {
-			i, _ := slices.BinarySearchFunc(changes, q+1, func(c fanout.Change, q moldcast.Seq) int { return cmp.Compare(c.Seq, q) })
+			i, _ := slices.BinarySearchFunc(changes, q+1, func(c live.Change, q moldcast.Seq) int { return cmp.Compare(c.Seq, q) })
 			return i
 		}
 		part.changes[side] = changes[after(from):after(max(from, to))]
@@ -184,9 +184,9 @@ func (s *screen) check(want map[string]*history) error {
 	if !s.keeps {
 		return nil
 	}
-	updates, traded := map[string][]fanout.Update{}, map[string][]book.Trade{}
+	updates, traded := map[string][]live.Update{}, map[string][]book.Trade{}
 	for _, text := range s.frames {
-		var f fanout.Frame
+		var f live.Frame
 		if err := json.Unmarshal(text, &f); err != nil {
 			return err
 		}
@@ -206,7 +206,7 @@ func (s *screen) check(want map[string]*history) error {
 }
 
 // checkSymbol wants each update to be either the whole book, or all changes since the previous one.
-func (s *screen) checkSymbol(want *history, updates []fanout.Update, trades []book.Trade) error {
+func (s *screen) checkSymbol(want *history, updates []live.Update, trades []book.Trade) error {
 	var levels book.Levels
 	var seq moldcast.Seq
 	for i, u := range updates {
@@ -218,7 +218,7 @@ func (s *screen) checkSymbol(want *history, updates []fanout.Update, trades []bo
 			if u.Snapshot {
 				changes[side] = nil
 				for _, level := range levels.Top(side, 0) {
-					changes[side] = append(changes[side], fanout.Change{Level: level})
+					changes[side] = append(changes[side], live.Change{Level: level})
 				}
 			}
 		}

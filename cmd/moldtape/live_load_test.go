@@ -19,7 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/retransmit/fanout"
+	"github.com/moldtape/moldtape/replay/books/live"
 )
 
 var liveSymbols = flag.Int("live-symbols", 5000, "the symbols in the soak test of live sessions; fewer make it harder")
@@ -184,7 +184,7 @@ func (r *liveRig) histories() map[string]*history {
 		}
 		h := r.want[e.Book.Symbol]
 		for _, c := range e.Changes {
-			h.changes[c.Side] = append(h.changes[c.Side], fanout.Change{Seq: r.applied + 1, Level: c.Level})
+			h.changes[c.Side] = append(h.changes[c.Side], live.Change{Seq: r.applied + 1, Level: c.Level})
 		}
 		if e.Trade != nil {
 			h.trades = append(h.trades, *e.Trade)

@@ -8,11 +8,11 @@ import (
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 type bookFlags struct {

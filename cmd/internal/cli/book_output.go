@@ -8,7 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/store/books"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 func (e *env) printLook(w io.Writer, l books.Look) {

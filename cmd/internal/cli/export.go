@@ -6,10 +6,10 @@ import (
 	"io"
 	"net/netip"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/exporter"
-	"github.com/moldtape/moldtape/capture/tables"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	bookexport "github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -36,9 +36,9 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
 		flags:  &f,
 		run: func(ctx context.Context, args []string) error {
-			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output), tables.FormatOf(f.Output))
+			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output), bookexport.FormatOf(f.Output))
 			if f.Output == "-" && f.What != "" {
-				format = cmp.Or(format, tables.CSV)
+				format = cmp.Or(format, bookexport.CSV)
 			} else if f.Output == "-" {
 				format = cmp.Or(format, capfile.Pcap)
 			}
@@ -59,7 +59,7 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 				if f.What != "" {
 					return e.exportTable(ctx, v, f, format)
 				}
-				return e.export(ctx, v, f.RangeFlags, exporter.Config{
+				return e.export(ctx, v, f.RangeFlags, export.Config{
 					File: f.Output, Stdout: e.stdout, Format: format,
 					AsMoldUDP64: f.As != "", Group: f.Group, AllowHoles: f.AllowHoles,
 				})
@@ -80,7 +80,7 @@ func (e *env) withView(name string, use func(*store.View) error) error {
 	})
 }
 
-func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg exporter.Config) (err error) {
+func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg export.Config) (err error) {
 	info := v.Info()
 	if info.Messages+info.PrunedMessages == 0 && ranges == (RangeFlags{}) && cfg.Native(v.Feed()) {
 		cfg.Range = v.Extent() // The recording has only marks.
@@ -89,7 +89,7 @@ func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg 
 	}
 	var endBar func()
 	cfg.Progress, endBar = term.Bar(e.stderr, "export")
-	r, err := exporter.Export(ctx, v, cfg)
+	r, err := export.Export(ctx, v, cfg)
 	endBar()
 	if err != nil {
 		return err

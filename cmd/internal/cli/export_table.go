@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/tables"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/replay/books"
+	bookexport "github.com/moldtape/moldtape/replay/books/export"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
 )
 
 // TableFlags select a table. The type is exported for the same reason as RangeFlags.
@@ -27,7 +27,7 @@ type TableFlags struct {
 }
 
 func (f exportFlags) checkTable(format capfile.Format) error {
-	isTable, what := format == tables.CSV || format == tables.Parquet, tables.What(f.What)
+	isTable, what := format == bookexport.CSV || format == bookexport.Parquet, bookexport.What(f.What)
 	suffix := filepath.Ext(strings.ToLower(f.Output))
 	switch {
 	case isTable && what == "":
@@ -38,13 +38,13 @@ func (f exportFlags) checkTable(format capfile.Format) error {
 		return usagef("--symbol: want --what, and the format csv or parquet")
 	case f.Symbols != nil && f.symbols() == nil:
 		return usagef("--symbol: want a name, such as AAPL")
-	case f.Every != 0 && what != tables.Quotes && what != tables.Book:
+	case f.Every != 0 && what != bookexport.Quotes && what != bookexport.Book:
 		return usagef("--every: want --what quotes or book")
-	case f.Depth != nil && what != tables.Book:
+	case f.Depth != nil && what != bookexport.Book:
 		return usagef("--depth: want --what book")
 	case isTable && f.Group.IsValid():
 		return usagef("--group: want the format pcap or pcapng")
-	case format == tables.Parquet && (suffix == ".gz" || suffix == ".zst"):
+	case format == bookexport.Parquet && (suffix == ".gz" || suffix == ".zst"):
 		return usagef("-o %s: Parquet is compressed already; want a name without %s", f.Output, suffix)
 	}
 	return nil
@@ -57,9 +57,9 @@ func (f TableFlags) symbols() []string {
 }
 
 func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, format capfile.Format) (err error) {
-	cfg := tables.Config{
+	cfg := bookexport.Config{
 		File: f.Output, Stdout: e.stdout, Format: format, AllowHoles: f.AllowHoles,
-		What: tables.What(f.What), Symbols: f.symbols(), Every: f.Every, Depth: 10,
+		What: bookexport.What(f.What), Symbols: f.symbols(), Every: f.Every, Depth: 10,
 	}
 	if f.Depth != nil {
 		cfg.Depth = *f.Depth
@@ -67,12 +67,12 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 	if cfg.Range, err = e.selectRange(RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}, v); err != nil {
 		return err
 	}
-	var r tables.Report
+	var r bookexport.Report
 	err = e.withBooks(v, "export", func(rec *books.Recording) (err error) {
 		if cfg.From, cfg.To, err = e.selectTimes(f.RangeFlags, rec); err != nil {
 			return err
 		}
-		if r, err = tables.Export(ctx, rec, cfg); errors.Is(err, books.ErrNoSymbol) {
+		if r, err = bookexport.Export(ctx, rec, cfg); errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
 		}
 		return err
@@ -81,7 +81,7 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 		return err
 	}
 	e.warnTable(r)
-	if r.Rows == 0 && (cfg.What == tables.Book || cfg.Every > 0) {
+	if r.Rows == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
 		e.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	return e.printResult(r, func(io.Writer) { e.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
@@ -108,7 +108,7 @@ func (e *env) selectTimes(f RangeFlags, rec *books.Recording) (from, to moldcast
 }
 
 // warnTable names everything that makes a table less than complete.
-func (e *env) warnTable(r tables.Report) {
+func (e *env) warnTable(r bookexport.Report) {
 	for _, h := range r.HoleList {
 		e.notef("%s: %v is left out", r.Recording, h)
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 )
 
 // These are offsets in a record of captureFile.

@@ -6,9 +6,9 @@ import (
 	"io"
 	"os"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 type pruneFlags struct {

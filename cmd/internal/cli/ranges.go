@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 // RangeFlags select a part of a recording. The type is exported, so that

@@ -9,12 +9,12 @@ import (
 	"os"
 	"strings"
 
+	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
-	"github.com/moldtape/moldtape/store/repair"
 )
 
 type repairFlags struct {

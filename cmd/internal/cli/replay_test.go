@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 // recordedDay is when the recordings of these tests begin.

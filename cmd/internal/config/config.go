@@ -24,8 +24,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/when"
 )
 
 // Example is a configuration file for a capture node with two channels.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -29,7 +29,7 @@ type Document struct {
 	Upload   *store.Backlog           `json:"upload,omitempty"` // does not affect State
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
-	Live     *fanout.Stats            `json:"live,omitempty"`
+	Live     *live.Stats              `json:"live,omitempty"`
 	Relay    string                   `json:"relay,omitempty"` // the upstream of a node that has no archive
 
 	// The role selects which of these is "channels" in JSON.

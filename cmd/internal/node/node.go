@@ -11,8 +11,8 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -35,7 +35,7 @@ type node struct {
 	follower *retransmit.Follower
 	requests retransmit.Servers
 	streams  retransmit.StreamServers
-	live     *fanout.Server // nil in a capture
+	live     *live.Server // nil in a capture
 	tasks    []func(context.Context) error
 }
 

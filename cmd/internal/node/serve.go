@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -50,7 +50,7 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 
 // OpenRelay binds a node that passes on the live books of another node.
 func OpenRelay(o Options) (*Server, error) {
-	if err := fanout.CheckUpstream(o.Config.Relay); err != nil {
+	if err := live.CheckUpstream(o.Config.Relay); err != nil {
 		return nil, o.Config.Wrong("relay", err)
 	}
 	n := &Server{node{Options: o}}
@@ -62,9 +62,9 @@ func OpenRelay(o Options) (*Server, error) {
 	return n, n.serveHTTP(describe, httpd.Config{})
 }
 
-func (n *Server) newLive(current func(channel string) *store.View) *fanout.Server {
+func (n *Server) newLive(current func(channel string) *store.View) *live.Server {
 	c := n.Config
-	return fanout.New(fanout.Config{Current: current, Upstream: c.Relay, Sessions: c.LiveSessions, Logins: c.LiveLogins, Log: n.Log})
+	return live.New(live.Config{Current: current, Upstream: c.Relay, Sessions: c.LiveSessions, Logins: c.LiveLogins, Log: n.Log})
 }
 
 // Run serves until ctx is done or a server fails.

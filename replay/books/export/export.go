@@ -1,8 +1,8 @@
-// Package tables writes the trades, quotes or sampled books of a recording as CSV or Parquet.
+// Package export writes the trades, quotes or sampled books of a recording as CSV or Parquet.
 //
 // All times are the venue's own, as in package books. Only the rows of each symbol
 // are in the order of their times, because that is all that IEX DEEP promises.
-package tables
+package export
 
 import (
 	"cmp"
@@ -15,11 +15,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
 )
 
 // The formats.

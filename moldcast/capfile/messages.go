@@ -6,9 +6,9 @@ import (
 	"io"
 	"net/netip"
 
-	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
-	"github.com/moldtape/moldtape/capture/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
+	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
 )
 
 // DefaultGroup is the destination of written frames if the real one is unknown.

@@ -1,4 +1,4 @@
-// Package fanout sends live order books and trades to WebSocket sessions.
+// Package live sends live order books and trades to WebSocket sessions.
 // README.md describes the protocol.
 //
 // One goroutine, the hub, owns the books and all sessions of a channel. Every 50 ms
@@ -7,7 +7,7 @@
 //
 // The input is an archive that another process writes, or the stream of another
 // node. So no session can delay a capture.
-package fanout
+package live
 
 import (
 	"encoding/json"

@@ -1,4 +1,4 @@
-package tables
+package export
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/store/books"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // maxSampled is more than any session lasts. Without it, one wrong time could ask for centuries of samples.

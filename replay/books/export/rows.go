@@ -1,4 +1,4 @@
-package tables
+package export
 
 import (
 	"encoding/csv"

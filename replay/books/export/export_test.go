@@ -1,4 +1,4 @@
-package tables_test
+package export_test
 
 import (
 	"bytes"
@@ -18,14 +18,14 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
-	"github.com/moldtape/moldtape/capture/capfile"
-	"github.com/moldtape/moldtape/capture/tables"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/books/export"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
 )
 
 var t0 = moldcast.StampOf(time.Date(2020, 12, 22, 14, 30, 0, 0, time.UTC))
@@ -98,10 +98,10 @@ func recordITCH(t testing.TB, day itch.Day) (*books.Recording, moldcast.Range) {
 }
 
 // exportCSV returns the lines of a table. Its times lose the day, the hour and the minute of t0.
-func exportCSV(ctx context.Context, rec *books.Recording, cfg tables.Config) ([]string, tables.Report, error) {
+func exportCSV(ctx context.Context, rec *books.Recording, cfg export.Config) ([]string, export.Report, error) {
 	var out bytes.Buffer
-	cfg.File, cfg.Stdout, cfg.Format = "-", &out, tables.CSV
-	r, err := tables.Export(ctx, rec, cfg)
+	cfg.File, cfg.Stdout, cfg.Format = "-", &out, export.CSV
+	r, err := export.Export(ctx, rec, cfg)
 	return strings.Fields(strings.ReplaceAll(out.String(), "2020-12-22T14:30:", "")), r, err
 }
 
@@ -120,24 +120,24 @@ var smallDay = []string{
 func TestTablesHaveTheirRows(t *testing.T) {
 	rec, all := recordDEEP(t, smallDay...)
 	for name, c := range map[string]struct {
-		cfg      tables.Config
+		cfg      export.Config
 		degraded uint64
 		want     string
 	}{
-		"trades": {tables.Config{What: tables.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
+		"trades": {export.Config{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
 			6,01.500000001Z,01.500000002Z,A,11,40,7,regular
 			9,03.000000000Z,03.000000001Z,B,2,1,7,regular`},
-		"quotes": {tables.Config{What: tables.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
+		"quotes": {export.Config{What: export.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			2,00.500000000Z,00.500000001Z,A,10.5,100,,0,ok
 			4,01.100000000Z,01.100000001Z,A,10.5,100,11,300,ok
 			5,00.900000000Z,00.900000001Z,B,,0,2,5,ok
 			7,02.500000000Z,02.500000001Z,B,,0,,0,ok
 			8,02.500000000Z,,A,10.5,100,11,300,degraded
 			8,02.500000000Z,,B,,0,,0,degraded`},
-		"sampled quotes": {tables.Config{What: tables.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
+		"sampled quotes": {export.Config{What: export.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
 			`seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			5,02.000000000Z,,B,,0,2,5,ok`},
-		"book": {tables.Config{What: tables.Book}, 3, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
+		"book": {export.Config{What: export.Book}, 3, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
 			3,01.000000000Z,A,1,10.5,100,,0,ok
 			3,01.000000000Z,A,2,10.25,200,,0,ok
 			5,01.000000000Z,B,1,,0,2,5,ok
@@ -160,20 +160,20 @@ func TestTablesHaveTheirRows(t *testing.T) {
 func TestOnlyHolesInTheRangeFail(t *testing.T) {
 	rec, all := recordDEEP(t, append(slices.Clone(smallDay), "4s trade B 1 2")...)
 	for _, c := range []struct {
-		cfg  tables.Config
+		cfg  export.Config
 		hole string
 	}{
-		{tables.Config{Range: all}, "8"},
-		{tables.Config{Range: all, From: at(2600 * time.Millisecond)}, "8"}, // The lost message may be later.
-		{tables.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
-		{tables.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
-		{tables.Config{Range: all, From: at(4 * time.Second)}, ""},
-		{tables.Config{Range: all, To: at(2 * time.Second)}, ""},
-		{tables.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
-		{tables.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
+		{export.Config{Range: all}, "8"},
+		{export.Config{Range: all, From: at(2600 * time.Millisecond)}, "8"}, // The lost message may be later.
+		{export.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
+		{export.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
+		{export.Config{Range: all, From: at(4 * time.Second)}, ""},
+		{export.Config{Range: all, To: at(2 * time.Second)}, ""},
+		{export.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
+		{export.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
 	} {
-		c.cfg.What, c.cfg.Format, c.cfg.File = tables.Trades, tables.Parquet, filepath.Join(t.TempDir(), "x.parquet")
-		_, err := tables.Export(t.Context(), rec, c.cfg)
+		c.cfg.What, c.cfg.Format, c.cfg.File = export.Trades, export.Parquet, filepath.Join(t.TempDir(), "x.parquet")
+		_, err := export.Export(t.Context(), rec, c.cfg)
 		_, absent := os.Stat(c.cfg.File)
 		if fails := c.hole != ""; fails != (absent != nil) || fails != strings.Contains(fmt.Sprint(err), "hole "+c.hole) {
 			t.Errorf("%+v: %v, and the file: %v", c.cfg, err, absent)
@@ -198,7 +198,7 @@ func disorderedDay(t *testing.T) (*books.Recording, moldcast.Range) {
 func TestSamplesEqualLooks(t *testing.T) {
 	rec, all := disorderedDay(t)
 	const every = 400 * time.Millisecond
-	got, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Every: every, Depth: 1, Range: all, AllowHoles: true})
+	got, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Every: every, Depth: 1, Range: all, AllowHoles: true})
 	check(t, err)
 	var want []string
 	for since := every; since <= 13*time.Second; since += every {
@@ -223,8 +223,8 @@ func TestSamplesEqualLooks(t *testing.T) {
 
 func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 	rec, all := disorderedDay(t)
-	for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
-		rows := func(cfg tables.Config, keep func(seq int, seconds float64) bool) []string {
+	for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
+		rows := func(cfg export.Config, keep func(seq int, seconds float64) bool) []string {
 			cfg.What, cfg.AllowHoles, cfg.Range = what, true, cmp.Or(cfg.Range, all)
 			lines, _, err := exportCSV(t.Context(), rec, cfg)
 			check(t, err)
@@ -235,12 +235,12 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 				return keep != nil && !keep(seq, seconds)
 			})
 		}
-		want := rows(tables.Config{}, func(_ int, seconds float64) bool { return seconds >= 5 && seconds < 7 })
-		if diff := gocmp.Diff(want, rows(tables.Config{From: at(5 * time.Second), To: at(7 * time.Second)}, nil)); diff != "" || len(want) == 0 {
+		want := rows(export.Config{}, func(_ int, seconds float64) bool { return seconds >= 5 && seconds < 7 })
+		if diff := gocmp.Diff(want, rows(export.Config{From: at(5 * time.Second), To: at(7 * time.Second)}, nil)); diff != "" || len(want) == 0 {
 			t.Errorf("%s by time, %d rows:\n%s", what, len(want), diff)
 		}
-		want = rows(tables.Config{}, func(seq int, _ float64) bool { return seq >= 250 && seq < 320 })
-		if diff := gocmp.Diff(want, rows(tables.Config{Range: moldcast.Range{First: 250, Next: 320}}, nil)); diff != "" && what != tables.Book {
+		want = rows(export.Config{}, func(seq int, _ float64) bool { return seq >= 250 && seq < 320 })
+		if diff := gocmp.Diff(want, rows(export.Config{Range: moldcast.Range{First: 250, Next: 320}}, nil)); diff != "" && what != export.Book {
 			t.Errorf("%s by sequence:\n%s", what, diff)
 		}
 	}
@@ -248,7 +248,7 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 
 func TestEachExportHasTheSameOrder(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "1s bid B 1 1", "1s bid C 1 1", "1.5s bid D 1 1", "lost", "2s bid A 2 1")
-	cfg := tables.Config{What: tables.Book, Range: all, AllowHoles: true}
+	cfg := export.Config{What: export.Book, Range: all, AllowHoles: true}
 	want, _, err := exportCSV(t.Context(), rec, cfg)
 	check(t, err)
 	for range 20 {
@@ -260,21 +260,21 @@ func TestEachExportHasTheSameOrder(t *testing.T) {
 
 func TestWrongTimesAreReported(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "2s bid A 2 1", "800000h bid B 2 1")
-	if _, _, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
+	if _, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.Late != 1 {
+	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.Late != 1 {
 		t.Errorf("a change after its sample: %+v, %v", r, err)
 	}
 }
 
 func TestATradeWithAWrongTimeKeepsItsPlaceAndItsTime(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "800000h trade B 2 1", "1s trade A 1 1", "3s trade A 1 1")
-	rows, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Trades, Range: all, To: at(4 * time.Second)})
+	rows, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Trades, Range: all, To: at(4 * time.Second)})
 	if err != nil || r.Rows != 3 || !strings.HasPrefix(rows[1], "3,2112-") {
 		t.Errorf("%q, %v", rows, err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, tables.Config{What: tables.Book, Range: all}); err != nil || r.Rows != 6 {
+	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); err != nil || r.Rows != 6 {
 		t.Errorf("samples: %+v, %v", r, err)
 	}
 }
@@ -289,19 +289,19 @@ func TestDuckDBReadsParquet(t *testing.T) {
 	small, smallRange := recordDEEP(t, smallDay...)
 	large, largeRange := recordITCH(t, itch.Day{Messages: 100_000})
 	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, large: largeRange} {
-		for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
+		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
 			var want bytes.Buffer
-			cfg := tables.Config{File: "-", Stdout: &want, Format: tables.CSV, What: what, Depth: 3, Range: all, AllowHoles: true}
-			if first, last := rec.Span(); what == tables.Book {
+			cfg := export.Config{File: "-", Stdout: &want, Format: export.CSV, What: what, Depth: 3, Range: all, AllowHoles: true}
+			if first, last := rec.Span(); what == export.Book {
 				cfg.Every = time.Duration(last-first) / 20
 			}
-			_, err := tables.Export(t.Context(), rec, cfg)
+			_, err := export.Export(t.Context(), rec, cfg)
 			check(t, err)
-			cfg.File, cfg.Format = filepath.Join(t.TempDir(), "x.parquet"), tables.Parquet
-			_, err = tables.Export(t.Context(), rec, cfg)
+			cfg.File, cfg.Format = filepath.Join(t.TempDir(), "x.parquet"), export.Parquet
+			_, err = export.Export(t.Context(), rec, cfg)
 			check(t, err)
 			columns := "rfc(time) as time, rfc(arrival) as arrival"
-			if what == tables.Book {
+			if what == export.Book {
 				columns = "rfc(time) as time"
 			}
 			got, err := exec.Command(duckdb, "-init", os.DevNull, "-csv", "-nullvalue", "",
@@ -318,12 +318,12 @@ func TestDuckDBReadsParquet(t *testing.T) {
 // Run it with -cpu 1 for the rate of one core.
 func BenchmarkExport(b *testing.B) {
 	rec, all := recordITCH(b, itch.Day{Messages: 3_000_000})
-	for _, format := range []capfile.Format{tables.Parquet, tables.CSV} {
-		for _, what := range []tables.What{tables.Trades, tables.Quotes, tables.Book} {
+	for _, format := range []capfile.Format{export.Parquet, export.CSV} {
+		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
 			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {
 				var rows uint64
 				for b.Loop() {
-					r, err := tables.Export(b.Context(), rec, tables.Config{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
+					r, err := export.Export(b.Context(), rec, export.Config{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
 					if check(b, err); r.Checks != (book.Checks{}) {
 						b.Fatalf("%+v", r)
 					}

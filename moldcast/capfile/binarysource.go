@@ -5,8 +5,8 @@ import (
 	"io"
 	"os"
 
-	"github.com/moldtape/moldtape/capture/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
 )
 
 // A BinarySource reads the messages of a BinaryFILE for a publisher. The file may

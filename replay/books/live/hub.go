@@ -1,4 +1,4 @@
-package fanout
+package live
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
-	"github.com/moldtape/moldtape/store/books"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
 )
 
 var session = moldcast.Session([]byte("DAY       "))

@@ -19,8 +19,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/books"
 )
 
 // reference is the simplest implementation of ITCH books: a map of orders. It uses

@@ -1,5 +1,5 @@
-// Package exporter writes a range of a recording to a file, in any format of package capfile.
-package exporter
+// Package export writes a range of a recording to a file, in any format of package capfile.
+package export
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"io"
 	"net/netip"
 
-	"github.com/moldtape/moldtape/capture/capfile"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )

@@ -1,4 +1,4 @@
-package fanout_test
+package live_test
 
 import (
 	"context"
@@ -19,8 +19,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/fanout"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -43,7 +43,7 @@ type venue struct {
 	generator *itch.Generator
 	next      moldcast.Seq
 	books     *book.Books
-	changes   map[string][]fanout.Change // by symbol and side
+	changes   map[string][]live.Change // by symbol and side
 	trades    map[string][]book.Trade
 }
 
@@ -63,7 +63,7 @@ func (v *venue) begin(name string) {
 	must(v.t, err)
 	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
 	v.books = book.New(book.Config{Protocol: book.ITCH, Midnight: moldcast.StampOf(itch.Midnight(time.Now().In(itch.Zone())))})
-	v.changes, v.trades = map[string][]fanout.Change{}, map[string][]book.Trade{}
+	v.changes, v.trades = map[string][]live.Change{}, map[string][]book.Trade{}
 }
 
 // generate returns the next messages without storing them.
@@ -76,7 +76,7 @@ func (v *venue) generate(n int) moldcast.Piece {
 		e := v.books.Apply(v.next, msg)
 		for _, c := range e.Changes {
 			key := sideKey(e.Book.Symbol, c.Side)
-			v.changes[key] = append(v.changes[key], fanout.Change{Seq: v.next, Level: c.Level})
+			v.changes[key] = append(v.changes[key], live.Change{Seq: v.next, Level: c.Level})
 		}
 		if e.Trade != nil {
 			v.trades[e.Book.Symbol] = append(v.trades[e.Book.Symbol], *e.Trade)
@@ -112,20 +112,20 @@ func (v *venue) forget() {
 
 // A node is a Server with its listener.
 type node struct {
-	*fanout.Server
+	*live.Server
 	t     *testing.T
 	conns chan net.Conn
 	stop  func()
 }
 
-func (v *venue) serve(cfg fanout.Config) *node {
+func (v *venue) serve(cfg live.Config) *node {
 	cfg.Current = retransmit.NewCatalog(v.archive, nil, quiet).Current
 	return serve(v.t, cfg)
 }
 
-func serve(t *testing.T, cfg fanout.Config) *node {
+func serve(t *testing.T, cfg live.Config) *node {
 	cfg.Log = quiet
-	n := &node{Server: fanout.New(cfg), t: t, conns: make(chan net.Conn)}
+	n := &node{Server: live.New(cfg), t: t, conns: make(chan net.Conn)}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { n.Run(ctx) })
@@ -192,10 +192,10 @@ type client struct {
 	t *testing.T
 
 	mu      sync.Mutex
-	last    fanout.Frame
+	last    live.Frame
 	levels  map[string]*book.Levels
-	updates map[string]fanout.Update // the last of each symbol
-	changes map[string][]fanout.Change
+	updates map[string]live.Update // the last of each symbol
+	changes map[string][]live.Change
 	trades  map[string][]book.Trade
 	err     error
 }
@@ -205,13 +205,13 @@ func (n *node) connect(query string, pause time.Duration) *client {
 	conn, _, err := n.login(query)
 	must(n.t, err)
 	c := &client{
-		t: n.t, levels: map[string]*book.Levels{}, updates: map[string]fanout.Update{},
-		changes: map[string][]fanout.Change{}, trades: map[string][]book.Trade{},
+		t: n.t, levels: map[string]*book.Levels{}, updates: map[string]live.Update{},
+		changes: map[string][]live.Change{}, trades: map[string][]book.Trade{},
 	}
 	go func() {
 		defer conn.Close()
-		for f := (fanout.Frame{}); c.apply(&f, conn.ReadJSON(&f)); f = (fanout.Frame{}) {
-			if f.State != fanout.Loading {
+		for f := (live.Frame{}); c.apply(&f, conn.ReadJSON(&f)); f = (live.Frame{}) {
+			if f.State != live.Loading {
 				select {
 				case <-time.After(pause):
 				case <-n.t.Context().Done():
@@ -223,7 +223,7 @@ func (n *node) connect(query string, pause time.Duration) *client {
 	return c
 }
 
-func (c *client) apply(f *fanout.Frame, err error) bool {
+func (c *client) apply(f *live.Frame, err error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err = err; err != nil {
@@ -237,7 +237,7 @@ func (c *client) apply(f *fanout.Frame, err error) bool {
 		if u.Snapshot || c.levels[u.Symbol] == nil {
 			c.levels[u.Symbol] = new(book.Levels)
 		}
-		for side, changes := range map[book.Side][]fanout.Change{book.Bid: u.Bids, book.Ask: u.Asks} {
+		for side, changes := range map[book.Side][]live.Change{book.Bid: u.Bids, book.Ask: u.Asks} {
 			for _, change := range changes {
 				c.levels[u.Symbol].Set(side, change.Level)
 				if key := sideKey(u.Symbol, side); !u.Snapshot {
@@ -274,7 +274,7 @@ func (c *client) wantState(state string, seq moldcast.Seq, status book.Status) {
 // wantNewest checks the books and all trades of the symbols, and that there are no others.
 func (c *client) wantNewest(v *venue, symbols ...string) {
 	c.t.Helper()
-	c.wantState(fanout.Live, v.next-1, book.OK)
+	c.wantState(live.Live, v.next-1, book.OK)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.equal("the numbers of books", len(c.levels), len(symbols))

@@ -1,4 +1,4 @@
-package fanout_test
+package live_test
 
 import (
 	"fmt"
@@ -16,11 +16,11 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/retransmit/fanout"
+	"github.com/moldtape/moldtape/replay/books/live"
 )
 
 // withOpenMarket runs a test whose books have orders before the first login.
-func withOpenMarket(t *testing.T, cfg fanout.Config, test func(*testing.T, *venue, *node)) {
+func withOpenMarket(t *testing.T, cfg live.Config, test func(*testing.T, *venue, *node)) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
 		v.trade(500, 0)
@@ -30,7 +30,7 @@ func withOpenMarket(t *testing.T, cfg fanout.Config, test func(*testing.T, *venu
 }
 
 func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		fast, slow := n.connect("symbols=ZAA,ZAB", 0), n.connect("symbols=ZAA,ZAC", 600*time.Millisecond)
 		v.trade(30, 6*time.Second)
 		fast.wantEveryUpdate(v, "ZAA", "ZAB")
@@ -45,7 +45,7 @@ func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *tes
 }
 
 func TestASessionIsClosedBeforeItWouldLoseATrade(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		conn, _, err := n.login("symbols=ZAA,ZAB,ZAC")
 		must(t, err)
 		v.trade(2000, 4*time.Second)
@@ -58,10 +58,10 @@ func TestASessionIsClosedBeforeItWouldLoseATrade(t *testing.T) {
 }
 
 func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		stopped, quiet := n.connect("symbols=ZAA", time.Hour), n.connect("symbols=ZAA", 0)
 		time.Sleep(75 * time.Second)
-		quiet.wantState(fanout.Quiet, v.next-1, book.OK) // A dead feed must not look live.
+		quiet.wantState(live.Quiet, v.next-1, book.OK) // A dead feed must not look live.
 		v.trade(1, 0)
 		quiet.wantEveryUpdate(v, "ZAA")
 		if s := n.Stats(); s.ClosedSlow != 1 || s.Sessions != 1 {
@@ -71,7 +71,7 @@ func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
 }
 
 func TestAStoppedSessionWithAFullSocketIsCountedAndCanReadTheReason(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		unbuffered := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) {
 			server, client := net.Pipe()
 			n.conns <- server
@@ -92,10 +92,10 @@ func TestAStoppedSessionWithAFullSocketIsCountedAndCanReadTheReason(t *testing.T
 }
 
 func TestSessionsWaitForARepair(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		c, late := n.connect("symbols=ZAA", 0), v.generate(10)
 		v.trade(10, time.Second)
-		c.wantState(fanout.Delayed, late.First-1, book.OK)
+		c.wantState(live.Delayed, late.First-1, book.OK)
 		v.store(late)
 		v.trade(10, 0)
 		c.wantEveryUpdate(v, "ZAA")
@@ -103,11 +103,11 @@ func TestSessionsWaitForARepair(t *testing.T) {
 }
 
 func TestBooksAreDegradedFromAHoleUntilItsRepair(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, n *node) {
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		c, lost := n.connect("symbols=ZAA", 0), v.generate(10)
 		v.recording.Hole(moldcast.Hole{Range: lost.Range(), Reason: moldcast.Unrecoverable})
 		v.trade(10, time.Second)
-		c.wantState(fanout.Live, v.next-1, book.Degraded)
+		c.wantState(live.Live, v.next-1, book.Degraded)
 		v.store(lost)
 		time.Sleep(4 * time.Second)
 		c.wantClosed(websocket.CloseServiceRestart, `repaired.*; retry in 1000 ms$`)
@@ -121,23 +121,23 @@ func TestALateJoinGivesDegradedBooks(t *testing.T) {
 		v := newVenue(t)
 		v.generate(100)
 		v.trade(100, 0)
-		v.serve(fanout.Config{}).connect("symbols=ZAA", 0).wantState(fanout.Live, 200, book.Degraded)
+		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantState(live.Live, 200, book.Degraded)
 	})
 }
 
 func TestASessionCanBeginBeforeItsSymbolAndEndsWithTheRecording(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
-		n := v.serve(fanout.Config{})
+		n := v.serve(live.Config{})
 		c := n.connect("symbols=ZAA", 0)
-		c.wantState(fanout.Loading, 0, "")
+		c.wantState(live.Loading, 0, "")
 		v.trade(1, 0)
-		c.wantState(fanout.Live, 1, fanout.Unknown)
+		c.wantState(live.Live, 1, live.Unknown)
 		v.trade(100, 0)
 		c.wantEveryUpdate(v, "ZAA")
 		must(t, v.recording.Close())
 		time.Sleep(time.Second)
-		c.wantState(fanout.Stopped, 101, book.OK)
+		c.wantState(live.Stopped, 101, book.OK)
 		v.begin("DAY2")
 		v.trade(10, 3*time.Second)
 		c.wantClosed(websocket.CloseServiceRestart, "itch/DAY1 is no longer the current recording; retry in")
@@ -150,14 +150,14 @@ func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newVenue(t)
 		v.store(moldcast.Piece{First: 1, Time: 1, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("hello")), 1)})
-		v.serve(fanout.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "need Nasdaq ITCH 5.0 or IEX DEEP")
+		v.serve(live.Config{}).connect("symbols=ZAA", 0).wantClosed(websocket.CloseUnsupportedData, "need Nasdaq ITCH 5.0 or IEX DEEP")
 	})
 }
 
 func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
-	withOpenMarket(t, fanout.Config{}, func(t *testing.T, v *venue, origin *node) {
-		fanout.SetDial(t, origin.dial)
-		relay := serve(t, fanout.Config{Upstream: "ws://origin/live?channel=itch"})
+	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, origin *node) {
+		live.SetDial(t, origin.dial)
+		relay := serve(t, live.Config{Upstream: "ws://origin/live?channel=itch"})
 		all, one := relay.connect("symbols=*", 0), relay.connect("symbols=zaa", 0)
 		v.trade(30, 2*time.Second)
 		all.wantEveryUpdate(v, "ZAA", "ZAB", "ZAC")
@@ -186,15 +186,15 @@ func TestARelayRefusesTimesThatItCannotPassOn(t *testing.T) {
 				conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, frame, list))
 				conn.ReadMessage()
 			}))
-			fanout.SetDial(t, origin.dial)
-			relay := serve(t, fanout.Config{Upstream: "ws://origin/live"})
+			live.SetDial(t, origin.dial)
+			relay := serve(t, live.Config{Upstream: "ws://origin/live"})
 			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "not in UTC")
 		})
 	}
 }
 
 func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
-	withOpenMarket(t, fanout.Config{Logins: 10}, func(t *testing.T, _ *venue, n *node) {
+	withOpenMarket(t, live.Config{Logins: 10}, func(t *testing.T, _ *venue, n *node) {
 		began := time.Now()
 		var clients sync.WaitGroup
 		for range 40 {
@@ -218,7 +218,7 @@ func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
 }
 
 func TestWrongLoginsAreExplained(t *testing.T) {
-	withOpenMarket(t, fanout.Config{Sessions: 1}, func(t *testing.T, _ *venue, n *node) {
+	withOpenMarket(t, live.Config{Sessions: 1}, func(t *testing.T, _ *venue, n *node) {
 		n.connect("symbols=ZAA", 0)
 		var many []string
 		for i := range 501 {
