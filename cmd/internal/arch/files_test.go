@@ -1,0 +1,55 @@
+package arch
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"testing"
+)
+
+// repository is the root of the module, seen from this package.
+const repository = "../../.."
+
+// A sourceFile is a Go file that is no test.
+type sourceFile struct {
+	path   string // from the root of the repository
+	syntax *ast.File
+	lines  *token.File
+}
+
+func (f sourceFile) pkg() string { return path.Dir(f.path) }
+
+func (f sourceFile) lineOf(n ast.Node) int { return f.lines.Line(n.Pos()) }
+
+// programFiles parses all Go files of the repository, except for the tests.
+func programFiles(t *testing.T) []sourceFile {
+	t.Helper()
+	var files []sourceFile
+	positions := token.NewFileSet()
+	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		hidden := name != "." && strings.HasPrefix(d.Name(), ".")
+		if d.IsDir() && (hidden || d.Name() == "testdata") {
+			return fs.SkipDir
+		}
+		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			return nil
+		}
+		syntax, err := parser.ParseFile(positions, path.Join(repository, name), nil, parser.ParseComments)
+		if err != nil {
+			return err
+		}
+		files = append(files, sourceFile{name, syntax, positions.File(syntax.Pos())})
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}

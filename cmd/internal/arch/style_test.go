@@ -1,0 +1,76 @@
+package arch
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"slices"
+	"testing"
+)
+
+// maxAssigned is the most values that one statement assigns side by side.
+const maxAssigned = 2
+
+// The rules keep one step on one line. They do not apply to tests.
+func TestEachLineIsOneStep(t *testing.T) {
+	for _, f := range programFiles(t) {
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			if problem := denseStyle(n); problem != "" {
+				t.Errorf("%s:%d: %s", f.path, f.lineOf(n), problem)
+			}
+			return true
+		})
+	}
+}
+
+// denseStyle returns the rule that a node breaks, or "".
+func denseStyle(n ast.Node) string {
+	switch n := n.(type) {
+	case *ast.IfStmt:
+		if hasEffect(n.Init) {
+			return "an if may declare what it tests, or set err; move this step to a line of its own"
+		}
+	case *ast.SwitchStmt:
+		if hasEffect(n.Init) {
+			return "a switch may declare what it tests, or set err; move this step to a line of its own"
+		}
+	case *ast.AssignStmt:
+		if len(n.Rhs) > maxAssigned {
+			return "write one assignment a line"
+		}
+	case *ast.CallExpr:
+		if types.ExprString(n.Fun) == "cmp.Or" && slices.ContainsFunc(n.Args[1:], mayHaveEffect) {
+			return "cmp.Or runs all its calls, even after the first has failed; check each result"
+		}
+	}
+	return ""
+}
+
+// hasEffect reports whether the first statement of an if or switch does more than
+// declare variables or set err.
+func hasEffect(init ast.Stmt) bool {
+	assign, isAssign := init.(*ast.AssignStmt)
+	switch {
+	case init == nil:
+		return false
+	case !isAssign:
+		return true
+	case assign.Tok == token.DEFINE:
+		return false
+	}
+	return slices.ContainsFunc(assign.Lhs, func(target ast.Expr) bool {
+		name := types.ExprString(target)
+		return name != "err" && name != "_"
+	})
+}
+
+// pureCalls may be later arguments of cmp.Or.
+var pureCalls = []string{
+	"cmp.Compare", "bytes.Compare", "strings.Compare", "fmt.Sprint", "fmt.Sprintf", "errors.New", "fmt.Errorf",
+	"len", "min", "max", "int", "int64", "uint64", "float64", "string",
+}
+
+func mayHaveEffect(e ast.Expr) bool {
+	call, isCall := e.(*ast.CallExpr)
+	return isCall && !slices.Contains(pureCalls, types.ExprString(call.Fun))
+}
