@@ -28,8 +28,10 @@ func ReservePort(t *testing.T) string {
 		t.Fatal(err)
 	}
 	const first, count = 10000, 16000
+	// Test processes start far apart, so that one does not take the port that another has just left.
+	start := os.Getpid() % count * 997
 	for range count {
-		port := first + int(portsTried.Add(1))%count
+		port := first + (start+int(portsTried.Add(1)))%count
 		if bytes.Contains(bound, fmt.Appendf(nil, ":%04X ", port)) {
 			continue
 		}

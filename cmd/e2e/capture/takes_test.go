@@ -1,0 +1,173 @@
+package capture
+
+import (
+	"bytes"
+	"net"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/moldtape/moldtape/cmd/e2e"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// servingCapture is a capture with one line, HTTP and a request server.
+type servingCapture struct {
+	*e2e.Process
+	line         *net.UDPConn
+	http, server string
+}
+
+func startServingCapture(t *testing.T, dir string, args ...string) servingCapture {
+	t.Helper()
+	p := e2e.Start(t, dir, append([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1h"}, args...)...)
+	ready := p.Event("ready")
+	return servingCapture{p, e2e.DialLines(t, ready)[0], ready["http"].(string), ready["retransmit"].(string)}
+}
+
+func (c servingCapture) waitFor(messages int) {
+	c.T.Helper()
+	e2e.WaitStatus(c.T, c.http, func(s map[string]any) bool { return e2e.Number(c.T, s, "messages") >= messages })
+}
+
+// answersWith waits until a request for 1..10 gets these messages.
+func (c servingCapture) answersWith(of func(first, next moldcast.Seq) []byte) {
+	c.T.Helper()
+	r := moldcast.Request{Session: e2e.Session, First: 1, Count: 10}
+	e2e.WaitStatus(c.T, c.http, func(map[string]any) bool { return bytes.Equal(e2e.NewAsker(c.T, c.server).Ask(r, r), of(1, 11)) })
+}
+
+func (c servingCapture) stop() {
+	c.Signal(syscall.SIGTERM)
+	c.Event("stopped")
+	c.Exit(0)
+}
+
+func TestForgedPacketsChangeNoRecording(t *testing.T) {
+	t.Parallel()
+	dir, end := t.TempDir(), moldcast.AppendHeader(nil, e2e.Session, 1001, moldcast.EndCount)
+	c := startServingCapture(t, dir, "--until-end", "--set", "heartbeat_interval=1m")
+	e2e.SendAll(c.line, e2e.Packet, 1, 1000)
+	c.waitFor(1000)
+	for _, forger := range []*net.UDPConn{e2e.DialFrom(t, 9, c.line.RemoteAddr().String()), c.line} {
+		e2e.SendAll(forger, e2e.OtherPacket, 1, 40)
+		_, _ = forger.Write(end)
+		_, _ = forger.Write(end)
+	}
+	e2e.SendAll(c.line, e2e.Packet, 1001, 2000)
+	c.waitFor(2000)
+	c.answersWith(e2e.Packet)
+	c.stop()
+	e2e.WantTakes(t, dir, e2e.Packet(1, 2001))
+}
+
+func TestStandbyContinuesTheTake(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := startServingCapture(t, dir)
+	e2e.SendAll(c.line, e2e.Packet, 1, 1000)
+	c.waitFor(1000)
+	standby := e2e.DialFrom(t, 2, c.line.RemoteAddr().String())
+	e2e.SendAll(standby, e2e.OtherPacket, 981, 1000)
+	e2e.SendAll(standby, e2e.Packet, 1001, 2000)
+	c.waitFor(2000)
+	c.answersWith(e2e.Packet)
+	c.stop()
+	e2e.WantTakes(t, dir, e2e.Packet(1, 2001))
+}
+
+// The sender uses the same name every day, and the node joins day 2 at 1501.
+func TestReusedNameIsAnotherTake(t *testing.T) {
+	t.Parallel()
+	for _, ended := range []bool{false, true} {
+		dir := t.TempDir()
+		c := startServingCapture(t, dir)
+		if e2e.SendAll(c.line, e2e.Packet, 1, 1000); ended {
+			_, _ = c.line.Write(moldcast.AppendHeader(nil, e2e.Session, 1001, moldcast.EndCount))
+		}
+		c.stop()
+		day2 := e2e.NewSourceOf(t, 10_000, 0, 20, e2e.OtherPacket)
+		day2.Published(2001)
+		c = startServingCapture(t, dir, "--rerequest", day2.Addr())
+		e2e.SendAll(c.line, e2e.OtherPacket, 1501, 2000)
+		c.waitFor(2000)
+		c.answersWith(e2e.OtherPacket)
+		c.stop()
+		e2e.WantTakes(t, dir, e2e.Packet(1, 1001), e2e.OtherPacket(1, 2001))
+		if out := e2e.Run(t, dir, 0, "verify", "E2E@1"); strings.Contains(out, "no End of Session") == ended {
+			t.Errorf("ended %v, and verify prints %s", ended, out)
+		}
+	}
+}
+
+// Without a source of repairs, nothing can show whether the sender has restarted.
+func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, first := range []moldcast.Seq{1, 1501} {
+		c := startServingCapture(t, dir)
+		e2e.SendAll(c.line, e2e.Packet, first, first+999)
+		c.waitFor(1000)
+		c.stop()
+	}
+	if out := e2e.Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1501\.\.`).MatchString(out) {
+		t.Errorf("audit prints %s", out)
+	}
+}
+
+func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
+	e2e.SendAll(c.line, e2e.Packet, 1, 1000)
+	c.waitFor(1000)
+	testenv.Eventually(t, "another process sees the hole", func() bool {
+		_, _ = c.line.Write(moldcast.AppendHeader(nil, e2e.Session, 1101, 0))
+		return strings.Contains(e2e.Run(t, dir, 0, "sessions", "--json"), `"missing":100,`)
+	})
+	c.Signal(syscall.SIGKILL)
+	c.Exit(-1)
+	if out := e2e.Run(t, dir, 1, "verify"); !strings.Contains(out, "100 missing: 1001..1100") {
+		t.Errorf("verify prints %s", out)
+	}
+}
+
+func TestSinglePacketIsDurable(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := startServingCapture(t, dir)
+	e2e.SendAll(c.line, e2e.Packet, 1, 3)
+	c.waitFor(3)
+	e2e.WaitStatus(t, c.http, func(map[string]any) bool { return e2e.DurableAt(t, c.http) == 4 })
+	c.Signal(syscall.SIGKILL)
+	c.Exit(-1)
+	e2e.WantTakes(t, dir, e2e.Packet(1, 4))
+}
+
+func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const last = 1_002_000
+	dir, peerDir, all := t.TempDir(), t.TempDir(), e2e.BinaryFile(1, last+1)
+	if err := os.WriteFile(filepath.Join(peerDir, "all.bin"), all, 0o666); err != nil {
+		t.Fatal(err)
+	}
+	e2e.Run(t, peerDir, 0, "import", "--session", "E2E", "all.bin")
+	peer := e2e.Start(t, peerDir, "retransmit", "--recovery-listen", "127.0.0.1:0").Event("ready")["recovery"].(string)
+	c := startServingCapture(t, dir)
+	e2e.SendAll(c.line, e2e.Packet, 1, 1000)
+	c.stop()
+	venue := e2e.NewSource(t, 500, 0)
+	venue.Published(last + 1)
+	c = startServingCapture(t, dir, "--rerequest", venue.Addr(), "--recovery", peer)
+	e2e.SendAll(c.line, e2e.Packet, last-999, last)
+	c.waitFor(last - 1000)
+	c.stop()
+	if !bytes.Equal(e2e.Exported(t, dir, "E2E"), all) {
+		t.Error("the export differs from what was published")
+	}
+}
