@@ -46,7 +46,6 @@ type Channel struct {
 	samples           []sample
 	dropped           [MaxLines]uint64 // see noteDrops
 	creating          atomic.Bool      // Run waits until the disk has created a recording
-	windows           atomic.Pointer[map[moldcast.Session]uint64]
 
 	stopped chan struct{} // is closed when final is set
 	final   Status
@@ -124,7 +123,6 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	err := c.receiver.Run(ctx, c.step)
 	c.noteDrops(c.clock.Now())
 	c.inbox.Close()
-	c.windows.Store(nil)
 	if err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies)); err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
 	}
@@ -188,7 +186,6 @@ func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
 	c.noteDrops(now)
-	windows := map[moldcast.Session]uint64{}
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
@@ -196,11 +193,7 @@ func (c *Channel) review(now moldcast.Instant) {
 		if now.Sub(rec.statsAt) >= statsEvery {
 			rec.storeStats(t)
 		}
-		if t.Current() {
-			windows[t.Session()] = t.Gaps().Window(now)
-		}
 	}
-	c.windows.Store(&windows)
 }
 
 // noteDrops turns the datagrams that this host has dropped into holes of the raw
@@ -223,13 +216,4 @@ func (c *Channel) noteDrops(now moldcast.Instant) {
 // does not block, and returns false if too many calls wait.
 func (c *Channel) Want(s moldcast.Session, r moldcast.Range) bool {
 	return c.receiver.Post(func() { c.receiver.Arbiter.Want(c.clock.Now(), s, r) })
-}
-
-// Window is the number of newest messages of a session that a request server
-// holds for certain, or 0. It does not block.
-func (c *Channel) Window(s moldcast.Session) uint64 {
-	if w := c.windows.Load(); w != nil {
-		return (*w)[s]
-	}
-	return 0
 }

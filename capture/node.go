@@ -77,16 +77,6 @@ func (cs Channels) Want(s moldcast.Session, r moldcast.Range) {
 	}
 }
 
-// Window returns the smallest Channel.Window that is known, or 0.
-func (cs Channels) Window(s moldcast.Session) (window uint64) {
-	for _, c := range cs {
-		if n := c.Window(s); n > 0 && (window == 0 || n < window) {
-			window = n
-		}
-	}
-	return window
-}
-
 // Acknowledge starts the acknowledgements in the name of the archive. The archive
 // must first record this start. On a full disk, that is retried until ctx is done.
 func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log *slog.Logger) {

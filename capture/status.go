@@ -133,7 +133,6 @@ type SessionStatus struct {
 type Timing struct {
 	Settle    float64 `json:"settle_seconds"` // until a skipped message is requested
 	RoundTrip float64 `json:"round_trip_seconds"`
-	Window    uint64  `json:"server_window"` // see Channel.Window
 }
 
 // OpenGaps describes the messages that are missing and not lost yet.
@@ -271,7 +270,7 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 		rec := recordingOf(t)
 		st := rec.status()
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
-		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds(), t.Gaps().Window(now)}
+		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds()}
 		list = append(slices.DeleteFunc(list, func(closed SessionStatus) bool { return closed.view == st.view }), st)
 	}
 	return list

@@ -62,9 +62,7 @@ type Config struct {
 	Source   Source
 	Admit    admit.Config
 	Upstream Upstream
-	Duty     Duty
-	Windows  Windows // without it, BeyondWindow is the same as Always
-	MTU      int     // of an answer's IPv4 packet: 128..65535 bytes, default 1500
+	MTU      int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
 	Clock    mcast.Clock
 	Log      *slog.Logger
 }
@@ -75,7 +73,6 @@ type Server struct {
 	cfg      Config
 	log      rareLog
 	deferred deferred
-	ignored  ignored
 
 	mu       sync.Mutex // never held during I/O or a call of the Source
 	admitter *admit.Admitter
@@ -161,16 +158,15 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
 	if why == noReason {
-		switch v, ok := s.cfg.Source.Lookup(r.Session); {
-		case !ok:
-			result.why = UnknownSession
-		case s.senderAnswers(now, r, v):
-			result.why = WithinWindow
-		default:
-			if result = s.answer(out, r, v, false); result.why != noReason {
-				s.deferAnswer(ctx, r, v, result)
-				return false
-			}
+		v, ok := s.cfg.Source.Lookup(r.Session)
+		if !ok {
+			s.count(now, r, outcome{why: UnknownSession})
+			return false
+		}
+		result = s.answer(out, r, v, false)
+		if result.why != noReason {
+			s.deferAnswer(ctx, r, v, result)
+			return false
 		}
 	}
 	s.count(now, r, result)

@@ -24,7 +24,6 @@ const (
 	BelowFirst                   // The request begins below the first message.
 	BeyondHead                   // The request begins at or above the head.
 	Missing                      // The request begins in a hole.
-	WithinWindow                 // The sender will answer; see BeyondWindow.
 	ColdFull                     // Too many requests wait for the disk.
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
@@ -39,7 +38,7 @@ const (
 func (r Reason) String() string {
 	return [Reasons]string{
 		"empty", "malformed", "count_zero", "seq_zero", "bad_source", "not_allowed", "repeated", "client_rate", "total_rate",
-		"unknown_session", "below_first", "beyond_head", "missing", "within_window", "cold_full", "read_failed", "send_failed", "stopped",
+		"unknown_session", "below_first", "beyond_head", "missing", "cold_full", "read_failed", "send_failed", "stopped",
 	}[r]
 }
 

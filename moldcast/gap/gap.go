@@ -174,14 +174,3 @@ func (s *Schedule) RoundTrip() time.Duration {
 	}
 	return s.sources[s.preferred].roundTrip
 }
-
-// Window is the number of newest messages that a request server holds for
-// certain, judged by its answers of the last seconds. It is 0 without answers.
-func (s *Schedule) Window(now moldcast.Instant) (messages uint64) {
-	for _, src := range s.sources {
-		if now < src.depthUntil {
-			messages = max(messages, src.depth)
-		}
-	}
-	return messages
-}

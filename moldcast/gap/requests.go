@@ -18,9 +18,8 @@ const (
 	minLostRetry, maxLostRetry = time.Second, 10 * time.Second
 	lostSpacing                = 10 * time.Millisecond
 
-	paceWait  = time.Millisecond
-	roomWait  = 20 * time.Millisecond
-	depthLife = 5 * time.Second // for this long, an answer shows what its server holds
+	paceWait = time.Millisecond
+	roomWait = 20 * time.Millisecond
 )
 
 // source is what a Schedule knows of a source of repairs.
@@ -28,8 +27,6 @@ type source struct {
 	Source
 	outstanding int
 	roundTrip   time.Duration // smoothed; 0 before the first answer
-	depth       uint64        // how far below the head it has answered
-	depthUntil  moldcast.Instant
 }
 
 func (s *Schedule) streaming(p *part) bool {
@@ -241,9 +238,6 @@ func (s *Schedule) learn(now moldcast.Instant, p *part, a Arrival) {
 	s.cfg.Pace.answered()
 	if a.Next < p.Next {
 		s.perAnswer = (s.perAnswer + a.Len()) / 2
-	}
-	if depth := max(uint64(a.Head-a.First), src.Window); depth >= src.depth || now >= src.depthUntil {
-		src.depth, src.depthUntil = depth, now.Add(depthLife)
 	}
 	// After a retry the answer may belong to an earlier request. The sample is
 	// then only a lower bound.

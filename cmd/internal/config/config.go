@@ -103,7 +103,6 @@ type Requests struct {
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
-	RetransmitDuty   string         `name:"retransmit_duty" default:"always" oneof:"always|beyond-window" needs:"retransmit_listen" for:"capture" help:"With beyond-window, ignore requests that the sender still answers."`
 }
 
 // Streams are the keys of a server of recovery streams.

@@ -51,9 +51,6 @@ func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Se
 		return nil, fmt.Errorf("cannot answer requests on %s: %w", keys.RetransmitListen, err)
 	}
 	cfg.Admit, cfg.MTU = keys.Admission(), keys.MTU
-	if keys.RetransmitDuty == "beyond-window" {
-		cfg.Duty = retransmit.BeyondWindow
-	}
 	server, err := retransmit.New(cfg)
 	if err != nil {
 		cfg.Conn.Close()

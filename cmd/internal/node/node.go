@@ -91,7 +91,7 @@ func (n *node) serveRequests(addr config.Address, channels []string) (string, er
 		upstream := slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
 			return len(channels) > 0 && !slices.Contains(channels, c.Name())
 		})
-		cfg.Upstream, cfg.Windows = upstream, upstream
+		cfg.Upstream = upstream
 	}
 	server, err := ListenRequests(keys, cfg)
 	if err != nil {
