@@ -83,7 +83,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 		"--until-end", "--strict", "--segment-size", "512KiB", "--set", "bucket="+plainURL)
 	capture.Event("ready")
 	publisher := e2e.Start(t, node, "publish", "--interface", "lo", "--group", group, "--session", "E2E", "--input", "in.bin",
-		"--rate", "100000", "--drop-every", "50", "--retransmit-listen", server, "--linger", "1h")
+		"--rate", "100000", "--impair", "drop-every=50", "--retransmit-listen", server, "--linger", "1h")
 	capture.Exit(0)
 	publisher.Signal(syscall.SIGKILL)
 	publisher.Exit(-1)

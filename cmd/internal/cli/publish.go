@@ -28,7 +28,6 @@ type publishFlags struct {
 	Linger         time.Duration    `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this long."`
 	Ring           int              `name:"ring" default:"65536" range:"1..1073741824" help:"Keep this many messages for requests, in at most 128 MiB."`
 	Impair         impair.Config    `name:"impair" arg:"LIST" help:"Disturb the packets, such as loss=0.01,reorder=0.01,duplicate=0.01."`
-	DropEvery      int              `name:"drop-every" range:"0.." help:"Do not send every Nth data packet. It can still be requested."`
 }
 
 func (e *env) publishCommand() command {
@@ -45,7 +44,7 @@ moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --ret
 			"How to send: group session rate packet-messages linger",
 			"How to answer requests: retransmit-listen allow ring",
 			"How to wait for archives: ack-listen quorum gate",
-			"How to test receivers: impair drop-every",
+			"How to test receivers: impair",
 		},
 		flags:    &f,
 		realTime: true,
@@ -77,7 +76,6 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 		Sender: moldcast.SenderConfig{Session: f.Session, Ring: f.Ring, PacketMessages: f.PacketMessages},
 		Impair: f.Impair, Rate: f.Rate, Linger: f.Linger, Log: e.log,
 	}
-	cfg.Impair.DropEvery = cmp.Or(f.DropEvery, f.Impair.DropEvery)
 	var source publisher.Source
 	if f.Generate != nil {
 		source = itch.NewSource(*f.Generate, f.Seed)
