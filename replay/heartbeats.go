@@ -1,24 +1,24 @@
 package replay
 
 import (
-	"errors"
-	"io"
-
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-// markFeed reads the recorded heartbeats of a stream. A heartbeat that was
-// received on several lines counts once.
+// markFeed places the recorded heartbeats of a MoldUDP64 stream between its items.
 type markFeed struct {
-	src     markSource // nil if there are no more
+	marks   *feed.Marks // nil if there are no more
 	mark    moldcast.Mark
 	pending bool // mark was read and is not used yet
 
 	begun  bool           // the stream has had an item
 	latest moldcast.Stamp // time of the newest item
-	seq    moldcast.Seq   // sequence in the newest heartbeats
-	beats  map[uint8]int  // heartbeats with seq, by line
-	sent   int            // heartbeats with seq that were sent
+}
+
+// open begins to read. The copies of a heartbeat are stored near each other, so
+// one source serves all lines.
+func (m *markFeed) open(src markSource) {
+	m.marks = feed.NewMarks(1, func() feed.MarkSource { return src })
 }
 
 // before reports whether a heartbeat is due before the item e, and when.
@@ -27,42 +27,27 @@ func (m *markFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 	if !m.begun {
 		m.begun, m.latest = true, e.time
 	}
-	for m.src != nil && e.kind != end {
+	for m.marks != nil && e.kind != end {
 		if !m.pending {
-			if m.mark, err = m.src.Next(); errors.Is(err, io.EOF) {
-				m.src = nil
-				return 0, false, nil
-			} else if err != nil {
+			m.mark, m.pending, err = m.marks.Rest()
+			if err != nil {
 				return 0, false, err
 			}
-			m.pending = true
+			if !m.pending {
+				m.marks = nil
+				return 0, false, nil
+			}
 		}
 		at = m.mark.Stamp + e.offset
 		if at > e.time {
 			break
 		}
 		m.pending = false
-		if at >= m.latest && m.first(m.mark) {
+		if at >= m.latest && m.mark.Kind == moldcast.Heartbeat {
 			m.latest = at
 			return at, true, nil
 		}
 	}
 	m.latest = max(m.latest, e.time)
 	return 0, false, nil
-}
-
-// first reports whether k is a heartbeat that no other line has delivered yet.
-func (m *markFeed) first(k moldcast.Mark) bool {
-	if k.Kind != moldcast.Heartbeat || k.Next < m.seq {
-		return false
-	}
-	if k.Next > m.seq || m.beats == nil {
-		m.seq, m.sent, m.beats = k.Next, 0, map[uint8]int{}
-	}
-	m.beats[k.Line]++
-	if m.beats[k.Line] <= m.sent {
-		return false
-	}
-	m.sent = m.beats[k.Line]
-	return true
 }
