@@ -175,8 +175,8 @@ func TestSparseChannelsAndABusyOneStayOnTime(t *testing.T) {
 				t.Fatalf("packet %d: %s %d was sent at %v, want %v", i, s.pkt.Session, s.pkt.First, s.at-data[0].at, time.Duration(at))
 			}
 		}
-		if rep.Starved != 0 || rep.Drift != 0 || len(rep.Timeline) > maxSpans {
-			t.Errorf("starved %d, drift %v, %d spans", rep.Starved, rep.Drift, len(rep.Timeline))
+		if rep.Starved != 0 || rep.Drift != 0 {
+			t.Errorf("starved %d, drift %v", rep.Starved, rep.Drift)
 		}
 	})
 }

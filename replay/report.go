@@ -40,8 +40,7 @@ type Report struct {
 
 	Impaired []LineReport `json:"impaired,omitempty"` // see Network.AddTo
 
-	Timeline []Span  `json:"-"` // at most 512 spans of equal length, from the first due packet on
-	Lateness []Share `json:"-"` // a cumulative histogram with powers of two
+	Paced bool `json:"-"` // packets were sent on a schedule, so PacingError is valid
 }
 
 // LineReport counts the data packets of one recording on one impaired line.
@@ -73,19 +72,6 @@ type Window struct {
 	Sent      uint64  `json:"packets_sent"`
 }
 
-// Span is a part of a replay's time.
-type Span struct {
-	From, Length    time.Duration // from when the first packet was due
-	Scheduled, Sent uint64        // packets due, and sent
-	Mean, Max       time.Duration // lateness of those due
-}
-
-// Share counts the packets whose lateness was at most Most.
-type Share struct {
-	Most    time.Duration
-	Packets uint64
-}
-
 // recorder measures lateness and rates in a fixed amount of memory.
 type recorder struct {
 	paced   bool
@@ -115,12 +101,10 @@ func (r *recorder) add(due, sent moldcast.Instant) {
 			w.due.add(due)
 		}
 	}
-	if !r.paced {
-		due = sent
-	} else {
+	if r.paced {
 		r.late.Add(int64(sent - due))
+		r.line.add(due, sent)
 	}
-	r.line.add(due, sent)
 }
 
 // fill copies the measurements into a report.
@@ -135,13 +119,8 @@ func (r *recorder) fill(rep *Report) {
 	for i := range lengths {
 		rep.Busiest[i] = Window{Length: lengths[i].Seconds(), Scheduled: r.windows[i].due.most, Sent: r.windows[i].sent.most}
 	}
-	rep.Timeline = r.line.spans()
-	rep.Drift = drift(rep.Timeline)
-	if r.late.Count() > 0 {
-		r.late.Octaves(0, 40, func(top int64, n uint64) {
-			rep.Lateness = append(rep.Lateness, Share{Most: time.Duration(top), Packets: n})
-		})
-	}
+	rep.Drift = r.line.drift()
+	rep.Paced = r.late.Count() > 0
 }
 
 const windowSteps = 16
@@ -185,75 +164,63 @@ const (
 	firstSpan = 20 // the initial timeline.shift: about 1 ms
 )
 
-// timeline counts packets in at most maxSpans spans, whose length doubles as needed.
+// timeline sums the lateness in at most maxSpans spans, whose length doubles as needed.
 type timeline struct {
-	any    bool
-	origin moldcast.Instant
-	shift  int // a span is 1<<shift ns
+	origin moldcast.Instant // when the first packet was due
+	shift  int              // a span is 1<<shift ns
 	used   int
-	cells  [maxSpans]cell
+	spans  [maxSpans]span
 }
 
-type cell struct {
-	due, sent uint64
-	late      uint64 // ns, sum
-	worst     int64  // ns
+// A span is a part of a replay's time.
+type span struct {
+	due  uint64 // packets
+	late uint64 // the sum of their lateness, in ns
 }
 
 func (l *timeline) add(due, sent moldcast.Instant) {
-	if !l.any {
-		l.any, l.origin, l.shift = true, due, firstSpan
+	if l.used == 0 {
+		l.origin = due
+		l.shift = firstSpan
 	}
-	late := max(sent-due, 0)
-	c := l.cell(due)
-	c.due++
-	c.late += uint64(late)
-	c.worst = max(c.worst, int64(late))
-	l.cell(sent).sent++
+	s := l.extendTo(due)
+	s.due++
+	s.late += uint64(max(sent-due, 0))
+	l.extendTo(sent)
 }
 
-// cell returns the span that contains t, or the first one if t is earlier.
-func (l *timeline) cell(t moldcast.Instant) *cell {
+// extendTo returns the span that contains t, or the first one if t is earlier.
+func (l *timeline) extendTo(t moldcast.Instant) *span {
 	d := uint64(max(t-l.origin, 0))
 	for d>>l.shift >= maxSpans {
 		for i := range maxSpans / 2 {
-			a, b := &l.cells[2*i], &l.cells[2*i+1]
-			l.cells[i] = cell{due: a.due + b.due, sent: a.sent + b.sent, late: a.late + b.late, worst: max(a.worst, b.worst)}
+			a, b := l.spans[2*i], l.spans[2*i+1]
+			l.spans[i] = span{due: a.due + b.due, late: a.late + b.late}
 		}
-		clear(l.cells[maxSpans/2:])
+		clear(l.spans[maxSpans/2:])
 		l.shift++
 		l.used = (l.used + 1) / 2
 	}
 	i := int(d >> l.shift)
 	l.used = max(l.used, i+1)
-	return &l.cells[i]
-}
-
-func (l *timeline) spans() []Span {
-	var out []Span
-	for i, c := range l.cells[:l.used] {
-		s := Span{From: time.Duration(i) << l.shift, Length: 1 << l.shift, Scheduled: c.due, Sent: c.sent, Max: time.Duration(c.worst)}
-		if c.due > 0 {
-			s.Mean = time.Duration(c.late / c.due)
-		}
-		out = append(out, s)
-	}
-	return out
+	return &l.spans[i]
 }
 
 // drift computes Report.Drift.
-func drift(spans []Span) float64 {
-	tenth := (len(spans) + 9) / 10
-	if tenth == 0 || len(spans) < 2 {
+func (l *timeline) drift() float64 {
+	if l.used < 2 {
 		return 0
 	}
-	mean := func(part []Span) float64 {
-		sum, n := 0.0, 0.0
-		for _, s := range part {
-			sum += s.Mean.Seconds() * float64(s.Scheduled)
-			n += float64(s.Scheduled)
-		}
-		return sum / max(n, 1)
+	tenth := (l.used + 9) / 10
+	return meanLateness(l.spans[l.used-tenth:l.used]) - meanLateness(l.spans[:tenth])
+}
+
+// meanLateness is in seconds.
+func meanLateness(spans []span) float64 {
+	var seconds, packets float64
+	for _, s := range spans {
+		seconds += float64(s.late) / 1e9
+		packets += float64(s.due)
 	}
-	return mean(spans[len(spans)-tenth:]) - mean(spans[:tenth])
+	return seconds / max(packets, 1)
 }

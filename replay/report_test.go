@@ -2,7 +2,6 @@ package replay
 
 import (
 	"testing"
-	"time"
 
 	"pgregory.net/rapid"
 
@@ -43,30 +42,23 @@ func TestTimelineIsBoundedAndCountsEveryPacket(t *testing.T) {
 		var l timeline
 		due := moldcast.Instant(rapid.Int64Range(1, s1).Draw(t, "first"))
 		n := rapid.IntRange(1, 300).Draw(t, "packets")
-		origin, last, worst, sum := due, due, time.Duration(0), time.Duration(0)
+		origin, last := due, due
+		var want span
 		for range n {
 			late := rapid.SampledFrom([]int64{0, 5, 70 * us, 3 * ms}).Draw(t, "late")
 			l.add(due, due+moldcast.Instant(late))
-			worst = max(worst, time.Duration(late))
-			sum += time.Duration(late)
+			want.due++
+			want.late += uint64(late)
 			last = max(last, due+moldcast.Instant(late))
 			due += moldcast.Instant(rapid.SampledFrom([]int64{0, us, ms, 20 * ms, 3600 * s1}).Draw(t, "gap"))
 		}
-		spans := l.spans()
-		var scheduled, sent uint64
-		var most, mean time.Duration
-		for i, s := range spans {
-			scheduled += s.Scheduled
-			sent += s.Sent
-			most = max(most, s.Max)
-			mean += s.Mean * time.Duration(s.Scheduled)
-			if s.From != time.Duration(i)*s.Length {
-				t.Fatalf("span %d begins at %v", i, s.From)
-			}
+		var got span
+		for _, s := range l.spans[:l.used] {
+			got.due += s.due
+			got.late += s.late
 		}
-		end := spans[len(spans)-1]
-		if scheduled != uint64(n) || sent != uint64(n) || most != worst || sum-mean < 0 || sum-mean > time.Duration(n) || len(spans) > maxSpans || end.From > time.Duration(last-origin) || end.From+end.Length <= time.Duration(last-origin) {
-			t.Fatalf("%d packets: %d spans to %v, %d scheduled, %d sent, worst %v, sum %v", n, len(spans), end.From+end.Length, scheduled, sent, most, mean)
+		if got != want || l.used != int((last-origin)>>l.shift)+1 {
+			t.Fatalf("%d spans of 2^%d ns for %d ns hold %+v, want %+v", l.used, l.shift, last-origin, got, want)
 		}
 	})
 }

@@ -53,7 +53,6 @@ var allowed = map[string][]string{
 	"replay/pace":                 {"moldcast"},
 	"replay/steady":               {"moldcast", "store"},
 	"replay/remote":               {"moldcast", "replay", "replay/pace", "replay/steady"},
-	"replay/htmlreport":           {"replay"},
 }
 
 // fenced lists third-party modules, and the only packages that may import them.

@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/replay/htmlreport"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
 )
@@ -31,7 +30,6 @@ type replayFlags struct {
 	Loop       int                  `name:"loop" default:"1" range:"1.." help:"Play N times, as the sessions NAME1, NAME2 … of --as-session."`
 	OnHole     string               `name:"on-hole" default:"skip" oneof:"skip|stop|wait" help:"At a hole, continue, exit with 1, or wait until it is repaired."`
 	Linger     time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
-	Report     string               `name:"report" arg:"FILE" help:"Write an HTML page with plots of the rate and the lateness."`
 }
 
 func (e *env) replayCommand() command {
@@ -48,7 +46,7 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
-			"What to serve and report: retransmit-listen linger http report",
+			"What to serve: retransmit-listen linger http",
 		},
 		flags:    f,
 		realTime: true,
@@ -77,7 +75,7 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 		case err != nil:
 			return err
 		}
-		return cmp.Or(e.play(ctx, cfg, network, f.Report), network.Close(), e.checkUnsequenced(cfg))
+		return cmp.Or(e.play(ctx, cfg, network), network.Close(), e.checkUnsequenced(cfg))
 	})
 }
 
@@ -119,10 +117,6 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 		return cfg, e.cfg.Wrong("max_lateness", errors.New("it has no effect at the speed max"))
 	case e.cfg.ImpairLog != "" && len(f.Impair) == 0:
 		return cfg, e.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
-	case f.Report != "":
-		if err := htmlreport.Check(f.Report); err != nil {
-			return cfg, usagef("--report: %v", err)
-		}
 	}
 	return cfg, f.check()
 }

@@ -49,7 +49,7 @@ func printReplayed(w io.Writer, r *replay.Report) {
 	t := term.NewTable(w)
 	defer t.Flush()
 	t.Rowf("sent", "%s in %s, in %v", term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), term.Seconds(r.Elapsed))
-	if late := r.PacingError; len(r.Lateness) > 0 {
+	if late := r.PacingError; r.Paced {
 		t.Rowf("late", "median %v, p99 %v, at most %v", term.Seconds(late.P50), term.Seconds(late.P99), term.Seconds(late.Max))
 	}
 	for _, l := range r.Impaired {

@@ -18,13 +18,12 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/replay/htmlreport"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
 // play runs the replay beside its servers and the terminal, and reports on it.
-func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Network, page string) error {
+func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Network) error {
 	node.RaiseProcs(1) // The player has a thread of its own.
 	player, err := replay.New(cfg)
 	if err != nil {
@@ -49,9 +48,6 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 		e.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
 	outputErr := e.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
-	if page != "" {
-		outputErr = cmp.Or(outputErr, htmlreport.Save(page, player.Config(), &report, runErr))
-	}
 	switch err := cmp.Or(runErr, outputErr, serveErr); {
 	case errors.Is(err, replay.ErrInterrupted):
 		return errInterrupted
