@@ -103,7 +103,8 @@ func NewRawLine(t *testing.T) *RawLine {
 			if bytes.HasPrefix(buf[:n], []byte(fence)) {
 				l.over = string(buf[:n])
 			} else {
-				l.got, l.at = append(l.got, string(buf[:n])), append(l.at, time.Now())
+				l.got = append(l.got, string(buf[:n]))
+				l.at = append(l.at, time.Now())
 			}
 			l.mu.Unlock()
 		}

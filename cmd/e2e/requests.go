@@ -164,7 +164,9 @@ func CheckAnswers(t *testing.T, addr string, requests int, head moldcast.Seq) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p.Session != Session || p.First != r.First || p.Msgs.Len() == 0 || p.Msgs.Len() > int(r.Count) || p.Range().Next > head {
+		beginsAsRequested := p.Session == Session && p.First == r.First
+		endsInRange := p.Msgs.Len() > 0 && p.Msgs.Len() <= int(r.Count) && p.Range().Next <= head
+		if !beginsAsRequested || !endsInRange {
 			t.Fatalf("answer %v %v to %+v, head %d", p.Session, p.Range(), r, head)
 		}
 		for q, m := p.First, p.Msgs; m.Len() > 0; q++ {

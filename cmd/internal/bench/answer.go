@@ -96,20 +96,24 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 
 	out, in := make([]mcast.Datagram, window), make([]mcast.Datagram, window)
 	for i := range window {
-		out[i].Dst, in[i].Data = c.Server, make([]byte, 0, moldcast.MaxDatagram)
+		out[i].Dst = c.Server
+		in[i].Data = make([]byte, 0, moldcast.MaxDatagram)
 	}
-	sent, answered, messages, start := 0, 0, 0, time.Now()
+	var sent, answered, messages int
+	start := time.Now()
 	for more := true; more || answered < sent; watchdog.Reset(time.Minute) {
 		// Requests go out in batches. Otherwise the client's system calls would be the limit.
 		n := 0
 		for free := window - (sent - answered); more && n < free && free >= window/4; {
 			var request moldcast.Request
-			if request, more = next(sent + n); more {
+			request, more = next(sent + n)
+			if more {
 				out[n].Data = moldcast.AppendRequest(out[n].Data[:0], request)
 				n++
 			}
 		}
-		if sent += n; sent == answered {
+		sent += n
+		if sent == answered {
 			break
 		}
 		if _, err = conn.WriteBatch(out[:n]); err == nil {
@@ -118,7 +122,8 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 		for i := 0; i < n && err == nil; i++ {
 			var p moldcast.Packet
 			p, err = moldcast.Parse(in[i].Data)
-			answered, messages = answered+1, messages+p.Msgs.Len()
+			answered++
+			messages += p.Msgs.Len()
 		}
 		if err != nil {
 			return AnswerRates{}, cmp.Or(context.Cause(ctx), err)

@@ -46,7 +46,11 @@ func Run(ctx context.Context, o Options) (Report, error) {
 			continue
 		}
 		r.part = part.name
-		if err := cmp.Or(part.measure(ctx), ctx.Err()); err != nil {
+		err := part.measure(ctx)
+		if err == nil {
+			err = ctx.Err()
+		}
+		if err != nil {
 			return Report{}, fmt.Errorf("%s: %w", part.name, err)
 		}
 	}

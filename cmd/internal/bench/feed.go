@@ -65,7 +65,9 @@ func Generate(n int, perPacket float64) *Feed {
 	generator, random := itch.NewGenerator(n, 1), rand.New(rand.NewPCG(1, 2))
 	var framed []byte
 	for m, ok := generator.Next(); ok; {
-		count, want, sent := 0, int(perPacket+random.Float64()), midnight
+		count := 0
+		want := int(perPacket + random.Float64())
+		sent := midnight
 		for framed = framed[:0]; ok && count < want && len(framed)+moldcast.LengthSize+len(m) <= packetRoom; count++ {
 			framed = moldcast.AppendMessage(framed, m)
 			timeOfDay, _ := itch.Timestamp(m)

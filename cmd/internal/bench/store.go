@@ -31,7 +31,7 @@ func (f *Feed) Store(ctx context.Context, dir string, o store.Options, n int) (s
 	if err != nil {
 		return s, err
 	}
-	defer func() { err = cmp.Or(err, a.Close()) }()
+	defer closeInto(&err, a)
 	w, err := a.Record(recording)
 	if err != nil {
 		return s, err
@@ -40,18 +40,29 @@ func (f *Feed) Store(ctx context.Context, dir string, o store.Options, n int) (s
 	for i := 0; s.Messages < n && err == nil; i++ {
 		p := f.Packet(i)
 		_, err = w.Append(p)
-		err = cmp.Or(err, ctx.Err())
+		if err == nil {
+			err = ctx.Err()
+		}
 		s.Messages += p.Msgs.Len()
 		s.Bytes += len(p.Msgs.Framed())
 	}
-	if err := cmp.Or(err, w.Close()); err != nil {
+	closeInto(&err, w)
+	if err != nil {
 		return s, err
 	}
-	s.Time, s.CPU = time.Since(start), processCPU()-startCPU
+	s.Time = time.Since(start)
+	s.CPU = processCPU() - startCPU
 	err = a.Seal(ctx, nil)
-	s.SealTime, s.SealCPU = time.Since(start)-s.Time, processCPU()-startCPU-s.CPU
+	s.SealTime = time.Since(start) - s.Time
+	s.SealCPU = processCPU() - startCPU - s.CPU
 	s.Disk = int(w.View().Info().BytesDisk)
 	return s, err
+}
+
+// closeInto closes c. It sets *err unless that has an earlier error.
+func closeInto(err *error, c interface{ Close() error }) {
+	closeErr := c.Close()
+	*err = cmp.Or(*err, closeErr)
 }
 
 // syncDelays appends rate messages per second to a new recording in a, for d.
@@ -61,13 +72,15 @@ func (f *Feed) syncDelays(ctx context.Context, a *store.Archive, rate float64, d
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = cmp.Or(err, w.Close()) }()
+	defer closeInto(&err, w)
 	type sample struct {
 		packet   int // the first one that was not appended yet
 		appended time.Time
 	}
 	var pending []sample
-	for start, next := time.Now(), 0; len(delays) == 0 || len(pending) > 0 || time.Since(start) < d; time.Sleep(time.Millisecond) {
+	start := time.Now()
+	next := 0
+	for ; len(delays) == 0 || len(pending) > 0 || time.Since(start) < d; time.Sleep(time.Millisecond) {
 		now, first := time.Now(), next
 		_, durable, _ := w.Watermarks()
 		for ; len(pending) > 0 && f.Packet(pending[0].packet).First <= durable; pending = pending[1:] {
@@ -81,7 +94,10 @@ func (f *Feed) syncDelays(ctx context.Context, a *store.Archive, rate float64, d
 		if next > first {
 			pending = append(pending, sample{next, now})
 		}
-		if err := cmp.Or(ctx.Err(), a.Err()); err != nil {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if err := a.Err(); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +113,8 @@ func (r *run) storeMany(ctx context.Context) (Stored, error) {
 // store measures how fast and how soon messages become durable.
 func (r *run) store(ctx context.Context) error {
 	s, err := r.storeMany(ctx)
-	if err = cmp.Or(err, os.RemoveAll(r.archiveDir())); err != nil {
+	removeErr := os.RemoveAll(r.archiveDir())
+	if err := cmp.Or(err, removeErr); err != nil {
 		return err
 	}
 	r.add("top speed", float64(s.Messages)/s.Time.Seconds(), "messages/s")
@@ -108,7 +125,8 @@ func (r *run) store(ctx context.Context) error {
 		return err
 	}
 	delays, err := r.Feed.syncDelays(ctx, a, 20_000, r.Time)
-	if err = cmp.Or(err, a.Close()); err != nil {
+	closeInto(&err, a)
+	if err != nil {
 		return err
 	}
 	r.add("time until durable at 20,000 messages/s, p50", Quantile(delays, 0.5).Seconds()*1e3, "ms")
@@ -137,11 +155,13 @@ func (r *run) openSealed(ctx context.Context) (a *store.Archive, messages int, e
 	if err != nil {
 		return nil, 0, err
 	}
-	if a, err = store.Open(r.archiveDir(), store.Options{}); err != nil {
+	a, err = store.Open(r.archiveDir(), store.Options{})
+	if err != nil {
 		return nil, 0, err
 	}
 	if err := a.Refresh(); err != nil {
-		return nil, 0, cmp.Or(err, a.Close())
+		a.Close()
+		return nil, 0, err
 	}
 	return a, s.Messages, nil
 }

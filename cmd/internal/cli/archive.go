@@ -45,7 +45,9 @@ func (e *env) withArchive(use func(*store.Archive) error) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(use(a), a.Close())
+	useErr := use(a)
+	closeErr := a.Close()
+	return cmp.Or(useErr, closeErr)
 }
 
 // withRecording opens the archive and finds the one recording that name means.

@@ -34,7 +34,8 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 	var f struct {
 		Reason string `name:"reason" help:"The reason, for the audit log."`
 	}
-	c.groups, c.flags = []string{"Flags: reason"}, &f
+	c.groups = []string{"Flags: reason"}
+	c.flags = &f
 	c.run = func(ctx context.Context, args []string) error {
 		if f.Reason == "" || len(f.Reason) > store.MaxReason {
 			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)

@@ -46,7 +46,8 @@ func (e *env) bench(ctx context.Context, args []string, f benchFlags) error {
 		return usagef("--dir: %v; want a writable directory", err)
 	}
 	report, err := bench.Run(ctx, bench.Options{Feed: feed, Dir: dir, Only: f.Only, Time: f.Time, Rate: f.Rate, Log: e.log})
-	if err = cmp.Or(err, os.RemoveAll(dir)); err != nil {
+	removeErr := os.RemoveAll(dir)
+	if err := cmp.Or(err, removeErr); err != nil {
 		return err
 	}
 	return e.printResult(report, report.Print)

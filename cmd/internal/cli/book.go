@@ -78,7 +78,8 @@ func (e *env) withBooks(v *store.View, bar string, use func(*books.Recording) er
 	var endBar func()
 	rec.Progress, endBar = term.Bar(e.stderr, bar)
 	err = use(rec)
-	if endBar(); rec.NotStored != nil {
+	endBar()
+	if rec.NotStored != nil {
 		e.notef("moldtape: %v: a checkpoint could not be stored, so the next look will be slow too: %v", v.Ref(), rec.NotStored)
 	}
 	return err

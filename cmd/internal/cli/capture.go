@@ -47,7 +47,8 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 		return err
 	}
 	if err := e.printReady(n.Ready); err != nil {
-		return cmp.Or(err, n.Close())
+		n.Close()
+		return err
 	}
 	go n.FeedWatchdog(e.hurry) // It also runs while the journal is sealed.
 	runErr := n.Run(ctx, e.hurry)
@@ -71,7 +72,8 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 func (e *env) sealUnlessHurried(a *store.Archive) (sealed bool, err error) {
 	if e.hurry.Err() == nil && a.Err() == nil {
 		if err = e.seal(e.hurry, a); err == nil {
-			sealed, err = true, e.upload(e.hurry, a)
+			sealed = true
+			err = e.upload(e.hurry, a)
 		}
 		if err == nil || e.hurry.Err() == nil {
 			return sealed, err
@@ -88,7 +90,8 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	var names []string
 	var bytes uint64
 	for _, r := range s.Recordings {
-		names, bytes = append(names, r.Ref().String()), bytes+r.BytesDisk
+		names = append(names, r.Ref().String())
+		bytes += r.BytesDisk
 	}
 	state := "compressed"
 	if !sealed {

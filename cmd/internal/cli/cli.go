@@ -93,10 +93,12 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		err = cmp.Or(e.stdout.failure(), err) // A result that was not written is a failure.
 	}
 	e.flushLog()
-	exit, text, limit := exitOf(ctx, err), "", stderrWait
+	exit := exitOf(ctx, err)
+	text := ""
 	if exit.err != nil {
 		text = "moldtape: " + strings.ReplaceAll(err.Error(), "\n", " ") + "\n"
 	}
+	limit := stderrWait
 	if ctx.Err() != nil {
 		limit = stderrHurry
 	}
@@ -119,7 +121,8 @@ func exitOf(ctx context.Context, err error) *exitError {
 
 // setUp loads the settings of a command and starts the log.
 func (e *env) setUp(command string) (err error) {
-	if e.cfg, err = config.Load(command, e.configFile, e.overrides); err != nil {
+	e.cfg, err = config.Load(command, e.configFile, e.overrides)
+	if err != nil {
 		return err
 	}
 	var level slog.Level

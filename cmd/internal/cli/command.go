@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"strings"
@@ -81,7 +80,10 @@ func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own 
 	field, isOwn := config.Find(own, name)
 	var value pflag.Value = field
 	if !isOwn {
-		field, _ = config.New().Key(cmp.Or(key, strings.ReplaceAll(name, "-", "_")))
+		if key == "" {
+			key = strings.ReplaceAll(name, "-", "_")
+		}
+		field, _ = config.New().Key(key)
 		value = keyFlag{field, e, name}
 	}
 	flag := flags.VarPF(value, name, map[string]string{"output": "o"}[name], field.Help)
@@ -111,7 +113,8 @@ func checkArgs(c *cobra.Command, args []string) error {
 	least, most := 0, 0
 	words := strings.Fields(c.Use)[1:]
 	for ; len(words) > 0 && !strings.HasPrefix(words[0], "-"); words = words[1:] {
-		if most++; !strings.HasPrefix(words[0], "[") {
+		most++
+		if !strings.HasPrefix(words[0], "[") {
 			least++
 		}
 		if strings.Contains(words[0], "...") {

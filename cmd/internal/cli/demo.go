@@ -24,7 +24,8 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 		realTime: true,
 		run: func(ctx context.Context, _ []string) error {
 			// $MOLDTAPE_ARCHIVE is not used, because it names an archive with real data.
-			o.Archive, o.Log = e.cfg.Archive, e.log
+			o.Archive = e.cfg.Archive
+			o.Log = e.log
 			if bucket.IsURL(o.Archive) {
 				return usagef("--archive %s: the demo writes to no bucket; want a new directory", o.Archive)
 			}
@@ -35,7 +36,8 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 			if ctx.Err() != nil {
 				return errInterrupted
 			}
-			return cmp.Or(err, e.printResult(r, func(w io.Writer) { printDemo(w, r) }))
+			printErr := e.printResult(r, func(w io.Writer) { printDemo(w, r) })
+			return cmp.Or(err, printErr)
 		},
 	}
 }

@@ -36,12 +36,7 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
 		flags:  &f,
 		run: func(ctx context.Context, args []string) error {
-			format := cmp.Or(capfile.Format(f.Format), capfile.FormatOf(f.Output), bookexport.FormatOf(f.Output))
-			if f.Output == "-" && f.What != "" {
-				format = cmp.Or(format, bookexport.CSV)
-			} else if f.Output == "-" {
-				format = cmp.Or(format, capfile.Pcap)
-			}
+			format := f.outputFormat()
 			switch {
 			case f.Output == "":
 				return usagef("-o: want a FILE, or - for stdout")
@@ -52,7 +47,10 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 			case e.json && f.Output == "-":
 				return usagef("--json and -o - both use stdout; want -o FILE")
 			}
-			if err := cmp.Or(f.check(), f.checkTable(format)); err != nil {
+			if err := f.check(); err != nil {
+				return err
+			}
+			if err := f.checkTable(format); err != nil {
 				return err
 			}
 			return e.withView(args[0], func(v *store.View) error {
@@ -66,6 +64,20 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 			})
 		},
 	}
+}
+
+// outputFormat returns the format that the flags name or imply, or "".
+func (f exportFlags) outputFormat() capfile.Format {
+	switch {
+	case f.Format != "":
+		return capfile.Format(f.Format)
+	case f.Output == "-" && f.What != "":
+		return bookexport.CSV
+	case f.Output == "-":
+		return capfile.Pcap
+	}
+	ofMessages, ofTable := capfile.FormatOf(f.Output), bookexport.FormatOf(f.Output)
+	return cmp.Or(ofMessages, ofTable)
 }
 
 // withView opens the one recording that name means, and warns if it may be partial.
@@ -84,8 +96,11 @@ func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg 
 	info := v.Info()
 	if info.Messages+info.PrunedMessages == 0 && ranges == (RangeFlags{}) && cfg.Native(v.Feed()) {
 		cfg.Range = v.Extent() // The recording has only marks.
-	} else if cfg.Range, err = e.selectRange(ranges, v); err != nil {
-		return err
+	} else {
+		cfg.Range, err = e.selectRange(ranges, v)
+		if err != nil {
+			return err
+		}
 	}
 	var endBar func()
 	cfg.Progress, endBar = term.Bar(e.stderr, "export")

@@ -27,7 +27,8 @@ type TableFlags struct {
 }
 
 func (f exportFlags) checkTable(format capfile.Format) error {
-	isTable, what := format == bookexport.CSV || format == bookexport.Parquet, bookexport.What(f.What)
+	isTable := format == bookexport.CSV || format == bookexport.Parquet
+	what := bookexport.What(f.What)
 	suffix := filepath.Ext(strings.ToLower(f.Output))
 	switch {
 	case isTable && what == "":
@@ -64,15 +65,18 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 	if f.Depth != nil {
 		cfg.Depth = *f.Depth
 	}
-	if cfg.Range, err = e.selectRange(RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}, v); err != nil {
+	cfg.Range, err = e.selectRange(RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}, v)
+	if err != nil {
 		return err
 	}
 	var r bookexport.Report
 	err = e.withBooks(v, "export", func(rec *books.Recording) (err error) {
-		if cfg.From, cfg.To, err = e.selectTimes(f.RangeFlags, rec); err != nil {
+		cfg.From, cfg.To, err = e.selectTimes(f.RangeFlags, rec)
+		if err != nil {
 			return err
 		}
-		if r, err = bookexport.Export(ctx, rec, cfg); errors.Is(err, books.ErrNoSymbol) {
+		r, err = bookexport.Export(ctx, rec, cfg)
+		if errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
 		}
 		return err

@@ -86,7 +86,8 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
 		e.notef("moldtape: and %s", term.Count(more, "more fault"))
 	}
-	switch err = cmp.Or(err, e.printResult(r, func(w io.Writer) { printImport(w, r) })); {
+	printErr := e.printResult(r, func(w io.Writer) { printImport(w, r) })
+	switch err := cmp.Or(err, printErr); {
 	case err != nil:
 		return err
 	case r.Faults > 0:

@@ -65,7 +65,8 @@ func (f *listenFlags) receiver(keys *config.Config) (receiver.Config, error) {
 	}
 	a := &cfg.Arbiter
 	a.From = f.FromSeq
-	if snapshot || f.Start == "beginning" || recovers && f.Start == "" && f.FromSeq == 0 {
+	beginsByDefault := recovers && f.Start == "" && f.FromSeq == 0
+	if snapshot || f.Start == "beginning" || beginsByDefault {
 		a.From = 1
 	}
 	if f.Session != nil {
@@ -99,17 +100,25 @@ func (e *env) listen(ctx context.Context, f listenFlags) error {
 		err = e.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})
 	}
 	if err != nil {
-		return cmp.Or(err, out.close())
+		out.close()
+		return err
 	}
 	node.RaiseProcs(2) // The line and the answers each have a reader.
-	err = cmp.Or(l.Run(ctx), out.close())
+	runErr := l.Run(ctx)
+	closeErr := out.close()
+	err = cmp.Or(runErr, closeErr)
 	s := l.Summary()
-	if err == nil && ctx.Err() == nil && f.FromSeq > 1 && s.Delivered+s.Lost == 0 && s.SnapshotSeq == 0 {
+	sessionEnded := err == nil && ctx.Err() == nil
+	nothingCame := s.Delivered+s.Lost == 0 && s.SnapshotSeq == 0
+	if sessionEnded && nothingCame && f.FromSeq > 1 {
 		e.log.Warn("the session ended before --from-seq, so nothing was delivered", "from_seq", f.FromSeq)
 	}
-	err = cmp.Or(err, e.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) }))
-	if err == nil && e.cfg.Strict && s.Lost > 0 {
+	printErr := e.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
+	if err := cmp.Or(err, printErr); err != nil {
+		return err
+	}
+	if e.cfg.Strict && s.Lost > 0 {
 		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
 	}
-	return err
+	return nil
 }

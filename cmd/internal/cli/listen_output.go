@@ -41,10 +41,12 @@ func (e *env) openListenOutput(f listenFlags) (_ *listenOutput, err error) {
 	case "":
 		f.Format = string(capfile.Raw) // It accepts empty messages.
 	case "-":
-		data, o.events = e.stdout, e.stderr
+		data = e.stdout
+		o.events = e.stderr
 	default:
 		// The file has its name from the start, so that another program can follow it.
-		if o.file, err = os.Create(f.Output); err != nil {
+		o.file, err = os.Create(f.Output)
+		if err != nil {
 			return nil, fmt.Errorf("--output: %w", err)
 		}
 		data = o.file
@@ -59,7 +61,9 @@ func (o *listenOutput) close() error {
 	if o.file == nil {
 		return o.Flush()
 	}
-	return cmp.Or(o.Flush(), o.file.Close())
+	flushErr := o.Flush()
+	closeErr := o.file.Close()
+	return cmp.Or(flushErr, closeErr)
 }
 
 func printListened(w io.Writer, s receiver.Summary) {

@@ -54,12 +54,12 @@ func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
 		rules.Before = f.Before.At(e.zone.Now())
 	}
 	report, err := a.Prune(ctx, rules, f.DryRun, who())
-	err = cmp.Or(err, e.printResult(report, func(w io.Writer) { e.printPrune(w, report) }))
+	printErr := e.printResult(report, func(w io.Writer) { e.printPrune(w, report) })
 	if report.ClockSteps > 0 && f.Keep != nil {
 		e.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
 			term.Count(report.ClockSteps, "step"))
 	}
-	return err
+	return cmp.Or(err, printErr)
 }
 
 func (e *env) printPrune(w io.Writer, r store.PruneReport) {
@@ -84,7 +84,8 @@ func (e *env) printPrune(w io.Writer, r store.PruneReport) {
 	}
 	what, verb := term.Count(r.Removed, "segment"), "deleted"
 	if r.DryRun {
-		what, verb = term.Count(len(r.Items), "segment"), "would be deleted"
+		what = term.Count(len(r.Items), "segment")
+		verb = "would be deleted"
 	}
 	if n := len(r.Snapshots); n > 0 {
 		what += " and " + term.Count(n, "snapshot")

@@ -85,7 +85,8 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 			return fmt.Errorf("--input: %w", err)
 		}
 		defer file.Close()
-		source, cfg.Live = file, file.Live
+		source = file
+		cfg.Live = file.Live
 	}
 	p, err := node.OpenPublisher(e.cfg, f.Group.AddrPort, cfg)
 	if err != nil {
@@ -93,17 +94,21 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 	}
 	if p.Ready.Retransmit != "" || p.Ready.Ack != "" {
 		if err := e.printReady(p.Ready); err != nil {
-			return cmp.Or(err, p.Close())
+			p.Close()
+			return err
 		}
 	}
 	endProgress := term.StatusLine(e.stderr, func() string { return publishProgress(p.Summary()) })
-	err = cmp.Or(p.Run(ctx, source), p.Close())
+	runErr := p.Run(ctx, source)
+	closeErr := p.Close()
+	err = cmp.Or(runErr, closeErr)
 	endProgress()
 	s := p.Summary()
 	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 {
 		e.log.Warn("the quorum was not reached; --gate waits for it", "quorum", s.Quorum.K, "archives_complete", s.Quorum.Complete)
 	}
-	return cmp.Or(err, e.printEvent(s, func(w io.Writer) { printPublished(w, s) }))
+	printErr := e.printEvent(s, func(w io.Writer) { printPublished(w, s) })
+	return cmp.Or(err, printErr)
 }
 
 func publishProgress(s node.Published) string {

@@ -59,7 +59,8 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err
 	}
 	if f.FromTime.IsSet() {
 		from = f.FromTime.From(from, last, now)
-		if want.First, err = steady.SeqAt(v, 0, moldcast.StampOf(from)); err != nil {
+		want.First, err = steady.SeqAt(v, 0, moldcast.StampOf(from))
+		if err != nil {
 			return want, err
 		}
 	}
@@ -68,7 +69,8 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err
 		if f.FromTime.IsSet() && to.Before(from) {
 			return want, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 		}
-		if want.Next, err = steady.SeqAt(v, want.First, moldcast.StampOf(to)); err != nil {
+		want.Next, err = steady.SeqAt(v, want.First, moldcast.StampOf(to))
+		if err != nil {
 			return want, err
 		}
 	}

@@ -72,7 +72,8 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 	if report == nil {
 		return err
 	}
-	return cmp.Or(err, e.printResult(report, func(w io.Writer) { printRepair(w, report) }))
+	printErr := e.printResult(report, func(w io.Writer) { printRepair(w, report) })
+	return cmp.Or(err, printErr)
 }
 
 func (e *env) addRepairSource(job *repair.Job, from string) error {

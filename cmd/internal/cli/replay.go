@@ -60,7 +60,8 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 		return err
 	}
 	return e.withArchive(func(a *store.Archive) error {
-		if cfg.Streams, err = e.selectStreams(a, f, names); err != nil {
+		cfg.Streams, err = e.selectStreams(a, f, names)
+		if err != nil {
 			return err
 		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
@@ -75,14 +76,20 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 		case err != nil:
 			return err
 		}
-		return cmp.Or(e.play(ctx, cfg, network), network.Close(), e.checkUnsequenced(cfg))
+		playErr := e.play(ctx, cfg, network)
+		closeErr := network.Close()
+		if err := cmp.Or(playErr, closeErr); err != nil {
+			return err
+		}
+		return e.checkUnsequenced(cfg)
 	})
 }
 
 // checkUnsequenced treats lost unsequenced packets like a hole. The replay has revealed the damaged ones.
 func (e *env) checkUnsequenced(cfg replay.Config) error {
+	holesAreErrors := e.cfg.Strict || cfg.OnHole == replay.Stop
 	for _, s := range cfg.Streams {
-		if lost := s.View.Info().UnsequencedLost; lost > 0 && s.Native() && (e.cfg.Strict || cfg.OnHole == replay.Stop) {
+		if lost := s.View.Info().UnsequencedLost; lost > 0 && s.Native() && holesAreErrors {
 			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), lost)
 		}
 	}
@@ -92,18 +99,27 @@ func (e *env) checkUnsequenced(cfg replay.Config) error {
 // replayConfig checks the flags that need no archive.
 func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 	cfg := e.cfg.Player()
-	cfg.Loop, cfg.Linger, cfg.Log, cfg.Pace.MaxIdle = f.Loop, f.Linger, e.log, f.MaxIdle
+	cfg.Loop = f.Loop
+	cfg.Linger = f.Linger
+	cfg.Log = e.log
+	cfg.Pace.MaxIdle = f.MaxIdle
 	cfg.OnHole = map[string]replay.HoleAction{"skip": replay.Skip, "stop": replay.Stop, "wait": replay.Wait}[f.OnHole]
-	if f.Rate != nil {
-		cfg.Pace.Rate, cfg.Pace.Max = *f.Rate, *f.Rate == 0
-	} else if cfg.Pace.Max = math.IsInf(float64(f.Speed), 1); !cfg.Pace.Max {
+	switch {
+	case f.Rate != nil:
+		cfg.Pace.Rate = *f.Rate
+		cfg.Pace.Max = *f.Rate == 0
+	case math.IsInf(float64(f.Speed), 1):
+		cfg.Pace.Max = true
+	default:
 		cfg.Pace.Speed = float64(f.Speed)
 	}
 	if e.cfg.StartAt.IsSet() {
 		cfg.StartAt = moldcast.StampOf(e.cfg.StartAt.At(e.zone.Now()))
 	}
-	switch needs := e.needsMoldUDP64(f); {
-	case f.AsReceived && (needs != "" || f.As != "" || len(f.Impair) > 0):
+	needs := e.needsMoldUDP64(f)
+	changesLines := needs != "" || f.As != "" || len(f.Impair) > 0
+	switch {
+	case f.AsReceived && changesLines:
 		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
 	case f.Rate != nil && f.Speed != 0:
 		return cfg, usagef("--rate and --speed: want only one of them")
@@ -119,19 +135,4 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 		return cfg, e.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
 	}
 	return cfg, f.check()
-}
-
-// needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
-func (e *env) needsMoldUDP64(f *replayFlags) string {
-	switch {
-	case f.Loop > 1:
-		return "--loop"
-	case len(f.AsSession) > 0:
-		return "--as-session"
-	case e.cfg.Packets == "repack":
-		return "packets=repack"
-	case e.cfg.RetransmitListen != "":
-		return "--retransmit-listen"
-	}
-	return ""
 }

@@ -35,13 +35,15 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 	requests, err := e.serveReplay(beside, &tasks, player)
 	if err != nil {
 		stop()
-		return cmp.Or(err, tasks.Wait())
+		_ = tasks.Wait() // The first error is the cause.
+		return err
 	}
 	tasks.Go(func() error { e.replayConsole(beside, player); return nil })
 	report, runErr := player.Run(ctx)
 	stop()
 	serveErr := tasks.Wait()
-	if network.AddTo(&report); requests != nil {
+	network.AddTo(&report)
+	if requests != nil {
 		report.RequestsServed = requests.Stats().Answered
 	}
 	if report.Unconverted > 0 {
@@ -72,7 +74,8 @@ func (p replaySource) Lookup(s moldcast.Session) (retransmit.View, bool) { retur
 func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests *retransmit.Server, err error) {
 	var ready node.Ready
 	if e.cfg.RetransmitListen != "" {
-		if requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Source: replaySource{player}, Log: e.log}); err != nil {
+		requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Source: replaySource{player}, Log: e.log})
+		if err != nil {
 			return nil, err
 		}
 		ready.Retransmit = requests.Addr().String()

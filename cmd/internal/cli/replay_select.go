@@ -45,7 +45,8 @@ func (e *env) selectStreams(a *store.Archive, f *replayFlags, names []string) ([
 			return nil, usagef("--line-b: %v", err)
 		}
 	}
-	if streams, err = e.narrowStreams(streams, f.RangeFlags); err != nil {
+	streams, err = e.narrowStreams(streams, f.RangeFlags)
+	if err != nil {
 		return nil, err
 	}
 	if f.AsReceived {
@@ -76,11 +77,13 @@ func (e *env) narrowStreams(streams []replay.Stream, f RangeFlags) ([]replay.Str
 		first, last, _ := replay.SpanOf(streams)
 		if f.FromTime.IsSet() {
 			first = f.FromTime.From(first, last, e.zone.Now())
-			f.FromTime, since = f.FromTime.FixedAt(first), moldcast.StampOf(first)
+			f.FromTime = f.FromTime.FixedAt(first)
+			since = moldcast.StampOf(first)
 		}
 		if f.ToTime.IsSet() {
 			last = f.ToTime.Until(first, last, e.zone.Now())
-			f.ToTime, until = f.ToTime.FixedAt(last), moldcast.StampOf(last)
+			f.ToTime = f.ToTime.FixedAt(last)
+			until = moldcast.StampOf(last)
 		}
 	}
 	var empty []error
@@ -88,13 +91,15 @@ func (e *env) narrowStreams(streams []replay.Stream, f RangeFlags) ([]replay.Str
 		s := &streams[i]
 		e.warnPartial(s.View.Info())
 		s.Since, s.Until = since, until
-		if s.Native() && s.Range.Empty() && f.FromSeq == 0 && f.ToSeq == 0 {
+		selectsNumbers := f.FromSeq != 0 || f.ToSeq != 0
+		if s.Native() && s.Range.Empty() && !selectsNumbers {
 			continue // It has only packets without numbers.
 		}
 		want, err := e.selectRange(f, s.View)
 		switch {
 		case errors.Is(err, errNothingSelected):
-			empty, s.View = append(empty, err), nil
+			empty = append(empty, err)
+			s.View = nil
 		case err != nil:
 			return nil, err
 		case want.First < s.Range.First:
@@ -109,4 +114,19 @@ func (e *env) narrowStreams(streams []replay.Stream, f RangeFlags) ([]replay.Str
 		e.notef("moldtape: %v", err)
 	}
 	return slices.DeleteFunc(streams, func(s replay.Stream) bool { return s.View == nil }), nil
+}
+
+// needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
+func (e *env) needsMoldUDP64(f *replayFlags) string {
+	switch {
+	case f.Loop > 1:
+		return "--loop"
+	case len(f.AsSession) > 0:
+		return "--as-session"
+	case e.cfg.Packets == "repack":
+		return "packets=repack"
+	case e.cfg.RetransmitListen != "":
+		return "--retransmit-listen"
+	}
+	return ""
 }

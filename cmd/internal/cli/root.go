@@ -32,7 +32,9 @@ func (e *env) root() *cobra.Command {
 			e.publishCommand(), e.listenCommand(), e.benchCommand(),
 		},
 	})
-	root.Version, root.SilenceErrors, root.SilenceUsage = version(), true, true
+	root.Version = version()
+	root.SilenceErrors = true
+	root.SilenceUsage = true
 	root.SetIn(e.stdin)
 	root.SetOut(e.stdout)
 	root.SetErr(e.stderr)

@@ -43,7 +43,8 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 	for _, info := range all {
 		if f.matches(info, since) {
 			e.warnFault(info)
-			infos, verdicts = append(infos, info), append(verdicts, a.Loaded(info.Ref()).Verdict())
+			infos = append(infos, info)
+			verdicts = append(verdicts, a.Loaded(info.Ref()).Verdict())
 		}
 	}
 	return e.printResult(infos, func(w io.Writer) {
@@ -56,7 +57,8 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 }
 
 func (f sessionsFlags) matches(info store.Info, since time.Time) bool {
-	recent := since.IsZero() || info.State == store.Live || info.LastTime != nil && !info.LastTime.Before(since)
+	hasNewMessages := info.LastTime != nil && !info.LastTime.Before(since)
+	recent := since.IsZero() || info.State == store.Live || hasNewMessages
 	return recent && (f.Channel == "" || info.In(string(f.Channel)))
 }
 

@@ -45,7 +45,8 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 	t.Row("messages", term.Comma(d.Messages))
 	var answers, all uint64
 	for _, line := range d.Lines {
-		if all += line.Messages; line.Line == "answer" {
+		all += line.Messages
+		if line.Line == "answer" {
 			answers += line.Messages
 		}
 	}

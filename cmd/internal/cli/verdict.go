@@ -43,8 +43,11 @@ func describeContents(list []store.Verdict) string {
 		if len(list) > 1 {
 			name = v.Ref().String() + " "
 		}
-		messages, missing, pruned = messages+v.Messages, missing+v.Missing, pruned+v.PrunedMessages
-		unsequenced, lost = unsequenced+v.Unsequenced, lost+v.UnsequencedLost
+		messages += v.Messages
+		missing += v.Missing
+		pruned += v.PrunedMessages
+		unsequenced += v.Unsequenced
+		lost += v.UnsequencedLost
 		if isRaw(v.Info) {
 			raw = append(raw, strings.TrimSpace(name))
 		}

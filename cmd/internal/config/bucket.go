@@ -17,7 +17,8 @@ import (
 
 // ArchiveName returns the directory or the URL of the archive.
 func (c *Config) ArchiveName() string {
-	return cmp.Or(c.Archive, os.Getenv("MOLDTAPE_ARCHIVE"), "archive")
+	fromEnvironment := os.Getenv("MOLDTAPE_ARCHIVE")
+	return cmp.Or(c.Archive, fromEnvironment, "archive")
 }
 
 // InBucket reports whether the archive is a bucket.
@@ -56,7 +57,9 @@ func (c *Config) WithCache(o store.Options) store.Options {
 // bucket, the journal needs a local directory. That is the same at each start, so
 // that the next process uploads what this one leaves.
 func (c *Config) OpenWriter(o store.Options) (*store.Archive, error) {
-	o.Bucket, o.KeepLocal, o.ObjectLock = c.URL, c.KeepLocal, c.ObjectLock
+	o.Bucket = c.URL
+	o.KeepLocal = c.KeepLocal
+	o.ObjectLock = c.ObjectLock
 	if !c.InBucket() {
 		return store.OpenWriter(c.ArchiveName(), o)
 	}
@@ -64,7 +67,8 @@ func (c *Config) OpenWriter(o store.Options) (*store.Archive, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s needs a local directory for its journal: %w; set $XDG_STATE_HOME", c.ArchiveName(), err)
 	}
-	o.Bucket, o.KeepLocal = strings.TrimRight(c.ArchiveName(), "/"), cmp.Or(c.KeepLocal, time.Nanosecond)
+	o.Bucket = strings.TrimRight(c.ArchiveName(), "/")
+	o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
 	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.Bucket))
 	dir := filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8]))
 	if _, err := os.Stat(dir); err != nil {

@@ -92,14 +92,16 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 	for _, channel := range c.Channels {
 		highestRate = max(highestRate, channel.NakRate)
 	}
-	clock, totalRate := mcast.NewClock(), gap.NewLimit(cmp.Or(c.NakRateTotal, highestRate))
+	clock := mcast.NewClock()
+	totalRate := gap.NewLimit(cmp.Or(c.NakRateTotal, highestRate))
 	for i, channel := range c.Channels {
 		cfg := capture.Config{
 			Channel: string(channel.Name), RecordLines: channel.RecordLines,
 			Lines: channel.Lines, Interface: channel.Interface, RX: c.Backend(), RingSize: int(c.RXRing),
 			UntilEnd: c.UntilEnd, EndTimeout: c.EndTimeout, Acks: capture.AckConfig{Key: key},
 		}
-		if cfg.Receiver, err = c.receiver(&channel, channelPath(i, "")); err != nil {
+		cfg.Receiver, err = c.receiver(&channel, channelPath(i, ""))
+		if err != nil {
 			return nil, err
 		}
 		for _, publisher := range channel.Ack {
@@ -109,7 +111,8 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 			}
 			cfg.Acks.To = append(cfg.Acks.To, addr)
 		}
-		cfg.Receiver.Framing, cfg.Receiver.Clock = channel.framing(), clock
+		cfg.Receiver.Framing = channel.framing()
+		cfg.Receiver.Clock = clock
 		cfg.Receiver.Arbiter.Gap.Pace = gap.NewPace(channel.NakRate, totalRate)
 		configs = append(configs, cfg)
 	}
@@ -127,14 +130,16 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Budget = gap.Forever
 	}
-	if channel.Start == "beginning" || channel.Start == "" && len(channel.Rerequest)+len(channel.Recovery) > 0 {
+	canRecover := len(channel.Rerequest)+len(channel.Recovery) > 0
+	if channel.Start == "beginning" || channel.Start == "" && canRecover {
 		cfg.Arbiter.From = 1
 	}
 	for _, s := range channel.Rerequest {
 		host, port, _ := splitAddress(string(s.Addr))
 		addr := netip.AddrPortFrom(netip.Addr{}, port) // The receiver inserts the sender's address.
 		if host != "source" {
-			if addr, err = s.Addr.Resolve(); err != nil {
+			addr, err = s.Addr.Resolve()
+			if err != nil {
 				return cfg, c.Wrong(prefix+"rerequest", err)
 			}
 		}

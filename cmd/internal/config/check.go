@@ -126,7 +126,9 @@ func (c *Config) checkListeners() (faults Faults) {
 		host, port, _ := splitAddress(string(addr))
 		all := func(host string) bool { return host == "" || host == "0.0.0.0" || host == "::" }
 		for _, other := range taken {
-			if port != 0 && other.port == port && other.network == network && (other.host == host || all(other.host) || all(host)) {
+			samePort := port != 0 && other.port == port && other.network == network
+			hostsOverlap := other.host == host || all(other.host) || all(host)
+			if samePort && hostsOverlap {
 				faults = append(faults, c.faultf(path, ": %s already uses port %d", other.path, port))
 			}
 		}

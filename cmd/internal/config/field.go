@@ -86,7 +86,8 @@ func (f Field) Choices() []string {
 
 // Type returns the placeholder of a value in the help, such as DUR.
 func (f Field) Type() string {
-	return cmp.Or(f.tag.Get("arg"), f.tag.Get("oneof"), kinds[f.element()].placeholder)
+	named, choices := f.tag.Get("arg"), f.tag.Get("oneof")
+	return cmp.Or(named, choices, kinds[f.element()].placeholder)
 }
 
 // String returns the default, which is all that pflag needs it for.

@@ -95,7 +95,8 @@ func (d *decoder) document(root *yaml.Node) {
 // mapping sets the keys of n. It returns the nodes of the named sections.
 func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ...string) map[string]*yaml.Node {
 	values := map[string]*yaml.Node{}
-	if n = cmp.Or(n.Alias, n); n.Kind != yaml.MappingNode {
+	n = cmp.Or(n.Alias, n)
+	if n.Kind != yaml.MappingNode {
 		d.faultf(n, strings.TrimSuffix(prefix, "."), "want lines of the form KEY: VALUE")
 		return nil
 	}

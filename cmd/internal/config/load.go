@@ -107,7 +107,8 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 func (c *Config) keepKeysOf(command string) {
 	ofOtherNode := len(c.Channels) > 0 && command != "capture" && command != "status"
 	for _, f := range c.AllKeys() {
-		if !f.UsedBy(command) || ofOtherNode && f.Section != "Common" && f.Section != "Bucket" {
+		shared := f.Section == "Common" || f.Section == "Bucket"
+		if !f.UsedBy(command) || ofOtherNode && !shared {
 			f.value.SetZero()
 			SetDefaults([]Field{f})
 		}

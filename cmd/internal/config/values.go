@@ -163,7 +163,8 @@ func parseServer(s string) (Server, bool) {
 	addr, window, hasWindow := strings.Cut(s, ",window=")
 	unicast, ok := ParseUnicast(addr)
 	n, err := strconv.ParseUint(window, 10, 64)
-	return Server{unicast, n}, ok && (!hasWindow || err == nil && n > 0)
+	validWindow := !hasWindow || err == nil && n > 0
+	return Server{unicast, n}, ok && validWindow
 }
 
 func parseLine(s string) (capture.Line, bool) {
@@ -232,9 +233,13 @@ type Since struct {
 func (s *Since) UnmarshalText(text []byte) error {
 	if d, ok := ParseDuration(string(text)); ok {
 		s.ago = &d
-	} else if s.time, ok = when.Parse(string(text)); !ok {
+		return nil
+	}
+	t, ok := when.Parse(string(text))
+	if !ok {
 		return errors.New("want a duration, such as 7d, or " + when.Forms)
 	}
+	s.time = t
 	return nil
 }
 

@@ -89,7 +89,8 @@ type demo struct {
 // Run runs all steps. Its error names the step that failed.
 func Run(ctx context.Context, o Options) (_ Report, err error) {
 	if o.Archive == "" {
-		if o.Archive, err = os.MkdirTemp("", "moldtape-demo-"); err != nil {
+		o.Archive, err = os.MkdirTemp("", "moldtape-demo-")
+		if err != nil {
 			return Report{}, err
 		}
 		defer os.RemoveAll(o.Archive)
@@ -97,7 +98,8 @@ func Run(ctx context.Context, o Options) (_ Report, err error) {
 	// A third of the messages leave the ring, so that only the archive has them.
 	d := &demo{Options: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
 	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
-	d.keys.Defaults.Interface, d.keys.RetransmitListen = loopback, "127.0.0.1:0"
+	d.keys.Defaults.Interface = loopback
+	d.keys.RetransmitListen = "127.0.0.1:0"
 	node.RaiseProcs(3) // Three threads read sockets: multicast, answers and requests.
 	if err = d.record(ctx); err != nil {
 		return d.report, fmt.Errorf("capture: %w", err)
@@ -144,7 +146,10 @@ func (d *demo) record(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, archive.Close()) }()
+	defer func() {
+		closeErr := archive.Close()
+		err = cmp.Or(err, closeErr)
+	}()
 	inbox, group, err := d.join()
 	if err != nil {
 		return err
@@ -170,12 +175,17 @@ func (d *demo) record(ctx context.Context) (err error) {
 	return alongside(ctx, publish, func() error {
 		status, err := channel.Run(ctx, archive)
 		r, sent := &d.report, pub.Stats()
-		r.LinkLost, r.LinkDuplicated, r.LinkReordered = sent.Impair.Lost, sent.Impair.Duplicated, sent.Impair.Reordered
-		r.Published, r.Recovered, r.Stored = sent.Messages, status.MessagesRecovered, status.Messages
+		r.LinkLost = sent.Impair.Lost
+		r.LinkDuplicated = sent.Impair.Duplicated
+		r.LinkReordered = sent.Impair.Reordered
+		r.Published = sent.Messages
+		r.Recovered = status.MessagesRecovered
+		r.Stored = status.Messages
 		if err == nil && r.Stored != uint64(d.Messages) {
 			return fmt.Errorf("only %d of %d messages were stored", r.Stored, d.Messages)
 		}
-		return cmp.Or(err, archive.Seal(ctx, nil))
+		sealErr := archive.Seal(ctx, nil)
+		return cmp.Or(err, sealErr)
 	})
 }
 
@@ -186,7 +196,8 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 		return err
 	}
 	defer archive.Close()
-	if d.view, err = archive.View(d.ref); err != nil {
+	d.view, err = archive.View(d.ref)
+	if err != nil {
 		return err
 	}
 	if err := d.read(); err != nil {
@@ -201,10 +212,12 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	if err := d.request(ctx); err != nil {
 		return fmt.Errorf("requests: %w", err)
 	}
-	if d.report.FastSeconds, err = d.replay(ctx, pace.Config{Max: true}); err != nil {
+	d.report.FastSeconds, err = d.replay(ctx, pace.Config{Max: true})
+	if err != nil {
 		return fmt.Errorf("replay at full speed: %w", err)
 	}
-	if d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: Speed}); err != nil {
+	d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: Speed})
+	if err != nil {
 		return fmt.Errorf("replay at speed %d: %w", Speed, err)
 	}
 	return nil
@@ -242,7 +255,8 @@ func (o *original) checkEnd() error {
 // read compares the recording, and measures its size.
 func (d *demo) read() error {
 	info, n := d.view.Info(), float64(d.Messages)
-	d.report.BytesPerMessage, d.report.RawBytesPerMessage = float64(info.BytesDisk)/n, float64(info.BytesRaw)/n
+	d.report.BytesPerMessage = float64(info.BytesDisk) / n
+	d.report.RawBytesPerMessage = float64(info.BytesRaw) / n
 	for want, cursor := d.original(), d.view.Cursor(1); ; {
 		p, err := cursor.Next()
 		if errors.Is(err, io.EOF) {
@@ -273,7 +287,8 @@ func (d *demo) request(ctx context.Context) error {
 			return err
 		}
 		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), true)
-		if err != nil || p.Session != r.Session || n == 0 || n > int(r.Count) || !bytes.Equal(p.Msgs.Framed(), want) {
+		fitsRequest := p.Session == r.Session && n > 0 && n <= int(r.Count)
+		if err != nil || !fitsRequest || !bytes.Equal(p.Msgs.Framed(), want) {
 			return errors.Join(fmt.Errorf("the answer to %v is wrong", r.Range()), err)
 		}
 	}
@@ -283,8 +298,10 @@ func (d *demo) request(ctx context.Context) error {
 // answer repeats a request until it is answered. It skips late answers to earlier requests.
 func answer(conn *net.UDPConn, r moldcast.Request, buf []byte) (moldcast.Packet, error) {
 	for range 50 {
-		_, err := conn.Write(moldcast.AppendRequest(nil, r))
-		err = cmp.Or(err, conn.SetReadDeadline(time.Now().Add(200*time.Millisecond)))
+		if _, err := conn.Write(moldcast.AppendRequest(nil, r)); err != nil {
+			return moldcast.Packet{}, err
+		}
+		err := conn.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
 		for err == nil {
 			var n int
 			n, err = conn.Read(buf)
@@ -324,7 +341,12 @@ func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, 
 		return err
 	}
 	began := time.Now()
-	err = alongside(ctx, play, func() error { return cmp.Or(listener.Run(ctx), want.checkEnd()) })
+	err = alongside(ctx, play, func() error {
+		if err := listener.Run(ctx); err != nil {
+			return err
+		}
+		return want.checkEnd()
+	})
 	d.report.Replayed += uint64(want.next - 1)
 	return time.Since(began).Seconds(), err
 }

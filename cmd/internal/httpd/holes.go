@@ -42,7 +42,8 @@ func countMissing(archive *store.Archive, channels []string) map[string]uint64 {
 	for _, v := range archive.Views() {
 		info := v.Info()
 		recent := info.LastTime != nil && time.Since(*info.LastTime) < holesMatterFor
-		if !recent || info.LineCopy || len(channels) > 0 && !slices.Contains(channels, info.Channel) {
+		served := len(channels) == 0 || slices.Contains(channels, info.Channel)
+		if !recent || info.LineCopy || !served {
 			continue
 		}
 		n, writing := uint64(0), v.Activity().Writing

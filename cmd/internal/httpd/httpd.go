@@ -125,8 +125,13 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 		return nil, err
 	}
 	now := time.Now()
-	d.State, d.Version, d.Started, d.Time, d.Disk = d.worstState(), s.Version, s.started, now.UTC(), s.disk.Load()
-	s.last, s.expires = &d, now.Add(maxAge)
+	d.State = d.worstState()
+	d.Version = s.Version
+	d.Started = s.started
+	d.Time = now.UTC()
+	d.Disk = s.disk.Load()
+	s.last = &d
+	s.expires = now.Add(maxAge)
 	return s.last, nil
 }
 

@@ -117,7 +117,8 @@ func (e emitter) streams(r *retransmit.StreamReport) {
 	}
 	var lag, queued float64
 	for _, reader := range r.List {
-		lag, queued = max(lag, float64(reader.Lag)), queued+float64(reader.Queued)
+		lag = max(lag, float64(reader.Lag))
+		queued += float64(reader.Queued)
 	}
 	e.gauge("stream_lag_messages", "Messages between the slowest reader and the head.", lag)
 	e.gauge("stream_queued_bytes", "Bytes sent to readers and not yet acknowledged.", queued)
@@ -150,7 +151,7 @@ func (e emitter) captured(c *capture.Status) {
 		e.counter("degradations_total", "Times that the channel became degraded.", d.Times)
 		e.emit("degraded_seconds_total", "Time for which the channel was degraded.", prometheus.CounterValue, d.Seconds)
 	}
-	open := cmp.Or(c.Open, new(capture.OpenGaps))
+	open := cmp.Or(c.Open, &capture.OpenGaps{})
 	e.gauge("open_gaps", "Gaps that are being repaired.", float64(open.Gaps))
 	e.gauge("open_gap_messages", "Messages missing in open gaps.", float64(open.Messages))
 	var recovering float64

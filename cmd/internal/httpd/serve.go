@@ -73,7 +73,8 @@ func (cs *connections) track(c net.Conn, state http.ConnState) {
 	defer cs.mu.Unlock()
 	switch state {
 	case http.StateNew:
-		if cs.open[c] = cs.idle.PushBack(c); len(cs.open) > cs.limit {
+		cs.open[c] = cs.idle.PushBack(c)
+		if len(cs.open) > cs.limit {
 			oldest := cs.idle.Front().Value.(net.Conn) // If all others are busy, this is the new one.
 			oldest.Close()
 			cs.forget(oldest)

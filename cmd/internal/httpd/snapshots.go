@@ -43,13 +43,7 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 			http.Error(w, "too many snapshots are being transferred; try again later", http.StatusServiceUnavailable)
 			return
 		}
-		ref, err := s.Archive.Find(r.PathValue("channel") + "/" + r.PathValue("session"))
-		if err == nil && len(s.Channels) > 0 {
-			var v *store.View
-			if v, err = s.Archive.View(ref); err == nil && !slices.ContainsFunc(s.Channels, v.InChannel) {
-				err = fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
-			}
-		}
+		ref, err := s.findServed(r.PathValue("channel") + "/" + r.PathValue("session"))
 		if err == nil {
 			err = handle(w, r, ref)
 		}
@@ -57,6 +51,22 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 			http.Error(w, err.Error(), statusCodeOf(err))
 		}
 	}
+}
+
+// findServed finds a recording in one of the channels that the node serves.
+func (s *server) findServed(name string) (store.Ref, error) {
+	ref, err := s.Archive.Find(name)
+	if err != nil || len(s.Channels) == 0 {
+		return ref, err
+	}
+	v, err := s.Archive.View(ref)
+	if err != nil {
+		return ref, err
+	}
+	if !slices.ContainsFunc(s.Channels, v.InChannel) {
+		return ref, fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
+	}
+	return ref, nil
 }
 
 func statusCodeOf(err error) int {

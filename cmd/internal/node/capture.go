@@ -44,15 +44,18 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 	}
 	lines := 0
 	for i := range configs {
-		configs[i].Receiver.Log, configs[i].Keeper = o.Log, keeper
+		configs[i].Receiver.Log = o.Log
+		configs[i].Keeper = keeper
 		lines += len(configs[i].Lines)
 	}
 	RaiseProcs(min(lines, maxLineThreads) + 3) // Answers, requests and sealing have threads too.
 	n := &Capture{node: node{Options: o}}
-	if n.channels, err = capture.Open(configs...); err != nil {
+	n.channels, err = capture.Open(configs...)
+	if err != nil {
 		return nil, err
 	}
-	if n.Archive, err = openArchive(); err != nil {
+	n.Archive, err = openArchive()
+	if err != nil {
 		n.channels.Close()
 		return nil, err
 	}
@@ -76,10 +79,12 @@ func (n *Capture) prepare() (err error) {
 	if len(c.Channels) == 1 {
 		only = []string{string(c.Channels[0].Name)}
 	}
-	if n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen, nil); err != nil {
+	n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen, nil)
+	if err != nil {
 		return err
 	}
-	if n.Ready.Recovery, err = n.serveStreams(c.RecoveryListen, only); err != nil {
+	n.Ready.Recovery, err = n.serveStreams(c.RecoveryListen, only)
+	if err != nil {
 		return err
 	}
 	for _, channel := range c.Channels {
@@ -116,7 +121,8 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	if n.stopping.Load() {
 		return d, errors.New("the node is stopping")
 	}
-	d.Role, d.Upload = httpd.RoleCapture, n.Archive.Backlog()
+	d.Role = httpd.RoleCapture
+	d.Upload = n.Archive.Backlog()
 	d.Captured, err = n.channels.Status(ctx)
 	return d, err
 }
@@ -188,11 +194,15 @@ func (n *Capture) Stopped() Stopped {
 	}
 	for _, session := range sessions {
 		verdict := session.Verdict()
-		s.Recordings, s.NeverRecorded = append(s.Recordings, verdict), s.NeverRecorded+verdict.NeverRecorded
+		s.Recordings = append(s.Recordings, verdict)
+		s.NeverRecorded += verdict.NeverRecorded
 	}
 	if len(sessions) == 1 {
 		only := &sessions[0]
-		s.FirstSeq, s.NextSeq, s.DurableSeq, s.HeadSeq = &only.FirstSeq, &only.NextSeq, &only.DurableSeq, &only.HeadSeq
+		s.FirstSeq = &only.FirstSeq
+		s.NextSeq = &only.NextSeq
+		s.DurableSeq = &only.DurableSeq
+		s.HeadSeq = &only.HeadSeq
 	}
 	return s
 }

@@ -47,10 +47,12 @@ func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Se
 	if err != nil {
 		return nil, config.Faults{{Text: fmt.Sprintf("cannot answer requests on %s: %v", keys.RetransmitListen, err)}}
 	}
-	if cfg.Conn, err = retransmit.Listen(addr, cfg.Log); err != nil {
+	cfg.Conn, err = retransmit.Listen(addr, cfg.Log)
+	if err != nil {
 		return nil, fmt.Errorf("cannot answer requests on %s: %w", keys.RetransmitListen, err)
 	}
-	cfg.Admit, cfg.MTU = keys.Admission(), keys.MTU
+	cfg.Admit = keys.Admission()
+	cfg.MTU = keys.MTU
 	server, err := retransmit.New(cfg)
 	if err != nil {
 		cfg.Conn.Close()
@@ -64,7 +66,8 @@ func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Ca
 		Recordings: catalog, Allow: c.Allow, Log: log,
 		Readers: c.RecoveryReaders, Reads: c.RecoveryReads, Cache: int64(c.RecoveryCache), Stall: c.RecoveryStall,
 	}
-	if cfg.TLS, err = credentials.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey); err != nil {
+	cfg.TLS, err = credentials.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
+	if err != nil {
 		return nil, c.Wrong("recovery_tls_cert", err)
 	}
 	if c.RecoveryUsers != "" {
@@ -72,11 +75,13 @@ func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Ca
 		if err != nil {
 			return nil, c.Wrong("recovery_users", err)
 		}
-		if cfg.Authorise = users.Allowed; cfg.TLS == nil {
+		cfg.Authorise = users.Allowed
+		if cfg.TLS == nil {
 			log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
 		}
 	}
-	if cfg.Listener, err = listenTCP(addr); err != nil {
+	cfg.Listener, err = listenTCP(addr)
+	if err != nil {
 		return nil, fmt.Errorf("cannot serve recovery streams on %s: %w", addr, err)
 	}
 	server, err := retransmit.NewStream(cfg)
@@ -102,7 +107,8 @@ func ListenHTTP(addr config.Address, log *slog.Logger) (net.Listener, error) {
 func listenTCP(addr config.Address) (net.Listener, error) {
 	network := "tcp"
 	if numeric, err := netip.ParseAddrPort(string(addr)); err == nil {
-		if network = "tcp6"; numeric.Addr().Unmap().Is4() {
+		network = "tcp6"
+		if numeric.Addr().Unmap().Is4() {
 			network = "tcp4"
 		}
 	}

@@ -85,7 +85,8 @@ func (n *node) serveRequests(addr config.Address, channels []string) (string, er
 	if addr == "" {
 		return "", nil
 	}
-	keys, cfg := n.Config.Requests, retransmit.Config{Source: retransmit.NewCatalog(n.Archive, channels, n.Log), Log: n.Log}
+	cfg := retransmit.Config{Source: retransmit.NewCatalog(n.Archive, channels, n.Log), Log: n.Log}
+	keys := n.Config.Requests
 	keys.RetransmitListen = addr
 	if len(n.channels) > 0 {
 		upstream := slices.DeleteFunc(slices.Clone(n.channels), func(c *capture.Channel) bool {
@@ -131,7 +132,10 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 		return err
 	}
 	n.Ready.HTTP = l.Addr().String()
-	cfg.Addr, cfg.Archive, cfg.Version, cfg.LogDropped = string(n.Config.HTTP), n.Archive, n.Version, n.LogDropped
+	cfg.Addr = string(n.Config.HTTP)
+	cfg.Archive = n.Archive
+	cfg.Version = n.Version
+	cfg.LogDropped = n.LogDropped
 	cfg.Describe = func(ctx context.Context) (httpd.Document, error) {
 		d, err := describe(ctx)
 		d.Requests, d.Streams = n.requests.Report(), n.streams.Report()
@@ -142,7 +146,9 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	}
 	options := httpd.Options{Log: n.Log}
 	if n.live != nil {
-		cfg.Live, cfg.Allow, options.Sessions = n.live, n.Config.Allow, n.Config.LiveSessions
+		cfg.Live = n.live
+		cfg.Allow = n.Config.Allow
+		options.Sessions = n.Config.LiveSessions
 	}
 	n.addTask(func(ctx context.Context) {
 		if err := httpd.Serve(ctx, l, httpd.Handler(ctx, cfg), options); err != nil {

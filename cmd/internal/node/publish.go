@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 
@@ -32,7 +31,8 @@ type Published struct {
 
 // OpenPublisher adds the keys to cfg and opens the sockets. Requests are answered until Close.
 func OpenPublisher(keys *config.Config, group netip.AddrPort, cfg publisher.Config) (*Publisher, error) {
-	cfg.Sender.MTU, cfg.Sender.Heartbeat = keys.MTU, keys.Defaults.HeartbeatInterval
+	cfg.Sender.MTU = keys.MTU
+	cfg.Sender.Heartbeat = keys.Defaults.HeartbeatInterval
 	cfg.Gate, cfg.GateTimeout = keys.Gate, keys.GateTimeout
 	out, err := mcast.Dial(mcast.SendConfig{Addr: group, Interface: keys.Defaults.Interface, TTL: keys.TTL, Log: cfg.Log})
 	if err != nil {
@@ -50,11 +50,13 @@ func OpenPublisher(keys *config.Config, group netip.AddrPort, cfg publisher.Conf
 		p.server, err = ListenRequests(keys.Requests, retransmit.Config{Source: retransmit.RingSource(cfg.Sender.Session, p), Log: cfg.Log})
 	}
 	if err != nil {
-		return nil, cmp.Or(err, p.Close())
+		p.Close()
+		return nil, err
 	}
 	if p.server != nil {
 		RaiseProcs(1)
-		p.Ready.Retransmit, p.stopServer = p.server.Addr().String(), p.server.Start()
+		p.Ready.Retransmit = p.server.Addr().String()
+		p.stopServer = p.server.Start()
 	}
 	return p, nil
 }
@@ -64,10 +66,12 @@ func (p *Publisher) listenAcks(keys *config.Config, cfg *publisher.Config) (err 
 	if len(quorum.Allow) == 0 {
 		quorum.Allow = admit.DefaultAllow()
 	}
-	if quorum.Key, err = keys.ReadAckKey(); err != nil {
+	quorum.Key, err = keys.ReadAckKey()
+	if err != nil {
 		return err
 	}
-	if cfg.Quorum, err = moldcast.NewQuorum(quorum); err != nil {
+	cfg.Quorum, err = moldcast.NewQuorum(quorum)
+	if err != nil {
 		return err
 	}
 	addr, err := keys.AckListen.ResolveUDP()
@@ -78,7 +82,8 @@ func (p *Publisher) listenAcks(keys *config.Config, cfg *publisher.Config) (err 
 		return fmt.Errorf("cannot receive acknowledgements on %s: %w", keys.AckListen, err)
 	}
 	RaiseProcs(1)
-	p.Ready.Ack, p.sockets = cfg.Acks.LocalAddr().String(), append(p.sockets, cfg.Acks)
+	p.Ready.Ack = cfg.Acks.LocalAddr().String()
+	p.sockets = append(p.sockets, cfg.Acks)
 	return nil
 }
 

@@ -27,10 +27,12 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
 		}
 	}
-	if n.Ready.Retransmit, err = n.serveRequests(n.Config.RetransmitListen, channels); err != nil {
+	n.Ready.Retransmit, err = n.serveRequests(n.Config.RetransmitListen, channels)
+	if err != nil {
 		return nil, err
 	}
-	if n.Ready.Recovery, err = n.serveStreams(n.Config.RecoveryListen, channels); err != nil {
+	n.Ready.Recovery, err = n.serveStreams(n.Config.RecoveryListen, channels)
+	if err != nil {
 		return nil, err
 	}
 	catalog := retransmit.NewCatalog(archive, channels, n.Log)

@@ -41,7 +41,8 @@ func Fetch(ctx context.Context, addr string) (d httpd.Document, text []byte, err
 		return d, nil, fmt.Errorf("%s does not answer: %w; check that the node runs with --http", addr, errors.Unwrap(err))
 	}
 	defer response.Body.Close()
-	switch text, err = io.ReadAll(io.LimitReader(response.Body, maxDocument)); {
+	text, err = io.ReadAll(io.LimitReader(response.Body, maxDocument))
+	switch {
 	case err != nil:
 		err = fmt.Errorf("the answer of %s is incomplete: %w", addr, err)
 	case response.StatusCode == http.StatusServiceUnavailable:

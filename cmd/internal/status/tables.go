@@ -123,7 +123,9 @@ func printSessions(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S")
 	defer t.Flush()
 	for _, c := range channels {
-		name, state, rate, lost := c.Channel, c.State, term.Comma(int64(c.Rate.Messages+0.5)), term.Comma(lostIn(c))
+		name, state := c.Channel, c.State
+		rate := term.Comma(int64(c.Rate.Messages + 0.5))
+		lost := term.Comma(lostIn(c))
 		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil })
 		if len(c.Sessions) == 0 {
 			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate)
@@ -132,7 +134,9 @@ func printSessions(w io.Writer, channels []capture.Status) {
 		}
 		for _, s := range shown {
 			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, lost, term.Seconds(s.LagSeconds), rate)
-			name, state, rate, lost = "", "", "", ""
+			// Only the first row has the figures of the channel.
+			name, state = "", ""
+			rate, lost = "", ""
 		}
 	}
 }
@@ -182,7 +186,8 @@ func (o Tables) printServed(w io.Writer, d httpd.Document) {
 	faults := ""
 	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"))
 	for _, c := range d.Served {
-		name, state, older := c.Channel, c.State, max(0, len(c.Sessions)-maxServedSessions)
+		name, state := c.Channel, c.State
+		older := max(0, len(c.Sessions)-maxServedSessions)
 		for i, s := range c.Sessions {
 			if s.Fault != "" {
 				faults += fmt.Sprintf("%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
@@ -216,10 +221,12 @@ func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
 	}
 	t := term.NewTable(w, "CLIENT\tSERVER\tREQUESTS\tANSWERED\tBYTES\tLAST REQUEST\tLOWEST\tIDLE\tALLOWED\tREFUSED")
 	for _, c := range r.Top {
-		last, lowest, allowed := "-", "-", "now"
+		last, lowest := "-", "-"
 		if c.Session != nil {
-			last, lowest = fmt.Sprintf("%v %d..%d", *c.Session, c.FirstSeq, c.LastSeq), fmt.Sprint(c.LowestSeq)
+			last = fmt.Sprintf("%v %d..%d", *c.Session, c.FirstSeq, c.LastSeq)
+			lowest = fmt.Sprint(c.LowestSeq)
 		}
+		allowed := "now"
 		if !c.Allowed {
 			allowed = "never"
 		} else if c.AgainSeconds > 0 {

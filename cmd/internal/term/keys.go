@@ -52,7 +52,8 @@ func ReadKeys(ctx context.Context, stdin any, handle func(key string)) {
 func splitKeys(b []byte, handle func(key string)) {
 	arrows := map[byte]string{'A': "up", 'B': "down", 'C': "right", 'D': "left"}
 	for len(b) > 0 {
-		if len(b) >= 3 && b[0] == 0x1b && (b[1] == '[' || b[1] == 'O') && arrows[b[2]] != "" {
+		isEscape := len(b) >= 3 && b[0] == 0x1b && (b[1] == '[' || b[1] == 'O')
+		if isEscape && arrows[b[2]] != "" {
 			handle(arrows[b[2]])
 			b = b[3:]
 		} else {

@@ -110,7 +110,8 @@ func (f repeatFilter) count(r slog.Record) int {
 		})}
 		f.minutes[key] = m
 	}
-	m.count, m.newest = m.count+1, r.Clone()
+	m.count++
+	m.newest = r.Clone()
 	return m.count
 }
 

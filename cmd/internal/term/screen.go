@@ -42,7 +42,8 @@ func wrap(line []rune, width int) (lines []string) {
 			end--
 		}
 		end = cmp.Or(end, width)
-		lines, line = append(lines, string(line[:end])), line[end:]
+		lines = append(lines, string(line[:end]))
+		line = line[end:]
 	}
 	return append(lines, string(line))
 }

@@ -51,7 +51,9 @@ func (q *Stderr) run() {
 	var reported uint64
 	for w := (queuedWrite{}); !w.last; close(w.done) {
 		w = <-q.writes
-		if n, notice := q.dropped.Load(), q.notice.Load(); n > reported && len(q.writes) == 0 && notice != nil {
+		n := q.dropped.Load()
+		notice := q.notice.Load()
+		if n > reported && len(q.writes) == 0 && notice != nil {
 			line := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were dropped because stderr was not read", 0)
 			line.Add("log_dropped", n-reported)
 			if notice.Handler().Handle(context.Background(), line) == nil {

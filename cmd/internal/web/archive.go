@@ -2,7 +2,6 @@ package web
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -70,10 +69,12 @@ func (c *console) answer(u *url.URL, run query) (a answer, code int, err error) 
 	}
 	a.cost = cpuTime(func() {
 		var value any
-		if value, code, err = run(u.Query()); err != nil {
+		value, code, err = run(u.Query())
+		if err != nil {
 			return
 		}
-		if a.body, err = json.Marshal(value); err != nil {
+		a.body, err = json.Marshal(value)
+		if err != nil {
 			code = http.StatusBadRequest // A time of the query is beyond the year 9999 in UTC.
 		}
 		a.tag = tagOf(a.body)
@@ -135,7 +136,10 @@ func (c *console) timeline(query url.Values) (any, int, error) {
 			return nil, http.StatusBadRequest, fmt.Errorf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
 		}
 	}
-	w.Steps, err = strconv.Atoi(cmp.Or(query.Get("steps"), strconv.Itoa(store.DefaultSteps)))
+	w.Steps = store.DefaultSteps
+	if text := query.Get("steps"); text != "" {
+		w.Steps, err = strconv.Atoi(text)
+	}
 	switch {
 	case err != nil || w.Steps < 1 || w.Steps > store.MaxSteps:
 		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), store.MaxSteps)

@@ -72,12 +72,14 @@ func (c *console) serveBook(w http.ResponseWriter, r *http.Request) {
 
 func parseBookQuery(query url.Values) (q bookQuery, err error) {
 	q.symbol = query.Get("symbol")
-	if q.depth, err = strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth)); err != nil || q.depth < 0 {
+	q.depth, err = strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth))
+	if err != nil || q.depth < 0 {
 		return q, fmt.Errorf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
 	}
 	if text := query.Get("at"); text != "" {
 		t, err := time.Parse(time.RFC3339, text)
-		if q.at = moldcast.StampOf(t); err != nil || q.at <= 0 || !q.at.Time().Equal(t) {
+		q.at = moldcast.StampOf(t)
+		if err != nil || q.at <= 0 || !q.at.Time().Equal(t) {
 			return q, fmt.Errorf("at %q: want a time such as 2026-12-23T14:30:00.25Z", text)
 		}
 	}
@@ -112,11 +114,15 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q bookQuery) (books.Look, error) {
 	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
 	defer giveWay()
-	stored, checked, percent := len(v.Checkpoints()), time.Now(), 0.0
+	stored := len(v.Checkpoints())
+	checked := time.Now()
+	percent := 0.0
 	advanced := func() bool { return len(v.Checkpoints()) > stored }
 	rec.Progress = func(done, total uint64) {
-		if percent = 100 * float64(done) / float64(total); time.Since(checked) > lookSlice {
-			if checked = time.Now(); advanced() {
+		percent = 100 * float64(done) / float64(total)
+		if time.Since(checked) > lookSlice {
+			checked = time.Now()
+			if advanced() {
 				giveWay()
 			}
 		}

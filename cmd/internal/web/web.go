@@ -63,7 +63,9 @@ type console struct {
 func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
 	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
 	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
-	viewers, readers, mux := make(chan struct{}, MaxRequests), make(chan struct{}, MaxRequests), http.NewServeMux()
+	viewers := make(chan struct{}, MaxRequests)
+	readers := make(chan struct{}, MaxRequests)
+	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
 	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))

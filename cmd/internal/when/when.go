@@ -27,8 +27,11 @@ func Parse(s string) (Time, bool) {
 		return t, fitsStamp(instant)
 	}
 	day, clock, hasClock := strings.Cut(strings.Replace(s, "T", " ", 1), " ")
-	if date, err := time.Parse(time.DateOnly, day); err == nil && fitsStamp(date) || day == "today" || day == "yesterday" {
-		if t.day = day; !hasClock {
+	date, err := time.Parse(time.DateOnly, day)
+	isDate := err == nil && fitsStamp(date)
+	if isDate || day == "today" || day == "yesterday" {
+		t.day = day
+		if !hasClock {
 			return t, true
 		}
 	} else {

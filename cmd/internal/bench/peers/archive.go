@@ -67,7 +67,8 @@ func (s *session) sizeOfITCH(feed *bench.Feed) {
 
 func compressedBytes(input []byte, compressor, level string) float64 {
 	cmd := exec.Command(compressor, level)
-	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), os.Stderr
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stderr = os.Stderr
 	return float64(len(must(cmd.Output())))
 }
 

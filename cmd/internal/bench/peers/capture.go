@@ -82,7 +82,8 @@ func (s *session) compareRates(p packing, tx *sender) float64 {
 func (s *session) sustains(r recorder, tx *sender, l load) (sent float64, ok bool) {
 	for try := 0; try < 2 && !ok; try++ {
 		result := s.record(r, tx, l)
-		sent, ok = result.rate, result.lost == 0 && result.backlog <= 250*time.Millisecond
+		sent = result.rate
+		ok = result.lost == 0 && result.backlog <= 250*time.Millisecond
 	}
 	return sent, ok
 }

@@ -25,7 +25,8 @@ func (s *session) store() {
 		return append(storeCost(x.Messages, x.Time, x.CPU), storeCost(x.Messages, x.Time+x.SealTime, x.CPU+x.SealCPU)...)
 	}, func() (figures []float64) {
 		withJetStream(nats.S2Compression, func(j jetStream) {
-			n, start, startCPU := s.scaled(100_000), time.Now(), j.server.cpu()
+			n := s.scaled(100_000)
+			start, startCPU := time.Now(), j.server.cpu()
 			j.publish(feed, n)
 			figures = storeCost(n, time.Since(start), j.server.cpu()-startCPU)
 		})
@@ -35,7 +36,8 @@ func (s *session) store() {
 		return []float64{float64(x.Bytes) / 1e6 / x.SealCPU.Seconds()}
 	})
 	const tool = "NATS JetStream"
-	stored, sealed, other := m[0][:2], m[0][2:], m[1]
+	stored, sealed := m[0][:2], m[0][2:]
+	other := m[1]
 	s.add(row{figure: "messages stored per second", own: stored[0], tool: tool, other: other[0], goal: 8, limit: 6})
 	s.add(row{figure: "messages stored and sealed per second", own: sealed[0], tool: tool, other: other[0]})
 	s.add(row{figure: "CPU time per stored message", unit: " µs", own: stored[1], tool: tool, other: other[1], lowerIsBetter: true, goal: 8, limit: 0.1})

@@ -117,7 +117,8 @@ func (p *process) running() bool {
 // wait waits for the exit, which must have code 0.
 func (p *process) wait() {
 	defer time.AfterFunc(patience, p.kill).Stop()
-	if <-p.ended; p.err != nil {
+	<-p.ended
+	if p.err != nil {
 		p.fail(p.err)
 	}
 }
@@ -150,7 +151,8 @@ func (p *process) waitUntilIdle() time.Duration {
 	for time.Since(busyUntil) <= window && time.Since(start) < longest {
 		time.Sleep(10 * time.Millisecond)
 		if now := p.cpu(); now-used > window/5 {
-			busyUntil, used = time.Now(), now
+			busyUntil = time.Now()
+			used = now
 		}
 	}
 	return busyUntil.Sub(start)

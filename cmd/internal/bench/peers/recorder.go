@@ -101,7 +101,8 @@ func finish(r recorder, p *process) (receiving, sealing time.Duration) {
 	}
 	receiving = p.cpu()
 	p.stop(syscall.SIGINT)
-	if sealing = p.cpu() - receiving; r.compress != nil {
+	sealing = p.cpu() - receiving
+	if r.compress != nil {
 		sealing += run(r.compress)
 	}
 	return receiving, sealing

@@ -44,11 +44,14 @@ func (s *session) replay() {
 func prepareReplay(n int) *bench.Feed {
 	const meanGap, burstGap, burstLength = 100_000, 5_000, 20
 	feed := bench.Generate(n*int(medium.messages), medium.messages)
-	random, at, burst := rand.New(rand.NewPCG(1, 2)), feed.Pieces[0].Time, 0
+	random := rand.New(rand.NewPCG(1, 2))
+	at := feed.Pieces[0].Time
+	burst := 0 // packets left in the current burst
 	for i := range feed.Pieces {
 		feed.Pieces[i].Time = at
 		if burst > 0 {
-			at, burst = at+burstGap, burst-1
+			at += burstGap
+			burst--
 			continue
 		}
 		at += moldcast.Stamp(random.ExpFloat64() * meanGap / 0.9)
