@@ -61,7 +61,8 @@ func (c *conductor) run() (err error) {
 		done, err = c.turn()
 	}
 	for _, o := range c.impaired { // Packets that are held back count as published.
-		if o.lines.settle(); o.lines.advance(moldcast.Never) != nil {
+		o.lines.settle()
+		if err := o.lines.advance(moldcast.Never); err != nil {
 			c.rep.SendErrors++
 		}
 	}
@@ -73,17 +74,23 @@ func (c *conductor) run() (err error) {
 }
 
 func (c *conductor) beginLoop(now moldcast.Instant) {
-	c.outlets, c.impaired, c.passed, c.total = nil, nil, 0, 0
-	c.status.Ended, c.steps, c.nextBeat = false, steps{}, now
+	c.outlets, c.impaired = nil, nil
+	c.passed, c.total = 0, 0
+	c.status.Ended = false
+	c.steps = steps{}
+	c.nextBeat = now
 	c.schedule.Pause(now)
 	c.schedule.Rewind(now)
 	for i, s := range c.cfg.Streams {
 		o := &outlet{sender: s.Sender, space: (*c.player.spaces.Load())[i], next: s.Range.First}
-		c.outlets, c.total = append(c.outlets, o), c.total+float64(s.Range.Len())
-		if o.lines, _ = s.Sender.(*Impaired); o.lines != nil {
+		c.outlets = append(c.outlets, o)
+		c.total += float64(s.Range.Len())
+		if lines, ok := s.Sender.(*Impaired); ok {
+			o.lines = lines
 			c.impaired = append(c.impaired, o)
 		}
-		if o.venue, _ = s.newEncoder(); o.venue == nil { // New has checked the feed.
+		o.venue, _ = s.newEncoder() // New has checked the feed.
+		if o.venue == nil {
 			c.heartbeat(o, s.Range.First, now) // Receivers then notice a lost first packet.
 		} else {
 			o.recordedEnd, _ = s.View.Ended()
@@ -103,7 +110,10 @@ func (c *conductor) read(from origin) {
 	if c.ahead != nil {
 		c.ahead.close()
 	}
-	c.chunk, c.items, c.drained, c.status.Waiting = chunk{}, nil, false, false
+	c.chunk = chunk{}
+	c.items = nil
+	c.drained = false
+	c.status.Waiting = false
 	c.offset = 0
 	c.limiter.Forget()
 	c.ahead = c.player.startReadAhead(from, c.schedule.Speed())
@@ -121,8 +131,10 @@ func (c *conductor) turn() (done bool, err error) {
 	}
 	due, busy := moldcast.Never, -1
 	if it != nil {
-		if due = c.schedule.Due(it.time); it.kind == packet {
-			if due = c.limiter.Release(due); due <= now {
+		due = c.schedule.Due(it.time)
+		if it.kind == packet {
+			due = c.limiter.Release(due)
+			if due <= now {
 				busy = int(it.stream)
 			}
 		}
@@ -132,7 +144,7 @@ func (c *conductor) turn() (done bool, err error) {
 	switch {
 	case err != nil:
 		return true, err
-	case it != nil && (due <= now || it.kind == hole || it.kind == omitted || c.steps != steps{}):
+	case it != nil && (due <= now || c.playsAtOnce(it)):
 		return false, c.play(it, now)
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
@@ -148,12 +160,19 @@ func (c *conductor) turn() (done bool, err error) {
 	return false, nil
 }
 
+// playsAtOnce reports whether an item does not wait for its time. It then sends nothing,
+// or the user has requested a step.
+func (c *conductor) playsAtOnce(it *item) bool {
+	return it.kind == hole || it.kind == omitted || c.steps != steps{}
+}
+
 // update starts or stops the clock, and publishes the status. It returns the next
 // item, or nil if none is ready.
 func (c *conductor) update(now moldcast.Instant) (next *item) {
 	s, full := &c.status, c.ahead.full.Load()
 	if full && c.fetch() {
-		next, s.Waiting = &c.items[0], false
+		next = &c.items[0]
+		s.Waiting = false
 		c.moveTo(c.outlets[next.stream], next.First)
 	}
 	if !s.Paused || c.drained {
@@ -164,7 +183,8 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	} else {
 		c.schedule.Pause(now)
 	}
-	s.Position, s.Percent = c.position(now), 100*c.passed/max(c.total, 1)
+	s.Position = c.position(now)
+	s.Percent = 100 * c.passed / max(c.total, 1)
 	s.Packets, s.Messages = c.rep.Packets, c.rep.Messages
 	if !c.cfg.Pace.Max {
 		s.Speed = c.schedule.Speed()
@@ -201,7 +221,8 @@ func (c *conductor) fetch() bool {
 	}
 	select {
 	case c.chunk = <-c.ahead.ready:
-		c.items, c.drained = c.chunk.items, c.chunk.items == nil
+		c.items = c.chunk.items
+		c.drained = c.chunk.items == nil
 	default:
 		if !c.ahead.starving.Swap(true) && c.schedule.Running() {
 			c.rep.Starved++
@@ -242,7 +263,8 @@ func (c *conductor) collect(now moldcast.Instant) (batch []item) {
 	for i := range min(len(c.items), batchSize) {
 		it := &c.items[i]
 		due := c.schedule.Due(it.time)
-		if i > 0 && (it.kind != packet || it.stream != c.items[0].stream || due > now || c.limiter.Release(due) > now) {
+		fitsBatch := it.kind == packet && it.stream == c.items[0].stream
+		if i > 0 && (!fitsBatch || due > now || c.limiter.Release(due) > now) {
 			break
 		}
 		c.dues[i] = min(due, now)
@@ -261,13 +283,16 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 		c.rep.Holes++
 		return &StopError{o.space.session, it.Range, it.reason}
 	case Wait:
-		c.status.Waiting, text = true, "the replay waits until a hole is filled"
+		c.status.Waiting = true
+		text = "the replay waits until a hole is filled"
 	case Skip:
-		if c.rep.Holes++; it.reason == moldcast.Damaged {
+		c.rep.Holes++
+		if it.reason == moldcast.Damaged {
 			c.rep.Damaged++
 		}
 	}
-	if c.holesMet++; c.holesMet <= maxLogs {
+	c.holesMet++
+	if c.holesMet <= maxLogs {
 		c.cfg.Log.Warn(text, "session", o.space.session.String(), "messages", it.Range.String(), "reason", string(it.reason))
 	} else if c.holesMet == maxLogs+1 {
 		c.cfg.Log.Warn("further holes are only counted")
@@ -277,11 +302,14 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 
 // meetFault reports a packet whose recorded time was corrected.
 func (c *conductor) meetFault(o *outlet, it *item) {
-	text, count := "a packet has a wrong time, which is ignored", &c.rep.TimeOutliers
+	text := "a packet has a wrong time, which is ignored"
+	count := &c.rep.TimeOutliers
 	if it.fault.Kind == steady.Step {
-		text, count = "the clock of the recording was set back; the schedule continues from the new time", &c.rep.ClockSteps
+		text = "the clock of the recording was set back; the schedule continues from the new time"
+		count = &c.rep.ClockSteps
 	}
-	if *count++; *count <= maxLogs {
+	*count++
+	if *count <= maxLogs {
 		c.cfg.Log.Warn(text, "session", o.space.session.String(), "seq", it.First, "jump", it.fault.Jump)
 	}
 }
@@ -292,8 +320,11 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 	for i := range items {
 		it := &items[i]
 		sent := began + (o.lastSent-began)*moldcast.Instant(i+1)/moldcast.Instant(len(items))
-		if c.rep.Packets++; c.rep.Packets == 1 {
-			c.firstTime, c.firstSent, c.firstDue = cmp.Or(c.firstTime, it.time), sent, dues[i]
+		c.rep.Packets++
+		if c.rep.Packets == 1 {
+			c.firstTime = cmp.Or(c.firstTime, it.time)
+			c.firstSent = sent
+			c.firstDue = dues[i]
 		}
 		c.rep.Messages += it.Len()
 		c.rep.Bytes += uint64(it.size)
@@ -306,7 +337,8 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 			c.status.MostLate = max(c.status.MostLate, c.status.Late)
 		}
 		o.space.sent(it.Range, o.afterSeek)
-		o.afterSeek, c.offset = false, max(c.offset, it.offset)
+		o.afterSeek = false
+		c.offset = max(c.offset, it.offset)
 		if it.fault.Kind != steady.None {
 			c.meetFault(o, it)
 		}

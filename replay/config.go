@@ -123,7 +123,9 @@ func (c *Config) ensureDefaults() {
 	c.Heartbeat = cmp.Or(c.Heartbeat, moldcast.DefaultHeartbeat)
 	c.ReadAhead = cmp.Or(c.ReadAhead, 16<<20)
 	c.SendRetry = cmp.Or(c.SendRetry, 5*time.Second)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
 	if c.Waiter == nil {
 		c.Waiter = NewWaiter(c.Spin)
 	}

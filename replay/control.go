@@ -53,12 +53,18 @@ func (p *Player) Step() { p.StepPackets(1) }
 // StepPackets pauses and sends the next n packets of this loop at once. The end of
 // a stream counts as one.
 func (p *Player) StepPackets(n int) {
-	p.command(func(c *conductor) { c.status.Paused, c.steps.packets = true, c.steps.packets+n })
+	p.command(func(c *conductor) {
+		c.status.Paused = true
+		c.steps.packets += n
+	})
 }
 
 // StepMessages pauses and sends whole packets until n messages are sent.
 func (p *Player) StepMessages(n int) {
-	p.command(func(c *conductor) { c.status.Paused, c.steps.messages = true, c.steps.messages+n })
+	p.command(func(c *conductor) {
+		c.status.Paused = true
+		c.steps.messages += n
+	})
 }
 
 // SeekBy moves forwards or backwards by a recorded duration; see SeekTo.
@@ -78,7 +84,8 @@ func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 }
 
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
-	if c.rep.Packets == 0 && c.firstTime == 0 || c.status.Ended {
+	begun := c.rep.Packets > 0 || c.firstTime != 0
+	if !begun || c.status.Ended {
 		return
 	}
 	now := c.clock.Now()
@@ -94,7 +101,9 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 		if backwards {
 			c.moveTo(o, o.space.first)
 		}
-		from[i], o.afterSeek, o.ending = o.next, true, false
+		from[i] = o.next
+		o.afterSeek = true
+		o.ending = false
 		o.space.ended.Store(false)
 	}
 	c.nextBeat = 0

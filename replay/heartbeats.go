@@ -25,7 +25,8 @@ func (m *markFeed) open(src markSource) {
 // Heartbeats before the first item and after the last one are skipped.
 func (m *markFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 	if !m.begun {
-		m.begun, m.latest = true, e.time
+		m.begun = true
+		m.latest = e.time
 	}
 	for m.marks != nil && e.kind != end {
 		if !m.pending {

@@ -104,7 +104,8 @@ func (s *Impaired) advance(now moldcast.Instant) (err error) {
 	s.now = now
 	for _, l := range s.links {
 		l.Line.Poll(now, l.enqueue)
-		err = cmp.Or(err, l.drain())
+		sendErr := l.drain() // A failing line must not hold back the other one.
+		err = cmp.Or(err, sendErr)
 	}
 	return err
 }
@@ -121,7 +122,8 @@ func (s *Impaired) deadline() moldcast.Instant {
 func (l *link) drain() error {
 	for sent := 0; sent < len(l.unsent); {
 		n, err := sendBatch(l.Next, l.unsent[sent:min(sent+batchSize, len(l.unsent))])
-		if sent += n; err != nil {
+		sent += n
+		if err != nil {
 			l.unsent = slices.Delete(l.unsent, 0, sent)
 			return err
 		}

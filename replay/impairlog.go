@@ -51,7 +51,9 @@ func createImpairLog(path string) (*impairLog, error) {
 		for entry = range l.queue {
 			_ = enc.Encode(&entry) // Flush returns the first error.
 		}
-		l.done <- cmp.Or(w.Flush(), file.Close())
+		flushErr := w.Flush()
+		closeErr := file.Close()
+		l.done <- cmp.Or(flushErr, closeErr)
 	}()
 	return l, nil
 }

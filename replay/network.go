@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,7 +29,10 @@ func (d *Destination) UnmarshalText(text []byte) (err error) {
 	}
 	d.Channel = channel
 	d.Addr, err = netip.ParseAddrPort(addr)
-	if ip := d.Addr.Addr(); err != nil || !ip.Is4() || ip.IsUnspecified() || d.Addr.Port() == 0 || named && !store.ValidChannel(channel) {
+	ip := d.Addr.Addr()
+	validAddr := err == nil && ip.Is4() && !ip.IsUnspecified() && d.Addr.Port() != 0
+	validChannel := !named || store.ValidChannel(channel)
+	if !validAddr || !validChannel {
 		return errors.New("want [CHANNEL=]GROUP:PORT, such as 239.255.0.1:26400")
 	}
 	return nil
@@ -56,7 +58,8 @@ func AddLine(streams []Stream, to []Destination) error {
 		if place < 0 {
 			return fmt.Errorf("the channel %s has no address; want %s=GROUP:PORT", channel, channel)
 		}
-		streams[i].Lines, used[place] = append(streams[i].Lines, to[place].Addr), true
+		streams[i].Lines = append(streams[i].Lines, to[place].Addr)
+		used[place] = true
 	}
 	if i := slices.Index(used, false); i >= 0 {
 		return fmt.Errorf("%v would not be used; want one CHANNEL=GROUP:PORT for each replayed channel", to[i].Addr)
@@ -132,19 +135,24 @@ type impairedLine struct {
 
 // Connect opens one socket for each address in Stream.Lines, and sets each Stream.Sender.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
-	c.Socket.Log = cmp.Or(c.Socket.Log, slog.New(slog.DiscardHandler))
+	if c.Socket.Log == nil {
+		c.Socket.Log = slog.New(slog.DiscardHandler)
+	}
 	n := &Network{cfg: c, sockets: map[netip.AddrPort]mcast.InOrder{}}
 	if err := checkLines(streams, c.Impair); err != nil {
 		return nil, err
 	}
 	if c.ImpairLog != "" {
-		if n.log, err = createImpairLog(c.ImpairLog); err != nil {
+		n.log, err = createImpairLog(c.ImpairLog)
+		if err != nil {
 			return nil, err
 		}
 	}
 	for i := range streams {
-		if streams[i].Sender, err = n.connect(&streams[i], i); err != nil {
-			return nil, cmp.Or(err, n.Close())
+		streams[i].Sender, err = n.connect(&streams[i], i)
+		if err != nil {
+			n.Close()
+			return nil, err
 		}
 	}
 	return n, nil
@@ -179,7 +187,8 @@ func (n *Network) connect(s *Stream, index int) (Sender, error) {
 		if c := n.impairment(link.Name); !c.Harmless() {
 			report := LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
-			if link.Line, err = impair.New(c); err != nil {
+			link.Line, err = impair.New(c)
+			if err != nil {
 				return nil, err
 			}
 			n.impaired = append(n.impaired, impairedLine{report, link.Line})
@@ -215,7 +224,8 @@ func (n *Network) socket(addr netip.AddrPort) (mcast.InOrder, error) {
 	if n.tx != "" && n.tx != tx {
 		tx = "both"
 	}
-	n.sockets[addr], n.tx = s, tx
+	n.sockets[addr] = s
+	n.tx = tx
 	return s, nil
 }
 
@@ -235,7 +245,8 @@ func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err err
 	case joined:
 		c.Log.Debug("the replay uses UDP because a receiver on this host has joined the group", "group", addr)
 	default:
-		if s, err = mcast.DialPacket(c); !errors.Is(err, mcast.ErrNoFrames) {
+		s, err = mcast.DialPacket(c)
+		if !errors.Is(err, mcast.ErrNoFrames) {
 			return s, "packet", err
 		}
 		log := c.Log.Debug
@@ -253,8 +264,12 @@ func (n *Network) AddTo(r *Report) {
 	r.TX = n.tx
 	for _, l := range n.impaired {
 		c := l.line.Counters()
-		l.Packets, l.Lost, l.Duplicated = c.Offered, c.Lost, c.Duplicated
-		l.Reordered, l.Delayed, l.Early = c.Reordered, c.Delayed, c.Early
+		l.Packets = c.Offered
+		l.Lost = c.Lost
+		l.Duplicated = c.Duplicated
+		l.Reordered = c.Reordered
+		l.Delayed = c.Delayed
+		l.Early = c.Early
 		r.Impaired = append(r.Impaired, l.LineReport)
 	}
 }

@@ -38,7 +38,8 @@ type outlet struct {
 // send sends the whole batch, which holds items.
 func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
-		o.lines.session, o.lines.items = o.space.session, items
+		o.lines.session = o.space.session
+		o.lines.items = items
 	}
 	sent := 0
 	return c.retry(o, func() error {
@@ -60,10 +61,13 @@ func (c *conductor) retry(o *outlet, try func() error) error {
 		c.rep.SendErrors++
 		now := c.clock.Now()
 		if pause == 0 || c.rep.Packets > packets {
-			since, pause, packets = now, firstRetry, c.rep.Packets
+			since = now
+			pause = firstRetry
+			packets = c.rep.Packets
 			c.cfg.Log.Debug("sending failed, trying again", "session", o.space.session.String(), "err", err)
 		}
-		if errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE) || now-since >= moldcast.Instant(c.cfg.SendRetry) {
+		permanent := errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.EMSGSIZE)
+		if permanent || now-since >= moldcast.Instant(c.cfg.SendRetry) {
 			return fmt.Errorf("%w: session %s at %d: %w", ErrSend, o.space.session, o.space.Published(), err)
 		}
 		for c.clock.Now() < now+pause {
@@ -99,7 +103,8 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	o.endSeq = seq
 	if o.lines != nil {
 		o.lines.settle()
-		if o.ending = o.lines.deadline() != moldcast.Never; o.ending {
+		o.ending = o.lines.deadline() != moldcast.Never
+		if o.ending {
 			return nil
 		}
 	}
@@ -111,7 +116,9 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 		linger = c.cfg.Linger
 	}
 	now := c.clock.Now()
-	o.lastSent, o.lingerEnd, c.nextBeat = now, now+moldcast.Instant(linger), now
+	o.lastSent = now
+	o.lingerEnd = now + moldcast.Instant(linger)
+	c.nextBeat = now
 	o.space.ended.Store(true)
 	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
 	return nil
@@ -185,7 +192,8 @@ func (c *conductor) beat(now moldcast.Instant, busy int) {
 		if o.venue != nil && !ended {
 			continue // Only its end is generated.
 		}
-		if due <= now && i != busy && (!ended || due <= o.lingerEnd) {
+		lingerIsOver := ended && due > o.lingerEnd
+		if due <= now && i != busy && !lingerIsOver {
 			if recorded := c.recordedBeat(i); recorded <= now+interval/2 {
 				due = max(recorded, now) + interval/4 // The recorded one replaces it.
 			} else {

@@ -79,7 +79,8 @@ func (p *Player) newSpaces(loop int) {
 	for _, s := range p.cfg.Streams {
 		name, _ := LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
 		space := newSpace(name, s.Range.First)
-		space.view, space.window = s.View, p.cfg.RequestWindow
+		space.view = s.View
+		space.window = p.cfg.RequestWindow
 		all = append(all, space)
 	}
 	if old := p.spaces.Load(); old != nil {

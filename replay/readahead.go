@@ -84,10 +84,12 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 			f.heartbeats.open(f.marks(first))
 		}
 	}
-	if f.pos = first; f.foreign() {
+	f.pos = first
+	if f.foreign() {
 		f.openMarks(since)
 	}
-	if f.src, err = r.clock.NewReader(f.open, first); err != nil {
+	f.src, err = r.clock.NewReader(f.open, first)
+	if err != nil {
 		return nil, err
 	}
 	f.src.Uncorrected = f.uncorrected
@@ -133,7 +135,8 @@ func (r *readAhead) run(ctx context.Context, from origin, speed float64) error {
 func (r *readAhead) add(ctx context.Context, f *track) error {
 	c, it := &r.current, f.head
 	if len(c.items) == cap(c.items) || len(c.arena)+moldcast.HeaderSize+len(it.data) > cap(c.arena) {
-		if r.push(); len(r.free) == 0 {
+		r.push()
+		if len(r.free) == 0 {
 			r.becomeFull()
 		}
 		select {
@@ -150,7 +153,8 @@ func (r *readAhead) add(ctx context.Context, f *track) error {
 	}
 	c.arena = append(c.arena, it.data...)
 	it.data = c.arena[at:]
-	if c.items = append(c.items, it); r.starving.Load() {
+	c.items = append(c.items, it)
+	if r.starving.Load() {
 		r.push()
 	}
 	return ctx.Err()

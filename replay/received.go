@@ -52,7 +52,9 @@ func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) 
 			if line >= len(s.Lines) {
 				return nil, fmt.Errorf("%w: %v is line %s", ErrNoAddress, c.View.Ref(), moldcast.LineName(line))
 			}
-			c.Session, c.Lines, c.uncorrected = c.View.Ref().Session, s.Lines[line:line+1], true
+			c.Session = c.View.Ref().Session
+			c.Lines = s.Lines[line : line+1]
+			c.uncorrected = true
 			if i := slices.IndexFunc(lines, func(o Stream) bool { return o.View == c.View }); i < 0 {
 				lines = append(lines, c)
 			} else { // Units and consecutive sessions share their lines.
@@ -150,7 +152,9 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 	p = period{from: first - lineMargin, to: last + lineMargin}
 	previousEnd := first - 2*lineMargin
 	for _, v := range views {
-		if i := v.Info(); v == s.View || i.FirstTime != nil && (moldcast.StampOf(*i.LastTime) < first-day || moldcast.StampOf(*i.FirstTime) > last+day) {
+		i := v.Info()
+		daysApart := i.FirstTime != nil && (moldcast.StampOf(*i.LastTime) < first-day || moldcast.StampOf(*i.FirstTime) > last+day)
+		if v == s.View || daysApart {
 			continue // That saves reading the marks of the whole channel.
 		}
 		// Sessions that overlap for longer than a lag were sent side by side.
@@ -158,7 +162,8 @@ func (l *lineFinder) periodOf(s Stream) (p period, err error) {
 		case begin > first && begin > last-maxLineLag && begin < p.to:
 			p.to, p.endsAtTo = begin, s.View
 		case begin < first && end < first+maxLineLag && end > previousEnd:
-			p.from, p.endsAtFrom, previousEnd = first, v, end
+			p.from, p.endsAtFrom = first, v
+			previousEnd = end
 		}
 	}
 	held, r := s.View.Extent(), s.Range
@@ -189,7 +194,8 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 	}
 	marks := v.Marks(0)
 	for m, err := marks.Next(); err == nil; m, err = marks.Next() {
-		first, last = min(cmp.Or(first, math.MaxInt64), m.Stamp), max(last, m.Stamp)
+		first = min(cmp.Or(first, math.MaxInt64), m.Stamp)
+		last = max(last, m.Stamp)
 	}
 	return first, last
 }
@@ -220,7 +226,8 @@ func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, e
 // belongs reports whether p is one of the last packets of a recording. The next take
 // may have the same name, so the numbers and the messages decide.
 func belongs(p *feed.Packet, v *store.View) bool {
-	if p.Unit != v.Feed().Unit || p.Session != (moldcast.Session{}) && p.Session != v.Ref().Session || p.First == 0 {
+	otherSession := p.Session != (moldcast.Session{}) && p.Session != v.Ref().Session
+	if p.Unit != v.Feed().Unit || otherSession || p.First == 0 {
 		return false
 	}
 	head := v.Extent().Next

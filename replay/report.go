@@ -147,7 +147,8 @@ func (w *window) add(t moldcast.Instant) {
 
 func (w *window) turn(t moldcast.Instant) {
 	if w.end == 0 || t-w.end >= windowSteps*w.step {
-		w.count, w.sum = [windowSteps]uint64{}, 0
+		clear(w.count[:])
+		w.sum = 0
 		w.end = t - t%w.step + w.step
 		return
 	}

@@ -39,7 +39,8 @@ func (s *Space) Ended() bool { return s.ended.Load() }
 
 // Clip returns the leading part of r that was published. It may be empty.
 func (s *Space) Clip(r moldcast.Range) moldcast.Range {
-	if r.Next = min(r.Next, s.Published()); s.first <= r.First && r.First < r.Next {
+	r.Next = min(r.Next, s.Published())
+	if s.first <= r.First && r.First < r.Next {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if part, skipped := s.skipped.Cut(r); !skipped {

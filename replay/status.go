@@ -90,7 +90,8 @@ func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 		if i == 0 {
 			first, last = s.first, s.last
 		}
-		if silence = max(silence, s.first.Sub(last)); s.last.After(last) {
+		silence = max(silence, s.first.Sub(last))
+		if s.last.After(last) {
 			last = s.last
 		}
 	}

@@ -63,7 +63,9 @@ type track struct {
 
 // restart opens the recording again at head, which is a hole.
 func (f *track) restart() error {
-	f.pos, f.holeEnd, f.rest = f.head.First, 0, moldcast.Messages{}
+	f.pos = f.head.First
+	f.holeEnd = 0
+	f.rest = moldcast.Messages{}
 	if err := f.src.Reopen(f.pos); err != nil {
 		return err
 	}
@@ -80,7 +82,10 @@ func (f *track) advance() error {
 	at, due, err := f.heartbeats.before(&f.head)
 	if due {
 		f.deferred = f.head
-		f.head.kind, f.head.time, f.head.data, f.head.fault = heartbeat, at, nil, steady.Fault{}
+		f.head.kind = heartbeat
+		f.head.time = at
+		f.head.data = nil
+		f.head.fault = steady.Fault{}
 	}
 	return err
 }
@@ -98,8 +103,10 @@ func (f *track) read() error {
 	}
 	switch {
 	case f.pos < f.holeEnd:
-		f.head.kind, f.head.reason = hole, f.reason
-		f.head.Next, f.pos = f.holeEnd, f.holeEnd
+		f.head.kind = hole
+		f.head.reason = f.reason
+		f.head.Next = f.holeEnd
+		f.pos = f.holeEnd
 	case f.rest.Len() == 0:
 		f.head.kind = end
 	case f.encoder != nil:
@@ -119,11 +126,15 @@ func (f *track) read() error {
 // take extends head by n messages of rest, and returns their framed bytes.
 func (f *track) take(n int) []byte {
 	taken, rest := f.rest.Split(n)
-	f.rest, f.pos, f.header = rest, f.pos+moldcast.Seq(n), f.header.After(len(taken.Framed()))
-	f.head.Next, f.head.time = f.pos, f.time
+	f.rest = rest
+	f.pos += moldcast.Seq(n)
+	f.header = f.header.After(len(taken.Framed()))
+	f.head.Next = f.pos
+	f.head.time = f.time
 	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
 	if f.fault.Kind != steady.None {
-		f.head.fault, f.fault = f.fault, steady.Fault{}
+		f.head.fault = f.fault
+		f.fault = steady.Fault{}
 	}
 	return taken.Framed()
 }
@@ -134,7 +145,9 @@ func (f *track) join() error {
 	for start := f.time; ; {
 		err := f.fill()
 		n := f.rest.Fit(moldcast.MaxCount, f.size-len(f.joined))
-		if err != nil || n == 0 || f.fault.Kind != steady.None || max(f.pos, f.holeEnd) > f.head.Next || uint64(f.time-start) > f.window {
+		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
+		inTime := f.fault.Kind == steady.None && uint64(f.time-start) <= f.window
+		if err != nil || n == 0 || !adjacent || !inTime {
 			f.head.data = f.joined
 			return err
 		}
@@ -148,18 +161,27 @@ func (f *track) fill() error {
 		p, fault, err := f.src.Next()
 		switch h, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && h.Hole.Range.First < limit:
-			f.holeEnd, f.reason = min(h.Hole.Range.Next, limit), h.Hole.Reason
+			f.missingUpTo(min(h.Hole.Range.Next, limit), h.Hole.Reason)
 		case isHole || errors.Is(err, io.EOF) || p.First >= limit:
-			f.holeEnd, f.reason = limit, moldcast.NotCaptured
+			f.missingUpTo(limit, moldcast.NotCaptured)
 		case err != nil:
 			return err
 		case p.Range().Next > f.pos:
 			part := p.Cut(int(min(p.Range().Next, limit) - p.First))
 			part.Cut(int(max(f.pos, part.First) - part.First))
-			f.rest, f.flags, f.header = part.Msgs, part.Flags, part.Header
-			f.time, f.fault = max(f.time, p.Time), fault
-			f.holeEnd, f.reason = part.First, moldcast.NotCaptured // The source may have skipped numbers without a hole.
+			f.rest = part.Msgs
+			f.flags = part.Flags
+			f.header = part.Header
+			f.time = max(f.time, p.Time)
+			f.fault = fault
+			f.missingUpTo(part.First, moldcast.NotCaptured) // The source may have skipped numbers without a hole.
 		}
 	}
 	return nil
+}
+
+// missingUpTo notes that the messages from pos to next are a hole, if there are any.
+func (f *track) missingUpTo(next moldcast.Seq, reason moldcast.HoleReason) {
+	f.holeEnd = next
+	f.reason = reason
 }

@@ -62,14 +62,19 @@ func (f *track) readMark() (found bool, err error) {
 		default:
 			m, found, err = v.Rest()
 		}
-		switch {
-		case !found:
+		if !found {
 			return false, err
-		case f.pos == v.first && m.Stamp < v.since, f.rest.Len() == 0 && v.until != 0 && m.Stamp >= v.until:
+		}
+		tooEarly := f.pos == v.first && m.Stamp < v.since
+		tooLate := f.rest.Len() == 0 && v.until != 0 && m.Stamp >= v.until
+		switch {
+		case tooEarly || tooLate:
 		case m.Kind == moldcast.End: // The end of the range sends it, if the feed has one.
 		case f.encoder != nil:
 			f.datagram = f.encoder.AppendMark(f.datagram[:0], m)
-			f.head.kind, f.head.data, f.head.time = heartbeat, f.datagram, f.timeOf(m)
+			f.head.kind = heartbeat
+			f.head.data = f.datagram
+			f.head.time = f.timeOf(m)
 			if m.Kind == moldcast.Unsequenced {
 				f.head.kind = packet
 			}
@@ -93,7 +98,8 @@ func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
 	case v.latest == 0:
 		v.latest = f.time
 	}
-	f.time, v.recorded = max(f.time, v.latest), at
+	f.time = max(f.time, v.latest)
+	v.recorded = at
 	return v.latest
 }
 
@@ -104,7 +110,8 @@ func (f *track) encode() {
 	n := f.encoder.Fit(&p)
 	p.Msgs = moldcast.MessagesOf(f.take(n), n)
 	f.datagram = f.encoder.Append(f.datagram[:0], &p)
-	f.head.data, f.venue.latest = f.datagram, f.time
+	f.head.data = f.datagram
+	f.venue.latest = f.time
 }
 
 // tooLong reports whether the next message is a venue's, and too long for MoldUDP64.

@@ -57,8 +57,11 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 	var v *store.View
 	if name == soup.Blank {
 		v = c.Current("")
-	} else if v = c.named(name); v == nil {
-		v = c.named(soup.PadLeft(name)) // Some senders pad their packets on the left.
+	} else {
+		v = c.named(name)
+		if v == nil {
+			v = c.named(soup.PadLeft(name)) // Some senders pad their packets on the left.
+		}
 	}
 	if v == nil {
 		return name, nil, false
@@ -72,13 +75,13 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
-		return v.Feed() != t.Feed || !c.serves(v) || !dated && v.Ref().Session != name
+		otherSession := !dated && v.Ref().Session != name
+		return v.Feed() != t.Feed || !c.serves(v) || otherSession
 	})
-	channel := cmp.Or(
-		onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel }),
-		onlyChannel(views, func(r store.Ref) bool { return r.Session == name }),
-		onlyChannel(views, func(store.Ref) bool { return true }),
-	)
+	ofSameName := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
+	withSession := onlyChannel(views, func(r store.Ref) bool { return r.Session == name })
+	ofFeed := onlyChannel(views, func(store.Ref) bool { return true })
+	channel := cmp.Or(ofSameName, withSession, ofFeed)
 	var best *store.View
 	for _, v := range views {
 		if v.Ref().Channel == channel && (best == nil || overlap(v, t) >= overlap(best, t)) {
@@ -128,12 +131,14 @@ func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed 
 
 // named returns the recording that answers for a name, or nil.
 func (c *Catalog) named(name moldcast.Session) (best *store.View) {
-	channels, ambiguous := 0, false
+	channels := 0
+	ambiguous := false
 	for v := range currentTakes(c.archive.Named(name)) {
 		if !c.serves(v) {
 			continue
 		}
-		if channels++; best == nil {
+		channels++
+		if best == nil {
 			best = v
 			continue
 		}
@@ -179,7 +184,8 @@ func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 
 // isNewer compares two sessions of one channel.
 func isNewer(a, b store.Activity) bool {
-	if a.Writing && rank(a) == rank(b) && (a.LastTime == 0 || b.LastTime == 0) {
+	oneIsEmpty := a.LastTime == 0 || b.LastTime == 0
+	if a.Writing && rank(a) == rank(b) && oneIsEmpty {
 		return a.LastTime == 0 // A session without messages has only just begun.
 	}
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.LastTime, b.LastTime)) > 0

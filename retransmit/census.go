@@ -67,7 +67,8 @@ func (c *census) add(addr netip.Addr) *Client {
 		delete(c.byAddr, client.Addr)
 		c.forgotten++
 	}
-	*client, c.byAddr[addr] = Client{Addr: addr}, client
+	*client = Client{Addr: addr}
+	c.byAddr[addr] = client
 	return client
 }
 
@@ -102,7 +103,10 @@ func (s *Server) Clients(n int) (list []ClientStatus, forgotten uint64) {
 	forgotten = s.census.forgotten
 	s.mu.Unlock() // Sorting must not delay answers.
 	slices.SortFunc(clients, func(a, b Client) int {
-		return cmp.Or(cmp.Compare(b.Requests, a.Requests), a.Addr.Compare(b.Addr))
+		if a.Requests != b.Requests {
+			return cmp.Compare(b.Requests, a.Requests)
+		}
+		return a.Addr.Compare(b.Addr)
 	})
 	for i := range min(n, len(clients)) {
 		list = append(list, s.describe(&clients[i]))
@@ -122,8 +126,10 @@ func (s *Server) describe(c *Client) ClientStatus {
 	}
 	maps.DeleteFunc(status.Refused, func(_ string, n uint64) bool { return n == 0 })
 	if c.Lowest > 0 {
-		status.Session, status.LowestSeq = new(c.Session), c.Lowest
-		status.FirstSeq, status.LastSeq = c.Range.First, max(c.Range.First, c.Range.Next-1)
+		status.Session = new(c.Session)
+		status.LowestSeq = c.Lowest
+		status.FirstSeq = c.Range.First
+		status.LastSeq = max(c.Range.First, c.Range.Next-1)
 	}
 	return status
 }

@@ -76,7 +76,8 @@ func newDeferred() deferred {
 // request wait if that can help, and otherwise counts it as unanswered.
 func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) {
 	now := s.cfg.Clock.Now()
-	if o.why == onDisk || o.isMissing() && s.cfg.Upstream != nil && s.want(now, r, v) {
+	isWanted := o.isMissing() && s.cfg.Upstream != nil && s.want(now, r, v)
+	if o.why == onDisk || isWanted {
 		client, why := s.reserve(r, o.why)
 		if client != nil {
 			j := &job{server: s, request: r, view: v, client: client, outcome: o}
@@ -126,7 +127,9 @@ func (s *Server) reserve(r request, why Reason) (*share, Reason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d := &s.deferred
-	client, total, own := d.shares[r.from.Addr()], len(d.requests), 0
+	client := d.shares[r.from.Addr()]
+	total := len(d.requests)
+	own := 0
 	if client != nil {
 		own = client.requests
 	}
@@ -159,7 +162,8 @@ type job struct {
 func (j *job) attempt(cold bool) { j.outcome = j.server.answer(&j.out[0], j.request, j.view, cold) }
 
 func (j *job) run(ctx context.Context) {
-	s, wasMissing, sent := j.server, j.isMissing(), 0
+	s := j.server
+	wasMissing := j.isMissing()
 	for pause := 2 * time.Millisecond; j.isMissing() && pause < wantFor; pause *= 2 {
 		select {
 		case <-time.After(pause):
@@ -171,7 +175,9 @@ func (j *job) run(ctx context.Context) {
 	for j.why == onDisk {
 		j.readBlock(ctx)
 	}
-	if s.count(s.cfg.Clock.Now(), j.request, j.outcome); j.why == noReason {
+	s.count(s.cfg.Clock.Now(), j.request, j.outcome)
+	sent := 0
+	if j.why == noReason {
 		sent = s.send(j.out[:])
 	}
 	s.mu.Lock()
@@ -181,7 +187,8 @@ func (j *job) run(ctx context.Context) {
 		s.stats.Arrived += uint64(sent)
 	}
 	delete(s.deferred.requests, j.request)
-	if j.client.requests--; j.client.requests == 0 {
+	j.client.requests--
+	if j.client.requests == 0 {
 		delete(s.deferred.shares, j.from.Addr())
 	}
 }
@@ -194,7 +201,8 @@ func (j *job) readBlock(ctx context.Context) {
 		return
 	}
 	defer j.client.disk.Release(1)
-	if j.attempt(false); j.why != onDisk {
+	j.attempt(false)
+	if j.why != onDisk {
 		return
 	}
 	block := fmt.Sprint(j.Session, j.view.Block(j.First+moldcast.Seq(j.messages)))

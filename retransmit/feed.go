@@ -60,7 +60,8 @@ func (s *StreamServer) join(name moldcast.Session, key feedKey) *feed {
 
 // leave drops a feed after its last reader. The caller holds the mutex.
 func (s *StreamServer) leave(f *feed) {
-	if f.readers--; f.readers > 0 {
+	f.readers--
+	if f.readers > 0 {
 		return
 	}
 	delete(s.feeds, f.feedKey)
@@ -83,7 +84,8 @@ func (s *StreamServer) poll(f *feed) {
 	_, head := f.rec.Bounds()
 	if now := (progress{max(head, end), ended, moved}); now != f.progress {
 		close(f.changed)
-		f.progress, f.changed = now, make(chan struct{})
+		f.progress = now
+		f.changed = make(chan struct{})
 	}
 	if f.readers > 0 {
 		f.timer.Reset(pollEvery + time.Duration(f.readers)*pollPerReader)
@@ -122,7 +124,8 @@ type content struct {
 func (r *reader) nextFrames() (content, error) {
 	q := r.info.Next
 	if r.chunk == nil || q/chunkMessages != r.chunk.first/chunkMessages || r.offset >= chunkBytes {
-		r.chunk, r.offset = r.server.chunkAt(chunkKey{r.feed, q}), 0
+		r.chunk = r.server.chunkAt(chunkKey{r.feed, q})
+		r.offset = 0
 	}
 	if r.chunk.content.Load().next == q {
 		if err := r.extendChunk(q); err != nil {

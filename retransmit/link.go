@@ -199,8 +199,12 @@ func (c *pacedConn) Write(b []byte) (written int, err error) {
 		_ = c.SetWriteDeadline(time.Now().Add(c.stall / stallSlices))
 		n, err := c.writeSome(b[written:])
 		if n > 0 {
-			written, timeouts = written+n, 0
-		} else if timeouts++; timeouts == stallSlices || !errors.Is(err, os.ErrDeadlineExceeded) {
+			written += n
+			timeouts = 0
+			continue
+		}
+		timeouts++
+		if timeouts == stallSlices || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return written, err
 		}
 	}

@@ -78,13 +78,15 @@ func (r *reader) describe() (info ReaderInfo) {
 	s.locked(func() {
 		info = r.info
 		if r.ticket != 0 {
-			info.State, info.Place = ReaderWaiting, max(1, s.stats.Waiting-(s.tickets-r.ticket))
+			info.State = ReaderWaiting
+			info.Place = max(1, s.stats.Waiting-(s.tickets-r.ticket))
 		}
 		if info.Next != 0 && info.Next < r.feed.head {
 			info.Lag = uint64(r.feed.head - info.Next)
 		}
 	})
-	info.Since, info.Queued = r.since.UTC(), r.socket.queued()
+	info.Since = r.since.UTC()
+	info.Queued = r.socket.queued()
 	return info
 }
 
@@ -124,8 +126,12 @@ func (r *reader) serve(l *soup.Login) {
 		r.end(endRejected)
 		return
 	}
-	s.locked(func() { r.feed, r.info.Session = s.join(name, feedKey{rec, l.WantsPackets()}), name })
-	if r.session = name; l.WantsPackets() {
+	s.locked(func() {
+		r.feed = s.join(name, feedKey{rec, l.WantsPackets()})
+		r.info.Session = name
+	})
+	r.session = name
+	if l.WantsPackets() {
 		r.session = l.Session
 	}
 	if l.WantsSnapshot() {
@@ -178,7 +184,10 @@ func (r *reader) holeAt(q moldcast.Seq, err error) (missing moldcast.Range, lost
 
 // accept accepts the login and starts the heartbeats.
 func (r *reader) accept(first moldcast.Seq) {
-	r.server.locked(func() { r.info.Next, r.info.State = first, ReaderHistory })
+	r.server.locked(func() {
+		r.info.Next = first
+		r.info.State = ReaderHistory
+	})
 	r.write(soup.AppendAccepted(nil, r.session, first))
 	r.tasks.Go(func() {
 		for r.waitIdle() {
@@ -210,7 +219,8 @@ func (r *reader) step() {
 		case <-r.ctx.Done():
 		case <-s.stopping: // The capture may have stored more since the last poll.
 			s.locked(func() {
-				if s.poll(r.feed); r.feed.progress == f.progress {
+				s.poll(r.feed)
+				if r.feed.progress == f.progress {
 					r.end(endStopped)
 				}
 			})

@@ -41,7 +41,8 @@ func (servers Servers) Report() *Report {
 	r.Refused = byName[Reason](r.Unanswered[:])
 	for _, s := range servers {
 		top, forgotten := s.Clients(reportedClients)
-		r.Top, r.Forgotten = append(r.Top, top...), r.Forgotten+forgotten
+		r.Top = append(r.Top, top...)
+		r.Forgotten += forgotten
 	}
 	slices.SortStableFunc(r.Top, func(a, b ClientStatus) int { return cmp.Compare(b.Requests, a.Requests) })
 	r.Top = r.Top[:min(len(r.Top), reportedClients)]
@@ -124,7 +125,11 @@ func (c *Catalog) Report() []ServedChannel {
 		if len(all) == 0 || all[len(all)-1].Channel != i.Channel {
 			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
 		}
-		channel, fault := &all[len(all)-1], cmp.Or(i.Fault, describeDamage(v.Holes()))
+		channel := &all[len(all)-1]
+		fault := i.Fault
+		if fault == "" {
+			fault = describeDamage(v.Holes())
+		}
 		if fault != "" {
 			channel.State = ServedDegraded
 		}

@@ -26,7 +26,8 @@ var errLeftRing = &moldcast.HoleError{Hole: moldcast.Hole{Reason: moldcast.Prune
 func (r *ringView) Lookup(s moldcast.Session) (View, bool) { return r, s == r.session }
 
 func (r *ringView) Append(dst []byte, first moldcast.Seq, count, size int, _ bool) (out []byte, n int, err error) {
-	if out, n = r.Ring.Append(dst, first, count, size); n == 0 {
+	out, n = r.Ring.Append(dst, first, count, size)
+	if n == 0 {
 		err = errLeftRing
 	}
 	return out, n, err

@@ -82,7 +82,8 @@ type Server struct {
 
 // New returns a Server that does nothing until Run.
 func New(cfg Config) (*Server, error) {
-	if cfg.MTU = cmp.Or(cfg.MTU, 1500); cfg.MTU < 128 || cfg.MTU > 65535 {
+	cfg.MTU = cmp.Or(cfg.MTU, 1500)
+	if cfg.MTU < 128 || cfg.MTU > 65535 {
 		return nil, fmt.Errorf("retransmit: MTU %d: want 128..65535", cfg.MTU)
 	}
 	if cfg.Clock == nil {
@@ -101,7 +102,8 @@ func (s *Server) Addr() netip.AddrPort { return s.cfg.Conn.LocalAddr() }
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stats.Pending, s.stats.Clients = len(s.deferred.requests), len(s.census.clients)
+	s.stats.Pending = len(s.deferred.requests)
+	s.stats.Clients = len(s.census.clients)
 	return s.stats
 }
 
@@ -115,7 +117,8 @@ func (s *Server) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { s.cfg.Conn.Close() })()
 	var in, out [mcast.BatchSize]mcast.Datagram
 	for i := range in {
-		in[i].Data, out[i].Data = make([]byte, recvSize), make([]byte, s.cfg.MTU)
+		in[i].Data = make([]byte, recvSize)
+		out[i].Data = make([]byte, s.cfg.MTU)
 	}
 	for {
 		n, err := s.cfg.Conn.ReadBatch(in[:])
@@ -228,7 +231,9 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		return outcome{why: ReadFailed, err: errors.New("the message does not fit a datagram")}
 	case n > 0:
 		moldcast.AppendHeader(packet[:0], r.Session, r.First, uint16(n))
-		out.Data, out.Dst, out.Local = packet, r.from, r.local
+		out.Data = packet
+		out.Dst = r.from
+		out.Local = r.local
 		return outcome{why: noReason, messages: n, bytes: len(packet)}
 	}
 	if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
@@ -281,7 +286,10 @@ type rareLog struct {
 }
 
 func newRareLog(log *slog.Logger, kinds int) rareLog {
-	l := rareLog{Logger: cmp.Or(log, slog.New(slog.DiscardHandler))}
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	l := rareLog{Logger: log}
 	for range kinds {
 		l.kinds = append(l.kinds, rate.NewLimiter(rate.Every(10*time.Second), 1))
 	}

@@ -97,8 +97,10 @@ type StreamServer struct {
 
 // NewStream returns a StreamServer that does nothing until Run.
 func NewStream(cfg StreamConfig) (*StreamServer, error) {
-	cfg.Readers, cfg.Reads = cmp.Or(cfg.Readers, 1024), cmp.Or(cfg.Reads, 2)
-	cfg.Cache, cfg.Stall = cmp.Or(cfg.Cache, 32<<20), cmp.Or(cfg.Stall, 15*time.Second)
+	cfg.Readers = cmp.Or(cfg.Readers, 1024)
+	cfg.Reads = cmp.Or(cfg.Reads, 2)
+	cfg.Cache = cmp.Or(cfg.Cache, 32<<20)
+	cfg.Stall = cmp.Or(cfg.Stall, 15*time.Second)
 	chunks, err := lru.New[chunkKey, *chunk](int(cfg.Cache / chunkMemory))
 	if err != nil || cfg.Readers < 0 || cfg.Reads < 0 || cfg.Stall < 0 {
 		return nil, fmt.Errorf("retransmit: a limit is too low: Readers %d, Reads %d, Cache %d, Stall %v", cfg.Readers, cfg.Reads, cfg.Cache, cfg.Stall)

@@ -72,7 +72,9 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
 	first, last := rec.Span()
 	// After the last message, the book is known only if the session has ended.
-	if _, ended := rec.view.Ended(); at != 0 && (at < first || at > last && !ended) {
+	_, ended := rec.view.Ended()
+	unknown := at < first || at > last && !ended
+	if at != 0 && unknown {
 		return nil, 0, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
 	}
 	at = cmp.Or(at, last)
@@ -114,8 +116,8 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 // symbol are in the order of their times.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 	for {
-		m, err := r.Peek()
-		switch err = cmp.Or(err, r.Poll(ctx)); {
+		m, err := r.PeekContext(ctx)
+		switch {
 		case err == io.EOF:
 			return nil
 		case err != nil:

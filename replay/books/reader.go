@@ -135,7 +135,8 @@ func (rec *Recording) spacing(c store.Checkpoint) uint64 {
 // Index stores the checkpoints that are needed to reach start quickly. What it has
 // stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
 func (rec *Recording) Index(ctx context.Context, start Start) error {
-	last, end := store.Checkpoint{Seq: 1}, rec.view.Extent().Next
+	last := store.Checkpoint{Seq: 1}
+	end := rec.view.Extent().Next
 	for _, c := range rec.view.Checkpoints() {
 		if !start.allows(c) {
 			end = c.Seq
@@ -151,8 +152,8 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 	r := rec.Reader(start)
 	for last = r.began; start.allows(last) && rec.NotStored == nil; {
 		for left := rec.spacing(last); left > 0; r.Apply() {
-			m, err := r.Peek()
-			switch err = cmp.Or(err, r.Poll(ctx)); {
+			m, err := r.PeekContext(ctx)
+			switch {
 			case err == io.EOF:
 				return nil
 			case err != nil:
@@ -212,15 +213,18 @@ func (r *Reader) Peek() (Message, error) {
 	if r.peeked {
 		r.cursor = r.rec.view.Cursor(r.Seq())
 	}
-	r.peeked, r.next = false, Message{Seq: r.Seq(), Time: r.Books.Clock}
+	r.peeked = false
+	r.next = Message{Seq: r.Seq(), Time: r.Books.Clock}
 	if r.piece.Msgs.Len() == 0 {
 		if err := r.read(); err != nil {
 			return Message{}, err
 		}
 	}
-	if r.peeked = true; r.next.Hole == nil {
+	r.peeked = true
+	if r.next.Hole == nil {
 		r.data = r.piece.Msgs.Next()
-		r.next.Time, r.next.Arrival = r.Books.TimeOf(r.data), r.piece.Arrival
+		r.next.Time = r.Books.TimeOf(r.data)
+		r.next.Arrival = r.piece.Arrival
 		if r.next.Time-MaxDisorder > r.Books.Clock {
 			r.next.Time = r.checkJump(r.next.Time)
 		}
@@ -228,12 +232,29 @@ func (r *Reader) Peek() (Message, error) {
 	return r.next, nil
 }
 
+// PeekContext is Peek for long loops. From time to time it reports the progress,
+// and returns the error of ctx.
+func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
+	const every = 1 << 14
+	m, err := r.Peek()
+	r.polls++
+	if err != nil || r.polls%every != 0 {
+		return m, err
+	}
+	if all := r.rec.view.Extent(); r.rec.Progress != nil && all.Contains(r.Seq()) {
+		r.rec.Progress(uint64(r.Seq()-all.First), all.Len())
+	}
+	return m, ctx.Err()
+}
+
 // checkJump returns the time of a message that is much later than all before it.
 // That time is wrong as soon as most of the messages after it are much earlier.
 // It would end looks and tables early, and make all later checkpoints useless.
 func (r *Reader) checkJump(t moldcast.Stamp) moldcast.Stamp {
 	const witnesses = 100
-	for c, seen, against := r.rec.view.Cursor(r.Seq()+1), 0, 0; seen < witnesses; {
+	c := r.rec.view.Cursor(r.Seq() + 1)
+	seen, against := 0, 0
+	for seen < witnesses {
 		p, err := c.Next()
 		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 			continue
@@ -246,7 +267,8 @@ func (r *Reader) checkJump(t moldcast.Stamp) moldcast.Stamp {
 			case next >= t-MaxDisorder:
 				against--
 			default:
-				if against++; against > 0 {
+				against++
+				if against > 0 {
 					return cmp.Or(r.Books.Clock, next)
 				}
 			}
@@ -288,21 +310,11 @@ func (r *Reader) Apply() *book.Event {
 // Skip passes what Peek has returned, without applying it.
 func (r *Reader) Skip() {
 	if h := r.next.Hole; h != nil {
-		r.next.Seq, r.missing = h.Range.Next, r.missing+h.Range.Len()
+		r.next.Seq = h.Range.Next
+		r.missing += h.Range.Len()
 	} else {
 		r.next.Seq++
 	}
-	r.peeked, r.Books.Clock = false, max(r.Books.Clock, r.next.Time)
-}
-
-// Poll is cheap enough for each message. Now and then it reports progress, and returns the error of ctx.
-func (r *Reader) Poll(ctx context.Context) error {
-	const every = 1 << 14
-	if r.polls++; r.polls%every != 0 {
-		return nil
-	}
-	if all := r.rec.view.Extent(); r.rec.Progress != nil && all.Contains(r.Seq()) {
-		r.rec.Progress(uint64(r.Seq()-all.First), all.Len())
-	}
-	return ctx.Err()
+	r.peeked = false
+	r.Books.Clock = max(r.Books.Clock, r.next.Time)
 }

@@ -78,10 +78,12 @@ func Export(ctx context.Context, v *store.View, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	defer out.Discard()
-	if x.writer, err = capfile.NewMessageWriter(out.Writer, cfg.Format); err != nil {
+	x.writer, err = capfile.NewMessageWriter(out.Writer, cfg.Format)
+	if err != nil {
 		return Report{}, err
 	}
-	x.writer.Session, x.writer.Group = ref.Session, x.group()
+	x.writer.Session = ref.Session
+	x.writer.Group = x.group()
 	if err := x.write(ctx); err != nil {
 		return Report{}, fmt.Errorf("%v: %w", ref, err)
 	}
@@ -133,7 +135,9 @@ func (x *exporter) write(ctx context.Context) error {
 	if err := x.writeLastMarks(ctx, held); err != nil {
 		return err
 	}
-	if end, ended := x.view.Ended(); ended && x.encoder == nil && end == x.Range.Next && x.report.Messages > 0 {
+	end, ended := x.view.Ended()
+	reachesEnd := ended && end == x.Range.Next && x.report.Messages > 0
+	if reachesEnd && x.encoder == nil {
 		if err := x.writer.WriteEnd(end); err != nil {
 			return err
 		}
@@ -171,7 +175,8 @@ func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
 		rest.First = p.Range().Next
 		x.report.Messages += uint64(p.Msgs.Len())
 		x.report.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
-		if pieces++; pieces%progressEvery == 0 {
+		pieces++
+		if pieces%progressEvery == 0 {
 			x.Progress(uint64(rest.First-x.Range.First), x.Range.Len())
 		}
 	}

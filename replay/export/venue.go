@@ -1,7 +1,6 @@
 package export
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -41,7 +40,8 @@ func (x *exporter) writePiece(ctx context.Context, p moldcast.Piece) error {
 		if err := x.writeMarks(ctx, p.First, p.Time); err != nil {
 			return err
 		}
-		if x.report.Packets++; x.encoder == nil {
+		x.report.Packets++
+		if x.encoder == nil {
 			return x.writer.Write(p)
 		}
 		part := p.Cut(min(x.encoder.Fit(&p), x.marks.Fit(&p)))
@@ -68,7 +68,10 @@ func (x *exporter) writeMarks(ctx context.Context, first moldcast.Seq, at moldca
 		if !ok {
 			return err
 		}
-		if err := cmp.Or(x.writeMark(m), ctx.Err()); err != nil {
+		if err := x.writeMark(m); err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}
@@ -89,7 +92,8 @@ func (x *exporter) writeMark(m moldcast.Mark) error {
 	if x.encoder == nil {
 		return nil
 	}
-	if x.datagram = x.encoder.AppendMark(x.datagram[:0], m); len(x.datagram) == 0 {
+	x.datagram = x.encoder.AppendMark(x.datagram[:0], m)
+	if len(x.datagram) == 0 {
 		return nil
 	}
 	x.report.Packets++

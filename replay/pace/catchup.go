@@ -62,12 +62,14 @@ func (l *Limiter) Sent(due, now Instant) {
 	at := l.Release(due)
 	switch late := now - due; {
 	case late <= slack:
-		l.slack, l.worst = slack, 0
+		l.slack = slack
+		l.worst = 0
 	case l.worst == 0:
 		l.worst = late
 	case late > l.worst+l.slack:
 		l.worst = late
 		l.slack = min(4*l.slack, Instant(time.Minute))
 	}
-	l.due, l.from = due, max(min(at, now), now-l.slack)
+	l.due = due
+	l.from = max(min(at, now), now-l.slack)
 }

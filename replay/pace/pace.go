@@ -127,11 +127,15 @@ func (s *Schedule) Start(now Instant) {
 	if s.running {
 		return
 	}
-	s.running, s.anchor = true, now
+	s.running = true
+	s.anchor = now
 }
 
 // Pause stops the clock. Nothing is due until Start.
-func (s *Schedule) Pause(now Instant) { s.base, s.running = s.at(now), false }
+func (s *Schedule) Pause(now Instant) {
+	s.base = s.at(now)
+	s.running = false
+}
 
 // at returns the position at now, or at the anchor if that is later.
 func (s *Schedule) at(now Instant) uint64 {
@@ -162,7 +166,8 @@ func (s *Schedule) Set(now Instant, speed float64) {
 	if s.cfg.Max || !(speed > 0) {
 		return
 	}
-	s.base, s.anchor = s.at(now), max(s.anchor, now)
+	s.base = s.at(now)
+	s.anchor = max(s.anchor, now)
 	if s.cfg.Rate != 0 {
 		s.cfg.Rate = min(max(speed, MinRate), MaxRate)
 	} else {
@@ -173,9 +178,18 @@ func (s *Schedule) Set(now Instant, speed float64) {
 
 // Seek makes the recorded time t due at now. A stopped clock stays stopped.
 func (s *Schedule) Seek(now Instant, t Stamp) {
+	s.placeAt(t)
+	s.cut = 0
+	s.msgs = 0
+	s.base = 0
+	s.anchor = now
+}
+
+// placeAt makes t the recorded time at which the schedule begins.
+func (s *Schedule) placeAt(t Stamp) {
 	s.placed = true
-	s.first, s.high, s.cut, s.msgs = t, t, 0, 0
-	s.base, s.anchor = 0, now
+	s.first = t
+	s.high = t
 }
 
 // Rewind is Seek to the next packet, whatever its time is.
@@ -226,7 +240,7 @@ func (s *Schedule) Due(t Stamp) Instant {
 func (s *Schedule) Sent(t Stamp, msgs int) {
 	s.msgs += uint64(msgs)
 	if !s.placed {
-		s.placed, s.first, s.high = true, t, t
+		s.placeAt(t)
 		return
 	}
 	_, cut := s.place(t)

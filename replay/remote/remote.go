@@ -48,7 +48,9 @@ type server struct {
 
 // Handler returns the handler of all paths.
 func Handler(c Config) http.Handler {
-	s, p, mux := &server{c, c.Player.Config().Streams}, c.Player, http.NewServeMux()
+	p := c.Player
+	s := &server{c, p.Config().Streams}
+	mux := http.NewServeMux()
 	plain := func(do func()) func(url.Values) error {
 		return func(url.Values) error { do(); return nil }
 	}
@@ -103,11 +105,13 @@ func parseQuery(query string, names []string) (url.Values, error) {
 }
 
 func (s *server) speed(v url.Values) error {
-	least, most, unit := pace.MinSpeed, float64(pace.MaxSpeed), "times as fast as recorded"
+	least, most := pace.MinSpeed, float64(pace.MaxSpeed)
+	unit := "times as fast as recorded"
 	if c := s.Player.Config().Pace; c.Max {
 		return errors.New("the replay is not paced, so its speed cannot be set")
 	} else if c.Rate != 0 {
-		least, most, unit = pace.MinRate, pace.MaxRate, "messages per second"
+		least, most = pace.MinRate, pace.MaxRate
+		unit = "messages per second"
 	}
 	x, err := strconv.ParseFloat(v.Get("x"), 64)
 	if err != nil || !(x >= least && x <= most) {
@@ -161,7 +165,9 @@ func (s *server) seekSeq(session, text string) error {
 	index := -1
 	for i, stream := range s.streams {
 		names = append(names, stream.View.Ref().String())
-		if index < 0 && (session == names[i] || session == stream.Session.String() || session == "" && len(s.streams) == 1) {
+		isNamed := session == names[i] || session == stream.Session.String()
+		isImplied := session == "" && len(s.streams) == 1
+		if index < 0 && (isNamed || isImplied) {
 			index = i
 		}
 	}

@@ -76,7 +76,8 @@ func afterEarlyStep(v *store.View, t moldcast.Stamp) (seq moldcast.Seq, found bo
 			break // The ordinary search reports an error if it concerns the result.
 		}
 		recorded := p.Time - r.Offset()
-		if stepped = stepped || recorded <= t; stepped && recorded >= t {
+		stepped = stepped || recorded <= t
+		if stepped && recorded >= t {
 			return p.First, true
 		}
 	}

@@ -105,7 +105,8 @@ func (c *Clock) NewReader(open Opener, from moldcast.Seq) (*Reader, error) {
 
 // Reopen continues at from with a new Source. It keeps the corrections.
 func (r *Reader) Reopen(from moldcast.Seq) (err error) {
-	r.from, r.queue = from, nil
+	r.from = from
+	r.queue = nil
 	r.src, err = r.open(from)
 	return err
 }
@@ -129,7 +130,8 @@ func (r *Reader) Next() (moldcast.Piece, Fault, error) {
 			fault = r.correct(&p)
 		}
 		if p.Range().Next > r.from {
-			r.begun, p.Time = true, r.high+r.Offset()
+			r.begun = true
+			p.Time = r.high + r.Offset()
 			return p, fault, nil
 		}
 	}
@@ -153,7 +155,8 @@ func (r *Reader) correct(p *moldcast.Piece) Fault {
 	case kind == None && r.begun:
 		r.high = max(r.high, t)
 	case kind != Outlier:
-		r.high, kind = t, None // A step before the first packet does not matter.
+		r.high = t
+		kind = None // A step before the first packet does not matter.
 	}
 	r.seen = true
 	switch kind {
@@ -173,7 +176,8 @@ func (r *Reader) judge(p *moldcast.Piece) Kind {
 		return r.judgeFirst(p)
 	}
 	t, jump := p.Time, distance(p.Time, r.high)
-	if jump <= uint64(Tolerance) || r.inRhythm(r.high, t) || t < r.high && p.Flags&moldcast.Repaired != 0 {
+	repairedEarlier := t < r.high && p.Flags&moldcast.Repaired != 0
+	if jump <= uint64(Tolerance) || r.inRhythm(r.high, t) || repairedEarlier {
 		return None
 	}
 	returns := func(later moldcast.Stamp) bool { return distance(later, r.high) < distance(later, t) }
@@ -224,7 +228,9 @@ func (r *Reader) judgeFirst(p *moldcast.Piece) Kind {
 // stepBack records that the clock was set from r.high back to t.
 func (r *Reader) stepBack(t moldcast.Stamp) {
 	r.earlier = r.Offset()
-	if s := r.clock.newest; s != nil && s != r.step && t < s.to && s.from < r.high {
+	s := r.clock.newest
+	overlapsOtherStep := s != nil && s != r.step && t < s.to && s.from < r.high
+	if overlapsOtherStep {
 		s.from, s.to = min(s.from, t), max(s.to, r.high)
 	} else {
 		r.clock.newest = &step{t, r.high}

@@ -57,7 +57,8 @@ func (f ClientFiles) Open() (*Client, error) {
 	if f.Login != "" {
 		n := 0
 		err := lines(f.Login, func(line string) (err error) {
-			if n++; n > 1 {
+			n++
+			if n > 1 {
 				return errors.New("the file has more than one line; want USER:PASSWORD")
 			}
 			user, password, ok := strings.Cut(line, ":")

@@ -111,7 +111,8 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
 		return Report{}, fmt.Errorf("%v: %w %q up to the end of the range", rec.Ref(), books.ErrNoSymbol, strings.Join(x.Symbols, ","))
 	}
-	if finish(); x.err != nil {
+	finish()
+	if x.err != nil {
 		return Report{}, x.err
 	}
 	return x.report, out.Commit()
@@ -130,11 +131,11 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 	}
 	r := rec.Reader(start, x.Symbols...)
 	for x.reader = r; ; r.Apply() {
-		m, err := r.Peek()
-		if err = cmp.Or(err, r.Poll(ctx)); err != nil && err != io.EOF {
+		m, err := r.PeekContext(ctx)
+		if err != nil && err != io.EOF {
 			return err
 		}
-		if err == nil && (m.Seq < x.Range.First && (m.Hole == nil || m.Hole.Range.Next <= x.Range.First) || m.Hole == nil && m.Time < x.From) {
+		if err == nil && x.precedesRange(m) {
 			continue
 		}
 		r.Books.Checks = book.Checks{}
@@ -146,19 +147,30 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 	}
 }
 
+// precedesRange reports whether m lies before the selection. A hole has no time of its own.
+func (x *exporter) precedesRange(m books.Message) bool {
+	if m.Hole != nil {
+		return m.Seq < x.Range.First && m.Hole.Range.Next <= x.Range.First
+	}
+	return m.Seq < x.Range.First || m.Time < x.From
+}
+
 // read writes the rows of the range.
 func (x *exporter) read(ctx context.Context) error {
 	r := x.reader
 	for r.Seq() < x.Range.Next && r.Books.Clock-books.MaxDisorder < x.To && x.err == nil {
-		m, err := r.Peek()
-		if err = cmp.Or(err, r.Poll(ctx)); r.Books.Clock >= x.To && (err == io.EOF || m.Hole != nil) {
+		m, err := r.PeekContext(ctx)
+		missing := err == io.EOF || m.Hole != nil
+		if missing && r.Books.Clock >= x.To {
 			break
-		} else if err == io.EOF {
+		}
+		if err == io.EOF {
 			if err := x.noteHole(moldcast.Hole{Range: moldcast.Range{First: r.Seq(), Next: x.Range.Next}, Reason: moldcast.NotCaptured}); err != nil {
 				return err
 			}
 			break
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		if err := x.apply(ctx, m); err != nil {
@@ -275,7 +287,8 @@ func sidesOf(b *book.Book, bid, ask book.Level) Sides {
 }
 
 func (x *exporter) countRow(b *book.Book) {
-	if x.report.Rows++; b.Fault != "" {
+	x.report.Rows++
+	if b.Fault != "" {
 		x.report.Degraded++
 		x.report.Fault = cmp.Or(x.report.Fault, b.Fault)
 	}

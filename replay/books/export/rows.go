@@ -75,12 +75,14 @@ func newTable[Row any](x *exporter, w io.Writer) (add func(Row), finish func()) 
 		batch = batch[:0]
 	}
 	add = func(row Row) {
-		if batch = append(batch, row); len(batch) == batchRows {
+		batch = append(batch, row)
+		if len(batch) == batchRows {
 			flush()
 		}
 	}
 	return add, func() {
-		if flush(); x.err == nil {
+		flush()
+		if x.err == nil {
 			x.err = e.Close()
 		}
 	}

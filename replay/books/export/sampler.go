@@ -45,8 +45,10 @@ func (s *sampler) roundUp(t moldcast.Stamp) moldcast.Stamp {
 }
 
 func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
-	s.from, s.to = s.roundUp(min(from, to)), to
-	s.next, bs.Before = s.from, s.beforeChange
+	s.from = s.roundUp(min(from, to))
+	s.to = to
+	s.next = s.from
+	bs.Before = s.beforeChange
 	for _, b := range bs.All() {
 		s.beforeChange(b)
 	}
@@ -54,7 +56,8 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 
 // advance must precede each message.
 func (s *sampler) advance(ctx context.Context, m books.Message) error {
-	if s.now = min(m.Time, s.to); s.now-s.from > maxSampled {
+	s.now = min(m.Time, s.to)
+	if s.now-s.from > maxSampled {
 		return fmt.Errorf("message %d has the time %v, which is days after the first sample; --to-seq %d ends before it",
 			m.Seq, m.Time.Time().UTC().Format(time.RFC3339), m.Seq-1)
 	}
@@ -70,7 +73,8 @@ func (s *sampler) beforeChange(b *book.Book) {
 	one := s.byBook[b]
 	if one == nil {
 		one = &sampled{book: b, next: max(s.next, s.roundUp(s.now))}
-		s.byBook[b], s.all = one, append(s.all, one)
+		s.byBook[b] = one
+		s.all = append(s.all, one)
 	} else if one.last >= s.now {
 		s.late++
 	}
@@ -79,7 +83,10 @@ func (s *sampler) beforeChange(b *book.Book) {
 
 func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error {
 	for ; s.next < end; s.next += s.every {
-		if err := cmp.Or(*s.fileErr, ctx.Err()); err != nil {
+		if *s.fileErr != nil {
+			return *s.fileErr
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 		for _, one := range s.all {
@@ -90,7 +97,8 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 }
 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
-	for ; one.next < end; one.last, one.next = one.next, one.next+s.every {
+	for ; one.next < end; one.next += s.every {
 		s.write(one.book, one.next)
+		one.last = one.next
 	}
 }

@@ -1,7 +1,6 @@
 package live
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,8 +40,12 @@ func openArchive(cfg Config, channel string) opener {
 		if err != nil {
 			return nil, err
 		}
-		for f.reader = rec.Reader(books.Start{}); f.backlog && err == nil; err = cmp.Or(err, ctx.Err()) {
+		f.reader = rec.Reader(books.Start{})
+		for f.backlog && err == nil {
 			_, err = f.read(func(*book.Event, moldcast.Seq) {})
+			if err == nil {
+				err = ctx.Err()
+			}
 		}
 		return f.poll, err
 	}
@@ -51,7 +54,8 @@ func openArchive(cfg Config, channel string) opener {
 // open waits for the first message, which shows the protocol.
 func (f *follower) open(ctx context.Context) (*books.Recording, error) {
 	for {
-		if f.view = f.current(); f.view != nil {
+		f.view = f.current()
+		if f.view != nil {
 			if rec, err := books.Open(f.view); !errors.Is(err, io.EOF) {
 				return rec, err
 			}
@@ -117,7 +121,8 @@ func (f *follower) poll(h *hub) error {
 // check returns an error if the books must be built again.
 func (f *follower) check() error {
 	before := f.missing
-	f.checked, f.missing = time.Now(), f.view.MissingBelow(f.reader.Seq())
+	f.checked = time.Now()
+	f.missing = f.view.MissingBelow(f.reader.Seq())
 	if v := f.current(); v != f.view {
 		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
 	}

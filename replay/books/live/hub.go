@@ -41,7 +41,7 @@ type hub struct {
 // keeps it, so that sessions that reconnect find the books ready.
 func (h *hub) run(ctx context.Context, open opener) {
 	for {
-		h.header, h.topics, h.listed, h.touched = Header{State: Loading}, map[string]*topic{}, nil, nil
+		h.reset()
 		select {
 		case s := <-h.joins:
 			h.join(s)
@@ -54,6 +54,14 @@ func (h *hub) run(ctx context.Context, open opener) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// reset forgets all books, so that the next source begins from nothing.
+func (h *hub) reset() {
+	h.header = Header{State: Loading}
+	h.topics = map[string]*topic{}
+	h.listed = nil
+	h.touched = nil
 }
 
 // serve ticks until the source fails or ctx is done.
@@ -99,10 +107,12 @@ func (h *hub) topic(symbol string) *topic {
 func (h *hub) touch(symbol string) *topic {
 	t := h.topic(symbol)
 	if !t.listed {
-		t.listed, h.listed = true, append(h.listed, t)
+		t.listed = true
+		h.listed = append(h.listed, t)
 	}
 	if !t.touched {
-		t.touched, h.touched = true, append(h.touched, t)
+		t.touched = true
+		h.touched = append(h.touched, t)
 	}
 	return t
 }
@@ -121,7 +131,8 @@ func (h *hub) join(s *session) {
 func (h *hub) leave(s *session) {
 	for _, symbol := range s.symbols {
 		t := h.topics[symbol]
-		if t.users--; t.users == 0 && !t.listed {
+		t.users--
+		if t.users == 0 && !t.listed {
 			delete(h.topics, symbol)
 		}
 	}

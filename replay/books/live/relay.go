@@ -28,7 +28,8 @@ var (
 // CheckUpstream returns an error unless address can be the /live of another node.
 func CheckUpstream(address string) error {
 	u, err := url.Parse(address)
-	if err != nil || u.Scheme != "ws" && u.Scheme != "wss" || u.Host == "" || u.Path == "" || u.Query().Has("symbols") {
+	isWebSocket := err == nil && (u.Scheme == "ws" || u.Scheme == "wss")
+	if !isWebSocket || u.Host == "" || u.Path == "" || u.Query().Has("symbols") {
 		return errors.New("want ws://HOST:PORT/live or ws://HOST:PORT/live?channel=NAME")
 	}
 	return nil

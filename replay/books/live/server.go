@@ -85,7 +85,8 @@ type Server struct {
 
 // New returns a Server that costs nothing until the first login.
 func New(cfg Config) *Server {
-	cfg.Sessions, cfg.Logins = cmp.Or(cfg.Sessions, DefaultSessions), cmp.Or(cfg.Logins, DefaultLogins)
+	cfg.Sessions = cmp.Or(cfg.Sessions, DefaultSessions)
+	cfg.Logins = cmp.Or(cfg.Logins, DefaultLogins)
 	s := &Server{Config: cfg, started: time.Now(), hubs: map[string]*hub{}}
 	s.admission = admit.NewBuckets(float64(cfg.Logins), cfg.Logins)
 	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
@@ -142,7 +143,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.release(client)
-	if client.conn, err = s.upgrader.Upgrade(w, r, nil); err != nil {
+	client.conn, err = s.upgrader.Upgrade(w, r, nil)
+	if err != nil {
 		return // Upgrade has answered.
 	}
 	s.logins.Add(1)
@@ -208,11 +210,13 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	}
 	everybody.Take(moldcast.Instant(now))
 	s.running.Add(1)
-	if s.sessions++; client.wantsAll() {
+	s.sessions++
+	if client.wantsAll() {
 		s.allSessions++
 	}
 	if s.hubs[channel] == nil {
-		h, open := &hub{server: s, joins: make(chan *session, s.Logins)}, openArchive(s.Config, channel)
+		h := &hub{server: s, joins: make(chan *session, s.Logins)}
+		open := openArchive(s.Config, channel)
 		if s.Upstream != "" {
 			open = openUpstream(s.Upstream)
 		}
@@ -225,7 +229,8 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 func (s *Server) release(client *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sessions--; client.wantsAll() {
+	s.sessions--
+	if client.wantsAll() {
 		s.allSessions--
 	}
 	s.running.Done()

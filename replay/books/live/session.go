@@ -84,8 +84,9 @@ func (s *session) tick(now time.Time, state string, header []byte) bool {
 	if s.wantsAll() {
 		limit = maxAllTrades
 	}
+	frameIsDue := news || state != s.state || now.Sub(s.lastSent) >= heartbeatEvery
 	switch {
-	case ready && (news || state != s.state || now.Sub(s.lastSent) >= heartbeatEvery):
+	case ready && frameIsDue:
 		s.send(state, header)
 		s.lastSent = now
 	case waited > behindAfter && s.tradeBytes > limit:
@@ -104,10 +105,12 @@ func (s *session) queue(behind bool) (waiting bool) {
 		sub := &s.subscriptions[i]
 		t := sub.topic
 		if t.encodedTrades != nil {
-			s.trades, s.tradeBytes = append(s.trades, t.encodedTrades), s.tradeBytes+len(t.encodedTrades)
+			s.trades = append(s.trades, t.encodedTrades)
+			s.tradeBytes += len(t.encodedTrades)
 		}
 		if t.encodedUpdate != nil && !sub.stale {
-			sub.updates, sub.bytes = append(sub.updates, t.encodedUpdate), sub.bytes+len(t.encodedUpdate)
+			sub.updates = append(sub.updates, t.encodedUpdate)
+			sub.bytes += len(t.encodedUpdate)
 		}
 		// The updates of a deep book stay while they are the shorter way to its newest state.
 		conflate := behind && sub.bytes > t.snapshotSize()
@@ -126,8 +129,12 @@ func (s *session) queue(behind bool) (waiting bool) {
 func (s *session) send(state string, header []byte) {
 	s.sent++
 	f := frame{number: s.sent, header: header}
-	if s.state, s.started = state, state != Loading; s.started {
-		f.trades, s.trades, s.tradeBytes = s.trades, nil, 0
+	s.state = state
+	s.started = state != Loading
+	if s.started {
+		f.trades = s.trades
+		s.trades = nil
+		s.tradeBytes = 0
 	}
 	for i := 0; s.started && i < len(s.subscriptions); i++ {
 		sub := &s.subscriptions[i]

@@ -26,9 +26,15 @@ func newTopic(symbol string) *topic {
 
 // describe takes the sequence, time and status from u, and announces a change.
 func (t *topic) describe(u Update) {
-	t.update.Seq, t.update.Time, t.update.Status, t.update.Fault = u.Seq, u.Time, u.Status, u.Fault
-	t.update.Bid, t.update.Ask = t.levels.Best(book.Bid), t.levels.Best(book.Ask)
-	t.changed, t.replaced, t.cached = true, t.replaced || u.Snapshot, nil
+	t.update.Seq = u.Seq
+	t.update.Time = u.Time
+	t.update.Status = u.Status
+	t.update.Fault = u.Fault
+	t.update.Bid = t.levels.Best(book.Bid)
+	t.update.Ask = t.levels.Best(book.Ask)
+	t.changed = true
+	t.replaced = t.replaced || u.Snapshot
+	t.cached = nil
 }
 
 func (t *topic) addChange(side book.Side, c Change) {
@@ -46,8 +52,11 @@ func (t *topic) encode() {
 }
 
 func (t *topic) endTick() {
-	t.update.Bids, t.update.Asks, t.trades = nil, nil, nil
-	t.touched, t.changed, t.replaced = false, false, false
+	t.update.Bids, t.update.Asks = nil, nil
+	t.trades = nil
+	t.touched = false
+	t.changed = false
+	t.replaced = false
 	t.encodedUpdate, t.encodedTrades = nil, nil
 }
 
@@ -55,7 +64,8 @@ func (t *topic) endTick() {
 func (t *topic) snapshot() []byte {
 	if t.cached == nil {
 		u := t.update
-		u.Snapshot, u.Bids, u.Asks = true, nil, nil
+		u.Snapshot = true
+		u.Bids, u.Asks = nil, nil
 		for _, side := range sides {
 			for _, level := range t.levels.Top(side, 0) {
 				*u.side(side) = append(*u.side(side), Change{Level: level})
