@@ -12,18 +12,19 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 	"github.com/moldtape/moldtape/store"
 )
 
 // AckConfig says where a channel acknowledges its durable messages.
 type AckConfig struct {
 	To  []netip.AddrPort // publishers
-	Key []byte           // of moldcast.AckCodec
+	Key []byte           // of quorum.AckCodec
 }
 
 // AckNode identifies the archive. The channels of one process share it.
 type AckNode struct {
-	ID    moldcast.NodeID
+	ID    quorum.NodeID
 	Place uint64
 	Epoch uint64 // from 1
 	acks  atomic.Uint64
@@ -31,22 +32,22 @@ type AckNode struct {
 
 // AckStatus counts the acknowledgements of a channel.
 type AckStatus struct {
-	Node    moldcast.NodeID  `json:"node"` // zero until it is known
+	Node    quorum.NodeID    `json:"node"` // zero until it is known
 	To      []netip.AddrPort `json:"to"`
 	Sent    uint64           `json:"sent"`
 	NotSent uint64           `json:"not_sent"` // refused by the system
 }
 
 const (
-	ackBusy   = 5 * time.Millisecond      // between polls while a watermark moves
-	ackIdle   = 50 * time.Millisecond     // between polls otherwise, and between checked messages
-	ackClosed = 5 * moldcast.AckKeepAlive // a closed recording is still acknowledged for this long
+	ackBusy   = 5 * time.Millisecond    // between polls while a watermark moves
+	ackIdle   = 50 * time.Millisecond   // between polls otherwise, and between checked messages
+	ackClosed = 5 * quorum.AckKeepAlive // a closed recording is still acknowledged for this long
 )
 
 // An acker polls the current takes on its own goroutine and acknowledges them.
 type acker struct {
 	to     []netip.AddrPort
-	codec  *moldcast.AckCodec
+	codec  *quorum.AckCodec
 	socket mcast.Socket
 	log    *slog.Logger
 	warn   rate.Sometimes
@@ -59,7 +60,7 @@ type acker struct {
 // acked is the last acknowledgement of a take.
 type acked struct {
 	rec                       *store.Recording
-	last                      moldcast.Ack
+	last                      quorum.Ack
 	sentAt, checkedAt, openAt time.Time
 }
 
@@ -68,7 +69,7 @@ func newAcker(cfg AckConfig, log *slog.Logger) (*acker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("socket for acknowledgements: %w", err)
 	}
-	return &acker{to: cfg.To, codec: moldcast.NewAckCodec(cfg.Key), socket: socket, log: log, warn: rate.Sometimes{Interval: warnEvery}}, nil
+	return &acker{to: cfg.To, codec: quorum.NewAckCodec(cfg.Key), socket: socket, log: log, warn: rate.Sometimes{Interval: warnEvery}}, nil
 }
 
 // Acknowledge starts the acknowledgements. Any goroutine may call it.
@@ -112,7 +113,7 @@ func (a *acker) poll(all bool) (changed bool) {
 			a.takes.CompareAndDelete(name, t)
 		}
 		ack := t.next(now, all)
-		if node == nil || ack.Held.First == 0 || ack == t.last && !all && now.Sub(t.sentAt) < moldcast.AckKeepAlive {
+		if node == nil || ack.Held.First == 0 || ack == t.last && !all && now.Sub(t.sentAt) < quorum.AckKeepAlive {
 			continue
 		}
 		changed = changed || ack != t.last
@@ -124,7 +125,7 @@ func (a *acker) poll(all bool) (changed bool) {
 }
 
 // next returns the durable range, with the hash of one of its newest messages.
-func (t *acked) next(now time.Time, check bool) moldcast.Ack {
+func (t *acked) next(now time.Time, check bool) quorum.Ack {
 	ack := t.last
 	ack.Session, ack.Held = t.rec.Ref().Session, t.rec.Durable()
 	if !ack.Held.Contains(ack.Checked) {
@@ -133,13 +134,13 @@ func (t *acked) next(now time.Time, check bool) moldcast.Ack {
 	if q := ack.Held.Next - 1; !ack.Held.Empty() && q != ack.Checked && (check || now.Sub(t.checkedAt) >= ackIdle) {
 		t.checkedAt = now
 		if framed, n, _ := t.rec.View().Append(nil, q, 1, moldcast.MaxDatagram, true); n == 1 {
-			ack.Checked, ack.Check = q, moldcast.AckCheck(q, framed[moldcast.LengthSize:])
+			ack.Checked, ack.Check = q, quorum.AckCheck(q, framed[moldcast.LengthSize:])
 		}
 	}
 	return ack
 }
 
-func (a *acker) send(ack moldcast.Ack) {
+func (a *acker) send(ack quorum.Ack) {
 	data := a.codec.Append(nil, ack)
 	for _, to := range a.to {
 		n, err := a.socket.WriteBatch([]mcast.Datagram{{Data: data, Dst: to}})

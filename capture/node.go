@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -90,7 +91,7 @@ func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log 
 		case <-time.After(retry):
 		}
 	}
-	node := &AckNode{ID: moldcast.NodeID(id.ID), Place: placeOf(archive.Dir()), Epoch: id.Starts}
+	node := &AckNode{ID: quorum.NodeID(id.ID), Place: placeOf(archive.Dir()), Epoch: id.Starts}
 	for _, c := range cs {
 		c.Acknowledge(node)
 	}

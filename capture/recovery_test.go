@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -244,7 +245,7 @@ func virtual(t *testing.T, servers bool, tune func(*Config), fn func(l *late), p
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &late{t: t, archive: newArchive(t), head: 10001, done: make(chan Status, 1)}
-		network := must(mcast.NewNetwork(mcast.NetworkConfig{}))
+		network := must(mcasttest.NewNetwork(mcasttest.Config{}))
 		cfg := Config{Channel: "test", Lines: []Line{{Addr: group(0)}}, Receiver: receiver.Config{
 			Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Threshold: 1000, Seed: 12}},
 			Peers:   receiver.Peers{Dial: dialPeers(peers...)}, Requests: must(network.Listen(mcast.ListenConfig{})),

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/linestats"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 )
@@ -62,7 +63,7 @@ type LineStatus struct {
 	Addr       string     `json:"addr"`
 	State      string     `json:"state,omitempty"`
 	LastPacket *time.Time `json:"last_packet,omitempty"`
-	arbiter.LineCounters
+	linestats.Counters
 	Skew     Seconds  `json:"skew_seconds"`
 	Disorder Messages `json:"disorder_messages"`
 }
@@ -251,11 +252,11 @@ func (c *Channel) status() Status {
 func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
 	for i, addr := range c.Lines() {
 		if i == len(measured.Lines) {
-			measured.Lines = append(measured.Lines, arbiter.LineStats{})
+			measured.Lines = append(measured.Lines, linestats.Stats{})
 		}
 		l := &measured.Lines[i]
 		lines = append(lines, LineStatus{
-			Line: moldcast.LineName(i), Addr: addr, LineCounters: l.LineCounters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
+			Line: moldcast.LineName(i), Addr: addr, Counters: l.Counters, Skew: secondsOf(&l.Skew), Disorder: messagesOf(&l.Disorder),
 		})
 	}
 	return lines

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
@@ -95,7 +96,7 @@ type world struct {
 	seed    uint64
 	n       moldcast.Seq // messages of each session
 	clock   *steppedClock
-	net     *mcast.Network
+	net     *mcasttest.Network
 	archive *testArchive
 	ch      *Channel
 	ports   []*port // of the lines, and of the answers
@@ -238,7 +239,7 @@ func (w *world) open() {
 		}
 	}
 	var err error
-	w.net, err = mcast.NewNetwork(mcast.NetworkConfig{Latency: linkDelay, Clock: w.clock})
+	w.net, err = mcasttest.NewNetwork(mcasttest.Config{Latency: linkDelay, Clock: w.clock})
 	must(err)
 	cfg := Config{Channel: "test", Receiver: receiver.Config{
 		Clock: w.clock, Arbiter: arbiter.Config{From: 1, Gap: gap.Config{Budget: time.Minute, Seed: w.seed}},
@@ -340,7 +341,7 @@ func (w *world) send(line int, l link) {
 }
 
 // serve answers requests.
-func (w *world) serve(i int, x serving, e *mcast.Endpoint) {
+func (w *world) serve(i int, x serving, e *mcasttest.Endpoint) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(100+i)))
 	low := map[moldcast.Session]moldcast.Seq{} // of its ring, since it was restarted
 	if x.restart > 0 {
@@ -399,7 +400,7 @@ var errDead = os.NewSyscallError("recvmmsg", syscall.EBADF)
 // port is a socket of the channel. It fails as the scenario says, and counts the
 // datagrams that it delivers.
 type port struct {
-	*mcast.Endpoint
+	*mcasttest.Endpoint
 	w          *world
 	line       int // -1: of answers
 	rng        *rand.Rand

@@ -111,6 +111,16 @@ func (s *Sender) Kept() Range {
 	return Range{First: max(s.cfg.First, s.ring.floor, s.ring.lowest()), Next: s.sent}
 }
 
+// Message returns the bytes of a message, or false if it is not in Kept. They are
+// valid until the next call of Next.
+func (s *Sender) Message(q Seq) (data []byte, kept bool) {
+	if !s.Kept().Contains(q) {
+		return nil, false
+	}
+	held := s.ring.From(q)
+	return held.Next(), true
+}
+
 // Stats returns the totals.
 func (s *Sender) Stats() SenderStats { return s.stats }
 

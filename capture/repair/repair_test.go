@@ -15,6 +15,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 )
@@ -88,7 +89,7 @@ func answer(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 // up a budget there.
 func answerInBubble(t *testing.T, fn func(moldcast.Request) [][]byte) *server {
 	t.Helper()
-	network, err := mcast.NewNetwork(mcast.NetworkConfig{Latency: time.Millisecond})
+	network, err := mcasttest.NewNetwork(mcasttest.Config{Latency: time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -272,7 +272,7 @@ func (a *Arbiter) elect(s *session) {
 func (a *Arbiter) closeTake(t *Take) {
 	s := t.session
 	t.confirmEnd()
-	t.closeLines()
+	t.lines.Close(t.end)
 	a.closed.add(t.Stats())
 	t.rec.Close(t, t.successor())
 	t.closed = true

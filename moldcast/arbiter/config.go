@@ -165,10 +165,8 @@ type Counters struct {
 }
 
 // Add adds the counters of another channel.
-func (c *Counters) Add(o Counters) { addFields(reflect.ValueOf(c).Elem(), reflect.ValueOf(o)) }
-
-// addFields adds two structs of counters.
-func addFields(sum, v reflect.Value) {
+func (c *Counters) Add(o Counters) {
+	sum, v := reflect.ValueOf(c).Elem(), reflect.ValueOf(o)
 	for _, f := range reflect.VisibleFields(v.Type()) {
 		if field := sum.FieldByIndex(f.Index); !f.Anonymous {
 			field.SetUint(field.Uint() + v.FieldByIndex(f.Index).Uint())

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/linestats"
 )
 
 // A skipped message may be out of order for this long, with one line or with several.
@@ -47,8 +48,7 @@ type Take struct {
 	checks    []check // for each source of repairs
 	rechecked bool    // see recheck
 	wanted    moldcast.Range
-	lines     []line
-	race      race
+	lines     linestats.Lines
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes
@@ -342,9 +342,7 @@ func (t *Take) review() {
 	if a.overdue(t.claim.at) {
 		t.confirmEnd()
 	}
-	for i := range t.lines {
-		t.lines[i].age(a.now)
-	}
+	t.lines.Age(a.now)
 }
 
 func (t *Take) confirmEnd() {

@@ -8,7 +8,7 @@ import (
 )
 
 // A SnapshotFile stores the snapshot that a listener receives. It implements
-// receiver.Snapshot. The file appears only when the snapshot is complete.
+// listener.Snapshot. The file appears only when the snapshot is complete.
 // Call Discard in any case.
 type SnapshotFile struct {
 	Name     string

@@ -23,8 +23,3 @@ func (c *SystemClock) Now() moldcast.Instant { return moldcast.Instant(time.Sinc
 
 // Wall returns the time of day.
 func (c *SystemClock) Wall() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
-
-// until returns the time from now to at, between 0 and one hour.
-func until(now, at moldcast.Instant) time.Duration {
-	return min(time.Duration(max(at, now)-now), time.Hour)
-}

@@ -1,8 +1,8 @@
 // Package mcast sends and receives UDP multicast in batches, on Linux.
 //
 // A [Conn] is a UDP socket with kernel timestamps and drop counts. An [InOrder]
-// is a socket for senders that must know which datagrams were sent. A [Network]
-// replaces sockets in tests. An [Inbox] merges all sockets of one receiver:
+// is a socket for senders that must know which datagrams were sent. Package
+// mcasttest replaces sockets in tests. An [Inbox] merges all sockets of one receiver:
 //
 //	UDP sockets or ──▶ pump ──▶ one queue for ──▶ Inbox.Pop
 //	a receive ring              each line

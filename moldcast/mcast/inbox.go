@@ -73,7 +73,7 @@ type LineInfo struct {
 	SharedDropped uint64
 }
 
-// NewInbox returns an inbox without sockets. With Endpoints it works in a
+// NewInbox returns an inbox without sockets. With those of mcasttest it works in a
 // testing/synctest bubble.
 func NewInbox() *Inbox { return newInbox(newPool(2 * DefaultRingSize)) }
 

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -69,42 +68,6 @@ func groupLine(n int) ListenConfig {
 // numbered returns a payload of at least 4 bytes that depends on n throughout.
 func numbered(n, size int) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint32(nil, uint32(n)), size/4+1)[:size]
-}
-
-func TestInboxWaitsAndPopsInOrderOfArrival(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		network := must[*Network](t)(NewNetwork(NetworkConfig{Latency: time.Millisecond}))
-		in := NewInbox()
-		defer in.Close()
-		for line := range 2 {
-			in.Attach(must[*Endpoint](t)(network.Listen(groupLine(line))), line)
-		}
-		out := must[*Endpoint](t)(network.Listen(ListenConfig{}))
-		waits := func(want time.Duration) {
-			t.Helper()
-			start := time.Now()
-			if in.Wait(time.Second); time.Since(start) != want {
-				t.Errorf("waited %v, want %v", time.Since(start), want)
-			}
-		}
-		in.Kick()
-		waits(0)
-		waits(time.Second)
-		time.AfterFunc(time.Millisecond, in.Kick)
-		waits(time.Millisecond)
-		order := []int{1, 1, 0, 1, 0, 0, 1}
-		for _, line := range order {
-			must[int](t)(out.WriteBatch([]Datagram{{Dst: groupLine(line).Addr}}))
-			time.Sleep(2 * time.Millisecond)
-		}
-		for _, line := range order {
-			waits(0)
-			if d := in.Pop(); d.Line != line || d.Src != out.LocalAddr() {
-				t.Errorf("got %+v, want line %d", d, line)
-			}
-		}
-		waits(time.Second)
-	})
 }
 
 // Every datagram is popped unchanged and in order, or it is counted.

@@ -50,7 +50,7 @@ type Datagram struct {
 	Truncated bool           // Data holds only the first MaxDatagram bytes
 }
 
-// Socket is a *Conn or an *Endpoint. One goroutine may read while any number
+// Socket is a *Conn, or a stand-in of a test. One goroutine may read while any number
 // write. Close may be called at any time. Calls then return net.ErrClosed.
 type Socket interface {
 	// ReadBatch waits for at least one datagram and reads up to len(ds). It counts

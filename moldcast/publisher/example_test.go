@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/listener"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -28,7 +29,7 @@ func Example() {
 	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{{Addr: group, Interface: "lo"}}}, mcast.UDPBackend)
 	check(err)
 	defer inboxes[0].Close()
-	listener, err := receiver.NewListener(receiver.Config{}, inboxes[0], receiver.Delivery{
+	in, err := listener.New(receiver.Config{}, inboxes[0], listener.Delivery{
 		Messages: func(p moldcast.Piece) error {
 			for seq := p.First; p.Msgs.Len() > 0; seq++ {
 				fmt.Printf("message %d has type %c\n", seq, p.Msgs.Next()[0])
@@ -45,7 +46,7 @@ func Example() {
 	sender, err := publisher.New(publisher.Config{Sender: moldcast.SenderConfig{Session: session}, Out: out})
 	check(err)
 	go func() { check(sender.Run(ctx, itch.NewSource(1, 1))) }() // A source needs only Next() ([]byte, error).
-	check(listener.Run(ctx))                                     // It returns after End of Session.
+	check(in.Run(ctx))                                           // It returns after End of Session.
 	// Output: message 1 has type S
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 )
 
 const (
@@ -46,10 +47,10 @@ type Config struct {
 	Linger time.Duration // how long End of Session is repeated
 	Log    *slog.Logger  // nil: silent
 
-	Quorum      *moldcast.Quorum // optional; the Publisher owns it
-	Acks        mcast.Socket     // receives the acknowledgements for Quorum
-	Gate        bool             // End of Session waits until the quorum holds everything
-	GateTimeout time.Duration    // time without progress before ErrGateLost; 0: unlimited
+	Quorum      *quorum.Quorum // optional; the Publisher owns it
+	Acks        mcast.Socket   // receives the acknowledgements for Quorum
+	Gate        bool           // End of Session waits until the quorum holds everything
+	GateTimeout time.Duration  // time without progress before ErrGateLost; 0: unlimited
 }
 
 // Stats are the totals of a Publisher.

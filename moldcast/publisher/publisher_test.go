@@ -15,6 +15,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 )
 
 func must[T any](v T, err error) T {
@@ -252,24 +254,24 @@ func TestGateWaitsWhileTheQuorumCanComplete(t *testing.T) {
 		"another stream":  {1, []moldcast.Seq{101}, 100, ErrGateLost, 11},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			network := must(mcast.NewNetwork(mcast.NetworkConfig{}))
+			network := must(mcasttest.NewNetwork(mcasttest.Config{}))
 			acks := must(network.Listen(mcast.ListenConfig{}))
 			archives := must(network.Dial(mcast.SendConfig{Addr: acks.LocalAddr()}))
-			sendAt := func(seconds int, a moldcast.Ack) {
+			sendAt := func(seconds int, a quorum.Ack) {
 				a.Session, a.Epoch, a.Counter, a.Checked = testSession, 1, uint64(seconds), moldcast.Seq(a.Check)
 				time.AfterFunc(time.Duration(seconds)*time.Second, func() {
-					must(archives.Send([][]byte{moldcast.NewAckCodec(nil).Append(nil, a)}))
+					must(archives.Send([][]byte{quorum.NewAckCodec(nil).Append(nil, a)}))
 				})
 			}
-			sendAt(1, moldcast.Ack{Node: moldcast.NodeID{1}, Held: moldcast.Range{First: 1, Next: 101}})
+			sendAt(1, quorum.Ack{Node: quorum.NodeID{1}, Held: moldcast.Range{First: 1, Next: 101}})
 			for i, next := range c.next {
-				sendAt(1+8*i, moldcast.Ack{Node: moldcast.NodeID{2}, Held: moldcast.Range{First: c.first, Next: next}, Check: c.check})
+				sendAt(1+8*i, quorum.Ack{Node: quorum.NodeID{2}, Held: moldcast.Range{First: c.first, Next: next}, Check: c.check})
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, st, err := publish(t, ctx, Config{
 				Sender: moldcast.SenderConfig{Ring: 40}, Acks: acks, Gate: true, GateTimeout: 10 * time.Second,
-				Quorum: must(moldcast.NewQuorum(moldcast.QuorumConfig{Session: testSession, K: 2})),
+				Quorum: must(quorum.New(quorum.Config{Session: testSession, K: 2})),
 			}, &numbers{n: 100})
 			if !errors.Is(err, c.want) || (st.Ends > 0) != (err == nil) || st.Heartbeats < 8 || st.Publishing.Round(time.Second) != c.seconds*time.Second {
 				t.Errorf("%s: %v, %+v", name, err, st)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 )
 
 // Errors of a Publisher with Config.Gate.
@@ -29,14 +30,14 @@ type QuorumStatus struct {
 	Sent     moldcast.Seq // one past the last message sent
 	Waiting  bool         // End of Session waits for the quorum
 	At       moldcast.Instant
-	Archives []moldcast.ArchiveView
-	Stats    moldcast.QuorumStats
+	Archives []quorum.ArchiveView
+	Stats    quorum.Stats
 }
 
 // Complete counts the archives that hold every sent message durably.
 func (q QuorumStatus) Complete() (n int) {
 	for _, a := range q.Archives {
-		if a.State == moldcast.ArchiveWhole && a.Held.Next >= q.Sent {
+		if a.State == quorum.ArchiveWhole && a.Held.Next >= q.Sent {
 			n++
 		}
 	}
@@ -58,7 +59,7 @@ func (p *Publisher) Quorum() QuorumStatus {
 func (p *Publisher) receiveAcks() {
 	q, log := p.cfg.Quorum, p.cfg.Log
 	wrongKey, lowered := rate.Sometimes{Interval: warnEvery}, rate.Sometimes{Interval: warnEvery}
-	batch := []mcast.Datagram{{Data: make([]byte, 0, moldcast.AckSize+1)}}
+	batch := []mcast.Datagram{{Data: make([]byte, 0, quorum.AckSize+1)}}
 	for d := &batch[0]; ; {
 		if _, err := p.cfg.Acks.ReadBatch(batch); err != nil {
 			return
@@ -68,7 +69,7 @@ func (p *Publisher) receiveAcks() {
 		verdict := q.Offer(p.clock.Now(), d.Src.Addr(), d.Data, p.sender)
 		after := q.Stats()
 		p.mu.Unlock()
-		if verdict == moldcast.AckUnauthentic {
+		if verdict == quorum.AckUnauthentic {
 			wrongKey.Do(func() {
 				log.Warn("an acknowledgement is not authentic; check that ack_key is the same on both sides", "from", d.Src, "total", after.Verdicts[verdict])
 			})
@@ -116,12 +117,12 @@ func (q QuorumStatus) outlook(first, ring moldcast.Seq) (able int, held uint64, 
 	for _, a := range q.Archives {
 		held += a.Held.Len()
 		missing := a.Held.Next
-		if a.State == moldcast.ArchiveLate {
+		if a.State == quorum.ArchiveLate {
 			missing = first
 		}
 		switch {
-		case a.State == moldcast.ArchiveOther:
-		case missing >= ring || a.State == moldcast.ArchiveUnproven:
+		case a.State == quorum.ArchiveOther:
+		case missing >= ring || a.State == quorum.ArchiveUnproven:
 			able++
 		default:
 			stuck = append(stuck, fmt.Sprintf("%v from %d", a.Addr, missing))

@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 )
 
 // Summary is the state of a Publisher for JSON. Its sequence numbers are exclusive.
@@ -28,7 +29,7 @@ type QuorumSummary struct {
 	Lag           uint64            `json:"lag"`      // sent messages that the quorum does not hold
 	Complete      int               `json:"complete"` // archives that hold every sent message
 	Archives      []ArchiveSummary  `json:"archives"`
-	Acks          map[string]uint64 `json:"acks"` // by moldcast.AckVerdict
+	Acks          map[string]uint64 `json:"acks"` // by quorum.AckVerdict
 	Lowered       uint64            `json:"lowered"`
 	Replaced      uint64            `json:"replaced"`
 	Evicted       uint64            `json:"evicted"`
@@ -37,13 +38,13 @@ type QuorumSummary struct {
 
 // ArchiveSummary is the newest acknowledgement of one archive.
 type ArchiveSummary struct {
-	Node       moldcast.NodeID       `json:"node"`
-	Addr       netip.Addr            `json:"addr"`
-	FirstSeq   moldcast.Seq          `json:"first_seq"`
-	DurableSeq moldcast.Seq          `json:"durable_seq"`
-	State      moldcast.ArchiveState `json:"state"`
-	Silent     bool                  `json:"silent"`
-	AckAge     float64               `json:"ack_age_seconds"`
+	Node       quorum.NodeID       `json:"node"`
+	Addr       netip.Addr          `json:"addr"`
+	FirstSeq   moldcast.Seq        `json:"first_seq"`
+	DurableSeq moldcast.Seq        `json:"durable_seq"`
+	State      quorum.ArchiveState `json:"state"`
+	Silent     bool                `json:"silent"`
+	AckAge     float64             `json:"ack_age_seconds"`
 }
 
 // Summary returns the state so far.
@@ -75,7 +76,7 @@ func (q QuorumStatus) summary() *QuorumSummary {
 			State: a.State, Silent: a.Silent, AckAge: q.At.Sub(a.LastAck).Seconds(),
 		})
 	}
-	for verdict := range moldcast.AckVerdicts {
+	for verdict := range quorum.AckVerdicts {
 		s.Acks[verdict.String()] = q.Stats.Verdicts[verdict]
 	}
 	return s

@@ -1,6 +1,8 @@
 package receiver
 
 import (
+	"encoding/binary"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -9,6 +11,26 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
+
+var (
+	day, _ = moldcast.ParseSession("DAY")
+	venue  = netip.MustParseAddrPort("10.1.0.1:26401")
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func packet(letter byte, first, next moldcast.Seq) []byte {
+	b := moldcast.AppendHeader(nil, day, first, uint16(next-first))
+	for q := first; q < next; q++ {
+		b = moldcast.AppendMessage(b, binary.BigEndian.AppendUint64([]byte{letter}, uint64(q)))
+	}
+	return b
+}
 
 // A discarder is a sink, and a recording that stores nothing.
 type discarder struct {
@@ -28,6 +50,25 @@ func (*discarder) CompareRecent(_ moldcast.Seq, m moldcast.Messages) (same, diff
 
 func (*discarder) Append(p moldcast.Piece) (int, error) {
 	return p.Msgs.Len(), nil
+}
+
+func TestDatagramsDoNotAllocate(t *testing.T) {
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, new(discarder)))
+	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
+	twoLines := func() {
+		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
+		now, _ := r.work()
+		for d.Line = range 2 {
+			r.receive(now, &d)
+		}
+		r.receive(now, &garbage)
+		q += 40
+	}
+	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || r.Counters().Messages != q-1 || r.Counters().Duplicates != q-1 {
+		t.Errorf("%v allocations a packet; %+v", n, r.Counters())
+	}
 }
 
 func TestNoFeedAllocatesForADatagram(t *testing.T) {

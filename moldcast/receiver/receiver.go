@@ -141,7 +141,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	if n := len(cfg.Servers) + len(cfg.Peers.Addrs); n > gap.MaxSources {
 		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
 	}
-	login := cfg.Peers.login(moldcast.Session{}, 1)
+	login := cfg.Peers.Login(moldcast.Session{}, 1)
 	if err := login.Validate(); err != nil {
 		return nil, err
 	}

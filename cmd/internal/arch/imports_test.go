@@ -21,13 +21,17 @@ var allowed = map[string][]string{
 	"moldcast":                    {},
 	"moldcast/hist":               {},
 	"moldcast/testenv":            {},
-	"moldcast/mcast":              {"moldcast", "moldcast/impair"},
+	"moldcast/mcast":              {"moldcast"},
+	"moldcast/mcast/mcasttest":    {"moldcast", "moldcast/impair", "moldcast/mcast"},
+	"moldcast/quorum":             {"moldcast"},
+	"moldcast/linestats":          {"moldcast", "moldcast/hist"},
+	"moldcast/listener":           {"moldcast", "moldcast/arbiter", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup"},
 	"moldcast/soup":               {"moldcast"},
 	"moldcast/feed":               {"moldcast"},
 	"moldcast/gap":                {"moldcast", "moldcast/hist"},
-	"moldcast/arbiter":            {"moldcast", "moldcast/feed", "moldcast/gap", "moldcast/hist"},
+	"moldcast/arbiter":            {"moldcast", "moldcast/feed", "moldcast/gap", "moldcast/hist", "moldcast/linestats"},
 	"moldcast/receiver":           {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
-	"capture":                     {"moldcast", "moldcast/feed", "moldcast/soup", "moldcast/arbiter", "moldcast/hist", "moldcast/mcast", "moldcast/receiver", "store"},
+	"capture":                     {"moldcast", "moldcast/feed", "moldcast/soup", "moldcast/arbiter", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "store"},
 	"moldcast/capfile":            {"moldcast", "moldcast/feed", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson"},
 	"moldcast/capfile/binaryfile": {"moldcast"},
 	"moldcast/capfile/ndjson":     {"moldcast"},
@@ -49,7 +53,7 @@ var allowed = map[string][]string{
 	"moldcast/admit":              {"moldcast"},
 	"replay":                      {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "replay/steady", "store"},
 	"moldcast/impair":             {"moldcast"},
-	"moldcast/publisher":          {"moldcast", "moldcast/impair", "moldcast/mcast"},
+	"moldcast/publisher":          {"moldcast", "moldcast/impair", "moldcast/mcast", "moldcast/quorum"},
 	"replay/pace":                 {"moldcast"},
 	"replay/steady":               {"moldcast", "store"},
 	"replay/remote":               {"moldcast", "replay", "replay/pace", "replay/steady"},
@@ -66,7 +70,7 @@ var fenced = map[string][]string{
 }
 
 // A pure package must not use sockets, files, contexts or locks.
-var pure = []string{"moldcast", "moldcast/book", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/book", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "moldcast/linestats", "moldcast/quorum", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/listener"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
@@ -94,7 +95,7 @@ func (e *env) listen(ctx context.Context, f listenFlags) error {
 	if err != nil {
 		return err
 	}
-	l, err := receiver.NewListener(cfg, inboxes[0], out.Delivery)
+	l, err := listener.New(cfg, inboxes[0], out.Delivery)
 	if err == nil {
 		channel := node.ReadyChannel{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}
 		err = e.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})

@@ -9,19 +9,19 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/listener"
 )
 
 // listenOutput is where the messages, the snapshot and the events of listen go.
 type listenOutput struct {
-	receiver.Delivery
+	listener.Delivery
 	events   io.Writer
 	file     *os.File // nil unless --output names a file
 	snapshot capfile.SnapshotFile
 }
 
 func (e *env) openListenOutput(f listenFlags) (_ *listenOutput, err error) {
-	o := &listenOutput{events: e.stdout, Delivery: receiver.Delivery{
+	o := &listenOutput{events: e.stdout, Delivery: listener.Delivery{
 		Unordered: !f.Ordered, Count: f.Count, Timeout: e.cfg.EndTimeout,
 		BufferBytes: int(e.cfg.BufferBytes), BufferMessages: e.cfg.BufferMessages,
 	}}
@@ -66,7 +66,7 @@ func (o *listenOutput) close() error {
 	return cmp.Or(flushErr, closeErr)
 }
 
-func printListened(w io.Writer, s receiver.Summary) {
+func printListened(w io.Writer, s listener.Summary) {
 	t := term.NewTable(w)
 	t.Row("delivered", term.Count(s.Delivered, "message"))
 	t.Rowf("gaps", "%s; %s repaired %s", term.Comma(s.Gaps), term.Count(s.NAKSent, "request"), term.Count(s.Recovered, "message"))

@@ -25,6 +25,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/listener"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/receiver"
@@ -331,7 +332,7 @@ func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, 
 	want := d.original()
 	stream := replay.Stream{Session: d.ref.Session, Sender: out, View: d.view, Range: moldcast.Range{First: 1, Next: want.last + 1}}
 	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: heartbeat, Linger: patience, Log: d.Log})
-	listener, err := receiver.NewListener(d.receiver(d.server, heartbeat), inbox, receiver.Delivery{Messages: want.compare, Timeout: patience})
+	in, err := listener.New(d.receiver(d.server, heartbeat), inbox, listener.Delivery{Messages: want.compare, Timeout: patience})
 	if err := cmp.Or(playerErr, err); err != nil {
 		return 0, err
 	}
@@ -342,7 +343,7 @@ func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, 
 	}
 	began := time.Now()
 	err = alongside(ctx, play, func() error {
-		if err := listener.Run(ctx); err != nil {
+		if err := in.Run(ctx); err != nil {
 			return err
 		}
 		return want.checkEnd()

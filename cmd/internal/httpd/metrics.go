@@ -184,7 +184,7 @@ func (e emitter) line(l capture.LineStatus, skew, disorder *hist.Histogram) {
 	if l.LastPacket != nil {
 		e.timestamp("line_last_packet_seconds", "Unix time of the newest packet of the line.", l.LastPacket)
 	}
-	e.counters("line_", l.LineCounters)
+	e.counters("line_", l.Counters)
 	e.gauge("line_missing", "Messages that the line skipped within the last second.", float64(l.Missing))
 	e.histogram("line_skew_seconds", "Delay of packets that arrived on another line first.", skew, buckets{8, 30, nanosPerSecond})
 	e.histogram("line_disorder_messages", "Distance of a late packet from the newest message of its line.", disorder, buckets{1, 20, 1})

@@ -5,10 +5,10 @@ import (
 	"net/netip"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/quorum"
 	"github.com/moldtape/moldtape/retransmit"
 )
 
@@ -62,21 +62,21 @@ func OpenPublisher(keys *config.Config, group netip.AddrPort, cfg publisher.Conf
 }
 
 func (p *Publisher) listenAcks(keys *config.Config, cfg *publisher.Config) (err error) {
-	quorum := moldcast.QuorumConfig{Session: cfg.Sender.Session, K: keys.Quorum, Allow: keys.AckAllow}
-	if len(quorum.Allow) == 0 {
-		quorum.Allow = admit.DefaultAllow()
+	acks := quorum.Config{Session: cfg.Sender.Session, K: keys.Quorum, Allow: keys.AckAllow}
+	if len(acks.Allow) == 0 {
+		acks.Allow = admit.DefaultAllow()
 	}
-	quorum.Key, err = keys.ReadAckKey()
+	acks.Key, err = keys.ReadAckKey()
 	if err != nil {
 		return err
 	}
-	cfg.Quorum, err = moldcast.NewQuorum(quorum)
+	cfg.Quorum, err = quorum.New(acks)
 	if err != nil {
 		return err
 	}
 	addr, err := keys.AckListen.ResolveUDP()
 	if err == nil {
-		cfg.Acks, err = mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: moldcast.AckSize + 1, Log: cfg.Log})
+		cfg.Acks, err = mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: quorum.AckSize + 1, Log: cfg.Log})
 	}
 	if err != nil {
 		return fmt.Errorf("cannot receive acknowledgements on %s: %w", keys.AckListen, err)

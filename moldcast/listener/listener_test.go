@@ -1,4 +1,4 @@
-package receiver
+package listener
 
 import (
 	"bytes"
@@ -20,6 +20,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
@@ -49,7 +51,7 @@ func packet(letter byte, first, next moldcast.Seq) []byte {
 // A rig is a Listener and a venue on a network in virtual time.
 type rig struct {
 	*Listener
-	network   *mcast.Network
+	network   *mcasttest.Network
 	line      mcast.Socket
 	low, head atomic.Uint64 // of what the venue answers
 	delivered moldcast.Set
@@ -57,10 +59,10 @@ type rig struct {
 }
 
 // listen runs play beside a Listener, which must deliver only the letter a.
-func listen(t *testing.T, network mcast.NetworkConfig, cfg Config, d Delivery, play func(*testing.T, *rig)) {
+func listen(t *testing.T, network mcasttest.Config, cfg receiver.Config, d Delivery, play func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		network.Latency = 100 * time.Microsecond
-		r := &rig{network: must(mcast.NewNetwork(network)), result: make(chan error, 1)}
+		r := &rig{network: must(mcasttest.NewNetwork(network)), result: make(chan error, 1)}
 		r.line = r.dial(venue)
 		r.head.Store(1)
 		server, inbox := must(r.network.Listen(mcast.ListenConfig{Addr: venue})), mcast.NewInbox()
@@ -77,7 +79,7 @@ func listen(t *testing.T, network mcast.NetworkConfig, cfg Config, d Delivery, p
 			r.delivered.Add(p.Range())
 			return nil
 		}
-		r.Listener = must(NewListener(cfg, inbox, d))
+		r.Listener = must(New(cfg, inbox, d))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		go func() {
@@ -129,10 +131,10 @@ func (r *rig) wait(t *testing.T, wantErr, want string) {
 }
 
 func TestLossyLineIsDeliveredCompletely(t *testing.T) {
-	network := mcast.NetworkConfig{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
+	network := mcasttest.Config{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
 	for name, d := range map[string]Delivery{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferMessages: 200}} {
 		t.Run(name, func(t *testing.T) {
-			listen(t, network, Config{Arbiter: fromOne, Servers: []Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
+			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
 				r.publish('a', 10_001, 60_000)
 				r.end(t, "<nil>", "[1..60000]")
 			})
@@ -141,7 +143,7 @@ func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 }
 
 func TestDeliveryPassesALostRange(t *testing.T) {
-	listen(t, mcast.NetworkConfig{}, Config{}, Delivery{}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
 		r.publish('a', 101, 200)
 		r.publish('a', 301, 400)
 		r.end(t, "<nil>", "[101..200 301..400]")
@@ -149,7 +151,7 @@ func TestDeliveryPassesALostRange(t *testing.T) {
 }
 
 func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
-	listen(t, mcast.NetworkConfig{}, Config{}, Delivery{}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 1000)
 		r.publish('b', 1, 3000)
 		r.end(t, "restarted session DAY", "[1..1000]")
@@ -157,8 +159,8 @@ func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 }
 
 func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
-	cfg := Config{Arbiter: fromOne, Servers: []Server{{Addr: netip.AddrPortFrom(netip.Addr{}, venue.Port())}}}
-	listen(t, mcast.NetworkConfig{Multi: impair.Config{Loss: 0.03}}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: netip.AddrPortFrom(netip.Addr{}, venue.Port())}}}
+	listen(t, mcasttest.Config{Multi: impair.Config{Loss: 0.03}}, cfg, Delivery{}, func(t *testing.T, r *rig) {
 		foreign := r.dial(forger)
 		for q := moldcast.Seq(1); q < 50_000; q += 5000 {
 			must(foreign.Send([][]byte{{0}}))
@@ -170,7 +172,7 @@ func TestForeignPacketsDoNotRedirectRequests(t *testing.T) {
 }
 
 // endedPeer serves a session with the messages 1..last.
-func endedPeer(last moldcast.Seq) Peers {
+func endedPeer(last moldcast.Seq) receiver.Peers {
 	serve := func(conn net.Conn) {
 		login, _, err := soup.ReadFrame(conn, false)
 		if err != nil {
@@ -185,7 +187,7 @@ func endedPeer(last moldcast.Seq) Peers {
 		}
 		_, _ = conn.Write(soup.AppendEnd(nil))
 	}
-	return Peers{Addrs: []string{"peer"}, Dial: func(context.Context, string) (net.Conn, error) {
+	return receiver.Peers{Addrs: []string{"peer"}, Dial: func(context.Context, string) (net.Conn, error) {
 		client, server := net.Pipe()
 		go serve(server)
 		return client, nil
@@ -193,9 +195,9 @@ func endedPeer(last moldcast.Seq) Peers {
 }
 
 func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
-	cfg := Config{Arbiter: arbiter.Config{From: 1, Sessions: []moldcast.Session{day}}, Peers: endedPeer(200_000)}
+	cfg := receiver.Config{Arbiter: arbiter.Config{From: 1, Sessions: []moldcast.Session{day}}, Peers: endedPeer(200_000)}
 	for _, live := range []moldcast.Seq{0, 100} {
-		listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+		listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
 			r.publish('a', 1, live)
 			r.wait(t, "<nil>", "[1..200000]")
 		})
@@ -203,34 +205,35 @@ func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
 }
 
 func TestStartBeyondTheEndNamesTheEnd(t *testing.T) {
-	cfg := Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: arbiter.Config{From: 900, Sessions: []moldcast.Session{day}}, Servers: []receiver.Server{{Addr: venue}}}
 	for _, first := range []moldcast.Seq{1, 601} {
-		listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+		listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
 			r.head.Store(601)
 			r.publish('a', first, 600)
 			r.end(t, "ended with message 600", "[]")
 		})
 	}
 	cfg.Peers = endedPeer(600)
-	listen(t, mcast.NetworkConfig{}, cfg, Delivery{}, func(t *testing.T, r *rig) { r.wait(t, "ended with message 600", "[]") })
+	listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) { r.wait(t, "ended with message 600", "[]") })
 }
 
-func TestDatagramsDoNotAllocate(t *testing.T) {
+func TestDeliveryDoesNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
-	l := must(NewListener(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
-	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
+	l := must(New(receiver.Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, Delivery{Messages: func(moldcast.Piece) error { return nil }}))
+	data, p, q := packet('a', 1, 41), arbiter.Packet{Sender: venue}, uint64(1)
 	twoLines := func() {
-		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)
-		now, _ := l.work()
-		for d.Line = range 2 {
-			l.receive(now, &d)
+		binary.BigEndian.PutUint64(data[moldcast.SessionSize:], q)
+		now := l.cfg.Clock.Now()
+		l.Arbiter.Poll(now)
+		for p.Line = range 2 {
+			_ = l.cfg.Framing.Parse(data, &p.Packet)
+			l.Arbiter.Offer(now, &p)
 		}
-		l.receive(now, &garbage)
 		_ = l.step(now)
 		q += 40
 	}
-	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Counters().Messages != q-1 || l.Counters().Duplicates != q-1 {
+	if n := testing.AllocsPerRun(50_000, twoLines); n > 0 || l.Summary().Delivered != q-1 || l.Counters().Duplicates != q-1 {
 		t.Errorf("%v allocations a packet; %+v", n, l.Counters())
 	}
 }
@@ -238,9 +241,9 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 // The server is checked again while the line is silent. That must not disturb a
 // long repair, and must still be possible after more than the listener remembers.
 func TestLongRepairContinuesAfterTheSenderHasStopped(t *testing.T) {
-	cfg := Config{Arbiter: fromOne, Servers: []Server{{Addr: venue}}}
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
 	cfg.Arbiter.Gap.Pace, cfg.Arbiter.Gap.Budget = gap.NewPace(1000, nil), time.Minute
-	listen(t, mcast.NetworkConfig{}, cfg, Delivery{Unordered: true}, func(t *testing.T, r *rig) {
+	listen(t, mcasttest.Config{}, cfg, Delivery{Unordered: true}, func(t *testing.T, r *rig) {
 		r.low.Store(101)
 		r.publish('a', 600_001, 600_100)
 		time.Sleep(13 * time.Second)

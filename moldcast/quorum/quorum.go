@@ -1,22 +1,30 @@
-package moldcast
+// Package quorum lets a publisher learn which of its messages are on disk. Each
+// archive sends an [Ack] with its durable range. A [Quorum] collects them, and
+// computes what at least K archives hold.
+//
+// Acknowledgements are an extension of moldtape, and no part of MoldUDP64. The types
+// take the time as an argument. They own no socket, goroutine or lock.
+package quorum
 
 import (
 	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
-// DefaultArchives is the default of QuorumConfig.Archives.
+// DefaultArchives is the default of Config.Archives.
 const DefaultArchives = 64
 
 // An archive is silent if it has sent no acknowledgement for silentAfter.
-const silentAfter = Instant(3 * AckKeepAlive)
+const silentAfter = moldcast.Instant(3 * AckKeepAlive)
 
-// QuorumConfig configures a Quorum. Session and K are required.
-type QuorumConfig struct {
-	Session  Session
-	First    Seq            // as in SenderConfig
+// Config configures a Quorum. Session and K are required.
+type Config struct {
+	Session  moldcast.Session
+	First    moldcast.Seq   // as in moldcast.SenderConfig
 	K        int            // archives that must hold a message, 1..Archives
 	Archives int            // limit of the archives that are tracked, 1..4096
 	Allow    []netip.Prefix // networks that may acknowledge; nil: all
@@ -29,7 +37,7 @@ type AckVerdict uint8
 // The verdicts. Only AckTaken changes the quorum.
 const (
 	AckTaken        AckVerdict = iota
-	AckNotAllowed              // Its source is outside QuorumConfig.Allow.
+	AckNotAllowed              // Its sender is outside Config.Allow.
 	AckMalformed               // Its size, version or numbers are invalid.
 	AckUnauthentic             // It is damaged, or was signed with another key.
 	AckOtherSession            // It is for another session.
@@ -42,8 +50,8 @@ var ackVerdictNames = [AckVerdicts]string{"taken", "not_allowed", "malformed", "
 
 func (v AckVerdict) String() string { return ackVerdictNames[v] }
 
-// QuorumStats are a Quorum's totals.
-type QuorumStats struct {
+// Stats are a Quorum's totals.
+type Stats struct {
 	Verdicts [AckVerdicts]uint64
 	Lowered  uint64 // times that an archive held less than before
 	Replaced uint64 // archives replaced by a new one at the same place
@@ -70,10 +78,10 @@ func (s ArchiveState) MarshalText() ([]byte, error) { return []byte(s.String()),
 type ArchiveView struct {
 	Node    NodeID
 	Addr    netip.Addr // of its last acknowledgement
-	Held    Range
+	Held    moldcast.Range
 	State   ArchiveState
 	Silent  bool
-	LastAck Instant
+	LastAck moldcast.Instant
 }
 
 // Quorum computes which messages of a session at least K archives have on disk.
@@ -87,24 +95,25 @@ type ArchiveView struct {
 //
 // Without a key, any allowed address can acknowledge for any archive.
 type Quorum struct {
-	cfg   QuorumConfig
+	cfg   Config
 	codec *AckCodec
 	rows  []archive
-	votes []Seq // scratch
-	stats QuorumStats
+	votes []moldcast.Seq // scratch
+	stats Stats
 }
 
 type archive struct {
 	Ack         // the newest one
 	addr        netip.Addr
-	lastAck     Instant
+	lastAck     moldcast.Instant
 	same, other bool // the result of the last comparison with the sender's ring
 	ahead       bool // it held more than was sent
 }
 
-// NewQuorum checks the ranges of c and returns a Quorum.
-func NewQuorum(c QuorumConfig) (*Quorum, error) {
-	c.First, c.Archives = cmp.Or(c.First, 1), cmp.Or(c.Archives, DefaultArchives)
+// New checks the ranges of c and returns a Quorum.
+func New(c Config) (*Quorum, error) {
+	c.First = cmp.Or(c.First, 1)
+	c.Archives = cmp.Or(c.Archives, DefaultArchives)
 	if c.K < 1 || c.K > c.Archives || c.Archives > 4096 {
 		return nil, fmt.Errorf("quorum of %d with %d archives: want a quorum from 1 to the number of archives, and at most 4096 archives", c.K, c.Archives)
 	}
@@ -115,16 +124,16 @@ func NewQuorum(c QuorumConfig) (*Quorum, error) {
 func (q *Quorum) K() int { return q.cfg.K }
 
 // Stats returns a copy of the totals.
-func (q *Quorum) Stats() QuorumStats { return q.stats }
+func (q *Quorum) Stats() Stats { return q.stats }
 
 // Offer processes a datagram. The argument s is the Sender of the session.
-func (q *Quorum) Offer(now Instant, from netip.Addr, datagram []byte, s *Sender) AckVerdict {
+func (q *Quorum) Offer(now moldcast.Instant, from netip.Addr, datagram []byte, s *moldcast.Sender) AckVerdict {
 	v := q.offer(now, from.Unmap(), datagram, s)
 	q.stats.Verdicts[v]++
 	return v
 }
 
-func (q *Quorum) offer(now Instant, from netip.Addr, datagram []byte, s *Sender) AckVerdict {
+func (q *Quorum) offer(now moldcast.Instant, from netip.Addr, datagram []byte, s *moldcast.Sender) AckVerdict {
 	if q.cfg.Allow != nil && !slices.ContainsFunc(q.cfg.Allow, func(p netip.Prefix) bool { return p.Contains(from) }) {
 		return AckNotAllowed
 	}
@@ -151,18 +160,19 @@ func (q *Quorum) offer(now Instant, from netip.Addr, datagram []byte, s *Sender)
 	if less || a.Epoch != r.Epoch {
 		*r = archive{} // It may hold another recording now, so earlier comparisons are void.
 	}
-	r.Ack, r.addr, r.lastAck = a, from, now
+	r.Ack = a
+	r.addr = from
+	r.lastAck = now
 	r.ahead = r.ahead || a.Held.Next > s.Sent()
-	if s.Kept().Contains(a.Checked) {
-		held := s.ring.From(a.Checked)
-		r.same = AckCheck(a.Checked, held.Next()) == a.Check
+	if data, kept := s.Message(a.Checked); kept {
+		r.same = AckCheck(a.Checked, data) == a.Check
 		r.other = !r.same
 	}
 	return AckTaken
 }
 
 // row finds or adds the archive that sent a. It returns nil if the table is full.
-func (q *Quorum) row(now Instant, from netip.Addr, a *Ack) *archive {
+func (q *Quorum) row(now moldcast.Instant, from netip.Addr, a *Ack) *archive {
 	for i := range q.rows {
 		if q.rows[i].Node == a.Node {
 			return &q.rows[i]
@@ -205,7 +215,7 @@ func (q *Quorum) state(r *archive) ArchiveState {
 }
 
 // vote returns the sequence up to which r counts, or 0.
-func (q *Quorum) vote(r *archive) Seq {
+func (q *Quorum) vote(r *archive) moldcast.Seq {
 	if q.state(r) != ArchiveWhole {
 		return 0
 	}
@@ -214,7 +224,7 @@ func (q *Quorum) vote(r *archive) Seq {
 
 // Seq returns the sequence below which K archives have all messages on disk. The
 // result is at most sent. It decreases if an archive loses messages.
-func (q *Quorum) Seq(sent Seq) Seq {
+func (q *Quorum) Seq(sent moldcast.Seq) moldcast.Seq {
 	q.votes = q.votes[:0]
 	for i := range q.rows {
 		if v := q.vote(&q.rows[i]); v > 0 {
@@ -229,7 +239,7 @@ func (q *Quorum) Seq(sent Seq) Seq {
 }
 
 // Archives appends the known archives in order of their first acknowledgement.
-func (q *Quorum) Archives(now Instant, dst []ArchiveView) []ArchiveView {
+func (q *Quorum) Archives(now moldcast.Instant, dst []ArchiveView) []ArchiveView {
 	for i := range q.rows {
 		r := &q.rows[i]
 		dst = append(dst, ArchiveView{Node: r.Node, Addr: r.addr, Held: r.Held, State: q.state(r), Silent: now-r.lastAck >= silentAfter, LastAck: r.lastAck})

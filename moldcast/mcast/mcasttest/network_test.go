@@ -1,4 +1,4 @@
-package mcast
+package mcasttest
 
 import (
 	"errors"
@@ -10,24 +10,35 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 )
+
+func must[T any](t testing.TB) func(T, error) T {
+	return func(v T, err error) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
 
 func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := must[*Network](t)(NewNetwork(NetworkConfig{Latency: 3 * time.Millisecond, Queue: 4}))
+		n := must[*Network](t)(NewNetwork(Config{Latency: 3 * time.Millisecond, Queue: 4}))
 		group := netip.MustParseAddrPort("239.255.1.1:26400")
-		a := must[*Endpoint](t)(n.Listen(ListenConfig{Addr: group}))
-		b := must[*Endpoint](t)(n.Listen(ListenConfig{Addr: group}))
-		other := must[*Endpoint](t)(n.Listen(ListenConfig{Addr: netip.MustParseAddrPort("239.255.1.2:26400")}))
-		out := must[*Endpoint](t)(n.Dial(SendConfig{Addr: group}))
-		only := must[*Endpoint](t)(n.Listen(ListenConfig{Addr: group, Source: netip.MustParseAddr("10.1.1.1")}))
-		if _, err := n.Listen(ListenConfig{Addr: out.LocalAddr()}); err == nil {
+		a := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group}))
+		b := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group}))
+		other := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.1.2:26400")}))
+		out := must[*Endpoint](t)(n.Dial(mcast.SendConfig{Addr: group}))
+		only := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{Addr: group, Source: netip.MustParseAddr("10.1.1.1")}))
+		if _, err := n.Listen(mcast.ListenConfig{Addr: out.LocalAddr()}); err == nil {
 			t.Error("an address is bound twice")
 		}
 		began := time.Now()
 		sent := must[int](t)(out.Send([][]byte{[]byte("1"), []byte("2"), []byte("3"), []byte("4"), []byte("5")}))
 		for _, e := range []*Endpoint{a, b} {
-			ds := buffers(8, 8)
+			ds := make([]mcast.Datagram, 8)
 			got := must[int](t)(e.ReadBatch(ds))
 			if got != 4 || string(ds[3].Data) != "4" || ds[0].Src != out.LocalAddr() || sent != 5 {
 				t.Errorf("%d datagrams, last %q, from %v", got, ds[3].Data, ds[0].Src)
@@ -44,7 +55,7 @@ func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 			ds[0].Dst = ds[0].Src
 			must[int](t)(e.WriteBatch(ds[:1]))
 		}
-		ds := buffers(8, 8)
+		ds := make([]mcast.Datagram, 8)
 		if got := must[int](t)(out.ReadBatch(ds)); got != 2 || ds[0].Src == ds[1].Src {
 			t.Errorf("%d answers, from %v and %v", got, ds[0].Src, ds[1].Src)
 		}
@@ -52,7 +63,7 @@ func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 		done := make(chan string, 2)
 		for _, e := range []*Endpoint{other, only} {
 			go func() {
-				got, err := e.ReadBatch(buffers(1, 8))
+				got, err := e.ReadBatch(make([]mcast.Datagram, 1))
 				done <- fmt.Sprint(got, errors.Is(err, net.ErrClosed))
 			}()
 		}
@@ -74,11 +85,11 @@ func TestNetworkDeliversBetweenEndpoints(t *testing.T) {
 
 func TestQuietNetworkReleasesReorderedDatagrams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := must[*Network](t)(NewNetwork(NetworkConfig{Uni: impair.Config{Reorder: 1}}))
-		in := must[*Endpoint](t)(n.Listen(ListenConfig{}))
-		out := must[*Endpoint](t)(n.Dial(SendConfig{Addr: in.LocalAddr()}))
+		n := must[*Network](t)(NewNetwork(Config{Uni: impair.Config{Reorder: 1}}))
+		in := must[*Endpoint](t)(n.Listen(mcast.ListenConfig{}))
+		out := must[*Endpoint](t)(n.Dial(mcast.SendConfig{Addr: in.LocalAddr()}))
 		must[int](t)(out.Send([][]byte{[]byte("x")}))
-		ds := buffers(1, 8)
+		ds := make([]mcast.Datagram, 1)
 		if got := must[int](t)(in.ReadBatch(ds)); got != 1 || string(ds[0].Data) != "x" || ds[0].Src != out.LocalAddr() {
 			t.Errorf("%q from %v", ds[0].Data, ds[0].Src)
 		}

@@ -1,4 +1,4 @@
-package receiver
+package listener
 
 import "github.com/moldtape/moldtape/moldcast"
 
@@ -30,7 +30,8 @@ type Summary struct {
 
 // Summary returns the totals. Call it after Run.
 func (l *Listener) Summary() Summary {
-	c, bufferDropped := l.Counters(), l.Arbiter.Counters.QueueDropped
+	c := l.Counters()
+	bufferDropped := l.Arbiter.Counters.QueueDropped
 	return Summary{
 		Received: c.Messages + c.Duplicates, Delivered: l.delivered, Duplicates: c.Duplicates, OutOfOrder: c.OutOfOrder,
 		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: c.MessagesLost, NAKSent: c.NaksSent,

@@ -1,8 +1,11 @@
-package mcast
+// Package mcasttest replaces the sockets of package mcast in tests. A [Network]
+// carries datagrams in memory, and can delay, lose, repeat and reorder them.
+package mcasttest
 
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,65 +15,63 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-// NetworkConfig describes a Network.
-type NetworkConfig struct {
+// Config describes a Network.
+type Config struct {
 	Latency    time.Duration // one way
 	Multi, Uni impair.Config // impair multicast and unicast, separately for each receiver
 	Queue      int           // unread datagrams that an endpoint holds; default 65536
-	Clock      Clock         // default: a new SystemClock
+	Clock      mcast.Clock   // default: a new SystemClock
 }
 
 // Network carries datagrams between Endpoints in memory. In a testing/synctest
 // bubble it runs in virtual time.
 type Network struct {
-	cfg       NetworkConfig
+	cfg       Config
 	mu        sync.Mutex // also guards the endpoints
 	endpoints []*Endpoint
 }
 
-// Endpoint is a Socket of a Network.
+// Endpoint is an mcast.Socket of a Network.
 type Endpoint struct {
 	net             *Network
 	local, src, dst netip.AddrPort
-	only            netip.Addr // ListenConfig.Source
+	only            netip.Addr // mcast.ListenConfig.Source
 	changed         chan struct{}
 
 	multi, uni *impair.Line
 	flushAt    moldcast.Instant // when reordered datagrams stop waiting for later ones
 	queue      []inFlight
-	counters   Counters
+	counters   mcast.Counters
 	closed     bool
 }
 
 type inFlight struct {
-	Datagram
+	mcast.Datagram
 	due moldcast.Instant
 }
 
 // NewNetwork returns a network without endpoints, or an error of impair.Config.
-func NewNetwork(c NetworkConfig) (*Network, error) {
-	if err := cmp.Or(c.Multi.Validate(), c.Uni.Validate()); err != nil {
+func NewNetwork(c Config) (*Network, error) {
+	if err := errors.Join(c.Multi.Validate(), c.Uni.Validate()); err != nil {
 		return nil, err
 	}
-	c.Queue, c.Clock = cmp.Or(c.Queue, 65536), cmp.Or[Clock](c.Clock, NewClock())
+	c.Queue = cmp.Or(c.Queue, 65536)
+	if c.Clock == nil {
+		c.Clock = mcast.NewClock()
+	}
 	return &Network{cfg: c}, nil
 }
 
 // Listen opens an endpoint. It uses only c.Addr and c.Source.
-func (n *Network) Listen(c ListenConfig) (*Endpoint, error) {
-	if err := c.prepare(); err != nil {
-		return nil, err
-	}
+func (n *Network) Listen(c mcast.ListenConfig) (*Endpoint, error) {
 	return n.bind(&Endpoint{only: c.Source}, c.Addr)
 }
 
 // Dial opens an endpoint. It uses only c.Addr and c.Bind.
-func (n *Network) Dial(c SendConfig) (*Endpoint, error) {
-	if err := c.prepare(); err != nil {
-		return nil, err
-	}
+func (n *Network) Dial(c mcast.SendConfig) (*Endpoint, error) {
 	return n.bind(&Endpoint{dst: c.Addr}, c.Bind)
 }
 
@@ -81,7 +82,7 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 	number := len(n.endpoints) + 1
 	e.local = netip.AddrPortFrom(at.Addr(), cmp.Or(at.Port(), uint16(40000+number%20000)))
 	e.src = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(number >> 8), byte(number)}), e.local.Port())
-	if at.Addr().IsUnspecified() {
+	if !at.Addr().IsValid() || at.Addr().IsUnspecified() {
 		e.local = e.src
 	} else if !at.Addr().IsMulticast() {
 		e.src = e.local
@@ -94,62 +95,77 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 		l, _ := impair.New(c) // NewNetwork has validated c.
 		return l
 	}
-	e.net, e.changed = n, make(chan struct{}, 1)
-	e.multi, e.uni = newLine(n.cfg.Multi), newLine(n.cfg.Uni)
+	e.net = n
+	e.changed = make(chan struct{}, 1)
+	e.multi = newLine(n.cfg.Multi)
+	e.uni = newLine(n.cfg.Uni)
 	n.endpoints = append(n.endpoints, e)
 	return e, nil
 }
 
-// LocalAddr implements Socket.
+// LocalAddr implements mcast.Socket.
 func (e *Endpoint) LocalAddr() netip.AddrPort { return e.local }
 
 // Counters returns the totals of e. A full queue counts as KernelDropped.
-func (e *Endpoint) Counters() Counters {
+func (e *Endpoint) Counters() mcast.Counters {
 	e.net.mu.Lock()
 	defer e.net.mu.Unlock()
 	return e.counters
 }
 
-// Close implements Socket.
+// Close implements mcast.Socket.
 func (e *Endpoint) Close() error {
 	e.net.mu.Lock()
 	defer e.net.mu.Unlock()
-	e.closed, e.queue = true, nil
-	signal(e.changed)
+	e.closed = true
+	e.queue = nil
+	e.wake()
 	return nil
 }
 
-// Send implements Socket.
+// Send implements mcast.Socket.
 func (e *Endpoint) Send(batch [][]byte) (int, error) {
-	ds := make([]Datagram, len(batch))
+	ds := make([]mcast.Datagram, len(batch))
 	for i, data := range batch {
-		ds[i] = Datagram{Data: data, Dst: e.dst}
+		ds[i] = mcast.Datagram{Data: data, Dst: e.dst}
 	}
 	return e.WriteBatch(ds)
 }
 
-// WriteBatch implements Socket.
-func (e *Endpoint) WriteBatch(ds []Datagram) (int, error) {
+// WriteBatch implements mcast.Socket.
+func (e *Endpoint) WriteBatch(ds []mcast.Datagram) (int, error) {
 	e.net.mu.Lock()
 	defer e.net.mu.Unlock()
 	if e.closed {
 		return 0, net.ErrClosed
 	}
 	now := e.net.cfg.Clock.Now()
-	// The source precedes the payload, because a reordered datagram may be released
+	// The sender's address precedes the payload, because a reordered datagram may be released
 	// by another sender.
-	source := binary.BigEndian.AppendUint16(e.src.Addr().AsSlice(), e.src.Port())
+	sender := binary.BigEndian.AppendUint16(e.src.Addr().AsSlice(), e.src.Port())
 	for _, d := range ds {
 		for _, to := range e.net.endpoints {
-			if !to.closed && to.local == d.Dst && (!to.only.IsValid() || to.only == e.src.Addr()) {
-				to.line().Offer(now, slices.Concat(source, d.Data), to.enqueue)
+			if to.receives(e.src.Addr(), d.Dst) {
+				to.line().Offer(now, slices.Concat(sender, d.Data), to.enqueue)
 				to.flushAt = now + moldcast.Instant(5*time.Millisecond)
-				signal(to.changed)
+				to.wake()
 			}
 		}
 	}
 	e.counters.Sent += uint64(len(ds))
 	return len(ds), nil
+}
+
+func (e *Endpoint) receives(from netip.Addr, to netip.AddrPort) bool {
+	return !e.closed && e.local == to && (!e.only.IsValid() || e.only == from)
+}
+
+// wake ends the wait of ReadBatch.
+func (e *Endpoint) wake() {
+	select {
+	case e.changed <- struct{}{}:
+	default:
+	}
 }
 
 func (e *Endpoint) line() *impair.Line {
@@ -166,12 +182,12 @@ func (e *Endpoint) enqueue(frame []byte) {
 		return
 	}
 	src := netip.AddrPortFrom(netip.AddrFrom4([4]byte(frame)), binary.BigEndian.Uint16(frame[4:]))
-	d := Datagram{Data: slices.Clone(frame[6:]), Src: src, Stamp: c.Clock.Wall() + moldcast.Stamp(c.Latency)}
+	d := mcast.Datagram{Data: slices.Clone(frame[6:]), Src: src, Stamp: c.Clock.Wall() + moldcast.Stamp(c.Latency)}
 	e.queue = append(e.queue, inFlight{d, c.Clock.Now() + moldcast.Instant(c.Latency)})
 }
 
-// ReadBatch implements Socket.
-func (e *Endpoint) ReadBatch(ds []Datagram) (int, error) {
+// ReadBatch implements mcast.Socket.
+func (e *Endpoint) ReadBatch(ds []mcast.Datagram) (int, error) {
 	for {
 		n, wait, err := e.read(ds)
 		if n > 0 || err != nil {
@@ -185,7 +201,7 @@ func (e *Endpoint) ReadBatch(ds []Datagram) (int, error) {
 }
 
 // read takes the datagrams that are due, and returns the time until the next.
-func (e *Endpoint) read(ds []Datagram) (n int, wait time.Duration, err error) {
+func (e *Endpoint) read(ds []mcast.Datagram) (n int, wait time.Duration, err error) {
 	e.net.mu.Lock()
 	defer e.net.mu.Unlock()
 	if e.closed {
@@ -200,11 +216,12 @@ func (e *Endpoint) read(ds []Datagram) (n int, wait time.Duration, err error) {
 	for ; n < len(ds) && len(e.queue) > 0 && e.queue[0].due <= now; n++ {
 		d := e.queue[0].Datagram
 		d.Data = append(ds[n].Data[:0], d.Data...)
-		ds[n], e.queue = d, e.queue[1:]
+		ds[n] = d
+		e.queue = e.queue[1:]
 	}
 	next := min(e.flushAt, line.Deadline())
 	if len(e.queue) > 0 {
 		next = min(next, e.queue[0].due)
 	}
-	return n, until(now, next), nil
+	return n, min(max(next, now).Sub(now), time.Hour), nil
 }

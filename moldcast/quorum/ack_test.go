@@ -1,4 +1,4 @@
-package moldcast
+package quorum
 
 import (
 	"bytes"
@@ -7,15 +7,16 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/moldtape/moldtape/moldcast"
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
-var ackSession = Session{'A', 'C', 'K', ' ', ' ', ' ', ' ', ' ', ' ', ' '}
+var ackSession = moldcast.Session{'A', 'C', 'K', ' ', ' ', ' ', ' ', ' ', ' ', ' '}
 
 func someAck() Ack {
 	return Ack{
 		Session: ackSession, Node: NodeID{1, 2, 3}, Place: 4, Epoch: 5, Counter: 6,
-		Held: Range{First: 1, Next: 484_311_999}, Checked: 484_311_998, Check: 0x0102030405060708,
+		Held: moldcast.Range{First: 1, Next: 484_311_999}, Checked: 484_311_998, Check: 0x0102030405060708,
 	}
 }
 
@@ -94,13 +95,13 @@ func TestAnyAckSurvivesEncoding(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a := Ack{
 			Place: rapid.Uint64().Draw(t, "place"), Epoch: rapid.Uint64Min(1).Draw(t, "epoch"), Counter: rapid.Uint64Min(1).Draw(t, "counter"),
-			Held: Range{First: Seq(rapid.Uint64Min(1).Draw(t, "first"))},
+			Held: moldcast.Range{First: moldcast.Seq(rapid.Uint64Min(1).Draw(t, "first"))},
 		}
 		copy(a.Session[:], rapid.SliceOfN(rapid.Byte(), 10, 10).Draw(t, "session"))
 		copy(a.Node[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "node"))
-		a.Held.Next = Seq(rapid.Uint64Min(uint64(a.Held.First)).Draw(t, "next"))
+		a.Held.Next = moldcast.Seq(rapid.Uint64Min(uint64(a.Held.First)).Draw(t, "next"))
 		if !a.Held.Empty() && rapid.Bool().Draw(t, "checked") {
-			a.Checked = Seq(rapid.Uint64Range(uint64(a.Held.First), uint64(a.Held.Next-1)).Draw(t, "at"))
+			a.Checked = moldcast.Seq(rapid.Uint64Range(uint64(a.Held.First), uint64(a.Held.Next-1)).Draw(t, "at"))
 			a.Check = rapid.Uint64().Draw(t, "check")
 		}
 		if got, err := c.Parse(c.Append(nil, a)); err != nil || got != a {
@@ -115,7 +116,7 @@ func FuzzAck(f *testing.F) {
 	whole := c.Append(nil, someAck())
 	f.Add(whole)
 	f.Add(whole[:50])
-	f.Add(c.Append(nil, Ack{Session: ackSession, Epoch: 1, Counter: 1, Held: Range{First: ^Seq(0), Next: ^Seq(0)}}))
+	f.Add(c.Append(nil, Ack{Session: ackSession, Epoch: 1, Counter: 1, Held: moldcast.Range{First: ^moldcast.Seq(0), Next: ^moldcast.Seq(0)}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, _ = c.Parse(b)
 		if len(b) < ackBody {

@@ -1,12 +1,15 @@
-package moldcast
+package quorum
 
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"hash"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // Sizes of an acknowledgement, in bytes.
@@ -18,6 +21,8 @@ const (
 	ackMagic   = 0x4D41 // "MA"
 	ackVersion = 1
 )
+
+var be = binary.BigEndian
 
 // AckKeepAlive is the interval of acknowledgements while nothing changes.
 const AckKeepAlive = time.Second
@@ -39,14 +44,14 @@ func (n NodeID) MarshalText() ([]byte, error) { return []byte(n.String()), nil }
 //	30  Place, Epoch, Counter, Held.First, Held.Next, Checked, Check, each u64
 //	86  the first 16 bytes of HMAC-SHA-256 over bytes 0 to 85
 type Ack struct {
-	Session Session
+	Session moldcast.Session
 	Node    NodeID
-	Place   uint64 // a hash of machine and directory, or 0
-	Epoch   uint64 // counts the starts of captures into the archive, from 1
-	Counter uint64 // counts the acknowledgements of an epoch, from 1
-	Held    Range  // synced and without a hole; may be empty
-	Checked Seq    // a message in Held, or 0
-	Check   uint64 // the AckCheck of that message; it reveals another stream with the same name
+	Place   uint64         // a hash of machine and directory, or 0
+	Epoch   uint64         // counts the starts of captures into the archive, from 1
+	Counter uint64         // counts the acknowledgements of an epoch, from 1
+	Held    moldcast.Range // synced and without a hole; may be empty
+	Checked moldcast.Seq   // a message in Held, or 0
+	Check   uint64         // the AckCheck of that message; it reveals another stream with the same name
 }
 
 // Errors of AckCodec.Parse.
@@ -100,24 +105,35 @@ func (c *AckCodec) Parse(b []byte) (Ack, error) {
 	case be.Uint16(b) != ackMagic || b[2] != ackVersion || b[3] != 0:
 		return Ack{}, ErrAckVersion
 	}
-	var a Ack
-	copy(a.Session[:], b[4:])
-	copy(a.Node[:], b[14:])
 	u64 := func(at int) uint64 { return be.Uint64(b[at:]) }
-	a.Place, a.Epoch, a.Counter = u64(30), u64(38), u64(46)
-	a.Held = Range{First: Seq(u64(54)), Next: Seq(u64(62))}
-	a.Checked, a.Check = Seq(u64(70)), u64(78)
-	switch {
-	case a.Epoch == 0, a.Counter == 0, a.Held.First == 0, a.Held.Next < a.Held.First,
-		a.Checked == 0 && a.Check != 0,
-		a.Checked != 0 && (a.Checked < a.Held.First || a.Checked >= a.Held.Next):
+	a := Ack{
+		Session: moldcast.Session(b[4:]),
+		Node:    NodeID(b[14:]),
+		Place:   u64(30),
+		Epoch:   u64(38),
+		Counter: u64(46),
+		Held:    moldcast.Range{First: moldcast.Seq(u64(54)), Next: moldcast.Seq(u64(62))},
+		Checked: moldcast.Seq(u64(70)),
+		Check:   u64(78),
+	}
+	if !a.consistent() {
 		return Ack{}, ErrAckRange
 	}
 	return a, nil
 }
 
+func (a *Ack) consistent() bool {
+	if a.Epoch == 0 || a.Counter == 0 || a.Held.First == 0 || a.Held.Next < a.Held.First {
+		return false
+	}
+	if a.Checked == 0 {
+		return a.Check == 0
+	}
+	return a.Held.Contains(a.Checked)
+}
+
 // AckCheck returns the first 8 bytes of SHA-256 over seq (u64) and data.
-func AckCheck(seq Seq, data []byte) uint64 {
+func AckCheck(seq moldcast.Seq, data []byte) uint64 {
 	h := sha256.New()
 	var b [sha256.Size]byte
 	be.PutUint64(b[:], uint64(seq))

@@ -1,4 +1,4 @@
-package moldcast
+package quorum
 
 import (
 	"fmt"
@@ -6,31 +6,33 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 var (
 	ackFrom = netip.MustParseAddr("10.0.0.1")
-	second  = Instant(time.Second)
+	second  = moldcast.Instant(time.Second)
 )
 
 // quorumRig is a quorum with a sender that has sent all its messages.
 type quorumRig struct {
 	t *testing.T
-	s *Sender
+	s *moldcast.Sender
 	q *Quorum
 	c *AckCodec
 }
 
-func quorumMessage(q Seq) []byte { return fmt.Appendf(nil, "message %d", q) }
+func quorumMessage(q moldcast.Seq) []byte { return fmt.Appendf(nil, "message %d", q) }
 
-func newQuorumRig(t *testing.T, n, ring int, c QuorumConfig) *quorumRig {
+func newQuorumRig(t *testing.T, n, ring int, c Config) *quorumRig {
 	t.Helper()
-	s, err := NewSender(SenderConfig{Session: ackSession, First: c.First, Ring: ring})
+	s, err := moldcast.NewSender(moldcast.SenderConfig{Session: ackSession, First: c.First, Ring: ring})
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Session = ackSession
-	q, err := NewQuorum(c)
+	q, err := New(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,22 +53,22 @@ func (r *quorumRig) send(n int) {
 }
 
 // ack returns an acknowledgement of node n, which holds [first, next) of the stream.
-func ack(n byte, epoch, counter uint64, first, next Seq) Ack {
-	a := Ack{Session: ackSession, Node: NodeID{n}, Epoch: epoch, Counter: counter, Held: Range{First: first, Next: next}}
+func ack(n byte, epoch, counter uint64, first, next moldcast.Seq) Ack {
+	a := Ack{Session: ackSession, Node: NodeID{n}, Epoch: epoch, Counter: counter, Held: moldcast.Range{First: first, Next: next}}
 	if next > first {
 		a.Checked, a.Check = next-1, AckCheck(next-1, quorumMessage(next-1))
 	}
 	return a
 }
 
-func (r *quorumRig) offer(now Instant, a Ack, want AckVerdict) {
+func (r *quorumRig) offer(now moldcast.Instant, a Ack, want AckVerdict) {
 	r.t.Helper()
 	if got := r.q.Offer(now, ackFrom, r.c.Append(nil, a), r.s); got != want {
 		r.t.Fatalf("%+v: %v, want %v", a, got, want)
 	}
 }
 
-func (r *quorumRig) seq(want Seq) {
+func (r *quorumRig) seq(want moldcast.Seq) {
 	r.t.Helper()
 	if got := r.q.Seq(r.s.Sent()); got != want {
 		r.t.Fatalf("quorum at %d, want %d: %+v", got, want, r.q.Archives(0, nil))
@@ -87,7 +89,7 @@ func (r *quorumRig) state(n byte, want ArchiveState) {
 }
 
 func TestQuorumAdvancesWithKArchives(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
+	r := newQuorumRig(t, 100, 0, Config{K: 2})
 	r.seq(1)
 	r.offer(1, ack(1, 1, 1, 1, 50), AckTaken)
 	r.seq(1) // One archive is not enough.
@@ -102,8 +104,8 @@ func TestQuorumAdvancesWithKArchives(t *testing.T) {
 }
 
 func TestQuorumWorksFromAnyFirstSequence(t *testing.T) {
-	for _, first := range []Seq{1, 484_311_999, ^Seq(0) - 20} {
-		r := newQuorumRig(t, 10, 0, QuorumConfig{K: 1, First: first})
+	for _, first := range []moldcast.Seq{1, 484_311_999, ^moldcast.Seq(0) - 20} {
+		r := newQuorumRig(t, 10, 0, Config{K: 1, First: first})
 		r.seq(first)
 		r.offer(1, ack(1, 1, 1, first, first), AckTaken)
 		r.seq(first)
@@ -113,7 +115,7 @@ func TestQuorumWorksFromAnyFirstSequence(t *testing.T) {
 }
 
 func TestQuorumCountsEachArchiveOnce(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
+	r := newQuorumRig(t, 100, 0, Config{K: 2})
 	r.offer(1, ack(1, 1, 1, 1, 101), AckTaken)
 	r.offer(1, ack(1, 2, 1, 1, 101), AckTaken)
 	if v := r.q.Offer(1, netip.MustParseAddr("10.0.0.2"), r.c.Append(nil, ack(1, 2, 2, 1, 101)), r.s); v != AckTaken {
@@ -126,7 +128,7 @@ func TestQuorumCountsEachArchiveOnce(t *testing.T) {
 }
 
 func TestQuorumIgnoresOldAcks(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
 	r.offer(1, ack(1, 2, 5, 1, 50), AckTaken)
 	for _, old := range []Ack{ack(1, 2, 5, 1, 60), ack(1, 2, 4, 1, 40), ack(1, 1, 9, 1, 90)} {
 		r.offer(1, old, AckOld)
@@ -146,7 +148,7 @@ func TestQuorumFallsWhenAnArchiveHoldsLess(t *testing.T) {
 		"begins":  ack(1, 2, 1, 15, 101),
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+			r := newQuorumRig(t, 100, 0, Config{K: 1})
 			r.offer(1, ack(1, 1, 1, 1, 80), AckTaken)
 			r.seq(80)
 			r.offer(1, less, AckTaken)
@@ -166,7 +168,7 @@ func TestQuorumFallsWhenAnArchiveHoldsLess(t *testing.T) {
 }
 
 func TestQuorumDropsAReplacedArchive(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
 	at := func(a Ack, place uint64) Ack { a.Place = place; return a }
 	r.offer(1, at(ack(1, 1, 1, 1, 80), 7), AckTaken)
 	r.offer(1, at(ack(2, 1, 1, 1, 1), 8), AckTaken) // elsewhere
@@ -183,7 +185,7 @@ func TestQuorumDropsAReplacedArchive(t *testing.T) {
 }
 
 func TestQuorumIgnoresALateArchive(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
 	r.offer(1, ack(1, 1, 1, 2, 101), AckTaken)
 	r.state(1, ArchiveLate)
 	r.seq(1)
@@ -192,7 +194,7 @@ func TestQuorumIgnoresALateArchive(t *testing.T) {
 }
 
 func TestQuorumNeverExceedsWhatWasSent(t *testing.T) {
-	r := newQuorumRig(t, 10, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 10, 0, Config{K: 1})
 	r.offer(1, ack(1, 1, 1, 1, 1000), AckTaken)
 	r.state(1, ArchiveUnproven)
 	r.seq(1)
@@ -209,7 +211,7 @@ func TestQuorumNeverExceedsWhatWasSent(t *testing.T) {
 
 // The archive counts again once it records the right stream.
 func TestQuorumIgnoresAnotherStreamOfTheSameName(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
 	a := ack(1, 1, 1, 1, 80)
 	a.Check++
 	r.offer(1, a, AckTaken)
@@ -225,7 +227,7 @@ func TestQuorumIgnoresAnotherStreamOfTheSameName(t *testing.T) {
 
 // An earlier comparison stays valid after its message has left the ring.
 func TestQuorumComparesOnlyMessagesInTheRing(t *testing.T) {
-	r := newQuorumRig(t, 1000, 16, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 1000, 16, Config{K: 1})
 	a := ack(1, 1, 1, 1, 80)
 	a.Check++
 	r.offer(1, a, AckTaken)
@@ -239,10 +241,10 @@ func TestQuorumComparesOnlyMessagesInTheRing(t *testing.T) {
 }
 
 func TestQuorumStillCountsASilentArchive(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1})
+	r := newQuorumRig(t, 100, 0, Config{K: 1})
 	r.offer(second, ack(1, 1, 1, 1, 80), AckTaken)
 	for _, c := range []struct {
-		now    Instant
+		now    moldcast.Instant
 		silent bool
 	}{{second, false}, {4*second - 1, false}, {4 * second, true}, {4000 * second, true}} {
 		a := r.q.Archives(c.now, nil)
@@ -255,7 +257,7 @@ func TestQuorumStillCountsASilentArchive(t *testing.T) {
 
 func TestQuorumCountsRefusedAcksByReason(t *testing.T) {
 	key := []byte("0123456789abcdef")
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1, Key: key, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}})
+	r := newQuorumRig(t, 100, 0, Config{K: 1, Key: key, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}})
 	whole := r.c.Append(nil, ack(1, 1, 1, 1, 80))
 	other := ack(1, 1, 1, 1, 80)
 	other.Session[0]++
@@ -293,7 +295,7 @@ func TestQuorumCountsRefusedAcksByReason(t *testing.T) {
 
 // The silent archive that holds the fewest messages is evicted first.
 func TestFullQuorumEvictsOnlySilentArchives(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 1, Archives: 3})
+	r := newQuorumRig(t, 100, 0, Config{K: 1, Archives: 3})
 	r.offer(1, ack(1, 1, 1, 1, 80), AckTaken)
 	r.offer(1, ack(2, 1, 1, 1, 60), AckTaken)
 	r.offer(2*second, ack(3, 1, 1, 1, 10), AckTaken)
@@ -311,15 +313,15 @@ func TestFullQuorumEvictsOnlySilentArchives(t *testing.T) {
 }
 
 func TestQuorumRefusesInvalidLimits(t *testing.T) {
-	for _, c := range []QuorumConfig{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}} {
-		if _, err := NewQuorum(c); err == nil {
+	for _, c := range []Config{{}, {K: -1}, {K: 65}, {K: 1, Archives: 5000}, {K: 1, Archives: -1}} {
+		if _, err := New(c); err == nil {
 			t.Errorf("%+v was taken", c)
 		}
 	}
 }
 
 func TestQuorumDoesNotAllocate(t *testing.T) {
-	r := newQuorumRig(t, 100, 0, QuorumConfig{K: 2})
+	r := newQuorumRig(t, 100, 0, Config{K: 2})
 	a, b := ack(1, 1, 1, 1, 80), ack(2, 1, 1, 1, 90)
 	r.offer(1, a, AckTaken)
 	r.offer(1, b, AckTaken)

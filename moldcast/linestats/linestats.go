@@ -1,4 +1,6 @@
-package arbiter
+// Package linestats measures the quality of the lines of a take: what each line
+// has delivered, repeated and lost, and which line is faster. It decides nothing.
+package linestats
 
 import (
 	"cmp"
@@ -9,10 +11,16 @@ import (
 	"github.com/moldtape/moldtape/moldcast/hist"
 )
 
-// LineCounters describe the accepted packets of one line. All except Missing
+const (
+	maxSkipped = 4096 // ranges of one line
+	raceLength = 4096 // packets that a line may be behind and still be compared
+	maxSkew    = 10 * time.Second
+)
+
+// Counters describe the accepted packets of one line. All except Missing
 // only grow.
 // Each field with a help tag is also a metric.
-type LineCounters struct {
+type Counters struct {
 	Packets    uint64 `json:"packets" help:"Packets received on the line."`
 	Heartbeats uint64 `json:"heartbeats" help:"Packets without messages received on the line."`
 	Messages   uint64 `json:"messages" help:"Messages received on the line."`
@@ -25,62 +33,41 @@ type LineCounters struct {
 	First      uint64 `json:"first" help:"Compared packets that arrived on this line first."`
 }
 
-// LineStats describe the quality of one line.
-type LineStats struct {
-	LineCounters
+// Stats describe the quality of one line.
+type Stats struct {
+	Counters
 	Skew     hist.Histogram // how much later than on another line packets arrived, in ns
 	Disorder hist.Histogram // how far below its highest message late packets began
 }
 
-// Stats describe one take, or all takes of a channel.
-type Stats struct {
-	Lines  []LineStats    // up to the highest line that has delivered a packet
-	Repair hist.Histogram // how long recovered gaps were open, in ns
-}
-
-func (s *Stats) add(o *Stats) {
-	s.Repair.Merge(&o.Repair)
-	for i := range o.Lines {
-		if i == len(s.Lines) {
-			s.Lines = append(s.Lines, LineStats{})
-		}
-		sum, l := &s.Lines[i], &o.Lines[i]
-		addFields(reflect.ValueOf(&sum.LineCounters).Elem(), reflect.ValueOf(l.LineCounters))
-		sum.Skew.Merge(&l.Skew)
-		sum.Disorder.Merge(&l.Disorder)
+// Add adds the measurements of the same line in another take.
+func (s *Stats) Add(o *Stats) {
+	sum, counters := reflect.ValueOf(&s.Counters).Elem(), reflect.ValueOf(o.Counters)
+	for i := range sum.NumField() {
+		sum.Field(i).SetUint(sum.Field(i).Uint() + counters.Field(i).Uint())
 	}
+	s.Skew.Merge(&o.Skew)
+	s.Disorder.Merge(&o.Disorder)
 }
 
-// Stats returns a copy of the measurements of t.
-func (t *Take) Stats() *Stats {
-	s := &Stats{Repair: *t.gaps.RepairTimes()}
-	for i := range t.lines {
-		l := &t.lines[i]
-		l.Missing = l.skipped.Count()
-		s.Lines = append(s.Lines, l.LineStats)
-	}
-	return s
+// Arrival describes an accepted packet.
+type Arrival struct {
+	Line   int
+	Range  moldcast.Range // is empty for a packet without messages
+	Stamp  moldcast.Stamp // the arrival time in the kernel
+	Bytes  uint64         // of the messages, without framing
+	Stored int            // messages that were new
 }
 
-// Stats returns the sum of the measurements of all takes, including closed ones.
-func (a *Arbiter) Stats() *Stats {
-	var sum Stats
-	sum.add(&a.closed)
-	for t := range a.Takes {
-		sum.add(t.Stats())
-	}
-	return &sum
+// Lines measures all lines of one take. The zero value is ready to use. One goroutine owns it.
+type Lines struct {
+	lines []line
+	race  race
 }
-
-const (
-	maxSkipped = 4096 // ranges of one line
-	raceLength = 4096 // packets that a line may be behind and still be compared
-	maxSkew    = 10 * time.Second
-)
 
 // A line measures one line of a take.
 type line struct {
-	LineStats
+	Stats
 	next    moldcast.Seq // one past its highest message
 	skipped moldcast.Set
 	aged    moldcast.Seq // next at the instant agedAt
@@ -100,19 +87,32 @@ type leader struct {
 	line  int
 }
 
-func (t *Take) measure(p *Packet, stored int) {
-	for len(t.lines) <= p.Line {
-		t.lines = append(t.lines, line{})
+// Stats returns a copy of the measurements, up to the highest line that has delivered a packet.
+func (ls *Lines) Stats() (all []Stats) {
+	for i := range ls.lines {
+		l := &ls.lines[i]
+		l.Missing = l.skipped.Count()
+		all = append(all, l.Stats)
 	}
-	l, r := &t.lines[p.Line], p.Range()
-	if l.Packets++; r.Empty() {
+	return all
+}
+
+// Add measures a packet.
+func (ls *Lines) Add(p *Arrival) {
+	for len(ls.lines) <= p.Line {
+		ls.lines = append(ls.lines, line{})
+	}
+	l, r := &ls.lines[p.Line], p.Range
+	l.Packets++
+	if r.Empty() {
 		l.Heartbeats++
 		return
 	}
 	l.Messages += r.Len()
-	l.Bytes += payload(p.Msgs)
-	l.Taken += uint64(stored)
-	switch l.next = cmp.Or(l.next, r.First); {
+	l.Bytes += p.Bytes
+	l.Taken += uint64(p.Stored)
+	l.next = cmp.Or(l.next, r.First)
+	switch {
 	case r.First < l.next:
 		late := l.remove(r)
 		if late > 0 {
@@ -126,8 +126,9 @@ func (t *Take) measure(p *Packet, stored int) {
 		l.Lost += l.remove(l.skipped.Ranges()[0])
 	}
 	if r.Next > l.next {
-		if l.next = r.Next; len(t.lines) > 1 {
-			t.measureSkew(p)
+		l.next = r.Next
+		if len(ls.lines) > 1 {
+			ls.measureSkew(p)
 		}
 	}
 }
@@ -139,19 +140,24 @@ func (l *line) remove(r moldcast.Range) uint64 {
 	return before - l.skipped.Count()
 }
 
-// age counts the messages as lost that l skipped more than a second ago.
-func (l *line) age(now moldcast.Instant) {
-	if now.Sub(l.agedAt) >= time.Second {
-		l.Lost += l.remove(moldcast.Range{Next: l.aged})
-		l.aged, l.agedAt = l.next, now
+// Age counts the messages as lost that a line skipped more than a second ago.
+// Call it several times a second.
+func (ls *Lines) Age(now moldcast.Instant) {
+	for i := range ls.lines {
+		if l := &ls.lines[i]; now.Sub(l.agedAt) >= time.Second {
+			l.Lost += l.remove(moldcast.Range{Next: l.aged})
+			l.aged, l.agedAt = l.next, now
+		}
 	}
 }
 
-func (t *Take) closeLines() {
-	for i := range t.lines {
-		l := &t.lines[i]
+// Close counts all skipped messages as lost, and those that a line has not delivered
+// up to the end of the session. The end is 0 if it is unknown.
+func (ls *Lines) Close(end moldcast.Seq) {
+	for i := range ls.lines {
+		l := &ls.lines[i]
 		if l.next != 0 {
-			l.skipped.Add(moldcast.Range{First: l.next, Next: t.end})
+			l.skipped.Add(moldcast.Range{First: l.next, Next: end})
 		}
 		l.Lost += l.remove(l.skipped.Bounds())
 	}
@@ -159,8 +165,8 @@ func (t *Take) closeLines() {
 
 // measureSkew compares the arrival of p with that of its last message on the
 // fastest line. It uses the kernel's times, because sockets are read in batches.
-func (t *Take) measureSkew(p *Packet) {
-	r, l := &t.race, &t.lines[p.Line]
+func (ls *Lines) measureSkew(p *Arrival) {
+	r, l := &ls.race, &ls.lines[p.Line]
 	if r.leaders == nil {
 		r.leaders = make([]leader, raceLength)
 	}
@@ -174,7 +180,8 @@ func (t *Take) measureSkew(p *Packet) {
 		r.n++
 		return
 	}
-	first, later, skew := &t.lines[lead.line], l, time.Duration(p.Stamp-lead.stamp)
+	first, later := &ls.lines[lead.line], l
+	skew := time.Duration(p.Stamp - lead.stamp)
 	if skew < 0 {
 		first, later = later, first
 	}

@@ -1,4 +1,9 @@
-package receiver
+// Package listener delivers one MoldUDP64 session to an application: each message
+// once, and in order. A [Listener] is the sink of a receiver, which repairs the gaps.
+//
+// A listener that starts late can begin with a [Snapshot] from a peer. While its line
+// is silent, it follows the peers. So it also receives a session that has ended.
+package listener
 
 import (
 	"cmp"
@@ -14,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 // DefaultBufferBytes is the default of Delivery.BufferBytes.
@@ -25,7 +31,7 @@ const (
 )
 
 // Delivery says how a Listener passes messages to an application. The functions
-// run on the goroutine of Run. An error ends Run, which returns nil for ErrDone.
+// run on the goroutine of Run. An error ends Run, which returns nil for receiver.ErrDone.
 type Delivery struct {
 	Messages func(moldcast.Piece) error // The piece is valid during the call.
 	Flush    func() error               // follows each batch; may be nil
@@ -49,10 +55,12 @@ type Delivery struct {
 // Listener is a Receiver that delivers each message of one take once. It has
 // one line, and takes the first session that arrives.
 type Listener struct {
-	*Receiver
+	*receiver.Receiver
 	SnapshotSeq      moldcast.Seq // where delivery began after a snapshot, or 0
 	SnapshotRestarts uint64       // snapshots that did not connect to the stream
 
+	cfg      receiver.Config
+	inbox    *mcast.Inbox
 	delivery Delivery
 	session  *moldcast.Session // nil until it is known
 	take     *delivered        // nil before the first packet
@@ -62,15 +70,16 @@ type Listener struct {
 
 	delivered   uint64           // messages
 	received    uint64           // messages up to lastMessage
-	lastMessage moldcast.Instant // from any source
+	lastMessage moldcast.Instant // from the line or a source of repairs
 
 	wrongSession sync.Once
 }
 
-// NewListener is like New, with a Delivery in the place of the sink.
-func NewListener(cfg Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err error) {
+// New is like receiver.New, with a Delivery in the place of the sink.
+func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err error) {
 	d.BufferBytes = cmp.Or(d.BufferBytes, DefaultBufferBytes)
-	l = &Listener{delivery: d}
+	cfg.EnsureDefaults()
+	l = &Listener{inbox: inbox, delivery: d}
 	if len(cfg.Arbiter.Sessions) == 1 {
 		l.session = &cfg.Arbiter.Sessions[0]
 	}
@@ -79,7 +88,8 @@ func NewListener(cfg Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err e
 	cfg.Arbiter.Unchecked = func(_ arbiter.Recording, q moldcast.Seq) {
 		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "from", q)
 	}
-	l.Receiver, err = New(cfg, inbox, l)
+	l.cfg = cfg
+	l.Receiver, err = receiver.New(cfg, inbox, l)
 	return l, err
 }
 
@@ -96,7 +106,7 @@ func (l *Listener) Run(ctx context.Context) error {
 	}
 	err := l.Receiver.Run(ctx, l.step)
 	l.Arbiter.Close(l.cfg.Clock.Now())
-	if l.err == ErrDone {
+	if l.err == receiver.ErrDone {
 		return err
 	}
 	if l.err == nil && l.take != nil && l.take.paused {
@@ -124,16 +134,17 @@ func (l *Listener) step(now moldcast.Instant) error {
 	case d.first > d.end:
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
 	}
-	return ErrDone
+	return receiver.ErrDone
 }
 
 func (l *Listener) timedOut(now moldcast.Instant) bool {
 	if n := l.Arbiter.Counters.Messages; n != l.received {
-		l.received, l.lastMessage = n, now
+		l.received = n
+		l.lastMessage = now
 	}
 	quiet := now.Sub(max(l.began, l.lastMessage, l.LastPacket(0)))
-	ended := l.take != nil && l.take.end != 0 // The budgets of the last gaps then limit the wait.
-	return l.delivery.Timeout > 0 && quiet >= l.delivery.Timeout && !ended && !l.Arbiter.Ending() && l.inbox.Idle()
+	ended := l.take != nil && l.take.end != 0 || l.Arbiter.Ending() // The budgets of the last gaps then limit the wait.
+	return l.delivery.Timeout > 0 && quiet >= l.delivery.Timeout && !ended && l.inbox.Idle()
 }
 
 func (l *Listener) silent(now moldcast.Instant) bool {
@@ -142,16 +153,23 @@ func (l *Listener) silent(now moldcast.Instant) bool {
 
 // watchLine warns once for each silence.
 func (l *Listener) watchLine(now moldcast.Instant) {
-	warned := l.warned
-	if l.warned = l.silent(now); l.warned && !warned && l.Malformed() != nil && l.Arbiter.Counters.Packets == 0 {
-		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; a replay of another feed needs --as moldudp64", "why", l.Malformed())
-	} else if l.warned && !warned {
-		line := l.inbox.Line(0)
-		l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
+	silent := l.silent(now)
+	if silent && !l.warned {
+		l.warnSilent()
 	}
+	l.warned = silent
 	if c := &l.Arbiter.Counters; c.WrongSession > 0 && c.Packets == 0 && now.Sub(l.began) > l.Arbiter.Silence() {
 		l.wrongSession.Do(func() { l.cfg.Log.Warn("packets arrive, but none is of the wanted session; check --session") })
 	}
+}
+
+func (l *Listener) warnSilent() {
+	if l.Malformed() != nil && l.Arbiter.Counters.Packets == 0 {
+		l.cfg.Log.Warn("packets arrive, but none is MoldUDP64; a replay of another feed needs --as moldudp64", "why", l.Malformed())
+		return
+	}
+	line := l.inbox.Line(0)
+	l.cfg.Log.Warn("no packets", "group", line.Addr, "interface", line.Interface, "check", l.inbox.Diagnose(0))
 }
 
 // forgetDelivered ends the requests for lost messages that delivery has passed.
@@ -221,7 +239,8 @@ func (d *delivered) Append(p moldcast.Piece) (stored int, err error) {
 		part, done := d.done.Cut(p.Range())
 		piece := p
 		piece.Msgs, p.Msgs = p.Msgs.Split(int(part.Len()))
-		if p.First = part.Next; done {
+		p.First = part.Next
+		if done {
 			continue
 		}
 		stored += piece.Msgs.Len()
@@ -284,10 +303,10 @@ func (l *Listener) pass(p moldcast.Piece) error {
 	var done error
 	if left := l.delivery.Count - l.delivered; l.delivery.Count > 0 && left <= uint64(p.Msgs.Len()) {
 		p.Msgs, _ = p.Msgs.Split(int(left))
-		done = ErrDone
+		done = receiver.ErrDone
 	}
 	err := l.delivery.Messages(p)
-	if err == nil || err == ErrDone {
+	if err == nil || err == receiver.ErrDone {
 		l.delivered += uint64(p.Msgs.Len())
 	}
 	return cmp.Or(err, done)
@@ -295,7 +314,8 @@ func (l *Listener) pass(p moldcast.Piece) error {
 
 // advance marks r as done, and delivers the buffered messages that follow.
 func (d *delivered) advance(r moldcast.Range) {
-	if d.done.Add(r); d.paused {
+	d.done.Add(r)
+	if d.paused {
 		return
 	}
 	d.next = d.done.Ranges()[0].Next

@@ -1,4 +1,4 @@
-package receiver
+package listener
 
 import (
 	"bytes"
@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
@@ -47,19 +48,26 @@ var errNoSnapshot = errors.New("the peer has no snapshot")
 // So a session can be received after its sender has stopped.
 func (l *Listener) usePeers(ctx context.Context) {
 	warn := rate.Sometimes{Interval: 10 * time.Second}
-	for turn, pause := 0, minReconnect; sleep(ctx, pause); turn++ {
-		var follow, join bool
-		if !l.Do(ctx, func() { follow, join = l.session != nil && l.silent(l.cfg.Clock.Now()), l.take != nil && l.take.paused }) {
+	pause := receiver.MinReconnect
+	for turn := 0; sleep(ctx, pause); turn++ {
+		var silent, needsSnapshot bool
+		running := l.Do(ctx, func() {
+			silent = l.session != nil && l.silent(l.cfg.Clock.Now())
+			needsSnapshot = l.take != nil && l.take.paused
+		})
+		if !running {
 			return
 		}
-		if pause = minReconnect; join {
+		pause = receiver.MinReconnect
+		switch {
+		case needsSnapshot:
 			l.join(ctx)
-		} else if follow {
+		case silent:
 			addr := l.cfg.Peers.Addrs[turn%len(l.cfg.Peers.Addrs)]
 			if err := l.follow(ctx, addr); err != nil && ctx.Err() == nil {
 				warn.Do(func() { l.cfg.Log.Warn("the line is silent, and a recovery stream fails", "peer", addr, "err", err) })
 			}
-			pause = streamIdle
+			pause = receiver.StreamIdle
 		}
 	}
 }
@@ -76,20 +84,24 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // follow reports the head and the end of a peer to the arbiter, which then
 // requests the messages like any others.
 func (l *Listener) follow(ctx context.Context, addr string) error {
-	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, lastSeq))
+	session := *l.session
+	conn, err := l.cfg.Connect(ctx, addr, l.cfg.Peers.Login(session, lastSeq))
 	if err != nil {
 		return err
 	}
-	defer conn.close()
+	defer conn.Close()
 	for more := true; more; {
-		e, err := conn.read(lastSeq, streamTimeout)
-		if errors.Is(err, os.ErrDeadlineExceeded) && conn.next != lastSeq {
+		e, err := conn.Read(lastSeq, receiver.StreamTimeout)
+		if errors.Is(err, os.ErrDeadlineExceeded) && conn.Next() != lastSeq {
 			return nil // The peer is idle.
 		} else if err != nil {
 			return err
 		}
 		p := arbiter.Packet{Line: peerLine, Stamp: l.cfg.Clock.Wall()}
-		if p.Session, p.First, p.Kind = conn.login.Session, max(conn.next, e.Range.Next), moldcast.Heartbeat; e.Kind == soup.End {
+		p.Session = session
+		p.First = max(conn.Next(), e.Range.Next)
+		p.Kind = moldcast.Heartbeat
+		if e.Kind == soup.End {
 			p.Kind = moldcast.End
 		}
 		offer := func() {
@@ -108,21 +120,24 @@ func (l *Listener) follow(ctx context.Context, addr string) error {
 // join fetches a snapshot while the live stream is buffered, and then starts the
 // delivery. If no peer has a snapshot, it starts without one.
 func (l *Listener) join(ctx context.Context) {
-	log, addrs := l.cfg.Log, slices.Clone(l.cfg.Peers.Addrs)
+	log := l.cfg.Log
+	addrs := slices.Clone(l.cfg.Peers.Addrs)
 	log.Info("recovering: the live stream is buffered until a snapshot has arrived")
 	var seq moldcast.Seq
 	var err error
 	for failures := 0; len(addrs) > 0 && seq == 0 && err == nil; {
 		i := failures % len(addrs)
 		var failed error
-		if seq, failed, err = l.fetchSnapshot(ctx, addrs[i]); failed == errNoSnapshot {
+		seq, failed, err = l.fetchSnapshot(ctx, addrs[i])
+		if failed == errNoSnapshot {
 			addrs = slices.Delete(addrs, i, i+1)
 		} else if failed != nil {
-			if !sleep(ctx, gap.Backoff(minReconnect, maxReconnect, failures)) {
+			if !sleep(ctx, gap.Backoff(receiver.MinReconnect, receiver.MaxReconnect, failures)) {
 				return
 			}
 			log.Warn("the snapshot is fetched again", "peer", addrs[i], "err", failed)
-			if failures++; failures == snapshotTries {
+			failures++
+			if failures == snapshotTries {
 				err = fmt.Errorf("no snapshot after %d tries: %w", failures, failed)
 			}
 		}
@@ -131,15 +146,23 @@ func (l *Listener) join(ctx context.Context) {
 		log.Warn("no peer has a snapshot; delivery begins without one")
 	}
 	l.Do(ctx, func() {
-		d := l.take
-		l.err, l.SnapshotSeq = cmp.Or(l.err, err), seq
-		d.first, d.paused = cmp.Or(seq, l.delivery.Snapshot.Latest(), 1), false
-		if d.first < d.next {
-			l.err = cmp.Or(l.err, errors.New("the peers no longer have a snapshot"))
-		}
-		d.advance(moldcast.Range{Next: d.first})
-		l.forgetDelivered()
+		l.err = cmp.Or(l.err, err)
+		l.beginAfterSnapshot(seq)
 	})
+}
+
+// beginAfterSnapshot starts the delivery at seq, which is 0 without a snapshot.
+func (l *Listener) beginAfterSnapshot(seq moldcast.Seq) {
+	d := l.take
+	l.SnapshotSeq = seq
+	wanted := l.delivery.Snapshot.Latest()
+	d.first = cmp.Or(seq, wanted, 1)
+	d.paused = false
+	if d.first < d.next {
+		l.err = cmp.Or(l.err, errors.New("the peers no longer have a snapshot"))
+	}
+	d.advance(moldcast.Range{Next: d.first})
+	l.forgetDelivered()
 }
 
 // fetchSnapshot returns the sequence of a snapshot, or a failure of the peer, or
@@ -149,22 +172,23 @@ func (l *Listener) fetchSnapshot(ctx context.Context, addr string) (seq moldcast
 		return 0, errors.New("the peer holds other messages than the live stream"), nil
 	}
 	snapshot := l.delivery.Snapshot
-	login := l.cfg.Peers.login(*l.session, snapshot.Latest())
+	login := l.cfg.Peers.Login(*l.session, snapshot.Latest())
 	login.User = soup.SnapshotLogin(login.User)
-	conn, failed := l.cfg.connect(ctx, addr, login)
+	conn, failed := l.cfg.Connect(ctx, addr, login)
 	if failed != nil {
 		return 0, failed, nil
 	}
-	defer conn.close()
+	defer conn.Close()
 	for err == nil {
-		e, failed := conn.read(lastSeq, streamTimeout)
+		e, failed := conn.Read(lastSeq, receiver.StreamTimeout)
 		switch {
 		case failed != nil:
 			return 0, failed, nil
 		case e.Kind == soup.NoSnapshot:
 			return 0, errNoSnapshot, nil
 		case e.Kind == soup.Snapshot:
-			seq, err = e.First, snapshot.Begin(e.First, e.Size)
+			seq = e.First
+			err = snapshot.Begin(e.First, e.Size)
 		case e.Kind == soup.SnapshotBytes:
 			err = snapshot.Write(e.Bytes)
 		case e.Kind == soup.SnapshotDone && l.connects(ctx, conn, seq):
@@ -188,29 +212,34 @@ func (l *Listener) contradicts(ctx context.Context, addr string) bool {
 	if !l.Do(ctx, func() { live, _ = l.take.buffer.Min() }) || live.First == 0 {
 		return false
 	}
-	conn, err := l.cfg.connect(ctx, addr, l.cfg.Peers.login(*l.session, live.First))
+	conn, err := l.cfg.Connect(ctx, addr, l.cfg.Peers.Login(*l.session, live.First))
 	if err != nil {
 		return false
 	}
-	defer conn.close()
-	if _, err := conn.read(lastSeq, streamTimeout); err != nil {
+	defer conn.Close()
+	if _, err := conn.Read(lastSeq, receiver.StreamTimeout); err != nil {
 		return false
 	}
-	e, _ := conn.read(lastSeq, soup.Beat)
-	return e.Kind == soup.End && e.First <= live.First ||
-		e.Kind == soup.Data && e.First == live.First && !bytes.Equal(e.Msgs.Next(), live.Msgs.Next())
+	e, _ := conn.Read(lastSeq, soup.Beat)
+	endsEarlier := e.Kind == soup.End && e.First <= live.First
+	differs := e.Kind == soup.Data && e.First == live.First && !bytes.Equal(e.Msgs.Next(), live.Msgs.Next())
+	return endsEarlier || differs
 }
 
 // connects reports whether the message after a snapshot is buffered, is held by
 // the peer, or was not sent yet.
-func (l *Listener) connects(ctx context.Context, conn *connection, seq moldcast.Seq) bool {
+func (l *Listener) connects(ctx context.Context, conn *receiver.Connection, seq moldcast.Seq) bool {
 	var buffered, forgotten bool
-	if !l.Do(ctx, func() { buffered, forgotten = l.take.buffered(seq), seq < l.take.next }) || forgotten {
+	running := l.Do(ctx, func() {
+		buffered = l.take.buffered(seq)
+		forgotten = seq < l.take.next
+	})
+	if !running || forgotten {
 		return false
 	}
 	if buffered {
 		return true
 	}
-	e, err := conn.read(lastSeq, streamTimeout)
+	e, err := conn.Read(lastSeq, receiver.StreamTimeout)
 	return e.Kind == soup.Data || e.Kind == soup.End || errors.Is(err, os.ErrDeadlineExceeded)
 }

@@ -1,0 +1,135 @@
+package receiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/soup"
+)
+
+// The times of a connection to a peer.
+const (
+	StreamTimeout = 3 * time.Second // for a connection, and between messages
+	StreamIdle    = time.Second     // An unused connection is closed after this.
+
+	// The pause after a failure doubles from MinReconnect to MaxReconnect.
+	MinReconnect = 50 * time.Millisecond
+	MaxReconnect = 2 * time.Second
+)
+
+// Login returns the login for the messages of a session from first on.
+func (p *Peers) Login(session moldcast.Session, first moldcast.Seq) soup.Login {
+	return soup.Login{User: p.User, Password: p.Password, Session: session, Seq: first}
+}
+
+// A Connection is a SoupBinTCP client on a socket. One goroutine owns it.
+type Connection struct {
+	socket  net.Conn
+	client  *soup.Client
+	clock   mcast.Clock
+	unwatch func() bool
+
+	login soup.Login
+	next  moldcast.Seq // the message that Read returns next
+
+	buffer, unparsed []byte
+	events           []soup.Event
+	err              error  // follows the events
+	reason           string // the last debug packet
+}
+
+// Connect opens a connection, which is closed when ctx is done.
+func (c *Config) Connect(ctx context.Context, addr string, login soup.Login) (*Connection, error) {
+	dialing, cancel := context.WithTimeout(ctx, StreamTimeout)
+	defer cancel()
+	socket, err := c.Peers.Dial(dialing, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &Connection{
+		socket: socket, client: soup.NewClient(c.Clock.Now(), login), clock: c.Clock,
+		unwatch: context.AfterFunc(ctx, func() { socket.Close() }),
+		login:   login, next: login.Seq, buffer: make([]byte, 64<<10),
+	}, nil
+}
+
+// Next is the sequence of the message that Read returns next.
+func (c *Connection) Next() moldcast.Seq { return c.next }
+
+// leadsTo reports whether reading on is cheaper than the login l, and has the same result.
+func (c *Connection) leadsTo(l soup.Login) bool {
+	l.Take.To = c.login.Take.To // It grows with the take.
+	sameTake := l.Session == c.login.Session && l.Take == c.login.Take
+	return sameTake && c.next <= l.Seq && l.Seq-c.next <= maxSkip
+}
+
+// Close logs out, and closes the socket.
+func (c *Connection) Close() {
+	c.client.Logout()
+	_ = c.socket.SetDeadline(time.Now().Add(MinReconnect))
+	_ = c.flush() // The peer also notices the closed socket.
+	c.unwatch()
+	c.socket.Close()
+}
+
+func (c *Connection) flush() (err error) {
+	if out := c.client.Output(c.clock.Now()); len(out) > 0 {
+		_, err = c.socket.Write(out)
+	}
+	return err
+}
+
+// Read returns the next event, except heartbeats and debug packets. Messages
+// from limit on stay for the next call. The event is valid until then.
+func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event, error) {
+	_ = c.socket.SetDeadline(time.Now().Add(timeout))
+	for {
+		for len(c.events) == 0 {
+			if c.err != nil && c.reason != "" {
+				return soup.Event{}, fmt.Errorf("%w; the peer reports %q", c.err, c.reason)
+			} else if c.err != nil {
+				return soup.Event{}, c.err
+			}
+			c.err = c.parse()
+		}
+		e := c.events[0]
+		if rest := &c.events[0]; e.Kind == soup.Data && uint64(limit-e.First) < uint64(e.Msgs.Len()) {
+			e = rest.Cut(int(limit - e.First))
+		} else {
+			c.events = c.events[1:]
+		}
+		switch e.Kind {
+		case soup.Alive:
+		case soup.Debug:
+			c.reason = e.Text
+		case soup.Accepted, soup.Data:
+			c.next = e.First + moldcast.Seq(e.Msgs.Len())
+			return e, nil
+		default:
+			return e, nil
+		}
+	}
+}
+
+// parse produces the next events, and reads the socket if necessary.
+func (c *Connection) parse() error {
+	if len(c.unparsed) == 0 {
+		if err := errors.Join(c.client.Poll(c.clock.Now()), c.flush()); err != nil {
+			return err
+		}
+		n, err := c.socket.Read(c.buffer)
+		c.unparsed = c.buffer[:n]
+		if n == 0 {
+			return err
+		}
+	}
+	n, events, err := c.client.Receive(c.clock.Now(), c.unparsed)
+	c.unparsed = c.unparsed[n:]
+	c.events = events
+	return err
+}
