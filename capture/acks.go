@@ -104,7 +104,8 @@ func (a *acker) run(stop <-chan struct{}) {
 
 // poll sends the acknowledgements that are due, and reports whether one was new.
 func (a *acker) poll(all bool) (changed bool) {
-	node, now := a.node.Load(), time.Now()
+	node := a.node.Load()
+	now := time.Now()
 	for name, value := range a.takes.Range {
 		t := value.(*acked)
 		if t.rec.View().Activity().Local {
@@ -113,12 +114,16 @@ func (a *acker) poll(all bool) (changed bool) {
 			a.takes.CompareAndDelete(name, t)
 		}
 		ack := t.next(now, all)
-		if node == nil || ack.Held.First == 0 || ack == t.last && !all && now.Sub(t.sentAt) < quorum.AckKeepAlive {
+		due := all || ack != t.last || now.Sub(t.sentAt) >= quorum.AckKeepAlive
+		if node == nil || ack.Held.First == 0 || !due {
 			continue
 		}
 		changed = changed || ack != t.last
 		t.last, t.sentAt = ack, now
-		ack.Node, ack.Place, ack.Epoch, ack.Counter = node.ID, node.Place, node.Epoch, node.acks.Add(1)
+		ack.Node = node.ID
+		ack.Place = node.Place
+		ack.Epoch = node.Epoch
+		ack.Counter = node.acks.Add(1)
 		a.send(ack)
 	}
 	return changed
@@ -127,11 +132,14 @@ func (a *acker) poll(all bool) (changed bool) {
 // next returns the durable range, with the hash of one of its newest messages.
 func (t *acked) next(now time.Time, check bool) quorum.Ack {
 	ack := t.last
-	ack.Session, ack.Held = t.rec.Ref().Session, t.rec.Durable()
+	ack.Session = t.rec.Ref().Session
+	ack.Held = t.rec.Durable()
 	if !ack.Held.Contains(ack.Checked) {
-		ack.Checked, ack.Check, check = 0, 0, true
+		ack.Checked, ack.Check = 0, 0
+		check = true
 	}
-	if q := ack.Held.Next - 1; !ack.Held.Empty() && q != ack.Checked && (check || now.Sub(t.checkedAt) >= ackIdle) {
+	check = check || now.Sub(t.checkedAt) >= ackIdle
+	if q := ack.Held.Next - 1; check && !ack.Held.Empty() && q != ack.Checked {
 		t.checkedAt = now
 		if framed, n, _ := t.rec.View().Append(nil, q, 1, moldcast.MaxDatagram, true); n == 1 {
 			ack.Checked, ack.Check = q, quorum.AckCheck(q, framed[moldcast.LengthSize:])
@@ -144,7 +152,8 @@ func (a *acker) send(ack quorum.Ack) {
 	data := a.codec.Append(nil, ack)
 	for _, to := range a.to {
 		n, err := a.socket.WriteBatch([]mcast.Datagram{{Data: data, Dst: to}})
-		if a.sent.Add(uint64(n)); n == 0 {
+		a.sent.Add(uint64(n))
+		if n == 0 {
 			a.notSent.Add(1)
 			a.warn.Do(func() { a.log.Warn("an acknowledgement could not be sent", "to", to, "err", err) })
 		}

@@ -57,8 +57,10 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
 	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, q moldcast.Seq) { r.(*recording).unchecked(q) }
-	c.feed, cfg.Receiver.Lines = cfg.Receiver.Framing.Properties(), len(cfg.Lines)
-	c.sink, c.health.lines = newSink(c, c.feed), make([]condition, len(cfg.Lines))
+	cfg.Receiver.Lines = len(cfg.Lines)
+	c.feed = cfg.Receiver.Framing.Properties()
+	c.sink = newSink(c, c.feed)
+	c.health.lines = make([]condition, len(cfg.Lines))
 	if c.feed.Name != moldcast.DefaultFeed {
 		cfg.Receiver.Peers.Take = func(req arbiter.Request) soup.Take {
 			channel, f := c.sink.place(req.Unit)
@@ -72,7 +74,8 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 		c.copies = newSink(c, feed.Raw{}.Properties())
 		cfg.Receiver.LineCopies = c.copies
 	}
-	if c.receiver, err = receiver.New(cfg.Receiver, inbox, c.sink); err == nil && len(cfg.Acks.To) > 0 {
+	c.receiver, err = receiver.New(cfg.Receiver, inbox, c.sink)
+	if err == nil && len(cfg.Acks.To) > 0 {
 		c.acks, err = newAcker(cfg.Acks, c.log)
 	}
 	return c, err
@@ -108,7 +111,8 @@ func (c *Channel) Close() {
 // ErrEndTimeout, or the failure of a socket or of the archive.
 func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, error) {
 	defer c.Close()
-	c.sink.archive, c.began = archive, c.clock.Now()
+	c.began = c.clock.Now()
+	c.sink.archive = archive
 	if c.copies != nil {
 		c.copies.archive = archive
 	}
@@ -123,17 +127,16 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 	err := c.receiver.Run(ctx, c.step)
 	c.noteDrops(c.clock.Now())
 	c.inbox.Close()
-	if err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies)); err != nil {
+	err = errors.Join(err, c.sink.close(c.receiver.Arbiter), c.copies.close(c.receiver.LineCopies))
+	if err != nil {
 		err = fmt.Errorf("channel %s: %w", c.Name(), err)
 	}
 	close(durable)
 	acks.Wait()
 
+	err = cmp.Or(archive.Err(), err)
 	c.final = c.status()
-	c.final.State, c.final.Since, c.final.Reasons, c.final.Open = StateStopped, nil, []Degradation{}, nil
-	if err = cmp.Or(archive.Err(), err); err != nil {
-		c.final.State, c.final.Error = StateFailed, err.Error()
-	}
+	c.final.becomeStopped(err)
 	close(c.stopped)
 	return c.final.withCounts(), err
 }
@@ -149,10 +152,20 @@ func (c *Channel) step(now moldcast.Instant) error {
 	if c.cfg.UntilEnd && arb.Ended() && !c.sink.storage().Failing() {
 		return receiver.ErrDone
 	}
-	if limit := c.cfg.EndTimeout; limit > 0 && now.Sub(c.lastPacket()) >= limit && !(c.cfg.UntilEnd && arb.Ending()) && c.inbox.Idle() {
-		return fmt.Errorf("%w %v", ErrEndTimeout, limit)
+	if c.timedOut(now) {
+		return fmt.Errorf("%w %v", ErrEndTimeout, c.cfg.EndTimeout)
 	}
 	return c.sink.archive.Err()
+}
+
+// timedOut reports whether the lines have been silent for Config.EndTimeout.
+func (c *Channel) timedOut(now moldcast.Instant) bool {
+	limit := c.cfg.EndTimeout
+	if limit <= 0 || now.Sub(c.lastPacket()) < limit {
+		return false
+	}
+	repairsLastGaps := c.cfg.UntilEnd && c.receiver.Arbiter.Ending()
+	return !repairsLastGaps && c.inbox.Idle()
 }
 
 // congested leaves packets in the inbox while the archive scans the old journal, or

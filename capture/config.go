@@ -19,7 +19,7 @@ const MaxLines = 16
 type Line struct {
 	Addr      netip.AddrPort // IPv4 group and port to join, or a unicast address to bind
 	Interface string         // to join on; empty: Config.Interface
-	Source    netip.Addr     // if valid, only datagrams from this address are received
+	Sender    netip.Addr     // if valid, only datagrams from this address are received
 }
 
 func (l Line) String() string {
@@ -27,8 +27,8 @@ func (l Line) String() string {
 	if l.Interface != "" {
 		s += ",interface=" + l.Interface
 	}
-	if l.Source.IsValid() {
-		s += ",source=" + l.Source.String()
+	if l.Sender.IsValid() {
+		s += ",source=" + l.Sender.String()
 	}
 	return s
 }
@@ -67,7 +67,7 @@ const socketBuffer = 32 << 20
 func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
 		line := mcast.ListenConfig{
-			Addr: l.Addr, Interface: l.Interface, Source: l.Source, Name: moldcast.LineName(i),
+			Addr: l.Addr, Interface: l.Interface, Source: l.Sender, Name: moldcast.LineName(i),
 			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
 		}
 		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.
@@ -86,7 +86,7 @@ func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 }
 
 // Open opens the sockets of one or more channels. Lines with the same group and
-// port must differ in source or interface. Nothing is open after an error.
+// port must differ in sender or interface. Nothing is open after an error.
 func Open(cfgs ...Config) (channels []*Channel, err error) {
 	var lines [][]mcast.ListenConfig
 	for _, cfg := range cfgs {

@@ -60,8 +60,10 @@ func (c *condition) set(now moldcast.Instant, on bool, since moldcast.Instant) (
 		c.times++
 	case !on && c.on:
 		c.past += now.Sub(c.since)
-		if resolved = c.logged; resolved {
-			c.logged, c.quietUntil = false, now.Add(warnEvery)
+		resolved = c.logged
+		if resolved {
+			c.logged = false
+			c.quietUntil = now.Add(warnEvery)
 		}
 	}
 	c.on = on
@@ -77,7 +79,8 @@ func (c *condition) shouldLog(now moldcast.Instant) bool {
 
 func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 	d.Times += c.times
-	if d.Seconds += c.past.Seconds(); c.on {
+	d.Seconds += c.past.Seconds()
+	if c.on {
 		d.Now = true
 		d.Seconds += now.Sub(c.since).Seconds()
 	}
@@ -98,7 +101,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
 		if rec := recordingOf(t); now >= rec.lag.due {
-			rec.lag.note(now, rec.Recording.Recording)
+			rec.lag.note(now, rec.Recording)
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {
@@ -117,7 +120,8 @@ func (c *Channel) watch(now moldcast.Instant) {
 	st := c.sink.storage()
 	h.storage.set(now, st.Degraded(), now)
 	if st.Failing() != h.failing && c.sink.archive.Err() == nil {
-		if h.failing = st.Failing(); h.failing {
+		h.failing = st.Failing()
+		if h.failing {
 			c.log.Error("archive fails: messages are received but not stored", "since", st.Since, "err", st.Error, "do", st.Advice)
 		} else {
 			c.log.Warn("archive works again", "failed_for", now.Sub(h.storage.since).Round(time.Millisecond))
@@ -128,16 +132,21 @@ func (c *Channel) watch(now moldcast.Instant) {
 }
 
 func (c *Channel) watchLines(now moldcast.Instant) {
-	h, arb := &c.health, c.receiver.Arbiter
-	expected, allSilent := !arb.Ending(), now.Sub(c.lastPacket()) > c.silence()
+	h := &c.health
+	expected := !c.receiver.Arbiter.Ending()
+	allSilent := now.Sub(c.lastPacket()) > c.silence()
 	// Without heartbeats, an idle feed is silent on all lines.
-	if h.noPackets.set(now, expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone, c.lastPacket()) && !allSilent {
+	noPackets := expected && allSilent && c.feed.Heartbeats != feed.HeartbeatNone
+	if resolved := h.noPackets.set(now, noPackets, c.lastPacket()); resolved && !allSilent {
 		c.log.Info("recovered: packets arrive again", "after", now.Sub(h.noPackets.since))
 	}
 	logAll := !c.wrongFeed() && h.noPackets.shouldLog(now)
 	for i := range h.lines {
-		l, last := &h.lines[i], max(c.receiver.LastPacket(i), c.readingSince())
-		if l.set(now, expected && now.Sub(last) > c.silence() && (l.on || !allSilent), last) && expected {
+		l := &h.lines[i]
+		last := max(c.receiver.LastPacket(i), c.readingSince())
+		// A line is only blamed if another one has delivered during its silence.
+		silent := expected && now.Sub(last) > c.silence() && (l.on || !allSilent)
+		if resolved := l.set(now, silent, last); resolved && expected {
 			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}
 		if logAll {
@@ -192,7 +201,8 @@ func (c *Channel) wall(at moldcast.Instant) time.Time {
 // addHealth sets the state of st and its reasons.
 func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	h := &c.health
-	st.State, st.Reasons = StateOK, []Degradation{}
+	st.State = StateOK
+	st.Reasons = []Degradation{}
 	if c.receiver.Arbiter.Ended() {
 		st.State = StateEnded
 	}
@@ -200,9 +210,11 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 		if n := len(st.Degraded); n == 0 || st.Degraded[n-1].Reason != reason {
 			st.Degraded = append(st.Degraded, Degraded{Reason: reason})
 		}
-		if cond.addTo(&st.Degraded[len(st.Degraded)-1], now); cond.on {
+		cond.addTo(&st.Degraded[len(st.Degraded)-1], now)
+		if cond.on {
 			since := c.wall(cond.since)
-			st.State, st.Reasons = StateDegraded, append(st.Reasons, Degradation{reason, since, line, text})
+			st.State = StateDegraded
+			st.Reasons = append(st.Reasons, Degradation{reason, since, line, text})
 			if st.Since == nil || since.Before(*st.Since) {
 				st.Since = &since
 			}

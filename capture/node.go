@@ -28,7 +28,8 @@ func (cs Channels) Run(ctx context.Context, archive *store.Archive, log *slog.Lo
 	var running sync.WaitGroup
 	for i, c := range cs {
 		running.Go(func() {
-			if _, errs[i] = c.Run(ctx, archive); errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
+			_, errs[i] = c.Run(ctx, archive)
+			if errs[i] != nil && len(cs) > 1 && archive.Err() == nil {
 				log.Error("a channel has stopped; the others continue", "channel", c.Name(), "err", errs[i])
 			}
 		})
@@ -52,10 +53,11 @@ func (cs Channels) Close() {
 func (cs Channels) Status(ctx context.Context) ([]Status, error) {
 	all := make([]Status, len(cs))
 	for i, c := range cs {
-		var err error
-		if all[i], err = c.Status(ctx); err != nil {
+		st, err := c.Status(ctx)
+		if err != nil {
 			return nil, err
 		}
+		all[i] = st
 	}
 	return all, nil
 }

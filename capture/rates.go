@@ -30,8 +30,13 @@ func (c *Channel) rate(now moldcast.Instant) Rate {
 	if len(c.samples) == 0 || now == c.samples[0].at {
 		return Rate{}
 	}
-	from, to, seconds := &c.samples[0].counters, &c.receiver.Arbiter.Counters, now.Sub(c.samples[0].at).Seconds()
-	return Rate{float64(to.Packets-from.Packets) / seconds, float64(to.Messages-from.Messages) / seconds, float64(to.Bytes-from.Bytes) / seconds}
+	from, to := &c.samples[0].counters, &c.receiver.Arbiter.Counters
+	seconds := now.Sub(c.samples[0].at).Seconds()
+	return Rate{
+		Packets:  float64(to.Packets-from.Packets) / seconds,
+		Messages: float64(to.Messages-from.Messages) / seconds,
+		Bytes:    float64(to.Bytes-from.Bytes) / seconds,
+	}
 }
 
 // A lag remembers when the messages arrived that are not durable yet.

@@ -89,7 +89,8 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	}
 	l := <-result
 	delete(s.loads, id)
-	if s.noteOpen(l.err); l.rec == nil {
+	s.noteOpen(l.err)
+	if l.rec == nil {
 		return nil, l.err
 	}
 	s.channel.acks.follow(l.rec)
@@ -106,7 +107,7 @@ func (s *sink) loading() bool {
 	return false
 }
 
-func (s *sink) load(id arbiter.ID, closing []*recording) (l loaded) {
+func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 	channel, f := s.place(id.Unit)
 	for _, r := range closing {
 		if r.Ref().Channel == channel && (r.Ref().Session == id.Session || s.feed.Dated()) {
@@ -120,10 +121,11 @@ func (s *sink) load(id arbiter.ID, closing []*recording) (l loaded) {
 	if err != nil || ref.Take == 0 {
 		return loaded{err: err}
 	}
-	if l.rec, l.err = s.archive.Record(ref); l.err == nil {
-		l.held = l.rec.Held()
+	rec, err := s.archive.Record(ref)
+	if err != nil {
+		return loaded{err: err}
 	}
-	return l
+	return loaded{rec: rec, held: rec.Held()}
 }
 
 func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
@@ -131,7 +133,8 @@ func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 	s.channel.creating.Store(true)
 	rec, err := s.archive.RecordNew(channel, id.Session)
 	s.channel.creating.Store(false)
-	if s.noteOpen(err); err != nil {
+	s.noteOpen(err)
+	if err != nil {
 		return nil, err
 	}
 	if cause != "" && rec.Ref().Take > 1 {
@@ -155,7 +158,7 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	return &recording{
-		Recording: Recording{rec, s.archive}, sink: s, log: log, ended: held.Ended,
+		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), released: make(chan struct{}),
 		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
@@ -177,7 +180,7 @@ func (s *sink) close(arb *arbiter.Arbiter) error {
 
 // A recording is a take that a channel writes.
 type recording struct {
-	Recording
+	Adapter
 	sink     *sink
 	log      *slog.Logger
 	released chan struct{} // is closed when the archive has closed it
@@ -225,7 +228,8 @@ func (r *recording) Mark(m moldcast.Mark) {
 }
 
 func (r *recording) Withdraw() {
-	if r.Recording.Withdraw(); r.ended {
+	r.Recording.Withdraw()
+	if r.ended {
 		r.ended = false
 		r.log.Warn("the session continues after its End of Session")
 	}
@@ -233,8 +237,9 @@ func (r *recording) Withdraw() {
 
 func (r *recording) SetCurrent(current bool) {
 	r.Recording.SetCurrent(current)
-	if r.replaced = !current; current && r.sink == r.sink.channel.sink {
-		r.sink.channel.acks.follow(r.Recording.Recording)
+	r.replaced = !current
+	if current && r.sink == r.sink.channel.sink {
+		r.sink.channel.acks.follow(r.Recording)
 	}
 }
 
@@ -247,22 +252,35 @@ func (r *recording) Lose(lost moldcast.Range) {
 	}
 	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
 	// After a restart, the old holes are lost again. That must not raise another alert.
-	if c := r.sink.channel; c.receiver.Arbiter.Counters.MessagesLost > r.sink.messagesLost {
-		r.sink.lastLoss, r.sink.messagesLost = c.clock.Wall(), c.receiver.Arbiter.Counters.MessagesLost
+	c := r.sink.channel
+	if total := c.receiver.Arbiter.Counters.MessagesLost; total > r.sink.messagesLost {
+		r.sink.messagesLost = total
+		r.sink.lastLoss = c.clock.Wall()
 	}
 	r.sink.holeWarning.Do(func() {
 		args := []any{"range", lost, "messages", lost.Len()}
-		if cfg := &r.sink.channel.cfg.Receiver; reason == moldcast.NotCaptured {
-			args = append(args, "hint", "this host has dropped the datagrams; raise net.core.rmem_max or rx_ring")
-		} else if !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0 {
-			args = append(args, "hint", "only another line or another moldtape node (--recovery) can repair this feed")
-		} else if len(cfg.Servers)+len(cfg.Peers.Addrs) == 0 {
-			args = append(args, "hint", "there is no request server (--rerequest) and no recovery stream (--recovery)")
-		} else if first, _ := r.View().Bounds(); lost.First == first {
-			args = append(args, "hint", "with --start live, a session begins at its first received message")
+		if hint := r.hintFor(lost, reason); hint != "" {
+			args = append(args, "hint", hint)
 		}
 		r.log.Warn("messages are lost; the hole is filled if they still arrive", args...)
 	})
+}
+
+// hintFor says how such a loss can be avoided, or returns "".
+func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) string {
+	cfg := &r.sink.channel.cfg.Receiver
+	first, _ := r.View().Bounds()
+	switch {
+	case reason == moldcast.NotCaptured:
+		return "this host has dropped the datagrams; raise net.core.rmem_max or rx_ring"
+	case !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0:
+		return "only another line or another moldtape node (--recovery) can repair this feed"
+	case len(cfg.Servers)+len(cfg.Peers.Addrs) == 0:
+		return "there is no request server (--rerequest) and no recovery stream (--recovery)"
+	case lost.First == first:
+		return "with --start live, a session begins at its first received message"
+	}
+	return ""
 }
 
 // unchecked leaves a permanent record, because the archive cannot show it later.
@@ -311,9 +329,11 @@ func (r *recording) Close(t, next *arbiter.Take) {
 
 // storeStats stores the quality of the lines with the recording.
 func (r *recording) storeStats(t *arbiter.Take) {
-	c, measured := r.sink.channel, t.Stats()
+	c := r.sink.channel
+	measured := t.Stats()
 	stats, _ := json.Marshal(CaptureStats{c.lineStatus(measured), secondsOf(&measured.Repair)}) // All fields can be encoded.
-	if r.statsAt = c.clock.Now(); !bytes.Equal(stats, r.stats) {
+	r.statsAt = c.clock.Now()
+	if !bytes.Equal(stats, r.stats) {
 		r.stats = stats
 		r.Captured(r.began, c.clock.Wall(), stats)
 	}

@@ -189,6 +189,18 @@ func (c *Channel) Status(ctx context.Context) (Status, error) {
 	}
 }
 
+// becomeStopped turns s into the last status of a channel that has ended with err, or nil.
+func (s *Status) becomeStopped(err error) {
+	s.State = StateStopped
+	s.Since = nil
+	s.Reasons = []Degradation{}
+	s.Open = nil
+	if err != nil {
+		s.State = StateFailed
+		s.Error = err.Error()
+	}
+}
+
 // withCounts adds the segments and holes of each take. They still change after Run,
 // and counting very many holes in the loop of the channel would delay its packets.
 func (s Status) withCounts() Status {
@@ -202,13 +214,16 @@ func (s Status) withCounts() Status {
 }
 
 func (s *SessionStatus) count() {
-	holes, open := s.view.Holes(), s.Timing != nil
-	s.Holes, s.Segments = len(holes), s.view.Info().Segments
+	holes := s.view.Holes()
+	s.Holes = len(holes)
+	s.Segments = s.view.Info().Segments
+	open := s.Timing != nil
 	var last moldcast.Hole
 	for _, h := range holes {
 		// In an open take, a hole that was never recorded as lost is still requested.
 		if !open || h.Time != 0 || h.Reason != moldcast.NotCaptured {
-			s.Lost, last = s.Lost+h.Range.Len(), h
+			s.Lost += h.Range.Len()
+			last = h
 		}
 	}
 	if s.Lost > 0 {
@@ -233,12 +248,14 @@ func (c *Channel) status() Status {
 		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), Stale: n.Stale,
 		Duplicate: n.Duplicates, Conflict: n.Conflicts, Overflow: n.QueueDropped, WrongSession: n.WrongSession,
 	}
-	st.Lines, st.Repair = c.lineStatus(st.Measured), secondsOf(&st.Measured.Repair)
+	st.Lines = c.lineStatus(st.Measured)
+	st.Repair = secondsOf(&st.Measured.Repair)
 	for i := range st.Lines {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
 		l.State = LineSilent
 		if last := c.receiver.LastPacket(i); last != 0 {
-			if l.LastPacket = new(c.wall(last)); now.Sub(last) <= c.silence() {
+			l.LastPacket = new(c.wall(last))
+			if now.Sub(last) <= c.silence() {
 				l.State = LineLive
 			}
 		}
@@ -297,7 +314,8 @@ func (c *Channel) openGaps() *OpenGaps {
 		}
 		for g := range t.Gaps().Gaps {
 			o.Gaps++
-			if o.Messages += g.Len(); len(o.Ranges) < maxRanges {
+			o.Messages += g.Len()
+			if len(o.Ranges) < maxRanges {
 				o.Ranges = append(o.Ranges, OpenGap{t.Session(), recordingOf(t).Ref().Take, g.First, g.Next - 1, c.wall(g.Opened), g.Tries})
 			}
 		}

@@ -52,8 +52,10 @@ func (s *sink) storage() Storage {
 	h := s.archive.Health()
 	st := Storage{State: storageOK, WaitingBytes: h.Waiting, Unsealed: h.Unsealed, DroppedNotes: h.Dropped}
 	report := func(state string, err error, since time.Time) {
-		since = since.UTC()
-		st.State, st.Since, st.Error, st.Advice = state, &since, err.Error(), advice(err)
+		st.State = state
+		st.Since = new(since.UTC())
+		st.Error = err.Error()
+		st.Advice = advice(err)
 	}
 	switch {
 	case h.Err != nil:

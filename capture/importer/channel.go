@@ -74,7 +74,9 @@ func (c *channel) offer(p *arbiter.Packet) {
 			c.decideAll()
 		}
 		c.advance(time.Duration(p.Stamp - cmp.Or(c.latest, p.Stamp)))
-		c.latest, c.lastOnLine[p.Line], c.previous = max(c.latest, p.Stamp), c.lastOnLine[p.Line].after(p), p.Stamp
+		c.latest = max(c.latest, p.Stamp)
+		c.previous = p.Stamp
+		c.lastOnLine[p.Line] = c.lastOnLine[p.Line].after(p)
 	}
 	c.offered = p.Stamp
 	c.arbiter.Offer(c.now, p)
@@ -89,7 +91,8 @@ func (c *channel) addAnswer(p *arbiter.Packet) error {
 
 func (c *channel) advance(step time.Duration) {
 	// Each packet has its own instant, so that the arbiter sees their order.
-	if c.now = c.now.Add(min(max(step, 1), maxStep)); c.now >= c.nextPoll {
+	c.now = c.now.Add(min(max(step, 1), maxStep))
+	if c.now >= c.nextPoll {
 		c.nextPoll = c.now.Add(pollEvery)
 		c.arbiter.Poll(c.now)
 	}
@@ -106,7 +109,8 @@ func (c *channel) endFile() {
 // then judged as it would be in an import of its own.
 func (c *channel) decideAll() {
 	c.arbiter.Close(c.now)
-	c.now, c.latest, c.previous = c.now.Add(c.arbiter.Silence()), 0, 0
+	c.now = c.now.Add(c.arbiter.Silence())
+	c.latest, c.previous = 0, 0
 	clear(c.lastOnLine[:])
 	if n := c.arbiter.Counters.QueueDropped; n > 0 {
 		c.im.fail(fmt.Errorf("channel %s: %d messages could not be assigned to a take; import each group alone with --filter", c.name, n))

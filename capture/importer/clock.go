@@ -29,11 +29,12 @@ func (im *importer) clockFor(f *file) clock {
 func (im *importer) itchClock(f *file) clock {
 	zone := itch.Zone()
 	day, named := dateInName(f.Name)
-	source := "the date in the file name"
+	origin := "the date in the file name"
 	if !named {
-		day, source = f.modified.In(zone), "the file's modification time; a date in the name takes precedence"
+		day = f.modified.In(zone)
+		origin = "the file's modification time; a date in the name takes precedence"
 	}
-	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, source)
+	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
 	midnight := moldcast.StampOf(itch.Midnight(day))
 	last := midnight
 	return func(data []byte) moldcast.Stamp {

@@ -113,8 +113,13 @@ func (im *importer) openFiles(names []string) error {
 			return err
 		}
 		f.number = int32(len(im.files))
-		im.files, im.report.Files = append(im.files, f), append(im.report.Files, &f.File)
-		if f.Format = cmp.Or(im.Format, f.detectFormat()); f.Format == "" || f.Format == capfile.Raw {
+		im.files = append(im.files, f)
+		im.report.Files = append(im.report.Files, &f.File)
+		f.Format = im.Format
+		if f.Format == "" {
+			f.Format = f.detectFormat()
+		}
+		if f.Format == "" || f.Format == capfile.Raw {
 			return UsageError(name + ": the format is unknown; want --format pcap, pcapng, binaryfile or ndjson")
 		}
 		im.total += uint64(f.size)
@@ -144,7 +149,8 @@ func (im *importer) readFiles(ctx context.Context) error {
 		slices.SortStableFunc(im.files, func(a, b *file) int { return cmp.Compare(a.began, b.began) })
 	}
 	for _, f := range im.files {
-		if im.current = f; f.Format.HasFrames() {
+		im.current = f
+		if f.Format.HasFrames() {
 			err = im.importCapture(ctx, f, streams)
 		} else {
 			err = im.importMessages(ctx, f)
@@ -173,12 +179,15 @@ func (im *importer) finish() (err error) {
 		return nil
 	}
 	for _, t := range im.takes {
-		if err = cmp.Or(err, t.finish()); t.used {
+		finishErr := t.finish() // After a failure, the other takes must still be closed.
+		err = cmp.Or(err, finishErr)
+		if t.used {
 			im.report.add(t.result)
 		}
 	}
 	if err == nil {
 		err = im.Seal(im.archive)
 	}
-	return cmp.Or(err, im.archive.Close())
+	closeErr := im.archive.Close()
+	return cmp.Or(err, closeErr)
 }

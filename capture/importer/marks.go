@@ -38,7 +38,8 @@ func (t *take) hash(m moldcast.Mark, groups []string) uint64 {
 		datagram uint64
 	}{take: t, next: m.Next, stamp: m.Stamp, line: m.Line}
 	if len(m.Datagram) > 0 {
-		key.take, key.next, key.datagram = nil, 0, maphash.Bytes(markSeed, m.Datagram)
+		key.take, key.next = nil, 0
+		key.datagram = maphash.Bytes(markSeed, m.Datagram)
 		if int(m.Line) < len(groups) {
 			key.line, key.group = 0, groups[m.Line]
 		}
@@ -48,7 +49,8 @@ func (t *take) hash(m moldcast.Mark, groups []string) uint64 {
 
 // Mark stores a mark unless it is stored already.
 func (t *take) Mark(m moldcast.Mark) {
-	t.used, m.Line = true, t.line(m.Line)
+	t.used = true
+	m.Line = t.line(m.Line)
 	switch m.Kind {
 	case moldcast.End:
 		if end, _ := t.View().Ended(); end != m.Next {
@@ -73,7 +75,8 @@ func (t *take) Mark(m moldcast.Mark) {
 	if file := c.im.current.number; n.file != file || len(m.Datagram) == 0 {
 		n.file, n.seen = file, 0
 	}
-	if n.seen++; n.seen > n.stored {
+	n.seen++
+	if n.seen > n.stored {
 		n.stored++
 		t.Recording.Mark(m)
 	}

@@ -26,14 +26,16 @@ type message struct {
 	pos, line int64
 }
 
-// A source reads the next message into m. It sets the position also if it fails.
-type source func(m *message) error
+// A messageReader reads the next message into m. It sets the position also if it fails.
+type messageReader func(m *message) error
 
-func binarySource(content io.Reader) source {
+func readBinary(content io.Reader) messageReader {
 	r := binaryfile.NewReader(content)
 	return func(m *message) (err error) {
-		m.pos, m.More = r.Pos(), true
-		if m.Data, err = r.Next(); err == nil {
+		m.pos = r.Pos()
+		m.More = true
+		m.Data, err = r.Next()
+		if err == nil {
 			return nil
 		} else if err != io.EOF {
 			return errors.Unwrap(err)
@@ -46,13 +48,14 @@ func binarySource(content io.Reader) source {
 	}
 }
 
-func ndjsonSource(content io.Reader) source {
+func readNDJSON(content io.Reader) messageReader {
 	r := ndjson.NewReader(content)
 	return func(m *message) (err error) {
 		m.pos, m.line = r.Pos()
 		m.Message, err = r.Next()
 		if bad, ok := err.(*ndjson.LineError); ok {
-			m.pos, m.line, err = bad.Pos, bad.Line, bad.Err
+			m.pos, m.line = bad.Pos, bad.Line
+			return bad.Err
 		}
 		return err
 	}
@@ -66,18 +69,23 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	}
 	defer closeContent()
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
-	k.packet.Session, k.packet.Origin = *im.Session, &k.origin
+	k.packet.Session = *im.Session
+	k.packet.Origin = &k.origin
 	k.clock = im.clockFor(f)
-	var next source
+	var next messageReader
 	if f.Format == capfile.NDJSON {
-		next, k.size = ndjsonSource(content), moldcast.MaxMessage+moldcast.LengthSize
+		next = readNDJSON(content)
+		k.size = moldcast.MaxMessage + moldcast.LengthSize
 	} else {
-		next, k.size = binarySource(content), moldcast.PayloadSize(packMTU)-moldcast.HeaderSize
+		next = readBinary(content)
+		k.size = moldcast.PayloadSize(packMTU) - moldcast.HeaderSize
 	}
-	return cmp.Or(im.packMessages(ctx, next, k), k.flush())
+	readErr := im.packMessages(ctx, next, k)
+	flushErr := k.flush() // The messages before an error are kept.
+	return cmp.Or(readErr, flushErr)
 }
 
-func (im *importer) packMessages(ctx context.Context, next source, k *packer) error {
+func (im *importer) packMessages(ctx context.Context, next messageReader, k *packer) error {
 	for m := new(message); ; im.messages++ {
 		if im.messages%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -135,7 +143,8 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 	}
 	continues := seq == k.packet.First+moldcast.Seq(k.count) && at == k.packet.Stamp &&
 		arrival == k.origin.Arrival && m.Line == k.origin.Line && m.Flags == k.origin.Flags
-	if !continues || k.count >= moldcast.MaxCount || len(k.framed)+moldcast.LengthSize+len(m.Data) > k.size {
+	fits := k.count < moldcast.MaxCount && len(k.framed)+moldcast.LengthSize+len(m.Data) <= k.size
+	if !continues || !fits {
 		if err := k.flush(); err != nil {
 			return err
 		}
@@ -145,7 +154,8 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 		k.origin = arbiter.Origin{Pos: m.pos, Untimed: m.Time == 0, Arrival: arrival, Line: m.Line, Flags: m.Flags}
 	}
 	k.framed = moldcast.AppendMessage(k.framed, m.Data)
-	if k.count++; m.More {
+	k.count++
+	if m.More {
 		return nil
 	}
 	return k.flush()

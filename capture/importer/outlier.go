@@ -50,7 +50,9 @@ func (c *channel) add(p *arbiter.Packet) error {
 		return c.im.err
 	}
 	held, origin := *p, *p.Origin
-	held.Origin, held.Msgs, held.Datagram = &origin, p.Msgs.Clone(), bytes.Clone(p.Datagram)
+	held.Origin = &origin
+	held.Msgs = p.Msgs.Clone()
+	held.Datagram = bytes.Clone(p.Datagram)
 	c.held = append(c.held, &held)
 	for len(c.held) == window || len(c.held) > 0 && !c.suspicious(c.held[0]) {
 		c.releaseFirst()
@@ -72,8 +74,10 @@ func (c *channel) releaseAll() {
 func (c *channel) releaseFirst() {
 	p := c.held[0]
 	if stamp := c.neighbourOf(p); stamp != 0 {
-		p.Origin.Time, p.Stamp = p.Stamp, stamp
-		if c.outliers++; c.outliers == 1 {
+		p.Origin.Time = p.Stamp
+		p.Stamp = stamp
+		c.outliers++
+		if c.outliers == 1 {
 			c.firstOutlier = p.First
 		}
 	}

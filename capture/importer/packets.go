@@ -95,8 +95,11 @@ func (c *captureReader) addMerged(p *capfile.Packet, cause error) error {
 func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	out, to := &c.out, c.target
 	err := c.flow.Feed.Parse(payload, &out.Packet)
-	out.Unit, out.Line, out.Sender = cmp.Or(to.unit, out.Unit), int(to.line), p.Src
-	if out.Stamp = p.Stamp; p.Stamp == 0 {
+	out.Unit = cmp.Or(to.unit, out.Unit)
+	out.Line = int(to.line)
+	out.Sender = p.Src
+	out.Stamp = p.Stamp
+	if p.Stamp == 0 {
 		out.Stamp = moldcast.StampOf(c.file.modified)
 	}
 	switch {
@@ -117,7 +120,8 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	c.session = out.Session
 	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
 	if to.line == moldcast.AnswerLine {
-		out.Line, out.Origin.Flags = 0, moldcast.Repaired
+		out.Line = 0
+		out.Origin.Flags = moldcast.Repaired
 		return to.channel.addAnswer(out)
 	}
 	return to.channel.add(out)

@@ -39,10 +39,16 @@ type Hole struct {
 
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
-	i, r := t.View().Info(), &t.result
-	r.Ref, r.Channel, r.Session, r.Take = t.Ref(), i.Channel, i.Session, i.Take
-	r.FirstSeq, r.NextSeq, r.HeadSeq = i.FirstSeq, i.NextSeq, i.HeadSeq
-	r.Holes, r.HoleList = i.Holes, []Hole{}
+	info, r := t.View().Info(), &t.result
+	r.Ref = t.Ref()
+	r.Channel = info.Channel
+	r.Session = info.Session
+	r.Take = info.Take
+	r.FirstSeq = info.FirstSeq
+	r.NextSeq = info.NextSeq
+	r.HeadSeq = info.HeadSeq
+	r.Holes = info.Holes
+	r.HoleList = []Hole{}
 	_, r.Ended = t.View().Ended()
 	for _, h := range t.View().Holes() {
 		r.HoleList = append(r.HoleList, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
@@ -59,7 +65,8 @@ func (t *take) finish() error {
 
 // dropUnsynced removes from the result what a failed disk may not have stored.
 func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
-	if res.lost = unsynced; len(res.lost) == 0 {
+	res.lost = unsynced
+	if len(unsynced) == 0 {
 		return
 	}
 	var durable moldcast.Set
@@ -71,10 +78,13 @@ func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
 		durable.Remove(r)
 	}
 	res.Messages -= min(res.Messages, res.NotStored)
-	res.FirstSeq, res.NextSeq, res.HeadSeq, res.Ended = 0, 0, 0, false
-	if rs := durable.Ranges(); len(rs) > 0 {
-		res.FirstSeq, res.NextSeq, res.HeadSeq = rs[0].First, rs[0].Next, rs[len(rs)-1].Next
+	res.Ended = false
+	var lowest moldcast.Range
+	if durable.Len() > 0 {
+		lowest = durable.Ranges()[0]
 	}
+	res.FirstSeq, res.NextSeq = lowest.First, lowest.Next
+	res.HeadSeq = durable.Bounds().Next
 	res.HoleList = slices.DeleteFunc(res.HoleList, func(h Hole) bool { return h.FirstSeq >= res.HeadSeq })
 	res.Holes = len(res.HoleList)
 }

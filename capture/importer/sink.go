@@ -53,7 +53,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 			if bytes.Compare(ref.Session[:], id.Session[:]) > 0 {
 				continue
 			}
-			if earlier[ref.Session] = true; len(earlier) > maxEarlier {
+			earlier[ref.Session] = true
+			if len(earlier) > maxEarlier {
 				continue
 			}
 		}
@@ -74,7 +75,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	im := s.im
 	if im.archive == nil {
-		if im.archive, err = im.Open(); err != nil {
+		im.archive, err = im.Open()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -122,19 +124,22 @@ func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
 	}
 	t := s.wrap(rec)
-	t.created, t.used, t.previous = true, true, s.im.byRef[previous]
+	t.created = true
+	t.used = true
+	t.previous = s.im.byRef[previous]
 	return t, nil
 }
 
 func (s sink) wrap(rec *store.Recording) *take {
-	t := &take{Recording: capture.Recording{Recording: rec, Archive: s.im.archive}, channel: s.channel}
-	s.im.takes, s.im.byRef[rec.Ref()] = append(s.im.takes, t), t
+	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel}
+	s.im.takes = append(s.im.takes, t)
+	s.im.byRef[rec.Ref()] = t
 	return t
 }
 
 // A take is a recording that the import has opened.
 type take struct {
-	capture.Recording
+	capture.Adapter
 	channel  *channel
 	result   Result
 	created  bool  // by the current file
@@ -190,9 +195,11 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	if err := t.channel.im.err; err != nil {
 		return 0, err // A comparison may have failed.
 	}
-	t.used, p.Line = true, t.line(p.Line)
+	t.used = true
+	p.Line = t.line(p.Line)
 	stored, err := t.Recording.Append(p)
-	if t.check(err); err == nil {
+	t.check(err)
+	if err == nil {
 		t.result.Messages += uint64(stored)
 		t.result.Duplicates += uint64(p.Msgs.Len() - stored)
 	}

@@ -81,10 +81,12 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			f.began = p.Stamp
 		}
 		if midnight := p.Stamp - p.Stamp%day; midnight != today && len(f.days) < maxDays {
-			f.days[midnight], today = true, midnight
+			f.days[midnight] = true
+			today = midnight
 		}
 		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
-			seen.destinations[p.Dst], recent = true, [2]netip.AddrPort{p.Dst, recent[0]}
+			seen.destinations[p.Dst] = true
+			recent = [2]netip.AddrPort{p.Dst, recent[0]}
 		}
 		return nil
 	})
@@ -94,7 +96,8 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 		}
 	}
 	f.began = cmp.Or(f.began, math.MaxInt64)
-	if seen.damaged = errors.As(err, new(*capfile.FormatError)); seen.damaged {
+	seen.damaged = errors.As(err, new(*capfile.FormatError))
+	if seen.damaged {
 		err = nil
 	}
 	return seen, err
@@ -107,7 +110,9 @@ func (im *importer) assignChannels(s *streams) {
 	if rawLines {
 		// A line must get the same letter from every file, whichever packet comes first.
 		slices.SortFunc(channels, func(a, b capfile.Channel) int {
-			return cmp.Or(slices.Index(im.Filter, a[0].Dst)-slices.Index(im.Filter, b[0].Dst), a[0].Dst.Compare(b[0].Dst))
+			byFilter := slices.Index(im.Filter, a[0].Dst) - slices.Index(im.Filter, b[0].Dst)
+			byAddress := a[0].Dst.Compare(b[0].Dst)
+			return cmp.Or(byFilter, byAddress)
 		})
 	}
 	for i, flows := range channels {

@@ -114,7 +114,10 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 		if err == nil {
 			f.fillBeginning(ctx, src)
 		}
-		if f.fatal = cmp.Or(f.fatal, ctx.Err()); f.fatal != nil {
+		if f.fatal == nil {
+			f.fatal = ctx.Err()
+		}
+		if f.fatal != nil {
 			break
 		}
 		if err != nil {
@@ -127,7 +130,8 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
 		log.Warn("a source has failed, but others had all missing messages", "session", w.Ref(), "err", errors.Join(f.failures...))
 	}
-	if f.NeverRecorded = w.View().Info().NeverRecorded; f.NeverRecorded > 0 && f.refused != nil {
+	f.NeverRecorded = w.View().Info().NeverRecorded
+	if f.NeverRecorded > 0 && f.refused != nil {
 		return f.Result, cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
 	} else if f.refused != nil {
 		log.Warn("a source was refused, but another had the messages before the late join", "session", w.Ref(), "err", f.refused)
@@ -173,12 +177,14 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
-		batch, size = append(batch, clonePiece(p)), size+pieceBytes+len(p.Msgs.Framed())
+		batch = append(batch, clonePiece(p))
+		size += pieceBytes + len(p.Msgs.Framed())
 		if size < batchBytes && time.Now().Before(due) {
 			return nil
 		}
 		err := f.store(ctx, src, batch, &stored)
-		batch, size, due = batch[:0], 0, time.Now().Add(batchTime)
+		batch, size = batch[:0], 0
+		due = time.Now().Add(batchTime)
 		return err
 	})
 	if err != nil {
@@ -232,7 +238,8 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		}
 		if n := len(pieces); n > 1 && step.First > 1 && pieces[n-1].First == step.First {
 			// The step may have cut the lowest packet, so the next step fetches it whole.
-			pieces, step.First = pieces[:n-1], pieces[n-2].First
+			step.First = pieces[n-2].First
+			pieces = pieces[:n-1]
 		}
 		for i := range pieces {
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
@@ -240,7 +247,8 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		if err := f.store(ctx, src, pieces, &stored); err != nil {
 			return err
 		}
-		if next = step.First; !stored.Contains(next) {
+		next = step.First
+		if !stored.Contains(next) {
 			break
 		}
 	}
@@ -276,13 +284,15 @@ func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range
 		if err != nil {
 			return err
 		}
-		if apart := time.Duration(p.Time - firstTime).Abs(); firstTime != 0 && p.Time != 0 && p.First <= edges[0].First && apart >= arbiter.NewDay {
+		holdsFirst := firstTime != 0 && p.Time != 0 && p.First <= edges[0].First
+		if apart := time.Duration(p.Time - firstTime).Abs(); holdsFirst && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably %w: its message %d was received %v from the stored one", src.Name(), errOtherTake, p.First, apart.Round(time.Minute))
 		}
 		if n == p.Range().Len() {
 			f.addWitnesses(p.Range())
 		}
-		f.Compared, same = f.Compared+n, same+n
+		f.Compared += n
+		same += n
 		f.logProgress()
 		return nil
 	})
@@ -303,7 +313,8 @@ func (f *filler) match(src source, p moldcast.Piece) (same uint64, err error) {
 }
 
 func (f *filler) addWitnesses(r moldcast.Range) {
-	for f.witnesses.Add(r); f.witnesses.Count() > witnessMessages; {
+	f.witnesses.Add(r)
+	for f.witnesses.Count() > witnessMessages {
 		lowest := f.witnesses.Ranges()[0]
 		lowest.Next = lowest.First + moldcast.Seq(min(lowest.Len(), f.witnesses.Count()-witnessMessages))
 		f.witnesses.Remove(lowest)
@@ -348,7 +359,8 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece,
 			f.fatal = fmt.Errorf("cannot store %v: %w", p.Range(), err)
 			return f.fatal
 		}
-		if f.Messages += uint64(n); n > 0 {
+		f.Messages += uint64(n)
+		if n > 0 {
 			stored.Add(p.Range())
 			f.addWitnesses(p.Range())
 		}

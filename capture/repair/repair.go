@@ -75,7 +75,8 @@ type Report struct {
 // stay open until the sources are added.
 func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
 	j.oursDir = a.Dir()
-	if j.ours, err = a.View(ref); err == nil && j.ours.Activity().Writing {
+	j.ours, err = a.View(ref)
+	if err == nil && j.ours.Activity().Writing {
 		return errCaptured(ref)
 	}
 	return err
@@ -114,7 +115,8 @@ func (j *Job) AddArchive(dir string) error {
 		return err
 	}
 	src := &archiveSource{a, v}
-	j.sources, j.archives = append(j.sources, src), append(j.archives, src)
+	j.sources = append(j.sources, src)
+	j.archives = append(j.archives, src)
 	return nil
 }
 
@@ -131,12 +133,18 @@ func (j *Job) Close() {
 func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	report, err := j.repair(ctx, a)
 	if report != nil && j.Upload != nil {
-		err = cmp.Or(err, j.Upload(j.Hurry, a))
+		uploadErr := j.Upload(j.Hurry, a) // Even a failed repair may have filled some holes.
+		err = cmp.Or(err, uploadErr)
 	}
-	if err = cmp.Or(err, a.Close()); report != nil {
-		err = cmp.Or(err, j.verdict(report))
-		report.OK = err == nil
+	closeErr := a.Close()
+	err = cmp.Or(err, closeErr)
+	if report == nil {
+		return nil, err
 	}
+	if err == nil {
+		err = j.verdict(report)
+	}
+	report.OK = err == nil
 	return report, err
 }
 
@@ -152,7 +160,8 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 		return nil, err
 	}
 	report := &Report{Session: ref.String()}
-	if report.Snapshots, err = j.restoreSnapshots(ctx, a); err != nil {
+	report.Snapshots, err = j.restoreSnapshots(ctx, a)
+	if err != nil {
 		return nil, err
 	}
 	w, err := a.Record(ref)
@@ -162,12 +171,19 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 		return nil, err
 	}
 	report.Result, err = fill(ctx, w, j.sources, j.Log)
-	if err = cmp.Or(w.Close(), err, j.audit(a, report.Filled), j.seal(j.Hurry, a)); err != nil || len(faults) == 0 {
+	// What was filled before an error is kept, so each of these steps always runs.
+	closeErr := w.Close()
+	auditErr := j.audit(a, report.Filled)
+	sealErr := j.seal(j.Hurry, a)
+	err = cmp.Or(closeErr, err, auditErr, sealErr)
+	if err != nil || len(faults) == 0 {
 		return report, err
 	}
-	if report.Acknowledged, err = a.Acknowledge(ctx, ref, j.By); err == nil {
-		report.Faults, err = j.verify(ctx, a)
+	report.Acknowledged, err = a.Acknowledge(ctx, ref, j.By)
+	if err != nil {
+		return report, err
 	}
+	report.Faults, err = j.verify(ctx, a)
 	return report, err
 }
 

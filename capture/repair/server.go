@@ -144,9 +144,12 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 	}
 	cfg := f.config
 	cfg.EnsureDefaults()
-	cfg.Arbiter.KeepOpen, cfg.Arbiter.Compared, cfg.Arbiter.Gap.Budget = true, true, budget
+	cfg.Arbiter.KeepOpen = true
+	cfg.Arbiter.Compared = true
+	cfg.Arbiter.Gap.Budget = budget
 	if f.listen != nil {
-		if cfg.Requests, err = f.listen(); err != nil {
+		cfg.Requests, err = f.listen()
+		if err != nil {
 			return err
 		}
 	}
@@ -177,7 +180,10 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 		}
 		return err
 	})
-	return cmp.Or(err, ctx.Err())
+	if err != nil {
+		return err
+	}
+	return ctx.Err()
 }
 
 func (f *fetch) Load(arbiter.ID) ([]arbiter.Stored, error) {
@@ -192,7 +198,8 @@ func (f *fetch) Load(arbiter.ID) ([]arbiter.Stored, error) {
 		} else {
 			held.Holes = append(held.Holes, moldcast.Hole{Range: r})
 		}
-		held.First, held.Head = cmp.Or(held.First, r.First), r.Next
+		held.First = cmp.Or(held.First, r.First)
+		held.Head = r.Next
 	}
 	return []arbiter.Stored{{Recording: f, Held: held}}, nil
 }
@@ -207,12 +214,14 @@ func (f *fetch) Append(p moldcast.Piece) (int, error) {
 	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
 		part, wanted := f.wanted.Cut(rest.Range())
 		piece := rest.Cut(int(part.Len()))
-		if piece.Time = 0; wanted {
+		piece.Time = 0
+		if wanted {
 			f.wanted.Remove(part)
 			f.err = f.deliver(piece)
 		}
 	}
-	f.quietSince, f.streamErr = time.Now(), nil
+	f.quietSince = time.Now()
+	f.streamErr = nil
 	return p.Msgs.Len(), nil
 }
 

@@ -175,9 +175,9 @@ func parseLine(s string) (capture.Line, bool) {
 		switch key, value, _ := strings.Cut(part, "="); {
 		case key == "interface" && value != "" && line.Interface == "":
 			line.Interface = value
-		case key == "source" && !line.Source.IsValid():
-			line.Source, _ = netip.ParseAddr(value)
-			ok = ok && line.Source.Is4() && !line.Source.IsMulticast()
+		case key == "source" && !line.Sender.IsValid():
+			line.Sender, _ = netip.ParseAddr(value)
+			ok = ok && line.Sender.Is4() && !line.Sender.IsMulticast()
 		default:
 			ok = false
 		}
