@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -27,7 +28,7 @@ type Report struct {
 // Stats returns the sums of all servers.
 func (servers Servers) Stats() (sum Stats) {
 	for _, s := range servers {
-		sum.Add(s.Stats())
+		counters.Add(&sum, s.Stats())
 	}
 	return sum
 }
@@ -67,7 +68,7 @@ func (servers StreamServers) Report() *StreamReport {
 	}
 	r := &StreamReport{List: []ReaderInfo{}}
 	for _, s := range servers {
-		r.Add(s.Stats())
+		counters.Add(&r.StreamStats, s.Stats())
 		r.List = append(r.List, s.Readers()...)
 	}
 	r.Ended = byName[StreamEnd](r.Ends[:])
@@ -79,9 +80,9 @@ func (servers StreamServers) Report() *StreamReport {
 }
 
 // byName turns counters that are indexed by K into a map.
-func byName[K Reason | StreamEnd](counters []uint64) map[string]uint64 {
+func byName[K Reason | StreamEnd](counts []uint64) map[string]uint64 {
 	named := map[string]uint64{}
-	for i, n := range counters {
+	for i, n := range counts {
 		named[fmt.Sprint(K(i))] = n
 	}
 	return named

@@ -104,9 +104,14 @@ func checkConserved(t *testing.T, st Stats) {
 // counted returns the counters that are not zero, as text.
 func counted(st Stats) string {
 	var b strings.Builder
-	for _, c := range st.Counters() {
-		if c.Value > 0 {
-			fmt.Fprintf(&b, "%s=%d ", c.Name, c.Value)
+	names := []string{"requests", "answered", "cold", "messages", "bytes", "wanted", "arrived"}
+	for r := range Reasons {
+		names = append(names, r.String())
+	}
+	totals := st.Totals()
+	for _, name := range names {
+		if totals[name] > 0 {
+			fmt.Fprintf(&b, "%s=%d ", name, totals[name])
 		}
 	}
 	return strings.TrimSpace(b.String())

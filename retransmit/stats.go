@@ -1,9 +1,11 @@
 package retransmit
 
 import (
+	"maps"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/counters"
 )
 
 // Reason says why a request was not answered.
@@ -43,52 +45,29 @@ func (r Reason) String() string {
 }
 
 // Stats holds the counters of a Server. While the server is idle, Requests is
-// the sum of Answered, Unanswered and Pending.
+// the sum of Answered, Unanswered and Pending. Package counters explains the tags.
 type Stats struct {
-	Requests   uint64          `json:"received"` // datagrams
-	Answered   uint64          `json:"answered"`
-	Cold       uint64          `json:"cold"`     // answers that waited for the disk or for Upstream
-	Messages   uint64          `json:"messages"` // in answers, including those that the kernel refused
-	Bytes      uint64          `json:"bytes"`    // UDP payload of the same answers
-	Wanted     uint64          `json:"wanted"`   // ranges passed to Upstream
-	Arrived    uint64          `json:"arrived"`  // requests whose missing messages arrived in time
-	Pending    int             `json:"pending"`  // requests that wait now
-	Clients    int             `json:"clients"`  // that have their own counters now
+	Requests uint64 `json:"received" total:"requests" metric:"requests" help:"Retransmission requests received."`
+	Answered uint64 `json:"answered" metric:"requests_answered" help:"Requests answered."`
+	Cold     uint64 `json:"cold" metric:"requests_cold" help:"Answers that waited for the disk or for an upstream server."`
+
+	// These two include the answers that the kernel refused.
+	Messages uint64 `json:"messages" metric:"answer_messages" help:"Messages sent in answers."`
+	Bytes    uint64 `json:"bytes" metric:"answer_bytes" help:"UDP payload bytes of answers."`
+
+	Wanted  uint64 `json:"wanted" metric:"requests_wanted" help:"Missing ranges that were requested upstream for a client."`
+	Arrived uint64 `json:"arrived" metric:"requests_arrived" help:"Requests answered after their missing messages arrived."`
+	Pending int    `json:"pending" metric:"requests_pending" help:"Requests that wait for the disk or for an upstream server."`
+	Clients int    `json:"clients" metric:"request_clients" help:"Clients that have their own counters."`
+
 	Unanswered [Reasons]uint64 `json:"-"`
 }
 
-// Add adds the counters of another server.
-func (s *Stats) Add(o Stats) {
-	s.Requests += o.Requests
-	s.Answered += o.Answered
-	s.Cold += o.Cold
-	s.Messages += o.Messages
-	s.Bytes += o.Bytes
-	s.Wanted += o.Wanted
-	s.Arrived += o.Arrived
-	s.Pending += o.Pending
-	s.Clients += o.Clients
-	for r, n := range o.Unanswered {
-		s.Unanswered[r] += n
-	}
-}
-
-// Counter is a number with its snake_case name.
-type Counter struct {
-	Name  string
-	Value uint64
-}
-
-// Counters lists the totals in a fixed order.
-func (s Stats) Counters() []Counter {
-	list := []Counter{
-		{"requests", s.Requests}, {"answered", s.Answered}, {"cold", s.Cold},
-		{"messages", s.Messages}, {"bytes", s.Bytes}, {"wanted", s.Wanted}, {"arrived", s.Arrived},
-	}
-	for r := range Reasons {
-		list = append(list, Counter{r.String(), s.Unanswered[r]})
-	}
-	return list
+// Totals returns the counters that only grow, including one for each Reason.
+func (s Stats) Totals() map[string]uint64 {
+	totals := counters.Totals(s)
+	maps.Copy(totals, byName[Reason](s.Unanswered[:]))
+	return totals
 }
 
 // StreamEnd says why a connection ended.
@@ -125,46 +104,25 @@ func (e StreamEnd) String() string {
 // StreamStats holds the counters of a StreamServer. Connections is the sum of
 // Readers and Ends.
 type StreamStats struct {
-	Connections     uint64             `json:"connections"`
-	Messages        uint64             `json:"messages"`       // sent
-	Bytes           uint64             `json:"bytes"`          // of sent messages with their framing, and of snapshots
-	Chunks          uint64             `json:"chunks"`         // writes of messages
-	ChunksEncoded   uint64             `json:"chunks_encoded"` // times that a chunk was begun or extended
-	MessagesEncoded uint64             `json:"messages_encoded"`
-	Reads           uint64             `json:"reads"`       // disk reads for chunks
-	Readers         int                `json:"readers"`     // open connections
-	Waiting         int                `json:"waiting"`     // readers that wait for the disk now
-	CacheBytes      int64              `json:"cache_bytes"` // memory of the cached chunks
-	Ends            [StreamEnds]uint64 `json:"-"`
+	Connections     uint64 `json:"connections" help:"Connections of readers."`
+	Messages        uint64 `json:"messages" help:"Messages sent to readers."`
+	Bytes           uint64 `json:"bytes" help:"Bytes sent to readers, including framing and snapshots."`
+	Chunks          uint64 `json:"chunks" help:"Chunks of messages sent to readers."`
+	ChunksEncoded   uint64 `json:"chunks_encoded" help:"Times that a shared chunk was begun or extended."`
+	MessagesEncoded uint64 `json:"messages_encoded"`
+	Reads           uint64 `json:"reads" help:"Disk reads for recovery streams."`
+	Readers         int    `json:"readers"` // open connections
+	Waiting         int    `json:"waiting" help:"Readers that wait for the disk."`
+	CacheBytes      int64  `json:"cache_bytes" help:"Memory of the cache that the readers share."`
+
+	Ends [StreamEnds]uint64 `json:"-"`
 }
 
-// Add adds the counters of another server.
-func (s *StreamStats) Add(o StreamStats) {
-	s.Connections += o.Connections
-	s.Messages += o.Messages
-	s.Bytes += o.Bytes
-	s.Chunks += o.Chunks
-	s.ChunksEncoded += o.ChunksEncoded
-	s.MessagesEncoded += o.MessagesEncoded
-	s.Reads += o.Reads
-	s.Readers += o.Readers
-	s.Waiting += o.Waiting
-	s.CacheBytes += o.CacheBytes
-	for e, n := range o.Ends {
-		s.Ends[e] += n
-	}
-}
-
-// Counters lists the totals in a fixed order.
-func (s StreamStats) Counters() []Counter {
-	list := []Counter{
-		{"connections", s.Connections}, {"messages", s.Messages}, {"bytes", s.Bytes}, {"chunks", s.Chunks},
-		{"chunks_encoded", s.ChunksEncoded}, {"messages_encoded", s.MessagesEncoded}, {"reads", s.Reads},
-	}
-	for e := range StreamEnds {
-		list = append(list, Counter{e.String(), s.Ends[e]})
-	}
-	return list
+// Totals returns the counters that only grow, including one for each StreamEnd.
+func (s StreamStats) Totals() map[string]uint64 {
+	totals := counters.Totals(s)
+	maps.Copy(totals, byName[StreamEnd](s.Ends[:]))
+	return totals
 }
 
 // ReaderState says what the reader of a recovery stream is doing.

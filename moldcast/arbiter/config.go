@@ -3,10 +3,10 @@ package arbiter
 import (
 	"errors"
 	"net/netip"
-	"reflect"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
@@ -165,11 +165,4 @@ type Counters struct {
 }
 
 // Add adds the counters of another channel.
-func (c *Counters) Add(o Counters) {
-	sum, v := reflect.ValueOf(c).Elem(), reflect.ValueOf(o)
-	for _, f := range reflect.VisibleFields(v.Type()) {
-		if field := sum.FieldByIndex(f.Index); !f.Anonymous {
-			field.SetUint(field.Uint() + v.FieldByIndex(f.Index).Uint())
-		}
-	}
-}
+func (c *Counters) Add(o Counters) { counters.Add(c, o) }

@@ -4,10 +4,10 @@ package linestats
 
 import (
 	"cmp"
-	"reflect"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/moldcast/hist"
 )
 
@@ -42,10 +42,7 @@ type Stats struct {
 
 // Add adds the measurements of the same line in another take.
 func (s *Stats) Add(o *Stats) {
-	sum, counters := reflect.ValueOf(&s.Counters).Elem(), reflect.ValueOf(o.Counters)
-	for i := range sum.NumField() {
-		sum.Field(i).SetUint(sum.Field(i).Uint() + counters.Field(i).Uint())
-	}
+	counters.Add(&s.Counters, o.Counters)
 	s.Skew.Merge(&o.Skew)
 	s.Disorder.Merge(&o.Disorder)
 }

@@ -24,12 +24,12 @@ var allowed = map[string][]string{
 	"moldcast/mcast":              {"moldcast"},
 	"moldcast/mcast/mcasttest":    {"moldcast", "moldcast/impair", "moldcast/mcast"},
 	"moldcast/quorum":             {"moldcast"},
-	"moldcast/linestats":          {"moldcast", "moldcast/hist"},
+	"moldcast/linestats":          {"moldcast", "moldcast/counters", "moldcast/hist"},
 	"moldcast/listener":           {"moldcast", "moldcast/arbiter", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup"},
 	"moldcast/soup":               {"moldcast"},
 	"moldcast/feed":               {"moldcast"},
 	"moldcast/gap":                {"moldcast", "moldcast/hist"},
-	"moldcast/arbiter":            {"moldcast", "moldcast/feed", "moldcast/gap", "moldcast/hist", "moldcast/linestats"},
+	"moldcast/arbiter":            {"moldcast", "moldcast/counters", "moldcast/feed", "moldcast/gap", "moldcast/hist", "moldcast/linestats"},
 	"moldcast/receiver":           {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
 	"capture":                     {"moldcast", "moldcast/feed", "moldcast/soup", "moldcast/arbiter", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "store"},
 	"moldcast/capfile":            {"moldcast", "moldcast/feed", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson"},
@@ -49,7 +49,8 @@ var allowed = map[string][]string{
 	"replay/books/live":           {"moldcast", "moldcast/admit", "moldcast/book", "store", "replay/books"},
 	"cmd/internal/when":           {},
 	"store/block":                 {"moldcast"},
-	"retransmit":                  {"moldcast", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "store"},
+	"retransmit":                  {"moldcast", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "moldcast/admit", "moldcast/counters", "store"},
+	"moldcast/counters":           {},
 	"moldcast/admit":              {"moldcast"},
 	"replay":                      {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/mcast", "moldcast/impair", "replay/pace", "replay/steady", "store"},
 	"moldcast/impair":             {"moldcast"},
@@ -70,7 +71,7 @@ var fenced = map[string][]string{
 }
 
 // A pure package must not use sockets, files, contexts or locks.
-var pure = []string{"moldcast", "moldcast/book", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "moldcast/linestats", "moldcast/quorum", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
+var pure = []string{"moldcast", "moldcast/book", "moldcast/counters", "moldcast/hist", "moldcast/gap", "moldcast/soup", "moldcast/feed", "moldcast/arbiter", "moldcast/linestats", "moldcast/quorum", "store/block", "moldcast/admit", "moldcast/impair", "replay/pace"}
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 

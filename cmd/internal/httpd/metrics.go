@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
-	"reflect"
 	"runtime"
 	"strconv"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/moldcast/hist"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -74,7 +74,6 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 		e.streams(d.Streams)
 	}
 	if d.Live != nil {
-		e.gauge("live_sessions", "Open WebSocket sessions of /live.", float64(d.Live.Sessions))
 		e.counters("live_", *d.Live)
 	}
 	for _, c := range d.Captured {
@@ -86,15 +85,7 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 }
 
 func (e emitter) requests(r *retransmit.Report) {
-	e.counter("requests_total", "Retransmission requests received.", r.Requests)
-	e.counter("requests_answered_total", "Requests answered.", r.Answered)
-	e.counter("requests_cold_total", "Answers that waited for the disk or for an upstream server.", r.Cold)
-	e.counter("answer_messages_total", "Messages sent in answers.", r.Messages)
-	e.counter("answer_bytes_total", "UDP payload bytes of answers.", r.Bytes)
-	e.gauge("requests_pending", "Requests that wait for the disk or for an upstream server.", float64(r.Pending))
-	e.counter("requests_wanted_total", "Missing ranges that were requested upstream for a client.", r.Wanted)
-	e.counter("requests_arrived_total", "Requests answered after their missing messages arrived.", r.Arrived)
-	e.gauge("request_clients", "Clients that have their own counters.", float64(r.Clients))
+	e.counters("", r.Stats)
 	for reason, n := range r.Refused {
 		e.with("reason", reason).counter("requests_refused_total", "Requests not answered, by reason.", n)
 	}
@@ -122,14 +113,7 @@ func (e emitter) streams(r *retransmit.StreamReport) {
 	}
 	e.gauge("stream_lag_messages", "Messages between the slowest reader and the head.", lag)
 	e.gauge("stream_queued_bytes", "Bytes sent to readers and not yet acknowledged.", queued)
-	e.gauge("stream_waiting", "Readers that wait for the disk.", float64(r.Waiting))
-	e.gauge("stream_cache_bytes", "Memory of the cache that the readers share.", float64(r.CacheBytes))
-	e.counter("stream_chunks_total", "Chunks of messages sent to readers.", r.Chunks)
-	e.counter("stream_chunks_encoded_total", "Times that a shared chunk was begun or extended.", r.ChunksEncoded)
-	e.counter("stream_reads_total", "Disk reads for recovery streams.", r.Reads)
-	e.counter("stream_connections_total", "Connections of readers.", r.Connections)
-	e.counter("stream_messages_total", "Messages sent to readers.", r.Messages)
-	e.counter("stream_bytes_total", "Bytes sent to readers, including framing and snapshots.", r.Bytes)
+	e.counters("stream_", r.StreamStats)
 	for how, n := range r.Ended {
 		e.with("how", how).counter("stream_ended_total", "Connections that have ended, by cause.", n)
 	}
@@ -137,8 +121,8 @@ func (e emitter) streams(r *retransmit.StreamReport) {
 
 func (e emitter) captured(c *capture.Status) {
 	e.counters("", c.Counters)
-	for field, n := range reflect.ValueOf(c.Verdicts).Fields() {
-		e.with("verdict", field.Tag.Get("json")).counter("verdicts_total", "Received messages by outcome. For wrong_session, it counts packets.", n.Uint())
+	for verdict, n := range counters.Totals(c.Verdicts) {
+		e.with("verdict", verdict).counter("verdicts_total", "Received messages by outcome. For wrong_session, it counts packets.", n)
 	}
 	e.flag("up", upHelp, c.State != capture.StateDegraded && c.State != capture.StateFailed)
 	for _, state := range []string{capture.StateOK, capture.StateDegraded, capture.StateEnded, capture.StateStopped, capture.StateFailed} {
@@ -242,12 +226,13 @@ func (e emitter) counter(name, help string, n uint64) {
 	e.emit(name, help, prometheus.CounterValue, float64(n))
 }
 
-// counters sends the fields of a struct that have a help tag, under their names in JSON.
-func (e emitter) counters(prefix string, counters any) {
-	v := reflect.ValueOf(counters)
-	for _, f := range reflect.VisibleFields(v.Type()) {
-		if help := f.Tag.Get("help"); help != "" {
-			e.counter(prefix+f.Tag.Get("json")+"_total", help, v.FieldByIndex(f.Index).Uint())
+// counters sends the fields of a struct that have a help tag.
+func (e emitter) counters(prefix string, tagged any) {
+	for _, m := range counters.Metrics(tagged) {
+		if m.IsLevel {
+			e.gauge(prefix+m.Name, m.Help, m.Value)
+		} else {
+			e.emit(prefix+m.Name+"_total", m.Help, prometheus.CounterValue, m.Value)
 		}
 	}
 }

@@ -3,10 +3,10 @@ package node
 import (
 	"context"
 	"errors"
-	"reflect"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -82,23 +82,18 @@ func (n *Server) Run(ctx context.Context) error {
 
 // Counters returns the totals of the servers by their names in JSON.
 func (n *Server) Counters() map[string]uint64 {
-	totals := map[string]uint64{}
-	for _, c := range n.requests.Stats().Counters() {
-		totals[c.Name] = c.Value
-	}
+	totals := n.requests.Stats().Totals()
 	for _, s := range n.requests {
 		totals["kernel_dropped"] += s.KernelDropped()
 	}
 	for _, s := range n.streams {
-		for _, c := range s.Stats().Counters() {
-			totals["recovery_"+c.Name] += c.Value
+		for name, total := range s.Stats().Totals() {
+			totals["recovery_"+name] += total
 		}
 	}
 	if n.live != nil {
-		for field, value := range reflect.ValueOf(n.live.Stats()).Fields() {
-			if value.CanUint() { // The number of open sessions is no total.
-				totals["live_"+field.Tag.Get("json")] = value.Uint()
-			}
+		for name, total := range counters.Totals(n.live.Stats()) {
+			totals["live_"+name] = total
 		}
 	}
 	return totals

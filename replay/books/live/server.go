@@ -49,7 +49,7 @@ type Config struct {
 
 // Stats are the counters of a Server. The help tags describe them in /metrics.
 type Stats struct {
-	Sessions   int64  `json:"sessions"` // open now
+	Sessions   int64  `json:"sessions" help:"Open WebSocket sessions of /live."`
 	Logins     uint64 `json:"logins" help:"Live sessions that have begun."`
 	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
 	Frames     uint64 `json:"frames" help:"Frames sent to live sessions."`

@@ -1,0 +1,49 @@
+package counters
+
+import (
+	"maps"
+	"slices"
+	"testing"
+)
+
+type Gaps struct {
+	Opened uint64 `json:"gaps_opened,omitempty" help:"Gaps."`
+}
+
+type stats struct {
+	Requests uint64 `json:"received" total:"requests" metric:"requests_seen" help:"Requests."`
+	Gaps
+	Encoded uint64    `json:"encoded"`
+	Pending int       `json:"pending" help:"Waiting."`
+	Early   uint64    `json:"-"`
+	Ends    [2]uint64 `json:"-"`
+}
+
+var sample = stats{Requests: 1, Gaps: Gaps{2}, Encoded: 3, Pending: 4, Early: 5, Ends: [2]uint64{6, 7}}
+
+func TestAddSumsEveryField(t *testing.T) {
+	sum := sample
+	Add(&sum, sample)
+	want := stats{Requests: 2, Gaps: Gaps{4}, Encoded: 6, Pending: 8, Early: 10, Ends: [2]uint64{12, 14}}
+	if sum != want {
+		t.Errorf("got %+v, want %+v", sum, want)
+	}
+}
+
+func TestTotalsOmitLevelsAndHiddenFields(t *testing.T) {
+	want := map[string]uint64{"requests": 1, "gaps_opened": 2, "encoded": 3}
+	if got := Totals(sample); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestMetricsAreTheFieldsWithHelp(t *testing.T) {
+	want := []Metric{
+		{Name: "requests_seen", Help: "Requests.", Value: 1},
+		{Name: "gaps_opened", Help: "Gaps.", Value: 2},
+		{Name: "pending", Help: "Waiting.", Value: 4, IsLevel: true},
+	}
+	if got := Metrics(sample); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
