@@ -25,11 +25,11 @@ func (f sourceFile) pkg() string { return path.Dir(f.path) }
 
 func (f sourceFile) lineOf(n ast.Node) int { return f.lines.Line(n.Pos()) }
 
-// programFiles parses all Go files of the repository, except for the tests.
-func programFiles(t *testing.T) []sourceFile {
+// repositoryFiles returns the files whose names end in suffix, from the root of the
+// repository. It skips hidden folders and testdata.
+func repositoryFiles(t *testing.T, suffix string) []string {
 	t.Helper()
-	var files []sourceFile
-	positions := token.NewFileSet()
+	var names []string
 	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -38,18 +38,31 @@ func programFiles(t *testing.T) []sourceFile {
 		if d.IsDir() && (hidden || d.Name() == "testdata") {
 			return fs.SkipDir
 		}
-		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
-			return nil
+		if !d.IsDir() && strings.HasSuffix(name, suffix) {
+			names = append(names, name)
 		}
-		syntax, err := parser.ParseFile(positions, path.Join(repository, name), nil, parser.ParseComments)
-		if err != nil {
-			return err
-		}
-		files = append(files, sourceFile{name, syntax, positions.File(syntax.Pos())})
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+	return names
+}
+
+// programFiles parses all Go files of the repository, except for the tests.
+func programFiles(t *testing.T) []sourceFile {
+	t.Helper()
+	var files []sourceFile
+	positions := token.NewFileSet()
+	for _, name := range repositoryFiles(t, ".go") {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		syntax, err := parser.ParseFile(positions, path.Join(repository, name), nil, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, sourceFile{name, syntax, positions.File(syntax.Pos())})
 	}
 	return files
 }

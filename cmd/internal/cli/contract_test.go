@@ -156,34 +156,10 @@ func TestGuidesAreCurrent(t *testing.T) {
 		if n := strings.Count(text, "\n"); n > 250 {
 			t.Errorf("%s has %d lines, want at most 250", name, n)
 		}
-		checkLinks(t, name, text)
 	}
 	for marker := range tables {
 		if strings.HasPrefix(marker, "keys") && !used[marker] {
 			t.Errorf("no guide has the table %q", marker)
-		}
-	}
-	readme, _ := os.ReadFile("../../../README.md")
-	checkLinks(t, "../../../README.md", string(readme))
-}
-
-// checkLinks checks that each link into the repository leads to a file, and to a heading if it names one.
-func checkLinks(t *testing.T, name, text string) {
-	t.Helper()
-	for _, link := range regexp.MustCompile(`\]\(([^:#)]*)(#[^)]*)?\)`).FindAllStringSubmatch(text, -1) {
-		target := name
-		if link[1] != "" {
-			target = filepath.Join(filepath.Dir(name), link[1])
-		}
-		_, err := os.Stat(target)
-		content, _ := os.ReadFile(target)
-		found := link[2] == ""
-		for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(string(content), -1) {
-			plain := regexp.MustCompile(`[^\w -]`).ReplaceAllString(strings.ToLower(heading[1]), "")
-			found = found || link[2] == "#"+strings.ReplaceAll(plain, " ", "-")
-		}
-		if err != nil || !found {
-			t.Errorf("%s: the link %s leads nowhere", name, link[0][1:])
 		}
 	}
 }

@@ -1,0 +1,80 @@
+package arch
+
+// allowed lists the permitted imports between moldtape's packages, sorted within each
+// folder. The packages in cmd are not listed: they may import all others.
+var allowed = map[string][]string{
+	"moldcast":                    {},
+	"moldcast/admit":              {"moldcast"},
+	"moldcast/arbiter":            {"moldcast", "moldcast/counters", "moldcast/feed", "moldcast/gap", "moldcast/hist", "moldcast/linestats"},
+	"moldcast/book":               {"moldcast", "moldcast/itch"},
+	"moldcast/capfile":            {"moldcast", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed"},
+	"moldcast/capfile/binaryfile": {"moldcast"},
+	"moldcast/capfile/ndjson":     {"moldcast"},
+	"moldcast/counters":           {},
+	"moldcast/feed":               {"moldcast"},
+	"moldcast/gap":                {"moldcast", "moldcast/hist"},
+	"moldcast/hist":               {},
+	"moldcast/impair":             {"moldcast"},
+	"moldcast/itch":               {"moldcast"},
+	"moldcast/linestats":          {"moldcast", "moldcast/counters", "moldcast/hist"},
+	"moldcast/listener":           {"moldcast", "moldcast/arbiter", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup"},
+	"moldcast/mcast":              {"moldcast"},
+	"moldcast/mcast/mcasttest":    {"moldcast", "moldcast/impair", "moldcast/mcast"},
+	"moldcast/publisher":          {"moldcast", "moldcast/impair", "moldcast/mcast", "moldcast/quorum"},
+	"moldcast/quorum":             {"moldcast"},
+	"moldcast/receiver":           {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
+	"moldcast/soup":               {"moldcast"},
+	"moldcast/testenv":            {},
+
+	"store":               {"moldcast", "moldcast/feed", "store/block", "store/bucket"},
+	"store/block":         {"moldcast"},
+	"store/bucket":        {},
+	"store/bucket/s3test": {},
+
+	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store"},
+	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store"},
+	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store"},
+
+	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store"},
+	"retransmit/credentials": {"moldcast/soup"},
+
+	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store"},
+	"replay/books":        {"moldcast", "moldcast/book", "moldcast/feed", "moldcast/itch", "store"},
+	"replay/books/export": {"moldcast", "moldcast/book", "moldcast/capfile", "replay/books", "store"},
+	"replay/books/live":   {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},
+	"replay/export":       {"moldcast", "moldcast/capfile", "moldcast/feed", "store"},
+	"replay/pace":         {"moldcast"},
+	"replay/remote":       {"moldcast", "replay", "replay/pace", "replay/steady"},
+	"replay/steady":       {"moldcast", "store"},
+}
+
+// fenced lists third-party modules, and the only packages that may import them.
+// "store/..." stands for store and all packages below it.
+var fenced = map[string][]string{
+	"github.com/cockroachdb/pebble":    {"store/..."},
+	"github.com/google/gopacket":       {"moldcast/capfile"},
+	"github.com/gorilla/websocket":     {"replay/books/live"},
+	"github.com/minio/minio-go":        {"store/bucket/..."},
+	"github.com/parquet-go/parquet-go": {"replay/books/export"},
+	"github.com/spf13/cobra":           {"cmd/..."},
+}
+
+// A pure package must not use sockets, files, contexts or locks.
+var pure = []string{
+	"moldcast",
+	"moldcast/admit",
+	"moldcast/arbiter",
+	"moldcast/book",
+	"moldcast/counters",
+	"moldcast/feed",
+	"moldcast/gap",
+	"moldcast/hist",
+	"moldcast/impair",
+	"moldcast/linestats",
+	"moldcast/quorum",
+	"moldcast/soup",
+	"replay/pace",
+	"store/block",
+}
+
+var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
