@@ -116,7 +116,7 @@ func (cs *connections) markBusy(h http.Handler) http.Handler {
 }
 
 // RefuseOtherSites answers 403 if a web page of another site tries to change something.
-// For a live session it checks only the host name, because package fanout compares the Origin with it.
+// For a live session it checks only the host name, because package live compares the Origin with it.
 //
 // A site can also make its own name resolve to this host. A browser must therefore
 // use an IP address, localhost, or the host in addr. Other clients send no Origin
