@@ -56,7 +56,8 @@ func ParsePiece(p *Piece, b []byte, first Seq) int {
 	if len(b) < pieceHeader {
 		return 0
 	}
-	size, count, start := be.Uint32(b), be.Uint16(b[4:]), pieceHeader
+	size, count := be.Uint32(b), be.Uint16(b[4:])
+	start := pieceHeader
 	if size&hasArrival != 0 {
 		start += arrivalSize
 	}
@@ -68,10 +69,13 @@ func ParsePiece(p *Piece, b []byte, first Seq) int {
 	if end > len(b) || count == 0 {
 		return 0
 	}
-	p.First, p.Line, p.Flags = first, b[6], PieceFlags(b[7])
+	p.First = first
+	p.Line = b[6]
+	p.Flags = PieceFlags(b[7])
 	p.Time = Stamp(be.Uint64(b[8:]))
 	p.Arrival = Stamp(be.Uint64(b[afterTimes-arrivalSize:]))
-	if p.Header = (Header{}); size&hasHeader != 0 {
+	p.Header = Header{}
+	if size&hasHeader != 0 {
 		p.Header = ParseHeader(b[afterTimes:])
 	}
 	p.Msgs = MessagesOf(b[start:end:end], int(count))

@@ -135,7 +135,12 @@ func (r *Ring) seek(q Seq) (found ringRun) {
 // addPage reuses an old page if it can, so a full ring does not allocate.
 func (r *Ring) addPage(size int) {
 	var pg *page
-	for r.oldest != nil && r.oldest.number < r.pinned && (r.size+size > r.limit || pg == nil && r.oldest.head <= r.floor) {
+	for r.oldest != nil && r.oldest.number < r.pinned {
+		tooLarge := r.size+size > r.limit
+		reusable := pg == nil && r.oldest.head <= r.floor
+		if !tooLarge && !reusable {
+			break
+		}
 		pg = r.removeOldest()
 	}
 	if pg == nil || cap(pg.data) != size {
@@ -159,7 +164,8 @@ func (r *Ring) removeOldest() *page {
 			r.closed.Delete(n)
 		}
 	}
-	r.oldest, r.recent = pg.next, ringRun{}
+	r.oldest = pg.next
+	r.recent = ringRun{}
 	r.size -= cap(pg.data)
 	return pg
 }
@@ -181,7 +187,8 @@ func (r *Ring) Find(q Seq) (encoded []byte, first Seq) {
 	}
 	n := &r.open
 	if !n.Contains(q) {
-		if n = &r.recent; !n.Contains(q) {
+		n = &r.recent
+		if !n.Contains(q) {
 			*n = r.seek(q)
 		}
 	}

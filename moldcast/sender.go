@@ -177,7 +177,8 @@ func (s *Sender) Next(now Instant, dst []byte) ([]byte, bool) {
 // of Session at once, and again in place of each heartbeat.
 func (s *Sender) Finish() {
 	s.Flush()
-	s.finishing, s.deadline = true, 0
+	s.finishing = true
+	s.deadline = 0
 }
 
 // Ended reports whether Poll has returned End of Session.
@@ -215,7 +216,9 @@ func (s *Sender) Append(dst []byte, first Seq, count, size int) (out []byte, n i
 			break
 		}
 		held, _ = held.Split(fit)
-		dst, n, size = append(dst, held.b...), n+fit, size-len(held.b)
+		dst = append(dst, held.b...)
+		n += fit
+		size -= len(held.b)
 	}
 	return dst, n
 }

@@ -149,5 +149,6 @@ func (s *Set) Clone() Set {
 
 // Clear empties s and keeps its memory.
 func (s *Set) Clear() {
-	s.list.buf, s.list.lo, s.count = s.list.buf[:0], 0, 0
+	s.list.buf, s.list.lo = s.list.buf[:0], 0
+	s.count = 0
 }

@@ -65,7 +65,8 @@ func (t *Buckets) Of(now moldcast.Instant, client netip.Addr) Bucket {
 	if model == nil {
 		return t.shared
 	}
-	if client = client.Unmap(); client.Is6() {
+	client = client.Unmap()
+	if client.Is6() {
 		client = netip.PrefixFrom(client, 64).Masked().Addr()
 	}
 	b, known := t.byClient[client]

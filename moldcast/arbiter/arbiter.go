@@ -119,7 +119,8 @@ func (a *Arbiter) find(id ID) *session {
 func (a *Arbiter) session(id ID) *session {
 	s := a.find(id)
 	if s == nil {
-		if len(a.cfg.Sessions) > 0 && !slices.Contains(a.cfg.Sessions, id.Session) || !a.makeRoom() {
+		wanted := len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, id.Session)
+		if !wanted || !a.makeRoom() {
 			return nil
 		}
 		s = &session{id: id}
@@ -203,7 +204,8 @@ func (a *Arbiter) Resume(now moldcast.Instant, name moldcast.Session) *Take {
 		return nil
 	}
 	s.admitted = true
-	if a.load(s); s.current != nil {
+	a.load(s)
+	if s.current != nil {
 		s.current.active = now
 	}
 	return s.current
@@ -233,7 +235,8 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		}
 		next = min(next, now.Add(2*reviewEvery))
 	}
-	requests, a.requests = a.requests, a.requests[:0]
+	requests = a.requests
+	a.requests = a.requests[:0]
 	return requests, next
 }
 
@@ -242,12 +245,14 @@ func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
 		t.review()
-		idle := a.now.Sub(max(t.active, t.began, t.unnumberedAt)) > closeAfter && (t.active == 0 || !t.gaps.Busy(a.now))
-		if idle && s.runs == 0 && !a.cfg.KeepOpen && t.over() && !t.awaited() && (t != s.current || len(s.takes) == 1) {
+		last := t != s.current || len(s.takes) == 1 // The current take is closed after all others.
+		if t.idle() && s.runs == 0 && !a.cfg.KeepOpen && t.over() && !t.awaited() && last {
 			a.closeTake(t)
 		}
 	}
-	if len(s.takes)+len(s.answers) == 0 && s.runs == 0 && (s.loaded || !s.admitted && !a.recent(s.active)) {
+	empty := len(s.takes)+len(s.answers) == 0 && s.runs == 0
+	abandoned := !s.admitted && !a.recent(s.active)
+	if empty && (s.loaded || abandoned) {
 		a.closeSession(s)
 	}
 }
@@ -308,7 +313,8 @@ func (a *Arbiter) closeSession(s *session) {
 	for len(s.takes) > 0 {
 		a.closeTake(s.takes[0])
 	}
-	a.sessions, a.last = slices.DeleteFunc(a.sessions, func(o *session) bool { return o == s }), nil
+	a.sessions = slices.DeleteFunc(a.sessions, func(o *session) bool { return o == s })
+	a.last = nil
 }
 
 // Close decides about all waiting packets and closes all takes. The Arbiter can

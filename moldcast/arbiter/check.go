@@ -46,7 +46,8 @@ func (t *Take) believes(source int) bool {
 	if c.match != Unknown {
 		return c.match == Same
 	}
-	return t.arbiter.cfg.Compared || !t.arbiter.venue() && t.alone() && (t.lowest == 0 || c.absent >= rounds)
+	incomparable := t.lowest == 0 || c.absent >= rounds
+	return t.arbiter.cfg.Compared || !t.arbiter.venue() && t.alone() && incomparable
 }
 
 // alone reports whether t is the only take that answers could belong to.
@@ -74,8 +75,11 @@ func (t *Take) upToDate(since moldcast.Instant) bool {
 // directly follows its check.
 func (t *Take) usable(source int) bool {
 	c := &t.checks[source]
-	unchecked := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Stream
-	return t.believes(source) && t.upToDate(max(c.equalAt, c.answeredAt)) || unchecked && t.alone() && !t.arbiter.overdue(t.active)
+	if t.believes(source) && t.upToDate(max(c.equalAt, c.answeredAt)) {
+		return true
+	}
+	uncheckedServer := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Stream
+	return uncheckedServer && t.alone() && !t.arbiter.overdue(t.active)
 }
 
 // doubt stops the repairs of a session until its sources are checked again,
@@ -105,7 +109,8 @@ func (t *Take) recheck(p *Answer) bool {
 	if c.match != Same || p.First > t.first+maxRepeat || !t.gaps.Failing(p.First) {
 		return false
 	}
-	if t.rechecked = !t.rechecked; t.rechecked {
+	t.rechecked = !t.rechecked
+	if t.rechecked {
 		*c = check{}
 	}
 	return t.rechecked
@@ -146,7 +151,8 @@ func (t *Take) sendCheck(source int) {
 		c.newest = t.head - 1
 	}
 	// Takes may begin with the same messages, so only the newest ones distinguish them.
-	if c.older = cmp.Or(c.older, c.newest); len(t.session.takes) == 1 && t.session.runs == 0 {
+	c.older = cmp.Or(c.older, c.newest)
+	if len(t.session.takes) == 1 && t.session.runs == 0 {
 		c.older = max(t.lowest, t.firstMissing()-1)
 	}
 	// A server that is slightly behind holds the newest message one round later.
@@ -174,7 +180,8 @@ func (t *Take) noteCheck(p *Answer) {
 		// The server is running. The next rounds show whether it lacks the stored messages.
 		if c.match == Unknown && c.witness == 0 && t.alone() && !a.cfg.Gap.Sources[p.Source].Stream {
 			c.absent++
-			c.witness, c.due = p.First, min(c.due, a.now.Add(checkEvery))
+			c.witness = p.First
+			c.due = min(c.due, a.now.Add(checkEvery))
 		}
 	case match == Different:
 		if c.match != Different && len(t.session.takes) == 1 && t.session.runs == 0 {
@@ -204,7 +211,8 @@ func (t *Take) confirm(source int) {
 
 // noteUnchecked reports that the messages from q on may belong to another take.
 func (a *Arbiter) noteUnchecked(t *Take, q moldcast.Seq) {
-	if a.Counters.UncheckedJoins++; a.cfg.Unchecked != nil {
+	a.Counters.UncheckedJoins++
+	if a.cfg.Unchecked != nil {
 		a.cfg.Unchecked(t.rec, q)
 	}
 }

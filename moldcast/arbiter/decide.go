@@ -132,35 +132,34 @@ func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 	return e
 }
 
-// judge applies the table of the package documentation.
+// judge applies the table of the package documentation. It finds strays and restarts,
+// and leaves all other runs to judgePlace.
 func (a *Arbiter) judge(r *run, e evidence) verdict {
 	t := r.home
 	echoed := a.echoed(r) && (!r.stranger || e.unopposed)
+	// A new address is suspect, unless a second line shows the same, or it has the first messages of the take.
 	stranger := r.stranger && (t.lowest != 0 || r.data == 0) && !echoed
-	if stranger && !a.cfg.Offline && (r.earlier+r.compared <= strayPackets || r.ends == r.compared) && r.sample(t) != Same {
+	if stranger && !a.cfg.Offline && r.mayBeStray() && r.sample(t) != Same {
 		// A pause of the sender does not confirm such a short run. In the end, the
 		// run is kept only if it simply continues the take.
 		if !e.final || e.unopposed && !e.forced {
 			return wait
 		}
-		if r.different > 0 || a.jumps(r.First, t.known) || r.data == 0 && r.compared <= strayPackets {
+		onlyStrayMarks := r.data == 0 && r.compared <= strayPackets
+		if r.different > 0 || a.jumps(r.First, t.known) || onlyStrayMarks {
 			return reject
 		}
 	}
 	back := a.goesBack(r.First, r.from)
-	conflict := r.different > 1 || r.different == 1 && r.agreeing == 0
-	// A standby repeats only the newest numbers of a running session.
-	newest := !back && (r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2))
-	standby := newest && !t.ended && t.active != 0 && !a.nextDay(r)
 	restart := e
 	if a.cfg.Feed.Dated() && back || r.reset {
 		// No new name announces such a session, and nobody would send its packets again.
 		restart.confirmed = echoed || e.alone().confirmed
 	}
 	switch {
-	case a.endsHome(r, conflict):
+	case a.endsHome(r):
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
-	case conflict && !standby:
+	case r.conflicts() && (back || !a.mayBeStandby(r)):
 		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
 	case a.beginsBelow(r):
 		return restart.ifConfirmed("the sequence numbers begin again")
@@ -172,40 +171,29 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 
 // judgePlace judges a run without a conflict by where it lies in its home.
 func (a *Arbiter) judgePlace(r *run, e evidence) verdict {
-	t, alone := r.home, e.alone()
 	switch {
-	case r.packets[0].Last && r.First == t.end:
+	case r.repeatsLastMessage():
 		return join
-	case t.ended && r.Next > t.end && r.same == 0 && (r.First > t.end || !r.homeLive || !a.recent(t.claim.at)):
-		alone.confirmed = alone.confirmed && r.ends < r.compared
+	case a.followsEnd(r):
+		alone := e.alone()
+		alone.confirmed = alone.confirmed && !r.onlyEnds()
 		return alone.ifConfirmed("messages follow the End of Session")
-	case r.data == 0 && r.First > 1 && r.Next < t.head && !r.homeLive:
+	case r.marksBelowHead():
 		return evidence{final: e.final}.ifConfirmed(wait) // Only messages can show their take.
-	case a.goesBack(r.First, r.from), !r.homeLive && r.fills > 0 && r.same+r.different == 0:
+	case a.goesBack(r.First, r.from), r.onlyFillsAfterPause():
 		return a.judgeBack(r, e)
-	case a.jumps(r.First, t.known) && !e.confirmed && (r.homeLive || r.streak < 2):
+	case a.unconfirmedJump(r, e):
 		return e.ifConfirmed(wait)
-	case a.mayHideReset(r.sender, r.First, t) && !e.final && a.now.Sub(r.began) < maxDelay:
-		return wait // A slower line may still deliver a reset that explains the jump.
-	case r.same > 0 || r.different > 0 || t.lowest == 0 || t.joined >= r.began:
+	case a.awaitsReset(r, e):
+		return wait
+	case r.needsNoProof(), a.seamless(r):
 		return join
-	case a.seamless(r):
-		return join
-	case t.active == 0 || a.nextDay(r) || r.First > t.known && (r.known || r.stranger) || !r.homeLive && (r.First > t.known || r.newPort):
+	case a.mayHaveMissedRestart(r):
 		return a.judgeAhead(r, e)
-	case r.First > r.from && !r.known && !r.stranger && !a.cfg.Offline:
+	case a.leadsOtherLines(r):
 		return a.judgeOtherLine(r, e)
 	}
 	return join
-}
-
-// seamless reports whether r continues a stored take without a pause, so that the previous
-// process would have stored it at once. During a probe, the packets of a restart would
-// pile up, and then overflow the write buffer.
-func (a *Arbiter) seamless(r *run) bool {
-	t := r.home
-	pause := time.Duration(r.packets[0].Stamp - t.lastStamp)
-	return t.active == 0 && !a.cfg.Offline && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
 }
 
 // judgeOtherLine judges a line that begins above the messages of the other lines.
@@ -233,32 +221,24 @@ func (a *Arbiter) judgeOtherLine(r *run, e evidence) verdict {
 
 // judgeBack judges a run that goes back and has no conflict.
 func (a *Arbiter) judgeBack(r *run, e evidence) verdict {
-	t := r.home
-	// A line cannot be so slow that it delivers what was sent long before the take began.
-	slowLine := !r.known && !r.stranger && r.homeLive && r.data > 0 && (r.same+r.fills > 0 || a.recent(t.began))
-	connects := r.fills > 0 || r.First < t.lowest && r.Next >= t.lowest && (a.cfg.Offline || r.Len() <= maxBack)
+	slowLine := a.isSlowLine(r)
 	switch {
-	case a.cfg.Offline && r.same == 0 && r.data > 0 && r.packets[0].timed() && a.nextDay(r):
+	case a.fromAnotherDay(r):
 		return "the session was silent for 12 hours"
 	case r.unproven() && e.confirmed && !slowLine:
 		// A needless take only stores messages twice. A wrong join would discard them.
 		return "the sequence numbers go back, and the stored messages cannot be read"
-	case slowLine, r.Next >= r.from, r.known && r.fills >= confirmPackets:
+	case slowLine, r.hasCaughtUp(), r.fillsLongHole():
 		return join
-	case t.end != 0 && r.same == 0 && r.data > 0 && !connects && !a.cfg.Offline:
-		// The old sender may still repeat its End of Session while the new one starts.
+	case a.restartsAfterEnd(r):
 		return e.ifConfirmed("the sequence numbers begin again")
-	case r.rivals >= 2:
+	case r.rivals >= 2: // The established stream continues, so the run is only late.
 		return join
 	case !e.final:
 		return wait
-	case !e.confirmed || r.same > 0 || !r.consecutive || r.ends == r.compared:
+	case !e.confirmed, !r.looksLikeNewStream():
 		return join
-	}
-	// The parts of a session are imported in any order.
-	first := r.packets[0]
-	earlier := t.active == 0 && first.Stamp <= t.lastStamp || a.cfg.Offline && !first.timed()
-	if earlier || connects && !a.nextDay(r) || r.data == 0 && r.First > 1 {
+	case a.isEarlierPart(r), a.connects(r) && !a.nextDay(r), r.onlyLaterMarks():
 		return join
 	}
 	return "the sequence numbers begin again"
@@ -271,7 +251,7 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return wait
 	case match == Different:
 		return "a source of repairs holds other messages than the archive"
-	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && r.ends < r.compared:
+	case match == Unknown && r.home.end != 0 && r.First > r.home.end+maxRepeat && !r.onlyEnds():
 		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
@@ -279,17 +259,6 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		a.noteUnchecked(r.home, r.First)
 	}
 	return join
-}
-
-// nextDay reports whether a long silence lies between r and its home.
-func (a *Arbiter) nextDay(r *run) bool {
-	if a.cfg.Offline {
-		return r.home.apart(&r.packets[0].Packet) >= NewDay
-	}
-	if t := r.home; t.active == 0 {
-		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= NewDay
-	}
-	return r.began.Sub(r.home.active) >= NewDay
 }
 
 // otherTake looks for an open take that holds the bytes of the run of src. After
@@ -374,7 +343,8 @@ func (a *Arbiter) reject(src *source) {
 func (a *Arbiter) move(src *source, t *Take) {
 	r := src.run
 	packets := a.endRun(src)
-	src.previous, src.disputed = src.position, nil
+	src.previous = src.position
+	src.disputed = nil
 	src.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
 	if t.active == 0 && t.lowest != 0 {
 		src.high = t.head
@@ -428,7 +398,8 @@ func (a *Arbiter) createTake(s *session, began moldcast.Stamp, cause string) (*T
 	}
 	s.distrust()
 	t := a.newTake(s, rec, id.Session)
-	if t.floor = a.cfg.From; s.current == nil {
+	t.floor = a.cfg.From
+	if s.current == nil {
 		s.current = t
 	}
 	rec.SetCurrent(t == s.current)

@@ -71,14 +71,16 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 			continue
 		}
 		first := p.First
-		if p.First = t.number(first); !t.history.Holds(p) {
+		p.First = t.number(first)
+		if !t.history.Holds(p) {
 			p.First = first
 			continue
 		}
 		if src.run != nil && src.run.data > 0 {
 			a.decide(src, true)
 		}
-		src.previous, src.position = src.position, position{take: t, high: p.First}
+		src.previous = src.position
+		src.position = position{take: t, high: p.First}
 		if src.run != nil && src.run.data == 0 {
 			t.acceptAll(src, a.endRun(src))
 		}
@@ -91,7 +93,8 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 // prolong lets a run of a file wait through a silence. Files often lack the
 // heartbeats that would confirm it, and no client waits for the decision.
 func (a *Arbiter) prolong(r *run) {
-	if a.cfg.Offline && r.rivalAt == 0 && (r.same == 0 || r.bytes < maxEqual) && a.now.Sub(r.began) < NewDay {
+	fits := r.same == 0 || r.bytes < maxEqual
+	if a.cfg.Offline && r.rivalAt == 0 && fits && a.now.Sub(r.began) < NewDay {
 		r.due = max(r.due, a.now+1)
 	}
 }
@@ -128,7 +131,8 @@ func (t *Take) refuse(p *Packet) {
 func (a *Arbiter) offerAnswer(p *Packet) {
 	const maxAnswers = 1 << 16
 	if s := a.session(p.id()); s != nil && p.Kind == moldcast.Data {
-		s.admitted, s.answers = true, append(s.answers, p.clone())
+		s.admitted = true
+		s.answers = append(s.answers, p.clone())
 		a.load(s)
 		a.storeAnswers(s, len(s.answers) >= maxAnswers)
 	}
@@ -143,7 +147,8 @@ func (a *Arbiter) storeAnswers(s *session, force bool) {
 		}
 		p := &s.answers[0]
 		t := s.nearest(p)
-		switch p.First = t.number(p.First); {
+		p.First = t.number(p.First)
+		switch {
 		case !force && (s.runs > 0 || t == nil || t.apart(p) > a.Silence()):
 			return
 		case t == nil || t.first == 0 || t.apart(p) >= NewDay:

@@ -89,7 +89,8 @@ func (r *run) conclusion() (match Match, open bool) {
 			return Different, false
 		case s.home == Different && !r.afterCut():
 			// This source may itself hold a third take, so the others come first.
-			match, open = Different, open || r.data > 0
+			match = Different
+			open = open || r.data > 0
 		default:
 			open = true
 		}
@@ -128,7 +129,8 @@ func (r *run) noteAnswer(p *Answer) {
 	result, live := &r.probe.sources[p.Source], r.dataAt(p.First)
 	switch {
 	case p.First < r.home.head:
-		if result.home = cmp.Or(r.home.compare(&p.Packet), result.home); result.home == Pending {
+		result.home = cmp.Or(r.home.compare(&p.Packet), result.home)
+		if result.home == Pending {
 			result.waiting = new(p.clone())
 		}
 	case r.data == 0 && p.First == r.newest():

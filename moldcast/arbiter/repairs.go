@@ -27,7 +27,8 @@ type Request struct {
 // Answer returns an answer without messages.
 func (r *Request) Answer() Answer {
 	p := Answer{Source: r.Source}
-	if p.Session = r.Session; r.take.arbiter.venue() {
+	p.Session = r.Session
+	if r.take.arbiter.venue() {
 		p.take = r.take
 	}
 	return p
@@ -67,7 +68,9 @@ func (t *Take) request(req Request, sender *source) {
 		sender.credit = max(0, sender.credit-1)
 		req.Sender = sender.addr
 	}
-	req.Session, req.Unit, req.take = t.Session(), t.session.id.Unit, t
+	req.Session = t.Session()
+	req.Unit = t.session.id.Unit
+	req.take = t
 	req.From, req.To = cmp.Or(t.firstStamp, t.lastStamp), t.lastStamp
 	a.requests = append(a.requests, req)
 }
@@ -202,12 +205,14 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 	}
 	t := s.current
 	t.gaps.Hurry(now, r)
-	if r = r.Intersect(moldcast.Range{First: t.floor, Next: t.first}); r.Empty() {
+	r = r.Intersect(moldcast.Range{First: t.floor, Next: t.first})
+	if r.Empty() {
 		return
 	}
 	t.wanted = moldcast.Range{First: min(cmp.Or(t.wanted.First, r.First), r.First), Next: t.first}
 	for source, kind := range a.cfg.Gap.Sources {
-		if !kind.Stream && (kind.Window == 0 || uint64(t.known-r.First) <= kind.Window) && a.cfg.Gap.Pace.Allow(now) {
+		inWindow := kind.Window == 0 || uint64(t.known-r.First) <= kind.Window
+		if !kind.Stream && inWindow && a.cfg.Gap.Pace.Allow(now) {
 			t.pollCheck(source)
 			requester{t}.Request(source, r)
 		}
@@ -219,7 +224,7 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 func (a *Arbiter) Retransmitted(p *Packet) bool {
 	s := a.find(p.id())
 	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.sources, func(src *source) bool {
-		return src.line == p.Line && src.take != nil && a.recent(src.active) &&
-			p.First < src.take.known && netip.AddrPortFrom(src.addr, src.port) != p.Sender
+		live := src.line == p.Line && src.take != nil && a.recent(src.active)
+		return live && p.First < src.take.known && netip.AddrPortFrom(src.addr, src.port) != p.Sender
 	})
 }

@@ -102,7 +102,8 @@ func (a *Arbiter) dequeue(q *queue) []*waitingPacket {
 func (a *Arbiter) drop(packets ...*waitingPacket) {
 	for _, p := range packets {
 		a.Counters.Packets++
-		if a.Counters.QueueDropped += uint64(p.Msgs.Len()); p.Kind == moldcast.Unsequenced {
+		a.Counters.QueueDropped += uint64(p.Msgs.Len())
+		if p.Kind == moldcast.Unsequenced {
 			a.Counters.QueueDropped++
 		}
 	}
@@ -147,7 +148,11 @@ func (a *Arbiter) goesBack(q, high moldcast.Seq) bool {
 	if a.cfg.Feed.RollsOver && q > feed.Lap && q < high {
 		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
 	}
-	return q < high && (high-q > maxBack || q <= max(1, high/4) || q <= high/2 && high-q > maxRepeat)
+	if q >= high {
+		return false
+	}
+	nearStart := q <= max(1, high/4) || q <= high/2 && high-q > maxRepeat
+	return high-q > maxBack || nearStart
 }
 
 func distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
@@ -172,7 +177,9 @@ func (a *Arbiter) route(s *session, p *Packet) {
 		p.First = src.home(p).number(p.First)
 	}
 	if src.repeats(p) {
-		p.Kind, p.First, p.Msgs = moldcast.Unsequenced, 0, moldcast.Messages{}
+		p.Kind = moldcast.Unsequenced
+		p.First = 0
+		p.Msgs = moldcast.Messages{}
 	}
 	if p.First == 0 {
 		a.routeUnnumbered(src, p)
@@ -188,7 +195,7 @@ func (a *Arbiter) routeNumbered(src *source, p *Packet) {
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
 	if src.take != nil && (!a.recent(src.active) || a.paused(src.stamp, p)) {
-		src.last, src.position, src.previous = src.position, position{}, position{}
+		src.becomePaused()
 	}
 	src.stamp = p.Stamp
 	if src.previous.take != nil && src.run == nil {
@@ -201,15 +208,28 @@ func (a *Arbiter) routeNumbered(src *source, p *Packet) {
 	if a.recognize(src, p) {
 		return
 	}
-	if r := src.run; r != nil && !src.near(p.First, r.Next, confirmPackets) && (a.goesBack(p.First, r.Next) || a.jumps(p.First, r.Next)) {
+	if r := src.run; r != nil && a.breaksRun(r, p) {
 		r.consecutive = false // Packets in random order are not a stream.
-		if a.decide(src, true); src.run != r {
+		a.decide(src, true)
+		if src.run != r {
 			a.route(src.session, p)
 			return
 		}
 	}
 	a.hold(src, p)
 	a.decide(src, false)
+}
+
+// becomePaused makes src follow no take, and remembers where it was.
+func (src *source) becomePaused() {
+	src.last = src.position
+	src.position = position{}
+	src.previous = position{}
+}
+
+// breaksRun reports whether p lies too far from r to belong to it.
+func (a *Arbiter) breaksRun(r *run, p *Packet) bool {
+	return !r.sender.near(p.First, r.Next, confirmPackets) && (a.goesBack(p.First, r.Next) || a.jumps(p.First, r.Next))
 }
 
 func (a *Arbiter) paused(since moldcast.Stamp, p *Packet) bool {
@@ -251,7 +271,8 @@ func (a *Arbiter) returnIfContinued(src *source, p *Packet) {
 	case samePort && (src.near(p.First, src.high, nearPackets) || distance(p.First, src.high) < distance(q, old.high)):
 	case old.take.end != 0 && q+moldcast.Seq(p.Msgs.Len()) > old.take.end:
 	case MatchOf(old.take.rec.CompareRecent(q, p.Msgs)) != Different:
-		p.First, src.position, src.previous = q, old, src.position
+		p.First = q
+		src.position, src.previous = old, src.position
 	}
 }
 
@@ -296,44 +317,61 @@ func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
 
 // hold adds p to the run of src, and begins one if necessary.
 func (a *Arbiter) hold(src *source, p *Packet) {
-	s, r := src.session, src.run
-	if r == nil {
-		r = &run{
-			sender: src, home: cmp.Or(src.take, s.nearest(p)), known: src.take != nil,
-			port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat), reset: a.resets(src, p),
-		}
-		if !r.known && src.last.take != nil && p.First == src.last.high {
-			r.home = src.last.take
-		}
-		p.First = r.home.number(p.First)
-		r.Range = p.Range()
-		if t := r.home; t != nil {
-			r.from, r.homeLive = cmp.Or(src.high, t.head), a.recent(t.active) && !a.paused(t.lastStamp, p)
-			r.newPort = src.last.take == t && src.last.port != r.port
-			r.stranger = !src.belongsTo(t) && slices.ContainsFunc(s.sources, func(o *source) bool { return o.line == src.line && o.belongsTo(t) })
-			if !r.homeLive {
-				t.confirmEnd()
-			}
-			r.continueRejected(src.rejected)
-		}
-		if p.Reset && !r.home.beganWith(p) {
-			a.announce(s, reset{r.home, p.First, a.now})
-		}
-		src.run, src.rejected = r, nil
-		s.runs++
-	} else if p.First == r.Next {
-		r.consecutive = true
+	if src.run == nil {
+		a.beginRun(src, p)
+	} else if p.First == src.run.Next {
+		src.run.consecutive = true
 	}
-	r.First, r.Next, r.rivals = min(r.First, p.First), max(r.Next, p.Range().Next), 0
+	r := src.run
+	r.First = min(r.First, p.First)
+	r.Next = max(r.Next, p.Range().Next)
+	r.rivals = 0
 	a.enqueue(&r.queue, p)
+}
+
+// beginRun gives src an empty run for p, and converts p to the numbers of its home.
+func (a *Arbiter) beginRun(src *source, p *Packet) {
+	s := src.session
+	r := &run{
+		sender: src, home: src.take, known: src.take != nil,
+		port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat), reset: a.resets(src, p),
+	}
+	switch {
+	case r.known:
+	case src.last.take != nil && p.First == src.last.high:
+		r.home = src.last.take
+	default:
+		r.home = s.nearest(p)
+	}
+	p.First = r.home.number(p.First)
+	r.Range = p.Range()
+	if t := r.home; t != nil {
+		r.from = cmp.Or(src.high, t.head)
+		r.homeLive = a.recent(t.active) && !a.paused(t.lastStamp, p)
+		r.newPort = src.last.take == t && src.last.port != r.port
+		r.stranger = !src.belongsTo(t) && slices.ContainsFunc(s.sources, func(o *source) bool { return o.line == src.line && o.belongsTo(t) })
+		if !r.homeLive {
+			t.confirmEnd()
+		}
+		r.continueRejected(src.rejected)
+	}
+	if p.Reset && !r.home.beganWith(p) {
+		a.announce(s, reset{r.home, p.First, a.now})
+	}
+	src.run = r
+	src.rejected = nil
+	s.runs++
 }
 
 // continueRejected lets r inherit the evidence of a run that it exactly continues.
 // On a very quiet feed, each packet of a restart arrives after the previous run was rejected.
 func (r *run) continueRejected(old *run) {
 	if old != nil && old.home == r.home && old.Next == r.First && r.home.active <= old.began {
-		r.First, r.consecutive = old.First, true
-		r.earlier, r.streak, r.different = old.earlier+old.compared, old.streak, old.different
+		r.First = old.First
+		r.consecutive = true
+		r.earlier = old.earlier + old.compared
+		r.streak = old.streak
+		r.different = old.different
 	}
 }
 
@@ -351,7 +389,8 @@ func (s *session) noteRival(rival *source, now moldcast.Instant) {
 	for _, src := range s.sources {
 		if r := src.run; r != nil && src.line == rival.line && r.home == rival.take {
 			r.rivals++
-			r.streak, r.rivalAt = 0, now
+			r.streak = 0
+			r.rivalAt = now
 		}
 	}
 }
@@ -361,13 +400,15 @@ func (s *session) noteRival(rival *source, now moldcast.Instant) {
 func (a *Arbiter) compare(r *run, force bool) bool {
 	for _, p := range r.packets[r.compared:] {
 		if p.Kind == moldcast.Data {
-			if p.match = r.home.compare(&p.Packet); p.match == Pending && !force {
+			p.match = r.home.compare(&p.Packet)
+			if p.match == Pending && !force {
 				return false
 			}
 			r.data++
 			r.unread = r.unread || p.match == Pending
 		}
-		if r.compared++; p.First == 0 {
+		r.compared++
+		if p.First == 0 {
 			continue
 		}
 		r.streak++
@@ -391,7 +432,8 @@ func (r *run) unproven() bool { return r.unread && r.same == 0 }
 
 func (a *Arbiter) agree(r *run) {
 	r.same++
-	if r.agreeing++; r.different < 2 {
+	r.agreeing++
+	if r.different < 2 {
 		r.streak = 0
 	}
 	if r.agreeing >= confirmPackets && r.different < 2 {

@@ -78,15 +78,19 @@ func (t *Take) start(q moldcast.Seq, stamp moldcast.Stamp) {
 
 // resume continues a stored take.
 func (t *Take) resume(h moldcast.Held) {
-	t.first, t.floor, t.known = h.First, h.Floor, h.Head
-	t.end, t.ended, t.headStamp, t.lastStamp = h.End, h.Ended, h.HeadTime, h.HeadTime
+	t.first = h.First
+	t.floor = h.Floor
+	t.known = h.Head
+	t.end, t.ended = h.End, h.Ended
+	t.headStamp, t.lastStamp = h.HeadTime, h.HeadTime
 	var stored moldcast.Set
 	stored.Add(moldcast.Range{First: h.First, Next: h.Head})
 	for _, hole := range h.Holes {
 		stored.Remove(hole.Range)
 		t.addOld(hole)
 	}
-	t.lowest, t.head = stored.Bounds().First, max(stored.Bounds().Next, h.Floor)
+	t.lowest = stored.Bounds().First
+	t.head = max(stored.Bounds().Next, h.Floor)
 }
 
 func (t *Take) addOld(h moldcast.Hole) {
@@ -113,7 +117,9 @@ func (t *Take) Current() bool { return t == t.session.current }
 // Forget stops requesting and storing the messages below floor.
 func (t *Take) Forget(floor moldcast.Seq) {
 	if floor > t.floor {
-		t.floor, t.first, t.known = floor, max(t.first, floor), max(t.known, floor)
+		t.floor = floor
+		t.first = max(t.first, floor)
+		t.known = max(t.known, floor)
 		t.gaps.Forget(moldcast.Range{First: 1, Next: floor})
 	}
 }
@@ -151,12 +157,23 @@ func (t *Take) successor() *Take {
 	if !t.Current() {
 		return t.session.current
 	}
+	if a.now.Sub(t.active) <= closeAfter {
+		return nil
+	}
 	for o := range a.Takes {
-		if a.now.Sub(t.active) > closeAfter && o.session != t.session && o.session.id.Unit == t.session.id.Unit && o.began >= t.active && o.established() {
+		nextSession := o.session != t.session && o.session.id.Unit == t.session.id.Unit && o.began >= t.active
+		if nextSession && o.established() {
 			return o
 		}
 	}
 	return nil
+}
+
+// idle reports whether t has long received nothing, and expects no repair.
+func (t *Take) idle() bool {
+	now := t.arbiter.now
+	silent := now.Sub(max(t.active, t.began, t.unnumberedAt)) > closeAfter
+	return silent && (t.active == 0 || !t.gaps.Busy(now))
 }
 
 // over reports whether no more live messages are expected.
@@ -204,7 +221,8 @@ func (t *Take) accept(src *source, p *Packet) {
 	a := t.arbiter
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.head {
-		if same, different = t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
+		same, different = t.rec.CompareRecent(p.First, p.Msgs)
+		if different > 0 {
 			t.dispute(src, p)
 			return
 		}
@@ -216,7 +234,8 @@ func (t *Take) accept(src *source, p *Packet) {
 	a.Counters.Packets++
 	t.packets++
 	t.history.include(p.Stamp)
-	t.firstStamp, t.lastStamp = cmp.Or(t.firstStamp, p.Stamp), p.Stamp
+	t.firstStamp = cmp.Or(t.firstStamp, p.Stamp)
+	t.lastStamp = p.Stamp
 	if p.Range().Next > src.high || p.First == src.high {
 		t.advance(src, p)
 	}
@@ -246,7 +265,11 @@ func (t *Take) noteSender(src *source, stored bool) {
 	if stored {
 		src.storedAt = a.now
 	}
-	if src.take == t && (old == nil || !t.followedBy(old) || stored && (old.storedAt == 0 || a.now.Sub(old.storedAt) > maxDelay)) {
+	if src.take != t {
+		return
+	}
+	stopped := old == nil || !t.followedBy(old)
+	if stopped || stored && (old.storedAt == 0 || a.now.Sub(old.storedAt) > maxDelay) {
 		t.sender = src
 	}
 }
@@ -267,7 +290,8 @@ func (t *Take) dispute(src *source, p *Packet) {
 	if p.Range().Next > t.head {
 		rest := p.piece()
 		rest.Cut(int(t.head - p.First))
-		rest.Msgs, src.disputed = rest.Msgs.Clone(), &rest
+		rest.Msgs = rest.Msgs.Clone()
+		src.disputed = &rest
 	}
 }
 
@@ -278,15 +302,20 @@ func (t *Take) advance(src *source, p *Packet) {
 		t.store(*d, gap.Live)
 	}
 	if p.Kind == moldcast.Data {
-		src.high, src.port = next, p.Sender.Port()
+		src.high = next
+		src.port = p.Sender.Port()
 	}
-	src.passed, src.newest, src.disputed = src.newest, p.First, nil
-	src.active, t.active, t.behind = a.now, a.now, p.Age > maxDelay
+	src.passed = src.newest
+	src.newest = p.First
+	src.disputed = nil
+	src.active, t.active = a.now, a.now
+	t.behind = p.Age > maxDelay
 	if t.session.runs > 0 {
 		t.session.noteRival(src, a.now)
 	}
 	c := &t.claim
-	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || t.end != 0 && !c.last && p.Kind == moldcast.Heartbeat)
+	beatsAfterEnd := t.end != 0 && !c.last && p.Kind == moldcast.Heartbeat
+	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || beatsAfterEnd)
 	if contradicts || t.end != 0 && next > t.end {
 		t.withdraw()
 	}
@@ -301,7 +330,8 @@ func (t *Take) withdraw() {
 		t.gaps.Forget(moldcast.Range{First: real, Next: t.known})
 		t.known = real
 	}
-	t.claim, t.end, t.ended = claim{}, 0, false
+	t.claim = claim{}
+	t.end, t.ended = 0, false
 	t.rec.Withdraw()
 }
 
@@ -313,7 +343,9 @@ func (t *Take) mark(src *source, m moldcast.Mark) {
 		if t.claim.by == nil {
 			t.claim.from = t.known
 		}
-		t.claim.by, t.claim.at, t.claim.mark = src, a.now, m
+		t.claim.by = src
+		t.claim.at = a.now
+		t.claim.mark = m
 		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
 		t.skipTo(m.Next, 0)
 	}
@@ -347,7 +379,8 @@ func (t *Take) review() {
 
 func (t *Take) confirmEnd() {
 	if t.end != 0 && !t.ended {
-		t.ended, t.arbiter.sawEnd = true, true
+		t.ended = true
+		t.arbiter.sawEnd = true
 		t.rec.Mark(t.claim.mark)
 	}
 }
@@ -379,7 +412,8 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 	if p.First < t.floor {
 		unwanted := min(t.floor-p.First, moldcast.Seq(p.Msgs.Len()))
 		c.Duplicates += uint64(unwanted)
-		if p.Cut(int(unwanted)); p.Msgs.Len() == 0 {
+		p.Cut(int(unwanted))
+		if p.Msgs.Len() == 0 {
 			return 0
 		}
 	}
@@ -395,7 +429,8 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 	t.count(p, stored)
 	t.extendDown(r.First, r.Next, p.Time)
 	inOrder := r.First == t.head && t.head == t.known
-	t.known, t.lowest = max(t.known, r.Next), min(cmp.Or(t.lowest, r.First), r.First)
+	t.known = max(t.known, r.Next)
+	t.lowest = min(cmp.Or(t.lowest, r.First), r.First)
 	if r.Next > t.head {
 		t.head, t.headStamp = r.Next, p.Time
 	}

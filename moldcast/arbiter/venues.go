@@ -40,10 +40,12 @@ func (t *Take) number(q moldcast.Seq) moldcast.Seq {
 	if t == nil || !t.arbiter.cfg.Feed.RollsOver {
 		return q
 	}
-	if q = feed.OnWire(q); t.known == 0 {
+	q = feed.OnWire(q)
+	if t.known == 0 {
 		return q
 	}
-	switch q += t.known - feed.OnWire(t.known); {
+	q += t.known - feed.OnWire(t.known)
+	switch {
 	case q < t.known && q+feed.Lap-t.known <= maxRollOver:
 		return q + feed.Lap
 	case q > max(t.known, feed.Lap) && q-t.known > feed.Lap/2:
@@ -95,8 +97,12 @@ func (a *Arbiter) resets(src *source, p *Packet) bool {
 	if p.First == src.high {
 		return false
 	}
-	return p.Reset || r.home != nil && r.home == src.take && a.recent(r.at) && p.First >= r.first &&
-		(r.first > src.high || p.First < src.high) && src.near(p.First, r.first, confirmPackets)
+	if p.Reset {
+		return true
+	}
+	announced := r.home != nil && r.home == src.take && a.recent(r.at)
+	leavesOldNumbers := r.first > src.high || p.First < src.high
+	return announced && leavesOldNumbers && p.First >= r.first && src.near(p.First, r.first, confirmPackets)
 }
 
 // mayHideReset reports whether src may have skipped to q because it lost a reset.
@@ -109,7 +115,7 @@ func (a *Arbiter) mayHideReset(src *source, q moldcast.Seq, t *Take) bool {
 }
 
 // endsHome reports whether r begins with a reset that its home does not contain.
-func (a *Arbiter) endsHome(r *run, conflict bool) bool {
+func (a *Arbiter) endsHome(r *run) bool {
 	t := r.home
 	if !r.reset || t.first == 0 || r.First == t.known || r.same > 0 {
 		return false
@@ -117,14 +123,18 @@ func (a *Arbiter) endsHome(r *run, conflict bool) bool {
 	// The line that began the take may have lost the reset.
 	ownReset := r.First == t.first || r.First < t.first && t.first-r.First <= maxRepeat && a.recent(t.began)
 	nextStart := r.data == 0 && (t.ended || a.nextDay(r))
-	return (!ownReset || conflict || nextStart) && r.sample(t) != Same
+	return (!ownReset || r.conflicts() || nextStart) && r.sample(t) != Same
 }
 
 // beginsBelow reports whether r begins a session of a dated feed, far below a take that
 // was joined late. A new line of a new take may only be slow.
 func (a *Arbiter) beginsBelow(r *run) bool {
 	t := r.home
-	return a.cfg.Feed.Dated() && !a.cfg.Offline && r.First == 1 && r.data > 0 && t.lowest > r.Next+maxBack && (r.known || !a.recent(t.began))
+	if !a.cfg.Feed.Dated() || a.cfg.Offline {
+		return false
+	}
+	farBelow := r.First == 1 && r.data > 0 && t.lowest > r.Next+maxBack
+	return farBelow && (r.known || !a.recent(t.began))
 }
 
 // echoed reports whether a slower line waits with the same first packet as r. Only a
@@ -163,12 +173,14 @@ func (a *Arbiter) begunElsewhere(r *run) *Take {
 // repeats reports whether p reuses the previous number of src with other bytes,
 // as the venue may do. Such a packet is kept without its number.
 func (src *source) repeats(p *Packet) bool {
+	if !p.Repeatable && !src.repeatable || p.Kind != moldcast.Data || src.run != nil {
+		return false
+	}
 	at := &src.position
 	if at.take == nil {
 		at = &src.last
 	}
-	return (p.Repeatable || src.repeatable) && p.Kind == moldcast.Data && src.run == nil && at.take != nil &&
-		p.Range().Next == at.high && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
+	return at.take != nil && p.Range().Next == at.high && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
 }
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
@@ -184,7 +196,8 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 	}
 	// Reference data may precede the first numbered message of a day.
 	during := t != nil && p.timed() && t.apart(p) == 0 // A file is imported again.
-	if t == nil || t.ended && !during && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day {
+	nextDay := t != nil && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day
+	if t == nil || t.ended && nextDay && !during {
 		if newest := s.newestNamed(a.idAt(s, p.Stamp).Session); newest != nil {
 			t = newest
 		} else if created, _ := a.createTake(s, p.Stamp, ""); created != nil {
@@ -210,7 +223,8 @@ func (s *session) newestNamed(name moldcast.Session) *Take {
 
 func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	t.arbiter.Counters.Packets++
-	if t.unnumberedAt = t.arbiter.now; p.Kind == moldcast.Unsequenced {
+	t.unnumberedAt = t.arbiter.now
+	if p.Kind == moldcast.Unsequenced {
 		t.unnumberedStamp = p.Stamp
 	}
 	t.measure(p, 0)
@@ -230,11 +244,8 @@ func (a *Arbiter) routeArrival(s *session, p *Packet) {
 	src := a.source(s, p)
 	if src.take == nil || p.Stamp/day > src.take.firstStamp/day {
 		p.First = 1
-		var t *Take
-		imported := func(t *Take) bool { return t.history.Holds != nil && t.history.Holds(p) }
-		if i := slices.IndexFunc(s.takes, imported); i >= 0 {
-			t = s.takes[i]
-		} else if t, _ = a.createTake(s, p.Stamp, ""); t == nil {
+		t := a.takeOfArrival(s, p)
+		if t == nil {
 			a.drop(&waitingPacket{Packet: *p})
 			return
 		}
@@ -243,6 +254,18 @@ func (a *Arbiter) routeArrival(s *session, p *Packet) {
 	p.First = src.high
 	src.take.accept(src, p)
 	src.high = p.First + 1
+}
+
+// takeOfArrival returns the take that p was imported into before, or else a new one.
+// It returns nil if none can be created.
+func (a *Arbiter) takeOfArrival(s *session, p *Packet) *Take {
+	for _, t := range s.takes {
+		if t.history.Holds != nil && t.history.Holds(p) {
+			return t
+		}
+	}
+	t, _ := a.createTake(s, p.Stamp, "")
+	return t
 }
 
 // Dropped reports that this host has dropped so many datagrams of a raw line. Their

@@ -209,14 +209,16 @@ func (bs *Books) timeOf(msg []byte) (moldcast.Stamp, bool) {
 // Apply applies a message. Messages must come in the order of their sequences,
 // with a call of Lose for each hole. Any bytes are safe.
 func (bs *Books) Apply(seq moldcast.Seq, msg []byte) *Event {
-	bs.seq, bs.event = seq, Event{Changes: bs.event.Changes[:0]}
+	bs.seq = seq
+	bs.event = Event{Changes: bs.event.Changes[:0]}
 	sizes, apply := &itchSizes, (*Books).applyITCH
 	if bs.cfg.Protocol == DEEP {
 		sizes, apply = &deepSizes, (*Books).applyDEEP
 	}
 	switch t, valid := bs.timeOf(msg); {
 	case valid:
-		bs.time, bs.Clock = t, max(bs.Clock, t)
+		bs.time = t
+		bs.Clock = max(bs.Clock, t)
 		apply(bs, msg)
 	case len(msg) > 0 && sizes[msg[0]] == 0:
 		bs.Checks.UnknownTypes++
@@ -258,7 +260,8 @@ func (bs *Books) open(symbol string) *Book {
 // touch makes b the book of the current message. It must precede every change of b.
 func (bs *Books) touch(b *Book) {
 	bs.Before(b)
-	bs.event.Book, bs.before = b, b.quote()
+	bs.event.Book = b
+	bs.before = b.quote()
 	b.Seq, b.Time = bs.seq, bs.time
 }
 
@@ -273,7 +276,9 @@ func (bs *Books) setLevel(b *Book, c Change) bool {
 }
 
 func (bs *Books) trade(b *Book, t Trade) {
-	t.Symbol, t.Seq, t.Time = b.Symbol, bs.seq, bs.time.Time().UTC()
+	t.Symbol = b.Symbol
+	t.Seq = bs.seq
+	t.Time = bs.time.Time().UTC()
 	if len(b.Trades) == RecentTrades {
 		b.Trades = slices.Delete(b.Trades, 0, 1)
 	}
@@ -292,9 +297,11 @@ func (bs *Books) degradeAll(format string, args ...any) {
 	if bs.fault != "" {
 		return
 	}
-	bs.fault, bs.event.All = fmt.Sprintf(format, args...), true
+	bs.fault = fmt.Sprintf(format, args...)
+	bs.event.All = true
 	for _, b := range bs.All() {
-		if bs.Before(b); b.Fault == "" {
+		bs.Before(b)
+		if b.Fault == "" {
 			b.Fault = bs.fault
 		}
 	}
@@ -316,9 +323,11 @@ func (bs *Books) systemEvent(code byte) {
 		clear(bs.listings)
 		bs.orders = 0
 	}
-	bs.fault, bs.event.All = "", true
+	bs.fault = ""
+	bs.event.All = true
 	for _, b := range bs.All() {
-		if bs.Before(b); code == 'O' {
+		bs.Before(b)
+		if code == 'O' {
 			*b = Book{Symbol: b.Symbol, Seq: bs.seq, Time: bs.time, orders: map[uint64]order{}}
 		} else if b.Len() == 0 {
 			b.Fault = ""

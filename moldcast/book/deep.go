@@ -58,7 +58,8 @@ func (bs *Books) applyDEEP(m []byte) {
 func (bs *Books) stockBook(s stock) *Book {
 	b, known := bs.byStock[s]
 	if !known {
-		if b = bs.open(s.String()); len(bs.byStock) < maxBooks {
+		b = bs.open(s.String())
+		if len(bs.byStock) < maxBooks {
 			bs.byStock[s] = b
 		}
 	}
@@ -86,7 +87,8 @@ func (bs *Books) changeDEEP(b *Book, m []byte, level Level) {
 // update holds the changes of an event back until its last one. The states
 // between them have never existed at the venue.
 func (bs *Books) update(b *Book, c Change, complete bool) {
-	if b.pending = append(b.pending, c); !complete && len(b.pending) < maxEvent {
+	b.pending = append(b.pending, c)
+	if !complete && len(b.pending) < maxEvent {
 		return
 	}
 	bs.touch(b)

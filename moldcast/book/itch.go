@@ -144,7 +144,8 @@ func (bs *Books) add(b *Book, ref uint64, o order) {
 
 // reduce takes shares from an order, and returns the rest of it.
 func (bs *Books) reduce(b *Book, ref uint64, shares uint32) (o order, known bool) {
-	if o, known = b.orders[ref]; !known {
+	o, known = b.orders[ref]
+	if !known {
 		bs.badOrder(b, "refers to an unknown order")
 		return o, false
 	}
@@ -154,7 +155,8 @@ func (bs *Books) reduce(b *Book, ref uint64, shares uint32) (o order, known bool
 	}
 	price := Price(o.price)
 	bs.setLevel(b, Change{o.side, Level{price, b.size(o.side, price) - uint64(shares)}})
-	if o.shares -= shares; o.shares > 0 {
+	o.shares -= shares
+	if o.shares > 0 {
 		b.orders[ref] = o
 	} else {
 		delete(b.orders, ref)

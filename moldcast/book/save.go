@@ -44,7 +44,8 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	if d.uint() != saveVersion {
 		return nil, errSaved
 	}
-	bs.Clock, bs.fault = moldcast.Stamp(d.uint()), string(d.bytes())
+	bs.Clock = moldcast.Stamp(d.uint())
+	bs.fault = string(d.bytes())
 	for locate := d.uint(); locate > 0; locate = d.uint() {
 		l := bs.listing(uint16(locate - 1))
 		be.PutUint64(l.stock[:], d.uint())
@@ -54,7 +55,8 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		if b, part := bs.open(string(d.bytes())), (decoder{rest: d.bytes()}); b != nil {
 			part.book(b)
 			d.failed = d.failed || part.failed
-			if bs.orders += len(b.orders); cfg.Protocol == DEEP {
+			bs.orders += len(b.orders)
+			if cfg.Protocol == DEEP {
 				bs.orders += b.Len()
 			}
 		}
@@ -148,7 +150,10 @@ func (d *decoder) bytes() (b []byte) {
 }
 
 func (d *decoder) book(b *Book) {
-	b.Seq, b.Time, b.halted, b.Fault = moldcast.Seq(d.uint()), moldcast.Stamp(d.uint()), d.uint() == 1, string(d.bytes())
+	b.Seq = moldcast.Seq(d.uint())
+	b.Time = moldcast.Stamp(d.uint())
+	b.halted = d.uint() == 1
+	b.Fault = string(d.bytes())
 	for side := range b.sides {
 		for range d.count() {
 			b.sides[side] = append(b.sides[side], Level{Price(d.uint()), d.uint()})

@@ -71,7 +71,7 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		d.order = append(d.order, x)
 	}
 	if !p.NoPort {
-		x.p.Src, x.p.Dst, x.p.NoPort = p.Src, p.Dst, false
+		x.p.copyAddresses(p)
 	}
 	x.p.sum = max(x.p.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
 	x.put(ip.offset, ip.more, ip.data)
@@ -79,7 +79,8 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		return nil, false
 	}
 	d.remove(x)
-	p.Src, p.Dst, p.NoPort, p.sum = x.p.Src, x.p.Dst, x.p.NoPort, x.p.sum
+	p.copyAddresses(&x.p)
+	p.sum = x.p.sum
 	if x.bad {
 		p.Fault = Disagree
 	}

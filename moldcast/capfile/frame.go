@@ -73,7 +73,11 @@ func unwrap(link uint32, b []byte) (etherType uint16, rest []byte, ok bool) {
 // returns false for another protocol, and for a fragment that completes nothing.
 func (r *Reader) decode(f *frame, p *Packet) bool {
 	*p = Packet{}
-	p.Stamp, p.Pos, p.Frame, p.File, p.NoPort = f.stamp, f.pos, f.num, r.o.File, true
+	p.Stamp = f.stamp
+	p.Pos = f.pos
+	p.Frame = f.num
+	p.File = r.o.File
+	p.NoPort = true
 	r.inTunnel = false
 	switch etherType, b, ok := unwrap(f.link, f.data); {
 	case f.invalid:
@@ -184,7 +188,9 @@ func (r *Reader) ipv6(p *Packet, b []byte) bool {
 		switch {
 		case len(h) < length:
 		case next == fragment:
-			ip.offset, ip.more, ip.id = int(be.Uint16(h[2:])&^7), h[3]&1 != 0, be.Uint32(h[4:])
+			ip.offset = int(be.Uint16(h[2:]) &^ 7)
+			ip.more = h[3]&1 != 0
+			ip.id = be.Uint32(h[4:])
 		default:
 			length += int(h[1]) * 8
 		}

@@ -40,7 +40,9 @@ type sequence struct {
 
 // forget discards what the framings have found in f.
 func (s *Survey) forget(f *Flow) {
-	f.tried, f.best, f.skipped = make([]tried, len(s.framings)), nil, 0
+	f.tried = make([]tried, len(s.framings))
+	f.best = nil
+	f.skipped = 0
 	for i, framing := range s.framings {
 		f.tried[i].framing = framing
 	}
@@ -89,8 +91,10 @@ func (s *Survey) try(t *tried, b []byte, at moldcast.Stamp) (merged bool) {
 		t.merged++
 		return true
 	}
-	if t.malformed++; t.why == "" {
-		t.why, t.sized = explain(t.framing, b, err), len(b) > 0 && claimedSize(t.framing, b) == len(b)
+	t.malformed++
+	if t.why == "" {
+		t.why = explain(t.framing, b, err)
+		t.sized = len(b) > 0 && claimedSize(t.framing, b) == len(b)
 	}
 	return false
 }
@@ -127,8 +131,10 @@ func (t *tried) session(id sequence, at moldcast.Stamp) *sample {
 	if p := t.framing.Properties(); p.Dated() {
 		name = p.DateName(id.unit, at)
 	}
-	if t.overflow = len(t.order) == maxSessions; !t.overflow {
-		t.sessions[id], t.order = x, append(t.order, name)
+	t.overflow = len(t.order) == maxSessions
+	if !t.overflow {
+		t.sessions[id] = x
+		t.order = append(t.order, name)
 	}
 	return x
 }
@@ -216,7 +222,10 @@ func (f *Flow) choose(selected bool) (why string) {
 		f.Selectable = near.valid > 0
 		return "as " + near.framing.Properties().Name + ", " + near.refuse()
 	}
-	f.best, f.Feed, f.Sessions, f.Merged = near, near.framing, near.order, near.merged
+	f.best = near
+	f.Feed = near.framing
+	f.Sessions = near.order
+	f.Merged = near.merged
 	return ""
 }
 

@@ -100,8 +100,11 @@ func (p *pcapReader) next(s *source, f *frame) error {
 	if fraction >= 1e9 {
 		p.notes.corrected(TimeCarried, p.num)
 	}
-	f.data, f.stamp, f.link = b[pcapRecord:], moldcast.Stamp(seconds*1e9+fraction), p.link
-	f.invalid, f.pos, f.num = invalid, s.pos, p.num
+	f.data = b[pcapRecord:]
+	f.stamp = moldcast.Stamp(seconds*1e9 + fraction)
+	f.link = p.link
+	f.invalid = invalid
+	f.pos, f.num = s.pos, p.num
 	s.pass(len(b))
 	return nil
 }

@@ -133,7 +133,8 @@ func (n *ngReader) interfaceBlock(s *source, total uint32) error {
 	}
 	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), exp: 6}
 	for b = b[8:]; len(b) >= 4 && n.order.u16(b) != 0; {
-		code, size, value := n.order.u16(b), int(n.order.u16(b[2:])), b[4:]
+		code, size := n.order.u16(b), int(n.order.u16(b[2:]))
+		value := b[4:]
 		switch {
 		case size > len(value): // The resolution may be unknown, so every time could be wrong.
 			return formatError(at, ErrBlock, "interface %d: option %d has %d of %d bytes", len(n.ifaces), code, len(value), size)
@@ -171,7 +172,8 @@ func (n *ngReader) packetBlock(s *source, typ, total uint32, f *frame) error {
 
 // findEnd returns the size of a block of which one length is damaged, or 0.
 func (n *ngReader) findEnd(s *source, total uint32) int {
-	if n.searches++; n.searches > ngMaxSearches {
+	n.searches++
+	if n.searches > ngMaxSearches {
 		return 0
 	}
 	b, _ := s.peek(ngMaxParsed) // The caller reports a read error if no end is found.
@@ -215,8 +217,11 @@ func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
 	if id >= uint32(len(n.ifaces)) || captured > uint32(len(b)-20) {
 		return false
 	}
-	i, units := &n.ifaces[id], uint64(n.order.u32(b[4:]))<<32|uint64(n.order.u32(b[8:]))
-	f.data, f.link, f.stamp = b[20:][:captured], i.link, i.stamp(units)
+	i := &n.ifaces[id]
+	units := uint64(n.order.u32(b[4:]))<<32 | uint64(n.order.u32(b[8:]))
+	f.data = b[20:][:captured]
+	f.link = i.link
+	f.stamp = i.stamp(units)
 	return true
 }
 

@@ -152,7 +152,8 @@ func (r *Reader) Read(p *Packet) (err error) {
 		switch {
 		case r.err == nil:
 			at, num = r.s.pos, r.frame.num+1
-			if r.err = r.nextFrame(); r.err == nil && r.decode(&r.frame, p) {
+			r.err = r.nextFrame()
+			if r.err == nil && r.decode(&r.frame, p) {
 				return nil
 			}
 		case len(r.frag.order) > 0: // The file has ended before these fragments.

@@ -30,7 +30,7 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 			return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
 		}
 		return z, true, func() { z.Close() }, nil
-	case len(magic) == 4 && magic[0] == 0x28 && magic[1] == 0xb5 && magic[2] == 0x2f && magic[3] == 0xfd:
+	case string(magic) == "\x28\xb5\x2f\xfd":
 		z, err := zstd.NewReader(br, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(128<<20))
 		if err != nil {
 			return nil, true, nil, fmt.Errorf("%w: %v", ErrCompressed, err)
@@ -71,7 +71,8 @@ func (s *source) fill(n int) ([]byte, error) {
 		k, err := s.r.Read(s.buf[s.end:])
 		s.end += k
 		s.err = err
-		if empty++; k > 0 {
+		empty++
+		if k > 0 {
 			empty = 0
 		} else if empty == maxEmpty && err == nil {
 			s.err = io.ErrNoProgress
@@ -105,7 +106,8 @@ func (s *source) skip(n int64) (int64, error) {
 	for done := int64(0); ; {
 		k := int(min(n-done, int64(s.end-s.at)))
 		s.pass(k)
-		if done += int64(k); done == n {
+		done += int64(k)
+		if done == n {
 			return done, nil
 		}
 		if b, err := s.fill(1); len(b) == 0 {

@@ -24,7 +24,9 @@ func Split(f feed.Framing, b []byte, scratch *feed.Packet) (parts [][]byte) {
 		if len(parts) > 0 && p.Session != session && !newSession {
 			return nil
 		}
-		session, parts, b = p.Session, append(parts, b[:size]), b[size:]
+		session = p.Session
+		parts = append(parts, b[:size])
+		b = b[size:]
 	}
 	return parts
 }

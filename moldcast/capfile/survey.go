@@ -149,7 +149,8 @@ func (s *Survey) headerFault(p *Packet) Fault {
 func (s *Survey) examine(f *Flow, p *Packet) {
 	if p.sum == sumWrong {
 		t := f.tally(p.File, s.isMerged(p))
-		if t.count[sumWrong]++; !t.trusted() {
+		t.count[sumWrong]++
+		if !t.trusted() {
 			s.tryAll(f, p)
 		}
 		return
@@ -172,7 +173,8 @@ func (s *Survey) Flow(dst netip.AddrPort) *Flow {
 	}
 	f := r[1]
 	if f == nil || f.Dst != dst {
-		if f = s.flows[dst]; f == nil {
+		f = s.flows[dst]
+		if f == nil {
 			return nil
 		}
 	}
@@ -202,8 +204,9 @@ func (s *Survey) Finish() {
 	}
 	for _, f := range s.order {
 		// A few wrong checksums next to a flow with right ones mean a damaged destination.
-		f.stray = f.Datagrams < 4 && len(f.tallies) == 1 && !f.tallies[0].merged && f.tallies[0].count[sumWrong] == f.Datagrams &&
-			slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
+		few := f.Datagrams < 4 && len(f.tallies) == 1
+		allWrong := few && !f.tallies[0].merged && f.tallies[0].count[sumWrong] == f.Datagrams
+		f.stray = allWrong && slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
 		f.classify(s)
 	}
 }

@@ -49,7 +49,8 @@ func (r *Reader) interpolate(before moldcast.Stamp) {
 		a.data = append(a.data, f.data...)
 		f.data = a.data[len(a.data)-len(f.data):]
 		a.frames = append(a.frames, *f)
-		if after = f.stamp; after != 0 || len(a.frames) == maxAheadFrames || len(a.data) >= maxAheadBytes {
+		after = f.stamp
+		if after != 0 || len(a.frames) == maxAheadFrames || len(a.data) >= maxAheadBytes {
 			break
 		}
 		a.err = r.f.next(&r.s, f)

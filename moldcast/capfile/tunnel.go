@@ -102,7 +102,8 @@ func (r *Reader) gre(p *Packet, b []byte) bool {
 	if len(b) < 4 {
 		return r.skip(shortHeader)
 	}
-	flags, etherType, size := be.Uint16(b), be.Uint16(b[2:]), 4
+	flags, etherType := be.Uint16(b), be.Uint16(b[2:])
+	size := 4
 	for _, field := range [...]uint16{checksum, key, sequence} {
 		if flags&field != 0 {
 			size += 4
@@ -138,8 +139,18 @@ var tunnelPorts = map[uint16]string{
 // are discarded, because the inner packet has its own.
 func (r *Reader) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()
-	p.Payload, p.Fault, r.inTunnel = nil, Whole, true
+	p.Payload = nil
+	p.Fault = Whole
+	r.inTunnel = true
 	return r.network(p, etherType, b)
 }
 
-func (p *Packet) forgetAddresses() { p.Src, p.Dst, p.NoPort = netip.AddrPort{}, netip.AddrPort{}, true }
+func (p *Packet) forgetAddresses() {
+	p.Src, p.Dst = netip.AddrPort{}, netip.AddrPort{}
+	p.NoPort = true
+}
+
+func (p *Packet) copyAddresses(from *Packet) {
+	p.Src, p.Dst = from.Src, from.Dst
+	p.NoPort = from.NoPort
+}

@@ -40,7 +40,8 @@ func (Cboe) Properties() Properties {
 
 // Parse implements Framing.
 func (Cboe) Parse(b []byte, p *Packet) error {
-	switch p.begin(b); {
+	p.begin(b)
+	switch {
 	case len(b) < cboeHeader:
 		return errShort
 	case int(le.Uint16(b)) != len(b):

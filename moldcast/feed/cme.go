@@ -51,7 +51,8 @@ func (CME) Parse(b []byte, p *Packet) (err error) {
 	}
 	for rest := b[cmeHeader:]; len(rest) > 0; {
 		var message []byte
-		if message, rest, err = cmeMessages.cut(rest); err != nil {
+		message, rest, err = cmeMessages.cut(rest)
+		if err != nil {
 			return err
 		}
 		if int(le.Uint16(message[2:])) > len(message)-cmeMessageHeader {
@@ -62,7 +63,8 @@ func (CME) Parse(b []byte, p *Packet) (err error) {
 		return err
 	}
 	p.Repeatable = le.Uint16(b[cmeHeader+4:]) == cmeHeartbeat
-	if p.First = moldcast.Seq(le.Uint32(b)); p.First == 0 {
+	p.First = moldcast.Seq(le.Uint32(b))
+	if p.First == 0 {
 		p.withoutMessages(moldcast.Unsequenced, 0)
 	}
 	return nil

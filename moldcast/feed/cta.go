@@ -53,7 +53,8 @@ func (CTA) Properties() Properties {
 
 // Parse implements Framing.
 func (CTA) Parse(b []byte, p *Packet) error {
-	switch p.begin(b); {
+	p.begin(b)
+	switch {
 	case len(b) < ctaHeader:
 		return errShort
 	case int(be.Uint16(b[1:])) != len(b):
@@ -95,14 +96,17 @@ func (CTA) Append(dst []byte, p *Packet) []byte {
 	if p.Kind != moldcast.Data {
 		return append(dst, p.Datagram...)
 	}
-	start, flags, pad := len(dst), p.Header.Flags, bareSize(p.Msgs)%2
+	start := len(dst)
+	flags := p.Header.Flags
+	pad := bareSize(p.Msgs) % 2
 	seconds, nanos := splitTime(p.Header)
 	dst = append(dst, byte(flags>>16))
 	dst = be.AppendUint16(dst, uint16(ctaHeader+bareSize(p.Msgs)+pad))
 	dst = append(dst, cmp.Or(byte(flags>>8), 'T'), cmp.Or(byte(flags), 'O'))
 	dst = append(be.AppendUint32(dst, uint32(OnWire(p.First))), byte(p.Msgs.Len()))
 	dst = be.AppendUint32(be.AppendUint32(dst, seconds), nanos)
-	if dst = appendBare(append(dst, 0, 0), p.Msgs); pad > 0 {
+	dst = appendBare(append(dst, 0, 0), p.Msgs)
+	if pad > 0 {
 		dst = append(dst, 0)
 	}
 	be.PutUint16(dst[start+ctaChecksumAt:], ctaChecksum(dst[start:]))

@@ -42,7 +42,8 @@ func (e *Encoder) Fit(p *moldcast.Piece) int {
 	// No framing adds more than the header of IEX-TP.
 	for e.packet.Kind = moldcast.Data; n > 1 && len(p.Msgs.Framed())+iexHeader > limit; n /= 2 {
 		e.packet.Msgs, _ = p.Msgs.Split(n)
-		if e.trial = e.framing.Append(e.trial[:0], &e.packet); len(e.trial) <= limit {
+		e.trial = e.framing.Append(e.trial[:0], &e.packet)
+		if len(e.trial) <= limit {
 			break
 		}
 	}
@@ -59,7 +60,10 @@ func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
 			h.Flags = e.previous.Flags &^ (7 << excessShift)
 		}
 	}
-	e.packet.Kind, e.packet.First, e.packet.Msgs, e.packet.Header = moldcast.Data, p.First, p.Msgs, h
+	e.packet.Kind = moldcast.Data
+	e.packet.First = p.First
+	e.packet.Msgs = p.Msgs
+	e.packet.Header = h
 	e.previous = h.After(len(p.Msgs.Framed()))
 	return e.framing.Append(dst, &e.packet)
 }

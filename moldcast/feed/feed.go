@@ -186,7 +186,11 @@ func (p *Packet) add(message []byte) {
 
 // withoutMessages makes p a packet that uses no sequence numbers.
 func (p *Packet) withoutMessages(kind moldcast.Kind, next moldcast.Seq) {
-	p.Kind, p.First, p.Msgs, p.Header, p.Last = kind, next, moldcast.Messages{}, moldcast.Header{}, false
+	p.Kind = kind
+	p.First = next
+	p.Msgs = moldcast.Messages{}
+	p.Header = moldcast.Header{}
+	p.Last = false
 }
 
 // A layout describes messages that begin with their length, which counts itself.
@@ -213,7 +217,8 @@ func (l layout) cut(b []byte) (message, rest []byte, err error) {
 // read adds count messages to p. It returns the last one, and the bytes that follow it.
 func (l layout) read(b []byte, count int, p *Packet) (last, rest []byte, err error) {
 	for rest = b; count > 0; count-- {
-		if last, rest, err = l.cut(rest); err != nil {
+		last, rest, err = l.cut(rest)
+		if err != nil {
 			return nil, nil, err
 		}
 		p.add(last)

@@ -56,7 +56,8 @@ func (IEX) Properties() Properties {
 
 // Parse implements Framing.
 func (IEX) Parse(b []byte, p *Packet) error {
-	switch p.begin(b); {
+	p.begin(b)
+	switch {
 	case len(b) < iexHeader:
 		return errShort
 	case b[0] != 1:
@@ -65,7 +66,8 @@ func (IEX) Parse(b []byte, p *Packet) error {
 		return errSize
 	}
 	rest, count := b[iexHeader:], le.Uint16(b[14:])
-	switch p.First = moldcast.Seq(le.Uint64(b[24:])); {
+	p.First = moldcast.Seq(le.Uint64(b[24:]))
+	switch {
 	case p.First == 0:
 		return moldcast.ErrSeqZero
 	case p.First > math.MaxUint64-moldcast.Seq(count):

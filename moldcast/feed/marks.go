@@ -44,6 +44,15 @@ type heldMark struct {
 	sent  moldcast.Stamp // Stamp without the lag of its line
 }
 
+// couldBeCopiedAs reports whether k may be the same packet on another line. A datagram
+// identifies it, because the lines may have stored it at different positions.
+func (o *heldMark) couldBeCopiedAs(k *moldcast.Mark) bool {
+	if o.Kind != k.Kind || k.Stamp-o.Stamp > maxLag {
+		return false
+	}
+	return (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram)
+}
+
 // lineMarks reads the marks of one line, or of all lines from that one on.
 type lineMarks struct {
 	src         MarkSource
@@ -87,7 +96,8 @@ func (m *Marks) Before(first moldcast.Seq, t moldcast.Stamp) (mark moldcast.Mark
 			}
 			mark = m.window[i].Mark
 			copy(m.window[1:], m.window[:i])
-			m.window, m.lowest = m.window[1:], 0
+			m.window = m.window[1:]
+			m.lowest = 0
 			return mark, true, nil
 		}
 	}
@@ -128,7 +138,8 @@ func (m *Marks) nextLine() (next *lineMarks, err error) {
 			l.isRead = err == nil && min(l.head.Line, l.limit) == l.line
 		}
 		if errors.Is(err, io.EOF) {
-			m.lines, err = slices.Delete(m.lines, i, i+1), nil
+			m.lines = slices.Delete(m.lines, i, i+1)
+			err = nil
 		} else if err != nil {
 			return nil, err
 		} else if next == nil || m.sent(l) <= m.sent(next) {
@@ -136,7 +147,8 @@ func (m *Marks) nextLine() (next *lineMarks, err error) {
 		}
 	}
 	// In a burst, a slow line must show its lag before the originals leave the window.
-	if m.ahead++; m.ahead > maxAhead && next == m.leader {
+	m.ahead++
+	if m.ahead > maxAhead && next == m.leader {
 		if i := slices.IndexFunc(m.lines, func(l *lineMarks) bool { return l != next && m.sent(l)-m.sent(next) <= maxLag }); i >= 0 {
 			next = m.lines[i]
 		}
@@ -163,14 +175,16 @@ func (m *Marks) add(k moldcast.Mark) {
 	if k.Kind == moldcast.Unsequenced { // Equal heartbeats may be a whole interval apart.
 		*lag = k.Stamp - first.sent
 	}
-	if first.lines |= line; first.Next != 0 {
+	first.lines |= line
+	if first.Next != 0 {
 		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
 	}
 	// What only this line has delivered so far was sent before k.
 	for i := at + 1; i < len(m.window); i++ {
 		if only := m.window[i]; only.lines == line {
 			copy(m.window[at+1:], m.window[at:i])
-			m.window[at], at = only, at+1
+			m.window[at] = only
+			at++
 		}
 	}
 }
@@ -185,7 +199,7 @@ func (m *Marks) original(k moldcast.Mark, line uint64) int {
 			if at >= 0 && o.lines != line {
 				return at
 			}
-		case o.Kind == k.Kind && k.Stamp-o.Stamp <= maxLag && (o.Next == k.Next || len(k.Datagram) > 0) && bytes.Equal(o.Datagram, k.Datagram):
+		case o.couldBeCopiedAs(&k):
 			at = i
 		}
 	}

@@ -45,7 +45,8 @@ func (MEMX) Properties() Properties {
 
 // Parse implements Framing.
 func (MEMX) Parse(b []byte, p *Packet) (err error) {
-	switch p.begin(nil); {
+	p.begin(nil)
+	switch {
 	case len(b) < memxHeader:
 		return errShort
 	case b[1] != memxHeader:
@@ -53,7 +54,8 @@ func (MEMX) Parse(b []byte, p *Packet) (err error) {
 	case b[0] > memxData:
 		return errMEMXType
 	case b[0] == memxData:
-		if p.Packet, err = moldcast.Parse(b); err == nil && p.Kind != moldcast.Data {
+		p.Packet, err = moldcast.Parse(b)
+		if err == nil && p.Kind != moldcast.Data {
 			err = errNoMessages
 		}
 	case len(b) > memxHeader:

@@ -52,7 +52,8 @@ func (NYSE) Properties() Properties {
 
 // Parse implements Framing.
 func (NYSE) Parse(b []byte, p *Packet) error {
-	switch p.begin(b); {
+	p.begin(b)
+	switch {
 	case len(b) < nyseHeader:
 		return errShort
 	case int(le.Uint16(b)) != len(b):

@@ -80,12 +80,15 @@ func (s *Schedule) serve(now moldcast.Instant, p *part, head moldcast.Seq) bool 
 	s.remove(p)
 	defer s.insert(p)
 	// The budget does not run while a range waits in the queue for its first request.
-	if p.sent = now; p.tries == 0 || p.deadline == 0 {
+	p.sent = now
+	if p.tries == 0 || p.deadline == 0 {
 		p.deadline = now.Add(s.cfg.Budget)
 	}
 	switch {
 	case !room:
-		p.state, p.due, p.deadline = resting, now.Add(roomWait), 0
+		p.state = resting
+		p.due = now.Add(roomWait)
+		p.deadline = 0
 	case source < 0:
 		p.tries++
 		s.rest(now, p)
@@ -111,7 +114,8 @@ func (s *Schedule) choose(p *part, head moldcast.Seq) (chosen int, full bool) {
 		switch {
 		case p.lacking&(1<<i) != 0 || src.oldest(head) >= p.Next || !s.owner.Usable(i):
 		case src.outstanding >= MaxOutstanding:
-			serverFull, streamFull = serverFull || !src.Stream, streamFull || src.Stream
+			serverFull = serverFull || !src.Stream
+			streamFull = streamFull || src.Stream
 		case src.Stream == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
 			return i, false
 		case chosen < 0:
@@ -144,7 +148,10 @@ func (s *Schedule) request(p *part, source int, head moldcast.Seq) {
 	if p.lost && p.tries > 0 {
 		s.nextLost = p.sent.Add(lostSpacing)
 	}
-	p.state, p.source, p.due, p.continues = requested, source, moldcast.Never, false
+	p.state = requested
+	p.source = source
+	p.due = moldcast.Never
+	p.continues = false
 	p.tries++
 	if !src.Stream {
 		if p.fromEnd {
@@ -181,19 +188,28 @@ func (s *Schedule) fail(now moldcast.Instant, p *part) {
 		p.step = 1 + s.random.Uint64N(p.Len())
 	}
 	// Neighbours that both fail become one range again, with one series of retries.
-	if n := s.below(p.First); n != nil && n.state == resting && n.gap == p.gap && n.lost == p.lost &&
-		n.lacking == p.lacking && min(n.tries, p.tries) > quickTries {
+	if n := s.below(p.First); n != nil && n.state == resting && n.failsLike(p) {
 		s.remove(n)
 		p.First, p.before = n.First, n.before
 	}
 	s.rest(now, p)
 }
 
+// failsLike reports whether two parts of one gap keep failing in the same way.
+func (p *part) failsLike(o *part) bool {
+	alike := p.gap == o.gap && p.lost == o.lost && p.lacking == o.lacking
+	return alike && min(p.tries, o.tries) > quickTries
+}
+
 // rest sets the time of the next try, and checks the budget.
 func (s *Schedule) rest(now moldcast.Instant, p *part) {
-	p.state, p.deadline = resting, cmp.Or(p.deadline, now.Add(s.cfg.Budget))
+	p.state = resting
+	if p.deadline == 0 {
+		p.deadline = now.Add(s.cfg.Budget)
+	}
 	if len(s.sources) == 0 {
-		if p.due = p.deadline; p.lost || now >= p.deadline {
+		p.due = p.deadline
+		if p.lost || now >= p.deadline {
 			s.becomeLost(p)
 			p.due = moldcast.Never
 		}
@@ -210,7 +226,8 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 		wait *= 4 // Each try costs the peer a login.
 	}
 	if p.lost && now >= s.revivedUntil || nowhere {
-		wait, p.lacking = Backoff(minLostRetry, maxLostRetry, p.tries-1), 0
+		wait = Backoff(minLostRetry, maxLostRetry, p.tries-1)
+		p.lacking = 0
 	}
 	p.due = p.sent.Add(wait - time.Duration(s.random.Int64N(int64(wait/4)+1)))
 	if !p.lost && p.deadline > now {
@@ -266,7 +283,8 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 	}
 	s.each(r, func(p *part) {
 		if p.state == requested && p.source == source {
-			p.tries, p.refused = max(p.tries, 1), p.refused || outcome != Failed
+			p.tries = max(p.tries, 1)
+			p.refused = p.refused || outcome != Failed
 			if outcome >= Lacking {
 				p.lacking |= 1 << source
 			}

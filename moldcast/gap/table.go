@@ -203,7 +203,8 @@ func (s *Schedule) each(r moldcast.Range, change func(*part)) {
 	for p := s.find(r); p != nil; p = s.find(r) {
 		r.First = p.Next
 		s.remove(p)
-		if change(p); !p.Empty() {
+		change(p)
+		if !p.Empty() {
 			s.insert(p)
 		}
 	}
@@ -215,7 +216,8 @@ func (s *Schedule) split(q moldcast.Seq) {
 		s.remove(p)
 		upper, at := *p, p.timeAt(q)
 		p.Next, p.after = q, at
-		upper.First, upper.before, upper.continues = q, at, false
+		upper.First, upper.before = q, at
+		upper.continues = false
 		s.insert(p)
 		s.insert(&upper)
 	}
@@ -227,7 +229,9 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 	// Without this, a full disk would open a gap for every packet.
 	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) {
 		s.remove(p)
-		p.Next, p.after, p.lacking, p.deadline = h.Range.Next, h.After, 0, 0
+		p.Next, p.after = h.Range.Next, h.After
+		p.lacking = 0
+		p.deadline = 0
 		p.gap.left += h.Range.Len()
 		s.insert(p)
 		return
@@ -241,7 +245,8 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 // AddOld notes a gap from before the start. It must not overlap another one.
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
-	p.gap.old, p.gap.counted = !s.cfg.OldestFirst, h.Time != 0
+	p.gap.old = !s.cfg.OldestFirst
+	p.gap.counted = h.Time != 0
 	s.becomeGap(now, p)
 	s.insert(p)
 }
@@ -323,12 +328,14 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		}
 		if p.First < a.First {
 			lower := *p
-			lower.Next, lower.after, lower.continues = a.First, a.Time, false
+			lower.Next, lower.after = a.First, a.Time
+			lower.continues = false
 			lower.fromEnd, lower.step = answered, 2*uint64(p.Next-a.First)
 			s.insert(&lower)
 		}
 		p.First, p.before = min(a.Next, p.Next), a.Time
-		p.continues, p.fromEnd, p.step = answered, false, 0
+		p.continues = answered
+		p.fromEnd, p.step = false, 0
 	})
 }
 

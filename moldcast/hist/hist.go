@@ -79,7 +79,8 @@ func (h *Histogram) Quantile(q float64) int64 {
 	rank = min(max(rank, 1), h.n)
 	seen := uint64(0)
 	for i := range len(h.counts) {
-		if seen += h.counts[i]; seen >= rank {
+		seen += h.counts[i]
+		if seen >= rank {
 			return min(top(i), h.max)
 		}
 	}

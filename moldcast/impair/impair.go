@@ -129,8 +129,13 @@ func below[T ~int | ~int64](l *Line, n T) T {
 // effect of another.
 func (l *Line) draw() (f Fate) {
 	c := &l.cfg
-	lose, burst, duplicate, reorder := l.chance(c.Loss), l.chance(c.BurstLoss), l.chance(c.Duplicate), l.chance(c.Reorder)
-	depth, delay, secondDelay := 1+below(l, c.Depth), below(l, c.Jitter+1), below(l, c.Jitter+1)
+	lose := l.chance(c.Loss)
+	burst := l.chance(c.BurstLoss)
+	duplicate := l.chance(c.Duplicate)
+	reorder := l.chance(c.Reorder)
+	depth := 1 + below(l, c.Depth)
+	delay := below(l, c.Jitter+1)
+	secondDelay := below(l, c.Jitter+1)
 	switch {
 	case l.burst > 0 || burst:
 		l.burst = cmp.Or(l.burst, c.BurstLen) - 1

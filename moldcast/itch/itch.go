@@ -122,7 +122,8 @@ func NewGenerator(n int, seed uint64) *Generator { return Day{Messages: n, Seed:
 
 // Generator returns a Generator of the day's messages.
 func (d Day) Generator() *Generator {
-	d.Symbols, d.Orders = min(cmp.Or(d.Symbols, 200), math.MaxUint16), cmp.Or(d.Orders, 4096)
+	d.Symbols = min(cmp.Or(d.Symbols, 200), math.MaxUint16)
+	d.Orders = cmp.Or(d.Orders, 4096)
 	g := &Generator{day: d, rng: rand.New(rand.NewPCG(d.Seed, 0x49544348)), now: marketOpen}
 	for range d.Symbols {
 		g.markets = append(g.markets, market{middle: uint32(500+g.rng.IntN(50_000)) * cent})
@@ -174,7 +175,8 @@ func (g *Generator) tick() {
 	if g.rng.IntN(20) == 0 {
 		step += time.Duration(g.rng.IntN(800_000))
 	}
-	if g.now += step; g.now >= 24*time.Hour {
+	g.now += step
+	if g.now >= 24*time.Hour {
 		g.now = marketOpen
 	}
 }
@@ -191,7 +193,8 @@ func (g *Generator) pick() kind {
 	}
 	n := g.rng.IntN(1000)
 	for _, k := range kinds {
-		if n -= k.share; n < 0 {
+		n -= k.share
+		if n < 0 {
 			return k
 		}
 	}
@@ -229,8 +232,10 @@ func (g *Generator) place(o *order) {
 		m.middle -= cent
 	}
 	distance := uint32(min(g.rng.IntN(depth), g.rng.IntN(depth))) * cent
-	if o.price = m.middle - distance; o.side == 'S' {
+	if o.side == 'S' {
 		o.price = m.middle + cent + distance
+	} else {
+		o.price = m.middle - distance
 	}
 	*m.ordersAt(o.price)++
 }

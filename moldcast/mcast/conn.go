@@ -76,14 +76,15 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 
 // setOptions sets what can also be changed after the socket is bound.
 func (c *ListenConfig) setOptions(s *Conn) error {
-	s.maxDatagram, s.sources = c.MaxDatagram, c.sources
+	s.maxDatagram = c.MaxDatagram
+	s.sources = c.sources
 	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
 	if c.Keeper != nil {
-		err = cmp.Or(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
+		err = errors.Join(err, setOption(s.fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1)) // for dropsBeforeBacklog
 	}
 	if c.ring {
-		err = cmp.Or(err, attachFilter(s.fd, ownPacketsFilter))
+		err = errors.Join(err, attachFilter(s.fd, ownPacketsFilter))
 	} else if s.recvBuffer < c.RecvBuffer {
 		c.Log.Warn("receive buffer is smaller than requested: the kernel may drop bursts", "addr", c.Addr,
 			"requested", c.RecvBuffer, "got", s.recvBuffer, "help", fmt.Sprintf("sysctl -w net.core.rmem_max=%d", c.RecvBuffer/2))
@@ -92,26 +93,36 @@ func (c *ListenConfig) setOptions(s *Conn) error {
 }
 
 func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
-	err := c.setOptions(s)
+	if err := c.setOptions(s); err != nil {
+		return err
+	}
 	if !c.Addr.Addr().IsMulticast() {
 		if ifi != nil {
 			if err := unix.BindToDevice(s.fd, ifi.Name); err != nil {
 				return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
 			}
 		}
-		return cmp.Or(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1), s.bind(c.Addr))
+		if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil {
+			return err
+		}
+		return s.bind(c.Addr)
 	}
-	err = cmp.Or(err,
-		setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),     // A group may have several receivers.
-		setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0), // Ignore the joins of other sockets.
-		s.bind(c.Addr))
-	if err != nil {
+	// A group may have several receivers.
+	if err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
+		return err
+	}
+	// The socket ignores the joins of other sockets.
+	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_ALL, 0); err != nil {
+		return err
+	}
+	if err := s.bind(c.Addr); err != nil {
 		return err
 	}
 	if ifi != nil {
 		return s.join(ifi.Index)
 	}
-	if err = s.join(0); errors.Is(err, unix.ENODEV) {
+	err := s.join(0)
+	if errors.Is(err, unix.ENODEV) {
 		return noRoute(c.Addr.Addr())
 	}
 	return err
@@ -129,12 +140,16 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 		}
 	}
 	setBuffer(s.fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
-	err := cmp.Or(setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, c.ttlOf(ifi)), s.bind(c.Bind))
-	if c.NoLoop {
-		err = cmp.Or(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0))
-	}
-	if err != nil {
+	if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_TTL, c.ttlOf(ifi)); err != nil {
 		return err
+	}
+	if err := s.bind(c.Bind); err != nil {
+		return err
+	}
+	if c.NoLoop {
+		if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_MULTICAST_LOOP, 0); err != nil {
+			return err
+		}
 	}
 	// A connected socket looks up its route only once.
 	switch err := unix.Connect(s.fd, &unix.SockaddrInet4{Port: int(c.Addr.Port()), Addr: c.Addr.Addr().As4()}); {
@@ -168,7 +183,9 @@ func (s *Conn) join(index int) (err error) {
 		err = s.changeMembership(unix.MCAST_JOIN_GROUP, index, s.local.Addr())
 	}
 	for _, source := range s.sources {
-		err = cmp.Or(err, s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), source))
+		// An adopted socket has joined some senders already, so a failure does not end the loop.
+		joinErr := s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), source)
+		err = cmp.Or(err, joinErr)
 	}
 	if err != nil {
 		return fmt.Errorf("joining %v: %w", s.local.Addr(), err)

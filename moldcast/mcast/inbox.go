@@ -193,7 +193,8 @@ func (in *Inbox) Line(number int) (info LineInfo) {
 		if l.number == number {
 			info.Addr, info.Interface = l.config.Addr, l.config.Interface
 			info.Backend = l.count(&info.RXCounters)
-			if info.SharedDropped = info.KernelDropped; l.first() != l {
+			info.SharedDropped = info.KernelDropped
+			if l.first() != l {
 				_, shared := l.first().origin.describe(l.first())
 				info.SharedDropped = shared.KernelDropped
 			}

@@ -2,7 +2,6 @@ package mcast
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -113,7 +112,10 @@ func (s *inOrder) useFrames(ifi *net.Interface, c SendConfig) error {
 	}
 	setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, c.SendBuffer)
 	err = unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: ifi.Index}) // With protocol 0 it receives nothing.
-	return cmp.Or(os.NewSyscallError("bind", err), setOption(fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1))
+	if err != nil {
+		return os.NewSyscallError("bind", err)
+	}
+	return setOption(fd, unix.SOL_PACKET, unix.PACKET_QDISC_BYPASS, 1)
 }
 
 func (s *inOrder) Send(batch [][]byte) (sent int, err error) {
@@ -146,7 +148,8 @@ func (s *inOrder) sendUDP(batch [][]byte) (n int, err error) {
 	}
 	n, err = s.sendUntilError(s.fd, s.w.headers[:n], false)
 	// The flags change before the interface drops packets. So if it is still up, they were sent.
-	if s.down = s.linkIsDown(); s.down && n > 0 {
+	s.down = s.linkIsDown()
+	if s.down && n > 0 {
 		return 0, errLinkDown
 	}
 	return n, err
@@ -165,12 +168,14 @@ func (s *inOrder) sendFrames(batch [][]byte) (n int, err error) {
 	for ; n < len(batch) && f.fits(batch[n]); n++ {
 		f.headers[n].complete(batch[n])
 		w.setPayload(n, f.headers[n][:])
-		w.buffers[n][1], w.headers[n].hdr.Iovlen = iovec(batch[n]), 2
+		w.buffers[n][1] = iovec(batch[n])
+		w.headers[n].hdr.Iovlen = 2
 	}
 	n, err = s.sendUntilError(f.fd, w.headers[:n], false)
 	if errors.Is(err, unix.EMSGSIZE) {
 		// The MTU was lowered. From now on, UDP sends datagrams of this size.
-		f.mtu, err = ipHeader+udpHeader+len(batch[n])-1, nil
+		f.mtu = ipHeader + udpHeader + len(batch[n]) - 1
+		err = nil
 	}
 	return n, err
 }

@@ -1,7 +1,6 @@
 package mcast
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -101,6 +100,16 @@ func listenWhenFree(c ListenConfig) (*Conn, error) {
 	return s, err
 }
 
+func (c *ListenConfig) setUpAdopted(s *Conn) error {
+	if err := unix.SetNonblock(s.fd, true); err != nil {
+		return os.NewSyscallError("fcntl", err)
+	}
+	if err := c.setOptions(s); err != nil {
+		return err
+	}
+	return s.updateLocal()
+}
+
 // adopt is Listen for a socket that the previous process has bound. It closes fd after an error.
 func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	s := &Conn{fd: fd, kept: true}
@@ -108,7 +117,7 @@ func adopt(fd int, c ListenConfig, ifi *net.Interface) (*Conn, error) {
 	if !c.ring {
 		_ = setOption(fd, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0) // It fails if there is none.
 	}
-	if err := cmp.Or(os.NewSyscallError("fcntl", unix.SetNonblock(fd, true)), c.setOptions(s), s.updateLocal()); err != nil {
+	if err := c.setUpAdopted(s); err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -145,7 +154,8 @@ func (s *Conn) dropsBeforeBacklog() uint32 {
 // adopt is open for a ring of the previous process. It continues at the first
 // block that was not read.
 func (r *receiveRing) adopt(fd int, ifi *net.Interface) error {
-	r.fd, r.loopback = fd, isLoopback(ifi)
+	r.fd = fd
+	r.loopback = isLoopback(ifi)
 	if !r.boundTo(ifi.Index) {
 		return errors.New("its interface was created again")
 	}

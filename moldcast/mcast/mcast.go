@@ -111,11 +111,14 @@ type ListenConfig struct {
 
 // prepare sets the defaults and validates c.
 func (c *ListenConfig) prepare() error {
-	c.Addr, c.Source = bindAddress(c.Addr), c.Source.Unmap()
+	c.Addr = bindAddress(c.Addr)
+	c.Source = c.Source.Unmap()
 	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
 	c.RingSize = cmp.Or(c.RingSize, DefaultRingSize)
 	c.MaxDatagram = cmp.Or(c.MaxDatagram, moldcast.MaxDatagram)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
 	if c.Source.IsValid() {
 		c.sources = []netip.Addr{c.Source}
 	}
@@ -171,5 +174,8 @@ func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr()
 
 // bindAddress replaces a missing address by 0.0.0.0.
 func bindAddress(a netip.AddrPort) netip.AddrPort {
-	return netip.AddrPortFrom(cmp.Or(a.Addr().Unmap(), netip.IPv4Unspecified()), a.Port())
+	if !a.Addr().IsValid() {
+		return netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())
+	}
+	return unmap(a)
 }

@@ -67,7 +67,9 @@ func OpenInboxes(channels [][]ListenConfig, backend Backend) ([]*Inbox, error) {
 	for i, lines := range channels {
 		inboxes[i] = newInbox(memory)
 		for number, c := range lines {
-			c.Name = cmp.Or(c.Name, moldcast.LineName(number))
+			if c.Name == "" {
+				c.Name = moldcast.LineName(number)
+			}
 			if err := o.plan(inboxes[i].addLine(number, c)); err != nil {
 				if len(all) > 1 {
 					err = fmt.Errorf("line %s: %w", c.Name, err)
@@ -133,7 +135,8 @@ func (o *opener) plan(l *line) (err error) {
 		}
 	}
 	if room < 0 {
-		room, o.sets = len(o.sets), append(o.sets, nil)
+		room = len(o.sets)
+		o.sets = append(o.sets, nil)
 	}
 	b := new(binding)
 	o.sets[room] = append(o.sets[room], b)
@@ -168,7 +171,8 @@ func (o *opener) open(set []*binding, ringName string) error {
 }
 
 func (o *opener) addPump(p *pump) error {
-	p.batch, p.epoll = newBatch(BatchSize), -1
+	p.batch = newBatch(BatchSize)
+	p.epoll = -1
 	if err := p.open(o.inherited); err != nil {
 		p.close()
 		return err
@@ -194,7 +198,8 @@ func (b *binding) add(l *line) error {
 			return fmt.Errorf("%w: %s and %s are both %v on one interface, from the same source", ErrSameLine, c.Name, l.config.Name, c.Addr)
 		}
 	}
-	b.lines, l.origin = append(b.lines, l), b
+	b.lines = append(b.lines, l)
+	l.origin = b
 	return nil
 }
 
@@ -213,18 +218,23 @@ func (b *binding) sources() (sources []netip.Addr) {
 // listen adopts the socket of the previous process, or else opens one.
 func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (err error) {
 	c := *b.config()
-	c.Source, c.sources, c.ring = netip.Addr{}, b.sources(), p.backend == RingBackend
+	c.Source = netip.Addr{}
+	c.sources = b.sources()
+	c.ring = p.backend == RingBackend
 	fd, adopted := inherited.take(b.name)
 	if adopted {
-		if b.conn, err = adopt(fd, c, ifi); err != nil {
+		b.conn, err = adopt(fd, c, ifi)
+		if err != nil {
 			c.Log.Warn("a socket of the previous process cannot be used and is replaced", "line", c.Name, "err", err)
 		}
 	}
 	if !adopted || err != nil {
-		if b.conn, err = listenWhenFree(c); err != nil {
+		b.conn, err = listenWhenFree(c)
+		if err != nil {
 			return fmt.Errorf("line %s: %w", c.Name, err)
 		}
-		if b.conn.kept = c.Keeper != nil; b.conn.kept {
+		if c.Keeper != nil {
+			b.conn.kept = true
 			c.Keeper.Keep(b.name, b.conn.fd)
 		}
 	}

@@ -101,7 +101,10 @@ func newFrameHeader(mac net.HardwareAddr, src, group netip.AddrPort, ttl int) (h
 	binary.BigEndian.PutUint16(h[12:], unix.ETH_P_IP)
 	ip, udp := h[etherHeader:], h[etherHeader+ipHeader:]
 	const dontFragment = 0x40 // Such a packet needs no identification (RFC 6864).
-	ip[0], ip[6], ip[8], ip[9] = 0x45, dontFragment, byte(ttl), unix.IPPROTO_UDP
+	ip[0] = 0x45              // version 4, and a header of 5 words
+	ip[6] = dontFragment
+	ip[8] = byte(ttl)
+	ip[9] = unix.IPPROTO_UDP
 	copy(ip[12:], src.Addr().AsSlice())
 	copy(ip[16:], to[:])
 	binary.BigEndian.PutUint16(udp, src.Port())

@@ -55,7 +55,8 @@ func (p *pump) open(inherited inheritance) error {
 			return err
 		}
 	}
-	if p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	p.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
 		return os.NewSyscallError("epoll_create1", err)
 	}
 	var groups []netip.AddrPort
@@ -77,7 +78,8 @@ func (p *pump) open(inherited inheritance) error {
 	if ifi == nil || !c.Addr.Addr().IsMulticast() {
 		return nil
 	}
-	if p.link, err = newLink(ifi, c.Log); err != nil {
+	p.link, err = newLink(ifi, c.Log)
+	if err != nil {
 		c.Log.Warn("cannot watch the interface: groups will not be joined again after an outage", "interface", ifi.Name, "err", err)
 		return nil
 	}
@@ -172,7 +174,8 @@ func (p *pump) handle(events []unix.EpollEvent) (err error) {
 			}
 			p.readRing()
 		default:
-			err = cmp.Or(err, p.readSocket(p.bindings[e.Fd]))
+			readErr := p.readSocket(p.bindings[e.Fd]) // The other sockets are read even after a failure.
+			err = cmp.Or(err, readErr)
 		}
 	}
 	p.flush()
@@ -308,7 +311,8 @@ func (p *pump) join(ifi *net.Interface) (err error) {
 		err = p.openRing(ifi, nil)
 	}
 	for _, b := range p.bindings {
-		err = cmp.Or(err, b.conn.join(ifi.Index))
+		joinErr := b.conn.join(ifi.Index) // One group must not keep the others from being joined.
+		err = cmp.Or(err, joinErr)
 	}
 	return err
 }

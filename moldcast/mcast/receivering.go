@@ -58,10 +58,12 @@ func newReceiveRing(groups []netip.AddrPort, c *ListenConfig, deliver func(int, 
 func (r *receiveRing) open(ifi *net.Interface) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.fd, err = packetSocket(); err != nil {
+	r.fd, err = packetSocket()
+	if err != nil {
 		return err
 	}
-	r.next, r.loopback = 0, ifi.Flags&net.FlagLoopback != 0
+	r.next = 0
+	r.loopback = ifi.Flags&net.FlagLoopback != 0
 	err = errors.Join(
 		attachFilter(r.fd, packetFilter(ifi.Index, r.groups)),
 		setOption(r.fd, unix.SOL_PACKET, unix.PACKET_VERSION, unix.TPACKET_V3),

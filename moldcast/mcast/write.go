@@ -47,7 +47,8 @@ func (w *writer) setDatagram(i int, d *Datagram) {
 	h.Name, h.Namelen = (*byte)(unsafe.Pointer(&w.targets[i])), unix.SizeofSockaddrInet4
 	if local := as4(d.Local); local != [4]byte{} && !d.Local.IsMulticast() {
 		c := &w.sources[i]
-		c.Level, c.Type, c.Spec_dst = unix.IPPROTO_IP, unix.IP_PKTINFO, local
+		c.Level, c.Type = unix.IPPROTO_IP, unix.IP_PKTINFO
+		c.Spec_dst = local
 		c.SetLen(unix.CmsgLen(unix.SizeofInet4Pktinfo))
 		h.Control = (*byte)(unsafe.Pointer(c))
 		h.SetControllen(int(unsafe.Sizeof(*c)))
@@ -80,13 +81,15 @@ func (s *Conn) sendAll(count int, set func(w *writer, slot, i int)) (sent int, f
 		}
 		n, err := s.sendUntilError(s.fd, w.headers[:size], true)
 		s.sent.Add(uint64(n))
-		sent, next = sent+n, next+n
+		sent += n
+		next += n
 		if err == net.ErrClosed {
 			return sent, err
 		}
 		if err != nil {
 			s.sendErrors.Add(1)
-			first, next = cmp.Or(first, err), next+1
+			first = cmp.Or(first, err)
+			next++
 		}
 	}
 	return sent, first
@@ -105,7 +108,8 @@ func (s *Conn) sendUntilError(fd int, messages []mmsghdr, patient bool) (sent in
 		}
 		switch retry := tries <= sendTries; {
 		case errno == 0:
-			sent, tries = sent+int(n), 0
+			sent += int(n)
+			tries = 0
 		case errno == unix.EINTR || s.closed.Load():
 		case retry && errno == unix.ECONNREFUSED: // This reports an earlier datagram.
 		case retry && errno == unix.EAGAIN && (patient || tries == 1):

@@ -4,7 +4,6 @@
 package publisher
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -93,7 +92,10 @@ func New(c Config) (*Publisher, error) {
 	case (c.Quorum == nil) != (c.Acks == nil) || c.Gate && c.Quorum == nil:
 		return nil, errors.New("a gate needs a quorum, and a quorum needs a socket")
 	}
-	c.Sender, c.Log = sender.Config(), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Sender = sender.Config()
+	if c.Log == nil {
+		c.Log = slog.New(slog.DiscardHandler)
+	}
 	return &Publisher{cfg: c, clock: mcast.NewClock(), sender: sender, line: line,
 		timer: time.NewTimer(0), dropWarning: rate.Sometimes{Interval: warnEvery}}, nil
 }
@@ -216,7 +218,10 @@ func (p *Publisher) publish(ctx context.Context, src Source) error {
 			p.idle(ctx, start+offset, nil)
 			now = p.clock.Now()
 		}
-		if err := cmp.Or(m.err, ctx.Err()); err != nil {
+		if m.err != nil {
+			return m.err
+		}
+		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if err := p.add(now, m.data); err != nil {
@@ -244,7 +249,8 @@ func (p *Publisher) add(now moldcast.Instant, data []byte) error {
 // collect moves the ready packets to the batch. The caller holds the mutex.
 func (p *Publisher) collect(now moldcast.Instant) {
 	for more := true; more; {
-		if p.packet, more = p.sender.Next(now, p.packet[:0]); more {
+		p.packet, more = p.sender.Next(now, p.packet[:0])
+		if more {
 			p.line.Offer(now, p.packet, p.enqueue)
 		}
 	}

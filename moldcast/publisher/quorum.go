@@ -48,10 +48,12 @@ func (q QuorumStatus) Complete() (n int) {
 func (p *Publisher) Quorum() QuorumStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	q, sent, now := p.cfg.Quorum, p.sender.Sent(), p.clock.Now()
+	q := p.cfg.Quorum
 	if q == nil {
 		return QuorumStatus{}
 	}
+	sent := p.sender.Sent()
+	now := p.clock.Now()
 	return QuorumStatus{K: q.K(), Seq: q.Seq(sent), Sent: sent, Waiting: p.waiting, At: now, Archives: q.Archives(now, nil), Stats: q.Stats()}
 }
 

@@ -125,7 +125,8 @@ type Receiver struct {
 	calls   chan func()
 	stopped chan struct{}
 
-	packet     arbiter.Answer // is reused for each datagram
+	packet     arbiter.Packet // is reused for each datagram
+	answer     arbiter.Answer // the same for those that are answers
 	copied     arbiter.Packet // the same for LineCopies
 	unitByLine bool
 	malformed  error
@@ -166,7 +167,8 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
 		kinds = append(kinds, gap.Source{Stream: true})
 	}
-	cfg.Arbiter.Feed, cfg.Arbiter.Gap.Sources = properties, kinds
+	cfg.Arbiter.Feed = properties
+	cfg.Arbiter.Gap.Sources = kinds
 	r.Arbiter = arbiter.New(cfg.Arbiter, sink)
 	r.unitByLine = properties.Covers == feed.CoversLine && cfg.Lines > 1
 	if cfg.LineCopies != nil {
@@ -190,7 +192,10 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	}
 	for err == nil && ctx.Err() == nil {
 		now, idle := r.work()
-		if err = cmp.Or(r.inbox.Err(), step(now)); err == nil && idle > 0 {
+		socketErr := r.inbox.Err()
+		stepErr := step(now) // It runs even after a failure, because it completes the last batch.
+		err = cmp.Or(socketErr, stepErr)
+		if err == nil && idle > 0 {
 			r.inbox.Wait(min(idle, stepEvery))
 		}
 	}
@@ -242,8 +247,10 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 }
 
 func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
-	p := &r.packet.Packet
-	p.Line, p.Sender, p.Stamp = d.Line, d.Src, d.Stamp
+	p := &r.packet
+	p.Line = d.Line
+	p.Sender = d.Src
+	p.Stamp = d.Stamp
 	switch {
 	case d.Line == moldcast.AnswerLine:
 		r.receiveAnswer(now, d)
@@ -258,20 +265,25 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 
 // copyLine keeps a datagram as it is, even if it is malformed.
 func (r *Receiver) copyLine(now moldcast.Instant, d *mcast.Datagram) {
-	if p := &r.copied; r.LineCopies != nil && (feed.Raw{}).Parse(d.Data, &p.Packet) == nil {
-		p.Unit, p.Line, p.Stamp = uint32(d.Line+1), d.Line, d.Stamp
-		r.LineCopies.Offer(now, p)
+	p := &r.copied
+	if r.LineCopies == nil || (feed.Raw{}).Parse(d.Data, &p.Packet) != nil {
+		return
 	}
+	p.Unit = uint32(d.Line + 1)
+	p.Line = d.Line
+	p.Stamp = d.Stamp
+	r.LineCopies.Offer(now, p)
 }
 
 func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
-	p := &r.packet.Packet
+	p := &r.packet
 	if err := r.cfg.Framing.Parse(d.Data, &p.Packet); err != nil {
 		r.Arbiter.Counters.Malformed++
 		r.malformed = err
 		return
 	}
-	if r.lastPacket[d.Line] = now; r.unitByLine {
+	r.lastPacket[d.Line] = now
+	if r.unitByLine {
 		p.Unit = uint32(d.Line + 1)
 	}
 	if !r.receiveOnGroup(now) {

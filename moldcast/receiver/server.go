@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -67,28 +68,33 @@ func (r *Receiver) serverAt(from netip.AddrPort) int {
 
 // receiveAnswer handles a datagram at the socket for requests.
 func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
-	p := &r.packet
-	if p.Source = r.serverAt(d.Src); p.Source < 0 {
+	source := r.serverAt(d.Src)
+	if source < 0 {
 		r.Arbiter.Counters.WrongSession++
 		return
 	}
-	parsed, err := moldcast.Parse(d.Data)
-	if err != nil {
+	p := &r.packet
+	if err := (feed.MoldUDP64{}).Parse(d.Data, &p.Packet); err != nil {
 		r.Arbiter.Counters.Malformed++
 		return
 	}
-	p.Packet.Packet.Packet, p.Header = parsed, moldcast.Header{}
-	r.Arbiter.Repair(now, p)
+	r.repair(now, source)
+}
+
+// repair passes the current packet to the arbiter as the answer of a source.
+func (r *Receiver) repair(now moldcast.Instant, source int) {
+	r.answer = arbiter.Answer{Packet: r.packet, Source: source}
+	r.Arbiter.Repair(now, &r.answer)
 }
 
 // receiveOnGroup handles the packet if it is an answer that a server has sent to
 // the group, and reports whether it was one.
 func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
 	p := &r.packet
-	p.Source = slices.IndexFunc(r.cfg.Servers, func(s Server) bool { return s.Addr == p.Sender })
-	if p.Source < 0 || !r.Arbiter.Retransmitted(&p.Packet) {
+	source := slices.IndexFunc(r.cfg.Servers, func(s Server) bool { return s.Addr == p.Sender })
+	if source < 0 || !r.Arbiter.Retransmitted(p) {
 		return false
 	}
-	r.Arbiter.Repair(now, p)
+	r.repair(now, source)
 	return true
 }

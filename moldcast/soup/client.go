@@ -50,7 +50,9 @@ func (e *Event) Cut(n int) Event {
 	e.First += moldcast.Seq(n)
 	begin := head.First // of the packet in which the rest begins
 	for len(e.Packets) > 0 && e.Packets[0].Next <= e.First {
-		begin, e.Packets, e.cut = e.Packets[0].Next, e.Packets[1:], 0
+		begin = e.Packets[0].Next
+		e.Packets = e.Packets[1:]
+		e.cut = 0
 	}
 	_, inPacket := head.Msgs.Split(int(begin - head.First))
 	e.cut += len(inPacket.Framed())
@@ -62,7 +64,8 @@ func (e *Event) Cut(n int) Event {
 func (e *Event) NextPacket() (moldcast.Messages, moldcast.Header) {
 	n, h := e.Msgs.Len(), moldcast.Header{}
 	if len(e.Packets) > 0 {
-		n, h = min(n, int(e.Packets[0].Next-e.First)), e.Packets[0].Header.After(e.cut)
+		n = min(n, int(e.Packets[0].Next-e.First))
+		h = e.Packets[0].Header.After(e.cut)
 	}
 	return e.Cut(n).Msgs, h
 }
@@ -109,7 +112,8 @@ func NewClient(now moldcast.Instant, l Login) *Client {
 func (c *Client) Output(now moldcast.Instant) []byte {
 	out := c.out
 	if len(out) > 0 {
-		c.out, c.sent = out[:0], now
+		c.out = out[:0]
+		c.sent = now
 	}
 	return out
 }
@@ -120,7 +124,8 @@ func (c *Client) Next() moldcast.Seq { return c.next }
 // Logout makes the server close the connection.
 func (c *Client) Logout() {
 	if c.state != closed {
-		c.state, c.out = closed, appendFrame(c.out, typeLogout, "")
+		c.state = closed
+		c.out = appendFrame(c.out, typeLogout, "")
 	}
 }
 
@@ -233,7 +238,8 @@ func (c *Client) accepted(payload []byte) (Event, error) {
 	if first == 0 {
 		return Event{}, fmt.Errorf("%w: accepted at 0", ErrSequence)
 	}
-	c.state, c.next = streaming, moldcast.Seq(first)
+	c.state = streaming
+	c.next = moldcast.Seq(first)
 	if c.login.WantsSnapshot() {
 		c.state = beforeSnapshot
 	}

@@ -62,7 +62,8 @@ func AppendPacket(dst []byte, msgs moldcast.Messages, h moldcast.Header) (out []
 	if h != (moldcast.Header{}) {
 		payload = h.Append(payload)
 	}
-	if out, n = AppendData(appendFrame(dst, typeUnsequenced, payload), msgs); n == 0 {
+	out, n = AppendData(appendFrame(dst, typeUnsequenced, payload), msgs)
+	if n == 0 {
 		return dst, 0
 	}
 	binary.BigEndian.PutUint16(out[len(dst)+HeaderSize+1:], uint16(n))
@@ -87,15 +88,19 @@ type batch struct {
 
 // restart drops what the previous event has reported.
 func (b *batch) restart() {
-	b.msgs, b.held = append(b.msgs[:0], b.msgs[b.size:]...), b.held-b.count
-	b.count, b.size, b.packets = 0, 0, b.packets[:0]
+	b.msgs = append(b.msgs[:0], b.msgs[b.size:]...)
+	b.held -= b.count
+	b.count, b.size = 0, 0
+	b.packets = b.packets[:0]
 }
 
 // add adds the message that precedes next.
 func (b *batch) add(message []byte, next moldcast.Seq) {
 	b.msgs = moldcast.AppendMessage(b.msgs, message)
-	if b.held++; next == b.open.Next {
-		b.packets, b.open = append(b.packets, b.open), Packet{}
+	b.held++
+	if next == b.open.Next {
+		b.packets = append(b.packets, b.open)
+		b.open = Packet{}
 	}
 	if b.open.Next == 0 {
 		b.count, b.size = b.held, len(b.msgs)
@@ -111,7 +116,8 @@ func (b *batch) begin(payload []byte, first moldcast.Seq) error {
 	if payload[0] != packetKind || count == 0 || first > math.MaxUint64-count {
 		return fmt.Errorf("%w: kind %q with %d messages at %d", ErrPacket, payload[0], count, first)
 	}
-	if b.open.Next = first + count; len(payload) > packetSize {
+	b.open.Next = first + count
+	if len(payload) > packetSize {
 		b.open.Header = moldcast.ParseHeader(payload[packetSize:])
 	}
 	return nil

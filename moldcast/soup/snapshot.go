@@ -92,7 +92,9 @@ func ParseSnapshot(b []byte) (p SnapshotPacket, err error) {
 	switch {
 	case p.Kind == SnapshotNone && len(b) == 1:
 	case p.Kind == SnapshotBegin && len(b) == snapshotBeginSize && u64(b[1:]) != 0:
-		p.Seq, p.Size, p.Sum = moldcast.Seq(u64(b[1:])), u64(b[9:]), [32]byte(b[17:])
+		p.Seq = moldcast.Seq(u64(b[1:]))
+		p.Size = u64(b[9:])
+		p.Sum = [32]byte(b[17:])
 	case p.Kind == SnapshotData && len(b) > 9:
 		p.At, p.Data = u64(b[1:]), b[9:]
 	case p.Kind == SnapshotEnd && len(b) == 9:
@@ -122,7 +124,8 @@ func (c *Client) snapshotPacket(payload []byte) (Event, error) {
 		if p.Seq != c.next {
 			return Event{}, fmt.Errorf("%w: it is at %d, but the messages begin at %d", ErrSnapshot, p.Seq, c.next)
 		}
-		c.state, *s = inSnapshot, snapshotCheck{size: p.Size, sum: p.Sum, hash: sha256.New()}
+		c.state = inSnapshot
+		*s = snapshotCheck{size: p.Size, sum: p.Sum, hash: sha256.New()}
 		return Event{Kind: Snapshot, First: p.Seq, Size: p.Size, Sum: p.Sum}, nil
 	case c.state == inSnapshot && p.Kind == SnapshotData:
 		if p.At != s.received || uint64(len(p.Data)) > s.size-s.received {

@@ -11,93 +11,92 @@ import (
 // fast reads a line that has exactly the form that Append writes, and returns
 // false for any other. It is about five times as fast as parse.
 func fast(b []byte) (m Message, ok bool) {
-	var n uint64
-	if b, ok = cut(b, `{"seq":`); !ok {
-		return m, false
-	}
-	if n, b, ok = number(b, 19); !ok {
-		return m, false
-	}
-	m.Seq = moldcast.Seq(n)
-	if b, ok = cut(b, `,"time":`); !ok {
-		return m, false
-	}
-	if m.Time, b, ok = fastTime(b); !ok {
-		return m, false
-	}
+	s := scanner{rest: b}
+	s.require(`{"seq":`)
+	m.Seq = moldcast.Seq(s.number(19))
+	s.require(`,"time":`)
+	m.Time = s.time()
 	m.Arrival = m.Time
-	if rest, has := cut(b, `,"arrival":`); has {
-		if m.Arrival, b, ok = fastTime(rest); !ok {
+	if s.skip(`,"arrival":`) {
+		m.Arrival = s.time()
+	}
+	if s.skip(`,"line":`) {
+		line := s.number(3)
+		if line > 255 {
 			return m, false
 		}
+		m.Line = uint8(line)
 	}
-	if rest, has := cut(b, `,"line":`); has {
-		if n, b, ok = number(rest, 3); !ok || n > 255 {
-			return m, false
-		}
-		m.Line = uint8(n)
+	s.require(`,"flags":[`)
+	if s.skip(`"repaired"`) {
+		m.Flags = moldcast.Repaired
+		m.More = s.skip(`,"more"`)
+	} else {
+		m.More = s.skip(`"more"`)
 	}
-	if b, ok = cut(b, `,"flags":[`); !ok {
-		return m, false
-	}
-	rest, repaired := cut(b, `"repaired"`)
-	if repaired {
-		m.Flags, b = moldcast.Repaired, rest
-		if rest, has := cut(b, `,"more"`); has {
-			m.More, b = true, rest
-		}
-	} else if rest, has := cut(b, `"more"`); has {
-		m.More, b = true, rest
-	}
-	if b, ok = cut(b, `],"data":"`); !ok {
-		return m, false
-	}
-	text := bytes.TrimSuffix(b, []byte(`"}`))
-	if len(text) != len(b)-2 {
+	s.require(`],"data":"`)
+	text, closed := bytes.CutSuffix(s.rest, []byte(`"}`))
+	if s.failed || !closed {
 		return m, false
 	}
 	m.Data = make([]byte, base64.StdEncoding.DecodedLen(len(text)))
-	k, err := base64.StdEncoding.Decode(m.Data, text)
-	m.Data = m.Data[:k]
+	n, err := base64.StdEncoding.Decode(m.Data, text)
+	m.Data = m.Data[:n]
 	return m, err == nil && !bytes.ContainsAny(text, "\r\n")
 }
 
-func cut(b []byte, lead string) ([]byte, bool) {
-	if len(b) < len(lead) || string(b[:len(lead)]) != lead {
-		return b, false
+// A scanner reads a line from left to right. Once it has failed, its results are meaningless.
+type scanner struct {
+	rest   []byte
+	failed bool
+}
+
+// skip passes text if it comes next, and reports whether it did.
+func (s *scanner) skip(text string) bool {
+	if len(s.rest) < len(text) || string(s.rest[:len(text)]) != text {
+		return false
 	}
-	return b[len(lead):], true
+	s.rest = s.rest[len(text):]
+	return true
+}
+
+func (s *scanner) require(text string) {
+	if !s.skip(text) {
+		s.failed = true
+	}
 }
 
 // number reads a decimal number of up to most digits, without leading zeros.
-func number(b []byte, most int) (n uint64, rest []byte, ok bool) {
-	i := 0
-	for i < len(b) && b[i] >= '0' && b[i] <= '9' {
-		if i == most {
-			return 0, b, false
-		}
-		n = 10*n + uint64(b[i]-'0')
-		i++
+func (s *scanner) number(most int) (n uint64) {
+	b, digits := s.rest, 0
+	for digits < len(b) && b[digits] >= '0' && b[digits] <= '9' {
+		n = 10*n + uint64(b[digits]-'0')
+		digits++
 	}
-	return n, b[i:], i == 1 || i > 0 && b[0] != '0'
+	if digits == 0 || digits > most || digits > 1 && b[0] == '0' {
+		s.failed = true
+	}
+	s.rest = b[digits:]
+	return n
 }
 
-// fastTime reads a time or null.
-func fastTime(b []byte) (moldcast.Stamp, []byte, bool) {
-	if rest, ok := cut(b, "null"); ok {
-		return 0, rest, true
+// time reads a time or null.
+func (s *scanner) time() moldcast.Stamp {
+	if s.skip("null") {
+		return 0
 	}
-	if len(b) == 0 || b[0] != '"' {
-		return 0, b, false
+	s.require(`"`)
+	end := bytes.IndexByte(s.rest, '"')
+	if s.failed || end < 0 || bytes.IndexByte(s.rest[:end], '\\') >= 0 {
+		s.failed = true
+		return 0
 	}
-	end := bytes.IndexByte(b[1:], '"')
-	if end < 0 || bytes.IndexByte(b[1:1+end], '\\') >= 0 {
-		return 0, b, false
+	t, err := time.Parse(time.RFC3339Nano, string(s.rest[:end]))
+	s.rest = s.rest[end+1:]
+	stamp := moldcast.StampOf(t)
+	// The function parse reports why such a time is refused.
+	if year := t.Year(); err != nil || year <= 1678 || year >= 2262 || stamp == 0 {
+		s.failed = true
 	}
-	t, err := time.Parse(time.RFC3339Nano, string(b[1:1+end]))
-	if y := t.Year(); err != nil || y <= 1678 || y >= 2262 {
-		return 0, b, false
-	}
-	s := moldcast.StampOf(t)
-	return s, b[end+2:], s != 0 // parse reports the error for 0.
+	return stamp
 }

@@ -193,15 +193,18 @@ func parse(b []byte) (m Message, err error) {
 	if err := json.Unmarshal(w.Data, &text); err != nil {
 		return Message{}, wrong("data", w.Data, "a string of base64")
 	}
-	if m.Data, err = base64.StdEncoding.AppendDecode([]byte{}, []byte(text)); err != nil {
+	m.Data, err = base64.StdEncoding.AppendDecode([]byte{}, []byte(text))
+	if err != nil {
 		return Message{}, wrong("data", w.Data, "standard base64, with its padding")
 	}
-	if m.Time, err = stamp("time", w.Time); err != nil {
+	m.Time, err = stamp("time", w.Time)
+	if err != nil {
 		return Message{}, err
 	}
 	m.Arrival = m.Time
 	if len(w.Arrival) > 0 {
-		if m.Arrival, err = stamp("arrival", w.Arrival); err != nil {
+		m.Arrival, err = stamp("arrival", w.Arrival)
+		if err != nil {
 			return Message{}, err
 		}
 	}

@@ -80,7 +80,8 @@ func (n *Network) bind(e *Endpoint, at netip.AddrPort) (*Endpoint, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	number := len(n.endpoints) + 1
-	e.local = netip.AddrPortFrom(at.Addr(), cmp.Or(at.Port(), uint16(40000+number%20000)))
+	freePort := uint16(40000 + number%20000)
+	e.local = netip.AddrPortFrom(at.Addr(), cmp.Or(at.Port(), freePort))
 	e.src = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(number >> 8), byte(number)}), e.local.Port())
 	if !at.Addr().IsValid() || at.Addr().IsUnspecified() {
 		e.local = e.src

@@ -1,0 +1,164 @@
+package arbiter
+
+import "time"
+
+// This file names the conditions of judge, judgePlace and judgeBack. Each one states
+// its rule. All need a run that has a home, and none changes anything.
+
+// onlyEnds reports whether every packet of r is an End of Session.
+func (r *run) onlyEnds() bool { return r.ends == r.compared }
+
+// onlyLaterMarks reports whether r has no messages, and does not begin a session.
+// Without bytes to compare, it cannot prove a restart.
+func (r *run) onlyLaterMarks() bool { return r.data == 0 && r.First > 1 }
+
+// nextDay reports whether a long silence lies between r and its home.
+func (a *Arbiter) nextDay(r *run) bool {
+	if a.cfg.Offline {
+		return r.home.apart(&r.packets[0].Packet) >= NewDay
+	}
+	if t := r.home; t.active == 0 {
+		return t.lastStamp != 0 && time.Duration(r.packets[0].Stamp-t.lastStamp).Abs() >= NewDay
+	}
+	return r.began.Sub(r.home.active) >= NewDay
+}
+
+// The conditions of judge.
+
+// mayBeStray reports whether r is so little that it may be forged: a few packets, or
+// only End of Session.
+func (r *run) mayBeStray() bool { return r.earlier+r.compared <= strayPackets || r.onlyEnds() }
+
+// conflicts reports whether r contradicts stored messages. One different packet that
+// equal ones follow is only damaged.
+func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r.agreeing == 0 }
+
+// mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
+// repeats only the newest numbers of a running session, so its conflicts are no restart.
+func (a *Arbiter) mayBeStandby(r *run) bool {
+	newest := r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2)
+	running := !r.home.ended && r.home.active != 0 && !a.nextDay(r)
+	return newest && running
+}
+
+// The conditions of judgePlace.
+
+// repeatsLastMessage reports whether the venue sends the last message of its session
+// again, with the next number. That continues the take.
+func (r *run) repeatsLastMessage() bool { return r.packets[0].Last && r.First == r.home.end }
+
+// followsEnd reports whether r has new numbers above a confirmed End of Session. Only a
+// live stream that continues exactly there, soon after the end, withdraws the end instead.
+func (a *Arbiter) followsEnd(r *run) bool {
+	t := r.home
+	above := t.ended && r.Next > t.end && r.same == 0
+	withdraws := r.First <= t.end && r.homeLive && a.recent(t.claim.at)
+	return above && !withdraws
+}
+
+// marksBelowHead reports whether heartbeats or ends below the head arrive after a pause.
+// They may be from a restart or from a late copy, so they are never accepted.
+func (r *run) marksBelowHead() bool { return r.onlyLaterMarks() && r.Next < r.home.head && !r.homeLive }
+
+// onlyFillsAfterPause reports whether r begins in a hole of a silent take, with nothing
+// to compare. A restart looks the same, so it is judged like a run that goes back.
+func (r *run) onlyFillsAfterPause() bool {
+	return !r.homeLive && r.fills > 0 && r.same+r.different == 0
+}
+
+// unconfirmedJump reports whether r is too far above the head to be believed yet.
+// After a pause, a jump is expected, so two packets in a row are enough.
+func (a *Arbiter) unconfirmedJump(r *run, e evidence) bool {
+	expected := !r.homeLive && r.streak >= 2
+	return a.jumps(r.First, r.home.known) && !e.confirmed && !expected
+}
+
+// awaitsReset reports whether a slower line may still deliver a reset that explains the jump to r.
+func (a *Arbiter) awaitsReset(r *run, e evidence) bool {
+	return a.mayHideReset(r.sender, r.First, r.home) && !e.final && a.now.Sub(r.began) < maxDelay
+}
+
+// needsNoProof reports whether a probe could show nothing new. That is so if r overlaps
+// its home, if the home is empty, or if another line has rejoined it meanwhile.
+func (r *run) needsNoProof() bool {
+	overlaps := r.same > 0 || r.different > 0
+	return overlaps || r.home.lowest == 0 || r.home.joined >= r.began
+}
+
+// seamless reports whether r continues a stored take without a pause, so that the previous
+// process would have stored it at once. During a probe, the packets of a restart would
+// pile up, and then overflow the write buffer.
+func (a *Arbiter) seamless(r *run) bool {
+	t := r.home
+	pause := time.Duration(r.packets[0].Stamp - t.lastStamp)
+	return t.active == 0 && !a.cfg.Offline && pause.Abs() < maxDelay && r.sender.near(r.First, t.known, nearPackets)
+}
+
+// mayHaveMissedRestart reports whether the sender may have restarted unseen before r.
+// Such a run needs a probe.
+func (a *Arbiter) mayHaveMissedRestart(r *run) bool {
+	onlyLoaded := r.home.active == 0
+	skips := r.First > r.home.known
+	skipsOnItsLine := skips && (r.known || r.stranger)
+	changedInPause := !r.homeLive && (skips || r.newPort)
+	return onlyLoaded || a.nextDay(r) || skipsOnItsLine || changedInPause
+}
+
+// leadsOtherLines reports whether r is the first of a live line, and begins above the other lines.
+func (a *Arbiter) leadsOtherLines(r *run) bool {
+	return r.onNewLine() && r.First > r.from && !a.cfg.Offline
+}
+
+// onNewLine reports whether r is on a line on which no sender follows its home.
+func (r *run) onNewLine() bool { return !r.known && !r.stranger }
+
+// The conditions of judgeBack.
+
+// isSlowLine reports whether r is a new line that lags behind the others. A line cannot
+// be so slow that it delivers what was sent long before the take began.
+func (a *Arbiter) isSlowLine(r *run) bool {
+	plausible := r.same+r.fills > 0 || a.recent(r.home.began)
+	return r.onNewLine() && r.homeLive && r.data > 0 && plausible
+}
+
+// fromAnotherDay reports whether the times of a file show that r is not part of its home.
+func (a *Arbiter) fromAnotherDay(r *run) bool {
+	return a.cfg.Offline && r.sharesNoMessage() && r.packets[0].timed() && a.nextDay(r)
+}
+
+// sharesNoMessage reports whether r has messages, and none is known to equal a stored one.
+func (r *run) sharesNoMessage() bool { return r.data > 0 && r.same == 0 }
+
+// hasCaughtUp reports whether r has reached the place from which it went back, without
+// a conflict. It was then only a repetition.
+func (r *run) hasCaughtUp() bool { return r.Next >= r.from }
+
+// fillsLongHole reports whether the established sender continues in a hole. Its highest
+// packet was then a stray one.
+func (r *run) fillsLongHole() bool { return r.known && r.fills >= confirmPackets }
+
+// connects reports whether r fills a hole of its home, or leads up to its lowest message.
+// On the network, only a short run can be that late.
+func (a *Arbiter) connects(r *run) bool {
+	lowest := r.home.lowest
+	leadsUp := r.First < lowest && r.Next >= lowest && (a.cfg.Offline || r.Len() <= maxBack)
+	return r.fills > 0 || leadsUp
+}
+
+// restartsAfterEnd reports whether unrelated messages follow an End of Session. Rivals do not
+// count against them, because the old sender may repeat its end while the new one starts.
+func (a *Arbiter) restartsAfterEnd(r *run) bool {
+	return r.home.end != 0 && r.sharesNoMessage() && !a.connects(r) && !a.cfg.Offline
+}
+
+// looksLikeNewStream reports whether r has packets in sequence that repeat nothing and
+// are not only ends. Anything less cannot begin a take.
+func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive && !r.onlyEnds() }
+
+// isEarlierPart reports whether r may have been sent before the stored messages. The
+// parts of a session are imported in any order.
+func (a *Arbiter) isEarlierPart(r *run) bool {
+	first := r.packets[0]
+	older := r.home.active == 0 && first.Stamp <= r.home.lastStamp
+	return older || a.cfg.Offline && !first.timed()
+}
