@@ -67,7 +67,7 @@ const socketBuffer = 32 << 20
 func (c *Config) listen(several bool) (lines []mcast.ListenConfig) {
 	for i, l := range c.Lines {
 		line := mcast.ListenConfig{
-			Addr: l.Addr, Interface: l.Interface, Source: l.Sender, Name: moldcast.LineName(i),
+			Addr: l.Addr, Interface: l.Interface, Sender: l.Sender, Name: moldcast.LineName(i),
 			RecvBuffer: socketBuffer, RingSize: c.RingSize, Log: c.Receiver.Log, Keeper: c.Keeper,
 		}
 		if c.Keeper != nil { // The kernel must buffer the packets of a whole restart.

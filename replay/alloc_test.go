@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// endless is a source that repeats one piece every microsecond.
+// endless is a cursor that repeats one piece every microsecond.
 type endless struct {
 	next moldcast.Seq
 	msgs moldcast.Messages
@@ -42,7 +42,7 @@ func endlessStream(s Sender) Stream {
 	}
 	return Stream{
 		Session: sessionA, Sender: s, Range: moldcast.Range{First: 1, Next: ^moldcast.Seq(0)},
-		open: func(from moldcast.Seq) (source, error) {
+		open: func(from moldcast.Seq) (cursor, error) {
 			return &endless{next: from, msgs: moldcast.MessagesOf(b, 4)}, nil
 		},
 	}

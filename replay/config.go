@@ -17,11 +17,11 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// source is a *store.Cursor. Tests replace it to control time and faults.
-type source = steady.Source
+// cursor is a *store.Cursor. Tests replace it to control time and faults.
+type cursor = steady.Cursor
 
-// markSource is a *store.MarkCursor, except in tests.
-type markSource interface {
+// markCursor is a *store.MarkCursor, except in tests.
+type markCursor interface {
 	Next() (moldcast.Mark, error)
 }
 
@@ -48,7 +48,7 @@ type Stream struct {
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
 	open  steady.Opener
-	marks func(from moldcast.Seq) markSource
+	marks func(from moldcast.Seq) markCursor
 	seqAt func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
 
@@ -58,14 +58,14 @@ func (s *Stream) bind() {
 	if s.Until == 0 && s.Range.Next >= v.Extent().Next && v.Info().State == store.Live {
 		s.Until = moldcast.StampOf(time.Now()) // Later marks follow messages that are not in Range.
 	}
-	s.open = func(from moldcast.Seq) (source, error) {
+	s.open = func(from moldcast.Seq) (cursor, error) {
 		// Another process may have filled the hole that the replay waits for.
 		if err := v.Refresh(); err != nil {
 			return nil, err
 		}
 		return v.Cursor(from), nil
 	}
-	s.marks = func(from moldcast.Seq) markSource { return v.Marks(from) }
+	s.marks = func(from moldcast.Seq) markCursor { return v.Marks(from) }
 	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return steady.SeqAt(v, from, t) }
 }
 

@@ -113,8 +113,8 @@ func TestCatchingUpIsRateLimited(t *testing.T) {
 	}
 }
 
-// A slow source makes packets late and is counted. It does not stop the clock.
-func TestSlowSourceDoesNotShiftTheSchedule(t *testing.T) {
+// A slow cursor makes packets late and is counted. It does not stop the clock.
+func TestSlowCursorDoesNotShiftTheSchedule(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
 		for i := range int64(40) {
@@ -132,7 +132,7 @@ func TestSlowSourceDoesNotShiftTheSchedule(t *testing.T) {
 			t.Errorf("the last was sent at %v, want 10 s", time.Duration(got[len(got)-1]))
 		}
 		if rep.Starved == 0 || rep.PacingError.Max == 0 {
-			t.Errorf("the report does not show the slow source: %+v", rep)
+			t.Errorf("the report does not show the slow cursor: %+v", rep)
 		}
 	})
 }

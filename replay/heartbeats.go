@@ -16,9 +16,9 @@ type markFeed struct {
 }
 
 // open begins to read. The copies of a heartbeat are stored near each other, so
-// one source serves all lines.
-func (m *markFeed) open(src markSource) {
-	m.marks = feed.NewMarks(1, func() feed.MarkSource { return src })
+// one cursor serves all lines.
+func (m *markFeed) open(src markCursor) {
+	m.marks = feed.NewMarks(1, func() feed.MarkCursor { return src })
 }
 
 // before reports whether a heartbeat is due before the item e, and when.

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// markList is a markSource.
+// markList is a markCursor.
 type markList []moldcast.Mark
 
 func (l *markList) Next() (moldcast.Mark, error) {
@@ -24,7 +24,7 @@ func (l *markList) Next() (moldcast.Mark, error) {
 
 // withMarks adds recorded heartbeats to s. Each is {ns after day0, line, next}.
 func withMarks(s Stream, marks ...[3]int64) Stream {
-	s.marks = func(moldcast.Seq) markSource {
+	s.marks = func(moldcast.Seq) markCursor {
 		var l markList
 		for _, m := range marks {
 			l = append(l, moldcast.Mark{Kind: moldcast.Heartbeat, Next: moldcast.Seq(m[2]), Stamp: moldcast.Stamp(day0 + m[0]), Line: uint8(m[1])})

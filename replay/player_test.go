@@ -112,7 +112,7 @@ func TestShortGapsAreKept(t *testing.T) {
 	})
 }
 
-// A slow source delays the start, not the packets.
+// A slow cursor delays the start, not the packets.
 func TestClockStartsWhenReadAheadEnds(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var at []int64
@@ -271,7 +271,7 @@ func TestSilentJumpIsAHole(t *testing.T) {
 		tp := holed()
 		w := newWire(t)
 		s := tp.stream(w)
-		s.open = func(from moldcast.Seq) (source, error) {
+		s.open = func(from moldcast.Seq) (cursor, error) {
 			src, err := tp.open(from)
 			return mute{src}, err
 		}
@@ -283,11 +283,11 @@ func TestSilentJumpIsAHole(t *testing.T) {
 	})
 }
 
-type mute struct{ source }
+type mute struct{ cursor }
 
 func (m mute) Next() (moldcast.Piece, error) {
 	for {
-		p, err := m.source.Next()
+		p, err := m.cursor.Next()
 		var h *moldcast.HoleError
 		if !errors.As(err, &h) {
 			return p, err
@@ -369,7 +369,7 @@ func TestHoleWaitCanBeInterrupted(t *testing.T) {
 	})
 }
 
-func TestFailingSourceStopsWithoutEndOfSession(t *testing.T) {
+func TestFailingCursorStopsWithoutEndOfSession(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		tp := train(0, s1)
 		tp.fail = errBroken

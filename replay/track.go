@@ -174,7 +174,7 @@ func (f *track) fill() error {
 			f.header = part.Header
 			f.time = max(f.time, p.Time)
 			f.fault = fault
-			f.missingUpTo(part.First, moldcast.NotCaptured) // The source may have skipped numbers without a hole.
+			f.missingUpTo(part.First, moldcast.NotCaptured) // The cursor may have skipped numbers without a hole.
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func (f *track) openMarks(since moldcast.Stamp) {
 	} else if from <= held.First {
 		from = 0
 	}
-	marks := feed.NewMarks(len(f.View.Groups()), func() feed.MarkSource { return f.marks(from) })
+	marks := feed.NewMarks(len(f.View.Groups()), func() feed.MarkCursor { return f.marks(from) })
 	f.venue = venueMarks{Marks: marks, first: f.pos, since: since, until: f.Until}
 	if f.Until == 0 && f.Range.Next < held.Next {
 		f.venue.until = math.MinInt64

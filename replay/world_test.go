@@ -23,9 +23,9 @@ const (
 	day0 = int64(1_473_799_891_000_000_000)
 )
 
-// tape is a recording. Several sources can read it at once.
+// tape is a recording. Several cursors can read it at once.
 type tape struct {
-	mu     sync.Mutex       // Holes are filled while sources read.
+	mu     sync.Mutex       // Holes are filled while cursors read.
 	pieces []moldcast.Piece // by sequence
 	first  moldcast.Seq
 	head   moldcast.Seq
@@ -75,7 +75,7 @@ func train(at ...int64) *tape {
 
 func (t *tape) Range() moldcast.Range { return moldcast.Range{First: t.first, Next: t.head} }
 
-func (t *tape) open(from moldcast.Seq) (source, error) {
+func (t *tape) open(from moldcast.Seq) (cursor, error) {
 	return &reel{tape: t, pos: from}, nil
 }
 
@@ -88,7 +88,7 @@ func (t *tape) seqAt(from moldcast.Seq, at moldcast.Stamp) (moldcast.Seq, error)
 	return t.head, nil
 }
 
-// reel is a source. It overwrites the previous piece, which the interface permits.
+// reel is a cursor. It overwrites the previous piece, which the interface permits.
 type reel struct {
 	tape *tape
 	pos  moldcast.Seq

@@ -30,7 +30,7 @@ func benchmarkHot(b *testing.B, msg, count, batch int) {
 	conn := newTestConn()
 	conn.out = nil
 	clock := &testClock{}
-	s := run(b, Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
+	s := run(b, Config{Conn: conn, Sessions: memSessions{s1: v}, Clock: clock,
 		Admit: admit.Config{Client: admit.Unlimited, Total: admit.Unlimited}})
 	in := make([]mcast.Datagram, batch)
 	seq := moldcast.Seq(1)

@@ -15,7 +15,7 @@ import (
 )
 
 // Catalog chooses the recording that answers for a session name. It implements
-// Source and Recordings, and it is safe for concurrent use. It sees the
+// Sessions and Recordings, and it is safe for concurrent use. It sees the
 // recordings that the archive has loaded; see Follower.
 //
 // A name means its current take. If several channels hold the name, a recording
@@ -43,7 +43,7 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 	}
 }
 
-// Lookup implements Source.
+// Lookup implements Sessions.
 func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 	if v := c.named(name); v != nil {
 		return Stored{v}, true

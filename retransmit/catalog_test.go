@@ -131,15 +131,15 @@ func testWriter(t testing.TB, a *store.Archive, channel string, s moldcast.Sessi
 	return w
 }
 
-// serveSource runs a server on a loopback socket. The returned function stops it,
+// serveCatalog runs a server on a loopback socket. The returned function stops it,
 // and so does the end of the test.
-func serveSource(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() retransmit.Stats) {
+func serveCatalog(t *testing.T, src *retransmit.Catalog) (netip.AddrPort, func() retransmit.Stats) {
 	t.Helper()
 	conn, err := retransmit.Listen(netip.MustParseAddrPort("127.0.0.1:0"), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, err := retransmit.New(retransmit.Config{Conn: conn, Source: src})
+	server, err := retransmit.New(retransmit.Config{Conn: conn, Sessions: src})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -246,7 +246,7 @@ func TestArchiveAnswersRandomRequestsExactly(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "archive")
 		a := testArchive(t, dir)
 		src := retransmit.NewCatalog(a, nil, quiet)
-		addr, stop := serveSource(t, src)
+		addr, stop := serveCatalog(t, src)
 		c := newAsker(t, addr)
 		w := testWriter(t, a, "feed", s, 0)
 		for part := range 4 {
@@ -271,7 +271,7 @@ func TestArchiveAnswersRandomRequestsExactly(t *testing.T) {
 		}
 
 		src = retransmit.NewCatalog(openReader(t, dir), nil, quiet)
-		addr, stop = serveSource(t, src)
+		addr, stop = serveCatalog(t, src)
 		newAsker(t, addr).random(f, s, f.head(), 300, 12)
 		if st := stop(); st.Cold == 0 || st.Unanswered[retransmit.ReadFailed] != 0 {
 			t.Errorf("not what was meant: %+v", st)

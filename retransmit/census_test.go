@@ -11,7 +11,7 @@ import (
 // permitted.
 func TestEachClientHasItsOwnCounters(t *testing.T) {
 	v := newMemView(100, 1000, func(int) int { return 40 })
-	s := run(t, Config{Source: memSource{s1: v}, Clock: &testClock{},
+	s := run(t, Config{Sessions: memSessions{s1: v}, Clock: &testClock{},
 		Admit: admit.Config{Client: 4}})
 	in := []mcast.Datagram{
 		ask(host(1), s1, 500, 3), ask(host(1), s1, 110, 2), ask(host(1), s1, 500, 3), ask(host(1), s1, 5, 1), ask(host(1), s1, 900, 1), ask(host(1), s1, 800, 1),
@@ -54,8 +54,8 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 	}
 }
 
-func TestActiveClientSurvivesForgedSources(t *testing.T) {
-	r := run(t, Config{Source: memSource{}})
+func TestActiveClientSurvivesForgedSenders(t *testing.T) {
+	r := run(t, Config{Sessions: memSessions{}})
 	r.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1))
 	for i := range 5 * censusSize {
 		r.send(ask(host(i), s1, 1, 1))
@@ -67,7 +67,7 @@ func TestActiveClientSurvivesForgedSources(t *testing.T) {
 }
 
 func TestReportListsTheMostActiveClientsOfAllServers(t *testing.T) {
-	a, b := run(t, Config{Source: memSource{}}), run(t, Config{Source: memSource{}})
+	a, b := run(t, Config{Sessions: memSessions{}}), run(t, Config{Sessions: memSessions{}})
 	for i := range reportedClients {
 		a.send(ask(host(i), s1, 1, 1))
 	}

@@ -85,7 +85,7 @@ func TestColdReadsAreShared(t *testing.T) {
 			}
 			next := make(chan struct{})
 			v.hold[2] = next
-			r := run(t, Config{Source: memSource{s1: v}})
+			r := run(t, Config{Sessions: memSessions{s1: v}})
 			for i := range 100 {
 				r.send(ask(host(i%20), s1, moldcast.Seq(100+i), 10))
 				synctest.Wait()
@@ -115,7 +115,7 @@ func withStuckDisk(t *testing.T, test func(t *testing.T, v *memView, r running))
 	synctest.Test(t, func(t *testing.T) {
 		v := newMemView(1, 6000, func(int) int { return 40 })
 		v.cold, v.release = func(q moldcast.Seq) bool { return q < 5000 }, make(chan struct{})
-		r := run(t, Config{Source: memSource{s1: v}})
+		r := run(t, Config{Sessions: memSessions{s1: v}})
 		test(t, v, r)
 		synctest.Wait()
 		checkConserved(t, r.Stats())

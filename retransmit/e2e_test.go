@@ -97,7 +97,7 @@ func TestRandomRequestsAreAnsweredExactlyOnLoopback(t *testing.T) {
 		v := newMemView(first, n, mixed)
 		v.missing = func(q moldcast.Seq) bool { return (q-first)%1000 == 777 }
 		v.cold = func(q moldcast.Seq) bool { return q-first < n/2 }
-		s, stop := serve(t, Config{Source: memSource{s1: v}})
+		s, stop := serve(t, Config{Sessions: memSessions{s1: v}})
 		c := newRequester(t, s.Addr())
 		rnd := rand.New(rand.NewPCG(1, uint64(first)))
 		bad := [][]byte{
@@ -155,7 +155,7 @@ func TestRandomRequestsAreAnsweredExactlyOnLoopback(t *testing.T) {
 func TestDefaultLimitsPermitTheRepairOfALongGap(t *testing.T) {
 	const n = 100_000
 	v := newMemView(1, n, func(i int) int { return 20 + i%40 })
-	s, stop := serve(t, Config{Source: memSource{s1: v}})
+	s, stop := serve(t, Config{Sessions: memSessions{s1: v}})
 	c := newRequester(t, s.Addr())
 	next := moldcast.Seq(1)
 	inFlight := 0

@@ -12,8 +12,8 @@ type Ring interface {
 	Append(dst []byte, first moldcast.Seq, count, size int) (out []byte, n int)
 }
 
-// RingSource returns a Source that answers the requests of one session from a ring.
-func RingSource(session moldcast.Session, ring Ring) Source { return &ringView{ring, session} }
+// RingSession returns Sessions that answer the requests of one session from a ring.
+func RingSession(session moldcast.Session, ring Ring) Sessions { return &ringView{ring, session} }
 
 type ringView struct {
 	Ring

@@ -38,9 +38,9 @@ type View interface {
 	Block(q moldcast.Seq) any
 }
 
-// Source finds the current take of a session. One goroutine calls Lookup for
+// Sessions finds the current take of a session. One goroutine calls Lookup for
 // every request, so it must not wait.
-type Source interface {
+type Sessions interface {
 	Lookup(s moldcast.Session) (View, bool)
 }
 
@@ -56,10 +56,10 @@ func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
 	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
 }
 
-// Config configures a Server. Only Conn and Source are required.
+// Config configures a Server. Only Conn and Sessions are required.
 type Config struct {
 	Conn     mcast.Socket // Run closes it
-	Source   Source
+	Sessions Sessions
 	Admit    admit.Config
 	Upstream Upstream
 	MTU      int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
@@ -74,7 +74,7 @@ type Server struct {
 	log      rareLog
 	deferred deferred
 
-	mu       sync.Mutex // never held during I/O or a call of the Source
+	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
 	admitter *admit.Admitter
 	census   census
 	stats    Stats
@@ -161,7 +161,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
 	if why == noReason {
-		v, ok := s.cfg.Source.Lookup(r.Session)
+		v, ok := s.cfg.Sessions.Lookup(r.Session)
 		if !ok {
 			s.count(now, r, outcome{why: UnknownSession})
 			return false
@@ -177,7 +177,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 }
 
 var verdictReasons = [...]Reason{
-	admit.Admitted: noReason, admit.BadSource: BadSource, admit.NotAllowed: NotAllowed,
+	admit.Admitted: noReason, admit.BadSender: BadSender, admit.NotAllowed: NotAllowed,
 	admit.Repeated: Repeated, admit.ClientRate: ClientRate, admit.TotalRate: TotalRate,
 }
 
@@ -198,7 +198,7 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 		why = SeqZero
 	}
 	s.stats.Requests++
-	if why != BadSource {
+	if why != BadSender {
 		s.census.add(d.Src.Addr()).requested(now, parsed)
 	}
 	return request{parsed, d.Src, d.Local}, why

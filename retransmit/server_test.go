@@ -150,7 +150,7 @@ func TestUnansweredRequestsAreCountedByReason(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conn := newTestConn()
-			s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Clock: &testClock{}})
+			s := run(t, Config{Conn: conn, Sessions: memSessions{s1: v}, Clock: &testClock{}})
 			s.send(c.in...)
 			if got := counted(s.Stats()); got != c.want {
 				t.Errorf("%s, want %s", got, c.want)
@@ -166,7 +166,7 @@ func TestUnansweredRequestsAreCountedByReason(t *testing.T) {
 func TestRatesAreCounted(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	clock := &testClock{}
-	s := run(t, Config{Source: memSource{s1: v}, Clock: clock,
+	s := run(t, Config{Sessions: memSessions{s1: v}, Clock: clock,
 		Admit: admit.Config{Client: 10, Total: 15}})
 	var in []mcast.Datagram
 	for i := range 12 {
@@ -190,7 +190,7 @@ func TestSendFailuresAreCountedAndLoggedOnce(t *testing.T) {
 	v := newMemView(1, 1000, func(int) int { return 40 })
 	conn := newTestConn()
 	var log bytes.Buffer
-	s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	s := run(t, Config{Conn: conn, Sessions: memSessions{s1: v}, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	conn.refuse.Store(2)
 	s.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1), ask(client1, s1, 3, 1))
 	conn.refuse.Store(1)
@@ -269,7 +269,7 @@ func TestFailedDiskReadIsCountedAndLogged(t *testing.T) {
 	v.fail = errors.New("checksum")
 	v.entered = make(chan struct{}, 10)
 	var log bytes.Buffer
-	r := run(t, Config{Source: memSource{s1: v, session("S2"): alwaysCold{v}}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	r := run(t, Config{Sessions: memSessions{s1: v, session("S2"): alwaysCold{v}}, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	r.send(ask(client1, s1, 1, 1), ask(client1, session("S2"), 1, 1))
 	r.settle()
 	if err := r.stop(); err != nil {
@@ -294,7 +294,7 @@ func (alwaysCold) Append(dst []byte, _ moldcast.Seq, _, _ int, _ bool) ([]byte, 
 
 func TestSocketFailureEndsRun(t *testing.T) {
 	boom := errors.New("boom")
-	s, err := New(Config{Conn: failingConn{newTestConn(), boom}, Source: memSource{}})
+	s, err := New(Config{Conn: failingConn{newTestConn(), boom}, Sessions: memSessions{}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +320,7 @@ func TestHotPathDoesNotAllocate(t *testing.T) {
 	conn := newTestConn()
 	conn.out = nil
 	clock := &testClock{}
-	s := run(t, Config{Conn: conn, Source: memSource{s1: v}, Clock: clock,
+	s := run(t, Config{Conn: conn, Sessions: memSessions{s1: v}, Clock: clock,
 		Admit: admit.Config{Client: 1e6, Total: 1e6}})
 	in := make([]mcast.Datagram, mcast.BatchSize)
 	fill := func(i int) {
@@ -365,7 +365,7 @@ func FuzzBatch(f *testing.F) {
 	v.missing = func(q moldcast.Seq) bool { return q%10 == 0 }
 	f.Fuzz(func(t *testing.T, b []byte, port uint16, host uint32) {
 		conn := newTestConn()
-		s := run(t, Config{Conn: conn, Source: memSource{s1: v}})
+		s := run(t, Config{Conn: conn, Sessions: memSessions{s1: v}})
 		from := netip.AddrPortFrom(netip.AddrFrom4([4]byte{byte(host >> 24), byte(host >> 16), byte(host >> 8), byte(host)}), port)
 		s.send(mcast.Datagram{Src: from, Data: b})
 		checkConserved(t, s.Stats())
@@ -408,7 +408,7 @@ func TestAnswerComesFromTheAddressOfTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(1, 1000, mixed)}
 		v.cold = func(q moldcast.Seq) bool { return q < 100 }
-		r := run(t, Config{Source: memSource{s1: v}, Upstream: &wishes{}})
+		r := run(t, Config{Sessions: memSessions{s1: v}, Upstream: &wishes{}})
 		for _, q := range []int{1, 2, 200, 201, 500, 501} {
 			d := ask(client1, s1, moldcast.Seq(q), 1)
 			d.Local = host(q).Addr()

@@ -17,12 +17,12 @@ const (
 	Malformed                    // The datagram does not have 20 bytes.
 	CountZero                    // The request is for 0 messages.
 	SeqZero                      // The request begins at sequence 0.
-	BadSource                    // The source is no unicast address with a port.
-	NotAllowed                   // The source is outside the allowed networks.
+	BadSender                    // The sender is no unicast address with a port.
+	NotAllowed                   // The sender is outside the allowed networks.
 	Repeated                     // The same request has just been admitted, or still waits.
 	ClientRate                   // The client exceeds its rate.
 	TotalRate                    // All clients together exceed their rate.
-	UnknownSession               // The Source does not have the session.
+	UnknownSession               // Config.Sessions does not have the session.
 	BelowFirst                   // The request begins below the first message.
 	BeyondHead                   // The request begins at or above the head.
 	Missing                      // The request begins in a hole.

@@ -60,7 +60,7 @@ func TestHoleIsWantedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(100, 1000, func(int) int { return 40 })}
 		up := &wishes{}
-		r := run(t, Config{Source: memSource{s1: v}, Upstream: up})
+		r := run(t, Config{Sessions: memSessions{s1: v}, Upstream: up})
 		for c := range 100 {
 			r.send(ask(host(c), s1, 510, 30), ask(host(c), s1, moldcast.Seq(512+c%5), 3))
 		}
@@ -93,7 +93,7 @@ func TestHoleIsWantedOnce(t *testing.T) {
 func TestRequestForAnUnfilledHoleIsCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &lacking{memView: newMemView(100, 1000, func(int) int { return 40 })}
-		r := run(t, Config{Source: memSource{s1: v}, Upstream: &wishes{}})
+		r := run(t, Config{Sessions: memSessions{s1: v}, Upstream: &wishes{}})
 		r.send(ask(host(0), s1, 510, 30), ask(host(1), s1, 99, 1))
 		time.Sleep(2 * wantFor)
 		r.send(ask(host(0), s1, 510, 30))
@@ -112,7 +112,7 @@ func TestRequestForAnUnfilledHoleIsCounted(t *testing.T) {
 func TestPrunedIsNotWanted(t *testing.T) {
 	up := &wishes{}
 	v := prunedView{newMemView(50, 100, func(int) int { return 40 })}
-	r := run(t, Config{Source: memSource{s1: v}, Upstream: up})
+	r := run(t, Config{Sessions: memSessions{s1: v}, Upstream: up})
 	r.send(ask(host(0), s1, 60, 1), ask(host(0), s1, 10, 100), ask(host(0), s1, 49, 1))
 	if st := r.Stats(); st.Unanswered[Missing] != 1 || st.Unanswered[BelowFirst] != 2 || up.all() != "[]" {
 		t.Fatal(counted(st), up.all())
@@ -129,7 +129,7 @@ func (prunedView) Append(dst []byte, first moldcast.Seq, _, _ int, _ bool) ([]by
 func TestWantsAreBounded(t *testing.T) {
 	for clients, rate := range map[int]uint64{1: wantPerClient, 100: wantTotal} {
 		synctest.Test(t, func(t *testing.T) {
-			r := run(t, Config{Source: memSource{s1: newMemView(5000, 1, mixed)}, Upstream: &wishes{}})
+			r := run(t, Config{Sessions: memSessions{s1: newMemView(5000, 1, mixed)}, Upstream: &wishes{}})
 			for i := range 1000 {
 				r.send(ask(host(i%clients), s1, moldcast.Seq(1+i), 1))
 				time.Sleep(time.Millisecond)

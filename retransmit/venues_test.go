@@ -375,7 +375,7 @@ func TestPlainClientsGetAVenuesMessagesWithoutPackets(t *testing.T) {
 			t.Errorf("%+v gets %q: %v", take, got, errors.Join(err, readErr))
 		}
 	}
-	addr, _ := serveSource(t, retransmit.NewCatalog(a, nil, quiet))
+	addr, _ := serveCatalog(t, retransmit.NewCatalog(a, nil, quiet))
 	p := v.pieces[1]
 	answer := append(moldcast.AppendHeader(nil, name, p.First, 2), p.Msgs.Framed()...)
 	client, request := newAsker(t, addr), moldcast.Request{Session: name, First: p.First, Count: 2}

@@ -91,10 +91,10 @@ func (v *memView) Block(q moldcast.Seq) any {
 	return v.block(q)
 }
 
-// memSource is a Source of memViews.
-type memSource map[moldcast.Session]View
+// memSessions is a Sessions of memViews.
+type memSessions map[moldcast.Session]View
 
-func (m memSource) Lookup(s moldcast.Session) (View, bool) {
+func (m memSessions) Lookup(s moldcast.Session) (View, bool) {
 	v, ok := m[s]
 	return v, ok
 }

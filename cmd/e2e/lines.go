@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// DialFrom returns a client socket with its own source address.
+// DialFrom returns a client socket with its own address.
 func DialFrom(t *testing.T, host byte, to string) *net.UDPConn {
 	t.Helper()
 	a := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(to))

@@ -1,11 +1,11 @@
 // Package admit protects a request server with an allow-list and rate limits.
 //
-// An answer is about 75 times as large as its request, and the source address
+// An answer is about 75 times as large as its request, and the sender address
 // of a datagram can be forged. An unguarded server is therefore an amplifier.
 // A request must pass these checks, in order:
 //
-//  1. Its source is a unicast address with a port.
-//  2. Its source is in an allowed network.
+//  1. Its sender is a unicast address with a port.
+//  2. Its sender is in an allowed network.
 //  3. The same request did not pass within the last millisecond.
 //  4. The client's token bucket is not empty.
 //  5. The token bucket of all clients together is not empty.
@@ -78,7 +78,7 @@ type Verdict uint8
 // The verdicts, in the order of the checks.
 const (
 	Admitted Verdict = iota
-	BadSource
+	BadSender
 	NotAllowed
 	Repeated
 	ClientRate
@@ -117,7 +117,7 @@ func New(c Config) *Admitter {
 func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.Request) Verdict {
 	addr := from.Addr().Unmap()
 	if from.Port() == 0 || !isUnicast(addr) {
-		return BadSource
+		return BadSender
 	}
 	if !Allowed(a.allow, addr) {
 		return NotAllowed

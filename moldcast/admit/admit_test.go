@@ -17,20 +17,20 @@ func host(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 }
 
-func TestOnlyAllowedUnicastSourcesAreAdmitted(t *testing.T) {
+func TestOnlyAllowedUnicastSendersAreAdmitted(t *testing.T) {
 	everyone := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 	for _, c := range []struct {
 		allow   []netip.Prefix
 		want    admit.Verdict
-		sources []string
+		senders []string
 	}{
 		{nil, admit.Admitted, []string{"127.0.0.7:1", "10.1.2.3:1", "172.31.0.1:1", "192.168.0.1:1", "169.254.0.1:1", "[::ffff:10.0.0.1]:1", "[fe80::1%lo]:1"}},
 		{nil, admit.NotAllowed, []string{"192.0.2.1:1", "172.32.0.1:1", "[2001:db8::1]:1"}},
 		{everyone[1:], admit.NotAllowed, []string{"127.0.0.1:1"}},
 		{everyone, admit.Admitted, []string{"192.0.2.1:1"}},
-		{everyone, admit.BadSource, []string{"10.0.0.1:0", "0.0.0.0:1", "0.1.2.3:1", "224.0.0.1:1", "240.0.0.1:1", "255.255.255.255:1", "[ff02::1]:1", "[::]:1"}},
+		{everyone, admit.BadSender, []string{"10.0.0.1:0", "0.0.0.0:1", "0.1.2.3:1", "224.0.0.1:1", "240.0.0.1:1", "255.255.255.255:1", "[ff02::1]:1", "[::]:1"}},
 	} {
-		for _, s := range c.sources {
+		for _, s := range c.senders {
 			if got := admit.New(admit.Config{Allow: c.allow}).Admit(0, netip.MustParseAddrPort(s), request(0)); got != c.want {
 				t.Errorf("%s with %v: verdict %d, want %d", s, c.allow, got, c.want)
 			}
@@ -94,8 +94,8 @@ func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 	}
 }
 
-// Forged sources neither cancel a debt nor take the tokens of a known client.
-func TestForgedSourcesDoNotAffectKnownClients(t *testing.T) {
+// Forged senders neither cancel a debt nor take the tokens of a known client.
+func TestForgedSendersDoNotAffectKnownClients(t *testing.T) {
 	a, admitted := admit.New(admit.Config{Client: 2}), 0
 	a.Admit(0, host(0), request(0))
 	a.Answered(0, host(1).Addr(), 60_000)
@@ -105,7 +105,7 @@ func TestForgedSourcesDoNotAffectKnownClients(t *testing.T) {
 		}
 	}
 	if admitted > 4096 {
-		t.Errorf("%d forged sources were admitted", admitted)
+		t.Errorf("%d forged senders were admitted", admitted)
 	}
 	if v := a.Admit(0, host(0), request(1)); v != admit.Admitted {
 		t.Errorf("the known client has verdict %d", v)

@@ -13,7 +13,7 @@ import (
 const (
 	maxSessions = 256
 	maxTakes    = 16        // that are open under one name
-	maxSources  = 64        // of one session
+	maxSenders  = 64        // of one session
 	maxWaiting  = 128 << 20 // bytes of all packets that wait for a decision
 
 	freeSessions = 64          // new sessions per hour that need no more than one packet
@@ -53,8 +53,8 @@ type session struct {
 
 	takes   []*Take // oldest first
 	current *Take
-	sources []*source
-	runs    int      // of the sources
+	senders []*sender
+	runs    int      // of the senders
 	answers []Packet // of a file; see offerAnswer
 	reset   reset
 }
@@ -282,8 +282,8 @@ func (a *Arbiter) closeTake(t *Take) {
 	t.rec.Close(t, t.successor())
 	t.closed = true
 	s.takes = slices.DeleteFunc(s.takes, func(o *Take) bool { return o == t })
-	for _, src := range s.sources {
-		for _, at := range []*position{&src.position, &src.previous, &src.last} {
+	for _, snd := range s.senders {
+		for _, at := range []*position{&snd.position, &snd.previous, &snd.last} {
 			if at.take == t {
 				*at = position{}
 			}
@@ -299,9 +299,9 @@ func (a *Arbiter) closeSession(s *session) {
 	for range maxTakes {
 		a.decideAll(s, true)
 	}
-	for _, src := range s.sources {
-		if src.run != nil {
-			a.drop(a.endRun(src)...)
+	for _, snd := range s.senders {
+		if snd.run != nil {
+			a.drop(a.endRun(snd)...)
 		}
 	}
 	if early := a.dequeue(&s.early); s.admitted {
@@ -320,7 +320,7 @@ func (a *Arbiter) closeSession(s *session) {
 // Close decides about all waiting packets and closes all takes. The Arbiter can
 // then be used again, and loads the sessions anew.
 func (a *Arbiter) Close(now moldcast.Instant) {
-	// No more packets arrive, so a take that its sources have left is over.
+	// No more packets arrive, so a take that its senders have left is over.
 	a.now = now
 	for _, s := range a.sessions {
 		a.decideAll(s, true)

@@ -53,7 +53,7 @@ func (t *Take) believes(source int) bool {
 // alone reports whether t is the only take that answers could belong to.
 func (t *Take) alone() bool {
 	s := t.session
-	return t.active != 0 && len(s.takes) == 1 && (s.runs == 0 || !slices.ContainsFunc(s.sources, doubted))
+	return t.active != 0 && len(s.takes) == 1 && (s.runs == 0 || !slices.ContainsFunc(s.senders, doubted))
 }
 
 // upToDate reports whether the lines would have shown a restart of the sender since
@@ -91,14 +91,14 @@ func (a *Arbiter) doubt(s *session, r *run) {
 	}
 }
 
-func doubted(src *source) bool { return src.run != nil && src.run.doubted }
+func doubted(snd *sender) bool { return snd.run != nil && snd.run.doubted }
 
 // mayRestart reports whether a sender of t seems to have restarted: a doubted run
 // has gone back in t, or a newer take is being received.
 func (t *Take) mayRestart() bool {
-	return slices.ContainsFunc(t.session.sources, func(src *source) bool {
-		newer := src.take != nil && src.take.began > t.began && src.take.followedBy(src)
-		return newer || doubted(src) && src.run.home == t && t.arbiter.goesBack(src.run.First, src.run.from)
+	return slices.ContainsFunc(t.session.senders, func(snd *sender) bool {
+		newer := snd.take != nil && snd.take.began > t.began && snd.take.followedBy(snd)
+		return newer || doubted(snd) && snd.run.home == t && t.arbiter.goesBack(snd.run.First, snd.run.from)
 	})
 }
 

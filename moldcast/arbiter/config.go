@@ -28,7 +28,7 @@ type Config struct {
 	Compared bool
 
 	// Offline is for packets from a file. Jumps need no confirmation, and the
-	// numbers of sessions, takes and sources are not limited.
+	// numbers of sessions, takes and senders are not limited.
 	Offline bool
 
 	// Refused, if set, receives the packets of a file that contradict their take.

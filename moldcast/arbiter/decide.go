@@ -56,22 +56,22 @@ func (e evidence) alone() evidence {
 }
 
 func (a *Arbiter) decideAll(s *session, force bool) {
-	for i := 0; i < len(s.sources) && s.runs > 0; i++ {
-		if src := s.sources[i]; src.run != nil {
-			a.decide(src, force)
+	for i := 0; i < len(s.senders) && s.runs > 0; i++ {
+		if snd := s.senders[i]; snd.run != nil {
+			a.decide(snd, force)
 		}
 	}
 }
 
-// decide ends the run of src if enough is known, or if force is set.
-func (a *Arbiter) decide(src *source, force bool) {
-	s, r := src.session, src.run
+// decide ends the run of snd if enough is known, or if force is set.
+func (a *Arbiter) decide(snd *sender, force bool) {
+	s, r := snd.session, snd.run
 	if a.now < s.retryAt {
 		return
 	}
 	if r.home == nil && s.current != nil {
-		// Another source has begun the session meanwhile.
-		for _, p := range a.endRun(src) {
+		// Another sender has begun the session meanwhile.
+		for _, p := range a.endRun(snd) {
 			a.route(s, &p.Packet)
 		}
 		return
@@ -84,7 +84,7 @@ func (a *Arbiter) decide(src *source, force bool) {
 			return
 		}
 		if t := a.begunElsewhere(r); t != nil {
-			a.move(src, t)
+			a.move(snd, t)
 			return
 		}
 		v = a.judge(r, a.weigh(r, force))
@@ -97,23 +97,23 @@ func (a *Arbiter) decide(src *source, force bool) {
 		a.doubt(s, r)
 		return
 	case v == reject && a.cfg.Offline:
-		a.salvage(src)
+		a.salvage(snd)
 		return
 	case v == reject:
-		a.reject(src)
+		a.reject(snd)
 		return
 	case v == join && (r.same > 0 || r.known):
-		a.join(src)
+		a.join(snd)
 		return
 	}
-	switch other, pending := a.otherTake(src, v != join); {
+	switch other, pending := a.otherTake(snd, v != join); {
 	case other != nil:
-		a.move(src, other)
+		a.move(snd, other)
 	case pending && !force:
 	case v == join:
-		a.join(src)
+		a.join(snd)
 	default:
-		a.beginTake(src, string(v))
+		a.beginTake(snd, string(v))
 	}
 }
 
@@ -261,11 +261,11 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 	return join
 }
 
-// otherTake looks for an open take that holds the bytes of the run of src. After
+// otherTake looks for an open take that holds the bytes of the run of snd. After
 // a restart, it also accepts a take that another line has just begun.
-func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending bool) {
-	r, newer := src.run, true
-	for _, t := range slices.Backward(src.session.takes) {
+func (a *Arbiter) otherTake(snd *sender, restarted bool) (found *Take, pending bool) {
+	r, newer := snd.run, true
+	for _, t := range slices.Backward(snd.session.takes) {
 		if t == r.home {
 			newer = false
 			continue
@@ -276,7 +276,7 @@ func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending b
 		case Pending:
 			pending = true
 		case Unknown:
-			begun := (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(src.line)
+			begun := (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(snd.line)
 			if found == nil && newer && (begun || restarted && t.awaited()) {
 				found = t
 			}
@@ -285,23 +285,23 @@ func (a *Arbiter) otherTake(src *source, restarted bool) (found *Take, pending b
 	return found, pending
 }
 
-// join adds the run of src to its home.
-func (a *Arbiter) join(src *source) {
-	r, t := src.run, src.run.home
-	packets := a.endRun(src)
+// join adds the run of snd to its home.
+func (a *Arbiter) join(snd *sender) {
+	r, t := snd.run, snd.run.home
+	packets := a.endRun(snd)
 	if r.unproven() {
 		a.noteUnchecked(t, r.First)
 	}
-	if src.take != t {
-		src.position = position{take: t, high: min(r.First, t.known), port: r.port}
+	if snd.take != t {
+		snd.position = position{take: t, high: min(r.First, t.known), port: r.port}
 		first := &packets[0].Packet
 		part := a.cfg.Offline && (r.same == 0 || first.timed() && t.apart(first) <= a.Silence())
 		if !r.homeLive && !part {
 			// A sender that repeats the take is compared until it reaches the head.
-			src.high = t.head
+			snd.high = t.head
 		}
 	} else if r.fills >= confirmPackets && r.same == 0 && r.rivalAt == 0 {
-		src.high = r.First // The stream continues here. Its highest packet was a stray one.
+		snd.high = r.First // The stream continues here. Its highest packet was a stray one.
 	}
 	if t.active == 0 && r.First > t.known {
 		t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
@@ -310,25 +310,25 @@ func (a *Arbiter) join(src *source) {
 	if !r.homeLive {
 		t.joined = a.now
 	}
-	src.active, t.active = a.now, a.now
-	t.acceptAll(src, packets)
+	snd.active, t.active = a.now, a.now
+	t.acceptAll(snd, packets)
 }
 
-// reject discards the run of src, except what lies before an equal packet.
-func (a *Arbiter) reject(src *source) {
-	r := src.run
-	packets := a.endRun(src)
-	src.rejected = r
+// reject discards the run of snd, except what lies before an equal packet.
+func (a *Arbiter) reject(snd *sender) {
+	r := snd.run
+	packets := a.endRun(snd)
+	snd.rejected = r
 	packets = slices.DeleteFunc(packets, func(p *waitingPacket) bool {
 		if p.First == 0 { // Nothing speaks against a packet without a number.
-			a.routeUnnumbered(src, &p.Packet)
+			a.routeUnnumbered(snd, &p.Packet)
 		}
 		return p.First == 0
 	})
 	for i, p := range slices.Backward(packets) {
 		switch {
 		case p.match == Same && !r.stranger:
-			r.home.acceptAll(&source{session: src.session, line: src.line, position: position{high: r.from}}, packets[:i+1])
+			r.home.acceptAll(&sender{session: snd.session, line: snd.line, position: position{high: r.from}}, packets[:i+1])
 			return
 		case r.different > 0:
 			a.Counters.Packets++
@@ -339,42 +339,42 @@ func (a *Arbiter) reject(src *source) {
 	}
 }
 
-// move lets src follow another take, beginning with its run.
-func (a *Arbiter) move(src *source, t *Take) {
-	r := src.run
-	packets := a.endRun(src)
-	src.previous = src.position
-	src.disputed = nil
-	src.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
+// move lets snd follow another take, beginning with its run.
+func (a *Arbiter) move(snd *sender, t *Take) {
+	r := snd.run
+	packets := a.endRun(snd)
+	snd.previous = snd.position
+	snd.disputed = nil
+	snd.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
 	if t.active == 0 && t.lowest != 0 {
-		src.high = t.head
+		snd.high = t.head
 	}
 	if r.home != nil && r.home.followers() == 0 {
 		r.home.confirmEnd()
 	}
 	t.active = a.now
 	packets[0].First = t.number(packets[0].First)
-	t.accept(src, &packets[0].Packet)
+	t.accept(snd, &packets[0].Packet)
 	for _, p := range packets[1:] {
-		a.route(src.session, &p.Packet) // The run may contain the next restart.
+		a.route(snd.session, &p.Packet) // The run may contain the next restart.
 	}
-	a.elect(src.session)
+	a.elect(snd.session)
 }
 
-// beginTake creates a take for the run of src.
-func (a *Arbiter) beginTake(src *source, cause string) {
-	s, r := src.session, src.run
+// beginTake creates a take for the run of snd.
+func (a *Arbiter) beginTake(snd *sender, cause string) {
+	s, r := snd.session, snd.run
 	switch t, err := a.createTake(s, r.packets[0].Stamp, cause); err {
 	case nil:
 		if r.reset {
 			t.floor = 0 // No lower numbers exist, so they are not requested.
 		}
 		t.start(t.number(r.First), r.packets[0].Stamp)
-		a.move(src, t)
+		a.move(snd, t)
 	case errTooManyTakes:
-		a.reject(src)
+		a.reject(snd)
 	case ErrUnwanted:
-		a.Counters.WrongSession += uint64(len(a.endRun(src)))
+		a.Counters.WrongSession += uint64(len(a.endRun(snd)))
 	default:
 		s.retryAt = a.now.Add(sinkRetry)
 	}

@@ -3,10 +3,10 @@
 // It does no I/O: it takes the time as an argument, and passes its decisions to
 // a [Sink].
 //
-// # Sources and takes
+// # Senders and takes
 //
-// A take is one recording under a session name. A source is a sender's address
-// on one line, and it follows one take. A packet that continues its source is
+// A take is one recording under a session name. A sender is an address
+// on one line, and it follows one take. A packet that continues its sender is
 // stored at once, even if earlier messages are missing (take.go). If a message
 // arrives twice with different bytes, the first bytes count.
 //
@@ -27,7 +27,7 @@
 //	begins above the other, running lines        see below         implausible
 //
 // To go back means to begin more than 1,000 below the highest message of the
-// source, or near 1. Another take is an open one that holds the same bytes, or a
+// sender, or near 1. Another take is an open one that holds the same bytes, or a
 // new one. A new take inherits nothing. A confirmed run that goes back is also
 // another take if the stored messages cannot be read within about 12 seconds.
 //
@@ -42,7 +42,7 @@
 // before its answers are stored, and again while the lines are silent (check.go).
 //
 // The current take is the one that answers requests. It changes after three
-// silent heartbeat intervals, or when all its sources have left it.
+// silent heartbeat intervals, or when all its senders have left it.
 //
 // # Other venues
 //

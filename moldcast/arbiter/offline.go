@@ -49,7 +49,7 @@ func (t *Take) apart(p *Packet) time.Duration {
 	return max(0, before, time.Duration(p.Stamp-t.history.To))
 }
 
-// nearest returns the take that a new source would continue with p, or nil.
+// nearest returns the take that a new sender would continue with p, or nil.
 func (s *session) nearest(p *Packet) *Take {
 	best := s.current
 	for _, t := range s.takes {
@@ -60,14 +60,14 @@ func (s *session) nearest(p *Packet) *Take {
 	return best
 }
 
-// recognize moves src to the take into which p was imported before, and reports
+// recognize moves snd to the take into which p was imported before, and reports
 // whether there is one. A repeated import thereby repeats its decisions.
-func (a *Arbiter) recognize(src *source, p *Packet) bool {
-	if !p.timed() || p.Kind != moldcast.Data || src.run != nil && src.run.data >= confirmPackets {
+func (a *Arbiter) recognize(snd *sender, p *Packet) bool {
+	if !p.timed() || p.Kind != moldcast.Data || snd.run != nil && snd.run.data >= confirmPackets {
 		return false
 	}
-	for _, t := range src.session.takes {
-		if t == src.take || t.history.Holds == nil || t.apart(p) > 0 {
+	for _, t := range snd.session.takes {
+		if t == snd.take || t.history.Holds == nil || t.apart(p) > 0 {
 			continue
 		}
 		first := p.First
@@ -76,15 +76,15 @@ func (a *Arbiter) recognize(src *source, p *Packet) bool {
 			p.First = first
 			continue
 		}
-		if src.run != nil && src.run.data > 0 {
-			a.decide(src, true)
+		if snd.run != nil && snd.run.data > 0 {
+			a.decide(snd, true)
 		}
-		src.previous = src.position
-		src.position = position{take: t, high: p.First}
-		if src.run != nil && src.run.data == 0 {
-			t.acceptAll(src, a.endRun(src))
+		snd.previous = snd.position
+		snd.position = position{take: t, high: p.First}
+		if snd.run != nil && snd.run.data == 0 {
+			t.acceptAll(snd, a.endRun(snd))
 		}
-		t.accept(src, p)
+		t.accept(snd, p)
 		return true
 	}
 	return false
@@ -101,13 +101,13 @@ func (a *Arbiter) prolong(r *run) {
 
 // salvage ends an unconfirmed run of a file. Its messages cannot be requested
 // later, so they are stored unless something contradicts them.
-func (a *Arbiter) salvage(src *source) {
-	r, t := src.run, src.run.home
-	if other, _ := a.otherTake(src, false); other != nil && r.sample(other) == Same {
+func (a *Arbiter) salvage(snd *sender) {
+	r, t := snd.run, snd.run.home
+	if other, _ := a.otherTake(snd, false); other != nil && r.sample(other) == Same {
 		t, r.different = other, 0
 	}
-	stray := &source{session: src.session, line: src.line, position: position{high: r.Next + 1}}
-	for _, p := range a.endRun(src) {
+	stray := &sender{session: snd.session, line: snd.line, position: position{high: r.Next + 1}}
+	for _, p := range a.endRun(snd) {
 		if p.First != 0 {
 			p.First = t.number(p.First)
 		}

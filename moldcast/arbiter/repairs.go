@@ -54,19 +54,19 @@ func (r requester) Request(source int, missing moldcast.Range) {
 }
 
 // requestOne requests the message q for a comparison.
-func (t *Take) requestOne(source int, q moldcast.Seq, sender *source) {
-	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, sender)
+func (t *Take) requestOne(source int, q moldcast.Seq, snd *sender) {
+	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, snd)
 }
 
-// request completes req and queues it for Poll. The sender may be nil.
-func (t *Take) request(req Request, sender *source) {
+// request completes req and queues it for Poll. snd may be nil.
+func (t *Take) request(req Request, snd *sender) {
 	a := t.arbiter
 	if a.cfg.Gap.Sources[req.Source].AtSender {
-		if sender == nil || sender.credit == 0 && !sender.answered {
+		if snd == nil || snd.credit == 0 && !snd.answered {
 			return
 		}
-		sender.credit = max(0, sender.credit-1)
-		req.Sender = sender.addr
+		snd.credit = max(0, snd.credit-1)
+		req.Sender = snd.addr
 	}
 	req.Session = t.Session()
 	req.Unit = t.session.id.Unit
@@ -137,12 +137,12 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 // answer belongs to, or nil.
 func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 	// A server at the sender answers only for the takes and runs of that sender.
-	answersFor := func(src *source) bool {
-		return !a.cfg.Gap.Sources[p.Source].AtSender || src != nil && src.addr == p.Sender.Addr()
+	answersFor := func(snd *sender) bool {
+		return !a.cfg.Gap.Sources[p.Source].AtSender || snd != nil && snd.addr == p.Sender.Addr()
 	}
-	for _, src := range s.sources {
-		src.answered = src.answered || src.addr == p.Sender.Addr()
-		if r := src.run; r != nil && r.probe.sources != nil && answersFor(src) {
+	for _, snd := range s.senders {
+		snd.answered = snd.answered || snd.addr == p.Sender.Addr()
+		if r := snd.run; r != nil && r.probe.sources != nil && answersFor(snd) {
 			r.noteAnswer(p)
 		}
 	}
@@ -223,8 +223,8 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 // are known, and the live stream on its line comes from a different socket.
 func (a *Arbiter) Retransmitted(p *Packet) bool {
 	s := a.find(p.id())
-	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.sources, func(src *source) bool {
-		live := src.line == p.Line && src.take != nil && a.recent(src.active)
-		return live && p.First < src.take.known && netip.AddrPortFrom(src.addr, src.port) != p.Sender
+	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.senders, func(snd *sender) bool {
+		live := snd.line == p.Line && snd.take != nil && a.recent(snd.active)
+		return live && p.First < snd.take.known && netip.AddrPortFrom(snd.addr, snd.port) != p.Sender
 	})
 }

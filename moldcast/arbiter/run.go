@@ -25,7 +25,7 @@ const (
 	creditPerPacket, maxCredit = 4, 4096 // requests
 )
 
-// A position is where a source is in a take.
+// A position is where a sender is in a take.
 type position struct {
 	take   *Take
 	high   moldcast.Seq // one past its highest message
@@ -35,8 +35,8 @@ type position struct {
 	active moldcast.Instant
 }
 
-// A source is one sender on one line.
-type source struct {
+// A sender is one address on one line.
+type sender struct {
 	session *session
 	line    int
 	addr    netip.Addr
@@ -114,14 +114,14 @@ type run struct {
 	queue
 	moldcast.Range       // from its lowest to its highest number
 	home           *Take // the take that it would continue; nil in a new session
-	sender         *source
+	sender         *sender
 	from           moldcast.Seq
 	port           uint16
 	began, due     moldcast.Instant
 
-	known    bool // its source follows home
+	known    bool // its sender follows home
 	stranger bool // home has had only other senders on its line
-	newPort  bool // its source used another port before a pause
+	newPort  bool // its sender used another port before a pause
 	homeLive bool // home was receiving packets when the run began
 	reset    bool // see Arbiter.resets
 
@@ -157,74 +157,74 @@ func (a *Arbiter) goesBack(q, high moldcast.Seq) bool {
 
 func distance(a, b moldcast.Seq) moldcast.Seq { return max(a, b) - min(a, b) }
 
-// near reports whether at most so many packets of src lie between a and b.
-func (src *source) near(a, b moldcast.Seq, packets int) bool {
-	return distance(a, b) <= moldcast.Seq(packets*src.size)
+// near reports whether at most so many packets of snd lie between a and b.
+func (snd *sender) near(a, b moldcast.Seq, packets int) bool {
+	return distance(a, b) <= moldcast.Seq(packets*snd.size)
 }
 
-// route passes a packet to the take of its source, or to a run.
+// route passes a packet to the take of its sender, or to a run.
 func (a *Arbiter) route(s *session, p *Packet) {
 	if a.cfg.Feed.Counts == feed.CountsArrivals {
 		a.routeArrival(s, p)
 		return
 	}
-	src := a.source(s, p)
-	if src == nil {
+	snd := a.senderOf(s, p)
+	if snd == nil {
 		a.Counters.WrongSession++
 		return
 	}
 	if a.cfg.Feed.RollsOver && p.First != 0 {
-		p.First = src.home(p).number(p.First)
+		p.First = snd.home(p).number(p.First)
 	}
-	if src.repeats(p) {
+	if snd.repeats(p) {
 		p.Kind = moldcast.Unsequenced
 		p.First = 0
 		p.Msgs = moldcast.Messages{}
 	}
 	if p.First == 0 {
-		a.routeUnnumbered(src, p)
+		a.routeUnnumbered(snd, p)
 		return
 	}
-	src.repeatable = p.Repeatable
-	a.routeNumbered(src, p)
+	snd.repeatable = p.Repeatable
+	a.routeNumbered(snd, p)
 }
 
-func (a *Arbiter) routeNumbered(src *source, p *Packet) {
-	src.credit = min(src.credit+creditPerPacket, maxCredit)
-	src.size = max(src.size, p.Msgs.Len())
+func (a *Arbiter) routeNumbered(snd *sender, p *Packet) {
+	snd.credit = min(snd.credit+creditPerPacket, maxCredit)
+	snd.size = max(snd.size, p.Msgs.Len())
 	// During a pause the sender may have restarted. Arrival times show a pause
 	// even if this process was suspended.
-	if src.take != nil && (!a.recent(src.active) || a.paused(src.stamp, p)) {
-		src.becomePaused()
+	if snd.take != nil && (!a.recent(snd.active) || a.paused(snd.stamp, p)) {
+		snd.becomePaused()
 	}
-	src.stamp = p.Stamp
-	if src.previous.take != nil && src.run == nil {
-		a.returnIfContinued(src, p)
+	snd.stamp = p.Stamp
+	if snd.previous.take != nil && snd.run == nil {
+		a.returnIfContinued(snd, p)
 	}
-	if src.take != nil && !src.runClaims(p) && a.continues(src, p) {
-		src.take.accept(src, p)
+	if snd.take != nil && !snd.runClaims(p) && a.continues(snd, p) {
+		snd.take.accept(snd, p)
 		return
 	}
-	if a.recognize(src, p) {
+	if a.recognize(snd, p) {
 		return
 	}
-	if r := src.run; r != nil && a.breaksRun(r, p) {
+	if r := snd.run; r != nil && a.breaksRun(r, p) {
 		r.consecutive = false // Packets in random order are not a stream.
-		a.decide(src, true)
-		if src.run != r {
-			a.route(src.session, p)
+		a.decide(snd, true)
+		if snd.run != r {
+			a.route(snd.session, p)
 			return
 		}
 	}
-	a.hold(src, p)
-	a.decide(src, false)
+	a.hold(snd, p)
+	a.decide(snd, false)
 }
 
-// becomePaused makes src follow no take, and remembers where it was.
-func (src *source) becomePaused() {
-	src.last = src.position
-	src.position = position{}
-	src.previous = position{}
+// becomePaused makes snd follow no take, and remembers where it was.
+func (snd *sender) becomePaused() {
+	snd.last = snd.position
+	snd.position = position{}
+	snd.previous = position{}
 }
 
 // breaksRun reports whether p lies too far from r to belong to it.
@@ -236,77 +236,77 @@ func (a *Arbiter) paused(since moldcast.Stamp, p *Packet) bool {
 	return since != 0 && time.Duration(p.Stamp-since) > a.Silence()
 }
 
-// source finds or adds the source of p. In a full table it replaces one that
+// senderOf finds or adds the sender of p. In a full table it replaces one that
 // follows no take. It returns nil if there is none.
-func (a *Arbiter) source(s *session, p *Packet) *source {
-	for _, src := range s.sources {
-		if src.line == p.Line && src.addr == p.Sender.Addr() {
-			return src
+func (a *Arbiter) senderOf(s *session, p *Packet) *sender {
+	for _, snd := range s.senders {
+		if snd.line == p.Line && snd.addr == p.Sender.Addr() {
+			return snd
 		}
 	}
-	if len(s.sources) >= maxSources && !a.cfg.Offline {
-		i := slices.IndexFunc(s.sources, func(src *source) bool { return !a.recent(src.active) })
+	if len(s.senders) >= maxSenders && !a.cfg.Offline {
+		i := slices.IndexFunc(s.senders, func(snd *sender) bool { return !a.recent(snd.active) })
 		if i < 0 {
 			return nil
 		}
-		if s.sources[i].run != nil {
-			a.reject(s.sources[i])
+		if s.senders[i].run != nil {
+			a.reject(s.senders[i])
 		}
-		s.sources = slices.Delete(s.sources, i, i+1)
+		s.senders = slices.Delete(s.senders, i, i+1)
 	}
-	src := &source{session: s, line: p.Line, addr: p.Sender.Addr()}
-	s.sources = append(s.sources, src)
-	return src
+	snd := &sender{session: s, line: p.Line, addr: p.Sender.Addr()}
+	s.senders = append(s.senders, snd)
+	return snd
 }
 
-// returnIfContinued moves src back to its previous take if p continues that one.
+// returnIfContinued moves snd back to its previous take if p continues that one.
 // The packet is then late, or the restart was forged.
-func (a *Arbiter) returnIfContinued(src *source, p *Packet) {
-	old := src.previous
-	q, samePort := old.take.number(p.First), old.port == src.port
+func (a *Arbiter) returnIfContinued(snd *sender, p *Packet) {
+	old := snd.previous
+	q, samePort := old.take.number(p.First), old.port == snd.port
 	switch {
-	case !a.recent(old.active), samePort && src.near(src.high, old.high, nearPackets):
-		src.previous = position{} // The two takes cannot be distinguished any more.
-	case p.Sender.Port() != old.port, !src.near(q, old.high, confirmPackets):
-	case samePort && (src.near(p.First, src.high, nearPackets) || distance(p.First, src.high) < distance(q, old.high)):
+	case !a.recent(old.active), samePort && snd.near(snd.high, old.high, nearPackets):
+		snd.previous = position{} // The two takes cannot be distinguished any more.
+	case p.Sender.Port() != old.port, !snd.near(q, old.high, confirmPackets):
+	case samePort && (snd.near(p.First, snd.high, nearPackets) || distance(p.First, snd.high) < distance(q, old.high)):
 	case old.take.end != 0 && q+moldcast.Seq(p.Msgs.Len()) > old.take.end:
 	case MatchOf(old.take.rec.CompareRecent(q, p.Msgs)) != Different:
 		p.First = q
-		src.position, src.previous = old, src.position
+		snd.position, snd.previous = old, snd.position
 	}
 }
 
-// runClaims reports whether p belongs to the run of src rather than to its take.
-func (src *source) runClaims(p *Packet) bool {
-	r, port := src.run, p.Sender.Port()
+// runClaims reports whether p belongs to the run of snd rather than to its take.
+func (snd *sender) runClaims(p *Packet) bool {
+	r, port := snd.run, p.Sender.Port()
 	switch {
 	case r == nil:
 		return false
-	case (port == r.port) != (port == src.port):
+	case (port == r.port) != (port == snd.port):
 		return port == r.port
-	case r.different > 1 && r.rivals == 0 && src.near(p.First, r.Next, nearPackets):
+	case r.different > 1 && r.rivals == 0 && snd.near(p.First, r.Next, nearPackets):
 		return true
 	}
-	return distance(p.First, r.Next) <= distance(p.First, src.high)
+	return distance(p.First, r.Next) <= distance(p.First, snd.high)
 }
 
-// continues reports whether p certainly belongs to the take of src.
-func (a *Arbiter) continues(src *source, p *Packet) bool {
-	t := src.take
+// continues reports whether p certainly belongs to the take of snd.
+func (a *Arbiter) continues(snd *sender, p *Packet) bool {
+	t := snd.take
 	switch {
-	case a.resets(src, p):
+	case a.resets(snd, p):
 		return false
-	case a.goesBack(p.First, src.high):
+	case a.goesBack(p.First, snd.high):
 		// After a roll-over, even the first packet of a restart may fit a hole.
-		return src.run == nil && t.fitsHole(p) && (!a.cfg.Feed.RollsOver || p.First <= feed.Lap)
+		return snd.run == nil && t.fitsHole(p) && (!a.cfg.Feed.RollsOver || p.First <= feed.Lap)
 	case p.Last && p.First == t.end: // The venue repeats its last message with a new number.
 		return true
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
 		return false
-	case a.mayHideReset(src, p.First, t):
+	case a.mayHideReset(snd, p.First, t):
 		return false
-	case p.First > t.known && (p.Sender.Port() != src.port || a.overdue(t.active)):
-		return src.near(p.First, t.known, nearPackets)
+	case p.First > t.known && (p.Sender.Port() != snd.port || a.overdue(t.active)):
+		return snd.near(p.First, t.known, nearPackets)
 	}
 	return !a.jumps(p.First, t.known)
 }
@@ -315,51 +315,51 @@ func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
 	return q > head && q-head > maxJump && !a.cfg.Offline
 }
 
-// hold adds p to the run of src, and begins one if necessary.
-func (a *Arbiter) hold(src *source, p *Packet) {
-	if src.run == nil {
-		a.beginRun(src, p)
-	} else if p.First == src.run.Next {
-		src.run.consecutive = true
+// hold adds p to the run of snd, and begins one if necessary.
+func (a *Arbiter) hold(snd *sender, p *Packet) {
+	if snd.run == nil {
+		a.beginRun(snd, p)
+	} else if p.First == snd.run.Next {
+		snd.run.consecutive = true
 	}
-	r := src.run
+	r := snd.run
 	r.First = min(r.First, p.First)
 	r.Next = max(r.Next, p.Range().Next)
 	r.rivals = 0
 	a.enqueue(&r.queue, p)
 }
 
-// beginRun gives src an empty run for p, and converts p to the numbers of its home.
-func (a *Arbiter) beginRun(src *source, p *Packet) {
-	s := src.session
+// beginRun gives snd an empty run for p, and converts p to the numbers of its home.
+func (a *Arbiter) beginRun(snd *sender, p *Packet) {
+	s := snd.session
 	r := &run{
-		sender: src, home: src.take, known: src.take != nil,
-		port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat), reset: a.resets(src, p),
+		sender: snd, home: snd.take, known: snd.take != nil,
+		port: p.Sender.Port(), began: a.now, due: a.now.Add(2 * a.cfg.Heartbeat), reset: a.resets(snd, p),
 	}
 	switch {
 	case r.known:
-	case src.last.take != nil && p.First == src.last.high:
-		r.home = src.last.take
+	case snd.last.take != nil && p.First == snd.last.high:
+		r.home = snd.last.take
 	default:
 		r.home = s.nearest(p)
 	}
 	p.First = r.home.number(p.First)
 	r.Range = p.Range()
 	if t := r.home; t != nil {
-		r.from = cmp.Or(src.high, t.head)
+		r.from = cmp.Or(snd.high, t.head)
 		r.homeLive = a.recent(t.active) && !a.paused(t.lastStamp, p)
-		r.newPort = src.last.take == t && src.last.port != r.port
-		r.stranger = !src.belongsTo(t) && slices.ContainsFunc(s.sources, func(o *source) bool { return o.line == src.line && o.belongsTo(t) })
+		r.newPort = snd.last.take == t && snd.last.port != r.port
+		r.stranger = !snd.belongsTo(t) && slices.ContainsFunc(s.senders, func(o *sender) bool { return o.line == snd.line && o.belongsTo(t) })
 		if !r.homeLive {
 			t.confirmEnd()
 		}
-		r.continueRejected(src.rejected)
+		r.continueRejected(snd.rejected)
 	}
 	if p.Reset && !r.home.beganWith(p) {
 		a.announce(s, reset{r.home, p.First, a.now})
 	}
-	src.run = r
-	src.rejected = nil
+	snd.run = r
+	snd.rejected = nil
 	s.runs++
 }
 
@@ -375,19 +375,19 @@ func (r *run) continueRejected(old *run) {
 	}
 }
 
-func (src *source) belongsTo(t *Take) bool { return src.take == t || src.last.take == t }
+func (snd *sender) belongsTo(t *Take) bool { return snd.take == t || snd.last.take == t }
 
-func (a *Arbiter) endRun(src *source) []*waitingPacket {
-	r := src.run
-	src.run = nil
-	src.session.runs--
+func (a *Arbiter) endRun(snd *sender) []*waitingPacket {
+	r := snd.run
+	snd.run = nil
+	snd.session.runs--
 	return a.dequeue(&r.queue)
 }
 
 // noteRival notes in each run on a line that the established stream continues.
-func (s *session) noteRival(rival *source, now moldcast.Instant) {
-	for _, src := range s.sources {
-		if r := src.run; r != nil && src.line == rival.line && r.home == rival.take {
+func (s *session) noteRival(rival *sender, now moldcast.Instant) {
+	for _, snd := range s.senders {
+		if r := snd.run; r != nil && snd.line == rival.line && r.home == rival.take {
 			r.rivals++
 			r.streak = 0
 			r.rivalAt = now

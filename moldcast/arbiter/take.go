@@ -27,7 +27,7 @@ type Take struct {
 	known        moldcast.Seq // one past the highest message that is known to exist
 
 	began  moldcast.Instant
-	active moldcast.Instant // when a source last continued it; 0 if it is only loaded
+	active moldcast.Instant // when a sender last continued it; 0 if it is only loaded
 	joined moldcast.Instant // when it last continued after a silence
 	behind bool             // its newest packet has waited long in a queue
 	closed bool
@@ -44,7 +44,7 @@ type Take struct {
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
 
-	sender    *source // receives the requests of --rerequest source:PORT
+	sender    *sender // receives the requests of --rerequest source:PORT
 	checks    []check // for each source of repairs
 	rechecked bool    // see recheck
 	wanted    moldcast.Range
@@ -52,9 +52,9 @@ type Take struct {
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes
-// to compare, so it counts only while its source does not contradict it.
+// to compare, so it counts only while its sender does not contradict it.
 type claim struct {
-	by   *source
+	by   *sender
 	at   moldcast.Instant
 	mark moldcast.Mark
 	from moldcast.Seq // what was known before
@@ -124,15 +124,15 @@ func (t *Take) Forget(floor moldcast.Seq) {
 	}
 }
 
-func (t *Take) followedBy(src *source) bool { return src.take == t && t.arbiter.recent(src.active) }
+func (t *Take) followedBy(snd *sender) bool { return snd.take == t && t.arbiter.recent(snd.active) }
 
 func (t *Take) followedOn(line int) bool {
-	return slices.ContainsFunc(t.session.sources, func(src *source) bool { return src.line == line && t.followedBy(src) })
+	return slices.ContainsFunc(t.session.senders, func(snd *sender) bool { return snd.line == line && t.followedBy(snd) })
 }
 
 func (t *Take) followers() (n int) {
-	for _, src := range t.session.sources {
-		if t.followedBy(src) {
+	for _, snd := range t.session.senders {
+		if t.followedBy(snd) {
 			n++
 		}
 	}
@@ -140,8 +140,8 @@ func (t *Take) followers() (n int) {
 }
 
 func (t *Take) unused() bool {
-	return !t.Current() && !slices.ContainsFunc(t.session.sources, func(src *source) bool {
-		return t.followedBy(src) || src.run != nil && src.run.home == t
+	return !t.Current() && !slices.ContainsFunc(t.session.senders, func(snd *sender) bool {
+		return t.followedBy(snd) || snd.run != nil && snd.run.home == t
 	})
 }
 
@@ -202,20 +202,20 @@ func (t *Take) fitsHole(p *Packet) bool {
 	return p.First > t.lowest && missing == p.Range()
 }
 
-func (t *Take) acceptAll(src *source, packets []*waitingPacket) {
+func (t *Take) acceptAll(snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
 		if p.match == Different {
-			t.dispute(src, &p.Packet)
+			t.dispute(snd, &p.Packet)
 		} else {
-			t.accept(src, &p.Packet)
+			t.accept(snd, &p.Packet)
 		}
 	}
 }
 
 // accept stores the new messages of a packet that belongs to t.
-func (t *Take) accept(src *source, p *Packet) {
+func (t *Take) accept(snd *sender, p *Packet) {
 	if p.First == 0 {
-		t.acceptUnnumbered(src, p)
+		t.acceptUnnumbered(snd, p)
 		return
 	}
 	a := t.arbiter
@@ -223,7 +223,7 @@ func (t *Take) accept(src *source, p *Packet) {
 	if p.Kind == moldcast.Data && p.First < t.head {
 		same, different = t.rec.CompareRecent(p.First, p.Msgs)
 		if different > 0 {
-			t.dispute(src, p)
+			t.dispute(snd, p)
 			return
 		}
 	}
@@ -236,22 +236,22 @@ func (t *Take) accept(src *source, p *Packet) {
 	t.history.include(p.Stamp)
 	t.firstStamp = cmp.Or(t.firstStamp, p.Stamp)
 	t.lastStamp = p.Stamp
-	if p.Range().Next > src.high || p.First == src.high {
-		t.advance(src, p)
+	if p.Range().Next > snd.high || p.First == snd.high {
+		t.advance(snd, p)
 	}
 	switch {
 	case p.Kind != moldcast.Data:
-		t.mark(src, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 	case same == p.Msgs.Len():
 		a.Counters.Duplicates += uint64(same)
 	default:
 		stored = t.store(p.piece(), gap.Live)
 	}
 	if p.Last && p.Range().Next >= t.head {
-		t.mark(src, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
+		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
 		t.claim.last = true
 	}
-	t.noteSender(src, stored > 0)
+	t.noteSender(snd, stored > 0)
 	t.measure(p, stored)
 	if t.gaps.Settling() {
 		t.settle()
@@ -259,18 +259,18 @@ func (t *Take) accept(src *source, p *Packet) {
 }
 
 // noteSender chooses the sender of t. It changes only when it has stopped, or
-// when another source delivers the new messages.
-func (t *Take) noteSender(src *source, stored bool) {
+// when another one delivers the new messages.
+func (t *Take) noteSender(snd *sender, stored bool) {
 	a, old := t.arbiter, t.sender
 	if stored {
-		src.storedAt = a.now
+		snd.storedAt = a.now
 	}
-	if src.take != t {
+	if snd.take != t {
 		return
 	}
 	stopped := old == nil || !t.followedBy(old)
 	if stopped || stored && (old.storedAt == 0 || a.now.Sub(old.storedAt) > maxDelay) {
-		t.sender = src
+		t.sender = snd
 	}
 }
 
@@ -283,7 +283,7 @@ func (p *Packet) piece() moldcast.Piece {
 
 // dispute counts a packet that contradicts stored messages. It may also hold new
 // messages of a standby. They are stored if the next packet continues them.
-func (t *Take) dispute(src *source, p *Packet) {
+func (t *Take) dispute(snd *sender, p *Packet) {
 	t.refuse(p)
 	t.arbiter.Counters.Packets++
 	t.arbiter.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.head}).Len()
@@ -291,31 +291,31 @@ func (t *Take) dispute(src *source, p *Packet) {
 		rest := p.piece()
 		rest.Cut(int(t.head - p.First))
 		rest.Msgs = rest.Msgs.Clone()
-		src.disputed = &rest
+		snd.disputed = &rest
 	}
 }
 
-// advance notes that p continues the stream of src.
-func (t *Take) advance(src *source, p *Packet) {
+// advance notes that p continues the stream of snd.
+func (t *Take) advance(snd *sender, p *Packet) {
 	a, next := t.arbiter, p.Range().Next
-	if d := src.disputed; d != nil && d.Range().Next == p.First {
+	if d := snd.disputed; d != nil && d.Range().Next == p.First {
 		t.store(*d, gap.Live)
 	}
 	if p.Kind == moldcast.Data {
-		src.high = next
-		src.port = p.Sender.Port()
+		snd.high = next
+		snd.port = p.Sender.Port()
 	}
-	src.passed = src.newest
-	src.newest = p.First
-	src.disputed = nil
-	src.active, t.active = a.now, a.now
+	snd.passed = snd.newest
+	snd.newest = p.First
+	snd.disputed = nil
+	snd.active, t.active = a.now, a.now
 	t.behind = p.Age > maxDelay
 	if t.session.runs > 0 {
-		t.session.noteRival(src, a.now)
+		t.session.noteRival(snd, a.now)
 	}
 	c := &t.claim
 	beatsAfterEnd := t.end != 0 && !c.last && p.Kind == moldcast.Heartbeat
-	contradicts := src == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || beatsAfterEnd)
+	contradicts := snd == c.by && a.now.Sub(c.at) > maxDelay && (next < c.mark.Next || beatsAfterEnd)
 	if contradicts || t.end != 0 && next > t.end {
 		t.withdraw()
 	}
@@ -336,14 +336,14 @@ func (t *Take) withdraw() {
 }
 
 // mark handles a heartbeat or an End of Session.
-func (t *Take) mark(src *source, m moldcast.Mark) {
+func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	a := t.arbiter
 	newEnd := m.Kind == moldcast.End && t.end == 0 && (m.Next >= t.head || t.strayAbove(m.Next))
 	if newEnd || m.Next > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
 		}
-		t.claim.by = src
+		t.claim.by = snd
 		t.claim.at = a.now
 		t.claim.mark = m
 		t.claim.mark.Datagram = nil // It points into the packet, and an end has none.
@@ -394,12 +394,12 @@ func (t *Take) skipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.known = max(t.known, q)
 }
 
-// settle turns the ranges that all live sources have passed into gaps.
+// settle turns the ranges that all live senders have passed into gaps.
 func (t *Take) settle() {
 	passed := t.known
-	for _, src := range t.session.sources {
-		if t.followedBy(src) {
-			passed = min(passed, src.passed)
+	for _, snd := range t.session.senders {
+		if t.followedBy(snd) {
+			passed = min(passed, snd.passed)
 		}
 	}
 	t.gaps.Settle(t.arbiter.now, passed)

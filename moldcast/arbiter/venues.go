@@ -54,15 +54,15 @@ func (t *Take) number(q moldcast.Seq) moldcast.Seq {
 	return q
 }
 
-// home returns the take that the packets of src are compared with, or nil.
-func (src *source) home(p *Packet) *Take {
-	if src.run != nil {
-		return src.run.home
+// home returns the take that the packets of snd are compared with, or nil.
+func (snd *sender) home(p *Packet) *Take {
+	if snd.run != nil {
+		return snd.run.home
 	}
-	if t := cmp.Or(src.take, src.last.take); t != nil {
+	if t := cmp.Or(snd.take, snd.last.take); t != nil {
 		return t
 	}
-	return src.session.nearest(p)
+	return snd.session.nearest(p)
 }
 
 // A reset is the newest announcement of a venue that its numbers begin again.
@@ -75,8 +75,8 @@ type reset struct {
 // announce notes a reset. A faster line may have lost it, and already be waiting in a run.
 func (a *Arbiter) announce(s *session, announced reset) {
 	s.reset = announced
-	for _, src := range s.sources {
-		if r := src.run; r != nil && a.resets(src, &r.packets[0].Packet) {
+	for _, snd := range s.senders {
+		if r := snd.run; r != nil && a.resets(snd, &r.packets[0].Packet) {
 			r.reset = true
 		}
 	}
@@ -92,26 +92,26 @@ func (t *Take) beganWith(p *Packet) bool {
 }
 
 // resets reports whether p is a reset, or follows one that only another line has delivered.
-func (a *Arbiter) resets(src *source, p *Packet) bool {
-	r := &src.session.reset
-	if p.First == src.high {
+func (a *Arbiter) resets(snd *sender, p *Packet) bool {
+	r := &snd.session.reset
+	if p.First == snd.high {
 		return false
 	}
 	if p.Reset {
 		return true
 	}
-	announced := r.home != nil && r.home == src.take && a.recent(r.at)
-	leavesOldNumbers := r.first > src.high || p.First < src.high
-	return announced && leavesOldNumbers && p.First >= r.first && src.near(p.First, r.first, confirmPackets)
+	announced := r.home != nil && r.home == snd.take && a.recent(r.at)
+	leavesOldNumbers := r.first > snd.high || p.First < snd.high
+	return announced && leavesOldNumbers && p.First >= r.first && snd.near(p.First, r.first, confirmPackets)
 }
 
-// mayHideReset reports whether src may have skipped to q because it lost a reset.
+// mayHideReset reports whether snd may have skipped to q because it lost a reset.
 // A gap of a few packets is not delayed for that.
-func (a *Arbiter) mayHideReset(src *source, q moldcast.Seq, t *Take) bool {
+func (a *Arbiter) mayHideReset(snd *sender, q moldcast.Seq, t *Take) bool {
 	if q <= t.known || !a.cfg.Feed.Dated() {
 		return false
 	}
-	return a.jumps(q, t.known) || a.cfg.Feed.ResetsUp && !src.near(q, t.known, nearPackets) && t.followers() > 1
+	return a.jumps(q, t.known) || a.cfg.Feed.ResetsUp && !snd.near(q, t.known, nearPackets) && t.followers() > 1
 }
 
 // endsHome reports whether r begins with a reset that its home does not contain.
@@ -144,7 +144,7 @@ func (a *Arbiter) echoed(r *run) bool {
 	if !a.cfg.Feed.Dated() || p.Kind != moldcast.Data || r.same > 0 {
 		return false
 	}
-	return slices.ContainsFunc(r.sender.session.sources, func(o *source) bool {
+	return slices.ContainsFunc(r.sender.session.senders, func(o *sender) bool {
 		if o.run == nil || o.line == r.sender.line {
 			return false
 		}
@@ -170,27 +170,27 @@ func (a *Arbiter) begunElsewhere(r *run) *Take {
 	return nil
 }
 
-// repeats reports whether p reuses the previous number of src with other bytes,
+// repeats reports whether p reuses the previous number of snd with other bytes,
 // as the venue may do. Such a packet is kept without its number.
-func (src *source) repeats(p *Packet) bool {
-	if !p.Repeatable && !src.repeatable || p.Kind != moldcast.Data || src.run != nil {
+func (snd *sender) repeats(p *Packet) bool {
+	if !p.Repeatable && !snd.repeatable || p.Kind != moldcast.Data || snd.run != nil {
 		return false
 	}
-	at := &src.position
+	at := &snd.position
 	if at.take == nil {
-		at = &src.last
+		at = &snd.last
 	}
 	return at.take != nil && p.Range().Next == at.high && MatchOf(at.take.rec.CompareRecent(p.First, p.Msgs)) == Different
 }
 
 // routeUnnumbered keeps a packet that has no sequence number with the take that
 // is being received.
-func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
-	if src.run != nil {
-		a.enqueue(&src.run.queue, p)
+func (a *Arbiter) routeUnnumbered(snd *sender, p *Packet) {
+	if snd.run != nil {
+		a.enqueue(&snd.run.queue, p)
 		return
 	}
-	s, t := src.session, src.home(p)
+	s, t := snd.session, snd.home(p)
 	if n := len(s.takes); n > 0 && s.takes[n-1].first == 0 {
 		t = s.takes[n-1]
 	}
@@ -208,7 +208,7 @@ func (a *Arbiter) routeUnnumbered(src *source, p *Packet) {
 		a.drop(&waitingPacket{Packet: *p})
 		return
 	}
-	t.acceptUnnumbered(src, p)
+	t.acceptUnnumbered(snd, p)
 }
 
 // newestNamed returns the newest open take with a name, or nil.
@@ -221,7 +221,7 @@ func (s *session) newestNamed(name moldcast.Session) *Take {
 	return nil
 }
 
-func (t *Take) acceptUnnumbered(src *source, p *Packet) {
+func (t *Take) acceptUnnumbered(snd *sender, p *Packet) {
 	t.arbiter.Counters.Packets++
 	t.unnumberedAt = t.arbiter.now
 	if p.Kind == moldcast.Unsequenced {
@@ -229,9 +229,9 @@ func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 	}
 	t.measure(p, 0)
 	next := t.known
-	if src.take == t { // A slower line has not reached the take's newest message.
-		next = max(src.high, src.newest)
-	} else if t.sender != nil && t.sender.line != src.line && p.Stamp-t.firstStamp < moldcast.Stamp(maxDelay) {
+	if snd.take == t { // A slower line has not reached the take's newest message.
+		next = max(snd.high, snd.newest)
+	} else if t.sender != nil && t.sender.line != snd.line && p.Stamp-t.firstStamp < moldcast.Stamp(maxDelay) {
 		next = t.first // It has not reached the first message yet.
 	}
 	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
@@ -241,19 +241,19 @@ func (t *Take) acceptUnnumbered(src *source, p *Packet) {
 // show what was lost while moldtape was stopped. So a take begins at each start, and each day.
 func (a *Arbiter) routeArrival(s *session, p *Packet) {
 	p.Sender = netip.AddrPort{} // All senders share the numbers.
-	src := a.source(s, p)
-	if src.take == nil || p.Stamp/day > src.take.firstStamp/day {
+	snd := a.senderOf(s, p)
+	if snd.take == nil || p.Stamp/day > snd.take.firstStamp/day {
 		p.First = 1
 		t := a.takeOfArrival(s, p)
 		if t == nil {
 			a.drop(&waitingPacket{Packet: *p})
 			return
 		}
-		src.position = position{take: t, high: 1}
+		snd.position = position{take: t, high: 1}
 	}
-	p.First = src.high
-	src.take.accept(src, p)
-	src.high = p.First + 1
+	p.First = snd.high
+	snd.take.accept(snd, p)
+	snd.high = p.First + 1
 }
 
 // takeOfArrival returns the take that p was imported into before, or else a new one.
@@ -274,10 +274,10 @@ func (a *Arbiter) takeOfArrival(s *session, p *Packet) *Take {
 func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (noted bool) {
 	a.now = now
 	for _, s := range a.sessions {
-		for _, src := range s.sources {
-			if src.line == line && src.take != nil {
-				src.high += moldcast.Seq(datagrams)
-				src.take.skipTo(src.high, 0)
+		for _, snd := range s.senders {
+			if snd.line == line && snd.take != nil {
+				snd.high += moldcast.Seq(datagrams)
+				snd.take.skipTo(snd.high, 0)
 				noted = true
 			}
 		}
@@ -290,7 +290,7 @@ func (a *Arbiter) Dropped(now moldcast.Instant, line int, datagrams uint64) (not
 func (t *Take) awaited() bool {
 	s := t.session
 	if t.arbiter.cfg.Feed.Counts == feed.CountsArrivals {
-		return slices.ContainsFunc(s.sources, func(src *source) bool { return src.take == t })
+		return slices.ContainsFunc(s.senders, func(snd *sender) bool { return snd.take == t })
 	}
 	return t.first == 0 && t.unnumberedAt != 0 && t == s.takes[len(s.takes)-1]
 }

@@ -92,5 +92,5 @@
 //	IP        from 192.0.2.123 or 2001:db8::123, TTL 1; fragmented above 1,500 bytes
 //	UDP       from the destination's port, with a valid checksum
 //
-// A receiver with reverse path filtering (rp_filter) needs a route to that source.
+// A receiver with reverse path filtering (rp_filter) needs a route to that sender.
 package capfile

@@ -26,7 +26,7 @@ type frame struct {
 type framer interface {
 	// next sets f to the next record. It returns io.EOF after the last one, and
 	// a *FormatError or a read error if it cannot continue.
-	next(s *source, f *frame) error
+	next(s *input, f *frame) error
 }
 
 // The package doc describes the layout.
@@ -49,7 +49,7 @@ type pcapReader struct {
 	notes *notes
 }
 
-func newPcap(s *source, n *notes) (*pcapReader, error) {
+func newPcap(s *input, n *notes) (*pcapReader, error) {
 	b, err := s.peek(pcapHeader)
 	if err != nil {
 		return nil, truncated(s.pos, 0, err, "file header")
@@ -72,7 +72,7 @@ func newPcap(s *source, n *notes) (*pcapReader, error) {
 	return p, nil
 }
 
-func (p *pcapReader) next(s *source, f *frame) error {
+func (p *pcapReader) next(s *input, f *frame) error {
 	h, err := s.peek(pcapRecord)
 	if len(h) == 0 && err == io.EOF {
 		return io.EOF
@@ -111,7 +111,7 @@ func (p *pcapReader) next(s *source, f *frame) error {
 
 // endsAfter reports whether the end of the file or a plausible record follows,
 // if the current record has n bytes of data.
-func (p *pcapReader) endsAfter(s *source, n uint32) bool {
+func (p *pcapReader) endsAfter(s *input, n uint32) bool {
 	if n > MaxFrame {
 		return false
 	}

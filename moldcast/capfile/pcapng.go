@@ -47,7 +47,7 @@ type ngReader struct {
 	searches int
 }
 
-func (n *ngReader) next(s *source, f *frame) error {
+func (n *ngReader) next(s *input, f *frame) error {
 	for {
 		h, err := s.peek(ngMinBlock)
 		if len(h) == 0 && err == io.EOF {
@@ -73,7 +73,7 @@ func (n *ngReader) next(s *source, f *frame) error {
 
 // body checks both lengths of the current block. If they agree, it passes the
 // block and returns the bytes between them.
-func (n *ngReader) body(s *source, total uint32) ([]byte, error) {
+func (n *ngReader) body(s *input, total uint32) ([]byte, error) {
 	if total < ngMinBlock || total%4 != 0 || total > ngMaxParsed {
 		return nil, formatError(s.pos, ErrLength, "block of %d bytes, want a multiple of 4 up to %d", total, ngMaxParsed)
 	}
@@ -89,7 +89,7 @@ func (n *ngReader) body(s *source, total uint32) ([]byte, error) {
 }
 
 // skipBlock passes a block of any size without buffering it.
-func (n *ngReader) skipBlock(s *source, total uint32) error {
+func (n *ngReader) skipBlock(s *input, total uint32) error {
 	if total <= ngMaxParsed || total%4 != 0 {
 		_, err := n.body(s, total)
 		return err
@@ -101,7 +101,7 @@ func (n *ngReader) skipBlock(s *source, total uint32) error {
 	return nil
 }
 
-func (n *ngReader) sectionBlock(s *source, h []byte) error {
+func (n *ngReader) sectionBlock(s *input, h []byte) error {
 	at := s.pos
 	n.order = order(binary.BigEndian.Uint32(h[8:]) == ngByteOrder)
 	if n.order.u32(h[8:]) != ngByteOrder {
@@ -120,7 +120,7 @@ func (n *ngReader) sectionBlock(s *source, h []byte) error {
 	return nil
 }
 
-func (n *ngReader) interfaceBlock(s *source, total uint32) error {
+func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 	at := s.pos
 	b, err := n.body(s, total)
 	switch {
@@ -151,7 +151,7 @@ func (n *ngReader) interfaceBlock(s *source, total uint32) error {
 
 // packetBlock reads a packet. It marks an inconsistent one as invalid if it can
 // find the end of the block.
-func (n *ngReader) packetBlock(s *source, typ, total uint32, f *frame) error {
+func (n *ngReader) packetBlock(s *input, typ, total uint32, f *frame) error {
 	n.num++
 	*f = frame{pos: s.pos, num: n.num}
 	b, err := n.body(s, total)
@@ -171,7 +171,7 @@ func (n *ngReader) packetBlock(s *source, typ, total uint32, f *frame) error {
 }
 
 // findEnd returns the size of a block of which one length is damaged, or 0.
-func (n *ngReader) findEnd(s *source, total uint32) int {
+func (n *ngReader) findEnd(s *input, total uint32) int {
 	n.searches++
 	if n.searches > ngMaxSearches {
 		return 0

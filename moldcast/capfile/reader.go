@@ -63,7 +63,7 @@ type Options struct {
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
 type Reader struct {
-	s        source
+	s        input
 	f        framer
 	frame    frame
 	ahead    lookAhead
@@ -85,7 +85,7 @@ func NewReader(r io.Reader, o Options) (*Reader, error) {
 		}
 		return nil, err
 	}
-	x := &Reader{s: newSource(in, compressed), o: o, close: closer}
+	x := &Reader{s: newInput(in, compressed), o: o, close: closer}
 	x.notes.byHeader = map[header]*Note{}
 	if err := x.open(); err != nil {
 		closer()

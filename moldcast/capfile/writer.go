@@ -36,12 +36,12 @@ const (
 	writeBuffer = 1 << 18
 )
 
-// The source of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
+// The sender of every frame. A kernel drops packets from 0.0.0.0 or from one of its own
 // addresses. These are reserved for documentation (RFC 5737, RFC 3849).
 var (
-	sourceMAC  = [6]byte{0x02, 0, 0, 0, 0, 0x01} // locally administered
-	sourceIPv4 = netip.MustParseAddr("192.0.2.123")
-	sourceIPv6 = netip.MustParseAddr("2001:db8::123")
+	senderMAC  = [6]byte{0x02, 0, 0, 0, 0, 0x01} // locally administered
+	senderIPv4 = netip.MustParseAddr("192.0.2.123")
+	senderIPv6 = netip.MustParseAddr("2001:db8::123")
 )
 
 // Writer writes UDP datagrams as Ethernet frames that can be sent again. The package
@@ -176,14 +176,14 @@ func macOf(a netip.Addr) []byte {
 func (e *encoder) setDestination(dst netip.AddrPort) {
 	const ttl, dontFragment = 1, 0x40
 	a := dst.Addr().Unmap()
-	b := append(append(e.head[:0], macOf(a)...), sourceMAC[:]...)
+	b := append(append(e.head[:0], macOf(a)...), senderMAC[:]...)
 	var addrs []byte
 	if a.Is4() {
-		addrs = append(sourceIPv4.AsSlice(), a.AsSlice()...)
+		addrs = append(senderIPv4.AsSlice(), a.AsSlice()...)
 		b = append(be.AppendUint16(b, etherTypeIPv4), 0x45, 0, 0, 0, 0, 0, dontFragment, 0, ttl, protoUDP, 0, 0)
 		e.ipSum = sum(addrs, sum(b[etherSize:], 0))
 	} else {
-		addrs = append(sourceIPv6.AsSlice(), a.AsSlice()...)
+		addrs = append(senderIPv6.AsSlice(), a.AsSlice()...)
 		b = append(be.AppendUint16(b, etherTypeIPv6), 0x60, 0, 0, 0, 0, 0, protoUDP, ttl)
 		e.ipSum = 0
 	}

@@ -116,10 +116,10 @@ func TestWrittenFramesEqualThoseOfGopacket(t *testing.T) {
 		var ip interface {
 			gopacket.NetworkLayer
 			gopacket.SerializableLayer
-		} = &layers.IPv4{Version: 4, Flags: layers.IPv4DontFragment, TTL: 1, Protocol: layers.IPProtocolUDP, SrcIP: sourceIPv4.AsSlice(), DstIP: dst.Addr().AsSlice()}
+		} = &layers.IPv4{Version: 4, Flags: layers.IPv4DontFragment, TTL: 1, Protocol: layers.IPProtocolUDP, SrcIP: senderIPv4.AsSlice(), DstIP: dst.Addr().AsSlice()}
 		if dst.Addr().Is6() {
 			ether.EthernetType = layers.EthernetTypeIPv6
-			ip = &layers.IPv6{Version: 6, HopLimit: 1, NextHeader: layers.IPProtocolUDP, SrcIP: sourceIPv6.AsSlice(), DstIP: dst.Addr().AsSlice()}
+			ip = &layers.IPv6{Version: 6, HopLimit: 1, NextHeader: layers.IPProtocolUDP, SrcIP: senderIPv6.AsSlice(), DstIP: dst.Addr().AsSlice()}
 		}
 		if err := udp.SetNetworkLayerForChecksum(ip); err != nil {
 			rt.Fatal(err)

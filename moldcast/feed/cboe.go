@@ -7,7 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Cboe is the framing of PITCH 2.x, the Sequenced Unit Header. Source: Cboe US
+// Cboe is the framing of PITCH 2.x, the Sequenced Unit Header. See: Cboe US
 // Equities/Options Multicast Depth of Book 2.41.66.
 //
 //	offset  type    field

@@ -7,7 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// CME is the framing of the incremental feeds of MDP 3.0. Source: CME Group Client
+// CME is the framing of the incremental feeds of MDP 3.0. See: CME Group Client
 // Systems Wiki, "MDP 3.0 - Packet and Message Headers".
 //
 //	offset  type    field
@@ -19,7 +19,7 @@ import (
 // The sequence counts packets, so the whole datagram is stored as one message.
 // The numbers begin at 1 each week. No packet announces that.
 //
-// The source does not say whether a heartbeat (template 12) uses a number. It is
+// The specification does not say whether a heartbeat (template 12) uses a number. It is
 // parsed as if it did. If it repeats a number instead, the arbiter keeps it as an
 // unsequenced packet.
 type CME struct{}

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// CTA is the framing of the US tapes CTS and CQS. Source: SIAC, CTS and CQS Pillar
+// CTA is the framing of the US tapes CTS and CQS. See: SIAC, CTS and CQS Pillar
 // Multicast Output Specifications.
 //
 //	offset  type    field

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// IEX is the framing of TOPS, DEEP and DEEP+. Source: IEX Transport Specification v1.
+// IEX is the framing of TOPS, DEEP and DEEP+. See: IEX Transport Specification v1.
 //
 //	offset  type    field
 //	 0      u8      version: 1

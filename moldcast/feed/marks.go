@@ -17,9 +17,9 @@ const (
 	maxLag     = moldcast.Stamp(5 * time.Second) // between the lines
 )
 
-// MarkSource returns marks in order of arrival, and then io.EOF. Their datagrams
+// MarkCursor returns marks in order of arrival, and then io.EOF. Their datagrams
 // must stay valid. A *store.MarkCursor is one.
-type MarkSource interface {
+type MarkCursor interface {
 	Next() (moldcast.Mark, error)
 }
 
@@ -55,15 +55,15 @@ func (o *heldMark) couldBeCopiedAs(k *moldcast.Mark) bool {
 
 // lineMarks reads the marks of one line, or of all lines from that one on.
 type lineMarks struct {
-	src         MarkSource
+	src         MarkCursor
 	line, limit uint8
 	head        moldcast.Mark
 	isRead      bool // head is valid
 }
 
-// NewMarks returns the Marks of a recording with so many lines. It opens a source for
+// NewMarks returns the Marks of a recording with so many lines. It opens a cursor for
 // each line, because the copy of a mark may be stored any distance after it.
-func NewMarks(lines int, open func() MarkSource) *Marks {
+func NewMarks(lines int, open func() MarkCursor) *Marks {
 	m, last := new(Marks), uint8(min(max(lines, 1), 16)-1)
 	for line := range last + 1 {
 		m.lines = append(m.lines, &lineMarks{src: open(), line: line, limit: last})

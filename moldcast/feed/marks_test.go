@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-// markText is a MarkSource. Each mark is "LINE DATAGRAM NEXT SECOND,".
+// markText is a MarkCursor. Each mark is "LINE DATAGRAM NEXT SECOND,".
 type markText struct{ *strings.Reader }
 
 func (s markText) Next() (m moldcast.Mark, err error) {
@@ -38,7 +38,7 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 		{"number too low", "A x 2 150, A y 3 250, A s 1 260,", "1 x 2 y s 3"},
 		{"wrong time", "A s 2 999, A x 2 150, A y 3 1,", "1 s x 2 y 3"},
 	} {
-		m := feed.NewMarks(2, func() feed.MarkSource { return markText{strings.NewReader(c.marks)} })
+		m := feed.NewMarks(2, func() feed.MarkCursor { return markText{strings.NewReader(c.marks)} })
 		var got []string
 		for q := moldcast.Seq(1); q <= 3; q++ {
 			for k, ok, _ := m.Before(q, moldcast.Stamp(q)*100e9); ok; k, ok, _ = m.Before(q, moldcast.Stamp(q)*100e9) {
@@ -55,7 +55,7 @@ func TestMarksComeOnceAndWhereTheVenueSentThem(t *testing.T) {
 	}
 }
 
-// A markList is a MarkSource in memory.
+// A markList is a MarkCursor in memory.
 type markList []moldcast.Mark
 
 func (l *markList) Next() (m moldcast.Mark, err error) {
@@ -79,7 +79,7 @@ func TestCopiesAreFoundHoweverLateTheyAreStored(t *testing.T) {
 				}
 			}
 		}
-		m, n := feed.NewMarks(2, func() feed.MarkSource { return new(all) }), 0
+		m, n := feed.NewMarks(2, func() feed.MarkCursor { return new(all) }), 0
 		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
 			if string(k.Datagram) != fmt.Sprint(n) {
 				t.Fatalf("step %d: mark %d is %s", step, n, k.Datagram)

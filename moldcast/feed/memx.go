@@ -8,7 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// MEMX is the framing of the MEMOIR feeds. Source: MEMX-UDP 1.1.
+// MEMX is the framing of the MEMOIR feeds. See: MEMX-UDP 1.1.
 //
 //	offset  type    field
 //	 0      u8      type: 0 heartbeat, 1 session shutdown, 2 messages

@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// NYSE is the framing of the Pillar and XDP feeds. Source: NYSE Pillar Common
+// NYSE is the framing of the Pillar and XDP feeds. See: NYSE Pillar Common
 // Client Specification 2.4p, sections 2, 4.1 and 5.
 //
 //	offset  type    field

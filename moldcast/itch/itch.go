@@ -155,14 +155,14 @@ func (g *Generator) Next() ([]byte, bool) {
 	return m, true
 }
 
-// A Source is a Generator with the method of publisher.Source.
-type Source struct{ generator *Generator }
+// An Input is a Generator with the method of publisher.Input.
+type Input struct{ generator *Generator }
 
-// NewSource returns a Source with the messages of NewGenerator.
-func NewSource(n int, seed uint64) Source { return Source{NewGenerator(n, seed)} }
+// NewInput returns an Input with the messages of NewGenerator.
+func NewInput(n int, seed uint64) Input { return Input{NewGenerator(n, seed)} }
 
 // Next returns a message that is valid until the next call, or io.EOF.
-func (s Source) Next() ([]byte, error) {
+func (s Input) Next() ([]byte, error) {
 	if m, ok := s.generator.Next(); ok {
 		return m, nil
 	}

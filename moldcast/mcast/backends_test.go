@@ -51,7 +51,7 @@ func agree(t *testing.T, both [2]*Inbox, ends int, want []string) {
 }
 
 // A host without a global address sends multicast from 0.0.0.0.
-func TestBackendsAgreeOnSources(t *testing.T) {
+func TestBackendsAgreeOnSenders(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -64,7 +64,7 @@ func TestBackendsAgreeOnSources(t *testing.T) {
 	defer s.Close()
 	must[int](t)(s.Send([][]byte{[]byte("x"), []byte("end")}))
 	if d := pop(t, witness); !d.Src.Addr().IsUnspecified() {
-		t.Fatalf("the source is %v", d.Src)
+		t.Fatalf("the sender is %v", d.Src)
 	}
 	agree(t, both, 1, []string{"A:x"})
 
@@ -92,7 +92,7 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 		{Addr: address(one, port), Interface: "vb"},
 		{Addr: address(two, port), Interface: "vb"},
 		{Addr: address(one, other), Interface: "vb"},
-		{Addr: address(only, port), Interface: "vb", Source: stranger.Addr()},
+		{Addr: address(only, port), Interface: "vb", Sender: stranger.Addr()},
 	}
 	frame := func(to string, port uint16, payload string, change func(*udpFrame)) []byte {
 		u := &udpFrame{src: stranger, dst: address(to, port), payload: []byte(payload)}
@@ -115,7 +115,7 @@ func TestBackendsReceiveTheSameDatagrams(t *testing.T) {
 	send(frame(one, port, "whole", func(u *udpFrame) { u.fragment = 0x4000 }))
 	// These must not be received.
 	send(frame("239.77.0.4", port, "other group", nil), frame(one, 5002, "other port", nil))
-	send(frame(only, port, "other source", func(u *udpFrame) { u.src = address("10.77.0.8", 1) }))
+	send(frame(only, port, "other sender", func(u *udpFrame) { u.src = address("10.77.0.8", 1) }))
 	damaged := frame(one, port, "bad checksum", nil)
 	damaged[len(damaged)-1]++
 	header := frame(one, port, "bad header checksum", nil)

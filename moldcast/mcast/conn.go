@@ -26,7 +26,7 @@ type Conn struct {
 	fd      int
 
 	local       netip.AddrPort
-	sources     []netip.Addr // of a source-specific join
+	senders     []netip.Addr // of a source-specific join
 	dialled     bool
 	kept        bool // a Keeper holds a duplicate of fd
 	recvBuffer  int
@@ -77,7 +77,7 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 // setOptions sets what can also be changed after the socket is bound.
 func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram = c.MaxDatagram
-	s.sources = c.sources
+	s.senders = c.senders
 	s.recvBuffer = setBuffer(s.fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, c.RecvBuffer)
 	err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
 	if c.Keeper != nil {
@@ -134,7 +134,7 @@ func (c *SendConfig) setUp(s *Conn, ifi *net.Interface) error {
 			return fmt.Errorf("%w %q: sending multicast on it: %w", ErrInterface, ifi.Name, err)
 		}
 		// The kernel may choose the address of another interface. Receivers could then
-		// not send requests to the source.
+		// not send requests to the sender.
 		if own := addresses(ifi); len(own) > 0 && c.Bind.Addr().IsUnspecified() {
 			c.Bind = netip.AddrPortFrom(own[0], c.Bind.Port())
 		}
@@ -179,12 +179,12 @@ func (s *Conn) updateLocal() error {
 
 // join joins the group on an interface. With index 0, the routing table selects it.
 func (s *Conn) join(index int) (err error) {
-	if len(s.sources) == 0 {
+	if len(s.senders) == 0 {
 		err = s.changeMembership(unix.MCAST_JOIN_GROUP, index, s.local.Addr())
 	}
-	for _, source := range s.sources {
+	for _, sender := range s.senders {
 		// An adopted socket has joined some senders already, so a failure does not end the loop.
-		joinErr := s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), source)
+		joinErr := s.changeMembership(unix.MCAST_JOIN_SOURCE_GROUP, index, s.local.Addr(), sender)
 		err = cmp.Or(err, joinErr)
 	}
 	if err != nil {
@@ -193,7 +193,7 @@ func (s *Conn) join(index int) (err error) {
 	return nil
 }
 
-// leave leaves the group for all sources, if it was joined.
+// leave leaves the group for all senders, if it was joined.
 func (s *Conn) leave(index int) {
 	_ = s.changeMembership(unix.MCAST_LEAVE_GROUP, index, s.local.Addr())
 }

@@ -210,21 +210,21 @@ func TestHundredsOfGroupsCanBeReceived(t *testing.T) {
 	})
 }
 
-func TestLinesOnOneAddressAreSeparatedBySource(t *testing.T) {
+func TestLinesOnOneAddressAreSeparatedBySender(t *testing.T) {
 	onBothBackends(t, func(t *testing.T, b Backend) {
-		sources := []netip.AddrPort{address("127.0.51.1", 0), address("127.0.51.2", 0), address("127.0.51.3", 0)}
+		senders := []netip.AddrPort{address("127.0.51.1", 0), address("127.0.51.2", 0), address("127.0.51.3", 0)}
 		for _, c := range []struct {
 			addr    netip.AddrPort
 			backend Backend
 			second  netip.Addr
 			want    []int
 		}{
-			{groupLine(1).Addr, b, sources[1].Addr(), []int{0, 1}},
+			{groupLine(1).Addr, b, senders[1].Addr(), []int{0, 1}},
 			{groupLine(2).Addr, b, netip.Addr{}, []int{0, 1, 1}},
-			{address("127.0.0.1", 5000), Auto, sources[1].Addr(), []int{-1, 0, 1}},
+			{address("127.0.0.1", 5000), Auto, senders[1].Addr(), []int{-1, 0, 1}},
 		} {
-			in := open(t, c.backend, ListenConfig{Addr: c.addr, Interface: "lo", Source: sources[0].Addr()}, ListenConfig{Addr: c.addr, Interface: "lo", Source: c.second})
-			for _, from := range sources {
+			in := open(t, c.backend, ListenConfig{Addr: c.addr, Interface: "lo", Sender: senders[0].Addr()}, ListenConfig{Addr: c.addr, Interface: "lo", Sender: c.second})
+			for _, from := range senders {
 				must[int](t)(dial(t, c.addr, SendConfig{Bind: from}).Send([][]byte{nil}))
 			}
 			var got []int
@@ -269,7 +269,7 @@ func TestDiagnoseNamesTheReversePathFilter(t *testing.T) {
 	for _, scope := range []string{"all", "vb"} {
 		for _, mode := range []string{"1", "2", "0"} {
 			write(t, "/proc/sys/net/ipv4/conf/"+scope+"/rp_filter", mode)
-			va.send([][]byte{aFrame(nil).bytes()}) // There is no route to its source.
+			va.send([][]byte{aFrame(nil).bytes()}) // There is no route to its sender.
 			pop(t, ring)
 			silent, named := udp.Idle(), strings.Contains(udp.Diagnose(0), "net.ipv4.conf."+scope+".rp_filter=0")
 			udp.Pop()

@@ -22,7 +22,7 @@ import (
 func TestFrameHeaderIsValidForAnyPayload(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		payload := rapid.SliceOfN(rapid.Byte(), 0, 1500).Draw(t, "payload")
-		src := netip.AddrPortFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.ByteRange(1, 223), 4, 4).Draw(t, "source"))), rapid.Uint16Range(1, math.MaxUint16).Draw(t, "port"))
+		src := netip.AddrPortFrom(netip.AddrFrom4([4]byte(rapid.SliceOfN(rapid.ByteRange(1, 223), 4, 4).Draw(t, "sender"))), rapid.Uint16Range(1, math.MaxUint16).Draw(t, "port"))
 		to := [4]byte(rapid.SliceOfN(rapid.Byte(), 4, 4).Draw(t, "group"))
 		to[0] = to[0]&0x0f | 0xe0
 		group := netip.AddrPortFrom(netip.AddrFrom4(to), rapid.Uint16Range(1, math.MaxUint16).Draw(t, "to"))
@@ -95,7 +95,7 @@ func sniffer(t *testing.T, dev string) func() []byte {
 	}
 }
 
-// Hardware addresses, source, TTL and flags must match. A datagram that is too long
+// Hardware addresses, sender, TTL and flags must match. A datagram that is too long
 // for a frame keeps its place in the order.
 func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 	if !inNamespace(t) {
@@ -126,7 +126,7 @@ func TestDirectFramesEqualThoseOfTheKernel(t *testing.T) {
 		for _, b := range [][]byte{want, got} {
 			copy(b[18:], []byte{0, 0})   // identification
 			copy(b[24:], []byte{0, 0})   // the IP checksum, which covers it
-			copy(b[34:36], []byte{0, 0}) // the source port, which differs between sockets
+			copy(b[34:36], []byte{0, 0}) // the sender port, which differs between sockets
 			copy(b[40:42], []byte{0, 0}) // the UDP checksum, which the kernel may leave to the card
 		}
 		if !bytes.Equal(got, want) {

@@ -28,8 +28,8 @@ func (in *Inbox) Diagnose(line int) string {
 		}
 	}
 	for _, l := range in.lines {
-		if l.number == line && l.config.Source.IsValid() {
-			hints = append(hints, fmt.Sprintf("only packets from source=%v are received", l.config.Source))
+		if l.number == line && l.config.Sender.IsValid() {
+			hints = append(hints, fmt.Sprintf("only packets from source=%v are received", l.config.Sender))
 		}
 	}
 	if others := interfaceNames(info.Interface); ifi != nil && others != "" {
@@ -75,7 +75,7 @@ func interfaceNames(except string) string {
 }
 
 // routeInterface returns the interface that the routing table selects for a
-// group. The name is empty if the route has no source address.
+// group. The name is empty if the route has no sender address.
 func routeInterface(group netip.Addr) (string, error) {
 	// Connecting a UDP socket sends nothing.
 	s, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(group, 1)))
@@ -83,10 +83,10 @@ func routeInterface(group netip.Addr) (string, error) {
 		return "", noRoute(group)
 	}
 	defer s.Close()
-	source := s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	sender := s.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 	all, err := net.Interfaces()
 	for _, ifi := range all {
-		if slices.Contains(addresses(&ifi), source) {
+		if slices.Contains(addresses(&ifi), sender) {
 			return ifi.Name, nil
 		}
 	}

@@ -66,7 +66,7 @@ func (o *opener) claim(k Keeper) {
 // socketName covers the settings that an open socket cannot change.
 func (b *binding) socketName() string {
 	c := b.config()
-	fixed := []any{c.Interface, b.sources()}
+	fixed := []any{c.Interface, b.senders()}
 	if c.Addr.Port() == 0 {
 		fixed = append(fixed, c.Name) // Several lines may let the kernel choose a port.
 	}

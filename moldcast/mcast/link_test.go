@@ -17,11 +17,11 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 		return
 	}
 	cable(t)
-	source := address("10.77.0.9", 1)
+	sender := address("10.77.0.9", 1)
 	var log syncBuffer
 	lines := []ListenConfig{
 		{Addr: address("239.77.0.1", 5000), Interface: "vb", Log: textLog(&log)},
-		{Addr: address("239.77.0.2", 5000), Interface: "vb", Source: source.Addr()},
+		{Addr: address("239.77.0.2", 5000), Interface: "vb", Sender: sender.Addr()},
 	}
 	both := []*Inbox{open(t, UDPBackend, lines...), open(t, RingBackend, lines...)}
 	outages := 0
@@ -32,7 +32,7 @@ func TestGroupsAreJoinedAgainAfterAnOutage(t *testing.T) {
 		va, got := inject(t, "va"), map[[2]int]bool{}
 		eventually(t, what, func() bool {
 			for _, l := range lines {
-				p := (&udpFrame{src: source, dst: l.Addr, payload: []byte(what)}).bytes()
+				p := (&udpFrame{src: sender, dst: l.Addr, payload: []byte(what)}).bytes()
 				// The other end of the cable may still be down.
 				_ = unix.Sendto(va.fd, append(ethernetTo([6]byte{1, 0, 0x5e, p[17], p[18], p[19]}), p...), 0, &unix.SockaddrLinklayer{Ifindex: va.index})
 			}

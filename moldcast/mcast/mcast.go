@@ -29,7 +29,7 @@ const (
 var (
 	ErrInterface = errors.New("interface")              // it does not exist or cannot be used
 	ErrAddress   = errors.New("address")                // it is not IPv4 or lacks a port
-	ErrSameLine  = errors.New("two lines are the same") // in address, interface and source
+	ErrSameLine  = errors.New("two lines are the same") // in address, interface and sender
 )
 
 // Datagram is one UDP datagram.
@@ -46,7 +46,7 @@ type Datagram struct {
 	Local netip.Addr
 
 	Stamp     moldcast.Stamp // the arrival time in the kernel
-	Line      int            // set by Inbox.Pop; -1 if no line accepts its source
+	Line      int            // set by Inbox.Pop; -1 if no line accepts its sender
 	Truncated bool           // Data holds only the first MaxDatagram bytes
 }
 
@@ -91,9 +91,9 @@ type ListenConfig struct {
 	// table selects the interface of a group.
 	Interface string
 
-	// Source, if valid, makes the join source-specific. A unicast socket still
-	// receives from everyone, and an Inbox gives other sources line -1.
-	Source netip.Addr
+	// Sender, if valid, makes the join source-specific. A unicast socket still
+	// receives from everyone, and an Inbox gives other senders line -1.
+	Sender netip.Addr
 
 	Name        string       // of the line, for errors; default: its letter
 	RecvBuffer  int          // bytes; default DefaultRecvBuffer
@@ -105,28 +105,28 @@ type ListenConfig struct {
 	// must have the same one. See Inbox.HandOver.
 	Keeper Keeper
 
-	sources []netip.Addr // the sources to join; empty for all
+	senders []netip.Addr // the senders to join; empty for all
 	ring    bool         // the socket holds the membership for a receive ring
 }
 
 // prepare sets the defaults and validates c.
 func (c *ListenConfig) prepare() error {
 	c.Addr = bindAddress(c.Addr)
-	c.Source = c.Source.Unmap()
+	c.Sender = c.Sender.Unmap()
 	c.RecvBuffer = min(cmp.Or(c.RecvBuffer, DefaultRecvBuffer), math.MaxInt32)
 	c.RingSize = cmp.Or(c.RingSize, DefaultRingSize)
 	c.MaxDatagram = cmp.Or(c.MaxDatagram, moldcast.MaxDatagram)
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	if c.Source.IsValid() {
-		c.sources = []netip.Addr{c.Source}
+	if c.Sender.IsValid() {
+		c.senders = []netip.Addr{c.Sender}
 	}
 	switch {
 	case !c.Addr.Addr().Is4():
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Addr)
-	case c.Source.Is6() || c.Source.IsMulticast():
-		return fmt.Errorf("%w: source %v is not an IPv4 unicast address", ErrAddress, c.Source)
+	case c.Sender.Is6() || c.Sender.IsMulticast():
+		return fmt.Errorf("%w: sender %v is not an IPv4 unicast address", ErrAddress, c.Sender)
 	case c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > math.MaxUint16:
 		return fmt.Errorf("receive buffer of %d bytes, datagrams of %d: want positive sizes, and datagrams up to 65535", c.RecvBuffer, c.MaxDatagram)
 	case c.RingSize < MinRingSize || c.RingSize > MaxRingSize:

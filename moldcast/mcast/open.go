@@ -51,7 +51,7 @@ const (
 
 // OpenInboxes opens one Inbox for each channel. The number of a line is its
 // index in its channel. Lines with the same address and interface share a socket
-// and must differ in Source. Channels share receive rings. Their queues share
+// and must differ in Sender. Channels share receive rings. Their queues share
 // twice the largest RingSize of memory, which is allocated on demand.
 //
 // Errors wrap ErrSameLine, ErrNoRing, or an error of Listen. Nothing stays open
@@ -194,8 +194,8 @@ func (b *binding) config() *ListenConfig { return &b.lines[0].config }
 
 func (b *binding) add(l *line) error {
 	for _, other := range b.lines {
-		if c := other.config; c.Source == l.config.Source {
-			return fmt.Errorf("%w: %s and %s are both %v on one interface, from the same source", ErrSameLine, c.Name, l.config.Name, c.Addr)
+		if c := other.config; c.Sender == l.config.Sender {
+			return fmt.Errorf("%w: %s and %s are both %v on one interface, from the same sender", ErrSameLine, c.Name, l.config.Name, c.Addr)
 		}
 	}
 	b.lines = append(b.lines, l)
@@ -203,23 +203,23 @@ func (b *binding) add(l *line) error {
 	return nil
 }
 
-// sources returns the sources to join, in order, or nil if a line accepts every source.
-func (b *binding) sources() (sources []netip.Addr) {
+// senders returns the senders to join, in order, or nil if a line accepts every sender.
+func (b *binding) senders() (senders []netip.Addr) {
 	for _, l := range b.lines {
-		if !l.config.Source.IsValid() {
+		if !l.config.Sender.IsValid() {
 			return nil
 		}
-		sources = append(sources, l.config.Source)
+		senders = append(senders, l.config.Sender)
 	}
-	slices.SortFunc(sources, netip.Addr.Compare)
-	return sources
+	slices.SortFunc(senders, netip.Addr.Compare)
+	return senders
 }
 
 // listen adopts the socket of the previous process, or else opens one.
 func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (err error) {
 	c := *b.config()
-	c.Source = netip.Addr{}
-	c.sources = b.sources()
+	c.Sender = netip.Addr{}
+	c.senders = b.senders()
 	c.ring = p.backend == RingBackend
 	fd, adopted := inherited.take(b.name)
 	if adopted {
@@ -246,10 +246,10 @@ func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (er
 }
 
 // lineFor returns the line that names src, else the line that accepts every
-// source, else nil.
+// sender, else nil.
 func (b *binding) lineFor(src netip.Addr) (fallback *line) {
 	for _, l := range b.lines {
-		switch l.config.Source {
+		switch l.config.Sender {
 		case src:
 			return l
 		case netip.Addr{}:

@@ -48,11 +48,11 @@ func (p *udpPacket) parse(ip []byte, verified bool) bool {
 	return verified || omitted || fold(sum(pseudoHeaderSum(ip, length), udp[:length])) == 0xffff
 }
 
-// martian reports whether the kernel rejects the source of a multicast packet
+// martian reports whether the kernel rejects the sender of a multicast packet
 // from a network (ip_mc_validate_source). The kernel skips this check on lo.
 func (p *udpPacket) martian() bool {
 	if p.src == [4]byte{} {
-		return p.dst.addr>>8 != 0xe00000 // Only 224.0.0.0/24 accepts this source.
+		return p.dst.addr>>8 != 0xe00000 // Only 224.0.0.0/24 accepts this sender.
 	}
 	return p.src[0] == 127 || p.src[0]>>4 == 0xe || p.src == [4]byte{255, 255, 255, 255}
 }

@@ -26,7 +26,7 @@ type entry struct {
 	stamp      moldcast.Stamp
 	src, local [4]byte
 	port, size uint16
-	foreign    bool // no line accepts its source
+	foreign    bool // no line accepts its sender
 	end        bool // this is no datagram: the queue continues in the next chunk
 }
 

@@ -18,7 +18,7 @@ const controlSize = 96 // bytes for SCM_TIMESTAMPNS, SO_RXQ_OVFL and IP_PKTINFO
 type reader struct {
 	headers  [BatchSize]mmsghdr
 	buffers  [BatchSize][2]unix.Iovec // the caller's buffer, then a part of overflow
-	sources  [BatchSize]unix.RawSockaddrInet4
+	senders  [BatchSize]unix.RawSockaddrInet4
 	controls [BatchSize][controlSize]byte
 
 	// overflow takes what exceeds the caller's buffers. It lies outside the Go heap,
@@ -94,7 +94,7 @@ func (s *Conn) prepareRead(ds []Datagram) error {
 		r.buffers[i][1] = iovec(r.overflow[i*s.maxDatagram:][:s.maxDatagram-size])
 		h := &r.headers[i].hdr
 		h.Iov, h.Iovlen = &r.buffers[i][0], 2
-		h.Name, h.Namelen = (*byte)(unsafe.Pointer(&r.sources[i])), unix.SizeofSockaddrInet4
+		h.Name, h.Namelen = (*byte)(unsafe.Pointer(&r.senders[i])), unix.SizeofSockaddrInet4
 		h.Control = &r.controls[i][0]
 		h.SetControllen(len(r.controls[i]))
 	}
@@ -108,7 +108,7 @@ func (s *Conn) finishRead(i int, d *Datagram) {
 	direct := min(size, cap(d.Data))
 	*d = Datagram{
 		Data:      append(d.Data[:direct], r.overflow[i*s.maxDatagram:][:size-direct]...),
-		Src:       netip.AddrPortFrom(netip.AddrFrom4(r.sources[i].Addr), networkOrder(r.sources[i].Port)),
+		Src:       netip.AddrPortFrom(netip.AddrFrom4(r.senders[i].Addr), networkOrder(r.senders[i].Port)),
 		Truncated: h.Flags&unix.MSG_TRUNC != 0,
 	}
 	if d.Truncated {

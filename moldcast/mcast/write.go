@@ -22,7 +22,7 @@ type writer struct {
 	headers [BatchSize]mmsghdr
 	buffers [BatchSize][2]unix.Iovec
 	targets [BatchSize]unix.RawSockaddrInet4
-	sources [BatchSize]struct {
+	senders [BatchSize]struct {
 		unix.Cmsghdr
 		unix.Inet4Pktinfo
 	}
@@ -46,7 +46,7 @@ func (w *writer) setDatagram(i int, d *Datagram) {
 	}
 	h.Name, h.Namelen = (*byte)(unsafe.Pointer(&w.targets[i])), unix.SizeofSockaddrInet4
 	if local := as4(d.Local); local != [4]byte{} && !d.Local.IsMulticast() {
-		c := &w.sources[i]
+		c := &w.senders[i]
 		c.Level, c.Type = unix.IPPROTO_IP, unix.IP_PKTINFO
 		c.Spec_dst = local
 		c.SetLen(unix.CmsgLen(unix.SizeofInet4Pktinfo))

@@ -45,19 +45,19 @@ func Example() {
 	check(err)
 	sender, err := publisher.New(publisher.Config{Sender: moldcast.SenderConfig{Session: session}, Out: out})
 	check(err)
-	go func() { check(sender.Run(ctx, itch.NewSource(1, 1))) }() // A source needs only Next() ([]byte, error).
-	check(in.Run(ctx))                                           // It returns after End of Session.
+	go func() { check(sender.Run(ctx, itch.NewInput(1, 1))) }() // An input needs only Next() ([]byte, error).
+	check(in.Run(ctx))                                          // It returns after End of Session.
 	// Output: message 1 has type S
 }
 
 func TestGuideShowsTheExample(t *testing.T) {
 	guide, err := os.ReadFile("../README.md")
 	check(err)
-	source, err := os.ReadFile("example_test.go")
+	input, err := os.ReadFile("example_test.go")
 	check(err)
 	_, code, found := strings.Cut(string(guide), "```go\n")
 	code, _, _ = strings.Cut(code, "```")
-	if !found || !strings.Contains(string(source), code) {
+	if !found || !strings.Contains(string(input), code) {
 		t.Error("the Go code in moldcast/README.md differs from Example; copy the function there")
 	}
 }

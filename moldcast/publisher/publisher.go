@@ -22,7 +22,7 @@ import (
 
 const (
 	warnEvery  = 10 * time.Second
-	readAhead  = 256                   // messages of a live source
+	readAhead  = 256                   // messages of a live input
 	batchBytes = 16 << 10              // a larger batch is sent at once
 	stopGap    = 50 * time.Millisecond // between the Ends of Session of a stopped publisher
 )
@@ -30,8 +30,8 @@ const (
 // MinRate and MaxRate limit Config.Rate, in messages per second.
 const MinRate, MaxRate = 1e-3, 1e9
 
-// Source provides the messages in order.
-type Source interface {
+// Input provides the messages in order.
+type Input interface {
 	// Next returns a message that is valid until the next call, or io.EOF.
 	Next() ([]byte, error)
 }
@@ -42,7 +42,7 @@ type Config struct {
 	Out    mcast.Socket  // dialled to the group
 	Impair impair.Config // for data packets; Jitter is not supported
 	Rate   float64       // messages per second; 0 is no limit
-	Live   bool          // the Source may block, so messages do not wait for a full packet
+	Live   bool          // the Input may block, so messages do not wait for a full packet
 	Linger time.Duration // how long End of Session is repeated
 	Log    *slog.Logger  // nil: silent
 
@@ -128,10 +128,10 @@ func (p *Publisher) locked(f func()) {
 	f()
 }
 
-// Run publishes src, ends the session, lingers, and closes the sockets. It also
-// ends the session if src fails, or if ctx is cancelled, which is no error. After
+// Run publishes the input, ends the session, lingers, and closes the sockets. It also
+// ends the session if the input fails, or if ctx is cancelled, which is no error. After
 // ErrGate or ErrGateLost the session has not ended. Call Run only once.
-func (p *Publisher) Run(ctx context.Context, src Source) error {
+func (p *Publisher) Run(ctx context.Context, in Input) error {
 	defer p.cfg.Out.Close()
 	if p.cfg.Acks != nil {
 		var reader sync.WaitGroup
@@ -141,7 +141,7 @@ func (p *Publisher) Run(ctx context.Context, src Source) error {
 	}
 	began := time.Now()
 	p.flush() // The first heartbeat announces the first sequence.
-	err := p.publish(ctx, src)
+	err := p.publish(ctx, in)
 	if errors.Is(err, io.EOF) || err == ctx.Err() {
 		err = nil
 	} else {
@@ -167,17 +167,17 @@ func (p *Publisher) Run(ctx context.Context, src Source) error {
 	return err
 }
 
-// message is a result of Source.Next.
+// message is a result of Input.Next.
 type message struct {
 	data []byte
 	err  error
 }
 
-// readLive copies src to out, until it has passed on an error or ctx is done.
-func readLive(ctx context.Context, src Source, out chan<- message) {
+// readLive copies the input to out, until it has passed on an error or ctx is done.
+func readLive(ctx context.Context, in Input, out chan<- message) {
 	buffers := make([][]byte, cap(out)+2) // Each end of the channel holds one more.
 	for i := 0; ; i = (i + 1) % len(buffers) {
-		data, err := src.Next()
+		data, err := in.Next()
 		buffers[i] = append(buffers[i][:0], data...)
 		select {
 		case out <- message{buffers[i], err}:
@@ -190,13 +190,13 @@ func readLive(ctx context.Context, src Source, out chan<- message) {
 	}
 }
 
-// publish paces the messages until the first error of src, ctx or the sender.
-func (p *Publisher) publish(ctx context.Context, src Source) error {
+// publish paces the messages until the first error of the input, ctx or the sender.
+func (p *Publisher) publish(ctx context.Context, in Input) error {
 	live := make(chan message, readAhead)
 	if p.cfg.Live {
 		reading, stop := context.WithCancel(ctx)
 		defer stop()
-		go readLive(reading, src, live)
+		go readLive(reading, in, live)
 	}
 	now := p.clock.Now()
 	for start, count := now, 0.0; ; count++ {
@@ -207,12 +207,12 @@ func (p *Publisher) publish(ctx context.Context, src Source) error {
 		}
 		switch {
 		case !p.cfg.Live:
-			m.data, m.err = src.Next()
+			m.data, m.err = in.Next()
 		case len(live) > 0:
 			m = <-live
 		default:
 			m = p.idle(ctx, moldcast.Never, live)
-			start = max(start, p.clock.Now()-offset) // A pause of the source causes no burst.
+			start = max(start, p.clock.Now()-offset) // A pause of the input causes no burst.
 		}
 		if m.err == nil && start+offset > now {
 			p.idle(ctx, start+offset, nil)

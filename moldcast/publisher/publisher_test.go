@@ -28,7 +28,7 @@ func must[T any](v T, err error) T {
 
 var testSession = must(moldcast.ParseSession("NET"))
 
-// numbers is a source of n messages that hold their own sequence.
+// numbers is an input of n messages that hold their own sequence.
 type numbers struct {
 	n, at int
 	buf   []byte
@@ -65,13 +65,13 @@ func (r *recorder) Send(batch [][]byte) (int, error) {
 }
 func (r *recorder) Close() error { return nil }
 
-func publish(t testing.TB, ctx context.Context, c Config, src Source) (*recorder, Stats, error) {
+func publish(t testing.TB, ctx context.Context, c Config, in Input) (*recorder, Stats, error) {
 	t.Helper()
 	out := newRecorder()
 	c.Out = out
 	c.Sender.Session = testSession
 	p := must(New(c))
-	err := p.Run(ctx, src)
+	err := p.Run(ctx, in)
 	return out, p.Stats(), err
 }
 
@@ -134,7 +134,7 @@ func TestRateSpacesMessagesAndHeartbeatsFillPauses(t *testing.T) {
 	})
 }
 
-// piped is a source that blocks until a message is available.
+// piped is an input that blocks until a message is available.
 type piped struct{ c chan string }
 
 func (p *piped) Next() ([]byte, error) {
@@ -147,18 +147,18 @@ func (p *piped) Next() ([]byte, error) {
 
 func TestLiveMessagesDoNotWaitForAFullPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		src := &piped{c: make(chan string)}
+		in := &piped{c: make(chan string)}
 		go func() {
 			for i := range 3 {
 				time.Sleep(400 * time.Millisecond) // virtual
-				src.c <- "a"
+				in.c <- "a"
 				if i == 1 {
-					src.c <- "b"
+					in.c <- "b"
 				}
 			}
-			close(src.c)
+			close(in.c)
 		}()
-		out, _, err := publish(t, t.Context(), Config{Live: true, Sender: moldcast.SenderConfig{Heartbeat: 300 * time.Millisecond}}, src)
+		out, _, err := publish(t, t.Context(), Config{Live: true, Sender: moldcast.SenderConfig{Heartbeat: 300 * time.Millisecond}}, in)
 		var got []string
 		for i, p := range out.packets {
 			got = append(got, fmt.Sprint(out.at[i].Round(time.Millisecond), " ", p))
@@ -199,7 +199,7 @@ func (b *broken) Next() ([]byte, error) {
 	return []byte("x"), nil
 }
 
-func TestSourceThatFailsAtOnceDoesNotLinger(t *testing.T) {
+func TestInputThatFailsAtOnceDoesNotLinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{Linger: time.Hour}, &broken{})
 		if want := []string{"heartbeat 1+0", "end 1+0"}; !errors.Is(err, errBroken) || !reflect.DeepEqual(out.packets, want) {
@@ -208,7 +208,7 @@ func TestSourceThatFailsAtOnceDoesNotLinger(t *testing.T) {
 	})
 }
 
-func TestFailingSourceEndsTheSession(t *testing.T) {
+func TestFailingInputEndsTheSession(t *testing.T) {
 	for _, live := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			out, _, err := publish(t, t.Context(), Config{Live: live}, &broken{n: 3})

@@ -27,7 +27,7 @@ func (x *exporter) openVenue() (err error) {
 	if from <= x.view.Extent().First {
 		from = 0 // Marks may precede all numbers.
 	}
-	x.marks = feed.NewMarks(len(x.view.Groups()), func() feed.MarkSource { return x.view.Marks(from) })
+	x.marks = feed.NewMarks(len(x.view.Groups()), func() feed.MarkCursor { return x.view.Marks(from) })
 	if x.Native(f) {
 		x.encoder, err = feed.NewEncoder(f, x.view.Ref().Session)
 	}

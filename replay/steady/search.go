@@ -9,7 +9,7 @@ import (
 )
 
 func readerAt(v *store.View, seq moldcast.Seq) *Reader {
-	r, _ := new(Clock).NewReader(func(from moldcast.Seq) (Source, error) { return v.Cursor(from), nil }, seq)
+	r, _ := new(Clock).NewReader(func(from moldcast.Seq) (Cursor, error) { return v.Cursor(from), nil }, seq)
 	return r
 }
 

@@ -41,13 +41,13 @@ const (
 	maxOutliers = 8    // packets in a row
 )
 
-// Source returns packets as store.Cursor does. Each is valid until the next call.
-type Source interface {
+// Cursor returns packets as store.Cursor does. Each is valid until the next call.
+type Cursor interface {
 	Next() (moldcast.Piece, error)
 }
 
-// Opener returns a Source that begins at a sequence number.
-type Opener func(from moldcast.Seq) (Source, error)
+// Opener returns a Cursor that begins at a sequence number.
+type Opener func(from moldcast.Seq) (Cursor, error)
 
 // Kind is a kind of Fault.
 type Kind uint8
@@ -80,7 +80,7 @@ type Reader struct {
 
 	clock *Clock
 	open  Opener
-	src   Source
+	src   Cursor
 	from  moldcast.Seq
 	queue []result // read ahead from src
 
@@ -103,7 +103,7 @@ func (c *Clock) NewReader(open Opener, from moldcast.Seq) (*Reader, error) {
 	return &Reader{clock: c, open: open, src: src, from: from, step: new(step)}, err
 }
 
-// Reopen continues at from with a new Source. It keeps the corrections.
+// Reopen continues at from with a new Cursor. It keeps the corrections.
 func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 	r.from = from
 	r.queue = nil
@@ -114,7 +114,7 @@ func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 // Offset is what the Reader now adds to recorded times. It is 0 at the first packet.
 func (r *Reader) Offset() moldcast.Stamp { return r.earlier + r.step.to - r.step.from }
 
-// Next returns the next packet with its corrected time, or the error of the Source.
+// Next returns the next packet with its corrected time, or the error of the Cursor.
 func (r *Reader) Next() (moldcast.Piece, Fault, error) {
 	for {
 		p, err := r.pop()
@@ -273,7 +273,7 @@ func (r *Reader) followers(p *moldcast.Piece, n int) (times []moldcast.Stamp) {
 	return times
 }
 
-// keep copies the messages of p out of the buffer of the Source.
+// keep copies the messages of p out of the buffer of the Cursor.
 func keep(p *moldcast.Piece) {
 	p.Msgs = moldcast.MessagesOf(bytes.Clone(p.Msgs.Framed()), p.Msgs.Len())
 }

@@ -27,7 +27,7 @@ func (r *run) answer(ctx context.Context) (err error) {
 	}
 	defer a.Close()
 	keys := config.Requests{RetransmitListen: "127.0.0.1:0", RatePerClient: new(0.0)}
-	server, err := node.ListenRequests(keys, retransmit.Config{Source: retransmit.NewCatalog(a, nil, r.Log), Log: r.Log})
+	server, err := node.ListenRequests(keys, retransmit.Config{Sessions: retransmit.NewCatalog(a, nil, r.Log), Log: r.Log})
 	if err != nil {
 		return err
 	}

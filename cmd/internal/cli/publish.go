@@ -76,16 +76,16 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 		Sender: moldcast.SenderConfig{Session: f.Session, Ring: f.Ring, PacketMessages: f.PacketMessages},
 		Impair: f.Impair, Rate: f.Rate, Linger: f.Linger, Log: e.log,
 	}
-	var source publisher.Source
+	var input publisher.Input
 	if f.Generate != nil {
-		source = itch.NewSource(*f.Generate, f.Seed)
+		input = itch.NewInput(*f.Generate, f.Seed)
 	} else {
-		file, err := capfile.OpenBinarySource(f.Input, e.stdin)
+		file, err := capfile.OpenBinaryInput(f.Input, e.stdin)
 		if err != nil {
 			return fmt.Errorf("--input: %w", err)
 		}
 		defer file.Close()
-		source = file
+		input = file
 		cfg.Live = file.Live
 	}
 	p, err := node.OpenPublisher(e.cfg, f.Group.AddrPort, cfg)
@@ -99,7 +99,7 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 		}
 	}
 	endProgress := term.StatusLine(e.stderr, func() string { return publishProgress(p.Summary()) })
-	runErr := p.Run(ctx, source)
+	runErr := p.Run(ctx, input)
 	closeErr := p.Close()
 	err = cmp.Or(runErr, closeErr)
 	endProgress()

@@ -65,16 +65,16 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 	return nil
 }
 
-// replaySource is the source of a replay's request server.
-type replaySource struct{ *replay.Player }
+// replaySessions finds the sessions for the request server of a replay.
+type replaySessions struct{ *replay.Player }
 
-func (p replaySource) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }
+func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }
 
 // serveReplay starts the request server and the HTTP server, if they are configured.
 func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests *retransmit.Server, err error) {
 	var ready node.Ready
 	if e.cfg.RetransmitListen != "" {
-		requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Source: replaySource{player}, Log: e.log})
+		requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Sessions: replaySessions{player}, Log: e.log})
 		if err != nil {
 			return nil, err
 		}

@@ -20,16 +20,16 @@ type snapshotResult struct {
 }
 
 func (e *env) snapshotPut(ctx context.Context, c snapshotCall) error {
-	source := e.stdin
+	input := e.stdin
 	if name := c.args[1]; name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
 			return err
 		}
 		defer file.Close()
-		source = file
+		input = file
 	}
-	info, err := c.archive.PutSnapshot(c.ref, c.Seq, cancelable(ctx, source), who())
+	info, err := c.archive.PutSnapshot(c.ref, c.Seq, cancelable(ctx, input), who())
 	if err != nil {
 		return err
 	}

@@ -172,7 +172,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	publish := func(ctx context.Context) error { return pub.Run(ctx, itch.NewSource(d.Messages, d.Seed)) }
+	publish := func(ctx context.Context) error { return pub.Run(ctx, itch.NewInput(d.Messages, d.Seed)) }
 	return alongside(ctx, publish, func() error {
 		status, err := channel.Run(ctx, archive)
 		r, sent := &d.report, pub.Stats()
@@ -204,7 +204,7 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	if err := d.read(); err != nil {
 		return fmt.Errorf("archive: %w", err)
 	}
-	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Source: retransmit.NewCatalog(archive, nil, d.Log), Log: d.Log})
+	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, d.Log), Log: d.Log})
 	if err != nil {
 		return err
 	}

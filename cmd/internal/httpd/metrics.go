@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// maxClientMetrics keeps forged source addresses from flooding the metrics database.
+	// maxClientMetrics keeps forged sender addresses from flooding the metrics database.
 	maxClientMetrics = 20
 	nanosPerSecond   = 1e9
 

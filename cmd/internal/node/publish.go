@@ -47,7 +47,7 @@ func OpenPublisher(keys *config.Config, group netip.AddrPort, cfg publisher.Conf
 		p.Publisher, err = publisher.New(cfg)
 	}
 	if err == nil && keys.RetransmitListen != "" {
-		p.server, err = ListenRequests(keys.Requests, retransmit.Config{Source: retransmit.RingSource(cfg.Sender.Session, p), Log: cfg.Log})
+		p.server, err = ListenRequests(keys.Requests, retransmit.Config{Sessions: retransmit.RingSession(cfg.Sender.Session, p), Log: cfg.Log})
 	}
 	if err != nil {
 		p.Close()

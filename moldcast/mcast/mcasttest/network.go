@@ -38,7 +38,7 @@ type Network struct {
 type Endpoint struct {
 	net             *Network
 	local, src, dst netip.AddrPort
-	only            netip.Addr // mcast.ListenConfig.Source
+	only            netip.Addr // mcast.ListenConfig.Sender
 	changed         chan struct{}
 
 	multi, uni *impair.Line
@@ -65,9 +65,9 @@ func NewNetwork(c Config) (*Network, error) {
 	return &Network{cfg: c}, nil
 }
 
-// Listen opens an endpoint. It uses only c.Addr and c.Source.
+// Listen opens an endpoint. It uses only c.Addr and c.Sender.
 func (n *Network) Listen(c mcast.ListenConfig) (*Endpoint, error) {
-	return n.bind(&Endpoint{only: c.Source}, c.Addr)
+	return n.bind(&Endpoint{only: c.Sender}, c.Addr)
 }
 
 // Dial opens an endpoint. It uses only c.Addr and c.Bind.

@@ -31,7 +31,7 @@ type follower struct {
 }
 
 func openArchive(cfg Config, channel string) opener {
-	return func(ctx context.Context) (source, error) {
+	return func(ctx context.Context) (feeder, error) {
 		f := &follower{current: func() *store.View { return cfg.Current(channel) }, backlog: true}
 		rec, err := f.open(ctx)
 		if err == nil {

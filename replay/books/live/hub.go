@@ -14,16 +14,16 @@ import (
 
 const (
 	tickEvery   = 50 * time.Millisecond
-	reopenAfter = time.Second // from the failure of a source to the next attempt
+	reopenAfter = time.Second // from the failure of a feeder to the next attempt
 	retryIn     = "; retry in "
 )
 
-// A source reports what is new to a hub, without waiting for more. An error means
+// A feeder reports what is new to a hub, without waiting for more. An error means
 // that the stream cannot continue without a loss.
-type source func(*hub) error
+type feeder func(*hub) error
 
-// An opener prepares a source, which may take minutes. The source ends with ctx.
-type opener func(ctx context.Context) (source, error)
+// An opener prepares a feeder, which may take minutes. The feeder ends with ctx.
+type opener func(ctx context.Context) (feeder, error)
 
 // A hub serves the sessions of one channel. Only joins is for other goroutines.
 type hub struct {
@@ -32,12 +32,12 @@ type hub struct {
 
 	header   Header
 	topics   map[string]*topic
-	listed   []*topic // those that the source has reported, in that order
+	listed   []*topic // those that the feeder has reported, in that order
 	touched  []*topic // in this tick
 	sessions []*session
 }
 
-// run serves one source after another. It opens one only for a session, and then
+// run serves one feeder after another. It opens one only for a session, and then
 // keeps it, so that sessions that reconnect find the books ready.
 func (h *hub) run(ctx context.Context, open opener) {
 	for {
@@ -56,7 +56,7 @@ func (h *hub) run(ctx context.Context, open opener) {
 	}
 }
 
-// reset forgets all books, so that the next source begins from nothing.
+// reset forgets all books, so that the next feeder begins from nothing.
 func (h *hub) reset() {
 	h.header = Header{State: Loading}
 	h.topics = map[string]*topic{}
@@ -64,11 +64,11 @@ func (h *hub) reset() {
 	h.touched = nil
 }
 
-// serve ticks until the source fails or ctx is done.
+// serve ticks until the feeder fails or ctx is done.
 func (h *hub) serve(ctx context.Context, open opener) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	opened := make(chan source, 1)
+	opened := make(chan feeder, 1)
 	h.server.running.Go(func() {
 		if poll, err := open(ctx); err != nil {
 			fail(err)
@@ -83,7 +83,7 @@ func (h *hub) serve(ctx context.Context, open opener) error {
 			return context.Cause(ctx)
 		case poll = <-opened:
 		case <-tick:
-			// What the source has reported before an error is still valid.
+			// What the feeder has reported before an error is still valid.
 			err := poll(h)
 			h.publish(time.Now())
 			if err != nil {
@@ -103,7 +103,7 @@ func (h *hub) topic(symbol string) *topic {
 	return t
 }
 
-// touch returns the topic of a symbol for which the source has news.
+// touch returns the topic of a symbol for which the feeder has news.
 func (h *hub) touch(symbol string) *topic {
 	t := h.topic(symbol)
 	if !t.listed {

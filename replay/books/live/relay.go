@@ -48,7 +48,7 @@ type relay struct {
 }
 
 func openUpstream(address string) opener {
-	return func(ctx context.Context) (source, error) {
+	return func(ctx context.Context) (feeder, error) {
 		separator := "?"
 		if strings.Contains(address, "?") {
 			separator = "&"

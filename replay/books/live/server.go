@@ -66,7 +66,7 @@ type Server struct {
 	Config
 	upgrader   websocket.Upgrader // It refuses the pages of other sites.
 	started    time.Time
-	running    sync.WaitGroup // hubs, sources and sessions
+	running    sync.WaitGroup // hubs, feeders and sessions
 	serving    context.Context
 	stop       func()
 	connected  context.Context

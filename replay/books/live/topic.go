@@ -5,9 +5,9 @@ import "github.com/moldtape/moldtape/moldcast/book"
 // A topic is the stream of one symbol. The hub owns it. Encoded bytes are shared
 // between sessions, and never change.
 type topic struct {
-	levels *book.Levels // The source changes them, in the goroutine of the hub.
+	levels *book.Levels // The feeder changes them, in the goroutine of the hub.
 	users  int          // sessions that have named the symbol
-	listed bool         // The source has reported it.
+	listed bool         // The feeder has reported it.
 
 	// These collect what happens in one tick. The other fields of update outlast it.
 	update   Update

@@ -40,8 +40,8 @@ func Decompress(r io.Reader) (out io.Reader, compressed bool, closer func(), err
 	return br, false, func() {}, nil
 }
 
-// source is a buffered file with its byte position.
-type source struct {
+// input is a buffered file with its byte position.
+type input struct {
 	r          io.Reader
 	buf        []byte
 	at, end    int   // buf[at:end] is unread.
@@ -50,13 +50,13 @@ type source struct {
 	compressed bool
 }
 
-func newSource(r io.Reader, compressed bool) source {
-	return source{r: r, buf: make([]byte, bufferSize), compressed: compressed}
+func newInput(r io.Reader, compressed bool) input {
+	return input{r: r, buf: make([]byte, bufferSize), compressed: compressed}
 }
 
 // peek returns the next n bytes, where n <= bufferSize. They are valid until the
 // next peek. If it returns fewer, it also returns io.EOF or a read error.
-func (s *source) peek(n int) ([]byte, error) {
+func (s *input) peek(n int) ([]byte, error) {
 	if s.end-s.at < n {
 		return s.fill(n)
 	}
@@ -64,7 +64,7 @@ func (s *source) peek(n int) ([]byte, error) {
 }
 
 // fill is the slow path of peek.
-func (s *source) fill(n int) ([]byte, error) {
+func (s *input) fill(n int) ([]byte, error) {
 	s.end = copy(s.buf, s.buf[s.at:s.end])
 	s.at = 0
 	for empty := 0; s.end < n && s.err == nil; {
@@ -88,7 +88,7 @@ func (s *source) fill(n int) ([]byte, error) {
 const maxEmpty = 100
 
 // fault returns the read error that occurred n bytes after pos.
-func (s *source) fault(n int) error {
+func (s *input) fault(n int) error {
 	if s.err != io.EOF && s.compressed {
 		return &FormatError{Pos: s.pos + int64(n), Err: ErrCompressed, Detail: s.err.Error()}
 	}
@@ -96,13 +96,13 @@ func (s *source) fault(n int) error {
 }
 
 // pass consumes n bytes that peek returned.
-func (s *source) pass(n int) {
+func (s *input) pass(n int) {
 	s.at += n
 	s.pos += int64(n)
 }
 
 // skip consumes n bytes that need not be in the buffer.
-func (s *source) skip(n int64) (int64, error) {
+func (s *input) skip(n int64) (int64, error) {
 	for done := int64(0); ; {
 		k := int(min(n-done, int64(s.end-s.at)))
 		s.pass(k)

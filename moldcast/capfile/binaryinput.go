@@ -9,9 +9,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
 )
 
-// A BinarySource reads the messages of a BinaryFILE for a publisher. The file may
+// A BinaryInput reads the messages of a BinaryFILE for a publisher. The file may
 // be compressed with gzip or zstd.
-type BinarySource struct {
+type BinaryInput struct {
 	// Live is set if Next may wait for another process, as it does on a pipe.
 	Live bool
 
@@ -22,11 +22,11 @@ type BinarySource struct {
 	freeDecoder func()
 }
 
-// OpenBinarySource opens a file, or stdin for the name "-". It reads nothing yet,
+// OpenBinaryInput opens a file, or stdin for the name "-". It reads nothing yet,
 // so that a publisher can send heartbeats while a pipe is empty.
-func OpenBinarySource(name string, stdin io.Reader) (*BinarySource, error) {
+func OpenBinaryInput(name string, stdin io.Reader) (*BinaryInput, error) {
 	if name == "-" {
-		return &BinarySource{Live: true, name: "stdin", in: stdin}, nil
+		return &BinaryInput{Live: true, name: "stdin", in: stdin}, nil
 	}
 	file, err := os.Open(name)
 	if err != nil {
@@ -37,12 +37,12 @@ func OpenBinarySource(name string, stdin io.Reader) (*BinarySource, error) {
 		file.Close()
 		return nil, fmt.Errorf("%s is not a readable file; want a BinaryFILE", name)
 	}
-	return &BinarySource{Live: !info.Mode().IsRegular(), name: name, in: file, file: file}, nil
+	return &BinaryInput{Live: !info.Mode().IsRegular(), name: name, in: file, file: file}, nil
 }
 
 // Next returns a message that is valid until the next call, or io.EOF. Any other
 // error names the file and the byte.
-func (s *BinarySource) Next() ([]byte, error) {
+func (s *BinaryInput) Next() ([]byte, error) {
 	msg, err := s.next()
 	if err != nil && err != io.EOF {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
@@ -50,7 +50,7 @@ func (s *BinarySource) Next() ([]byte, error) {
 	return msg, err
 }
 
-func (s *BinarySource) next() ([]byte, error) {
+func (s *BinaryInput) next() ([]byte, error) {
 	if s.reader == nil {
 		content, _, free, err := Decompress(s.in)
 		if err != nil {
@@ -73,8 +73,8 @@ func (s *BinarySource) next() ([]byte, error) {
 	return msg, err
 }
 
-// Close closes the file. If the source is live, another goroutine may still be in Next.
-func (s *BinarySource) Close() {
+// Close closes the file. If the input is live, another goroutine may still be in Next.
+func (s *BinaryInput) Close() {
 	if !s.Live && s.reader != nil {
 		s.freeDecoder()
 	}
