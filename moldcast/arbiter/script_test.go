@@ -20,14 +20,17 @@ import (
 )
 
 // TestRules runs the scripts in testdata. The command "new" starts with an empty
-// archive, and "then" continues. The argument "quiet" hides requests and repairs,
-// and "no-checks" hides only the requests for a comparison.
+// archive, and "then" continues. The argument "quiet" hides requests and repairs.
+// With "offline", the packets are from files.
 //
 //	A 1..100 [x] [host=N] [port=N] [session=S] [age=MS]
 //	                     packets of 10 messages on line A, 0.2 ms apart
 //	A heartbeat=N, A end=N
 //	A 1..1 [reset] [last] [repeatable] [unit=N], A unsequenced
 //	                     packets of the venue that "new feed=NAME" selects
+//	A 1..100 [untimed] [answer]
+//	                     packets of a file without times, or from a request server
+//	next-file D          a file ends, and the next one begins at the time D
 //	server I x 1..100    source I holds these messages
 //	wait D, skip D       time passes, with or without the timers
 //	stop, start          the node
@@ -48,9 +51,6 @@ func TestRules(t *testing.T) {
 			if d.HasArg("quiet") {
 				out = regexp.MustCompile(`.*: (request|check|repaired) .*\n`).ReplaceAllString(out, "")
 			}
-			if d.HasArg("no-checks") {
-				out = regexp.MustCompile(`.*: check .*\n`).ReplaceAllString(out, "")
-			}
 			return out + w.summary()
 		})
 	})
@@ -58,15 +58,20 @@ func TestRules(t *testing.T) {
 
 func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 	var servers, streams int
-	var window uint64
-	for key, value := range map[string]any{"servers": &servers, "streams": &streams, "window": &window, "from": (*uint64)(&cfg.From), "budget": &cfg.Gap.Budget} {
+	for key, value := range map[string]any{"servers": &servers, "streams": &streams, "from": (*uint64)(&cfg.From), "budget": &cfg.Gap.Budget} {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
-		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Source{Stream: i >= servers, AtSender: d.HasArg("at-sender"), Window: window})
+		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Source{Stream: i >= servers, AtSender: d.HasArg("at-sender")})
 	}
 	if d.HasArg("only-day") {
 		cfg.Sessions = []moldcast.Session{day}
+	}
+	if d.HasArg("offline") {
+		cfg.Offline = true
+		cfg.KeepOpen = true
+		cfg.Gap.Budget = gap.Forever
+		cfg.Refused = func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).logf("refused %v", p.Range()) }
 	}
 	var name string
 	d.MaybeScanArgs(t, "feed", &name)
@@ -101,6 +106,10 @@ func (w *world) execute(words []string) {
 		w.stop()
 	case "start":
 		w.start()
+	case "next-file":
+		w.arbiter.Close(w.now)
+		w.now = w.now.Add(w.arbiter.Silence())
+		w.clockOffset = d - w.now.Sub(1)
 	case "full":
 		w.full = !w.full
 	case "slow":
@@ -116,6 +125,7 @@ func (w *world) execute(words []string) {
 
 func (w *world) sendWords(words []string) {
 	p, letter, r := packet(int(words[0][0]-'A'), 1, 0, Range{}), byte('a'), Range{}
+	var untimed, answer bool
 	for _, word := range words[1:] {
 		key, value, _ := strings.Cut(word, "=")
 		n, _ := strconv.Atoi(value)
@@ -128,6 +138,10 @@ func (w *world) sendWords(words []string) {
 			p.Kind = moldcast.Unsequenced
 		case key == "reset", key == "last", key == "repeatable":
 			p.Reset, p.Last, p.Repeatable = p.Reset || key == "reset", p.Last || key == "last", p.Repeatable || key == "repeatable"
+		case key == "untimed":
+			untimed = true
+		case key == "answer":
+			answer = true
 		case key == "unit":
 			p.Unit = uint32(n)
 		case key == "host":
@@ -146,7 +160,11 @@ func (w *world) sendWords(words []string) {
 	}
 	for p.First = r.First; p.First < max(r.Next, r.First+1); p.First += 10 {
 		p.Msgs = messages(letter, Range{First: p.First, Next: min(p.First+10, r.Next)})
-		w.offer(p)
+		if w.cfg.Offline {
+			w.offerFromFile(p, untimed, answer)
+		} else {
+			w.offer(p)
+		}
 		w.wait(2 * latency)
 	}
 }

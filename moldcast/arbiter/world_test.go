@@ -51,9 +51,10 @@ type world struct {
 	random  *rand.Rand
 	log     *strings.Builder // or nil
 
-	now, wake moldcast.Instant
-	events    *btree.BTreeG[event]
-	serial    int
+	now, wake   moldcast.Instant
+	clockOffset time.Duration // of the times in the current file
+	events      *btree.BTreeG[event]
+	serial      int
 
 	takes     []*take
 	offered   [256]*moldcast.Set // by letter
@@ -186,6 +187,19 @@ func (w *world) offer(p arbiter.Packet) {
 	}
 }
 
+func (w *world) offerFromFile(p arbiter.Packet, untimed, answer bool) {
+	p.Origin = &arbiter.Origin{Untimed: untimed}
+	p.Stamp = epoch
+	if !untimed {
+		p.Stamp += moldcast.Stamp(w.now) + moldcast.Stamp(w.clockOffset)
+	}
+	if answer {
+		w.arbiter.Repair(w.now, &arbiter.Answer{Packet: p, Source: gap.Live})
+	} else {
+		w.arbiter.Offer(w.now, &p)
+	}
+}
+
 // send passes a packet through a line that loses, repeats and delays.
 func (w *world) send(p arbiter.Packet) {
 	for copies := 1; copies > 0 && w.random.Float64() >= w.loss; copies-- {
@@ -199,28 +213,46 @@ func (w *world) send(p arbiter.Packet) {
 	}
 }
 
-func (w *world) Load(id arbiter.ID) ([]arbiter.Stored, error) {
+func (w *world) Load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	if w.slow {
 		return nil, arbiter.ErrPending
 	}
+	if w.cfg.Offline { // A file may continue any take.
+		for _, t := range w.takes {
+			stored = append(stored, t.reopen())
+		}
+		return stored, nil
+	}
 	for _, t := range slices.Backward(w.takes) {
 		if t.unit == id.Unit && t.current && (t.name == id.Session || w.cfg.Feed.Dated()) {
-			h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
-			for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
-				h.Holes = append(h.Holes, moldcast.Hole{Range: r})
-			}
-			t.closed = false
-			return []arbiter.Stored{{Recording: t, Session: t.name, Held: h}}, nil
+			return []arbiter.Stored{t.reopen()}, nil
 		}
 	}
 	return nil, nil
+}
+
+func (t *take) reopen() arbiter.Stored {
+	h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
+	for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
+		h.Holes = append(h.Holes, moldcast.Hole{Range: r})
+	}
+	t.closed = false
+	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h}
+	if len(t.times) > 0 {
+		stored.History = arbiter.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
+	}
+	return stored
+}
+
+func (t *take) holds(p *arbiter.Packet) bool {
+	return t.times[p.First] == p.Stamp && t.Compare(p.First, p.Msgs) == arbiter.Same
 }
 
 func (w *world) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 	if cause != "" {
 		w.logf("new take: %s", cause)
 	}
-	t := &take{world: w, name: id.Session, unit: id.Unit, letters: map[byte]*moldcast.Set{}}
+	t := &take{world: w, name: id.Session, unit: id.Unit, letters: map[byte]*moldcast.Set{}, times: map[Seq]moldcast.Stamp{}}
 	w.takes = append(w.takes, t)
 	return t, nil
 }
@@ -233,6 +265,7 @@ type take struct {
 	unsequenced     int
 	held            moldcast.Set
 	letters         map[byte]*moldcast.Set
+	times           map[Seq]moldcast.Stamp // of the packets of files, by their first message
 	first, end      Seq
 	time            moldcast.Stamp
 	current, closed bool
@@ -256,6 +289,9 @@ func (t *take) Append(p moldcast.Piece) (stored int, err error) {
 			t.letters[letter].Add(part)
 			stored += int(part.Len())
 		}
+	}
+	if t.cfg.Offline && stored > 0 {
+		t.times[p.First] = p.Time
 	}
 	if t.time = max(t.time, p.Time); p.Flags&moldcast.Repaired != 0 {
 		t.logf("repaired %v with the time %v", p.Range(), time.Duration(p.Time-epoch).Round(100*time.Microsecond))
