@@ -16,13 +16,14 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var sess = moldcast.Session{'T', 'E', 'S', 'T', ' ', ' ', ' ', ' ', ' ', ' '}
 
-func body(q moldcast.Seq) string { return fmt.Sprintf("message %d", q) }
+func body(q moldcast.Seq) string { return receivertest.Body(q) }
 
 // packet returns the messages [first, next) as one datagram.
 func packet(first, next moldcast.Seq) []byte {

@@ -24,6 +24,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/receivertest"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 )
@@ -256,8 +257,8 @@ func (w *world) open() {
 		go func() { <-w.stop; e.Close() }()
 	}
 	if w.peer {
-		p := &streamPeer{first: 1, head: w.n + 1, ended: true}
-		cfg.Receiver.Peers, cfg.Receiver.Arbiter.Gap.Threshold = receiver.Peers{Addrs: []string{"0"}, Dial: dialPeers(p)}, 500
+		cfg.Receiver.Peers = receivertest.Peers(&receivertest.Peer{First: 1, Head: w.n + 1, Ended: true})
+		cfg.Receiver.Arbiter.Gap.Threshold = 500
 	}
 	if w.tune != nil {
 		w.tune(&cfg)
