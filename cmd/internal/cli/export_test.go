@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -51,7 +52,12 @@ func TestExportClipsPackets(t *testing.T) {
 
 func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
 	ar, out := archiveDir(t), filepath.Join(t.TempDir(), "x.pcap")
-	importJSON(t, ar, 0, captureFile(t, "x.pcap", timeline(t, "AB a1..10, B a11..20, A a21..30, B a31..40, AB end 41")...))
+	ten := func(to netip.AddrPort, at moldcast.Stamp, first int) dgram {
+		return dataOf("S", to, at*1e6, first, 10, "a")
+	}
+	importJSON(t, ar, 0, captureFile(t, "x.pcap",
+		ten(lineA, 0, 1), ten(lineB, 0, 1), ten(lineB, 1, 11), ten(lineA, 2, 21), ten(lineB, 3, 31),
+		control(lineA, 4e6, 41, moldcast.EndCount), control(lineB, 4e6+1, 41, moldcast.EndCount)))
 	for want, args := range map[string][]string{lineA.String(): nil, "239.9.9.9:9": {"--group", "239.9.9.9:9"}} {
 		mustExit(t, 0, ar, append([]string{"export", "latest", "-o", out}, args...)...)
 		s, _ := importJSON(t, archiveDir(t), 0, out)

@@ -1,7 +1,8 @@
-package cli
+package importer_test
 
 import (
 	"encoding/binary"
+	"fmt"
 	"net/netip"
 	"os"
 	"slices"
@@ -48,28 +49,33 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		edit   func(int, []byte)
-		stored string // is part of stdout
-		report string // is part of stdout or stderr
-		exit   int
+		stored string // the range, and the number of new messages
+		report string // is part of a note or a fault
+		faulty bool
 	}{
-		"fraction of 1 s":  {fifth(atFraction, binary.LittleEndian.AppendUint32(nil, 1e9)...), "1..10  10 new", "carried over (frame 5)", 0},
-		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10  10 new", "carried over (frame 5)", 0},
-		"no time":          {fifth(atSeconds, make([]byte, 8)...), "1..10  10 new", "interpolated (frame 5)", 0},
-		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..10  9 new", "(frame 5): the record has an invalid length", 1},
-		"unknown header":   {fifth(atEtherType, 0x88, 0xe5), "1..10  9 new", "MACsec (EtherType 0x88e5) is not decoded", 0},
-		"zero checksums":   {every(atUDP+6, 0, 0), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
-		"none right":       {every(atUDP+6, 1, 2), "1..10  10 new", "computed no UDP checksum for 10 of 10", 0},
-		"most are damaged": {func(i int, record []byte) { record[atUDP+8+22] += byte(i % 9) }, "1..10  2 new", "(frame 9): the UDP checksum is wrong", 1},
-		"only unknown":     {every(atEtherType, 0x12, 0x34), "", "feed: EtherType 0x1234 is not decoded, so its content was skipped (10 frames", 1},
-		"only bad headers": {every(atIP, 0x41), "", "feed: no UDP header could be read", 1},
-		"only ARP":         {every(atEtherType, 0x08, 0x06), "", "no UDP over IP, only ARP", 1},
+		"fraction of 1 s":  {fifth(atFraction, binary.LittleEndian.AppendUint32(nil, 1e9)...), "1..10 10 new", "carried over (frame 5)", false},
+		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10 10 new", "carried over (frame 5)", false},
+		"no time":          {fifth(atSeconds, make([]byte, 8)...), "1..10 10 new", "interpolated (frame 5)", false},
+		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..10 9 new", "(frame 5): the record has an invalid length", true},
+		"unknown header":   {fifth(atEtherType, 0x88, 0xe5), "1..10 9 new", "MACsec (EtherType 0x88e5) is not decoded", false},
+		"zero checksums":   {every(atUDP+6, 0, 0), "1..10 10 new", "computed no UDP checksum for 10 of 10", false},
+		"none right":       {every(atUDP+6, 1, 2), "1..10 10 new", "computed no UDP checksum for 10 of 10", false},
+		"most are damaged": {func(i int, record []byte) { record[atUDP+8+22] += byte(i % 9) }, "1..10 2 new", "(frame 9): the UDP checksum is wrong", true},
+		"only unknown":     {every(atEtherType, 0x12, 0x34), "", "feed: EtherType 0x1234 is not decoded, so its content was skipped (10 frames", true},
+		"only bad headers": {every(atIP, 0x41), "", "feed: no UDP header could be read", true},
+		"only ARP":         {every(atEtherType, 0x08, 0x06), "", "no UDP over IP, only ARP", true},
 	} {
-		exit, out, errs := runCLI(t, archiveDir(t), "import", editedCapture(t, c.edit))
-		if exit != c.exit || !strings.Contains(out, c.stored) || !strings.Contains(out+errs, c.report) {
-			t.Errorf("%s: exit %d\n%s%s", name, exit, out, errs)
+		r := tryImport(t, archiveDir(t), config{}, editedCapture(t, c.edit))
+		var stored string
+		for _, s := range r.Sessions {
+			stored += fmt.Sprintf("%d..%d %d new", s.FirstSeq, s.HeadSeq-1, s.Messages)
+		}
+		report := fmt.Sprint(r.Notes, faultsOf(r))
+		if (r.Faults > 0) != c.faulty || stored != c.stored || !strings.Contains(report, c.report) {
+			t.Errorf("%s: %s; %s", name, stored, report)
 		}
 	}
-	r, _ := importJSON(t, archiveDir(t), 0, editedCapture(t, fifth(atSeconds, make([]byte, 8)...)))
+	r := mustImport(t, archiveDir(t), config{}, editedCapture(t, fifth(atSeconds, make([]byte, 8)...)))
 	want := []capfile.Note{{Kind: "time_interpolated", Frames: 1, FirstFrame: 5}}
 	if !slices.Equal(r.Files[0].FrameNotes, want) || r.Streams[0].Checksums != (capfile.Checksums{Right: 10}) {
 		t.Errorf("%+v, %+v", r.Files[0], r.Streams)
@@ -86,13 +92,13 @@ func TestImportSplitsMergedDatagramsButRejectsGarbage(t *testing.T) {
 			ds[i].at, merged.data = t0, append(merged.data, ds[i].data...)
 		}
 		apart, together := archiveDir(t), archiveDir(t)
-		importJSON(t, apart, 0, captureFile(t, "apart.pcap", ds...))
-		r, _ := importJSON(t, together, 0, captureFile(t, "merged.pcap", merged))
+		mustImport(t, apart, config{}, captureFile(t, "apart.pcap", ds...))
+		r := mustImport(t, together, config{}, captureFile(t, "merged.pcap", merged))
 		if r.Messages != 5 || r.Streams[0].Merged != 1 || !slices.Equal(exported(t, apart, session), exported(t, together, session)) {
 			t.Errorf("%s: %+v", session, r)
 		}
 		garbage := dgram{t0, lineA, slices.Concat(merged.data, []byte("trailing garbage of some length"))}
-		r, _ = importJSON(t, archiveDir(t), 1, captureFile(t, "garbage.pcap", merged, merged, merged, garbage))
+		r, _ = importFaulty(t, archiveDir(t), config{}, captureFile(t, "garbage.pcap", merged, merged, merged, garbage))
 		if r.Faults != 1 || r.FaultList[0].Frame != 4 {
 			t.Errorf("%s: %+v", session, r.FaultList)
 		}
@@ -102,9 +108,9 @@ func TestImportSplitsMergedDatagramsButRejectsGarbage(t *testing.T) {
 func TestImportAcceptsPortZero(t *testing.T) {
 	to := netip.AddrPortFrom(lineA.Addr(), 0)
 	file := captureFile(t, "a.pcap", dataTo(to, 0, 1, 3))
-	for _, args := range [][]string{{file}, {file, "--filter", to.String()}} {
-		if r, _ := importJSON(t, archiveDir(t), 0, args...); r.Messages != 3 || r.Streams[0].Group != to.String() {
-			t.Errorf("%v: %+v", args, r)
+	for _, cfg := range []config{{}, {Filter: filter(to)}} {
+		if r := mustImport(t, archiveDir(t), cfg, file); r.Messages != 3 || r.Streams[0].Group != to.String() {
+			t.Errorf("%v: %+v", cfg.Filter, r)
 		}
 	}
 }
@@ -121,7 +127,7 @@ func TestImportFindsDamageInWhateverOrderTheFilesAreNamed(t *testing.T) {
 		copy(record[atUDP+6:], []byte{1, 2})
 	})
 	for _, files := range [][]string{{damaged, laterWithoutChecksums}, {laterWithoutChecksums, damaged}} {
-		if r, errs := importJSON(t, archiveDir(t), 1, files...); r.Messages != 10 || r.Faults != 1 || r.Conflicts != 0 {
+		if r, errs := importFaulty(t, archiveDir(t), config{}, files...); r.Messages != 10 || r.Faults != 1 || r.Conflicts != 0 {
 			t.Errorf("%d messages, %d faults, %d conflicts\n%s", r.Messages, r.Faults, r.Conflicts, errs)
 		}
 	}

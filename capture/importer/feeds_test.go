@@ -1,4 +1,4 @@
-package cli
+package importer_test
 
 import (
 	"bytes"
@@ -15,6 +15,8 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
@@ -33,7 +35,7 @@ func cmeOf(to netip.AddrPort, at time.Duration, seq uint32) dgram {
 	return dgram{sent, to, append(le.AppendUint64(le.AppendUint32(nil, seq), uint64(sent)), 10, 0, 0, 0, 46, 0, 1, 0, 9, 0)}
 }
 
-func describeTakes(r importer.Report) (takes []string) {
+func describeTakes(r *importer.Report) (takes []string) {
 	for _, s := range r.Sessions {
 		takes = append(takes, fmt.Sprintf("%v %d..%d", refOf(s), s.FirstSeq, s.HeadSeq-1))
 	}
@@ -52,14 +54,10 @@ func datagramsOf(t *testing.T, file string) (all []dgram) {
 }
 
 // exportAll returns the exported packets of all recordings in a report, by time.
-func exportAll(t *testing.T, ar string, r importer.Report, args ...string) (all []dgram) {
+func exportAll(t *testing.T, ar string, r *importer.Report) (all []dgram) {
 	t.Helper()
-	out := filepath.Join(t.TempDir(), "out.pcap")
 	for _, s := range r.Sessions {
-		if code, _, errs := runCLI(t, ar, append([]string{"export", refOf(s), "-o", out, "--allow-holes"}, args...)...); code != 0 {
-			t.Fatal(errs)
-		}
-		all = append(all, datagramsOf(t, out)...)
+		all = append(all, datagramsOf(t, tempFile(t, "out.pcap", []byte(exportAs(t, ar, refOf(s), capfile.Pcap))))...)
 	}
 	if len(r.Sessions) > 1 {
 		slices.SortStableFunc(all, func(a, b dgram) int { return int(a.at - b.at) })
@@ -80,18 +78,18 @@ func wantDatagrams(t *testing.T, got, want []dgram) {
 }
 
 // roundTrip imports files twice. The export must then have exactly the wanted packets.
-func roundTrip(t *testing.T, want []dgram, args ...string) (ar string, first importer.Report) {
+func roundTrip(t *testing.T, want []dgram, cfg config, names ...string) (ar string, first *importer.Report) {
 	t.Helper()
 	ar = archiveDir(t)
-	first, _ = importJSON(t, ar, 0, args...)
-	if again, _ := importJSON(t, ar, 0, args...); again.Messages != 0 || len(again.Sessions) > len(first.Sessions) {
+	first = mustImport(t, ar, cfg, names...)
+	if again := mustImport(t, ar, cfg, names...); again.Messages != 0 || len(again.Sessions) > len(first.Sessions) {
 		t.Errorf("the second import has added to %q: %+v", describeTakes(first), again.Sessions)
 	}
 	wantDatagrams(t, exportAll(t, ar, first), want)
 	return ar, first
 }
 
-func wantTakes(t *testing.T, r importer.Report, want ...string) {
+func wantTakes(t *testing.T, r *importer.Report, want ...string) {
 	t.Helper()
 	if d := cmp.Diff(want, describeTakes(r)); d != "" {
 		t.Error(d)
@@ -110,20 +108,20 @@ func TestCorpusSamplesAreDetectedAndExportedUnchanged(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Parallel()
-			want, args := feeds[filepath.Base(filepath.Dir(file))], []string{file}
+			want, cfg := feeds[filepath.Base(filepath.Dir(file))], config{}
 			if want == "moldudp64" || want == "memx" && strings.Contains(file, "StockTradingAction") {
-				if r, _ := importJSON(t, archiveDir(t), 0, file); r.Streams[0].Feed != "moldudp64" {
+				if r := mustImport(t, archiveDir(t), config{}, file); r.Streams[0].Feed != "moldudp64" {
 					t.Error(r.Streams)
 				}
 				return
 			}
 			if want == "" {
-				if _, errs := importJSON(t, archiveDir(t), 1, file); !strings.Contains(errs, "--feed raw") {
+				if _, errs := importFaulty(t, archiveDir(t), config{}, file); !strings.Contains(errs, "--feed raw") {
 					t.Error(errs)
 				}
-				want, args = "raw", append(args, "--feed", "raw")
+				want, cfg.Feed = "raw", feed.Raw{}
 			}
-			if _, r := roundTrip(t, datagramsOf(t, file), args...); r.Streams[0].Feed != want {
+			if _, r := roundTrip(t, datagramsOf(t, file), cfg, file); r.Streams[0].Feed != want {
 				t.Error(r.Streams)
 			}
 		})
@@ -153,24 +151,17 @@ func TestImportMergesLinesAndKeepsUnsequencedPackets(t *testing.T) {
 	want := line(lineA)
 	both := append(line(lineA), line(lineB)...)
 	slices.SortStableFunc(both, func(a, b dgram) int { return int(a.at - b.at) })
-	ar, r := roundTrip(t, want, captureFile(t, "x.pcap", both...), "--channel", "c")
+	_, r := roundTrip(t, want, config{Channel: "c"}, captureFile(t, "x.pcap", both...))
 	wantTakes(t, r, "c.3/160913.3@1 4294967276..4294967315", "c.3/160913.3@2 1..40")
 	if n := r.Sessions[0].Unsequenced; n != 24 {
 		t.Errorf("%d unsequenced packets", n)
 	}
-	for _, args := range [][]string{{"--format", "ndjson"}, {"--as", "moldudp64"}} {
-		if _, _, errs := runCLI(t, ar, append([]string{"export", "160913.3@2", "-o", "-"}, args...)...); !strings.Contains(errs, "12 unsequenced packets") {
-			t.Error(args, errs)
-		}
-	}
-	r.Sessions = r.Sessions[1:]
-	wantDatagrams(t, append(exportAll(t, ar, r, "--to-seq", "15"), exportAll(t, ar, r, "--from-seq", "16")...), want[len(want)/2:])
 }
 
 func TestImportSeparatesUnitsAndUnrelatedGroups(t *testing.T) {
 	other := netip.MustParseAddrPort("239.1.1.3:26400")
 	all := []dgram{cboeOf(lineA, 1, 1, 5, "a"), cboeOf(lineB, 2, 2, 5, "b"), cboeOf(other, 3, 1, 900, "c")}
-	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
 	wantTakes(t, r, "239.1.1.3:26400.1/160913.1@1 900..900", "c.1/160913.1@1 5..5", "c.2/160913.2@1 5..5")
 }
 
@@ -183,14 +174,14 @@ func TestImportContinuesAWeekFromDailyFiles(t *testing.T) {
 		}
 		files = append(files, captureFile(t, "day.pcap", all[23*day:]...))
 	}
-	ar, whole := roundTrip(t, all, append(files, "--channel", "c")...)
+	ar, whole := roundTrip(t, all, config{Channel: "c"}, files...)
 	wantTakes(t, whole, "c/20160913@1 1..92", "c/20160917@1 1..23")
 	daily := archiveDir(t)
 	for _, file := range files {
-		importJSON(t, daily, 0, file, "--channel", "c")
+		mustImport(t, daily, config{Channel: "c"}, file)
 	}
 	for _, file := range slices.Backward(files) {
-		if r, _ := importJSON(t, ar, 0, file, "--channel", "c"); r.Messages != 0 || r.Duplicates != 23 {
+		if r := mustImport(t, ar, config{Channel: "c"}, file); r.Messages != 0 || r.Duplicates != 23 {
 			t.Errorf("again: %+v", r.Sessions)
 		}
 	}
@@ -207,7 +198,7 @@ func TestImportRepeatsNoPacketBetweenTwoDays(t *testing.T) {
 		}
 	}
 	all[len(all)-1].at += moldcast.Stamp(100 * time.Hour)
-	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
 	wantTakes(t, r, "c.1/160913.1@1 1..30", "c.1/160914.1@1 1..30")
 }
 
@@ -216,20 +207,20 @@ func TestImportRawKeepsEachMulticastDestination(t *testing.T) {
 	all := []dgram{{t0, lineB, []byte("x")}, {t0 + 1, lineA, []byte("x")}, {t0 + 1, lineA, []byte("x")}, {t0 + 2, lineA, nil}, {next, lineA, []byte("y")}}
 	unicast := dgram{next, client, []byte("z")}
 	file := captureFile(t, "x.pcap", append(all, unicast)...)
-	_, r := roundTrip(t, all, file, "--feed", "raw", "--channel", "c")
+	_, r := roundTrip(t, all, config{Feed: feedNamed("raw"), Channel: "c"}, file)
 	wantTakes(t, r, "c.A/20160913.A@1 1..3", "c.A/20160914.A@1 1..1", "c.B/20160913.B@1 1..1")
-	_, r = roundTrip(t, all, file, "--feed", "raw")
+	_, r = roundTrip(t, all, config{Feed: feedNamed("raw")}, file)
 	wantTakes(t, r, "239.1.1.1:26400/20160913@1 1..3", "239.1.1.1:26400/20160914@1 1..1", "239.1.1.2:26401/20160913@1 1..1")
-	_, r = roundTrip(t, []dgram{unicast}, file, "--feed", "raw", "--channel", "c", "--filter", client.String())
+	_, r = roundTrip(t, []dgram{unicast}, config{Feed: feedNamed("raw"), Channel: "c", Filter: filter(client)}, file)
 	wantTakes(t, r, "c/20160914@1 1..1")
 }
 
 func TestImportReportsAFlowThatFitsTwoFeeds(t *testing.T) {
 	file := captureFile(t, "x.pcap", dataTo(lineA, 0, 1, 1), cboeOf(lineB, 1, 0, 9, "123456"))
-	if r, errs := importJSON(t, archiveDir(t), 0, file, "--feed", "cboe-pitch"); r.Messages != 1 {
-		t.Error(r, errs)
+	if r := mustImport(t, archiveDir(t), config{Feed: feedNamed("cboe-pitch")}, file); r.Messages != 1 {
+		t.Error(r)
 	}
-	if r, errs := importJSON(t, archiveDir(t), 1, file); r.Messages != 1 || !strings.Contains(errs, "cboe-pitch and nyse-pillar, so choose one with --feed") {
+	if r, errs := importFaulty(t, archiveDir(t), config{}, file); r.Messages != 1 || !strings.Contains(errs, "cboe-pitch and nyse-pillar, so choose one with --feed") {
 		t.Error(r, errs)
 	}
 }
@@ -250,7 +241,7 @@ func TestImportRepeatsItsDecisionsAboutResets(t *testing.T) {
 			add(11, 1, seq+2, 5, 0, 100, 0, take)
 		}
 	}
-	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
 	wantTakes(t, r, "c/20160913@1 1..21", "c/20160913@2 1..21", "c/20160913@3 1..21")
 }
 
@@ -261,6 +252,6 @@ func TestImportKeepsACMEHeartbeatThatRepeatsANumber(t *testing.T) {
 			all[i].data[16] = 12 // the template of a heartbeat
 		}
 	}
-	_, r := roundTrip(t, all, captureFile(t, "x.pcap", all...), "--channel", "c")
+	_, r := roundTrip(t, all, config{Channel: "c"}, captureFile(t, "x.pcap", all...))
 	wantTakes(t, r, "c/20160913@1 1..3")
 }

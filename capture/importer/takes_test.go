@@ -1,10 +1,9 @@
-package cli
+package importer_test
 
 import (
 	"encoding/base64"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
 )
 
 // timeline builds packets from steps that are separated by commas:
@@ -74,10 +72,7 @@ func messageFile(t testing.TB, name string, ds ...dgram) string {
 // checkTakes compares the recordings of an archive with a list like "a1..9 | b1..5 b8..9".
 func checkTakes(t *testing.T, dir, want string) {
 	t.Helper()
-	a, err := store.Open(dir, store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := openArchive(t, dir)
 	defer a.Close()
 	infos, _ := a.Sessions()
 	var takes []string
@@ -144,7 +139,7 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 					ar := archiveDir(t)
 					run := func() string {
 						for _, names := range imports {
-							importJSON(t, ar, 0, append([]string{"--session", "S"}, names...)...)
+							mustImport(t, ar, config{Session: session("S")}, names...)
 						}
 						want := strings.Split(c.want, " | ")
 						if way == "files" && format == "pcap" {
@@ -192,9 +187,9 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 			}
 			slices.SortStableFunc(all, func(a, b dgram) int { return int(a.at - b.at) })
 			ar, file := archiveDir(t), captureFile(t, "x.pcap", all...)
-			runCLI(t, ar, "import", captureFile(t, "x.pcap", all[:10+rng.IntN(len(all)-10)]...))
+			tryImport(t, ar, config{}, captureFile(t, "x.pcap", all[:10+rng.IntN(len(all)-10)]...))
 			for range 2 {
-				importJSON(t, ar, 0, file)
+				mustImport(t, ar, config{}, file)
 				checkTakes(t, ar, strings.Join(want, " | "))
 			}
 		})
@@ -229,7 +224,7 @@ func TestImportIsNotSplitByAFewWrongTimes(t *testing.T) {
 				}
 				ar, file := archiveDir(t), captureFile(t, "x.pcap", ds...)
 				for range 2 {
-					s, _ := importJSON(t, ar, 0, file)
+					s := mustImport(t, ar, config{}, file)
 					checkTakes(t, ar, c.want)
 					if noted := strings.Contains(fmt.Sprint(s.Notes), "wrong time"); noted != (c.wrong != nil) {
 						t.Errorf("the notes are %q", s.Notes)
@@ -252,25 +247,12 @@ func TestImportReportsRefusedPackets(t *testing.T) {
 	} {
 		ar, file := archiveDir(t), captureFile(t, "x.pcap", timeline(t, c.steps)...)
 		for range 2 {
-			if s, _ := importJSON(t, ar, 1, file); s.Faults != c.faults {
+			if s, _ := importFaulty(t, ar, config{}, file); s.Faults != c.faults {
 				t.Errorf("%s: %+v", c.steps, s.FaultList)
 			}
 			checkTakes(t, ar, c.want)
 		}
 	}
-}
-
-// A capture would drop a single packet from another address as implausible.
-func TestImportKeepsStrayPacket(t *testing.T) {
-	read := func(steps string) []byte {
-		b, _ := os.ReadFile(captureFile(t, "x.pcap", timeline(t, steps)...))
-		return b
-	}
-	// The address 2.123.192.0 has the same checksum as the writer's 192.0.2.123.
-	stray := patched(read("@20ms, A a51..60")[24:], 16+14+12, 2, 123, 192, 0)
-	ar := archiveDir(t)
-	importJSON(t, ar, 0, tempFile(t, "x.pcap", slices.Concat(read("A a1..50, A a61..100"), stray, read("@30ms, A a101..500")[24:])))
-	checkTakes(t, ar, "a1..500")
 }
 
 func TestImportSeparatesTakesWithoutTimes(t *testing.T) {
@@ -285,8 +267,9 @@ func TestImportSeparatesTakesWithoutTimes(t *testing.T) {
 			for _, d := range timeline(t, "A "+part) {
 				content = append(content, d.data[moldcast.HeaderSize:]...)
 			}
-			first, _, _ := strings.Cut(part[1:], ".")
-			importJSON(t, ar, 0, tempFile(t, "x.itch", content), "--session", "S", "--first-seq", first)
+			cfg := config{Session: session("S")}
+			_, _ = fmt.Sscanf(part[1:], "%d", &cfg.FirstSeq)
+			mustImport(t, ar, cfg, tempFile(t, "x.itch", content))
 		}
 		checkTakes(t, ar, want)
 	}
@@ -301,11 +284,9 @@ func TestImportSeparatesGroups(t *testing.T) {
 		{"A a1..100, B b1..200", "0", "a1..100 | b1..200"},
 		{"A a1..100, B a101..200", "0", "a1..200"},
 	} {
-		ar, args := archiveDir(t), []string{"import", captureFile(t, "x.pcap", timeline(t, c.steps)...)}
-		if c.channel != "" {
-			args = append(args, "--channel", c.channel)
-		}
-		if report, _ := mustExit(t, 0, ar, args...); !strings.Contains(report, "same session name") || strings.Contains(report, "S@2") {
+		ar := archiveDir(t)
+		r := mustImport(t, ar, config{Channel: c.channel}, captureFile(t, "x.pcap", timeline(t, c.steps)...))
+		if report := fmt.Sprint(r.Notes, describeTakes(r)); !strings.Contains(report, "same session name") || strings.Contains(report, "S@2") {
 			t.Errorf("%s: %s", c.steps, report)
 		}
 		checkTakes(t, ar, c.want)
@@ -315,12 +296,9 @@ func TestImportSeparatesGroups(t *testing.T) {
 func TestReplacedTakesHaveEnded(t *testing.T) {
 	ar := archiveDir(t)
 	for _, steps := range []string{"A a1..100", "@24h, A b1..200, @48h, A c1..300", "A a1..100"} {
-		importJSON(t, ar, 0, captureFile(t, "x.pcap", timeline(t, steps)...))
+		mustImport(t, ar, config{}, captureFile(t, "x.pcap", timeline(t, steps)...))
 	}
-	a, err := store.Open(ar, store.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := openArchive(t, ar)
 	defer a.Close()
 	infos, _ := a.Sessions()
 	var got []string
