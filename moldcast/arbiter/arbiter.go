@@ -245,8 +245,7 @@ func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
 		t.review()
-		last := t != s.current || len(s.takes) == 1 // The current take is closed after all others.
-		if t.idle() && s.runs == 0 && !a.cfg.KeepOpen && t.over() && !t.awaited() && last {
+		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
 			a.closeTake(t)
 		}
 	}

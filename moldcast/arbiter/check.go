@@ -85,7 +85,8 @@ func (t *Take) usable(source int) bool {
 // doubt stops the repairs of a session until its sources are checked again,
 // because the run may be a restart.
 func (a *Arbiter) doubt(s *session, r *run) {
-	if !r.doubted && (r.different > 0 || r.same == 0 && r.fills == 0 && !r.afterCut()) {
+	unexplained := r.same == 0 && r.fills == 0 && !r.afterCut()
+	if !r.doubted && (r.different > 0 || unexplained) {
 		r.doubted = true
 		s.distrust()
 	}

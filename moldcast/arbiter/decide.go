@@ -119,7 +119,8 @@ func (a *Arbiter) decide(snd *sender, force bool) {
 
 func (a *Arbiter) weigh(r *run, force bool) (e evidence) {
 	e.forced = force
-	e.final = force || a.now >= r.due || r.rivals >= confirmPackets || r.rivals > 0 && r.data == 0
+	outvoted := r.rivals >= confirmPackets || r.rivals > 0 && r.data == 0
+	e.final = force || a.now >= r.due || outvoted
 	e.unopposed = e.final && r.rivals == 0 && r.rivalAt.Sub(r.began) < maxDelay
 	switch {
 	case r.streak >= confirmPackets:
@@ -277,7 +278,8 @@ func (a *Arbiter) otherTake(snd *sender, restarted bool) (found *Take, pending b
 			pending = true
 		case Unknown:
 			begun := (restarted || t.began >= r.began) && a.recent(t.active) && !t.followedOn(snd.line)
-			if found == nil && newer && (begun || restarted && t.awaited()) {
+			expected := restarted && t.awaited()
+			if found == nil && newer && (begun || expected) {
 				found = t
 			}
 		}

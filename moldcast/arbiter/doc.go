@@ -11,11 +11,11 @@
 // arrives twice with different bytes, the first bytes count.
 //
 // Any other packet begins a run, which waits in memory for a decision (run.go,
-// decide.go). The established stream is stored meanwhile. The home of a run is
-// the take that it would continue. A run is confirmed by 16 packets in a row, or
-// by 2 if the established stream on its line stays silent for two heartbeat
-// intervals. So a few forged packets change nothing, and a real restart loses
-// nothing.
+// decide.go, conditions.go). The established stream is stored meanwhile. The home
+// of a run is the take that it would continue. A run is confirmed by 16 packets in
+// a row, or by 2 if the established stream on its line stays silent for two
+// heartbeat intervals. So a few forged packets change nothing, and a real restart
+// loses nothing.
 //
 //	the run                                      if confirmed      else
 //	goes back, with other bytes                  another take      conflicts

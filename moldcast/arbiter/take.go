@@ -148,7 +148,8 @@ func (t *Take) unused() bool {
 // established reports whether t has received more than a few stray packets.
 func (t *Take) established() bool {
 	checked := slices.ContainsFunc(t.checks, func(c check) bool { return c.match == Same })
-	return t.arbiter.cfg.Offline || t.packets > strayPackets || t.packets > 1 && (checked || t.head-t.lowest > 2*maxRepeat)
+	credible := t.packets > 1 && (checked || t.head-t.lowest > 2*maxRepeat)
+	return t.arbiter.cfg.Offline || t.packets > strayPackets || credible
 }
 
 // successor returns the take with which the sender has continued, or nil.
@@ -167,6 +168,12 @@ func (t *Take) successor() *Take {
 		}
 	}
 	return nil
+}
+
+// closable reports whether nothing needs t any more. The current take is closed after all others.
+func (t *Take) closable() bool {
+	outlivesOthers := t.Current() && len(t.session.takes) > 1
+	return t.idle() && t.over() && !t.awaited() && !outlivesOthers
 }
 
 // idle reports whether t has long received nothing, and expects no repair.
