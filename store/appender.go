@@ -157,7 +157,7 @@ func (p *appender) describeRuns() {
 	for i, w := range p.written {
 		s, l := &p.slot.runs[i], &w.view.ledger
 		w.view.mu.Lock()
-		s.stored, s.messages, s.unsequenced = w.Bounds.seqs(), w.Messages, w.Marks.Unsequenced
+		s.stored, s.messages, s.unsequenced = w.Bounds.seqs(), w.Messages, w.Marks.Unsequenced+w.notes.LostMarks
 		s.first, s.durable, s.known, s.end = l.origin(), l.reach(&l.settled), l.Known, l.End
 		w.view.mu.Unlock()
 	}

@@ -283,3 +283,64 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 	check(errors.Join(d.Rename("/away", "/a"), a.Refresh()))
 	equal(t, "messages", readAll(t, v).Count(), sampleEnd-1)
 }
+
+// A loss that the journal has recorded must outlast any one flipped bit, and the seal.
+func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
+	losses := map[string]func(*disk, *Recording){
+		"hole at the end": func(_ *disk, r *Recording) {
+			r.Hole(moldcast.Hole{Range: between(151, 201), Reason: moldcast.Unrecoverable})
+		},
+		"expected messages":  func(_ *disk, r *Recording) { r.Expect(201) },
+		"end after the head": func(_ *disk, r *Recording) { r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201}) },
+		"earlier start":      func(_ *disk, r *Recording) { r.Start(1) },
+		"refused packet":     func(_ *disk, r *Recording) { r.Mark(unsequenced(1, 1<<16)) },
+	}
+	for name, lose := range losses {
+		for _, hasSegment := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", after a segment: ", hasSegment), func(t *testing.T) {
+				d := newDisk()
+				a := d.writer()
+				defer a.Close()
+				r := must(a.Record(day1))
+				r.Start(51)
+				fill(r, 51, 101)
+				if hasSegment {
+					check(a.Seal(ctx, nil))
+				}
+				fill(r, 101, 151)
+				check(a.Flush(ctx))
+				lose(d, r)
+				check(a.Flush(ctx))
+				checkLossOutlastsFlips(t, d.crash(100))
+			})
+		}
+	}
+}
+
+// checkLossOutlastsFlips flips a bit in each slot and each record of the one journal in turn.
+func checkLossOutlastsFlips(t *testing.T, base *disk) {
+	want := base.verify().Recordings[0]
+	equal(t, "a loss is recorded", want.Missing+want.UnsequencedLost > 0, true)
+	name := journalName(base.journals()[0])
+	file := base.read(name)
+	offsets := []int64{0, slotSize}
+	for at := range records(file, magic(be.Uint32(file[firstRecord:]))) {
+		offsets = append(offsets, at)
+	}
+	for _, at := range offsets {
+		d := base.crash(100)
+		d.flip(name, 8*int(at+20))
+		before := d.verify().Recordings[0]
+		isKept := before.Missing >= want.Missing && before.UnsequencedLost >= want.UnsequencedLost
+		equal(t, fmt.Sprint("the loss is kept after a flip at ", at), isKept, true)
+		for range 2 { // The second writer continues from the restored facts.
+			a := d.writer()
+			must(a.Record(day1)).Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 151})
+			check(errors.Join(a.Seal(ctx, nil), a.Close()))
+			report := d.verify()
+			after := report.Recordings[0]
+			got := []any{report.Complete, after.Missing, after.UnsequencedLost, after.State}
+			equal(t, fmt.Sprint("sealed after a flip at ", at), got, []any{false, before.Missing, before.UnsequencedLost, before.State})
+		}
+	}
+}

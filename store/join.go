@@ -63,8 +63,8 @@ func (src *source) facts() (f facts, began moldcast.Stamp, sealed time.Time) {
 		if bounds.include(o.seal.Bounds); i == 0 || o.seal.Sealed.Before(sealed) {
 			sealed = o.seal.Sealed
 		}
-		if o.seal.Facts != nil && o.seal.Facts.Revision > f.Revision {
-			f = *o.seal.Facts
+		if o.seal.Facts != nil {
+			f.update(*o.seal.Facts)
 		}
 	}
 	if bounds.From == 0 || src.patches() != nil {
@@ -331,17 +331,6 @@ func (v *View) fill(sources []*source) {
 		if s.origin.versions == nil {
 			s.markDamaged(s.Bounds.seqs())
 		}
-	}
-}
-
-// join adds what another node knows about the same take.
-func (f *facts) join(o facts) {
-	f.Start = min(cmp.Or(f.Start, o.Start), cmp.Or(o.Start, f.Start))
-	f.Known, f.End = max(f.Known, o.Known), max(f.End, o.End)
-	f.SupersededBy, f.Feed = cmp.Or(f.SupersededBy, o.SupersededBy), cmp.Or(f.Feed, o.Feed)
-	f.NotCurrent = f.NotCurrent || o.NotCurrent
-	if f.Groups == nil {
-		f.Groups = o.Groups
 	}
 }
 

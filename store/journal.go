@@ -346,7 +346,8 @@ func (j *journal) scanLocked(t journalTable) error {
 			if at >= t.length && rec.kind == kindPackets {
 				j.runs[rec.run].beyondSync += rec.seqs().Len()
 			} else if at >= t.length {
-				j.runs[rec.run].marksBeyondSync += rec.markTotals().Unsequenced
+				n, _ := rec.checkForJournal()
+				j.runs[rec.run].marksBeyondSync += rec.markTotals().Unsequenced + n.LostMarks
 			}
 		}
 		return !j.archive.closed.Load()
@@ -391,7 +392,7 @@ func (r *run) reconcile(synced slotRun, growing bool) (damaged []moldcast.Range)
 		l.Known, l.End = max(l.Known, synced.known), max(l.End, synced.end)
 		r.notes.Facts = new(l.facts)
 	}
-	if found := r.Marks.Unsequenced - r.marksBeyondSync; found < synced.unsequenced {
+	if found := r.Marks.Unsequenced + r.notes.LostMarks - r.marksBeyondSync; found < synced.unsequenced {
 		r.Marks.Unsequenced += synced.unsequenced - found
 		r.damagedMarks += synced.unsequenced - found
 	}

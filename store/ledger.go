@@ -39,8 +39,8 @@ func (l *ledger) addDamaged(r moldcast.Range) {
 
 // addNotes applies notes that were read from disk.
 func (l *ledger) addNotes(n notes) {
-	if n.Facts != nil && n.Facts.Revision > l.Revision {
-		l.facts = *n.Facts
+	if n.Facts != nil {
+		l.facts.update(*n.Facts)
 	}
 	for _, h := range n.Holes {
 		if h.First == 0 || h.seqs().Empty() {

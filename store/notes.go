@@ -89,3 +89,25 @@ func (v *View) factsRecord() record {
 	v.mu.Unlock()
 	return notesRecord(notes{Facts: &current})
 }
+
+// join adds what another node knows about the same take.
+func (f *facts) join(o facts) {
+	f.Start = min(cmp.Or(f.Start, o.Start), cmp.Or(o.Start, f.Start))
+	f.Known, f.End = max(f.Known, o.Known), max(f.End, o.End)
+	f.SupersededBy, f.Feed = cmp.Or(f.SupersededBy, o.SupersededBy), cmp.Or(f.Feed, o.Feed)
+	f.NotCurrent = f.NotCurrent || o.NotCurrent
+	if f.Groups == nil {
+		f.Groups = o.Groups
+	}
+}
+
+// update applies another copy of the facts. Copies of one revision differ if a slot
+// has restored what a damaged record held. Neither of them may erase the other.
+func (f *facts) update(o facts) {
+	switch {
+	case o.Revision > f.Revision:
+		*f = o
+	case o.Revision == f.Revision:
+		f.join(o)
+	}
+}

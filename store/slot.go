@@ -33,7 +33,7 @@ type slotRun struct {
 	stored   moldcast.Range // bounds of the synced messages of the run
 	messages uint64         // how many they are
 
-	unsequenced uint64 // synced packets of the run
+	unsequenced uint64 // packets of the run that are synced, or recorded as refused
 
 	first, durable, known, end moldcast.Seq // of the recording
 }
