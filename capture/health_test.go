@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 // want checks the state of the channel and its reasons.
@@ -117,7 +118,7 @@ func TestQualityOfLinesIsStoredDuringTheCapture(t *testing.T) {
 			}
 		}
 		time.Sleep(statsEvery + 2*time.Second)
-		detail, err := l.archive.Show(l.archive.take(1).Ref())
+		detail, err := report.Show(l.archive.Archive, l.archive.take(1).Ref())
 		var st CaptureStats
 		if err != nil || len(detail.CaptureList) != 1 || json.Unmarshal(detail.CaptureList[0].Stats, &st) != nil {
 			t.Fatalf("%+v: %v", detail.CaptureList, err)

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 // Retention removes old segments while a node captures.
 type Retention struct {
-	Rules store.Retention
+	Rules retention.Rules
 	Every time.Duration
 	By    string // the user, for the audit log
 	Log   *slog.Logger
@@ -20,15 +21,12 @@ type Retention struct {
 func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	tick := time.NewTicker(r.Every)
 	defer tick.Stop()
-	wasOver, notUploaded := false, 0
+	var last retention.Report
 	for {
-		report, err := archive.Prune(ctx, r.Rules, false, r.By)
+		report, err := retention.Prune(ctx, archive, r.Rules, false, r.By)
 		if err == nil {
-			r.log(report, wasOver)
-			if report.NotUploaded > notUploaded {
-				r.Log.Warn("retention keeps segments that are not uploaded; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
-			}
-			wasOver, notUploaded = report.Over > 0, report.NotUploaded
+			r.log(report, last)
+			last = report
 		} else if ctx.Err() == nil {
 			r.Log.Error("retention failed; it is tried again", "err", err)
 		}
@@ -40,12 +38,18 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	}
 }
 
-// log reports removals, and each time the archive crosses its size limit.
-func (r Retention) log(report store.PruneReport, wasOver bool) {
+// log reports removals, and what has changed since the last run.
+func (r Retention) log(report, last retention.Report) {
+	if report.ClockSteps > last.ClockSteps {
+		r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
+	}
+	if report.NotUploaded > last.NotUploaded {
+		r.Log.Warn("retention keeps segments that are not uploaded; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
+	}
 	if report.Removed > 0 {
 		r.Log.Info("retention has deleted segments", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)
 	}
-	switch over := report.Over > 0; {
+	switch over, wasOver := report.Over > 0, last.Over > 0; {
 	case over && !wasOver:
 		r.Log.Warn("retention cannot reach --max-bytes; lower --segment-size, or release recordings on hold",
 			"max_bytes", r.Rules.MaxBytes, "bytes", report.BytesAfter,

@@ -114,9 +114,9 @@ func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
 			<-r.released
 		}
 	}
-	ref, err := s.archive.CurrentTake(channel, id.Session)
+	ref, err := CurrentTake(s.archive, channel, id.Session)
 	if s.feed.Dated() && ref.Take == 0 && err == nil {
-		ref, err = s.archive.NewestTake(channel, f) // The session may have begun on an earlier day.
+		ref, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
 	}
 	if err != nil || ref.Take == 0 {
 		return loaded{err: err}

@@ -124,8 +124,8 @@ type SessionStatus struct {
 	Timing     *Timing          `json:"timing,omitempty"` // nil if the take is closed
 
 	// Lost counts the messages in holes that are not open gaps. It falls when a hole is filled.
-	Lost     uint64          `json:"lost,omitempty"`
-	LastLost *store.HoleInfo `json:"last_lost,omitempty"` // the highest of those holes
+	Lost     uint64         `json:"lost,omitempty"`
+	LastLost *moldcast.Hole `json:"last_lost,omitempty"` // the highest of those holes
 
 	view *store.View
 }
@@ -227,7 +227,7 @@ func (s *SessionStatus) count() {
 		}
 	}
 	if s.Lost > 0 {
-		s.LastLost = &store.HoleInfo{FirstSeq: last.Range.First, LastSeq: last.Range.Next - 1, Reason: last.Reason}
+		s.LastLost = &moldcast.Hole{Range: last.Range, Reason: last.Reason}
 	}
 }
 

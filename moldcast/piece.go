@@ -69,38 +69,6 @@ type Mark struct {
 	Datagram []byte
 }
 
-// Hole is a missing range of an archive.
-type Hole struct {
-	Range  Range
-	Reason HoleReason
-	Time   Stamp // when the hole was recorded, or 0
-
-	// Before and After are the times of the neighbouring messages, or 0.
-	Before, After Stamp
-}
-
-// HoleReason says why a range is missing.
-type HoleReason string
-
-// The reasons of a hole.
-const (
-	NotCaptured   HoleReason = "not_captured"  // No other reason was recorded.
-	Unrecoverable HoleReason = "unrecoverable" // The messages were lost, and no repair succeeded in time.
-	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
-	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
-
-	// NoRetransmission marks lost messages of a venue whose request protocol moldtape
-	// does not speak. No line and no other moldtape node has delivered them.
-	NoRetransmission HoleReason = "no_retransmission"
-)
-
-// HoleError reports that a reader has reached a hole.
-type HoleError struct{ Hole Hole }
-
-func (e *HoleError) Error() string {
-	return fmt.Sprintf("hole %v (%s)", e.Hole.Range, e.Hole.Reason)
-}
-
 // Held describes the stored take that a receiver continues.
 type Held struct {
 	// First is the first message, Next the first missing one, and Head is one past
@@ -111,4 +79,12 @@ type Held struct {
 	Ended             bool
 	End               Seq // one past the last message, when Ended
 	Floor             Seq // retention has deleted all messages below it; may be 0
+}
+
+// TimeOrNil is Time for JSON. It returns nil if s is unknown.
+func (s Stamp) TimeOrNil() *time.Time {
+	if s == 0 {
+		return nil
+	}
+	return new(s.Time())
 }

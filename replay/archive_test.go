@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 // keep is a Sender that lists the session, sequence and first message of each packet.
@@ -81,7 +82,7 @@ func TestChannelsInSegmentsAreMergedByTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d, err := a.Show(w.Ref())
+		d, err := report.Show(a, w.Ref())
 		if err != nil {
 			t.Fatal(err)
 		}

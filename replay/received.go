@@ -37,7 +37,7 @@ var (
 // same period. Each line goes to its address in Stream.Lines. The times of the result
 // are not corrected, because a step of the clock may show on only one line.
 func AsReceived(a *store.Archive, streams []Stream) (lines []Stream, err error) {
-	refs, err := a.Refs()
+	refs, err := a.Refs("")
 	if err != nil {
 		return nil, err
 	}
@@ -203,7 +203,7 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 // cut returns the first datagram of a line at or after t. If the recording ended is
 // set, it returns the one after the last that a lagging line has delivered of it.
 func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
-	q, err := line.SeqAt(t)
+	q, err := line.SeqAt(0, t)
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // Snapshot is an open snapshot of an application's state.
@@ -24,7 +25,7 @@ type Snapshot interface {
 
 // sendSnapshot accepts a login that requests a snapshot at or below q.
 func (r *reader) sendSnapshot(q moldcast.Seq) {
-	var snapshot Snapshot
+	var state Snapshot
 	var frame, piece []byte
 	send := func(p soup.SnapshotPacket) {
 		frame = soup.AppendSnapshot(frame[:0], p)
@@ -33,10 +34,10 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		}
 	}
 	err := r.fromDisk(func() (err error) {
-		snapshot, err = r.feed.rec.Snapshot(q)
+		state, err = r.feed.rec.Snapshot(q)
 		return err
 	})
-	if errors.Is(err, store.ErrNoSnapshot) {
+	if errors.Is(err, snapshot.ErrNone) {
 		r.accept(r.firstAvailable(1))
 		send(soup.SnapshotPacket{Kind: soup.SnapshotNone})
 		return
@@ -45,12 +46,12 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		r.end(&ending{StreamFailed, endRejected.frame, slog.LevelError, err.Error()})
 		return
 	}
-	defer snapshot.Close()
-	r.accept(snapshot.Seq())
-	send(soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: snapshot.Seq(), Size: snapshot.Size(), Sum: snapshot.Sum()})
+	defer state.Close()
+	r.accept(state.Seq())
+	send(soup.SnapshotPacket{Kind: soup.SnapshotBegin, Seq: state.Seq(), Size: state.Size(), Sum: state.Sum()})
 	for at := uint64(0); err == nil; at += uint64(len(piece)) {
 		err = r.fromDisk(func() (err error) {
-			piece, err = snapshot.Next(piece[:0])
+			piece, err = state.Next(piece[:0])
 			return err
 		})
 		switch err {
@@ -86,8 +87,8 @@ func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
 		q = head
 	}
 	for lowest := max(r.Joinable(), first, 1); q >= lowest; {
-		file, err := r.catalog.archive.OpenSnapshot(r.Ref(), q)
-		if bad, ok := errors.AsType[*store.SnapshotError](err); ok {
+		file, err := snapshot.Open(r.View, q)
+		if bad, ok := errors.AsType[*snapshot.DamageError](err); ok {
 			r.catalog.log.Error("a snapshot is damaged; the previous one is sent instead", "err", err,
 				"help", "`moldtape repair --from` restores it from another archive")
 			q = bad.Seq - 1
@@ -103,12 +104,12 @@ func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
 		s.Close()
 		q = s.Seq() - 1
 	}
-	return nil, store.ErrNoSnapshot
+	return nil, snapshot.ErrNone
 }
 
 // storedSnapshot reports damage to its catalog while it is sent.
 type storedSnapshot struct {
-	*store.SnapshotReader
+	*snapshot.Reader
 	catalog *Catalog
 	key     snapshotKey
 }
@@ -117,8 +118,8 @@ func (s storedSnapshot) Seq() moldcast.Seq { return s.key.seq }
 func (s storedSnapshot) Size() uint64      { return s.Info().Bytes }
 
 func (s storedSnapshot) Next(dst []byte) ([]byte, error) {
-	dst, err := s.SnapshotReader.Next(dst)
-	if errors.As(err, new(*store.SnapshotError)) {
+	dst, err := s.Reader.Next(dst)
+	if errors.As(err, new(*snapshot.DamageError)) {
 		s.catalog.mu.Lock()
 		defer s.catalog.mu.Unlock()
 		s.catalog.damaged[s.key] = time.Now().Add(skipDamagedFor)

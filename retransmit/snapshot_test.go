@@ -11,7 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // stated is a tape with snapshots.
@@ -35,7 +35,7 @@ func (v *stated) Snapshot(q moldcast.Seq) (Snapshot, error) {
 		}
 	}
 	if best == 0 {
-		return nil, store.ErrNoSnapshot
+		return nil, snapshot.ErrNone
 	}
 	v.open.Add(1)
 	return &memSnapshot{v: v, seq: best, b: v.snaps[best]}, nil

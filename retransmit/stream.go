@@ -38,7 +38,7 @@ type Recording interface {
 	Growing() bool
 
 	// Snapshot opens the newest usable snapshot at or below q, or of all if q is
-	// 0. It may read the disk. The error is store.ErrNoSnapshot if there is none.
+	// 0. It may read the disk. The error is snapshot.ErrNone if there is none.
 	Snapshot(q moldcast.Seq) (Snapshot, error)
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 var day1 = moldcast.Session([]byte("DAY1      "))
@@ -57,7 +58,7 @@ func (v *tape) Pieces(moldcast.Seq, bool) ([]moldcast.Piece, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func (v *tape) Snapshot(moldcast.Seq) (Snapshot, error) { return nil, store.ErrNoSnapshot }
+func (v *tape) Snapshot(moldcast.Seq) (Snapshot, error) { return nil, snapshot.ErrNone }
 
 func (v *tape) set(fn func()) {
 	v.mu.Lock()

@@ -236,7 +236,7 @@ func repairFrom(t *testing.T, peer *store.Archive, stream bool, ours venueTake, 
 	if stream {
 		job.AddServer(receiver.Config{Peers: receiver.Peers{Addrs: []string{serveStreams(t, peer).Addr().String()}}}, 10*time.Second)
 	} else {
-		must(t, job.AddArchive(peer.Dir()))
+		must(t, job.AddArchive(t.Context(), peer.Dir()))
 	}
 	_, err = job.Run(t.Context(), a)
 	return openReader(t, dir).Views()[0], err

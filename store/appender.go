@@ -1,137 +1,126 @@
 package store
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // maxRecords bounds the index of a journal to about 200 MB, even if every
 // record holds one small packet out of order.
 const maxRecords = 2_000_000
 
-// An appender writes one journal. The goroutine of the writer owns it.
+// An appender connects the journal that is being written with the Views of its
+// recordings. The goroutine of the writer owns it.
 type appender struct {
-	*journal
+	file    *journal.Writer
+	journal *openJournal
 	began   time.Time
-	size    int64 // of the file
 	records int
-
-	slot     slot
-	slotAt   int64 // offset of the slot that may be overwritten
-	slotData []byte
-	ids      map[*View]uint16
-	written  []writtenRun // as in slot.runs
-
-	slotUnsynced bool // the newest slot describes more than the synced one
+	ids     map[*View]uint16
+	written []writtenRun // as in the slot
 }
 
 // writtenRun is a run with what its next sync will make durable.
 type writtenRun struct {
-	*run
+	run          *run
 	stored, lost []moldcast.Range
 }
 
 // createJournal begins a journal with a new number that is higher than above.
-// The file gets its name when it is locked and has valid slots.
-func (a *Archive) createJournal(above uint64) (*appender, error) {
-	existing, err := a.dir.numbers(journalDir, "")
+func (d *directory) createJournal(above uint64) (*appender, error) {
+	existing, err := d.disk.Numbers(disk.JournalDir, "")
 	if err != nil {
 		return nil, err
 	}
 	// The file archive.json may have been restored from an older backup.
 	above = slices.Max(append(existing, above))
-	id, err := a.updateIdentity(func(id *identity) { id.LastJournal = max(id.LastJournal, above) + 1 })
+	id, err := d.updateIdentity(func(id *identity.Identity) { id.LastJournal = max(id.LastJournal, above) + 1 })
 	if err != nil {
 		return nil, err
 	}
-	j := &journal{recordFile: recordFile{magic: newMagic()}, archive: a, number: id.LastJournal, own: true}
-	p := &appender{journal: j, began: time.Now(), size: firstRecord, ids: map[*View]uint16{}}
-	p.slot = slot{magic: j.magic, length: firstRecord}
-	err = a.dir.locked(journalDir, &a.identityMu, func() (err error) {
-		const temp = journalDir + "/next" + tempSuffix
-		if j.f, err = a.dir.create(temp); err != nil {
-			return err
-		}
-		if err := cmp.Or(tryLock(j.f), p.writeSlot(), p.sync(), p.writeSlot(), p.sync()); err != nil {
-			return err
-		}
-		a.addJournal(j)
-		return a.dir.publish(temp, j.name())
-	})
-	if err != nil {
-		a.closeJournal(j)
+	p := &appender{began: time.Now(), ids: map[*View]uint16{}}
+	if err := d.disk.Locked(disk.JournalDir, &d.identityMu, func() error { return p.create(d, id.LastJournal) }); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
+func (p *appender) create(d *directory, number uint64) (err error) {
+	p.file, err = journal.Create(d.disk, number)
+	if err != nil {
+		return err
+	}
+	p.journal = newOpenJournal(d, p.file.Journal)
+	p.journal.own = true
+	d.journals.add(p.journal) // Otherwise a listing would take it for another process's.
+	if err := p.file.Publish(); err != nil {
+		d.journals.close(p.journal)
+		return err
+	}
+	return nil
+}
+
 // full reports whether the journal has reached a limit with pending more bytes.
 func (p *appender) full(pending int) bool {
 	// The disk must have room for its segments while the next journal grows.
-	limit := min(p.archive.opts.SegmentSize, max(p.archive.free.Load()/4, writeSize))
-	return p.size-firstRecord+int64(pending) >= limit || p.records >= maxRecords
+	d := p.journal.dir
+	limit := min(d.archive.opts.SegmentSize, max(d.free.Load()/4, writeSize))
+	return p.file.Size()-journal.FirstRecord+int64(pending) >= limit || p.records >= maxRecords
 }
 
 // accepts reports whether the journal can hold a run of a recording. A segment
 // gets the number of its journal, so the recording must not have that segment yet.
 func (p *appender) accepts(v *View) bool {
-	_, ok := p.ids[v]
-	return ok || len(p.written) < maxRuns && p.number > v.lastSegment.Load() && !p.slot.holds(v.ref)
+	if _, hasRun := p.ids[v]; hasRun {
+		return true
+	}
+	numberIsFree := p.journal.Number > v.lastSegment.Load() && !p.file.Slot.Holds(v.ref)
+	return numberIsFree && len(p.written) < journal.MaxRuns
 }
 
 // addRun begins a run. The caller then writes the slot.
 func (p *appender) addRun(v *View) {
 	p.ids[v] = uint16(len(p.written))
-	p.written = append(p.written, writtenRun{run: v.attach(p.journal)})
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	p.slot.runs = append(p.slot.runs, slotRun{ref: v.ref, durable: v.ledger.reach(&v.ledger.settled)})
-}
-
-func (p *appender) writeSlot() error {
-	p.slot.serial++
-	p.slotData = p.slot.encode(p.slotData)
-	_, err := p.f.WriteAt(p.slotData, p.slotAt)
-	return err
+	p.written = append(p.written, writtenRun{run: attach(v, p.journal)})
+	entry := journal.SlotRun{Ref: v.ref}
+	v.locked(func(h *holdings) { entry.Durable = h.ledger.Reach(&h.ledger.Settled) })
+	p.file.Slot.Runs = append(p.file.Slot.Runs, entry)
 }
 
 // write appends encoded records to the file and makes them readable. It can be
 // repeated after an error.
-func (p *appender) write(data []byte, records []record) error {
-	if _, err := p.f.WriteAt(data, p.size); err != nil {
+func (p *appender) write(data []byte, records []record.Record) error {
+	at := p.file.Size()
+	if err := p.file.Write(data); err != nil {
 		return err
 	}
 	for _, rec := range records {
-		w := &p.written[rec.run]
-		w.enter(p.size, rec)
-		p.size += rec.size()
-		switch rec.kind {
-		case kindPackets:
-			w.stored = append(w.stored, rec.seqs())
-		case kindNotes:
-			w.lost = append(w.lost, rec.seqs())
+		w := &p.written[rec.Run]
+		w.run.enter(at, rec)
+		at += rec.Size()
+		switch rec.Kind {
+		case record.KindPackets:
+			w.stored = append(w.stored, rec.Seqs())
+		case record.KindNotes:
+			w.lost = append(w.lost, rec.Seqs())
 		}
 	}
 	p.records += len(records)
 	return nil
 }
 
-// unsynced reports whether records were written since the last sync.
-func (p *appender) unsynced() bool { return p.size > p.slot.length }
-
 // sync makes the file durable and prepares the other slot with what it covers.
 // The caller then writes the slot and calls confirm.
 func (p *appender) sync() error {
-	if err := p.f.SyncData(); err != nil {
-		return fmt.Errorf("sync %s: %w", p.archive.dir.path(p.name()), err)
+	if err := p.file.Sync(); err != nil {
+		return err
 	}
-	p.slotUnsynced = p.unsynced()
-	p.slot.length = p.size
-	p.slotAt = slotSize - p.slotAt
 	p.describeRuns()
 	return nil
 }
@@ -140,14 +129,14 @@ func (p *appender) sync() error {
 func (p *appender) confirm() {
 	for i := range p.written {
 		w := &p.written[i]
-		w.view.mu.Lock()
-		for _, r := range w.stored {
-			w.view.ledger.addSynced(r)
-		}
-		for _, r := range w.lost {
-			w.view.ledger.settled.Add(r)
-		}
-		w.view.mu.Unlock()
+		w.run.view.locked(func(h *holdings) {
+			for _, r := range w.stored {
+				h.ledger.AddSynced(r)
+			}
+			for _, r := range w.lost {
+				h.ledger.Settled.Add(r)
+			}
+		})
 		w.stored, w.lost = w.stored[:0], w.lost[:0]
 	}
 	p.describeRuns()
@@ -155,20 +144,25 @@ func (p *appender) confirm() {
 
 func (p *appender) describeRuns() {
 	for i, w := range p.written {
-		s, l := &p.slot.runs[i], &w.view.ledger
-		w.view.mu.Lock()
-		s.stored, s.messages, s.unsequenced = w.Bounds.seqs(), w.Messages, w.Marks.Unsequenced+w.notes.LostMarks
-		s.first, s.durable, s.known, s.end = l.origin(), l.reach(&l.settled), l.Known, l.End
-		w.view.mu.Unlock()
+		r := w.run
+		r.view.locked(func(h *holdings) {
+			l := &h.ledger
+			count := r.count()
+			p.file.Slot.Runs[i] = journal.SlotRun{
+				Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
+				First: l.Origin(), Durable: l.Reach(&l.Settled), Known: l.Known, End: l.End,
+			}
+		})
 	}
 }
 
 // finish passes the synced journal to the sealer.
 func (p *appender) finish() {
-	p.scanMu.Lock()
-	defer p.scanMu.Unlock()
+	j := p.journal
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
 	for _, w := range p.written {
-		p.runs = append(p.runs, w.run)
+		j.runs = append(j.runs, w.run)
 	}
-	p.claimed.Store(true)
+	p.file.Finish()
 }

@@ -1,93 +1,55 @@
 package store
 
 import (
-	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
 const (
 	openTables   = 64  // segments that are kept open
 	cachedBlocks = 128 // decoded extents that are kept, about 64 MB at most
-
-	// fullRefreshEvery bounds the time until Refresh sees recordings that were
-	// copied into the archive or deleted by hand.
-	fullRefreshEvery = 10 * time.Second
 )
 
 // Archive is an open archive. It is safe for concurrent use.
 type Archive struct {
-	dir      directory
-	opts     Options
-	writer   *writer   // nil unless it was opened with OpenWriter
-	sealer   *sealer   // nil like writer
-	uploader *uploader // nil unless there is a writer and Options.Bucket
-	catalog  *catalog  // nil unless the archive is a bucket
-	buckets  buckets
-	audited  auditedHolds
-	tables   *lru.Cache[*segment, *table]
-	blocks   *lru.Cache[Block, []moldcast.Piece]
-	seals    *sealCache
+	backend Backend
+	local   *directory // the backend, or nil if that is no directory
+	opts    Options
+	writer  *writer // nil unless it was opened with OpenWriter
+	sealer  *sealer // nil like writer
 
-	closed     atomic.Bool
-	closeOnce  sync.Once
-	free       atomic.Int64 // bytes on the disk at the last checkFree
-	clockSteps atomic.Int64 // that Prune has logged
+	tables *lru.Cache[*storedSegment, *segment.Table]
+	blocks *lru.Cache[Block, []moldcast.Piece]
+	seals  *traffic.Cache[*storedSegment] // separate, so that a timeline takes nothing away from requests
 
-	// These order the goroutines of this process; flock orders the processes.
-	identityMu sync.Mutex // archive.json
-	changeMu   sync.Mutex // holds, removals and snapshots
-	appendMu   sync.Mutex // manifests and the audit log
-	uploadMu   sync.Mutex // uploads
+	closed    atomic.Bool
+	closeOnce sync.Once
 
-	refreshMu   sync.Mutex
-	refreshed   fingerprint // at the last refresh of all recordings
-	refreshedAt time.Time
+	changeMu sync.Mutex // held by View.Change
 
-	listMu sync.Mutex // held by listJournals
-
-	mu       sync.RWMutex // never held during I/O
-	views    map[Ref]*View
-	named    map[moldcast.Session][]*View // loaded views; a slice is never changed
-	journals map[uint64]*journal
-	channels []vfs.File // locked directories
+	mu    sync.RWMutex // never held during I/O
+	views map[Ref]*View
+	named map[moldcast.Session][]*View // loaded views; a slice is never changed
 }
 
-// Open opens an existing archive for everything except Record and Seal. Reading
-// changes no file. Errors wrap ErrNotArchive if dir is no archive.
-//
-// The archive may also be s3://BUCKET/PREFIX. It then combines the segments of all
-// nodes, unless the URL ends with the ID of one.
+// Open opens an existing archive in a directory, for everything except Record and Seal.
+// Reading changes no file. Errors wrap ErrNotArchive if dir is no archive.
 func Open(dir string, o Options) (*Archive, error) {
-	if bucket.IsURL(dir) {
-		return openBucket(dir, o)
-	}
-	a, err := newArchive(dir, o)
+	a, err := newLocalArchive(dir, o)
 	if err != nil {
 		return nil, err
 	}
-	_, err = a.readIdentity()
-	switch {
-	case err == nil:
-	case err != errIdentity:
+	if err := a.local.checkIsArchive(); err != nil {
 		return nil, err
-	case a.dir.missing("."):
-		return nil, fmt.Errorf("%w: %s does not exist; check --archive", ErrNotArchive, dir)
-	case a.dir.missing(recordingsDir):
-		return nil, fmt.Errorf("%w: %s has no %s; check --archive", ErrNotArchive, dir, identityFile)
 	}
 	return a, nil
 }
@@ -96,102 +58,77 @@ func Open(dir string, o Options) (*Archive, error) {
 // empty or does not exist. Journals that other processes left behind are sealed
 // in the background. Errors wrap ErrNotArchive if dir contains other files.
 func OpenWriter(dir string, o Options) (*Archive, error) {
-	if bucket.IsURL(dir) {
-		return nil, fmt.Errorf("%s: %w", dir, ErrInBucket)
-	}
-	a, err := newArchive(dir, o)
+	a, err := newLocalArchive(dir, o)
 	if err != nil {
 		return nil, err
 	}
-	if a.opts.Bucket != "" {
-		if _, err := a.bucket(a.opts.Bucket); err != nil {
-			return nil, err // The environment is wrong, and no retry would help.
-		}
-	}
-	if err := a.initialize(); err != nil {
+	if err := a.local.initialize(); err != nil {
 		return nil, err
 	}
-	root, err := a.dir.open(".")
+	root, err := a.local.disk.Open(".")
 	if err != nil {
 		return nil, err
 	}
-	a.writer, a.sealer = newWriter(a), newSealer(a)
+	a.writer = newWriter(a)
+	a.sealer = newSealer(a)
 	a.writer.start(root)
 	go a.sealer.run()
-	if a.opts.Bucket != "" {
-		a.uploader = &uploader{archive: a, done: make(chan struct{})}
-		go a.uploader.run()
-	}
 	return a, nil
 }
 
-func newArchive(dir string, o Options) (*Archive, error) {
+// OpenBackend returns an Archive that lies in another place than a directory. It does
+// not call the backend, which fills the Archive later through a Loader.
+func OpenBackend(b Backend, o Options) (*Archive, error) {
+	a, err := newArchive(o)
+	if err != nil {
+		return nil, err
+	}
+	a.backend = b
+	return a, nil
+}
+
+func newLocalArchive(dir string, o Options) (*Archive, error) {
+	a, err := newArchive(o)
+	if err != nil {
+		return nil, err
+	}
+	a.local = newDirectory(a, dir)
+	a.backend = a.local
+	return a, nil
+}
+
+func newArchive(o Options) (*Archive, error) {
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	a := &Archive{
-		dir:      directory{o.FS, dir},
-		opts:     o,
-		seals:    newSealCache(),
-		views:    map[Ref]*View{},
-		named:    map[moldcast.Session][]*View{},
-		journals: map[uint64]*journal{},
+		opts:  o,
+		seals: traffic.NewCache[*storedSegment](),
+		views: map[Ref]*View{},
+		named: map[moldcast.Session][]*View{},
 	}
-	a.free.Store(math.MaxInt64)
-	a.buckets.cache = bucket.NewCache(o.CacheDir, o.CacheSize, o.Log)
-	a.buckets.ctx, a.buckets.cancel = context.WithCancel(cmp.Or(o.Interrupt, context.Background()))
 	// The constructors fail only for sizes below 1.
-	a.tables, _ = lru.NewWithEvict(openTables, func(_ *segment, t *table) { t.close() })
+	a.tables, _ = lru.NewWithEvict(openTables, func(_ *storedSegment, t *segment.Table) { t.Close() })
 	a.blocks, _ = lru.New[Block, []moldcast.Piece](cachedBlocks)
 	return a, nil
 }
 
-// initialize creates the parts of the archive that do not exist.
-func (a *Archive) initialize() error {
-	_, identityErr := a.readIdentity()
-	if identityErr != nil && identityErr != errIdentity {
-		return identityErr
-	}
-	names, err := a.dir.list(".")
-	if err != nil {
-		return err
-	}
-	if identityErr != nil && !(slices.Contains(names, journalDir) && slices.Contains(names, recordingsDir)) {
-		for _, name := range names {
-			if !slices.Contains([]string{journalDir, recordingsDir, identityFile + tempSuffix, "lost+found"}, name) {
-				return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, a.Dir(), identityFile)
-			}
-		}
-	}
-	var changed []string // directories outside the archive that get a new entry
-	for dir := "."; a.dir.missing(dir) && len(changed) < len(a.Dir()); dir += "/.." {
-		changed = append(changed, dir+"/..")
-	}
-	for _, dir := range []string{recordingsDir, journalDir} {
-		if err := a.dir.fs.MkdirAll(a.dir.path(dir), 0o755); err != nil {
-			return err
-		}
-	}
-	for _, dir := range changed {
-		if err := a.dir.sync(dir); err != nil {
-			return err
-		}
-	}
-	// The write also shows at once whether the archive is read-only. A full
-	// disk is no reason to refuse the start.
-	if _, err := a.updateIdentity(func(*identity) {}); err != nil && !diskFull(err) {
-		return fmt.Errorf("archive %s cannot be written: %w", a.Dir(), err)
-	}
-	return nil
-}
-
 // Dir returns the directory of the archive, or the URL of its bucket.
-func (a *Archive) Dir() string {
-	if a.catalog != nil {
-		return a.catalog.bucket.URL(a.catalog.only)
+func (a *Archive) Dir() string { return a.backend.Name() }
+
+// Options returns the options with their defaults.
+func (a *Archive) Options() Options { return a.opts }
+
+// Backend returns the place of the archive, for the jobs.
+func (a *Archive) Backend() Backend { return a.backend }
+
+// Disk returns the directory of the archive, for the jobs, or ErrInBucket.
+func (a *Archive) Disk() (disk.Dir, error) {
+	if a.local == nil {
+		return disk.Dir{}, ErrInBucket
 	}
-	return a.dir.root
+	return a.local.disk, nil
 }
 
 // Close makes everything durable and releases all files and locks. It does not
@@ -199,24 +136,17 @@ func (a *Archive) Dir() string {
 func (a *Archive) Close() error {
 	a.closeOnce.Do(func() {
 		a.closed.Store(true)
-		if a.buckets.cancel(); a.uploader != nil {
-			<-a.uploader.done
-		}
+		a.opts.Remote.Close()
 		if a.writer != nil {
 			// The sealer stops first, because its unfinished file may fill the disk.
 			a.sealer.cancel()
 			<-a.sealer.done
 			a.writer.stop()
 		}
-		for _, j := range a.openJournals() {
-			j.close()
+		if a.local != nil {
+			a.local.close()
 		}
 		a.tables.Purge()
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		for _, f := range a.channels {
-			_ = unlock(f) // Nothing was written to it.
-		}
 	})
 	return a.Err()
 }
@@ -224,26 +154,19 @@ func (a *Archive) Close() error {
 // LockChannel reserves a channel for this capture until Close. The error wraps
 // ErrLocked if another capture has reserved it.
 func (a *Archive) LockChannel(channel string) error {
+	if a.writer == nil {
+		return errNotWriter
+	}
 	if !ValidChannel(channel) {
 		return fmt.Errorf("%q is not a valid channel name", channel)
 	}
-	f, err := a.dir.claim(recordingsDir + "/" + channel)
-	if errors.Is(err, ErrLocked) {
-		return fmt.Errorf("%w: channel %s of %s is being captured already", err, channel, a.Dir())
-	}
-	if err != nil {
-		return err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.channels = append(a.channels, f)
-	return nil
+	return a.local.lockChannel(channel)
 }
 
 // View returns a recording as it is now. Errors wrap ErrNotFound if the archive
 // does not have it.
 func (a *Archive) View(r Ref) (*View, error) {
-	if !r.valid() || a.dir.missing(r.dir()) {
+	if !r.Valid() || !a.backend.Has(r) {
 		if _, err := a.Find(r.String()); err != nil {
 			return nil, err
 		}
@@ -253,7 +176,7 @@ func (a *Archive) View(r Ref) (*View, error) {
 }
 
 // Loaded returns a recording as it was last read, without using the disk. It is
-// empty unless Sessions, View, Verify or Refresh has read the recording.
+// empty unless Sessions, View or Refresh has read the recording.
 func (a *Archive) Loaded(r Ref) *View { return a.view(r) }
 
 // view returns the one View of a recording, which may not be loaded yet.
@@ -277,7 +200,7 @@ func (a *Archive) Views() (views []*View) {
 	return views
 }
 
-func compareViews(x, y *View) int { return x.ref.compare(y.ref) }
+func compareViews(x, y *View) int { return x.ref.Compare(y.ref) }
 
 // Named lists the loaded recordings of a session name by channel and take. It
 // neither allocates nor reads the disk. The caller must not change the slice.
@@ -297,13 +220,13 @@ func (a *Archive) addLoaded(v *View) {
 	}
 }
 
-// dropView forgets a recording whose directory was deleted by hand, unless a
-// journal still holds it.
+// dropView forgets a recording that no longer exists, unless a journal still holds it.
 func (a *Archive) dropView(v *View) {
-	if v.Activity().Local || len(v.contents().runs) > 0 {
+	stored := v.contents()
+	if v.Activity().Local || len(stored.runs) > 0 {
 		return
 	}
-	for _, s := range v.contents().segments {
+	for _, s := range stored.segments {
 		a.tables.Remove(s)
 	}
 	a.mu.Lock()
@@ -312,58 +235,35 @@ func (a *Archive) dropView(v *View) {
 	a.named[v.ref.Session] = slices.DeleteFunc(slices.Clone(a.named[v.ref.Session]), func(o *View) bool { return o == v })
 }
 
-// A fingerprint changes whenever a process has changed a manifest, because such
-// a process also removes a journal or appends to the audit log.
-type fingerprint struct {
-	lastJournal uint64
-	journals    string
-	auditSize   int64
-}
-
 // Refresh loads all recordings and reads what other processes have added or
 // removed. The first call scans all journals. Later calls are cheap enough for
 // twenty a second. A recording that cannot be read has the reason in Info.Fault.
-func (a *Archive) Refresh() error { return a.refresh(false) }
+func (a *Archive) Refresh() error { return a.backend.Refresh(false) }
 
-func (a *Archive) refresh(all bool) error {
-	a.refreshMu.Lock()
-	defer a.refreshMu.Unlock()
-	// An error here changes the fingerprint, and the reads below report it.
-	id, _ := a.readIdentity()
-	names, _ := a.dir.list(journalDir)
-	auditSize, _ := a.dir.size(auditFile)
-	now := fingerprint{id.LastJournal, strings.Join(names, " "), auditSize}
-	all = all || now != a.refreshed || time.Since(a.refreshedAt) >= fullRefreshEvery
-
-	var refs []Ref
-	if all {
-		loaded := a.Views()
-		var err error
-		if refs, err = a.refs("", ""); err != nil {
-			return err
-		}
-		for _, v := range loaded {
-			if _, found := slices.BinarySearchFunc(refs, v.ref, Ref.compare); !found {
-				a.dropView(v)
-			}
-		}
+// Sessions describes all recordings, by channel, session and take.
+func (a *Archive) Sessions() ([]Info, error) {
+	if err := a.backend.Refresh(true); err != nil {
+		return nil, err
 	}
-	journals, err := a.listJournals()
-	if err != nil {
-		return err
+	_ = a.backend.ReadHolds() // Package verify reports an unreadable audit log.
+	infos := []Info{}
+	for _, v := range a.Views() {
+		infos = append(infos, v.Info())
 	}
-	for _, j := range journals {
-		// An error is kept by the journal, and its recordings report it.
-		_ = j.scan()
-		for _, r := range j.table().runs {
-			refs = append(refs, r.ref)
-		}
-	}
-	for _, r := range refs {
-		_ = a.view(r).load() // The error is in Info.Fault.
-	}
-	if all {
-		a.refreshed, a.refreshedAt = now, time.Now()
-	}
-	return nil
+	return infos, nil
 }
+
+// Audit appends an entry to the audit log, durably. It sets Prev, Time and Node.
+func (a *Archive) Audit(e AuditEntry) error { return a.backend.Audit(a.stamped(e)) }
+
+// stamped returns an entry with the time and the node that the audit log stores.
+func (a *Archive) stamped(e AuditEntry) AuditEntry {
+	e.Prev = ""
+	e.Time = a.opts.Clock().UTC()
+	e.Node = a.opts.Node
+	return e
+}
+
+// AuditLog returns the intact entries of the audit log and the breaks of its
+// chain. The chain cannot show that whole lines were removed from its end.
+func (a *Archive) AuditLog() ([]AuditEntry, []Break, error) { return a.backend.AuditLog() }

@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"fmt"
@@ -12,35 +12,40 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // A crash is the disk after a power failure, with what was promised before it.
 type crash struct {
-	disk  *disk
+	after *Disk
 	where string
 	promise
 }
 
 type promise struct {
-	durable  map[Ref]seq
-	prunable seq            // messages of day1 below it may be pruned
+	durable  map[store.Ref]Seq
+	prunable Seq            // messages of day1 below it may be pruned
 	damaged  moldcast.Range // these messages of day2 may be missing
 	hold     bool
 }
 
 // crashes runs a life of an archive and returns a crash before each write.
 func crashes(round uint64) (all []crash) {
-	d, random := newDisk(), testenv.Rand(13, round)
-	d.opts.SegmentSize, d.opts.Sync = MinSegmentSize, time.Millisecond
+	d, random := NewDisk(), testenv.Rand(13, round)
+	d.Options.SegmentSize, d.Options.Sync = store.MinSegmentSize, time.Millisecond
 	var mu sync.Mutex
-	var open []*Recording
-	now := promise{durable: map[Ref]seq{}}
+	var open []*store.Recording
+	now := promise{durable: map[store.Ref]Seq{}}
 	locked := func(fn func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		fn()
 	}
-	d.before(func(op errorfs.Op) error {
+	d.Before(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			locked(func() {
 				now.durable = maps.Clone(now.durable)
@@ -48,38 +53,38 @@ func crashes(round uint64) (all []crash) {
 					now.durable[r.Ref()] = max(now.durable[r.Ref()], durable(r))
 				}
 				percent := []int{0, 100, random.IntN(100)}[random.IntN(3)]
-				all = append(all, crash{d.crash(percent), fmt.Sprintf("%v, %d %%", op, percent), now})
+				all = append(all, crash{d.Crash(percent), fmt.Sprintf("%v, %d %%", op, percent), now})
 			})
 		}
 		return nil
 	})
-	for start := seq(1); start < 2000; start += 1000 {
-		a := d.writer()
-		recordings := []*Recording{must(a.Record(day1)), must(a.Record(day2))}
+	for start := Seq(1); start < 2000; start += 1000 {
+		a := d.Writer()
+		recordings := []*store.Recording{Must(a.Record(Day1)), Must(a.Record(Day2))}
 		recordings[0].Start(1)
 		recordings[1].Start(1)
 		locked(func() { open = recordings })
 		for q := start; q < start+1000; q += 200 {
 			for _, r := range recordings {
-				fill(r, q+20, q+200)
-				fill(r, q, q+20)
+				Fill(r, q+20, q+200)
+				Fill(r, q, q+20)
 			}
-			check(a.Flush(ctx))
+			Check(a.Flush(Ctx))
 		}
-		check(a.Close())
+		Check(a.Close())
 	}
-	a := d.writer()
-	check(a.Seal(ctx, nil))
-	must(a.PutSnapshot(day1, 5, strings.NewReader("state"), "test"))
-	check(a.Hold(day2, "case 7", "test"))
+	a := d.Writer()
+	Check(a.Seal(Ctx, nil))
+	Must(snapshot.Put(Must(a.View(Day1)), 5, strings.NewReader("state"), "test"))
+	Check(a.Hold(Day2, "case 7", "test"))
 	locked(func() { now.hold, now.prunable = true, 2001 })
-	must(a.Prune(ctx, Retention{Keep: -1, MaxBytes: int64(d.verify().Bytes * 3 / 4)}, false, "test"))
-	locked(func() { now.damaged = between(1, 300) })
-	d.flip(day2.file("000001.sst"), 8*300)
-	repair(a, day2)
-	locked(func() { now.damaged = between(1, 1) })
-	addSegment(a, day1, 2001, 2010)
-	check(a.Close())
+	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(d.Verify().Bytes * 3 / 4)}, false, "test"))
+	locked(func() { now.damaged = Between(1, 300) })
+	d.Flip(Day2.File("000001.sst"), 8*300)
+	Repair(a, Day2)
+	locked(func() { now.damaged = Between(1, 1) })
+	AddSegment(a, Day1, 2001, 2010)
+	Check(a.Close())
 	return all
 }
 
@@ -96,43 +101,43 @@ func TestCrash(t *testing.T) {
 
 func (c crash) check(t *testing.T) {
 	// A reader sees the archive first, before any writer has run.
-	if a, err := Open("/a", c.disk.opts); err == nil || len(c.durable) > 0 {
-		check(err)
+	if a, err := store.Open("/a", c.after.Options); err == nil || len(c.durable) > 0 {
+		Check(err)
 		c.checkPromise(t, a)
-		check(a.Close())
+		Check(a.Close())
 	}
-	a := c.disk.writer()
+	a := c.after.Writer()
 	defer a.Close()
-	check(a.Seal(ctx, nil))
+	Check(a.Seal(Ctx, nil))
 	c.checkPromise(t, a)
 	if c.damaged.First == 0 {
-		equal(t, c.where+": faults", c.disk.verify().Faults, "[]")
+		Equal(t, c.where+": faults", c.after.Verify().Faults, "[]")
 	}
-	for _, ref := range []Ref{day1, day2} {
-		addSegment(a, ref, 2010, 2020)
-		repair(a, ref)
+	for _, ref := range []store.Ref{Day1, Day2} {
+		AddSegment(a, ref, 2010, 2020)
+		Repair(a, ref)
 	}
-	must(a.Prune(ctx, Retention{Keep: -1, MaxBytes: -1}, false, "test"))
-	report := c.disk.verify()
-	equal(t, c.where+": at the end", []any{report.Faults, report.Missing, c.disk.journals()}, "[[] 0 []]")
-	equal(t, c.where+": files of segments", strings.Count(c.disk.String(), segmentSuffix), report.Segments)
+	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1}, false, "test"))
+	report := c.after.Verify()
+	Equal(t, c.where+": at the end", []any{report.Faults, report.Missing, c.after.Journals()}, "[[] 0 []]")
+	Equal(t, c.where+": files of segments", strings.Count(c.after.String(), disk.SegmentSuffix), report.Segments)
 }
 
-func (c crash) checkPromise(t *testing.T, a *Archive) {
+func (c crash) checkPromise(t *testing.T, a *store.Archive) {
 	for ref, durable := range c.durable {
 		if durable <= 1 {
 			continue
 		}
-		v := must(a.View(ref))
-		got := readAll(t, v)
-		if ref == day2 {
+		v := Must(a.View(ref))
+		got := ReadAll(t, v)
+		if ref == Day2 {
 			got.Add(c.damaged)
-			equal(t, c.where+": the hold is lost", c.hold && v.Info().Hold == nil, false)
+			Equal(t, c.where+": the hold is lost", c.hold && v.Info().Hold == nil, false)
 		} else {
 			for _, pruned := range v.Pruned() {
-				got.Add(pruned.Intersect(between(1, c.prunable)))
+				got.Add(pruned.Intersect(Between(1, c.prunable)))
 			}
 		}
-		equal(t, c.where+": lost", got.Missing(between(1, durable)), "[]")
+		Equal(t, c.where+": lost", got.Missing(Between(1, durable)), "[]")
 	}
 }

@@ -1,13 +1,12 @@
 package store
 
 import (
-	"cmp"
-	"context"
-	"crypto/sha256"
 	"errors"
 	"io"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // Cursor reads the packets of a recording in sequence order. It belongs to one
@@ -36,7 +35,7 @@ func (c *Cursor) Seq() moldcast.Seq { return c.seq }
 func (c *Cursor) Next() (moldcast.Piece, error) {
 	for len(c.pieces) == 0 || c.pieces[0].First > c.seq {
 		var err error
-		c.pieces, err = c.view.pieces(c.seq, true)
+		c.pieces, err = c.view.Pieces(c.seq, true)
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole:
 			c.seq = hole.Hole.Range.Next
@@ -49,13 +48,14 @@ func (c *Cursor) Next() (moldcast.Piece, error) {
 			return moldcast.Piece{}, err
 		}
 	}
-	p := clip(c.pieces[0], onward(c.seq))
-	c.pieces, c.seq = c.pieces[1:], p.Range().Next
+	p := record.Clip(c.pieces[0], ledger.Onward(c.seq))
+	c.pieces = c.pieces[1:]
+	c.seq = p.Range().Next
 	return p, nil
 }
 
-// nextHeld is Next without the errors for holes.
-func (c *Cursor) nextHeld() (moldcast.Piece, error) {
+// NextHeld is Next without the errors for holes.
+func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 	for {
 		p, err := c.Next()
 		if _, isHole := errors.AsType[*moldcast.HoleError](err); !isHole {
@@ -64,38 +64,43 @@ func (c *Cursor) nextHeld() (moldcast.Piece, error) {
 	}
 }
 
-// SeqAt returns the lowest message whose time is at or after t. If t is not
-// after the earliest message, it returns the first sequence of the recording.
-// If t is after the latest message, it returns the head.
-func (v *View) SeqAt(t moldcast.Stamp) (moldcast.Seq, error) { return v.SeqAtFrom(0, t) }
-
-// SeqAtFrom is SeqAt for the messages at or after from. It never returns less than from.
-func (v *View) SeqAtFrom(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+// SeqAt returns the lowest message at or after from whose time is at or after t. If t is
+// not after the earliest message, it returns the first sequence of the recording. If t is
+// after the latest message, it returns the head. It never returns less than from.
+func (v *View) SeqAt(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	v.mu.Lock()
-	l, stored := &v.ledger, v.files
-	first, head, earliest := max(l.first(), from), max(l.head(), from), l.bounds.From
+	h := &v.holdings
+	first := max(h.ledger.First(), from)
+	head := max(h.ledger.Head(), from)
+	earliest := h.ledger.Bounds.From
+	segments := h.segments
 	start := head
-	if v.recording != nil {
-		start = firstAbsent(&l.synced, first) // The rest may be in no index yet.
+	if h.recording != nil {
+		start = ledger.FirstAbsent(&h.ledger.Synced, first) // The rest may be in no index yet.
 	}
-	for _, r := range stored.runs {
-		start = min(start, r.firstAfter(from, t))
+	for _, r := range h.runs {
+		start = min(start, r.index.FirstAfter(from, t))
 	}
 	v.mu.Unlock()
 	if t <= earliest {
 		return first, nil
 	}
-	for _, s := range stored.segments {
+	for _, s := range segments {
 		if s.Messages == 0 || s.Bounds.To < t || s.Bounds.First >= start {
 			continue
 		}
-		if table, err := s.table(); err == nil && table.fault == nil {
-			start = min(start, table.firstAfter(from, t))
+		if table, err := s.table(); err == nil && table.Fault == nil {
+			start = min(start, table.FirstAfter(from, t))
 		} else {
 			start = s.Bounds.First // The cursor reports the problem.
 		}
 	}
-	for c := v.Cursor(max(start, from)); ; {
+	return v.Cursor(max(start, from)).skipTo(t, head)
+}
+
+// skipTo returns the next message whose time is at or after t, or else head.
+func (c *Cursor) skipTo(t moldcast.Stamp, head moldcast.Seq) (moldcast.Seq, error) {
+	for {
 		p, err := c.Next()
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole && hole.Hole.Reason == moldcast.Damaged:
@@ -106,36 +111,5 @@ func (v *View) SeqAtFrom(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, err
 		case err != nil || p.Time >= t:
 			return p.First, err
 		}
-	}
-}
-
-// Root returns a SHA-256 for each range that is held within r. It covers the
-// sequence (64 bits), length (16 bits) and payload of each message, big-endian.
-// So it is equal for any two archives with the same messages.
-func (v *View) Root(ctx context.Context, r moldcast.Range) (hashes []RangeHash, err error) {
-	h := sha256.New()
-	var hashed moldcast.Range
-	var buf []byte
-	for c := v.Cursor(r.First); ; {
-		p, err := c.nextHeld()
-		if err = cmp.Or(ctx.Err(), err); err != nil && err != io.EOF {
-			return nil, err
-		}
-		done := err == io.EOF || p.First >= r.Next
-		if done || p.First != hashed.Next {
-			if !hashed.Empty() {
-				hashes = append(hashes, RangeHash{hashed, [sha256.Size]byte(h.Sum(nil))})
-			}
-			if done {
-				return hashes, nil
-			}
-			h.Reset()
-			hashed = moldcast.Range{First: p.First, Next: p.First}
-		}
-		buf = buf[:0]
-		for msgs := clip(p, r).Msgs; msgs.Len() > 0; hashed.Next++ {
-			buf = moldcast.AppendMessage(be.AppendUint64(buf, uint64(hashed.Next)), msgs.Next())
-		}
-		h.Write(buf)
 	}
 }

@@ -1,34 +1,41 @@
 package store
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
 
 // Errors that callers test with errors.Is. A range that cannot be read is
 // reported as a *moldcast.HoleError, whose reason says why.
 var (
 	ErrNotArchive = errors.New("not an archive")
-	ErrLocked     = errors.New("in use by another process")
+	ErrLocked     = disk.ErrLocked
 	ErrNotFound   = errors.New("no such recording")
 	ErrAmbiguous  = errors.New("the name is ambiguous")
 	ErrInBucket   = errors.New("this needs an archive in a directory, not a bucket")
 	ErrClosed     = errors.New("the archive or recording is closed")
 
+	// ErrUnavailable means that a bucket did not answer, or refused. That is never damage.
+	ErrUnavailable = disk.ErrUnavailable
+
+	// ErrStale means that a File was sealed or pruned while it was read.
+	ErrStale = record.ErrStale
+
 	// Errors of Recording.Append. The messages can be appended again later.
-	ErrBusy     = errors.New("the disk is too slow: the write buffer is full")
+	ErrBusy     = journal.ErrBusy
 	ErrDiskFull = errors.New("the disk is full")
 
 	// Errors of View.Append.
 	ErrCold   = errors.New("the message is not in memory")
-	ErrBeyond = errors.New("the sequence is at or beyond the head")
-	ErrBelow  = errors.New("the sequence is below the first message")
+	ErrBeyond = ledger.ErrBeyond
+	ErrBelow  = ledger.ErrBelow
 
 	// Errors of legal holds.
 	ErrOnHold    = errors.New("the session is on hold")
 	ErrNotOnHold = errors.New("the recording is not on hold")
 	ErrReason    = errors.New("want a reason of 1 to 4096 bytes")
-
-	// Errors of snapshots.
-	ErrNoSnapshot     = errors.New("no snapshot")
-	ErrSnapshotExists = errors.New("there is another snapshot at that sequence already")
-	ErrSnapshotSeq    = errors.New("invalid sequence for a snapshot")
-	ErrPruned         = errors.New("pruned")
 )

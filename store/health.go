@@ -2,14 +2,11 @@ package store
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/dustin/go-humanize"
-	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -28,55 +25,26 @@ type Health struct {
 	Dropped  uint64    // marks and notes that were refused
 }
 
-// trouble is an error that has lasted for some time.
-type trouble struct {
-	err   error
-	since time.Time
-}
-
-// setTrouble stores err and keeps the time of an earlier error. Nil clears it.
-func setTrouble(p *atomic.Pointer[trouble], err error, now time.Time) {
-	if err == nil {
-		p.Store(nil)
-		return
-	}
-	if earlier := p.Load(); earlier != nil {
-		now = earlier.since
-	}
-	p.Store(&trouble{err, now})
-}
-
 // Health reports whether messages are stored and sealed. It does no I/O.
 func (a *Archive) Health() (h Health) {
 	if a.writer == nil {
 		return h
 	}
-	h = Health{Waiting: a.writer.waiting.Load(), Dropped: a.writer.dropped.Load(), Unsealed: a.unsealed()}
-	if t := a.sealer.trouble.Load(); t != nil {
-		h.SealErr, h.Since = t.err, t.since
+	h = Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
+	if f := a.sealer.trouble.Load(); f != nil {
+		h.SealErr, h.Since = f.Err, f.Since
 	}
-	if t := a.writer.refusal.Load(); t != nil && t.err != ErrClosed {
-		h.Err, h.Since = t.err, t.since
+	if f := a.writer.gate.Refusal(); f != nil && f.Err != ErrClosed {
+		h.Err, h.Since = f.Err, f.Since
 	}
 	return h
-}
-
-func (a *Archive) unsealed() (n int) {
-	a.mu.RLock()
-	defer a.mu.RUnlock()
-	for _, j := range a.journals {
-		if j.claimed.Load() {
-			n++
-		}
-	}
-	return n
 }
 
 // Room reports whether it is worthwhile to request refused messages again: the
 // disk has room, and a quarter of the write buffer is free.
 func (a *Archive) Room() bool {
 	w := a.writer
-	return w != nil && w.refusal.Load() == nil && w.waiting.Load() <= w.opts.QueueBytes/4*3
+	return w != nil && w.gate.Refusal() == nil && w.gate.Waiting() <= w.opts.QueueBytes/4*3
 }
 
 // Failed is closed when a write or sync of the journal has failed, or when the
@@ -86,44 +54,18 @@ func (a *Archive) Failed() <-chan struct{} {
 	if a.writer == nil {
 		return nil
 	}
-	return a.writer.failed
+	return a.writer.gate.Failed()
 }
 
 // Err returns the reason why Failed is closed, or nil.
 func (a *Archive) Err() error {
-	select {
-	case <-a.Failed():
-		return a.writer.err
-	default:
+	if a.writer == nil {
 		return nil
 	}
+	return a.writer.gate.Err()
 }
 
 func (a *Archive) now() moldcast.Stamp { return moldcast.StampOf(a.opts.Clock()) }
-
-// fail ends all writing.
-func (w *writer) fail(err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.err == nil {
-		w.err = err
-		setTrouble(&w.refusal, err, w.opts.Clock())
-		w.room.Broadcast()
-		close(w.failed)
-	}
-}
-
-// refuse makes Append return err. Nil ends that, unless the writer has failed.
-func (w *writer) refuse(err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.err == nil {
-		setTrouble(&w.refusal, err, w.opts.Clock())
-		w.room.Broadcast()
-	}
-}
-
-func diskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 // Space describes the file system of an archive.
 type Space struct {
@@ -132,14 +74,21 @@ type Space struct {
 	ReserveBytes uint64 `json:"reserve_bytes"` // see Options.MinFree
 }
 
-// Space measures the disk. It returns nil if that fails.
+// Space measures the disk. It returns nil if that fails, or if the archive has none.
 func (a *Archive) Space() *Space {
-	usage, err := a.dir.fs.GetDiskUsage(a.Dir())
+	if a.local == nil {
+		return nil
+	}
+	usage, err := a.opts.FS.GetDiskUsage(a.Dir())
 	if err != nil {
 		return nil
 	}
 	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(uint64(a.opts.MinFree), min(DefaultMinFree, usage.TotalBytes/20))}
 }
+
+// CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files
+// that can wait. It leaves the last free space to the capture.
+func (a *Archive) CheckRoom() error { return a.checkFree(true) }
 
 // checkFree returns an error that wraps ErrDiskFull if the free space is below
 // Options.MinFree. With margin it requires a quarter more.
@@ -148,7 +97,7 @@ func (a *Archive) checkFree(margin bool) error {
 	if space == nil {
 		return nil // If the free space is unknown, the write decides.
 	}
-	a.free.Store(int64(space.FreeBytes))
+	a.local.free.Store(int64(space.FreeBytes))
 	need := space.ReserveBytes
 	if margin {
 		need += need / 4
@@ -163,13 +112,13 @@ func (a *Archive) checkFree(margin bool) error {
 // has just begun.
 func (w *writer) checkSpace() (becameFull bool) {
 	// The margin keeps the state from changing with every write.
-	wasFull := w.refusal.Load() != nil
+	wasFull := w.gate.Refusal() != nil
 	if err := w.archive.checkFree(wasFull); err != nil {
-		w.refuse(err)
+		w.gate.Refuse(err)
 		return !wasFull
 	}
 	if wasFull {
-		w.refuse(nil)
+		w.gate.Refuse(nil)
 		signal(w.archive.sealer.wake)
 	}
 	return false
@@ -189,29 +138,29 @@ func (w *writer) watch(root vfs.File) {
 			running = false
 		}
 		if name := w.findRemoved(root); name != "" {
-			w.fail(w.archive.dir.removedError(name))
+			w.gate.Fail(w.archive.local.disk.RemovedError(name))
 			return
 		}
 		for _, r := range w.recordings() {
-			_ = r.view.readManifest() // It may have a new floor. An error is in Info.Fault.
+			_ = r.view.manifest.read() // It may have a new floor. An error is in Info.Fault.
 		}
 	}
 }
 
 // findRemoved returns the name of a missing file or directory, or "".
 func (w *writer) findRemoved(root vfs.File) string {
-	dir := w.archive.dir
-	if dir.replaced(".", root) {
+	dir := w.archive.local.disk
+	if dir.Replaced(".", root) {
 		return "."
 	}
 	for _, r := range w.recordings() {
-		if dir.missing(r.Ref().dir()) && r.view.Activity().Local {
-			return r.Ref().dir()
+		if dir.Missing(r.Ref().Dir()) && r.view.Activity().Local {
+			return r.Ref().Dir()
 		}
 		for _, run := range r.view.contents().runs {
 			// The sealer removes only journals that it has claimed before.
-			if j := run.journal; j.own && dir.missing(j.name()) && !j.claimed.Load() {
-				return j.name()
+			if j := run.journal; j.own && dir.Missing(j.Name()) && !j.Claimed() {
+				return j.Name()
 			}
 		}
 	}

@@ -1,294 +1,300 @@
 package store
 
 import (
-	"cmp"
 	"fmt"
+	"maps"
 	"slices"
-	"sort"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// manifestEntry is one line of a manifest. One member besides Time is set.
-type manifestEntry struct {
-	Time            time.Time       `json:"time"`
-	Sealed          *sealedFile     `json:"sealed,omitempty"`
-	Removed         *sealedFile     `json:"removed,omitempty"`
-	Hold            *Hold           `json:"hold,omitempty"`
-	Released        bool            `json:"released,omitempty"`
-	Snapshot        *storedSnapshot `json:"snapshot,omitempty"`
-	SnapshotRemoved moldcast.Seq    `json:"snapshot_removed,omitempty"`
-	Acknowledged    string          `json:"acknowledged,omitempty"` // identifies damage
-	Uploaded        *remote         `json:"uploaded,omitempty"`
-
-	origin *origin // see segment
-	spare  bool
-}
-
-// sealedFile describes the file of a segment.
-type sealedFile struct {
-	summary
-	Size   int64  `json:"bytes_disk"`
-	SHA256 string `json:"sha256"`
-}
-
-// segment is a sealed segment of a loaded recording.
-type segment struct {
-	sealedFile
-	view    *View
-	loaded  time.Time // monotonic; the segment is at least this old
-	removed atomic.Bool
-	remote  atomic.Pointer[remote] // nil unless a bucket holds it
-
-	origin *origin // nil unless the archive is a bucket
-	spare  bool    // another node has recorded the same time, and the statistics count that copy
-
-	// The mutex of the View guards the rest.
-	damaged      moldcast.Set
-	damagedMarks uint64 // the part of Marks.Unsequenced that cannot be read
-}
-
-func (s *segment) name() string {
-	if s.origin != nil {
-		return s.origin.key
-	}
-	return s.view.ref.file(segmentName(s.Number))
-}
-
-// manifest is what a View has read of its manifest. Its mutex is held during
-// I/O, and is taken before that of the View.
+// A manifest is what a View knows of its segments, snapshots and holds. In a directory,
+// that comes from the file of that name. Other backends supply it through a Loader.
 type manifest struct {
-	mu sync.Mutex
-	chain
-	segments  map[uint64]*segment              // including removed ones
-	snapshots map[moldcast.Seq]*storedSnapshot // nil: it was removed
+	view *View
+
+	mu        sync.Mutex                         // held during I/O; guards the rest
+	segments  map[fileID]*storedSegment          // including pruned ones
+	snapshots map[moldcast.Seq]*history.Snapshot // nil: it was removed
 	hold      *Hold
+	chain     history.Chain
 	unlisted  map[uint64]bool // segment files without a line
 	searched  bool            // searchDirectory is up to date
 }
 
-// appendManifest adds a line to the manifest and applies it.
-func (v *View) appendManifest(e manifestEntry) error {
-	e.Time = v.archive.opts.Clock().UTC()
-	if err := v.archive.dir.mkdir(v.ref.dir()); err != nil {
-		return err
+func newManifest(v *View) *manifest {
+	return &manifest{
+		view:      v,
+		segments:  map[fileID]*storedSegment{},
+		snapshots: map[moldcast.Seq]*history.Snapshot{},
+		unlisted:  map[uint64]bool{},
 	}
-	if err := v.archive.appendLine(v.ref.file(manifestFile), e); err != nil {
-		return err
-	}
-	return v.readManifest()
 }
 
-// readManifest applies the lines that were appended since the last call.
-func (v *View) readManifest() error {
-	m := &v.manifest
+// append adds a line to the file and applies it.
+func (m *manifest) append(e history.Entry) error {
+	a, ref := m.view.archive, m.view.ref
+	if a.local == nil {
+		return ErrInBucket
+	}
+	e.Time = a.opts.Clock().UTC()
+	if err := a.local.disk.Mkdir(ref.Dir()); err != nil {
+		return err
+	}
+	if err := a.local.appendLine(ref.File(disk.ManifestFile), e); err != nil {
+		return err
+	}
+	return m.read()
+}
+
+// read applies the lines that were appended to the file since the last call.
+func (m *manifest) read() error {
+	if m.view.archive.local == nil {
+		return nil
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	err := v.readLines()
+	err := m.readLines()
 	if err == nil && !m.searched {
-		err = v.searchDirectory()
+		err = m.searchDirectory()
 		m.searched = err == nil
 	}
 	fault := err
-	if err == nil && (len(m.unlisted) > 0 || slices.ContainsFunc(m.breaks, func(b Break) bool { return !b.Acknowledged })) {
-		fault = fmt.Errorf("%s is damaged or incomplete", manifestFile)
+	if err == nil && m.isDamaged() {
+		fault = fmt.Errorf("%s is damaged or incomplete", disk.ManifestFile)
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.hold, v.manifestErr = m.hold, fault
+	m.view.locked(func(h *holdings) {
+		h.hold = m.hold
+		h.manifestErr = fault
+	})
 	return err
 }
 
-func (v *View) readLines() error {
-	m := &v.manifest
-	breaks, offset := len(m.breaks), m.offset
-	entries, err := readChain[manifestEntry](v.archive.dir, v.ref.file(manifestFile), &m.chain)
-	m.searched = m.searched && len(m.breaks) == breaks && m.offset >= offset
-	v.applyLocked(entries)
-	return err
+func (m *manifest) isDamaged() bool {
+	return len(m.unlisted) > 0 || slices.ContainsFunc(m.chain.Breaks, func(b Break) bool { return !b.Acknowledged })
 }
 
-// apply changes the View as lines of its manifest would.
-func (v *View) apply(entries ...manifestEntry) {
-	v.manifest.mu.Lock()
-	defer v.manifest.mu.Unlock()
-	v.applyLocked(entries)
-}
-
-func (v *View) applyLocked(entries []manifestEntry) {
-	m := &v.manifest
-	var added, removed []*segment
+func (m *manifest) readLines() error {
+	v := m.view
+	breaks, offset := len(m.chain.Breaks), m.chain.Offset
+	entries, err := history.Read[history.Entry](v.archive.local.disk, v.ref.File(disk.ManifestFile), &m.chain)
+	mayHaveLostLines := len(m.chain.Breaks) != breaks || m.chain.Offset < offset
+	if mayHaveLostLines {
+		m.searched = false
+	}
+	var changes segmentChanges
 	for _, e := range entries {
-		switch file := cmp.Or(e.Sealed, e.Removed); {
-		case file != nil:
-			delete(m.unlisted, file.Number)
-			if m.segments[file.Number] == nil {
-				s := v.newSegment(*file)
-				s.origin, s.spare = e.origin, e.spare
-				added = append(added, s)
-			}
-			if s := m.segments[file.Number]; e.Removed != nil && !s.removed.Swap(true) {
-				removed = append(removed, s)
-			}
-		case e.Uploaded != nil && m.segments[e.Uploaded.Number] != nil:
-			s := m.segments[e.Uploaded.Number]
-			if old := s.remote.Swap(e.Uploaded); old != nil && !old.Moved && e.Uploaded.Moved {
-				v.archive.tables.Remove(s) // An open file would keep its disk space.
-			}
-		case e.Hold != nil || e.Released:
-			m.hold = e.Hold
-		case e.Snapshot != nil:
-			m.snapshots[e.Snapshot.Seq] = e.Snapshot
-		case e.SnapshotRemoved != 0:
-			m.snapshots[e.SnapshotRemoved] = nil
-		case e.Acknowledged != "":
-			m.acknowledge(e.Acknowledged)
+		m.apply(e, &changes)
+	}
+	m.commit(changes)
+	return err
+}
+
+// segmentChanges are collected, so that the places of a View are computed once for all.
+type segmentChanges struct{ added, pruned []*storedSegment }
+
+func (c *segmentChanges) prune(s *storedSegment) {
+	if !s.pruned.Swap(true) {
+		c.pruned = append(c.pruned, s)
+	}
+}
+
+func (m *manifest) apply(e history.Entry, changes *segmentChanges) {
+	switch {
+	case e.Sealed != nil:
+		m.applyListed(*e.Sealed, changes)
+	case e.Removed != nil:
+		changes.prune(m.applyListed(*e.Removed, changes))
+	case e.Uploaded != nil:
+		if s := m.segments[fileID{number: e.Uploaded.Number}]; s != nil {
+			s.setUpload(e.Uploaded)
+		}
+	case e.Hold != nil || e.Released:
+		m.hold = e.Hold
+	case e.Snapshot != nil:
+		m.snapshots[e.Snapshot.Seq] = e.Snapshot
+	case e.SnapshotRemoved != 0:
+		m.snapshots[e.SnapshotRemoved] = nil
+	case e.Acknowledged != "":
+		m.chain.Acknowledge(e.Acknowledged)
+	}
+}
+
+// applyListed returns the segment that a line describes, and adds it if it is new.
+func (m *manifest) applyListed(info segment.Info, changes *segmentChanges) *storedSegment {
+	delete(m.unlisted, info.Number)
+	if s := m.segments[fileID{number: info.Number}]; s != nil {
+		return s
+	}
+	return m.addLocal(info, changes)
+}
+
+// addLocal adds a segment that a journal of this directory has become.
+func (m *manifest) addLocal(info segment.Info, changes *segmentChanges) *storedSegment {
+	label := disk.SegmentName(info.Number)
+	s := &storedSegment{Info: info, name: m.view.ref.File(label), label: label}
+	m.noteNumber(info.Number)
+	m.add(s, changes)
+	return s
+}
+
+func (m *manifest) add(s *storedSegment, changes *segmentChanges) {
+	s.view = m.view
+	s.loaded = time.Now()
+	m.segments[s.id()] = s
+	changes.added = append(changes.added, s)
+}
+
+// noteNumber keeps later journals from taking the number of a segment.
+func (m *manifest) noteNumber(number uint64) {
+	last := &m.view.lastSegment
+	last.Store(max(last.Load(), number))
+}
+
+// adopt adds the segments of a listing that are new, and applies their removals.
+func (m *manifest) adopt(listing Listing) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var changes segmentChanges
+	var missing []*storedSegment
+	for _, l := range listing.Segments {
+		s := m.segments[fileID{l.Rank, l.Info.Number}]
+		if s == nil {
+			s = &storedSegment{Info: l.Info, rank: l.Rank, name: l.Upload.Key, label: l.Label, spare: l.Spare}
+			s.Recording = m.view.name // Each node has its own take numbers and revisions.
+			s.Facts = nil
+			m.add(s, &changes)
+		}
+		s.setUpload(new(l.Upload))
+		if l.Pruned {
+			changes.prune(s)
+		} else if l.Missing {
+			missing = append(missing, s)
 		}
 	}
-	v.changeSegments(added, removed)
+	m.view.locked(func(h *holdings) { h.ledger.Facts = listing.Facts })
+	m.commit(changes)
+	for _, s := range missing {
+		s.markDamaged(s.Bounds.Seqs())
+	}
 }
 
-func (v *View) newSegment(file sealedFile) *segment {
-	s := &segment{sealedFile: file, view: v, loaded: time.Now()}
-	v.manifest.segments[s.Number] = s
-	if s.Number>>rankShift == 0 { // A number with a rank is not that of a local journal.
-		v.lastSegment.Store(max(v.lastSegment.Load(), s.Number))
-	}
-	return s
+// setPruned notes a removal that no line of the file shows.
+func (m *manifest) setPruned(s *storedSegment) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var changes segmentChanges
+	changes.prune(s)
+	m.commit(changes)
 }
 
 // searchDirectory compares the manifest with the files. A segment without a file
 // is damaged, unless it was uploaded. A file without a line is loaded from its seal.
-func (v *View) searchDirectory() error {
-	m, dir := &v.manifest, v.archive.dir
-	numbers, err := dir.numbers(v.ref.dir(), segmentSuffix)
-	if err := cmp.Or(err, dir.checkPresent()); err != nil {
+func (m *manifest) searchDirectory() error {
+	d := m.view.archive.local
+	numbers, err := d.numbers(m.view.ref.Dir(), disk.SegmentSuffix)
+	if err != nil {
 		return err
 	}
-	absent := slices.DeleteFunc(slices.Clone(v.segments), func(s *segment) bool {
+	absent := slices.DeleteFunc(slices.Clone(m.view.contents().segments), func(s *storedSegment) bool {
 		_, found := slices.BinarySearch(numbers, s.Number)
 		return found
 	})
 	// While its journal exists, a segment without a line is an unfinished seal.
-	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return m.segments[n] != nil || !dir.missing(journalName(n)) })
+	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return m.hasLocal(n) || !d.disk.Missing(disk.JournalName(n)) })
 	// A seal or a removal may have finished since the manifest was read.
-	if err := v.readLines(); err != nil {
+	if err := m.readLines(); err != nil {
 		return err
 	}
 	for _, s := range absent {
-		if s.remote.Load() == nil {
-			s.markDamaged(s.Bounds.seqs())
+		if s.upload.Load() == nil {
+			s.markDamaged(s.Bounds.Seqs())
 		}
 	}
-	var added []*segment
-	for _, n := range numbers {
-		if m.segments[n] != nil {
-			continue
-		}
-		m.unlisted[n] = true
-		v.lastSegment.Store(max(v.lastSegment.Load(), n))
-		name := v.ref.file(segmentName(n))
-		if s, err := readSeal(dir.opener(name)); err == nil && s.Recording == v.ref.String() && s.Number == n {
-			size, _ := dir.size(name) // The size is only displayed.
-			added = append(added, v.newSegment(sealedFile{summary: s.summary, Size: size}))
+	var changes segmentChanges
+	for _, number := range numbers {
+		if !m.hasLocal(number) {
+			m.addUnlisted(number, &changes)
 		}
 	}
-	v.changeSegments(added, nil)
+	m.commit(changes)
 	return nil
 }
 
-// segment returns the segment with a number, even a removed one, or nil.
-func (v *View) segment(number uint64) *segment {
-	v.manifest.mu.Lock()
-	defer v.manifest.mu.Unlock()
-	return v.manifest.segments[number]
+func (m *manifest) hasLocal(number uint64) bool { return m.segments[fileID{number: number}] != nil }
+
+// addUnlisted notes a file without a line. It is used if it has a seal of this recording.
+func (m *manifest) addUnlisted(number uint64, changes *segmentChanges) {
+	v, dir := m.view, m.view.archive.local.disk
+	m.unlisted[number] = true
+	m.noteNumber(number)
+	name := v.ref.File(disk.SegmentName(number))
+	seal, err := segment.ReadSeal(dir.Opener(name))
+	if err == nil && seal.Recording == v.name && seal.Number == number {
+		size, _ := dir.Size(name) // The size is only displayed.
+		m.addLocal(segment.Info{Summary: seal.Summary, Size: size}, changes)
+	}
 }
 
-// changeSegments updates the View. The caller holds the mutex of the manifest.
-func (v *View) changeSegments(added, removed []*segment) {
-	if len(added)+len(removed) == 0 {
+// commit updates the View.
+func (m *manifest) commit(changes segmentChanges) {
+	if len(changes.added)+len(changes.pruned) == 0 {
 		return
 	}
-	// The map is built without the mutex that Append needs.
-	segments := slices.DeleteFunc(slices.Concat(v.segments, added), func(s *segment) bool { return s.removed.Load() })
-	slices.SortFunc(segments, func(a, b *segment) int { return cmp.Compare(a.Number, b.Number) })
-	places := newPlaces(segments)
+	// The places are computed without the mutex that Append needs.
+	v := m.view
+	segments := slices.Concat(v.contents().segments, changes.added)
+	segments = slices.DeleteFunc(segments, func(s *storedSegment) bool { return s.pruned.Load() })
+	slices.SortFunc(segments, compareSegments)
+	places := ledger.NewPlaces(segments, func(s *storedSegment) []ledger.TimedRange { return s.Ranges })
 
-	v.mu.Lock()
-	v.segments, v.places = segments, places
-	for _, s := range added {
-		v.enterSegment(s)
-	}
-	for _, s := range removed {
-		for _, t := range s.Ranges {
-			v.pruneCopy(t.seqs())
+	v.locked(func(h *holdings) {
+		h.segments = segments
+		h.places = places
+		for _, s := range changes.added {
+			h.enterSegment(s)
 		}
-		for _, h := range s.Holes {
-			if h.Reason == moldcast.Damaged {
-				v.pruneCopy(h.seqs())
-			}
+		for _, s := range changes.pruned {
+			h.pruneSegment(s)
 		}
-	}
-	v.mu.Unlock()
-	for _, s := range removed {
+	})
+	for _, s := range changes.pruned {
 		v.archive.tables.Remove(s) // An open file would keep its disk space.
 	}
 }
 
-// enterSegment replaces a run with its segment. The caller holds the mutex.
-func (v *View) enterSegment(s *segment) {
-	if i := slices.IndexFunc(v.runs, s.replaces); i >= 0 {
-		r := v.runs[i]
-		if v.detach(r); r.journal.own {
-			return // The ledger has all of it.
-		}
-	}
-	for _, t := range s.Ranges {
-		v.ledger.addHeld(t)
-		v.ledger.addSynced(t.seqs())
-	}
-	v.ledger.addNotes(s.notes)
-	for _, h := range s.Holes {
-		if h.Reason == moldcast.Damaged {
-			v.loseCopy(h.seqs())
-		}
-	}
+// segment returns a segment, even a pruned one, or nil.
+func (m *manifest) segment(id fileID) *storedSegment {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.segments[id]
 }
 
-func (s *segment) replaces(r *run) bool {
-	return s.Number == r.journal.number && s.Magic == r.journal.magic
+// allSegments lists the segments with the pruned ones, in the order of their IDs.
+func (m *manifest) allSegments() []*storedSegment {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.SortedFunc(maps.Values(m.segments), compareSegments)
 }
 
-// places maps sequences to segments. It is sorted by first sequence. Ranges
-// overlap only where a repair or another node has stored a second copy.
-type places []place
-
-type place struct {
-	timedRange
-	segment *segment
-	reach   moldcast.Seq // the highest Next up to this place
+// foreignFiles lists the segment files that have neither a line nor a seal of this recording.
+func (m *manifest) foreignFiles() []uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.unlisted)), m.hasLocal)
 }
 
-func newPlaces(segments []*segment) (ps places) {
-	for _, s := range segments {
-		for _, t := range s.Ranges {
-			ps = append(ps, place{timedRange: t, segment: s})
-		}
-	}
-	slices.SortFunc(ps, func(a, b place) int { return cmp.Compare(a.First, b.First) })
-	var reach moldcast.Seq
-	for i := range ps {
-		reach = max(reach, ps[i].Next)
-		ps[i].reach = reach
-	}
-	return ps
-}
-
-// near returns the places that may overlap r.
-func (ps places) near(r moldcast.Range) places {
-	ps = ps[:sort.Search(len(ps), func(i int) bool { return ps[i].First >= r.Next })]
-	return ps[sort.Search(len(ps), func(i int) bool { return ps[i].reach > r.First }):]
+// SnapshotLines returns the last line of each snapshot, for package snapshot. The line
+// of a removed snapshot is nil.
+func (v *View) SnapshotLines() map[moldcast.Seq]*history.Snapshot {
+	m := v.manifest
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return maps.Clone(m.snapshots)
 }

@@ -1,116 +1,20 @@
 package store
 
 import (
-	"bytes"
-	"cmp"
 	"io"
-	"iter"
-	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
-
-const (
-	markHeader  = 18
-	hasDatagram = 1 << 7 // set in the kind of a stored mark
-	maxDatagram = math.MaxUint16
-
-	marksPerRecord = 16 << 10 // bytes, unless a single mark is larger
-	keptMarks      = 1 << 20  // bytes; a larger buffer of marks is freed after it was written
-)
-
-func appendMark(dst []byte, m moldcast.Mark) []byte {
-	start := len(dst)
-	dst = append(dst, byte(m.Kind), m.Line)
-	dst = be.AppendUint64(be.AppendUint64(dst, uint64(m.Next)), uint64(m.Stamp))
-	if len(m.Datagram) == 0 {
-		return dst
-	}
-	dst[start] |= hasDatagram
-	return append(be.AppendUint16(dst, uint16(len(m.Datagram))), m.Datagram...)
-}
-
-// parseMarks yields the whole marks in b, each with its size. The datagrams alias b.
-func parseMarks(b []byte) iter.Seq2[moldcast.Mark, int] {
-	return func(yield func(moldcast.Mark, int) bool) {
-		for len(b) >= markHeader {
-			m, size := moldcast.Mark{Kind: moldcast.Kind(b[0] &^ hasDatagram), Line: b[1]}, markHeader
-			m.Next, m.Stamp = moldcast.Seq(be.Uint64(b[2:])), moldcast.Stamp(be.Uint64(b[10:]))
-			if b[0]&hasDatagram != 0 {
-				const start = markHeader + 2
-				if len(b) < start || len(b) < start+int(be.Uint16(b[markHeader:])) {
-					return
-				}
-				size = start + int(be.Uint16(b[markHeader:]))
-				m.Datagram = b[start:size:size]
-			}
-			if b = b[size:]; !yield(m, size) {
-				return
-			}
-		}
-	}
-}
-
-// appendMarkRecords divides encoded marks into records, whose bodies alias b. Next
-// of a record is the highest Next among its marks.
-func appendMarkRecords(dst []record, b []byte) []record {
-	start, end := 0, 0
-	for m, size := range parseMarks(b) {
-		if end == 0 || end+size-start > marksPerRecord {
-			dst, start = append(dst, record{kind: kindMarks}), end
-		}
-		end += size
-		r := &dst[len(dst)-1]
-		r.Next, r.body = max(r.Next, m.Next), b[start:end]
-	}
-	return dst
-}
-
-func sameMark(a, b moldcast.Mark) bool {
-	return a.Kind == b.Kind && a.Stamp == b.Stamp && a.Line == b.Line && a.Next == b.Next && bytes.Equal(a.Datagram, b.Datagram)
-}
-
-// markTotals describe the marks of a run or segment.
-type markTotals struct {
-	Unsequenced uint64 `json:"unsequenced,omitempty"`
-
-	// From and To are the earliest and the latest time of the marks with a datagram, or 0.
-	From moldcast.Stamp `json:"from"`
-	To   moldcast.Stamp `json:"to"`
-}
-
-func (t *markTotals) count(m moldcast.Mark) {
-	if m.Kind == moldcast.Unsequenced {
-		t.Unsequenced++
-	}
-	if len(m.Datagram) > 0 {
-		t.include(markTotals{From: m.Stamp, To: m.Stamp})
-	}
-}
-
-func (t *markTotals) include(o markTotals) {
-	t.Unsequenced += o.Unsequenced
-	if o.From != 0 {
-		t.From, t.To = min(cmp.Or(t.From, o.From), o.From), max(t.To, o.To)
-	}
-}
-
-func (r record) markTotals() (t markTotals) {
-	if r.kind != kindMarks {
-		return t
-	}
-	for m := range parseMarks(r.body) {
-		t.count(m)
-	}
-	return t
-}
 
 // A markFile is a run or segment, as a reader of its marks sees it.
 type markFile struct {
-	file    *recordFile
+	file    *record.File
 	name    string
-	extents []extent // that are not read yet
+	extents []record.Extent // that are not read yet
 
 	view    *View
 	left    uint64  // unsequenced packets that the extents should hold
@@ -119,20 +23,22 @@ type markFile struct {
 
 // openMarks returns the marks that the run has now.
 func (r *run) openMarks() *markFile {
-	r.view.mu.Lock()
-	defer r.view.mu.Unlock()
-	f := &markFile{file: &r.journal.recordFile, name: r.journal.name(), view: r.view, left: r.Marks.Unsequenced, damaged: &r.damagedMarks}
-	for i := range r.marks {
-		f.extents = append(f.extents, r.marks[i].clone())
-	}
+	f := &markFile{file: r.journal.File, name: r.journal.Name(), view: r.view, damaged: &r.damagedMarks}
+	r.view.locked(func(*holdings) {
+		f.left = r.totals.Marks.Unsequenced
+		for i := range r.index.MarkExtents {
+			f.extents = append(f.extents, r.index.MarkExtents[i].Clone())
+		}
+	})
 	return f
 }
 
 // openMarks returns the marks in a table of the segment. The table is nil if the file is lost.
-func (s *segment) openMarks(t *table) *markFile {
-	f := &markFile{name: s.name(), view: s.view, left: s.Marks.Unsequenced, damaged: &s.damagedMarks}
+func (s *storedSegment) openMarks(t *segment.Table) *markFile {
+	f := &markFile{name: s.name, view: s.view, left: s.Marks.Unsequenced, damaged: &s.damagedMarks}
 	if t != nil {
-		f.file, f.extents = &t.recordFile, t.index.marks
+		f.file = t.File
+		f.extents = t.MarkExtents
 	}
 	return f
 }
@@ -144,7 +50,7 @@ func (f *markFile) next() (marks []moldcast.Mark, err error) {
 		f.noteDamage()
 		return nil, io.EOF
 	}
-	marks, err = f.file.marks(f.extents[0])
+	marks, err = f.file.ReadMarks(f.extents[0])
 	f.extents = f.extents[1:]
 	for _, m := range marks {
 		if m.Kind == moldcast.Unsequenced && f.left > 0 {
@@ -156,9 +62,8 @@ func (f *markFile) next() (marks []moldcast.Mark, err error) {
 
 func (f *markFile) noteDamage() {
 	v := f.view
-	v.mu.Lock()
-	changed := set(f.damaged, f.left)
-	v.mu.Unlock()
+	var changed bool
+	v.locked(func(*holdings) { changed = set(f.damaged, f.left) })
 	if changed && f.left > 0 {
 		v.archive.opts.Log.Error("stored unsequenced packets are damaged", "session", v.ref, "file", f.name, "packets", f.left)
 	}
@@ -168,13 +73,27 @@ func (f *markFile) noteDamage() {
 func (f *markFile) each(visit func([]moldcast.Mark) error) error {
 	for {
 		marks, err := f.next()
-		if err == nil {
-			err = visit(marks)
-		}
 		if err == io.EOF {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
+		}
+		if err := visit(marks); err != nil {
+			return err
+		}
+	}
+}
+
+// countDamaged reads all marks, and counts the unsequenced packets that are not intact.
+func (f *markFile) countDamaged() (uint64, error) {
+	for {
+		_, err := f.next()
+		if err == io.EOF {
+			return f.left, nil
+		}
+		if err != nil && !disk.LostForGood(err) {
+			return 0, err
 		}
 	}
 }
@@ -186,14 +105,14 @@ type MarkCursor struct {
 	view *View
 	from moldcast.Seq
 
-	numbers []uint64 // of the journals and segments that are left
-	done    int      // marks of numbers[0] that were read
-	skip    int      // marks to pass over, after the file was opened again
-	file    *markFile
-	marks   []moldcast.Mark
+	ids   []fileID // of the journals and segments that are left
+	done  int      // marks of ids[0] that were read
+	skip  int      // marks to pass over, after the file was opened again
+	file  *markFile
+	marks []moldcast.Mark
 
-	// In a bucket, each further node adds only the marks after those of the nodes before.
-	rank          uint64
+	// Each further rank adds only the marks after those of the ranks before.
+	rank          int
 	latest, since moldcast.Stamp
 }
 
@@ -204,13 +123,13 @@ func (v *View) Marks(from moldcast.Seq) *MarkCursor {
 	stored := v.contents()
 	for _, s := range stored.segments {
 		if s.LastMark >= from {
-			c.numbers = append(c.numbers, s.Number)
+			c.ids = append(c.ids, s.id())
 		}
 	}
 	for _, r := range stored.runs {
-		c.numbers = append(c.numbers, r.journal.number)
+		c.ids = append(c.ids, r.id())
 	}
-	slices.Sort(c.numbers)
+	slices.SortFunc(c.ids, fileID.compare)
 	return c
 }
 
@@ -220,13 +139,10 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		var err error
 		switch {
 		case len(c.marks) > 0:
-			m := c.marks[0]
-			c.marks = c.marks[1:]
-			c.latest = max(c.latest, m.Stamp)
-			if c.done++; c.done > c.skip && m.Next >= c.from && (c.since == 0 || m.Stamp > c.since) {
+			if m, wanted := c.take(); wanted {
 				return m, nil
 			}
-		case len(c.numbers) == 0:
+		case len(c.ids) == 0:
 			return moldcast.Mark{}, io.EOF
 		case c.file == nil:
 			err = c.open()
@@ -235,10 +151,11 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		}
 		switch {
 		case err == io.EOF:
-			c.numbers, c.file, c.done, c.skip = c.numbers[1:], nil, 0, 0
-		case err == errStale: // The journal was sealed, or the segment was closed.
-			c.file, c.done, c.skip = nil, 0, max(c.done, c.skip)
-		case err != nil && !lostForGood(err):
+			c.ids = c.ids[1:]
+			c.restart(0)
+		case err == ErrStale: // The journal was sealed, or the segment was closed.
+			c.restart(max(c.done, c.skip))
+		case err != nil && !disk.LostForGood(err):
 			return moldcast.Mark{}, err
 		}
 	}
@@ -249,23 +166,43 @@ func (c *MarkCursor) open() error {
 	if c.view.archive.closed.Load() {
 		return ErrClosed
 	}
+	id := c.ids[0]
 	for _, r := range c.view.contents().runs {
-		if r.journal.number == c.numbers[0] {
+		if r.id() == id {
 			c.file = r.openMarks()
 			return nil
 		}
 	}
-	if rank := c.numbers[0] >> rankShift; rank != c.rank {
-		c.rank, c.since = rank, c.latest
+	if id.rank != c.rank {
+		c.rank = id.rank
+		c.since = c.latest
 	}
-	s := c.view.segment(c.numbers[0])
-	if s == nil || s.removed.Load() {
+	s := c.view.manifest.segment(id)
+	if s == nil || s.pruned.Load() {
 		return io.EOF
 	}
 	t, err := s.table()
-	if err != nil && !lostForGood(err) {
+	if err != nil && !disk.LostForGood(err) {
 		return err
 	}
 	c.file = s.openMarks(t)
 	return nil
+}
+
+// take removes the first mark that was read ahead, and reports whether Next returns it.
+func (c *MarkCursor) take() (m moldcast.Mark, wanted bool) {
+	m = c.marks[0]
+	c.marks = c.marks[1:]
+	c.latest = max(c.latest, m.Stamp)
+	c.done++
+	wasReturned := c.done <= c.skip
+	lowerRankHasIt := c.since != 0 && m.Stamp <= c.since
+	return m, m.Next >= c.from && !wasReturned && !lowerRankHasIt
+}
+
+// restart makes the cursor open ids[0], and pass over its first marks.
+func (c *MarkCursor) restart(skip int) {
+	c.file = nil
+	c.done = 0
+	c.skip = skip
 }

@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"bytes"
@@ -11,117 +11,124 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // unsequenced returns a packet that arrives before all numbered ones, on line A or B.
-func unsequenced(i seq, size int) moldcast.Mark {
-	return moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: stamp(i), Line: uint8(i % 2), Datagram: bytes.Repeat([]byte{byte('a' + i)}, size)}
+func unsequenced(i Seq, size int) moldcast.Mark {
+	return moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: Stamp(i), Line: uint8(i % 2), Datagram: bytes.Repeat([]byte{byte('a' + i)}, size)}
 }
 
-func marksOf(v *View, from seq) (marks []moldcast.Mark) {
+func marksOf(v *store.View, from Seq) (marks []moldcast.Mark) {
 	for c := v.Marks(from); ; {
 		m, err := c.Next()
 		if err == io.EOF {
 			return marks
 		}
-		marks = append(marks, must(m, err))
+		marks = append(marks, Must(m, err))
 	}
 }
 
 func TestRecordingOfOnlyMarks(t *testing.T) {
 	var want []moldcast.Mark
-	for i := range seq(41) { // Together they are larger than any record.
+	for i := range Seq(41) { // Together they are larger than any record.
 		want = append(want, unsequenced(i, []int{1, 9000, 65535}[i%3]))
 	}
-	want = append(want, moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: stamp(50), Datagram: []byte("beat")})
-	inEachForm(t, func(r *Recording) {
+	want = append(want, moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: Stamp(50), Datagram: []byte("beat")})
+	InEachForm(t, func(r *store.Recording) {
 		for _, m := range want {
 			m.Datagram = slices.Clone(m.Datagram)
 			r.Mark(m)
 			clear(m.Datagram)
 		}
-	}, func(t *testing.T, a *Archive, v *View) {
-		equal(t, "all marks are equal", slices.EqualFunc(marksOf(v, 0), want, sameMark), true)
-		equal(t, "marks from 1", marksOf(v, 1), "[]")
-		d := must(a.Show(day1))
-		equal(t, "counts", []any{d.FirstSeq, d.Unsequenced, d.Lines[0].Unsequenced, d.Lines[1].Unsequenced}, "[0 41 21 20]")
-		equal(t, "times", []any{d.FirstTime, d.LastTime}, []any{stamp(0).Time(), stamp(50).Time()})
-		equal(t, "latest", must(a.SelectOne(time.Now(), "latest")), day1)
-		report := must(a.Verify(ctx, nil, nil))
-		equal(t, "verify", []any{report.Complete, report.Faults}, "[true []]")
+	}, func(t *testing.T, a *store.Archive, v *store.View) {
+		Equal(t, "all marks are equal", slices.EqualFunc(marksOf(v, 0), want, record.SameMark), true)
+		Equal(t, "marks from 1", marksOf(v, 1), "[]")
+		d := Must(report.Show(a, Day1))
+		Equal(t, "counts", []any{d.FirstSeq, d.Unsequenced, d.Lines[0].Unsequenced, d.Lines[1].Unsequenced}, "[0 41 21 20]")
+		Equal(t, "times", []any{d.FirstTime, d.LastTime}, []any{Stamp(0).Time(), Stamp(50).Time()})
+
+		report := Must(verify.Run(Ctx, a, nil, nil))
+		Equal(t, "verify", []any{report.Complete, report.Faults}, "[true []]")
 	})
 }
 
 func TestRecordingOfOnlyMarksIsContinuedAndPruned(t *testing.T) {
-	d := newDisk()
-	a := d.writer()
-	must(a.Record(day1)).Mark(unsequenced(1, 10))
-	check(errors.Join(a.Seal(ctx, nil), a.Close()))
+	d := NewDisk()
+	a := d.Writer()
+	Must(a.Record(Day1)).Mark(unsequenced(1, 10))
+	Check(errors.Join(a.Seal(Ctx, nil), a.Close()))
 
-	a = d.writer()
+	a = d.Writer()
 	defer a.Close()
-	r := must(a.Record(day1))
-	equal(t, "held", r.Held(), moldcast.Held{})
-	fill(r, 7, 20)
+	r := Must(a.Record(Day1))
+	Equal(t, "held", r.Held(), moldcast.Held{})
+	Fill(r, 7, 20)
 	later := unsequenced(2, 10)
 	later.Next = 20
 	r.Mark(later)
-	check(errors.Join(r.Close(), a.Seal(ctx, nil)))
-	i := d.verify().Recordings[0]
-	equal(t, "continued", []any{i.FirstSeq, i.Missing, i.Unsequenced, i.FirstTime}, []any{7, 0, 2, stamp(7).Time()})
-	equal(t, "marks", marksOf(r.View(), 0), []moldcast.Mark{unsequenced(1, 10), later})
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	i := d.Verify().Recordings[0]
+	Equal(t, "continued", []any{i.FirstSeq, i.Missing, i.Unsequenced, i.FirstTime}, []any{7, 0, 2, Stamp(7).Time()})
+	Equal(t, "marks", marksOf(r.View(), 0), []moldcast.Mark{unsequenced(1, 10), later})
 
-	equal(t, "pruned segments", must(a.Prune(ctx, Retention{}, false, "test")).Removed, 2)
-	equal(t, "after pruning", []any{marksOf(r.View(), 0), r.View().Info().Unsequenced, d.verify().Complete}, "[[] 0 true]")
+	Equal(t, "pruned segments", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 2)
+	Equal(t, "after pruning", []any{marksOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Complete}, "[[] 0 true]")
 }
 
 func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {
-	for _, file := range []string{journalName(1), day1.file(segmentName(1))} {
-		d := newDisk()
-		a := d.writer()
-		r := must(a.Record(day1))
-		for i := range seq(3) { // Each gets a record of its own.
+	for _, file := range []string{disk.JournalName(1), Day1.File(disk.SegmentName(1))} {
+		d := NewDisk()
+		a := d.Writer()
+		r := Must(a.Record(Day1))
+		for i := range Seq(3) { // Each gets a record of its own.
 			r.Mark(unsequenced(i, 40_000))
 		}
-		if file != journalName(1) {
-			check(a.Seal(ctx, nil))
+		if file != disk.JournalName(1) {
+			Check(a.Seal(Ctx, nil))
 		}
-		check(a.Close())
-		d.flip(file, 8*bytes.Index(d.read(file), unsequenced(2, 100).Datagram))
-		equal(t, "the file is named", d.verify().Faults[0].File, file)
+		Check(a.Close())
+		d.Flip(file, 8*bytes.Index(d.Read(file), unsequenced(2, 100).Datagram))
+		Equal(t, "the file is named", d.Verify().Faults[0].File, file)
 
-		a = d.writer()
-		v := must(a.View(day1))
-		equal(t, "read, lost", []any{len(marksOf(v, 0)), v.Info().UnsequencedLost}, "[2 1]")
-		repair(a, day1)
-		check(a.Close())
-		report := d.verify()
+		a = d.Writer()
+		v := Must(a.View(Day1))
+		Equal(t, "read, lost", []any{len(marksOf(v, 0)), v.Info().UnsequencedLost}, "[2 1]")
+		Repair(a, Day1)
+		Check(a.Close())
+		report := d.Verify()
 		i := report.Recordings[0]
-		equal(t, "after a repair", []any{report.Complete, i.Unsequenced, i.UnsequencedLost}, "[false 2 1]")
+		Equal(t, "after a repair", []any{report.Complete, i.Unsequenced, i.UnsequencedLost}, "[false 2 1]")
 	}
 }
 
 func TestRefusedUnsequencedPacketsAreCounted(t *testing.T) {
-	d := newDisk()
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
 		r.Mark(unsequenced(0, 10))
 		d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000})
-		for i := range seq(3) {
-			pass(time.Second)
+		for i := range Seq(3) {
+			Pass(time.Second)
 			r.Mark(unsequenced(i, 10))
 		}
-		equal(t, "complete on a full disk", d.crash(0).verify().Complete, false)
+		Equal(t, "complete on a full disk", d.Crash(0).Verify().Complete, false)
 		d.TestingSetDiskUsage(vfs.DiskUsage{})
-		pass(time.Second)
-		check(errors.Join(r.Close(), a.Seal(ctx, nil)))
-		i := d.verify().Recordings[0]
-		equal(t, "stored, lost, dropped", []any{i.Unsequenced, i.UnsequencedLost, a.Health().Dropped}, "[1 3 3]")
+		Pass(time.Second)
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+		i := d.Verify().Recordings[0]
+		Equal(t, "stored, lost, dropped", []any{i.Unsequenced, i.UnsequencedLost, a.Health().Dropped}, "[1 3 3]")
 	})
 }
 
 func TestMarkDoesNotAllocate(t *testing.T) {
-	a := newDisk().writer()
+	a := NewDisk().Writer()
 	defer a.Close()
-	r, m := must(a.Record(day1)), unsequenced(1, 100)
-	equal(t, "allocations", testing.AllocsPerRun(5000, func() { r.Mark(m) }), 0)
+	r, m := Must(a.Record(Day1)), unsequenced(1, 100)
+	Equal(t, "allocations", testing.AllocsPerRun(5000, func() { r.Mark(m) }), 0)
 }

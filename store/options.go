@@ -2,16 +2,11 @@ package store
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"log/slog"
-	"path"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/moldtape/moldtape/store/bucket"
 )
 
 // Defaults and limits of Options.
@@ -56,24 +51,9 @@ type Options struct {
 	// the end of a session does not start it.
 	Batch bool
 
-	// Bucket is s3://BUCKET/PREFIX, to which a writer uploads its segments. Prune
-	// keeps the segments that are not uploaded yet.
-	Bucket string
-
-	// KeepLocal is the age at which the local copy of an uploaded segment is
-	// removed. Readers then fetch it from the bucket. With 0 it stays.
-	KeepLocal time.Duration
-
-	// ObjectLock is the time for which the bucket must retain each new object.
-	ObjectLock time.Duration
-
-	// What is read from a bucket is kept in CacheDir, up to CacheSize bytes.
-	// Without them, only memory is used.
-	CacheDir  string
-	CacheSize int64
-
-	// Interrupt ends all reads from a bucket, as Close does. It may be nil.
-	Interrupt context.Context
+	// Remote reaches the uploaded copies of segments. Package bucket sets it. Without
+	// it, a segment that has no local file cannot be read.
+	Remote Remote
 }
 
 // withDefaults returns o with its defaults set, or the first invalid value.
@@ -84,19 +64,17 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Clock == nil {
 		o.Clock = time.Now
 	}
-	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	if o.Remote == nil {
+		o.Remote = noRemote{}
+	}
 	o.Sync = cmp.Or(o.Sync, DefaultSync)
 	o.SegmentSize = cmp.Or(o.SegmentSize, DefaultSegmentSize)
 	o.SegmentTime = cmp.Or(o.SegmentTime, DefaultSegmentTime)
 	o.QueueBytes = cmp.Or(o.QueueBytes, DefaultQueueBytes)
 	o.BlockSize = cmp.Or(o.BlockSize, DefaultBlockSize)
-	if o.Bucket = strings.TrimSuffix(o.Bucket, "/"); o.Bucket != "" {
-		if err := bucket.CheckURL(o.Bucket); err != nil {
-			return o, err
-		} else if nodePattern.MatchString(path.Base(o.Bucket)) {
-			return o, fmt.Errorf("%s names one node, which can only be read; remove its ID", o.Bucket)
-		}
-	}
 	switch {
 	case o.Sync < 0 || o.SegmentTime < 0:
 		return o, fmt.Errorf("sync %v, segment time %v: want durations that are not negative", o.Sync, o.SegmentTime)

@@ -1,345 +1,300 @@
-package store
+package store_test
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"io"
 	"os"
-	"strings"
+	"path"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/iotest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // The writer and a reader that follows it must always show exactly the appended
 // packets.
 func TestRandomOperationsMatchAModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := newDisk()
-		d.opts.SegmentSize = MinSegmentSize
-		a := d.writer()
-		r, follower := must(a.Record(day1)), d.reader()
-		defer func() { check(errors.Join(a.Close(), follower.Close())) }()
+		d := NewDisk()
+		d.Options.SegmentSize = store.MinSegmentSize
+		a := d.Writer()
+		r, follower := Must(a.Record(Day1)), d.Reader()
+		defer func() { Check(errors.Join(a.Close(), follower.Close())) }()
 		r.Start(1)
 		var want, settled moldcast.Set
-		origin := map[seq]moldcast.Piece{}
+		origin := map[Seq]moldcast.Piece{}
 		draw := func(t *rapid.T) moldcast.Range {
-			first := seq(rapid.IntRange(1, 3000).Draw(t, "first"))
-			return between(first, first+seq(rapid.IntRange(1, 600).Draw(t, "count")))
+			first := Seq(rapid.IntRange(1, 3000).Draw(t, "first"))
+			return Between(first, first+Seq(rapid.IntRange(1, 600).Draw(t, "count")))
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"append": func(t *rapid.T) {
 				x := draw(t)
-				p := packet(day1, x.First, x.Next)
+				p := Packet(Day1, x.First, x.Next)
 				if rapid.Bool().Draw(t, "repaired") {
 					p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+7
 				}
 				for _, part := range want.Missing(x) {
-					origin[part.First] = clip(p, part)
+					origin[part.First] = record.Clip(p, part)
 				}
 				before := want.Count()
 				want.Add(x)
 				settled.Add(x)
-				equal(t, "stored", must(r.Append(p)), want.Count()-before)
+				Equal(t, "stored", Must(r.Append(p)), want.Count()-before)
 			},
 			"hole": func(t *rapid.T) {
 				x := draw(t)
 				r.Hole(moldcast.Hole{Range: x, Reason: moldcast.Unrecoverable})
 				settled.Add(x)
 			},
-			"seal": func(*rapid.T) { check(a.Seal(ctx, nil)) },
+			"seal": func(*rapid.T) { Check(a.Seal(Ctx, nil)) },
 			"restart": func(*rapid.T) {
-				check(a.Close())
-				a = d.writer()
-				r = must(a.Record(day1))
+				Check(a.Close())
+				a = d.Writer()
+				r = Must(a.Record(Day1))
 			},
 			"request": func(t *rapid.T) {
 				x, size := draw(t), rapid.IntRange(1, 9000).Draw(t, "size")
 				got, n, err := r.View().Append(nil, x.First, int(x.Len()), size, true)
 				part, held := want.Cut(x)
-				if equal(t, "success", err == nil, held); held {
-					equal(t, "count", n, max(1, packet(day1, part.First, part.Next).Msgs.Fit(int(x.Len()), size)))
-					equal(t, "same bytes", bytes.Equal(got, packet(day1, x.First, x.First+seq(n)).Msgs.Framed()), true)
+				if Equal(t, "success", err == nil, held); held {
+					Equal(t, "count", n, max(1, Packet(Day1, part.First, part.Next).Msgs.Fit(int(x.Len()), size)))
+					Equal(t, "same bytes", bytes.Equal(got, Packet(Day1, x.First, x.First+Seq(n)).Msgs.Framed()), true)
 				}
 			},
 			"read": func(t *rapid.T) {
-				check(a.Flush(ctx))
-				for _, v := range []*View{r.View(), must(follower.View(day1))} {
-					equal(t, "messages", readAll(t, v).Ranges(), want.Ranges())
+				Check(a.Flush(Ctx))
+				for _, v := range []*store.View{r.View(), Must(follower.View(Day1))} {
+					Equal(t, "messages", ReadAll(t, v).Ranges(), want.Ranges())
 					for first, p := range origin {
-						equal(t, "same packet", samePiece(new(must(v.Cursor(first).Next())), &p), true)
+						Equal(t, "same packet", record.SamePiece(new(Must(v.Cursor(first).Next())), &p), true)
 					}
 					for _, h := range v.Holes() {
 						part, lost := settled.Cut(h.Range)
-						equal(t, "hole", []any{h.Range, h.Reason == moldcast.Unrecoverable}, []any{part, lost})
+						Equal(t, "hole", []any{h.Range, h.Reason == moldcast.Unrecoverable}, []any{part, lost})
 					}
 					i := v.Info()
-					equal(t, "next, durable", []seq{i.NextSeq, i.DurableSeq}, []seq{firstAbsent(&want, 1), firstAbsent(&settled, 1)})
-					equal(t, "missing", i.Missing, uint64(lastOf(settled.Bounds()))-want.Count())
+					Equal(t, "next, durable", []Seq{i.NextSeq, i.DurableSeq}, []Seq{ledger.FirstAbsent(&want, 1), ledger.FirstAbsent(&settled, 1)})
+					Equal(t, "missing", i.Missing, uint64(ledger.LastOf(settled.Bounds()))-want.Count())
 				}
 			},
 		})
 	})
 }
 
-// inEachForm runs test on a recording in memory, in a journal, and in a segment.
-func inEachForm(t *testing.T, write func(*Recording), test func(*testing.T, *Archive, *View)) {
-	d := newDisk()
-	a := d.writer()
-	defer a.Close()
-	r := must(a.Record(day1))
-	write(r)
-	check(a.Flush(ctx))
-	t.Run("memory", func(t *testing.T) { test(t, a, r.View()) })
-	for _, form := range []string{"journal", "segment"} {
-		other := d.reader()
-		t.Run(form, func(t *testing.T) { test(t, other, must(other.View(day1))) })
-		check(errors.Join(other.Close(), a.Seal(ctx, nil)))
-	}
-}
-
-func TestShowDescribesARecording(t *testing.T) {
-	inEachForm(t, func(r *Recording) {
-		r.Lines([]string{"239.0.0.1:1"})
-		r.Start(11)
-		fill(r, 20, 1500)
-		fill(r, 1510, 2500)
-		p := packet(day1, 1500, 1510)
-		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
-		must(r.Append(p))
-		r.Filled(p.Range(), "peer")
-		r.Captured(1, 2, []byte(`{"n":1}`))
-		r.Captured(1, 3, []byte(`{"n":2}`))
-		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 9000})
-		r.Withdraw()
-		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 2600})
-	}, func(t *testing.T, a *Archive, v *View) {
-		d := must(a.Show(day1))
-		equal(t, "facts", []any{d.State, *d.EndSeq, d.Groups, d.Missing}, "[ended 2600 [239.0.0.1:1] 109]")
-		equal(t, "holes", holesOf(v), "[11..19 not_captured 2500..2599 not_captured]")
-		equal(t, "busiest second", []any{d.Busiest[0].Time, d.Busiest[0].Messages}, []any{stamp(1000).Time(), 1000})
-		equal(t, "gaps", d.GapList, []Gap{{1500, 1509, stamp(1500).Time(), stamp(1505).Time(), "answer"}})
-		equal(t, "lines", []any{d.Lines[0].Messages, d.Lines[1].Messages, d.FillList[0].Source}, "[2470 10 peer]")
-		equal(t, "captures", []any{len(d.CaptureList), string(d.CaptureList[0].Stats)}, `[1 {"n":2}]`)
-		equal(t, "by time", []seq{must(v.SeqAt(1)), must(v.SeqAt(stamp(1001))), must(v.SeqAt(stamp(9999)))}, "[11 1005 2500]")
-		report := must(a.Verify(ctx, nil, nil))
-		equal(t, "verify", []any{report.Complete, report.Faults, report.Recordings[0].NeverRecorded}, "[false [] 10]")
-
-		want := moldcast.AppendMessage(be.AppendUint64(nil, 20), message(day1, 20))
-		equal(t, "root", must(v.Root(ctx, between(1, 21))), []RangeHash{{between(20, 21), sha256.Sum256(want)}})
-		compared, err := v.Compare(5, packet(day2, 5, 40).Msgs, true)
-		at, differs := compared.At, compared.Different > 0
-		equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")
-	})
-}
-
 func TestManyHolesAreKept(t *testing.T) {
-	inEachForm(t, func(r *Recording) {
-		for q := seq(10); q <= 5000; q += 10 {
-			fill(r, q, q+2)
+	InEachForm(t, func(r *store.Recording) {
+		for q := Seq(10); q <= 5000; q += 10 {
+			Fill(r, q, q+2)
 		}
-	}, func(t *testing.T, _ *Archive, v *View) {
-		equal(t, "messages, holes", []any{readAll(t, v).Count(), v.Info().Holes}, "[1000 499]")
+	}, func(t *testing.T, _ *store.Archive, v *store.View) {
+		Equal(t, "messages, holes", []any{ReadAll(t, v).Count(), v.Info().Holes}, "[1000 499]")
 	})
 }
 
 func TestHeadersAreStored(t *testing.T) {
-	p := packet(day1, 1, 5)
+	p := Packet(Day1, 1, 5)
 	p.Header = moldcast.Header{Sent: 1, Offset: 2, Flags: 4}
-	inEachForm(t, func(r *Recording) { must(r.Append(p)) }, func(t *testing.T, _ *Archive, v *View) {
-		equal(t, "packet", must(v.Cursor(1).Next()), p)
+	InEachForm(t, func(r *store.Recording) { Must(r.Append(p)) }, func(t *testing.T, _ *store.Archive, v *store.View) {
+		Equal(t, "packet", Must(v.Cursor(1).Next()), p)
 	})
 }
 
 func TestExtremePacketsAreStoredUnchanged(t *testing.T) {
 	huge := moldcast.AppendMessage(nil, make([]byte, 65535))
-	inEachForm(t, func(r *Recording) {
-		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(bytes.Repeat(huge, 40), 40)}))
-		must(r.Append(moldcast.Piece{First: maxSeq - 70000, Msgs: moldcast.MessagesOf(make([]byte, 140000), 70000)}))
-	}, func(t *testing.T, a *Archive, v *View) {
+	InEachForm(t, func(r *store.Recording) {
+		Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(bytes.Repeat(huge, 40), 40)}))
+		Must(r.Append(moldcast.Piece{First: ledger.MaxSeq - 70000, Msgs: moldcast.MessagesOf(make([]byte, 140000), 70000)}))
+	}, func(t *testing.T, a *store.Archive, v *store.View) {
 		got, n, err := v.Append(nil, 40, 5, 1400, true)
-		equal(t, "largest message", []any{bytes.Equal(got, huge), n, err}, "[true 1 <nil>]")
-		_, n, err = v.Append(nil, maxSeq-70000, 1<<20, 1<<20, true)
-		equal(t, "highest numbers", []any{n, err}, "[70000 <nil>]")
-		equal(t, "faults", must(a.Verify(ctx, nil, nil)).Faults, "[]")
+		Equal(t, "largest message", []any{bytes.Equal(got, huge), n, err}, "[true 1 <nil>]")
+		_, n, err = v.Append(nil, ledger.MaxSeq-70000, 1<<20, 1<<20, true)
+		Equal(t, "highest numbers", []any{n, err}, "[70000 <nil>]")
+		Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
 	})
 }
 
 func TestMarksSurviveSealing(t *testing.T) {
-	a := newDisk().writer()
+	a := NewDisk().Writer()
 	defer a.Close()
-	r := must(a.Record(day1))
+	r := Must(a.Record(Day1))
 	const marks = 10_000
-	for q := seq(1); q <= marks; q++ {
-		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: stamp(q), Line: 1})
+	for q := Seq(1); q <= marks; q++ {
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
 	}
-	check(a.Flush(ctx))
+	Check(a.Flush(Ctx))
 	c := r.View().Marks(50)
-	for q := seq(50); q <= marks; q++ {
+	for q := Seq(50); q <= marks; q++ {
 		if q == 100 {
-			check(a.Seal(ctx, nil))
+			Check(a.Seal(Ctx, nil))
 		}
-		equal(t, "mark", must(c.Next()), moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: stamp(q), Line: 1})
+		Equal(t, "mark", Must(c.Next()), moldcast.Mark{Kind: moldcast.Heartbeat, Next: q, Stamp: Stamp(q), Line: 1})
 	}
 	_, err := c.Next()
-	wantError(t, err, io.EOF)
+	WantError(t, err, io.EOF)
 }
 
 func TestHeldHasTheTimesAroundHoles(t *testing.T) {
-	a := newDisk().writer()
+	a := NewDisk().Writer()
 	defer a.Close()
-	addSegment(a, day1, 1, 101)
-	r := must(a.Record(day1))
-	fill(r, 201, 301)
+	AddSegment(a, Day1, 1, 101)
+	r := Must(a.Record(Day1))
+	Fill(r, 201, 301)
 	h := r.Held()
-	equal(t, "times", []any{h.Holes[0].Before, h.Holes[0].After, h.HeadTime}, []any{stamp(96), stamp(201), stamp(296)})
+	Equal(t, "times", []any{h.Holes[0].Before, h.Holes[0].After, h.HeadTime}, []any{Stamp(96), Stamp(201), Stamp(296)})
 }
 
 // The test uses a real disk, so the locks are real.
 func TestReadersFollowAWriter(t *testing.T) {
 	dir := t.TempDir()
-	a := must(OpenWriter(dir, Options{SegmentSize: MinSegmentSize, BlockSize: 4 << 10, MinFree: 1, Batch: true}))
+	a := Must(store.OpenWriter(dir, store.Options{SegmentSize: store.MinSegmentSize, BlockSize: 4 << 10, MinFree: 1, Batch: true}))
 	defer a.Close()
-	r := must(a.Record(day1))
+	r := Must(a.Record(Day1))
 	var flushed atomic.Uint64
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	const total = 12_000
 	writing.Go(func() {
-		for q := seq(1); q <= total; q += 200 {
-			fill(r, q, q+200)
-			check(a.Flush(ctx))
+		for q := Seq(1); q <= total; q += 200 {
+			Fill(r, q, q+200)
+			Check(a.Flush(Ctx))
 			flushed.Add(200)
 		}
 	})
-	follower := must(Open(dir, Options{}))
+	follower := Must(store.Open(dir, store.Options{}))
 	defer follower.Close()
 	for durable := uint64(0); durable < total; {
 		durable = flushed.Load()
-		fresh := must(Open(dir, Options{}))
-		for _, reader := range []*Archive{a, follower, fresh} {
-			check(reader.Refresh())
-			v := reader.Named(day1.Session)[0]
-			equal(t, "not visible", readAll(t, v).Missing(between(1, seq(durable)+1)), "[]")
-			report := must(reader.Verify(ctx, nil, nil))
-			equal(t, "verify", []any{report.Faults, report.Recordings[0].HoleList, v.Info().State}, "[[] [] live]")
+		fresh := Must(store.Open(dir, store.Options{}))
+		for _, reader := range []*store.Archive{a, follower, fresh} {
+			Check(reader.Refresh())
+			v := reader.Named(Day1.Session)[0]
+			Equal(t, "not visible", ReadAll(t, v).Missing(Between(1, Seq(durable)+1)), "[]")
+			report := Must(verify.Run(Ctx, reader, nil, nil))
+			Equal(t, "verify", []any{report.Faults, report.Recordings[0].HoleList, v.Info().State}, "[[] [] live]")
 		}
-		check(fresh.Close())
+		Check(fresh.Close())
 	}
 }
 
 func TestTwoWritersShareAnArchive(t *testing.T) {
-	dir, o := t.TempDir(), Options{MinFree: 1}
-	a, b := must(OpenWriter(dir, o)), must(OpenWriter(dir, o))
+	dir, o := t.TempDir(), store.Options{MinFree: 1}
+	a, b := Must(store.OpenWriter(dir, o)), Must(store.OpenWriter(dir, o))
 	defer a.Close()
 	defer b.Close()
-	check(a.LockChannel("itch"))
-	wantError(t, b.LockChannel("itch"), ErrLocked)
-	fill(must(a.Record(day1)), 1, 100)
-	check(a.Flush(ctx))
-	_, err := b.Record(day1)
-	wantError(t, err, ErrLocked)
+	Check(a.LockChannel("itch"))
+	WantError(t, b.LockChannel("itch"), store.ErrLocked)
+	Fill(Must(a.Record(Day1)), 1, 100)
+	Check(a.Flush(Ctx))
+	_, err := b.Record(Day1)
+	WantError(t, err, store.ErrLocked)
 
-	addSegment(b, day2, 1, 100)
-	equal(t, "segments from a running journal", must(b.View(day1)).Info().Segments, 0)
-	check(a.Close())
-	check(b.LockChannel("itch"))
-	addSegment(b, day1, 50, 200)
-	equal(t, "messages", readAll(t, must(b.View(day1))).Ranges(), "[1..199]")
-	equal(t, "journals", must(os.ReadDir(dir+"/journal")), "[]")
+	AddSegment(b, Day2, 1, 100)
+	Equal(t, "segments from a running journal", Must(b.View(Day1)).Info().Segments, 0)
+	Check(a.Close())
+	Check(b.LockChannel("itch"))
+	AddSegment(b, Day1, 50, 200)
+	Equal(t, "messages", ReadAll(t, Must(b.View(Day1))).Ranges(), "[1..199]")
+	Equal(t, "journals", Must(os.ReadDir(dir+"/journal")), "[]")
 }
 
 func TestOpenRefusesOtherDirectories(t *testing.T) {
 	dir := t.TempDir()
-	check(os.WriteFile(dir+"/letter.txt", nil, 0o644))
-	for _, open := range []func(string, Options) (*Archive, error){Open, OpenWriter} {
-		_, err := open(dir, Options{})
-		wantError(t, err, ErrNotArchive)
+	Check(os.WriteFile(dir+"/letter.txt", nil, 0o644))
+	for _, open := range []func(string, store.Options) (*store.Archive, error){store.Open, store.OpenWriter} {
+		_, err := open(dir, store.Options{})
+		WantError(t, err, store.ErrNotArchive)
 	}
-	equal(t, "files", len(must(os.ReadDir(dir))), 1)
+	Equal(t, "files", len(Must(os.ReadDir(dir))), 1)
 }
 
 // A recording that was copied from another archive has that archive's numbers.
 func TestCopiedRecordingContinues(t *testing.T) {
-	source, d := newDisk(), newDisk()
-	a, b := source.writer(), d.writer()
+	source, d := NewDisk(), NewDisk()
+	a, b := source.Writer(), d.Writer()
 	defer a.Close()
 	defer b.Close()
-	addSegment(a, day1, 1, 100)
-	fill(must(b.Record(day2)), 1, 10)
-	check(b.Flush(ctx))
-	must(vfs.Clone(source.MemFS, d.MemFS, "/a/recordings/itch", "/a/recordings/itch"))
-	addSegment(b, day1, 100, 200)
-	report := d.verify()
-	equal(t, "verify", []any{report.Complete, report.Messages}, "[true 208]")
+	AddSegment(a, Day1, 1, 100)
+	Fill(Must(b.Record(Day2)), 1, 10)
+	Check(b.Flush(Ctx))
+	Must(vfs.Clone(source.MemFS, d.MemFS, "/a/recordings/itch", "/a/recordings/itch"))
+	AddSegment(b, Day1, 100, 200)
+	report := d.Verify()
+	Equal(t, "verify", []any{report.Complete, report.Messages}, "[true 208]")
 }
 
 // A recording that was deleted by hand must not count as stored.
 func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 	for _, refresh := range []bool{false, true} {
-		d := newDisk()
-		a := d.writer()
-		addSegment(a, day1, 1, 100)
-		pruneOldest(a)
-		if check(d.RemoveAll("/a/" + day1.dir())); refresh {
-			equal(t, "recordings", len(must(a.Sessions())), 0)
+		d := NewDisk()
+		a := d.Writer()
+		AddSegment(a, Day1, 1, 100)
+		PruneOldest(a)
+		if Check(d.RemoveAll("/a/" + Day1.Dir())); refresh {
+			Equal(t, "recordings", len(Must(a.Sessions())), 0)
 		}
-		addSegment(a, day1, 1, 200)
-		check(a.Close())
-		report := d.verify()
-		equal(t, "verify", []any{report.Complete, report.Messages}, "[true 199]")
+		AddSegment(a, Day1, 1, 200)
+		Check(a.Close())
+		report := d.Verify()
+		Equal(t, "verify", []any{report.Complete, report.Messages}, "[true 199]")
 	}
 }
 
-func TestSnapshotsAreStoredReadAndRemoved(t *testing.T) {
-	d := newDisk()
-	a, peer := d.writer(), newDisk().writer()
+func TestWorkDoesNotGrowWithHistory(t *testing.T) {
+	d := DiskOf(vfs.NewMem())
+	d.Options.Batch = true
+	w := d.Writer()
+	defer w.Close()
+	for q := Seq(1); q <= 300; q++ {
+		AddSegment(w, Day1, q, q+1)
+	}
+	Must(retention.Prune(Ctx, w, retention.Rules{}, false, "test"))
+	AddSegment(w, Day1, 301, 400)
+	Check(w.Close())
+
+	a := d.Reader()
 	defer a.Close()
-	defer peer.Close()
-	state := strings.Repeat("state", 30_000)
-	put := func(a *Archive, q seq, content string) error {
-		_, err := a.PutSnapshot(day1, q, strings.NewReader(content), "test")
-		return err
-	}
-	get := func(q seq) (string, error) {
-		r, err := a.OpenSnapshot(day1, q)
-		if err != nil {
-			return "", err
+	v := Must(a.View(Day1))
+	Equal(t, "ranges that a request searches", store.SearchedRanges(v)+len(v.Pruned()), 2)
+	d.Before(func(op errorfs.Op) error {
+		read := op.Kind == errorfs.OpFileRead || op.Kind == errorfs.OpFileReadAt
+		switch name := path.Base(op.Path); {
+		case name == disk.AuditFile && (!read || op.Offset > int64(len(d.Read(disk.AuditFile)))-5000):
+		case name != disk.SegmentName(301):
+			t.Errorf("unexpected operation %v", op)
 		}
-		defer r.Close()
-		content, err := io.ReadAll(r)
-		return string(content), err
+		return nil
+	})
+	for _, q := range []Seq{1, 150, 350} {
+		_, n, _ := v.Append(nil, q, 1, 1400, true)
+		Equal(t, "messages", n, q/301)
 	}
-	wantError(t, put(a, 50, state), ErrNotFound)
-	for _, a := range []*Archive{a, peer} {
-		addSegment(a, day1, 1, 100)
-		check(errors.Join(put(a, 50, state), put(a, 50, state), put(a, 100, "")))
+	Check(a.Audit(store.AuditEntry{Event: store.AuditRepair}))
+}
+
+// A timeline is shown beside a capture, and must not displace what requests need.
+func TestTrafficLeavesTheCachesOfRequestsAlone(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1000, 2000)
+	r := Must(a.Record(Day1))
+	Fill(r, 2000, 3000)
+	Check(a.Flush(Ctx))
+	for f := range r.View().Files() {
+		Equal(t, "messages", Must(r.View().Traffic(f)).Seconds[0].Messages, 1000)
 	}
-	wantError(t, put(a, 50, "other"), ErrSnapshotExists)
-	wantError(t, put(a, 0, state), ErrSnapshotSeq)
-	_, err := a.PutSnapshot(day1, 60, iotest.ErrReader(io.ErrUnexpectedEOF), "test")
-	wantError(t, err, io.ErrUnexpectedEOF)
-	equal(t, "content", []bool{must(get(99)) == state, must(get(0)) == ""}, "[true true]")
-
-	d.flip(day1.file("snapshots/50"), 8*40_000)
-	content, err := get(50)
-	_, damaged := errors.AsType[*SnapshotError](err)
-	equal(t, "damage", []any{damaged, len(content), len(d.verify().Faults)}, []any{true, SnapshotPiece, 1})
-	intact := must(peer.OpenSnapshot(day1, 50))
-	defer intact.Close()
-	equal(t, "restored", must(a.RestoreSnapshot(day1, intact, "test", "peer")) && must(get(50)) == state, true)
-
-	equal(t, "pruned", len(must(a.Prune(ctx, Retention{}, false, "test")).Snapshots), 1)
-	wantError(t, put(a, 50, state), ErrPruned)
-	check(a.RemoveSnapshot(day1, 100, "test"))
-	_, err = get(0)
-	wantError(t, err, ErrNoSnapshot)
-	equal(t, "files", must(d.List("/a/"+day1.file(snapshotsDir))), "[]")
+	Equal(t, "entries in the caches of requests", store.CachedForRequests(a), 0)
 }

@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 const (
@@ -26,6 +31,8 @@ const (
 	// The newest messages stay in memory, up to these sizes in bytes.
 	tailOfOne = 8 << 20
 	tailOfAll = 64 << 20
+
+	keptMarks = 1 << 20 // bytes; a larger buffer of marks is freed after it was written
 )
 
 // The writer moves what all recordings of a process have appended into one
@@ -34,25 +41,21 @@ type writer struct {
 	archive *Archive
 	opts    Options
 
-	waiting      atomic.Int64 // bytes that are appended and not written
+	gate         *journal.Gate
 	dropped      atomic.Uint64
-	refusal      atomic.Pointer[trouble] // why nothing is accepted, or nil
 	sessionEnded atomic.Bool
 
 	queued   chan struct{} // the queue is no longer empty
 	urgent   chan struct{} // writeSize bytes wait
 	requests chan flushRequest
 	stopping chan struct{}
-	failed   chan struct{}
 	stopped  chan struct{}
 	running  sync.WaitGroup
 
 	mu        sync.Mutex
-	room      sync.Cond // waiting has fallen, or refusal has changed
 	queue     []*Recording
 	open      map[*Recording]bool
 	abandoned []*Recording // their Close failed
-	err       error        // final
 }
 
 // flushRequest requests a sync. With finish it also finishes the journal.
@@ -62,19 +65,17 @@ type flushRequest struct {
 }
 
 func newWriter(a *Archive) *writer {
-	w := &writer{
+	return &writer{
+		gate:     journal.NewGate(a.opts.QueueBytes, a.opts.Batch, a.opts.Clock),
 		archive:  a,
 		opts:     a.opts,
 		queued:   make(chan struct{}, 1),
 		urgent:   make(chan struct{}, 1),
 		requests: make(chan flushRequest),
 		stopping: make(chan struct{}),
-		failed:   make(chan struct{}),
 		stopped:  make(chan struct{}),
 		open:     map[*Recording]bool{},
 	}
-	w.room.L = &w.mu
-	return w
 }
 
 // start begins to write. The writer closes root, the archive directory.
@@ -84,7 +85,7 @@ func (w *writer) start(root vfs.File) {
 	w.running.Go(func() {
 		defer close(w.stopped)
 		if err := loop.run(); err != nil {
-			w.fail(fmt.Errorf("the journal cannot be written: %w; check the disk and start again", err))
+			w.gate.Fail(fmt.Errorf("the journal cannot be written: %w; check the disk and start again", err))
 		}
 	})
 	w.running.Go(func() {
@@ -96,14 +97,11 @@ func (w *writer) start(root vfs.File) {
 // stop writes and syncs what waits, and closes all recordings.
 func (w *writer) stop() {
 	for _, r := range w.recordings() {
-		r.view.mu.Lock()
-		r.recordRefused()
-		r.closed = true
-		r.view.mu.Unlock()
+		r.markClosed()
 	}
 	close(w.stopping)
 	w.running.Wait()
-	w.refuse(ErrClosed)
+	w.gate.Refuse(ErrClosed)
 	for _, r := range w.recordings() {
 		r.release()
 	}
@@ -119,7 +117,9 @@ func signal(c chan struct{}) {
 func (w *writer) setOpen(r *Recording, open bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.open[r] = open; !open {
+	if open {
+		w.open[r] = true
+	} else {
 		delete(w.open, r)
 	}
 }
@@ -144,28 +144,9 @@ func (w *writer) enqueue(r *Recording) {
 }
 
 func (w *writer) addWaiting(size int64) {
-	if w.waiting.Add(size) >= min(writeSize, w.opts.QueueBytes/2) {
+	if w.gate.Add(size) >= min(writeSize, w.opts.QueueBytes/2) {
 		signal(w.urgent)
 	}
-}
-
-// admit returns nil if more may be appended. With Options.Batch it waits for
-// room in the write buffer.
-func (w *writer) admit() error {
-	if w.waiting.Load() >= w.opts.QueueBytes && w.refusal.Load() == nil {
-		if !w.opts.Batch {
-			return ErrBusy
-		}
-		w.mu.Lock()
-		for w.waiting.Load() >= w.opts.QueueBytes && w.refusal.Load() == nil {
-			w.room.Wait()
-		}
-		w.mu.Unlock()
-	}
-	if t := w.refusal.Load(); t != nil {
-		return t.err
-	}
-	return nil
 }
 
 // Flush returns when everything that was appended before is durable. Errors
@@ -200,8 +181,8 @@ type writeLoop struct {
 	lastEnd time.Time
 
 	batch   []*Recording
-	taken   []record // of one recording
-	pending []record // encoded in data, and not written yet
+	taken   []record.Record // of one recording
+	pending []record.Record // encoded in data, and not written yet
 	data    []byte
 }
 
@@ -214,7 +195,7 @@ func (w *writeLoop) run() error {
 		case <-timer.C:
 		case request := <-w.requests:
 			w.flushes = append(w.flushes, request)
-		case <-w.failed:
+		case <-w.gate.Failed():
 			return nil
 		case <-w.stopping:
 			w.flushes = append(w.flushes, flushRequest{true, make(chan error, 1)})
@@ -224,7 +205,7 @@ func (w *writeLoop) run() error {
 			return err
 		}
 		// Until the next sync is due, packets are collected into larger records.
-		if untilSync := w.opts.Sync - time.Since(w.synced); w.journal != nil && w.journal.unsynced() {
+		if untilSync := w.opts.Sync - time.Since(w.synced); w.journal != nil && w.journal.file.Unsynced() {
 			wake = w.urgent
 			timer.Reset(min(writeEvery, untilSync))
 		} else {
@@ -249,9 +230,9 @@ func (w *writeLoop) step() error {
 	case err != nil || j == nil:
 	case finish || j.full(0) || time.Since(j.began) >= w.opts.SegmentTime:
 		err = w.finishJournal()
-	case j.unsynced() && (elapsed >= w.opts.Sync || len(w.flushes) > 0):
+	case j.file.Unsynced() && (elapsed >= w.opts.Sync || len(w.flushes) > 0):
 		err = w.sync()
-	case j.slotUnsynced && elapsed >= max(w.opts.Sync, idleEvery):
+	case j.file.SlotUnsynced() && elapsed >= max(w.opts.Sync, idleEvery):
 		err = w.sync()
 	}
 	if err != nil {
@@ -292,7 +273,8 @@ func (w *writeLoop) endIsDue() bool {
 	if w.endDue.IsZero() || now.Before(w.endDue) || now.Sub(w.lastEnd) < endEvery {
 		return false
 	}
-	w.endDue, w.lastEnd = time.Time{}, now
+	w.endDue = time.Time{}
+	w.lastEnd = now
 	return true
 }
 
@@ -317,42 +299,32 @@ func (w *writeLoop) writeQueue() error {
 		return err
 	}
 	for _, r := range w.batch {
-		r.view.mu.Lock()
-		r.view.tail.release(tailSize)
-		r.view.mu.Unlock()
+		r.view.locked(func(h *holdings) { h.tail.Release(tailSize) })
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.waiting.Add(-size)
-	w.room.Broadcast()
+	w.gate.Written(size)
 	return nil
 }
 
 // take moves what a recording has appended to w.taken, and returns its size.
 // The facts come first, because they say how to read the rest.
 func (w *writeLoop) take(r *Recording) (size int64) {
-	v := r.view
-	v.mu.Lock()
-	w.taken = v.tail.take(w.taken[:0])
-	size, marks, added, factsChanged := r.waiting, r.marks, r.notes, r.factsChanged
-	r.waiting, r.notes, r.factsChanged, r.queued = 0, nil, false, false
-	if r.marks, r.takenMarks = r.takenMarks[:0], marks; cap(marks) > keptMarks {
-		r.takenMarks = nil
+	var taken unwritten
+	r.view.locked(func(h *holdings) {
+		w.taken = h.tail.Take(w.taken[:0])
+		taken = r.takeUnwritten()
+	})
+	w.taken = record.AppendMarkRecords(w.taken, taken.marks)
+	if taken.factsChanged {
+		w.taken = slices.Insert(w.taken, 0, factsRecord(r.view))
 	}
-	v.mu.Unlock()
-
-	w.taken = appendMarkRecords(w.taken, marks)
-	if factsChanged {
-		w.taken = slices.Insert(w.taken, 0, v.factsRecord())
+	for _, n := range taken.notes {
+		w.taken = append(w.taken, record.OfNotes(n))
 	}
-	for _, n := range added {
-		w.taken = append(w.taken, notesRecord(n))
-	}
-	return size
+	return taken.size
 }
 
 // add encodes a record. It begins a journal and a run where necessary.
-func (w *writeLoop) add(v *View, rec record) error {
+func (w *writeLoop) add(v *View, rec record.Record) error {
 	if w.journal != nil && (w.journal.full(len(w.data)) || !w.journal.accepts(v)) {
 		if err := w.finishJournal(); err != nil {
 			return err
@@ -361,7 +333,7 @@ func (w *writeLoop) add(v *View, rec record) error {
 	if w.journal == nil {
 		w.archive.sealer.throttle()
 		err := w.whenRoom(func() (err error) {
-			w.journal, err = w.archive.createJournal(v.lastSegment.Load())
+			w.journal, err = w.archive.local.createJournal(v.lastSegment.Load())
 			return err
 		})
 		if err != nil {
@@ -370,20 +342,21 @@ func (w *writeLoop) add(v *View, rec record) error {
 	}
 	if _, ok := w.journal.ids[v]; !ok {
 		w.journal.addRun(v)
-		if err := w.whenRoom(w.journal.writeSlot); err != nil {
+		if err := w.whenRoom(w.journal.file.WriteSlot); err != nil {
 			return err
 		}
-		w.encode(v, v.factsRecord())
+		w.encode(v, factsRecord(v))
 	}
-	if w.encode(v, rec); len(w.data) >= writeSize {
+	w.encode(v, rec)
+	if len(w.data) >= writeSize {
 		return w.writePending()
 	}
 	return nil
 }
 
-func (w *writeLoop) encode(v *View, rec record) {
-	rec.run = w.journal.ids[v]
-	w.data = rec.appendTo(w.data, w.journal.magic)
+func (w *writeLoop) encode(v *View, rec record.Record) {
+	rec.Run = w.journal.ids[v]
+	w.data = rec.AppendTo(w.data, w.journal.file.Slot.Magic)
 	w.pending = append(w.pending, rec)
 }
 
@@ -393,7 +366,7 @@ func (w *writeLoop) writePending() error {
 	}
 	write := func() error { return w.journal.write(w.data, w.pending) }
 	err := write()
-	if diskFull(err) {
+	if disk.IsFull(err) {
 		// The earlier records become durable before the wait for room.
 		if err = w.sync(); err == nil {
 			err = w.whenRoom(write)
@@ -412,17 +385,17 @@ func (w *writeLoop) sync() error {
 	}
 	// The slot covers the messages before anybody learns that they are durable.
 	// Then it is written again, with the new watermarks for other processes.
-	if err := w.whenRoom(w.journal.writeSlot); err != nil {
+	if err := w.whenRoom(w.journal.file.WriteSlot); err != nil {
 		return err
 	}
 	w.journal.confirm()
-	return w.whenRoom(w.journal.writeSlot)
+	return w.whenRoom(w.journal.file.WriteSlot)
 }
 
 // finishJournal makes the journal durable and passes it to the sealer.
 func (w *writeLoop) finishJournal() error {
 	err := w.writePending()
-	for err == nil && (w.journal.unsynced() || w.journal.slotUnsynced) {
+	for err == nil && (w.journal.file.Unsynced() || w.journal.file.SlotUnsynced()) {
 		err = w.sync()
 	}
 	if err != nil {
@@ -439,14 +412,14 @@ func (w *writeLoop) finishJournal() error {
 func (w *writeLoop) whenRoom(write func() error) error {
 	for lastTry := false; ; {
 		err := write()
-		if !diskFull(err) {
+		if !disk.IsFull(err) {
 			return err
 		}
 		err = fmt.Errorf("%w: %w", ErrDiskFull, err)
 		if lastTry {
 			return err
 		}
-		w.refuse(err)
+		w.gate.Refuse(err)
 		w.collectFlushes()
 		w.answerFlushes(err)
 		select {
@@ -455,4 +428,10 @@ func (w *writeLoop) whenRoom(write func() error) error {
 		case <-time.After(idleEvery):
 		}
 	}
+}
+
+func factsRecord(v *View) record.Record {
+	var current ledger.Facts
+	v.locked(func(h *holdings) { current = h.ledger.Facts })
+	return record.OfNotes(ledger.Notes{Facts: &current})
 }

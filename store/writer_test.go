@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"fmt"
@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -15,78 +14,73 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
 
-func durable(r *Recording) seq {
+func durable(r *store.Recording) Seq {
 	_, durable, _ := r.Watermarks()
 	return durable
 }
 
-// virtual runs a test with a writer and a recording in virtual time.
-func virtual(t *testing.T, d *disk, test func(*testing.T, *Archive, *Recording)) {
-	synctest.Test(t, func(t *testing.T) {
-		a := d.writer()
-		defer a.Close()
-		test(t, a, must(a.Record(day1)))
-	})
-}
-
 func TestChannelsShareOneSync(t *testing.T) {
-	d := newDisk()
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-		all := []*Recording{r}
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		all := []*store.Recording{r}
 		for i := range 63 {
-			all = append(all, must(a.Record(named(fmt.Sprint("c", i), "DAY1"))))
+			all = append(all, Must(a.Record(Named(fmt.Sprint("c", i), "DAY1"))))
 		}
 		r.Start(1)
-		check(a.Flush(ctx))
+		Check(a.Flush(Ctx))
 		var syncs atomic.Int64
-		d.before(func(op errorfs.Op) error {
+		d.Before(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData {
 				syncs.Add(1)
 			}
 			return nil
 		})
-		for q := seq(1); q <= 500; q++ {
+		for q := Seq(1); q <= 500; q++ {
 			for _, r := range all {
-				fill(r, q, q+1)
+				Fill(r, q, q+1)
 			}
-			if pass(time.Millisecond); durable(r)+50 < q {
+			if Pass(time.Millisecond); durable(r)+50 < q {
 				t.Fatalf("after %d ms only %d is durable", q, durable(r))
 			}
 		}
-		equal(t, "syncs in 500 ms, journals", []any{syncs.Load(), d.journals()}, "[10 [1]]")
+		Equal(t, "syncs in 500 ms, journals", []any{syncs.Load(), d.Journals()}, "[10 [1]]")
 	})
 }
 
 func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
-	d := diskOf(vfs.NewMem())
-	d.opts.Batch = true
-	a := d.writer()
+	d := DiskOf(vfs.NewMem())
+	d.Options.Batch = true
+	a := d.Writer()
 	defer a.Close()
-	for i := range maxRuns + 5 {
-		fill(must(a.Record(named(fmt.Sprintf("%064d", i), "DAY1"))), 1, 3)
+	for i := range journal.MaxRuns + 5 {
+		Fill(Must(a.Record(Named(fmt.Sprintf("%064d", i), "DAY1"))), 1, 3)
 	}
-	check(a.Close())
-	report := d.verify()
-	equal(t, "verify", []any{report.Complete, report.Messages}, []any{true, 2 * (maxRuns + 5)})
+	Check(a.Close())
+	report := d.Verify()
+	Equal(t, "verify", []any{report.Complete, report.Messages}, []any{true, 2 * (journal.MaxRuns + 5)})
 }
 
 func TestWhenJournalsAreSealed(t *testing.T) {
-	d := newDisk()
-	d.opts.SegmentTime = 5 * time.Minute
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
+	d := NewDisk()
+	d.Options.SegmentTime = 5 * time.Minute
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
 		after := func(wait time.Duration, journals string) {
 			t.Helper()
-			pass(wait)
-			equal(t, "journals", d.journals(), journals)
+			Pass(wait)
+			Equal(t, "journals", d.Journals(), journals)
 		}
-		fill(r, 1, 10)
+		Fill(r, 1, 10)
 		after(299*time.Second, "[1]")
 		after(2*time.Second, "[]")
 		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 10})
 		after(6*time.Second, "[]")
-		must(a.Record(day2)).Mark(moldcast.Mark{Kind: moldcast.End, Next: 1})
+		Must(a.Record(Day2)).Mark(moldcast.Mark{Kind: moldcast.End, Next: 1})
 		after(50*time.Second, "[3]")
 		after(10*time.Second, "[]")
 	})
@@ -95,200 +89,200 @@ func TestWhenJournalsAreSealed(t *testing.T) {
 // Every step of sealing fails in turn, for one of two recordings.
 func TestFailedSealLosesNothing(t *testing.T) {
 	for _, kind := range []errorfs.OpKind{errorfs.OpCreate, errorfs.OpFileWrite, errorfs.OpFileWriteAt, errorfs.OpFileSyncData, errorfs.OpFileSync, errorfs.OpFileReadAt, errorfs.OpRename} {
-		d := newDisk()
-		d.opts.SegmentSize = MinSegmentSize
-		virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-			d.fail(unix.EIO, day1.dir(), kind)
-			other := must(a.Record(day2))
-			for q := seq(1); q < 3000; q += 300 {
-				fill(r, q, q+300)
-				fill(other, q, q+300)
-				pass(time.Second)
+		d := NewDisk()
+		d.Options.SegmentSize = store.MinSegmentSize
+		Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+			d.Fail(unix.EIO, Day1.Dir(), kind)
+			other := Must(a.Record(Day2))
+			for q := Seq(1); q < 3000; q += 300 {
+				Fill(r, q, q+300)
+				Fill(other, q, q+300)
+				Pass(time.Second)
 			}
-			wantError(t, a.Health().SealErr, unix.EIO)
-			wantError(t, a.Seal(ctx, nil), unix.EIO)
-			equal(t, "storing", []any{durable(r), a.Health().Err, other.View().Info().Segments > 0}, "[3001 <nil> true]")
-			equal(t, "after a crash", d.crash(0).verify().Messages, 6000)
+			WantError(t, a.Health().SealErr, unix.EIO)
+			WantError(t, a.Seal(Ctx, nil), unix.EIO)
+			Equal(t, "storing", []any{durable(r), a.Health().Err, other.View().Info().Segments > 0}, "[3001 <nil> true]")
+			Equal(t, "after a crash", d.Crash(0).Verify().Messages, 6000)
 
-			d.fail(nil, "")
-			pass(maxSealDelay)
-			report := d.verify()
-			equal(t, "after the retry", []any{a.Health().SealErr, d.journals(), report.Faults, report.Messages}, "[<nil> [] [] 6000]")
+			d.Fail(nil, "")
+			Pass(store.MaxSealDelay)
+			report := d.Verify()
+			Equal(t, "after the retry", []any{a.Health().SealErr, d.Journals(), report.Faults, report.Messages}, "[<nil> [] [] 6000]")
 		})
 	}
 }
 
 func TestSegmentIsComparedBeforeTheJournalIsRemoved(t *testing.T) {
-	d := newDisk()
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-		d.before(func(op errorfs.Op) error {
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		d.Before(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".sst.tmp") {
-				d.flip(strings.TrimPrefix(op.Path, "/a/"), 8*500)
+				d.Flip(strings.TrimPrefix(op.Path, "/a/"), 8*500)
 			}
 			return nil
 		})
-		fill(r, 1, 1000)
-		equal(t, "error", strings.Contains(fmt.Sprint(a.Seal(ctx, nil)), "differ from the journal"), true)
-		equal(t, "kept", []any{d.journals(), d.verify().Messages}, "[[1] 999]")
+		Fill(r, 1, 1000)
+		Equal(t, "error", strings.Contains(fmt.Sprint(a.Seal(Ctx, nil)), "differ from the journal"), true)
+		Equal(t, "kept", []any{d.Journals(), d.Verify().Messages}, "[[1] 999]")
 	})
 }
 
 func TestJournalFailureIsFinal(t *testing.T) {
-	for name, breakIt := range map[string]func(*disk){
-		"write":             func(d *disk) { d.fail(unix.EIO, journalDir, errorfs.OpFileWriteAt) },
-		"sync":              func(d *disk) { d.fail(unix.EIO, journalDir, errorfs.OpFileSyncData) },
-		"archive removed":   func(d *disk) { check(d.RemoveAll("/a")); pass(time.Second) },
-		"journal removed":   func(d *disk) { check(d.Remove("/a/journal/000001")); pass(time.Second) },
-		"recording removed": func(d *disk) { check(d.RemoveAll("/a/" + day1.dir())); pass(time.Second) },
+	for name, breakIt := range map[string]func(*Disk){
+		"write":             func(d *Disk) { d.Fail(unix.EIO, disk.JournalDir, errorfs.OpFileWriteAt) },
+		"sync":              func(d *Disk) { d.Fail(unix.EIO, disk.JournalDir, errorfs.OpFileSyncData) },
+		"archive removed":   func(d *Disk) { Check(d.RemoveAll("/a")); Pass(time.Second) },
+		"journal removed":   func(d *Disk) { Check(d.Remove("/a/journal/000001")); Pass(time.Second) },
+		"recording removed": func(d *Disk) { Check(d.RemoveAll("/a/" + Day1.Dir())); Pass(time.Second) },
 	} {
-		d := newDisk()
-		virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-			fill(r, 1, 10)
-			pass(time.Second)
+		d := NewDisk()
+		Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+			Fill(r, 1, 10)
+			Pass(time.Second)
 			breakIt(d)
-			_, _ = r.Append(packet(day1, 10, 20))
-			pass(time.Second)
-			d.fail(nil, "")
-			pass(time.Second)
-			_, err := r.Append(packet(day1, 20, 30))
-			equal(t, name, []any{err != nil, durable(r)}, "[true 10]")
+			_, _ = r.Append(Packet(Day1, 10, 20))
+			Pass(time.Second)
+			d.Fail(nil, "")
+			Pass(time.Second)
+			_, err := r.Append(Packet(Day1, 20, 30))
+			Equal(t, name, []any{err != nil, durable(r)}, "[true 10]")
 			<-a.Failed()
-			wantError(t, r.Close(), err)
-			wantError(t, a.Close(), err)
+			WantError(t, r.Close(), err)
+			WantError(t, a.Close(), err)
 		})
 	}
 }
 
 func TestFullDisk(t *testing.T) {
 	for _, sudden := range []bool{false, true} {
-		d := newDisk()
-		virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
+		d := NewDisk()
+		Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
 			if sudden {
-				d.fail(unix.ENOSPC, "", errorfs.OpFileWriteAt, errorfs.OpFileWrite)
+				d.Fail(unix.ENOSPC, "", errorfs.OpFileWriteAt, errorfs.OpFileWrite)
 			}
-			must(r.Append(packet(day1, 1, 10)))
+			Must(r.Append(Packet(Day1, 1, 10)))
 			if !sudden {
 				d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000, AvailBytes: 49})
 			}
-			pass(time.Second)
-			_, err := r.Append(packet(day1, 10, 20))
-			wantError(t, err, ErrDiskFull)
-			wantError(t, a.Health().Err, ErrDiskFull)
-			equal(t, "room, error", []any{a.Room(), a.Err()}, "[false <nil>]")
+			Pass(time.Second)
+			_, err := r.Append(Packet(Day1, 10, 20))
+			WantError(t, err, store.ErrDiskFull)
+			WantError(t, a.Health().Err, store.ErrDiskFull)
+			Equal(t, "room, error", []any{a.Room(), a.Err()}, "[false <nil>]")
 			r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 30})
 
-			d.fail(nil, "")
+			d.Fail(nil, "")
 			d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000, AvailBytes: 100})
-			pass(time.Second)
-			fill(r, 10, 20)
-			pass(time.Second)
-			report := d.crash(0).verify()
-			equal(t, "afterwards", []any{a.Room(), report.Messages, report.Missing}, "[true 19 10]")
+			Pass(time.Second)
+			Fill(r, 10, 20)
+			Pass(time.Second)
+			report := d.Crash(0).Verify()
+			Equal(t, "afterwards", []any{a.Room(), report.Messages, report.Missing}, "[true 19 10]")
 		})
 	}
 }
 
 func TestAppendDoesNotWaitForTheDisk(t *testing.T) {
-	d := newDisk()
-	d.opts.QueueBytes = 100_000
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-		fill(r, 1, 10)
-		pass(time.Second)
+	d := NewDisk()
+	d.Options.QueueBytes = 100_000
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 10)
+		Pass(time.Second)
 		resume := make(chan struct{})
-		d.before(func(op errorfs.Op) error {
+		d.Before(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileWriteAt {
 				<-resume
 			}
 			return nil
 		})
 		var err error
-		for q := seq(10); err == nil; q += 10 {
-			_, err = r.Append(packet(day1, q, q+10))
+		for q := Seq(10); err == nil; q += 10 {
+			_, err = r.Append(Packet(Day1, q, q+10))
 		}
-		pass(time.Minute)
+		Pass(time.Minute)
 		_, n, readErr := r.View().Append(nil, 1, 3000, 1<<20, false)
 		got := []any{err, durable(r), a.Room(), n, readErr}
 		close(resume)
-		equal(t, "while the disk hangs", got, []any{ErrBusy, 10, false, 3000, nil})
-		pass(time.Second)
-		equal(t, "afterwards", []any{a.Room(), r.Unsynced()}, "[true []]")
+		Equal(t, "while the disk hangs", got, []any{store.ErrBusy, 10, false, 3000, nil})
+		Pass(time.Second)
+		Equal(t, "afterwards", []any{a.Room(), r.Unsynced()}, "[true []]")
 	})
 }
 
 func TestStartDoesNotWaitForOldJournals(t *testing.T) {
-	d := newDisk()
-	old := d.writer()
-	fill(must(old.Record(day2)), 1, 1000)
-	check(old.Close())
+	d := NewDisk()
+	old := d.Writer()
+	Fill(Must(old.Record(Day2)), 1, 1000)
+	Check(old.Close())
 	resume := make(chan struct{})
-	d.before(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpFileReadAt && op.Offset >= firstRecord {
+	d.Before(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileReadAt && op.Offset >= journal.FirstRecord {
 			<-resume
 		}
 		return nil
 	})
-	a := d.writer()
+	a := d.Writer()
 	defer a.Close()
-	fill(must(a.Record(day1)), 1, 10)
-	check(a.Flush(ctx))
+	Fill(Must(a.Record(Day1)), 1, 10)
+	Check(a.Flush(Ctx))
 	close(resume)
-	equal(t, "next", must(a.Record(day2)).Held().Next, 1000)
+	Equal(t, "next", Must(a.Record(Day2)).Held().Next, 1000)
 }
 
 func TestDatagramsAndRequestsDoNotAllocate(t *testing.T) {
-	a := must(OpenWriter(t.TempDir(), Options{MinFree: 1}))
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
-	r, p := must(a.Record(day1)), packet(day1, 1, 71)
+	r, p := Must(a.Record(Day1)), Packet(Day1, 1, 71)
 	next := func() {
-		must(r.Append(p))
+		Must(r.Append(p))
 		p.First += 70
 	}
-	for range 2 * tailOfOne / len(p.Msgs.Framed()) {
+	for range 2 * store.TailOfOne / len(p.Msgs.Framed()) {
 		next()
 	}
-	check(a.Flush(ctx))
-	equal(t, "allocations of Append", testing.AllocsPerRun(5000, next), 0)
-	check(a.Flush(ctx))
+	Check(a.Flush(Ctx))
+	Equal(t, "allocations of Append", testing.AllocsPerRun(5000, next), 0)
+	Check(a.Flush(Ctx))
 
 	buf := make([]byte, 0, 1400)
-	request := func(q seq, cold bool) error {
-		_, _, err := a.Named(day1.Session)[0].Append(buf, q, 100, cap(buf), cold)
+	request := func(q Seq, cold bool) error {
+		_, _, err := a.Named(Day1.Session)[0].Append(buf, q, 100, cap(buf), cold)
 		return err
 	}
-	wantError(t, request(5, false), ErrCold)
-	check(request(5, true))
-	for _, q := range []seq{5, p.First - 1000} {
-		equal(t, "allocations of a request", testing.AllocsPerRun(5000, func() { check(request(q, false)) }), 0)
+	WantError(t, request(5, false), store.ErrCold)
+	Check(request(5, true))
+	for _, q := range []Seq{5, p.First - 1000} {
+		Equal(t, "allocations of a request", testing.AllocsPerRun(5000, func() { Check(request(q, false)) }), 0)
 	}
 }
 
 func TestRefusedMessagesAreMissing(t *testing.T) {
-	d := newDisk()
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-		fill(r, 1, 10)
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 10)
 		d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 1000})
-		pass(time.Second)
-		for q := seq(10); q < 50; q += 10 {
-			_, err := r.Append(packet(day1, q, q+10))
-			wantError(t, err, ErrDiskFull)
-			pass(time.Second)
+		Pass(time.Second)
+		for q := Seq(10); q < 50; q += 10 {
+			_, err := r.Append(Packet(Day1, q, q+10))
+			WantError(t, err, store.ErrDiskFull)
+			Pass(time.Second)
 		}
-		equal(t, "complete on a full disk", d.crash(0).verify().Complete, false)
+		Equal(t, "complete on a full disk", d.Crash(0).Verify().Complete, false)
 		d.TestingSetDiskUsage(vfs.DiskUsage{})
-		pass(time.Second)
-		fill(r, 50, 60)
-		check(a.Seal(ctx, nil))
-		equal(t, "missing, acknowledged", []any{d.verify().Missing, r.Durable()}, "[40 1..9]")
+		Pass(time.Second)
+		Fill(r, 50, 60)
+		Check(a.Seal(Ctx, nil))
+		Equal(t, "missing, acknowledged", []any{d.Verify().Missing, r.Durable()}, "[40 1..9]")
 	})
 }
 
 func TestJournalLeavesRoomForItsSegments(t *testing.T) {
-	d := newDisk()
+	d := NewDisk()
 	d.TestingSetDiskUsage(vfs.DiskUsage{TotalBytes: 4 << 20, AvailBytes: 3 << 20})
-	virtual(t, d, func(t *testing.T, a *Archive, r *Recording) {
-		fill(r, 1, 50_000) // 1 MB
-		pass(time.Second)
-		equal(t, "segments", r.View().Info().Segments, 1)
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 50_000) // 1 MB
+		Pass(time.Second)
+		Equal(t, "segments", r.View().Info().Segments, 1)
 	})
 }
 
@@ -297,42 +291,42 @@ func TestJournalLeavesRoomForItsSegments(t *testing.T) {
 func TestSealedJournalStaysWholeForOthers(t *testing.T) {
 	for _, other := range []string{"reader", "link"} {
 		dir := t.TempDir()
-		a := must(OpenWriter(dir, Options{}))
-		r := must(a.Record(day1))
+		a := Must(store.OpenWriter(dir, store.Options{}))
+		r := Must(a.Record(Day1))
 		large := moldcast.MessagesOf(moldcast.AppendMessage(nil, make([]byte, 1<<15)), 1)
-		for q := range seq(2 * shrinkStep >> 15) {
-			must(r.Append(moldcast.Piece{First: 1 + q, Msgs: large}))
+		for q := range Seq(2 * disk.ShrinkStep >> 15) {
+			Must(r.Append(moldcast.Piece{First: 1 + q, Msgs: large}))
 		}
-		check(a.Flush(ctx))
-		name, backup := filepath.Join(dir, journalName(1)), filepath.Join(t.TempDir(), "backup")
+		Check(a.Flush(Ctx))
+		name, backup := filepath.Join(dir, disk.JournalName(1)), filepath.Join(t.TempDir(), "backup")
 		stat := func() (os.FileInfo, error) { return os.Stat(backup) }
 		if other == "link" {
-			check(os.Link(name, backup))
+			Check(os.Link(name, backup))
 		} else {
-			f := must(os.Open(name))
+			f := Must(os.Open(name))
 			defer f.Close()
 			stat = f.Stat
 		}
-		before := must(stat()).Size()
-		check(a.Seal(ctx, nil))
-		equal(t, "the journal is removed", a.dir.missing(journalName(1)), true)
-		equal(t, "it is whole for the "+other, must(stat()).Size() >= before, true)
-		check(a.Close())
+		before := Must(stat()).Size()
+		Check(a.Seal(Ctx, nil))
+		Equal(t, "the journal is removed", Must(a.Disk()).Missing(disk.JournalName(1)), true)
+		Equal(t, "it is whole for the "+other, Must(stat()).Size() >= before, true)
+		Check(a.Close())
 	}
 }
 
 func TestCompareRecentUsesOnlyMemory(t *testing.T) {
-	a := must(OpenWriter(t.TempDir(), Options{MinFree: 1}))
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
-	r, msgs := must(a.Record(day1)), packet(day1, 5, 15).Msgs
-	must(r.Append(packet(day1, 1, 10)))
-	compare := func(first seq) (counts [2]int) {
+	r, msgs := Must(a.Record(Day1)), Packet(Day1, 5, 15).Msgs
+	Must(r.Append(Packet(Day1, 1, 10)))
+	compare := func(first Seq) (counts [2]int) {
 		counts[0], counts[1] = r.View().CompareRecent(first, msgs)
 		return counts
 	}
-	equal(t, "same bytes", compare(5), [2]int{5, 0})
-	equal(t, "other bytes", compare(6), [2]int{0, 4})
-	equal(t, "allocations", testing.AllocsPerRun(1000, func() { compare(5) }), 0)
-	check(r.Close())
-	equal(t, "closed", compare(5), [2]int{})
+	Equal(t, "same bytes", compare(5), [2]int{5, 0})
+	Equal(t, "other bytes", compare(6), [2]int{0, 4})
+	Equal(t, "allocations", testing.AllocsPerRun(1000, func() { compare(5) }), 0)
+	Check(r.Close())
+	Equal(t, "closed", compare(5), [2]int{})
 }

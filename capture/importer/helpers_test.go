@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 type config = importer.Config
@@ -98,7 +99,7 @@ func exportAs(t testing.TB, dir, name string, format capfile.Format) string {
 	if !strings.Contains(name, "@") {
 		name += "@1"
 	}
-	refs, _ := a.Refs()
+	refs, _ := a.Refs("")
 	i := slices.IndexFunc(refs, func(r store.Ref) bool {
 		return strings.HasSuffix(fmt.Sprintf("/%s/%v@%d", r.Channel, r.Session, r.Take), "/"+name)
 	})
@@ -270,7 +271,7 @@ func archiveState(t testing.TB, dir string) string {
 	list, _ := json.Marshal(infos)
 	out := string(list)
 	for _, i := range infos {
-		d, err := a.Show(i.Ref())
+		d, err := report.Show(a, i.Ref())
 		if err != nil {
 			t.Fatal(err)
 		}

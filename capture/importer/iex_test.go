@@ -82,7 +82,7 @@ func TestImportRecordsIEXGapsAsHoles(t *testing.T) {
 	ds[2] = iexOf(0x2a, ds[2].at-t0, 4)
 	ds[3] = iexOf(0x2a, ds[3].at-t0, 4, "", "five")
 	s := mustImport(t, archiveDir(t), config{}, captureFile(t, "iex.pcap", ds...))
-	if got := fmt.Sprint(s.Sessions[0].HoleList); got != "[{3 3 not_captured}]" {
+	if got := fmt.Sprint(s.Sessions[0].HoleList); got != "[3..3 (not_captured)]" {
 		t.Errorf("%s of %+v", got, s.Sessions[0])
 	}
 }

@@ -34,7 +34,7 @@ func TestImportMergesLines(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 	got := s.Sessions[0]
-	want := "239.1.1.1:26400/S first 1 next 5 head 7: 5 new, 3 known, holes [{5 5 not_captured}], ended true"
+	want := "239.1.1.1:26400/S first 1 next 5 head 7: 5 new, 3 known, holes [5..5 (not_captured)], ended true"
 	if g := fmt.Sprintf("%s/%s first %d next %d head %d: %d new, %d known, holes %v, ended %v", got.Channel, got.Session, got.FirstSeq, got.NextSeq, got.HeadSeq, got.Messages, got.Duplicates, got.HoleList, got.Ended); g != want {
 		t.Errorf("got  %s\nwant %s", g, want)
 	}
@@ -79,7 +79,7 @@ func TestImportAcceptsSequenceJumps(t *testing.T) {
 	ar := archiveDir(t)
 	const far = 1 << 62
 	s := mustImport(t, ar, config{}, captureFile(t, "x.pcap", dataTo(lineA, 1, 7, 1), dataTo(lineA, 2, far, 1)))
-	if r := s.Sessions[0]; r.FirstSeq != 7 || r.NextSeq != 8 || r.HeadSeq != far+1 || fmt.Sprint(r.HoleList) != fmt.Sprintf("[{8 %d not_captured}]", far-1) {
+	if r := s.Sessions[0]; r.FirstSeq != 7 || r.NextSeq != 8 || r.HeadSeq != far+1 || fmt.Sprint(r.HoleList) != fmt.Sprintf("[8..%d (not_captured)]", far-1) {
 		t.Errorf("%+v", r)
 	}
 	// An impossible sequence number is a fault.
@@ -350,7 +350,7 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 		if len(s.Sessions) != 1 {
 			t.Errorf("%s: %+v", f, s.Sessions)
 		}
-		if strings.HasSuffix(f, "Multiple.Packets.pcap") && fmt.Sprint(s.Sessions[0].HoleList) != "[{14764497 19009116 not_captured}]" {
+		if strings.HasSuffix(f, "Multiple.Packets.pcap") && fmt.Sprint(s.Sessions[0].HoleList) != "[14764497..19009116 (not_captured)]" {
 			t.Errorf("%s: %+v", f, s.Sessions[0])
 		}
 	}

@@ -10,31 +10,24 @@ import (
 
 // Result is what an import did to one take. It is an element of Report.Sessions.
 type Result struct {
-	Channel     string       `json:"channel"`
-	Session     string       `json:"session"`
-	Take        int          `json:"take"`
-	FirstSeq    moldcast.Seq `json:"first_seq"`
-	NextSeq     moldcast.Seq `json:"next_seq"`
-	HeadSeq     moldcast.Seq `json:"head_seq"`
-	Messages    uint64       `json:"messages"`   // stored for the first time, and durable
-	Duplicates  uint64       `json:"duplicates"` // stored before, with the same bytes
-	Conflicts   uint64       `json:"conflicts"`  // stored before, with other bytes
-	Heartbeats  uint64       `json:"heartbeats"`
-	Unsequenced uint64       `json:"unsequenced"` // packets in the files, of all lines
-	Ended       bool         `json:"ended"`
-	Holes       int          `json:"holes"`
-	HoleList    []Hole       `json:"hole_list"`
-	NotStored   uint64       `json:"not_stored"` // new, but not durable because the disk failed
+	Channel     string            `json:"channel"`
+	Session     string            `json:"session"`
+	Take        int               `json:"take"`
+	FirstSeq    moldcast.Seq      `json:"first_seq"`
+	NextSeq     moldcast.Seq      `json:"next_seq"`
+	HeadSeq     moldcast.Seq      `json:"head_seq"`
+	Messages    uint64            `json:"messages"`   // stored for the first time, and durable
+	Duplicates  uint64            `json:"duplicates"` // stored before, with the same bytes
+	Conflicts   uint64            `json:"conflicts"`  // stored before, with other bytes
+	Heartbeats  uint64            `json:"heartbeats"`
+	Unsequenced uint64            `json:"unsequenced"` // packets in the files, of all lines
+	Ended       bool              `json:"ended"`
+	Holes       int               `json:"holes"`
+	HoleList    moldcast.HoleList `json:"hole_list"`
+	NotStored   uint64            `json:"not_stored"` // new, but not durable because the disk failed
 
 	Ref  store.Ref        `json:"-"`
 	lost []moldcast.Range // what NotStored counts
-}
-
-// Hole is a missing range, both ends inclusive.
-type Hole struct {
-	FirstSeq moldcast.Seq        `json:"first_seq"`
-	LastSeq  moldcast.Seq        `json:"last_seq"`
-	Reason   moldcast.HoleReason `json:"reason"`
 }
 
 // finish records the new holes of t, makes it durable and completes its result.
@@ -48,10 +41,9 @@ func (t *take) finish() error {
 	r.NextSeq = info.NextSeq
 	r.HeadSeq = info.HeadSeq
 	r.Holes = info.Holes
-	r.HoleList = []Hole{}
+	r.HoleList = t.View().Holes()
 	_, r.Ended = t.View().Ended()
-	for _, h := range t.View().Holes() {
-		r.HoleList = append(r.HoleList, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
+	for _, h := range r.HoleList {
 		if t.used && h.Time == 0 && h.Reason == moldcast.NotCaptured {
 			t.Hole(h)
 		}
@@ -85,6 +77,6 @@ func (res *Result) dropUnsynced(held, unsynced []moldcast.Range) {
 	}
 	res.FirstSeq, res.NextSeq = lowest.First, lowest.Next
 	res.HeadSeq = durable.Bounds().Next
-	res.HoleList = slices.DeleteFunc(res.HoleList, func(h Hole) bool { return h.FirstSeq >= res.HeadSeq })
+	res.HoleList = slices.DeleteFunc(res.HoleList, func(h moldcast.Hole) bool { return h.Range.First >= res.HeadSeq })
 	res.Holes = len(res.HoleList)
 }

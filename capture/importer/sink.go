@@ -44,7 +44,7 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 	for midnight := range s.im.current.days {
 		inFile[s.feed.DateName(id.Unit, midnight)] = true
 	}
-	refs, err := s.im.archive.Refs()
+	refs, err := s.im.archive.Refs("")
 	for _, ref := range slices.Backward(refs) {
 		if ref.Channel != channel {
 			continue
@@ -85,7 +85,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		return nil, err
 	}
 	newest := refs[len(refs)-1]
-	current, err := im.archive.CurrentTake(newest.Channel, newest.Session)
+	current, err := capture.CurrentTake(im.archive, newest.Channel, newest.Session)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 	channel, f := s.place(id.Unit)
 	name := id.Session
-	previous, _ := s.im.archive.CurrentTake(channel, name) // Load has reported a failure already.
+	previous, _ := capture.CurrentTake(s.im.archive, channel, name) // Load has reported a failure already.
 	rec, err := s.im.archive.RecordNew(channel, name)
 	if err != nil {
 		s.im.fail(err)

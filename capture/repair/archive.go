@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 )
 
 // An archiveSource is a recording of another archive. Its packets keep their
@@ -22,7 +23,7 @@ type archiveSource struct {
 // matchingTake selects the recording of a that can repair ours. Take numbers are
 // local to an archive, so it prefers the take whose messages are equal furthest.
 // Dates as session names are local too. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
-func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
+func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*store.View, error) {
 	ref := ours.Ref()
 	all, err := a.Sessions()
 	if err != nil {
@@ -30,7 +31,7 @@ func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 	}
 	dated := feed.IsDated(ours.Feed())
 	var best []*store.View // equally good ones
-	var bestScore moldcast.Seq
+	var bestScore compare.Agreement
 	for _, info := range all {
 		if info.Ref().Session != ref.Session && !dated {
 			continue
@@ -42,7 +43,11 @@ func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 		if v.Feed() != ours.Feed() {
 			continue
 		}
-		if score := agreement(ours, v); best == nil || score > bestScore {
+		score, err := compare.Agree(ctx, ours, v)
+		if err != nil {
+			return nil, err
+		}
+		if best == nil || score > bestScore {
 			best, bestScore = []*store.View{v}, score
 		} else if score == bestScore {
 			best = append(best, v)
@@ -52,31 +57,10 @@ func matchingTake(a *store.Archive, ours *store.View) (*store.View, error) {
 	switch {
 	case best == nil:
 		return nil, fmt.Errorf("%w: %v in %s", store.ErrNotFound, ref, a.Dir())
-	case i < 0 && len(best) > 1 && bestScore == incomparable:
+	case i < 0 && len(best) > 1 && bestScore == compare.Incomparable:
 		return nil, fmt.Errorf("%w: %s has %v and %v, not %v", store.ErrAmbiguous, a.Dir(), best[0].Ref(), best[1].Ref(), ref)
 	}
 	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
-}
-
-// The lowest results of agreement.
-const different, incomparable = 0, 1
-
-// agreement compares the highest message that two recordings hold, because takes
-// may begin with the same messages. If it is equal, the result is one past it.
-func agreement(ours, theirs *store.View) moldcast.Seq {
-	common := intersect(ours.Coverage(), theirs.Coverage())
-	if len(common) == 0 {
-		return incomparable
-	}
-	next := common[len(common)-1].Next
-	framed, n, _ := theirs.Append(nil, next-1, 1, 1, true) // A damaged message cannot be compared.
-	switch c, _ := ours.Compare(next-1, moldcast.MessagesOf(framed, n), true); {
-	case c.Different > 0:
-		return different
-	case c.Same > 0:
-		return next
-	}
-	return incomparable
 }
 
 func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Ref().String() }

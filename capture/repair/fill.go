@@ -62,28 +62,14 @@ func (e *ConflictError) Error() string {
 
 func (e *ConflictError) Unwrap() error { return errOtherTake }
 
-// Filled is a range that was stored. Both ends are inclusive.
-type Filled struct {
-	FirstSeq moldcast.Seq `json:"first_seq"`
-	LastSeq  moldcast.Seq `json:"last_seq"`
-	Source   string       `json:"source"`
-}
-
-// Hole is a range that is still missing. Both ends are inclusive.
-type Hole struct {
-	FirstSeq moldcast.Seq        `json:"first_seq"`
-	LastSeq  moldcast.Seq        `json:"last_seq"`
-	Reason   moldcast.HoleReason `json:"reason"`
-}
-
 // Result describes the messages that a repair has stored, and those that it lacks.
 type Result struct {
-	Holes         int      `json:"holes"`    // before the repair
-	Messages      uint64   `json:"messages"` // stored
-	Compared      uint64   `json:"compared"` // stored messages that a source was found to match
-	Filled        []Filled `json:"filled"`
-	Remaining     []Hole   `json:"hole_list"`
-	NeverRecorded uint64   `json:"never_recorded"` // the messages 1..NeverRecorded precede the recording
+	Holes         int               `json:"holes"`    // before the repair
+	Messages      uint64            `json:"messages"` // stored
+	Compared      uint64            `json:"compared"` // stored messages that a source was found to match
+	Filled        []store.Fill      `json:"filled"`
+	Remaining     moldcast.HoleList `json:"hole_list"`
+	NeverRecorded uint64            `json:"never_recorded"` // the messages 1..NeverRecorded precede the recording
 
 	failures []error // of sources
 }
@@ -107,7 +93,7 @@ type filler struct {
 // take. The result is always valid, and it is durable once w is closed.
 func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
 	f := &filler{w: w, log: log, progress: rate.Sometimes{Interval: logEvery}}
-	f.Result = Result{Holes: len(w.View().Holes()), Filled: []Filled{}, Remaining: []Hole{}}
+	f.Result = Result{Holes: len(w.View().Holes()), Filled: []store.Fill{}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
 	for _, src := range sources {
 		err := f.fillHoles(ctx, src)
@@ -124,9 +110,7 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 			f.failures = append(f.failures, err)
 		}
 	}
-	for _, h := range w.View().Holes() {
-		f.Remaining = append(f.Remaining, Hole{h.Range.First, h.Range.Next - 1, h.Reason})
-	}
+	f.Remaining = w.View().Holes()
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
 		log.Warn("a source has failed, but others had all missing messages", "session", w.Ref(), "err", errors.Join(f.failures...))
 	}
@@ -372,7 +356,7 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece,
 func (f *filler) recordSource(stored *moldcast.Set, src source) {
 	for _, r := range stored.Ranges() {
 		f.w.Filled(r, src.Name())
-		f.Filled = append(f.Filled, Filled{r.First, r.Next - 1, src.Name()})
+		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: src.Name()})
 	}
 }
 

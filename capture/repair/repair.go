@@ -32,13 +32,15 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // ErrSameArchive means that a source is the archive that is to be repaired.
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Upload and Reading are optional.
+// use, and call Run and Close. Only Upload and Open are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
@@ -52,8 +54,8 @@ type Job struct {
 	// Upload runs after the last seal.
 	Upload func(context.Context, *store.Archive) error
 
-	// Reading are the options of the archives that are sources.
-	Reading store.Options
+	// Open opens a source that is an archive. The default is store.Open.
+	Open func(name string) (*store.Archive, error)
 
 	ours     *store.View
 	oursDir  string
@@ -99,17 +101,16 @@ func (j *Job) AddServer(cfg receiver.Config, budget time.Duration) {
 
 // AddArchive adds another archive or a bucket, which also supplies original times, packet
 // boundaries and snapshots. The error wraps store.ErrNotFound if it lacks the session.
-func (j *Job) AddArchive(dir string) error {
+func (j *Job) AddArchive(ctx context.Context, dir string) error {
 	theirs, _ := os.Stat(dir) // Open reports a missing directory.
 	if ours, _ := os.Stat(j.oursDir); os.SameFile(ours, theirs) {
 		return ErrSameArchive
 	}
-	j.Reading.Log = j.Log
-	a, err := store.Open(dir, j.Reading)
+	a, err := j.open(dir)
 	if err != nil {
 		return err
 	}
-	v, err := matchingTake(a, j.ours)
+	v, err := matchingTake(ctx, a, j.ours)
 	if err != nil {
 		a.Close()
 		return err
@@ -118,6 +119,13 @@ func (j *Job) AddArchive(dir string) error {
 	j.sources = append(j.sources, src)
 	j.archives = append(j.archives, src)
 	return nil
+}
+
+func (j *Job) open(name string) (*store.Archive, error) {
+	if j.Open != nil {
+		return j.Open(name)
+	}
+	return store.Open(name, store.Options{Log: j.Log})
 }
 
 // Close closes the sources.
@@ -179,7 +187,7 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	if err != nil || len(faults) == 0 {
 		return report, err
 	}
-	report.Acknowledged, err = a.Acknowledge(ctx, ref, j.By)
+	report.Acknowledged, err = verify.Acknowledge(ctx, a, ref, j.By)
 	if err != nil {
 		return report, err
 	}
@@ -199,23 +207,21 @@ func (j *Job) seal(ctx context.Context, a *store.Archive) error {
 func (j *Job) verify(ctx context.Context, a *store.Archive) ([]store.Fault, error) {
 	update, end := j.Progress("verify")
 	defer end()
-	report, err := a.Verify(ctx, []store.Ref{j.ours.Ref()}, update)
+	report, err := verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 	return report.Faults, err
 }
 
 // audit writes one entry for all fills.
-func (j *Job) audit(a *store.Archive, filled []Filled) error {
+func (j *Job) audit(a *store.Archive, filled []store.Fill) error {
 	if len(filled) == 0 {
 		return nil
 	}
 	entry := store.AuditEntry{Event: store.AuditRepair, Session: j.ours.Ref().String(), By: j.By, FirstSeq: filled[0].FirstSeq}
-	var fills []store.Fill
 	for _, f := range filled {
-		fills = append(fills, store.Fill{FirstSeq: f.FirstSeq, LastSeq: f.LastSeq, Source: f.Source})
-		entry.Messages += uint64(f.LastSeq-f.FirstSeq) + 1
+		entry.Messages += f.Seqs().Len()
 		entry.FirstSeq, entry.LastSeq = min(entry.FirstSeq, f.FirstSeq), max(entry.LastSeq, f.LastSeq)
 	}
-	reason := count(len(fills), "range") + " filled: " + store.DescribeFills(fills)
+	reason := count(len(filled), "range") + " filled: " + report.DescribeFills(filled)
 	entry.Reason = strings.ToValidUTF8(reason[:min(len(reason), store.MaxReason)], "")
 	return a.Audit(entry)
 }
@@ -228,7 +234,7 @@ func (j *Job) verdict(r *Report) error {
 		}
 		return nil
 	}
-	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, count(len(r.Remaining), "hole"), r.Remaining[0].FirstSeq, r.Remaining[0].LastSeq)
+	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, count(len(r.Remaining), "hole"), r.Remaining[0].Range.First, r.Remaining[0].Range.Next-1)
 	switch {
 	case len(j.sources) == 0:
 		return fmt.Errorf("%w; name a source of these messages with --from", err)

@@ -177,7 +177,7 @@ func fromServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if res.Holes != 1 || res.Messages != 98 || len(res.Remaining) != 1 || res.Remaining[0] != (Hole{100, 100, moldcast.NotCaptured}) {
+	if res.Holes != 1 || res.Messages != 98 || len(res.Remaining) != 1 || res.Remaining[0] != (moldcast.Hole{Range: moldcast.Range{First: 100, Next: 101}, Reason: moldcast.NotCaptured}) {
 		t.Fatalf("%+v", res)
 	}
 	if res.Compared != 101 {
@@ -371,7 +371,7 @@ func TestMessagesBeforeALateJoinAreNotTakenFromAnotherDay(t *testing.T) {
 		// It is no failure if another source has the messages.
 		today := archiveOf(t, day, moldcast.Range{First: 1, Next: 200})
 		res, err = fill(t.Context(), w, []source{yesterday, today}, slog.New(slog.DiscardHandler))
-		if err != nil || len(res.Filled) != 1 || res.Filled[0] != (Filled{1, 99, today.Name()}) {
+		if err != nil || len(res.Filled) != 1 || res.Filled[0].Seqs().String() != "1..99" || res.Filled[0].Source != today.Name() {
 			t.Errorf("the source ends before %d, and a good one follows: %+v, %v", next, res, err)
 		}
 	}

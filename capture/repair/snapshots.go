@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // Restored is a snapshot that was copied from another archive.
@@ -19,17 +20,16 @@ type Restored struct {
 // deleted ones. It skips those that are damaged in the source or differ from ours.
 func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored []Restored, err error) {
 	for _, src := range j.archives {
-		list, err := src.archive.Snapshots(src.view.Ref())
-		if err != nil {
+		if err := src.view.Refresh(); err != nil {
 			return nil, err
 		}
-		for _, info := range list {
+		for _, info := range snapshot.List(src.view) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 			switch copied, err := j.restoreSnapshot(a, src, info.Seq); {
-			case errors.As(err, new(*store.SnapshotError)), errors.Is(err, store.ErrSnapshotExists),
-				errors.Is(err, store.ErrNoSnapshot), errors.Is(err, store.ErrSnapshotSeq):
+			case errors.As(err, new(*snapshot.DamageError)), errors.Is(err, snapshot.ErrExists),
+				errors.Is(err, snapshot.ErrNone), errors.Is(err, snapshot.ErrSeq):
 				j.Log.Warn("a snapshot was not copied", "source", src.Name(), "seq", info.Seq, "err", err)
 			case err != nil:
 				return nil, err
@@ -42,13 +42,17 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 }
 
 func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast.Seq) (copied bool, err error) {
-	r, err := src.archive.OpenSnapshot(src.view.Ref(), seq)
+	r, err := snapshot.Open(src.view, seq)
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
 	if r.Info().Seq != seq {
-		return false, nil // It was deleted after it was listed.
+		return false, nil // It was deleted after it was listed, or it lies beyond the end.
 	}
-	return a.RestoreSnapshot(j.ours.Ref(), r, j.By, src.Name())
+	v, err := a.View(j.ours.Ref())
+	if err != nil {
+		return false, err
+	}
+	return snapshot.Restore(v, r, j.By, src.Name())
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 var session = moldcast.Session([]byte("DAY       "))
@@ -147,7 +150,7 @@ func TestLaterLooksBeginAtTheNearestCheckpoint(t *testing.T) {
 		}
 	}
 	// A checkpoint can lie between two messages of the same time.
-	for _, c := range d.writer.View().Checkpoints() {
+	for _, c := range books.Checkpoints(d.writer.View()) {
 		for _, q := range []moldcast.Seq{c.Seq - 3, c.Seq - 1, c.Seq + 1} {
 			d.want(d.open(), min(q, 6000), "")
 		}
@@ -203,8 +206,8 @@ func TestCheckpointOfAnotherVersionIsBuiltAgain(t *testing.T) {
 	d := newDay(t, 4500)
 	d.store(1, 4501)
 	d.look(d.open(), 4500)
-	intact, all := d.checkpoints(), d.writer.View().Checkpoints()
-	check(t, d.writer.View().PutCheckpoint(all[len(all)-1], []byte{99}))
+	intact, all := d.checkpoints(), books.Checkpoints(d.writer.View())
+	check(t, cache.Put(d.writer.View(), all[len(all)-1].File(), []byte{99}))
 	d.want(d.open(), 4500, "")
 	d.want(d.open(), 4500, "")
 	if !reflect.DeepEqual(d.checkpoints(), intact) {
@@ -259,7 +262,7 @@ func TestLateJoinIsDegradedUntilTheStartIsRepaired(t *testing.T) {
 func TestPruneDeletesTheCheckpointsOfItsMessages(t *testing.T) {
 	d := newDay(t, 6000)
 	prune := func(dryRun bool) {
-		_, err := d.archive.Prune(t.Context(), store.Retention{Keep: 0, MaxBytes: -1}, dryRun, "test")
+		_, err := retention.Prune(t.Context(), d.archive, retention.Rules{Keep: 0, MaxBytes: -1}, dryRun, "test")
 		check(t, err)
 	}
 	d.store(1, 3501)
@@ -271,7 +274,7 @@ func TestPruneDeletesTheCheckpointsOfItsMessages(t *testing.T) {
 	}
 
 	prune(false)
-	left := d.writer.View().Checkpoints()
+	left := books.Checkpoints(d.writer.View())
 	if len(left) == 0 || left[0].Seq <= 3500 || len(left) != len(d.checkpointFiles()) {
 		t.Fatalf("after a prune up to 3500: %v", d.checkpointFiles())
 	}
@@ -292,7 +295,7 @@ func TestVerifyIgnoresCheckpoints(t *testing.T) {
 	d.seal()
 	d.look(d.open(), 3000)
 	check(t, os.Truncate(d.checkpointFiles()[0], 10))
-	report, err := d.archive.Verify(t.Context(), nil, nil)
+	report, err := verify.Run(t.Context(), d.archive, nil, nil)
 	if err != nil || !report.Complete || len(report.Notes) > 0 {
 		t.Errorf("%v, %+v", err, report)
 	}

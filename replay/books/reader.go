@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
 )
 
 // ErrNoBooks means that the messages of a recording are of another protocol.
@@ -74,7 +75,7 @@ func Open(v *store.View) (*Recording, error) {
 	if rec.cfg.Protocol == "" {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
-	m, err := rec.reader(book.New(rec.cfg), store.Checkpoint{Seq: first.First}).Peek()
+	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: first.First}).Peek()
 	rec.first = m.Time
 	return rec, err
 }
@@ -86,7 +87,7 @@ func (rec *Recording) Ref() store.Ref { return rec.view.Ref() }
 func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.
 	_, head := rec.view.Bounds()
-	r := rec.reader(book.New(rec.cfg), store.Checkpoint{Seq: head - min(head-1, tail)})
+	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: head - min(head-1, tail)})
 	for _, err := r.Peek(); err == nil; _, err = r.Peek() {
 		r.Skip()
 	}
@@ -99,7 +100,7 @@ type Start struct {
 	Time moldcast.Stamp // No message after this time is applied yet.
 }
 
-func (s Start) allows(c store.Checkpoint) bool {
+func (s Start) allows(c Checkpoint) bool {
 	return (s.Seq == 0 || c.Seq <= s.Seq) && (s.Time == 0 || c.Time <= s.Time)
 }
 
@@ -110,24 +111,24 @@ func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
 	if len(symbols) > 0 {
 		cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
 	}
-	for _, c := range slices.Backward(rec.view.Checkpoints()) {
+	for _, c := range slices.Backward(Checkpoints(rec.view)) {
 		if !start.allows(c) {
 			continue
 		}
-		if state, err := rec.view.ReadCheckpoint(c); err == nil {
+		if state, err := cache.Read(rec.view, c.File()); err == nil {
 			if books, err := book.Load(cfg, state); err == nil {
 				return rec.reader(books, c)
 			}
 		}
-		rec.view.RemoveCheckpoint(c) // Index builds it again.
+		cache.Remove(rec.view, c.File()) // Index builds it again.
 	}
-	return rec.reader(book.New(cfg), store.Checkpoint{Seq: 1})
+	return rec.reader(book.New(cfg), Checkpoint{Seq: 1})
 }
 
 // spacing returns the number of messages from a checkpoint to the next. Large books
 // are stored less often, so that all checkpoints take about as much space as the messages.
 // The 13.6 MB of 2 million orders then give a look of up to 0.8 s.
-func (rec *Recording) spacing(c store.Checkpoint) uint64 {
+func (rec *Recording) spacing(c Checkpoint) uint64 {
 	const bytesPerMessage = 8
 	return max(rec.Interval, uint64(c.Bytes)/bytesPerMessage)
 }
@@ -135,16 +136,16 @@ func (rec *Recording) spacing(c store.Checkpoint) uint64 {
 // Index stores the checkpoints that are needed to reach start quickly. What it has
 // stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
 func (rec *Recording) Index(ctx context.Context, start Start) error {
-	last := store.Checkpoint{Seq: 1}
+	last := Checkpoint{Seq: 1}
 	end := rec.view.Extent().Next
-	for _, c := range rec.view.Checkpoints() {
+	for _, c := range Checkpoints(rec.view) {
 		if !start.allows(c) {
 			end = c.Seq
 			break
 		}
 		last = c
 	}
-	missing := rec.view.MissingBelow(end) - rec.view.MissingBelow(last.Seq)
+	missing := MissingBelow(rec.view, end) - MissingBelow(rec.view, last.Seq)
 	if uint64(end-last.Seq)-missing <= rec.spacing(last) || rec.NotStored != nil {
 		return nil
 	}
@@ -163,8 +164,8 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 			}
 		}
 		state := r.Books.Save()
-		last = store.Checkpoint{Seq: r.Seq(), Time: r.Books.Clock, Missing: r.missing, Bytes: int64(len(state))}
-		rec.NotStored = rec.view.PutCheckpoint(last, state)
+		last = Checkpoint{Seq: r.Seq(), Time: r.Books.Clock, Missing: r.missing, Bytes: int64(len(state))}
+		rec.NotStored = cache.Put(rec.view, last.File(), state)
 	}
 	return nil
 }
@@ -182,7 +183,7 @@ type Reader struct {
 	Books *book.Books
 
 	rec     *Recording
-	began   store.Checkpoint
+	began   Checkpoint
 	cursor  *store.Cursor
 	piece   moldcast.Piece // read ahead
 	next    Message
@@ -192,7 +193,7 @@ type Reader struct {
 	polls   uint
 }
 
-func (rec *Recording) reader(books *book.Books, c store.Checkpoint) *Reader {
+func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 	return &Reader{Books: books, rec: rec, began: c, cursor: rec.view.Cursor(c.Seq), next: Message{Seq: c.Seq}, missing: c.Missing}
 }
 
@@ -201,7 +202,7 @@ func (r *Reader) Seq() moldcast.Seq { return r.next.Seq }
 
 // Outdated reports whether messages that the books lack have been repaired since.
 func (r *Reader) Outdated() bool {
-	return r.missing > 0 && r.missing > r.rec.view.MissingBelow(r.Seq())
+	return r.missing > 0 && r.missing > MissingBelow(r.rec.view, r.Seq())
 }
 
 // Peek returns what comes next, without applying it. It returns io.EOF until more

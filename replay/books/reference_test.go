@@ -230,7 +230,7 @@ func imported(t *testing.T, file string) *store.View {
 	}, []string{path})
 	check(t, err)
 	check(t, a.Refresh())
-	refs, err := a.Refs()
+	refs, err := a.Refs("")
 	check(t, err)
 	v, err := a.View(refs[0])
 	check(t, err)

@@ -37,18 +37,18 @@ type Config struct {
 
 // Report is the result of `export --json`.
 type Report struct {
-	Channel  string           `json:"channel"`
-	Session  string           `json:"session"`
-	Take     int              `json:"take"`
-	File     string           `json:"file"`
-	Format   capfile.Format   `json:"format"`
-	FirstSeq moldcast.Seq     `json:"first_seq"` // of the range
-	NextSeq  moldcast.Seq     `json:"next_seq"`  // one past the range
-	Packets  uint64           `json:"packets"`
-	Messages uint64           `json:"messages"`
-	Bytes    uint64           `json:"bytes"` // of the messages, without framing
-	Holes    int              `json:"holes"` // that were skipped
-	HoleList []store.HoleInfo `json:"hole_list,omitempty"`
+	Channel  string          `json:"channel"`
+	Session  string          `json:"session"`
+	Take     int             `json:"take"`
+	File     string          `json:"file"`
+	Format   capfile.Format  `json:"format"`
+	FirstSeq moldcast.Seq    `json:"first_seq"` // of the range
+	NextSeq  moldcast.Seq    `json:"next_seq"`  // one past the range
+	Packets  uint64          `json:"packets"`
+	Messages uint64          `json:"messages"`
+	Bytes    uint64          `json:"bytes"` // of the messages, without framing
+	Holes    int             `json:"holes"` // that were skipped
+	HoleList []moldcast.Hole `json:"hole_list,omitempty"`
 
 	Unsequenced        uint64 `json:"unsequenced"`         // packets that were written
 	UnsequencedOmitted uint64 `json:"unsequenced_omitted"` // packets that the format cannot hold
@@ -190,7 +190,7 @@ func (x *exporter) skip(r moldcast.Range, reason moldcast.HoleReason, explanatio
 	}
 	if x.AllowHoles {
 		x.report.Holes++
-		x.report.HoleList = append(x.report.HoleList, store.HoleInfo{FirstSeq: r.First, LastSeq: r.Next - 1, Reason: reason})
+		x.report.HoleList = append(x.report.HoleList, moldcast.Hole{Range: r, Reason: reason})
 		return nil
 	}
 	advice := "--allow-holes leaves it out"

@@ -41,7 +41,7 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 		}
 	}
 	for {
-		seq, err := v.SeqAtFrom(from, t)
+		seq, err := v.SeqAt(from, t)
 		if err != nil {
 			return seq, err
 		}

@@ -62,7 +62,8 @@ func (b *Builder) Finish(dst []byte) []byte {
 	start, size := len(dst), float64(b.Size())
 	dst = b.encode(dst, b.plan.shapes)
 	stored := len(dst) - start
-	if b.lastTrial.age++; len(b.plan.shapes) > 0 && b.lastTrial.outdated(float64(stored)/size) {
+	b.lastTrial.age++
+	if len(b.plan.shapes) > 0 && b.lastTrial.outdated(float64(stored)/size) {
 		b.asRows = b.encode(b.asRows[:0], nil)
 		b.lastTrial = rowsTrial{columns: float64(stored) / size, rows: float64(len(b.asRows)) / size}
 		if len(b.asRows) <= stored {
@@ -141,7 +142,8 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	h.size = in.number("the size", limit)
 	h.messages = in.number("the number of messages", h.size/moldcast.LengthSize)
 	h.packets = in.number("the number of packets", min(h.messages, limit/packetSize))
-	if d.in.open(in, h); d.in.err != nil {
+	d.in.open(in, h)
+	if d.in.err != nil {
 		return nil, d.in.err
 	}
 	buf.tape, buf.pieces = resized(buf.tape, padding+h.size+padding), resized(buf.pieces, h.packets)
@@ -150,7 +152,8 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 		return nil, d.in.err
 	}
 	d.readPackets(buf.pieces, moldcast.MessagesOf(framed, h.messages))
-	if d.in.close(); d.in.err != nil {
+	d.in.close()
+	if d.in.err != nil {
 		return nil, d.in.err
 	}
 	return buf.pieces, nil

@@ -39,7 +39,9 @@ func (r *columnReader) open(in input, h header) {
 		}
 		r.sections[i] = buf[:copy(buf, section)]
 	}
-	r.script, r.pool, r.coded = input{r.sections[0], &r.fault}, input{r.sections[1], &r.fault}, in
+	r.script = input{r.sections[0], &r.fault}
+	r.pool = input{r.sections[1], &r.fault}
+	r.coded = in
 }
 
 // close checks that every byte was used.

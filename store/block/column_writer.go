@@ -73,7 +73,9 @@ func (w *columnWriter) finish(dst []byte) []byte {
 		dst = appendCounted(dst, w.scratch)
 	}
 	dst = append(dst, w.coded...)
-	w.script, w.pool, w.coded = w.script[:0], w.pool[:0], w.coded[:0]
+	w.script = w.script[:0]
+	w.pool = w.pool[:0]
+	w.coded = w.coded[:0]
 	return dst
 }
 

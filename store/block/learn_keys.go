@@ -140,7 +140,8 @@ func (s *keySearch) tryKeys(keys []key, interrupted func() error) (trials []tria
 // setKeys gives k to all shapes that are wide enough, and the empty key to the others.
 func setKeys(shapes []shapePlan, k key) {
 	for i := range shapes {
-		if shapes[i].key = k; k.offset+k.width > shapes[i].width() {
+		shapes[i].key = k
+		if k.offset+k.width > shapes[i].width() {
 			shapes[i].key = key{}
 		}
 	}

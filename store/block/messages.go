@@ -81,7 +81,9 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 	rows := r.pool.take(r.script.number("the size of the rows", h.size))
 
 	// The sizes must add up before the groups get any memory.
-	size, messages, words := len(rows), bytes.Count(d.groupOf, []byte{asRow}), 0
+	size := len(rows)
+	messages := bytes.Count(d.groupOf, []byte{asRow})
+	words := 0
 	if _, err := moldcast.ParseMessages(rows, messages); err != nil {
 		r.fail("the rows are not %d messages", messages)
 	}
@@ -173,7 +175,9 @@ func (d *Decoder) restore(buf, rows []byte) []byte {
 			d.in.fail("a message has a key that has not occurred")
 			return nil
 		}
-		buf[at], buf[at+1], buf[at+2] = 0, g.length, g.kind
+		buf[at] = 0
+		buf[at+1] = g.length
+		buf[at+2] = g.kind
 		m.body = uint32(at + bodyOffset)
 		h.link(&m.links, g.index, m.body)
 		add(g.differences[g.row*len(g.predictors)*wordSize:], buf, &m, g.predictors)

@@ -37,7 +37,8 @@ func (w *packetWriter) len() int { return len(w.steps) }
 func (w *packetWriter) add(p *moldcast.Piece) {
 	last, _ := lastOf(p.Msgs.Framed(), p.Msgs.Len())
 	if w.len() == 0 {
-		w.first, w.next, w.start, w.time = p.First, p.First, p.Time, p.Time
+		w.first, w.next = p.First, p.First
+		w.start, w.time = p.Time, p.Time
 		w.clock.advance(&w.reading, last) // No time has elapsed in the first packet.
 	}
 	s := step{int64(p.Time - w.time), w.clock.advance(&w.reading, last)}
@@ -56,7 +57,9 @@ func (w *packetWriter) add(p *moldcast.Piece) {
 }
 
 func (w *packetWriter) reset() {
-	w.steps, w.bySent, w.reading = w.steps[:0], w.bySent[:0], 0
+	w.steps = w.steps[:0]
+	w.bySent = w.bySent[:0]
+	w.reading = 0
 	w.headers.reset()
 	for i := range w.fields {
 		w.fields[i] = w.fields[i][:0]

@@ -32,7 +32,9 @@ type matrix struct {
 
 // reset makes room for rows of the given number of words. Their content is arbitrary.
 func (m *matrix) reset(height, words int) {
-	m.height, m.stride, m.width = height, (height+wordSize-1)/wordSize*wordSize, words*wordSize
+	m.height = height
+	m.stride = (height + wordSize - 1) / wordSize * wordSize
+	m.width = words * wordSize
 	m.rows, m.columns = resized(m.rows, m.stride*m.width), resized(m.columns, m.stride*m.width)
 }
 

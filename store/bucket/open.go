@@ -1,112 +1,120 @@
 package bucket
 
 import (
-	"cmp"
-	"crypto/tls"
-	"crypto/x509"
+	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
-	"os"
 	"path"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
-	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-const (
-	scheme   = "s3://"
-	attempts = 6                // of each request, within about 3 s if the store refuses them
-	patience = 15 * time.Second // for the answer to a request
-)
+// Options configure an archive that lies in a bucket, or uploads to one.
+type Options struct {
+	store.Options
 
-// Bucket is a prefix in a bucket. It is safe for concurrent use.
-type Bucket struct {
-	client       *minio.Client
-	name, prefix string // the prefix is empty or ends with a slash
-	lock         time.Duration
-	cache        *Cache
-	failed       atomic.Pointer[failure]
+	// URL is s3://BUCKET/PREFIX, to which a directory uploads its segments, or "".
+	URL string
+
+	// KeepLocal is the age at which the local copy of an uploaded segment is
+	// removed. Readers then fetch it from the bucket. With 0 it stays.
+	KeepLocal time.Duration
+
+	// ObjectLock is the time for which the bucket must retain each new object.
+	ObjectLock time.Duration
+
+	// What is read from a bucket is kept in CacheDir, up to CacheSize bytes.
+	// Without them, only memory is used.
+	CacheDir  string
+	CacheSize int64
+
+	// Interrupt ends all reads from a bucket, as Archive.Close does. It may be nil.
+	Interrupt context.Context
 }
 
 // IsURL reports whether the name of an archive means a bucket.
-func IsURL(name string) bool { return strings.HasPrefix(name, scheme) }
+func IsURL(name string) bool { return s3.IsURL(name) }
 
 // CheckURL returns an error unless address has the form s3://BUCKET or s3://BUCKET/PREFIX.
-func CheckURL(address string) error {
-	rest := strings.TrimSuffix(strings.TrimPrefix(address, scheme), "/")
-	name, _, _ := strings.Cut(rest, "/")
-	if !IsURL(address) || s3utils.CheckValidBucketName(name) != nil || path.Clean(rest) != rest {
-		return fmt.Errorf("%q is not a bucket; want s3://BUCKET/PREFIX", address)
-	}
-	return nil
-}
+func CheckURL(address string) error { return s3.CheckURL(address) }
 
 // Endpoint returns the URL of the object store that the environment selects.
-func Endpoint() string {
-	return cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
-}
+func Endpoint() string { return s3.Endpoint() }
 
-// Open prepares the use of s3://BUCKET/PREFIX without a request. The environment
-// supplies the endpoint and the credentials. With a positive lock, each new object
-// is retained for that long in compliance mode.
-func Open(address string, cache *Cache, lock time.Duration) (*Bucket, error) {
-	if err := CheckURL(address); err != nil {
+// Open is store.Open for a directory whose segments may lie in buckets. The name may also
+// be s3://BUCKET/PREFIX. The archive then combines the segments of all nodes, unless the
+// URL ends with the ID of one.
+func Open(name string, o Options) (*store.Archive, error) {
+	if !IsURL(name) {
+		return openDirectory(name, o, store.Open)
+	}
+	c, err := openCatalog(name, o)
+	if err != nil {
 		return nil, err
 	}
-	b := &Bucket{cache: cache, lock: lock}
-	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
-	var err error
-	if b.client, err = newClient(); err != nil {
-		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
-	}
-	return b, nil
+	return c.archive, nil
 }
 
-// URL returns the address of a key. For an empty key it is that of the prefix.
-func (b *Bucket) URL(key string) string { return scheme + path.Join(b.name, b.prefix, key) }
-
-func newClient() (*minio.Client, error) {
-	endpoint, err := url.Parse(Endpoint())
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, fmt.Errorf("AWS_ENDPOINT_URL is %q; want http://HOST:PORT or https://HOST:PORT", Endpoint())
+// OpenWriter is store.OpenWriter with uploads to o.URL, which run in the background until
+// the archive is closed.
+func OpenWriter(dir string, o Options) (*store.Archive, error) {
+	if IsURL(dir) {
+		return nil, fmt.Errorf("%s: %w", dir, store.ErrInBucket)
 	}
-	styles := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
-	style, ok := styles[os.Getenv("AWS_S3_ADDRESSING_STYLE")]
-	if !ok {
-		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
-	}
-	transport, _ := minio.DefaultTransport(false) // It cannot fail.
-	transport.ResponseHeaderTimeout, transport.MaxIdleConnsPerHost = patience, 64
-	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
-		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		if pem, _ := os.ReadFile(file); !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", file)
+	return openDirectory(dir, o, func(dir string, local store.Options) (*store.Archive, error) {
+		c := local.Remote.(*client)
+		if c.uploader == nil {
+			return store.OpenWriter(dir, local)
 		}
-	}
-	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
-	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
-		providers = append(providers, &credentials.IAM{Client: &http.Client{Timeout: 3 * time.Second}})
-	}
-	return minio.New(endpoint.Host, &minio.Options{
-		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
-		Region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")), BucketLookup: style,
-		Transport: transport, MaxRetries: attempts,
+		if _, err := c.bucket(c.opts.URL); err != nil {
+			return nil, err // The environment is wrong, and no retry would help.
+		}
+		a, err := store.OpenWriter(dir, local)
+		if err == nil {
+			c.uploader.start(a)
+		}
+		return a, err
 	})
 }
 
-// required fails where the chain would continue without credentials.
-type required struct{ *credentials.Chain }
-
-func (r required) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
-	value, err := r.Chain.RetrieveWithCredContext(c)
-	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
-		err = errors.New("there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use ~/.aws/credentials or an instance role")
+func openDirectory(dir string, o Options, open func(string, store.Options) (*store.Archive, error)) (*store.Archive, error) {
+	o.URL = strings.TrimSuffix(o.URL, "/")
+	if o.URL != "" {
+		if err := CheckURL(o.URL); err != nil {
+			return nil, err
+		}
+		if nodePattern.MatchString(path.Base(o.URL)) {
+			return nil, fmt.Errorf("%s names one node, which can only be read; remove its ID", o.URL)
+		}
 	}
-	return value, err
+	c := newClient(o)
+	a, err := open(dir, c.opts.Options)
+	if err != nil {
+		c.Close()
+	}
+	return a, err
+}
+
+// OpenPatch creates an archive in the empty directory dir, so that a recording of a
+// bucket can be repaired. The archive begins with the segments of v. What is added is
+// uploaded under a new node ID, and readers join it with v.
+func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
+	c, ok := v.Archive().Backend().(*catalog)
+	if !ok {
+		return nil, fmt.Errorf("%s is no bucket, so it can be repaired in place", v.Archive().Dir())
+	}
+	o.URL = c.bucket.URL("")
+	a, err := OpenWriter(dir, o)
+	if err != nil {
+		return nil, err
+	}
+	local, _ := a.Disk() // A writer has one.
+	if err := local.Mkdir(v.Ref().Dir()); err != nil {
+		return nil, errors.Join(err, a.Close())
+	}
+	store.Loader{Archive: a}.Show(v.Ref(), c.listingOf(c.partsOf(v)))
+	return a, nil
 }

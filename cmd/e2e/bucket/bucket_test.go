@@ -13,8 +13,9 @@ import (
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
+	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // The archives of these tests.
@@ -67,9 +68,9 @@ func wantFailure(t *testing.T, dir, explanation string, args ...string) {
 	}
 }
 
-func verdict(t *testing.T, dir string, code int) store.Report {
+func verdict(t *testing.T, dir string, code int) verify.Report {
 	t.Helper()
-	return e2e.Decoded[store.Report](t, e2e.Run(t, dir, code, "verify", "--json"))
+	return e2e.Decoded[verify.Report](t, e2e.Run(t, dir, code, "verify", "--json"))
 }
 
 func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
@@ -111,7 +112,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 	if got := e2e.Run(t, dir, 0, "verify", "--root"); got != root {
 		t.Errorf("verify of the bucket:\n%swant\n%s", got, root)
 	}
-	if d := e2e.Decoded[store.Detail](t, e2e.Run(t, dir, 0, "show", "E2E", "--json")); !d.Ended || len(d.SegmentList) != segments {
+	if d := e2e.Decoded[report.Detail](t, e2e.Run(t, dir, 0, "show", "E2E", "--json")); !d.Ended || len(d.SegmentList) != segments {
 		t.Errorf("show: ended %v, %d segments; want true and %d", d.Ended, len(d.SegmentList), segments)
 	}
 }

@@ -9,14 +9,14 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 // prune deletes all that may be deleted.
-func prune(t *testing.T, dir string) store.PruneReport {
+func prune(t *testing.T, dir string) retention.Report {
 	t.Helper()
-	return e2e.Decoded[store.PruneReport](t, e2e.Run(t, dir, 0, "prune", "--max-bytes", "0", "--json"))
+	return e2e.Decoded[retention.Report](t, e2e.Run(t, dir, 0, "prune", "--max-bytes", "0", "--json"))
 }
 
 func TestBucketPruneDeletesVersionsAndKeepsLockedSegments(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 var venueFeeds = []string{"iex-tp", "memx", "cboe-pitch", "nyse-pillar", "cme-mdp3", "cta"}
@@ -303,13 +303,13 @@ func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
 func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms"), newVenue(feed, 1)
-		var want []store.HoleInfo
+		var want []moldcast.Hole
 		var received []datagram
 		for range 2 {
 			received = append(received, c.both(v.burst(20)...)...)
 			first := v.next
 			v.data(3)
-			want = append(want, store.HoleInfo{FirstSeq: moldcast.Seq(first), LastSeq: moldcast.Seq(v.last), Reason: "no_retransmission"})
+			want = append(want, moldcast.Hole{Range: moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(v.last) + 1}, Reason: "no_retransmission"})
 		}
 		received = append(received, c.both(v.quiet()...)...)
 		c.await()
@@ -318,9 +318,9 @@ func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 		})
 		c.stop()
 		name := e2e.Recordings(t, c.dir, c.channel, 1)[0].Ref().String()
-		got := e2e.Decoded[store.Detail](t, e2e.Run(t, c.dir, 0, "show", name, "--json")).HoleList
+		got := e2e.Decoded[report.Detail](t, e2e.Run(t, c.dir, 0, "show", name, "--json")).HoleList
 		for i := range got {
-			got[i].Time = nil
+			got[i].Time = 0
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("the holes are %+v, want %+v", got, want)

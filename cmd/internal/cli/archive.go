@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"os"
 	"os/user"
@@ -13,8 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 // checkOwner keeps root from writing to the archive of another user. The new files
@@ -31,17 +31,21 @@ func (e *env) checkOwner() error {
 	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.cfg.ArchiveName(), owner)
 }
 
-// storeOptions adds the log, the cache and the name of this host to o.
-func (e *env) storeOptions(o store.Options) store.Options {
+// storeOptions adds the log, the cache, the object lock and the name of this host to local.
+func (e *env) storeOptions(local store.Options) bucket.Options {
+	o := e.cfg.WithCache(local)
 	o.Log = e.log
+	o.ObjectLock = e.cfg.ObjectLock
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
-	return e.cfg.WithCache(o)
+	return o
 }
 
 // withArchive opens the archive for reading while use runs.
 func (e *env) withArchive(use func(*store.Archive) error) error {
-	o := store.Options{Bucket: e.cfg.URL, ObjectLock: e.cfg.ObjectLock, Interrupt: e.interrupt}
-	a, err := store.Open(e.cfg.ArchiveName(), e.storeOptions(o))
+	o := e.storeOptions(store.Options{})
+	o.URL = e.cfg.URL
+	o.Interrupt = e.interrupt
+	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
 		return err
 	}
@@ -53,7 +57,7 @@ func (e *env) withArchive(use func(*store.Archive) error) error {
 // withRecording opens the archive and finds the one recording that name means.
 func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
 	return e.withArchive(func(a *store.Archive) error {
-		ref, err := a.SelectOne(e.zone.Now(), name)
+		ref, err := when.SelectOne(a, e.zone.Now(), name)
 		if err != nil {
 			return err
 		}
@@ -77,8 +81,8 @@ func (e *env) openBatch() (*store.Archive, error) {
 	return e.cfg.OpenWriter(e.batchOptions())
 }
 
-func (e *env) batchOptions() store.Options {
-	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, ObjectLock: e.cfg.ObjectLock})
+func (e *env) batchOptions() bucket.Options {
+	return e.storeOptions(store.Options{Batch: true, Sync: time.Second})
 }
 
 // openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
@@ -89,35 +93,9 @@ func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err er
 	}
 	dir, err := os.MkdirTemp("", "moldtape-repair-")
 	if err == nil {
-		a, err = v.OpenPatch(dir, e.batchOptions())
+		a, err = bucket.OpenPatch(v, dir, e.batchOptions())
 	}
 	return a, func() { os.RemoveAll(dir) }, err
-}
-
-// seal turns the journals of a into segments.
-func (e *env) seal(ctx context.Context, a *store.Archive) error {
-	update, end := e.progress("seal")
-	defer end()
-	if err := a.Seal(ctx, update); err != nil {
-		return fmt.Errorf("%w; the journal is kept, and the next writing command seals it", err)
-	}
-	return nil
-}
-
-// upload waits until the bucket holds all segments of a, if there is a bucket.
-func (e *env) upload(ctx context.Context, a *store.Archive) error {
-	update, end := e.progress("upload")
-	defer end()
-	if err := a.Upload(ctx, update); err != nil {
-		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next capture or import with the same settings uploads them", err, a.Dir())
-	}
-	return nil
-}
-
-// progress shows the progress of the store on a terminal.
-func (e *env) progress(name string) (update func(store.Progress), end func()) {
-	bar, end := term.Bar(e.stderr, name)
-	return func(p store.Progress) { bar(p.Done, p.Total) }, end
 }
 
 // warnFault warns if damage may have made the description of a recording incomplete.

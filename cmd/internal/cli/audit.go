@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 func (e *env) holdCommand() command {
@@ -44,10 +45,8 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 			if err := change(a, ref, f.Reason, who()); err != nil {
 				return err
 			}
-			if err := a.Upload(ctx, nil); err != nil {
+			if err := e.uploadHold(ctx, a.Loaded(ref)); err != nil {
 				return fmt.Errorf("%v has changed in this archive, but not in its bucket: %w; %s", ref, err, holdAdvice)
-			} else if a.Uploads() && e.cfg.URL == "" {
-				e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
 			}
 			info := a.Loaded(ref).Info()
 			return e.printResult(info, func(io.Writer) {
@@ -56,6 +55,22 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 		})
 	}
 	return c
+}
+
+// uploadHold brings a hold or a release to the bucket. It fails unless a hold is known to
+// be there. A release that is not there deletes nothing, so a note is enough.
+func (e *env) uploadHold(ctx context.Context, v *store.View) error {
+	a := v.Archive()
+	if err := bucket.Upload(ctx, a, nil); err != nil {
+		return err
+	}
+	if v.Protection().Hold != nil {
+		return bucket.CheckHold(v)
+	}
+	if a.Uploads() && e.cfg.URL == "" {
+		e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
+	}
+	return nil
 }
 
 func (e *env) auditCommand() command {

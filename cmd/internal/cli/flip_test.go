@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // These constants describe the recording that flippable creates.
@@ -80,7 +81,7 @@ func flippable(t *testing.T) string {
 	put(flipSealed+1, flipMessages, 0)
 	w.Mark(moldcast.Mark{Kind: moldcast.End, Next: flipMessages + 1, Stamp: t0 + 1e9})
 	noError(t, w.Close())
-	_, err = a.PutSnapshot(flipRef, 1001, strings.NewReader("the state of an application"), "officer")
+	_, err = snapshot.Put(w.View(), 1001, strings.NewReader("the state of an application"), "officer")
 	noError(t, err)
 	noError(t, a.Hold(flipRef, "case 1", "officer"))
 	noError(t, a.Release(flipRef, "case closed", "officer"))

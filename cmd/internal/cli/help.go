@@ -118,7 +118,7 @@ func (e *env) completeRefs(word func(store.Ref) string) (words []string) {
 		return nil
 	}
 	_ = e.withArchive(func(a *store.Archive) error {
-		refs, err := a.Refs()
+		refs, err := a.Refs("")
 		for _, ref := range refs {
 			words = append(words, word(ref))
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 type importFlags struct {
@@ -104,7 +105,7 @@ func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.Upload(ctx, nil); err != nil {
+	if err := bucket.Upload(ctx, a, nil); err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
 	}
 	return a, nil
@@ -132,7 +133,7 @@ func printImport(w io.Writer, r *importer.Report) {
 		}
 		var holes []string
 		for _, h := range s.HoleList {
-			holes = append(holes, fmt.Sprintf("%d..%d", h.FirstSeq, h.LastSeq))
+			holes = append(holes, fmt.Sprintf("%d..%d", h.Range.First, h.Range.Next-1))
 		}
 		if len(holes) == 0 {
 			fmt.Fprintln(w, ", no hole")

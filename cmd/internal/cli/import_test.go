@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 // The rules of an import are tested in package importer.
@@ -300,7 +301,7 @@ func archiveState(t testing.TB, dir string) string {
 		t.Fatal(err)
 	}
 	for _, i := range infos {
-		d, err := a.Show(i.Ref())
+		d, err := report.Show(a, i.Ref())
 		if err != nil {
 			t.Fatal(err)
 		}

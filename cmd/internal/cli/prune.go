@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 type pruneFlags struct {
@@ -43,7 +44,7 @@ For an archive that is rarely written, use --before.`,
 }
 
 func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
-	rules := store.Retention{Keep: -1, MaxBytes: -1}
+	rules := retention.Rules{Keep: -1, MaxBytes: -1}
 	if f.Keep != nil {
 		rules.Keep = *f.Keep
 	}
@@ -53,7 +54,7 @@ func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
 	if f.Before.IsSet() {
 		rules.Before = f.Before.At(e.zone.Now())
 	}
-	report, err := a.Prune(ctx, rules, f.DryRun, who())
+	report, err := retention.Prune(ctx, a, rules, f.DryRun, who())
 	printErr := e.printResult(report, func(w io.Writer) { e.printPrune(w, report) })
 	if report.ClockSteps > 0 && f.Keep != nil {
 		e.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
@@ -62,7 +63,7 @@ func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
 	return cmp.Or(err, printErr)
 }
 
-func (e *env) printPrune(w io.Writer, r store.PruneReport) {
+func (e *env) printPrune(w io.Writer, r retention.Report) {
 	if items := slices.Concat(r.Items, r.Snapshots); len(items) > 0 {
 		t := term.NewTable(w, "RECORDING", "FILE", "FIRST", "LAST", "SIZE", e.zone.Title("SEALED"), "REASON")
 		for _, i := range items {
@@ -97,7 +98,7 @@ func (e *env) printPrune(w io.Writer, r store.PruneReport) {
 }
 
 // describeKept names what keeps the archive above --max-bytes.
-func describeKept(r store.PruneReport) string {
+func describeKept(r retention.Report) string {
 	var parts []string
 	if n := len(r.Held); n > 0 {
 		parts = append(parts, term.Count(n, "recording")+" on hold")

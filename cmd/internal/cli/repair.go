@@ -39,7 +39,9 @@ The exit code is 1 if holes or faults remain, or a needed source is refused. Ctr
 
 func (e *env) repair(ctx context.Context, name string, sources []string) error {
 	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload}
-	job.Reading = e.cfg.WithCache(store.Options{Interrupt: ctx})
+	reading := e.storeOptions(store.Options{})
+	reading.Interrupt = ctx
+	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
 	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	var ours *store.View
@@ -49,7 +51,7 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 			return err
 		}
 		for _, from := range sources {
-			if err := e.addRepairSource(job, from); errors.Is(err, store.ErrNotFound) && len(sources) > 1 {
+			if err := e.addRepairSource(ctx, job, from); errors.Is(err, store.ErrNotFound) && len(sources) > 1 {
 				e.log.Warn("a source does not hold the session", "err", err)
 			} else if err != nil {
 				return err
@@ -66,7 +68,7 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 	}
 	defer remove()
 	if e.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
-		job.Upload = func(ctx context.Context, a *store.Archive) error { return a.Upload(ctx, nil) }
+		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
 	report, err := job.Run(ctx, a)
 	if report == nil {
@@ -76,9 +78,9 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 	return cmp.Or(err, printErr)
 }
 
-func (e *env) addRepairSource(job *repair.Job, from string) error {
+func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from string) error {
 	if info, err := os.Stat(from); err == nil && info.IsDir() || bucket.IsURL(from) {
-		if err = job.AddArchive(from); errors.Is(err, repair.ErrSameArchive) {
+		if err = job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
 		} else if err != nil {
 			return fmt.Errorf("--from %s: %w", from, err)
@@ -119,7 +121,7 @@ func printRepair(w io.Writer, r *repair.Report) {
 		fmt.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
 	}
 	for _, h := range r.Remaining {
-		fmt.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.FirstSeq, h.LastSeq, h.Reason)
+		fmt.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
 	}
 	if r.Messages > 0 && r.Compared > 0 {
 		fmt.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))

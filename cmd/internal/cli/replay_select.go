@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
@@ -12,7 +13,7 @@ import (
 
 // selectStreams returns the named recordings with their names, lines and ranges.
 func (e *env) selectStreams(a *store.Archive, f *replayFlags, names []string) ([]replay.Stream, error) {
-	refs, err := a.Select(e.zone.Now(), names...)
+	refs, err := when.Select(a, e.zone.Now(), names...)
 	if err != nil {
 		return nil, err
 	}

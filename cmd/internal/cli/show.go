@@ -12,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 func (e *env) showCommand() command {
@@ -21,7 +22,7 @@ func (e *env) showCommand() command {
 		example: "moldtape show itch/000007525B\nmoldtape show yesterday --json",
 		run: func(_ context.Context, args []string) error {
 			return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-				d, err := a.Show(ref)
+				d, err := report.Show(a, ref)
 				if err != nil {
 					return err
 				}
@@ -35,7 +36,7 @@ func (e *env) showCommand() command {
 	}
 }
 
-func (e *env) printOverview(w io.Writer, d store.Detail) {
+func (e *env) printOverview(w io.Writer, d report.Detail) {
 	t := term.NewTable(w)
 	defer t.Flush()
 	t.Row("recording", d.Ref())
@@ -59,7 +60,7 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
 	}
 	if len(d.FillList) > 0 {
-		t.Row("repaired", store.DescribeFills(d.FillList))
+		t.Row("repaired", report.DescribeFills(d.FillList))
 	}
 	if d.Holes > 0 {
 		t.Rowf("missing", "%s in %s", term.Count(d.Missing, "message"), term.Count(d.Holes, "hole"))
@@ -80,22 +81,22 @@ func (e *env) printOverview(w io.Writer, d store.Detail) {
 	}
 }
 
-func (e *env) printLists(w io.Writer, d store.Detail) {
-	printList(w, "holes\nFIRST\tLAST\tREASON\tRECORDED", d.HoleList, func(t term.Table, h store.HoleInfo) {
-		t.Row(h.FirstSeq, h.LastSeq, h.Reason, e.zone.Time(h.Time))
+func (e *env) printLists(w io.Writer, d report.Detail) {
+	printList(w, "holes\nFIRST\tLAST\tREASON\tRECORDED", d.HoleList, func(t term.Table, h moldcast.Hole) {
+		t.Row(h.Range.First, h.Range.Next-1, h.Reason, e.zone.Time(h.Time.TimeOrNil()))
 	})
-	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tNOTE", d.SegmentList, func(t term.Table, s store.SegmentInfo) {
+	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
 		if s.Moved {
 			s.Fault = cmp.Or(s.Fault, "only in the bucket")
 		}
 		t.Row(s.Segment, s.FirstSeq, s.LastSeq, s.Blocks, term.Comma(s.Messages), term.Bytes(s.BytesDisk), cmp.Or(s.Node, "-"), e.zone.Time(s.SealedAt), s.Fault)
 	})
 	printList(w, "snapshots\nSEQ\tBYTES\tSTORED\tSHA-256", d.SnapshotList, e.snapshotRow)
-	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l store.LineInfo) {
+	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l report.LineInfo) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
 	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
-	rateRow := func(t term.Table, r store.Rate) {
+	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(e.zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}
 	printList(w, "busiest seconds\nSECOND\tMESSAGES\tSIZE", d.Busiest, rateRow)

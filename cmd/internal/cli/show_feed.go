@@ -4,7 +4,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 var (
@@ -20,7 +20,7 @@ var (
 )
 
 // printFeed names the feed and explains its six properties.
-func printFeed(t term.Table, f store.FeedInfo) {
+func printFeed(t term.Table, f report.FeedInfo) {
 	switch {
 	case f.LineCopy:
 		t.Rowf("feed", "%s, a copy of line %s as it was received", f.Name, moldcast.LineName(int(f.Unit)-1))

@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 type snapshotFlags struct {
@@ -55,9 +56,8 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 // A snapshotCall is one run of a snapshot command.
 type snapshotCall struct {
 	snapshotFlags
-	archive *store.Archive
-	ref     store.Ref
-	args    []string
+	view *store.View
+	args []string
 }
 
 // onSnapshots adds to c the flags, and a call of run with the named recording.
@@ -65,19 +65,22 @@ func (e *env) onSnapshots(run func(context.Context, snapshotCall) error, c comma
 	var f snapshotFlags
 	c.flags = &f
 	c.run = func(ctx context.Context, args []string) error {
-		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error { return run(ctx, snapshotCall{f, a, ref, args}) })
+		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
+			v, err := a.View(ref)
+			if err != nil {
+				return err
+			}
+			return run(ctx, snapshotCall{f, v, args})
+		})
 	}
 	return c
 }
 
 func (e *env) snapshotList(_ context.Context, c snapshotCall) error {
-	list, err := c.archive.Snapshots(c.ref)
-	if err != nil {
-		return err
-	}
+	list := snapshot.List(c.view)
 	return e.printResult(list, func(w io.Writer) {
 		if len(list) == 0 {
-			e.notef("%v has no snapshots", c.ref)
+			e.notef("%v has no snapshots", c.view.Ref())
 			return
 		}
 		t := term.NewTable(w, "SEQ", "BYTES", e.zone.Title("STORED"), "SHA-256")
@@ -88,10 +91,10 @@ func (e *env) snapshotList(_ context.Context, c snapshotCall) error {
 	})
 }
 
-func (e *env) snapshotRow(t term.Table, s store.SnapshotInfo) {
+func (e *env) snapshotRow(t term.Table, s snapshot.Info) {
 	t.Row(s.Seq, term.Comma(s.Bytes), e.zone.Time(&s.Time), s.Sum)
 }
 
 func snapshotRemove(_ context.Context, c snapshotCall) error {
-	return c.archive.RemoveSnapshot(c.ref, c.Seq, who())
+	return snapshot.Remove(c.view, c.Seq, who())
 }

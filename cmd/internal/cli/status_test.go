@@ -22,7 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 var statusTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -71,9 +71,9 @@ func wantInOrder(t *testing.T, output string, parts ...string) {
 }
 
 func TestStatusShowsTheUploadWithoutFailing(t *testing.T) {
-	d := httpd.Document{Upload: &store.Backlog{Bucket: "s3://tape/ny"}}
+	d := httpd.Document{Upload: &bucket.Backlog{Bucket: "s3://tape/ny"}}
 	wantInOrder(t, statusOf(t, d, ""), "upload to s3://tape/ny: backlog of 0 segments CHANNEL")
-	d.Upload = &store.Backlog{Bucket: "s3://tape/ny", Segments: 2, Bytes: 900, Oldest: &statusTime, Error: "no\x1broute", Since: &statusTime}
+	d.Upload = &bucket.Backlog{Bucket: "s3://tape/ny", Segments: 2, Bytes: 900, Oldest: &statusTime, Error: "no\x1broute", Since: &statusTime}
 	wantInOrder(t, statusOf(t, d, ""), "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no?route")
 }
 

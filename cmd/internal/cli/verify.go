@@ -9,8 +9,11 @@ import (
 	"math"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 type verifyFlags struct {
@@ -43,7 +46,7 @@ what is missing. A hole or a damaged file gives exit code 1. Pruned messages and
 
 // verifyReport is "verify --json".
 type verifyReport struct {
-	store.Report
+	verify.Report
 	Roots []verifyRoot `json:"roots,omitempty"`
 }
 
@@ -55,14 +58,14 @@ type verifyRoot struct {
 }
 
 func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) error {
-	refs, err := a.SelectWithCopies(e.zone.Now(), names...)
+	refs, err := when.SelectWithCopies(a, e.zone.Now(), names...)
 	if err != nil {
 		return err
 	}
 	e.noteSelected(a, names, refs...)
 	var r verifyReport
 	update, end := e.progress("verify")
-	r.Report, err = a.Verify(ctx, refs, update)
+	r.Report, err = verify.Run(ctx, a, refs, update)
 	end()
 	within := moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
 	if err == nil && f.Root {
@@ -85,7 +88,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 func (r *verifyReport) addRoots(ctx context.Context, a *store.Archive, within moldcast.Range) error {
 	for _, recording := range r.Recordings {
 		// Archive.View would add messages that arrived after the verdict.
-		hashes, err := a.Loaded(recording.Ref()).Root(ctx, within)
+		hashes, err := compare.Hashes(ctx, a.Loaded(recording.Ref()), within)
 		if err != nil {
 			return err
 		}

@@ -46,8 +46,10 @@ func (c *Config) checkBucket() (faults Faults) {
 	return faults
 }
 
-// WithCache adds the cache for reads from a bucket to o. Without a home directory, it is in memory.
-func (c *Config) WithCache(o store.Options) store.Options {
+// WithCache adds the cache for reads from a bucket to the options of an archive. Without
+// a home directory, it is in memory.
+func (c *Config) WithCache(local store.Options) bucket.Options {
+	o := bucket.Options{Options: local}
 	o.CacheDir, _ = ownDir("CACHE_DIRECTORY", "XDG_CACHE_HOME", ".cache")
 	o.CacheSize = int64(c.CacheSize)
 	return o
@@ -56,30 +58,30 @@ func (c *Config) WithCache(o store.Options) store.Options {
 // OpenWriter opens the archive for writing, with its uploads. If the archive is a
 // bucket, the journal needs a local directory. That is the same at each start, so
 // that the next process uploads what this one leaves.
-func (c *Config) OpenWriter(o store.Options) (*store.Archive, error) {
-	o.Bucket = c.URL
+func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
+	o.URL = c.URL
 	o.KeepLocal = c.KeepLocal
 	o.ObjectLock = c.ObjectLock
 	if !c.InBucket() {
-		return store.OpenWriter(c.ArchiveName(), o)
+		return bucket.OpenWriter(c.ArchiveName(), o)
 	}
 	state, err := ownDir("STATE_DIRECTORY", "XDG_STATE_HOME", ".local/state")
 	if err != nil {
 		return nil, fmt.Errorf("%s needs a local directory for its journal: %w; set $XDG_STATE_HOME", c.ArchiveName(), err)
 	}
-	o.Bucket = strings.TrimRight(c.ArchiveName(), "/")
+	o.URL = strings.TrimRight(c.ArchiveName(), "/")
 	o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
-	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.Bucket))
+	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.URL))
 	dir := filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8]))
 	if _, err := os.Stat(dir); err != nil {
 		warnStranded(state, o)
 	}
-	return store.OpenWriter(dir, o)
+	return bucket.OpenWriter(dir, o)
 }
 
 // warnStranded names the directories that still hold messages for another bucket or
 // endpoint. After a typing error was corrected, no process would upload them.
-func warnStranded(state string, o store.Options) {
+func warnStranded(state string, o bucket.Options) {
 	dirs, _ := fs.Glob(os.DirFS(state), "bucket-*") // The patterns are valid.
 	for _, dir := range dirs {
 		dir = filepath.Join(state, dir)
@@ -87,7 +89,7 @@ func warnStranded(state string, o store.Options) {
 		segments, _ := fs.Glob(os.DirFS(dir), "recordings/*/*/*.sst")
 		if len(journals)+len(segments) > 0 {
 			o.Log.Warn("a directory for another bucket or endpoint has messages that may not be uploaded; to upload them, run this",
-				"command", fmt.Sprintf("moldtape repair RECORDING --archive %s --set bucket=%s", dir, o.Bucket))
+				"command", fmt.Sprintf("moldtape repair RECORDING --archive %s --set bucket=%s", dir, o.URL))
 		}
 	}
 }

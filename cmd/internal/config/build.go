@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit/credentials"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 // StoreOptions returns the options of a capture's archive.
@@ -37,8 +38,8 @@ func (s *Storage) StoreOptions() store.Options {
 }
 
 // Retention returns what a capture deletes, and false if it deletes nothing.
-func (s *Storage) Retention() (store.Retention, bool) {
-	return store.Retention{Keep: cmp.Or(s.Keep, -1), MaxBytes: int64(cmp.Or(s.MaxBytes, -1))}, s.Keep > 0 || s.MaxBytes > 0
+func (s *Storage) Retention() (retention.Rules, bool) {
+	return retention.Rules{Keep: cmp.Or(s.Keep, -1), MaxBytes: int64(cmp.Or(s.MaxBytes, -1))}, s.Keep > 0 || s.MaxBytes > 0
 }
 
 // Admission returns the limits for clients. An explicit rate per client also

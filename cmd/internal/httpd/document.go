@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 // The role of a node is the name of its command.
@@ -26,7 +27,7 @@ type Document struct {
 	Started  time.Time                `json:"started"`
 	Time     time.Time                `json:"time"` // of this status
 	Disk     *store.Space             `json:"disk,omitempty"`
-	Upload   *store.Backlog           `json:"upload,omitempty"` // does not affect State
+	Upload   *bucket.Backlog          `json:"upload,omitempty"` // does not affect State
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 	Live     *live.Stats              `json:"live,omitempty"`

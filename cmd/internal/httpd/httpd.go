@@ -29,6 +29,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 const (
@@ -52,7 +53,7 @@ type Config struct {
 
 	Archive     *store.Archive   // nil for a relay
 	Channels    []string         // whose recordings and snapshots are served; empty means all
-	Retention   *store.Retention // nil if the node prunes nothing
+	Retention   *retention.Rules // nil if the node prunes nothing
 	SnapshotMax int64            // bytes of an upload; 0 refuses uploads
 
 	uploadSlack time.Duration // Tests add this to the deadlines of an upload.

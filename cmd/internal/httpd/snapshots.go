@@ -13,6 +13,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // Only a few transfers run at one time, and a slow one loses its place.
@@ -30,7 +31,7 @@ var (
 )
 
 // A snapshotHandler returns an error only if it has not begun its answer.
-type snapshotHandler func(w http.ResponseWriter, r *http.Request, ref store.Ref) error
+type snapshotHandler func(w http.ResponseWriter, r *http.Request, v *store.View) error
 
 // transfer takes one of the places, finds the recording and calls handle.
 func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.HandlerFunc {
@@ -43,9 +44,9 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 			http.Error(w, "too many snapshots are being transferred; try again later", http.StatusServiceUnavailable)
 			return
 		}
-		ref, err := s.findServed(r.PathValue("channel") + "/" + r.PathValue("session"))
+		v, err := s.findServed(r.PathValue("channel") + "/" + r.PathValue("session"))
 		if err == nil {
-			err = handle(w, r, ref)
+			err = handle(w, r, v)
 		}
 		if err != nil {
 			http.Error(w, err.Error(), statusCodeOf(err))
@@ -54,19 +55,19 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 }
 
 // findServed finds a recording in one of the channels that the node serves.
-func (s *server) findServed(name string) (store.Ref, error) {
+func (s *server) findServed(name string) (*store.View, error) {
 	ref, err := s.Archive.Find(name)
-	if err != nil || len(s.Channels) == 0 {
-		return ref, err
+	if err != nil {
+		return nil, err
 	}
 	v, err := s.Archive.View(ref)
 	if err != nil {
-		return ref, err
+		return nil, err
 	}
-	if !slices.ContainsFunc(s.Channels, v.InChannel) {
-		return ref, fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
+	if len(s.Channels) > 0 && !slices.ContainsFunc(s.Channels, v.InChannel) {
+		return nil, fmt.Errorf("%w: channel %s is not served here", store.ErrNotFound, ref.Channel)
 	}
-	return ref, nil
+	return v, nil
 }
 
 func statusCodeOf(err error) int {
@@ -75,13 +76,13 @@ func statusCodeOf(err error) int {
 		return http.StatusRequestEntityTooLarge
 	case errors.Is(err, errNoUploads):
 		return http.StatusForbidden
-	case errors.Is(err, store.ErrNotFound), errors.Is(err, store.ErrNoSnapshot):
+	case errors.Is(err, store.ErrNotFound), errors.Is(err, snapshot.ErrNone):
 		return http.StatusNotFound
-	case errors.Is(err, errSeq), errors.Is(err, errUpload), errors.Is(err, store.ErrSnapshotSeq), errors.Is(err, store.ErrAmbiguous):
+	case errors.Is(err, errSeq), errors.Is(err, errUpload), errors.Is(err, snapshot.ErrSeq), errors.Is(err, store.ErrAmbiguous):
 		return http.StatusBadRequest
-	case errors.Is(err, store.ErrSnapshotExists):
+	case errors.Is(err, snapshot.ErrExists):
 		return http.StatusConflict
-	case errors.Is(err, store.ErrPruned):
+	case errors.Is(err, snapshot.ErrPruned):
 		return http.StatusGone
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, store.ErrDiskFull):
 		return http.StatusInsufficientStorage
@@ -115,7 +116,7 @@ func (u *upload) Read(buf []byte) (int, error) {
 	return n, err
 }
 
-func (s *server) putSnapshot(w http.ResponseWriter, r *http.Request, ref store.Ref) error {
+func (s *server) putSnapshot(w http.ResponseWriter, r *http.Request, v *store.View) error {
 	seq, ok := config.ParseSeq(r.URL.Query().Get("seq"))
 	switch {
 	case s.SnapshotMax <= 0:
@@ -127,32 +128,32 @@ func (s *server) putSnapshot(w http.ResponseWriter, r *http.Request, ref store.R
 	}
 	body := &upload{body: http.MaxBytesReader(w, r.Body, s.SnapshotMax), control: http.NewResponseController(w), began: time.Now(), slack: s.uploadSlack}
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
-	info, err := s.Archive.PutSnapshot(ref, seq, body, "http from "+host)
+	info, err := snapshot.Put(v, seq, body, "http from "+host)
 	_ = body.control.SetWriteDeadline(time.Now().Add(writeTimeout)) // The first one may have passed during the upload.
 	if err == nil {
 		WriteJSON(w, http.StatusOK, struct {
 			Session string `json:"session"`
-			store.SnapshotInfo
-		}{ref.String(), info})
+			snapshot.Info
+		}{v.Ref().String(), info})
 	}
 	return err
 }
 
-func (s *server) getSnapshot(w http.ResponseWriter, r *http.Request, ref store.Ref) error {
+func (s *server) getSnapshot(w http.ResponseWriter, r *http.Request, v *store.View) error {
 	seq, ok := config.ParseSeq(r.URL.Query().Get("seq"))
 	if !ok && r.URL.Query().Has("seq") {
 		return errSeq
 	}
-	snapshot, err := s.Archive.OpenValidSnapshot(ref, seq)
+	stored, err := snapshot.Open(v, seq)
 	if err != nil {
 		return err
 	}
-	defer snapshot.Close()
-	piece, err := snapshot.Next(nil)
+	defer stored.Close()
+	piece, err := stored.Next(nil)
 	if err != nil && err != io.EOF {
 		return err
 	}
-	info, header := snapshot.Info(), w.Header()
+	info, header := stored.Info(), w.Header()
 	header.Set("Content-Type", "application/octet-stream")
 	header.Set("Content-Length", strconv.FormatUint(info.Bytes, 10))
 	header.Set("Moldtape-Seq", strconv.FormatUint(uint64(info.Seq), 10))
@@ -161,16 +162,13 @@ func (s *server) getSnapshot(w http.ResponseWriter, r *http.Request, ref store.R
 		sent += int64(len(piece))
 		_ = http.NewResponseController(w).SetWriteDeadline(deadline(began, sent, writeTimeout))
 		if _, err = w.Write(piece); err == nil {
-			piece, err = snapshot.Next(piece[:0])
+			piece, err = stored.Next(piece[:0])
 		}
 	}
 	return nil // After a late error, the client sees a body that is shorter than Content-Length.
 }
 
-func (s *server) listSnapshots(w http.ResponseWriter, _ *http.Request, ref store.Ref) error {
-	list, err := s.Archive.Snapshots(ref)
-	if err == nil {
-		WriteJSON(w, http.StatusOK, list)
-	}
-	return err
+func (s *server) listSnapshots(w http.ResponseWriter, _ *http.Request, v *store.View) error {
+	WriteJSON(w, http.StatusOK, snapshot.List(v))
+	return nil
 }

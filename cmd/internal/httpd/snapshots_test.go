@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/snapshot"
 )
 
 // recorded returns an archive that holds messages 1 to 9 of c/S.
@@ -100,7 +101,7 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 	if resp.Header.Get("Moldtape-Seq") != "7" || text != string(state) || len(resp.Header.Get("Moldtape-Sha256")) != 64 {
 		t.Errorf("%v, %d bytes", resp.Header, len(text))
 	}
-	var list []store.SnapshotInfo
+	var list []snapshot.Info
 	_, text = do(t, "GET", at+"/list", nil)
 	if err := json.Unmarshal([]byte(text), &list); err != nil || len(list) != 2 || list[0].Seq != 3 || list[1].Bytes != 500_000 {
 		t.Errorf("%s %v", text, err)
@@ -123,8 +124,8 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 			t.Errorf("flipped at %d: %s, %d bytes", c.at, resp.Status, len(text))
 		}
 	}
-	if list, err := a.Snapshots(ref); err != nil || len(list) != 2 {
-		t.Errorf("%v %v", list, err)
+	if v, err := a.View(ref); err != nil || len(snapshot.List(v)) != 2 {
+		t.Errorf("want two snapshots: %v", err)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 const (
@@ -122,7 +123,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 		return d, errors.New("the node is stopping")
 	}
 	d.Role = httpd.RoleCapture
-	d.Upload = n.Archive.Backlog()
+	d.Upload = bucket.BacklogOf(n.Archive)
 	d.Captured, err = n.channels.Status(ctx)
 	return d, err
 }
@@ -168,7 +169,7 @@ type Stopped struct {
 	Holes         int              `json:"holes"`
 	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
 	Channels      []capture.Status `json:"channels"`
-	Upload        *store.Backlog   `json:"upload,omitempty"`
+	Upload        *bucket.Backlog  `json:"upload,omitempty"`
 
 	// These are set if exactly one session was recorded.
 	FirstSeq   *moldcast.Seq `json:"first_seq,omitempty"`
@@ -181,7 +182,7 @@ type Stopped struct {
 
 // Stopped returns the summary after Run. It does not use the disk.
 func (n *Capture) Stopped() Stopped {
-	s := Stopped{Event: "stopped", Upload: n.Archive.Backlog()}
+	s := Stopped{Event: "stopped", Upload: bucket.BacklogOf(n.Archive)}
 	s.Channels, _ = n.channels.Status(context.Background()) // It fails only if the context ends.
 	var sessions []capture.SessionStatus
 	for _, c := range s.Channels {

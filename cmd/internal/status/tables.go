@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
 )
 
 const maxServedSessions = 10 // of a channel; the newest ones are shown
@@ -283,7 +283,7 @@ func takeName(session string, take int) string {
 }
 
 // BacklogText says what a bucket still lacks, and why.
-func BacklogText(b *store.Backlog, zone term.Zone) string {
+func BacklogText(b *bucket.Backlog, zone term.Zone) string {
 	text := b.Bucket + ": backlog of " + term.Count(b.Segments, "segment")
 	if b.Segments > 0 {
 		text += fmt.Sprintf(", %s, the oldest sealed at %s (%v)", term.Bytes(b.Bytes), zone.Time(b.Oldest), zone)

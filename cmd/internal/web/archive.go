@@ -15,6 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
@@ -124,25 +126,26 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 		}
 	}
 	space := c.Archive.Space()
-	forecast := c.Archive.Forecast(infos, space, c.Retention) // Hidden channels fill the disk too.
+	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
+	forecast := report.ForecastOf(c.Archive, infos, space, limits) // Hidden channels fill the disk too.
 	return map[string]any{"recordings": list, "disk": space, "forecast": forecast}, http.StatusOK, nil
 }
 
 func (c *console) timeline(query url.Values) (any, int, error) {
-	var w store.Window
+	var w report.Window
 	var err error
 	for name, t := range map[string]*time.Time{"from": &w.From, "to": &w.To} {
 		if text := query.Get(name); text != "" && t.UnmarshalText([]byte(text)) != nil {
 			return nil, http.StatusBadRequest, fmt.Errorf("%s %q: want a time such as 2026-12-23T14:30:00Z", name, text)
 		}
 	}
-	w.Steps = store.DefaultSteps
+	w.Steps = report.DefaultSteps
 	if text := query.Get("steps"); text != "" {
 		w.Steps, err = strconv.Atoi(text)
 	}
 	switch {
-	case err != nil || w.Steps < 1 || w.Steps > store.MaxSteps:
-		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), store.MaxSteps)
+	case err != nil || w.Steps < 1 || w.Steps > report.MaxSteps:
+		return nil, http.StatusBadRequest, fmt.Errorf("steps %q: want 1..%d", query.Get("steps"), report.MaxSteps)
 	case !w.To.IsZero() && w.To.Before(w.From):
 		return nil, http.StatusBadRequest, errors.New("to is before from")
 	}
@@ -150,7 +153,7 @@ func (c *console) timeline(query url.Values) (any, int, error) {
 	if err != nil {
 		return nil, code, err
 	}
-	return v.Timeline(w), http.StatusOK, nil
+	return report.TimelineOf(v, w), http.StatusOK, nil
 }
 
 // view returns a recording that the console shows, or an error with its HTTP status.

@@ -114,10 +114,10 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q bookQuery) (books.Look, error) {
 	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
 	defer giveWay()
-	stored := len(v.Checkpoints())
+	stored := len(books.Checkpoints(v))
 	checked := time.Now()
 	percent := 0.0
-	advanced := func() bool { return len(v.Checkpoints()) > stored }
+	advanced := func() bool { return len(books.Checkpoints(v)) > stored }
 	rec.Progress = func(done, total uint64) {
 		percent = 100 * float64(done) / float64(total)
 		if time.Since(checked) > lookSlice {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
 // MaxRequests limits the event streams, and separately the requests that read the archive.
@@ -41,7 +42,7 @@ type Config struct {
 	Status    func(context.Context) (any, error) // returns what /status encodes
 	Archive   *store.Archive                     // nil for a relay
 	Channels  []string                           // whose recordings are shown; empty means all
-	Retention *store.Retention                   // nil if this process prunes nothing
+	Retention *retention.Rules                   // nil if this process prunes nothing
 
 	// Live serves /live. Without it the node has no /book either, because books must cost a capture nothing.
 	Live  http.Handler

@@ -1,4 +1,5 @@
-// Package when reads the times that users type, and finds them in a recording.
+// Package when reads the times and the names of recordings that users type, such as
+// "09:30" or "itch/yesterday", and finds them in an archive.
 package when
 
 import (

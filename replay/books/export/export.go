@@ -19,7 +19,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/store"
 )
 
 // The formats.
@@ -62,18 +61,18 @@ type Config struct {
 
 // Report is the result of `export --what … --json`.
 type Report struct {
-	Recording string           `json:"recording"`
-	File      string           `json:"file"`
-	Format    capfile.Format   `json:"format"`
-	What      What             `json:"what"`
-	Rows      uint64           `json:"rows"`
-	Degraded  uint64           `json:"degraded_rows"`   // that come from a degraded book
-	Fault     string           `json:"fault,omitempty"` // of the first such book
-	Late      uint64           `json:"late"`            // changes that came after a sample that should include them
-	Unknown   []string         `json:"unknown_symbols,omitempty"`
-	Checks    book.Checks      `json:"checks"` // of the messages that were read for the range
-	Holes     int              `json:"holes"`  // in the range
-	HoleList  []store.HoleInfo `json:"hole_list,omitempty"`
+	Recording string          `json:"recording"`
+	File      string          `json:"file"`
+	Format    capfile.Format  `json:"format"`
+	What      What            `json:"what"`
+	Rows      uint64          `json:"rows"`
+	Degraded  uint64          `json:"degraded_rows"`   // that come from a degraded book
+	Fault     string          `json:"fault,omitempty"` // of the first such book
+	Late      uint64          `json:"late"`            // changes that came after a sample that should include them
+	Unknown   []string        `json:"unknown_symbols,omitempty"`
+	Checks    book.Checks     `json:"checks"` // of the messages that were read for the range
+	Holes     int             `json:"holes"`  // in the range
+	HoleList  []moldcast.Hole `json:"hole_list,omitempty"`
 }
 
 // endOfTime stands for no limit. It leaves room for sums of times.
@@ -210,7 +209,7 @@ func (x *exporter) noteHole(h moldcast.Hole) error {
 		return fmt.Errorf("hole %v (%s); `moldtape repair` may fill it, and --allow-holes continues with degraded books", r, h.Reason)
 	}
 	x.report.Holes++
-	x.report.HoleList = append(x.report.HoleList, store.HoleInfo{FirstSeq: r.First, LastSeq: r.Next - 1, Reason: h.Reason})
+	x.report.HoleList = append(x.report.HoleList, moldcast.Hole{Range: r, Reason: h.Reason})
 	return nil
 }
 

@@ -122,7 +122,7 @@ func (f *follower) poll(h *hub) error {
 func (f *follower) check() error {
 	before := f.missing
 	f.checked = time.Now()
-	f.missing = f.view.MissingBelow(f.reader.Seq())
+	f.missing = books.MissingBelow(f.view, f.reader.Seq())
 	if v := f.current(); v != f.view {
 		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
 	}

@@ -82,7 +82,9 @@ func (p *Proxy) Intercept(rule func(Request) Fate) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.replaced)
-	p.rule, p.replaced, p.stalled = rule, make(chan struct{}), 0
+	p.rule = rule
+	p.replaced = make(chan struct{})
+	p.stalled = 0
 }
 
 // Stalled returns the number of requests that the current rule has stalled.

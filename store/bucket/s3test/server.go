@@ -99,7 +99,8 @@ func launch(t testing.TB, socket string) {
 	cmd := exec.Command(name, "--port", socket, "--access", AccessKey, "--secret", SecretKey, "--quiet",
 		"--virtual-domain", Domain, "posix", "--sidecar", t.TempDir(), "--versioning-dir", t.TempDir(), t.TempDir())
 	var output bytes.Buffer
-	cmd.Env, cmd.Stdout, cmd.Stderr = []string{}, &output, &output
+	cmd.Env = []string{}
+	cmd.Stdout, cmd.Stderr = &output, &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started, ended := make(chan error), make(chan struct{})
 	go func() {
@@ -186,7 +187,8 @@ func (s *Server) Rewrite(bucket, key string, change func([]byte) []byte) {
 	defer object.Close()
 	content, err := io.ReadAll(object)
 	s.check(err)
-	if content = change(content); content == nil {
+	content = change(content)
+	if content == nil {
 		err = s.Client.RemoveObject(ctx, bucket, key, minio.RemoveObjectOptions{})
 	} else {
 		_, err = s.Client.PutObject(ctx, bucket, key, bytes.NewReader(content), int64(len(content)), minio.PutObjectOptions{})

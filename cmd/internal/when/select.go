@@ -1,0 +1,171 @@
+package when
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// Select resolves the names that Archive.Find accepts, and the following ones. Each of
+// them may also follow "CHANNEL/", which includes the units of that channel.
+//
+//	latest      the recording with the newest message, the latest of each other unit
+//	            of its channel, and the live recordings if it is live too
+//	2026-12-23  the recordings that began on that day, or else those that span it
+//	yesterday   the recordings of the last day before today on which one began
+//
+// They select a line copy only if its own channel is named. A session of the same
+// name takes precedence. Days are those of the time zone of now. Each recording is
+// returned once. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+func Select(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now}.all(names)
+}
+
+// SelectWithCopies is Select, but a day or "latest" also selects the line copies that
+// were recorded at the same time.
+func SelectWithCopies(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now, copies: true}.all(names)
+}
+
+// SelectOne is Select for a name that must mean one recording.
+func SelectOne(a *store.Archive, now time.Time, name string) (store.Ref, error) {
+	refs, err := Select(a, now, name)
+	if err != nil {
+		return store.Ref{}, err
+	}
+	if len(refs) > 1 {
+		return store.Ref{}, store.Ambiguous(name, refs)
+	}
+	return refs[0], nil
+}
+
+type selector struct {
+	archive *store.Archive
+	now     time.Time
+	copies  bool
+}
+
+func (s selector) all(names []string) (refs []store.Ref, err error) {
+	for _, name := range names {
+		selected, err := s.named(name)
+		if err != nil {
+			return nil, err
+		}
+		for _, ref := range selected {
+			if !slices.Contains(refs, ref) {
+				refs = append(refs, ref)
+			}
+		}
+	}
+	return refs, nil
+}
+
+func (s selector) named(name string) (refs []store.Ref, err error) {
+	ref, findErr := s.archive.Find(name)
+	channel, word, hasChannel := strings.Cut(name, "/")
+	if !hasChannel {
+		channel, word = "", name
+	}
+	_, dateErr := time.Parse(time.DateOnly, word)
+	meansTime := word == "latest" || word == "yesterday" || dateErr == nil
+	if findErr == nil {
+		return []store.Ref{ref}, nil
+	}
+	if !meansTime || !errors.Is(findErr, store.ErrNotFound) {
+		return nil, findErr
+	}
+	infos, err := s.archive.Sessions()
+	if err != nil {
+		return nil, err
+	}
+	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.FirstTime == nil || hasChannel && !i.In(channel) })
+	selected := selectByTime(candidates(infos, channel), word, s.now)
+	for _, info := range selected {
+		refs = append(refs, info.Ref())
+	}
+	for _, info := range infos {
+		if s.copies && slices.ContainsFunc(selected, func(o store.Info) bool { return isCopyOf(info, o) }) {
+			refs = append(refs, info.Ref())
+		}
+	}
+	switch {
+	case len(refs) > 0:
+		return refs, nil
+	case word == "yesterday":
+		return nil, fmt.Errorf("%w, and none began before today", findErr)
+	}
+	return nil, findErr
+}
+
+// isCopyOf reports whether i is a line copy of the time of a repaired recording.
+func isCopyOf(i, o store.Info) bool {
+	overlaps := !i.FirstTime.After(*o.LastTime) && !o.FirstTime.After(*i.LastTime)
+	return i.LineCopy && !o.LineCopy && o.In(i.BaseChannel()) && overlaps
+}
+
+// candidates returns the recordings that a time may select. Unit 2 precedes unit 10.
+func candidates(all []store.Info, channel string) []store.Info {
+	infos := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.LineCopy && i.Channel != channel })
+	// The heartbeats of a night must not hide the recording of the day before.
+	idle := func(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced == 0 }
+	if slices.ContainsFunc(infos, func(i store.Info) bool { return !idle(i) }) {
+		infos = slices.DeleteFunc(infos, idle)
+	}
+	slices.SortStableFunc(infos, func(a, b store.Info) int {
+		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit))
+	})
+	return infos
+}
+
+func selectLatest(infos []store.Info) (selected []store.Info) {
+	latest := map[string]store.Info{} // of each channel; "" stands for all
+	for _, info := range infos {
+		for _, channel := range []string{"", info.Channel} {
+			if other, ok := latest[channel]; !ok || info.LastTime.After(*other.LastTime) {
+				latest[channel] = info
+			}
+		}
+	}
+	newest := latest[""]
+	for _, info := range infos {
+		// Among units and live channels, the newest one would be a matter of chance.
+		ofUnit := info.BaseChannel() == newest.BaseChannel() && info.Ref() == latest[info.Channel].Ref()
+		if ofUnit || info.State == store.Live && newest.State == store.Live && info.Channel != newest.Channel {
+			selected = append(selected, info)
+		}
+	}
+	return selected
+}
+
+func selectByTime(infos []store.Info, word string, now time.Time) []store.Info {
+	if word == "latest" {
+		return selectLatest(infos)
+	}
+	dayOf := func(t *time.Time) string { return t.In(now.Location()).Format(time.DateOnly) }
+	day := word
+	if word == "yesterday" {
+		day = ""
+		for _, info := range infos {
+			if first := dayOf(info.FirstTime); first < dayOf(&now) {
+				day = max(day, first)
+			}
+		}
+	}
+	var began, spanning []store.Info
+	for _, info := range infos {
+		if first := dayOf(info.FirstTime); first == day {
+			began = append(began, info)
+		} else if first < day && day <= dayOf(info.LastTime) {
+			spanning = append(spanning, info)
+		}
+	}
+	if len(began) > 0 {
+		return began
+	}
+	return spanning
+}

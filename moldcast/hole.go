@@ -1,0 +1,89 @@
+package moldcast
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+// Hole is a missing range of an archive.
+type Hole struct {
+	Range  Range
+	Reason HoleReason
+	Time   Stamp // when the hole was recorded, or 0
+
+	// Before and After are the times of the neighbouring messages, or 0.
+	Before, After Stamp
+}
+
+// HoleReason says why a range is missing.
+type HoleReason string
+
+// The reasons of a hole.
+const (
+	NotCaptured   HoleReason = "not_captured"  // No other reason was recorded.
+	Unrecoverable HoleReason = "unrecoverable" // The messages were lost, and no repair succeeded in time.
+	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
+	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
+
+	// NoRetransmission marks lost messages of a venue whose request protocol moldtape
+	// does not speak. No line and no other moldtape node has delivered them.
+	NoRetransmission HoleReason = "no_retransmission"
+)
+
+// HoleError reports that a reader has reached a hole.
+type HoleError struct{ Hole Hole }
+
+func (e *HoleError) Error() string {
+	return fmt.Sprintf("hole %v (%s)", e.Hole.Range, e.Hole.Reason)
+}
+
+// String returns a text such as "5..9 (damaged)".
+func (h Hole) String() string {
+	return fmt.Sprintf("%d..%d (%s)", h.Range.First, h.Range.Next-1, h.Reason)
+}
+
+// briefJSON and holeJSON are how commands print a hole. Both ends are inclusive.
+type (
+	briefJSON struct {
+		FirstSeq Seq        `json:"first_seq"`
+		LastSeq  Seq        `json:"last_seq"`
+		Reason   HoleReason `json:"reason"`
+	}
+	holeJSON struct {
+		briefJSON
+		Time *time.Time `json:"time"`
+	}
+)
+
+func (h Hole) brief() briefJSON { return briefJSON{h.Range.First, h.Range.Next - 1, h.Reason} }
+
+// MarshalJSON writes the inclusive ends, the reason, and the time or null.
+func (h Hole) MarshalJSON() ([]byte, error) {
+	return json.Marshal(holeJSON{h.brief(), h.Time.TimeOrNil()})
+}
+
+// UnmarshalJSON reads the result of MarshalJSON. The time is optional.
+func (h *Hole) UnmarshalJSON(data []byte) error {
+	var j holeJSON
+	if err := json.Unmarshal(data, &j); err != nil {
+		return err
+	}
+	*h = Hole{Range: Range{First: j.FirstSeq, Next: j.LastSeq + 1}, Reason: j.Reason}
+	if j.Time != nil {
+		h.Time = StampOf(*j.Time)
+	}
+	return nil
+}
+
+// HoleList is a list of holes whose JSON has no times, for the result of an import or a repair.
+type HoleList []Hole
+
+// MarshalJSON writes an array, even for a nil list.
+func (l HoleList) MarshalJSON() ([]byte, error) {
+	holes := []briefJSON{}
+	for _, h := range l {
+		holes = append(holes, h.brief())
+	}
+	return json.Marshal(holes)
+}

@@ -1,0 +1,60 @@
+package books
+
+import (
+	"fmt"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+)
+
+// checkpointLabel holds all that is needed besides the sequence to choose a checkpoint.
+const checkpointLabel = "%d-%d"
+
+// Checkpoint describes the order books after all messages below Seq. It lies in the
+// cache of its recording, so retention deletes it together with its messages.
+type Checkpoint struct {
+	Seq     moldcast.Seq
+	Time    moldcast.Stamp // the latest time of these messages
+	Missing uint64         // how many of them were not applied
+	Bytes   int64          // of the state; set by Checkpoints
+}
+
+// File returns the place of the checkpoint in the cache.
+func (c Checkpoint) File() cache.File {
+	return cache.File{Seq: c.Seq, Label: fmt.Sprintf(checkpointLabel, c.Time, c.Missing), Bytes: c.Bytes}
+}
+
+func parseCheckpoint(f cache.File) (c Checkpoint, ok bool) {
+	c = Checkpoint{Seq: f.Seq, Bytes: f.Bytes}
+	_, err := fmt.Sscanf(f.Label, checkpointLabel, &c.Time, &c.Missing)
+	return c, err == nil && c.File() == f
+}
+
+// Checkpoints lists the valid checkpoints of a recording by sequence. It deletes those
+// that lack messages which have been repaired since.
+func Checkpoints(v *store.View) (valid []Checkpoint) {
+	held, end := v.Coverage(), v.Extent().Next
+	for _, f := range cache.List(v) {
+		switch c, ok := parseCheckpoint(f); {
+		case !ok || c.Seq > end:
+		case c.Missing > missingBelow(held, c.Seq):
+			cache.Remove(v, f)
+		default:
+			valid = append(valid, c)
+		}
+	}
+	return valid
+}
+
+// MissingBelow counts the messages from 1 to q-1 that a recording does not hold, for any reason.
+func MissingBelow(v *store.View, q moldcast.Seq) uint64 { return missingBelow(v.Coverage(), q) }
+
+func missingBelow(held []moldcast.Range, q moldcast.Seq) uint64 {
+	below := moldcast.Range{First: 1, Next: q}
+	missing := below.Len()
+	for _, r := range held {
+		missing -= r.Intersect(below).Len()
+	}
+	return missing
+}

@@ -1,0 +1,115 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/s3"
+)
+
+// An auditCopy is the audit log of one node in a bucket. It consists of pieces, which are
+// named by their offsets and never rewritten. It belongs to one goroutine.
+type auditCopy struct {
+	bucket *s3.Bucket
+	node   string
+
+	listed   bool   // the rest was read at least once
+	end      int64  // bytes that the bucket holds
+	lastLine []byte // of these, with its newline
+}
+
+// update uploads the whole lines of a log that the bucket lacks. It returns nil only if
+// the bucket then holds them all.
+func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
+	if c.listed {
+		if lines, err := c.newLines(log); err == nil && len(lines) == 0 {
+			return nil
+		}
+	}
+	if err := c.readEnd(ctx); err != nil { // Another process may have added a piece.
+		return err
+	}
+	for {
+		lines, err := c.newLines(log)
+		if err != nil || len(lines) == 0 {
+			return err
+		}
+		before := c.end
+		if err := c.bucket.Create(ctx, auditKey(c.node, before), lines); err != nil {
+			return err
+		}
+		// Only the listing counts, because an earlier and shorter attempt may arrive first.
+		if err := c.readEnd(ctx); err != nil {
+			return err
+		}
+		if c.end <= before {
+			return fmt.Errorf("%s is empty or is not listed, so the audit log and its holds cannot be uploaded; delete that object", c.bucket.URL(auditKey(c.node, before)))
+		}
+	}
+}
+
+// readEnd finds the last piece that follows the others without a gap.
+func (c *auditCopy) readEnd(ctx context.Context) error {
+	pieces, err := c.bucket.List(ctx, c.node+"/"+auditPrefix)
+	if err != nil {
+		return err
+	}
+	var end int64
+	var last s3.Object
+	for {
+		versions := pieces[auditKey(c.node, end)]
+		if len(versions) == 0 || versions[0].Size == 0 {
+			break
+		}
+		last = versions[0]
+		end += last.Size
+	}
+	if end != c.end {
+		if last.Size > maxSmallObject {
+			return fmt.Errorf("%s is too large for a piece of the audit log; restore it", c.bucket.URL(last.Key))
+		}
+		content, err := c.bucket.ReadAll(ctx, last)
+		if err != nil {
+			return err
+		}
+		withoutNewline := bytes.TrimSuffix(content, []byte{'\n'})
+		c.lastLine = slices.Clone(content[bytes.LastIndexByte(withoutNewline, '\n')+1:])
+		c.end = end
+	}
+	c.listed = true
+	return nil
+}
+
+// newLines returns the whole lines of a log after those in the bucket. It fails if the
+// log does not continue them.
+func (c *auditCopy) newLines(log *io.SectionReader) ([]byte, error) {
+	start := c.end - int64(len(c.lastLine))
+	data, err := io.ReadAll(io.NewSectionReader(log, start, max(0, log.Size()-start)))
+	if err != nil {
+		return nil, err
+	}
+	if len(data) < len(c.lastLine) || !isSameLine(data[:len(c.lastLine)], c.lastLine) {
+		return nil, fmt.Errorf("%s does not continue its copy in %s, so its new lines and holds cannot be uploaded; "+
+			"put the earlier file back, or stop the node and delete its %s to upload under a new ID", disk.AuditFile, c.bucket.URL(c.node), disk.IdentityFile)
+	}
+	data = data[len(c.lastLine):]
+	return data[:bytes.LastIndexByte(data, '\n')+1], nil
+}
+
+// isSameLine reports whether two lines of equal length can be copies of one. A line holds
+// the hash of the one before, so it stands for the whole log up to it. A damaged line
+// proves nothing, and must not stop the uploads for good.
+func isSameLine(local, uploaded []byte) bool {
+	if bytes.Equal(local, uploaded) {
+		return true
+	}
+	local, endsLine := bytes.CutSuffix(local, []byte{'\n'})
+	isOneLine := endsLine && bytes.HasPrefix(local, []byte(`{"prev":`))
+	bothAreIntact := history.Intact(local) && history.Intact(bytes.TrimSuffix(uploaded, []byte{'\n'}))
+	return isOneLine && !bothAreIntact
+}

@@ -1,0 +1,139 @@
+package bucket
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/s3"
+)
+
+// A client is the store.Remote of one archive. It reaches each bucket that the archive
+// uses, because its manifests may name earlier ones.
+type client struct {
+	opts     Options
+	uploader *uploader // nil unless opts.URL is set
+
+	ctx    context.Context // ends when the archive is closed or interrupted
+	cancel context.CancelFunc
+	cache  *s3.Cache
+
+	buckets  sync.Map // from a URL to its *s3.Bucket
+	rejected sync.Map // from the URL of a segment to its rejection
+}
+
+func newClient(o Options) *client {
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	if o.Interrupt == nil {
+		o.Interrupt = context.Background()
+	}
+	c := &client{opts: o, cache: s3.NewCache(o.CacheDir, o.CacheSize, o.Log)}
+	c.opts.Remote = c
+	c.ctx, c.cancel = context.WithCancel(o.Interrupt)
+	if o.URL != "" {
+		c.uploader = &uploader{client: c}
+	}
+	return c
+}
+
+// clientOf returns nil unless this package has opened the archive.
+func clientOf(a *store.Archive) *client {
+	c, _ := a.Options().Remote.(*client)
+	return c
+}
+
+func (c *client) bucket(url string) (*s3.Bucket, error) {
+	known, ok := c.buckets.Load(url)
+	if !ok {
+		b, err := s3.Open(url, c.cache, c.opts.ObjectLock)
+		if err != nil {
+			return nil, err
+		}
+		known, _ = c.buckets.LoadOrStore(url, b)
+	}
+	return known.(*s3.Bucket), nil
+}
+
+func (c *client) Target() string { return c.opts.URL }
+
+func (c *client) Close() {
+	c.cancel()
+	if c.uploader != nil {
+		c.uploader.running.Wait()
+	}
+}
+
+func (c *client) Open(u history.Upload) (vfs.File, error) {
+	b, err := c.bucket(u.URL)
+	if err != nil {
+		return nil, err
+	}
+	content, err := b.Open(c.ctx, objectOf(u))
+	return objectFile{content: content}, err
+}
+
+func (c *client) Forget(u history.Upload) {
+	if b, err := c.bucket(u.URL); err == nil { // The next read reports an error.
+		b.Forget(objectOf(u))
+	}
+}
+
+func (c *client) Pruned(u history.Upload) (bool, error) {
+	b, err := c.bucket(u.URL)
+	if err != nil {
+		return false, err
+	}
+	_, err = b.Stat(c.ctx, s3.Object{Key: sibling(u.Key, removedSuffix)})
+	if disk.NotExist(err) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func (c *client) Secure(ctx context.Context, f store.File) error {
+	_, err := c.secure(ctx, f)
+	return err
+}
+
+// abortUploads removes the unfinished uploads of segments below a prefix that have
+// reached an age. A failure costs only space, so it stops nothing.
+func (c *client) abortUploads(ctx context.Context, b *s3.Bucket, prefix string, age time.Duration) {
+	err := b.AbortUploads(ctx, prefix, func(key string, began time.Time) bool {
+		return keyPattern.MatchString(key) && (age == 0 || time.Since(began) >= age)
+	})
+	if err != nil && ctx.Err() == nil {
+		c.opts.Log.Warn("unfinished uploads may remain in the bucket", "err", err)
+	}
+}
+
+// objectFile has the methods of a file that the readers of a table use.
+type objectFile struct {
+	vfs.File
+	content *io.SectionReader
+}
+
+func (f objectFile) Read(p []byte) (int, error) { return f.content.Read(p) }
+
+func (f objectFile) ReadAt(p []byte, at int64) (int, error) { return f.content.ReadAt(p, at) }
+
+func (f objectFile) Stat() (vfs.FileInfo, error) { return objectInfo{size: f.content.Size()}, nil }
+
+func (objectFile) Fd() uintptr { return vfs.InvalidFd }
+
+func (objectFile) Close() error { return nil }
+
+type objectInfo struct {
+	vfs.FileInfo
+	size int64
+}
+
+func (i objectInfo) Size() int64 { return i.size }

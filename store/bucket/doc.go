@@ -1,0 +1,19 @@
+// Package bucket uploads an archive to an S3 object store, and reads a bucket as an
+// archive. README.md is the guide for operators. A bucket has these objects:
+//
+//	NODE/archive.json                NODE is the ID of the local archive
+//	NODE/audit-OFFSET.log            the lines of its audit log from that byte on
+//	NODE/CHANNEL/SESSION@TAKE/
+//	  NUMBER-FIRST-NEXT.sst          a segment
+//	  NUMBER-FIRST-NEXT.seal         its line of the manifest; it makes the segment visible
+//	  NUMBER-FIRST-NEXT.removed      a prune has deleted the segment, if that is absent
+//
+// The package has two sides:
+//
+//   - For a directory it is the [store.Remote] (client.go). An uploader copies the segments
+//     and the audit log, and notes that in the manifests (uploader.go, auditcopy.go). A local
+//     file is deleted only after its object was read back and compared (transfer.go).
+//   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog reads all seals
+//     (catalog.go). It joins the recordings of different nodes whose last common messages
+//     are equal (join.go). The holds are those in the audit logs of all nodes (holds.go).
+package bucket

@@ -1,0 +1,190 @@
+package bucket
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// startBucket starts a server, and leads the buckets of this process to it.
+func startBucket(t *testing.T) *s3test.Server {
+	s := s3test.Start(t)
+	for _, variable := range s.Env() {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+	return s
+}
+
+func uploadingNode(t *testing.T, url string) *store.Archive {
+	a := Must(OpenWriter("/a", Options{Options: NewDisk().Options, URL: url}))
+	t.Cleanup(func() { a.Close() })
+	return a
+}
+
+// Two senders use one name. Their first ten messages are equal.
+var senders = []store.Ref{Named("itch", "X"), Named("itch", "Y")}
+
+func sent(sender int, q Seq) moldcast.Piece {
+	if q <= 10 {
+		sender = 0
+	}
+	return Packet(senders[sender], q, q+5)
+}
+
+// senderOf returns the messages of a recording, and fails if it mixes two senders.
+func senderOf(t *testing.T, v *store.View) (sender int, held moldcast.Set) {
+	t.Helper()
+	possible := [2]bool{true, true}
+	for c := v.Cursor(0); ; {
+		p, err := c.NextHeld()
+		if err == io.EOF {
+			break
+		}
+		Check(err)
+		held.Add(p.Range())
+		for i := range possible {
+			possible[i] = possible[i] && bytes.Equal(p.Msgs.Framed(), sent(i, p.First).Msgs.Framed())
+		}
+	}
+	if possible[0] {
+		return 0, held
+	} else if !possible[1] {
+		t.Fatalf("%v has messages of both senders", v.Ref())
+	}
+	return 1, held
+}
+
+// Three nodes receive two senders in any order, with different losses. A reader that
+// follows the bucket never mixes the senders, and ends with one take for each.
+func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	for round := range uint64(6) {
+		rng, url := testenv.Rand(19, round), fmt.Sprintf("s3://%s/%d", s3test.Plain, round)
+		var nodes []*store.Archive
+		var orders [][]int
+		for range 3 {
+			nodes, orders = append(nodes, uploadingNode(t, url)), append(orders, rng.Perm(2))
+		}
+		Check(Upload(Ctx, nodes[0], nil))
+		follower := Must(Open(url, Options{}))
+		defer follower.Close()
+		var want [2]moldcast.Set
+		for _, step := range rng.Perm(3 * 2 * 2) {
+			node, take, first := step/4, step/2%2, Seq(step%2*200+1)
+			sender := orders[node][take]
+			r := Must(nodes[node].Record(store.Ref{Channel: Day1.Channel, Session: Day1.Session, Take: take + 1}))
+			for q := first; q < first+200; q += 5 {
+				if rng.IntN(4) > 0 || q == first+100 { // All nodes have one packet in common.
+					Must(r.Append(sent(sender, q)))
+					want[sender].Add(Between(q, q+5))
+				}
+			}
+			Check(errors.Join(r.Close(), nodes[node].Seal(Ctx, nil), Upload(Ctx, nodes[node], nil), follower.Backend().(*catalog).refreshNow()))
+			for _, v := range follower.Views() {
+				senderOf(t, v)
+			}
+		}
+		fresh := Must(Open(url, Options{}))
+		defer fresh.Close()
+		for _, a := range []*store.Archive{follower, fresh} {
+			Equal(t, "takes", len(Must(a.Sessions())), 2)
+			for _, v := range a.Views() {
+				sender, held := senderOf(t, v)
+				Equal(t, "messages", held.Ranges(), want[sender].Ranges())
+			}
+			Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, []store.Fault{})
+		}
+	}
+}
+
+// One node stops early, and the other joins late. Together they have each packet once.
+func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	url := plainURL
+	for _, part := range []moldcast.Range{Between(101, 401), Between(1, 201)} {
+		a := uploadingNode(t, url)
+		for first := part.First; first < part.Next; first += 100 {
+			r := Must(a.Record(Day1))
+			Fill(r, first, first+100)
+			r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Next: first + 50, Stamp: Stamp(first + 50), Datagram: []byte("status")})
+			Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil)))
+		}
+	}
+	a := Must(Open(url, Options{}))
+	defer a.Close()
+	var marks []Seq
+	for c := Must(a.View(Day1)).Marks(0); ; {
+		m, err := c.Next()
+		if err == io.EOF {
+			break
+		}
+		marks = append(marks, Must(m, err).Next)
+	}
+	Equal(t, "marks", marks, []Seq{51, 151, 251, 351})
+	d := Must(report.Show(a, Day1))
+	Equal(t, "messages, counted ones, unsequenced packets", []uint64{d.Messages, d.Lines[0].Messages, d.Unsequenced}, []uint64{400, 400, 4})
+}
+
+// Joining compares only the last messages, so Verify has to find an earlier difference.
+func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	url := plainURL
+	for sender := range senders {
+		a := uploadingNode(t, url)
+		r := Must(a.Record(Day1))
+		Must(r.Append(sent(sender, 11)))
+		Fill(r, 1<<16+100, 1<<16+200)
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil)))
+	}
+	a := Must(Open(url, Options{}))
+	defer a.Close()
+	faults := Must(verify.Run(Ctx, a, nil, nil)).Faults
+	if len(faults) != 1 || faults[0].FirstSeq != 11 {
+		t.Fatalf("got the faults %v, want one at message 11", faults)
+	}
+	_, alone, _ := strings.Cut(faults[0].Problem, "--archive ")
+	node := Must(Open(alone, Options{}))
+	defer node.Close()
+	Equal(t, "faults of one node", Must(verify.Run(Ctx, node, nil, nil)).Faults, []store.Fault{})
+}
+
+// The new segment has no message in common with the recording, and is joined all the same.
+func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
+	testenv.LongOnly(t)
+	server := startBucket(t)
+	url := plainURL
+	node := uploadingNode(t, url)
+	for _, first := range []Seq{1, 201, 301} {
+		AddSegment(node, Day1, first, first+100)
+	}
+	Check(Upload(Ctx, node, nil))
+	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, "-201-301.sst")[0].Key, func([]byte) []byte { return nil })
+
+	before := Must(Open(url, Options{}))
+	defer before.Close()
+	Equal(t, "holes", HolesOf(Must(before.View(Day1))), []string{"101..200 not_captured", "201..300 damaged"})
+	patch := Must(OpenPatch(before.Loaded(Day1), "/a", Options{Options: NewDisk().Options}))
+	Repair(patch, Day1)
+	Check(errors.Join(Upload(Ctx, patch, nil), patch.Close()))
+
+	after := Must(Open(url, Options{}))
+	defer after.Close()
+	report := Must(verify.Run(Ctx, after, nil, nil))
+	Equal(t, "complete, recordings, notes", []any{report.Complete, report.Sessions, len(report.Notes)}, []any{true, 1, 1})
+	Equal(t, "messages", ReadAll(t, after.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
+}

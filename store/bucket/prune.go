@@ -1,0 +1,83 @@
+package bucket
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/s3"
+)
+
+// abandonedAfter is the age at which a prune removes an unfinished upload. Its node may
+// never return.
+const abandonedAfter = 24 * time.Hour
+
+// BeginPrune fails if a hold may be on another node's copy, or in a damaged line of an audit log.
+func (c *catalog) BeginPrune(ctx context.Context, dryRun bool) error {
+	if c.only != "" {
+		return fmt.Errorf("one node cannot be pruned, because another may hold its recordings; use %s", c.bucket.URL(""))
+	}
+	_, breaks, err := c.AuditLog()
+	for _, b := range breaks {
+		if !b.Acknowledged {
+			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore that object", b)
+		}
+	}
+	if err == nil && !dryRun {
+		c.client.abortUploads(ctx, c.bucket, "", abandonedAfter)
+	}
+	return err
+}
+
+// versionsOf returns the versions of a segment that still exist, or says which lock one has.
+func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.Object, locked string, err error) {
+	segments := c.partsOf(f.View)[f.Rank-1].segments
+	listed := segments[slices.IndexFunc(segments, func(s *listedSegment) bool { return s.key == f.Name })]
+	for _, o := range listed.versions {
+		switch status, err := c.bucket.Stat(ctx, o); {
+		case disk.NotExist(err):
+		case err != nil || status.Locked != "":
+			return nil, status.Locked, err
+		default:
+			versions = append(versions, status.Object)
+		}
+	}
+	return versions, "", nil
+}
+
+// Keeps returns the lock of any version of a segment.
+func (c *catalog) Keeps(ctx context.Context, f store.File, _ bool) (reason string, err error) {
+	_, locked, err := c.versionsOf(ctx, f)
+	return locked, err
+}
+
+// Remove deletes every version of a segment. The seal stays, so that readers can
+// distinguish pruned messages from lost ones.
+func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) error {
+	versions, locked, err := c.versionsOf(ctx, f)
+	if err != nil {
+		return err
+	}
+	if locked != "" {
+		return fmt.Errorf("%s has got a lock during the prune: %s; repeat the command", c.bucket.URL(f.Name), locked)
+	}
+	// A reader ignores this object while the segment exists, so it hides nothing.
+	note := fmt.Appendf(nil, "%s by %s: %s\n", e.Time.Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
+	if err := c.bucket.Create(ctx, sibling(f.Name, removedSuffix), note); err != nil {
+		return err
+	}
+	// The entry comes first, so that nothing is deleted without one.
+	if err := c.Audit(e); err != nil {
+		return err
+	}
+	for _, o := range versions {
+		if err := c.bucket.Remove(context.WithoutCancel(ctx), o); err != nil { // What is logged is also done.
+			return err
+		}
+	}
+	c.loader.SetPruned(f)
+	return nil
+}

@@ -1,0 +1,162 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+const plainURL = "s3://" + s3test.Plain
+
+// A node is a local archive that is opened for each step, as by a command.
+type node struct {
+	*Disk
+	url       string
+	keepLocal time.Duration
+}
+
+func newNode(url string) *node { return &node{Disk: NewDisk(), url: url} }
+
+func (n *node) options() Options {
+	return Options{Options: n.Options, URL: n.url, KeepLocal: n.keepLocal}
+}
+
+// upload starts a writer that adds the messages [first, next) of Day1, uploads, and stops.
+func (n *node) upload(first, next Seq) error {
+	a := Must(OpenWriter("/a", n.options()))
+	if first < next {
+		AddSegment(a, Day1, first, next)
+	}
+	return errors.Join(Upload(Ctx, a, nil), a.Close())
+}
+
+func openURL(t *testing.T, url string, o Options) *store.Archive {
+	a := Must(Open(url, o))
+	t.Cleanup(func() { a.Close() })
+	return a
+}
+
+func wantInBucket(t *testing.T, url string, want moldcast.Range) {
+	t.Helper()
+	Equal(t, "messages in the bucket", ReadAll(t, Must(openURL(t, url, Options{}).View(Day1))).Ranges(), []moldcast.Range{want})
+}
+
+func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
+	testenv.LongOnly(t)
+	server, d := startBucket(t), newNode(plainURL)
+	Check(errors.Join(d.upload(1, 101), d.upload(101, 201)))
+	for _, suffix := range []string{"-1-101.sst", "-101-201.seal"} {
+		server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, suffix)[0].Key, func([]byte) []byte { return nil })
+	}
+	Check(d.upload(0, 0))
+	wantInBucket(t, plainURL, Between(1, 201))
+}
+
+// Its segment has the number of another one, and would hide that.
+func TestARestoredArchiveNeedsANewID(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	d := newNode(plainURL)
+	Check(d.upload(1, 101))
+	backup := newNode(plainURL)
+	Must(vfs.Clone(d.Options.FS, backup.Options.FS, "/a", "/a"))
+	Check(d.upload(101, 301))
+	if err := backup.upload(101, 201); err == nil || !strings.Contains(err.Error(), disk.IdentityFile) {
+		t.Fatalf("got %v, want the advice to delete %s", err, disk.IdentityFile)
+	}
+	Check(errors.Join(backup.Options.FS.Remove("/a/"+disk.IdentityFile), backup.upload(0, 0)))
+	wantInBucket(t, plainURL, Between(1, 301))
+	wantInBucket(t, fmt.Sprintf("%s/%x", plainURL, Must(identity.Read(disk.Dir{FS: backup.MemFS, Root: "/a"})).ID), Between(1, 201))
+}
+
+func TestUploadsContinueWithoutTheEarlierBucket(t *testing.T) {
+	testenv.LongOnly(t)
+	server, d := startBucket(t), newNode(plainURL+"/old")
+	d.keepLocal = time.Nanosecond
+	Check(d.upload(1, 101))
+	server.Intercept(func(r s3test.Request) s3test.Fate {
+		if strings.Contains(r.Path, "/old/") {
+			return s3test.Forbid
+		}
+		return s3test.Pass
+	})
+	d.url = plainURL + "/new"
+	Check(d.upload(101, 201))
+	wantInBucket(t, d.url, Between(101, 201))
+}
+
+func TestUploadsContinueWithoutThePermissionForLegalHolds(t *testing.T) {
+	testenv.LongOnly(t)
+	server := startBucket(t)
+	server.Intercept(func(r s3test.Request) s3test.Fate {
+		if r.Query.Has("object-lock") {
+			return s3test.Forbid
+		}
+		return s3test.Pass
+	})
+	a := uploadingNode(t, plainURL)
+	AddSegment(a, Day1, 1, 101)
+	Check(a.Hold(Day1, "case 17", "me"))
+	AddSegment(a, Day1, 101, 201)
+	if Upload(Ctx, a, nil) == nil {
+		t.Error("the legal hold has failed without an error")
+	}
+	wantInBucket(t, plainURL, Between(1, 201))
+}
+
+func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	node := uploadingNode(t, plainURL)
+	AddSegment(node, Day1, 1, 101)
+	Check(Upload(Ctx, node, nil))
+	Check(openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me"))
+	Check(errors.Join(node.Hold(Day1, "case 18", "me"), node.Release(Day1, "closed", "me"), Upload(Ctx, node, nil)))
+	Equal(t, "held", Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me")).Held, []store.Ref{Day1})
+
+	ahead := Options{Options: store.Options{Clock: func() time.Time { return time.Now().Add(time.Hour) }}}
+	Check(openURL(t, plainURL, ahead).Release(Day1, "closed", "me"))
+	if openURL(t, plainURL, Options{}).Hold(Day1, "case 19", "me") == nil {
+		t.Error("a hold before the time of the last release has no effect, and no error")
+	}
+}
+
+func TestAnInterruptionEndsARequestThatHangs(t *testing.T) {
+	testenv.LongOnly(t)
+	server := startBucket(t)
+	interrupt, cancel := context.WithCancel(Ctx)
+	server.Intercept(func(r s3test.Request) s3test.Fate {
+		cancel()
+		return s3test.Stall
+	})
+	_, err := Open(plainURL, Options{Interrupt: interrupt})
+	WantError(t, err, context.Canceled)
+}
+
+func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
+	testenv.LongOnly(t)
+	server, d := startBucket(t), newNode(plainURL)
+	Check(d.upload(1, 101))
+	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key, func([]byte) []byte { return nil })
+	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, ".seal")[0].Key, func(seal []byte) []byte {
+		return history.WithChecksum(append(seal[:bytes.LastIndex(seal, []byte(`,"crc"`))], `,"bytes_disk":9000000000000000000}`...))
+	})
+	Equal(t, "missing", Must(verify.Run(Ctx, openURL(t, plainURL, Options{}), nil, nil)).Missing, 100)
+}

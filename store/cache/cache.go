@@ -1,0 +1,136 @@
+// Package cache keeps results beside a recording that can be computed again from its
+// messages, such as checkpoints of order books. Unlike a snapshot, these files are not
+// audited, verified, synced or uploaded. Only an archive in a directory has them.
+package cache
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// A cache file lies beside the segments, so the owner of the archive can delete those of
+// other users. Its name is SEQ-LABEL.books, and it ends with a CRC-32C.
+const (
+	suffix   = ".books"
+	maxBytes = 1 << 30 // The largest books need half of this.
+)
+
+// File describes a result for all messages below Seq.
+type File struct {
+	Seq   moldcast.Seq
+	Label string // distinguishes the results for one Seq; it has no slash and no dot
+	Bytes int64  // of the content; set by List
+}
+
+func (f File) name() string { return fmt.Sprintf("%d-%s%s", f.Seq, f.Label, suffix) }
+
+// parseName also accepts the name of a temporary file.
+func parseName(name string) (f File, ok bool) {
+	stem, _, _ := strings.Cut(name, ".")
+	number, label, _ := strings.Cut(stem, "-")
+	seq, err := strconv.ParseUint(number, 10, 64)
+	f = File{Seq: moldcast.Seq(seq), Label: label}
+	return f, err == nil && strings.HasPrefix(name, f.name())
+}
+
+// List lists the files by sequence. If the disk fails, it lists fewer.
+func List(v *store.View) (files []File) {
+	ref := v.Ref()
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return nil
+	}
+	names, _ := dir.List(ref.Dir()) // Without the cache, a reader is only slower.
+	for _, name := range names {
+		if f, ok := parseName(name); ok && name == f.name() {
+			size, _ := dir.Size(ref.File(name)) // Read reports the error.
+			f.Bytes = max(0, size-crc32.Size)
+			files = append(files, f)
+		}
+	}
+	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Seq, b.Seq) })
+	return files
+}
+
+// Put stores a file. Errors include store.ErrInBucket and store.ErrDiskFull.
+func Put(v *store.View, f File, content []byte) error {
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return err
+	}
+	if err := v.Archive().CheckRoom(); err != nil {
+		return err
+	}
+	name := v.Ref().File(f.name())
+	temp := fmt.Sprintf("%s.%08x%s", name, record.NewMagic(), disk.TempSuffix)
+	file, err := dir.Create(temp)
+	if err != nil {
+		return err
+	}
+	defer dir.Remove(temp)
+	file = disk.WithSteadyWriteback(file)
+	_, err = file.Write(binary.BigEndian.AppendUint32(slices.Clip(content), record.Checksum(content)))
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+	return dir.Rename(temp, name)
+}
+
+// Read returns the content of a listed file, if its checksum is right.
+func Read(v *store.View, f File) ([]byte, error) {
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return nil, err
+	}
+	name := v.Ref().File(f.name())
+	file, err := dir.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	size := min(f.Bytes, maxBytes)
+	data := make([]byte, size+crc32.Size)
+	if _, err := io.ReadFull(file, data); err != nil {
+		return nil, err
+	}
+	if record.Checksum(data[:size]) != binary.BigEndian.Uint32(data[size:]) {
+		return nil, fmt.Errorf("%s fails its checksum", name)
+	}
+	return data[:size], nil
+}
+
+// Remove deletes a file if this user may. Otherwise readers skip it again.
+func Remove(v *store.View, f File) {
+	if dir, err := v.Archive().Disk(); err == nil {
+		_ = dir.Remove(v.Ref().File(f.name()))
+	}
+}
+
+// RemoveUpTo deletes the files whose Seq is at most q, and what interrupted calls of Put
+// have left of them.
+func RemoveUpTo(v *store.View, q moldcast.Seq) error {
+	ref := v.Ref()
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return nil
+	}
+	names, err := dir.List(ref.Dir())
+	for _, name := range names {
+		if f, ok := parseName(name); ok && f.Seq <= q {
+			err = errors.Join(err, dir.Remove(ref.File(name)))
+		}
+	}
+	return err
+}

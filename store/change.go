@@ -1,0 +1,67 @@
+package store
+
+import (
+	"context"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// A Change alters what a recording consists of. It is valid only within View.Change.
+type Change struct{ view *View }
+
+// Change runs fn with the current manifest and holds. Meanwhile no other goroutine, and
+// no other process on the same directory, places a hold, removes a file or adds a snapshot.
+func (v *View) Change(fn func(*Change) error) error {
+	a := v.archive
+	change := func() error {
+		if err := v.manifest.read(); err != nil {
+			return err
+		}
+		if err := a.backend.ReadHolds(); err != nil {
+			return err
+		}
+		return fn(&Change{v})
+	}
+	if a.local != nil {
+		return a.local.disk.Locked(disk.RecordingsDir, &a.changeMu, change)
+	}
+	a.changeMu.Lock()
+	defer a.changeMu.Unlock()
+	return change()
+}
+
+// View returns the recording that is changed.
+func (c *Change) View() *View { return c.view }
+
+// Protection says whether the recording must be kept.
+func (c *Change) Protection() Protection { return c.view.Protection() }
+
+// Append adds a line to the manifest, durably, and applies it. It sets the time.
+func (c *Change) Append(e history.Entry) error { return c.view.manifest.append(e) }
+
+// Audit appends an entry to the audit log, as Archive.Audit does.
+func (c *Change) Audit(e AuditEntry) error { return c.view.archive.Audit(e) }
+
+// Remove deletes a segment and logs the entry. The caller has checked Protection, and
+// has called Backend.Keeps before the Change.
+func (c *Change) Remove(ctx context.Context, f File, e AuditEntry) error {
+	a := c.view.archive
+	return a.backend.Remove(ctx, f, a.stamped(e))
+}
+
+// Leftovers lists the pruned segments that still have a file, because their removal
+// was interrupted.
+func (c *Change) Leftovers() (files []File, err error) {
+	v := c.view
+	if v.archive.local == nil {
+		return nil, nil
+	}
+	numbers, err := v.archive.local.disk.Numbers(v.ref.Dir(), disk.SegmentSuffix)
+	for _, number := range numbers {
+		if s := v.manifest.segment(fileID{number: number}); s != nil && s.pruned.Load() {
+			files = append(files, s.file())
+		}
+	}
+	return files, err
+}

@@ -1,0 +1,91 @@
+package store
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+// Checked is what View.Check has found in a file.
+type Checked struct {
+	SHA256 string // of a segment as it is now
+	Size   int64
+	Lost   error // set if a segment is missing, or the disk cannot read all of it
+	Blocks int
+
+	// Damaged lists the messages of a segment that no other file holds intact. Damage in
+	// a journal is shared by its recordings, so Backend.CheckShared reports it.
+	Damaged      []moldcast.Range
+	DamagedMarks uint64 // unsequenced packets
+}
+
+// Check decodes all messages and marks of a file, without a cache. Damage becomes holes,
+// and is no error. The error is ErrStale if the file was sealed or pruned meanwhile.
+func (v *View) Check(ctx context.Context, f File, m *background.Meter) (Checked, error) {
+	if f.State == InJournal {
+		return f.run.check(ctx, m)
+	}
+	return f.segment.check(ctx, m)
+}
+
+func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err error) {
+	defer func() { m.Add(uint64(r.file().Size)) }()
+	if err := r.each(ctx, func([]moldcast.Piece) error { return nil }); err != nil {
+		return c, err
+	}
+	c.DamagedMarks, err = r.openMarks().countDamaged()
+	return c, err
+}
+
+func (s *storedSegment) check(ctx context.Context, m *background.Meter) (c Checked, err error) {
+	s.forget() // A cache would hide what the uploaded copy holds now.
+	c.SHA256, c.Size, err = disk.HashFile(ctx, s.open)
+	c.Lost = s.explain(err)
+	if c.Lost != nil && !disk.LostForGood(c.Lost) {
+		return c, c.Lost
+	}
+	decoded, err := s.decode(ctx, &c, m)
+	if err != nil {
+		return c, err
+	}
+	for _, t := range s.Ranges {
+		for _, damaged := range decoded.Missing(t.Seqs()) {
+			s.markDamaged(damaged)
+			s.view.locked(func(h *holdings) { c.Damaged = append(c.Damaged, h.ledger.Held.Missing(damaged)...) })
+		}
+	}
+	return c, nil
+}
+
+// decode returns the intact messages of the segment. It counts blocks and damaged marks in c.
+func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Meter) (decoded moldcast.Set, err error) {
+	unread := s.Size
+	t, err := segment.Open(s.open, s.Magic)
+	if err = s.explain(err); err != nil && !disk.LostForGood(err) {
+		return decoded, err
+	}
+	if t != nil {
+		defer t.Close()
+		var memory record.Scratch
+		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {
+			pieces, err := t.Pieces(*e, &memory)
+			if err = cmp.Or(ctx.Err(), err); err != nil && !disk.LostForGood(err) {
+				return decoded, err
+			}
+			for i := range pieces {
+				decoded.Add(pieces[i].Range())
+			}
+			c.Blocks++
+			m.Add(uint64(e.Size))
+			unread -= e.Size
+		}
+	}
+	m.Add(uint64(max(unread, 0)))
+	c.DamagedMarks, err = s.openMarks(t).countDamaged()
+	return decoded, err
+}

@@ -1,0 +1,85 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+func (d *directory) BeginPrune(context.Context, bool) error { return nil }
+
+// Uploads reports whether the archive relies on uploaded copies. That is also so if
+// this process lacks the configuration of the one that uploads.
+func (a *Archive) Uploads() bool {
+	return a.local != nil && (a.opts.Remote.Target() != "" || !a.local.disk.Missing(disk.UploadDir))
+}
+
+func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error) {
+	o := d.archive.opts
+	switch {
+	case f.State == Moved || !d.archive.Uploads():
+		return "", nil
+	case f.State == Local || f.AwaitsUpload(o.Remote.Target()):
+		return NotUploaded, nil
+	case dryRun:
+		return "", nil
+	}
+	err = o.Remote.Secure(ctx, f)
+	switch {
+	case err == nil || err == ErrStale:
+		return "", nil
+	case errors.Is(err, ErrUnavailable):
+		return "", fmt.Errorf("%s is kept, because its uploaded copy cannot be checked: %w", f.Name, err)
+	}
+	o.Log.Error("a segment is kept, because its uploaded copy is not intact", "file", f.Name, "err", err)
+	return NotUploaded, nil
+}
+
+// Remove takes effect in the manifest, and then deletes the file. For a segment that
+// is pruned already, it finishes an interrupted removal.
+func (d *directory) Remove(_ context.Context, f File, e AuditEntry) error {
+	s := f.segment
+	if !s.pruned.Load() {
+		if err := d.checkAuditWritable(); err != nil {
+			return err
+		}
+		line := history.Entry{Removed: &s.Info}
+		if err := d.logRemoval(s, func() error { return s.view.manifest.append(line) }); err != nil {
+			return err
+		}
+	}
+	if err := d.logRemoval(s, func() error { return d.Audit(e) }); err != nil {
+		return err
+	}
+	return d.disk.RemoveDurably(s.name)
+}
+
+// checkAuditWritable fails if the audit log cannot be opened for writing. A removal
+// must not begin if it cannot be logged.
+func (d *directory) checkAuditWritable() error {
+	f, err := d.disk.OpenReadWrite(disk.AuditFile)
+	switch {
+	case err == nil:
+		return f.Close()
+	case disk.IsFull(err):
+		return nil // The removal makes room; see logRemoval.
+	}
+	return err
+}
+
+// logRemoval writes a line about the removal of s. If the disk has no room even
+// for that line, the file is deleted first. After a crash in between, a
+// verification reports the file as missing.
+func (d *directory) logRemoval(s *storedSegment, write func() error) error {
+	if err := write(); !disk.IsFull(err) {
+		return err
+	}
+	d.archive.tables.Remove(s)
+	if err := d.disk.Remove(s.name); err != nil {
+		return err
+	}
+	return write()
+}

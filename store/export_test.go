@@ -1,0 +1,16 @@
+package store
+
+// These limits and sizes are for the tests of the public surface.
+const (
+	MaxSealDelay = maxSealDelay
+	TailOfOne    = tailOfOne
+)
+
+// SearchedRanges counts the ranges of segments among which a request searches.
+func SearchedRanges(v *View) (n int) {
+	v.locked(func(h *holdings) { n = len(h.places) })
+	return n
+}
+
+// CachedForRequests counts the entries in the caches of tables and blocks.
+func CachedForRequests(a *Archive) int { return a.blocks.Len() + a.tables.Len() }

@@ -1,0 +1,132 @@
+package store
+
+import (
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+// FileState says where a File lies.
+type FileState int
+
+// The states of a File, in the order in which it passes through them.
+const (
+	InJournal FileState = iota // it is not sealed yet
+	Local                      // it is sealed, and not uploaded
+	Uploaded                   // it lies in the archive, and has the copy that Upload names
+	Moved                      // only that copy is left
+	Pruned                     // retention has deleted it
+)
+
+// File describes a segment, or the part of a journal that will become one. The jobs see
+// a recording as a list of these values. A File shows the moment when it was listed.
+type File struct {
+	View  *View
+	Name  string // relative to the archive
+	Label string // a short name for tables
+	State FileState
+
+	// Rank is 0 for a file that this directory has recorded. In a recording that several
+	// nodes have uploaded, each node has its own rank from 1 on, and its own numbers.
+	Rank int
+
+	// Spare says that a node of lower rank has recorded the same time. Statistics count
+	// only that copy.
+	Spare bool
+
+	Loaded time.Time       // monotonic; the segment is at least this old
+	Upload *history.Upload // nil unless it was uploaded
+
+	// Info is shared, and must not be changed. A part of a journal has only the number,
+	// the totals, the notes and the size.
+	segment.Info
+
+	run     *run
+	segment *storedSegment
+}
+
+// Current returns the file in the state that its View knows now.
+func (f File) Current() File {
+	if f.State == InJournal {
+		return f.run.file()
+	}
+	return f.segment.file()
+}
+
+// Occupied returns the bytes that a file takes in its archive, until it is pruned.
+func (f File) Occupied() uint64 {
+	if f.Upload != nil && f.Upload.Moved {
+		return 0
+	}
+	return uint64(f.Size)
+}
+
+// AwaitsUpload reports whether a segment has yet to be uploaded to a URL, which may be "".
+func (f File) AwaitsUpload(url string) bool {
+	if url == "" || f.Rank > 0 {
+		return false
+	}
+	return f.State == Local || f.State == Uploaded && f.Upload.URL != url
+}
+
+// Files yields the segments that are not pruned, by rank and number, and then the parts
+// of journals. It does no I/O.
+func (v *View) Files() iter.Seq[File] {
+	return func(yield func(File) bool) {
+		stored := v.contents()
+		for _, s := range stored.segments {
+			if !yield(s.file()) {
+				return
+			}
+		}
+		for _, r := range stored.runs {
+			if !yield(r.file()) {
+				return
+			}
+		}
+	}
+}
+
+// Segments lists all segments by rank and number, including the pruned ones.
+func (v *View) Segments() []File {
+	var files []File
+	for _, s := range v.manifest.allSegments() {
+		files = append(files, s.file())
+	}
+	return files
+}
+
+// AddCounts adds the counts of each second, line and gap of a file to sum. It reads the
+// seal of a segment. After an error, sum lacks some or all of them.
+func (v *View) AddCounts(f File, sum *traffic.Counts) error {
+	if f.State == InJournal {
+		return f.run.counts.Read(sum.Merge)
+	}
+	counts, err := f.segment.readCounts()
+	sum.Merge(&counts)
+	return err
+}
+
+// Traffic returns the seconds and gaps of a file. It reads no messages, and a seal only if
+// that is not cached. The error says what the result lacks.
+func (v *View) Traffic(f File) (t traffic.Compact, err error) {
+	if f.State == InJournal {
+		err = f.run.counts.Read(func(c *traffic.Counts) { t = c.Compact() })
+		t.Gaps = traffic.JoinGaps(t.Gaps)
+		return t, err
+	}
+	t, err = v.archive.seals.Get(f.segment, f.segment.readCounts)
+	if err != nil {
+		return t, fmt.Errorf("the seal of %s cannot be read: %w", f.Name, err)
+	}
+	return t, nil
+}
+
+func (s *storedSegment) readCounts() (traffic.Counts, error) {
+	seal, err := segment.ReadSeal(s.open)
+	return seal.Counts, err
+}

@@ -1,0 +1,66 @@
+package store
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// Protection says why nothing of a recording may be removed.
+type Protection struct {
+	Hold *Hold
+
+	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
+	Unlogged bool
+
+	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
+	Damaged error
+}
+
+// Protection returns what the last refresh has found. Only within Change is it certain.
+func (v *View) Protection() Protection {
+	v.mu.Lock()
+	p := Protection{Hold: v.holdings.hold, Damaged: v.holdings.manifestErr}
+	v.mu.Unlock()
+	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
+	if d := v.archive.local; d != nil {
+		logged := d.holds.All()[v.name]
+		p.Unlogged = p.Hold != nil && logged == nil
+		p.Hold = cmp.Or(p.Hold, logged)
+	}
+	return p
+}
+
+// Hold protects a recording from removal until Release. The argument by names
+// the user. A hold that the audit log has lost may be placed again. Errors wrap
+// ErrNotFound, ErrOnHold or ErrReason.
+func (a *Archive) Hold(r Ref, reason, by string) error {
+	return a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by})
+}
+
+// Release ends a hold. Errors wrap ErrNotFound, ErrNotOnHold or ErrReason.
+func (a *Archive) Release(r Ref, reason, by string) error {
+	return a.changeHold(r, AuditEntry{Event: history.AuditRelease, Session: r.String(), Reason: reason, By: by})
+}
+
+func (a *Archive) changeHold(r Ref, e AuditEntry) error {
+	if strings.TrimSpace(e.Reason) == "" || len(e.Reason) > MaxReason {
+		return ErrReason
+	}
+	v, err := a.View(r)
+	if err != nil {
+		return err
+	}
+	return v.Change(func(c *Change) error {
+		p := c.Protection()
+		switch {
+		case e.Event == history.AuditHold && p.Hold != nil && !p.Unlogged:
+			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, p.Hold.Reason)
+		case e.Event == history.AuditRelease && p.Hold == nil:
+			return fmt.Errorf("%v: %w", r, ErrNotOnHold)
+		}
+		return a.backend.SetHold(v, a.stamped(e))
+	})
+}

@@ -1,0 +1,140 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// holdings are what a View knows of its recording. They do no I/O and take no lock.
+// The mutex of the View guards them.
+type holdings struct {
+	ledger ledger.Ledger
+	tail   journal.Tail
+	files
+	places           ledger.Places[*storedSegment]
+	recording        *Recording // nil unless this Archive writes it
+	writtenElsewhere bool
+	hold             *Hold // according to the manifest, or to the Loader
+	manifestErr      error
+}
+
+// files are the places where a recording is stored. The slices are replaced and
+// never changed.
+type files struct {
+	segments []*storedSegment // in the order of their IDs, without pruned ones
+	runs     []*run           // that are not sealed
+}
+
+// detach ends the use of a run.
+func (h *holdings) detach(r *run) {
+	r.sealed = true
+	h.runs = slices.DeleteFunc(slices.Clone(h.runs), func(o *run) bool { return o == r })
+}
+
+// enterSegment adds a segment, which may replace a run.
+func (h *holdings) enterSegment(s *storedSegment) {
+	if i := slices.IndexFunc(h.runs, s.replaces); i >= 0 {
+		r := h.runs[i]
+		h.detach(r)
+		if r.journal.own {
+			return // The ledger has all of it.
+		}
+	}
+	for _, t := range s.Ranges {
+		h.ledger.AddHeld(t)
+		h.ledger.AddSynced(t.Seqs())
+	}
+	h.ledger.AddNotes(s.Notes)
+	for _, hole := range s.Holes {
+		if hole.Reason == moldcast.Damaged {
+			h.loseCopy(hole.Seqs())
+		}
+	}
+}
+
+// pruneSegment notes that a segment was removed, together with its damage.
+func (h *holdings) pruneSegment(s *storedSegment) {
+	for _, t := range s.Ranges {
+		h.pruneCopy(t.Seqs())
+	}
+	for _, hole := range s.Holes {
+		if hole.Reason == moldcast.Damaged {
+			h.pruneCopy(hole.Seqs())
+		}
+	}
+}
+
+// recount finds out which messages of r are still held after one copy was
+// damaged or removed.
+func (h *holdings) recount(r moldcast.Range) {
+	held := &h.ledger.Held
+	held.Remove(r)
+	for _, p := range h.places.Near(r) {
+		for part := range ledger.Parts(&p.File.damaged, p.Seqs().Intersect(r), false) {
+			held.Add(part)
+		}
+	}
+	for _, run := range h.runs {
+		for part := range ledger.Parts(&run.held, r, true) {
+			held.Add(part)
+		}
+	}
+}
+
+// loseCopy notes that one copy of r is damaged.
+func (h *holdings) loseCopy(r moldcast.Range) {
+	l := &h.ledger
+	l.AddDamaged(r)
+	h.recount(r)
+	for part := range ledger.Parts(&l.Held, r, false) {
+		l.Synced.Remove(part)
+	}
+}
+
+// pruneCopy notes that one copy of r was removed.
+func (h *holdings) pruneCopy(r moldcast.Range) {
+	l := &h.ledger
+	h.recount(r)
+	for part := range ledger.Parts(&l.Held, r, false) {
+		l.Pruned.Add(part)
+		l.Damaged.Remove(part)
+		l.AddSynced(part)
+	}
+}
+
+// location says where a message lies: in a run or in a segment.
+type location struct {
+	run     *run
+	segment *storedSegment
+	within  ledger.TimedRange // consecutive messages around it in the same file
+}
+
+// locate finds an intact copy of q on disk.
+func (h *holdings) locate(q moldcast.Seq) (at location, ok bool) {
+	for _, r := range h.runs {
+		if r.held.Contains(q) {
+			return location{run: r, within: r.index.Seek(q).TimedRange}, true
+		}
+	}
+	for _, p := range h.places.Near(moldcast.Range{First: q, Next: q + 1}) {
+		hasIntactCopy := q < p.Next && !p.File.damaged.Contains(q)
+		if hasIntactCopy && (at.segment == nil || p.File.preferredTo(at.segment)) {
+			at = location{segment: p.File, within: p.TimedRange}
+		}
+	}
+	return at, at.segment != nil
+}
+
+// edgeTime returns the time of q if the index has it.
+func (at location) edgeTime(q moldcast.Seq) (t moldcast.Stamp, ok bool) {
+	switch q {
+	case at.within.First:
+		return at.within.From, true
+	case at.within.Next - 1:
+		return at.within.To, true
+	}
+	return 0, false
+}

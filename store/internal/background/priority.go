@@ -1,0 +1,31 @@
+package background
+
+import (
+	"runtime"
+
+	"golang.org/x/sys/unix"
+)
+
+// WithLowPriority runs fn on a thread of low priority. The thread ends afterwards,
+// because only root could raise its priority again.
+func WithLowPriority(fn func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread()
+		if unix.Gettid() == unix.Getpid() {
+			// The main thread cannot end. While it is locked, the call gets another.
+			defer runtime.UnlockOSThread()
+			WithLowPriority(fn)
+			return
+		}
+		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), nice) // The job works at any priority.
+		fn()
+	}()
+	<-done
+}
+
+// nice is the priority of a job beside a capture. The garbage collector stops all threads
+// until this one has stopped. On a busy machine that took up to 220 ms at nice 19, and
+// 26 ms at nice 5.
+const nice = 5

@@ -1,0 +1,172 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+)
+
+// Dir is the only access to the files below Root. All names are relative to Root.
+type Dir struct {
+	FS   vfs.FS
+	Root string
+}
+
+// Path returns the full path of a file.
+func (d Dir) Path(name string) string { return d.FS.PathJoin(d.Root, name) }
+
+// Open opens a file or a directory for reading.
+func (d Dir) Open(name string) (vfs.File, error) { return d.FS.Open(d.Path(name)) }
+
+// Opener returns a function that calls Open.
+func (d Dir) Opener(name string) Opener {
+	return func() (vfs.File, error) { return d.Open(name) }
+}
+
+// Create creates an empty file. It replaces an existing one.
+func (d Dir) Create(name string) (vfs.File, error) {
+	return d.FS.Create(d.Path(name), vfs.WriteCategoryUnspecified)
+}
+
+// List returns the sorted names in a directory, or none if there is no such
+// directory.
+func (d Dir) List(name string) ([]string, error) {
+	names, err := d.FS.List(d.Path(name))
+	if NotExist(err) || errors.Is(err, unix.ENOTDIR) {
+		return nil, nil
+	}
+	slices.Sort(names)
+	return names, err
+}
+
+// Numbers returns the sorted numbers of the files NUMBER+suffix in a directory.
+func (d Dir) Numbers(name, suffix string) (numbers []uint64, err error) {
+	names, err := d.List(name)
+	for _, name := range names {
+		n, bad := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
+		if bad == nil && name == fmt.Sprintf("%06d%s", n, suffix) {
+			numbers = append(numbers, n)
+		}
+	}
+	slices.Sort(numbers)
+	return numbers, err
+}
+
+// Size returns the size of a file, or 0 if it does not exist.
+func (d Dir) Size(name string) (int64, error) {
+	info, err := d.FS.Stat(d.Path(name))
+	switch {
+	case NotExist(err):
+		return 0, nil
+	case err != nil:
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+// Missing reports whether it is certain that a file does not exist.
+func (d Dir) Missing(name string) bool {
+	_, err := d.FS.Stat(d.Path(name))
+	return NotExist(err)
+}
+
+// Replaced reports whether name no longer refers to the open file f.
+func (d Dir) Replaced(name string, f vfs.File) bool {
+	var opened, named unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &opened) != nil || unix.Stat(d.Path(name), &named) != nil {
+		return d.Missing(name)
+	}
+	return opened.Dev != named.Dev || opened.Ino != named.Ino
+}
+
+// Remove deletes a file if it exists.
+func (d Dir) Remove(name string) error {
+	if err := d.FS.Remove(d.Path(name)); !NotExist(err) {
+		return err
+	}
+	return nil
+}
+
+// Mkdir creates a directory with its parents, but never in the place of an
+// archive that was removed or unmounted.
+func (d Dir) Mkdir(name string) error {
+	if d.Missing(RecordingsDir) {
+		return d.RemovedError(".")
+	}
+	return d.FS.MkdirAll(d.Path(name), 0o755)
+}
+
+// RemovedError says that a file has vanished while it was written.
+func (d Dir) RemovedError(name string) error {
+	return fmt.Errorf("%s was removed, moved or unmounted while it was written (%w); restore it and start again", d.Path(name), fs.ErrNotExist)
+}
+
+// Sync makes a file or the entries of a directory durable.
+func (d Dir) Sync(name string) error {
+	f, err := d.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// SyncParents makes the path from the root to a file durable.
+func (d Dir) SyncParents(name string) error {
+	for name != "." {
+		name = path.Dir(name)
+		if err := d.Sync(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Publish gives a synced file its final name, durably.
+func (d Dir) Publish(temp, name string) error {
+	if err := d.Rename(temp, name); err != nil {
+		return err
+	}
+	return d.SyncParents(name)
+}
+
+// OpenReadWrite opens a file, and creates it if necessary.
+func (d Dir) OpenReadWrite(name string) (vfs.File, error) {
+	return d.FS.OpenReadWrite(d.Path(name), vfs.WriteCategoryUnspecified)
+}
+
+// Rename gives a file another name. Unlike Publish, it does not sync.
+func (d Dir) Rename(from, to string) error { return d.FS.Rename(d.Path(from), d.Path(to)) }
+
+// RemoveDurably deletes a file if it exists, and syncs its directory.
+func (d Dir) RemoveDurably(name string) error {
+	if err := d.Remove(name); err != nil {
+		return err
+	}
+	return d.Sync(path.Dir(name))
+}
+
+// CreateRoot creates the root with its parents, durably, and the directories in it.
+func (d Dir) CreateRoot() error {
+	var changed []string // directories above the root that get a new entry
+	for dir := "."; d.Missing(dir) && len(changed) < len(d.Root); dir += "/.." {
+		changed = append(changed, dir+"/..")
+	}
+	for _, dir := range []string{RecordingsDir, JournalDir} {
+		if err := d.FS.MkdirAll(d.Path(dir), 0o755); err != nil {
+			return err
+		}
+	}
+	for _, dir := range changed {
+		if err := d.Sync(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,27 @@
+package disk
+
+import (
+	"errors"
+	"io/fs"
+
+	"golang.org/x/sys/unix"
+)
+
+var (
+	// ErrLocked means that another descriptor holds the lock of a file.
+	ErrLocked = errors.New("in use by another process")
+
+	// ErrUnavailable marks a failure to reach a file on another machine. It says
+	// nothing about the data, so it is never damage.
+	ErrUnavailable = errors.New("the file cannot be reached")
+)
+
+// NotExist reports whether err says that a file does not exist.
+func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+
+// LostForGood reports whether a failed read of a segment means damage. Other
+// errors, such as a missing permission, say nothing about the data.
+func LostForGood(err error) bool { return NotExist(err) || errors.Is(err, unix.EIO) }
+
+// IsFull reports whether err says that the disk or the quota is full.
+func IsFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

@@ -1,0 +1,31 @@
+// Package disk names, syncs and locks the files below one root directory. It knows
+// nothing about their content.
+package disk
+
+import (
+	"fmt"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// The names below the root, and in the directory of a recording.
+const (
+	IdentityFile  = "archive.json"
+	AuditFile     = "audit.log"
+	JournalDir    = "journal"
+	RecordingsDir = "recordings"
+	UploadDir     = "upload" // empty; it marks an archive that uploads, and it is locked meanwhile
+	ManifestFile  = "manifest.jsonl"
+	SnapshotsDir  = "snapshots"
+	SegmentSuffix = ".sst"
+	TempSuffix    = ".tmp"
+)
+
+// JournalName returns the name of a journal below the root.
+func JournalName(number uint64) string { return fmt.Sprintf("%s/%06d", JournalDir, number) }
+
+// SegmentName returns the name of a segment in the directory of its recording.
+func SegmentName(number uint64) string { return fmt.Sprintf("%06d%s", number, SegmentSuffix) }
+
+// SnapshotName returns the name of a snapshot in the directory of its recording.
+func SnapshotName(seq moldcast.Seq) string { return fmt.Sprintf("%s/%d", SnapshotsDir, seq) }

@@ -1,0 +1,92 @@
+package disk
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Ref names a recording: one take, counted from 1, of a session on a channel.
+type Ref struct {
+	Channel string
+	Session moldcast.Session
+	Take    int
+}
+
+// String returns CHANNEL/SESSION, with @TAKE unless the take is 1.
+func (r Ref) String() string {
+	return strings.TrimSuffix(fmt.Sprintf("%s/%v@%d", r.Channel, r.Session, r.Take), "@1")
+}
+
+// Dir returns the directory of the recording below the root.
+func (r Ref) Dir() string {
+	return fmt.Sprintf("%s/%s/%v@%d", RecordingsDir, r.Channel, r.Session, r.Take)
+}
+
+// File returns the name below the root of a file of the recording.
+func (r Ref) File(name string) string { return r.Dir() + "/" + name }
+
+// Valid reports whether the channel and the take can be stored.
+func (r Ref) Valid() bool { return ValidChannel(r.Channel) && r.Take >= 1 && r.Take <= math.MaxInt32 }
+
+// Compare orders recordings by channel, session and take.
+func (r Ref) Compare(o Ref) int {
+	return cmp.Or(cmp.Compare(r.Channel, o.Channel), bytes.Compare(r.Session[:], o.Session[:]), cmp.Compare(r.Take, o.Take))
+}
+
+var channelPattern = regexp.MustCompile(`^[A-Za-z0-9._:-]{1,64}$`)
+
+// ValidChannel reports whether name has 1 to 64 of the characters A-Z a-z 0-9
+// . _ : - and is neither "." nor "..".
+func ValidChannel(name string) bool {
+	return channelPattern.MatchString(name) && name != "." && name != ".."
+}
+
+// ParseRef reads the result of Ref.String.
+func ParseRef(name string) (r Ref, ok bool) {
+	channel, session, found := strings.Cut(name, "/")
+	r, ok = ParseSession(channel, session)
+	return r, ok && found
+}
+
+// ParseSession reads SESSION or SESSION@TAKE as a recording of a channel.
+func ParseSession(channel, name string) (r Ref, ok bool) {
+	session, take, hasTake := strings.Cut(name, "@")
+	r = Ref{Channel: channel, Take: 1}
+	err := r.Session.UnmarshalText([]byte(session))
+	if err == nil && hasTake {
+		r.Take, err = strconv.Atoi(take)
+	}
+	return r, err == nil && r.Valid()
+}
+
+// Recordings lists the recordings of a channel that have a directory. An empty channel
+// selects all channels.
+func (d Dir) Recordings(channel string) (refs []Ref, err error) {
+	channels := []string{channel}
+	if channel == "" {
+		channels, err = d.List(RecordingsDir)
+		if err != nil {
+			return nil, err
+		}
+	}
+	for _, channel := range channels {
+		names, err := d.List(RecordingsDir + "/" + channel)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if r, ok := ParseSession(channel, name); ok && path.Base(r.Dir()) == name {
+				refs = append(refs, r)
+			}
+		}
+	}
+	return refs, nil
+}

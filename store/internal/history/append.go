@@ -1,0 +1,87 @@
+package history
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// Line encodes an entry, without a newline. The argument prev is HashOf the line
+// before it, or "" for the first line.
+func Line(prev string, entry any) ([]byte, error) {
+	object, err := json.Marshal(entry)
+	if err != nil {
+		return nil, err
+	}
+	members := object[1:]
+	return WithChecksum(append(fmt.Appendf(nil, prevFormat, prev), members...)), nil
+}
+
+// Append appends an entry to a log, durably. It reads only the last line, and
+// overwrites an unfinished append. A file lock orders the processes. On a file system
+// in memory, the caller must order its goroutines.
+func Append(d disk.Dir, name string, entry any) error {
+	f, err := d.OpenReadWrite(name)
+	if err != nil {
+		return err
+	}
+	defer disk.Unlock(f)
+	if err := disk.Lock(f); err != nil {
+		return fmt.Errorf("lock %s: %w", d.Path(name), err)
+	}
+	prev, end, err := lastLine(f)
+	if err == nil && end == 0 {
+		err = d.SyncParents(name)
+	}
+	if err != nil {
+		return err
+	}
+	line, err := Line(prev, entry)
+	if err != nil {
+		return err
+	}
+	// The newline has its own sync. Otherwise a crash could leave a finished
+	// line with missing pages, which would look like tampering.
+	for _, b := range [][]byte{line, {'\n'}} {
+		if _, err := f.WriteAt(b, end); err != nil {
+			return err
+		}
+		if err := f.SyncData(); err != nil {
+			return fmt.Errorf("sync %s: %w", d.Path(name), err)
+		}
+		end += int64(len(b))
+	}
+	return nil
+}
+
+// lastLine returns the hash of the last whole line and the offset after it. It
+// restores a damaged final newline.
+func lastLine(f vfs.File) (hash string, end int64, err error) {
+	info, err := f.Stat()
+	if err != nil {
+		return "", 0, err
+	}
+	var tail []byte
+	start := info.Size()
+	for start > 0 && bytes.Count(tail, []byte{'\n'}) < 2 {
+		start = max(0, start-int64(len(tail))-4096)
+		tail = make([]byte, info.Size()-start)
+		if _, err := f.ReadAt(tail, start); err != nil {
+			return "", 0, err
+		}
+	}
+	newline := bytes.LastIndexByte(tail, '\n')
+	if lostNewline(tail[newline+1:]) {
+		newline = len(tail) - 1
+		_, err = f.WriteAt([]byte{'\n'}, start+int64(newline))
+	}
+	if newline < 0 {
+		return "", 0, nil
+	}
+	line := tail[bytes.LastIndexByte(tail[:newline], '\n')+1 : newline]
+	return HashOf(line), start + int64(newline) + 1, err
+}

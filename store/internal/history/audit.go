@@ -1,0 +1,111 @@
+package history
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// MaxReason is the longest reason in an audit entry, in bytes.
+const MaxReason = 4096
+
+// AuditEvent is the kind of an AuditEntry.
+type AuditEvent string
+
+// The events of the audit log. A removal is logged before the file is deleted.
+const (
+	AuditPrune           AuditEvent = "prune"
+	AuditHold            AuditEvent = "hold"
+	AuditRelease         AuditEvent = "release"
+	AuditRepair          AuditEvent = "repair"
+	AuditSnapshot        AuditEvent = "snapshot"
+	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
+	AuditDamage          AuditEvent = "damage"       // a damaged file was replaced
+	AuditAcknowledged    AuditEvent = "acknowledged" // a repair has dealt with damage that costs no message
+	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
+)
+
+// AuditEntry is one line of the audit log.
+type AuditEntry struct {
+	Prev     string       `json:"prev,omitempty"` // SHA-256 of the line before, without its newline
+	Time     time.Time    `json:"time"`
+	Event    AuditEvent   `json:"event"`
+	Session  string       `json:"session"` // CHANNEL/SESSION[@TAKE]
+	By       string       `json:"by,omitempty"`
+	Node     string       `json:"node,omitempty"`
+	Reason   string       `json:"reason,omitempty"`
+	File     string       `json:"file,omitempty"` // relative to the archive
+	SHA256   string       `json:"sha256,omitempty"`
+	FirstSeq moldcast.Seq `json:"first_seq,omitempty"`
+	LastSeq  moldcast.Seq `json:"last_seq,omitempty"` // inclusive
+	Messages uint64       `json:"messages,omitempty"`
+	Bytes    uint64       `json:"bytes,omitempty"`
+}
+
+// Hold says why nothing of a recording may be removed.
+type Hold struct {
+	Reason string    `json:"reason"`
+	By     string    `json:"by,omitempty"`
+	Time   time.Time `json:"time"`
+}
+
+// BreaksOf returns the breaks of an audit log, which its entries may acknowledge.
+func (c *Chain) BreaksOf(entries []AuditEntry) []Break {
+	for _, e := range entries {
+		if e.Event == AuditAcknowledged {
+			c.Acknowledge(e.SHA256)
+		}
+	}
+	return c.Breaks
+}
+
+// Holds maps the name of a recording to its hold.
+type Holds map[string]*Hold
+
+// Apply places or releases the hold of a name, if e is such an entry.
+func (h Holds) Apply(name string, e AuditEntry) {
+	switch e.Event {
+	case AuditHold:
+		h[name] = &Hold{Reason: e.Reason, By: e.By, Time: e.Time}
+	case AuditRelease:
+		delete(h, name)
+	}
+}
+
+// LoggedHolds follows the holds in an audit log. It is safe for concurrent use.
+type LoggedHolds struct {
+	mu      sync.Mutex // held while the log is read
+	chain   Chain
+	current atomic.Pointer[Holds] // a map is never changed
+}
+
+// All returns what the last Read has found. It never waits for the disk. The caller must
+// not change the map.
+func (l *LoggedHolds) All() Holds {
+	if holds := l.current.Load(); holds != nil {
+		return *holds
+	}
+	return nil
+}
+
+// Read applies the lines that were added to the log. If the log was replaced, the earlier
+// holds stay.
+func (l *LoggedHolds) Read(d disk.Dir) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	entries, err := Read[AuditEntry](d, disk.AuditFile, &l.chain)
+	if len(entries) == 0 {
+		return err
+	}
+	holds := Holds{}
+	maps.Copy(holds, l.All())
+	for _, e := range entries {
+		holds.Apply(e.Session, e)
+	}
+	l.current.Store(&holds)
+	return err
+}

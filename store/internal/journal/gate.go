@@ -1,0 +1,108 @@
+package journal
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/store/internal/background"
+)
+
+// ErrBusy is the error of Gate.Admit while the write buffer is full.
+var ErrBusy = errors.New("the disk is too slow: the write buffer is full")
+
+// A Gate bounds the bytes that wait in memory for the journal, and knows why nothing is
+// accepted. It is safe for concurrent use.
+type Gate struct {
+	limit int64
+	waits bool // Admit waits for room
+	clock func() time.Time
+
+	waiting atomic.Int64
+	refusal background.Trouble
+	failed  chan struct{}
+
+	mu   sync.Mutex
+	room sync.Cond // waiting has fallen, or refusal has changed
+	err  error     // final
+}
+
+// NewGate admits up to limit bytes. With waits set, Admit waits instead of returning ErrBusy.
+func NewGate(limit int64, waits bool, clock func() time.Time) *Gate {
+	g := &Gate{limit: limit, waits: waits, clock: clock, failed: make(chan struct{})}
+	g.room.L = &g.mu
+	return g
+}
+
+// Admit returns nil if more may be appended, and else ErrBusy or the refusal.
+func (g *Gate) Admit() error {
+	if g.mustWait() {
+		if !g.waits {
+			return ErrBusy
+		}
+		g.mu.Lock()
+		for g.mustWait() {
+			g.room.Wait()
+		}
+		g.mu.Unlock()
+	}
+	if f := g.refusal.Load(); f != nil {
+		return f.Err
+	}
+	return nil
+}
+
+func (g *Gate) mustWait() bool { return g.waiting.Load() >= g.limit && g.refusal.Load() == nil }
+
+// Add counts bytes that were appended, and returns how many wait now.
+func (g *Gate) Add(size int64) int64 { return g.waiting.Add(size) }
+
+// Written counts bytes that no longer wait.
+func (g *Gate) Written(size int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.waiting.Add(-size)
+	g.room.Broadcast()
+}
+
+// Waiting returns the bytes that are appended and not written.
+func (g *Gate) Waiting() int64 { return g.waiting.Load() }
+
+// Refusal says why nothing is accepted, or returns nil.
+func (g *Gate) Refusal() *background.Failure { return g.refusal.Load() }
+
+// Refuse makes Admit return err. Nil ends that. After Fail it does nothing.
+func (g *Gate) Refuse(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err == nil {
+		g.refusal.Set(err, g.clock())
+		g.room.Broadcast()
+	}
+}
+
+// Fail is Refuse for good. Only the first call counts.
+func (g *Gate) Fail(err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.err == nil {
+		g.err = err
+		g.refusal.Set(err, g.clock())
+		g.room.Broadcast()
+		close(g.failed)
+	}
+}
+
+// Failed is closed by Fail.
+func (g *Gate) Failed() <-chan struct{} { return g.failed }
+
+// Err returns the error of Fail, or nil. It takes no lock.
+func (g *Gate) Err() error {
+	select {
+	case <-g.failed:
+		return g.err
+	default:
+		return nil
+	}
+}

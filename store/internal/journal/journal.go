@@ -1,0 +1,133 @@
+// Package journal writes and scans one journal: the file to which a process appends
+// all that it receives, on all channels. It consists of two slots of 128 KiB, and then
+// of records. Package record gives their format and checks their checksums.
+//
+// A run is the part of a journal that belongs to one recording. The slots assign each
+// run to its recording, and say what the last sync covered. So a reader can distinguish
+// damage from an unfinished write. A slot has this format, with big-endian integers:
+//
+//	CRC-32C of the rest u32, size u32, magic u32, serial u64, synced length u64,
+//	then for each run: u8 length of the channel, [unsequenced packets u64], the
+//	channel, session[10], take u32, and seven u64: first and next of the run, its
+//	messages, and the first, durable, known and end sequences of the recording
+//
+// Bit 7 of the length says that the count of unsequenced packets is present.
+//
+// The writer holds flock on its journal. A journal without a lock was left behind.
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+var errNoSlot = errors.New("both headers of the journal are damaged, so its messages cannot be read; move the file out of the archive and repair the recordings of that time")
+
+// Journal is an open journal file, of this process or of another one. It is safe for
+// concurrent use.
+type Journal struct {
+	*record.File
+	Number uint64
+
+	dir     disk.Dir
+	claimed atomic.Bool
+
+	mu     sync.Mutex // held while the slots are read
+	header Header
+}
+
+// Header is what the last ReadHeader has found.
+type Header struct {
+	Slot              // the newest intact one
+	IntactSlots int   // 0 to 2
+	Growing     bool  // another process holds the lock of the journal
+	Err         error // why the slots cannot be read
+}
+
+// Open opens a journal of another process. The caller then calls ReadHeader.
+func Open(d disk.Dir, number uint64) (*Journal, error) {
+	f, err := d.Open(disk.JournalName(number))
+	if err != nil {
+		return nil, err
+	}
+	return &Journal{File: record.NewFile(f, 0), Number: number, dir: d}, nil
+}
+
+// Name returns the name of the file below the root.
+func (j *Journal) Name() string { return disk.JournalName(j.Number) }
+
+// Header returns the result of the last ReadHeader.
+func (j *Journal) Header() Header {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.header
+}
+
+// ReadHeader reads the slots again. It returns an error only if the last call had none,
+// so that a caller can log it once. Header.Err always has it.
+func (j *Journal) ReadHeader() (newErr error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	earlier := j.header.Err
+	j.header.Err = j.Use(j.readHeader)
+	if earlier != nil {
+		return nil
+	}
+	return j.header.Err
+}
+
+func (j *Journal) readHeader(f vfs.File) error {
+	h := &j.header
+	h.Growing = !j.claimed.Load() && disk.LockedElsewhere(f)
+	for range 3 { // A slot that is being written looks damaged.
+		s, intact, err := readSlots(f)
+		if err != nil {
+			return err
+		}
+		h.IntactSlots = intact
+		if s.serial > h.serial {
+			h.Slot = s
+		}
+		if intact == 2 {
+			break
+		}
+	}
+	if h.serial == 0 {
+		return errNoSlot
+	}
+	if j.Magic == 0 {
+		j.Magic = h.Magic
+	}
+	return nil
+}
+
+// Claim takes the lock of a journal that was left behind. It returns disk.ErrLocked if
+// another process still writes or seals the journal, or has removed it.
+func (j *Journal) Claim() error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	err := j.Use(disk.TryLock)
+	if err == record.ErrStale || j.dir.Missing(j.Name()) {
+		err = disk.ErrLocked
+	}
+	j.claimed.Store(err == nil)
+	return err
+}
+
+// Claimed reports whether the journal is finished, and this process holds its lock.
+func (j *Journal) Claimed() bool { return j.claimed.Load() }
+
+// Sync makes the file durable.
+func (j *Journal) Sync() error {
+	if err := j.Use(vfs.File.SyncData); err != nil {
+		return fmt.Errorf("sync %s: %w", j.dir.Path(j.Name()), err)
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+package journal
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+var be = binary.BigEndian
+
+// The layout of a journal, in bytes.
+const (
+	SlotSize    = 128 << 10 // The unused part is never written.
+	FirstRecord = 2 * SlotSize
+	slotHeader  = 28
+	slotRunSize = 70  // without the channel name, its length and the unsequenced packets
+	MaxRuns     = 910 // this many fit into a slot with the longest channel names
+
+	hasUnsequenced = 1 << 7 // set in the length of the channel name
+)
+
+// A Slot says what the last finished sync of a journal covered. A journal has
+// two slots. The writer never changes the one that was synced last.
+type Slot struct {
+	Magic  record.Magic
+	serial uint64 // the slot with the higher serial is newer
+	Length int64  // of the file
+	Runs   []SlotRun
+}
+
+// SlotRun assigns a run to its recording.
+type SlotRun struct {
+	Ref      disk.Ref
+	Stored   moldcast.Range // bounds of the synced messages of the run
+	Messages uint64         // how many they are
+
+	Unsequenced uint64 // packets of the run that are synced, or recorded as refused
+
+	First, Durable, Known, End moldcast.Seq // of the recording
+}
+
+// numbers lists the 64-bit fields in the order of the file.
+func (r *SlotRun) numbers() [7]*moldcast.Seq {
+	return [...]*moldcast.Seq{&r.Stored.First, &r.Stored.Next, (*moldcast.Seq)(&r.Messages), &r.First, &r.Durable, &r.Known, &r.End}
+}
+
+// Holds reports whether the journal has a run of a recording.
+func (s Slot) Holds(ref disk.Ref) bool {
+	return slices.ContainsFunc(s.Runs, func(r SlotRun) bool { return r.Ref == ref })
+}
+
+// encode returns the bytes of s. It reuses the memory of scratch.
+func (s Slot) encode(scratch []byte) []byte {
+	b := be.AppendUint64(scratch[:0], 0) // checksum and size
+	b = be.AppendUint32(b, uint32(s.Magic))
+	b = be.AppendUint64(b, s.serial)
+	b = be.AppendUint64(b, uint64(s.Length))
+	for _, r := range s.Runs {
+		if r.Unsequenced == 0 {
+			b = append(b, byte(len(r.Ref.Channel)))
+		} else {
+			b = be.AppendUint64(append(b, byte(len(r.Ref.Channel))|hasUnsequenced), r.Unsequenced)
+		}
+		b = append(b, r.Ref.Channel...)
+		b = append(b, r.Ref.Session[:]...)
+		b = be.AppendUint32(b, uint32(r.Ref.Take))
+		for _, n := range r.numbers() {
+			b = be.AppendUint64(b, uint64(*n))
+		}
+	}
+	be.PutUint32(b[4:], uint32(len(b)))
+	be.PutUint32(b, record.Checksum(b[4:]))
+	return b
+}
+
+func decodeSlot(b []byte) (s Slot, ok bool) {
+	if len(b) < slotHeader || record.Checksum(b[4:]) != be.Uint32(b) {
+		return s, false
+	}
+	s = Slot{Magic: record.Magic(be.Uint32(b[8:])), serial: be.Uint64(b[12:]), Length: int64(be.Uint64(b[20:]))}
+	for in := bytes.NewBuffer(b[slotHeader:]); in.Len() > 0; {
+		var r SlotRun
+		length := in.Next(1)[0]
+		if length&hasUnsequenced != 0 && in.Len() >= 8 {
+			r.Unsequenced = be.Uint64(in.Next(8))
+		}
+		r.Ref.Channel = string(in.Next(int(length &^ hasUnsequenced)))
+		if in.Len() < slotRunSize {
+			return s, false
+		}
+		copy(r.Ref.Session[:], in.Next(moldcast.SessionSize))
+		r.Ref.Take = int(be.Uint32(in.Next(4)))
+		for _, n := range r.numbers() {
+			*n = moldcast.Seq(be.Uint64(in.Next(8)))
+		}
+		if !r.Ref.Valid() {
+			return s, false
+		}
+		s.Runs = append(s.Runs, r)
+	}
+	return s, true
+}
+
+// readSlots returns the newest intact slot of a journal and the number of
+// intact slots.
+func readSlots(f io.ReaderAt) (newest Slot, intact int, failure error) {
+	for _, at := range []int64{0, SlotSize} {
+		b := make([]byte, slotHeader)
+		_, err := f.ReadAt(b, at)
+		if err == nil {
+			b = make([]byte, min(be.Uint32(b[4:]), SlotSize))
+			_, err = f.ReadAt(b, at)
+		}
+		if err != nil && err != io.EOF {
+			failure = err
+		} else if s, ok := decodeSlot(b); ok {
+			intact++
+			if s.serial > newest.serial {
+				newest = s
+			}
+		}
+	}
+	if intact > 0 {
+		failure = nil
+	}
+	return newest, intact, failure
+}

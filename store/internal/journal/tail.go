@@ -1,0 +1,78 @@
+package journal
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// A Tail uses the ring of a recording as the write buffer of the journal. A
+// record lies within one page of the ring, so a damaged record costs at most
+// 16 KiB or one packet. It has no lock. The zero value is an empty tail.
+type Tail struct {
+	ring      *moldcast.Ring  // nil unless the recording is open for writing
+	open      record.Record   // still grows
+	unwritten []record.Record // closed, and not yet taken by the writer
+	taken     uint64          // the position of the ring at the last take
+}
+
+// NewTail returns a tail that accepts packets.
+func NewTail() Tail {
+	ring := moldcast.NewRing(0)
+	ring.Pin(ring.Position(), 0)
+	return Tail{ring: ring}
+}
+
+// Add copies a packet and returns the bytes that it adds to the journal.
+func (t *Tail) Add(p moldcast.Piece) (size int64) {
+	page, offset := t.ring.Store(&p)
+	if offset == 0 || t.open.Next != p.First {
+		t.closeRecord()
+		size = record.HeaderSize
+	}
+	t.open.Kind = record.KindPackets
+	t.open.Body = page[offset-len(t.open.Body):]
+	t.open.Raw += uint32(len(p.Msgs.Framed()))
+	t.open.Include(ledger.TimedRangeOf(&p))
+	return size + int64(len(page)-offset)
+}
+
+func (t *Tail) closeRecord() {
+	if len(t.open.Body) > 0 {
+		t.unwritten = append(t.unwritten, t.open)
+		t.open = record.Record{}
+	}
+}
+
+// Take appends the unwritten records to dst. They stay valid until Release.
+func (t *Tail) Take(dst []record.Record) []record.Record {
+	if t.ring == nil {
+		return dst
+	}
+	t.closeRecord()
+	dst = append(dst, t.unwritten...)
+	clear(t.unwritten)
+	t.unwritten = t.unwritten[:0]
+	t.taken = t.ring.Position()
+	return dst
+}
+
+// Release notes that the taken records are written, and sets a new size limit.
+func (t *Tail) Release(limit int) {
+	if t.ring != nil {
+		t.ring.Pin(t.taken, limit)
+	}
+}
+
+// Find returns consecutive packets from the one that contains q, for
+// Record.Packets. They are valid until the tail changes.
+func (t *Tail) Find(q moldcast.Seq) (found record.Record, ok bool) {
+	found.Body, found.First = t.ring.Find(q)
+	return found, found.Body != nil
+}
+
+// Compare counts the messages that are in memory with the same bytes, and those that
+// are there with other bytes.
+func (t *Tail) Compare(first moldcast.Seq, msgs moldcast.Messages) (same, different int) {
+	return t.ring.Compare(first, msgs)
+}

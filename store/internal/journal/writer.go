@@ -1,0 +1,106 @@
+package journal
+
+import (
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// tempName is the name of a journal until it is locked and has valid slots.
+const tempName = disk.JournalDir + "/next" + disk.TempSuffix
+
+// A Writer appends to a new journal. It belongs to one goroutine, but others may read
+// its Journal.
+type Writer struct {
+	Journal *Journal
+
+	// Slot is what WriteSlot writes next. The caller keeps its Runs up to date.
+	Slot Slot
+
+	file         vfs.File
+	size         int64
+	slotAt       int64 // offset of the slot that may be overwritten
+	slotData     []byte
+	slotUnsynced bool
+}
+
+// Create begins a journal under a temporary name. Until Publish, the caller must keep
+// other writers from calling Create.
+func Create(d disk.Dir, number uint64) (*Writer, error) {
+	f, err := d.Create(tempName)
+	if err != nil {
+		return nil, err
+	}
+	magic := record.NewMagic()
+	w := &Writer{
+		Journal: &Journal{File: record.NewFile(f, magic), Number: number, dir: d},
+		Slot:    Slot{Magic: magic, Length: FirstRecord},
+		file:    f,
+		size:    FirstRecord,
+	}
+	if err := w.initialize(); err != nil {
+		w.Journal.Close()
+		return nil, err
+	}
+	return w, nil
+}
+
+// initialize locks the file, and writes both slots.
+func (w *Writer) initialize() error {
+	if err := disk.TryLock(w.file); err != nil {
+		return err
+	}
+	for range 2 {
+		if err := w.WriteSlot(); err != nil {
+			return err
+		}
+		if err := w.Sync(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Publish gives the journal its name, durably.
+func (w *Writer) Publish() error { return w.Journal.dir.Publish(tempName, w.Journal.Name()) }
+
+// Size returns the offset of the next record.
+func (w *Writer) Size() int64 { return w.size }
+
+// Write appends encoded records. It can be repeated after an error.
+func (w *Writer) Write(records []byte) error {
+	if _, err := w.file.WriteAt(records, w.size); err != nil {
+		return err
+	}
+	w.size += int64(len(records))
+	return nil
+}
+
+// WriteSlot writes Slot, but never in the place of the slot that was synced last.
+func (w *Writer) WriteSlot() error {
+	w.Slot.serial++
+	w.slotData = w.Slot.encode(w.slotData)
+	_, err := w.file.WriteAt(w.slotData, w.slotAt)
+	return err
+}
+
+// Sync makes the file durable, and sets Slot.Length. The caller then calls WriteSlot.
+func (w *Writer) Sync() error {
+	if err := w.Journal.Sync(); err != nil {
+		return err
+	}
+	w.slotUnsynced = w.Unsynced()
+	w.Slot.Length = w.size
+	w.slotAt = SlotSize - w.slotAt
+	return nil
+}
+
+// Unsynced reports whether records were written since the last Sync.
+func (w *Writer) Unsynced() bool { return w.size > w.Slot.Length }
+
+// SlotUnsynced reports whether the newest slot describes more than the synced one.
+func (w *Writer) SlotUnsynced() bool { return w.slotUnsynced }
+
+// Finish ends the writing. The Journal stays open, and counts as claimed.
+func (w *Writer) Finish() { w.Journal.claimed.Store(true) }

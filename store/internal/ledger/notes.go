@@ -1,0 +1,101 @@
+package ledger
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Notes are all that a run or segment stores besides packets.
+type Notes struct {
+	Facts    *Facts        `json:"facts,omitempty"`
+	Holes    []HoleNote    `json:"holes,omitempty"`
+	Fills    []Fill        `json:"fills,omitempty"`
+	Captures []CaptureInfo `json:"captures,omitempty"`
+
+	// LostMarks counts the unsequenced packets that were refused, or damaged in the journal.
+	LostMarks uint64 `json:"lost_marks,omitempty"`
+}
+
+// Merge adds newer notes to n.
+func (n *Notes) Merge(newer Notes) {
+	n.Facts = cmp.Or(newer.Facts, n.Facts)
+	n.LostMarks += newer.LostMarks
+	n.Holes = append(n.Holes, newer.Holes...)
+	n.Fills = append(n.Fills, newer.Fills...)
+	for _, c := range newer.Captures {
+		others := slices.DeleteFunc(slices.Clone(n.Captures), func(o CaptureInfo) bool { return o.Began.Equal(c.Began) })
+		n.Captures = append(others, c)
+	}
+}
+
+// Facts describe a whole recording. Every run stores them, and the copy with
+// the highest revision counts.
+type Facts struct {
+	Revision     uint64        `json:"revision"`
+	Start        moldcast.Seq  `json:"start,omitempty"` // the first message that is wanted
+	Known        moldcast.Seq  `json:"known,omitempty"` // one past the highest lost, refused or expected message
+	End          moldcast.Seq  `json:"end,omitempty"`   // from the End of Session
+	SupersededBy string        `json:"superseded_by,omitempty"`
+	Groups       []string      `json:"groups,omitempty"`
+	Feed         moldcast.Feed `json:"feed,omitzero"`
+	NotCurrent   bool          `json:"not_current,omitempty"` // another take answers for the session name
+}
+
+// Join adds what another copy knows about the same take. It never narrows the bounds.
+func (f *Facts) Join(o Facts) {
+	f.Start = lowestSet(f.Start, o.Start)
+	f.Known = max(f.Known, o.Known)
+	f.End = max(f.End, o.End)
+	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
+	f.Feed = cmp.Or(f.Feed, o.Feed)
+	f.NotCurrent = f.NotCurrent || o.NotCurrent
+	if f.Groups == nil {
+		f.Groups = o.Groups
+	}
+}
+
+// Update applies another copy of the facts. Copies of one revision differ if a slot
+// has restored what a damaged record held. Neither of them may erase the other.
+func (f *Facts) Update(o Facts) {
+	switch {
+	case o.Revision > f.Revision:
+		*f = o
+	case o.Revision == f.Revision:
+		f.Join(o)
+	}
+}
+
+// HoleNote gives the reason why a half-open range is missing.
+type HoleNote struct {
+	First  moldcast.Seq        `json:"first"`
+	Next   moldcast.Seq        `json:"next"`
+	Reason moldcast.HoleReason `json:"reason"`
+	Time   moldcast.Stamp      `json:"time"`
+}
+
+// Seqs returns the missing range.
+func (h HoleNote) Seqs() moldcast.Range { return moldcast.Range{First: h.First, Next: h.Next} }
+
+// Fill records where a repair obtained a range. Both ends are inclusive.
+type Fill struct {
+	FirstSeq moldcast.Seq `json:"first_seq"`
+	LastSeq  moldcast.Seq `json:"last_seq"`
+	Time     time.Time    `json:"time,omitzero"` // the report of the repair itself has no time and no node
+	Node     string       `json:"node,omitzero"`
+	Source   string       `json:"source"` // an address, or an archive and a recording
+}
+
+// CaptureInfo holds the counters of one capture process for a recording.
+type CaptureInfo struct {
+	Began time.Time       `json:"began"`
+	Until time.Time       `json:"until"`
+	Node  string          `json:"node"`
+	Stats json.RawMessage `json:"stats"`
+}
+
+// Seqs returns the filled range.
+func (f Fill) Seqs() moldcast.Range { return moldcast.Range{First: f.FirstSeq, Next: f.LastSeq + 1} }

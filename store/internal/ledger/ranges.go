@@ -1,0 +1,74 @@
+package ledger
+
+import (
+	"cmp"
+	"iter"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// MaxSeq is above every message.
+const MaxSeq = ^moldcast.Seq(0)
+
+// Onward is the range of all sequences from first on.
+func Onward(first moldcast.Seq) moldcast.Range { return moldcast.Range{First: first, Next: MaxSeq} }
+
+// Parts yields the parts of r that are in s (in is true) or not in s. The loop
+// may change s.
+func Parts(s *moldcast.Set, r moldcast.Range, in bool) iter.Seq[moldcast.Range] {
+	return func(yield func(moldcast.Range) bool) {
+		for rest := r; !rest.Empty(); {
+			part, contained := s.Cut(rest)
+			if contained == in && !yield(part) {
+				return
+			}
+			rest.First = part.Next
+		}
+	}
+}
+
+// FirstAbsent is the lowest sequence at or above from that is not in s.
+func FirstAbsent(s *moldcast.Set, from moldcast.Seq) moldcast.Seq {
+	if part, contained := s.Cut(Onward(from)); contained {
+		return part.Next
+	}
+	return from
+}
+
+// TimedRange is a half-open range of sequences with the earliest and the latest
+// time of its messages.
+type TimedRange struct {
+	First moldcast.Seq   `json:"first"`
+	Next  moldcast.Seq   `json:"next"`
+	From  moldcast.Stamp `json:"from"`
+	To    moldcast.Stamp `json:"to"`
+}
+
+// TimedRangeOf returns the range and the time of a packet.
+func TimedRangeOf(p *moldcast.Piece) TimedRange {
+	return TimedRange{First: p.First, Next: EndOf(p), From: p.Time, To: p.Time}
+}
+
+// Seqs returns the range without its times.
+func (t TimedRange) Seqs() moldcast.Range { return moldcast.Range{First: t.First, Next: t.Next} }
+
+// Include widens t so that it contains o.
+func (t *TimedRange) Include(o TimedRange) {
+	switch {
+	case o.Next == 0:
+	case t.Next == 0:
+		*t = o
+	default:
+		t.First, t.Next = min(t.First, o.First), max(t.Next, o.Next)
+		t.From, t.To = min(t.From, o.From), max(t.To, o.To)
+	}
+}
+
+// LastOf is the inclusive end of a range, or 0 for the zero range.
+func LastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
+
+// EndOf is p.Range().Next without a copy of p, for loops over every packet.
+func EndOf(p *moldcast.Piece) moldcast.Seq { return p.First + moldcast.Seq(p.Msgs.Len()) }
+
+// lowestSet returns the lower of two sequences, of which 0 is not set.
+func lowestSet(a, b moldcast.Seq) moldcast.Seq { return min(cmp.Or(a, b), cmp.Or(b, a)) }

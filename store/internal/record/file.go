@@ -1,0 +1,114 @@
+package record
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// ErrStale makes a reader look up a message again, because its file was closed.
+var ErrStale = errors.New("the file was closed during the read")
+
+// File is an open journal or segment. One goroutine may close it while
+// others read it.
+type File struct {
+	Magic Magic
+	mu    sync.RWMutex
+	f     vfs.File // nil after close
+}
+
+// Use runs fn with the open file, or returns ErrStale.
+func (r *File) Use(fn func(vfs.File) error) error {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.f == nil {
+		return ErrStale
+	}
+	return fn(r.f)
+}
+
+// ReadAt implements io.ReaderAt. After Close it returns ErrStale.
+func (r *File) ReadAt(p []byte, at int64) (n int, err error) {
+	err = r.Use(func(f vfs.File) error {
+		n, err = f.ReadAt(p, at)
+		return err
+	})
+	return n, err
+}
+
+// Close waits for running reads, releases the lock of the file and closes it.
+func (r *File) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.f != nil {
+		_ = disk.Unlock(r.f) // Durability depends on syncs, not on this.
+		r.f = nil
+	}
+}
+
+// read returns the bytes of an extent. Bytes beyond the end of the file are 0.
+// It reuses buf, which may be nil.
+func (r *File) read(e Extent, buf []byte) ([]byte, error) {
+	buf = slices.Grow(buf[:0], int(e.Size))[:e.Size]
+	rest := buf
+	for _, s := range e.spans {
+		part := rest[:s.End-s.At]
+		n, err := r.ReadAt(part, s.At)
+		if err != nil && err != io.EOF {
+			return nil, err
+		}
+		clear(part[n:])
+		rest = rest[len(part):]
+	}
+	return buf, nil
+}
+
+// Pieces returns the intact messages of an extent in sequence order. If s is not
+// nil, they are valid only until its next use.
+func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
+	if s == nil {
+		s = new(Scratch)
+	}
+	s.bytes, err = r.read(e, s.bytes)
+	s.pieces = s.pieces[:0]
+	for _, rec := range All(s.bytes, r.Magic) {
+		switch {
+		case rec.Kind == KindBlock && rec.Seqs() == e.Seqs():
+			return rec.decodeBlock(&s.block), nil
+		case rec.Kind == KindPackets:
+			s.pieces = rec.appendPieces(s.pieces, e.Seqs())
+		}
+	}
+	return s.pieces, err
+}
+
+// ReadMarks returns the intact marks of an extent.
+func (r *File) ReadMarks(e Extent) (marks []moldcast.Mark, err error) {
+	buf, err := r.read(e, nil)
+	for _, rec := range All(buf, r.Magic) {
+		if rec.Kind != KindMarks {
+			continue
+		}
+		for m := range ParseMarks(rec.Body) {
+			marks = append(marks, m)
+		}
+	}
+	return marks, err
+}
+
+// Scratch is memory for reading one extent after another.
+type Scratch struct {
+	bytes  []byte
+	pieces []moldcast.Piece
+	block  block.Buffer
+}
+
+// NewFile takes over f, whose records begin with m. The magic may be set later.
+func NewFile(f vfs.File, m Magic) *File { return &File{Magic: m, f: f} }

@@ -1,0 +1,118 @@
+package record
+
+import (
+	"slices"
+
+	"github.com/google/btree"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Span is a half-open range of bytes in a file.
+type Span struct{ At, End int64 }
+
+// extentSize is the most bytes of a journal that one index entry covers, unless
+// a single packet is larger.
+const extentSize = 64 << 10
+
+// An Extent is what a reader fetches at once: one block of a segment, or some
+// journal records with consecutive messages.
+type Extent struct {
+	ledger.TimedRange
+	spans []Span
+	Size  int64 // of all spans
+}
+
+// add appends a record of the file to e.
+func (e *Extent) add(t ledger.TimedRange, s Span) {
+	e.Include(t)
+	e.Size += s.End - s.At
+	if n := len(e.spans); n > 0 && e.spans[n-1].End == s.At {
+		e.spans[n-1].End = s.End
+	} else {
+		e.spans = append(e.spans, s)
+	}
+}
+
+// Clone returns a copy that stays valid while e grows.
+func (e *Extent) Clone() Extent { return Extent{e.TimedRange, slices.Clone(e.spans), e.Size} }
+
+// Index finds the records of one recording in one file.
+type Index struct {
+	extents     *btree.BTreeG[indexEntry] // they do not overlap
+	newest      *Extent                   // the one that may still grow, or nil
+	MarkExtents []Extent                  // in order of arrival
+}
+
+type indexEntry struct {
+	first moldcast.Seq
+	*Extent
+}
+
+const btreeDegree = 32
+
+// NewIndex returns an empty index.
+func NewIndex() Index {
+	return Index{extents: btree.NewG(btreeDegree, func(a, b indexEntry) bool { return a.first < b.first })}
+}
+
+// Add enters a record that lies at s.
+func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
+	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }
+	switch kind {
+	case KindMarks:
+		if n := len(x.MarkExtents); n == 0 || !fits(&x.MarkExtents[n-1]) {
+			x.MarkExtents = append(x.MarkExtents, Extent{})
+		}
+		x.MarkExtents[len(x.MarkExtents)-1].add(t, s)
+	case KindPackets, KindBlock:
+		if kind == KindBlock || x.newest == nil || x.newest.Next != t.First || !fits(x.newest) {
+			x.newest = &Extent{}
+			x.extents.ReplaceOrInsert(indexEntry{t.First, x.newest})
+		}
+		x.newest.add(t, s)
+	}
+}
+
+// Seek returns the extent that contains q, or else the next one, or else nil.
+func (x *Index) Seek(q moldcast.Seq) (found *Extent) {
+	take := func(e indexEntry) bool {
+		found = e.Extent
+		return false
+	}
+	x.extents.DescendLessOrEqual(indexEntry{first: q}, take)
+	if found == nil || found.Next <= q {
+		found = nil
+		x.extents.AscendGreaterOrEqual(indexEntry{first: q}, take)
+	}
+	return found
+}
+
+// Remove takes a range out of the index, so that it can be stored again.
+func (x *Index) Remove(r moldcast.Range) {
+	x.newest = nil
+	for e := x.Seek(r.First); e != nil && e.First < r.Next; e = x.Seek(r.First) {
+		x.extents.Delete(indexEntry{first: e.First})
+		below, above := *e, *e
+		below.Next, above.First = r.First, r.Next
+		for _, rest := range []*Extent{&below, &above} {
+			if rest.First < rest.Next {
+				x.extents.ReplaceOrInsert(indexEntry{rest.First, rest})
+			}
+		}
+	}
+}
+
+// FirstAfter returns the beginning of the first extent with a message at or
+// after t, or ledger.MaxSeq. It skips the extents that end before from.
+func (x *Index) FirstAfter(from moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+	first := ledger.MaxSeq
+	x.extents.Ascend(func(e indexEntry) bool {
+		if e.To >= t && e.Next > from {
+			first = e.First
+		}
+		return first == ledger.MaxSeq
+	})
+	return first
+}

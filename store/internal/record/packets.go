@@ -1,0 +1,100 @@
+package record
+
+import (
+	"bytes"
+	"iter"
+	"sort"
+	"sync"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Packets yields the packets of a record of KindPackets that was built in this
+// process, beginning with the one that contains from.
+func (r Record) Packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
+	return func(yield func(moldcast.Piece) bool) {
+		p := moldcast.Piece{First: r.First}
+		for b := r.Body; ; {
+			size := moldcast.ParsePiece(&p, b, ledger.EndOf(&p))
+			if size == 0 || ledger.EndOf(&p) > from && !yield(p) {
+				return
+			}
+			b = b[size:]
+		}
+	}
+}
+
+var decoders = sync.Pool{New: func() any { return new(block.Decoder) }}
+
+// decodeBlock returns the messages of a record of KindBlock. If they cannot be
+// decoded it returns none, so the caller treats them as damaged.
+func (r Record) decodeBlock(buf *block.Buffer) []moldcast.Piece {
+	d := decoders.Get().(*block.Decoder)
+	defer decoders.Put(d)
+	pieces, _ := d.Decode(buf, r.Body, block.MaxSize)
+	return pieces
+}
+
+// appendPieces appends the messages of a record of KindPackets that lie within a
+// range. It stops at a malformed packet, so the caller treats the rest as damaged.
+func (r Record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []moldcast.Piece {
+	for b, next := r.Body, r.First; len(b) > 0 && next < within.Next; {
+		last := len(dst)
+		dst = append(dst, moldcast.Piece{})
+		p := &dst[last]
+		size := moldcast.ParsePiece(p, b, next)
+		if _, err := moldcast.ParseMessages(p.Msgs.Framed(), p.Msgs.Len()); size == 0 || err != nil {
+			return dst[:last]
+		}
+		b = b[size:]
+		next = ledger.EndOf(p)
+		switch {
+		case next <= within.First:
+			dst = dst[:last]
+		case p.First < within.First || next > within.Next:
+			*p = Clip(*p, within)
+		}
+	}
+	return dst
+}
+
+// Clip returns the part of p that lies in r. They must overlap.
+func Clip(p moldcast.Piece, r moldcast.Range) moldcast.Piece {
+	if p.First < r.First {
+		p.Cut(int(r.First - p.First))
+	}
+	if p.Range().Next > r.Next {
+		p.Msgs, _ = p.Msgs.Split(int(r.Next - p.First))
+	}
+	return p
+}
+
+// SamePiece reports whether two packets are equal in everything that is stored.
+func SamePiece(a, b *moldcast.Piece) bool {
+	return a.First == b.First && a.Time == b.Time && a.Arrival == b.Arrival && a.Line == b.Line && a.Flags == b.Flags &&
+		a.Header == b.Header && bytes.Equal(a.Msgs.Framed(), b.Msgs.Framed())
+}
+
+// Unreadable returns the parts of want that the pieces do not cover. The pieces
+// are in sequence order.
+func Unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
+	var got moldcast.Set
+	for i, from := 0, 0; i < len(pieces); i++ {
+		if end := ledger.EndOf(&pieces[i]); i+1 == len(pieces) || pieces[i+1].First != end {
+			got.Add(moldcast.Range{First: pieces[from].First, Next: end})
+			from = i + 1
+		}
+	}
+	return got.Missing(want)
+}
+
+// From returns the pieces beginning with the one that contains q, or nil.
+func From(pieces []moldcast.Piece, q moldcast.Seq) []moldcast.Piece {
+	i := sort.Search(len(pieces), func(i int) bool { return pieces[i].Range().Next > q })
+	if i == len(pieces) || pieces[i].First > q {
+		return nil
+	}
+	return pieces[i:]
+}

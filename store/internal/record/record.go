@@ -1,0 +1,177 @@
+// Package record encodes, checks and indexes records. A record is the unit that has a
+// checksum, in journals, segments and snapshots. One that fails its check is never used.
+//
+// Integers are big-endian, and times are ns since 1970. A record has this format:
+//
+//	magic u32, CRC-32C of the rest u32, length of the body u32, kind u8, run u16,
+//	bytes of messages u32, first u64, next u64, earliest i64, latest i64, body
+//
+// The body of a record of messages is a series of packets, whose messages are
+// framed as on the wire:
+//
+//	size u32, count u16, line u8, flags u8, time i64, [arrival time i64],
+//	[send time i64, offset u64, flags u32], messages
+//
+// Bit 31 of the first size says that the arrival time is present, and bit 30 the
+// [moldcast.Header]. The body of a record of marks is a series of [moldcast.Mark].
+// Bit 7 of the kind says that the datagram is present:
+//
+//	kind u8, line u8, next u64, time i64, [length u16, datagram]
+package record
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"hash/crc32"
+	"io"
+	"iter"
+	"math/rand/v2"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// A Record is a decoded record.
+type Record struct {
+	Kind Kind
+	Run  uint16 // index in the slot of the journal
+	Raw  uint32 // bytes of its messages, with their length fields
+	ledger.TimedRange
+	Body []byte
+}
+
+// Kind says what the body of a record holds.
+type Kind uint8
+
+// The kinds of records.
+const (
+	KindPackets Kind = iota + 1 // consecutive messages, uncompressed
+	KindBlock                   // messages compressed by package block
+	KindMarks                   // packets that use no sequence numbers
+	KindNotes                   // ledger.Notes as JSON
+	KindBytes                   // a piece of a snapshot
+)
+
+// Sizes of a record in bytes.
+const (
+	HeaderSize = 51
+	MaxSize    = 1 << 20 // with the header
+)
+
+var (
+	be         = binary.BigEndian
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+)
+
+// Checksum returns the CRC-32C of b.
+func Checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// Magic begins each record of a file. It is random, so that a sender cannot put
+// a forged record into a message for a scan to find after damage.
+type Magic uint32
+
+// NewMagic returns a random magic, which is never 0.
+func NewMagic() Magic { return Magic(rand.Uint32() | 1<<31) }
+
+// Size returns the length of the encoded record.
+func (r Record) Size() int64 { return HeaderSize + int64(len(r.Body)) }
+
+// AppendTo appends the encoded record to dst.
+func (r Record) AppendTo(dst []byte, m Magic) []byte {
+	start := len(dst)
+	dst = be.AppendUint32(dst, uint32(m))
+	dst = be.AppendUint32(dst, 0)
+	dst = be.AppendUint32(dst, uint32(len(r.Body)))
+	dst = append(dst, byte(r.Kind))
+	dst = be.AppendUint16(dst, r.Run)
+	dst = be.AppendUint32(dst, r.Raw)
+	dst = be.AppendUint64(dst, uint64(r.First))
+	dst = be.AppendUint64(dst, uint64(r.Next))
+	dst = be.AppendUint64(dst, uint64(r.From))
+	dst = be.AppendUint64(dst, uint64(r.To))
+	dst = append(dst, r.Body...)
+	be.PutUint32(dst[start+4:], Checksum(dst[start+8:]))
+	return dst
+}
+
+// Parse reads the record at the beginning of b, if it has the magic and its
+// checksum is right. Its body aliases b.
+func Parse(b []byte, m Magic) (r Record, ok bool) {
+	if len(b) < HeaderSize || Magic(be.Uint32(b)) != m {
+		return r, false
+	}
+	size := HeaderSize + int64(be.Uint32(b[8:]))
+	if size > int64(min(len(b), MaxSize)) || Checksum(b[8:size]) != be.Uint32(b[4:]) {
+		return r, false
+	}
+	return Record{
+		Kind: Kind(b[12]),
+		Run:  be.Uint16(b[13:]),
+		Raw:  be.Uint32(b[15:]),
+		TimedRange: ledger.TimedRange{
+			First: moldcast.Seq(be.Uint64(b[19:])),
+			Next:  moldcast.Seq(be.Uint64(b[27:])),
+			From:  moldcast.Stamp(be.Uint64(b[35:])),
+			To:    moldcast.Stamp(be.Uint64(b[43:])),
+		},
+		Body: b[HeaderSize:size],
+	}, true
+}
+
+// All yields the intact records in b with their offsets, and skips all
+// other bytes.
+func All(b []byte, m Magic) iter.Seq2[int64, Record] {
+	return func(yield func(int64, Record) bool) {
+		for at := int64(0); at < int64(len(b)); {
+			if r, ok := Parse(b[at:], m); ok {
+				if !yield(at, r) {
+					return
+				}
+				at += r.Size()
+				continue
+			}
+			skip := bytes.IndexByte(b[at+1:], byte(m>>24))
+			if skip < 0 {
+				return
+			}
+			at += 1 + int64(skip)
+		}
+	}
+}
+
+// Scan calls visit for each intact record in a part of a file, until
+// visit returns false. The body of a record is valid only during the call.
+func Scan(f io.ReaderAt, m Magic, part Span, visit func(at int64, r Record) bool) error {
+	window := make([]byte, max(0, min(part.End-part.At, 2*MaxSize)))
+	for base := part.At; base < part.End; {
+		n, err := f.ReadAt(window[:min(int64(len(window)), part.End-base)], base)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		// A record that the window cuts off begins in the second half.
+		advance := int64(MaxSize)
+		for at, r := range All(window[:n], m) {
+			if !visit(base+at, r) {
+				return nil
+			}
+			advance = max(advance, at+r.Size())
+		}
+		if err == io.EOF || base+int64(n) == part.End {
+			break
+		}
+		base += advance
+	}
+	return nil
+}
+
+// OfNotes encodes notes with at most one hole, which becomes the range of
+// the record.
+func OfNotes(n ledger.Notes) Record {
+	r := Record{Kind: KindNotes}
+	r.Body, _ = json.Marshal(n) // The writer accepts only values that can be encoded.
+	if len(n.Holes) > 0 {
+		r.First, r.Next = n.Holes[0].First, n.Holes[0].Next
+	}
+	return r
+}

@@ -1,0 +1,61 @@
+package record
+
+import (
+	"cmp"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Totals count the messages and marks of a run or segment.
+type Totals struct {
+	Bounds   ledger.TimedRange `json:"bounds"`
+	Messages uint64            `json:"messages"`
+	Raw      uint64            `json:"bytes_raw"`
+	Marks    MarkTotals        `json:"marks,omitzero"`
+}
+
+// Count adds messages that take raw bytes with their length fields.
+func (t *Totals) Count(r ledger.TimedRange, raw uint64) {
+	t.Bounds.Include(r)
+	t.Messages += r.Seqs().Len()
+	t.Raw += raw
+}
+
+// MarkTotals describe the marks of a run or segment.
+type MarkTotals struct {
+	Unsequenced uint64 `json:"unsequenced,omitempty"`
+
+	// From and To are the earliest and the latest time of the marks with a datagram, or 0.
+	From moldcast.Stamp `json:"from"`
+	To   moldcast.Stamp `json:"to"`
+}
+
+// Count adds one mark.
+func (t *MarkTotals) Count(m moldcast.Mark) {
+	if m.Kind == moldcast.Unsequenced {
+		t.Unsequenced++
+	}
+	if len(m.Datagram) > 0 {
+		t.Include(MarkTotals{From: m.Stamp, To: m.Stamp})
+	}
+}
+
+// Include adds other totals.
+func (t *MarkTotals) Include(o MarkTotals) {
+	t.Unsequenced += o.Unsequenced
+	if o.From != 0 {
+		t.From, t.To = min(cmp.Or(t.From, o.From), o.From), max(t.To, o.To)
+	}
+}
+
+// MarkTotals counts the marks of a record of KindMarks. Other records have none.
+func (r Record) MarkTotals() (t MarkTotals) {
+	if r.Kind != KindMarks {
+		return t
+	}
+	for m := range ParseMarks(r.Body) {
+		t.Count(m)
+	}
+	return t
+}

@@ -1,0 +1,209 @@
+// Package s3 stores immutable objects in an S3 object store, and reads them through a
+// cache. It knows nothing about their content.
+package s3
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+const (
+	tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
+
+	// An upload that is slower than minRate bytes per second has stalled.
+	minRate = 64 << 10
+)
+
+// Object identifies one version of an object.
+type Object struct {
+	Key     string `json:"key"` // relative to the prefix
+	Size    int64  `json:"bytes"`
+	ETag    string `json:"etag,omitempty"`
+	Version string `json:"version,omitempty"` // empty if the bucket has no versions
+}
+
+// List returns all versions of the objects whose keys begin with prefix, oldest
+// first. A delete marker hides nothing, because object lock does not prevent one.
+func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	versioning, err := b.client.GetBucketVersioning(ctx, b.name)
+	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
+		return nil, b.explain("list", prefix, err)
+	}
+	objects := map[string][]Object{}
+	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
+	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
+		if o.Err != nil {
+			return nil, b.explain("list", prefix, o.Err)
+		}
+		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
+			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID})
+		}
+	}
+	return objects, b.explain("list", prefix, ctx.Err())
+}
+
+// Status describes an object.
+type Status struct {
+	Object
+	Tag    string // from Put
+	Locked string // why the store refuses to delete it, or ""
+}
+
+// Stat describes a version of an object, or the newest one if o has no version.
+// The error wraps fs.ErrNotExist if there is none.
+func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
+	info, err := b.client.StatObject(ctx, b.name, b.prefix+o.Key, minio.StatObjectOptions{VersionID: o.Version})
+	s := Status{Object: Object{o.Key, info.Size, info.ETag, info.VersionID}, Tag: info.UserMetadata[tagKey]}
+	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date"))
+	if info.Metadata.Get("X-Amz-Object-Lock-Legal-Hold") == string(minio.LegalHoldEnabled) {
+		s.Locked = "legal hold"
+	} else if until.After(time.Now()) {
+		s.Locked = "locked until " + until.UTC().Format(time.DateOnly)
+	}
+	return s, b.explain("check", o.Key, err)
+}
+
+func (b *Bucket) putOptions() minio.PutObjectOptions {
+	o := minio.PutObjectOptions{SendContentMd5: true}
+	if b.lock > 0 {
+		o.Mode, o.RetainUntilDate = minio.Compliance, time.Now().Add(b.lock).UTC()
+	}
+	return o
+}
+
+func (b *Bucket) put(ctx context.Context, o Object, content io.Reader, options minio.PutObjectOptions) (Object, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute+time.Duration(o.Size/minRate)*time.Second)
+	defer cancel()
+	info, err := b.client.PutObject(ctx, b.name, b.prefix+o.Key, content, o.Size, options)
+	o.ETag, o.Version = info.ETag, info.VersionID
+	return o, err
+}
+
+// Put uploads o.Size bytes under o.Key. The store checks the MD5 of each part. Put
+// replaces an object, because not every store can prevent that for several parts.
+func (b *Bucket) Put(ctx context.Context, o Object, content io.Reader, tag string) (Object, error) {
+	options := b.putOptions()
+	if tag != "" {
+		options.UserMetadata = map[string]string{tagKey: tag}
+	}
+	o, err := b.put(ctx, o, content, options)
+	return o, b.explain("write", o.Key, err)
+}
+
+// Create stores a small object, unless the key exists.
+func (b *Bucket) Create(ctx context.Context, key string, content []byte) error {
+	options := b.putOptions()
+	options.DisableMultipart = true
+	options.SetMatchETagExcept("*")
+	_, err := b.put(ctx, Object{Key: key, Size: int64(len(content))}, bytes.NewReader(content), options)
+	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
+		return nil
+	}
+	return b.explain("write", key, err)
+}
+
+// Remove deletes a version for good. Without a version, a versioned bucket would
+// only hide the object, even a locked one.
+func (b *Bucket) Remove(ctx context.Context, o Object) error {
+	return b.explain("delete", o.Key, b.client.RemoveObject(ctx, b.name, b.prefix+o.Key, minio.RemoveObjectOptions{VersionID: o.Version}))
+}
+
+// SetLegalHold sets or clears the legal hold of objects. It does nothing if the
+// bucket has no object lock, and it skips objects that do not exist.
+func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) error {
+	enabled, _, _, _, err := b.client.GetObjectLockConfig(ctx, b.name)
+	if err == nil && enabled == "" || hasCode(err, "ObjectLockConfigurationNotFoundError", minio.NotImplemented) {
+		return nil
+	} else if err != nil {
+		return b.explain("read the object lock of", "", err)
+	}
+	status := minio.LegalHoldDisabled
+	if on {
+		status = minio.LegalHoldEnabled
+	}
+	for _, o := range objects {
+		err := b.client.PutObjectLegalHold(ctx, b.name, b.prefix+o.Key, minio.PutObjectLegalHoldOptions{VersionID: o.Version, Status: &status})
+		if err != nil && !hasCode(err, absent...) {
+			return b.explain("set the legal hold of", o.Key, err)
+		}
+	}
+	return nil
+}
+
+// AbortUploads removes unfinished multipart uploads, whose parts are invisible but
+// take space. It selects those that have a key with the prefix and are abandoned.
+func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func(key string, began time.Time) bool) (err error) {
+	for u := range b.client.ListIncompleteUploads(ctx, b.name, b.prefix+prefix, true) {
+		if u.Err == nil && abandoned(strings.TrimPrefix(u.Key, b.prefix), u.Initiated) {
+			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
+		}
+		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
+			err = b.explain("remove the unfinished uploads of", prefix, u.Err)
+		}
+	}
+	return err
+}
+
+// absent are the codes of S3 for an object that does not exist.
+var absent = []string{minio.NoSuchKey, minio.NoSuchVersion}
+
+func hasCode(err error, codes ...string) bool {
+	return slices.Contains(codes, minio.ToErrorResponse(err).Code)
+}
+
+// Error is a request that failed. It says nothing about the stored data.
+type Error struct {
+	Forbidden bool // the store has refused it
+	canceled  bool
+	text      string
+}
+
+func (e *Error) Error() string { return e.text }
+
+// Is matches disk.ErrUnavailable, and a cancellation. It hides other causes, because
+// a missing file of credentials could pass for damage.
+func (e *Error) Is(target error) bool {
+	return target == disk.ErrUnavailable || e.canceled && target == context.Canceled
+}
+
+// explain adds the place and some advice to an error of the client.
+func (b *Bucket) explain(action, key string, err error) error {
+	response, advice := minio.ToErrorResponse(err), ""
+	switch {
+	case err == nil:
+		return nil
+	case hasCode(err, absent...):
+		return fmt.Errorf("%s: %w", b.URL(key), fs.ErrNotExist)
+	case hasCode(err, minio.NoSuchBucket):
+		advice = "; create the bucket, or check its name and AWS_ENDPOINT_URL"
+	case response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusUnauthorized:
+		advice = "; check the credentials and their permissions"
+	case b.lock > 0 && action == "write" && response.StatusCode == http.StatusBadRequest:
+		advice = "; object_lock needs a bucket that was created with object lock"
+	}
+	if request, ok := errors.AsType[*url.Error](err); ok {
+		err = request.Err // Its URL would repeat the key.
+	}
+	cause := response.Message
+	if cause == "" {
+		cause = err.Error()
+	}
+	cause = strings.TrimSuffix(cause, ".")
+	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)
+	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
+}

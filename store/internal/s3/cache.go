@@ -1,0 +1,140 @@
+package s3
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+)
+
+const (
+	chunksInMemory = 128
+	diskBlock      = 4096 // what even the smallest file occupies
+)
+
+// Cache keeps the chunks that were used last, in memory and on disk. Processes may
+// share its directory. Each file ends with a CRC-32, so a torn or damaged one is
+// fetched again. It is safe for concurrent use.
+type Cache struct {
+	dir    string
+	size   int64
+	log    *slog.Logger
+	memory *lru.Cache[string, func() ([]byte, error)] // each waits for its chunk
+	warn   sync.Once
+
+	mu   sync.Mutex // held while a file is written
+	room int64      // bytes that may be written before the next trim
+}
+
+// NewCache returns a cache of at most size bytes below dir. Each further process
+// that shares it can add an eighth. Without a dir or a size, it uses only memory.
+func NewCache(dir string, size int64, log *slog.Logger) *Cache {
+	c := &Cache{log: log}
+	if dir != "" && size > 0 {
+		c.dir, c.size = filepath.Join(dir, "chunks"), size
+	}
+	c.memory, _ = lru.New[string, func() ([]byte, error)](chunksInMemory) // It fails only for sizes below 1.
+	return c
+}
+
+func (c *Cache) recent(name string) bool { return c.memory.Contains(name) }
+
+// get returns a chunk. Concurrent callers share one call of fetch.
+func (c *Cache) get(name string, fetch func() ([]byte, error)) ([]byte, error) {
+	wait, ok := c.memory.Get(name)
+	if !ok {
+		wait, _ = c.add(name, fetch)
+	}
+	return wait()
+}
+
+// prefetch begins to load a chunk. An error is left to the reader that needs it.
+func (c *Cache) prefetch(name string, fetch func() ([]byte, error)) {
+	if wait, added := c.add(name, fetch); added {
+		go wait()
+	}
+}
+
+func (c *Cache) add(name string, fetch func() ([]byte, error)) (wait func() ([]byte, error), added bool) {
+	wait = sync.OnceValues(func() ([]byte, error) {
+		if data, ok := c.read(name); ok {
+			return data, nil
+		}
+		data, err := fetch()
+		if err != nil {
+			c.memory.Remove(name)
+		} else if err := c.write(name, data); err != nil {
+			c.warn.Do(func() { c.log.Warn("the cache on disk cannot be written; reading continues without it", "err", err) })
+		}
+		return data, err
+	})
+	if other, exists, _ := c.memory.PeekOrAdd(name, wait); exists {
+		return other, false
+	}
+	return wait, true
+}
+
+func (c *Cache) remove(name string) {
+	c.memory.Remove(name)
+	if c.dir != "" {
+		_ = os.Remove(filepath.Join(c.dir, name)) // Most chunks have no file.
+	}
+}
+
+func (c *Cache) read(name string) (data []byte, ok bool) {
+	if c.dir == "" {
+		return nil, false
+	}
+	file := filepath.Join(c.dir, name)
+	data, _ = os.ReadFile(file)
+	n := len(data) - crc32.Size
+	if n <= 0 || crc32.ChecksumIEEE(data[:n]) != binary.BigEndian.Uint32(data[n:]) {
+		return nil, false
+	}
+	_ = os.Chtimes(file, time.Time{}, time.Now()) // Without the new time, it is only removed sooner.
+	return data[:n], true
+}
+
+func (c *Cache) write(name string, data []byte) error {
+	size := int64(len(data)) + diskBlock
+	if size > c.size {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if size > c.room {
+		if err := os.MkdirAll(c.dir, 0o700); err != nil {
+			return err
+		}
+		c.room = max(size, c.size/8)
+		c.trim(c.size - c.room)
+	}
+	c.room -= size
+	return os.WriteFile(filepath.Join(c.dir, name), binary.BigEndian.AppendUint32(slices.Clip(data), crc32.ChecksumIEEE(data)), 0o600)
+}
+
+// trim removes all but the most recently used bytes. It ignores errors, because
+// another process may remove the same files.
+func (c *Cache) trim(keep int64) {
+	entries, _ := os.ReadDir(c.dir)
+	var files []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			files = append(files, info)
+		}
+	}
+	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, f := range files {
+		keep -= f.Size() + diskBlock
+		if keep < 0 {
+			_ = os.Remove(filepath.Join(c.dir, f.Name()))
+		}
+	}
+}

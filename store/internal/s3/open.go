@@ -1,0 +1,124 @@
+package s3
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+const (
+	scheme   = "s3://"
+	attempts = 6                // of each request, within about 3 s if the store refuses them
+	patience = 15 * time.Second // for the answer to a request
+)
+
+// Bucket is a prefix in a bucket. It is safe for concurrent use.
+type Bucket struct {
+	client       *minio.Client
+	name, prefix string // the prefix is empty or ends with a slash
+	lock         time.Duration
+	cache        *Cache
+	failed       atomic.Pointer[failure]
+}
+
+// IsURL reports whether the name of an archive means a bucket.
+func IsURL(name string) bool { return strings.HasPrefix(name, scheme) }
+
+// CheckURL returns an error unless address has the form s3://BUCKET or s3://BUCKET/PREFIX.
+func CheckURL(address string) error {
+	rest := strings.TrimSuffix(strings.TrimPrefix(address, scheme), "/")
+	name, _, _ := strings.Cut(rest, "/")
+	if !IsURL(address) || s3utils.CheckValidBucketName(name) != nil || path.Clean(rest) != rest {
+		return fmt.Errorf("%q is not a bucket; want s3://BUCKET/PREFIX", address)
+	}
+	return nil
+}
+
+// Endpoint returns the URL of the object store that the environment selects.
+func Endpoint() string {
+	return cmp.Or(firstVariable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+}
+
+// Open prepares the use of s3://BUCKET/PREFIX without a request. The environment
+// supplies the endpoint and the credentials. With a positive lock, each new object
+// is retained for that long in compliance mode.
+func Open(address string, cache *Cache, lock time.Duration) (*Bucket, error) {
+	if err := CheckURL(address); err != nil {
+		return nil, err
+	}
+	b := &Bucket{cache: cache, lock: lock}
+	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
+	var err error
+	b.client, err = newClient()
+	if err != nil {
+		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
+	}
+	return b, nil
+}
+
+// URL returns the address of a key. For an empty key it is that of the prefix.
+func (b *Bucket) URL(key string) string { return scheme + path.Join(b.name, b.prefix, key) }
+
+func newClient() (*minio.Client, error) {
+	endpoint, err := url.Parse(Endpoint())
+	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
+		return nil, fmt.Errorf("AWS_ENDPOINT_URL is %q; want http://HOST:PORT or https://HOST:PORT", Endpoint())
+	}
+	styles := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
+	style, ok := styles[os.Getenv("AWS_S3_ADDRESSING_STYLE")]
+	if !ok {
+		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
+	}
+	transport, _ := minio.DefaultTransport(false) // It cannot fail.
+	transport.ResponseHeaderTimeout = patience
+	transport.MaxIdleConnsPerHost = 64
+	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
+		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+		if pem, _ := os.ReadFile(file); !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("AWS_CA_BUNDLE is %s; want a readable file with PEM certificates", file)
+		}
+	}
+	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.EnvMinio{}, &credentials.FileAWSCredentials{}}
+	if os.Getenv("AWS_EC2_METADATA_DISABLED") != "true" {
+		providers = append(providers, &credentials.IAM{Client: &http.Client{Timeout: 3 * time.Second}})
+	}
+	return minio.New(endpoint.Host, &minio.Options{
+		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
+		Region: firstVariable("AWS_REGION", "AWS_DEFAULT_REGION"), BucketLookup: style,
+		Transport: transport, MaxRetries: attempts,
+	})
+}
+
+// required fails where the chain would continue without credentials.
+type required struct{ *credentials.Chain }
+
+func (r required) RetrieveWithCredContext(c *credentials.CredContext) (credentials.Value, error) {
+	value, err := r.Chain.RetrieveWithCredContext(c)
+	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
+		err = errors.New("there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use ~/.aws/credentials or an instance role")
+	}
+	return value, err
+}
+
+// firstVariable returns the first value that the environment has for the names, or "".
+func firstVariable(names ...string) string {
+	for _, name := range names {
+		if value := os.Getenv(name); value != "" {
+			return value
+		}
+	}
+	return ""
+}

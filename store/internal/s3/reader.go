@@ -1,0 +1,163 @@
+package s3
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// An object is fetched in chunks. The last one is larger, so that one request
+// yields the footer, the index and the seal of a table.
+const (
+	chunkSize = 320 << 10 // more than a block, which therefore touches at most two chunks
+	tailSize  = 512 << 10
+	readAhead = 8 // chunks; at 20 ms for a request, that is over 100 MB/s
+
+	// After a failed read, the next ones fail at once for this long. Otherwise they
+	// would occupy the goroutines that also answer requests from the local disk.
+	pause = 2 * time.Second
+)
+
+type failure struct {
+	err error
+	at  time.Time
+}
+
+// reader reads one object. It is safe for concurrent use.
+type reader struct {
+	ctx    context.Context
+	bucket *Bucket
+	Object
+	id   string // of this content, in the cache
+	tail int64  // the offset of the last chunk
+	last int64  // its number
+}
+
+func (b *Bucket) reader(ctx context.Context, o Object) *reader {
+	r := &reader{ctx: ctx, bucket: b, Object: o, tail: max(0, o.Size-tailSize)}
+	r.id = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, b.client.EndpointURL(), b.URL(""), o)))
+	r.last = (r.tail + chunkSize - 1) / chunkSize
+	return r
+}
+
+// Open fetches the end of an object and returns a reader for all of it. Its reads
+// end with ctx. Errors are *Error, or they wrap fs.ErrNotExist.
+func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) {
+	r := b.reader(ctx, o)
+	_, err := b.cache.get(r.name(r.last), r.fetcher(r.last))
+	return io.NewSectionReader(r, 0, o.Size), err
+}
+
+// ReadAll returns the content of a small object. Errors are those of Open.
+func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
+	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
+}
+
+// Forget removes an object from the cache, so that the next read sees the store.
+func (b *Bucket) Forget(o Object) {
+	r := b.reader(context.Background(), o)
+	for i := range r.last + 1 {
+		b.cache.remove(r.name(i))
+	}
+}
+
+func (r *reader) name(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
+
+func (r *reader) start(chunk int64) int64 { return min(chunk*chunkSize, r.tail) }
+
+func (r *reader) ReadAt(p []byte, at int64) (n int, err error) {
+	cache := r.bucket.cache
+	for n < len(p) {
+		i := at / chunkSize
+		if at >= r.tail {
+			i = r.last
+		}
+		// A single block touches at most two chunks. A third one means a sequential reader.
+		if cache.recent(r.name(i-1)) && cache.recent(r.name(i-2)) {
+			for next := i + 1; next <= min(i+readAhead, r.last); next++ {
+				cache.prefetch(r.name(next), r.fetcher(next))
+			}
+		}
+		data, err := cache.get(r.name(i), r.fetcher(i))
+		if err != nil {
+			return n, err
+		}
+		if at-r.start(i) >= int64(len(data)) {
+			return n, io.EOF // The object was truncated.
+		}
+		copied := copy(p[n:], data[at-r.start(i):])
+		n += copied
+		at += int64(copied)
+	}
+	return n, nil
+}
+
+// fetcher returns the function that requests a chunk. Its result is short if the object is.
+func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
+	return func() ([]byte, error) {
+		b := r.bucket
+		start, end := r.start(chunk), r.start(chunk+1)
+		if chunk == r.last {
+			end = r.Size
+		}
+		if f := b.failed.Load(); f != nil && time.Since(f.at) < pause {
+			return nil, f.err
+		}
+		data, err := r.fetch(start, end)
+		if hasCode(err, minio.InvalidRange) {
+			return nil, nil
+		}
+		unreachable := err != nil && minio.ToErrorResponse(err).StatusCode/100 != 4 && r.ctx.Err() == nil
+		if err = b.explain("read", r.Key, err); unreachable {
+			b.failed.Store(&failure{err, time.Now()})
+		}
+		return data, err
+	}
+}
+
+func (r *reader) fetch(start, end int64) (data []byte, err error) {
+	options := minio.GetObjectOptions{VersionID: r.Version}
+	if start == end {
+		return nil, nil
+	}
+	_ = options.SetRange(start, end-1) // It fails only for an empty range.
+	ctx, cancel := context.WithTimeout(r.ctx, patience)
+	defer cancel()
+	// The client repeats a request that fails, but not one whose body breaks off.
+	for range attempts {
+		body, _, _, failed := minio.Core{Client: r.bucket.client}.GetObject(ctx, r.bucket.name, r.bucket.prefix+r.Key, options)
+		if failed != nil {
+			return nil, failed
+		}
+		data, err = io.ReadAll(io.LimitReader(body, end-start))
+		body.Close()
+		if err == nil {
+			break
+		}
+	}
+	return data, err
+}
+
+// Hash returns the SHA-256 of what the store holds now, in hexadecimal. It neither uses
+// nor fills the cache. Errors are those of Open.
+func (b *Bucket) Hash(ctx context.Context, o Object) (string, error) {
+	const step = 4 << 20 // Each request must end within the time that patience gives it.
+	r := b.reader(ctx, o)
+	h := sha256.New()
+	for at := int64(0); at < o.Size; at += step {
+		data, err := r.fetch(at, min(at+step, o.Size))
+		if hasCode(err, minio.InvalidRange) {
+			break // The object was truncated.
+		}
+		if err != nil {
+			return "", b.explain("read", o.Key, err)
+		}
+		h.Write(data)
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}

@@ -1,0 +1,129 @@
+// Package segment writes and reads one segment: a sealed, immutable Pebble table with
+// what one journal held of one recording. It has these keys:
+//
+//	'b' first u64    a record with a block of package block
+//	'm' counter u64  a record with marks, in order of arrival
+//	'r'              kind, first, next, earliest and latest of each record
+//	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
+//
+// The headers of the records repeat the index, and the seal repeats the line in the
+// manifest. So a segment with a damaged structure can still be read.
+package segment
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/binary"
+	"encoding/json"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+var be = binary.BigEndian
+
+// The first byte of each key in a segment.
+const (
+	keyBlock = 'b' // and the first sequence
+	keyMarks = 'm' // and a counter
+	keyIndex = 'r' // the ranges of the records
+	keySeal  = 's'
+)
+
+// indexRow is one element of the value of keyIndex. There is a row for each
+// record, in the order of the keys.
+type indexRow struct {
+	Kind  record.Kind
+	Range ledger.TimedRange
+}
+
+// Summary is what both the seal and the manifest say about a segment.
+type Summary struct {
+	Recording string       `json:"recording"`
+	Number    uint64       `json:"number"` // of its journal
+	Magic     record.Magic `json:"magic"`  // of its journal and of its records
+	Sealed    time.Time    `json:"sealed"`
+	Node      string       `json:"node,omitempty"`
+	Blocks    int          `json:"blocks"`
+	LastMark  moldcast.Seq `json:"last_mark,omitempty"` // the highest sequence in a mark
+	Ranges    rangeList    `json:"ranges"`
+	record.Totals
+	ledger.Notes
+}
+
+// Info describes the file of a segment.
+type Info struct {
+	Summary
+	Size   int64  `json:"bytes_disk"`
+	SHA256 string `json:"sha256"`
+}
+
+// rangeList is a JSON array, or a base64 string of varints if it is long. A lossy
+// feed without retransmission has very many ranges.
+type rangeList []ledger.TimedRange
+
+func (l rangeList) MarshalJSON() ([]byte, error) {
+	if len(l) <= 100 {
+		return json.Marshal([]ledger.TimedRange(l))
+	}
+	var packed []byte
+	var last ledger.TimedRange
+	for _, t := range l {
+		for _, step := range [...]int64{int64(t.First - last.Next), int64(t.Next - t.First), int64(t.From - last.To), int64(t.To - t.From)} {
+			packed = binary.AppendVarint(packed, step)
+		}
+		last = t
+	}
+	return json.Marshal(packed)
+}
+
+func (l *rangeList) UnmarshalJSON(data []byte) error {
+	if data[0] != '"' {
+		return json.Unmarshal(data, (*[]ledger.TimedRange)(l))
+	}
+	var packed []byte
+	err := json.Unmarshal(data, &packed)
+	in := bytes.NewReader(packed)
+	step := func() int64 {
+		n, bad := binary.ReadVarint(in)
+		err = cmp.Or(err, bad)
+		return n
+	}
+	for t := (ledger.TimedRange{}); in.Len() > 0; *l = append(*l, t) {
+		t.First = t.Next + moldcast.Seq(step())
+		t.Next = t.First + moldcast.Seq(step())
+		t.From = t.To + moldcast.Stamp(step())
+		t.To = t.From + moldcast.Stamp(step())
+	}
+	return err
+}
+
+// Seal is the last value of a segment.
+type Seal struct {
+	Summary
+	traffic.Counts
+}
+
+// encode returns compressed JSON. On a quiet feed, the plain counts of each second
+// would be larger than the messages.
+func (s *Seal) encode() ([]byte, error) {
+	var value bytes.Buffer
+	w, _ := gzip.NewWriterLevel(&value, gzip.BestSpeed) // It fails only for an invalid level.
+	if err := json.NewEncoder(w).Encode(s); err != nil {
+		return nil, err
+	}
+	err := w.Close()
+	return value.Bytes(), err
+}
+
+func (s *Seal) decode(value []byte) error {
+	r, err := gzip.NewReader(bytes.NewReader(value))
+	if err != nil {
+		return err
+	}
+	return json.NewDecoder(r).Decode(s)
+}

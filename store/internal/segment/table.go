@@ -1,0 +1,141 @@
+package segment
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// Table is an open segment.
+//
+// Pebble's index says where each value lies. The value is then read directly
+// and checked as a record, so journals and segments share one way of reading.
+type Table struct {
+	*record.File
+	record.Index
+	Fault error // why Pebble's index was not used, or nil
+}
+
+// Open opens a segment whose records begin with m. If the structure of the
+// table is damaged, it finds the records by a scan, as in a journal.
+func Open(open disk.Opener, m record.Magic) (*Table, error) {
+	f, err := open()
+	if err != nil {
+		return nil, err
+	}
+	t := &Table{File: record.NewFile(f, m), Index: record.NewIndex()}
+	t.Fault = withPebble(f, t.readIndex)
+	switch {
+	case errors.Is(t.Fault, disk.ErrUnavailable):
+		err = t.Fault
+	case t.Fault != nil:
+		err = t.scanIndex(f)
+	}
+	if err != nil {
+		t.Close()
+		return nil, err
+	}
+	return t, nil
+}
+
+func (t *Table) readIndex(r *sstable.Reader) error {
+	layout, err := r.Layout()
+	if err != nil {
+		return err
+	}
+	value, err := valueOf(r, keyIndex)
+	if err != nil {
+		return err
+	}
+	rows := make([]indexRow, len(value)/binary.Size(indexRow{}))
+	if _, err := binary.Decode(value, be, rows); err != nil {
+		return err
+	}
+	if len(layout.Data) != len(rows)+2 {
+		return fmt.Errorf("the table has %d values, want %d", len(layout.Data), len(rows)+2)
+	}
+	for i, row := range rows {
+		h := layout.Data[i]
+		if h.Length > 2*record.MaxSize || row.Kind == record.KindBlock && row.Range.Seqs().Empty() {
+			return fmt.Errorf("value %d has an invalid size or range", i)
+		}
+		t.Add(row.Kind, row.Range, record.Span{At: int64(h.Offset), End: int64(h.Offset + h.Length)})
+	}
+	return nil
+}
+
+// ReadSeal reads the seal of a segment.
+func ReadSeal(open disk.Opener) (s Seal, err error) {
+	f, err := open()
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	err = withPebble(f, func(r *sstable.Reader) error {
+		value, err := valueOf(r, keySeal)
+		if err != nil {
+			return err
+		}
+		return s.decode(value)
+	})
+	return s, err
+}
+
+// keptOpen keeps Pebble from closing a file.
+type keptOpen struct{ vfs.File }
+
+func (keptOpen) Close() error { return nil }
+
+// withPebble runs fn with Pebble's reader of a table.
+func withPebble(f vfs.File, fn func(*sstable.Reader) error) (err error) {
+	defer func() {
+		// Pebble reports some malformed tables with a panic.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the table is malformed: %v", p)
+		}
+	}()
+	readable, err := sstable.NewSimpleReadable(keptOpen{f})
+	if err != nil {
+		return err
+	}
+	r, err := sstable.NewReader(context.Background(), readable, sstable.ReaderOptions{})
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	return fn(r)
+}
+
+func valueOf(r *sstable.Reader, key byte) ([]byte, error) {
+	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
+	if err != nil {
+		return nil, err
+	}
+	defer it.Close()
+	kv := it.SeekGE([]byte{key}, 0)
+	if kv == nil || !bytes.Equal(kv.K.UserKey, []byte{key}) {
+		return nil, cmp.Or(it.Error(), fmt.Errorf("the table has no key %q", key))
+	}
+	value, _, err := kv.Value(nil)
+	return slices.Clone(value), err
+}
+
+func (t *Table) scanIndex(f vfs.File) error {
+	t.Index = record.NewIndex()
+	wholeFile := record.Span{End: math.MaxInt64}
+	return record.Scan(&disk.SectorReader{File: f}, t.Magic, wholeFile, func(at int64, r record.Record) bool {
+		t.Add(r.Kind, r.TimedRange, record.Span{At: at, End: at + r.Size()})
+		return true
+	})
+}

@@ -1,0 +1,155 @@
+package segment
+
+import (
+	"context"
+	"encoding/binary"
+	"iter"
+
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	pebbleblock "github.com/cockroachdb/pebble/v2/sstable/block"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+// Writer writes a segment: packets in sequence order, then marks.
+type Writer struct {
+	out       *sstable.Writer
+	Seal      Seal
+	blockSize int
+	builder   *block.Builder
+	block     record.Record // describes the content of builder
+	rows      []indexRow
+	value     []byte
+}
+
+// NewWriter begins a segment. The caller must call Close, which closes f.
+func NewWriter(f vfs.File, s Summary, plan block.Plan, blockSize int) *Writer {
+	out := sstable.NewWriter(objstorageprovider.NewFileWritable(disk.WithSteadyWriteback(f)), sstable.WriterOptions{
+		TableFormat:        sstable.TableFormatPebblev6, // the first with a checksum in the footer
+		Compression:        pebbleblock.NoCompression,
+		DisableValueBlocks: true,
+		BlockSize:          1, // Each value gets a Pebble block of its own.
+		IndexBlockSize:     1 << 30,
+	})
+	return &Writer{out: out, Seal: Seal{s, traffic.NewCounts()}, blockSize: blockSize, builder: block.NewBuilder(plan)}
+}
+
+// AddPieces adds packets, which must follow all earlier ones. The caller counts
+// their traffic in w.Seal, because only it knows whether they are second copies.
+func (w *Writer) AddPieces(pieces []moldcast.Piece) error {
+	for i := range pieces {
+		p := &pieces[i]
+		t, raw := ledger.TimedRangeOf(p), len(p.Msgs.Framed())
+		if n := len(w.Seal.Ranges); n > 0 && w.Seal.Ranges[n-1].Next == p.First {
+			w.Seal.Ranges[n-1].Include(t)
+		} else {
+			w.Seal.Ranges = append(w.Seal.Ranges, t)
+		}
+		w.Seal.Count(t, uint64(raw))
+		w.block.Include(t)
+		w.block.Raw += uint32(raw)
+		w.builder.Add(p)
+		if w.builder.Size() >= w.blockSize {
+			if err := w.finishBlock(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (w *Writer) finishBlock() error {
+	if w.builder.Size() == 0 {
+		return nil
+	}
+	r := w.block
+	r.Kind = record.KindBlock
+	r.Body = w.builder.Finish(r.Body[:0])
+	w.block = record.Record{Body: r.Body}
+	w.Seal.Blocks++
+	return w.addRecord(keyBlock, uint64(r.First), r)
+}
+
+// AddMarks adds one record of marks. They follow all packets.
+func (w *Writer) AddMarks(marks []moldcast.Mark) error {
+	if err := w.finishBlock(); err != nil || len(marks) == 0 {
+		return err
+	}
+	r := record.Record{Kind: record.KindMarks}
+	for _, m := range marks {
+		r.Next = max(r.Next, m.Next)
+		r.Body = record.AppendMark(r.Body, m)
+		w.Seal.Marks.Count(m)
+	}
+	w.Seal.Counts.AddMarks(marks)
+	w.Seal.LastMark = max(w.Seal.LastMark, r.Next)
+	return w.addRecord(keyMarks, uint64(len(w.rows)), r)
+}
+
+func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
+	w.rows = append(w.rows, indexRow{r.Kind, r.TimedRange})
+	w.value = r.AppendTo(w.value[:0], w.Seal.Magic)
+	return w.out.Set(be.AppendUint64([]byte{key}, number), w.value)
+}
+
+// AddSeal writes the last values of the segment.
+func (w *Writer) AddSeal(n ledger.Notes) error {
+	if err := w.finishBlock(); err != nil {
+		return err
+	}
+	rows, err := binary.Append(nil, be, w.rows)
+	if err != nil {
+		return err
+	}
+	if err := w.out.Set([]byte{keyIndex}, rows); err != nil {
+		return err
+	}
+	w.Seal.Notes = n
+	sealed, err := w.Seal.encode()
+	if err != nil {
+		return err
+	}
+	return w.out.Set([]byte{keySeal}, sealed)
+}
+
+// Close syncs and closes the file.
+func (w *Writer) Close() error { return w.out.Close() }
+
+// Learn makes the codec's plan from stretches of about blockSize bytes, which lie evenly
+// across the extents of a journal. It counts extents, because sequences may jump.
+func Learn(ctx context.Context, journal *record.File, extents iter.Seq[record.Extent], blockSize int) (block.Plan, error) {
+	count := 0
+	for range extents {
+		count++
+	}
+	var sample [][]moldcast.Piece
+	var passed int // extents so far
+	var wanted int // bytes that the last stretch lacks
+	for e := range extents {
+		if ctx.Err() != nil {
+			break
+		}
+		if wanted <= 0 && passed*block.SampleBlocks >= len(sample)*count {
+			sample = append(sample, nil)
+			wanted = blockSize
+		}
+		passed++
+		if wanted <= 0 {
+			continue
+		}
+		pieces, err := journal.Pieces(e, nil)
+		if err != nil {
+			return block.Plan{}, err
+		}
+		sample[len(sample)-1] = append(sample[len(sample)-1], pieces...)
+		wanted -= int(e.Size)
+	}
+	return block.Learn(sample, ctx.Err)
+}

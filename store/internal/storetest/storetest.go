@@ -1,0 +1,266 @@
+// Package storetest holds what the tests of package store and of its jobs share: an archive
+// in memory that can crash and fail, and messages that can be checked by their numbers.
+// Only tests import it.
+package storetest
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/snapshot"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+type Seq = moldcast.Seq
+
+var (
+	Ctx  = context.Background()
+	Day1 = Named("itch", "DAY1")
+	Day2 = Named("other", "DAY2")
+)
+
+// Check and Must end the test with a stack trace that shows the failed call.
+func Check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func Must[T any](v T, err error) T {
+	Check(err)
+	return v
+}
+
+type Failer interface {
+	Helper()
+	Fatalf(string, ...any)
+}
+
+// Equal compares the printed forms.
+func Equal(t Failer, what string, got, want any) {
+	t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+func WantError(t Failer, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got error %v, want %v", err, want)
+	}
+}
+
+func Named(channel, session string) store.Ref {
+	return store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}
+}
+
+func Between(first, next Seq) moldcast.Range { return moldcast.Range{First: first, Next: next} }
+
+// Message depends on the recording and the sequence. Some messages are empty.
+func Message(ref store.Ref, q Seq) []byte {
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(ref.Session[:], uint64(q)))
+	return sum[:q%33]
+}
+
+func Stamp(q Seq) moldcast.Stamp { return 1_800_000_000e9 + moldcast.Stamp(q)*1e6 }
+
+func Packet(ref store.Ref, first, next Seq) moldcast.Piece {
+	var framed []byte
+	for q := first; q < next; q++ {
+		framed = moldcast.AppendMessage(framed, Message(ref, q))
+	}
+	return moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(framed, int(next-first)), Time: Stamp(first), Arrival: Stamp(first)}
+}
+
+// Fill appends a range in packets of five messages.
+func Fill(r *store.Recording, first, next Seq) {
+	for q := first; q < next; q += 5 {
+		Must(r.Append(Packet(r.Ref(), q, min(q+5, next))))
+	}
+}
+
+// ReadAll checks every message of a recording and returns those that it read.
+func ReadAll(t Failer, v *store.View) *moldcast.Set {
+	t.Helper()
+	var got moldcast.Set
+	for c := v.Cursor(0); ; {
+		p, err := c.NextHeld()
+		if err == io.EOF {
+			return &got
+		}
+		if err != nil || !bytes.Equal(p.Msgs.Framed(), Packet(v.Ref(), p.First, p.Range().Next).Msgs.Framed()) {
+			t.Fatalf("%v: messages %v are wrong: %v", v.Ref(), p.Range(), err)
+		}
+		got.Add(p.Range())
+	}
+}
+
+func HolesOf(v *store.View) (holes []string) {
+	for _, h := range v.Holes() {
+		holes = append(holes, fmt.Sprint(h.Range, " ", h.Reason))
+	}
+	return holes
+}
+
+// Disk is a file system in memory that can crash and fail.
+type Disk struct {
+	*vfs.MemFS
+	hook    atomic.Pointer[func(errorfs.Op) error]
+	Options store.Options
+}
+
+func NewDisk() *Disk { return DiskOf(vfs.NewCrashableMem()) }
+
+func DiskOf(mem *vfs.MemFS) *Disk {
+	d := &Disk{MemFS: mem}
+	d.Before(func(errorfs.Op) error { return nil })
+	d.Options = store.Options{BlockSize: 4 << 10, FS: errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error { return (*d.hook.Load())(op) }))}
+	return d
+}
+
+// Before sets the function that runs before each operation.
+func (d *Disk) Before(hook func(errorfs.Op) error) { d.hook.Store(&hook) }
+
+// Fail makes some operations on paths that contain part return err.
+func (d *Disk) Fail(err error, part string, kinds ...errorfs.OpKind) {
+	d.Before(func(op errorfs.Op) error {
+		if strings.Contains(op.Path, part) && slices.Contains(kinds, op.Kind) {
+			return err
+		}
+		return nil
+	})
+}
+
+func (d *Disk) Writer() *store.Archive { return Must(store.OpenWriter("/a", d.Options)) }
+func (d *Disk) Reader() *store.Archive { return Must(store.Open("/a", d.Options)) }
+
+// Crash returns the disk after a power failure. So many percent of the unsynced
+// pages and names survive. With 100 it is the disk after kill -9.
+func (d *Disk) Crash(percent int) *Disk {
+	return DiskOf(d.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: testenv.Rand(1, uint64(percent))}))
+}
+
+func (d *Disk) Read(name string) []byte {
+	f := Must(d.Open("/a/" + name))
+	defer f.Close()
+	return Must(io.ReadAll(f))
+}
+
+func (d *Disk) Write(name string, data []byte) {
+	f := Must(d.OpenReadWrite("/a/"+name+".new", ""))
+	Must(f.WriteAt(data, 0))
+	Check(errors.Join(f.Sync(), f.Close(), d.Rename("/a/"+name+".new", "/a/"+name)))
+}
+
+func (d *Disk) Flip(name string, bit int) {
+	f := Must(d.OpenReadWrite("/a/"+name, ""))
+	Must(f.WriteAt([]byte{d.Read(name)[bit/8] ^ 1<<(bit%8)}, int64(bit/8)))
+	Check(errors.Join(f.Sync(), f.Close()))
+}
+
+func (d *Disk) Journals() []uint64 {
+	return Must(disk.Dir{FS: d.MemFS, Root: "/a"}.Numbers(disk.JournalDir, ""))
+}
+
+// AddSegment records a range and seals it.
+func AddSegment(a *store.Archive, ref store.Ref, first, next Seq) {
+	r := Must(a.Record(ref))
+	Fill(r, first, next)
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+}
+
+// Repair does what the command does, with a source that has every message.
+func Repair(a *store.Archive, ref store.Ref) {
+	Must(verify.Run(Ctx, a, []store.Ref{ref}, nil))
+	r := Must(a.Record(ref))
+	for _, h := range r.Held().Holes {
+		Fill(r, h.Range.First, h.Range.Next)
+	}
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	Must(verify.Acknowledge(Ctx, a, ref, "test"))
+}
+
+// Verify verifies the archive in a new reader.
+func (d *Disk) Verify() verify.Report {
+	a := d.Reader()
+	defer a.Close()
+	return Must(verify.Run(Ctx, a, nil, nil))
+}
+
+// Pass lets virtual time pass until all goroutines are idle.
+func Pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// InEachForm runs test on a recording in memory, in a journal, and in a segment.
+func InEachForm(t *testing.T, write func(*store.Recording), test func(*testing.T, *store.Archive, *store.View)) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	r := Must(a.Record(Day1))
+	write(r)
+	Check(a.Flush(Ctx))
+	t.Run("memory", func(t *testing.T) { test(t, a, r.View()) })
+	for _, form := range []string{"journal", "segment"} {
+		other := d.Reader()
+		t.Run(form, func(t *testing.T) { test(t, other, Must(other.View(Day1))) })
+		Check(errors.Join(other.Close(), a.Seal(Ctx, nil)))
+	}
+}
+
+// Virtual runs a test with a writer and a recording in virtual time.
+func Virtual(t *testing.T, d *Disk, test func(*testing.T, *store.Archive, *store.Recording)) {
+	synctest.Test(t, func(t *testing.T) {
+		a := d.Writer()
+		defer a.Close()
+		test(t, a, Must(a.Record(Day1)))
+	})
+}
+
+// PruneOldest removes one segment.
+func PruneOldest(a *store.Archive) retention.Report {
+	size := Must(retention.Prune(Ctx, a, retention.Rules{}, true, "test")).BytesBefore
+	return Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: int64(size) - 1}, false, "test"))
+}
+
+const SampleEnd = 4001
+
+// Sample returns an archive with every kind of file, after kill -9.
+func Sample() *Disk {
+	d := NewDisk()
+	d.Options.Batch = true
+	a := d.Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1, 1001)
+	Check(a.Hold(Day1, "case 7", "test"))
+	AddSegment(a, Day1, 1001, 2001)
+	Must(snapshot.Put(Must(a.View(Day1)), 5, strings.NewReader("state"), "test"))
+	r := Must(a.Record(Day1))
+	for q := Seq(2001); q < SampleEnd; q += 200 {
+		Fill(r, q, q+200)
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: q + 200})
+		Check(a.Flush(Ctx))
+	}
+	return d.Crash(100)
+}

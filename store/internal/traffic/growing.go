@@ -1,0 +1,68 @@
+package traffic
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// MaxSeconds bounds the tables of seconds in memory, because timestamps can be anything. It is three days.
+const MaxSeconds = 1 << 18
+
+// Growing counts the records of a journal as they are written or scanned. It has its
+// own mutex, which the path of a datagram does not need.
+type Growing struct {
+	mu        sync.Mutex
+	counts    Counts
+	uncounted uint64 // messages that came after MaxSeconds different seconds
+}
+
+// AddRecord counts the packets or marks of a record.
+func (g *Growing) AddRecord(rec record.Record) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case rec.Kind == record.KindMarks:
+		for m := range record.ParseMarks(rec.Body) {
+			g.counts.AddMarks([]moldcast.Mark{m})
+		}
+	case rec.Kind != record.KindPackets:
+	case len(g.counts.Seconds) >= MaxSeconds:
+		g.uncounted += rec.Seqs().Len()
+	default:
+		g.addPackets(rec.Body, rec.First)
+	}
+}
+
+// addPackets counts encoded packets up to the first malformed one.
+func (g *Growing) addPackets(b []byte, next moldcast.Seq) {
+	var batch [32]moldcast.Piece
+	for n := len(batch); n == len(batch); {
+		for n = 0; n < len(batch); n++ {
+			size := moldcast.ParsePiece(&batch[n], b, next)
+			if size == 0 {
+				break
+			}
+			b = b[size:]
+			next = ledger.EndOf(&batch[n])
+		}
+		g.counts.Add(batch[:n])
+	}
+}
+
+// Read calls visit with the mutex held. The error says what the counts lack.
+func (g *Growing) Read(visit func(*Counts)) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	visit(&g.counts)
+	if g.uncounted > 0 {
+		return fmt.Errorf("%d messages are not counted until the journal is sealed, because it spans too many seconds", g.uncounted)
+	}
+	return nil
+}
+
+// NewGrowing returns empty counts.
+func NewGrowing() *Growing { return &Growing{counts: NewCounts()} }

@@ -1,0 +1,202 @@
+package store
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// journalSet holds the open journals of a directory.
+type journalSet struct {
+	dir    *directory
+	listMu sync.Mutex // held by list
+
+	mu   sync.Mutex // never held during I/O
+	open map[uint64]*openJournal
+}
+
+// all returns the open journals by number.
+func (s *journalSet) all() []*openJournal {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.SortedFunc(maps.Values(s.open), func(x, y *openJournal) int { return cmp.Compare(x.Number, y.Number) })
+}
+
+func (s *journalSet) add(j *openJournal) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open[j.Number] = j
+}
+
+func (s *journalSet) close(j *openJournal) {
+	s.mu.Lock()
+	delete(s.open, j.Number)
+	s.mu.Unlock()
+	j.Close()
+}
+
+// unsealed counts the finished journals that this process has to seal.
+func (s *journalSet) unsealed() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, j := range s.open {
+		if j.Claimed() {
+			n++
+		}
+	}
+	return n
+}
+
+// list opens new journals, closes removed ones, and reads the slots of those that
+// other processes write. A reader lists the journals before it reads a manifest, so
+// that it finds a message that is being sealed in one of them.
+func (s *journalSet) list() ([]*openJournal, error) {
+	s.listMu.Lock()
+	defer s.listMu.Unlock()
+	if s.dir.archive.closed.Load() {
+		return nil, ErrClosed
+	}
+	numbers, err := s.dir.numbers(disk.JournalDir, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, j := range s.all() {
+		i, listed := slices.BinarySearch(numbers, j.Number)
+		if listed {
+			numbers = slices.Delete(numbers, i, i+1)
+		}
+		switch {
+		case j.own || j.Claimed():
+		case listed:
+			j.readHeader()
+		default:
+			j.retire()
+		}
+	}
+	for _, number := range numbers {
+		file, err := journal.Open(s.dir.disk, number)
+		if disk.NotExist(err) {
+			continue // It was sealed meanwhile.
+		}
+		if err != nil {
+			return nil, err
+		}
+		j := newOpenJournal(s.dir, file)
+		j.readHeader()
+		s.add(j)
+	}
+	return s.all(), nil
+}
+
+// An openJournal connects a journal file with the Views of its recordings.
+type openJournal struct {
+	*journal.Journal
+	dir *directory
+	own bool // this process writes it, and enters its records without a scan
+
+	scanMu  sync.Mutex
+	scanner *journal.Scanner
+	runs    []*run // as in the slot; an own journal gets them when it is finished
+	scanErr atomic.Pointer[error]
+}
+
+func newOpenJournal(d *directory, file *journal.Journal) *openJournal {
+	return &openJournal{Journal: file, dir: d, scanner: journal.NewScanner(file)}
+}
+
+// readHeader reads the slots of another process's journal.
+func (j *openJournal) readHeader() {
+	if err := j.ReadHeader(); err != nil && err != ErrStale {
+		j.dir.archive.opts.Log.Error("a journal cannot be read", "file", j.dir.disk.Path(j.Name()), "err", err)
+	}
+}
+
+// retire closes a journal that another process has sealed and removed.
+func (j *openJournal) retire() {
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	for _, r := range j.runs {
+		if r.view.manifest.read() != nil {
+			return // The open file still serves its messages.
+		}
+		r.abandon()
+	}
+	j.dir.journals.close(j)
+}
+
+// scan enters the records that another process has written since the last scan.
+func (j *openJournal) scan() error {
+	if j.own {
+		return nil
+	}
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	h := j.Header()
+	err := h.Err
+	if err == nil {
+		err = j.scanLocked(h)
+	}
+	if err == nil || err == ErrStale { // A closed journal has become segments.
+		j.scanErr.Store(nil)
+		return nil
+	}
+	err = fmt.Errorf("%s: %w", j.Name(), err)
+	j.scanErr.Store(&err)
+	return err
+}
+
+func (j *openJournal) scanLocked(h journal.Header) error {
+	a := j.dir.archive
+	for _, r := range h.Runs[min(len(j.runs), len(h.Runs)):] {
+		j.runs = append(j.runs, attachScanned(a.view(r.Ref), j))
+	}
+	beyondSync := make([]journal.Count, len(j.runs))
+	err := j.scanner.Scan(h, func(at int64, rec record.Record) error {
+		j.runs[rec.Run].enter(at, rec)
+		if at >= h.Length {
+			beyondSync[rec.Run].Add(rec)
+		}
+		if a.closed.Load() {
+			return ErrClosed
+		}
+		return nil
+	})
+	if a.closed.Load() {
+		return ErrClosed
+	}
+	if err != nil {
+		return err
+	}
+	for i, synced := range h.Runs {
+		j.runs[i].setDurable(synced, h.Growing)
+		if len(j.scanner.Damage) > 0 {
+			j.runs[i].reconcile(synced, beyondSync[i])
+		}
+	}
+	return nil
+}
+
+// faults lists the damage that was found in a journal.
+func (j *openJournal) faults() (faults []Fault) {
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	for _, r := range j.runs {
+		for _, h := range r.file().Holes {
+			if h.Reason == moldcast.Damaged {
+				faults = append(faults, NewFault(r.view.ref, j.Name(), h.Seqs(), "they are damaged in recording "+r.view.name))
+			}
+		}
+	}
+	for _, s := range j.scanner.Damage {
+		faults = append(faults, Fault{File: j.Name(), Problem: fmt.Sprintf("bytes %d..%d are damaged", s.At, s.End-1)})
+	}
+	return faults
+}

@@ -1,0 +1,168 @@
+// Package report describes an archive for people: one recording in detail, a recording
+// over time, and when the disk will be full. It reads seals, but no messages.
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+	"github.com/moldtape/moldtape/store/snapshot"
+)
+
+// These types are parts of a seal.
+type (
+	// Rate counts the messages of the second or minute that begins at Time.
+	Rate = traffic.Rate
+
+	// LineInfo counts the stored messages and unsequenced packets that one line delivered.
+	LineInfo = traffic.LineInfo
+
+	// Gap is a range that was missing and was repaired. Both ends are inclusive.
+	Gap = traffic.Gap
+)
+
+// Detail is the result of `show --json`.
+type Detail struct {
+	store.Info
+	Ended        bool                `json:"ended"`
+	EndSeq       *moldcast.Seq       `json:"end_seq"` // one past the last message, if it has ended
+	Groups       []string            `json:"groups"`  // of the lines, in order
+	Feed         FeedInfo            `json:"feed"`
+	HoleList     []moldcast.Hole     `json:"hole_list"`
+	PrunedList   []moldcast.Hole     `json:"pruned_list"`
+	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
+	FillList     []store.Fill        `json:"fill_list"`
+	CaptureList  []store.CaptureInfo `json:"capture_list"`
+	SegmentList  []SegmentInfo       `json:"segment_list"`
+	SnapshotList []snapshot.Info     `json:"snapshot_list"`
+	Lines        []LineInfo          `json:"lines"`
+	Rates        []Rate              `json:"rates"`           // of each minute, in order of time
+	Busiest      []Rate              `json:"busiest_seconds"` // the ten seconds with the most messages
+}
+
+// FeedInfo describes the feed of a recording.
+type FeedInfo struct {
+	feed.Properties
+	Unit     uint32 `json:"unit"`
+	LineCopy bool   `json:"line_copy"`
+}
+
+// SegmentInfo describes a segment, or the part of a journal that will become
+// one. It may have holes between FirstSeq and LastSeq, which is inclusive.
+type SegmentInfo struct {
+	Segment   string       `json:"segment"` // "000012.sst" or "journal/000012"
+	Sealed    bool         `json:"sealed"`
+	FirstSeq  moldcast.Seq `json:"first_seq"`
+	LastSeq   moldcast.Seq `json:"last_seq"`
+	Blocks    int          `json:"blocks"`
+	Messages  uint64       `json:"messages"`
+	BytesRaw  uint64       `json:"bytes_raw"`
+	BytesDisk uint64       `json:"bytes_disk"`
+	FirstTime *time.Time   `json:"first_time"`
+	LastTime  *time.Time   `json:"last_time"`
+	Node      string       `json:"node"` // that sealed it
+	SealedAt  *time.Time   `json:"sealed_time"`
+	SHA256    string       `json:"sha256,omitempty"`
+	Object    string       `json:"object,omitempty"` // its URL, if it was uploaded
+	Moved     bool         `json:"moved,omitempty"`  // its local copy was removed
+	Fault     string       `json:"fault,omitempty"`  // why its statistics are missing
+}
+
+// DescribeFills counts the messages that repairs took from each source.
+func DescribeFills(fills []store.Fill) string {
+	messages := map[string]uint64{}
+	for _, f := range fills {
+		messages[f.Source] += f.Seqs().Len()
+	}
+	var parts []string
+	for _, source := range slices.Sorted(maps.Keys(messages)) {
+		n := int64(messages[source])
+		parts = append(parts, fmt.Sprintf("%s %s from %s", humanize.Comma(n), english.PluralWord(int(n), "message", ""), source))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// Show describes one recording in detail. It reads the seals.
+// Errors wrap store.ErrNotFound for an unknown recording.
+func Show(a *store.Archive, r store.Ref) (Detail, error) {
+	v, err := a.View(r)
+	if err != nil {
+		return Detail{}, err
+	}
+	_ = a.Backend().ReadHolds() // Package verify reports an unreadable audit log.
+	d := Detail{Groups: v.Groups(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
+	d.addFiles(v)
+	d.Info = v.Info()
+	d.HoleList = v.Holes()
+	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
+	if end, ok := v.Ended(); ok {
+		d.Ended = true
+		d.EndSeq = &end
+	}
+	for _, pruned := range v.Pruned() {
+		d.PrunedList = append(d.PrunedList, moldcast.Hole{Range: pruned, Reason: moldcast.Pruned})
+	}
+	return d, nil
+}
+
+// addFiles lists the files, and sums their counts and notes.
+func (d *Detail) addFiles(v *store.View) {
+	counts := traffic.NewCounts()
+	notes := ledger.Notes{Fills: []store.Fill{}, Captures: []store.CaptureInfo{}}
+	d.SegmentList = []SegmentInfo{}
+	for f := range v.Files() {
+		info := describeFile(f)
+		notes.Merge(f.Notes)
+		if !f.Spare {
+			if err := v.AddCounts(f, &counts); err != nil {
+				info.Fault = err.Error()
+			}
+		}
+		d.SegmentList = append(d.SegmentList, info)
+	}
+	d.FillList = notes.Fills
+	d.CaptureList = notes.Captures
+	d.addCounts(&counts)
+}
+
+func (d *Detail) addCounts(counts *traffic.Counts) {
+	const busiestSeconds = 10
+	d.GapList = traffic.JoinGaps(append([]Gap{}, counts.Gaps...))
+	d.Lines = []LineInfo{}
+	for _, line := range slices.Sorted(maps.Keys(counts.Lines)) {
+		d.Lines = append(d.Lines, *counts.Lines[line])
+	}
+	d.Rates = counts.Rates(time.Minute)
+	seconds := counts.Rates(time.Second)
+	slices.SortStableFunc(seconds, func(a, b Rate) int { return cmp.Compare(b.Messages, a.Messages) })
+	d.Busiest = seconds[:min(len(seconds), busiestSeconds)]
+}
+
+func describeFile(f store.File) SegmentInfo {
+	info := SegmentInfo{
+		Segment: f.Label, FirstSeq: f.Bounds.First, LastSeq: ledger.LastOf(f.Bounds.Seqs()),
+		Blocks: f.Blocks, Messages: f.Messages, BytesRaw: f.Raw, BytesDisk: uint64(f.Size),
+		FirstTime: f.Bounds.From.TimeOrNil(), LastTime: f.Bounds.To.TimeOrNil(), Node: f.Node, SHA256: f.SHA256,
+	}
+	if f.State != store.InJournal {
+		info.Sealed = true
+		info.SealedAt = new(f.Sealed)
+	}
+	if f.Upload != nil {
+		info.Object = f.Upload.URL + "/" + f.Upload.Key
+		info.Moved = f.Upload.Moved
+	}
+	return info
+}

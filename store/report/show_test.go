@@ -1,0 +1,48 @@
+package report
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+func TestShowDescribesARecording(t *testing.T) {
+	InEachForm(t, func(r *store.Recording) {
+		r.Lines([]string{"239.0.0.1:1"})
+		r.Start(11)
+		Fill(r, 20, 1500)
+		Fill(r, 1510, 2500)
+		p := Packet(Day1, 1500, 1510)
+		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
+		Must(r.Append(p))
+		r.Filled(p.Range(), "peer")
+		r.Captured(1, 2, []byte(`{"n":1}`))
+		r.Captured(1, 3, []byte(`{"n":2}`))
+		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 9000})
+		r.Withdraw()
+		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 2600})
+	}, func(t *testing.T, a *store.Archive, v *store.View) {
+		d := Must(Show(a, Day1))
+		Equal(t, "facts", []any{d.State, *d.EndSeq, d.Groups, d.Missing}, "[ended 2600 [239.0.0.1:1] 109]")
+		Equal(t, "holes", HolesOf(v), "[11..19 not_captured 2500..2599 not_captured]")
+		Equal(t, "busiest second", []any{d.Busiest[0].Time, d.Busiest[0].Messages}, []any{Stamp(1000).Time(), 1000})
+		Equal(t, "gaps", d.GapList, []Gap{{FirstSeq: 1500, LastSeq: 1509, Opened: Stamp(1500).Time(), Closed: Stamp(1505).Time(), FilledBy: "answer"}})
+		Equal(t, "lines", []any{d.Lines[0].Messages, d.Lines[1].Messages, d.FillList[0].Source}, "[2470 10 peer]")
+		Equal(t, "captures", []any{len(d.CaptureList), string(d.CaptureList[0].Stats)}, `[1 {"n":2}]`)
+		Equal(t, "by time", []Seq{Must(v.SeqAt(0, 1)), Must(v.SeqAt(0, Stamp(1001))), Must(v.SeqAt(0, Stamp(9999)))}, "[11 1005 2500]")
+		verified := Must(verify.Run(Ctx, a, nil, nil))
+		Equal(t, "verify", []any{verified.Complete, verified.Faults, verified.Recordings[0].NeverRecorded}, "[false [] 10]")
+
+		want := moldcast.AppendMessage(binary.BigEndian.AppendUint64(nil, 20), Message(Day1, 20))
+		Equal(t, "root", Must(compare.Hashes(Ctx, v, Between(1, 21))), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
+		compared, err := v.Compare(5, Packet(Day2, 5, 40).Msgs, true)
+		at, differs := compared.At, compared.Different > 0
+		Equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")
+	})
+}

@@ -1,0 +1,311 @@
+package report
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+// Limits of a Timeline.
+const (
+	DefaultSteps = 600
+	MaxSteps     = 2000
+	MaxEvents    = 200
+)
+
+// Window selects a part of a Timeline. It is widened to whole seconds.
+type Window struct {
+	From, To time.Time // a zero time selects that end of the recording
+	Steps    int       // at most this many, up to MaxSteps; 0 selects DefaultSteps
+}
+
+// Timeline shows a recording over time. Its four series have one element for each step.
+type Timeline struct {
+	Recording   string     `json:"recording"`
+	FirstTime   *time.Time `json:"first_time"` // of the whole recording with its pruned parts, or nil
+	LastTime    *time.Time `json:"last_time"`
+	From        time.Time  `json:"from"` // the beginning of the first step
+	StepSeconds int64      `json:"step_seconds"`
+
+	Messages []uint64 `json:"messages"`
+	Peak     []uint64 `json:"peak"`     // messages in the busiest second
+	Repaired []uint64 `json:"repaired"` // the part of Messages that a retransmission or a repair delivered
+	Missing  []uint64 `json:"missing"`  // a hole counts in the first step that it overlaps
+
+	Events        []Event `json:"events"` // that overlap the window, in order of time
+	OmittedEvents int     `json:"omitted_events"`
+	Fault         string  `json:"fault,omitempty"` // why a part is not shown
+}
+
+// EventKind says what an Event is, and what its Detail means.
+type EventKind string
+
+// The kinds of events.
+const (
+	EventHole    EventKind = "hole"    // lasts from the message before it to the one after it; Detail is the reason
+	EventRepair  EventKind = "repair"  // Detail names who delivered the messages
+	EventRestart EventKind = "restart" // lasts from one capture process to the next; Detail is the new node
+	EventPruned  EventKind = "pruned"
+)
+
+// Event is an interruption of a recording. The sequences are inclusive, and 0 for a restart.
+type Event struct {
+	Kind     EventKind    `json:"kind"`
+	From     time.Time    `json:"from"`
+	To       time.Time    `json:"to"`
+	FirstSeq moldcast.Seq `json:"first_seq"`
+	LastSeq  moldcast.Seq `json:"last_seq"`
+	Detail   string       `json:"detail"`
+}
+
+// TimelineOf describes a window of a recording. It reads no messages, and a seal
+// only if that is not cached. So it can be called every second beside a capture.
+func TimelineOf(v *store.View, w Window) Timeline {
+	info := v.Info()
+	files := slices.DeleteFunc(slices.Collect(v.Files()), func(f store.File) bool { return f.Spare })
+	pruned := prunedSpans(v)
+
+	t := &Timeline{Recording: v.Ref().String(), FirstTime: info.FirstTime, LastTime: info.LastTime, Events: []Event{}, Fault: info.Fault}
+	for _, p := range pruned {
+		t.widen(p.From.Time(), p.To.Time())
+	}
+	t.divide(w)
+	t.addTraffic(files)
+	t.addRestarts(files)
+	if info.Holes > 0 {
+		t.addHoles(v)
+	}
+	for _, f := range files {
+		for _, fill := range f.Fills {
+			t.addFill(v, fill)
+		}
+	}
+	for _, p := range pruned {
+		t.addEvent(Event{EventPruned, p.From.Time(), p.To.Time(), p.First, ledger.LastOf(p.Seqs()), "removed by retention"})
+	}
+	t.trimEvents()
+	slices.SortFunc(t.Events, func(a, b Event) int {
+		return cmp.Or(a.From.Compare(b.From), cmp.Compare(a.FirstSeq, b.FirstSeq))
+	})
+	return *t
+}
+
+// ofRepair reports whether a repair has written the file. It then holds nothing else.
+func ofRepair(f store.File) bool { return len(f.Fills) > 0 }
+
+// prunedSpans returns the bounds of each series of pruned segments.
+func prunedSpans(v *store.View) (spans []ledger.TimedRange) {
+	continues := false
+	for _, f := range v.Segments() {
+		switch {
+		case f.Messages == 0:
+		case f.State != store.Pruned:
+			continues = false
+		case continues:
+			spans[len(spans)-1].Include(f.Bounds)
+		default:
+			spans = append(spans, f.Bounds)
+			continues = true
+		}
+	}
+	return spans
+}
+
+// widen makes the times of the whole recording include a period.
+func (t *Timeline) widen(from, to time.Time) {
+	if t.FirstTime == nil || from.Before(*t.FirstTime) {
+		t.FirstTime = &from
+	}
+	if t.LastTime == nil || to.After(*t.LastTime) {
+		t.LastTime = &to
+	}
+}
+
+// divide makes the steps. There are none if neither the window nor the recording has times.
+func (t *Timeline) divide(w Window) {
+	if t.FirstTime != nil {
+		end := t.LastTime.Add(1)
+		w.From = cmp.Or(w.From, *t.FirstTime)
+		w.To = cmp.Or(w.To, end)
+	}
+	var steps int64
+	t.From = w.From.UTC().Truncate(time.Second)
+	t.StepSeconds = 1
+	if !w.From.IsZero() {
+		seconds := max(w.To.Add(-1).Unix()-t.From.Unix()+1, 1)
+		t.StepSeconds = (seconds-1)/int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps)) + 1
+		steps = (seconds-1)/t.StepSeconds + 1
+	}
+	for _, series := range []*[]uint64{&t.Messages, &t.Peak, &t.Repaired, &t.Missing} {
+		*series = make([]uint64, steps)
+	}
+}
+
+// stepsOf returns the half-open range of steps that two Unix times and those between them overlap.
+func (t *Timeline) stepsOf(from, to int64) (first, end int) {
+	start, steps := t.From.Unix(), int64(len(t.Messages))
+	if to < start || from >= start+steps*t.StepSeconds {
+		return 0, 0
+	}
+	return int(max(from-start, 0) / t.StepSeconds), int(min((to-start)/t.StepSeconds+1, steps))
+}
+
+// addTraffic adds the seconds and gaps of the files. It sorts the files by time.
+func (t *Timeline) addTraffic(files []store.File) {
+	slices.SortFunc(files, func(a, b store.File) int { return cmp.Compare(a.Bounds.From, b.Bounds.From) })
+	// A peak needs the sum of a second that several files share. Only such seconds are remembered.
+	shared, earlierEnd := map[int64]uint64{}, int64(math.MinInt64)
+	start := t.From.Unix()
+	for i, f := range files {
+		if first, end := t.stepsOf(traffic.SecondOf(f.Bounds.From), traffic.SecondOf(f.Bounds.To)); first >= end {
+			continue
+		}
+		laterStart := int64(math.MaxInt64)
+		if i+1 < len(files) {
+			laterStart = traffic.SecondOf(files[i+1].Bounds.From)
+		}
+		counted, err := f.View.Traffic(f)
+		if err != nil && t.Fault == "" {
+			t.Fault = err.Error()
+		}
+		for _, s := range counted.Seconds {
+			step, total := (s.Unix-start)/t.StepSeconds, s.Messages
+			if s.Unix < start || uint64(step) >= uint64(len(t.Messages)) {
+				continue
+			}
+			if s.Unix <= earlierEnd {
+				total += shared[s.Unix]
+			}
+			if s.Unix >= laterStart && len(shared) < traffic.MaxSeconds {
+				shared[s.Unix] = total
+			}
+			t.Messages[step] += s.Messages
+			if ofRepair(f) {
+				s.Repaired = s.Messages
+			}
+			t.Repaired[step] += s.Repaired
+			t.Peak[step] = max(t.Peak[step], total)
+		}
+		earlierEnd = max(earlierEnd, traffic.SecondOf(f.Bounds.To))
+		if !ofRepair(f) { // Its fills describe the same ranges, and name their source.
+			t.addGaps(counted)
+		}
+	}
+}
+
+func (t *Timeline) addGaps(counted traffic.Compact) {
+	t.OmittedEvents += counted.GapsOmitted
+	for _, g := range counted.Gaps {
+		who := "a retransmission"
+		if g.FilledBy != traffic.LineName(moldcast.AnswerLine) {
+			who = "line " + g.FilledBy
+		}
+		t.addEvent(Event{EventRepair, g.Opened, g.Closed, g.FirstSeq, g.LastSeq, who})
+	}
+}
+
+func (t *Timeline) addRestarts(files []store.File) {
+	var captures []store.CaptureInfo
+	var ends []moldcast.Stamp // of the files that a capture may have written
+	for _, f := range files {
+		captures = append(captures, f.Captures...)
+		if !ofRepair(f) {
+			ends = append(ends, f.Bounds.To)
+		}
+	}
+	slices.Sort(ends)
+	slices.SortFunc(captures, func(a, b store.CaptureInfo) int {
+		byBeginning, byEnd := a.Began.Compare(b.Began), a.Until.Compare(b.Until)
+		return cmp.Or(byBeginning, byEnd)
+	})
+	for i := 1; i < len(captures); i++ {
+		ended, next := captures[i-1].Until, captures[i]
+		if next.Began.Equal(captures[i-1].Began) {
+			continue // Each segment of one process has a copy.
+		}
+		// A killed process has stored messages after its last counters.
+		if n, _ := slices.BinarySearch(ends, moldcast.StampOf(next.Began)); n > 0 && ends[n-1].Time().After(ended) {
+			ended = ends[n-1].Time()
+		}
+		t.addEvent(Event{Kind: EventRestart, From: ended, To: next.Began, Detail: next.Node})
+	}
+}
+
+func (t *Timeline) addHoles(v *store.View) {
+	// If no message is left, the manifest may still have their times.
+	whole := v.Activity()
+	holes := v.Holes()
+	held := v.Coverage()
+	for _, h := range holes {
+		var before, after moldcast.Stamp
+		i := sort.Search(len(held), func(i int) bool { return held[i].First > h.Range.First })
+		if i > 0 {
+			before = v.EstimateTime(held[i-1].Next - 1)
+		}
+		if i < len(held) {
+			after = v.EstimateTime(held[i].First)
+		} else if h.Reason != moldcast.Damaged {
+			after = max(before, h.Time) // The last hole was noticed after the last message.
+		}
+		from, to := cmp.Or(before, after, whole.FirstTime), cmp.Or(after, whole.LastTime)
+		e := Event{EventHole, from.Time(), to.Time(), h.Range.First, ledger.LastOf(h.Range), string(h.Reason)}
+		if first, end := t.addEvent(e); first < end {
+			t.Missing[first] += h.Range.Len()
+		}
+	}
+}
+
+// addFill shows a repair at the time of its messages.
+func (t *Timeline) addFill(v *store.View, f store.Fill) {
+	from, to := v.EstimateTime(f.FirstSeq), v.EstimateTime(f.LastSeq)
+	if from == 0 || to == 0 {
+		return // The messages were pruned or damaged later.
+	}
+	who := "repair from " + f.Source
+	if f.Node != "" {
+		who += " on " + f.Node
+	}
+	t.addEvent(Event{EventRepair, from.Time(), to.Time(), f.FirstSeq, f.LastSeq, who})
+}
+
+// addEvent adds an event if it overlaps the window, and returns its steps as stepsOf does.
+func (t *Timeline) addEvent(e Event) (first, end int) {
+	if e.To.Before(e.From) { // The clock was set back.
+		e.From, e.To = e.To, e.From
+	}
+	first, end = t.stepsOf(e.From.Unix(), e.To.Unix())
+	switch {
+	case first >= end:
+	case len(t.Events) >= MaxEvents && compareImportance(e, t.Events[MaxEvents-1]) > 0:
+		t.OmittedEvents++
+	default:
+		t.Events = append(t.Events, e)
+		if len(t.Events)%MaxEvents == 0 {
+			t.trimEvents()
+		}
+	}
+	return first, end
+}
+
+// trimEvents keeps the most important events, in order of importance.
+func (t *Timeline) trimEvents() {
+	slices.SortFunc(t.Events, compareImportance)
+	kept := min(len(t.Events), MaxEvents)
+	t.OmittedEvents += len(t.Events) - kept
+	t.Events = t.Events[:kept]
+}
+
+// compareImportance puts holes and restarts first, then pruned ranges, then repairs.
+// Within a class, long events come first.
+func compareImportance(a, b Event) int {
+	class := func(kind EventKind) int { return slices.Index([]EventKind{EventPruned, EventRepair}, kind) }
+	length := func(e *Event) moldcast.Stamp { return moldcast.StampOf(e.To) - moldcast.StampOf(e.From) }
+	return cmp.Or(class(a.Kind)-class(b.Kind), cmp.Compare(length(&b), length(&a)), cmp.Compare(a.FirstSeq, b.FirstSeq))
+}

@@ -1,0 +1,293 @@
+// Package retention deletes old segments by age, size or date. A segment may be deleted
+// only if all of this is true:
+//
+//   - A rule selects it. Whole segments are deleted, the oldest first, and never a journal.
+//   - Its recording is not on hold.
+//   - The manifest of its recording is intact, because a damaged line may have been a hold.
+//   - The backend of the archive does not keep it; see [store.Remover]. It does so if the
+//     segment is locked, or if its uploaded copy is missing or differs.
+//
+// Snapshots and cached results are deleted together with the messages that follow them.
+package retention
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/snapshot"
+)
+
+// Rules say which segments Prune removes. One matching rule is enough.
+type Rules struct {
+	Keep     time.Duration // segments of at least this age; negative: no limit
+	MaxBytes int64         // the oldest segments until the archive fits; negative: no limit
+	Before   time.Time     // segments sealed before this date; zero: no limit
+}
+
+// Item is a segment or a snapshot that Prune removes.
+type Item struct {
+	Session  string       `json:"session"`
+	Segment  string       `json:"segment"`   // "000012.sst" or "snapshots/SEQ"
+	FirstSeq moldcast.Seq `json:"first_seq"` // 0 if it holds no message
+	LastSeq  moldcast.Seq `json:"last_seq"`  // inclusive
+	Messages uint64       `json:"messages"`
+	Bytes    uint64       `json:"bytes"`
+	Sealed   time.Time    `json:"sealed"`
+	Reason   string       `json:"reason"` // "age", "date" or "size"; "pruned" for a snapshot
+}
+
+// Report says what Prune removed, or what it would remove in a dry run.
+type Report struct {
+	DryRun       bool     `json:"dry_run"`
+	Items        []Item   `json:"segments"`  // oldest first
+	Snapshots    []Item   `json:"snapshots"` // the messages that follow them were pruned
+	Removed      int      `json:"removed"`   // segments; 0 in a dry run
+	BytesBefore  uint64   `json:"bytes_before"`
+	BytesAfter   uint64   `json:"bytes_after"`
+	BytesJournal uint64   `json:"bytes_journal"` // part of BytesAfter that is not sealed yet
+	Over         uint64   `json:"over_bytes"`    // part of BytesAfter above MaxBytes
+	Held         []string `json:"held"`          // recordings on hold
+	Unreadable   []string `json:"unreadable"`    // recordings kept because their manifest is damaged
+	Locked       []Item   `json:"locked"`        // kept by a lock of the storage
+	NotUploaded  int      `json:"not_uploaded"`  // segments kept because they have no intact uploaded copy
+	ClockSteps   int      `json:"clock_steps"`   // steps of the clock that did not count as age
+}
+
+// Prune removes whole segments, oldest first, and the snapshots that cannot be
+// continued afterwards. It works beside writers and readers. The argument by names the
+// user for the audit log. After an error, the report says what was removed until then.
+func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by string) (Report, error) {
+	p := pruner{
+		Report:  Report{DryRun: dryRun, Items: []Item{}, Snapshots: []Item{}, Locked: []Item{}, Held: []string{}, Unreadable: []string{}},
+		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{},
+	}
+	err := p.run(ctx)
+	if r.MaxBytes >= 0 {
+		p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
+	}
+	if r.Keep <= 0 {
+		p.ClockSteps = 0
+	}
+	return p.Report, err
+}
+
+// pruner is one call of Prune.
+type pruner struct {
+	Report
+	archive  *store.Archive
+	rules    Rules
+	by       string
+	prunable map[*store.View]*remainder // the recordings that are not protected
+}
+
+// remainder is what is left of a recording. In a dry run, the View does not show that.
+type remainder struct {
+	joinable  moldcast.Seq // see View.Joinable
+	snapshots []snapshot.Info
+}
+
+func (p *pruner) run(ctx context.Context) (failure error) {
+	if err := p.begin(ctx); err != nil {
+		return err
+	}
+	var segments []store.File
+	for _, v := range p.archive.Views() {
+		segments = append(segments, v.Segments()...)
+		err := p.survey(ctx, v)
+		failure = cmp.Or(failure, err)
+	}
+	slices.SortFunc(segments, compareAge)
+	var age []time.Duration
+	age, p.ClockSteps = ages(segments, p.archive.Options().Clock())
+	for i, f := range segments {
+		f = f.Current()
+		if reason := p.reasonToRemove(f, age[i]); reason != "" {
+			if err := p.removeSegment(ctx, f, reason); err != nil {
+				return err
+			}
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return failure
+}
+
+func (p *pruner) begin(ctx context.Context) error {
+	backend := p.archive.Backend()
+	if err := backend.Refresh(true); err != nil {
+		return err
+	}
+	if err := backend.ReadHolds(); err != nil {
+		return err
+	}
+	return backend.BeginPrune(ctx, p.DryRun)
+}
+
+// reasonToRemove names the rule that selects a segment, or returns "".
+func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
+	r := p.rules
+	isTooLarge := r.MaxBytes >= 0 && p.BytesAfter > uint64(r.MaxBytes)
+	switch {
+	case p.prunable[f.View] == nil || f.State == store.Pruned:
+		return ""
+	case r.Keep >= 0 && age >= r.Keep:
+		return "age"
+	case f.Sealed.Before(r.Before):
+		return "date"
+	case isTooLarge && f.Occupied() > 0:
+		return "size"
+	}
+	return ""
+}
+
+// survey counts the size of a recording, and finishes interrupted removals.
+func (p *pruner) survey(ctx context.Context, v *store.View) error {
+	var size uint64
+	for f := range v.Files() {
+		size += f.Occupied()
+		if f.State == store.InJournal {
+			p.BytesJournal += f.Occupied()
+		}
+	}
+	left := &remainder{joinable: v.Joinable(), snapshots: snapshot.List(v)}
+	for _, s := range left.snapshots {
+		size += s.Bytes
+	}
+	p.BytesBefore += size
+	p.BytesAfter += size
+	if p.protected(v) {
+		return nil
+	}
+	p.prunable[v] = left
+	return p.change(v, func(c *store.Change) error {
+		if err := p.removeLeftovers(ctx, c); err != nil {
+			return err
+		}
+		return p.removeSnapshots(c)
+	})
+}
+
+// protected reports whether a recording must be kept, and notes why.
+func (p *pruner) protected(v *store.View) bool {
+	switch protection := v.Protection(); {
+	case protection.Hold != nil:
+		p.Held = append(p.Held, v.Ref().String())
+	case protection.Damaged != nil:
+		p.Unreadable = append(p.Unreadable, v.Ref().String())
+	default:
+		return false
+	}
+	delete(p.prunable, v)
+	return true
+}
+
+// change runs fn, unless another process has placed a hold meanwhile.
+func (p *pruner) change(v *store.View, fn func(*store.Change) error) error {
+	return v.Change(func(c *store.Change) error {
+		if p.protected(v) {
+			return nil
+		}
+		return fn(c)
+	})
+}
+
+func (p *pruner) freed(size uint64) { p.BytesAfter -= min(p.BytesAfter, size) }
+
+func (p *pruner) removeSegment(ctx context.Context, f store.File, reason string) error {
+	switch kept, err := p.archive.Backend().Keeps(ctx, f, p.DryRun); {
+	case err != nil:
+		return err
+	case kept == store.NotUploaded:
+		p.NotUploaded++
+		return nil
+	case kept != "":
+		p.Locked = append(p.Locked, itemOf(f, kept))
+		return nil
+	}
+	return p.change(f.View, func(c *store.Change) error {
+		if f.Current().State == store.Pruned { // by another process
+			p.freed(f.Occupied())
+			return nil
+		}
+		if !p.DryRun {
+			if err := c.Remove(ctx, f, p.auditEntry(f, reason)); err != nil {
+				return err
+			}
+			p.Removed++
+		}
+		p.freed(f.Occupied())
+		p.Items = append(p.Items, itemOf(f, reason))
+		left := p.prunable[f.View]
+		left.joinable = max(left.joinable, f.Bounds.Next)
+		return p.removeSnapshots(c)
+	})
+}
+
+func itemOf(f store.File, reason string) Item {
+	return Item{
+		Session: f.View.Ref().String(), Segment: f.Label, FirstSeq: f.Bounds.First, LastSeq: ledger.LastOf(f.Bounds.Seqs()),
+		Messages: f.Messages, Bytes: uint64(f.Size), Sealed: f.Sealed, Reason: reason,
+	}
+}
+
+func (p *pruner) auditEntry(f store.File, reason string) store.AuditEntry {
+	item := itemOf(f, reason)
+	return store.AuditEntry{
+		Event: history.AuditPrune, Session: item.Session, By: p.by, Reason: reason, File: f.Name, SHA256: f.SHA256,
+		FirstSeq: item.FirstSeq, LastSeq: item.LastSeq, Messages: item.Messages, Bytes: item.Bytes,
+	}
+}
+
+// removeLeftovers deletes the files that an interrupted process left.
+func (p *pruner) removeLeftovers(ctx context.Context, c *store.Change) error {
+	if p.DryRun {
+		return nil
+	}
+	files, err := c.Leftovers()
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err := c.Remove(ctx, f, p.auditEntry(f, "an interrupted removal is finished")); err != nil {
+			return err
+		}
+	}
+	return snapshot.RemoveLeftovers(c)
+}
+
+// removeSnapshots removes the snapshots and cached results that are followed by pruned messages.
+func (p *pruner) removeSnapshots(c *store.Change) error {
+	v := c.View()
+	left := p.prunable[v]
+	if !p.DryRun && left.joinable > 0 {
+		if err := cache.RemoveUpTo(v, left.joinable); err != nil {
+			return err
+		}
+	}
+	for len(left.snapshots) > 0 && left.snapshots[0].Seq < left.joinable {
+		s := left.snapshots[0]
+		left.snapshots = left.snapshots[1:]
+		if !p.DryRun {
+			err := snapshot.RemoveWithin(c, s.Seq, p.by, "the messages after it were pruned")
+			if err != nil && !errors.Is(err, snapshot.ErrNone) {
+				return err
+			}
+		}
+		p.freed(s.Bytes)
+		p.Snapshots = append(p.Snapshots, Item{
+			Session: v.Ref().String(), Segment: disk.SnapshotName(s.Seq), FirstSeq: s.Seq, LastSeq: s.Seq,
+			Bytes: s.Bytes, Sealed: s.Time, Reason: "pruned",
+		})
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package retention_test
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/retention"
+)
+
+func TestRetentionAndTheClock(t *testing.T) {
+	days := func(from, to int) (all []int) {
+		for d := from; d < to; d++ {
+			all = append(all, d)
+		}
+		return all
+	}
+	const today = 20_000 // days since 1970
+	var zigzag []int
+	for d := today - 80; d < today; d += 5 {
+		zigzag = append(zigzag, d+4, d)
+	}
+	for name, c := range map[string]struct {
+		seals        []int
+		now, removed int
+	}{
+		"200 days of running":    {days(today-200, today), today, 111},
+		"ten years ahead":        {days(today-20, today), today + 3650, 0},
+		"ahead while recording":  {append(days(today-20, today), today+3650, today+3651), today + 3652, 0},
+		"recorded in 1970":       {days(0, 5), today, 0},
+		"1970, and then 88 days": {append(days(0, 5), days(today-88, today)...), today, 3},
+		"one seal in the future": {append([]int{today + 3650}, days(today-90, today)...), today, 2},
+		"back in 1970":           {days(today-20, today), 0, 0},
+		"seals out of order":     {zigzag, today, 0},
+	} {
+		d := DiskOf(vfs.NewMem())
+		var now atomic.Int64
+		d.Options.Clock, d.Options.Batch = func() time.Time { return time.Unix(now.Load()*86400, 0) }, true
+		a := d.Writer()
+		for i, sealed := range c.seals {
+			now.Store(int64(sealed))
+			AddSegment(a, Day1, Seq(i+1), Seq(i+2))
+		}
+		now.Store(int64(c.now))
+		byAge := Must(retention.Prune(Ctx, a, retention.Rules{Keep: 90 * day, MaxBytes: -1}, false, "test"))
+		byDate := Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1, MaxBytes: -1, Before: time.Unix(1<<32, 0)}, false, "test"))
+		Check(a.Close())
+		Equal(t, name, []int{byAge.Removed, byDate.Removed}, []int{c.removed, len(c.seals) - c.removed})
+	}
+}
+
+func TestIdleNodeRemovesOnTime(t *testing.T) {
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, w *store.Archive, _ *store.Recording) {
+		AddSegment(w, Day2, 1, 10)
+		Check(w.Close())
+		a := d.Reader()
+		defer a.Close()
+		for i := range 91 {
+			Equal(t, fmt.Sprint("removed on day ", i), Must(retention.Prune(Ctx, a, retention.Rules{Keep: 90 * day, MaxBytes: -1}, false, "test")).Removed, i/90)
+			Pass(day)
+		}
+	})
+}
+
+func TestPruneBesideWriterAndReader(t *testing.T) {
+	d := NewDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		r.Start(1)
+		for q := Seq(100); q < 3000; q += 1000 {
+			Fill(r, q, q+1000)
+			Check(a.Seal(Ctx, nil))
+		}
+		admin, reader := d.Reader(), d.Reader()
+		defer admin.Close()
+		defer reader.Close()
+		v := Must(reader.View(Day1))
+		Must(v.Cursor(100).Next())
+
+		Check(admin.Hold(Day1, "case 7", "test"))
+		WantError(t, a.Hold(Day1, "case 8", "test"), store.ErrOnHold)
+		Equal(t, "on hold", PruneOldest(a).Held, "[itch/DAY1]")
+		Check(admin.Release(Day1, "closed", "test"))
+		WantError(t, a.Release(Day1, "closed", "test"), store.ErrNotOnHold)
+		Equal(t, "removed", PruneOldest(admin).Removed+PruneOldest(admin).Removed, 2)
+
+		Equal(t, "a reader finishes its open segment", ReadAll(t, v).Ranges(), "[100..1099 2100..3099]")
+		Pass(time.Second)
+		Equal(t, "floor, holes, stored", []any{r.Floor(), HolesOf(r.View()), Must(r.Append(Packet(Day1, 1, 200)))}, "[2100 [] 0]")
+		_, _, err := r.View().Append(nil, 500, 1, 1400, true)
+		Equal(t, "request", err, "hole 500..2099 (pruned)")
+		entries, breaks, err := a.AuditLog()
+		Equal(t, "audit log", []any{len(entries), entries[3].Event, entries[3].LastSeq, breaks, err}, "[4 prune 2099 [] <nil>]")
+	})
+}
+
+// After a late join the lowest messages are in the youngest segment.
+func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1000, 2000)
+	AddSegment(a, Day1, 1, 1000)
+	PruneOldest(a)
+	v := Must(a.View(Day1))
+	Equal(t, "messages, holes", []any{ReadAll(t, v).Ranges(), HolesOf(v)}, "[[1..999] []]")
+	Check(d.Remove("/a/" + Day1.File("000002.sst")))
+	Equal(t, "missing after damage", d.Verify().Missing, 999)
+}
+
+func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
+	for _, file := range []string{Day1.File(disk.ManifestFile), disk.AuditFile, Day1.Dir()} {
+		d := NewDisk()
+		w := d.Writer()
+		AddSegment(w, Day1, 1, 100)
+		withoutHold := d.Read(Day1.File(disk.ManifestFile))
+		Check(errors.Join(w.Hold(Day1, "case 7", "test"), w.Close(), d.RemoveAll("/a/"+file)))
+		if file == Day1.File(disk.ManifestFile) {
+			d.Write(file, withoutHold)
+		} else {
+			Equal(t, "faults without "+file, len(d.Verify().Faults), 1)
+		}
+		a := d.Reader()
+		Equal(t, "removed", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 0)
+		Check(a.Close())
+	}
+}
+
+func TestPruneFreesAFullDisk(t *testing.T) {
+	for _, file := range []string{disk.ManifestFile, disk.AuditFile} {
+		d := NewDisk()
+		a := d.Writer()
+		AddSegment(a, Day1, 1, 100)
+		d.Before(func(op errorfs.Op) error {
+			if _, err := d.Stat("/a/" + Day1.File("000001.sst")); err == nil && op.Kind == errorfs.OpFileWriteAt && path.Base(op.Path) == file {
+				return unix.ENOSPC
+			}
+			return nil
+		})
+		Equal(t, "removed, faults", []any{PruneOldest(a).Removed, d.Verify().Faults}, "[1 []]")
+		Check(a.Close())
+	}
+}
+
+const day = 24 * time.Hour

@@ -1,0 +1,242 @@
+package store
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/traffic"
+)
+
+// A run is everything that one journal holds of one recording.
+type run struct {
+	view    *View
+	journal *openJournal
+	counts  *traffic.Growing
+
+	// The mutex of the View guards the rest.
+	index  record.Index
+	totals record.Totals
+	notes  ledger.Notes
+	held   moldcast.Set
+	size   int64 // of its records
+	sealed bool  // a segment has replaced it
+
+	// durable is the watermark in the slot while another process writes the run.
+	durable moldcast.Seq
+	// damagedMarks is the part of totals.Marks.Unsequenced that cannot be read.
+	damagedMarks uint64
+}
+
+// attach begins the run of a recording in a journal.
+func attach(v *View, j *openJournal) *run {
+	r := &run{view: v, journal: j, counts: traffic.NewGrowing(), index: record.NewIndex(), durable: ledger.MaxSeq}
+	v.locked(func(h *holdings) { h.runs = append(slices.Clip(h.runs), r) })
+	return r
+}
+
+// attachScanned is attach for a run that may have been sealed already.
+func attachScanned(v *View, j *openJournal) *run {
+	r := attach(v, j)
+	_ = v.manifest.read() // The next load reports an error.
+	if s := v.manifest.segment(r.id()); s != nil && s.replaces(r) {
+		v.locked(func(h *holdings) { h.detach(r) })
+	}
+	return r
+}
+
+// id is also that of the segment that will replace the run.
+func (r *run) id() fileID { return fileID{number: r.journal.Number} }
+
+// abandon ends the use of a run whose journal was removed. If no segment has
+// replaced the run, its messages become holes.
+func (r *run) abandon() {
+	var lost []moldcast.Range
+	r.view.locked(func(*holdings) {
+		if !r.sealed {
+			lost = slices.Clone(r.held.Ranges())
+		}
+	})
+	r.markDamaged(lost)
+	r.view.locked(func(h *holdings) { h.detach(r) })
+}
+
+// enter makes a record at an offset of the journal readable.
+func (r *run) enter(at int64, rec record.Record) {
+	notes, ok := journal.Check(rec)
+	if !ok {
+		return
+	}
+	marks := rec.MarkTotals()
+	isNew := false // It is not if a seal has counted it, or the damaged messages that it replaces.
+	r.view.locked(func(h *holdings) {
+		if r.sealed {
+			return
+		}
+		switch rec.Kind {
+		case record.KindPackets:
+			r.addPackets(h, rec)
+		case record.KindMarks:
+			r.totals.Marks.Include(marks)
+		case record.KindNotes:
+			r.addNotes(h, notes)
+		}
+		r.size += rec.Size()
+		r.index.Add(rec.Kind, rec.TimedRange, record.Span{At: at, End: at + rec.Size()})
+		isNew = rec.Kind != record.KindPackets || len(h.places.Near(rec.Seqs())) == 0
+	})
+	if isNew {
+		r.counts.AddRecord(rec)
+	}
+}
+
+func (r *run) addPackets(h *holdings, rec record.Record) {
+	for again := range ledger.Parts(&r.held, rec.Seqs(), true) {
+		r.index.Remove(again) // The writer found the first copy damaged.
+	}
+	r.held.Add(rec.Seqs())
+	r.totals.Count(rec.TimedRange, uint64(rec.Raw))
+	h.ledger.AddHeld(rec.TimedRange)
+	if !r.journal.own {
+		h.ledger.AddSynced(rec.Seqs())
+	}
+}
+
+func (r *run) addNotes(h *holdings, n ledger.Notes) {
+	r.notes.Merge(n)
+	if !r.journal.own {
+		h.ledger.AddNotes(n)
+	}
+}
+
+// extentAt returns the extent that contains q, or else the next one.
+func (r *run) extentAt(q moldcast.Seq) (e record.Extent, ok bool) {
+	r.view.locked(func(*holdings) {
+		if found := r.index.Seek(q); found != nil {
+			e, ok = found.Clone(), true
+		}
+	})
+	return e, ok
+}
+
+// read fetches the extent that contains q, and marks what is damaged in it.
+func (r *run) read(q moldcast.Seq) ([]moldcast.Piece, error) {
+	e, ok := r.extentAt(q)
+	if !ok {
+		return nil, ErrStale
+	}
+	pieces, err := r.journal.Pieces(e, nil)
+	if err == nil {
+		r.markDamaged(record.Unreadable(e.Seqs(), pieces))
+		r.view.archive.blocks.Add(Block{r.view, r.id(), e.Seqs()}, pieces)
+	}
+	return pieces, err
+}
+
+// extents yields the extents in sequence order.
+func (r *run) extents(yield func(record.Extent) bool) {
+	limit := r.file().Bounds.Next // A growing run must not keep the caller forever.
+	e, ok := r.extentAt(0)
+	for ok && e.First < limit && yield(e) {
+		e, ok = r.extentAt(e.Next)
+	}
+}
+
+// each reads the run in sequence order and calls visit for each extent. Damaged
+// messages become holes. The packets are valid only during the call.
+func (r *run) each(ctx context.Context, visit func([]moldcast.Piece) error) error {
+	var s record.Scratch
+	for e := range r.extents {
+		pieces, err := r.journal.Pieces(e, &s)
+		if err != nil {
+			return err
+		}
+		r.markDamaged(record.Unreadable(e.Seqs(), pieces))
+		if err := visit(pieces); err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markDamaged turns ranges of the run into holes.
+func (r *run) markDamaged(ranges []moldcast.Range) {
+	v := r.view
+	for _, damaged := range ranges {
+		v.logDamage(r.journal.Name(), damaged)
+		note := ledger.HoleNote{First: damaged.First, Next: damaged.Next, Reason: moldcast.Damaged, Time: v.archive.now()}
+		v.locked(func(h *holdings) {
+			r.index.Remove(damaged)
+			r.held.Remove(damaged)
+			r.notes.Holes = append(r.notes.Holes, note)
+			h.loseCopy(damaged)
+		})
+	}
+}
+
+// count returns what the run has now. The caller holds the mutex.
+func (r *run) count() journal.Count {
+	return journal.Count{Messages: r.totals.Messages, Unsequenced: r.totals.Marks.Unsequenced + r.notes.LostMarks}
+}
+
+// setDurable notes how far another process has made the recording durable.
+func (r *run) setDurable(synced journal.SlotRun, growing bool) {
+	r.view.locked(func(*holdings) {
+		r.durable = ledger.MaxSeq
+		if growing {
+			r.durable = synced.Durable
+		}
+	})
+}
+
+// reconcile compares a run of a damaged journal with its entry in the slot. What the
+// damaged records may have held is restored from there, or counts as lost. The slot
+// does not cover what the last scan has found beyond the synced length.
+func (r *run) reconcile(synced journal.SlotRun, beyondSync journal.Count) {
+	var damaged []moldcast.Range
+	r.view.locked(func(h *holdings) {
+		if r.sealed {
+			return
+		}
+		if r.isNewest(h) {
+			h.ledger.Join(ledger.Facts{Start: synced.First, Known: synced.Known, End: synced.End})
+			r.notes.Facts = new(h.ledger.Facts)
+		}
+		found := r.count()
+		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced {
+			r.totals.Marks.Unsequenced += synced.Unsequenced - unsequenced
+			r.damagedMarks += synced.Unsequenced - unsequenced
+		}
+		// If no synced message is missing, the open gaps are not damage.
+		if found.Messages-beyondSync.Messages < synced.Messages {
+			damaged = h.ledger.Settled.Missing(synced.Stored)
+		}
+	})
+	r.markDamaged(damaged)
+}
+
+// isNewest reports whether no later writer or file knows the recording better than
+// the slot of this run.
+func (r *run) isNewest(h *holdings) bool {
+	hasLaterFacts := func(o *run) bool { return o.journal.Number > r.journal.Number && o.notes.Facts != nil }
+	return h.recording == nil && r.journal.Number > r.view.lastSegment.Load() && !slices.ContainsFunc(h.runs, hasLaterFacts)
+}
+
+// file describes the run as it is now.
+func (r *run) file() File {
+	f := File{View: r.view, Name: r.journal.Name(), State: InJournal, run: r}
+	f.Label = f.Name
+	f.Number = r.journal.Number
+	r.view.locked(func(*holdings) {
+		f.Totals = r.totals
+		f.Notes = r.notes
+		f.Size = r.size
+	})
+	return f
+}

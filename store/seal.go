@@ -1,0 +1,220 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+// claim takes the lock of a journal that was left behind, and scans it. It
+// returns ErrLocked if a process still writes or seals the journal.
+func (j *openJournal) claim() error {
+	if j.own {
+		if j.Claimed() {
+			return nil
+		}
+		return ErrLocked
+	}
+	if err := j.Claim(); err != nil {
+		return err
+	}
+	j.readHeader()
+	// A segment must not hold more than its journal would after a power failure.
+	if err := j.Sync(); err != nil {
+		return err
+	}
+	if err := j.scan(); err != nil {
+		return err
+	}
+	j.scanMu.Lock()
+	defer j.scanMu.Unlock()
+	if bad := j.scanner.BadSectors(); bad > 0 { // The disk may still return them later.
+		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, stop moldtape and replace the file with a copy from `dd conv=noerror,sync`", j.Name(), bad)
+	}
+	return nil
+}
+
+// seal writes a segment for each run of a claimed journal, and removes the
+// journal. After a crash it is repeated for the runs without a segment.
+func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure error) {
+	for _, r := range j.runs {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := r.seal(ctx, m); err != nil {
+			failure = cmp.Or(failure, fmt.Errorf("%s cannot be sealed for %v: %w", j.Name(), r.view.ref, err))
+		}
+	}
+	if failure != nil {
+		return failure
+	}
+	if faults := j.faults(); len(faults) > 0 {
+		if err := j.dir.archive.Audit(AuditEntry{Event: history.AuditDamage, File: j.Name(), Reason: someOf(faults)}); err != nil {
+			return err
+		}
+	}
+	return j.remove(ctx)
+}
+
+// remove deletes a sealed journal.
+func (j *openJournal) remove(ctx context.Context) error {
+	dir := j.dir.disk
+	var large vfs.File // keeps the space of the file after its name is removed
+	if size, _ := dir.Size(j.Name()); size > disk.ShrinkStep && !j.dir.archive.opts.Batch {
+		if f, err := dir.OpenReadWrite(j.Name()); err == nil {
+			large = f
+			defer f.Close()
+		}
+	}
+	if err := dir.Remove(j.Name()); err != nil {
+		return err
+	}
+	j.dir.journals.close(j)
+	err := dir.Sync(disk.JournalDir)
+	if err == nil && large != nil {
+		disk.Shrink(ctx, large)
+	}
+	return err
+}
+
+// seal makes sure that a durable segment has replaced the run.
+func (r *run) seal(ctx context.Context, m *background.Meter) error {
+	v, dir := r.view, r.journal.dir.disk
+	name := v.ref.File(disk.SegmentName(r.journal.Number))
+	if err := v.manifest.read(); err != nil {
+		return err
+	}
+	if s := v.manifest.segment(r.id()); s != nil {
+		return r.checkSealed(ctx, s)
+	}
+	temp := name + disk.TempSuffix
+	defer dir.Remove(temp)
+	var s segment.Info
+	var err error
+	s.Summary, err = r.writeTable(ctx, temp, m)
+	if err != nil {
+		return err
+	}
+	if err := r.compareTable(ctx, temp); err != nil {
+		return fmt.Errorf("read back %s: %w", temp, err)
+	}
+	s.SHA256, s.Size, err = disk.HashFile(ctx, dir.Opener(temp))
+	if err != nil {
+		return err
+	}
+	if err := dir.Publish(temp, name); err != nil {
+		return err
+	}
+	if err := v.manifest.append(history.Entry{Sealed: &s}); err != nil {
+		return err
+	}
+	level := slog.LevelInfo
+	if v.archive.opts.Batch {
+		level = slog.LevelDebug
+	}
+	v.archive.opts.Log.Log(ctx, level, "segment sealed", "session", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
+	return nil
+}
+
+// checkSealed checks the segment of an earlier attempt, before its journal is
+// removed.
+func (r *run) checkSealed(ctx context.Context, s *storedSegment) error {
+	dir := r.journal.dir.disk
+	if !s.replaces(r) {
+		return fmt.Errorf("%s comes from another archive; move that recording away", s.name)
+	}
+	sum, _, err := disk.HashFile(ctx, s.open)
+	if err != nil && !disk.LostForGood(err) {
+		return err
+	}
+	if sum != s.SHA256 && !s.pruned.Load() {
+		return fmt.Errorf("%s is damaged, and the journal still has its messages; move the journal into an empty archive and repair from there", s.name)
+	}
+	// An earlier process may have written this line of the manifest and stopped before it synced.
+	return dir.Sync(r.view.ref.File(disk.ManifestFile))
+}
+
+func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) (_ segment.Summary, err error) {
+	v, a := r.view, r.view.archive
+	if err := a.local.disk.Mkdir(v.ref.Dir()); err != nil {
+		return segment.Summary{}, err
+	}
+	plan, err := segment.Learn(ctx, r.journal.File, r.extents, a.opts.BlockSize)
+	if err != nil {
+		return segment.Summary{}, err
+	}
+	f, err := a.local.disk.Create(name)
+	if err != nil {
+		return segment.Summary{}, err
+	}
+	s := segment.Summary{Recording: v.name, Number: r.journal.Number, Magic: r.journal.Magic, Sealed: a.opts.Clock().UTC(), Node: a.opts.Node}
+	w := segment.NewWriter(f, s, plan, a.opts.BlockSize)
+	defer func() {
+		closeErr := w.Close()
+		err = cmp.Or(err, closeErr)
+	}()
+	err = r.each(ctx, func(pieces []moldcast.Piece) error {
+		before := w.Seal.Raw
+		err := w.AddPieces(pieces)
+		w.Seal.Add(r.firstCopies(pieces))
+		m.Add(w.Seal.Raw - before)
+		return err
+	})
+	if err != nil {
+		return s, err
+	}
+	if err := r.openMarks().each(w.AddMarks); err != nil {
+		return s, err
+	}
+	var notes ledger.Notes
+	v.locked(func(*holdings) {
+		notes = r.notes
+		notes.LostMarks += r.damagedMarks
+	})
+	err = w.AddSeal(notes)
+	return w.Seal.Summary, err
+}
+
+// firstCopies removes the packets that replace damaged ones of a segment, because
+// the seal of that segment has counted them.
+func (r *run) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
+	var sealed ledger.Places[*storedSegment]
+	r.view.locked(func(h *holdings) { sealed = h.places })
+	if len(pieces) == 0 || len(sealed.Near(ledger.Onward(pieces[0].First))) == 0 {
+		return pieces
+	}
+	return slices.DeleteFunc(pieces, func(p moldcast.Piece) bool { return len(sealed.Near(p.Range())) > 0 })
+}
+
+// compareTable reads a new segment and compares every packet with the journal.
+func (r *run) compareTable(ctx context.Context, name string) error {
+	open := r.journal.dir.disk.Opener(name)
+	t, err := segment.Open(open, r.journal.Magic)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	c, err := segment.NewComparer(t)
+	if err != nil {
+		return err
+	}
+	if err := r.each(ctx, c.Pieces); err != nil {
+		return err
+	}
+	if err := r.openMarks().each(c.Marks); err != nil {
+		return err
+	}
+	_, err = segment.ReadSeal(open)
+	return err
+}

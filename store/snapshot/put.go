@@ -1,0 +1,159 @@
+package snapshot
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"path"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// Put stores src durably as the state of an application after all messages below seq.
+// It works while any process writes the recording. Storing the same bytes again changes
+// nothing, or replaces a damaged file. Errors wrap ErrSeq, ErrPruned, ErrExists,
+// store.ErrInBucket or store.ErrDiskFull.
+func Put(v *store.View, seq moldcast.Seq, src io.Reader, by string) (Info, error) {
+	now := v.Archive().Options().Clock().UTC()
+	return put(v, Info{Seq: seq, Time: now}, src, store.AuditEntry{Event: history.AuditSnapshot, By: by})
+}
+
+// Restore copies a snapshot from another archive, named source. It does nothing if the
+// recording has an intact one at that sequence, or has removed it on purpose. Errors are
+// those of Put.
+func Restore(v *store.View, from *Reader, by, source string) (restored bool, err error) {
+	info := from.Info()
+	s, wasListed := v.SnapshotLines()[info.Seq]
+	isUnwanted := wasListed && s == nil || info.Seq < v.Joinable()
+	isIntact := s != nil && s.Sum == info.Sum && readAll(v, s) == nil
+	if isUnwanted || isIntact {
+		return false, nil
+	}
+	_, err = put(v, info, from, store.AuditEntry{Event: history.AuditSnapshot, By: by, Reason: "restored from " + source})
+	return err == nil, err
+}
+
+// checkSeq returns nil if the recording can continue a snapshot at seq.
+func checkSeq(v *store.View, seq moldcast.Seq) error {
+	switch end, ended := v.Ended(); {
+	case seq == 0:
+		return fmt.Errorf("%v: %w: 0; want 1 or more", v.Ref(), ErrSeq)
+	case ended && seq > end:
+		return fmt.Errorf("%v: %w: %d is beyond the end of the session; want at most %d", v.Ref(), ErrSeq, seq, end)
+	case seq < v.Joinable():
+		return fmt.Errorf("%v: messages after %d were %w; want a snapshot at %d or later", v.Ref(), seq, ErrPruned, v.Joinable())
+	}
+	return nil
+}
+
+// A draft is a snapshot that is being written under a temporary name.
+type draft struct {
+	view *store.View
+	dir  disk.Dir
+	line history.Snapshot
+	temp string
+	file vfs.File // nil until create
+}
+
+// put holds the lock of View.Change only at its beginning and its end, because src may be slow.
+func put(v *store.View, info Info, src io.Reader, e store.AuditEntry) (Info, error) {
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return info, fmt.Errorf("store a snapshot: %w", err)
+	}
+	d := &draft{view: v, dir: dir, line: history.Snapshot{SnapshotInfo: info, Magic: record.NewMagic()}}
+	d.temp = fmt.Sprintf("%s.%08x%s", fileName(v, info.Seq), d.line.Magic, disk.TempSuffix)
+	defer d.discard()
+	if err := v.Change(d.create); err != nil {
+		return info, err
+	}
+	if err := d.write(src); err != nil {
+		return info, err
+	}
+	err = v.Change(func(c *store.Change) error { return d.publish(c, e) })
+	return d.line.SnapshotInfo, err
+}
+
+func (d *draft) create(*store.Change) (err error) {
+	if err := checkSeq(d.view, d.line.Seq); err != nil {
+		return err
+	}
+	if err := d.dir.Mkdir(path.Dir(d.temp)); err != nil {
+		return err
+	}
+	f, err := d.dir.Create(d.temp)
+	if err != nil {
+		return err
+	}
+	d.file = f
+	return disk.TryLock(f) // RemoveLeftovers deletes temporary files without a lock.
+}
+
+// discard removes the temporary file, unless it was published.
+func (d *draft) discard() {
+	if d.file != nil {
+		_ = d.dir.Remove(d.temp) // RemoveLeftovers tries again.
+		d.file.Close()
+	}
+}
+
+// write copies src to the file, syncs it, and sets the size and the hash.
+func (d *draft) write(src io.Reader) error {
+	f := disk.WithSteadyWriteback(d.file)
+	s := &d.line
+	h := sha256.New()
+	var piece bytes.Buffer
+	var encoded []byte
+	for s.Bytes = 0; ; piece.Reset() {
+		n, err := io.CopyN(&piece, src, MaxPiece)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		if n == 0 {
+			s.Sum = hex.EncodeToString(h.Sum(nil))
+			return f.Sync()
+		}
+		if err := d.view.Archive().CheckRoom(); err != nil {
+			return err
+		}
+		h.Write(piece.Bytes())
+		r := record.Record{Kind: record.KindBytes, Body: piece.Bytes()}
+		r.First = moldcast.Seq(s.Bytes)
+		encoded = r.AppendTo(encoded[:0], s.Magic)
+		if _, err := f.Write(encoded); err != nil {
+			return err
+		}
+		s.Bytes += uint64(n)
+	}
+}
+
+// publish makes the draft the snapshot at its sequence, unless an intact one is there.
+func (d *draft) publish(c *store.Change, e store.AuditEntry) error {
+	v, s := d.view, &d.line
+	if err := checkSeq(v, s.Seq); err != nil {
+		return err
+	}
+	old := v.SnapshotLines()[s.Seq]
+	switch {
+	case old != nil && old.Sum != s.Sum:
+		return fmt.Errorf("%v, %d: %w; remove it first", v.Ref(), s.Seq, ErrExists)
+	case old != nil && readAll(v, old) == nil:
+		*s = *old
+		return nil
+	}
+	if err := d.dir.Publish(d.temp, fileName(v, s.Seq)); err != nil {
+		return err
+	}
+	if err := audit(c, e, s); err != nil {
+		return err
+	}
+	return c.Append(history.Entry{Snapshot: s})
+}

@@ -1,0 +1,162 @@
+package snapshot
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// MaxPiece is the most bytes that Reader.Next appends.
+const MaxPiece = 32 << 10
+
+// DamageError reports a damaged snapshot. An older one may still be intact.
+type DamageError struct {
+	Session string // CHANNEL/SESSION[@TAKE]
+	Seq     moldcast.Seq
+	Err     error
+}
+
+func (e *DamageError) Error() string {
+	return fmt.Sprintf("%s: the snapshot at %d is damaged: %v", e.Session, e.Seq, e.Err)
+}
+
+// Open opens the newest snapshot at or before q. With 0 it opens the newest one. It skips
+// snapshots beyond the end of the session: they were stored before the end was known, and
+// describe no state. Errors wrap ErrNone, or are *DamageError.
+func Open(v *store.View, q moldcast.Seq) (*Reader, error) {
+	q = cmp.Or(q, ledger.MaxSeq)
+	if end, ended := v.Ended(); ended {
+		q = min(q, end)
+	}
+	lines := stored(v)
+	for _, s := range slices.Backward(lines) {
+		if s.Seq <= q {
+			return open(v, s)
+		}
+	}
+	if len(lines) == 0 {
+		return nil, fmt.Errorf("%v: %w", v.Ref(), ErrNone)
+	}
+	return nil, fmt.Errorf("%v: %w at or before %d; the oldest is at %d", v.Ref(), ErrNone, q, lines[0].Seq)
+}
+
+func open(v *store.View, s *history.Snapshot) (*Reader, error) {
+	r := &Reader{ref: v.Ref(), stored: s, hash: sha256.New()}
+	if end, ended := v.Ended(); ended && s.Seq > end {
+		return nil, r.damaged(fmt.Errorf("it is beyond the end of the session at %d; remove it", end))
+	}
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return nil, err
+	}
+	r.file, err = dir.Open(fileName(v, s.Seq))
+	if disk.LostForGood(err) {
+		return nil, r.damaged(err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.buf = make([]byte, record.HeaderSize+MaxPiece)
+	return r, nil
+}
+
+// Check reads the whole snapshot at seq. It returns nil if that is intact, or if it was
+// removed or replaced meanwhile.
+func Check(v *store.View, seq moldcast.Seq) error {
+	s := v.SnapshotLines()[seq]
+	if s == nil {
+		return nil
+	}
+	err := readAll(v, s)
+	if err != nil && v.Refresh() == nil && v.SnapshotLines()[seq] != s {
+		return nil
+	}
+	return err
+}
+
+func readAll(v *store.View, s *history.Snapshot) error {
+	r, err := open(v, s)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	_, err = io.Copy(io.Discard, r)
+	return err
+}
+
+// Reader reads a snapshot, even if it is removed meanwhile. It checks
+// each piece before it returns it. It belongs to one goroutine.
+type Reader struct {
+	ref    store.Ref
+	stored *history.Snapshot
+	file   vfs.File
+	at     int64  // in the file
+	done   uint64 // bytes of the snapshot
+	hash   hash.Hash
+	buf    []byte
+	unread []byte // of the current piece, for Read
+}
+
+func (r *Reader) damaged(err error) error {
+	return &DamageError{Session: r.ref.String(), Seq: r.stored.Seq, Err: err}
+}
+
+// Info describes the snapshot.
+func (r *Reader) Info() Info { return r.stored.SnapshotInfo }
+
+// Sum returns the SHA-256 of the snapshot.
+func (r *Reader) Sum() (sum [sha256.Size]byte) {
+	decoded, _ := hex.DecodeString(r.stored.Sum) // Next reports a wrong hash.
+	copy(sum[:], decoded)
+	return sum
+}
+
+// Next appends the next piece of 1 to MaxPiece bytes. It returns io.EOF
+// after the last piece, or a *DamageError.
+func (r *Reader) Next(dst []byte) ([]byte, error) {
+	if r.done >= r.stored.Bytes {
+		if hex.EncodeToString(r.hash.Sum(nil)) != r.stored.Sum {
+			return dst, r.damaged(errors.New("its SHA-256 differs from the manifest"))
+		}
+		return dst, io.EOF
+	}
+	n, err := r.file.ReadAt(r.buf, r.at)
+	if err != nil && err != io.EOF {
+		return dst, r.damaged(err)
+	}
+	rec, ok := record.Parse(r.buf[:n], r.stored.Magic)
+	if !ok || uint64(rec.First) != r.done {
+		return dst, r.damaged(fmt.Errorf("the piece at byte %d fails its checksum", r.done))
+	}
+	r.hash.Write(rec.Body)
+	r.at += rec.Size()
+	r.done += uint64(len(rec.Body))
+	return append(dst, rec.Body...), nil
+}
+
+// Read implements io.Reader.
+func (r *Reader) Read(p []byte) (n int, err error) {
+	if len(r.unread) == 0 {
+		r.unread, err = r.Next(r.buf[:0])
+	}
+	n = copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, err
+}
+
+// Close closes the file.
+func (r *Reader) Close() error { return r.file.Close() }

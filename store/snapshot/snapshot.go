@@ -1,0 +1,116 @@
+// Package snapshot stores the state of an application beside a recording. A snapshot at
+// N is that state after all messages below N. The package does not interpret its bytes.
+//
+// The file is a series of records. The first sequence of each record is its offset in
+// the snapshot. The line in the manifest has the size and the SHA-256. Only an archive in
+// a directory has snapshots.
+package snapshot
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// Errors that callers test with errors.Is.
+var (
+	ErrNone   = errors.New("no snapshot")
+	ErrExists = errors.New("there is another snapshot at that sequence already")
+	ErrSeq    = errors.New("invalid sequence for a snapshot")
+	ErrPruned = errors.New("pruned")
+)
+
+// Info describes a snapshot: the state of an application after all messages below Seq.
+type Info = history.SnapshotInfo
+
+// List lists the snapshots of a recording by sequence. It does not check their files.
+func List(v *store.View) []Info {
+	infos := []Info{}
+	for _, s := range stored(v) {
+		infos = append(infos, s.SnapshotInfo)
+	}
+	return infos
+}
+
+// stored returns the lines of the snapshots that were not removed, by sequence.
+func stored(v *store.View) (lines []*history.Snapshot) {
+	for _, s := range v.SnapshotLines() {
+		if s != nil {
+			lines = append(lines, s)
+		}
+	}
+	slices.SortFunc(lines, func(a, b *history.Snapshot) int { return cmp.Compare(a.Seq, b.Seq) })
+	return lines
+}
+
+func fileName(v *store.View, seq moldcast.Seq) string { return v.Ref().File(disk.SnapshotName(seq)) }
+
+// audit completes an entry with the description of a snapshot, and logs it.
+func audit(c *store.Change, e store.AuditEntry, s *history.Snapshot) error {
+	v := c.View()
+	return c.Audit(store.AuditEntry{
+		Event: e.Event, By: e.By, Reason: e.Reason, Session: v.Ref().String(), File: fileName(v, s.Seq),
+		FirstSeq: s.Seq, LastSeq: s.Seq, Bytes: s.Bytes, SHA256: s.Sum,
+	})
+}
+
+// Remove removes the snapshot at seq. Errors wrap ErrNone or store.ErrOnHold.
+func Remove(v *store.View, seq moldcast.Seq, by string) error {
+	return v.Change(func(c *store.Change) error {
+		if p := c.Protection(); p.Hold != nil || p.Damaged != nil {
+			return fmt.Errorf("%v: %w", v.Ref(), cmp.Or(p.Damaged, store.ErrOnHold))
+		}
+		return RemoveWithin(c, seq, by, "")
+	})
+}
+
+// RemoveWithin is Remove for a caller that has checked the protection of the recording.
+func RemoveWithin(c *store.Change, seq moldcast.Seq, by, reason string) error {
+	v := c.View()
+	s := v.SnapshotLines()[seq]
+	if s == nil {
+		return fmt.Errorf("%v: %w at %d", v.Ref(), ErrNone, seq)
+	}
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return err
+	}
+	if err := audit(c, store.AuditEntry{Event: history.AuditSnapshotRemoved, By: by, Reason: reason}, s); err != nil {
+		return err
+	}
+	if err := c.Append(history.Entry{SnapshotRemoved: seq}); err != nil {
+		return err
+	}
+	return dir.Remove(fileName(v, seq))
+}
+
+// RemoveLeftovers deletes the files of interrupted calls of Put and Remove.
+func RemoveLeftovers(c *store.Change) error {
+	v := c.View()
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return nil // It has no snapshots.
+	}
+	lines := v.SnapshotLines()
+	names, err := dir.List(v.Ref().File(disk.SnapshotsDir))
+	for _, base := range names {
+		name := v.Ref().File(disk.SnapshotsDir + "/" + base)
+		leftover := strings.HasSuffix(name, disk.TempSuffix) && !dir.Claimed(name)
+		if seq, bad := strconv.ParseUint(base, 10, 64); bad == nil {
+			s, wasListed := lines[moldcast.Seq(seq)]
+			leftover = s == nil && (wasListed || moldcast.Seq(seq) < v.Joinable())
+		}
+		if leftover {
+			err = errors.Join(err, dir.Remove(name))
+		}
+	}
+	return err
+}
