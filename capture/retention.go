@@ -44,7 +44,7 @@ func (r Retention) log(report, last retention.Report) {
 		r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
 	}
 	if report.NotUploaded > last.NotUploaded {
-		r.Log.Warn("retention keeps segments that are not uploaded; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
+		r.Log.Warn("retention keeps segments without an intact uploaded copy; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
 	}
 	if report.Removed > 0 {
 		r.Log.Info("retention has deleted segments", "removed", report.Removed, "bytes_before", report.BytesBefore, "bytes_after", report.BytesAfter)

@@ -109,7 +109,7 @@ func isSameLine(local, uploaded []byte) bool {
 		return true
 	}
 	local, endsLine := bytes.CutSuffix(local, []byte{'\n'})
-	isOneLine := endsLine && bytes.HasPrefix(local, []byte(`{"prev":`))
+	isOneLine := endsLine && bytes.HasPrefix(local, []byte(`{"prev":`)) && !bytes.ContainsRune(local, '\n')
 	bothAreIntact := history.Intact(local) && history.Intact(bytes.TrimSuffix(uploaded, []byte{'\n'}))
 	return isOneLine && !bothAreIntact
 }

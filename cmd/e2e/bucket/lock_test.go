@@ -1,6 +1,8 @@
 package bucket
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -105,6 +107,26 @@ func TestBucketKeepsARecordingThatItsNodeHolds(t *testing.T) {
 	node, key := machine(t, s), "bucket="+plainURL
 	e2e.Run(t, node, 0, append(e2e.ImportArgs(t, node, 1, 101), "--set", key)...)
 	e2e.Run(t, node, 0, "hold", "E2E", "--reason", "case 17", "--set", key)
+	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
+		t.Errorf("prune during the hold: %+v", r)
+	}
+}
+
+func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	node, key := machine(t, s), "bucket="+plainURL
+	e2e.Run(t, node, 0, append(e2e.ImportArgs(t, node, 1, 101), "--set", key)...)
+	wantFailure(t, node, "not in its bucket", "hold", "E2E", "--reason", "no key")
+	e2e.Run(t, node, 0, "release", "E2E", "--reason", "case closed", "--set", key)
+
+	log := filepath.Join(filepath.Dir(e2e.SegmentFiles(t, node)[0]), "../../../audit.log")
+	if err := os.Rename(log, log+".1"); err != nil {
+		t.Fatal(err)
+	}
+	wantFailure(t, node, "audit.log does not continue", "hold", "E2E", "--reason", "case 17", "--set", key)
+	e2e.Run(t, onBucket(t, s, plainURL), 0, "hold", "E2E", "--reason", "case 17")
 	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
 		t.Errorf("prune during the hold: %+v", r)
 	}

@@ -81,7 +81,7 @@ func (e *env) printPrune(w io.Writer, r retention.Report) {
 		e.notef("%s %d..%d is kept: %s", i.Session, i.FirstSeq, i.LastSeq, i.Reason)
 	}
 	if r.NotUploaded > 0 {
-		e.notef("%s kept because the bucket lacks a copy; if the archive has no bucket any more, delete its directory upload", term.Count(r.NotUploaded, "segment"))
+		e.notef("%s kept because the bucket lacks an intact copy; if the archive has no bucket any more, delete its directory upload", term.Count(r.NotUploaded, "segment"))
 	}
 	what, verb := term.Count(r.Removed, "segment"), "deleted"
 	if r.DryRun {

@@ -181,17 +181,48 @@ func (s *Server) Unfinished(bucket string) (n int) {
 // of nil deletes the object.
 func (s *Server) Rewrite(bucket, key string, change func([]byte) []byte) {
 	s.t.Helper()
-	ctx := s.t.Context()
-	object, err := s.Client.GetObject(ctx, bucket, key, minio.GetObjectOptions{})
-	s.check(err)
-	defer object.Close()
-	content, err := io.ReadAll(object)
-	s.check(err)
+	content, _ := s.read(bucket, key)
 	content = change(content)
 	if content == nil {
-		err = s.Client.RemoveObject(ctx, bucket, key, minio.RemoveObjectOptions{})
-	} else {
-		_, err = s.Client.PutObject(ctx, bucket, key, bytes.NewReader(content), int64(len(content)), minio.PutObjectOptions{})
+		s.check(s.Client.RemoveObject(s.t.Context(), bucket, key, minio.RemoveObjectOptions{}))
+		return
 	}
+	s.Put(bucket, key, content)
+}
+
+// Corrupt changes the content of an object, and keeps its metadata. So only a read shows it.
+func (s *Server) Corrupt(bucket, key string, change func([]byte) []byte) {
+	s.t.Helper()
+	content, info := s.read(bucket, key)
+	s.write(bucket, key, change(content), minio.PutObjectOptions{UserMetadata: info.UserMetadata})
+}
+
+// Put stores an object without metadata.
+func (s *Server) Put(bucket, key string, content []byte) {
+	s.t.Helper()
+	s.write(bucket, key, content, minio.PutObjectOptions{})
+}
+
+// RemoveVersion deletes one version of an object for good.
+func (s *Server) RemoveVersion(bucket string, o Object) {
+	s.t.Helper()
+	s.check(s.Client.RemoveObject(s.t.Context(), bucket, o.Key, minio.RemoveObjectOptions{VersionID: o.VersionID}))
+}
+
+func (s *Server) read(bucket, key string) ([]byte, Object) {
+	s.t.Helper()
+	object, err := s.Client.GetObject(s.t.Context(), bucket, key, minio.GetObjectOptions{})
+	s.check(err)
+	defer object.Close()
+	info, err := object.Stat()
+	s.check(err)
+	content, err := io.ReadAll(object)
+	s.check(err)
+	return content, info
+}
+
+func (s *Server) write(bucket, key string, content []byte, options minio.PutObjectOptions) {
+	s.t.Helper()
+	_, err := s.Client.PutObject(s.t.Context(), bucket, key, bytes.NewReader(content), int64(len(content)), options)
 	s.check(err)
 }

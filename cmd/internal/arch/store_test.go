@@ -1,0 +1,85 @@
+package arch
+
+import (
+	"fmt"
+	"go/ast"
+	"go/types"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// storeLayer returns the height of a package within the folder store.
+func storeLayer(pkg string) int {
+	switch {
+	case pkg == "store":
+		return 2
+	case pkg == "store/block" || matches("store/internal/...", pkg) && pkg != "store/internal/storetest":
+		return 1 // the formats
+	}
+	return 3 // the jobs
+}
+
+func TestImportsPointDownWithinTheStore(t *testing.T) {
+	for _, e := range importsOf(programFiles(t)) {
+		if e.ours && matches("store/...", e.from) && matches("store/...", e.to) && storeLayer(e.to) > storeLayer(e.from) {
+			t.Errorf("%v; a format knows no archive, and package store knows no job", e)
+		}
+	}
+}
+
+// namesIn calls visit for each identifier in the packages that selected accepts.
+func namesIn(t *testing.T, selected func(pkg string) bool, visit func(where, name string)) {
+	for _, f := range programFiles(t) {
+		if !selected(f.pkg()) {
+			continue
+		}
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			if id, ok := n.(*ast.Ident); ok {
+				visit(fmt.Sprint(f.path, ":", f.lineOf(id)), id.Name)
+			}
+			return true
+		})
+	}
+}
+
+func TestFormatsNameNoArchiveViewOrBucket(t *testing.T) {
+	isFormat := func(pkg string) bool {
+		return matches("store/...", pkg) && storeLayer(pkg) == 1 && pkg != "store/internal/s3"
+	}
+	forbidden := regexp.MustCompile(`(?i)archive|bucket|^view`)
+	namesIn(t, isFormat, func(where, name string) {
+		if forbidden.MatchString(name) {
+			t.Errorf("%s names %s", where, name)
+		}
+	})
+}
+
+func TestVerifyAndRetentionHaveNoCaseForBuckets(t *testing.T) {
+	isJob := func(pkg string) bool { return pkg == "store/verify" || pkg == "store/retention" }
+	namesIn(t, isJob, func(where, name string) {
+		if strings.Contains(strings.ToLower(name), "bucket") || name == "Disk" {
+			t.Errorf("%s names %s; what differs between the backends belongs into store.Backend", where, name)
+		}
+	})
+}
+
+// Others reach the state of a recording through View.locked.
+func TestOnlyMethodsOfViewTouchItsState(t *testing.T) {
+	for _, f := range programFiles(t) {
+		for _, d := range f.syntax.Decls {
+			fn, ok := d.(*ast.FuncDecl)
+			if !ok || f.pkg() != "store" || fn.Recv != nil && types.ExprString(fn.Recv.List[0].Type) == "*View" {
+				continue
+			}
+			ast.Inspect(fn, func(n ast.Node) bool {
+				if field, ok := n.(*ast.SelectorExpr); ok && viewState.MatchString(types.ExprString(field)) {
+					t.Errorf("%s:%d: %s uses %s", f.path, f.lineOf(n), fn.Name, types.ExprString(field))
+				}
+				return true
+			})
+		}
+	}
+}
+
+var viewState = regexp.MustCompile(`\.holdings$|\b(v|view|View)\.mu$`)
