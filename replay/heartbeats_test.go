@@ -50,7 +50,7 @@ func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
 		{900 * ms, 0, 2}, {901 * ms, 1, 2}, // both lines
 		{1700 * ms, 1, 2},                    // lost on line A
 		{3300 * ms, 0, 2}, {3302 * ms, 1, 2}, // a generated heartbeat precedes these
-		{3350 * ms, 2, 1},                                       // a third line that lags
+		{3350 * ms, 1, 1},                                       // a line that lags
 		{3700 * ms, 0, 3}, {3900 * ms, 0, 9}, {9000 * ms, 0, 4}, // a number that lies ahead; after the last packet
 	}
 	bubble(t, func(t *testing.T) {

@@ -179,9 +179,10 @@ func (m *Marks) add(k moldcast.Mark) {
 	if first.Next != 0 {
 		first.Next = max(first.Next, k.Next) // The first line may have lost the packet before it.
 	}
-	// What only this line has delivered so far was sent before k.
+	// What only this line has delivered so far was sent before k. A higher sequence
+	// shows the opposite: k has arrived out of order.
 	for i := at + 1; i < len(m.window); i++ {
-		if only := m.window[i]; only.lines == line {
+		if only := m.window[i]; only.lines == line && only.Next <= k.Next {
 			copy(m.window[at+1:], m.window[at:i])
 			m.window[at] = only
 			at++

@@ -66,6 +66,28 @@ func (l *markList) Next() (m moldcast.Mark, err error) {
 	return m, nil
 }
 
+// Line B delivers its copy of the first heartbeat last. That must not move the heartbeat
+// that only B has delivered before the earlier ones.
+func TestLateCopyDoesNotReorderMarks(t *testing.T) {
+	all := markList{
+		{Kind: moldcast.Heartbeat, Line: 0, Next: 1, Stamp: 10},
+		{Kind: moldcast.Heartbeat, Line: 0, Next: 2, Stamp: 20},
+		{Kind: moldcast.Heartbeat, Line: 1, Next: 2, Stamp: 21},
+		{Kind: moldcast.Heartbeat, Line: 1, Next: 2, Stamp: 30},
+		{Kind: moldcast.Heartbeat, Line: 1, Next: 1, Stamp: 40},
+	}
+	for _, cursors := range []int{1, 2} {
+		m := feed.NewMarks(cursors, func() feed.MarkCursor { return new(all) })
+		var stamps []moldcast.Stamp
+		for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
+			stamps = append(stamps, k.Stamp)
+		}
+		if got, want := fmt.Sprint(stamps), "[10 20 30]"; got != want {
+			t.Errorf("%d cursors: got %s, want %s", cursors, got, want)
+		}
+	}
+}
+
 // Line B is stored after all of line A: it lags in a burst, or it comes from another file.
 func TestCopiesAreFoundHoweverLateTheyAreStored(t *testing.T) {
 	const count = 10_000
