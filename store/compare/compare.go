@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // Views compares the common messages of two recordings within r, up to the first
@@ -22,6 +23,7 @@ func Views(ctx context.Context, x, y *store.View, r moldcast.Range) (total store
 		}
 		var c store.Comparison
 		if err == nil {
+			p = record.Clip(p, r)
 			c, err = y.Compare(p.First, p.Msgs, true)
 		}
 		if err = cmp.Or(ctx.Err(), err); err != nil {
