@@ -35,6 +35,7 @@ var allowed = map[string][]string{
 	"store/compare":             {"moldcast", "store", "store/internal/ledger", "store/internal/record"},
 	"store/internal/background": {},
 	"store/internal/disk":       {"moldcast"},
+	"store/internal/formattest": {"moldcast", "moldcast/testenv", "store/internal/disk"},
 	"store/internal/history":    {"moldcast", "store/internal/disk", "store/internal/record", "store/internal/segment"},
 	"store/internal/identity":   {"store/internal/disk", "store/internal/history"},
 	"store/internal/journal":    {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/ledger", "store/internal/record"},

@@ -1,0 +1,169 @@
+package disk_test
+
+import (
+	"bytes"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"golang.org/x/sys/unix"
+	"pgregory.net/rapid"
+
+	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/formattest"
+)
+
+func TestRefSurvivesItsNameAndItsDirectory(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		ref := disk.Ref{
+			Channel: rapid.StringMatching(`[a-z][A-Z0-9._:-]{0,63}`).Draw(t, "channel"),
+			Take:    rapid.SampledFrom([]int{1, 2, 11, math.MaxInt32}).Draw(t, "take"),
+		}
+		character := rapid.OneOf(rapid.Byte(), rapid.SampledFrom([]byte("@1/. %")))
+		copy(ref.Session[:], rapid.SliceOfN(character, 10, 10).Draw(t, "session"))
+		if parsed, ok := disk.ParseRef(ref.String()); !ok || parsed != ref {
+			t.Fatalf("%v was read as %v, %v", ref, parsed, ok)
+		}
+		d := NewDir()
+		Check(d.Mkdir(ref.Dir()))
+		Check(d.Mkdir(ref.Dir() + ".old"))
+		Equal(t, "recordings", Must(d.Recordings("")), []disk.Ref{ref})
+		Equal(t, "of another channel", Must(d.Recordings("0")), "[]")
+	})
+}
+
+// No name leads out of the directory of its channel.
+func FuzzParseRef(f *testing.F) {
+	for _, name := range []string{"a/DAY", "a/DAY@2", "a", "../DAY", "./DAY", "a/..", "a/../..", "a/DAY@0", "a/DAY@-1"} {
+		f.Add(name)
+	}
+	f.Fuzz(func(t *testing.T, name string) {
+		ref, ok := disk.ParseRef(name)
+		if !ok {
+			return
+		}
+		again, _ := disk.ParseRef(ref.String())
+		if again != ref || ref.Take < 1 || strings.Count(filepath.Clean(ref.Dir()), "/") != 2 {
+			t.Fatalf("%q was accepted as %s", name, ref.Dir())
+		}
+	})
+}
+
+func TestNumbersAreSortedAndIgnoreOtherFiles(t *testing.T) {
+	d := NewDir()
+	for _, name := range []string{"1000000.sst", "999999.sst", "000002.sst", "3.sst", "000004", "000005.sst.tmp"} {
+		WriteFile(d, name, nil)
+	}
+	Equal(t, "numbers", Must(d.Numbers(".", disk.SegmentSuffix)), "[2 999999 1000000]")
+	Equal(t, "of no directory", Must(d.Numbers("absent", "")), "[]")
+}
+
+func TestPublishAndRemoveSurviveACrash(t *testing.T) {
+	const name = "recordings/a/b/file"
+	d := NewDir()
+	Check(d.Mkdir("recordings/a/b"))
+	WriteFile(d, name+".tmp", []byte("abc"))
+	Check(d.Sync(name + ".tmp"))
+	Check(d.Publish(name+".tmp", name))
+	sum, size, err := disk.HashFile(t.Context(), Crash(d, 0).Opener(name))
+	Check(err)
+	Equal(t, "hash and size", []any{sum, size}, "[ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad 3]")
+	Check(d.RemoveDurably(name))
+	Equal(t, "missing", Crash(d, 0).Missing(name), true)
+}
+
+func TestRemovedArchiveIsNotCreatedAgain(t *testing.T) {
+	d := NewDir()
+	Check(d.FS.RemoveAll(d.Root))
+	WantError(t, d.Mkdir("recordings/a"), fs.ErrNotExist)
+}
+
+func TestClaimExcludesOthersUntilUnlock(t *testing.T) {
+	d := RealDir(t)
+	f := Must(d.Claim("upload"))
+	_, err := d.Claim("upload")
+	WantError(t, err, disk.ErrLocked)
+	Equal(t, "claimed", d.Claimed("upload"), true)
+
+	inherited := Must(unix.Dup(int(f.Fd()))) // as in a child process before exec
+	defer unix.Close(inherited)
+	Check(disk.Unlock(f))
+	Equal(t, "claimed after Unlock", d.Claimed("upload"), false)
+	Check(disk.Unlock(Must(d.Claim("upload"))))
+}
+
+func TestLockedHoldsBothLocksOnlyDuringTheCall(t *testing.T) {
+	d := RealDir(t)
+	var mu sync.Mutex
+	err := d.Locked(disk.JournalDir, &mu, func() error {
+		Equal(t, "held", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[true true]")
+		return io.ErrNoProgress
+	})
+	WantError(t, err, io.ErrNoProgress)
+	Equal(t, "held afterwards", []bool{d.Claimed(disk.JournalDir), !mu.TryLock()}, "[false false]")
+}
+
+func TestShrinkSparesAFileThatCanStillBeRead(t *testing.T) {
+	const size = disk.ShrinkStep + 1
+	d := RealDir(t)
+	f := Must(d.Create("file"))
+	defer f.Close()
+	Check(os.Truncate(d.Path("file"), size))
+	disk.Shrink(t.Context(), f)
+	Equal(t, "size with a name", Must(f.Stat()).Size(), size)
+	Equal(t, "replaced", d.Replaced("file", f), false)
+
+	reader := Must(d.Open("file"))
+	defer reader.Close()
+	WriteFile(d, "file", nil)
+	Equal(t, "replaced", d.Replaced("file", f), true)
+	disk.Shrink(t.Context(), f)
+	Equal(t, "size with a reader", Must(f.Stat()).Size(), size)
+}
+
+const sector = 4096
+
+// badDisk fails each read that touches a bad sector.
+type badDisk struct {
+	data []byte
+	bad  []bool
+}
+
+func (d badDisk) ReadAt(p []byte, at int64) (int, error) {
+	if slices.Contains(d.bad[at/sector:(int(at)+len(p)-1)/sector+1], true) {
+		return 0, unix.EIO
+	}
+	return copy(p, d.data[at:]), nil
+}
+
+func TestSectorReaderLosesOnlyTheBadSectors(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		d := badDisk{bytes.Repeat([]byte{1, 2, 3}, 2*sector), rapid.SliceOfN(rapid.Bool(), 6, 6).Draw(t, "bad")}
+		at := rapid.IntRange(0, len(d.data)-1).Draw(t, "at")
+		end := len(d.data) - rapid.IntRange(0, len(d.data)-at-1).Draw(t, "rest")
+		want, bad := slices.Clone(d.data), 0
+		for i := at / sector; i*sector < end; i++ {
+			if d.bad[i] {
+				clear(want[i*sector:][:sector])
+				bad++
+			}
+		}
+		r := disk.SectorReader{File: d}
+		got := bytes.Repeat([]byte{9}, end-at)
+		n, err := r.ReadAt(got, int64(at))
+		if !slices.Contains(d.bad[at/sector:(end-1)/sector+1], false) {
+			WantError(t, err, unix.EIO)
+			return
+		}
+		Check(err)
+		Equal(t, "same bytes", bytes.Equal(got[:n], want[at:end]), true)
+		Equal(t, "bad sectors", r.Bad, bad)
+	})
+}

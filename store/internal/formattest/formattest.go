@@ -1,0 +1,138 @@
+// Package formattest holds what the tests of the formats share. Unlike storetest, it does
+// not import store. Only tests import it.
+package formattest
+
+import (
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// Check and Must end the test with a stack trace that shows the failed call.
+func Check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// Must returns v if there is no error.
+func Must[T any](v T, err error) T {
+	Check(err)
+	return v
+}
+
+// Failer is a *testing.T or a *rapid.T.
+type Failer interface {
+	Helper()
+	Fatalf(string, ...any)
+}
+
+// Equal compares the printed forms.
+func Equal(t Failer, what string, got, want any) {
+	t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		t.Fatalf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// WantError fails unless err matches want.
+func WantError(t Failer, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got error %v, want %v", err, want)
+	}
+}
+
+// Hex decodes hexadecimal digits, and ignores white space.
+func Hex(text string) []byte { return Must(hex.DecodeString(strings.Join(strings.Fields(text), ""))) }
+
+// Flipped returns a copy of b with one other bit.
+func Flipped(b []byte, bit int) []byte {
+	b = slices.Clone(b)
+	b[bit/8] ^= 1 << (bit % 8)
+	return b
+}
+
+// Between returns a half-open range.
+func Between(first, next moldcast.Seq) moldcast.Range {
+	return moldcast.Range{First: first, Next: next}
+}
+
+// Packet returns a packet whose time is first ms after 1970. Each message is its
+// sequence in eight bytes.
+func Packet(first, next moldcast.Seq) moldcast.Piece {
+	var framed []byte
+	for q := first; q < next; q++ {
+		framed = moldcast.AppendMessage(framed, binary.BigEndian.AppendUint64(nil, uint64(q)))
+	}
+	at := moldcast.Stamp(first) * 1e6
+	return moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(framed, int(next-first)), Time: at, Arrival: at}
+}
+
+// NewDir returns an empty archive in memory that can crash.
+func NewDir() disk.Dir {
+	d := disk.Dir{FS: vfs.NewCrashableMem(), Root: "/a"}
+	Check(d.CreateRoot())
+	return d
+}
+
+// RealDir returns an empty archive on the disk, where locks work.
+func RealDir(t *testing.T) disk.Dir {
+	d := disk.Dir{FS: vfs.Default, Root: t.TempDir()}
+	Check(d.CreateRoot())
+	return d
+}
+
+// Crash returns a result of NewDir after a power failure. So many percent of the
+// unsynced pages and names survive.
+func Crash(d disk.Dir, percent int) disk.Dir {
+	config := vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: testenv.Rand(1, uint64(percent))}
+	return disk.Dir{FS: d.FS.(*vfs.MemFS).CrashClone(config), Root: d.Root}
+}
+
+// BeforeEachOperation returns d with a hook, whose error makes the operation fail.
+func BeforeEachOperation(d disk.Dir, hook func(errorfs.Op) error) disk.Dir {
+	return disk.Dir{FS: errorfs.Wrap(d.FS, errorfs.InjectorFunc(hook)), Root: d.Root}
+}
+
+// CrashesDuring runs fn, and returns what a power failure may leave before each of its operations.
+func CrashesDuring(d disk.Dir, fn func(disk.Dir)) (crashed []disk.Dir) {
+	fn(BeforeEachOperation(d, func(errorfs.Op) error {
+		crashed = append(crashed, Crash(d, 0), Crash(d, 50), Crash(d, 100))
+		return nil
+	}))
+	return crashed
+}
+
+// ReadFile returns the content of a file.
+func ReadFile(d disk.Dir, name string) []byte {
+	f := Must(d.Open(name))
+	defer f.Close()
+	return Must(io.ReadAll(f))
+}
+
+// WriteFile replaces a file. It does not sync.
+func WriteFile(d disk.Dir, name string, data []byte) {
+	f := Must(d.Create(name))
+	Must(f.WriteAt(data, 0))
+	Check(f.Close())
+}
+
+// Overwrite changes a part of a file.
+func Overwrite(d disk.Dir, name string, at int64, data []byte) {
+	f := Must(d.OpenReadWrite(name))
+	Must(f.WriteAt(data, at))
+	Check(f.Close())
+}
