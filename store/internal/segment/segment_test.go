@@ -1,0 +1,216 @@
+package segment_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/block"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
+)
+
+const (
+	name               = "000001.sst"
+	magic record.Magic = 0x89abcdef
+)
+
+var marks = []moldcast.Mark{
+	{Kind: moldcast.Heartbeat, Next: 6, Stamp: 7},
+	{Kind: moldcast.Unsequenced, Next: 11, Stamp: 8, Datagram: []byte("hi")},
+}
+
+// packets returns the messages 1 to 100, without 51 to 55.
+func packets() (all []moldcast.Piece) {
+	for q := moldcast.Seq(1); q < 100; q += 5 {
+		if q != 51 {
+			all = append(all, Packet(q, q+5))
+		}
+	}
+	return all
+}
+
+// write stores packets and marks in four blocks and two records of marks.
+func write() (disk.Dir, segment.Seal) {
+	d := NewDir()
+	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Recording: "a/DAY1", Magic: magic}, block.Plan{}, 250)
+	Check(w.AddPieces(packets()))
+	w.Seal.Add(packets())
+	Check(w.AddMarks(marks[:1]))
+	Check(w.AddMarks(marks[1:]))
+	Check(w.AddSeal(ledger.Notes{LostMarks: 2}))
+	Check(w.Close())
+	return d, w.Seal
+}
+
+func read(d disk.Dir) (pieces []moldcast.Piece, marks []moldcast.Mark, fault error) {
+	table := Must(segment.Open(d.Opener(name), magic))
+	defer table.Close()
+	for e := table.Seek(0); e != nil; e = table.Seek(e.Next) {
+		pieces = append(pieces, Must(table.Pieces(*e, nil))...)
+	}
+	for _, e := range table.MarkExtents {
+		marks = append(marks, Must(table.ReadMarks(e))...)
+	}
+	return pieces, marks, table.Fault
+}
+
+// recordSpans returns where the records of a segment lie.
+func recordSpans(file []byte) (spans []record.Span) {
+	for at, r := range record.All(file, magic) {
+		spans = append(spans, record.Span{At: at, End: at + r.Size()})
+	}
+	return spans
+}
+
+func TestSegmentReturnsWhatWasWritten(t *testing.T) {
+	d, written := write()
+	pieces, gotMarks, fault := read(d)
+	Check(fault)
+	Equal(t, "packets", pieces, packets())
+	Equal(t, "marks", gotMarks, marks)
+	s := Must(segment.ReadSeal(d.Opener(name)))
+	Equal(t, "seal", string(Must(json.Marshal(s))), string(Must(json.Marshal(written))))
+	Equal(t, "ranges", s.Ranges, "[{1 51 1000000 46000000} {56 101 56000000 96000000}]")
+	Equal(t, "totals", []any{s.Blocks, s.Messages, s.Raw, s.LastMark, s.Marks, s.LostMarks}, "[4 95 950 11 {1 8 8} 2]")
+}
+
+func TestDamagedStructureCostsNoMessage(t *testing.T) {
+	d, _ := write()
+	file := ReadFile(d, name)
+	spans := recordSpans(file)
+	end := int(spans[len(spans)-1].End)
+	faults := 0
+	for at := end; at < len(file); at += 37 {
+		WriteFile(d, name, Flipped(file, 8*at))
+		pieces, gotMarks, fault := read(d)
+		Equal(t, fmt.Sprint("content after byte ", at), []any{pieces, gotMarks}, []any{packets(), marks})
+		if fault != nil {
+			faults++
+		}
+	}
+	Equal(t, "some flips hit the index", faults > 0, true)
+
+	WriteFile(d, name, file[:end])
+	pieces, gotMarks, fault := read(d)
+	Equal(t, "without an index", []any{pieces, gotMarks, fault != nil}, []any{packets(), marks, true})
+	_, err := segment.ReadSeal(d.Opener(name))
+	Equal(t, "the seal fails", err != nil, true)
+	Equal(t, "the comparison fails", compare(d, nil, nil) != nil, true)
+}
+
+func TestDamagedBlockCostsOnlyItsMessages(t *testing.T) {
+	d, _ := write()
+	file := ReadFile(d, name)
+	WriteFile(d, name, Flipped(file, 8*int(recordSpans(file)[1].End-1)))
+	pieces, _, _ := read(d)
+	Equal(t, "packets", pieces, slices.Delete(packets(), 5, 10))
+	Equal(t, "the comparison fails", compare(d, packets(), marks) != nil, true)
+}
+
+// A scan must not hide that the file could not be reached, even if the next read works.
+func TestUnreachableSegmentIsNotDamaged(t *testing.T) {
+	d, _ := write()
+	failure := disk.ErrUnavailable
+	remote := BeforeEachOperation(d, func(op errorfs.Op) (err error) {
+		if op.Kind == errorfs.OpFileReadAt {
+			err, failure = failure, nil
+		}
+		return err
+	})
+	_, err := segment.Open(remote.Opener(name), magic)
+	WantError(t, err, disk.ErrUnavailable)
+}
+
+func compare(d disk.Dir, pieces []moldcast.Piece, marks []moldcast.Mark) error {
+	table := Must(segment.Open(d.Opener(name), magic))
+	defer table.Close()
+	c, err := segment.NewComparer(table)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.Pieces(pieces), c.Marks(marks))
+}
+
+func TestComparerFindsEachKindOfDifference(t *testing.T) {
+	d, _ := write()
+	Check(compare(d, packets(), marks))
+	differs := func(what string, pieces []moldcast.Piece, marks []moldcast.Mark) {
+		if compare(d, pieces, marks) == nil {
+			t.Errorf("%s: no difference was found", what)
+		}
+	}
+	for what, change := range map[string]func(*moldcast.Piece, *moldcast.Mark){
+		"sequence":     func(p *moldcast.Piece, _ *moldcast.Mark) { p.First++ },
+		"payload":      func(p *moldcast.Piece, _ *moldcast.Mark) { p.Msgs.Framed()[5]++ },
+		"count":        func(p *moldcast.Piece, _ *moldcast.Mark) { p.Msgs, _ = p.Msgs.Split(4) },
+		"time":         func(p *moldcast.Piece, _ *moldcast.Mark) { p.Time++ },
+		"arrival":      func(p *moldcast.Piece, _ *moldcast.Mark) { p.Arrival++ },
+		"line":         func(p *moldcast.Piece, _ *moldcast.Mark) { p.Line++ },
+		"flags":        func(p *moldcast.Piece, _ *moldcast.Mark) { p.Flags++ },
+		"header":       func(p *moldcast.Piece, _ *moldcast.Mark) { p.Header.Offset++ },
+		"kind of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Kind = moldcast.End },
+		"time of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Stamp++ },
+		"line of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Line++ },
+		"next of mark": func(_ *moldcast.Piece, m *moldcast.Mark) { m.Next++ },
+		"datagram":     func(_ *moldcast.Piece, m *moldcast.Mark) { m.Datagram = []byte("ho") },
+	} {
+		pieces, marks := packets(), slices.Clone(marks)
+		change(&pieces[7], &marks[1])
+		differs(what, pieces, marks)
+	}
+	differs("lost packet", append(packets(), Packet(101, 102)), marks)
+	differs("added packet", slices.Delete(packets(), 7, 8), marks)
+	differs("lost mark", packets(), slices.Repeat(marks, 2))
+	differs("added mark", packets(), marks[1:])
+}
+
+func TestRangeListOfAnyLengthSurvivesJSON(t *testing.T) {
+	random := testenv.Rand(31, 0)
+	for _, count := range []int{1, 100, 101, 1000} {
+		var want, got segment.Summary
+		for range count {
+			want.Ranges = append(want.Ranges, ledger.TimedRange{
+				First: moldcast.Seq(random.Uint64()), Next: moldcast.Seq(random.Uint64()),
+				From: moldcast.Stamp(random.Uint64()), To: moldcast.Stamp(random.Uint64()),
+			})
+		}
+		data := Must(json.Marshal(want))
+		Check(json.Unmarshal(data, &got))
+		Equal(t, "same ranges", slices.Equal(got.Ranges, want.Ranges), true)
+		Equal(t, "packed", bytes.Contains(data, []byte(`"ranges":"`)), count > 100)
+	}
+}
+
+func TestPackedRangeFormat(t *testing.T) {
+	var s segment.Summary
+	Check(json.Unmarshal([]byte(`{"ranges":"AgQGCAICAQA="}`), &s)) // the steps 1 2 3 4, 1 1 -1 0
+	Equal(t, "ranges", s.Ranges, "[{1 3 3 7} {4 5 6 6}]")
+	Equal(t, "half a range fails", json.Unmarshal([]byte(`{"ranges":"AgQ="}`), &s) != nil, true)
+}
+
+// The input follows the records of a segment, in the place of its index and seal.
+func FuzzStructure(f *testing.F) {
+	d, _ := write()
+	file := ReadFile(d, name)
+	spans := recordSpans(file)
+	end := spans[len(spans)-1].End
+	f.Add(file[end:])
+	f.Add(file[len(file)-80:])
+	f.Fuzz(func(t *testing.T, structure []byte) {
+		WriteFile(d, name, slices.Concat(file[:end], structure))
+		pieces, _, _ := read(d)
+		Equal(t, "packets", pieces, packets())
+		_, _ = segment.ReadSeal(d.Opener(name)) // It may fail, but not panic.
+	})
+}
