@@ -1,0 +1,188 @@
+package history_test
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+const name = disk.AuditFile
+
+var noon = time.Date(2027, 1, 2, 12, 0, 0, 0, time.UTC)
+
+func entry(reason string) history.AuditEntry {
+	return history.AuditEntry{Time: noon, Event: history.AuditHold, Session: "a/DAY1", Reason: reason}
+}
+
+// logOf returns a log with one entry for each reason, and its lines.
+func logOf(reasons ...string) (disk.Dir, [][]byte) {
+	d := NewDir()
+	for _, reason := range reasons {
+		Check(history.Append(d, name, entry(reason)))
+	}
+	return d, slices.Collect(bytes.Lines(ReadFile(d, name)))
+}
+
+// read returns the reasons of the new entries.
+func read(d disk.Dir, c *history.Chain) (reasons []string) {
+	for _, e := range Must(history.Read[history.AuditEntry](d, name, c)) {
+		reasons = append(reasons, e.Reason)
+	}
+	return reasons
+}
+
+// describe returns the reasons of a log, and the numbers of its broken lines.
+func describe(d disk.Dir) string {
+	var c history.Chain
+	reasons := read(d, &c)
+	var broken []int
+	for _, b := range c.Breaks {
+		broken = append(broken, b.Line)
+	}
+	return fmt.Sprint(reasons, broken)
+}
+
+// These lines lie in archives. They must never change.
+const (
+	goldenAudit    = `{"prev":"ab","time":"2027-01-02T12:00:00Z","event":"prune","session":"a/DAY1","by":"b","node":"n","reason":"r","file":"f","sha256":"cd","first_seq":1,"last_seq":2,"messages":3,"bytes":4,"crc":"d843e693"}`
+	goldenSealed   = `{"prev":"ab","time":"2027-01-02T12:00:00Z","sealed":{"recording":"a/DAY1","number":1,"magic":2,"sealed":"2027-01-02T12:00:00Z","node":"n","blocks":3,"last_mark":4,"ranges":[{"first":1,"next":5,"from":6,"to":7}],"bounds":{"first":1,"next":5,"from":6,"to":7},"messages":4,"bytes_raw":8,"marks":{"unsequenced":1,"from":6,"to":7},"facts":{"revision":1,"start":1,"known":9,"end":9,"superseded_by":"s","groups":["g"],"feed":{"name":"f"},"not_current":true},"holes":[{"first":5,"next":9,"reason":"unrecoverable","time":7}],"fills":[{"first_seq":1,"last_seq":2,"source":"s"}],"lost_marks":1,"bytes_disk":9,"sha256":"cd"},"crc":"b650fe8f"}`
+	goldenUpload   = `{"prev":"ab","time":"2027-01-02T12:00:00Z","uploaded":{"number":1,"bucket":"s3://b","key":"k","bytes":2,"etag":"e","version":"v","held":true,"moved":true},"crc":"c295cfd4"}`
+	goldenSnapshot = `{"prev":"ab","time":"2027-01-02T12:00:00Z","snapshot":{"seq":1,"bytes":2,"sha256":"cd","time":"2027-01-02T12:00:00Z","magic":3},"crc":"58c9f0d6"}`
+	goldenHold     = `{"prev":"ab","time":"2027-01-02T12:00:00Z","hold":{"reason":"r","by":"b","time":"2027-01-02T12:00:00Z"},"crc":"add2ea5c"}`
+)
+
+func TestLineFormats(t *testing.T) {
+	audit := history.Parse[history.AuditEntry]([]byte(goldenAudit+"\n"), new(history.Chain))
+	Equal(t, "audit entries", len(audit), 1)
+	audit[0].Prev = "" // Line writes it.
+	Equal(t, "audit line", string(Must(history.Line("ab", audit[0]))), goldenAudit)
+	for _, line := range []string{goldenSealed, goldenUpload, goldenSnapshot, goldenHold} {
+		entries := history.Parse[history.Entry]([]byte(line+"\n"), new(history.Chain))
+		Equal(t, "manifest entries", len(entries), 1)
+		Equal(t, "manifest line", string(Must(history.Line("ab", entries[0]))), line)
+	}
+	_, lines := logOf("a", "b")
+	entries := history.Parse[history.AuditEntry](slices.Concat(lines...), new(history.Chain))
+	Equal(t, "first link", entries[0].Prev, "")
+	Equal(t, "second link", entries[1].Prev, fmt.Sprintf("%x", sha256.Sum256(bytes.TrimSpace(lines[0]))))
+}
+
+func TestEveryFlippedBitBreaksTheChain(t *testing.T) {
+	_, lines := logOf("a", "b")
+	log := slices.Concat(lines...)
+	written := history.Parse[history.AuditEntry](log, new(history.Chain))
+	for bit := range 8 * len(log) {
+		var c history.Chain
+		for _, e := range history.Parse[history.AuditEntry](Flipped(log, bit), &c) {
+			if !slices.Contains(written, e) {
+				t.Fatalf("bit %d: %+v was never written", bit, e)
+			}
+		}
+		if len(c.Breaks) == 0 {
+			t.Fatalf("bit %d is not detected", bit)
+		}
+	}
+}
+
+func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
+	_, l := logOf("a", "b", "c")
+	forged := Must(history.Line(history.HashOf(bytes.TrimSpace(l[0])), entry("x")))
+	for _, c := range []struct {
+		name          string
+		lines         [][]byte
+		before, after string // the append
+	}{
+		{"intact", l, "[a b c] []", "[a b c d] []"},
+		{"first removed", l[1:], "[b c] [1]", "[b c d] [1]"},
+		{"second removed", [][]byte{l[0], l[2]}, "[a c] [2]", "[a c d] [2]"},
+		{"swapped", [][]byte{l[0], l[2], l[1]}, "[a c b] [2 3]", "[a c b d] [2 3]"},
+		{"damaged", [][]byte{l[0], Flipped(l[1], 99), l[2]}, "[a c] [2]", "[a c d] [2]"},
+		{"changed with its checksum", [][]byte{l[0], forged, {'\n'}, l[2]}, "[a x c] [3]", "[a x c d] [3]"},
+		{"unfinished", [][]byte{l[0], l[1][:40]}, "[a] []", "[a d] []"},
+		{"unfinished first line", [][]byte{l[0][:40]}, "[] []", "[d] []"},
+		{"unfinished and long", [][]byte{l[0], make([]byte, 9000)}, "[a] []", "[a d] []"},
+		{"newline not yet written", [][]byte{l[0], bytes.TrimSpace(l[1])}, "[a] []", "[a d] []"},
+		{"newline damaged", [][]byte{l[0], bytes.TrimSpace(l[1]), {'x'}}, "[a b] [2]", "[a b d] []"},
+	} {
+		d := NewDir()
+		WriteFile(d, name, slices.Concat(c.lines...))
+		Equal(t, c.name, describe(d), c.before)
+		Check(history.Append(d, name, entry("d")))
+		Equal(t, c.name+", after an append", describe(d), c.after)
+	}
+}
+
+func TestCrashDuringAppendBreaksNothing(t *testing.T) {
+	d, _ := logOf("a")
+	long := entry("b")
+	long.File = strings.Repeat("f", 20_000) // several pages
+	for _, crashed := range CrashesDuring(d, func(d disk.Dir) { Check(history.Append(d, name, long)) }) {
+		Check(history.Append(crashed, name, entry("c")))
+		if got := describe(crashed); got != "[a c] []" && got != "[a b c] []" {
+			t.Fatalf("got %s", got)
+		}
+	}
+	Equal(t, "after the append", describe(Crash(d, 0)), "[a b] []")
+}
+
+func TestConcurrentAppendsFormOneChain(t *testing.T) {
+	d := RealDir(t)
+	var writers sync.WaitGroup
+	for range 6 {
+		writers.Go(func() { Check(history.Append(d, name, entry("a"))) })
+	}
+	writers.Wait()
+	Equal(t, "log", describe(d), "[a a a a a a] []")
+}
+
+func TestAcknowledgementCoversOnlyItsBreak(t *testing.T) {
+	_, l := logOf("a", "b", "c")
+	var c history.Chain
+	history.Parse[history.AuditEntry](slices.Concat(Flipped(l[0], 9), l[1], Flipped(l[2], 9)), &c)
+	breaks := c.BreaksOf([]history.AuditEntry{
+		{Event: history.AuditPrune, SHA256: c.Breaks[0].ID},
+		{Event: history.AuditAcknowledged, SHA256: c.Breaks[1].ID},
+	})
+	Equal(t, "acknowledged", []bool{breaks[0].Acknowledged, breaks[1].Acknowledged}, "[false true]")
+}
+
+func TestHoldsOutliveARotationOfTheLog(t *testing.T) {
+	d, _ := logOf("a", "b")
+	var holds history.LoggedHolds
+	add := func(event history.AuditEvent, session string) []string {
+		Check(history.Append(d, name, history.AuditEntry{Event: event, Session: session}))
+		Check(holds.Read(d))
+		return slices.Sorted(maps.Keys(holds.All()))
+	}
+	Equal(t, "holds", add(history.AuditPrune, "a/DAY1"), "[a/DAY1]")
+	Check(d.Remove(name))
+	Equal(t, "after the rotation", add(history.AuditHold, "a/DAY2"), "[a/DAY1 a/DAY2]")
+	earlier := holds.All()
+	Equal(t, "after a release", add(history.AuditRelease, "a/DAY1"), "[a/DAY2]")
+	Equal(t, "holds in the earlier map", len(earlier), 2)
+}
+
+// A reader that follows a growing log finds what a reader of the whole log finds.
+func FuzzParse(f *testing.F) {
+	f.Add([]byte(goldenSealed+"\n\n"+goldenHold+"\n{"), uint(700))
+	f.Add([]byte(goldenUpload+"\n"+goldenHold+"x"), uint(20))
+	f.Fuzz(func(t *testing.T, log []byte, cut uint) {
+		var whole, following history.Chain
+		want := history.Parse[history.Entry](log, &whole)
+		lines := bytes.LastIndexByte(log[:min(cut, uint(len(log)))], '\n') + 1
+		got := history.Parse[history.Entry](log[:lines], &following)
+		got = append(got, history.Parse[history.Entry](log[following.Offset:], &following)...)
+		Equal(t, "entries", len(got), len(want))
+		Equal(t, "chain", following, whole)
+	})
+}

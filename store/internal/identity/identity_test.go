@@ -1,0 +1,56 @@
+package identity_test
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/formattest"
+	"github.com/moldtape/moldtape/store/internal/identity"
+)
+
+// This file lies in archives. It must never change.
+const golden = `{"format":3,"id":"MDEyMzQ1Njc4OWFiY2RlZg==","starts":4,"last_journal":5,"crc":"68c8381b"}` + "\n"
+
+var sample = identity.Identity{Format: identity.Format, ID: []byte("0123456789abcdef"), Starts: 4, LastJournal: 5}
+
+func TestFormat(t *testing.T) {
+	d := NewDir()
+	Check(identity.Write(d, sample))
+	Equal(t, "file", string(ReadFile(d, "archive.json")), golden)
+	Equal(t, "identity", Must(identity.Read(d)), sample)
+}
+
+func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
+	d := NewDir()
+	_, err := identity.Read(d)
+	WantError(t, err, identity.ErrDamaged)
+	for bit := range 8 * len(golden) {
+		WriteFile(d, disk.IdentityFile, Flipped([]byte(golden), bit))
+		_, err := identity.Read(d)
+		WantError(t, err, identity.ErrDamaged)
+	}
+}
+
+// A writer replaces a damaged file. It must not replace that of a newer program.
+func TestOtherFormatIsRefusedAndIsNoDamage(t *testing.T) {
+	d := NewDir()
+	Check(identity.Write(d, identity.Identity{Format: identity.Format + 1}))
+	if _, err := identity.Read(d); err == nil || errors.Is(err, identity.ErrDamaged) {
+		t.Errorf("got error %v", err)
+	}
+}
+
+func TestCrashLeavesTheOldOrTheNewIdentity(t *testing.T) {
+	d := NewDir()
+	old, replacement := identity.New(), identity.New()
+	Equal(t, "same ID", bytes.Equal(old.ID, replacement.ID), false)
+	Check(identity.Write(d, old))
+	for _, crashed := range CrashesDuring(d, func(d disk.Dir) { Check(identity.Write(d, replacement)) }) {
+		if id := Must(identity.Read(crashed)); !bytes.Equal(id.ID, old.ID) {
+			Equal(t, "identity", id, replacement)
+		}
+	}
+	Equal(t, "after the write", Must(identity.Read(Crash(d, 0))), replacement)
+}
