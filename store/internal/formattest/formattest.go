@@ -110,7 +110,9 @@ func BeforeEachOperation(d disk.Dir, hook func(errorfs.Op) error) disk.Dir {
 // CrashesDuring runs fn, and returns what a power failure may leave before each of its operations.
 func CrashesDuring(d disk.Dir, fn func(disk.Dir)) (crashed []disk.Dir) {
 	fn(BeforeEachOperation(d, func(errorfs.Op) error {
-		crashed = append(crashed, Crash(d, 0), Crash(d, 50), Crash(d, 100))
+		for percent := 0; percent <= 100; percent += 10 {
+			crashed = append(crashed, Crash(d, percent))
+		}
 		return nil
 	}))
 	return crashed
