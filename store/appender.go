@@ -74,14 +74,16 @@ func (p *appender) full(pending int) bool {
 	return p.file.Size()-journal.FirstRecord+int64(pending) >= limit || p.records >= maxRecords
 }
 
-// accepts reports whether the journal can hold a run of a recording. A segment
-// gets the number of its journal, so the recording must not have that segment yet.
+// accepts reports whether the journal can take records of a recording. The newest facts of
+// a recording must lie in its highest file, also if another process has written in between.
+// And a segment gets the number of its journal, so that number must still be free.
 func (p *appender) accepts(v *View) bool {
-	if _, hasRun := p.ids[v]; hasRun {
-		return true
+	number := p.journal.Number
+	if number <= v.lastSegment.Load() || number < v.lastJournal.Load() {
+		return false
 	}
-	numberIsFree := p.journal.Number > v.lastSegment.Load() && !p.file.Slot.Holds(v.ref)
-	return numberIsFree && len(p.written) < journal.MaxRuns
+	_, hasRun := p.ids[v]
+	return hasRun || !p.file.Slot.Holds(v.ref) && len(p.written) < journal.MaxRuns
 }
 
 // addRun begins a run. The caller then writes the slot.

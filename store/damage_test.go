@@ -245,14 +245,20 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 
 // A loss that the journal has recorded must outlast any one flipped bit, and the seal.
 func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
-	losses := map[string]func(*Disk, *store.Recording){
-		"hole at the end": func(_ *Disk, r *store.Recording) {
+	losses := map[string]func(*store.Recording){
+		"hole at the end": func(r *store.Recording) {
 			r.Hole(moldcast.Hole{Range: Between(151, 201), Reason: moldcast.Unrecoverable})
 		},
-		"expected messages":  func(_ *Disk, r *store.Recording) { r.Expect(201) },
-		"end after the head": func(_ *Disk, r *store.Recording) { r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201}) },
-		"earlier start":      func(_ *Disk, r *store.Recording) { r.Start(1) },
-		"refused packet":     func(_ *Disk, r *store.Recording) { r.Mark(unsequenced(1, 1<<16)) },
+		"expected messages":  func(r *store.Recording) { r.Expect(201) },
+		"end after the head": func(r *store.Recording) { r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201}) },
+		"hole after a withdrawn end": func(r *store.Recording) {
+			r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 151})
+			Check(r.View().Archive().Flush(Ctx))
+			r.Withdraw()
+			r.Expect(201)
+		},
+		"earlier start":  func(r *store.Recording) { r.Start(1) },
+		"refused packet": func(r *store.Recording) { r.Mark(unsequenced(1, 1<<16)) },
 	}
 	for name, lose := range losses {
 		for _, hasSegment := range []bool{false, true} {
@@ -268,7 +274,7 @@ func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 				}
 				Fill(r, 101, 151)
 				Check(a.Flush(Ctx))
-				lose(d, r)
+				lose(r)
 				Check(a.Flush(Ctx))
 				checkLossOutlastsFlips(t, d.Crash(100))
 			})
@@ -276,11 +282,37 @@ func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 	}
 }
 
-// checkLossOutlastsFlips flips a bit in each slot and each record of the one journal in turn.
+// A writer takes a recording up again, which another writer has continued meanwhile.
+func TestFlippedBitErasesNoLossAfterAChangeOfWriters(t *testing.T) {
+	for _, otherSeals := range []bool{false, true} {
+		dir := t.TempDir() // The writers need real locks.
+		a, b := Must(store.OpenWriter(dir, store.Options{MinFree: 1})), Must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+		for i, writer := range []*store.Archive{a, b} {
+			r := Must(writer.Record(Day1))
+			Fill(r, Seq(1+75*i), Seq(76+75*i))
+			Check(r.Close())
+		}
+		if otherSeals {
+			Check(b.Seal(Ctx, nil))
+		}
+		Must(a.Record(Day1)).Expect(201)
+		Check(errors.Join(a.Close(), b.Close()))
+		d := NewDisk()
+		Must(vfs.Clone(vfs.Default, d.MemFS, dir, "/a", vfs.CloneSync))
+		checkLossOutlastsFlips(t, d)
+	}
+}
+
+// checkLossOutlastsFlips flips a bit in each slot and each record of each journal in turn.
 func checkLossOutlastsFlips(t *testing.T, base *Disk) {
 	want := base.Verify().Recordings[0]
 	Equal(t, "a loss is recorded", want.Missing+want.UnsequencedLost > 0, true)
-	name := disk.JournalName(base.Journals()[0])
+	for _, number := range base.Journals() {
+		checkFlipsOfJournal(t, base, disk.JournalName(number), want)
+	}
+}
+
+func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want store.Verdict) {
 	file := base.Read(name)
 	offsets := []int64{0, journal.SlotSize}
 	for at := range record.All(file, record.Magic(binary.BigEndian.Uint32(file[journal.FirstRecord:]))) {

@@ -178,7 +178,7 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	for i, synced := range h.Runs {
 		j.runs[i].setDurable(synced, h.Growing)
 		if len(j.scanner.Damage) > 0 {
-			j.runs[i].reconcile(synced, beyondSync[i])
+			j.runs[i].reconcile(synced, h.Length, beyondSync[i])
 		}
 	}
 	return nil

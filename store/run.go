@@ -25,6 +25,8 @@ type run struct {
 	size   int64 // of its records
 	sealed bool  // a segment has replaced it
 
+	// factsAt is the offset of the last intact record with facts.
+	factsAt int64
 	// durable is the watermark in the slot while another process writes the run.
 	durable moldcast.Seq
 	// damagedMarks is the part of totals.Marks.Unsequenced that cannot be read.
@@ -34,7 +36,10 @@ type run struct {
 // attach begins the run of a recording in a journal.
 func attach(v *View, j *openJournal) *run {
 	r := &run{view: v, journal: j, counts: traffic.NewGrowing(), index: record.NewIndex(), durable: ledger.MaxSeq}
-	v.locked(func(h *holdings) { h.runs = append(slices.Clip(h.runs), r) })
+	v.locked(func(h *holdings) {
+		h.runs = append(slices.Clip(h.runs), r)
+		v.lastJournal.Store(max(v.lastJournal.Load(), j.Number))
+	})
 	return r
 }
 
@@ -82,7 +87,7 @@ func (r *run) enter(at int64, rec record.Record) {
 		case record.KindMarks:
 			r.totals.Marks.Include(marks)
 		case record.KindNotes:
-			r.addNotes(h, notes)
+			r.addNotes(h, at, notes)
 		}
 		r.size += rec.Size()
 		r.index.Add(rec.Kind, rec.TimedRange, record.Span{At: at, End: at + rec.Size()})
@@ -105,7 +110,10 @@ func (r *run) addPackets(h *holdings, rec record.Record) {
 	}
 }
 
-func (r *run) addNotes(h *holdings, n ledger.Notes) {
+func (r *run) addNotes(h *holdings, at int64, n ledger.Notes) {
+	if n.Facts != nil {
+		r.factsAt = at
+	}
 	r.notes.Merge(n)
 	if !r.journal.own {
 		h.ledger.AddNotes(n)
@@ -196,17 +204,15 @@ func (r *run) setDurable(synced journal.SlotRun, growing bool) {
 }
 
 // reconcile compares a run of a damaged journal with its entry in the slot. What the
-// damaged records may have held is restored from there, or counts as lost. The slot
-// does not cover what the last scan has found beyond the synced length.
-func (r *run) reconcile(synced journal.SlotRun, beyondSync journal.Count) {
+// damaged records may have held is restored from there, or counts as lost.
+func (r *run) reconcile(synced journal.SlotRun, syncedLength int64, beyondSync journal.Count) {
 	var damaged []moldcast.Range
 	r.view.locked(func(h *holdings) {
 		if r.sealed {
 			return
 		}
 		if r.isNewest(h) {
-			h.ledger.Join(ledger.Facts{Start: synced.First, Known: synced.Known, End: synced.End})
-			r.notes.Facts = new(h.ledger.Facts)
+			r.restoreFacts(&h.ledger, synced, r.factsAt < syncedLength)
 		}
 		found := r.count()
 		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced {
@@ -219,6 +225,18 @@ func (r *run) reconcile(synced journal.SlotRun, beyondSync journal.Count) {
 		}
 	})
 	r.markDamaged(damaged)
+}
+
+// restoreFacts gives the ledger and the run the bounds that the slot has.
+func (r *run) restoreFacts(l *ledger.Ledger, synced journal.SlotRun, slotIsNewer bool) {
+	l.Join(ledger.Facts{Start: synced.First, Known: synced.Known, End: synced.End})
+	// An end hides what is missing after it. The entry of a new run has no bounds yet.
+	endWasWithdrawn := slotIsNewer && synced.First != 0 && synced.End < l.End
+	if endWasWithdrawn {
+		l.End = synced.End
+		l.Revision++ // Otherwise an earlier copy would bring the end back.
+	}
+	r.notes.Facts = new(l.Facts)
 }
 
 // isNewest reports whether no later writer or file knows the recording better than

@@ -333,7 +333,7 @@ func (w *writeLoop) add(v *View, rec record.Record) error {
 	if w.journal == nil {
 		w.archive.sealer.throttle()
 		err := w.whenRoom(func() (err error) {
-			w.journal, err = w.archive.local.createJournal(v.lastSegment.Load())
+			w.journal, err = w.archive.local.createJournal(max(v.lastSegment.Load(), v.lastJournal.Load()))
 			return err
 		})
 		if err != nil {
