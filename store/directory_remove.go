@@ -34,7 +34,7 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 	case errors.Is(err, ErrUnavailable):
 		return "", fmt.Errorf("%s is kept, because its uploaded copy cannot be checked: %w", f.Name, err)
 	}
-	o.Log.Error("a segment is kept, because its uploaded copy is not intact", "file", f.Name, "err", err)
+	o.Log.Error("a segment is kept, because its uploaded copy is not proved intact", "file", f.Name, "err", err)
 	return NotUploaded, nil
 }
 

@@ -1,9 +1,7 @@
 package bucket
 
 import (
-	"bytes"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -53,7 +51,9 @@ type catalog struct {
 	seals    map[s3.Object]*sealObject // nil: it is damaged
 	sessions map[store.Ref][]*part     // as they are shown; the take is 0
 	logs     auditLogs
-	faults   []store.Fault // of the last listing
+	nodes    map[string]bool        // true for one that uploads, false for a command that has only logged
+	strays   map[store.Ref][]string // see findStrays
+	faults   []store.Fault          // of the last listing
 	notes    []store.Fault
 }
 
@@ -139,6 +139,11 @@ func (c *catalog) read() error {
 		return err
 	}
 	c.faults, c.notes = nil, nil
+	c.nodes = map[string]bool{}
+	for key := range l {
+		node, name, _ := strings.Cut(key, "/")
+		c.nodes[node] = c.nodes[node] || !strings.HasPrefix(name, auditPrefix)
+	}
 	seals, pieces, found := c.sortObjects(l)
 	if !found {
 		return fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
@@ -220,8 +225,7 @@ func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
 	if err != nil {
 		return nil, err
 	}
-	seal := new(sealObject)
-	if history.Intact(bytes.TrimSpace(content)) && json.Unmarshal(content, seal) == nil {
+	if seal := parseSeal(content); seal != nil {
 		return seal, nil
 	}
 	for _, table := range slices.Backward(l[sibling(o.Key, disk.SegmentSuffix)]) {
@@ -251,8 +255,7 @@ func (c *catalog) parts(seals []s3.Object, l listing) map[store.Ref][]*part {
 		}
 		if last == nil || last.dir != dir {
 			last = &part{node: k.node, dir: dir, ref: ref, round: c.round}
-			ref.Take = 0
-			sessions[ref] = append(sessions[ref], last)
+			sessions[nameOf(ref)] = append(sessions[nameOf(ref)], last)
 		} else if last.segments[len(last.segments)-1].seal.Number == seal.Number {
 			c.addFault(o.Key, "another segment has its number, so it is not used; two archives have the same ID")
 			continue

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"weak"
 
@@ -23,7 +23,8 @@ type auditLogs struct {
 	pieces  []s3.Object
 	entries []store.AuditEntry // in order of time
 	breaks  []store.Break
-	holds   history.Holds // by the directory of a part
+	sizes   map[string]int64 // of the log of each node
+	holds   history.Holds    // by the directory of a part
 }
 
 // readAudit checks the audit log of each node, and applies the holds of all.
@@ -44,7 +45,7 @@ func (c *catalog) readAudit(pieces []s3.Object) error {
 		node := path.Dir(o.Key)
 		byNode[node] = append(byNode[node], contents[i]...)
 	}
-	logs := auditLogs{pieces: pieces, holds: history.Holds{}}
+	logs := auditLogs{pieces: pieces, sizes: map[string]int64{}, holds: history.Holds{}}
 	maps.Copy(logs.holds, c.logs.holds) // A piece that vanishes releases nothing.
 	logs.parse(byNode)
 	c.logs = logs
@@ -56,7 +57,14 @@ func (l *auditLogs) parse(byNode map[string][]byte) {
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
 		var chain history.Chain
 		entries := history.Parse[store.AuditEntry](byNode[node], &chain)
-		for _, b := range chain.BreaksOf(entries) {
+		l.sizes[node] = int64(len(byNode[node]))
+		breaks := chain.BreaksOf(entries)
+		// A piece has whole lines, and at least one. So it is never an unfinished append.
+		isEmptyPiece := func(o s3.Object) bool { return o.Size == 0 && path.Dir(o.Key) == node }
+		if chain.Offset < l.sizes[node] || slices.ContainsFunc(l.pieces, isEmptyPiece) {
+			breaks = append(breaks, store.Break{Line: len(entries) + 1, Problem: "is damaged"})
+		}
+		for _, b := range breaks {
 			b.Problem = fmt.Sprintf("of node %s %s", node, b.Problem)
 			l.breaks = append(l.breaks, b)
 		}
@@ -94,9 +102,10 @@ func (l lastHolds) add(dir, node string, e store.AuditEntry) {
 	}
 }
 
-// showHolds puts each recording on hold that has a part on hold. It also forgets the
-// Views that nobody uses any more.
+// showHolds puts each recording on hold that has a part on hold, or a stray hold of its
+// name. It also forgets the Views that nobody uses any more.
 func (c *catalog) showHolds() {
+	c.strays = c.findStrays()
 	for key, parts := range c.shown.Range {
 		v := key.(weak.Pointer[store.View]).Value()
 		if v == nil {
@@ -104,11 +113,73 @@ func (c *catalog) showHolds() {
 			continue
 		}
 		var hold *store.Hold
-		for _, p := range parts.([]*part) {
-			hold = cmp.Or(hold, c.logs.holds[p.dir])
+		for _, dir := range slices.Concat(dirsOf(parts.([]*part)), c.strays[nameOf(v.Ref())]) {
+			hold = cmp.Or(hold, c.logs.holds[dir])
 		}
 		c.loader.SetHold(v, hold)
 	}
+}
+
+// findStrays returns the directories on hold that belong to no shown recording, by channel
+// and session. Their node has uploaded nothing of it yet, or its part was pruned. Any take
+// of that name may then hold the same messages.
+func (c *catalog) findStrays() map[store.Ref][]string {
+	if c.only != "" {
+		return nil // The parts of the other nodes are hidden on purpose.
+	}
+	unshown := maps.Clone(c.logs.holds)
+	for _, v := range c.archive.Views() {
+		for _, p := range c.partsOf(v) {
+			delete(unshown, p.dir)
+		}
+	}
+	strays := map[store.Ref][]string{}
+	for _, dir := range slices.Sorted(maps.Keys(unshown)) {
+		_, name, _ := strings.Cut(dir, "/")
+		if ref, ok := store.ParseRef(name); ok {
+			strays[nameOf(ref)] = append(strays[nameOf(ref)], dir)
+		}
+	}
+	return strays
+}
+
+// nameOf returns the channel and the session without the take.
+func nameOf(r store.Ref) store.Ref { return store.Ref{Channel: r.Channel, Session: r.Session} }
+
+func dirsOf(parts []*part) (dirs []string) {
+	for _, p := range parts {
+		dirs = append(dirs, p.dir)
+	}
+	return dirs
+}
+
+// readNewHolds refreshes the catalog at once if a hold may have arrived since
+// the last listing. That costs a few requests, and a listing may cost thousands.
+//
+// A command on the bucket logs under a new ID. A node appends a piece to its log.
+func (c *catalog) readNewHolds(ctx context.Context) error {
+	nodes, err := c.bucket.Folders(ctx)
+	if err != nil {
+		return err
+	}
+	c.mu.Lock()
+	uploads, logSizes := c.nodes, c.logs.sizes
+	c.mu.Unlock()
+	for _, node := range nodes {
+		isUploader, isKnown := uploads[node]
+		hasNews := !isKnown && node != c.own.copy.node
+		if isUploader {
+			next, err := c.bucket.List(ctx, auditKey(node, logSizes[node]))
+			if err != nil {
+				return err
+			}
+			hasNews = len(next) > 0
+		}
+		if hasNews {
+			return c.refreshNow()
+		}
+	}
+	return nil
 }
 
 func (c *catalog) ReadHolds() error { return c.refresh() }
@@ -153,8 +224,14 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	if err := c.bucket.SetLegalHold(c.client.ctx, on, objects...); err != nil {
 		return err
 	}
-	for _, p := range c.partsOf(v) {
-		e.File = p.dir
+	dirs := dirsOf(c.partsOf(v))
+	if !on {
+		c.mu.Lock()
+		dirs = append(dirs, c.strays[nameOf(v.Ref())]...)
+		c.mu.Unlock()
+	}
+	for _, dir := range dirs {
+		e.File = dir
 		if err := c.Audit(e); err != nil {
 			return err
 		}
@@ -164,45 +241,6 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	}
 	if isOn := v.Protection().Hold != nil; isOn != on {
 		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.Ref(), e.Event)
-	}
-	return nil
-}
-
-// CheckHold returns nil only if a prune of each bucket that has segments of a local
-// recording would see its hold. It reads the buckets as that prune does. Call it after Upload.
-func CheckHold(v *store.View) error {
-	a := v.Archive()
-	c := clientOf(a)
-	if c == nil || a.Uploads() && c.opts.URL == "" {
-		return errors.New("this command has no key bucket")
-	}
-	dirs := map[string][]string{} // by the URL of their bucket
-	for f := range v.Files() {
-		countsOnCopy := f.State == store.Moved || f.State == store.Uploaded && a.Uploads()
-		if countsOnCopy && f.Rank == 0 {
-			dirs[f.Upload.URL] = append(dirs[f.Upload.URL], path.Dir(f.Upload.Key))
-		}
-	}
-	for _, url := range slices.Sorted(maps.Keys(dirs)) {
-		if err := checkHeld(url, c.opts, dirs[url]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkHeld fails if a recording of a bucket has a part in one of dirs, and is not on hold.
-func checkHeld(url string, o Options, dirs []string) error {
-	c, err := openCatalog(url, o)
-	if err != nil {
-		return err
-	}
-	defer c.archive.Close()
-	for _, v := range c.archive.Views() {
-		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
-		if isOurs && v.Protection().Hold == nil {
-			return fmt.Errorf("%s has segments of it as %v, and shows no hold for them", url, v.Ref())
-		}
 	}
 	return nil
 }

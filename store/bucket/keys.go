@@ -1,6 +1,8 @@
 package bucket
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"path"
 	"regexp"
@@ -100,4 +102,13 @@ func withObject(u history.Upload, o s3.Object) history.Upload {
 // heldObjects are the objects of a segment that get a legal hold.
 func heldObjects(u history.Upload) []s3.Object {
 	return []s3.Object{objectOf(u), {Key: sibling(u.Key, sealSuffix)}}
+}
+
+// parseSeal returns nil if the object is damaged.
+func parseSeal(content []byte) *sealObject {
+	seal := new(sealObject)
+	if !history.Intact(bytes.TrimSpace(content)) || json.Unmarshal(content, seal) != nil {
+		return nil
+	}
+	return seal
 }

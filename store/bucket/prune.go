@@ -48,10 +48,14 @@ func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	return versions, "", nil
 }
 
-// Keeps returns the lock of any version of a segment.
-func (c *catalog) Keeps(ctx context.Context, f store.File, _ bool) (reason string, err error) {
+// Keeps returns the lock of any version of a segment. It also makes the Change that follows
+// see the newest holds, because no lock keeps other machines from placing one.
+func (c *catalog) Keeps(ctx context.Context, f store.File, dryRun bool) (reason string, err error) {
 	_, locked, err := c.versionsOf(ctx, f)
-	return locked, err
+	if err != nil || locked != "" || dryRun {
+		return locked, err
+	}
+	return "", c.readNewHolds(ctx)
 }
 
 // Remove deletes every version of a segment. The seal stays, so that readers can

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -82,8 +83,11 @@ func (t *transfer) send(ctx context.Context) error {
 	hasSeal := l[sibling(key, sealSuffix)] != nil
 	hasOtherRange := len(l) > 0 && l[key] == nil && !hasSeal
 	hasOtherContent := status.Tag != "" && status.Tag != f.SHA256
+	hasOtherSeal, err := t.isOtherSeal(ctx, l[sibling(key, sealSuffix)])
 	switch {
-	case hasOtherRange || hasOtherContent:
+	case err != nil:
+		return err
+	case hasOtherRange || hasOtherContent || hasOtherSeal:
 		return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s", t.bucket.URL(path.Dir(key)), f.Number, disk.IdentityFile)
 	case isPruned(l, key):
 		t.pruned = true
@@ -100,6 +104,25 @@ func (t *transfer) send(ctx context.Context) error {
 		return nil
 	}
 	return t.sendSeal(ctx)
+}
+
+// isOtherSeal reports whether readers would get the seal of another segment. A damaged
+// seal is none, because they then use its copy in the table.
+func (t *transfer) isOtherSeal(ctx context.Context, versions []s3.Object) (bool, error) {
+	if len(versions) == 0 {
+		return false, nil
+	}
+	if versions[0].Size > maxSmallObject {
+		return true, nil
+	}
+	t.bucket.Forget(versions[0])
+	content, err := t.bucket.ReadAll(ctx, versions[0])
+	seal, f := parseSeal(content), t.file
+	if err != nil || seal == nil {
+		return false, err
+	}
+	isSameJournal := seal.Recording == f.Recording && seal.Number == f.Number && seal.Magic == f.Magic
+	return !isSameJournal || seal.Totals != f.Totals, nil
 }
 
 // sendFile also uploads a damaged file, because most of its blocks are intact. But that
@@ -174,15 +197,15 @@ func (t *transfer) readBack(ctx context.Context) error {
 		t.client.rejected.Delete(url)
 	}
 	err = t.compare(ctx, versions)
-	// A further version would not help, because readers use the oldest one.
-	if err == errDiffers && len(versions) == 1 {
+	// In a bucket with versions, readers would still use the damaged one.
+	if err == errDiffers && len(versions) == 1 && versions[0].Version == "" {
 		t.client.opts.Log.Warn("an uploaded segment is damaged; an intact local copy replaces it", "object", url)
 		versions, err = t.replace(ctx)
 	}
 	if err != errDiffers {
 		return err
 	}
-	err = fmt.Errorf("%s %w, so the local copy is kept; delete the damaged versions of that object, and run verify", url, err)
+	err = fmt.Errorf("%s %w, so the local copy is kept; delete the damaged versions of that object unless they are locked, and run verify", url, err)
 	t.client.rejected.Store(url, rejection{versions, err, time.Now()})
 	return err
 }
@@ -212,7 +235,9 @@ func (t *transfer) compare(ctx context.Context, versions []s3.Object) error {
 		o := readersVersion(versions, t.file.Size)
 		sum, err := t.bucket.Hash(ctx, o)
 		if err != nil {
-			return err
+			// The bucket has just answered, so this concerns only one object. It must not pass
+			// for an outage, which would stop the work on all later segments.
+			return cmp.Or(ctx.Err(), fmt.Errorf("the local copy is kept: %v", err))
 		}
 		uploaded = sum
 		t.upload = withObject(t.upload, o)

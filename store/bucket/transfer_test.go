@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,9 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/segment"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -102,6 +108,12 @@ func TestALocalCopyStaysIfTheBucketCannotReplaceIt(t *testing.T) {
 			s.RemoveVersion(s3test.Locked, o)
 			n.Flip(firstSegment, 8*20_000)
 		},
+		"the seal is that of another segment": func(_ *node, o s3test.Object) {
+			other := sealObject{Info: segment.Info{Summary: segment.Summary{Recording: Day2.String(), Number: 1}}}
+			seals := s.Objects(s3test.Locked, sibling(o.Key, sealSuffix))
+			s.Put(s3test.Locked, seals[0].Key, history.WithChecksum(Must(json.Marshal(other))))
+			s.RemoveVersion(s3test.Locked, seals[0])
+		},
 		"the object may not be read": func(_ *node, o s3test.Object) {
 			s.Intercept(func(r s3test.Request) s3test.Fate {
 				if r.Is(http.MethodGet, o.Key) {
@@ -128,7 +140,7 @@ func TestALocalCopyStaysIfTheBucketCannotReplaceIt(t *testing.T) {
 					Equal(t, "the file is named", strings.Contains(fmt.Sprint(err, log.String()), firstSegment), true)
 				}
 				versions := slices.DeleteFunc(s.Objects(s3test.Locked, ".sst"), func(o s3test.Object) bool { return !strings.HasPrefix(o.Key, prefix+"/") })
-				Equal(t, "it is uploaded again at most once", len(versions) <= 2, true)
+				Equal(t, "versions", len(versions), 1)
 			})
 		}
 	}
@@ -155,4 +167,36 @@ func TestAnObjectThatDiffersIsNotReadAtEachRetry(t *testing.T) {
 	Check(Upload(Ctx, a, nil))
 	Equal(t, "the local copy exists after the damaged version was deleted", n.hasLocalCopy(), false)
 	wantInBucket(t, n.url, Between(1, 3001))
+}
+
+// The note of a prune concerns the segment of the original, which has the same key.
+func TestAPrunedSegmentOfAnotherArchiveDeletesNoLocalCopy(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	original, clone := newNode(plainURL), newNode(plainURL)
+	Check(original.upload(0, 0))
+	Must(vfs.Clone(original.MemFS, clone.MemFS, "/a", "/a"))
+	Check(errors.Join(original.upload(1, 101), prune(plainURL, Options{})))
+	clone.keepLocal = time.Nanosecond
+	Equal(t, "error, local copy", []bool{clone.upload(1, 101) != nil, clone.hasLocalCopy()}, "[true true]")
+}
+
+func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	Check(n.upload(1, 101))
+	s.Intercept(func(r s3test.Request) s3test.Fate {
+		if r.Is(http.MethodGet, "-1-101.sst") {
+			return s3test.Cut
+		}
+		return s3test.Pass
+	})
+	n.keepLocal = time.Nanosecond
+	a := n.Writer()
+	AddSegment(a, Day2, 1, 51)
+	Check(a.Close())
+	a = openURL(t, "/a", n.options())
+	Equal(t, "error, local copy", []bool{Upload(Ctx, a, nil) != nil, n.hasLocalCopy()}, "[true true]")
+	Equal(t, "state of the later segment", a.Loaded(Day2).Segments()[0].State, store.Moved)
 }

@@ -3,8 +3,6 @@ package bucket
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,7 +14,6 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
@@ -70,9 +67,8 @@ func (u *uploader) start(a *store.Archive) {
 	})
 }
 
-// Upload waits until Options.URL holds all sealed segments and the audit log. On an
-// empty archive it proves that the bucket can be written. It does nothing without that
-// URL. The function progress may be nil. After an error, nothing is lost.
+// Upload waits until Options.URL holds all sealed segments and the audit log. It does
+// nothing without that URL. The function progress may be nil. After an error, nothing is lost.
 func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
 	u := uploaderOf(a)
 	if u == nil {
@@ -111,95 +107,80 @@ func (u *uploader) pass(ctx context.Context, a *store.Archive, progress func(sto
 
 // uploadAll continues after a failure that concerns only one file.
 func (u *uploader) uploadAll(ctx context.Context, a *store.Archive, progress func(store.Progress)) error {
-	if err := a.Refresh(); err != nil {
+	fileErr, err := u.uploadNew(ctx, a, progress)
+	if err != nil {
 		return err
+	}
+	uploaded := time.Now()
+	removalErr, err := eachFile(ctx, a, func(f store.File) (stop bool, err error) {
+		if !u.isDueForRemoval(f) {
+			return false, nil
+		}
+		// Reading many objects back takes long, and must not delay new segments and holds.
+		if time.Since(uploaded) >= uploadEvery {
+			fileErr, err = u.uploadNew(ctx, a, nil)
+			if err != nil {
+				return true, err
+			}
+			uploaded = time.Now()
+		}
+		err = u.removeLocalCopy(ctx, f.Current())
+		return errors.Is(err, store.ErrUnavailable), err
+	})
+	return cmp.Or(err, fileErr, removalErr)
+}
+
+// uploadNew uploads the audit log, the segments that wait, and changed legal holds.
+func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
+	if err := a.Refresh(); err != nil {
+		return nil, err
 	}
 	if err := a.Backend().ReadHolds(); err != nil {
-		return err
+		return nil, err
 	}
 	if err := u.connect(ctx, a); err != nil {
-		return err
+		return nil, err
 	}
 	// The audit log comes first, because it has the holds.
-	failure := u.uploadAudit(ctx, a)
-	if errors.Is(failure, store.ErrUnavailable) {
-		return failure
+	auditErr := u.uploadAudit(ctx, a)
+	if errors.Is(auditErr, store.ErrUnavailable) {
+		return nil, auditErr
 	}
-	m := background.Meter{Progress: store.Progress{Total: u.backlog(a).Bytes}, Report: progress}
 	for _, v := range a.Views() {
 		holdErr := checkHoldIsLogged(v)
-		failure = cmp.Or(failure, holdErr)
-		for f := range v.Files() {
-			switch err := u.update(ctx, f, &m); {
-			case ctx.Err() != nil:
-				return ctx.Err()
-			case err == nil || err == store.ErrStale:
-			case u.stopsThePass(err, f.Current()):
-				return err
-			default:
-				failure = cmp.Or(failure, fmt.Errorf("%s: %w", f.Name, err))
+		auditErr = cmp.Or(auditErr, holdErr)
+	}
+	m := background.Meter{Progress: store.Progress{Total: u.backlog(a).Bytes}, Report: progress}
+	fileErr, err = eachFile(ctx, a, func(f store.File) (stop bool, err error) {
+		if u.awaits(f) {
+			if err := u.upload(ctx, f); err != nil {
+				return errors.Is(err, store.ErrUnavailable), err
 			}
+			m.Add(uint64(f.Size))
+			f = f.Current()
 		}
-	}
-	return failure
+		// A missing permission for legal holds must not stop the uploads.
+		err = u.updateLegalHold(ctx, f)
+		request, failed := errors.AsType[*s3.Error](err)
+		return failed && !request.Forbidden, err
+	})
+	return cmp.Or(auditErr, fileErr), err
 }
 
-// stopsThePass reports whether the next segments would fail too. A missing permission for
-// legal holds must not stop the uploads.
-func (u *uploader) stopsThePass(err error, f store.File) bool {
-	request, failed := errors.AsType[*s3.Error](err)
-	return failed && (!request.Forbidden || u.awaits(f))
-}
-
-// connect creates the directory of this node, which shows that the bucket can be written.
-func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
-	dir, _ := a.Disk()
-	id, err := identity.Read(dir)
-	if err != nil {
-		return fmt.Errorf("%s: %w", dir.Path(disk.IdentityFile), err)
-	}
-	node := hex.EncodeToString(id.ID)
-	if node == u.node {
-		return nil
-	}
-	u.bucket, err = u.client.bucket(u.client.opts.URL)
-	if err != nil {
-		return err
-	}
-	content, _ := json.Marshal(map[string]any{"format": identity.Format, "host": a.Options().Node}) // These values can be encoded.
-	if err := u.bucket.Create(ctx, node+"/"+disk.IdentityFile, append(content, '\n')); err != nil {
-		return err
-	}
-	l, err := u.bucket.List(ctx, node+"/")
-	if err != nil {
-		return err
-	}
-	u.node = node
-	u.audit = auditCopy{bucket: u.bucket, node: node}
-	u.findLost(a, l)
-	u.client.abortUploads(ctx, u.bucket, node+"/", 0)
-	return nil
-}
-
-// findLost makes the segments wait again that are not below the ID of this node. The
-// bucket may have been emptied, or the endpoint or the ID may be another one.
-func (u *uploader) findLost(a *store.Archive, l listing) {
+// eachFile calls step for all files. It returns the first error that concerns only one
+// file, and the error with which step or ctx has stopped it.
+func eachFile(ctx context.Context, a *store.Archive, step func(store.File) (stop bool, err error)) (fileErr, err error) {
 	for _, v := range a.Views() {
 		for f := range v.Files() {
-			if f.Upload == nil || f.Upload.URL != u.client.opts.URL || f.Rank > 0 {
-				continue
-			}
-			key := f.Upload.Key
-			switch {
-			case isPruned(l, key):
-			case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
-			case f.State == store.Moved:
-				u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
-			default:
-				u.lost.Store(f.Name, true)
+			switch stop, err := step(f); {
+			case stop || ctx.Err() != nil:
+				return fileErr, cmp.Or(ctx.Err(), err)
+			case err != nil && err != store.ErrStale:
+				fileErr = cmp.Or(fileErr, fmt.Errorf("%s: %w", f.Name, err))
 			}
 		}
 	}
+	return fileErr, nil
 }
 
 func (u *uploader) uploadAudit(ctx context.Context, a *store.Archive) error {
@@ -238,32 +219,6 @@ func (u *uploader) awaits(f store.File) bool {
 	return isLost || f.AwaitsUpload(u.client.opts.URL)
 }
 
-// update takes the steps that are due for a segment: the upload, a change of its
-// legal hold, and the removal of its local copy.
-func (u *uploader) update(ctx context.Context, f store.File, m *background.Meter) error {
-	if u.awaits(f) {
-		if err := u.upload(ctx, f); err != nil {
-			return err
-		}
-		m.Add(uint64(f.Size))
-		f = f.Current()
-	}
-	o := &u.client.opts
-	if f.Upload == nil || f.Upload.URL != o.URL || f.Rank > 0 {
-		return nil
-	}
-	p := f.View.Protection()
-	onHold := p.Hold != nil
-	if f.Upload.Held != onHold {
-		return u.setLegalHold(ctx, f, onHold)
-	}
-	isOld := o.KeepLocal > 0 && f.View.Archive().Options().Clock().Sub(f.Sealed) >= o.KeepLocal
-	if f.State == store.Uploaded && isOld && !onHold && p.Damaged == nil {
-		return u.removeLocalCopy(ctx, f)
-	}
-	return nil
-}
-
 func (u *uploader) upload(ctx context.Context, f store.File) error {
 	target := history.Upload{Number: f.Number, URL: u.client.opts.URL, Key: segmentKey(u.node, f), Size: f.Size}
 	t, err := u.client.newTransfer(ctx, f, target)
@@ -284,13 +239,33 @@ func noteUpload(f store.File, upload history.Upload) error {
 	return f.View.Change(func(c *store.Change) error { return c.Append(history.Entry{Uploaded: &upload}) })
 }
 
-func (u *uploader) setLegalHold(ctx context.Context, f store.File, on bool) error {
+// isInTarget reports whether this directory has uploaded a segment to Options.URL.
+func (u *uploader) isInTarget(f store.File) bool {
+	return f.Upload != nil && f.Upload.URL == u.client.opts.URL && f.Rank == 0
+}
+
+func (u *uploader) updateLegalHold(ctx context.Context, f store.File) error {
+	on := f.View.Protection().Hold != nil
+	if !u.isInTarget(f) || f.Upload.Held == on {
+		return nil
+	}
 	upload := *f.Upload
 	upload.Held = on
 	if err := u.bucket.SetLegalHold(ctx, on, heldObjects(upload)...); err != nil {
 		return err
 	}
 	return noteUpload(f, upload)
+}
+
+// isDueForRemoval reports whether Options.KeepLocal selects the local copy of a segment.
+func (u *uploader) isDueForRemoval(f store.File) bool {
+	keep := u.client.opts.KeepLocal
+	if keep == 0 || f.State != store.Uploaded || !u.isInTarget(f) || u.awaits(f) {
+		return false
+	}
+	p := f.View.Protection()
+	isOld := f.View.Archive().Options().Clock().Sub(f.Sealed) >= keep
+	return isOld && p.Hold == nil && p.Damaged == nil
 }
 
 func (u *uploader) removeLocalCopy(ctx context.Context, f store.File) error {

@@ -119,6 +119,10 @@ func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
 	node, key := machine(t, s), "bucket="+plainURL
 	e2e.Run(t, node, 0, append(e2e.ImportArgs(t, node, 1, 101), "--set", key)...)
 	wantFailure(t, node, "not in its bucket", "hold", "E2E", "--reason", "no key")
+	wantFailure(t, node, "on hold already", "hold", "E2E", "--reason", "again", "--set", key)
+	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
+		t.Errorf("prune after the repeated hold: %+v", r)
+	}
 	e2e.Run(t, node, 0, "release", "E2E", "--reason", "case closed", "--set", key)
 
 	log := filepath.Join(filepath.Dir(e2e.SegmentFiles(t, node)[0]), "../../../audit.log")
@@ -127,6 +131,10 @@ func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
 	}
 	wantFailure(t, node, "audit.log does not continue", "hold", "E2E", "--reason", "case 17", "--set", key)
 	e2e.Run(t, onBucket(t, s, plainURL), 0, "hold", "E2E", "--reason", "case 17")
+	e2e.Run(t, node, 1, append(e2e.ImportArgs(t, node, 101, 201), "--set", key)...)
+	if n := verdict(t, onBucket(t, s, plainURL), 0).Messages; n != 200 {
+		t.Errorf("the bucket has %d messages, want 200: a lost audit log stops no import and no upload", n)
+	}
 	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {
 		t.Errorf("prune during the hold: %+v", r)
 	}

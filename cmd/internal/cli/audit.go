@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -42,11 +43,16 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
 		}
 		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-			if err := change(a, ref, f.Reason, who()); err != nil {
-				return err
+			// A repeated hold is uploaded too, because the first attempt may have failed at that.
+			changeErr := change(a, ref, f.Reason, who())
+			if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
+				return changeErr
 			}
 			if err := e.uploadHold(ctx, a.Loaded(ref)); err != nil {
 				return fmt.Errorf("%v has changed in this archive, but not in its bucket: %w; %s", ref, err, holdAdvice)
+			}
+			if changeErr != nil {
+				return changeErr
 			}
 			info := a.Loaded(ref).Info()
 			return e.printResult(info, func(io.Writer) {
@@ -61,16 +67,13 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 // be there. A release that is not there deletes nothing, so a note is enough.
 func (e *env) uploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
-	if err := bucket.Upload(ctx, a, nil); err != nil {
-		return err
-	}
 	if v.Protection().Hold != nil {
-		return bucket.CheckHold(v)
+		return bucket.UploadHold(ctx, v)
 	}
 	if a.Uploads() && e.cfg.URL == "" {
 		e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
 	}
-	return nil
+	return bucket.Upload(ctx, a, nil)
 }
 
 func (e *env) auditCommand() command {

@@ -105,7 +105,7 @@ func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := bucket.Upload(ctx, a, nil); err != nil {
+	if err := bucket.Probe(ctx, a); err != nil {
 		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
 	}
 	return a, nil

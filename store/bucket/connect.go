@@ -1,0 +1,89 @@
+package bucket
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/s3"
+)
+
+// Probe proves that Options.URL can be written and listed. It does nothing without that URL.
+func Probe(ctx context.Context, a *store.Archive) error {
+	u := uploaderOf(a)
+	if u == nil {
+		return nil
+	}
+	node, err := nodeOf(a)
+	if err == nil {
+		_, _, err = u.announce(ctx, a, node)
+	}
+	return err
+}
+
+// nodeOf returns the ID of an archive as it appears in keys.
+func nodeOf(a *store.Archive) (string, error) {
+	dir, _ := a.Disk()
+	id, err := identity.Read(dir)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", dir.Path(disk.IdentityFile), err)
+	}
+	return hex.EncodeToString(id.ID), nil
+}
+
+// announce creates the directory of a node, and lists it.
+func (u *uploader) announce(ctx context.Context, a *store.Archive, node string) (*s3.Bucket, listing, error) {
+	b, err := u.client.bucket(u.client.opts.URL)
+	if err != nil {
+		return nil, nil, err
+	}
+	content, _ := json.Marshal(map[string]any{"format": identity.Format, "host": a.Options().Node}) // These values can be encoded.
+	if err := b.Create(ctx, node+"/"+disk.IdentityFile, append(content, '\n')); err != nil {
+		return nil, nil, err
+	}
+	l, err := b.List(ctx, node+"/")
+	return b, l, err
+}
+
+// connect makes sure that the bucket has the directory of this node.
+func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
+	node, err := nodeOf(a)
+	if err != nil || node == u.node {
+		return err
+	}
+	b, l, err := u.announce(ctx, a, node)
+	if err != nil {
+		return err
+	}
+	u.bucket = b
+	u.node = node
+	u.audit = auditCopy{bucket: b, node: node}
+	u.findLost(a, l)
+	u.client.abortUploads(ctx, b, node+"/", 0)
+	return nil
+}
+
+// findLost makes the segments wait again that are not below the ID of this node. The
+// bucket may have been emptied, or the endpoint or the ID may be another one.
+func (u *uploader) findLost(a *store.Archive, l listing) {
+	for _, v := range a.Views() {
+		for f := range v.Files() {
+			if !u.isInTarget(f) {
+				continue
+			}
+			key := f.Upload.Key
+			switch {
+			case isPruned(l, key):
+			case l[key] != nil && l[sibling(key, sealSuffix)] != nil:
+			case f.State == store.Moved:
+				u.client.Forget(*f.Upload) // The cache would hide the loss from an import.
+			default:
+				u.lost.Store(f.Name, true)
+			}
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// UploadHold is Upload after a hold of a local recording. It returns nil only if a prune of
+// each bucket with segments of the recording would see the hold. To find that out, it reads
+// the buckets as that prune does.
+func UploadHold(ctx context.Context, v *store.View) error {
+	a := v.Archive()
+	c := clientOf(a)
+	if c == nil || a.Uploads() && c.opts.URL == "" {
+		return errors.New("this command has no key bucket")
+	}
+	// With a mistyped URL, the upload makes the manifest forget the right bucket.
+	dirs := map[string][]string{}
+	addUploadedDirs(dirs, v)
+	if err := Upload(ctx, a, nil); err != nil {
+		return err
+	}
+	addUploadedDirs(dirs, v)
+	for _, url := range slices.Sorted(maps.Keys(dirs)) {
+		if err := checkHeld(url, c.opts, dirs[url]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addUploadedDirs adds the directories of the copies on which a recording relies, by the
+// URL of their bucket.
+func addUploadedDirs(dirs map[string][]string, v *store.View) {
+	uploads := v.Archive().Uploads()
+	for f := range v.Files() {
+		reliesOnCopy := f.State == store.Moved || f.State == store.Uploaded && uploads
+		if reliesOnCopy && f.Rank == 0 {
+			dirs[f.Upload.URL] = append(dirs[f.Upload.URL], path.Dir(f.Upload.Key))
+		}
+	}
+}
+
+// checkHeld fails if a recording of a bucket has a part in one of dirs, and is not on hold.
+func checkHeld(url string, o Options, dirs []string) error {
+	c, err := openCatalog(url, o)
+	if err != nil {
+		return err
+	}
+	defer c.archive.Close()
+	for _, v := range c.archive.Views() {
+		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
+		if isOurs && v.Protection().Hold == nil {
+			return fmt.Errorf("%s has segments of it as %v, and shows no hold for them", url, v.Ref())
+		}
+	}
+	return nil
+}
