@@ -27,7 +27,7 @@ type publishFlags struct {
 	PacketMessages int              `name:"packet-messages" range:"0..65534" help:"The most messages per packet. The default is as many as fit."`
 	Linger         time.Duration    `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this long."`
 	Ring           int              `name:"ring" default:"65536" range:"1..1073741824" help:"Keep this many messages for requests, in at most 128 MiB."`
-	Impair         impair.Config    `name:"impair" arg:"LIST" help:"Disturb the packets, such as loss=0.01,reorder=0.01,duplicate=0.01."`
+	Impair         impair.Config    `name:"impair" arg:"LIST" help:"Disturb the packets: loss=0.01,reorder=0.01,duplicate=0.01,drop-every=9."`
 }
 
 func (e *env) publishCommand() command {
