@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -63,17 +64,20 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 	return c
 }
 
-// uploadHold brings a hold or a release to the bucket. It fails unless a hold is known to
-// be there. A release that is not there deletes nothing, so a note is enough.
+// uploadHold brings a hold or a release to the bucket. It fails unless a hold is known to be
+// there. A note is enough for a release, and for an archive that has stopped uploading.
 func (e *env) uploadHold(ctx context.Context, v *store.View) error {
-	a := v.Archive()
+	var err error
 	if v.Protection().Hold != nil {
-		return bucket.UploadHold(ctx, v)
+		err = bucket.UploadHold(ctx, v)
+	} else {
+		err = bucket.Upload(ctx, v.Archive(), nil)
 	}
-	if a.Uploads() && e.cfg.URL == "" {
+	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool { return f.State == store.Uploaded && f.Rank == 0 })
+	if err == nil && e.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {
 		e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
 	}
-	return bucket.Upload(ctx, a, nil)
+	return err
 }
 
 func (e *env) auditCommand() command {
