@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	group  = netip.MustParseAddrPort("239.255.77.2:27710")
-	sender = netip.MustParseAddr("10.77.0.2") // No host has this address.
+	group      = netip.MustParseAddrPort("239.255.77.2:27710")
+	senderAddr = netip.MustParseAddr("10.77.0.2") // No host has this address.
 )
 
 const (
@@ -59,7 +59,7 @@ func newSender(feed *bench.Feed) *sender {
 // initHeaders writes the fields that all frames share. The UDP checksum stays 0,
 // so that no receiver computes what a network card would check.
 func initHeaders(frame []byte) {
-	to, from := group.Addr().As4(), sender.As4()
+	to, from := group.Addr().As4(), senderAddr.As4()
 	copy(frame, []byte{1, 0, 0x5e, to[1] & 0x7f, to[2], to[3], 2, 0, 0, 0, 0, 2, 8, 0})
 	copy(frame[ipOffset:], []byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, 1, unix.IPPROTO_UDP})
 	copy(frame[ipOffset+12:], from[:])
