@@ -123,6 +123,8 @@ func (b *browser) press(selector, keys string) {
 func (b *browser) onTimeline(share float64) (x, y float64) {
 	b.t.Helper()
 	b.until("document.querySelector('.lane')")
+	// After a resize, the browser scales the old chart until the page draws a new one.
+	b.until("(svg => Math.abs(svg.viewBox.baseVal.width / svg.getBoundingClientRect().width - 1) < 0.1)(document.querySelector('.chart svg'))")
 	box := evaluate[struct{ X, Y, Width float64 }](b, "document.querySelector('.lane').getBoundingClientRect().toJSON()")
 	return box.X + share*box.Width, box.Y - 100
 }
@@ -304,7 +306,7 @@ func checkDay(b *browser, repaired, lost string) {
 	// The least zoom is four seconds, so the recording must be longer.
 	b.shows(".tiles .value", `^([5-9]|\d\d+)\ss$|min`)
 	x, y := b.onTimeline(0.5)
-	b.do(chromedp.DragAndDropXY(x, y, x+12, y))
+	b.do(chromedp.DragAndDropXY(x, y, x+40, y))
 	b.until("location.hash.includes('from=')")
 	b.press(".chart svg", "0")
 	b.until("!location.hash.includes('from=')")
