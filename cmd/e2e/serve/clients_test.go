@@ -58,6 +58,17 @@ func (m *switchedServer) all() (n int) {
 	return n
 }
 
+// isRightBeginning reports whether an answer has only the first messages of a range. A server
+// sends what it holds at that moment, and a client then requests again.
+func isRightBeginning(answer []byte, r moldcast.Range) bool {
+	for next := r.First + 1; next < r.Next; next++ {
+		if bytes.Equal(answer, e2e.Packet(r.First, next)) {
+			return true
+		}
+	}
+	return false
+}
+
 // Many clients request the messages of a recorded hole. The node sends at most one request
 // in 50 ms to the sender. It stores the answer and then serves the clients. The same
 // applies to the messages before a late join.
@@ -94,6 +105,9 @@ func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 					_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 					n, err := c.Read(b)
 					if err != nil {
+						continue
+					}
+					if isRightBeginning(b[:n], want) {
 						continue
 					}
 					if bytes.Equal(b[:n], e2e.Packet(want.First, want.Next)) {
