@@ -40,7 +40,7 @@ func newClient(o Options) *client {
 	c.opts.Remote = c
 	c.ctx, c.cancel = context.WithCancel(o.Interrupt)
 	if o.URL != "" {
-		c.uploader = &uploader{client: c}
+		c.uploader = &uploader{client: c, announcing: make(chan struct{}, 1)}
 	}
 	return c
 }

@@ -19,10 +19,18 @@ func Probe(ctx context.Context, a *store.Archive) error {
 		return nil
 	}
 	node, err := nodeOf(a)
-	if err == nil {
-		_, _, err = u.announce(ctx, a, node)
+	if err != nil {
+		return err
 	}
-	return err
+	return u.inTurn(ctx, func() error {
+		// A store may keep an object whose write has failed. A second write then succeeds
+		// without an effect, so a failure of the uploader counts too.
+		if u.announceErr != nil {
+			return u.announceErr
+		}
+		_, _, err := u.announce(ctx, a, node)
+		return err
+	})
 }
 
 // nodeOf returns the ID of an archive as it appears in keys.
@@ -55,7 +63,12 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	if err != nil || node == u.node {
 		return err
 	}
-	b, l, err := u.announce(ctx, a, node)
+	var b *s3.Bucket
+	var l listing
+	err = u.inTurn(ctx, func() (err error) {
+		b, l, err = u.announce(ctx, a, node)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -86,4 +99,16 @@ func (u *uploader) findLost(a *store.Archive, l listing) {
 			}
 		}
 	}
+}
+
+// inTurn runs fn while no other goroutine announces the node, and keeps its error.
+func (u *uploader) inTurn(ctx context.Context, fn func() error) error {
+	select {
+	case u.announcing <- struct{}{}:
+		defer func() { <-u.announcing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	u.announceErr = fn()
+	return u.announceErr
 }

@@ -36,6 +36,9 @@ type uploader struct {
 	trouble background.Trouble
 	lost    sync.Map // the names of the segments that were uploaded, but that the bucket lacks
 
+	announcing  chan struct{} // a lock for announceErr, whose wait can be interrupted
+	announceErr error         // of the last attempt
+
 	// mu orders the passes of this process, and the lock of disk.UploadDir the processes.
 	mu     sync.Mutex
 	bucket *s3.Bucket
