@@ -116,7 +116,8 @@ func (c Requester) exchange(ctx context.Context, window int, next func(i int) (m
 		if sent == answered {
 			break
 		}
-		if _, err = conn.WriteBatch(out[:n]); err == nil {
+		_, err = conn.WriteBatch(out[:n])
+		if err == nil {
 			n, err = conn.ReadBatch(in)
 		}
 		for i := 0; i < n && err == nil; i++ {

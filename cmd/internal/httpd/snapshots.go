@@ -161,7 +161,8 @@ func (s *server) getSnapshot(w http.ResponseWriter, r *http.Request, v *store.Vi
 	for began, sent := time.Now(), int64(0); err == nil; {
 		sent += int64(len(piece))
 		_ = http.NewResponseController(w).SetWriteDeadline(deadline(began, sent, writeTimeout))
-		if _, err = w.Write(piece); err == nil {
+		_, err = w.Write(piece)
+		if err == nil {
 			piece, err = stored.Next(piece[:0])
 		}
 	}
