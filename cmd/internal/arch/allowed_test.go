@@ -43,7 +43,7 @@ var allowed = map[string][]string{
 	"store/internal/record":     {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger"},
 	"store/internal/s3":         {"store/internal/disk"},
 	"store/internal/segment":    {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger", "store/internal/record", "store/internal/traffic"},
-	"store/internal/storetest":  {"moldcast", "moldcast/testenv", "store", "store/internal/disk", "store/retention", "store/snapshot", "store/verify"},
+	"store/internal/storetest":  {"moldcast", "moldcast/testenv", "store", "store/internal/disk", "store/internal/formattest", "store/retention", "store/snapshot", "store/verify"},
 	"store/internal/traffic":    {"moldcast", "store/internal/ledger", "store/internal/record"},
 	"store/report":              {"moldcast", "moldcast/feed", "store", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},

@@ -25,6 +25,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/snapshot"
 	"github.com/moldtape/moldtape/store/verify"
@@ -38,37 +39,15 @@ var (
 	Day2 = Named("other", "DAY2")
 )
 
-// Check and Must end the test with a stack trace that shows the failed call.
-func Check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
+// The tests of the formats and those of the archive make their assertions in one way.
+var (
+	Check     = formattest.Check
+	Equal     = formattest.Equal
+	WantError = formattest.WantError
+)
 
-func Must[T any](v T, err error) T {
-	Check(err)
-	return v
-}
-
-type Failer interface {
-	Helper()
-	Fatalf(string, ...any)
-}
-
-// Equal compares the printed forms.
-func Equal(t Failer, what string, got, want any) {
-	t.Helper()
-	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
-	}
-}
-
-func WantError(t Failer, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Fatalf("got error %v, want %v", err, want)
-	}
-}
+// Must is formattest.Must. A variable cannot be generic.
+func Must[T any](v T, err error) T { return formattest.Must(v, err) }
 
 func Named(channel, session string) store.Ref {
 	return store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}
@@ -100,7 +79,7 @@ func Fill(r *store.Recording, first, next Seq) {
 }
 
 // ReadAll checks every message of a recording and returns those that it read.
-func ReadAll(t Failer, v *store.View) *moldcast.Set {
+func ReadAll(t formattest.Failer, v *store.View) *moldcast.Set {
 	t.Helper()
 	var got moldcast.Set
 	for c := v.Cursor(0); ; {
