@@ -1,24 +1,23 @@
 package replay
 
 import (
+	"errors"
+	"io"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
-// markFeed places the recorded heartbeats of a MoldUDP64 stream between its items.
+// markFeed places the recorded heartbeats of a MoldUDP64 stream between its items. It
+// reads only one ahead, because a busy feed has few, and they may lie in far segments.
 type markFeed struct {
-	marks   *feed.Marks // nil if there are no more
+	src     markCursor // nil if there are no more
+	copies  feed.CopyFilter
 	mark    moldcast.Mark
 	pending bool // mark was read and is not used yet
 
 	begun  bool           // the stream has had an item
 	latest moldcast.Stamp // time of the newest item
-}
-
-// open begins to read. The copies of a heartbeat are stored near each other, so
-// one cursor serves all lines.
-func (m *markFeed) open(src markCursor) {
-	m.marks = feed.NewMarks(1, func() feed.MarkCursor { return src })
 }
 
 // before reports whether a heartbeat is due before the item e, and when.
@@ -28,23 +27,25 @@ func (m *markFeed) before(e *item) (at moldcast.Stamp, due bool, err error) {
 		m.begun = true
 		m.latest = e.time
 	}
-	for m.marks != nil && e.kind != end {
+	for m.src != nil && e.kind != end {
 		if !m.pending {
-			m.mark, m.pending, err = m.marks.Rest()
+			m.mark, err = m.src.Next()
+			if errors.Is(err, io.EOF) {
+				m.src = nil
+				return 0, false, nil
+			}
 			if err != nil {
 				return 0, false, err
 			}
-			if !m.pending {
-				m.marks = nil
-				return 0, false, nil
-			}
+			m.pending = true
 		}
 		at = m.mark.Stamp + e.offset
 		if at > e.time {
 			break
 		}
 		m.pending = false
-		if at >= m.latest && m.mark.Kind == moldcast.Heartbeat {
+		isNewHeartbeat := m.mark.Kind == moldcast.Heartbeat && !m.copies.IsCopy(m.mark)
+		if isNewHeartbeat && at >= m.latest {
 			m.latest = at
 			return at, true, nil
 		}

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"testing"
@@ -72,6 +73,28 @@ func TestRecordedHeartbeatsAreSentOnceAtTheirTime(t *testing.T) {
 		c.Pace.MaxIdle = 1500 * time.Millisecond
 		play(t, c)
 		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "1000 heartbeat 2", "1500 data 2", "1500 end 3"})
+	})
+}
+
+// failingMarks has an error after its marks, as if a later segment could not be reached.
+type failingMarks struct{ markCursor }
+
+func (f failingMarks) Next() (moldcast.Mark, error) {
+	k, err := f.markCursor.Next()
+	if err != nil {
+		return k, errors.New("the bucket is unreachable")
+	}
+	return k, nil
+}
+
+func TestAReplayReadsOnlyOneHeartbeatBeyondItsEnd(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newWire(t)
+		s := withMarks(train(0, 1000*ms).stream(w), [3]int64{800 * ms, 0, 2}, [3]int64{1800 * ms, 0, 3})
+		open := s.marks
+		s.marks = func(from moldcast.Seq) markCursor { return failingMarks{open(from)} }
+		play(t, Config{Streams: []Stream{s}})
+		equal(t, "on the wire", onWire(w), []string{"0 heartbeat 1", "0 data 1", "800 heartbeat 2", "1000 data 2", "1000 end 3"})
 	})
 }
 

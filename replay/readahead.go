@@ -81,7 +81,7 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		f.window = uint64(float64(repackWait) * speed)
 		if f.marks != nil && f.encoder == nil && cfg.Pace.MaxIdle == 0 {
-			f.heartbeats.open(f.marks(first))
+			f.heartbeats.src = f.marks(first)
 		}
 	}
 	f.pos = first

@@ -190,6 +190,21 @@ func (m *Marks) add(k moldcast.Mark) {
 	}
 }
 
+// A CopyFilter finds the copies among marks that come in order of arrival. Its rule is that
+// of Marks. But it needs no later mark, because it does not restore their order.
+type CopyFilter struct{ seen Marks }
+
+// IsCopy reports whether another line has delivered k within the last 5 s and 4,096 marks.
+func (f *CopyFilter) IsCopy(k moldcast.Mark) bool {
+	m := &f.seen
+	for len(m.window) >= markWindow || len(m.window) > 0 && k.Stamp-m.window[0].Stamp > maxLag {
+		m.window = m.window[1:]
+	}
+	originals := len(m.window)
+	m.add(k)
+	return len(m.window) == originals
+}
+
 // original returns the index of the mark of which k is a copy, or -1. It prefers the
 // oldest one after those that k's line shares with another line.
 func (m *Marks) original(k moldcast.Mark, line uint64) int {

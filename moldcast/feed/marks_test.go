@@ -3,6 +3,8 @@ package feed_test
 import (
 	"fmt"
 	"io"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,6 +87,35 @@ func TestLateCopyDoesNotReorderMarks(t *testing.T) {
 		if got, want := fmt.Sprint(stamps), "[10 20 30]"; got != want {
 			t.Errorf("%d cursors: got %s, want %s", cursors, got, want)
 		}
+	}
+}
+
+// The lines lose marks, and B lags. The repeats of a heartbeat are equal.
+func TestCopyFilterPassesWhatMarksReturns(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var all markList
+	for i := range 10_000 {
+		for line := range uint8(2) {
+			if random.IntN(10) > 0 {
+				stamp := moldcast.Stamp(i)*1e9 + moldcast.Stamp(line)*50e6
+				all = append(all, moldcast.Mark{Kind: moldcast.Heartbeat, Line: line, Next: moldcast.Seq(1 + i/20), Stamp: stamp})
+			}
+		}
+	}
+	var got, want []moldcast.Stamp
+	var filter feed.CopyFilter
+	for _, k := range all {
+		if !filter.IsCopy(k) {
+			got = append(got, k.Stamp)
+		}
+	}
+	m := feed.NewMarks(1, func() feed.MarkCursor { return &all })
+	for k, ok, _ := m.Rest(); ok; k, ok, _ = m.Rest() {
+		want = append(want, k.Stamp)
+	}
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("the filter passes %d marks that differ from the %d of Marks", len(got), len(want))
 	}
 }
 
