@@ -24,6 +24,10 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 	var last retention.Report
 	for {
 		report, err := retention.Prune(ctx, archive, r.Rules, false, r.By)
+		if report.ClockSteps > last.ClockSteps { // A failed run has found them too.
+			r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
+			last.ClockSteps = report.ClockSteps
+		}
 		if err == nil {
 			r.log(report, last)
 			last = report
@@ -40,9 +44,6 @@ func (r Retention) Run(ctx context.Context, archive *store.Archive) {
 
 // log reports removals, and what has changed since the last run.
 func (r Retention) log(report, last retention.Report) {
-	if report.ClockSteps > last.ClockSteps {
-		r.Log.Warn("a pause of more than 7 days between two seals does not count as age; check the clock, or use prune --before", "steps", report.ClockSteps)
-	}
 	if report.NotUploaded > last.NotUploaded {
 		r.Log.Warn("retention keeps segments without an intact uploaded copy; if the archive has no bucket any more, delete its directory upload", "segments", report.NotUploaded)
 	}

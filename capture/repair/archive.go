@@ -44,8 +44,11 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 			continue
 		}
 		score, err := compare.Agree(ctx, ours, v)
-		if err != nil {
-			return nil, err
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if err != nil { // Another take or source may do. If this one is selected, the repair reports the error.
+			score = compare.Incomparable
 		}
 		if best == nil || score > bestScore {
 			best, bestScore = []*store.View{v}, score

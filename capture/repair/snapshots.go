@@ -9,6 +9,8 @@ import (
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+var errNotValid = errors.New("it lies beyond the end of the session, or it was just deleted")
+
 // Restored is a snapshot that was copied from another archive.
 type Restored struct {
 	Seq    moldcast.Seq `json:"seq"`
@@ -29,7 +31,7 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 			}
 			switch copied, err := j.restoreSnapshot(a, src, info.Seq); {
 			case errors.As(err, new(*snapshot.DamageError)), errors.Is(err, snapshot.ErrExists),
-				errors.Is(err, snapshot.ErrNone), errors.Is(err, snapshot.ErrSeq):
+				errors.Is(err, errNotValid), errors.Is(err, snapshot.ErrSeq):
 				j.Log.Warn("a snapshot was not copied", "source", src.Name(), "seq", info.Seq, "err", err)
 			case err != nil:
 				return nil, err
@@ -43,12 +45,15 @@ func (j *Job) restoreSnapshots(ctx context.Context, a *store.Archive) (restored 
 
 func (j *Job) restoreSnapshot(a *store.Archive, src *archiveSource, seq moldcast.Seq) (copied bool, err error) {
 	r, err := snapshot.Open(src.view, seq)
+	if errors.Is(err, snapshot.ErrNone) {
+		return false, errNotValid
+	}
 	if err != nil {
 		return false, err
 	}
 	defer r.Close()
 	if r.Info().Seq != seq {
-		return false, nil // It was deleted after it was listed, or it lies beyond the end.
+		return false, errNotValid
 	}
 	v, err := a.View(j.ours.Ref())
 	if err != nil {
