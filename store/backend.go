@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
@@ -23,9 +24,8 @@ type Backend interface {
 
 // A Catalog finds recordings, and brings their Views up to date.
 type Catalog interface {
-	// Refs lists the recordings of a channel in any order, possibly with repetitions.
-	// An empty channel selects all channels.
-	Refs(channel string) ([]Ref, error)
+	// Refs lists the selected recordings in any order, possibly with repetitions.
+	Refs(disk.Selection) ([]Ref, error)
 
 	// Has reports whether it is certain that a recording exists. It is cheaper than Refs.
 	Has(Ref) bool

@@ -149,19 +149,19 @@ func (d *directory) close() {
 
 func (d *directory) Has(r Ref) bool { return !d.disk.Missing(r.Dir()) }
 
-func (d *directory) Refs(channel string) ([]Ref, error) {
+func (d *directory) Refs(s disk.Selection) ([]Ref, error) {
 	journals, err := d.journals.list()
 	if err != nil {
 		return nil, err
 	}
-	refs, err := d.disk.Recordings(channel)
+	refs, err := d.disk.Recordings(s)
 	if err != nil {
 		return nil, err
 	}
 	// After a crash a journal may hold a recording whose directory was lost.
 	for _, j := range journals {
 		for _, r := range j.Header().Runs {
-			if channel == "" || r.Ref.Channel == channel {
+			if s.Has(r.Ref) {
 				refs = append(refs, r.Ref)
 			}
 		}

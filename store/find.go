@@ -62,14 +62,17 @@ func someOf[T any](items []T) string {
 
 // Takes lists the recordings of a session on a channel, oldest first.
 func (a *Archive) Takes(channel string, s moldcast.Session) ([]Ref, error) {
-	refs, err := a.Refs(channel)
-	return slices.DeleteFunc(refs, func(r Ref) bool { return r.Session != s }), err
+	return a.selected(disk.Selection{Channel: channel, Session: &s})
 }
 
 // Refs lists the recordings of a channel by session and take. An empty channel selects
 // all channels. It opens no recording.
 func (a *Archive) Refs(channel string) ([]Ref, error) {
-	refs, err := a.backend.Refs(channel)
+	return a.selected(disk.Selection{Channel: channel})
+}
+
+func (a *Archive) selected(s disk.Selection) ([]Ref, error) {
+	refs, err := a.backend.Refs(s)
 	slices.SortFunc(refs, Ref.Compare)
 	return slices.Compact(refs), err
 }

@@ -144,6 +144,11 @@ func (r *run) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 	return pieces, err
 }
 
+func (r *run) extentCount() (n int) {
+	r.view.locked(func(*holdings) { n = r.index.Len() })
+	return n
+}
+
 // extents yields the extents in sequence order.
 func (r *run) extents(yield func(record.Extent) bool) {
 	limit := r.file().Bounds.Next // A growing run must not keep the caller forever.

@@ -150,7 +150,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err := a.local.disk.Mkdir(v.ref.Dir()); err != nil {
 		return segment.Summary{}, err
 	}
-	plan, err := segment.Learn(ctx, r.journal.File, r.extents, a.opts.BlockSize)
+	plan, err := segment.Learn(ctx, r.journal.File, segment.Extents{All: r.extents, Count: r.extentCount()}, a.opts.BlockSize)
 	if err != nil {
 		return segment.Summary{}, err
 	}

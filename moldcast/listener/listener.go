@@ -143,8 +143,11 @@ func (l *Listener) timedOut(now moldcast.Instant) bool {
 		l.lastMessage = now
 	}
 	quiet := now.Sub(max(l.began, l.lastMessage, l.LastPacket(0)))
+	if l.delivery.Timeout <= 0 || quiet < l.delivery.Timeout {
+		return false
+	}
 	ended := l.take != nil && l.take.end != 0 || l.Arbiter.Ending() // The budgets of the last gaps then limit the wait.
-	return l.delivery.Timeout > 0 && quiet >= l.delivery.Timeout && !ended && l.inbox.Idle()
+	return !ended && l.inbox.Idle()
 }
 
 func (l *Listener) silent(now moldcast.Instant) bool {

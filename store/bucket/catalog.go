@@ -93,12 +93,12 @@ func (c *catalog) Has(r store.Ref) bool {
 	return slices.ContainsFunc(c.archive.Named(r.Session), func(v *store.View) bool { return v.Ref() == r })
 }
 
-func (c *catalog) Refs(channel string) (refs []store.Ref, err error) {
+func (c *catalog) Refs(s disk.Selection) (refs []store.Ref, err error) {
 	if err := c.refresh(); err != nil {
 		return nil, err
 	}
 	for _, v := range c.archive.Views() {
-		if channel == "" || v.Ref().Channel == channel {
+		if s.Has(v.Ref()) {
 			refs = append(refs, v.Ref())
 		}
 	}

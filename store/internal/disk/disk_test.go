@@ -34,8 +34,9 @@ func TestRefSurvivesItsNameAndItsDirectory(t *testing.T) {
 		d := NewDir()
 		Check(d.Mkdir(ref.Dir()))
 		Check(d.Mkdir(ref.Dir() + ".old"))
-		Equal(t, "recordings", Must(d.Recordings("")), []disk.Ref{ref})
-		Equal(t, "of another channel", Must(d.Recordings("0")), "[]")
+		Equal(t, "recordings", Must(d.Recordings(disk.Selection{})), []disk.Ref{ref})
+		Equal(t, "of another channel", Must(d.Recordings(disk.Selection{Channel: "0"})), "[]")
+		Equal(t, "of its session", Must(d.Recordings(disk.Selection{Session: &ref.Session})), []disk.Ref{ref})
 	})
 }
 

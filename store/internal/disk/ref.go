@@ -67,11 +67,28 @@ func ParseSession(channel, name string) (r Ref, ok bool) {
 	return r, err == nil && r.Valid()
 }
 
-// Recordings lists the recordings of a channel that have a directory. An empty channel
-// selects all channels.
-func (d Dir) Recordings(channel string) (refs []Ref, err error) {
-	channels := []string{channel}
-	if channel == "" {
+// A Selection names some recordings. Its zero value names all.
+type Selection struct {
+	Channel string            // "" for each
+	Session *moldcast.Session // nil for each
+}
+
+// Has reports whether r is selected.
+func (s Selection) Has(r Ref) bool {
+	hasChannel := s.Channel == "" || s.Channel == r.Channel
+	hasSession := s.Session == nil || *s.Session == r.Session
+	return hasChannel && hasSession
+}
+
+// Recordings lists the selected recordings that have a directory. It parses only their
+// names, because a capture waits for it at the start of each take.
+func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
+	prefix := ""
+	if s.Session != nil {
+		prefix = s.Session.String() + "@"
+	}
+	channels := []string{s.Channel}
+	if s.Channel == "" {
 		channels, err = d.List(RecordingsDir)
 		if err != nil {
 			return nil, err
@@ -83,6 +100,9 @@ func (d Dir) Recordings(channel string) (refs []Ref, err error) {
 			return nil, err
 		}
 		for _, name := range names {
+			if !strings.HasPrefix(name, prefix) {
+				continue
+			}
 			if r, ok := ParseSession(channel, name); ok && path.Base(r.Dir()) == name {
 				refs = append(refs, r)
 			}

@@ -272,3 +272,11 @@ func TestTailTurnsEachPacketIntoARecordOnce(t *testing.T) {
 		}
 	})
 }
+
+// The writer checks each record that it has written.
+func TestCheckingPacketsAndMarksDoesNotAllocate(t *testing.T) {
+	for _, kind := range []record.Kind{record.KindPackets, record.KindMarks} {
+		r := record.Record{Kind: kind}
+		Equal(t, "allocations", testing.AllocsPerRun(10, func() { journal.Check(r) }), 0.0)
+	}
+}

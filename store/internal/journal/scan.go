@@ -13,17 +13,18 @@ import (
 
 // Check reports whether a journal may contain a record whose checksum is right, and
 // decodes its notes. Only a faulty program writes a record that fails this check.
-func Check(r record.Record) (n ledger.Notes, ok bool) {
+func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:
-		return n, 0 < r.First && r.First < r.Next
+		return ledger.Notes{}, 0 < r.First && r.First < r.Next
 	case record.KindMarks:
-		return n, true
+		return ledger.Notes{}, true
 	case record.KindNotes:
+		var n ledger.Notes // It is allocated, so the other kinds must not share it.
 		err := json.Unmarshal(r.Body, &n)
 		return n, err == nil
 	}
-	return n, false
+	return ledger.Notes{}, false
 }
 
 // A Scanner reads each record of a journal once, while the journal may still grow.

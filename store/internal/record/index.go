@@ -57,6 +57,9 @@ func NewIndex() Index {
 	return Index{extents: btree.NewG(btreeDegree, func(a, b indexEntry) bool { return a.first < b.first })}
 }
 
+// Len returns the number of extents with messages.
+func (x *Index) Len() int { return x.extents.Len() }
+
 // Add enters a record that lies at s.
 func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }

@@ -122,21 +122,23 @@ func (w *Writer) AddSeal(n ledger.Notes) error {
 // Close syncs and closes the file.
 func (w *Writer) Close() error { return w.out.Close() }
 
+// Extents are those of one recording in a journal.
+type Extents struct {
+	All   iter.Seq[record.Extent] // in order
+	Count int
+}
+
 // Learn makes the codec's plan from stretches of about blockSize bytes, which lie evenly
-// across the extents of a journal. It counts extents, because sequences may jump.
-func Learn(ctx context.Context, journal *record.File, extents iter.Seq[record.Extent], blockSize int) (block.Plan, error) {
-	count := 0
-	for range extents {
-		count++
-	}
+// across the extents of a journal. It goes by extents, because sequences may jump.
+func Learn(ctx context.Context, journal *record.File, extents Extents, blockSize int) (block.Plan, error) {
 	var sample [][]moldcast.Piece
 	var passed int // extents so far
 	var wanted int // bytes that the last stretch lacks
-	for e := range extents {
+	for e := range extents.All {
 		if ctx.Err() != nil {
 			break
 		}
-		if wanted <= 0 && passed*block.SampleBlocks >= len(sample)*count {
+		if wanted <= 0 && passed*block.SampleBlocks >= len(sample)*extents.Count {
 			sample = append(sample, nil)
 			wanted = blockSize
 		}
