@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -88,6 +89,9 @@ func OpenBackend(b Backend, o Options) (*Archive, error) {
 }
 
 func newLocalArchive(dir string, o Options) (*Archive, error) {
+	if strings.HasPrefix(dir, "s3://") { // It is a valid path, but nobody means it as one.
+		return nil, fmt.Errorf("%s: %w", dir, ErrInBucket)
+	}
 	a, err := newArchive(o)
 	if err != nil {
 		return nil, err

@@ -154,6 +154,9 @@ func (j *openJournal) scan() error {
 }
 
 func (j *openJournal) scanLocked(h journal.Header) error {
+	if j.IsClosed() { // It was retired after it was listed, so nothing would remove a new run.
+		return ErrStale
+	}
 	a := j.dir.archive
 	for _, r := range h.Runs[min(len(j.runs), len(h.Runs)):] {
 		j.runs = append(j.runs, attachScanned(a.view(r.Ref), j))

@@ -217,6 +217,8 @@ func TestOpenRefusesOtherDirectories(t *testing.T) {
 	for _, open := range []func(string, store.Options) (*store.Archive, error){store.Open, store.OpenWriter} {
 		_, err := open(dir, store.Options{})
 		WantError(t, err, store.ErrNotArchive)
+		_, err = open("s3://tape/ny", store.Options{})
+		WantError(t, err, store.ErrInBucket)
 	}
 	Equal(t, "files", len(Must(os.ReadDir(dir))), 1)
 }

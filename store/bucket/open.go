@@ -61,9 +61,6 @@ func Open(name string, o Options) (*store.Archive, error) {
 // OpenWriter is store.OpenWriter with uploads to o.URL, which run in the background until
 // the archive is closed.
 func OpenWriter(dir string, o Options) (*store.Archive, error) {
-	if IsURL(dir) {
-		return nil, fmt.Errorf("%s: %w", dir, store.ErrInBucket)
-	}
 	return openDirectory(dir, o, func(dir string, local store.Options) (*store.Archive, error) {
 		c := local.Remote.(*client)
 		if c.uploader == nil {

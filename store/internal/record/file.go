@@ -34,6 +34,13 @@ func (r *File) Use(fn func(vfs.File) error) error {
 	return fn(r.f)
 }
 
+// IsClosed reports whether Close was called.
+func (r *File) IsClosed() bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.f == nil
+}
+
 // ReadAt implements io.ReaderAt. After Close it returns ErrStale.
 func (r *File) ReadAt(p []byte, at int64) (n int, err error) {
 	err = r.Use(func(f vfs.File) error {
