@@ -173,7 +173,7 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 		AddSegment(node, Day1, first, first+100)
 	}
 	Check(Upload(Ctx, node, nil))
-	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, "-201-301.sst")[0].Key, func([]byte) []byte { return nil })
+	server.Remove(s3test.Plain, server.Objects(s3test.Plain, "-201-301.sst")[0].Key)
 
 	before := Must(Open(url, Options{}))
 	defer before.Close()

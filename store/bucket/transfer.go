@@ -71,14 +71,17 @@ func (c *client) secure(ctx context.Context, f store.File) (history.Upload, erro
 // pruned there. It believes the size and the tag of an existing object.
 func (t *transfer) send(ctx context.Context) error {
 	key, f := t.upload.Key, t.file
-	status, err := t.bucket.Stat(ctx, s3.Object{Key: key})
-	exists := err == nil
-	if err != nil && !disk.NotExist(err) {
-		return err
+	status, statErr := t.bucket.Stat(ctx, s3.Object{Key: key})
+	exists := statErr == nil
+	if !exists && !disk.NotExist(statErr) && !s3.IsForbidden(statErr) {
+		return statErr
 	}
 	l, err := t.bucket.List(ctx, fmt.Sprintf("%s/%06d-", path.Dir(key), f.Number))
 	if err != nil {
 		return err
+	}
+	if s3.IsForbidden(statErr) {
+		return ofOneObject(ctx, statErr)
 	}
 	hasSeal := l[sibling(key, sealSuffix)] != nil
 	hasOtherRange := len(l) > 0 && l[key] == nil && !hasSeal
@@ -86,7 +89,7 @@ func (t *transfer) send(ctx context.Context) error {
 	hasOtherSeal, err := t.isOtherSeal(ctx, l[sibling(key, sealSuffix)])
 	switch {
 	case err != nil:
-		return err
+		return ofOneObject(ctx, err)
 	case hasOtherRange || hasOtherContent || hasOtherSeal:
 		return fmt.Errorf("%s has another segment %d, so this archive is a copy or was restored; stop it, and delete its %s", t.bucket.URL(path.Dir(key)), f.Number, disk.IdentityFile)
 	case isPruned(l, key):
@@ -106,6 +109,12 @@ func (t *transfer) send(ctx context.Context) error {
 	return t.sendSeal(ctx)
 }
 
+// ofOneObject is for a read that has failed although the bucket has just been listed. Its
+// error must not pass for an outage, which would stop the work on all later segments.
+func ofOneObject(ctx context.Context, err error) error {
+	return cmp.Or(ctx.Err(), fmt.Errorf("the local copy is kept: %v", err))
+}
+
 // isOtherSeal reports whether readers would get the seal of another segment. A damaged
 // seal is none, because they then use its copy in the table.
 func (t *transfer) isOtherSeal(ctx context.Context, versions []s3.Object) (bool, error) {
@@ -115,8 +124,7 @@ func (t *transfer) isOtherSeal(ctx context.Context, versions []s3.Object) (bool,
 	if versions[0].Size > maxSmallObject {
 		return true, nil
 	}
-	t.bucket.Forget(versions[0])
-	content, err := t.bucket.ReadAll(ctx, versions[0])
+	content, err := t.bucket.ReadNow(ctx, versions[0])
 	seal, f := parseSeal(content), t.file
 	if err != nil || seal == nil {
 		return false, err
@@ -235,9 +243,7 @@ func (t *transfer) compare(ctx context.Context, versions []s3.Object) error {
 		o := readersVersion(versions, t.file.Size)
 		sum, err := t.bucket.Hash(ctx, o)
 		if err != nil {
-			// The bucket has just answered, so this concerns only one object. It must not pass
-			// for an outage, which would stop the work on all later segments.
-			return cmp.Or(ctx.Err(), fmt.Errorf("the local copy is kept: %v", err))
+			return ofOneObject(ctx, err)
 		}
 		uploaded = sum
 		t.upload = withObject(t.upload, o)

@@ -68,7 +68,7 @@ func TestALocalCopyIsDeletedOnlyIfTheBucketHasAllOfIt(t *testing.T) {
 		"one flipped bit":                  func(_ *node, key string) { s.Corrupt(plain, key, flipped) },
 		"cut":                              func(_ *node, key string) { s.Corrupt(plain, key, func(b []byte) []byte { return b[:1000] }) },
 		"zeros without the tag":            func(_ *node, key string) { s.Rewrite(plain, key, zeros) },
-		"deleted":                          func(_ *node, key string) { s.Rewrite(plain, key, func([]byte) []byte { return nil }) },
+		"deleted":                          func(_ *node, key string) { s.Remove(plain, key) },
 		"zeros after an interrupted prune": func(_ *node, key string) {
 			s.Rewrite(plain, key, zeros)
 			s.Put(plain, sibling(key, removedSuffix), []byte("note"))
@@ -184,19 +184,32 @@ func TestAPrunedSegmentOfAnotherArchiveDeletesNoLocalCopy(t *testing.T) {
 func TestOneUnreadableObjectStopsNothingElse(t *testing.T) {
 	testenv.LongOnly(t)
 	s := startBucket(t)
-	n := newNode(plainURL)
-	Check(n.upload(1, 101))
-	s.Intercept(func(r s3test.Request) s3test.Fate {
-		if r.Is(http.MethodGet, "-1-101.sst") {
-			return s3test.Cut
-		}
-		return s3test.Pass
-	})
-	n.keepLocal = time.Nanosecond
-	a := n.Writer()
-	AddSegment(a, Day2, 1, 51)
-	Check(a.Close())
-	a = openURL(t, "/a", n.options())
-	Equal(t, "error, local copy", []bool{Upload(Ctx, a, nil) != nil, n.hasLocalCopy()}, "[true true]")
-	Equal(t, "state of the later segment", a.Loaded(Day2).Segments()[0].State, store.Moved)
+	for i, c := range []struct {
+		method, suffix string
+		fate           s3test.Fate
+	}{
+		{http.MethodGet, "-1-101.sst", s3test.Cut},
+		{http.MethodGet, "-1-101.sst", s3test.Forbid},
+		{http.MethodHead, "-1-101.sst", s3test.Forbid},
+		{http.MethodGet, "-1-101.seal", s3test.Cut},
+		{http.MethodGet, "-1-101.seal", s3test.Forbid},
+	} {
+		s.Intercept(nil)
+		n := newNode(fmt.Sprint(plainURL, "/", i))
+		Check(n.upload(1, 101))
+		s.Intercept(func(r s3test.Request) s3test.Fate {
+			if r.Is(c.method, c.suffix) {
+				return c.fate
+			}
+			return s3test.Pass
+		})
+		n.keepLocal = time.Nanosecond
+		a := n.Writer()
+		AddSegment(a, Day2, 1, 51)
+		Check(a.Close())
+		a = openURL(t, "/a", n.options())
+		err := Upload(Ctx, a, nil)
+		Equal(t, fmt.Sprint(c, ": error, local copy"), []bool{err != nil, n.hasLocalCopy()}, "[true true]")
+		Equal(t, fmt.Sprintf("%v: state of the later segment after %v", c, err), a.Loaded(Day2).Segments()[0].State, store.Moved)
+	}
 }

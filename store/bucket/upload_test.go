@@ -63,7 +63,7 @@ func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
 	server, d := startBucket(t), newNode(plainURL)
 	Check(errors.Join(d.upload(1, 101), d.upload(101, 201)))
 	for _, suffix := range []string{"-1-101.sst", "-101-201.seal"} {
-		server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, suffix)[0].Key, func([]byte) []byte { return nil })
+		server.Remove(s3test.Plain, server.Objects(s3test.Plain, suffix)[0].Key)
 	}
 	Check(d.upload(0, 0))
 	wantInBucket(t, plainURL, Between(1, 201))
@@ -154,7 +154,7 @@ func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
 	testenv.LongOnly(t)
 	server, d := startBucket(t), newNode(plainURL)
 	Check(d.upload(1, 101))
-	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key, func([]byte) []byte { return nil })
+	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key)
 	server.Rewrite(s3test.Plain, server.Objects(s3test.Plain, ".seal")[0].Key, func(seal []byte) []byte {
 		return history.WithChecksum(append(seal[:bytes.LastIndex(seal, []byte(`,"crc"`))], `,"bytes_disk":9000000000000000000}`...))
 	})

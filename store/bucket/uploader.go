@@ -164,8 +164,7 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 		}
 		// A missing permission for legal holds must not stop the uploads.
 		err = u.updateLegalHold(ctx, f)
-		request, failed := errors.AsType[*s3.Error](err)
-		return failed && !request.Forbidden, err
+		return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err), err
 	})
 	return cmp.Or(auditErr, fileErr), err
 }

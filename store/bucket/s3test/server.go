@@ -190,6 +190,14 @@ func (s *Server) Rewrite(bucket, key string, change func([]byte) []byte) {
 	s.Put(bucket, key, content)
 }
 
+// Remove deletes an object, and returns its content.
+func (s *Server) Remove(bucket, key string) []byte {
+	s.t.Helper()
+	content, _ := s.read(bucket, key)
+	s.check(s.Client.RemoveObject(s.t.Context(), bucket, key, minio.RemoveObjectOptions{}))
+	return content
+}
+
 // Corrupt changes the content of an object, and keeps its metadata. So only a read shows it.
 func (s *Server) Corrupt(bucket, key string, change func([]byte) []byte) {
 	s.t.Helper()

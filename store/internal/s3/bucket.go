@@ -181,6 +181,12 @@ func (e *Error) Is(target error) bool {
 	return target == disk.ErrUnavailable || e.canceled && target == context.Canceled
 }
 
+// IsForbidden reports whether the store has refused a request.
+func IsForbidden(err error) bool {
+	request, ok := errors.AsType[*Error](err)
+	return ok && request.Forbidden
+}
+
 // explain adds the place and some advice to an error of the client.
 func (b *Bucket) explain(action, key string, err error) error {
 	response, advice := minio.ToErrorResponse(err), ""

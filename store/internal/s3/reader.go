@@ -58,6 +58,12 @@ func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
 }
 
+// ReadNow is ReadAll without the cache. Its failure does not make other reads pause.
+func (b *Bucket) ReadNow(ctx context.Context, o Object) ([]byte, error) {
+	content, err := b.reader(ctx, o).fetch(0, o.Size)
+	return content, b.explain("read", o.Key, err)
+}
+
 // Forget removes an object from the cache, so that the next read sees the store.
 func (b *Bucket) Forget(o Object) {
 	r := b.reader(context.Background(), o)
