@@ -15,6 +15,10 @@ type Protection struct {
 	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
 	Unlogged bool
 
+	// Borrowed says that the hold is that of another recording, which may have the same
+	// messages. It ends here when that is known to be false.
+	Borrowed bool
+
 	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.
 	Damaged error
 }
@@ -22,7 +26,7 @@ type Protection struct {
 // Protection returns what the last refresh has found. Only within Change is it certain.
 func (v *View) Protection() Protection {
 	v.mu.Lock()
-	p := Protection{Hold: v.holdings.hold, Damaged: v.holdings.manifestErr}
+	p := Protection{Hold: v.holdings.hold, Borrowed: v.holdings.holdIsBorrowed, Damaged: v.holdings.manifestErr}
 	v.mu.Unlock()
 	// A hold counts if the manifest or the audit log has it, so one lost line releases nothing.
 	if d := v.archive.local; d != nil {
@@ -34,7 +38,7 @@ func (v *View) Protection() Protection {
 }
 
 // Hold protects a recording from removal until Release. The argument by names
-// the user. A hold that the audit log has lost may be placed again. Errors wrap
+// the user. A hold that is unlogged or borrowed may be placed again. Errors wrap
 // ErrNotFound, ErrOnHold or ErrReason.
 func (a *Archive) Hold(r Ref, reason, by string) error {
 	return a.changeHold(r, AuditEntry{Event: history.AuditHold, Session: r.String(), Reason: reason, By: by})
@@ -55,8 +59,9 @@ func (a *Archive) changeHold(r Ref, e AuditEntry) error {
 	}
 	return v.Change(func(c *Change) error {
 		p := c.Protection()
+		hasLastingHold := p.Hold != nil && !p.Unlogged && !p.Borrowed
 		switch {
-		case e.Event == history.AuditHold && p.Hold != nil && !p.Unlogged:
+		case e.Event == history.AuditHold && hasLastingHold:
 			return fmt.Errorf("%v: %w already: %s", r, ErrOnHold, p.Hold.Reason)
 		case e.Event == history.AuditRelease && p.Hold == nil:
 			return fmt.Errorf("%v: %w", r, ErrNotOnHold)

@@ -18,6 +18,7 @@ type holdings struct {
 	recording        *Recording // nil unless this Archive writes it
 	writtenElsewhere bool
 	hold             *Hold // according to the manifest, or to the Loader
+	holdIsBorrowed   bool
 	manifestErr      error
 }
 

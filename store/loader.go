@@ -47,9 +47,12 @@ func (l Loader) Private(ref Ref, listing Listing) *View {
 	return v
 }
 
-// SetHold sets the hold that a View shows. Nil clears it.
-func (Loader) SetHold(v *View, hold *Hold) {
-	v.locked(func(h *holdings) { h.hold = hold })
+// SetHold sets the hold that a View shows. Nil clears it. See Protection for borrowed.
+func (Loader) SetHold(v *View, hold *Hold, borrowed bool) {
+	v.locked(func(h *holdings) {
+		h.hold = hold
+		h.holdIsBorrowed = borrowed
+	})
 }
 
 // SetPruned notes that a segment was deleted on purpose.

@@ -21,6 +21,7 @@ type auditCopy struct {
 	listed   bool   // the rest was read at least once
 	end      int64  // bytes that the bucket holds
 	lastLine []byte // of these, with its newline
+	gap      int64  // bytes from end to a later piece, or 0 if there is none
 }
 
 // update uploads the whole lines of a log that the bucket lacks. It returns nil only if
@@ -40,7 +41,7 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 			return err
 		}
 		before := c.end
-		if err := c.bucket.Create(ctx, auditKey(c.node, before), lines); err != nil {
+		if err := c.createPiece(ctx, lines); err != nil {
 			return err
 		}
 		// Only the listing counts, because an earlier and shorter attempt may arrive first.
@@ -53,21 +54,42 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	}
 }
 
+// createPiece uploads lines that begin at the end of the log in the bucket.
+//
+// Nothing shows that a log has lost its last piece, or its only one. So a piece with a hold
+// gets a copy in another folder. The copy comes first, so that no hold is ever without one.
+func (c *auditCopy) createPiece(ctx context.Context, lines []byte) error {
+	if c.gap > 0 && c.gap < int64(len(lines)) { // A deleted piece is replaced, and pieces must not overlap.
+		lines = lines[:c.gap]
+	}
+	entries := history.Parse[history.AuditEntry](lines, new(history.Chain))
+	hasHold := slices.ContainsFunc(entries, func(e history.AuditEntry) bool { return e.Event == history.AuditHold })
+	if hasHold {
+		if err := c.bucket.Create(ctx, holdCopyKey(c.node, c.end, len(lines)), lines); err != nil {
+			return err
+		}
+	}
+	return c.bucket.Create(ctx, auditKey(c.node, c.end), lines)
+}
+
 // readEnd finds the last piece that follows the others without a gap.
 func (c *auditCopy) readEnd(ctx context.Context) error {
-	pieces, err := c.bucket.List(ctx, c.node+"/"+auditPrefix)
+	l, err := c.bucket.List(ctx, c.node+"/"+auditPrefix)
 	if err != nil {
 		return err
 	}
 	var end int64
 	var last s3.Object
-	for {
-		versions := pieces[auditKey(c.node, end)]
-		if len(versions) == 0 || versions[0].Size == 0 {
+	c.gap = 0
+	for _, piece := range spansOf(l) {
+		if piece.offset > end {
+			c.gap = piece.offset - end
 			break
 		}
-		last = versions[0]
-		end += last.Size
+		if piece.offset == end && piece.object.Size > 0 {
+			last = piece.object
+			end = piece.end()
+		}
 	}
 	if end != c.end {
 		if last.Size > maxSmallObject {

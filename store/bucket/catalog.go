@@ -144,13 +144,14 @@ func (c *catalog) read() error {
 		node, name, _ := strings.Cut(key, "/")
 		c.nodes[node] = c.nodes[node] || !strings.HasPrefix(name, auditPrefix)
 	}
-	seals, pieces, found := c.sortObjects(l)
+	seals, found := c.findSeals(l)
 	if !found {
 		return fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
 	}
-	if err := c.readAudit(pieces); err != nil {
+	if err := c.readAudit(spansOf(l)); err != nil { // The holds of other nodes apply too.
 		return err
 	}
+	c.notes = append(c.notes, c.logs.notes...)
 	if err := c.readSeals(seals, l); err != nil {
 		return err
 	}
@@ -160,17 +161,15 @@ func (c *catalog) read() error {
 	return err
 }
 
-// sortObjects returns the seals and the pieces of audit logs in a listing, by key. It takes
-// their oldest versions, because a later one could be forged. It notes what is not used.
-func (c *catalog) sortObjects(l listing) (seals, pieces []s3.Object, found bool) {
+// findSeals returns the seals in a listing, by key. It takes their oldest versions,
+// because a later one could be forged. It notes what is not used.
+func (c *catalog) findSeals(l listing) (seals []s3.Object, found bool) {
 	for _, key := range slices.Sorted(maps.Keys(l)) {
 		oldest := l[key][0]
 		switch k, ok := parseKey(key); {
 		case !ok:
 		case k.suffix != disk.SegmentSuffix && oldest.Size > maxSmallObject:
 			c.addFault(key, "it is too large and is not used; restore it, or delete it")
-		case k.isAudit: // The holds of other nodes apply too.
-			pieces = append(pieces, oldest)
 		case c.only != "" && k.node != c.only:
 		case k.suffix == disk.SegmentSuffix && l[sibling(key, sealSuffix)] == nil:
 			c.notes = append(c.notes, store.Fault{File: key, Problem: "it has no seal and is not used; its upload is not finished, or the seal was deleted"})
@@ -181,7 +180,7 @@ func (c *catalog) sortObjects(l listing) (seals, pieces []s3.Object, found bool)
 			found = true
 		}
 	}
-	return seals, pieces, found
+	return seals, found
 }
 
 func (c *catalog) addFault(key, problem string) {

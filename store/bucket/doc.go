@@ -7,6 +7,7 @@
 //	  NUMBER-FIRST-NEXT.sst          a segment
 //	  NUMBER-FIRST-NEXT.seal         its line of the manifest; it makes the segment visible
 //	  NUMBER-FIRST-NEXT.removed      a prune has deleted the segment, if that is absent
+//	holds/NODE-OFFSET-SIZE.copy      a copy of a piece of an audit log that has a hold
 //
 // The package has two sides:
 //
@@ -15,5 +16,6 @@
 //     file is deleted only after its object was read back and compared (transfer.go).
 //   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog reads all seals
 //     (catalog.go). It joins the recordings of different nodes whose last common messages
-//     are equal (join.go). The holds are those in the audit logs of all nodes (holds.go).
+//     are equal (join.go). The holds are those in the audit logs of all nodes
+//     (auditlogs.go, holds.go).
 package bucket

@@ -1,16 +1,12 @@
 package bucket
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
-	"path"
 	"slices"
 	"strings"
-	"sync"
 	"weak"
 
 	"github.com/moldtape/moldtape/store"
@@ -18,70 +14,22 @@ import (
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
-// auditLogs are the audit logs of all nodes, as the last listing has shown them.
-type auditLogs struct {
-	pieces  []s3.Object
-	entries []store.AuditEntry // in order of time
-	breaks  []store.Break
-	sizes   map[string]int64 // of the log of each node
-	holds   history.Holds    // by the directory of a part
-}
-
-// readAudit checks the audit log of each node, and applies the holds of all.
-func (c *catalog) readAudit(pieces []s3.Object) error {
-	if slices.Equal(pieces, c.logs.pieces) {
-		return nil
-	}
-	contents := make([][]byte, len(pieces))
-	err := inParallel(len(pieces), func(i int) (err error) {
-		contents[i], err = c.bucket.ReadAll(c.client.ctx, pieces[i])
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	byNode := map[string][]byte{}
-	for i, o := range pieces {
-		node := path.Dir(o.Key)
-		byNode[node] = append(byNode[node], contents[i]...)
-	}
-	logs := auditLogs{pieces: pieces, sizes: map[string]int64{}, holds: history.Holds{}}
-	maps.Copy(logs.holds, c.logs.holds) // A piece that vanishes releases nothing.
-	logs.parse(byNode)
-	c.logs = logs
-	return nil
-}
-
-func (l *auditLogs) parse(byNode map[string][]byte) {
+// applyHolds places and releases the holds that the logs of all nodes name.
+func applyHolds(holds history.Holds, logs map[string][]store.AuditEntry) {
 	latest, onBucket := lastHolds{}, lastHolds{}
-	for _, node := range slices.Sorted(maps.Keys(byNode)) {
-		var chain history.Chain
-		entries := history.Parse[store.AuditEntry](byNode[node], &chain)
-		l.sizes[node] = int64(len(byNode[node]))
-		breaks := chain.BreaksOf(entries)
-		// A piece has whole lines, and at least one. So it is never an unfinished append.
-		isEmptyPiece := func(o s3.Object) bool { return o.Size == 0 && path.Dir(o.Key) == node }
-		if chain.Offset < l.sizes[node] || slices.ContainsFunc(l.pieces, isEmptyPiece) {
-			breaks = append(breaks, store.Break{Line: len(entries) + 1, Problem: "is damaged"})
-		}
-		for _, b := range breaks {
-			b.Problem = fmt.Sprintf("of node %s %s", node, b.Problem)
-			l.breaks = append(l.breaks, b)
-		}
-		for _, e := range entries {
+	for _, node := range slices.Sorted(maps.Keys(logs)) {
+		for _, e := range logs[node] {
 			ref, _ := store.ParseRef(e.Session)
 			dir := partDir(node, ref)
 			latest.add(cmp.Or(e.File, dir), node, e)
 			onBucket.add(e.File, node, e)
 		}
-		l.entries = append(l.entries, entries...)
 	}
-	slices.SortStableFunc(l.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
 	for dir, last := range latest {
 		if onBucket[dir].entry.Event == history.AuditHold { // A node does not know this hold, so its release cannot end it.
 			last = onBucket[dir]
 		}
-		l.holds.Apply(dir, last.entry)
+		holds.Apply(dir, last.entry)
 	}
 }
 
@@ -112,12 +60,23 @@ func (c *catalog) showHolds() {
 			c.shown.Delete(key)
 			continue
 		}
-		var hold *store.Hold
-		for _, dir := range slices.Concat(dirsOf(parts.([]*part)), c.strays[nameOf(v.Ref())]) {
-			hold = cmp.Or(hold, c.logs.holds[dir])
-		}
-		c.loader.SetHold(v, hold)
+		own := c.firstHold(dirsOf(parts.([]*part)))
+		stray := c.firstHold(c.strays[nameOf(v.Ref())])
+		c.loader.SetHold(v, cmp.Or(own, stray), own == nil && stray != nil)
 	}
+}
+
+func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {
+	for _, dir := range dirs {
+		hold = cmp.Or(hold, c.logs.holds[dir])
+	}
+	return hold
+}
+
+func (c *catalog) straysOf(v *store.View) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.strays[nameOf(v.Ref())]
 }
 
 // findStrays returns the directories on hold that belong to no shown recording, by channel
@@ -163,13 +122,13 @@ func (c *catalog) readNewHolds(ctx context.Context) error {
 		return err
 	}
 	c.mu.Lock()
-	uploads, logSizes := c.nodes, c.logs.sizes
+	uploads, logEnds := c.nodes, c.logs.ends
 	c.mu.Unlock()
 	for _, node := range nodes {
 		isUploader, isKnown := uploads[node]
 		hasNews := !isKnown && node != c.own.copy.node
-		if isUploader {
-			next, err := c.bucket.List(ctx, auditKey(node, logSizes[node]))
+		if isUploader && node != holdsFolder {
+			next, err := c.bucket.List(ctx, auditKey(node, logEnds[node]))
 			if err != nil {
 				return err
 			}
@@ -184,36 +143,8 @@ func (c *catalog) readNewHolds(ctx context.Context) error {
 
 func (c *catalog) ReadHolds() error { return c.refresh() }
 
-func (c *catalog) AuditLog() ([]store.AuditEntry, []store.Break, error) {
-	err := c.refresh()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.logs.entries, c.logs.breaks, err
-}
-
-// ownLog is the audit log of what this process does to a bucket. It has a node ID of its own.
-type ownLog struct {
-	mu    sync.Mutex
-	lines []byte
-	prev  string // hash of the last line
-	copy  auditCopy
-}
-
-// Audit uploads the entry even after an interruption.
-func (c *catalog) Audit(e store.AuditEntry) error {
-	l := &c.own
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	line, err := history.Line(l.prev, e)
-	if err != nil {
-		return err
-	}
-	l.prev = history.HashOf(line)
-	l.lines = append(append(l.lines, line...), '\n')
-	return l.copy.update(context.Background(), io.NewSectionReader(bytes.NewReader(l.lines), 0, int64(len(l.lines))))
-}
-
-// SetHold places or releases a hold on each node's part of a recording.
+// SetHold places or releases a hold on each node's part of a recording. A release ends only
+// the hold that the recording shows: its own one, or else the strays of its name.
 func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	on := e.Event == history.AuditHold
 	var objects []s3.Object
@@ -225,10 +156,9 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 		return err
 	}
 	dirs := dirsOf(c.partsOf(v))
-	if !on {
-		c.mu.Lock()
-		dirs = append(dirs, c.strays[nameOf(v.Ref())]...)
-		c.mu.Unlock()
+	if !on && v.Protection().Borrowed {
+		dirs = c.straysOf(v)
+		c.client.opts.Log.Warn("the release ends holds whose segments are not in the bucket, and which may mean another take", "directories", dirs)
 	}
 	for _, dir := range dirs {
 		e.File = dir
@@ -239,8 +169,20 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	if err := c.refreshNow(); err != nil {
 		return err
 	}
-	if isOn := v.Protection().Hold != nil; isOn != on {
-		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.Ref(), e.Event)
+	return c.checkEffect(v, e.Event, dirs)
+}
+
+// checkEffect fails unless a hold or a release of dirs has had its effect on a recording.
+func (c *catalog) checkEffect(v *store.View, event history.AuditEvent, dirs []string) error {
+	c.mu.Lock()
+	isOn := c.firstHold(dirs) != nil
+	c.mu.Unlock()
+	if isOn != (event == history.AuditHold) {
+		return fmt.Errorf("%v: the %s has no effect, because the audit log has an entry with a later time; check the clocks", v.Ref(), event)
+	}
+	if other := v.Protection().Hold; !isOn && other != nil {
+		return fmt.Errorf("%v is released, but the hold %q of another node's recording still protects it, because that may have the same messages; "+
+			"release it again to end that hold too", v.Ref(), other.Reason)
 	}
 	return nil
 }

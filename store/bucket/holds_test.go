@@ -2,9 +2,12 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -15,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
 	"github.com/moldtape/moldtape/store/retention"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // hold does what the command does.
@@ -174,6 +178,32 @@ func TestAHoldWithoutAShownPartProtectsAllTakesOfItsName(t *testing.T) {
 	}
 }
 
+// A node holds a take that it has not uploaded. The bucket shows another take of that name.
+func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	late := newNode(plainURL)
+	a := late.Writer()
+	Fill(Must(a.Record(Day1)), 201, 301)
+	Check(errors.Join(a.Close(), newNode(plainURL).upload(1, 101), late.hold(Day1)))
+
+	shown := openURL(t, plainURL, Options{})
+	Check(shown.Hold(Day1, "case 18", "me"))
+	WantError(t, shown.Hold(Day1, "case 18", "me"), store.ErrOnHold)
+	err := shown.Release(Day1, "closed", "me")
+	Equal(t, "the release names the other hold", strings.Contains(fmt.Sprint(err), "case 17"), true)
+	Check(shown.Hold(Day1, "case 19", "me"))
+
+	a = Must(OpenWriter("/a", late.options()))
+	Check(errors.Join(a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
+	var reasons []string
+	for _, v := range openURL(t, plainURL, Options{}).Views() {
+		reasons = append(reasons, cmp.Or(v.Protection().Hold, new(store.Hold)).Reason)
+	}
+	slices.Sort(reasons)
+	Equal(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
+}
+
 func TestARunningPruneSeesANewHold(t *testing.T) {
 	testenv.LongOnly(t)
 	s := startBucket(t)
@@ -204,8 +234,132 @@ func TestADamagedPieceOfAnAuditLogReleasesNothing(t *testing.T) {
 	intact := n.Read(disk.AuditFile)
 	for _, content := range [][]byte{zeros(intact), intact[:len(intact)/2], intact[len(intact)/2:], nil} {
 		s.Put(s3test.Plain, key, content)
-		Equal(t, "the prune fails", prune(plainURL, Options{}) != nil, true)
+		Equal(t, "the prune fails or sees the hold", prune(plainURL, Options{}) != nil || isHeld(t, plainURL), true)
 		wantInBucket(t, plainURL, Between(1, 101))
 	}
 	Equal(t, "the node cannot replace the empty piece, and says so", n.upload(0, 0) != nil, true)
+}
+
+// holdHistories end with Day1 on hold. Its segment and some lines are uploaded before.
+var holdHistories = map[string]func(*testing.T, *node){
+	"on the node": func(_ *testing.T, n *node) { Check(n.hold(Day1)) },
+	"in the middle of a piece": func(_ *testing.T, n *node) {
+		n.log(1)
+		a := n.Reader()
+		Check(errors.Join(a.Hold(Day1, "case 17", "me"), a.Close()))
+		n.log(1)
+		Check(n.upload(0, 0))
+	},
+	"before another piece": func(_ *testing.T, n *node) {
+		Check(n.hold(Day1))
+		n.log(1)
+		Check(n.upload(0, 0))
+	},
+	"after a release": func(_ *testing.T, n *node) {
+		Check(n.hold(Day1))
+		a := n.Reader()
+		Check(errors.Join(a.Release(Day1, "closed", "me"), a.Close()))
+		Check(errors.Join(n.upload(0, 0), n.hold(Day1)))
+	},
+	"on the bucket": func(t *testing.T, n *node) {
+		Check(openURL(t, n.url, Options{}).Hold(Day1, "case 17", "me"))
+	},
+}
+
+// deletions returns sets of the keys that have audit lines: each key alone, those of each
+// folder, each tail of the pieces, and all with one suffix.
+func deletions(s *s3test.Server, prefix string) (sets [][]string) {
+	groups := map[string][]string{}
+	for _, suffix := range []string{".log", ".copy"} {
+		for _, o := range s.Objects(s3test.Plain, suffix) {
+			if strings.HasPrefix(o.Key, prefix+"/") {
+				sets = append(sets, []string{o.Key})
+				groups[path.Dir(o.Key)] = append(groups[path.Dir(o.Key)], o.Key)
+				groups[suffix] = append(groups[suffix], o.Key)
+			}
+		}
+	}
+	for _, keys := range groups {
+		for i := range len(keys) - 1 {
+			sets = append(sets, keys[i:])
+		}
+	}
+	return sets
+}
+
+// A chain does not show that its end is missing. A hold must stay all the same.
+func TestDeletedObjectsEndNoHold(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	for name, placeHold := range holdHistories {
+		prefix := strings.ReplaceAll(name, " ", "-")
+		n := newNode(plainURL + "/" + prefix)
+		Check(n.upload(1, 101))
+		n.log(2)
+		Check(n.upload(0, 0))
+		placeHold(t, n)
+		for _, keys := range deletions(s, prefix) {
+			deleted := map[string][]byte{}
+			for _, key := range keys {
+				deleted[key] = s.Remove(s3test.Plain, key)
+			}
+			what := fmt.Sprintf("a hold %s, without %v", name, keys)
+			a := openURL(t, n.url, Options{})
+			Equal(t, what+": shown", a.Loaded(Day1).Protection().Hold != nil || hasBreak(a), true)
+			_ = prune(n.url, Options{}) // It may refuse to run.
+			wantInBucket(t, n.url, Between(1, 101))
+			for key, content := range deleted {
+				s.Put(s3test.Plain, key, content)
+			}
+		}
+	}
+}
+
+func hasBreak(a *store.Archive) bool {
+	_, breaks, err := a.AuditLog()
+	Check(err)
+	return len(breaks) > 0
+}
+
+func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me")))
+	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".log")[0].Key)
+
+	a := openURL(t, plainURL, Options{})
+	Equal(t, "the reason", a.Loaded(Day1).Protection().Hold.Reason, "case 17")
+	report := Must(verify.Run(Ctx, a, nil, nil))
+	Equal(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
+	Check(a.Release(Day1, "closed", "me"))
+	Equal(t, "held", isHeld(t, plainURL), false)
+}
+
+func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
+	for range 3 {
+		n.log(2)
+		Check(n.upload(0, 0))
+	}
+	pieces := s.Objects(s3test.Plain, ".log")
+	contents := map[string][]byte{}
+	for _, o := range pieces {
+		contents[o.Key] = s.Remove(s3test.Plain, o.Key)
+	}
+	for deleted := range 1 << len(pieces) {
+		for i, o := range pieces {
+			s.Put(s3test.Plain, o.Key, contents[o.Key])
+			if deleted>>i&1 == 1 {
+				s.Remove(s3test.Plain, o.Key)
+			}
+		}
+		Check(n.upload(0, 0))
+		entries, breaks, err := openURL(t, plainURL, Options{}).AuditLog()
+		Check(err)
+		Equal(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, "[7 0]")
+	}
 }

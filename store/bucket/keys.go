@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moldtape/moldtape/store"
@@ -20,17 +22,20 @@ const (
 	sealSuffix    = ".seal"
 	removedSuffix = ".removed"
 	auditPrefix   = "audit-"
+	holdsFolder   = "holds"
 )
 
 var (
 	nodePattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/(?:(archive\.json)|(audit-\d+\.log)|([^/]+/[^/]+)/\d+-\d+-\d+(\.seal|\.sst))$`)
+	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/(?:archive\.json|([^/]+/[^/]+)/\d+-\d+-\d+(\.seal|\.sst))$`)
+
+	// spanPattern matches the keys of pieces of an audit log, and of their copies.
+	spanPattern = regexp.MustCompile(`^(?:([0-9a-f]{32})/audit-(\d{1,18})\.log|holds/([0-9a-f]{32})-(\d{1,18})-\d+\.copy)$`)
 )
 
-// parsedKey describes an object that a node has written.
+// parsedKey describes an object that a node has written, other than a span.
 type parsedKey struct {
 	node      string
-	isAudit   bool
 	recording string // CHANNEL/SESSION@TAKE, for a segment or a seal
 	suffix    string // of a segment or a seal
 }
@@ -40,7 +45,7 @@ func parseKey(key string) (k parsedKey, ok bool) {
 	if m == nil {
 		return k, false
 	}
-	return parsedKey{node: m[1], isAudit: m[3] != "", recording: m[4], suffix: m[5]}, true
+	return parsedKey{node: m[1], recording: m[2], suffix: m[3]}, true
 }
 
 // partDir is the directory below which a node uploads a recording.
@@ -57,6 +62,35 @@ func sibling(key, suffix string) string { return strings.TrimSuffix(key, path.Ex
 
 func auditKey(node string, offset int64) string {
 	return fmt.Sprintf("%s/%s%012d.log", node, auditPrefix, offset)
+}
+
+// holdCopyKey names the copy of a piece with a hold. It has the size, because a later
+// attempt to upload that piece may be longer.
+func holdCopyKey(node string, offset int64, size int) string {
+	return fmt.Sprintf("%s/%s-%012d-%012d.copy", holdsFolder, node, offset, size)
+}
+
+// A span is an object with bytes of the audit log of a node: a piece, or the copy of one.
+type span struct {
+	object s3.Object
+	node   string
+	offset int64
+	isCopy bool
+}
+
+func (s span) end() int64 { return s.offset + s.object.Size }
+
+// spansOf returns the spans of a listing by key, so those of one kind and node are in order.
+// It takes their oldest versions, because a later one could be forged.
+func spansOf(l listing) (spans []span) {
+	for key, versions := range l {
+		if m := spanPattern.FindStringSubmatch(key); m != nil {
+			offset, _ := strconv.ParseInt(m[2]+m[4], 10, 64) // The pattern limits the digits.
+			spans = append(spans, span{object: versions[0], node: m[1] + m[3], offset: offset, isCopy: m[3] != ""})
+		}
+	}
+	slices.SortFunc(spans, func(a, b span) int { return strings.Compare(a.object.Key, b.object.Key) })
+	return spans
 }
 
 // A listing has the versions of each key, oldest first.

@@ -50,7 +50,11 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 				return changeErr
 			}
 			if err := e.uploadHold(ctx, a.Loaded(ref)); err != nil {
-				return fmt.Errorf("%v has changed in this archive, but not in its bucket: %w; %s", ref, err, holdAdvice)
+				state := "has changed"
+				if changeErr != nil {
+					state = "was on hold already"
+				}
+				return fmt.Errorf("%v %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
 			}
 			if changeErr != nil {
 				return changeErr
