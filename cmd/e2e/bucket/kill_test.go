@@ -1,0 +1,92 @@
+package bucket
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/moldtape/moldtape/cmd/e2e"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+)
+
+// countWrites counts the requests that change a bucket. The one with the number stallAt is
+// executed, and gets no answer.
+func countWrites(s *s3test.Server, stallAt int64) *atomic.Int64 {
+	writes := new(atomic.Int64)
+	s.Intercept(func(r s3test.Request) s3test.Fate {
+		isWrite := r.Method == http.MethodPut || r.Method == http.MethodDelete
+		if isWrite && writes.Add(1) == stallAt {
+			return s3test.StallAnswer
+		}
+		return s3test.Pass
+	})
+	return writes
+}
+
+// killAfterEachWrite runs a command on a new archive for each of its writes, and kills it
+// right after that write. The functions get a machine that uses this archive.
+func killAfterEachWrite(t *testing.T, prepare, check func(dir string), args ...string) {
+	s := s3test.Start(t)
+	newArchive := func(n int64) (dir string) {
+		url := fmt.Sprint(plainURL, n)
+		prepare(onBucket(t, s, url))
+		return onBucket(t, s, url)
+	}
+	dir := newArchive(0)
+	writes := countWrites(s, 0)
+	e2e.Run(t, dir, 0, args...)
+	total := writes.Load()
+	if total == 0 {
+		t.Fatal("the command has written nothing")
+	}
+	for n := int64(1); n <= total; n++ {
+		dir := newArchive(n)
+		countWrites(s, n)
+		p := e2e.Start(t, dir, args...)
+		testenv.Eventually(t, "the write stalls", func() bool { return s.Stalled() > 0 })
+		p.Signal(syscall.SIGKILL)
+		p.Exit(-1)
+		s.Intercept(nil)
+		t.Logf("killed after write %d of %d", n, total)
+		check(dir)
+	}
+}
+
+func TestRepairOfABucketSurvivesAKill(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	peer := t.TempDir()
+	importRanges(t, peer, 1, 301)
+	args := []string{"repair", "E2E", "--from", filepath.Join(peer, "archive")}
+	prepare := func(dir string) { importRanges(t, dir, 1, 101, 201, 301) }
+	check := func(dir string) {
+		if !bytes.Equal(e2e.Exported(t, dir, "E2E", "--from-seq", "201"), e2e.BinaryFile(201, 301)) {
+			t.Error("the messages after the hole have changed")
+		}
+		e2e.Run(t, dir, 0, args...)
+		e2e.Recordings(t, dir, "default", 1)
+		e2e.WantComplete(t, dir, 301)
+	}
+	killAfterEachWrite(t, prepare, check, args...)
+}
+
+func TestPruneOfABucketSurvivesAKill(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	args := []string{"prune", "--keep", "0s"}
+	prepare := func(dir string) { importRanges(t, dir, 1, 101, 101, 201) }
+	check := func(dir string) {
+		verdict(t, dir, 0) // A deletion is never a loss.
+		e2e.Run(t, dir, 0, "audit")
+		e2e.Run(t, dir, 0, args...)
+		if r := verdict(t, dir, 0); r.Messages != 0 {
+			t.Errorf("%d messages are left after the second prune", r.Messages)
+		}
+	}
+	killAfterEachWrite(t, prepare, check, args...)
+}
