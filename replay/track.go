@@ -146,8 +146,8 @@ func (f *track) join() error {
 		err := f.fill()
 		n := f.rest.Fit(moldcast.MaxCount, f.size-len(f.joined))
 		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
-		inTime := f.fault.Kind == steady.None && uint64(f.time-start) <= f.window
-		if err != nil || n == 0 || !adjacent || !inTime {
+		isCloseInTime := f.fault.Kind == steady.None && uint64(f.time-start) <= f.window // A faulty time proves nothing.
+		if err != nil || n == 0 || !adjacent || !isCloseInTime {
 			f.head.data = f.joined
 			return err
 		}

@@ -78,10 +78,10 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 		otherSession := !dated && v.Ref().Session != name
 		return v.Feed() != t.Feed || !c.serves(v) || otherSession
 	})
-	ofSameName := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
+	ofSameChannel := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
 	withSession := onlyChannel(views, func(r store.Ref) bool { return r.Session == name })
 	ofFeed := onlyChannel(views, func(store.Ref) bool { return true })
-	channel := cmp.Or(ofSameName, withSession, ofFeed)
+	channel := cmp.Or(ofSameChannel, withSession, ofFeed)
 	var best *store.View
 	for _, v := range views {
 		if v.Ref().Channel == channel && (best == nil || overlap(v, t) >= overlap(best, t)) {

@@ -76,7 +76,7 @@ type RawLine struct {
 	mu    sync.Mutex
 	got   []string
 	at    []time.Time
-	takes int    // calls of take
+	takes int    // calls of Take
 	over  string // the fence that was read last
 }
 

@@ -1,6 +1,6 @@
 // Package admit protects a request server with an allow-list and rate limits.
 //
-// An answer is about 75 times as large as its request, and the sender address
+// An answer is about 75 times as large as its request, and the source address
 // of a datagram can be forged. An unguarded server is therefore an amplifier.
 // A request must pass these checks, in order:
 //

@@ -29,7 +29,7 @@ func checkUDP(b, addrs []byte) sumState {
 }
 
 // pseudo sums the pseudo header of a UDP datagram of n bytes (RFC 768, RFC 8200
-// section 8.1). addrs holds the sender and the destination.
+// section 8.1). addrs holds the source and the destination address.
 func pseudo(addrs []byte, n int) uint64 { return sum(addrs, protoUDP+uint64(n)) }
 
 // sum adds b to a ones' complement sum as big-endian words. acc must be below 2^63.

@@ -137,7 +137,7 @@ func (p *Packet) setPorts(b []byte) {
 // An ipPayload is the content of an IP packet, which may be a fragment.
 type ipPayload struct {
 	data     []byte
-	addrs    []byte // sender and destination, for the checksum
+	addrs    []byte // source and destination address, for the checksum
 	cut      bool   // The packet is longer than its frame.
 	protocol byte
 	id       uint32

@@ -81,7 +81,7 @@ func DialPacket(c SendConfig) (InOrder, error) {
 	return s, nil
 }
 
-// inOrder implements InOrder. With frames, the UDP socket reserves the sender
+// inOrder implements InOrder. With frames, the UDP socket reserves the source
 // port and sends the datagrams that need fragments.
 type inOrder struct {
 	*Conn

@@ -75,7 +75,7 @@ func interfaceNames(except string) string {
 }
 
 // routeInterface returns the interface that the routing table selects for a
-// group. The name is empty if the route has no sender address.
+// group. The name is empty if the route has no source address.
 func routeInterface(group netip.Addr) (string, error) {
 	// Connecting a UDP socket sends nothing.
 	s, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(group, 1)))

@@ -126,7 +126,7 @@ func (c *ListenConfig) prepare() error {
 	case !c.Addr.Addr().Is4():
 		return fmt.Errorf("%w %v: not IPv4", ErrAddress, c.Addr)
 	case c.Sender.Is6() || c.Sender.IsMulticast():
-		return fmt.Errorf("%w: sender %v is not an IPv4 unicast address", ErrAddress, c.Sender)
+		return fmt.Errorf("%w: source=%v is not an IPv4 unicast address", ErrAddress, c.Sender)
 	case c.RecvBuffer < 0 || c.MaxDatagram < 0 || c.MaxDatagram > math.MaxUint16:
 		return fmt.Errorf("receive buffer of %d bytes, datagrams of %d: want positive sizes, and datagrams up to 65535", c.RecvBuffer, c.MaxDatagram)
 	case c.RingSize < MinRingSize || c.RingSize > MaxRingSize:

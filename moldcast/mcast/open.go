@@ -195,7 +195,7 @@ func (b *binding) config() *ListenConfig { return &b.lines[0].config }
 func (b *binding) add(l *line) error {
 	for _, other := range b.lines {
 		if c := other.config; c.Sender == l.config.Sender {
-			return fmt.Errorf("%w: %s and %s are both %v on one interface, from the same sender", ErrSameLine, c.Name, l.config.Name, c.Addr)
+			return fmt.Errorf("%w: %s and %s are both %v on one interface, with the same source= or none", ErrSameLine, c.Name, l.config.Name, c.Addr)
 		}
 	}
 	b.lines = append(b.lines, l)

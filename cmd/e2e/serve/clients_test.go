@@ -59,7 +59,8 @@ func (m *switchedServer) all() (n int) {
 }
 
 // isRightBeginning reports whether an answer has only the first messages of a range. A server
-// sends what it holds at that moment, and a client then requests again.
+// sends what it holds at that moment, and a client then requests again. The node may hold
+// only one message, because it checks a new source with a request for a single one.
 func isRightBeginning(answer []byte, r moldcast.Range) bool {
 	for next := r.First + 1; next < r.Next; next++ {
 		if bytes.Equal(answer, e2e.Packet(r.First, next)) {
