@@ -18,7 +18,7 @@ func UploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
 	c := clientOf(a)
 	if c == nil || a.Uploads() && c.opts.URL == "" {
-		return errors.New("this command has no key bucket")
+		return errors.New("this command has no --config that names the bucket")
 	}
 	// With a mistyped URL, the upload makes the manifest forget the right bucket.
 	dirs := map[string][]string{}

@@ -30,7 +30,7 @@ func (e *env) releaseCommand() command {
 	})
 }
 
-const holdAdvice = "a running capture uploads the change, or repeat the command with --archive s3://BUCKET/PREFIX"
+const holdAdvice = "repeat the command with the URL of the bucket as --archive"
 
 // changeHold adds to c the flag and the call that hold and release share.
 func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by string) error, c command) command {
@@ -49,20 +49,21 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 			if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
 				return changeErr
 			}
+			info := a.Loaded(ref).Info()
+			state := "released"
+			if info.Hold != nil {
+				state = "on hold"
+			}
 			if err := e.uploadHold(ctx, a.Loaded(ref)); err != nil {
-				state := "has changed"
 				if changeErr != nil {
-					state = "was on hold already"
+					state = "on hold already"
 				}
-				return fmt.Errorf("%v %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
+				return fmt.Errorf("%v is %s in this archive, but not in its bucket: %w; %s", ref, state, err, holdAdvice)
 			}
 			if changeErr != nil {
 				return changeErr
 			}
-			info := a.Loaded(ref).Info()
-			return e.printResult(info, func(io.Writer) {
-				e.notef("%v is %s", ref, map[bool]string{true: "on hold", false: "released"}[info.Hold != nil])
-			})
+			return e.printResult(info, func(io.Writer) { e.notef("%v is %s", ref, state) })
 		})
 	}
 	return c
@@ -79,7 +80,7 @@ func (e *env) uploadHold(ctx context.Context, v *store.View) error {
 	}
 	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool { return f.State == store.Uploaded && f.Rank == 0 })
 	if err == nil && e.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {
-		e.notef("moldtape: this command has no key bucket, so it has not changed the bucket; %s", holdAdvice)
+		e.notef("moldtape: this command has no --config that names the bucket, so it has not changed the bucket; %s", holdAdvice)
 	}
 	return err
 }
