@@ -51,8 +51,7 @@ type catalog struct {
 	seals    map[s3.Object]*sealObject // nil: it is damaged
 	sessions map[store.Ref][]*part     // as they are shown; the take is 0
 	logs     auditLogs
-	nodes    map[string]bool        // true for one that uploads, false for a command that has only logged
-	strays   map[store.Ref][]string // see findStrays
+	held     map[store.Ref][]string // the directories on hold; the take is 0
 	faults   []store.Fault          // of the last listing
 	notes    []store.Fault
 }
@@ -139,11 +138,6 @@ func (c *catalog) read() error {
 		return err
 	}
 	c.faults, c.notes = nil, nil
-	c.nodes = map[string]bool{}
-	for key := range l {
-		node, name, _ := strings.Cut(key, "/")
-		c.nodes[node] = c.nodes[node] || !strings.HasPrefix(name, auditPrefix)
-	}
 	seals, found := c.findSeals(l)
 	if !found {
 		return fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())

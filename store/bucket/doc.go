@@ -17,5 +17,5 @@
 //   - For s3://BUCKET/PREFIX it is the [store.Backend]. A catalog reads all seals
 //     (catalog.go). It joins the recordings of different nodes whose last common messages
 //     are equal (join.go). The holds are those in the audit logs of all nodes
-//     (auditlogs.go, holds.go).
+//     (auditlogs.go, nodelog.go, holds.go).
 package bucket

@@ -50,20 +50,38 @@ func (l lastHolds) add(dir, node string, e store.AuditEntry) {
 	}
 }
 
-// showHolds puts each recording on hold that has a part on hold, or a stray hold of its
-// name. It also forgets the Views that nobody uses any more.
+// showHolds puts each recording on hold that has a part on hold, or that borrows a hold. It
+// also forgets the Views that nobody uses any more.
 func (c *catalog) showHolds() {
-	c.strays = c.findStrays()
-	for key, parts := range c.shown.Range {
+	c.held = map[store.Ref][]string{}
+	for _, dir := range slices.Sorted(maps.Keys(c.logs.holds)) {
+		_, name, _ := strings.Cut(dir, "/")
+		if ref, ok := store.ParseRef(name); ok {
+			c.held[nameOf(ref)] = append(c.held[nameOf(ref)], dir)
+		}
+	}
+	for key := range c.shown.Range {
 		v := key.(weak.Pointer[store.View]).Value()
 		if v == nil {
 			c.shown.Delete(key)
 			continue
 		}
-		own := c.firstHold(dirsOf(parts.([]*part)))
-		stray := c.firstHold(c.strays[nameOf(v.Ref())])
-		c.loader.SetHold(v, cmp.Or(own, stray), own == nil && stray != nil)
+		own := c.firstHold(dirsOf(c.partsOf(v)))
+		borrowed := c.firstHold(c.lenders(v))
+		c.loader.SetHold(v, cmp.Or(own, borrowed), own == nil && borrowed != nil)
 	}
+}
+
+// lenders returns the directories on hold that may have the messages of a recording. These
+// are all of its name that are not proved to differ. Their node may not have uploaded the
+// common messages yet, or its segment with them may be pruned, damaged or deleted.
+func (c *catalog) lenders(v *store.View) []string {
+	if c.only != "" {
+		return nil // The parts of the other nodes are hidden on purpose.
+	}
+	return slices.DeleteFunc(slices.Clone(c.held[nameOf(v.Ref())]), func(dir string) bool {
+		return slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(p.differsFrom, dir) })
+	})
 }
 
 func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {
@@ -71,35 +89,6 @@ func (c *catalog) firstHold(dirs []string) (hold *store.Hold) {
 		hold = cmp.Or(hold, c.logs.holds[dir])
 	}
 	return hold
-}
-
-func (c *catalog) straysOf(v *store.View) []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.strays[nameOf(v.Ref())]
-}
-
-// findStrays returns the directories on hold that belong to no shown recording, by channel
-// and session. Their node has uploaded nothing of it yet, or its part was pruned. Any take
-// of that name may then hold the same messages.
-func (c *catalog) findStrays() map[store.Ref][]string {
-	if c.only != "" {
-		return nil // The parts of the other nodes are hidden on purpose.
-	}
-	unshown := maps.Clone(c.logs.holds)
-	for _, v := range c.archive.Views() {
-		for _, p := range c.partsOf(v) {
-			delete(unshown, p.dir)
-		}
-	}
-	strays := map[store.Ref][]string{}
-	for _, dir := range slices.Sorted(maps.Keys(unshown)) {
-		_, name, _ := strings.Cut(dir, "/")
-		if ref, ok := store.ParseRef(name); ok {
-			strays[nameOf(ref)] = append(strays[nameOf(ref)], dir)
-		}
-	}
-	return strays
 }
 
 // nameOf returns the channel and the session without the take.
@@ -112,41 +101,36 @@ func dirsOf(parts []*part) (dirs []string) {
 	return dirs
 }
 
-// readNewHolds refreshes the catalog at once if a hold may have arrived since
-// the last listing. That costs a few requests, and a listing may cost thousands.
-//
-// A command on the bucket logs under a new ID. A node appends a piece to its log.
+// readNewHolds refreshes the catalog at once if a hold has arrived since the last listing.
+// Each hold adds a copy, so that costs one request, and a whole listing may cost thousands.
 func (c *catalog) readNewHolds(ctx context.Context) error {
-	nodes, err := c.bucket.Folders(ctx)
+	l, err := c.bucket.List(ctx, holdsFolder+"/")
 	if err != nil {
 		return err
 	}
 	c.mu.Lock()
-	uploads, logEnds := c.nodes, c.logs.ends
+	known := c.logs.copies
 	c.mu.Unlock()
-	for _, node := range nodes {
-		isUploader, isKnown := uploads[node]
-		hasNews := !isKnown && node != c.own.copy.node
-		if isUploader && node != holdsFolder {
-			next, err := c.bucket.List(ctx, auditKey(node, logEnds[node]))
-			if err != nil {
-				return err
-			}
-			hasNews = len(next) > 0
-		}
-		if hasNews {
-			return c.refreshNow()
-		}
+	if slices.Equal(spansOf(l), known) {
+		return nil
 	}
-	return nil
+	return c.refreshNow()
 }
 
 func (c *catalog) ReadHolds() error { return c.refresh() }
 
 // SetHold places or releases a hold on each node's part of a recording. A release ends only
-// the hold that the recording shows: its own one, or else the strays of its name.
-func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
+// the hold that the recording shows: its own one, or else the borrowed ones.
+func (c *catalog) SetHold(v *store.View, e store.AuditEntry) (err error) {
 	on := e.Event == history.AuditHold
+	dirs := dirsOf(c.partsOf(v))
+	if !on && v.Protection().Borrowed {
+		dirs, err = c.unshownLenders(v)
+		if err != nil {
+			return err
+		}
+		c.client.opts.Log.Warn("the release ends holds whose segments are not in the bucket, and which may mean another take", "directories", dirs)
+	}
 	var objects []s3.Object
 	for f := range v.Files() {
 		objects = append(objects, heldObjects(*f.Upload)...)
@@ -154,11 +138,6 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	// The objects come first, so that the command can be repeated after an error.
 	if err := c.bucket.SetLegalHold(c.client.ctx, on, objects...); err != nil {
 		return err
-	}
-	dirs := dirsOf(c.partsOf(v))
-	if !on && v.Protection().Borrowed {
-		dirs = c.straysOf(v)
-		c.client.opts.Log.Warn("the release ends holds whose segments are not in the bucket, and which may mean another take", "directories", dirs)
 	}
 	for _, dir := range dirs {
 		e.File = dir
@@ -172,6 +151,20 @@ func (c *catalog) SetHold(v *store.View, e store.AuditEntry) error {
 	return c.checkEffect(v, e.Event, dirs)
 }
 
+// unshownLenders returns the lenders of a recording, which have no other way to be released
+// on the bucket. It fails if one of them belongs to a recording that can be named.
+func (c *catalog) unshownLenders(v *store.View) ([]string, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	dirs := c.lenders(v)
+	for _, other := range c.archive.Named(v.Ref().Session) {
+		if slices.ContainsFunc(c.partsOf(other), func(p *part) bool { return slices.Contains(dirs, p.dir) }) {
+			return nil, fmt.Errorf("%v is protected by the hold of %v, which may have the same messages; release that recording", v.Ref(), other.Ref())
+		}
+	}
+	return dirs, nil
+}
+
 // checkEffect fails unless a hold or a release of dirs has had its effect on a recording.
 func (c *catalog) checkEffect(v *store.View, event history.AuditEvent, dirs []string) error {
 	c.mu.Lock()
@@ -182,7 +175,7 @@ func (c *catalog) checkEffect(v *store.View, event history.AuditEvent, dirs []st
 	}
 	if other := v.Protection().Hold; !isOn && other != nil {
 		return fmt.Errorf("%v is released, but the hold %q of another node's recording still protects it, because that may have the same messages; "+
-			"release it again to end that hold too", v.Ref(), other.Reason)
+			"repeat the command if that hold should end too", v.Ref(), other.Reason)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
@@ -204,12 +205,83 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 	Equal(t, "the holds of the takes", reasons, []string{"case 17", "case 19"})
 }
 
+// The parts of two nodes are joined by one segment. Without it, they look like two takes.
+func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	for name, harm := range map[string]func(key string){
+		"deleted": func(key string) { s.Remove(s3test.Plain, key) },
+		"zeros":   func(key string) { s.Corrupt(s3test.Plain, key, zeros) },
+		"no-seal": func(key string) { s.Remove(s3test.Plain, sibling(key, sealSuffix)) },
+	} {
+		url := plainURL + "/" + name
+		ours := newNode(url)
+		Check(errors.Join(ours.upload(1, 101), ours.upload(101, 201), newNode(url).upload(151, 301), ours.hold(Day1)))
+		objects := s.Objects(s3test.Plain, "-101-201.sst")
+		harm(objects[slices.IndexFunc(objects, func(o s3test.Object) bool { return strings.HasPrefix(o.Key, name) })].Key)
+		Check(prune(url, Options{}))
+		second := store.Ref{Channel: Day1.Channel, Session: Day1.Session, Take: 2}
+		a := openURL(t, url, Options{})
+		Equal(t, name+": messages of the other node", ReadAll(t, Must(a.View(second))).Ranges(), []moldcast.Range{Between(151, 301)})
+
+		Equal(t, name+": its release fails", a.Release(second, "closed", "me") != nil, true)
+		Check(a.Release(Day1, "closed", "me"))
+		Equal(t, name+": on hold after the release of the first", Must(a.View(second)).Protection().Hold != nil, false)
+	}
+}
+
+func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	ours, other := newNode(plainURL), newNode(plainURL)
+	Check(errors.Join(ours.upload(1, 101), ours.hold(Day1)))
+	a := Must(OpenWriter("/a", other.options()))
+	r := Must(a.Record(Day1))
+	Must(r.Append(Packet(Day2, 1, 11)))
+	Check(errors.Join(r.Close(), a.Seal(Ctx, nil), Upload(Ctx, a, nil), a.Close()))
+	report := Must(retention.Prune(Ctx, openURL(t, plainURL, Options{}), retention.Rules{}, true, "me"))
+	Equal(t, "held, deleted", []int{len(report.Held), len(report.Items)}, "[1 1]")
+}
+
+func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t)
+	n := newNode(plainURL)
+	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 18", "me"), n.hold(Day1)))
+	a := openURL(t, "/a", n.options())
+	Check(a.Release(Day1, "closed", "me"))
+	Equal(t, "the error names the hold", strings.Contains(fmt.Sprint(UploadHold(Ctx, a.Loaded(Day1))), "case 18"), true)
+}
+
+func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
+	testenv.LongOnly(t)
+	startBucket(t).Intercept(func(r s3test.Request) s3test.Fate {
+		if r.Is(http.MethodPut, ".copy") {
+			return s3test.Forbid
+		}
+		return s3test.Pass
+	})
+	n := newNode(plainURL)
+	Check(n.upload(1, 101))
+	Equal(t, "the hold and the upload fail", []bool{n.hold(Day1) != nil, n.upload(101, 201) != nil}, "[true true]")
+	wantInBucket(t, plainURL, Between(1, 201))
+}
+
 func TestARunningPruneSeesANewHold(t *testing.T) {
 	testenv.LongOnly(t)
 	s := startBucket(t)
 	for prefix, hold := range map[string]func(*node) error{
 		"node":   func(n *node) error { return n.hold(Day1) },
 		"bucket": func(n *node) error { return openURL(t, n.url, Options{}).Hold(Day1, "case 17", "me") },
+		"copy": func(n *node) error {
+			err := n.hold(Day1)
+			for _, o := range s.Objects(s3test.Plain, ".log") {
+				if strings.HasPrefix(o.Key, "copy/") && bytes.Contains(n.Read(disk.AuditFile), s.Read(s3test.Plain, o.Key)) {
+					s.Remove(s3test.Plain, o.Key)
+				}
+			}
+			return err
+		},
 	} {
 		n := newNode(plainURL + "/" + prefix)
 		Check(errors.Join(n.upload(1, 101), n.upload(101, 201), n.upload(201, 301)))

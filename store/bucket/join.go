@@ -118,6 +118,10 @@ func (c *catalog) group(parts []*part) (labels []int, err error) {
 				return nil, err
 			}
 			pairs = append(pairs, pair{x, y, agreement})
+			if agreement == compare.Different {
+				p.differsFrom = append(p.differsFrom, y.part.dir)
+				y.part.differsFrom = append(y.part.differsFrom, p.dir)
+			}
 		}
 		candidates = append(candidates, x)
 	}

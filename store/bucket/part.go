@@ -23,6 +23,8 @@ type part struct {
 	ref       store.Ref // with the take number of that node
 	round     int       // of the listing that first had it
 	segments  []*listedSegment
+
+	differsFrom []string // directories of the parts that are proved to be other takes
 }
 
 // listedSegment is a segment in the listing of a bucket.

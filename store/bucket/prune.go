@@ -23,7 +23,7 @@ func (c *catalog) BeginPrune(ctx context.Context, dryRun bool) error {
 	_, breaks, err := c.AuditLog()
 	for _, b := range breaks {
 		if !b.Acknowledged {
-			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore that object", b)
+			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore the pieces of that log, or delete an object that is not part of it", b)
 		}
 	}
 	if err == nil && !dryRun {

@@ -146,7 +146,7 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	}
 	// The audit log comes first, because it has the holds.
 	auditErr := u.uploadAudit(ctx, a)
-	if errors.Is(auditErr, store.ErrUnavailable) {
+	if isOutage(auditErr) {
 		return nil, auditErr
 	}
 	for _, v := range a.Views() {
@@ -162,11 +162,16 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 			m.Add(uint64(f.Size))
 			f = f.Current()
 		}
-		// A missing permission for legal holds must not stop the uploads.
 		err = u.updateLegalHold(ctx, f)
-		return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err), err
+		return isOutage(err), err
 	})
 	return cmp.Or(auditErr, fileErr), err
+}
+
+// isOutage is false for a refused request. A missing permission for the audit log or for
+// holds must not stop the uploads of segments.
+func isOutage(err error) bool {
+	return errors.Is(err, store.ErrUnavailable) && !s3.IsForbidden(err)
 }
 
 // eachFile calls step for all files. It returns the first error that concerns only one

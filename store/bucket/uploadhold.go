@@ -11,9 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// UploadHold is Upload after a hold of a local recording. It returns nil only if a prune of
-// each bucket with segments of the recording would see the hold. To find that out, it reads
-// the buckets as that prune does.
+// UploadHold is Upload after a hold or a release of a local recording. It returns nil only if
+// each bucket with segments of the recording then shows the same state. To find that out, it
+// reads the buckets as a prune does.
 func UploadHold(ctx context.Context, v *store.View) error {
 	a := v.Archive()
 	c := clientOf(a)
@@ -27,8 +27,9 @@ func UploadHold(ctx context.Context, v *store.View) error {
 		return err
 	}
 	addUploadedDirs(dirs, v)
+	isHeld := v.Protection().Hold != nil
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
-		if err := checkHeld(url, c.opts, dirs[url]); err != nil {
+		if err := checkHeld(url, c.opts, dirs[url], isHeld); err != nil {
 			return err
 		}
 	}
@@ -47,8 +48,9 @@ func addUploadedDirs(dirs map[string][]string, v *store.View) {
 	}
 }
 
-// checkHeld fails if a recording of a bucket has a part in one of dirs, and is not on hold.
-func checkHeld(url string, o Options, dirs []string) error {
+// checkHeld fails if a recording of a bucket has a part in one of dirs, and another state
+// than want.
+func checkHeld(url string, o Options, dirs []string, want bool) error {
 	c, err := openCatalog(url, o)
 	if err != nil {
 		return err
@@ -56,8 +58,12 @@ func checkHeld(url string, o Options, dirs []string) error {
 	defer c.archive.Close()
 	for _, v := range c.archive.Views() {
 		isOurs := slices.ContainsFunc(c.partsOf(v), func(p *part) bool { return slices.Contains(dirs, p.dir) })
-		if isOurs && v.Protection().Hold == nil {
+		switch hold := v.Protection().Hold; {
+		case !isOurs:
+		case want && hold == nil:
 			return fmt.Errorf("%s has segments of it as %v, and shows no hold for them", url, v.Ref())
+		case !want && hold != nil:
+			return fmt.Errorf("%s has segments of it as %v, and still shows the hold %q", url, v.Ref(), hold.Reason)
 		}
 	}
 	return nil

@@ -69,14 +69,12 @@ func (e *env) changeHold(change func(a *store.Archive, r store.Ref, reason, by s
 	return c
 }
 
-// uploadHold brings a hold or a release to the bucket. It fails unless a hold is known to be
-// there. A note is enough for a release, and for an archive that has stopped uploading.
+// uploadHold brings a hold or a release to the bucket. It fails unless that is known to be
+// there. A note is enough for a release without a bucket, and for an archive that has stopped uploading.
 func (e *env) uploadHold(ctx context.Context, v *store.View) error {
 	var err error
-	if v.Protection().Hold != nil {
+	if v.Protection().Hold != nil || e.cfg.URL != "" {
 		err = bucket.UploadHold(ctx, v)
-	} else {
-		err = bucket.Upload(ctx, v.Archive(), nil)
 	}
 	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool { return f.State == store.Uploaded && f.Rank == 0 })
 	if err == nil && e.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {

@@ -190,6 +190,13 @@ func (s *Server) Rewrite(bucket, key string, change func([]byte) []byte) {
 	s.Put(bucket, key, content)
 }
 
+// Read returns the content of an object.
+func (s *Server) Read(bucket, key string) []byte {
+	s.t.Helper()
+	content, _ := s.read(bucket, key)
+	return content
+}
+
 // Remove deletes an object, and returns its content.
 func (s *Server) Remove(bucket, key string) []byte {
 	s.t.Helper()

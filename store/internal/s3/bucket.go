@@ -213,16 +213,3 @@ func (b *Bucket) explain(action, key string, err error) error {
 	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)
 	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }
-
-// Folders lists the names before the first slash of all keys.
-func (b *Bucket) Folders(ctx context.Context) (names []string, err error) {
-	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
-		if o.Err != nil {
-			return nil, b.explain("list", "", o.Err)
-		}
-		if name, isFolder := strings.CutSuffix(strings.TrimPrefix(o.Key, b.prefix), "/"); isFolder {
-			names = append(names, name)
-		}
-	}
-	return names, b.explain("list", "", ctx.Err())
-}
