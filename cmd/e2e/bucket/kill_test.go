@@ -35,7 +35,7 @@ func killAfterEachWrite(t *testing.T, prepare, check func(dir string), args ...s
 	newArchive := func(n int64) (dir string) {
 		url := fmt.Sprint(plainURL, n)
 		prepare(onBucket(t, s, url))
-		return onBucket(t, s, url)
+		return onBucket(t, s, url, "TMPDIR="+t.TempDir()) // A killed repair leaves its files there.
 	}
 	dir := newArchive(0)
 	writes := countWrites(s, 0)
