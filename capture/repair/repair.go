@@ -149,6 +149,9 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	if report == nil {
 		return nil, err
 	}
+	if isPatch := a.Dir() != j.oursDir; err == nil && isPatch {
+		report.Faults, err = j.verifySelected(ctx)
+	}
 	if err == nil {
 		err = j.verdict(report)
 	}
@@ -209,6 +212,17 @@ func (j *Job) verify(ctx context.Context, a *store.Archive) ([]store.Fault, erro
 	defer end()
 	report, err := verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 	return report.Faults, err
+}
+
+// verifySelected verifies the archive of Select. A patch of a bucket has only the segments
+// of the recording, so it does not show the other faults of the bucket.
+func (j *Job) verifySelected(ctx context.Context) ([]store.Fault, error) {
+	a, err := j.open(j.oursDir)
+	if err != nil {
+		return nil, err
+	}
+	defer a.Close()
+	return j.verify(ctx, a)
 }
 
 // audit writes one entry for all fills.

@@ -160,6 +160,24 @@ func TestBucketIsRepairedFromALocalArchive(t *testing.T) {
 	e2e.WantComplete(t, onBucket(t, s, plainURL), 301)
 }
 
+func TestRepairOfABucketFailsIfVerifyStillDoes(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	for _, suffix := range []string{".log", "-101-201.seal"} {
+		s := s3test.Start(t)
+		dir := onBucket(t, s, plainURL)
+		importRanges(t, onBucket(t, s, plainURL), 1, 101, 101, 201)
+		e2e.Run(t, dir, 0, "hold", "E2E", "--reason", "case 17")
+		s.Remove(s3test.Plain, s.Objects(s3test.Plain, "-101-201.sst")[0].Key)
+		importRanges(t, onBucket(t, s, plainURL), 1, 201) // No message is missing.
+		s.Put(s3test.Plain, s.Objects(s3test.Plain, suffix)[0].Key, []byte("garbage\n"))
+		if out := e2e.Run(t, dir, 1, "repair", "E2E"); !strings.Contains(out, "fault:") {
+			t.Errorf("garbage in %s: the repair names no fault:\n%s", suffix, out)
+		}
+		verdict(t, dir, 1)
+	}
+}
+
 func TestBucketJoinsTakesOnlyIfTheirMessagesAreEqual(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
