@@ -146,6 +146,8 @@ type take struct {
 	used     bool  // a packet belonged to it
 	previous *take // the current take of the name when this one was created, or nil
 
+	notedPruned bool
+
 	// The arbiter compares a waiting packet twice, at different times.
 	waiting, accepted reader
 
@@ -203,7 +205,18 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 		t.result.Messages += uint64(stored)
 		t.result.Duplicates += uint64(p.Msgs.Len() - stored)
 	}
+	if err == nil && stored < p.Msgs.Len() {
+		t.notePruned(p.First)
+	}
 	return stored, err
+}
+
+// notePruned says once that messages are skipped because a prune has deleted them.
+func (t *take) notePruned(first moldcast.Seq) {
+	if !t.notedPruned && first < t.View().Joinable() {
+		t.notedPruned = true
+		t.channel.im.report.notef("%v: pruned messages count as known, but are neither compared nor stored again; use another --channel to store them", t.Ref())
+	}
 }
 
 // A reader speeds up comparisons with the disk that proceed in order.
