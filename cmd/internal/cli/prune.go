@@ -91,6 +91,10 @@ func (e *env) printPrune(w io.Writer, r retention.Report) {
 	if n := len(r.Snapshots); n > 0 {
 		what += " and " + term.Count(n, "snapshot")
 	}
+	if r.BytesBefore == 0 { // A prune that is refused has measured nothing.
+		e.notef("%s %s", what, verb)
+		return
+	}
 	e.notef("%s %s: %s before, %s after", what, verb, term.Bytes(r.BytesBefore), term.Bytes(r.BytesAfter))
 	if r.Over > 0 {
 		e.notef("--max-bytes is exceeded by %s: %s cannot be deleted", term.Bytes(r.Over), describeKept(r))
