@@ -62,9 +62,7 @@ func (c *auditCopy) createPiece(ctx context.Context, lines []byte) error {
 	if c.gap > 0 && c.gap < int64(len(lines)) { // A deleted piece is replaced, and pieces must not overlap.
 		lines = lines[:c.gap]
 	}
-	entries := history.Parse[history.AuditEntry](lines, new(history.Chain))
-	hasHold := slices.ContainsFunc(entries, func(e history.AuditEntry) bool { return e.Event == history.AuditHold })
-	if hasHold {
+	if len(holdsIn(lines)) > 0 {
 		if err := c.bucket.Create(ctx, holdCopyKey(c.node, c.end, len(lines)), lines); err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ type auditLogs struct {
 	entries []store.AuditEntry // in order of time
 	breaks  []store.Break
 	notes   []store.Fault
+	single  []readSpan    // see nodeLog
 	holds   history.Holds // by the directory of a part
 }
 
@@ -26,6 +27,21 @@ type auditLogs struct {
 type readSpan struct {
 	span    span
 	content []byte
+}
+
+func (r readSpan) copyKey() string { return holdCopyKey(r.span.node, r.span.offset, len(r.content)) }
+
+// copySingleHolds writes the copies of holds that were deleted or never written.
+func (c *catalog) copySingleHolds(ctx context.Context) error {
+	c.mu.Lock()
+	pieces := c.logs.single
+	c.mu.Unlock()
+	for _, p := range pieces {
+		if err := c.bucket.Create(ctx, p.copyKey(), p.content); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readAudit checks the audit log of each node, and applies the holds of all.
@@ -65,6 +81,7 @@ func (c *catalog) readAudit(spans []span) error {
 		logs.entries = append(logs.entries, log.entries...)
 		logs.breaks = append(logs.breaks, log.breaks...)
 		logs.notes = append(logs.notes, log.notes...)
+		logs.single = append(logs.single, log.single...)
 	}
 	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
 	maps.Copy(logs.holds, c.logs.holds) // A piece that vanishes releases nothing.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"path"
 	"slices"
@@ -292,7 +293,10 @@ func TestARunningPruneSeesANewHold(t *testing.T) {
 			}
 			return s3test.Pass
 		})
-		Check(errors.Join(prune(n.url, Options{}), holdOnce()))
+		var log bytes.Buffer
+		o := Options{Options: store.Options{Log: slog.New(slog.NewTextHandler(&log, nil))}}
+		Check(errors.Join(prune(n.url, o), holdOnce()))
+		Equal(t, prefix+": errors about the first segment", strings.Count(log.String(), "too late"), 1)
 		wantInBucket(t, n.url, Between(101, 301))
 	}
 }
@@ -406,6 +410,19 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	Equal(t, "faults, notes", []int{len(report.Faults), len(report.Notes)}, "[0 1]")
 	Check(a.Release(Day1, "closed", "me"))
 	Equal(t, "held", isHeld(t, plainURL), false)
+}
+
+func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
+	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".copy")[0].Key)
+	Equal(t, "notes", len(Must(verify.Run(Ctx, openURL(t, plainURL, Options{}), nil, nil)).Notes), 1)
+
+	Check(prune(plainURL, Options{}))
+	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".log")[0].Key)
+	Equal(t, "held", isHeld(t, plainURL), true)
 }
 
 func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -15,6 +16,7 @@ type nodeLog struct {
 	entries []store.AuditEntry // the intact ones, in order
 	breaks  []store.Break
 	notes   []store.Fault
+	single  []readSpan // the pieces with a hold that have no copy
 
 	content  []byte
 	end      int64    // of the content in the log of the node, which counts missing bytes too
@@ -33,6 +35,7 @@ func joinLog(node string, pieces, copies []readSpan) *nodeLog {
 	l.fill(copies, math.MaxInt64)
 	l.parse()
 	l.findLostHolds(copies)
+	l.findSingleHolds(pieces, copies)
 	return l
 }
 
@@ -93,13 +96,33 @@ func (l *nodeLog) findLostHolds(copies []readSpan) {
 		}
 	}
 	for _, c := range copies {
-		for _, e := range history.Parse[store.AuditEntry](c.content, new(history.Chain)) {
-			if e.Event == history.AuditHold && !logged[holdID{e.Prev, e.Session, e.File}] {
+		for _, e := range holdsIn(c.content) {
+			if !logged[holdID{e.Prev, e.Session, e.File}] {
 				problem := fmt.Sprintf("is missing: the hold of %s is only in a copy", e.Session)
 				l.addBreak(store.Break{Line: len(l.lineKeys) + 1, Problem: problem}, c.span.object.Key)
 			}
 		}
 	}
+}
+
+// findSingleHolds notes the holds that would end with the loss of one more object.
+func (l *nodeLog) findSingleHolds(pieces, copies []readSpan) {
+	copied := map[string]bool{}
+	for _, c := range copies {
+		copied[c.span.object.Key] = true
+	}
+	for _, p := range pieces {
+		if !copied[p.copyKey()] && len(holdsIn(p.content)) > 0 {
+			l.single = append(l.single, p)
+			l.notes = append(l.notes, store.Fault{File: p.span.object.Key, Problem: "it has a hold, but no copy; the next prune of the bucket writes one"})
+		}
+	}
+}
+
+// holdsIn returns the holds among some lines of a log.
+func holdsIn(lines []byte) []store.AuditEntry {
+	entries := history.Parse[store.AuditEntry](lines, new(history.Chain))
+	return slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event != history.AuditHold })
 }
 
 func (l *nodeLog) addBreak(b store.Break, key string) {

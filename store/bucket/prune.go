@@ -26,10 +26,11 @@ func (c *catalog) BeginPrune(ctx context.Context, dryRun bool) error {
 			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore the pieces of that log, or delete an object that is not part of it", b)
 		}
 	}
-	if err == nil && !dryRun {
-		c.client.abortUploads(ctx, c.bucket, "", abandonedAfter)
+	if err != nil || dryRun {
+		return err
 	}
-	return err
+	c.client.abortUploads(ctx, c.bucket, "", abandonedAfter)
+	return c.copySingleHolds(ctx)
 }
 
 // versionsOf returns the versions of a segment that still exist, or says which lock one has.
@@ -83,5 +84,18 @@ func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) 
 		}
 	}
 	c.loader.SetPruned(f)
+	return c.reportLateHold(context.WithoutCancel(ctx), f)
+}
+
+// reportLateHold logs a hold that has arrived during the deletion of a segment. No lock
+// keeps another machine from placing one, and its command cannot see the deletion yet.
+func (c *catalog) reportLateHold(ctx context.Context, f store.File) error {
+	if err := c.readNewHolds(ctx); err != nil {
+		return fmt.Errorf("%s is deleted, but it is not known whether a hold has arrived meanwhile: %w", c.bucket.URL(f.Name), err)
+	}
+	if hold := f.View.Protection().Hold; hold != nil {
+		c.client.opts.Log.Error("a hold has arrived too late for a segment that was being deleted; the other segments are kept",
+			"object", c.bucket.URL(f.Name), "hold", hold.Reason)
+	}
 	return nil
 }

@@ -48,8 +48,8 @@ func addUploadedDirs(dirs map[string][]string, v *store.View) {
 	}
 }
 
-// checkHeld fails if a recording of a bucket has a part in one of dirs, and another state
-// than want.
+// checkHeld checks the recordings of a bucket that have a part in one of dirs. They must be
+// on hold if want is true, and else released.
 func checkHeld(url string, o Options, dirs []string, want bool) error {
 	c, err := openCatalog(url, o)
 	if err != nil {
