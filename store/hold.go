@@ -15,8 +15,8 @@ type Protection struct {
 	// Unlogged says that only the manifest has the hold, because the audit log has lost it.
 	Unlogged bool
 
-	// Borrowed says that the hold is that of another recording, which may have the same
-	// messages. It ends here when that is known to be false.
+	// Borrowed says that the hold belongs to another recording, which may have the same
+	// messages. It stops protecting this one when the two are proved to differ.
 	Borrowed bool
 
 	// Damaged is set if the manifest is damaged. A damaged line may have been a hold.

@@ -197,7 +197,11 @@ type CopyFilter struct{ seen Marks }
 // IsCopy reports whether another line has delivered k within the last 5 s and 4,096 marks.
 func (f *CopyFilter) IsCopy(k moldcast.Mark) bool {
 	m := &f.seen
-	for len(m.window) >= markWindow || len(m.window) > 0 && k.Stamp-m.window[0].Stamp > maxLag {
+	for len(m.window) > 0 {
+		isTooOld := k.Stamp-m.window[0].Stamp > maxLag
+		if !isTooOld && len(m.window) < markWindow {
+			break
+		}
 		m.window = m.window[1:]
 	}
 	originals := len(m.window)
