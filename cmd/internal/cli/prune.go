@@ -55,7 +55,12 @@ func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
 		rules.Before = f.Before.At(e.zone.Now())
 	}
 	report, err := retention.Prune(ctx, a, rules, f.DryRun, who())
-	printErr := e.printResult(report, func(w io.Writer) { e.printPrune(w, report) })
+	wasRefused := err != nil && report.BytesBefore == 0 && len(report.Items) == 0 // Its sizes would be false.
+	printErr := e.printResult(report, func(w io.Writer) {
+		if !wasRefused {
+			e.printPrune(w, report)
+		}
+	})
 	if report.ClockSteps > 0 && f.Keep != nil {
 		e.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
 			term.Count(report.ClockSteps, "step"))
@@ -90,10 +95,6 @@ func (e *env) printPrune(w io.Writer, r retention.Report) {
 	}
 	if n := len(r.Snapshots); n > 0 {
 		what += " and " + term.Count(n, "snapshot")
-	}
-	if r.BytesBefore == 0 { // A prune that is refused has measured nothing.
-		e.notef("%s %s", what, verb)
-		return
 	}
 	e.notef("%s %s: %s before, %s after", what, verb, term.Bytes(r.BytesBefore), term.Bytes(r.BytesAfter))
 	if r.Over > 0 {
