@@ -56,7 +56,8 @@ func New(cfg Config, inbox *mcast.Inbox) (_ *Channel, err error) {
 	cfg.Receiver.EnsureDefaults()
 	cfg.Receiver.Log = cfg.Receiver.Log.With("channel", cfg.Channel)
 	c := &Channel{cfg: cfg, clock: cfg.Receiver.Clock, log: cfg.Receiver.Log, inbox: inbox, stopped: make(chan struct{})}
-	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, q moldcast.Seq) { r.(*recording).unchecked(q) }
+	cfg.Receiver.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).unchecked(d) }
+	cfg.Receiver.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*recording).EndDoubt(d) }
 	cfg.Receiver.Lines = len(cfg.Lines)
 	c.feed = cfg.Receiver.Framing.Properties()
 	c.sink = newSink(c, c.feed)

@@ -41,6 +41,7 @@ type sink struct {
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
+	joinWarning  rate.Sometimes
 	readWarning  rate.Sometimes
 	lastLoss     moldcast.Stamp
 	messagesLost uint64 // at lastLoss
@@ -60,7 +61,9 @@ type loaded struct {
 func newSink(c *Channel, f feed.Properties) *sink {
 	return &sink{
 		channel: c, feed: f, loads: map[arbiter.ID]chan loaded{},
-		holeWarning: rate.Sometimes{Interval: warnEvery}, readWarning: rate.Sometimes{Interval: warnEvery},
+		holeWarning: rate.Sometimes{Interval: warnEvery},
+		joinWarning: rate.Sometimes{Interval: warnEvery},
+		readWarning: rate.Sometimes{Interval: warnEvery},
 	}
 }
 
@@ -283,15 +286,19 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 	return ""
 }
 
-// unchecked leaves a permanent record, because the archive cannot show it later.
-func (r *recording) unchecked(q moldcast.Seq) {
-	const text = "no source could confirm that these messages belong to the take; the sender may have restarted"
-	r.log.Warn(text, "from", q)
-	r.sink.background.Go(func() {
-		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: q, LastSeq: q, Reason: text}
-		if err := r.Archive.Audit(entry); err != nil {
-			r.log.Error("the audit log cannot be written", "err", err)
-		}
+// unchecked stores a join. The log and the audit log get only some, because a hostile
+// sender can cause any number.
+func (r *recording) unchecked(d moldcast.Doubt) {
+	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
+	r.AddDoubt(d)
+	r.sink.joinWarning.Do(func() {
+		r.log.Warn(text, "join", d)
+		r.sink.background.Go(func() {
+			entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: d.Range.First, LastSeq: d.Range.Next - 1, Reason: text}
+			if err := r.Archive.Audit(entry); err != nil {
+				r.log.Error("the audit log cannot be written", "err", err)
+			}
+		})
 	})
 }
 

@@ -65,6 +65,10 @@ type Mark struct {
 	// packet has no number, and has arrived before all numbered packets of its take.
 	Next Seq
 
+	// Unnumbered says that the packet has no number, so the receiver has chosen Next.
+	// Such a packet does not show that nothing is missing.
+	Unnumbered bool
+
 	// Datagram is the venue's packet, unless the other fields describe it.
 	Datagram []byte
 }
@@ -75,7 +79,8 @@ type Held struct {
 	// the highest. All three are 0 for a new session.
 	First, Next, Head Seq
 	Holes             []Hole
-	HeadTime          Stamp // the time of the highest message, or 0
+	Joins             []Doubt // the unchecked joins that are open
+	HeadTime          Stamp   // the time of the highest message, or 0
 	Ended             bool
 	End               Seq // one past the last message, when Ended
 	Floor             Seq // retention has deleted all messages below it; may be 0

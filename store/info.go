@@ -45,6 +45,8 @@ type Info struct {
 	SupersededBy   string       `json:"superseded_by,omitempty"`
 	Fault          string       `json:"fault,omitempty"` // why the description may be incomplete
 
+	Doubts []moldcast.Doubt `json:"doubts"` // the open and the accepted ones
+
 	Feed     string `json:"feed"`           // the name of the framing
 	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
 	LineCopy bool   `json:"line_copy,omitempty"`
@@ -92,7 +94,7 @@ func (v *View) Info() Info {
 		Channel: v.ref.Channel, Session: v.ref.Session.String(), Take: v.ref.Take, State: h.state(),
 		FirstSeq: l.First(), NextSeq: l.Next(), DurableSeq: l.Reach(&l.Settled), HeadSeq: l.Head(),
 		Messages: l.Held.Count(), PrunedMessages: l.Pruned.Count(), Segments: len(h.segments),
-		NeverRecorded: uint64(max(l.Origin(), 1) - 1), Hold: hold, SupersededBy: l.SupersededBy,
+		NeverRecorded: uint64(max(l.Origin(), 1) - 1), Hold: hold, SupersededBy: l.SupersededBy, Doubts: l.Remaining(),
 		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy,
 	}
 	if h.manifestErr != nil {

@@ -481,6 +481,7 @@ func (r *Recording) Held() moldcast.Held {
 		if h.Ended {
 			h.End = l.End
 		}
+		h.Joins = slices.DeleteFunc(l.Remaining(), func(d moldcast.Doubt) bool { return !d.IsJoin() || d.State != moldcast.Open })
 		held = slices.Clone(l.Held.Ranges())
 	})
 

@@ -48,7 +48,9 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 	c := &channel{im: im, name: name, feed: props, now: 1, marks: knownMarks{counts: map[uint64]markCount{}}}
 	c.arbiter = arbiter.New(arbiter.Config{
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
-		Refused: func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
+		Refused:   func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
+		Unchecked: func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).AddDoubt(d) },
+		Proved:    func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).EndDoubt(d) },
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c

@@ -214,6 +214,6 @@ func (t *Take) confirm(source int) {
 func (a *Arbiter) noteUnchecked(t *Take, q moldcast.Seq) {
 	a.Counters.UncheckedJoins++
 	if a.cfg.Unchecked != nil {
-		a.cfg.Unchecked(t.rec, q)
+		a.cfg.Unchecked(t.rec, moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: max(min(q, t.head), 2) - 1, Next: q + 1}})
 	}
 }

@@ -34,9 +34,9 @@ type Config struct {
 	// Refused, if set, receives the packets of a file that contradict their take.
 	Refused func(Recording, *Packet)
 
-	// Unchecked, if set, is called when messages from a sequence on are added to a
-	// take although no comparison could show that they belong to it.
-	Unchecked func(Recording, moldcast.Seq)
+	// Unchecked, if set, receives each unchecked join before the messages behind it are
+	// stored. Proved receives the same reason and range when the join has ended.
+	Unchecked, Proved func(Recording, moldcast.Doubt)
 }
 
 // Packet is a parsed datagram with its origin.

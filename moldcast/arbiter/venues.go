@@ -234,7 +234,7 @@ func (t *Take) acceptUnnumbered(snd *sender, p *Packet) {
 	} else if t.sender != nil && t.sender.line != snd.line && p.Stamp-t.firstStamp < moldcast.Stamp(maxDelay) {
 		next = t.first // It has not reached the first message yet.
 	}
-	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
+	t.rec.Mark(moldcast.Mark{Kind: p.Kind, Next: next, Unnumbered: true, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
 }
 
 // routeArrival gives a datagram of a raw feed the next number. Such a feed cannot

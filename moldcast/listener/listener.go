@@ -85,8 +85,8 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	}
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
-	cfg.Arbiter.Unchecked = func(_ arbiter.Recording, q moldcast.Seq) {
-		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "from", q)
+	cfg.Arbiter.Unchecked = func(_ arbiter.Recording, d moldcast.Doubt) {
+		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "join", d)
 	}
 	l.cfg = cfg
 	l.Receiver, err = receiver.New(cfg, inbox, l)

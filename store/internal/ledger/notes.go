@@ -43,6 +43,8 @@ type Facts struct {
 	Groups       []string      `json:"groups,omitempty"`
 	Feed         moldcast.Feed `json:"feed,omitzero"`
 	NotCurrent   bool          `json:"not_current,omitempty"` // another take answers for the session name
+	Refused      moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
+	Doubts       Doubts        `json:"doubts,omitempty"`
 }
 
 // Join adds what another copy knows about the same take. It never narrows the bounds.
@@ -50,6 +52,8 @@ func (f *Facts) Join(o Facts) {
 	f.Start = lowestSet(f.Start, o.Start)
 	f.Known = max(f.Known, o.Known)
 	f.End = max(f.End, o.End)
+	f.Refused = max(f.Refused, o.Refused)
+	f.Doubts = f.Doubts.Join(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent

@@ -9,8 +9,11 @@ import (
 )
 
 const (
-	markHeader  = 18
-	hasDatagram = 1 << 7 // set in the kind of a stored mark
+	markHeader = 18
+
+	// These bits are set in the kind of a stored mark.
+	hasDatagram  = 1 << 7
+	isUnnumbered = 1 << 6
 
 	// MaxDatagram is the size of the largest datagram in a mark.
 	MaxDatagram = math.MaxUint16
@@ -23,6 +26,9 @@ func AppendMark(dst []byte, m moldcast.Mark) []byte {
 	start := len(dst)
 	dst = append(dst, byte(m.Kind), m.Line)
 	dst = be.AppendUint64(be.AppendUint64(dst, uint64(m.Next)), uint64(m.Stamp))
+	if m.Unnumbered {
+		dst[start] |= isUnnumbered
+	}
 	if len(m.Datagram) == 0 {
 		return dst
 	}
@@ -62,7 +68,8 @@ func AppendMarkRecords(dst []Record, b []byte) []Record {
 
 // SameMark reports whether two marks are equal in everything that is stored.
 func SameMark(a, b moldcast.Mark) bool {
-	return a.Kind == b.Kind && a.Stamp == b.Stamp && a.Line == b.Line && a.Next == b.Next && bytes.Equal(a.Datagram, b.Datagram)
+	samePlace := a.Next == b.Next && a.Unnumbered == b.Unnumbered
+	return samePlace && a.Kind == b.Kind && a.Stamp == b.Stamp && a.Line == b.Line && bytes.Equal(a.Datagram, b.Datagram)
 }
 
 // parseMark reads the mark at the beginning of b. The size is 0 if it is not whole.
@@ -71,10 +78,12 @@ func parseMark(b []byte) (m moldcast.Mark, size int) {
 		return m, 0
 	}
 	m = moldcast.Mark{
-		Kind:  moldcast.Kind(b[0] &^ hasDatagram),
+		Kind:  moldcast.Kind(b[0] &^ (hasDatagram | isUnnumbered)),
 		Line:  b[1],
 		Next:  moldcast.Seq(be.Uint64(b[2:])),
 		Stamp: moldcast.Stamp(be.Uint64(b[10:])),
+
+		Unnumbered: b[0]&isUnnumbered != 0,
 	}
 	if b[0]&hasDatagram == 0 {
 		return m, markHeader

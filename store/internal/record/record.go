@@ -14,7 +14,7 @@
 //
 // Bit 31 of the first size says that the arrival time is present, and bit 30 the
 // [moldcast.Header]. The body of a record of marks is a series of [moldcast.Mark].
-// Bit 7 of the kind says that the datagram is present:
+// Bit 7 of the kind says that the datagram is present, and bit 6 that it has no number:
 //
 //	kind u8, line u8, next u64, time i64, [length u16, datagram]
 package record

@@ -1,0 +1,130 @@
+package ledger
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// maxDoubts bounds the doubts of a recording, because each change stores all of them.
+const maxDoubts = 100
+
+// Doubts are the doubts of one recording, in the order of their ranges. Copies of the
+// facts share the list, so the methods return a new one.
+type Doubts []moldcast.Doubt
+
+// With adds an open doubt. It returns ds if that has the doubt already.
+//
+// Two senders that conflict at two places may have been mixed in between, where only one
+// of them was received. So all conflicts form one doubt. So do the losses of one reason.
+func (ds Doubts) With(d moldcast.Doubt) Doubts {
+	standsAlone := d.IsJoin() && d.Reason != moldcast.Conflict
+	i := slices.IndexFunc(ds, func(o moldcast.Doubt) bool {
+		return o.State == moldcast.Open && o.Reason == d.Reason && (o.Range == d.Range || !standsAlone)
+	})
+	if i < 0 {
+		return append(slices.Clone(ds), d).bounded()
+	}
+	if d.IsJoin() {
+		d.Range = hull(ds[i].Range, d.Range)
+		if d.Range == ds[i].Range {
+			return ds
+		}
+	}
+	changed := slices.Clone(ds)
+	changed[i] = d
+	return changed.bounded()
+}
+
+// Without removes the open doubts that match. It does not allocate if there is none.
+func (ds Doubts) Without(matches func(moldcast.Doubt) bool) Doubts {
+	ends := func(d moldcast.Doubt) bool { return d.State == moldcast.Open && matches(d) }
+	if !slices.ContainsFunc(ds, ends) {
+		return ds
+	}
+	return slices.DeleteFunc(slices.Clone(ds), ends)
+}
+
+// Settle gives a doubt the state of d, and adds d if it is new. A proved doubt stays
+// in the list, so that it also ends in the copies of other nodes; see Join.
+func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Join(Doubts{d}) }
+
+// Join adds the doubts of another copy. If both have one, the further state counts.
+func (ds Doubts) Join(others Doubts) Doubts {
+	joined := slices.Clone(ds)
+	for _, d := range others {
+		i := slices.IndexFunc(joined, func(o moldcast.Doubt) bool { return o.Reason == d.Reason && o.Range == d.Range && o.Time == d.Time })
+		switch {
+		case i < 0:
+			joined = append(joined, d)
+		case joined[i].State == moldcast.Open || d.State == moldcast.Proved:
+			joined[i] = d
+		}
+	}
+	return joined.bounded()
+}
+
+// bounded sorts and shortens a list that nobody shares. The result doubts at least the
+// same messages.
+func (ds Doubts) bounded() Doubts {
+	slices.SortStableFunc(ds, func(a, b moldcast.Doubt) int { return cmp.Compare(a.Range.First, b.Range.First) })
+	for len(ds) > maxDoubts {
+		removed := slices.IndexFunc(ds, func(d moldcast.Doubt) bool { return d.State == moldcast.Proved })
+		if removed < 0 {
+			var kept int
+			kept, removed = ds.nearest()
+			if kept == removed {
+				break
+			}
+			ds[kept] = merge(ds[kept], ds[removed])
+		}
+		ds = slices.Delete(ds, removed, removed+1)
+	}
+	return ds
+}
+
+// nearest returns the two closest doubts that can be merged, or equal numbers.
+func (ds Doubts) nearest() (lower, upper int) {
+	type class struct {
+		isJoin bool
+		state  moldcast.DoubtState
+	}
+	previous := map[class]int{}
+	least := ^uint64(0)
+	for j, d := range ds {
+		c := class{d.IsJoin(), d.State}
+		if i, ok := previous[c]; ok {
+			if size := hull(ds[i].Range, d.Range).Len(); size < least {
+				lower, upper = i, j
+				least = size
+			}
+		}
+		previous[c] = j
+	}
+	return lower, upper
+}
+
+func merge(a, b moldcast.Doubt) moldcast.Doubt {
+	a.Range = hull(a.Range, b.Range)
+	a.Time = max(a.Time, b.Time)
+	if a.IsJoin() && a.Reason != moldcast.Replaced {
+		a.Reason = moldcast.Several
+	}
+	return a
+}
+
+func hull(a, b moldcast.Range) moldcast.Range {
+	return moldcast.Range{First: min(a.First, b.First), Next: max(a.Next, b.Next)}
+}
+
+// Remaining lists the open and the accepted doubts that still matter. An End of Session
+// shows the head, so dropped packets are then holes. A pruned join is gone with its sides.
+// The result is never nil.
+func (l *Ledger) Remaining() []moldcast.Doubt {
+	return slices.DeleteFunc(append([]moldcast.Doubt{}, l.Doubts...), func(d moldcast.Doubt) bool {
+		headIsKnown := d.Reason == moldcast.Dropped && l.Ended()
+		isPruned := d.IsJoin() && min(d.Range.Next, l.Head()) <= l.Floor()
+		return d.State == moldcast.Proved || headIsKnown || isPruned
+	})
+}
