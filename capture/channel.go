@@ -44,8 +44,8 @@ type Channel struct {
 	congestedAt       moldcast.Instant // see congested
 	health            health
 	samples           []sample
-	dropped           [MaxLines]uint64 // see noteDrops
-	creating          atomic.Bool      // Run waits until the disk has created a recording
+	drops             drops
+	creating          atomic.Bool // Run waits until the disk has created a recording
 
 	stopped chan struct{} // is closed when final is set
 	final   Status
@@ -146,6 +146,9 @@ func (c *Channel) Run(ctx context.Context, archive *store.Archive) (Status, erro
 func (c *Channel) step(now moldcast.Instant) error {
 	arb := c.receiver.Arbiter
 	c.watchGaps(now)
+	if now >= c.drops.due {
+		c.noteDrops(now)
+	}
 	if now >= c.nextReview {
 		c.nextReview = now.Add(reviewEvery)
 		c.review(now)
@@ -199,29 +202,11 @@ func (c *Channel) lastPacket() moldcast.Instant {
 func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
-	c.noteDrops(now)
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())
-		rec.noteTail(t, now-moldcast.Instant(c.receiver.Arbiter.Silence()))
 		if now.Sub(rec.statsAt) >= statsEvery {
 			rec.storeStats(t)
-		}
-	}
-}
-
-// noteDrops turns the datagrams that this host has dropped into holes of the raw
-// recordings. Without sequence numbers, nothing else would show them. The kernel does
-// not say which line of a ring has lost a datagram, so each of them gets the hole.
-func (c *Channel) noteDrops(now moldcast.Instant) {
-	raw := c.receiver.LineCopies
-	if c.feed.Counts == feed.CountsArrivals {
-		raw = c.receiver.Arbiter
-	}
-	for i := 0; raw != nil && i < len(c.cfg.Lines); i++ {
-		line := c.inbox.Line(i)
-		if n := line.SharedDropped + line.QueueDropped; n > c.dropped[i] && raw.Dropped(now, i, n-c.dropped[i]) {
-			c.dropped[i] = n
 		}
 	}
 }

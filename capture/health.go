@@ -102,6 +102,8 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		open = open || t.Repairing()
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
+			rec.noteTail(t)
+			rec.noteUndecided(false) // UNDECIDED
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

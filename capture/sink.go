@@ -160,11 +160,13 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.Feed(f)
 	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
-	return &recording{
+	r := &recording{
 		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended,
 		began: c.clock.Wall(), released: make(chan struct{}),
 		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
+	r.noteDrop()
+	return r
 }
 
 // close closes all recordings and waits until they are durable. s may be nil.
@@ -189,6 +191,7 @@ type recording struct {
 	released chan struct{} // is closed when the archive has closed it
 
 	ended, replaced bool
+	undecided       bool // see noteUndecided
 	began           moldcast.Stamp
 	statsAt         moldcast.Instant
 	stats           []byte // as stored last
@@ -302,15 +305,6 @@ func (r *recording) unchecked(d moldcast.Doubt) {
 	})
 }
 
-// noteTail records the highest gap if it opened before the given instant. The archive
-// does not know a gap that only a heartbeat has announced. Without this record,
-// the take would look complete after a stop or a crash.
-func (r *recording) noteTail(t *arbiter.Take, before moldcast.Instant) {
-	if g, ok := t.Gaps().Highest(); ok && g.Opened < before && t.Repairing() {
-		r.Expect(g.Next)
-	}
-}
-
 // Close works in the background, because it waits for a sync.
 func (r *recording) Close(t, next *arbiter.Take) {
 	s := r.sink
@@ -321,7 +315,8 @@ func (r *recording) Close(t, next *arbiter.Take) {
 			r.log.Warn("the sender has begun another session without an End of Session", "next", next.Session())
 		}
 	}
-	r.noteTail(t, moldcast.Never)
+	r.noteTail(t)
+	r.noteUndecided(false)
 	r.storeStats(t)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)

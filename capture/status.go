@@ -113,6 +113,7 @@ type SessionStatus struct {
 	Session    moldcast.Session `json:"session"`
 	Take       int              `json:"take"`
 	State      string           `json:"state"` // live, or ended if it has an end or is not the current take
+	Verdict    store.Verdict    `json:"verdict"`
 	FirstSeq   moldcast.Seq     `json:"first_seq"`
 	NextSeq    moldcast.Seq     `json:"next_seq"`
 	DurableSeq moldcast.Seq     `json:"durable_seq"`
@@ -159,8 +160,8 @@ type CaptureStats struct {
 	Repair Seconds      `json:"repair_seconds"`
 }
 
-// Verdict says what the take holds and lacks now.
-func (s SessionStatus) Verdict() store.Verdict { return s.view.Verdict() }
+// Summary says what the take holds and lacks now.
+func (s SessionStatus) Summary() store.Summary { return s.view.Summary() }
 
 // Holes is the number of holes in all sessions.
 func (s Status) Holes() (n int) {
@@ -216,12 +217,13 @@ func (s Status) withCounts() Status {
 func (s *SessionStatus) count() {
 	holes := s.view.Holes()
 	s.Holes = len(holes)
-	s.Segments = s.view.Info().Segments
-	open := s.Timing != nil
+	info := s.view.Info()
+	s.Segments = info.Segments
+	s.Verdict = info.Verdict
+	isOpen := s.Timing != nil
 	var last moldcast.Hole
 	for _, h := range holes {
-		// In an open take, a hole that was never recorded as lost is still requested.
-		if !open || h.Time != 0 || h.Reason != moldcast.NotCaptured {
+		if !isOpen || !h.Awaited {
 			s.Lost += h.Range.Len()
 			last = h
 		}

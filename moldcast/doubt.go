@@ -53,7 +53,13 @@ func (d Doubt) IsJoin() bool {
 	return false
 }
 
-// DoubtState says what a repair has done about a Doubt.
+// IsOpenJoin reports whether d is an unchecked join that nobody has proved or accepted.
+func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
+
+// IsOpenLoss reports whether d is a loss that nobody has explained or accepted.
+func (d Doubt) IsOpenLoss() bool { return d.State == Open && !d.IsJoin() }
+
+// DoubtState says whether a Doubt still counts.
 type DoubtState string
 
 // The states of a Doubt.
@@ -61,6 +67,9 @@ const (
 	Open     DoubtState = ""
 	Accepted DoubtState = "accepted" // A person has accepted it without a proof.
 	Proved   DoubtState = "proved"   // A source has shown that nothing is wrong.
+
+	// Provisional means that the doubt is open only if its writer stops without ending it.
+	Provisional DoubtState = "provisional"
 )
 
 // String returns a text such as "20..31 (skipped)" or "after 2000 (dropped)".
@@ -72,6 +81,17 @@ func (d Doubt) String() string {
 		return "files that differ from the inventory"
 	}
 	return fmt.Sprintf("after %d (%s)", d.Range.First-1, d.Reason)
+}
+
+// Describe is String with the kind of the doubt.
+func (d Doubt) Describe() string {
+	switch {
+	case d.IsJoin():
+		return "unchecked join " + d.String()
+	case d.Reason == Unexplained:
+		return d.String()
+	}
+	return "loss of unknown size " + d.String()
 }
 
 // doubtJSON is how a Doubt is stored and printed. Both ends are inclusive.

@@ -12,6 +12,9 @@ type Hole struct {
 	Reason HoleReason
 	Time   Stamp // when the hole was recorded, or 0
 
+	// Awaited says that a writer still requests the messages, so they are not lost yet.
+	Awaited bool
+
 	// Before and After are the times of the neighbouring messages, or 0.
 	Before, After Stamp
 }

@@ -104,18 +104,19 @@ type ServedChannel struct {
 
 // ServedSession has the fields of store.Info that a client needs.
 type ServedSession struct {
-	Session    string       `json:"session"`
-	Take       int          `json:"take"`
-	State      store.State  `json:"state"`
-	FirstSeq   moldcast.Seq `json:"first_seq"`
-	NextSeq    moldcast.Seq `json:"next_seq"`
-	DurableSeq moldcast.Seq `json:"durable_seq"`
-	HeadSeq    moldcast.Seq `json:"head_seq"`
-	Messages   uint64       `json:"messages"`
-	Holes      int          `json:"holes"`
-	Segments   int          `json:"segments"`
-	LastTime   *time.Time   `json:"last_time"`
-	Fault      string       `json:"fault,omitempty"` // why messages cannot be served
+	Session    string        `json:"session"`
+	Take       int           `json:"take"`
+	State      store.State   `json:"state"`
+	Verdict    store.Verdict `json:"verdict"`
+	FirstSeq   moldcast.Seq  `json:"first_seq"`
+	NextSeq    moldcast.Seq  `json:"next_seq"`
+	DurableSeq moldcast.Seq  `json:"durable_seq"`
+	HeadSeq    moldcast.Seq  `json:"head_seq"`
+	Messages   uint64        `json:"messages"`
+	Holes      int           `json:"holes"`
+	Segments   int           `json:"segments"`
+	LastTime   *time.Time    `json:"last_time"`
+	Fault      string        `json:"fault,omitempty"` // why messages cannot be served
 }
 
 // Report describes the served recordings by channel.
@@ -127,15 +128,15 @@ func (c *Catalog) Report() []ServedChannel {
 			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
 		}
 		channel := &all[len(all)-1]
-		fault := i.Fault
+		fault := describeDamage(v.Holes())
 		if fault == "" {
-			fault = describeDamage(v.Holes())
+			fault = i.Fault
 		}
 		if fault != "" {
 			channel.State = ServedDegraded
 		}
 		channel.Sessions = append(channel.Sessions, ServedSession{
-			Session: i.Session, Take: i.Take, State: i.State,
+			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
 			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault,
 		})

@@ -2,169 +2,141 @@ package store
 
 import (
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/writeloop"
 )
 
-// maxRecords bounds the index of a journal to about 200 MB, even if every
-// record holds one small packet out of order.
-const maxRecords = 2_000_000
+// This file connects the journal that the write loop fills with the Views.
 
-// An appender connects the journal that is being written with the Views of its
-// recordings. The goroutine of the writer owns it.
-type appender struct {
-	file    *journal.Writer
-	journal *openJournal
-	began   time.Time
-	records int
-	ids     map[*View]uint16
-	written []writtenRun // as in the slot
+// written is a View as a writeloop.Recording.
+type written struct{ *View }
+
+func (w written) LastFiles() (segment, journal uint64) {
+	return w.lastSegment.Load(), w.lastJournal.Load()
 }
 
-// writtenRun is a run with what its next sync will make durable.
-type writtenRun struct {
-	run          *run
-	stored, lost []moldcast.Range
+func (w written) Facts() record.Record {
+	var current ledger.Facts
+	w.locked(func(h *holdings) { current = h.ledger.Facts })
+	return record.OfNotes(ledger.Notes{Facts: &current})
 }
 
-// createJournal begins a journal with a new number that is higher than above.
-func (d *directory) createJournal(above uint64) (*appender, error) {
-	existing, err := d.disk.Numbers(disk.JournalDir, "")
-	if err != nil {
-		return nil, err
-	}
-	// The file archive.json may have been restored from an older backup.
-	above = slices.Max(append(existing, above))
-	id, err := d.updateIdentity(func(id *identity.Identity) { id.LastJournal = max(id.LastJournal, above) + 1 })
-	if err != nil {
-		return nil, err
-	}
-	p := &appender{began: time.Now(), ids: map[*View]uint16{}}
-	if err := d.disk.Locked(disk.JournalDir, &d.identityMu, func() error { return p.create(d, id.LastJournal) }); err != nil {
-		return nil, err
-	}
-	return p, nil
+// JournalSize leaves room for the segments of a journal while the next one grows.
+func (w *writer) JournalSize() int64 {
+	return min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
 }
 
-func (p *appender) create(d *directory, number uint64) (err error) {
-	p.file, err = journal.Create(d.disk, number)
-	if err != nil {
-		return err
+// prepareSpare keeps room for a journal that can say what a full disk has cost. A batch
+// job needs none, because its user sees the error.
+func (w *writer) prepareSpare() {
+	if !w.opts.Batch {
+		journal.PrepareSpare(w.archive.local.disk)
 	}
-	p.journal = newOpenJournal(d, p.file.Journal)
-	p.journal.own = true
-	d.journals.add(p.journal) // Otherwise a listing would take it for another process's.
-	if err := p.file.Publish(); err != nil {
-		d.journals.close(p.journal)
-		return err
-	}
-	return nil
 }
 
-// full reports whether the journal has reached a limit with pending more bytes.
-func (p *appender) full(pending int) bool {
-	// The disk must have room for its segments while the next journal grows.
-	d := p.journal.dir
-	limit := min(d.archive.opts.SegmentSize, max(d.free.Load()/4, writeSize))
-	return p.file.Size()-journal.FirstRecord+int64(pending) >= limit || p.records >= maxRecords
-}
-
-// accepts reports whether the journal can take records of a recording. The newest facts of
-// a recording must lie in its highest file, also if another process has written in between.
-// And a segment gets the number of its journal, so that number must still be free.
-func (p *appender) accepts(v *View) bool {
-	number := p.journal.Number
-	if number <= v.lastSegment.Load() || number < v.lastJournal.Load() {
-		return false
-	}
-	_, hasRun := p.ids[v]
-	return hasRun || !p.file.Slot.Holds(v.ref) && len(p.written) < journal.MaxRuns
-}
-
-// addRun begins a run. The caller then writes the slot.
-func (p *appender) addRun(v *View) {
-	p.ids[v] = uint16(len(p.written))
-	p.written = append(p.written, writtenRun{run: attach(v, p.journal)})
-	entry := journal.SlotRun{Ref: v.ref}
-	v.locked(func(h *holdings) { entry.Durable = h.ledger.Reach(&h.ledger.Settled) })
-	p.file.Slot.Runs = append(p.file.Slot.Runs, entry)
-}
-
-// write appends encoded records to the file and makes them readable. It can be
-// repeated after an error.
-func (p *appender) write(data []byte, records []record.Record) error {
-	at := p.file.Size()
-	if err := p.file.Write(data); err != nil {
-		return err
-	}
-	for _, rec := range records {
-		w := &p.written[rec.Run]
-		w.run.enter(at, rec)
-		at += rec.Size()
-		switch rec.Kind {
-		case record.KindPackets:
-			w.stored = append(w.stored, rec.Seqs())
-		case record.KindNotes:
-			w.lost = append(w.lost, rec.Seqs())
+func (w *writer) Create(above uint64) (_ writeloop.Journal, err error) {
+	w.archive.sealer.throttle()
+	d := w.archive.local
+	var j *ownJournal
+	err = d.withIdentity(func(id identity.Identity) error {
+		number, err := d.nextJournal(id, above)
+		if err != nil {
+			return err
 		}
-	}
-	p.records += len(records)
-	return nil
+		j, err = d.createJournal(number)
+		if err != nil {
+			return err
+		}
+		// The number counts only now, so that each counted journal has existed.
+		id.LastJournal = number
+		if err := identity.Write(d.disk, id); !disk.IsFull(err) {
+			return err
+		}
+		return nil // The seal counts it.
+	})
+	w.prepareSpare()
+	return j, err
 }
 
-// sync makes the file durable and prepares the other slot with what it covers.
-// The caller then writes the slot and calls confirm.
-func (p *appender) sync() error {
-	if err := p.file.Sync(); err != nil {
-		return err
+// nextJournal returns a number that is higher than above, and than all that were used.
+func (d *directory) nextJournal(id identity.Identity, above uint64) (uint64, error) {
+	existing, err := d.disk.Numbers(disk.JournalDir, "")
+	last := slices.Max(append(existing, id.LastJournal))
+	if err != nil || above <= last {
+		return last + 1, err
 	}
-	p.describeRuns()
-	return nil
+	const reason = "a recording has a higher number than archive.json; one of them was copied or restored"
+	return above + 1, d.archive.Audit(AuditEntry{Event: history.AuditSkipped, File: disk.JournalName(above), Reason: reason})
 }
 
-// confirm moves the durable watermarks over what the last sync covered.
-func (p *appender) confirm() {
-	for i := range p.written {
-		w := &p.written[i]
-		w.run.view.locked(func(h *holdings) {
-			for _, r := range w.stored {
-				h.ledger.AddSynced(r)
-			}
-			for _, r := range w.lost {
-				h.ledger.Settled.Add(r)
-			}
-		})
-		w.stored, w.lost = w.stored[:0], w.lost[:0]
-	}
-	p.describeRuns()
+// ownJournal is a writeloop.Journal.
+type ownJournal struct {
+	*openJournal
+	writer *journal.Writer
 }
 
-func (p *appender) describeRuns() {
-	for i, w := range p.written {
-		r := w.run
-		r.view.locked(func(h *holdings) {
-			l := &h.ledger
-			count := r.count()
-			p.file.Slot.Runs[i] = journal.SlotRun{
-				Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
-				First: l.Origin(), Durable: l.Reach(&l.Settled), Known: l.Known, End: l.End,
-			}
-		})
+func (d *directory) createJournal(number uint64) (*ownJournal, error) {
+	file, err := journal.Create(d.disk, number)
+	if err != nil {
+		return nil, err
 	}
+	j := &ownJournal{newOpenJournal(d, file.Journal), file}
+	j.own = true
+	d.journals.add(j.openJournal) // Otherwise a listing would take it for another process's.
+	if err := file.Publish(); err != nil {
+		d.journals.close(j.openJournal)
+		return nil, err
+	}
+	j.isPublished.Store(true)
+	return j, nil
 }
 
-// finish passes the synced journal to the sealer.
-func (p *appender) finish() {
-	j := p.journal
+func (j *ownJournal) Writer() *journal.Writer { return j.writer }
+
+func (j *ownJournal) Attach(w writeloop.Recording) writeloop.Run {
+	r := attach(w.(written).View, j.openJournal)
 	j.scanMu.Lock()
 	defer j.scanMu.Unlock()
-	for _, w := range p.written {
-		j.runs = append(j.runs, w.run)
-	}
-	p.file.Finish()
+	j.runs = append(j.runs, r)
+	return r
+}
+
+func (j *ownJournal) Finish() {
+	j.writer.Finish()
+	j.dir.archive.sealer.Wake()
+}
+
+func (r *run) Confirm(stored, lost []moldcast.Range) {
+	r.view.locked(func(h *holdings) {
+		for _, part := range stored {
+			h.ledger.AddSynced(part)
+		}
+		for _, part := range lost {
+			h.ledger.Settled.Add(part)
+		}
+	})
+}
+
+func (r *run) Describe(unwritten bool) (entry journal.SlotRun) {
+	r.view.locked(func(h *holdings) {
+		l := &h.ledger
+		count := r.count()
+		entry = journal.SlotRun{
+			Ref: r.view.ref, Stored: r.totals.Bounds.Seqs(), Messages: count.Messages, Unsequenced: count.Unsequenced,
+			First: l.Origin(), Durable: l.Reach(&l.Settled), Known: l.Known, End: l.End, Doubts: l.Doubts.Unproved(),
+		}
+		if rec := h.recording; unwritten && rec != nil {
+			entry.First = ledger.Lowest(entry.First, rec.refused.First)
+			entry.Refused = max(l.Limit(), rec.refused.Next, 1)
+			entry.Unsequenced += rec.unenteredMarks
+		}
+	})
+	return entry
 }

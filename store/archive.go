@@ -10,6 +10,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
@@ -73,7 +74,7 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	a.writer = newWriter(a)
 	a.sealer = newSealer(a)
 	a.writer.start(root)
-	go a.sealer.run()
+	go a.sealer.Run(background.Schedule{Every: sealEvery, Longest: maxSealDelay}, a.sealer.pass)
 	return a, nil
 }
 
@@ -143,8 +144,7 @@ func (a *Archive) Close() error {
 		a.opts.Remote.Close()
 		if a.writer != nil {
 			// The sealer stops first, because its unfinished file may fill the disk.
-			a.sealer.cancel()
-			<-a.sealer.done
+			a.sealer.Stop()
 			a.writer.stop()
 		}
 		if a.local != nil {
@@ -244,12 +244,29 @@ func (a *Archive) dropView(v *View) {
 // twenty a second. A recording that cannot be read has the reason in Info.Fault.
 func (a *Archive) Refresh() error { return a.backend.Refresh(false) }
 
+// TakeInventory loads some recordings, or all, and compares them with the audit log. Their
+// Views then show holds, differences, and the holes of deleted files. A deleted recording
+// can then be found. The first call reads the whole log, and later ones its new lines.
+func (a *Archive) TakeInventory(refs ...Ref) error {
+	if len(refs) == 0 {
+		if err := a.backend.Refresh(true); err != nil {
+			return err
+		}
+	}
+	for _, r := range refs {
+		if _, err := a.View(r); err != nil {
+			return err
+		}
+	}
+	_ = a.backend.ReadHolds() // The inventory reports an unreadable audit log.
+	return a.backend.TakeInventory(refs)
+}
+
 // Sessions describes all recordings, by channel, session and take.
 func (a *Archive) Sessions() ([]Info, error) {
-	if err := a.backend.Refresh(true); err != nil {
+	if err := a.TakeInventory(); err != nil {
 		return nil, err
 	}
-	_ = a.backend.ReadHolds() // Package verify reports an unreadable audit log.
 	infos := []Info{}
 	for _, v := range a.Views() {
 		infos = append(infos, v.Info())

@@ -71,29 +71,39 @@ type Remover interface {
 
 // A Checker finds the faults that lie outside of the segments. Package verify judges them.
 type Checker interface {
+	// TakeInventory is Archive.TakeInventory for Views that are up to date.
+	TakeInventory([]Ref) error
+
 	// Inventory reads again what a recording should consist of.
 	Inventory(*View) Inventory
 
 	// Check returns further faults of a recording. The error wraps ErrUnavailable.
 	Check(context.Context, *View) ([]Fault, error)
 
-	// CheckShared checks the files that belong to no single recording. The flag whole
-	// says that the views are all of the archive. A note is no fault.
-	CheckShared(views []*View, whole bool) (faults, notes []Fault)
+	// CheckShared checks the files that belong to no single recording.
+	CheckShared() Shared
+
+	// StoreFindings makes the faults of View.SetFindings durable.
+	StoreFindings(*View, []Fault) error
 }
 
 // Inventory is what a recording should consist of.
 type Inventory struct {
-	Name     string            // of the file that says so
-	Err      error             // set if that file cannot be read
+	Name     string // of the manifest
+	Err      error  // set if that file cannot be read
+	Breaks   []Break
 	Segments []File            // that readers use
-	Hashes   map[string]string // the SHA-256 of each listed segment, by File.Name
+	Hashes   map[string]string // the SHA-256 of each segment by File.Name, or "" if it is lost
 
-	Breaks       []Break
-	Acknowledged []string // identifies the damage that repairs have dealt with
+	Differences []Fault         // that TakeInventory has found
+	Settled     map[string]bool // the IDs of the faults that repairs have dealt with
+}
 
-	// Audited says that the recording shows an action that the audit log must have.
-	Audited bool
+// Shared is the result of CheckShared.
+type Shared struct {
+	Faults     []Fault // these concern every recording
+	Unassigned []Fault // these concern only the archive as a whole
+	Notes      []Fault // these are no faults
 }
 
 // A Remote reaches the uploaded copies of segments. Errors of its methods wrap

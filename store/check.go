@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -24,6 +25,19 @@ type Checked struct {
 	DamagedMarks uint64 // unsequenced packets
 }
 
+// Unreadable describes messages of a file that fail their checksum.
+func Unreadable(f File, r moldcast.Range, problem string) Fault {
+	fault := NewFault(f.View.ref, f.Name, r, problem)
+	fault.Unreadable = true
+	return fault
+}
+
+// DamagedMarks describes a file that has lost some unsequenced packets.
+func DamagedMarks(f File, packets uint64) Fault {
+	problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", packets)
+	return NewFault(f.View.ref, f.Name, moldcast.Range{}, problem)
+}
+
 // Check decodes all messages and marks of a file, without a cache. Damage becomes holes,
 // and is no error. The error is ErrStale if the file was sealed or pruned meanwhile.
 func (v *View) Check(ctx context.Context, f File, m *background.Meter) (Checked, error) {
@@ -38,7 +52,7 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 	if err := r.each(ctx, func([]moldcast.Piece) error { return nil }); err != nil {
 		return c, err
 	}
-	c.DamagedMarks, err = r.openMarks().countDamaged()
+	c.DamagedMarks, err = r.openMarks().CountDamaged()
 	return c, err
 }
 
@@ -52,6 +66,9 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (c Check
 	decoded, err := s.decode(ctx, &c, m)
 	if err != nil {
 		return c, err
+	}
+	for _, intact := range decoded.Ranges() {
+		s.markIntact(intact) // The file may have been restored.
 	}
 	for _, t := range s.Ranges {
 		for _, damaged := range decoded.Missing(t.Seqs()) {
@@ -86,6 +103,6 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 		}
 	}
 	m.Add(uint64(max(unread, 0)))
-	c.DamagedMarks, err = s.openMarks(t).countDamaged()
+	c.DamagedMarks, err = s.openMarks(t).CountDamaged()
 	return decoded, err
 }

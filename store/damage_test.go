@@ -52,7 +52,7 @@ func checkDamage(t *testing.T, d *Disk, file string, most uint64) {
 	defer w.Close()
 	Check(w.Seal(Ctx, nil))
 	Equal(t, "removed despite the hold", Must(retention.Prune(Ctx, w, retention.Rules{}, false, "test")).Removed, 0)
-	Must(verify.Acknowledge(Ctx, w, Day1, "test"))
+	Acknowledge(w, Day1, verify.Proof{})
 	Equal(t, "missing after a repair without a source", d.Verify().Missing, verified.Missing)
 	Repair(w, Day1)
 	Must(snapshot.Put(Must(w.View(Day1)), 5, strings.NewReader("state"), "test"))
@@ -312,7 +312,7 @@ func checkLossOutlastsFlips(t *testing.T, base *Disk) {
 	}
 }
 
-func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want store.Verdict) {
+func checkFlipsOfJournal(t *testing.T, base *Disk, name string, want verify.Recording) {
 	file := base.Read(name)
 	offsets := []int64{0, journal.SlotSize}
 	for at := range record.All(file, record.Magic(binary.BigEndian.Uint32(file[journal.FirstRecord:]))) {

@@ -34,6 +34,10 @@ type directory struct {
 	identityMu sync.Mutex // archive.json, and the creation of a journal
 	appendMu   sync.Mutex // manifests and the audit log
 
+	inventoryMu sync.Mutex
+	inventory   history.Follower
+	deleted     sync.Map // its keys are the Refs of which only the inventory knows
+
 	refreshMu   sync.Mutex
 	refreshed   fingerprint // at the last refresh of all recordings
 	refreshedAt time.Time
@@ -113,7 +117,7 @@ func (d *directory) checkNoForeignFiles() error {
 	if slices.Contains(names, disk.JournalDir) && slices.Contains(names, disk.RecordingsDir) {
 		return nil
 	}
-	harmless := []string{disk.JournalDir, disk.RecordingsDir, disk.IdentityFile + disk.TempSuffix, "lost+found"}
+	harmless := []string{disk.JournalDir, disk.RecordingsDir, disk.SpareFile, disk.AuditFile, disk.IdentityFile + disk.TempSuffix, "lost+found"}
 	for _, name := range names {
 		if !slices.Contains(harmless, name) {
 			return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, d.Name(), disk.IdentityFile)
@@ -164,6 +168,11 @@ func (d *directory) Refs(s disk.Selection) ([]Ref, error) {
 			if s.Has(r.Ref) {
 				refs = append(refs, r.Ref)
 			}
+		}
+	}
+	for key := range d.deleted.Range {
+		if r := key.(Ref); s.Has(r) {
+			refs = append(refs, r)
 		}
 	}
 	return refs, nil

@@ -1,8 +1,15 @@
 package store
 
 import (
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/journal"
 )
 
 // appendLine appends an entry to the audit log or to a manifest, durably.
@@ -35,4 +42,85 @@ func (d *directory) SetHold(v *View, e AuditEntry) error {
 		return err
 	}
 	return d.ReadHolds()
+}
+
+// logEvery is the time between two looks for runs that the audit log lacks.
+const logEvery = 100 * time.Millisecond
+
+// logJournals keeps the audit log up to date with the journals of this process. It has its
+// own goroutine, because a capture must not wait for that log.
+func (w *writer) logJournals() {
+	ticker := time.NewTicker(logEvery)
+	defer ticker.Stop()
+	warning := rate.Sometimes{Interval: time.Minute}
+	for running := true; running; {
+		select {
+		case <-ticker.C:
+		case <-w.stopping:
+			running = false
+		}
+		for _, j := range w.archive.local.journals.all() {
+			if err := j.logRuns(); err != nil && !disk.IsFull(err) && w.gate.Err() == nil {
+				warning.Do(func() { w.opts.Log.Error("the audit log cannot be written", "err", err) })
+			}
+		}
+	}
+}
+
+// logRuns notes in the audit log which recordings would lose something with an own journal.
+func (j *openJournal) logRuns() error {
+	if !j.own || !j.isPublished.Load() {
+		return nil
+	}
+	j.logMu.Lock()
+	defer j.logMu.Unlock()
+	j.scanMu.Lock()
+	runs := slices.Clone(j.runs)
+	j.scanMu.Unlock()
+	runs = slices.DeleteFunc(runs, func(r *run) bool { return j.logged[r] || !r.isNeeded() })
+	if j.sealIsLogged || j.logged != nil && len(runs) == 0 {
+		return nil
+	}
+	e := AuditEntry{Event: history.AuditOpened, File: j.Name()}
+	logged := map[*run]bool{}
+	maps.Copy(logged, j.logged)
+	for _, r := range runs {
+		e.Recordings = append(e.Recordings, history.Listed{Session: r.view.name})
+		logged[r] = true
+	}
+	if err := j.dir.archive.Audit(e); err != nil {
+		return err
+	}
+	j.logged = logged
+	return nil
+}
+
+// isNeeded is false for a run that adds only heartbeats and statistics to a sealed
+// recording. In a backup without the journal, that recording keeps its verdict.
+func (r *run) isNeeded() (needed bool) {
+	r.view.locked(func(h *holdings) {
+		l := &h.ledger
+		mayKnowOfLoss := l.Limit() > l.Head() || l.Doubts.Unproved() > 0
+		needed = r.count() != journal.Count{} || len(h.segments) == 0 || mayKnowOfLoss
+	})
+	return needed
+}
+
+// logSealed adds the segments of a journal to the audit log, before the journal is removed.
+func (j *openJournal) logSealed() error {
+	j.logMu.Lock()
+	defer j.logMu.Unlock()
+	if j.sealIsLogged {
+		return nil
+	}
+	e := AuditEntry{Event: history.AuditSealed, File: j.Name()}
+	for _, r := range j.runs {
+		e.Recordings = append(e.Recordings, history.ListedOf(r.view.manifest.segment(r.id()).Info))
+	}
+	if err := j.dir.countJournal(j.Number); err != nil {
+		return err
+	}
+	err := j.dir.archive.Audit(e)
+	j.sealIsLogged = err == nil
+	return err
 }

@@ -20,7 +20,7 @@ func (a *Archive) Uploads() bool {
 func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason string, err error) {
 	o := d.archive.opts
 	switch {
-	case f.State == Moved || !d.archive.Uploads():
+	case f.State == Moved || f.IsLost() || !d.archive.Uploads():
 		return "", nil
 	case f.State == Local || f.AwaitsUpload(o.Remote.Target()):
 		return NotUploaded, nil
@@ -38,36 +38,20 @@ func (d *directory) Keeps(ctx context.Context, f File, dryRun bool) (reason stri
 	return NotUploaded, nil
 }
 
-// Remove takes effect in the manifest, and then deletes the file. For a segment that
-// is pruned already, it finishes an interrupted removal.
+// Remove writes the audit log first, because only that explains a missing file. The removal
+// takes effect in the manifest. For a pruned segment, it finishes an interrupted removal.
 func (d *directory) Remove(_ context.Context, f File, e AuditEntry) error {
 	s := f.segment
+	if err := d.logRemoval(s, func() error { return d.Audit(e) }); err != nil {
+		return err
+	}
 	if !s.pruned.Load() {
-		if err := d.checkAuditWritable(); err != nil {
-			return err
-		}
 		line := history.Entry{Removed: &s.Info}
 		if err := d.logRemoval(s, func() error { return s.view.manifest.append(line) }); err != nil {
 			return err
 		}
 	}
-	if err := d.logRemoval(s, func() error { return d.Audit(e) }); err != nil {
-		return err
-	}
 	return d.disk.RemoveDurably(s.name)
-}
-
-// checkAuditWritable fails if the audit log cannot be opened for writing. A removal
-// must not begin if it cannot be logged.
-func (d *directory) checkAuditWritable() error {
-	f, err := d.disk.OpenReadWrite(disk.AuditFile)
-	switch {
-	case err == nil:
-		return f.Close()
-	case disk.IsFull(err):
-		return nil // The removal makes room; see logRemoval.
-	}
-	return err
 }
 
 // logRemoval writes a line about the removal of s. If the disk has no room even

@@ -1,32 +1,49 @@
 package store
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// AddDoubt records an open doubt, before the messages that are appended after it. A time
-// of 0 means now. A loss lies at the head, so it needs no range. It ends with the next
-// packet that has arrived after its time and shows the head.
+// AddDoubt records an open or provisional doubt, before the messages that are appended
+// after it. A time of 0 means now. A loss lies at the head, so it needs no range. An open
+// loss ends with a packet that has arrived after its time and shows the head.
 func (r *Recording) AddDoubt(d moldcast.Doubt) {
-	d.Time = cmp.Or(d.Time, r.view.archive.now())
+	if d.Time == 0 {
+		d.Time = r.view.archive.now()
+	}
 	r.update(func(l *ledger.Ledger) bool {
 		if !d.IsJoin() {
-			head := max(l.Limit(), 1)
-			d.Range = moldcast.Range{First: head, Next: head + 1}
+			d.Range = l.AtLimit()
+			r.mayHaveLoss = true
 		}
-		return setDoubts(l, l.Doubts.With(d))
+		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headShownAt > d.Time)
+		return !isExplained && setDoubts(l, l.Doubts.With(d))
 	})
 }
 
-// EndDoubt removes the open join that has the reason and the range of d, because the
-// receiver has proved it. It does nothing if that join was merged with others.
+// EndDoubt removes what AddDoubt has recorded for d, because the receiver has proved it
+// or decided. It does nothing if that join was merged with others.
 func (r *Recording) EndDoubt(d moldcast.Doubt) {
-	isSame := func(o moldcast.Doubt) bool { return o.Reason == d.Reason && o.Range == d.Range }
+	isSame := func(o moldcast.Doubt) bool {
+		return o.Reason == d.Reason && o.State == d.State && (o.Range == d.Range || !d.IsJoin())
+	}
 	r.update(func(l *ledger.Ledger) bool { return setDoubts(l, l.Doubts.Without(isSame)) })
+}
+
+// showHead notes that a packet has named the head at a time. What was lost before is a hole
+// now. The times of a batch job prove nothing, because a file may have none.
+func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
+	r.headShownAt = at
+	if !r.mayHaveLoss || r.writer.opts.Batch {
+		return
+	}
+	if setDoubts(l, l.Doubts.Without(func(d moldcast.Doubt) bool { return d.IsOpenLoss() && d.Time < at })) {
+		r.reviseFacts(l)
+	}
+	r.mayHaveLoss = slices.ContainsFunc(l.Doubts, moldcast.Doubt.IsOpenLoss)
 }
 
 // SettleDoubt records that a repair has proved or accepted a doubt. The state of d says which.

@@ -17,7 +17,7 @@ var (
 	ErrNotFound   = errors.New("no such recording")
 	ErrAmbiguous  = errors.New("the name is ambiguous")
 	ErrInBucket   = errors.New("this needs an archive in a directory, not a bucket")
-	ErrClosed     = errors.New("the archive or recording is closed")
+	ErrClosed     = journal.ErrClosed
 
 	// ErrUnavailable means that a bucket did not answer, or refused. That is never damage.
 	ErrUnavailable = disk.ErrUnavailable
@@ -27,7 +27,7 @@ var (
 
 	// Errors of Recording.Append. The messages can be appended again later.
 	ErrBusy     = journal.ErrBusy
-	ErrDiskFull = errors.New("the disk is full")
+	ErrDiskFull = journal.ErrDiskFull
 
 	// Errors of View.Append.
 	ErrCold   = errors.New("the message is not in memory")

@@ -1,9 +1,12 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"iter"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/segment"
@@ -38,11 +41,13 @@ type File struct {
 	// only that copy.
 	Spare bool
 
+	Unlisted bool // the manifest lacks it
+
 	Loaded time.Time       // monotonic; the segment is at least this old
 	Upload *history.Upload // nil unless it was uploaded
 
 	// Info is shared, and must not be changed. A part of a journal has only the number,
-	// the totals, the notes and the size.
+	// its magic, the totals, the notes and the size.
 	segment.Info
 
 	run     *run
@@ -57,6 +62,9 @@ func (f File) Current() File {
 	return f.segment.file()
 }
 
+// Open opens the file of a segment, or else its uploaded copy.
+func (f File) Open() (vfs.File, error) { return f.segment.open() }
+
 // Occupied returns the bytes that a file takes in its archive, until it is pruned.
 func (f File) Occupied() uint64 {
 	if f.Upload != nil && f.Upload.Moved {
@@ -67,7 +75,7 @@ func (f File) Occupied() uint64 {
 
 // AwaitsUpload reports whether a segment has yet to be uploaded to a URL, which may be "".
 func (f File) AwaitsUpload(url string) bool {
-	if url == "" || f.Rank > 0 {
+	if url == "" || f.Rank > 0 || f.IsLost() {
 		return false
 	}
 	return f.State == Local || f.State == Uploaded && f.Upload.URL != url
@@ -128,5 +136,8 @@ func (v *View) Traffic(f File) (t traffic.Compact, err error) {
 
 func (s *storedSegment) readCounts() (traffic.Counts, error) {
 	seal, err := segment.ReadSeal(s.open)
+	if err == nil && seal.Magic != s.Magic {
+		return traffic.Counts{}, errors.New("it belongs to another segment")
+	}
 	return seal.Counts, err
 }

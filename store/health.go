@@ -1,12 +1,10 @@
 package store
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/dustin/go-humanize"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -67,23 +65,12 @@ func (a *Archive) Err() error {
 
 func (a *Archive) now() moldcast.Stamp { return moldcast.StampOf(a.opts.Clock()) }
 
-// Space describes the file system of an archive.
-type Space struct {
-	FreeBytes    uint64 `json:"free_bytes"` // available to this user
-	SizeBytes    uint64 `json:"size_bytes"`
-	ReserveBytes uint64 `json:"reserve_bytes"` // see Options.MinFree
-}
-
 // Space measures the disk. It returns nil if that fails, or if the archive has none.
 func (a *Archive) Space() *Space {
 	if a.local == nil {
 		return nil
 	}
-	usage, err := a.opts.FS.GetDiskUsage(a.Dir())
-	if err != nil {
-		return nil
-	}
-	return &Space{usage.AvailBytes, usage.TotalBytes, cmp.Or(uint64(a.opts.MinFree), min(DefaultMinFree, usage.TotalBytes/20))}
+	return a.local.disk.Space(uint64(a.opts.MinFree))
 }
 
 // CheckRoom returns an error that wraps ErrDiskFull unless the disk has room for files
@@ -98,19 +85,15 @@ func (a *Archive) checkFree(margin bool) error {
 		return nil // If the free space is unknown, the write decides.
 	}
 	a.local.free.Store(int64(space.FreeBytes))
-	need := space.ReserveBytes
-	if margin {
-		need += need / 4
+	if lack := space.Lack(margin); lack != "" {
+		return fmt.Errorf("%w: %s %s", ErrDiskFull, a.Dir(), lack)
 	}
-	if space.FreeBytes >= need {
-		return nil
-	}
-	return fmt.Errorf("%w: %s has %s free, and storing needs %s", ErrDiskFull, a.Dir(), humanize.IBytes(space.FreeBytes), humanize.IBytes(need))
+	return nil
 }
 
-// checkSpace refuses messages while the disk is full. It reports whether that
+// CheckSpace refuses messages while the disk is full. It reports whether that
 // has just begun.
-func (w *writer) checkSpace() (becameFull bool) {
+func (w *writer) CheckSpace() (becameFull bool) {
 	// The margin keeps the state from changing with every write.
 	wasFull := w.gate.Refusal() != nil
 	if err := w.archive.checkFree(wasFull); err != nil {
@@ -118,8 +101,9 @@ func (w *writer) checkSpace() (becameFull bool) {
 		return !wasFull
 	}
 	if wasFull {
+		w.prepareSpare()
 		w.gate.Refuse(nil)
-		signal(w.archive.sealer.wake)
+		w.archive.sealer.Wake()
 	}
 	return false
 }

@@ -20,6 +20,9 @@ type holdings struct {
 	hold             *Hold // according to the manifest, or to the Loader
 	holdIsBorrowed   bool
 	manifestErr      error
+
+	differences []Fault // from the inventory, when it was last taken
+	found       []Fault // by reading; see View.SetFindings
 }
 
 // files are the places where a recording is stored. The slices are replaced and

@@ -23,23 +23,44 @@ func (a *Archive) Identify() (Identity, error) {
 	return result, err
 }
 
-// updateIdentity changes archive.json durably. It replaces a damaged file.
-func (d *directory) updateIdentity(change func(*identity.Identity)) (id identity.Identity, err error) {
-	err = d.disk.Locked(disk.JournalDir, &d.identityMu, func() error {
-		id, err = identity.Read(d.disk)
+// updateIdentity changes archive.json durably.
+func (d *directory) updateIdentity(change func(*identity.Identity)) (changed identity.Identity, err error) {
+	err = d.withIdentity(func(id identity.Identity) error {
+		change(&id)
+		changed = id
+		return identity.Write(d.disk, id)
+	})
+	return changed, err
+}
+
+// countJournal keeps a number from being used again, if a crash or a full disk has kept it
+// out of archive.json.
+func (d *directory) countJournal(number uint64) error {
+	return d.withIdentity(func(id identity.Identity) error {
+		if id.LastJournal >= number {
+			return nil
+		}
+		id.LastJournal = number
+		return identity.Write(d.disk, id)
+	})
+}
+
+// withIdentity runs fn while nobody else changes archive.json or creates a journal. It
+// first replaces a file that is damaged or missing.
+func (d *directory) withIdentity(fn func(identity.Identity) error) error {
+	return d.disk.Locked(disk.JournalDir, &d.identityMu, func() error {
+		id, err := identity.Read(d.disk)
 		if err == identity.ErrDamaged {
 			id, err = d.newIdentity()
 		}
 		if err != nil {
 			return err
 		}
-		change(&id)
-		return identity.Write(d.disk, id)
+		return fn(id)
 	})
-	return id, err
 }
 
-// newIdentity returns an identity with a new ID, whose journal numbers continue
+// newIdentity writes an identity with a new ID, whose journal numbers continue
 // after all that the archive has used.
 func (d *directory) newIdentity() (identity.Identity, error) {
 	a := d.archive
@@ -53,10 +74,19 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 	for _, v := range a.Views() {
 		id.LastJournal = max(id.LastJournal, v.lastSegment.Load())
 	}
-	if id.LastJournal == 0 {
-		return id, nil
+	var log history.Follower
+	if err := log.Continue(d.disk); err != nil {
+		return id, err
 	}
-	const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
-	a.opts.Log.Warn(reason, "file", d.disk.Path(disk.IdentityFile))
-	return id, a.Audit(AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason})
+	id.LastJournal = max(id.LastJournal, log.LastJournal())
+	entry := AuditEntry{Event: history.AuditCreated}
+	if id.LastJournal > 0 {
+		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
+		a.opts.Log.Warn(reason, "file", d.disk.Path(disk.IdentityFile))
+		entry = AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason}
+	}
+	if err := a.Audit(entry); err != nil {
+		return id, err
+	}
+	return id, identity.Write(d.disk, id)
 }

@@ -102,10 +102,17 @@ type openJournal struct {
 	dir *directory
 	own bool // this process writes it, and enters its records without a scan
 
-	scanMu  sync.Mutex
-	scanner *journal.Scanner
-	runs    []*run // as in the slot; an own journal gets them when it is finished
-	scanErr atomic.Pointer[error]
+	scanMu    sync.Mutex
+	scanner   *journal.Scanner
+	runs      []*run // as in the slot
+	scanErr   atomic.Pointer[error]
+	isDamaged atomic.Bool
+
+	isPublished atomic.Bool // an own journal has its name
+
+	logMu        sync.Mutex    // held while the audit log is written; guards the rest
+	logged       map[*run]bool // see logRuns; nil until the audit log has the journal
+	sealIsLogged bool
 }
 
 func newOpenJournal(d *directory, file *journal.Journal) *openJournal {
@@ -163,7 +170,7 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	}
 	beyondSync := make([]journal.Count, len(j.runs))
 	err := j.scanner.Scan(h, func(at int64, rec record.Record) error {
-		j.runs[rec.Run].enter(at, rec)
+		j.runs[rec.Run].Enter(at, rec)
 		if at >= h.Length {
 			beyondSync[rec.Run].Add(rec)
 		}
@@ -180,10 +187,11 @@ func (j *openJournal) scanLocked(h journal.Header) error {
 	}
 	for i, synced := range h.Runs {
 		j.runs[i].setDurable(synced, h.Growing)
-		if len(j.scanner.Damage) > 0 {
-			j.runs[i].reconcile(synced, h.Length, beyondSync[i])
+		if len(j.scanner.Damage) > 0 || synced.Refused != 0 {
+			j.runs[i].reconcile(h, synced, beyondSync[i])
 		}
 	}
+	j.isDamaged.Store(len(j.scanner.Damage) > 0)
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,6 +24,8 @@ type manifest struct {
 	segments  map[fileID]*storedSegment          // including pruned ones
 	snapshots map[moldcast.Seq]*history.Snapshot // nil: it was removed
 	hold      *Hold
+	uploads   map[uint64]*history.Upload // also of segments whose line is lost
+	found     []Fault                    // of the last such line
 	chain     history.Chain
 	unlisted  map[uint64]bool // segment files without a line
 	searched  bool            // searchDirectory is up to date
@@ -33,6 +36,7 @@ func newManifest(v *View) *manifest {
 		view:      v,
 		segments:  map[fileID]*storedSegment{},
 		snapshots: map[moldcast.Seq]*history.Snapshot{},
+		uploads:   map[uint64]*history.Upload{},
 		unlisted:  map[uint64]bool{},
 	}
 }
@@ -89,15 +93,20 @@ func (m *manifest) readLines() error {
 		m.searched = false
 	}
 	var changes segmentChanges
+	var found *history.Found
 	for _, e := range entries {
 		m.apply(e, &changes)
+		found = cmp.Or(e.Found, found)
 	}
 	m.commit(changes)
+	if found != nil {
+		m.applyFindings(found.Faults)
+	}
 	return err
 }
 
 // segmentChanges are collected, so that the places of a View are computed once for all.
-type segmentChanges struct{ added, pruned []*storedSegment }
+type segmentChanges struct{ added, pruned, replaced []*storedSegment }
 
 func (c *segmentChanges) prune(s *storedSegment) {
 	if !s.pruned.Swap(true) {
@@ -110,8 +119,11 @@ func (m *manifest) apply(e history.Entry, changes *segmentChanges) {
 	case e.Sealed != nil:
 		m.applyListed(*e.Sealed, changes)
 	case e.Removed != nil:
-		changes.prune(m.applyListed(*e.Removed, changes))
+		s := m.applyListed(*e.Removed, changes)
+		s.removed.Store(true)
+		changes.prune(s)
 	case e.Uploaded != nil:
+		m.uploads[e.Uploaded.Number] = e.Uploaded
 		if s := m.segments[fileID{number: e.Uploaded.Number}]; s != nil {
 			s.setUpload(e.Uploaded)
 		}
@@ -126,11 +138,16 @@ func (m *manifest) apply(e history.Entry, changes *segmentChanges) {
 	}
 }
 
-// applyListed returns the segment that a line describes, and adds it if it is new.
+// applyListed returns the segment that a line describes. A line with another file
+// replaces what was known, because a repair has restored that file.
 func (m *manifest) applyListed(info segment.Info, changes *segmentChanges) *storedSegment {
 	delete(m.unlisted, info.Number)
-	if s := m.segments[fileID{number: info.Number}]; s != nil {
-		return s
+	old := m.segments[fileID{number: info.Number}]
+	if old != nil && !old.unlisted && old.Magic == info.Magic && old.SHA256 == info.SHA256 {
+		return old
+	}
+	if old != nil {
+		changes.replaced = append(changes.replaced, old)
 	}
 	return m.addLocal(info, changes)
 }
@@ -138,10 +155,26 @@ func (m *manifest) applyListed(info segment.Info, changes *segmentChanges) *stor
 // addLocal adds a segment that a journal of this directory has become.
 func (m *manifest) addLocal(info segment.Info, changes *segmentChanges) *storedSegment {
 	label := disk.SegmentName(info.Number)
-	s := &storedSegment{Info: info, name: m.view.ref.File(label), label: label}
+	s := &storedSegment{Info: info, name: m.view.ref.File(label), label: label, unlisted: m.unlisted[info.Number]}
+	s.unrecorded.Store(s.unlisted)
+	s.upload.Store(m.uploads[info.Number])
 	m.noteNumber(info.Number)
 	m.add(s, changes)
 	return s
+}
+
+// addLost adds the segments of which only the audit log knows.
+func (m *manifest) addLost(lost []segment.Info) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var changes segmentChanges
+	for _, info := range lost {
+		if !m.hasLocal(info.Number) {
+			m.unlisted[info.Number] = true
+			m.addLocal(info, &changes)
+		}
+	}
+	m.commit(changes)
 }
 
 func (m *manifest) add(s *storedSegment, changes *segmentChanges) {
@@ -249,14 +282,19 @@ func (m *manifest) commit(changes segmentChanges) {
 	}
 	// The places are computed without the mutex that Append needs.
 	v := m.view
+	isReplaced := func(s *storedSegment) bool { return slices.Contains(changes.replaced, s) }
+	changes.added = slices.DeleteFunc(changes.added, isReplaced)
 	segments := slices.Concat(v.contents().segments, changes.added)
-	segments = slices.DeleteFunc(segments, func(s *storedSegment) bool { return s.pruned.Load() })
+	segments = slices.DeleteFunc(segments, func(s *storedSegment) bool { return s.pruned.Load() || isReplaced(s) })
 	slices.SortFunc(segments, compareSegments)
 	places := ledger.NewPlaces(segments, func(s *storedSegment) []ledger.TimedRange { return s.Ranges })
 
 	v.locked(func(h *holdings) {
 		h.segments = segments
 		h.places = places
+		for _, s := range changes.replaced {
+			h.recount(s.Bounds.Seqs())
+		}
 		for _, s := range changes.added {
 			h.enterSegment(s)
 		}
@@ -264,8 +302,16 @@ func (m *manifest) commit(changes segmentChanges) {
 			h.pruneSegment(s)
 		}
 	})
-	for _, s := range changes.pruned {
+	for _, s := range slices.Concat(changes.pruned, changes.replaced) {
 		v.archive.tables.Remove(s) // An open file would keep its disk space.
+	}
+	if len(changes.replaced) > 0 {
+		v.archive.blocks.Purge()
+	}
+	for _, s := range changes.added {
+		if s.IsLost() {
+			s.markDamaged(s.Bounds.Seqs())
+		}
 	}
 }
 

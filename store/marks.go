@@ -10,90 +10,35 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// A markFile is a run or segment, as a reader of its marks sees it.
-type markFile struct {
-	file    *record.File
-	name    string
-	extents []record.Extent // that are not read yet
-
-	view    *View
-	left    uint64  // unsequenced packets that the extents should hold
-	damaged *uint64 // of the run or segment; guarded by the mutex of the View
-}
-
 // openMarks returns the marks that the run has now.
-func (r *run) openMarks() *markFile {
-	f := &markFile{file: r.journal.File, name: r.journal.Name(), view: r.view, damaged: &r.damagedMarks}
+func (r *run) openMarks() *record.MarkReader {
+	m := &record.MarkReader{File: r.journal.File, AtEnd: r.view.damagedMarksOf(r.journal.Name(), &r.damagedMarks)}
 	r.view.locked(func(*holdings) {
-		f.left = r.totals.Marks.Unsequenced
+		m.Unsequenced = r.totals.Marks.Unsequenced
 		for i := range r.index.MarkExtents {
-			f.extents = append(f.extents, r.index.MarkExtents[i].Clone())
+			m.Extents = append(m.Extents, r.index.MarkExtents[i].Clone())
 		}
 	})
-	return f
+	return m
 }
 
 // openMarks returns the marks in a table of the segment. The table is nil if the file is lost.
-func (s *storedSegment) openMarks(t *segment.Table) *markFile {
-	f := &markFile{name: s.name, view: s.view, left: s.Marks.Unsequenced, damaged: &s.damagedMarks}
+func (s *storedSegment) openMarks(t *segment.Table) *record.MarkReader {
+	m := &record.MarkReader{Unsequenced: s.Marks.Unsequenced, AtEnd: s.view.damagedMarksOf(s.name, &s.damagedMarks)}
 	if t != nil {
-		f.file = t.File
-		f.extents = t.MarkExtents
+		m.File = t.File
+		m.Extents = t.MarkExtents
 	}
-	return f
+	return m
 }
 
-// next returns the intact marks of the next extent. After the last one, it notes
-// how many unsequenced packets were damaged, and returns io.EOF.
-func (f *markFile) next() (marks []moldcast.Mark, err error) {
-	if len(f.extents) == 0 {
-		f.noteDamage()
-		return nil, io.EOF
-	}
-	marks, err = f.file.ReadMarks(f.extents[0])
-	f.extents = f.extents[1:]
-	for _, m := range marks {
-		if m.Kind == moldcast.Unsequenced && f.left > 0 {
-			f.left--
-		}
-	}
-	return marks, err
-}
-
-func (f *markFile) noteDamage() {
-	v := f.view
-	var changed bool
-	v.locked(func(*holdings) { changed = set(f.damaged, f.left) })
-	if changed && f.left > 0 {
-		v.archive.opts.Log.Error("stored unsequenced packets are damaged", "session", v.ref, "file", f.name, "packets", f.left)
-	}
-}
-
-// each calls visit for each extent.
-func (f *markFile) each(visit func([]moldcast.Mark) error) error {
-	for {
-		marks, err := f.next()
-		if err == io.EOF {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if err := visit(marks); err != nil {
-			return err
-		}
-	}
-}
-
-// countDamaged reads all marks, and counts the unsequenced packets that are not intact.
-func (f *markFile) countDamaged() (uint64, error) {
-	for {
-		_, err := f.next()
-		if err == io.EOF {
-			return f.left, nil
-		}
-		if err != nil && !disk.LostForGood(err) {
-			return 0, err
+// damagedMarksOf returns a function that sets the number of damaged unsequenced packets of a file.
+func (v *View) damagedMarksOf(file string, count *uint64) func(damaged uint64) {
+	return func(damaged uint64) {
+		var changed bool
+		v.locked(func(*holdings) { changed = set(count, damaged) })
+		if changed && damaged > 0 {
+			v.archive.opts.Log.Error("stored unsequenced packets are damaged", "session", v.ref, "file", file, "packets", damaged)
 		}
 	}
 }
@@ -108,7 +53,7 @@ type MarkCursor struct {
 	ids   []fileID // of the journals and segments that are left
 	done  int      // marks of ids[0] that were read
 	skip  int      // marks to pass over, after the file was opened again
-	file  *markFile
+	file  *record.MarkReader
 	marks []moldcast.Mark
 
 	// Each further rank adds only the marks after those of the ranks before.
@@ -147,10 +92,11 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		case c.file == nil:
 			err = c.open()
 		default:
-			c.marks, err = c.file.next()
+			c.marks, err = c.file.Next()
 		}
 		switch {
 		case err == io.EOF:
+			c.noteDamage()
 			c.ids = c.ids[1:]
 			c.restart(0)
 		case err == ErrStale: // The journal was sealed, or the segment was closed.
@@ -187,6 +133,14 @@ func (c *MarkCursor) open() error {
 	}
 	c.file = s.openMarks(t)
 	return nil
+}
+
+// noteDamage stores that a file which was read to its end has lost unsequenced packets.
+func (c *MarkCursor) noteDamage() {
+	s := c.view.manifest.segment(c.ids[0])
+	if s != nil && c.file != nil && c.file.File != nil && c.file.Unsequenced > 0 {
+		c.view.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
+	}
 }
 
 // take removes the first mark that was read ahead, and reports whether Next returns it.

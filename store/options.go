@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // Defaults and limits of Options.
@@ -14,7 +16,7 @@ const (
 	DefaultSync        = 50 * time.Millisecond
 	DefaultSegmentSize = 1 << 30
 	DefaultSegmentTime = time.Hour
-	DefaultMinFree     = 1 << 30
+	DefaultMinFree     = disk.DefaultReserve
 	DefaultQueueBytes  = 64 << 20
 	DefaultBlockSize   = 256 << 10
 	MinSegmentSize     = 16 << 10

@@ -46,6 +46,10 @@ type Recording struct {
 	refused      ledger.TimedRange // by Append, and not recorded yet
 	refusedMarks uint64            // unsequenced packets, likewise
 	refusedAt    time.Time         // when refused messages were last recorded
+
+	unenteredMarks uint64         // unsequenced packets that no record of a journal counts yet
+	headShownAt    moldcast.Stamp // see showHead
+	mayHaveLoss    bool           // otherwise a packet need not look at the doubts
 }
 
 // unwritten is what the writer has not taken yet, besides the packets in the tail.
@@ -121,6 +125,10 @@ func (r *Recording) open() (err error) {
 		h.tail = journal.NewTail()
 		h.writtenElsewhere = false
 		r.writer.setOpen(r, true)
+		r.mayHaveLoss = true
+		if setDoubts(&h.ledger, h.ledger.Doubts.Abandoned()) {
+			r.reviseFacts(&h.ledger)
+		}
 	})
 	return err
 }
@@ -132,7 +140,7 @@ func (r *Recording) Close() error {
 	if wasClosed {
 		return nil
 	}
-	r.writer.sessionEnded.Store(true)
+	r.writer.noteEnd()
 	if err := r.view.archive.Flush(context.Background()); err != nil {
 		// The writer releases the recording when it has written the rest.
 		r.writer.abandon(r)
@@ -204,6 +212,9 @@ func (r *Recording) store(h *holdings, p *moldcast.Piece) (stored int) {
 		l.SupersededBy = ""
 		r.reviseFacts(l)
 	}
+	if p.Flags&moldcast.Repaired == 0 && ledger.EndOf(p) >= l.Limit() {
+		r.showHead(l, p.Time)
+	}
 	for p.Msgs.Len() > 0 {
 		part, known := l.Covers(p.Range())
 		count := int(part.Len())
@@ -242,6 +253,7 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	r.refusedAt = time.Now()
 	l.Start = min(cmp.Or(l.Origin(), ledger.MaxSeq), refused.First)
 	l.Known = max(l.Known, refused.Next)
+	l.Refused = max(l.Refused, refused.Next)
 	r.reviseFacts(l)
 }
 
@@ -343,6 +355,9 @@ func (r *Recording) Mark(m moldcast.Mark) {
 	}
 	refused := r.writer.gate.Admit() != nil || len(m.Datagram) > record.MaxDatagram
 	r.update(func(l *ledger.Ledger) bool {
+		if m.Kind == moldcast.Unsequenced {
+			r.unenteredMarks++
+		}
 		if refused {
 			r.refuseMark(l, m)
 		} else {
@@ -351,14 +366,13 @@ func (r *Recording) Mark(m moldcast.Mark) {
 			r.enqueue(int64(len(r.unwritten.marks) - before))
 			r.recordRefused(l)
 		}
-		changed := l.Origin() == 0 && set(&l.Start, m.Next)
-		if m.Kind == moldcast.End && m.Next > l.End {
-			l.End = m.Next
-			l.SupersededBy = ""
-			r.writer.sessionEnded.Store(true)
-			return true
+		if !m.Unnumbered && m.Next >= l.Limit() {
+			r.showHead(l, m.Stamp)
 		}
-		return changed
+		if m.Kind == moldcast.End && m.Next > l.End {
+			r.writer.noteEnd()
+		}
+		return l.AddMark(m)
 	})
 }
 
@@ -421,11 +435,19 @@ func (r *Recording) Captured(began, until moldcast.Stamp, stats []byte) {
 	})
 }
 
-// Filled records the source from which a repair obtained a range.
-func (r *Recording) Filled(filled moldcast.Range, source string) {
-	f := Fill{FirstSeq: filled.First, LastSeq: filled.Next - 1, Time: r.view.archive.now().Time(), Node: r.writer.opts.Node, Source: source}
+// Filled records from where a repair or an import has obtained messages. It sets the node,
+// and a time that is zero. A later call for an import with the same source and time replaces it.
+func (r *Recording) Filled(f Fill) {
+	f.Node = r.writer.opts.Node
+	if f.Time.IsZero() {
+		f.Time = r.view.archive.now().Time()
+	}
+	note := ledger.Notes{Fills: []Fill{f}}
+	if f.Imported > 0 {
+		note = ledger.Notes{Imports: []Fill{f}}
+	}
 	r.update(func(*ledger.Ledger) bool {
-		r.addNote(ledger.Notes{Fills: []Fill{f}}, len(source))
+		r.addNote(note, len(f.Source))
 		return false
 	})
 }
@@ -481,7 +503,7 @@ func (r *Recording) Held() moldcast.Held {
 		if h.Ended {
 			h.End = l.End
 		}
-		h.Joins = slices.DeleteFunc(l.Remaining(), func(d moldcast.Doubt) bool { return !d.IsJoin() || d.State != moldcast.Open })
+		h.Joins = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenJoin() })
 		held = slices.Clone(l.Held.Ranges())
 	})
 

@@ -69,8 +69,8 @@ func (r *run) abandon() {
 	r.view.locked(func(h *holdings) { h.detach(r) })
 }
 
-// enter makes a record at an offset of the journal readable.
-func (r *run) enter(at int64, rec record.Record) {
+// Enter makes a record at an offset of the journal readable.
+func (r *run) Enter(at int64, rec record.Record) {
 	notes, ok := journal.Check(rec)
 	if !ok {
 		return
@@ -88,6 +88,9 @@ func (r *run) enter(at int64, rec record.Record) {
 			r.totals.Marks.Include(marks)
 		case record.KindNotes:
 			r.addNotes(h, at, notes)
+		}
+		if w := h.recording; w != nil && r.journal.own {
+			w.unenteredMarks -= min(w.unenteredMarks, marks.Unsequenced+notes.LostMarks)
 		}
 		r.size += rec.Size()
 		r.index.Add(rec.Kind, rec.TimedRange, record.Span{At: at, End: at + rec.Size()})
@@ -208,40 +211,30 @@ func (r *run) setDurable(synced journal.SlotRun, growing bool) {
 	})
 }
 
-// reconcile compares a run of a damaged journal with its entry in the slot. What the
-// damaged records may have held is restored from there, or counts as lost.
-func (r *run) reconcile(synced journal.SlotRun, syncedLength int64, beyondSync journal.Count) {
+// reconcile compares a run with its entry in the slot, because records are damaged or were
+// not written. What they may have held is restored from there, or counts as lost.
+func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync journal.Count) {
 	var damaged []moldcast.Range
-	r.view.locked(func(h *holdings) {
+	r.view.locked(func(now *holdings) {
 		if r.sealed {
 			return
 		}
-		if r.isNewest(h) {
-			r.restoreFacts(&h.ledger, synced, r.factsAt < syncedLength)
+		if r.isNewest(now) {
+			synced.Restore(&now.ledger, r.factsAt < h.Length)
+			r.notes.Facts = new(now.ledger.Facts)
 		}
 		found := r.count()
-		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced {
+		mayYetBeWritten := h.Growing && synced.Refused != 0
+		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced && !mayYetBeWritten {
 			r.totals.Marks.Unsequenced += synced.Unsequenced - unsequenced
 			r.damagedMarks += synced.Unsequenced - unsequenced
 		}
 		// If no synced message is missing, the open gaps are not damage.
 		if found.Messages-beyondSync.Messages < synced.Messages {
-			damaged = h.ledger.Settled.Missing(synced.Stored)
+			damaged = now.ledger.Settled.Missing(synced.Stored)
 		}
 	})
 	r.markDamaged(damaged)
-}
-
-// restoreFacts gives the ledger and the run the bounds that the slot has.
-func (r *run) restoreFacts(l *ledger.Ledger, synced journal.SlotRun, slotIsNewer bool) {
-	l.Join(ledger.Facts{Start: synced.First, Known: synced.Known, End: synced.End})
-	// An end hides what is missing after it. The entry of a new run has no bounds yet.
-	endWasWithdrawn := slotIsNewer && synced.First != 0 && synced.End < l.End
-	if endWasWithdrawn {
-		l.End = synced.End
-		l.Revision++ // Otherwise an earlier copy would bring the end back.
-	}
-	r.notes.Facts = new(l.Facts)
 }
 
 // isNewest reports whether no later writer or file knows the recording better than
@@ -256,6 +249,7 @@ func (r *run) file() File {
 	f := File{View: r.view, Name: r.journal.Name(), State: InJournal, run: r}
 	f.Label = f.Name
 	f.Number = r.journal.Number
+	f.Journal = r.journal.Magic
 	r.view.locked(func(*holdings) {
 		f.Totals = r.totals
 		f.Notes = r.notes

@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
@@ -60,9 +61,12 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 		return failure
 	}
 	if faults := j.faults(); len(faults) > 0 {
-		if err := j.dir.archive.Audit(AuditEntry{Event: history.AuditDamage, File: j.Name(), Reason: someOf(faults)}); err != nil {
+		if err := j.dir.archive.Audit(AuditEntry{Event: history.AuditDamage, File: j.Name(), Reason: disk.SomeOf(faults)}); err != nil {
 			return err
 		}
+	}
+	if err := j.logSealed(); err != nil {
+		return err
 	}
 	return j.remove(ctx)
 }
@@ -106,7 +110,7 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 	if err != nil {
 		return err
 	}
-	if err := r.compareTable(ctx, temp); err != nil {
+	if err := r.compareTable(ctx, temp, s.Magic); err != nil {
 		return fmt.Errorf("read back %s: %w", temp, err)
 	}
 	s.SHA256, s.Size, err = disk.HashFile(ctx, dir.Opener(temp))
@@ -158,7 +162,10 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err != nil {
 		return segment.Summary{}, err
 	}
-	s := segment.Summary{Recording: v.name, Number: r.journal.Number, Magic: r.journal.Magic, Sealed: a.opts.Clock().UTC(), Node: a.opts.Node}
+	s := segment.Summary{
+		Recording: v.name, Number: r.journal.Number, Journal: r.journal.Magic, Magic: record.NewMagic(),
+		Sealed: a.opts.Clock().UTC(), Node: a.opts.Node,
+	}
 	w := segment.NewWriter(f, s, plan, a.opts.BlockSize)
 	defer func() {
 		closeErr := w.Close()
@@ -174,7 +181,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err != nil {
 		return s, err
 	}
-	if err := r.openMarks().each(w.AddMarks); err != nil {
+	if err := r.openMarks().Each(w.AddMarks); err != nil {
 		return s, err
 	}
 	var notes ledger.Notes
@@ -198,9 +205,9 @@ func (r *run) firstCopies(pieces []moldcast.Piece) []moldcast.Piece {
 }
 
 // compareTable reads a new segment and compares every packet with the journal.
-func (r *run) compareTable(ctx context.Context, name string) error {
+func (r *run) compareTable(ctx context.Context, name string, m record.Magic) error {
 	open := r.journal.dir.disk.Opener(name)
-	t, err := segment.Open(open, r.journal.Magic)
+	t, err := segment.Open(open, m)
 	if err != nil {
 		return err
 	}
@@ -212,7 +219,7 @@ func (r *run) compareTable(ctx context.Context, name string) error {
 	if err := r.each(ctx, c.Pieces); err != nil {
 		return err
 	}
-	if err := r.openMarks().each(c.Marks); err != nil {
+	if err := r.openMarks().Each(c.Marks); err != nil {
 		return err
 	}
 	_, err = segment.ReadSeal(open)

@@ -22,45 +22,20 @@ const (
 
 // The sealer turns finished journals into segments, one journal at a time.
 type sealer struct {
-	archive  *Archive
-	ctx      context.Context // ends when the archive is closed
-	cancel   context.CancelFunc
-	wake     chan struct{}
-	requests chan chan error // from Seal, which then wakes the sealer and waits for the result
-	progress chan Progress   // to Seal, if it is waiting
-	sealed   chan struct{}   // makes throttle look again
-	done     chan struct{}
-	trouble  background.Trouble
+	*background.Worker
+	archive *Archive
+	sealed  chan struct{} // makes throttle look again
+	trouble background.Trouble
 }
 
 func newSealer(a *Archive) *sealer {
-	s := &sealer{
-		archive:  a,
-		wake:     make(chan struct{}, 1),
-		requests: make(chan chan error, 1),
-		progress: make(chan Progress),
-		sealed:   make(chan struct{}, 1),
-		done:     make(chan struct{}),
-	}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
-	return s
-}
-
-func (s *sealer) run() {
-	defer close(s.done)
-	background.Schedule{Every: sealEvery, Longest: maxSealDelay, Wake: s.wake}.Run(s.ctx, s.pass)
+	return &sealer{Worker: background.NewWorker(), archive: a, sealed: make(chan struct{}, 1)}
 }
 
 // pass seals what is finished, and answers one call of Seal.
-func (s *sealer) pass() (failed bool) {
-	var result chan error
-	select {
-	case result = <-s.requests:
-	default:
-	}
+func (s *sealer) pass(answer func(error) bool) (failed bool) {
 	failure, unreadable := s.sealAll()
-	if result != nil {
-		result <- failure
+	if answer(failure) {
 		failure = nil
 	}
 	err := cmp.Or(failure, unreadable)
@@ -77,7 +52,7 @@ func (s *sealer) throttle() {
 	for s.archive.opts.Batch && s.archive.local.journals.unsealed() >= maxUnsealed && s.trouble.Load() == nil {
 		select {
 		case <-s.sealed:
-		case <-s.ctx.Done():
+		case <-s.Context().Done():
 			return
 		}
 	}
@@ -90,39 +65,18 @@ func (a *Archive) Seal(ctx context.Context, progress func(Progress)) error {
 	if err := a.flush(ctx, true); err != nil {
 		return err
 	}
-	for requests, result := a.sealer.requests, make(chan error, 1); ; {
-		select {
-		case requests <- result:
-			requests = nil
-			signal(a.sealer.wake)
-		case p := <-a.sealer.progress:
-			if progress != nil {
-				progress(p)
-			}
-		case err := <-result:
-			return err
-		case <-a.sealer.done:
-			return ErrClosed
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if err := a.sealer.Await(ctx, progress); err != background.ErrStopped {
+		return err
 	}
-}
-
-// report passes the progress to a call of Seal, and never waits.
-func (s *sealer) report(p Progress) {
-	select {
-	case s.progress <- p:
-	default:
-	}
+	return ErrClosed
 }
 
 // sealAll seals every finished journal. One that fails does not stop the others.
 // A left-behind journal that is unreadable does not fail the current job.
 func (s *sealer) sealAll() (failure, unreadable error) {
-	defer signal(s.sealed)
+	defer background.Signal(s.sealed)
 	journals, failure := s.archive.local.journals.list()
-	m := &background.Meter{Report: s.report}
+	m := &background.Meter{Report: s.Report}
 	var ready []*openJournal
 	for _, j := range journals {
 		// The scan runs at normal priority, because Record may wait for it.
@@ -139,10 +93,10 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 	for _, j := range ready {
 		err := s.seal(j, m)
 		failure = cmp.Or(failure, err)
-		if s.ctx.Err() != nil {
+		if s.Context().Err() != nil {
 			return ErrClosed, nil
 		}
-		signal(s.sealed)
+		background.Signal(s.sealed)
 	}
 	s.trouble.Set(cmp.Or(failure, unreadable), s.archive.opts.Clock())
 	return failure, unreadable
@@ -151,8 +105,8 @@ func (s *sealer) sealAll() (failure, unreadable error) {
 // seal seals one journal. Beside a capture it runs at a low priority.
 func (s *sealer) seal(j *openJournal, m *background.Meter) (err error) {
 	if s.archive.opts.Batch {
-		return j.seal(s.ctx, m)
+		return j.seal(s.Context(), m)
 	}
-	background.WithLowPriority(func() { err = j.seal(s.ctx, m) })
+	background.WithLowPriority(func() { err = j.seal(s.Context(), m) })
 	return err
 }

@@ -35,6 +35,9 @@ type storedSegment struct {
 	name, label string
 	spare       bool
 	loaded      time.Time
+	unlisted    bool        // the manifest lacks it
+	removed     atomic.Bool // the manifest says that it was pruned
+	unrecorded  atomic.Bool // the audit log lacks it
 	pruned      atomic.Bool
 	upload      atomic.Pointer[history.Upload]
 
@@ -47,9 +50,12 @@ func (s *storedSegment) id() fileID { return fileID{s.rank, s.Number} }
 
 func compareSegments(a, b *storedSegment) int { return a.id().compare(b.id()) }
 
-// preferredTo chooses between two copies of a message. The lowest rank wins, so that the
-// times come from one clock. Then the later segment wins, because it holds a repair.
+// preferredTo chooses between two copies of a message. A recorded segment wins. Then the lowest
+// rank wins, so that the times come from one clock, and then the later segment, which holds a repair.
 func (s *storedSegment) preferredTo(o *storedSegment) bool {
+	if isForeign := o.unrecorded.Load(); isForeign != s.unrecorded.Load() {
+		return isForeign
+	}
 	if s.rank != o.rank {
 		return s.rank < o.rank
 	}
@@ -57,7 +63,7 @@ func (s *storedSegment) preferredTo(o *storedSegment) bool {
 }
 
 func (s *storedSegment) replaces(r *run) bool {
-	return s.id() == r.id() && s.Magic == r.journal.Magic
+	return s.id() == r.id() && s.Journal == r.journal.Magic
 }
 
 func (s *storedSegment) setUpload(u *history.Upload) {
@@ -70,7 +76,7 @@ func (s *storedSegment) setUpload(u *history.Upload) {
 // file describes the segment as it is now.
 func (s *storedSegment) file() File {
 	f := File{
-		View: s.view, Name: s.name, Label: s.label, Rank: s.rank, Spare: s.spare,
+		View: s.view, Name: s.name, Label: s.label, Rank: s.rank, Spare: s.spare, Unlisted: s.unlisted,
 		Loaded: s.loaded, Upload: s.upload.Load(), Info: s.Info, segment: s,
 	}
 	switch {
@@ -186,8 +192,13 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 		return pieces, nil
 	}
 	s.forget() // The copy may be restored, and the cache would outlive this process.
+	var faults []Fault
 	for _, lost := range s.markDamaged(suspect) {
 		s.view.logDamage(s.name, lost)
+		faults = append(faults, Unreadable(s.file(), lost, "they are damaged"))
+	}
+	if len(faults) > 0 && !disk.NotExist(err) { // Each process sees a missing file by itself.
+		s.view.addFindings(faults...)
 	}
 	return nil, nil
 }
@@ -225,4 +236,22 @@ func (s *storedSegment) markDamaged(within moldcast.Range) (lost []moldcast.Rang
 		}
 	})
 	return lost
+}
+
+// markIntact resumes the use of the segment within a range.
+func (s *storedSegment) markIntact(within moldcast.Range) {
+	wasDamaged := false
+	s.view.locked(func(h *holdings) {
+		for part := range ledger.Parts(&s.damaged, within, true) {
+			wasDamaged = true
+			s.damaged.Remove(part)
+			if !s.pruned.Load() {
+				h.ledger.Held.Add(part)
+				h.ledger.AddSynced(part)
+			}
+		}
+	})
+	if wasDamaged {
+		s.view.archive.tables.Remove(s) // The open file may have been replaced.
+	}
 }

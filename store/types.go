@@ -1,13 +1,15 @@
 package store
 
 import (
-	"fmt"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/info"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // These types belong to internal packages, and callers need them too.
@@ -15,7 +17,7 @@ type (
 	// Ref names a recording: one take, counted from 1, of a session on a channel.
 	Ref = disk.Ref
 
-	// Fill records where a repair obtained a range. Both ends are inclusive.
+	// Fill records from where a repair or an import obtained messages. Both ends are inclusive.
 	Fill = ledger.Fill
 
 	// CaptureInfo holds the counters of one capture process for a recording.
@@ -31,12 +33,32 @@ type (
 	// does not follow the line before it.
 	Break = history.Break
 
+	// Info describes a recording. It is an element of `sessions --json`.
+	Info = info.Info
+
+	// Summary is Info with the holes that are not awaited.
+	Summary = info.Summary
+
+	// State says whether a recording still grows.
+	State = info.State
+
+	// Verdict says whether a recording is complete.
+	Verdict = verdict.Verdict
+
+	// Fault is damage in one file, or a difference from the inventory.
+	Fault = verdict.Fault
+
+	// Space describes the file system of an archive.
+	Space = disk.Space
+
 	// Progress says how many bytes of a long job are done.
 	Progress = background.Progress
 )
 
 // The events that callers write to the audit log. Package history lists all events.
 const (
+	AuditAccepted  = history.AuditAccepted
+	AuditImport    = history.AuditImport
 	AuditRepair    = history.AuditRepair
 	AuditUnchecked = history.AuditUnchecked
 )
@@ -51,23 +73,28 @@ func ParseRef(name string) (r Ref, ok bool) { return disk.ParseRef(name) }
 // . _ : - and is neither "." nor "..".
 func ValidChannel(name string) bool { return disk.ValidChannel(name) }
 
-// Fault is damage in one file.
-type Fault struct {
-	Session  string       `json:"session,omitempty"`
-	File     string       `json:"file"`                // relative to the archive
-	FirstSeq moldcast.Seq `json:"first_seq,omitempty"` // the affected messages, inclusive, or 0
-	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
-	Problem  string       `json:"problem"`
-}
+// The states of a recording. Package info defines them.
+const (
+	Live   = info.Live
+	Ended  = info.Ended
+	Opened = info.Opened
+)
+
+// The verdicts, from the best to the worst. Package verdict defines them.
+const (
+	Complete   = verdict.Complete
+	Intact     = verdict.Intact
+	Unverified = verdict.Unverified
+	Incomplete = verdict.Incomplete
+)
+
+// Verdicts lists all verdicts from the best to the worst.
+func Verdicts() []Verdict { return slices.Clone(verdict.All) }
+
+// WorstOf returns the verdict of several recordings. Nothing at all is not complete.
+func WorstOf(list []Summary) Verdict { return info.WorstOf(list) }
 
 // NewFault describes a problem with a file of a recording. The range may be zero.
 func NewFault(ref Ref, file string, r moldcast.Range, problem string) Fault {
-	return Fault{Session: ref.String(), File: file, FirstSeq: r.First, LastSeq: ledger.LastOf(r), Problem: problem}
-}
-
-func (f Fault) String() string {
-	if f.FirstSeq == 0 {
-		return fmt.Sprintf("%s: %s", f.File, f.Problem)
-	}
-	return fmt.Sprintf("%s: messages %d..%d: %s", f.File, f.FirstSeq, f.LastSeq, f.Problem)
+	return Fault{Session: ref.String(), File: file, Problem: problem}.At(r)
 }

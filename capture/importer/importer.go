@@ -46,6 +46,7 @@ type Config struct {
 	Seal     func(*store.Archive) error     // called last, if all messages are durable
 	Progress func(done, total uint64)       // in bytes read
 	Log      *slog.Logger
+	By       string // the user, for the audit log
 }
 
 // A UsageError means that the Config does not fit the files. Nothing was imported.
@@ -188,6 +189,14 @@ func (im *importer) finish() (err error) {
 	if err == nil {
 		err = im.Seal(im.archive)
 	}
+	var refs []store.Ref
+	for _, r := range im.report.Sessions {
+		refs = append(refs, r.Ref)
+	}
+	if err == nil && len(refs) > 0 {
+		err = im.archive.TakeInventory(refs...)
+	}
 	closeErr := im.archive.Close()
+	im.report.addVerdicts(im.archive)
 	return cmp.Or(err, closeErr)
 }

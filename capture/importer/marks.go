@@ -53,7 +53,7 @@ func (t *take) Mark(m moldcast.Mark) {
 	m.Line = t.line(m.Line)
 	switch m.Kind {
 	case moldcast.End:
-		if end, _ := t.View().Ended(); end != m.Next {
+		if end, _ := t.View().Ended(); end != m.Next && t.beginChange() == nil {
 			t.Recording.Mark(m)
 		}
 		return
@@ -76,7 +76,7 @@ func (t *take) Mark(m moldcast.Mark) {
 		n.file, n.seen = file, 0
 	}
 	n.seen++
-	if n.seen > n.stored {
+	if n.seen > n.stored && t.beginChange() == nil {
 		n.stored++
 		t.Recording.Mark(m)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/store"
 )
 
 // maxListed bounds the lists of faults, notes and refused flows.
@@ -14,19 +15,22 @@ const maxListed = 100
 
 // Report is the result of `import --json`.
 type Report struct {
-	Files       []*File  `json:"files"`
-	Streams     []Flow   `json:"streams"`
-	Refused     []Flow   `json:"refused"` // the first 100 flows that are not streams
-	Sessions    []Result `json:"sessions"`
-	Messages    uint64   `json:"messages"` // This and the next four are sums over Sessions.
-	Duplicates  uint64   `json:"duplicates"`
-	Conflicts   uint64   `json:"conflicts"`
-	NotStored   uint64   `json:"not_stored"`
-	Holes       int      `json:"holes"`
-	Faults      int64    `json:"faults"`
-	FaultList   []Fault  `json:"fault_list"` // the first 100
-	Notes       []string `json:"notes"`      // the first 100 assumptions and oddities; they are not faults
-	Interrupted bool     `json:"interrupted"`
+	Verdict     store.Verdict `json:"verdict"` // of Sessions
+	Files       []*File       `json:"files"`
+	Streams     []Flow        `json:"streams"`
+	Refused     []Flow        `json:"refused"` // the first 100 flows that are not streams
+	Sessions    []Result      `json:"sessions"`
+	Messages    uint64        `json:"messages"` // This and the next four are sums over Sessions.
+	Duplicates  uint64        `json:"duplicates"`
+	Conflicts   uint64        `json:"conflicts"`
+	NotStored   uint64        `json:"not_stored"`
+	Holes       int           `json:"holes"`
+	Faults      int64         `json:"faults"`
+	FaultList   []Fault       `json:"fault_list"` // the first 100
+	Notes       []string      `json:"notes"`      // the first 100 assumptions and oddities; they are not faults
+	Interrupted bool          `json:"interrupted"`
+
+	Recordings []store.Summary `json:"-"` // as in Sessions
 }
 
 // File is one input.
@@ -71,7 +75,7 @@ func (f Fault) String() string { return strings.TrimPrefix(f.place+": "+f.Reason
 
 // newReport returns a Report whose empty lists are [] in JSON.
 func newReport() Report {
-	return Report{Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{}, Notes: []string{}}
+	return Report{Verdict: store.WorstOf(nil), Streams: []Flow{}, Refused: []Flow{}, Sessions: []Result{}, FaultList: []Fault{}, Notes: []string{}}
 }
 
 func appendBounded[T any](list []T, item T) []T {
@@ -121,6 +125,16 @@ func (r *Report) add(s Result) {
 			Reason: "they may not be stored; import the file again when the disk works",
 		})
 	}
+}
+
+// addVerdicts completes the results. The archive may be closed.
+func (r *Report) addVerdicts(a *store.Archive) {
+	for i := range r.Sessions {
+		summary := a.Loaded(r.Sessions[i].Ref).Summary()
+		r.Sessions[i].Verdict = summary.Verdict
+		r.Recordings = append(r.Recordings, summary)
+	}
+	r.Verdict = store.WorstOf(r.Recordings)
 }
 
 func (r *Report) addFlows(s *streams) {

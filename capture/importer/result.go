@@ -13,6 +13,7 @@ type Result struct {
 	Channel     string            `json:"channel"`
 	Session     string            `json:"session"`
 	Take        int               `json:"take"`
+	Verdict     store.Verdict     `json:"verdict"`
 	FirstSeq    moldcast.Seq      `json:"first_seq"`
 	NextSeq     moldcast.Seq      `json:"next_seq"`
 	HeadSeq     moldcast.Seq      `json:"head_seq"`
@@ -32,6 +33,7 @@ type Result struct {
 
 // finish records the new holes of t, makes it durable and completes its result.
 func (t *take) finish() error {
+	t.storeOrigin()
 	info, r := t.View().Info(), &t.result
 	r.Ref = t.Ref()
 	r.Channel = info.Channel

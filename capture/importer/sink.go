@@ -142,6 +142,7 @@ type take struct {
 	capture.Adapter
 	channel  *channel
 	result   Result
+	origin   origin
 	created  bool  // by the current file
 	used     bool  // a packet belonged to it
 	previous *take // the current take of the name when this one was created, or nil
@@ -199,8 +200,16 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 	}
 	t.used = true
 	p.Line = t.line(p.Line)
+	if t.origin.file != t.channel.im.current && t.addsTo(p.Range()) {
+		if err := t.beginChange(); err != nil {
+			return 0, err
+		}
+	}
 	stored, err := t.Recording.Append(p)
 	t.check(err)
+	if stored > 0 {
+		t.noteAdded(p.Range(), stored)
+	}
 	if err == nil {
 		t.result.Messages += uint64(stored)
 		t.result.Duplicates += uint64(p.Msgs.Len() - stored)

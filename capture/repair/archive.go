@@ -40,6 +40,9 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 		if err != nil {
 			return nil, err
 		}
+		if sharesSegment(v, ours) { // That also works if nothing of ours can be read.
+			return v, nil
+		}
 		if v.Feed() != ours.Feed() {
 			continue
 		}
@@ -66,9 +69,34 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
 }
 
+// sharesSegment reports whether one recording is a copy of the other.
+func sharesSegment(x, y *store.View) bool {
+	return slices.ContainsFunc(x.Segments(), func(a store.File) bool {
+		return a.SHA256 != "" && slices.ContainsFunc(y.Segments(), func(b store.File) bool { return a.SHA256 == b.SHA256 })
+	})
+}
+
 func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Ref().String() }
 
 func (s *archiveSource) Coverage() []moldcast.Range { return s.view.Coverage() }
+
+// Doubts also has the accepted doubts, and the faults. A backup has those of its original.
+func (s *archiveSource) Doubts() (ranges []moldcast.Range) {
+	info := s.view.Info()
+	for _, d := range info.Doubts {
+		ranges = append(ranges, d.Range)
+	}
+	for _, f := range info.Faults {
+		switch {
+		case f.Unreadable: // These messages are not delivered.
+		case f.FirstSeq != 0:
+			ranges = append(ranges, f.Seqs())
+		default:
+			ranges = append(ranges, s.view.Extent())
+		}
+	}
+	return ranges
+}
 
 func (s *archiveSource) Reach(_ context.Context, _, _ []moldcast.Range) error { return nil }
 

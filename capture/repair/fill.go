@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 const (
@@ -48,6 +49,9 @@ type source interface {
 
 	// Coverage lists what the source may hold.
 	Coverage() []moldcast.Range
+
+	// Doubts lists the ranges in which the source itself may be wrong, in any order.
+	Doubts() []moldcast.Range
 }
 
 // ConflictError means that a source has different messages under the same numbers.
@@ -68,6 +72,7 @@ type Result struct {
 	Messages      uint64            `json:"messages"` // stored
 	Compared      uint64            `json:"compared"` // stored messages that a source was found to match
 	Filled        []store.Fill      `json:"filled"`
+	Proved        []moldcast.Doubt  `json:"proved,omitempty"`
 	Remaining     moldcast.HoleList `json:"hole_list"`
 	NeverRecorded uint64            `json:"never_recorded"` // the messages 1..NeverRecorded precede the recording
 
@@ -78,6 +83,9 @@ type Result struct {
 type filler struct {
 	Result
 	w        *store.Recording
+	by       string
+	found    verify.Report // before the repair
+	proof    verify.Proof
 	log      *slog.Logger
 	progress rate.Sometimes
 	fatal    error // ends the repair; other errors end only the use of one source
@@ -86,20 +94,27 @@ type filler struct {
 	// witnesses are the highest stored messages that the current source has sent. Two takes
 	// may begin with the same messages, and a server forgets its highest ones last.
 	witnesses moldcast.Set
+
+	// These describe the current source, too.
+	delivered moldcast.Set // it has these messages as they are stored now
+	stored    moldcast.Set // the part of them that it has added
+	matched   moldcast.Seq // one past the highest message that was stored before, and is equal
 }
 
-// fill uses each source in turn. A *ConflictError or an error of the archive ends
-// it. It also fails if the beginning is still missing and a source of it has another
-// take. The result is always valid, and it is durable once w is closed.
-func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
-	f := &filler{w: w, log: log, progress: rate.Sometimes{Interval: logEvery}}
+func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Report) *filler {
+	f := &filler{w: w, by: by, found: found, log: log, progress: rate.Sometimes{Interval: logEvery}}
 	f.Result = Result{Holes: len(w.View().Holes()), Filled: []store.Fill{}}
 	f.progress.Do(func() {}) // A short repair logs no progress.
+	return f
+}
+
+// run uses each source in turn. A *ConflictError next to a hole, or an error of the archive,
+// ends it. It also fails if the beginning is still missing and a source of it has another
+// take. The result is always valid, and it is durable once the recording is closed.
+func (f *filler) run(ctx context.Context, sources []source) error {
+	w, log := f.w, f.log
 	for _, src := range sources {
-		err := f.fillHoles(ctx, src)
-		if err == nil {
-			f.fillBeginning(ctx, src)
-		}
+		err := f.useSource(ctx, src)
 		if f.fatal == nil {
 			f.fatal = ctx.Err()
 		}
@@ -112,15 +127,39 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 	}
 	f.Remaining = w.View().Holes()
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
-		log.Warn("a source has failed, but others had all missing messages", "session", w.Ref(), "err", errors.Join(f.failures...))
+		log.Warn("a source has failed, but no message is missing", "session", w.Ref(), "err", errors.Join(f.failures...))
 	}
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.NeverRecorded > 0 && f.refused != nil {
-		return f.Result, cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
+		return cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
 	} else if f.refused != nil {
 		log.Warn("a source was refused, but another had the messages before the late join", "session", w.Ref(), "err", f.refused)
 	}
-	return f.Result, f.fatal
+	return f.fatal
+}
+
+// useSource runs the steps that need the same source. A failure to prove something only
+// leaves the doubt.
+func (f *filler) useSource(ctx context.Context, src source) error {
+	f.delivered.Clear()
+	f.matched = 0
+	defer f.reportFills(src)
+	endErr := f.findEnd(ctx, src)
+	if f.fatal != nil || errors.Is(endErr, errOtherTake) {
+		return endErr
+	}
+	if err := f.fillHoles(ctx, src); err != nil {
+		return err
+	}
+	f.fillBeginning(ctx, src)
+	if f.fatal != nil || ctx.Err() != nil {
+		return nil
+	}
+	proofErr := f.prove(ctx, src)
+	if proofErr != nil {
+		return fmt.Errorf("%s proves nothing: %w", src.Name(), proofErr)
+	}
+	return endErr
 }
 
 func (f *filler) fillHoles(ctx context.Context, src source) error {
@@ -128,10 +167,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	if len(holes) == 0 {
 		return nil
 	}
-	var missing []moldcast.Range
-	for _, h := range holes {
-		missing = append(missing, h.Range)
-	}
+	missing := rangesOf(holes)
 	edges := edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage()))
 	if err := src.Reach(ctx, edges, missing); err != nil {
 		return err
@@ -149,8 +185,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	} else if same == 0 {
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
 	}
-	var stored moldcast.Set
-	defer f.recordSource(&stored, src)
+	isJudged := map[moldcast.Range]bool{}
 	var batch []moldcast.Piece
 	var size int
 	var due time.Time // The first piece is stored at once, so that there is a witness.
@@ -161,12 +196,16 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
+		if hole := holeOf(holes, p.First).Range; !isJudged[hole] {
+			isJudged[hole] = true
+			f.noteJoin(src, hole)
+		}
 		batch = append(batch, clonePiece(p))
 		size += pieceBytes + len(p.Msgs.Framed())
 		if size < batchBytes && time.Now().Before(due) {
 			return nil
 		}
-		err := f.store(ctx, src, batch, &stored)
+		err := f.store(ctx, src, batch)
 		batch, size = batch[:0], 0
 		due = time.Now().Add(batchTime)
 		return err
@@ -174,7 +213,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	if err != nil {
 		return err
 	}
-	return f.store(ctx, src, batch, &stored)
+	return f.store(ctx, src, batch)
 }
 
 // fillBeginning fetches the messages before a late join, unless retention has
@@ -212,8 +251,6 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 	} else if same < edge.Count() {
 		return fmt.Errorf("%s has only %d of the first %d stored messages, so it cannot be compared", src.Name(), same, edge.Count())
 	}
-	var stored moldcast.Set
-	defer f.recordSource(&stored, src)
 	for next := info.FirstSeq; next > 1; {
 		step := moldcast.Range{First: next - min(next-1, stepMessages), Next: next}
 		pieces, err := fetchEnd(ctx, src, step)
@@ -228,11 +265,14 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		for i := range pieces {
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
 		}
-		if err := f.store(ctx, src, pieces, &stored); err != nil {
+		if len(pieces) > 0 && overlapsAny(src.Doubts(), step) {
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: step.First, Next: info.FirstSeq + 1}})
+		}
+		if err := f.store(ctx, src, pieces); err != nil {
 			return err
 		}
 		next = step.First
-		if !stored.Contains(next) {
+		if !f.stored.Contains(next) {
 			break
 		}
 	}
@@ -274,6 +314,10 @@ func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range
 		}
 		if n == p.Range().Len() {
 			f.addWitnesses(p.Range())
+			f.delivered.Add(p.Range())
+			if !f.stored.Contains(p.First) {
+				f.matched = max(f.matched, p.Range().Next)
+			}
 		}
 		f.Compared += n
 		same += n
@@ -330,13 +374,15 @@ func errRestarted(src source, changed moldcast.Seq) error {
 }
 
 // store appends pieces in their order, if src still has the same take.
-func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece, stored *moldcast.Set) error {
+func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece) error {
 	if len(pieces) == 0 {
 		return nil
 	}
 	if err := f.recheck(ctx, src); err != nil {
 		return err
 	}
+	var added moldcast.Set
+	defer f.recordSource(&added, src)
 	for _, p := range pieces {
 		n, err := f.w.Append(p)
 		if err != nil {
@@ -345,7 +391,7 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece,
 		}
 		f.Messages += uint64(n)
 		if n > 0 {
-			stored.Add(p.Range())
+			added.Add(p.Range())
 			f.addWitnesses(p.Range())
 		}
 	}
@@ -353,11 +399,21 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece,
 	return nil
 }
 
-func (f *filler) recordSource(stored *moldcast.Set, src source) {
-	for _, r := range stored.Ranges() {
-		f.w.Filled(r, src.Name())
+// recordSource stores from where some messages came.
+func (f *filler) recordSource(added *moldcast.Set, src source) {
+	for _, r := range added.Ranges() {
+		f.w.Filled(store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: src.Name(), By: f.by})
+		f.stored.Add(r)
+		f.delivered.Add(r)
+	}
+}
+
+// reportFills ends the use of a source.
+func (f *filler) reportFills(src source) {
+	for _, r := range f.stored.Ranges() {
 		f.Filled = append(f.Filled, store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: src.Name()})
 	}
+	f.stored.Clear()
 }
 
 func (f *filler) logProgress() {
@@ -374,6 +430,18 @@ func mergeAdjacent(holes []moldcast.Hole) (merged []moldcast.Hole) {
 		}
 	}
 	return merged
+}
+
+func rangesOf(holes []moldcast.Hole) (ranges []moldcast.Range) {
+	for _, h := range holes {
+		ranges = append(ranges, h.Range)
+	}
+	return ranges
+}
+
+// holeOf returns the hole that contains q.
+func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
+	return holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
 }
 
 // edgesOf returns the parts of common that are nearest to each hole, on both sides.
@@ -411,7 +479,7 @@ func intersect(a, b []moldcast.Range) (both []moldcast.Range) {
 // interpolate estimates the time of message q from the neighbours of its hole.
 // It returns fallback if the hole has none.
 func interpolate(holes []moldcast.Hole, q moldcast.Seq, fallback moldcast.Stamp) moldcast.Stamp {
-	h := holes[sort.Search(len(holes), func(i int) bool { return holes[i].Range.Next > q })]
+	h := holeOf(holes, q)
 	if h.Before == 0 || h.After == 0 {
 		return cmp.Or(h.Before, h.After, fallback)
 	}

@@ -13,6 +13,9 @@
 // The messages before a late join are fetched too, if a source matches all of the
 // first 4,096 stored messages. They are optional, so a source that lacks them is only
 // logged. A source with another take is a failure, unless another source has them.
+//
+// A repair also ends the doubts and faults that a source proves harmless (prove.go). A
+// person can accept the others (accept.go). Holes can only be filled.
 package repair
 
 import (
@@ -22,6 +25,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +37,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
+	"github.com/moldtape/moldtape/store/restore"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -40,10 +45,13 @@ import (
 var ErrSameArchive = errors.New("this is the archive to repair; want another one")
 
 // A Job repairs one recording. Call Select, add the sources in the order of their
-// use, and call Run and Close. Only Upload and Open are optional.
+// use, and call Run and Close. Only Accept, Upload and Open are optional.
 type Job struct {
 	By  string // the user, for the audit log
 	Log *slog.Logger
+
+	// Accept, if set, is the reason for which the user accepts what cannot be proved.
+	Accept string
 
 	// Hurry limits the last seal, which also runs after an interruption.
 	Hurry context.Context
@@ -65,23 +73,43 @@ type Job struct {
 
 // Report is the result of a Job, and the output of "repair --json".
 type Report struct {
-	Session      string        `json:"session"`
-	OK           bool          `json:"ok"`
-	Snapshots    []Restored    `json:"snapshots,omitempty"`    // copied from another archive
-	Acknowledged []store.Fault `json:"acknowledged,omitempty"` // damage that costs no message
-	Faults       []store.Fault `json:"faults,omitempty"`       // damage that remains
+	Session      string             `json:"session"`
+	OK           bool               `json:"ok"`
+	Verdict      store.Verdict      `json:"verdict"`                // after the repair
+	Segments     []restore.Restored `json:"segments,omitempty"`     // replaced by their exact copies
+	Snapshots    []Restored         `json:"snapshots,omitempty"`    // copied from another archive
+	Acknowledged []store.Fault      `json:"acknowledged,omitempty"` // faults that are proved to cost no message
+	Accepted     []string           `json:"accepted,omitempty"`     // faults and doubts without a proof
+	Faults       []store.Fault      `json:"faults,omitempty"`       // that remain
+	Doubts       []moldcast.Doubt   `json:"doubts,omitempty"`       // that remain open
 	Result
+
+	acceptable bool // --accept would end a fault that remains
+}
+
+// noteRemaining adds what a verification of the recording has found.
+func (r *Report) noteRemaining(found verify.Report) {
+	r.Verdict = found.Verdict
+	r.Faults = found.Faults
+	r.Doubts = openDoubts(found.Recordings[0].Info)
+}
+
+func openDoubts(i store.Info) []moldcast.Doubt {
+	return slices.DeleteFunc(i.Doubts, func(d moldcast.Doubt) bool { return d.State != moldcast.Open })
 }
 
 // Select chooses the recording. The archive may be opened for reading, and must
 // stay open until the sources are added.
-func (j *Job) Select(a *store.Archive, ref store.Ref) (err error) {
+func (j *Job) Select(a *store.Archive, ref store.Ref) error {
 	j.oursDir = a.Dir()
-	j.ours, err = a.View(ref)
-	if err == nil && j.ours.Activity().Writing {
+	if err := a.TakeInventory(ref); err != nil {
+		return err
+	}
+	j.ours = a.Loaded(ref)
+	if j.ours.Activity().Writing {
 		return errCaptured(ref)
 	}
-	return err
+	return nil
 }
 
 func errCaptured(ref store.Ref) error {
@@ -115,7 +143,7 @@ func (j *Job) AddArchive(ctx context.Context, dir string) error {
 		a.Close()
 		return err
 	}
-	src := &archiveSource{a, v}
+	src := &archiveSource{archive: a, view: v}
 	j.sources = append(j.sources, src)
 	j.archives = append(j.archives, src)
 	return nil
@@ -136,7 +164,7 @@ func (j *Job) Close() {
 }
 
 // Run repairs the recording in a, which is opened for writing, and closes a. It
-// fails if holes or faults remain. The report is nil if the repair could not begin.
+// fails if holes, faults or open doubts remain. The report is nil if the repair could not begin.
 // What was filled before an error or an interruption is kept.
 func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	report, err := j.repair(ctx, a)
@@ -150,52 +178,100 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 		return nil, err
 	}
 	if isPatch := a.Dir() != j.oursDir; err == nil && isPatch {
-		report.Faults, err = j.verifySelected(ctx)
+		err = j.verifySelected(ctx, report)
 	}
 	if err == nil {
-		err = j.verdict(report)
+		err = j.whatRemains(report)
 	}
 	report.OK = err == nil
 	return report, err
 }
 
 func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
-	ref := j.ours.Ref()
 	// Journals that a crash left behind must not change during the verification.
 	if err := j.seal(ctx, a); err != nil {
 		return nil, err
 	}
 	// The verification turns each damaged block into a hole.
-	faults, err := j.verify(ctx, a)
+	found, err := j.verify(ctx, a)
 	if err != nil {
 		return nil, err
 	}
-	report := &Report{Session: ref.String()}
-	report.Snapshots, err = j.restoreSnapshots(ctx, a)
+	report := &Report{Session: j.ours.Ref().String(), Result: Result{Holes: found.Recordings[0].Holes, Filled: []store.Fill{}}}
+	found, err = j.restoreFiles(ctx, a, found, report)
 	if err != nil {
 		return nil, err
 	}
+	w, err := j.record(a)
+	if err != nil {
+		return nil, err
+	}
+	restored := len(report.Filled)
+	f := newFiller(w, j.Log, j.By, found)
+	f.Result = report.Result
+	err = f.run(ctx, j.sources)
+	report.Result = f.Result
+	// What was filled before an error is kept, so each of these steps always runs.
+	closeErr := w.Close()
+	auditErr := j.audit(a, report.Filled[restored:])
+	sealErr := j.seal(j.Hurry, a)
+	report.Verdict = w.View().Info().Verdict
+	if err := cmp.Or(closeErr, err, auditErr, sealErr); err != nil {
+		return report, err
+	}
+	return report, j.settle(ctx, a, found, f.proof, report)
+}
+
+// record opens the recording for writing.
+func (j *Job) record(a *store.Archive) (*store.Recording, error) {
+	ref := j.ours.Ref()
 	w, err := a.Record(ref)
 	if errors.Is(err, store.ErrLocked) {
 		return nil, errCaptured(ref)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
-	report.Result, err = fill(ctx, w, j.sources, j.Log)
-	// What was filled before an error is kept, so each of these steps always runs.
-	closeErr := w.Close()
-	auditErr := j.audit(a, report.Filled)
-	sealErr := j.seal(j.Hurry, a)
-	err = cmp.Or(closeErr, err, auditErr, sealErr)
-	if err != nil || len(faults) == 0 {
-		return report, err
+	// A deleted recording has been created anew, so it has yet to learn of its holes.
+	if err := a.TakeInventory(ref); err != nil {
+		return nil, errors.Join(err, w.Close())
 	}
-	report.Acknowledged, err = verify.Acknowledge(ctx, a, ref, j.By)
+	return w, nil
+}
+
+// restoreFiles copies segments and snapshots from other archives. It returns what is then found.
+func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.Report, r *Report) (_ verify.Report, err error) {
+	var sources []*store.View
+	for _, src := range j.archives {
+		sources = append(sources, src.view)
+	}
+	v := a.Loaded(j.ours.Ref())
+	holes := v.Holes()
+	r.Segments, err = restore.Segments(ctx, v, found.Faults, sources, j.By)
 	if err != nil {
-		return report, err
+		return found, err
 	}
-	report.Faults, err = j.verify(ctx, a)
-	return report, err
+	if len(r.Segments) > 0 {
+		if found, err = j.verify(ctx, a); err != nil {
+			return found, err
+		}
+		r.countRestored(holes, a.Loaded(j.ours.Ref()).Coverage())
+	}
+	r.Snapshots, err = j.restoreSnapshots(ctx, a)
+	return found, err
+}
+
+// countRestored counts the messages of earlier holes that the restored segments have brought back.
+func (r *Report) countRestored(holes []moldcast.Hole, held []moldcast.Range) {
+	back := intersect(rangesOf(mergeAdjacent(holes)), held)
+	var counted moldcast.Set
+	for _, s := range r.Segments {
+		for _, part := range intersect(back, counted.Missing(s.Bounds)) {
+			r.Messages += part.Len()
+			r.Filled = append(r.Filled, store.Fill{FirstSeq: part.First, LastSeq: part.Next - 1, Source: s.Source})
+		}
+		counted.Add(s.Bounds)
+	}
 }
 
 func (j *Job) seal(ctx context.Context, a *store.Archive) error {
@@ -207,22 +283,25 @@ func (j *Job) seal(ctx context.Context, a *store.Archive) error {
 	return nil
 }
 
-func (j *Job) verify(ctx context.Context, a *store.Archive) ([]store.Fault, error) {
+func (j *Job) verify(ctx context.Context, a *store.Archive) (verify.Report, error) {
 	update, end := j.Progress("verify")
 	defer end()
-	report, err := verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
-	return report.Faults, err
+	return verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 }
 
 // verifySelected verifies the archive of Select. A patch of a bucket has only the segments
 // of the recording, so it does not show the other faults of the bucket.
-func (j *Job) verifySelected(ctx context.Context) ([]store.Fault, error) {
+func (j *Job) verifySelected(ctx context.Context, r *Report) error {
 	a, err := j.open(j.oursDir)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer a.Close()
-	return j.verify(ctx, a)
+	found, err := j.verify(ctx, a)
+	if err == nil {
+		r.noteRemaining(found)
+	}
+	return err
 }
 
 // audit writes one entry for all fills.
@@ -240,14 +319,25 @@ func (j *Job) audit(a *store.Archive, filled []store.Fill) error {
 	return a.Audit(entry)
 }
 
-// verdict returns an error if holes or faults remain.
-func (j *Job) verdict(r *Report) error {
-	if len(r.Remaining) == 0 {
-		if len(r.Faults) > 0 {
-			return fmt.Errorf("%s: %s left, the first is %v", r.Session, count(len(r.Faults), "fault"), r.Faults[0])
-		}
-		return nil
+// whatRemains returns an error unless the recording is sound.
+func (j *Job) whatRemains(r *Report) error {
+	const advice = "name a source that proves it with --from, or use --accept --reason TEXT"
+	switch {
+	case len(r.Remaining) > 0:
+		return j.holesRemain(r)
+	case len(r.Faults) > 0 && r.acceptable:
+		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, count(len(r.Faults), "fault"), r.Faults[0], advice)
+	case len(r.Faults) > 0:
+		return fmt.Errorf("%s: %s left, the first is %v", r.Session, count(len(r.Faults), "fault"), r.Faults[0])
+	case len(r.Doubts) > 0:
+		return fmt.Errorf("%s: %s left, the first is %v; %s", r.Session, count(len(r.Doubts), "doubt"), r.Doubts[0], advice)
+	case !r.Verdict.Sound():
+		return fmt.Errorf("%s is %s, and no repair can change that; run verify", r.Session, r.Verdict)
 	}
+	return nil
+}
+
+func (j *Job) holesRemain(r *Report) error {
 	err := fmt.Errorf("%s: %s left, the first is %d..%d", r.Session, count(len(r.Remaining), "hole"), r.Remaining[0].Range.First, r.Remaining[0].Range.Next-1)
 	switch {
 	case len(j.sources) == 0:

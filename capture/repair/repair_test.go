@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 func message(q moldcast.Seq) string { return fmt.Sprint("message ", q) }
@@ -397,4 +398,11 @@ func TestCrashWhileALateJoinIsFilledCannotLeaveAHole(t *testing.T) {
 			t.Fatalf("message %d does not follow message %d in the journal", q, q+1)
 		}
 	}
+}
+
+// fill repairs a recording that has no faults.
+func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.Logger) (Result, error) {
+	f := newFiller(w, log, "test", verify.Report{})
+	err := f.run(ctx, sources)
+	return f.Result, err
 }

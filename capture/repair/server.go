@@ -79,6 +79,9 @@ func (s *server) Coverage() []moldcast.Range {
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
 
+// Doubts is empty, because the protocols cannot carry them.
+func (s *server) Doubts() []moldcast.Range { return nil }
+
 // Reach waits for one message.
 func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
 	// The holes come second, because their messages cannot be stored yet.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -12,13 +13,17 @@ import (
 	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
-// Inventory lists the hashes in the seals. A repair acknowledges damage in its audit log.
+func (c *catalog) TakeInventory([]store.Ref) error { return nil }
+
+func (c *catalog) StoreFindings(*store.View, []store.Fault) error { return nil }
+
+// Inventory lists the hashes in the seals. A repair settles faults in its audit log.
 func (c *catalog) Inventory(v *store.View) store.Inventory {
-	inventory := store.Inventory{Hashes: map[string]string{}}
-	entries, _, _ := c.AuditLog() // The caller checks the audit log too.
+	inventory := store.Inventory{Hashes: map[string]string{}, Settled: map[string]bool{}}
+	entries, _, _ := c.AuditLog() // CheckShared reports an error.
 	for _, e := range entries {
-		if e.Event == history.AuditAcknowledged {
-			inventory.Acknowledged = append(inventory.Acknowledged, e.SHA256)
+		if e.Settles() {
+			inventory.Settled[e.SHA256] = true
 		}
 	}
 	for f := range v.Files() {
@@ -48,8 +53,16 @@ func (c *catalog) Check(ctx context.Context, v *store.View) (faults []store.Faul
 }
 
 // CheckShared returns what the last listing has found besides the recordings.
-func (c *catalog) CheckShared([]*store.View, bool) (faults, notes []store.Fault) {
+func (c *catalog) CheckShared() store.Shared {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.faults, c.notes
+	s := store.Shared{Faults: slices.Clone(c.faults), Notes: slices.Clone(c.notes)}
+	for _, b := range c.logs.breaks {
+		if b.Acknowledged {
+			s.Notes = append(s.Notes, history.BreakFault(b))
+		} else {
+			s.Faults = append(s.Faults, history.BreakFault(b))
+		}
+	}
+	return s
 }

@@ -5,7 +5,9 @@ package cache
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -21,7 +23,7 @@ import (
 )
 
 // A cache file lies beside the segments, so the owner of the archive can delete those of
-// other users. Its name is SEQ-LABEL.books, and it ends with a CRC-32C.
+// other users. Its name is SEQ-LABEL.ORIGIN.books, and it ends with a CRC-32C.
 const (
 	suffix   = ".books"
 	maxBytes = 1 << 30 // The largest books need half of this.
@@ -34,18 +36,34 @@ type File struct {
 	Bytes int64  // of the content; set by List
 }
 
-func (f File) name() string { return fmt.Sprintf("%d-%s%s", f.Seq, f.Label, suffix) }
+// originOf returns a hash of the files that hold the messages below q. The random magic of
+// its journal stands for a file, so that the hash stays the same after a seal or a prune.
+func originOf(v *store.View, q moldcast.Seq) string {
+	var magics []record.Magic
+	for _, f := range slices.Concat(v.Segments(), slices.Collect(v.Files())) {
+		if f.Messages > 0 && f.Bounds.First < q {
+			magics = append(magics, f.Journal)
+		}
+	}
+	slices.Sort(magics)
+	sum := sha256.Sum256(fmt.Append(nil, v.Ref(), slices.Compact(magics)))
+	return hex.EncodeToString(sum[:8])
+}
+
+func nameOf(v *store.View, f File) string {
+	return fmt.Sprintf("%d-%s.%s%s", f.Seq, f.Label, originOf(v, f.Seq), suffix)
+}
 
 // parseName also accepts the name of a temporary file.
 func parseName(name string) (f File, ok bool) {
 	stem, _, _ := strings.Cut(name, ".")
-	number, label, _ := strings.Cut(stem, "-")
+	number, label, hasLabel := strings.Cut(stem, "-")
 	seq, err := strconv.ParseUint(number, 10, 64)
-	f = File{Seq: moldcast.Seq(seq), Label: label}
-	return f, err == nil && strings.HasPrefix(name, f.name())
+	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && hasLabel && strings.Contains(name, suffix)
 }
 
-// List lists the files by sequence. If the disk fails, it lists fewer.
+// List lists the files by sequence. If the disk fails, it lists fewer. It deletes those that
+// were made from other files than the recording has now, if this user may.
 func List(v *store.View) (files []File) {
 	ref := v.Ref()
 	dir, err := v.Archive().Disk()
@@ -54,10 +72,14 @@ func List(v *store.View) (files []File) {
 	}
 	names, _ := dir.List(ref.Dir()) // Without the cache, a reader is only slower.
 	for _, name := range names {
-		if f, ok := parseName(name); ok && name == f.name() {
+		switch f, ok := parseName(name); {
+		case !ok || !strings.HasSuffix(name, suffix):
+		case name == nameOf(v, f):
 			size, _ := dir.Size(ref.File(name)) // Read reports the error.
 			f.Bytes = max(0, size-crc32.Size)
 			files = append(files, f)
+		case !v.Activity().Writing: // Otherwise its process may know newer files.
+			_ = dir.Remove(ref.File(name))
 		}
 	}
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Seq, b.Seq) })
@@ -73,7 +95,7 @@ func Put(v *store.View, f File, content []byte) error {
 	if err := v.Archive().CheckRoom(); err != nil {
 		return err
 	}
-	name := v.Ref().File(f.name())
+	name := v.Ref().File(nameOf(v, f))
 	temp := fmt.Sprintf("%s.%08x%s", name, record.NewMagic(), disk.TempSuffix)
 	file, err := dir.Create(temp)
 	if err != nil {
@@ -94,7 +116,7 @@ func Read(v *store.View, f File) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	name := v.Ref().File(f.name())
+	name := v.Ref().File(nameOf(v, f))
 	file, err := dir.Open(name)
 	if err != nil {
 		return nil, err
@@ -114,7 +136,7 @@ func Read(v *store.View, f File) ([]byte, error) {
 // Remove deletes a file if this user may. Otherwise readers skip it again.
 func Remove(v *store.View, f File) {
 	if dir, err := v.Archive().Disk(); err == nil {
-		_ = dir.Remove(v.Ref().File(f.name()))
+		_ = dir.Remove(v.Ref().File(nameOf(v, f)))
 	}
 }
 

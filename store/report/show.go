@@ -44,6 +44,7 @@ type Detail struct {
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
 	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
 	FillList     []store.Fill        `json:"fill_list"`
+	ImportList   []store.Fill        `json:"import_list"`
 	CaptureList  []store.CaptureInfo `json:"capture_list"`
 	SegmentList  []SegmentInfo       `json:"segment_list"`
 	SnapshotList []snapshot.Info     `json:"snapshot_list"`
@@ -101,7 +102,9 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	if err != nil {
 		return Detail{}, err
 	}
-	_ = a.Backend().ReadHolds() // Package verify reports an unreadable audit log.
+	if err := a.TakeInventory(r); err != nil {
+		return Detail{}, err
+	}
 	d := Detail{Groups: v.Groups(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
 	d.Info = v.Info()
@@ -120,7 +123,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 // addFiles lists the files, and sums their counts and notes.
 func (d *Detail) addFiles(v *store.View) {
 	counts := traffic.NewCounts()
-	notes := ledger.Notes{Fills: []store.Fill{}, Captures: []store.CaptureInfo{}}
+	notes := ledger.Notes{Fills: []store.Fill{}, Imports: []store.Fill{}, Captures: []store.CaptureInfo{}}
 	d.SegmentList = []SegmentInfo{}
 	for f := range v.Files() {
 		info := describeFile(f)
@@ -133,6 +136,7 @@ func (d *Detail) addFiles(v *store.View) {
 		d.SegmentList = append(d.SegmentList, info)
 	}
 	d.FillList = notes.Fills
+	d.ImportList = notes.Imports
 	d.CaptureList = notes.Captures
 	d.addCounts(&counts)
 }

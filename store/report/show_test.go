@@ -21,7 +21,7 @@ func TestShowDescribesARecording(t *testing.T) {
 		p := Packet(Day1, 1500, 1510)
 		p.Line, p.Flags, p.Arrival = moldcast.AnswerLine, moldcast.Repaired, p.Time+5e6
 		Must(r.Append(p))
-		r.Filled(p.Range(), "peer")
+		r.Filled(store.Fill{FirstSeq: 1500, LastSeq: 1509, Source: "peer"})
 		r.Captured(1, 2, []byte(`{"n":1}`))
 		r.Captured(1, 3, []byte(`{"n":2}`))
 		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 9000})

@@ -101,7 +101,7 @@ func TestTimelineShowsRestartsFillsAndPrunedRanges(t *testing.T) {
 	process(func(r *store.Recording) {
 		Fill(r, 3000, 3995)
 		Must(r.Append(answerOf(3995, 4000))) // A request server has delivered these.
-		r.Filled(Between(3000, 4000), "peer:1")
+		r.Filled(fillOf(Between(3000, 4000), "peer:1"))
 	})
 	got := TimelineOf(Must(a.View(Day1)), Window{})
 	Equal(t, "series", fmt.Sprint(got.Messages, got.Repaired, got.Missing), "[0 500 1000 500] [0 0 1000 0] [0 500 500 0]")
@@ -216,4 +216,8 @@ func BenchmarkTimeline(b *testing.B) {
 		})
 		Check(a.Close())
 	}
+}
+
+func fillOf(r moldcast.Range, source string) store.Fill {
+	return store.Fill{FirstSeq: r.First, LastSeq: r.Next - 1, Source: source}
 }

@@ -6,119 +6,174 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
-	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
+// A check is the verification of one recording.
+type check struct {
+	*verifier
+	view      *store.View
+	inventory store.Inventory
+	faults    []store.Fault
+}
+
 // checkRecording fails only if a file cannot be reached.
 func (c *verifier) checkRecording(ctx context.Context, v *store.View) error {
+	k := &check{verifier: c, view: v}
+	if err := k.checkFiles(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	// The faults of shared files are found again by each command, and belong to no manifest.
+	isShared := func(f store.Fault) bool { return f.Session == "" }
+	own := slices.DeleteFunc(slices.Clone(k.inventory.Differences), isShared)
+	v.SetFindings(slices.Concat(own, k.faults))
+	summary := v.Summary()
+	summary.Faults = verdict.Union(k.inventory.Differences, k.faults, summary.Faults) // These have their remedies.
+	c.report.Recordings = append(c.report.Recordings, Recording{Summary: summary})
+	return nil
+}
+
+func (k *check) checkFiles(ctx context.Context) error {
 	// The journals come first, because one may become a segment meanwhile.
-	for f := range v.Files() {
+	for f := range k.view.Files() {
 		if f.State != store.InJournal {
 			continue
 		}
-		if _, _, err := c.read(ctx, f); err != nil {
+		if _, _, err := k.read(ctx, f); err != nil {
 			return err
 		}
 	}
-	backend := c.archive.Backend()
-	inventory := backend.Inventory(v)
-	if inventory.Audited {
-		c.audited = append(c.audited, v.Ref())
-	}
-	c.checkChain(fileFault(v.Ref(), inventory.Name, ""), inventory.Breaks, inventory.Err)
+	backend := k.archive.Backend()
+	k.inventory = backend.Inventory(k.view)
+	k.checkManifest()
 	// A repair is in a later segment than the damage, so it is checked first.
-	for _, f := range slices.Backward(inventory.Segments) {
-		if err := c.checkSegment(ctx, f, inventory); err != nil {
+	for _, f := range slices.Backward(k.inventory.Segments) {
+		if err := k.checkSegment(ctx, f); err != nil {
 			return err
 		}
 	}
-	faults, err := backend.Check(ctx, v)
-	if err != nil {
-		return err
-	}
-	r := &c.report
-	r.Faults = append(r.Faults, faults...)
-	c.checkSnapshots(ctx, v)
+	faults, err := backend.Check(ctx, k.view)
+	k.faults = append(k.faults, faults...)
+	k.checkSnapshots(ctx)
+	return err
+}
 
-	verdict := v.Verdict()
-	r.Recordings = append(r.Recordings, verdict)
-	r.Sessions++
-	r.Messages += verdict.Messages
-	r.Missing += verdict.Missing
-	return nil
+// checkManifest reports the breaks of its chain. They cost nothing by themselves, because
+// the audit log shows each segment and hold that they have lost.
+func (k *check) checkManifest() {
+	if err := k.inventory.Err; err != nil {
+		k.faults = append(k.faults, k.fault(k.inventory.Name, err.Error()))
+	}
+	for _, b := range k.inventory.Breaks {
+		f := k.fault(k.inventory.Name, b.String())
+		f.Remedy = verdict.Harmless
+		f.ID = b.ID
+		k.add(f, b.Acknowledged)
+	}
 }
 
 // read decodes a file, and reports its damaged unsequenced packets. The result is not ok
 // if the file cannot be read, which is a fault, or if it was sealed or pruned meanwhile.
-func (c *verifier) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
-	ref := f.View.Ref()
-	found, err = f.View.Check(ctx, f, &c.meter)
-	c.report.Blocks += found.Blocks
+func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
+	found, err = k.view.Check(ctx, f, &k.meter)
+	k.report.Blocks += found.Blocks
 	switch {
 	case errors.Is(err, store.ErrUnavailable):
 		return found, false, err
 	case err == store.ErrStale:
 	case err != nil:
-		c.addFault(fileFault(ref, f.Name, err.Error()))
+		k.faults = append(k.faults, k.fault(f.Name, err.Error()))
 	case found.DamagedMarks > 0:
-		problem := fmt.Sprintf("%d unsequenced packets are damaged; only a copy of this file can replace them", found.DamagedMarks)
-		c.addFault(fileFault(ref, f.Name, problem))
+		k.faults = append(k.faults, store.DamagedMarks(f, found.DamagedMarks))
 	}
 	return found, err == nil, nil
 }
 
-func (c *verifier) checkSegment(ctx context.Context, f store.File, inventory store.Inventory) error {
-	found, ok, err := c.read(ctx, f)
+func (k *check) checkSegment(ctx context.Context, f store.File) error {
+	found, ok, err := k.read(ctx, f)
 	if !ok {
 		return err
 	}
-	c.report.Segments++
-	ref := f.View.Ref()
-	want, isListed := inventory.Hashes[f.Name]
-	problem := describeDifference(found, isListed && want == "")
-	for _, lost := range found.Damaged {
-		c.addFault(store.NewFault(ref, f.Name, lost, "they are damaged, and "+problem))
+	k.report.Segments++
+	want := k.inventory.Hashes[f.Name]
+	if found.SHA256 != want {
+		k.report.segments[f.Name] = f.Bounds.Seqs()
 	}
+	problem := describeDifference(f, found, want)
+	for _, lost := range found.Damaged {
+		fault := store.Unreadable(f, lost, "they are damaged, and "+problem)
+		fault.Unreadable = !disk.NotExist(found.Lost) // A file that returns is used at once.
+		k.faults = append(k.faults, fault)
+	}
+	isUnrecorded := f.Unlisted && want == "" // The inventory has that fault.
 	switch {
 	case len(found.Damaged) > 0 || found.DamagedMarks > 0:
-	case f.Recording != ref.String():
-		c.addFault(fileFault(ref, f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
-	case !isListed:
-		line := history.Entry{Sealed: &segment.Info{Summary: f.Summary, Size: found.Size, SHA256: found.SHA256}}
-		c.addHarmless(fileFault(ref, f.Name, "the file is not in the manifest"), line, false)
-	case found.SHA256 != want:
-		id := history.HashOf([]byte(want + found.SHA256))
-		fault := fileFault(ref, f.Name, problem+"; every message has a copy that passes its checksum")
-		c.addHarmless(fault, history.Entry{Acknowledged: id}, slices.Contains(inventory.Acknowledged, id))
+	case f.Recording != k.view.Ref().String():
+		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
+	case isUnrecorded:
+	case found.SHA256 != want || f.IsLost():
+		fault := k.fault(f.Name, problem+"; every message has a copy that passes its checksum")
+		fault.ID = history.HashOf([]byte(want + found.SHA256))
+		fault.Remedy = remedyOf(f)
+		if fault.Remedy == verdict.CompareRange {
+			fault = fault.At(f.Bounds.Seqs())
+		}
+		k.add(fault, k.inventory.Settled[fault.ID])
 	}
 	return nil
 }
 
+// remedyOf says what can prove a segment that differs from its hash.
+func remedyOf(f store.File) verdict.Remedy {
+	switch {
+	case f.Marks.Unsequenced > 0: // No source has these packets under a number.
+		return verdict.AcceptOnly
+	case f.IsLost(): // Its seal may have held a doubt about any message.
+		return verdict.CompareAll
+	}
+	return verdict.CompareRange
+}
+
 // describeDifference says why a segment may not be what it should be.
-func describeDifference(found store.Checked, hashIsLost bool) string {
+func describeDifference(f store.File, found store.Checked, want string) string {
 	switch {
 	case disk.NotExist(found.Lost):
 		return "the file is missing"
 	case found.Lost != nil:
 		return found.Lost.Error()
-	case hashIsLost:
+	case want == "":
 		return "its seal object is damaged"
+	case f.IsLost():
+		return "its seal is lost"
 	}
 	return "the file differs from its SHA-256 in the manifest"
 }
 
-func (c *verifier) checkSnapshots(ctx context.Context, v *store.View) {
-	for _, info := range snapshot.List(v) {
+func (k *check) checkSnapshots(ctx context.Context) {
+	for _, info := range snapshot.List(k.view) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.report.Snapshots++
-		if err := snapshot.Check(v, info.Seq); err != nil {
-			c.addFault(fileFault(v.Ref(), v.Ref().File(disk.SnapshotName(info.Seq)), err.Error()))
+		k.report.Snapshots++
+		if err := snapshot.Check(k.view, info.Seq); err != nil {
+			k.faults = append(k.faults, k.fault(k.view.Ref().File(disk.SnapshotName(info.Seq)), err.Error()))
 		}
+	}
+}
+
+func (k *check) fault(file, problem string) store.Fault {
+	return store.NewFault(k.view.Ref(), file, moldcast.Range{}, problem)
+}
+
+func (k *check) add(f store.Fault, isSettled bool) {
+	if isSettled {
+		k.report.Notes = append(k.report.Notes, f)
+	} else {
+		k.faults = append(k.faults, f)
 	}
 }

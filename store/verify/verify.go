@@ -1,112 +1,76 @@
-// Package verify proves that recordings are complete and undamaged. It reads every
-// message, and compares each file with the list of what should exist.
+// Package verify gives recordings their verdict. It reads every message, and compares the
+// audit log, the manifests and the files with each other.
 //
-// A recording is complete if it has no hole, has lost no unsequenced packet, and no file
-// has a fault. Damage that costs no message is a fault too, until [Acknowledge] has
-// recorded it. It is then a note.
+// No fault is harmless until that is proved. [Settle] ends those for which a repair has a
+// proof, and those that a person accepts.
 package verify
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
-	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // Report is the result of Run.
 type Report struct {
-	Complete   bool            `json:"complete"` // there is no fault, and no recording has a hole or has lost an unsequenced packet
-	Sessions   int             `json:"sessions"`
-	Segments   int             `json:"segments"`
-	Blocks     int             `json:"blocks"`
-	Snapshots  int             `json:"snapshots"`
-	Messages   uint64          `json:"messages"` // that can be read
-	Missing    uint64          `json:"missing"`  // messages in holes
-	Bytes      uint64          `json:"bytes"`    // read from segments and journals
-	Recordings []store.Verdict `json:"recordings"`
-	Faults     []store.Fault   `json:"faults"`
-	Notes      []store.Fault   `json:"notes"` // damage that a repair has dealt with
+	Verdict    store.Verdict `json:"verdict"`  // the worst one
+	Complete   bool          `json:"complete"` // the verdict is store.Complete
+	Sessions   int           `json:"sessions"`
+	Segments   int           `json:"segments"`
+	Blocks     int           `json:"blocks"`
+	Snapshots  int           `json:"snapshots"`
+	Messages   uint64        `json:"messages"` // that can be read
+	Missing    uint64        `json:"missing"`  // messages in holes that are not awaited
+	Bytes      uint64        `json:"bytes"`    // read from segments and journals
+	Recordings []Recording   `json:"recordings"`
+	Faults     []store.Fault `json:"faults"`
+	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
+
+	shared     []store.Fault // those of Faults that no recording has
+	unassigned []store.Fault // see store.Shared
+
+	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
 }
 
-// Run reads the given recordings completely, or all if refs is empty. It compares each
-// file with the manifest, decodes every block, and checks the journals and the audit
-// log. It changes no file. Damage that it finds is a hole in the Views of a afterwards.
+// Recording is the result for one recording.
+type Recording struct {
+	store.Summary
+	Period *Period `json:"period,omitempty"` // see Report.Narrow
+}
+
+// Run reads the given recordings completely, or all if refs is empty. It compares each file
+// with the inventory, decodes every block, and checks the journals and the audit log.
 // The function progress may be nil.
 //
-// Damage is not an error: it is in the report. A file that cannot be reached is an error.
+// Damage is not an error: it is in the report, and in the Views of a. Run stores it with
+// View.SetFindings, and changes no other file. A file that cannot be reached is an error.
 func Run(ctx context.Context, a *store.Archive, refs []store.Ref, progress func(store.Progress)) (Report, error) {
-	c := newVerifier(a, progress)
+	c := &verifier{
+		archive: a,
+		report:  Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}},
+		meter:   background.Meter{Report: progress},
+	}
 	err := c.run(ctx, refs)
 	return c.report, err
 }
 
-// Acknowledge is the last step of a repair. It records, in the manifest and in
-// the audit log, the damage that costs no message, and returns it. Run then
-// lists exactly this damage as notes instead of faults.
-func Acknowledge(ctx context.Context, a *store.Archive, r store.Ref, by string) (acknowledged []store.Fault, err error) {
-	c := newVerifier(a, nil)
-	if err := c.run(ctx, []store.Ref{r}); err != nil || len(c.harmless) == 0 {
-		return nil, err
-	}
-	err = a.Loaded(r).Change(func(change *store.Change) error {
-		for _, h := range c.harmless {
-			if err := h.acknowledge(change, by); err != nil {
-				return err
-			}
-			acknowledged = append(acknowledged, h.fault)
-		}
-		return nil
-	})
-	return acknowledged, err
-}
-
-// harmless is a fault that costs no message, so a repair can acknowledge it.
-type harmless struct {
-	fault store.Fault
-	line  history.Entry // that acknowledges it
-}
-
-func (h harmless) acknowledge(c *store.Change, by string) error {
-	f := h.fault
-	err := c.Audit(store.AuditEntry{
-		Event: history.AuditAcknowledged, Session: f.Session, By: by, File: f.File, Reason: f.Problem, SHA256: h.line.Acknowledged,
-	})
-	if err != nil || f.File == disk.AuditFile {
-		return err
-	}
-	return c.Append(h.line)
-}
-
 // verifier is one verification.
 type verifier struct {
-	archive  *store.Archive
-	report   Report
-	meter    background.Meter
-	harmless []harmless
-	audited  []store.Ref // these recordings show actions that the audit log must have
-}
-
-func newVerifier(a *store.Archive, progress func(store.Progress)) *verifier {
-	return &verifier{
-		archive: a,
-		report:  Report{Recordings: []store.Verdict{}, Faults: []store.Fault{}, Notes: []store.Fault{}},
-		meter:   background.Meter{Report: progress},
-	}
+	archive *store.Archive
+	report  Report
+	meter   background.Meter
 }
 
 func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
-	backend := c.archive.Backend()
-	_ = backend.ReadHolds() // The error is reported by checkAudit.
-	views, err := c.load(refs)
-	if err != nil {
+	if err := c.archive.TakeInventory(refs...); err != nil {
 		return err
 	}
+	views := c.viewsOf(refs)
 	for _, v := range views {
 		c.meter.Total += v.Info().BytesDisk
 	}
@@ -117,75 +81,54 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 		}
 	}
 	r := &c.report
-	faults, notes := backend.CheckShared(views, len(refs) == 0)
-	r.Faults = append(r.Faults, faults...)
-	r.Notes = append(r.Notes, notes...)
-	c.checkAudit()
-
-	lostMarks := slices.ContainsFunc(r.Recordings, func(v store.Verdict) bool { return v.UnsequencedLost > 0 })
-	r.Complete = len(r.Faults) == 0 && r.Missing == 0 && !lostMarks
+	shared := c.archive.Backend().CheckShared()
+	r.shared = shared.Faults
+	r.unassigned = shared.Unassigned
+	r.Notes = append(r.Notes, shared.Notes...)
+	r.Notes = append(r.Notes, shared.Unassigned...)
+	if len(refs) == 0 {
+		r.countUnassigned()
+	}
 	r.Bytes = c.meter.Done
+	r.sum()
 	return nil
 }
 
-// load returns each of the recordings once, or all if refs is empty.
-func (c *verifier) load(refs []store.Ref) (views []*store.View, err error) {
+// countUnassigned turns the notes that concern only the whole archive into faults.
+func (r *Report) countUnassigned() {
+	r.shared = slices.Concat(r.shared, r.unassigned)
+	r.Notes = slices.DeleteFunc(r.Notes, func(f store.Fault) bool { return slices.Contains(r.unassigned, f) })
+}
+
+// viewsOf returns each of the recordings once, or all if refs is empty.
+func (c *verifier) viewsOf(refs []store.Ref) (views []*store.View) {
 	if len(refs) == 0 {
-		err := c.archive.Backend().Refresh(true)
-		return c.archive.Views(), err
+		return c.archive.Views()
 	}
 	for _, r := range refs {
-		v, err := c.archive.View(r)
-		if err != nil {
-			return nil, err
-		}
-		if !slices.Contains(views, v) {
+		if v := c.archive.Loaded(r); !slices.Contains(views, v) {
 			views = append(views, v)
 		}
 	}
-	return views, nil
+	return views
 }
 
-// checkAudit checks the audit log and compares it with the recordings.
-func (c *verifier) checkAudit() {
-	entries, breaks, err := c.archive.AuditLog()
-	c.checkChain(store.Fault{File: disk.AuditFile}, breaks, err)
-	logged := map[string]bool{}
-	for _, e := range entries {
-		logged[e.Session] = true
+// sum computes the totals from the recordings.
+func (r *Report) sum() {
+	var verdicts []store.Verdict
+	var faults []store.Fault
+	r.Messages, r.Missing = 0, 0
+	for _, recording := range r.Recordings {
+		verdicts = append(verdicts, recording.Verdict)
+		faults = append(faults, recording.Faults...)
+		r.Messages += recording.Messages
+		r.Missing += recording.Missing - recording.Awaited
 	}
-	for _, ref := range c.audited {
-		if !logged[ref.String()] {
-			problem := fmt.Sprintf("lines are missing: the manifest of %v shows a hold, a snapshot or a removal", ref)
-			c.addHarmless(fileFault(ref, disk.AuditFile, problem), history.Entry{}, false)
-		}
+	if len(r.shared) > 0 {
+		verdicts = append(verdicts, verdict.Of(verdict.Evidence{Damaged: true}))
 	}
-}
-
-// checkChain reports the breaks of a log, and why it cannot be read. The fault f names it.
-func (c *verifier) checkChain(f store.Fault, breaks []store.Break, err error) {
-	if err != nil {
-		f.Problem = err.Error()
-		c.addFault(f)
-	}
-	for _, b := range breaks {
-		f.Problem = b.String()
-		c.addHarmless(f, history.Entry{Acknowledged: b.ID}, b.Acknowledged)
-	}
-}
-
-func fileFault(ref store.Ref, file, problem string) store.Fault {
-	return store.NewFault(ref, file, moldcast.Range{}, problem)
-}
-
-func (c *verifier) addFault(f store.Fault) { c.report.Faults = append(c.report.Faults, f) }
-
-// addHarmless reports damage that costs no message.
-func (c *verifier) addHarmless(f store.Fault, line history.Entry, acknowledged bool) {
-	if acknowledged {
-		c.report.Notes = append(c.report.Notes, f)
-		return
-	}
-	c.addFault(f)
-	c.harmless = append(c.harmless, harmless{f, line})
+	r.Sessions = len(r.Recordings)
+	r.Faults = verdict.Union(faults, r.shared)
+	r.Verdict = verdict.Worst(verdicts...)
+	r.Complete = r.Verdict == store.Complete
 }

@@ -27,7 +27,7 @@ var allowed = map[string][]string{
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
 
-	"store":                     {"moldcast", "moldcast/feed", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic"},
+	"store":                     {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
 	"store/block":               {"moldcast"},
 	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment"},
 	"store/bucket/s3test":       {},
@@ -36,8 +36,9 @@ var allowed = map[string][]string{
 	"store/internal/background": {},
 	"store/internal/disk":       {"moldcast"},
 	"store/internal/formattest": {"moldcast", "moldcast/testenv", "store/internal/disk"},
-	"store/internal/history":    {"moldcast", "store/internal/disk", "store/internal/record", "store/internal/segment"},
+	"store/internal/history":    {"moldcast", "store/internal/disk", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/verdict"},
 	"store/internal/identity":   {"store/internal/disk", "store/internal/history"},
+	"store/internal/info":       {"moldcast", "moldcast/feed", "store/internal/disk", "store/internal/history", "store/internal/verdict"},
 	"store/internal/journal":    {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/ledger", "store/internal/record"},
 	"store/internal/ledger":     {"moldcast"},
 	"store/internal/record":     {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger"},
@@ -45,14 +46,17 @@ var allowed = map[string][]string{
 	"store/internal/segment":    {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger", "store/internal/record", "store/internal/traffic"},
 	"store/internal/storetest":  {"moldcast", "moldcast/testenv", "store", "store/internal/disk", "store/internal/formattest", "store/retention", "store/snapshot", "store/verify"},
 	"store/internal/traffic":    {"moldcast", "store/internal/ledger", "store/internal/record"},
+	"store/internal/verdict":    {"moldcast"},
+	"store/internal/writeloop":  {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/journal", "store/internal/record"},
 	"store/report":              {"moldcast", "moldcast/feed", "store", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
+	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
-	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/segment", "store/snapshot"},
+	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/verdict", "store/snapshot"},
 
 	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/retention"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store"},
-	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/snapshot", "store/verify"},
+	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
 	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store", "store/snapshot"},
 	"retransmit/credentials": {"moldcast/soup"},
@@ -95,6 +99,7 @@ var pure = []string{
 	"replay/pace",
 	"store/block",
 	"store/internal/ledger",
+	"store/internal/verdict",
 }
 
 var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}

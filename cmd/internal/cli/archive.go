@@ -61,6 +61,9 @@ func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) err
 		if err != nil {
 			return err
 		}
+		if err := a.TakeInventory(ref); err != nil {
+			return err
+		}
 		e.noteSelected(a, []string{name}, ref)
 		return use(a, ref)
 	})

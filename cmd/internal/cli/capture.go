@@ -53,17 +53,24 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	go n.FeedWatchdog(e.hurry) // It also runs while the journal is sealed.
 	runErr := n.Run(ctx, e.hurry)
 	sealed, sealErr := e.sealUnlessHurried(n.Archive)
-	stopped := n.Stopped()
 	closeErr := n.Close()
+	stopped := n.Stopped() // Only now is it known what the disk has taken.
 	printErr := e.printEvent(stopped, func(w io.Writer) { e.printStopped(w, stopped, sealed) })
-	if lacks(stopped.Recordings) && !e.forPeople(e.stdout) {
-		e.log.Warn("the capture lacks messages", "summary", describeContents(stopped.Recordings))
+	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
+	if isLacking && !e.forPeople(e.stdout) {
+		e.log.Warn("the capture lacks messages", "summary", verdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err
 	}
-	if e.cfg.Strict && (stopped.MessagesLost > 0 || stopped.Holes > 0) {
+	switch {
+	case !e.cfg.Strict:
+	case stopped.MessagesLost > 0 || stopped.Holes > 0:
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
+	case !stopped.Verdict.Sound():
+		return fmt.Errorf("--strict: %s", verdictLine(stopped.Recordings))
+	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
+		return errors.New("--strict: packets were dropped, and nothing was recorded")
 	}
 	return nil
 }
@@ -114,5 +121,5 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
 		return
 	}
-	fmt.Fprintf(w, "%s: %s\n", verdictWord(s.Holes == 0 && !hasLost(s.Recordings)), describeContents(s.Recordings))
+	fmt.Fprintln(w, verdictLine(s.Recordings))
 }

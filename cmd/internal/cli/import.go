@@ -64,7 +64,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,
 		Filter: f.Filter, Feed: framing,
 		FirstSeq: f.FirstSeq, Rate: f.Rate, ITCH: f.ITCH,
-		Stdin: cancelable(ctx, e.stdin), Progress: update, Log: e.log,
+		Stdin: cancelable(ctx, e.stdin), Progress: update, Log: e.log, By: who(),
 		Open: func() (*store.Archive, error) { return e.openImport(ctx) },
 		Seal: func(a *store.Archive) error {
 			endBar()
@@ -95,6 +95,8 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 		return errReported
 	case e.cfg.Strict && r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
+	case e.cfg.Strict && !r.Verdict.Sound():
+		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
 	}
 	return nil
 }
@@ -109,36 +111,4 @@ func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
 		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
 	}
 	return a, nil
-}
-
-// printImport writes the notes, and one line for each recording.
-func printImport(w io.Writer, r *importer.Report) {
-	for _, note := range r.Notes {
-		fmt.Fprintln(w, "note:", note)
-	}
-	for _, s := range r.Sessions {
-		var held any = "no message"
-		if s.HeadSeq > s.FirstSeq {
-			held = moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq}
-		}
-		fmt.Fprintf(w, "%v  %v  %s new, %s known", s.Ref, held, term.Comma(s.Messages), term.Comma(s.Duplicates))
-		if s.Unsequenced > 0 {
-			fmt.Fprintf(w, ", %s", term.Count(s.Unsequenced, "unsequenced packet"))
-		}
-		if s.Conflicts > 0 {
-			fmt.Fprintf(w, ", %s in conflict", term.Comma(s.Conflicts))
-		}
-		if s.NotStored > 0 {
-			fmt.Fprintf(w, ", %s not stored", term.Comma(s.NotStored))
-		}
-		var holes []string
-		for _, h := range s.HoleList {
-			holes = append(holes, fmt.Sprintf("%d..%d", h.Range.First, h.Range.Next-1))
-		}
-		if len(holes) == 0 {
-			fmt.Fprintln(w, ", no hole")
-		} else {
-			fmt.Fprintf(w, ", %s: %s\n", term.Count(s.Holes, "hole"), term.Some(holes))
-		}
-	}
 }

@@ -11,14 +11,15 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
 type repairFlags struct {
-	From []string `name:"from" arg:"SOURCE" help:"A request server HOST:PORT, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	From   []string `name:"from" arg:"SOURCE" help:"A request server HOST:PORT, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
+	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
 }
 
 func (e *env) repairCommand() command {
@@ -28,17 +29,25 @@ func (e *env) repairCommand() command {
 		writes: true,
 		short:  "Fill the holes and damaged ranges of a recording from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
-are fetched too, if a source has them. Damage that costs no message is acknowledged, also without --from.
-The exit code is 1 if holes or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.`,
-		example: "moldtape repair yesterday --from 10.1.2.3:26400\nmoldtape repair itch/000007525B --from /mnt/peer/moldtape --from tcp://peer:26478",
-		groups:  []string{"Sources, in the order of use: from nak-budget"},
+are fetched too, if a source has them. Unchecked joins and faults end if a source has the same messages.
+The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.`,
+		example: "moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape\nmoldtape repair itch/000007525B --accept --reason 'the venue confirms one take'",
+		groups:  []string{"Sources, in the order of use: from nak-budget", "Without a proof: accept reason"},
 		flags:   &f,
-		run:     func(ctx context.Context, args []string) error { return e.repair(ctx, args[0], f.From) },
+		run: func(ctx context.Context, args []string) error {
+			if f.Accept != (strings.TrimSpace(f.Reason) != "") || len(f.Reason) > store.MaxReason {
+				return usagef("--accept and --reason: want both, with a text of 1 to %d bytes", store.MaxReason)
+			}
+			return e.repair(ctx, args[0], f)
+		},
 	}
 }
 
-func (e *env) repair(ctx context.Context, name string, sources []string) error {
+func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload}
+	if f.Accept {
+		job.Accept = f.Reason
+	}
 	reading := e.storeOptions(store.Options{})
 	reading.Interrupt = ctx
 	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
@@ -50,8 +59,8 @@ func (e *env) repair(ctx context.Context, name string, sources []string) error {
 		if err := job.Select(a, ref); err != nil {
 			return err
 		}
-		for _, from := range sources {
-			if err := e.addRepairSource(ctx, job, from); errors.Is(err, store.ErrNotFound) && len(sources) > 1 {
+		for _, from := range f.From {
+			if err := e.addRepairSource(ctx, job, from); errors.Is(err, store.ErrNotFound) && len(f.From) > 1 {
 				e.log.Warn("a source does not hold the session", "err", err)
 			} else if err != nil {
 				return err
@@ -104,34 +113,4 @@ func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from string)
 	}
 	job.AddServer(receiver.Config{Servers: []receiver.Server{{Addr: addr}}}, e.cfg.Defaults.NakBudget)
 	return nil
-}
-
-// printRepair writes the findings, and the totals as the last line.
-func printRepair(w io.Writer, r *repair.Report) {
-	for _, f := range r.Acknowledged {
-		fmt.Fprintln(w, "acknowledged:", f)
-	}
-	for _, f := range r.Faults {
-		fmt.Fprintln(w, "fault:", f)
-	}
-	for _, s := range r.Snapshots {
-		fmt.Fprintf(w, "%s snapshot at %d restored from %s\n", r.Session, s.Seq, s.Source)
-	}
-	for _, f := range r.Filled {
-		fmt.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
-	}
-	for _, h := range r.Remaining {
-		fmt.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
-	}
-	if r.Messages > 0 && r.Compared > 0 {
-		fmt.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
-	}
-	totals := fmt.Sprintf("%s filled, %s left", term.Count(r.Messages, "message"), term.Count(len(r.Remaining), "hole"))
-	if r.Holes == 0 && r.Messages == 0 {
-		totals = "no hole to fill"
-	}
-	if r.NeverRecorded > 0 {
-		totals += fmt.Sprintf("; joined late, never recorded: 1..%d", r.NeverRecorded)
-	}
-	fmt.Fprintf(w, "%s: %s\n", r.Session, totals)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -22,7 +23,8 @@ func (e *env) sessionsCommand() command {
 		use:   "sessions",
 		short: "List the recordings, and what is missing in them.",
 		long: `A recording is "live" while a process writes it. It is "ended" after End of Session,
-or when a newer session or take has replaced it. Otherwise it is "open".`,
+or when a newer session or take has replaced it. Otherwise it is "open".
+The verdict is that of verify, but it knows only the damage that was found so far.`,
 		example: "moldtape sessions --since yesterday\nmoldtape sessions --channel itch --tz America/New_York",
 		groups:  []string{"Which recordings: since channel"},
 		flags:   &f,
@@ -39,12 +41,16 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 	}
 	since := f.Since.At(e.zone.Now())
 	infos := []store.Info{}
-	var verdicts []store.Verdict
+	warned := map[string]bool{}
+	var summaries []store.Summary
 	for _, info := range all {
 		if f.matches(info, since) {
-			e.warnFault(info)
+			if !warned[info.Fault] { // A fault of the audit log concerns all recordings.
+				e.warnFault(info)
+			}
+			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
 			infos = append(infos, info)
-			verdicts = append(verdicts, a.Loaded(info.Ref()).Verdict())
+			summaries = append(summaries, a.Loaded(info.Ref()).Summary())
 		}
 	}
 	return e.printResult(infos, func(w io.Writer) {
@@ -52,7 +58,7 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 			e.notef("No recording matches. The archive has %d.", len(all))
 			return
 		}
-		e.printSessions(w, verdicts)
+		e.printSessions(w, summaries)
 	})
 }
 
@@ -62,18 +68,17 @@ func (f sessionsFlags) matches(info store.Info, since time.Time) bool {
 	return recent && (f.Channel == "" || info.In(string(f.Channel)))
 }
 
-func (e *env) printSessions(w io.Writer, list []store.Verdict) {
-	t := term.NewTable(w, "RECORDING", "STATE", e.zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
+func (e *env) printSessions(w io.Writer, list []store.Summary) {
+	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", e.zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
 	for _, r := range list {
 		state := string(r.State)
 		if r.Hold != nil {
 			state += ",hold"
 		}
-		t.Row(r.Ref(), state, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing), term.Bytes(r.BytesDisk))
+		t.Row(r.Ref(), state, r.Verdict, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))
 	}
 	t.Flush()
-	if lacks(list) {
-		// Only verify reads the messages, so only verify may say "complete".
-		fmt.Fprintf(w, "%s: %s\n", map[bool]string{true: "late start", false: "incomplete"}[!hasLost(list)], describeContents(list))
+	if store.WorstOf(list) != store.Complete {
+		fmt.Fprintln(w, verdictLine(list))
 	}
 }

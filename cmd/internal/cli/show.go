@@ -41,6 +41,7 @@ func (e *env) printOverview(w io.Writer, d report.Detail) {
 	defer t.Flush()
 	t.Row("recording", d.Ref())
 	t.Row("state", d.State)
+	t.Row("verdict", d.Verdict)
 	t.Rowf("time", "%s to %s (%v)", e.zone.Exact(d.FirstTime), e.zone.Exact(d.LastTime), e.zone)
 	t.Rowf("sequences", "first %d, next %d, durable %d, head %d", d.FirstSeq, d.NextSeq, d.DurableSeq, d.HeadSeq)
 	t.Row("messages", term.Comma(d.Messages))
@@ -54,7 +55,7 @@ func (e *env) printOverview(w io.Writer, d report.Detail) {
 	if d.Unsequenced+d.UnsequencedLost > 0 {
 		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
 	}
-	if isRaw(d.Info) {
+	if d.IsRaw() {
 		t.Row("note", rawCaveat)
 	} else {
 		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
@@ -85,6 +86,7 @@ func (e *env) printLists(w io.Writer, d report.Detail) {
 	printList(w, "holes\nFIRST\tLAST\tREASON\tRECORDED", d.HoleList, func(t term.Table, h moldcast.Hole) {
 		t.Row(h.Range.First, h.Range.Next-1, h.Reason, e.zone.Time(h.Time.TimeOrNil()))
 	})
+	e.printOrigins(w, d)
 	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
 		if s.Moved {
 			s.Fault = cmp.Or(s.Fault, "only in the bucket")

@@ -1,85 +1,124 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
-// verdictWord begins the last line of capture, sessions and verify.
-func verdictWord(complete bool) string {
-	if complete {
-		return "complete"
-	}
-	return "incomplete"
-}
-
-// rawCaveat keeps "complete" from promising too much.
+// rawCaveat says why a raw recording is never complete.
 const rawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
-func isRaw(i store.Info) bool { return i.Properties().Counts == feed.CountsArrivals }
+// The labels of what keeps a recording from being complete, in the order in which they are printed.
+const (
+	labelLate     = "joined late, never recorded"
+	labelLive     = "still live"
+	labelNoEnd    = "no End of Session"
+	labelNoBefore = "no packet before the period"
+	labelNoAfter  = "no packet after the period"
+	labelAccepted = "accepted"
+	labelJoin     = "unchecked join"
+	labelLoss     = "loss of unknown size"
+)
 
-// hasLost reports whether a recording has a hole or has lost an unsequenced packet.
-func hasLost(list []store.Verdict) bool {
-	return slices.ContainsFunc(list, func(v store.Verdict) bool { return v.Missing > 0 || v.UnsequencedLost > 0 })
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, rawCaveat}
+
+// verdictLine is the last line of capture, import and sessions.
+func verdictLine(list []store.Summary) string {
+	var recordings []verify.Recording
+	hasFaults := false
+	for _, s := range list {
+		recordings = append(recordings, verify.Recording{Summary: s})
+		hasFaults = hasFaults || s.Fault != ""
+	}
+	text := fmt.Sprintf("%s: %s", store.WorstOf(list), describeContents(recordings))
+	if hasFaults {
+		text += "; files have faults, which `moldtape verify` lists"
+	}
+	return text
 }
 
-// lacks reports whether a recording has lost something or began late.
-func lacks(list []store.Verdict) bool {
-	return hasLost(list) || slices.ContainsFunc(list, func(v store.Verdict) bool { return v.NeverRecorded > 0 })
-}
-
-// describeContents says in one line what recordings hold and what they lack.
-func describeContents(list []store.Verdict) string {
-	var messages, missing, pruned, unsequenced, lost uint64
-	var holes, late, raw []string
-	states := map[store.State][]string{}
-	for _, v := range list {
+// describeContents says in one line what recordings hold, and why they are not complete.
+func describeContents(list []verify.Recording) string {
+	var sum store.Info
+	var holes []string
+	reasons := map[string][]string{}
+	for _, r := range list {
 		name := ""
 		if len(list) > 1 {
-			name = v.Ref().String() + " "
+			name = r.Ref().String() + " "
 		}
-		messages += v.Messages
-		missing += v.Missing
-		pruned += v.PrunedMessages
-		unsequenced += v.Unsequenced
-		lost += v.UnsequencedLost
-		if isRaw(v.Info) {
-			raw = append(raw, strings.TrimSpace(name))
-		}
-		for _, h := range v.HoleList {
+		sum.Messages += r.Messages
+		sum.Missing += r.Missing
+		sum.Awaited += r.Awaited
+		sum.PrunedMessages += r.PrunedMessages
+		sum.Unsequenced += r.Unsequenced
+		sum.UnsequencedLost += r.UnsequencedLost
+		for _, h := range r.HoleList {
 			holes = append(holes, name+h.String())
 		}
-		if v.NeverRecorded > 0 {
-			late = append(late, fmt.Sprintf("%s1..%d", name, v.NeverRecorded))
-		}
-		state := v.State
-		if v.SupersededBy != "" {
-			state = store.Opened // Its sender stopped without an End of Session.
-		}
-		states[state] = append(states[state], strings.TrimSpace(name))
+		eachReason(r, func(label, detail string) { reasons[label] = append(reasons[label], strings.TrimSpace(name+detail)) })
 	}
-	text := term.Count(messages, "message")
+	text := term.Count(sum.Messages, "message")
 	if len(list) != 1 {
 		text += " in " + term.Count(len(list), "recording")
-	} else if messages > 0 {
+	} else if sum.Messages > 0 {
 		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
-	if unsequenced > 0 {
-		text += "; " + term.Count(unsequenced, "unsequenced packet")
+	text += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
+	text += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
+	if sum.PrunedMessages > 0 {
+		text += "; " + term.Comma(sum.PrunedMessages) + " pruned"
 	}
-	if lost > 0 {
-		text += "; " + term.Count(lost, "unsequenced packet") + " lost"
+	for _, label := range labels {
+		text += clause(label, reasons[label])
 	}
-	text += clause(term.Comma(missing)+" missing", holes) + clause("joined late, never recorded", late)
-	if pruned > 0 {
-		text += "; " + term.Comma(pruned) + " pruned"
+	return text
+}
+
+// eachReason calls add for the doubts of a recording, and for what is not proved about it.
+func eachReason(r verify.Recording, add func(label, detail string)) {
+	for _, d := range r.Doubts {
+		switch {
+		case d.IsOpenJoin():
+			add(labelJoin, d.String())
+		case d.IsOpenLoss():
+			add(labelLoss, d.String())
+		default:
+			add(labelAccepted, d.Describe())
+		}
 	}
-	return text + clause("still live", states[store.Live]) + clause("no End of Session", states[store.Opened]) + clause(rawCaveat, raw)
+	period := cmp.Or(r.Period, &verify.Period{})
+	if period.From.IsZero() && r.NeverRecorded > 0 {
+		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
+	}
+	if !period.From.IsZero() && !period.HasStart {
+		add(labelNoBefore, "")
+	}
+	switch {
+	case period.HasEnd:
+	case !period.To.IsZero():
+		add(labelNoAfter, "")
+	case r.State == store.Live:
+		add(labelLive, "")
+	case !r.HasEnd:
+		add(labelNoEnd, "")
+	}
+	if r.IsRaw() {
+		add(rawCaveat, "")
+	}
+}
+
+// counted returns "; N nouns suffix", or nothing if n is 0.
+func counted(n uint64, noun, suffix string) string {
+	if n == 0 {
+		return ""
+	}
+	return "; " + term.Count(n, noun) + suffix
 }
 
 // clause returns "; label: items", or nothing if there are no items.

@@ -17,9 +17,12 @@ import (
 )
 
 type verifyFlags struct {
-	Root    bool         `name:"root" help:"Also print the SHA-256 of each stored range. Equal messages give equal hashes."`
-	FromSeq moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
-	ToSeq   moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
+	FromTime when.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   when.Time    `name:"to-time" help:"Judge only the period before this time."`
+	Root     bool         `name:"root" help:"Also print the SHA-256 of each stored range. Equal messages give equal hashes."`
+	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
+	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
+	Strict   bool         `name:"strict" help:"Exit with 1 unless the verdict is complete."`
 }
 
 func (e *env) verifyCommand() command {
@@ -27,10 +30,11 @@ func (e *env) verifyCommand() command {
 	return command{
 		use:   "verify [RECORDING...]",
 		short: "Check that recordings are complete and undamaged.",
-		long: `It reads every message. The last line begins with "complete" or "incomplete", and names
-what is missing. A hole or a damaged file gives exit code 1. Pruned messages and a late start do not.`,
-		example: "moldtape verify\nmoldtape verify yesterday --root",
-		groups:  []string{"Hashes: root from-seq to-seq"},
+		long: `It reads every message. The last line begins with the verdict, and says what stands in the way.
+"complete" is proved. "intact" has no known fault, but is not proved whole. Both give exit code 0.
+"unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.`,
+		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
+		groups:  []string{"The verdict: strict from-time to-time", "Hashes: root from-seq to-seq"},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
 			if !f.Root && f.FromSeq+f.ToSeq != 0 {
@@ -58,15 +62,9 @@ type verifyRoot struct {
 }
 
 func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) error {
-	refs, err := when.SelectWithCopies(a, e.zone.Now(), names...)
-	if err != nil {
-		return err
-	}
-	e.noteSelected(a, names, refs...)
 	var r verifyReport
-	update, end := e.progress("verify")
-	r.Report, err = verify.Run(ctx, a, refs, update)
-	end()
+	var err error
+	r.Report, err = e.runVerify(ctx, a, names, f)
 	within := moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
 	if err == nil && f.Root {
 		err = r.addRoots(ctx, a, within)
@@ -79,7 +77,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 		return err
 	case len(r.Roots) == 0 && (f.FromSeq != 0 || f.ToSeq != 0):
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
-	case !r.Complete:
+	case !r.Verdict.Sound(), f.Strict && !r.Complete:
 		return errReported
 	}
 	return nil
@@ -113,7 +111,7 @@ func (r verifyReport) print(w io.Writer) {
 			fmt.Fprintln(w, "missing:", v.Ref(), h)
 		}
 		if several {
-			fmt.Fprintf(w, "%v: %s\n", v.Ref(), describeContents(r.Recordings[i:i+1]))
+			fmt.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
 		}
 	}
 	for _, root := range r.Roots {
@@ -126,5 +124,5 @@ func (r verifyReport) print(w io.Writer) {
 	if len(r.Faults) > 0 {
 		faults = "; " + term.Count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
 	}
-	fmt.Fprintf(w, "%s: %s%s\n", verdictWord(r.Complete), describeContents(r.Recordings), faults)
+	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
 }

@@ -86,7 +86,7 @@ type Bucket struct {
 type Node struct {
 	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
 	EndTimeout   time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
-	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing."`
+	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
 	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here, without authentication."`
 	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`

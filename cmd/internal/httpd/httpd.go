@@ -63,7 +63,7 @@ type server struct {
 	Config
 	started time.Time
 	disk    atomic.Pointer[store.Space]
-	holes   holeSurvey
+	survey  survey
 
 	// The holder of turn owns last. Unlike with a mutex, a request can stop waiting.
 	turn    chan struct{}

@@ -30,7 +30,7 @@ const (
 
 func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{d, s.LogDropped(), s.holes.latest(s.Archive, s.Channels)}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{d, s.LogDropped(), s.survey.latest(s.Archive, s.Channels)}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
@@ -38,7 +38,7 @@ func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 type collector struct {
 	*Document
 	logDropped uint64
-	missing    map[string]uint64 // by channel
+	tallies    map[string]*channelTally // by channel
 }
 
 // Describe declares no metrics, because they depend on the node.
@@ -58,8 +58,8 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 		e.gauge("disk_size_bytes", "Size of the file system of the archive.", float64(d.Disk.SizeBytes))
 		e.gauge("disk_reserve_bytes", "Free space below which a capture stores nothing.", float64(d.Disk.ReserveBytes))
 	}
-	for channel, n := range d.missing {
-		e.with("channel", channel).gauge("missing_messages", "Messages in holes of the recordings of the last 7 days.", float64(n))
+	for channel, t := range d.tallies {
+		e.with("channel", channel).tally(t)
 	}
 	if u := d.Upload; u != nil {
 		e.flag("upload_failing", "1 if the last upload to the bucket has failed.", u.Error != "")
@@ -81,6 +81,14 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, c := range d.Served {
 		e.with("channel", c.Channel).served(c)
+	}
+}
+
+func (e emitter) tally(t *channelTally) {
+	e.gauge("missing_messages", "Messages in holes of the recordings of the last 7 days.", float64(t.missing))
+	for _, verdict := range store.Verdicts() {
+		const help = "Recordings of the last 7 days, and older ones with a fault, by verdict."
+		e.with("verdict", string(verdict)).gauge("recordings", help, float64(t.verdicts[verdict]))
 	}
 }
 

@@ -164,7 +164,8 @@ func (n *Capture) Close() error {
 
 // Stopped is the event at the end of a capture. Its counters are the sums of all channels.
 type Stopped struct {
-	Event string `json:"event"`
+	Event   string        `json:"event"`
+	Verdict store.Verdict `json:"verdict"`
 	arbiter.Counters
 	Holes         int              `json:"holes"`
 	NeverRecorded uint64           `json:"never_recorded"` // messages before a late join
@@ -177,7 +178,7 @@ type Stopped struct {
 	DurableSeq *moldcast.Seq `json:"durable_seq,omitempty"`
 	HeadSeq    *moldcast.Seq `json:"head_seq,omitempty"`
 
-	Recordings []store.Verdict `json:"-"`
+	Recordings []store.Summary `json:"-"`
 }
 
 // Stopped returns the summary after Run. It does not use the disk.
@@ -190,14 +191,15 @@ func (n *Capture) Stopped() Stopped {
 		s.Holes += c.Holes()
 		sessions = append(sessions, c.Sessions...)
 		for _, line := range c.LineCopies {
-			s.Recordings = append(s.Recordings, line.Verdict())
+			s.Recordings = append(s.Recordings, line.Summary())
 		}
 	}
 	for _, session := range sessions {
-		verdict := session.Verdict()
-		s.Recordings = append(s.Recordings, verdict)
-		s.NeverRecorded += verdict.NeverRecorded
+		summary := session.Summary()
+		s.Recordings = append(s.Recordings, summary)
+		s.NeverRecorded += summary.NeverRecorded
 	}
+	s.Verdict = store.WorstOf(s.Recordings)
 	if len(sessions) == 1 {
 		only := &sessions[0]
 		s.FirstSeq = &only.FirstSeq

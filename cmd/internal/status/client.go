@@ -103,6 +103,11 @@ func reasonsOf(c capture.Status, now time.Time) (reasons []string) {
 	if lost := lostIn(c); lost > 0 {
 		reasons = append(reasons, term.Count(lost, "message")+" lost")
 	}
+	for _, s := range c.Sessions {
+		if s.Verdict != "" && !s.Verdict.Sound() && s.Lost == 0 {
+			reasons = append(reasons, fmt.Sprintf("%s is %s", takeName(s.Session.String(), s.Take), s.Verdict))
+		}
+	}
 	return reasons
 }
 

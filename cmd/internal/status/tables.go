@@ -120,7 +120,7 @@ func plain(text string) string {
 
 // printSessions lists the open sessions of each channel, or else its last one.
 func printSessions(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S\tVERDICT")
 	defer t.Flush()
 	for _, c := range channels {
 		name, state := c.Channel, c.State
@@ -128,12 +128,12 @@ func printSessions(w io.Writer, channels []capture.Status) {
 		lost := term.Comma(lostIn(c))
 		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil })
 		if len(c.Sessions) == 0 {
-			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate)
+			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate, "-")
 		} else if len(shown) == 0 {
 			shown = c.Sessions[len(c.Sessions)-1:]
 		}
 		for _, s := range shown {
-			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, lost, term.Seconds(s.LagSeconds), rate)
+			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, lost, term.Seconds(s.LagSeconds), rate, s.Verdict)
 			// Only the first row has the figures of the channel.
 			name, state = "", ""
 			rate, lost = "", ""
@@ -184,7 +184,7 @@ func (o Tables) printProblems(w io.Writer, c capture.Status) {
 
 func (o Tables) printServed(w io.Writer, d httpd.Document) {
 	faults := ""
-	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"))
+	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
 		name, state := c.Channel, c.State
 		older := max(0, len(c.Sessions)-maxServedSessions)
@@ -193,7 +193,7 @@ func (o Tables) printServed(w io.Writer, d httpd.Document) {
 				faults += fmt.Sprintf("%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
 			}
 			if i >= older {
-				t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime))
+				t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime), s.Verdict)
 				name, state = "", ""
 			}
 		}

@@ -46,6 +46,17 @@ groups:
             A minute after its session has ended, or with the capture stopped, run
             `moldtape repair RECORDING --from SOURCE`.
 
+      # This covers what has no size: unchecked joins, losses at the end, and deleted or changed files.
+      - alert: MoldtapeRecordingInDoubt
+        expr: >-
+          last_over_time(moldtape_recordings{verdict=~"unverified|incomplete"}[10m]) > 0
+          unless ignoring (verdict) last_over_time(moldtape_missing_messages[10m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A recording of {{ $labels.channel }} on {{ $labels.instance }} is {{ $labels.verdict }}.'
+          action: Find it with `moldtape sessions`. Then run `moldtape verify RECORDING` and `moldtape repair RECORDING`.
+
       # The channels of a node share one disk, so they share one alert.
       - alert: MoldtapeNotStoring
         expr: count without (channel) (moldtape_storage_up == 0)

@@ -29,3 +29,11 @@ func WithLowPriority(fn func()) {
 // until this one has stopped. On a busy machine that took up to 220 ms at nice 19, and
 // 26 ms at nice 5.
 const nice = 5
+
+// Signal wakes the receiver of a channel with a buffer of one. It never waits.
+func Signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -77,6 +77,15 @@ func (d Dir) Missing(name string) bool {
 	return NotExist(err)
 }
 
+// IsOwn reports whether a file exists, and is not known to belong to another user.
+func (d Dir) IsOwn(name string) bool {
+	var st unix.Stat_t
+	if unix.Stat(d.Path(name), &st) != nil {
+		return !d.Missing(name)
+	}
+	return int(st.Uid) == unix.Geteuid()
+}
+
 // Replaced reports whether name no longer refers to the open file f.
 func (d Dir) Replaced(name string, f vfs.File) bool {
 	var opened, named unix.Stat_t

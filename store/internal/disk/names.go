@@ -13,6 +13,7 @@ const (
 	IdentityFile  = "archive.json"
 	AuditFile     = "audit.log"
 	JournalDir    = "journal"
+	SpareFile     = "journal.spare" // empty; it reserves space for a journal
 	RecordingsDir = "recordings"
 	UploadDir     = "upload" // empty; it marks an archive that uploads, and it is locked meanwhile
 	ManifestFile  = "manifest.jsonl"

@@ -110,3 +110,41 @@ func (d Dir) Recordings(s Selection) (refs []Ref, err error) {
 	}
 	return refs, nil
 }
+
+// Matching returns the recordings that CHANNEL/SESSION or SESSION may mean. Both may end in @TAKE.
+func Matching(refs []Ref, name string) (found []Ref) {
+	for _, r := range refs {
+		if named, ok := ParseSession(r.Channel, strings.TrimPrefix(name, r.Channel+"/")); ok && named == r {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+// SimilarFirst moves the recordings of the channel or the session in name to the front,
+// because an error lists only a few. The channel includes its units and lines.
+func SimilarFirst(refs []Ref, name string) []Ref {
+	word, _, _ := strings.Cut(name, "/")
+	var similar, others []Ref
+	for _, r := range refs {
+		if strings.HasPrefix(r.Channel+".", word+".") || strings.HasPrefix(r.Session.String(), word) {
+			similar = append(similar, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return append(similar, others...)
+}
+
+// SomeOf lists the first items for an error message.
+func SomeOf[T any](items []T) string {
+	const most = 10
+	var names []string
+	for _, item := range items[:min(len(items), most)] {
+		names = append(names, fmt.Sprint(item))
+	}
+	if len(items) > most {
+		names = append(names, fmt.Sprintf("and %d more", len(items)-most))
+	}
+	return cmp.Or(strings.Join(names, ", "), "none")
+}

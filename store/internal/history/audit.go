@@ -25,16 +25,31 @@ const (
 	AuditSnapshot        AuditEvent = "snapshot"
 	AuditSnapshotRemoved AuditEvent = "snapshot_removed"
 	AuditDamage          AuditEvent = "damage"       // a damaged file was replaced
-	AuditAcknowledged    AuditEvent = "acknowledged" // a repair has dealt with damage that costs no message
+	AuditAcknowledged    AuditEvent = "acknowledged" // a repair has proved that a fault costs no message
+	AuditAccepted        AuditEvent = "accepted"     // a person has accepted a fault or a doubt without a proof
+	AuditImport          AuditEvent = "import"       // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
 )
+
+// These events make the log an Inventory. Their File is a journal.
+const (
+	AuditCreated AuditEvent = "created" // the first line of a log; it has no file
+	AuditOpened  AuditEvent = "opened"  // the journal exists, and holds something of these recordings
+	AuditSealed  AuditEvent = "sealed"  // it has become these segments
+	AuditSkipped AuditEvent = "skipped" // no unnamed journal up to this one was created here
+)
+
+// IsRoutine reports whether an event only keeps the inventory up to date.
+func (e AuditEvent) IsRoutine() bool {
+	return e == AuditCreated || e == AuditOpened || e == AuditSealed
+}
 
 // AuditEntry is one line of the audit log.
 type AuditEntry struct {
 	Prev     string       `json:"prev,omitempty"` // SHA-256 of the line before, without its newline
 	Time     time.Time    `json:"time"`
 	Event    AuditEvent   `json:"event"`
-	Session  string       `json:"session"` // CHANNEL/SESSION[@TAKE]
+	Session  string       `json:"session,omitempty"` // CHANNEL/SESSION[@TAKE]
 	By       string       `json:"by,omitempty"`
 	Node     string       `json:"node,omitempty"`
 	Reason   string       `json:"reason,omitempty"`
@@ -44,7 +59,13 @@ type AuditEntry struct {
 	LastSeq  moldcast.Seq `json:"last_seq,omitempty"` // inclusive
 	Messages uint64       `json:"messages,omitempty"`
 	Bytes    uint64       `json:"bytes,omitempty"`
+
+	// Recordings must stay the last member; see withoutRecordings.
+	Recordings []Listed `json:"recordings,omitempty"`
 }
+
+// Settles reports whether e ends a fault. Its SHA256 is then the ID of that fault.
+func (e AuditEntry) Settles() bool { return e.Event == AuditAcknowledged || e.Event == AuditAccepted }
 
 // Hold says why nothing of a recording may be removed.
 type Hold struct {
@@ -56,7 +77,7 @@ type Hold struct {
 // BreaksOf returns the breaks of an audit log, which its entries may acknowledge.
 func (c *Chain) BreaksOf(entries []AuditEntry) []Break {
 	for _, e := range entries {
-		if e.Event == AuditAcknowledged {
+		if e.Settles() {
 			c.Acknowledge(e.SHA256)
 		}
 	}
@@ -97,7 +118,13 @@ func (l *LoggedHolds) All() Holds {
 func (l *LoggedHolds) Read(d disk.Dir) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	entries, err := Read[AuditEntry](d, disk.AuditFile, &l.chain)
+	var entries []AuditEntry
+	l.chain.Shorten = withoutRecordings
+	err := Follow(d, disk.AuditFile, &l.chain, func(e AuditEntry) {
+		if e.Event == AuditHold || e.Event == AuditRelease {
+			entries = append(entries, e)
+		}
+	})
 	if len(entries) == 0 {
 		return err
 	}

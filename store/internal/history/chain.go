@@ -3,15 +3,17 @@
 //
 // Each line is a JSON object. Its first member is the SHA-256 of the line before, which
 // shows removed lines. Its last member is its own CRC-32C, which shows the line that is
-// damaged. A chain cannot show that whole lines were removed from its end.
+// damaged, and corrects one flipped bit. A chain cannot show that whole lines were removed from its end.
 package history
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -23,6 +25,9 @@ type Break struct {
 	Line         int    `json:"line"` // from 1
 	Problem      string `json:"problem"`
 	Acknowledged bool   `json:"acknowledged"` // by a later repair
+
+	// Corrected says that one bit had flipped, so the entry of the line is not lost.
+	Corrected bool `json:"corrected,omitempty"`
 
 	ID string `json:"-"` // identifies this damage in an acknowledgement
 }
@@ -57,34 +62,60 @@ func HashOf(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 
 // Chain is the position of a reader in the audit log or in a manifest.
 type Chain struct {
-	Offset       int64
-	lines        int
-	prev         string // hash of the last line
-	prevDamaged  bool
-	Breaks       []Break
-	Acknowledged []string // identifiers of damage
+	Offset int64
+	Breaks []Break
+
+	// Shorten, if set, returns the part of an intact line that is decoded.
+	Shorten func(line []byte) []byte
+
+	lines       int
+	prev        string // hash of the last line
+	prevWritten string // the same before it was damaged, or "" if that is not known
 }
 
 // Read returns the intact entries that were appended since the last call.
 func Read[E any](d disk.Dir, name string, c *Chain) (entries []E, err error) {
+	err = Follow(d, name, c, func(e E) { entries = append(entries, e) })
+	return entries, err
+}
+
+// Follow is Read for a long log. It holds only a part of the file in memory.
+func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 	size, err := d.Size(name)
 	if err != nil || size == c.Offset {
-		return nil, err
+		return err
 	}
 	if size < c.Offset {
-		*c = Chain{} // The file was replaced.
-		return Read[E](d, name, c)
+		*c = Chain{Shorten: c.Shorten} // The file was replaced.
+		return Follow(d, name, c, visit)
 	}
 	f, err := d.Open(name)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.NewSectionReader(f, c.Offset, size-c.Offset))
-	if err != nil {
-		return nil, err
+	const bufferSize = 1 << 20
+	lines := bufio.NewScanner(io.NewSectionReader(f, c.Offset, size-c.Offset))
+	lines.Buffer(make([]byte, min(size-c.Offset+1, bufferSize)), math.MaxInt)
+	lines.Split(wholeLines)
+	for lines.Scan() {
+		for _, e := range Parse[E](lines.Bytes(), c) {
+			visit(e)
+		}
 	}
-	return Parse[E](data, c), nil
+	return lines.Err()
+}
+
+// wholeLines is a bufio.SplitFunc that returns as many lines as possible.
+func wholeLines(data []byte, atEOF bool) (advance int, token []byte, err error) {
+	advance = bytes.LastIndexByte(data, '\n') + 1
+	if atEOF {
+		advance = len(data)
+	}
+	if advance == 0 {
+		return 0, nil, nil
+	}
+	return advance, data[:advance], nil
 }
 
 // Parse returns the intact entries among the whole lines at the position c.
@@ -95,31 +126,61 @@ func Parse[E any](data []byte, c *Chain) (entries []E) {
 			break
 		}
 		var entry E
-		readable := Intact(line) && json.Unmarshal(line, &entry) == nil
-		if readable {
+		written := asWritten(line)
+		if written != nil && c.decode(written, &entry) {
 			entries = append(entries, entry)
+		} else {
+			written = nil
 		}
-		c.lines++
-		switch {
-		case !readable || !ended:
-			c.addBreak(line, "is damaged")
-		case !c.prevDamaged && !bytes.HasPrefix(line, fmt.Appendf(nil, prevFormat, c.prev)):
-			c.addBreak(line, "does not follow the line before it: a line was changed or removed")
-		}
-		c.Offset += int64(len(whole))
-		c.prev = HashOf(line)
-		c.prevDamaged = !readable
+		c.advance(line, written, ended)
 	}
 	return entries
 }
 
-func (c *Chain) addBreak(line []byte, problem string) {
-	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, ID: HashOf(append([]byte(c.prev), line...))})
+func (c *Chain) decode(line []byte, entry any) bool {
+	if c.Shorten != nil {
+		line = c.Shorten(line)
+	}
+	return json.Unmarshal(line, entry) == nil
+}
+
+// advance moves c over a line, and notes a break. The argument written is the line as it
+// was written, or nil.
+func (c *Chain) advance(line, written []byte, ended bool) {
+	isChanged := !bytes.Equal(line, written)
+	c.lines++
+	switch {
+	case written == nil:
+		c.addBreak(line, "is damaged", false)
+	case !c.isFollowedBy(written):
+		c.addBreak(line, "does not follow the line before it: a line was changed or removed", false)
+	case isChanged || !ended:
+		c.addBreak(line, "is damaged", true)
+	}
+	c.Offset += int64(len(line)) + 1
+	c.prev = HashOf(line)
+	c.prevWritten = c.prev
+	if written == nil {
+		c.prevWritten = ""
+	} else if isChanged {
+		c.prevWritten = HashOf(written)
+	}
+}
+
+// isFollowedBy reports whether a line may have been appended at c, before or after
+// damage to the last line.
+func (c *Chain) isFollowedBy(line []byte) bool {
+	isUnknown := c.lines > 1 && c.prevWritten == ""
+	follows := func(hash string) bool { return bytes.HasPrefix(line, fmt.Appendf(nil, prevFormat, hash)) }
+	return isUnknown || follows(c.prev) || follows(c.prevWritten)
+}
+
+func (c *Chain) addBreak(line []byte, problem string, corrected bool) {
+	c.Breaks = append(c.Breaks, Break{Line: c.lines, Problem: problem, Corrected: corrected, ID: HashOf(append([]byte(c.prev), line...))})
 }
 
 // Acknowledge notes that a repair has dealt with some damage.
 func (c *Chain) Acknowledge(id string) {
-	c.Acknowledged = append(c.Acknowledged, id)
 	for i := range c.Breaks {
 		if c.Breaks[i].ID == id {
 			c.Breaks[i].Acknowledged = true

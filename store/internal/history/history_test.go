@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -77,19 +78,24 @@ func TestLineFormats(t *testing.T) {
 	Equal(t, "second link", entries[1].Prev, fmt.Sprintf("%x", sha256.Sum256(bytes.TrimSpace(lines[0]))))
 }
 
-func TestEveryFlippedBitBreaksTheChain(t *testing.T) {
+func TestEveryFlippedBitBreaksTheChainAndIsCorrected(t *testing.T) {
 	_, lines := logOf("a", "b")
 	log := slices.Concat(lines...)
 	written := history.Parse[history.AuditEntry](log, new(history.Chain))
 	for bit := range 8 * len(log) {
 		var c history.Chain
-		for _, e := range history.Parse[history.AuditEntry](Flipped(log, bit), &c) {
-			if !slices.Contains(written, e) {
+		read := history.Parse[history.AuditEntry](Flipped(log, bit), &c)
+		for _, e := range read {
+			if !slices.ContainsFunc(written, func(w history.AuditEntry) bool { return reflect.DeepEqual(w, e) }) {
 				t.Fatalf("bit %d: %+v was never written", bit, e)
 			}
 		}
 		if len(c.Breaks) == 0 {
 			t.Fatalf("bit %d is not detected", bit)
+		}
+		changesLines := log[bit/8] == '\n' || Flipped(log, bit)[bit/8] == '\n'
+		if isCorrected := len(read) == 2 && len(c.Breaks) == 1 && c.Breaks[0].Corrected; !isCorrected && !changesLines {
+			t.Fatalf("bit %d is not corrected: %v", bit, c.Breaks)
 		}
 	}
 }
@@ -106,7 +112,9 @@ func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
 		{"first removed", l[1:], "[b c] [1]", "[b c d] [1]"},
 		{"second removed", [][]byte{l[0], l[2]}, "[a c] [2]", "[a c d] [2]"},
 		{"swapped", [][]byte{l[0], l[2], l[1]}, "[a c b] [2 3]", "[a c b d] [2 3]"},
-		{"damaged", [][]byte{l[0], Flipped(l[1], 99), l[2]}, "[a c] [2]", "[a c d] [2]"},
+		{"damaged", [][]byte{l[0], Flipped(Flipped(l[1], 99), 201), l[2]}, "[a c] [2]", "[a c d] [2]"},
+		{"one bit flipped", [][]byte{l[0], l[1], Flipped(l[2], 99)}, "[a b c] [3]", "[a b c d] [3]"},
+		{"removed behind a flipped bit", [][]byte{Flipped(l[0], 99), l[2]}, "[a c] [1 2]", "[a c d] [1 2]"},
 		{"changed with its checksum", [][]byte{l[0], forged, {'\n'}, l[2]}, "[a x c] [3]", "[a x c d] [3]"},
 		{"unfinished", [][]byte{l[0], l[1][:40]}, "[a] []", "[a d] []"},
 		{"unfinished first line", [][]byte{l[0][:40]}, "[] []", "[d] []"},

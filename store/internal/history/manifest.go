@@ -4,8 +4,10 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // Entry is one line of a manifest. One member besides Time is set.
@@ -19,6 +21,15 @@ type Entry struct {
 	SnapshotRemoved moldcast.Seq  `json:"snapshot_removed,omitempty"`
 	Acknowledged    string        `json:"acknowledged,omitempty"` // identifies damage
 	Uploaded        *Upload       `json:"uploaded,omitempty"`
+	Found           *Found        `json:"found,omitempty"`
+}
+
+// MaxFound bounds the faults in one Found.
+const MaxFound = 1000
+
+// Found lists the faults that were found by reading a recording. The last list counts.
+type Found struct {
+	Faults []verdict.Fault `json:"faults"`
 }
 
 // Upload says where a copy of a segment lies. The last one of a segment counts.
@@ -46,4 +57,11 @@ type SnapshotInfo struct {
 type Snapshot struct {
 	SnapshotInfo
 	Magic record.Magic `json:"magic"` // of the records in its file
+}
+
+// ManifestBreaks reads a whole manifest, and returns the breaks of its chain.
+func ManifestBreaks(d disk.Dir, name string) ([]Break, error) {
+	var c Chain
+	err := Follow(d, name, &c, func(e Entry) { c.Acknowledge(e.Acknowledged) })
+	return c.Breaks, err
 }

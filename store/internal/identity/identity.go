@@ -15,7 +15,7 @@ import (
 )
 
 // Format is the version of the layout that this program reads and writes.
-const Format = 3
+const Format = 4
 
 // IDSize is the length of an ID in bytes.
 const IDSize = 16

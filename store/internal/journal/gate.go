@@ -9,8 +9,12 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 )
 
-// ErrBusy is the error of Gate.Admit while the write buffer is full.
-var ErrBusy = errors.New("the disk is too slow: the write buffer is full")
+// Errors of Gate.Admit.
+var (
+	ErrBusy     = errors.New("the disk is too slow: the write buffer is full")
+	ErrDiskFull = errors.New("the disk is full")
+	ErrClosed   = errors.New("the archive or recording is closed")
+)
 
 // A Gate bounds the bytes that wait in memory for the journal, and knows why nothing is
 // accepted. It is safe for concurrent use.

@@ -8,8 +8,9 @@
 //
 //	CRC-32C of the rest u32, size u32, magic u32, serial u64, synced length u64,
 //	then for each run: u8 length of the channel, [unsequenced packets u64], the
-//	channel, session[10], take u32, and seven u64: first and next of the run, its
-//	messages, and the first, durable, known and end sequences of the recording
+//	channel, session[10], take u32, and nine u64: first and next of the run, its
+//	messages, the first, durable, known and end sequences of the recording, the
+//	number of its doubts, and the head while the disk is full
 //
 // Bit 7 of the length says that the count of unsequenced packets is present.
 //

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
@@ -18,8 +19,8 @@ const (
 	SlotSize    = 128 << 10 // The unused part is never written.
 	FirstRecord = 2 * SlotSize
 	slotHeader  = 28
-	slotRunSize = 70  // without the channel name, its length and the unsequenced packets
-	MaxRuns     = 910 // this many fit into a slot with the longest channel names
+	slotRunSize = 86  // without the channel name, its length and the unsequenced packets
+	MaxRuns     = 824 // this many fit into a slot with the longest channel names
 
 	hasUnsequenced = 1 << 7 // set in the length of the channel name
 )
@@ -42,11 +43,37 @@ type SlotRun struct {
 	Unsequenced uint64 // packets of the run that are synced, or recorded as refused
 
 	First, Durable, Known, End moldcast.Seq // of the recording
+	Doubts                     uint64       // of the recording, without the proved ones
+
+	// Refused is 0 unless the disk is full. It is then one past the highest message that
+	// the recording knows, and the entry also counts what no record holds.
+	Refused moldcast.Seq
 }
 
 // numbers lists the 64-bit fields in the order of the file.
-func (r *SlotRun) numbers() [7]*moldcast.Seq {
-	return [...]*moldcast.Seq{&r.Stored.First, &r.Stored.Next, (*moldcast.Seq)(&r.Messages), &r.First, &r.Durable, &r.Known, &r.End}
+func (r *SlotRun) numbers() [9]*moldcast.Seq {
+	return [...]*moldcast.Seq{
+		&r.Stored.First, &r.Stored.Next, (*moldcast.Seq)(&r.Messages),
+		&r.First, &r.Durable, &r.Known, &r.End, (*moldcast.Seq)(&r.Doubts), &r.Refused,
+	}
+}
+
+// Restore adds to a ledger what the entry knows, because records are damaged or unwritten.
+// The flag isNewer says that the entry is newer than the last intact record of facts.
+func (r SlotRun) Restore(l *ledger.Ledger, isNewer bool) {
+	l.Join(ledger.Facts{Start: r.First, Known: max(r.Known, r.Refused), End: r.End, Refused: r.Refused})
+	if !isNewer || r.First == 0 { // The entry of a new run has no bounds yet.
+		return
+	}
+	// An end hides what is missing after it.
+	if endWasWithdrawn := r.End < l.End; endWasWithdrawn {
+		l.End = r.End
+		l.Revision++ // Otherwise an earlier copy would bring the end back.
+	}
+	if r.Doubts > l.Doubts.Unproved() {
+		all := moldcast.Range{First: r.First, Next: max(l.Limit(), r.Stored.Next, r.First+1)}
+		l.Doubts = l.Doubts.With(moldcast.Doubt{Reason: moldcast.Several, Range: all})
+	}
 }
 
 // Holds reports whether the journal has a run of a recording.

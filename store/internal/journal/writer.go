@@ -28,7 +28,10 @@ type Writer struct {
 // Create begins a journal under a temporary name. Until Publish, the caller must keep
 // other writers from calling Create.
 func Create(d disk.Dir, number uint64) (*Writer, error) {
-	f, err := d.Create(tempName)
+	f, err := createWithSlots(d)
+	if disk.IsFull(err) && d.Rename(disk.SpareFile, tempName) == nil {
+		f, err = d.OpenReadWrite(tempName)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -44,6 +47,29 @@ func Create(d disk.Dir, number uint64) (*Writer, error) {
 		return nil, err
 	}
 	return w, nil
+}
+
+// createWithSlots creates a file that has the space of both slots.
+func createWithSlots(d disk.Dir) (vfs.File, error) {
+	f, err := d.Create(tempName)
+	if err != nil {
+		return nil, err
+	}
+	// Other errors mean that the file system cannot do this, or they return with the first write.
+	if err := f.Preallocate(0, FirstRecord); disk.IsFull(err) {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// PrepareSpare reserves the space of two slots in an empty file, from which Create can make
+// a journal on a full disk. If that fails, the next call tries again.
+func PrepareSpare(d disk.Dir) {
+	if f, err := d.OpenReadWrite(disk.SpareFile); err == nil {
+		_ = f.Preallocate(0, FirstRecord)
+		f.Close()
+	}
 }
 
 // initialize locks the file, and writes both slots.

@@ -14,14 +14,14 @@ const maxDoubts = 100
 // facts share the list, so the methods return a new one.
 type Doubts []moldcast.Doubt
 
-// With adds an open doubt. It returns ds if that has the doubt already.
+// With adds an open or provisional doubt. It returns ds if that has the doubt already.
 //
 // Two senders that conflict at two places may have been mixed in between, where only one
 // of them was received. So all conflicts form one doubt. So do the losses of one reason.
 func (ds Doubts) With(d moldcast.Doubt) Doubts {
 	standsAlone := d.IsJoin() && d.Reason != moldcast.Conflict
 	i := slices.IndexFunc(ds, func(o moldcast.Doubt) bool {
-		return o.State == moldcast.Open && o.Reason == d.Reason && (o.Range == d.Range || !standsAlone)
+		return o.State == d.State && o.Reason == d.Reason && (o.Range == d.Range || !standsAlone)
 	})
 	if i < 0 {
 		return append(slices.Clone(ds), d).bounded()
@@ -37,13 +37,33 @@ func (ds Doubts) With(d moldcast.Doubt) Doubts {
 	return changed.bounded()
 }
 
-// Without removes the open doubts that match. It does not allocate if there is none.
-func (ds Doubts) Without(matches func(moldcast.Doubt) bool) Doubts {
-	ends := func(d moldcast.Doubt) bool { return d.State == moldcast.Open && matches(d) }
+// Without removes some doubts. It does not allocate if there is none.
+func (ds Doubts) Without(ends func(moldcast.Doubt) bool) Doubts {
 	if !slices.ContainsFunc(ds, ends) {
 		return ds
 	}
 	return slices.DeleteFunc(slices.Clone(ds), ends)
+}
+
+// Unproved counts the doubts that are not proved.
+func (ds Doubts) Unproved() (n uint64) {
+	for _, d := range ds {
+		if d.State != moldcast.Proved {
+			n++
+		}
+	}
+	return n
+}
+
+// Abandoned returns the doubts after their writer has stopped, so none is provisional.
+func (ds Doubts) Abandoned() Doubts {
+	abandoned := slices.Clone(ds)
+	for i, d := range abandoned {
+		if d.State == moldcast.Provisional {
+			abandoned[i].State = moldcast.Open
+		}
+	}
+	return abandoned
 }
 
 // Settle gives a doubt the state of d, and adds d if it is new. A proved doubt stays
@@ -54,15 +74,22 @@ func (ds Doubts) Settle(d moldcast.Doubt) Doubts { return ds.Join(Doubts{d}) }
 func (ds Doubts) Join(others Doubts) Doubts {
 	joined := slices.Clone(ds)
 	for _, d := range others {
-		i := slices.IndexFunc(joined, func(o moldcast.Doubt) bool { return o.Reason == d.Reason && o.Range == d.Range && o.Time == d.Time })
+		i := slices.IndexFunc(joined, func(o moldcast.Doubt) bool { return isSame(o, d) })
 		switch {
 		case i < 0:
 			joined = append(joined, d)
-		case joined[i].State == moldcast.Open || d.State == moldcast.Proved:
+		case joined[i].State == moldcast.Provisional, d.State == moldcast.Proved:
+			joined[i] = d
+		case joined[i].State == moldcast.Open && d.State == moldcast.Accepted:
 			joined[i] = d
 		}
 	}
 	return joined.bounded()
+}
+
+// isSame reports whether two values describe one doubt. A loss moves with the head.
+func isSame(a, b moldcast.Doubt) bool {
+	return a.Reason == b.Reason && a.Time == b.Time && (a.Range == b.Range || !a.IsJoin())
 }
 
 // bounded sorts and shortens a list that nobody shares. The result doubts at least the
@@ -118,13 +145,30 @@ func hull(a, b moldcast.Range) moldcast.Range {
 	return moldcast.Range{First: min(a.First, b.First), Next: max(a.Next, b.Next)}
 }
 
-// Remaining lists the open and the accepted doubts that still matter. An End of Session
-// shows the head, so dropped packets are then holes. A pruned join is gone with its sides.
-// The result is never nil.
-func (l *Ledger) Remaining() []moldcast.Doubt {
-	return slices.DeleteFunc(append([]moldcast.Doubt{}, l.Doubts...), func(d moldcast.Doubt) bool {
-		headIsKnown := d.Reason == moldcast.Dropped && l.Ended()
-		isPruned := d.IsJoin() && min(d.Range.Next, l.Head()) <= l.Floor()
-		return d.State == moldcast.Proved || headIsKnown || isPruned
-	})
+// Remaining lists the open and the accepted doubts that still matter. The flag writing
+// says that the recording has a writer. The result is never nil.
+func (l *Ledger) Remaining(writing bool) []moldcast.Doubt {
+	doubts := l.Doubts
+	if !writing {
+		doubts = doubts.Abandoned()
+	}
+	remaining := []moldcast.Doubt{}
+	for _, d := range doubts {
+		if d.State == moldcast.Open && !d.IsJoin() {
+			d.Range = l.AtLimit() // Packets from before the loss may have been stored since.
+		}
+		headIsKnown := d.Reason == moldcast.Dropped && l.Ended() // The dropped messages are holes.
+		isPruned := d.IsJoin() && l.Floor() > 0 && min(d.Range.Next, l.Head()) <= l.Floor()
+		counts := d.State != moldcast.Proved && d.State != moldcast.Provisional
+		if counts && !headIsKnown && !isPruned {
+			remaining = append(remaining, d)
+		}
+	}
+	return remaining
+}
+
+// AtLimit returns the range of the first message that is not known to exist.
+func (l *Ledger) AtLimit() moldcast.Range {
+	first := max(l.Limit(), 1)
+	return moldcast.Range{First: first, Next: first + 1}
 }

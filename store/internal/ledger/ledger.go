@@ -48,6 +48,25 @@ func (l *Ledger) AddDamaged(r moldcast.Range) {
 	l.Bounds.Include(TimedRange{r.First, r.Next, l.Bounds.From, l.Bounds.To})
 }
 
+// AddMark notes what a packet without messages says about the bounds. It reports whether
+// the facts have changed.
+func (l *Ledger) AddMark(m moldcast.Mark) (changed bool) {
+	if l.Origin() == 0 && m.Next != 0 {
+		l.Start = m.Next
+		changed = true
+	}
+	switch {
+	case m.Kind == moldcast.End && m.Next > l.End:
+		l.End = m.Next
+		l.SupersededBy = ""
+		return true
+	case m.Kind == moldcast.Heartbeat && !m.Unnumbered && m.Next > l.Limit() && !l.Ended():
+		l.Known = m.Next
+		return true
+	}
+	return changed
+}
+
 // AddNotes applies notes that were read from disk.
 func (l *Ledger) AddNotes(n Notes) {
 	if n.Facts != nil {
@@ -96,7 +115,7 @@ func (l *Ledger) Floor() moldcast.Seq {
 // Origin is the first sequence of the recording, including pruned messages. It
 // is 0 if nothing is known.
 func (l *Ledger) Origin() moldcast.Seq {
-	return lowestSet(l.Start, l.Bounds.First)
+	return Lowest(l.Start, l.Bounds.First)
 }
 
 // First is the first sequence that was not pruned.

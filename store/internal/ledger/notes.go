@@ -14,6 +14,7 @@ type Notes struct {
 	Facts    *Facts        `json:"facts,omitempty"`
 	Holes    []HoleNote    `json:"holes,omitempty"`
 	Fills    []Fill        `json:"fills,omitempty"`
+	Imports  []Fill        `json:"imports,omitempty"` // a later one with the same source and time replaces one
 	Captures []CaptureInfo `json:"captures,omitempty"`
 
 	// LostMarks counts the unsequenced packets that were refused, or damaged in the journal.
@@ -26,6 +27,10 @@ func (n *Notes) Merge(newer Notes) {
 	n.LostMarks += newer.LostMarks
 	n.Holes = append(n.Holes, newer.Holes...)
 	n.Fills = append(n.Fills, newer.Fills...)
+	for _, f := range newer.Imports {
+		others := slices.DeleteFunc(slices.Clone(n.Imports), func(o Fill) bool { return o.Source == f.Source && o.Time.Equal(f.Time) })
+		n.Imports = append(others, f)
+	}
 	for _, c := range newer.Captures {
 		others := slices.DeleteFunc(slices.Clone(n.Captures), func(o CaptureInfo) bool { return o.Began.Equal(c.Began) })
 		n.Captures = append(others, c)
@@ -49,7 +54,7 @@ type Facts struct {
 
 // Join adds what another copy knows about the same take. It never narrows the bounds.
 func (f *Facts) Join(o Facts) {
-	f.Start = lowestSet(f.Start, o.Start)
+	f.Start = Lowest(f.Start, o.Start)
 	f.Known = max(f.Known, o.Known)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
@@ -84,13 +89,17 @@ type HoleNote struct {
 // Seqs returns the missing range.
 func (h HoleNote) Seqs() moldcast.Range { return moldcast.Range{First: h.First, Next: h.Next} }
 
-// Fill records where a repair obtained a range. Both ends are inclusive.
+// Fill records from where a repair or an import obtained messages. Both ends are inclusive.
 type Fill struct {
 	FirstSeq moldcast.Seq `json:"first_seq"`
 	LastSeq  moldcast.Seq `json:"last_seq"`
-	Time     time.Time    `json:"time,omitzero"` // the report of the repair itself has no time and no node
+	Time     time.Time    `json:"time,omitzero"` // the report of the repair itself has no time, node and user
 	Node     string       `json:"node,omitzero"`
-	Source   string       `json:"source"` // an address, or an archive and a recording
+	By       string       `json:"by,omitempty"`
+	Source   string       `json:"source"` // an address, an archive and a recording, or a file
+
+	// Imported counts the messages of the range that a file has added. A repair has added all.
+	Imported uint64 `json:"imported,omitempty"`
 }
 
 // CaptureInfo holds the counters of one capture process for a recording.

@@ -70,5 +70,5 @@ func LastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
 // EndOf is p.Range().Next without a copy of p, for loops over every packet.
 func EndOf(p *moldcast.Piece) moldcast.Seq { return p.First + moldcast.Seq(p.Msgs.Len()) }
 
-// lowestSet returns the lower of two sequences, of which 0 is not set.
-func lowestSet(a, b moldcast.Seq) moldcast.Seq { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+// Lowest returns the lower of two sequences, of which 0 is not set.
+func Lowest(a, b moldcast.Seq) moldcast.Seq { return min(cmp.Or(a, b), cmp.Or(b, a)) }

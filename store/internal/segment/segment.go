@@ -44,8 +44,9 @@ type indexRow struct {
 // Summary is what both the seal and the manifest say about a segment.
 type Summary struct {
 	Recording string       `json:"recording"`
-	Number    uint64       `json:"number"` // of its journal
-	Magic     record.Magic `json:"magic"`  // of its journal and of its records
+	Number    uint64       `json:"number"`  // of its journal
+	Journal   record.Magic `json:"journal"` // the magic of its journal
+	Magic     record.Magic `json:"magic"`   // of its records; in the place of another segment, none of them is valid
 	Sealed    time.Time    `json:"sealed"`
 	Node      string       `json:"node,omitempty"`
 	Blocks    int          `json:"blocks"`
@@ -61,6 +62,9 @@ type Info struct {
 	Size   int64  `json:"bytes_disk"`
 	SHA256 string `json:"sha256"`
 }
+
+// IsLost reports whether the seal of a segment is lost, so that only the audit log describes it.
+func (s Summary) IsLost() bool { return s.Magic == 0 }
 
 // rangeList is a JSON array, or a base64 string of varints if it is long. A lossy
 // feed without retransmission has very many ranges.

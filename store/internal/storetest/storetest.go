@@ -176,7 +176,17 @@ func Repair(a *store.Archive, ref store.Ref) {
 		Fill(r, h.Range.First, h.Range.Next)
 	}
 	Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
-	Must(verify.Acknowledge(Ctx, a, ref, "test"))
+	proof := verify.Proof{All: true}
+	proof.Messages.Add(r.View().Extent())
+	Acknowledge(a, ref, proof)
+}
+
+// Acknowledge ends the faults that a proof covers.
+func Acknowledge(a *store.Archive, ref store.Ref, proof verify.Proof) {
+	v := a.Loaded(ref)
+	proved, _ := Must(verify.Run(Ctx, a, []store.Ref{ref}, nil)).Sort(v, proof)
+	Check(verify.Settle(Ctx, v, proved, "test", ""))
+	Must(verify.Run(Ctx, a, []store.Ref{ref}, nil))
 }
 
 // Verify verifies the archive in a new reader.

@@ -2,11 +2,11 @@
 import {h, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
   tiles} from './dom.js';
 import {archive, href, redraw} from './node.js';
-import {awaited} from './health.js';
+import {doubtText} from './health.js';
 import {missingArchive, newestFirst} from './day.js';
 
 const maxRows = 100, day = 86400;
-const list = table('Recording', 'Completeness', 'Period', '#Messages', '#Size', 'Hold');
+const list = table('Recording', 'Verdict', 'Period', '#Messages', '#Size', 'Hold');
 let filter = '';
 
 export function archiveView() {
@@ -16,11 +16,12 @@ export function archiveView() {
   const words = r => [r.name, r.state, r.word, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
   const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
   const size = sum(all, r => r.bytes_disk), incomplete = all.filter(r => r.tone === 'bad').length;
+  const unverified = all.filter(r => r.verdict === 'unverified').length;
   const {seconds_until_full: left, bytes_per_day: growth} = forecast, outlook = growth ? 'not expected' : 'not known yet';
   return [
     tiles(
       tile('Recordings', number(all.length), `${number(all.filter(r => r.hold).length)} on hold`),
-      tile('Incomplete', number(incomplete), incomplete === 1 ? 'recording' : 'recordings', incomplete && 'bad'),
+      tile('Incomplete', number(incomplete), `and ${number(unverified)} unverified`, incomplete ? 'bad' : unverified && 'warn'),
       tile('Size', bytes(size), count(sum(all, r => r.messages), 'message')),
       tile('Growth', growth ? bytes(growth) : '–', 'a day'),
       tile('Disk full in', left === null ? '–' : duration(left), left !== null ? 'at this growth' : outlook,
@@ -37,17 +38,18 @@ export function archiveView() {
   ];
 }
 
+const verdictTones = {complete: 'good', intact: 'idle', unverified: 'warn'};
+
+// completeness shows the verdict of the node, and says why a recording is not complete.
 function completeness(r) {
-  const late = r.never_recorded !== '0';
-  const details = [r.fault, r.missing && `${count(r.missing, 'message')} missing in ${count(r.holes, 'hole')}`,
-    r.unsequenced_lost && `${count(r.unsequenced_lost, 'unsequenced packet')} lost`,
-    late && `1..${r.never_recorded} never recorded`, r.pruned_messages && `${count(r.pruned_messages, 'message')} pruned`];
-  const judged = (tone, word) => ({tone, word, details: details.filter(Boolean)});
-  if (r.fault) return judged('bad', 'fault');
-  if (r.unsequenced_lost || r.missing && !awaited(r)) return judged('bad', 'incomplete');
-  if (r.missing) return judged('warn', 'gap open');
-  if (late || r.pruned_messages) return judged('idle', late ? 'joined late' : 'pruned');
-  return judged('good', r.state === 'ended' ? 'complete' : 'complete so far');
+  const lost = r.missing - r.awaited;
+  const details = [r.fault, lost && `${count(lost, 'message')} missing in ${count(r.holes, 'hole')}`,
+    r.awaited && `${count(r.awaited, 'message')} still requested`,
+    r.unsequenced_lost && `${count(r.unsequenced_lost, 'unsequenced packet')} lost`, ...r.doubts.slice(0, 3).map(doubtText),
+    r.never_recorded !== '0' && `1..${r.never_recorded} never recorded`,
+    r.pruned_messages && `${count(r.pruned_messages, 'message')} pruned`, r.feed === 'raw' && 'no sequence numbers',
+    (r.state === 'open' || r.superseded_by) && 'no End of Session'];
+  return {tone: verdictTones[r.verdict] ?? 'bad', word: r.verdict, details: details.filter(Boolean)};
 }
 
 function row(r) {

@@ -10,6 +10,15 @@ const holeReasons = {
 };
 export const holeReason = reason => holeReasons[reason] ?? reason;
 
+const lossReasons = ['dropped', 'undecided'];
+
+export function doubtText(d) {
+  const accepted = d.state === 'accepted' ? 'accepted: ' : '';
+  if (d.reason === 'unexplained') return `${accepted}files that differ from the inventory`;
+  const what = lossReasons.includes(d.reason) ? `loss of unknown size from ${d.first_seq} on` : `unchecked join ${range(d)}`;
+  return `${accepted}${what} (${d.reason})`;
+}
+
 // A problem has a tone, a word for the state, a text, and advice.
 const problem = (tone, word, text, ...advice) => ({tone, word, text, advice});
 
@@ -23,6 +32,9 @@ function repairAdvice(name, captured) {
 
 const faultProblem = (name, fault) =>
   problem('bad', 'fault', `${name}: ${fault}. `, 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.');
+
+const doubtProblem = (r, d) => problem(r.verdict === 'unverified' ? 'warn' : 'bad', r.verdict, `${r.name}: ${doubtText(d)}. `,
+  'Use ', h('code', null, 'moldtape repair'), ' with a source that proves it, or accept it.');
 
 function degradation(c, r) {
   const text = sentence(`${r.text} (since ${clock(r.since)})`);
@@ -46,14 +58,15 @@ const week = 7 * 86400 * 1000;
 // Loading the list also makes the node notice a repair by another process.
 function storedProblems(c, now) {
   const unit = r => r.feed !== 'moldudp64' && !r.line_copy && r.channel.replace(/\.\w+$/, '') === c.channel;
-  const flawed = (archive().data?.recordings ?? []).filter(r => r.fault || r.missing || r.unsequenced_lost);
+  const flawed = (archive().data?.recordings ?? []).filter(r => r.verdict !== 'complete' && r.verdict !== 'intact');
   return flawed.filter(r => (r.channel === c.channel || unit(r)) && new Date(now) - new Date(r.last_time ?? now) < week)
     .reverse().flatMap(r => [
       r.fault && faultProblem(r.name, r.fault),
-      r.missing && !awaited(r) && !c.sessions.some(s => nameOf(s) === r.name) && problem('bad', 'messages missing',
+      r.missing > r.awaited && !c.sessions.some(s => nameOf(s) === r.name) && problem('bad', 'messages missing',
         `${r.name} lacks ${count(r.missing, 'message')}. `, repairAdvice(r.name, r.state === 'live')),
       r.unsequenced_lost && problem('bad', 'packets lost',
         `${r.name} has lost ${count(r.unsequenced_lost, 'unsequenced packet')}. `, 'No repair can replace them.'),
+      ...r.doubts.filter(d => !d.state).slice(0, 1).map(d => doubtProblem(r, d)),
     ]).filter(Boolean);
 }
 
@@ -71,10 +84,14 @@ function capturedProblems(c, now) {
 export const awaited = r => r.state === 'live' && BigInt(r.next_seq) >= BigInt(r.durable_seq);
 
 function servedProblems(c) {
-  return c.sessions.filter(s => s.fault || s.holes).reverse().map(s => {
+  return c.sessions.filter(s => s.fault || s.holes || s.verdict === 'unverified' || s.verdict === 'incomplete').reverse().map(s => {
     const name = nameOf(s, c.channel);
     if (s.fault) return faultProblem(name, s.fault);
-    if (awaited(s)) return problem('warn', 'gap open', `${name} has an open gap. `, 'Its capture still waits for it.');
+    if (!s.holes) {
+      return problem(s.verdict === 'unverified' ? 'warn' : 'bad', s.verdict, `${name} is ${s.verdict}. `,
+        'Run ', h('code', null, 'moldtape verify --archive DIR'), '.');
+    }
+    if (s.verdict !== 'incomplete') return problem('warn', 'gap open', `${name} has an open gap. `, 'Its capture still waits for it.');
     return problem('bad', 'messages missing', `${name} has ${count(s.holes, 'hole')}, which cannot be served. `,
       repairAdvice(name, s.state === 'live'));
   });

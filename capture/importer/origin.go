@@ -1,0 +1,60 @@
+package importer
+
+import (
+	"path/filepath"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// An origin is what one file has added to a take.
+type origin struct {
+	file *file // nil before the first change
+	fill store.Fill
+}
+
+// beginChange must precede each change of t. The audit log names a file before anything of
+// it is stored, so that not even a kill hides who has added messages.
+func (t *take) beginChange() error {
+	im := t.channel.im
+	if t.origin.file == im.current {
+		return nil
+	}
+	t.storeOrigin()
+	path := im.current.Name
+	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
+		path = absolute
+	}
+	t.origin = origin{im.current, store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
+	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
+	t.check(err)
+	return err
+}
+
+// addsTo reports whether a range has a message that t lacks.
+func (t *take) addsTo(r moldcast.Range) bool {
+	part, isStored := t.View().Covers(r)
+	return part != r || !isStored
+}
+
+// noteAdded counts the new messages of a packet for the current file.
+func (t *take) noteAdded(packet moldcast.Range, stored int) {
+	f := &t.origin.fill
+	isFirst := f.Imported == 0
+	if isFirst || packet.First < f.FirstSeq {
+		f.FirstSeq = packet.First
+	}
+	f.LastSeq = max(f.LastSeq, packet.Next-1)
+	f.Imported += uint64(stored)
+	if isFirst {
+		t.storeOrigin() // A later call replaces it, unless the import is killed.
+	}
+}
+
+// storeOrigin stores with the recording what the last file has added.
+func (t *take) storeOrigin() {
+	if t.origin.fill.Imported > 0 {
+		t.Filled(t.origin.fill)
+	}
+}

@@ -1,0 +1,94 @@
+package cli
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/moldtape/moldtape/cmd/internal/when"
+	"github.com/moldtape/moldtape/replay/steady"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// runVerify verifies the recordings and the period that the arguments select.
+func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) (r verify.Report, err error) {
+	choose := when.SelectWithCopies
+	if f.Strict {
+		choose = when.Select // The copy of a line is raw, so it is never complete.
+	}
+	refs, err := choose(a, e.zone.Now(), names...)
+	if err != nil {
+		return r, err
+	}
+	e.noteSelected(a, names, refs...)
+	hasPeriod := f.FromTime.IsSet() || f.ToTime.IsSet()
+	var periods map[store.Ref]verify.Period
+	if hasPeriod {
+		if periods, err = e.periodsOf(a, refs, f); err != nil {
+			return r, err
+		}
+		refs = slices.SortedFunc(maps.Keys(periods), store.Ref.Compare)
+	}
+	update, end := e.progress("verify")
+	defer end()
+	r, err = verify.Run(ctx, a, refs, update)
+	if err != nil || !hasPeriod {
+		return r, err
+	}
+	return r, r.Narrow(ctx, a, periods, len(names) == 0)
+}
+
+// periodsOf returns the period of each recording that has a part in it. Of a channel without
+// one it keeps a recording, because a channel that has missed the period is not complete.
+func (e *env) periodsOf(a *store.Archive, refs []store.Ref, f verifyFlags) (map[store.Ref]verify.Period, error) {
+	if err := a.TakeInventory(refs...); err != nil {
+		return nil, err
+	}
+	periods := map[store.Ref]verify.Period{}
+	outside := map[string]store.Ref{} // the last one of each channel
+	hasPart := map[string]bool{}
+	for _, v := range a.Views() {
+		ref := v.Ref()
+		if len(refs) > 0 && !slices.Contains(refs, ref) {
+			continue
+		}
+		p, err := e.periodOf(v, f)
+		if err != nil {
+			return nil, err
+		}
+		periods[ref] = p
+		if p.Overlaps(v.Info()) {
+			hasPart[ref.Channel] = true
+			continue
+		}
+		delete(periods, outside[ref.Channel])
+		outside[ref.Channel] = ref
+	}
+	for channel := range hasPart {
+		delete(periods, outside[channel])
+	}
+	return periods, nil
+}
+
+// periodOf resolves the times of day within a recording.
+func (e *env) periodOf(v *store.View, f verifyFlags) (p verify.Period, err error) {
+	now := e.zone.Now()
+	first, last := now, now
+	if info := v.Info(); info.Messages > 0 {
+		first, last = steady.Span(v, v.Extent())
+	} else if info.FirstTime != nil {
+		first, last = *info.FirstTime, *info.LastTime
+	}
+	if f.FromTime.IsSet() {
+		p.From = f.FromTime.From(first, last, now)
+		first = p.From
+	}
+	if f.ToTime.IsSet() {
+		p.To = f.ToTime.Until(first, last, now)
+	}
+	if f.FromTime.IsSet() && f.ToTime.IsSet() && !p.To.After(p.From) {
+		return p, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+	}
+	return p, nil
+}

@@ -1,0 +1,194 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/segment"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// The problems of a segment that the manifest or the audit log does not have as it is.
+const (
+	NotInManifest = "the file is not in the manifest"
+	NotInLog      = "the audit log does not have this segment, so nothing shows that it was recorded here"
+	OtherHash     = "the manifest and the audit log have different hashes of this segment"
+)
+
+// Present is what a directory has of one recording.
+type Present struct {
+	Ref        disk.Ref
+	HasDir     bool
+	HasActions bool // the manifest shows a hold or a snapshot
+	Segments   []PresentSegment
+
+	// HasJournal reports whether a journal exists now.
+	HasJournal func(number uint64) bool
+}
+
+// PresentSegment is a segment that the manifest lists, or that has a file.
+type PresentSegment struct {
+	segment.Info
+	Unlisted bool // the manifest lacks it
+	Removed  bool // the manifest says that it was pruned
+}
+
+// Differences are those between a recording and an Inventory.
+type Differences struct {
+	Faults     []verdict.Fault // without the settled ones
+	Lost       []segment.Info  // segments of which only the log knows
+	Unrecorded []uint64        // segments of which the log does not know
+}
+
+// HasLost reports whether a segment is among the lost ones.
+func (d Differences) HasLost(number uint64) bool {
+	return slices.ContainsFunc(d.Lost, func(s segment.Info) bool { return s.Number == number })
+}
+
+// comparison is one call of Compare.
+type comparison struct {
+	Differences
+	inventory *Inventory
+	present   Present
+	recorded  *Recorded
+}
+
+// Compare returns whatever the log has and the directory lacks, and the reverse.
+func (x *Inventory) Compare(p Present) Differences {
+	c := comparison{inventory: x, present: p, recorded: x.Recordings[p.Ref.String()]}
+	if c.recorded == nil {
+		c.recorded = &Recorded{}
+	}
+	has := map[uint64]bool{}
+	for _, s := range p.Segments {
+		has[s.Number] = true
+		c.compareSegment(s)
+	}
+	c.findLostSegments(has)
+	c.findLostJournals(has)
+	if p.HasActions && !c.recorded.HasActions {
+		c.add(disk.AuditFile, fmt.Sprintf("lines are missing: the manifest of %v shows a hold or a snapshot", p.Ref), verdict.AcceptOnly)
+	}
+	switch {
+	case p.HasDir:
+	case c.recorded.IsHeld:
+		c.add(p.Ref.Dir(), "the recording is on hold and was deleted", verdict.NoRemedy)
+	case len(c.Faults) > 0:
+		c.add(p.Ref.Dir(), "the recording was deleted", verdict.NoRemedy)
+	}
+	return c.Differences
+}
+
+func (c *comparison) compareSegment(s PresentSegment) {
+	file := c.present.Ref.File(disk.SegmentName(s.Number))
+	logged, isLogged := c.recorded.Segments[s.Number]
+	switch {
+	case s.Removed:
+		if !c.recorded.Pruned[s.Number] {
+			c.add(file, "the manifest says that it was pruned, but the audit log has no such prune", verdict.AcceptOnly)
+		}
+	case !isLogged && c.present.HasJournal(s.Number): // The seal is not finished.
+	case !isLogged:
+		c.Unrecorded = append(c.Unrecorded, s.Number)
+		c.add(file, NotInLog, verdict.CompareAll)
+	case s.Unlisted:
+		c.add(file, NotInManifest, verdict.Harmless)
+	case s.SHA256 != logged.SHA256:
+		c.Unrecorded = append(c.Unrecorded, s.Number)
+		c.add(file, OtherHash, verdict.AcceptOnly)
+	}
+}
+
+func (c *comparison) findLostSegments(has map[uint64]bool) {
+	for _, number := range slices.Sorted(maps.Keys(c.recorded.Segments)) {
+		if has[number] || c.recorded.Pruned[number] || c.present.HasJournal(number) {
+			continue
+		}
+		logged := c.recorded.Segments[number]
+		c.Lost = append(c.Lost, logged.Lost(number, logged.Time))
+		c.add(c.present.Ref.File(disk.SegmentName(number)), NotInManifest, verdict.Harmless)
+	}
+}
+
+func (c *comparison) findLostJournals(has map[uint64]bool) {
+	open := c.inventory.open
+	for _, number := range slices.Sorted(maps.Keys(open)) {
+		if slices.Contains(open[number], c.present.Ref.String()) && !has[number] && !c.present.HasJournal(number) {
+			problem := fmt.Sprintf("the journal was deleted before it was sealed, and it held a part of %v", c.present.Ref)
+			c.add(disk.JournalName(number), problem, verdict.CompareAll)
+		}
+	}
+}
+
+func (c *comparison) add(file, problem string, remedy verdict.Remedy) {
+	f := verdict.Fault{Session: c.present.Ref.String(), File: file, Problem: problem, Remedy: remedy}
+	// The repair of these adds the missing line, so they count again if it is lost again.
+	if problem != NotInManifest && problem != NotInLog && problem != OtherHash {
+		f.ID = idOf(f)
+	}
+	c.Faults = c.inventory.addUnlessSettled(c.Faults, f)
+}
+
+func idOf(f verdict.Fault) string { return HashOf([]byte(f.String())) }
+
+func (x *Inventory) addUnlessSettled(faults []verdict.Fault, f verdict.Fault) []verdict.Fault {
+	if f.ID != "" && x.Settled[f.ID] {
+		return faults
+	}
+	return append(faults, f)
+}
+
+// BreakFault describes a break of the audit log. Only a corrected line is known to hide nothing.
+func BreakFault(b Break) verdict.Fault {
+	f := verdict.Fault{File: disk.AuditFile, Problem: b.String(), ID: b.ID, Remedy: verdict.AcceptOnly}
+	if b.Corrected {
+		f.Remedy = verdict.Harmless
+	}
+	return f
+}
+
+// LogFaults returns the faults of the log itself. Each of them may hide a loss of any recording.
+func (f *Follower) LogFaults() (faults, settled []verdict.Fault) {
+	var all []verdict.Fault
+	if f.entries == 0 || f.isRestarted {
+		lost := verdict.Fault{File: disk.AuditFile, Problem: "the file is missing, or it has lost its beginning", Remedy: verdict.AcceptOnly}
+		lost.ID = idOf(lost)
+		all = append(all, lost)
+	}
+	for _, b := range f.chain.Breaks {
+		all = append(all, BreakFault(b))
+	}
+	for _, fault := range all {
+		if f.Settled[fault.ID] {
+			settled = append(settled, fault)
+		} else {
+			faults = append(faults, fault)
+		}
+	}
+	return faults, settled
+}
+
+// LostJournals returns a fault for the journals up to last that the log does not name, and
+// that are not among the existing ones. Nobody knows whose messages they held.
+func (x *Inventory) LostJournals(last uint64, existing []uint64) (faults []verdict.Fault) {
+	var known moldcast.Set
+	for _, r := range x.named.Ranges() {
+		known.Add(r)
+	}
+	for _, number := range existing {
+		known.Add(moldcast.Range{First: moldcast.Seq(number), Next: moldcast.Seq(number) + 1})
+	}
+	for _, lost := range known.Missing(moldcast.Range{First: 1, Next: moldcast.Seq(last) + 1}) {
+		f := verdict.Fault{File: disk.JournalName(uint64(lost.First)), Remedy: verdict.AcceptOnly}
+		f.Problem = "the journal is missing, and the audit log does not say what it held"
+		if lost.Len() > 1 {
+			f.Problem = fmt.Sprintf("the journals from this one to %06d are missing, and the audit log does not say what they held", lost.Next-1)
+		}
+		f.ID = idOf(f)
+		faults = x.addUnlessSettled(faults, f)
+	}
+	return faults
+}

@@ -1,0 +1,107 @@
+// Package info has the description of a recording, as commands print it.
+package info
+
+import (
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// State says whether a recording still grows.
+type State string
+
+// The states of a recording.
+const (
+	Live   State = "live"  // a process records it now, and it has not ended
+	Ended  State = "ended" // it has an End of Session, or its sender continued under another name
+	Opened State = "open"  // it has not ended, and no process records it
+)
+
+// Info describes a recording. It is an element of `sessions --json`.
+type Info struct {
+	Channel        string        `json:"channel"`
+	Session        string        `json:"session"` // printed form
+	Take           int           `json:"take"`
+	State          State         `json:"state"`
+	FirstSeq       moldcast.Seq  `json:"first_seq"`
+	NextSeq        moldcast.Seq  `json:"next_seq"` // see Recording.Watermarks
+	DurableSeq     moldcast.Seq  `json:"durable_seq"`
+	HeadSeq        moldcast.Seq  `json:"head_seq"`
+	Messages       uint64        `json:"messages"`
+	Missing        uint64        `json:"missing"` // messages in holes
+	Holes          int           `json:"holes"`
+	NeverRecorded  uint64        `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
+	BytesRaw       uint64        `json:"bytes_raw"`      // messages with their length fields
+	BytesDisk      uint64        `json:"bytes_disk"`     // segments and journal records
+	FirstTime      *time.Time    `json:"first_time"`     // of the messages, or else of the venue's other packets, or nil
+	LastTime       *time.Time    `json:"last_time"`
+	Segments       int           `json:"segments"` // sealed ones
+	PrunedMessages uint64        `json:"pruned_messages"`
+	Hold           *history.Hold `json:"hold"`
+	SupersededBy   string        `json:"superseded_by,omitempty"`
+	Fault          string        `json:"fault,omitempty"` // the first fault, or why the description may be incomplete
+
+	// Verdict knows only the damage that was found, and the inventory that was last taken.
+	Verdict  verdict.Verdict  `json:"verdict"`
+	Awaited  uint64           `json:"awaited"` // the part of Missing that a writer still requests
+	Doubts   []moldcast.Doubt `json:"doubts"`  // the open and the accepted ones
+	Faults   []verdict.Fault  `json:"faults"`
+	HasEnd   bool             `json:"-"` // it has an End of Session
+	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
+
+	Feed     string `json:"feed"`           // the name of the framing
+	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
+	LineCopy bool   `json:"line_copy,omitempty"`
+
+	// Unsequenced counts the stored packets whose messages have no numbers, once for
+	// each line. UnsequencedLost counts those that were refused or found damaged.
+	Unsequenced     uint64 `json:"unsequenced,omitempty"`
+	UnsequencedLost uint64 `json:"unsequenced_lost,omitempty"`
+}
+
+// Ref names the recording.
+func (i Info) Ref() disk.Ref {
+	session, _ := moldcast.ParseSession(i.Session) // It was printed from a Session.
+	return disk.Ref{Channel: i.Channel, Session: session, Take: i.Take}
+}
+
+// Properties describes the feed. Of an unknown feed it has only the name.
+func (i Info) Properties() feed.Properties {
+	framing, err := feed.ByName(i.Feed)
+	if err != nil {
+		return feed.Properties{Name: i.Feed}
+	}
+	return framing.Properties()
+}
+
+// BaseChannel returns the channel without the unit or the line that the feed has added.
+func (i Info) BaseChannel() string {
+	return strings.TrimSuffix(i.Channel, i.Properties().Channel("", i.Unit))
+}
+
+// In reports whether the recording is of a channel, or of one of its units or lines.
+func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseChannel() == channel }
+
+// IsRaw reports whether the feed has no sequence numbers, so that a loss on the network cannot be seen.
+func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals }
+
+// Summary is Info with the holes that are not awaited. Messages below FirstSeq were pruned,
+// or they were never recorded because the capture joined late.
+type Summary struct {
+	Info
+	HoleList []moldcast.Hole `json:"hole_list"`
+}
+
+// WorstOf returns the verdict of several recordings.
+func WorstOf(list []Summary) verdict.Verdict {
+	var verdicts []verdict.Verdict
+	for _, s := range list {
+		verdicts = append(verdicts, s.Verdict)
+	}
+	return verdict.Worst(verdicts...)
+}

@@ -1,0 +1,82 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Fault is damage in one file, or a difference from the inventory.
+type Fault struct {
+	Session  string       `json:"session,omitempty"`   // empty if the file is shared
+	File     string       `json:"file"`                // relative to the archive
+	FirstSeq moldcast.Seq `json:"first_seq,omitempty"` // the affected messages, inclusive, or 0
+	LastSeq  moldcast.Seq `json:"last_seq,omitempty"`
+	Problem  string       `json:"problem"`
+
+	// Unreadable says that these messages of the file fail their checksum.
+	Unreadable bool `json:"unreadable,omitempty"`
+
+	// The rest is for a repair. It is not stored.
+	Remedy Remedy `json:"-"`
+	ID     string `json:"-"` // identifies the fault in the audit log
+}
+
+// A Remedy says what ends a fault if its file stays as it is. A person can accept each
+// fault that has one.
+type Remedy int
+
+// The remedies.
+const (
+	NoRemedy     Remedy = iota // The file or its messages must be replaced.
+	Harmless                   // Other files show that it costs nothing.
+	CompareRange               // A source has the same messages in its range.
+	CompareAll                 // An archive has the same messages, up to the same End of Session.
+	AcceptOnly                 // Nothing can prove that it costs nothing.
+)
+
+// At returns f with the affected messages. An empty range means that they are not known.
+func (f Fault) At(r moldcast.Range) Fault {
+	if !r.Empty() {
+		f.FirstSeq, f.LastSeq = r.First, r.Next-1
+	}
+	return f
+}
+
+// Seqs returns the affected messages, or the zero range.
+func (f Fault) Seqs() moldcast.Range {
+	if f.FirstSeq == 0 {
+		return moldcast.Range{}
+	}
+	return moldcast.Range{First: f.FirstSeq, Next: f.LastSeq + 1}
+}
+
+// Touches reports whether the fault may affect a message of r.
+func (f Fault) Touches(r moldcast.Range) bool {
+	return f.FirstSeq == 0 || !f.Seqs().Intersect(r).Empty()
+}
+
+// Stored returns f without the fields that are not stored.
+func (f Fault) Stored() Fault {
+	f.Remedy = NoRemedy
+	f.ID = ""
+	return f
+}
+
+func (f Fault) String() string {
+	if f.FirstSeq == 0 {
+		return fmt.Sprintf("%s: %s", f.File, f.Problem)
+	}
+	return fmt.Sprintf("%s: messages %d..%d: %s", f.File, f.FirstSeq, f.LastSeq, f.Problem)
+}
+
+// Union returns each fault of some lists once, in their order. The result is never nil.
+func Union(lists ...[]Fault) []Fault {
+	seen := map[Fault]bool{}
+	return slices.DeleteFunc(append([]Fault{}, slices.Concat(lists...)...), func(f Fault) bool {
+		isRepeated := seen[f.Stored()]
+		seen[f.Stored()] = true
+		return isRepeated
+	})
+}

@@ -1,0 +1,80 @@
+// Package verdict has the one function that says whether a recording is complete. It is
+// pure. Every command, metric and view shows its result.
+package verdict
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A Verdict is one of the four constants.
+type Verdict string
+
+// The verdicts, from the best to the worst.
+const (
+	// Complete means that every message from the first to the venue's end is stored and
+	// unchanged, and that all are of one take.
+	Complete Verdict = "complete"
+
+	// Intact means that nothing is known to be missing or wrong, but that is no proof.
+	Intact Verdict = "intact"
+
+	// Unverified means that there is an unchecked join.
+	Unverified Verdict = "unverified"
+
+	// Incomplete means a hole, a loss of unknown size, damage, or files that differ from
+	// the inventory.
+	Incomplete Verdict = "incomplete"
+)
+
+// All lists the verdicts from the best to the worst.
+var All = []Verdict{Complete, Intact, Unverified, Incomplete}
+
+// Sound reports whether nothing is known or suspected to be wrong. An unknown value is not sound.
+func (v Verdict) Sound() bool { return v == Complete || v == Intact }
+
+// Worst returns the verdict of several recordings. Nothing at all is not complete.
+func Worst(verdicts ...Verdict) Verdict {
+	if len(verdicts) == 0 {
+		return Intact
+	}
+	worst := 0
+	for _, v := range verdicts {
+		rank := slices.Index(All, v)
+		if rank < 0 {
+			return Incomplete
+		}
+		worst = max(worst, rank)
+	}
+	return All[worst]
+}
+
+// Evidence is what is known about a recording, or about a period of one. Its zero value
+// proves nothing.
+type Evidence struct {
+	// HasStart and HasEnd say that no message lies beyond either side.
+	HasStart, HasEnd bool
+
+	Numbered bool // the sender numbers its messages, so a loss on the network shows
+	Pruned   bool
+	Pending  bool // a writer still repairs gaps, or has not synced all messages
+
+	Missing uint64 // messages in holes, and lost unsequenced packets
+	Damaged bool   // a file has a fault
+	Doubts  []moldcast.Doubt
+}
+
+// Of returns the verdict.
+func Of(e Evidence) Verdict {
+	isWhole := e.HasStart && e.HasEnd && e.Numbered && !e.Pruned && !e.Pending
+	switch {
+	case e.Missing > 0, e.Damaged, slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenLoss):
+		return Incomplete
+	case slices.ContainsFunc(e.Doubts, moldcast.Doubt.IsOpenJoin):
+		return Unverified
+	case isWhole && len(e.Doubts) == 0:
+		return Complete
+	}
+	return Intact
+}

@@ -1,0 +1,220 @@
+package verify
+
+import (
+	"context"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// Period is the time that a verdict is about. A zero time means the beginning or the end
+// of the recording.
+type Period struct {
+	From time.Time `json:"from,omitzero"`
+	To   time.Time `json:"to,omitzero"`
+
+	// Narrow sets these. They say that a stored packet, or the bound of the session, closes that side.
+	HasStart bool `json:"has_start"`
+	HasEnd   bool `json:"has_end"`
+}
+
+// Overlaps reports whether a recording may have messages of the period. A lost one has no times.
+func (p Period) Overlaps(i store.Info) bool {
+	if i.FirstTime == nil {
+		return !i.Verdict.Sound()
+	}
+	beginsInTime := p.To.IsZero() || i.FirstTime.Before(p.To)
+	return beginsInTime && !i.LastTime.Before(p.From)
+}
+
+// Narrow makes the report one about a period of each recording. A period is complete only
+// if stored packets enclose it. Faults of other messages become notes. The flag all says
+// that the recordings stand for the whole archive.
+func (r *Report) Narrow(ctx context.Context, a *store.Archive, periods map[store.Ref]Period, all bool) error {
+	if all {
+		r.countUnassigned()
+	}
+	for i := range r.Recordings {
+		recording := &r.Recordings[i]
+		e, err := enclose(ctx, a.Loaded(recording.Ref()), periods[recording.Ref()])
+		if err != nil {
+			return err
+		}
+		for _, f := range recording.Faults {
+			if !f.Touches(e.checked()) {
+				r.Notes = append(r.Notes, f)
+			}
+		}
+		recording.narrow(e)
+	}
+	r.sum()
+	return nil
+}
+
+// An enclosure finds the messages that may have been sent within a period.
+type enclosure struct {
+	Period
+	view     *store.View
+	from, to moldcast.Stamp
+	seqs     moldcast.Range
+
+	// inside reaches from the lowest message that has arrived within or after the period, to
+	// the highest one within or before it. A wrong time thereby never makes seqs narrower.
+	inside moldcast.Range
+}
+
+// checked also has the messages that enclose the period, because a join may lie next to them.
+func (e *enclosure) checked() moldcast.Range {
+	return moldcast.Range{First: max(e.seqs.First, 1) - 1, Next: min(e.seqs.Next, ledger.MaxSeq-1) + 1}
+}
+
+func enclose(ctx context.Context, v *store.View, p Period) (*enclosure, error) {
+	e := &enclosure{Period: p, view: v, seqs: ledger.Onward(1), inside: moldcast.Range{First: ledger.MaxSeq}}
+	e.from, e.to = stampOf(p.From), stampOf(p.To)
+	if err := e.readMessages(ctx); err != nil {
+		return nil, err
+	}
+	if err := e.readMarks(ctx); err != nil {
+		return nil, err
+	}
+	if p.From.IsZero() {
+		e.HasStart = v.Info().NeverRecorded == 0
+	}
+	if p.To.IsZero() {
+		_, e.HasEnd = v.Ended()
+	}
+	return e, nil
+}
+
+// stampOf limits a time to the years that a Stamp can hold.
+func stampOf(t time.Time) moldcast.Stamp {
+	return moldcast.Stamp(t.Sub(time.Unix(0, 0)))
+}
+
+func (e *enclosure) readMessages(ctx context.Context) error {
+	for c := e.view.Cursor(0); ctx.Err() == nil; {
+		p, err := c.NextHeld()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
+			e.addPacket(p.Range(), p.Time)
+		}
+	}
+	return ctx.Err()
+}
+
+// addPacket takes the packets in the order of their numbers.
+func (e *enclosure) addPacket(r moldcast.Range, at moldcast.Stamp) {
+	if !e.From.IsZero() && e.inside.First == ledger.MaxSeq {
+		if at <= e.from {
+			e.HasStart = true
+			e.seqs.First = r.Next
+		}
+		if at >= e.from {
+			e.inside.First = r.First
+			e.seqs.First = min(e.seqs.First, r.First)
+		}
+	}
+	switch {
+	case e.To.IsZero():
+	case at < e.to:
+		e.inside.Next = r.Next
+		e.HasEnd = false
+		e.seqs.Next = ledger.MaxSeq
+	case !e.HasEnd:
+		e.HasEnd = true
+		e.seqs.Next = r.First
+	}
+}
+
+// readMarks lets heartbeats enclose the period more closely than the messages do.
+func (e *enclosure) readMarks(ctx context.Context) error {
+	for c := e.view.Marks(0); ctx.Err() == nil; {
+		m, err := c.Next()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if m.Unnumbered || m.Kind == moldcast.Unsequenced {
+			continue
+		}
+		if !e.From.IsZero() && m.Stamp <= e.from && m.Next <= e.inside.First {
+			e.HasStart = true
+			e.seqs.First = max(e.seqs.First, m.Next)
+		}
+		if !e.To.IsZero() && m.Stamp >= e.to && m.Next >= e.inside.Next {
+			e.HasEnd = true
+			e.seqs.Next = min(e.seqs.Next, m.Next)
+		}
+	}
+	return ctx.Err()
+}
+
+// narrow removes from r what lies outside of a period, and judges the rest.
+func (r *Recording) narrow(e *enclosure) {
+	r.Period = &e.Period
+	hadListedFaults := len(r.Faults) > 0
+	r.Faults = slices.DeleteFunc(r.Faults, func(f store.Fault) bool { return !f.Touches(e.checked()) })
+	if hadListedFaults && len(r.Faults) == 0 {
+		r.Fault = ""
+	}
+	r.Doubts = slices.DeleteFunc(r.Doubts, func(d moldcast.Doubt) bool { return !e.isDoubtedBy(d) })
+	r.countWithin(e.view, e.seqs)
+	r.Verdict = verdict.Of(verdict.Evidence{
+		HasStart: e.HasStart, HasEnd: e.HasEnd, Numbered: !r.IsRaw(),
+		Pruned: r.PrunedMessages > 0, Pending: r.Awaited > 0,
+		Missing: r.Missing - r.Awaited + r.UnsequencedLost, Damaged: r.Fault != "", Doubts: r.Doubts,
+	})
+}
+
+func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
+	switch {
+	case d.Reason == moldcast.Unexplained:
+		return true
+	case d.IsJoin():
+		return d.Range.Intersect(e.checked()).Len() > 1 || !d.Range.Intersect(e.seqs).Empty()
+	}
+	// A loss lies after the last packet that had arrived by then.
+	return !e.HasEnd || e.seqs.Next > d.Range.First && d.Range.First >= e.seqs.First
+}
+
+// countWithin sets the numbers of r to those of some of its messages.
+func (r *Recording) countWithin(v *store.View, seqs moldcast.Range) {
+	r.FirstSeq = max(r.FirstSeq, seqs.First)
+	r.HeadSeq = max(r.FirstSeq, min(r.HeadSeq, seqs.Next))
+	r.Messages = countIn(v.Coverage(), moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq})
+	r.PrunedMessages = countIn(v.Pruned(), seqs)
+	r.Holes, r.Missing, r.Awaited = 0, 0, 0
+	r.HoleList = []moldcast.Hole{}
+	for _, h := range v.Holes() {
+		h.Range = h.Range.Intersect(seqs)
+		if h.Range.Empty() {
+			continue
+		}
+		r.Holes++
+		r.Missing += h.Range.Len()
+		if h.Awaited {
+			r.Awaited += h.Range.Len()
+		} else {
+			r.HoleList = append(r.HoleList, h)
+		}
+	}
+}
+
+func countIn(ranges []moldcast.Range, within moldcast.Range) (n uint64) {
+	for _, r := range ranges {
+		n += r.Intersect(within).Len()
+	}
+	return n
+}

@@ -1,0 +1,136 @@
+package verify
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// Proof is what a repair has compared with its sources, or has taken from them.
+type Proof struct {
+	Messages moldcast.Set
+
+	// All says that one archive has the same messages, up to the same End of Session.
+	All bool
+}
+
+// Needs says what a Proof must cover to end the faults of a report.
+func (r Report) Needs() (messages moldcast.Set, all bool) {
+	for _, f := range r.Faults {
+		all = all || f.Remedy == verdict.CompareAll
+		// A damaged segment needs the proof as soon as its holes are filled.
+		if segment, ok := r.segments[f.File]; ok {
+			messages.Add(segment)
+		}
+	}
+	return messages, all
+}
+
+// Sort divides the faults of the report on one recording. The unproved ones can only be
+// accepted. Faults in neither list need other files or messages.
+func (r Report) Sort(v *store.View, p Proof) (proved, unproved []store.Fault) {
+	for _, f := range verdict.Union(r.Faults, r.unassigned) {
+		switch {
+		case f.Remedy == verdict.NoRemedy:
+		case p.covers(v, f):
+			proved = append(proved, f)
+		default:
+			unproved = append(unproved, f)
+		}
+	}
+	return proved, unproved
+}
+
+func (p *Proof) covers(v *store.View, f store.Fault) bool {
+	switch f.Remedy {
+	case verdict.Harmless:
+		return true
+	case verdict.CompareRange:
+		return !slices.ContainsFunc(v.Coverage(), func(held moldcast.Range) bool {
+			return len(p.Messages.Missing(held.Intersect(f.Seqs()))) > 0
+		})
+	case verdict.CompareAll:
+		return p.All && !(f.Problem == history.NotInLog && overlaps(v, f.File))
+	}
+	return false
+}
+
+// overlaps reports whether another segment has messages of a file. A comparison may then
+// have read that one instead.
+func overlaps(v *store.View, name string) bool {
+	var own, others moldcast.Set
+	for f := range v.Files() {
+		set := &others
+		if f.Name == name {
+			set = &own
+		}
+		for _, r := range f.Ranges {
+			set.Add(r.Seqs())
+		}
+	}
+	for _, r := range own.Ranges() {
+		for range ledger.Parts(&others, r, true) {
+			return true
+		}
+	}
+	return false
+}
+
+// Settle records in the audit log that some faults from Sort have ended, and adds the lines that
+// the manifest or that log lack. With a reason they are accepted, and without one they are proved.
+// The caller has recorded a doubt for accepted ones, so that the recording is never complete.
+func Settle(ctx context.Context, v *store.View, faults []store.Fault, by, reason string) error {
+	if len(faults) == 0 {
+		return nil
+	}
+	inventory := v.Archive().Backend().Inventory(v)
+	return v.Change(func(c *store.Change) error {
+		for _, f := range faults {
+			e := store.AuditEntry{Event: history.AuditAcknowledged, Session: f.Session, By: by, File: f.File, Reason: f.Problem, SHA256: f.ID}
+			if reason != "" {
+				e.Event = history.AuditAccepted
+				e.Reason = reason + " (" + f.Problem + ")"
+			}
+			if err := settle(ctx, c, inventory, f, e); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func settle(ctx context.Context, c *store.Change, inventory store.Inventory, f store.Fault, e store.AuditEntry) error {
+	var line *history.Entry
+	i := slices.IndexFunc(inventory.Segments, func(s store.File) bool { return s.Name == f.File })
+	switch {
+	case strings.HasSuffix(f.File, disk.ManifestFile):
+		line = &history.Entry{Acknowledged: f.ID}
+	case f.ID == "" && i >= 0: // The manifest or the log lacks the segment.
+		file := inventory.Segments[i]
+		info := file.Info
+		if file.Unlisted {
+			info.SHA256 = inventory.Hashes[file.Name]
+			line = &history.Entry{Sealed: &info}
+		}
+		if info.SHA256 == "" {
+			var err error
+			if info.SHA256, _, err = disk.HashFile(ctx, file.Open); err != nil {
+				return err
+			}
+		}
+		if f.Problem != history.NotInManifest {
+			e.Recordings = []history.Listed{history.ListedOf(info)}
+		}
+	}
+	if err := c.Audit(e); err != nil || line == nil {
+		return err
+	}
+	return c.Append(*line)
+}
