@@ -121,15 +121,24 @@ type MarkCursor struct {
 func (v *View) Marks(from moldcast.Seq) *MarkCursor {
 	c := &MarkCursor{view: v, from: from}
 	stored := v.contents()
+	sealed := map[fileID]*segment.Summary{}
 	for _, s := range stored.segments {
 		if s.LastMark >= from {
 			c.ids = append(c.ids, s.id())
+			sealed[s.id()] = &s.Summary
 		}
 	}
 	for _, r := range stored.runs {
 		c.ids = append(c.ids, r.id())
 	}
 	slices.SortFunc(c.ids, fileID.compare)
+	// A later import may have added earlier marks.
+	precedes := func(a, b fileID) bool { return a.rank == b.rank && sealed[a].MarksPrecede(sealed[b]) }
+	for i := range c.ids {
+		for ; i > 0 && precedes(c.ids[i], c.ids[i-1]); i-- {
+			c.ids[i], c.ids[i-1] = c.ids[i-1], c.ids[i]
+		}
+	}
 	return c
 }
 

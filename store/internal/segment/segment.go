@@ -55,6 +55,16 @@ type Summary struct {
 	ledger.Notes
 }
 
+// MarksPrecede reports whether s has marks with a datagram, and all arrived before the marks
+// of o. The sequences must agree, because a clock may have been set back. Both may be nil.
+func (s *Summary) MarksPrecede(o *Summary) bool {
+	if s == nil || o == nil || s.Marks.To == 0 {
+		return false
+	}
+	hasNoMarks := o.Marks.To == 0 && o.LastMark == 0
+	return hasNoMarks || s.Marks.To < o.Marks.From && s.LastMark <= o.LastMark
+}
+
 // Info describes the file of a segment.
 type Info struct {
 	Summary
