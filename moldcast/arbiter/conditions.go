@@ -160,5 +160,6 @@ func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive &&
 func (a *Arbiter) isEarlierPart(r *run) bool {
 	first := r.packets[0]
 	older := r.home.active == 0 && first.Stamp <= r.home.lastStamp
-	return older || a.cfg.Offline && !first.timed()
+	otherLineHasJoined := r.home.joined >= r.began && first.Stamp <= r.home.history.To
+	return older || a.cfg.Offline && (!first.timed() || otherLineHasJoined)
 }
