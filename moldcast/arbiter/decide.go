@@ -162,6 +162,8 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 		return restart.ifConfirmed("the venue has reset its sequence numbers")
 	case r.conflicts() && (back || !a.mayBeStandby(r)):
 		return restart.ifConfirmed("the sender repeats sequence numbers with other messages")
+	case t.beginsAfterRollOver(&r.packets[0].Packet):
+		return "the file is from before a roll-over of the sequence numbers"
 	case a.beginsBelow(r):
 		return restart.ifConfirmed("the sequence numbers begin again")
 	case stranger && !e.alone().confirmed && r.sample(t) != Same:

@@ -50,6 +50,7 @@
 // rules above find its restarts, and each take is named after the day on which it
 // begins. A reset that the venue announces always begins a run, even if the new
 // number is higher. A take continues to count when 32-bit numbers roll over.
+// A file from before the roll-over cannot join a take that began after it.
 // Packets without a number are stored as marks, from each line.
 //
 // # Limits

@@ -43,6 +43,8 @@ func (t *Take) apart(p *Packet) time.Duration {
 	switch {
 	case t.history.From == 0, !p.timed() && p.First == t.known:
 		return 0
+	case t.beginsAfterRollOver(p):
+		return max(before, NewDay)
 	case before > time.Hour && p.First > t.known && p.timed():
 		return max(before, NewDay) // Higher numbers cannot precede their take.
 	}

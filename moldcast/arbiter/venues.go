@@ -18,6 +18,9 @@ const (
 	// longer gap, the low numbers count as a restart.
 	maxRollOver = 1 << 24
 
+	// maxLineLag is how much later than another line a slow line of a file may deliver a packet.
+	maxLineLag = time.Minute
+
 	day = moldcast.Stamp(24 * time.Hour)
 )
 
@@ -52,6 +55,17 @@ func (t *Take) number(q moldcast.Seq) moldcast.Seq {
 		return q - feed.Lap // The packet is from before the roll-over.
 	}
 	return q
+}
+
+// beginsAfterRollOver reports whether the numbers have rolled over between a packet of a
+// file and t. The packet cannot join t, because its number would have to be below 1.
+func (t *Take) beginsAfterRollOver(p *Packet) bool {
+	if !t.arbiter.cfg.Feed.RollsOver || p.Origin == nil || p.First == 0 || t.known == 0 {
+		return false
+	}
+	farAbove := t.number(p.First) > t.known+feed.Lap/2
+	later := p.timed() && time.Duration(p.Stamp-t.history.To) > maxLineLag
+	return farAbove && !later
 }
 
 // home returns the take that the packets of snd are compared with, or nil.
