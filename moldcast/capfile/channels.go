@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/crc32"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -62,7 +63,7 @@ func (s *sample) relation(o *sample) Relation {
 		// A difference means nothing if the name may have been reused on another day.
 		if theirs, ok := o.hashes[q]; ok && ours.sum == theirs.sum {
 			common++
-		} else if ok && time.Duration(ours.at-theirs.at).Abs() < 12*time.Hour {
+		} else if ok && sameDay(ours.at, theirs.at) {
 			common, different = common+1, different+1
 		}
 	}
@@ -77,6 +78,8 @@ func (s *sample) relation(o *sample) Relation {
 	return Interleaved
 }
 
+func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < 12*time.Hour }
+
 // Channel lists the streams of one channel, multicast ones first.
 type Channel []*Flow
 
@@ -90,6 +93,43 @@ func (c Channel) Relation(others ...*Flow) (r Relation) {
 				}
 			}
 		}
+	}
+	return r
+}
+
+// A Recording is a stored sequence that streams can be compared with.
+type Recording struct {
+	Session moldcast.Session
+	Feed    moldcast.Feed
+
+	Holds   func(moldcast.Seq) bool
+	Message func(moldcast.Seq) (data []byte, at moldcast.Stamp) // The time is 0 if it cannot be read.
+}
+
+// RelationTo is Relation for a recording. It reads at most 32 messages of each stream. Without
+// a common one, the result is Disjoint. Only messages from the same day count, because
+// different channels may begin their days with equal ones.
+func (c Channel) RelationTo(rec Recording) (r Relation) {
+	const maxRead = 32
+	props := c[0].Feed.Properties()
+	id := sequence{rec.Session, rec.Feed.Unit}
+	if props.Dated() {
+		id.session = moldcast.Session{}
+	}
+	for _, f := range c {
+		ours := f.best.sessions[id]
+		if ours == nil || props.Name != rec.Feed.Name {
+			continue
+		}
+		common := slices.DeleteFunc(slices.Sorted(maps.Keys(ours.hashes)), func(q moldcast.Seq) bool { return !rec.Holds(q) })
+		theirs := &sample{hashes: map[moldcast.Seq]timedHash{}}
+		for i := 0; i < len(common); i += len(common)/maxRead + 1 {
+			q := common[i]
+			if data, at := rec.Message(q); sameDay(at, ours.hashes[q].at) {
+				theirs.hashes[q] = timedHash{crc32.ChecksumIEEE(data), at}
+			}
+		}
+		r = max(r, ours.relation(theirs))
 	}
 	return r
 }

@@ -12,6 +12,7 @@ const (
 	maxFlows      = 1 << 14 // in a survey
 	maxSessions   = 1 << 10 // in a flow
 	tolerateShare = 10      // One in so many datagrams of a stream may be malformed.
+	maxStray      = 3       // datagrams whose destination is damaged in the same way
 
 	// A random checksum is right once in 65,536 times. So a flow's checksums
 	// count only if more than one in chanceShare is right.
@@ -25,6 +26,8 @@ type Flow struct {
 	Why        string       // is the reason if Feed is nil
 	Ambiguous  bool         // Feed is nil because several framings fit.
 	Selectable bool         // SurveyOptions.Only would make it a stream
+	Stray      bool         // Its datagrams belong to another flow, and their destination is damaged.
+	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
 	Merged     int64              // counts the datagrams that Split divides
 	Sessions   []moldcast.Session // in order of appearance, at most 1024; a dated feed has only its first day
@@ -32,7 +35,8 @@ type Flow struct {
 
 	tallies []tally
 	ipBad   int64
-	stray   bool // Its datagrams belong to another flow, and their destination is damaged.
+	faulty  int64 // datagrams that were not examined
+	fault   Fault // of the last of them
 
 	tried   []tried
 	best    *tried // leads during the survey, and is the one of Feed afterwards
@@ -131,9 +135,12 @@ func (s *Survey) Add(p *Packet) {
 	if p.Fault == BadIPSum {
 		f.ipBad++
 	}
-	if s.headerFault(p) == Whole {
-		s.examine(f, p)
+	if fault := s.headerFault(p); fault != Whole {
+		f.faulty++
+		f.fault = fault
+		return
 	}
+	s.examine(f, p)
 }
 
 // headerFault returns the fault of p apart from its UDP checksum. If many IP
@@ -204,11 +211,26 @@ func (s *Survey) Finish() {
 	}
 	for _, f := range s.order {
 		// A few wrong checksums next to a flow with right ones mean a damaged destination.
-		few := f.Datagrams < 4 && len(f.tallies) == 1
+		few := f.Datagrams <= maxStray && len(f.tallies) == 1
 		allWrong := few && !f.tallies[0].merged && f.tallies[0].count[sumWrong] == f.Datagrams
-		f.stray = allWrong && slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
+		f.Stray = allWrong && slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
 		f.classify(s)
 	}
+	for _, f := range s.order {
+		if f.Unreadable == BadIPSum && f.Datagrams <= maxStray {
+			f.Stray = s.streamResembling(f.Dst, BadIPSum) != nil
+		}
+	}
+}
+
+// streamResembling returns the first stream to which a damaged datagram may belong, or nil.
+func (s *Survey) streamResembling(dst netip.AddrPort, fault Fault) *Flow {
+	for _, f := range s.order {
+		if f.Feed != nil && (!dst.IsValid() || f.resembles(dst, fault)) {
+			return f
+		}
+	}
+	return nil
 }
 
 // resembles reports whether dst may be the destination of f, changed by the damage
@@ -219,7 +241,13 @@ func (f *Flow) resembles(dst netip.AddrPort, fault Fault) bool {
 }
 
 func (f *Flow) classify(s *Survey) {
-	if f.stray || f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood) {
+	headersDamaged := f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood)
+	if headersDamaged {
+		f.Unreadable = BadIPSum
+	} else if 2*f.faulty > f.Datagrams {
+		f.Unreadable = f.fault
+	}
+	if f.Stray || headersDamaged {
 		f.Why = "every checksum is wrong, while those of other flows are right"
 		return
 	}
@@ -254,11 +282,7 @@ func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
 	case f != nil && f.Feed != nil:
 		return f, fault
 	case fault == BadIPSum, fault == BadUDPSum, fault != Whole && p.NoPort:
-		for _, f := range s.order {
-			if f.Feed != nil && (!p.Dst.IsValid() || f.resembles(p.Dst, fault)) {
-				return f, fault
-			}
-		}
+		return s.streamResembling(p.Dst, fault), fault
 	}
 	return nil, fault
 }
@@ -268,5 +292,5 @@ func (s *Survey) isDamaged(f *Flow, p *Packet) bool {
 	if f == nil {
 		return !mostly(s.sums[sumWrong], s.sums[sumRight]) && !s.isMerged(p)
 	}
-	return f.stray || f.Checksums.Wrong > 0 && f.tally(p.File, s.isMerged(p)).trusted()
+	return f.Stray || f.Checksums.Wrong > 0 && f.tally(p.File, s.isMerged(p)).trusted()
 }
