@@ -19,7 +19,7 @@ type file struct {
 	content  *os.File
 	size     int64
 	modified time.Time
-	began    moldcast.Stamp          // the time of the first message of a capture file
+	began    moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days     map[moldcast.Stamp]bool // the UTC midnights before its packets
 }
 

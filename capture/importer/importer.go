@@ -27,7 +27,7 @@ const checkEvery = 1024
 // Config configures an import.
 type Config struct {
 	Format  capfile.Format    // of all files; if empty, the content or the name of each file decides
-	Channel string            // if empty, the group and port of a stream, or "default"
+	Channel string            // if empty, the group and port of a line (see names.go), or "default"
 	Session *moldcast.Session // names the session of message files, and selects one of capture files
 
 	// These apply to capture files, which are pcap and pcapng.
@@ -42,7 +42,7 @@ type Config struct {
 
 	// These are required.
 	Stdin    io.Reader                      // the file "-"
-	Open     func() (*store.Archive, error) // called for the first packet, so a useless file creates no archive
+	Open     func() (*store.Archive, error) // called only if there is something to import, so a useless file creates no archive
 	Seal     func(*store.Archive) error     // called last, if all messages are durable
 	Progress func(done, total uint64)       // in bytes read
 	Log      *slog.Logger
@@ -165,6 +165,14 @@ func (im *importer) readFiles(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// openArchive opens the archive unless it is open.
+func (im *importer) openArchive() (err error) {
+	if im.archive == nil {
+		im.archive, err = im.Open()
+	}
+	return err
 }
 
 // fail keeps the first error, and returns it.

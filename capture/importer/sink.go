@@ -74,11 +74,8 @@ func (s sink) takes(id arbiter.ID) (found []store.Ref, err error) {
 
 func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 	im := s.im
-	if im.archive == nil {
-		im.archive, err = im.Open()
-		if err != nil {
-			return nil, err
-		}
+	if err := im.openArchive(); err != nil {
+		return nil, err
 	}
 	refs, err := s.takes(id)
 	if err != nil || len(refs) == 0 {
@@ -123,11 +120,36 @@ func (s sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
 		s.im.Log.Warn("NEW TAKE: the session name is used again, so a new recording begins",
 			"channel", channel, "session", name, "take", rec.Ref().Take, "why", cause)
 	}
+	s.noteLaterRecording(rec.Ref(), id.Unit)
 	t := s.wrap(rec)
 	t.created = true
 	t.used = true
 	t.previous = s.im.byRef[previous]
 	return t, nil
+}
+
+// noteLaterRecording adds a note if a new recording of a dated feed may be the earlier part of a
+// stored one. A recording cannot be extended backwards across a roll-over, or to an earlier date.
+func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
+	if !s.feed.Dated() || s.feed.Counts == feed.CountsArrivals {
+		return
+	}
+	horizon := s.offered + moldcast.Stamp(arbiter.NewDay)
+	for _, name := range slices.Compact([]moldcast.Session{created.Session, s.feed.DateName(unit, horizon)}) {
+		refs, _ := s.im.archive.Takes(created.Channel, name) // Load has reported a failure already.
+		for _, ref := range refs {
+			v, err := s.im.archive.View(ref)
+			isNew := ref == created || s.im.byRef[ref] != nil && s.im.byRef[ref].created
+			if err != nil || isNew {
+				continue
+			}
+			if began, _ := timesOf(v); s.im.current.began < began && began < horizon {
+				s.im.report.notef("%v is earlier than %v and is stored separately, so messages that are missing between them "+
+					"leave no hole; import the oldest file first", created, ref)
+				return
+			}
+		}
+	}
 }
 
 func (s sink) wrap(rec *store.Recording) *take {
@@ -161,13 +183,17 @@ func (t *take) check(err error) {
 }
 
 func (t *take) history() arbiter.History {
-	h := arbiter.History{Holds: t.holds}
-	if info := t.View().Info(); info.FirstTime != nil && info.LastTime != nil {
-		h.From, h.To = moldcast.StampOf(*info.FirstTime), moldcast.StampOf(*info.LastTime)
-	} else if m, err := t.View().Marks(0).Next(); err == nil {
-		h.From, h.To = m.Stamp, m.Stamp
+	from, to := timesOf(t.View())
+	return arbiter.History{From: from, To: to, Holds: t.holds}
+}
+
+// timesOf returns the times of the first and the last message, or else that of the first mark, or 0.
+func timesOf(v *store.View) (from, to moldcast.Stamp) {
+	if info := v.Info(); info.FirstTime != nil && info.LastTime != nil {
+		return moldcast.StampOf(*info.FirstTime), moldcast.StampOf(*info.LastTime)
 	}
-	return h
+	m, _ := v.Marks(0).Next()
+	return m.Stamp, m.Stamp
 }
 
 func (t *take) holds(p *arbiter.Packet) bool {

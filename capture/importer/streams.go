@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -23,7 +22,8 @@ const day = moldcast.Stamp(24 * time.Hour)
 // streams is the result of the first pass over the capture files.
 type streams struct {
 	*capfile.Survey
-	targets map[*capfile.Flow]target
+	targets   map[*capfile.Flow]target
+	sightings []sighting
 }
 
 // A target is where the packets of a stream go.
@@ -36,45 +36,68 @@ type target struct {
 // A sighting is what the first pass found in one file.
 type sighting struct {
 	file         *file
-	destinations map[netip.AddrPort]bool
-	damaged      bool          // The second pass reports the damage.
-	unassigned   capfile.Fault // of a frame whose UDP header could not be read
+	destinations map[netip.AddrPort]moldcast.Stamp // the time of the first datagram
+	portless     map[netip.Addr]capfile.Fault      // multicast addresses of datagrams whose UDP header is missing
+	damaged      bool                              // The second pass reports the damage.
+	unassigned   capfile.Fault                     // of a frame whose UDP header could not be read
 }
 
 // survey reads every capture file once to find the streams and their channels.
 func (im *importer) survey(ctx context.Context) (*streams, error) {
-	s := &streams{capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed}), map[*capfile.Flow]target{}}
-	var sightings []sighting
+	s := &streams{Survey: capfile.NewSurvey(capfile.SurveyOptions{Only: im.Filter, Feed: im.Feed}), targets: map[*capfile.Flow]target{}}
 	for _, f := range im.files {
 		if f.Format.HasFrames() {
 			seen, err := im.surveyFile(ctx, f, s)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", f.Name, err)
 			}
-			sightings = append(sightings, seen)
+			s.sightings = append(s.sightings, seen)
 		}
 	}
 	s.Finish()
 	if n := s.Overflow(); n > 0 {
 		im.report.notef("the files have too many flows, so %d datagrams were not examined; --filter G:P selects a flow", n)
 	}
-	im.assignChannels(s)
-	im.report.addFlows(s)
-	for _, seen := range sightings {
-		im.requireStream(seen, s)
+	if err := im.assignChannels(s); err != nil {
+		return nil, err
 	}
+	im.report.addFlows(s)
+	var useful []sighting
+	for _, seen := range s.sightings {
+		if seen.file.began == 0 {
+			seen.file.began = seen.firstOfStreams(s)
+		}
+		if im.requireStream(seen, s) {
+			useful = append(useful, seen)
+		}
+	}
+	im.reportLeftOut(useful, s)
 	return s, nil
 }
 
+func (seen sighting) has(dst netip.AddrPort) bool {
+	_, found := seen.destinations[dst]
+	return found
+}
+
+// firstOfStreams returns the time of the first packet of any stream. A file without one is sorted last.
+func (seen sighting) firstOfStreams(s *streams) moldcast.Stamp {
+	first := moldcast.Stamp(math.MaxInt64)
+	for f := range s.targets {
+		first = min(first, cmp.Or(seen.destinations[f.Dst], first))
+	}
+	return first
+}
+
 func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighting, error) {
-	seen := sighting{file: f, destinations: map[netip.AddrPort]bool{}}
+	seen := sighting{file: f, destinations: map[netip.AddrPort]moldcast.Stamp{}, portless: map[netip.Addr]capfile.Fault{}}
 	var recent [2]netip.AddrPort // Nearly all packets go to two lines, so this saves the map access.
 	before, today := s.DataPackets(), moldcast.Stamp(0)
 	f.days = map[moldcast.Stamp]bool{}
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
 		if p.NoPort {
-			seen.unassigned = p.Fault
+			seen.addPortless(p)
 			return nil
 		}
 		if f.began == 0 && s.DataPackets() > before {
@@ -85,7 +108,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			today = midnight
 		}
 		if p.Dst != recent[0] && p.Dst != recent[1] && len(seen.destinations) < maxDestinations {
-			seen.destinations[p.Dst] = true
+			seen.destinations[p.Dst] = cmp.Or(seen.destinations[p.Dst], p.Stamp)
 			recent = [2]netip.AddrPort{p.Dst, recent[0]}
 		}
 		return nil
@@ -95,7 +118,6 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 			im.report.notef("%s: %v", f.Name, note)
 		}
 	}
-	f.began = cmp.Or(f.began, math.MaxInt64)
 	seen.damaged = errors.As(err, new(*capfile.FormatError))
 	if seen.damaged {
 		err = nil
@@ -103,90 +125,30 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	return seen, err
 }
 
-// assignChannels sets the target of each stream.
-func (im *importer) assignChannels(s *streams) {
-	channels := s.Channels()
-	rawLines := im.Feed == feed.Raw{} && im.Channel != "" && len(channels) > 1
-	if rawLines {
-		// A line must get the same letter from every file, whichever packet comes first.
-		slices.SortFunc(channels, func(a, b capfile.Channel) int {
-			byFilter := slices.Index(im.Filter, a[0].Dst) - slices.Index(im.Filter, b[0].Dst)
-			byAddress := a[0].Dst.Compare(b[0].Dst)
-			return cmp.Or(byFilter, byAddress)
-		})
-	}
-	for i, flows := range channels {
-		c := im.channel(im.channelName(flows, channels[:i]), flows[0].Feed)
-		for _, f := range flows {
-			t := target{channel: c, line: moldcast.AnswerLine}
-			if !flows.IsAnswer(f) {
-				t.line = lineIn(&c.groups, f.Dst.String())
-			}
-			if rawLines {
-				t.unit = uint32(t.line) + 1
-			}
-			s.targets[f] = t
-		}
+// addPortless notes a datagram whose UDP header could not be read.
+func (seen *sighting) addPortless(p *capfile.Packet) {
+	seen.unassigned = p.Fault
+	partIsMissing := p.Fault == capfile.Cut || p.Fault == capfile.Incomplete
+	if partIsMissing && p.Dst.Addr().IsMulticast() && len(seen.portless) < maxDestinations {
+		seen.portless[p.Dst.Addr()] = p.Fault
 	}
 }
 
-// channelName names the channel of flows. It adds a note if an earlier channel has the same session name,
-// or the same unit of a dated feed.
-func (im *importer) channelName(flows capfile.Channel, earlier []capfile.Channel) string {
-	group := flows[0].Dst
-	own := fmt.Sprintf("%v:%d", group.Addr(), group.Port()) // A channel name cannot have the brackets of IPv6.
-	relation, other := capfile.Unrelated, netip.AddrPort{}
-	for _, c := range earlier {
-		if r := c.Relation(flows...); r > relation {
-			relation, other = r, c[0].Dst
-		}
-	}
-	const both = "%v and %v have the same session name but "
-	switch props := flows[0].Feed.Properties(); {
-	case relation == capfile.Unrelated, props.Counts == feed.CountsArrivals:
-	case props.Dated() && im.Channel == "":
-	case props.Dated() && relation != capfile.Agreeing:
-		// Without a session name, only equal messages show that two groups carry one sequence.
-		im.report.notef("%v and %v have no equal messages, so %v is a separate channel in spite of --channel", other, group, group)
-		return own
-	case props.Dated():
-	case relation == capfile.Differing:
-		im.report.notef(both+"different messages, so they are separate channels", other, group)
-		return own
-	case im.Channel == "":
-		im.report.notef(both+"no common message, so they are separate channels; --channel NAME merges them", other, group)
-	default:
-		im.report.notef(both+"no common message; they are merged because of --channel", other, group)
-	}
-	return cmp.Or(im.Channel, own)
-}
-
-// requireStream reports a fault if no flow of a file is a stream.
-func (im *importer) requireStream(seen sighting, s *streams) {
+// requireStream reports whether a flow of a file is a stream. If none is, it adds a fault.
+func (im *importer) requireStream(seen sighting, s *streams) bool {
+	var refused []*capfile.Flow
 	var reasons []string
-	var advice string
 	for _, f := range s.Flows() {
-		if !seen.destinations[f.Dst] {
+		if !seen.has(f.Dst) {
 			continue
 		}
 		if f.Feed != nil || f.Ambiguous { // An ambiguous flow has its own fault.
-			return
+			return true
 		}
+		refused = append(refused, f)
 		reasons = append(reasons, fmt.Sprintf("%v: %s", f.Dst, f.Why))
-		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
-			advice = "; --filter G:P imports a flow anyway"
-		}
 	}
-	none := "no stream of a known feed"
-	if im.Feed != nil {
-		none = "no " + im.Feed.Properties().Name + " stream"
-	}
-	if im.Feed != (feed.Raw{}) {
-		if im.Feed != nil {
-			advice += "; without --feed, all known feeds are tried"
-		}
-		advice += "; --feed raw stores any datagrams"
-	}
+	none, advice := im.explainRefusal(refused)
 	switch name := seen.file.Name; {
 	case len(reasons) > 0:
 		im.report.faultf(name, "%s (%s)%s", none, joinSome(reasons, 3, "; "), advice)
@@ -196,6 +158,27 @@ func (im *importer) requireStream(seen sighting, s *streams) {
 	default:
 		im.report.faultf(name, "%s: %s", none, seen.whyNoFlow())
 	}
+	return false
+}
+
+// explainRefusal returns what the flows are not, and the flags that may import them.
+func (im *importer) explainRefusal(refused []*capfile.Flow) (none, advice string) {
+	none = "no stream of a known feed"
+	if im.Feed != nil {
+		none = "no " + im.Feed.Properties().Name + " stream"
+	}
+	for _, f := range refused {
+		if f.Selectable || im.Feed == (feed.Raw{}) && len(im.Filter) == 0 {
+			advice = "; --filter G:P imports a flow anyway"
+		}
+	}
+	if im.Feed != (feed.Raw{}) {
+		if im.Feed != nil {
+			advice += "; without --feed, all known feeds are tried"
+		}
+		advice += "; --feed raw stores any datagrams"
+	}
+	return none, advice
 }
 
 // whyNoFlow explains a file without flows. It denies UDP only if every frame was understood.

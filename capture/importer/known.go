@@ -1,0 +1,180 @@
+package importer
+
+import (
+	"bytes"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A knownRecording shows which groups are the lines of a channel that is named after a group.
+type knownRecording struct {
+	capfile.Recording
+	ref      store.Ref
+	channel  string // without the unit
+	groups   []string
+	from, to moldcast.Stamp // see timesOf
+}
+
+// knownRecordings returns the recordings that streams without --channel may continue. In each
+// channel it opens only those with a session name of the files, and the two next to them.
+func (im *importer) knownRecordings(channels []capfile.Channel) (known []knownRecording, err error) {
+	sessions := map[moldcast.Session]bool{}
+	selected := false // A file of which --session selects nothing must not create an archive.
+	for _, f := range slices.Concat(channels...) {
+		for _, name := range f.Sessions {
+			sessions[name] = true
+			selected = selected || im.Session == nil || *im.Session == name || f.Feed.Properties().Dated()
+		}
+	}
+	if !selected || im.Channel != "" || im.Feed == (feed.Raw{}) {
+		return nil, nil
+	}
+	if err := im.openArchive(); err != nil {
+		return nil, err
+	}
+	refs, err := im.archive.Refs("")
+	if err != nil {
+		return nil, err
+	}
+	for _, ref := range refsAround(refs, sessions) {
+		v, err := im.archive.View(ref)
+		if err != nil {
+			im.report.notef("%v cannot be read, so its lines are unknown: %v", ref, err)
+		} else if framing, err := feed.ByName(v.Feed().Name); err == nil {
+			known = append(known, describe(v, framing.Properties()))
+		}
+	}
+	return known, nil
+}
+
+// refsAround selects the sessions and their neighbours in each channel that is named after a group.
+// The refs must be sorted.
+func refsAround(refs []store.Ref, sessions map[moldcast.Session]bool) []store.Ref {
+	byChannel := map[string][]store.Ref{}
+	for _, ref := range refs {
+		byChannel[ref.Channel] = append(byChannel[ref.Channel], ref)
+	}
+	found := map[store.Ref]bool{}
+	for channel, refs := range byChannel {
+		if !isGroupName(channel) {
+			continue
+		}
+		for name := range sessions {
+			first, _ := slices.BinarySearchFunc(refs, name, func(r store.Ref, name moldcast.Session) int { return bytes.Compare(r.Session[:], name[:]) })
+			for _, ref := range refs[max(first-1, 0):] {
+				found[ref] = true
+				if bytes.Compare(ref.Session[:], name[:]) > 0 {
+					break
+				}
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(found), store.Ref.Compare)
+}
+
+func isGroupName(channel string) bool {
+	_, err := netip.ParseAddr(channel[:max(strings.LastIndex(channel, ":"), 0)])
+	return err == nil
+}
+
+func describe(v *store.View, props feed.Properties) knownRecording {
+	k := knownRecording{ref: v.Ref(), groups: v.Groups()}
+	k.channel = strings.TrimSuffix(k.ref.Channel, props.Channel("", v.Feed().Unit))
+	k.from, k.to = timesOf(v)
+	k.Session = k.ref.Session
+	k.Feed = v.Feed()
+	k.Holds = func(q moldcast.Seq) bool {
+		_, stored := v.Covers(moldcast.Range{First: q, Next: q + 1})
+		return stored
+	}
+	k.Message = func(q moldcast.Seq) ([]byte, moldcast.Stamp) {
+		p, err := v.Cursor(q).Next()
+		if err != nil || p.First != q {
+			return nil, 0
+		}
+		return p.Msgs.Next(), p.Time
+	}
+	return k
+}
+
+// A kinship is the evidence that streams belong to the channel of a recording. A higher one is stronger.
+type kinship int
+
+const (
+	noKinship    kinship = iota
+	sameName             // The session may be the same, but no group or message shows it.
+	sameLines            // The recording is of another session, and has one of the groups.
+	sameMessages         // It has other groups, but equal messages.
+	sameStream           // It has the session name and one of the groups.
+)
+
+func (k knownRecording) kinship(flows capfile.Channel, s *streams) kinship {
+	props := flows[0].Feed.Properties()
+	hasName := slices.ContainsFunc(flows, func(f *capfile.Flow) bool { return slices.Contains(f.Sessions, k.Session) })
+	hasGroup := slices.ContainsFunc(flows, k.hasLine)
+	switch {
+	case k.Feed.Name != props.Name:
+		return noKinship
+	case hasGroup && hasName:
+		return sameStream
+	case hasGroup:
+		return sameLines
+	case slices.ContainsFunc(s.Flows(), func(f *capfile.Flow) bool { return f.Feed != nil && k.hasLine(f) }):
+		return noKinship // Its own lines are in the files, and the survey has compared them.
+	}
+	// In a dated feed, a session can run for days under the name of its first one.
+	mayContinue := hasName || props.Dated() && k.isNear(flows[0], s)
+	switch relation := flows.RelationTo(k.Recording); {
+	case relation == capfile.Agreeing:
+		return sameMessages
+	case relation == capfile.Disjoint && mayContinue:
+		return sameName
+	}
+	return noKinship
+}
+
+func (k knownRecording) hasLine(f *capfile.Flow) bool {
+	return k.channel == groupName(f.Dst) || slices.Contains(k.groups, f.Dst.String())
+}
+
+// isNear reports whether f begins in a file so near to the recording that one could continue the other.
+func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
+	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
+		began := seen.destinations[f.Dst]
+		return sameDay(began, min(max(began, k.from), k.to))
+	})
+}
+
+// continuedName returns the channel of the closest recording, or else a new name. It adds a
+// note if another channel may hold a part of the same session.
+func (im *importer) continuedName(flows capfile.Channel, known []knownRecording, s *streams) string {
+	group := lowestGroup(flows)
+	name, best := groupName(group), sameName
+	kinships := make([]kinship, len(known))
+	for i, k := range known {
+		kinships[i] = k.kinship(flows, s)
+		if kinships[i] > best {
+			name = k.channel
+			best = kinships[i]
+		}
+	}
+	var others []string
+	for i, k := range known {
+		undecided := kinships[i] == sameName && best < sameMessages
+		if k.channel != name && (undecided || kinships[i] >= sameMessages) {
+			others = append(others, k.ref.String())
+		}
+	}
+	if len(others) > 0 {
+		im.report.notef("%v is stored in channel %s, but %s may hold another line of it; --channel NAME merges lines",
+			group, name, joinSome(others, 3, ", "))
+	}
+	return name
+}
