@@ -181,6 +181,7 @@ func (a *Arbiter) load(s *session) {
 			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
 			s.current.resume(st.Held)
 			s.current.history = st.History
+			s.current.lowestStamp = st.History.From
 		}
 		s.loaded = true
 		for _, p := range a.dequeue(&s.early) {
@@ -228,7 +229,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		a.decideAll(s, false)
 		a.storeAnswers(s, false)
 		for _, t := range s.takes {
-			next = min(next, t.poll())
+			next = min(next, t.poll(), t.pollProofs())
 		}
 		if s.runs > 0 || s.admitted && !s.loaded {
 			next = min(next, max(now.Add(time.Millisecond), s.retryAt))
@@ -341,10 +342,11 @@ func (a *Arbiter) Takes(yield func(*Take) bool) {
 	}
 }
 
-// Busy reports whether packets wait for a decision, or gaps for their repair.
+// Busy reports whether packets wait for a decision, gaps for their repair, or
+// joins for their proof.
 func (a *Arbiter) Busy() bool {
 	for t := range a.Takes {
-		if t.active != 0 && t.gaps.Busy(a.now) {
+		if t.active != 0 && t.gaps.Busy(a.now) || t.proving() {
 			return true
 		}
 	}

@@ -32,7 +32,7 @@ type check struct {
 
 	absent  int          // rounds in which the source held neither of them
 	witness moldcast.Seq // another message that a server has sent in this round, or 0
-	counted bool         // in Counters.UncheckedJoins
+	counted bool         // see noteFill
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -210,10 +210,25 @@ func (t *Take) confirm(source int) {
 	t.checks[source] = check{match: Same, equalAt: now}
 }
 
-// noteUnchecked reports that the messages from q on may belong to another take.
-func (a *Arbiter) noteUnchecked(t *Take, q moldcast.Seq) {
-	a.Counters.UncheckedJoins++
-	if a.cfg.Unchecked != nil {
-		a.cfg.Unchecked(t.rec, moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: max(min(q, t.head), 2) - 1, Next: q + 1}})
+// noteFill is called before a source fills a missing range. One join is enough for a source
+// that could not be compared, because its proof shows that the source held t.
+func (t *Take) noteFill(source int, r moldcast.Range) {
+	t.noteRepair(r)
+	switch c := &t.checks[source]; {
+	case t.arbiter.cfg.Compared:
+	case t.lowest == 0:
+		t.unlinkLines() // Their first message is then compared with the source.
+	case c.match == Unknown && !c.counted:
+		c.counted = true
+		t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
+	case c.match == Same && t.stale(c):
+		c.answeredAt = t.arbiter.now
+		t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
 	}
+}
+
+// stale reports whether a source that held t may have restarted since, unseen by the lines.
+func (t *Take) stale(c *check) bool {
+	silence := t.arbiter.now.Sub(max(t.edgeAt, c.equalAt, c.answeredAt))
+	return silence > maxDelay+t.gaps.RoundTrip()
 }

@@ -1,6 +1,9 @@
 package arbiter
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // This file names the conditions of judge, judgePlace and judgeBack. Each one states
 // its rule. All need a run that has a home, and none changes anything.
@@ -36,9 +39,17 @@ func (r *run) conflicts() bool { return r.different > 1 || r.different == 1 && r
 // mayBeStandby reports whether a standby may have sent r, which does not go back. A standby
 // repeats only the newest numbers of a running session, so its conflicts are no restart.
 func (a *Arbiter) mayBeStandby(r *run) bool {
-	newest := r.homeLive || distance(r.First, r.from) <= min(maxRepeat, r.from/2)
+	lags := r.homeLive && r.onNewLine()
+	newest := lags || distance(r.First, r.from) <= maxRepeat && (r.homeLive || r.First >= r.from/2)
 	running := !r.home.ended && r.home.active != 0 && !a.nextDay(r)
 	return newest && running
+}
+
+// continuesReset reports whether the known sender has announced a reset and continued from
+// there, and its old stream has stopped. A wrong decision only causes a needless take.
+func (a *Arbiter) continuesReset(r *run) bool {
+	stopped := r.rivals == 0 && a.now.Sub(max(r.began, r.rivalAt)) >= takeoverWait
+	return r.reset && !r.stranger && r.streak >= 2 && r.data > 0 && stopped
 }
 
 // The conditions of judgePlace.
@@ -101,7 +112,18 @@ func (a *Arbiter) mayHaveMissedRestart(r *run) bool {
 	skips := r.First > r.home.known
 	skipsOnItsLine := skips && (r.known || r.stranger)
 	changedInPause := !r.homeLive && (skips || r.newPort)
-	return onlyLoaded || a.nextDay(r) || skipsOnItsLine || changedInPause
+	unchecked := r.skipsUnchecked() && !a.leadsOtherLines(r)
+	return onlyLoaded || a.nextDay(r) || skipsOnItsLine || changedInPause || unchecked
+}
+
+// skipsUnchecked reports whether r would begin with an unchecked join.
+func (r *run) skipsUnchecked() bool { return r.home.skipsUnchecked(r.sender, &r.packets[0].Packet) }
+
+// awaitsOtherLine reports whether another line may still deliver what r has skipped.
+func (a *Arbiter) awaitsOtherLine(r *run, e evidence) bool {
+	mayDeliver := func(o *sender) bool { return o.line != r.sender.line && o.belongsTo(r.home) && o.run == nil }
+	inTime := !e.forced && a.now.Sub(r.began) < maxDelay
+	return inTime && r.skipsUnchecked() && slices.ContainsFunc(r.sender.session.senders, mayDeliver)
 }
 
 // leadsOtherLines reports whether r is the first of a live line, and begins above the other lines.
@@ -160,5 +182,6 @@ func (r *run) looksLikeNewStream() bool { return r.same == 0 && r.consecutive &&
 func (a *Arbiter) isEarlierPart(r *run) bool {
 	first := r.packets[0]
 	older := r.home.active == 0 && first.Stamp <= r.home.lastStamp
-	return older || a.cfg.Offline && !first.timed()
+	otherLineJoined := a.cfg.Offline && r.sample(r.home) == Same
+	return older || otherLineJoined || a.cfg.Offline && !first.timed()
 }

@@ -36,6 +36,7 @@ type Config struct {
 
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
+	// Without Proved, no proofs are requested.
 	Unchecked, Proved func(Recording, moldcast.Doubt)
 }
 
@@ -47,6 +48,8 @@ type Packet struct {
 	Stamp  moldcast.Stamp // the arrival time
 	Age    time.Duration  // how long it has waited since then
 	Origin *Origin        // nil unless it is from a file
+
+	proved bool // it has waited in a run, and a comparison has shown that it belongs to its take
 }
 
 // Errors with which a Sink controls the Arbiter. After any other error the
@@ -158,7 +161,7 @@ type Counters struct {
 	WrongSession   uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
 	NaksSent       uint64 `json:"naks_sent" help:"Retransmission requests sent."`
 	Streamed       uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
-	UncheckedJoins uint64 `json:"unchecked_joins" help:"Times that a stream or repair source was accepted without a comparison."`
+	UncheckedJoins uint64 `json:"unchecked_joins" help:"Places where nothing showed that the messages belong to one take, including those that were proved later."`
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

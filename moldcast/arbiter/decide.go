@@ -15,6 +15,9 @@ const (
 	// takeoverWait is how long a stream must pause before another address replaces it.
 	takeoverWait = 20 * time.Millisecond
 
+	// undecidedAfter is longer than most decisions take.
+	undecidedAfter = 10 * time.Millisecond
+
 	// diskWait is how much longer than usual a decision waits for the disk.
 	diskWait = 10 * time.Second
 )
@@ -155,7 +158,7 @@ func (a *Arbiter) judge(r *run, e evidence) verdict {
 	restart := e
 	if a.cfg.Feed.Dated() && back || r.reset {
 		// No new name announces such a session, and nobody would send its packets again.
-		restart.confirmed = echoed || e.alone().confirmed
+		restart.confirmed = echoed || e.alone().confirmed || a.continuesReset(r)
 	}
 	switch {
 	case a.endsHome(r):
@@ -210,13 +213,14 @@ func (a *Arbiter) judgeOtherLine(r *run, e evidence) verdict {
 	case match == Different:
 		return e.ifConfirmed("the lines carry different messages")
 	case match == Same:
+		r.proved = true
 		return join
 	case !e.final:
 		return wait
 	case !e.forced && !a.overdue(r.home.active):
 		return e.ifConfirmed("the lines carry different sequence numbers")
 	}
-	a.noteUnchecked(r.home, r.First)
+	r.sender.suspect = moldcast.Skipped
 	return join
 }
 
@@ -256,8 +260,10 @@ func (a *Arbiter) judgeAhead(r *run, e evidence) verdict {
 		return e.ifConfirmed("messages follow the End of Session")
 	case match == Unknown && a.nextDay(r) && (r.data > 0 || r.First != r.home.known):
 		return "the session was silent for 12 hours"
-	case match == Unknown && r.First > r.home.known && !r.homeLive:
-		a.noteUnchecked(r.home, r.First)
+	case match == Unknown && a.awaitsOtherLine(r, e):
+		return wait
+	case match == Same:
+		r.proved = true
 	}
 	return join
 }
@@ -292,7 +298,10 @@ func (a *Arbiter) join(snd *sender) {
 	r, t := snd.run, snd.run.home
 	packets := a.endRun(snd)
 	if r.unproven() {
-		a.noteUnchecked(t, r.First)
+		snd.suspect = moldcast.Late
+	}
+	if i := slices.IndexFunc(packets, (*waitingPacket).hasMessages); i >= 0 {
+		packets[i].proved = r.proved
 	}
 	if snd.take != t {
 		snd.position = position{take: t, high: min(r.First, t.known), port: r.port}
@@ -321,6 +330,9 @@ func (a *Arbiter) reject(snd *sender) {
 	r := snd.run
 	packets := a.endRun(snd)
 	snd.rejected = r
+	if r.different > 0 && snd.belongsTo(r.home) && snd.near(r.Next, r.home.head, nearPackets) {
+		snd.suspect = moldcast.Conflict // Its next packet may continue either stream.
+	}
 	packets = slices.DeleteFunc(packets, func(p *waitingPacket) bool {
 		if p.First == 0 { // Nothing speaks against a packet without a number.
 			a.routeUnnumbered(snd, &p.Packet)
@@ -330,7 +342,7 @@ func (a *Arbiter) reject(snd *sender) {
 	for i, p := range slices.Backward(packets) {
 		switch {
 		case p.match == Same && !r.stranger:
-			r.home.acceptAll(&sender{session: snd.session, line: snd.line, position: position{high: r.from}}, packets[:i+1])
+			r.home.acceptAll(snd.stray(r.from), packets[:i+1])
 			return
 		case r.different > 0:
 			a.Counters.Packets++
@@ -341,12 +353,19 @@ func (a *Arbiter) reject(snd *sender) {
 	}
 }
 
+// stray returns a sender for packets of snd that must not change its position.
+func (snd *sender) stray(high moldcast.Seq) *sender {
+	return &sender{session: snd.session, line: snd.line, size: snd.size, position: position{high: high}}
+}
+
 // move lets snd follow another take, beginning with its run.
 func (a *Arbiter) move(snd *sender, t *Take) {
 	r := snd.run
 	packets := a.endRun(snd)
 	snd.previous = snd.position
 	snd.disputed = nil
+	snd.suspect = ""
+	snd.conduct = conduct{}
 	snd.position = position{take: t, high: t.number(r.First), port: r.port, active: a.now}
 	if t.active == 0 && t.lowest != 0 {
 		snd.high = t.head

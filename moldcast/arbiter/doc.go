@@ -44,6 +44,18 @@
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its senders have left it.
 //
+// # Unchecked joins
+//
+// New messages need no proof if their sender had no time to restart (joins.go). That is
+// so if they have the next number, skip up to four packets within 1.25 heartbeat intervals,
+// or arrive within 100 ms of their neighbour. It is also so if their sender has just
+// repeated a stored message. All others are stored behind an unchecked join. So are
+// conflicts, and the answers of a source that could not be compared.
+//
+// A join ends when one line or source has delivered both sides with equal bytes, or when
+// the lines have delivered all that was skipped (proofs.go). Conflicts never end here.
+// A line that keeps contradicting the others is not used until it agrees again (barred.go).
+//
 // # Other venues
 //
 // Each unit is judged on its own (venues.go). If a feed has no session names, the
@@ -55,5 +67,6 @@
 // # Limits
 //
 // MoldUDP64 has no authentication. A packet with the sender's address and with
-// messages that have not arrived yet is stored, whoever sent it.
+// messages that have not arrived yet is stored, whoever sent it. A restart stays unseen
+// if it hits the next number almost exactly, or passes the old head within 100 ms.
 package arbiter

@@ -26,6 +26,7 @@ type Origin struct {
 // History describes when a stored take was received. Only Config.Offline needs it.
 type History struct {
 	From, To moldcast.Stamp // 0 if unknown
+	Pruned   moldcast.Seq   // The messages below it were deleted, and are not stored again.
 
 	// Holds reports whether the take holds p with the same bytes and the same time.
 	Holds func(p *Packet) bool
@@ -106,7 +107,7 @@ func (a *Arbiter) salvage(snd *sender) {
 	if other, _ := a.otherTake(snd, false); other != nil && r.sample(other) == Same {
 		t, r.different = other, 0
 	}
-	stray := &sender{session: snd.session, line: snd.line, position: position{high: r.Next + 1}}
+	stray := snd.stray(r.Next + 1)
 	for _, p := range a.endRun(snd) {
 		if p.First != 0 {
 			p.First = t.number(p.First)
@@ -156,6 +157,7 @@ func (a *Arbiter) storeAnswers(s *session, force bool) {
 		case t.compare(p) == Different || t.ended && t.endsBefore(p):
 			t.refuse(p)
 		default:
+			t.noteAnswerOfFile(p)
 			piece := p.piece()
 			if _, at := t.gaps.Missing(p.Range()); at != 0 {
 				piece.Time = at

@@ -21,7 +21,8 @@ type Request struct {
 	Unit     uint32
 	From, To moldcast.Stamp // The take was received at least between these times.
 
-	take *Take
+	take  *Take
+	proof bool // it is for a side of a join, so it says nothing about the check of its source
 }
 
 // Answer returns an answer without messages.
@@ -126,10 +127,6 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if stored > 0 && t == s.takes[len(s.takes)-1] { // The source will leave an older take.
 		c.answeredAt = now
 	}
-	if stored > 0 && c.match == Unknown && c.absent > 0 && !c.counted {
-		c.counted = true
-		a.noteUnchecked(t, p.First)
-	}
 	return true
 }
 
@@ -150,6 +147,7 @@ func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 		if !answersFor(t.sender) || t.name != p.Session || p.take != nil && p.take != t {
 			continue
 		}
+		t.proveByAnswer(p)
 		if t.checks[p.Source].tries > 0 {
 			t.noteCheck(p)
 		}
@@ -172,6 +170,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
+		t.noteFill(p.Source, missing)
 		rest.Cut(int(missing.First - rest.First))
 		piece := rest.Cut(int(missing.Len()))
 		piece.Time = cmp.Or(at, p.Stamp)
@@ -185,7 +184,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 func (a *Arbiter) Finish(now moldcast.Instant, r Request, outcome gap.Outcome) {
 	a.now = now
 	switch c := &r.take.checks[r.Source]; {
-	case r.take.closed:
+	case r.take.closed, r.proof:
 	case !r.Check:
 		r.take.gaps.Finish(now, r.Source, r.Range, outcome)
 	case outcome == gap.Ended && r.First < r.take.head:

@@ -50,6 +50,10 @@ type sender struct {
 	size     int              // the most messages in one packet
 	disputed *moldcast.Piece  // see Take.dispute
 
+	stretch stretch
+	suspect moldcast.DoubtReason // if set, its next new message makes a join with this reason
+	conduct conduct
+
 	repeatable bool // of its newest packet; see feed.Packet
 
 	// Its address may be forged. Until it has answered, it gets only a few requests
@@ -68,6 +72,8 @@ type waitingPacket struct {
 	Packet
 	match Match // with the home of its run
 }
+
+func (p *waitingPacket) hasMessages() bool { return p.Kind == moldcast.Data }
 
 func (p *Packet) clone() Packet {
 	c := *p
@@ -124,6 +130,7 @@ type run struct {
 	newPort  bool // its sender used another port before a pause
 	homeLive bool // home was receiving packets when the run began
 	reset    bool // see Arbiter.resets
+	proved   bool // a source of repairs holds both the run and its home
 
 	// These count packets, and are the result of compare.
 	compared, data, ends   int
@@ -303,12 +310,19 @@ func (a *Arbiter) continues(snd *sender, p *Packet) bool {
 		return true
 	case t.end != 0 && p.First > t.end, t.ended && p.Range().Next > t.end:
 		return false
-	case a.mayHideReset(snd, p.First, t):
+	case a.mayHideReset(snd, p.First, t), t.skipsUnchecked(snd, p):
+		return false
+	case t.contradictsOlder(snd, p):
 		return false
 	case p.First > t.known && (p.Sender.Port() != snd.port || a.overdue(t.active)):
 		return snd.near(p.First, t.known, nearPackets)
 	}
 	return !a.jumps(p.First, t.known)
+}
+
+// contradictsOlder reports whether snd goes back further than a standby, and has other bytes.
+func (t *Take) contradictsOlder(snd *sender, p *Packet) bool {
+	return p.Kind == moldcast.Data && p.First+maxRepeat < snd.high && MatchOf(t.rec.CompareRecent(p.First, p.Msgs)) == Different
 }
 
 func (a *Arbiter) jumps(q, head moldcast.Seq) bool {
@@ -382,6 +396,26 @@ func (a *Arbiter) endRun(snd *sender) []*waitingPacket {
 	snd.run = nil
 	snd.session.runs--
 	return a.dequeue(&r.queue)
+}
+
+// Undecided reports whether a kill could lose packets of t, or of its successor. That is so
+// while a run with new messages or unsequenced packets has waited for 10 ms or more.
+func (t *Take) Undecided() bool {
+	for _, snd := range t.session.senders {
+		r := snd.run
+		if r != nil && r.home == t && t.arbiter.now.Sub(r.began) >= undecidedAfter && slices.ContainsFunc(r.packets, t.lacks) {
+			return true
+		}
+	}
+	return false
+}
+
+// lacks reports whether p holds anything that t is not known to hold.
+func (t *Take) lacks(p *waitingPacket) bool {
+	if p.Kind != moldcast.Data {
+		return p.Kind == moldcast.Unsequenced
+	}
+	return p.match != Same || t.firstNew(&p.Packet) != 0
 }
 
 // noteRival notes in each run on a line that the established stream continues.

@@ -33,7 +33,8 @@ import (
 //	next-file D          a file ends, and the next one begins at the time D
 //	server I x 1..100    source I holds these messages
 //	wait D, skip D       time passes, with or without the timers
-//	stop, start          the node
+//	stop, kill, start    the node
+//	state                prints whether packets wait, and which lines contradict
 //	full, slow           switch the fault of the disk on or off
 //	want 1..10           a client requests a range
 func TestRules(t *testing.T) {
@@ -104,6 +105,10 @@ func (w *world) execute(words []string) {
 		w.now = w.now.Add(d)
 	case "stop":
 		w.stop()
+	case "kill":
+		w.kill()
+	case "state":
+		w.logState()
 	case "start":
 		w.start()
 	case "next-file":
@@ -121,6 +126,14 @@ func (w *world) execute(words []string) {
 	default:
 		w.sendWords(words)
 	}
+}
+
+func (w *world) logState() {
+	undecided := false
+	for t := range w.arbiter.Takes {
+		undecided = undecided || t.Undecided()
+	}
+	w.logf("undecided=%v contradicts: A=%v B=%v", undecided, w.arbiter.Contradicts(0), w.arbiter.Contradicts(1))
 }
 
 func (w *world) sendWords(words []string) {
@@ -173,6 +186,9 @@ func (w *world) sendWords(words []string) {
 func (w *world) summary() (s string) {
 	for _, t := range w.takes {
 		s += fmt.Sprintf("%v from %d: %v\n", t.name, t.first, t)
+		for _, d := range t.joins {
+			s += fmt.Sprintf("  unchecked: %v\n", d)
+		}
 	}
 	if w.arbiter == nil {
 		return s

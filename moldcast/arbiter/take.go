@@ -35,6 +35,7 @@ type Take struct {
 	packets               int
 	firstStamp, lastStamp moldcast.Stamp // of its packets
 	headStamp             moldcast.Stamp // of its highest message
+	lowestStamp           moldcast.Stamp // of its lowest message, or 0
 	history               History
 
 	unnumberedAt    moldcast.Instant // of its newest packet without a sequence number
@@ -43,6 +44,14 @@ type Take struct {
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
+
+	edge           point            // after the newest packet of the lines that needs no further proof
+	edgeAt         moldcast.Instant // when it was set
+	joins          []openJoin
+	joinsBelow     moldcast.Seq   // no open join reaches this far
+	conflicts      moldcast.Range // includes all joins with the reason Conflict
+	proofDue       moldcast.Instant
+	answersCounted bool // see noteAnswerOfFile
 
 	sender    *sender // receives the requests of --rerequest source:PORT
 	checks    []check // for each source of repairs
@@ -91,6 +100,10 @@ func (t *Take) resume(h moldcast.Held) {
 	}
 	t.lowest = stored.Bounds().First
 	t.head = max(stored.Bounds().Next, h.Floor)
+	t.edge = point{t.head, h.HeadTime}
+	for _, d := range h.Joins {
+		t.track(d)
+	}
 }
 
 func (t *Take) addOld(h moldcast.Hole) {
@@ -211,12 +224,35 @@ func (t *Take) fitsHole(p *Packet) bool {
 
 func (t *Take) acceptAll(snd *sender, packets []*waitingPacket) {
 	for _, p := range packets {
-		if p.match == Different {
-			t.dispute(snd, &p.Packet)
-		} else {
+		p.proved = p.proved || p.match == Same
+		if p.match != Different || t.admits(snd, &p.Packet, Different) {
 			t.accept(snd, &p.Packet)
 		}
 	}
+}
+
+// admits reports whether p may be stored. It handles conflicts and barred senders.
+func (t *Take) admits(snd *sender, p *Packet, match Match) bool {
+	snd.conduct.note(match)
+	switch {
+	case t.bars(snd):
+		t.ignore(snd, p, match)
+	case match == Different:
+		t.dispute(snd, p)
+	default:
+		return true
+	}
+	return false
+}
+
+// repeatsStored reports whether p, which has no conflict, is known to repeat a stored message.
+func (t *Take) repeatsStored(p *Packet, same int) bool {
+	if !t.arbiter.cfg.Offline || p.Kind != moldcast.Data {
+		return same > 0
+	}
+	// An import compares all stored messages, but counts only the different ones.
+	below := p.Range().Intersect(moldcast.Range{First: t.lowest, Next: t.head})
+	return !below.Empty() && t.gaps.Hole(below.First).Range.Next < below.Next
 }
 
 // accept stores the new messages of a packet that belongs to t.
@@ -229,10 +265,9 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	var same, different, stored int
 	if p.Kind == moldcast.Data && p.First < t.head {
 		same, different = t.rec.CompareRecent(p.First, p.Msgs)
-		if different > 0 {
-			t.dispute(snd, p)
-			return
-		}
+	}
+	if !t.admits(snd, p, MatchOf(same, different)) {
+		return
 	}
 	if t.first == 0 {
 		t.floor = max(t.floor, a.cfg.From)
@@ -246,6 +281,7 @@ func (t *Take) accept(snd *sender, p *Packet) {
 	if p.Range().Next > snd.high || p.First == snd.high {
 		t.advance(snd, p)
 	}
+	t.link(snd, p, t.repeatsStored(p, same))
 	switch {
 	case p.Kind != moldcast.Data:
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})
@@ -253,6 +289,9 @@ func (t *Take) accept(snd *sender, p *Packet) {
 		a.Counters.Duplicates += uint64(same)
 	default:
 		stored = t.store(p.piece(), gap.Live)
+	}
+	if p.Kind == moldcast.Data && p.First < t.joinsBelow {
+		t.proveByLine(snd, p, stored > 0)
 	}
 	if p.Last && p.Range().Next >= t.head {
 		t.mark(snd, moldcast.Mark{Kind: moldcast.End, Next: p.Range().Next, Stamp: p.Stamp, Line: uint8(p.Line)})
@@ -292,6 +331,7 @@ func (p *Packet) piece() moldcast.Piece {
 // messages of a standby. They are stored if the next packet continues them.
 func (t *Take) dispute(snd *sender, p *Packet) {
 	t.refuse(p)
+	t.noteConflict(snd, p.Range())
 	t.arbiter.Counters.Packets++
 	t.arbiter.Counters.Conflicts += p.Range().Intersect(moldcast.Range{Next: t.head}).Len()
 	if p.Range().Next > t.head {
@@ -306,7 +346,9 @@ func (t *Take) dispute(snd *sender, p *Packet) {
 func (t *Take) advance(snd *sender, p *Packet) {
 	a, next := t.arbiter, p.Range().Next
 	if d := snd.disputed; d != nil && d.Range().Next == p.First {
+		t.noteUnchecked(moldcast.Conflict, moldcast.Range{First: d.First - 1, Next: d.First + 1})
 		t.store(*d, gap.Live)
+		t.edge = point{p.First, p.Stamp}
 	}
 	if p.Kind == moldcast.Data {
 		snd.high = next
@@ -437,7 +479,9 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 	t.extendDown(r.First, r.Next, p.Time)
 	inOrder := r.First == t.head && t.head == t.known
 	t.known = max(t.known, r.Next)
-	t.lowest = min(cmp.Or(t.lowest, r.First), r.First)
+	if t.lowest == 0 || r.First < t.lowest {
+		t.lowest, t.lowestStamp = r.First, p.Time
+	}
 	if r.Next > t.head {
 		t.head, t.headStamp = r.Next, p.Time
 	}
@@ -451,7 +495,7 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 // missing up to its old beginning become a gap.
 func (t *Take) extendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	if first < t.first {
-		t.addOld(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.first}, Before: stamp})
+		t.addOld(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.first}, Before: stamp, After: t.lowestStamp})
 		t.first = first
 		t.rec.Start(first)
 	}

@@ -81,6 +81,8 @@ type server struct {
 
 func newWorld(t testing.TB, cfg arbiter.Config, seed uint64) *world {
 	w := &world{t: t, cfg: cfg, random: testenv.Rand(seed, 1), now: 1, servers: make([]server, len(cfg.Gap.Sources))}
+	w.cfg.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).addJoin(d) }
+	w.cfg.Proved = func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) }
 	w.events = btree.NewG(8, func(a, b event) bool { return a.at < b.at || a.at == b.at && a.serial < b.serial })
 	w.start()
 	return w
@@ -92,6 +94,9 @@ func (w *world) stop() {
 	w.arbiter.Close(w.now)
 	w.arbiter = nil
 }
+
+// kill loses the packets that wait in the arbiter.
+func (w *world) kill() { w.arbiter = nil }
 
 func (w *world) logf(format string, args ...any) {
 	if w.log != nil {
@@ -234,14 +239,28 @@ func (w *world) Load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 func (t *take) reopen() arbiter.Stored {
 	h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
 	for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
-		h.Holes = append(h.Holes, moldcast.Hole{Range: r})
+		h.Holes = append(h.Holes, moldcast.Hole{Range: r, Before: t.timeOf(r.First - 1), After: t.timeOf(r.Next)})
 	}
+	if !t.cfg.Offline {
+		t.ringFrom = t.held.Bounds().Next
+	}
+	h.Joins = slices.Clone(t.joins)
 	t.closed = false
 	stored := arbiter.Stored{Recording: t, Session: t.name, Held: h}
 	if len(t.times) > 0 {
 		stored.History = arbiter.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
 	return stored
+}
+
+// timeOf returns the time of a stored message, or 0.
+func (t *take) timeOf(q Seq) moldcast.Stamp {
+	for _, p := range t.pieces {
+		if p.Contains(q) {
+			return p.time
+		}
+	}
+	return 0
 }
 
 func (t *take) holds(p *arbiter.Packet) bool {
@@ -269,6 +288,30 @@ type take struct {
 	first, end      Seq
 	time            moldcast.Stamp
 	current, closed bool
+	joins           []moldcast.Doubt // the open ones
+	pieces          []piece
+	ringFrom        Seq // older messages were stored before the last start
+}
+
+type piece struct {
+	Range
+	time moldcast.Stamp
+}
+
+// addJoin merges conflicts, as the archive does.
+func (t *take) addJoin(d moldcast.Doubt) {
+	for i, old := range t.joins {
+		if old == d || old.Reason == moldcast.Conflict && d.Reason == moldcast.Conflict {
+			t.joins[i].Range = Range{First: min(old.Range.First, d.Range.First), Next: max(old.Range.Next, d.Range.Next)}
+			return
+		}
+	}
+	t.joins = append(t.joins, d)
+}
+
+func (t *take) endJoin(d moldcast.Doubt) {
+	t.logf("proved %v", d)
+	t.joins = slices.DeleteFunc(t.joins, func(open moldcast.Doubt) bool { return open == d })
 }
 
 func (t *take) Append(p moldcast.Piece) (stored int, err error) {
@@ -286,6 +329,7 @@ func (t *take) Append(p moldcast.Piece) (stored int, err error) {
 		part, held := t.held.Cut(rest)
 		if rest.First = part.Next; !held {
 			t.held.Add(part)
+			t.pieces = append(t.pieces, piece{part, p.Time})
 			t.letters[letter].Add(part)
 			stored += int(part.Len())
 		}
@@ -312,7 +356,7 @@ func (t *take) count(first Seq, m moldcast.Messages) (same, different int) {
 
 func (t *take) CompareRecent(first Seq, m moldcast.Messages) (same, different int) {
 	const ring = 2000
-	if first+ring < t.held.Bounds().Next {
+	if first+ring < t.held.Bounds().Next || first < t.ringFrom {
 		return 0, 0
 	}
 	return t.count(first, m)

@@ -285,6 +285,18 @@ func (s *Schedule) Missing(r moldcast.Range) (moldcast.Range, moldcast.Stamp) {
 	return r, p.timeAt(r.First)
 }
 
+// Hole returns the whole missing range around q, with the times of its neighbours.
+// The range is empty if q is not missing.
+func (s *Schedule) Hole(q moldcast.Seq) (h moldcast.Hole) {
+	for p := s.below(q + 1); p != nil; p = s.below(p.First) {
+		h.Range.First, h.Before = p.First, p.before
+	}
+	for p := s.below(q + 1); p != nil; p = s.below(p.Next + 1) {
+		h.Range.Next, h.After = p.Next, p.after
+	}
+	return h
+}
+
 // Forget removes a range that is no longer wanted, or that never existed.
 func (s *Schedule) Forget(r moldcast.Range) {
 	s.split(r.First)

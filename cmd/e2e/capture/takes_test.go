@@ -114,7 +114,7 @@ func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
 		c.waitFor(1000)
 		c.stop()
 	}
-	if out := e2e.Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1501\.\.`).MatchString(out) {
+	if out := e2e.Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1000\.\.1501`).MatchString(out) {
 		t.Errorf("audit prints %s", out)
 	}
 }

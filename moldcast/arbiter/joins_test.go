@@ -1,0 +1,219 @@
+package arbiter_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+func oneOf[T any](w *world, choices ...T) T { return choices[w.random.IntN(len(choices))] }
+
+// hostileWorld has lossy lines. It has no source of repairs, a request server, or a peer.
+func hostileWorld(t *testing.T, seed uint64) (*world, *sender) {
+	sources := [][]gap.Source{nil, {{}}, {{}}, {{Stream: true}}}[seed%4]
+	w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: sources, Seed: seed}}, seed)
+	w.loss, w.repeat, w.late, w.requestLoss = oneOf(w, 0, 0.03, 0.03), 0.02, 0.02, 0.2
+	s := w.sender('a', oneOf(w, []int{0}, []int{0, 1})...)
+	s.ring = oneOf[Seq](w, 500, 1<<40)
+	return w, s
+}
+
+// pause lets time pass without a packet. The node may be down meanwhile.
+func (s *sender) pause() {
+	s.wait(10 * time.Millisecond)
+	oneOf(s.world, s.stop, s.kill, func() {}, func() {})()
+	s.wait(oneOf(s.world, 200*time.Millisecond, 2*time.Second, 5*time.Second))
+	if s.arbiter == nil {
+		s.start()
+	}
+}
+
+// restart begins another take whose first received message is next. It returns false for
+// the documented limit: a restart that almost exactly hits the next number.
+func (s *sender) restart(next Seq) bool {
+	const nearly = 100
+	noticeable := next+nearly < s.next || next > s.next+nearly
+	clear(s.servers)
+	s.letter, s.next = 'b', next
+	return noticeable
+}
+
+// A hostileCase ends the stream of the sender a. It returns false if that may stay unseen.
+type hostileCase struct {
+	name string
+	play func(s *sender) bool
+}
+
+var hostileCases = []hostileCase{
+	{"a restart during a cut", func(s *sender) bool {
+		noticeable := s.restart(1 + Seq(s.random.IntN(2)*s.random.IntN(4000)))
+		s.pause()
+		return noticeable
+	}},
+	{"a restart that only heartbeats show at first", func(s *sender) bool {
+		noticeable := s.restart(1 + Seq(s.random.IntN(6000)))
+		s.pause()
+		s.idle(moldcast.Heartbeat, 3)
+		if s.random.IntN(2) == 0 {
+			s.pause()
+		}
+		return noticeable
+	}},
+	{"a restart into a hole", func(s *sender) bool {
+		first := s.next
+		s.next += Seq(1 + s.random.IntN(300))
+		s.requestLoss = 1
+		s.upTo(s.next + Seq(150+s.random.IntN(2000)))
+		s.restart(first)
+		s.pause()
+		s.requestLoss = 0.2
+		return true
+	}},
+	{"only the source of repairs is heard after a restart", func(s *sender) bool {
+		s.next += Seq(1 + s.random.IntN(300))
+		s.requestLoss = 1
+		s.upTo(s.next + 200)
+		s.wait(oneOf(s.world, 200*time.Millisecond, 600*time.Millisecond, 2*time.Second))
+		head := s.next
+		s.restart(head + 1000)
+		s.requestLoss, s.loss = 0.2, 1
+		s.upTo(head + 3000).wait(2 * time.Second)
+		s.loss = 0.03
+		return true
+	}},
+	{"line B has other bytes", func(s *sender) bool {
+		other := s.sender('b', 1)
+		for s.lines = []int{0}; other.next < 4000; s.wait(time.Millisecond) {
+			other.next = s.next
+			turns := oneOf(s.world, []*sender{s, other}, []*sender{other, s})
+			turns[0].emit(moldcast.Data, 5)
+			turns[1].emit(moldcast.Data, 5)
+		}
+		return true
+	}},
+}
+
+func (t *take) isMixed() bool {
+	count := func(letter byte) uint64 {
+		if t.letters[letter] == nil {
+			return 0
+		}
+		return t.letters[letter].Count()
+	}
+	return count('a') > 0 && count('b') > 0
+}
+
+// A take that holds the messages of two senders has an open join, whether or not it has a hole.
+func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
+	for _, c := range hostileCases {
+		t.Run(c.name, func(t *testing.T) {
+			var mixed, unseen, withoutHole int
+			for seed := range uint64(testenv.Size(3000, 100)) {
+				w, s := hostileWorld(t, seed)
+				s.upTo(Seq(200 + w.random.IntN(3000)))
+				noticeable := c.play(s)
+				s.upTo(s.next + Seq(100+w.random.IntN(3000))).rest().stop()
+				for _, take := range w.takes {
+					if !take.isMixed() {
+						continue
+					}
+					mixed++
+					if len(take.joins) > 0 {
+						continue
+					}
+					unseen++
+					if noticeable {
+						if take.held.Len() == 1 {
+							withoutHole++
+						}
+						t.Errorf("seed %d: %.300v", seed, take.String())
+					}
+				}
+			}
+			t.Logf("%d takes are mixed, %d of them without a join, %d without a hole", mixed, unseen, withoutHole)
+		})
+	}
+}
+
+// A day with losses on two lines, a request server, restarts of the node and quiet minutes
+// is one take without a hole or an open join.
+func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
+	var joins uint64
+	for seed := range uint64(testenv.Size(2000, 40)) {
+		w := lossyWorld(t, seed)
+		s := w.sender('a', 0, 1)
+		restart := func() {
+			joins += w.arbiter.Counters.UncheckedJoins
+			oneOf(w, w.stop, w.kill)()
+			s.upTo(s.next+Seq(w.random.IntN(2)*w.random.IntN(3000))).idle(moldcast.Heartbeat, w.random.IntN(3))
+			w.start()
+		}
+		cut := func() {
+			w.loss = 1
+			s.upTo(s.next+Seq(w.random.IntN(2000))).idle(moldcast.Heartbeat, w.random.IntN(5))
+			w.loss = 0.03
+		}
+		slowServer := func() {
+			w.requestLoss = 1
+			w.after(time.Duration(w.random.IntN(5000))*time.Millisecond, func() { w.requestLoss = 0.2 })
+		}
+		quiet := func() { s.idle(moldcast.Heartbeat, 60+w.random.IntN(60)) }
+		events := []func(){restart, restart, cut, cut, slowServer, slowServer, quiet, quiet}
+		w.random.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
+		for _, event := range events {
+			s.upTo(s.next + Seq(w.random.IntN(2)*w.random.IntN(2000)))
+			event()
+		}
+		s.upTo(s.next+100).idle(moldcast.End, 3)
+		for !w.arbiter.Ended() || w.requestLoss == 1 {
+			s.idle(moldcast.End, 5)
+		}
+		joins += w.arbiter.Counters.UncheckedJoins
+		want := fmt.Sprintf("[a[1..%d] ended current]", s.next-1)
+		if got := fmt.Sprint(w.takes); got != want || len(w.takes[0].joins) > 0 {
+			t.Errorf("seed %d: %s with the joins %v", seed, got, w.takes[0].joins)
+		}
+	}
+	t.Logf("%d joins were proved after they were reported", joins)
+}
+
+// The packets of a barred line are not stored, so those of the fastest line cannot be compared at once.
+func TestBarredLineIsUsedAgainEvenIfItIsFirst(t *testing.T) {
+	w := newWorld(t, arbiter.Config{}, 1)
+	a, b := w.sender('a', 0), w.sender('a', 1)
+	send := func(packets int, first, second *sender) {
+		for range packets {
+			first.emit(moldcast.Data, 5)
+			second.emit(moldcast.Data, 5)
+			w.wait(time.Millisecond)
+		}
+	}
+	send(10, a, b)
+	b.letter = 'b'
+	send(20, a, b)
+	send(100, b, a)
+	if !w.arbiter.Contradicts(1) || w.takes[0].isMixed() {
+		t.Errorf("line B is still used: %v", w.takes)
+	}
+	b.letter = 'a'
+	send(20, b, a)
+	if w.arbiter.Contradicts(1) {
+		t.Error("line B is not used again")
+	}
+}
+
+func TestUndecidedDoesNotAllocate(t *testing.T) {
+	w := newWorld(t, arbiter.Config{}, 1)
+	w.sender('a', 0).upTo(3000)
+	w.sender('b', 0).upTo(5).wait(20 * time.Millisecond)
+	for take := range w.arbiter.Takes {
+		if n := testing.AllocsPerRun(10, func() { take.Undecided() }); n > 0 || !take.Undecided() {
+			t.Errorf("%v allocations, undecided: %v", n, take.Undecided())
+		}
+	}
+}

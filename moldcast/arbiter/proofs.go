@@ -1,0 +1,210 @@
+package arbiter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+const (
+	maxJoins = 100 // that a take tries to prove; older ones stay open
+
+	// Both sides of a join are requested in rounds. The urgent ones take about 10 s, and the
+	// end of a session waits for them. The others follow for five minutes.
+	urgentRounds, proofRounds = 16, 26
+	proofPause                = 30 * time.Second
+)
+
+// An openJoin is an unchecked join that a line or a source of repairs may still prove.
+type openJoin struct {
+	moldcast.Doubt
+	lowerBy  *sender // has delivered the lower side last
+	filled   bool    // a line has delivered new messages between its sides
+	repaired bool    // a source has done so
+
+	rounds int
+	due    moldcast.Instant
+
+	// These have a bit for each source. Both sides must be equal in the same round.
+	lower, upper, different uint64
+}
+
+func (j *openJoin) last() moldcast.Seq { return j.Range.Next - 1 }
+
+// skips reports whether a part of r lies between the sides of j.
+func (j *openJoin) skips(r moldcast.Range) bool {
+	return !r.Intersect(moldcast.Range{First: j.Range.First + 1, Next: j.last()}).Empty()
+}
+
+// noteUnchecked reports a join.
+func (t *Take) noteUnchecked(reason moldcast.DoubtReason, r moldcast.Range) {
+	a := t.arbiter
+	if reason == moldcast.Conflict && t.conflicts.Intersect(r) == r {
+		return
+	}
+	if reason != moldcast.Conflict || t.conflicts.Empty() {
+		a.Counters.UncheckedJoins++
+	}
+	d := moldcast.Doubt{Reason: reason, Range: r}
+	t.track(d)
+	if a.cfg.Unchecked != nil {
+		a.cfg.Unchecked(t.rec, d)
+	}
+}
+
+// track remembers an open join. Its two sides cannot prove conflicts or merged joins.
+func (t *Take) track(d moldcast.Doubt) {
+	switch d.Reason {
+	case moldcast.Conflict:
+		if t.conflicts.Empty() {
+			t.conflicts = d.Range
+		}
+		t.conflicts.First = min(t.conflicts.First, d.Range.First)
+		t.conflicts.Next = max(t.conflicts.Next, d.Range.Next)
+	case moldcast.Skipped, moldcast.Late, moldcast.Source:
+		if len(t.joins) == maxJoins {
+			t.joins = slices.Delete(t.joins, 0, 1)
+		}
+		t.joins = append(t.joins, openJoin{Doubt: d})
+		t.joinsBelow = max(t.joinsBelow, d.Range.Next)
+	}
+}
+
+// endJoins ends the joins for which proves returns true.
+func (t *Take) endJoins(proves func(*openJoin) bool) {
+	for i := len(t.joins) - 1; i >= 0; i-- {
+		if !proves(&t.joins[i]) {
+			continue
+		}
+		if report := t.arbiter.cfg.Proved; report != nil {
+			report(t.rec, t.joins[i].Doubt)
+		}
+		t.joins = slices.Delete(t.joins, i, i+1)
+	}
+}
+
+// proveByLine ends the joins whose sides the stretch of snd has delivered, and those that p
+// has closed. p is stored already, and isNew says that it had new messages.
+func (t *Take) proveByLine(snd *sender, p *Packet, isNew bool) {
+	r, from := p.Range(), snd.stretch.from
+	t.endJoins(func(j *openJoin) bool {
+		if r.Contains(j.Range.First) && t.compare(p) == Same {
+			j.lowerBy = snd
+		}
+		// The lower side of a skip was delivered before the join existed.
+		hasLower := from != 0 && from <= j.Range.First && (j.lowerBy == snd || j.Reason == moldcast.Skipped)
+		if hasLower && r.Contains(j.last()) && t.compare(p) == Same {
+			return true
+		}
+		j.filled = j.filled || isNew && j.skips(r)
+		return !r.Intersect(j.Range).Empty() && t.skipIsGone(j)
+	})
+}
+
+// skipIsGone reports whether the lines have delivered all that j had skipped, and none of
+// it is in doubt. Each packet then has the next number, which needs no proof.
+func (t *Take) skipIsGone(j *openJoin) bool {
+	if j.Reason != moldcast.Skipped || !j.filled || j.repaired {
+		return false
+	}
+	missing, _ := t.gaps.Missing(j.Range)
+	doubtsFill := func(o openJoin) bool { return o.Reason != moldcast.Skipped && j.skips(o.Range) }
+	return missing.Empty() && !j.skips(t.conflicts) && !slices.ContainsFunc(t.joins, doubtsFill)
+}
+
+// noteRepair notes that a source supplies r. It fills any hole exactly, so that proves nothing.
+func (t *Take) noteRepair(r moldcast.Range) {
+	for i := range t.joins {
+		j := &t.joins[i]
+		if !j.skips(r) {
+			continue
+		}
+		j.repaired = true
+		if j.rounds > urgentRounds/2 { // The source may have been down so far.
+			j.rounds = 0
+			j.due = 0
+		}
+	}
+}
+
+// proveByAnswer ends the joins whose sides the source of p has repeated in this round.
+func (t *Take) proveByAnswer(p *Answer) {
+	r, source := p.Range(), uint64(1)<<p.Source
+	t.endJoins(func(j *openJoin) bool {
+		isLower, isUpper := r.Contains(j.Range.First), r.Contains(j.last())
+		if !isLower && !isUpper {
+			return false
+		}
+		match := t.compare(&p.Packet)
+		if match == Different {
+			j.different |= source
+		}
+		if match == Same && isLower {
+			j.lower |= source
+		}
+		if match == Same && isUpper {
+			j.upper |= source
+		}
+		return j.lower&j.upper != 0
+	})
+}
+
+// mayProve reports whether j has had fewer than so many rounds, and a source may still prove it.
+func (t *Take) mayProve(j *openJoin, rounds int) bool {
+	all := uint64(1)<<len(t.checks) - 1
+	wanted := t.arbiter.cfg.Proved != nil && t.active != 0
+	return wanted && j.rounds < rounds && j.different != all
+}
+
+// proving reports whether a proof is expected soon.
+func (t *Take) proving() bool {
+	for i := range t.joins {
+		if t.mayProve(&t.joins[i], urgentRounds) {
+			return true
+		}
+	}
+	return false
+}
+
+// pollProofs requests both sides of the join that is due first. It returns when to call it again.
+func (t *Take) pollProofs() moldcast.Instant {
+	var first *openJoin
+	for i := range t.joins {
+		if j := &t.joins[i]; t.mayProve(j, proofRounds) && (first == nil || j.due < first.due) {
+			first = j
+		}
+	}
+	if first == nil {
+		return moldcast.Never
+	}
+	a := t.arbiter
+	if due := max(first.due, t.proofDue); a.now < due {
+		return due
+	}
+	t.proofDue = a.now.Add(checkEvery)
+	if a.cfg.Gap.Pace.Allow(a.now) {
+		t.requestSides(first)
+	}
+	return t.proofDue
+}
+
+func (t *Take) requestSides(j *openJoin) {
+	pause := gap.Backoff(checkEvery, checkLimit, j.rounds)
+	j.rounds++
+	if j.rounds >= urgentRounds {
+		pause = proofPause
+	}
+	j.due = t.arbiter.now.Add(pause)
+	j.lower, j.upper = 0, 0
+	for source := range t.checks {
+		if j.different&(1<<source) != 0 {
+			continue
+		}
+		for _, q := range [...]moldcast.Seq{j.Range.First, j.last()} {
+			side := moldcast.Range{First: q, Next: q + 1}
+			t.request(Request{Range: side, Source: source, Check: true, proof: true}, t.sender)
+		}
+	}
+}
