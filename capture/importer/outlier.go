@@ -130,6 +130,49 @@ func (c *channel) neighbourAtStart(p *arbiter.Packet) moldcast.Stamp {
 	return 0
 }
 
+// ignoreOutliers corrects the times of a stored take. An outlier keeps its own time in the
+// archive, so the take would otherwise seem to reach into another day.
+func (t *take) ignoreOutliers(held *moldcast.Held, h *arbiter.History) {
+	const reach = window * maxLost // messages that hold a window of packets
+	coverage := t.View().Coverage()
+	if len(coverage) == 0 {
+		return
+	}
+	lowest, highest := coverage[0], coverage[len(coverage)-1]
+	lowest.Next = lowest.First + min(lowest.Next-lowest.First, reach)
+	highest.First = highest.Next - min(highest.Next-highest.First, reach)
+	first, last := t.timesOf(lowest), t.timesOf(highest)
+	if len(first) == 0 || len(last) == 0 {
+		return
+	}
+	begin, end := median(first[:min(len(first), window)]), median(last[max(0, len(last)-window):])
+	if h.From < begin && !sameDay(h.From, begin) {
+		h.From = begin
+	}
+	if h.To > end && !sameDay(h.To, end) {
+		h.To = end
+	}
+	if !sameDay(held.HeadTime, end) {
+		held.HeadTime = end
+	}
+}
+
+// timesOf returns the times of the stored packets in r, as far as they can be read.
+func (t *take) timesOf(r moldcast.Range) (times []moldcast.Stamp) {
+	for cursor := t.View().Cursor(r.First); cursor.Seq() < r.Next; {
+		piece, err := cursor.Next()
+		if err != nil {
+			break
+		}
+		times = append(times, piece.Time)
+	}
+	return times
+}
+
+func median(times []moldcast.Stamp) moldcast.Stamp {
+	return slices.Sorted(slices.Values(times))[len(times)/2]
+}
+
 // noteOutliers reports the outliers of the current file.
 func (c *channel) noteOutliers() {
 	if c.outliers > 0 {

@@ -103,8 +103,11 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 			s.marks.unread = append(s.marks.unread, t)
 		}
 		held := t.Held()
+		history := t.history()
+		history.Pruned = held.Floor
 		held.Floor = 0 // Pruned messages reach Append, which counts them as duplicates.
-		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: t.history()})
+		t.ignoreOutliers(&held, &history)
+		stored = append(stored, arbiter.Stored{Recording: t, Session: ref.Session, Held: held, History: history})
 	}
 	return stored, nil
 }
