@@ -25,6 +25,8 @@ const (
 	ReasonStorage    = "storage"     // Messages are not stored, or a journal cannot be sealed.
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
 	ReasonNoPackets  = "no_packets"  // All lines are silent.
+
+	ReasonLineConflict = "line_conflict" // One line carries other messages than the lines that are used.
 )
 
 // Degradation is one reason why a channel is degraded now.
@@ -89,6 +91,7 @@ func (c *condition) addTo(d *Degraded, now moldcast.Instant) {
 type health struct {
 	gap, storage, noPackets condition
 	lines                   []condition
+	conflicts               [MaxLines]condition
 	failing                 bool // as logged last
 
 	warned   arbiter.Counters // at the last warning about counters
@@ -128,6 +131,7 @@ func (c *Channel) watch(now moldcast.Instant) {
 		}
 	}
 	c.watchLines(now)
+	c.watchConflicts(now)
 	c.watchCounters(now)
 }
 
@@ -153,6 +157,19 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 			c.warnSilent("degraded: no packets", ReasonNoPackets, i)
 		} else if l.shouldLog(now) {
 			c.warnSilent("degraded: line is silent", ReasonLineSilent, i)
+		}
+	}
+}
+
+func (c *Channel) watchConflicts(now moldcast.Instant) {
+	for i := range c.health.lines {
+		l := &c.health.conflicts[i]
+		if l.set(now, c.receiver.Arbiter.Contradicts(i), now) {
+			c.log.Info("recovered: line no longer contradicts another one", "line", moldcast.LineName(i), "after", now.Sub(l.since))
+		}
+		if l.shouldLog(now) {
+			c.log.Warn("degraded: line contradicts another one, and the current take does not use it", "reason", ReasonLineConflict,
+				"line", moldcast.LineName(i), "group", c.inbox.Line(i).Addr, "check", "that all lines carry the same feed")
 		}
 	}
 }
@@ -234,5 +251,8 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 		add(&h.noPackets, ReasonNoPackets, "", "packets arrive, but none is "+c.feed.Name+"; check --feed")
 	} else {
 		add(&h.noPackets, ReasonNoPackets, "", "no packet on any line")
+	}
+	for i := range h.lines {
+		add(&h.conflicts[i], ReasonLineConflict, moldcast.LineName(i), "line "+moldcast.LineName(i)+" carries other messages than another line")
 	}
 }

@@ -97,6 +97,30 @@ func TestSilenceDegrades(t *testing.T) {
 	})
 }
 
+func TestContradictingLineDegrades(t *testing.T) {
+	virtual(t, false, twoLines, func(l *late) {
+		sendOnBoth := func(packets int, change byte) {
+			for range packets {
+				time.Sleep(100 * time.Millisecond)
+				l.send(1)
+				other := packet(l.head-1, l.head)
+				other[len(other)-1] ^= change
+				l.offerOn(1, other)
+			}
+		}
+		sendOnBoth(5, 0)
+		sendOnBoth(40, 1)
+		l.want("degraded line_conflictB")
+		l.logged("reason=line_conflict line=B group=239.255.0.2:26400", 1)
+		if doubts := l.archive.take(1).Info().Doubts; len(doubts) != 1 || doubts[0].Reason != moldcast.Conflict {
+			t.Errorf("the doubts are %v", doubts)
+		}
+		sendOnBoth(30, 0)
+		l.want("ok")
+		l.logged("recovered: line no longer contradicts", 1)
+	})
+}
+
 func TestFeedWithoutHeartbeatsMayBeSilent(t *testing.T) {
 	virtual(t, false, func(c *Config) {
 		twoLines(c)

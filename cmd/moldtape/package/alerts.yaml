@@ -117,6 +117,14 @@ groups:
           summary: 'Line {{ $labels.line }} of {{ $labels.channel }} on {{ $labels.instance }} is silent.'
           action: Check that line, because the feed has no redundancy; `journalctl -u moldtape` has a diagnosis.
 
+      - alert: MoldtapeLinesDiffer
+        expr: moldtape_degraded{reason="line_conflict"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The lines of {{ $labels.channel }} on {{ $labels.instance }} carry different messages.'
+          action: Check that all lines carry the same feed; `moldtape status` names the line that is not used.
+
       # The second half finds drops before the first scrape of a process.
       - alert: MoldtapeHostDrops
         expr: >-

@@ -124,6 +124,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeLineSilent",instance="one"}', value: 1}
 
+  - name: One line contradicts the other one
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_degraded{instance="lasting",channel="c",reason="line_conflict"}', values: 1x5}
+      - {series: 'moldtape_degraded{instance="brief",channel="c",reason="line_conflict"}', values: 0x4 1}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeLinesDiffer",instance="lasting"}', value: 1}
+
   - name: The host drops packets
     interval: 1m
     input_series:

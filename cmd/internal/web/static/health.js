@@ -34,6 +34,8 @@ function degradation(c, r) {
       return problem('bad', `storage ${c.storage.state}`, text, sentence(c.storage.advice ?? 'see the log of the node'));
     case 'line_silent':
       return problem('warn', 'line silent', text, 'Check the interface and the multicast route of that line.');
+    case 'line_conflict':
+      return problem('bad', 'lines differ', text, 'Check that all lines carry the same feed.');
     default:
       return problem('warn', 'no packets', text, 'If the venue is sending, check the interfaces and the groups.');
   }
