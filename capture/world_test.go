@@ -582,6 +582,9 @@ func (w *world) verdict() {
 		if end, ok := view.Ended(); !ok || end != w.n+1 {
 			t.Errorf("session %d ends at %d, %v", i, end, ok)
 		}
+		if doubts := view.Info().Doubts; len(doubts) > 0 && w.lost == nil {
+			t.Errorf("session %d has the doubts %v", i, doubts)
+		}
 	}
 	// Every datagram and message is in one counter. Only the messages of an answer
 	// that arrives before its server is checked are in none.

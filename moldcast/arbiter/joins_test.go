@@ -217,3 +217,31 @@ func TestUndecidedDoesNotAllocate(t *testing.T) {
 		}
 	}
 }
+
+// Without a source of repairs, a slow line fills what the other one loses, also across pauses.
+func TestSlowLineLeavesNoOpenJoin(t *testing.T) {
+	for seed := range uint64(testenv.Size(1000, 40)) {
+		w := newWorld(t, arbiter.Config{Feed: propertiesOf(t, []string{"", "cme-mdp3"}[seed%2])}, seed)
+		lag := oneOf(w, time.Millisecond, 50*time.Millisecond, 500*time.Millisecond)
+		cut := 0
+		for q := Seq(1); q < 5000; q += 5 {
+			r := Range{First: q, Next: q + 5}
+			cut--
+			if cut < 0 && q > 100 && w.random.IntN(30) == 0 {
+				cut = oneOf(w, 1, 1, 3, 20)
+			}
+			if cut <= 0 {
+				w.offer(packet(0, 1, 'a', r))
+			}
+			w.after(lag, func() { w.offer(packet(1, 1, 'a', r)) })
+			w.wait(time.Millisecond)
+			if q > 100 && w.random.IntN(50) == 0 {
+				w.wait(oneOf(w, 200*time.Millisecond, 4*time.Second, time.Minute))
+			}
+		}
+		w.wait(5 * time.Second)
+		if got := fmt.Sprint(w.takes); got != "[a[1..5000] current]" || len(w.takes[0].joins) > 0 {
+			t.Errorf("seed %d, lag %v: %s with the joins %v", seed, lag, got, w.takes[0].joins)
+		}
+	}
+}
