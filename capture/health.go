@@ -106,7 +106,7 @@ func (c *Channel) watchGaps(now moldcast.Instant) {
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(false) // UNDECIDED
+			rec.noteUndecided(t.Undecided())
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

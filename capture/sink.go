@@ -41,7 +41,6 @@ type sink struct {
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
-	joinWarning  rate.Sometimes
 	readWarning  rate.Sometimes
 	lastLoss     moldcast.Stamp
 	messagesLost uint64 // at lastLoss
@@ -62,7 +61,6 @@ func newSink(c *Channel, f feed.Properties) *sink {
 	return &sink{
 		channel: c, feed: f, loads: map[arbiter.ID]chan loaded{},
 		holeWarning: rate.Sometimes{Interval: warnEvery},
-		joinWarning: rate.Sometimes{Interval: warnEvery},
 		readWarning: rate.Sometimes{Interval: warnEvery},
 	}
 }
@@ -191,7 +189,8 @@ type recording struct {
 	released chan struct{} // is closed when the archive has closed it
 
 	ended, replaced bool
-	undecided       bool // see noteUndecided
+	undecided       bool           // see noteUndecided
+	unreported      moldcast.Stamp // of the oldest join that is not reported yet, or 0
 	began           moldcast.Stamp
 	statsAt         moldcast.Instant
 	stats           []byte // as stored last
@@ -289,22 +288,6 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 	return ""
 }
 
-// unchecked stores a join. The log and the audit log get only some, because a hostile
-// sender can cause any number.
-func (r *recording) unchecked(d moldcast.Doubt) {
-	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
-	r.AddDoubt(d)
-	r.sink.joinWarning.Do(func() {
-		r.log.Warn(text, "join", d)
-		r.sink.background.Go(func() {
-			entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: d.Range.First, LastSeq: d.Range.Next - 1, Reason: text}
-			if err := r.Archive.Audit(entry); err != nil {
-				r.log.Error("the audit log cannot be written", "err", err)
-			}
-		})
-	})
-}
-
 // Close works in the background, because it waits for a sync.
 func (r *recording) Close(t, next *arbiter.Take) {
 	s := r.sink
@@ -317,6 +300,7 @@ func (r *recording) Close(t, next *arbiter.Take) {
 	}
 	r.noteTail(t)
 	r.noteUndecided(false)
+	r.reportJoins()
 	r.storeStats(t)
 	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)

@@ -131,7 +131,7 @@ func TestDamageInRunningJournal(t *testing.T) {
 	Equal(t, "readable", ReadAll(t, r.View()).Ranges(), "[1..200 401..600]")
 	Repair(a, Day1)
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Complete, report.Messages}, "[true 600]")
+	Equal(t, "verify", []any{report.Verdict, report.Messages}, "[intact 600]")
 }
 
 func TestUnreadableJournalIsKept(t *testing.T) {

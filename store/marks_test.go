@@ -55,7 +55,7 @@ func TestRecordingOfOnlyMarks(t *testing.T) {
 		Equal(t, "times", []any{d.FirstTime, d.LastTime}, []any{Stamp(0).Time(), Stamp(50).Time()})
 
 		report := Must(verify.Run(Ctx, a, nil, nil))
-		Equal(t, "verify", []any{report.Complete, report.Faults}, "[true []]")
+		Equal(t, "verify", []any{report.Verdict, report.Faults}, "[intact []]")
 	})
 }
 
@@ -79,7 +79,7 @@ func TestRecordingOfOnlyMarksIsContinuedAndPruned(t *testing.T) {
 	Equal(t, "marks", marksOf(r.View(), 0), []moldcast.Mark{unsequenced(1, 10), later})
 
 	Equal(t, "pruned segments", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 2)
-	Equal(t, "after pruning", []any{marksOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Complete}, "[[] 0 true]")
+	Equal(t, "after pruning", []any{marksOf(r.View(), 0), r.View().Info().Unsequenced, d.Verify().Verdict}, "[[] 0 intact]")
 }
 
 func TestDamagedUnsequencedPacketsStayReported(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
@@ -235,7 +236,7 @@ func TestCopiedRecordingContinues(t *testing.T) {
 	Must(vfs.Clone(source.MemFS, d.MemFS, "/a/recordings/itch", "/a/recordings/itch"))
 	AddSegment(b, Day1, 100, 200)
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Complete, report.Messages}, "[true 208]")
+	Equal(t, "verify", []any{report.Messages, report.Faults}, "[208 [recordings/itch/DAY1@1/000001.sst: "+history.NotInLog+"]]")
 }
 
 // A recording that was deleted by hand must not count as stored.
@@ -251,7 +252,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 		AddSegment(a, Day1, 1, 200)
 		Check(a.Close())
 		report := d.Verify()
-		Equal(t, "verify", []any{report.Complete, report.Messages}, "[true 199]")
+		Equal(t, "verify", []any{report.Verdict, report.Messages}, "[intact 199]")
 	}
 }
 

@@ -36,7 +36,7 @@ func TestChannelsShareOneSync(t *testing.T) {
 		Check(a.Flush(Ctx))
 		var syncs atomic.Int64
 		d.Before(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData {
+			if isSync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData; isSync && strings.Contains(op.Path, disk.JournalDir) {
 				syncs.Add(1)
 			}
 			return nil
@@ -63,7 +63,7 @@ func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
 	}
 	Check(a.Close())
 	report := d.Verify()
-	Equal(t, "verify", []any{report.Complete, report.Messages}, []any{true, 2 * (journal.MaxRuns + 5)})
+	Equal(t, "verify", []any{report.Verdict, report.Messages}, []any{store.Intact, 2 * (journal.MaxRuns + 5)})
 }
 
 func TestWhenJournalsAreSealed(t *testing.T) {

@@ -35,7 +35,8 @@ func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report
 		}
 	}
 	if len(proved)+len(r.Accepted) > 0 {
-		if found, err = j.verify(ctx, a); err != nil {
+		found, err = j.verify(ctx, a)
+		if err != nil {
 			return err
 		}
 	}

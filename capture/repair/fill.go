@@ -96,9 +96,10 @@ type filler struct {
 	witnesses moldcast.Set
 
 	// These describe the current source, too.
-	delivered moldcast.Set // it has these messages as they are stored now
-	stored    moldcast.Set // the part of them that it has added
-	matched   moldcast.Seq // one past the highest message that was stored before, and is equal
+	delivered moldcast.Set            // it has these messages as they are stored now
+	stored    moldcast.Set            // the part of them that it has added
+	matched   moldcast.Seq            // one past the highest message that was stored before, and is equal
+	ownJoins  map[moldcast.Range]bool // it has caused these, so it cannot prove them
 }
 
 func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Report) *filler {
@@ -126,6 +127,9 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 		}
 	}
 	f.Remaining = w.View().Holes()
+	for i := range f.Remaining {
+		f.Remaining[i].Awaited = false // This repair is their writer.
+	}
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
 		log.Warn("a source has failed, but no message is missing", "session", w.Ref(), "err", errors.Join(f.failures...))
 	}
@@ -143,6 +147,7 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 func (f *filler) useSource(ctx context.Context, src source) error {
 	f.delivered.Clear()
 	f.matched = 0
+	f.ownJoins = map[moldcast.Range]bool{}
 	defer f.reportFills(src)
 	endErr := f.findEnd(ctx, src)
 	if f.fatal != nil || errors.Is(endErr, errOtherTake) {

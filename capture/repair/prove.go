@@ -17,7 +17,9 @@ import (
 // prove compares what is in doubt with a source, and ends the joins that it confirms.
 func (f *filler) prove(ctx context.Context, src source) error {
 	v := f.w.View()
-	joins := slices.DeleteFunc(v.Info().Doubts, func(d moldcast.Doubt) bool { return !d.IsJoin() || d.Reason == moldcast.Replaced })
+	joins := slices.DeleteFunc(v.Info().Doubts, func(d moldcast.Doubt) bool {
+		return !d.IsJoin() || d.Reason == moldcast.Replaced || f.ownJoins[d.Range]
+	})
 	wanted, all := f.found.Needs()
 	for _, d := range joins {
 		wanted.Add(d.Range)
@@ -98,6 +100,7 @@ func (f *filler) noteJoin(src source, hole moldcast.Range) {
 	isMatched := f.matched > 0 && f.matched > join.Range.First
 	if !isMatched || overlapsAny(src.Doubts(), hole) {
 		f.w.AddDoubt(join)
+		f.ownJoins[join.Range] = true
 	}
 }
 

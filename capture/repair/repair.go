@@ -252,7 +252,8 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 		return found, err
 	}
 	if len(r.Segments) > 0 {
-		if found, err = j.verify(ctx, a); err != nil {
+		found, err = j.verify(ctx, a)
+		if err != nil {
 			return found, err
 		}
 		r.countRestored(holes, a.Loaded(j.ours.Ref()).Coverage())

@@ -84,6 +84,7 @@ func (d *day) store(first, next moldcast.Seq) {
 		_, err := d.writer.Append(moldcast.Piece{First: q, Msgs: msgs, Time: timeOf(q), Arrival: timeOf(q)})
 		check(d.t, err)
 	}
+	check(d.t, d.archive.Flush(d.t.Context()))
 }
 
 func (d *day) open() *books.Recording { return d.openView(d.writer.View()) }
@@ -229,7 +230,7 @@ func TestRepairOfAHoleMakesTheBookWhole(t *testing.T) {
 	d.store(2550, 2600)
 	d.want(rec, 6000, "")
 	for _, file := range stale {
-		if _, err := os.Stat(file); (err == nil) != strings.HasSuffix(file, "-0.books") {
+		if _, err := os.Stat(file); (err == nil) != strings.Contains(filepath.Base(file), "-0.") {
 			t.Errorf("only the checkpoints before the hole may remain: %s: %v", file, err)
 		}
 	}

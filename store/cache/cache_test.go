@@ -3,6 +3,8 @@ package cache_test
 import (
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -41,7 +43,8 @@ func TestFilesAreListedBySequenceReadAndRemoved(t *testing.T) {
 func TestDamagedFileIsNeverServed(t *testing.T) {
 	d, v := newView(t)
 	Check(cache.Put(v, cache.File{Seq: 5, Label: "a"}, []byte("books")))
-	name := Day1.File("5-a.books")
+	names := Must(d.List("/a/" + Day1.Dir()))
+	name := Day1.File(names[slices.IndexFunc(names, func(name string) bool { return strings.HasSuffix(name, ".books") })])
 	intact := d.Read(name)
 	refused := func(what string) {
 		if content, err := cache.Read(v, cache.List(v)[0]); err == nil {
@@ -67,4 +70,28 @@ func TestFailedPutKeepsTheEarlierFile(t *testing.T) {
 	WantError(t, cache.Put(v, f, []byte("new")), io.ErrShortWrite)
 	Equal(t, "content", string(Must(cache.Read(v, cache.List(v)[0]))), "old")
 	Equal(t, "names", Must(Must(v.Archive().Disk()).List(Day1.Dir())), "[000001.sst 5-a.books manifest.jsonl]")
+}
+
+func TestFileIsUsedOnlyWithTheMessagesThatItWasMadeFrom(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	r := Must(a.Record(Day1))
+	Fill(r, 1, 100)
+	Check(a.Flush(Ctx))
+	Check(cache.Put(r.View(), cache.File{Seq: 50, Label: "a"}, []byte("books")))
+	Check(r.Close())
+	AddSegment(a, Day1, 100, 200)
+	Equal(t, "files after a seal and more messages", len(cache.List(r.View())), 1)
+
+	other := NewDisk()
+	b := other.Writer()
+	defer b.Close()
+	AddSegment(b, Day1, 1, 200)
+	for _, name := range Must(d.List("/a/" + Day1.Dir())) {
+		if strings.HasSuffix(name, ".books") {
+			other.Write(Day1.File(name), d.Read(Day1.File(name)))
+		}
+	}
+	Equal(t, "files of another recording", cache.List(Must(b.View(Day1))), "[]")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -100,6 +101,7 @@ func TestPruneBesideWriterAndReader(t *testing.T) {
 		_, _, err := r.View().Append(nil, 500, 1, 1400, true)
 		Equal(t, "request", err, "hole 500..2099 (pruned)")
 		entries, breaks, err := a.AuditLog()
+		entries = slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event.IsRoutine() })
 		Equal(t, "audit log", []any{len(entries), entries[3].Event, entries[3].LastSeq, breaks, err}, "[4 prune 2099 [] <nil>]")
 	})
 }
@@ -128,7 +130,7 @@ func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
 		if file == Day1.File(disk.ManifestFile) {
 			d.Write(file, withoutHold)
 		} else {
-			Equal(t, "faults without "+file, len(d.Verify().Faults), 1)
+			Equal(t, "verdict without "+file, d.Verify().Verdict, store.Incomplete)
 		}
 		a := d.Reader()
 		Equal(t, "removed", Must(retention.Prune(Ctx, a, retention.Rules{}, false, "test")).Removed, 0)

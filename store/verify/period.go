@@ -195,7 +195,9 @@ func (r *Recording) countWithin(v *store.View, seqs moldcast.Range) {
 	r.HeadSeq = max(r.FirstSeq, min(r.HeadSeq, seqs.Next))
 	r.Messages = countIn(v.Coverage(), moldcast.Range{First: r.FirstSeq, Next: r.HeadSeq})
 	r.PrunedMessages = countIn(v.Pruned(), seqs)
-	r.Holes, r.Missing, r.Awaited = 0, 0, 0
+	r.Holes = 0
+	r.Missing = 0
+	r.Awaited = 0
 	r.HoleList = []moldcast.Hole{}
 	for _, h := range v.Holes() {
 		h.Range = h.Range.Intersect(seqs)

@@ -121,7 +121,8 @@ func settle(ctx context.Context, c *store.Change, inventory store.Inventory, f s
 		}
 		if info.SHA256 == "" {
 			var err error
-			if info.SHA256, _, err = disk.HashFile(ctx, file.Open); err != nil {
+			info.SHA256, _, err = disk.HashFile(ctx, file.Open)
+			if err != nil {
 				return err
 			}
 		}

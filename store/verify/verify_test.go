@@ -14,8 +14,8 @@ func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
 		a := d.Writer()
 		Repair(a, Day1)
 		Check(a.Close())
-		Equal(t, "complete", d.Verify().Complete, true)
+		Equal(t, "verdict", d.Verify().Verdict, "intact")
 		d.Flip(file, 8*101)
-		Equal(t, "complete after another change of "+file, d.Verify().Complete, false)
+		Equal(t, "verdict after another change of "+file, d.Verify().Verdict, "incomplete")
 	}
 }

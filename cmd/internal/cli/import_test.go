@@ -38,7 +38,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 	binary := []string{messages, "--format", "binaryfile", "--session", "S"}
 	for _, c := range []struct {
 		args  []string
-		last  string // the last line of the report
+		last  string // the line before the verdict
 		times string // is part of the export of S
 	}{
 		{[]string{pcap, "--channel", "C", "--session", "S"}, "C/S  1..1  1 new, 0 known, no hole", ""},
@@ -48,7 +48,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 		{append(binary, "--itch", "--tz", "Asia/Tokyo"), "New_York, from the date in the file name\ndefault/S  1..2  2 new, 0 known, no hole", "2019-12-30T14:30:00Z"},
 	} {
 		ar := archiveDir(t)
-		if report, _ := mustExit(t, 0, ar, append([]string{"import"}, c.args...)...); !strings.HasSuffix(report, c.last+"\n") {
+		if report, _ := mustExit(t, 0, ar, append([]string{"import"}, c.args...)...); !strings.Contains(report, c.last+"\nintact: ") {
 			t.Errorf("%v: %s", c.args, report)
 		}
 		if c.times == "" {
@@ -127,7 +127,7 @@ func TestImportSealsAnyNumberOfSessions(t *testing.T) {
 	}
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "x.pcap", ds...))
-	if report, _ := mustExit(t, 0, ar, "verify"); !strings.Contains(report, "\ncomplete: 1,500 messages in 300 recordings") {
+	if report, _ := mustExit(t, 0, ar, "verify"); !strings.Contains(report, "\nintact: 1,500 messages in 300 recordings") {
 		t.Error(report)
 	}
 	checkSealed(t, ar)

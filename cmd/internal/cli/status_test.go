@@ -232,7 +232,7 @@ func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 	}
 	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
 	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
-	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) many ok S3 ended 0 0 1234", "S12 ended", "and 3 older", "9 requests: 6 answered, refused: repeated 2, missing 1")
+	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S3 ended 0 0 1234", "S12 ended", "and 3 older", "9 requests: 6 answered, refused: repeated 2, missing 1")
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "open", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})

@@ -25,7 +25,8 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 	hasPeriod := f.FromTime.IsSet() || f.ToTime.IsSet()
 	var periods map[store.Ref]verify.Period
 	if hasPeriod {
-		if periods, err = e.periodsOf(a, refs, f); err != nil {
+		periods, err = e.periodsOf(a, refs, f)
+		if err != nil {
 			return r, err
 		}
 		refs = slices.SortedFunc(maps.Keys(periods), store.Ref.Compare)

@@ -14,8 +14,8 @@ func TestVerifyEndsWithAVerdict(t *testing.T) {
 	end := control(lineA, 100, 21, moldcast.EndCount)
 	for want, packets := range map[string][]dgram{
 		"complete: 20 messages, 1..20":                                                                       {data(1, 10), data(11, 10), end},
-		"complete: 20 messages, 1..20; no End of Session":                                                    {data(1, 10), data(11, 10)},
-		"complete: 15 messages, 6..20; joined late, never recorded: 1..5":                                    {data(6, 5), data(11, 10), end},
+		"intact: 20 messages, 1..20; no End of Session":                                                      {data(1, 10), data(11, 10)},
+		"intact: 15 messages, 6..20; joined late, never recorded: 1..5":                                      {data(6, 5), data(11, 10), end},
 		"incomplete: 15 messages, 1..15; 5 missing: 16..20 (not_captured)":                                   {data(1, 10), data(11, 5), end},
 		"incomplete: 12 messages, 6..20; 3 missing: 8..10 (not_captured); joined late, never recorded: 1..5": {data(6, 2), data(11, 10), end},
 	} {
@@ -27,6 +27,10 @@ func TestVerifyEndsWithAVerdict(t *testing.T) {
 		if stdout, stderr := mustExit(t, code, archive, "verify"); !strings.HasSuffix("\n"+stdout, "\n"+want+"\n") || stderr != "" {
 			t.Errorf("want the last line %q:\n%s%s", want, stdout, stderr)
 		}
+		if !strings.HasPrefix(want, "complete") {
+			code = exitFault
+		}
+		mustExit(t, code, archive, "verify", "--strict")
 	}
 }
 
@@ -42,7 +46,7 @@ func TestReadingCommandsSeeALiveSession(t *testing.T) {
 	noError(t, err)
 	noError(t, a.Flush(t.Context()))
 	for command, want := range map[string]string{
-		"verify":                        "complete: 1 message, 1..1; still live\n",
+		"verify":                        "intact: 1 message, 1..1; still live\n",
 		"sessions --json":               `"messages":1,`,
 		"show FLIP":                     "journal/000001",
 		"export FLIP -o - --format raw": "first",
@@ -72,7 +76,7 @@ func TestReadingCommandsDescribeTheFeed(t *testing.T) {
 		"show latest":                    {"cboe-pitch, unit 17", "a spin server", "1 packet stored from all lines, 0 lost"},
 		"show cboe/latest --json":        {`"feed":{"name":"cboe-pitch","sequence_covers":"unit",`, `"unit":17,"line_copy":false}`},
 		"show cboe.B/latest":             {"a copy of line B", rawCaveat},
-		"verify latest":                  {"complete: 2 messages in 2 recordings; 1 unsequenced packet;", rawCaveat + ": cboe.B/FLIP\n"},
+		"verify latest":                  {"intact: 2 messages in 2 recordings; 1 unsequenced packet;", rawCaveat + ": cboe.B/FLIP\n"},
 		"sessions --channel cboe --json": {`"feed":"cboe-pitch"`, `"feed":"raw"`},
 	} {
 		stdout, _ := mustExit(t, 0, dir, strings.Fields(command)...)

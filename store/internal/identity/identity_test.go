@@ -11,7 +11,7 @@ import (
 )
 
 // This file lies in archives. It must never change.
-const golden = `{"format":3,"id":"MDEyMzQ1Njc4OWFiY2RlZg==","starts":4,"last_journal":5,"crc":"68c8381b"}` + "\n"
+const golden = `{"format":4,"id":"MDEyMzQ1Njc4OWFiY2RlZg==","starts":4,"last_journal":5,"crc":"191da21d"}` + "\n"
 
 var sample = identity.Identity{Format: identity.Format, ID: []byte("0123456789abcdef"), Starts: 4, LastJournal: 5}
 

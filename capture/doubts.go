@@ -1,15 +1,18 @@
 package capture
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
 )
 
-// This file stores the losses that only the capture can see. Without that, a recording
-// would look intact after a stop or a kill.
+// This file stores the losses and joins that only the capture can see. Without that, a
+// recording would look intact after a stop or a kill.
 
 const (
 	dropsEvery = 50 * time.Millisecond // between two looks at the counters of the sockets
@@ -90,4 +93,42 @@ func (r *recording) noteTail(t *arbiter.Take) {
 	if g, ok := t.Gaps().Highest(); ok && t.Repairing() {
 		r.Expect(g.Next)
 	}
+}
+
+// unchecked stores a join. Most are proved within milliseconds, so the report waits.
+func (r *recording) unchecked(d moldcast.Doubt) {
+	d.Time = r.sink.channel.clock.Wall()
+	r.unreported = cmp.Or(r.unreported, d.Time)
+	r.AddDoubt(d)
+}
+
+// reportJoinsIfDue calls reportJoins when a proof has had its time.
+func (r *recording) reportJoinsIfDue() {
+	if r.unreported != 0 && time.Duration(r.sink.channel.clock.Wall()-r.unreported).Abs() >= warnEvery {
+		r.reportJoins()
+	}
+}
+
+// reportJoins writes the first new join that is still open to the log and to the audit log.
+// The recording has them all, and a hostile sender can cause any number.
+func (r *recording) reportJoins() {
+	const text = "nothing shows that these messages belong to one take; the sender may have restarted"
+	since := r.unreported
+	r.unreported = 0
+	if since == 0 {
+		return
+	}
+	r.sink.background.Go(func() {
+		doubts := r.View().Info().Doubts
+		i := slices.IndexFunc(doubts, func(d moldcast.Doubt) bool { return d.IsOpenJoin() && d.Time >= since })
+		if i < 0 {
+			return
+		}
+		join := doubts[i].Range
+		r.log.Warn(text, "join", doubts[i])
+		entry := store.AuditEntry{Event: store.AuditUnchecked, Session: r.Ref().String(), FirstSeq: join.First, LastSeq: join.Next - 1, Reason: text}
+		if err := r.Archive.Audit(entry); err != nil {
+			r.log.Error("the audit log cannot be written", "err", err)
+		}
+	})
 }
