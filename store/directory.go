@@ -108,22 +108,12 @@ func (d *directory) initialize() error {
 	return nil
 }
 
-// checkNoForeignFiles accepts an empty directory, and an archive without its identity.
 func (d *directory) checkNoForeignFiles() error {
-	names, err := d.disk.List(".")
-	if err != nil {
-		return err
+	isForeign, err := d.disk.IsForeign()
+	if isForeign {
+		return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, d.Name(), disk.IdentityFile)
 	}
-	if slices.Contains(names, disk.JournalDir) && slices.Contains(names, disk.RecordingsDir) {
-		return nil
-	}
-	harmless := []string{disk.JournalDir, disk.RecordingsDir, disk.SpareFile, disk.AuditFile, disk.IdentityFile + disk.TempSuffix, "lost+found"}
-	for _, name := range names {
-		if !slices.Contains(harmless, name) {
-			return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, d.Name(), disk.IdentityFile)
-		}
-	}
-	return nil
+	return err
 }
 
 func (d *directory) lockChannel(channel string) error {

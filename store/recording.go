@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -493,32 +492,12 @@ func (r *Recording) Floor() (floor moldcast.Seq) {
 
 // Held returns what a capture or repair continues from. It reads the disk only
 // for the times of the messages next to damaged ones.
-func (r *Recording) Held() moldcast.Held {
-	v := r.view
-	var h moldcast.Held
-	var held []moldcast.Range
-	v.locked(func(now *holdings) {
-		l := &now.ledger
-		h = moldcast.Held{First: l.First(), Next: l.Next(), Head: l.Limit(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
-		if h.Ended {
-			h.End = l.End
-		}
-		h.Joins = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenJoin() })
-		held = slices.Clone(l.Held.Ranges())
+func (r *Recording) Held() (held moldcast.Held) {
+	var coverage []moldcast.Range
+	r.view.locked(func(h *holdings) {
+		held = h.ledger.Resume()
+		coverage = slices.Clone(h.ledger.Held.Ranges())
 	})
-
-	for i := range h.Holes {
-		hole := &h.Holes[i]
-		above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Range.Next })
-		if above > 0 {
-			hole.Before = v.timeOf(held[above-1].Next - 1)
-		}
-		if above < len(held) {
-			hole.After = v.timeOf(held[above].First)
-		}
-	}
-	if len(held) > 0 {
-		h.HeadTime = v.timeOf(held[len(held)-1].Next - 1)
-	}
-	return h
+	ledger.AddTimes(&held, coverage, r.view.timeOf)
+	return held
 }

@@ -161,6 +161,17 @@ func (d Dir) RemoveDurably(name string) error {
 	return d.Sync(path.Dir(name))
 }
 
+// IsForeign reports whether the root has other files than CreateRoot and a first write
+// leave, and lacks the directories of CreateRoot.
+func (d Dir) IsForeign() (bool, error) {
+	names, err := d.List(".")
+	if err != nil || slices.Contains(names, JournalDir) && slices.Contains(names, RecordingsDir) {
+		return false, err
+	}
+	harmless := []string{JournalDir, RecordingsDir, IdentityFile + TempSuffix, "lost+found"}
+	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
+}
+
 // CreateRoot creates the root with its parents, durably, and the directories in it.
 func (d Dir) CreateRoot() error {
 	var changed []string // directories above the root that get a new entry

@@ -211,3 +211,30 @@ func (l *Ledger) Covers(r moldcast.Range) (part moldcast.Range, stored bool) {
 	}
 	return l.Pruned.Cut(part)
 }
+
+// Resume returns what a writer continues from, without times.
+func (l *Ledger) Resume() moldcast.Held {
+	h := moldcast.Held{First: l.First(), Next: l.Next(), Head: l.Limit(), Floor: l.Floor(), Ended: l.Ended(), Holes: slices.Collect(l.EachHole)}
+	if h.Ended {
+		h.End = l.End
+	}
+	h.Joins = slices.DeleteFunc(l.Remaining(true), func(d moldcast.Doubt) bool { return !d.IsOpenJoin() })
+	return h
+}
+
+// AddTimes sets the times of the highest message and of those next to the holes.
+func AddTimes(h *moldcast.Held, held []moldcast.Range, timeOf func(moldcast.Seq) moldcast.Stamp) {
+	for i := range h.Holes {
+		hole := &h.Holes[i]
+		above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Range.Next })
+		if above > 0 {
+			hole.Before = timeOf(held[above-1].Next - 1)
+		}
+		if above < len(held) {
+			hole.After = timeOf(held[above].First)
+		}
+	}
+	if len(held) > 0 {
+		h.HeadTime = timeOf(held[len(held)-1].Next - 1)
+	}
+}
