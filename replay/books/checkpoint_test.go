@@ -297,7 +297,7 @@ func TestVerifyIgnoresCheckpoints(t *testing.T) {
 	d.look(d.open(), 3000)
 	check(t, os.Truncate(d.checkpointFiles()[0], 10))
 	report, err := verify.Run(t.Context(), d.archive, nil, nil)
-	if err != nil || !report.Complete || len(report.Notes) > 0 {
+	if err != nil || !report.Verdict.Sound() || len(report.Notes) > 0 {
 		t.Errorf("%v, %+v", err, report)
 	}
 }

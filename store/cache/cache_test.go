@@ -69,7 +69,7 @@ func TestFailedPutKeepsTheEarlierFile(t *testing.T) {
 	d.Fail(io.ErrShortWrite, ".books", errorfs.OpFileWrite)
 	WantError(t, cache.Put(v, f, []byte("new")), io.ErrShortWrite)
 	Equal(t, "content", string(Must(cache.Read(v, cache.List(v)[0]))), "old")
-	Equal(t, "names", Must(Must(v.Archive().Disk()).List(Day1.Dir())), "[000001.sst 5-a.books manifest.jsonl]")
+	Equal(t, "files with the segment and the manifest", len(Must(Must(v.Archive().Disk()).List(Day1.Dir()))), 3)
 }
 
 func TestFileIsUsedOnlyWithTheMessagesThatItWasMadeFrom(t *testing.T) {

@@ -43,9 +43,11 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 	if !bytes.Equal(e2e.Exported(t, dir, "E2E", "--allow-holes"), append(e2e.BinaryFile(1, 101), e2e.BinaryFile(121, 201)...)) {
 		t.Error("the export differs from what was published")
 	}
-	if out := e2e.Run(t, dir, 1, "verify"); !strings.Contains(out, "101..120") {
+	// The capture still requests the gap, so it is no alarm and no proof.
+	if out := e2e.Run(t, dir, 0, "verify"); !strings.HasPrefix(out, "intact: ") || !strings.Contains(out, "20 messages still requested") {
 		t.Errorf("verify: %s", out)
 	}
+	e2e.Run(t, dir, 1, "verify", "--strict")
 	if r := (moldcast.Request{Session: e2e.Session, First: 191, Count: 10}); !bytes.Equal(e2e.NewAsker(t, server).Ask(r, r), e2e.Packet(191, 201)) {
 		t.Error("the answer after the gap is wrong")
 	}
@@ -53,7 +55,8 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 	e2e.Run(t, dir, 0, "replay", "E2E", "--group", replica.Line.RemoteAddr().String(), "--speed", "max", "--on-hole", "skip", "--linger", "0s")
 	e2e.WaitStatus(t, replica.HTTP, func(s map[string]any) bool { return e2e.Number(t, s, "messages") == 180 })
 
-	c.Store(101, 121)
+	// A late fill needs a proof, so the line also repeats the packet behind the hole.
+	e2e.SendAll(c.Line, e2e.Packet, 101, 140)
 	visible(`"messages":200,"missing":0`)
 	e2e.WantComplete(t, dir, 201)
 	wantFiles(t, dir, 1, 0)

@@ -26,7 +26,7 @@ func TestReadmeIsShortAndItsCommandsWork(t *testing.T) {
 	out := runBlocks(t, t.TempDir(), blocks)
 	for pattern, want := range map[string]int{
 		`^tour/DAY1 +ended .* 50,000 +0 `:         1,
-		`^complete: 50,000 messages, 1\.\.50000$`: 2,
+		`^complete: 50,000 messages, 1\.\.50000$`: 3,
 		`^same bytes$`: 2,
 	} {
 		if got := len(regexp.MustCompile("(?m)"+pattern).FindAllString(out, -1)); got != want {

@@ -26,7 +26,9 @@ func (n *Notes) Merge(newer Notes) {
 	n.Facts = cmp.Or(newer.Facts, n.Facts)
 	n.LostMarks += newer.LostMarks
 	n.Holes = append(n.Holes, newer.Holes...)
-	n.Fills = append(n.Fills, newer.Fills...)
+	for _, f := range newer.Fills {
+		n.addFill(f)
+	}
 	for _, f := range newer.Imports {
 		others := slices.DeleteFunc(slices.Clone(n.Imports), func(o Fill) bool { return o.Source == f.Source && o.Time.Equal(f.Time) })
 		n.Imports = append(others, f)
@@ -35,6 +37,21 @@ func (n *Notes) Merge(newer Notes) {
 		others := slices.DeleteFunc(slices.Clone(n.Captures), func(o CaptureInfo) bool { return o.Began.Equal(c.Began) })
 		n.Captures = append(others, c)
 	}
+}
+
+// addFill joins f with the last fill if it continues it, because a repair notes each batch.
+func (n *Notes) addFill(f Fill) {
+	if len(n.Fills) > 0 {
+		last := n.Fills[len(n.Fills)-1]
+		isSameRepair := last.Source == f.Source && last.By == f.By
+		adjoins := last.LastSeq+1 == f.FirstSeq || f.LastSeq+1 == last.FirstSeq
+		if isSameRepair && adjoins {
+			f.FirstSeq = min(f.FirstSeq, last.FirstSeq)
+			f.LastSeq = max(f.LastSeq, last.LastSeq)
+			n.Fills = slices.Clip(n.Fills[:len(n.Fills)-1]) // A copy of n may share the list.
+		}
+	}
+	n.Fills = append(n.Fills, f)
 }
 
 // Facts describe a whole recording. Every run stores them, and the copy with
