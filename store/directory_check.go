@@ -91,7 +91,7 @@ func (d *directory) compare(v *View, names []string) []Fault {
 }
 
 func (d *directory) present(v *View) history.Present {
-	p := history.Present{Ref: v.ref, HasDir: d.Has(v.ref) || len(v.contents().runs) > 0}
+	p := history.Present{Ref: v.ref, HasDir: d.Has(v.ref), HasRuns: len(v.contents().runs) > 0}
 	p.HasJournal = func(number uint64) bool { return !d.disk.Missing(disk.JournalName(number)) }
 	v.locked(func(h *holdings) { p.HasActions = h.hold != nil })
 	p.HasActions = p.HasActions || len(v.SnapshotLines()) > 0

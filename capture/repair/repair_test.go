@@ -406,3 +406,22 @@ func fill(ctx context.Context, w *store.Recording, sources []source, log *slog.L
 	err := f.run(ctx, sources)
 	return f.Result, err
 }
+
+func TestFillFromAServerThatCannotBeComparedIsAnUncheckedJoin(t *testing.T) {
+	for oldest, want := range map[moldcast.Seq]store.Verdict{801: store.Unverified, 700: store.Intact} {
+		synctest.Test(t, func(t *testing.T) {
+			w := recording(t, moldcast.Range{First: 1, Next: 801})
+			w.Expect(1001)
+			src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+				if r.First < oldest || r.First > 1000 {
+					return nil
+				}
+				return [][]byte{packet(r.Session, r.First, min(int(r.Count), 7, int(1001-r.First)), message)}
+			})
+			_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+			if info := w.View().Info(); err != nil || info.Messages != 1000 || info.Verdict != want {
+				t.Errorf("the server begins at %d: %v, %+v", oldest, err, info)
+			}
+		})
+	}
+}

@@ -22,6 +22,7 @@ const (
 type Present struct {
 	Ref        disk.Ref
 	HasDir     bool
+	HasRuns    bool // a journal has a part of it
 	HasActions bool // the manifest shows a hold or a snapshot
 	Segments   []PresentSegment
 
@@ -73,7 +74,8 @@ func (x *Inventory) Compare(p Present) Differences {
 		c.add(disk.AuditFile, fmt.Sprintf("lines are missing: the manifest of %v shows a hold or a snapshot", p.Ref), verdict.AcceptOnly)
 	}
 	switch {
-	case p.HasDir:
+	case p.HasDir || p.HasRuns:
+		c.checkEmpty()
 	case c.recorded.IsHeld:
 		c.add(p.Ref.Dir(), "the recording is on hold and was deleted", verdict.NoRemedy)
 	case len(c.Faults) > 0:
@@ -120,6 +122,22 @@ func (c *comparison) findLostJournals(has map[uint64]bool) {
 			problem := fmt.Sprintf("the journal was deleted before it was sealed, and it held a part of %v", c.present.Ref)
 			c.add(disk.JournalName(number), problem, verdict.CompareAll)
 		}
+	}
+}
+
+// checkEmpty finds a recording whose only journal was deleted before the log could name
+// the recording, as after a full disk.
+func (c *comparison) checkEmpty() {
+	isEmpty := len(c.present.Segments) == 0 && !c.present.HasRuns
+	if !isEmpty || len(c.Faults) > 0 {
+		return
+	}
+	mayLackJournal := c.inventory.isRecreated
+	for number := range c.inventory.open {
+		mayLackJournal = mayLackJournal || !c.present.HasJournal(number)
+	}
+	if mayLackJournal {
+		c.add(c.present.Ref.Dir(), "the recording has no files, and a journal may have been deleted", verdict.CompareAll)
 	}
 }
 

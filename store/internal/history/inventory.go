@@ -50,6 +50,7 @@ type Inventory struct {
 
 	entries     int
 	isRestarted bool                // the first entry is not AuditCreated
+	isRecreated bool                // a later entry is, so the count of journals was lost
 	named       moldcast.Set        // the numbers of journals
 	open        map[uint64][]string // the recordings of each journal that is not sealed
 }
@@ -81,8 +82,11 @@ func (x *Inventory) Apply(e AuditEntry) {
 	x.entries++
 	number := numberOf(e.File)
 	switch e.Event {
+	case AuditCreated:
+		x.isRecreated = x.entries > 1
 	case AuditOpened:
 		x.name(number, number)
+		x.open[number] = slices.Clip(x.open[number]) // An entry without recordings counts, too.
 		for _, l := range e.Recordings {
 			x.recording(l.Session)
 			x.open[number] = append(x.open[number], l.Session)

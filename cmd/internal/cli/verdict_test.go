@@ -1,0 +1,287 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+)
+
+func copyOf(t *testing.T, archive string) string {
+	t.Helper()
+	dir := archiveDir(t)
+	noError(t, os.CopyFS(dir, os.DirFS(archive)))
+	return dir
+}
+
+// wantVerdict checks that verify, sessions and show agree. It returns the output of verify.
+func wantVerdict(t *testing.T, archive, name string, want store.Verdict) string {
+	t.Helper()
+	code, strictCode := 1, 1
+	if want.Sound() {
+		code = 0
+	}
+	if want == store.Complete {
+		strictCode = 0
+	}
+	out, _ := mustExit(t, code, archive, "verify", name)
+	wantMatch(t, out, fmt.Sprintf(`(?m)^%s: .*\n\z`, want))
+	field := fmt.Sprintf(`"verdict":%q`, want)
+	report, _ := mustExit(t, strictCode, archive, "verify", name, "--strict", "--json")
+	wantMatch(t, report, `^\{`+field)
+	_, shown, _ := runCLI(t, archive, "show", name, "--json")
+	wantMatch(t, shown, field)
+	_, listed, _ := runCLI(t, archive, "sessions")
+	wantMatch(t, listed, fmt.Sprintf(`(?m)^\S*%s +\S+ +%s `, name, want))
+	return out
+}
+
+func wantMatch(t *testing.T, output, pattern string) {
+	t.Helper()
+	if !regexp.MustCompile(pattern).MatchString(output) {
+		t.Errorf("no match for %s in:\n%.3000s", pattern, output)
+	}
+}
+
+// cutLines removes the lines of a log from the first one that contains a text.
+func cutLines(t *testing.T, file, text string) {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	noError(t, err)
+	lines := slices.Collect(strings.Lines(string(content)))
+	first := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, text) })
+	noError(t, os.WriteFile(file, []byte(strings.Join(lines[:first], "")), 0o644))
+}
+
+func TestDeletedFilesAreNamedUntilTheyAreRestored(t *testing.T) {
+	t.Parallel()
+	unsealed := flippable(t)
+	sealed := copyOf(t, unsealed)
+	mustExit(t, 0, sealed, "repair", "FLIP")
+	held := copyOf(t, sealed)
+	mustExit(t, 0, held, "hold", "FLIP", "--reason", "case 2")
+	for _, c := range []struct {
+		archive, deleted string
+		cutManifestAt    string
+		fault            string
+		repaired         store.Verdict
+	}{
+		{unsealed, "journal/000003", "", "journal/000003: the journal was deleted", store.Complete},
+		{unsealed, flipDir, "", "000001.sst", store.Complete},
+		{sealed, flipDir, "", "the recording was deleted", store.Complete},
+		{sealed, "recordings", "", "the recording was deleted", store.Complete},
+		{sealed, flipDir + "000003.sst", `"number":3`, "000003.sst", store.Complete},
+		{sealed, flipDir + "manifest.jsonl", "", "000002.sst: the file is not in the manifest", store.Complete},
+		{held, flipDir, "", "the recording is on hold and was deleted", store.Complete},
+		{sealed, "audit.log", "", "audit.log: the file is missing", store.Incomplete},
+	} {
+		t.Run(c.deleted, func(t *testing.T) {
+			t.Parallel()
+			archive := copyOf(t, c.archive)
+			noError(t, os.RemoveAll(filepath.Join(archive, c.deleted)))
+			if c.cutManifestAt != "" {
+				cutLines(t, filepath.Join(archive, flipDir, "manifest.jsonl"), c.cutManifestAt)
+			}
+			wantMatch(t, wantVerdict(t, archive, "FLIP", store.Incomplete), "(?m)^fault: .*"+c.fault)
+			mustExit(t, 1, archive, "verify")
+			runCLI(t, archive, "repair", "FLIP", "--from", c.archive)
+			wantVerdict(t, archive, "FLIP", c.repaired)
+			if !slices.Equal(exported(t, archive, "FLIP"), exported(t, sealed, "FLIP")) {
+				t.Error("the messages differ after the repair")
+			}
+		})
+	}
+}
+
+func TestAcceptedFaultIsAuditedAndNeverComplete(t *testing.T) {
+	t.Parallel()
+	archive := flippable(t)
+	noError(t, os.Remove(filepath.Join(archive, "audit.log")))
+	mustExit(t, 1, archive, "repair", "FLIP")
+	mustExit(t, 2, archive, "repair", "FLIP", "--accept")
+	mustExit(t, 0, archive, "repair", "FLIP", "--accept", "--reason", "ticket 7")
+	wantMatch(t, wantVerdict(t, archive, "FLIP", store.Intact), "accepted: ")
+	_, log, _ := runCLI(t, archive, "audit")
+	wantMatch(t, log, " accepted .*ticket 7")
+}
+
+// wholeSession returns the packets of a session of 100 messages, one in each millisecond.
+func wholeSession(name, tag string) (ds []dgram) {
+	for q := 1; q <= 100; q++ {
+		ds = append(ds, dataOf(name, lineA, moldcast.Stamp(q)*1e6, q, 1, tag))
+	}
+	session, _ := moldcast.ParseSession(name)
+	return append(ds, dgram{t0 + 101e6, lineA, moldcast.AppendHeader(nil, session, 101, moldcast.EndCount)})
+}
+
+func importOf(t *testing.T, ds ...dgram) string {
+	t.Helper()
+	archive := archiveDir(t)
+	mustExit(t, 0, archive, "import", captureFile(t, "day.pcap", ds...), "--channel", "c")
+	return archive
+}
+
+func TestSegmentOfAnotherRecordingIsRefusedAndReplaced(t *testing.T) {
+	t.Parallel()
+	backup := importOf(t, slices.Concat(wholeSession("A", "a"), wholeSession("B", "b"))...)
+	archive := copyOf(t, backup)
+	foreign, err := os.ReadFile(filepath.Join(archive, "recordings/c/B@1/000001.sst"))
+	noError(t, err)
+	noError(t, os.WriteFile(filepath.Join(archive, "recordings/c/A@1/000001.sst"), foreign, 0o644))
+	if out, _ := mustExit(t, 1, archive, "export", "A", "-o", "-", "--format", "ndjson"); out != "" {
+		t.Errorf("the export has messages: %.200s", out)
+	}
+	wantVerdict(t, archive, "A", store.Incomplete)
+	mustExit(t, 1, archive, "repair", "A")
+	mustExit(t, 1, archive, "repair", "A", "--accept", "--reason", "a hole cannot be accepted")
+	wantVerdict(t, archive, "A", store.Incomplete)
+	mustExit(t, 0, archive, "repair", "A", "--from", backup)
+	wantVerdict(t, archive, "A", store.Complete)
+	if !slices.Equal(exported(t, archive, "A"), exported(t, backup, "A")) {
+		t.Error("the messages differ from those of the backup")
+	}
+}
+
+func TestDamageThatAReaderHasFoundIsShownByEveryCommand(t *testing.T) {
+	t.Parallel()
+	good := flippable(t)
+	for _, reader := range [][]string{{"verify"}, {"export", "FLIP", "-o", "-", "--format", "ndjson"}} {
+		archive := flipped(t, good, flipDir+"000001.sst", func([]byte) int { return 8 * 100 })
+		mustExit(t, 1, archive, reader...)
+		listed, _ := mustExit(t, 0, archive, "sessions")
+		wantMatch(t, listed, `FLIP +ended +incomplete .* [1-9]\d* +\S+ KiB`)
+		mustExit(t, 0, archive, "repair", "FLIP", "--from", good)
+		wantVerdict(t, archive, "FLIP", store.Complete)
+	}
+}
+
+// joined returns an archive whose messages 41..60 came from a file of their own, without a proof.
+func joined(t *testing.T, middle []dgram) string {
+	t.Helper()
+	day := wholeSession("S", "m")
+	archive := importOf(t, slices.Concat(day[:40], day[60:])...)
+	mustExit(t, 0, archive, "hold", "S", "--reason", "case 3")
+	for i := range middle {
+		middle[i].at += moldcast.Stamp(time.Minute)
+	}
+	mustExit(t, 0, archive, "import", captureFile(t, "made-up.pcap", middle...), "--channel", "c")
+	wantVerdict(t, archive, "S", store.Unverified)
+	return archive
+}
+
+func TestImportIntoARecordingIsAuditedAndShown(t *testing.T) {
+	t.Parallel()
+	archive := joined(t, wholeSession("S", "x")[40:60])
+	log, _ := mustExit(t, 0, archive, "audit")
+	wantMatch(t, log, ` import +c/S +\S+@\S+ .*made-up\.pcap`)
+	shown, _ := mustExit(t, 0, archive, "show", "S")
+	wantMatch(t, shown, `(?m)^.*\S+@\S+.*made-up\.pcap|^.*made-up\.pcap.*\S+@\S+`)
+}
+
+func TestJoinEndsOnlyWithAProofOrAnAcceptance(t *testing.T) {
+	t.Parallel()
+	whole := importOf(t, wholeSession("S", "m")...)
+	archive := joined(t, wholeSession("S", "m")[40:60])
+	mustExit(t, 1, archive, "repair", "S", "--from", copyOf(t, archive)) // A backup has the same join.
+	wantVerdict(t, archive, "S", store.Unverified)
+	mustExit(t, 0, archive, "repair", "S", "--from", whole)
+	wantVerdict(t, archive, "S", store.Complete)
+
+	archive = joined(t, wholeSession("S", "x")[40:60])
+	mustExit(t, 1, archive, "repair", "S", "--from", whole)
+	wantVerdict(t, archive, "S", store.Unverified)
+	mustExit(t, 0, archive, "repair", "S", "--accept", "--reason", "the venue confirms it")
+	wantVerdict(t, archive, "S", store.Intact)
+}
+
+func TestEmptySelectionIsNeverComplete(t *testing.T) {
+	t.Parallel()
+	archive := archiveDir(t)
+	a, err := store.OpenWriter(archive, store.Options{})
+	noError(t, err)
+	noError(t, a.Close())
+	mustExit(t, 1, archive, "verify", "--strict")
+	mustExit(t, 1, archive, "verify", "--strict", "--from-time", "09:30", "--to-time", "16:00")
+	mustExit(t, 1, importOf(t, wholeSession("S", "m")...), "verify", "--strict", "--from-time", "2030-01-01T09:30:00Z", "--to-time", "2030-01-01T16:00:00Z")
+}
+
+// periodVerdict returns the verdict on a period of a recording.
+func periodVerdict(t *testing.T, archive, name string, from, to time.Time) store.Verdict {
+	t.Helper()
+	_, out, errs := runCLI(t, archive, "verify", name, "--json", "--from-time", from.Format(time.RFC3339Nano), "--to-time", to.Format(time.RFC3339Nano))
+	var report struct{ Verdict store.Verdict }
+	if err := json.Unmarshal([]byte(out), &report); err != nil {
+		t.Fatal(err, errs)
+	}
+	return report.Verdict
+}
+
+func TestPeriodIsCompleteOnlyIfPacketsEncloseIt(t *testing.T) {
+	t.Parallel()
+	const ms = moldcast.Stamp(time.Millisecond)
+	day := wholeSession("S", "m")
+	heartbeats := []dgram{control(lineA, 900*ms, 101, 0), control(lineA, 1900*ms, 101, 0)}
+	archive := importOf(t, slices.Concat(day[10:40], day[42:100], heartbeats)...)
+	for _, c := range []struct {
+		from, to moldcast.Stamp
+		want     store.Verdict
+	}{
+		{12, 39, store.Complete},
+		{44, 99, store.Complete},
+		{44, 1800, store.Complete},
+		{1000, 1800, store.Complete},
+		{5, 39, store.Intact},
+		{44, 2000, store.Intact},
+		{3000, 4000, store.Intact},
+		{12, 41, store.Incomplete},
+		{41, 42, store.Incomplete},
+		{42, 99, store.Incomplete},
+		{12, 99, store.Incomplete},
+	} {
+		if got := periodVerdict(t, archive, "S", (t0 + c.from*ms).Time(), (t0 + c.to*ms).Time()); got != c.want {
+			t.Errorf("%d..%d ms is %s, want %s", c.from, c.to, got, c.want)
+		}
+	}
+}
+
+func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
+	t.Parallel()
+	corpus := testenv.Corpus(t)
+	files, err := filepath.Glob(filepath.Join(corpus, "../feeds/real/*.pcap.zst"))
+	noError(t, err)
+	random := testenv.Rand(32, 1)
+	for _, file := range append(files, corpus+"/nasdaq-totalview-2016/nasdaq.pcap", corpus+"/../feeds/iex-2026/deep.pcap.zst") {
+		archive := archiveDir(t)
+		out, _ := mustExit(t, 0, archive, "import", file)
+		wantMatch(t, out, `(?m)^intact: .*\n\z`)
+		mustExit(t, 1, archive, "verify", "--strict")
+		a, err := store.Open(archive, store.Options{})
+		noError(t, err)
+		infos, err := a.Sessions()
+		noError(t, err)
+		noError(t, a.Close())
+		for _, info := range infos {
+			first, length := *info.FirstTime, int64(info.LastTime.Sub(*info.FirstTime))
+			for i := range testenv.Size(20, 3) {
+				from := random.Int64N(length)
+				to := from + 1 + random.Int64N(length-from)
+				if i == 0 {
+					from, to = 1, length
+				}
+				got := periodVerdict(t, archive, info.Ref().String(), first.Add(time.Duration(from)), first.Add(time.Duration(to)))
+				if got != store.Complete {
+					t.Errorf("%s: %v is %s from %v to %v", file, info.Ref(), got, time.Duration(from), time.Duration(to))
+				}
+			}
+		}
+	}
+}
