@@ -238,7 +238,8 @@ func TestKillLeavesUndecidedPacketsStoredOrALoss(t *testing.T) {
 			d.send(packets)
 			time.Sleep(200 * time.Millisecond)
 			endNode()
-			if r := d.verify(); r.Verdict.Sound() && r.Messages != uint64(800+4*packets+1) {
+			isStray := packets == 1 && !d.isTorn // A stop decides, and one packet begins no take.
+			if r := d.verify(); r.Verdict.Sound() && r.Messages != uint64(800+4*packets+1) && !isStray {
 				d.t.Errorf("%s with %d messages", r.Verdict, r.Messages)
 			}
 		})

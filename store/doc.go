@@ -6,9 +6,10 @@
 // # Layers
 //
 // Imports point down. A format knows nothing of an [Archive], and a job uses no lock of it.
-// The formats lie in the folder internal, and their package comments give the bytes.
+// Cores and formats lie in the folder internal. The package comments of formats give the bytes.
 //
 //	jobs     verify      proves that recordings are complete
+//	         restore     replaces a segment with its exact copy
 //	         retention   decides when a segment may be deleted
 //	         snapshot    stores the state of an application
 //	         report      describes recordings and the disk for people
@@ -19,13 +20,17 @@
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds;
 //	         a directory as a Backend
 //	--------------------------------------------------------------------------
+//	cores    verdict     the one function that says whether a recording is complete
+//	         info        the description of a recording
+//	         writeloop   when the journal is written and synced
+//	--------------------------------------------------------------------------
 //	formats  journal     the file that is appended to, and its two slots
 //	         segment     one sealed Pebble table; its blocks are those of package block
-//	         history     the hash-chained manifest and audit log
+//	         history     the hash-chained manifest and audit log; the inventory
 //	         identity    archive.json
 //	         record      the unit with a checksum, and its index
 //	         traffic     counts for each second, line and gap
-//	         ledger      what is held, durable, missing or pruned
+//	         ledger      what is held, durable, missing, pruned or in doubt
 //	         disk        names, syncs and locks files
 //
 // A job sees a recording as a list of [File] values. It alters one only within
@@ -37,8 +42,8 @@
 //  2. The writer appends all tails to the journal within 10 ms, and syncs every
 //     Options.Sync. Then the durable watermark moves (writer.go, appender.go).
 //  3. The sealer writes one segment for each recording of a finished journal. It reads the
-//     segment back, compares it with the journal, renames it, and adds it to the manifest.
-//     Then it removes the journal (sealer.go, seal.go).
+//     segment back, compares it with the journal, renames it, and adds it to the manifest
+//     and the audit log. Then it removes the journal (sealer.go, seal.go).
 //  4. A reader looks in the tail, the journals and the segments (read.go). In another
 //     process it scans the journal and follows its growth (journals.go, run.go).
 //
@@ -48,15 +53,22 @@
 // reason "damaged" until a repair stores them again. Slots and seals count the unsequenced
 // packets, so their loss shows too. Everything else that a reader needs exists twice.
 //
+// # The verdict
+//
+// [View.Info] computes it from what is stored: holes, doubts (doubts.go), and the faults
+// that a reader has found (findings.go). [Archive.TakeInventory] adds the differences
+// between the audit log, the manifests and the files (directory_check.go). It reads the
+// whole log once, so the path of a message never calls it.
+//
 // # Locks
 //
 // A goroutine takes them in this order. The last three are never held during I/O.
 //
 //  1. Archive.changeMu, with flock on recordings/
 //  2. directory.identityMu, with flock on journal/
-//  3. directory.refreshMu, or the lock of another Backend
+//  3. directory.inventoryMu; then directory.refreshMu, or the lock of another Backend
 //  4. journalSet.listMu
-//  5. openJournal.scanMu
+//  5. openJournal.logMu; then openJournal.scanMu
 //  6. manifest.mu
 //  7. the locks within one file, and directory.appendMu
 //  8. View.mu, which only methods of View take

@@ -2,6 +2,9 @@ package capture
 
 import (
 	"bytes"
+	"fmt"
+	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -147,5 +150,28 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 	capture.Exit(0)
 	if e2e.Number(t, stopped, "messages") != n || e2e.Number(t, stopped, "kernel_dropped") != 0 {
 		t.Errorf("stopped: %v", stopped)
+	}
+}
+
+// No later packet shows what the kernel has dropped, and the capture must not call that complete.
+func TestDropsAtTheCloseFailAStrictCapture(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := e2e.StartRecorder(t, dir, "--strict")
+	c.Store(1, 101)
+	c.Signal(syscall.SIGSTOP)
+	testenv.Eventually(t, "the process is paused", func() bool {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.Cmd.Process.Pid))
+		return bytes.Contains(stat, []byte(") T "))
+	})
+	for range 5000 { // This fills a socket buffer of 256 MiB.
+		_, _ = c.Line.Write(make([]byte, 60_000))
+	}
+	e2e.SendAll(c.Line, e2e.Packet, 101, 1000)
+	c.Signal(syscall.SIGTERM)
+	c.Signal(syscall.SIGCONT)
+	c.Exit(1)
+	if out := e2e.Run(t, dir, 1, "verify"); !strings.HasPrefix(out, "incomplete: ") || !strings.Contains(out, "loss of unknown size") {
+		t.Errorf("verify: %s", out)
 	}
 }

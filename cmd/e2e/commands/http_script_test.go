@@ -43,7 +43,7 @@ func httpCall(ts *testscript.TestScript, neg bool, args []string) {
 			}
 			ts.Fatalf("%s %s: want match of %s, got %s", method, args[1], args[3], body)
 		}
-		if n := bytes.Count(body, []byte("\n")); n > 0 {
+		if n := bytes.Count(body, []byte("\n")); n > 0 && req.URL.Path != "/metrics" {
 			ts.Fatalf("%s %s: %d lines: %s", method, args[1], n+1, body)
 		}
 		return

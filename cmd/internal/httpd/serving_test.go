@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 func TestRetransmitNodeReportsServedSessions(t *testing.T) {
@@ -53,5 +55,30 @@ func TestRetransmitNodeReportsServedSessions(t *testing.T) {
 	}
 	if n := len(all["moldtape_session_head_seq"].Metric); n != 1 {
 		t.Errorf("%d sessions have metrics; only live ones should", n)
+	}
+}
+
+func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
+	a, err := store.OpenWriter(t.TempDir(), store.Options{Batch: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	w, err := a.Record(store.Ref{Channel: "bzx.1", Session: moldcast.Session([]byte("261225.1  "))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Feed(moldcast.Feed{Name: "cboe-pitch", Unit: 1})
+	now := moldcast.StampOf(time.Now())
+	for _, q := range []moldcast.Seq{1, 9} {
+		if _, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: now, Arrival: now}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if got := tally(a, []string{"bzx"})["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
+		t.Errorf("%+v", got)
 	}
 }

@@ -60,6 +60,24 @@ tests:
           - {labels: '{alertname="MoldtapeHolesRemain",instance="hole"}', value: 1}
           - {labels: '{alertname="MoldtapeHolesRemain",instance="restart"}', value: 1}
 
+  - name: A doubt fires without a hole, and a hole does not fire twice
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_recordings{instance="join",channel="c",verdict="unverified"}', values: 1x60}
+      - {series: 'moldtape_recordings{instance="fault",channel="c",verdict="incomplete"}', values: 1x60}
+      - {series: 'moldtape_missing_messages{instance="fault",channel="c"}', values: 0x60}
+      - {series: 'moldtape_recordings{instance="hole",channel="c",verdict="incomplete"}', values: 1x60}
+      - {series: 'moldtape_missing_messages{instance="hole",channel="c"}', values: 7x60}
+      - {series: 'moldtape_recordings{instance="proved",channel="c",verdict="unverified"}', values: 1x55 0x5}
+      - {series: 'moldtape_recordings{instance="sound",channel="c",verdict="intact"}', values: 1x60}
+    promql_expr_test:
+      - eval_time: 1h
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="join"}', value: 1}
+          - {labels: '{alertname="MoldtapeRecordingInDoubt",instance="fault"}', value: 1}
+          - {labels: '{alertname="MoldtapeHolesRemain",instance="hole"}', value: 1}
+
   - name: Storage fails or lags
     interval: 1m
     input_series:

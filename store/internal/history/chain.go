@@ -68,6 +68,9 @@ type Chain struct {
 	// Shorten, if set, returns the part of an intact line that is decoded.
 	Shorten func(line []byte) []byte
 
+	// IgnoresBreaks saves the hashing, which is half of the work, for a reader of entries only.
+	IgnoresBreaks bool
+
 	lines       int
 	prev        string // hash of the last line
 	prevWritten string // the same before it was damaged, or "" if that is not known
@@ -86,7 +89,7 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 		return err
 	}
 	if size < c.Offset {
-		*c = Chain{Shorten: c.Shorten} // The file was replaced.
+		*c = Chain{Shorten: c.Shorten, IgnoresBreaks: c.IgnoresBreaks} // The file was replaced.
 		return Follow(d, name, c, visit)
 	}
 	f, err := d.Open(name)
@@ -147,6 +150,10 @@ func (c *Chain) decode(line []byte, entry any) bool {
 // advance moves c over a line, and notes a break. The argument written is the line as it
 // was written, or nil.
 func (c *Chain) advance(line, written []byte, ended bool) {
+	c.Offset += int64(len(line)) + 1
+	if c.IgnoresBreaks {
+		return
+	}
 	isChanged := !bytes.Equal(line, written)
 	c.lines++
 	switch {
@@ -157,7 +164,6 @@ func (c *Chain) advance(line, written []byte, ended bool) {
 	case isChanged || !ended:
 		c.addBreak(line, "is damaged", true)
 	}
-	c.Offset += int64(len(line)) + 1
 	c.prev = HashOf(line)
 	c.prevWritten = c.prev
 	if written == nil {
