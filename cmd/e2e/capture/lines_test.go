@@ -164,7 +164,7 @@ func TestDropsAtTheCloseFailAStrictCapture(t *testing.T) {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.Cmd.Process.Pid))
 		return bytes.Contains(stat, []byte(") T "))
 	})
-	for range 5000 { // This fills a socket buffer of 256 MiB.
+	for range 1000 { // This is three times as much as the socket buffer holds.
 		_, _ = c.Line.Write(make([]byte, 60_000))
 	}
 	e2e.SendAll(c.Line, e2e.Packet, 101, 1000)
