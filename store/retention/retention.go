@@ -144,7 +144,7 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 		return "age"
 	case f.Sealed.Before(r.Before):
 		return "date"
-	case isTooLarge && f.Occupied() > 0:
+	case isTooLarge && (f.Occupied() > 0 || f.IsLost()): // A lost one would be a hole again without its repair.
 		return "size"
 	}
 	return ""

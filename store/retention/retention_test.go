@@ -120,6 +120,24 @@ func TestPruneKeepsYoungerMessagesBelow(t *testing.T) {
 	Equal(t, "missing after damage", d.Verify().Missing, 999)
 }
 
+// A lost segment takes no space. If only its repair were pruned, it would be a hole again.
+func TestPruneBySizeRemovesALostSegmentWithItsRepair(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	AddSegment(a, Day1, 1, 101)
+	manifest := d.Read(Day1.File(disk.ManifestFile))
+	AddSegment(a, Day1, 101, 201)
+	Check(a.Close())
+	d.Write(Day1.File(disk.ManifestFile), manifest)
+	Check(d.Remove("/a/" + Day1.File("000002.sst")))
+
+	a = d.Writer()
+	Repair(a, Day1)
+	Must(retention.Prune(Ctx, a, retention.Rules{Keep: -1}, false, "test"))
+	Check(a.Close())
+	Equal(t, "the verdict", d.Verify().Verdict, store.Intact)
+}
+
 func TestHoldSurvivesTheLossOfOneFile(t *testing.T) {
 	for _, file := range []string{Day1.File(disk.ManifestFile), disk.AuditFile, Day1.Dir()} {
 		d := NewDisk()
