@@ -106,7 +106,7 @@ func WantComplete(t *testing.T, dir string, next moldcast.Seq) {
 // WantTakes checks that the session has one take for each packet, with its messages.
 func WantTakes(t *testing.T, dir string, want ...[]byte) {
 	t.Helper()
-	if got := strings.Count(Run(t, dir, 0, "sessions"), "E2E"); got != len(want) {
+	if got := strings.Count(Run(t, dir, 0, "sessions", "--json"), `"session":"E2E"`); got != len(want) {
 		t.Fatalf("%d takes, want %d", got, len(want))
 	}
 	for i, whole := range want {
