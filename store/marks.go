@@ -2,7 +2,6 @@ package store
 
 import (
 	"io"
-	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -50,9 +49,9 @@ type MarkCursor struct {
 	view *View
 	from moldcast.Seq
 
-	ids   []fileID // of the journals and segments that are left
-	done  int      // marks of ids[0] that were read
-	skip  int      // marks to pass over, after the file was opened again
+	files []segment.MarkFile // that are left
+	done  int                // marks of files[0] that were read
+	skip  int                // marks to pass over, after the file was opened again
 	file  *record.MarkReader
 	marks []moldcast.Mark
 
@@ -66,24 +65,15 @@ type MarkCursor struct {
 func (v *View) Marks(from moldcast.Seq) *MarkCursor {
 	c := &MarkCursor{view: v, from: from}
 	stored := v.contents()
-	sealed := map[fileID]*segment.Summary{}
 	for _, s := range stored.segments {
 		if s.LastMark >= from {
-			c.ids = append(c.ids, s.id())
-			sealed[s.id()] = &s.Summary
+			c.files = append(c.files, segment.MarkFile{Rank: s.rank, Number: s.Number, Seal: &s.Summary})
 		}
 	}
 	for _, r := range stored.runs {
-		c.ids = append(c.ids, r.id())
+		c.files = append(c.files, segment.MarkFile{Number: r.journal.Number})
 	}
-	slices.SortFunc(c.ids, fileID.compare)
-	// A later import may have added earlier marks.
-	precedes := func(a, b fileID) bool { return a.rank == b.rank && sealed[a].MarksPrecede(sealed[b]) }
-	for i := range c.ids {
-		for ; i > 0 && precedes(c.ids[i], c.ids[i-1]); i-- {
-			c.ids[i], c.ids[i-1] = c.ids[i-1], c.ids[i]
-		}
-	}
+	c.files = segment.InOrderOfMarks(c.files)
 	return c
 }
 
@@ -96,7 +86,7 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 			if m, wanted := c.take(); wanted {
 				return m, nil
 			}
-		case len(c.ids) == 0:
+		case len(c.files) == 0:
 			return moldcast.Mark{}, io.EOF
 		case c.file == nil:
 			err = c.open()
@@ -106,7 +96,7 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 		switch {
 		case err == io.EOF:
 			c.noteDamage()
-			c.ids = c.ids[1:]
+			c.files = c.files[1:]
 			c.restart(0)
 		case err == ErrStale: // The journal was sealed, or the segment was closed.
 			c.restart(max(c.done, c.skip))
@@ -116,12 +106,14 @@ func (c *MarkCursor) Next() (moldcast.Mark, error) {
 	}
 }
 
+func (c *MarkCursor) current() fileID { return fileID{c.files[0].Rank, c.files[0].Number} }
+
 // open opens the next file. It returns io.EOF if that was pruned.
 func (c *MarkCursor) open() error {
 	if c.view.archive.closed.Load() {
 		return ErrClosed
 	}
-	id := c.ids[0]
+	id := c.current()
 	for _, r := range c.view.contents().runs {
 		if r.id() == id {
 			c.file = r.openMarks()
@@ -146,7 +138,7 @@ func (c *MarkCursor) open() error {
 
 // noteDamage stores that a file which was read to its end has lost unsequenced packets.
 func (c *MarkCursor) noteDamage() {
-	s := c.view.manifest.segment(c.ids[0])
+	s := c.view.manifest.segment(c.current())
 	if s != nil && c.file != nil && c.file.File != nil && c.file.Unsequenced > 0 {
 		c.view.addFindings(DamagedMarks(s.file(), c.file.Unsequenced))
 	}
@@ -156,14 +148,17 @@ func (c *MarkCursor) noteDamage() {
 func (c *MarkCursor) take() (m moldcast.Mark, wanted bool) {
 	m = c.marks[0]
 	c.marks = c.marks[1:]
-	c.latest = max(c.latest, m.Stamp)
 	c.done++
+	if until := c.files[0].Until; until != 0 && m.Stamp >= until {
+		return m, false
+	}
+	c.latest = max(c.latest, m.Stamp)
 	wasReturned := c.done <= c.skip
 	lowerRankHasIt := c.since != 0 && m.Stamp <= c.since
 	return m, m.Next >= c.from && !wasReturned && !lowerRankHasIt
 }
 
-// restart makes the cursor open ids[0], and pass over its first marks.
+// restart makes the cursor open files[0], and pass over its first marks.
 func (c *MarkCursor) restart(skip int) {
 	c.file = nil
 	c.done = 0

@@ -1,0 +1,60 @@
+package segment
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A MarkFile is a segment or a journal whose marks are read.
+type MarkFile struct {
+	Rank   int // of its node
+	Number uint64
+	Seal   *Summary       // nil for a journal
+	Until  moldcast.Stamp // if it is set, only the marks before this time are read
+}
+
+// InOrderOfMarks sorts files by rank, and then by the arrival of their marks. A node may have
+// begun before those of lower rank. Its files then also come first, up to that time.
+func InOrderOfMarks(files []MarkFile) []MarkFile {
+	slices.SortFunc(files, func(a, b MarkFile) int {
+		byNumber := cmp.Compare(a.Number, b.Number)
+		return cmp.Or(a.Rank-b.Rank, byNumber)
+	})
+	// A later import may have added earlier marks.
+	precedes := func(a, b MarkFile) bool { return a.Rank == b.Rank && a.Seal.MarksPrecede(b.Seal) }
+	for i := range files {
+		for ; i > 0 && precedes(files[i], files[i-1]); i-- {
+			files[i], files[i-1] = files[i-1], files[i]
+		}
+	}
+	var earlier []MarkFile
+	var began, lowerRanksBegan moldcast.Stamp
+	at := 0 // in earlier, where each rank precedes the lower ones
+	for i, f := range files {
+		if i > 0 && f.Rank != files[i-1].Rank {
+			lowerRanksBegan = began
+			at = 0
+		}
+		first := f.firstTime()
+		began = earliest(began, first)
+		if first != 0 && first < lowerRanksBegan {
+			f.Until = lowerRanksBegan
+			earlier = slices.Insert(earlier, at, f)
+			at++
+		}
+	}
+	return append(earlier, files...)
+}
+
+// firstTime returns the time of the first packet, or 0 if that is not known.
+func (f MarkFile) firstTime() moldcast.Stamp {
+	if f.Seal == nil {
+		return 0
+	}
+	return earliest(f.Seal.Bounds.From, f.Seal.Marks.From)
+}
+
+// earliest ignores a time of 0.
+func earliest(a, b moldcast.Stamp) moldcast.Stamp { return min(cmp.Or(a, b), cmp.Or(b, a)) }
