@@ -104,6 +104,7 @@ type Shared struct {
 	Faults     []Fault // these concern every recording
 	Unassigned []Fault // these concern only the archive as a whole
 	Notes      []Fault // these are no faults
+	IsPending  bool    // further segments exist, so the archive as a whole is not complete
 }
 
 // A Remote reaches the uploaded copies of segments. Errors of its methods wrap

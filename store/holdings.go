@@ -23,6 +23,7 @@ type holdings struct {
 
 	differences []Fault // from the inventory, when it was last taken
 	found       []Fault // by reading; see View.SetFindings
+	isPending   bool    // see Loader.SetPending
 }
 
 // files are the places where a recording is stored. The slices are replaced and

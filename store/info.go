@@ -47,7 +47,7 @@ func (v *View) Info() Info {
 	i.Fault = h.firstFault(&i)
 	i.Verdict = verdict.Of(verdict.Evidence{
 		HasStart: l.Origin() == 1, HasEnd: i.HasEnd, Numbered: !i.IsRaw(),
-		Pruned: i.PrunedMessages > 0, Pending: i.Awaited > 0 || i.Unsynced,
+		Pruned: i.PrunedMessages > 0, Pending: i.Awaited > 0 || i.Unsynced || h.isPending,
 		Missing: i.Missing - i.Awaited + i.UnsequencedLost, Damaged: i.Fault != "", Doubts: i.Doubts,
 	})
 	return i

@@ -18,12 +18,12 @@ type Listing struct {
 
 // Listed is one segment of a Listing.
 type Listed struct {
-	Rank   int    // see File; at least 1
-	Label  string // see File
-	Info   segment.Info
-	Upload history.Upload
-
+	Rank    int    // see File; at least 1
+	Label   string // see File
+	Info    segment.Info
+	Upload  history.Upload
 	Spare   bool // see File
+	Foreign bool // no audit log has it, so every other copy of its messages is preferred
 	Pruned  bool
 	Missing bool // it is neither present nor pruned, so its messages are damaged
 }
@@ -57,3 +57,12 @@ func (Loader) SetHold(v *View, hold *Hold, borrowed bool) {
 
 // SetPruned notes that a segment was deleted on purpose.
 func (Loader) SetPruned(f File) { f.View.manifest.setPruned(f.segment) }
+
+// SetDifferences sets the faults that a View shows because of the inventory.
+func (Loader) SetDifferences(v *View, f []Fault) { v.locked(func(h *holdings) { h.differences = f }) }
+
+// SetPending says whether further segments exist, so that a recording is not complete.
+func (Loader) SetPending(v *View, is bool) { v.locked(func(h *holdings) { h.isPending = is }) }
+
+// SetFindings applies what Checker.StoreFindings has stored.
+func (Loader) SetFindings(v *View, faults []Fault) { v.manifest.setFindings(faults) }

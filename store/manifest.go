@@ -205,6 +205,7 @@ func (m *manifest) adopt(listing Listing) {
 			m.add(s, &changes)
 		}
 		s.setUpload(new(l.Upload))
+		s.unrecorded.Store(l.Foreign)
 		if l.Pruned {
 			changes.prune(s)
 		} else if l.Missing {

@@ -33,6 +33,7 @@ type Report struct {
 
 	shared     []store.Fault // those of Faults that no recording has
 	unassigned []store.Fault // see store.Shared
+	isPending  bool          // likewise
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
 }
@@ -88,6 +89,7 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	r.Notes = append(r.Notes, shared.Unassigned...)
 	if len(refs) == 0 {
 		r.countUnassigned()
+		r.isPending = shared.IsPending
 	}
 	r.Bytes = c.meter.Done
 	r.sum()
@@ -126,6 +128,9 @@ func (r *Report) sum() {
 	}
 	if len(r.shared) > 0 {
 		verdicts = append(verdicts, verdict.Of(verdict.Evidence{Damaged: true}))
+	}
+	if r.isPending {
+		verdicts = append(verdicts, verdict.Of(verdict.Evidence{Pending: true}))
 	}
 	r.Sessions = len(r.Recordings)
 	r.Faults = verdict.Union(faults, r.shared)

@@ -39,9 +39,15 @@ const (
 	AuditSkipped AuditEvent = "skipped" // no unnamed journal up to this one was created here
 )
 
+// These events say which segments have a copy in another place.
+const (
+	AuditUploaded AuditEvent = "uploaded" // File is a URL, which now holds these segments
+	AuditPatch    AuditEvent = "patch"    // the log is that of one repair, which never resumes an upload
+)
+
 // IsRoutine reports whether an event only keeps the inventory up to date.
 func (e AuditEvent) IsRoutine() bool {
-	return e == AuditCreated || e == AuditOpened || e == AuditSealed
+	return e == AuditCreated || e == AuditOpened || e == AuditSealed || e == AuditUploaded || e == AuditPatch
 }
 
 // AuditEntry is one line of the audit log.

@@ -150,12 +150,17 @@ func BreakFault(b Break) verdict.Fault {
 	return f
 }
 
+// LostBeginning returns the fault of a log that is missing or was restarted.
+func (x *Inventory) LostBeginning() (f verdict.Fault, isLost bool) {
+	f = verdict.Fault{File: disk.AuditFile, Problem: "the file is missing, or it has lost its beginning", Remedy: verdict.AcceptOnly}
+	f.ID = idOf(f)
+	return f, x.entries == 0 || x.isRestarted
+}
+
 // LogFaults returns the faults of the log itself. Each of them may hide a loss of any recording.
 func (f *Follower) LogFaults() (faults, settled []verdict.Fault) {
 	var all []verdict.Fault
-	if f.entries == 0 || f.isRestarted {
-		lost := verdict.Fault{File: disk.AuditFile, Problem: "the file is missing, or it has lost its beginning", Remedy: verdict.AcceptOnly}
-		lost.ID = idOf(lost)
+	if lost, isLost := f.LostBeginning(); isLost {
 		all = append(all, lost)
 	}
 	for _, b := range f.chain.Breaks {

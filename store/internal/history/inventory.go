@@ -19,6 +19,7 @@ import (
 // Listed is a recording in an entry about a journal. After the seal it describes a segment.
 type Listed struct {
 	Session     string            `json:"session"`
+	Number      uint64            `json:"number,omitempty"` // only for AuditUploaded
 	SHA256      string            `json:"sha256,omitempty"`
 	Bounds      ledger.TimedRange `json:"bounds,omitzero"`
 	Unsequenced uint64            `json:"unsequenced,omitempty"`
@@ -47,6 +48,8 @@ func (l Listed) Lost(number uint64, sealed time.Time) segment.Info {
 type Inventory struct {
 	Recordings map[string]*Recorded // by name
 	Settled    map[string]bool      // the IDs of faults
+	Targets    map[string]bool      // the URLs of all AuditUploaded entries
+	IsPatch    bool                 // see AuditPatch
 
 	entries     int
 	isRestarted bool                // the first entry is not AuditCreated
@@ -60,6 +63,26 @@ type Recorded struct {
 	Pruned     map[uint64]bool
 	IsHeld     bool
 	HasActions bool // the log has a hold, a snapshot, or the repair of their absence
+
+	uploaded map[string]*moldcast.Set // the numbers of segments, by URL
+}
+
+// Uploads reports whether a segment was uploaded to a URL, and whether to any.
+func (r *Recorded) Uploads(number uint64, url string) (there, anywhere bool) {
+	for target, numbers := range r.uploaded {
+		if numbers.Contains(moldcast.Seq(number)) {
+			there = there || target == url
+			anywhere = true
+		}
+	}
+	return there, anywhere
+}
+
+func (r *Recorded) addUpload(number uint64, url string) {
+	if r.uploaded[url] == nil {
+		r.uploaded[url] = new(moldcast.Set)
+	}
+	r.uploaded[url].Add(moldcast.Range{First: moldcast.Seq(number), Next: moldcast.Seq(number) + 1})
 }
 
 // Sealed is a segment in an Inventory.
@@ -70,7 +93,7 @@ type Sealed struct {
 
 // NewInventory returns the inventory of an empty log.
 func NewInventory() *Inventory {
-	return &Inventory{Recordings: map[string]*Recorded{}, Settled: map[string]bool{}, open: map[uint64][]string{}}
+	return &Inventory{Recordings: map[string]*Recorded{}, Settled: map[string]bool{}, Targets: map[string]bool{}, open: map[uint64][]string{}}
 }
 
 // Apply adds the next entry of the log.
@@ -93,6 +116,13 @@ func (x *Inventory) Apply(e AuditEntry) {
 		x.addSegments(number, e)
 	case AuditSkipped:
 		x.name(1, number)
+	case AuditUploaded:
+		x.Targets[e.File] = true
+		for _, l := range e.Recordings {
+			x.recording(l.Session).addUpload(l.Number, e.File)
+		}
+	case AuditPatch:
+		x.IsPatch = true
 	case AuditPrune:
 		x.recording(e.Session).Pruned[number] = true
 	case AuditHold, AuditRelease:
@@ -119,7 +149,7 @@ func (x *Inventory) addSegments(number uint64, e AuditEntry) {
 
 func (x *Inventory) recording(name string) *Recorded {
 	if x.Recordings[name] == nil {
-		x.Recordings[name] = &Recorded{Segments: map[uint64]Sealed{}, Pruned: map[uint64]bool{}}
+		x.Recordings[name] = &Recorded{Segments: map[uint64]Sealed{}, Pruned: map[uint64]bool{}, uploaded: map[string]*moldcast.Set{}}
 	}
 	return x.Recordings[name]
 }

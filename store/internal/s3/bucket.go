@@ -33,6 +33,9 @@ type Object struct {
 	Size    int64  `json:"bytes"`
 	ETag    string `json:"etag,omitempty"`
 	Version string `json:"version,omitempty"` // empty if the bucket has no versions
+
+	// Stored is the time of the upload by the store's clock, in Unix nanoseconds. Only List sets it.
+	Stored int64 `json:"-"`
 }
 
 // List returns all versions of the objects whose keys begin with prefix, oldest
@@ -51,7 +54,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 			return nil, b.explain("list", prefix, o.Err)
 		}
 		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
-			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID})
+			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
 		}
 	}
 	return objects, b.explain("list", prefix, ctx.Err())
@@ -68,7 +71,7 @@ type Status struct {
 // The error wraps fs.ErrNotExist if there is none.
 func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
 	info, err := b.client.StatObject(ctx, b.name, b.prefix+o.Key, minio.StatObjectOptions{VersionID: o.Version})
-	s := Status{Object: Object{o.Key, info.Size, info.ETag, info.VersionID}, Tag: info.UserMetadata[tagKey]}
+	s := Status{Object: Object{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}, Tag: info.UserMetadata[tagKey]}
 	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date"))
 	if info.Metadata.Get("X-Amz-Object-Lock-Legal-Hold") == string(minio.LegalHoldEnabled) {
 		s.Locked = "legal hold"

@@ -39,6 +39,7 @@ type reader struct {
 }
 
 func (b *Bucket) reader(ctx context.Context, o Object) *reader {
+	o.Stored = 0 // The cache must not depend on how the object was found.
 	r := &reader{ctx: ctx, bucket: b, Object: o, tail: max(0, o.Size-tailSize)}
 	r.id = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, b.client.EndpointURL(), b.URL(""), o)))
 	r.last = (r.tail + chunkSize - 1) / chunkSize
