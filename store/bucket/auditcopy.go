@@ -25,10 +25,10 @@ type auditCopy struct {
 }
 
 // update uploads the whole lines of a log that the bucket lacks. It returns nil only if
-// the bucket then holds them all.
+// the bucket then holds them all, besides last lines about opened journals.
 func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	if c.listed {
-		if lines, err := c.newLines(log); err == nil && len(lines) == 0 {
+		if lines, err := c.newLines(log); err == nil && !c.isDue(lines) {
 			return nil
 		}
 	}
@@ -37,7 +37,7 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 	}
 	for {
 		lines, err := c.newLines(log)
-		if err != nil || len(lines) == 0 {
+		if err != nil || !c.isDue(lines) {
 			return err
 		}
 		before := c.end
@@ -52,6 +52,16 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 			return fmt.Errorf("%s is empty or is not listed, so the audit log and its holds cannot be uploaded; delete that object", c.bucket.URL(auditKey(c.node, before)))
 		}
 	}
+}
+
+// isDue reports whether new lines are worth a piece. Readers of a bucket do not need to
+// know which journals are open.
+func (c *auditCopy) isDue(lines []byte) bool {
+	if c.gap > 0 {
+		return len(lines) > 0
+	}
+	opened := fmt.Appendf(nil, `"event":%q`, history.AuditOpened)
+	return bytes.Count(lines, opened) < bytes.Count(lines, []byte{'\n'})
 }
 
 // createPiece uploads lines that begin at the end of the log in the bucket.
@@ -70,13 +80,26 @@ func (c *auditCopy) createPiece(ctx context.Context, lines []byte) error {
 	return c.bucket.Create(ctx, auditKey(c.node, c.end), lines)
 }
 
-// readEnd finds the last piece that follows the others without a gap.
+// readEnd finds the last piece that follows the others without a gap. It lists all pieces
+// only at first, and while it replaces deleted ones.
 func (c *auditCopy) readEnd(ctx context.Context) error {
-	l, err := c.bucket.List(ctx, c.node+"/"+auditPrefix)
+	if !c.listed || c.gap > 0 {
+		return c.follow(ctx, c.node+"/"+auditPrefix, 0)
+	}
+	for {
+		before := c.end
+		if err := c.follow(ctx, auditKey(c.node, before), before); err != nil || c.end == before {
+			return err
+		}
+	}
+}
+
+// follow moves the end from an offset over the pieces whose keys have a prefix.
+func (c *auditCopy) follow(ctx context.Context, prefix string, end int64) error {
+	l, err := c.bucket.List(ctx, prefix)
 	if err != nil {
 		return err
 	}
-	var end int64
 	var last s3.Object
 	c.gap = 0
 	for _, piece := range spansOf(l) {

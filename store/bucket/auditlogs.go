@@ -15,12 +15,15 @@ import (
 // auditLogs are the audit logs of all nodes, as the last listing has shown them.
 type auditLogs struct {
 	spans   []span
+	nodes   map[string]*nodeLog
 	copies  []span             // those of the spans that are copies
 	entries []store.AuditEntry // in order of time
 	breaks  []store.Break
 	notes   []store.Fault
-	single  []readSpan    // see nodeLog
-	holds   history.Holds // by the directory of a part
+	single  []readSpan      // see nodeLog
+	holds   history.Holds   // by the directory of a part
+	settled map[string]bool // the IDs of faults
+	pruned  map[string]bool // the keys of the segments that a prune of the bucket has logged
 }
 
 // A readSpan is a span with its content, which is nil if the object is too large.
@@ -49,45 +52,106 @@ func (c *catalog) readAudit(spans []span) error {
 	if slices.Equal(spans, c.logs.spans) {
 		return nil
 	}
-	read := make([]readSpan, len(spans))
-	err := inParallel(len(spans), func(i int) (err error) {
-		read[i].span = spans[i]
-		if spans[i].object.Size <= maxSmallObject {
-			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object)
-		}
-		return err
-	})
+	nodes, err := c.readNodeLogs(spans)
 	if err != nil {
 		return err
 	}
-	logs := auditLogs{spans: spans, holds: history.Holds{}}
-	pieces := map[string][]readSpan{}
-	copies := map[string][]readSpan{}
-	nodes := map[string]bool{}
-	for _, r := range read {
-		node := r.span.node
-		nodes[node] = true
-		if r.span.isCopy {
-			copies[node] = append(copies[node], r)
-			logs.copies = append(logs.copies, r.span)
-		} else {
-			pieces[node] = append(pieces[node], r)
-		}
-	}
+	logs := auditLogs{spans: spans, nodes: nodes, holds: history.Holds{}, settled: map[string]bool{}, pruned: map[string]bool{}}
+	logs.copies = slices.DeleteFunc(slices.Clone(spans), func(s span) bool { return !s.isCopy })
 	entries := map[string][]store.AuditEntry{}
+	for _, log := range nodes {
+		maps.Copy(logs.settled, log.inventory.Settled)
+	}
 	for _, node := range slices.Sorted(maps.Keys(nodes)) {
-		log := joinLog(node, pieces[node], copies[node])
+		log := nodes[node]
 		entries[node] = log.entries
 		logs.entries = append(logs.entries, log.entries...)
-		logs.breaks = append(logs.breaks, log.breaks...)
+		logs.breaks = append(logs.breaks, logs.breaksOf(log)...)
 		logs.notes = append(logs.notes, log.notes...)
 		logs.single = append(logs.single, log.single...)
+	}
+	for _, e := range logs.entries {
+		if e.Event == history.AuditPrune {
+			logs.pruned[e.File] = true // The prune of a directory names a file, which is no key.
+		}
 	}
 	slices.SortStableFunc(logs.entries, func(a, b store.AuditEntry) int { return a.Time.Compare(b.Time) })
 	maps.Copy(logs.holds, c.logs.holds) // A piece that vanishes releases nothing.
 	applyHolds(logs.holds, entries)
 	c.logs = logs
 	return nil
+}
+
+// readNodeLogs returns the log of each node. Of a log that has only grown, it reads the new pieces.
+func (c *catalog) readNodeLogs(spans []span) (map[string]*nodeLog, error) {
+	byNode := map[string][]span{}
+	for _, s := range spans {
+		byNode[s.node] = append(byNode[s.node], s)
+	}
+	nodes := map[string]*nodeLog{}
+	var unread []span
+	for node, all := range byNode {
+		log := c.logs.of(node)
+		added, ok := log.unread(all)
+		if !ok {
+			log = newNodeLog(node)
+			added = all
+		}
+		nodes[node] = log
+		unread = append(unread, added...)
+	}
+	pieces, copies, err := c.readSpans(unread)
+	if err != nil {
+		return nil, err
+	}
+	for node, log := range nodes {
+		if len(pieces[node])+len(copies[node]) > 0 {
+			log.extend(pieces[node], copies[node])
+			log.spans = byNode[node]
+		}
+	}
+	return nodes, nil
+}
+
+// readSpans returns the contents by node.
+func (c *catalog) readSpans(spans []span) (pieces, copies map[string][]readSpan, err error) {
+	read := make([]readSpan, len(spans))
+	err = inParallel(len(spans), func(i int) (err error) {
+		read[i].span = spans[i]
+		if spans[i].object.Size <= maxSmallObject {
+			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object)
+		}
+		return err
+	})
+	pieces = map[string][]readSpan{}
+	copies = map[string][]readSpan{}
+	for _, r := range read {
+		if r.span.isCopy {
+			copies[r.span.node] = append(copies[r.span.node], r)
+		} else {
+			pieces[r.span.node] = append(pieces[r.span.node], r)
+		}
+	}
+	return pieces, copies, err
+}
+
+// of returns the log of a node, which is empty if the bucket has none.
+func (l *auditLogs) of(node string) *nodeLog {
+	if log := l.nodes[node]; log != nil {
+		return log
+	}
+	return newNodeLog(node)
+}
+
+// breaksOf returns the breaks of a log. Its node may have settled them, or a repair of the bucket.
+func (l *auditLogs) breaksOf(log *nodeLog) (breaks []store.Break) {
+	for _, b := range log.breaks {
+		b.Acknowledged = log.inventory.Settled[b.ID]
+		b.ID = log.idInBucket(b.ID)
+		b.Acknowledged = b.Acknowledged || l.settled[b.ID]
+		breaks = append(breaks, b)
+	}
+	return breaks
 }
 
 func (c *catalog) AuditLog() ([]store.AuditEntry, []store.Break, error) {
@@ -110,11 +174,17 @@ func (c *catalog) Audit(e store.AuditEntry) error {
 	l := &c.own
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	line, err := history.Line(l.prev, e)
-	if err != nil {
-		return err
+	entries := []store.AuditEntry{e}
+	if l.lines == nil {
+		entries = []store.AuditEntry{{Event: history.AuditCreated, Time: e.Time, Node: e.Node}, e}
 	}
-	l.prev = history.HashOf(line)
-	l.lines = append(append(l.lines, line...), '\n')
+	for _, entry := range entries {
+		line, err := history.Line(l.prev, entry)
+		if err != nil {
+			return err
+		}
+		l.prev = history.HashOf(line)
+		l.lines = append(append(l.lines, line...), '\n')
+	}
 	return l.copy.update(context.Background(), io.NewSectionReader(bytes.NewReader(l.lines), 0, int64(len(l.lines))))
 }

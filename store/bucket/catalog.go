@@ -4,7 +4,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -40,7 +39,7 @@ type catalog struct {
 	only    string // the one node that is shown, or ""
 	own     ownLog
 
-	// shown maps a weak.Pointer to a store.View to its []*part, by rank. A replaced View
+	// shown maps a weak.Pointer to a store.View to its shownView. A replaced View
 	// keeps its parts and gets new holds while a job still uses it.
 	shown sync.Map
 
@@ -52,8 +51,7 @@ type catalog struct {
 	sessions map[store.Ref][]*part     // as they are shown; the take is 0
 	logs     auditLogs
 	held     map[store.Ref][]string // the directories on hold; the take is 0
-	faults   []store.Fault          // of the last listing
-	notes    []store.Fault
+	survey   *survey                // of the last listing
 }
 
 // openCatalog opens s3://BUCKET/PREFIX, which may end with the ID of a node.
@@ -62,7 +60,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 		return nil, err
 	}
 	o.URL = ""
-	c := &catalog{client: newClient(o)}
+	c := &catalog{client: newClient(o), survey: &survey{}}
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -133,53 +131,61 @@ func (c *catalog) refreshNow() error {
 }
 
 func (c *catalog) read() error {
-	l, err := c.bucket.List(c.client.ctx, "")
+	s, err := c.list(c.survey)
+	if err == nil && s.isUnsure {
+		s, err = c.list(s)
+	}
 	if err != nil {
 		return err
 	}
-	c.faults, c.notes = nil, nil
-	seals, found := c.findSeals(l)
-	if !found {
-		return fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
-	}
-	if err := c.readAudit(spansOf(l)); err != nil { // The holds of other nodes apply too.
-		return err
-	}
-	c.notes = append(c.notes, c.logs.notes...)
-	if err := c.readSeals(seals, l); err != nil {
-		return err
-	}
+	c.survey = s
 	c.round++
-	err = c.show(c.parts(seals, l))
+	err = c.show(s.sessions(c.round))
 	c.showHolds()
-	return err
+	c.showDifferences()
+	if err != nil {
+		return err
+	}
+	return c.showFindings(s.listing)
 }
 
-// findSeals returns the seals in a listing, by key. It takes their oldest versions,
-// because a later one could be forged. It notes what is not used.
-func (c *catalog) findSeals(l listing) (seals []s3.Object, found bool) {
-	for _, key := range slices.Sorted(maps.Keys(l)) {
-		oldest := l[key][0]
-		switch k, ok := parseKey(key); {
-		case !ok:
-		case k.suffix != disk.SegmentSuffix && oldest.Size > maxSmallObject:
-			c.addFault(key, "it is too large and is not used; restore it, or delete it")
-		case c.only != "" && k.node != c.only:
-		case k.suffix == disk.SegmentSuffix && l[sibling(key, sealSuffix)] == nil:
-			c.notes = append(c.notes, store.Fault{File: key, Problem: "it has no seal and is not used; its upload is not finished, or the seal was deleted"})
-		case k.suffix == sealSuffix:
-			seals = append(seals, oldest)
-			found = true
-		default:
-			found = true
+// list lists the bucket, reads its new logs and seals, and compares them.
+func (c *catalog) list(previous *survey) (*survey, error) {
+	l, err := c.bucket.List(c.client.ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	keys, hasNode := c.segmentKeys(l)
+	if err := c.readAudit(spansOf(l)); err != nil { // The holds of other nodes apply too.
+		return nil, err
+	}
+	hasLog := c.logs.nodes[c.only] != nil || c.only == "" && len(c.logs.nodes) > 0
+	if !hasNode && !hasLog {
+		return nil, fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
+	}
+	if err := c.readSeals(keys, l); err != nil {
+		return nil, err
+	}
+	return c.compare(l, keys, previous), nil
+}
+
+// segmentKeys returns the key of each segment that has any object, in order.
+func (c *catalog) segmentKeys(l listing) (keys []string, hasNode bool) {
+	for key := range l {
+		k, ok := parseKey(key)
+		if !ok || !c.shows(k.node) {
+			continue
+		}
+		hasNode = true
+		if k.suffix != "" {
+			keys = append(keys, sibling(key, disk.SegmentSuffix))
 		}
 	}
-	return seals, found
+	slices.Sort(keys)
+	return slices.Compact(keys), hasNode
 }
 
-func (c *catalog) addFault(key, problem string) {
-	c.faults = append(c.faults, store.Fault{File: key, Problem: problem})
-}
+func (c *catalog) shows(node string) bool { return c.only == "" || node == c.only }
 
 // inParallel hides the latency of requests.
 func inParallel(n int, do func(i int) error) error {
@@ -191,8 +197,15 @@ func inParallel(n int, do func(i int) error) error {
 	return g.Wait()
 }
 
-// readSeals reads the seals that are new.
-func (c *catalog) readSeals(objects []s3.Object, l listing) error {
+// readSeals reads the seals of some segments, if they are new. It takes their oldest
+// versions, because a later one could be forged.
+func (c *catalog) readSeals(keys []string, l listing) error {
+	var objects []s3.Object
+	for _, key := range keys {
+		if versions := l[sibling(key, sealSuffix)]; versions != nil && versions[0].Size <= maxSmallObject {
+			objects = append(objects, versions[0])
+		}
+	}
 	seals := make([]*sealObject, len(objects))
 	err := inParallel(len(objects), func(i int) (err error) {
 		seal, known := c.seals[objects[i]]
@@ -222,8 +235,7 @@ func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
 		return seal, nil
 	}
 	for _, table := range slices.Backward(l[sibling(o.Key, disk.SegmentSuffix)]) {
-		upload := withObject(history.Upload{URL: c.bucket.URL("")}, table)
-		second, err := segment.ReadSeal(func() (vfs.File, error) { return c.client.Open(upload) })
+		second, err := c.readTableSeal(table)
 		if errors.Is(err, store.ErrUnavailable) {
 			return nil, err
 		}
@@ -234,27 +246,8 @@ func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
 	return nil, nil
 }
 
-// parts groups the segments by node and recording, and those by channel and session name.
-func (c *catalog) parts(seals []s3.Object, l listing) map[store.Ref][]*part {
-	sessions := map[store.Ref][]*part{}
-	var last *part
-	for _, o := range seals {
-		k, _ := parseKey(o.Key)
-		seal, dir := c.seals[o], path.Dir(o.Key)
-		ref, ok := store.ParseRef(k.recording)
-		if !ok || seal == nil || seal.Recording != ref.String() {
-			c.addFault(o.Key, "the seal is damaged or belongs to another recording, so its segment is not used; restore it, or delete it")
-			continue
-		}
-		if last == nil || last.dir != dir {
-			last = &part{node: k.node, dir: dir, ref: ref, round: c.round}
-			sessions[nameOf(ref)] = append(sessions[nameOf(ref)], last)
-		} else if last.segments[len(last.segments)-1].seal.Number == seal.Number {
-			c.addFault(o.Key, "another segment has its number, so it is not used; two archives have the same ID")
-			continue
-		}
-		key := sibling(o.Key, disk.SegmentSuffix)
-		last.segments = append(last.segments, &listedSegment{seal: seal, key: key, versions: l[key], pruned: isPruned(l, key)})
-	}
-	return sessions
+// readTableSeal reads the seal within a segment.
+func (c *catalog) readTableSeal(table s3.Object) (segment.Seal, error) {
+	upload := withObject(history.Upload{URL: c.bucket.URL("")}, table)
+	return segment.ReadSeal(func() (vfs.File, error) { return c.client.Open(upload) })
 }

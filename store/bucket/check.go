@@ -1,7 +1,10 @@
 package bucket
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,32 +14,82 @@ import (
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
+// TakeInventory has nothing to do, because each listing is compared with the audit logs.
 func (c *catalog) TakeInventory([]store.Ref) error { return nil }
 
-func (c *catalog) StoreFindings(*store.View, []store.Fault) error { return nil }
+// showDifferences gives each View its own faults, and those that may hide a loss of any recording.
+func (c *catalog) showDifferences() {
+	for _, v := range c.archive.Views() {
+		c.loader.SetDifferences(v, c.differencesOf(v))
+		c.loader.SetPending(v, c.survey.pending[nameOf(v.Ref())])
+	}
+}
 
-// Inventory lists the hashes in the seals. A repair settles faults in its audit log.
-func (c *catalog) Inventory(v *store.View) store.Inventory {
-	inventory := store.Inventory{Hashes: map[string]string{}, Settled: map[string]bool{}}
-	entries, _, _ := c.AuditLog() // CheckShared reports an error.
-	for _, e := range entries {
-		if e.Settles() {
-			inventory.Settled[e.SHA256] = true
+func (c *catalog) differencesOf(v *store.View) (faults []store.Fault) {
+	for _, p := range c.partsOf(v) {
+		for _, f := range p.faults {
+			f.Session = v.Ref().String()
+			faults = append(faults, f)
 		}
 	}
-	for f := range v.Files() {
-		inventory.Segments = append(inventory.Segments, f)
-		inventory.Hashes[f.Name] = f.SHA256
+	return append(faults, c.survey.shared...)
+}
+
+// Inventory lists the hashes in the audit logs, or else those in the seals.
+func (c *catalog) Inventory(v *store.View) store.Inventory {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	inventory := store.Inventory{Hashes: map[string]string{}, Settled: c.logs.settled, Differences: c.differencesOf(v)}
+	inventory.Segments = slices.Collect(v.Files())
+	for _, p := range c.partsOf(v) {
+		for _, s := range p.segments {
+			inventory.Hashes[s.key] = cmp.Or(s.logged, s.seal.SHA256)
+		}
 	}
 	return inventory
 }
 
-// Check compares all common messages of the nodes. Joining has compared only the last ones.
+// checkSeals compares each seal with its copy in the segment. The hash in the audit log
+// covers only that copy, so a changed seal could otherwise hide a doubt.
+func (c *catalog) checkSeals(v *store.View, p *part) (faults []store.Fault, _ error) {
+	for _, s := range p.segments {
+		if s.versions == nil || s.seal.IsLost() {
+			continue
+		}
+		second, err := c.readTableSeal(s.object())
+		if errors.Is(err, store.ErrUnavailable) {
+			return nil, err
+		}
+		got, _ := json.Marshal(s.seal.Summary) // Both were read from JSON.
+		want, _ := json.Marshal(second.Summary)
+		if err != nil || bytes.Equal(got, want) { // The hash shows a damaged segment.
+			continue
+		}
+		f := store.NewFault(v.Ref(), sibling(s.key, sealSuffix), moldcast.Range{}, "it differs from its copy in the segment")
+		f.Remedy = verdict.AcceptOnly
+		f.ID = history.HashOf(slices.Concat(got, want))
+		c.mu.Lock()
+		if !c.logs.settled[f.ID] {
+			faults = append(faults, f)
+		}
+		c.mu.Unlock()
+	}
+	return faults, nil
+}
+
+// Check checks the seals, and compares all common messages of the nodes.
+// Joining has compared only the last ones.
 func (c *catalog) Check(ctx context.Context, v *store.View) (faults []store.Fault, _ error) {
 	parts := c.partsOf(v)
 	for i, x := range parts {
+		changed, err := c.checkSeals(v, x)
+		if err != nil {
+			return nil, err
+		}
+		faults = append(faults, changed...)
 		for _, y := range parts[:i] {
 			switch result, err := compare.Views(ctx, c.viewOf(x), c.viewOf(y), ledger.Onward(0)); {
 			case errors.Is(err, store.ErrUnavailable):
@@ -56,13 +109,6 @@ func (c *catalog) Check(ctx context.Context, v *store.View) (faults []store.Faul
 func (c *catalog) CheckShared() store.Shared {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := store.Shared{Faults: slices.Clone(c.faults), Notes: slices.Clone(c.notes)}
-	for _, b := range c.logs.breaks {
-		if b.Acknowledged {
-			s.Notes = append(s.Notes, history.BreakFault(b))
-		} else {
-			s.Faults = append(s.Faults, history.BreakFault(b))
-		}
-	}
-	return s
+	s := c.survey
+	return store.Shared{Faults: slices.Clone(s.shared), Notes: slices.Concat(s.notes, c.logs.notes), IsPending: len(s.pending) > 0}
 }

@@ -75,6 +75,9 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.bucket = b
 	u.node = node
 	u.audit = auditCopy{bucket: b, node: node}
+	if len(spansOf(l)) == 0 {
+		_ = u.logUploads(a, nil) // The entry of the first segments names the bucket too.
+	}
 	u.findLost(a, l)
 	u.client.abortUploads(ctx, b, node+"/", 0)
 	return nil

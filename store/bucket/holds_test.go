@@ -397,12 +397,20 @@ func hasBreak(a *store.Archive) bool {
 	return len(breaks) > 0
 }
 
+func removePieceWithHold(s *s3test.Server) {
+	for _, o := range s.Objects(s3test.Plain, ".log") {
+		if len(holdsIn(s.Read(s3test.Plain, o.Key))) > 0 {
+			s.Remove(s3test.Plain, o.Key)
+		}
+	}
+}
+
 func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me")))
-	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".log")[0].Key)
+	removePieceWithHold(s)
 
 	a := openURL(t, plainURL, Options{})
 	Equal(t, "the reason", a.Loaded(Day1).Protection().Hold.Reason, "case 17")
@@ -421,7 +429,7 @@ func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
 	Equal(t, "notes", len(Must(verify.Run(Ctx, openURL(t, plainURL, Options{}), nil, nil)).Notes), 1)
 
 	Check(prune(plainURL, Options{}))
-	s.Remove(s3test.Plain, s.Objects(s3test.Plain, ".log")[0].Key)
+	removePieceWithHold(s)
 	Equal(t, "held", isHeld(t, plainURL), true)
 }
 
@@ -430,11 +438,10 @@ func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
-	for range 3 {
-		n.log(2)
-		Check(n.upload(0, 0))
-	}
+	n.log(2)
+	Check(n.upload(0, 0))
 	pieces := s.Objects(s3test.Plain, ".log")
+	pieces = pieces[max(0, len(pieces)-4):]
 	contents := map[string][]byte{}
 	for _, o := range pieces {
 		contents[o.Key] = s.Remove(s3test.Plain, o.Key)
@@ -449,6 +456,7 @@ func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
 		Check(n.upload(0, 0))
 		entries, breaks, err := openURL(t, plainURL, Options{}).AuditLog()
 		Check(err)
-		Equal(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, "[7 0]")
+		lines := bytes.Count(n.Read(disk.AuditFile), []byte{'\n'})
+		Equal(t, fmt.Sprintf("entries and breaks without the pieces %04b", deleted), []int{len(entries), len(breaks)}, []int{lines, 0})
 	}
 }

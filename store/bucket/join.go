@@ -40,9 +40,7 @@ func (c *catalog) show(sessions map[store.Ref][]*part) error {
 // Otherwise it is replaced, so that a running reader never continues in another take.
 func (c *catalog) showTakes(name store.Ref, takes map[int][]*part) {
 	for _, parts := range takes {
-		slices.SortStableFunc(parts, func(a, b *part) int {
-			return cmp.Or(a.round-b.round, cmp.Compare(a.began(), b.began()))
-		})
+		slices.SortStableFunc(parts, compareParts)
 	}
 	for _, v := range c.archive.Named(name.Session) {
 		parts, earlier := takes[v.Ref().Take], c.partsOf(v)
@@ -61,13 +59,13 @@ func (c *catalog) showTakes(name store.Ref, takes map[int][]*part) {
 func (c *catalog) join(all []*part) (map[int][]*part, error) {
 	// A pruned part can no longer be compared, and must not look like another take.
 	parts := slices.DeleteFunc(slices.Clone(all), func(p *part) bool {
-		return p.pruned() && slices.ContainsFunc(all, func(o *part) bool { return o.node != p.node && !o.pruned() && o.patches() == nil })
+		replaces := func(o *part) bool {
+			isOtherCopy := o.node != p.node && o.patches() == nil && !slices.Contains(p.patches(), o.dir)
+			return isOtherCopy && o.hasObject() && o.isRecorded()
+		}
+		return p.pruned() && p.faults == nil && slices.ContainsFunc(all, replaces)
 	})
-	// In this order, a later upload does not change the number of a take.
-	slices.SortStableFunc(parts, func(a, b *part) int {
-		bySeal := a.firstSealed().Compare(b.firstSealed())
-		return cmp.Or(a.round-b.round, bySeal)
-	})
+	slices.SortStableFunc(parts, compareParts) // So a later upload does not change the number of a take.
 	labels, err := c.group(parts)
 	if err != nil {
 		return nil, err
@@ -143,7 +141,9 @@ func mergeLabels(candidates []*candidate, pairs []pair) {
 		x, y := p.x.label, p.y.label
 		conflict := slices.ContainsFunc(pairs, func(o pair) bool { return o.agreement == compare.Different && o.connects(x, y) })
 		// Without a common message, only a part with nothing to read is joined. It cannot add a wrong message.
-		unproved := p.agreement == compare.Incomparable && readable(x) && readable(y)
+		// But a part that nobody has recorded must not take its place.
+		isForeign := p.x.part.isRecorded() != p.y.part.isRecorded()
+		unproved := p.agreement == compare.Incomparable && (readable(x) && readable(y) || isForeign)
 		if conflict || unproved {
 			continue
 		}
@@ -166,6 +166,8 @@ func (c *catalog) agree(x, y *candidate) (compare.Agreement, error) {
 		return compare.Different, nil // The node has decided that they are two takes.
 	case slices.Contains(a.patches(), b.dir) || slices.Contains(b.patches(), a.dir):
 		return compare.Agreement(ledger.MaxSeq), nil // The repair has compared its source.
+	case !a.hasSeal() || !b.hasSeal():
+		return compare.Incomparable, nil // Even the feed is unknown.
 	case x.view.Feed() != y.view.Feed():
 		return compare.Different, nil
 	case tail != "" && tail == b.sealedTail(headOfB):

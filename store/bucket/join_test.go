@@ -182,9 +182,12 @@ func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
 	Repair(patch, Day1)
 	Check(errors.Join(Upload(Ctx, patch, nil), patch.Close()))
 
-	after := Must(Open(url, Options{}))
-	defer after.Close()
+	proof := verify.Proof{}
+	proof.Messages.Add(Between(201, 301))
+	Acknowledge(openURL(t, url, Options{}), Day1, proof)
+
+	after := openURL(t, url, Options{})
 	report := Must(verify.Run(Ctx, after, nil, nil))
-	Equal(t, "complete, recordings, notes", []any{report.Complete, report.Sessions, len(report.Notes)}, []any{true, 1, 1})
+	Equal(t, "verdict, recordings", []any{report.Verdict, report.Sessions}, []any{store.Intact, 1})
 	Equal(t, "messages", ReadAll(t, after.Loaded(Day1)).Ranges(), []moldcast.Range{Between(1, 401)})
 }

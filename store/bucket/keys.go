@@ -27,7 +27,7 @@ const (
 
 var (
 	nodePattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/(?:archive\.json|([^/]+/[^/]+)/\d+-\d+-\d+(\.seal|\.sst))$`)
+	keyPattern  = regexp.MustCompile(`^([0-9a-f]{32})/(?:archive\.json|([^/]+/[^/]+)/(\d{1,18})-\d+-\d+(\.seal|\.sst|\.removed))$`)
 
 	// spanPattern matches the keys of pieces of an audit log, and of their copies.
 	spanPattern = regexp.MustCompile(`^(?:([0-9a-f]{32})/audit-(\d{1,18})\.log|holds/([0-9a-f]{32})-(\d{1,18})-\d+\.copy)$`)
@@ -36,8 +36,9 @@ var (
 // parsedKey describes an object that a node has written, other than a span.
 type parsedKey struct {
 	node      string
-	recording string // CHANNEL/SESSION@TAKE, for a segment or a seal
-	suffix    string // of a segment or a seal
+	recording string // CHANNEL/SESSION@TAKE, for the objects of a segment
+	number    uint64
+	suffix    string // of a segment, a seal or a note
 }
 
 func parseKey(key string) (k parsedKey, ok bool) {
@@ -45,7 +46,8 @@ func parseKey(key string) (k parsedKey, ok bool) {
 	if m == nil {
 		return k, false
 	}
-	return parsedKey{node: m[1], recording: m[2], suffix: m[3]}, true
+	number, _ := strconv.ParseUint(m[3], 10, 64) // The pattern limits the digits.
+	return parsedKey{node: m[1], recording: m[2], number: number, suffix: m[4]}, true
 }
 
 // partDir is the directory below which a node uploads a recording.
@@ -53,8 +55,8 @@ func partDir(node string, r store.Ref) string {
 	return node + strings.TrimPrefix(r.Dir(), disk.RecordingsDir)
 }
 
-func segmentKey(node string, f store.File) string {
-	return fmt.Sprintf("%s/%06d-%d-%d%s", partDir(node, f.View.Ref()), f.Number, f.Bounds.First, f.Bounds.Next, disk.SegmentSuffix)
+func segmentKey(dir string, s segment.Info) string {
+	return fmt.Sprintf("%s/%06d-%d-%d%s", dir, s.Number, s.Bounds.First, s.Bounds.Next, disk.SegmentSuffix)
 }
 
 // sibling returns the key of another object of the same segment.
@@ -96,7 +98,7 @@ func spansOf(l listing) (spans []span) {
 // A listing has the versions of each key, oldest first.
 type listing = map[string][]s3.Object
 
-// isPruned reports whether a segment was deleted on purpose. The note alone proves
+// isPruned tells a node whether a segment was deleted on purpose. The note alone proves
 // nothing, because it is written before the deletion.
 func isPruned(l listing, key string) bool {
 	return l[key] == nil && l[sibling(key, removedSuffix)] != nil

@@ -12,31 +12,53 @@ import (
 
 // A nodeLog is the audit log of one node, as the objects of a bucket give it.
 type nodeLog struct {
-	node    string
-	entries []store.AuditEntry // the intact ones, in order
-	breaks  []store.Break
-	notes   []store.Fault
-	single  []readSpan // the pieces with a hold that have no copy
+	node      string
+	spans     []span             // that it was made from, by key
+	entries   []store.AuditEntry // the intact ones, in order
+	inventory *history.Inventory
+	stored    map[string]int64 // for each recording, when the store received the first entry of a segment
+	breaks    []store.Break
+	notes     []store.Fault
+	single    []readSpan // the pieces with a hold that have no copy
 
-	content  []byte
-	end      int64    // of the content in the log of the node, which counts missing bytes too
-	lineKeys []string // for each whole line of the content, the object in which it ends
-	lastKey  string
+	chain   history.Chain
+	rest    []byte // after the last whole line
+	end     int64  // in the log of the node, which counts missing bytes too
+	lines   int
+	lastKey string
+	isFinal bool // later pieces cannot be appended, because they may change what was read
 }
 
-// joinLog joins the pieces of a log, and takes what they lack from the copies. Both are in
-// order of their offsets. Each hold in a copy is then in the log, or the log has a break.
-func joinLog(node string, pieces, copies []readSpan) *nodeLog {
-	l := &nodeLog{node: node}
+func newNodeLog(node string) *nodeLog {
+	return &nodeLog{node: node, inventory: history.NewInventory(), stored: map[string]int64{}}
+}
+
+// extend appends pieces, and takes what they lack from the copies. Both are in order of
+// their offsets. Each hold in a copy is then in the log, or the log has a break.
+func (l *nodeLog) extend(pieces, copies []readSpan) {
 	for _, piece := range pieces {
 		l.fill(copies, piece.span.offset)
 		l.add(piece, piece.span.offset, piece.span.end())
 	}
 	l.fill(copies, math.MaxInt64)
-	l.parse()
+	if len(l.rest) > 0 { // A piece has whole lines. So it is never an unfinished append.
+		l.isFinal = true
+		l.addBreak(store.Break{Line: l.lines + 1, Problem: "is damaged"}, l.lastKey)
+	}
 	l.findLostHolds(copies)
 	l.findSingleHolds(pieces, copies)
-	return l
+}
+
+// unread returns the spans that extend needs. The result is not ok if the log must be joined anew.
+func (l *nodeLog) unread(spans []span) (added []span, ok bool) {
+	known := map[span]bool{}
+	for _, s := range l.spans {
+		known[s] = true
+	}
+	added = slices.DeleteFunc(slices.Clone(spans), func(s span) bool { return known[s] })
+	hasLostSpans := len(spans)-len(added) < len(l.spans)
+	isAppended := !l.isFinal && !slices.ContainsFunc(added, func(s span) bool { return s.isCopy || s.offset < l.end })
+	return added, !hasLostSpans && (len(added) == 0 || isAppended)
 }
 
 // fill extends the log from the copies, but not beyond an offset.
@@ -49,6 +71,7 @@ func (l *nodeLog) fill(copies []readSpan, limit int64) {
 		to := min(limit, c.span.end())
 		if from < to {
 			l.add(c, from, to)
+			l.isFinal = true
 			problem := "the audit log of its node lacks its lines, so this copy is used; a piece was deleted, or its upload is not finished"
 			l.notes = append(l.notes, store.Fault{File: c.span.object.Key, Problem: problem})
 		}
@@ -61,26 +84,29 @@ func (l *nodeLog) add(r readSpan, from, to int64) {
 	l.lastKey = r.span.object.Key
 	size := int64(len(r.content))
 	if size == 0 || size != r.span.object.Size { // A piece has at least one line.
-		l.addBreak(store.Break{Line: len(l.lineKeys) + 1, Problem: "is damaged"}, l.lastKey)
+		l.addBreak(store.Break{Line: l.lines + 1, Problem: "is damaged"}, l.lastKey)
 		return
 	}
-	part := r.content[from-r.span.offset : to-r.span.offset]
-	l.content = append(l.content, part...)
-	for range bytes.Count(part, []byte{'\n'}) {
-		l.lineKeys = append(l.lineKeys, l.lastKey)
+	l.rest = append(l.rest, r.content[from-r.span.offset:to-r.span.offset]...)
+	offset, breaks := l.chain.Offset, len(l.chain.Breaks)
+	for _, e := range history.Parse[store.AuditEntry](l.rest, &l.chain) {
+		l.apply(e, r.span.object.Stored)
+	}
+	parsed := l.chain.Offset - offset
+	l.lines += bytes.Count(l.rest[:parsed], []byte{'\n'})
+	l.rest = append([]byte(nil), l.rest[parsed:]...)
+	for _, b := range l.chain.Breaks[breaks:] {
+		l.addBreak(b, l.lastKey)
 	}
 }
 
-func (l *nodeLog) parse() {
-	var chain history.Chain
-	l.entries = history.Parse[store.AuditEntry](l.content, &chain)
-	keys := append(l.lineKeys, l.lastKey) // The last line may have lost its newline.
-	for _, b := range chain.BreaksOf(l.entries) {
-		l.addBreak(b, keys[b.Line-1])
-	}
-	// A piece has whole lines. So it is never an unfinished append.
-	if chain.Offset < int64(len(l.content)) {
-		l.addBreak(store.Break{Line: len(keys), Problem: "is damaged"}, l.lastKey)
+func (l *nodeLog) apply(e store.AuditEntry, stored int64) {
+	l.entries = append(l.entries, e)
+	l.inventory.Apply(e)
+	for _, r := range e.Recordings {
+		if _, isKnown := l.stored[r.Session]; !isKnown && r.SHA256 != "" {
+			l.stored[r.Session] = stored
+		}
 	}
 }
 
@@ -99,7 +125,7 @@ func (l *nodeLog) findLostHolds(copies []readSpan) {
 		for _, e := range holdsIn(c.content) {
 			if !logged[holdID{e.Prev, e.Session, e.File}] {
 				problem := fmt.Sprintf("is missing: the hold of %s is only in a copy", e.Session)
-				l.addBreak(store.Break{Line: len(l.lineKeys) + 1, Problem: problem}, c.span.object.Key)
+				l.addBreak(store.Break{Line: l.lines + 1, Problem: problem}, c.span.object.Key)
 			}
 		}
 	}
@@ -112,7 +138,8 @@ func (l *nodeLog) findSingleHolds(pieces, copies []readSpan) {
 		copied[c.span.object.Key] = true
 	}
 	for _, p := range pieces {
-		if !copied[p.copyKey()] && len(holdsIn(p.content)) > 0 {
+		mayHaveHold := bytes.Contains(p.content, []byte(history.AuditHold)) // This saves a second decoding.
+		if mayHaveHold && !copied[p.copyKey()] && len(holdsIn(p.content)) > 0 {
 			l.single = append(l.single, p)
 			l.notes = append(l.notes, store.Fault{File: p.span.object.Key, Problem: "it has a hold, but no copy; the next prune of the bucket writes one"})
 		}
@@ -125,7 +152,14 @@ func holdsIn(lines []byte) []store.AuditEntry {
 	return slices.DeleteFunc(entries, func(e store.AuditEntry) bool { return e.Event != history.AuditHold })
 }
 
+// idInBucket returns the ID under which a repair of the bucket settles a fault of this log.
+// The node itself uses the ID that the fault has in its directory.
+func (l *nodeLog) idInBucket(id string) string { return history.HashOf([]byte(l.node + id)) }
+
 func (l *nodeLog) addBreak(b store.Break, key string) {
 	b.Problem = fmt.Sprintf("of node %s %s (%s)", l.node, b.Problem, key)
+	if b.ID == "" {
+		b.ID = history.HashOf([]byte(b.String()))
+	}
 	l.breaks = append(l.breaks, b)
 }

@@ -69,7 +69,8 @@ func TestALogHasEachHoldOrABreak(t *testing.T) {
 			hasCopy := slices.ContainsFunc(copies, func(c readSpan) bool { return c.span.offset == p.span.offset })
 			isRestorable = isRestorable && (harm == "none" || harm == "deleted" && hasCopy)
 		}
-		log := joinLog("node", left, copies)
+		log := newNodeLog("node")
+		log.extend(left, copies)
 		if len(log.breaks) > 0 {
 			Equal(t, "the copies have all that is missing", isRestorable, false)
 			return

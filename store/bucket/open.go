@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
 
@@ -110,6 +111,9 @@ func OpenPatch(v *store.View, dir string, o Options) (*store.Archive, error) {
 	}
 	local, _ := a.Disk() // A writer has one.
 	if err := local.Mkdir(v.Ref().Dir()); err != nil {
+		return nil, errors.Join(err, a.Close())
+	}
+	if err := a.Audit(store.AuditEntry{Event: history.AuditPatch, Session: v.Ref().String()}); err != nil {
 		return nil, errors.Join(err, a.Close())
 	}
 	store.Loader{Archive: a}.Show(v.Ref(), c.listingOf(c.partsOf(v)))

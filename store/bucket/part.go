@@ -1,9 +1,9 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"path"
 	"slices"
 	"time"
@@ -20,9 +20,11 @@ import (
 // A part is what one node has uploaded of one of its recordings.
 type part struct {
 	node, dir string
-	ref       store.Ref // with the take number of that node
-	round     int       // of the listing that first had it
-	segments  []*listedSegment
+	ref       store.Ref        // with the take number of that node
+	round     int              // of the listing that first had it
+	segments  []*listedSegment // by number
+	stored    int64            // when the store received its first seal or audit entry
+	faults    []store.Fault    // that are not settled; they name no recording
 
 	differsFrom []string // directories of the parts that are proved to be other takes
 }
@@ -33,15 +35,20 @@ type listedSegment struct {
 	key      string
 	versions []s3.Object // oldest first; none if it is missing or pruned
 	pruned   bool
+	logged   string // its SHA-256 in the audit log, or "" if that lacks it
 }
 
 func (s *listedSegment) equals(o *listedSegment) bool {
-	return s.seal == o.seal && s.pruned == o.pruned && slices.Equal(s.versions, o.versions)
+	return s.hasSealOf(o) && s.pruned == o.pruned && s.logged == o.logged && slices.Equal(s.versions, o.versions)
+}
+
+func (s *listedSegment) hasSealOf(o *listedSegment) bool {
+	return s.seal == o.seal || s.seal.IsLost() && o.seal.IsLost() && s.key == o.key
 }
 
 // continues reports whether s is an earlier segment, which may have been pruned since.
 func (s *listedSegment) continues(earlier *listedSegment) bool {
-	return s.equals(earlier) || s.seal == earlier.seal && s.pruned
+	return s.equals(earlier) || s.hasSealOf(earlier) && s.pruned
 }
 
 // object returns the version that readers use.
@@ -53,7 +60,7 @@ func (s *listedSegment) object() s3.Object {
 }
 
 func (p *part) equals(o *part) bool {
-	return p.dir == o.dir && slices.EqualFunc(p.segments, o.segments, (*listedSegment).equals)
+	return p.dir == o.dir && slices.Equal(p.faults, o.faults) && slices.EqualFunc(p.segments, o.segments, (*listedSegment).equals)
 }
 
 // continues reports whether p has each segment of an earlier part.
@@ -66,26 +73,49 @@ func (p *part) continues(earlier *part) bool {
 	return true
 }
 
-// facts returns the newest facts.
-func (p *part) facts() (f ledger.Facts) {
+// facts returns the newest facts. A seal that the audit log lacks replaces no others.
+func (p *part) facts() ledger.Facts {
+	var logged, foreign ledger.Facts
 	for _, s := range p.segments {
-		if s.seal.Facts != nil {
-			f.Update(*s.seal.Facts)
+		switch {
+		case s.seal.Facts == nil:
+		case s.logged != "":
+			logged.Update(*s.seal.Facts)
+		default:
+			foreign.Update(*s.seal.Facts)
 		}
 	}
-	return f
+	logged.Join(foreign)
+	return logged
 }
 
-// began returns the time of the first message. A patch, and a part without messages, rank last.
-func (p *part) began() moldcast.Stamp {
-	var bounds ledger.TimedRange
-	for _, s := range p.segments {
-		bounds.Include(s.seal.Bounds)
+// isRecorded reports whether the audit log of its node has a segment of the part.
+func (p *part) isRecorded() bool {
+	return slices.ContainsFunc(p.segments, func(s *listedSegment) bool { return s.logged != "" })
+}
+
+// hasSeal is false if only the audit log describes the part.
+func (p *part) hasSeal() bool {
+	return slices.ContainsFunc(p.segments, func(s *listedSegment) bool { return !s.seal.IsLost() })
+}
+
+// hasObject is false if all segments of the part are pruned or missing.
+func (p *part) hasObject() bool {
+	return slices.ContainsFunc(p.segments, func(s *listedSegment) bool { return s.versions != nil })
+}
+
+// compareParts decides which part gets a name, and whose copy of a message is used. A
+// recorded part wins, and then the earlier upload. Times within objects could be forged.
+func compareParts(a, b *part) int {
+	switch {
+	case a.isRecorded() == b.isRecorded():
+		byUpload := cmp.Compare(a.stored, b.stored)
+		bySeal := a.firstSealed().Compare(b.firstSealed())
+		return cmp.Or(a.round-b.round, byUpload, bySeal)
+	case a.isRecorded():
+		return -1
 	}
-	if bounds.From == 0 || p.patches() != nil {
-		return math.MaxInt64
-	}
-	return bounds.From
+	return 1
 }
 
 // firstSealed returns the time of the earliest seal.
@@ -95,7 +125,14 @@ func (p *part) firstSealed() time.Time {
 }
 
 // patches returns the directories of the parts whose holes this one fills, if any.
-func (p *part) patches() []string { return p.segments[0].seal.Patches }
+func (p *part) patches() []string {
+	for _, s := range p.segments {
+		if s.seal.Patches != nil {
+			return s.seal.Patches
+		}
+	}
+	return nil
+}
 
 func (p *part) pruned() bool {
 	return !slices.ContainsFunc(p.segments, func(s *listedSegment) bool { return !s.pruned })
@@ -127,24 +164,27 @@ func tailHash(ctx context.Context, v *store.View, next moldcast.Seq) string {
 
 // listingOf describes the parts of one take, which are sorted by rank.
 func (c *catalog) listingOf(parts []*part) (l store.Listing) {
-	var covered ledger.TimedRange // by the parts so far
+	var covered []ledger.TimedRange // by each part so far
 	for i, p := range parts {
 		l.Facts.Join(p.facts())
-		coveredTo := covered.To
+		var whole ledger.TimedRange
 		for _, s := range p.segments {
 			bounds := s.seal.Bounds
 			middle := bounds.From + (bounds.To-bounds.From)/2
+			isCovered := slices.ContainsFunc(covered, func(t ledger.TimedRange) bool { return t.From <= middle && middle <= t.To })
 			l.Segments = append(l.Segments, store.Listed{
 				Rank:    i + 1,
 				Label:   p.node[:8] + "/" + path.Base(s.key),
 				Info:    s.seal.Info,
 				Upload:  withObject(history.Upload{Number: s.seal.Number, URL: c.bucket.URL("")}, s.object()),
-				Spare:   i > 0 && middle <= coveredTo && s.seal.Patches == nil,
+				Spare:   (isCovered || i > 0 && middle == 0) && s.seal.Patches == nil,
+				Foreign: s.logged == "",
 				Pruned:  s.pruned,
 				Missing: s.versions == nil && !s.pruned,
 			})
-			covered.Include(bounds)
+			whole.Include(bounds)
 		}
+		covered = append(covered, whole)
 	}
 	return l
 }
@@ -154,11 +194,21 @@ func (c *catalog) viewOf(p *part) *store.View {
 	return c.loader.Private(p.ref, c.listingOf([]*part{p}))
 }
 
-// partsOf returns the parts of a View that the archive has shown, by rank.
-func (c *catalog) partsOf(v *store.View) []*part {
-	value, _ := c.shown.Load(weak.Make(v))
-	parts, _ := value.([]*part)
-	return parts
+// A shownView is what the catalog has given to a View. It is never changed.
+type shownView struct {
+	parts    []*part   // by rank
+	findings s3.Object // the one that was applied
 }
 
-func (c *catalog) setParts(v *store.View, parts []*part) { c.shown.Store(weak.Make(v), parts) }
+func (c *catalog) shownOf(v *store.View) shownView {
+	value, _ := c.shown.Load(weak.Make(v))
+	shown, _ := value.(shownView)
+	return shown
+}
+
+// partsOf returns the parts of a View that the archive has shown, by rank.
+func (c *catalog) partsOf(v *store.View) []*part { return c.shownOf(v).parts }
+
+func (c *catalog) setParts(v *store.View, parts []*part) {
+	c.shown.Store(weak.Make(v), shownView{parts, c.shownOf(v).findings})
+}

@@ -23,7 +23,7 @@ func (c *catalog) BeginPrune(ctx context.Context, dryRun bool) error {
 	_, breaks, err := c.AuditLog()
 	for _, b := range breaks {
 		if !b.Acknowledged {
-			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore the pieces of that log, or delete an object that is not part of it", b)
+			return fmt.Errorf("nothing is deleted, because a hold may be lost: in the audit log, %v; restore the pieces of that log, or accept their loss with repair --accept", b)
 		}
 	}
 	if err != nil || dryRun {
@@ -69,22 +69,23 @@ func (c *catalog) Remove(ctx context.Context, f store.File, e store.AuditEntry) 
 	if locked != "" {
 		return fmt.Errorf("%s has got a lock during the prune: %s; repeat the command", c.bucket.URL(f.Name), locked)
 	}
-	// A reader ignores this object while the segment exists, so it hides nothing.
+	// The entry comes first, because only that explains the note and the missing object.
+	if err := c.Audit(e); err != nil {
+		return err
+	}
+	// The note is for the node, which does not read the audit logs of others.
+	ctx = context.WithoutCancel(ctx) // What is logged is also done.
 	note := fmt.Appendf(nil, "%s by %s: %s\n", e.Time.Format("2006-01-02 15:04:05Z"), e.By, e.Reason)
 	if err := c.bucket.Create(ctx, sibling(f.Name, removedSuffix), note); err != nil {
 		return err
 	}
-	// The entry comes first, so that nothing is deleted without one.
-	if err := c.Audit(e); err != nil {
-		return err
-	}
 	for _, o := range versions {
-		if err := c.bucket.Remove(context.WithoutCancel(ctx), o); err != nil { // What is logged is also done.
+		if err := c.bucket.Remove(ctx, o); err != nil {
 			return err
 		}
 	}
 	c.loader.SetPruned(f)
-	return c.reportLateHold(context.WithoutCancel(ctx), f)
+	return c.reportLateHold(ctx, f)
 }
 
 // reportLateHold logs a hold that has arrived during the deletion of a segment. No lock

@@ -144,7 +144,8 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 	if err := u.connect(ctx, a); err != nil {
 		return nil, err
 	}
-	// The audit log comes first, because it has the holds.
+	// The audit log comes first, because it has the holds, and the hashes of these segments.
+	due := u.dueSegments(a)
 	auditErr := u.uploadAudit(ctx, a)
 	if isOutage(auditErr) {
 		return nil, auditErr
@@ -153,19 +154,18 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 		holdErr := checkHoldIsLogged(v)
 		auditErr = cmp.Or(auditErr, holdErr)
 	}
-	m := background.Meter{Progress: store.Progress{Total: u.backlog(a).Bytes}, Report: progress}
-	fileErr, err = eachFile(ctx, a, func(f store.File) (stop bool, err error) {
-		if u.awaits(f) {
-			if err := u.upload(ctx, f); err != nil {
-				return errors.Is(err, store.ErrUnavailable), err
-			}
-			m.Add(uint64(f.Size))
-			f = f.Current()
-		}
+	fileErr, err = u.uploadSegments(ctx, a, due, progress)
+	if err != nil {
+		return cmp.Or(auditErr, fileErr), err
+	}
+	if auditErr == nil {
+		auditErr = u.uploadAudit(ctx, a)
+	}
+	holdErr, err := eachFile(ctx, a, func(f store.File) (stop bool, err error) {
 		err = u.updateLegalHold(ctx, f)
 		return isOutage(err), err
 	})
-	return cmp.Or(auditErr, fileErr), err
+	return cmp.Or(auditErr, fileErr, holdErr), err
 }
 
 // isOutage is false for a refused request. A missing permission for the audit log or for
@@ -224,22 +224,6 @@ func checkHoldIsLogged(v *store.View) error {
 func (u *uploader) awaits(f store.File) bool {
 	_, isLost := u.lost.Load(f.Name)
 	return isLost || f.AwaitsUpload(u.client.opts.URL)
-}
-
-func (u *uploader) upload(ctx context.Context, f store.File) error {
-	target := history.Upload{Number: f.Number, URL: u.client.opts.URL, Key: segmentKey(u.node, f), Size: f.Size}
-	t, err := u.client.newTransfer(ctx, f, target)
-	if err != nil {
-		return err
-	}
-	if err := t.send(ctx); err != nil {
-		return err
-	}
-	if err := noteUpload(f, t.upload); err != nil {
-		return err
-	}
-	u.lost.Delete(f.Name)
-	return nil
 }
 
 func noteUpload(f store.File, upload history.Upload) error {

@@ -132,7 +132,8 @@ func TestBucketHoldFailsUnlessItArrives(t *testing.T) {
 	wantFailure(t, node, "audit.log does not continue", "hold", "E2E", "--reason", "case 17", "--set", key)
 	e2e.Run(t, onBucket(t, s, plainURL), 0, "hold", "E2E", "--reason", "case 17")
 	e2e.Run(t, node, 1, append(e2e.ImportArgs(t, node, 101, 201), "--set", key)...)
-	if n := verdict(t, onBucket(t, s, plainURL), 0).Messages; n != 200 {
+	// The audit log in the bucket lacks the second segment.
+	if n := verdict(t, onBucket(t, s, plainURL), 1).Messages; n != 200 {
 		t.Errorf("the bucket has %d messages, want 200: a lost audit log stops no import and no upload", n)
 	}
 	if r := prune(t, onBucket(t, s, plainURL)); r.Removed != 0 || len(r.Held) != 1 {

@@ -29,7 +29,7 @@ var allowed = map[string][]string{
 
 	"store":                     {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
 	"store/block":               {"moldcast"},
-	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment"},
+	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment", "store/internal/verdict"},
 	"store/bucket/s3test":       {},
 	"store/cache":               {"moldcast", "store", "store/internal/disk", "store/internal/record"},
 	"store/compare":             {"moldcast", "store", "store/internal/ledger", "store/internal/record"},
