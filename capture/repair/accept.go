@@ -14,45 +14,45 @@ import (
 // settle ends the faults that are proved to cost nothing, and what the user accepts. It
 // adds the state afterwards to the report. The argument before is the last verification.
 func (j *Job) settle(ctx context.Context, a *store.Archive, before verify.Report, proof verify.Proof, r *Report) error {
-	v := a.Loaded(j.ours.Ref())
-	if len(before.Faults) == 0 && j.Accept == "" { // The seal has checked what was added.
-		r.Doubts = openDoubts(v.Info())
+	if len(before.Faults) == 0 && j.Accept == "" && !j.isPatch(a) { // The seal has checked what was added.
+		r.Doubts = openDoubts(a.Loaded(j.ours.Ref()).Info())
 		return nil
 	}
-	found, err := j.verify(ctx, a)
-	if err != nil {
-		return err
-	}
-	proved, unproved := found.Sort(v, proof)
-	if err := verify.Settle(ctx, v, proved, j.By, ""); err != nil {
-		return err
-	}
-	r.Acknowledged = proved
-	r.acceptable = len(unproved) > 0 && j.Accept == ""
-	if j.Accept != "" {
-		if err := j.accept(ctx, a, unproved, r); err != nil {
+	err := j.withResult(ctx, a, func(v *store.View, found verify.Report) error {
+		r.noteRemaining(found)
+		proved, unproved := found.Sort(v, proof)
+		if err := verify.Settle(ctx, v, proved, j.By, ""); err != nil {
 			return err
 		}
-	}
-	if len(proved)+len(r.Accepted) > 0 {
-		found, err = j.verify(ctx, a)
-		if err != nil {
+		r.Acknowledged = proved
+		if j.Accept == "" {
+			r.acceptable = len(unproved) > 0
+			return nil
+		}
+		if err := j.accept(a, len(unproved) > 0, r); err != nil {
 			return err
 		}
+		// The faults end last. After a crash in between, the recording is still incomplete.
+		return j.acceptFaults(ctx, v, unproved, r)
+	})
+	if err != nil || len(r.Acknowledged)+len(r.Accepted) == 0 {
+		return err
 	}
-	r.noteRemaining(found)
-	return nil
+	return j.withResult(ctx, a, func(_ *store.View, found verify.Report) error {
+		r.noteRemaining(found)
+		return nil
+	})
 }
 
-// accept records that the user accepts the open doubts and some faults. The recording keeps
-// an accepted doubt for them, so it is never complete.
-func (j *Job) accept(ctx context.Context, a *store.Archive, faults []store.Fault, r *Report) error {
+// accept records that the user accepts the open doubts. For faults the recording keeps
+// an accepted doubt, so it is never complete.
+func (j *Job) accept(a *store.Archive, hasFaults bool, r *Report) error {
 	w, err := j.record(a)
 	if err != nil {
 		return err
 	}
 	acceptErr := j.acceptDoubts(w, r)
-	if acceptErr == nil && len(faults) > 0 {
+	if acceptErr == nil && hasFaults {
 		all := moldcast.Range{First: 1, Next: max(w.View().Extent().Next, 2)}
 		w.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: all, Time: moldcast.StampOf(time.Now()), State: moldcast.Accepted})
 	}
@@ -63,8 +63,11 @@ func (j *Job) accept(ctx context.Context, a *store.Archive, faults []store.Fault
 	if err := j.seal(j.Hurry, a); err != nil {
 		return err
 	}
-	// The faults end last. After a crash in between, the recording is still incomplete.
-	if err := verify.Settle(ctx, w.View(), faults, j.By, j.Accept); err != nil {
+	return j.uploadPatch(a)
+}
+
+func (j *Job) acceptFaults(ctx context.Context, v *store.View, faults []store.Fault, r *Report) error {
+	if err := verify.Settle(ctx, v, faults, j.By, j.Accept); err != nil {
 		return err
 	}
 	for _, f := range faults {

@@ -177,9 +177,6 @@ func (j *Job) Run(ctx context.Context, a *store.Archive) (*Report, error) {
 	if report == nil {
 		return nil, err
 	}
-	if isPatch := a.Dir() != j.oursDir; err == nil && isPatch {
-		err = j.verifySelected(ctx, report)
-	}
 	if err == nil {
 		err = j.whatRemains(report)
 	}
@@ -201,6 +198,9 @@ func (j *Job) repair(ctx context.Context, a *store.Archive) (*Report, error) {
 	found, err = j.restoreFiles(ctx, a, found, report)
 	if err != nil {
 		return nil, err
+	}
+	if j.isPatch(a) {
+		found.Faults = append(found.Faults, j.ours.Info().Faults...)
 	}
 	w, err := j.record(a)
 	if err != nil {
@@ -290,19 +290,37 @@ func (j *Job) verify(ctx context.Context, a *store.Archive) (verify.Report, erro
 	return verify.Run(ctx, a, []store.Ref{j.ours.Ref()}, update)
 }
 
-// verifySelected verifies the archive of Select. A patch of a bucket has only the segments
-// of the recording, so it does not show the other faults of the bucket.
-func (j *Job) verifySelected(ctx context.Context, r *Report) error {
-	a, err := j.open(j.oursDir)
+// isPatch reports whether a only collects what is added to a bucket. It has the segments of
+// the recording, but not the audit logs, so only the bucket itself shows all faults.
+func (j *Job) isPatch(a *store.Archive) bool { return a.Dir() != j.oursDir }
+
+// uploadPatch makes the bucket show what a patch has sealed.
+func (j *Job) uploadPatch(a *store.Archive) error {
+	if !j.isPatch(a) || j.Upload == nil {
+		return nil
+	}
+	return j.Upload(j.Hurry, a)
+}
+
+// withResult verifies the repaired recording, and passes it to use. For a patch, that is
+// the recording in the bucket.
+func (j *Job) withResult(ctx context.Context, a *store.Archive, use func(*store.View, verify.Report) error) error {
+	if err := j.uploadPatch(a); err != nil {
+		return err
+	}
+	if j.isPatch(a) {
+		patched, err := j.open(j.oursDir)
+		if err != nil {
+			return err
+		}
+		defer patched.Close()
+		a = patched
+	}
+	found, err := j.verify(ctx, a)
 	if err != nil {
 		return err
 	}
-	defer a.Close()
-	found, err := j.verify(ctx, a)
-	if err == nil {
-		r.noteRemaining(found)
-	}
-	return err
+	return use(a.Loaded(j.ours.Ref()), found)
 }
 
 // audit writes one entry for all fills.

@@ -30,11 +30,10 @@ func countWrites(s *s3test.Server, stallAt int64) *atomic.Int64 {
 
 // killAfterEachWrite runs a command on a new archive for each of its writes, and kills it
 // right after that write. The functions get a machine that uses this archive.
-func killAfterEachWrite(t *testing.T, prepare, check func(dir string), args ...string) {
-	s := s3test.Start(t)
+func killAfterEachWrite(t *testing.T, s *s3test.Server, prepare func(dir, url string), check func(dir string), args ...string) {
 	newArchive := func(n int64) (dir string) {
 		url := fmt.Sprint(plainURL, n)
-		prepare(onBucket(t, s, url))
+		prepare(onBucket(t, s, url), url)
 		return onBucket(t, s, url, "TMPDIR="+t.TempDir()) // A killed repair leaves its files there.
 	}
 	dir := newArchive(0)
@@ -63,7 +62,7 @@ func TestRepairOfABucketSurvivesAKill(t *testing.T) {
 	peer := t.TempDir()
 	importRanges(t, peer, 1, 301)
 	args := []string{"repair", "E2E", "--from", filepath.Join(peer, "archive")}
-	prepare := func(dir string) { importRanges(t, dir, 1, 101, 201, 301) }
+	prepare := func(dir, _ string) { importRanges(t, dir, 1, 101, 201, 301) }
 	check := func(dir string) {
 		if !bytes.Equal(e2e.Exported(t, dir, "E2E", "--from-seq", "201"), e2e.BinaryFile(201, 301)) {
 			t.Error("the messages after the hole have changed")
@@ -72,14 +71,14 @@ func TestRepairOfABucketSurvivesAKill(t *testing.T) {
 		e2e.Recordings(t, dir, "default", 1)
 		e2e.WantComplete(t, dir, 301)
 	}
-	killAfterEachWrite(t, prepare, check, args...)
+	killAfterEachWrite(t, s3test.Start(t), prepare, check, args...)
 }
 
 func TestPruneOfABucketSurvivesAKill(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	args := []string{"prune", "--keep", "0s"}
-	prepare := func(dir string) { importRanges(t, dir, 1, 101, 101, 201) }
+	prepare := func(dir, _ string) { importRanges(t, dir, 1, 101, 101, 201) }
 	check := func(dir string) {
 		verdict(t, dir, 0) // A deletion is never a loss.
 		e2e.Run(t, dir, 0, "audit")
@@ -88,5 +87,5 @@ func TestPruneOfABucketSurvivesAKill(t *testing.T) {
 			t.Errorf("%d messages are left after the second prune", r.Messages)
 		}
 	}
-	killAfterEachWrite(t, prepare, check, args...)
+	killAfterEachWrite(t, s3test.Start(t), prepare, check, args...)
 }
