@@ -19,7 +19,6 @@
 //	--------------------------------------------------------------------------
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds;
 //	         a directory as a Backend
-//	--------------------------------------------------------------------------
 //	cores    verdict     the one function that says whether a recording is complete
 //	         info        the description of a recording
 //	         writeloop   when the journal is written and synced
@@ -53,12 +52,8 @@
 // reason "damaged" until a repair stores them again. Slots and seals count the unsequenced
 // packets, so their loss shows too. Everything else that a reader needs exists twice.
 //
-// # The verdict
-//
-// [View.Info] computes it from what is stored: holes, doubts (doubts.go), and the faults
-// that a reader has found (findings.go). [Archive.TakeInventory] adds the differences
-// between the audit log, the manifests and the files (directory_check.go). It reads the
-// whole log once, so the path of a message never calls it.
+// [View.Info] computes the verdict from holes, doubts and found damage. [Archive.TakeInventory]
+// adds the differences from the audit log. It reads that whole log, so a capture never waits for it.
 //
 // # Locks
 //

@@ -1,10 +1,8 @@
 package bucket
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,9 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
-	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
-	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
 // TakeInventory has nothing to do, because each listing is compared with the audit logs.
@@ -52,44 +48,10 @@ func (c *catalog) Inventory(v *store.View) store.Inventory {
 	return inventory
 }
 
-// checkSeals compares each seal with its copy in the segment. The hash in the audit log
-// covers only that copy, so a changed seal could otherwise hide a doubt.
-func (c *catalog) checkSeals(v *store.View, p *part) (faults []store.Fault, _ error) {
-	for _, s := range p.segments {
-		if s.versions == nil || s.seal.IsLost() {
-			continue
-		}
-		second, err := c.readTableSeal(s.object())
-		if errors.Is(err, store.ErrUnavailable) {
-			return nil, err
-		}
-		got, _ := json.Marshal(s.seal.Summary) // Both were read from JSON.
-		want, _ := json.Marshal(second.Summary)
-		if err != nil || bytes.Equal(got, want) { // The hash shows a damaged segment.
-			continue
-		}
-		f := store.NewFault(v.Ref(), sibling(s.key, sealSuffix), moldcast.Range{}, "it differs from its copy in the segment")
-		f.Remedy = verdict.AcceptOnly
-		f.ID = history.HashOf(slices.Concat(got, want))
-		c.mu.Lock()
-		if !c.logs.settled[f.ID] {
-			faults = append(faults, f)
-		}
-		c.mu.Unlock()
-	}
-	return faults, nil
-}
-
-// Check checks the seals, and compares all common messages of the nodes.
-// Joining has compared only the last ones.
+// Check compares all common messages of the nodes. Joining has compared only the last ones.
 func (c *catalog) Check(ctx context.Context, v *store.View) (faults []store.Fault, _ error) {
 	parts := c.partsOf(v)
 	for i, x := range parts {
-		changed, err := c.checkSeals(v, x)
-		if err != nil {
-			return nil, err
-		}
-		faults = append(faults, changed...)
 		for _, y := range parts[:i] {
 			switch result, err := compare.Views(ctx, c.viewOf(x), c.viewOf(y), ledger.Onward(0)); {
 			case errors.Is(err, store.ErrUnavailable):

@@ -1,7 +1,9 @@
 package verify
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +12,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -124,7 +127,28 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 			fault = fault.At(f.Bounds.Seqs())
 		}
 		k.add(fault, k.inventory.Settled[fault.ID])
+	default:
+		return k.checkDescription(f)
 	}
+	return nil
+}
+
+// checkDescription compares what the manifest or the bucket says about an unchanged segment
+// with the seal inside it. The hash covers only that seal, so an edit could hide a doubt.
+func (k *check) checkDescription(f store.File) error {
+	seal, err := segment.ReadSeal(f.Open)
+	if errors.Is(err, store.ErrUnavailable) {
+		return err
+	}
+	got, _ := json.Marshal(f.Summary) // Both were read from JSON.
+	want, _ := json.Marshal(seal.Summary)
+	if err != nil || bytes.Equal(got, want) { // After an error, the segment was pruned meanwhile.
+		return nil
+	}
+	fault := k.fault(f.Name, "its description was changed, and differs from the seal inside it")
+	fault.Remedy = verdict.AcceptOnly
+	fault.ID = history.HashOf(slices.Concat(got, want))
+	k.add(fault, k.inventory.Settled[fault.ID])
 	return nil
 }
 

@@ -52,7 +52,7 @@ var allowed = map[string][]string{
 	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
-	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/verdict", "store/snapshot"},
+	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/verdict", "store/snapshot"},
 
 	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/retention"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store"},
