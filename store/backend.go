@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
 // A Backend is the place where an archive lies: a directory, or a bucket. Only the
@@ -92,8 +93,9 @@ type Inventory struct {
 	Name     string // of the manifest
 	Err      error  // set if that file cannot be read
 	Breaks   []Break
-	Segments []File            // that readers use
-	Hashes   map[string]string // the SHA-256 of each segment by File.Name, or "" if it is lost
+	Segments []File                     // that readers use
+	Hashes   map[string]string          // the SHA-256 of each segment by File.Name, or "" if it is lost
+	Seals    map[string]segment.Summary // of the segments with a rank, whose File shows joined facts
 
 	Differences []Fault         // that TakeInventory has found
 	Settled     map[string]bool // the IDs of the faults that repairs have dealt with

@@ -6,7 +6,7 @@
 // # Layers
 //
 // Imports point down. A format knows nothing of an [Archive], and a job uses no lock of it.
-// Cores and formats lie in the folder internal. The package comments of formats give the bytes.
+// The formats lie in the folder internal, and their package comments give the bytes.
 //
 //	jobs     verify      proves that recordings are complete
 //	         restore     replaces a segment with its exact copy
@@ -19,9 +19,7 @@
 //	--------------------------------------------------------------------------
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds;
 //	         a directory as a Backend
-//	cores    verdict     the one function that says whether a recording is complete
-//	         info        the description of a recording
-//	         writeloop   when the journal is written and synced
+//	         verdict, info and writeloop are its parts that need no Archive
 //	--------------------------------------------------------------------------
 //	formats  journal     the file that is appended to, and its two slots
 //	         segment     one sealed Pebble table; its blocks are those of package block

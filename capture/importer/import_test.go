@@ -363,7 +363,7 @@ func TestCorpusImportAcceptsOnlyKnownProtocols(t *testing.T) {
 	want := []string{
 		"233.54.12.111:26477/000010059B 14757701..19009154 42",
 		"233.54.12.158:18024/000008367I 329712..344498 3",
-		"233.71.185.65:17510/1567326030 3474042..3781397 18",
+		"233.71.185.65:17510/1567326030 3466217..3781397 18", // A heartbeat comes first.
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)

@@ -340,8 +340,16 @@ func (j *Job) audit(a *store.Archive, filled []store.Fill) error {
 
 // whatRemains returns an error unless the recording is sound.
 func (j *Job) whatRemains(r *Report) error {
-	const advice = "name a source that proves it with --from, or use --accept --reason TEXT"
+	advice := "name a source that proves it with --from, or use --accept --reason TEXT"
+	if len(j.sources) > 0 {
+		advice = "a source proves that only with the same messages, and without the same doubt; name another one, or use --accept --reason TEXT"
+	}
+	if len(r.Faults) > 0 && verify.NeedsItsFile(r.Faults[0]) {
+		advice = "no source can prove that; copy the intact file back from a backup, or use --accept --reason TEXT"
+	}
 	switch {
+	case len(r.Remaining) > 0 && j.Accept != "":
+		return fmt.Errorf("%w; a hole cannot be accepted", j.holesRemain(r))
 	case len(r.Remaining) > 0:
 		return j.holesRemain(r)
 	case len(r.Faults) > 0 && r.acceptable:

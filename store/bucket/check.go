@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
 // TakeInventory has nothing to do, because each listing is compared with the audit logs.
@@ -39,10 +40,12 @@ func (c *catalog) Inventory(v *store.View) store.Inventory {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	inventory := store.Inventory{Hashes: map[string]string{}, Settled: c.logs.settled, Differences: c.differencesOf(v)}
+	inventory.Seals = map[string]segment.Summary{}
 	inventory.Segments = slices.Collect(v.Files())
 	for _, p := range c.partsOf(v) {
 		for _, s := range p.segments {
 			inventory.Hashes[s.key] = cmp.Or(s.logged, s.seal.SHA256)
+			inventory.Seals[s.key] = s.seal.Summary
 		}
 	}
 	return inventory

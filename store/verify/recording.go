@@ -120,7 +120,10 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 		k.faults = append(k.faults, k.fault(f.Name, fmt.Sprintf("the segment was recorded as %s; give the directory that name again", f.Recording)))
 	case isUnrecorded:
 	case found.SHA256 != want || f.IsLost():
-		fault := k.fault(f.Name, problem+"; every message has a copy that passes its checksum")
+		if f.Messages > 0 {
+			problem += "; every message has a copy that passes its checksum"
+		}
+		fault := k.fault(f.Name, problem)
 		fault.ID = history.HashOf([]byte(want + found.SHA256))
 		fault.Remedy = remedyOf(f)
 		if fault.Remedy == verdict.CompareRange {
@@ -136,11 +139,17 @@ func (k *check) checkSegment(ctx context.Context, f store.File) error {
 // checkDescription compares what the manifest or the bucket says about an unchanged segment
 // with the seal inside it. The hash covers only that seal, so an edit could hide a doubt.
 func (k *check) checkDescription(f store.File) error {
+	described, isListed := k.inventory.Seals[f.Name]
+	if f.Rank == 0 {
+		described = f.Summary
+	} else if !isListed { // A patch has borrowed it from a bucket, which is verified afterwards.
+		return nil
+	}
 	seal, err := segment.ReadSeal(f.Open)
 	if errors.Is(err, store.ErrUnavailable) {
 		return err
 	}
-	got, _ := json.Marshal(f.Summary) // Both were read from JSON.
+	got, _ := json.Marshal(described) // Both were read from JSON.
 	want, _ := json.Marshal(seal.Summary)
 	if err != nil || bytes.Equal(got, want) { // After an error, the segment was pruned meanwhile.
 		return nil

@@ -33,6 +33,9 @@ func (r Report) Needs() (messages moldcast.Set, all bool) {
 	return messages, all
 }
 
+// NeedsItsFile reports whether no comparison with a source can end a fault.
+func NeedsItsFile(f store.Fault) bool { return f.Remedy == verdict.AcceptOnly }
+
 // Sort divides the faults of the report on one recording. The unproved ones can only be
 // accepted. Faults in neither list need other files or messages.
 func (r Report) Sort(v *store.View, p Proof) (proved, unproved []store.Fault) {

@@ -122,6 +122,9 @@ func who() string {
 	if u, err := user.Current(); err == nil {
 		name = u.Username
 	}
+	if caller := os.Getenv("SUDO_USER"); caller != "" {
+		name = caller + " as " + name
+	}
 	if host, _ := os.Hostname(); host != "" {
 		name += "@" + host
 	}

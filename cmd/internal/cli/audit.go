@@ -42,6 +42,9 @@ func (e *env) audit(a *store.Archive, all bool) error {
 	if err != nil {
 		return err
 	}
+	if len(breaks) == 0 && !slices.ContainsFunc(entries, store.AuditEntry.BeginsLog) {
+		breaks = []store.Break{{Line: 1, Problem: "is missing: the log was deleted or begun anew"}}
+	}
 	listed := slices.DeleteFunc(append([]store.AuditEntry{}, entries...), func(x store.AuditEntry) bool { return x.Event.IsRoutine() && !all })
 	result := auditResult{listed, len(entries), len(breaks) == 0, append([]store.Break{}, breaks...)}
 	if err := e.printResult(result, func(w io.Writer) { e.printAudit(w, result) }); err != nil || result.OK {

@@ -106,6 +106,7 @@ func TestAcceptedFaultIsAuditedAndNeverComplete(t *testing.T) {
 	t.Parallel()
 	archive := flippable(t)
 	noError(t, os.Remove(filepath.Join(archive, "audit.log")))
+	mustExit(t, 1, archive, "audit")
 	mustExit(t, 1, archive, "repair", "FLIP")
 	mustExit(t, 2, archive, "repair", "FLIP", "--accept")
 	mustExit(t, 0, archive, "repair", "FLIP", "--accept", "--reason", "ticket 7")
@@ -250,6 +251,38 @@ func TestPeriodIsCompleteOnlyIfPacketsEncloseIt(t *testing.T) {
 		if got := periodVerdict(t, archive, "S", (t0 + c.from*ms).Time(), (t0 + c.to*ms).Time()); got != c.want {
 			t.Errorf("%d..%d ms is %s, want %s", c.from, c.to, got, c.want)
 		}
+	}
+}
+
+func TestTimeOfDayNeverMeansAnotherDayOfALongRecording(t *testing.T) {
+	t.Parallel()
+	var week []dgram // One message per hour, from 2016-09-13 20:50 UTC. That of 12:50 on the 15th is lost.
+	for q := 1; q <= 100; q++ {
+		if q != 41 {
+			week = append(week, dataTo(lineA, moldcast.Stamp(time.Duration(q-1)*time.Hour), q, 1))
+		}
+	}
+	archive := importOf(t, week...)
+	const day15 = moldcast.Stamp(30 * time.Hour) // Another channel begins on that day, and is complete.
+	other := captureFile(t, "other.pcap", dataOf("T", lineB, day15, 1, 1, "m"), dataOf("T", lineB, day15+day15/3, 2, 1, "m"), dataOf("T", lineB, day15+day15/2, 3, 1, "m"))
+	mustExit(t, 0, archive, "import", other, "--channel", "other")
+	for _, c := range []struct {
+		name, from, to string
+		code           int
+		period         string
+	}{
+		{"c/2016-09-14", "09:30", "16:00", 0, "2016-09-14 09:30:00 UTC to 2016-09-14 16:00"},
+		{"c/2016-09-15", "09:30", "16:00", 1, "2016-09-15 09:30:00 UTC to 2016-09-15 16:00"},
+		{"c/2016-09-14", "17:00", "16:00", 1, "2016-09-14 17:00:00 UTC to 2016-09-15 16:00"},
+		{"c/2016-09-15", "17:00", "16:00", 0, "2016-09-15 17:00:00 UTC to 2016-09-16 16:00"},
+		{"S", "2016-09-16 09:30", "16:00", 0, "2016-09-16 09:30:00 UTC to 2016-09-16 16:00"},
+		{"S", "09:30", "16:00", 2, ""},
+		{"other/2016-09-15", "09:30", "16:00", 0, ""},
+		{"2016-09-15", "09:30", "16:00", 1, ""},
+		{"c/yesterday", "09:30", "16:00", 2, ""},
+	} {
+		out, _ := mustExit(t, c.code, archive, "verify", c.name, "--strict", "--tz", "UTC", "--from-time", c.from, "--to-time", c.to)
+		wantMatch(t, out, c.period)
 	}
 }
 

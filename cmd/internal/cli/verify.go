@@ -8,7 +8,6 @@ import (
 	"io"
 	"math"
 
-	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -70,7 +69,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 		err = r.addRoots(ctx, a, within)
 	}
 	if err == nil {
-		err = e.printResult(r, r.print)
+		err = e.printResult(r, func(w io.Writer) { r.print(w, e.zone.Now().Location()) })
 	}
 	switch {
 	case err != nil:
@@ -95,34 +94,4 @@ func (r *verifyReport) addRoots(ctx context.Context, a *store.Archive, within mo
 		}
 	}
 	return nil
-}
-
-// print writes the findings, the hashes, and the verdict as the last line.
-func (r verifyReport) print(w io.Writer) {
-	several := len(r.Recordings) > 1
-	for _, f := range r.Notes {
-		fmt.Fprintln(w, "note:", f)
-	}
-	for _, f := range r.Faults {
-		fmt.Fprintln(w, "fault:", f)
-	}
-	for i, v := range r.Recordings {
-		for _, h := range v.HoleList {
-			fmt.Fprintln(w, "missing:", v.Ref(), h)
-		}
-		if several {
-			fmt.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
-		}
-	}
-	for _, root := range r.Roots {
-		if several {
-			fmt.Fprint(w, root.Session, " ")
-		}
-		fmt.Fprintf(w, "%d..%d %s\n", root.FirstSeq, root.LastSeq, root.Hash)
-	}
-	faults := ""
-	if len(r.Faults) > 0 {
-		faults = "; " + term.Count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
-	}
-	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
 }

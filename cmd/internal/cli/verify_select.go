@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -13,8 +14,11 @@ import (
 
 // runVerify verifies the recordings and the period that the arguments select.
 func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) (r verify.Report, err error) {
+	hasPeriod := f.FromTime.IsSet() || f.ToTime.IsSet()
 	choose := when.SelectWithCopies
-	if f.Strict {
+	if hasPeriod && len(names) > 0 && when.DateIn(names[0]) != "" {
+		choose = when.SelectWholeDays
+	} else if f.Strict {
 		choose = when.Select // The copy of a line is raw, so it is never complete.
 	}
 	refs, err := choose(a, e.zone.Now(), names...)
@@ -22,9 +26,12 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		return r, err
 	}
 	e.noteSelected(a, names, refs...)
-	hasPeriod := f.FromTime.IsSet() || f.ToTime.IsSet()
 	var periods map[store.Ref]verify.Period
 	if hasPeriod {
+		f, err = f.onDayOf(names)
+		if err != nil {
+			return r, err
+		}
 		periods, err = e.periodsOf(a, refs, f)
 		if err != nil {
 			return r, err
@@ -72,7 +79,24 @@ func (e *env) periodsOf(a *store.Archive, refs []store.Ref, f verifyFlags) (map[
 	return periods, nil
 }
 
-// periodOf resolves the times of day within a recording.
+// onDayOf makes the period begin on the date that the names select. A recording may span a week.
+func (f verifyFlags) onDayOf(names []string) (verifyFlags, error) {
+	if len(names) == 0 {
+		return f, nil
+	}
+	date := when.DateIn(names[0])
+	if slices.ContainsFunc(names, func(name string) bool { return when.DateIn(name) != date }) {
+		return f, usagef("--from-time, --to-time: want the same date in all names, or in none")
+	}
+	if f.FromTime.IsSet() {
+		f.FromTime = f.FromTime.OnDay(date)
+	} else {
+		f.ToTime = f.ToTime.OnDay(date)
+	}
+	return f, nil
+}
+
+// periodOf resolves the times of day within a recording. The end follows the beginning.
 func (e *env) periodOf(v *store.View, f verifyFlags) (p verify.Period, err error) {
 	now := e.zone.Now()
 	first, last := now, now
@@ -81,14 +105,17 @@ func (e *env) periodOf(v *store.View, f verifyFlags) (p verify.Period, err error
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}
-	if f.FromTime.IsSet() {
-		p.From = f.FromTime.From(first, last, now)
-		first = p.From
+	if leading := cmp.Or(f.FromTime, f.ToTime); leading.Repeats(first, last, now) {
+		return p, usagef("%v occurs on several days of %v; want a date, as in 'yesterday %[1]v'", leading, v.Ref())
 	}
+	if !f.FromTime.IsSet() {
+		return verify.Period{To: f.ToTime.Until(first, last, now)}, nil
+	}
+	p.From = f.FromTime.From(first, last, now)
 	if f.ToTime.IsSet() {
-		p.To = f.ToTime.Until(first, last, now)
+		p.To = f.ToTime.Next(p.From, now)
 	}
-	if f.FromTime.IsSet() && f.ToTime.IsSet() && !p.To.After(p.From) {
+	if f.ToTime.IsSet() && !p.To.After(p.From) {
 		return p, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 	}
 	return p, nil

@@ -78,7 +78,7 @@ func problemsOf(d httpd.Document) (problems []string) {
 	for _, c := range d.Served {
 		var damaged []string
 		for _, s := range c.Sessions {
-			if s.Fault != "" {
+			if s.Fault != "" || s.Verdict != "" && !s.Verdict.Sound() {
 				damaged = append(damaged, takeName(s.Session, s.Take))
 			}
 		}

@@ -32,6 +32,11 @@ func SelectWithCopies(a *store.Archive, now time.Time, names ...string) ([]store
 	return selector{archive: a, now: now, copies: true}.all(names)
 }
 
+// SelectWholeDays is Select, but a day selects every recording that has a part of it.
+func SelectWholeDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now, wholeDays: true}.all(names)
+}
+
 // SelectOne is Select for a name that must mean one recording.
 func SelectOne(a *store.Archive, now time.Time, name string) (store.Ref, error) {
 	refs, err := Select(a, now, name)
@@ -44,10 +49,20 @@ func SelectOne(a *store.Archive, now time.Time, name string) (store.Ref, error) 
 	return refs[0], nil
 }
 
+// DateIn returns the date in a name such as "itch/2026-12-23", or "".
+func DateIn(name string) string {
+	word := name[strings.LastIndexByte(name, '/')+1:]
+	if _, err := time.Parse(time.DateOnly, word); err != nil {
+		return ""
+	}
+	return word
+}
+
 type selector struct {
-	archive *store.Archive
-	now     time.Time
-	copies  bool
+	archive   *store.Archive
+	now       time.Time
+	copies    bool
+	wholeDays bool
 }
 
 func (s selector) all(names []string) (refs []store.Ref, err error) {
@@ -71,8 +86,7 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 	if !hasChannel {
 		channel, word = "", name
 	}
-	_, dateErr := time.Parse(time.DateOnly, word)
-	meansTime := word == "latest" || word == "yesterday" || dateErr == nil
+	meansTime := word == "latest" || word == "yesterday" || DateIn(word) != ""
 	if findErr == nil {
 		return []store.Ref{ref}, nil
 	}
@@ -84,7 +98,7 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 		return nil, err
 	}
 	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.FirstTime == nil || hasChannel && !i.In(channel) })
-	selected := selectByTime(candidates(infos, channel), word, s.now)
+	selected := s.byTime(candidates(infos, channel), word)
 	for _, info := range selected {
 		refs = append(refs, info.Ref())
 	}
@@ -142,16 +156,16 @@ func selectLatest(infos []store.Info) (selected []store.Info) {
 	return selected
 }
 
-func selectByTime(infos []store.Info, word string, now time.Time) []store.Info {
+func (s selector) byTime(infos []store.Info, word string) []store.Info {
 	if word == "latest" {
 		return selectLatest(infos)
 	}
-	dayOf := func(t *time.Time) string { return t.In(now.Location()).Format(time.DateOnly) }
+	dayOf := func(t *time.Time) string { return t.In(s.now.Location()).Format(time.DateOnly) }
 	day := word
 	if word == "yesterday" {
 		day = ""
 		for _, info := range infos {
-			if first := dayOf(info.FirstTime); first < dayOf(&now) {
+			if first := dayOf(info.FirstTime); first < dayOf(&s.now) {
 				day = max(day, first)
 			}
 		}
@@ -164,8 +178,8 @@ func selectByTime(infos []store.Info, word string, now time.Time) []store.Info {
 			spanning = append(spanning, info)
 		}
 	}
-	if len(began) > 0 {
-		return began
+	if s.wholeDays || len(began) == 0 {
+		return append(spanning, began...)
 	}
-	return spanning
+	return began
 }

@@ -92,6 +92,28 @@ func (t Time) Until(first, last, now time.Time) time.Time {
 	return before
 }
 
+// OnDay gives a time of day a date, YYYY-MM-DD. Other times stay as they are.
+func (t Time) OnDay(date string) Time {
+	if t.day == "" {
+		t.day = date
+	}
+	return t
+}
+
+// Repeats reports whether t is a time of day that occurs on several days from first to last.
+func (t Time) Repeats(first, last, now time.Time) bool {
+	const nextDay = 2 * time.Hour // A change of the clocks repeats a time sooner.
+	_, once := t.around(first, now)
+	_, twice := t.around(once.Add(nextDay), now)
+	return twice.After(once) && !twice.After(last)
+}
+
+// Next returns the first occurrence of a time of day after an instant, or else the time itself.
+func (t Time) Next(instant, now time.Time) time.Time {
+	_, after := t.around(instant.Add(1), now)
+	return after
+}
+
 func sameDay(a, b, now time.Time) bool {
 	return a.In(now.Location()).Format(time.DateOnly) == b.In(now.Location()).Format(time.DateOnly)
 }

@@ -70,6 +70,9 @@ type AuditEntry struct {
 	Recordings []Listed `json:"recordings,omitempty"`
 }
 
+// BeginsLog reports whether e is the first entry of an archive.
+func (e AuditEntry) BeginsLog() bool { return e.Event == AuditCreated }
+
 // Settles reports whether e ends a fault. Its SHA256 is then the ID of that fault.
 func (e AuditEntry) Settles() bool { return e.Event == AuditAcknowledged || e.Event == AuditAccepted }
 

@@ -170,7 +170,7 @@ func BreakFault(b Break) verdict.Fault {
 
 // LostBeginning returns the fault of a log that is missing or was restarted.
 func (x *Inventory) LostBeginning() (f verdict.Fault, isLost bool) {
-	f = verdict.Fault{File: disk.AuditFile, Problem: "the file is missing, or it has lost its beginning", Remedy: verdict.AcceptOnly}
+	f = verdict.Fault{File: disk.AuditFile, Problem: "the file is missing, or it has lost its beginning; if a backup has it, copy it back before a repair", Remedy: verdict.AcceptOnly}
 	f.ID = idOf(f)
 	return f, x.entries == 0 || x.isRestarted
 }

@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// print writes the findings, the hashes, and the verdict as the last line.
+func (r verifyReport) print(w io.Writer, zone *time.Location) {
+	several := len(r.Recordings) > 1
+	for _, f := range r.Notes {
+		fmt.Fprintln(w, "note:", f)
+	}
+	for _, f := range r.Faults {
+		fmt.Fprintln(w, "fault:", f)
+	}
+	period := ""
+	for i, v := range r.Recordings {
+		if own := describePeriod(v.Period, zone); own != period {
+			period = own
+			fmt.Fprintln(w, "period:", period)
+		}
+		for _, h := range v.HoleList {
+			fmt.Fprintln(w, "missing:", v.Ref(), h)
+		}
+		if several {
+			fmt.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
+		}
+	}
+	for _, root := range r.Roots {
+		if several {
+			fmt.Fprint(w, root.Session, " ")
+		}
+		fmt.Fprintf(w, "%d..%d %s\n", root.FirstSeq, root.LastSeq, root.Hash)
+	}
+	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
+		fmt.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
+	}
+	faults := ""
+	if len(r.Faults) > 0 {
+		faults = "; " + term.Count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
+	}
+	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
+}
+
+func needsSource(r verify.Recording) bool {
+	isOpen := func(d moldcast.Doubt) bool { return d.State == moldcast.Open }
+	return len(r.HoleList) > 0 || slices.ContainsFunc(r.Doubts, isOpen)
+}
+
+// describePeriod shows which day and zone the typed times have got.
+func describePeriod(p *verify.Period, zone *time.Location) string {
+	if p == nil {
+		return ""
+	}
+	describe := func(t time.Time, open string) string {
+		if t.IsZero() {
+			return open
+		}
+		return t.In(zone).Format("2006-01-02 15:04:05.999999999 MST")
+	}
+	return fmt.Sprintf("from %s to %s", describe(p.From, "the beginning"), describe(p.To, "the end"))
+}
