@@ -223,6 +223,19 @@ func damagedFlow(t *testing.T, to netip.AddrPort, edit func(record []byte) []byt
 	return tempFile(t, "damaged.pcap", out)
 }
 
+// withoutIPSums returns a file as it is captured where the network card computes these checksums.
+func withoutIPSums(t *testing.T, path string) string {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const fileHeader = 24
+	for record := b[fileHeader:]; len(record) > 0; record = record[16+binary.LittleEndian.Uint32(record[atCaptured:]):] {
+		clear(record[atIP+10:][:2])
+	}
+	return tempFile(t, "offloaded.pcap", b)
+}
+
 func TestAGroupThatCannotBeExaminedIsAFault(t *testing.T) {
 	cutAt := func(size int) func([]byte) []byte {
 		return func(record []byte) []byte {
@@ -258,6 +271,7 @@ func TestAGroupThatCannotBeExaminedIsAFault(t *testing.T) {
 			mustImport(t, archiveDir(t), config{}, damagedFlow(t, client, edit))
 		})
 	}
+	importFaulty(t, archiveDir(t), config{}, withoutIPSums(t, damagedFlow(t, lineB, cutAt(atUDP+20))))
 	for _, service := range []string{"10.0.0.1:53", "224.0.0.251:5353", "224.0.1.129:319"} {
 		file := damagedFlow(t, netip.MustParseAddrPort(service), cutAt(atUDP+20))
 		if notes := importEach(t, archiveDir(t), config{}, file); notes != "" {
