@@ -21,12 +21,18 @@ type Period struct {
 	// Narrow sets these. They say that a stored packet, or the bound of the session, closes that side.
 	HasStart bool `json:"has_start"`
 	HasEnd   bool `json:"has_end"`
+
+	// IsOutside says that the open side of the period lies beyond all packets. Narrow sets it.
+	IsOutside bool `json:"is_outside,omitempty"`
+
+	// IsOptional makes Narrow leave out the recording, unless it has a loss or a doubt in the period.
+	IsOptional bool `json:"-"`
 }
 
-// Overlaps reports whether a recording may have messages of the period. A lost one has no times.
+// Overlaps reports whether the stored messages of a recording reach into the period.
 func (p Period) Overlaps(i store.Info) bool {
 	if i.FirstTime == nil {
-		return !i.Verdict.Sound()
+		return false
 	}
 	beginsInTime := p.To.IsZero() || i.FirstTime.Before(p.To)
 	return beginsInTime && !i.LastTime.Before(p.From)
@@ -52,6 +58,7 @@ func (r *Report) Narrow(ctx context.Context, a *store.Archive, periods map[store
 		}
 		recording.narrow(e)
 	}
+	r.Recordings = slices.DeleteFunc(r.Recordings, func(r Recording) bool { return r.Period.IsOptional && r.Verdict.Sound() })
 	r.sum()
 	return nil
 }
@@ -66,6 +73,45 @@ type enclosure struct {
 	// inside reaches from the lowest message that has arrived within or after the period, to
 	// the highest one within or before it. A wrong time thereby never makes seqs narrower.
 	inside moldcast.Range
+
+	start, end border
+}
+
+// longestSilence exceeds the heartbeat interval of each feed.
+const longestSilence = time.Minute
+
+// A border collects the packets on both sides of one end of the period. Distances count
+// outwards, so a packet inside has a negative one.
+type border struct {
+	outside, inside int
+	outer, inner    time.Duration // the smallest distance on each side
+}
+
+func (b *border) add(distance time.Duration) {
+	if distance >= 0 {
+		b.outer = smallest(b.outer, distance, b.outside)
+		b.outside++
+	} else {
+		b.inner = smallest(b.inner, -distance, b.inside)
+		b.inside++
+	}
+}
+
+func smallest(least, next time.Duration, count int) time.Duration {
+	if count == 0 {
+		return next
+	}
+	return min(least, next)
+}
+
+// isCertain is false if only one packet lies outside, far from all others. Its time may be wrong.
+func (b *border) isCertain() bool {
+	return b.outside > 1 || b.inside > 0 && b.outer <= longestSilence-b.inner
+}
+
+func (e *enclosure) addTime(at moldcast.Stamp) {
+	e.start.add(time.Duration(e.from - at))
+	e.end.add(time.Duration(at - e.to))
 }
 
 // checked also has the messages that enclose the period, because a join may lie next to them.
@@ -82,11 +128,17 @@ func enclose(ctx context.Context, v *store.View, p Period) (*enclosure, error) {
 	if err := e.readMarks(ctx); err != nil {
 		return nil, err
 	}
+	end, hasEnded := v.Ended()
+	// Nothing precedes message 1 or follows an End of Session, whatever their times are.
+	e.HasStart = e.HasStart && (e.start.isCertain() || v.Info().NeverRecorded == 0)
+	e.HasEnd = e.HasEnd && (e.end.isCertain() || hasEnded && e.seqs.Next == end)
 	if p.From.IsZero() {
-		e.HasStart = v.Info().NeverRecorded == 0
+		e.IsOutside = e.end.inside == 0
+		e.HasStart = v.Info().NeverRecorded == 0 && !e.IsOutside
 	}
 	if p.To.IsZero() {
-		_, e.HasEnd = v.Ended()
+		e.IsOutside = e.start.inside == 0
+		e.HasEnd = hasEnded && !e.IsOutside
 	}
 	return e, nil
 }
@@ -107,6 +159,7 @@ func (e *enclosure) readMessages(ctx context.Context) error {
 		}
 		if p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
 			e.addPacket(p.Range(), p.Time)
+			e.addTime(p.Time)
 		}
 	}
 	return ctx.Err()
@@ -149,6 +202,7 @@ func (e *enclosure) readMarks(ctx context.Context) error {
 		if m.Unnumbered || m.Kind == moldcast.Unsequenced {
 			continue
 		}
+		e.addTime(m.Stamp)
 		if !e.From.IsZero() && m.Stamp <= e.from && m.Next <= e.inside.First {
 			e.HasStart = true
 			e.seqs.First = max(e.seqs.First, m.Next)

@@ -20,12 +20,13 @@ const (
 	labelNoEnd    = "no End of Session"
 	labelNoBefore = "no packet before the period"
 	labelNoAfter  = "no packet after the period"
+	labelOutside  = "no packet in the period"
 	labelAccepted = "accepted"
 	labelJoin     = "unchecked join"
 	labelLoss     = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, rawCaveat}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -95,6 +96,9 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	period := cmp.Or(r.Period, &verify.Period{})
 	if period.From.IsZero() && r.NeverRecorded > 0 {
 		add(labelLate, fmt.Sprintf("1..%d", r.NeverRecorded))
+	}
+	if period.IsOutside {
+		add(labelOutside, "")
 	}
 	if !period.From.IsZero() && !period.HasStart {
 		add(labelNoBefore, "")

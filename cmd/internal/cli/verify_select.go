@@ -47,34 +47,33 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 	return r, r.Narrow(ctx, a, periods, len(names) == 0)
 }
 
-// periodsOf returns the period of each recording that has a part in it. Of a channel without
-// one it keeps a recording, because a channel that has missed the period is not complete.
+// periodsOf returns the period of each recording that has a part in it, or may have lost one.
+// If no recording of a channel has a part, one is kept, because that period is not complete.
 func (e *env) periodsOf(a *store.Archive, refs []store.Ref, f verifyFlags) (map[store.Ref]verify.Period, error) {
 	if err := a.TakeInventory(refs...); err != nil {
 		return nil, err
 	}
-	periods := map[store.Ref]verify.Period{}
-	outside := map[string]store.Ref{} // the last one of each channel
-	hasPart := map[string]bool{}
+	channels := map[string][]store.Info{}
 	for _, v := range a.Views() {
-		ref := v.Ref()
-		if len(refs) > 0 && !slices.Contains(refs, ref) {
-			continue
+		if len(refs) == 0 || slices.Contains(refs, v.Ref()) {
+			channels[v.Ref().Channel] = append(channels[v.Ref().Channel], v.Info())
 		}
-		p, err := e.periodOf(v, f)
-		if err != nil {
-			return nil, err
-		}
-		periods[ref] = p
-		if p.Overlaps(v.Info()) {
-			hasPart[ref.Channel] = true
-			continue
-		}
-		delete(periods, outside[ref.Channel])
-		outside[ref.Channel] = ref
 	}
-	for channel := range hasPart {
-		delete(periods, outside[channel])
+	periods := map[store.Ref]verify.Period{}
+	for _, infos := range channels {
+		isJudged := map[verify.Period]bool{} // A time of day gives each day its own period.
+		for _, info := range slices.Backward(infos) {
+			p, err := e.periodOf(a.Loaded(info.Ref()), f)
+			if err != nil {
+				return nil, err
+			}
+			hasOther := isJudged[p] || slices.ContainsFunc(infos, p.Overlaps)
+			isJudged[p] = true
+			p.IsOptional = hasOther && !p.Overlaps(info)
+			if !p.IsOptional || !info.Verdict.Sound() {
+				periods[info.Ref()] = p
+			}
+		}
 	}
 	return periods, nil
 }
