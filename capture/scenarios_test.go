@@ -119,6 +119,7 @@ func scenarios() []scenario {
 			x.servers = []serving{{restart: 0.4}}
 			x.tune = func(c *Config) { c.Receiver.Arbiter.Gap.Budget = 10 * time.Second }
 			x.requests, x.after = 25, 20*time.Second
+			x.aside = 0.01 // The server cannot prove the join, and each try yields a full answer.
 			x.lost = func(w *world) moldcast.Range {
 				first := w.seen[sess].Missing(moldcast.Range{First: 1, Next: w.n + 1})[0].First
 				return moldcast.Range{First: first, Next: w.low}

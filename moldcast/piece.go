@@ -2,6 +2,7 @@ package moldcast
 
 import (
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -84,6 +85,36 @@ type Held struct {
 	Ended             bool
 	End               Seq // one past the last message, when Ended
 	Floor             Seq // retention has deleted all messages below it; may be 0
+}
+
+// WidenedJoins returns the joins that have lost a side to damage. Each then reaches to the
+// stored neighbours, because a source would prove nothing with a side that it has supplied.
+func (h Held) WidenedJoins() (widened []Doubt) {
+	var damaged, missing Set
+	for _, hole := range h.Holes {
+		missing.Add(hole.Range)
+		if hole.Reason == Damaged {
+			damaged.Add(hole.Range)
+		}
+	}
+	for _, d := range h.Joins {
+		if !damaged.Contains(d.Range.First) && !damaged.Contains(d.Range.Next-1) {
+			continue
+		}
+		wide := Doubt{Reason: d.Reason, Range: d.Range}
+		for _, r := range missing.Ranges() {
+			if r.Contains(d.Range.First) {
+				wide.Range.First = max(r.First-1, h.First, 1)
+			}
+			if r.Contains(d.Range.Next - 1) {
+				wide.Range.Next = r.Next + 1
+			}
+		}
+		if !slices.ContainsFunc(h.Joins, func(o Doubt) bool { return o.Range == wide.Range }) {
+			widened = append(widened, wide)
+		}
+	}
+	return widened
 }
 
 // TimeOrNil is Time for JSON. It returns nil if s is unknown.

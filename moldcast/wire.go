@@ -235,3 +235,31 @@ func ParseRequest(b []byte) (Request, error) {
 func AppendRequest(dst []byte, r Request) []byte {
 	return AppendHeader(dst, r.Session, r.First, min(r.Count, MaxCount))
 }
+
+// AskCount is the count of a request that also asks for the server's own unchecked joins.
+// This is our extension. Any other server sees an ordinary request. A moldtape server with
+// such joins adds their range to its answer, so that two nodes do not prove the same join.
+const AskCount = 251
+
+// UncheckedSize is the number of bytes that AppendUnchecked adds.
+const UncheckedSize = len(uncheckedTag) + 16
+
+const uncheckedTag = "moldtape unchecked"
+
+// AppendUnchecked adds a range of unchecked joins to an answer: a tag, First and Next.
+func AppendUnchecked(answer []byte, r Range) []byte {
+	answer = append(answer, uncheckedTag...)
+	answer = binary.BigEndian.AppendUint64(answer, uint64(r.First))
+	return binary.BigEndian.AppendUint64(answer, uint64(r.Next))
+}
+
+// CutUnchecked is the reverse of AppendUnchecked. Call it only if Parse returns ErrTrailing,
+// because a message may have the same bytes.
+func CutUnchecked(answer []byte) (packet []byte, r Range) {
+	at := len(answer) - UncheckedSize
+	if at < 0 || string(answer[at:at+len(uncheckedTag)]) != uncheckedTag {
+		return answer, r
+	}
+	numbers := answer[at+len(uncheckedTag):]
+	return answer[:at], Range{First: Seq(binary.BigEndian.Uint64(numbers)), Next: Seq(binary.BigEndian.Uint64(numbers[8:]))}
+}

@@ -52,12 +52,13 @@ var (
 // A reader is one client of a StreamServer. The goroutine of run owns it.
 type reader struct {
 	*link
-	server  *StreamServer
-	host    netip.Addr // invalid unless the connection is TCP
-	since   time.Time
-	session moldcast.Session // the client's name for the recording
-	chunk   *chunk
-	offset  int // of the next message in chunk
+	server    *StreamServer
+	host      netip.Addr // invalid unless the connection is TCP
+	since     time.Time
+	session   moldcast.Session // the client's name for the recording
+	chunk     *chunk
+	offset    int            // of the next message in chunk
+	unchecked moldcast.Range // that the client was told
 
 	// The owner changes these only under the mutex of the server.
 	info   ReaderInfo
@@ -234,6 +235,7 @@ func (r *reader) sendMessages(moved bool) {
 	switch missing, lost := r.holeAt(r.info.Next, err); {
 	case err == nil:
 		s.locked(func() { r.info.State = ReaderHistory })
+		r.declareJoins()
 		if r.write(c.frames) {
 			s.locked(func() {
 				s.stats.Chunks++
@@ -253,5 +255,13 @@ func (r *reader) sendMessages(moved bool) {
 		r.write(soup.AppendGap(nil, missing))
 	default:
 		r.sleep(gapPoll)
+	}
+}
+
+// declareJoins keeps a client from using the next messages as a proof, if they are in doubt here.
+func (r *reader) declareJoins() {
+	if unchecked := uncheckedIn(r.feed.rec); unchecked != r.unchecked && !unchecked.Empty() {
+		r.unchecked = unchecked
+		r.write(soup.AppendUnchecked(nil, unchecked))
 	}
 }

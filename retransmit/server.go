@@ -29,6 +29,14 @@ type Held interface {
 	Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error)
 }
 
+// uncheckedIn returns a range with all unchecked joins of a take. Only a recording has any.
+func uncheckedIn(h Held) moldcast.Range {
+	if recording, ok := h.(interface{ Unchecked() moldcast.Range }); ok {
+		return recording.Unchecked()
+	}
+	return moldcast.Range{}
+}
+
 // View is a take from which requests are answered.
 type View interface {
 	Held
@@ -223,7 +231,18 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	}
 	count := int(min(moldcast.Seq(r.Count), head-r.First, moldcast.MaxCount))
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
-	packet, n, err := v.Append(header, r.First, count, moldcast.PayloadSize(s.cfg.MTU)-len(header), cold)
+	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
+	var unchecked moldcast.Range
+	if r.Count == moldcast.AskCount {
+		unchecked = uncheckedIn(v) // A join is stored before its messages, so it is read after the head.
+	}
+	if !unchecked.Empty() {
+		room -= moldcast.UncheckedSize
+	}
+	packet, n, err := v.Append(header, r.First, count, room, cold)
+	if n > 0 && !unchecked.Empty() {
+		packet = moldcast.AppendUnchecked(packet, unchecked)
+	}
 	switch {
 	case !cold && errors.Is(err, store.ErrCold):
 		return outcome{why: onDisk, messages: n}

@@ -20,7 +20,7 @@ func (r *Recording) AddDoubt(d moldcast.Doubt) {
 			r.mayHaveLoss = true
 		}
 		isExplained := d.Reason == moldcast.Dropped && (l.Ended() || r.headShownAt > d.Time)
-		return !isExplained && setDoubts(l, l.Doubts.With(d))
+		return !isExplained && l.SetDoubts(l.Doubts.With(d))
 	})
 }
 
@@ -30,7 +30,7 @@ func (r *Recording) EndDoubt(d moldcast.Doubt) {
 	isSame := func(o moldcast.Doubt) bool {
 		return o.Reason == d.Reason && o.State == d.State && (o.Range == d.Range || !d.IsJoin())
 	}
-	r.update(func(l *ledger.Ledger) bool { return setDoubts(l, l.Doubts.Without(isSame)) })
+	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Without(isSame)) })
 }
 
 // showHead notes that a packet has named the head at a time. What was lost before is a hole
@@ -40,7 +40,7 @@ func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
 	if !r.mayHaveLoss || r.writer.opts.Batch {
 		return
 	}
-	if setDoubts(l, l.Doubts.Without(func(d moldcast.Doubt) bool { return d.IsOpenLoss() && d.Time < at })) {
+	if l.SetDoubts(l.Doubts.Without(func(d moldcast.Doubt) bool { return d.IsOpenLoss() && d.Time < at })) {
 		r.reviseFacts(l)
 	}
 	r.mayHaveLoss = slices.ContainsFunc(l.Doubts, moldcast.Doubt.IsOpenLoss)
@@ -48,12 +48,11 @@ func (r *Recording) showHead(l *ledger.Ledger, at moldcast.Stamp) {
 
 // SettleDoubt records that a repair has proved or accepted a doubt. The state of d says which.
 func (r *Recording) SettleDoubt(d moldcast.Doubt) {
-	r.update(func(l *ledger.Ledger) bool { return setDoubts(l, l.Doubts.Settle(d)) })
+	r.update(func(l *ledger.Ledger) bool { return l.SetDoubts(l.Doubts.Settle(d)) })
 }
 
-// setDoubts reports whether the doubts have changed.
-func setDoubts(l *ledger.Ledger, doubts ledger.Doubts) bool {
-	changed := !slices.Equal(l.Doubts, doubts)
-	l.Doubts = doubts
-	return changed
+// Unchecked returns a range with all joins that are not proved, or the zero range.
+func (v *View) Unchecked() (r moldcast.Range) {
+	v.locked(func(h *holdings) { r = h.ledger.Doubts.JoinBounds() })
+	return r
 }

@@ -125,7 +125,7 @@ func (r *Recording) open() (err error) {
 		h.writtenElsewhere = false
 		r.writer.setOpen(r, true)
 		r.mayHaveLoss = true
-		if setDoubts(&h.ledger, h.ledger.Doubts.Abandoned()) {
+		if h.ledger.SetDoubts(h.ledger.Doubts.Abandoned()) {
 			r.reviseFacts(&h.ledger)
 		}
 	})

@@ -50,7 +50,7 @@ func (im *importer) channel(name string, f feed.Framing) *channel {
 		Feed: props, Offline: true, KeepOpen: true, Gap: gap.Config{Budget: gap.Forever},
 		Refused:   func(r arbiter.Recording, p *arbiter.Packet) { r.(*take).refuse(p) },
 		Unchecked: func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).AddDoubt(d) },
-		Proved:    func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).EndDoubt(d) },
+		Proved:    func(r arbiter.Recording, d moldcast.Doubt) { r.(*take).endJoin(d) },
 	}, sink{c})
 	im.channels = append(im.channels, c)
 	return c

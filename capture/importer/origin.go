@@ -32,6 +32,13 @@ func (t *take) beginChange() error {
 	return err
 }
 
+// endJoin ends a join that a file has proved. The file may be wrong, so the audit log names it.
+func (t *take) endJoin(d moldcast.Doubt) {
+	if t.beginChange() == nil {
+		t.EndDoubt(d)
+	}
+}
+
 // addsTo reports whether a range has a message that t lacks.
 func (t *take) addsTo(r moldcast.Range) bool {
 	part, isStored := t.View().Covers(r)

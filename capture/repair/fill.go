@@ -114,6 +114,9 @@ func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Rep
 // take. The result is always valid, and it is durable once the recording is closed.
 func (f *filler) run(ctx context.Context, sources []source) error {
 	w, log := f.w, f.log
+	for _, d := range w.Held().WidenedJoins() {
+		w.AddDoubt(d)
+	}
 	for _, src := range sources {
 		err := f.useSource(ctx, src)
 		if f.fatal == nil {

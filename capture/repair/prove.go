@@ -194,6 +194,9 @@ func (f *filler) extendForwards(ctx context.Context, src source) error {
 		if err != nil {
 			return err
 		}
+		if len(pieces) > 0 && overlapsAny(src.Doubts(), step) {
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: held.Head - 1, Next: src.Doubts()[0].Next}})
+		}
 		slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
 		if err := f.store(ctx, src, pieces); err != nil || !f.delivered.Contains(step.Next-1) {
 			return err

@@ -39,6 +39,8 @@ type server struct {
 	known     moldcast.Seq // a message that it has sent; the highest one that began an answer
 	knownData []byte
 	streamErr error // of the last connection, unless a message has arrived since
+
+	unchecked moldcast.Range // that it has declared
 }
 
 // errSilent means that a server has sent nothing for its whole budget.
@@ -79,8 +81,8 @@ func (s *server) Coverage() []moldcast.Range {
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
 
-// Doubts is empty, because the protocols cannot carry them.
-func (s *server) Doubts() []moldcast.Range { return nil }
+// Doubts is valid after Reach. Only a moldtape server declares any.
+func (s *server) Doubts() []moldcast.Range { return []moldcast.Range{s.unchecked} }
 
 // Reach waits for one message.
 func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error {
@@ -95,6 +97,7 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
 	f := s.newFetch(among, func(moldcast.Piece) error { return receiver.ErrDone })
+	f.asks = true
 	if err := f.run(ctx, limit, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
 	}
@@ -126,6 +129,7 @@ type fetch struct {
 	*server
 	wanted  moldcast.Set // and not received yet
 	deliver func(moldcast.Piece) error
+	asks    bool // for the server's unchecked joins
 
 	quietSince time.Time
 	err        error // of deliver
@@ -147,6 +151,7 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 	}
 	cfg := f.config
 	cfg.EnsureDefaults()
+	cfg.AlwaysAsks = f.asks
 	cfg.Arbiter.KeepOpen = true
 	cfg.Arbiter.Compared = true
 	cfg.Arbiter.Gap.Budget = budget
@@ -183,6 +188,7 @@ func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilenc
 		}
 		return err
 	})
+	f.unchecked = cmp.Or(r.Arbiter.SourceUnchecked, f.unchecked)
 	if err != nil {
 		return err
 	}

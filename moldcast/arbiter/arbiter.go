@@ -26,6 +26,9 @@ const (
 type Arbiter struct {
 	Counters Counters
 
+	// SourceUnchecked is the last Answer.Unchecked that was not empty.
+	SourceUnchecked moldcast.Range
+
 	cfg  Config
 	sink Sink
 	now  moldcast.Instant // of the call in progress

@@ -156,12 +156,16 @@ func (t *Take) sendCheck(source int) {
 	if len(t.session.takes) == 1 && t.session.runs == 0 {
 		c.older = max(t.lowest, t.firstMissing()-1)
 	}
+	request := t.requestOne
+	if c.match != Same && t.firstMissing() < t.lowest { // The source is to supply all that precedes a late join.
+		request = t.requestProof
+	}
 	// A server that is slightly behind holds the newest message one round later.
 	if c.tries%2 == 0 || c.newest != c.older && !t.arbiter.cfg.Gap.Sources[source].Stream {
-		t.requestOne(source, c.newest, t.sender)
+		request(source, c.newest, t.sender)
 	}
 	if c.tries%2 == 1 {
-		t.requestOne(source, c.older, t.sender)
+		request(source, c.older, t.sender)
 	}
 	if c.witness != 0 {
 		t.requestOne(source, c.witness, t.sender)
@@ -214,6 +218,7 @@ func (t *Take) confirm(source int) {
 // that could not be compared, because its proof shows that the source held t.
 func (t *Take) noteFill(source int, r moldcast.Range) {
 	t.noteRepair(r)
+	t.inheritJoins(source, r)
 	switch c := &t.checks[source]; {
 	case t.arbiter.cfg.Compared:
 	case t.lowest == 0:

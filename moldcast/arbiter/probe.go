@@ -20,6 +20,7 @@ type probe struct {
 type probeResult struct {
 	home, run  Match
 	runAnswers int
+	sharesJoin bool    // it has an unchecked join between both
 	waiting    *Packet // the answer for the home, while the disk is being read
 }
 
@@ -51,9 +52,9 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		}
 		for source := range p.sources {
 			if q != 0 {
-				r.home.requestOne(source, q, r.sender)
+				r.home.requestProof(source, q, r.sender)
 			}
-			r.home.requestOne(source, r.home.head-1, r.sender)
+			r.home.requestProof(source, r.home.head-1, r.sender)
 		}
 	}
 	return Pending
@@ -82,6 +83,7 @@ func (r *run) updateProbe() {
 func (r *run) conclusion() (match Match, open bool) {
 	for _, s := range r.probe.sources {
 		switch {
+		case s.home == Same && s.sharesJoin:
 		case s.home == Same && (s.run == Same || r.newest() == 0):
 			return Same, false
 		case s.run == Different || s.lacksHome():
@@ -127,6 +129,8 @@ func (r *run) dataAt(q moldcast.Seq) *Packet {
 
 func (r *run) noteAnswer(p *Answer) {
 	result, live := &r.probe.sources[p.Source], r.dataAt(p.First)
+	between := moldcast.Range{First: r.home.head - 1, Next: r.Next + 1}
+	result.sharesJoin = result.sharesJoin || !p.Unchecked.Intersect(between).Empty()
 	switch {
 	case p.First < r.home.head:
 		result.home = cmp.Or(r.home.compare(&p.Packet), result.home)

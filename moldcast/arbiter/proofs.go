@@ -129,12 +129,29 @@ func (t *Take) noteRepair(r moldcast.Range) {
 	}
 }
 
+// noteJoinsOfSource remembers where a source proves nothing. A server says that only if it is asked.
+func (t *Take) noteJoinsOfSource(p *Answer) {
+	if t.arbiter.cfg.Gap.Sources[p.Source].Stream || !p.Unchecked.Empty() {
+		t.declared[p.Source] = p.Unchecked
+	}
+}
+
+// inheritJoins reports the joins of a source as our own, if it supplies a side of them.
+func (t *Take) inheritJoins(source int, filled moldcast.Range) {
+	theirs := t.declared[source]
+	hasSide := !theirs.Empty() && (filled.Contains(theirs.First) || filled.Contains(theirs.Next-1))
+	if hasSide && !t.arbiter.cfg.Compared {
+		t.noteUnchecked(moldcast.Source, theirs)
+	}
+}
+
 // proveByAnswer ends the joins whose sides the source of p has repeated in this round.
 func (t *Take) proveByAnswer(p *Answer) {
 	r, source := p.Range(), uint64(1)<<p.Source
 	t.endJoins(func(j *openJoin) bool {
 		isLower, isUpper := r.Contains(j.Range.First), r.Contains(j.last())
-		if !isLower && !isUpper {
+		mayShareJoin := j.rounds == 0 || !t.declared[p.Source].Intersect(j.Range).Empty()
+		if !isLower && !isUpper || mayShareJoin {
 			return false
 		}
 		match := t.compare(&p.Packet)
@@ -204,7 +221,7 @@ func (t *Take) requestSides(j *openJoin) {
 		}
 		for _, q := range [...]moldcast.Seq{j.Range.First, j.last()} {
 			side := moldcast.Range{First: q, Next: q + 1}
-			t.request(Request{Range: side, Source: source, Check: true, proof: true}, t.sender)
+			t.request(Request{Range: side, Source: source, Check: true, Asks: true, proof: true}, t.sender)
 		}
 	}
 }

@@ -16,6 +16,7 @@ type Request struct {
 	Source  int        // the index in gap.Config.Sources
 	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // the answer is only compared, and the request is repeated if needed
+	Asks    bool       // the answer may become a proof, so a server is asked for its own joins
 
 	// A venue's feed needs these to describe the take to a peer.
 	Unit     uint32
@@ -40,6 +41,9 @@ type Answer struct {
 	Packet
 	Source int // the index in gap.Config.Sources, or gap.Live for an answer in a file
 
+	// Unchecked holds the unchecked joins of the source, if it has declared any.
+	Unchecked moldcast.Range
+
 	take *Take // if the source has chosen its recording for that take
 }
 
@@ -57,6 +61,11 @@ func (r requester) Request(source int, missing moldcast.Range) {
 // requestOne requests the message q for a comparison.
 func (t *Take) requestOne(source int, q moldcast.Seq, snd *sender) {
 	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, snd)
+}
+
+// requestProof is requestOne for an answer that may link two sides.
+func (t *Take) requestProof(source int, q moldcast.Seq, snd *sender) {
+	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true, Asks: true}, snd)
 }
 
 // request completes req and queues it for Poll. snd may be nil.
@@ -107,6 +116,9 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if !stream {
 		a.Counters.Packets++
 	}
+	if !p.Unchecked.Empty() {
+		a.SourceUnchecked = p.Unchecked
+	}
 	t := a.takeOf(s, p)
 	if t == nil || stream && !t.rec.Room(p.First) {
 		return false
@@ -147,6 +159,7 @@ func (a *Arbiter) takeOf(s *session, p *Answer) (found *Take) {
 		if !answersFor(t.sender) || t.name != p.Session || p.take != nil && p.take != t {
 			continue
 		}
+		t.noteJoinsOfSource(p)
 		t.proveByAnswer(p)
 		if t.checks[p.Source].tries > 0 {
 			t.noteCheck(p)

@@ -53,9 +53,10 @@ type Take struct {
 	proofDue       moldcast.Instant
 	answersCounted bool // see noteAnswerOfFile
 
-	sender    *sender // receives the requests of --rerequest source:PORT
-	checks    []check // for each source of repairs
-	rechecked bool    // see recheck
+	sender    *sender          // receives the requests of --rerequest source:PORT
+	checks    []check          // for each source of repairs
+	declared  []moldcast.Range // the unchecked joins of each source
+	rechecked bool             // see recheck
 	wanted    moldcast.Range
 	lines     linestats.Lines
 }
@@ -68,10 +69,13 @@ type claim struct {
 	mark moldcast.Mark
 	from moldcast.Seq // what was known before
 	last bool         // it comes from the last message of a session, which heartbeats may follow
+
+	repeated bool // its sender has said the same again later, so it is no stray packet
 }
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
 	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
+	t.declared = make([]moldcast.Range, len(t.checks))
 	t.gaps = gap.New(a.cfg.Gap, requester{t}, &a.Counters.Counters)
 	s.takes = append(s.takes, t)
 	return t
@@ -103,6 +107,9 @@ func (t *Take) resume(h moldcast.Held) {
 	t.edge = point{t.head, h.HeadTime}
 	for _, d := range h.Joins {
 		t.track(d)
+	}
+	for _, d := range h.WidenedJoins() {
+		t.noteUnchecked(d.Reason, d.Range)
 	}
 }
 
@@ -376,7 +383,7 @@ func (t *Take) advance(snd *sender, p *Packet) {
 // withdraw cancels the claim, and with it the messages that only it announced.
 func (t *Take) withdraw() {
 	if real := max(t.head, t.first, t.claim.from); t.claim.by != nil && real < t.known {
-		t.gaps.Forget(moldcast.Range{First: real, Next: t.known})
+		t.forgetAbove(real)
 		t.known = real
 	}
 	t.claim = claim{}
@@ -384,13 +391,26 @@ func (t *Take) withdraw() {
 	t.rec.Withdraw()
 }
 
+// forgetAbove forgets the announced messages from q on. If their sender has insisted on
+// them, it has now gone back, and may have restarted.
+func (t *Take) forgetAbove(q moldcast.Seq) {
+	if t.claim.repeated && q < t.known && t.lowest != 0 {
+		t.noteUnchecked(moldcast.Conflict, moldcast.Range{First: t.head - 1, Next: t.head + 1})
+	}
+	t.gaps.Forget(moldcast.Range{First: q, Next: t.known})
+}
+
 // mark handles a heartbeat or an End of Session.
 func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	a := t.arbiter
+	if c := &t.claim; snd == c.by && m.Next == c.mark.Next && a.now.Sub(c.at) > maxDelay {
+		c.repeated = true
+	}
 	newEnd := m.Kind == moldcast.End && t.end == 0 && (m.Next >= t.head || t.strayAbove(m.Next))
 	if newEnd || m.Next > t.known {
 		if t.claim.by == nil {
 			t.claim.from = t.known
+			t.claim.repeated = false
 		}
 		t.claim.by = snd
 		t.claim.at = a.now
@@ -401,7 +421,7 @@ func (t *Take) mark(snd *sender, m moldcast.Mark) {
 	switch {
 	case newEnd:
 		t.end = m.Next
-		t.gaps.Forget(moldcast.Range{First: max(t.end, t.head), Next: t.known})
+		t.forgetAbove(max(t.end, t.head))
 		t.known = max(t.end, t.first, t.head)
 	case m.Kind == moldcast.Heartbeat:
 		t.rec.Mark(m)

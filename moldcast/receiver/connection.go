@@ -41,6 +41,8 @@ type Connection struct {
 	events           []soup.Event
 	err              error  // follows the events
 	reason           string // the last debug packet
+
+	unchecked moldcast.Range // that the peer has declared
 }
 
 // Connect opens a connection, which is closed when ctx is done.
@@ -106,13 +108,21 @@ func (c *Connection) Read(limit moldcast.Seq, timeout time.Duration) (soup.Event
 		switch e.Kind {
 		case soup.Alive:
 		case soup.Debug:
-			c.reason = e.Text
+			c.noteDebug(e.Text)
 		case soup.Accepted, soup.Data:
 			c.next = e.First + moldcast.Seq(e.Msgs.Len())
 			return e, nil
 		default:
 			return e, nil
 		}
+	}
+}
+
+func (c *Connection) noteDebug(text string) {
+	if r, ok := soup.ParseUnchecked(text); ok {
+		c.unchecked = r
+	} else {
+		c.reason = text
 	}
 }
 

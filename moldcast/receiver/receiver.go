@@ -70,6 +70,9 @@ type Config struct {
 	Servers []Server
 	Peers   Peers
 
+	// AlwaysAsks gives each request to a server the count moldcast.AskCount.
+	AlwaysAsks bool
+
 	// Lines is the number of lines. If a raw feed has several, each is a unit.
 	Lines int
 

@@ -19,6 +19,9 @@ type server struct {
 
 func (s server) request(req arbiter.Request) {
 	if host := cmp.Or(s.addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
+		if req.Asks || s.cfg.AlwaysAsks {
+			req.Next = req.First + moldcast.AskCount
+		}
 		s.outbox.add(req, netip.AddrPortFrom(host, s.addr.Port()))
 		s.Arbiter.Counters.NaksSent++
 	}
@@ -74,16 +77,23 @@ func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
 		return
 	}
 	p := &r.packet
-	if err := (feed.MoldUDP64{}).Parse(d.Data, &p.Packet); err != nil {
+	err := feed.MoldUDP64{}.Parse(d.Data, &p.Packet)
+	var unchecked moldcast.Range
+	if err == moldcast.ErrTrailing {
+		var packet []byte
+		packet, unchecked = moldcast.CutUnchecked(d.Data)
+		err = feed.MoldUDP64{}.Parse(packet, &p.Packet)
+	}
+	if err != nil {
 		r.Arbiter.Counters.Malformed++
 		return
 	}
-	r.repair(now, source)
+	r.repair(now, source, unchecked)
 }
 
 // repair passes the current packet to the arbiter as the answer of a source.
-func (r *Receiver) repair(now moldcast.Instant, source int) {
-	r.answer = arbiter.Answer{Packet: r.packet, Source: source}
+func (r *Receiver) repair(now moldcast.Instant, source int, unchecked moldcast.Range) {
+	r.answer = arbiter.Answer{Packet: r.packet, Source: source, Unchecked: unchecked}
 	r.Arbiter.Repair(now, &r.answer)
 }
 
@@ -95,6 +105,6 @@ func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
 	if source < 0 || !r.Arbiter.Retransmitted(p) {
 		return false
 	}
-	r.repair(now, source)
+	r.repair(now, source, moldcast.Range{})
 	return true
 }

@@ -196,6 +196,7 @@ func (s *stream) deliver(ctx context.Context, req *arbiter.Request, e soup.Event
 	}
 	answer := req.Answer()
 	answer.Stamp = r.cfg.Clock.Wall()
+	answer.Unchecked = s.conn.unchecked
 	req.First = e.First + moldcast.Seq(e.Msgs.Len())
 	s.failures = 0
 	rest := *req

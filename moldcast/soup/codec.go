@@ -26,6 +26,8 @@ const (
 	// The debug texts for missing ranges. Both ends are inclusive.
 	holeFormat = "hole %d..%d"
 	gapFormat  = "gap %d..%d"
+
+	uncheckedFormat = "unchecked %d..%d" // the same for the server's unchecked joins
 )
 
 // Sizes, in bytes.

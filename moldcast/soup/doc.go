@@ -16,6 +16,7 @@
 // Messages carry no numbers, so a server cannot skip any. While it waits for
 // missing messages, it sends the debug text "gap FROM..TO" once. If they are
 // lost, it sends "hole FROM..TO" and closes. The client then logs in at TO+1.
+// "unchecked FROM..TO" says that the server may have mixed two takes in that range.
 //
 // # Snapshots
 //

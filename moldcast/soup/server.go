@@ -107,6 +107,18 @@ func AppendHeartbeat(dst []byte) []byte { return appendFrame(dst, typeBeat, "") 
 // AppendEnd appends the End of Session.
 func AppendEnd(dst []byte) []byte { return appendFrame(dst, typeEnd, "") }
 
+// AppendUnchecked says that the server has unchecked joins within r.
+func AppendUnchecked(dst []byte, r moldcast.Range) []byte {
+	return AppendDebug(dst, fmt.Sprintf(uncheckedFormat, r.First, r.Next-1))
+}
+
+// ParseUnchecked reads the text of AppendUnchecked.
+func ParseUnchecked(text string) (r moldcast.Range, ok bool) {
+	n, _ := fmt.Sscanf(text, uncheckedFormat, &r.First, &r.Next)
+	r.Next++
+	return r, n == 2
+}
+
 // AppendDebug appends the first 1,024 bytes of a text for people.
 func AppendDebug(dst []byte, text string) []byte {
 	return appendFrame(dst, typeDebug, text[:min(len(text), maxDebug)])

@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
 )
 
 // servingCapture is a capture with one line, HTTP and a request server.
@@ -169,5 +170,49 @@ func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
 	c.stop()
 	if !bytes.Equal(e2e.Exported(t, dir, "E2E"), all) {
 		t.Error("the export differs from what was published")
+	}
+}
+
+// Two nodes see the same restart of a sender. Neither may take the other's word for the join.
+func TestPeerWithTheSameJoinProvesNothing(t *testing.T) {
+	t.Parallel()
+	wantVerdict := func(dir string, want store.Verdict) {
+		t.Helper()
+		if got := e2e.Recordings(t, dir, "default", 1)[0]; got.Verdict != want || got.Messages != 2000 {
+			t.Errorf("%+v, want %s", got, want)
+		}
+	}
+	// record stores 1..2000. It misses 1001..1500 while it is down, and then requests them.
+	record := func(sources ...string) string {
+		dir := t.TempDir()
+		c := startServingCapture(t, dir)
+		e2e.SendAll(c.line, e2e.Packet, 1, 1000)
+		c.waitFor(1000)
+		c.stop()
+		c = startServingCapture(t, dir, sources...)
+		e2e.SendAll(c.line, e2e.OtherPacket, 1501, 2000)
+		c.waitFor(1000)
+		c.stop()
+		return dir
+	}
+	venue := e2e.NewSourceOf(t, 1000, 0, 20, e2e.OtherPacket)
+	venue.Published(2001)
+	peerDir := record("--rerequest", venue.Addr())
+	wantVerdict(peerDir, store.Unverified)
+	peer := e2e.Start(t, peerDir, "retransmit", "--listen", "127.0.0.1:0", "--recovery-listen", "127.0.0.1:0").Event("ready")
+	server, stream := peer["retransmit"].(string), peer["recovery"].(string)
+	for _, source := range [][3]string{{"--rerequest", server, server}, {"--recovery", stream, "tcp://" + stream}} {
+		dir := record(source[:2]...)
+		wantVerdict(dir, store.Unverified)
+		e2e.Run(t, dir, 1, "repair", "E2E", "--from", source[2])
+		wantVerdict(dir, store.Unverified)
+
+		// A node that joins late gets both sides from the peer.
+		dir = t.TempDir()
+		c := startServingCapture(t, dir, source[:2]...)
+		e2e.SendAll(c.line, e2e.OtherPacket, 1801, 2000)
+		c.waitFor(2000)
+		c.stop()
+		wantVerdict(dir, store.Unverified)
 	}
 }

@@ -264,7 +264,11 @@ func TestTimeOfDayNeverMeansAnotherDayOfALongRecording(t *testing.T) {
 	}
 	archive := importOf(t, week...)
 	const day15 = moldcast.Stamp(30 * time.Hour) // Another channel begins on that day, and is complete.
-	other := captureFile(t, "other.pcap", dataOf("T", lineB, day15, 1, 1, "m"), dataOf("T", lineB, day15+day15/3, 2, 1, "m"), dataOf("T", lineB, day15+day15/2, 3, 1, "m"))
+	var whole []dgram
+	for q := 1; q <= 20; q++ {
+		whole = append(whole, dataOf("T", lineB, day15+moldcast.Stamp(time.Duration(q)*time.Hour), q, 1, "m"))
+	}
+	other := captureFile(t, "other.pcap", whole...)
 	mustExit(t, 0, archive, "import", other, "--channel", "other")
 	for _, c := range []struct {
 		name, from, to string
@@ -284,6 +288,69 @@ func TestTimeOfDayNeverMeansAnotherDayOfALongRecording(t *testing.T) {
 		out, _ := mustExit(t, c.code, archive, "verify", c.name, "--strict", "--tz", "UTC", "--from-time", c.from, "--to-time", c.to)
 		wantMatch(t, out, c.period)
 	}
+}
+
+func TestPeriodIsNotCompleteByChance(t *testing.T) {
+	t.Parallel()
+	const hour, day = moldcast.Stamp(time.Hour), moldcast.Stamp(24 * time.Hour)
+	// everyMinute begins at 20:50 UTC of the given day, and the period is from 21:30 to 23:00.
+	everyMinute := func(session string, start moldcast.Stamp, first, last int) (ds []dgram) {
+		for q := first; q <= last; q++ {
+			ds = append(ds, dataOf(session, lineA, start+moldcast.Stamp(q-1)*hour/60, q, 1, "m"))
+		}
+		return ds
+	}
+	period := []string{"--from-time", "21:30", "--to-time", "23:00"}
+	nextDay := everyMinute("T", day, 1, 180)
+	for name, c := range map[string]struct {
+		packets []dgram
+		args    []string
+		want    store.Verdict
+	}{
+		"two whole days":               {slices.Concat(everyMinute("S", 0, 1, 180), nextDay), period, store.Complete},
+		"one day has lost the period":  {slices.Concat(everyMinute("S", 0, 1, 9), []dgram{control(lineA, 3*hour, 181, moldcast.EndCount)}, nextDay), period, store.Incomplete},
+		"one day stops before it":      {slices.Concat(everyMinute("S", 0, 1, 9), nextDay), period, store.Intact},
+		"the last time is wrong":       {append(everyMinute("S", 0, 1, 60), dataTo(lineA, 9*hour, 61, 1)), period, store.Intact},
+		"the first time is wrong":      {slices.Concat([]dgram{dataTo(lineA, -2*hour, 59, 1)}, everyMinute("S", 0, 60, 180)), period, store.Intact},
+		"it begins after the end":      {wholeSession("S", "m"), []string{"--from-time", "2020-01-01"}, store.Intact},
+		"it ends before the beginning": {wholeSession("S", "m"), []string{"--to-time", "2010-01-01"}, store.Intact},
+		"it begins within the session": {wholeSession("S", "m"), []string{"--from-time", "20:50:31.05"}, store.Complete},
+	} {
+		_, out, errs := runCLI(t, importOf(t, c.packets...), append([]string{"verify", "--tz", "UTC"}, c.args...)...)
+		t.Run(name, func(t *testing.T) { wantMatch(t, out+errs, fmt.Sprintf(`(?m)^%s: .*\n\z`, c.want)) })
+	}
+}
+
+func TestEndBelowRepeatedHeartbeatsLeavesADoubt(t *testing.T) {
+	t.Parallel()
+	const second = moldcast.Stamp(time.Second)
+	for _, end := range []int{1, 101} {
+		packets := wholeSession("S", "m")[:100]
+		for i := range moldcast.Stamp(20) {
+			packets = append(packets, control(lineA, (i+1)*second, 121, 0))
+		}
+		for i := range moldcast.Stamp(3) {
+			packets = append(packets, control(lineA, (i+30)*second, end, moldcast.EndCount))
+		}
+		mustExit(t, 1, importOf(t, packets...), "verify")
+	}
+}
+
+func TestSourceCannotProveAJoinWithASideThatItHasSupplied(t *testing.T) {
+	t.Parallel()
+	first, second := wholeSession("S", "a"), wholeSession("S", "b")
+	for i := range second {
+		second[i].at += moldcast.Stamp(time.Minute)
+	}
+	archive := importOf(t, first[:20]...)
+	for _, part := range [][]dgram{first[20:40], second[45:]} {
+		mustExit(t, 0, archive, "import", captureFile(t, "part.pcap", part...), "--channel", "c")
+	}
+	mustExit(t, 1, archive, "repair", "S", "--from", importOf(t, second[40:]...))
+	wantVerdict(t, archive, "S", store.Unverified)
+	noError(t, os.Remove(filepath.Join(archive, "recordings/c/S@1/000002.sst")))
+	mustExit(t, 1, archive, "repair", "S", "--from", importOf(t, second[20:]...))
+	wantVerdict(t, archive, "S", store.Unverified)
 }
 
 func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {

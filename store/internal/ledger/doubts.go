@@ -55,6 +55,23 @@ func (ds Doubts) Unproved() (n uint64) {
 	return n
 }
 
+// JoinBounds returns a range with all joins that are not proved, or the zero range.
+func (ds Doubts) JoinBounds() (bounds moldcast.Range) {
+	for _, d := range ds {
+		if d.IsJoin() && d.State != moldcast.Proved {
+			bounds = hull(cmp.Or(bounds, d.Range), d.Range)
+		}
+	}
+	return bounds
+}
+
+// SetDoubts reports whether the doubts have changed.
+func (l *Ledger) SetDoubts(doubts Doubts) bool {
+	changed := !slices.Equal(l.Doubts, doubts)
+	l.Doubts = doubts
+	return changed
+}
+
 // Abandoned returns the doubts after their writer has stopped, so none is provisional.
 func (ds Doubts) Abandoned() Doubts {
 	abandoned := slices.Clone(ds)
