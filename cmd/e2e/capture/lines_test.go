@@ -171,7 +171,7 @@ func TestDropsAtTheCloseFailAStrictCapture(t *testing.T) {
 	c.Signal(syscall.SIGTERM)
 	c.Signal(syscall.SIGCONT)
 	c.Exit(1)
-	if out := e2e.Run(t, dir, 1, "verify"); !strings.HasPrefix(out, "incomplete: ") || !strings.Contains(out, "loss of unknown size") {
+	if out := e2e.Run(t, dir, 1, "verify"); !strings.Contains(out, "\nincomplete: ") || !strings.Contains(out, "loss of unknown size") {
 		t.Errorf("verify: %s", out)
 	}
 }
