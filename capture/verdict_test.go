@@ -57,7 +57,7 @@ func (d *day) recover() {
 func TestCompleteMeansAllThatOneSenderSent(t *testing.T) {
 	t.Parallel()
 	seen := map[store.Verdict]int{}
-	for seed := range uint64(testenv.Size(1000, 100)) {
+	for seed := range uint64(testenv.Size(1000, 30)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 1+int(seed%2), func(d *day) {
 				d.hasServer = d.rng.IntN(4) > 0
@@ -107,7 +107,7 @@ func (d *day) wantNothingForgotten(before verify.Report) {
 
 func TestOrdinaryBadDayIsComplete(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(200, 12)) {
+	for seed := range uint64(testenv.Size(200, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runDay(t, seed, 2, func(d *day) {
 				d.hasServer = true

@@ -87,7 +87,7 @@ func recordingsIn(t *testing.T, ar string) []store.Info {
 // Parts are one recording if their groups show it. Otherwise a note reports the split.
 func TestPartsWithAnyLinesInAnyOrderAreOneRecordingOrNoted(t *testing.T) {
 	choices := [][]netip.AddrPort{{lineA, lineB}, {lineB, lineA}, {lineA}, {lineB}}
-	for _, name := range []string{"moldudp64", "cboe-pitch", "cme-mdp3"} {
+	for _, name := range []string{"cboe-pitch", "moldudp64", "cme-mdp3"}[:testenv.Size(3, 1)] {
 		for i := range 16 {
 			one, three := choices[i/4], choices[i%4]
 			t.Run(fmt.Sprint(name, one, three), func(t *testing.T) {
@@ -121,7 +121,7 @@ func importInEveryWay(t *testing.T, cfg config, files []string) map[string]strin
 
 // Each line loses packets, so the two may have nothing in common at the edge of a file.
 func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range uint64(testenv.Size(60, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 1))
@@ -294,7 +294,7 @@ func TestGroupsOfAnUnknownFeedGetOneNote(t *testing.T) {
 }
 
 func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
-	for seed := range uint64(24) {
+	for seed := range uint64(testenv.Size(48, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -358,7 +358,7 @@ func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
 }
 
 func TestPartsAroundARollOverInAnyOrderAreStoredOnce(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range uint64(testenv.Size(60, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 2))

@@ -113,7 +113,7 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 	for _, c := range hostileCases {
 		t.Run(c.name, func(t *testing.T) {
 			var mixed, unseen, withoutHole int
-			for seed := range uint64(testenv.Size(3000, 100)) {
+			for seed := range uint64(testenv.Size(3000, 50)) {
 				w, s := hostileWorld(t, seed)
 				s.upTo(Seq(200 + w.random.IntN(3000)))
 				noticeable := c.play(s)

@@ -150,8 +150,11 @@ func (t *Take) proveByAnswer(p *Answer) {
 	r, source := p.Range(), uint64(1)<<p.Source
 	t.endJoins(func(j *openJoin) bool {
 		isLower, isUpper := r.Contains(j.Range.First), r.Contains(j.last())
-		mayShareJoin := j.rounds == 0 || !t.declared[p.Source].Intersect(j.Range).Empty()
-		if !isLower && !isUpper || mayShareJoin {
+		if !isLower && !isUpper {
+			return false
+		}
+		// The first round asks the source whether it has the same join.
+		if j.rounds == 0 || !t.declared[p.Source].Intersect(j.Range).Empty() {
 			return false
 		}
 		match := t.compare(&p.Packet)

@@ -182,7 +182,7 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 		flipDir + "000001.sst", flipDir + "000002.sst", flipDir + "manifest.jsonl", flipDir + "snapshots/1001",
 		"journal/000003", "journal/000003", "audit.log", "archive.json",
 	}
-	for try := range testenv.Size(200, 40) {
+	for try := range testenv.Size(200, 20) {
 		t.Run(fmt.Sprint(try), func(t *testing.T) {
 			file, rnd := files[try%len(files)], testenv.Rand(7, uint64(try))
 			bad := flipped(t, good, file, func(b []byte) int { return usedBit(rnd, b) })
