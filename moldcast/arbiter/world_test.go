@@ -238,8 +238,13 @@ func (w *world) Load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 
 func (t *take) reopen() arbiter.Stored {
 	h := moldcast.Held{First: t.first, Head: max(t.held.Bounds().Next, t.end, t.first), HeadTime: t.time, Ended: t.end != 0, End: t.end}
+	timeAtEdge := map[Seq]moldcast.Stamp{} // The neighbour of a hole is the first or last message of a piece.
+	for _, p := range slices.Backward(t.pieces) {
+		timeAtEdge[p.First] = p.time
+		timeAtEdge[p.Next-1] = p.time
+	}
 	for _, r := range t.held.Missing(Range{First: h.First, Next: h.Head}) {
-		h.Holes = append(h.Holes, moldcast.Hole{Range: r, Before: t.timeOf(r.First - 1), After: t.timeOf(r.Next)})
+		h.Holes = append(h.Holes, moldcast.Hole{Range: r, Before: timeAtEdge[r.First-1], After: timeAtEdge[r.Next]})
 	}
 	if !t.cfg.Offline {
 		t.ringFrom = t.held.Bounds().Next
@@ -251,16 +256,6 @@ func (t *take) reopen() arbiter.Stored {
 		stored.History = arbiter.History{From: slices.Min(slices.Collect(maps.Values(t.times))), To: t.time, Holds: t.holds}
 	}
 	return stored
-}
-
-// timeOf returns the time of a stored message, or 0.
-func (t *take) timeOf(q Seq) moldcast.Stamp {
-	for _, p := range t.pieces {
-		if p.Contains(q) {
-			return p.time
-		}
-	}
-	return 0
 }
 
 func (t *take) holds(p *arbiter.Packet) bool {
