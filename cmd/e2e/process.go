@@ -145,6 +145,16 @@ func (p *Process) Exit(code int) {
 	})
 }
 
+// HasExited reports whether the process has ended.
+func (p *Process) HasExited() bool {
+	select {
+	case <-p.over:
+		return true
+	default:
+		return false
+	}
+}
+
 // Signal sends a signal to the process.
 func (p *Process) Signal(s syscall.Signal) {
 	p.T.Helper()

@@ -47,11 +47,16 @@ func killAfterEachWrite(t *testing.T, s *s3test.Server, prepare func(dir, url st
 		dir := newArchive(n)
 		countWrites(s, n)
 		p := e2e.Start(t, dir, args...)
-		testenv.Eventually(t, "the write stalls", func() bool { return s.Stalled() > 0 })
-		p.Signal(syscall.SIGKILL)
-		p.Exit(-1)
+		// The audit log is uploaded in pieces, so a run may need fewer writes than the first one.
+		testenv.Eventually(t, "the write stalls", func() bool { return s.Stalled() > 0 || p.HasExited() })
+		if s.Stalled() > 0 {
+			p.Signal(syscall.SIGKILL)
+			p.Exit(-1)
+			t.Logf("killed after write %d of %d", n, total)
+		} else {
+			p.Exit(0)
+		}
 		s.Intercept(nil)
-		t.Logf("killed after write %d of %d", n, total)
 		check(dir)
 	}
 }
