@@ -146,14 +146,7 @@ func (p *Process) Exit(code int) {
 }
 
 // HasExited reports whether the process has ended.
-func (p *Process) HasExited() bool {
-	select {
-	case <-p.over:
-		return true
-	default:
-		return false
-	}
-}
+func (p *Process) HasExited() bool { return len(p.over) > 0 }
 
 // Signal sends a signal to the process.
 func (p *Process) Signal(s syscall.Signal) {
