@@ -80,7 +80,7 @@ func (d *directory) newIdentity() (identity.Identity, error) {
 	}
 	id.LastJournal = max(id.LastJournal, log.LastJournal())
 	entry := AuditEntry{Event: history.AuditCreated}
-	if id.LastJournal > 0 {
+	if id.LastJournal > 0 || len(a.Views()) > 0 {
 		const reason = "the file was damaged or missing; it was replaced, and the archive has a new ID"
 		a.opts.Log.Warn(reason, "file", d.disk.Path(disk.IdentityFile))
 		entry = AuditEntry{Event: history.AuditDamage, File: disk.IdentityFile, Reason: reason}

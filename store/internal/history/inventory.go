@@ -53,7 +53,7 @@ type Inventory struct {
 
 	entries     int
 	isRestarted bool                // the first entry is not AuditCreated
-	isRecreated bool                // a later entry is, so the count of journals was lost
+	isRecreated bool                // archive.json was replaced, so its count of journals was lost
 	named       moldcast.Set        // the numbers of journals
 	open        map[uint64][]string // the recordings of each journal that is not sealed
 }
@@ -106,7 +106,9 @@ func (x *Inventory) Apply(e AuditEntry) {
 	number := numberOf(e.File)
 	switch e.Event {
 	case AuditCreated:
-		x.isRecreated = x.entries > 1
+		x.isRecreated = x.isRecreated || x.entries > 1
+	case AuditDamage:
+		x.isRecreated = x.isRecreated || e.File == disk.IdentityFile
 	case AuditOpened:
 		x.name(number, number)
 		x.open[number] = slices.Clip(x.open[number]) // An entry without recordings counts, too.
