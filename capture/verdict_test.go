@@ -300,6 +300,30 @@ func TestRestartWhileTheNodeIsDownIsNeverOneSoundTake(t *testing.T) {
 	}
 }
 
+func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
+	t.Parallel()
+	for _, loss := range []float64{0, 1} { // The line fills the hole, or the server does.
+		runDay(t, 1, 1, func(d *day) {
+			d.hasServer = true
+			d.start()
+			d.disk.low.Store(true)
+			time.Sleep(2 * time.Second)
+			d.send(64)
+			d.end()
+			d.restartSender()
+			d.disk.low.Store(false)
+			time.Sleep(2 * time.Second)
+			d.loss = loss
+			d.send(100)
+			time.Sleep(time.Minute)
+			d.stop()
+			if r := d.verify(); r.Verdict.Sound() {
+				d.t.Errorf("%+v", r)
+			}
+		})
+	}
+}
+
 func TestBackupBesideACaptureKeepsTheVerdictOfSealedRecordings(t *testing.T) {
 	t.Parallel()
 	runDay(t, 1, 1, func(d *day) {

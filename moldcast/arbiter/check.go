@@ -222,6 +222,9 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	switch c := &t.checks[source]; {
 	case t.arbiter.cfg.Compared:
 	case t.lowest == 0:
+		if t.arbiter.overdue(t.active) {
+			t.noteReplaced()
+		}
 		t.unlinkLines() // Their first message is then compared with the source.
 	case c.match == Unknown && !c.counted:
 		c.counted = true

@@ -107,6 +107,9 @@ func (t *Take) link(snd *sender, p *Packet, equal bool) {
 		snd.suspect = ""
 		s.include(p)
 	case t.firstNew(p) != 0:
+		if t.goesBackInEmpty(p) {
+			t.noteReplaced()
+		}
 		t.noteJoinOf(snd, p)
 		s.include(p)
 	}
@@ -115,6 +118,18 @@ func (t *Take) link(snd *sender, p *Packet, equal bool) {
 		t.edge = s.end
 		t.edgeAt = t.arbiter.now
 	}
+}
+
+// goesBackInEmpty reports whether p fills a take that has only a hole, after a pause.
+func (t *Take) goesBackInEmpty(p *Packet) bool {
+	isLate := time.Duration(p.Stamp-t.edge.stamp) > maxDelay
+	return t.lowest == 0 && !t.arbiter.cfg.Offline && p.First < t.known && t.first < t.known && isLate
+}
+
+// noteReplaced reports that the bounds of an empty take may be from before a restart.
+// No stored message is left that could prove the opposite.
+func (t *Take) noteReplaced() {
+	t.noteUnchecked(moldcast.Replaced, moldcast.Range{First: t.first, Next: t.known})
 }
 
 // unlinkLines makes the next message of each line need a proof.
