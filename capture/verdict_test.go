@@ -324,6 +324,23 @@ func TestRestartedSenderNeverCompletesAnEmptyTake(t *testing.T) {
 	}
 }
 
+func TestPowerFailureNeverKeepsMessagesWithoutTheirDoubt(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(testenv.Size(400, 50)) {
+		runDay(t, seed, 1, func(d *day) {
+			d.start()
+			d.send(50 + int(seed))
+			d.idle(1)
+			standby := moldcast.Seq(4*(50+seed) + 1 - 8) // It repeats two packets with other bytes.
+			for q := standby; q < standby+160; q += 4 {
+				d.offer(dayPacket(1, q, q+4))
+			}
+			d.kill(50)
+			d.verify()
+		})
+	}
+}
+
 func TestBackupBesideACaptureKeepsTheVerdictOfSealedRecordings(t *testing.T) {
 	t.Parallel()
 	runDay(t, 1, 1, func(d *day) {

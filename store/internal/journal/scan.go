@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 
@@ -61,6 +62,9 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 		if h.Growing && at >= h.Length && (followsUnfinished || !hasRun) {
 			return false // The next slot explains it.
 		}
+		if followsUnfinished && s.hasUnwritten(max(s.scanned, h.Length), at) {
+			return false // No sync has covered the rest, and the lost part may have held a doubt about it.
+		}
 		if hasRun {
 			s.skipTo(min(at, h.Length))
 			s.scanned = at + r.Size()
@@ -73,6 +77,24 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 	}
 	s.skipTo(h.Length)
 	return nil
+}
+
+// hasUnwritten reports whether a power failure has left zeros up to the end of a sector
+// between two offsets. Other damage does not show that a sync was unfinished.
+func (s *Scanner) hasUnwritten(from, to int64) bool {
+	const sector = 512
+	var buffer, zeros [sector]byte
+	for end := (from/sector + 1) * sector; end <= to; end += sector {
+		part := buffer[:min(sector, end-from)]
+		err := s.journal.Use(func(f vfs.File) error {
+			_, err := f.ReadAt(part, end-int64(len(part)))
+			return err
+		})
+		if err == nil && bytes.Equal(part, zeros[:len(part)]) {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *Scanner) fileSize() (size int64, err error) {
