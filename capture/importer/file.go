@@ -21,6 +21,8 @@ type file struct {
 	modified time.Time
 	began    moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
 	days     map[moldcast.Stamp]bool // the UTC midnights before its packets
+
+	mayBeExport bool // it does not show who has sent its messages
 }
 
 // openFile opens a file. The name "-" means stdin.

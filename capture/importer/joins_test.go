@@ -1,14 +1,20 @@
 package importer_test
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // openJoins lists the doubts of all recordings.
@@ -109,6 +115,116 @@ func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..1000, A a2001..3000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b1001..2000")...)
 	if joins := openJoins(t, importTwice(t, withHole, later)); joins != "1001..2001 (late)" {
+		t.Errorf("the joins are %q", joins)
+	}
+}
+
+// An export repeats both sides of each join with equal bytes, whoever has sent them.
+func TestOwnExportProvesNoJoin(t *testing.T) {
+	recordings := map[string][]string{
+		"skip":        {"A a1..1000, @1m, A b1501..3000"},
+		"late fill":   {"A a1..1000, A a2001..3000", "@1m, A b1001..2000"},
+		"early fill":  {"@1m, A a1..1000, A a2001..3000", "A b1001..2000"},
+		"other holes": {"A a1..500, A a511..1000, A a2001..2500, A a2511..3000", "@1m, A b1001..2000"},
+	}
+	for name, timelines := range recordings {
+		for _, format := range []capfile.Format{capfile.Pcap, capfile.Pcapng, capfile.NDJSON, capfile.BinaryFile} {
+			t.Run(fmt.Sprint(name, " ", format), func(t *testing.T) {
+				t.Parallel()
+				dir := archiveDir(t)
+				for _, steps := range timelines {
+					mustImport(t, dir, config{Channel: "c"}, captureFile(t, "x.pcap", timeline(t, steps)...))
+				}
+				before := openJoins(t, dir)
+				if before == "" {
+					t.Fatal("the recording has no join")
+				}
+				own := tempFile(t, "own."+string(format), []byte(exportAs(t, dir, "S", format)))
+				tryImport(t, dir, config{Channel: "c", Session: session("S"), Format: format}, own)
+				if after := openJoins(t, dir); !strings.Contains(after, before) {
+					t.Errorf("the joins were %q, and are %q", before, after)
+				}
+			})
+		}
+	}
+}
+
+// The export then adds messages again, but they are still the recording's own.
+func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
+	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
+	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
+	for seed := range uint64(testenv.Size(60, 6)) {
+		dir := archiveDir(t)
+		mustImport(t, dir, config{Channel: "c"}, withHole)
+		mustImport(t, dir, config{Channel: "c"}, later)
+		own := tempFile(t, "own.pcap", []byte(exportAs(t, dir, "S", capfile.Pcap)))
+		flipBitOfASegment(t, dir, seed)
+		if isKnown := seed%2 == 0; isKnown {
+			findDamage(t, dir)
+		}
+		tryImport(t, dir, config{Channel: "c"}, own)
+		if openJoins(t, dir) == "" {
+			t.Errorf("seed %d: the join has ended", seed)
+		}
+	}
+}
+
+func flipBitOfASegment(t *testing.T, dir string, seed uint64) {
+	random := testenv.Rand(seed, 1)
+	var segments []string
+	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if filepath.Ext(path) == ".sst" {
+			segments = append(segments, path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := segments[random.IntN(len(segments))]
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	content[random.IntN(len(content))] ^= 1
+	if err := errors.Join(os.Remove(path), os.WriteFile(path, content, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func findDamage(t *testing.T, dir string) {
+	a := openArchive(t, dir)
+	defer a.Close()
+	refs, err := a.Refs("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := verify.Run(t.Context(), a, refs, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCaptureOfTheLineProvesAFilledJoin(t *testing.T) {
+	dir := importTwice(t,
+		captureFile(t, "1.pcap", timeline(t, "A a1..1000, A a2001..3000")...),
+		captureFile(t, "2.pcap", timeline(t, "@1m, A a1001..2000")...))
+	whole := captureFile(t, "whole.pcap", timeline(t, "B a1..3000")...)
+	report := mustImport(t, dir, config{Channel: "c"}, whole)
+	if notes := strings.Join(report.Notes, "\n"); !strings.Contains(notes, "does not prove the join 1001..2001") {
+		t.Errorf("the notes on a file with the sender of an export are %q", notes)
+	}
+
+	// The checksums stay valid if the two halves of the sender's address are swapped.
+	content, err := os.ReadFile(whole)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range readPackets(t, whole) {
+		sender := content[p.Pos+atIP+12:][:4]
+		copy(sender, slices.Concat(sender[2:], sender[:2]))
+	}
+	mustImport(t, dir, config{Channel: "c"}, tempFile(t, "line.pcap", content))
+	if joins := openJoins(t, dir); joins != "" {
 		t.Errorf("the joins are %q", joins)
 	}
 }

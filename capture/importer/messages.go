@@ -68,6 +68,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 		return im.readFailed(&message{}, err)
 	}
 	defer closeContent()
+	f.mayBeExport = true
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session = *im.Session
 	k.packet.Origin = &k.origin

@@ -12,6 +12,7 @@ import (
 type origin struct {
 	file *file // nil before the first change
 	fill store.Fill
+	news moldcast.Range // the latest packet with a message that the take never had
 }
 
 // beginChange must precede each change of t. The audit log names a file before anything of
@@ -26,7 +27,7 @@ func (t *take) beginChange() error {
 	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
 		path = absolute
 	}
-	t.origin = origin{im.current, store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
+	t.origin = origin{file: im.current, fill: store.Fill{Time: time.Now().UTC(), By: im.By, Source: path}}
 	err := t.Archive.Audit(store.AuditEntry{Event: store.AuditImport, Session: t.Ref().String(), By: im.By, Reason: "from " + path})
 	t.check(err)
 	return err
@@ -34,9 +35,36 @@ func (t *take) beginChange() error {
 
 // endJoin ends a join that a file has proved. The file may be wrong, so the audit log names it.
 func (t *take) endJoin(d moldcast.Doubt) {
+	im := t.channel.im
+	if t.mayBeOwnExport(d.Range) {
+		im.report.notef("%v: %s does not prove the join %v, because it may be an export of this recording; import a capture of the line, or run `moldtape repair`",
+			t.Ref(), im.current.Name, d.Range)
+		return
+	}
 	if t.beginChange() == nil {
 		t.EndDoubt(d)
 	}
+}
+
+// mayBeOwnExport reports whether the current file may have its messages in r from t itself.
+// Such a file repeats both sides of any join. Only a message that t never had rules that out.
+func (t *take) mayBeOwnExport(r moldcast.Range) bool {
+	current := t.channel.im.current
+	hasNews := t.origin.file == current && !t.origin.news.Intersect(r).Empty()
+	return current.mayBeExport && !hasNews
+}
+
+// everHeld returns the messages that are stored or damaged.
+func everHeld(v *store.View) (held moldcast.Set) {
+	for _, r := range v.Coverage() {
+		held.Add(r)
+	}
+	for _, h := range v.Holes() {
+		if h.Reason == moldcast.Damaged {
+			held.Add(h.Range)
+		}
+	}
+	return held
 }
 
 // addsTo reports whether a range has a message that t lacks.
@@ -47,6 +75,9 @@ func (t *take) addsTo(r moldcast.Range) bool {
 
 // noteAdded counts the new messages of a packet for the current file.
 func (t *take) noteAdded(packet moldcast.Range, stored int) {
+	if part, had := t.had.Cut(packet); !had || part != packet {
+		t.origin.news = packet
+	}
 	f := &t.origin.fill
 	isFirst := f.Imported == 0
 	if isFirst || packet.First < f.FirstSeq {

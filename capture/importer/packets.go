@@ -117,6 +117,9 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 		}
 	}
 	c.file.Packets++
+	if capfile.IsWriter(p.Src.Addr()) {
+		c.file.mayBeExport = true
+	}
 	c.session = out.Session
 	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
 	if to.line == moldcast.AnswerLine {

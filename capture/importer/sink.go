@@ -157,6 +157,7 @@ func (s sink) noteLaterRecording(created store.Ref, unit uint32) {
 
 func (s sink) wrap(rec *store.Recording) *take {
 	t := &take{Adapter: capture.Adapter{Recording: rec, Archive: s.im.archive}, channel: s.channel}
+	t.had = everHeld(rec.View())
 	s.im.takes = append(s.im.takes, t)
 	s.im.byRef[rec.Ref()] = t
 	return t
@@ -172,6 +173,7 @@ type take struct {
 	used     bool  // a packet belonged to it
 	previous *take // the current take of the name when this one was created, or nil
 
+	had         moldcast.Set // before the import, even if it is damaged
 	notedPruned bool
 
 	// The arbiter compares a waiting packet twice, at different times.

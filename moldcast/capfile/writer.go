@@ -44,6 +44,9 @@ var (
 	senderIPv6 = netip.MustParseAddr("2001:db8::123")
 )
 
+// IsWriter reports whether a sender is the one that a Writer puts into its frames.
+func IsWriter(sender netip.Addr) bool { return sender == senderIPv4 || sender == senderIPv6 }
+
 // Writer writes UDP datagrams as Ethernet frames that can be sent again. The package
 // doc describes the frames. The caller must call Flush at the end.
 type Writer struct {
