@@ -1,6 +1,7 @@
 package arbiter_test
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -317,14 +318,12 @@ func (t *take) Append(p moldcast.Piece) (stored int, err error) {
 		t.t.Fatalf("%v is stored under wrong numbers, or after Close", p.Range())
 	}
 	letter := p.Msgs.Framed()[2]
-	if t.letters[letter] == nil {
-		t.letters[letter] = new(moldcast.Set)
-	}
 	for rest := p.Range(); !rest.Empty(); {
 		part, held := t.held.Cut(rest)
 		if rest.First = part.Next; !held {
 			t.held.Add(part)
 			t.pieces = append(t.pieces, piece{part, p.Time})
+			t.letters[letter] = cmp.Or(t.letters[letter], new(moldcast.Set))
 			t.letters[letter].Add(part)
 			stored += int(part.Len())
 		}
