@@ -81,6 +81,7 @@ func scenarios() []scenario {
 		of("reads of the lines fail", func(x *scenario) {
 			x.lines, x.deaf = []link{clean, clean}, []window{{0.2, 0.25}, {0.5, 0.51}}
 			x.requests = 1.5
+			x.surplus = 0.35 // A late answer to a request for proof makes one part of the gap arrive twice.
 			x.check = func(t *testing.T, w *world) {
 				if w.status.KernelDropped == 0 || w.ports[0].readErrors.Load() < 10 {
 					t.Errorf("%d dropped, %d read errors", w.status.KernelDropped, w.ports[0].readErrors.Load())
@@ -98,6 +99,7 @@ func scenarios() []scenario {
 			}
 		}),
 		of("a line is silent for a while", func(x *scenario) {
+			x.surplus = 0.1 // A request for proof is answered with a full datagram.
 			x.lines, x.slow = []link{{Impair: impair.Config{Loss: 0.02}, down: []window{{0.2, 0.8}}}, loss(0.02, 1)}, 10
 			x.reason = ReasonLineSilent
 		}),
