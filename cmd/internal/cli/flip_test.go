@@ -204,6 +204,23 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 	}
 }
 
+// A damaged newline makes one line of two.
+func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
+	good := flippable(t)
+	all, _ := exportLines(t, good)
+	for _, file := range []string{"audit.log", flipDir + "manifest.jsonl"} {
+		content, err := os.ReadFile(filepath.Join(good, file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		end := 0
+		for line := range bytes.Lines(content) {
+			end += len(line)
+			checkRepair(t, flipped(t, good, file, func([]byte) int { return 8*end - 3 }), good, all)
+		}
+	}
+}
+
 // usedBit picks a bit of b outside long runs of zeros. It prefers both ends of the
 // file, which hold its metadata.
 func usedBit(rnd *rand.Rand, b []byte) int {

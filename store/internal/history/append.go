@@ -83,5 +83,8 @@ func lastLine(f vfs.File) (hash string, end int64, err error) {
 		return "", 0, nil
 	}
 	line := tail[bytes.LastIndexByte(tail[:newline], '\n')+1 : newline]
+	if _, second, ok := cutAtLostNewline(line); ok {
+		line = second
+	}
 	return HashOf(line), start + int64(newline) + 1, err
 }

@@ -74,6 +74,8 @@ type Chain struct {
 	lines       int
 	prev        string // hash of the last line
 	prevWritten string // the same before it was damaged, or "" if that is not known
+
+	lacksNewline bool // the last break is only the newline of the last line
 }
 
 // Read returns the intact entries that were appended since the last call.
@@ -97,6 +99,7 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 		return err
 	}
 	defer f.Close()
+	c.forgetRestoredNewline(f)
 	const bufferSize = 1 << 20
 	lines := bufio.NewScanner(io.NewSectionReader(f, c.Offset, size-c.Offset))
 	lines.Buffer(make([]byte, min(size-c.Offset+1, bufferSize)), math.MaxInt)
@@ -107,6 +110,19 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 		}
 	}
 	return lines.Err()
+}
+
+// forgetRestoredNewline removes the last break if an Append has mended it. No new reader
+// finds that break, so nobody would acknowledge it.
+func (c *Chain) forgetRestoredNewline(f io.ReaderAt) {
+	if !c.lacksNewline {
+		return
+	}
+	var last [1]byte
+	if _, err := f.ReadAt(last[:], c.Offset-1); err == nil && last[0] == '\n' {
+		c.Breaks = c.Breaks[:len(c.Breaks)-1]
+		c.lacksNewline = false
+	}
 }
 
 // wholeLines is a bufio.SplitFunc that returns as many lines as possible.
@@ -123,19 +139,28 @@ func wholeLines(data []byte, atEOF bool) (advance int, token []byte, err error) 
 
 // Parse returns the intact entries among the whole lines at the position c.
 func Parse[E any](data []byte, c *Chain) (entries []E) {
-	for whole := range bytes.Lines(data) {
-		line, ended := whole[:len(whole)-1], whole[len(whole)-1] == '\n'
-		if !ended && !lostNewline(whole) {
-			break
-		}
+	add := func(line, written []byte, ended bool) {
 		var entry E
-		written := asWritten(line)
 		if written != nil && c.decode(written, &entry) {
 			entries = append(entries, entry)
 		} else {
 			written = nil
 		}
 		c.advance(line, written, ended)
+	}
+	for whole := range bytes.Lines(data) {
+		line, ended := whole[:len(whole)-1], whole[len(whole)-1] == '\n'
+		if !ended && !lostNewline(whole) {
+			break
+		}
+		written := asWritten(line)
+		if written == nil {
+			if first, second, ok := cutAtLostNewline(line); ok {
+				add(first, first, false)
+				line, written = second, asWritten(second)
+			}
+		}
+		add(line, written, ended)
 	}
 	return entries
 }
@@ -156,6 +181,7 @@ func (c *Chain) advance(line, written []byte, ended bool) {
 	}
 	isChanged := !bytes.Equal(line, written)
 	c.lines++
+	c.lacksNewline = false
 	switch {
 	case written == nil:
 		c.addBreak(line, "is damaged", false)
@@ -163,6 +189,7 @@ func (c *Chain) advance(line, written []byte, ended bool) {
 		c.addBreak(line, "does not follow the line before it: a line was changed or removed", false)
 	case isChanged || !ended:
 		c.addBreak(line, "is damaged", true)
+		c.lacksNewline = !ended
 	}
 	c.prev = HashOf(line)
 	c.prevWritten = c.prev

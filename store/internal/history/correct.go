@@ -33,6 +33,16 @@ func asWritten(line []byte) []byte {
 	return nil
 }
 
+// cutAtLostNewline separates two lines that have become one, because the newline between
+// them is damaged.
+func cutAtLostNewline(line []byte) (first, second []byte, ok bool) {
+	start := bytes.LastIndex(line, []byte(`{"prev":"`))
+	if start < 0 || !lostNewline(line[:start]) {
+		return nil, nil, false
+	}
+	return line[:start-1], line[start:], true
+}
+
 // flippedMemberBit returns the one bit that would explain a wrong checksum, or else 0. A CRC
 // is linear, so its error depends only on the distance of that bit from the end.
 func flippedMemberBit(members, suffix []byte) int {

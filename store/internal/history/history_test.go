@@ -93,8 +93,8 @@ func TestEveryFlippedBitBreaksTheChainAndIsCorrected(t *testing.T) {
 		if len(c.Breaks) == 0 {
 			t.Fatalf("bit %d is not detected", bit)
 		}
-		changesLines := log[bit/8] == '\n' || Flipped(log, bit)[bit/8] == '\n'
-		if isCorrected := len(read) == 2 && len(c.Breaks) == 1 && c.Breaks[0].Corrected; !isCorrected && !changesLines {
+		splitsLine := Flipped(log, bit)[bit/8] == '\n'
+		if isCorrected := len(read) == 2 && len(c.Breaks) == 1 && c.Breaks[0].Corrected; !isCorrected && !splitsLine {
 			t.Fatalf("bit %d is not corrected: %v", bit, c.Breaks)
 		}
 	}
@@ -109,6 +109,7 @@ func TestBreaksNameTheLineAndAppendContinues(t *testing.T) {
 		before, after string // the append
 	}{
 		{"intact", l, "[a b c] []", "[a b c d] []"},
+		{"newline damaged", [][]byte{l[0], Flipped(l[1], 8*len(l[1])-3), l[2]}, "[a b c] [2]", "[a b c d] [2]"},
 		{"first removed", l[1:], "[b c] [1]", "[b c d] [1]"},
 		{"second removed", [][]byte{l[0], l[2]}, "[a c] [2]", "[a c d] [2]"},
 		{"swapped", [][]byte{l[0], l[2], l[1]}, "[a c b] [2 3]", "[a c b d] [2 3]"},
