@@ -46,8 +46,8 @@ func (t *take) endJoin(d moldcast.Doubt) {
 	}
 }
 
-// mayBeOwnExport reports whether the current file may have its messages in r from t itself.
-// Such a file repeats both sides of any join. Only a message that t never had rules that out.
+// mayBeOwnExport reports whether the current file may be an export of t, which repeats both
+// sides of any join. It is not one if it has added a message in r that t never had.
 func (t *take) mayBeOwnExport(r moldcast.Range) bool {
 	current := t.channel.im.current
 	hasNews := t.origin.file == current && !t.origin.news.Intersect(r).Empty()

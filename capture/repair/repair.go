@@ -262,7 +262,7 @@ func (j *Job) restoreFiles(ctx context.Context, a *store.Archive, found verify.R
 	return found, err
 }
 
-// countRestored counts the messages of earlier holes that the restored segments have brought back.
+// countRestored counts the messages of earlier holes that the restored segments have filled.
 func (r *Report) countRestored(holes []moldcast.Hole, held []moldcast.Range) {
 	back := intersect(rangesOf(mergeAdjacent(holes)), held)
 	var counted moldcast.Set

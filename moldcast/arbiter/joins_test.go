@@ -74,7 +74,7 @@ var hostileCases = []hostileCase{
 		s.requestLoss = 0.2
 		return true
 	}},
-	{"only the source of repairs is heard after a restart", func(s *sender) bool {
+	{"only the source of repairs is received after a restart", func(s *sender) bool {
 		s.next += Seq(1 + s.random.IntN(300))
 		s.requestLoss = 1
 		s.upTo(s.next + 200)

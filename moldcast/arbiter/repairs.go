@@ -16,7 +16,7 @@ type Request struct {
 	Source  int        // the index in gap.Config.Sources
 	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // the answer is only compared, and the request is repeated if needed
-	Asks    bool       // the answer may become a proof, so a server is asked for its own joins
+	Asks    bool       // the answer may become a proof, so the server must declare its own joins
 
 	// A venue's feed needs these to describe the take to a peer.
 	Unit     uint32

@@ -115,7 +115,8 @@ func (r restorer) fetch(ctx context.Context, from store.File, dir disk.Dir, temp
 	if err != nil {
 		return info, err
 	}
-	if _, err = io.Copy(out, in); err == nil {
+	_, err = io.Copy(out, in)
+	if err == nil {
 		err = out.Sync()
 	}
 	if err := errors.Join(err, out.Close()); err != nil {
