@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 )
 
 const (
@@ -202,7 +203,7 @@ func recordingOf(t *arbiter.Take) *recording { return t.Recording().(*recording)
 // Compare reads old messages into the archive's cache in the background.
 func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
 	for s := r.sink; ; time.Sleep(time.Millisecond) {
-		c, err := r.View().Compare(first, m, false)
+		c, err := compare.Messages(r.View(), first, m, false)
 		if err != store.ErrCold {
 			return arbiter.MatchOf(c.Same, c.Different)
 		}
@@ -218,7 +219,7 @@ func (r *recording) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Mat
 // read fills the archive's cache for a comparison.
 func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
 	defer r.sink.reading.Store(false)
-	if _, err := r.View().Compare(first, m, true); err != nil && !errors.Is(err, store.ErrClosed) {
+	if _, err := compare.Messages(r.View(), first, m, true); err != nil && !errors.Is(err, store.ErrClosed) {
 		r.sink.readWarning.Do(func() { r.log.Warn("stored messages cannot be read for a comparison", "err", err) })
 		time.Sleep(readRetry)
 	}

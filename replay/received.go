@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 )
 
 const (
@@ -234,6 +235,6 @@ func belongs(p *feed.Packet, v *store.View) bool {
 	if p.Kind != moldcast.Data {
 		return head > 1 && (p.First == head || p.First == feed.OnWire(head))
 	}
-	c, _ := v.Compare(p.First, p.Msgs, true)
+	c, _ := compare.Messages(v, p.First, p.Msgs, true)
 	return c.Same > 0 && c.Different == 0 && !p.Reset
 }

@@ -185,3 +185,12 @@ func (v *View) EstimateTime(q moldcast.Seq) moldcast.Stamp {
 	}
 	return r.From + moldcast.Stamp(float64(r.To-r.From)*float64(q-r.First)/float64(max(r.Seqs().Len()-1, 1)))
 }
+
+// CompareRecent counts the messages that are in memory with the same bytes, and
+// those that are there with other bytes. Only the newest messages of an open
+// Recording are in memory. It does not allocate.
+func (v *View) CompareRecent(first moldcast.Seq, msgs moldcast.Messages) (same, different int) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.holdings.tail.Compare(first, msgs)
+}

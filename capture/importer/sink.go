@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 )
 
 // maxEarlier is the number of earlier session names of a dated feed that are searched
@@ -276,15 +277,15 @@ func (r *reader) equal(v *store.View, first moldcast.Seq, m moldcast.Messages) b
 	return r.piece.First == first && bytes.HasPrefix(r.piece.Msgs.Framed(), m.Framed())
 }
 
-func (t *take) compare(r *reader, first moldcast.Seq, m moldcast.Messages) store.Comparison {
+func (t *take) compare(r *reader, first moldcast.Seq, m moldcast.Messages) compare.Comparison {
 	if same, _ := t.View().CompareRecent(first, m); same == m.Len() || same == 0 && r.equal(t.View(), first, m) {
-		return store.Comparison{Same: m.Len()}
+		return compare.Comparison{Same: m.Len()}
 	}
 	all := moldcast.Range{First: first, Next: first + moldcast.Seq(m.Len())}
 	if part, stored := t.View().Covers(all); part == all && !stored {
-		return store.Comparison{}
+		return compare.Comparison{}
 	}
-	c, err := t.View().Compare(first, m, true)
+	c, err := compare.Messages(t.View(), first, m, true)
 	t.check(err)
 	return c
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -337,7 +338,7 @@ func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range
 
 // match counts the messages of p that equal stored ones. It returns a *ConflictError if one differs.
 func (f *filler) match(src source, p moldcast.Piece) (same uint64, err error) {
-	c, err := f.w.View().Compare(p.First, p.Msgs, true)
+	c, err := compare.Messages(f.w.View(), p.First, p.Msgs, true)
 	if err != nil {
 		f.fatal = fmt.Errorf("cannot compare %v: %w", p.Range(), err)
 		return 0, f.fatal

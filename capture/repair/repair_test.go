@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/verify"
 )
 
@@ -305,7 +306,7 @@ func TestServerThatRestartsIsRefused(t *testing.T) {
 					src.budget = time.Minute
 					res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
 					err = errors.Join(append(res.failures, err)...)
-					if c, _ := w.View().Compare(1, framed(1, 300, message), true); err == nil || c.Different > 0 {
+					if c, _ := compare.Messages(w.View(), 1, framed(1, 300, message), true); err == nil || c.Different > 0 {
 						t.Errorf("%s, down for %v after %d answers: %d foreign messages, error %v", name, outage, answers, c.Different, err)
 					}
 				})
@@ -353,7 +354,7 @@ func TestMessagesBeforeALateJoinNeverCreateAHole(t *testing.T) {
 				t.Errorf("%s: %+v, %v", name, res, err)
 			}
 			n := int(joined + 50 - c.wantFirst)
-			if got, err := w.View().Compare(c.wantFirst, framed(c.wantFirst, n, message), true); err != nil || int(got.Same) != n {
+			if got, err := compare.Messages(w.View(), c.wantFirst, framed(c.wantFirst, n, message), true); err != nil || int(got.Same) != n {
 				t.Errorf("%s: %+v, %v", name, got, err)
 			}
 		})

@@ -15,21 +15,21 @@ import (
 
 // Views compares the common messages of two recordings within r, up to the first
 // packet that differs.
-func Views(ctx context.Context, x, y *store.View, r moldcast.Range) (total store.Comparison, err error) {
+func Views(ctx context.Context, x, y *store.View, r moldcast.Range) (total Comparison, err error) {
 	for cursor := x.Cursor(r.First); total.Different == 0; {
 		p, err := cursor.NextHeld()
 		if err == io.EOF || err == nil && p.First >= r.Next {
 			break
 		}
-		var c store.Comparison
+		var c Comparison
 		if err == nil {
 			p = record.Clip(p, r)
-			c, err = y.Compare(p.First, p.Msgs, true)
+			c, err = Messages(y, p.First, p.Msgs, true)
 		}
 		if err = cmp.Or(ctx.Err(), err); err != nil {
 			return total, err
 		}
-		total = store.Comparison{Same: total.Same + c.Same, Different: c.Different, At: c.At}
+		total = Comparison{Same: total.Same + c.Same, Different: c.Different, At: c.At}
 	}
 	return total, nil
 }

@@ -27,8 +27,8 @@ func viewOf(t *testing.T, packets ...moldcast.Piece) *store.View {
 func TestViewsComparesCommonMessagesWithinTheRange(t *testing.T) {
 	x := viewOf(t, Packet(Day1, 1, 31))
 	y := viewOf(t, Packet(Day1, 3, 10), Packet(Day1, 15, 20), Packet(Day2, 20, 22))
-	Equal(t, "all", Must(compare.Views(Ctx, x, y, everything)), store.Comparison{Same: 12, Different: 2, At: 20})
-	Equal(t, "a part of a packet", Must(compare.Views(Ctx, x, y, Between(5, 20))), store.Comparison{Same: 10})
+	Equal(t, "all", Must(compare.Views(Ctx, x, y, everything)), compare.Comparison{Same: 12, Different: 2, At: 20})
+	Equal(t, "a part of a packet", Must(compare.Views(Ctx, x, y, Between(5, 20))), compare.Comparison{Same: 10})
 
 	canceled, cancel := context.WithCancel(Ctx)
 	cancel()

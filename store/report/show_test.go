@@ -41,7 +41,7 @@ func TestShowDescribesARecording(t *testing.T) {
 
 		want := moldcast.AppendMessage(binary.BigEndian.AppendUint64(nil, 20), Message(Day1, 20))
 		Equal(t, "root", Must(compare.Hashes(Ctx, v, Between(1, 21))), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
-		compared, err := v.Compare(5, Packet(Day2, 5, 40).Msgs, true)
+		compared, err := compare.Messages(v, 5, Packet(Day2, 5, 40).Msgs, true)
 		at, differs := compared.At, compared.Different > 0
 		Equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")
 	})

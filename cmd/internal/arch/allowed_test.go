@@ -54,14 +54,14 @@ var allowed = map[string][]string{
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
 	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/verdict", "store/snapshot"},
 
-	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/retention"},
-	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store"},
+	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention"},
+	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
 	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
 	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store", "store/snapshot"},
 	"retransmit/credentials": {"moldcast/soup"},
 
-	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store"},
+	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store", "store/compare"},
 	"replay/books":        {"moldcast", "moldcast/book", "moldcast/feed", "moldcast/itch", "store", "store/cache"},
 	"replay/books/export": {"moldcast", "moldcast/book", "moldcast/capfile", "replay/books", "store"},
 	"replay/books/live":   {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},

@@ -1,0 +1,50 @@
+package compare
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"sync"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// buffers keeps Messages from allocating. An import calls it for each packet.
+var buffers = sync.Pool{New: func() any { return new([2048]byte) }}
+
+// Comparison counts the messages that equal, or differ from, stored ones.
+type Comparison struct {
+	Same, Different int
+	At              moldcast.Seq // the first one that differs
+}
+
+// Messages compares m with the stored messages from first on. Unless cold is set,
+// it returns store.ErrCold instead of reading the disk.
+func Messages(v *store.View, first moldcast.Seq, m moldcast.Messages, cold bool) (c Comparison, err error) {
+	buf := buffers.Get().(*[2048]byte)
+	defer buffers.Put(buf)
+	for at := first; m.Len() > 0; {
+		framed, n, err := v.Append(buf[:0], at, m.Len(), len(buf), cold)
+		if _, hole := errors.AsType[*moldcast.HoleError](err); hole || err == store.ErrBelow {
+			m.Next()
+			at++
+			continue
+		}
+		if err == store.ErrBeyond {
+			break
+		}
+		if err != nil {
+			return c, err
+		}
+		for stored := moldcast.MessagesOf(framed, n); stored.Len() > 0; at++ {
+			if bytes.Equal(stored.Next(), m.Next()) {
+				c.Same++
+			} else {
+				c.Different++
+				c.At = cmp.Or(c.At, at)
+			}
+		}
+	}
+	return c, nil
+}
