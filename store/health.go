@@ -21,6 +21,7 @@ type Health struct {
 	Waiting  int64     // bytes in memory that are not written yet
 	Unsealed int       // finished journals that wait to be sealed
 	Dropped  uint64    // marks and notes that were refused
+	Clock    Clock     // the latest reading of Options.HostClock
 }
 
 // Health reports whether messages are stored and sealed. It does no I/O.
@@ -29,6 +30,7 @@ func (a *Archive) Health() (h Health) {
 		return h
 	}
 	h = Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
+	h.Clock = a.writer.loop.Clock()
 	if f := a.sealer.trouble.Load(); f != nil {
 		h.SealErr, h.Since = f.Err, f.Since
 	}

@@ -53,6 +53,10 @@ type Options struct {
 	// the end of a session does not start it.
 	Batch bool
 
+	// HostClock reads the state of the clock that stamps the messages. A writer calls it at
+	// its start, every minute, and at the end of a journal. Only a capture may set it.
+	HostClock func() Clock
+
 	// Remote reaches the uploaded copies of segments. Package bucket sets it. Without
 	// it, a segment that has no local file cannot be read.
 	Remote Remote

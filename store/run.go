@@ -223,6 +223,9 @@ func (r *run) reconcile(h journal.Header, synced journal.SlotRun, beyondSync jou
 			synced.Restore(&now.ledger, r.factsAt < h.Length)
 			r.notes.Facts = new(now.ledger.Facts)
 		}
+		if len(r.journal.scanner.Damage) > 0 { // A damaged record may have noted a worse clock.
+			r.notes.Clock.Include(Clock{State: ClockUnknown})
+		}
 		found := r.count()
 		mayYetBeWritten := h.Growing && synced.Refused != 0
 		if unsequenced := found.Unsequenced - beyondSync.Unsequenced; unsequenced < synced.Unsequenced && !mayYetBeWritten {

@@ -23,6 +23,9 @@ type (
 	// CaptureInfo holds the counters of one capture process for a recording.
 	CaptureInfo = ledger.CaptureInfo
 
+	// Clock is the state and the maximum error of the host's clock. The zero value is unknown.
+	Clock = ledger.Clock
+
 	// Hold says why nothing of a recording may be removed.
 	Hold = history.Hold
 
@@ -78,6 +81,13 @@ const (
 	Live   = info.Live
 	Ended  = info.Ended
 	Opened = info.Opened
+)
+
+// The states of a Clock, from the best to the worst.
+const (
+	Synchronized   = ledger.Synchronized
+	ClockUnknown   = ledger.ClockUnknown
+	Unsynchronized = ledger.Unsynchronized
 )
 
 // The verdicts, from the best to the worst. Package verdict defines them.

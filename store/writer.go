@@ -58,7 +58,7 @@ func newWriter(a *Archive) *writer {
 		stopping: make(chan struct{}),
 		open:     map[*Recording]bool{},
 	}
-	w.loop = writeloop.New(writeloop.Config{Owner: w, Gate: w.gate, Sync: a.opts.Sync, JournalTime: a.opts.SegmentTime})
+	w.loop = writeloop.New(writeloop.Config{Owner: w, Gate: w.gate, Sync: a.opts.Sync, JournalTime: a.opts.SegmentTime, HostClock: a.opts.HostClock})
 	return w
 }
 

@@ -40,6 +40,7 @@ type Detail struct {
 	EndSeq       *moldcast.Seq       `json:"end_seq"` // one past the last message, if it has ended
 	Groups       []string            `json:"groups"`  // of the lines, in order
 	Feed         FeedInfo            `json:"feed"`
+	Clock        store.Clock         `json:"clock"` // the worst of the segments with messages
 	HoleList     []moldcast.Hole     `json:"hole_list"`
 	PrunedList   []moldcast.Hole     `json:"pruned_list"`
 	GapList      []Gap               `json:"gap_list"` // at most 1,000 of each segment
@@ -75,6 +76,7 @@ type SegmentInfo struct {
 	LastTime  *time.Time   `json:"last_time"`
 	Node      string       `json:"node"` // that sealed it
 	SealedAt  *time.Time   `json:"sealed_time"`
+	Clock     store.Clock  `json:"clock"` // of the host, while it received the messages
 	SHA256    string       `json:"sha256,omitempty"`
 	Object    string       `json:"object,omitempty"` // its URL, if it was uploaded
 	Moved     bool         `json:"moved,omitempty"`  // its local copy was removed
@@ -128,6 +130,9 @@ func (d *Detail) addFiles(v *store.View) {
 	for f := range v.Files() {
 		info := describeFile(f)
 		notes.Merge(f.Notes)
+		if f.Messages+f.Marks.Unsequenced > 0 {
+			d.Clock.Include(info.Clock)
+		}
 		if !f.Spare {
 			if err := v.AddCounts(f, &counts); err != nil {
 				info.Fault = err.Error()
@@ -135,6 +140,7 @@ func (d *Detail) addFiles(v *store.View) {
 		}
 		d.SegmentList = append(d.SegmentList, info)
 	}
+	d.Clock = d.Clock.OrUnknown()
 	d.FillList = notes.Fills
 	d.ImportList = notes.Imports
 	d.CaptureList = notes.Captures
@@ -159,6 +165,7 @@ func describeFile(f store.File) SegmentInfo {
 		Segment: f.Label, FirstSeq: f.Bounds.First, LastSeq: ledger.LastOf(f.Bounds.Seqs()),
 		Blocks: f.Blocks, Messages: f.Messages, BytesRaw: f.Raw, BytesDisk: uint64(f.Size),
 		FirstTime: f.Bounds.From.TimeOrNil(), LastTime: f.Bounds.To.TimeOrNil(), Node: f.Node, SHA256: f.SHA256,
+		Clock: f.Clock.OrUnknown(),
 	}
 	if f.State != store.InJournal {
 		info.Sealed = true

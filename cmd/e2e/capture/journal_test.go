@@ -40,6 +40,10 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 	if out := e2e.Run(t, dir, 0, "show", "E2E", "--json"); !strings.Contains(out, `"hole_list":[{"first_seq":101,"last_seq":120,`) {
 		t.Errorf("show: %s", out)
 	}
+	// Both states are fine, because the clock of this machine may have either.
+	if out := e2e.Run(t, dir, 0, "show", "E2E"); strings.Count(out, "synchronized") != 2 {
+		t.Errorf("show lacks the clock of the recording and of its journal: %s", out)
+	}
 	if !bytes.Equal(e2e.Exported(t, dir, "E2E", "--allow-holes"), append(e2e.BinaryFile(1, 101), e2e.BinaryFile(121, 201)...)) {
 		t.Error("the export differs from what was published")
 	}

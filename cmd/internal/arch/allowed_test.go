@@ -47,7 +47,7 @@ var allowed = map[string][]string{
 	"store/internal/storetest":  {"moldcast", "moldcast/testenv", "store", "store/internal/disk", "store/internal/formattest", "store/retention", "store/snapshot", "store/verify"},
 	"store/internal/traffic":    {"moldcast", "store/internal/ledger", "store/internal/record"},
 	"store/internal/verdict":    {"moldcast"},
-	"store/internal/writeloop":  {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/journal", "store/internal/record"},
+	"store/internal/writeloop":  {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/journal", "store/internal/ledger", "store/internal/record"},
 	"store/report":              {"moldcast", "moldcast/feed", "store", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
 	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},

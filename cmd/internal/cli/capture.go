@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -41,7 +42,9 @@ func (e *env) nodeOptions() node.Options {
 
 func (e *env) capture(ctx context.Context, _ []string) error {
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
-		return e.cfg.OpenWriter(e.storeOptions(e.cfg.StoreOptions()))
+		o := e.cfg.StoreOptions()
+		o.HostClock = capture.HostClock(e.log)
+		return e.cfg.OpenWriter(e.storeOptions(o))
 	})
 	if err != nil {
 		return err

@@ -43,6 +43,7 @@ func (e *env) printOverview(w io.Writer, d report.Detail) {
 	t.Row("state", d.State)
 	t.Row("verdict", d.Verdict)
 	t.Rowf("time", "%s to %s (%v)", e.zone.Exact(d.FirstTime), e.zone.Exact(d.LastTime), e.zone)
+	t.Row("clock", d.Clock)
 	t.Rowf("sequences", "first %d, next %d, durable %d, head %d", d.FirstSeq, d.NextSeq, d.DurableSeq, d.HeadSeq)
 	t.Row("messages", term.Comma(d.Messages))
 	var answers, all uint64
@@ -87,11 +88,11 @@ func (e *env) printLists(w io.Writer, d report.Detail) {
 		t.Row(h.Range.First, h.Range.Next-1, h.Reason, e.zone.Time(h.Time.TimeOrNil()))
 	})
 	e.printOrigins(w, d)
-	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
+	printList(w, "segments\nSEGMENT\tFIRST\tLAST\tBLOCKS\tMESSAGES\tSIZE\tNODE\tSEALED\tCLOCK\tNOTE", d.SegmentList, func(t term.Table, s report.SegmentInfo) {
 		if s.Moved {
 			s.Fault = cmp.Or(s.Fault, "only in the bucket")
 		}
-		t.Row(s.Segment, s.FirstSeq, s.LastSeq, s.Blocks, term.Comma(s.Messages), term.Bytes(s.BytesDisk), cmp.Or(s.Node, "-"), e.zone.Time(s.SealedAt), s.Fault)
+		t.Row(s.Segment, s.FirstSeq, s.LastSeq, s.Blocks, term.Comma(s.Messages), term.Bytes(s.BytesDisk), cmp.Or(s.Node, "-"), e.zone.Time(s.SealedAt), s.Clock, s.Fault)
 	})
 	printList(w, "snapshots\nSEQ\tBYTES\tSTORED\tSHA-256", d.SnapshotList, e.snapshotRow)
 	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l report.LineInfo) {

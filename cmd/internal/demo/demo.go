@@ -143,7 +143,7 @@ func alongside(ctx context.Context, send func(context.Context) error, receive fu
 
 // record publishes over the lossy link, and captures into the archive.
 func (d *demo) record(ctx context.Context) (err error) {
-	archive, err := store.OpenWriter(d.Archive, store.Options{Log: d.Log})
+	archive, err := store.OpenWriter(d.Archive, store.Options{Log: d.Log, HostClock: capture.HostClock(d.Log)})
 	if err != nil {
 		return err
 	}

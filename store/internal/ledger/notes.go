@@ -19,12 +19,17 @@ type Notes struct {
 
 	// LostMarks counts the unsequenced packets that were refused, or damaged in the journal.
 	LostMarks uint64 `json:"lost_marks,omitempty"`
+
+	// Clock is the worst state of the host's clock while the messages were captured. It is
+	// zero for those of an import or a repair.
+	Clock Clock `json:"clock,omitzero"`
 }
 
 // Merge adds newer notes to n.
 func (n *Notes) Merge(newer Notes) {
 	n.Facts = cmp.Or(newer.Facts, n.Facts)
 	n.LostMarks += newer.LostMarks
+	n.Clock.Include(newer.Clock)
 	n.Holes = append(n.Holes, newer.Holes...)
 	for _, f := range newer.Fills {
 		n.addFill(f)

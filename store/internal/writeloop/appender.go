@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
@@ -66,6 +67,9 @@ type writtenRun struct {
 	run          Run
 	hasFacts     bool
 	stored, lost []moldcast.Range
+
+	clock         ledger.Clock // the worst that was noted
+	awaitsReading bool         // it has got messages since the latest reading of the clock
 }
 
 func newAppender(j Journal) *appender {

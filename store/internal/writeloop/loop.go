@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
@@ -33,12 +34,13 @@ const (
 	endEvery = time.Minute
 )
 
-// Config configures a Loop. All fields are required.
+// Config configures a Loop. All fields but HostClock are required.
 type Config struct {
 	Owner       Owner
-	Gate        *journal.Gate // learns of a full disk and of a failure
-	Sync        time.Duration // between two syncs
-	JournalTime time.Duration // the age at which a journal is finished
+	Gate        *journal.Gate       // learns of a full disk and of a failure
+	Sync        time.Duration       // between two syncs
+	JournalTime time.Duration       // the age at which a journal is finished
+	HostClock   func() ledger.Clock // reads the state of the clock that stamps the messages
 }
 
 // An Owner has the recordings and the directory. Only the goroutine of Run calls it.
@@ -67,6 +69,7 @@ type Owner interface {
 type Loop struct {
 	Config
 	sessionEnded atomic.Bool
+	clock        atomic.Pointer[ledger.Clock] // the latest reading
 
 	queued   chan struct{} // something waits
 	urgent   chan struct{} // much waits
@@ -83,7 +86,7 @@ type flushRequest struct {
 
 // New returns a Loop. The caller then calls Run.
 func New(c Config) *Loop {
-	return &Loop{
+	l := &Loop{
 		Config:   c,
 		queued:   make(chan struct{}, 1),
 		urgent:   make(chan struct{}, 1),
@@ -91,12 +94,19 @@ func New(c Config) *Loop {
 		stopping: make(chan struct{}),
 		stopped:  make(chan struct{}),
 	}
+	var first ledger.Clock
+	if c.HostClock != nil {
+		first = c.HostClock().OrUnknown()
+	}
+	l.clock.Store(&first)
+	return l
 }
 
 // Run writes until Stop, or until the gate fails. It reports an error to the gate.
 func (l *Loop) Run() {
 	defer close(l.stopped)
 	s := &state{Loop: l, synced: time.Now()}
+	s.readings = readings{at: time.Now(), latest: l.Clock(), waiting: l.Clock()}
 	s.addFunc = s.add
 	if err := s.run(); err != nil {
 		l.Gate.Fail(fmt.Errorf("the journal cannot be written: %w; check the disk and start again", err))
@@ -138,11 +148,12 @@ func (l *Loop) Flush(ctx context.Context, finish bool) error {
 // state is what the goroutine of Run owns.
 type state struct {
 	*Loop
-	journal *appender      // nil until there is something to write
-	flushes []flushRequest // wait for the end of this step
-	synced  time.Time      // when the last sync began
-	endDue  time.Time      // when the end of a session finishes the journal, or zero
-	lastEnd time.Time
+	journal  *appender      // nil until there is something to write
+	flushes  []flushRequest // wait for the end of this step
+	synced   time.Time      // when the last sync began
+	endDue   time.Time      // when the end of a session finishes the journal, or zero
+	lastEnd  time.Time
+	readings readings
 
 	addFunc func(Recording, record.Record) error // a new method value in each step would allocate
 	pending []record.Record                      // encoded in data, and not written yet
@@ -183,6 +194,9 @@ func (s *state) step() error {
 	// Sealing frees most of the space of a journal.
 	finish := s.Owner.CheckSpace()
 	s.collectFlushes()
+	if time.Since(s.readings.at) >= clockEvery {
+		s.readClock()
+	}
 	err := s.writeQueue()
 	finish = s.endIsDue() || finish || slices.ContainsFunc(s.flushes, func(r flushRequest) bool { return r.finish })
 	switch j, elapsed := s.journal, time.Since(s.synced); {
@@ -242,6 +256,7 @@ func (s *state) journalIsFull() bool {
 
 // writeQueue writes what the recordings have appended.
 func (s *state) writeQueue() error {
+	s.readings.beginDrain()
 	if err := s.Owner.Drain(s.addFunc); err != nil {
 		return err
 	}
@@ -269,6 +284,7 @@ func (s *state) add(r Recording, rec record.Record) error {
 		j.runs[id].hasFacts = true
 		s.encode(id, r.Facts())
 	}
+	s.coverRecord(id, rec)
 	s.encode(id, rec)
 	if len(s.data) >= WriteSize {
 		return s.writePending()
@@ -347,6 +363,7 @@ func (s *state) sync() error {
 
 // finishJournal makes the journal durable and passes it on.
 func (s *state) finishJournal() error {
+	s.readClock()
 	err := s.writePending()
 	for err == nil && (s.journal.file.Unsynced() || s.journal.file.SlotUnsynced()) {
 		err = s.sync()

@@ -1,0 +1,145 @@
+package store_test
+
+import (
+	"bytes"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/report"
+)
+
+var (
+	goodClock   = store.Clock{State: store.Synchronized, MaxError: 900e-6}
+	coarseClock = store.Clock{State: store.Synchronized, MaxError: 0.016001}
+	freeClock   = store.Clock{State: store.Unsynchronized, MaxError: 16}
+)
+
+// clockedDisk returns a disk whose writer reads goodClock, until the test sets another one.
+func clockedDisk() (*Disk, *atomic.Value) {
+	var clock atomic.Value
+	clock.Store(goodClock)
+	d := NewDisk()
+	d.Options.HostClock = func() store.Clock { return clock.Load().(store.Clock) }
+	return d, &clock
+}
+
+// sealedClocks seals what a crash has left, on a host with another clock. It returns the
+// clock of each segment.
+func sealedClocks(d *Disk, ref store.Ref) string {
+	d.Options.HostClock = func() store.Clock { return store.Clock{State: store.Synchronized, MaxError: 1} }
+	a := d.Writer()
+	defer a.Close()
+	Check(a.Seal(Ctx, nil))
+	var clocks []string
+	for _, f := range Must(a.View(ref)).Segments() {
+		clocks = append(clocks, f.Clock.String())
+	}
+	return strings.Join(clocks, "; ")
+}
+
+func TestEachSegmentKeepsTheWorstClockOfItsMessages(t *testing.T) {
+	d, clock := clockedDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		next := Seq(1)
+		record := func(clocks ...store.Clock) {
+			for _, c := range clocks {
+				clock.Store(c)
+				Pass(130 * time.Second)
+				Fill(r, next, next+5)
+				next += 5
+				Pass(time.Minute)
+			}
+			Check(a.Seal(Ctx, nil))
+		}
+		record(goodClock, coarseClock, goodClock)
+		record(goodClock, freeClock, store.Clock{}, goodClock)
+		record(goodClock, store.Clock{}, goodClock)
+		record(goodClock)
+		const want = "synchronized, maximum error 16001 us; unsynchronized; unknown; synchronized, maximum error 900 us"
+		Equal(t, "segments", sealedClocks(d.Crash(0), Day1), want)
+		Equal(t, "recording", Must(report.Show(a, Day1)).Clock, "unsynchronized")
+		Equal(t, "faults", d.Verify().Faults, "[]")
+	})
+}
+
+func TestTheReadingsAroundAMessageCount(t *testing.T) {
+	d, clock := clockedDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 6)
+		Check(a.Flush(Ctx))
+		Equal(t, "after a crash at once", sealedClocks(d.Crash(0), Day1), goodClock)
+
+		clock.Store(coarseClock)
+		Pass(61 * time.Second)
+		Equal(t, "after the next reading", sealedClocks(d.Crash(0), Day1), coarseClock)
+
+		Fill(Must(a.Record(Day2)), 1, 6)
+		clock.Store(freeClock)
+		Check(a.Seal(Ctx, nil))
+		Equal(t, "idle since that reading", sealedClocks(d.Crash(0), Day1), coarseClock)
+		Equal(t, "sealed before the next minute", sealedClocks(d.Crash(0), Day2), freeClock)
+
+		clock.Store(goodClock)
+		Pass(time.Second)
+		Fill(r, 6, 11)
+		Check(a.Seal(Ctx, nil))
+		Equal(t, "after a bad reading", sealedClocks(d.Crash(0), Day1), coarseClock.String()+"; unsynchronized")
+	})
+}
+
+func TestReadingsAloneWriteNothing(t *testing.T) {
+	d, clock := clockedDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 6)
+		Pass(61 * time.Second)
+		before := d.Read(disk.JournalName(1))
+		clock.Store(freeClock)
+		Pass(3 * time.Minute)
+		Equal(t, "the journal is unchanged", bytes.Equal(before, d.Read(disk.JournalName(1))), true)
+		Check(a.Seal(Ctx, nil))
+		Pass(3 * time.Minute)
+		Equal(t, "journals, latest reading", []any{d.Journals(), a.Health().Clock}, "[[] unsynchronized]")
+
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 6})
+		Check(a.Seal(Ctx, nil))
+		Equal(t, "with a segment of heartbeats", Must(report.Show(a, Day1)).Clock, goodClock)
+	})
+}
+
+func TestTheClockIsUnknownWhereReadingsAreMissing(t *testing.T) {
+	d, clock := clockedDisk()
+	Virtual(t, d, func(t *testing.T, a *store.Archive, r *store.Recording) {
+		Fill(r, 1, 6)
+		Check(a.Flush(Ctx))
+		repaired := d.Crash(0)
+		repairer := repaired.Writer()
+		defer repairer.Close()
+		AddSegment(repairer, Day1, 6, 11)
+		Equal(t, "with a repair", Must(report.Show(repairer, Day1)).Clock, "unknown")
+
+		clock.Store(coarseClock)
+		Pass(61 * time.Second)
+		damaged := d.Crash(0)
+		damaged.Flip(disk.JournalName(1), 8*bytes.LastIndex(damaged.Read(disk.JournalName(1)), []byte("max_error")))
+		Equal(t, "with a damaged note", sealedClocks(damaged, Day1), "unknown")
+
+		var hung atomic.Bool
+		d.Before(func(op errorfs.Op) error {
+			if strings.Contains(op.Path, disk.JournalDir) && op.Kind == errorfs.OpFileSyncData && !hung.Swap(true) {
+				time.Sleep(3 * time.Minute)
+			}
+			return nil
+		})
+		Fill(r, 6, 11)
+		Pass(4 * time.Minute)
+		Equal(t, "after the disk has hung", sealedClocks(d.Crash(0), Day1), "unknown")
+	})
+}
