@@ -84,6 +84,10 @@ type Checker interface {
 	// CheckShared checks the files that belong to no single recording.
 	CheckShared() Shared
 
+	// Statements returns the files of the node that has recorded the archive, for package
+	// statement. It fails if the archive combines several nodes, and one has statements.
+	Statements() (disk.Reader, error)
+
 	// StoreFindings makes the faults of View.SetFindings durable.
 	StoreFindings(*View, []Fault) error
 }

@@ -163,3 +163,5 @@ func (d *directory) CheckShared() (s Shared) {
 	}
 	return s
 }
+
+func (d *directory) Statements() (disk.Reader, error) { return d.disk, nil }

@@ -9,6 +9,7 @@
 // The formats lie in the folder internal, and their package comments give the bytes.
 //
 //	jobs     verify      proves that recordings are complete
+//	         evidence    signs statements, and exports them for an auditor
 //	         restore     replaces a segment with its exact copy
 //	         retention   decides when a segment may be deleted
 //	         snapshot    stores the state of an application
@@ -24,6 +25,7 @@
 //	formats  journal     the file that is appended to, and its two slots
 //	         segment     one sealed Pebble table; its blocks are those of package block
 //	         history     the hash-chained manifest and audit log; the inventory
+//	         statement   the signed and timestamped statements, and their chain
 //	         identity    archive.json
 //	         record      the unit with a checksum, and its index
 //	         traffic     counts for each second, line and gap

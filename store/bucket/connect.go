@@ -75,6 +75,7 @@ func (u *uploader) connect(ctx context.Context, a *store.Archive) error {
 	u.bucket = b
 	u.node = node
 	u.audit = auditCopy{bucket: b, node: node}
+	u.statements = statementCopy{bucket: b, node: node, done: map[string]bool{}}
 	if len(spansOf(l)) == 0 {
 		_ = u.logUploads(a, nil) // The entry of the first segments names the bucket too.
 	}

@@ -3,6 +3,7 @@
 //
 //	NODE/archive.json                NODE is the ID of the local archive
 //	NODE/audit-OFFSET.log            the lines of its audit log from that byte on
+//	NODE/evidence/NUMBER.…           the files of a signed statement (statements.go)
 //	NODE/CHANNEL/SESSION@TAKE/
 //	  NUMBER-FIRST-NEXT.sst          a segment
 //	  NUMBER-FIRST-NEXT.seal         its line of the manifest; it makes the segment visible

@@ -27,7 +27,7 @@ const (
 	lockedEvery = 20 * time.Millisecond
 )
 
-// The uploader copies the sealed segments and the audit log to Options.URL. It has no
+// The uploader copies the sealed segments, the audit log and the statements to Options.URL. It has no
 // queue: the manifests say what is left to do, also after a crash.
 type uploader struct {
 	client  *client
@@ -40,10 +40,11 @@ type uploader struct {
 	announceErr error         // of the last attempt
 
 	// mu orders the passes of this process, and the lock of disk.UploadDir the processes.
-	mu     sync.Mutex
-	bucket *s3.Bucket
-	node   string // the ID under which the bucket is known to be writable
-	audit  auditCopy
+	mu         sync.Mutex
+	bucket     *s3.Bucket
+	node       string // the ID under which the bucket is known to be writable
+	audit      auditCopy
+	statements statementCopy
 }
 
 // uploaderOf returns nil unless the archive was opened with Options.URL.
@@ -133,8 +134,11 @@ func (u *uploader) uploadAll(ctx context.Context, a *store.Archive, progress fun
 	return cmp.Or(err, fileErr, removalErr)
 }
 
-// uploadNew uploads the audit log, the segments that wait, and changed legal holds.
+// uploadNew uploads the audit log, the segments that wait, changed legal holds, and statements.
 func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress func(store.Progress)) (fileErr, err error) {
+	// The statements are listed first and uploaded last, so that none arrives before its segments.
+	dir, _ := a.Disk()
+	statements, statementErr := statementFiles(dir)
 	if err := a.Refresh(); err != nil {
 		return nil, err
 	}
@@ -165,7 +169,10 @@ func (u *uploader) uploadNew(ctx context.Context, a *store.Archive, progress fun
 		err = u.updateLegalHold(ctx, f)
 		return isOutage(err), err
 	})
-	return cmp.Or(auditErr, fileErr, holdErr), err
+	if err == nil && statementErr == nil {
+		statementErr = u.statements.update(ctx, dir, statements)
+	}
+	return cmp.Or(auditErr, fileErr, holdErr, statementErr), err
 }
 
 // isOutage is false for a refused request. A missing permission for the audit log or for

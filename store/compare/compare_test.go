@@ -57,7 +57,6 @@ func TestHashesFollowTheirDefinitionInEveryForm(t *testing.T) {
 	for _, r := range []moldcast.Range{Between(3, 20), Between(30, 37)} {
 		var data []byte
 		for q := r.First; q < r.Next; q++ {
-			data = binary.BigEndian.AppendUint64(data, uint64(q))
 			data = binary.BigEndian.AppendUint16(data, uint16(len(Message(Day1, q))))
 			data = append(data, Message(Day1, q)...)
 		}

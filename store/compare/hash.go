@@ -4,47 +4,104 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
+	"errors"
 	"io"
+	"strconv"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
-// RangeHash is the SHA-256 of consecutive messages.
+// RangeHash is the SHA-256 of consecutive messages as a BinaryFILE, in which each message
+// follows its length (16 bits, big-endian). It is equal for equal messages in any archive.
 type RangeHash struct {
 	Range moldcast.Range
 	Hash  [sha256.Size]byte
 }
 
-// Hashes returns a SHA-256 for each range that is held within r. It covers the
-// sequence (64 bits), length (16 bits) and payload of each message, big-endian.
-// So it is equal for any two archives with the same messages.
+// Hashes returns a hash for each range that is held within r.
 func Hashes(ctx context.Context, v *store.View, r moldcast.Range) (hashes []RangeHash, err error) {
-	h := sha256.New()
-	var hashed moldcast.Range
-	var buf []byte
-	for c := v.Cursor(r.First); ; {
-		p, err := c.NextHeld()
-		if err = cmp.Or(ctx.Err(), err); err != nil && err != io.EOF {
-			return nil, err
+	for {
+		h := sha256.New()
+		hashed, err := eachConsecutive(ctx, v, r, func(p moldcast.Piece) error {
+			_, err := h.Write(p.Msgs.Framed())
+			return err
+		})
+		if err != nil || hashed.Empty() {
+			return hashes, err
 		}
-		done := err == io.EOF || p.First >= r.Next
-		if done || p.First != hashed.Next {
-			if !hashed.Empty() {
-				hashes = append(hashes, RangeHash{hashed, [sha256.Size]byte(h.Sum(nil))})
-			}
-			if done {
-				return hashes, nil
-			}
-			h.Reset()
-			hashed = moldcast.Range{First: p.First, Next: p.First}
-		}
-		buf = buf[:0]
-		for msgs := record.Clip(p, r).Msgs; msgs.Len() > 0; hashed.Next++ {
-			buf = moldcast.AppendMessage(binary.BigEndian.AppendUint64(buf, uint64(hashed.Next)), msgs.Next())
-		}
-		h.Write(buf)
+		hashes = append(hashes, RangeHash{hashed, [sha256.Size]byte(h.Sum(nil))})
+		r.First = hashed.Next
 	}
+}
+
+// A Digest is a RangeHash with the SHA-256 of the arrival times. These are a text with one
+// line for each message, in nanoseconds since 1970.
+type Digest struct {
+	RangeHash
+	Times [sha256.Size]byte
+}
+
+// Copies receive the bytes that a Digest covers.
+type Copies struct{ Messages, Times io.Writer }
+
+// DigestOf reads the first range that is held within r. That range is empty if there is none.
+func DigestOf(ctx context.Context, v *store.View, r moldcast.Range) (Digest, error) {
+	return Copy(ctx, v, r, Copies{io.Discard, io.Discard})
+}
+
+// Copy is DigestOf, and also writes what it hashes.
+func Copy(ctx context.Context, v *store.View, r moldcast.Range, to Copies) (d Digest, err error) {
+	messageHash, timeHash := sha256.New(), sha256.New()
+	messages, times := io.MultiWriter(messageHash, to.Messages), io.MultiWriter(timeHash, to.Times)
+	var lines []byte
+	d.Range, err = eachConsecutive(ctx, v, r, func(p moldcast.Piece) error {
+		if _, err := messages.Write(p.Msgs.Framed()); err != nil {
+			return err
+		}
+		lines = timesOf(p, lines)
+		_, err := times.Write(lines)
+		return err
+	})
+	d.Hash = [sha256.Size]byte(messageHash.Sum(nil))
+	d.Times = [sha256.Size]byte(timeHash.Sum(nil))
+	return d, err
+}
+
+// timesOf returns the lines of a packet. It reuses the memory of b.
+func timesOf(p moldcast.Piece, b []byte) []byte {
+	b = append(strconv.AppendInt(b[:0], int64(p.Arrival), 10), '\n')
+	line := b
+	for range p.Msgs.Len() - 1 {
+		b = append(b, line...)
+	}
+	return b
+}
+
+// eachConsecutive visits the packets of the first range that is held within r, and returns that range.
+func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit func(moldcast.Piece) error) (seen moldcast.Range, _ error) {
+	for c := v.Cursor(r.First); c.Seq() < r.Next; {
+		p, err := c.Next()
+		err = cmp.Or(ctx.Err(), err)
+		if err != nil {
+			if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+				continue
+			}
+			if err == io.EOF {
+				break
+			}
+			return seen, err
+		}
+		followsGap := !seen.Empty() && p.First != seen.Next
+		if followsGap || p.First >= r.Next {
+			break
+		}
+		p = record.Clip(p, r)
+		if err := visit(p); err != nil {
+			return seen, err
+		}
+		seen = moldcast.Range{First: cmp.Or(seen.First, p.First), Next: p.Range().Next}
+	}
+	return seen, nil
 }

@@ -2,7 +2,6 @@ package report
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -39,8 +38,8 @@ func TestShowDescribesARecording(t *testing.T) {
 		verified := Must(verify.Run(Ctx, a, nil, nil))
 		Equal(t, "verify", []any{verified.Complete, verified.Faults, verified.Recordings[0].NeverRecorded}, "[false [] 10]")
 
-		want := moldcast.AppendMessage(binary.BigEndian.AppendUint64(nil, 20), Message(Day1, 20))
-		Equal(t, "root", Must(compare.Hashes(Ctx, v, Between(1, 21))), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
+		want := moldcast.AppendMessage(nil, Message(Day1, 20))
+		Equal(t, "hash", Must(compare.Hashes(Ctx, v, Between(1, 21))), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
 		compared, err := compare.Messages(v, 5, Packet(Day2, 5, 40).Msgs, true)
 		at, differs := compared.At, compared.Different > 0
 		Equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")

@@ -62,8 +62,11 @@ func (k *check) checkFiles(ctx context.Context) error {
 	}
 	faults, err := backend.Check(ctx, k.view)
 	k.faults = append(k.faults, faults...)
+	if err != nil {
+		return err
+	}
 	k.checkSnapshots(ctx)
-	return err
+	return k.checkListed(ctx)
 }
 
 // checkManifest reports the breaks of its chain. They cost nothing by themselves, because
@@ -149,8 +152,7 @@ func (k *check) checkDescription(f store.File) error {
 	if errors.Is(err, store.ErrUnavailable) {
 		return err
 	}
-	got, _ := json.Marshal(described) // Both were read from JSON.
-	want, _ := json.Marshal(seal.Summary)
+	got, want := encode(described), encode(seal.Summary)
 	if err != nil || bytes.Equal(got, want) { // After an error, the segment was pruned meanwhile.
 		return nil
 	}
@@ -159,6 +161,12 @@ func (k *check) checkDescription(f store.File) error {
 	fault.ID = history.HashOf(slices.Concat(got, want))
 	k.add(fault, k.inventory.Settled[fault.ID])
 	return nil
+}
+
+// encode returns a form of a description that can be compared.
+func encode(s segment.Summary) []byte {
+	encoded, _ := json.Marshal(s) // It was read from JSON.
+	return encoded
 }
 
 // remedyOf says what can prove a segment that differs from its hash.

@@ -1,5 +1,5 @@
 // Package verify gives recordings their verdict. It reads every message, and compares the
-// audit log, the manifests and the files with each other.
+// audit log, the manifests, the signed statements and the files with each other.
 //
 // No fault is harmless until that is proved. [Settle] ends those for which a repair has a
 // proof, and those that a person accepts.
@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/statement"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
 
@@ -30,6 +31,8 @@ type Report struct {
 	Recordings []Recording   `json:"recordings"`
 	Faults     []store.Fault `json:"faults"`
 	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
+
+	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
 	shared     []store.Fault // those of Faults that no recording has
 	unassigned []store.Fault // see store.Shared
@@ -63,11 +66,15 @@ func Run(ctx context.Context, a *store.Archive, refs []store.Ref, progress func(
 // verifier is one verification.
 type verifier struct {
 	archive *store.Archive
+	chain   *statement.Chain
 	report  Report
 	meter   background.Meter
 }
 
 func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
+	if err := c.readChain(ctx, refs); err != nil {
+		return err
+	}
 	if err := c.archive.TakeInventory(refs...); err != nil {
 		return err
 	}
@@ -83,11 +90,12 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	}
 	r := &c.report
 	shared := c.archive.Backend().CheckShared()
-	r.shared = shared.Faults
+	r.shared = slices.Concat(shared.Faults, r.shared)
 	r.unassigned = shared.Unassigned
 	r.Notes = append(r.Notes, shared.Notes...)
 	r.Notes = append(r.Notes, shared.Unassigned...)
 	if len(refs) == 0 {
+		c.findVanished(views)
 		r.countUnassigned()
 		r.isPending = shared.IsPending
 	}

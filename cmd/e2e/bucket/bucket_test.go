@@ -88,7 +88,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 	capture.Exit(0)
 	publisher.Signal(syscall.SIGKILL)
 	publisher.Exit(-1)
-	root, segments := e2e.Run(t, node, 0, "verify", "--root"), len(e2e.SegmentFiles(t, node))
+	root, segments := e2e.Run(t, node, 0, "verify", "--hash"), len(e2e.SegmentFiles(t, node))
 	if seals := len(s.Objects(s3test.Plain, ".seal")); seals != segments || seals < 2 {
 		t.Fatalf("%d seals for %d segments", seals, segments)
 	}
@@ -109,7 +109,7 @@ func TestBucketServesAnEmptyMachineAfterTheLocalArchiveIsDeleted(t *testing.T) {
 
 	dir = onBucket(t, s, plainURL)
 	e2e.CheckAnswers(t, startRetransmit(t, dir), 10_000, n+1)
-	if got := e2e.Run(t, dir, 0, "verify", "--root"); got != root {
+	if got := e2e.Run(t, dir, 0, "verify", "--hash"); got != root {
 		t.Errorf("verify of the bucket:\n%swant\n%s", got, root)
 	}
 	if d := e2e.Decoded[report.Detail](t, e2e.Run(t, dir, 0, "show", "E2E", "--json")); !d.Ended || len(d.SegmentList) != segments {

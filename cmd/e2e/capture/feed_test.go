@@ -469,7 +469,7 @@ func TestCorpusIEXCapturedFromAReplayEqualsItsImport(t *testing.T) {
 		c.Exit(0)
 	}
 	root := func(dir string) string {
-		hash, _, _ := strings.Cut(e2e.Run(t, dir, 0, "verify", "--root"), "\n")
+		hash, _, _ := strings.Cut(e2e.Run(t, dir, 0, "verify", "--hash"), "\n")
 		return hash
 	}
 	if got, want := root(live), root(imported); got != want || !strings.HasPrefix(got, "1..") {

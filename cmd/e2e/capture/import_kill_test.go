@@ -49,7 +49,7 @@ func TestKilledImportResumes(t *testing.T) {
 	e2e.Run(t, whole, 0, a...)
 	took := time.Since(begun)
 	e2e.Run(t, whole, 0, b...)
-	root := e2e.Run(t, whole, 0, "verify", "--root")
+	root := e2e.Run(t, whole, 0, "verify", "--hash")
 	if !bytes.Equal(e2e.Exported(t, whole, "E2E"), e2e.BigFile(n+1)) {
 		t.Fatal("two overlapping files were not merged")
 	}
@@ -72,7 +72,7 @@ func TestKilledImportResumes(t *testing.T) {
 			}
 			e2e.Run(t, dir, 0, args...)
 		}
-		if got := e2e.Run(t, dir, 0, "verify", "--root"); got != root {
+		if got := e2e.Run(t, dir, 0, "verify", "--hash"); got != root {
 			t.Errorf("root after kills:\n%swant\n%s", got, root)
 		}
 		if !bytes.Equal(e2e.Exported(t, dir, "E2E"), e2e.BigFile(n+1)) {

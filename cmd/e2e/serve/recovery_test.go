@@ -275,7 +275,7 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 			t.Errorf("%s: %v", name, s)
 		}
 		e2e.Run(t, dirs[name], 0, "verify")
-		roots = append(roots, e2e.Run(t, dirs[name], 0, "verify", "--root"))
+		roots = append(roots, e2e.Run(t, dirs[name], 0, "verify", "--hash"))
 	}
 	if roots[0] != roots[1] || roots[0] == "" {
 		t.Errorf("the archives differ:\n%s\n%s", roots[0], roots[1])

@@ -29,10 +29,11 @@ var allowed = map[string][]string{
 
 	"store":                     {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
 	"store/block":               {"moldcast"},
-	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment", "store/internal/verdict"},
+	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment", "store/internal/statement", "store/internal/verdict"},
 	"store/bucket/s3test":       {},
 	"store/cache":               {"moldcast", "store", "store/internal/disk", "store/internal/record"},
 	"store/compare":             {"moldcast", "store", "store/internal/ledger", "store/internal/record"},
+	"store/evidence":            {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/statement", "store/internal/verdict", "store/verify"},
 	"store/internal/background": {},
 	"store/internal/disk":       {"moldcast"},
 	"store/internal/formattest": {"moldcast", "moldcast/testenv", "store/internal/disk"},
@@ -44,6 +45,7 @@ var allowed = map[string][]string{
 	"store/internal/record":     {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger"},
 	"store/internal/s3":         {"store/internal/disk"},
 	"store/internal/segment":    {"moldcast", "store/block", "store/internal/disk", "store/internal/ledger", "store/internal/record", "store/internal/traffic"},
+	"store/internal/statement":  {"moldcast", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/verdict"},
 	"store/internal/storetest":  {"moldcast", "moldcast/testenv", "store", "store/internal/disk", "store/internal/formattest", "store/retention", "store/snapshot", "store/verify"},
 	"store/internal/traffic":    {"moldcast", "store/internal/ledger", "store/internal/record"},
 	"store/internal/verdict":    {"moldcast"},
@@ -52,7 +54,7 @@ var allowed = map[string][]string{
 	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
-	"store/verify":              {"moldcast", "store", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/verdict", "store/snapshot"},
+	"store/verify":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/statement", "store/internal/verdict", "store/snapshot"},
 
 	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
@@ -75,6 +77,7 @@ var allowed = map[string][]string{
 // "store/..." stands for store and all packages below it.
 var fenced = map[string][]string{
 	"github.com/cockroachdb/pebble":    {"store/..."},
+	"github.com/digitorus/timestamp":   {"store/evidence/tsatest", "store/internal/statement"},
 	"github.com/google/gopacket":       {"moldcast/capfile"},
 	"github.com/gorilla/websocket":     {"replay/books/live"},
 	"github.com/minio/minio-go":        {"store/bucket/s3test", "store/internal/s3"},

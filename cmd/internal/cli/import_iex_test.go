@@ -30,7 +30,7 @@ func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
 		t.Fatalf("%+v; %s", s, errs)
 	}
 	root := func(ar string) string {
-		code, out, errs := runCLI(t, ar, "verify", "--root", session)
+		code, out, errs := runCLI(t, ar, "verify", "--hash", session)
 		if code != 0 {
 			t.Fatal(errs)
 		}

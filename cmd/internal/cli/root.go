@@ -28,7 +28,7 @@ func (e *env) root() *cobra.Command {
 			e.demoCommand(), e.captureCommand(), e.statusCommand(), e.configCommand(),
 			e.sessionsCommand(), e.showCommand(), e.bookCommand(), e.verifyCommand(), e.repairCommand(),
 			e.retransmitCommand(), e.replayCommand(), e.importCommand(), e.exportCommand(),
-			e.pruneCommand(), e.holdCommand(), e.releaseCommand(), e.auditCommand(), e.snapshotCommand(),
+			e.pruneCommand(), e.holdCommand(), e.releaseCommand(), e.auditCommand(), e.evidenceCommand(), e.snapshotCommand(),
 			e.publishCommand(), e.listenCommand(), e.benchCommand(),
 		},
 	})

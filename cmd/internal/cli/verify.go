@@ -18,7 +18,7 @@ import (
 type verifyFlags struct {
 	FromTime when.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
 	ToTime   when.Time    `name:"to-time" help:"Judge only the period before this time."`
-	Root     bool         `name:"root" help:"Also print the SHA-256 of each stored range. Equal messages give equal hashes."`
+	Hash     bool         `name:"hash" help:"Also print the SHA-256 of each range without a hole. It is that of its export as .bin."`
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
 	Strict   bool         `name:"strict" help:"Exit with 1 unless the verdict is complete."`
@@ -33,11 +33,11 @@ func (e *env) verifyCommand() command {
 "complete" is proved. "intact" has no known fault, but is not proved whole. Both give exit code 0.
 "unverified" may mix two takes, and "incomplete" has a loss or a fault. Both give exit code 1.`,
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
-		groups:  []string{"The verdict: strict from-time to-time", "Hashes: root from-seq to-seq"},
+		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq"},
 		flags:   &f,
 		run: func(ctx context.Context, args []string) error {
-			if !f.Root && f.FromSeq+f.ToSeq != 0 {
-				return usagef("--from-seq and --to-seq: want --root with them; the check itself reads everything")
+			if !f.Hash && f.FromSeq+f.ToSeq != 0 {
+				return usagef("--from-seq and --to-seq: want --hash with them; the check itself reads everything")
 			}
 			if err := (RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}).check(); err != nil {
 				return err
@@ -50,10 +50,10 @@ func (e *env) verifyCommand() command {
 // verifyReport is "verify --json".
 type verifyReport struct {
 	verify.Report
-	Roots []verifyRoot `json:"roots,omitempty"`
+	Hashes []verifyHash `json:"hashes,omitempty"`
 }
 
-type verifyRoot struct {
+type verifyHash struct {
 	Session  string       `json:"session"`
 	FirstSeq moldcast.Seq `json:"first_seq"`
 	LastSeq  moldcast.Seq `json:"last_seq"`
@@ -65,8 +65,8 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	var err error
 	r.Report, err = e.runVerify(ctx, a, names, f)
 	within := moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
-	if err == nil && f.Root {
-		err = r.addRoots(ctx, a, within)
+	if err == nil && f.Hash {
+		err = r.addHashes(ctx, a, within)
 	}
 	if err == nil {
 		err = e.printResult(r, func(w io.Writer) { r.print(w, e.zone.Now().Location()) })
@@ -74,7 +74,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	switch {
 	case err != nil:
 		return err
-	case len(r.Roots) == 0 && (f.FromSeq != 0 || f.ToSeq != 0):
+	case len(r.Hashes) == 0 && (f.FromSeq != 0 || f.ToSeq != 0):
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
 	case !r.Verdict.Sound(), f.Strict && !r.Complete:
 		return errReported
@@ -82,7 +82,7 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	return nil
 }
 
-func (r *verifyReport) addRoots(ctx context.Context, a *store.Archive, within moldcast.Range) error {
+func (r *verifyReport) addHashes(ctx context.Context, a *store.Archive, within moldcast.Range) error {
 	for _, recording := range r.Recordings {
 		// Archive.View would add messages that arrived after the verdict.
 		hashes, err := compare.Hashes(ctx, a.Loaded(recording.Ref()), within)
@@ -90,7 +90,7 @@ func (r *verifyReport) addRoots(ctx context.Context, a *store.Archive, within mo
 			return err
 		}
 		for _, h := range hashes {
-			r.Roots = append(r.Roots, verifyRoot{recording.Ref().String(), h.Range.First, h.Range.Next - 1, hex.EncodeToString(h.Hash[:])})
+			r.Hashes = append(r.Hashes, verifyHash{recording.Ref().String(), h.Range.First, h.Range.Next - 1, hex.EncodeToString(h.Hash[:])})
 		}
 	}
 	return nil

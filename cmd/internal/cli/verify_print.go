@@ -33,11 +33,14 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 			fmt.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
 		}
 	}
-	for _, root := range r.Roots {
+	for _, h := range r.Hashes {
 		if several {
-			fmt.Fprint(w, root.Session, " ")
+			fmt.Fprint(w, h.Session, " ")
 		}
-		fmt.Fprintf(w, "%d..%d %s\n", root.FirstSeq, root.LastSeq, root.Hash)
+		fmt.Fprintf(w, "%d..%d %s\n", h.FirstSeq, h.LastSeq, h.Hash)
+	}
+	if r.Statements != nil {
+		fmt.Fprintln(w, describeStatements(r.Statements, zone))
 	}
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
 		fmt.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
@@ -47,6 +50,14 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		faults = "; " + term.Count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
 	}
 	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
+}
+
+func describeStatements(s *verify.Statements, zone *time.Location) string {
+	stamp := "no timestamp"
+	if !s.Stamped.IsZero() {
+		stamp = "last stamped " + s.Stamped.In(zone).Format("2006-01-02 15:04:05 MST")
+	}
+	return fmt.Sprintf("statements %d..%d: their hashes match for %s; %s; key %s", s.First, s.Last, term.Count(s.Messages, "message"), stamp, s.Key)
 }
 
 func needsSource(r verify.Recording) bool {

@@ -65,18 +65,31 @@ func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
 	if !c.InBucket() {
 		return bucket.OpenWriter(c.ArchiveName(), o)
 	}
-	state, err := ownDir("STATE_DIRECTORY", "XDG_STATE_HOME", ".local/state")
+	dir, err := c.LocalDir()
 	if err != nil {
-		return nil, fmt.Errorf("%s needs a local directory for its journal: %w; set $XDG_STATE_HOME", c.ArchiveName(), err)
+		return nil, err
 	}
-	o.URL = strings.TrimRight(c.ArchiveName(), "/")
+	o.URL = c.bucketAsArchive()
 	o.KeepLocal = cmp.Or(c.KeepLocal, time.Nanosecond)
-	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + o.URL))
-	dir := filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8]))
 	if _, err := os.Stat(dir); err != nil {
-		warnStranded(state, o)
+		warnStranded(filepath.Dir(dir), o)
 	}
 	return bucket.OpenWriter(dir, o)
+}
+
+func (c *Config) bucketAsArchive() string { return strings.TrimRight(c.ArchiveName(), "/") }
+
+// LocalDir returns the directory that OpenWriter uses.
+func (c *Config) LocalDir() (string, error) {
+	if !c.InBucket() {
+		return c.ArchiveName(), nil
+	}
+	state, err := ownDir("STATE_DIRECTORY", "XDG_STATE_HOME", ".local/state")
+	if err != nil {
+		return "", fmt.Errorf("%s needs a local directory for its journal: %w; set $XDG_STATE_HOME", c.ArchiveName(), err)
+	}
+	sum := sha256.Sum256([]byte(bucket.Endpoint() + " " + c.bucketAsArchive()))
+	return filepath.Join(state, fmt.Sprintf("bucket-%x", sum[:8])), nil
 }
 
 // warnStranded names the directories that still hold messages for another bucket or

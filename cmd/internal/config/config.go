@@ -15,7 +15,7 @@
 // Values are written as on the command line. A key that can be repeated is a
 // list, and the list of a channel replaces the list in defaults. The command
 // line overrides the file, for all channels. From a file with channels, commands
-// other than capture and status take only the Common and Bucket keys.
+// other than capture and status take only the Common, Bucket and Evidence keys.
 package config
 
 import (
@@ -37,6 +37,7 @@ var Example []byte
 type Config struct {
 	Common
 	Bucket
+	Evidence `for:"capture sign"`
 	Storage  `for:"capture"`
 	Node     `for:"capture"`
 	Requests `for:"capture retransmit publish replay"`
@@ -76,10 +77,16 @@ type Storage struct {
 
 // Bucket are the keys of an object store.
 type Bucket struct {
-	URL        string        `name:"bucket" arg:"URL" for:"capture import repair prune hold release" help:"Upload sealed segments to this s3://BUCKET/PREFIX."`
-	KeepLocal  time.Duration `name:"keep_local" range:"1ms.." for:"capture import repair prune hold release" help:"Delete local copies of this age that the bucket holds, such as 7d."`
-	ObjectLock time.Duration `name:"object_lock" range:"1s.." for:"capture import repair prune hold release" help:"Lock each new object for this time, such as 7y. Nobody can undo it."`
+	URL        string        `name:"bucket" arg:"URL" for:"capture import repair prune hold release sign" help:"Upload sealed segments to this s3://BUCKET/PREFIX."`
+	KeepLocal  time.Duration `name:"keep_local" range:"1ms.." for:"capture import repair prune hold release sign" help:"Delete local copies of this age that the bucket holds, such as 7d."`
+	ObjectLock time.Duration `name:"object_lock" range:"1s.." for:"capture import repair prune hold release sign" help:"Lock each new object for this time, such as 7y. Nobody can undo it."`
 	CacheSize  Size          `name:"cache_size" default:"1GiB" help:"Cache this much of a bucket on disk. With 0, only memory is used."`
+}
+
+// Evidence are the keys of "evidence sign". A capture only monitors that it runs.
+type Evidence struct {
+	EvidenceKey string `name:"evidence_key" arg:"FILE" help:"Sign statements with this private Ed25519 key of ssh-keygen."`
+	EvidenceTSA TSAURL `name:"evidence_tsa" arg:"URL" help:"Stamp statements at this timestamp authority (RFC 3161)."`
 }
 
 // Node are the keys of a capture node as a whole.

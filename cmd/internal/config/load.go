@@ -90,7 +90,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
 		}
 	}
-	faults := append(c.checkNeeds(command), c.checkBucket()...)
+	faults := slices.Concat(c.checkNeeds(command), c.checkBucket(), c.checkEvidence())
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}
@@ -107,7 +107,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 func (c *Config) keepKeysOf(command string) {
 	ofOtherNode := len(c.Channels) > 0 && command != "capture" && command != "status"
 	for _, f := range c.AllKeys() {
-		shared := f.Section == "Common" || f.Section == "Bucket"
+		shared := f.Section == "Common" || f.Section == "Bucket" || f.Section == "Evidence"
 		if !f.UsedBy(command) || ofOtherNode && !shared {
 			f.value.SetZero()
 			SetDefaults([]Field{f})

@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"path"
 	"slices"
@@ -26,8 +27,17 @@ func (d Dir) Path(name string) string { return d.FS.PathJoin(d.Root, name) }
 func (d Dir) Open(name string) (vfs.File, error) { return d.FS.Open(d.Path(name)) }
 
 // Opener returns a function that calls Open.
-func (d Dir) Opener(name string) Opener {
-	return func() (vfs.File, error) { return d.Open(name) }
+func (d Dir) Opener(name string) Opener { return OpenerOf(d, name) }
+
+// A Reader has the methods of Dir that files in another place can have too.
+type Reader interface {
+	List(name string) ([]string, error)
+	Open(name string) (vfs.File, error)
+}
+
+// OpenerOf returns a function that calls r.Open.
+func OpenerOf(r Reader, name string) Opener {
+	return func() (vfs.File, error) { return r.Open(name) }
 }
 
 // Create creates an empty file. It replaces an existing one.
@@ -47,8 +57,13 @@ func (d Dir) List(name string) ([]string, error) {
 }
 
 // Numbers returns the sorted numbers of the files NUMBER+suffix in a directory.
-func (d Dir) Numbers(name, suffix string) (numbers []uint64, err error) {
+func (d Dir) Numbers(name, suffix string) ([]uint64, error) {
 	names, err := d.List(name)
+	return NumbersIn(names, suffix), err
+}
+
+// NumbersIn returns the sorted numbers of the names NUMBER+suffix in a list.
+func NumbersIn(names []string, suffix string) (numbers []uint64) {
 	for _, name := range names {
 		n, bad := strconv.ParseUint(strings.TrimSuffix(name, suffix), 10, 63)
 		if bad == nil && name == fmt.Sprintf("%06d%s", n, suffix) {
@@ -56,7 +71,7 @@ func (d Dir) Numbers(name, suffix string) (numbers []uint64, err error) {
 		}
 	}
 	slices.Sort(numbers)
-	return numbers, err
+	return numbers
 }
 
 // Size returns the size of a file, or 0 if it does not exist.
@@ -143,6 +158,24 @@ func (d Dir) Publish(temp, name string) error {
 		return err
 	}
 	return d.SyncParents(name)
+}
+
+// WriteFile creates or replaces a file, durably and at once. The caller must keep other
+// writers of that name away.
+func (d Dir) WriteFile(name string, content io.Reader) error {
+	temp := name + TempSuffix
+	f, err := d.Create(temp)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, content)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return d.Publish(temp, name)
 }
 
 // OpenReadWrite opens a file, and creates it if necessary.

@@ -15,7 +15,8 @@ const (
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
 	RecordingsDir = "recordings"
-	UploadDir     = "upload" // empty; it marks an archive that uploads, and it is locked meanwhile
+	EvidenceDir   = "evidence" // the signed statements; it is locked while one is written
+	UploadDir     = "upload"   // empty; it marks an archive that uploads, and it is locked meanwhile
 	ManifestFile  = "manifest.jsonl"
 	SnapshotsDir  = "snapshots"
 	SegmentSuffix = ".sst"

@@ -2,6 +2,7 @@ package history
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,6 +30,8 @@ const (
 	AuditAccepted        AuditEvent = "accepted"     // a person has accepted a fault or a doubt without a proof
 	AuditImport          AuditEvent = "import"       // a file begins to add messages
 	AuditUnchecked       AuditEvent = "unchecked"    // a capture could not rule out a restart of the sender
+	AuditStatement       AuditEvent = "statement"    // a statement was signed
+	AuditNewChain        AuditEvent = "new_chain"    // a person has given up the earlier statements
 )
 
 // These events make the log an Inventory. Their File is a journal.
@@ -47,7 +50,7 @@ const (
 
 // IsRoutine reports whether an event only keeps the inventory up to date.
 func (e AuditEvent) IsRoutine() bool {
-	return e == AuditCreated || e == AuditOpened || e == AuditSealed || e == AuditUploaded || e == AuditPatch
+	return slices.Contains([]AuditEvent{AuditCreated, AuditOpened, AuditSealed, AuditUploaded, AuditPatch, AuditStatement}, e)
 }
 
 // AuditEntry is one line of the audit log.

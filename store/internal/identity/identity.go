@@ -64,21 +64,9 @@ func Read(d disk.Dir) (id Identity, err error) {
 
 // Write replaces the file durably. The caller must keep other writers away.
 func Write(d disk.Dir, id Identity) error {
-	const temp = disk.IdentityFile + disk.TempSuffix
 	object, err := json.Marshal(id)
 	if err != nil {
 		return err
 	}
-	f, err := d.Create(temp)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append(history.WithChecksum(object), '\n'))
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return d.Publish(temp, disk.IdentityFile)
+	return d.WriteFile(disk.IdentityFile, bytes.NewReader(append(history.WithChecksum(object), '\n')))
 }

@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
+)
+
+func (e *env) evidenceExportCommand() command {
+	var f struct {
+		Output string `name:"output" arg:"DIR" help:"Write into this new or empty folder."`
+	}
+	return command{
+		use:   "export RECORDING... -o DIR",
+		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
+		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
+A date selects every recording that has a part of that day. The exit code is 1 if the folder would fail its check.`,
+		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
+		groups:  []string{"Flags: output"},
+		flags:   &f,
+		run: func(ctx context.Context, names []string) error {
+			if f.Output == "" || f.Output == "-" {
+				return usagef("-o: want the name of a folder")
+			}
+			return e.withArchive(func(a *store.Archive) error { return e.exportEvidence(ctx, a, names, f.Output) })
+		},
+	}
+}
+
+func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []string, folder string) error {
+	refs, err := when.SelectWholeDays(a, e.zone.Now(), names...)
+	if err != nil {
+		return err
+	}
+	e.noteSelected(a, names, refs...)
+	update, end := e.progress("export")
+	exported, err := evidence.Export(ctx, a, refs, folder, update)
+	end()
+	if err != nil {
+		return err
+	}
+	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported) }); err != nil {
+		return err
+	}
+	return e.reportProblems(ctx, exported.Notes, exported.Problems)
+}
+
+func printExported(w io.Writer, x *evidence.Exported) {
+	printStated(w, x.Recordings, "message")
+	root, firstDay := "TSA-ROOT.pem", x.FirstStamp
+	if firstDay.IsZero() {
+		root = "none"
+		firstDay = time.Now()
+	}
+	words := []string{"sh check.sh KEY.pub", root, firstDay.UTC().Format(time.DateOnly)}
+	for _, r := range x.Recordings {
+		words = append(words, quoteForShell(r.Session))
+	}
+	fmt.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
+	fmt.Fprintln(w, "   ", strings.Join(words, " "))
+}
+
+var plainWord = regexp.MustCompile(`^[\w./@:%-]+$`)
+
+// quoteForShell protects a name that the sender of a feed has chosen.
+func quoteForShell(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

@@ -1,0 +1,142 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/s3"
+	"github.com/moldtape/moldtape/store/internal/statement"
+)
+
+// A statementCopy is the folder of statements of one node in a bucket. It belongs to one goroutine.
+type statementCopy struct {
+	bucket *s3.Bucket
+	node   string
+	done   map[string]bool // the local names that need no upload
+}
+
+// statementFiles lists the files of the finished statements, in the order of their upload.
+func statementFiles(dir disk.Dir) (files []string, err error) {
+	names, err := dir.List(disk.EvidenceDir)
+	for _, number := range disk.NumbersIn(names, statement.TextSuffix) {
+		for _, suffix := range statement.Suffixes {
+			if _, exists := slices.BinarySearch(names, statement.Name(number, suffix)); exists {
+				files = append(files, statement.Path(number, suffix))
+			}
+		}
+	}
+	return files, err
+}
+
+// update uploads the files that the bucket lacks. It continues after one that differs.
+func (c *statementCopy) update(ctx context.Context, dir disk.Dir, files []string) (failure error) {
+	if !slices.ContainsFunc(files, func(name string) bool { return !c.done[name] }) {
+		return nil
+	}
+	l, err := c.bucket.List(ctx, c.node+"/"+disk.EvidenceDir+"/")
+	if err != nil {
+		return err
+	}
+	for i, name := range files {
+		versions := l[c.node+"/"+name]
+		isNewest := i >= len(files)-len(statement.Suffixes) // It has the hash of all earlier ones.
+		if c.done[name] || versions != nil && !isNewest {
+			c.done[name] = true
+			continue
+		}
+		err := c.upload(ctx, dir, name, versions)
+		if isOutage(err) {
+			return err
+		}
+		c.done[name] = err == nil
+		failure = cmp.Or(failure, err)
+	}
+	return failure
+}
+
+// upload creates the object of a file unless it has versions, and reads it back.
+func (c *statementCopy) upload(ctx context.Context, dir disk.Dir, name string, versions []s3.Object) error {
+	f, err := dir.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	content, err := io.ReadAll(f)
+	if err != nil {
+		return err
+	}
+	object := s3.Object{Key: c.node + "/" + name, Size: int64(len(content))}
+	if versions != nil {
+		object = versions[0]
+	} else if err := c.bucket.Create(ctx, object.Key, content); err != nil {
+		return err
+	}
+	sum, err := c.bucket.Hash(ctx, object)
+	if err == nil && sum != history.HashOf(content) {
+		return fmt.Errorf("%s differs from %s, which is never replaced; find out which one was changed", dir.Path(name), c.bucket.URL(object.Key))
+	}
+	return err
+}
+
+// Statements refuses several nodes, because their takes and times differ from the joined ones.
+func (c *catalog) Statements() (disk.Reader, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	files := nodeFiles{catalog: c, objects: map[string]s3.Object{}}
+	signers, recorders := map[string]bool{}, map[string]bool{}
+	for key, versions := range c.survey.listing {
+		node, name, _ := strings.Cut(key, "/")
+		if !nodePattern.MatchString(node) || !c.shows(node) {
+			continue
+		}
+		if k, ok := parseKey(key); ok && k.suffix != "" {
+			recorders[node] = true
+		} else if strings.HasPrefix(name, disk.EvidenceDir+"/") && strings.Count(name, "/") == 1 {
+			signers[node] = true
+			recorders[node] = true
+			files.objects[name] = versions[0] // A later version could be forged.
+		}
+	}
+	if len(signers) > 0 && len(recorders) > 1 {
+		var urls []string
+		for _, node := range slices.Sorted(maps.Keys(signers)) {
+			urls = append(urls, c.bucket.URL(node))
+		}
+		return nil, fmt.Errorf("the bucket has several nodes, and statements describe one; use as --archive: %s", disk.SomeOf(urls))
+	}
+	return files, nil
+}
+
+// nodeFiles are the statements of one node, by their names on that node.
+type nodeFiles struct {
+	catalog *catalog
+	objects map[string]s3.Object
+}
+
+func (n nodeFiles) List(dir string) (names []string, _ error) {
+	for path := range n.objects {
+		if name, ok := strings.CutPrefix(path, dir+"/"); ok {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+func (n nodeFiles) Open(name string) (vfs.File, error) {
+	object, ok := n.objects[name]
+	if !ok {
+		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
+	}
+	return n.catalog.client.Open(withObject(history.Upload{URL: n.catalog.bucket.URL("")}, object))
+}

@@ -1,0 +1,190 @@
+package evidence
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// A subject is a recording that the archive or the chain has.
+type subject struct {
+	ref    store.Ref
+	view   *store.View         // nil if it has vanished without a trace
+	stated statement.Recording // by the earlier statements
+	parts  []part              // that are to be listed
+}
+
+// A part is a range that is to be listed, with the segment from which it is read.
+type part struct {
+	seqs moldcast.Range
+	file *store.File
+}
+
+// addAccounts describes each recording that has changed. One that cannot be read is left for
+// the next statement, so that it does not cost the others their timestamp.
+func (s *signer) addAccounts(ctx context.Context) error {
+	subjects := s.subjects()
+	for _, x := range subjects {
+		for _, p := range x.parts {
+			s.meter.Total += p.seqs.Len()
+		}
+	}
+	for _, x := range subjects {
+		err := s.addAccount(ctx, x)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			s.problemf("%v is left out of this statement: %v", x.ref, err)
+		}
+	}
+	return nil
+}
+
+func (s *signer) subjects() []*subject {
+	all := map[store.Ref]*subject{}
+	for ref, stated := range s.chain.Recordings {
+		all[ref] = &subject{ref: ref, stated: *stated}
+	}
+	for _, v := range s.archive.Views() {
+		x := cmp.Or(all[v.Ref()], &subject{ref: v.Ref()})
+		x.view = v
+		x.parts = unlistedParts(v, &x.stated.Listed)
+		all[x.ref] = x
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b *subject) int { return a.ref.Compare(b.ref) })
+}
+
+// unlistedParts returns the sealed ranges that are held and not listed, in order. Each lies
+// wholly inside or outside of each segment, so that retention never cuts one.
+func unlistedParts(v *store.View, listed *moldcast.Set) (parts []part) {
+	open := setOf(v.Coverage())
+	for _, r := range listed.Ranges() {
+		open.Remove(r)
+	}
+	segments := slices.DeleteFunc(v.Segments(), func(f store.File) bool { return f.State == store.Pruned })
+	edges := edgesOf(segments)
+	for i := range slices.Backward(segments) { // Readers prefer the later one.
+		for _, r := range segments[i].Ranges {
+			for rest := range ledger.Parts(&open, r.Seqs(), true) {
+				open.Remove(rest)
+				for !rest.Empty() {
+					edge, _ := slices.BinarySearch(edges, rest.First+1)
+					seqs := moldcast.Range{First: rest.First, Next: min(rest.Next, edges[edge])}
+					parts = append(parts, part{seqs, &segments[i]})
+					rest.First = seqs.Next
+				}
+			}
+		}
+	}
+	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.seqs.First, b.seqs.First) })
+	return parts
+}
+
+func edgesOf(segments []store.File) (edges []moldcast.Seq) {
+	for _, f := range segments {
+		for _, r := range f.Ranges {
+			edges = append(edges, r.First, r.Next)
+		}
+	}
+	slices.Sort(edges)
+	return edges
+}
+
+func setOf(ranges []moldcast.Range) (s moldcast.Set) {
+	for _, r := range ranges {
+		s.Add(r)
+	}
+	return s
+}
+
+func (s *signer) addAccount(ctx context.Context, x *subject) error {
+	stored, files, err := s.hashParts(ctx, x)
+	if err != nil {
+		return err
+	}
+	all := slices.Concat(x.stated.Stored, stored)
+	state := stateOf(x.view, all)
+	if x.view != nil && state.hasChanged(x.stated.State, stored) {
+		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
+			return err
+		}
+		state = stateOf(x.view, all)
+	}
+	if vanished := state.rangesOf(statement.Vanished); vanished.Len() > 0 {
+		s.problemf("%v: listed messages within %v have vanished without a prune; run `moldtape verify`, and restore them", x.ref, vanished.Bounds())
+	}
+	if !state.hasChanged(x.stated.State, stored) {
+		return nil
+	}
+	unlisted := state.rangesOf(statement.Unlisted)
+	stated := Stated{Session: x.ref.String(), Verdict: state.verdict, Unlisted: unlisted.Count()}
+	for i := range stored {
+		stored[i].Remark = fmt.Sprintf("%s, %s; clock %v", originOf(files[i]), state.verdict, files[i].Clock)
+		stated.Messages += stored[i].Range.Len()
+	}
+	s.next.Accounts = append(s.next.Accounts, statement.Account{Ref: x.ref, Stored: stored, State: state.lines})
+	s.result.Recordings = append(s.result.Recordings, stated)
+	return nil
+}
+
+// hashParts returns the new ranges, and the segment of each. Damage that it finds divides a part.
+func (s *signer) hashParts(ctx context.Context, x *subject) (stored []statement.Stored, files []*store.File, _ error) {
+	for _, p := range x.parts {
+		for rest := p.seqs; !rest.Empty(); {
+			d, err := compare.DigestOf(ctx, x.view, rest)
+			if err != nil {
+				return nil, nil, err
+			}
+			if d.Range.Empty() {
+				break
+			}
+			stored = append(stored, statement.Stored{Range: d.Range, Segment: p.file.Number, Messages: d.Hash, Times: d.Times})
+			files = append(files, p.file)
+			rest.First = d.Range.Next
+		}
+		s.meter.Add(p.seqs.Len())
+	}
+	return stored, files, nil
+}
+
+// checkFiles keeps a changed file from getting a good verdict. The seals of the segments that
+// were not read count only if the verdict has improved, because an edit could hide a doubt.
+func (x *subject) checkFiles(ctx context.Context, read []*store.File, now store.Verdict) error {
+	isRead := map[string]bool{}
+	for _, f := range read {
+		isRead[f.Name] = true
+	}
+	hasImproved := isBetter(now, verdictIn(x.stated.State))
+	var decoded, others []store.File
+	for f := range x.view.Files() {
+		if isRead[f.Name] {
+			decoded = append(decoded, f)
+		} else if hasImproved && f.State != store.InJournal {
+			others = append(others, f)
+		}
+	}
+	return verify.Quick(ctx, x.view, decoded, others)
+}
+
+// originOf says which command has written a segment.
+func originOf(f *store.File) string {
+	switch {
+	case len(f.Captures) > 0 || f.Clock != ledger.Clock{}:
+		return "captured"
+	case len(f.Imports) > 0:
+		return "imported"
+	case len(f.Fills) > 0:
+		return "repaired"
+	}
+	return "of unknown origin"
+}

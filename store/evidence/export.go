@@ -1,0 +1,273 @@
+package evidence
+
+import (
+	"bufio"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// These files are the same in each folder, so that an auditor can compare them with a trusted copy.
+var (
+	//go:embed check.sh
+	checkScript []byte
+
+	//go:embed auditor.txt
+	auditorPage []byte
+)
+
+// Exported describes the folder for an auditor.
+type Exported struct {
+	Folder     string    `json:"folder"`
+	Statements int       `json:"statements"`
+	FirstStamp time.Time `json:"first_stamp,omitzero"`
+	Recordings []Stated  `json:"recordings"` // Messages counts those in the folder
+
+	// Problems say why check.sh fails, or why it shows less than the archive knows. Notes do not.
+	Problems []string `json:"problems"`
+	Notes    []string `json:"notes"`
+}
+
+// Export writes all statements and the listed files of some recordings into a new or empty
+// folder. It compares each file with its hash. The function progress may be nil.
+//
+// The script check.sh is written last, so a folder without it is unfinished.
+func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder string, progress func(store.Progress)) (*Exported, error) {
+	x := &exporter{archive: a, meter: background.Meter{Report: progress}}
+	x.result = Exported{Folder: folder, Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
+	refs, err := x.prepare(ctx, refs)
+	if err != nil {
+		return nil, err
+	}
+	if err := createEmpty(folder); err != nil {
+		return nil, err
+	}
+	if err := x.writeAll(ctx, refs); err != nil {
+		return nil, fmt.Errorf("%s is unfinished, so delete it: %w", folder, err)
+	}
+	return &x.result, nil
+}
+
+// An exporter is one call of Export.
+type exporter struct {
+	archive *store.Archive
+	files   disk.Reader
+	chain   *statement.Chain
+	meter   background.Meter
+	result  Exported
+}
+
+func (x *exporter) problemf(format string, args ...any) {
+	x.result.Problems = append(x.result.Problems, fmt.Sprintf(format, args...))
+}
+
+func (x *exporter) notef(format string, args ...any) {
+	x.result.Notes = append(x.result.Notes, fmt.Sprintf(format, args...))
+}
+
+const signFirst = "run `moldtape evidence sign`, and export again"
+
+// prepare reads the chain, and returns the recordings that it describes.
+func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []store.Ref, err error) {
+	x.files, err = x.archive.Backend().Statements()
+	if err != nil {
+		return nil, err
+	}
+	x.chain, err = statement.Read(ctx, x.files, func(r store.Ref) bool { return slices.Contains(refs, r) })
+	if err != nil {
+		return nil, err
+	}
+	differs, err := x.chain.CompareWithLog(x.files)
+	if err != nil {
+		return nil, err
+	}
+	if len(x.chain.Faults) > 0 {
+		return nil, brokenError(x.chain)
+	}
+	if differs != 0 {
+		x.problemf("the audit log was changed, and no statement records that; %s", signFirst)
+	}
+	if err := x.archive.TakeInventory(refs...); err != nil {
+		return nil, err
+	}
+	for _, ref := range refs {
+		if r := x.chain.Recordings[ref]; r != nil {
+			stated = append(stated, ref)
+			x.meter.Total += r.Listed.Count()
+		} else if s := stateOf(x.archive.Loaded(ref), nil); !s.isIdle {
+			x.problemf("%v is left out, because no statement has it; %s", ref, signFirst)
+		}
+	}
+	if len(stated) == 0 {
+		return nil, fmt.Errorf("no statement has %s; %s", disk.SomeOf(refs), signFirst)
+	}
+	return stated, nil
+}
+
+func createEmpty(folder string) error {
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(folder)
+	if err == nil && len(entries) > 0 {
+		return fmt.Errorf("%s is not empty; name a new folder", folder)
+	}
+	return err
+}
+
+func (x *exporter) writeAll(ctx context.Context, refs []store.Ref) error {
+	if err := x.copyStatements(ctx); err != nil {
+		return err
+	}
+	for _, ref := range refs {
+		if err := x.writeRecording(ctx, ref); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(x.path("README.txt"), auditorPage, 0o644); err != nil {
+		return err
+	}
+	if err := os.WriteFile(x.path("check.sh"), checkScript, 0o755); err != nil {
+		return err
+	}
+	folder, err := os.Open(x.result.Folder)
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+	return unix.Syncfs(int(folder.Fd())) // A lossy recording has too many files for a sync of each.
+}
+
+func (x *exporter) path(name string) string { return filepath.Join(x.result.Folder, name) }
+
+func (x *exporter) copyStatements(ctx context.Context) error {
+	links := x.chain.Links
+	x.result.Statements = len(links)
+	x.result.FirstStamp = links[0].Stamped
+	if x.chain.NewestStamp().IsZero() {
+		x.notef("the statements have no timestamps, so they do not show that nobody with the key has written them again")
+	} else if i := slices.IndexFunc(links, func(l statement.Link) bool { return l.AwaitsStamp }); i >= 0 {
+		x.problemf("statement %d has no timestamp yet; %s", links[i].Number, signFirst)
+	}
+	for _, link := range links {
+		for _, suffix := range statement.Suffixes {
+			if suffix == statement.StampSuffix && link.AwaitsStamp {
+				continue
+			}
+			if err := x.copyFile(statement.Path(link.Number, suffix)); err != nil {
+				return err
+			}
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *exporter) copyFile(name string) error {
+	from, err := x.files.Open(name)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	return x.write(filepath.Base(name), func(to io.Writer) error {
+		_, err := io.Copy(to, from)
+		return err
+	})
+}
+
+// write creates a file of the folder.
+func (x *exporter) write(name string, fill func(io.Writer) error) error {
+	const bufferSize = 1 << 18
+	f, err := os.Create(x.path(name))
+	if err != nil {
+		return err
+	}
+	buffer := bufio.NewWriterSize(f, bufferSize)
+	err = fill(buffer)
+	if err == nil {
+		err = buffer.Flush()
+	}
+	return errors.Join(err, f.Close())
+}
+
+func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
+	v, stated := x.archive.Loaded(ref), x.chain.Recordings[ref]
+	if err := os.MkdirAll(x.path(statement.Folder(ref)), 0o755); err != nil {
+		return err
+	}
+	result := Stated{Session: ref.String(), Verdict: verdictIn(stated.State)}
+	holdings := verify.HoldingsOf(v)
+	for _, want := range stated.Stored {
+		isWritten, err := x.writeRange(ctx, v, want, holdings.FateOf(want))
+		if err != nil {
+			return err
+		}
+		if isWritten {
+			result.Messages += want.Range.Len()
+		}
+		x.meter.Add(want.Range.Len())
+	}
+	now := stateOf(v, stated.Stored)
+	unlisted := now.rangesOf(statement.Unlisted)
+	result.Unlisted = unlisted.Count()
+	x.result.Recordings = append(x.result.Recordings, result)
+	// A later prune makes a verdict intact too, but writeRange has reported that.
+	if isBetter(result.Verdict, now.verdict) && !now.verdict.Sound() {
+		x.problemf("%v is %s now, but its statement says %s; %s", ref, now.verdict, result.Verdict, signFirst)
+	}
+	return nil
+}
+
+// writeRange writes the two files of a listed range, unless some of its messages are missing.
+func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement.Stored, fate statement.Kind) (isWritten bool, err error) {
+	ref, stated := v.Ref(), x.chain.Recordings[v.Ref()]
+	if fate == statement.Pruned {
+		if !stated.Has(statement.Pruned, want.Range) {
+			x.problemf("%v %v was pruned, and no statement records that; %s", ref, want.Range, signFirst)
+		}
+		return false, nil
+	}
+	messages := statement.FileOf(ref, want.Range, statement.MessagesSuffix)
+	times := statement.FileOf(ref, want.Range, statement.TimesSuffix)
+	var got compare.Digest
+	err = x.write(messages, func(m io.Writer) error {
+		return x.write(times, func(t io.Writer) (err error) {
+			got, err = compare.Copy(ctx, v, want.Range, compare.Copies{Messages: m, Times: t})
+			return err
+		})
+	})
+	switch {
+	case err != nil:
+	case got.Range != want.Range:
+		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and restore them", ref, want.Range)
+		return false, errors.Join(os.Remove(x.path(messages)), os.Remove(x.path(times)))
+	case got.Hash != want.Messages:
+		x.problemf("%s differs from its hash in statement %d: the messages were changed", messages, want.Statement)
+	case got.Times == want.Times:
+	case stated.Has(statement.Replaced, want.Range):
+		x.notef("%s is left out, because a repair has replaced some of those times", times)
+		err = os.Remove(x.path(times))
+	case fate == statement.Replaced:
+		x.problemf("a repair has replaced times of %v %v, and no statement records that; %s", ref, want.Range, signFirst)
+	default:
+		x.problemf("%s differs from its hash in statement %d: the times were changed", times, want.Statement)
+	}
+	return true, err
+}

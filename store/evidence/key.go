@@ -1,0 +1,54 @@
+package evidence
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// A Key signs statements.
+type Key struct{ signer ssh.Signer }
+
+// Fingerprint returns what `ssh-keygen -l` prints, such as "SHA256:uJ8…".
+func (k Key) Fingerprint() string { return ssh.FingerprintSHA256(k.signer.PublicKey()) }
+
+// ReadKey reads a private Ed25519 key of ssh-keygen. It refuses a key that has a passphrase,
+// or that other users can access.
+func ReadKey(name string) (Key, error) {
+	const maxKey = 1 << 16
+	const create = "create one with `ssh-keygen -t ed25519 -N '' -f FILE`"
+	info, err := os.Stat(name)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return Key{}, fmt.Errorf("the key %s does not exist; %s", name, create)
+	case err != nil:
+		return Key{}, fmt.Errorf("the key cannot be read: %w; run the command as its owner", err)
+	case info.IsDir():
+		return Key{}, fmt.Errorf("the key %s is a directory; name the file of the private key", name)
+	}
+	f, err := os.Open(name)
+	if err != nil {
+		return Key{}, fmt.Errorf("the key cannot be read: %w; run the command as its owner", err)
+	}
+	defer f.Close()
+	content, err := io.ReadAll(io.LimitReader(f, maxKey))
+	if err != nil {
+		return Key{}, fmt.Errorf("the key cannot be read: %w", err)
+	}
+	signer, err := ssh.ParsePrivateKey(content)
+	_, isEncrypted := errors.AsType[*ssh.PassphraseMissingError](err)
+	switch {
+	case isEncrypted:
+		return Key{}, fmt.Errorf("the key %s is encrypted, and a timer cannot type a passphrase; remove it with `ssh-keygen -p -N '' -f %[1]s`", name)
+	case err != nil:
+		return Key{}, fmt.Errorf("%s is no private key of OpenSSH; name the file without .pub, or %s", name, create)
+	case signer.PublicKey().Type() != ssh.KeyAlgoED25519:
+		return Key{}, fmt.Errorf("the key %s has the type %s, and statements need Ed25519; %s", name, signer.PublicKey().Type(), create)
+	case info.Mode().Perm()&0o077 != 0:
+		return Key{}, fmt.Errorf("the key %s has mode %04o, so its group or other users can access it; run `chmod 600 %[1]s`", name, info.Mode().Perm())
+	}
+	return Key{signer}, nil
+}

@@ -1,0 +1,265 @@
+// Package evidence gives an auditor a proof that needs no moldtape. [Sign] adds a signed and
+// timestamped statement to a hash chain, and [Export] writes a folder that OpenSSH, OpenSSL
+// and coreutils can check. README.md is the guide, and package statement has the format.
+//
+// The operator has the key, but cannot get an old timestamp. So a chain with one timestamp
+// a day cannot be written again later. The model is the digest files of AWS CloudTrail.
+package evidence
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/background"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
+	"github.com/moldtape/moldtape/store/internal/statement"
+)
+
+// Errors of Sign and Export.
+var (
+	ErrRunning = errors.New("another `moldtape evidence sign` is running; wait for its end")
+	ErrBroken  = errors.New("the chain of statements is broken")
+)
+
+// SignOptions configure Sign. Only the key is required.
+type SignOptions struct {
+	Key Key
+	TSA *TSA
+	By  string // the user, for the audit log
+
+	// NewChain is a reason to give up the earlier statements, and to list everything again.
+	NewChain string
+
+	Progress func(store.Progress) // in messages
+}
+
+// Signed describes a new statement.
+type Signed struct {
+	Statement  uint64    `json:"statement"`
+	File       string    `json:"file"` // relative to the archive
+	SHA256     string    `json:"sha256"`
+	Key        string    `json:"key"`
+	Signed     time.Time `json:"signed"`
+	Stamped    time.Time `json:"stamped,omitzero"`
+	Recordings []Stated  `json:"recordings"` // those that have changed
+
+	// Problems need a person, although the statement was written. Notes do not.
+	Problems []string `json:"problems"`
+	Notes    []string `json:"notes"`
+}
+
+// Stated is what a statement says about one recording.
+type Stated struct {
+	Session  string        `json:"session"`
+	Verdict  store.Verdict `json:"verdict"`
+	Messages uint64        `json:"messages"` // that it lists
+	Unlisted uint64        `json:"unlisted"` // messages that are not sealed yet
+}
+
+// Sign writes the next statement of an archive in a directory. It lists the sealed messages
+// that no statement has listed, and reads only those. Then it stamps each statement that
+// lacks a timestamp. It may run beside a capture.
+//
+// The result is nil if no statement was written. After a crash at any point, the next call
+// continues the chain.
+func Sign(ctx context.Context, a *store.Archive, o SignOptions) (*Signed, error) {
+	dir, err := a.Disk()
+	if err != nil {
+		return nil, err
+	}
+	lock, err := dir.Claim(disk.EvidenceDir)
+	if err == store.ErrLocked {
+		return nil, fmt.Errorf("%s: %w", dir.Root, ErrRunning)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer disk.Unlock(lock)
+	s := &signer{SignOptions: o, archive: a, dir: dir, meter: background.Meter{Report: o.Progress}}
+	s.result = Signed{Key: o.Key.Fingerprint(), Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
+	if err := s.prepare(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.commit(); err != nil {
+		return nil, err
+	}
+	s.stampAll(ctx)
+	return &s.result, ctx.Err()
+}
+
+// A signer is one call of Sign.
+type signer struct {
+	SignOptions
+	archive *store.Archive
+	dir     disk.Dir
+	meter   background.Meter
+
+	chain  *statement.Chain
+	next   statement.Statement
+	result Signed
+}
+
+func (s *signer) problemf(format string, args ...any) {
+	s.result.Problems = append(s.result.Problems, fmt.Sprintf(format, args...))
+}
+
+// prepare fills the next statement.
+func (s *signer) prepare(ctx context.Context) error {
+	id, err := identity.Read(s.dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.dir.Path(disk.IdentityFile), err)
+	}
+	log, err := s.dir.OpenReadWrite(disk.AuditFile) // A deleted log then compares as an empty one.
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	if err := s.findPlace(ctx); err != nil {
+		return err
+	}
+	s.next.ID = hex.EncodeToString(id.ID)
+	s.next.Node = s.archive.Options().Node
+	s.next.Key = s.result.Key
+	if err := s.archive.TakeInventory(); err != nil {
+		return err
+	}
+	if err := s.copyLog(log); err != nil {
+		return err
+	}
+	return s.addAccounts(ctx)
+}
+
+// findPlace reads the chain, and makes the next statement follow it.
+func (s *signer) findPlace(ctx context.Context) (err error) {
+	s.chain, err = statement.Read(ctx, s.dir, func(store.Ref) bool { return true })
+	if err != nil {
+		return err
+	}
+	differs, err := s.chain.CompareWithLog(s.dir)
+	if err != nil {
+		return err
+	}
+	s.next.Number = s.chain.Last + 1
+	if s.NewChain != "" {
+		s.chain.Restart()
+		return s.archive.Audit(store.AuditEntry{Event: history.AuditNewChain, By: s.By, Reason: s.NewChain})
+	}
+	if s.chain.IsBroken {
+		return brokenError(s.chain)
+	}
+	for _, f := range s.chain.Faults {
+		s.problemf("%v", f)
+	}
+	newest := s.chain.Newest()
+	s.next.Previous = newest.Hash
+	s.next.Log.From = newest.Log.To
+	if differs != 0 {
+		s.next.Log = statement.LogPart{IsRewritten: true}
+		s.problemf("%s differs from its lines in %s; the new statement records that", disk.AuditFile, statement.Path(differs, statement.AuditSuffix))
+	}
+	if newest.Key != "" && newest.Key != s.result.Key {
+		s.result.Notes = append(s.result.Notes, fmt.Sprintf("statement %d has another key, %s; an auditor needs both public keys", newest.Number, newest.Key))
+	}
+	return nil
+}
+
+func brokenError(c *statement.Chain) error { return fmt.Errorf("%w: %v", ErrBroken, c.Faults[0]) }
+
+// copyLog writes the new lines of the audit log into their file.
+func (s *signer) copyLog(log io.ReaderAt) error {
+	part := &s.next.Log
+	size, err := s.dir.Size(disk.AuditFile)
+	if err != nil {
+		return err
+	}
+	// A power failure must not take away a line that is signed.
+	if err := s.dir.Sync(disk.AuditFile); err != nil {
+		return err
+	}
+	part.To, err = endOfLines(log, part.From, size)
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	lines := io.TeeReader(io.NewSectionReader(log, part.From, part.To-part.From), sum)
+	err = s.dir.WriteFile(statement.Path(s.next.Number, statement.AuditSuffix), lines)
+	part.Hash = statement.Hash(sum.Sum(nil))
+	return err
+}
+
+// endOfLines returns the offset after the last newline in [from, to), or else from. The
+// bytes after it are an append that may be repeated.
+func endOfLines(log io.ReaderAt, from, to int64) (int64, error) {
+	for to > from {
+		chunk := make([]byte, min(to-from, 4096))
+		to -= int64(len(chunk))
+		if _, err := log.ReadAt(chunk, to); err != nil {
+			return 0, err
+		}
+		if i := bytes.LastIndexByte(chunk, '\n'); i >= 0 {
+			return to + int64(i) + 1, nil
+		}
+	}
+	return from, nil
+}
+
+// commit signs and writes the statement. The signature comes first, so that no later run
+// has to sign a text that it has only found on the disk.
+func (s *signer) commit() error {
+	r := &s.result
+	s.next.Signed = s.archive.Options().Clock().UTC().Truncate(time.Second)
+	text := s.next.Encode()
+	link := statement.Link{Number: s.next.Number, Hash: sha256.Sum256(text), AwaitsStamp: true}
+	signature, err := statement.Sign(s.Key.signer, text)
+	if err != nil {
+		return err
+	}
+	if err := s.dir.WriteFile(statement.Path(link.Number, statement.SignatureSuffix), bytes.NewReader(signature)); err != nil {
+		return err
+	}
+	r.File = statement.Path(link.Number, statement.TextSuffix)
+	if err := s.dir.WriteFile(r.File, bytes.NewReader(text)); err != nil {
+		return err
+	}
+	s.chain.Links = append(s.chain.Links, link)
+	r.Statement = link.Number
+	r.SHA256 = hex.EncodeToString(link.Hash[:])
+	r.Signed = s.next.Signed
+	if err := s.archive.Audit(store.AuditEntry{Event: history.AuditStatement, By: s.By, File: r.File, SHA256: r.SHA256}); err != nil {
+		s.problemf("the audit log lacks the new statement: %v", err)
+	}
+	return nil
+}
+
+// stampAll stamps the statements in order, up to the first failure.
+func (s *signer) stampAll(ctx context.Context) {
+	if s.TSA == nil {
+		s.result.Notes = append(s.result.Notes, "the statement has no timestamp, so whoever has the key can write it again; name a timestamp authority with --tsa")
+		return
+	}
+	for _, link := range s.chain.Links {
+		if !link.AwaitsStamp {
+			continue
+		}
+		answer, stamped, err := s.TSA.stamp(ctx, link.Hash)
+		if err == nil {
+			err = s.dir.WriteFile(statement.Path(link.Number, statement.StampSuffix), bytes.NewReader(answer))
+		}
+		if err != nil {
+			s.problemf("statement %d has no timestamp: %v; the statement stays, and the next run stamps it", link.Number, err)
+			return
+		}
+		if link.Number == s.result.Statement {
+			s.result.Stamped = stamped
+		}
+	}
+}

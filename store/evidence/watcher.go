@@ -1,0 +1,88 @@
+package evidence
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/statement"
+)
+
+// Status describes the chain of statements, for monitoring.
+type Status struct {
+	Statements int
+	Signed     time.Time // of the newest statement, or zero
+	Stamped    time.Time // of the newest timestamp, or zero
+	Problem    string    // why the chain is broken or cannot be read, or ""
+
+	// Recordings has those with listed messages. It is shared, and must not be changed.
+	Recordings map[store.Ref]Listing
+}
+
+// Listing describes the last statement that lists messages of a recording.
+type Listing struct {
+	Statement uint64
+	Signed    time.Time
+	Stamped   time.Time // zero without a timestamp
+	Messages  uint64    // in all statements
+}
+
+// A Watcher keeps the Status of one archive. Its zero value is ready, and it is safe for
+// concurrent use.
+type Watcher struct {
+	mu     sync.Mutex
+	names  []string // of the files when they were read
+	status Status
+}
+
+// Status lists the files of the statements. It reads them all again if a name has changed,
+// and while there is a problem.
+func (w *Watcher) Status(a *store.Archive) Status {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err := w.update(a); err != nil {
+		w.status.Problem = err.Error()
+	}
+	return w.status
+}
+
+func (w *Watcher) update(a *store.Archive) error {
+	files, err := a.Backend().Statements()
+	if err != nil {
+		return err
+	}
+	names, err := files.List(disk.EvidenceDir)
+	if err != nil || slices.Equal(names, w.names) && w.status.Problem == "" {
+		return err
+	}
+	chain, err := statement.Read(context.Background(), files, func(store.Ref) bool { return false })
+	if err != nil {
+		return err
+	}
+	if _, err := chain.CompareWithLog(files); err != nil {
+		return err
+	}
+	w.names = names
+	w.status = statusOf(chain)
+	return nil
+}
+
+func statusOf(c *statement.Chain) Status {
+	s := Status{Statements: len(c.Links), Signed: c.Newest().Signed, Stamped: c.NewestStamp(), Recordings: map[store.Ref]Listing{}}
+	if len(c.Faults) > 0 {
+		s.Problem = c.Faults[0].String()
+	}
+	links := map[uint64]statement.Link{}
+	for _, link := range c.Links {
+		links[link.Number] = link
+	}
+	for ref, r := range c.Recordings {
+		if link, isListed := links[r.Statement]; isListed {
+			s.Recordings[ref] = Listing{link.Number, link.Signed, link.Stamped, r.Listed.Count()}
+		}
+	}
+	return s
+}

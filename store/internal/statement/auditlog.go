@@ -1,0 +1,83 @@
+package statement
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"math"
+	"path"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+)
+
+// CompareWithLog checks the chain and the audit log against each other. The log shows that
+// the newest statements were deleted, which adds a fault. The statements show that the log
+// was changed or cut: the result is then the first statement whose lines differ, and else 0.
+//
+// It does nothing if the files include no audit log.
+func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
+	log, err := files.Open(disk.AuditFile)
+	if disk.NotExist(err) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	defer log.Close()
+	for _, link := range c.Links {
+		if link.Log.IsRewritten {
+			differs = 0
+		}
+		sum := sha256.New()
+		if _, err := io.Copy(sum, io.NewSectionReader(log, link.Log.From, link.Log.To-link.Log.From)); err != nil {
+			return 0, err
+		}
+		if differs == 0 && Hash(sum.Sum(nil)) != link.Log.Hash {
+			differs = link.Number
+		}
+	}
+	from := c.Newest().Log.To
+	if differs != 0 {
+		from = 0
+	}
+	return differs, c.findDeleted(files, io.NewSectionReader(log, from, math.MaxInt64-from))
+}
+
+// findDeleted adds a fault if some lines of the log name a statement after the last one.
+func (c *Chain) findDeleted(files disk.Reader, log io.Reader) error {
+	var logged []string
+	event := fmt.Appendf(nil, `"event":%q`, history.AuditStatement)
+	for lines := bufio.NewReader(log); ; {
+		line, err := lines.ReadBytes('\n')
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		if !bytes.Contains(line, event) { // This saves the decoding of a long log.
+			continue
+		}
+		for _, e := range history.Parse[history.AuditEntry](line, new(history.Chain)) {
+			logged = append(logged, path.Base(e.File))
+		}
+	}
+	numbers := disk.NumbersIn(logged, TextSuffix)
+	if len(numbers) == 0 || numbers[len(numbers)-1] <= c.Last {
+		return nil
+	}
+	highest := numbers[len(numbers)-1]
+	f, err := files.Open(Path(highest, TextSuffix))
+	if err == nil { // Another process has just written it.
+		return f.Close()
+	}
+	if !disk.NotExist(err) {
+		return err
+	}
+	c.Last = highest
+	c.addBreak(highest, "the audit log names this statement, but it is missing")
+	return nil
+}

@@ -1,0 +1,253 @@
+package statement
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/sha512"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// A Chain is what the statements say, from the newest one that begins a chain.
+type Chain struct {
+	Links      []Link // the texts that can be read, in order
+	Recordings map[disk.Ref]*Recording
+	Faults     []verdict.Fault
+
+	// Last is the highest number that was used, even if that statement is lost.
+	Last uint64
+
+	// IsBroken says that a text is missing or cannot be trusted. Nobody knows then what is
+	// listed, so the chain cannot be continued.
+	IsBroken bool
+}
+
+// A Link is one statement of a chain.
+type Link struct {
+	Number  uint64
+	Hash    Hash // of its text
+	Key     string
+	Signed  time.Time
+	Stamped time.Time // zero without a valid timestamp
+	Log     LogPart
+
+	AwaitsStamp bool // it has no such file
+
+	isSigned bool
+}
+
+// Recording is what a chain says about one recording.
+type Recording struct {
+	Listed    moldcast.Set
+	Statement uint64 // the last one that lists a range, or 0
+
+	// Read keeps these only on request.
+	Stored []Stored
+	State  []Line
+}
+
+// Has reports whether the state has a line of this kind for exactly this range.
+func (r *Recording) Has(k Kind, seqs moldcast.Range) bool {
+	return slices.ContainsFunc(r.State, func(l Line) bool { return l.Kind == k && l.Range == seqs })
+}
+
+// Newest returns the last link, or the zero Link.
+func (c *Chain) Newest() Link {
+	if len(c.Links) == 0 {
+		return Link{}
+	}
+	return c.Links[len(c.Links)-1]
+}
+
+// NewestStamp returns the time of the last timestamp, or the zero time.
+func (c *Chain) NewestStamp() time.Time {
+	for _, l := range slices.Backward(c.Links) {
+		if !l.Stamped.IsZero() {
+			return l.Stamped
+		}
+	}
+	return time.Time{}
+}
+
+// Restart forgets all statements except for their numbers.
+func (c *Chain) Restart() { *c = Chain{Recordings: map[disk.Ref]*Recording{}, Last: c.Last} }
+
+// Read reads and checks all statements. It keeps the details of the recordings that isWanted
+// accepts. Damage is in Chain.Faults. An error means that a file cannot be reached.
+func Read(ctx context.Context, files disk.Reader, isWanted func(disk.Ref) bool) (*Chain, error) {
+	names, err := files.List(disk.EvidenceDir)
+	if err != nil {
+		return nil, err
+	}
+	// A timestamp is written after its text, so it shows a deleted one.
+	numbers := slices.Concat(disk.NumbersIn(names, TextSuffix), disk.NumbersIn(names, StampSuffix))
+	slices.Sort(numbers)
+	r := reader{chain: &Chain{}, files: files, isWanted: isWanted}
+	r.chain.Restart()
+	for _, number := range slices.Compact(numbers) {
+		if err := r.read(ctx, number); err != nil {
+			return nil, err
+		}
+	}
+	// Each other text is confirmed by the hash in the next one.
+	if len(r.chain.Links) > 0 && !r.chain.Newest().isSigned {
+		r.chain.IsBroken = true
+	}
+	return r.chain, nil
+}
+
+type reader struct {
+	chain    *Chain
+	files    disk.Reader
+	isWanted func(disk.Ref) bool
+}
+
+const advice = "; restore the file, or run `moldtape evidence sign --new-chain REASON`"
+
+func (c *Chain) addFault(number uint64, suffix, problem string) {
+	c.Faults = append(c.Faults, verdict.Fault{File: Path(number, suffix), Problem: problem + advice})
+}
+
+func (c *Chain) addBreak(number uint64, problem string) {
+	c.addFault(number, TextSuffix, problem)
+	c.IsBroken = true
+}
+
+// passTo notes the statements that are missing before a number.
+func (c *Chain) passTo(number uint64) {
+	if number > c.Last+1 {
+		c.addBreak(number-1, "the statement is missing")
+	}
+	c.Last = number
+}
+
+func (r *reader) read(ctx context.Context, number uint64) error {
+	c := r.chain
+	c.passTo(number)
+	short, long := sha256.New(), sha512.New()
+	s, err := r.parse(number, io.MultiWriter(short, long))
+	switch {
+	case disk.LostForGood(err):
+		c.addBreak(number, "the statement is missing")
+		return nil
+	case errors.Is(err, ErrMalformed):
+		c.addBreak(number, "the statement is damaged: "+err.Error())
+		return nil
+	case err != nil:
+		return err
+	}
+	link := Link{Number: number, Hash: Hash(short.Sum(nil)), Key: s.Key, Signed: s.Signed, Log: s.Log}
+	signature, err := r.small(number, SignatureSuffix)
+	if err != nil && !disk.LostForGood(err) {
+		return err
+	}
+	link.isSigned = checkSignature(signature, long.Sum(nil), s.Key) == nil
+	c.follow(s, link.isSigned)
+	if err := r.checkStamp(&link); err != nil {
+		return err
+	}
+	c.Links = append(c.Links, link)
+	r.addAccounts(s)
+	return r.checkLogPart(ctx, link)
+}
+
+func (r *reader) parse(number uint64, hashes io.Writer) (*Statement, error) {
+	f, err := r.files.Open(Path(number, TextSuffix))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	s, err := Parse(io.TeeReader(f, hashes))
+	if err == nil && s.Number != number {
+		return nil, fmt.Errorf("its number %w", ErrMalformed)
+	}
+	return s, err
+}
+
+// small reads a signature or a timestamp.
+func (r *reader) small(number uint64, suffix string) ([]byte, error) {
+	f, err := r.files.Open(Path(number, suffix))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, MaxStamp))
+}
+
+// follow checks the place of a statement in the chain.
+func (c *Chain) follow(s *Statement, isSigned bool) {
+	previous := c.Newest()
+	switch {
+	case s.BeginsChain() && isSigned:
+		c.Restart()
+	case previous.Number == s.Number-1 && previous.Hash != s.Previous:
+		c.addBreak(s.Number, "it does not follow the statement before it, so one of them was changed")
+	}
+	if !isSigned {
+		c.addFault(s.Number, SignatureSuffix, "the signature is missing, or it does not match the statement")
+	}
+}
+
+func (r *reader) checkStamp(link *Link) error {
+	answer, err := r.small(link.Number, StampSuffix)
+	if disk.NotExist(err) {
+		link.AwaitsStamp = true
+		return nil
+	}
+	if err != nil && !disk.LostForGood(err) {
+		return err
+	}
+	stamp, err := parseStamp(answer, link.Hash)
+	if err != nil {
+		r.chain.addFault(link.Number, StampSuffix, err.Error())
+		return nil
+	}
+	link.Stamped = stamp.Time.UTC()
+	return nil
+}
+
+func (r *reader) checkLogPart(ctx context.Context, link Link) error {
+	sum, _, err := disk.HashFile(ctx, disk.OpenerOf(r.files, Path(link.Number, AuditSuffix)))
+	if err != nil && !disk.LostForGood(err) {
+		return err
+	}
+	if sum != fmt.Sprintf("%x", link.Log.Hash) {
+		r.chain.addFault(link.Number, AuditSuffix, "the file is missing, or it differs from its hash in the statement")
+	}
+	return nil
+}
+
+func (r *reader) addAccounts(s *Statement) {
+	c := r.chain
+	isRepeated := false
+	for _, a := range s.Accounts {
+		if c.Recordings[a.Ref] == nil {
+			c.Recordings[a.Ref] = &Recording{}
+		}
+		recording := c.Recordings[a.Ref]
+		for i, stored := range a.Stored {
+			for range ledger.Parts(&recording.Listed, stored.Range, true) {
+				isRepeated = true
+			}
+			recording.Listed.Add(stored.Range)
+			recording.Statement = s.Number
+			a.Stored[i].Statement = s.Number
+			a.Stored[i].Remark = "" // It would keep its line in memory.
+		}
+		if r.isWanted(a.Ref) {
+			recording.Stored = append(recording.Stored, a.Stored...)
+			recording.State = a.State
+		}
+	}
+	if isRepeated {
+		c.addBreak(s.Number, "it lists a message for the second time")
+	}
+}

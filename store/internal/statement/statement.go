@@ -1,0 +1,197 @@
+// Package statement writes and reads the signed statements of an archive. Statement 42
+// consists of four files in the folder evidence, which are written in this order:
+//
+//	000042.audit    the lines that the audit log has gained since statement 41
+//	000042.txt.sig  the SSH signature of the text, in the namespace "moldtape"
+//	000042.txt      the text; the statement exists as soon as this file does
+//	000042.txt.tsr  its RFC 3161 timestamp, which may be added later
+//
+// The text is a file of sha256sum with comments, in printable ASCII:
+//
+//	# moldtape statement 42, archive ID, node ny1, key SHA256:…
+//	# signed 2026-12-23T23:30:00Z
+//	HASH  000041.txt
+//	# audit.log from byte 1200 to byte 1800
+//	HASH  000042.audit
+//	# stored itch/DAY1@1 1..699 captured, incomplete; clock synchronized, maximum error 900 us; segment 11
+//	HASH  itch/DAY1@1/1-699.bin
+//	HASH  itch/DAY1@1/1-699.times
+//	# verdict itch/DAY1@1 1..720 incomplete, 2026-12-23T14:30:00Z to 2026-12-23T21:00:00Z
+//	# hole itch/DAY1@1 700..720 unrecoverable
+//
+// The first statement of a chain names no earlier one. A chain lists each message once.
+// The verdict and the lines after it are the state of a recording. They replace its
+// earlier state, and are written only if the recording has changed.
+package statement
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// The endings of the files of a statement.
+const (
+	AuditSuffix     = ".audit"
+	SignatureSuffix = ".txt.sig"
+	TextSuffix      = ".txt"
+	StampSuffix     = ".txt.tsr"
+)
+
+// Suffixes lists the endings in the order in which the files are written.
+var Suffixes = []string{AuditSuffix, SignatureSuffix, TextSuffix, StampSuffix}
+
+// Name returns the name of a file of a statement within its folder.
+func Name(number uint64, suffix string) string { return fmt.Sprintf("%06d%s", number, suffix) }
+
+// Path returns the name of a file of a statement below the root.
+func Path(number uint64, suffix string) string { return disk.EvidenceDir + "/" + Name(number, suffix) }
+
+// Hash is a SHA-256.
+type Hash = [sha256.Size]byte
+
+// A Statement is the content of one text.
+type Statement struct {
+	Number   uint64 // from 1
+	ID       string // of the archive
+	Node     string
+	Key      string // the fingerprint of the public key
+	Signed   time.Time
+	Previous Hash // of the text before it; zero if it begins a chain
+	Log      LogPart
+	Accounts []Account
+}
+
+// BeginsChain reports whether s follows no other statement.
+func (s *Statement) BeginsChain() bool { return s.Previous == Hash{} }
+
+// LogPart describes the bytes [From, To) of the audit log.
+type LogPart struct {
+	From, To    int64
+	Hash        Hash
+	IsRewritten bool // the log differs from the earlier parts, so From is 0
+}
+
+// An Account is what one statement says about one recording.
+type Account struct {
+	Ref    disk.Ref
+	Stored []Stored
+	State  []Line // the first one is the verdict
+}
+
+// Stored is a listed range. It has no hole, and it is pruned as a whole.
+type Stored struct {
+	Range    moldcast.Range
+	Remark   string // for people: the origin, the verdict and the clock
+	Segment  uint64 // the number of the file that was read
+	Messages Hash   // of the file .bin
+	Times    Hash   // of the file .times
+
+	Statement uint64 // set by Read
+}
+
+// The endings of the two files of a listed range.
+const (
+	MessagesSuffix = ".bin"
+	TimesSuffix    = ".times"
+)
+
+// Folder returns the name of a recording in a statement. It always has the take.
+func Folder(r disk.Ref) string { return strings.TrimPrefix(r.Dir(), disk.RecordingsDir+"/") }
+
+// FileOf returns the name of a file of a listed range.
+func FileOf(r disk.Ref, seqs moldcast.Range, suffix string) string {
+	return fmt.Sprintf("%s/%d-%d%s", Folder(r), seqs.First, seqs.Next-1, suffix)
+}
+
+// A Line is one fact of the state of a recording.
+type Line struct {
+	Kind  Kind
+	Range moldcast.Range // may be empty
+	Text  string
+}
+
+// Kind is the first word of a Line.
+type Kind string
+
+// The kinds of lines. If Pruned, Vanished or Replaced concerns listed messages, its range
+// is exactly the listed one.
+const (
+	Verdict   Kind = "verdict"   // the range is the whole recording, and the text begins with the verdict
+	Hole      Kind = "hole"      // the text is the reason
+	Unchecked Kind = "unchecked" // an unchecked join
+	Doubt     Kind = "doubt"     // a loss of unknown size, or an accepted fault
+	Fault     Kind = "fault"     // the first fault of the files
+	Pruned    Kind = "pruned"
+	Vanished  Kind = "vanished" // listed messages are missing, and were not pruned
+	Replaced  Kind = "replaced" // a repair has stored listed messages again, perhaps with other times
+	Unlisted  Kind = "unlisted" // the messages are held, but a later statement must list them
+)
+
+// The lines that Encode writes and Parse reads.
+const (
+	headerFormat  = "# moldtape statement %d, archive %s, node %s, key %s\n"
+	signedFormat  = "# signed %s\n"
+	logFormat     = "# audit.log from byte %d to byte %d\n"
+	rewrittenLine = "# rewritten audit.log: it differs from the lines that earlier statements hold\n"
+	hashFormat    = "%x  %s\n"
+	storedWord    = "stored"
+	segmentMark   = "; segment "
+)
+
+// Encode returns the text.
+func (s *Statement) Encode() []byte {
+	var b bytes.Buffer
+	fmt.Fprintf(&b, headerFormat, s.Number, s.ID, strings.ReplaceAll(Printable(s.Node), " ", "_"), s.Key)
+	fmt.Fprintf(&b, signedFormat, s.Signed.UTC().Format(time.RFC3339))
+	if !s.BeginsChain() {
+		fmt.Fprintf(&b, hashFormat, s.Previous, Name(s.Number-1, TextSuffix))
+	}
+	if s.Log.IsRewritten {
+		b.WriteString(rewrittenLine)
+	}
+	fmt.Fprintf(&b, logFormat, s.Log.From, s.Log.To)
+	fmt.Fprintf(&b, hashFormat, s.Log.Hash, Name(s.Number, AuditSuffix))
+	for _, a := range s.Accounts {
+		for _, r := range a.Stored {
+			writeLine(&b, a.Ref, Line{storedWord, r.Range, fmt.Sprint(r.Remark, segmentMark, r.Segment)})
+			fmt.Fprintf(&b, hashFormat, r.Messages, FileOf(a.Ref, r.Range, MessagesSuffix))
+			fmt.Fprintf(&b, hashFormat, r.Times, FileOf(a.Ref, r.Range, TimesSuffix))
+		}
+		for _, line := range a.State {
+			writeLine(&b, a.Ref, line)
+		}
+	}
+	return b.Bytes()
+}
+
+func writeLine(b *bytes.Buffer, r disk.Ref, l Line) {
+	fmt.Fprintf(b, "# %s %s %v", l.Kind, Folder(r), l.Range)
+	if l.Text != "" {
+		b.WriteString(" " + Printable(l.Text))
+	}
+	b.WriteByte('\n')
+}
+
+// maxText bounds a text within a line, in bytes.
+const maxText = 1000
+
+// Printable returns a text as a statement holds it: short, and in printable ASCII. A file name
+// could otherwise add a line. The result does not change in a second call.
+func Printable(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if ' ' <= r && r <= '~' {
+			b.WriteRune(r)
+		} else {
+			b.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		}
+	}
+	return b.String()[:min(b.Len(), maxText)]
+}

@@ -1,0 +1,198 @@
+package verify
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/statement"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+// Statements describes the chain of signed statements. Only an auditor can tell whether its
+// key and its timestamp authority are the right ones.
+type Statements struct {
+	First    uint64    `json:"first"`
+	Last     uint64    `json:"last"`
+	Key      string    `json:"key"`              // the fingerprint in the last one
+	Signed   time.Time `json:"signed"`           // of the last one
+	Stamped  time.Time `json:"stamped,omitzero"` // of the last timestamp
+	Messages uint64    `json:"messages"`         // that were read, and match their hashes
+}
+
+// readChain reads the statements, and notes their faults. It runs before the inventory is
+// taken, so that the Views have all that is listed.
+func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
+	r := &c.report
+	c.chain = &statement.Chain{}
+	files, err := c.archive.Backend().Statements()
+	if err != nil {
+		r.Notes = append(r.Notes, store.Fault{File: disk.EvidenceDir, Problem: "the statements are not checked: " + err.Error()})
+		return nil
+	}
+	c.chain, err = statement.Read(ctx, files, func(ref store.Ref) bool { return len(refs) == 0 || slices.Contains(refs, ref) })
+	if err != nil {
+		return fmt.Errorf("the statements cannot be read: %w", err)
+	}
+	differs, _ := c.chain.CompareWithLog(files) // The inventory reports an unreadable audit log.
+	r.shared = c.chain.Faults
+	if differs != 0 {
+		problem := fmt.Sprintf("it differs from its lines in %s; restore them, or run `moldtape evidence sign` to record the change",
+			statement.Path(differs, statement.AuditSuffix))
+		r.shared = append(r.shared, store.Fault{File: disk.AuditFile, Problem: problem})
+	}
+	r.describeChain(c.chain)
+	return nil
+}
+
+func (r *Report) describeChain(chain *statement.Chain) {
+	if len(chain.Links) == 0 {
+		return
+	}
+	first, last := chain.Links[0], chain.Newest()
+	r.Statements = &Statements{First: first.Number, Last: last.Number, Key: last.Key, Signed: last.Signed, Stamped: chain.NewestStamp()}
+	key := first.Key
+	for _, link := range chain.Links {
+		file := statement.Path(link.Number, statement.TextSuffix)
+		if link.Key != key {
+			r.Notes = append(r.Notes, store.Fault{File: file, Problem: "the key has changed to " + link.Key})
+			key = link.Key
+		}
+		if link.Log.IsRewritten {
+			r.Notes = append(r.Notes, store.Fault{File: file, Problem: "it records that the audit log was changed"})
+		}
+	}
+}
+
+// findVanished reports the listed recordings of which the archive has no trace.
+func (c *verifier) findVanished(views []*store.View) {
+	absent := maps.Clone(c.chain.Recordings)
+	for _, v := range views {
+		delete(absent, v.Ref())
+	}
+	for _, ref := range slices.SortedFunc(maps.Keys(absent), store.Ref.Compare) {
+		if recording := absent[ref]; recording.Statement != 0 {
+			problem := fmt.Sprintf("it lists %v, which has vanished without a prune; restore that recording", ref)
+			file := statement.Path(recording.Statement, statement.TextSuffix)
+			c.report.shared = append(c.report.shared, store.NewFault(ref, file, recording.Listed.Bounds(), problem))
+		}
+	}
+}
+
+// checkListed compares the recording with the hashes in the statements.
+func (k *check) checkListed(ctx context.Context) error {
+	recording := k.chain.Recordings[k.view.Ref()]
+	if recording == nil {
+		return nil
+	}
+	holdings := HoldingsOf(k.view)
+	for _, want := range recording.Stored {
+		switch fate := holdings.FateOf(want); fate {
+		case statement.Pruned:
+		case statement.Vanished:
+			if !holdings.showsLossOf(want.Range) {
+				k.addListed(want, "the statement lists them, but some have vanished without a prune", nil)
+			}
+		default:
+			if err := k.checkHashes(ctx, want, fate); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (k *check) checkHashes(ctx context.Context, want statement.Stored, fate statement.Kind) error {
+	got, err := compare.DigestOf(ctx, k.view, want.Range)
+	switch {
+	case ctx.Err() != nil || errors.Is(err, store.ErrUnavailable):
+		return err
+	case err != nil:
+		k.faults = append(k.faults, k.listedFault(want, "they cannot be read: "+err.Error()))
+	case got.Range != want.Range: // They were pruned or damaged meanwhile, which the View shows.
+	case got.Hash != want.Messages:
+		k.addListed(want, "they differ from their hash in the statement", got.Hash[:])
+	case got.Times == want.Times:
+		k.report.Statements.Messages += got.Range.Len()
+	case fate == statement.Replaced:
+		k.report.Statements.Messages += got.Range.Len()
+		k.add(k.listedFault(want, "they match the statement, but a repair has replaced some of their times"), true)
+	default:
+		k.addListed(want, "their times differ from their hash in the statement", got.Times[:])
+	}
+	return nil
+}
+
+func (k *check) listedFault(want statement.Stored, problem string) store.Fault {
+	return k.fault(statement.Path(want.Statement, statement.TextSuffix), problem).At(want.Range)
+}
+
+// addListed adds a difference from a statement. No source can disprove it. Its acceptance
+// ends when the hash changes again.
+func (k *check) addListed(want statement.Stored, problem string, found []byte) {
+	f := k.listedFault(want, problem)
+	f.Remedy = verdict.AcceptOnly
+	f.ID = history.HashOf(fmt.Append(found, f.Session, f))
+	k.add(f, k.inventory.Settled[f.ID])
+}
+
+// Holdings say what a recording held at one moment.
+type Holdings struct {
+	held, pruned, holes moldcast.Set
+	files               ledger.Places[*store.File]
+}
+
+// HoldingsOf returns the holdings of a View, which may be nil.
+func HoldingsOf(v *store.View) (h Holdings) {
+	if v == nil {
+		return h
+	}
+	// In this order, a range that is pruned meanwhile is in one of the sets.
+	for _, r := range v.Coverage() {
+		h.held.Add(r)
+	}
+	for _, r := range v.Pruned() {
+		h.pruned.Add(r)
+	}
+	for _, hole := range v.Holes() {
+		h.holes.Add(hole.Range)
+	}
+	var files []*store.File
+	for _, f := range v.Segments() {
+		files = append(files, &f)
+	}
+	h.files = ledger.NewPlaces(files, func(f *store.File) []ledger.TimedRange { return f.Ranges })
+	return h
+}
+
+// FateOf says what has become of a listed range: it has Vanished, it was Pruned or Replaced,
+// or the result is "".
+func (h *Holdings) FateOf(listed statement.Stored) (fate statement.Kind) {
+	for _, absent := range h.held.Missing(listed.Range) {
+		if len(h.pruned.Missing(absent)) > 0 {
+			return statement.Vanished
+		}
+		fate = statement.Pruned
+	}
+	for _, place := range h.files.Near(listed.Range) {
+		isLaterCopy := place.File.Number > listed.Segment && !place.Seqs().Intersect(listed.Range).Empty()
+		if fate == "" && isLaterCopy {
+			fate = statement.Replaced
+		}
+	}
+	return fate
+}
+
+// showsLossOf reports whether a hole touches a range. That is a fault already.
+func (h *Holdings) showsLossOf(r moldcast.Range) bool {
+	return !slices.Equal(h.holes.Missing(r), []moldcast.Range{r})
+}
