@@ -23,6 +23,7 @@ type file struct {
 	days     map[moldcast.Stamp]bool // the UTC midnights before its packets
 
 	mayBeExport bool // it does not show who has sent its messages
+	lacksTimes  bool // a message or a frame has no time
 }
 
 // openFile opens a file. The name "-" means stdin.

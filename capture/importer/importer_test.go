@@ -23,6 +23,7 @@ func start(t *testing.T, dir string) (next func() error) {
 			t.Error(err)
 		}
 	})
+	im.current = new(file)
 	c, p := im.channel("C", feed.MoldUDP64{}), &arbiter.Packet{Origin: new(arbiter.Origin)}
 	p.Session, _ = moldcast.ParseSession("S")
 	p.Msgs = moldcast.MessagesOf(moldcast.AppendMessage(nil, []byte("message")), 1)

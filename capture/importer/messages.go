@@ -108,6 +108,9 @@ func (im *importer) packMessages(ctx context.Context, next messageReader, k *pac
 		if len(m.Data) > moldcast.MaxMessage {
 			return im.readFailed(m, errTooLong(m.Data))
 		}
+		if m.Time == 0 {
+			im.current.lacksTimes = true
+		}
 		if err := k.add(seq, m); err != nil {
 			return err
 		}

@@ -85,6 +85,7 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 	}
 	f.LastSeq = max(f.LastSeq, packet.Next-1)
 	f.Imported += uint64(stored)
+	f.Untimed = t.origin.file.lacksTimes
 	if isFirst {
 		t.storeOrigin() // A later call replaces it, unless the import is killed.
 	}

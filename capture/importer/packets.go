@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -37,6 +38,9 @@ func (im *importer) readPackets(ctx context.Context, f *file, each func(*capfile
 
 // importCapture is the second pass over a capture file.
 func (im *importer) importCapture(ctx context.Context, f *file, s *streams) error {
+	f.lacksTimes = slices.ContainsFunc(f.FrameNotes, func(n capfile.Note) bool {
+		return n.Kind == capfile.TimeMissing || n.Kind == capfile.TimeInterpolated
+	})
 	c := captureReader{im: im, file: f, streams: s, out: arbiter.Packet{Origin: new(arbiter.Origin)}}
 	err := im.readPackets(ctx, f, c.add)
 	if bad, ok := errors.AsType[*capfile.FormatError](err); ok {

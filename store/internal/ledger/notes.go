@@ -117,6 +117,9 @@ type Fill struct {
 
 	// Imported counts the messages of the range that a file has added. A repair has added all.
 	Imported uint64 `json:"imported,omitempty"`
+
+	// Untimed says that the file lacks times, so the import has invented some or all.
+	Untimed bool `json:"untimed,omitempty"`
 }
 
 // CaptureInfo holds the counters of one capture process for a recording.
