@@ -57,16 +57,25 @@ func (e *env) withArchive(use func(*store.Archive) error) error {
 // withRecording opens the archive and finds the one recording that name means.
 func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
 	return e.withArchive(func(a *store.Archive) error {
-		ref, err := when.SelectOne(a, e.zone.Now(), name)
+		ref, err := e.findRecording(a, name)
 		if err != nil {
 			return err
 		}
-		if err := a.TakeInventory(ref); err != nil {
-			return err
-		}
-		e.noteSelected(a, []string{name}, ref)
 		return use(a, ref)
 	})
+}
+
+// findRecording loads the one recording that name means.
+func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
+	ref, err := when.SelectOne(a, e.zone.Now(), name)
+	if err != nil {
+		return ref, err
+	}
+	if err := a.TakeInventory(ref); err != nil {
+		return ref, err
+	}
+	e.noteSelected(a, []string{name}, ref)
+	return ref, nil
 }
 
 // noteSelected says what a name such as "yesterday" has selected. It may be weeks old.

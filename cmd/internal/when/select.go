@@ -37,6 +37,28 @@ func SelectWholeDays(a *store.Archive, now time.Time, names ...string) ([]store.
 	return selector{archive: a, now: now, wholeDays: true}.all(names)
 }
 
+// SelectDays is Select, but a date or "yesterday" leaves out nothing that may belong to
+// that day. It selects each recording that has a part of the day, also a line copy or one
+// with only heartbeats. It adds those whose times a fault hides. "latest" includes line copies.
+func SelectDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now, copies: true, everything: true}.all(names)
+}
+
+// MeansTime reports whether a name selects recordings by their time, as "itch/yesterday" does.
+func MeansTime(a *store.Archive, name string) bool {
+	_, word := splitName(name)
+	if !isTimeWord(word) {
+		return false
+	}
+	_, err := a.Find(name)
+	return errors.Is(err, store.ErrNotFound)
+}
+
+// IsWithinOneDay reports whether a recording is known to begin and end on one day.
+func IsWithinOneDay(i store.Info, zone *time.Location) bool {
+	return i.FirstTime != nil && dayIn(zone, i.FirstTime) == dayIn(zone, i.LastTime)
+}
+
 // SelectOne is Select for a name that must mean one recording.
 func SelectOne(a *store.Archive, now time.Time, name string) (store.Ref, error) {
 	refs, err := Select(a, now, name)
@@ -59,11 +81,27 @@ func DateIn(name string) string {
 }
 
 type selector struct {
-	archive   *store.Archive
-	now       time.Time
-	copies    bool
-	wholeDays bool
+	archive    *store.Archive
+	now        time.Time
+	copies     bool
+	wholeDays  bool
+	everything bool // see SelectDays
 }
+
+// splitName returns the channel of a name, or "", and the rest.
+func splitName(name string) (channel, word string) {
+	channel, word, hasChannel := strings.Cut(name, "/")
+	if !hasChannel {
+		return "", name
+	}
+	return channel, word
+}
+
+func isTimeWord(word string) bool {
+	return word == "latest" || word == "yesterday" || DateIn(word) != ""
+}
+
+func dayIn(zone *time.Location, t *time.Time) string { return t.In(zone).Format(time.DateOnly) }
 
 func (s selector) all(names []string) (refs []store.Ref, err error) {
 	for _, name := range names {
@@ -82,30 +120,21 @@ func (s selector) all(names []string) (refs []store.Ref, err error) {
 
 func (s selector) named(name string) (refs []store.Ref, err error) {
 	ref, findErr := s.archive.Find(name)
-	channel, word, hasChannel := strings.Cut(name, "/")
-	if !hasChannel {
-		channel, word = "", name
-	}
-	meansTime := word == "latest" || word == "yesterday" || DateIn(word) != ""
+	channel, word := splitName(name)
 	if findErr == nil {
 		return []store.Ref{ref}, nil
 	}
-	if !meansTime || !errors.Is(findErr, store.ErrNotFound) {
+	if !isTimeWord(word) || !errors.Is(findErr, store.ErrNotFound) {
 		return nil, findErr
 	}
 	infos, err := s.archive.Sessions()
 	if err != nil {
 		return nil, err
 	}
-	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return i.FirstTime == nil || hasChannel && !i.In(channel) })
-	selected := s.byTime(candidates(infos, channel), word)
-	for _, info := range selected {
+	hasChannel := word != name
+	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return hasChannel && !i.In(channel) })
+	for _, info := range s.among(infos, channel, word) {
 		refs = append(refs, info.Ref())
-	}
-	for _, info := range infos {
-		if s.copies && slices.ContainsFunc(selected, func(o store.Info) bool { return isCopyOf(info, o) }) {
-			refs = append(refs, info.Ref())
-		}
 	}
 	switch {
 	case len(refs) > 0:
@@ -114,6 +143,41 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 		return nil, fmt.Errorf("%w, and none began before today", findErr)
 	}
 	return nil, findErr
+}
+
+// among returns the recordings that "latest", "yesterday" or a date selects.
+func (s selector) among(all []store.Info, channel, word string) (selected []store.Info) {
+	timed := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.FirstTime == nil })
+	usual := candidates(timed, channel)
+	switch {
+	case word == "latest":
+		selected = selectLatest(usual)
+	case s.everything:
+		began, spanning := s.onDay(timed, s.dayOf(usual, word))
+		return withUndated(append(spanning, began...), all)
+	default:
+		began, spanning := s.onDay(usual, s.dayOf(usual, word))
+		selected = began
+		if s.wholeDays || len(began) == 0 {
+			selected = append(spanning, began...)
+		}
+	}
+	for _, info := range timed {
+		if s.copies && slices.ContainsFunc(selected, func(o store.Info) bool { return isCopyOf(info, o) }) {
+			selected = append(selected, info)
+		}
+	}
+	return selected
+}
+
+// withUndated adds the recordings whose times a fault hides, unless the day has no others.
+func withUndated(selected, all []store.Info) []store.Info {
+	for _, info := range all {
+		if len(selected) > 0 && info.FirstTime == nil && info.Fault != "" {
+			selected = append(selected, info)
+		}
+	}
+	return selected
 }
 
 // isCopyOf reports whether i is a line copy of the time of a repaired recording.
@@ -156,30 +220,29 @@ func selectLatest(infos []store.Info) (selected []store.Info) {
 	return selected
 }
 
-func (s selector) byTime(infos []store.Info, word string) []store.Info {
-	if word == "latest" {
-		return selectLatest(infos)
+// dayOf returns the date that a date or "yesterday" means, or "" if there is none.
+func (s selector) dayOf(infos []store.Info, word string) (day string) {
+	if word != "yesterday" {
+		return word
 	}
-	dayOf := func(t *time.Time) string { return t.In(s.now.Location()).Format(time.DateOnly) }
-	day := word
-	if word == "yesterday" {
-		day = ""
-		for _, info := range infos {
-			if first := dayOf(info.FirstTime); first < dayOf(&s.now) {
-				day = max(day, first)
-			}
+	zone := s.now.Location()
+	for _, info := range infos {
+		if first := dayIn(zone, info.FirstTime); first < dayIn(zone, &s.now) {
+			day = max(day, first)
 		}
 	}
-	var began, spanning []store.Info
+	return day
+}
+
+// onDay returns the recordings that began on a day, and the earlier ones that reach it.
+func (s selector) onDay(infos []store.Info, day string) (began, spanning []store.Info) {
+	zone := s.now.Location()
 	for _, info := range infos {
-		if first := dayOf(info.FirstTime); first == day {
+		if first := dayIn(zone, info.FirstTime); first == day {
 			began = append(began, info)
-		} else if first < day && day <= dayOf(info.LastTime) {
+		} else if first < day && day <= dayIn(zone, info.LastTime) {
 			spanning = append(spanning, info)
 		}
 	}
-	if s.wholeDays || len(began) == 0 {
-		return append(spanning, began...)
-	}
-	return began
+	return began, spanning
 }

@@ -67,6 +67,13 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 	}
 	equal(t, "with copies", must(SelectWithCopies(a, noon.Time(), "yesterday")), "[cboe.2/OLD cboe.10/OLD cboe.A/OLD]")
 	for name, want := range map[string]string{
+		"yesterday":       "[cboe.10/OLD cboe.2/OLD cboe.A/OLD]",
+		"cboe/2026-03-10": "[cboe.10/NEW cboe.2/IDLE cboe.2/NEW cboe.A/NEW]",
+		"latest":          "[cboe.2/NEW cboe.10/NEW cboe.A/NEW]",
+	} {
+		equal(t, "days of "+name, must(SelectDays(a, noon.Time(), name)), want)
+	}
+	for name, want := range map[string]string{
 		"cboe/latest": "name one of cboe.2/NEW, cboe.10/NEW",
 		"RAW":         "name one of udp.A/RAW, udp.B/RAW",
 		"udp/RAW":     "the archive has udp.A/RAW, udp.B/RAW, ",
