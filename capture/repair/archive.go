@@ -40,7 +40,7 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 		if err != nil {
 			return nil, err
 		}
-		if sharesSegment(v, ours) { // That also works if nothing of ours can be read.
+		if len(compare.SharedSegments(v, ours)) > 0 { // That also works if nothing of ours can be read.
 			return v, nil
 		}
 		if v.Feed() != ours.Feed() {
@@ -67,13 +67,6 @@ func matchingTake(ctx context.Context, a *store.Archive, ours *store.View) (*sto
 		return nil, fmt.Errorf("%w: %s has %v and %v, not %v", store.ErrAmbiguous, a.Dir(), best[0].Ref(), best[1].Ref(), ref)
 	}
 	return best[max(i, 0)], nil // The repair refuses a different take, and names the message that differs.
-}
-
-// sharesSegment reports whether one recording is a copy of the other.
-func sharesSegment(x, y *store.View) bool {
-	return slices.ContainsFunc(x.Segments(), func(a store.File) bool {
-		return a.SHA256 != "" && slices.ContainsFunc(y.Segments(), func(b store.File) bool { return a.SHA256 == b.SHA256 })
-	})
 }
 
 func (s *archiveSource) Name() string { return s.archive.Dir() + ":" + s.view.Ref().String() }

@@ -1,0 +1,275 @@
+package compare
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+)
+
+// Diff compares each pair message by message. Its memory does not grow with the messages.
+// A pair that cannot be read is Unknown, so the only error is that of ctx. The function
+// progress may be nil.
+func Diff(ctx context.Context, pairs []Pair, progress func(store.Progress)) (Report, error) {
+	m := &meter{report: progress}
+	for _, p := range pairs {
+		if p.Here != nil && p.There != nil {
+			m.Total += p.Here.Info().BytesRaw + p.There.Info().BytesRaw
+		}
+	}
+	report := Report{Outcome: Unknown}
+	for i, p := range pairs {
+		r := diffPair(ctx, p, m)
+		if err := ctx.Err(); err != nil {
+			return Report{}, err
+		}
+		report.Recordings = append(report.Recordings, r)
+		if i == 0 || r.Outcome == Differs || report.Outcome == Same {
+			report.Outcome = r.Outcome
+		}
+	}
+	return report, nil
+}
+
+// A meter adds up the progress of all pairs.
+type meter struct {
+	store.Progress
+	report func(store.Progress)
+}
+
+func (m *meter) show() {
+	if m.report != nil {
+		m.report(m.Progress)
+	}
+}
+
+func diffPair(ctx context.Context, p Pair, m *meter) Result {
+	if p.Here == nil || p.There == nil {
+		return Result{Outcome: Differs, Here: summaryOf(p.Here), There: summaryOf(p.There)}
+	}
+	w := walk{here: newSide("here", p.Here), there: newSide("there", p.There), meter: m}
+	for _, r := range SharedSegments(p.Here, p.There) {
+		w.result.SharedSegments++
+		w.untimed.Add(r)
+	}
+	addUntimed(&w.untimed, p.Here)
+	addUntimed(&w.untimed, p.There)
+	err := w.run(ctx, max(p.Here.Extent().Next, p.There.Extent().Next))
+	return w.judge(err)
+}
+
+func summaryOf(v *store.View) *store.Summary {
+	if v == nil {
+		return nil
+	}
+	return new(v.Summary())
+}
+
+// addUntimed adds the messages whose times were invented, or measured by another site.
+func addUntimed(untimed *moldcast.Set, v *store.View) {
+	for f := range v.Files() {
+		for _, fill := range f.Fills {
+			untimed.Add(fill.Seqs())
+		}
+		for _, fill := range f.Imports {
+			if fill.Untimed {
+				untimed.Add(fill.Seqs())
+			}
+		}
+	}
+}
+
+// A side reads one recording from sequence 1 on. The next sequence lies in piece or in lack.
+type side struct {
+	name   string
+	view   *store.View
+	cursor *store.Cursor
+	piece  moldcast.Piece
+	lack   moldcast.Hole
+	read   uint64 // messages
+}
+
+func newSide(name string, v *store.View) *side {
+	origin := moldcast.Seq(v.Info().NeverRecorded + 1)
+	late := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
+	return &side{name: name, view: v, cursor: v.Cursor(origin), lack: late}
+}
+
+func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }
+
+// reach reads what lies at a sequence, and returns the end of that packet or hole.
+func (s *side) reach(at moldcast.Seq) (moldcast.Seq, error) {
+	if !s.holds() && at >= s.lack.Range.Next {
+		p, err := s.cursor.Next()
+		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
+		case isHole:
+			s.lack = hole.Hole
+		case err == io.EOF && s.view.Info().State == store.Live:
+			s.lack = moldcast.Hole{Range: ledger.Onward(at), Reason: StillLive}
+		case err == io.EOF:
+			s.lack = moldcast.Hole{Range: ledger.Onward(at), Reason: AfterEnd}
+		case err != nil:
+			return 0, fmt.Errorf("the recording %s cannot be read: %w", s.name, err)
+		case p.First != at:
+			return 0, s.errChanged()
+		}
+		s.piece = p
+	}
+	if s.holds() {
+		return ledger.EndOf(&s.piece), nil
+	}
+	return s.lack.Range.Next, nil
+}
+
+func (s *side) errChanged() error {
+	return fmt.Errorf("the recording %s has changed during the comparison; repeat the command", s.name)
+}
+
+// take removes the messages of r from the packet, if the side holds them.
+func (s *side) take(r moldcast.Range) (messages moldcast.Messages) {
+	if s.holds() {
+		messages, s.piece.Msgs = s.piece.Msgs.Split(int(r.Len()))
+		s.piece.First = r.Next
+		s.read += r.Len()
+	}
+	return messages
+}
+
+// doubt returns why the messages that were read may not be the whole recording, or nil.
+func (s *side) doubt(summary *store.Summary) error {
+	isDamaged := func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged }
+	switch {
+	case summary.Fault != "" || slices.ContainsFunc(summary.HoleList, isDamaged):
+		return fmt.Errorf("the recording %s has damage or a fault; run `moldtape verify`", s.name)
+	case summary.Messages != s.read:
+		return s.errChanged()
+	}
+	return nil
+}
+
+// A walk compares two sides. Each step ends at the next edge of a packet or a hole.
+type walk struct {
+	here, there *side
+	untimed     moldcast.Set
+	leads       leads
+	meter       *meter
+	result      Result
+}
+
+func (w *walk) run(ctx context.Context, end moldcast.Seq) error {
+	const stepsPerCheck = 1024
+	for at, steps := moldcast.Seq(1), 0; at < end; steps++ {
+		if steps%stepsPerCheck == 0 {
+			w.meter.show()
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+		}
+		edgeHere, err := w.here.reach(at)
+		if err != nil {
+			return err
+		}
+		edgeThere, err := w.there.reach(at)
+		if err != nil {
+			return err
+		}
+		r := moldcast.Range{First: at, Next: min(edgeHere, edgeThere, end)}
+		w.step(r)
+		at = r.Next
+	}
+	return nil
+}
+
+func (w *walk) step(r moldcast.Range) {
+	x := w.here.take(r)
+	y := w.there.take(r)
+	w.meter.Done += uint64(len(x.Framed()) + len(y.Framed()))
+	switch {
+	case x.Len() == 0 && y.Len() == 0:
+		w.result.Neither.add(r, w.here.lack.Reason, w.there.lack.Reason)
+	case y.Len() == 0:
+		w.result.OnlyHere.add(r, "", w.there.lack.Reason)
+	case x.Len() == 0:
+		w.result.OnlyThere.add(r, w.here.lack.Reason, "")
+	case bytes.Equal(x.Framed(), y.Framed()):
+		w.addEqual(r)
+	default:
+		for q := r.First; q < r.Next; q++ {
+			w.compareOne(q, x.Next(), y.Next())
+		}
+	}
+}
+
+func (w *walk) compareOne(q moldcast.Seq, here, there []byte) {
+	r := moldcast.Range{First: q, Next: q + 1}
+	if bytes.Equal(here, there) {
+		w.addEqual(r)
+		return
+	}
+	if w.result.First == nil {
+		w.result.First = newDifference(q, here, there)
+	}
+	w.result.Different.add(r, "", "")
+}
+
+// addEqual counts equal messages of the current packets, and their lead if it was measured.
+func (w *walk) addEqual(r moldcast.Range) {
+	w.result.Equal += r.Len()
+	x, y := &w.here.piece, &w.there.piece
+	isRepaired := (x.Flags|y.Flags)&moldcast.Repaired != 0
+	if isRepaired || x.Time == 0 || y.Time == 0 {
+		return
+	}
+	for timed := range ledger.Parts(&w.untimed, r, false) {
+		w.leads.add(int64(y.Time-x.Time), timed.Len())
+	}
+}
+
+// judge completes the result. The error is the one that has ended the walk.
+func (w *walk) judge(err error) Result {
+	r := w.result
+	r.Here = summaryOf(w.here.view) // Only now does it know the damage.
+	r.There = summaryOf(w.there.view)
+	r.Lead = w.leads.summary()
+	differs := r.Different.Messages+r.OnlyHere.Messages+r.OnlyThere.Messages > 0
+	if err == nil && differs {
+		err = checkNumbering(r.Here.Info, r.There.Info)
+	}
+	if err != nil { // The ranges and counts would be wrong.
+		return Result{Outcome: Unknown, Here: r.Here, There: r.There, Doubts: []string{err.Error()}}
+	}
+	for _, doubt := range []error{w.here.doubt(r.Here), w.there.doubt(r.There)} {
+		if doubt != nil {
+			r.Doubts = append(r.Doubts, doubt.Error())
+		}
+	}
+	if !differs && r.Equal == 0 {
+		r.Doubts = append(r.Doubts, "neither side holds a numbered message")
+	}
+	switch {
+	case differs:
+		r.Outcome = Differs
+	case len(r.Doubts) > 0:
+		r.Outcome = Unknown
+	default:
+		r.Outcome = Same
+	}
+	return r
+}
+
+// checkNumbering returns an error unless one number means one message at both sides.
+func checkNumbering(here, there store.Info) error {
+	switch {
+	case here.Feed != there.Feed:
+		return fmt.Errorf("the recordings are not equal, and their feeds %q and %q cannot be compared by number", here.Feed, there.Feed)
+	case here.IsRaw():
+		return errors.New("the recordings are not equal, and a raw feed cannot be compared by number: each site counts its own arrivals")
+	}
+	return nil
+}
