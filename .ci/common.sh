@@ -14,14 +14,16 @@ export GOFLAGS="${GOFLAGS:-} -tags=pebblegozstd -gcflags=all=-dwarf=false -gcfla
 step() { printf '\n== %s (at %d s)\n' "$*" "$SECONDS"; }
 
 # Tests use tshark as an independent decoder, ip to create interfaces, and chromium for the web console.
-if ! hash tshark ip gcc chromium 2>/dev/null; then
+# The auditor's check needs ssh-keygen and openssl, and faketime gives it timestamps of several days.
+if ! hash tshark ip gcc chromium ssh-keygen openssl faketime 2>/dev/null; then
   if [ "$(id -u)" != 0 ] || ! hash apt-get 2>/dev/null; then
-    echo "This script needs tshark, ip (iproute2), gcc and chromium. Install them and run it again." >&2
+    echo "This script needs tshark, ip (iproute2), gcc, chromium, ssh-keygen, openssl and faketime. Install them and run it again." >&2
     exit 1
   fi
   step "install tools"
   apt-get update -q >/dev/null
-  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev chromium >/dev/null
+  DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends tshark iproute2 gcc libc6-dev chromium \
+    openssh-client openssl faketime >/dev/null
 fi
 
 export MOLDTAPE_NEED_BROWSER=1 # The browser test fails where it would be skipped.

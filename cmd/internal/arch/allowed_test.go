@@ -34,6 +34,7 @@ var allowed = map[string][]string{
 	"store/cache":               {"moldcast", "store", "store/internal/disk", "store/internal/record"},
 	"store/compare":             {"moldcast", "store", "store/internal/ledger", "store/internal/record"},
 	"store/evidence":            {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/statement", "store/internal/verdict", "store/verify"},
+	"store/evidence/tsatest":    {},
 	"store/internal/background": {},
 	"store/internal/disk":       {"moldcast"},
 	"store/internal/formattest": {"moldcast", "moldcast/testenv", "store/internal/disk"},

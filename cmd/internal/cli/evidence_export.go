@@ -36,7 +36,7 @@ A date selects every recording that has a part of that day. The exit code is 1 i
 }
 
 func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []string, folder string) error {
-	refs, err := when.SelectWholeDays(a, e.zone.Now(), names...)
+	refs, err := when.SelectDays(a, e.zone.Now(), names...)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,312 @@
+package commands
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/asn1"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/e2e"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+const day = 24 * time.Hour
+
+// An audit is a folder of evidence, with what its operator and its auditor have.
+type audit struct {
+	t         *testing.T
+	folder    string
+	key       string // the private one
+	authority *tsatest.Authority
+	days      string
+	path      string // a directory with the auditor's only programs
+}
+
+// sh runs the commands of the operator in the folder.
+func (a *audit) sh(script string) {
+	a.t.Helper()
+	c := exec.Command("sh", "-ec", script)
+	c.Dir = a.folder
+	if out, err := c.CombinedOutput(); err != nil {
+		a.t.Fatalf("%s: %v: %s", script, err, out)
+	}
+}
+
+func (a *audit) read(name string) []byte {
+	a.t.Helper()
+	content, err := os.ReadFile(filepath.Join(a.folder, name))
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	return content
+}
+
+func (a *audit) write(name string, content []byte) {
+	a.t.Helper()
+	if err := os.WriteFile(filepath.Join(a.folder, name), content, 0o644); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// rewrite makes the statements from a number on agree with the files again. It signs them with
+// ssh-keygen, and stamps them now, or at their original ages.
+func (a *audit) rewrite(from int, key string, authority *tsatest.Authority, backdates bool) {
+	hashLine := regexp.MustCompile(`(?m)^[0-9a-f]{64}  \S+$`)
+	for number := from; number <= lastStatement; number++ {
+		name := fmt.Sprintf("%06d.txt", number)
+		a.write(name, hashLine.ReplaceAllFunc(a.read(name), func(line []byte) []byte {
+			content, err := os.ReadFile(filepath.Join(a.folder, string(line[66:])))
+			if err != nil {
+				return line
+			}
+			return fmt.Appendf(nil, "%x  %s", sha256.Sum256(content), line[66:])
+		}))
+		a.sh(fmt.Sprintf("rm %[1]s.sig; ssh-keygen -q -Y sign -f %s -n moldtape %[1]s; openssl ts -query -sha256 -cert -data %[1]s -out ../query", name, key))
+		authority.SetAge(2 * time.Hour)
+		if backdates {
+			authority.SetAge(ageOf(number))
+		}
+		answer, err := authority.Answer(a.read("../query"))
+		if err != nil {
+			a.t.Fatal(err)
+		}
+		a.write(name+".tsr", answer)
+	}
+}
+
+const lastStatement = 4
+
+func ageOf(statement int) time.Duration { return time.Duration(lastStatement-statement)*day + day/2 }
+
+// check runs check.sh as the auditor does, and checks its exit code and its output.
+func (a *audit) check(code int, want []string, args ...string) {
+	a.t.Helper()
+	c := exec.Command("/bin/sh", append([]string{"check.sh"}, args...)...)
+	c.Dir, c.Env = a.folder, []string{"PATH=" + a.path}
+	out, _ := c.CombinedOutput()
+	for _, text := range want {
+		if c.ProcessState.ExitCode() != code || !bytes.Contains(out, []byte(text)) {
+			a.t.Fatalf("want exit code %d and %q, got %d:\n%s", code, text, c.ProcessState.ExitCode(), out)
+		}
+	}
+}
+
+// args returns the arguments of an auditor who requests these recordings.
+func (a *audit) args(names ...string) []string {
+	return append([]string{a.key + ".pub", a.authority.Root, a.days}, names...)
+}
+
+// auditorsPath has OpenSSH, OpenSSL, grep and some of coreutils, but no moldtape.
+func auditorsPath(t *testing.T) string {
+	dir := t.TempDir()
+	for name := range strings.FieldsSeq("ssh-keygen openssl grep sha256sum cat comm cp cut date head mktemp paste rm sort tr uniq wc") {
+		program, err := exec.LookPath(name)
+		if err == nil {
+			err = os.Symlink(program, filepath.Join(dir, name))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// recordDay captures a session of 1,000 messages, of which some may be lost.
+func recordDay(t *testing.T, dir, channel string, lost moldcast.Range) {
+	c := e2e.StartRecorder(t, dir, "--channel", channel, "--until-end", "--set", "nak_budget=100ms")
+	c.Store(1, lost.First)
+	c.Store(lost.Next, 1001)
+	c.Ended(1001, c.Line)
+	c.Exit(0)
+}
+
+// fourDays returns the evidence of a whole day that is pruned in the end, of a day with a hole,
+// of an empty day, and of a day on which that hole is repaired.
+func fourDays(t *testing.T) *audit {
+	dir := t.TempDir()
+	a := &audit{t: t, folder: dir, key: filepath.Join(dir, "key"), authority: tsatest.NewOpenSSL(t), path: auditorsPath(t)}
+	a.days = time.Now().UTC().Add(-ageOf(1)).Format(time.DateOnly)
+	a.sh("ssh-keygen -q -t ed25519 -N '' -f key; ssh-keygen -q -t ed25519 -N '' -f other")
+	sign := func(number int) {
+		a.authority.SetAge(ageOf(number))
+		e2e.Run(t, dir, 0, "evidence", "sign", "--key", "key", "--tsa", a.authority.URL)
+	}
+	recordDay(t, dir, "first", moldcast.Range{First: 501, Next: 501})
+	secondDay := time.Now()
+	sign(1)
+	recordDay(t, dir, "second", moldcast.Range{First: 701, Next: 721})
+	sign(2)
+	sign(3)
+	source := e2e.NewSource(t, 1000, 0)
+	source.Published(1001)
+	e2e.Run(t, dir, 0, "repair", "second/E2E", "--from", source.Addr())
+	e2e.Run(t, dir, 0, "prune", "--before", secondDay.Format(time.RFC3339Nano))
+	recordDay(t, dir, "last", moldcast.Range{First: 501, Next: 501})
+	sign(4)
+	e2e.Run(t, dir, 0, "evidence", "export", "first/E2E", "second/E2E", "last/E2E", "-o", "out")
+	a.folder = filepath.Join(dir, "out")
+	return a
+}
+
+func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	honest := fourDays(t)
+	honest.check(0, []string{
+		"pruned 1..1000", "stored 1..700 captured, incomplete; clock ", "hole 701..720 ", "stored 701..720 repaired, complete; clock unknown",
+		"OK: the files are those that were signed. Verdicts: 2 complete, 1 intact; files that are absent with a signed reason: 2\n",
+	}, honest.args()...)
+	honest.check(0, []string{"other recordings, not checked: 2", "Verdicts: 1 complete\n"}, honest.args("second/E2E")...)
+	honest.check(0, []string{"NO TIMESTAMP was checked"}, honest.key+".pub", "none", honest.days)
+	honest.check(1, []string{"nothing was stamped between"}, honest.key+".pub", honest.authority.Root, "2020-01-01")
+	honest.check(1, []string{"no statement has third/E2E@1"}, honest.args("third/E2E")...)
+	honest.check(2, []string{"is no date"}, honest.key+".pub", honest.authority.Root, "yesterday")
+	var messages []byte
+	for _, name := range []string{"1-700", "701-720", "721-1000"} {
+		messages = append(messages, honest.read("second/E2E@1/"+name+".bin")...)
+	}
+	if !bytes.Equal(messages, e2e.BinaryFile(1, 1001)) {
+		t.Error("the folder has other messages than those that were sent")
+	}
+	for _, attack := range attacks {
+		t.Run(attack.name, func(t *testing.T) {
+			a := *honest
+			a.t, a.folder = t, filepath.Join(t.TempDir(), "out")
+			if err := os.CopyFS(a.folder, os.DirFS(honest.folder)); err != nil {
+				t.Fatal(err)
+			}
+			attack.do(&a)
+			a.check(1, []string{"FAILED: " + attack.want}, a.args("second/E2E", "last/E2E")...)
+			a.check(1, []string{"FAILED: "}, a.args()...)
+		})
+	}
+
+	// A folder stays checkable when it is old, if the auditor names its last day.
+	honest.sh("rm -r 000004.* last second/E2E@1/701-720.*")
+	lastDay := func(number int) string { return ".." + time.Now().UTC().Add(-ageOf(number)).Format(time.DateOnly) }
+	honest.check(0, []string{"Verdicts: 1 incomplete"}, honest.key+".pub", honest.authority.Root, honest.days+lastDay(3), "second/E2E")
+	honest.check(1, []string{"the statements after 000003.txt"}, honest.key+".pub", honest.authority.Root, honest.days+lastDay(4), "second/E2E")
+}
+
+const changeMessage = `printf '\377' | dd of=second/E2E@1/1-700.bin bs=1 seek=100 conv=notrunc`
+
+func shell(script string) func(*audit) { return func(a *audit) { a.sh(script) } }
+
+// signedAgain runs a script. Then the operator signs and stamps the statements since the second day.
+func signedAgain(script string) func(*audit) {
+	return func(a *audit) {
+		a.sh(script)
+		a.rewrite(2, a.key, a.authority, false)
+	}
+}
+
+// inLastStatement is an operator who has run a script before the last statement was due.
+func inLastStatement(script string) func(*audit) {
+	return func(a *audit) {
+		a.sh(script)
+		a.rewrite(lastStatement, a.key, a.authority, true)
+	}
+}
+
+var attacks = []struct {
+	name, want string
+	do         func(*audit)
+}{
+	{"a flipped bit", "a file of second/E2E@1 was changed", func(a *audit) {
+		content := a.read("second/E2E@1/1-700.bin")
+		content[100] ^= 1
+		a.write("second/E2E@1/1-700.bin", content)
+	}},
+	{"a changed time", "a file of second/E2E@1 was changed", shell("sed -i '5s/^1/2/' second/E2E@1/1-700.times")},
+	{"a cut file", "a file of last/E2E@1 was changed", shell("truncate -s -10 last/E2E@1/1-1000.bin")},
+	{"a deleted recording", "second/E2E@1/1-700.bin is missing", shell("rm -r second")},
+	{"the first statement deleted", "the statement before 000002.txt is missing", shell("rm 000001.*")},
+	{"a middle statement deleted", "000004.txt does not follow 000002.txt", shell("rm 000003.*")},
+	{"the newest statement deleted", "the statements after 000003.txt are missing", shell("rm 000004.*")},
+	{"a message changed and signed again", "nothing was stamped between", signedAgain(changeMessage)},
+	{"a recording left out and signed again", "nothing was stamped between", signedAgain("rm -r second; sed -i '/second/d' *.txt")},
+	{"an own authority", "the timestamp of 000002.txt is for another file, or from another authority", func(a *audit) {
+		a.sh(changeMessage)
+		a.rewrite(2, a.key, tsatest.NewOpenSSL(a.t), true)
+	}},
+	{"another key", "000002.txt was changed, or it is not signed with your key", func(a *audit) {
+		a.sh(changeMessage)
+		a.rewrite(2, filepath.Join(filepath.Dir(a.key), "other"), a.authority, true)
+	}},
+	{"a swapped statement", "000002.txt does not follow 000001.txt",
+		shell("for end in txt txt.sig txt.tsr audit; do mv 000002.$end x; mv 000003.$end 000002.$end; mv x 000003.$end; done")},
+	{"a second hash for one range", "second/E2E@1 has a second hash for message 1",
+		inLastStatement(changeMessage + "; sha256sum second/E2E@1/1-700.bin >>000004.txt")},
+
+	// The design names the attacks above. These are of the same kinds.
+	{"a second hash for a part of a range", "second/E2E@1 has a second hash for message 600",
+		inLastStatement("echo x >second/E2E@1/600-610.bin; sha256sum second/E2E@1/600-610.bin >>000004.txt")},
+	{"a verdict without the messages", "second/E2E@1 is called complete, but not all of it is listed",
+		inLastStatement("rm second/E2E@1/701-720.*; sed -i '/701-720/d' 000004.txt")},
+	{"a prune of a complete recording", "second/E2E@1/1-700.bin is missing",
+		inLastStatement("rm second/E2E@1/1-700.*; echo '# pruned second/E2E@1 1..700' >>000004.txt")},
+	{"a vanished range", "second/E2E@1/1-700.bin is missing",
+		inLastStatement(`rm second/E2E@1/1-700.*; printf '# verdict second/E2E@1 1..1000 incomplete\n# vanished second/E2E@1 1..700\n' >>000004.txt`)},
+	{"a line that a terminal hides", "000004.txt has characters", inLastStatement(`printf '# fault last/E2E@1 none \033[2J\n' >>000004.txt`)},
+	{"an added file", "no statement lists last/E2E@1/1001-1010.bin", shell("echo x >last/E2E@1/1001-1010.bin")},
+	{"a changed audit log", "000004.audit was changed", shell("sed -i '/\"prune\"/d' 000004.audit")},
+	{"a deleted timestamp", "000003.txt has no timestamp", shell("rm 000003.txt.tsr")},
+	{"an early time in the unsigned part of a timestamp", "nothing was stamped between", func(a *audit) {
+		signedAgain(changeMessage)(a)
+		for number := 2; number <= lastStatement; number++ {
+			name := fmt.Sprintf("%06d.txt.tsr", number)
+			a.write(name, withStatusText(a.t, a.read(name), "\nTime stamp: "+time.Now().UTC().Add(-ageOf(number)).Format("Jan _2 15:04:05 2006 GMT")))
+		}
+	}},
+}
+
+// withStatusText adds a text to the PKIStatusInfo of a timestamp; see RFC 3161, section 2.4.2.
+func withStatusText(t *testing.T, answer []byte, text string) []byte {
+	var response struct {
+		Status struct {
+			Code int
+			Text []asn1.RawValue `asn1:"optional"`
+		}
+		Token asn1.RawValue
+	}
+	_, err := asn1.Unmarshal(answer, &response)
+	response.Status.Text = []asn1.RawValue{{Tag: asn1.TagUTF8String, Bytes: []byte(text)}}
+	changed, marshalErr := asn1.Marshal(response)
+	if err != nil || marshalErr != nil {
+		t.Fatal(err, marshalErr)
+	}
+	return changed
+}
+
+func TestKillAtAnyTimeLeavesAChainThatContinues(t *testing.T) {
+	dir, key, authority := t.TempDir(), tsatest.NewKey(t), tsatest.New(t)
+	sign := []string{"evidence", "sign", "--key", key, "--tsa", authority.URL}
+	e2e.Run(t, dir, 0, e2e.ImportArgs(t, dir, 1, 101)...)
+	began := time.Now()
+	e2e.Run(t, dir, 0, sign...)
+	whole, rounds := time.Since(began), testenv.Size(40, 3)
+	for i := range moldcast.Seq(rounds) {
+		e2e.Run(t, dir, 0, e2e.ImportArgs(t, dir, 101+100*i, 201+100*i)...)
+		p := e2e.Start(t, dir, sign...)
+		time.Sleep(whole * time.Duration(i+1) / time.Duration(rounds)) // Each point must pass, so this decides no result.
+		_ = p.Cmd.Process.Signal(syscall.SIGKILL)                      // It may have ended.
+		testenv.Eventually(t, "the end of the process", p.HasExited)
+	}
+	e2e.Run(t, dir, 0, sign...)
+	report := e2e.Decoded[verify.Report](t, e2e.Run(t, dir, 0, "verify", "--json"))
+	if report.Statements.Messages != report.Messages {
+		t.Errorf("the statements list %d of %d messages", report.Statements.Messages, report.Messages)
+	}
+	e2e.Run(t, dir, 0, "evidence", "export", "E2E", "-o", "out")
+}
