@@ -13,6 +13,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 // A capture is killed, and its file system is remounted read-only. Reading commands see
@@ -72,6 +73,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		{"import", input, "--session", "NEW", "--channel", "new"},
 		{"hold", "E2E", "--reason", "case"},
 		{"prune", "--keep", "0"},
+		{"evidence", "sign", "--key", tsatest.NewKey(t)},
 	} {
 		p := e2e.Start(t, work, append(args, "--archive", archive)...)
 		p.Exit(1)

@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 func TestScripts(t *testing.T) {
@@ -61,11 +62,14 @@ func runScripts(t *testing.T, folder string) {
 			return false, fmt.Errorf("unknown condition %q", cond)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"waitfor":  waitFor,
-			"json":     jsonField,
-			"same":     same,
-			"code":     exitCode,
-			"soup":     soupPull,
+			"waitfor": waitFor,
+			"json":    jsonField,
+			"same":    same,
+			"code":    exitCode,
+			"soup":    soupPull,
+			"newkey": func(ts *testscript.TestScript, _ bool, args []string) {
+				ts.Check(os.Rename(tsatest.NewKey(t), ts.MkAbs(args[0])))
+			},
 			"flip":     flipBit,
 			"http":     httpCall,
 			"generate": generate,

@@ -18,7 +18,7 @@ func (e *env) auditCommand() command {
 		use:   "audit",
 		short: "List who deleted, held, imported or repaired what, and check the log's hash chain.",
 		long: `Each line of the log holds the SHA-256 of the line before it. A changed line breaks this chain
-and gives exit code 1. The chain cannot show that the last lines are missing, so keep a copy of them.
+and gives exit code 1. Only verify shows that the last lines are missing, if a statement has them.
 An entry "unchecked" marks where a capture could not rule out a restart of the sender.`,
 		example: "moldtape audit\nmoldtape audit --json",
 		groups:  []string{"Flags: all"},
