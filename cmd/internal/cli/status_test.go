@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
@@ -209,6 +210,11 @@ func TestStatusShowsSessionsLinesAndReaders(t *testing.T) {
 		"slow: gap since 2026-01-02 12:03:05 (Asia/Tokyo): details DAY 4..9, 2 attempts … and 2 more",
 		"2 readers of recovery streams: live 1, waiting 1",
 		"10.0.0.1:5 ann DAY waiting (3) 7 93 2.0 KiB 1m0s")
+}
+
+func TestStatusWarnsOfTheClockButDoesNotFail(t *testing.T) {
+	d := httpd.Document{Clock: store.Clock{State: store.Unsynchronized}}
+	wantInOrder(t, statusOf(t, d, ""), "the host's clock is unsynchronized")
 }
 
 func TestStatusSaysThatThereAreNoClientsOrReaders(t *testing.T) {

@@ -28,6 +28,7 @@ type Document struct {
 	Time     time.Time                `json:"time"` // of this status
 	Disk     *store.Space             `json:"disk,omitempty"`
 	Upload   *bucket.Backlog          `json:"upload,omitempty"` // does not affect State
+	Clock    store.Clock              `json:"clock,omitzero"`   // of a capture; does not affect State
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 	Live     *live.Stats              `json:"live,omitempty"`

@@ -33,6 +33,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/linestats"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 )
 
 // fill gives every counter of a struct a different value.
@@ -310,6 +311,40 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 	if h := value(t, all, "moldtape_line_disorder_messages", "channel=x", "line=A").GetHistogram(); h.GetSampleCount() != 1 || h.GetSampleSum() != 5 {
 		t.Errorf("disorder %v", h)
 	}
+}
+
+func TestTheClockHasMetricsAndLeavesTheNodeHealthy(t *testing.T) {
+	for _, c := range []struct {
+		clock store.Clock
+		want  string
+	}{
+		{store.Clock{State: store.Synchronized, MaxError: 0.0009}, "max_error_seconds 0.0009, synchronized 1"},
+		{store.Clock{State: store.Unsynchronized, MaxError: 16}, "max_error_seconds 16, synchronized 0"},
+		{store.Clock{State: store.ClockUnknown}, "synchronized 0"},
+	} {
+		d := capturing()
+		d.Clock = c.clock
+		url := serve(t, Config{Describe: always(d)})
+		if got := gauges(t, url, "moldtape_clock_"); got != c.want {
+			t.Errorf("%v: got %q, want %q", c.clock, got, c.want)
+		}
+		if code, body := get(t, url+"/healthz"); code != http.StatusOK {
+			t.Errorf("%v: %s", c.clock, body)
+		}
+	}
+}
+
+// gauges returns the metrics whose names begin with a prefix, without it.
+func gauges(t *testing.T, url, prefix string) string {
+	t.Helper()
+	var found []string
+	for name, family := range scrape(t, url) {
+		if rest, ok := strings.CutPrefix(name, prefix); ok {
+			found = append(found, fmt.Sprint(rest, " ", family.Metric[0].GetGauge().GetValue()))
+		}
+	}
+	slices.Sort(found)
+	return strings.Join(found, ", ")
 }
 
 func TestStatusReportsTheDisk(t *testing.T) {

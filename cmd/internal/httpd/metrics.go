@@ -58,6 +58,9 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 		e.gauge("disk_size_bytes", "Size of the file system of the archive.", float64(d.Disk.SizeBytes))
 		e.gauge("disk_reserve_bytes", "Free space below which a capture stores nothing.", float64(d.Disk.ReserveBytes))
 	}
+	if d.Role == RoleCapture {
+		e.clock(d.Clock)
+	}
 	for channel, t := range d.tallies {
 		e.with("channel", channel).tally(t)
 	}
@@ -81,6 +84,13 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, c := range d.Served {
 		e.with("channel", c.Channel).served(c)
+	}
+}
+
+func (e emitter) clock(c store.Clock) {
+	e.flag("clock_synchronized", "1 if the kernel reports a synchronized clock, and 0 if not or if that is unknown.", c.State == store.Synchronized)
+	if c.OrUnknown().State != store.ClockUnknown {
+		e.gauge("clock_max_error_seconds", "Maximum error of the clock according to the kernel.", c.MaxError)
 	}
 }
 

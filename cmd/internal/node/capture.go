@@ -124,6 +124,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 	}
 	d.Role = httpd.RoleCapture
 	d.Upload = bucket.BacklogOf(n.Archive)
+	d.Clock = n.Archive.Health().Clock
 	d.Captured, err = n.channels.Status(ctx)
 	return d, err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
@@ -52,6 +53,9 @@ func (o Tables) Format(d httpd.Document) string {
 		for _, c := range d.Captured {
 			o.printProblems(w, c)
 		}
+	}
+	if state := d.Clock.State; state == store.Unsynchronized || state == store.ClockUnknown {
+		fmt.Fprintf(w, "\nThe state of the host's clock is %s, so the stored times may be wrong.\n", state)
 	}
 	if r := d.Streams; r != nil && r.Readers > 0 {
 		fmt.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))

@@ -148,6 +148,17 @@ groups:
           summary: '{{ $labels.instance }} has dropped packets that it had received.'
           action: Check the load of the CPU and the disk, and raise net.core.rmem_max or the key rx_ring.
 
+      # A time daemon needs some minutes after a boot.
+      - alert: MoldtapeClockUnsynchronized
+        expr: moldtape_clock_synchronized == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} is not known to be synchronized, so the stored times may be wrong.'
+          action: >-
+            Run `timedatectl`, and check the time daemon; chrony needs `rtcsync` to report to the kernel.
+            If `moldtape status` calls the state unknown, read `journalctl -u moldtape`.
+
       # Storing stops at the reserve. Only a capture has moldtape_storage_up.
       - alert: MoldtapeDiskLow
         expr: >-

@@ -243,3 +243,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeNotUploading",instance="failing"}', value: 1}
           - {labels: '{alertname="MoldtapeNotUploading",instance="behind"}', value: 1}
+
+  - name: A clock stays unsynchronized, and the minutes after a boot do not count
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_clock_synchronized{instance="unsynchronized"}', values: 1x4 0x15}
+      - {series: 'moldtape_clock_synchronized{instance="booted"}', values: _x15 0x5}
+      - {series: 'moldtape_clock_synchronized{instance="recovered"}', values: 0x15 1x4}
+    promql_expr_test:
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeClockUnsynchronized",instance="unsynchronized"}', value: 1}

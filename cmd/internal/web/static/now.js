@@ -24,6 +24,9 @@ const wide = (columns, content) => h('tr.wide', null, h('td', {colspan: columns}
 export function nowView(status) {
   const all = channels(status), {requests, streams} = status;
   return [
+    status.clock && status.clock.state !== 'synchronized' && note('warn',
+      h('strong', null, `The state of the host's clock is ${status.clock.state}. `),
+      'The stored times may be wrong. Check the time daemon, and the log of the node.'),
     status.role === 'capture' ? captureCards(all, status) : servedCards(all, status),
     requests && card('Clients', sub(`${number(requests.answered)} of ${count(requests.received, 'request')} answered`),
       requests.top_clients.length ? clients.of(requests.top_clients.slice(0, maxRows).map(clientRow))
