@@ -6,6 +6,10 @@ archive: /var/lib/moldtape    # Another folder needs ReadWritePaths; see /usr/sh
 http: 127.0.0.1:8080          # The web console, status and metrics have no authentication.
 # keep: 90d                   # Nothing is deleted unless you set keep or max_bytes.
 
+# For a signed statement each day, set these keys. Then run: systemctl enable --now moldtape-evidence.timer
+# evidence_key: /etc/moldtape/evidence/key  # An Ed25519 key from ssh-keygen, with mode 600 and the owner moldtape.
+# evidence_tsa: https://tsa.example.com     # The URL of an RFC 3161 timestamp authority.
+
 channels:
   - name: feed
     feed: moldudp64

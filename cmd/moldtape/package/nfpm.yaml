@@ -25,6 +25,8 @@ contents:
   - {src: "${STAGE}/moldtape", dst: /usr/bin/moldtape, expand: true}
   - {src: moldtape.yaml, dst: /etc/moldtape/moldtape.yaml, type: config|noreplace}
   - {src: moldtape.service, dst: /usr/lib/systemd/system/moldtape.service}
+  - {src: moldtape-evidence.service, dst: /usr/lib/systemd/system/moldtape-evidence.service}
+  - {src: moldtape-evidence.timer, dst: /usr/lib/systemd/system/moldtape-evidence.timer}
   - {src: sysusers.conf, dst: /usr/lib/sysusers.d/moldtape.conf}
   - {src: sysctl.conf, dst: /usr/lib/sysctl.d/30-moldtape.conf}
   - {src: alerts.yaml, dst: /usr/share/moldtape/alerts.yaml}
@@ -40,6 +42,9 @@ contents:
   - {src: "${STAGE}/fish", dst: /usr/share/fish/vendor_completions.d/moldtape.fish, expand: true}
   - {src: "${STAGE}/zsh", dst: /usr/share/zsh/vendor-completions/_moldtape, expand: true, packager: deb}
   - {src: "${STAGE}/zsh", dst: /usr/share/zsh/site-functions/_moldtape, expand: true, packager: rpm}
+
+  # systemd hides this folder from the capture only if it exists at the start.
+  - {dst: /etc/moldtape/evidence, type: dir}
 
   # rpm removes only the folders that a package lists.
   - {dst: /etc/moldtape, type: dir}
