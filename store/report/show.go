@@ -1,5 +1,5 @@
 // Package report describes an archive for people: one recording in detail, a recording
-// over time, and when the disk will be full. It reads seals, but no messages.
+// over time, the audit log, and when the disk will be full. It reads seals, but no messages.
 package report
 
 import (

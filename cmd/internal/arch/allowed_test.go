@@ -48,7 +48,7 @@ var allowed = map[string][]string{
 	"store/internal/traffic":    {"moldcast", "store/internal/ledger", "store/internal/record"},
 	"store/internal/verdict":    {"moldcast"},
 	"store/internal/writeloop":  {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/journal", "store/internal/ledger", "store/internal/record"},
-	"store/report":              {"moldcast", "moldcast/feed", "store", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
+	"store/report":              {"moldcast", "moldcast/feed", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
 	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
 	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 )
 
 func (e *env) auditCommand() command {
@@ -42,11 +43,9 @@ func (e *env) audit(a *store.Archive, all bool) error {
 	if err != nil {
 		return err
 	}
-	if len(breaks) == 0 && !slices.ContainsFunc(entries, store.AuditEntry.BeginsLog) {
-		breaks = []store.Break{{Line: 1, Problem: "is missing: the log was deleted or begun anew"}}
-	}
+	breaks = report.AuditBreaks(breaks, slices.ContainsFunc(entries, store.AuditEntry.BeginsLog))
 	listed := slices.DeleteFunc(append([]store.AuditEntry{}, entries...), func(x store.AuditEntry) bool { return x.Event.IsRoutine() && !all })
-	result := auditResult{listed, len(entries), len(breaks) == 0, append([]store.Break{}, breaks...)}
+	result := auditResult{listed, len(entries), len(breaks) == 0, breaks}
 	if err := e.printResult(result, func(w io.Writer) { e.printAudit(w, result) }); err != nil || result.OK {
 		return err
 	}

@@ -131,6 +131,25 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	return map[string]any{"recordings": list, "disk": space, "forecast": forecast}, http.StatusOK, nil
 }
 
+func (c *console) audit(query url.Values) (any, int, error) {
+	if len(query) > 0 {
+		return nil, http.StatusBadRequest, errors.New("/audit has no parameters")
+	}
+	log, err := c.auditLog.Read(c.Archive)
+	if err != nil {
+		return nil, http.StatusServiceUnavailable, fmt.Errorf("the audit log cannot be read: %w", err)
+	}
+	if len(c.Channels) > 0 {
+		shown := map[string]bool{}
+		for _, v := range c.Archive.Views() {
+			shown[v.Ref().String()] = c.shows(v)
+		}
+		// An entry without a recording may name hidden ones in its reason.
+		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
+	}
+	return log, http.StatusOK, nil
+}
+
 func (c *console) timeline(query url.Values) (any, int, error) {
 	var w report.Window
 	var err error

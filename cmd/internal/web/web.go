@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/retention"
 )
 
@@ -56,6 +57,8 @@ type console struct {
 	reading chan struct{} // held by the one request that reads the archive
 	looking chan struct{} // held by the one request that builds a book
 
+	auditLog report.AuditReader // belongs to the holder of reading
+
 	eventMu sync.Mutex
 	event   answer
 }
@@ -72,6 +75,7 @@ func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
 	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
 	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
 	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
+	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
 	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(make(chan struct{}, maxLooks), c.serveBook))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	mux.Handle("/", next)

@@ -66,7 +66,7 @@ type AuditEntry struct {
 	Messages uint64       `json:"messages,omitempty"`
 	Bytes    uint64       `json:"bytes,omitempty"`
 
-	// Recordings must stay the last member; see withoutRecordings.
+	// Recordings must stay the last member; see WithoutRecordings.
 	Recordings []Listed `json:"recordings,omitempty"`
 }
 
@@ -128,7 +128,7 @@ func (l *LoggedHolds) Read(d disk.Dir) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var entries []AuditEntry
-	l.chain.Shorten = withoutRecordings
+	l.chain.Shorten = WithoutRecordings
 	l.chain.IgnoresBreaks = true
 	err := Follow(d, disk.AuditFile, &l.chain, func(e AuditEntry) {
 		if e.Event == AuditHold || e.Event == AuditRelease {

@@ -179,9 +179,9 @@ func numberOf(file string) uint64 {
 	return number
 }
 
-// withoutRecordings removes the list of recordings from a line. Nearly all bytes of a long
+// WithoutRecordings removes the list of recordings from a line. Nearly all bytes of a long
 // log are in these lists, and decoding them takes ten times as long as checking them.
-func withoutRecordings(line []byte) []byte {
+func WithoutRecordings(line []byte) []byte {
 	members, _, found := bytes.Cut(line, []byte(`,"recordings":[`))
 	if !found {
 		return line
@@ -237,6 +237,6 @@ func (f *Follower) restart(names []string) {
 		if slices.ContainsFunc(quoted, func(name []byte) bool { return bytes.Contains(line, name) }) {
 			return line
 		}
-		return withoutRecordings(line)
+		return WithoutRecordings(line)
 	}
 }
