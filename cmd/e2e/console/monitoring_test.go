@@ -167,13 +167,22 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 	dir := t.TempDir()
 	_, capture := captureWithHole(t, dir)
 	server := e2e.Start(t, dir, "retransmit", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0").Event("ready")
-	uploader := e2e.Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "bucket=s3://tape/down")
+	uploader := e2e.Prepare(t, t.TempDir(), "capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--set", "bucket=s3://tape/down",
+		"--set", "evidence_key=key", "--set", "evidence_tsa=http://127.0.0.1:1")
 	uploader.Cmd.Env = []string{"AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret"}
+	signer := uploader.Start(false).Event("ready")
 	var nodes []string
-	for _, ready := range []map[string]any{capture, server, uploader.Start(false).Event("ready")} {
+	for _, ready := range []map[string]any{capture, server, signer} {
 		addr := ready["http"].(string)
 		testenv.Eventually(t, "the disk is measured", func() bool { return strings.Contains(e2e.Scrape(t, addr), "moldtape_disk_") })
 		nodes = append(nodes, e2e.Scrape(t, addr))
+	}
+	testenv.Eventually(t, "the node with a key reports that it has no statement", func() bool {
+		nodes[2] = e2e.Scrape(t, signer["http"].(string))
+		return strings.Contains(nodes[2], "moldtape_evidence_signed_timestamp_seconds 0\n")
+	})
+	if strings.Contains(nodes[0], "moldtape_evidence_") {
+		t.Error("a node without a key and without statements has their metrics")
 	}
 	rules := "groups:\n- name: all\n  rules:\n"
 	for i, q := range monitoringQueries(t) {

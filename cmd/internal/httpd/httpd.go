@@ -56,6 +56,10 @@ type Config struct {
 	Retention   *retention.Rules // nil if the node prunes nothing
 	SnapshotMax int64            // bytes of an upload; 0 refuses uploads
 
+	// These say that the node is configured for statements and for their timestamps. The
+	// metrics then report that there is none yet.
+	Signs, Stamps bool
+
 	uploadSlack time.Duration // Tests add this to the deadlines of an upload.
 }
 
@@ -93,6 +97,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	return RefuseOtherSites(cfg.Addr, web.Handler(ctx, web.Config{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live, Allow: cfg.Allow,
+		Evidence: &s.survey.evidence,
 	}, mux))
 }
 

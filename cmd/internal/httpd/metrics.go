@@ -18,6 +18,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/hist"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 
 func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector{d, s.LogDropped(), s.survey.latest(s.Archive, s.Channels)}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(collector{d, s.LogDropped(), s.survey.latest(s.Archive, s.Channels), &s.Config}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
@@ -38,7 +39,8 @@ func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
 type collector struct {
 	*Document
 	logDropped uint64
-	tallies    map[string]*channelTally // by channel
+	found      findings
+	node       *Config
 }
 
 // Describe declares no metrics, because they depend on the node.
@@ -61,8 +63,11 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	if d.Role == RoleCapture {
 		e.clock(d.Clock)
 	}
-	for channel, t := range d.tallies {
+	for channel, t := range d.found.tallies {
 		e.with("channel", channel).tally(t)
+	}
+	if d.found.statements != nil {
+		e.evidence(d.found.statements, d.node)
 	}
 	if u := d.Upload; u != nil {
 		e.flag("upload_failing", "1 if the last upload to the bucket has failed.", u.Error != "")
@@ -91,6 +96,19 @@ func (e emitter) clock(c store.Clock) {
 	e.flag("clock_synchronized", "1 if the kernel reports a synchronized clock, and 0 if not or if that is unknown.", c.State == store.Synchronized)
 	if c.OrUnknown().State != store.ClockUnknown {
 		e.gauge("clock_max_error_seconds", "Maximum error of the clock according to the kernel.", c.MaxError)
+	}
+}
+
+// evidence sends nothing for what a node does not use, so that no alert expects it.
+func (e emitter) evidence(s *evidence.Status, node *Config) {
+	usesStatements := node.Signs || s.Statements > 0 || s.Problem != ""
+	if !usesStatements {
+		return
+	}
+	e.flag("evidence_chain_broken", "1 if the chain of signed statements is broken or cannot be read.", s.Problem != "")
+	e.timestamp("evidence_signed_timestamp_seconds", "Unix time of the newest signed statement, or 0.", &s.Signed)
+	if node.Stamps || !s.Stamped.IsZero() {
+		e.timestamp("evidence_stamped_timestamp_seconds", "Unix time of the newest timestamp of a statement, or 0.", &s.Stamped)
 	}
 }
 
@@ -257,10 +275,10 @@ func (e emitter) counters(prefix string, tagged any) {
 
 func (e emitter) gauge(name, help string, v float64) { e.emit(name, help, prometheus.GaugeValue, v) }
 
-// timestamp sends a Unix time, or 0 for nil.
+// timestamp sends a Unix time, or 0 for nil and for the zero time.
 func (e emitter) timestamp(name, help string, t *time.Time) {
 	var seconds float64
-	if t != nil {
+	if t != nil && !t.IsZero() {
 		seconds = float64(t.UnixNano()) / nanosPerSecond
 	}
 	e.gauge(name, help, seconds)

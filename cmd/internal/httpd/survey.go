@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
 )
 
 // holesMatterFor limits the age of counted recordings, so that an alert about a
@@ -18,28 +19,35 @@ type channelTally struct {
 	verdicts map[store.Verdict]int
 }
 
-// A survey counts the verdicts and the missing messages of each channel. It reads the archive,
-// so the numbers survive a restart and include the repairs of other processes.
-type survey struct {
-	busy    atomic.Bool
-	tallies atomic.Pointer[map[string]*channelTally]
+// findings are the result of a survey. The zero value reports nothing.
+type findings struct {
+	tallies    map[string]*channelTally // by channel
+	statements *evidence.Status
 }
 
-// latest returns the result of the previous survey, or nil, and starts the next
+// A survey counts the verdicts and the missing messages of each channel, and follows the statements.
+// It reads the archive, so the numbers survive a restart and include the work of other processes.
+type survey struct {
+	busy     atomic.Bool
+	found    atomic.Pointer[findings]
+	evidence evidence.Watcher
+}
+
+// latest returns the result of the previous survey, if any, and starts the next
 // one. A hanging disk therefore blocks no scrape. No channels means all of them.
-func (s *survey) latest(archive *store.Archive, channels []string) map[string]*channelTally {
+func (s *survey) latest(archive *store.Archive, channels []string) findings {
 	if archive != nil && s.busy.CompareAndSwap(false, true) {
 		go func() {
 			began := time.Now()
-			s.tallies.Store(new(tally(archive, channels)))
+			s.found.Store(&findings{tally(archive, channels), new(s.evidence.Status(archive))})
 			// The pause limits the work that frequent scrapes of a large archive cause.
 			time.AfterFunc(min(20*time.Since(began), time.Minute), func() { s.busy.Store(false) })
 		}()
 	}
-	if tallies := s.tallies.Load(); tallies != nil {
-		return *tallies
+	if found := s.found.Load(); found != nil {
+		return *found
 	}
-	return nil
+	return findings{}
 }
 
 func tally(archive *store.Archive, channels []string) map[string]*channelTally {

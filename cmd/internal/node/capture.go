@@ -94,6 +94,8 @@ func (n *Capture) prepare() (err error) {
 		}
 	}
 	served := httpd.Config{Pprof: c.Pprof, SnapshotMax: int64(c.SnapshotMax)}
+	served.Signs = c.EvidenceKey != ""
+	served.Stamps = c.EvidenceTSA != ""
 	if rules, ok := c.Retention(); ok {
 		served.Retention = &rules
 		r := capture.Retention{Rules: rules, Every: c.RetainEvery, By: n.User, Log: n.Log}

@@ -118,17 +118,19 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	type recording struct {
 		Name string `json:"name"`
 		store.Info
+		Evidence *listing `json:"evidence,omitempty"`
 	}
+	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
 	for _, info := range infos {
 		if ref := info.Ref(); c.shows(c.Archive.Loaded(ref)) {
-			list = append(list, recording{ref.String(), info})
+			list = append(list, recording{ref.String(), info, listingOf(signed, info)})
 		}
 	}
 	space := c.Archive.Space()
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
 	forecast := report.ForecastOf(c.Archive, infos, space, limits) // Hidden channels fill the disk too.
-	return map[string]any{"recordings": list, "disk": space, "forecast": forecast}, http.StatusOK, nil
+	return map[string]any{"recordings": list, "disk": space, "forecast": forecast, "evidence": statementsOf(signed)}, http.StatusOK, nil
 }
 
 func (c *console) audit(query url.Values) (any, int, error) {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -44,6 +45,7 @@ type Config struct {
 	Archive   *store.Archive                     // nil for a relay
 	Channels  []string                           // whose recordings are shown; empty means all
 	Retention *retention.Rules                   // nil if this process prunes nothing
+	Evidence  *evidence.Watcher                  // shares its cache with the metrics; may be nil
 
 	// Live serves /live. Without it the node has no /book either, because books must cost a capture nothing.
 	Live  http.Handler
@@ -66,6 +68,7 @@ type console struct {
 // Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
 func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
 	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
+	c.Evidence = cmp.Or(cfg.Evidence, new(evidence.Watcher))
 	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
 	viewers := make(chan struct{}, MaxRequests)
 	readers := make(chan struct{}, MaxRequests)

@@ -159,6 +159,36 @@ groups:
             Run `timedatectl`, and check the time daemon; chrony needs `rtcsync` to report to the kernel.
             If `moldtape status` calls the state unknown, read `journalctl -u moldtape`.
 
+      # Only a node that uses statements has these metrics. The first range bridges a restart.
+      # The value 0 means that there is no statement. It counts if the metric existed 26 hours ago.
+      - alert: MoldtapeNotSigning
+        expr: >-
+          time() - last_over_time(moldtape_evidence_signed_timestamp_seconds[10m]) > 26 * 3600
+          and (last_over_time(moldtape_evidence_signed_timestamp_seconds[10m]) > 0
+            or last_over_time(moldtape_evidence_signed_timestamp_seconds[1d] offset 26h))
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has signed no statement for 26 hours.'
+          action: Read `journalctl -u moldtape-evidence`, and check that moldtape-evidence.timer is enabled.
+
+      - alert: MoldtapeNotStamping
+        expr: >-
+          time() - last_over_time(moldtape_evidence_stamped_timestamp_seconds[10m]) > 26 * 3600
+          and (last_over_time(moldtape_evidence_stamped_timestamp_seconds[10m]) > 0
+            or last_over_time(moldtape_evidence_stamped_timestamp_seconds[1d] offset 26h))
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has got no timestamp for 26 hours.'
+          action: Read `journalctl -u moldtape-evidence`, check the timestamp authority, and start that unit again.
+
+      - alert: MoldtapeStatementsBroken
+        expr: last_over_time(moldtape_evidence_chain_broken[10m]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The chain of statements on {{ $labels.instance }} is broken or cannot be read.'
+          action: Run `moldtape verify`; it names the statement. Restore its files from the bucket or a backup.
+
       # Storing stops at the reserve. Only a capture has moldtape_storage_up.
       - alert: MoldtapeDiskLow
         expr: >-

@@ -255,3 +255,34 @@ tests:
         expr: *firing
         exp_samples:
           - {labels: '{alertname="MoldtapeClockUnsynchronized",instance="unsynchronized"}', value: 1}
+
+  - name: A statement or a timestamp is 26 hours old or has never existed, or the chain is broken
+    interval: 5m
+    input_series:
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="daily"}', values: 1x287 86400x48}
+      - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="daily"}', values: 1x287 86400x48}
+      - {series: 'moldtape_evidence_chain_broken{instance="daily"}', values: 0x336}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="tsa-down"}', values: 1x287 86400x48}
+      - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="tsa-down"}', values: 1x336}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="restart"}', values: 1x322 stale 1x12}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="old-at-first-scrape"}', values: _x320 1x16}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="never"}', values: 0x336}
+      - {series: 'moldtape_evidence_stamped_timestamp_seconds{instance="never"}', values: 0x336}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="deleted"}', values: 1x287 86400x20 0x27}
+      - {series: 'moldtape_evidence_signed_timestamp_seconds{instance="new"}', values: _x60 0x276}
+      - {series: 'moldtape_evidence_chain_broken{instance="broken"}', values: 0x319 1x16}
+      - {series: 'moldtape_start_time_seconds{instance="unused"}', values: 1x336}
+    promql_expr_test:
+      - eval_time: 25h55m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 26h57m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeNotStamping",instance="tsa-down"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotSigning",instance="restart"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotSigning",instance="old-at-first-scrape"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotSigning",instance="never"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotStamping",instance="never"}', value: 1}
+          - {labels: '{alertname="MoldtapeNotSigning",instance="deleted"}', value: 1}
+          - {labels: '{alertname="MoldtapeStatementsBroken",instance="broken"}', value: 1}

@@ -1,19 +1,20 @@
-// The view Archive lists the recordings, and forecasts the disk.
+// The view Archive lists the recordings, the statements and the audit log, and forecasts the disk.
 import {h, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
   tiles} from './dom.js';
 import {archive, href, redraw} from './node.js';
 import {doubtText} from './health.js';
 import {missingArchive, newestFirst} from './day.js';
+import {auditCard, stampOf, statementsCard} from './audit.js';
 
 const maxRows = 100, day = 86400;
-const list = table('Recording', 'Verdict', 'Period', '#Messages', '#Size', 'Hold');
+const list = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
 let filter = '';
 
 export function archiveView() {
   if (!archive().data) return missingArchive(archive());
-  const {recordings, disk, forecast} = archive().data;
-  const all = newestFirst(recordings).map(r => ({...r, ...completeness(r)}));
-  const words = r => [r.name, r.state, r.word, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
+  const {recordings, disk, forecast, evidence} = archive().data;
+  const all = newestFirst(recordings).map(r => ({...r, ...completeness(r), ...stampOf(r, evidence)}));
+  const words = r => [r.name, r.state, r.word, r.stamp, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
   const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
   const size = sum(all, r => r.bytes_disk), incomplete = all.filter(r => r.tone === 'bad').length;
   const unverified = all.filter(r => r.verdict === 'unverified').length;
@@ -35,6 +36,8 @@ export function archiveView() {
       matching.length > maxRows && empty(`These are the newest ${maxRows} of ${number(matching.length)}. Use the filter.`),
       h('p.hint', null, 'This list does not read the messages. Only ', h('code', null, 'moldtape verify'),
         ' finds damage on the disk.')),
+    statementsCard(evidence),
+    auditCard(),
   ];
 }
 
@@ -55,7 +58,8 @@ function completeness(r) {
 function row(r) {
   return list.row({key: r.name},
     [h('a', {href: href({view: 'day', recording: r.name})}, r.name), sub(`${r.state} · ${r.feed}`)],
-    [pill(r.tone, r.word), r.details.map(text => sub(text))], [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
+    [pill(r.tone, r.word), r.details.map(text => sub(text))], r.stampCell,
+    [dateTime(r.first_time), sub(`to ${dateTime(r.last_time)}`)],
     number(r.messages), bytes(r.bytes_disk), r.hold ? [r.hold.reason, sub(`since ${dateTime(r.hold.time)}`)] : '–');
 }
 

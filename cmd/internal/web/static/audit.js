@@ -1,0 +1,54 @@
+// This module shows the signed statements and the audit log in the view Archive.
+import {h, card, count, dateTime, empty, note, number, pill, range, sentence, sub, table, tile, tiles} from './dom.js';
+import {loader, node} from './node.js';
+
+const maxBreaks = 3;
+const maxAge = 26 * 3600 * 1000; // An auditor accepts no longer pause between two stamps.
+const entries = table('Time', 'Event', 'Recording', 'By', 'Reason');
+const loadAudit = loader();
+
+// stampOf returns the state of a recording in the statements, as a word for the filter and as a cell.
+export function stampOf({evidence: e}, chain) {
+  if (!e) {
+    const word = chain.problem ? 'not known' : chain.statements ? 'not yet' : '–';
+    return {stamp: word, stampCell: word};
+  }
+  const word = e.stamped ? 'stamped' : 'signed only', stamp = e.unlisted ? `${word}, in part` : word;
+  const tone = chain.problem ? 'bad' : e.stamped && !e.unlisted ? 'good' : 'idle';
+  return {stamp, stampCell: [pill(tone, stamp), sub(dateTime(e.stamped ?? e.signed)), sub(`statement ${e.statement}`),
+    e.unlisted > 0 && sub(`${count(e.unlisted, 'message')} not listed`), chain.problem && sub('the chain is broken')]};
+}
+
+function newestTile(label, time) {
+  const isOld = time && new Date(node.status.time) - new Date(time) > maxAge;
+  return tile(label, dateTime(time), isOld ? 'more than 26 hours ago' : !time && 'none', isOld && 'warn');
+}
+
+export function statementsCard({statements, signed, stamped, problem}) {
+  if (!statements && !problem) {
+    return card('Statements', null, h('p.empty', null, 'The archive has no signed statement. ',
+      h('code', null, 'moldtape evidence sign'), ' writes one.'));
+  }
+  return card('Statements', problem ? pill('bad', 'chain broken') : pill('good', 'chain unbroken'),
+    tiles(tile('Statements', number(statements)), newestTile('Last signed', signed), newestTile('Last stamped', stamped)),
+    problem && note('bad', h('strong', null, sentence(problem)), 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.'),
+    h('p.hint', null, 'Only the script of ', h('code', null, 'moldtape evidence export'),
+      ' checks the statements against an auditor\'s key and certificate.'));
+}
+
+export function auditCard() {
+  const {data, error} = loadAudit('audit', 1900);
+  if (!data) return card('Audit log', null, error ? note('bad', sentence(error)) : empty('The log is being read.'));
+  const {breaks, lines, checked} = data, toneOf = list => list.every(b => b.acknowledged) ? 'warn' : 'bad';
+  return card('Audit log', breaks.length ? pill(toneOf(breaks), 'chain broken') : pill('good', 'chain unbroken'),
+    breaks.slice(0, maxBreaks).map(b => note(toneOf([b]), sentence(`line ${b.line} ${b.problem}`),
+      b.acknowledged && 'A repair has acknowledged this.')),
+    breaks.length > maxBreaks && note(toneOf(breaks), 'The chain has more breaks.'),
+    data.entries.length ? entries.of(data.entries.map(entryRow)) : empty('There is no entry to show.'),
+    h('p.hint', null, `These are the newest of ${count(lines, 'line')}, without the routine ones. `,
+      checked && `The older lines were last checked at ${dateTime(checked)}. `,
+      h('code', null, 'moldtape audit'), ' lists all entries. The chain cannot show that its last lines are missing.'));
+}
+
+const entryRow = e => entries.row({}, dateTime(e.time), [e.event.replaceAll('_', ' '), e.first_seq && sub(range(e))],
+  [e.session ?? '–', e.file && sub(e.file)], e.by ?? '–', e.reason ?? '–');
