@@ -31,7 +31,7 @@ export function statementsCard({statements, signed, stamped, problem}) {
   }
   return card('Statements', problem ? pill('bad', 'chain broken') : pill('good', 'chain unbroken'),
     tiles(tile('Statements', number(statements)), newestTile('Last signed', signed), newestTile('Last stamped', stamped)),
-    problem && note('bad', h('strong', null, sentence(problem)), 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.'),
+    problem && note('bad', h('strong', null, problem), 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.'),
     h('p.hint', null, 'Only the script of ', h('code', null, 'moldtape evidence export'),
       ' checks the statements against an auditor\'s key and certificate.'));
 }
