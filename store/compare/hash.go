@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -54,7 +55,8 @@ func DigestOf(ctx context.Context, v *store.View, r moldcast.Range) (Digest, err
 // Copy is DigestOf, and also writes what it hashes.
 func Copy(ctx context.Context, v *store.View, r moldcast.Range, to Copies) (d Digest, err error) {
 	messageHash, timeHash := sha256.New(), sha256.New()
-	messages, times := io.MultiWriter(messageHash, to.Messages), io.MultiWriter(timeHash, to.Times)
+	messages := bufio.NewWriter(io.MultiWriter(messageHash, to.Messages)) // A hash is slow for short writes.
+	times := bufio.NewWriter(io.MultiWriter(timeHash, to.Times))
 	var lines []byte
 	d.Range, err = eachConsecutive(ctx, v, r, func(p moldcast.Piece) error {
 		if _, err := messages.Write(p.Msgs.Framed()); err != nil {
@@ -64,6 +66,10 @@ func Copy(ctx context.Context, v *store.View, r moldcast.Range, to Copies) (d Di
 		_, err := times.Write(lines)
 		return err
 	})
+	if err != nil {
+		return d, err
+	}
+	err = errors.Join(messages.Flush(), times.Flush())
 	d.Hash = [sha256.Size]byte(messageHash.Sum(nil))
 	d.Times = [sha256.Size]byte(timeHash.Sum(nil))
 	return d, err

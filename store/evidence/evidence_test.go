@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/digitorus/timestamp"
@@ -464,6 +465,8 @@ func TestOnlyANewChainFollowsDeletedStatements(t *testing.T) {
 
 func TestWatcherShowsWhatIsStamped(t *testing.T) {
 	n := threeStatements(t)
+	now := time.Now()
+	n.Options.Clock = func() time.Time { return now }
 	a := n.Reader()
 	defer a.Close()
 	var w evidence.Watcher
@@ -476,6 +479,10 @@ func TestWatcherShowsWhatIsStamped(t *testing.T) {
 	Equal(t, "chain", []any{before.Statements, s.Statements, s.Stamped.Equal(before.Stamped), s.Problem}, "[3 4 true ]")
 	Equal(t, "stamped", []any{first.Statement, first.Messages, first.Stamped.IsZero()}, "[1 100 false]")
 	Equal(t, "signed", []any{second.Statement, second.Messages, second.Stamped.IsZero()}, "[4 50 true]")
+	n.Flip("evidence/000001.audit", 0)
+	now = now.Add(time.Hour)
+	wantText(t, w.Status(a).Problem, "000001.audit")
+	n.Flip("evidence/000001.audit", 0)
 	n.remove("evidence/000004.txt")
 	wantText(t, w.Status(a).Problem, "000004.txt", "missing")
 }

@@ -35,11 +35,15 @@ type Listing struct {
 type Watcher struct {
 	mu     sync.Mutex
 	names  []string // of the files when they were read
+	read   time.Time
 	status Status
 }
 
+// rereadEvery is the time after which a Watcher finds a file that was changed in place.
+const rereadEvery = time.Hour
+
 // Status lists the files of the statements. It reads them all again if a name has changed,
-// and while there is a problem.
+// while there is a problem, and once an hour.
 func (w *Watcher) Status(a *store.Archive) Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -55,7 +59,9 @@ func (w *Watcher) update(a *store.Archive) error {
 		return err
 	}
 	names, err := files.List(disk.EvidenceDir)
-	if err != nil || slices.Equal(names, w.names) && w.status.Problem == "" {
+	now := a.Options().Clock()
+	isCurrent := slices.Equal(names, w.names) && w.status.Problem == "" && now.Sub(w.read).Abs() < rereadEvery
+	if err != nil || isCurrent {
 		return err
 	}
 	chain, err := statement.Read(context.Background(), files, func(store.Ref) bool { return false })
@@ -66,6 +72,7 @@ func (w *Watcher) update(a *store.Archive) error {
 		return err
 	}
 	w.names = names
+	w.read = now
 	w.status = statusOf(chain)
 	return nil
 }
