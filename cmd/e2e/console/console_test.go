@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store/evidence/tsatest"
 )
 
 // browser is one tab. It fails the test if a page has an error, or requests something from another origin.
@@ -201,6 +202,8 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	b.shows(".verdict.bad", "No current status")
 	b.until("document.querySelector('main.stale')")
 	e2e.Run(t, dir, 0, "hold", "E2E", "--reason", hostileReason)
+	key := tsatest.NewKey(t)
+	e2e.Run(t, dir, 0, "evidence", "sign", "--key", key)
 	capture, _ = start(http, "100ms")
 	hole, lost := feed.skip()
 	b.shows(".verdict.bad", "Messages lost on channel default")
@@ -217,7 +220,8 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	repairFromPeer(t, dir, consoleFirst, feed.next)
 	b.shows(".verdict:not(.bad)", "Waiting for the first packet|No packets")
 	stop(capture)
-	checkRetransmit(b, dir, hole.First)
+	e2e.Run(t, dir, 0, "evidence", "sign", "--key", key, "--tsa", tsatest.New(t).URL)
+	checkEvidence(b, dir, checkRetransmit(b, dir, hole.First))
 	checkReplay(b, dir)
 }
 
@@ -315,13 +319,16 @@ func checkDay(b *browser, repaired, lost string) {
 func checkArchive(b *browser) {
 	b.press("nav a:last-child", kb.Enter)
 	b.shows("tr:has(.pill.bad)", `default/E2E.*10 messages missing in 1 hole1\.\.9007199254740992 never recorded`)
+	b.shows("[data-label=Evidence]", `^signed only, in part20.*statement 1[\d,]+ messages not listed$`)
+	b.shows("[aria-label=Statements]", "chain unbroken.*Last signed20.*Last stamped–none")
+	b.shows("[aria-label='Audit log']", "chain unbroken.*holddefault/E2E.*<img")
 	b.until("document.body.innerText.includes(%q) && !document.querySelector('img')", hostileReason)
 	b.fitsAPhone()
 	b.press("input", "nothing")
 	b.shows(".empty", "No recording matches")
 }
 
-func checkRetransmit(b *browser, dir string, stored moldcast.Seq) {
+func checkRetransmit(b *browser, dir string, stored moldcast.Seq) (http string) {
 	ready := e2e.Start(b.t, dir, "retransmit", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0").Event("ready")
 	request := moldcast.Request{Session: e2e.Session, First: stored, Count: 1}
 	e2e.NewAsker(b.t, ready["retransmit"].(string)).Ask(request, request)
@@ -329,6 +336,24 @@ func checkRetransmit(b *browser, dir string, stored moldcast.Seq) {
 	b.shows(".verdict.good", "Serving 1 recording")
 	b.shows("tr", fmt.Sprintf(`127\.0\.0\.1E2E %d`, stored))
 	b.fitsAPhone()
+	return ready["http"].(string)
+}
+
+func checkEvidence(b *browser, dir, http string) {
+	b.press("nav a:last-child", kb.Enter)
+	b.shows("[data-label=Evidence]:has(.pill.good)", "^stamped20.*statement 2$")
+	b.shows("[aria-label='Audit log'] tbody", "repair.*hold")
+	if err := os.Remove(filepath.Join(dir, "archive", "evidence", "000001.txt")); err != nil {
+		b.t.Fatal(err)
+	}
+	testenv.Eventually(b.t, "the metric of a broken chain", func() bool {
+		return strings.Contains(e2e.Scrape(b.t, http), "moldtape_evidence_chain_broken 1\n")
+	})
+	if e2e.Metric(b.t, http, "moldtape_evidence_stamped_timestamp_seconds") == 0 {
+		b.t.Error("the metrics lack the timestamp")
+	}
+	b.shows("[aria-label=Statements]", "chain broken.*000001")
+	b.until("!document.querySelector('[data-label=Evidence] .good')")
 }
 
 func checkReplay(b *browser, dir string) {
