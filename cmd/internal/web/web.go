@@ -68,7 +68,9 @@ type console struct {
 // Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
 func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
 	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
-	c.Evidence = cmp.Or(cfg.Evidence, new(evidence.Watcher))
+	if c.Evidence == nil {
+		c.Evidence = new(evidence.Watcher)
+	}
 	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
 	viewers := make(chan struct{}, MaxRequests)
 	readers := make(chan struct{}, MaxRequests)
