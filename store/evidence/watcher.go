@@ -17,6 +17,7 @@ type Status struct {
 	Signed     time.Time // of the newest statement, or zero
 	Stamped    time.Time // of the newest timestamp, or zero
 	Problem    string    // why the chain is broken or cannot be read, or ""
+	Unchecked  string    // why this archive shows no statements although it has some, or ""
 
 	// Recordings has those with listed messages. It is shared, and must not be changed.
 	Recordings map[store.Ref]Listing
@@ -56,7 +57,10 @@ func (w *Watcher) Status(a *store.Archive) Status {
 func (w *Watcher) update(a *store.Archive) error {
 	files, err := a.Backend().Statements()
 	if err != nil {
-		return err
+		w.names = nil
+		w.read = time.Time{}
+		w.status = Status{Unchecked: err.Error()}
+		return nil
 	}
 	names, err := files.List(disk.EvidenceDir)
 	now := a.Options().Clock()

@@ -33,6 +33,9 @@ func (r Report) Needs() (messages moldcast.Set, all bool) {
 	return messages, all
 }
 
+// NeedsRepair is false if there is no fault, or if all concern only the chain of statements.
+func (r Report) NeedsRepair() bool { return len(r.Faults) > r.ofChain }
+
 // NeedsItsFile reports whether no comparison with a source can end a fault.
 func NeedsItsFile(f store.Fault) bool { return f.Remedy == verdict.AcceptOnly }
 

@@ -50,6 +50,7 @@ func (c *verifier) readChain(ctx context.Context, refs []store.Ref) error {
 			statement.Path(differs, statement.AuditSuffix))
 		r.shared = append(r.shared, store.Fault{File: disk.AuditFile, Problem: problem})
 	}
+	r.ofChain = len(r.shared)
 	r.describeChain(c.chain)
 	return nil
 }

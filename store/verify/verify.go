@@ -36,6 +36,7 @@ type Report struct {
 
 	shared     []store.Fault // those of Faults that no recording has
 	unassigned []store.Fault // see store.Shared
+	ofChain    int           // how many of Faults concern only the statements
 	isPending  bool          // likewise
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name

@@ -47,7 +47,10 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	}
 	faults := ""
 	if len(r.Faults) > 0 {
-		faults = "; " + term.Count(len(r.Faults), "fault") + " to fix with `moldtape repair`"
+		faults = "; " + term.Count(len(r.Faults), "fault")
+	}
+	if r.NeedsRepair() {
+		faults += " to fix with `moldtape repair`"
 	}
 	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
 }

@@ -13,10 +13,11 @@ type statements struct {
 	Signed     time.Time `json:"signed,omitzero"`  // the newest statement
 	Stamped    time.Time `json:"stamped,omitzero"` // the newest timestamp
 	Problem    string    `json:"problem,omitempty"`
+	Unchecked  string    `json:"unchecked,omitempty"`
 }
 
 func statementsOf(s evidence.Status) statements {
-	return statements{s.Statements, s.Signed.UTC(), s.Stamped.UTC(), s.Problem}
+	return statements{s.Statements, s.Signed.UTC(), s.Stamped.UTC(), s.Problem, s.Unchecked}
 }
 
 // listing describes the last statement that lists messages of a recording.

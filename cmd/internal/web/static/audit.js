@@ -10,7 +10,7 @@ const loadAudit = loader();
 // stampOf returns the state of a recording in the statements, as a word for the filter and as a cell.
 export function stampOf({evidence: e}, chain) {
   if (!e) {
-    const word = chain.problem ? 'not known' : chain.statements ? 'not yet' : '–';
+    const word = chain.problem || chain.unchecked ? 'not known' : chain.statements ? 'not yet' : '–';
     return {stamp: word, stampCell: word};
   }
   const word = e.stamped ? 'stamped' : 'signed only', stamp = e.unlisted ? `${word}, in part` : word;
@@ -24,7 +24,8 @@ function newestTile(label, time) {
   return tile(label, dateTime(time), isOld ? 'more than 26 hours ago' : !time && 'none', isOld && 'warn');
 }
 
-export function statementsCard({statements, signed, stamped, problem}) {
+export function statementsCard({statements, signed, stamped, problem, unchecked}) {
+  if (unchecked) return card('Statements', null, empty(sentence(unchecked)));
   if (!statements && !problem) {
     return card('Statements', null, h('p.empty', null, 'The archive has no signed statement. ',
       h('code', null, 'moldtape evidence sign'), ' writes one.'));
