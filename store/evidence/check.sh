@@ -2,10 +2,11 @@
 # Checks the evidence in the current folder. README.txt explains the arguments and the result.
 # It needs OpenSSH 8.1, OpenSSL 1.1.1, grep and GNU coreutils, or later versions.
 set -eu
-export LC_ALL=C TZ=UTC
+export LC_ALL=C
 say() { printf '%s\n' "$*"; }
 fail() { say "FAILED: $*"; exit 1; }
-usage() { say "$1; usage: sh check.sh PUBLIC-KEYS TSA-ROOT FIRST-DAY[..LAST-DAY] [RECORDING...]" >&2; exit 2; }
+usage() { say "$1; usage: sh check.sh PUBLIC-KEYS TSA-ROOT FIRST-DAY[..LAST-DAY] [RECORDING|DATE]..." >&2; exit 2; }
+utc() { date -u -d "@$1" +%FT%TZ; }
 
 [ $# -ge 3 ] || usage "an argument is missing"
 keys=$1 root=$2 days=$3
@@ -13,12 +14,12 @@ shift 3
 for tool in ssh-keygen openssl sha256sum; do command -v $tool >/dev/null || usage "$tool is not installed"; done
 [ "$root" = none ] || [ -r "$root" ] || usage "$root cannot be read"
 case $days in ????-??-?? | ????-??-??..????-??-??) ;; *) usage "$days is no date such as 2026-12-23" ;; esac
-covered=$(date -d "${days%..*}" +%s) || usage "$days is no date" # The stamps reach up to this time.
+start=$(date -u -d "${days%..*}" +%s) || usage "$days is no date"
 max_gap=$((26 * 3600))
-end=$(date +%s)            # No day before this time may lack a stamp.
-due=$((end - max_gap))     # The newest stamp must be at least this new.
+end=$(date +%s)        # No gap between two stamps may begin before this time.
+due=$((end - max_gap)) # The newest stamp must be at least this new.
 if [ "$days" != "${days#*..}" ]; then
-  due=$(date -d "${days#*..}" +%s) || usage "$days is no date"
+  due=$(date -u -d "${days#*..}" +%s) || usage "$days is no date"
   end=$((due + 24 * 3600))
 fi
 tmp=$(mktemp -d)
@@ -33,23 +34,37 @@ has_hash() { line=$(sha256sum "$2") && grep -qxF "$line" "$1"; }
 # of the file is not signed. With -attime, the certificate may have expired since then.
 check_stamp() {
   text=$(openssl ts -reply -in "$1.tsr" -token_out -text 2>/dev/null | grep -m1 '^Time stamp: ') || fail "$1 has no timestamp"
-  stamp=$(date -d "${text#Time stamp: }" +%s)
+  stamp=$(date -u -d "${text#Time stamp: }" +%s)
   openssl ts -verify -data "$1" -in "$1.tsr" -CAfile "$root" -attime "$stamp" >/dev/null 2>&1 ||
     fail "the timestamp of $1 is for another file, or from another authority"
-  if [ "$covered" -lt "$end" ] && [ $((stamp - covered)) -gt $max_gap ]; then
-    fail "nothing was stamped between $(date -d "@$covered" +%FT%TZ) and $(date -d "@$stamp" +%FT%TZ), so $1 may have been written anew"
+  if [ $((stamp - covered)) -gt $max_gap ]; then
+    gap="nothing was stamped between $(utc "$covered") and $(utc "$stamp")"
+    [ "$covered" -ge "$end" ] || fail "$gap, so $1 may have been written anew; if an outage explains that," \
+      "name a last day before $(utc "$covered" | cut -c1-10), or the first day $(utc "$stamp" | cut -c1-10)"
   fi
   [ "$stamp" -le "$covered" ] || covered=$stamp
-  stamped="stamped $(date -d "@$stamp" +%FT%TZ)"
+  stamped="stamped $(utc "$stamp")"
+  [ "$stamp" -ge "$start" ] || stamped="$stamped, before your first day"
+  [ -z "$gap" ] || stamped="$stamped, after a gap"
 }
 
+# A statement may have only these lines. Another one could pass for the output of this script.
+seqs='[^ /]+/[^ /]+@[0-9]+ (none|[1-9][0-9]*\.\.[1-9][0-9]*)'
+cat >"$tmp/forms" <<END
+^[0-9a-f]{64}  [^ ]+$
+^# (moldtape statement [0-9]+, .*|signed [^ ]+|audit\.log from byte .*|rewritten audit\.log: .*)$
+^# verdict $seqs (complete|intact|unverified|incomplete)(, .*)?$
+^# (stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished) $seqs( .*)?$
+END
+
 # Step 1: the statements are signed and stamped, and they form one chain.
-previous='' stamped='not stamped'
+previous='' stamped='not stamped' covered=$start gap=''
 for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   [ -f "$s" ] || fail "the current folder has no statement"
   ssh-keygen -Y verify -f "$tmp/signers" -I moldtape -n moldtape -s "$s.sig" <"$s" >/dev/null 2>&1 ||
     fail "$s was changed, or it is not signed with your key"
   [ "$(tr -d '\n -~' <"$s" | wc -c)" = 0 ] || fail "$s has characters that could hide a line"
+  ! grep -qvE -f "$tmp/forms" "$s" || fail "$s has a line that this script does not know"
   if [ -n "$previous" ]; then
     has_hash "$s" "$previous" || fail "$s does not follow $previous"
   elif grep -q '  [0-9]*\.txt$' "$s"; then
@@ -64,25 +79,36 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
 done
 say "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
 head -n1 "$s" | cut -c3-
-[ "$root" = none ] || [ "$stamp" -ge "$due" ] || fail "the statements after $s are missing"
+[ "$root" = none ] || [ "$stamp" -ge "$due" ] ||
+  fail "the statements after $s are missing; if the folder is that old, name its last day as in FIRST-DAY..LAST-DAY"
 for file in [0-9]*.txt.tsr [0-9]*.txt.sig [0-9]*.audit; do
   [ ! -f "$file" ] || [ -f "${file%%.*}.txt" ] || fail "the statement of $file is missing"
 done
 
+# add_limit TEXT adds to the last line what OK does not mean.
+limits=''
+add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
+
 # read_history RECORDING prints what the statements say about it. It sets the last verdict and
-# its range, and lists the files that may be absent.
+# its range. It lists the files that are stored, and those that may be absent.
 read_history() {
   verdict=''
+  : >"$tmp/stored"
   grep '^# ' "$tmp/all" | grep -F -e '# statement ' -e " $1 " >"$tmp/history"
   while read -r _ kind name range text; do
     [ "$kind" != statement ] || heading="  $name $range $text"
     [ "$name" = "$1" ] || continue
     [ -z "$heading" ] || say "$heading"
+    case $heading in
+    *'after a gap') fail "$1 has a statement that may have been written anew, after your last day and a gap in the stamps" ;;
+    *'before your first day') add_limit "some statements are older than your first day, so they prove only their own timestamp" ;;
+    esac
     heading=''
     say "    $kind $range${text:+ $text}"
     files=$1/${range%..*}-${range#*..}
     case $kind in
     verdict) verdict=${text%%,*} whole=$range && : >"$tmp/excused" ;;
+    stored) printf '%s\n' "$files.bin" "$files.times" >>"$tmp/stored" ;;
     pruned) [ "$verdict" = complete ] || printf '%s\n' "$files.bin" "$files.times" >>"$tmp/excused" ;;
     replaced) say "$files.times" >>"$tmp/excused" ;;
     esac
@@ -108,6 +134,7 @@ check_ranges() {
 # check_files RECORDING compares its files with their hashes.
 check_files() {
   cut -c67- "$tmp/listed" | sort >"$tmp/names"
+  [ -z "$(sort "$tmp/stored" | comm -3 - "$tmp/names")" ] || fail "the hashes of $1 are not those of its stored ranges"
   for file in "$1"/* "$1"/.[!.]*; do [ ! -e "$file" ] || say "$file"; done | sort >"$tmp/present"
   extra=$(comm -13 "$tmp/names" "$tmp/present" | head -n1)
   [ -z "$extra" ] || fail "no statement lists $extra"
@@ -117,21 +144,41 @@ check_files() {
   if grep -F -f "$tmp/present" "$tmp/listed" >"$tmp/sums"; then
     sha256sum --strict --quiet -c "$tmp/sums" || fail "a file of $1 was changed"
   fi
-  absent=$(wc -l <"$tmp/absent")
-  say "  $verdict; files that match their hashes: $(wc -l <"$tmp/present"); pruned or replaced, and so not checked: $absent"
+  pruned=$(grep -c '\.bin$' "$tmp/absent" || true)
+  [ "$pruned" = 0 ] || add_limit "PRUNED messages were not checked"
+  [ "$(wc -l <"$tmp/absent")" = $((2 * pruned)) ] || add_limit "a repair has REPLACED TIMES after their stamp, so these are not proved"
+  say "  $verdict; files that match their hashes: $(wc -l <"$tmp/present"); absent with a signed reason: $(wc -l <"$tmp/absent")"
   say "$verdict" >>"$tmp/verdicts"
-  unchecked=$((unchecked + absent))
+}
+
+# select_day DATE selects the recordings that have a part of that day, in your time zone.
+select_day() {
+  from=$(date -d "$1" +%s) || usage "$1 is no date"
+  to=$(date -d "$1 tomorrow" +%s)
+  [ "$root" = none ] || [ "$stamp" -ge "$to" ] || add_limit "the last stamp is older than the end of $1"
+  from=$(utc "$from") to=$(utc "$to")
+  # shellcheck disable=SC3012 # dash, bash and BusyBox compare texts in this way.
+  grep '^# verdict .*Z to ' "$tmp/all" | while read -r _ _ name _ _ first _ last _; do
+    if [ "$first" \< "$to" ] && ! [ "$last" \< "$from" ]; then say "$name"; fi
+  done >"$tmp/day"
+  [ -s "$tmp/day" ] || fail "no statement has a recording of $1"
+  cat "$tmp/day" >>"$tmp/named"
 }
 
 # Step 2: each recording has the files that the statements list.
 grep '^# verdict ' "$tmp/all" | cut -d' ' -f3 | sort -u >"$tmp/stated"
-if [ $# -gt 0 ]; then
-  for name; do case $name in *@*) say "$name" ;; *) say "$name@1" ;; esac; done | sort -u >"$tmp/wanted"
-else
-  cp "$tmp/stated" "$tmp/wanted"
-fi
+[ $# -gt 0 ] || cp "$tmp/stated" "$tmp/named"
+for argument; do
+  case $argument in
+  */*@*) say "$argument" >>"$tmp/named" ;;
+  */*) say "$argument@1" >>"$tmp/named" ;;
+  ????-??-??) select_day "$argument" ;;
+  *) usage "$argument is neither CHANNEL/SESSION nor a date" ;;
+  esac
+done
+for folder in */*; do [ ! -e "$folder" ] || say "$folder"; done >>"$tmp/named" # Nothing here stays unchecked.
+sort -u "$tmp/named" >"$tmp/wanted"
 [ -s "$tmp/wanted" ] || fail "the statements have no recording"
-unchecked=0
 while read -r recording <&3; do
   say "$recording:"
   read_history "$recording"
@@ -147,7 +194,5 @@ comm -23 "$tmp/stated" "$tmp/wanted" >"$tmp/others"
 cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | grep -F -f - "$tmp/others" |
   while read -r name; do say "WARNING: the session has another take, which is not checked: $name"; done
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
-limits=''
-[ "$unchecked" = 0 ] || limits="; files that are absent with a signed reason: $unchecked"
-[ "$root" != none ] || limits="$limits; NO TIMESTAMP was checked, so whoever has the key can have written all this today"
+[ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
 say "OK: the files are those that were signed. Verdicts:$verdicts$limits"

@@ -30,7 +30,18 @@ type audit struct {
 	key       string // the private one
 	authority *tsatest.Authority
 	days      string
-	path      string // a directory with the auditor's only programs
+	dates     []string // on which the messages were captured
+	path      string   // a directory with the auditor's only programs
+}
+
+// copy returns the audit with a copy of its folder.
+func (a audit) copy(t *testing.T) *audit {
+	original := a.folder
+	a.t, a.folder = t, filepath.Join(t.TempDir(), "out")
+	if err := os.CopyFS(a.folder, os.DirFS(original)); err != nil {
+		t.Fatal(err)
+	}
+	return &a
 }
 
 // sh runs the commands of the operator in the folder.
@@ -93,7 +104,7 @@ func ageOf(statement int) time.Duration { return time.Duration(lastStatement-sta
 func (a *audit) check(code int, want []string, args ...string) {
 	a.t.Helper()
 	c := exec.Command("/bin/sh", append([]string{"check.sh"}, args...)...)
-	c.Dir, c.Env = a.folder, []string{"PATH=" + a.path}
+	c.Dir, c.Env = a.folder, []string{"PATH=" + a.path, "TZ=UTC"}
 	out, _ := c.CombinedOutput()
 	for _, text := range want {
 		if c.ProcessState.ExitCode() != code || !bytes.Contains(out, []byte(text)) {
@@ -144,8 +155,13 @@ func fourDays(t *testing.T) *audit {
 	}
 	recordDay(t, dir, "first", moldcast.Range{First: 501, Next: 501})
 	secondDay := time.Now()
+	noteDate := func(channel string) {
+		a.dates = append(a.dates, e2e.Recordings(t, dir, channel, 1)[0].FirstTime.UTC().Format(time.DateOnly))
+	}
+	noteDate("first")
 	sign(1)
 	recordDay(t, dir, "second", moldcast.Range{First: 701, Next: 721})
+	noteDate("second")
 	sign(2)
 	sign(3)
 	source := e2e.NewSource(t, 1000, 0)
@@ -165,9 +181,11 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	honest := fourDays(t)
 	honest.check(0, []string{
 		"pruned 1..1000", "stored 1..700 captured, incomplete; clock ", "hole 701..720 ", "stored 701..720 repaired, complete; clock unknown",
-		"OK: the files are those that were signed. Verdicts: 2 complete, 1 intact; files that are absent with a signed reason: 2\n",
+		"OK: the files are those that were signed. Verdicts: 2 complete, 1 intact; PRUNED messages were not checked\n",
 	}, honest.args()...)
-	honest.check(0, []string{"other recordings, not checked: 2", "Verdicts: 1 complete\n"}, honest.args("second/E2E")...)
+	honest.check(0, []string{"Verdicts: 2 complete, 1 intact"}, honest.args("second/E2E")...)
+	honest.check(0, []string{"2 complete, 1 intact"}, honest.args(honest.dates...)...)
+	honest.check(1, []string{"no statement has a recording of 2020-01-01"}, honest.args("2020-01-01")...)
 	honest.check(0, []string{"NO TIMESTAMP was checked"}, honest.key+".pub", "none", honest.days)
 	honest.check(1, []string{"nothing was stamped between"}, honest.key+".pub", honest.authority.Root, "2020-01-01")
 	honest.check(1, []string{"no statement has third/E2E@1"}, honest.args("third/E2E")...)
@@ -181,22 +199,26 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	}
 	for _, attack := range attacks {
 		t.Run(attack.name, func(t *testing.T) {
-			a := *honest
-			a.t, a.folder = t, filepath.Join(t.TempDir(), "out")
-			if err := os.CopyFS(a.folder, os.DirFS(honest.folder)); err != nil {
-				t.Fatal(err)
-			}
-			attack.do(&a)
+			a := honest.copy(t)
+			attack.do(a)
 			a.check(1, []string{"FAILED: " + attack.want}, a.args("second/E2E", "last/E2E")...)
-			a.check(1, []string{"FAILED: "}, a.args()...)
+			a.check(1, []string{"FAILED: "}, a.args(a.dates...)...)
 		})
 	}
 
+	// The auditor may name days on one side of a gap. Then the other side does not pass as proved.
+	dayOf := func(number int) string { return time.Now().UTC().Add(-ageOf(number)).Format(time.DateOnly) }
+	late := honest.copy(t)
+	late.rewrite(lastStatement, late.key, late.authority, false)
+	late.days = dayOf(1) + ".." + dayOf(2)
+	late.check(1, []string{"FAILED: first/E2E@1 has a statement that may have been written anew"}, late.args("second/E2E")...)
+	late.days = time.Now().UTC().Add(-3 * time.Hour).Format(time.DateOnly)
+	late.check(0, []string{"some statements are older than your first day"}, late.args()...)
+
 	// A folder stays checkable when it is old, if the auditor names its last day.
-	honest.sh("rm -r 000004.* last second/E2E@1/701-720.*")
-	lastDay := func(number int) string { return ".." + time.Now().UTC().Add(-ageOf(number)).Format(time.DateOnly) }
-	honest.check(0, []string{"Verdicts: 1 incomplete"}, honest.key+".pub", honest.authority.Root, honest.days+lastDay(3), "second/E2E")
-	honest.check(1, []string{"the statements after 000003.txt"}, honest.key+".pub", honest.authority.Root, honest.days+lastDay(4), "second/E2E")
+	honest.sh("rm -r 000004.* first last second/E2E@1/701-720.*")
+	honest.check(0, []string{"other recordings, not checked: 1", "Verdicts: 1 incomplete\n"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(3), "second/E2E")
+	honest.check(1, []string{"the statements after 000003.txt"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(4), "second/E2E")
 }
 
 const changeMessage = `printf '\377' | dd of=second/E2E@1/1-700.bin bs=1 seek=100 conv=notrunc`
@@ -259,6 +281,13 @@ var attacks = []struct {
 	{"a vanished range", "second/E2E@1/1-700.bin is missing",
 		inLastStatement(`rm second/E2E@1/1-700.*; printf '# verdict second/E2E@1 1..1000 incomplete\n# vanished second/E2E@1 1..700\n' >>000004.txt`)},
 	{"a line that a terminal hides", "000004.txt has characters", inLastStatement(`printf '# fault last/E2E@1 none \033[2J\n' >>000004.txt`)},
+	{"a line that passes for an old timestamp", "000004.txt has a line that this script does not know",
+		inLastStatement("echo '# statement 000001.txt, stamped 2020-01-01T00:00:00Z' >>000004.txt")},
+	{"a misspelled verdict", "000004.txt has a line that this script does not know",
+		inLastStatement("echo '# verdict last/E2E@1 1..2000 complete , x' >>000004.txt")},
+	{"a stored range without hashes", "the hashes of last/E2E@1 are not those of its stored ranges",
+		inLastStatement("echo '# stored last/E2E@1 1001..2000 captured' >>000004.txt")},
+	{"an added recording", "no statement has last/E2E@2", shell("cp -r last/E2E@1 last/E2E@2")},
 	{"an added file", "no statement lists last/E2E@1/1001-1010.bin", shell("echo x >last/E2E@1/1001-1010.bin")},
 	{"a changed audit log", "000004.audit was changed", shell("sed -i '/\"prune\"/d' 000004.audit")},
 	{"a deleted timestamp", "000003.txt has no timestamp", shell("rm 000003.txt.tsr")},
