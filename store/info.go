@@ -115,4 +115,8 @@ func (h *holdings) sumFiles(i *Info) {
 		bounds.From, bounds.To = marks.From, marks.To
 	}
 	i.FirstTime, i.LastTime = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()
+	if l := &h.ledger; l.Pruned.Len() > 0 && l.Bounds.From != 0 {
+		bounds = l.Bounds
+	}
+	i.Earliest, i.Latest = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()
 }

@@ -19,7 +19,7 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 	if hasPeriod && len(names) > 0 && when.DateIn(names[0]) != "" {
 		choose = when.SelectWholeDays
 	} else if f.Strict {
-		choose = when.Select // The copy of a line is raw, so it is never complete.
+		choose = when.SelectWithPruned // The copy of a line is raw, so it is never complete.
 	}
 	refs, err := choose(a, e.zone.Now(), names...)
 	if err != nil {

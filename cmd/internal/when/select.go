@@ -26,22 +26,28 @@ func Select(a *store.Archive, now time.Time, names ...string) ([]store.Ref, erro
 	return selector{archive: a, now: now}.all(names)
 }
 
-// SelectWithCopies is Select, but a day or "latest" also selects the line copies that
+// SelectWithPruned is Select, but a day also selects the recordings whose messages of that
+// day were pruned. Without them, the rest would pass for the whole day.
+func SelectWithPruned(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now, pruned: true}.all(names)
+}
+
+// SelectWithCopies is SelectWithPruned, but a day or "latest" also selects the line copies that
 // were recorded at the same time.
 func SelectWithCopies(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, copies: true}.all(names)
+	return selector{archive: a, now: now, pruned: true, copies: true}.all(names)
 }
 
-// SelectWholeDays is Select, but a day selects every recording that has a part of it.
+// SelectWholeDays is SelectWithPruned, but a day selects every recording that has a part of it.
 func SelectWholeDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, wholeDays: true}.all(names)
+	return selector{archive: a, now: now, pruned: true, wholeDays: true}.all(names)
 }
 
-// SelectDays is Select, but a date or "yesterday" leaves out nothing that may belong to
+// SelectDays is SelectWithPruned, but a date or "yesterday" leaves out nothing that may belong to
 // that day. It selects each recording that has a part of the day, also a line copy or one
 // with only heartbeats. It adds those whose times a fault hides. "latest" includes line copies.
 func SelectDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, copies: true, everything: true}.all(names)
+	return selector{archive: a, now: now, pruned: true, copies: true, everything: true}.all(names)
 }
 
 // MeansTime reports whether a name selects recordings by their time, as "itch/yesterday" does.
@@ -56,7 +62,7 @@ func MeansTime(a *store.Archive, name string) bool {
 
 // IsWithinOneDay reports whether a recording is known to begin and end on one day.
 func IsWithinOneDay(i store.Info, zone *time.Location) bool {
-	return i.FirstTime != nil && dayIn(zone, i.FirstTime) == dayIn(zone, i.LastTime)
+	return i.Earliest != nil && dayIn(zone, i.Earliest) == dayIn(zone, i.Latest)
 }
 
 // SelectOne is Select for a name that must mean one recording.
@@ -83,6 +89,7 @@ func DateIn(name string) string {
 type selector struct {
 	archive    *store.Archive
 	now        time.Time
+	pruned     bool
 	copies     bool
 	wholeDays  bool
 	everything bool // see SelectDays
@@ -147,7 +154,13 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 
 // among returns the recordings that "latest", "yesterday" or a date selects.
 func (s selector) among(all []store.Info, channel, word string) (selected []store.Info) {
-	timed := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.FirstTime == nil })
+	timed := slices.Clone(all)
+	if s.pruned && word != "latest" {
+		for i, info := range timed {
+			timed[i].FirstTime, timed[i].LastTime = info.Earliest, info.Latest
+		}
+	}
+	timed = slices.DeleteFunc(timed, func(i store.Info) bool { return i.FirstTime == nil })
 	usual := candidates(timed, channel)
 	switch {
 	case word == "latest":
@@ -173,7 +186,7 @@ func (s selector) among(all []store.Info, channel, word string) (selected []stor
 // withUndated adds the recordings whose times a fault hides, unless the day has no others.
 func withUndated(selected, all []store.Info) []store.Info {
 	for _, info := range all {
-		if len(selected) > 0 && info.FirstTime == nil && info.Fault != "" {
+		if len(selected) > 0 && info.Earliest == nil && info.Fault != "" {
 			selected = append(selected, info)
 		}
 	}
@@ -190,7 +203,7 @@ func isCopyOf(i, o store.Info) bool {
 func candidates(all []store.Info, channel string) []store.Info {
 	infos := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.LineCopy && i.Channel != channel })
 	// The heartbeats of a night must not hide the recording of the day before.
-	idle := func(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced == 0 }
+	idle := func(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
 	if slices.ContainsFunc(infos, func(i store.Info) bool { return !idle(i) }) {
 		infos = slices.DeleteFunc(infos, idle)
 	}

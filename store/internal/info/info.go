@@ -54,6 +54,10 @@ type Info struct {
 	HasEnd   bool             `json:"-"` // it has an End of Session
 	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
 
+	// Earliest and Latest are FirstTime and LastTime with the pruned messages.
+	Earliest *time.Time `json:"-"`
+	Latest   *time.Time `json:"-"`
+
 	Feed     string `json:"feed"`           // the name of the framing
 	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
 	LineCopy bool   `json:"line_copy,omitempty"`
