@@ -75,6 +75,9 @@ func holdAll(a *store.Archive, refs []store.Ref, reason string) []error {
 		if err := a.Hold(ref, cmp.Or(hold.Reason, reason), who()); !errors.Is(err, store.ErrOnHold) {
 			errs[i] = err
 		}
+		if errs[i] == nil && hold.Reason != reason {
+			errs[i] = errors.New("a recording has only one hold, so note that your case needs this one too")
+		}
 	}
 	return errs
 }
