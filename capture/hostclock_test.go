@@ -17,8 +17,8 @@ func TestHostClockFollowsTheKernel(t *testing.T) {
 	}{
 		{unix.Timex{Maxerror: 900}, unix.TIME_OK, nil, "synchronized, maximum error 900 us"},
 		{unix.Timex{Maxerror: 15_999_999}, unix.TIME_INS, nil, "synchronized, maximum error 15999999 us"},
-		{unix.Timex{Maxerror: 900}, unix.TIME_ERROR, nil, "unsynchronized"},
-		{unix.Timex{Status: unix.STA_UNSYNC}, unix.TIME_OK, nil, "unsynchronized"},
+		{unix.Timex{Maxerror: 900}, unix.TIME_ERROR, nil, "unsynchronized, maximum error unknown"},
+		{unix.Timex{Status: unix.STA_UNSYNC}, unix.TIME_OK, nil, "unsynchronized, maximum error unknown"},
 		{unix.Timex{}, 0, unix.EPERM, "unknown"},
 	} {
 		var log strings.Builder

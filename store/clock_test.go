@@ -63,9 +63,9 @@ func TestEachSegmentKeepsTheWorstClockOfItsMessages(t *testing.T) {
 		record(goodClock, freeClock, store.Clock{}, goodClock)
 		record(goodClock, store.Clock{}, goodClock)
 		record(goodClock)
-		const want = "synchronized, maximum error 16001 us; unsynchronized; unknown; synchronized, maximum error 900 us"
+		const want = "synchronized, maximum error 16001 us; unsynchronized, maximum error unknown; unknown; synchronized, maximum error 900 us"
 		Equal(t, "segments", sealedClocks(d.Crash(0), Day1), want)
-		Equal(t, "recording", Must(report.Show(a, Day1)).Clock, "unsynchronized")
+		Equal(t, "recording", Must(report.Show(a, Day1)).Clock, "unsynchronized, maximum error unknown")
 		Equal(t, "faults", d.Verify().Faults, "[]")
 	})
 }
@@ -91,7 +91,7 @@ func TestTheReadingsAroundAMessageCount(t *testing.T) {
 		Pass(time.Second)
 		Fill(r, 6, 11)
 		Check(a.Seal(Ctx, nil))
-		Equal(t, "after a bad reading", sealedClocks(d.Crash(0), Day1), coarseClock.String()+"; unsynchronized")
+		Equal(t, "after a bad reading", sealedClocks(d.Crash(0), Day1), coarseClock.String()+"; unsynchronized, maximum error unknown")
 	})
 }
 
@@ -106,7 +106,7 @@ func TestReadingsAloneWriteNothing(t *testing.T) {
 		Equal(t, "the journal is unchanged", bytes.Equal(before, d.Read(disk.JournalName(1))), true)
 		Check(a.Seal(Ctx, nil))
 		Pass(3 * time.Minute)
-		Equal(t, "journals, latest reading", []any{d.Journals(), a.Health().Clock}, "[[] unsynchronized]")
+		Equal(t, "journals, latest reading", []any{d.Journals(), a.Health().Clock}, "[[] unsynchronized, maximum error unknown]")
 
 		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 6})
 		Check(a.Seal(Ctx, nil))

@@ -75,5 +75,6 @@ func (c *catalog) CheckShared() store.Shared {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.survey
-	return store.Shared{Faults: slices.Clone(s.shared), Notes: slices.Concat(s.notes, c.logs.notes), IsPending: len(s.pending) > 0}
+	absent := c.absentStatements()
+	return store.Shared{Faults: slices.Clone(s.shared), Notes: slices.Concat(s.notes, c.logs.notes, absent), IsPending: len(s.pending)+len(absent) > 0}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/s3"
@@ -86,6 +87,55 @@ func (c *statementCopy) upload(ctx context.Context, dir disk.Dir, name string, v
 		return fmt.Errorf("%s differs from %s, which is never replaced; find out which one was changed", dir.Path(name), c.bucket.URL(object.Key))
 	}
 	return err
+}
+
+// ShowPrunes makes a node show the prunes of its bucket now, instead of when it reads those
+// segments. It does nothing without Options.URL.
+func ShowPrunes(ctx context.Context, a *store.Archive) error {
+	u := uploaderOf(a)
+	if u == nil {
+		return nil
+	}
+	node, err := nodeOf(a)
+	if err != nil {
+		return err
+	}
+	b, err := u.client.bucket(u.client.opts.URL)
+	if err != nil {
+		return err
+	}
+	l, err := b.List(ctx, node+"/")
+	if err != nil {
+		return err
+	}
+	if err := a.Refresh(); err != nil {
+		return err
+	}
+	for _, v := range a.Views() {
+		for f := range v.Files() {
+			if f.State == store.Moved && u.isInTarget(f) && isPruned(l, f.Upload.Key) {
+				store.Loader{Archive: a}.SetPruned(f)
+			}
+		}
+	}
+	return nil
+}
+
+// absentStatements returns a note for each node whose audit log names a statement that the
+// bucket lacks. The log is uploaded first, so that proves no deletion. The caller holds c.mu.
+func (c *catalog) absentStatements() (notes []store.Fault) {
+	for _, node := range slices.Sorted(maps.Keys(c.logs.nodes)) {
+		for _, e := range slices.Backward(c.logs.nodes[node].entries) {
+			if e.Event != history.AuditStatement {
+				continue
+			}
+			if key := node + "/" + e.File; c.shows(node) && c.survey.listing[key] == nil {
+				notes = append(notes, store.Fault{File: key, Problem: "the audit log names this statement, but it was deleted, or is not uploaded yet"})
+			}
+			break
+		}
+	}
+	return notes
 }
 
 // Statements refuses several nodes, because their takes and times differ from the joined ones.

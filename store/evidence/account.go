@@ -113,12 +113,12 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 		return err
 	}
 	all := slices.Concat(x.stated.Stored, stored)
-	state := stateOf(x.view, all)
+	state := stateOf(x.view, all, x.stated.State)
 	if x.view != nil && state.hasChanged(x.stated.State, stored) {
 		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
 			return err
 		}
-		state = stateOf(x.view, all)
+		state = stateOf(x.view, all, x.stated.State)
 	}
 	if vanished := state.rangesOf(statement.Vanished); vanished.Len() > 0 {
 		s.problemf("%v: listed messages within %v have vanished without a prune; run `moldtape verify`, and restore them", x.ref, vanished.Bounds())
@@ -131,6 +131,9 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	for i := range stored {
 		stored[i].Remark = fmt.Sprintf("%s, %s; clock %v", originOf(files[i]), state.verdict, files[i].Clock)
 		stated.Messages += stored[i].Range.Len()
+	}
+	if slices.ContainsFunc(files, func(f *store.File) bool { return f.Clock.State == ledger.Unsynchronized }) {
+		s.notef("%v was captured with an unsynchronized clock, and the statement says so", x.ref)
 	}
 	s.next.Accounts = append(s.next.Accounts, statement.Account{Ref: x.ref, Stored: stored, State: state.lines})
 	s.result.Recordings = append(s.result.Recordings, stated)

@@ -290,6 +290,28 @@ func TestAStatementStaysWithoutItsStampAndGetsItLater(t *testing.T) {
 	}
 }
 
+func TestGapsAndOddStampsAreNamedWhenTheyArise(t *testing.T) {
+	n := newNode(t)
+	sign := func(daysAgo int) []string {
+		n.authority.SetAge(time.Duration(daysAgo) * 24 * time.Hour)
+		return n.sign().Notes
+	}
+	date := func(link int) string { return n.chain().Links[link].Stamped.Format(time.DateOnly) }
+	n.addWhole(Day1, 11)
+	wantText(t, sign(5), "differs from this host's by 120h")
+	sign(4)
+	sign(3)
+	Equal(t, "an old chain", Must(n.export(t, Day1)).Days, date(0)+".."+date(2))
+	n.addWhole(Day2, 11)
+	wantText(t, sign(0), "nothing was stamped between")
+	wantText(t, n.Verify().Notes, "evidence/000004.txt: nothing was stamped between")
+	Equal(t, "before the gap", Must(n.export(t, Day1)).Days, date(0)+".."+date(1))
+	Equal(t, "after the gap", Must(n.export(t, Day1, Day2)).Days, date(3))
+	n.options.TSA = Must(evidence.ParseTSA(tsatest.New(t).URL))
+	wantText(t, n.sign().Notes, "a new issuer")
+	wantText(t, n.Verify().Notes, "evidence/000005.txt: the issuer of the timestamp authority has changed")
+}
+
 func TestErrorsOfAnAuthorityHideItsSecrets(t *testing.T) {
 	n := newNode(t)
 	n.options.TSA = Must(evidence.ParseTSA("http://me:secret@127.0.0.1:1/secret?token=secret"))
@@ -317,6 +339,11 @@ func TestLossesOfListedMessagesAreReported(t *testing.T) {
 			wantText(t, n.facts(), "verdict itch/DAY1@1 1..100 incomplete", "vanished itch/DAY1@1 1..100")
 			wantText(t, n.sign().Problems, "1..100 have vanished without a prune")
 			Equal(t, "verify", n.Verify().Verdict, store.Incomplete)
+			n.addWhole(Day2, 11)
+			n.sign()
+			if name == "every trace" { // No date selects it.
+				wantText(t, Must(n.export(t, Day2)).Problems, "itch/DAY1, which the archive lacks")
+			}
 		})
 	}
 }
@@ -392,6 +419,9 @@ func TestARepairOfListedMessagesKeepsThemCheckableWithoutTheirTimes(t *testing.T
 	exported := Must(n.export(t, Day1))
 	Equal(t, "problems", exported.Problems, "[]")
 	Equal(t, "files", len(Must(os.ReadDir(filepath.Join(exported.Folder, "itch/DAY1@1")))), 1)
+	n.write(func(a *store.Archive) { PruneOldest(a) })
+	n.sign()
+	wantText(t, Must(n.export(t, Day1)).Notes, "was pruned except for the messages of a repair")
 }
 
 func TestAnUnreadableRecordingDoesNotCostTheOthersTheirStatement(t *testing.T) {
@@ -423,7 +453,7 @@ func TestEachChangedOrDeletedFileOfTheChainIsFound(t *testing.T) {
 			content := base.Read(name)
 			for _, changed := range [][]byte{nil, {}, content[:len(content)/2], bytes.ToUpper(content)} {
 				n := base.on(base.Crash(100))
-				if changed == nil && suffix == statement.StampSuffix { // The next run stamps it again.
+				if changed == nil && name == "evidence/000003.txt.tsr" { // The next run stamps it again.
 					continue
 				} else if changed == nil {
 					n.remove(name)

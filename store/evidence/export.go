@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -33,10 +34,11 @@ var (
 
 // Exported describes the folder for an auditor.
 type Exported struct {
-	Folder     string    `json:"folder"`
-	Statements int       `json:"statements"`
-	FirstStamp time.Time `json:"first_stamp,omitzero"`
-	Recordings []Stated  `json:"recordings"` // Messages counts those in the folder
+	Folder     string   `json:"folder"`
+	Statements int      `json:"statements"`
+	Days       string   `json:"days"` // FIRST-DAY or FIRST-DAY..LAST-DAY, with which check.sh passes now
+	IsStamped  bool     `json:"stamped"`
+	Recordings []Stated `json:"recordings"` // Messages counts those in the folder
 
 	// Problems say why check.sh fails, or why it shows less than the archive knows. Notes do not.
 	Problems []string `json:"problems"`
@@ -109,14 +111,30 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 		if r := x.chain.Recordings[ref]; r != nil {
 			stated = append(stated, ref)
 			x.meter.Total += r.Listed.Count()
-		} else if s := stateOf(x.archive.Loaded(ref), nil); !s.isIdle {
+		} else if s := stateOf(x.archive.Loaded(ref), nil, nil); !s.isIdle {
 			x.problemf("%v is left out, because no statement has it; %s", ref, signFirst)
 		}
 	}
 	if len(stated) == 0 {
 		return nil, fmt.Errorf("no statement has %s; %s", disk.SomeOf(refs), signFirst)
 	}
-	return stated, nil
+	return stated, x.noteVanished()
+}
+
+// noteVanished names the listed recordings that no name or date can select any more.
+func (x *exporter) noteVanished() error {
+	present, err := x.archive.Refs("")
+	var absent []store.Ref
+	for ref, r := range x.chain.Recordings {
+		if _, exists := slices.BinarySearchFunc(present, ref, store.Ref.Compare); !exists && r.Listed.Len() > 0 {
+			absent = append(absent, ref)
+		}
+	}
+	slices.SortFunc(absent, store.Ref.Compare)
+	if len(absent) > 0 {
+		x.problemf("the statements list %s, which the archive lacks; the check of their days fails until they are restored", disk.SomeOf(absent))
+	}
+	return err
 }
 
 func createEmpty(folder string) error {
@@ -134,6 +152,7 @@ func (x *exporter) writeAll(ctx context.Context, refs []store.Ref) error {
 	if err := x.copyStatements(ctx); err != nil {
 		return err
 	}
+	x.findDays(refs)
 	for _, ref := range refs {
 		if err := x.writeRecording(ctx, ref); err != nil {
 			return err
@@ -158,8 +177,8 @@ func (x *exporter) path(name string) string { return filepath.Join(x.result.Fold
 func (x *exporter) copyStatements(ctx context.Context) error {
 	links := x.chain.Links
 	x.result.Statements = len(links)
-	x.result.FirstStamp = links[0].Stamped
-	if x.chain.NewestStamp().IsZero() {
+	x.result.IsStamped = !x.chain.NewestStamp().IsZero()
+	if !x.result.IsStamped {
 		x.notef("the statements have no timestamps, so they do not show that nobody with the key has written them again")
 	} else if i := slices.IndexFunc(links, func(l statement.Link) bool { return l.AwaitsStamp }); i >= 0 {
 		x.problemf("statement %d has no timestamp yet; %s", links[i].Number, signFirst)
@@ -178,6 +197,35 @@ func (x *exporter) copyStatements(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// findDays selects the days without a gap that reach the last statement about the recordings.
+func (x *exporter) findDays(refs []store.Ref) {
+	var needed uint64
+	for _, ref := range refs {
+		needed = max(needed, x.chain.Recordings[ref].Mentioned)
+	}
+	first := x.chain.Links[0].Stamped
+	if first.IsZero() {
+		first = x.chain.Links[0].Signed
+	}
+	var last time.Time // zero for today
+	if newest := x.chain.NewestStamp(); x.result.IsStamped && x.archive.Options().Clock().Sub(newest) > statement.MaxGap {
+		x.notef("the newest timestamp is of %s, so check.sh needs a last day", newest.Format(time.RFC3339))
+		last = newest
+	}
+	for _, gap := range slices.Backward(x.chain.Gaps()) {
+		x.notef("%v", gap)
+		if gap.After.Number > needed {
+			last = gap.Before.Stamped.AddDate(0, 0, -1) // No gap may begin within the last day.
+		} else if gap.After.Stamped.After(first) {
+			first = gap.After.Stamped
+		}
+	}
+	x.result.Days = first.Format(time.DateOnly)
+	if !last.IsZero() {
+		x.result.Days += ".." + last.Format(time.DateOnly)
+	}
 }
 
 func (x *exporter) copyFile(name string) error {
@@ -224,7 +272,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 		}
 		x.meter.Add(want.Range.Len())
 	}
-	now := stateOf(v, stated.Stored)
+	now := stateOf(v, stated.Stored, nil)
 	unlisted := now.rangesOf(statement.Unlisted)
 	result.Unlisted = unlisted.Count()
 	x.result.Recordings = append(x.result.Recordings, result)
@@ -239,9 +287,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement.Stored, fate statement.Kind) (isWritten bool, err error) {
 	ref, stated := v.Ref(), x.chain.Recordings[v.Ref()]
 	if fate == statement.Pruned {
-		if !stated.Has(statement.Pruned, want.Range) {
-			x.problemf("%v %v was pruned, and no statement records that; %s", ref, want.Range, signFirst)
-		}
+		x.reportAbsent(v, want, fate)
 		return false, nil
 	}
 	messages := statement.FileOf(ref, want.Range, statement.MessagesSuffix)
@@ -256,7 +302,8 @@ func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement
 	switch {
 	case err != nil:
 	case got.Range != want.Range:
-		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and restore them", ref, want.Range)
+		now := verify.HoldingsOf(v) // Only the reading may have shown a prune.
+		x.reportAbsent(v, want, now.FateOf(want))
 		return false, errors.Join(os.Remove(x.path(messages)), os.Remove(x.path(times)))
 	case got.Hash != want.Messages:
 		x.problemf("%s differs from its hash in statement %d: the messages were changed", messages, want.Statement)
@@ -270,4 +317,17 @@ func (x *exporter) writeRange(ctx context.Context, v *store.View, want statement
 		x.problemf("%s differs from its hash in statement %d: the times were changed", times, want.Statement)
 	}
 	return true, err
+}
+
+// reportAbsent says why a listed range is left out, unless a statement says all of that.
+func (x *exporter) reportAbsent(v *store.View, want statement.Stored, fate statement.Kind) {
+	ref := v.Ref()
+	switch {
+	case fate != statement.Pruned:
+		x.problemf("%v %v is left out, because some of its messages have vanished; run `moldtape verify`, and restore them", ref, want.Range)
+	case !x.chain.Recordings[ref].Has(statement.Pruned, want.Range):
+		x.problemf("%v %v was pruned, and no statement records that; %s", ref, want.Range, signFirst)
+	case slices.ContainsFunc(v.Coverage(), func(held moldcast.Range) bool { return !held.Intersect(want.Range).Empty() }):
+		x.notef("%v %v was pruned except for the messages of a repair; they have no hash of their own, and are left out", ref, want.Range)
+	}
 }

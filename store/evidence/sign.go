@@ -112,6 +112,10 @@ func (s *signer) problemf(format string, args ...any) {
 	s.result.Problems = append(s.result.Problems, fmt.Sprintf(format, args...))
 }
 
+func (s *signer) notef(format string, args ...any) {
+	s.result.Notes = append(s.result.Notes, fmt.Sprintf(format, args...))
+}
+
 // prepare fills the next statement.
 func (s *signer) prepare(ctx context.Context) error {
 	id, err := identity.Read(s.dir)
@@ -149,6 +153,9 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 		return err
 	}
 	s.next.Number = s.chain.Last + 1
+	if s.next.Number > statement.MaxNumber {
+		return fmt.Errorf("%s has a file with the number %d, which is too high; remove it", s.dir.Path(disk.EvidenceDir), s.chain.Last)
+	}
 	if s.NewChain != "" {
 		s.chain.Restart()
 		return s.archive.Audit(store.AuditEntry{Event: history.AuditNewChain, By: s.By, Reason: s.NewChain})
@@ -167,7 +174,7 @@ func (s *signer) findPlace(ctx context.Context) (err error) {
 		s.problemf("%s differs from its lines in %s; the new statement records that", disk.AuditFile, statement.Path(differs, statement.AuditSuffix))
 	}
 	if newest.Key != "" && newest.Key != s.result.Key {
-		s.result.Notes = append(s.result.Notes, fmt.Sprintf("statement %d has another key, %s; an auditor needs both public keys", newest.Number, newest.Key))
+		s.notef("statement %d has another key, %s; an auditor needs both public keys", newest.Number, newest.Key)
 	}
 	return nil
 }
@@ -243,10 +250,11 @@ func (s *signer) commit() error {
 // stampAll stamps the statements in order, up to the first failure.
 func (s *signer) stampAll(ctx context.Context) {
 	if s.TSA == nil {
-		s.result.Notes = append(s.result.Notes, "the statement has no timestamp, so whoever has the key can write it again; name a timestamp authority with --tsa")
+		s.notef("the statement has no timestamp, so whoever has the key can write it again; name a timestamp authority with --tsa")
 		return
 	}
-	for _, link := range s.chain.Links {
+	knownGaps := len(s.chain.Gaps())
+	for i, link := range s.chain.Links {
 		if !link.AwaitsStamp {
 			continue
 		}
@@ -256,10 +264,30 @@ func (s *signer) stampAll(ctx context.Context) {
 		}
 		if err != nil {
 			s.problemf("statement %d has no timestamp: %v; the statement stays, and the next run stamps it", link.Number, err)
-			return
+			break
 		}
-		if link.Number == s.result.Statement {
-			s.result.Stamped = stamped
+		s.noteOddities(link.Number, stamped)
+		s.chain.Links[i].Stamped = stamped.Time
+		s.chain.Links[i].Issuer = stamped.Issuer
+		if link.Number != s.result.Statement {
+			s.notef("statement %d has got its timestamp now", link.Number)
 		}
+	}
+	s.result.Stamped = s.chain.Newest().Stamped
+	if gaps := s.chain.Gaps(); len(gaps) > knownGaps {
+		s.notef("%v", gaps[len(gaps)-1])
+	}
+}
+
+// noteOddities names what may keep an auditor from accepting a new timestamp. This host does not
+// know the auditor's certificate, and its own clock may be the wrong one.
+func (s *signer) noteOddities(number uint64, stamp statement.Stamp) {
+	const maxOffset = 10 * time.Minute
+	advice := fmt.Sprintf("if that is a mistake, delete %s, and sign again", s.dir.Path(statement.Path(number, statement.StampSuffix)))
+	if offset := stamp.Time.Sub(s.archive.Options().Clock()).Abs(); offset > maxOffset {
+		s.notef("the authority's time differs from this host's by %v; %s", offset.Round(time.Minute), advice)
+	}
+	if before := s.chain.NewestStamped().Issuer; before != "" && before != stamp.Issuer {
+		s.notef("the authority's certificate has a new issuer, %s, so an auditor may need another root; %s", stamp.Issuer, advice)
 	}
 }

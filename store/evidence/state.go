@@ -20,11 +20,12 @@ type state struct {
 	isIdle  bool // it never had a message, and nothing is wrong
 }
 
-// stateOf describes a recording of which these ranges are listed. The View may be nil.
+// stateOf describes a recording of which these ranges are listed, after an earlier state.
+// The View may be nil.
 //
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is
 // not complete unless they are the whole recording.
-func stateOf(v *store.View, stored []statement.Stored) (s state) {
+func stateOf(v *store.View, stored []statement.Stored, earlier []statement.Line) (s state) {
 	info := store.Info{Verdict: store.Incomplete}
 	var listed moldcast.Set
 	for _, r := range stored {
@@ -38,15 +39,13 @@ func stateOf(v *store.View, stored []statement.Stored) (s state) {
 		s.addOutside(statement.Unlisted, v.Coverage(), &listed)
 		s.addOutside(statement.Pruned, v.Pruned(), &listed)
 	}
-	holdings := verify.HoldingsOf(v)
-	for _, r := range stored {
-		if fate := holdings.FateOf(r); fate != "" {
-			s.add(fate, r.Range, "")
-		}
-	}
-	vanished := s.rangesOf(statement.Vanished)
+	s.addFates(v, stored, earlier)
+	vanished, pruned := s.rangesOf(statement.Vanished), s.rangesOf(statement.Pruned)
 	isAllListed := len(listed.Missing(whole)) == 0 && listed.Count() == whole.Len()
-	ofListing := verdict.Of(verdict.Evidence{HasStart: true, HasEnd: true, Numbered: true, Pending: !isAllListed, Missing: vanished.Count()})
+	ofListing := verdict.Of(verdict.Evidence{
+		HasStart: true, HasEnd: true, Numbered: true,
+		Pruned: pruned.Len() > 0, Pending: !isAllListed, Missing: vanished.Count(),
+	})
 	s.verdict = verdict.Worst(info.Verdict, ofListing)
 	s.isIdle = whole.Empty() && len(s.lines) == 0 && s.verdict == store.Intact
 	s.add(statement.Verdict, whole, describe(s.verdict, v != nil, info))
@@ -61,6 +60,22 @@ func (s *state) add(k statement.Kind, r moldcast.Range, text string) {
 		r = moldcast.Range{}
 	}
 	s.lines = append(s.lines, statement.Line{Kind: k, Range: r, Text: statement.Printable(text)})
+}
+
+// addFates adds what has become of the listed ranges. A prune is final. The View may not
+// know that of a bucket, while the bucket cannot be reached.
+func (s *state) addFates(v *store.View, stored []statement.Stored, earlier []statement.Line) {
+	holdings := verify.HoldingsOf(v)
+	pruned := (&state{lines: earlier}).rangesOf(statement.Pruned)
+	for _, r := range stored {
+		fate := holdings.FateOf(r)
+		if fate != statement.Vanished && pruned.Contains(r.Range.First) {
+			fate = statement.Pruned
+		}
+		if fate != "" {
+			s.add(fate, r.Range, "")
+		}
+	}
 }
 
 func (s *state) addDoubts(holes []moldcast.Hole, info store.Info) {
@@ -99,17 +114,19 @@ func (s *state) addOutside(k statement.Kind, ranges []moldcast.Range, listed *mo
 }
 
 // describe returns the text of the line with the verdict.
-func describe(v store.Verdict, exists bool, info store.Info) string {
-	words := []string{string(v)}
-	if info.FirstTime != nil && info.LastTime != nil {
-		words = append(words, info.FirstTime.UTC().Format(time.RFC3339)+" to "+info.LastTime.UTC().Format(time.RFC3339))
+func describe(result store.Verdict, exists bool, info store.Info) string {
+	words := []string{string(result)}
+	if !exists {
+		return words[0] + ", the archive has no trace of it"
+	}
+	// With these times, which include the pruned messages, check.sh selects the recordings of a day.
+	if info.Earliest != nil {
+		words = append(words, info.Earliest.UTC().Format(time.RFC3339)+" to "+info.Latest.UTC().Format(time.RFC3339))
 	}
 	if info.NeverRecorded > 0 {
 		words = append(words, "joined late")
 	}
 	switch {
-	case !exists:
-		words = append(words, "the archive has no trace of it")
 	case info.IsRaw():
 		words = append(words, "the feed has no sequence numbers")
 	case !info.HasEnd:

@@ -31,21 +31,21 @@ func ParseTSA(address string) (*TSA, error) {
 // String returns the URL without the parts that may hold a secret.
 func (t *TSA) String() string { return t.url.Scheme + "://" + t.url.Host }
 
-// stamp returns the timestamp of a text, and its time.
-func (t *TSA) stamp(ctx context.Context, text statement.Hash) ([]byte, time.Time, error) {
+// stamp returns the timestamp of a text, and its description.
+func (t *TSA) stamp(ctx context.Context, text statement.Hash) ([]byte, statement.Stamp, error) {
 	query, err := statement.NewQuery(text)
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, statement.Stamp{}, err
 	}
 	answer, err := t.post(ctx, query.Body)
 	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("the timestamp authority %v has failed: %w", t, err)
+		return nil, statement.Stamp{}, fmt.Errorf("the timestamp authority %v has failed: %w", t, err)
 	}
 	stamped, err := query.Check(answer)
 	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("the answer of the timestamp authority %v is refused: %w", t, err)
+		return nil, statement.Stamp{}, fmt.Errorf("the answer of the timestamp authority %v is refused: %w", t, err)
 	}
-	return answer, stamped.UTC(), nil
+	return answer, stamped, nil
 }
 
 func (t *TSA) post(ctx context.Context, body []byte) ([]byte, error) {

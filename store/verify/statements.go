@@ -61,16 +61,27 @@ func (r *Report) describeChain(chain *statement.Chain) {
 	}
 	first, last := chain.Links[0], chain.Newest()
 	r.Statements = &Statements{First: first.Number, Last: last.Number, Key: last.Key, Signed: last.Signed, Stamped: chain.NewestStamp()}
-	key := first.Key
+	note := func(number uint64, problem string) {
+		r.Notes = append(r.Notes, store.Fault{File: statement.Path(number, statement.TextSuffix), Problem: problem})
+	}
+	if first.Number > 1 {
+		note(first.Number, "a new chain begins here, and the earlier statements are not checked; `moldtape audit` has the reason")
+	}
+	for _, gap := range chain.Gaps() {
+		note(gap.After.Number, gap.String())
+	}
+	previous := first
 	for _, link := range chain.Links {
-		file := statement.Path(link.Number, statement.TextSuffix)
-		if link.Key != key {
-			r.Notes = append(r.Notes, store.Fault{File: file, Problem: "the key has changed to " + link.Key})
-			key = link.Key
+		if link.Key != previous.Key {
+			note(link.Number, "the key has changed to "+link.Key)
+		}
+		if link.Issuer != previous.Issuer && link.Issuer != "" && previous.Issuer != "" {
+			note(link.Number, "the issuer of the timestamp authority has changed to "+link.Issuer)
 		}
 		if link.Log.IsRewritten {
-			r.Notes = append(r.Notes, store.Fault{File: file, Problem: "it records that the audit log was changed"})
+			note(link.Number, "it records that the audit log was changed")
 		}
+		previous = link
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast/testenv"
@@ -60,4 +61,40 @@ func TestBucketKeepsTheEvidenceOfALostNode(t *testing.T) {
 	}
 	wantFailure(t, dir, "several nodes", "evidence", "export", "E2E", "-o", "two")
 	e2e.Run(t, dir, 0, "evidence", "export", "E2E", "-o", "one", "--archive", lockedURL+"/"+id)
+}
+
+func TestStatementsFollowThePrunesAndTheLossesOfABucket(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
+	sign := []string{"evidence", "sign", "--key", tsatest.NewKey(t)}
+	importRanges(t, node, 1, 1001)
+	cutOff := time.Now().Format(time.RFC3339Nano)
+	importRanges(t, node, 1001, 2001)
+	e2e.Run(t, node, 0, sign...)
+	e2e.Run(t, reader, 0, "prune", "--before", cutOff)
+	e2e.Run(t, reader, 1, "evidence", "export", "E2E", "-o", "early")
+	e2e.Run(t, node, 0, sign...)
+
+	// While the bucket cannot be reached, the pruned messages do not return.
+	s.Intercept(func(s3test.Request) s3test.Fate { return s3test.Forbid })
+	if out := e2e.Run(t, node, 1, sign...); strings.Contains(out, "E2E: complete") {
+		t.Errorf("the statement says: %s", out)
+	}
+	s.Intercept(nil)
+	e2e.Run(t, node, 0, sign...)
+	e2e.Run(t, reader, 0, "evidence", "export", "E2E", "-o", "out")
+	if files := e2e.Glob(t, reader, "out/*/*/*.bin"); len(files) != 1 {
+		t.Errorf("the folder has %v", files)
+	}
+
+	for _, suffix := range []string{".txt", ".txt.sig", ".audit"} {
+		for _, o := range s.Objects(s3test.Plain, suffix) {
+			s.Remove(s3test.Plain, o.Key)
+		}
+	}
+	if r := verdict(t, reader, 0); len(r.Notes) != 1 || !strings.Contains(r.Notes[0].Problem, "the audit log names this statement") {
+		t.Errorf("verify has the notes %v", r.Notes)
+	}
 }

@@ -58,7 +58,8 @@ func (e *env) sign(ctx context.Context, o evidence.SignOptions) error {
 		return err
 	}
 	defer a.Close()
-	sealErr := e.seal(ctx, a) // A capture that was stopped leaves its journal.
+	sealErr := e.seal(ctx, a)     // A capture that was stopped leaves its journal.
+	_ = bucket.ShowPrunes(ctx, a) // An outage must not cost the statement, and the upload reports it.
 	var end func()
 	o.Progress, end = e.progress("sign")
 	signed, err := evidence.Sign(ctx, a, o)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"regexp"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
@@ -22,7 +21,8 @@ func (e *env) evidenceExportCommand() command {
 		use:   "export RECORDING... -o DIR",
 		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
 		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
-A date selects every recording that has a part of that day. The exit code is 1 if the folder would fail its check.`,
+A date selects every recording that has a part of that day. It prints the auditor's command.
+The exit code is 1 if that would fail, or would show less than the archive knows.`,
 		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
 		groups:  []string{"Flags: output"},
 		flags:   &f,
@@ -55,12 +55,11 @@ func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []stri
 
 func printExported(w io.Writer, x *evidence.Exported) {
 	printStated(w, x.Recordings, "message")
-	root, firstDay := "TSA-ROOT.pem", x.FirstStamp
-	if firstDay.IsZero() {
-		root = "none"
-		firstDay = time.Now()
+	root := "none"
+	if x.IsStamped {
+		root = "TSA-ROOT.pem"
 	}
-	words := []string{"sh check.sh KEY.pub", root, firstDay.UTC().Format(time.DateOnly)}
+	words := []string{"sh check.sh KEY.pub", root, x.Days}
 	for _, r := range x.Recordings {
 		words = append(words, quoteForShell(r.Session))
 	}

@@ -27,7 +27,10 @@ func (c Clock) String() string {
 	if c.State == Synchronized {
 		return fmt.Sprintf("%s, maximum error %.0f us", c.State, c.MaxError*1e6)
 	}
-	return string(c.OrUnknown().State)
+	if c.State == Unsynchronized {
+		return "unsynchronized, maximum error unknown"
+	}
+	return string(ClockUnknown)
 }
 
 // OrUnknown turns the zero value into a reading with the state ClockUnknown.

@@ -39,7 +39,8 @@ type Link struct {
 	Stamped time.Time // zero without a valid timestamp
 	Log     LogPart
 
-	AwaitsStamp bool // it has no such file
+	AwaitsStamp bool   // neither it nor a later one has such a file
+	Issuer      string // of the certificate in its timestamp
 
 	isSigned bool
 }
@@ -48,6 +49,7 @@ type Link struct {
 type Recording struct {
 	Listed    moldcast.Set
 	Statement uint64 // the last one that lists a range, or 0
+	Mentioned uint64 // the last one that has a line about it
 
 	// Read keeps these only on request.
 	Stored []Stored
@@ -67,14 +69,42 @@ func (c *Chain) Newest() Link {
 	return c.Links[len(c.Links)-1]
 }
 
-// NewestStamp returns the time of the last timestamp, or the zero time.
-func (c *Chain) NewestStamp() time.Time {
+// NewestStamped returns the last link with a valid timestamp, or the zero Link.
+func (c *Chain) NewestStamped() Link {
 	for _, l := range slices.Backward(c.Links) {
 		if !l.Stamped.IsZero() {
-			return l.Stamped
+			return l
 		}
 	}
-	return time.Time{}
+	return Link{}
+}
+
+// NewestStamp returns the time of the last timestamp, or the zero time.
+func (c *Chain) NewestStamp() time.Time { return c.NewestStamped().Stamped }
+
+// MaxGap is the longest time between two timestamps that an auditor accepts.
+const MaxGap = 26 * time.Hour
+
+// A Gap is a longer time without a timestamp. A chain that was written anew has one too.
+type Gap struct{ Before, After Link }
+
+func (g Gap) String() string {
+	return fmt.Sprintf("nothing was stamped between %s and %s, which an auditor cannot tell from a rewrite; document the outage",
+		g.Before.Stamped.Format(time.RFC3339), g.After.Stamped.Format(time.RFC3339))
+}
+
+// Gaps lists the gaps in order.
+func (c *Chain) Gaps() (gaps []Gap) {
+	var latest Link
+	for _, link := range c.Links {
+		if !latest.Stamped.IsZero() && link.Stamped.Sub(latest.Stamped) > MaxGap {
+			gaps = append(gaps, Gap{latest, link})
+		}
+		if link.Stamped.After(latest.Stamped) {
+			latest = link
+		}
+	}
+	return gaps
 }
 
 // Restart forgets all statements except for their numbers.
@@ -88,9 +118,13 @@ func Read(ctx context.Context, files disk.Reader, isWanted func(disk.Ref) bool) 
 		return nil, err
 	}
 	// A timestamp is written after its text, so it shows a deleted one.
-	numbers := slices.Concat(disk.NumbersIn(names, TextSuffix), disk.NumbersIn(names, StampSuffix))
+	stamped := disk.NumbersIn(names, StampSuffix)
+	numbers := slices.Concat(disk.NumbersIn(names, TextSuffix), stamped)
 	slices.Sort(numbers)
 	r := reader{chain: &Chain{}, files: files, isWanted: isWanted}
+	if len(stamped) > 0 {
+		r.lastStamped = stamped[len(stamped)-1]
+	}
 	r.chain.Restart()
 	for _, number := range slices.Compact(numbers) {
 		if err := r.read(ctx, number); err != nil {
@@ -105,9 +139,10 @@ func Read(ctx context.Context, files disk.Reader, isWanted func(disk.Ref) bool) 
 }
 
 type reader struct {
-	chain    *Chain
-	files    disk.Reader
-	isWanted func(disk.Ref) bool
+	chain       *Chain
+	files       disk.Reader
+	isWanted    func(disk.Ref) bool
+	lastStamped uint64 // Statements are stamped in order, so each earlier one had a timestamp.
 }
 
 const advice = "; restore the file, or run `moldtape evidence sign --new-chain REASON`"
@@ -199,7 +234,10 @@ func (c *Chain) follow(s *Statement, isSigned bool) {
 func (r *reader) checkStamp(link *Link) error {
 	answer, err := r.small(link.Number, StampSuffix)
 	if disk.NotExist(err) {
-		link.AwaitsStamp = true
+		link.AwaitsStamp = link.Number >= r.lastStamped
+		if !link.AwaitsStamp {
+			r.chain.addFault(link.Number, StampSuffix, "the timestamp is missing")
+		}
 		return nil
 	}
 	if err != nil && !disk.LostForGood(err) {
@@ -210,7 +248,8 @@ func (r *reader) checkStamp(link *Link) error {
 		r.chain.addFault(link.Number, StampSuffix, err.Error())
 		return nil
 	}
-	link.Stamped = stamp.Time.UTC()
+	link.Stamped = stamp.Time
+	link.Issuer = stamp.Issuer
 	return nil
 }
 
@@ -233,6 +272,7 @@ func (r *reader) addAccounts(s *Statement) {
 			c.Recordings[a.Ref] = &Recording{}
 		}
 		recording := c.Recordings[a.Ref]
+		recording.Mentioned = s.Number
 		for i, stored := range a.Stored {
 			for range ledger.Parts(&recording.Listed, stored.Range, true) {
 				isRepeated = true

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"crypto"
 	"crypto/rand"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"time"
 
 	"github.com/digitorus/timestamp"
@@ -34,34 +36,49 @@ func NewQuery(text Hash) (Query, error) {
 	return q, err
 }
 
-// Check returns the time in an answer, if that answers this very query.
-func (q Query) Check(answer []byte) (time.Time, error) {
+// A Stamp describes a timestamp.
+type Stamp struct {
+	Time   time.Time // in UTC
+	Issuer string    // the name and the key ID of whoever has certified the authority
+
+	nonce *big.Int
+}
+
+// Check accepts an answer only if it answers this very query.
+func (q Query) Check(answer []byte) (Stamp, error) {
 	stamp, err := parseStamp(answer, q.text)
-	if err != nil {
-		return time.Time{}, err
+	if err == nil && (stamp.nonce == nil || stamp.nonce.Cmp(q.nonce) != 0) {
+		return Stamp{}, errors.New("it answers another request")
 	}
-	if stamp.Nonce == nil || stamp.Nonce.Cmp(q.nonce) != 0 {
-		return time.Time{}, errors.New("it answers another request")
-	}
-	return stamp.Time, nil
+	return stamp, err
 }
 
 // parseStamp checks that a timestamp is for a text, and that its own certificate has signed
 // it. Only an auditor knows whether to trust that certificate.
-func parseStamp(answer []byte, text Hash) (stamp *timestamp.Timestamp, err error) {
+func parseStamp(answer []byte, text Hash) (stamp Stamp, err error) {
 	defer func() {
 		if recover() != nil { // The library reads beyond the end of some malformed answers.
 			err = errors.New("it is no valid timestamp")
 		}
 	}()
-	stamp, err = timestamp.ParseResponse(answer)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("it is no valid timestamp (%.100s)", Printable(err.Error()))
-	case len(stamp.Certificates) == 0: // The library has then checked no signature.
-		return nil, errors.New("it lacks the certificate of its authority")
-	case stamp.HashAlgorithm != crypto.SHA256 || !bytes.Equal(stamp.HashedMessage, text[:]):
-		return nil, errors.New("it is the timestamp of another hash")
+	parsed, err := timestamp.ParseResponse(answer)
+	if err != nil {
+		return stamp, fmt.Errorf("it is no valid timestamp (%.100s)", Printable(err.Error()))
 	}
-	return stamp, nil
+	// Without a certificate, the library has checked no signature.
+	i := slices.IndexFunc(parsed.Certificates, mayStamp)
+	if i < 0 {
+		return stamp, errors.New("it lacks the certificate of a timestamp authority")
+	}
+	if parsed.HashAlgorithm != crypto.SHA256 || !bytes.Equal(parsed.HashedMessage, text[:]) {
+		return stamp, errors.New("it is the timestamp of another hash")
+	}
+	signer := parsed.Certificates[i]
+	issuer := Printable(fmt.Sprintf("%v (key ID %x)", signer.Issuer, signer.AuthorityKeyId))
+	return Stamp{Time: parsed.Time.UTC(), Issuer: issuer, nonce: parsed.Nonce}, nil
+}
+
+// mayStamp reports whether a certificate has the key usage of RFC 3161, section 2.3.
+func mayStamp(c *x509.Certificate) bool {
+	return slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageTimeStamping)
 }

@@ -111,7 +111,7 @@ func FuzzStamp(f *testing.F) {
 		changed := bytes.Clone(answer)
 		copy(changed[at%uint(len(changed)):], patch)
 		for _, candidate := range [][]byte{patch, changed} {
-			if got, err := query.Check(candidate); err == nil && !got.Equal(want) {
+			if got, err := query.Check(candidate); err == nil && !got.Time.Equal(want.Time) {
 				t.Fatalf("the time is %v, want %v", got, want)
 			}
 		}
