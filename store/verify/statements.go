@@ -64,7 +64,7 @@ func (r *Report) describeChain(chain *statement.Chain) {
 	note := func(number uint64, problem string) {
 		r.Notes = append(r.Notes, store.Fault{File: statement.Path(number, statement.TextSuffix), Problem: problem})
 	}
-	if first.Number > 1 {
+	if first.Number > 1 && !chain.IsBroken {
 		note(first.Number, "a new chain begins here, and the earlier statements are not checked; `moldtape audit` has the reason")
 	}
 	for _, gap := range chain.Gaps() {
