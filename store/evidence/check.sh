@@ -27,8 +27,8 @@ trap 'rm -rf "$tmp"' EXIT
 grep -o 'ssh-ed25519 [A-Za-z0-9+/=]*' "$keys" >"$tmp/keys" || usage "$keys has no public Ed25519 key"
 while read -r key; do say "moldtape $key"; done <"$tmp/keys" >"$tmp/signers"
 
-# has_hash STATEMENT FILE succeeds if the statement has the hash of the file.
-has_hash() { line=$(sha256sum "$2") && grep -qxF "$line" "$1"; }
+# has_hash STATEMENT FILE succeeds if the statement has the hash of the file, and no other one.
+has_hash() { line=$(sha256sum "$2") && [ "$(grep "  $2\$" "$1")" = "$line" ]; }
 
 # check_stamp STATEMENT sets stamp to its time. Only the token is printed, because the rest
 # of the file is not signed. With -attime, the certificate may have expired since then.
@@ -89,6 +89,14 @@ done
 limits=''
 add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
 
+# note_delay VERDICT-TEXT says if the stamp of new messages came days after the last message.
+note_delay() {
+  case $1 in *'Z to '*) ;; *) return 0 ;; esac
+  arrived=$(date -d "$(say "${1#*Z to }" | cut -c1-20)" +%s)
+  delay=$(($(date -d "$(say "${heading#*stamped }" | cut -c1-20)" +%s) - arrived))
+  [ $delay -le $((2 * max_gap)) ] || add_limit "some messages were stamped only days after their arrival"
+}
+
 # read_history RECORDING prints what the statements say about it. It sets the last verdict and
 # its range. It lists the files that are stored, and those that may be absent.
 read_history() {
@@ -96,19 +104,26 @@ read_history() {
   : >"$tmp/stored"
   grep '^# ' "$tmp/all" | grep -F -e '# statement ' -e " $1 " >"$tmp/history"
   while read -r _ kind name range text; do
-    [ "$kind" != statement ] || heading="  $name $range $text"
+    [ "$kind" != statement ] || heading="  $name $range $text" is_printed='' lists_messages=''
     [ "$name" = "$1" ] || continue
-    [ -z "$heading" ] || say "$heading"
+    [ -n "$is_printed" ] || say "$heading"
+    is_printed=yes
     case $heading in
     *'after a gap') fail "$1 has a statement that may have been written anew, after your last day and a gap in the stamps" ;;
     *'before your first day') add_limit "some statements are older than your first day, so they prove only their own timestamp" ;;
     esac
-    heading=''
     say "    $kind $range${text:+ $text}"
     files=$1/${range%..*}-${range#*..}
     case $kind in
-    verdict) verdict=${text%%,*} whole=$range && : >"$tmp/excused" ;;
-    stored) printf '%s\n' "$files.bin" "$files.times" >>"$tmp/stored" ;;
+    stored)
+      printf '%s\n' "$files.bin" "$files.times" >>"$tmp/stored"
+      lists_messages=yes
+      ;;
+    verdict)
+      verdict=${text%%,*} whole=$range
+      : >"$tmp/excused"
+      [ "$root" = none ] || [ -z "$lists_messages" ] || note_delay "$text"
+      ;;
     pruned) [ "$verdict" = complete ] || printf '%s\n' "$files.bin" "$files.times" >>"$tmp/excused" ;;
     replaced) say "$files.times" >>"$tmp/excused" ;;
     esac

@@ -252,14 +252,16 @@ func TestAFailedWriteAtAnyPointLeavesAChainThatContinues(t *testing.T) {
 		n, writes := base.on(base.Crash(100)), 0
 		n.Before(func(op errorfs.Op) error {
 			if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose {
-				if writes++; writes == failing {
+				writes++
+				if writes == failing {
 					return syscall.ENOSPC
 				}
 			}
 			return nil
 		})
 		signed, err := n.trySign()
-		if hasFailed = writes >= failing; hasFailed && err == nil && len(signed.Problems) == 0 {
+		hasFailed = writes >= failing
+		if hasFailed && err == nil && len(signed.Problems) == 0 {
 			t.Fatalf("the failure of write %d is not reported", failing)
 		}
 		n.Before(func(errorfs.Op) error { return nil })

@@ -215,6 +215,11 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	late.days = time.Now().UTC().Add(-3 * time.Hour).Format(time.DateOnly)
 	late.check(0, []string{"some statements are older than your first day"}, late.args()...)
 
+	// An operator who lists old messages now passes, but the last line says so.
+	withheld := honest.copy(t)
+	inLastStatement("sed -i '/^# verdict last/s/ 20[0-9][0-9]-/ 2020-/g' 000004.txt")(withheld)
+	withheld.check(0, []string{"stamped only days after their arrival"}, withheld.args()...)
+
 	// A folder stays checkable when it is old, if the auditor names its last day.
 	honest.sh("rm -r 000004.* first last second/E2E@1/701-720.*")
 	honest.check(0, []string{"other recordings, not checked: 1", "Verdicts: 1 incomplete\n"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(3), "second/E2E")
@@ -288,6 +293,7 @@ var attacks = []struct {
 	{"a stored range without hashes", "the hashes of last/E2E@1 are not those of its stored ranges",
 		inLastStatement("echo '# stored last/E2E@1 1001..2000 captured' >>000004.txt")},
 	{"an added recording", "no statement has last/E2E@2", shell("cp -r last/E2E@1 last/E2E@2")},
+	{"a statement that follows two others", "000004.txt does not follow 000003.txt", inLastStatement("sha256sum 000003.txt >>000004.txt")},
 	{"an added file", "no statement lists last/E2E@1/1001-1010.bin", shell("echo x >last/E2E@1/1001-1010.bin")},
 	{"a changed audit log", "000004.audit was changed", shell("sed -i '/\"prune\"/d' 000004.audit")},
 	{"a deleted timestamp", "000003.txt has no timestamp", shell("rm 000003.txt.tsr")},

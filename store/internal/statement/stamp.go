@@ -57,7 +57,7 @@ func (q Query) Check(answer []byte) (Stamp, error) {
 // it. Only an auditor knows whether to trust that certificate.
 func parseStamp(answer []byte, text Hash) (stamp Stamp, err error) {
 	defer func() {
-		if recover() != nil { // The library reads beyond the end of some malformed answers.
+		if recover() != nil { // A capture reads these files too, and must survive a fault of the library.
 			err = errors.New("it is no valid timestamp")
 		}
 	}()
