@@ -118,5 +118,7 @@ func (h *holdings) sumFiles(i *Info) {
 	if l := &h.ledger; l.Pruned.Len() > 0 && l.Bounds.From != 0 {
 		bounds = l.Bounds
 	}
-	i.Earliest, i.Latest = bounds.From.TimeOrNil(), bounds.To.TimeOrNil()
+	all := marks.UnsequencedTimes
+	all.Add(bounds.From, bounds.To, h.ledger.LastLoss(marks.Announced))
+	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
 }

@@ -248,6 +248,7 @@ func (r *Recording) recordRefused(l *ledger.Ledger) {
 	if refused.Empty() {
 		return
 	}
+	l.RefusedTime = max(l.RefusedTime, r.refused.To)
 	r.refused = ledger.TimedRange{}
 	r.refusedAt = time.Now()
 	l.Start = min(cmp.Or(l.Origin(), ledger.MaxSeq), refused.First)

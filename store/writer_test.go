@@ -270,6 +270,7 @@ func TestRefusedMessagesAreMissing(t *testing.T) {
 		Equal(t, "complete on a full disk", d.Crash(0).Verify().Complete, false)
 		d.TestingSetDiskUsage(vfs.DiskUsage{})
 		Pass(time.Second)
+		Equal(t, "it reaches into the loss", moldcast.StampOf(*d.Verify().Recordings[0].Latest) >= Stamp(10), true)
 		Fill(r, 50, 60)
 		Check(a.Seal(Ctx, nil))
 		Equal(t, "missing, acknowledged", []any{d.Verify().Missing, r.Durable()}, "[40 1..9]")

@@ -54,7 +54,8 @@ type Info struct {
 	HasEnd   bool             `json:"-"` // it has an End of Session
 	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
 
-	// Earliest and Latest are FirstTime and LastTime with the pruned messages.
+	// Earliest and Latest are FirstTime and LastTime with the pruned messages, the unsequenced
+	// packets, and the losses after the last message. They decide to which days it belongs.
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 

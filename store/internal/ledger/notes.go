@@ -72,6 +72,8 @@ type Facts struct {
 	NotCurrent   bool          `json:"not_current,omitempty"` // another take answers for the session name
 	Refused      moldcast.Seq  `json:"refused,omitempty"`     // one past the highest message that the disk could not take
 	Doubts       Doubts        `json:"doubts,omitempty"`
+
+	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
 }
 
 // Join adds what another copy knows about the same take. It never narrows the bounds.
@@ -80,6 +82,7 @@ func (f *Facts) Join(o Facts) {
 	f.Known = max(f.Known, o.Known)
 	f.End = max(f.End, o.End)
 	f.Refused = max(f.Refused, o.Refused)
+	f.RefusedTime = max(f.RefusedTime, o.RefusedTime)
 	f.Doubts = f.Doubts.Join(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)

@@ -29,12 +29,19 @@ type MarkTotals struct {
 	// From and To are the earliest and the latest time of the marks with a datagram, or 0.
 	From moldcast.Stamp `json:"from"`
 	To   moldcast.Stamp `json:"to"`
+
+	// These say to which days a recording belongs although it has no message on them.
+	UnsequencedTimes ledger.Times        `json:"unsequenced_times,omitzero"`
+	Announced        ledger.Announcement `json:"announced,omitzero"`
 }
 
 // Count adds one mark.
 func (t *MarkTotals) Count(m moldcast.Mark) {
 	if m.Kind == moldcast.Unsequenced {
 		t.Unsequenced++
+		t.UnsequencedTimes.Add(m.Stamp)
+	} else if !m.Unnumbered {
+		t.Announced.Include(ledger.Announcement{Next: m.Next, Time: m.Stamp})
 	}
 	if len(m.Datagram) > 0 {
 		t.Include(MarkTotals{From: m.Stamp, To: m.Stamp})
@@ -44,6 +51,8 @@ func (t *MarkTotals) Count(m moldcast.Mark) {
 // Include adds other totals.
 func (t *MarkTotals) Include(o MarkTotals) {
 	t.Unsequenced += o.Unsequenced
+	t.UnsequencedTimes.Add(o.UnsequencedTimes.From, o.UnsequencedTimes.To)
+	t.Announced.Include(o.Announced)
 	if o.From != 0 {
 		t.From, t.To = min(cmp.Or(t.From, o.From), o.From), max(t.To, o.To)
 	}
