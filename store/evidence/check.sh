@@ -39,6 +39,7 @@ check_stamp() {
     fail "the timestamp of $1 is for another file, or from another authority"
   if [ $((stamp - covered)) -gt $max_gap ]; then
     gap="nothing was stamped between $(utc "$covered") and $(utc "$stamp")"
+    [ -n "$previous" ] || fail "$gap, so the statements may have been written anew, or your first day is wrong"
     [ "$covered" -ge "$end" ] || fail "$gap, so $1 may have been written anew; if an outage explains that," \
       "name a last day before $(utc "$covered" | cut -c1-10), or the first day $(utc "$stamp" | cut -c1-10)"
   fi
@@ -80,7 +81,7 @@ done
 say "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
 head -n1 "$s" | cut -c3-
 [ "$root" = none ] || [ "$stamp" -ge "$due" ] ||
-  fail "the statements after $s are missing; if the folder is that old, name its last day as in FIRST-DAY..LAST-DAY"
+  fail "the statements after $s are missing; if the folder is that old, name its last day: ${days%..*}..$(utc "$stamp" | cut -c1-10)"
 for file in [0-9]*.txt.tsr [0-9]*.txt.sig [0-9]*.audit; do
   [ ! -f "$file" ] || [ -f "${file%%.*}.txt" ] || fail "the statement of $file is missing"
 done
@@ -89,24 +90,37 @@ done
 limits=''
 add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
 
-# note_delay VERDICT-TEXT says if the stamp of new messages came days after the last message.
+# note_delay ARRIVAL STAMP says if a message was stamped late. Both are seconds since 1970.
 note_delay() {
-  case $1 in *'Z to '*) ;; *) return 0 ;; esac
-  arrived=$(date -d "$(say "${1#*Z to }" | cut -c1-20)" +%s)
-  delay=$(($(date -d "$(say "${heading#*stamped }" | cut -c1-20)" +%s) - arrived))
-  [ $delay -le $((2 * max_gap)) ] || add_limit "some messages were stamped only days after their arrival"
+  [ "$root" = none ] || [ "$1" -ge $(($2 - 2 * max_gap)) ] 2>/dev/null ||
+    add_limit "some messages were stamped only days after their arrival"
+}
+
+# seconds_of TEXT prints the time with which a text begins, or 0.
+seconds_of() { date -d "${1%%,*}" +%s 2>/dev/null || say 0; }
+
+# widen RANGE keeps the lowest and the highest message, so that no later statement can take one back.
+widen() {
+  [ "$1" != none ] || return 0
+  from=${1%..*} to=${1#*..}
+  [ ${#to} -le 18 ] || fail "the numbers $1 are too large for this script"
+  [ "$from" -le "$to" ] || fail "$1 is no range"
+  if [ "$highest" = 0 ] || [ "$from" -lt "$lowest" ]; then lowest=$from; fi
+  if [ "$to" -gt "$highest" ]; then highest=$to; fi
 }
 
 # read_history RECORDING prints what the statements say about it. It sets the last verdict and
-# its range. It lists the files that are stored, and those that may be absent.
+# its range. It lists the files that are stored, their stamps, and the files that may be absent.
 read_history() {
-  verdict=''
+  verdict='' was_complete='' lowest=1 highest=0
   : >"$tmp/stored"
+  : >"$tmp/stamps"
   grep '^# ' "$tmp/all" | grep -F -e '# statement ' -e " $1 " >"$tmp/history"
   while read -r _ kind name range text; do
     [ "$kind" != statement ] || heading="  $name $range $text" is_printed='' lists_messages=''
     [ "$name" = "$1" ] || continue
     [ -n "$is_printed" ] || say "$heading"
+    [ -n "$is_printed" ] || listed_at=$(seconds_of "${heading#*stamped }")
     is_printed=yes
     case $heading in
     *'after a gap') fail "$1 has a statement that may have been written anew, after your last day and a gap in the stamps" ;;
@@ -117,12 +131,17 @@ read_history() {
     case $kind in
     stored)
       printf '%s\n' "$files.bin" "$files.times" >>"$tmp/stored"
+      say "${range%..*} ${range#*..} $listed_at" >>"$tmp/stamps"
+      widen "$range"
       lists_messages=yes
+      [ -z "$was_complete" ] || add_limit "messages were ADDED to a complete recording"
       ;;
     verdict)
       verdict=${text%%,*} whole=$range
       : >"$tmp/excused"
-      [ "$root" = none ] || [ -z "$lists_messages" ] || note_delay "$text"
+      widen "$range"
+      [ "$verdict" != complete ] || was_complete=yes
+      [ -z "$lists_messages" ] || note_delay "$(seconds_of "${text#*Z to }")" "$listed_at"
       ;;
     pruned) [ "$verdict" = complete ] || printf '%s\n' "$files.bin" "$files.times" >>"$tmp/excused" ;;
     replaced) say "$files.times" >>"$tmp/excused" ;;
@@ -150,7 +169,7 @@ check_ranges() {
 check_files() {
   cut -c67- "$tmp/listed" | sort >"$tmp/names"
   [ -z "$(sort "$tmp/stored" | comm -3 - "$tmp/names")" ] || fail "the hashes of $1 are not those of its stored ranges"
-  for file in "$1"/* "$1"/.[!.]*; do [ ! -e "$file" ] || say "$file"; done | sort >"$tmp/present"
+  for file in "$1"/* "$1"/.[!.]* "$1"/..?*; do [ ! -e "$file" ] || say "$file"; done | sort >"$tmp/present"
   extra=$(comm -13 "$tmp/names" "$tmp/present" | head -n1)
   [ -z "$extra" ] || fail "no statement lists $extra"
   comm -23 "$tmp/names" "$tmp/present" >"$tmp/absent"
@@ -162,7 +181,22 @@ check_files() {
   pruned=$(grep -c '\.bin$' "$tmp/absent" || true)
   [ "$pruned" = 0 ] || add_limit "PRUNED messages were not checked"
   [ "$(wc -l <"$tmp/absent")" = $((2 * pruned)) ] || add_limit "a repair has REPLACED TIMES after their stamp, so these are not proved"
-  say "  $verdict; files that match their hashes: $(wc -l <"$tmp/present"); absent with a signed reason: $(wc -l <"$tmp/absent")"
+}
+
+# count_messages RECORDING says how much of it was checked, and since when. It trusts only
+# the files and the stamps, because the operator writes the verdict.
+newest=0
+count_messages() {
+  checked=0 named=$((highest - lowest + 1))
+  while read -r from to listed_at; do
+    [ -e "$1/$from-$to.bin" ] || continue
+    checked=$((checked + to - from + 1))
+    [ "$newest" -ge "$listed_at" ] || newest=$listed_at
+    [ -e "$1/$from-$to.times" ] || continue
+    note_delay "$(cut -c1-10 <"$1/$from-$to.times" | uniq | sort -n | head -n1)" "$listed_at"
+  done <"$tmp/stamps"
+  [ $checked = $named ] || add_limit "some messages are NOT IN THIS FOLDER"
+  say "  $verdict; $checked of $named messages are here and match their hashes"
   say "$verdict" >>"$tmp/verdicts"
 }
 
@@ -178,6 +212,9 @@ select_day() {
   done >"$tmp/day"
   [ -s "$tmp/day" ] || fail "no statement has a recording of $1"
   cat "$tmp/day" >>"$tmp/named"
+  # A recording that has lost all its times may belong to any day.
+  grep '^# verdict .*Z to ' "$tmp/all" | cut -d' ' -f3 | sort -u >"$tmp/dated"
+  grep -E "^# verdict $seqs (incomplete|unverified)" "$tmp/all" | cut -d' ' -f3 | sort -u | comm -23 - "$tmp/dated" >>"$tmp/named"
 }
 
 # Step 2: each recording has the files that the statements list.
@@ -191,7 +228,9 @@ for argument; do
   *) usage "$argument is neither CHANNEL/SESSION nor a date" ;;
   esac
 done
-for folder in */*; do [ ! -e "$folder" ] || say "$folder"; done >>"$tmp/named" # Nothing here stays unchecked.
+for channel in * .[!.]* ..?*; do # No recording here stays unchecked. A name may begin with a dot.
+  for folder in "$channel"/* "$channel"/.*@*; do [ ! -e "$folder" ] || say "$folder"; done
+done >>"$tmp/named"
 sort -u "$tmp/named" >"$tmp/wanted"
 [ -s "$tmp/wanted" ] || fail "the statements have no recording"
 while read -r recording <&3; do
@@ -201,6 +240,7 @@ while read -r recording <&3; do
   check_ranges "$recording" bin
   check_ranges "$recording" times
   check_files "$recording"
+  count_messages "$recording"
 done 3<"$tmp/wanted"
 
 # Step 3: the result says what was not checked.
@@ -210,4 +250,6 @@ cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | gr
   while read -r name; do say "WARNING: the session has another take, which is not checked: $name"; done
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
 [ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
-say "OK: the files are those that were signed. Verdicts:$verdicts$limits"
+since=''
+[ "$newest" = 0 ] || since=", the last of them at $(utc "$newest")"
+say "OK: the files are those that were signed$since. Verdicts:$verdicts$limits"

@@ -181,7 +181,9 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	honest := fourDays(t)
 	honest.check(0, []string{
 		"pruned 1..1000", "stored 1..700 captured, incomplete; clock ", "hole 701..720 ", "stored 701..720 repaired, complete; clock unknown",
-		"OK: the files are those that were signed. Verdicts: 2 complete, 1 intact; PRUNED messages were not checked\n",
+		"intact; 0 of 1000 messages are here", "complete; 1000 of 1000 messages are here",
+		"OK: the files are those that were signed, the last of them at 20",
+		"Z. Verdicts: 2 complete, 1 intact; PRUNED messages were not checked; some messages are NOT IN THIS FOLDER\n",
 	}, honest.args()...)
 	honest.check(0, []string{"Verdicts: 2 complete, 1 intact"}, honest.args("second/E2E")...)
 	honest.check(0, []string{"2 complete, 1 intact"}, honest.args(honest.dates...)...)
@@ -215,16 +217,42 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	late.days = time.Now().UTC().Add(-3 * time.Hour).Format(time.DateOnly)
 	late.check(0, []string{"some statements are older than your first day"}, late.args()...)
 
-	// An operator who lists old messages now passes, but the last line says so.
-	withheld := honest.copy(t)
-	inLastStatement("sed -i '/^# verdict last/s/ 20[0-9][0-9]-/ 2020-/g' 000004.txt")(withheld)
-	withheld.check(0, []string{"stamped only days after their arrival"}, withheld.args()...)
+	whole := honest.copy(t)
+	whole.sh("rm -r first")
+	whole.check(0, []string{"Verdicts: 2 complete\n"}, whole.args("last/E2E")...)
+	for _, excuse := range excuses {
+		t.Run(excuse.name, func(t *testing.T) {
+			a := whole.copy(t)
+			inLastStatement(excuse.script)(a)
+			a.check(0, []string{excuse.want}, a.args("last/E2E")...)
+		})
+	}
+
+	undated := honest.copy(t)
+	inLastStatement("echo '# verdict lost/E2E@1 1..9 incomplete' >>000004.txt")(undated)
+	undated.check(0, []string{"2 complete, 1 incomplete, 1 intact"}, undated.args(undated.dates...)...)
 
 	// A folder stays checkable when it is old, if the auditor names its last day.
 	honest.sh("rm -r 000004.* first last second/E2E@1/701-720.*")
-	honest.check(0, []string{"other recordings, not checked: 1", "Verdicts: 1 incomplete\n"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(3), "second/E2E")
+	honest.check(0, []string{"other recordings, not checked: 1", "Verdicts: 1 incomplete; some messages are NOT IN THIS FOLDER\n"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(3), "second/E2E")
 	honest.check(1, []string{"the statements after 000003.txt"}, honest.key+".pub", honest.authority.Root, honest.days+".."+dayOf(4), "second/E2E")
 }
+
+// In each case, the operator writes the last statement by hand. An honest one could have the same
+// lines, so the check passes. But its last line must have a warning.
+var excuses = []struct{ name, want, script string }{
+	{"old messages by the verdict", "stamped only days after", "sed -i '/^# verdict last/s/ 20[0-9][0-9]-/ 2020-/g' 000004.txt"},
+	{"a verdict without times", "stamped only days after", "sed -i '/^# verdict last/s/, .*//' 000004.txt"},
+	{"one old message among new ones", "stamped only days after", "sed -i '500s/^../15/' last/E2E@1/1-1000.times"},
+	{"a hole that is no longer named", "NOT IN THIS FOLDER", withoutRepair + "echo '# verdict second/E2E@1 1..1000 intact' >>000004.txt"},
+	{"a shortened recording", "NOT IN THIS FOLDER", "sed -i '/^# stored last/i # verdict last/E2E@1 1..2000 incomplete' 000004.txt"},
+	{"messages that are never listed", "NOT IN THIS FOLDER",
+		`printf '# verdict last/E2E@1 1..2000 intact\n# unlisted last/E2E@1 1001..2000\n' >>000004.txt`},
+	{"a message after the end", "ADDED to a complete recording", `date +%s%N | tee last/E2E@1/1001-1001.bin >last/E2E@1/1001-1001.times
+		{ echo '# stored last/E2E@1 1001..1001'; sha256sum last/E2E@1/1001-*; echo '# verdict last/E2E@1 1..1001 complete'; } >>000004.txt`},
+}
+
+const withoutRepair = "rm second/E2E@1/701-720.*; sed -i '/second/d' 000004.txt; "
 
 const changeMessage = `printf '\377' | dd of=second/E2E@1/1-700.bin bs=1 seek=100 conv=notrunc`
 
@@ -293,6 +321,8 @@ var attacks = []struct {
 	{"a stored range without hashes", "the hashes of last/E2E@1 are not those of its stored ranges",
 		inLastStatement("echo '# stored last/E2E@1 1001..2000 captured' >>000004.txt")},
 	{"an added recording", "no statement has last/E2E@2", shell("cp -r last/E2E@1 last/E2E@2")},
+	{"an added recording that ls hides", "no statement has last/.E2E@1", shell("cp -r last/E2E@1 last/.E2E@1")},
+	{"an added channel that ls hides", "no statement has .last/E2E@1", shell("cp -r last .last")},
 	{"a statement that follows two others", "000004.txt does not follow 000003.txt", inLastStatement("sha256sum 000003.txt >>000004.txt")},
 	{"an added file", "no statement lists last/E2E@1/1001-1010.bin", shell("echo x >last/E2E@1/1001-1010.bin")},
 	{"a changed audit log", "000004.audit was changed", shell("sed -i '/\"prune\"/d' 000004.audit")},
