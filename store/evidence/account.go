@@ -112,22 +112,19 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	if err != nil {
 		return err
 	}
-	all := slices.Concat(x.stated.Stored, stored)
-	state := stateOf(x.view, all, x.stated.State)
+	x.stated.Stored = append(x.stated.Stored, stored...)
+	state := stateOf(x.view, x.stated)
 	if x.view != nil && state.hasChanged(x.stated.State, stored) {
 		if err := x.checkFiles(ctx, files, state.verdict); err != nil {
 			return err
 		}
-		state = stateOf(x.view, all, x.stated.State)
+		state = stateOf(x.view, x.stated)
 	}
-	if vanished := state.rangesOf(statement.Vanished); vanished.Len() > 0 {
-		s.problemf("%v: listed messages within %v have vanished without a prune; run `moldtape verify`, and restore them", x.ref, vanished.Bounds())
-	}
+	s.reportLosses(x, state)
 	if !state.hasChanged(x.stated.State, stored) {
 		return nil
 	}
-	unlisted := state.rangesOf(statement.Unlisted)
-	stated := Stated{Session: x.ref.String(), Verdict: state.verdict, Unlisted: unlisted.Count()}
+	stated := state.summary(x.ref)
 	for i := range stored {
 		stored[i].Remark = fmt.Sprintf("%s, %s; clock %v", originOf(files[i]), state.verdict, files[i].Clock)
 		stated.Messages += stored[i].Range.Len()
@@ -138,6 +135,33 @@ func (s *signer) addAccount(ctx context.Context, x *subject) error {
 	s.next.Accounts = append(s.next.Accounts, statement.Account{Ref: x.ref, Stored: stored, State: state.lines})
 	s.result.Recordings = append(s.result.Recordings, stated)
 	return nil
+}
+
+// reportLosses names the messages that no auditor can get. Those that were never listed are
+// named only once, because no prune can end their state.
+func (s *signer) reportLosses(x *subject, now state) {
+	var listed, unlisted, pruned moldcast.Set
+	for _, line := range now.lines {
+		wasListed := x.stated.Listed.Contains(line.Range.First)
+		switch {
+		case line.Kind == statement.Vanished && wasListed:
+			listed.Add(line.Range)
+		case line.Kind == statement.Vanished && !x.stated.Has(line.Kind, line.Range):
+			unlisted.Add(line.Range)
+		case line.Kind == statement.Pruned && !wasListed && !x.stated.Has(line.Kind, line.Range):
+			pruned.Add(line.Range)
+		}
+	}
+	const vanished = "%v: %s messages within %v have vanished without a prune; run `moldtape verify`, and restore them"
+	if listed.Len() > 0 {
+		s.problemf(vanished, x.ref, "listed", listed.Bounds())
+	}
+	if unlisted.Len() > 0 {
+		s.problemf(vanished, x.ref, "new", unlisted.Bounds())
+	}
+	if pruned.Len() > 0 {
+		s.notef("%v: messages within %v were pruned before a statement listed them", x.ref, pruned.Bounds())
+	}
 }
 
 // hashParts returns the new ranges, and the segment of each. Damage that it finds divides a part.

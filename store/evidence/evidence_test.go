@@ -135,7 +135,7 @@ func TestStatementsFollowARecordingFromItsHoleToItsPrune(t *testing.T) {
 	wantText(t, Must(n.export(t, Day1)).Problems, "1..699 was pruned, and no statement records that")
 	Equal(t, "the prune", n.facts(), "verdict itch/DAY1@1 1..1000 intact | pruned itch/DAY1@1 1..699 | pruned itch/DAY1@1 721..1000")
 	exported := Must(n.export(t, Day1))
-	Equal(t, "export", []any{exported.Problems, exported.Recordings}, "[[] [{itch/DAY1 intact 21 0}]]")
+	Equal(t, "export", []any{exported.Problems, exported.Recordings}, "[[] [{itch/DAY1 intact 21 0 979}]]")
 }
 
 func TestFilesHaveTheMessagesAndTheirArrivalTimes(t *testing.T) {
@@ -165,7 +165,9 @@ func TestAStatementIsNotCompleteWhileMessagesAreNotSealed(t *testing.T) {
 	}
 	Equal(t, "verify", n.Verify().Verdict, store.Complete)
 	Equal(t, "unsealed", n.facts(), "stored itch/DAY1@1 1..100 intact | verdict itch/DAY1@1 1..200 intact | unlisted itch/DAY1@1 101..200")
+	wantText(t, Must(n.export(t, Day1)).Problems, "not sealed yet, and they are left out")
 	n.write(func(a *store.Archive) { Check(a.Seal(Ctx, nil)) })
+	wantText(t, Must(n.export(t, Day1)).Problems, "that no statement lists")
 	Equal(t, "sealed", n.facts(), "stored itch/DAY1@1 101..200 complete | verdict itch/DAY1@1 1..200 complete")
 }
 
@@ -187,6 +189,7 @@ func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
 				n.add(Day1, first, first+Seq(rapid.IntRange(1, 40).Draw(rt, "length")))
 			}
 		}
+		wantAllOrAProblem(rt, n, folder)
 		Equal(rt, "problems", n.sign().Problems, "[]")
 		Equal(rt, "the next day", n.facts(), "")
 		Equal(rt, "faults", n.chain().Faults, "[]") // A second hash is one.
@@ -198,6 +201,59 @@ func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
 		Equal(rt, "export", []any{exported.Problems, exported.Recordings[0].Messages}, []any{"[]", held})
 		Equal(rt, "verified", n.Verify().Statements.Messages, held)
 	})
+}
+
+// wantAllOrAProblem requires that an export leaves out no stored message without a word.
+func wantAllOrAProblem(t *rapid.T, n *node, folder string) {
+	a := n.Reader()
+	defer a.Close()
+	Check(os.RemoveAll(folder))
+	exported, err := evidence.Export(Ctx, a, []store.Ref{Day1}, folder, nil)
+	if err == nil && len(exported.Problems) == 0 {
+		Equal(t, "exported", exported.Recordings[0].Messages, ReadAll(t, a.Loaded(Day1)).Count())
+	}
+}
+
+func TestAStatementShowsThatAJournalWasReplacedByAnOlderCopy(t *testing.T) {
+	n := newNode(t)
+	a := n.Writer()
+	r := Must(a.Record(Day1))
+	Fill(r, 1, 501)
+	Check(a.Flush(Ctx))
+	journal := disk.JournalName(n.Journals()[0])
+	older := n.Read(journal)
+	Fill(r, 501, 1001)
+	Check(a.Flush(Ctx))
+	wantText(t, n.facts(), "unlisted itch/DAY1@1 1..1000")
+	Equal(t, "before", n.Verify().Verdict, store.Intact)
+	n = n.on(n.Crash(100))
+	Check(errors.Join(r.Close(), a.Close()))
+
+	n.Write(journal, older)
+	wantText(t, n.Verify().Faults, "evidence/000001.txt: messages 501..1000", "vanished without a prune")
+	signed := n.sign()
+	wantText(t, signed.Problems, "within 501..1000 have vanished")
+	Equal(t, "stated", signed.Recordings[0].Verdict, store.Incomplete)
+	Equal(t, "the next day", []any{n.sign().Problems, n.Verify().Verdict}, "[[] incomplete]")
+	n.add(Day1, 501, 1001)
+	Equal(t, "restored", n.Verify().Verdict, store.Intact)
+	Equal(t, "stated again", n.sign().Recordings[0].Verdict, store.Intact)
+}
+
+func TestAPruneBeforeTheStatementIsNamedOnce(t *testing.T) {
+	n := newNode(t)
+	n.addWhole(Day1, 101)
+	n.write(func(a *store.Archive) { PruneOldest(a) })
+	wantText(t, n.sign().Notes, "1..100 were pruned before a statement")
+	Equal(t, "again", strings.Contains(fmt.Sprint(n.sign().Notes), "pruned"), false)
+}
+
+func TestAForgottenAuthorityAndANewKeyAreNamed(t *testing.T) {
+	n := threeStatements(t)
+	n.options = evidence.SignOptions{Key: Must(evidence.ReadKey(tsatest.NewKey(t)))}
+	wantText(t, n.sign().Problems, "again with --tsa")
+	Equal(t, "unstamped", n.Verify().Statements.Unstamped, 1)
+	wantText(t, Must(n.export(t, Day1)).Notes, "all public keys")
 }
 
 func TestSignReadsOnlyNewSegments(t *testing.T) {
@@ -345,6 +401,12 @@ func TestLossesOfListedMessagesAreReported(t *testing.T) {
 			n.sign()
 			if name == "every trace" { // No date selects it.
 				wantText(t, Must(n.export(t, Day2)).Problems, "itch/DAY1, which the archive lacks")
+				a := n.Reader()
+				defer a.Close()
+				report := Must(verify.Run(Ctx, a, []store.Ref{Day2}, nil))
+				Equal(t, "by name", report.Verdict, store.Complete)
+				report.CountVanished()
+				Equal(t, "by date", report.Verdict, store.Incomplete)
 			}
 		})
 	}
@@ -433,9 +495,9 @@ func TestAnUnreadableRecordingDoesNotCostTheOthersTheirStatement(t *testing.T) {
 	n.Fail(syscall.EACCES, firstSegment, errorfs.OpOpen)
 	signed := n.sign()
 	wantText(t, signed.Problems, "itch/DAY1 is left out", "permission denied")
-	Equal(t, "first", signed.Recordings, "[{other/DAY2 complete 100 0}]")
+	Equal(t, "first", signed.Recordings, "[{other/DAY2 complete 100 0 0}]")
 	n.Before(func(errorfs.Op) error { return nil })
-	Equal(t, "second", n.sign().Recordings, "[{itch/DAY1 complete 100 0}]")
+	Equal(t, "second", n.sign().Recordings, "[{itch/DAY1 complete 100 0 0}]")
 }
 
 func threeStatements(t *testing.T) *node {

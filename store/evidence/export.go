@@ -82,7 +82,7 @@ func (x *exporter) notef(format string, args ...any) {
 	x.result.Notes = append(x.result.Notes, fmt.Sprintf(format, args...))
 }
 
-const signFirst = "run `moldtape evidence sign`, and export again"
+const signFirst = "run `moldtape evidence sign`, and export into a new folder"
 
 // prepare reads the chain, and returns the recordings that it describes.
 func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []store.Ref, err error) {
@@ -111,7 +111,7 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 		if r := x.chain.Recordings[ref]; r != nil {
 			stated = append(stated, ref)
 			x.meter.Total += r.Listed.Count()
-		} else if s := stateOf(x.archive.Loaded(ref), nil, nil); !s.isIdle {
+		} else if s := stateOf(x.archive.Loaded(ref), statement.Recording{}); !s.isIdle {
 			x.problemf("%v is left out, because no statement has it; %s", ref, signFirst)
 		}
 	}
@@ -124,14 +124,7 @@ func (x *exporter) prepare(ctx context.Context, refs []store.Ref) (stated []stor
 // noteVanished names the listed recordings that no name or date can select any more.
 func (x *exporter) noteVanished() error {
 	present, err := x.archive.Refs("")
-	var absent []store.Ref
-	for ref, r := range x.chain.Recordings {
-		if _, exists := slices.BinarySearchFunc(present, ref, store.Ref.Compare); !exists && r.Listed.Len() > 0 {
-			absent = append(absent, ref)
-		}
-	}
-	slices.SortFunc(absent, store.Ref.Compare)
-	if len(absent) > 0 {
+	if absent := x.chain.Absent(present); len(absent) > 0 {
 		x.problemf("the statements list %s, which the archive lacks; the check of their days fails until they are restored", disk.SomeOf(absent))
 	}
 	return err
@@ -182,6 +175,9 @@ func (x *exporter) copyStatements(ctx context.Context) error {
 		x.notef("the statements have no timestamps, so they do not show that nobody with the key has written them again")
 	} else if i := slices.IndexFunc(links, func(l statement.Link) bool { return l.AwaitsStamp }); i >= 0 {
 		x.problemf("statement %d has no timestamp yet; %s", links[i].Number, signFirst)
+	}
+	if slices.ContainsFunc(links, func(l statement.Link) bool { return l.Key != links[0].Key }) {
+		x.notef("the key was replaced, so the auditor needs one file with all public keys; `moldtape verify` names each change")
 	}
 	for _, link := range links {
 		for _, suffix := range statement.Suffixes {
@@ -260,7 +256,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 	if err := os.MkdirAll(x.path(statement.Folder(ref)), 0o755); err != nil {
 		return err
 	}
-	result := Stated{Session: ref.String(), Verdict: verdictIn(stated.State)}
+	var written uint64
 	holdings := verify.HoldingsOf(v)
 	for _, want := range stated.Stored {
 		isWritten, err := x.writeRange(ctx, v, want, holdings.FateOf(want))
@@ -268,19 +264,40 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 			return err
 		}
 		if isWritten {
-			result.Messages += want.Range.Len()
+			written += want.Range.Len()
 		}
 		x.meter.Add(want.Range.Len())
 	}
-	now := stateOf(v, stated.Stored, nil)
-	unlisted := now.rangesOf(statement.Unlisted)
-	result.Unlisted = unlisted.Count()
+	current := *stated
+	current.State = nil // A prune counts here only if the messages are absent.
+	now := stateOf(v, current)
+	result := now.summary(ref)
+	result.Verdict = verdictIn(stated.State)
+	result.Messages = written
 	x.result.Recordings = append(x.result.Recordings, result)
-	// A later prune makes a verdict intact too, but writeRange has reported that.
-	if isBetter(result.Verdict, now.verdict) && !now.verdict.Sound() {
-		x.problemf("%v is %s now, but its statement says %s; %s", ref, now.verdict, result.Verdict, signFirst)
-	}
+	x.reportOutdated(v, result, now.verdict)
 	return nil
+}
+
+// reportOutdated says if the archive knows more about a recording than the folder shows.
+func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict) {
+	ref := v.Ref()
+	switch {
+	// A later prune makes a verdict intact too, but writeRange has reported that.
+	case isBetter(shown.Verdict, now) && !now.Sound():
+		x.problemf("%v is %s now, but its statement says %s; %s", ref, now, shown.Verdict, signFirst)
+	case isBetter(now, shown.Verdict) && shown.Unlisted == 0:
+		x.notef("%v is %s in this archive, but its last statement says %s", ref, now, shown.Verdict)
+	}
+	switch {
+	case shown.Unlisted == 0:
+	case len(unlistedParts(v, &x.chain.Recordings[ref].Listed)) > 0:
+		x.problemf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)
+	case v.Info().State == store.Live: // No further run could list all of them.
+		x.notef("%v is live, and its newest messages are left out", ref)
+	default:
+		x.problemf("%v has messages that are not sealed yet, and they are left out; after their seal, %s", ref, signFirst)
+	}
 }
 
 // writeRange writes the two files of a listed range, unless some of its messages are missing.

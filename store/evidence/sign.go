@@ -63,6 +63,7 @@ type Stated struct {
 	Verdict  store.Verdict `json:"verdict"`
 	Messages uint64        `json:"messages"` // that it lists
 	Unlisted uint64        `json:"unlisted"` // messages that are not sealed yet
+	Pruned   uint64        `json:"pruned"`
 }
 
 // Sign writes the next statement of an archive in a directory. It lists the sealed messages
@@ -249,6 +250,10 @@ func (s *signer) commit() error {
 
 // stampAll stamps the statements in order, up to the first failure.
 func (s *signer) stampAll(ctx context.Context) {
+	if s.TSA == nil && !s.chain.NewestStamp().IsZero() {
+		s.problemf("the statement has no timestamp, although earlier ones have; run the command again with --tsa")
+		return
+	}
 	if s.TSA == nil {
 		s.notef("the statement has no timestamp, so whoever has the key can write it again; name a timestamp authority with --tsa")
 		return

@@ -20,15 +20,14 @@ type state struct {
 	isIdle  bool // it never had a message, and nothing is wrong
 }
 
-// stateOf describes a recording of which these ranges are listed, after an earlier state.
-// The View may be nil.
+// stateOf describes a recording after what the statements say about it. The View may be nil.
 //
 // An auditor sees only the listed messages. So the verdict is that of the View, but it is
 // not complete unless they are the whole recording.
-func stateOf(v *store.View, stored []statement.Stored, earlier []statement.Line) (s state) {
+func stateOf(v *store.View, stated statement.Recording) (s state) {
 	info := store.Info{Verdict: store.Incomplete}
 	var listed moldcast.Set
-	for _, r := range stored {
+	for _, r := range stated.Stored {
 		listed.Add(r.Range)
 	}
 	whole := listed.Bounds()
@@ -39,7 +38,7 @@ func stateOf(v *store.View, stored []statement.Stored, earlier []statement.Line)
 		s.addOutside(statement.Unlisted, v.Coverage(), &listed)
 		s.addOutside(statement.Pruned, v.Pruned(), &listed)
 	}
-	s.addFates(v, stored, earlier)
+	s.addFates(v, stated)
 	vanished, pruned := s.rangesOf(statement.Vanished), s.rangesOf(statement.Pruned)
 	isAllListed := len(listed.Missing(whole)) == 0 && listed.Count() == whole.Len()
 	ofListing := verdict.Of(verdict.Evidence{
@@ -62,12 +61,12 @@ func (s *state) add(k statement.Kind, r moldcast.Range, text string) {
 	s.lines = append(s.lines, statement.Line{Kind: k, Range: r, Text: statement.Printable(text)})
 }
 
-// addFates adds what has become of the listed ranges. A prune is final. The View may not
-// know that of a bucket, while the bucket cannot be reached.
-func (s *state) addFates(v *store.View, stored []statement.Stored, earlier []statement.Line) {
+// addFates adds what has become of the messages that statements name. A prune is final. The
+// View may not know that of a bucket, while the bucket cannot be reached.
+func (s *state) addFates(v *store.View, stated statement.Recording) {
 	holdings := verify.HoldingsOf(v)
-	pruned := (&state{lines: earlier}).rangesOf(statement.Pruned)
-	for _, r := range stored {
+	pruned := (&state{lines: stated.State}).rangesOf(statement.Pruned)
+	for _, r := range stated.Stored {
 		fate := holdings.FateOf(r)
 		if fate != statement.Vanished && pruned.Contains(r.Range.First) {
 			fate = statement.Pruned
@@ -75,6 +74,9 @@ func (s *state) addFates(v *store.View, stored []statement.Stored, earlier []sta
 		if fate != "" {
 			s.add(fate, r.Range, "")
 		}
+	}
+	for _, lost := range holdings.Forgotten(stated.Unhashed()) {
+		s.add(statement.Vanished, lost, "before they were listed")
 	}
 }
 
@@ -150,6 +152,13 @@ func (s *state) rangesOf(k statement.Kind) (ranges moldcast.Set) {
 		}
 	}
 	return ranges
+}
+
+// summary returns the state without the count of its messages.
+func (s *state) summary(ref store.Ref) Stated {
+	unlisted := s.rangesOf(statement.Unlisted)
+	pruned := s.rangesOf(statement.Pruned)
+	return Stated{Session: ref.String(), Verdict: s.verdict, Unlisted: unlisted.Count(), Pruned: pruned.Count()}
 }
 
 // verdictIn returns the verdict of a state. Without one, it is the worst.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -27,6 +26,8 @@ type Statements struct {
 	Signed   time.Time `json:"signed"`           // of the last one
 	Stamped  time.Time `json:"stamped,omitzero"` // of the last timestamp
 	Messages uint64    `json:"messages"`         // that were read, and match their hashes
+
+	Unstamped int `json:"unstamped"` // the statements after the last timestamp
 }
 
 // readChain reads the statements, and notes their faults. It runs before the inventory is
@@ -81,23 +82,37 @@ func (r *Report) describeChain(chain *statement.Chain) {
 		if link.Log.IsRewritten {
 			note(link.Number, "it records that the audit log was changed")
 		}
+		if link.AwaitsStamp {
+			r.Statements.Unstamped++
+		}
 		previous = link
 	}
 }
 
-// findVanished reports the listed recordings of which the archive has no trace.
-func (c *verifier) findVanished(views []*store.View) {
-	absent := maps.Clone(c.chain.Recordings)
-	for _, v := range views {
-		delete(absent, v.Ref())
+// findVanished finds the recordings of the statements of which the archive has no trace.
+func (c *verifier) findVanished() error {
+	if len(c.chain.Recordings) == 0 {
+		return nil
 	}
-	for _, ref := range slices.SortedFunc(maps.Keys(absent), store.Ref.Compare) {
-		if recording := absent[ref]; recording.Statement != 0 {
-			problem := fmt.Sprintf("it lists %v, which has vanished without a prune; restore that recording", ref)
-			file := statement.Path(recording.Statement, statement.TextSuffix)
-			c.report.shared = append(c.report.shared, store.NewFault(ref, file, recording.Listed.Bounds(), problem))
-		}
+	present, err := c.archive.Refs("")
+	if err != nil {
+		return err
 	}
+	for _, ref := range c.chain.Absent(present) {
+		recording := c.chain.Recordings[ref]
+		problem := fmt.Sprintf("it lists %v, which has vanished without a prune; restore that recording", ref)
+		file := statement.Path(recording.Mentioned, statement.TextSuffix)
+		c.report.vanished = append(c.report.vanished, store.NewFault(ref, file, recording.Named.Bounds(), problem))
+	}
+	return nil
+}
+
+// CountVanished adds a fault for each recording that only the statements still have. No name
+// selects it, so a report on a whole day needs this call. Run makes it for a whole archive.
+func (r *Report) CountVanished() {
+	r.shared = slices.Concat(r.shared, r.vanished)
+	r.vanished = nil
+	r.sum()
 }
 
 // checkListed compares the recording with the hashes in the statements.
@@ -119,6 +134,10 @@ func (k *check) checkListed(ctx context.Context) error {
 				return err
 			}
 		}
+	}
+	for _, lost := range holdings.Forgotten(recording.Unhashed()) {
+		named := statement.Stored{Range: lost, Statement: recording.LastUnlisted}
+		k.addListed(named, "the statement names them as not yet sealed, but they have vanished without a prune", nil)
 	}
 	return nil
 }
@@ -202,6 +221,17 @@ func (h *Holdings) FateOf(listed statement.Stored) (fate statement.Kind) {
 		}
 	}
 	return fate
+}
+
+// Forgotten returns the parts of some ranges that are not held, not pruned, and not in a hole.
+func (h *Holdings) Forgotten(ranges []moldcast.Range) (forgotten []moldcast.Range) {
+	kept := ledger.Onward(h.pruned.Bounds().Next) // A prune also ends the holes below it.
+	for _, r := range ranges {
+		for _, absent := range h.held.Missing(r.Intersect(kept)) {
+			forgotten = append(forgotten, h.holes.Missing(absent)...)
+		}
+	}
+	return forgotten
 }
 
 // showsLossOf reports whether a hole touches a range. That is a fault already.

@@ -36,8 +36,9 @@ type Report struct {
 
 	shared     []store.Fault // those of Faults that no recording has
 	unassigned []store.Fault // see store.Shared
-	ofChain    int           // how many of Faults concern only the statements
 	isPending  bool          // likewise
+	vanished   []store.Fault // see CountVanished
+	ofChain    int           // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
 }
@@ -95,8 +96,11 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	r.unassigned = shared.Unassigned
 	r.Notes = append(r.Notes, shared.Notes...)
 	r.Notes = append(r.Notes, shared.Unassigned...)
+	if err := c.findVanished(); err != nil {
+		return err
+	}
 	if len(refs) == 0 {
-		c.findVanished(views)
+		r.CountVanished()
 		r.countUnassigned()
 		r.isPending = shared.IsPending
 	}

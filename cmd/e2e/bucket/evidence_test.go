@@ -98,3 +98,20 @@ func TestStatementsFollowThePrunesAndTheLossesOfABucket(t *testing.T) {
 		t.Errorf("verify has the notes %v", r.Notes)
 	}
 }
+
+func TestMessagesThatAreNotSealedHaveNotVanishedFromABucket(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	s := s3test.Start(t)
+	node, reader := onBucket(t, s, plainURL), onBucket(t, s, plainURL)
+	importRanges(t, node, 1, 1001)
+	e2e.StartRecorder(t, node, "--channel", "live").Store(1, 101)
+	key := tsatest.NewKey(t)
+	testenv.Eventually(t, "a statement with the live messages", func() bool {
+		return strings.Contains(e2e.Run(t, node, 0, "evidence", "sign", "--key", key), "100 messages left for a later statement")
+	})
+	if r := verdict(t, reader, 0); r.Statements == nil {
+		t.Error("the bucket has no statement")
+	}
+	e2e.Run(t, reader, 0, "evidence", "export", "default/E2E", "-o", "out")
+}

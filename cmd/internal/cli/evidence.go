@@ -110,6 +110,9 @@ func (e *env) printSigned(w io.Writer, s *evidence.Signed) {
 func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
 	for _, r := range recordings {
 		parts := []string{term.Count(r.Messages, noun)}
+		if r.Pruned > 0 {
+			parts = append(parts, term.Comma(r.Pruned)+" pruned")
+		}
 		if r.Unlisted > 0 {
 			parts = append(parts, term.Count(r.Unlisted, "message")+" left for a later statement")
 		}

@@ -59,6 +59,9 @@ func describeStatements(s *verify.Statements, zone *time.Location) string {
 	stamp := "no timestamp"
 	if !s.Stamped.IsZero() {
 		stamp = "last stamped " + s.Stamped.In(zone).Format("2006-01-02 15:04:05 MST")
+		if s.Unstamped > 0 {
+			stamp += ", but no timestamp for " + term.Count(s.Unstamped, "later statement")
+		}
 	}
 	return fmt.Sprintf("statements %d..%d: their hashes match for %s; %s; key %s", s.First, s.Last, term.Count(s.Messages, "message"), stamp, s.Key)
 }

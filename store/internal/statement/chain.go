@@ -47,9 +47,11 @@ type Link struct {
 
 // Recording is what a chain says about one recording.
 type Recording struct {
-	Listed    moldcast.Set
-	Statement uint64 // the last one that lists a range, or 0
-	Mentioned uint64 // the last one that has a line about it
+	Listed       moldcast.Set
+	Named        moldcast.Set // what the archive must have: the listed messages, and on a node the unlisted ones
+	Statement    uint64       // the last one that lists a range, or 0
+	LastUnlisted uint64       // the last one that names unlisted messages, or 0
+	Mentioned    uint64       // the last one that has a line about it
 
 	// Read keeps these only on request.
 	Stored []Stored
@@ -59,6 +61,25 @@ type Recording struct {
 // Has reports whether the state has a line of this kind for exactly this range.
 func (r *Recording) Has(k Kind, seqs moldcast.Range) bool {
 	return slices.ContainsFunc(r.State, func(l Line) bool { return l.Kind == k && l.Range == seqs })
+}
+
+// Unhashed returns the messages that were held at the time of a statement, but that none lists.
+func (r *Recording) Unhashed() (ranges []moldcast.Range) {
+	for _, named := range r.Named.Ranges() {
+		ranges = append(ranges, r.Listed.Missing(named)...)
+	}
+	return ranges
+}
+
+// Absent returns the recordings that had messages, and that a sorted list lacks.
+func (c *Chain) Absent(present []disk.Ref) (absent []disk.Ref) {
+	for ref, r := range c.Recordings {
+		if _, exists := slices.BinarySearchFunc(present, ref, disk.Ref.Compare); !exists && r.Named.Len() > 0 {
+			absent = append(absent, ref)
+		}
+	}
+	slices.SortFunc(absent, disk.Ref.Compare)
+	return absent
 }
 
 // Newest returns the last link, or the zero Link.
@@ -266,6 +287,7 @@ func (r *reader) checkLogPart(ctx context.Context, link Link) error {
 
 func (r *reader) addAccounts(s *Statement) {
 	c := r.chain
+	_, hasJournals := r.files.(disk.Dir) // A bucket gets messages only after their seal.
 	isRepeated := false
 	for _, a := range s.Accounts {
 		if c.Recordings[a.Ref] == nil {
@@ -278,9 +300,16 @@ func (r *reader) addAccounts(s *Statement) {
 				isRepeated = true
 			}
 			recording.Listed.Add(stored.Range)
+			recording.Named.Add(stored.Range)
 			recording.Statement = s.Number
 			a.Stored[i].Statement = s.Number
 			a.Stored[i].Remark = "" // It would keep its line in memory.
+		}
+		for _, line := range a.State {
+			if line.Kind == Unlisted && hasJournals {
+				recording.Named.Add(line.Range)
+				recording.LastUnlisted = s.Number
+			}
 		}
 		if r.isWanted(a.Ref) {
 			recording.Stored = append(recording.Stored, a.Stored...)

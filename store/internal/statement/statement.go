@@ -132,7 +132,7 @@ const (
 	Doubt     Kind = "doubt"     // a loss of unknown size, or an accepted fault
 	Fault     Kind = "fault"     // the first fault of the files
 	Pruned    Kind = "pruned"
-	Vanished  Kind = "vanished" // listed messages are missing, and were not pruned
+	Vanished  Kind = "vanished" // listed or unlisted messages are missing, and were not pruned
 	Replaced  Kind = "replaced" // a repair has stored listed messages again, perhaps with other times
 	Unlisted  Kind = "unlisted" // the messages are held, but a later statement must list them
 )
