@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/user"
@@ -80,6 +81,14 @@ func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
 
 // noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
 func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) {
+	for _, name := range names {
+		if !when.MeansTime(name) {
+			continue
+		}
+		if _, err := a.Find(name + "@1"); err == nil || errors.Is(err, store.ErrAmbiguous) {
+			e.notef("%s means a time. For the session of that name, write %[1]s@1.", name)
+		}
+	}
 	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
 		return
 	}

@@ -76,7 +76,7 @@ func (e *env) selectPairs(ctx context.Context, a, b *store.Archive, names []stri
 	}
 	hasOther := len(names) > 1
 	here, errHere := e.selectSite(a, names[0], hasOther)
-	if errHere == nil && !hasOther && !when.MeansTime(a, names[0]) {
+	if errHere == nil && !hasOther && !when.MeansTime(names[0]) {
 		// The other site may use this name for another take.
 		return compare.Pairs(ctx, here, compare.Site{Archive: b})
 	}
@@ -99,7 +99,7 @@ func (e *env) selectSite(a *store.Archive, name string, isNamed bool) (compare.S
 	site.Selected = slices.DeleteFunc(slices.Clone(refs), func(ref store.Ref) bool {
 		info := a.Loaded(ref).Info()
 		isUnnamedCopy := info.LineCopy && !strings.HasPrefix(name, ref.Channel+"/") // It is raw.
-		isIdle := info.Messages+info.Missing+info.PrunedMessages+info.Unsequenced == 0 && info.Fault == ""
+		isIdle := info.Messages+info.Missing+info.PrunedMessages+info.Unsequenced == 0 && info.Verdict.Sound()
 		return isUnnamedCopy || isIdle
 	})
 	if len(site.Selected) == 0 { // The result then says why they cannot be compared.

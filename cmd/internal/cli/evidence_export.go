@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
@@ -47,13 +48,13 @@ func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []stri
 	if err != nil {
 		return err
 	}
-	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported) }); err != nil {
+	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported, names) }); err != nil {
 		return err
 	}
 	return e.reportProblems(ctx, exported.Notes, exported.Problems)
 }
 
-func printExported(w io.Writer, x *evidence.Exported) {
+func printExported(w io.Writer, x *evidence.Exported, names []string) {
 	printStated(w, x.Recordings, "message")
 	root := "none"
 	if x.IsStamped {
@@ -65,6 +66,10 @@ func printExported(w io.Writer, x *evidence.Exported) {
 	}
 	fmt.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
 	fmt.Fprintln(w, "   ", strings.Join(words, " "))
+	isWholeDay := func(name string) bool { return when.MeansDay(name) && !strings.Contains(name, "/") }
+	if slices.ContainsFunc(names, isWholeDay) {
+		fmt.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
+	}
 }
 
 var plainWord = regexp.MustCompile(`^[\w./@:%-]+$`)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -55,7 +56,7 @@ func (e *env) changeHold(request holdRequest, c command) command {
 		}
 		request.reason = f.Reason
 		return e.withArchive(func(a *store.Archive) error {
-			if when.MeansTime(a, args[0]) {
+			if when.MeansTime(args[0]) {
 				return e.changeDay(ctx, a, args[0], request)
 			}
 			ref, err := e.findRecording(a, args[0])
@@ -93,7 +94,15 @@ func (e *env) changeOne(ctx context.Context, a *store.Archive, ref store.Ref, re
 	if changeErr != nil {
 		return changeErr
 	}
-	return e.printResult(info, func(io.Writer) { e.notef("%v is %s", ref, state) })
+	return e.printResult(info, func(io.Writer) { e.notef("%v is %s%s", ref, state, describePruned(info)) })
+}
+
+// describePruned says if a hold has come too late for some messages.
+func describePruned(i store.Info) string {
+	if i.Hold == nil || i.PrunedMessages == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (%s kept, %s pruned before the hold)", term.Count(i.Messages, "message"), term.Comma(i.PrunedMessages))
 }
 
 // uploadHold brings a hold or a release to the bucket. It fails unless that is known to be

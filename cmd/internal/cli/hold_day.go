@@ -135,6 +135,7 @@ func (c holdChange) describe() string {
 	default:
 		state = "is not on hold"
 	}
+	state += describePruned(c.Info)
 	if c.Error != "" {
 		state += ": " + c.Error
 	}

@@ -16,10 +16,9 @@ import (
 func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f verifyFlags) (r verify.Report, err error) {
 	hasPeriod := f.FromTime.IsSet() || f.ToTime.IsSet()
 	choose := when.SelectWithCopies
-	if hasPeriod && len(names) > 0 && when.DateIn(names[0]) != "" {
-		choose = when.SelectWholeDays
-	} else if f.Strict {
-		choose = when.SelectWithPruned // The copy of a line is raw, so it is never complete.
+	hasPeriodOnDate := hasPeriod && len(names) > 0 && when.DateIn(names[0]) != ""
+	if f.Strict || hasPeriodOnDate {
+		choose = when.SelectWholeDays // The copy of a line is raw, so it is never complete.
 	}
 	refs, err := choose(a, e.zone.Now(), names...)
 	if err != nil {
@@ -41,8 +40,14 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 	update, end := e.progress("verify")
 	defer end()
 	r, err = verify.Run(ctx, a, refs, update)
-	if err != nil || !hasPeriod {
+	if err != nil {
 		return r, err
+	}
+	if len(names) == 0 || slices.ContainsFunc(names, when.MeansDay) {
+		r.CountVanished()
+	}
+	if !hasPeriod {
+		return r, nil
 	}
 	return r, r.Narrow(ctx, a, periods, len(names) == 0)
 }

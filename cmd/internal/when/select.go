@@ -19,45 +19,43 @@ import (
 //	2026-12-23  the recordings that began on that day, or else those that span it
 //	yesterday   the recordings of the last day before today on which one began
 //
-// They select a line copy only if its own channel is named. A session of the same
-// name takes precedence. Days are those of the time zone of now. Each recording is
-// returned once. Errors wrap store.ErrNotFound or store.ErrAmbiguous.
+// They select a line copy only if its own channel is named. A session with such a
+// name needs its take, as in "latest@1", because any sender can choose that name.
+// Days are those of the time zone of now. Each recording is returned once.
+// Errors wrap store.ErrNotFound or store.ErrAmbiguous.
 func Select(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
 	return selector{archive: a, now: now}.all(names)
 }
 
-// SelectWithPruned is Select, but a day also selects the recordings whose messages of that
-// day were pruned. Without them, the rest would pass for the whole day.
-func SelectWithPruned(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, pruned: true}.all(names)
+// SelectWholeDays is Select, but a day selects every recording that has a part of it, also
+// a pruned or lost one. The rest would otherwise pass for the whole day. It adds the
+// recordings whose times a fault or a loss hides.
+func SelectWholeDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
+	return selector{archive: a, now: now, wholeDays: true}.all(names)
 }
 
-// SelectWithCopies is SelectWithPruned, but a day or "latest" also selects the line copies that
+// SelectWithCopies is SelectWholeDays, but a day or "latest" also selects the line copies that
 // were recorded at the same time.
 func SelectWithCopies(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, pruned: true, copies: true}.all(names)
+	return selector{archive: a, now: now, wholeDays: true, copies: true}.all(names)
 }
 
-// SelectWholeDays is SelectWithPruned, but a day selects every recording that has a part of it.
-func SelectWholeDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, pruned: true, wholeDays: true}.all(names)
-}
-
-// SelectDays is SelectWithPruned, but a date or "yesterday" leaves out nothing that may belong to
-// that day. It selects each recording that has a part of the day, also a line copy or one
-// with only heartbeats. It adds those whose times a fault hides. "latest" includes line copies.
+// SelectDays is SelectWithCopies, but a day also selects the recordings with only heartbeats,
+// and each of its line copies.
 func SelectDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
-	return selector{archive: a, now: now, pruned: true, copies: true, everything: true}.all(names)
+	return selector{archive: a, now: now, wholeDays: true, copies: true, everything: true}.all(names)
 }
 
-// MeansTime reports whether a name selects recordings by their time, as "itch/yesterday" does.
-func MeansTime(a *store.Archive, name string) bool {
+// MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
+func MeansTime(name string) bool {
 	_, word := splitName(name)
-	if !isTimeWord(word) {
-		return false
-	}
-	_, err := a.Find(name)
-	return errors.Is(err, store.ErrNotFound)
+	return word == "latest" || MeansDay(name)
+}
+
+// MeansDay reports whether a name is a date or "yesterday", with or without a channel.
+func MeansDay(name string) bool {
+	_, word := splitName(name)
+	return word == "yesterday" || DateIn(word) != ""
 }
 
 // IsWithinOneDay reports whether a recording is known to begin and end on one day.
@@ -89,11 +87,12 @@ func DateIn(name string) string {
 type selector struct {
 	archive    *store.Archive
 	now        time.Time
-	pruned     bool
 	copies     bool
 	wholeDays  bool
 	everything bool // see SelectDays
 }
+
+func (s selector) needsWholeDay(word string) bool { return s.wholeDays && word != "latest" }
 
 // splitName returns the channel of a name, or "", and the rest.
 func splitName(name string) (channel, word string) {
@@ -102,10 +101,6 @@ func splitName(name string) (channel, word string) {
 		return "", name
 	}
 	return channel, word
-}
-
-func isTimeWord(word string) bool {
-	return word == "latest" || word == "yesterday" || DateIn(word) != ""
 }
 
 func dayIn(zone *time.Location, t *time.Time) string { return t.In(zone).Format(time.DateOnly) }
@@ -127,41 +122,51 @@ func (s selector) all(names []string) (refs []store.Ref, err error) {
 
 func (s selector) named(name string) (refs []store.Ref, err error) {
 	ref, findErr := s.archive.Find(name)
-	channel, word := splitName(name)
-	if findErr == nil {
-		return []store.Ref{ref}, nil
+	if !MeansTime(name) {
+		return []store.Ref{ref}, findErr
 	}
-	if !isTimeWord(word) || !errors.Is(findErr, store.ErrNotFound) {
-		return nil, findErr
-	}
-	infos, err := s.archive.Sessions()
+	infos, err := s.ofChannel(name)
 	if err != nil {
 		return nil, err
 	}
-	hasChannel := word != name
-	infos = slices.DeleteFunc(infos, func(i store.Info) bool { return hasChannel && !i.In(channel) })
+	channel, word := splitName(name)
 	for _, info := range s.among(infos, channel, word) {
 		refs = append(refs, info.Ref())
 	}
 	switch {
 	case len(refs) > 0:
 		return refs, nil
+	case findErr == nil || errors.Is(findErr, store.ErrAmbiguous):
+		return nil, fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", store.ErrNotFound, name)
 	case word == "yesterday":
 		return nil, fmt.Errorf("%w, and none began before today", findErr)
 	}
 	return nil, findErr
 }
 
-// among returns the recordings that "latest", "yesterday" or a date selects.
-func (s selector) among(all []store.Info, channel, word string) (selected []store.Info) {
+// ofChannel returns the recordings of the channel in a name, or all if it has none.
+func (s selector) ofChannel(name string) ([]store.Info, error) {
+	channel, word := splitName(name)
+	hasChannel := word != name
+	infos, err := s.archive.Sessions()
+	return slices.DeleteFunc(infos, func(i store.Info) bool { return hasChannel && !i.In(channel) }), err
+}
+
+// timed returns the recordings that have times. FirstTime and LastTime are those that count for the word.
+func (s selector) timed(all []store.Info, word string) []store.Info {
 	timed := slices.Clone(all)
-	if s.pruned && word != "latest" {
+	if s.needsWholeDay(word) {
 		for i, info := range timed {
 			timed[i].FirstTime, timed[i].LastTime = info.Earliest, info.Latest
 		}
 	}
-	timed = slices.DeleteFunc(timed, func(i store.Info) bool { return i.FirstTime == nil })
-	usual := candidates(timed, channel)
+	return slices.DeleteFunc(timed, func(i store.Info) bool { return i.FirstTime == nil })
+}
+
+// among returns the recordings that "latest", "yesterday" or a date selects.
+func (s selector) among(all []store.Info, channel, word string) (selected []store.Info) {
+	timed := s.timed(all, word)
+	usual := s.candidates(timed, channel, word)
 	switch {
 	case word == "latest":
 		selected = selectLatest(usual)
@@ -180,13 +185,16 @@ func (s selector) among(all []store.Info, channel, word string) (selected []stor
 			selected = append(selected, info)
 		}
 	}
+	if s.needsWholeDay(word) {
+		return withUndated(selected, all)
+	}
 	return selected
 }
 
-// withUndated adds the recordings whose times a fault hides, unless the day has no others.
+// withUndated adds the recordings whose times a fault or a loss hides, unless the day has no others.
 func withUndated(selected, all []store.Info) []store.Info {
 	for _, info := range all {
-		if len(selected) > 0 && info.Earliest == nil && info.Fault != "" {
+		if len(selected) > 0 && info.Earliest == nil && !info.Verdict.Sound() {
 			selected = append(selected, info)
 		}
 	}
@@ -200,10 +208,13 @@ func isCopyOf(i, o store.Info) bool {
 }
 
 // candidates returns the recordings that a time may select. Unit 2 precedes unit 10.
-func candidates(all []store.Info, channel string) []store.Info {
+func (s selector) candidates(all []store.Info, channel, word string) []store.Info {
 	infos := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.LineCopy && i.Channel != channel })
 	// The heartbeats of a night must not hide the recording of the day before.
-	idle := func(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
+	idle := func(i store.Info) bool {
+		lossCounts := s.needsWholeDay(word) && !i.Verdict.Sound()
+		return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 && !lossCounts
+	}
 	if slices.ContainsFunc(infos, func(i store.Info) bool { return !idle(i) }) {
 		infos = slices.DeleteFunc(infos, idle)
 	}

@@ -2,6 +2,7 @@ package when
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -82,4 +83,65 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
+}
+
+// Each recording begins on the evening before, and then something happens after midnight.
+func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
+	dir := t.TempDir()
+	a := must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+	defer a.Close()
+	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
+	evening := moldcast.StampOf(now.Add(-37 * time.Hour))
+	night := moldcast.StampOf(now.Add(-35 * time.Hour))
+	message := func(r *store.Recording, q moldcast.Seq, at moldcast.Stamp) {
+		must(r.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
+	}
+	heartbeat := func(r *store.Recording, next moldcast.Seq, at moldcast.Stamp) {
+		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: next, Stamp: at})
+	}
+	begin := func(session string) *store.Recording {
+		return must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
+	}
+	for session, happen := range map[string]func(*store.Recording){
+		"MESSAGE": func(r *store.Recording) { message(r, 2, night) },
+		"LOSS":    func(r *store.Recording) { heartbeat(r, 9, night) },
+		"DROP":    func(r *store.Recording) { r.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped, Time: night}) },
+		"UNSEQ": func(r *store.Recording) {
+			r.Mark(moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: night, Datagram: []byte("x")})
+		},
+
+		// These have no part of the day.
+		"QUIET": func(r *store.Recording) { heartbeat(r, 2, night) },
+		"OLDLOSS": func(r *store.Recording) {
+			heartbeat(r, 9, evening)
+			heartbeat(r, 9, night)
+		},
+		"2026-03-10": func(*store.Recording) {},
+		"yesterday":  func(*store.Recording) {},
+	} {
+		r := begin(session)
+		message(r, 1, evening)
+		happen(r)
+		must(0, r.Close())
+	}
+	lost := begin("ALLLOST")
+	lost.Start(1)
+	heartbeat(lost, 9, night)
+	must(0, lost.Close())
+
+	check := func(a *store.Archive) {
+		for _, choose := range []func(*store.Archive, time.Time, ...string) ([]store.Ref, error){SelectWholeDays, SelectWithCopies, SelectDays} {
+			for _, name := range []string{"2026-03-10", "c/yesterday"} {
+				refs := must(choose(a, now, name))
+				slices.SortFunc(refs, store.Ref.Compare)
+				equal(t, name, refs, "[c/ALLLOST c/DROP c/LOSS c/MESSAGE c/UNSEQ]")
+			}
+		}
+	}
+	must(0, a.Flush(t.Context()))
+	check(a)
+	must(0, a.Seal(t.Context(), nil))
+	sealed := must(store.Open(dir, store.Options{}))
+	defer sealed.Close()
+	check(sealed)
 }
