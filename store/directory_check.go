@@ -75,6 +75,7 @@ func (d *directory) compare(v *View, names []string) []Fault {
 		_ = d.Load(v)                       // An error is in Info.Fault.
 		second = d.inventory.Compare(d.present(v))
 	}
+	v.locked(func(h *holdings) { h.lostTimes = second.LostTimes })
 	faults := slices.DeleteFunc(second.Faults, func(f Fault) bool { return !slices.Contains(first.Faults, f) })
 	if len(faults) > 0 {
 		v.manifest.addLost(slices.DeleteFunc(second.Lost, func(s segment.Info) bool { return !first.HasLost(s.Number) }))

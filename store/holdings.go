@@ -6,6 +6,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // holdings are what a View knows of its recording. They do no I/O and take no lock.
@@ -20,10 +21,12 @@ type holdings struct {
 	hold             *Hold // according to the manifest, or to the Loader
 	holdIsBorrowed   bool
 	manifestErr      error
+	prunedMarks      record.MarkTotals
 
-	differences []Fault // from the inventory, when it was last taken
-	found       []Fault // by reading; see View.SetFindings
-	isPending   bool    // see Loader.SetPending
+	differences []Fault      // from the inventory, when it was last taken
+	lostTimes   ledger.Times // likewise; see history.Differences
+	found       []Fault      // by reading; see View.SetFindings
+	isPending   bool         // see Loader.SetPending
 }
 
 // files are the places where a recording is stored. The slices are replaced and
@@ -62,6 +65,7 @@ func (h *holdings) enterSegment(s *storedSegment) {
 
 // pruneSegment notes that a segment was removed, together with its damage.
 func (h *holdings) pruneSegment(s *storedSegment) {
+	h.prunedMarks.Include(s.Marks)
 	for _, t := range s.Ranges {
 		h.pruneCopy(t.Seqs())
 	}

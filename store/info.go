@@ -118,7 +118,10 @@ func (h *holdings) sumFiles(i *Info) {
 	if l := &h.ledger; l.Pruned.Len() > 0 && l.Bounds.From != 0 {
 		bounds = l.Bounds
 	}
-	all := marks.UnsequencedTimes
-	all.Add(bounds.From, bounds.To, h.ledger.LastLoss(marks.Announced))
+	marks.Include(h.prunedMarks)
+	all := h.ledger.LossTimes(marks.Announced)
+	all.Add(bounds.From, bounds.To)
+	all.Include(marks.UnsequencedTimes)
+	all.Include(h.lostTimes)
 	i.Earliest, i.Latest = all.From.TimeOrNil(), all.To.TimeOrNil()
 }

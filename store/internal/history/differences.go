@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
@@ -42,6 +43,7 @@ type Differences struct {
 	Faults     []verdict.Fault // without the settled ones
 	Lost       []segment.Info  // segments of which only the log knows
 	Unrecorded []uint64        // segments of which the log does not know
+	LostTimes  ledger.Times    // when it began to write into journals that were deleted
 }
 
 // HasLost reports whether a segment is among the lost ones.
@@ -118,7 +120,9 @@ func (c *comparison) findLostSegments(has map[uint64]bool) {
 func (c *comparison) findLostJournals(has map[uint64]bool) {
 	open := c.inventory.open
 	for _, number := range slices.Sorted(maps.Keys(open)) {
-		if slices.Contains(open[number], c.present.Ref.String()) && !has[number] && !c.present.HasJournal(number) {
+		i := slices.IndexFunc(open[number], func(o opened) bool { return o.session == c.present.Ref.String() })
+		if i >= 0 && !has[number] && !c.present.HasJournal(number) {
+			c.LostTimes.Add(moldcast.StampOf(open[number][i].since))
 			problem := fmt.Sprintf("the journal was deleted before it was sealed, and it held a part of %v", c.present.Ref)
 			c.add(disk.JournalName(number), problem, verdict.CompareAll)
 		}

@@ -55,7 +55,13 @@ type Inventory struct {
 	isRestarted bool                // the first entry is not AuditCreated
 	isRecreated bool                // archive.json was replaced, so its count of journals was lost
 	named       moldcast.Set        // the numbers of journals
-	open        map[uint64][]string // the recordings of each journal that is not sealed
+	open        map[uint64][]opened // the recordings of each journal that is not sealed
+}
+
+// opened says since when a journal has a part of a recording.
+type opened struct {
+	session string
+	since   time.Time
 }
 
 // Recorded is what an Inventory has of one recording.
@@ -94,7 +100,7 @@ type Sealed struct {
 
 // NewInventory returns the inventory of an empty log.
 func NewInventory() *Inventory {
-	return &Inventory{Recordings: map[string]*Recorded{}, Settled: map[string]bool{}, Targets: map[string]bool{}, open: map[uint64][]string{}}
+	return &Inventory{Recordings: map[string]*Recorded{}, Settled: map[string]bool{}, Targets: map[string]bool{}, open: map[uint64][]opened{}}
 }
 
 // Apply adds the next entry of the log.
@@ -114,7 +120,7 @@ func (x *Inventory) Apply(e AuditEntry) {
 		x.open[number] = slices.Clip(x.open[number]) // An entry without recordings counts, too.
 		for _, l := range e.Recordings {
 			x.recording(l.Session)
-			x.open[number] = append(x.open[number], l.Session)
+			x.open[number] = append(x.open[number], opened{l.Session, e.Time})
 		}
 	case AuditSealed:
 		x.name(number, number)

@@ -55,7 +55,7 @@ type Info struct {
 	Unsynced bool             `json:"-"` // some messages are only in the memory of this process
 
 	// Earliest and Latest are FirstTime and LastTime with the pruned messages, the unsequenced
-	// packets, and the losses after the last message. They decide to which days it belongs.
+	// packets, and the losses at both ends. They decide to which days it belongs.
 	Earliest *time.Time `json:"-"`
 	Latest   *time.Time `json:"-"`
 

@@ -22,33 +22,43 @@ func (t *Times) Add(times ...moldcast.Stamp) {
 	}
 }
 
-// An Announcement is the first packet without messages that has shown the highest head.
-// The messages below Next were sent before its time.
+// Include adds other times.
+func (t *Times) Include(o Times) { t.Add(o.From, o.To) }
+
+// An Announcement sums up heartbeats and Ends of Session. The messages that they show were
+// sent between its two times.
 type Announcement struct {
-	Next moldcast.Seq   `json:"next"`
-	Time moldcast.Stamp `json:"time"`
+	Since moldcast.Stamp `json:"since"` // the time of the first packet
+	Next  moldcast.Seq   `json:"next"`  // the highest head
+	Time  moldcast.Stamp `json:"time"`  // of the first packet with that head
 }
 
-// Include keeps the higher of two announcements, or else the earlier one.
+// Include adds another announcement.
 func (a *Announcement) Include(o Announcement) {
+	var since Times
+	since.Add(a.Since, o.Since)
 	isEarlier := o.Next == a.Next && o.Time < a.Time
 	if o.Next > a.Next || isEarlier {
 		*a = o
 	}
+	a.Since = since.From
 }
 
-// LastLoss returns the time of the last loss that no stored message follows, or 0.
-func (l *Ledger) LastLoss(announced Announcement) (at moldcast.Stamp) {
+// LossTimes returns the times of the losses before the first stored message and after the last.
+func (l *Ledger) LossTimes(announced Announcement) (t Times) {
+	if l.Origin() < Lowest(l.Bounds.First, l.Limit()) {
+		t.Add(announced.Since)
+	}
 	if min(announced.Next, l.Limit()) > l.Head() {
-		at = announced.Time
+		t.Add(announced.Time)
 	}
 	if l.Refused > l.Head() {
-		at = max(at, l.RefusedTime)
+		t.Add(l.RefusedTime)
 	}
 	for _, d := range l.Remaining(true) {
 		if d.IsOpenLoss() {
-			at = max(at, d.Time)
+			t.Add(d.Time)
 		}
 	}
-	return at
+	return t
 }

@@ -41,7 +41,7 @@ func (t *MarkTotals) Count(m moldcast.Mark) {
 		t.Unsequenced++
 		t.UnsequencedTimes.Add(m.Stamp)
 	} else if !m.Unnumbered {
-		t.Announced.Include(ledger.Announcement{Next: m.Next, Time: m.Stamp})
+		t.Announced.Include(ledger.Announcement{Since: m.Stamp, Next: m.Next, Time: m.Stamp})
 	}
 	if len(m.Datagram) > 0 {
 		t.Include(MarkTotals{From: m.Stamp, To: m.Stamp})
@@ -51,7 +51,7 @@ func (t *MarkTotals) Count(m moldcast.Mark) {
 // Include adds other totals.
 func (t *MarkTotals) Include(o MarkTotals) {
 	t.Unsequenced += o.Unsequenced
-	t.UnsequencedTimes.Add(o.UnsequencedTimes.From, o.UnsequencedTimes.To)
+	t.UnsequencedTimes.Include(o.UnsequencedTimes)
 	t.Announced.Include(o.Announced)
 	if o.From != 0 {
 		t.From, t.To = min(cmp.Or(t.From, o.From), o.From), max(t.To, o.To)
