@@ -2,18 +2,14 @@ package cli
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"os/user"
-	"path"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
@@ -53,48 +49,6 @@ func (e *env) withArchive(use func(*store.Archive) error) error {
 	useErr := use(a)
 	closeErr := a.Close()
 	return cmp.Or(useErr, closeErr)
-}
-
-// withRecording opens the archive and finds the one recording that name means.
-func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
-	return e.withArchive(func(a *store.Archive) error {
-		ref, err := e.findRecording(a, name)
-		if err != nil {
-			return err
-		}
-		return use(a, ref)
-	})
-}
-
-// findRecording loads the one recording that name means.
-func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
-	ref, err := when.SelectOne(a, e.zone.Now(), name)
-	if err != nil {
-		return ref, err
-	}
-	if err := a.TakeInventory(ref); err != nil {
-		return ref, err
-	}
-	e.noteSelected(a, []string{name}, ref)
-	return ref, nil
-}
-
-// noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
-func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) {
-	for _, name := range names {
-		if !when.MeansTime(name) {
-			continue
-		}
-		if _, err := a.Find(name + "@1"); err == nil || errors.Is(err, store.ErrAmbiguous) {
-			e.notef("%s means a time. For the session of that name, write %[1]s@1.", name)
-		}
-	}
-	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
-		return
-	}
-	for _, ref := range refs {
-		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(a.Loaded(ref).Info().FirstTime), e.zone)
-	}
 }
 
 // openBatch opens or creates the archive for a job that can wait for the disk.

@@ -31,7 +31,7 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		if err != nil {
 			return r, err
 		}
-		periods, err = e.periodsOf(a, refs, f)
+		periods, err = e.periodsOf(a, names, refs, f)
 		if err != nil {
 			return r, err
 		}
@@ -54,8 +54,13 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 
 // periodsOf returns the period of each recording that has a part in it, or may have lost one.
 // If no recording of a channel has a part, one is kept, because that period is not complete.
-func (e *env) periodsOf(a *store.Archive, refs []store.Ref, f verifyFlags) (map[store.Ref]verify.Period, error) {
+func (e *env) periodsOf(a *store.Archive, names []string, refs []store.Ref, f verifyFlags) (map[store.Ref]verify.Period, error) {
 	if err := a.TakeInventory(refs...); err != nil {
+		return nil, err
+	}
+	// With "yesterday", the times of a recording from the day before must not mean that day.
+	spanning, err := when.Spanning(a, e.zone.Now(), names...)
+	if err != nil {
 		return nil, err
 	}
 	channels := map[string][]store.Info{}
@@ -68,7 +73,7 @@ func (e *env) periodsOf(a *store.Archive, refs []store.Ref, f verifyFlags) (map[
 	for _, infos := range channels {
 		isJudged := map[verify.Period]bool{} // A time of day gives each day its own period.
 		for _, info := range slices.Backward(infos) {
-			p, err := e.periodOf(a.Loaded(info.Ref()), f)
+			p, err := e.periodOf(a.Loaded(info.Ref()), f.onDay(spanning[info.Ref()]))
 			if err != nil {
 				return nil, err
 			}
@@ -92,12 +97,17 @@ func (f verifyFlags) onDayOf(names []string) (verifyFlags, error) {
 	if slices.ContainsFunc(names, func(name string) bool { return when.DateIn(name) != date }) {
 		return f, usagef("--from-time, --to-time: want the same date in all names, or in none")
 	}
+	return f.onDay(date), nil
+}
+
+// onDay makes the period begin on a date, unless that is "" or the period has one.
+func (f verifyFlags) onDay(date string) verifyFlags {
 	if f.FromTime.IsSet() {
 		f.FromTime = f.FromTime.OnDay(date)
 	} else {
 		f.ToTime = f.ToTime.OnDay(date)
 	}
-	return f, nil
+	return f
 }
 
 // periodOf resolves the times of day within a recording. The end follows the beginning.

@@ -58,6 +58,41 @@ func MeansDay(name string) bool {
 	return word == "yesterday" || DateIn(word) != ""
 }
 
+// DayOf returns the date that a date or "yesterday" means for SelectWholeDays, or "".
+func DayOf(a *store.Archive, now time.Time, name string) (string, error) {
+	channel, word := splitName(name)
+	if word != "yesterday" {
+		return DateIn(word), nil
+	}
+	s := selector{archive: a, now: now, wholeDays: true}
+	infos, err := s.ofChannel(name)
+	return s.dayOf(candidates(s.timed(infos, word), channel), word), err
+}
+
+// Spanning returns the recordings that a name selects by a day after their first one, with that date.
+func Spanning(a *store.Archive, now time.Time, names ...string) (map[store.Ref]string, error) {
+	dates := map[store.Ref]string{}
+	s := selector{archive: a, now: now, wholeDays: true}
+	for _, name := range names {
+		if !MeansDay(name) {
+			continue
+		}
+		day, err := DayOf(a, now, name)
+		if err != nil {
+			return nil, err
+		}
+		infos, err := s.ofChannel(name)
+		if err != nil {
+			return nil, err
+		}
+		_, spanning := s.onDay(s.timed(infos, day), day)
+		for _, info := range spanning {
+			dates[info.Ref()] = day
+		}
+	}
+	return dates, nil
+}
+
 // IsWithinOneDay reports whether a recording is known to begin and end on one day.
 func IsWithinOneDay(i store.Info, zone *time.Location) bool {
 	return i.Earliest != nil && dayIn(zone, i.Earliest) == dayIn(zone, i.Latest)
@@ -166,30 +201,51 @@ func (s selector) timed(all []store.Info, word string) []store.Info {
 // among returns the recordings that "latest", "yesterday" or a date selects.
 func (s selector) among(all []store.Info, channel, word string) (selected []store.Info) {
 	timed := s.timed(all, word)
-	usual := s.candidates(timed, channel, word)
+	usual := candidates(timed, channel)
+	day := s.dayOf(usual, word)
 	switch {
 	case word == "latest":
 		selected = selectLatest(usual)
 	case s.everything:
-		began, spanning := s.onDay(timed, s.dayOf(usual, word))
-		return withUndated(append(spanning, began...), all)
+		began, spanning := s.onDay(timed, day)
+		selected = append(spanning, began...)
 	default:
-		began, spanning := s.onDay(usual, s.dayOf(usual, word))
+		began, spanning := s.onDay(usual, day)
 		selected = began
 		if s.wholeDays || len(began) == 0 {
 			selected = append(spanning, began...)
 		}
 	}
+	hasCopies := s.everything && word != "latest"
 	for _, info := range timed {
-		if s.copies && slices.ContainsFunc(selected, func(o store.Info) bool { return isCopyOf(info, o) }) {
+		if s.copies && !hasCopies && slices.ContainsFunc(selected, func(o store.Info) bool { return isCopyOf(info, o) }) {
 			selected = append(selected, info)
 		}
 	}
-	if s.needsWholeDay(word) {
-		return withUndated(selected, all)
+	if !s.needsWholeDay(word) {
+		return selected
 	}
-	return selected
+	last := day
+	if word == "yesterday" { // The true one may have lost all its messages.
+		last = s.now.AddDate(0, 0, -1).Format(time.DateOnly)
+	}
+	return withUndated(append(selected, s.whollyLost(timed, day, last)...), all)
 }
+
+// whollyLost returns the recordings of some days that have no message, but a loss or a fault.
+func (s selector) whollyLost(timed []store.Info, first, last string) (lost []store.Info) {
+	zone := s.now.Location()
+	for _, info := range timed {
+		isWithin := dayIn(zone, info.FirstTime) <= last && first <= dayIn(zone, info.LastTime)
+		hasLoss := !info.Verdict.Sound() || len(info.Doubts) > 0 // An accepted one counts too.
+		if isWithin && isIdle(info) && hasLoss {
+			lost = append(lost, info)
+		}
+	}
+	return lost
+}
+
+func isIdle(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
 
 // withUndated adds the recordings whose times a fault or a loss hides, unless the day has no others.
 func withUndated(selected, all []store.Info) []store.Info {
@@ -208,15 +264,11 @@ func isCopyOf(i, o store.Info) bool {
 }
 
 // candidates returns the recordings that a time may select. Unit 2 precedes unit 10.
-func (s selector) candidates(all []store.Info, channel, word string) []store.Info {
+func candidates(all []store.Info, channel string) []store.Info {
 	infos := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.LineCopy && i.Channel != channel })
 	// The heartbeats of a night must not hide the recording of the day before.
-	idle := func(i store.Info) bool {
-		lossCounts := s.needsWholeDay(word) && !i.Verdict.Sound()
-		return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 && !lossCounts
-	}
-	if slices.ContainsFunc(infos, func(i store.Info) bool { return !idle(i) }) {
-		infos = slices.DeleteFunc(infos, idle)
+	if slices.ContainsFunc(infos, func(i store.Info) bool { return !isIdle(i) }) {
+		infos = slices.DeleteFunc(infos, isIdle)
 	}
 	slices.SortStableFunc(infos, func(a, b store.Info) int {
 		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit))

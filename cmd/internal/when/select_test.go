@@ -2,6 +2,8 @@ package when
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -129,12 +131,22 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	heartbeat(lost, 9, night)
 	must(0, lost.Close())
 
+	accepted := begin("ACCEPTED")
+	accepted.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 1, Stamp: night, Datagram: []byte("x")})
+	accepted.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: moldcast.Range{First: 1, Next: 2}, State: moldcast.Accepted})
+	must(0, accepted.Close())
+
+	late := begin("HEADLOST")
+	heartbeat(late, 1, night)
+	message(late, 9, moldcast.StampOf(now))
+	must(0, late.Close())
+
 	check := func(a *store.Archive) {
 		for _, choose := range []func(*store.Archive, time.Time, ...string) ([]store.Ref, error){SelectWholeDays, SelectWithCopies, SelectDays} {
 			for _, name := range []string{"2026-03-10", "c/yesterday"} {
 				refs := must(choose(a, now, name))
 				slices.SortFunc(refs, store.Ref.Compare)
-				equal(t, name, refs, "[c/ALLLOST c/DROP c/LOSS c/MESSAGE c/UNSEQ]")
+				equal(t, name, refs, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/UNSEQ]")
 			}
 		}
 	}
@@ -144,4 +156,35 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	sealed := must(store.Open(dir, store.Options{}))
 	defer sealed.Close()
 	check(sealed)
+
+	// Heartbeats do not move "yesterday", but their loss is added to it.
+	stray := begin("STRAY")
+	heartbeat(stray, 1, moldcast.StampOf(now))
+	heartbeat(stray, 3, moldcast.StampOf(now))
+	must(0, stray.Close())
+	must(0, a.Flush(t.Context()))
+	refs := must(SelectWholeDays(a, now.AddDate(0, 0, 1), "yesterday"))
+	slices.SortFunc(refs, store.Ref.Compare)
+	equal(t, "a day later", refs, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/STRAY c/UNSEQ]")
+}
+
+// A backup beside a capture lacks the journal.
+func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *testing.T) {
+	dir := t.TempDir()
+	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
+	a := must(store.OpenWriter(dir, store.Options{MinFree: 1, Clock: func() time.Time { return now }}))
+	record := func(session string, at time.Time) {
+		r := must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
+		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(at)}))
+		must(0, r.Close())
+	}
+	record("OLD", now.AddDate(0, 0, -1))
+	must(0, a.Seal(t.Context(), nil))
+	record("NEW", now)
+	must(0, a.Close())
+	must(0, os.RemoveAll(filepath.Join(dir, "journal")))
+	a = must(store.Open(dir, store.Options{}))
+	defer a.Close()
+	equal(t, "yesterday", must(SelectWholeDays(a, now, "yesterday")), "[c/OLD]")
+	equal(t, "today", must(SelectWholeDays(a, now, "2026-03-11")), "[c/NEW]")
 }
