@@ -96,14 +96,18 @@ note_delay() {
     add_limit "some messages were stamped only days after their arrival"
 }
 
+# rely_on STAMP keeps the newest stamp on which the result depends.
+newest=0
+rely_on() { if [ "$1" -gt "$newest" ]; then newest=$1; fi; }
+
 # seconds_of TEXT prints the time with which a text begins, or 0.
 seconds_of() { date -d "${1%%,*}" +%s 2>/dev/null || say 0; }
 
 # widen RANGE keeps the lowest and the highest message, so that no later statement can take one back.
 widen() {
-  [ "$1" != none ] || return 0
   from=${1%..*} to=${1#*..}
-  [ ${#to} -le 18 ] || fail "the numbers $1 are too large for this script"
+  [ ${#to} -le 18 ] || is_huge=yes # The shell cannot compute with it.
+  if [ "$1" = none ] || [ -n "$is_huge" ]; then return 0; fi
   [ "$from" -le "$to" ] || fail "$1 is no range"
   if [ "$highest" = 0 ] || [ "$from" -lt "$lowest" ]; then lowest=$from; fi
   if [ "$to" -gt "$highest" ]; then highest=$to; fi
@@ -112,7 +116,7 @@ widen() {
 # read_history RECORDING prints what the statements say about it. It sets the last verdict and
 # its range. It lists the files that are stored, their stamps, and the files that may be absent.
 read_history() {
-  verdict='' was_complete='' lowest=1 highest=0
+  verdict='' was_complete='' is_huge='' lowest=1 highest=0
   : >"$tmp/stored"
   : >"$tmp/stamps"
   grep '^# ' "$tmp/all" | grep -F -e '# statement ' -e " $1 " >"$tmp/history"
@@ -137,6 +141,7 @@ read_history() {
       [ -z "$was_complete" ] || add_limit "messages were ADDED to a complete recording"
       ;;
     verdict)
+      [ "$verdict" = "${text%%,*}" ] || rely_on "$listed_at"
       verdict=${text%%,*} whole=$range
       : >"$tmp/excused"
       widen "$range"
@@ -185,19 +190,17 @@ check_files() {
 
 # count_messages RECORDING says how much of it was checked, and since when. It trusts only
 # the files and the stamps, because the operator writes the verdict.
-newest=0
 count_messages() {
   checked=0 named=$((highest - lowest + 1))
   while read -r from to listed_at; do
     [ -e "$1/$from-$to.bin" ] || continue
     checked=$((checked + to - from + 1))
-    [ "$newest" -ge "$listed_at" ] || newest=$listed_at
+    rely_on "$listed_at"
     [ -e "$1/$from-$to.times" ] || continue
     note_delay "$(cut -c1-10 <"$1/$from-$to.times" | uniq | sort -n | head -n1)" "$listed_at"
   done <"$tmp/stamps"
   [ $checked = $named ] || add_limit "some messages are NOT IN THIS FOLDER"
   say "  $verdict; $checked of $named messages are here and match their hashes"
-  say "$verdict" >>"$tmp/verdicts"
 }
 
 # select_day DATE selects the recordings that have a part of that day, in your time zone.
@@ -212,9 +215,9 @@ select_day() {
   done >"$tmp/day"
   [ -s "$tmp/day" ] || fail "no statement has a recording of $1"
   cat "$tmp/day" >>"$tmp/named"
-  # A recording that has lost all its times may belong to any day.
-  grep '^# verdict .*Z to ' "$tmp/all" | cut -d' ' -f3 | sort -u >"$tmp/dated"
-  grep -E "^# verdict $seqs (incomplete|unverified)" "$tmp/all" | cut -d' ' -f3 | sort -u | comm -23 - "$tmp/dated" >>"$tmp/named"
+  # A recording whose first verdict has a loss and no times may belong to any day.
+  grep '^# verdict ' "$tmp/all" | sort -s -u -k3,3 | grep -v 'Z to ' >"$tmp/undated" || true
+  grep -E "^# verdict $seqs (incomplete|unverified)" "$tmp/undated" | cut -d' ' -f3 >>"$tmp/named"
 }
 
 # Step 2: each recording has the files that the statements list.
@@ -237,10 +240,17 @@ while read -r recording <&3; do
   say "$recording:"
   read_history "$recording"
   grep -E '^[0-9a-f]{64}  ' "$tmp/all" | grep -F "  $recording/" >"$tmp/listed" || true
-  check_ranges "$recording" bin
-  check_ranges "$recording" times
-  check_files "$recording"
-  count_messages "$recording"
+  if [ -z "$is_huge" ]; then
+    check_ranges "$recording" bin
+    check_ranges "$recording" times
+    check_files "$recording"
+    count_messages "$recording"
+  else # One stray packet can cause this, and must not fail its whole day.
+    check_files "$recording"
+    add_limit "the numbers of $recording are too large, so it is NOT PROVED"
+    verdict=unproved
+  fi
+  say "$verdict" >>"$tmp/verdicts"
 done 3<"$tmp/wanted"
 
 # Step 3: the result says what was not checked.
@@ -251,5 +261,5 @@ cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | gr
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
 [ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
 since=''
-[ "$newest" = 0 ] || since=", the last of them at $(utc "$newest")"
+[ "$newest" = 0 ] || since=", with no change since $(utc "$newest")"
 say "OK: the files are those that were signed$since. Verdicts:$verdicts$limits"

@@ -240,6 +240,29 @@ func TestAStatementShowsThatAJournalWasReplacedByAnOlderCopy(t *testing.T) {
 	Equal(t, "stated again", n.sign().Recordings[0].Verdict, store.Intact)
 }
 
+func TestALossKeepsItsDayAfterARepairOrAPrune(t *testing.T) {
+	n := newNode(t)
+	nextDay := Stamp(1).Time().AddDate(0, 0, 1)
+	n.write(func(a *store.Archive) {
+		r := Must(a.Record(Day1))
+		Fill(r, 1, 101)
+		r.Mark(moldcast.Mark{Kind: moldcast.End, Next: 201, Stamp: moldcast.StampOf(nextDay.Add(time.Hour))})
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+	})
+	n.addWhole(Day2, 101)
+	n.sign()
+	pruned := n.on(n.Crash(100))
+	pruned.write(func(a *store.Archive) { PruneOldest(a) })
+	info := pruned.Verify().Recordings[0]
+	Equal(t, "pruned", []any{info.PrunedMessages, info.Latest.After(nextDay)}, "[100 true]")
+
+	n.add(Day1, 101, 201)
+	n.sign()
+	a := n.Reader()
+	defer a.Close()
+	Equal(t, "required", Must(evidence.Required(Ctx, a, []time.Time{nextDay})), "[itch/DAY1]")
+}
+
 func TestAPruneBeforeTheStatementIsNamedOnce(t *testing.T) {
 	n := newNode(t)
 	n.addWhole(Day1, 101)

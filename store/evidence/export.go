@@ -65,6 +65,27 @@ func Export(ctx context.Context, a *store.Archive, refs []store.Ref, folder stri
 	return &x.result, nil
 }
 
+// Required returns the recordings of an archive that check.sh requires for the days that begin
+// at these times. The archive may assign one to fewer days, once a repair has filled a loss.
+func Required(ctx context.Context, a *store.Archive, days []time.Time) ([]store.Ref, error) {
+	if len(days) == 0 {
+		return nil, nil
+	}
+	files, err := a.Backend().Statements()
+	if err != nil {
+		return nil, err
+	}
+	chain, err := statement.Read(ctx, files, func(store.Ref) bool { return false })
+	if err != nil {
+		return nil, err
+	}
+	refs, err := a.Refs("")
+	return slices.DeleteFunc(refs, func(ref store.Ref) bool {
+		stated := chain.Recordings[ref]
+		return stated == nil || !slices.ContainsFunc(days, stated.Days.Has)
+	}), err
+}
+
 // An exporter is one call of Export.
 type exporter struct {
 	archive *store.Archive
@@ -282,6 +303,7 @@ func (x *exporter) writeRecording(ctx context.Context, ref store.Ref) error {
 // reportOutdated says if the archive knows more about a recording than the folder shows.
 func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict) {
 	ref := v.Ref()
+	isUnlisted := func(l statement.Line) bool { return l.Kind == statement.Unlisted }
 	switch {
 	// A later prune makes a verdict intact too, but writeRange has reported that.
 	case isBetter(shown.Verdict, now) && !now.Sound():
@@ -290,6 +312,8 @@ func (x *exporter) reportOutdated(v *store.View, shown Stated, now store.Verdict
 		x.notef("%v is %s in this archive, but its last statement says %s", ref, now, shown.Verdict)
 	}
 	switch {
+	case shown.Unlisted == 0 && slices.ContainsFunc(x.chain.Recordings[ref].State, isUnlisted):
+		x.notef("the last statement names newer messages of %v that this archive does not hold, so they are left out", ref)
 	case shown.Unlisted == 0:
 	case len(unlistedParts(v, &x.chain.Recordings[ref].Listed)) > 0:
 		x.problemf("%v has messages that no statement lists, and they are left out; %s", ref, signFirst)

@@ -182,7 +182,7 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 	honest.check(0, []string{
 		"pruned 1..1000", "stored 1..700 captured, incomplete; clock ", "hole 701..720 ", "stored 701..720 repaired, complete; clock unknown",
 		"intact; 0 of 1000 messages are here", "complete; 1000 of 1000 messages are here",
-		"OK: the files are those that were signed, the last of them at 20",
+		"OK: the files are those that were signed, with no change since 20",
 		"Z. Verdicts: 2 complete, 1 intact; PRUNED messages were not checked; some messages are NOT IN THIS FOLDER\n",
 	}, honest.args()...)
 	honest.check(0, []string{"Verdicts: 2 complete, 1 intact"}, honest.args("second/E2E")...)
@@ -228,8 +228,12 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 		})
 	}
 
+	improved := whole.copy(t)
+	inLastStatement(withoutRepair + "rm -r last; echo '# verdict second/E2E@1 1..1000 intact' >>000004.txt")(improved)
+	improved.check(0, []string{"with no change since " + dayOf(lastStatement)}, improved.args("second/E2E")...)
+
 	undated := honest.copy(t)
-	inLastStatement("echo '# verdict lost/E2E@1 1..9 incomplete' >>000004.txt")(undated)
+	inLastStatement(`printf '# verdict lost/E2E@1 1..9 incomplete%s\n' '' ', 2020-01-01T00:00:00Z to 2020-01-01T00:00:00Z' >>000004.txt`)(undated)
 	undated.check(0, []string{"2 complete, 1 incomplete, 1 intact"}, undated.args(undated.dates...)...)
 
 	// A folder stays checkable when it is old, if the auditor names its last day.
@@ -248,6 +252,7 @@ var excuses = []struct{ name, want, script string }{
 	{"a shortened recording", "NOT IN THIS FOLDER", "sed -i '/^# stored last/i # verdict last/E2E@1 1..2000 incomplete' 000004.txt"},
 	{"messages that are never listed", "NOT IN THIS FOLDER",
 		`printf '# verdict last/E2E@1 1..2000 intact\n# unlisted last/E2E@1 1001..2000\n' >>000004.txt`},
+	{"numbers beyond those of the shell", "NOT PROVED", "echo '# verdict last/E2E@1 1..18000000000000000000 complete' >>000004.txt"},
 	{"a message after the end", "ADDED to a complete recording", `date +%s%N | tee last/E2E@1/1001-1001.bin >last/E2E@1/1001-1001.times
 		{ echo '# stored last/E2E@1 1001..1001'; sha256sum last/E2E@1/1001-*; echo '# verdict last/E2E@1 1..1001 complete'; } >>000004.txt`},
 }

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
@@ -37,7 +38,7 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 }
 
 func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []string, folder string) error {
-	refs, err := when.SelectDays(a, e.zone.Now(), names...)
+	refs, err := e.selectEvidence(ctx, a, names)
 	if err != nil {
 		return err
 	}
@@ -54,6 +55,31 @@ func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []stri
 	return e.reportProblems(ctx, exported.Notes, exported.Problems)
 }
 
+// isWholeDay reports whether a name means a day of all channels.
+func isWholeDay(name string) bool { return when.MeansDay(name) && !strings.Contains(name, "/") }
+
+// selectEvidence adds to a whole day what the auditor's check requires for it.
+func (e *env) selectEvidence(ctx context.Context, a *store.Archive, names []string) ([]store.Ref, error) {
+	refs, err := when.SelectDays(a, e.zone.Now(), names...)
+	if err != nil {
+		return nil, err
+	}
+	var days []time.Time
+	for _, name := range names {
+		date, err := when.DayOf(a, e.zone.Now(), name)
+		if err != nil {
+			return nil, err
+		}
+		if day, err := time.ParseInLocation(time.DateOnly, date, e.zone.Location); err == nil && isWholeDay(name) {
+			days = append(days, day)
+		}
+	}
+	required, err := evidence.Required(ctx, a, days)
+	refs = append(refs, required...)
+	slices.SortFunc(refs, store.Ref.Compare)
+	return slices.Compact(refs), err
+}
+
 func printExported(w io.Writer, x *evidence.Exported, names []string) {
 	printStated(w, x.Recordings, "message")
 	root := "none"
@@ -66,7 +92,6 @@ func printExported(w io.Writer, x *evidence.Exported, names []string) {
 	}
 	fmt.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
 	fmt.Fprintln(w, "   ", strings.Join(words, " "))
-	isWholeDay := func(name string) bool { return when.MeansDay(name) && !strings.Contains(name, "/") }
 	if slices.ContainsFunc(names, isWholeDay) {
 		fmt.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
 	}

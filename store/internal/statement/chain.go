@@ -52,6 +52,7 @@ type Recording struct {
 	Statement    uint64       // the last one that lists a range, or 0
 	LastUnlisted uint64       // the last one that names unlisted messages, or 0
 	Mentioned    uint64       // the last one that has a line about it
+	Days         Days
 
 	// Read keeps these only on request.
 	Stored []Stored
@@ -294,6 +295,9 @@ func (r *reader) addAccounts(s *Statement) {
 			c.Recordings[a.Ref] = &Recording{}
 		}
 		recording := c.Recordings[a.Ref]
+		if len(a.State) > 0 {
+			recording.Days.add(a.State[0].Text, recording.Mentioned == 0)
+		}
 		recording.Mentioned = s.Number
 		for i, stored := range a.Stored {
 			for range ledger.Parts(&recording.Listed, stored.Range, true) {

@@ -1,0 +1,41 @@
+package statement
+
+import (
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/ledger"
+	"github.com/moldtape/moldtape/store/internal/verdict"
+)
+
+var timesPattern = regexp.MustCompile(`^\w+, (\S+Z) to (\S+Z)`)
+
+// Days says to which days the statements assign a recording. As in check.sh, no later
+// statement takes a day back.
+type Days struct {
+	times    ledger.Times
+	isAnyDay bool // its first verdict has a loss or a doubt, and no times
+}
+
+// add reads the text of a line with a verdict.
+func (d *Days) add(text string, isFirst bool) {
+	groups := timesPattern.FindStringSubmatch(text)
+	if groups == nil {
+		word, _, _ := strings.Cut(text, ",")
+		d.isAnyDay = d.isAnyDay || isFirst && !verdict.Verdict(word).Sound()
+		return
+	}
+	for _, group := range groups[1:] {
+		if t, err := time.Parse(time.RFC3339, group); err == nil {
+			d.times.Add(moldcast.StampOf(t))
+		}
+	}
+}
+
+// Has reports whether the recording has a part of the day that begins at this time.
+func (d Days) Has(day time.Time) bool {
+	overlaps := d.times.From.Time().Before(day.AddDate(0, 0, 1)) && !d.times.To.Time().Before(day)
+	return overlaps || d.isAnyDay
+}
