@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
@@ -51,4 +52,21 @@ func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) 
 		info := a.Loaded(ref).Info()
 		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
 	}
+}
+
+// noteAbsent says what a verdict on the recordings of a day cannot know.
+func (e *env) noteAbsent(a *store.Archive, names []string) error {
+	for _, name := range names {
+		absent, err := when.AbsentOn(a, e.zone.Now(), name)
+		if err != nil {
+			return err
+		}
+		if len(absent.Channels) > 0 {
+			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, strings.Join(absent.Channels, ", "))
+		}
+		for _, ref := range absent.Losses {
+			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)
+		}
+	}
+	return nil
 }

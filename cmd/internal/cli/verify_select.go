@@ -25,6 +25,9 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		return r, err
 	}
 	e.noteSelected(a, names, refs...)
+	if err := e.noteAbsent(a, names); err != nil {
+		return r, err
+	}
 	var periods map[store.Ref]verify.Period
 	if hasPeriod {
 		f, err = f.onDayOf(names)

@@ -156,6 +156,9 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	sealed := must(store.Open(dir, store.Options{}))
 	defer sealed.Close()
 	check(sealed)
+	if got := fmt.Sprint(must(AbsentOn(sealed, now, "2026-03-12"))); got != "{2026-03-12 [c] []}" {
+		t.Errorf("a day without recordings: got %s", got)
+	}
 
 	// Heartbeats do not move "yesterday", but their loss is added to it.
 	stray := begin("STRAY")
@@ -187,4 +190,22 @@ func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *test
 	defer a.Close()
 	equal(t, "yesterday", must(SelectWholeDays(a, now, "yesterday")), "[c/OLD]")
 	equal(t, "today", must(SelectWholeDays(a, now, "2026-03-11")), "[c/NEW]")
+}
+
+func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
+	a := must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	defer a.Close()
+	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
+	for days, session := range []string{"LOSS", "NEXT", "LAST"} {
+		r := must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
+		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(now.AddDate(0, 0, days))}))
+		if session == "LOSS" {
+			r.Expect(9)
+		}
+		must(0, r.Close())
+	}
+	must(0, a.Flush(t.Context()))
+	for name, want := range map[string]string{"2026-03-10": "[]", "2026-03-11": "[c/LOSS]", "2026-03-12": "[]", "NEXT": "[]"} {
+		equal(t, name, must(AbsentOn(a, now, name)).Losses, want)
+	}
 }

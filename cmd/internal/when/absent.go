@@ -1,0 +1,54 @@
+package when
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// Absent is what a day may lack, although none of its recordings shows a loss.
+type Absent struct {
+	Day      string
+	Channels []string    // have an earlier recording, but none on the day
+	Losses   []store.Ref // are the last of their channel before the day, and end with a hole
+}
+
+// AbsentOn describes the day that a date or "yesterday" means. Other names give the zero value.
+// An archive cannot tell a holiday from a capture that was down, and not each hole has a time.
+func AbsentOn(a *store.Archive, now time.Time, name string) (Absent, error) {
+	day, err := DayOf(a, now, name)
+	if err != nil || day == "" {
+		return Absent{}, err
+	}
+	s := selector{archive: a, now: now, wholeDays: true}
+	infos, err := s.ofChannel(name)
+	if err != nil {
+		return Absent{}, err
+	}
+	hasDay := map[string]bool{}
+	before := map[string]store.Info{}
+	for _, info := range s.timed(infos, day) {
+		other, hasOther := before[info.Channel]
+		switch {
+		case info.LineCopy || dayIn(now.Location(), info.FirstTime) > day:
+		case dayIn(now.Location(), info.LastTime) >= day:
+			hasDay[info.Channel] = true
+		case !hasOther || info.LastTime.After(*other.LastTime):
+			before[info.Channel] = info
+		}
+	}
+	absent := Absent{Day: day}
+	for _, channel := range slices.Sorted(maps.Keys(before)) {
+		if !hasDay[channel] {
+			absent.Channels = append(absent.Channels, channel)
+		}
+		last := before[channel]
+		holes := a.Loaded(last.Ref()).Holes()
+		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
+			absent.Losses = append(absent.Losses, last.Ref())
+		}
+	}
+	return absent, nil
+}
