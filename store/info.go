@@ -28,7 +28,7 @@ func (v *View) Info() Info {
 		Messages: l.Held.Count(), PrunedMessages: l.Pruned.Count(), Segments: len(h.segments),
 		NeverRecorded: uint64(max(l.Origin(), 1) - 1), Hold: hold, SupersededBy: l.SupersededBy,
 		Doubts: l.Remaining(h.isWritten()), HasEnd: l.Ended(), Unsynced: l.Reach(&l.Synced) < l.Next(),
-		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy,
+		Feed: cmp.Or(l.Feed.Name, moldcast.DefaultFeed), Unit: l.Feed.Unit, LineCopy: l.Feed.LineCopy, Provenance: l.Provenance,
 	}
 	if h.writtenElsewhere && len(h.runs) > 0 {
 		if newest := h.runs[len(h.runs)-1]; newest.journal.Number > v.lastSegment.Load() {

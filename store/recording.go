@@ -421,6 +421,11 @@ func (r *Recording) SetCurrent(current bool) {
 	r.update(func(l *ledger.Ledger) bool { return set(&l.NotCurrent, !current) })
 }
 
+// SetProvenance records who has sent the recording.
+func (r *Recording) SetProvenance(p moldcast.Provenance) {
+	r.update(func(l *ledger.Ledger) bool { return set(&l.Provenance, p) })
+}
+
 // Captured records the counters of a capture as a JSON document of at most
 // 64 KiB. A later call with the same beginning replaces them.
 func (r *Recording) Captured(began, until moldcast.Stamp, stats []byte) {

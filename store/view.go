@@ -70,6 +70,8 @@ type Activity struct {
 	Superseded bool           // another take answers for its name; see Recording.SetCurrent
 	FirstTime  moldcast.Stamp // time of the oldest message, or 0
 	LastTime   moldcast.Stamp // time of the newest message, or 0
+	Blank      bool           // nothing at all is stored yet, not even its Provenance
+	moldcast.Provenance
 }
 
 // Activity reports whether the recording is written, and how recent it is.
@@ -80,7 +82,8 @@ func (v *View) Activity() Activity {
 	local := h.recording != nil
 	return Activity{
 		Local: local, Writing: local || h.writtenElsewhere, Superseded: h.ledger.NotCurrent,
-		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To,
+		FirstTime: h.ledger.Bounds.From, LastTime: h.ledger.Bounds.To, Provenance: h.ledger.Provenance,
+		Blank: h.ledger.Revision == 0 && h.ledger.Limit() == 0,
 	}
 }
 

@@ -146,6 +146,7 @@ read_history() {
       : >"$tmp/excused"
       widen "$range"
       [ "$verdict" != complete ] || was_complete=yes
+      case $text in *', sent by the stranger '*) whose=' (stranger)' ;; *) whose='' ;; esac
       [ -z "$lists_messages" ] || note_delay "$(seconds_of "${text#*Z to }")" "$listed_at"
       ;;
     pruned) [ "$verdict" = complete ] || printf '%s\n' "$files.bin" "$files.times" >>"$tmp/excused" ;;
@@ -250,7 +251,7 @@ while read -r recording <&3; do
     add_limit "the numbers of $recording are too large, so it is NOT PROVED"
     verdict=unproved
   fi
-  say "$verdict" >>"$tmp/verdicts"
+  say "$verdict$whose" >>"$tmp/verdicts"
 done 3<"$tmp/wanted"
 
 # Step 3: the result says what was not checked.

@@ -125,6 +125,9 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	if info.Earliest != nil {
 		words = append(words, info.Earliest.UTC().Format(time.RFC3339)+" to "+info.Latest.UTC().Format(time.RFC3339))
 	}
+	if info.Stranger {
+		words = append(words, "sent by the stranger "+info.Sender.String())
+	}
 	if info.NeverRecorded > 0 {
 		words = append(words, "joined late")
 	}

@@ -20,10 +20,17 @@ type Ref struct {
 	Take    int
 }
 
-// String returns CHANNEL/SESSION, with @TAKE unless the take is 1.
+// String returns CHANNEL/SESSION, with @TAKE unless the take is 1. A session that is named
+// like a time always has its take, because commands would read the name as that time.
 func (r Ref) String() string {
-	return strings.TrimSuffix(fmt.Sprintf("%s/%v@%d", r.Channel, r.Session, r.Take), "@1")
+	name := fmt.Sprintf("%s/%v@%d", r.Channel, r.Session, r.Take)
+	if timePattern.MatchString(r.Session.String()) {
+		return name
+	}
+	return strings.TrimSuffix(name, "@1")
 }
+
+var timePattern = regexp.MustCompile(`^(latest|yesterday|\d{4}-\d\d-\d\d)$`)
 
 // Dir returns the directory of the recording below the root.
 func (r Ref) Dir() string {

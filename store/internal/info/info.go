@@ -62,6 +62,7 @@ type Info struct {
 	Feed     string `json:"feed"`           // the name of the framing
 	Unit     uint32 `json:"unit,omitempty"` // see moldcast.Feed
 	LineCopy bool   `json:"line_copy,omitempty"`
+	moldcast.Provenance
 
 	// Unsequenced counts the stored packets whose messages have no numbers, once for
 	// each line. UnsequencedLost counts those that were refused or found damaged.

@@ -74,6 +74,8 @@ type Facts struct {
 	Doubts       Doubts        `json:"doubts,omitempty"`
 
 	RefusedTime moldcast.Stamp `json:"refused_time,omitempty"` // of the last message that the disk could not take
+
+	Provenance moldcast.Provenance `json:"provenance,omitzero"`
 }
 
 // Join adds what another copy knows about the same take. It never narrows the bounds.
@@ -86,6 +88,7 @@ func (f *Facts) Join(o Facts) {
 	f.Doubts = f.Doubts.Join(o.Doubts)
 	f.SupersededBy = cmp.Or(f.SupersededBy, o.SupersededBy)
 	f.Feed = cmp.Or(f.Feed, o.Feed)
+	f.Provenance = cmp.Or(f.Provenance, o.Provenance)
 	f.NotCurrent = f.NotCurrent || o.NotCurrent
 	if f.Groups == nil {
 		f.Groups = o.Groups
