@@ -26,7 +26,9 @@ const (
 	ReasonLineSilent = "line_silent" // One line is silent for three heartbeat intervals.
 	ReasonNoPackets  = "no_packets"  // All lines are silent.
 
-	ReasonLineConflict = "line_conflict" // One line carries other messages than the lines that are used.
+	ReasonLineConflict = "line_conflict"  // One line carries other messages than the lines that are used.
+	ReasonStranger     = "unknown_sender" // A stranger has sent packets within the last 10 s.
+	ReasonSessionLimit = "session_limit"  // A session is not recorded, because too many are alive.
 )
 
 // Degradation is one reason why a channel is degraded now.
@@ -94,6 +96,10 @@ type health struct {
 	conflicts               [MaxLines]condition
 	failing                 bool // as logged last
 
+	stranger, sessionLimit condition
+	lastStranger           arbiter.Sighting
+	strangerAt             moldcast.Instant // when lastStranger was noticed
+
 	warned   arbiter.Counters // at the last warning about counters
 	warnedAt moldcast.Instant
 }
@@ -101,12 +107,13 @@ type health struct {
 // watchGaps runs after every batch, so that it also counts short gaps.
 func (c *Channel) watchGaps(now moldcast.Instant) {
 	open := false
+	gate := c.receiver.Gate
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.Undecided())
+			rec.noteUndecided(t.Undecided() || gate != nil && gate.Undecided(t))
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {
@@ -134,7 +141,19 @@ func (c *Channel) watch(now moldcast.Instant) {
 	}
 	c.watchLines(now)
 	c.watchConflicts(now)
+	c.watchStrangers(now)
+	c.watchSessionLimit(now)
 	c.watchCounters(now)
+}
+
+const sessionLimitText = "too many sessions are alive, so another one is not recorded; name the right ones with --session"
+
+func (c *Channel) watchSessionLimit(now moldcast.Instant) {
+	limit, fullAt := &c.health.sessionLimit, c.receiver.Arbiter.FullAt
+	limit.set(now, fullAt != 0 && now.Sub(fullAt) < warnEvery, now)
+	if limit.shouldLog(now) {
+		c.log.Error("degraded: "+sessionLimitText, "reason", ReasonSessionLimit)
+	}
 }
 
 func (c *Channel) watchLines(now moldcast.Instant) {
@@ -201,7 +220,7 @@ func (c *Channel) watchCounters(now moldcast.Instant) {
 		c.log.Error("messages were dropped; they are requested when the disk has caught up", "queue_dropped", n.QueueDropped)
 		h.warnedAt = now
 	}
-	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 {
+	if n.WrongSession > h.warned.WrongSession && n.Packets == 0 && !h.stranger.on {
 		c.log.Warn("packets arrive, but none is recorded; check --session and the source= of each line", "wrong_session", n.WrongSession)
 		h.warnedAt = now
 	}
@@ -257,4 +276,6 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	for i := range h.lines {
 		add(&h.conflicts[i], ReasonLineConflict, moldcast.LineName(i), "line "+moldcast.LineName(i)+" carries other messages than another line")
 	}
+	add(&h.stranger, ReasonStranger, moldcast.LineName(h.lastStranger.Line), c.describeStranger())
+	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
 }

@@ -71,6 +71,21 @@ func (s *sink) place(unit uint32) (channel string, f moldcast.Feed) {
 	return s.feed.Channel(s.channel.Name(), unit), moldcast.Feed{Name: s.feed.Name, Unit: unit, LineCopy: s == s.channel.copies}
 }
 
+func (s *sink) isOfStrangers() bool { return s == s.channel.strangers }
+
+// sinks returns the sinks whose recordings can pass from one to the other.
+func (c *Channel) sinks() []*sink {
+	return slices.DeleteFunc([]*sink{c.sink, c.strangers}, func(s *sink) bool { return s == nil })
+}
+
+// closed lists the recordings that are closed, or are being closed.
+func (c *Channel) closed() (list []*recording) {
+	for _, s := range c.sinks() {
+		list = append(list, s.closed...)
+	}
+	return list
+}
+
 // Load works in the background, because it may have to scan a whole journal.
 func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if s.feed.Counts == feed.CountsArrivals {
@@ -80,7 +95,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if result == nil {
 		result = make(chan loaded, 1)
 		s.loads[id] = result
-		closing := slices.Clone(s.closed)
+		closing := s.channel.closed()
 		s.background.Go(func() {
 			result <- s.load(id, closing)
 			s.channel.inbox.Kick()
@@ -95,8 +110,9 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if l.rec == nil {
 		return nil, l.err
 	}
-	s.channel.acks.follow(l.rec)
-	return []arbiter.Stored{{Recording: s.wrap(l.rec, id, l.held), Session: l.rec.Ref().Session, Held: l.held}}, nil
+	r := s.wrap(l.rec, id, l.held)
+	r.acknowledge()
+	return []arbiter.Stored{{Recording: r, Session: l.rec.Ref().Session, Held: l.held}}, nil
 }
 
 // loading reports whether a call of Load still waits for the disk.
@@ -110,39 +126,83 @@ func (s *sink) loading() bool {
 }
 
 func (s *sink) load(id arbiter.ID, closing []*recording) loaded {
-	channel, f := s.place(id.Unit)
+	channel, _ := s.place(id.Unit)
 	for _, r := range closing {
 		if r.Ref().Channel == channel && (r.Ref().Session == id.Session || s.feed.Dated()) {
 			<-r.released
 		}
 	}
-	ref, err := CurrentTake(s.archive, channel, id.Session)
-	if s.feed.Dated() && ref.Take == 0 && err == nil {
-		ref, err = newestTake(s.archive, channel, f) // The session may have begun on an earlier day.
+	c, err := s.choose(id)
+	if err == nil && c.replaces != nil {
+		err = s.retire(c.replaces.Ref())
 	}
-	if err != nil || ref.Take == 0 {
+	if err != nil || c.take == nil {
 		return loaded{err: err}
 	}
-	rec, err := s.archive.Record(ref)
+	rec, err := s.archive.Record(c.take.Ref())
 	if err != nil {
 		return loaded{err: err}
+	}
+	isPromoted := c.take.Activity().Stranger && !c.stranger
+	if isPromoted {
+		rec.SetProvenance(provenanceOf(id.Sender, false))
+	}
+	if isPromoted || c.replaces != nil {
+		rec.SetCurrent(true)
 	}
 	return loaded{rec: rec, held: rec.Held()}
 }
 
+// retire makes a stored take stop answering for its session name.
+func (s *sink) retire(ref store.Ref) error {
+	rec, err := s.archive.Record(ref)
+	if err != nil {
+		return err
+	}
+	rec.SetCurrent(false)
+	return rec.Close()
+}
+
+func provenanceOf(s moldcast.LineSender, stranger bool) moldcast.Provenance {
+	if stranger || s.IsSubstitute() {
+		return moldcast.Provenance{Sender: s.Addr, Stranger: stranger}
+	}
+	return moldcast.Provenance{}
+}
+
 func (s *sink) Create(id arbiter.ID, cause string) (arbiter.Recording, error) {
-	channel, _ := s.place(id.Unit)
 	s.channel.creating.Store(true)
-	rec, err := s.archive.RecordNew(channel, id.Session)
+	rec, err := s.create(id)
 	s.channel.creating.Store(false)
 	s.noteOpen(err)
 	if err != nil {
 		return nil, err
 	}
 	if cause != "" && rec.Ref().Take > 1 {
-		s.channel.log.Warn("NEW TAKE: the session name is used again, so a new recording begins", "session", id.Session, "take", rec.Ref().Take, "why", cause)
+		s.logOf(rec).Warn("NEW TAKE: the session name is used again, so a new recording begins", "why", cause)
 	}
 	return s.wrap(rec, id, moldcast.Held{}), nil
+}
+
+func (s *sink) create(id arbiter.ID) (*store.Recording, error) {
+	channel, _ := s.place(id.Unit)
+	apart, err := s.keepsApart(id)
+	if err != nil {
+		return nil, err
+	}
+	rec, err := s.archive.RecordNew(channel, id.Session)
+	if err == nil {
+		rec.SetProvenance(provenanceOf(id.Sender, apart))
+	}
+	return rec, err
+}
+
+// logOf returns the log of a recording. Strangers must not be able to fill it.
+func (s *sink) logOf(rec *store.Recording) *slog.Logger {
+	if s.isOfStrangers() {
+		return slog.New(slog.DiscardHandler)
+	}
+	return s.channel.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
 }
 
 func (s *sink) noteOpen(err error) {
@@ -157,10 +217,13 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 	rec.Lines(c.Lines())
 	_, f := s.place(id.Unit)
 	rec.Feed(f)
-	log := c.log.With("session", rec.Ref().Session, "take", rec.Ref().Take)
+	for _, other := range c.sinks() {
+		other.closed = slices.DeleteFunc(other.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
+	}
+	log := s.logOf(rec)
 	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
 	r := &recording{
-		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended,
+		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended, provenance: rec.View().Activity().Provenance,
 		began: c.clock.Wall(), released: make(chan struct{}),
 		statsAt: c.clock.Now().Add(-statsEvery), // The first statistics are due at once, because they mark a restart.
 	}
@@ -189,6 +252,7 @@ type recording struct {
 	log      *slog.Logger
 	released chan struct{} // is closed when the archive has closed it
 
+	provenance      moldcast.Provenance
 	ended, replaced bool
 	undecided       bool           // see noteUndecided
 	unreported      moldcast.Stamp // of the oldest join that is not reported yet, or 0
@@ -244,9 +308,23 @@ func (r *recording) Withdraw() {
 func (r *recording) SetCurrent(current bool) {
 	r.Recording.SetCurrent(current)
 	r.replaced = !current
-	if current && r.sink == r.sink.channel.sink {
-		r.sink.channel.acks.follow(r.Recording)
+	if current {
+		r.acknowledge()
 	}
+}
+
+// acknowledge makes the acknowledgements follow r, if it is the venue's.
+func (r *recording) acknowledge() {
+	if c := r.sink.channel; r.sink == c.sink && !r.provenance.Stranger {
+		c.acks.follow(r.Recording)
+	}
+}
+
+func (r *recording) Provenance() moldcast.Provenance { return r.provenance }
+
+func (r *recording) SetProvenance(p moldcast.Provenance) {
+	r.provenance = p
+	r.Recording.SetProvenance(p)
 }
 
 func (r *recording) Lose(lost moldcast.Range) {
@@ -292,7 +370,7 @@ func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) str
 // Close works in the background, because it waits for a sync.
 func (r *recording) Close(t, next *arbiter.Take) {
 	s := r.sink
-	if next != nil {
+	if next != nil && !recordingOf(next).provenance.Stranger {
 		r.replaced = true
 		r.Supersede(recordingOf(next).Ref().String())
 		if !r.ended && next.Session() != t.Session() && !s.feed.Dated() {
@@ -303,7 +381,6 @@ func (r *recording) Close(t, next *arbiter.Take) {
 	r.noteUndecided(false)
 	r.reportJoins()
 	r.storeStats(t)
-	s.closed = slices.DeleteFunc(s.closed, func(o *recording) bool { return o.Ref() == r.Ref() })
 	s.closed = append(s.closed[max(0, len(s.closed)+1-maxClosed):], r)
 	s.background.Go(func() {
 		defer close(r.released)

@@ -3,6 +3,7 @@ package capture
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -41,8 +42,19 @@ type Status struct {
 	// LineCopies are the recordings of Config.RecordLines. The counters do not include them.
 	LineCopies []SessionStatus `json:"line_copies,omitempty"`
 
+	// Senders are the addresses that count as the venue. Strangers are the recordings of all others.
+	Senders   []SenderStatus  `json:"senders,omitempty"`
+	Strangers []SessionStatus `json:"strangers,omitempty"`
+
 	// Measured has the histograms behind Lines and Repair.
 	Measured *arbiter.Stats `json:"-"`
+}
+
+// SenderStatus describes a known sender or a substitute.
+type SenderStatus struct {
+	Addr            netip.Addr `json:"addr"`
+	Line            string     `json:"line"`
+	SubstituteSince *time.Time `json:"substitute_since,omitempty"`
 }
 
 // Verdicts count what became of the messages. WrongSession counts datagrams.
@@ -128,6 +140,7 @@ type SessionStatus struct {
 	Lost     uint64         `json:"lost,omitempty"`
 	LastLost *moldcast.Hole `json:"last_lost,omitempty"` // the highest of those holes
 
+	moldcast.Provenance
 	view *store.View
 }
 
@@ -205,8 +218,10 @@ func (s *Status) becomeStopped(err error) {
 // withCounts adds the segments and holes of each take. They still change after Run,
 // and counting very many holes in the loop of the channel would delay its packets.
 func (s Status) withCounts() Status {
-	s.Sessions, s.LineCopies = slices.Clone(s.Sessions), slices.Clone(s.LineCopies)
-	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies} {
+	s.Sessions = slices.Clone(s.Sessions)
+	s.LineCopies = slices.Clone(s.LineCopies)
+	s.Strangers = slices.Clone(s.Strangers)
+	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies, s.Strangers} {
 		for i := range list {
 			list[i].count()
 		}
@@ -245,6 +260,9 @@ func (c *Channel) status() Status {
 	if c.copies != nil {
 		st.LineCopies = c.copies.sessions(c.receiver.LineCopies, now)
 	}
+	if c.receiver.Gate != nil {
+		c.addSenders(&st, now)
+	}
 	n := &arb.Counters
 	st.Verdicts = Verdicts{
 		InOrder: n.Messages - n.Early - n.Late, Early: n.Early, Fill: n.Late - min(n.Late, n.Stale), Stale: n.Stale,
@@ -265,6 +283,23 @@ func (c *Channel) status() Status {
 	}
 	c.addHealth(&st, now)
 	return st
+}
+
+// addSenders adds what the gate knows. A substitute's takes may have become a stranger's.
+func (c *Channel) addSenders(st *Status, now moldcast.Instant) {
+	gate := c.receiver.Gate
+	for _, s := range gate.Senders() {
+		st.Senders = append(st.Senders, SenderStatus{s.Addr, moldcast.LineName(s.Line), s.Since.TimeOrNil()})
+	}
+	all := append(st.Sessions, c.strangers.sessions(gate.Strangers, now)...)
+	st.Sessions = []SessionStatus{}
+	for _, s := range all {
+		if s.Stranger {
+			st.Strangers = append(st.Strangers, s)
+		} else {
+			st.Sessions = append(st.Sessions, s)
+		}
+	}
 }
 
 // lineStatus also extends measured to the lines that have delivered nothing.
@@ -291,13 +326,13 @@ func (s *sink) sessions(arb *arbiter.Arbiter, now moldcast.Instant) []SessionSta
 		st := rec.status()
 		st.LagSeconds = rec.lag.age(now, st.DurableSeq).Seconds()
 		st.Timing = &Timing{t.SettleTime().Seconds(), t.Gaps().RoundTrip().Seconds()}
-		list = append(slices.DeleteFunc(list, func(closed SessionStatus) bool { return closed.view == st.view }), st)
+		list = append(list, st)
 	}
 	return list
 }
 
 func (r *recording) status() SessionStatus {
-	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", view: r.View()}
+	st := SessionStatus{Channel: r.Ref().Channel, Session: r.Ref().Session, Take: r.Ref().Take, State: "live", Provenance: r.provenance, view: r.View()}
 	if r.ended || r.replaced {
 		st.State = StateEnded
 	}

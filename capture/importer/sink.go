@@ -79,6 +79,10 @@ func (s sink) load(id arbiter.ID) (stored []arbiter.Stored, err error) {
 		return nil, err
 	}
 	refs, err := s.takes(id)
+	refs = slices.DeleteFunc(refs, func(ref store.Ref) bool {
+		v, err := im.archive.View(ref) // Record reports the error.
+		return err == nil && v.Activity().Stranger
+	})
 	if err != nil || len(refs) == 0 {
 		return nil, err
 	}

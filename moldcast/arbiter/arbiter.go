@@ -29,6 +29,9 @@ type Arbiter struct {
 	// SourceUnchecked is the last Answer.Unchecked that was not empty.
 	SourceUnchecked moldcast.Range
 
+	// FullAt is when a session was last refused because too many are alive, or 0.
+	FullAt moldcast.Instant
+
 	cfg  Config
 	sink Sink
 	now  moldcast.Instant // of the call in progress
@@ -41,6 +44,10 @@ type Arbiter struct {
 	nextReview  moldcast.Instant
 	closed      Stats // of closed takes
 	sawEnd      bool
+
+	// A Gate sets these.
+	mayCreate func(first *Packet) bool // is asked before each new take
+	bySender  bool                     // each address has its own sessions
 }
 
 // A session is everything that arrives under one name and unit. In a dated feed
@@ -53,6 +60,7 @@ type session struct {
 	early            queue
 	admitted, loaded bool
 	retryAt          moldcast.Instant // after an error of the sink
+	createFailed     bool             // The next take is then a retry, which mayCreate must not count.
 
 	takes   []*Take // oldest first
 	current *Take
@@ -66,7 +74,11 @@ type session struct {
 func New(cfg Config, sink Sink) *Arbiter {
 	cfg.Heartbeat = cmp.Or(cfg.Heartbeat, time.Second)
 	cfg.Gap.EnsureDefaults()
-	return &Arbiter{cfg: cfg, sink: sink, newSessions: rate.NewLimiter(rate.Every(time.Hour/freeSessions), freeSessions)}
+	return &Arbiter{cfg: cfg, sink: sink, newSessions: newSessionLimit()}
+}
+
+func newSessionLimit() *rate.Limiter {
+	return rate.NewLimiter(rate.Every(time.Hour/freeSessions), freeSessions)
 }
 
 // Silence is the time after which a sender counts as silent.
@@ -82,7 +94,11 @@ func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	a.now = now
-	s := a.session(p.id())
+	id := p.id()
+	if a.bySender {
+		id.Sender.Addr = p.Sender.Addr()
+	}
+	s := a.session(id)
 	switch {
 	case s == nil:
 		a.Counters.WrongSession++
@@ -95,7 +111,7 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	}
 }
 
-func (p *Packet) id() ID { return ID{p.Session, p.Unit} }
+func (p *Packet) id() ID { return ID{Session: p.Session, Unit: p.Unit} }
 
 // named returns the session that requests and answers mean by a name, or nil.
 func (a *Arbiter) named(name moldcast.Session) *session {
@@ -122,8 +138,7 @@ func (a *Arbiter) find(id ID) *session {
 func (a *Arbiter) session(id ID) *session {
 	s := a.find(id)
 	if s == nil {
-		wanted := len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, id.Session)
-		if !wanted || !a.makeRoom() {
+		if !a.wants(id.Session) || !a.makeRoom() {
 			return nil
 		}
 		s = &session{id: id}
@@ -131,6 +146,16 @@ func (a *Arbiter) session(id ID) *session {
 	}
 	s.active = a.now
 	return s
+}
+
+func (a *Arbiter) wants(name moldcast.Session) bool {
+	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
+}
+
+// isLoading reports whether the packets of a session wait for the sink.
+func (a *Arbiter) isLoading(id ID) bool {
+	s := a.find(id)
+	return s != nil && s.admitted && !s.loaded
 }
 
 // makeRoom frees a place in a full table. It never removes a live recording.
@@ -141,6 +166,9 @@ func (a *Arbiter) makeRoom() bool {
 	i := slices.IndexFunc(a.sessions, func(s *session) bool { return !s.admitted && len(s.early.packets) < 2 })
 	if i < 0 {
 		i = slices.IndexFunc(a.sessions, func(s *session) bool { return !s.admitted || s.loaded && !a.recent(s.active) })
+	}
+	if i < 0 || !a.sessions[i].admitted {
+		a.FullAt = a.now
 	}
 	if i >= 0 {
 		a.closeSession(a.sessions[i])
@@ -173,9 +201,9 @@ func (a *Arbiter) load(s *session) {
 	}
 	id := s.id
 	if len(s.early.packets) > 0 {
-		id = a.idAt(s, s.early.packets[0].Stamp)
+		id = a.idOf(s, &s.early.packets[0].Packet)
 	} else if len(s.answers) > 0 {
-		id = a.idAt(s, s.answers[0].Stamp)
+		id = a.idOf(s, &s.answers[0])
 	}
 	stored, err := a.sink.Load(id)
 	switch err {
@@ -183,6 +211,7 @@ func (a *Arbiter) load(s *session) {
 		for _, st := range stored {
 			s.current = a.newTake(s, st.Recording, cmp.Or(st.Session, id.Session))
 			s.current.resume(st.Held)
+			s.current.chosenFor = id.Sender.Addr
 			s.current.history = st.History
 			s.current.lowestStamp = st.History.From
 		}

@@ -36,7 +36,7 @@ type Config struct {
 
 	// Unchecked, if set, receives each unchecked join before the messages behind it are
 	// stored. Proved receives the same reason and range when the join has ended.
-	// Without Proved, no proofs are requested.
+	// Without Proved, no proofs are requested. Unchecked also receives the losses that a Gate causes.
 	Unchecked, Proved func(Recording, moldcast.Doubt)
 }
 
@@ -49,7 +49,8 @@ type Packet struct {
 	Age    time.Duration  // how long it has waited since then
 	Origin *Origin        // nil unless it is from a file
 
-	proved bool // it has waited in a run, and a comparison has shown that it belongs to its take
+	from   moldcast.LineSender // is set by a Gate
+	proved bool                // it has waited in a run, and a comparison has shown that it belongs to its take
 }
 
 // Errors with which a Sink controls the Arbiter. After any other error the
@@ -64,6 +65,10 @@ var (
 type ID struct {
 	Session moldcast.Session
 	Unit    uint32 // see feed.Packet
+
+	// Behind a Gate, these describe the packet that causes the call of the Sink.
+	Sender moldcast.LineSender
+	First  moldcast.Seq
 }
 
 // Sink provides the recordings. No method of a Sink or Recording may change the
@@ -145,7 +150,7 @@ func MatchOf(same, different int) Match {
 }
 
 // Counters of a channel only grow. Once it is judged, every datagram counts in
-// one of Packets, Malformed, Implausible and WrongSession.
+// one of Packets, Malformed, Implausible, WrongSession and StrangerPackets.
 // Each field with a help tag is also a metric.
 type Counters struct {
 	Packets    uint64 `json:"packets" help:"Packets received from lines and request servers, including heartbeats."`
@@ -153,15 +158,16 @@ type Counters struct {
 	Bytes      uint64 `json:"bytes" help:"Payload bytes of the stored messages."`
 	Duplicates uint64 `json:"duplicates" help:"Messages that were received again, usually from the other line."`
 	gap.Counters
-	QueueDropped   uint64 `json:"queue_dropped" help:"Messages or packets dropped because a queue was full."`
-	KernelDropped  uint64 `json:"kernel_dropped" help:"Packets that the kernel dropped because a receive buffer was full."`
-	Malformed      uint64 `json:"malformed" help:"Packets that could not be parsed."`
-	Implausible    uint64 `json:"implausible" help:"Packets ignored because no other packet confirmed their sequence numbers."`
-	Conflicts      uint64 `json:"conflicts" help:"Messages in packets that contradict stored messages."`
-	WrongSession   uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
-	NaksSent       uint64 `json:"naks_sent" help:"Retransmission requests sent."`
-	Streamed       uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
-	UncheckedJoins uint64 `json:"unchecked_joins" help:"Places where nothing showed that the messages belong to one take, including those that were proved later."`
+	QueueDropped    uint64 `json:"queue_dropped" help:"Messages or packets dropped because a queue was full."`
+	KernelDropped   uint64 `json:"kernel_dropped" help:"Packets that the kernel dropped because a receive buffer was full."`
+	Malformed       uint64 `json:"malformed" help:"Packets that could not be parsed."`
+	Implausible     uint64 `json:"implausible" help:"Packets ignored because no other packet confirmed their sequence numbers."`
+	Conflicts       uint64 `json:"conflicts" help:"Messages in packets that contradict stored messages."`
+	WrongSession    uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
+	StrangerPackets uint64 `json:"stranger_packets" help:"Packets of unknown senders that were recorded apart, or only repeated the venue."`
+	NaksSent        uint64 `json:"naks_sent" help:"Retransmission requests sent."`
+	Streamed        uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
+	UncheckedJoins  uint64 `json:"unchecked_joins" help:"Places where nothing showed that the messages belong to one take, including those that were proved later."`
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

@@ -387,7 +387,7 @@ func (a *Arbiter) move(snd *sender, t *Take) {
 // beginTake creates a take for the run of snd.
 func (a *Arbiter) beginTake(snd *sender, cause string) {
 	s, r := snd.session, snd.run
-	switch t, err := a.createTake(s, r.packets[0].Stamp, cause); err {
+	switch t, err := a.createTake(s, &r.packets[0].Packet, cause); err {
 	case nil:
 		if r.reset {
 			t.floor = 0 // No lower numbers exist, so they are not requested.
@@ -405,8 +405,8 @@ func (a *Arbiter) beginTake(snd *sender, cause string) {
 
 var errTooManyTakes = errors.New("too many takes are open")
 
-// createTake adds an empty take whose first packet arrived at the given time.
-func (a *Arbiter) createTake(s *session, began moldcast.Stamp, cause string) (*Take, error) {
+// createTake adds an empty take for its first packet.
+func (a *Arbiter) createTake(s *session, first *Packet, cause string) (*Take, error) {
 	if len(s.takes) >= maxTakes && !a.cfg.Offline {
 		i := slices.IndexFunc(s.takes, (*Take).unused)
 		if i < 0 {
@@ -414,14 +414,19 @@ func (a *Arbiter) createTake(s *session, began moldcast.Stamp, cause string) (*T
 		}
 		a.closeTake(s.takes[i])
 	}
-	id := a.idAt(s, began)
+	if a.mayCreate != nil && !s.createFailed && !a.mayCreate(first) {
+		return nil, ErrUnwanted
+	}
+	id := a.idOf(s, first)
 	rec, err := a.sink.Create(id, cause)
+	s.createFailed = err != nil
 	if err != nil {
 		return nil, err
 	}
 	s.distrust()
 	t := a.newTake(s, rec, id.Session)
 	t.floor = a.cfg.From
+	t.creator = first.from.Addr
 	if s.current == nil {
 		s.current = t
 	}

@@ -65,6 +65,23 @@
 // A file from before the roll-over cannot join a take that began after it.
 // Packets without a number are stored as marks, from each line.
 //
+// # Strangers
+//
+// A capture puts a [Gate] before its Arbiter, so that only members reach it (gate.go,
+// members.go). A member is a known sender of a line, or a substitute for it. The first
+// sender of a new channel is known, and so is one that the operator names.
+//
+// The packets of any other address wait in a flow (flows.go). If a member of the line
+// sends afterwards, they are a stranger's. A second Arbiter then records them apart,
+// within a bounded share (share.go). Copies of the venue's packets are only counted.
+// If the members stay silent for 2.5 heartbeat intervals, the address becomes a substitute,
+// and its waiting packets are judged as above. While the venue is alive on another line,
+// it must also repeat one of its packets.
+//
+// A substitute never continues or replaces a take that had ended before it came. It is a
+// stranger again when the sender before it returns, or when it begins too many takes.
+// After [Probation] it is known.
+//
 // # Limits
 //
 // MoldUDP64 has no authentication. A packet with the sender's address and with

@@ -20,7 +20,7 @@ const (
 	nearPackets    = 4                      // this many packets in a row may be lost by chance
 	maxDelay       = 100 * time.Millisecond // of a packet that is only out of order
 	maxEqual       = 8 << 20                // bytes of a run that only repeats stored messages
-	packetCost     = 160                    // bytes of memory beside the messages
+	packetCost     = 240                    // bytes of memory beside the messages
 
 	creditPerPacket, maxCredit = 4, 4096 // requests
 )
@@ -84,6 +84,9 @@ func (p *Packet) clone() Packet {
 	return c
 }
 
+// cost returns the bytes of memory that a copy of p needs.
+func (p *Packet) cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.Datagram) }
+
 // enqueue copies p. If memory is short it keeps only the first packet of a
 // queue, so that the dropped ones become a gap.
 func (a *Arbiter) enqueue(q *queue, p *Packet) {
@@ -91,7 +94,7 @@ func (a *Arbiter) enqueue(q *queue, p *Packet) {
 		a.drop(&waitingPacket{Packet: *p})
 		return
 	}
-	size := packetCost + len(p.Msgs.Framed()) + len(p.Datagram)
+	size := p.cost()
 	q.packets = append(q.packets, &waitingPacket{Packet: p.clone()})
 	q.bytes += size
 	a.waiting += size
@@ -149,12 +152,17 @@ type run struct {
 	probe probe
 }
 
-// goesBack reports whether q is too far below high to be a standby's repetition.
-// The first packets of a restart may be lost, so "from 1" means nearer to 1.
+// goesBack is GoesBack for numbers that may have rolled over.
 func (a *Arbiter) goesBack(q, high moldcast.Seq) bool {
 	if a.cfg.Feed.RollsOver && q > feed.Lap && q < high {
 		q, high = feed.OnWire(q), high-q+feed.OnWire(q)
 	}
+	return GoesBack(q, high)
+}
+
+// GoesBack reports whether q is too far below high to be a standby's repetition.
+// The first packets of a restart may be lost, so "from 1" means nearer to 1.
+func GoesBack(q, high moldcast.Seq) bool {
 	if q >= high {
 		return false
 	}

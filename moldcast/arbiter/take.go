@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -20,6 +21,8 @@ type Take struct {
 	name    moldcast.Session
 	rec     Recording
 	gaps    *gap.Schedule
+
+	creator, chosenFor netip.Addr // the member of a Gate for which it was created, or loaded
 
 	first        moldcast.Seq // where the recording begins
 	floor        moldcast.Seq // nothing below is wanted

@@ -29,12 +29,17 @@ func (a *Arbiter) venue() bool {
 	return a.cfg.Feed.Name != "" && a.cfg.Feed.Name != moldcast.DefaultFeed
 }
 
-// idAt returns the ID under which the Sink stores what begins at a time.
-func (a *Arbiter) idAt(s *session, began moldcast.Stamp) ID {
+// idOf returns the ID under which the Sink stores what begins with p.
+func (a *Arbiter) idOf(s *session, p *Packet) ID {
+	id := s.id
 	if a.cfg.Feed.Dated() {
-		return ID{a.cfg.Feed.DateName(s.id.Unit, began), s.id.Unit}
+		id.Session = a.cfg.Feed.DateName(id.Unit, p.Stamp)
 	}
-	return s.id
+	if p.from.Addr.IsValid() {
+		id.Sender = p.from
+		id.First = p.First
+	}
+	return id
 }
 
 // number converts a sequence to the count of t, which continues after a roll-over.
@@ -212,9 +217,9 @@ func (a *Arbiter) routeUnnumbered(snd *sender, p *Packet) {
 	during := t != nil && p.timed() && t.apart(p) == 0 // A file is imported again.
 	nextDay := t != nil && p.Kind == moldcast.Unsequenced && p.Stamp/day != t.unnumberedStamp/day
 	if t == nil || t.ended && nextDay && !during {
-		if newest := s.newestNamed(a.idAt(s, p.Stamp).Session); newest != nil {
+		if newest := s.newestNamed(a.idOf(s, p).Session); newest != nil {
 			t = newest
-		} else if created, _ := a.createTake(s, p.Stamp, ""); created != nil {
+		} else if created, _ := a.createTake(s, p, ""); created != nil {
 			t = created
 		}
 	}
@@ -278,7 +283,7 @@ func (a *Arbiter) takeOfArrival(s *session, p *Packet) *Take {
 			return t
 		}
 	}
-	t, _ := a.createTake(s, p.Stamp, "")
+	t, _ := a.createTake(s, p, "")
 	return t
 }
 

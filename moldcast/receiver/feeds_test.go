@@ -42,6 +42,9 @@ func (*discarder) Create(arbiter.ID, string) (arbiter.Recording, error) { return
 func (*discarder) Start(moldcast.Seq)                                   {}
 func (*discarder) SetCurrent(bool)                                      {}
 
+func (*discarder) Provenance() (p moldcast.Provenance) { return p }
+func (*discarder) SetProvenance(moldcast.Provenance)   {}
+
 func (*discarder) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match { return arbiter.Same }
 
 func (*discarder) CompareRecent(_ moldcast.Seq, m moldcast.Messages) (same, different int) {
@@ -56,6 +59,7 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
 	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, new(discarder)))
+	r.Gate = arbiter.NewGate(r.cfg.Clock.Now(), r.Arbiter, arbiter.GateConfig{Named: make([]netip.Addr, 2)})
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)

@@ -117,6 +117,7 @@ type source interface {
 // Do and Post.
 type Receiver struct {
 	Arbiter        *arbiter.Arbiter
+	Gate           *arbiter.Gate         // if set before Run, it judges the senders of the lines
 	LineCopies     *arbiter.Arbiter      // nil without Config.LineCopies
 	StreamFailures atomic.Uint64         // connections to peers that failed
 	StreamError    atomic.Pointer[error] // why the last of them failed
@@ -234,7 +235,12 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 		(<-r.calls)()
 	}
 	now = r.cfg.Clock.Now()
+	gateDue := moldcast.Never
+	if r.Gate != nil {
+		gateDue = r.Gate.Poll(now)
+	}
 	requests, next := r.Arbiter.Poll(now)
+	next = min(next, gateDue)
 	for _, req := range requests {
 		r.sources[req.Source].request(req)
 	}
@@ -285,12 +291,19 @@ func (r *Receiver) receiveOnLine(now moldcast.Instant, d *mcast.Datagram) {
 		r.malformed = err
 		return
 	}
-	r.lastPacket[d.Line] = now
 	if r.unitByLine {
 		p.Unit = uint32(d.Line + 1)
 	}
-	if !r.receiveOnGroup(now) {
+	ofVenue := true
+	switch {
+	case r.receiveOnGroup(now):
+	case r.Gate != nil:
+		ofVenue = r.Gate.Offer(now, p)
+	default:
 		r.Arbiter.Offer(now, p)
+	}
+	if ofVenue {
+		r.lastPacket[d.Line] = now
 	}
 }
 
@@ -366,7 +379,7 @@ func (r *Receiver) Do(ctx context.Context, fn func()) bool {
 	}
 }
 
-// LastPacket is when a line last delivered a valid packet, or 0.
+// LastPacket is when a line last delivered a valid packet that is not of a stranger, or 0.
 func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[line] }
 
 // Malformed returns why the last malformed datagram of a line was refused, or nil.

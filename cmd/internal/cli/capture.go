@@ -72,6 +72,8 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
 	case !stopped.Verdict.Sound():
 		return fmt.Errorf("--strict: %s", verdictLine(stopped.Recordings))
+	case len(stopped.Recordings) == 0 && len(stopped.Strangers) > 0:
+		return errors.New("--strict: only strangers were recorded; name the venue with source=ADDR in each line")
 	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
 		return errors.New("--strict: packets were dropped, and nothing was recorded")
 	}
@@ -112,6 +114,9 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	t.Rowf("repaired", "%s in %s, with %s", term.Count(s.MessagesRecovered, "message"), term.Count(s.GapsRecovered, "gap"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
+	if len(s.Strangers) > 0 {
+		t.Rowf("strangers", "%s, which the verdict leaves out; see `moldtape sessions`", term.Count(len(s.Strangers), "recording"))
+	}
 	if !e.cfg.InBucket() {
 		state += ", in the folder " + e.cfg.ArchiveName()
 	}
@@ -120,9 +125,12 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 		t.Row("upload", status.BacklogText(s.Upload, e.zone))
 	}
 	t.Flush()
-	if len(s.Recordings) == 0 {
+	switch {
+	case len(s.Recordings) > 0:
+		fmt.Fprintln(w, verdictLine(s.Recordings))
+	case len(s.Strangers) > 0:
+		fmt.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
+	default:
 		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
-		return
 	}
-	fmt.Fprintln(w, verdictLine(s.Recordings))
 }

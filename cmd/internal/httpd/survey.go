@@ -58,7 +58,8 @@ func tally(archive *store.Archive, channels []string) map[string]*channelTally {
 		isRecent := info.LastTime != nil && time.Since(*info.LastTime) < holesMatterFor
 		isServed := len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 		// A fault can be settled, and it may be all that is left of a recording.
-		if !isRecent && info.Fault == "" || info.LineCopy || !isServed {
+		matters := isRecent && !info.Stranger
+		if !matters && info.Fault == "" || info.LineCopy || !isServed {
 			continue
 		}
 		if tallies[info.Channel] == nil {

@@ -136,6 +136,20 @@ groups:
           summary: 'The lines of {{ $labels.channel }} on {{ $labels.instance }} carry different messages.'
           action: Check that all lines carry the same feed; `moldtape status` names the line that is not used.
 
+      - alert: MoldtapeUnknownSender
+        expr: increase(moldtape_degraded_seconds_total{reason="unknown_sender"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'An unknown address sends on a line of {{ $labels.channel }} on {{ $labels.instance }}.'
+          action: Find the address with `journalctl -u moldtape`, and name the venue with source= in each line.
+
+      - alert: MoldtapeTooManySessions
+        expr: moldtape_degraded{reason="session_limit"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} does not record a session, because too many are alive.'
+          action: Name the right sessions with the key sessions, and let the network drop spoofed addresses.
+
       # The second half finds drops before the first scrape of a process.
       - alert: MoldtapeHostDrops
         expr: >-

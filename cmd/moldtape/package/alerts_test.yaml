@@ -153,6 +153,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldtapeLinesDiffer",instance="lasting"}', value: 1}
 
+  - name: Others send on a line
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_degraded_seconds_total{instance="brief",channel="c",reason="unknown_sender"}', values: 0x25 10x5}
+      - {series: 'moldtape_degraded_seconds_total{instance="old",channel="c",reason="unknown_sender"}', values: 10x30}
+      - {series: 'moldtape_degraded{instance="full",channel="c",reason="session_limit"}', values: 1x30}
+    promql_expr_test:
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeUnknownSender",instance="brief"}', value: 1}
+          - {labels: '{alertname="MoldtapeTooManySessions",instance="full"}', value: 1}
+
   - name: The host drops packets
     interval: 1m
     input_series:

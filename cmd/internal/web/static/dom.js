@@ -79,7 +79,8 @@ export const sum = (list, of) => list.reduce((total, item) => total + (of(item) 
 export const clamp = (x, least, most) => Math.max(least, Math.min(most, x));
 export const range = r => r.first_seq === r.last_seq ? r.first_seq : `${r.first_seq}..${r.last_seq}`;
 export const sentence = text => text.charAt(0).toUpperCase() + text.slice(1).replace(/\.?$/, '. ');
-export const nameOf = (s, channel = s.channel) => `${channel}/${s.session}${s.take > 1 ? `@${s.take}` : ''}`;
+const needsTake = s => s.take > 1 || /^(latest|yesterday|\d{4}-\d\d-\d\d)$/.test(s.session);
+export const nameOf = (s, channel = s.channel) => `${channel}/${s.session}${needsTake(s) ? `@${s.take}` : ''}`;
 
 function scaled(x, units) {
   const [size, unit] = units.findLast(([size]) => x >= size) ?? units[0];

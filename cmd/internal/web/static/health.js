@@ -48,6 +48,10 @@ function degradation(c, r) {
       return problem('warn', 'line silent', text, 'Check the interface and the multicast route of that line.');
     case 'line_conflict':
       return problem('bad', 'lines differ', text, 'Check that all lines carry the same feed.');
+    case 'unknown_sender':
+      return problem('warn', 'unknown sender', text);
+    case 'session_limit':
+      return problem('bad', 'too many sessions', text);
     default:
       return problem('warn', 'no packets', text, 'If the venue is sending, check the interfaces and the groups.');
   }
@@ -60,7 +64,7 @@ const week = 7 * 86400 * 1000;
 // Loading the list also makes the node notice a repair by another process.
 function storedProblems(c, now) {
   const unit = r => r.feed !== 'moldudp64' && !r.line_copy && r.channel.replace(/\.\w+$/, '') === c.channel;
-  const flawed = (archive().data?.recordings ?? []).filter(r => r.verdict !== 'complete' && r.verdict !== 'intact');
+  const flawed = (archive().data?.recordings ?? []).filter(r => !r.stranger && r.verdict !== 'complete' && r.verdict !== 'intact');
   return flawed.filter(r => (r.channel === c.channel || unit(r)) && new Date(now) - new Date(r.last_time ?? now) < week)
     .reverse().flatMap(r => [
       r.fault && faultProblem(r.name, r.fault),

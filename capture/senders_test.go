@@ -1,0 +1,309 @@
+package capture
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/mcast/mcasttest"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+)
+
+// TestSenders plays timelines into a channel with two lines and a real archive. Each line
+// of a script begins with its time. The capture stops after the last event.
+//
+//	T HOST SESSION 1..100 [x] [end]   packets of 10 messages from 10.0.0.HOST; x stands for their content
+//	T HOST SESSION beat=N             heartbeats, one a second
+//	    for=D                         the duration; the default is 1 ms for each packet
+//	    B, size=N                     on line B; with messages of N bytes
+//	    names=N, hosts=N              N sessions at once; from N addresses in turn
+//	T restart [source=HOST] [after=D] the capture stops and starts
+//	T status, T stop
+//
+// With the argument "cboe", SESSION is the unit.
+func TestSenders(t *testing.T) {
+	t.Parallel()
+	datadriven.RunTest(t, "testdata/senders", func(t *testing.T, d *datadriven.TestData) string {
+		return playTimeline(t, d.Input, d.HasArg("cboe"))
+	})
+}
+
+// While the venue is alive, nothing that other addresses send changes its recording.
+func TestStrangersNeverChangeTheVenuesRecording(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(10) {
+		random := testenv.Rand(seed, 34)
+		script := "0s 1 DAY 1..500 for=1s\n1s 1 DAY beat=501 for=4s\n5s 1 DAY 501..1000 end for=2s\n8s stop\n"
+		for range 12 {
+			first := []int{1, 491, 501, 501, 1001, 1 + random.IntN(1100), 1 << 40}[random.IntN(7)]
+			script += fmt.Sprintf("%dms %d %s %d..%d %s for=%dms %s\n", 10+random.IntN(5000), 2+random.IntN(3),
+				[]string{"DAY", "DAY", "TEST"}[random.IntN(3)], first, first+random.IntN(400), []string{"a", "x", "x"}[random.IntN(3)],
+				1+random.IntN(1500), []string{"", "", "end", "names=20", "names=20 hosts=20"}[random.IntN(5)])
+		}
+		got := playTimeline(t, script, false)
+		ofVenue := regexp.MustCompile(`(?m)^test/.*[^)]$`).FindAllString(got, -1)
+		if !slices.Equal(ofVenue, []string{"test/DAY complete a[1..1000] current"}) || strings.Contains(got, "substitute") {
+			t.Fatalf("the script\n%sgives\n%s", script, got)
+		}
+	}
+}
+
+type timeline struct {
+	t       *testing.T
+	cboe    bool
+	clock   *steppedClock
+	network *mcasttest.Network
+	archive *testArchive
+	hosts   map[int]*mcasttest.Endpoint
+	events  []timedEvent
+	channel *Channel
+	stop    func()
+	log     lockedBuffer
+	out     strings.Builder
+}
+
+type timedEvent struct {
+	at  time.Duration
+	run func()
+}
+
+func checked[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func playTimeline(t *testing.T, script string, cboe bool) (result string) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &timeline{t: t, cboe: cboe, archive: newArchive(t), hosts: map[int]*mcasttest.Endpoint{}}
+		l.clock = &steppedClock{SystemClock: mcast.NewClock()}
+		l.network = checked(mcasttest.NewNetwork(mcasttest.Config{Clock: l.clock}))
+		for line := range strings.Lines(script) {
+			l.parse(strings.Fields(line))
+		}
+		slices.SortStableFunc(l.events, func(a, b timedEvent) int { return cmp.Compare(a.at, b.at) })
+		l.start(0)
+		var before time.Duration
+		for _, e := range l.events {
+			time.Sleep(e.at - before)
+			before = e.at
+			synctest.Wait()
+			e.run()
+		}
+		l.stop()
+		l.summarize()
+		result = l.out.String()
+	})
+	return result
+}
+
+func hostAddr(host int) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 0, byte(host >> 8), byte(host)})
+}
+
+func (l *timeline) start(source int) {
+	log := slog.New(slog.NewTextHandler(&l.log, nil))
+	cfg := Config{Channel: "test", Receiver: receiver.Config{Clock: l.clock, Log: log}}
+	if l.cboe {
+		cfg.Receiver.Framing = checked(feed.ByName("cboe-pitch"))
+	}
+	inbox := mcast.NewInbox()
+	for i := range 2 {
+		line := Line{Addr: group(i)}
+		if source != 0 {
+			line.Sender = hostAddr(source)
+		}
+		cfg.Lines = append(cfg.Lines, line)
+		inbox.Attach(checked(l.network.Listen(mcast.ListenConfig{Addr: line.Addr, Sender: line.Sender})), i)
+	}
+	l.channel = checked(New(cfg, inbox))
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() {
+		_, err := l.channel.Run(ctx, l.archive.Archive)
+		done <- err
+	}()
+	l.stop = func() {
+		cancel()
+		if err := <-done; err != nil {
+			l.t.Error(err)
+		}
+	}
+}
+
+// options are the words of a line, with their values.
+type options map[string]string
+
+func (o options) number(key string) int { return checked(strconv.Atoi(cmp.Or(o[key], "0"))) }
+
+func (o options) duration(key string) time.Duration {
+	return checked(time.ParseDuration(cmp.Or(o[key], "0s")))
+}
+
+func (l *timeline) parse(words []string) {
+	at, o := checked(time.ParseDuration(words[0])), options{}
+	for _, word := range words[2:] {
+		key, value, _ := strings.Cut(word, "=")
+		o[key] = cmp.Or(value, "1")
+	}
+	switch words[1] {
+	case "stop":
+		l.events = append(l.events, timedEvent{at, func() {}})
+	case "status":
+		l.events = append(l.events, timedEvent{at, func() { l.status(at) }})
+	case "restart":
+		l.events = append(l.events, timedEvent{at, func() {
+			l.stop()
+			l.clock.off.Add(int64(o.duration("after")))
+			l.start(o.number("source"))
+		}})
+	default:
+		for i := range max(1, o.number("names")) {
+			name := words[2]
+			if i > 0 {
+				name += strconv.Itoa(i)
+			}
+			host := checked(strconv.Atoi(words[1])) + i%max(1, o.number("hosts"))
+			l.schedule(at+time.Duration(i)*time.Millisecond, host, l.packets(name, words[3], o), o)
+		}
+	}
+}
+
+func (l *timeline) packets(name, seqs string, o options) (packets [][]byte) {
+	if q := o.number("beat"); q > 0 {
+		return slices.Repeat([][]byte{l.packet(name, q, 0, o)}, int(o.duration("for")/time.Second))
+	}
+	var first, last int
+	checked(fmt.Sscanf(seqs, "%d..%d", &first, &last))
+	for q := first; q <= last; q += 10 {
+		packets = append(packets, l.packet(name, q, min(10, last+1-q), o))
+	}
+	if o["end"] != "" {
+		packets = append(packets, moldcast.AppendHeader(nil, checked(moldcast.ParseSession(name)), moldcast.Seq(last+1), moldcast.EndCount))
+	}
+	return packets
+}
+
+// packet returns messages that end with their letter.
+func (l *timeline) packet(name string, first, count int, o options) []byte {
+	letter := "a"
+	for _, other := range []string{"b", "x"} {
+		if o[other] != "" {
+			letter = other
+		}
+	}
+	if l.cboe {
+		b := binary.LittleEndian.AppendUint32([]byte{byte(8 + 9*count), 0, byte(count), byte(checked(strconv.Atoi(name)))}, uint32(first))
+		for i := range count {
+			b = fmt.Appendf(b, "\x09\x21%06d%s", first+i, letter)
+		}
+		return b
+	}
+	b := moldcast.AppendHeader(nil, checked(moldcast.ParseSession(name)), moldcast.Seq(first), uint16(count))
+	for i := range count {
+		b = moldcast.AppendMessage(b, fmt.Appendf(nil, "%*d%s", o.number("size"), first+i, letter))
+	}
+	return b
+}
+
+func (l *timeline) schedule(at time.Duration, host int, packets [][]byte, o options) {
+	if l.hosts[host] == nil {
+		l.hosts[host] = checked(l.network.Listen(mcast.ListenConfig{Addr: netip.AddrPortFrom(hostAddr(host), 5000)}))
+	}
+	pause := cmp.Or(o.duration("for")/time.Duration(len(packets)), time.Millisecond)
+	for i, b := range packets {
+		send := func() { checked(l.hosts[host].WriteBatch([]mcast.Datagram{{Data: b, Dst: group(o.number("B"))}})) }
+		l.events = append(l.events, timedEvent{at + time.Duration(i)*pause, send})
+	}
+}
+
+func (l *timeline) status(at time.Duration) {
+	var reasons []string
+	for _, r := range checked(l.channel.Status(l.t.Context())).Reasons {
+		if r.Reason != ReasonLineSilent { // Most scripts leave line B out.
+			reasons = append(reasons, r.Reason)
+		}
+	}
+	fmt.Fprintf(&l.out, "%v: %s\n", at, cmp.Or(strings.Join(reasons, " "), "ok"))
+}
+
+func (l *timeline) summarize() {
+	var strangers []string
+	for _, v := range l.archive.Views() {
+		if v.Info().Stranger {
+			strangers = append(strangers, l.describe(v))
+		} else {
+			fmt.Fprintln(&l.out, l.describe(v))
+		}
+	}
+	if len(strangers) > 3 {
+		strangers = append(strangers[:1], fmt.Sprint(len(strangers)-1, " more recordings of strangers"))
+	}
+	for _, text := range strangers {
+		fmt.Fprintln(&l.out, text)
+	}
+	for _, s := range checked(l.channel.Status(l.t.Context())).Senders {
+		fmt.Fprintln(&l.out, "line", s.Line, s.Addr, map[bool]string{false: "substitute", true: "known"}[s.SubstituteSince == nil])
+	}
+	for _, warning := range regexp.MustCompile(`(NEW SENDER|\S+ sends on line .).*source=`).FindAllStringSubmatch(l.log.b.String(), -1) {
+		fmt.Fprintln(&l.out, "log:", warning[1])
+	}
+}
+
+func (l *timeline) describe(v *store.View) string {
+	letters := map[byte]*moldcast.Set{}
+	messages := l.archive.messages(v)
+	for _, q := range slices.Sorted(maps.Keys(messages)) {
+		letter := messages[q][len(messages[q])-1]
+		letters[letter] = cmp.Or(letters[letter], new(moldcast.Set))
+		letters[letter].Add(moldcast.Range{First: q, Next: q + 1})
+	}
+	info, ref := v.Info(), v.Ref()
+	text := fmt.Sprint(ref, " ", info.Verdict)
+	for _, letter := range slices.Sorted(maps.Keys(letters)) {
+		text += fmt.Sprintf(" %c%v", letter, letters[letter].Ranges())
+	}
+	if checked(CurrentTake(l.archive.Archive, ref.Channel, ref.Session)) == ref {
+		text += " current"
+	}
+	if info.Stranger {
+		return fmt.Sprintf("%s (stranger %v)", text, info.Sender)
+	}
+	return text
+}
+
+// A known sender has no share, so it can fill the table of sessions.
+func TestFullSessionTableDegrades(t *testing.T) {
+	t.Parallel()
+	got := playTimeline(t, "0s 1 OLD 1..100 end\n1s 1 F beat=1 names=300 for=3s\n4s status", false)
+	if status, _, _ := strings.Cut(got, "\n"); status != "4s: session_limit" {
+		t.Errorf("the status at %s", status)
+	}
+}
+
+func TestStrangerStoresOnlyItsShare(t *testing.T) {
+	testenv.LongOnly(t)
+	got := playTimeline(t, "0s 1 DAY 1..1000 end for=20s\n1s 9 TEST 1..20000 x end size=6000 for=18s", false)
+	if !regexp.MustCompile(`test/DAY complete .*\ntest/TEST incomplete x\[1\.\.11\d\d\d\]`).MatchString(got) {
+		t.Errorf("want about 64 MiB of the stranger, and its loss:\n%s", got)
+	}
+}

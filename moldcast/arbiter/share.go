@@ -1,0 +1,177 @@
+package arbiter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// This file bounds what the strangers of a channel can store.
+
+const (
+	shareBytes     = 64 << 20 // a day, and also the most that can be saved up
+	freeRecordings = 16       // see price
+	flowsOfAddress = 8        // that are recorded at one time
+	takesOfFlow    = 2
+	skipsOfFlow    = 4096 // packets out of sequence; each may cost a hole
+)
+
+// A price is the number of packets that a flow needs to get something scarce. After the
+// free ones it doubles with each use, and it halves every hour. So a flood gets little, and
+// a real feed still gets its turn. A fixed rate would give everything to the flood.
+type price struct {
+	free      int
+	paidUntil moldcast.Instant
+}
+
+func (p *price) packets(now moldcast.Instant) int {
+	const maxDoublings = 24
+	uses := int((p.paidUntil.Sub(now) + time.Hour - 1) / time.Hour)
+	if uses < p.free {
+		return 1
+	}
+	return confirmPackets << min(uses-p.free, maxDoublings)
+}
+
+func (p *price) pay(now moldcast.Instant) { p.paidUntil = max(p.paidUntil, now).Add(time.Hour) }
+
+// A share is what is left for all strangers together.
+type share struct {
+	recordings price
+	bytes      int
+	filled     moldcast.Instant
+}
+
+func newShare(now moldcast.Instant) share {
+	return share{recordings: price{free: freeRecordings}, bytes: shareBytes, filled: now}
+}
+
+// earn adds a packet of the venue, so that a standby site with the same rate loses nothing.
+func (s *share) earn(p *Packet) { s.bytes = min(s.bytes+p.cost(), shareBytes) }
+
+func (s *share) refill(now moldcast.Instant) {
+	if now.Sub(s.filled) >= time.Duration(day) {
+		s.bytes = shareBytes
+		s.filled = now
+	}
+}
+
+// An allotment is what one flow has used of the share.
+type allotment struct {
+	recorded     bool
+	cut, noted   bool // nothing more is recorded; its takes know that
+	takes, skips int
+	next         moldcast.Seq
+}
+
+// record stores or refuses the oldest packet of a stranger. It returns false if that must wait.
+func (g *Gate) record(f *flow) bool {
+	p := f.waiting[0].Packet
+	f.opposed = true
+	g.noteStranger(f)
+	if !f.recorded && !f.cut && !g.allot(f) {
+		return false
+	}
+	cost := p.cost()
+	if g.hasDoubtfulVenue() && !g.isFlooder(f.addr) {
+		cost = 0
+	}
+	if f.cut || f.skips > skipsOfFlow || cost > g.share.bytes {
+		g.refuse(f)
+		return true
+	}
+	if !g.closing && (!g.cfg.Room() || g.Strangers.isLoading(f.sessionID())) {
+		return false
+	}
+	if p.First != 0 {
+		if p.First != f.next {
+			f.skips++
+		}
+		f.next = p.Range().Next
+	}
+	g.share.bytes -= cost
+	g.venue.Counters.StrangerPackets++
+	g.flows.pop(f)
+	p.from = moldcast.LineSender{Addr: f.addr, Line: f.line}
+	g.Strangers.Offer(g.now, &p)
+	return true
+}
+
+// allot decides whether a flow is recorded. It returns false if the flow is still too short.
+func (g *Gate) allot(f *flow) (decided bool) {
+	g.disown(g.venue.find(f.id), f.addr)
+	if g.isFlooder(f.addr) {
+		f.cut = true
+		return true
+	}
+	if f.packets < g.share.recordings.packets(g.now) || g.isStray(f) {
+		return false
+	}
+	f.cut = g.recordedFlows(f) >= flowsOfAddress
+	f.recorded = !f.cut
+	switch {
+	case f.recorded:
+		g.share.recordings.pay(g.now)
+	case !g.venue.cfg.Feed.Dated(): // A real site may have that many units, but not that many names.
+		g.flooders[f.addr] = g.now
+	}
+	return true
+}
+
+// isStray reports whether a flow is only a few packets with numbers that the venue's take
+// has already. They are not worth another take.
+func (g *Gate) isStray(f *flow) bool {
+	t := g.homeOf(f)
+	if t == nil || f.packets >= confirmPackets {
+		return false
+	}
+	return !slices.ContainsFunc(f.waiting, func(p *heldPacket) bool {
+		return p.Kind == moldcast.Unsequenced || p.Kind == moldcast.Data && t.mayLack(&p.Packet)
+	})
+}
+
+// mayLack reports whether p has a number that t does not hold.
+func (t *Take) mayLack(p *Packet) bool {
+	converted := *p
+	converted.First = t.number(p.First)
+	return t.firstNew(&converted) != 0
+}
+
+// recordedFlows counts the recorded flows with the sender and the line of f.
+func (g *Gate) recordedFlows(f *flow) (n int) {
+	for _, o := range g.flows.list {
+		if o.recorded && o.addr == f.addr && o.line == f.line {
+			n++
+		}
+	}
+	return n
+}
+
+// refuse drops the oldest packet of a flow, and all later ones. Its takes store that loss.
+func (g *Gate) refuse(f *flow) {
+	g.noteStranger(f)
+	g.venue.Counters.WrongSession++
+	g.flows.pop(f)
+	f.cut = true
+	f.opposed = true
+	if !f.recorded || f.noted {
+		return
+	}
+	if s := g.Strangers.find(f.sessionID()); s != nil {
+		for _, t := range s.takes {
+			t.noteCut()
+			f.noted = true
+		}
+	}
+}
+
+func (g *Gate) strangerMayCreate(p *Packet) bool {
+	f := g.flows.byKey[keyOf(p)]
+	if f == nil {
+		return g.closing
+	}
+	f.takes++
+	f.cut = f.cut || f.takes > takesOfFlow
+	return f.takes <= takesOfFlow
+}
