@@ -18,10 +18,9 @@ import (
 // Sessions and Recordings, and it is safe for concurrent use. It sees the
 // recordings that the archive has loaded; see Follower.
 //
-// A name means its current take. If several channels hold the name, a recording
-// of this process comes first, then a recording of another process, then the one
-// with the newest message. If one of them is of a venue's feed, none answers,
-// because unrelated channels of such feeds have the same names.
+// A name means its current take. If several channels hold the name, none answers,
+// because unrelated feeds use the same names. The recording of a stranger answers
+// only for a name that no other recording has, and is never the current one.
 type Catalog struct {
 	// Captured lists the channels that this process captures. Set it before use.
 	Captured []string
@@ -31,15 +30,15 @@ type Catalog struct {
 	log      *slog.Logger
 
 	mu      sync.Mutex
-	chosen  map[moldcast.Session]*store.View // the last logged choice between channels
-	damaged map[snapshotKey]time.Time        // until when a snapshot is skipped
+	warned  map[moldcast.Session]bool // the names that several channels hold
+	damaged map[snapshotKey]time.Time // until when a snapshot is skipped
 }
 
 // NewCatalog returns the catalog of some channels, or of all if none is given.
 func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Catalog {
 	return &Catalog{
 		archive: archive, channels: channels, log: log,
-		chosen: map[moldcast.Session]*store.View{}, damaged: map[snapshotKey]time.Time{},
+		warned: map[moldcast.Session]bool{}, damaged: map[snapshotKey]time.Time{},
 	}
 }
 
@@ -76,7 +75,7 @@ func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, R
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
 		otherSession := !dated && v.Ref().Session != name
-		return v.Feed() != t.Feed || !c.serves(v) || otherSession
+		return v.Feed() != t.Feed || !c.serves(v) || otherSession || v.Activity().Stranger
 	})
 	ofSameChannel := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })
 	withSession := onlyChannel(views, func(r store.Ref) bool { return r.Session == name })
@@ -130,33 +129,26 @@ func (c *Catalog) serves(v *store.View) bool {
 func ofVenue(v *store.View) bool { return v.Feed().Name != moldcast.DefaultFeed }
 
 // named returns the recording that answers for a name, or nil.
-func (c *Catalog) named(name moldcast.Session) (best *store.View) {
-	channels := 0
-	ambiguous := false
+func (c *Catalog) named(name moldcast.Session) *store.View {
+	var found, ofStranger *store.View
+	strangers := 0
 	for v := range currentTakes(c.archive.Named(name)) {
-		if !c.serves(v) {
-			continue
-		}
-		channels++
-		if best == nil {
-			best = v
-			continue
-		}
-		ambiguous = ambiguous || ofVenue(v) || ofVenue(best)
-		a, b := v.Activity(), best.Activity()
-		// Between two growing recordings the first channel wins. Their newest
-		// messages alternate, and a client must not get a mixture of both.
-		if rank(a) > rank(b) || rank(b) == 0 && a.LastTime > b.LastTime {
-			best = v
+		switch x := v.Activity(); {
+		case !c.serves(v):
+		case x.Stranger || x.Blank:
+			ofStranger = v
+			strangers++
+		case found != nil:
+			c.warnAmbiguous(found, v)
+			return nil
+		default:
+			found = v
 		}
 	}
-	if ambiguous {
-		best = nil
+	if found == nil && strangers == 1 {
+		return ofStranger
 	}
-	if channels > 1 {
-		c.logChoice(name, best)
-	}
-	return best
+	return found
 }
 
 // Current returns the recording that was written last on a channel. Without a name, it
@@ -170,7 +162,7 @@ func (c *Catalog) Current(channel string) *store.View {
 func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 	for v := range currentTakes(c.archive.Views()) {
 		switch {
-		case !match(v) || v.Feed().LineCopy:
+		case !match(v) || !mayBeCurrent(v):
 		case best == nil:
 			best = v
 		case best.Ref().Channel != v.Ref().Channel:
@@ -180,6 +172,12 @@ func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 		}
 	}
 	return best
+}
+
+// mayBeCurrent also excludes a recording that is so new that its sender is not stored yet.
+func mayBeCurrent(v *store.View) bool {
+	x := v.Activity()
+	return !x.Blank && !x.Stranger && !v.Feed().LineCopy
 }
 
 // isNewer compares two sessions of one channel.
@@ -208,9 +206,7 @@ func currentTakes(sorted []*store.View) iter.Seq[*store.View] {
 		for i := 0; i < len(sorted); {
 			best, ref := sorted[i], sorted[i].Ref()
 			for i++; i < len(sorted) && sorted[i].Ref().Channel == ref.Channel && sorted[i].Ref().Session == ref.Session; i++ {
-				// An empty take may be so new that its mark is not stored yet.
-				_, head := sorted[i].Bounds()
-				if best.Activity().Superseded || head > 0 && !sorted[i].Activity().Superseded {
+				if replaces(sorted[i], best) {
 					best = sorted[i]
 				}
 			}
@@ -221,18 +217,29 @@ func currentTakes(sorted []*store.View) iter.Seq[*store.View] {
 	}
 }
 
-func (c *Catalog) logChoice(name moldcast.Session, v *store.View) {
-	c.mu.Lock()
-	old, logged := c.chosen[name]
-	c.chosen[name] = v
-	c.mu.Unlock()
+// replaces reports whether a higher take answers in place of a lower one.
+func replaces(higher, lower *store.View) bool {
+	h, l := higher.Activity(), lower.Activity()
 	switch {
-	case logged && old == v:
-	case v == nil:
+	case h.Blank:
+		return false
+	case h.Stranger != l.Stranger:
+		return l.Stranger
+	}
+	_, head := higher.Bounds() // An empty take may be so new that its mark is not stored yet.
+	return l.Superseded || head > 0 && !h.Superseded
+}
+
+func (c *Catalog) warnAmbiguous(a, b *store.View) {
+	name := a.Ref().Session
+	c.mu.Lock()
+	warned := c.warned[name]
+	c.warned[name] = true
+	c.mu.Unlock()
+	if !warned {
 		c.log.Warn("several channels hold a session: requests that name only the session are not answered", "session", name,
+			"channels", a.Ref().Channel+","+b.Ref().Channel,
 			"help", "give each channel its own address, with retransmit --channel or the keys of the channel")
-	default:
-		c.log.Info("several channels hold a session: requests for it are answered from one", "session", name, "from", v.Ref())
 	}
 }
 

@@ -61,6 +61,7 @@ func (v *venue) begin(name string) {
 	must(v.t, err)
 	v.recording, err = v.archive.RecordNew("itch", session)
 	must(v.t, err)
+	v.recording.Feed(moldcast.Feed{Name: moldcast.DefaultFeed})
 	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
 	v.books = book.New(book.Config{Protocol: book.ITCH, Midnight: moldcast.StampOf(itch.Midnight(time.Now().In(itch.Zone())))})
 	v.changes, v.trades = map[string][]live.Change{}, map[string][]book.Trade{}
