@@ -100,13 +100,13 @@ func (e *env) selectSite(a *store.Archive, name string, isNamed bool) (compare.S
 		info := a.Loaded(ref).Info()
 		isUnnamedCopy := info.LineCopy && !strings.HasPrefix(name, ref.Channel+"/") // It is raw.
 		isIdle := info.Messages+info.Missing+info.PrunedMessages+info.Unsequenced == 0 && info.Verdict.Sound()
-		return isUnnamedCopy || isIdle
+		return isUnnamedCopy || isIdle || info.Stranger
 	})
 	if len(site.Selected) == 0 { // The result then says why they cannot be compared.
 		site.Selected = refs
 	}
 	if n := len(refs) - len(site.Selected); n > 0 {
-		e.notef("%s: line copies and recordings without messages are not compared (%d).", a.Dir(), n)
+		e.notef("%s: line copies, strangers and recordings without messages are not compared (%d).", a.Dir(), n)
 	}
 	e.noteSelected(a, []string{name}, site.Selected...)
 	return site, nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 )
@@ -63,6 +64,9 @@ func (e *env) noteAbsent(a *store.Archive, names []string) error {
 		}
 		if len(absent.Channels) > 0 {
 			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, strings.Join(absent.Channels, ", "))
+		}
+		if len(absent.Strangers) > 0 {
+			e.notef("note: the verdict leaves out the recordings of strangers; check that none is the venue's: %s", term.Some(absent.Strangers))
 		}
 		for _, ref := range absent.Losses {
 			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)

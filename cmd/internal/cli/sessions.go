@@ -75,6 +75,9 @@ func (e *env) printSessions(w io.Writer, list []store.Summary) {
 		if r.Hold != nil {
 			state += ",hold"
 		}
+		if r.Stranger {
+			state += ",stranger"
+		}
 		t.Row(r.Ref(), state, r.Verdict, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))
 	}
 	t.Flush()

@@ -77,6 +77,7 @@ func (e *env) printOverview(w io.Writer, d report.Detail) {
 	if d.Hold != nil {
 		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, e.zone.Time(&d.Hold.Time))
 	}
+	printSender(t, d.Provenance)
 	printFeed(t, d.Feed)
 	for i, group := range d.Groups {
 		t.Row("line "+moldcast.LineName(i), group)

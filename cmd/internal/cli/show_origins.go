@@ -26,3 +26,13 @@ func (e *env) printOrigins(w io.Writer, d report.Detail) {
 	printList(w, "imports\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tFILE", d.ImportList, fillRow)
 	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSOURCE", d.FillList, fillRow)
 }
+
+// printSender names a sender that was not known.
+func printSender(t term.Table, p moldcast.Provenance) {
+	switch {
+	case p.Stranger:
+		t.Rowf("sender", "%v, a stranger; the recording does not count as the venue's", p.Sender)
+	case p.Sender.IsValid():
+		t.Rowf("sender", "%v, a substitute; no known sender was alive", p.Sender)
+	}
+}

@@ -23,10 +23,11 @@ const (
 	labelOutside  = "no packet in the period"
 	labelAccepted = "accepted"
 	labelJoin     = "unchecked join"
+	labelStranger = "sent by a stranger"
 	labelLoss     = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger}
 
 // verdictLine is the last line of capture, import and sessions.
 func verdictLine(list []store.Summary) string {
@@ -114,6 +115,9 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	}
 	if r.IsRaw() {
 		add(rawCaveat, "")
+	}
+	if r.Stranger {
+		add(labelStranger, "from "+r.Sender.String())
 	}
 }
 

@@ -10,9 +10,10 @@ import (
 
 // Absent is what a day may lack, although none of its recordings shows a loss.
 type Absent struct {
-	Day      string
-	Channels []string    // have an earlier recording, but none on the day
-	Losses   []store.Ref // are the last of their channel before the day, and end with a hole
+	Day       string
+	Channels  []string    // have an earlier recording, but none on the day
+	Losses    []store.Ref // are the last of their channel before the day, and end with a hole
+	Strangers []string    // the recordings of strangers on the day; for "yesterday", also since then
 }
 
 // AbsentOn describes the day that a date or "yesterday" means. Other names give the zero value.
@@ -27,11 +28,17 @@ func AbsentOn(a *store.Archive, now time.Time, name string) (Absent, error) {
 	if err != nil {
 		return Absent{}, err
 	}
+	absent := Absent{Day: day}
 	hasDay := map[string]bool{}
 	before := map[string]store.Info{}
 	for _, info := range s.timed(infos, day) {
 		other, hasOther := before[info.Channel]
 		switch {
+		case info.Stranger:
+			beginsInTime := DateIn(name) == "" || dayIn(now.Location(), info.FirstTime) <= day
+			if beginsInTime && dayIn(now.Location(), info.LastTime) >= day {
+				absent.Strangers = append(absent.Strangers, info.Ref().String())
+			}
 		case info.LineCopy || dayIn(now.Location(), info.FirstTime) > day:
 		case dayIn(now.Location(), info.LastTime) >= day:
 			hasDay[info.Channel] = true
@@ -39,7 +46,6 @@ func AbsentOn(a *store.Archive, now time.Time, name string) (Absent, error) {
 			before[info.Channel] = info
 		}
 	}
-	absent := Absent{Day: day}
 	for _, channel := range slices.Sorted(maps.Keys(before)) {
 		if !hasDay[channel] {
 			absent.Channels = append(absent.Channels, channel)

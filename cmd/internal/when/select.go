@@ -19,6 +19,7 @@ import (
 //	2026-12-23  the recordings that began on that day, or else those that span it
 //	yesterday   the recordings of the last day before today on which one began
 //
+// They never select the recording of a stranger.
 // They select a line copy only if its own channel is named. A session with such a
 // name needs its take, as in "latest@1", because any sender can choose that name.
 // Days are those of the time zone of now. Each recording is returned once.
@@ -41,7 +42,7 @@ func SelectWithCopies(a *store.Archive, now time.Time, names ...string) ([]store
 }
 
 // SelectDays is SelectWithCopies, but a day also selects the recordings with only heartbeats,
-// and each of its line copies.
+// those of strangers, and each of its line copies.
 func SelectDays(a *store.Archive, now time.Time, names ...string) ([]store.Ref, error) {
 	return selector{archive: a, now: now, wholeDays: true, copies: true, everything: true}.all(names)
 }
@@ -110,6 +111,25 @@ func SelectOne(a *store.Archive, now time.Time, name string) (store.Ref, error) 
 	return refs[0], nil
 }
 
+// Find is Archive.Find. But if an unknown sender has begun the first take and there are
+// others, the name needs its take. Anybody can send tomorrow's session name today.
+func Find(a *store.Archive, name string) (store.Ref, error) {
+	ref, err := a.Find(name)
+	if err != nil || strings.Contains(name, "@") {
+		return ref, err
+	}
+	takes, err := a.Takes(ref.Channel, ref.Session)
+	if err != nil || len(takes) < 2 {
+		return ref, err
+	}
+	v, _ := a.View(ref) // The caller reports a recording that cannot be read.
+	if v == nil || !v.Activity().Sender.IsValid() {
+		return ref, nil
+	}
+	return ref, fmt.Errorf("%w: the first take of %s is from %v, which was no known sender; write %[2]s@1 for it, or name another take, such as %[4]v",
+		store.ErrAmbiguous, name, v.Activity().Sender, takes[len(takes)-1])
+}
+
 // DateIn returns the date in a name such as "itch/2026-12-23", or "".
 func DateIn(name string) string {
 	word := name[strings.LastIndexByte(name, '/')+1:]
@@ -156,7 +176,7 @@ func (s selector) all(names []string) (refs []store.Ref, err error) {
 }
 
 func (s selector) named(name string) (refs []store.Ref, err error) {
-	ref, findErr := s.archive.Find(name)
+	ref, findErr := Find(s.archive, name)
 	if !MeansTime(name) {
 		return []store.Ref{ref}, findErr
 	}
@@ -165,6 +185,10 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 		return nil, err
 	}
 	channel, word := splitName(name)
+	hasStrangers := slices.ContainsFunc(infos, isOfStranger)
+	if !s.everything {
+		infos = slices.DeleteFunc(infos, isOfStranger)
+	}
 	for _, info := range s.among(infos, channel, word) {
 		refs = append(refs, info.Ref())
 	}
@@ -173,6 +197,8 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 		return refs, nil
 	case findErr == nil || errors.Is(findErr, store.ErrAmbiguous):
 		return nil, fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", store.ErrNotFound, name)
+	case hasStrangers:
+		return nil, fmt.Errorf("%w; the recording of a stranger needs its own name", findErr)
 	case word == "yesterday":
 		return nil, fmt.Errorf("%w, and none began before today", findErr)
 	}
@@ -245,6 +271,8 @@ func (s selector) whollyLost(timed []store.Info, first, last string) (lost []sto
 	return lost
 }
 
+func isOfStranger(i store.Info) bool { return i.Stranger }
+
 func isIdle(i store.Info) bool { return i.HeadSeq <= i.FirstSeq && i.Unsequenced+i.PrunedMessages == 0 }
 
 // withUndated adds the recordings whose times a fault or a loss hides, unless the day has no others.
@@ -266,6 +294,7 @@ func isCopyOf(i, o store.Info) bool {
 // candidates returns the recordings that a time may select. Unit 2 precedes unit 10.
 func candidates(all []store.Info, channel string) []store.Info {
 	infos := slices.DeleteFunc(slices.Clone(all), func(i store.Info) bool { return i.LineCopy && i.Channel != channel })
+	infos = slices.DeleteFunc(infos, isOfStranger)
 	// The heartbeats of a night must not hide the recording of the day before.
 	if slices.ContainsFunc(infos, func(i store.Info) bool { return !isIdle(i) }) {
 		infos = slices.DeleteFunc(infos, isIdle)

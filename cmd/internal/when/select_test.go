@@ -1,7 +1,9 @@
 package when
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -156,7 +158,7 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	sealed := must(store.Open(dir, store.Options{}))
 	defer sealed.Close()
 	check(sealed)
-	if got := fmt.Sprint(must(AbsentOn(sealed, now, "2026-03-12"))); got != "{2026-03-12 [c] []}" {
+	if got := fmt.Sprint(must(AbsentOn(sealed, now, "2026-03-12"))); got != "{2026-03-12 [c] [] []}" {
 		t.Errorf("a day without recordings: got %s", got)
 	}
 
@@ -207,5 +209,35 @@ func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
 	must(0, a.Flush(t.Context()))
 	for name, want := range map[string]string{"2026-03-10": "[]", "2026-03-11": "[c/LOSS]", "2026-03-12": "[]", "NEXT": "[]"} {
 		equal(t, name, must(AbsentOn(a, now, name)).Losses, want)
+	}
+}
+
+func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
+	a := must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	defer a.Close()
+	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
+	stranger := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), Stranger: true}
+	record := func(session string, by moldcast.Provenance, daysAgo int) {
+		at := moldcast.StampOf(now.AddDate(0, 0, -daysAgo))
+		r := must(a.RecordNew("c", must(moldcast.ParseSession(session))))
+		r.SetProvenance(by)
+		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
+		must(0, r.Close())
+	}
+	record("DAY", stranger, 2)
+	record("DAY", moldcast.Provenance{}, 2)
+	record("latest", stranger, 1)
+	must(0, a.Seal(t.Context(), nil))
+	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
+		equal(t, name, must(Select(a, now, name)), "[c/DAY@2]")
+		equal(t, name, must(SelectWholeDays(a, now, name)), "[c/DAY@2]")
+	}
+	equal(t, "a hold", must(SelectDays(a, now, "yesterday")), "[c/DAY c/DAY@2]")
+	equal(t, "its printed name", must(Select(a, now, "c/latest@1")), "[c/latest@1]")
+	if _, err := Select(a, now, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
+		t.Errorf("the name without a take: %v", err)
+	}
+	if got := fmt.Sprint(must(AbsentOn(a, now, "yesterday")).Strangers); got != "[c/DAY c/latest@1]" {
+		t.Errorf("the verdict leaves out %s", got)
 	}
 }
