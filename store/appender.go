@@ -45,7 +45,7 @@ func (w *writer) Create(above uint64) (_ writeloop.Journal, err error) {
 	w.archive.sealer.throttle()
 	d := w.archive.local
 	var j *ownJournal
-	err = d.withIdentity(func(id identity.Identity) error {
+	err = d.identity.With(func(id identity.Identity) error {
 		number, err := d.nextJournal(id, above)
 		if err != nil {
 			return err

@@ -7,11 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/segment"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
@@ -50,7 +52,7 @@ func Open(dir string, o Options) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.local.checkIsArchive(); err != nil {
+	if err := identity.CheckRoot(a.local.disk); err != nil {
 		return nil, err
 	}
 	return a, nil
@@ -64,10 +66,10 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.local.initialize(); err != nil {
+	if err := a.local.identity.Initialize(); err != nil {
 		return nil, err
 	}
-	root, err := a.local.disk.Open(".")
+	root, err := a.local.disk.Anchor()
 	if err != nil {
 		return nil, err
 	}
@@ -77,6 +79,9 @@ func OpenWriter(dir string, o Options) (*Archive, error) {
 	go a.sealer.Run(background.Schedule{Every: sealEvery, Longest: maxSealDelay}, a.sealer.pass)
 	return a, nil
 }
+
+// CheckOwner fails for root if dir belongs to another user, who could not write root's files.
+func CheckOwner(dir string) error { return disk.Dir{FS: vfs.Default, Root: dir}.CheckOwner() }
 
 // OpenBackend returns an Archive that lies in another place than a directory. It does
 // not call the backend, which fills the Archive later through a Loader.
@@ -164,7 +169,11 @@ func (a *Archive) LockChannel(channel string) error {
 	if !ValidChannel(channel) {
 		return fmt.Errorf("%q is not a valid channel name", channel)
 	}
-	return a.local.lockChannel(channel)
+	err := a.local.channels.Claim(a.local.disk, disk.RecordingsDir+"/"+channel)
+	if err == ErrLocked {
+		return fmt.Errorf("%w: channel %s of %s is being captured already", err, channel, a.Dir())
+	}
+	return err
 }
 
 // View returns a recording as it is now. Errors wrap ErrNotFound if the archive

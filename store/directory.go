@@ -1,16 +1,12 @@
 package store
 
 import (
-	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -30,9 +26,9 @@ type directory struct {
 	holds    history.LoggedHolds
 	free     atomic.Int64 // bytes on the disk at the last checkFree
 
-	// These order the goroutines of this process; flock orders the processes.
-	identityMu sync.Mutex // archive.json, and the creation of a journal
-	appendMu   sync.Mutex // manifests and the audit log
+	identity identity.Keeper
+	channels disk.Locks
+	appendMu sync.Mutex // orders the goroutines that append to manifests and the audit log
 
 	inventoryMu sync.Mutex
 	inventory   history.Follower
@@ -41,13 +37,11 @@ type directory struct {
 	refreshMu   sync.Mutex
 	refreshed   fingerprint // at the last refresh of all recordings
 	refreshedAt time.Time
-
-	channelsMu sync.Mutex
-	channels   []vfs.File // locked directories
 }
 
 func newDirectory(a *Archive, root string) *directory {
 	d := &directory{disk: disk.Dir{FS: a.opts.FS, Root: root}, archive: a}
+	d.identity = identity.Keeper{Dir: d.disk, Renew: d.newIdentity}
 	d.journals.dir = d
 	d.journals.open = map[uint64]*openJournal{}
 	d.free.Store(math.MaxInt64)
@@ -56,89 +50,11 @@ func newDirectory(a *Archive, root string) *directory {
 
 func (d *directory) Name() string { return d.disk.Root }
 
-// checkIsArchive accepts a damaged archive.json, because readers need nothing from it.
-func (d *directory) checkIsArchive() error {
-	_, err := identity.Read(d.disk)
-	switch {
-	case err != identity.ErrDamaged:
-		return err
-	case d.disk.Missing("."):
-		return fmt.Errorf("%w: %s does not exist; check --archive", ErrNotArchive, d.Name())
-	case d.disk.Missing(disk.RecordingsDir):
-		return fmt.Errorf("%w: %s has no %s; check --archive", ErrNotArchive, d.Name(), disk.IdentityFile)
-	}
-	return nil
-}
-
-// checkPresent returns an error if the whole archive is missing. A missing file
-// is then not damage, because the archive may be mounted again.
-func (d *directory) checkPresent() error {
-	if d.disk.Missing(disk.RecordingsDir) && d.disk.Missing(disk.IdentityFile) {
-		return fmt.Errorf("%w: %s was removed, moved or unmounted", ErrNotArchive, d.Name())
-	}
-	return nil
-}
-
-// numbers is Dir.Numbers for a caller that would take missing files for damage.
-func (d *directory) numbers(name, suffix string) ([]uint64, error) {
-	numbers, err := d.disk.Numbers(name, suffix)
-	if err != nil {
-		return nil, err
-	}
-	return numbers, d.checkPresent()
-}
-
-// initialize creates the parts of the archive that do not exist.
-func (d *directory) initialize() error {
-	_, err := identity.Read(d.disk)
-	if err == identity.ErrDamaged {
-		err = d.checkNoForeignFiles()
-	}
-	if err != nil {
-		return err
-	}
-	if err := d.disk.CreateRoot(); err != nil {
-		return err
-	}
-	// The write also shows at once whether the archive is read-only. A full
-	// disk is no reason to refuse the start.
-	if _, err := d.updateIdentity(func(*identity.Identity) {}); err != nil && !disk.IsFull(err) {
-		return fmt.Errorf("archive %s cannot be written: %w", d.Name(), err)
-	}
-	return nil
-}
-
-func (d *directory) checkNoForeignFiles() error {
-	isForeign, err := d.disk.IsForeign()
-	if isForeign {
-		return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", ErrNotArchive, d.Name(), disk.IdentityFile)
-	}
-	return err
-}
-
-func (d *directory) lockChannel(channel string) error {
-	f, err := d.disk.Claim(disk.RecordingsDir + "/" + channel)
-	if errors.Is(err, ErrLocked) {
-		return fmt.Errorf("%w: channel %s of %s is being captured already", err, channel, d.Name())
-	}
-	if err != nil {
-		return err
-	}
-	d.channelsMu.Lock()
-	defer d.channelsMu.Unlock()
-	d.channels = append(d.channels, f)
-	return nil
-}
-
 func (d *directory) close() {
 	for _, j := range d.journals.all() {
 		j.Close()
 	}
-	d.channelsMu.Lock()
-	defer d.channelsMu.Unlock()
-	for _, f := range d.channels {
-		_ = disk.Unlock(f) // Nothing was written to it.
-	}
+	d.channels.Release()
 }
 
 func (d *directory) Has(r Ref) bool { return !d.disk.Missing(r.Dir()) }

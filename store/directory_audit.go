@@ -117,7 +117,7 @@ func (j *openJournal) logSealed() error {
 	for _, r := range j.runs {
 		e.Recordings = append(e.Recordings, history.ListedOf(r.view.manifest.segment(r.id()).Info))
 	}
-	if err := j.dir.countJournal(j.Number); err != nil {
+	if err := j.dir.identity.CountJournal(j.Number); err != nil {
 		return err
 	}
 	err := j.dir.archive.Audit(e)

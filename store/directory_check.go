@@ -44,7 +44,7 @@ func (d *directory) TakeInventory(refs []Ref) error {
 		}
 		v.locked(func(h *holdings) { h.differences = slices.Concat(faults, shared) })
 	}
-	return d.checkPresent()
+	return d.disk.CheckPresent()
 }
 
 // sharedFaults returns the faults that may hide a loss of any recording.

@@ -26,7 +26,7 @@
 //	         segment     one sealed Pebble table; its blocks are those of package block
 //	         history     the hash-chained manifest and audit log; the inventory
 //	         statement   the signed and timestamped statements, and their chain
-//	         identity    archive.json
+//	         identity    archive.json, and the creation of an archive
 //	         record      the unit with a checksum, and its index
 //	         traffic     counts for each second, line and gap
 //	         ledger      what is held, durable, missing, pruned or in doubt
@@ -59,8 +59,8 @@
 //
 // A goroutine takes them in this order. The last three are never held during I/O.
 //
-//  1. Archive.changeMu, with flock on recordings/
-//  2. directory.identityMu, with flock on journal/
+//  1. Archive.changeMu, with the disk.Lock of recordings/
+//  2. the mutex of identity.Keeper, with the disk.Lock of journal/
 //  3. directory.inventoryMu; then directory.refreshMu, or the lock of another Backend
 //  4. journalSet.listMu
 //  5. openJournal.logMu; then openJournal.scanMu
@@ -70,5 +70,5 @@
 //  9. writer.mu
 //  10. Archive.mu and journalSet.mu
 //
-// A process also holds flock on its journals, and on the directories that it writes.
+// A process also holds the disk.Lock of its journals, and of the directories that it writes.
 package store

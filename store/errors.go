@@ -12,7 +12,7 @@ import (
 // Errors that callers test with errors.Is. A range that cannot be read is
 // reported as a *moldcast.HoleError, whose reason says why.
 var (
-	ErrNotArchive = errors.New("not an archive")
+	ErrNotArchive = disk.ErrWrongRoot
 	ErrLocked     = disk.ErrLocked
 	ErrNotFound   = errors.New("no such recording")
 	ErrAmbiguous  = errors.New("the name is ambiguous")

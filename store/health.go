@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // Health describes the writing side of an archive.
@@ -22,6 +21,10 @@ type Health struct {
 	Unsealed int       // finished journals that wait to be sealed
 	Dropped  uint64    // marks and notes that were refused
 	Clock    Clock     // the latest reading of Options.HostClock
+
+	// StalledSince is zero unless the durable watermarks stand still, because the writer waits.
+	StalledSince time.Time
+	Writes       uint64 // to the journal so far
 }
 
 // Health reports whether messages are stored and sealed. It does no I/O.
@@ -31,6 +34,8 @@ func (a *Archive) Health() (h Health) {
 	}
 	h = Health{Waiting: a.writer.gate.Waiting(), Dropped: a.writer.dropped.Load(), Unsealed: a.local.journals.unsealed()}
 	h.Clock = a.writer.loop.Clock()
+	h.StalledSince = a.writer.loop.StalledSince()
+	h.Writes = a.writer.loop.Writes()
 	if f := a.sealer.trouble.Load(); f != nil {
 		h.SealErr, h.Since = f.Err, f.Since
 	}
@@ -114,7 +119,7 @@ const watchEvery = 500 * time.Millisecond
 
 // watch notices what other processes do to the files of the writer. Writes to a
 // deleted file succeed, so only this check reveals that they are lost.
-func (w *writer) watch(root vfs.File) {
+func (w *writer) watch(root *disk.Anchor) {
 	ticker := time.NewTicker(watchEvery)
 	defer ticker.Stop()
 	for running := true; running; {
@@ -134,10 +139,10 @@ func (w *writer) watch(root vfs.File) {
 }
 
 // findRemoved returns the name of a missing file or directory, or "".
-func (w *writer) findRemoved(root vfs.File) string {
+func (w *writer) findRemoved(root *disk.Anchor) string {
 	dir := w.archive.local.disk
-	if dir.Replaced(".", root) {
-		return "."
+	if name := root.Lost(); name != "" {
+		return name
 	}
 	for _, r := range w.recordings() {
 		if dir.Missing(r.Ref().Dir()) && r.view.Activity().Local {

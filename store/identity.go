@@ -17,47 +17,10 @@ func (a *Archive) Identify() (Identity, error) {
 	if a.local == nil {
 		return Identity{}, ErrInBucket
 	}
-	id, err := a.local.updateIdentity(func(id *identity.Identity) { id.Starts++ })
+	id, err := a.local.identity.Update(func(id *identity.Identity) { id.Starts++ })
 	result := Identity{Starts: id.Starts}
 	copy(result.ID[:], id.ID)
 	return result, err
-}
-
-// updateIdentity changes archive.json durably.
-func (d *directory) updateIdentity(change func(*identity.Identity)) (changed identity.Identity, err error) {
-	err = d.withIdentity(func(id identity.Identity) error {
-		change(&id)
-		changed = id
-		return identity.Write(d.disk, id)
-	})
-	return changed, err
-}
-
-// countJournal keeps a number from being used again, if a crash or a full disk has kept it
-// out of archive.json.
-func (d *directory) countJournal(number uint64) error {
-	return d.withIdentity(func(id identity.Identity) error {
-		if id.LastJournal >= number {
-			return nil
-		}
-		id.LastJournal = number
-		return identity.Write(d.disk, id)
-	})
-}
-
-// withIdentity runs fn while nobody else changes archive.json or creates a journal. It
-// first replaces a file that is damaged or missing.
-func (d *directory) withIdentity(fn func(identity.Identity) error) error {
-	return d.disk.Locked(disk.JournalDir, &d.identityMu, func() error {
-		id, err := identity.Read(d.disk)
-		if err == identity.ErrDamaged {
-			id, err = d.newIdentity()
-		}
-		if err != nil {
-			return err
-		}
-		return fn(id)
-	})
 }
 
 // newIdentity writes an identity with a new ID, whose journal numbers continue

@@ -64,7 +64,7 @@ func (s *journalSet) list() ([]*openJournal, error) {
 	if s.dir.archive.closed.Load() {
 		return nil, ErrClosed
 	}
-	numbers, err := s.dir.numbers(disk.JournalDir, "")
+	numbers, err := s.dir.disk.PresentNumbers(disk.JournalDir, "")
 	if err != nil {
 		return nil, err
 	}

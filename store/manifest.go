@@ -232,7 +232,7 @@ func (m *manifest) setPruned(s *storedSegment) {
 // is damaged, unless it was uploaded. A file without a line is loaded from its seal.
 func (m *manifest) searchDirectory() error {
 	d := m.view.archive.local
-	numbers, err := d.numbers(m.view.ref.Dir(), disk.SegmentSuffix)
+	numbers, err := d.disk.PresentNumbers(m.view.ref.Dir(), disk.SegmentSuffix)
 	if err != nil {
 		return err
 	}

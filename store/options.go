@@ -24,7 +24,7 @@ const (
 
 // Options configure an Archive. The zero value of a field selects its default.
 type Options struct {
-	FS    vfs.FS           // default: the file system of the machine
+	FS    vfs.FS           // default: the file system of the machine; any other has no locks
 	Log   *slog.Logger     // default: nothing is logged
 	Clock func() time.Time // wall clock for seals, retention and the audit log
 	Node  string           // name of this machine in seals and in the audit log

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
@@ -38,7 +36,7 @@ type Recording struct {
 	writer *writer
 
 	// The mutex of the View guards the rest.
-	lock         vfs.File // the locked directory; nil after it was released
+	lock         *disk.Lock // of the directory; nil after it was released
 	closed       bool
 	unwritten    unwritten
 	takenMarks   []byte            // the writer's until its next take; then the two buffers change places
@@ -86,7 +84,8 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	}
 	r := &Recording{view: a.view(ref), writer: a.writer, lock: lock}
 	if err := r.open(); err != nil {
-		return nil, errors.Join(fmt.Errorf("session %v: %w", ref, err), disk.Unlock(lock))
+		lock.Release()
+		return nil, fmt.Errorf("session %v: %w", ref, err)
 	}
 	return r, nil
 }
@@ -165,7 +164,7 @@ func (r *Recording) release() {
 		if r.lock == nil {
 			return
 		}
-		_ = disk.Unlock(r.lock) // Nothing was written to it.
+		r.lock.Release()
 		r.lock = nil
 		r.closed = true
 		h.recording = nil

@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -68,28 +66,8 @@ func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure er
 	if err := j.logSealed(); err != nil {
 		return err
 	}
-	return j.remove(ctx)
-}
-
-// remove deletes a sealed journal.
-func (j *openJournal) remove(ctx context.Context) error {
-	dir := j.dir.disk
-	var large vfs.File // keeps the space of the file after its name is removed
-	if size, _ := dir.Size(j.Name()); size > disk.ShrinkStep && !j.dir.archive.opts.Batch {
-		if f, err := dir.OpenReadWrite(j.Name()); err == nil {
-			large = f
-			defer f.Close()
-		}
-	}
-	if err := dir.Remove(j.Name()); err != nil {
-		return err
-	}
-	j.dir.journals.close(j)
-	err := dir.Sync(disk.JournalDir)
-	if err == nil && large != nil {
-		disk.Shrink(ctx, large)
-	}
-	return err
+	besideCapture := !j.dir.archive.opts.Batch
+	return j.Remove(ctx, besideCapture, func() { j.dir.journals.close(j) })
 }
 
 // seal makes sure that a durable segment has replaced the run.

@@ -155,7 +155,7 @@ func (s *storedSegment) explain(err error) error {
 		}
 	}
 	if d := s.view.archive.local; d != nil {
-		return cmp.Or(d.checkPresent(), err)
+		return cmp.Or(d.disk.CheckPresent(), err)
 	}
 	return err
 }

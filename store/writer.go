@@ -7,8 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/writeloop"
@@ -63,7 +62,7 @@ func newWriter(a *Archive) *writer {
 }
 
 // start begins to write. The writer closes root, the archive directory.
-func (w *writer) start(root vfs.File) {
+func (w *writer) start(root *disk.Anchor) {
 	w.prepareSpare()
 	w.CheckSpace()
 	go w.loop.Run()

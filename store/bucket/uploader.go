@@ -102,7 +102,7 @@ func (u *uploader) pass(ctx context.Context, a *store.Archive, progress func(sto
 		return err
 	}
 	if err == nil {
-		defer disk.Unlock(lock)
+		defer lock.Release()
 		err = u.uploadAll(ctx, a, progress)
 	}
 	u.trouble.Set(err, a.Options().Clock())

@@ -123,14 +123,21 @@ func Read(v *store.View, f File) ([]byte, error) {
 	}
 	defer file.Close()
 	size := min(f.Bytes, maxBytes)
-	data := make([]byte, size+crc32.Size)
-	if _, err := io.ReadFull(file, data); err != nil {
+	// The check comes first, so that a huge file of something else takes no memory.
+	sum := record.NewChecksum()
+	if _, err := io.CopyN(sum, file, size); err != nil {
 		return nil, err
 	}
-	if record.Checksum(data[:size]) != binary.BigEndian.Uint32(data[size:]) {
+	var stored uint32
+	if err := binary.Read(file, binary.BigEndian, &stored); err != nil {
+		return nil, err
+	}
+	if sum.Sum32() != stored {
 		return nil, fmt.Errorf("%s fails its checksum", name)
 	}
-	return data[:size], nil
+	data := make([]byte, size)
+	_, err = io.ReadFull(io.NewSectionReader(file, 0, size), data)
+	return data, err
 }
 
 // Remove deletes a file if this user may. Otherwise readers skip it again.

@@ -84,7 +84,7 @@ func Sign(ctx context.Context, a *store.Archive, o SignOptions) (*Signed, error)
 	if err != nil {
 		return nil, err
 	}
-	defer disk.Unlock(lock)
+	defer lock.Release()
 	s := &signer{SignOptions: o, archive: a, dir: dir, meter: background.Meter{Report: o.Progress}}
 	s.result = Signed{Key: o.Key.Fingerprint(), Recordings: []Stated{}, Problems: []string{}, Notes: []string{}}
 	if err := s.prepare(ctx); err != nil {

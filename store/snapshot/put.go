@@ -61,6 +61,7 @@ type draft struct {
 	line history.Snapshot
 	temp string
 	file vfs.File // nil until create
+	lock *disk.Lock
 }
 
 // put holds the lock of View.Change only at its beginning and its end, because src may be slow.
@@ -94,7 +95,8 @@ func (d *draft) create(*store.Change) (err error) {
 		return err
 	}
 	d.file = f
-	return disk.TryLock(f) // RemoveLeftovers deletes temporary files without a lock.
+	d.lock, err = d.dir.TryLock(d.temp) // RemoveLeftovers deletes temporary files without a lock.
+	return err
 }
 
 // discard removes the temporary file, unless it was published.
@@ -102,6 +104,7 @@ func (d *draft) discard() {
 	if d.file != nil {
 		_ = d.dir.Remove(d.temp) // RemoveLeftovers tries again.
 		d.file.Close()
+		d.lock.Release()
 	}
 }
 

@@ -2,31 +2,13 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"os"
 	"os/user"
-	"path/filepath"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
-
-// checkOwner keeps root from writing to the archive of another user. The new files
-// would belong to root, and the service could no longer write them.
-func (e *env) checkOwner() error {
-	var st unix.Stat_t
-	if os.Geteuid() != 0 || unix.Stat(filepath.Join(e.cfg.ArchiveName(), "archive.json"), &st) != nil || st.Uid == 0 {
-		return nil
-	}
-	owner := fmt.Sprintf("'#%d'", st.Uid)
-	if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
-		owner = u.Username
-	}
-	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.cfg.ArchiveName(), owner)
-}
 
 // storeOptions adds the log, the cache, the object lock and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {

@@ -22,6 +22,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/store"
 )
 
 const (
@@ -144,5 +145,5 @@ func (e *env) prepare(c *cobra.Command, spec command) error {
 	if err := e.setUp(c.Name()); err != nil || !spec.writes {
 		return err
 	}
-	return e.checkOwner()
+	return store.CheckOwner(e.cfg.ArchiveName())
 }

@@ -23,8 +23,13 @@ type Dir struct {
 // Path returns the full path of a file.
 func (d Dir) Path(name string) string { return d.FS.PathJoin(d.Root, name) }
 
-// Open opens a file or a directory for reading.
-func (d Dir) Open(name string) (vfs.File, error) { return d.FS.Open(d.Path(name)) }
+// Open opens a file or a directory for reading. Errors include ErrOddFile.
+func (d Dir) Open(name string) (vfs.File, error) {
+	if err := d.checkReadable(name); err != nil {
+		return nil, err
+	}
+	return d.FS.Open(d.Path(name))
+}
 
 // Opener returns a function that calls Open.
 func (d Dir) Opener(name string) Opener { return OpenerOf(d, name) }
@@ -48,6 +53,9 @@ func (d Dir) Create(name string) (vfs.File, error) {
 // List returns the sorted names in a directory, or none if there is no such
 // directory.
 func (d Dir) List(name string) ([]string, error) {
+	if d.checkReadable(name) != nil {
+		return nil, nil
+	}
 	names, err := d.FS.List(d.Path(name))
 	if NotExist(err) || errors.Is(err, unix.ENOTDIR) {
 		return nil, nil
@@ -76,6 +84,9 @@ func NumbersIn(names []string, suffix string) (numbers []uint64) {
 
 // Size returns the size of a file, or 0 if it does not exist.
 func (d Dir) Size(name string) (int64, error) {
+	if err := d.checkReadable(name); err != nil {
+		return 0, err
+	}
 	info, err := d.FS.Stat(d.Path(name))
 	switch {
 	case NotExist(err):
@@ -180,6 +191,9 @@ func (d Dir) WriteFile(name string, content io.Reader) error {
 
 // OpenReadWrite opens a file, and creates it if necessary.
 func (d Dir) OpenReadWrite(name string) (vfs.File, error) {
+	if err := d.checkWritable(name); err != nil {
+		return nil, err
+	}
 	return d.FS.OpenReadWrite(d.Path(name), vfs.WriteCategoryUnspecified)
 }
 
@@ -192,34 +206,4 @@ func (d Dir) RemoveDurably(name string) error {
 		return err
 	}
 	return d.Sync(path.Dir(name))
-}
-
-// IsForeign reports whether the root has other files than CreateRoot and a first write
-// leave, and lacks the directories of CreateRoot.
-func (d Dir) IsForeign() (bool, error) {
-	names, err := d.List(".")
-	if err != nil || slices.Contains(names, JournalDir) && slices.Contains(names, RecordingsDir) {
-		return false, err
-	}
-	harmless := []string{JournalDir, RecordingsDir, IdentityFile + TempSuffix, "lost+found"}
-	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
-}
-
-// CreateRoot creates the root with its parents, durably, and the directories in it.
-func (d Dir) CreateRoot() error {
-	var changed []string // directories above the root that get a new entry
-	for dir := "."; d.Missing(dir) && len(changed) < len(d.Root); dir += "/.." {
-		changed = append(changed, dir+"/..")
-	}
-	for _, dir := range []string{RecordingsDir, JournalDir} {
-		if err := d.FS.MkdirAll(d.Path(dir), 0o755); err != nil {
-			return err
-		}
-	}
-	for _, dir := range changed {
-		if err := d.Sync(dir); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -86,20 +86,6 @@ func TestRemovedArchiveIsNotCreatedAgain(t *testing.T) {
 	WantError(t, d.Mkdir("recordings/a"), fs.ErrNotExist)
 }
 
-func TestClaimExcludesOthersUntilUnlock(t *testing.T) {
-	d := RealDir(t)
-	f := Must(d.Claim("upload"))
-	_, err := d.Claim("upload")
-	WantError(t, err, disk.ErrLocked)
-	Equal(t, "claimed", d.Claimed("upload"), true)
-
-	inherited := Must(unix.Dup(int(f.Fd()))) // as in a child process before exec
-	defer unix.Close(inherited)
-	Check(disk.Unlock(f))
-	Equal(t, "claimed after Unlock", d.Claimed("upload"), false)
-	Check(disk.Unlock(Must(d.Claim("upload"))))
-}
-
 func TestLockedHoldsBothLocksOnlyDuringTheCall(t *testing.T) {
 	d := RealDir(t)
 	var mu sync.Mutex

@@ -8,8 +8,14 @@ import (
 )
 
 var (
-	// ErrLocked means that another descriptor holds the lock of a file.
+	// ErrLocked means that another writer holds a lock.
 	ErrLocked = errors.New("in use by another process")
+
+	// ErrWrongRoot means that the root is no archive, or no longer one.
+	ErrWrongRoot = errors.New("not an archive")
+
+	// ErrOddFile means that a file is not opened, because that could hang or do harm.
+	ErrOddFile = errors.New("which moldtape never creates")
 
 	// ErrUnavailable marks a failure to reach a file on another machine. It says
 	// nothing about the data, so it is never damage.
@@ -21,7 +27,9 @@ func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 
 // LostForGood reports whether a failed read of a segment means damage. Other
 // errors, such as a missing permission, say nothing about the data.
-func LostForGood(err error) bool { return NotExist(err) || errors.Is(err, unix.EIO) }
+func LostForGood(err error) bool {
+	return NotExist(err) || errors.Is(err, unix.EIO) || errors.Is(err, ErrOddFile)
+}
 
 // IsFull reports whether err says that the disk or the quota is full.
 func IsFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }

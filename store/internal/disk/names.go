@@ -14,6 +14,8 @@ const (
 	AuditFile     = "audit.log"
 	JournalDir    = "journal"
 	SpareFile     = "journal.spare" // empty; it reserves space for a journal
+	LocksDir      = "locks"
+	LockFile      = LocksDir + "/all" // empty; see Lock
 	RecordingsDir = "recordings"
 	EvidenceDir   = "evidence" // the signed statements; it is locked while one is written
 	UploadDir     = "upload"   // empty; it marks an archive that uploads, and it is locked meanwhile

@@ -22,27 +22,32 @@ func Line(prev string, entry any) ([]byte, error) {
 }
 
 // Append appends an entry to a log, durably. It reads only the last line, and
-// overwrites an unfinished append. A file lock orders the processes. On a file system
+// overwrites an unfinished append. A disk.Lock orders the processes. On a file system
 // in memory, the caller must order its goroutines.
 func Append(d disk.Dir, name string, entry any) error {
+	lock, err := d.Lock(name)
+	if err != nil {
+		return err
+	}
+	defer lock.Release()
 	f, err := d.OpenReadWrite(name)
 	if err != nil {
 		return err
 	}
-	defer disk.Unlock(f)
-	if err := disk.Lock(f); err != nil {
-		return fmt.Errorf("lock %s: %w", d.Path(name), err)
-	}
+	defer f.Close()
 	prev, end, err := lastLine(f)
 	if err == nil && end == 0 {
 		err = d.SyncParents(name)
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("append to %s: %w", d.Path(name), err)
 	}
 	line, err := Line(prev, entry)
 	if err != nil {
 		return err
+	}
+	if checkLength(line) != nil {
+		return fmt.Errorf("append to %s: an entry of %d bytes is too long", d.Path(name), len(line))
 	}
 	// The newline has its own sync. Otherwise a crash could leave a finished
 	// line with missing pages, which would look like tampering.
@@ -68,6 +73,9 @@ func lastLine(f vfs.File) (hash string, end int64, err error) {
 	var tail []byte
 	start := info.Size()
 	for start > 0 && bytes.Count(tail, []byte{'\n'}) < 2 {
+		if err := checkLength(tail); err != nil {
+			return "", 0, err
+		}
 		start = max(0, start-int64(len(tail))-4096)
 		tail = make([]byte, info.Size()-start)
 		if _, err := f.ReadAt(tail, start); err != nil {

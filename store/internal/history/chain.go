@@ -13,7 +13,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
@@ -72,6 +71,7 @@ type Chain struct {
 	IgnoresBreaks bool
 
 	lines       int
+	damaged     int    // lines without an entry
 	prev        string // hash of the last line
 	prevWritten string // the same before it was damaged, or "" if that is not known
 
@@ -100,11 +100,17 @@ func Follow[E any](d disk.Dir, name string, c *Chain, visit func(E)) error {
 	}
 	defer f.Close()
 	c.forgetRestoredNewline(f)
-	const bufferSize = 1 << 20
-	lines := bufio.NewScanner(io.NewSectionReader(f, c.Offset, size-c.Offset))
-	lines.Buffer(make([]byte, min(size-c.Offset+1, bufferSize)), math.MaxInt)
-	lines.Split(wholeLines)
+	if err := visitLines(Lines(io.NewSectionReader(f, c.Offset, size-c.Offset)), c, visit); err != nil {
+		return fmt.Errorf("%s, from byte %d: %w", d.Path(name), c.Offset, err)
+	}
+	return nil
+}
+
+func visitLines[E any](lines *bufio.Scanner, c *Chain, visit func(E)) error {
 	for lines.Scan() {
+		if max(c.damaged, len(c.Breaks)) >= maxBreaks {
+			return errManyBreaks
+		}
 		for _, e := range Parse[E](lines.Bytes(), c) {
 			visit(e)
 		}
@@ -125,18 +131,6 @@ func (c *Chain) forgetRestoredNewline(f io.ReaderAt) {
 	}
 }
 
-// wholeLines is a bufio.SplitFunc that returns as many lines as possible.
-func wholeLines(data []byte, atEOF bool) (advance int, token []byte, err error) {
-	advance = bytes.LastIndexByte(data, '\n') + 1
-	if atEOF {
-		advance = len(data)
-	}
-	if advance == 0 {
-		return 0, nil, nil
-	}
-	return advance, data[:advance], nil
-}
-
 // Parse returns the intact entries among the whole lines at the position c.
 func Parse[E any](data []byte, c *Chain) (entries []E) {
 	add := func(line, written []byte, ended bool) {
@@ -145,6 +139,7 @@ func Parse[E any](data []byte, c *Chain) (entries []E) {
 			entries = append(entries, entry)
 		} else {
 			written = nil
+			c.damaged++
 		}
 		c.advance(line, written, ended)
 	}

@@ -1,5 +1,5 @@
 // Package identity reads and writes archive.json, which holds the version of the
-// format, a random ID and two counters.
+// format, a random ID and two counters. That file makes a directory an archive.
 package identity
 
 import (

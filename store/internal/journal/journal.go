@@ -14,10 +14,11 @@
 //
 // Bit 7 of the length says that the count of unsequenced packets is present.
 //
-// The writer holds flock on its journal. A journal without a lock was left behind.
+// The writer holds the disk.Lock of its journal. A journal without a lock was left behind.
 package journal
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -39,6 +40,8 @@ type Journal struct {
 
 	dir     disk.Dir
 	claimed atomic.Bool
+	lock    atomic.Pointer[disk.Lock]
+	openErr error // why there is no file
 
 	mu     sync.Mutex // held while the slots are read
 	header Header
@@ -55,10 +58,11 @@ type Header struct {
 // Open opens a journal of another process. The caller then calls ReadHeader.
 func Open(d disk.Dir, number uint64) (*Journal, error) {
 	f, err := d.Open(disk.JournalName(number))
-	if err != nil {
+	// An odd file counts as a damaged journal, which does not stop the use of the others.
+	if err != nil && !errors.Is(err, disk.ErrOddFile) {
 		return nil, err
 	}
-	return &Journal{File: record.NewFile(f, 0), Number: number, dir: d}, nil
+	return &Journal{File: record.NewFile(f, 0), Number: number, dir: d, openErr: err}, nil
 }
 
 // Name returns the name of the file below the root.
@@ -77,7 +81,10 @@ func (j *Journal) ReadHeader() (newErr error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	earlier := j.header.Err
-	j.header.Err = j.Use(j.readHeader)
+	j.header.Err = j.openErr
+	if j.openErr == nil {
+		j.header.Err = j.Use(j.readHeader)
+	}
 	if earlier != nil {
 		return nil
 	}
@@ -86,7 +93,7 @@ func (j *Journal) ReadHeader() (newErr error) {
 
 func (j *Journal) readHeader(f vfs.File) error {
 	h := &j.header
-	h.Growing = !j.claimed.Load() && disk.LockedElsewhere(f)
+	h.Growing = !j.claimed.Load() && j.dir.Claimed(j.Name())
 	for range 3 { // A slot that is being written looks damaged.
 		s, intact, err := readSlots(f)
 		if err != nil {
@@ -114,11 +121,51 @@ func (j *Journal) readHeader(f vfs.File) error {
 func (j *Journal) Claim() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	err := j.Use(disk.TryLock)
+	if j.openErr != nil {
+		return j.openErr
+	}
+	err := j.Use(func(vfs.File) error { return j.takeLock() })
 	if err == record.ErrStale || j.dir.Missing(j.Name()) {
 		err = disk.ErrLocked
 	}
 	j.claimed.Store(err == nil)
+	return err
+}
+
+// takeLock does nothing if this Journal has the lock already.
+func (j *Journal) takeLock() error {
+	if j.lock.Load() != nil {
+		return nil
+	}
+	lock, err := j.dir.TryLock(j.Name())
+	j.lock.Store(lock)
+	return err
+}
+
+// Close closes the file, and releases its lock.
+func (j *Journal) Close() {
+	j.File.Close()
+	j.lock.Load().Release()
+}
+
+// Remove deletes a sealed journal durably. It calls removed as soon as the name is gone,
+// which must close the Journal. With gently, the space is freed as by disk.Shrink.
+func (j *Journal) Remove(ctx context.Context, gently bool, removed func()) error {
+	var large vfs.File // keeps the space of the file after its name is removed
+	if size, _ := j.dir.Size(j.Name()); size > disk.ShrinkStep && gently {
+		if f, err := j.dir.OpenReadWrite(j.Name()); err == nil {
+			large = f
+			defer f.Close()
+		}
+	}
+	if err := j.dir.Remove(j.Name()); err != nil {
+		return err
+	}
+	removed()
+	err := j.dir.Sync(disk.JournalDir)
+	if err == nil && large != nil {
+		disk.Shrink(ctx, large)
+	}
 	return err
 }
 

@@ -1,6 +1,8 @@
 package journal
 
 import (
+	"fmt"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -74,8 +76,8 @@ func PrepareSpare(d disk.Dir) {
 
 // initialize locks the file, and writes both slots.
 func (w *Writer) initialize() error {
-	if err := disk.TryLock(w.file); err != nil {
-		return err
+	if err := w.Journal.takeLock(); err != nil {
+		return fmt.Errorf("create %s: %w", w.Journal.Name(), err)
 	}
 	for range 2 {
 		if err := w.WriteSlot(); err != nil {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
-	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // ErrStale makes a reader look up a message again, because its file was closed.
@@ -50,12 +49,12 @@ func (r *File) ReadAt(p []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// Close waits for running reads, releases the lock of the file and closes it.
+// Close waits for running reads, and closes the file.
 func (r *File) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.f != nil {
-		_ = disk.Unlock(r.f) // Durability depends on syncs, not on this.
+		_ = r.f.Close() // Durability depends on syncs, not on this.
 		r.f = nil
 	}
 }

@@ -1,7 +1,6 @@
 package statement
 
 import (
-	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"fmt"
@@ -47,23 +46,21 @@ func (c *Chain) CompareWithLog(files disk.Reader) (differs uint64, err error) {
 }
 
 // findDeleted adds a fault if some lines of the log name a statement after the last one.
-func (c *Chain) findDeleted(files disk.Reader, log io.Reader) error {
+func (c *Chain) findDeleted(files disk.Reader, log *io.SectionReader) error {
 	var logged []string
 	event := fmt.Appendf(nil, `"event":%q`, history.AuditStatement)
-	for lines := bufio.NewReader(log); ; {
-		line, err := lines.ReadBytes('\n')
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return err
-		}
+	lines := history.Lines(log)
+	for lines.Scan() {
+		line := lines.Bytes()
 		if !bytes.Contains(line, event) { // This saves the decoding of a long log.
 			continue
 		}
 		for _, e := range history.Parse[history.AuditEntry](line, new(history.Chain)) {
 			logged = append(logged, path.Base(e.File))
 		}
+	}
+	if err := lines.Err(); err != nil {
+		return fmt.Errorf("%s: %w", disk.AuditFile, err)
 	}
 	numbers := disk.NumbersIn(logged, TextSuffix)
 	if len(numbers) == 0 || numbers[len(numbers)-1] <= c.Last {

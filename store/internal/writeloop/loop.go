@@ -68,6 +68,7 @@ type Owner interface {
 // A Loop writes the journals. Any goroutine may call its methods.
 type Loop struct {
 	Config
+	progress     progress
 	sessionEnded atomic.Bool
 	clock        atomic.Pointer[ledger.Clock] // the latest reading
 
@@ -191,6 +192,8 @@ func (s *state) run() error {
 
 // step writes what waits, and syncs or finishes the journal if that is due.
 func (s *state) step() error {
+	s.progress.setBusy(time.Now())
+	defer s.progress.setBusy(time.Time{})
 	// Sealing frees most of the space of a journal.
 	finish := s.Owner.CheckSpace()
 	s.collectFlushes()
@@ -328,6 +331,7 @@ func (s *state) writePending() error {
 			err = s.whenRoom(s.writeOrNoteLoss)
 		}
 	}
+	s.progress.countWrite()
 	clear(s.pending)
 	s.data, s.pending = s.data[:0], s.pending[:0]
 	return err
@@ -358,6 +362,8 @@ func (s *state) sync() error {
 		return err
 	}
 	s.journal.confirm()
+	s.progress.setBusy(time.Now())
+	s.progress.countWrite()
 	return s.whenRoom(s.journal.file.WriteSlot)
 }
 

@@ -1,0 +1,117 @@
+package disk
+
+import (
+	"fmt"
+	"os/user"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+)
+
+// IsForeign reports whether the root has other files than CreateRoot and a first write
+// leave, and lacks the directories of CreateRoot.
+func (d Dir) IsForeign() (bool, error) {
+	names, err := d.List(".")
+	if err != nil || slices.Contains(names, JournalDir) && slices.Contains(names, RecordingsDir) {
+		return false, err
+	}
+	harmless := []string{JournalDir, RecordingsDir, LocksDir, IdentityFile + TempSuffix, "lost+found"}
+	return slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(harmless, name) }), nil
+}
+
+// CreateRoot creates the root with its parents, durably, and the directories in it.
+func (d Dir) CreateRoot() error {
+	if err := d.CheckOwner(); err != nil {
+		return err
+	}
+	var changed []string // directories above the root that get a new entry
+	for dir := "."; d.Missing(dir) && len(changed) < len(d.Root); dir += "/.." {
+		changed = append(changed, dir+"/..")
+	}
+	for _, dir := range []string{RecordingsDir, JournalDir} {
+		if err := d.FS.MkdirAll(d.Path(dir), 0o755); err != nil {
+			return err
+		}
+	}
+	for _, dir := range changed {
+		if err := d.Sync(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckOwner keeps root from writing to the archive of another user, even to an empty one.
+// The new files would belong to root, and the service could no longer write them.
+func (d Dir) CheckOwner() error {
+	if !d.isOfHost() || unix.Geteuid() != 0 {
+		return nil
+	}
+	for _, name := range []string{IdentityFile, RecordingsDir, "."} {
+		var st unix.Stat_t
+		if unix.Stat(d.Path(name), &st) != nil || st.Uid == 0 {
+			continue
+		}
+		owner := fmt.Sprintf("'#%d'", st.Uid)
+		if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
+			owner = u.Username
+		}
+		return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", d.Root, owner)
+	}
+	return nil
+}
+
+// CheckPresent returns an error if the whole archive is missing. A missing file
+// is then not damage, because the archive may be mounted again.
+func (d Dir) CheckPresent() error {
+	if d.Missing(RecordingsDir) && d.Missing(IdentityFile) {
+		return fmt.Errorf("%w: %s was removed, moved or unmounted", ErrWrongRoot, d.Root)
+	}
+	return nil
+}
+
+// PresentNumbers is Numbers for a caller that would take missing files for damage.
+func (d Dir) PresentNumbers(name, suffix string) ([]uint64, error) {
+	numbers, err := d.Numbers(name, suffix)
+	if err != nil {
+		return nil, err
+	}
+	return numbers, d.CheckPresent()
+}
+
+// An Anchor notices that the root or LockFile was removed or replaced. A writer must then
+// stop, because its writes are lost or its locks exclude nobody.
+type Anchor struct {
+	dir         Dir
+	root, locks vfs.File // locks may be nil
+}
+
+// Anchor remembers the files as they are now. The caller closes the result.
+func (d Dir) Anchor() (*Anchor, error) {
+	root, err := d.Open(".")
+	if err != nil {
+		return nil, err
+	}
+	locks, _ := d.Open(LockFile) // Each lock reports an error.
+	return &Anchor{d, root, locks}, nil
+}
+
+// Lost returns the name that was removed or replaced, or "".
+func (a *Anchor) Lost() string {
+	switch {
+	case a.dir.Replaced(".", a.root):
+		return "."
+	case a.locks != nil && a.dir.Replaced(LockFile, a.locks):
+		return LockFile
+	}
+	return ""
+}
+
+// Close closes the files.
+func (a *Anchor) Close() {
+	a.root.Close()
+	if a.locks != nil {
+		a.locks.Close()
+	}
+}

@@ -1,0 +1,96 @@
+package identity
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/moldtape/moldtape/store/internal/disk"
+)
+
+// CheckRoot fails unless d can be read as an archive. It accepts a damaged file, because
+// readers need nothing from it.
+func CheckRoot(d disk.Dir) error {
+	_, err := Read(d)
+	switch {
+	case err != ErrDamaged:
+		return err
+	case d.Missing("."):
+		return fmt.Errorf("%w: %s does not exist; check --archive", disk.ErrWrongRoot, d.Root)
+	case d.Missing(disk.RecordingsDir):
+		return fmt.Errorf("%w: %s has no %s; check --archive", disk.ErrWrongRoot, d.Root, disk.IdentityFile)
+	}
+	return nil
+}
+
+// A Keeper creates an archive, and changes its identity. It is safe for concurrent use.
+type Keeper struct {
+	Dir   disk.Dir
+	Renew func() (Identity, error) // replaces a file that is damaged or missing
+
+	mu sync.Mutex
+}
+
+// Initialize creates the parts of the archive that do not exist.
+func (k *Keeper) Initialize() error {
+	_, err := Read(k.Dir)
+	if err == ErrDamaged {
+		err = k.checkNoForeignFiles()
+	}
+	if err != nil {
+		return err
+	}
+	if err := k.Dir.CreateRoot(); err != nil {
+		return err
+	}
+	// The write also shows at once whether the archive is read-only. A full
+	// disk is no reason to refuse the start.
+	if _, err := k.Update(func(*Identity) {}); err != nil && !disk.IsFull(err) {
+		return fmt.Errorf("archive %s cannot be written: %w", k.Dir.Root, err)
+	}
+	return nil
+}
+
+func (k *Keeper) checkNoForeignFiles() error {
+	isForeign, err := k.Dir.IsForeign()
+	if isForeign {
+		return fmt.Errorf("%w: %s is not empty and has no valid %s; check --archive", disk.ErrWrongRoot, k.Dir.Root, disk.IdentityFile)
+	}
+	return err
+}
+
+// Update changes the file durably.
+func (k *Keeper) Update(change func(*Identity)) (changed Identity, err error) {
+	err = k.With(func(id Identity) error {
+		change(&id)
+		changed = id
+		return Write(k.Dir, id)
+	})
+	return changed, err
+}
+
+// CountJournal keeps a number from being used again, if a crash or a full disk has kept it
+// out of the file.
+func (k *Keeper) CountJournal(number uint64) error {
+	return k.With(func(id Identity) error {
+		if id.LastJournal >= number {
+			return nil
+		}
+		id.LastJournal = number
+		return Write(k.Dir, id)
+	})
+}
+
+// With runs fn while nobody else changes the file or creates a journal. It first replaces
+// a file that is damaged or missing.
+func (k *Keeper) With(fn func(Identity) error) error {
+	return k.Dir.Locked(disk.JournalDir, &k.mu, func() error {
+		id, err := Read(k.Dir)
+		if err == ErrDamaged {
+			id, err = k.Renew()
+		}
+		if err != nil {
+			return err
+		}
+		return fn(id)
+	})
+}
