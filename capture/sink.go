@@ -39,6 +39,7 @@ type sink struct {
 	closed   []*recording
 	stopping time.Time // since when calls wait for the disk, or zero
 
+	loadBegan    map[arbiter.ID]time.Time // of each of loads
 	openErr      error
 	openErrSince time.Time
 	holeWarning  rate.Sometimes
@@ -61,6 +62,7 @@ type loaded struct {
 func newSink(c *Channel, f feed.Properties) *sink {
 	return &sink{
 		channel: c, feed: f, loads: map[arbiter.ID]chan loaded{},
+		loadBegan:   map[arbiter.ID]time.Time{},
 		holeWarning: rate.Sometimes{Interval: warnEvery},
 		readWarning: rate.Sometimes{Interval: warnEvery},
 	}
@@ -80,6 +82,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	if result == nil {
 		result = make(chan loaded, 1)
 		s.loads[id] = result
+		s.loadBegan[id] = time.Now()
 		closing := slices.Clone(s.closed)
 		s.background.Go(func() {
 			result <- s.load(id, closing)
@@ -91,6 +94,7 @@ func (s *sink) Load(id arbiter.ID) ([]arbiter.Stored, error) {
 	}
 	l := <-result
 	delete(s.loads, id)
+	delete(s.loadBegan, id)
 	s.noteOpen(l.err)
 	if l.rec == nil {
 		return nil, l.err

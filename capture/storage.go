@@ -34,6 +34,11 @@ func (s Storage) Degraded() bool { return s.State == storageDegraded || s.Failin
 // Failing reports whether received messages cannot be stored.
 func (s Storage) Failing() bool { return s.State == storageFailing }
 
+var (
+	errStalled  = errors.New("nothing becomes durable, because the disk does not answer or another writer keeps a lock")
+	errSlowLoad = errors.New("new messages wait until their recording is read from the archive")
+)
+
 // advice says what an operator can do about err.
 func advice(err error) string {
 	switch {
@@ -41,6 +46,10 @@ func advice(err error) string {
 		return "free some space on the file system of the archive; the capture then continues and requests what is missing"
 	case errors.Is(err, syscall.EROFS), errors.Is(err, syscall.EIO):
 		return "check the kernel's log and the disk"
+	case err == errStalled:
+		return "check the disk, and look for a moldtape process that is suspended"
+	case err == errSlowLoad:
+		return "wait, because this can take some seconds after a start; if it lasts, check the disk"
 	case errors.Is(err, fs.ErrPermission):
 		return "give this user write access to the archive"
 	}
@@ -57,13 +66,28 @@ func (s *sink) storage() Storage {
 		st.Error = err.Error()
 		st.Advice = advice(err)
 	}
+	loadingSince := s.slowLoad()
 	switch {
 	case h.Err != nil:
 		report(storageFailing, h.Err, h.Since)
 	case s.openErr != nil:
 		report(storageFailing, s.openErr, s.openErrSince)
+	case !h.StalledSince.IsZero():
+		report(storageFailing, errStalled, h.StalledSince)
+	case !loadingSince.IsZero():
+		report(storageFailing, errSlowLoad, loadingSince)
 	case h.SealErr != nil:
 		report(storageDegraded, h.SealErr, h.Since)
 	}
 	return st
+}
+
+// slowLoad returns the beginning of a Load that has exceeded store.StallLimit, or zero.
+func (s *sink) slowLoad() time.Time {
+	for id, began := range s.loadBegan {
+		if len(s.loads[id]) == 0 && time.Since(began) >= store.StallLimit {
+			return began
+		}
+	}
+	return time.Time{}
 }

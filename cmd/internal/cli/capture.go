@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/node"
@@ -41,6 +42,8 @@ func (e *env) nodeOptions() node.Options {
 }
 
 func (e *env) capture(ctx context.Context, _ []string) error {
+	var archive atomic.Pointer[store.Archive]
+	defer e.exitIfStalled(&archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
 		o := e.cfg.StoreOptions()
 		o.HostClock = capture.HostClock(e.log)
@@ -49,6 +52,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	if err != nil {
 		return err
 	}
+	archive.Store(n.Archive)
 	if err := e.printReady(n.Ready); err != nil {
 		n.Close()
 		return err

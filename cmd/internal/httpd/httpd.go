@@ -20,6 +20,7 @@ package httpd
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	_ "net/http/pprof" // It registers its handlers with http.DefaultServeMux.
 	"net/netip"
@@ -177,7 +178,12 @@ type channelHealth struct {
 // health ignores gaps, silent lines, damaged recordings and uploads, because a
 // restart does not fix them.
 func (s *server) health(ctx context.Context) (h health, code int) {
+	ctx, cancel := context.WithTimeout(ctx, store.StallLimit)
+	defer cancel()
 	d, err := s.document(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return health{Status: "degraded", Error: "the node does not answer; it may wait for the disk: " + err.Error()}, http.StatusServiceUnavailable
+	}
 	if err != nil {
 		return health{Status: "stopping", Error: err.Error()}, http.StatusServiceUnavailable
 	}
