@@ -22,7 +22,8 @@ func (e *env) captureCommand() command {
 		writes: true,
 		short:  "Record multicast feeds and repair their gaps.",
 		long: `Ctrl-C and --until-end compress the journal before the exit, and upload it if there is a bucket. SIGTERM
-exits within a second and leaves that to the next start. In both cases, all received messages are on disk.`,
+exits within a second and leaves that to the next start. In both cases, all received messages are on disk.
+If the disk hangs, SIGTERM gives up after 5 seconds, and the exit code is 1.`,
 		example: `moldtape capture --channel itch --line 233.54.12.111:26477 --interface eth1 --rerequest 10.1.2.3:26400
 moldtape capture --config node.yaml`,
 		groups: []string{

@@ -100,7 +100,7 @@ func (d Dir) Size(name string) (int64, error) {
 // Missing reports whether it is certain that a file does not exist.
 func (d Dir) Missing(name string) bool {
 	_, err := d.FS.Stat(d.Path(name))
-	return NotExist(err)
+	return NotExist(err) || errors.Is(err, unix.ENOTDIR)
 }
 
 // IsOwn reports whether a file exists, and is not known to belong to another user.

@@ -28,7 +28,7 @@ func NotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }
 // LostForGood reports whether a failed read of a segment means damage. Other
 // errors, such as a missing permission, say nothing about the data.
 func LostForGood(err error) bool {
-	return NotExist(err) || errors.Is(err, unix.EIO) || errors.Is(err, ErrOddFile)
+	return NotExist(err) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EIO) || errors.Is(err, ErrOddFile)
 }
 
 // IsFull reports whether err says that the disk or the quota is full.

@@ -71,7 +71,7 @@ func (c *Chain) findDeleted(files disk.Reader, log *io.SectionReader) error {
 	if err == nil { // Another process has just written it.
 		return f.Close()
 	}
-	if !disk.NotExist(err) {
+	if !disk.LostForGood(err) {
 		return err
 	}
 	c.Last = highest
