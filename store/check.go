@@ -57,6 +57,15 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 }
 
 func (s *storedSegment) check(ctx context.Context, m *background.Meter) (c Checked, err error) {
+	c, err = s.checkOnce(ctx, m)
+	looksDamaged := c.SHA256 != s.SHA256 || len(c.Damaged) > 0 || c.DamagedMarks > 0
+	if err == nil && c.Lost == nil && looksDamaged && s.upload.Load() != nil {
+		return s.checkOnce(ctx, new(background.Meter)) // The bytes may have been changed on their way from the bucket.
+	}
+	return c, err
+}
+
+func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c Checked, err error) {
 	s.forget() // A cache would hide what the uploaded copy holds now.
 	c.SHA256, c.Size, err = disk.HashFile(ctx, s.open)
 	c.Lost = s.explain(err)

@@ -184,6 +184,15 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 	if err == nil {
 		pieces, suspect, err = s.readBlock(t, q)
 	}
+	if err == nil && record.From(pieces, q) == nil && s.upload.Load() != nil {
+		// The bytes may have been changed on their way from the bucket.
+		s.forget()
+		s.view.archive.tables.Remove(s)
+		t, err = s.table()
+		if err == nil {
+			pieces, suspect, err = s.readBlock(t, q)
+		}
+	}
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err
 	}

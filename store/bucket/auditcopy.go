@@ -116,7 +116,7 @@ func (c *auditCopy) follow(ctx context.Context, prefix string, end int64) error 
 		if last.Size > maxSmallObject {
 			return fmt.Errorf("%s is too large for a piece of the audit log; restore it", c.bucket.URL(last.Key))
 		}
-		content, err := c.bucket.ReadAll(ctx, last)
+		content, err := c.bucket.ReadAll(ctx, last, hasIntactLines)
 		if err != nil {
 			return err
 		}
@@ -132,7 +132,8 @@ func (c *auditCopy) follow(ctx context.Context, prefix string, end int64) error 
 // log does not continue them.
 func (c *auditCopy) newLines(log *io.SectionReader) ([]byte, error) {
 	start := c.end - int64(len(c.lastLine))
-	data, err := io.ReadAll(io.NewSectionReader(log, start, max(0, log.Size()-start)))
+	size := min(max(0, log.Size()-start), maxSmallObject)
+	data, err := io.ReadAll(io.NewSectionReader(log, start, size))
 	if err != nil {
 		return nil, err
 	}

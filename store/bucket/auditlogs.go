@@ -119,7 +119,7 @@ func (c *catalog) readSpans(spans []span) (pieces, copies map[string][]readSpan,
 	err = inParallel(len(spans), func(i int) (err error) {
 		read[i].span = spans[i]
 		if spans[i].object.Size <= maxSmallObject {
-			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object)
+			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object, hasIntactLines)
 		}
 		return err
 	})

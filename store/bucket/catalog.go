@@ -52,6 +52,7 @@ type catalog struct {
 	logs     auditLogs
 	held     map[store.Ref][]string // the directories on hold; the take is 0
 	survey   *survey                // of the last listing
+	scope    scope                  // likewise
 }
 
 // openCatalog opens s3://BUCKET/PREFIX, which may end with the ID of a node.
@@ -140,7 +141,7 @@ func (c *catalog) read() error {
 	}
 	c.survey = s
 	c.round++
-	err = c.show(s.sessions(c.round))
+	err = c.show(s.sessions(c.round, c.scope))
 	c.showHolds()
 	c.showDifferences()
 	if err != nil {
@@ -163,6 +164,8 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if !hasNode && !hasLog {
 		return nil, fmt.Errorf("%w: nothing was uploaded to %s; check the prefix", store.ErrNotArchive, c.Name())
 	}
+	c.scope = c.scopeOf(l, keys)
+	keys = slices.DeleteFunc(keys, func(key string) bool { return c.scope.skipped[path.Dir(key)] })
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
@@ -227,7 +230,7 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 
 // readSeal returns nil if the object is damaged, and the second copy in the table is too.
 func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
-	content, err := c.bucket.ReadAll(c.client.ctx, o)
+	content, err := c.bucket.ReadAll(c.client.ctx, o, hasIntactLines)
 	if err != nil {
 		return nil, err
 	}

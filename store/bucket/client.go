@@ -54,7 +54,7 @@ func clientOf(a *store.Archive) *client {
 func (c *client) bucket(url string) (*s3.Bucket, error) {
 	known, ok := c.buckets.Load(url)
 	if !ok {
-		b, err := s3.Open(url, c.cache, c.opts.ObjectLock)
+		b, err := s3.Open(url, c.cache, s3.Protection{Lock: c.opts.ObjectLock, Encryption: c.opts.Encryption})
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +92,7 @@ func (c *client) Pruned(u history.Upload) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	_, err = b.Stat(c.ctx, s3.Object{Key: sibling(u.Key, removedSuffix)})
+	_, err = b.StatListed(c.ctx, s3.Object{Key: sibling(u.Key, removedSuffix)})
 	if disk.NotExist(err) {
 		return false, nil
 	}

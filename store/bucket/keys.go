@@ -107,12 +107,17 @@ func isPruned(l listing, key string) bool {
 // readersVersion returns the version of a segment that readers of the bucket use: the
 // oldest one of the right size, or else the newest one. There must be at least one.
 func readersVersion(versions []s3.Object, size int64) s3.Object {
-	for _, o := range versions {
-		if o.Size == size {
-			return o
+	return s3.Closest(versions, s3.Object{Size: size})
+}
+
+// hasIntactLines checks a seal, a piece of an audit log, or a list of findings.
+func hasIntactLines(content []byte) bool {
+	for line := range bytes.Lines(content) {
+		if !history.Intact(bytes.TrimSuffix(line, []byte{'\n'})) {
+			return false
 		}
 	}
-	return versions[len(versions)-1]
+	return true
 }
 
 // sealObject is the content of the object that makes a segment visible.

@@ -27,6 +27,13 @@ type Options struct {
 	// ObjectLock is the time for which the bucket must retain each new object.
 	ObjectLock time.Duration
 
+	// Encryption is the server-side encryption of each new object; see CheckEncryption.
+	Encryption string
+
+	// Names are the only recordings that the caller needs, in the forms of Archive.Find. A bucket
+	// may then hide the others, which saves one request for each of their segments.
+	Names []string
+
 	// What is read from a bucket is kept in CacheDir, up to CacheSize bytes.
 	// Without them, only memory is used.
 	CacheDir  string
@@ -41,6 +48,12 @@ func IsURL(name string) bool { return s3.IsURL(name) }
 
 // CheckURL returns an error unless address has the form s3://BUCKET or s3://BUCKET/PREFIX.
 func CheckURL(address string) error { return s3.CheckURL(address) }
+
+// CheckEncryption returns an error unless text is empty, sse-s3, sse-kms or sse-kms:KEY.
+func CheckEncryption(text string) error {
+	_, err := s3.ParseEncryption(text)
+	return err
+}
 
 // Endpoint returns the URL of the object store that the environment selects.
 func Endpoint() string { return s3.Endpoint() }

@@ -38,7 +38,7 @@ func (c *catalog) versionsOf(ctx context.Context, f store.File) (versions []s3.O
 	segments := c.partsOf(f.View)[f.Rank-1].segments
 	listed := segments[slices.IndexFunc(segments, func(s *listedSegment) bool { return s.key == f.Name })]
 	for _, o := range listed.versions {
-		switch status, err := c.bucket.Stat(ctx, o); {
+		switch status, err := c.bucket.StatListed(ctx, o); {
 		case disk.NotExist(err):
 		case err != nil || status.Locked != "":
 			return nil, status.Locked, err

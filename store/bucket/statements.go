@@ -72,18 +72,18 @@ func (c *statementCopy) upload(ctx context.Context, dir disk.Dir, name string, v
 		return err
 	}
 	defer f.Close()
-	content, err := io.ReadAll(f)
+	local, size, err := disk.HashFile(ctx, dir.Opener(name))
 	if err != nil {
 		return err
 	}
-	object := s3.Object{Key: c.node + "/" + name, Size: int64(len(content))}
+	object := s3.Object{Key: c.node + "/" + name, Size: size}
 	if versions != nil {
 		object = versions[0]
-	} else if err := c.bucket.Create(ctx, object.Key, content); err != nil {
+	} else if err := c.bucket.CreateFrom(ctx, object.Key, io.NewSectionReader(f, 0, size)); err != nil {
 		return err
 	}
 	sum, err := c.bucket.Hash(ctx, object)
-	if err == nil && sum != history.HashOf(content) {
+	if err == nil && sum != local {
 		return fmt.Errorf("%s differs from %s, which is never replaced; find out which one was changed", dir.Path(name), c.bucket.URL(object.Key))
 	}
 	return err

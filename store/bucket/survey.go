@@ -76,10 +76,13 @@ func (c *catalog) compare(l listing, keys []string, previous *survey) *survey {
 }
 
 // sessions groups the parts by channel and session name.
-func (s *survey) sessions(round int) map[store.Ref][]*part {
+func (s *survey) sessions(round int, within scope) map[store.Ref][]*part {
 	sessions := map[store.Ref][]*part{}
 	for _, dir := range slices.Sorted(maps.Keys(s.parts)) {
 		p := s.parts[dir]
+		if !within.shows(p.ref) {
+			continue
+		}
 		p.round = round
 		sessions[nameOf(p.ref)] = append(sessions[nameOf(p.ref)], p)
 	}
@@ -207,7 +210,7 @@ func (s surveyor) lossOf(segment *listedSegment, problem string) store.Fault {
 // addAbsent explains each segment of a recording that the audit log has, and its part lacks.
 func (s surveyor) addAbsent(log *nodeLog, name string) {
 	ref, isValid := store.ParseRef(name)
-	if !isValid {
+	if !isValid || s.catalog.scope.skipped[partDir(log.node, ref)] {
 		return
 	}
 	recorded := log.inventory.Recordings[name]

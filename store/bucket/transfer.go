@@ -99,7 +99,7 @@ func (t *transfer) send(ctx context.Context) error {
 		t.upload = withObject(t.upload, status.Object)
 	}
 	if looksRight := status.Tag != "" && status.Size == f.Size; !looksRight {
-		if err := t.sendFile(ctx, exists); err != nil {
+		if err := t.sendFile(ctx, exists || l[key] != nil); err != nil {
 			return err
 		}
 	}

@@ -28,8 +28,10 @@ func UploadHold(ctx context.Context, v *store.View) error {
 	}
 	addUploadedDirs(dirs, v)
 	isHeld := v.Protection().Hold != nil
+	o := c.opts
+	o.Names = []string{v.Ref().String()}
 	for _, url := range slices.Sorted(maps.Keys(dirs)) {
-		if err := checkHeld(url, c.opts, dirs[url], isHeld); err != nil {
+		if err := checkHeld(url, o, dirs[url], isHeld); err != nil {
 			return err
 		}
 	}

@@ -4,26 +4,41 @@ import (
 	"cmp"
 	"os"
 	"os/user"
+	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-// storeOptions adds the log, the cache, the object lock and the name of this host to local.
+// storeOptions adds the log, the cache, the protection of objects and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {
 	o := e.cfg.WithCache(local)
 	o.Log = e.log
 	o.ObjectLock = e.cfg.ObjectLock
+	o.Encryption = e.cfg.Encryption
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
 	return o
 }
 
 // withArchive opens the archive for reading while use runs.
-func (e *env) withArchive(use func(*store.Archive) error) error {
+func (e *env) withArchive(use func(*store.Archive) error) error { return e.withNamed(nil, use) }
+
+// readOptions are for a command that needs only the named recordings, or all if there is no name.
+func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{})
-	o.URL = e.cfg.URL
 	o.Interrupt = e.interrupt
+	if !slices.ContainsFunc(names, when.MeansTime) {
+		o.Names = names
+	}
+	return o
+}
+
+// withNamed is withArchive, but a bucket may hide the recordings with other names.
+func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
+	o := e.readOptions(names)
+	o.URL = e.cfg.URL
 	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
 		return err

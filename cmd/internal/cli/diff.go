@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 
@@ -31,10 +32,10 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 			if f.With == "" {
 				return usagef("--with: want the directory of an archive, or s3://BUCKET/PREFIX")
 			}
-			return e.withArchive(func(here *store.Archive) error {
-				o := e.storeOptions(store.Options{})
-				o.Interrupt = e.interrupt
-				there, err := bucket.Open(f.With, o)
+			// The partner of a recording may be of another channel.
+			ours, theirs := path.Base(args[0]), path.Base(args[len(args)-1])
+			return e.withNamed([]string{ours}, func(here *store.Archive) error {
+				there, err := bucket.Open(f.With, e.readOptions([]string{theirs}))
 				if errors.Is(err, store.ErrNotArchive) { // Its advice names --archive.
 					return fmt.Errorf("--with %s: %w; want the directory of an archive, or s3://BUCKET/PREFIX", f.With, store.ErrNotArchive)
 				} else if err != nil {

@@ -55,7 +55,7 @@ func (e *env) changeHold(request holdRequest, c command) command {
 			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
 		}
 		request.reason = f.Reason
-		return e.withArchive(func(a *store.Archive) error {
+		return e.withNamed(args, func(a *store.Archive) error {
 			if when.MeansTime(args[0]) {
 				return e.changeDay(ctx, a, args[0], request)
 			}

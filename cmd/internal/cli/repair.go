@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -56,6 +57,9 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	var ours *store.View
 	err := e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
+		if !feed.IsDated(ours.Feed()) { // A source may have another date as its name.
+			reading.Names = []string{ref.Session.String()}
+		}
 		if err := job.Select(a, ref); err != nil {
 			return err
 		}

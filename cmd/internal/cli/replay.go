@@ -59,7 +59,11 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 	if err != nil {
 		return err
 	}
-	return e.withArchive(func(a *store.Archive) error {
+	needed := names
+	if f.AsReceived {
+		needed = nil // The copies of the lines have other names.
+	}
+	return e.withNamed(needed, func(a *store.Archive) error {
 		cfg.Streams, err = e.selectStreams(a, f, names)
 		if err != nil {
 			return err

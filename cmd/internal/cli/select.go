@@ -13,7 +13,7 @@ import (
 
 // withRecording opens the archive and finds the one recording that name means.
 func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
-	return e.withArchive(func(a *store.Archive) error {
+	return e.withNamed([]string{name}, func(a *store.Archive) error {
 		ref, err := e.findRecording(a, name)
 		if err != nil {
 			return err

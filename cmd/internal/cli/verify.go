@@ -42,7 +42,7 @@ func (e *env) verifyCommand() command {
 			if err := (RangeFlags{FromSeq: f.FromSeq, ToSeq: f.ToSeq}).check(); err != nil {
 				return err
 			}
-			return e.withArchive(func(a *store.Archive) error { return e.verify(ctx, a, args, f) })
+			return e.withNamed(args, func(a *store.Archive) error { return e.verify(ctx, a, args, f) })
 		},
 	}
 }

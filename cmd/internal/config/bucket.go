@@ -37,7 +37,9 @@ func (c *Config) checkBucket() (faults Faults) {
 	check("archive", looksLikeURL.MatchString(c.ArchiveName()) && archiveErr != nil, archiveErr)
 	check("bucket", c.URL != "" && bucketErr != nil, bucketErr)
 	check("bucket", c.URL != "" && c.InBucket(), "the archive is a bucket already; remove the key, or make the archive a directory")
-	for key, isSet := range map[string]bool{"keep_local": c.KeepLocal > 0, "object_lock": c.ObjectLock > 0} {
+	encryptionErr := bucket.CheckEncryption(c.Encryption)
+	check("encryption", encryptionErr != nil, encryptionErr)
+	for key, isSet := range map[string]bool{"keep_local": c.KeepLocal > 0, "object_lock": c.ObjectLock > 0, "encryption": c.Encryption != ""} {
 		check(key, isSet && c.URL == "" && !c.InBucket(), "it has no effect without a bucket; set the key bucket")
 	}
 	for key, isSet := range map[string]bool{"keep": c.Keep > 0, "max_bytes": c.MaxBytes > 0} {
@@ -62,6 +64,7 @@ func (c *Config) OpenWriter(o bucket.Options) (*store.Archive, error) {
 	o.URL = c.URL
 	o.KeepLocal = c.KeepLocal
 	o.ObjectLock = c.ObjectLock
+	o.Encryption = c.Encryption
 	if !c.InBucket() {
 		return bucket.OpenWriter(c.ArchiveName(), o)
 	}

@@ -47,6 +47,7 @@ type Proxy struct {
 	requests []*Request
 	stalled  int
 	rule     func(Request) Fate
+	alter    func(Request, *http.Response)
 	replaced chan struct{} // closed when the rule is replaced
 }
 
@@ -87,6 +88,13 @@ func (p *Proxy) Intercept(rule func(Request) Fate) {
 	p.stalled = 0
 }
 
+// Alter lets a function change each further answer. It is called concurrently. Nil ends that.
+func (p *Proxy) Alter(alter func(Request, *http.Response)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.alter = alter
+}
+
 // Stalled returns the number of requests that the current rule has stalled.
 func (p *Proxy) Stalled() int {
 	p.mu.Lock()
@@ -111,6 +119,7 @@ func (p *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	p.mu.Lock()
 	p.requests = append(p.requests, record)
 	rule, replaced := p.rule, p.replaced
+	alter := p.alter
 	p.mu.Unlock()
 	fate := Pass
 	if rule != nil {
@@ -130,6 +139,9 @@ func (p *Proxy) RoundTrip(r *http.Request) (*http.Response, error) {
 	answer, err := p.transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
+	}
+	if alter != nil {
+		alter(*record, answer)
 	}
 	if fate == StallAnswer {
 		answer.Body.Close()

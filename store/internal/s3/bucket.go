@@ -5,26 +5,20 @@ package s3
 import (
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
-
-	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 const (
 	tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
 
-	// An upload that is slower than minRate bytes per second has stalled.
-	minRate = 64 << 10
+	// listPatience ends a listing that yields no new key, because the store repeats a page.
+	listPatience = 10 * time.Minute
 )
 
 // Object identifies one version of an object.
@@ -41,23 +35,30 @@ type Object struct {
 // List returns all versions of the objects whose keys begin with prefix, oldest
 // first. A delete marker hides nothing, because object lock does not prevent one.
 func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
+	ctx, progress, stop := whileProgressing(ctx, listPatience)
+	defer stop()
 	versioning, err := b.client.GetBucketVersioning(ctx, b.name)
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
-		return nil, b.explain("list", prefix, err)
+		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
 	}
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
+	feature := "ListObjectsV2"
+	if options.WithVersions {
+		feature = "ListObjectVersions"
+	}
 	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
 		if o.Err != nil {
-			return nil, b.explain("list", prefix, o.Err)
+			return nil, b.explain("list", prefix, needing(o.Err, feature))
 		}
 		if key := strings.TrimPrefix(o.Key, b.prefix); !o.IsDeleteMarker {
+			if objects[key] == nil {
+				progress()
+			}
 			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
 		}
 	}
-	return objects, b.explain("list", prefix, ctx.Err())
+	return objects, b.explain("list", prefix, context.Cause(ctx))
 }
 
 // Status describes an object.
@@ -69,7 +70,25 @@ type Status struct {
 
 // Stat describes a version of an object, or the newest one if o has no version.
 // The error wraps fs.ErrNotExist if there is none.
+// One answer is no proof of that; see StatListed.
 func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
+	s, err := b.stat(ctx, o)
+	if hasCode(err, absent...) {
+		err = errAbsent
+	}
+	return s, b.explain("check", o.Key, err)
+}
+
+// StatListed is Stat, but an object counts as absent only if a listing lacks it too.
+func (b *Bucket) StatListed(ctx context.Context, o Object) (s Status, err error) {
+	err = b.withStored(ctx, o, func(o Object) (err error) {
+		s, err = b.stat(ctx, o)
+		return err
+	})
+	return s, b.explain("check", o.Key, err)
+}
+
+func (b *Bucket) stat(ctx context.Context, o Object) (Status, error) {
 	info, err := b.client.StatObject(ctx, b.name, b.prefix+o.Key, minio.StatObjectOptions{VersionID: o.Version})
 	s := Status{Object: Object{Key: o.Key, Size: info.Size, ETag: info.ETag, Version: info.VersionID}, Tag: info.UserMetadata[tagKey]}
 	until, _ := time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date"))
@@ -78,11 +97,11 @@ func (b *Bucket) Stat(ctx context.Context, o Object) (Status, error) {
 	} else if until.After(time.Now()) {
 		s.Locked = "locked until " + until.UTC().Format(time.DateOnly)
 	}
-	return s, b.explain("check", o.Key, err)
+	return s, err
 }
 
 func (b *Bucket) putOptions() minio.PutObjectOptions {
-	o := minio.PutObjectOptions{SendContentMd5: true}
+	o := minio.PutObjectOptions{SendContentMd5: true, ServerSideEncryption: b.encryption}
 	if b.lock > 0 {
 		o.Mode, o.RetainUntilDate = minio.Compliance, time.Now().Add(b.lock).UTC()
 	}
@@ -90,8 +109,6 @@ func (b *Bucket) putOptions() minio.PutObjectOptions {
 }
 
 func (b *Bucket) put(ctx context.Context, o Object, content io.Reader, options minio.PutObjectOptions) (Object, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute+time.Duration(o.Size/minRate)*time.Second)
-	defer cancel()
 	info, err := b.client.PutObject(ctx, b.name, b.prefix+o.Key, content, o.Size, options)
 	o.ETag, o.Version = info.ETag, info.VersionID
 	return o, err
@@ -105,19 +122,24 @@ func (b *Bucket) Put(ctx context.Context, o Object, content io.Reader, tag strin
 		options.UserMetadata = map[string]string{tagKey: tag}
 	}
 	o, err := b.put(ctx, o, content, options)
-	return o, b.explain("write", o.Key, err)
+	return o, b.explain("write", o.Key, needing(err, b.putFeatures("multipart uploads")...))
 }
 
 // Create stores a small object, unless the key exists.
 func (b *Bucket) Create(ctx context.Context, key string, content []byte) error {
+	return b.CreateFrom(ctx, key, io.NewSectionReader(bytes.NewReader(content), 0, int64(len(content))))
+}
+
+// CreateFrom is Create for content that is not in memory.
+func (b *Bucket) CreateFrom(ctx context.Context, key string, content *io.SectionReader) error {
 	options := b.putOptions()
 	options.DisableMultipart = true
 	options.SetMatchETagExcept("*")
-	_, err := b.put(ctx, Object{Key: key, Size: int64(len(content))}, bytes.NewReader(content), options)
+	_, err := b.put(ctx, Object{Key: key, Size: content.Size()}, content, options)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
 		return nil
 	}
-	return b.explain("write", key, err)
+	return b.explain("write", key, needing(err, b.putFeatures("conditional writes (If-None-Match)")...))
 }
 
 // Remove deletes a version for good. Without a version, a versioned bucket would
@@ -133,16 +155,18 @@ func (b *Bucket) SetLegalHold(ctx context.Context, on bool, objects ...Object) e
 	if err == nil && enabled == "" || hasCode(err, "ObjectLockConfigurationNotFoundError", minio.NotImplemented) {
 		return nil
 	} else if err != nil {
-		return b.explain("read the object lock of", "", err)
+		return b.explain("read the object lock of", "", needing(err, "GetObjectLockConfiguration"))
 	}
 	status := minio.LegalHoldDisabled
 	if on {
 		status = minio.LegalHoldEnabled
 	}
 	for _, o := range objects {
-		err := b.client.PutObjectLegalHold(ctx, b.name, b.prefix+o.Key, minio.PutObjectLegalHoldOptions{VersionID: o.Version, Status: &status})
-		if err != nil && !hasCode(err, absent...) {
-			return b.explain("set the legal hold of", o.Key, err)
+		err := b.withStored(ctx, o, func(o Object) error {
+			return b.client.PutObjectLegalHold(ctx, b.name, b.prefix+o.Key, minio.PutObjectLegalHoldOptions{VersionID: o.Version, Status: &status})
+		})
+		if err != nil && err != errAbsent {
+			return b.explain("set the legal hold of", o.Key, needing(err, "legal holds"))
 		}
 	}
 	return nil
@@ -156,63 +180,8 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, abandoned func
 			u.Err = minio.Core{Client: b.client}.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
 		}
 		if err == nil && !hasCode(u.Err, minio.NoSuchUpload) {
-			err = b.explain("remove the unfinished uploads of", prefix, u.Err)
+			err = b.explain("remove the unfinished uploads of", prefix, needing(u.Err, "ListMultipartUploads", "AbortMultipartUpload"))
 		}
 	}
 	return err
-}
-
-// absent are the codes of S3 for an object that does not exist.
-var absent = []string{minio.NoSuchKey, minio.NoSuchVersion}
-
-func hasCode(err error, codes ...string) bool {
-	return slices.Contains(codes, minio.ToErrorResponse(err).Code)
-}
-
-// Error is a request that failed. It says nothing about the stored data.
-type Error struct {
-	Forbidden bool // the store has refused it
-	canceled  bool
-	text      string
-}
-
-func (e *Error) Error() string { return e.text }
-
-// Is matches disk.ErrUnavailable, and a cancellation. It hides other causes, because
-// a missing file of credentials could pass for damage.
-func (e *Error) Is(target error) bool {
-	return target == disk.ErrUnavailable || e.canceled && target == context.Canceled
-}
-
-// IsForbidden reports whether the store has refused a request.
-func IsForbidden(err error) bool {
-	request, ok := errors.AsType[*Error](err)
-	return ok && request.Forbidden
-}
-
-// explain adds the place and some advice to an error of the client.
-func (b *Bucket) explain(action, key string, err error) error {
-	response, advice := minio.ToErrorResponse(err), ""
-	switch {
-	case err == nil:
-		return nil
-	case hasCode(err, absent...):
-		return fmt.Errorf("%s: %w", b.URL(key), fs.ErrNotExist)
-	case hasCode(err, minio.NoSuchBucket):
-		advice = "; create the bucket, or check its name and AWS_ENDPOINT_URL"
-	case response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusUnauthorized:
-		advice = "; check the credentials and their permissions"
-	case b.lock > 0 && action == "write" && response.StatusCode == http.StatusBadRequest:
-		advice = "; object_lock needs a bucket that was created with object lock"
-	}
-	if request, ok := errors.AsType[*url.Error](err); ok {
-		err = request.Err // Its URL would repeat the key.
-	}
-	cause := response.Message
-	if cause == "" {
-		cause = err.Error()
-	}
-	cause = strings.TrimSuffix(cause, ".")
-	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, advice)
-	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}
 }

@@ -16,13 +16,14 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
 const (
 	scheme   = "s3://"
 	attempts = 6                // of each request, within about 3 s if the store refuses them
-	patience = 15 * time.Second // for the answer to a request
+	patience = 15 * time.Second // for the next byte of a request or its answer
 )
 
 // Bucket is a prefix in a bucket. It is safe for concurrent use.
@@ -30,6 +31,7 @@ type Bucket struct {
 	client       *minio.Client
 	name, prefix string // the prefix is empty or ends with a slash
 	lock         time.Duration
+	encryption   encrypt.ServerSide // or nil
 	cache        *Cache
 	failed       atomic.Pointer[failure]
 }
@@ -52,16 +54,38 @@ func Endpoint() string {
 	return cmp.Or(firstVariable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
 }
 
+// Protection says how the store must keep each new object.
+type Protection struct {
+	Lock       time.Duration // the retention in compliance mode, or 0
+	Encryption string        // see ParseEncryption
+}
+
+// ParseEncryption reads sse-s3, sse-kms or sse-kms:KEY. For "" it returns nil.
+func ParseEncryption(text string) (encrypt.ServerSide, error) {
+	kind, key, hasKey := strings.Cut(text, ":")
+	switch {
+	case text == "":
+		return nil, nil
+	case text == "sse-s3":
+		return encrypt.NewSSE(), nil
+	case kind == "sse-kms" && (!hasKey || key != ""):
+		return encrypt.NewSSEKMS(key, nil)
+	}
+	return nil, fmt.Errorf("%q is no kind of encryption; want sse-s3, sse-kms or sse-kms:KEY", text)
+}
+
 // Open prepares the use of s3://BUCKET/PREFIX without a request. The environment
-// supplies the endpoint and the credentials. With a positive lock, each new object
-// is retained for that long in compliance mode.
-func Open(address string, cache *Cache, lock time.Duration) (*Bucket, error) {
+// supplies the endpoint and the credentials.
+func Open(address string, cache *Cache, p Protection) (*Bucket, error) {
 	if err := CheckURL(address); err != nil {
 		return nil, err
 	}
-	b := &Bucket{cache: cache, lock: lock}
+	encryption, err := ParseEncryption(p.Encryption)
+	if err != nil {
+		return nil, err
+	}
+	b := &Bucket{cache: cache, lock: p.Lock, encryption: encryption}
 	b.name, b.prefix, _ = strings.Cut(strings.TrimSuffix(address[len(scheme):], "/")+"/", "/")
-	var err error
 	b.client, err = newClient()
 	if err != nil {
 		return nil, &Error{text: fmt.Sprintf("%s: %v", address, err)}
@@ -83,7 +107,9 @@ func newClient() (*minio.Client, error) {
 		return nil, errors.New("AWS_S3_ADDRESSING_STYLE is invalid; want path or virtual")
 	}
 	transport, _ := minio.DefaultTransport(false) // It cannot fail.
-	transport.ResponseHeaderTimeout = patience
+	transport.DialContext = dial
+	transport.ResponseHeaderTimeout = 0 // It would count the time in which the kernel still sends.
+	transport.IdleConnTimeout = patience / 2
 	transport.MaxIdleConnsPerHost = 64
 	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
 		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
@@ -98,7 +124,7 @@ func newClient() (*minio.Client, error) {
 	return minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(required{&credentials.Chain{Providers: providers}}), Secure: endpoint.Scheme == "https",
 		Region: firstVariable("AWS_REGION", "AWS_DEFAULT_REGION"), BucketLookup: style,
-		Transport: transport, MaxRetries: attempts,
+		Transport: checkedListings{transport}, MaxRetries: attempts,
 	})
 }
 

@@ -1,11 +1,13 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -36,11 +38,14 @@ type reader struct {
 	id   string // of this content, in the cache
 	tail int64  // the offset of the last chunk
 	last int64  // its number
+
+	stored atomic.Pointer[Object] // the version that has answered last
 }
 
 func (b *Bucket) reader(ctx context.Context, o Object) *reader {
 	o.Stored = 0 // The cache must not depend on how the object was found.
 	r := &reader{ctx: ctx, bucket: b, Object: o, tail: max(0, o.Size-tailSize)}
+	r.stored.Store(&o)
 	r.id = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, b.client.EndpointURL(), b.URL(""), o)))
 	r.last = (r.tail + chunkSize - 1) / chunkSize
 	return r
@@ -54,9 +59,15 @@ func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) 
 	return io.NewSectionReader(r, 0, o.Size), err
 }
 
-// ReadAll returns the content of a small object. Errors are those of Open.
-func (b *Bucket) ReadAll(ctx context.Context, o Object) ([]byte, error) {
-	return io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
+// ReadAll returns the content of a small object. Content that is not intact is requested
+// once more, because it may have been changed on its way. Errors are those of Open.
+func (b *Bucket) ReadAll(ctx context.Context, o Object, isIntact func([]byte) bool) ([]byte, error) {
+	content, err := io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
+	if err != nil || isIntact(content) {
+		return content, err
+	}
+	b.Forget(o)
+	return b.ReadNow(ctx, o)
 }
 
 // ReadNow is ReadAll without the cache. Its failure does not make other reads pause.
@@ -116,10 +127,8 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 			return nil, f.err
 		}
 		data, err := r.fetch(start, end)
-		if hasCode(err, minio.InvalidRange) {
-			return nil, nil
-		}
-		unreachable := err != nil && minio.ToErrorResponse(err).StatusCode/100 != 4 && r.ctx.Err() == nil
+		isOfObject := err == errAbsent || err == errOtherBytes || minio.ToErrorResponse(err).StatusCode/100 == 4
+		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
 		if err = b.explain("read", r.Key, err); unreachable {
 			b.failed.Store(&failure{err, time.Now()})
 		}
@@ -127,40 +136,59 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 	}
 }
 
+// fetch returns a range of the object. It is short only if a listing shows a shorter object.
 func (r *reader) fetch(start, end int64) (data []byte, err error) {
-	options := minio.GetObjectOptions{VersionID: r.Version}
-	if start == end {
+	err = r.bucket.withStored(r.ctx, *r.stored.Load(), func(o Object) (err error) {
+		data, err = r.bucket.getRange(r.ctx, o, start, min(end, o.Size))
+		if err == nil {
+			r.stored.Store(&o)
+		}
+		return err
+	})
+	return data, err
+}
+
+// getRange returns exactly the bytes [start, end), or an error.
+func (b *Bucket) getRange(ctx context.Context, o Object, start, end int64) (_ []byte, err error) {
+	if start >= end {
 		return nil, nil
 	}
+	options := minio.GetObjectOptions{VersionID: o.Version}
 	_ = options.SetRange(start, end-1) // It fails only for an empty range.
-	ctx, cancel := context.WithTimeout(r.ctx, patience)
-	defer cancel()
+	// A client of ours may wait for this read, so all attempts share one limit.
+	ctx, progress, stop := whileProgressing(ctx, patience)
+	defer stop()
+	data := make([]byte, end-start)
 	// The client repeats a request that fails, but not one whose body breaks off.
 	for range attempts {
-		body, _, _, failed := minio.Core{Client: r.bucket.client}.GetObject(ctx, r.bucket.name, r.bucket.prefix+r.Key, options)
+		body, info, header, failed := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+o.Key, options)
 		if failed != nil {
-			return nil, failed
+			return nil, cmp.Or(context.Cause(ctx), failed)
 		}
-		data, err = io.ReadAll(io.LimitReader(body, end-start))
+		answered := header.Get("Content-Range")
+		isRange := answered == fmt.Sprintf("bytes %d-%d/%d", start, end-1, o.Size)
+		isWhole := answered == "" && info.Size == o.Size && end-start == o.Size
+		if !isRange && !isWhole {
+			body.Close()
+			return nil, errOtherBytes
+		}
+		_, err = io.ReadFull(io.TeeReader(body, progressWriter(progress)), data)
 		body.Close()
 		if err == nil {
-			break
+			return data, nil
 		}
 	}
-	return data, err
+	return nil, err
 }
 
 // Hash returns the SHA-256 of what the store holds now, in hexadecimal. It neither uses
 // nor fills the cache. Errors are those of Open.
 func (b *Bucket) Hash(ctx context.Context, o Object) (string, error) {
-	const step = 4 << 20 // Each request must end within the time that patience gives it.
+	const step = 4 << 20
 	r := b.reader(ctx, o)
 	h := sha256.New()
 	for at := int64(0); at < o.Size; at += step {
 		data, err := r.fetch(at, min(at+step, o.Size))
-		if hasCode(err, minio.InvalidRange) {
-			break // The object was truncated.
-		}
 		if err != nil {
 			return "", b.explain("read", o.Key, err)
 		}

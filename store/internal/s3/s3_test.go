@@ -32,19 +32,20 @@ func TestCheckURL(t *testing.T) {
 	}
 }
 
-// Only an object that the store reports as absent may count as lost.
+// Only an object that a listing lacks may count as lost.
 func TestErrorsMatchWhatTheyMean(t *testing.T) {
 	t.Setenv("AWS_ENDPOINT_URL_S3", "http://store.invalid")
 	t.Setenv("AWS_S3_ADDRESSING_STYLE", "")
 	t.Setenv("AWS_CA_BUNDLE", "")
-	b := Must(Open("s3://tape/a/", nil, 0))
+	b := Must(Open("s3://tape/a/", nil, Protection{}))
 	Check(b.explain("read", "key", nil))
 	for _, c := range []struct {
 		cause error
 		want  string
 	}{
-		{minio.ErrorResponse{Code: minio.NoSuchKey}, "lost"},
-		{minio.ErrorResponse{Code: minio.NoSuchVersion}, "lost"},
+		{minio.ErrorResponse{Code: minio.NoSuchKey}, "unavailable"},
+		{errAbsent, "lost"},
+		{minio.ErrorResponse{Code: minio.NoSuchVersion}, "unavailable"},
 		{minio.ErrorResponse{Code: minio.NoSuchBucket}, "unavailable"},
 		{minio.ErrorResponse{StatusCode: 403}, "unavailable forbidden"},
 		{fs.ErrNotExist, "unavailable"}, // a missing file of credentials

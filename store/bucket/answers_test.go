@@ -1,0 +1,191 @@
+package bucket
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket/s3test"
+	"github.com/moldtape/moldtape/store/internal/s3"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+func setBody(r *http.Response, body []byte) {
+	r.Body.Close()
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	r.ContentLength = int64(len(body))
+	r.Header.Set("Content-Length", fmt.Sprint(len(body)))
+}
+
+func answering(status int, body string) func(*http.Response) {
+	return func(r *http.Response) {
+		r.StatusCode = status
+		r.Header.Del("Content-Range")
+		setBody(r, []byte(body))
+	}
+}
+
+func refusing(status int, code string) func(*http.Response) {
+	return answering(status, "<Error><Code>"+code+"</Code><Message>No.</Message></Error>")
+}
+
+// movedNode returns a node whose only segment is only in the bucket.
+func movedNode(url string) *node {
+	n := newNode(url)
+	n.keepLocal = time.Nanosecond
+	Check(n.upload(1, 101))
+	return n
+}
+
+func TestNewVersionIDsAreNoDamage(t *testing.T) {
+	testenv.LongOnly(t)
+	const url = "s3://" + s3test.Locked
+	old := startBucket(t)
+	n := movedNode(url)
+	copied := startBucket(t)
+	for _, o := range old.Objects(s3test.Locked, "") {
+		copied.Put(s3test.Locked, o.Key, old.Read(s3test.Locked, o.Key))
+	}
+	a := openURL(t, "/a", n.options())
+	Equal(t, "messages", ReadAll(t, Must(a.View(Day1))).Ranges(), "[1..100]")
+	Equal(t, "faults", Must(verify.Run(Ctx, a, nil, nil)).Faults, "[]")
+	Check(a.Hold(Day1, "case", "test"))
+	Check(Upload(Ctx, a, nil))
+	object := s3.Object{Key: copied.Objects(s3test.Locked, ".sst")[0].Key}
+	Equal(t, "lock", Must(Must(clientOf(a).bucket(url)).Stat(Ctx, object)).Locked, "legal hold")
+}
+
+// wantNoDamage accepts that the archive cannot be reached.
+func wantNoDamage(t *testing.T, name string, o Options) {
+	t.Helper()
+	var report verify.Report
+	a, err := Open(name, o)
+	if err == nil {
+		defer a.Close()
+		_, err = Must(a.View(Day1)).Cursor(1).Next()
+	}
+	if err == nil {
+		report, err = verify.Run(Ctx, a, nil, nil)
+	}
+	if err != nil {
+		WantError(t, err, store.ErrUnavailable)
+	}
+	Equal(t, "faults", report.Faults, "[]")
+}
+
+func TestAnOddAnswerIsNeverDamage(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := movedNode(plainURL)
+	for name, odd := range map[string]func(*http.Response){
+		"no key":     refusing(404, "NoSuchKey"),
+		"no version": refusing(404, "NoSuchVersion"),
+		"no range":   refusing(416, "InvalidRange"),
+		"bare 404":   answering(404, ""),
+		"page":       answering(200, "<html><body>Please log in.</body></html>"),
+		"empty":      answering(200, ""),
+		"short":      func(r *http.Response) { setBody(r, Must(io.ReadAll(io.LimitReader(r.Body, 100)))) },
+		"zeros":      func(r *http.Response) { setBody(r, zeros(Must(io.ReadAll(r.Body)))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, archive := range []string{"/a", plainURL} {
+				// Each answer in turn is odd.
+				s.Alter(nil)
+				s.Requests()
+				wantNoDamage(t, archive, n.options())
+				for turn := range int64(len(s.Requests())) {
+					var seen atomic.Int64
+					s.Alter(func(_ s3test.Request, r *http.Response) {
+						if seen.Add(1) == turn+1 {
+							odd(r)
+						}
+					})
+					wantNoDamage(t, archive, n.options())
+				}
+				if name == "zeros" {
+					continue // Nothing distinguishes lasting zeros from damage.
+				}
+				s.Alter(func(request s3test.Request, r *http.Response) {
+					if request.Is("GET", ".sst") {
+						odd(r)
+					}
+				})
+				wantNoDamage(t, archive, n.options())
+			}
+		})
+	}
+}
+
+func TestEachWriteHasTheEncryption(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	const header = "X-Amz-Server-Side-Encryption"
+	for encryption, want := range map[string]string{"sse-s3": "AES256 ", "sse-kms": "aws:kms ", "sse-kms:arn:key/1": "aws:kms arn:key/1"} {
+		s.Intercept(func(r s3test.Request) s3test.Fate {
+			if r.Method == "PUT" && r.Header.Get(header)+" "+r.Header.Get(header+"-Aws-Kms-Key-Id") != want {
+				return s3test.Forbid
+			}
+			return s3test.Pass
+		})
+		n := newNode(plainURL)
+		text := fmt.Sprint(n.upload(1, 101))
+		Equal(t, text, strings.Contains(text, "set the key encryption"), true)
+		o := n.options()
+		o.Encryption = encryption
+		Check(Upload(Ctx, openURL(t, "/a", o), nil))
+		Check(prune(plainURL, o))
+	}
+}
+
+func TestAnErrorNamesTheMissingFeature(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	for feature, uses := range map[string]func(s3test.Request) bool{
+		"conditional writes": func(r s3test.Request) bool { return r.Header.Get("If-None-Match") != "" },
+		"ListObjectsV2":      func(r s3test.Request) bool { return r.Query.Has("list-type") },
+	} {
+		s.Alter(func(request s3test.Request, r *http.Response) {
+			if uses(request) {
+				refusing(501, "NotImplemented")(r)
+			}
+		})
+		text := fmt.Sprint(newNode(plainURL).upload(1, 101))
+		Equal(t, text, strings.Contains(text, feature), true)
+	}
+}
+
+func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	a := n.Writer()
+	for i := range 40 {
+		Fill(Must(a.Record(Named("itch", fmt.Sprint("DAY", i)))), 1, 11)
+	}
+	Check(errors.Join(a.Seal(Ctx, nil), a.Close(), n.upload(0, 0)))
+	for _, name := range []string{"DAY1", "itch/DAY1@1"} {
+		s.Requests()
+		v := Must(openURL(t, plainURL, Options{Names: []string{name}}).View(Day1))
+		Equal(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
+		requests := len(s.Requests())
+		Equal(t, fmt.Sprint(requests, " requests are few"), requests < 10, true)
+	}
+
+	dir := path.Dir(s.Objects(s3test.Plain, ".sst")[0].Key)
+	for _, stray := range []string{dir + "/000009-1-2.sst", path.Dir(dir) + "/STRAY@1/000009-1-2.sst"} {
+		s.Put(s3test.Plain, stray, []byte("stray"))
+		alone := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
+		amongAll := Must(openURL(t, plainURL, Options{}).View(Day1))
+		Equal(t, "verdict", alone.Info().Verdict, amongAll.Info().Verdict)
+	}
+}
