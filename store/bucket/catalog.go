@@ -118,7 +118,8 @@ func (c *catalog) refresh() error {
 	}
 	c.err = c.read()
 	c.next = time.Now().Add(listEvery)
-	if c.err == nil && c.round > 1 { // The first round reads all seals.
+	hasReadAllSeals := c.round == 1 && c.scope.names == nil // Later rounds are much faster then.
+	if c.err == nil && !hasReadAllSeals {
 		c.next = c.next.Add(10 * time.Since(began))
 	}
 	return c.err
