@@ -155,7 +155,7 @@ func (s *storedSegment) explain(err error) error {
 		}
 	}
 	if d := s.view.archive.local; d != nil {
-		return cmp.Or(d.checkPresent(), err)
+		return cmp.Or(d.disk.CheckPresent(), err)
 	}
 	return err
 }
@@ -183,6 +183,15 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 	}
 	if err == nil {
 		pieces, suspect, err = s.readBlock(t, q)
+	}
+	if err == nil && record.From(pieces, q) == nil && s.upload.Load() != nil {
+		// The bytes may have been changed on their way from the bucket.
+		s.forget()
+		s.view.archive.tables.Remove(s)
+		t, err = s.table()
+		if err == nil {
+			pieces, suspect, err = s.readBlock(t, q)
+		}
 	}
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err

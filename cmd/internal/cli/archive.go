@@ -2,46 +2,43 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"os"
 	"os/user"
-	"path/filepath"
+	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-// checkOwner keeps root from writing to the archive of another user. The new files
-// would belong to root, and the service could no longer write them.
-func (e *env) checkOwner() error {
-	var st unix.Stat_t
-	if os.Geteuid() != 0 || unix.Stat(filepath.Join(e.cfg.ArchiveName(), "archive.json"), &st) != nil || st.Uid == 0 {
-		return nil
-	}
-	owner := fmt.Sprintf("'#%d'", st.Uid)
-	if u, err := user.LookupId(fmt.Sprint(st.Uid)); err == nil {
-		owner = u.Username
-	}
-	return fmt.Errorf("%s belongs to %s, who could not write the files that root creates; run `sudo -u %[2]s moldtape …`", e.cfg.ArchiveName(), owner)
-}
-
-// storeOptions adds the log, the cache, the object lock and the name of this host to local.
+// storeOptions adds the log, the cache, the protection of objects and the name of this host to local.
 func (e *env) storeOptions(local store.Options) bucket.Options {
 	o := e.cfg.WithCache(local)
 	o.Log = e.log
 	o.ObjectLock = e.cfg.ObjectLock
+	o.Encryption = e.cfg.Encryption
 	o.Node, _ = os.Hostname() // Without a name, the seals name no node.
 	return o
 }
 
 // withArchive opens the archive for reading while use runs.
-func (e *env) withArchive(use func(*store.Archive) error) error {
+func (e *env) withArchive(use func(*store.Archive) error) error { return e.withNamed(nil, use) }
+
+// readOptions are for a command that needs only the named recordings, or all if there is no name.
+func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{})
-	o.URL = e.cfg.URL
 	o.Interrupt = e.interrupt
+	if !slices.ContainsFunc(names, when.MeansTime) {
+		o.Names = names
+	}
+	return o
+}
+
+// withNamed is withArchive, but a bucket may hide the recordings with other names.
+func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
+	o := e.readOptions(names)
+	o.URL = e.cfg.URL
 	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
 		return err
