@@ -189,3 +189,28 @@ func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
 		Equal(t, "verdict", alone.Info().Verdict, amongAll.Info().Verdict)
 	}
 }
+
+func TestBundlesSaveRequestsAndAreNotTrusted(t *testing.T) {
+	testenv.LongOnly(t)
+	s := startBucket(t)
+	n := newNode(plainURL)
+	for i := range 30 {
+		a := n.Writer()
+		Fill(Must(a.Record(Named("itch", fmt.Sprint("DAY", i)))), 1, 11)
+		Check(errors.Join(a.Seal(Ctx, nil), a.Close(), n.upload(0, 0)))
+	}
+	requests := func() int {
+		s.Requests()
+		v := Must(openURL(t, plainURL, Options{Names: []string{"DAY1"}}).View(Day1))
+		Equal(t, "messages", ReadAll(t, v).Ranges(), "[1..10]")
+		Equal(t, "verdict", v.Info().Verdict, "intact")
+		return len(s.Requests())
+	}
+	with := requests()
+	for _, o := range s.Objects(s3test.Plain, ".bundle") {
+		s.Put(s3test.Plain, o.Key, make([]byte, o.Size))
+	}
+	without := requests()
+	t.Logf("%d requests with bundles, and %d with damaged ones", with, without)
+	Equal(t, "bundles save requests", with < 20 && without > 30, true)
+}

@@ -51,6 +51,7 @@ func (c *auditCopy) update(ctx context.Context, log *io.SectionReader) error {
 		if c.end <= before {
 			return fmt.Errorf("%s is empty or is not listed, so the audit log and its holds cannot be uploaded; delete that object", c.bucket.URL(auditKey(c.node, before)))
 		}
+		c.createBundles(ctx, log, before)
 	}
 }
 

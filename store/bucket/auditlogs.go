@@ -48,11 +48,12 @@ func (c *catalog) copySingleHolds(ctx context.Context) error {
 }
 
 // readAudit checks the audit log of each node, and applies the holds of all.
-func (c *catalog) readAudit(spans []span) error {
+func (c *catalog) readAudit(l listing) error {
+	spans := spansOf(l)
 	if slices.Equal(spans, c.logs.spans) {
 		return nil
 	}
-	nodes, err := c.readNodeLogs(spans)
+	nodes, err := c.readNodeLogs(l, spans)
 	if err != nil {
 		return err
 	}
@@ -83,12 +84,13 @@ func (c *catalog) readAudit(spans []span) error {
 }
 
 // readNodeLogs returns the log of each node. Of a log that has only grown, it reads the new pieces.
-func (c *catalog) readNodeLogs(spans []span) (map[string]*nodeLog, error) {
+func (c *catalog) readNodeLogs(l listing, spans []span) (map[string]*nodeLog, error) {
 	byNode := map[string][]span{}
 	for _, s := range spans {
 		byNode[s.node] = append(byNode[s.node], s)
 	}
 	nodes := map[string]*nodeLog{}
+	bundled := map[string][]byte{}
 	var unread []span
 	for node, all := range byNode {
 		log := c.logs.of(node)
@@ -99,8 +101,11 @@ func (c *catalog) readNodeLogs(spans []span) (map[string]*nodeLog, error) {
 		}
 		nodes[node] = log
 		unread = append(unread, added...)
+		if len(added) == len(all) && len(c.client.opts.Names) > 0 { // A check of the whole bucket reads each piece.
+			bundled[node] = c.readBundles(l, all)
+		}
 	}
-	pieces, copies, err := c.readSpans(unread)
+	pieces, copies, err := c.readSpans(unread, bundled)
 	if err != nil {
 		return nil, err
 	}
@@ -114,11 +119,12 @@ func (c *catalog) readNodeLogs(spans []span) (map[string]*nodeLog, error) {
 }
 
 // readSpans returns the contents by node.
-func (c *catalog) readSpans(spans []span) (pieces, copies map[string][]readSpan, err error) {
+func (c *catalog) readSpans(spans []span, bundled map[string][]byte) (pieces, copies map[string][]readSpan, err error) {
 	read := make([]readSpan, len(spans))
 	err = inParallel(len(spans), func(i int) (err error) {
 		read[i].span = spans[i]
-		if spans[i].object.Size <= maxSmallObject {
+		read[i].content = spans[i].within(bundled[spans[i].node])
+		if read[i].content == nil && spans[i].object.Size <= maxSmallObject {
 			read[i].content, err = c.bucket.ReadAll(c.client.ctx, spans[i].object, hasIntactLines)
 		}
 		return err

@@ -158,7 +158,7 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 		return nil, err
 	}
 	keys, hasNode := c.segmentKeys(l)
-	if err := c.readAudit(spansOf(l)); err != nil { // The holds of other nodes apply too.
+	if err := c.readAudit(l); err != nil { // The holds of other nodes apply too.
 		return nil, err
 	}
 	hasLog := c.logs.nodes[c.only] != nil || c.only == "" && len(c.logs.nodes) > 0

@@ -10,6 +10,7 @@
 //	  NUMBER-FIRST-NEXT.removed      a prune has deleted the segment, if that is absent
 //	  found-NUMBER.json              the faults that were found by reading; the last list counts
 //	holds/NODE-OFFSET-SIZE.copy      a copy of a piece of an audit log that has a hold
+//	bundles/NODE-OFFSET-SIZE.bundle  a cache of many pieces (bundles.go)
 //
 // The package has two sides:
 //

@@ -1,0 +1,83 @@
+package bucket
+
+import (
+	"context"
+	"crypto/md5"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// After years, an audit log has thousands of pieces. A bundle repeats many of them, so that
+// a reader needs few requests. It is only a cache: it counts for a piece only if it has the
+// MD5 that the listing shows for that piece.
+
+const smallestBundle = 4 << 10
+
+// A bundle is a range of bytes in an audit log.
+type bundle struct{ offset, size int64 }
+
+func (b bundle) key(node string) string {
+	return fmt.Sprintf("bundles/%s-%012d-%d.bundle", node, b.offset, b.size)
+}
+
+// bundlesOf covers a log of the given size, except its last few bytes, with powers of two.
+// So a log has few bundles at a time, and the large ones rarely change.
+func bundlesOf(logSize int64) (list []bundle) {
+	var offset int64
+	for size := int64(maxSmallObject); size >= smallestBundle; size /= 2 {
+		for ; offset+size <= logSize; offset += size {
+			list = append(list, bundle{offset, size})
+		}
+	}
+	return list
+}
+
+// createBundles uploads the bundles that a log needs since it has grown from an earlier size.
+func (c *auditCopy) createBundles(ctx context.Context, log io.ReaderAt, before int64) {
+	for _, b := range bundlesOf(c.end) {
+		if b.offset+b.size > before {
+			_ = c.bucket.CreateFrom(ctx, b.key(c.node), io.NewSectionReader(log, b.offset, b.size)) // Readers then use the pieces.
+		}
+	}
+}
+
+// readBundles returns the beginning of the log that has these spans, as far as bundles have it.
+// It returns nil if they would save no request.
+func (c *catalog) readBundles(l listing, spans []span) (log []byte) {
+	pieces := slices.DeleteFunc(slices.Clone(spans), func(s span) bool { return s.isCopy })
+	var size int64
+	for _, p := range pieces {
+		size += p.object.Size
+	}
+	if size > maxSmallObject || len(pieces) <= 2*len(bundlesOf(size)) {
+		return nil
+	}
+	for _, b := range bundlesOf(size) {
+		versions := l[b.key(pieces[0].node)]
+		if len(versions) == 0 || versions[0].Size != b.size {
+			break
+		}
+		content, err := c.bucket.ReadAll(c.client.ctx, versions[0], func([]byte) bool { return true })
+		if err != nil {
+			break
+		}
+		log = append(log, content...)
+	}
+	return log
+}
+
+// within returns the content of a span from the bundles of its log, or nil.
+func (s span) within(log []byte) []byte {
+	if s.end() > int64(len(log)) {
+		return nil
+	}
+	content := slices.Clip(log[s.offset:s.end()])
+	sum := md5.Sum(content)
+	if hex.EncodeToString(sum[:]) != strings.Trim(s.object.ETag, `"`) {
+		return nil
+	}
+	return content
+}
