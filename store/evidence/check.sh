@@ -4,7 +4,8 @@
 set -eu
 export LC_ALL=C
 say() { printf '%s\n' "$*"; }
-fail() { say "FAILED: $*"; exit 1; }
+show() { printf %s "$*" | tr -c ' -~' '[?*]'; echo; } # A name or a reason must not control the terminal.
+fail() { show "FAILED: $*"; exit 1; }
 usage() { say "$1; usage: sh check.sh PUBLIC-KEYS TSA-ROOT FIRST-DAY[..LAST-DAY] [RECORDING|DATE]..." >&2; exit 2; }
 utc() { date -u -d "@$1" +%FT%TZ; }
 
@@ -73,12 +74,12 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   fi
   has_hash "$s" "${s%.txt}.audit" || fail "${s%.txt}.audit was changed"
   [ "$root" = none ] || check_stamp "$s"
-  [ -n "$previous" ] || say "first statement: $s, $stamped"
-  ! grep -q '^# rewritten ' "$s" || say "WARNING: $s records that the audit log was changed"
+  [ -n "$previous" ] || show "first statement: $s, $stamped"
+  ! grep -q '^# rewritten ' "$s" || show "WARNING: $s records that the audit log was changed"
   say "# statement $s, $stamped" | cat - "$s" >>"$tmp/all"
   previous=$s
 done
-say "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
+show "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
 head -n1 "$s" | cut -c3-
 [ "$root" = none ] || [ "$stamp" -ge "$due" ] ||
   fail "the statements after $s are missing; if the folder is that old, name its last day: ${days%..*}..$(utc "$stamp" | cut -c1-10)"
@@ -123,14 +124,14 @@ read_history() {
   while read -r _ kind name range text; do
     [ "$kind" != statement ] || heading="  $name $range $text" is_printed='' lists_messages=''
     [ "$name" = "$1" ] || continue
-    [ -n "$is_printed" ] || say "$heading"
+    [ -n "$is_printed" ] || show "$heading"
     [ -n "$is_printed" ] || listed_at=$(seconds_of "${heading#*stamped }")
     is_printed=yes
     case $heading in
     *'after a gap') fail "$1 has a statement that may have been written anew, after your last day and a gap in the stamps" ;;
     *'before your first day') add_limit "some statements are older than your first day, so they prove only their own timestamp" ;;
     esac
-    say "    $kind $range${text:+ $text}"
+    show "    $kind $range${text:+ $text}"
     files=$1/${range%..*}-${range#*..}
     case $kind in
     stored)
@@ -237,7 +238,7 @@ done >>"$tmp/named"
 sort -u "$tmp/named" >"$tmp/wanted"
 [ -s "$tmp/wanted" ] || fail "the statements have no recording"
 while read -r recording <&3; do
-  say "$recording:"
+  show "$recording:"
   read_history "$recording"
   grep -E '^[0-9a-f]{64}  ' "$tmp/all" | grep -F "  $recording/" >"$tmp/listed" || true
   if [ -z "$is_huge" ]; then
@@ -257,7 +258,7 @@ done 3<"$tmp/wanted"
 comm -23 "$tmp/stated" "$tmp/wanted" >"$tmp/others"
 [ ! -s "$tmp/others" ] || say "other recordings, not checked: $(wc -l <"$tmp/others"); to list them: grep -h '^# verdict' *.txt"
 cut -d@ -f1 "$tmp/wanted" | while read -r session; do say "$session@"; done | grep -F -f - "$tmp/others" |
-  while read -r name; do say "WARNING: the session has another take, which is not checked: $name"; done
+  while read -r name; do show "WARNING: the session has another take, which is not checked: $name"; done
 verdicts=$(sort "$tmp/verdicts" | uniq -c | tr -s ' ' | paste -sd,)
 [ "$root" != none ] || add_limit "NO TIMESTAMP was checked, so whoever has the key can have written all this today"
 since=''
