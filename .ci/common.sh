@@ -64,6 +64,20 @@ find_promtool() {
   MOLDTAPE_PROMTOOL=$scratch/prometheus/usr/bin/promtool
 }
 
+# find_nginx exports MOLDTAPE_NGINX, the reverse proxy of a long test. This package is only unpacked too.
+find_nginx() {
+  export MOLDTAPE_NGINX
+  MOLDTAPE_NGINX=$(PATH=$PATH:/usr/sbin command -v nginx) && return
+  if ! hash apt-get 2>/dev/null; then
+    echo "This script needs nginx. Install it and run the script again." >&2
+    exit 1
+  fi
+  download() { (cd "$scratch" && apt-get download -qq nginx); }
+  download 2>/dev/null || { apt-get update -q >/dev/null && download; }
+  dpkg-deb --extract "$scratch"/nginx*.deb "$scratch/nginx"
+  MOLDTAPE_NGINX=$scratch/nginx/usr/sbin/nginx
+}
+
 # find_duckdb exports MOLDTAPE_DUCKDB. A long test reads Parquet files with it. Debian has no package.
 find_duckdb() {
   export MOLDTAPE_DUCKDB

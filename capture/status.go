@@ -128,6 +128,8 @@ type SessionStatus struct {
 	Lost     uint64         `json:"lost,omitempty"`
 	LastLost *moldcast.Hole `json:"last_lost,omitempty"` // the highest of those holes
 
+	Pruned bool `json:"pruned,omitempty"` // see store.Info.IsPruned
+
 	view *store.View
 }
 
@@ -220,6 +222,7 @@ func (s *SessionStatus) count() {
 	info := s.view.Info()
 	s.Segments = info.Segments
 	s.Verdict = info.Verdict
+	s.Pruned = info.IsPruned()
 	isOpen := s.Timing != nil
 	var last moldcast.Hole
 	for _, h := range holes {

@@ -116,7 +116,8 @@ type ServedSession struct {
 	Holes      int           `json:"holes"`
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
-	Fault      string        `json:"fault,omitempty"` // why messages cannot be served
+	Fault      string        `json:"fault,omitempty"`  // why messages cannot be served
+	Pruned     bool          `json:"pruned,omitempty"` // see store.Info.IsPruned
 }
 
 // Report describes the served recordings by channel.
@@ -138,7 +139,7 @@ func (c *Catalog) Report() []ServedChannel {
 		channel.Sessions = append(channel.Sessions, ServedSession{
 			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
-			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault,
+			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
 		})
 	}
 	var never time.Time

@@ -29,7 +29,7 @@ func Exported(t *testing.T, dir, name string, args ...string) []byte {
 // Recordings returns the recordings of a channel, oldest first. It checks their number.
 func Recordings(t *testing.T, dir, channel string, want int) []store.Info {
 	t.Helper()
-	out := Run(t, dir, 0, "sessions", "--json")
+	out := Run(t, dir, 0, "sessions", "--all", "--json")
 	all := slices.DeleteFunc(Decoded[[]store.Info](t, out), func(i store.Info) bool { return i.Channel != channel })
 	if len(all) != want || slices.ContainsFunc(all, func(i store.Info) bool { return i.FirstTime == nil }) {
 		t.Fatalf("want %d recordings with messages in %s, got %s", want, channel, out)
@@ -106,7 +106,7 @@ func WantComplete(t *testing.T, dir string, next moldcast.Seq) {
 // WantTakes checks that the session has one take for each packet, with its messages.
 func WantTakes(t *testing.T, dir string, want ...[]byte) {
 	t.Helper()
-	if got := strings.Count(Run(t, dir, 0, "sessions", "--json"), `"session":"E2E"`); got != len(want) {
+	if got := strings.Count(Run(t, dir, 0, "sessions", "--all", "--json"), `"session":"E2E"`); got != len(want) {
 		t.Fatalf("%d takes, want %d", got, len(want))
 	}
 	for i, whole := range want {

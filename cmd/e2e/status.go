@@ -63,7 +63,7 @@ func Get(addr, path string) (code int, m map[string]any, err error) {
 	}
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(Hang))
-	fmt.Fprintf(c, "GET %s HTTP/1.0\r\nHost: x\r\n\r\n", path)
+	fmt.Fprintf(c, "GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n", path)
 	b, err := io.ReadAll(c)
 	if err != nil {
 		return 0, nil, err

@@ -111,6 +111,12 @@ func (l *Levels) Top(side Side, n int) []Level {
 // Len returns the number of levels on both sides.
 func (l *Levels) Len() int { return len(l.sides[Bid]) + len(l.sides[Ask]) }
 
+// Bytes returns the memory of the levels. It does not fall when a level is removed.
+func (l *Levels) Bytes() int {
+	const perLevel = 16
+	return perLevel * (cap(l.sides[Bid]) + cap(l.sides[Ask]))
+}
+
 // crossed includes equal prices, because the venue would have matched them too.
 func (l *Levels) crossed() bool {
 	bid, ask := l.Best(Bid), l.Best(Ask)

@@ -1,4 +1,4 @@
-// Package remote controls a replay over HTTP. It has no authentication.
+// Package remote controls a replay over HTTP.
 //
 //	GET  /status
 //	POST /pause, /resume, /stop
@@ -8,7 +8,7 @@
 //	POST /step[?packets=N | ?messages=N]      pauses and sends at once
 //
 // Each answer is a Status in JSON. A wrong request gets 400 and one line of text.
-// The caller must refuse requests from the pages of other sites, as the command does.
+// The caller must check passwords and refuse the pages of other sites, as the command does.
 package remote
 
 import (

@@ -52,44 +52,63 @@ type Client struct {
 }
 
 // Open reads the files.
-func (f ClientFiles) Open() (*Client, error) {
-	c := &Client{}
+func (f ClientFiles) Open() (c *Client, err error) {
+	c = &Client{}
 	if f.Login != "" {
-		n := 0
-		err := lines(f.Login, func(line string) (err error) {
-			n++
-			if n > 1 {
-				return errors.New("the file has more than one line; want USER:PASSWORD")
-			}
-			user, password, ok := strings.Cut(line, ":")
-			if !ok {
-				return errors.New("want USER:PASSWORD")
-			}
-			c.User, c.Password = user, password
+		c.User, c.Password, err = ReadLogin(f.Login, func(user, password string) error {
 			if user == soup.SnapshotUser {
 				return fmt.Errorf("user %q is reserved for requests of snapshots", user)
 			}
 			return checkLogin(user, password)
 		})
-		switch {
-		case err != nil:
-			return nil, err
-		case n == 0:
-			return nil, fmt.Errorf("%s is empty; want USER:PASSWORD", f.Login)
-		}
-	}
-	if f.TLS || f.CA != "" {
-		c.tls = &tls.Config{MinVersion: tls.VersionTLS12}
-	}
-	if f.CA != "" {
-		pem, err := readFile(f.CA)
 		if err != nil {
 			return nil, err
 		}
-		c.tls.RootCAs = x509.NewCertPool()
-		if !c.tls.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s holds no certificate; want PEM", f.CA)
+	}
+	if f.TLS || f.CA != "" {
+		c.tls, err = ClientTLS(f.CA)
+		if err != nil {
+			return nil, err
 		}
+	}
+	return c, nil
+}
+
+// ReadLogin reads a client's login file. The function check has the rules of a protocol, and may be nil.
+func ReadLogin(name string, check func(user, password string) error) (user, password string, err error) {
+	found := false
+	err = lines(name, func(line string) error {
+		if found {
+			return errors.New("the file has more than one line; want USER:PASSWORD")
+		}
+		user, password, found = strings.Cut(line, ":")
+		switch {
+		case !found:
+			return errors.New("want USER:PASSWORD")
+		case check != nil:
+			return check(user, password)
+		}
+		return nil
+	})
+	if err == nil && !found {
+		err = fmt.Errorf("%s is empty; want USER:PASSWORD", name)
+	}
+	return user, password, err
+}
+
+// ClientTLS trusts only the PEM certificates in the file ca. Without a name, it trusts those of the system.
+func ClientTLS(ca string) (*tls.Config, error) {
+	c := &tls.Config{MinVersion: tls.VersionTLS12}
+	if ca == "" {
+		return c, nil
+	}
+	pem, err := readFile(ca)
+	if err != nil {
+		return nil, err
+	}
+	c.RootCAs = x509.NewCertPool()
+	if !c.RootCAs.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("%s holds no certificate; want PEM", ca)
 	}
 	return c, nil
 }

@@ -479,7 +479,7 @@ func (s *soak) beside(rng *rand.Rand) int {
 		First   moldcast.Seq `json:"first_seq"`
 		Durable moldcast.Seq `json:"durable_seq"`
 	}
-	if err := json.Unmarshal([]byte(e2e.Run(t, s.dir, 0, "sessions", "--json")), &list); err != nil {
+	if err := json.Unmarshal([]byte(e2e.Run(t, s.dir, 0, "sessions", "--all", "--json")), &list); err != nil {
 		t.Fatal(err)
 	}
 	if len(list) != 1 || list[0].Durable < list[0].First+2 {

@@ -5,6 +5,7 @@ import (
 	"go/token"
 	"go/types"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -73,4 +74,19 @@ var pureCalls = []string{
 func mayHaveEffect(e ast.Expr) bool {
 	call, isCall := e.(*ast.CallExpr)
 	return isCall && !slices.Contains(pureCalls, types.ExprString(call.Fun))
+}
+
+// Package term escapes text from outside. The help has none.
+func TestCommandsPrintThroughPackageTerm(t *testing.T) {
+	for _, f := range programFiles(t) {
+		prints := f.pkg() == "cmd/internal/cli" || f.pkg() == "cmd/internal/status"
+		if !prints || f.path == "cmd/internal/cli/help.go" {
+			continue
+		}
+		for n := range ast.Preorder(f.syntax) {
+			if call, ok := n.(*ast.CallExpr); ok && strings.HasPrefix(types.ExprString(call.Fun), "fmt.Fprint") {
+				t.Errorf("%s:%d: use term.Fprintf or term.Fprintln", f.path, f.lineOf(n))
+			}
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"io"
 	"slices"
 	"text/tabwriter"
@@ -24,7 +23,7 @@ func (e *env) printLook(w io.Writer, l books.Look) {
 		t.Row("status", degraded)
 		t.Row("reason", l.Fault)
 		t.Rowf("remedy", "If another source has the missing messages, run `moldtape repair %s --from SOURCE`.", l.Recording)
-		defer fmt.Fprintln(w, "\n"+degraded) // The first lines may scroll away.
+		defer term.Fprintf(w, "\n%s\n", degraded) // The first lines may scroll away.
 	} else {
 		t.Row("status", l.Status)
 	}
@@ -41,9 +40,9 @@ func (e *env) printLook(w io.Writer, l books.Look) {
 }
 
 func printLadder(w io.Writer, bids, asks []book.Level) {
-	fmt.Fprintln(w)
+	term.Fprintln(w)
 	if len(bids)+len(asks) == 0 {
-		fmt.Fprintln(w, "The book has no orders at this time. Without --symbol, the command lists the books that have the most.")
+		term.Fprintln(w, "The book has no orders at this time. Without --symbol, the command lists the books that have the most.")
 		return
 	}
 	t := term.Table{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)}
@@ -66,7 +65,7 @@ func ladderRow(bids, asks []book.Level, i int) []any {
 }
 
 func printOverview(w io.Writer, looks []books.Look) {
-	fmt.Fprintf(w, "%s; those with the most levels come first\n", term.Count(len(looks), "symbol"))
+	term.Fprintf(w, "%s; those with the most levels come first\n", term.Count(len(looks), "symbol"))
 	printList(w, "SYMBOL\tSTATUS\tSIZE\tBID\tASK\tSIZE", looks, func(t term.Table, l books.Look) {
 		t.Row(append([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0)...)...)
 	})

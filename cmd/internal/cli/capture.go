@@ -121,8 +121,8 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	}
 	t.Flush()
 	if len(s.Recordings) == 0 {
-		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
+		term.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
 		return
 	}
-	fmt.Fprintln(w, verdictLine(s.Recordings))
+	term.Fprintln(w, verdictLine(s.Recordings))
 }

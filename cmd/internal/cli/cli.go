@@ -96,7 +96,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	exit := exitOf(ctx, err)
 	text := ""
 	if exit.err != nil {
-		text = "moldtape: " + strings.ReplaceAll(err.Error(), "\n", " ") + "\n"
+		text = "moldtape: " + term.Plain(strings.ReplaceAll(err.Error(), "\n", " ")) + "\n"
 	}
 	limit := stderrWait
 	if ctx.Err() != nil {

@@ -68,9 +68,9 @@ func (e *env) configKeys(context.Context, []string) error {
 	return e.printResult(keys, func(w io.Writer) {
 		for i, k := range keys {
 			if i == 0 || k.Section != keys[i-1].Section {
-				fmt.Fprintf(w, "\n%s\n", strings.Replace(k.Section, "Channel", "Channel (in a file: below defaults or channels)", 1))
+				term.Fprintf(w, "\n%s\n", strings.Replace(k.Section, "Channel", "Channel (in a file: below defaults or channels)", 1))
 			}
-			fmt.Fprintf(w, "  %-18s  %s; for %s\n      %s\n",
+			term.Fprintf(w, "  %-18s  %s; for %s\n      %s\n",
 				k.Key, strings.TrimSuffix(k.Type+", default "+k.Default, ", default "), cmp.Or(strings.Join(k.Commands, ", "), "all commands"), k.Help)
 		}
 	})
@@ -98,7 +98,7 @@ func (e *env) configCheck(_ context.Context, args []string) error {
 			t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
 		}
 		t.Flush()
-		fmt.Fprintf(w, "%s: %s, no fault\n", args[0], term.Count(len(cfg.Channels), "channel"))
+		term.Fprintf(w, "%s: %s, no fault\n", args[0], term.Count(len(cfg.Channels), "channel"))
 	})
 }
 

@@ -20,16 +20,16 @@ func printDiff(w io.Writer, report compare.Report, here, there string) {
 	var compared []store.Summary
 	for i, r := range report.Recordings {
 		if i > 0 {
-			fmt.Fprintln(w)
+			term.Fprintln(w)
 		}
 		compared = append(compared, printSide(w, "here", here, r.Here)...)
 		compared = append(compared, printSide(w, "there", there, r.There)...)
 		printFindings(w, r)
-		fmt.Fprintf(w, "%s: %s\n", r.Outcome, describeResult(r))
+		term.Fprintf(w, "%s: %s\n", r.Outcome, describeResult(r))
 		outcomes[r.Outcome]++
 	}
 	if n := len(report.Recordings); n != 1 {
-		fmt.Fprintf(w, "\n%s: %s, %d same, %d different, %d unknown; the worst verdict is %s\n", report.Outcome, term.Count(n, "recording"),
+		term.Fprintf(w, "\n%s: %s, %d same, %d different, %d unknown; the worst verdict is %s\n", report.Outcome, term.Count(n, "recording"),
 			outcomes[compare.Same], outcomes[compare.Differs], outcomes[compare.Unknown], store.WorstOf(compared))
 	}
 }
@@ -37,10 +37,10 @@ func printDiff(w io.Writer, report compare.Report, here, there string) {
 // printSide describes the recording of a side, and returns it if there is one.
 func printSide(w io.Writer, side, archive string, s *store.Summary) []store.Summary {
 	if s == nil {
-		fmt.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
+		term.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
 		return nil
 	}
-	fmt.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, describeContents([]verify.Recording{{Summary: *s}}))
+	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, describeContents([]verify.Recording{{Summary: *s}}))
 	return []store.Summary{*s}
 }
 
@@ -50,17 +50,17 @@ func printFindings(w io.Writer, r compare.Result) {
 	printSpans(w, "both lack", r.Neither)
 	printSpans(w, "differs", r.Different)
 	if d := r.First; d != nil {
-		fmt.Fprintf(w, "first difference: message %d, from byte %d on\n", d.Seq, d.Offset)
-		fmt.Fprintf(w, "  here:  %s (the message has %s)\n", cmp.Or(d.Here.Hex, "nothing"), term.Count(d.Here.Length, "byte"))
-		fmt.Fprintf(w, "  there: %s (the message has %s)\n", cmp.Or(d.There.Hex, "nothing"), term.Count(d.There.Length, "byte"))
+		term.Fprintf(w, "first difference: message %d, from byte %d on\n", d.Seq, d.Offset)
+		term.Fprintf(w, "  here:  %s (the message has %s)\n", cmp.Or(d.Here.Hex, "nothing"), term.Count(d.Here.Length, "byte"))
+		term.Fprintf(w, "  there: %s (the message has %s)\n", cmp.Or(d.There.Hex, "nothing"), term.Count(d.There.Length, "byte"))
 	}
 	if r.Lead != nil {
 		printLead(w, *r.Lead, r.Equal)
 	} else if r.Equal > 0 {
-		fmt.Fprintln(w, "time: no equal message has a time that each side has measured itself")
+		term.Fprintln(w, "time: no equal message has a time that each side has measured itself")
 	}
 	if r.SharedSegments > 0 {
-		fmt.Fprintf(w, "note: the sides share %s, so one is a copy of the other, at least in part\n", term.Count(r.SharedSegments, "segment"))
+		term.Fprintf(w, "note: the sides share %s, so one is a copy of the other, at least in part\n", term.Count(r.SharedSegments, "segment"))
 	}
 }
 
@@ -74,10 +74,10 @@ func printSpans(w io.Writer, label string, spans compare.Spans) {
 			reasons = append(reasons, "there: "+string(s.There))
 		}
 		line := fmt.Sprintf("%s: %d..%d (%s)", label, s.FirstSeq, s.LastSeq, strings.Join(reasons, ", "))
-		fmt.Fprintln(w, strings.TrimSuffix(line, " ()"))
+		term.Fprintln(w, strings.TrimSuffix(line, " ()"))
 	}
 	if rest := spans.Ranges - uint64(len(spans.List)); rest > 0 {
-		fmt.Fprintf(w, "%s: %s\n", label, term.Count(rest, "more range"))
+		term.Fprintf(w, "%s: %s\n", label, term.Count(rest, "more range"))
 	}
 }
 
@@ -91,8 +91,8 @@ func printLead(w io.Writer, l compare.Lead, equal uint64) {
 	}
 	exact := func(seconds float64) time.Duration { return time.Duration(math.Round(seconds * 1e9)) }
 	share := func(n uint64) float64 { return math.Floor(1000*float64(n)/float64(l.Messages)) / 10 }
-	fmt.Fprintf(w, "time: earlier %s by %v (median), %v (p99), %v (p1)\n", side, exact(leads[0]), exact(leads[1]), exact(leads[2]))
-	fmt.Fprintf(w, "time: %.1f %% arrived earlier here and %.1f %% there; %s of %s have measured times\n",
+	term.Fprintf(w, "time: earlier %s by %v (median), %v (p99), %v (p1)\n", side, exact(leads[0]), exact(leads[1]), exact(leads[2]))
+	term.Fprintf(w, "time: %.1f %% arrived earlier here and %.1f %% there; %s of %s have measured times\n",
 		share(l.EarlierHere), share(l.EarlierThere), term.Comma(l.Messages), term.Count(equal, "equal message"))
 }
 

@@ -104,7 +104,7 @@ func (e *env) printSigned(w io.Writer, s *evidence.Signed) {
 	if !s.Stamped.IsZero() {
 		stamp = fmt.Sprintf("stamped %s (%v)", e.zone.Time(&s.Stamped), e.zone)
 	}
-	fmt.Fprintf(w, "statement %d: %s, %s, SHA-256 %s\n", s.Statement, s.File, stamp, s.SHA256)
+	term.Fprintf(w, "statement %d: %s, %s, SHA-256 %s\n", s.Statement, s.File, stamp, s.SHA256)
 }
 
 func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
@@ -116,7 +116,7 @@ func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
 		if r.Unlisted > 0 {
 			parts = append(parts, term.Count(r.Unlisted, "message")+" left for a later statement")
 		}
-		fmt.Fprintf(w, "%s: %s: %s\n", r.Session, r.Verdict, strings.Join(parts, "; "))
+		term.Fprintf(w, "%s: %s: %s\n", r.Session, r.Verdict, strings.Join(parts, "; "))
 	}
 }
 

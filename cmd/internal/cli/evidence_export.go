@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"regexp"
 	"slices"
@@ -93,10 +92,10 @@ func printExported(w io.Writer, x *evidence.Exported, names []string) {
 	for _, r := range x.Recordings {
 		words = append(words, quoteForShell(r.Session))
 	}
-	fmt.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
-	fmt.Fprintln(w, "   ", strings.Join(words, " "))
+	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
+	term.Fprintln(w, "   ", strings.Join(words, " "))
 	if slices.ContainsFunc(names, isWholeDay) {
-		fmt.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
+		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
 	}
 }
 

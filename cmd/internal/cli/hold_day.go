@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 )
@@ -49,7 +50,7 @@ func (e *env) changeDay(ctx context.Context, a *store.Archive, name string, requ
 	}
 	err = e.printResult(changes, func(w io.Writer) {
 		for _, c := range changes {
-			fmt.Fprintln(w, c.describe())
+			term.Fprintln(w, c.describe())
 		}
 	})
 	if failed > 0 {

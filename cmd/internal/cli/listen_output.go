@@ -29,7 +29,7 @@ func (e *env) openListenOutput(f listenFlags) (_ *listenOutput, err error) {
 		o.snapshot = capfile.SnapshotFile{Name: f.Snapshot, MaxSeq: f.FromSeq, MaxBytes: uint64(e.cfg.SnapshotBytes)}
 		o.snapshot.Stored = func(seq moldcast.Seq, size uint64) error {
 			event := map[string]any{"event": "snapshot", "seq": seq, "bytes": size, "file": f.Snapshot}
-			return e.printEventOn(o.events, event, func(w io.Writer) { fmt.Fprintf(w, "%s has the state before message %d.\n", f.Snapshot, seq) })
+			return e.printEventOn(o.events, event, func(w io.Writer) { term.Fprintf(w, "%s has the state before message %d.\n", f.Snapshot, seq) })
 		}
 		if err := o.snapshot.Check(); err != nil {
 			return nil, usagef("--snapshot: %v", err)

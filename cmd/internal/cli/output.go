@@ -91,29 +91,33 @@ func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
 		add("answers requests", r.Retransmit)
 		add("serves recovery streams", r.Recovery)
 		add("receives acknowledgements", r.Ack)
-		add("serves its web console", consoleURL(r.HTTP))
-		fmt.Fprintf(w, "moldtape %s.\n", strings.Join(parts, ", "))
+		add("serves its web console", consoleURL(r))
+		term.Fprintf(w, "moldtape %s.\n", strings.Join(parts, ", "))
 	})
 }
 
 // consoleURL returns the URL for a bound address, if there is one. A browser cannot open a wildcard address.
-func consoleURL(addr string) string {
-	bound, err := netip.ParseAddrPort(addr)
+func consoleURL(r node.Ready) string {
+	scheme := "http"
+	if r.HTTPS {
+		scheme = "https"
+	}
+	bound, err := netip.ParseAddrPort(r.HTTP)
 	switch {
 	case err != nil:
 		return ""
 	case bound.Addr().IsUnspecified():
-		return fmt.Sprintf("http://localhost:%d/", bound.Port())
+		return fmt.Sprintf("%s://localhost:%d/", scheme, bound.Port())
 	}
-	return "http://" + addr + "/"
+	return scheme + "://" + r.HTTP + "/"
 }
 
 // notef writes a remark for people on stderr.
-func (e *env) notef(format string, args ...any) { fmt.Fprintf(e.stderr, format+"\n", args...) }
+func (e *env) notef(format string, args ...any) { term.Fprintf(e.stderr, format+"\n", args...) }
 
 // writeJSON writes v as one line.
 func writeJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
+	enc := json.NewEncoder(term.PlainJSON(w))
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
 }

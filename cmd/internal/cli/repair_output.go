@@ -11,34 +11,34 @@ import (
 // printRepair writes the findings, and the totals as the last line.
 func printRepair(w io.Writer, r *repair.Report) {
 	for _, f := range r.Acknowledged {
-		fmt.Fprintln(w, "acknowledged:", f)
+		term.Fprintln(w, "acknowledged:", f)
 	}
 	for _, d := range r.Proved {
-		fmt.Fprintln(w, "proved harmless:", d.Describe())
+		term.Fprintln(w, "proved harmless:", d.Describe())
 	}
 	for _, text := range r.Accepted {
-		fmt.Fprintln(w, "accepted:", text)
+		term.Fprintln(w, "accepted:", text)
 	}
 	for _, f := range r.Faults {
-		fmt.Fprintln(w, "fault:", f)
+		term.Fprintln(w, "fault:", f)
 	}
 	for _, d := range r.Doubts {
-		fmt.Fprintln(w, "doubt:", d.Describe())
+		term.Fprintln(w, "doubt:", d.Describe())
 	}
 	for _, s := range r.Segments {
-		fmt.Fprintf(w, "%s restored from %s\n", s.File, s.Source)
+		term.Fprintf(w, "%s restored from %s\n", s.File, s.Source)
 	}
 	for _, s := range r.Snapshots {
-		fmt.Fprintf(w, "%s snapshot at %d restored from %s\n", r.Session, s.Seq, s.Source)
+		term.Fprintf(w, "%s snapshot at %d restored from %s\n", r.Session, s.Seq, s.Source)
 	}
 	for _, f := range r.Filled {
-		fmt.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
+		term.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
 	}
 	for _, h := range r.Remaining {
-		fmt.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
+		term.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
 	}
 	if r.Messages > 0 && r.Compared > 0 {
-		fmt.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
+		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
 	}
 	totals := fmt.Sprintf("%s filled, %s left", term.Count(r.Messages, "message"), term.Count(len(r.Remaining), "hole"))
 	if r.Holes == 0 && r.Messages == 0 {
@@ -47,5 +47,5 @@ func printRepair(w io.Writer, r *repair.Report) {
 	if r.NeverRecorded > 0 {
 		totals += fmt.Sprintf("; joined late, never recorded: 1..%d", r.NeverRecorded)
 	}
-	fmt.Fprintf(w, "%s: %s; it is %s\n", r.Session, totals, r.Verdict)
+	term.Fprintf(w, "%s: %s; it is %s\n", r.Session, totals, r.Verdict)
 }

@@ -46,7 +46,7 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			rangeGroup,
 			"When to send: speed rate max-idle loop",
 			"If messages are missing: on-hole strict",
-			"What to serve: retransmit-listen linger http",
+			"What to serve: retransmit-listen linger http allow",
 		},
 		flags:    f,
 		realTime: true,

@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/web"
@@ -82,13 +81,12 @@ func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *re
 		tasks.Go(func() error { return requests.Run(ctx) })
 	}
 	if e.cfg.HTTP != "" {
-		l, err := node.ListenHTTP(e.cfg.HTTP, e.log)
+		port, err := node.ListenHTTP(e.cfg, e.log, &ready)
 		if err != nil {
 			return nil, err
 		}
-		ready.HTTP = l.Addr().String()
 		handler := e.replayHandler(ctx, player)
-		tasks.Go(func() error { return httpd.Serve(ctx, l, handler, httpd.Options{Log: e.log}) })
+		tasks.Go(func() error { return port.Serve(ctx, handler) })
 	}
 	if ready.Retransmit == "" && ready.HTTP == "" {
 		return nil, nil
@@ -105,8 +103,8 @@ func (e *env) replayHandler(ctx context.Context, player *replay.Player) http.Han
 		}
 		return time.Time{}, errors.New("want " + when.Forms)
 	}})
-	return httpd.RefuseOtherSites(string(e.cfg.HTTP), web.Handler(ctx, web.Config{
+	return web.Handler(ctx, web.Config{
 		Status:  func(context.Context) (any, error) { return remote.StatusOf(player), nil },
 		Archive: player.Config().Streams[0].View.Archive(),
-	}, commands))
+	}, commands)
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -70,13 +69,13 @@ func (e *env) serve(ctx context.Context, n *node.Server) error {
 	stopped := json.RawMessage(`{"event":"stopped",` + string(object[1:]))
 	return e.printEvent(stopped, func(w io.Writer) {
 		if n.Ready.Retransmit != "" {
-			fmt.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
+			term.Fprintf(w, "Answered %s of %s with %s.\n", term.Comma(totals["answered"]), term.Count(totals["requests"], "request"), term.Count(totals["messages"], "message"))
 		}
 		if n.Ready.Recovery != "" {
-			fmt.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["recovery_messages"], "message"), term.Count(totals["recovery_connections"], "recovery stream"))
+			term.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["recovery_messages"], "message"), term.Count(totals["recovery_connections"], "recovery stream"))
 		}
 		if n.Ready.HTTP != "" {
-			fmt.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "live session"))
+			term.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "live session"))
 		}
 	})
 }

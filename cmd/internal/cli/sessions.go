@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -15,6 +14,7 @@ import (
 type sessionsFlags struct {
 	Since   config.Since       `name:"since" arg:"TIME|DUR" help:"List only recordings with messages since then: yesterday, 2026-12-23, 7d."`
 	Channel config.ChannelName `name:"channel" help:"List only this channel, with its units and lines."`
+	All     bool               `name:"all" help:"Also list the recordings whose messages are all pruned."`
 }
 
 func (e *env) sessionsCommand() command {
@@ -26,7 +26,7 @@ func (e *env) sessionsCommand() command {
 or when a newer session or take has replaced it. Otherwise it is "open".
 The verdict is that of verify, but it knows only the damage that was found so far.`,
 		example: "moldtape sessions --since yesterday\nmoldtape sessions --channel itch --tz America/New_York",
-		groups:  []string{"Which recordings: since channel"},
+		groups:  []string{"Which recordings: since channel all"},
 		flags:   &f,
 		run: func(context.Context, []string) error {
 			return e.withArchive(func(a *store.Archive) error { return e.sessions(a, f) })
@@ -43,8 +43,13 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 	infos := []store.Info{}
 	warned := map[string]bool{}
 	var summaries []store.Summary
+	pruned := 0
 	for _, info := range all {
-		if f.matches(info, since) {
+		switch {
+		case !f.matches(info, since):
+		case info.IsPruned() && !f.All:
+			pruned++
+		default:
 			if !warned[info.Fault] { // A fault of the audit log concerns all recordings.
 				e.warnFault(info)
 			}
@@ -52,6 +57,9 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 			infos = append(infos, info)
 			summaries = append(summaries, a.Loaded(info.Ref()).Summary())
 		}
+	}
+	if pruned > 0 {
+		defer e.notef("--all also lists %s.", term.Count(pruned, "pruned recording"))
 	}
 	return e.printResult(infos, func(w io.Writer) {
 		if len(infos) == 0 {
@@ -79,6 +87,6 @@ func (e *env) printSessions(w io.Writer, list []store.Summary) {
 	}
 	t.Flush()
 	if store.WorstOf(list) != store.Complete {
-		fmt.Fprintln(w, verdictLine(list))
+		term.Fprintln(w, verdictLine(list))
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 
 	"github.com/moldtape/moldtape/capture"
@@ -128,6 +127,6 @@ func printList[T any](w io.Writer, heading string, list []T, addRows func(term.T
 	}
 	t.Flush()
 	if len(list) > most {
-		fmt.Fprintf(w, "… and %d more; --json lists all\n", len(list)-most)
+		term.Fprintf(w, "… and %d more; --json lists all\n", len(list)-most)
 	}
 }

@@ -75,7 +75,7 @@ func TestStatusShowsTheUploadWithoutFailing(t *testing.T) {
 	d := httpd.Document{Upload: &bucket.Backlog{Bucket: "s3://tape/ny"}}
 	wantInOrder(t, statusOf(t, d, ""), "upload to s3://tape/ny: backlog of 0 segments CHANNEL")
 	d.Upload = &bucket.Backlog{Bucket: "s3://tape/ny", Segments: 2, Bytes: 900, Oldest: &statusTime, Error: "no\x1broute", Since: &statusTime}
-	wantInOrder(t, statusOf(t, d, ""), "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no?route")
+	wantInOrder(t, statusOf(t, d, ""), "backlog of 2 segments, 900 B", "12:04:05", "FAILING since", "no\\x1broute")
 }
 
 func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
@@ -135,7 +135,7 @@ func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
 
 func TestStatusOfANodeCannotControlTheTerminal(t *testing.T) {
 	d := httpd.Document{Captured: []capture.Status{{Channel: "a\x1b[2Jb", State: capture.StateFailed, Error: "x\r\u009by"}}}
-	wantInOrder(t, statusOf(t, d, "a?[2Jb (failed: x??y)"), "a?[2Jb failed", "x??y")
+	wantInOrder(t, statusOf(t, d, `a\x1b[2Jb (failed: x\r\u009by)`), `a\x1b[2Jb failed`, `x\r\u009by`)
 }
 
 func TestStatusWatchContinuesAfterAnError(t *testing.T) {
@@ -155,7 +155,8 @@ func TestStatusWatchContinuesAfterAnError(t *testing.T) {
 	var out bytes.Buffer
 	e := testEnv(t, "", &out)
 	e.json = true
-	if err := e.watchStatus(ctx, addr, statusFlags{}); err != nil || out.String() != `{"state":"ok"}`+"\n" {
+	client, _ := status.NewClient(e.cfg, addr, false)
+	if err := e.watchStatus(ctx, client, statusFlags{}); err != nil || out.String() != `{"state":"ok"}`+"\n" {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 }
@@ -237,8 +238,9 @@ func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 		many.Sessions = append(many.Sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Take: 1, State: "ended", HeadSeq: 1234})
 	}
 	d := httpd.Document{Role: httpd.RoleRetransmit, Served: []retransmit.ServedChannel{many}}
+	d.Omitted.Pruned, d.Omitted.Older = 2, 3
 	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
-	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S3 ended 0 0 1234", "S12 ended", "and 3 older", "9 requests: 6 answered, refused: repeated 2, missing 1")
+	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S0 ended 0 0 1234", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "open", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})

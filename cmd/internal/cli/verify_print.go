@@ -15,35 +15,35 @@ import (
 func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	several := len(r.Recordings) > 1
 	for _, f := range r.Notes {
-		fmt.Fprintln(w, "note:", f)
+		term.Fprintln(w, "note:", f)
 	}
 	for _, f := range r.Faults {
-		fmt.Fprintln(w, "fault:", f)
+		term.Fprintln(w, "fault:", f)
 	}
 	period := ""
 	for i, v := range r.Recordings {
 		if own := describePeriod(v.Period, zone); own != period {
 			period = own
-			fmt.Fprintln(w, "period:", period)
+			term.Fprintln(w, "period:", period)
 		}
 		for _, h := range v.HoleList {
-			fmt.Fprintln(w, "missing:", v.Ref(), h)
+			term.Fprintln(w, "missing:", v.Ref(), h)
 		}
 		if several {
-			fmt.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
+			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
 		}
 	}
 	for _, h := range r.Hashes {
 		if several {
-			fmt.Fprint(w, h.Session, " ")
+			term.Fprintf(w, "%s ", h.Session)
 		}
-		fmt.Fprintf(w, "%d..%d %s\n", h.FirstSeq, h.LastSeq, h.Hash)
+		term.Fprintf(w, "%d..%d %s\n", h.FirstSeq, h.LastSeq, h.Hash)
 	}
 	if r.Statements != nil {
-		fmt.Fprintln(w, describeStatements(r.Statements, zone))
+		term.Fprintln(w, describeStatements(r.Statements, zone))
 	}
 	if i := slices.IndexFunc(r.Recordings, needsSource); i >= 0 {
-		fmt.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
+		term.Fprintf(w, "next: moldtape repair %v --from SOURCE, with a request server or the archive of another node\n", r.Recordings[i].Ref())
 	}
 	faults := ""
 	if len(r.Faults) > 0 {
@@ -52,7 +52,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	if r.NeedsRepair() {
 		faults += " to fix with `moldtape repair`"
 	}
-	fmt.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
+	term.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
 }
 
 func describeStatements(s *verify.Statements, zone *time.Location) string {

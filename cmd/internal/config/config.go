@@ -40,6 +40,7 @@ type Config struct {
 	Evidence `for:"capture sign"`
 	Storage  `for:"capture"`
 	Node     `for:"capture"`
+	Web      `for:"capture retransmit replay status"`
 	Requests `for:"capture retransmit publish replay"`
 	Streams  `for:"capture retransmit"`
 	Live     `for:"retransmit"`
@@ -94,13 +95,21 @@ type Node struct {
 	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
 	EndTimeout   time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
 	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
-	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here, without authentication."`
+	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
 	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
 	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`
 	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
 	RXRing       Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
 	NakRateTotal int           `name:"nak_rate_total" range:"1..1000000" help:"The most requests per second of all channels. The default is the highest nak_rate."`
 	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
+}
+
+// Web are the keys that protect the HTTP port, and those of its clients.
+type Web struct {
+	HTTPConfig string     `name:"http_config" arg:"FILE" needs:"http" help:"Take TLS and passwords from this web configuration file of Prometheus."`
+	HTTPHosts  []HostName `name:"http_hosts" needs:"http" for:"capture retransmit replay" help:"Also answer requests for this DNS name."`
+	HTTPLogin  string     `name:"http_login" arg:"FILE" for:"retransmit status" help:"Log in to the node with the line USER:PASSWORD in this file."`
+	HTTPCA     string     `name:"http_ca" arg:"FILE" for:"retransmit status" help:"Connect to the node with TLS, and trust only these PEM certificates."`
 }
 
 // Requests are the keys of a request server.
@@ -126,7 +135,7 @@ type Streams struct {
 
 // Live are the keys of the live order books at /live.
 type Live struct {
-	Relay        string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws://HOST:PORT/live, and use no archive."`
+	Relay        string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws[s]://HOST:PORT/live, and use no archive."`
 	LiveSessions int    `name:"live_sessions" default:"2000" range:"1..65536" needs:"http" help:"The most live sessions at one time."`
 	LiveLogins   int    `name:"live_logins" default:"500" range:"1..1000000" needs:"http" help:"The most logins per second. Other clients are told when to come back."`
 }

@@ -4,7 +4,7 @@ archive: /var/lib/moldtape
 keep: 90d                          # Delete segments after 90 days,
 max_bytes: 2TB                     # or earlier if the archive exceeds this size.
 retransmit_listen: 0.0.0.0:26402   # Answer requests for all channels,
-allow: [10.20.0.0/16]              # but only from this network.
+allow: [10.20.0.0/16, 127.0.0.1]   # but only from these networks. They apply to HTTP too.
 http: 127.0.0.1:8080               # Serve status and metrics.
 
 defaults:                          # These settings apply to every channel.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -32,11 +33,50 @@ type Document struct {
 	Requests *retransmit.Report       `json:"requests,omitempty"`
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 	Live     *live.Stats              `json:"live,omitempty"`
-	Relay    string                   `json:"relay,omitempty"` // the upstream of a node that has no archive
+	Relay    string                   `json:"relay,omitempty"`  // the upstream of a node that has no archive
+	Omitted  web.Omitted              `json:"omitted,omitzero"` // the recordings that only /status?all lists
 
 	// The role selects which of these is "channels" in JSON.
 	Captured []capture.Status           `json:"-"`
 	Served   []retransmit.ServedChannel `json:"-"`
+
+	number uint64 // counts the documents of a server from 1
+}
+
+// maxListed limits the served recordings of each channel and web.Class. A capture limits its own list.
+const maxListed = 10
+
+// brief returns a copy whose size does not depend on the number of recordings.
+func (d Document) brief() *Document {
+	d.Served = slices.Clone(d.Served)
+	for i, c := range d.Served {
+		d.Served[i].Sessions = web.Shorten(c.Sessions, maxListed, servedClass, &d.Omitted)
+	}
+	d.Captured = slices.Clone(d.Captured)
+	for i, c := range d.Captured {
+		d.Captured[i].Sessions = web.Shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
+		d.Captured[i].LineCopies = web.Shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
+	}
+	return &d
+}
+
+func servedClass(s retransmit.ServedSession) web.Class {
+	switch {
+	case s.Fault != "" || !s.Verdict.Sound():
+		return web.Flawed
+	case s.Pruned:
+		return web.Pruned
+	case s.State == store.Live:
+		return web.Live
+	}
+	return web.Ordinary
+}
+
+func capturedClass(s capture.SessionStatus) web.Class {
+	if s.Pruned {
+		return web.Pruned
+	}
+	return web.Ordinary
 }
 
 // jsonForm returns a value that encodes and decodes d with the channels of its role.

@@ -1,7 +1,7 @@
 // Package httpd serves the status, health, metrics and snapshots of a node over HTTP.
 //
 //	GET /              the web console; package web serves its paths
-//	GET /status        a Document as JSON
+//	GET /status        a Document as JSON; with ?all, it lists all recordings
 //	GET /metrics       the same numbers for Prometheus
 //	GET /healthz       200 if the process works, else 503
 //	GET /readyz        200 if it records or serves, else 503
@@ -14,15 +14,14 @@
 // Clients cannot slow a capture down. They share one status, which is renewed at
 // most every 50 ms. Connections, headers and the time of a request are bounded.
 //
-// There is no authentication. An upload overwrites nothing, and the audit log
-// records its address.
+// A Port decides who may send requests; README.md describes it. An upload
+// overwrites nothing, and the audit log records its address.
 package httpd
 
 import (
 	"context"
 	"net/http"
 	_ "net/http/pprof" // It registers its handlers with http.DefaultServeMux.
-	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -43,13 +42,12 @@ type Config struct {
 	// Describe returns the Role, Error, Upload, Requests, Streams, Live and channels of a Document.
 	Describe func(context.Context) (Document, error)
 
-	Addr       string // the configured HOST:PORT; see RefuseOtherSites
+	Port       *Port // for its counters
 	Version    string
 	Pprof      bool
 	LogDropped func() uint64 // counts the log lines that were lost
 
-	Live  http.Handler   // nil unless the node serves order books
-	Allow []netip.Prefix // the networks that get them
+	Live http.Handler // nil unless the node serves order books
 
 	Archive     *store.Archive   // nil for a relay
 	Channels    []string         // whose recordings and snapshots are served; empty means all
@@ -69,20 +67,19 @@ type server struct {
 	disk    atomic.Pointer[store.Space]
 	survey  survey
 
-	// The holder of turn owns last. Unlike with a mutex, a request can stop waiting.
+	// The holder of turn sets last and owns expires. Unlike with a mutex, a request can stop waiting.
 	turn    chan struct{}
-	last    *Document
+	last    atomic.Pointer[Document]
 	expires time.Time
 }
 
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
 	s := &server{Config: cfg, started: time.Now().UTC(), turn: make(chan struct{}, 1)}
+	s.last.Store(new(Document))
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", s.withDocument(func(w http.ResponseWriter, _ *http.Request, d *Document) {
-		WriteJSON(w, http.StatusOK, d)
-	}))
-	mux.HandleFunc("GET /metrics", s.withDocument(s.metrics))
+	mux.HandleFunc("GET /status", s.statusPage())
+	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))
 	mux.HandleFunc("GET /healthz", s.healthz)
 	mux.HandleFunc("GET /readyz", s.readyz)
 	if cfg.Archive != nil {
@@ -94,11 +91,12 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	}
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
+		mux.HandleFunc("GET /debug/pprof/cmdline", http.NotFound) // A URL on the command line may have a password.
 	}
-	return RefuseOtherSites(cfg.Addr, web.Handler(ctx, web.Config{
-		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live, Allow: cfg.Allow,
+	return web.Handler(ctx, web.Config{
+		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
 		Evidence: &s.survey.evidence,
-	}, mux))
+	}, mux)
 }
 
 // watchDisk has its own goroutine, so that a hanging disk blocks no request.
@@ -124,7 +122,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 		return nil, ctx.Err()
 	}
 	if time.Now().Before(s.expires) {
-		return s.last, nil
+		return s.last.Load(), nil
 	}
 	d, err := s.Describe(ctx)
 	if err != nil {
@@ -136,9 +134,10 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	d.Started = s.started
 	d.Time = now.UTC()
 	d.Disk = s.disk.Load()
-	s.last = &d
+	d.number = s.last.Load().number + 1
+	s.last.Store(&d)
 	s.expires = now.Add(maxAge)
-	return s.last, nil
+	return s.last.Load(), nil
 }
 
 // event avoids Document.MarshalJSON, because the encoder would parse its result again.
@@ -147,17 +146,7 @@ func (s *server) event(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.jsonForm(), nil
-}
-
-func (s *server) withDocument(handle func(http.ResponseWriter, *http.Request, *Document)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if d, err := s.document(r.Context()); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		} else {
-			handle(w, r, d)
-		}
-	}
+	return d.brief().jsonForm(), nil
 }
 
 // health is the answer of /healthz.
@@ -194,6 +183,9 @@ func (s *server) health(ctx context.Context) (h health, code int) {
 
 func (s *server) healthz(w http.ResponseWriter, r *http.Request) {
 	h, code := s.health(r.Context())
+	if isStranger(r) {
+		h = health{Status: h.Status}
+	}
 	WriteJSON(w, code, h)
 }
 

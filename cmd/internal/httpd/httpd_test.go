@@ -2,7 +2,6 @@ package httpd
 
 import (
 	"bufio"
-	"container/list"
 	"context"
 	"encoding/json"
 	"errors"
@@ -98,9 +97,13 @@ func serve(t *testing.T, cfg Config) (url string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if cfg.Port == nil {
+		cfg.Port = new(Port)
+	}
+	cfg.Port.Listener, cfg.Port.Log = l, slog.New(slog.DiscardHandler)
 	done := make(chan error, 1)
 	go func() {
-		done <- Serve(t.Context(), l, Handler(t.Context(), cfg), Options{Log: slog.New(slog.DiscardHandler)})
+		done <- cfg.Port.Serve(t.Context(), Handler(t.Context(), cfg))
 	}()
 	t.Cleanup(func() {
 		if err := <-done; err != nil {
@@ -411,7 +414,10 @@ func TestNodeHasTheWorstStateOfItsChannels(t *testing.T) {
 func TestProfilesAreOffByDefault(t *testing.T) {
 	for on, want := range map[bool]int{false: 404, true: 200} {
 		url := serve(t, Config{Pprof: on})
-		for _, path := range []string{"/debug/pprof/", "/debug/pprof/goroutine?debug=1", "/debug/pprof/cmdline"} {
+		if code, _ := get(t, url+"/debug/pprof/cmdline"); code != 404 {
+			t.Errorf("the command line is served: %d", code)
+		}
+		for _, path := range []string{"/debug/pprof/", "/debug/pprof/goroutine?debug=1"} {
 			if code, _ := get(t, url+path); code != want {
 				t.Errorf("%s: %d, want %d", path, code, want)
 			}
@@ -442,37 +448,6 @@ func TestClientsShareOneStatus(t *testing.T) {
 	}
 }
 
-func TestNewConnectionReplacesOnlyAnIdleOne(t *testing.T) {
-	conns := &connections{limit: maxConns, open: map[net.Conn]*list.Element{}}
-	open := func(busy bool) net.Conn {
-		c, _ := net.Pipe()
-		conns.track(c, http.StateNew)
-		conns.setBusy(c, busy)
-		return c
-	}
-	closed := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
-	oldest, idle := open(true), open(false)
-	for range maxConns - 1 {
-		open(true)
-	}
-	if closed(oldest) || !closed(idle) {
-		t.Error("the oldest idle connection was not the one closed")
-	}
-	if !closed(open(false)) {
-		t.Error("a connection was accepted while all others were busy")
-	}
-	conns.track(oldest, http.StateClosed)
-	if closed(open(false)) {
-		t.Error("a closed connection still counts")
-	}
-	session := open(true)
-	conns.track(session, http.StateHijacked)
-	conns.setBusy(session, false)
-	if _, kept := conns.open[session]; kept {
-		t.Error("a live session is remembered after its request")
-	}
-}
-
 func TestHangingChannelGives503(t *testing.T) {
 	a, _ := recorded(t)
 	h := Handler(t.Context(), Config{Archive: a, Describe: func(ctx context.Context) (Document, error) {
@@ -497,14 +472,14 @@ func TestHangingChannelGives503(t *testing.T) {
 func TestSilentClientsLockNobodyOut(t *testing.T) {
 	url := serve(t, Config{Describe: always(capturing())})
 	addr := strings.TrimPrefix(url, "http://")
-	for i := range 3 * maxConns {
+	for i := range maxConns + 100 {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
 		if i%2 == 0 {
-			fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: x\r\nX-Slow: ")
+			fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")
 		}
 	}
 	if code, _ := get(t, url+"/status"); code != 200 {
@@ -515,7 +490,7 @@ func TestSilentClientsLockNobodyOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	go fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: x\r\nX-Long: %s\r\n\r\n", strings.Repeat("x", 1<<20)) // The server stops reading.
+	go fmt.Fprintf(c, "GET /status HTTP/1.1\r\nHost: localhost\r\nX-Long: %s\r\n\r\n", strings.Repeat("x", 1<<20)) // The server stops reading.
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err == nil && resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("a header of 1 MB: %s", resp.Status)

@@ -1,17 +1,18 @@
 package httpd
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
-	"net/http"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/common/expfmt"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/counters"
@@ -26,13 +27,25 @@ const (
 	maxClientMetrics = 20
 	nanosPerSecond   = 1e9
 
+	metricsType = "text/plain; version=0.0.4; charset=utf-8"
+
 	upHelp = "1 if the channel is neither degraded nor failed."
 )
 
-func (s *server) metrics(w http.ResponseWriter, r *http.Request, d *Document) {
+func (s *server) metrics(d *Document) ([]byte, error) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{d, s.LogDropped(), s.survey.latest(s.Archive, s.Channels), &s.Config}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+	families, err := registry.Gather()
+	if err != nil {
+		return nil, err
+	}
+	var text bytes.Buffer
+	for _, family := range families {
+		if _, err := expfmt.MetricFamilyToText(&text, family); err != nil {
+			return nil, err
+		}
+	}
+	return text.Bytes(), nil
 }
 
 // A collector turns one Document into metrics.
@@ -52,6 +65,8 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	e.with("version", d.Version).with("goversion", runtime.Version()).gauge("build_info", "Always 1. The labels name the build.", 1)
 	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
+	e.counter("http_refused_total", "HTTP requests refused for their host name, address or password.", d.node.Port.refused.Load())
+	e.counter("http_replaced_total", "HTTP connections closed to make room for a new one.", d.node.Port.replaced.Load())
 	if d.Role == RoleRetransmit && d.Relay == "" {
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}
@@ -220,8 +235,9 @@ func (e emitter) session(s capture.SessionStatus) {
 
 func (e emitter) served(c retransmit.ServedChannel) {
 	e.flag("up", upHelp, c.State == retransmit.ServedOK)
-	e.gauge("served_sessions", "Sessions of the channel that are served.", float64(len(c.Sessions)))
-	for _, s := range c.Sessions {
+	served := slices.DeleteFunc(slices.Clone(c.Sessions), func(s retransmit.ServedSession) bool { return s.Pruned })
+	e.gauge("served_sessions", "Sessions of the channel that are served.", float64(len(served)))
+	for _, s := range served {
 		if s.State == store.Live { // An archive may hold thousands of other sessions.
 			e.with("session", s.Session).with("take", strconv.Itoa(s.Take)).watermarks(s)
 		}

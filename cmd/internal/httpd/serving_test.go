@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -80,5 +81,22 @@ func TestSurveyOfAChannelIncludesItsUnits(t *testing.T) {
 	}
 	if got := tally(a, []string{"bzx"})["bzx.1"]; got == nil || got.missing != 7 || got.verdicts[store.Incomplete] != 1 {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestStatusIsBoundedAndHidesNoFault(t *testing.T) {
+	sessions := []retransmit.ServedSession{{Session: "BAD", Verdict: store.Incomplete}, {Session: "LIVE", State: store.Live, Verdict: store.Intact}}
+	for i := range 5000 {
+		sessions = append(sessions, retransmit.ServedSession{Session: fmt.Sprint("S", i), Verdict: store.Intact, Pruned: i < 3000})
+	}
+	url := serve(t, Config{Describe: always(Document{Role: RoleRetransmit, Served: []retransmit.ServedChannel{{Sessions: sessions}}})})
+	_, body := get(t, url+"/status")
+	for _, want := range []string{"BAD", "LIVE", "S4999", `"omitted":{"pruned":3000,"older":1990,"flawed":0}`} {
+		if len(body) > 4000 || !strings.Contains(body, want) {
+			t.Errorf("want %s in few bytes: %.4000s", want, body)
+		}
+	}
+	if _, all := get(t, url+"/status?all"); strings.Count(all, `"session"`) != len(sessions) {
+		t.Errorf("%.1000s", all)
 	}
 }

@@ -92,7 +92,7 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	fmt.Fprintf(conn, "PUT /snapshots/c/S?seq=9 HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nstate")
+	fmt.Fprintf(conn, "PUT /snapshots/c/S?seq=9 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nstate")
 	_ = conn.(*net.TCPConn).CloseWrite()
 	if b, _ := io.ReadAll(conn); !bytes.HasPrefix(b, []byte("HTTP/1.1 400 ")) || !bytes.Contains(b, []byte("the upload is incomplete")) {
 		t.Errorf("%q", b)
@@ -130,7 +130,7 @@ func TestSnapshotsAreStoredListedAndReturned(t *testing.T) {
 }
 
 func TestUploadsFromOtherSitesAreRefused(t *testing.T) {
-	url := serve(t, Config{Addr: "tape.example:80", SnapshotMax: 100})
+	url := serve(t, Config{Port: &Port{Hosts: []string{"tape.example:80"}}, SnapshotMax: 100})
 	for _, c := range []struct {
 		host, origin string
 		code         int
@@ -140,7 +140,7 @@ func TestUploadsFromOtherSitesAreRefused(t *testing.T) {
 		{"tape.example:80", "http://tape.example:80", 200},
 		{"localhost:80", "http://localhost:80", 200},
 		{"[::1]:80", "http://[::1]:80", 200},
-		{"alias.example", "", 200}, // This client is not a browser.
+		{"alias.example", "", 403},
 	} {
 		resp, text := do(t, "PUT", url+"/snapshots/c/S?seq=3", strings.NewReader("x"), "Host", c.host, "Origin", c.origin)
 		if resp.StatusCode != c.code {
@@ -160,7 +160,7 @@ func TestStalledUploadsAreBoundedAndLeaveNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		fmt.Fprintf(c, "PUT /snapshots/c/S?seq=%d HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\nhalf", i+1)
+		fmt.Fprintf(c, "PUT /snapshots/c/S?seq=%d HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000000\r\n\r\nhalf", i+1)
 		conns = append(conns, c)
 	}
 	testenv.Eventually(t, "all uploads have started", func() bool { names, _ := os.ReadDir(dir); return len(names) == maxUploads })

@@ -9,6 +9,8 @@ import (
 	"runtime"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/retransmit/credentials"
 )
@@ -20,6 +22,7 @@ type Ready struct {
 	Retransmit string         `json:"retransmit,omitempty"`
 	Recovery   string         `json:"recovery,omitempty"`
 	HTTP       string         `json:"http,omitempty"`
+	HTTPS      bool           `json:"https,omitempty"` // HTTP needs TLS.
 	Ack        string         `json:"ack,omitempty"`
 }
 
@@ -91,16 +94,34 @@ func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Ca
 	return server, err
 }
 
-// ListenHTTP opens the socket of --http. It warns if other hosts can reach it.
-func ListenHTTP(addr config.Address, log *slog.Logger) (net.Listener, error) {
-	l, err := listenTCP(addr)
+// ListenHTTP opens the port of --http, and enters it in ready.
+func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, error) {
+	security, err := httpd.ReadSecurity(c.HTTPConfig)
 	if err != nil {
-		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", addr, err)
+		return nil, c.Wrong("http_config", err)
 	}
-	if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
-		log.Warn("other hosts can reach the HTTP port, and it has no authentication", "http", l.Addr().String())
+	l, err := listenTCP(c.HTTP)
+	if err != nil {
+		return nil, fmt.Errorf("cannot serve HTTP on %s: %w", c.HTTP, err)
 	}
-	return l, nil
+	switch bound := l.Addr().(*net.TCPAddr).AddrPort().Addr(); {
+	case bound.IsLoopback():
+		if !admit.Allowed(c.Allow, bound) {
+			log.Warn("the HTTP port answers only /healthz; add its address to --allow", "http", l.Addr().String())
+		}
+	case !security.HasPasswords() && len(c.Allow) == 0:
+		l.Close()
+		return nil, c.Wrong("http", config.ErrExposed)
+	case security.HasPasswords() && !security.HasTLS():
+		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
+	}
+	port := &httpd.Port{Listener: l, Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
+	for _, name := range c.HTTPHosts {
+		port.Hosts = append(port.Hosts, string(name))
+	}
+	ready.HTTP = l.Addr().String()
+	ready.HTTPS = security.HasTLS()
+	return port, nil
 }
 
 // listenTCP keeps to the family of a numeric address. Otherwise 0.0.0.0 would include [::].

@@ -127,12 +127,11 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	if n.Config.HTTP == "" {
 		return nil
 	}
-	l, err := ListenHTTP(n.Config.HTTP, n.Log)
+	port, err := ListenHTTP(n.Config, n.Log, &n.Ready)
 	if err != nil {
 		return err
 	}
-	n.Ready.HTTP = l.Addr().String()
-	cfg.Addr = string(n.Config.HTTP)
+	cfg.Port = port
 	cfg.Archive = n.Archive
 	cfg.Version = n.Version
 	cfg.LogDropped = n.LogDropped
@@ -144,14 +143,12 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 		}
 		return d, err
 	}
-	options := httpd.Options{Log: n.Log}
 	if n.live != nil {
 		cfg.Live = n.live
-		cfg.Allow = n.Config.Allow
-		options.Sessions = n.Config.LiveSessions
+		port.Sessions = n.Config.LiveSessions
 	}
 	n.addTask(func(ctx context.Context) {
-		if err := httpd.Serve(ctx, l, httpd.Handler(ctx, cfg), options); err != nil {
+		if err := port.Serve(ctx, httpd.Handler(ctx, cfg)); err != nil {
 			n.Log.Error("the HTTP server has stopped; the node continues", "err", err)
 		}
 	})

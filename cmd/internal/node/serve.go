@@ -37,7 +37,7 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 	}
 	catalog := retransmit.NewCatalog(archive, channels, n.Log)
 	if n.Config.HTTP != "" {
-		n.live = n.newLive(catalog.Current)
+		n.live = n.newLive(catalog.Current, nil)
 		n.addServer(func(ctx context.Context) error {
 			n.live.Run(ctx)
 			return nil
@@ -52,21 +52,27 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 
 // OpenRelay binds a node that passes on the live books of another node.
 func OpenRelay(o Options) (*Server, error) {
-	if err := live.CheckUpstream(o.Config.Relay); err != nil {
+	address, err := live.ParseUpstream(o.Config.Relay)
+	if err != nil {
 		return nil, o.Config.Wrong("relay", err)
 	}
+	upstream := &live.Upstream{URL: address}
+	upstream.Header, upstream.TLS, err = o.Config.HTTPClient(address)
+	if err != nil {
+		return nil, err
+	}
 	n := &Server{node{Options: o}}
-	n.live = n.newLive(nil)
+	n.live = n.newLive(nil, upstream)
 	n.addTask(n.live.Run)
 	describe := func(context.Context) (httpd.Document, error) {
-		return httpd.Document{Role: httpd.RoleRetransmit, Relay: o.Config.Relay}, nil
+		return httpd.Document{Role: httpd.RoleRetransmit, Relay: upstream.String()}, nil
 	}
 	return n, n.serveHTTP(describe, httpd.Config{})
 }
 
-func (n *Server) newLive(current func(channel string) *store.View) *live.Server {
+func (n *Server) newLive(current func(channel string) *store.View, upstream *live.Upstream) *live.Server {
 	c := n.Config
-	return live.New(live.Config{Current: current, Upstream: c.Relay, Sessions: c.LiveSessions, Logins: c.LiveLogins, Log: n.Log})
+	return live.New(live.Config{Current: current, Upstream: upstream, Sessions: c.LiveSessions, Logins: c.LiveLogins, Log: n.Log})
 }
 
 // Run serves until ctx is done or a server fails.

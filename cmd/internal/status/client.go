@@ -2,16 +2,21 @@
 package status
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
@@ -21,32 +26,91 @@ const (
 	gapPatience = time.Second // A younger gap is normal on a lossy line.
 )
 
-// client uses no proxy and follows no redirect.
-var client = http.Client{
-	Timeout:       10 * time.Second,
-	Transport:     &http.Transport{DisableKeepAlives: true},
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+// A Client fetches the status of one node. It uses no proxy and follows no redirect.
+type Client struct {
+	url    *url.URL
+	header http.Header
+	http   http.Client
 }
 
-// Fetch returns the status of the node at HOST:PORT, and its JSON text. Of a
-// replay, only the text is complete.
-func Fetch(ctx context.Context, addr string) (d httpd.Document, text []byte, err error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/status", nil)
+// NewClient returns a client for a HOST:PORT or a URL. Without one, it takes the key http.
+// With all, the status lists all recordings. The error is of type config.Faults.
+func NewClient(cfg *config.Config, addr string, all bool) (*Client, error) {
+	u, err := nodeURL(cfg, cmp.Or(addr, string(cfg.HTTP)))
 	if err != nil {
-		return d, nil, err
+		return nil, config.Faults{{Text: err.Error()}}
 	}
-	response, err := client.Do(request)
+	u.Path = "/status"
+	if all {
+		u.RawQuery = "all"
+	}
+	header, trust, err := cfg.HTTPClient(u)
 	if err != nil {
+		return nil, err
+	}
+	return &Client{u, header, http.Client{
+		Timeout:       10 * time.Second,
+		Transport:     &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}, nil
+}
+
+// nodeURL does not repeat addr in an error, because it may have a password.
+func nodeURL(cfg *config.Config, addr string) (*url.URL, error) {
+	switch {
+	case addr == "":
+		return nil, errors.New("the address is missing; want HOST:PORT, such as 127.0.0.1:8080, or a --config file with the key http")
+	case strings.Contains(addr, "://"):
+	case cfg.HTTPCA != "" || httpd.DemandsTLS(cfg.HTTPConfig):
+		addr = "https://" + addr
+	default:
+		addr = "http://" + addr
+	}
+	wrong := errors.New("the address is wrong; want HOST:PORT, http://HOST:PORT or https://HOST[:PORT]")
+	u, err := url.Parse(strings.TrimSuffix(addr, "/"))
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Path+u.RawQuery+u.Fragment != "" {
+		return nil, wrong
+	}
+	host, port := u.Hostname(), u.Port()
+	if host == "" || net.ParseIP(host).IsUnspecified() && u.Scheme == "https" { // No certificate names 0.0.0.0.
+		host = "localhost"
+	}
+	if u.Scheme == "https" {
+		port = cmp.Or(port, "443")
+	}
+	u.Host = net.JoinHostPort(host, port)
+	if _, ok := config.ParsePeer(u.Host); !ok {
+		return nil, wrong
+	}
+	return u, nil
+}
+
+// Addr returns the HOST:PORT of the node.
+func (c *Client) Addr() string { return c.url.Host }
+
+// Fetch returns the status and its JSON text. Of a replay, only the text is complete.
+func (c *Client) Fetch(ctx context.Context) (d httpd.Document, text []byte, err error) {
+	addr := c.Addr()
+	request := &http.Request{Method: http.MethodGet, URL: c.url, Header: c.header}
+	response, err := c.http.Do(request.WithContext(ctx))
+	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return d, nil, fmt.Errorf("%s is not trusted: %w; use a name of its certificate, and name its CA with --http-ca", addr, untrusted.Err)
+	} else if err != nil {
 		// The outer error only repeats the URL.
 		return d, nil, fmt.Errorf("%s does not answer: %w; check that the node runs with --http", addr, errors.Unwrap(err))
 	}
 	defer response.Body.Close()
 	text, err = io.ReadAll(io.LimitReader(response.Body, maxDocument))
 	switch {
+	case response.StatusCode == http.StatusBadRequest && c.url.Scheme == "http":
+		err = fmt.Errorf("%s answers with HTTP status 400; if it uses TLS, write https://%[1]s", addr)
 	case err != nil:
 		err = fmt.Errorf("the answer of %s is incomplete: %w", addr, err)
 	case response.StatusCode == http.StatusServiceUnavailable:
-		err = fmt.Errorf("%s is not working: %.200s", addr, plain(strings.TrimSpace(string(text))))
+		err = fmt.Errorf("%s is not working: %.200s", addr, strings.TrimSpace(string(text)))
+	case response.StatusCode == http.StatusUnauthorized, response.StatusCode == http.StatusForbidden:
+		err = fmt.Errorf("%s refuses the request: %.200s", addr, strings.TrimSpace(string(text)))
 	case response.StatusCode != http.StatusOK:
 		err = fmt.Errorf("%s is not a moldtape node: it answers with HTTP status %d", addr, response.StatusCode)
 	case json.Unmarshal(text, &d) != nil || d.State == "":
@@ -58,7 +122,7 @@ func Fetch(ctx context.Context, addr string) (d httpd.Document, text []byte, err
 // Check returns an error that names the degraded channels, if there are any.
 func Check(d httpd.Document) error {
 	if problems := problemsOf(d); len(problems) > 0 {
-		return errors.New("the node is degraded: " + plain(strings.Join(problems, "; ")))
+		return errors.New("the node is degraded: " + term.Plain(strings.Join(problems, "; ")))
 	}
 	return nil
 }
@@ -83,6 +147,9 @@ func problemsOf(d httpd.Document) (problems []string) {
 			}
 		}
 		add(c.Channel, damaged)
+	}
+	if d.Omitted.Flawed > 0 {
+		problems = append(problems, term.Count(d.Omitted.Flawed, "older recording"))
 	}
 	return problems
 }

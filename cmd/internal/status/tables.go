@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
@@ -20,13 +19,12 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-const maxServedSessions = 10 // of a channel; the newest ones are shown
-
 // Tables selects what Format shows.
 type Tables struct {
 	Zone    term.Zone
 	Clients bool // the clients of the request server, instead of the channels
 	Readers bool // each reader of a recovery stream
+	All     bool // also the closed sessions of a capture
 	Watch   bool // a summary and the channels with problems first, because a screen may not hold more
 }
 
@@ -38,36 +36,39 @@ func (o Tables) Format(d httpd.Document) string {
 		d.Captured = problemsFirst(d)
 	}
 	if d.Upload != nil {
-		fmt.Fprintf(w, "upload to %s\n\n", BacklogText(d.Upload, o.Zone))
+		term.Fprintf(w, "upload to %s\n\n", BacklogText(d.Upload, o.Zone))
 	}
 	switch {
 	case o.Clients:
 		printClients(w, d.Requests, d.Time)
 	case d.Relay != "":
-		fmt.Fprintf(w, "relay of %s\n", d.Relay)
+		term.Fprintf(w, "relay of %s\n", d.Relay)
 	case d.Role == httpd.RoleRetransmit:
 		o.printServed(w, d)
 	default:
-		printSessions(w, d.Captured)
+		o.printSessions(w, d.Captured)
 		printLines(w, d.Captured)
 		for _, c := range d.Captured {
 			o.printProblems(w, c)
 		}
 	}
+	if n := d.Omitted; n.Pruned+n.Older > 0 && !o.Clients {
+		term.Fprintf(w, "\n--all also lists %s pruned and %s.\n", term.Comma(n.Pruned), term.Count(n.Older, "older recording"))
+	}
 	if state := d.Clock.State; state == store.Unsynchronized || state == store.ClockUnknown {
-		fmt.Fprintf(w, "\nThe state of the host's clock is %s, so the stored times may be wrong.\n", state)
+		term.Fprintf(w, "\nThe state of the host's clock is %s, so the stored times may be wrong.\n", state)
 	}
 	if r := d.Streams; r != nil && r.Readers > 0 {
-		fmt.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
+		term.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
 	}
 	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
-		fmt.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "live session"),
+		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "live session"),
 			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
 	}
 	if o.Readers {
 		printReaders(w, d.Streams, d.Time)
 	}
-	return plain(w.String())
+	return w.String()
 }
 
 // FormatReplay describes a replay from the JSON of its status.
@@ -80,22 +81,22 @@ func FormatReplay(text []byte, zone term.Zone) (string, error) {
 	t := term.NewTable(w, "REPLAY", zone.Title("POSITION"), "END\tDONE\tMESSAGES\tLATE")
 	t.Row(s.State, zone.Time(s.Position), zone.Time(&s.End), fmt.Sprintf("%d%%", int(s.Percent)), term.Comma(s.Messages), term.Seconds(s.Late))
 	t.Flush()
-	return plain(w.String()), nil
+	return w.String(), nil
 }
 
 func printSummary(w io.Writer, d httpd.Document) {
-	fmt.Fprintf(w, "%s, started %v ago", d.Role, d.Time.Sub(d.Started).Round(time.Second))
+	term.Fprintf(w, "%s, started %v ago", d.Role, d.Time.Sub(d.Started).Round(time.Second))
 	if d.Role == httpd.RoleCapture {
 		var lost uint64
 		for _, c := range d.Captured {
 			lost += c.MessagesLost
 		}
-		fmt.Fprintf(w, ", %s lost since then", term.Count(lost, "message"))
+		term.Fprintf(w, ", %s lost since then", term.Count(lost, "message"))
 	}
 	if problems := problemsOf(d); len(problems) > 0 {
-		fmt.Fprintf(w, "\nDEGRADED: %s", term.Some(problems))
+		term.Fprintf(w, "\nDEGRADED: %s", term.Some(problems))
 	}
-	fmt.Fprint(w, "\n\n")
+	term.Fprintf(w, "\n\n")
 }
 
 // problemsFirst returns the channels with losses, then the degraded ones, then the others.
@@ -112,25 +113,15 @@ func problemsFirst(d httpd.Document) []capture.Status {
 	return slices.SortedStableFunc(slices.Values(d.Captured), func(a, b capture.Status) int { return rank(a) - rank(b) })
 }
 
-// plain keeps text from the network from controlling the terminal.
-func plain(text string) string {
-	return strings.Map(func(r rune) rune {
-		if r != '\n' && unicode.IsControl(r) {
-			return '?'
-		}
-		return r
-	}, text)
-}
-
 // printSessions lists the open sessions of each channel, or else its last one.
-func printSessions(w io.Writer, channels []capture.Status) {
+func (o Tables) printSessions(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S\tVERDICT")
 	defer t.Flush()
 	for _, c := range channels {
 		name, state := c.Channel, c.State
 		rate := term.Comma(int64(c.Rate.Messages + 0.5))
 		lost := term.Comma(lostIn(c))
-		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil })
+		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil && !o.All })
 		if len(c.Sessions) == 0 {
 			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate, "-")
 		} else if len(shown) == 0 {
@@ -150,77 +141,71 @@ func printLines(w io.Writer, channels []capture.Status) {
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {
-			skew := "-\t-\t-"
+			skew := [3]any{"-", "-", "-"}
 			if l.Skew.Count > 0 {
-				skew = fmt.Sprintf("%v\t%v\t%v", term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max))
+				skew = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
 			}
-			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew, l.Disorder.Max)
+			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew[0], skew[1], skew[2], l.Disorder.Max)
 		}
 	}
 }
 
 func (o Tables) printProblems(w io.Writer, c capture.Status) {
 	if len(c.Reasons) > 0 || len(c.Recovering) > 0 || c.Error != "" {
-		fmt.Fprintln(w)
+		term.Fprintln(w)
 	}
 	for _, r := range c.Reasons {
 		if r.Reason == capture.ReasonStorage && c.Storage.Advice != "" {
 			r.Text += "; " + c.Storage.Advice
 		}
-		fmt.Fprintf(w, "%s: %s since %s (%v): %s\n", c.Channel, r.Reason, o.Zone.Time(&r.Since), o.Zone, r.Text)
+		term.Fprintf(w, "%s: %s since %s (%v): %s\n", c.Channel, r.Reason, o.Zone.Time(&r.Since), o.Zone, r.Text)
 		if r.Reason != capture.ReasonGap || c.Open == nil {
 			continue
 		}
 		for _, g := range c.Open.Ranges {
-			fmt.Fprintf(w, "  %s %d..%d, %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "attempt"))
+			term.Fprintf(w, "  %s %d..%d, %s\n", takeName(g.Session.String(), g.Take), g.FirstSeq, g.LastSeq, term.Count(g.Tries, "attempt"))
 		}
 		if n := c.Open.Gaps - len(c.Open.Ranges); n > 0 {
-			fmt.Fprintf(w, "  … and %d more\n", n)
+			term.Fprintf(w, "  … and %d more\n", n)
 		}
 	}
 	if c.Error != "" {
-		fmt.Fprintf(w, "%s: failed: %s\n", c.Channel, c.Error)
+		term.Fprintf(w, "%s: failed: %s\n", c.Channel, c.Error)
 	}
 	for _, r := range c.Recovering {
-		fmt.Fprintf(w, "%s: fetching %s %d..%d from %s, %s so far\n", c.Channel, r.Session, r.FirstSeq, r.LastSeq, r.Peer, term.Count(r.Messages, "message"))
+		term.Fprintf(w, "%s: fetching %s %d..%d from %s, %s so far\n", c.Channel, r.Session, r.FirstSeq, r.LastSeq, r.Peer, term.Count(r.Messages, "message"))
 	}
 }
 
 func (o Tables) printServed(w io.Writer, d httpd.Document) {
-	faults := ""
+	var faults strings.Builder
 	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
 		name, state := c.Channel, c.State
-		older := max(0, len(c.Sessions)-maxServedSessions)
-		for i, s := range c.Sessions {
+		for _, s := range c.Sessions {
 			if s.Fault != "" {
-				faults += fmt.Sprintf("%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
+				term.Fprintf(&faults, "%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
 			}
-			if i >= older {
-				t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime), s.Verdict)
-				name, state = "", ""
-			}
-		}
-		if older > 0 {
-			t.Row("", "", fmt.Sprintf("and %d older", older))
+			t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime), s.Verdict)
+			name, state = "", ""
 		}
 	}
 	t.Flush()
-	if text := strings.TrimSpace(faults + d.Error); text != "" {
-		fmt.Fprintf(w, "\n%s\n", text)
+	if text := strings.TrimSpace(faults.String() + term.Plain(d.Error)); text != "" {
+		io.WriteString(w, "\n"+text+"\n")
 	}
 	if r := d.Requests; r != nil {
-		fmt.Fprintf(w, "\n%s: %s answered, refused: %s\n", term.Count(r.Requests, "request"), term.Comma(r.Answered), countsText(r.Refused))
+		term.Fprintf(w, "\n%s: %s answered, refused: %s\n", term.Count(r.Requests, "request"), term.Comma(r.Answered), countsText(r.Refused))
 	}
 }
 
 func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
 	switch {
 	case r == nil:
-		fmt.Fprintln(w, "The node has no request server.")
+		term.Fprintln(w, "The node has no request server.")
 		return
 	case len(r.Top) == 0:
-		fmt.Fprintln(w, "No request has been received yet.")
+		term.Fprintln(w, "No request has been received yet.")
 		return
 	}
 	t := term.NewTable(w, "CLIENT\tSERVER\tREQUESTS\tANSWERED\tBYTES\tLAST REQUEST\tLOWEST\tIDLE\tALLOWED\tREFUSED")
@@ -241,17 +226,17 @@ func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
 	}
 	t.Flush()
 	if r.Forgotten > 0 {
-		fmt.Fprintf(w, "\nThe counters of %s with few requests were dropped.\n", term.Count(r.Forgotten, "client"))
+		term.Fprintf(w, "\nThe counters of %s with few requests were dropped.\n", term.Count(r.Forgotten, "client"))
 	}
 }
 
 func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {
 	switch {
 	case r == nil:
-		fmt.Fprintln(w, "\nThe node serves no recovery streams.")
+		term.Fprintln(w, "\nThe node serves no recovery streams.")
 		return
 	case len(r.List) == 0:
-		fmt.Fprintln(w, "\nNo reader of a recovery stream is connected.")
+		term.Fprintln(w, "\nNo reader of a recovery stream is connected.")
 		return
 	}
 	t := term.NewTable(w, "READER\tUSER\tSESSION\tSTATE\tNEXT\tLAG\tQUEUED\tCONNECTED")

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,9 +25,9 @@ func (q *Stderr) Logger(json bool, level slog.Level) (log *slog.Logger, flush fu
 func newHandler(w io.Writer, json bool, level slog.Level) slog.Handler {
 	switch {
 	case json:
-		return slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds})
+		return slog.NewJSONHandler(PlainJSON(w), &slog.HandlerOptions{Level: level, ReplaceAttr: inSeconds})
 	case IsTerminal(w):
-		return tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: withoutStackTrace, TimeFormat: time.TimeOnly})
+		return tint.NewTextHandler(w, &tint.Options{Level: level, ReplaceAttr: forTerminal, TimeFormat: time.TimeOnly})
 	}
 	return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level, ReplaceAttr: withoutStackTrace})
 }
@@ -35,6 +36,16 @@ func newHandler(w io.Writer, json bool, level slog.Level) slog.Handler {
 func withoutStackTrace(_ []string, a slog.Attr) slog.Attr {
 	if err, ok := a.Value.Any().(error); ok {
 		a.Value = slog.StringValue(err.Error())
+	}
+	return a
+}
+
+// forTerminal makes the message and all texts Plain, because tint passes escape sequences on.
+func forTerminal(_ []string, a slog.Attr) slog.Attr {
+	_, isLevel := a.Value.Any().(slog.Level)
+	if kind := a.Value.Kind(); kind == slog.KindString || kind == slog.KindAny && !isLevel {
+		// tint would even turn the four characters \x1b into an escape character.
+		a.Value = slog.StringValue(strings.ReplaceAll(Plain(a.Value.String()), `\x1b`, `\033`))
 	}
 	return a
 }

@@ -57,7 +57,7 @@ func Bar(w io.Writer, name string) (update func(done, total uint64), end func())
 		return func(_, _ uint64) {}, func() {}
 	}
 	p := mpb.New(mpb.WithOutput(fileOf(w)), mpb.WithWidth(60))
-	bar := p.AddBar(0, mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name(name+" ")), mpb.AppendDecorators(decor.Percentage()))
+	bar := p.AddBar(0, mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage()))
 	update = func(done, total uint64) {
 		bar.SetTotal(int64(min(total, 1<<62)), false)
 		bar.SetCurrent(int64(min(done, 1<<62)))
@@ -83,7 +83,7 @@ func StatusLine(w io.Writer, line func() string) (end func()) {
 			}
 			if columns, _, _ := Size(w); InForeground(w) {
 				// The cursor returns to the start, so a log line overwrites this one.
-				fmt.Fprintf(w, "%.*s%s\r", columns-1, line(), eraseRest)
+				fmt.Fprintf(w, "%.*s%s\r", columns-1, Plain(line()), eraseRest)
 			}
 		}
 	})

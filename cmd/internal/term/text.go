@@ -52,20 +52,25 @@ func Some(items []string) string {
 // A Table aligns rows in columns. Nothing is written before Flush.
 type Table struct{ *tabwriter.Writer }
 
-// NewTable begins a table, with a row of titles if there are any.
-func NewTable(w io.Writer, titles ...any) Table {
+// NewTable begins a table, with a row of titles if there are any. A title is written
+// as it is, so it may have tabs and line ends, but no text from outside.
+func NewTable(w io.Writer, titles ...string) Table {
 	t := Table{tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 	if len(titles) > 0 {
-		t.Row(titles...)
+		fmt.Fprintln(t, strings.Join(titles, "\t"))
 	}
 	return t
 }
 
-// Row adds a row.
+// Row adds a row, and makes each cell Plain. Only the first cell may be indented.
 func (t Table) Row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		texts[i] = fmt.Sprint(cell)
+		texts[i] = Plain(fmt.Sprint(cell))
+		if i > 0 {
+			// Two spaces would look like the next column, and many like the next row.
+			texts[i] = strings.ReplaceAll(texts[i], "  ", ` \x20`)
+		}
 	}
 	fmt.Fprintln(t, strings.Join(texts, "\t"))
 }

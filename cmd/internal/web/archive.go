@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -108,8 +109,9 @@ func (c *console) shows(v *store.View) bool {
 }
 
 func (c *console) recordings(query url.Values) (any, int, error) {
-	if len(query) > 0 { // Each query would have its own copy of a large answer.
-		return nil, http.StatusBadRequest, errors.New("/recordings has no parameters")
+	all := query.Encode() == "all="
+	if len(query) > 0 && !all { // Each query would have its own copy of a large answer.
+		return nil, http.StatusBadRequest, errors.New("/recordings has no parameters but ?all")
 	}
 	infos, err := c.Archive.Sessions()
 	if err != nil {
@@ -122,15 +124,42 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
-	for _, info := range infos {
-		if ref := info.Ref(); c.shows(c.Archive.Loaded(ref)) {
-			list = append(list, recording{ref.String(), info, listingOf(signed, info)})
-		}
+	shown := slices.DeleteFunc(slices.Clone(infos), func(i store.Info) bool { return !c.shows(c.Archive.Loaded(i.Ref())) })
+	var omitted Omitted
+	if !all {
+		shown = newestOf(shown, &omitted)
+	}
+	for _, info := range shown {
+		list = append(list, recording{info.Ref().String(), info, listingOf(signed, info)})
 	}
 	space := c.Archive.Space()
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
 	forecast := report.ForecastOf(c.Archive, infos, space, limits) // Hidden channels fill the disk too.
-	return map[string]any{"recordings": list, "disk": space, "forecast": forecast, "evidence": statementsOf(signed)}, http.StatusOK, nil
+	return map[string]any{"recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed)}, http.StatusOK, nil
+}
+
+// newestOf shortens the list of the console.
+func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
+	const maxListed = 500 // of each Class
+	var never time.Time
+	slices.SortStableFunc(infos, func(a, b store.Info) int { return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never)) })
+	infos = Shorten(infos, maxListed, classOf, omitted)
+	slices.SortFunc(infos, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
+	return infos
+}
+
+func classOf(i store.Info) Class {
+	switch {
+	case i.IsPruned():
+		return Pruned
+	case !i.Verdict.Sound():
+		return Flawed
+	case i.State == store.Live:
+		return Live
+	case i.Hold != nil:
+		return Held
+	}
+	return Ordinary
 }
 
 func (c *console) audit(query url.Values) (any, int, error) {

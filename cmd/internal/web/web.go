@@ -11,13 +11,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
 	"github.com/moldtape/moldtape/store/report"
@@ -48,8 +46,7 @@ type Config struct {
 	Evidence  *evidence.Watcher                  // shares its cache with the metrics; may be nil
 
 	// Live serves /live. Without it the node has no /book either, because books must cost a capture nothing.
-	Live  http.Handler
-	Allow []netip.Prefix // the networks that get books; nil means admit.DefaultAllow
+	Live http.Handler
 }
 
 type console struct {
@@ -77,15 +74,15 @@ func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
-	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
-	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
-	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
-	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
-	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(make(chan struct{}, maxLooks), c.serveBook))))
+	mux.HandleFunc("GET /events", Limit(viewers, c.serveEvents))
+	mux.HandleFunc("GET /recordings", c.withArchive(Limit(readers, c.shared(c.recordings))))
+	mux.HandleFunc("GET /timeline", c.withArchive(Limit(readers, c.shared(c.timeline))))
+	mux.HandleFunc("GET /audit", c.withArchive(Limit(readers, c.shared(c.audit))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(Limit(make(chan struct{}, maxLooks), c.serveBook))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Security-Policy", policy)
+		w.Header().Add("Content-Security-Policy", policy) // A policy from http_config applies too.
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-cache")
 		mux.ServeHTTP(w, r)
@@ -105,15 +102,15 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 
 func tagOf(content []byte) string { return fmt.Sprintf(`"%x"`, sha256.Sum256(content)) }
 
-// limit runs a request only if one of the places is free.
-func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
+// Limit runs a request only if one of the places is free.
+func Limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case places <- struct{}{}:
 			defer func() { <-places }()
 			serve(w, r)
 		default:
-			http.Error(w, "the console has too many viewers; close one, or try again later", http.StatusServiceUnavailable)
+			http.Error(w, "the node has too many viewers; close one, or try again later", http.StatusServiceUnavailable)
 		}
 	}
 }
@@ -128,17 +125,13 @@ func (c *console) withArchive(serve http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// withBooks refuses a request if the node has no books, or if the client is not allowed.
+// withBooks refuses a request if the node has no books.
 func (c *console) withBooks(serve http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		switch client, _ := netip.ParseAddrPort(r.RemoteAddr); { // No network contains an invalid address.
-		case c.Live == nil:
-			http.Error(w, "this node builds no order books; run `moldtape retransmit --http ADDR` on its archive", http.StatusNotFound)
-		case !admit.Allowed(c.Allow, client.Addr()):
-			http.Error(w, fmt.Sprintf("%v is not in an allowed network; add it with --allow", client.Addr()), http.StatusForbidden)
-		default:
-			serve(w, r)
-		}
+	if c.Live != nil {
+		return serve
+	}
+	return func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "this node builds no order books; run `moldtape retransmit --http ADDR` on its archive", http.StatusNotFound)
 	}
 }
 

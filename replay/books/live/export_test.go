@@ -8,6 +8,7 @@ import (
 
 // SetDial makes relays connect in memory until the test ends.
 func SetDial(t *testing.T, dial func(context.Context, string, string) (net.Conn, error)) {
-	dialer.NetDialContext = dial
-	t.Cleanup(func() { dialer.NetDialContext = nil })
+	before := dialTCP
+	dialTCP = dial
+	t.Cleanup(func() { dialTCP = before })
 }

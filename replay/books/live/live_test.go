@@ -157,7 +157,7 @@ func TestARecordingWithoutBooksIsRefusedWithTheReason(t *testing.T) {
 func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, origin *node) {
 		live.SetDial(t, origin.dial)
-		relay := serve(t, live.Config{Upstream: "ws://origin/live?channel=itch"})
+		relay := serve(t, live.Config{Upstream: upstream(t, "ws://origin/live?channel=itch")})
 		all, one := relay.connect("symbols=*", 0), relay.connect("symbols=zaa", 0)
 		v.trade(30, 2*time.Second)
 		all.wantEveryUpdate(v, "ZAA", "ZAB", "ZAC")
@@ -187,7 +187,7 @@ func TestARelayRefusesTimesThatItCannotPassOn(t *testing.T) {
 				conn.ReadMessage()
 			}))
 			live.SetDial(t, origin.dial)
-			relay := serve(t, live.Config{Upstream: "ws://origin/live"})
+			relay := serve(t, live.Config{Upstream: upstream(t, "ws://origin/live")})
 			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "not in UTC")
 		})
 	}

@@ -2,14 +2,19 @@ package live
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"net"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
 
 	"github.com/gorilla/websocket"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast/book"
 )
@@ -18,53 +23,98 @@ const (
 	upstreamTimeout  = 10 * time.Second // A node sends a frame every second.
 	maxUpstreamFrame = 256 << 20        // The first one holds all books.
 	maxUpstreamBooks = 1 << 16
+	maxGreeting      = 256 << 10 // bytes of the TLS handshake and the HTTP headers
+	maxBooksWeight   = 64 << 20  // of the levels and faults of all books
 )
 
-var (
-	dialer  = websocket.Dialer{HandshakeTimeout: upstreamTimeout}
-	errZone = errors.New("upstream: a time is not in UTC") // JSON reads zones that it cannot write.
-)
+var errSymbols = errors.New("upstream: the stream has too many symbols")
 
-// CheckUpstream returns an error unless address can be the /live of another node.
-func CheckUpstream(address string) error {
+var dialTCP = new(net.Dialer).DialContext // Tests replace it.
+
+// Upstream is the /live of another node.
+type Upstream struct {
+	URL    *url.URL    // from ParseUpstream, without a login
+	Header http.Header // has the login, if any
+	TLS    *tls.Config // nil trusts the certificates of the system
+}
+
+// ParseUpstream checks that address can be the /live of another node. Its error does not repeat a password.
+func ParseUpstream(address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	isWebSocket := err == nil && (u.Scheme == "ws" || u.Scheme == "wss")
 	if !isWebSocket || u.Host == "" || u.Path == "" || u.Query().Has("symbols") {
-		return errors.New("want ws://HOST:PORT/live or ws://HOST:PORT/live?channel=NAME")
+		return nil, errors.New("want ws://HOST:PORT/live or wss://HOST:PORT/live, then [?channel=NAME]")
 	}
-	return nil
+	if strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") { // A part of the password would be shown as the host.
+		return nil, errors.New("the password has a character that a URL cannot hold; put it into the file http_login")
+	}
+	return u, nil
 }
 
-// upstreamChannel needs an address that has passed CheckUpstream.
-func upstreamChannel(address string) string {
-	u, _ := url.Parse(address)
-	return u.Query().Get("channel")
+func (u *Upstream) channel() string { return u.URL.Query().Get("channel") }
+
+// String leaves out all parameters but the channel, because one may be the token of a proxy.
+func (u *Upstream) String() string {
+	shown := url.URL{Scheme: u.URL.Scheme, Host: u.URL.Host, Path: u.URL.Path}
+	if u.channel() != "" {
+		shown.RawQuery = url.Values{"channel": {u.channel()}}.Encode()
+	}
+	return shown.String()
+}
+
+// dial logs in for all symbols.
+func (u *Upstream) dial(ctx context.Context) (*websocket.Conn, *http.Response, error) {
+	address := *u.URL
+	address.RawQuery = strings.TrimPrefix(address.RawQuery+"&symbols=*", "&")
+	limited := &limitedConn{left: maxGreeting}
+	dialer := websocket.Dialer{HandshakeTimeout: upstreamTimeout, TLSClientConfig: u.TLS}
+	dialer.NetDialContext = func(ctx context.Context, network, addr string) (_ net.Conn, err error) {
+		limited.Conn, err = dialTCP(ctx, network, addr)
+		return limited, err
+	}
+	conn, answer, err := dialer.DialContext(ctx, address.String(), u.Header)
+	limited.left = math.MaxInt64
+	return conn, answer, err
+}
+
+// A limitedConn bounds the answer to a login. The library would read headers of any size.
+type limitedConn struct {
+	net.Conn
+	left int64
+}
+
+func (c *limitedConn) Read(buf []byte) (int, error) {
+	if c.left <= 0 {
+		return 0, errors.New("the answer to the login is too large")
+	}
+	n, err := c.Conn.Read(buf)
+	c.left -= int64(n)
+	return n, err
 }
 
 // A relay is a session at another node, for all symbols.
 type relay struct {
-	frames chan Frame
-	err    error // why frames is closed
+	frames chan *receivedFrame
+	room   *semaphore.Weighted // for the frames that are not applied yet
+	err    error               // why frames is closed
+
+	booksWeight int // The hub owns it.
 }
 
-func openUpstream(address string) opener {
+func openUpstream(upstream *Upstream) opener {
 	return func(ctx context.Context) (feeder, error) {
-		separator := "?"
-		if strings.Contains(address, "?") {
-			separator = "&"
-		}
-		conn, answer, err := dialer.DialContext(ctx, address+separator+"symbols=*", nil)
+		conn, answer, err := upstream.dial(ctx)
 		if errors.Is(err, websocket.ErrBadHandshake) {
 			text, _ := io.ReadAll(answer.Body) // The library has read it into memory.
 			err = fmt.Errorf("%s: %s", answer.Status, strings.TrimSpace(string(text)))
 		}
 		if err != nil {
-			return nil, fmt.Errorf("upstream: %w", err)
+			return nil, fmt.Errorf("upstream: %.300v", err)
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		r := &relay{frames: make(chan Frame, window)}
+		r := &relay{frames: make(chan *receivedFrame, window), room: semaphore.NewWeighted(maxFrameWeight)}
 		go func() {
-			r.err = fmt.Errorf("upstream: %w", r.read(ctx, conn))
+			r.err = fmt.Errorf("upstream: %.300v", r.read(ctx, conn)) // An error of JSON can repeat a huge value.
 			close(r.frames)
 		}()
 		return r.poll, nil
@@ -75,17 +125,15 @@ func openUpstream(address string) opener {
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
 	for number := uint64(1); ; number++ {
-		var f Frame
-		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
-		err := conn.ReadJSON(&f)
+		f, err := r.readFrame(ctx, conn)
 		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
 			reason, _, _ := strings.Cut(closed.Text, retryIn) // The sessions of this node get their own times.
 			return errors.New(reason)
 		} else if err != nil {
 			return err
 		}
-		if f.Number != number {
-			return fmt.Errorf("frame %d arrived instead of %d", f.Number, number)
+		if f.number != number {
+			return fmt.Errorf("frame %d arrived instead of %d", f.number, number)
 		}
 		select {
 		case r.frames <- f:
@@ -95,14 +143,27 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	}
 }
 
+func (r *relay) readFrame(ctx context.Context, conn *websocket.Conn) (*receivedFrame, error) {
+	_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
+	_, text, err := conn.NextReader()
+	if err != nil {
+		return nil, err
+	}
+	return decodeFrame(text, func(weight int) error { return r.room.Acquire(ctx, int64(weight)) })
+}
+
+// poll frees the room only at its end, so that the weight of one tick is bounded too.
 func (r *relay) poll(h *hub) error {
+	applied := 0
+	defer func() { r.room.Release(int64(applied)) }()
 	for range window {
 		select {
 		case f, open := <-r.frames:
 			if !open {
 				return r.err
 			}
-			if err := apply(h, f); err != nil {
+			applied += f.weight
+			if err := r.apply(h, f); err != nil {
 				h.header.State = Loading // A part of a frame must not be sent.
 				return err
 			}
@@ -113,35 +174,46 @@ func (r *relay) poll(h *hub) error {
 	return nil
 }
 
-func apply(h *hub, f Frame) error {
-	for _, u := range f.Books {
-		if u.Time.Location() != time.UTC {
-			return errZone
+func (r *relay) apply(h *hub, f *receivedFrame) error {
+	for _, u := range f.books {
+		if err := r.applyUpdate(h.touch(u.Symbol), u); err != nil {
+			return err
 		}
-		t := h.touch(u.Symbol)
-		if u.Snapshot {
-			t.levels = new(book.Levels)
+		if len(h.listed) > maxUpstreamBooks {
+			return errSymbols
 		}
-		for _, side := range sides {
-			for _, c := range *u.side(side) {
-				if !t.levels.Set(side, c.Level) {
-					return fmt.Errorf("upstream: %.8q has too many levels", u.Symbol)
-				}
+	}
+	for _, trade := range f.trades {
+		t := h.touch(trade.Symbol)
+		t.trades = append(t.trades, *trade)
+		if len(h.listed) > maxUpstreamBooks {
+			return errSymbols
+		}
+	}
+	h.header = f.header
+	return nil
+}
+
+func (r *relay) applyUpdate(t *topic, u *Update) error {
+	weight := func() int { return t.levels.Bytes() + len(t.update.Fault) }
+	r.booksWeight -= weight()
+	if u.Snapshot {
+		t.levels = new(book.Levels)
+	}
+	for _, side := range sides {
+		for _, c := range *u.side(side) {
+			if !t.levels.Set(side, c.Level) {
+				return fmt.Errorf("upstream: %.8q has too many levels", u.Symbol)
+			}
+			if !u.Snapshot { // Sessions get a snapshot, and need no changes.
 				t.addChange(side, c)
 			}
 		}
-		t.describe(u)
 	}
-	for _, trade := range f.Trades {
-		if trade.Time.Location() != time.UTC {
-			return errZone
-		}
-		t := h.touch(trade.Symbol)
-		t.trades = append(t.trades, trade)
+	t.describe(*u)
+	r.booksWeight += weight()
+	if r.booksWeight > maxBooksWeight {
+		return errors.New("upstream: the books are too large")
 	}
-	if len(h.listed) > maxUpstreamBooks {
-		return errors.New("upstream: the stream has too many symbols")
-	}
-	h.header = f.Header
 	return nil
 }

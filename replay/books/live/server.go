@@ -41,7 +41,7 @@ var errStopping = errors.New("the node stops")
 // Config configures a Server. It needs Log, and Current or Upstream.
 type Config struct {
 	Current  func(channel string) *store.View // see retransmit.Catalog.Current
-	Upstream string                           // the /live of another node; see CheckUpstream
+	Upstream *Upstream                        // of a relay
 	Sessions int                              // at a time; 0 means DefaultSessions
 	Logins   int                              // a second; 0 means DefaultLogins
 	Log      *slog.Logger
@@ -171,8 +171,8 @@ func parseSymbols(list string) ([]string, error) {
 
 // channel returns the name of the hub for a login. A relay has only one.
 func (s *Server) channel(name string) (string, error) {
-	if s.Upstream != "" {
-		if name != "" && name != upstreamChannel(s.Upstream) {
+	if s.Upstream != nil {
+		if name != "" && name != s.Upstream.channel() {
 			return "", errors.New("this relay serves only the channel of its --relay; leave out channel=")
 		}
 		return "", nil
@@ -217,7 +217,7 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	if s.hubs[channel] == nil {
 		h := &hub{server: s, joins: make(chan *session, s.Logins)}
 		open := openArchive(s.Config, channel)
-		if s.Upstream != "" {
+		if s.Upstream != nil {
 			open = openUpstream(s.Upstream)
 		}
 		s.hubs[channel] = h

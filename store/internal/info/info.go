@@ -95,6 +95,13 @@ func (i Info) In(channel string) bool { return i.Channel == channel || i.BaseCha
 // IsRaw reports whether the feed has no sequence numbers, so that a loss on the network cannot be seen.
 func (i Info) IsRaw() bool { return i.Properties().Counts == feed.CountsArrivals }
 
+// IsPruned reports whether retention has deleted all messages, and nothing about the
+// recording needs attention. Lists show such a recording only on request.
+func (i Info) IsPruned() bool {
+	isEmpty := i.PrunedMessages > 0 && i.Messages == 0 && i.Segments == 0
+	return isEmpty && i.State != Live && i.Hold == nil && i.Verdict.Sound()
+}
+
 // Summary is Info with the holes that are not awaited. Messages below FirstSeq were pruned,
 // or they were never recorded because the capture joined late.
 type Summary struct {

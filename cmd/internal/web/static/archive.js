@@ -1,7 +1,7 @@
 // The view Archive lists the recordings, the statements and the audit log, and forecasts the disk.
-import {h, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
+import {h, button, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
   tiles} from './dom.js';
-import {archive, href, redraw} from './node.js';
+import {archive, href, listAll, redraw} from './node.js';
 import {doubtText} from './health.js';
 import {missingArchive, newestFirst} from './day.js';
 import {auditCard, stampOf, statementsCard} from './audit.js';
@@ -12,7 +12,7 @@ let filter = '';
 
 export function archiveView() {
   if (!archive().data) return missingArchive(archive());
-  const {recordings, disk, forecast, evidence} = archive().data;
+  const {recordings, omitted, disk, forecast, evidence} = archive().data;
   const all = newestFirst(recordings).map(r => ({...r, ...completeness(r), ...stampOf(r, evidence)}));
   const words = r => [r.name, r.state, r.word, r.stamp, dateTime(r.first_time), r.hold && `hold ${r.hold.reason}`].join(' ');
   const matching = all.filter(r => words(r).toLowerCase().includes(filter.toLowerCase()));
@@ -20,6 +20,9 @@ export function archiveView() {
   const unverified = all.filter(r => r.verdict === 'unverified').length;
   const {seconds_until_full: left, bytes_per_day: growth} = forecast, outlook = growth ? 'not expected' : 'not known yet';
   return [
+    omitted.pruned + omitted.older > 0 && h('p.hint', null,
+      `The list and its totals leave out ${number(omitted.pruned)} pruned and ${count(omitted.older, 'older recording')}. `,
+      omitted.flawed > 0 && `Of these, ${number(omitted.flawed)} are incomplete or unverified. `, button('List all', listAll)),
     tiles(
       tile('Recordings', number(all.length), `${number(all.filter(r => r.hold).length)} on hold`),
       tile('Incomplete', number(incomplete), `and ${number(unverified)} unverified`, incomplete ? 'bad' : unverified && 'warn'),

@@ -132,7 +132,7 @@ export function verdict(status) {
       tone === 'warn' && 'No message is recorded as lost.']];
   }
   if (status.role !== 'capture') {
-    const recordings = sum(all, c => c.sessions.length);
+    const recordings = sum(all, c => c.sessions.length) + (status.omitted?.older ?? 0);
     return recordings ? ['good', `Serving ${count(recordings, 'recording')}`, 'No recording has a hole.']
       : ['idle', 'Nothing to serve', 'The archive has no recording yet.'];
   }

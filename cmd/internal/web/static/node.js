@@ -94,4 +94,11 @@ export function loader() {
 }
 
 const loadArchive = loader();
-export const archive = () => loadArchive('recordings', 1900);
+let archiveURL = 'recordings';
+export const archive = () => loadArchive(archiveURL, 1900);
+
+// listAll adds the pruned and the older recordings to all views.
+export function listAll() {
+  archiveURL = 'recordings?all';
+  redraw();
+}

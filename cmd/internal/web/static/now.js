@@ -111,14 +111,15 @@ function lineRow(c, line) {
     h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
 }
 
-function servedCards(all, {requests, streams, live, relay}) {
+function servedCards(all, {requests, streams, live, relay, omitted}) {
   const rows = all.map(c => [
     c.sessions.slice(-maxRows).reverse().map(s => served.row({key: nameOf(s, c.channel)},
       dayLink(nameOf(s, c.channel), nameOf(s, c.channel)),
       s.fault ? pill('bad', 'fault') : pill(s.state === 'live' ? 'good' : 'idle', s.state),
       number(s.messages), s.first_seq, durable(s), toned(s.holes, awaited(s) ? 'warn' : 'bad'), dateTime(s.last_time))),
-    c.problems.length > 0 && wide(7, notes(c)),
-    c.sessions.length > maxRows && wide(7, sub(`The view Archive lists ${c.sessions.length - maxRows} older ones.`))]);
+    c.problems.length > 0 && wide(7, notes(c))]);
+  const older = sum(all, c => Math.max(0, c.sessions.length - maxRows)) + (omitted?.older ?? 0);
+  if (older) rows.push(wide(7, sub(`The view Archive lists ${count(older, 'older recording')}.`)));
   return [
     tiles(
       requests && [

@@ -1,0 +1,65 @@
+package config
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+
+	"github.com/moldtape/moldtape/retransmit/credentials"
+)
+
+// HostName is a DNS name without a port.
+type HostName string
+
+func init() {
+	valid := regexp.MustCompile(`^\w[\w.-]*$`)
+	addKind("NAME", "a host name without a port, such as tape.example.com", func(s string) (HostName, bool) { return HostName(s), valid.MatchString(s) })
+}
+
+// ErrExposed means that --http is open to other hosts, and nothing says who may use it.
+var ErrExposed = errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config")
+
+// checkExposure finds ErrExposed where that needs no other file and no DNS. The start finds the other cases.
+func (c *Config) checkExposure() Faults {
+	host, _, isSet := splitAddress(string(c.HTTP))
+	ip, err := netip.ParseAddr(host)
+	isExposed := host == "" || err == nil && !ip.IsLoopback()
+	if isSet && isExposed && len(c.Allow) == 0 && c.HTTPConfig == "" {
+		return Faults{c.faultf("http", ": %v", ErrExposed)}
+	}
+	return nil
+}
+
+// HTTPClient returns what a client needs to reach the URL of a node. It removes a
+// login from u, so u can be shown afterwards. The error is of type Faults.
+func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, err error) {
+	login := u.User
+	u.User = nil
+	if c.HTTPLogin != "" {
+		if login != nil {
+			return nil, nil, c.Wrong("http_login", errors.New("the URL has a login too; remove that one"))
+		}
+		user, password, err := credentials.ReadLogin(c.HTTPLogin, nil)
+		if err != nil {
+			return nil, nil, c.Wrong("http_login", err)
+		}
+		login = url.UserPassword(user, password)
+	}
+	request := http.Request{Header: http.Header{}}
+	if login != nil {
+		password, _ := login.Password()
+		request.SetBasicAuth(login.Username(), password)
+	}
+	if c.HTTPCA != "" && u.Scheme != "https" && u.Scheme != "wss" {
+		return nil, nil, c.Wrong("http_ca", fmt.Errorf("%s:// does not use TLS; want %[1]ss://", u.Scheme))
+	}
+	trust, err = credentials.ClientTLS(c.HTTPCA)
+	if err != nil {
+		return nil, nil, c.Wrong("http_ca", err)
+	}
+	return request.Header, trust, nil
+}

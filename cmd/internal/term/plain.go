@@ -1,0 +1,74 @@
+package term
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// Plain returns text as one line that cannot control a terminal. All that is not printable
+// becomes an escape as in Go: line ends, tabs, controls, marks of direction, and invalid UTF-8.
+func Plain(text string) string {
+	var plain strings.Builder
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		if unicode.IsPrint(r) && r != utf8.RuneError {
+			plain.WriteRune(r)
+		} else {
+			plain.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
+		}
+		text = text[size:]
+	}
+	return plain.String()
+}
+
+// Fprintf is like fmt.Fprintf, but makes each argument Plain. Only the format can begin a line.
+func Fprintf(w io.Writer, format string, args ...any) {
+	if false {
+		_ = fmt.Sprintf(format, args...) // This makes go vet check the callers.
+	}
+	fmt.Fprintf(w, format, plainValues(args)...)
+}
+
+// Fprintln is like fmt.Fprintln, but makes each argument Plain.
+func Fprintln(w io.Writer, args ...any) { fmt.Fprintln(w, plainValues(args)...) }
+
+type plainValue struct{ value any }
+
+func (p plainValue) Format(f fmt.State, verb rune) {
+	io.WriteString(f, Plain(fmt.Sprintf(fmt.FormatString(f, verb), p.value)))
+}
+
+func plainValues(args []any) (plain []any) {
+	for _, arg := range args {
+		plain = append(plain, plainValue{arg})
+	}
+	return plain
+}
+
+// PlainJSON returns a writer for whole JSON values. It escapes the unprintable
+// characters that JSON permits in strings. The values stay the same.
+func PlainJSON(w io.Writer) io.Writer { return plainJSON{w} }
+
+type plainJSON struct{ out io.Writer }
+
+func (p plainJSON) Write(text []byte) (int, error) {
+	plain := make([]byte, 0, len(text))
+	for _, r := range string(text) {
+		if r == '\n' || unicode.IsPrint(r) {
+			plain = utf8.AppendRune(plain, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			plain = fmt.Appendf(plain, `\u%04x`, unit)
+		}
+	}
+	if _, err := p.out.Write(plain); err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
