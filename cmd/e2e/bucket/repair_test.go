@@ -32,7 +32,7 @@ func recordDay(t *testing.T, dir string, args ...string) {
 // wantVerdict checks that sessions, show and verify agree, in this order.
 func wantVerdict(t *testing.T, dir string, want store.Verdict) {
 	t.Helper()
-	listed := e2e.Decoded[[]store.Info](t, e2e.Run(t, dir, 0, "sessions", "--json"))[0]
+	listed := e2e.Decoded[[]store.Info](t, e2e.Run(t, dir, 0, "sessions", "--all", "--json"))[0]
 	shown := e2e.Decoded[struct{ Verdict store.Verdict }](t, e2e.Run(t, dir, 0, "show", "E2E", "--json"))
 	if listed.Verdict != want || shown.Verdict != want {
 		t.Fatalf("sessions says %s and show %s, want %s: %+v", listed.Verdict, shown.Verdict, want, listed)

@@ -105,7 +105,7 @@ func storeSegments(c *e2e.Recorder, first, next moldcast.Seq) {
 	for q := first; q < next; q += 1000 {
 		c.Store(q, q+1000)
 		testenv.Eventually(c.T, "a segment is sealed", func() bool {
-			list := e2e.Decoded[[]store.Info](c.T, e2e.Run(c.T, c.Dir, 0, "sessions", "--json"))
+			list := e2e.Decoded[[]store.Info](c.T, e2e.Run(c.T, c.Dir, 0, "sessions", "--all", "--json"))
 			return len(list) == 1 && list[0].Segments > int(q/1000)
 		})
 	}
