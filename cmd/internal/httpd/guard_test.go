@@ -109,6 +109,7 @@ func TestAFullLaneGetsItsShareAndDelaysOthersByOneTurn(t *testing.T) {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 		time.Sleep(time.Hour)
+		synctest.Wait()
 		if len(b.lanes) > 0 {
 			t.Error("an empty lane is remembered")
 		}
