@@ -140,6 +140,8 @@ type SessionStatus struct {
 	Lost     uint64         `json:"lost,omitempty"`
 	LastLost *moldcast.Hole `json:"last_lost,omitempty"` // the highest of those holes
 
+	Pruned bool `json:"pruned,omitempty"` // see store.Info.IsPruned
+
 	moldcast.Provenance
 	view *store.View
 }
@@ -235,6 +237,7 @@ func (s *SessionStatus) count() {
 	info := s.view.Info()
 	s.Segments = info.Segments
 	s.Verdict = info.Verdict
+	s.Pruned = info.IsPruned()
 	isOpen := s.Timing != nil
 	var last moldcast.Hole
 	for _, h := range holes {

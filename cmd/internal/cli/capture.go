@@ -132,10 +132,10 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	t.Flush()
 	switch {
 	case len(s.Recordings) > 0:
-		fmt.Fprintln(w, verdictLine(s.Recordings))
+		term.Fprintln(w, verdictLine(s.Recordings))
 	case len(s.Strangers) > 0:
-		fmt.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
+		term.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
 	default:
-		fmt.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
+		term.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
 	}
 }
