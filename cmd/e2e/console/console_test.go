@@ -205,7 +205,9 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	key := tsatest.NewKey(t)
 	e2e.Run(t, dir, 0, "evidence", "sign", "--key", key)
 	capture, _ = start(http, "100ms")
+	feed.send() // A skip across a slow restart would be an unchecked join.
 	hole, lost := feed.skip()
+	feed.send()
 	b.shows(".verdict.bad", "Messages lost on channel default")
 	b.shows("main:not(.stale) .note.bad", "lost 10 messages.*"+lost+": no line.*moldtape repair default/E2E")
 	b.fitsAPhone()
