@@ -116,8 +116,9 @@ type ServedSession struct {
 	Holes      int           `json:"holes"`
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
-	Fault      string        `json:"fault,omitempty"`  // why messages cannot be served
-	Pruned     bool          `json:"pruned,omitempty"` // see store.Info.IsPruned
+	Fault      string        `json:"fault,omitempty"`    // why messages cannot be served
+	Pruned     bool          `json:"pruned,omitempty"`   // see store.Info.IsPruned
+	Stranger   bool          `json:"stranger,omitempty"` // see moldcast.Provenance
 }
 
 // Report describes the served recordings by channel.
@@ -139,7 +140,7 @@ func (c *Catalog) Report() []ServedChannel {
 		channel.Sessions = append(channel.Sessions, ServedSession{
 			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
-			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(),
+			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(), Stranger: i.Stranger,
 		})
 	}
 	var never time.Time

@@ -56,12 +56,15 @@ func (d Document) brief() *Document {
 	for i, c := range d.Captured {
 		d.Captured[i].Sessions = web.Shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
 		d.Captured[i].LineCopies = web.Shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
+		d.Captured[i].Strangers = web.Shorten(c.Strangers, maxListed, capturedClass, &d.Omitted)
 	}
 	return &d
 }
 
 func servedClass(s retransmit.ServedSession) web.Class {
 	switch {
+	case s.Stranger && s.Fault == "" && !s.Pruned:
+		return web.Foreign
 	case s.Fault != "" || !s.Verdict.Sound():
 		return web.Flawed
 	case s.Pruned:

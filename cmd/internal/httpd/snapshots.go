@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -56,7 +57,7 @@ func (s *server) transfer(places chan struct{}, handle snapshotHandler) http.Han
 
 // findServed finds a recording in one of the channels that the node serves.
 func (s *server) findServed(name string) (*store.View, error) {
-	ref, err := s.Archive.Find(name)
+	ref, err := when.Find(s.Archive, name)
 	if err != nil {
 		return nil, err
 	}

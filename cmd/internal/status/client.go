@@ -142,7 +142,8 @@ func problemsOf(d httpd.Document) (problems []string) {
 	for _, c := range d.Served {
 		var damaged []string
 		for _, s := range c.Sessions {
-			if s.Fault != "" || s.Verdict != "" && !s.Verdict.Sound() {
+			isUnsound := s.Verdict != "" && !s.Verdict.Sound() && !s.Stranger
+			if s.Fault != "" || isUnsound {
 				damaged = append(damaged, takeName(s.Session, s.Take))
 			}
 		}

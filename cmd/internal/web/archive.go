@@ -152,6 +152,8 @@ func classOf(i store.Info) Class {
 	switch {
 	case i.IsPruned():
 		return Pruned
+	case i.Stranger && i.Fault == "":
+		return Foreign
 	case !i.Verdict.Sound():
 		return Flawed
 	case i.State == store.Live:

@@ -11,7 +11,8 @@ const (
 	Live
 	Held
 	Flawed
-	Pruned // It has no places.
+	Foreign // A stranger has sent it.
+	Pruned  // It has no places.
 )
 
 // Omitted counts the recordings that a list leaves out.
