@@ -70,11 +70,13 @@ type testArchive struct {
 	disk *disk
 }
 
-func newArchive(t *testing.T) *testArchive {
+func newArchive(t *testing.T) *testArchive { return newArchiveWithBuffer(t, 1<<20) }
+
+func newArchiveWithBuffer(t *testing.T, bytes int64) *testArchive {
 	t.Helper()
 	d := &disk{}
 	d.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(d.inject))
-	a, err := store.OpenWriter("/archive", store.Options{FS: d, QueueBytes: 1 << 20})
+	a, err := store.OpenWriter("/archive", store.Options{FS: d, QueueBytes: bytes})
 	if err != nil {
 		t.Fatal(err)
 	}

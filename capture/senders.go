@@ -21,10 +21,11 @@ const sendersEvery = 50 * time.Millisecond // between two looks at the senders o
 
 // senderFile follows the senders of the gate, and stores them in the background.
 type senderFile struct {
-	due    moldcast.Instant
-	seen   []moldcast.LineSender
-	stale  bool       // the file differs from seen
-	result chan error // of the write in progress, or nil
+	due     moldcast.Instant
+	current []moldcast.LineSender // is reused
+	seen    []moldcast.LineSender
+	stale   bool       // the file differs from seen
+	result  chan error // of the write in progress, or nil
 
 	unaudited       []moldcast.LineSender
 	takeoverWarning rate.Sometimes
@@ -83,8 +84,9 @@ func (c *Channel) storeSenders(now moldcast.Instant) {
 		c.finishSenderWrite()
 		return
 	}
-	if !c.receiver.Gate.HasSenders(f.seen) {
-		c.noteSenders(c.receiver.Gate.Senders())
+	f.current = c.receiver.Gate.AppendSenders(f.current[:0])
+	if !slices.Equal(f.current, f.seen) {
+		c.noteSenders(slices.Clone(f.current))
 	}
 	if !f.stale || f.result != nil {
 		return
@@ -109,13 +111,13 @@ func (c *Channel) storeSenders(now moldcast.Instant) {
 func (c *Channel) noteSenders(list []moldcast.LineSender) {
 	f := &c.senders
 	for _, s := range list {
-		isTakeover := s.IsSubstitute() && !slices.Contains(f.seen, s) && len(f.seen) > 0
+		isTakeover := s.IsSubstitute() && !slices.Contains(f.seen, s)
 		if !isTakeover {
 			continue
 		}
 		f.unaudited = append(f.unaudited, s)
 		f.takeoverWarning.Do(func() {
-			c.log.Warn("NEW SENDER: the known senders are silent, so another address is recorded as the venue",
+			c.log.Warn("NEW SENDER: no known sender is alive on the line, so another address counts as the venue",
 				"sender", s.Addr, "line", moldcast.LineName(s.Line), "do", "check that address, and name the venue with source=ADDR in each line")
 		})
 	}
@@ -148,6 +150,9 @@ func (c *Channel) watchStrangers(now moldcast.Instant) {
 	if last != h.lastStranger {
 		h.lastStranger = last
 		h.strangerAt = now
+	}
+	if last.At == 0 { // It has taken over, so the next one is news.
+		h.stranger.quietUntil = 0
 	}
 	isPresent := last.At != 0 && now.Sub(h.strangerAt) < warnEvery
 	h.stranger.set(now, isPresent, now)

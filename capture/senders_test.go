@@ -94,7 +94,7 @@ func checked[T any](v T, err error) T {
 
 func playTimeline(t *testing.T, script string, cboe bool) (result string) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &timeline{t: t, cboe: cboe, archive: newArchive(t), hosts: map[int]*mcasttest.Endpoint{}}
+		l := &timeline{t: t, cboe: cboe, archive: newArchiveWithBuffer(t, store.DefaultQueueBytes), hosts: map[int]*mcasttest.Endpoint{}}
 		l.clock = &steppedClock{SystemClock: mcast.NewClock()}
 		l.network = checked(mcasttest.NewNetwork(mcasttest.Config{Clock: l.clock}))
 		for line := range strings.Lines(script) {
@@ -305,5 +305,18 @@ func TestStrangerStoresOnlyItsShare(t *testing.T) {
 	got := playTimeline(t, "0s 1 DAY 1..1000 end for=20s\n1s 9 TEST 1..20000 x end size=6000 for=18s", false)
 	if !regexp.MustCompile(`test/DAY complete .*\ntest/TEST incomplete x\[1\.\.11\d\d\d\]`).MatchString(got) {
 		t.Errorf("want about 64 MiB of the stranger, and its loss:\n%s", got)
+	}
+}
+
+// The waiting packets exceed their memory: those of the venue itself, or those of strangers.
+func TestMoveLosesNothingWhenMemoryIsShort(t *testing.T) {
+	testenv.LongOnly(t)
+	for script, want := range map[string]string{
+		"0s 1 DAY 1..3000 size=6000\n300ms 2 DAY 3001..18000 size=6000 end\n9s stop":                                        "test/DAY complete a[1..18000]",
+		"0s 1 DAY 1..1000 for=3s\n1s 9 F 1..10 x size=6000 names=1000 hosts=1000\n3s 2 DAY 1001..5000 size=6000 end for=4s": "test/DAY complete a[1..5000]",
+	} {
+		if got := playTimeline(t, script, false); !strings.HasPrefix(got, want) {
+			t.Errorf("the script\n%s\ngives\n%s", script, got)
+		}
 	}
 }

@@ -291,7 +291,7 @@ func (c *Channel) status() Status {
 // addSenders adds what the gate knows. A substitute's takes may have become a stranger's.
 func (c *Channel) addSenders(st *Status, now moldcast.Instant) {
 	gate := c.receiver.Gate
-	for _, s := range gate.Senders() {
+	for _, s := range gate.AppendSenders(nil) {
 		st.Senders = append(st.Senders, SenderStatus{s.Addr, moldcast.LineName(s.Line), s.Since.TimeOrNil()})
 	}
 	all := append(st.Sessions, c.strangers.sessions(gate.Strangers, now)...)

@@ -167,7 +167,7 @@ func (c *Catalog) current(match func(*store.View) bool) (best *store.View) {
 			best = v
 		case best.Ref().Channel != v.Ref().Channel:
 			return nil
-		case isNewer(v.Activity(), best.Activity()):
+		case isNewer(v, best):
 			best = v
 		}
 	}
@@ -181,12 +181,22 @@ func mayBeCurrent(v *store.View) bool {
 }
 
 // isNewer compares two sessions of one channel.
-func isNewer(a, b store.Activity) bool {
-	oneIsEmpty := a.LastTime == 0 || b.LastTime == 0
-	if a.Writing && rank(a) == rank(b) && oneIsEmpty {
-		return a.LastTime == 0 // A session without messages has only just begun.
+func isNewer(v, other *store.View) bool {
+	a, b := v.Activity(), other.Activity()
+	// A session without messages has only just begun. It waits until the other one has stopped.
+	switch bothGrow := a.Writing && rank(a) == rank(b); {
+	case bothGrow && a.LastTime == 0:
+		return hasStopped(other)
+	case bothGrow && b.LastTime == 0:
+		return !hasStopped(v)
 	}
 	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.LastTime, b.LastTime)) > 0
+}
+
+func hasStopped(v *store.View) bool {
+	const pause = 10 * time.Second
+	_, ended := v.Ended()
+	return ended || time.Since(v.Activity().LastTime.Time()) > pause
 }
 
 func rank(a store.Activity) int {

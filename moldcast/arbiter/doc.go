@@ -76,7 +76,7 @@
 // within a bounded share (share.go). Copies of the venue's packets are only counted.
 // If the members stay silent for 2.5 heartbeat intervals, the address becomes a substitute,
 // and its waiting packets are judged as above. While the venue is alive on another line,
-// it must also repeat one of its packets.
+// a substitute must first repeat one of its packets, and may only fill its gaps.
 //
 // A substitute never continues or replaces a take that had ended before it came. It is a
 // stranger again when the sender before it returns, or when it begins too many takes.

@@ -17,6 +17,15 @@ const (
 	maxFlowBytes = 64 << 20 // of all flows
 	passAtOnce   = 1024     // packets of one flow, so that the live stream does not wait
 
+	// More than this is passed on only as fast as the archive takes it.
+	backlogBytes = 256 << 10
+
+	// A fast feed fills the memory before a heartbeat is due. It counts as silent after this time.
+	fastSilence = 250 * time.Millisecond
+
+	// Messages that wait this long are reported, because they are not durable.
+	reportAfter = 1500 * time.Millisecond
+
 	takeoverPackets = 4 // Fewer packets are no stream.
 
 	// staleBeats is how long an old site may still send heartbeats after the new one has continued.
@@ -52,9 +61,10 @@ type flow struct {
 		after         moldcast.Instant
 	}
 
-	opposed bool // it has sent something of its own beside a member
-	echoes  bool // it has repeated a packet of the venue's take
-	mirrors bool // it has repeated messages
+	hasMessages bool
+	opposed     bool // it has sent something of its own beside a member
+	echoes      bool // it has repeated a packet of the venue's take
+	mirrors     bool // it has repeated messages
 	allotment
 }
 
@@ -94,6 +104,8 @@ func (g *Gate) hold(p *Packet) *flow {
 	if f == nil {
 		f = g.newFlow(keyOf(p))
 	}
+	f.waiting = append(f.waiting, &heldPacket{p.clone(), g.now})
+	f.hasMessages = f.hasMessages || p.Kind == moldcast.Data
 	u := &f.unopposed
 	if last := g.lastOnLine(f); u.packets == 0 || last > u.after {
 		u.packets, u.data = 0, 0
@@ -106,11 +118,10 @@ func (g *Gate) hold(p *Packet) *flow {
 	}
 	f.packets++
 	f.active = g.now
-	f.waiting = append(f.waiting, &heldPacket{p.clone(), g.now})
 	f.bytes += p.cost()
 	g.flows.bytes += p.cost()
 	if g.flows.bytes > maxFlowBytes {
-		g.spill(slices.MaxFunc(g.flows.list, func(a, b *flow) int { return cmp.Compare(a.bytes, b.bytes) }))
+		g.spill()
 	}
 	return f
 }
@@ -122,7 +133,9 @@ func (g *Gate) newFlow(k flowKey) *flow {
 		t.list = append(t.list, f)
 	} else {
 		sample := t.list[t.replaced*flowSample%maxFlows:][:flowSample]
-		smallest := slices.MinFunc(sample, func(a, b *flow) int { return cmp.Compare(a.packets, b.packets) })
+		smallest := slices.MinFunc(sample, func(a, b *flow) int {
+			return cmp.Or(cmp.Compare(g.prospect(a), g.prospect(b)), cmp.Compare(a.packets, b.packets))
+		})
 		g.endFlow(smallest)
 		sample[slices.Index(sample, smallest)] = f
 		t.replaced++
@@ -142,16 +155,55 @@ func (g *Gate) endFlow(f *flow) {
 	delete(g.flows.byKey, f.flowKey)
 }
 
-// spill frees a sixteenth of the memory of a flow.
-func (g *Gate) spill(f *flow) {
-	if g.mayTakeOver(f, true) {
-		g.adopt(f)
+// prospect ranks a flow by its chance to be the venue.
+func (g *Gate) prospect(f *flow) (rank int) {
+	if g.member(f.addr, f.line) != nil || g.continues(f) {
+		rank += 2
 	}
-	for keep := f.bytes * 15 / 16; f.bytes > keep; {
-		if !g.passOldest(f) && !g.record(f) {
-			g.refuse(f)
+	if !f.opposed {
+		rank++
+	}
+	return rank
+}
+
+// spill frees a sixteenth of the memory. It begins with the largest of the flows that have the least prospect.
+func (g *Gate) spill() {
+	const keep = maxFlowBytes / 16 * 15
+	flows := slices.SortedStableFunc(slices.Values(g.flows.list), func(a, b *flow) int {
+		return cmp.Or(cmp.Compare(g.prospect(a), g.prospect(b)), cmp.Compare(b.bytes, a.bytes))
+	})
+	for _, f := range flows {
+		if g.flows.bytes > keep && g.continues(f) && g.mayTakeOver(f, true) {
+			g.adopt(f, true)
+		}
+		for g.flows.bytes > keep && len(f.waiting) > 0 {
+			if !g.passOldest(f) && !g.record(f, true) {
+				g.refuse(f)
+			}
 		}
 	}
+}
+
+// A volume counts the bytes of the venue in its last seconds.
+type volume struct {
+	since moldcast.Instant
+	bytes int
+	high  moldcast.Instant // when a second last had more than an eighth of maxFlowBytes
+}
+
+func (v *volume) add(now moldcast.Instant, bytes int) {
+	if now.Sub(v.since) > time.Second {
+		v.since = now
+		v.bytes = 0
+	}
+	v.bytes += bytes
+	if v.bytes > maxFlowBytes/8 {
+		v.high = now
+	}
+}
+
+func (v *volume) isHigh(now moldcast.Instant) bool {
+	return v.high != 0 && now.Sub(v.high) < 3*time.Second
 }
 
 func (g *Gate) reviewFlows() {
@@ -170,7 +222,7 @@ func (g *Gate) reviewFlows() {
 // advance passes on those packets of a flow about which enough is known.
 func (g *Gate) advance(f *flow) {
 	if g.mayTakeOver(f, g.closing) {
-		g.adopt(f)
+		g.adopt(f, g.closing)
 	}
 	for n := 0; len(f.waiting) > 0; n++ {
 		if !g.closing && n >= passAtOnce {
@@ -186,9 +238,9 @@ func (g *Gate) advance(f *flow) {
 // step decides about the oldest packet of a flow. It returns false if that must wait.
 func (g *Gate) step(f *flow) bool {
 	p := f.waiting[0]
-	isBacklog := g.member(f.addr, f.line) != nil && len(f.waiting) > passAtOnce
+	isBacklog := g.member(f.addr, f.line) != nil && f.bytes > backlogBytes
 	switch {
-	case isBacklog && !g.closing && (!g.cfg.Room() || g.venue.isLoading(f.id)):
+	case isBacklog && !g.closing && (!g.cfg.Room() || g.venue.waiting > backlogBytes):
 		g.backlog = true
 		return false
 	case g.passOldest(f):
@@ -197,7 +249,7 @@ func (g *Gate) step(f *flow) bool {
 		g.dropCopy(f)
 		return true
 	}
-	return g.isOfStranger(f, p) && g.record(f)
+	return g.isOfStranger(f, p) && g.record(f, g.closing)
 }
 
 // passOldest gives the oldest packet to the venue's arbiter if its sender is a member now.
@@ -206,7 +258,7 @@ func (g *Gate) passOldest(f *flow) bool {
 	if m == nil {
 		return false
 	}
-	if f.recorded && !g.hasLiveSenior(m) {
+	if f.recorded && !g.mustYield(m, f.id) {
 		g.promote(f)
 	}
 	p := f.waiting[0].Packet
@@ -266,15 +318,25 @@ func (g *Gate) mayTakeOver(f *flow, hurry bool) bool {
 	}
 	wait := g.waitOf(f, hurry)
 	isPresent := len(f.waiting) > 0 || f.echoes && g.within(f.active, wait)
-	if g.within(last, wait) || !isPresent || f.unopposed.packets < g.takeovers.packets(g.now) {
+	if g.within(last, wait) || !isPresent || f.unopposed.packets < g.priceOfTakeover(f) {
 		return false
 	}
-	if g.isAliveElsewhere(f) {
+	if g.isAliveElsewhere(f, wait) {
 		return f.echoes || g.repeatsVenue(f)
 	}
 	isStream := f.unopposed.data > 0 && f.unopposed.packets >= takeoverPackets
 	outlivesVenue := !f.recorded || f.mirrors || f.active.Sub(last) >= wait
-	return g.isNewLine(f.line) || outlivesVenue && (isStream || g.continues(f))
+	return g.isAtStart(f.line) || outlivesVenue && (isStream || g.continues(f))
+}
+
+// priceOfTakeover keeps the strangers of the night from blocking a move during the day.
+func (g *Gate) priceOfTakeover(f *flow) (packets int) {
+	packets = g.takeovers.packets(g.now)
+	isDay := slices.ContainsFunc(g.members, func(m *member) bool { return !m.IsSubstitute() && g.within(m.active, closeAfter) })
+	if isDay && g.continues(f) && !g.isAliveElsewhere(f, g.silence()) {
+		return min(packets, confirmPackets)
+	}
+	return packets
 }
 
 // waitOf returns how long the members must be silent before a flow takes over. So the flow
@@ -285,6 +347,8 @@ func (g *Gate) waitOf(f *flow, hurry bool) time.Duration {
 	switch {
 	case g.closing && continues && isUndisputed:
 		return takeoverWait
+	case hurry && continues && g.volume.isHigh(g.now):
+		return fastSilence
 	case f.opposed && !continues:
 		return 2 * g.silence()
 	case hurry:
@@ -295,31 +359,38 @@ func (g *Gate) waitOf(f *flow, hurry bool) time.Duration {
 	return g.silence() + maxDelay
 }
 
-// repeatsVenue reports whether the oldest packet of a flow is a copy. It also reads the disk, for a slow line.
+// repeatsVenue reports whether a flow has a copy. Its oldest packet may fill a gap, and its
+// newest one may be ahead. For a slow line, it also reads the disk.
 func (g *Gate) repeatsVenue(f *flow) bool {
 	t := g.homeOf(f)
 	if t == nil || len(f.waiting) == 0 {
 		return false
 	}
-	p := &f.waiting[0].Packet
-	return t.isCopy(p) || t.compare(p) == Same
+	oldest, middle := &f.waiting[0].Packet, &f.waiting[len(f.waiting)/2].Packet
+	return t.isCopy(oldest) || t.isCopy(middle) || t.compare(oldest) == Same
 }
 
 // isOfStranger reports whether it is too late for p to become the venue's.
 func (g *Gate) isOfStranger(f *flow, p *heldPacket) bool {
 	last := g.lastOnLine(f)
 	isAlive := g.within(f.active, g.silence())
+	if f.hasMessages && !g.within(p.at, reportAfter) && g.member(f.addr, f.line) == nil {
+		g.noteStranger(f)
+	}
 	if last > p.at.Add(maxDelay) {
 		f.opposed = true
 		mayOutlive := isAlive && g.isAhead(f) && g.within(p.at, staleBeats)
 		return g.closing || !mayOutlive
+	}
+	if p.Kind == moldcast.Unsequenced && g.member(f.addr, f.line) != nil {
+		return true // The venue never announces it, and it would delay the fills behind it.
 	}
 	isOld := !g.within(p.at, 2*g.silence()+maxDelay)
 	if isOld {
 		g.noteStranger(f)
 	}
 	// The heartbeats of a new site wait for its first messages.
-	awaitsMessages := isAlive && f.unopposed.data < takeoverPackets && !f.recorded && !g.isAliveElsewhere(f)
+	awaitsMessages := isAlive && f.unopposed.data < takeoverPackets && !f.recorded && !g.isAliveElsewhere(f, g.silence())
 	hasMissedItsTurn := !isAlive && !g.within(last, 2*g.silence())
 	return g.closing || g.isFlooder(f.addr) || isOld && !awaitsMessages || hasMissedItsTurn
 }

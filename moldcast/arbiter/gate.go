@@ -16,7 +16,7 @@ type GateConfig struct {
 	Named []netip.Addr // for each line, the sender that the operator has named, or the zero address
 	Room  func() bool  // reports whether the archive can take more than the live stream now
 
-	// Senders is the last result of Gate.Senders before a restart.
+	// Senders is the last result of Gate.AppendSenders before a restart.
 	Senders []moldcast.LineSender
 
 	// HasRecordings says that the channel is not new. Without Senders, its first sender is
@@ -47,6 +47,7 @@ type Gate struct {
 	newTakes   *rate.Limiter // of the members that are not proven
 	flows      flowTable
 	share      share
+	volume     volume
 	nextReview moldcast.Instant
 	backlog    bool // some flows have more packets to pass on at once
 	closing    bool
@@ -137,7 +138,7 @@ func (g *Gate) dropsFlood(p *Packet) bool {
 // has no right to that session.
 func (g *Gate) pass(m *member, p *Packet) bool {
 	s := g.venue.find(p.id())
-	if m.IsSubstitute() && g.hasLiveSenior(m) && !s.isFollowedBy(m.Addr) {
+	if g.mustYield(m, p.id()) && !g.onlyFills(m, s, p) {
 		return false
 	}
 	switch {
@@ -158,8 +159,30 @@ func (g *Gate) pass(m *member, p *Packet) bool {
 	}
 	p.from = m.LineSender
 	g.share.earn(p)
+	g.volume.add(g.now, p.cost())
 	g.venue.Offer(g.now, p)
 	return true
+}
+
+// onlyFills reports whether p adds at most messages that the venue has announced. A substitute
+// may do that on a line whose own sender is silent, because one line can move alone.
+func (g *Gate) onlyFills(m *member, s *session, p *Packet) bool {
+	sharesLine := slices.ContainsFunc(g.members, func(o *member) bool {
+		return o != m && o.Line == m.Line && o.active > g.began && g.within(o.active, g.silence())
+	})
+	if sharesLine || s == nil || s.current == nil {
+		return false
+	}
+	t := s.current
+	if p.Kind != moldcast.Data {
+		return t.isCopy(p)
+	}
+	q := t.number(p.First)
+	if q < t.first || q+moldcast.Seq(p.Msgs.Len()) > t.known {
+		return false
+	}
+	match := t.compare(p)
+	return match == Same || match == Unknown
 }
 
 // endedBefore reports whether p names a take that had ended when m took over.
@@ -233,17 +256,11 @@ func (g *Gate) Poll(now moldcast.Instant) moldcast.Instant {
 	return next
 }
 
-// reviewTakes looks at the venue's takes that substitutes have begun.
+// reviewTakes finds a substitute that uses the name of a recording that has ended.
 func (g *Gate) reviewTakes() {
 	for t := range g.venue.Takes {
-		by, snd := t.provenance(), t.sender
-		switch {
-		case !by.Sender.IsValid() || snd == nil:
-		case by.Stranger && t.active > g.sighting.At:
-			g.sighting = Sighting{snd.addr, snd.line, t.active}
-		case !by.Stranger && snd.storedAt != 0 && g.isKnown(snd.addr):
-			t.creator = snd.addr
-			t.rec.(Attributed).SetProvenance(moldcast.Provenance{})
+		if t.provenance().Stranger && t.sender != nil && t.active > g.sighting.At {
+			g.sighting = Sighting{t.sender.addr, t.sender.line, t.active}
 		}
 	}
 }
@@ -268,7 +285,10 @@ func (g *Gate) Undecided(t *Take) bool {
 
 // Busy reports whether packets of a member still wait.
 func (g *Gate) Busy() bool {
-	return slices.ContainsFunc(g.flows.list, func(f *flow) bool { return len(f.waiting) > 0 && g.member(f.addr, f.line) != nil })
+	return slices.ContainsFunc(g.flows.list, func(f *flow) bool {
+		m := g.member(f.addr, f.line)
+		return len(f.waiting) > 0 && m != nil && !g.mustYield(m, f.id)
+	})
 }
 
 // noteCut stores that the next packets of t are refused.

@@ -19,6 +19,7 @@ const (
 	// than any weekend, in which everybody can be a substitute.
 	Probation = 7 * 24 * time.Hour
 
+	maxUnits      = 256
 	maxMembers    = 8 // of one line
 	freeTakeovers = 4 // for each line; see price
 
@@ -34,10 +35,29 @@ type member struct {
 	moldcast.LineSender
 	joined      moldcast.Instant // 0 if it is remembered or named
 	active      moldcast.Instant
+	replaces    moldcast.Instant // It has taken over from all whose last packet is at most this new.
 	hasMessages bool
 	hasEnded    bool // it has sent an End of Session
 	hasTake     bool
 	floods      bool
+	wasStranger bool // it has sent beside the venue before it took over
+	units       [maxUnits]newest
+}
+
+// newest describes the last packet of a member for one unit.
+type newest struct {
+	at      moldcast.Instant
+	session moldcast.Session
+	first   moldcast.Seq
+	isBusy  bool // it has messages, or announces a new session
+}
+
+// unitOf returns an index of member.units. Each unit of a venue may have its own sender.
+func (g *Gate) unitOf(id ID) uint32 {
+	if g.venue.cfg.Feed.Covers == feed.CoversUnit {
+		return id.Unit % maxUnits
+	}
+	return 0
 }
 
 func newTakeLimit(f feed.Properties) *rate.Limiter {
@@ -62,18 +82,15 @@ func (g *Gate) remember() {
 	}
 }
 
-// Senders lists the known senders and the substitutes, oldest first.
-func (g *Gate) Senders() []moldcast.LineSender {
-	list := []moldcast.LineSender{}
+// AppendSenders appends the known senders and the substitutes, oldest first. A sender
+// of nothing but heartbeats is not worth remembering.
+func (g *Gate) AppendSenders(list []moldcast.LineSender) []moldcast.LineSender {
 	for _, m := range g.members {
-		list = append(list, m.LineSender)
+		if m.hasMessages {
+			list = append(list, m.LineSender)
+		}
 	}
 	return list
-}
-
-// HasSenders reports whether Senders would return that list. It does not allocate.
-func (g *Gate) HasSenders(list []moldcast.LineSender) bool {
-	return slices.EqualFunc(g.members, list, func(m *member, s moldcast.LineSender) bool { return m.LineSender == s })
 }
 
 func (g *Gate) member(addr netip.Addr, line int) *member {
@@ -93,8 +110,9 @@ func (g *Gate) isKnown(addr netip.Addr) bool {
 	return slices.ContainsFunc(g.members, func(m *member) bool { return m.Addr == addr && !m.IsSubstitute() })
 }
 
-func (g *Gate) isNewLine(line int) bool {
-	return !slices.ContainsFunc(g.members, func(m *member) bool { return m.Line == line })
+// isAtStart reports whether a line has no member, and the other lines have only new ones.
+func (g *Gate) isAtStart(line int) bool {
+	return !slices.ContainsFunc(g.members, func(m *member) bool { return m.Line == line || !g.within(m.joined, g.silence()) })
 }
 
 // memberFor returns the member that has sent p, or nil. A known sender may use any line.
@@ -121,12 +139,21 @@ func (g *Gate) add(m *member) {
 
 func (g *Gate) remove(match func(*member) bool) { g.members = slices.DeleteFunc(g.members, match) }
 
-// adopt makes the sender of a flow a member.
-func (g *Gate) adopt(f *flow) {
-	g.remove(func(m *member) bool { return m.Line == f.line && !m.hasMessages })
-	m := &member{LineSender: moldcast.LineSender{Addr: f.addr, Line: f.line}, joined: g.now, hasMessages: f.unopposed.data > 0}
-	isLate := slices.ContainsFunc(g.members, func(o *member) bool { return !g.within(o.joined, g.silence()) })
-	if g.cfg.HasRecordings || isLate || !g.isNewLine(f.line) {
+// adopt makes the sender of a flow a member. It ends the silent substitutes, so that one
+// of the night has no claim against a venue that has moved.
+func (g *Gate) adopt(f *flow, hurry bool) {
+	isAlone := !g.isAliveElsewhere(f, g.waitOf(f, hurry))
+	g.remove(func(m *member) bool {
+		isSilent := !g.within(m.active, g.silence())
+		return m.IsSubstitute() && (isSilent || m.Line == f.line) || isSilent && !m.hasMessages
+	})
+	m := &member{LineSender: moldcast.LineSender{Addr: f.addr, Line: f.line}, joined: g.now}
+	m.hasMessages = f.unopposed.data > 0
+	m.wasStranger = f.recorded
+	if isAlone {
+		m.replaces = g.now
+	}
+	if g.cfg.HasRecordings || !g.isAtStart(f.line) {
 		m.Since = f.unopposed.since
 	}
 	g.add(m)
@@ -136,43 +163,61 @@ func (g *Gate) adopt(f *flow) {
 	}
 }
 
-// outranks reports whether o is a substitute for m.
-func (m *member) outranks(o *member) bool {
-	return o.Line == m.Line && o.CameAfter(m.Since)
+// outranks reports whether o is a substitute that came after m. The lines of one site begin together.
+func (g *Gate) outranks(m, o *member) bool {
+	return m.Addr != o.Addr && m.hasMessages && o.CameAfter(m.Since+moldcast.Stamp(g.silence()))
 }
 
-// hasLiveSenior reports whether a sender that m has replaced sends heartbeats again.
-func (g *Gate) hasLiveSenior(m *member) bool {
-	return slices.ContainsFunc(g.members, func(o *member) bool {
-		return o.outranks(m) && o.active > max(g.began, m.joined) && g.within(o.active, g.silence())
-	})
+// mustYield reports whether a living sender has a better right to a session than m. An idle
+// old site does not interrupt a take that m has continued, or begun.
+func (g *Gate) mustYield(m *member, id ID) bool {
+	if !m.IsSubstitute() {
+		return false
+	}
+	for _, o := range g.members {
+		last := &o.units[g.unitOf(id)]
+		isReplaced := last.at <= m.replaces
+		if !g.outranks(o, m) || !g.within(last.at, g.silence()) || isReplaced {
+			continue
+		}
+		s := g.venue.find(id)
+		if last.isBusy || !s.isFollowedBy(m.Addr) {
+			return true
+		}
+		if last.session == id.Session && s.current.number(last.first) >= s.current.known {
+			return true
+		}
+	}
+	return false
 }
 
-// notePacket ends the substitutes of m. A heartbeat ends only the silent ones, because an
-// idle old site must not interrupt the recording of the new one.
+// notePacket ends the substitute of m. An idle sender ends only a silent one.
 func (g *Gate) notePacket(m *member, p *Packet) {
 	isData := p.Kind == moldcast.Data
+	wasIdle := !m.hasMessages
 	m.active = g.now
 	m.hasMessages = m.hasMessages || isData
 	m.hasEnded = m.hasEnded || p.Kind == moldcast.End
+	isBusy := isData || p.First <= 1
+	m.units[g.unitOf(p.id())] = newest{g.now, p.Session, p.First, isBusy}
 	if m.IsSubstitute() && isData && time.Duration(p.Stamp-m.Since) >= Probation {
 		m.Since = 0
 	}
 	i := slices.IndexFunc(g.members, func(o *member) bool {
-		return m.outranks(o) && (isData || !g.within(o.active, g.silence()))
+		return o.Line == m.Line && o != m && g.outranks(m, o) && (isBusy || !g.within(o.active, g.silence()))
 	})
 	if i >= 0 {
-		g.expel(g.members[i])
+		g.expel(g.members[i], wasIdle)
 	}
 }
 
 // expel makes a member a stranger. What it has sent may have been the venue's, unless it
-// floods or has sent no message.
-func (g *Gate) expel(m *member) {
+// has no message, or m is known to be false.
+func (g *Gate) expel(m *member, isFalse bool) {
 	g.remove(func(o *member) bool { return o == m || m.floods && o.Addr == m.Addr })
 	for _, s := range slices.Backward(g.venue.sessions) {
 		isEmpty := !slices.ContainsFunc(s.takes, func(t *Take) bool { return t.lowest != 0 })
-		if m.floods || isEmpty {
+		if isFalse || isEmpty {
 			g.disown(s, m.Addr)
 		}
 	}
@@ -185,7 +230,7 @@ func (g *Gate) memberMayCreate(p *Packet) bool {
 	if m == nil {
 		return !g.isFlooder(p.from.Addr)
 	}
-	hasSenior := slices.ContainsFunc(g.members, func(o *member) bool { return o.outranks(m) })
+	hasSenior := slices.ContainsFunc(g.members, func(o *member) bool { return g.outranks(o, m) })
 	isProven := !hasSenior && (m.hasEnded || !g.within(m.joined, provenAfter))
 	if !isProven && m.hasTake && !g.newTakes.AllowN(time.Unix(0, int64(g.now)), 1) {
 		m.floods = true
@@ -200,7 +245,7 @@ func (g *Gate) expelFlooders() {
 		m := g.members[i]
 		g.flooders[m.Addr] = g.now
 		g.sighting = Sighting{m.Addr, m.Line, g.now}
-		g.expel(m)
+		g.expel(m, true)
 		g.venue.newSessions = newSessionLimit() // The flood has used it up.
 	}
 }
@@ -209,31 +254,36 @@ func (g *Gate) expelFlooders() {
 // flooder has paid a price, which bounds their number.
 func (g *Gate) isFlooder(addr netip.Addr) bool { return g.within(g.flooders[addr], floodMemory) }
 
-// lastOnLine returns when a member has last sent on the line of a flow, or 0.
+// lastOnLine returns when a member that opposes a flow has last sent on its line, or 0.
 func (g *Gate) lastOnLine(f *flow) (last moldcast.Instant) {
 	for _, m := range g.members {
-		if m.Line == f.line && m.Addr != f.addr {
+		if m.Line == f.line && g.opposes(m, f) {
 			last = max(last, m.active)
 		}
 	}
 	return last
 }
 
-// hasDoubtfulVenue reports whether the channel has known senders, and all are silent. A
-// stranger may then be the real venue.
-func (g *Gate) hasDoubtfulVenue() bool {
-	hasKnown := slices.ContainsFunc(g.members, func(m *member) bool { return !m.IsSubstitute() })
-	return hasKnown && !slices.ContainsFunc(g.members, func(m *member) bool { return !m.IsSubstitute() && g.within(m.active, g.silence()) })
+// opposes reports whether m keeps a flow out while it is alive. Two kinds of members have
+// a right only to their own sessions: one that has never sent a message, and a former
+// stranger if the flow continues where the venue has just stopped.
+func (g *Gate) opposes(m *member, f *flow) bool {
+	switch {
+	case m.Addr == f.addr:
+		return false
+	case !m.hasMessages && f.hasMessages:
+		return m.units[g.unitOf(f.id)].session == f.id.Session
+	case m.wasStranger && g.within(m.joined, closeAfter) && g.continues(f):
+		return g.venue.find(f.id).isFollowedBy(m.Addr)
+	}
+	return true
 }
 
-// isAliveElsewhere reports whether the venue sends on another line what a flow claims to
-// be. A new member does not count, because all lines of a site begin together.
-func (g *Gate) isAliveElsewhere(f *flow) bool {
-	hasMember := slices.ContainsFunc(g.members, func(m *member) bool {
-		return m.Line != f.line && m.Addr != f.addr && g.within(m.active, g.silence()) && !g.within(m.joined, g.silence())
+// isAliveElsewhere reports whether the venue has sent the unit of a flow on another line
+// within d. A new member does not count, because the lines of one site begin together.
+func (g *Gate) isAliveElsewhere(f *flow, d time.Duration) bool {
+	return slices.ContainsFunc(g.members, func(m *member) bool {
+		isAlive := g.within(m.units[g.unitOf(f.id)].at, d) || m.joined == 0 && g.within(g.began, d)
+		return m.Line != f.line && isAlive && !g.within(m.joined, g.silence()) && g.opposes(m, f)
 	})
-	hasUnit := f.id.Unit == 0 || slices.ContainsFunc(g.venue.sessions, func(s *session) bool {
-		return s.id.Unit == f.id.Unit && g.within(s.active, g.silence())
-	})
-	return hasMember && hasUnit
 }

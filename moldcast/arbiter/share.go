@@ -66,7 +66,7 @@ type allotment struct {
 }
 
 // record stores or refuses the oldest packet of a stranger. It returns false if that must wait.
-func (g *Gate) record(f *flow) bool {
+func (g *Gate) record(f *flow, hurry bool) bool {
 	p := f.waiting[0].Packet
 	f.opposed = true
 	g.noteStranger(f)
@@ -74,14 +74,11 @@ func (g *Gate) record(f *flow) bool {
 		return false
 	}
 	cost := p.cost()
-	if g.hasDoubtfulVenue() && !g.isFlooder(f.addr) {
-		cost = 0
-	}
 	if f.cut || f.skips > skipsOfFlow || cost > g.share.bytes {
 		g.refuse(f)
 		return true
 	}
-	if !g.closing && (!g.cfg.Room() || g.Strangers.isLoading(f.sessionID())) {
+	if !hurry && (!g.cfg.Room() || g.Strangers.isLoading(f.sessionID())) {
 		return false
 	}
 	if p.First != 0 {
@@ -100,6 +97,9 @@ func (g *Gate) record(f *flow) bool {
 
 // allot decides whether a flow is recorded. It returns false if the flow is still too short.
 func (g *Gate) allot(f *flow) (decided bool) {
+	if m := g.member(f.addr, f.line); m != nil && g.mustYield(m, f.id) && f.waiting[0].Kind == moldcast.Data {
+		g.expel(m, false) // It is no copy of the venue's line.
+	}
 	g.disown(g.venue.find(f.id), f.addr)
 	if g.isFlooder(f.addr) {
 		f.cut = true
