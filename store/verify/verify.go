@@ -32,6 +32,7 @@ type Report struct {
 	Faults     []store.Fault `json:"faults"`
 	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
 
+	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
 	shared     []store.Fault // those of Faults that no recording has
@@ -107,6 +108,23 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	r.Bytes = c.meter.Done
 	r.sum()
 	return nil
+}
+
+// LeaveOutStrangers keeps what strangers have sent out of the verdict, unless the archive has
+// damaged it or has nothing else. One forged packet would otherwise spoil the verdict for good.
+func (r *Report) LeaveOutStrangers() {
+	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.Stranger }) {
+		return
+	}
+	r.Recordings = slices.DeleteFunc(r.Recordings, func(x Recording) bool {
+		hasDamage := slices.ContainsFunc(x.HoleList, func(h moldcast.Hole) bool { return h.Reason == moldcast.Damaged })
+		isLeftOut := x.Stranger && x.Fault == "" && len(x.Faults) == 0 && !hasDamage
+		if isLeftOut {
+			r.Strangers = append(r.Strangers, x.Ref().String())
+		}
+		return isLeftOut
+	})
+	r.sum()
 }
 
 // countUnassigned turns the notes that concern only the whole archive into faults.

@@ -157,7 +157,9 @@ func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
 	a.running.Wait()
 	c.Ended(messages+1, c.line)
 
-	e2e.Run(t, dir, 0, "verify", "latest", "--strict")
+	if verdict := e2e.Run(t, dir, 0, "verify", "--strict"); !strings.Contains(verdict, "strangers") {
+		t.Errorf("verify does not name what it leaves out:\n%s", verdict)
+	}
 	if !bytes.Equal(e2e.Exported(t, dir, "latest"), e2e.BinaryFile(1, messages+1)) {
 		t.Error("the latest recording is not the venue's")
 	}

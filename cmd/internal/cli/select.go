@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 )
@@ -55,22 +54,21 @@ func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) 
 	}
 }
 
-// noteAbsent says what a verdict on the recordings of a day cannot know.
-func (e *env) noteAbsent(a *store.Archive, names []string) error {
+// noteAbsent says what a verdict on the recordings of a day cannot know. It returns the
+// recordings of strangers, which that verdict leaves out.
+func (e *env) noteAbsent(a *store.Archive, names []string) (strangers []string, err error) {
 	for _, name := range names {
 		absent, err := when.AbsentOn(a, e.zone.Now(), name)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if len(absent.Channels) > 0 {
 			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, strings.Join(absent.Channels, ", "))
 		}
-		if len(absent.Strangers) > 0 {
-			e.notef("note: the verdict leaves out the recordings of strangers; check that none is the venue's: %s", term.Some(absent.Strangers))
-		}
+		strangers = append(strangers, absent.Strangers...)
 		for _, ref := range absent.Losses {
 			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)
 		}
 	}
-	return nil
+	return strangers, nil
 }

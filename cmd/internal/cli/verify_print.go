@@ -52,7 +52,8 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	if r.NeedsRepair() {
 		faults += " to fix with `moldtape repair`"
 	}
-	term.Fprintf(w, "%s: %s%s\n", r.Verdict, describeContents(r.Recordings), faults)
+	strangers := clause("not judged, because strangers have sent them", r.Strangers)
+	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, describeContents(r.Recordings), faults, strangers)
 }
 
 func describeStatements(s *verify.Statements, zone *time.Location) string {

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -25,7 +26,8 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		return r, err
 	}
 	e.noteSelected(a, names, refs...)
-	if err := e.noteAbsent(a, names); err != nil {
+	strangers, err := e.noteAbsent(a, names)
+	if err != nil {
 		return r, err
 	}
 	var periods map[store.Ref]verify.Period
@@ -49,6 +51,10 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 	if len(names) == 0 || slices.ContainsFunc(names, when.MeansDay) {
 		r.CountVanished()
 	}
+	r.Strangers = strangers
+	if len(names) == 0 {
+		r.LeaveOutStrangers()
+	}
 	if !hasPeriod {
 		return r, nil
 	}
@@ -69,7 +75,9 @@ func (e *env) periodsOf(a *store.Archive, names []string, refs []store.Ref, f ve
 	channels := map[string][]store.Info{}
 	for _, v := range a.Views() {
 		if len(refs) == 0 || slices.Contains(refs, v.Ref()) {
-			channels[v.Ref().Channel] = append(channels[v.Ref().Channel], v.Info())
+			info := v.Info()
+			key := fmt.Sprint(info.Channel, " ", info.Stranger) // A stranger covers no period of the venue.
+			channels[key] = append(channels[key], info)
 		}
 	}
 	periods := map[store.Ref]verify.Period{}
