@@ -20,6 +20,7 @@ type Line struct {
 	Addr      netip.AddrPort // IPv4 group and port to join, or a unicast address to bind
 	Interface string         // to join on; empty: Config.Interface
 	Sender    netip.Addr     // if valid, only datagrams from this address are received
+	Standby   bool           // it may be silent while other lines deliver
 }
 
 func (l Line) String() string {
@@ -29,6 +30,9 @@ func (l Line) String() string {
 	}
 	if l.Sender.IsValid() {
 		s += ",source=" + l.Sender.String()
+	}
+	if l.Standby {
+		s += ",standby"
 	}
 	return s
 }

@@ -170,7 +170,8 @@ func (c *Channel) watchLines(now moldcast.Instant) {
 		l := &h.lines[i]
 		last := max(c.receiver.LastPacket(i), c.readingSince())
 		// A line is only blamed if another one has delivered during its silence.
-		silent := expected && now.Sub(last) > c.silence() && (l.on || !allSilent)
+		isDue := expected && !c.cfg.Lines[i].Standby
+		silent := isDue && now.Sub(last) > c.silence() && (l.on || !allSilent)
 		if resolved := l.set(now, silent, last); resolved && expected {
 			c.log.Info("recovered: line delivers again", "line", moldcast.LineName(i), "after", now.Sub(l.since))
 		}

@@ -159,3 +159,16 @@ func TestWrongSessionIsLogged(t *testing.T) {
 		l.logged("packets arrive, but none is recorded", 1)
 	})
 }
+
+func TestSilentStandbyLineIsHealthy(t *testing.T) {
+	withStandby := func(c *Config) {
+		twoLines(c)
+		c.Lines[1].Standby = true
+	}
+	virtual(t, false, withStandby, func(l *late) {
+		l.sendFor(5 * time.Second)
+		if state := l.want("ok").Lines[1].State; state != LineStandby {
+			t.Errorf("line B is %s", state)
+		}
+	})
+}

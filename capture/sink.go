@@ -225,7 +225,11 @@ func (s *sink) wrap(rec *store.Recording, id arbiter.ID, held moldcast.Held) *re
 		other.closed = slices.DeleteFunc(other.closed, func(o *recording) bool { return o.Ref() == rec.Ref() })
 	}
 	log := s.logOf(rec)
-	log.Info("recording a session", "stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes))
+	args := []any{"stored", moldcast.Range{First: held.First, Next: held.Head}.String(), "holes", len(held.Holes)}
+	if id.Sender.Addr.IsValid() {
+		args = append(args, "sender", id.Sender.Addr)
+	}
+	log.Info("recording a session", args...)
 	r := &recording{
 		Adapter: Adapter{rec, s.archive}, sink: s, log: log, ended: held.Ended, provenance: rec.View().Activity().Provenance,
 		began: c.clock.Wall(), released: make(chan struct{}),

@@ -82,8 +82,9 @@ type LineStatus struct {
 
 // The states of a line.
 const (
-	LineLive   = "live"
-	LineSilent = "silent" // for three heartbeat intervals
+	LineLive    = "live"
+	LineSilent  = "silent"  // for three heartbeat intervals
+	LineStandby = "standby" // silent, as Line.Standby permits
 )
 
 // Distribution summarizes a histogram. A quantile is at most 1/32 too high.
@@ -276,6 +277,9 @@ func (c *Channel) status() Status {
 	for i := range st.Lines {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
 		l.State = LineSilent
+		if c.cfg.Lines[i].Standby {
+			l.State = LineStandby
+		}
 		if last := c.receiver.LastPacket(i); last != 0 {
 			l.LastPacket = new(c.wall(last))
 			if now.Sub(last) <= c.silence() {

@@ -75,6 +75,7 @@ func (c *Config) checkChannels() (faults Faults) {
 			if line.Interface == "" && line.Addr.Addr().IsMulticast() {
 				line.Interface = channel.Interface
 			}
+			line.Standby = false // It makes no other socket.
 			if lines[line] && line.Addr.Port() != 0 {
 				faultf("lines", ": %v is listed twice; lines must differ in group, port, interface or source", line)
 			}

@@ -83,7 +83,7 @@ func init() {
 	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
 	addKind("ADDR", "HOST:PORT or source:PORT, then [,window=N]", parseServer)
-	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR], such as 239.255.0.1:26400", parseLine)
+	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR][,standby], such as 239.255.0.1:26400", parseLine)
 	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
 		a, err := netip.ParseAddrPort(s)
 		return Group{a}, err == nil && a.Addr().Is4() && a.Addr().IsMulticast()
@@ -175,6 +175,8 @@ func parseLine(s string) (capture.Line, bool) {
 		switch key, value, _ := strings.Cut(part, "="); {
 		case key == "interface" && value != "" && line.Interface == "":
 			line.Interface = value
+		case part == "standby":
+			line.Standby = true
 		case key == "source" && !line.Sender.IsValid():
 			line.Sender, _ = netip.ParseAddr(value)
 			ok = ok && line.Sender.Is4() && !line.Sender.IsMulticast()

@@ -215,7 +215,9 @@ func (e emitter) captured(c *capture.Status) {
 }
 
 func (e emitter) line(l capture.LineStatus, skew, disorder *hist.Histogram) {
-	e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
+	if l.State != capture.LineStandby {
+		e.flag("line_up", "1 if the line delivered a packet within three heartbeat intervals.", l.State == capture.LineLive)
+	}
 	if l.LastPacket != nil {
 		e.timestamp("line_last_packet_seconds", "Unix time of the newest packet of the line.", l.LastPacket)
 	}

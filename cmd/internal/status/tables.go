@@ -137,7 +137,7 @@ func (o Tables) printSessions(w io.Writer, channels []capture.Status) {
 }
 
 func printLines(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX")
+	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX\tSENDERS")
 	defer t.Flush()
 	for _, c := range channels {
 		for _, l := range c.Lines {
@@ -145,9 +145,23 @@ func printLines(w io.Writer, channels []capture.Status) {
 			if l.Skew.Count > 0 {
 				skew = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
 			}
-			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew[0], skew[1], skew[2], l.Disorder.Max)
+			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
 		}
 	}
+}
+
+// sendersOf lists the addresses that count as the venue on a line.
+func sendersOf(c capture.Status, line string) string {
+	var list []string
+	for _, s := range c.Senders {
+		if s.Line == line {
+			list = append(list, s.Addr.String())
+		}
+	}
+	if len(list) == 0 {
+		return "-"
+	}
+	return term.Some(list)
 }
 
 func (o Tables) printProblems(w io.Writer, c capture.Status) {

@@ -106,7 +106,7 @@ function lineRow(c, line) {
     line.state === 'live' && line.skew_seconds.count && `skew ${duration(line.skew_seconds.p50)}`];
   return h('tr.line', null,
     h('td', null, h('b', null, `Line ${line.line} `), line.addr),
-    h('td', null, h('span.link', {class: line.state === 'live' ? 'good' : expected ? 'warn' : 'idle'}, line.state)),
+    h('td', null, h('span.link', {class: line.state === 'live' ? 'good' : expected && line.state === 'silent' ? 'warn' : 'idle'}, line.state)),
     h('td', null, sparkline(rates)), h('td.number', null, rates ? number(rates.at(-1)) : '–'),
     h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
 }
