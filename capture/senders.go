@@ -111,8 +111,8 @@ func (c *Channel) storeSenders(now moldcast.Instant) {
 func (c *Channel) noteSenders(list []moldcast.LineSender) {
 	f := &c.senders
 	for _, s := range list {
-		isTakeover := s.IsSubstitute() && !slices.Contains(f.seen, s)
-		if !isTakeover {
+		isSame := func(o moldcast.LineSender) bool { return o.Addr == s.Addr && o.Line == s.Line && o.Since == s.Since }
+		if !s.IsSubstitute() || slices.ContainsFunc(f.seen, isSame) {
 			continue
 		}
 		f.unaudited = append(f.unaudited, s)

@@ -123,7 +123,9 @@ func (s *sink) keepsApart(id arbiter.ID) (bool, error) {
 		return false, err
 	}
 	x := current.Activity()
-	return current.Info().State == store.Ended && x.Sender != id.Sender.Addr && id.Sender.CameAfter(x.LastTime), nil
+	info := current.Info()
+	hasEnded := info.State == store.Ended && info.Messages+info.PrunedMessages+info.Missing > 0
+	return hasEnded && x.Sender != id.Sender.Addr && id.Sender.CameAfter(x.LastTime), nil
 }
 
 // outlives reports whether the take of a stranger was received as long as the venue's. The

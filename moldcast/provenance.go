@@ -19,6 +19,10 @@ type LineSender struct {
 
 	// Since is when a substitute took over from the known senders. It is 0 for a known sender.
 	Since Stamp `json:"since,omitempty"`
+
+	// These describe a substitute.
+	Weight int  `json:"weight,omitempty"` // the number of bits in the count of its messages
+	Beside bool `json:"beside,omitempty"` // the venue is alive on another line, so it only fills gaps
 }
 
 // IsSubstitute reports whether s is not a known sender yet.

@@ -245,7 +245,7 @@ func (g *Gate) step(f *flow) bool {
 		return false
 	case g.passOldest(f):
 		return true
-	case g.homeOf(f).isCopy(&p.Packet) && (f.mirrors || !f.recorded):
+	case g.homeOf(f).isCopy(&p.Packet) && (f.mirrors || !f.recorded), g.isSpareMark(f, p):
 		g.dropCopy(f)
 		return true
 	}
@@ -286,6 +286,14 @@ func (g *Gate) homeOf(f *flow) *Take {
 		return s.current
 	}
 	return nil
+}
+
+// isSpareMark reports whether a substitute's packet fills no gap, and the venue's own line
+// has continued after it. That line has its own heartbeats and unsequenced packets.
+func (g *Gate) isSpareMark(f *flow, p *heldPacket) bool {
+	m := g.member(f.addr, f.line)
+	isMark := p.Kind == moldcast.Heartbeat || p.Kind == moldcast.Unsequenced
+	return isMark && m != nil && m.Beside && (g.closing || g.isAliveElsewhere(f, g.now.Sub(p.at)))
 }
 
 func (g *Gate) dropCopy(f *flow) {
@@ -381,9 +389,6 @@ func (g *Gate) isOfStranger(f *flow, p *heldPacket) bool {
 		f.opposed = true
 		mayOutlive := isAlive && g.isAhead(f) && g.within(p.at, staleBeats)
 		return g.closing || !mayOutlive
-	}
-	if p.Kind == moldcast.Unsequenced && g.member(f.addr, f.line) != nil {
-		return true // The venue never announces it, and it would delay the fills behind it.
 	}
 	isOld := !g.within(p.at, 2*g.silence()+maxDelay)
 	if isOld {

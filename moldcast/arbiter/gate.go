@@ -138,7 +138,7 @@ func (g *Gate) dropsFlood(p *Packet) bool {
 // has no right to that session.
 func (g *Gate) pass(m *member, p *Packet) bool {
 	s := g.venue.find(p.id())
-	if g.mustYield(m, p.id()) && !g.onlyFills(m, s, p) {
+	if m.IsSubstitute() && !g.permits(m, s, p) {
 		return false
 	}
 	switch {
@@ -164,11 +164,23 @@ func (g *Gate) pass(m *member, p *Packet) bool {
 	return true
 }
 
+// permits reports whether a substitute may pass p now.
+func (g *Gate) permits(m *member, s *session, p *Packet) bool {
+	yields := g.mustYield(m, p.id())
+	if yields && !g.onlyFills(m, s, p) {
+		return false
+	}
+	hasLiveSenior := slices.ContainsFunc(g.members, func(o *member) bool { return g.precedes(o, m) && g.isAlive(o) })
+	m.Beside = yields || m.Beside && hasLiveSenior
+	g.weigh(m, p)
+	return true
+}
+
 // onlyFills reports whether p adds at most messages that the venue has announced. A substitute
 // may do that on a line whose own sender is silent, because one line can move alone.
 func (g *Gate) onlyFills(m *member, s *session, p *Packet) bool {
 	sharesLine := slices.ContainsFunc(g.members, func(o *member) bool {
-		return o != m && o.Line == m.Line && o.active > g.began && g.within(o.active, g.silence())
+		return o != m && o.Line == m.Line && o.active > g.began && g.isAlive(o)
 	})
 	if sharesLine || s == nil || s.current == nil {
 		return false
@@ -178,7 +190,8 @@ func (g *Gate) onlyFills(m *member, s *session, p *Packet) bool {
 		return t.isCopy(p)
 	}
 	q := t.number(p.First)
-	if q < t.first || q+moldcast.Seq(p.Msgs.Len()) > t.known {
+	precedesLateJoin := q < t.first && t.first > maxBack
+	if precedesLateJoin || q+moldcast.Seq(p.Msgs.Len()) > t.known {
 		return false
 	}
 	match := t.compare(p)

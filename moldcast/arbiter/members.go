@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"maps"
+	"math/bits"
 	"net/netip"
 	"slices"
 	"time"
@@ -35,7 +36,8 @@ type member struct {
 	moldcast.LineSender
 	joined      moldcast.Instant // 0 if it is remembered or named
 	active      moldcast.Instant
-	replaces    moldcast.Instant // It has taken over from all whose last packet is at most this new.
+	firstUnit   uint32 // for which it has taken over
+	messages    uint64 // as a substitute
 	hasMessages bool
 	hasEnded    bool // it has sent an End of Session
 	hasTake     bool
@@ -77,7 +79,7 @@ func (g *Gate) remember() {
 	}
 	for _, s := range g.cfg.Senders {
 		if s.Line >= 0 && s.Line < len(g.cfg.Named) && !g.cfg.Named[s.Line].IsValid() {
-			g.add(&member{LineSender: s, hasMessages: true})
+			g.add(&member{LineSender: s, hasMessages: true, messages: 1 << uint(s.Weight) / 2})
 		}
 	}
 }
@@ -139,22 +141,20 @@ func (g *Gate) add(m *member) {
 
 func (g *Gate) remove(match func(*member) bool) { g.members = slices.DeleteFunc(g.members, match) }
 
-// adopt makes the sender of a flow a member. It ends the silent substitutes, so that one
-// of the night has no claim against a venue that has moved.
+// adopt makes the sender of a flow a member.
 func (g *Gate) adopt(f *flow, hurry bool) {
-	isAlone := !g.isAliveElsewhere(f, g.waitOf(f, hurry))
+	isBeside := g.isAliveElsewhere(f, g.waitOf(f, hurry))
 	g.remove(func(m *member) bool {
-		isSilent := !g.within(m.active, g.silence())
-		return m.IsSubstitute() && (isSilent || m.Line == f.line) || isSilent && !m.hasMessages
+		isOutvoted := m.IsSubstitute() && m.Line == f.line && !g.opposes(m, f)
+		return isOutvoted || !m.hasMessages && !g.isAlive(m)
 	})
 	m := &member{LineSender: moldcast.LineSender{Addr: f.addr, Line: f.line}, joined: g.now}
 	m.hasMessages = f.unopposed.data > 0
 	m.wasStranger = f.recorded
-	if isAlone {
-		m.replaces = g.now
-	}
+	m.firstUnit = g.unitOf(f.id)
 	if g.cfg.HasRecordings || !g.isAtStart(f.line) {
 		m.Since = f.unopposed.since
+		m.Beside = isBeside
 	}
 	g.add(m)
 	g.takeovers.pay(g.now)
@@ -163,32 +163,63 @@ func (g *Gate) adopt(f *flow, hurry bool) {
 	}
 }
 
-// outranks reports whether o is a substitute that came after m. The lines of one site begin together.
-func (g *Gate) outranks(m, o *member) bool {
-	return m.Addr != o.Addr && m.hasMessages && o.CameAfter(m.Since+moldcast.Stamp(g.silence()))
+func (g *Gate) isAlive(m *member) bool { return g.within(m.active, g.silence()) }
+
+// precedes reports whether o is a substitute that came after m. The lines of one site begin together.
+func (g *Gate) precedes(m, o *member) bool {
+	since := m.Since
+	if m.Line != o.Line {
+		since += moldcast.Stamp(g.silence())
+	}
+	return m.Addr != o.Addr && o.CameAfter(since)
 }
 
-// mustYield reports whether a living sender has a better right to a session than m. An idle
-// old site does not interrupt a take that m has continued, or begun.
+func (g *Gate) outranks(m, o *member) bool { return m.hasMessages && g.precedes(m, o) }
+
+// mustYield reports whether a living sender has a better right to a session than m.
 func (g *Gate) mustYield(m *member, id ID) bool {
 	if !m.IsSubstitute() {
 		return false
 	}
-	for _, o := range g.members {
-		last := &o.units[g.unitOf(id)]
-		isReplaced := last.at <= m.replaces
-		if !g.outranks(o, m) || !g.within(last.at, g.silence()) || isReplaced {
-			continue
-		}
-		s := g.venue.find(id)
-		if last.isBusy || !s.isFollowedBy(m.Addr) {
-			return true
-		}
-		if last.session == id.Session && s.current.number(last.first) >= s.current.known {
-			return true
-		}
+	if m.Beside && g.within(g.began, g.silence()) && !g.closing {
+		return true // The venue has had no time to show itself.
 	}
-	return false
+	return slices.ContainsFunc(g.members, func(o *member) bool { return g.precedes(o, m) && g.claims(o, m, id) })
+}
+
+// claims reports whether a member keeps a later one out of a session.
+func (g *Gate) claims(senior, m *member, id ID) bool {
+	unit := g.unitOf(id)
+	last := &senior.units[unit]
+	silence := g.silence()
+	if g.closing && last.isBusy {
+		silence = fastSilence
+	}
+	isReplaced := !m.Beside && last.at <= m.joined && (senior.Line == m.Line || unit == m.firstUnit)
+	switch {
+	case !g.within(last.at, silence) || isReplaced:
+		return false
+	case !senior.hasMessages:
+		return last.session == id.Session
+	case last.isBusy || m.Beside:
+		return true
+	}
+	// An idle old site does not interrupt a take that m has continued, or begun.
+	s := g.venue.find(id)
+	if !s.isFollowedBy(m.Addr) {
+		return true
+	}
+	return last.session == id.Session && s.current.number(last.first) >= s.current.known
+}
+
+// weigh counts the messages of a substitute. It ends the earlier substitutes that are silent and
+// have sent less, so that a sender of the night has no claim against a venue that has moved.
+func (g *Gate) weigh(m *member, p *Packet) {
+	m.messages += uint64(p.Msgs.Len())
+	m.Weight = bits.Len64(m.messages)
+	g.remove(func(o *member) bool {
+		return o.IsSubstitute() && o.Weight < m.Weight && g.precedes(o, m) && !g.isAlive(o)
+	})
 }
 
 // notePacket ends the substitute of m. An idle sender ends only a silent one.
@@ -201,10 +232,10 @@ func (g *Gate) notePacket(m *member, p *Packet) {
 	isBusy := isData || p.First <= 1
 	m.units[g.unitOf(p.id())] = newest{g.now, p.Session, p.First, isBusy}
 	if m.IsSubstitute() && isData && time.Duration(p.Stamp-m.Since) >= Probation {
-		m.Since = 0
+		m.LineSender = moldcast.LineSender{Addr: m.Addr, Line: m.Line}
 	}
 	i := slices.IndexFunc(g.members, func(o *member) bool {
-		return o.Line == m.Line && o != m && g.outranks(m, o) && (isBusy || !g.within(o.active, g.silence()))
+		return o.Line == m.Line && g.outranks(m, o) && (isBusy || !g.isAlive(o))
 	})
 	if i >= 0 {
 		g.expel(g.members[i], wasIdle)

@@ -97,7 +97,7 @@ func (g *Gate) record(f *flow, hurry bool) bool {
 
 // allot decides whether a flow is recorded. It returns false if the flow is still too short.
 func (g *Gate) allot(f *flow) (decided bool) {
-	if m := g.member(f.addr, f.line); m != nil && g.mustYield(m, f.id) && f.waiting[0].Kind == moldcast.Data {
+	if m := g.member(f.addr, f.line); m != nil && g.mustYield(m, f.id) && f.hasMessages && !g.closing {
 		g.expel(m, false) // It is no copy of the venue's line.
 	}
 	g.disown(g.venue.find(f.id), f.addr)
