@@ -7,6 +7,9 @@ type Provenance struct {
 	// Sender has begun the recording, and was not a known sender then.
 	Sender netip.Addr `json:"sender,omitzero"`
 
+	// Substitute is the first substitute that has added a message or an End of Session.
+	Substitute netip.Addr `json:"substitute,omitzero"`
+
 	// Stranger means that the recording does not count as the venue's. It is never the
 	// current or the latest one, and it never answers in place of another take.
 	Stranger bool `json:"stranger,omitempty"`

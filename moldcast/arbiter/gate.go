@@ -304,6 +304,16 @@ func (g *Gate) Busy() bool {
 	})
 }
 
+// noteSubstitute stores that t rests on the word of a substitute, before p is stored.
+func (t *Take) noteSubstitute(p *Packet) {
+	by := t.provenance()
+	isNewEnd := p.Kind == moldcast.End && t.end == 0
+	if !by.Substitute.IsValid() && (isNewEnd || t.firstNew(p) != 0) {
+		by.Substitute = p.from.Addr
+		t.rec.(Attributed).SetProvenance(by)
+	}
+}
+
 // noteCut stores that the next packets of t are refused.
 func (t *Take) noteCut() {
 	if report := t.arbiter.cfg.Unchecked; report != nil {

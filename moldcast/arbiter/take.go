@@ -292,6 +292,9 @@ func (t *Take) accept(snd *sender, p *Packet) {
 		t.advance(snd, p)
 	}
 	t.link(snd, p, t.repeatsStored(p, same))
+	if p.from.IsSubstitute() {
+		t.noteSubstitute(p)
+	}
 	switch {
 	case p.Kind != moldcast.Data:
 		t.mark(snd, moldcast.Mark{Kind: p.Kind, Next: p.First, Stamp: p.Stamp, Line: uint8(p.Line), Datagram: p.Datagram})

@@ -127,6 +127,8 @@ func describe(result store.Verdict, exists bool, info store.Info) string {
 	}
 	if info.Stranger {
 		words = append(words, "sent by the stranger "+info.Sender.String())
+	} else if info.Substitute.IsValid() {
+		words = append(words, "has messages of the new sender "+info.Substitute.String())
 	}
 	if info.NeverRecorded > 0 {
 		words = append(words, "joined late")

@@ -43,7 +43,9 @@ func TestVenueMovesToAnotherAddress(t *testing.T) {
 	e2e.CheckAnswers(t, c.server, 50, 2001)
 	c.Ended(2001, atNoon)
 
-	e2e.Run(t, dir, 0, "verify", "latest", "--strict")
+	if verdict := e2e.Run(t, dir, 0, "verify", "latest", "--strict"); !strings.Contains(verdict, "new sender: from 127.0.0.2") {
+		t.Errorf("verify does not name the substitute:\n%s", verdict)
+	}
 	if !bytes.Equal(e2e.Exported(t, dir, "latest"), e2e.BinaryFile(1, 2001)) {
 		t.Error("the latest recording is not the venue's")
 	}

@@ -32,7 +32,7 @@ func printSender(t term.Table, p moldcast.Provenance) {
 	switch {
 	case p.Stranger:
 		t.Rowf("sender", "%v, a stranger; the recording does not count as the venue's", p.Sender)
-	case p.Sender.IsValid():
-		t.Rowf("sender", "%v, a substitute; no known sender was alive", p.Sender)
+	case p.Substitute.IsValid():
+		t.Rowf("sender", "%v, a substitute, has sent some or all of it", p.Substitute)
 	}
 }

@@ -24,7 +24,7 @@ const (
 	labelAccepted   = "accepted"
 	labelJoin       = "unchecked join"
 	labelStranger   = "sent by a stranger"
-	labelSubstitute = "begun by a new sender"
+	labelSubstitute = "has messages of a new sender"
 	labelLoss       = "loss of unknown size"
 )
 
@@ -119,8 +119,8 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 	}
 	if r.Stranger {
 		add(labelStranger, "from "+r.Sender.String())
-	} else if r.Sender.IsValid() {
-		add(labelSubstitute, "from "+r.Sender.String())
+	} else if r.Substitute.IsValid() {
+		add(labelSubstitute, "from "+r.Substitute.String())
 	}
 }
 
