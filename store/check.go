@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
@@ -56,23 +58,14 @@ func (r *run) check(ctx context.Context, m *background.Meter) (c Checked, err er
 	return c, err
 }
 
-func (s *storedSegment) check(ctx context.Context, m *background.Meter) (c Checked, err error) {
-	c, err = s.checkOnce(ctx, m)
-	looksDamaged := c.SHA256 != s.SHA256 || len(c.Damaged) > 0 || c.DamagedMarks > 0
+func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked, error) {
+	c, decoded, err := s.checkOnce(ctx, m)
+	lacks := func(t ledger.TimedRange) bool { return len(decoded.Missing(t.Seqs())) > 0 }
+	looksDamaged := c.SHA256 != s.SHA256 || slices.ContainsFunc(s.Ranges, lacks) || c.DamagedMarks > 0
 	if err == nil && c.Lost == nil && looksDamaged && s.upload.Load() != nil {
-		return s.checkOnce(ctx, new(background.Meter)) // The bytes may have been changed on their way from the bucket.
+		s.distrust()
+		c, decoded, err = s.checkOnce(ctx, new(background.Meter))
 	}
-	return c, err
-}
-
-func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c Checked, err error) {
-	s.forget() // A cache would hide what the uploaded copy holds now.
-	c.SHA256, c.Size, err = disk.HashFile(ctx, s.open)
-	c.Lost = s.explain(err)
-	if c.Lost != nil && !disk.LostForGood(c.Lost) {
-		return c, c.Lost
-	}
-	decoded, err := s.decode(ctx, &c, m)
 	if err != nil {
 		return c, err
 	}
@@ -86,6 +79,17 @@ func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c C
 		}
 	}
 	return c, nil
+}
+
+func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
+	s.forget() // A cache would hide what the uploaded copy holds now.
+	c.SHA256, c.Size, err = disk.HashFile(ctx, s.open)
+	c.Lost = s.explain(err)
+	if c.Lost != nil && !disk.LostForGood(c.Lost) {
+		return c, decoded, c.Lost
+	}
+	decoded, err = s.decode(ctx, &c, m)
+	return c, decoded, err
 }
 
 // decode returns the intact messages of the segment. It counts blocks and damaged marks in c.

@@ -120,6 +120,13 @@ func (s *storedSegment) forget() {
 	}
 }
 
+// distrust prepares another read of an uploaded segment that looks damaged. The bytes may have
+// been changed on their way from the bucket.
+func (s *storedSegment) distrust() {
+	s.view.archive.opts.Remote.Distrust(*s.upload.Load())
+	s.view.archive.tables.Remove(s)
+}
+
 // table returns the open file of the segment, or ErrStale if it was pruned.
 func (s *storedSegment) table() (*segment.Table, error) {
 	a := s.view.archive
@@ -185,9 +192,7 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 		pieces, suspect, err = s.readBlock(t, q)
 	}
 	if err == nil && record.From(pieces, q) == nil && s.upload.Load() != nil {
-		// The bytes may have been changed on their way from the bucket.
-		s.forget()
-		s.view.archive.tables.Remove(s)
+		s.distrust()
 		t, err = s.table()
 		if err == nil {
 			pieces, suspect, err = s.readBlock(t, q)

@@ -170,7 +170,8 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if err := c.readSeals(keys, l); err != nil {
 		return nil, err
 	}
-	return c.compare(l, keys, previous), nil
+	s := c.compare(l, keys, previous)
+	return s, c.checkLosses(s, previous)
 }
 
 // segmentKeys returns the key of each segment that has any object, in order.

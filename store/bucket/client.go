@@ -87,6 +87,12 @@ func (c *client) Forget(u history.Upload) {
 	}
 }
 
+func (c *client) Distrust(u history.Upload) {
+	if b, err := c.bucket(u.URL); err == nil { // The next read reports an error.
+		b.Distrust(objectOf(u))
+	}
+}
+
 func (c *client) Pruned(u history.Upload) (bool, error) {
 	b, err := c.bucket(u.URL)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 const (
 	tagKey = "Moldtape-Sha256" // the user metadata that holds Status.Tag
 
-	// listPatience ends a listing that yields no new key, because the store repeats a page.
+	// listPatience ends a listing that yields no new key, although each page has a new token.
 	listPatience = 10 * time.Minute
 )
 
@@ -41,6 +41,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
 		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
 	}
+	ctx = context.WithValue(ctx, pagesKey{}, map[string]bool{})
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}
 	feature := "ListObjectsV2"
@@ -56,6 +57,11 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 				progress()
 			}
 			objects[key] = slices.Insert(objects[key], 0, Object{key, o.Size, o.ETag, o.VersionID, o.LastModified.UnixNano()})
+			if o.Size <= 0 && !strings.HasSuffix(o.Key, "/") { // No read would show that this size is wrong.
+				if err := b.CheckListed(ctx, objects[key][0]); err != nil {
+					return nil, err
+				}
+			}
 		}
 	}
 	return objects, b.explain("list", prefix, context.Cause(ctx))
@@ -111,6 +117,9 @@ func (b *Bucket) putOptions() minio.PutObjectOptions {
 func (b *Bucket) put(ctx context.Context, o Object, content io.Reader, options minio.PutObjectOptions) (Object, error) {
 	info, err := b.client.PutObject(ctx, b.name, b.prefix+o.Key, content, o.Size, options)
 	o.ETag, o.Version = info.ETag, info.VersionID
+	if err == nil && o.ETag == "" {
+		err = errNotS3
+	}
 	return o, err
 }
 

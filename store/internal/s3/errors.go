@@ -59,6 +59,9 @@ func (b *Bucket) explain(action, key string, err error) error {
 	if cause == "" {
 		cause = err.Error()
 	}
+	if strings.HasPrefix(cause, "Last-Modified time format is invalid") { // The client has no code for this.
+		cause = errNotS3.Error()
+	}
 	cause = strings.TrimSuffix(cause, ".")
 	text := fmt.Sprintf("cannot %s %s at %s: %s%s", action, b.URL(key), b.client.EndpointURL().Host, cause, b.advice(action, response))
 	return &Error{response.StatusCode == http.StatusForbidden, errors.Is(err, context.Canceled), text}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,7 @@ type Bucket struct {
 	encryption   encrypt.ServerSide // or nil
 	cache        *Cache
 	failed       atomic.Pointer[failure]
+	distrusted   sync.Map // the keys from Distrust
 }
 
 // IsURL reports whether the name of an archive means a bucket.
@@ -43,7 +45,11 @@ func IsURL(name string) bool { return strings.HasPrefix(name, scheme) }
 func CheckURL(address string) error {
 	rest := strings.TrimSuffix(strings.TrimPrefix(address, scheme), "/")
 	name, _, _ := strings.Cut(rest, "/")
-	if !IsURL(address) || s3utils.CheckValidBucketName(name) != nil || path.Clean(rest) != rest {
+	hasLogin := strings.Contains(name, ":") && strings.Contains(rest, "@") // A secret may have a slash.
+	if !IsURL(address) || hasLogin || s3utils.CheckValidBucketName(name) != nil || path.Clean(rest) != rest {
+		if strings.Contains(address, "@") { // The error must not repeat a secret.
+			return errors.New("want s3://BUCKET/PREFIX without a login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		}
 		return fmt.Errorf("%q is not a bucket; want s3://BUCKET/PREFIX", address)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -60,13 +61,16 @@ func (b *Bucket) Open(ctx context.Context, o Object) (*io.SectionReader, error) 
 }
 
 // ReadAll returns the content of a small object. Content that is not intact is requested
-// once more, because it may have been changed on its way. Errors are those of Open.
+// again, because it may have been changed on its way. Errors are those of Open.
 func (b *Bucket) ReadAll(ctx context.Context, o Object, isIntact func([]byte) bool) ([]byte, error) {
 	content, err := io.ReadAll(io.NewSectionReader(b.reader(ctx, o), 0, o.Size))
-	if err != nil || isIntact(content) {
+	if err != nil || int64(len(content)) == o.Size && isIntact(content) {
 		return content, err
 	}
-	b.Forget(o)
+	b.Distrust(o)
+	if err := b.CheckListed(ctx, o); err != nil {
+		return nil, err
+	}
 	return b.ReadNow(ctx, o)
 }
 
@@ -82,6 +86,13 @@ func (b *Bucket) Forget(o Object) {
 	for i := range r.last + 1 {
 		b.cache.remove(r.name(i))
 	}
+}
+
+// Distrust is Forget for an object that looks damaged. From now on each range of it is requested
+// twice. Stored damage is the same each time, so a difference is an error of the request.
+func (b *Bucket) Distrust(o Object) {
+	b.distrusted.Store(o.Key, true)
+	b.Forget(o)
 }
 
 func (r *reader) name(chunk int64) string { return fmt.Sprintf("%s-%d", r.id, chunk) }
@@ -127,7 +138,7 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 			return nil, f.err
 		}
 		data, err := r.fetch(start, end)
-		isOfObject := err == errAbsent || err == errOtherBytes || minio.ToErrorResponse(err).StatusCode/100 == 4
+		isOfObject := err == errAbsent || err == errOtherBytes || err == errUnsteady || minio.ToErrorResponse(err).StatusCode/100 == 4
 		unreachable := err != nil && !isOfObject && r.ctx.Err() == nil
 		if err = b.explain("read", r.Key, err); unreachable {
 			b.failed.Store(&failure{err, time.Now()})
@@ -137,7 +148,19 @@ func (r *reader) fetcher(chunk int64) func() ([]byte, error) {
 }
 
 // fetch returns a range of the object. It is short only if a listing shows a shorter object.
-func (r *reader) fetch(start, end int64) (data []byte, err error) {
+func (r *reader) fetch(start, end int64) ([]byte, error) {
+	data, err := r.fetchOnce(start, end)
+	if _, isDistrusted := r.bucket.distrusted.Load(r.Key); err != nil || !isDistrusted {
+		return data, err
+	}
+	again, err := r.fetchOnce(start, end)
+	if err == nil && !bytes.Equal(data, again) {
+		return nil, errUnsteady
+	}
+	return again, err
+}
+
+func (r *reader) fetchOnce(start, end int64) (data []byte, err error) {
 	err = r.bucket.withStored(r.ctx, *r.stored.Load(), func(o Object) (err error) {
 		data, err = r.bucket.getRange(r.ctx, o, start, min(end, o.Size))
 		if err == nil {

@@ -18,7 +18,8 @@ import (
 
 var (
 	errNoProgress = fmt.Errorf("timeout: nothing was sent or received for %v", patience)
-	errNoListing  = errors.New("the answer is no listing of S3; check the endpoint and any proxy")
+	errNotS3      = errors.New("the answer is not that of an S3 store; check the endpoint and any proxy")
+	errSamePage   = errors.New("the listing repeats a page; check the store and any proxy")
 )
 
 // whileProgressing returns a context that ends unless progress is called within each limit.
@@ -94,6 +95,9 @@ func (c *watchedConn) delivered() int64 {
 // any XML for an empty bucket.
 type checkedListings struct{ http.RoundTripper }
 
+// pagesKey is the context key for the queries that were answered during one listing.
+type pagesKey struct{}
+
 var listingPattern = regexp.MustCompile(`<(\w+:)?List\w+`)
 
 func (t checkedListings) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -107,9 +111,16 @@ func (t checkedListings) RoundTrip(r *http.Request) (*http.Response, error) {
 	if beginning, err := body.Peek(body.Size()); !listingPattern.Match(beginning) {
 		answer.Body.Close()
 		if err == nil || err == io.EOF {
-			err = errNoListing
+			err = errNotS3
 		}
 		return nil, err
+	}
+	if pages, ok := r.Context().Value(pagesKey{}).(map[string]bool); ok {
+		if pages[r.URL.RawQuery] {
+			answer.Body.Close()
+			return nil, errSamePage
+		}
+		pages[r.URL.RawQuery] = true
 	}
 	answer.Body = struct {
 		io.Reader

@@ -24,7 +24,7 @@ func serveSlowly(ctx context.Context, conn net.Conn, limit int) {
 	defer conn.Close()
 	request := Must(http.ReadRequest(bufio.NewReader(conn)))
 	piece := make([]byte, 4<<10)
-	const header = "HTTP/1.1 200 OK\r\nConnection: close\r\nLast-Modified: Mon, 02 Jan 2006 15:04:05 GMT\r\nContent-Length: %d\r\n\r\n"
+	const header = "HTTP/1.1 200 OK\r\nConnection: close\r\nETag: 1\r\nLast-Modified: Mon, 02 Jan 2006 15:04:05 GMT\r\nContent-Length: %d\r\n\r\n"
 	if request.Method == "GET" {
 		fmt.Fprintf(conn, header, slowSize)
 	}
