@@ -76,6 +76,9 @@ func (f ClientFiles) Open() (c *Client, err error) {
 
 // ReadLogin reads a client's login file. The function check has the rules of a protocol, and may be nil.
 func ReadLogin(name string, check func(user, password string) error) (user, password string, err error) {
+	if _, err := os.Stat(name); err != nil && strings.Contains(name, ":") { // The name may be the login itself.
+		return "", "", fmt.Errorf("%w; want the name of a file with the line USER:PASSWORD", errors.Unwrap(err))
+	}
 	found := false
 	err = lines(name, func(line string) error {
 		if found {

@@ -83,7 +83,7 @@ func (s site) run(command string, code int, want string) {
 	s.t.Helper()
 	p := e2e.Start(s.t, s.dir, strings.Fields(command)...)
 	p.Exit(code)
-	if text := p.Stderr.String(); !strings.Contains(text, want) || strings.Contains(text, "SECRET") {
+	if text := p.Stderr.String(); !strings.Contains(text, want) || strings.Contains(strings.ReplaceAll(text, "AWS_SECRET", ""), "SECRET") {
 		s.t.Errorf("%s: %q, want %q", command, text, want)
 	}
 }
@@ -104,11 +104,13 @@ func TestEveryCommandProtectsItsPort(t *testing.T) {
 		_, addr := s.start(command + " --http 0.0.0.0:0 --set http_config=web.yaml")
 		s.run("status "+addr+" --http-ca tape.pem --http-login login", 0, "")
 		s.run("status https://ops:"+password+"@"+addr+" --http-ca tape.pem", 0, "")
-		s.run("status "+addr+" --http-ca tape.pem", 1, "password is missing or wrong")
+		s.run("status "+addr+" --http-ca tape.pem", 1, "--http-login")
 		s.run("status "+addr+" --set http_config=web.yaml --set http="+addr, 1, "--http-ca")
 		s.run("status http://"+addr+" --http-ca tape.pem", 2, "want https://")
 	}
 	for _, login := range []string{"ops:1/SECRET", "ops:1/?SECRET", "ops:SECRET#", "ops:SECRET%"} {
+		s.run("status 127.0.0.1:1 --http-login "+login, 2, "name of a file")
+		s.run("sessions --archive s3://"+login+"@tape/x", 2, "without a login")
 		s.run("status http://"+login+"@127.0.0.1:1", 2, "")
 		s.run("retransmit --http 127.0.0.1:0 --relay ws://"+login+"@127.0.0.1:1/live", 2, "--relay")
 	}
@@ -132,6 +134,22 @@ func TestARelayLogsInAndShowsNoSecret(t *testing.T) {
 		p.Exit(0)
 		if !strings.Contains(err.Error(), want) || strings.Contains(shown+p.Stderr.String(), "SECRET") {
 			t.Errorf("%s: %.1000s %s", relay, shown, &p.Stderr)
+		}
+	}
+}
+
+func TestARelayTriesItsUpstreamAtItsStart(t *testing.T) {
+	s := newSite(t)
+	_, origin := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
+	for upstream, want := range map[string]string{origin: "401 Unauthorized", "127.0.0.1:1": "connection refused"} {
+		p, addr := s.start("retransmit --http 127.0.0.1:0 --set http_ca=tape.pem --relay wss://" + upstream + "/live")
+		testenv.Eventually(t, "the failure is shown", func() bool {
+			return strings.Contains(e2e.Run(t, s.dir, 0, "status", addr), want)
+		})
+		p.Signal(syscall.SIGTERM)
+		p.Exit(0)
+		if !strings.Contains(p.Stderr.String(), want) {
+			t.Errorf("the log lacks %q: %s", want, &p.Stderr)
 		}
 	}
 }

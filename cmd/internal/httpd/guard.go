@@ -61,7 +61,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow", c.addr))
 	case g.Security.HasPasswords() && !g.logIn(r, c):
 		w.Header().Set("WWW-Authenticate", `Basic realm="moldtape", charset="UTF-8"`)
-		g.refuse(w, http.StatusUnauthorized, "the password is missing or wrong; moldtape sends the one in the file http_login")
+		g.refuse(w, http.StatusUnauthorized, "the password is missing or wrong; name a file with USER:PASSWORD in --http-login, or in the key http_login")
 	default:
 		g.conns.markAdmitted(c)
 		g.next.ServeHTTP(w, r)

@@ -63,7 +63,10 @@ func OpenRelay(o Options) (*Server, error) {
 	}
 	n := &Server{node{Options: o}}
 	n.live = n.newLive(nil, upstream)
-	n.addTask(n.live.Run)
+	n.addTask(func(ctx context.Context) {
+		go n.live.TryUpstream(ctx) // A silent upstream must not delay a stop.
+		n.live.Run(ctx)
+	})
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Relay: upstream.String()}, nil
 	}

@@ -64,6 +64,9 @@ func (o Tables) Format(d httpd.Document) string {
 	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
 		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "live session"),
 			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
+		if l.LastRestart != "" {
+			term.Fprintf(w, "last failure or change of the input at %s\n", l.LastRestart)
+		}
 	}
 	if o.Readers {
 		printReaders(w, d.Streams, d.Time)

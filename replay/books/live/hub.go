@@ -180,7 +180,7 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 	}
 	if cause != errStopping {
 		h.server.restarts.Add(1)
-		h.server.lastRestart.Store(fmt.Sprintf("%s: %.200v", time.Now().UTC().Format(time.RFC3339), cause))
+		h.server.noteFailure(cause)
 		h.server.Log.Warn("all live sessions of a channel are closed", "sessions", len(h.sessions), "reason", cause)
 	}
 	header := inner(encode(h.header))

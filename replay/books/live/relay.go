@@ -101,6 +101,16 @@ type relay struct {
 	booksWeight int // The hub owns it.
 }
 
+// TryUpstream logs in once, so that a relay shows a wrong address or password before its first session.
+func (s *Server) TryUpstream(ctx context.Context) {
+	ctx, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	if _, err := openUpstream(s.Upstream)(ctx); err != nil && ctx.Err() == nil {
+		s.Log.Warn("the relay cannot log in; it tries again for its first session", "upstream", s.Upstream.String(), "reason", err)
+		s.noteFailure(err)
+	}
+}
+
 func openUpstream(upstream *Upstream) opener {
 	return func(ctx context.Context) (feeder, error) {
 		conn, answer, err := upstream.dial(ctx)

@@ -58,7 +58,7 @@ type Stats struct {
 	ClosedSlow uint64 `json:"closed_slow" help:"Live sessions closed because they could not keep up."`
 	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
 
-	LastRestart string `json:"last_restart,omitempty"` // its time and reason
+	LastRestart string `json:"last_restart,omitempty"` // its time and reason, or those of a failed TryUpstream
 }
 
 // Server serves /live. It is safe for concurrent use.
@@ -103,6 +103,10 @@ func (s *Server) Run(ctx context.Context) {
 	s.mu.Unlock()
 	defer time.AfterFunc(stopTimeout, s.disconnect).Stop()
 	s.running.Wait()
+}
+
+func (s *Server) noteFailure(cause error) {
+	s.lastRestart.Store(fmt.Sprintf("%s: %.200v", time.Now().UTC().Format(time.RFC3339), cause))
 }
 
 // Stats returns the counters.
