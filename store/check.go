@@ -101,15 +101,13 @@ func (s *storedSegment) decode(ctx context.Context, c *Checked, m *background.Me
 	}
 	if t != nil {
 		defer t.Close()
-		var memory record.Scratch
+		reader := segment.Reader{Workers: s.view.Workers(), Reuse: true}
 		for e := t.Seek(0); e != nil; e = t.Seek(e.Next) {
-			pieces, err := t.Pieces(*e, &memory)
+			pieces, err := reader.Pieces(t, e)
 			if err = cmp.Or(ctx.Err(), err); err != nil && !disk.LostForGood(err) {
 				return decoded, err
 			}
-			for i := range pieces {
-				decoded.Add(pieces[i].Range())
-			}
+			record.AddRanges(&decoded, pieces)
 			c.Blocks++
 			m.Add(uint64(e.Size))
 			unread -= e.Size

@@ -3,18 +3,21 @@ package store
 import (
 	"errors"
 	"io"
+	"runtime"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
 // Cursor reads the packets of a recording in sequence order. It belongs to one
-// goroutine.
+// goroutine, and decodes the following blocks on other cores.
 type Cursor struct {
 	view   *View
 	seq    moldcast.Seq
-	pieces []moldcast.Piece // read ahead
+	pieces []moldcast.Piece // the rest of the current block
+	reader segment.Reader
 }
 
 // Cursor begins to read at a sequence. With 0 it begins at the first message
@@ -23,7 +26,24 @@ func (v *View) Cursor(from moldcast.Seq) *Cursor {
 	if from == 0 {
 		from, _ = v.Bounds()
 	}
-	return &Cursor{view: v, seq: from}
+	return &Cursor{view: v, seq: from, reader: segment.Reader{Workers: v.Workers()}}
+}
+
+// Scan returns a Cursor for long reads. It reuses its memory, so a packet is valid only
+// until the next call.
+func (v *View) Scan(from moldcast.Seq) *Cursor {
+	c := v.Cursor(from)
+	c.reader.Reuse = true
+	return c
+}
+
+// Workers returns the number of cores that a job on the recording may use. In the
+// process of a capture that is one, so that the job does not delay the capture.
+func (v *View) Workers() int {
+	if a := v.archive; a.writer != nil && !a.opts.Batch {
+		return 1
+	}
+	return runtime.GOMAXPROCS(0)
 }
 
 // Seq is the sequence at which the next packet or hole begins.
@@ -33,25 +53,48 @@ func (c *Cursor) Seq() moldcast.Seq { return c.seq }
 // each missing, damaged or pruned range it returns a *moldcast.HoleError once,
 // and then continues after it. It returns io.EOF until more is stored.
 func (c *Cursor) Next() (moldcast.Piece, error) {
+	if err := c.fill(); err != nil {
+		return moldcast.Piece{}, err
+	}
+	return c.take(1)[0], nil
+}
+
+// NextBlock is Next for one or more packets without a gap between them.
+func (c *Cursor) NextBlock() ([]moldcast.Piece, error) {
+	if err := c.fill(); err != nil {
+		return nil, err
+	}
+	return c.take(record.Consecutive(c.pieces)), nil
+}
+
+// take removes up to n packets. A part of a packet comes alone, because blocks are shared.
+func (c *Cursor) take(n int) []moldcast.Piece {
+	taken := c.pieces[:n:n]
+	if taken[0].First < c.seq {
+		taken = []moldcast.Piece{record.Clip(taken[0], ledger.Onward(c.seq))}
+	}
+	c.pieces = c.pieces[len(taken):]
+	c.seq = ledger.EndOf(&taken[len(taken)-1])
+	return taken
+}
+
+// fill reads until the first of c.pieces contains c.seq.
+func (c *Cursor) fill() (err error) {
 	for len(c.pieces) == 0 || c.pieces[0].First > c.seq {
-		var err error
-		c.pieces, err = c.view.Pieces(c.seq, true)
+		c.pieces, err = c.view.pieces(c.seq, &c.reader)
 		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
 		case isHole:
 			c.seq = hole.Hole.Range.Next
-			return moldcast.Piece{}, err
+			return err
 		case err == ErrBelow:
 			c.seq, _ = c.view.Bounds()
 		case err == ErrBeyond:
-			return moldcast.Piece{}, io.EOF
+			return io.EOF
 		case err != nil:
-			return moldcast.Piece{}, err
+			return err
 		}
 	}
-	p := record.Clip(c.pieces[0], ledger.Onward(c.seq))
-	c.pieces = c.pieces[1:]
-	c.seq = p.Range().Next
-	return p, nil
+	return nil
 }
 
 // NextHeld is Next without the errors for holes.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/record"
+	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
 // Block identifies the messages that one read fetches from disk. It is
@@ -47,6 +48,14 @@ func (v *View) Block(q moldcast.Seq) Block {
 // contains q, and there may be gaps between them. The caller must not change them.
 // The flag cold and the errors are those of Append.
 func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
+	if !cold {
+		return v.pieces(q, nil)
+	}
+	return v.pieces(q, new(segment.Reader))
+}
+
+// pieces is Pieces. Without a reader, it does not use the disk.
+func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece, error) {
 	// Each repetition follows a change: a copy was damaged, sealed or removed.
 	for range 100 {
 		if v.archive.closed.Load() {
@@ -61,12 +70,12 @@ func (v *View) Pieces(q moldcast.Seq, cold bool) ([]moldcast.Piece, error) {
 		switch {
 		case pieces != nil:
 			return pieces, nil
-		case !cold:
+		case reader == nil:
 			return nil, ErrCold
 		case at.run != nil:
 			pieces, err = at.run.read(q)
 		default:
-			pieces, err = at.segment.read(q)
+			pieces, err = at.segment.read(reader, q)
 		}
 		if err != nil && err != ErrStale {
 			return nil, fmt.Errorf("session %v, message %d: %w", v.ref, q, err)

@@ -181,7 +181,7 @@ func (s *storedSegment) noteRemotePrune() error {
 }
 
 // read fetches the block that contains q, or marks it as damaged.
-func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
+func (s *storedSegment) read(reader *segment.Reader, q moldcast.Seq) ([]moldcast.Piece, error) {
 	var pieces []moldcast.Piece
 	suspect := ledger.Onward(0)
 	t, err := s.table()
@@ -189,20 +189,22 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 		return nil, err // The next read tries again.
 	}
 	if err == nil {
-		pieces, suspect, err = s.readBlock(t, q)
+		pieces, suspect, err = s.readBlock(reader, t, q)
 	}
 	if err == nil && record.From(pieces, q) == nil && s.upload.Load() != nil {
 		s.distrust()
 		t, err = s.table()
 		if err == nil {
-			pieces, suspect, err = s.readBlock(t, q)
+			pieces, suspect, err = s.readBlock(reader, t, q)
 		}
 	}
 	if err != nil && !disk.LostForGood(err) {
 		return nil, err
 	}
 	if record.From(pieces, q) != nil {
-		s.view.archive.blocks.Add(Block{s.view, s.id(), suspect}, pieces)
+		if !reader.Borrowed() {
+			s.view.archive.blocks.Add(Block{s.view, s.id(), suspect}, pieces)
+		}
 		return pieces, nil
 	}
 	s.forget() // The copy may be restored, and the cache would outlive this process.
@@ -219,7 +221,7 @@ func (s *storedSegment) read(q moldcast.Seq) ([]moldcast.Piece, error) {
 
 // readBlock returns the block that should contain q, and its range. If the table lacks
 // that block, the range reaches up to the next one.
-func (s *storedSegment) readBlock(t *segment.Table, q moldcast.Seq) ([]moldcast.Piece, moldcast.Range, error) {
+func (s *storedSegment) readBlock(reader *segment.Reader, t *segment.Table, q moldcast.Seq) ([]moldcast.Piece, moldcast.Range, error) {
 	e := t.Seek(q)
 	switch {
 	case e == nil:
@@ -227,7 +229,7 @@ func (s *storedSegment) readBlock(t *segment.Table, q moldcast.Seq) ([]moldcast.
 	case e.First > q:
 		return nil, moldcast.Range{First: q, Next: e.First}, nil
 	}
-	pieces, err := t.Pieces(*e, nil)
+	pieces, err := reader.Pieces(t, e)
 	if disk.NotExist(err) { // An uploaded copy can vanish while it is open.
 		err = s.explain(err)
 	}

@@ -33,14 +33,22 @@ type Builder struct {
 	keys    []uint64
 	out     columnWriter
 
-	lastTrial rowsTrial
-	asRows    []byte
+	lastTrial         *rowsTrial // shared with the siblings
+	asColumns, asRows []byte     // the compressed block; empty until it is known
 }
 
 // NewBuilder returns an empty Builder. Any plan can store any packets. It only
 // decides how small the blocks are.
 func NewBuilder(plan Plan) *Builder {
-	return &Builder{plan: plan, packets: packetWriter{clock: plan.clock}, out: newColumnWriter()}
+	return &Builder{plan: plan, packets: packetWriter{clock: plan.clock}, out: newColumnWriter(), lastTrial: new(rowsTrial)}
+}
+
+// Sibling returns an empty Builder for further blocks of the same series. One goroutine
+// owns all siblings. If it finishes the blocks in order, they equal those of one Builder.
+func (b *Builder) Sibling() *Builder {
+	s := NewBuilder(b.plan)
+	s.lastTrial = b.lastTrial
+	return s
 }
 
 // Add copies a packet with at least one message into the block. Packets must be
@@ -57,22 +65,46 @@ func (b *Builder) Size() int {
 	return max(b.tape.size, packetSize*b.packets.len()+moldcast.EncodedHeaderSize*len(b.packets.headers.steps))
 }
 
+// Prepare returns a function that does the slow part of Finish in advance. Any goroutine may
+// run it. The owner waits for its end, and then calls Finish.
+func (b *Builder) Prepare() func() {
+	expected := *b.lastTrial // Earlier blocks may still change it.
+	return func() { b.compress(expected) }
+}
+
 // Finish appends the compressed block to dst and empties the Builder.
 func (b *Builder) Finish(dst []byte) []byte {
-	start, size := len(dst), float64(b.Size())
-	dst = b.encode(dst, b.plan.shapes)
-	stored := len(dst) - start
 	b.lastTrial.age++
-	if len(b.plan.shapes) > 0 && b.lastTrial.outdated(float64(stored)/size) {
-		b.asRows = b.encode(b.asRows[:0], nil)
-		b.lastTrial = rowsTrial{columns: float64(stored) / size, rows: float64(len(b.asRows)) / size}
-		if len(b.asRows) <= stored {
-			dst = append(dst[:start], b.asRows...)
-		}
+	triesRows := b.compress(*b.lastTrial)
+	if triesRows {
+		*b.lastTrial = rowsTrial{columns: b.ratio(b.asColumns), rows: b.ratio(b.asRows)}
 	}
+	if triesRows && len(b.asRows) <= len(b.asColumns) {
+		dst = append(dst, b.asRows...)
+	} else {
+		dst = append(dst, b.asColumns...)
+	}
+	b.asColumns = b.asColumns[:0]
+	b.asRows = b.asRows[:0]
 	b.tape.reset()
 	b.packets.reset()
 	return dst
+}
+
+// compress fills asColumns, and also asRows if the last trial is outdated. It repeats no work.
+func (b *Builder) compress(last rowsTrial) (triesRows bool) {
+	if len(b.asColumns) == 0 {
+		b.asColumns = b.encode(b.asColumns, b.plan.shapes)
+	}
+	triesRows = len(b.plan.shapes) > 0 && last.outdated(b.ratio(b.asColumns))
+	if triesRows && len(b.asRows) == 0 {
+		b.asRows = b.encode(b.asRows, nil)
+	}
+	return triesRows
+}
+
+func (b *Builder) ratio(compressed []byte) float64 {
+	return float64(len(compressed)) / float64(b.Size())
 }
 
 // A rowsTrial is the result of compressing one block both ways. Rows take twice as

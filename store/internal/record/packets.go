@@ -81,13 +81,27 @@ func SamePiece(a, b *moldcast.Piece) bool {
 // are in sequence order.
 func Unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
 	var got moldcast.Set
-	for i, from := 0, 0; i < len(pieces); i++ {
-		if end := ledger.EndOf(&pieces[i]); i+1 == len(pieces) || pieces[i+1].First != end {
-			got.Add(moldcast.Range{First: pieces[from].First, Next: end})
-			from = i + 1
+	AddRanges(&got, pieces)
+	return got.Missing(want)
+}
+
+// AddRanges adds the sequences of pieces to a set.
+func AddRanges(to *moldcast.Set, pieces []moldcast.Piece) {
+	for len(pieces) > 0 {
+		n := Consecutive(pieces)
+		to.Add(moldcast.Range{First: pieces[0].First, Next: ledger.EndOf(&pieces[n-1])})
+		pieces = pieces[n:]
+	}
+}
+
+// Consecutive returns the number of pieces before the first gap between them.
+func Consecutive(pieces []moldcast.Piece) int {
+	for i := 1; i < len(pieces); i++ {
+		if pieces[i].First != ledger.EndOf(&pieces[i-1]) {
+			return i
 		}
 	}
-	return got.Missing(want)
+	return len(pieces)
 }
 
 // From returns the pieces beginning with the one that contains q, or nil.

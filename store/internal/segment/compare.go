@@ -14,17 +14,17 @@ import (
 // packets and marks of the journal, in the order in which the Writer got them.
 type Comparer struct {
 	table   *Table
-	scratch record.Scratch
+	reader  Reader
 	pieces  []moldcast.Piece // read ahead
 	marks   []moldcast.Mark  // likewise
 	extents []record.Extent  // of the marks that are not read yet
 }
 
 // NewComparer fails if the structure of the table is damaged.
-func NewComparer(t *Table) (*Comparer, error) {
+func NewComparer(t *Table, workers int) (*Comparer, error) {
 	// The comparison should see the disk, not the page cache. This is only advice.
 	_ = t.Use(func(f vfs.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
-	return &Comparer{table: t, extents: t.MarkExtents}, t.Fault
+	return &Comparer{table: t, reader: Reader{Workers: workers, Reuse: true}, extents: t.MarkExtents}, t.Fault
 }
 
 // Pieces fails unless these are the next packets of the segment.
@@ -33,7 +33,7 @@ func (c *Comparer) Pieces(pieces []moldcast.Piece) (err error) {
 		want := &pieces[i]
 		if len(c.pieces) == 0 {
 			if e := c.table.Seek(want.First); e != nil {
-				c.pieces, err = c.table.Pieces(*e, &c.scratch)
+				c.pieces, err = c.reader.Pieces(c.table, e)
 			}
 		}
 		if err != nil {

@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/store/block"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -43,7 +42,7 @@ func packets() (all []moldcast.Piece) {
 // write stores packets and marks in four blocks and two records of marks.
 func write() (disk.Dir, segment.Seal) {
 	d := NewDir()
-	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Recording: "a/DAY1", Magic: magic}, block.Plan{}, 250)
+	w := segment.NewWriter(Must(d.Create(name)), segment.Summary{Recording: "a/DAY1", Magic: magic}, segment.Encoding{BlockSize: 250})
 	Check(w.AddPieces(packets()))
 	w.Seal.Add(packets())
 	Check(w.AddMarks(marks[:1]))
@@ -135,7 +134,7 @@ func TestUnreachableSegmentIsNotDamaged(t *testing.T) {
 func compare(d disk.Dir, pieces []moldcast.Piece, marks []moldcast.Mark) error {
 	table := Must(segment.Open(d.Opener(name), magic))
 	defer table.Close()
-	c, err := segment.NewComparer(table)
+	c, err := segment.NewComparer(table, 2)
 	if err != nil {
 		return err
 	}

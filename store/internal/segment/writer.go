@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/ordered"
 	"github.com/moldtape/moldtape/store/block"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -18,19 +19,36 @@ import (
 	"github.com/moldtape/moldtape/store/internal/traffic"
 )
 
-// Writer writes a segment: packets in sequence order, then marks.
+// Writer writes a segment: packets in sequence order, then marks. It compresses blocks on
+// several cores. Their number has no effect on the file.
 type Writer struct {
 	out       *sstable.Writer
 	Seal      Seal
 	blockSize int
-	builder   *block.Builder
-	block     record.Record // describes the content of builder
 	rows      []indexRow
+	body      []byte
 	value     []byte
+
+	current openBlock
+	full    ordered.Queue[openBlock]
+	spare   []*block.Builder
+}
+
+// An openBlock is not written yet.
+type openBlock struct {
+	builder *block.Builder
+	header  record.Record
+}
+
+// Encoding says how a Writer makes blocks.
+type Encoding struct {
+	Plan      block.Plan
+	BlockSize int // uncompressed bytes
+	Workers   int // see ordered.Queue
 }
 
 // NewWriter begins a segment. The caller must call Close, which closes f.
-func NewWriter(f vfs.File, s Summary, plan block.Plan, blockSize int) *Writer {
+func NewWriter(f vfs.File, s Summary, e Encoding) *Writer {
 	out := sstable.NewWriter(objstorageprovider.NewFileWritable(disk.WithSteadyWriteback(f)), sstable.WriterOptions{
 		TableFormat:        sstable.TableFormatPebblev6, // the first with a checksum in the footer
 		Compression:        pebbleblock.NoCompression,
@@ -38,7 +56,10 @@ func NewWriter(f vfs.File, s Summary, plan block.Plan, blockSize int) *Writer {
 		BlockSize:          1, // Each value gets a Pebble block of its own.
 		IndexBlockSize:     1 << 30,
 	})
-	return &Writer{out: out, Seal: Seal{s, traffic.NewCounts()}, blockSize: blockSize, builder: block.NewBuilder(plan)}
+	w := &Writer{out: out, Seal: Seal{s, traffic.NewCounts()}, blockSize: e.BlockSize}
+	w.current.builder = block.NewBuilder(e.Plan)
+	w.full.Workers = e.Workers
+	return w
 }
 
 // AddPieces adds packets, which must follow all earlier ones. The caller counts
@@ -53,11 +74,11 @@ func (w *Writer) AddPieces(pieces []moldcast.Piece) error {
 			w.Seal.Ranges = append(w.Seal.Ranges, t)
 		}
 		w.Seal.Count(t, uint64(raw))
-		w.block.Include(t)
-		w.block.Raw += uint32(raw)
-		w.builder.Add(p)
-		if w.builder.Size() >= w.blockSize {
-			if err := w.finishBlock(); err != nil {
+		w.current.header.Include(t)
+		w.current.header.Raw += uint32(raw)
+		w.current.builder.Add(p)
+		if w.current.builder.Size() >= w.blockSize {
+			if err := w.nextBlock(); err != nil {
 				return err
 			}
 		}
@@ -65,21 +86,54 @@ func (w *Writer) AddPieces(pieces []moldcast.Piece) error {
 	return nil
 }
 
-func (w *Writer) finishBlock() error {
-	if w.builder.Size() == 0 {
+// nextBlock passes the current block to a worker, and begins another.
+func (w *Writer) nextBlock() error {
+	full := w.current
+	compress := full.builder.Prepare()
+	w.full.Go(func() openBlock {
+		compress()
+		return full
+	})
+	for w.full.Full() || w.full.Ready() {
+		if err := w.writeBlock(w.full.Next()); err != nil {
+			return err
+		}
+	}
+	if len(w.spare) == 0 {
+		w.spare = append(w.spare, full.builder.Sibling())
+	}
+	last := len(w.spare) - 1
+	w.current = openBlock{builder: w.spare[last]}
+	w.spare = w.spare[:last]
+	return nil
+}
+
+// finishBlocks writes all packets. No more may follow.
+func (w *Writer) finishBlocks() error {
+	for w.full.Len() > 0 {
+		if err := w.writeBlock(w.full.Next()); err != nil {
+			return err
+		}
+	}
+	if w.current.builder.Size() == 0 {
 		return nil
 	}
-	r := w.block
-	r.Kind = record.KindBlock
-	r.Body = w.builder.Finish(r.Body[:0])
-	w.block = record.Record{Body: r.Body}
+	return w.writeBlock(w.current)
+}
+
+func (w *Writer) writeBlock(b openBlock) error {
+	w.body = b.builder.Finish(w.body[:0])
+	w.spare = append(w.spare, b.builder)
 	w.Seal.Blocks++
+	r := b.header
+	r.Kind = record.KindBlock
+	r.Body = w.body
 	return w.addRecord(keyBlock, uint64(r.First), r)
 }
 
 // AddMarks adds one record of marks. They follow all packets.
 func (w *Writer) AddMarks(marks []moldcast.Mark) error {
-	if err := w.finishBlock(); err != nil || len(marks) == 0 {
+	if err := w.finishBlocks(); err != nil || len(marks) == 0 {
 		return err
 	}
 	r := record.Record{Kind: record.KindMarks}
@@ -101,7 +155,7 @@ func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
 
 // AddSeal writes the last values of the segment.
 func (w *Writer) AddSeal(n ledger.Notes) error {
-	if err := w.finishBlock(); err != nil {
+	if err := w.finishBlocks(); err != nil {
 		return err
 	}
 	rows, err := binary.Append(nil, be, w.rows)

@@ -1,0 +1,98 @@
+package segment
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/ordered"
+	"github.com/moldtape/moldtape/store/internal/record"
+)
+
+// A Reader decodes blocks. While its caller reads the blocks of a table in order, it
+// decodes the following ones on other cores. It belongs to one goroutine.
+//
+// Reading ahead has no effect but speed. A block that fails is read again when the caller
+// wants it, so faults show in the same order with any number of workers.
+type Reader struct {
+	Workers int  // see ordered.Queue
+	Reuse   bool // the caller needs a block only until it reads another
+
+	current decoded
+	ahead   ordered.Queue[decoded] // the blocks that follow current
+	planned moldcast.Seq           // the end of the last of them
+	depth   int                    // how many blocks to read ahead
+	spare   []*record.Scratch
+}
+
+type decoded struct {
+	table  *Table
+	extent *record.Extent
+	pieces []moldcast.Piece // none after a failure
+	memory *record.Scratch  // nil unless it will be reused
+}
+
+// Pieces returns the packets of a block, or none if it is damaged. The extent comes from t.Seek.
+func (r *Reader) Pieces(t *Table, e *record.Extent) (_ []moldcast.Piece, err error) {
+	switch {
+	case e == r.current.extent:
+	case t == r.current.table && e == t.Seek(r.current.extent.Next):
+		r.advance()
+	default:
+		r.restart(t, e)
+	}
+	if len(r.current.pieces) == 0 {
+		r.current.pieces, err = t.Pieces(*e, r.current.memory)
+	}
+	return r.current.pieces, err
+}
+
+// Borrowed reports whether the memory of the last block will be reused. That of a block
+// out of order is not, so that a cache can serve a caller who alternates between tables.
+func (r *Reader) Borrowed() bool { return r.current.memory != nil }
+
+// restart abandons what was read ahead.
+func (r *Reader) restart(t *Table, e *record.Extent) {
+	r.current = decoded{table: t, extent: e}
+	r.ahead = ordered.Queue[decoded]{Workers: r.Workers}
+	r.planned = e.Next
+	r.depth = 0
+}
+
+// advance makes the next block the current one.
+func (r *Reader) advance() {
+	if r.Borrowed() {
+		r.spare = append(r.spare, r.current.memory)
+	}
+	// A slow caller, such as one of the many tracks of a replay, gets little memory.
+	if !r.ahead.Ready() {
+		r.depth++
+	}
+	for r.ahead.Len() < r.depth && !r.ahead.Full() {
+		e := r.current.table.Seek(r.planned)
+		if e == nil {
+			break
+		}
+		r.start(e)
+	}
+	r.current = r.ahead.Next()
+}
+
+func (r *Reader) start(e *record.Extent) {
+	d := decoded{table: r.current.table, extent: e, memory: r.takeMemory()}
+	r.planned = e.Next
+	r.ahead.Go(func() decoded {
+		d.pieces, _ = d.table.Pieces(*e, d.memory) // The second read reports the error.
+		return d
+	})
+}
+
+func (r *Reader) takeMemory() *record.Scratch {
+	if !r.Reuse {
+		return nil
+	}
+	last := len(r.spare) - 1
+	if last < 0 {
+		return new(record.Scratch)
+	}
+	memory := r.spare[last]
+	r.spare = r.spare[:last]
+	return memory
+}
