@@ -37,14 +37,17 @@ func (v *View) Scan(from moldcast.Seq) *Cursor {
 	return c
 }
 
-// Workers returns the number of cores that a job on the recording may use. In the
+// Workers returns the number of cores that a job on the archive may use. In the
 // process of a capture that is one, so that the job does not delay the capture.
-func (v *View) Workers() int {
-	if a := v.archive; a.writer != nil && !a.opts.Batch {
+func (a *Archive) Workers() int {
+	if a.writer != nil && !a.opts.Batch {
 		return 1
 	}
 	return runtime.GOMAXPROCS(0)
 }
+
+// Workers is that of its Archive.
+func (v *View) Workers() int { return v.archive.Workers() }
 
 // Seq is the sequence at which the next packet or hole begins.
 func (c *Cursor) Seq() moldcast.Seq { return c.seq }
