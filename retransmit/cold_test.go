@@ -178,3 +178,19 @@ func TestStopWaitsOnlyForRunningReads(t *testing.T) {
 		}
 	})
 }
+
+func TestOldMessagesAreReadOnAllCores(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newMemView(1, 6000, func(int) int { return 40 })
+		v.cold = func(moldcast.Seq) bool { return true }
+		v.release = make(chan struct{})
+		defer close(v.release)
+		r := run(t, Config{Sessions: memSessions{s1: v}, Cores: 16})
+		for client := range 10 {
+			r.backlog(client, 2)
+		}
+		if got := v.coldReads.Load(); got != 16 {
+			t.Errorf("%d reads at the same time, want 16", got)
+		}
+	})
+}

@@ -25,7 +25,7 @@ type Upstream interface {
 }
 
 const (
-	diskReads   = 4               // at the same time
+	diskReads   = 4               // at the same time, unless there are more cores
 	maxDeferred = 1024            // At 1 ms per read, all finish before a receiver's slowest retry.
 	clientShare = maxDeferred / 4 // for one address
 
@@ -40,6 +40,7 @@ const (
 // deferred tracks the requests that wait for the disk or for Upstream.
 type deferred struct {
 	running sync.WaitGroup
+	reads   int64 // the size of disk
 	disk    *semaphore.Weighted
 	blocks  singleflight.Group
 
@@ -64,10 +65,11 @@ type wanted struct {
 	at      moldcast.Instant
 }
 
-func newDeferred() deferred {
+func newDeferred(cores int) deferred {
+	reads := int64(max(diskReads, cores))
 	everyone := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	return deferred{
-		disk: semaphore.NewWeighted(diskReads), requests: map[request]bool{}, shares: map[netip.Addr]*share{},
+		reads: reads, disk: semaphore.NewWeighted(reads), requests: map[request]bool{}, shares: map[netip.Addr]*share{},
 		wantRates: admit.New(admit.Config{Allow: everyone, Client: wantPerClient, Loopback: wantPerClient, Total: wantTotal}),
 	}
 }
@@ -141,7 +143,7 @@ func (s *Server) reserve(r request, why Reason) (*share, Reason) {
 	case own >= min(clientShare, maxDeferred-total): // The last places go to clients that have few.
 		return nil, ColdFull
 	case client == nil:
-		client = &share{disk: semaphore.NewWeighted(diskReads)}
+		client = &share{disk: semaphore.NewWeighted(d.reads)}
 		d.shares[r.from.Addr()] = client
 	}
 	d.requests[r] = true

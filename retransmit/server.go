@@ -71,6 +71,7 @@ type Config struct {
 	Admit    admit.Config
 	Upstream Upstream
 	MTU      int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
+	Cores    int // that may decode old messages at the same time; at least 4 reads always may
 	Clock    mcast.Clock
 	Log      *slog.Logger
 }
@@ -98,7 +99,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Clock = mcast.NewClock()
 	}
 	return &Server{
-		cfg: cfg, log: newRareLog(cfg.Log, int(Reasons)), deferred: newDeferred(),
+		cfg: cfg, log: newRareLog(cfg.Log, int(Reasons)), deferred: newDeferred(cfg.Cores),
 		admitter: admit.New(cfg.Admit), census: census{byAddr: map[netip.Addr]*Client{}},
 	}, nil
 }

@@ -85,7 +85,7 @@ func (n *node) serveRequests(addr config.Address, channels []string) (string, er
 	if addr == "" {
 		return "", nil
 	}
-	cfg := retransmit.Config{Sessions: retransmit.NewCatalog(n.Archive, channels, n.Log), Log: n.Log}
+	cfg := retransmit.Config{Sessions: retransmit.NewCatalog(n.Archive, channels, n.Log), Cores: n.Archive.Workers(), Log: n.Log}
 	keys := n.Config.Requests
 	keys.RetransmitListen = addr
 	if len(n.channels) > 0 {
