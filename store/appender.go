@@ -30,7 +30,11 @@ func (w written) Facts() record.Record {
 
 // JournalSize leaves room for the segments of a journal while the next one grows.
 func (w *writer) JournalSize() int64 {
-	return min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
+	size := min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
+	if w.opts.Batch {
+		return min(size, maxBatchJournal)
+	}
+	return size
 }
 
 // prepareSpare keeps room for a journal that can say what a full disk has cost. A batch

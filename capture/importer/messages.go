@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"math"
 
+	"github.com/klauspost/readahead"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/capfile"
@@ -63,11 +65,13 @@ func readNDJSON(content io.Reader) messageReader {
 
 // importMessages imports a BinaryFILE or ndjson file up to its first fault.
 func (im *importer) importMessages(ctx context.Context, f *file) error {
-	content, _, closeContent, err := capfile.Decompress(progressReader{f.fromStart(), im})
+	plain, _, closePlain, err := capfile.Decompress(progressReader{f.fromStart(), im})
 	if err != nil {
 		return im.readFailed(&message{}, err)
 	}
-	defer closeContent()
+	defer closePlain()
+	content := readahead.NewReader(plain) // Another core decompresses.
+	defer content.Close()
 	f.mayBeExport = true
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
 	k.packet.Session = *im.Session
