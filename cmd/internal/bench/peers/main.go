@@ -17,6 +17,8 @@
 //     drifts by at most 0.05 %, and reaches 1.15 times the top speed.
 //  7. A core imports or exports 150 MB of a pcap per second.
 //  8. Six times as many messages are stored as by JetStream, each with a tenth of the CPU time.
+//  9. On two cores, each job on a trading day takes at most a few times as long as zstd on
+//     the same file; see dayJobs. It is 1.7 times as fast as on one core.
 package main
 
 import (
@@ -40,6 +42,7 @@ type effort struct {
 	length    time.Duration // of one run; amounts of data grow with it
 	precision float64       // of a loss-free rate, as a fraction
 	packings  []packing
+	dayLength int // messages of a trading day
 }
 
 // A packing is a number of messages per packet.
@@ -53,9 +56,9 @@ var (
 	medium = packing{"4 messages per packet", 4}
 	full   = packing{"full packets", bench.FullPackets}
 
-	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}}
-	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}}
-	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}}
+	fullEffort  = effort{5, 3 * time.Second, 0.03, []packing{small, medium, full}, 20_000_000}
+	quickEffort = effort{3, time.Second, 0.15, []packing{small, full}, 20_000_000}
+	briefEffort = effort{1, 100 * time.Millisecond, 0.5, []packing{small, full}, 200_000}
 )
 
 // A session is one run of this program.
@@ -69,15 +72,15 @@ func main() {
 	log.SetFlags(log.Ltime)
 	s := &session{effort: fullEffort}
 	flag.BoolVar(&s.verbose, "v", false, "log each step of a capture")
-	flag.BoolFunc("quick", "measure for five minutes", func(string) error { s.effort = quickEffort; return nil })
+	flag.BoolFunc("quick", "measure for a quarter of an hour", func(string) error { s.effort = quickEffort; return nil })
 	flag.BoolFunc("brief", "only check that the parts work", func(string) error { s.effort = briefEffort; return nil })
 	only := flag.String("only", "", "measure only this part")
 	flag.Parse()
 	if _, err := net.InterfaceByName(sendInterface); err != nil {
 		log.Fatalf("%s: %v; start this program with run.sh", sendInterface, err)
 	}
-	names := []string{"size", "capture", "store", "answer", "replay", "files"}
-	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files}
+	names := []string{"size", "capture", "store", "answer", "replay", "files", "day"}
+	parts := map[string]func(){"size": s.size, "capture": s.capture, "store": s.store, "answer": s.answer, "replay": s.replay, "files": s.files, "day": s.day}
 	if parts[*only] != nil {
 		names = []string{*only}
 	} else if *only != "" {

@@ -2,9 +2,9 @@
 # Compares moldtape with known tools, and prints a Markdown table on stdout.
 # Progress and the verdict on each goal go to stderr.
 #
-#   run.sh [--quick | --brief] [--only size|capture|store|answer|replay|files] [-v]
+#   run.sh [--quick | --brief] [--only size|capture|store|answer|replay|files|day] [-v]
 #
-# A full run takes about half an hour, and --quick about five minutes. --brief only
+# A full run takes about 45 minutes, and --quick about 15. --brief only
 # shows that the parts work. The script needs the idle cores 0 and 1, Go, 3 GB in $TMPDIR,
 # and root or user namespaces. All traffic stays in a network namespace of its own.
 # If MOLDTAPE_CORPUS is set, the files */nasdaq*.pcap and */*.itch below it are measured, too.

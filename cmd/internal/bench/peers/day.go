@@ -1,0 +1,78 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/cmd/internal/term"
+)
+
+const dayFile, dayArchive = "01052026.itch", "day"
+
+// A dayJob is a command with its goal, as a multiple of the time of zstd.
+type dayJob struct {
+	figure, command string
+	limit           float64
+}
+
+// Files are written to /dev/null, also by zstd -d, so that the disk does not decide.
+var (
+	dayImport = dayJob{"`import`", "import " + dayFile + " --itch --session DAY", 1.7}
+	dayJobs   = []dayJob{
+		{"`verify`", "verify", 1.3},
+		{"`export` as BinaryFILE", "export DAY -o /dev/null --format binaryfile", 1.5},
+		{"`replay --speed max`, repacked", "replay DAY --interface lo --group 239.255.0.1:26400 --speed max --set packets=repack --linger 0s", 2.5},
+		{"trades of one symbol", "export DAY -o /dev/null --format parquet --what trades --symbol BAA", 1.7},
+		{"trades of all symbols", "export DAY -o /dev/null --format parquet --what trades", 4},
+		{"first `book` at the close", "book DAY --symbol BAA", 5},
+		{"quotes of all symbols", "export DAY -o /dev/null --format parquet --what quotes", 8},
+	}
+)
+
+// day measures goal 9. Other load only adds to a wall time, so each figure is the best of its runs.
+func (s *session) day() {
+	writeDay(dayFile, s.dayLength)
+	defer removeAll(dayFile+"*", dayArchive)
+	s.notef("The trading day has %s in %s.", term.Count(s.dayLength, "message"), term.Bytes(uint64(diskBytes(dayFile))))
+	s.timeDayJob(dayImport, []string{"zstd", "-3", "--single-thread", "-f", dayFile}, dayArchive)
+	checkpoints := dayArchive + "/recordings/*/*/*.books"
+	for _, job := range dayJobs {
+		s.timeDayJob(job, []string{"zstd", "-d", "-f", dayFile + ".zst", "-o", os.DevNull}, checkpoints)
+	}
+}
+
+// timeDayJob runs a job and its peer in turns. Before each run it removes the files that match a pattern.
+func (s *session) timeDayJob(job dayJob, peer []string, leftovers string) {
+	var ofPeer, onOne, onTwo []float64
+	argv := moldtape(dayArchive, strings.Fields(job.command)...)
+	for range s.runs {
+		ofPeer = append(ofPeer, wallTime(bothCores, peer))
+		removeAll(leftovers)
+		onOne = append(onOne, wallTime(toolCore, argv))
+		removeAll(leftovers)
+		onTwo = append(onTwo, wallTime(bothCores, argv))
+	}
+	s.add(row{
+		figure: "a trading day: " + job.figure, unit: " s", own: slices.Min(onTwo),
+		tool: "`zstd " + peer[1] + "`", other: slices.Min(ofPeer), lowerIsBetter: true, goal: 9, limit: job.limit,
+	})
+	s.add(row{figure: "its gain from one core to two", own: slices.Min(onOne) / slices.Min(onTwo), goal: 9, limit: 1.7})
+}
+
+// wallTime runs a command, and returns the seconds until its end.
+func wallTime(cores string, argv []string) float64 {
+	began := time.Now()
+	start(cores, argv).wait()
+	return time.Since(began).Seconds()
+}
+
+func removeAll(patterns ...string) {
+	for _, pattern := range patterns {
+		for _, path := range must(filepath.Glob(pattern)) {
+			check(os.RemoveAll(path))
+		}
+	}
+}
