@@ -3,6 +3,7 @@ package moldcast
 import (
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -54,6 +55,16 @@ func (p *Piece) Cut(n int) Piece {
 	head.Msgs, p.Msgs = p.Msgs.Split(n)
 	p.First, p.Header = p.First+Seq(n), p.Header.After(len(head.Msgs.Framed()))
 	return head
+}
+
+// Below returns the messages below next of pieces in sequence order. It does not change them.
+func Below(pieces []Piece, next Seq) []Piece {
+	whole := sort.Search(len(pieces), func(i int) bool { return pieces[i].Range().Next > next })
+	if whole == len(pieces) || pieces[whole].First >= next {
+		return pieces[:whole]
+	}
+	last := pieces[whole]
+	return append(pieces[:whole:whole], last.Cut(int(next-last.First)))
 }
 
 // Mark is a received packet that uses no sequence numbers.

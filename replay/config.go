@@ -63,7 +63,7 @@ func (s *Stream) bind() {
 		if err := v.Refresh(); err != nil {
 			return nil, err
 		}
-		return v.Cursor(from), nil
+		return v.Scan(from), nil
 	}
 	s.marks = func(from moldcast.Seq) markCursor { return v.Marks(from) }
 	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return steady.SeqAt(v, from, t) }

@@ -166,18 +166,31 @@ func (f *track) fill() error {
 			f.missingUpTo(limit, moldcast.NotCaptured)
 		case err != nil:
 			return err
-		case p.Range().Next > f.pos:
-			part := p.Cut(int(min(p.Range().Next, limit) - p.First))
-			part.Cut(int(max(f.pos, part.First) - part.First))
-			f.rest = part.Msgs
-			f.flags = part.Flags
-			f.header = part.Header
-			f.time = max(f.time, p.Time)
-			f.fault = fault
-			f.missingUpTo(part.First, moldcast.NotCaptured) // The cursor may have skipped numbers without a hole.
+		default:
+			f.use(&p, fault)
 		}
 	}
 	return nil
+}
+
+// use sets rest to the messages of p that lie between pos and the end of the range.
+func (f *track) use(p *moldcast.Piece, fault steady.Fault) {
+	end := p.First + moldcast.Seq(p.Msgs.Len())
+	if end <= f.pos {
+		return
+	}
+	if p.First < f.pos {
+		p.Cut(int(f.pos - p.First))
+	}
+	f.rest = p.Msgs
+	if end > f.Range.Next {
+		f.rest, _ = p.Msgs.Split(int(f.Range.Next - p.First))
+	}
+	f.flags = p.Flags
+	f.header = p.Header
+	f.time = max(f.time, p.Time)
+	f.fault = fault
+	f.missingUpTo(p.First, moldcast.NotCaptured) // The cursor may have skipped numbers without a hole.
 }
 
 // missingUpTo notes that the messages from pos to next are a hole, if there are any.

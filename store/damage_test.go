@@ -163,7 +163,7 @@ func FuzzJournal(f *testing.F) {
 		d.Write(disk.JournalName(3), r.AppendTo(file, record.Magic(binary.BigEndian.Uint32(file[journal.FirstRecord:]))))
 		a := d.Reader()
 		defer a.Close()
-		Must(compare.Hashes(Ctx, Must(a.View(Day1)), ledger.Onward(0)))
+		Must(compare.Hashes(Ctx, Must(a.View(Day1)), ledger.Onward(0), nil))
 		Must(report.Show(a, Day1))
 		Must(verify.Run(Ctx, a, nil, nil))
 	})

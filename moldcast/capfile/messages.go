@@ -42,23 +42,35 @@ func NewMessageWriter(w io.Writer, format Format) (m *MessageWriter, err error) 
 
 // Write writes the messages of p. In pcap and pcapng they become one MoldUDP64 packet.
 // If a message is empty and the format is BinaryFile, Write stops there with binaryfile.ErrEmpty.
-func (m *MessageWriter) Write(p moldcast.Piece) error {
+func (m *MessageWriter) Write(p moldcast.Piece) error { return m.write(&p) }
+
+// WriteBlock is Write for many pieces.
+func (m *MessageWriter) WriteBlock(pieces []moldcast.Piece) error {
+	for i := range pieces {
+		if err := m.write(&pieces[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *MessageWriter) write(p *moldcast.Piece) error {
 	if m.frames != nil {
 		m.latest = max(m.latest, p.Time)
 		return m.writeFrame(p.Time, p.First, uint16(p.Msgs.Len()), p.Msgs.Framed())
 	}
-	for seq := p.First; p.Msgs.Len() > 0; seq++ {
-		out := p.Msgs.Next()
+	for seq, rest := p.First, p.Msgs; rest.Len() > 0; seq++ {
+		framed := rest.Framed()
+		out := rest.Next()
 		switch m.format {
 		case BinaryFile:
 			if len(out) == 0 {
 				return fmt.Errorf("message %d: %w", seq, binaryfile.ErrEmpty)
 			}
-			m.scratch = moldcast.AppendMessage(m.scratch[:0], out) // BinaryFILE has the framing of MoldUDP64.
-			out = m.scratch
+			out = framed[:moldcast.LengthSize+len(out)] // BinaryFILE has the framing of MoldUDP64.
 		case NDJSON:
 			m.scratch = ndjson.Append(m.scratch[:0], ndjson.Message{
-				Seq: seq, Time: p.Time, Arrival: p.Arrival, Line: p.Line, Flags: p.Flags, More: p.Msgs.Len() > 0, Data: out,
+				Seq: seq, Time: p.Time, Arrival: p.Arrival, Line: p.Line, Flags: p.Flags, More: rest.Len() > 0, Data: out,
 			})
 			out = m.scratch
 		}

@@ -14,9 +14,6 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-// progressEvery is the number of packets between two calls of Config.Progress.
-const progressEvery = 1024
-
 // Config configures an export.
 type Config struct {
 	File   string    // It is compressed if the name ends in .gz or .zst.
@@ -147,9 +144,8 @@ func (x *exporter) write(ctx context.Context) error {
 
 // copy writes a range that lies within the recording.
 func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
-	pieces := 0
-	for c := x.view.Cursor(rest.First); !rest.Empty() && ctx.Err() == nil; {
-		p, err := c.Next()
+	for c := x.view.Scan(rest.First); !rest.Empty() && ctx.Err() == nil; {
+		block, err := c.NextBlock()
 		if missing, ok := errors.AsType[*moldcast.HoleError](err); ok {
 			h := missing.Hole
 			if err := x.skip(h.Range.Intersect(rest), h.Reason, string(h.Reason)); err != nil {
@@ -163,24 +159,35 @@ func (x *exporter) copy(ctx context.Context, rest moldcast.Range) error {
 			return fmt.Errorf("the recording ends at message %d, before %d: %w", rest.First, rest.Next, io.ErrUnexpectedEOF)
 		case err != nil:
 			return err
-		case p.First != rest.First:
-			return fmt.Errorf("the archive returned message %d instead of %d", p.First, rest.First)
+		case block[0].First != rest.First:
+			return fmt.Errorf("the archive returned message %d instead of %d", block[0].First, rest.First)
 		}
-		if p.Range().Next > rest.Next {
-			p.Msgs, _ = p.Msgs.Split(int(rest.Next - p.First))
-		}
-		if err := x.writePiece(ctx, p); err != nil {
+		if err := x.writeBlock(ctx, moldcast.Below(block, rest.Next)); err != nil {
 			return err
 		}
-		rest.First = p.Range().Next
-		x.report.Messages += uint64(p.Msgs.Len())
-		x.report.Bytes += uint64(len(p.Msgs.Framed()) - moldcast.LengthSize*p.Msgs.Len())
-		pieces++
-		if pieces%progressEvery == 0 {
-			x.Progress(uint64(rest.First-x.Range.First), x.Range.Len())
-		}
+		rest.First = min(c.Seq(), rest.Next)
+		x.Progress(uint64(rest.First-x.Range.First), x.Range.Len())
 	}
 	return ctx.Err()
+}
+
+// writeBlock writes consecutive packets.
+func (x *exporter) writeBlock(ctx context.Context, block []moldcast.Piece) error {
+	for i := range block {
+		msgs := block[i].Msgs
+		x.report.Messages += uint64(msgs.Len())
+		x.report.Bytes += uint64(len(msgs.Framed()) - moldcast.LengthSize*msgs.Len())
+	}
+	if x.marks == nil {
+		x.report.Packets += uint64(len(block))
+		return x.writer.WriteBlock(block)
+	}
+	for i := range block {
+		if err := x.writePiece(ctx, block[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // skip adds a hole to the report, or fails with the explanation if holes are not allowed.

@@ -155,7 +155,7 @@ func tailHash(ctx context.Context, v *store.View, next moldcast.Seq) string {
 		return ""
 	}
 	// An error must not stop the uploads. Earlier segments may be in a bucket that is gone.
-	hashes, _ := compare.Hashes(ctx, v, compare.Window(next))
+	hashes, _ := compare.Hashes(ctx, v, compare.Window(next), nil)
 	if len(hashes) == 0 {
 		return ""
 	}

@@ -66,6 +66,6 @@ func TestHashesFollowTheirDefinitionInEveryForm(t *testing.T) {
 		Fill(r, 1, 20)
 		Fill(r, 30, 50)
 	}, func(t *testing.T, _ *store.Archive, v *store.View) {
-		Equal(t, "hashes", Must(compare.Hashes(Ctx, v, Between(3, 37))), want)
+		Equal(t, "hashes", Must(compare.Hashes(Ctx, v, Between(3, 37), nil)), want)
 	})
 }

@@ -98,7 +98,7 @@ type side struct {
 func newSide(name string, v *store.View) *side {
 	origin := moldcast.Seq(v.Info().NeverRecorded + 1)
 	late := moldcast.Hole{Range: moldcast.Range{First: 1, Next: origin}, Reason: BeforeJoin}
-	return &side{name: name, view: v, cursor: v.Cursor(origin), lack: late}
+	return &side{name: name, view: v, cursor: v.Scan(origin), lack: late}
 }
 
 func (s *side) holds() bool { return s.piece.Msgs.Len() > 0 }

@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
-	"github.com/moldtape/moldtape/store/internal/record"
 )
 
 // RangeHash is the SHA-256 of consecutive messages as a BinaryFILE, in which each message
@@ -21,12 +19,18 @@ type RangeHash struct {
 	Hash  [sha256.Size]byte
 }
 
-// Hashes returns a hash for each range that is held within r.
-func Hashes(ctx context.Context, v *store.View, r moldcast.Range) (hashes []RangeHash, err error) {
+// Hashes returns a hash for each range that is held within r. It calls read, unless that is
+// nil, with the number of messages of each block.
+func Hashes(ctx context.Context, v *store.View, r moldcast.Range, read func(messages uint64)) (hashes []RangeHash, err error) {
+	var framed []byte
 	for {
 		h := sha256.New()
-		hashed, err := eachConsecutive(ctx, v, r, func(p moldcast.Piece) error {
-			_, err := h.Write(p.Msgs.Framed())
+		hashed, err := eachConsecutive(ctx, v, r, func(block []moldcast.Piece) error {
+			if read != nil {
+				read(rangeOf(block).Len())
+			}
+			framed = appendFramed(framed[:0], block)
+			_, err := h.Write(framed)
 			return err
 		})
 		if err != nil || hashed.Empty() {
@@ -55,40 +59,52 @@ func DigestOf(ctx context.Context, v *store.View, r moldcast.Range) (Digest, err
 // Copy is DigestOf, and also writes what it hashes.
 func Copy(ctx context.Context, v *store.View, r moldcast.Range, to Copies) (d Digest, err error) {
 	messageHash, timeHash := sha256.New(), sha256.New()
-	messages := bufio.NewWriter(io.MultiWriter(messageHash, to.Messages)) // A hash is slow for short writes.
-	times := bufio.NewWriter(io.MultiWriter(timeHash, to.Times))
-	var lines []byte
-	d.Range, err = eachConsecutive(ctx, v, r, func(p moldcast.Piece) error {
-		if _, err := messages.Write(p.Msgs.Framed()); err != nil {
+	messages := io.MultiWriter(messageHash, to.Messages)
+	times := io.MultiWriter(timeHash, to.Times)
+	var buf []byte
+	d.Range, err = eachConsecutive(ctx, v, r, func(block []moldcast.Piece) error {
+		buf = appendFramed(buf[:0], block)
+		if _, err := messages.Write(buf); err != nil {
 			return err
 		}
-		lines = timesOf(p, lines)
-		_, err := times.Write(lines)
+		buf = appendTimes(buf[:0], block)
+		_, err := times.Write(buf)
 		return err
 	})
-	if err != nil {
-		return d, err
-	}
-	err = errors.Join(messages.Flush(), times.Flush())
 	d.Hash = [sha256.Size]byte(messageHash.Sum(nil))
 	d.Times = [sha256.Size]byte(timeHash.Sum(nil))
 	return d, err
 }
 
-// timesOf returns the lines of a packet. It reuses the memory of b.
-func timesOf(p moldcast.Piece, b []byte) []byte {
-	b = append(strconv.AppendInt(b[:0], int64(p.Arrival), 10), '\n')
-	line := b
-	for range p.Msgs.Len() - 1 {
-		b = append(b, line...)
+// appendFramed joins the messages of a block, because a hash is slow for short writes.
+func appendFramed(b []byte, block []moldcast.Piece) []byte {
+	for i := range block {
+		b = append(b, block[i].Msgs.Framed()...)
 	}
 	return b
 }
 
+// appendTimes appends one line for each message.
+func appendTimes(b []byte, block []moldcast.Piece) []byte {
+	for i := range block {
+		start := len(b)
+		b = append(strconv.AppendInt(b, int64(block[i].Arrival), 10), '\n')
+		line := b[start:]
+		for range block[i].Msgs.Len() - 1 {
+			b = append(b, line...)
+		}
+	}
+	return b
+}
+
+func rangeOf(block []moldcast.Piece) moldcast.Range {
+	return moldcast.Range{First: block[0].First, Next: block[len(block)-1].Range().Next}
+}
+
 // eachConsecutive visits the packets of the first range that is held within r, and returns that range.
-func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit func(moldcast.Piece) error) (seen moldcast.Range, _ error) {
-	for c := v.Cursor(r.First); c.Seq() < r.Next; {
-		p, err := c.Next()
+func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit func([]moldcast.Piece) error) (seen moldcast.Range, _ error) {
+	for c := v.Scan(r.First); c.Seq() < r.Next; {
+		block, err := c.NextBlock()
 		err = cmp.Or(ctx.Err(), err)
 		if err != nil {
 			if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
@@ -99,15 +115,15 @@ func eachConsecutive(ctx context.Context, v *store.View, r moldcast.Range, visit
 			}
 			return seen, err
 		}
-		followsGap := !seen.Empty() && p.First != seen.Next
-		if followsGap || p.First >= r.Next {
+		followsGap := !seen.Empty() && block[0].First != seen.Next
+		block = moldcast.Below(block, r.Next)
+		if followsGap || len(block) == 0 {
 			break
 		}
-		p = record.Clip(p, r)
-		if err := visit(p); err != nil {
+		if err := visit(block); err != nil {
 			return seen, err
 		}
-		seen = moldcast.Range{First: cmp.Or(seen.First, p.First), Next: p.Range().Next}
+		seen = moldcast.Range{First: cmp.Or(seen.First, block[0].First), Next: rangeOf(block).Next}
 	}
 	return seen, nil
 }

@@ -39,7 +39,7 @@ func TestShowDescribesARecording(t *testing.T) {
 		Equal(t, "verify", []any{verified.Complete, verified.Faults, verified.Recordings[0].NeverRecorded}, "[false [] 10]")
 
 		want := moldcast.AppendMessage(nil, Message(Day1, 20))
-		Equal(t, "hash", Must(compare.Hashes(Ctx, v, Between(1, 21))), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
+		Equal(t, "hash", Must(compare.Hashes(Ctx, v, Between(1, 21), nil)), []compare.RangeHash{{Range: Between(20, 21), Hash: sha256.Sum256(want)}})
 		compared, err := compare.Messages(v, 5, Packet(Day2, 5, 40).Msgs, true)
 		at, differs := compared.At, compared.Different > 0
 		Equal(t, "compare", []any{at, differs, err}, "[20 true <nil>]")

@@ -2,12 +2,14 @@ package verify
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/verdict"
 )
@@ -45,9 +47,13 @@ func (r *Report) Narrow(ctx context.Context, a *store.Archive, periods map[store
 	if all {
 		r.countUnassigned()
 	}
+	meter := &background.Meter{Report: r.progress}
+	for _, recording := range r.Recordings {
+		meter.Total += recording.BytesDisk
+	}
 	for i := range r.Recordings {
 		recording := &r.Recordings[i]
-		e, err := enclose(ctx, a.Loaded(recording.Ref()), periods[recording.Ref()])
+		e, err := enclose(ctx, a.Loaded(recording.Ref()), periods[recording.Ref()], meter)
 		if err != nil {
 			return err
 		}
@@ -119,10 +125,10 @@ func (e *enclosure) checked() moldcast.Range {
 	return moldcast.Range{First: max(e.seqs.First, 1) - 1, Next: min(e.seqs.Next, ledger.MaxSeq-1) + 1}
 }
 
-func enclose(ctx context.Context, v *store.View, p Period) (*enclosure, error) {
+func enclose(ctx context.Context, v *store.View, p Period, meter *background.Meter) (*enclosure, error) {
 	e := &enclosure{Period: p, view: v, seqs: ledger.Onward(1), inside: moldcast.Range{First: ledger.MaxSeq}}
 	e.from, e.to = stampOf(p.From), stampOf(p.To)
-	if err := e.readMessages(ctx); err != nil {
+	if err := e.readMessages(ctx, meter); err != nil {
 		return nil, err
 	}
 	if err := e.readMarks(ctx); err != nil {
@@ -148,19 +154,25 @@ func stampOf(t time.Time) moldcast.Stamp {
 	return moldcast.Stamp(t.Sub(time.Unix(0, 0)))
 }
 
-func (e *enclosure) readMessages(ctx context.Context) error {
-	for c := e.view.Cursor(0); ctx.Err() == nil; {
-		p, err := c.NextHeld()
-		if err == io.EOF {
+func (e *enclosure) readMessages(ctx context.Context, meter *background.Meter) error {
+	info := e.view.Info()
+	for c := e.view.Scan(0); ctx.Err() == nil; {
+		block, err := c.NextBlock()
+		switch _, isHole := errors.AsType[*moldcast.HoleError](err); {
+		case isHole:
+			continue
+		case err == io.EOF:
 			return nil
-		}
-		if err != nil {
+		case err != nil:
 			return err
 		}
-		if p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
-			e.addPacket(p.Range(), p.Time)
-			e.addTime(p.Time)
+		for i := range block {
+			if p := &block[i]; p.Flags&moldcast.Repaired == 0 { // The time of an answer is only an estimate.
+				e.addPacket(p.Range(), p.Time)
+				e.addTime(p.Time)
+			}
 		}
+		meter.Add(bytesOf(info, uint64(c.Seq()-block[0].First)))
 	}
 	return ctx.Err()
 }

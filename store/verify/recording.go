@@ -86,7 +86,9 @@ func (k *check) checkManifest() {
 // read decodes a file, and reports its damaged unsequenced packets. The result is not ok
 // if the file cannot be read, which is a fault, or if it was sealed or pruned meanwhile.
 func (k *check) read(ctx context.Context, f store.File) (found store.Checked, ok bool, err error) {
+	before := k.meter.Done
 	found, err = k.view.Check(ctx, f, &k.meter)
+	k.report.Bytes += k.meter.Done - before
 	k.report.Blocks += found.Blocks
 	switch {
 	case errors.Is(err, store.ErrUnavailable):

@@ -122,6 +122,7 @@ func (k *check) checkListed(ctx context.Context) error {
 		return nil
 	}
 	holdings := HoldingsOf(k.view)
+	info := k.view.Info()
 	for _, want := range recording.Stored {
 		switch fate := holdings.FateOf(want); fate {
 		case statement.Pruned:
@@ -133,6 +134,7 @@ func (k *check) checkListed(ctx context.Context) error {
 			if err := k.checkHashes(ctx, want, fate); err != nil {
 				return err
 			}
+			k.meter.Add(bytesOf(info, want.Range.Len()))
 		}
 	}
 	for _, lost := range holdings.Forgotten(recording.Unhashed()) {

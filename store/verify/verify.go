@@ -42,6 +42,7 @@ type Report struct {
 	ofChain    int           // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
+	progress func(store.Progress)      // of Run; Narrow reads the recordings again
 }
 
 // Recording is the result for one recording.
@@ -59,7 +60,7 @@ type Recording struct {
 func Run(ctx context.Context, a *store.Archive, refs []store.Ref, progress func(store.Progress)) (Report, error) {
 	c := &verifier{
 		archive: a,
-		report:  Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}},
+		report:  Report{Recordings: []Recording{}, Faults: []store.Fault{}, Notes: []store.Fault{}, segments: map[string]moldcast.Range{}, progress: progress},
 		meter:   background.Meter{Report: progress},
 	}
 	err := c.run(ctx, refs)
@@ -84,6 +85,9 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	views := c.viewsOf(refs)
 	for _, v := range views {
 		c.meter.Total += v.Info().BytesDisk
+		if stated := c.chain.Recordings[v.Ref()]; stated != nil {
+			c.meter.Total += bytesOf(v.Info(), stated.Listed.Count())
+		}
 	}
 	for _, v := range views {
 		err := c.checkRecording(ctx, v)
@@ -105,9 +109,14 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 		r.countUnassigned()
 		r.isPending = shared.IsPending
 	}
-	r.Bytes = c.meter.Done
 	r.sum()
 	return nil
+}
+
+// bytesOf estimates how many bytes are read for some messages of a recording.
+func bytesOf(info store.Info, messages uint64) uint64 {
+	share := min(1, float64(messages)/float64(max(info.Messages, 1)))
+	return uint64(share * float64(info.BytesDisk))
 }
 
 // LeaveOutStrangers keeps what strangers have sent out of the verdict, unless the archive has

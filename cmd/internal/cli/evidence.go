@@ -61,7 +61,7 @@ func (e *env) sign(ctx context.Context, o evidence.SignOptions) error {
 	sealErr := e.seal(ctx, a)     // A capture that was stopped leaves its journal.
 	_ = bucket.ShowPrunes(ctx, a) // An outage must not cost the statement, and the upload reports it.
 	var end func()
-	o.Progress, end = e.progress("sign")
+	o.Progress, end = e.messageProgress("sign")
 	signed, err := evidence.Sign(ctx, a, o)
 	end()
 	if signed == nil {

@@ -45,7 +45,7 @@ func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []stri
 	if _, err := e.noteAbsent(a, names); err != nil {
 		return err
 	}
-	update, end := e.progress("export")
+	update, end := e.messageProgress("export")
 	exported, err := evidence.Export(ctx, a, refs, folder, update)
 	end()
 	if err != nil {

@@ -58,7 +58,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	if f.Feed != "" {
 		framing, _ = feed.ByName(f.Feed) // The flag accepts only known names.
 	}
-	update, end := term.Bar(e.stderr, "import")
+	update, end := term.ByteBar(e.stderr, "import")
 	endBar := sync.OnceFunc(end)
 	r, err := importer.Import(ctx, importer.Config{
 		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,

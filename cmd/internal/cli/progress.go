@@ -29,8 +29,14 @@ func (e *env) upload(ctx context.Context, a *store.Archive) error {
 	return nil
 }
 
-// progress shows the progress of the store on a terminal.
+// progress shows the progress of the store in bytes on a terminal.
 func (e *env) progress(name string) (update func(store.Progress), end func()) {
+	bar, end := term.ByteBar(e.stderr, name)
+	return func(p store.Progress) { bar(p.Done, p.Total) }, end
+}
+
+// messageProgress is progress for a job that counts messages.
+func (e *env) messageProgress(name string) (update func(store.Progress), end func()) {
 	bar, end := term.Bar(e.stderr, name)
 	return func(p store.Progress) { bar(p.Done, p.Total) }, end
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"math"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -66,7 +67,9 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	r.Report, err = e.runVerify(ctx, a, names, f)
 	within := moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
 	if err == nil && f.Hash {
-		err = r.addHashes(ctx, a, within)
+		update, end := term.Bar(e.stderr, "hash")
+		err = r.addHashes(ctx, a, within, update)
+		end()
 	}
 	if err == nil {
 		err = e.printResult(r, func(w io.Writer) { r.print(w, e.zone.Now().Location()) })
@@ -82,10 +85,18 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	return nil
 }
 
-func (r *verifyReport) addHashes(ctx context.Context, a *store.Archive, within moldcast.Range) error {
+func (r *verifyReport) addHashes(ctx context.Context, a *store.Archive, within moldcast.Range, progress func(done, total uint64)) error {
+	var done, total uint64
+	for _, recording := range r.Recordings {
+		total += min(recording.Messages, a.Loaded(recording.Ref()).Extent().Intersect(within).Len())
+	}
+	count := func(messages uint64) {
+		done += messages
+		progress(done, total)
+	}
 	for _, recording := range r.Recordings {
 		// Archive.View would add messages that arrived after the verdict.
-		hashes, err := compare.Hashes(ctx, a.Loaded(recording.Ref()), within)
+		hashes, err := compare.Hashes(ctx, a.Loaded(recording.Ref()), within, count)
 		if err != nil {
 			return err
 		}

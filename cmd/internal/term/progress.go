@@ -3,6 +3,7 @@ package term
 import (
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"sync"
 	"time"
@@ -50,14 +51,26 @@ func InForeground(stream any) bool {
 	return err != nil || group == unix.Getpgrp() // It fails on a terminal without job control.
 }
 
-// Bar shows a progress bar until end is called. It shows nothing unless w is a
-// terminal in the foreground.
+// Bar shows the progress of a job in messages, with its rate and the time left, until end
+// is called. It shows nothing unless w is a terminal in the foreground.
 func Bar(w io.Writer, name string) (update func(done, total uint64), end func()) {
+	return newBar(w, name, func(n uint64) string { return Count(n, "message") })
+}
+
+// ByteBar is Bar for a job that counts bytes.
+func ByteBar(w io.Writer, name string) (update func(done, total uint64), end func()) {
+	return newBar(w, name, Bytes)
+}
+
+func newBar(w io.Writer, name string, amount func(uint64) string) (update func(done, total uint64), end func()) {
 	if !InForeground(w) {
 		return func(_, _ uint64) {}, func() {}
 	}
-	p := mpb.New(mpb.WithOutput(fileOf(w)), mpb.WithWidth(60))
-	bar := p.AddBar(0, mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage()))
+	f := forecast{amount: amount}
+	describe := func(s decor.Statistics) string { return f.next(time.Now(), s.Current, s.Total) }
+	p := mpb.New(mpb.WithOutput(fileOf(w)))
+	bar := p.AddBar(0, mpb.BarWidth(24), mpb.BarRemoveOnComplete(),
+		mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage(), decor.Any(describe)))
 	update = func(done, total uint64) {
 		bar.SetTotal(int64(min(total, 1<<62)), false)
 		bar.SetCurrent(int64(min(done, 1<<62)))
@@ -66,6 +79,31 @@ func Bar(w io.Writer, name string) (update func(done, total uint64), end func())
 		bar.Abort(true)
 		p.Wait()
 	}
+}
+
+// A forecast gives the rate of a job, and the time left. It counts from the first progress
+// that it sees, because a job may begin in the middle, as at a checkpoint.
+type forecast struct {
+	amount      func(uint64) string
+	began       time.Time
+	first, last int64
+}
+
+// next returns the text for the current progress, or "" while there is no rate.
+func (f *forecast) next(now time.Time, done, total int64) string {
+	beginsPass := f.last == 0 || done < f.last
+	if beginsPass {
+		f.began = now
+		f.first = done
+	}
+	f.last = done
+	if done == f.first || !now.After(f.began) {
+		return ""
+	}
+	rate := float64(done-f.first) / now.Sub(f.began).Seconds()
+	const longest = 1e9 // seconds; a Duration would overflow
+	left := min(math.Ceil(float64(max(total-done, 0))/rate), longest)
+	return fmt.Sprintf("  %s/s, %v left", f.amount(uint64(rate)), time.Duration(left)*time.Second)
 }
 
 // StatusLine redraws one line four times a second, until end is called. It shows
