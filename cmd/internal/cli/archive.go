@@ -54,7 +54,8 @@ func (e *env) openBatch() (*store.Archive, error) {
 }
 
 func (e *env) batchOptions() bucket.Options {
-	return e.storeOptions(store.Options{Batch: true, Sync: time.Second})
+	const journalSize = 256 << 20 // The other cores have nothing to seal until the first journal is finished.
+	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
 }
 
 // openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
