@@ -4,6 +4,7 @@ import (
 	"math"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -50,7 +51,8 @@ var dateCandidates = regexp.MustCompile(`\d{4}-\d\d-\d\d|S\d{6}\b|\d+`)
 // dateInName finds the date in names such as 12302019.NASDAQ_ITCH50, S121318-v50.txt,
 // 20190530.BX_ITCH_50 and 2019-12-30.itch.
 func dateInName(path string) (time.Time, bool) {
-	for _, text := range dateCandidates.FindAllString(filepath.Base(path), -1) {
+	name := strings.ReplaceAll(filepath.Base(path), "_", " ")
+	for _, text := range dateCandidates.FindAllString(name, -1) {
 		for _, layout := range []string{"01022006", "S010206", "20060102", time.DateOnly} {
 			if day, err := time.Parse(layout, text); err == nil && day.Year() >= 1990 && day.Year() < 2100 {
 				return day, true

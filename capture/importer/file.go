@@ -72,12 +72,15 @@ func (f *file) detectFormat() capfile.Format {
 		return byName
 	}
 	defer closeContent()
-	head, _ := io.ReadAll(io.LimitReader(content, 4)) // The import itself reports errors.
+	head, _ := io.ReadAll(io.LimitReader(content, sniffSize)) // The import itself reports errors.
 	if format := capfile.Sniff(head); format != "" {
 		return capfile.Format(format)
 	}
 	if byName == "" && bytes.HasPrefix(bytes.TrimPrefix(head, []byte(ndjson.BOM)), []byte("{")) {
 		return capfile.NDJSON
+	}
+	if byName == "" && beginsWithITCH(head) {
+		return capfile.BinaryFile
 	}
 	return byName
 }

@@ -28,7 +28,7 @@ const checkEvery = 1024
 type Config struct {
 	Format  capfile.Format    // of all files; if empty, the content or the name of each file decides
 	Channel string            // if empty, the group and port of a line (see names.go), or "default"
-	Session *moldcast.Session // names the session of message files, and selects one of capture files
+	Session *moldcast.Session // names the session of message files (see nasdaq.go if nil), and selects one of capture files
 
 	// These apply to capture files, which are pcap and pcapng.
 	Filter []netip.AddrPort // if set, only these destinations are imported, even with odd session names
@@ -130,12 +130,12 @@ func (im *importer) openFiles(names []string) error {
 		}
 	}
 	switch {
-	case captures < len(names) && im.Session == nil:
-		return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name")
 	case captures == 0 && (len(im.Filter) > 0 || im.Feed != nil):
 		return UsageError("--filter and --feed: want a pcap or pcapng file")
 	case captures == len(names) && (im.Rate > 0 || im.ITCH || im.FirstSeq > 1):
 		return UsageError("--rate, --itch and --first-seq: want a binaryfile or ndjson file")
+	case im.Session == nil:
+		return im.checkSessionNames()
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	defer closeContent()
 	f.mayBeExport = true
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
-	k.packet.Session = *im.Session
+	k.packet.Session = im.beginSession(f)
 	k.packet.Origin = &k.origin
 	k.clock = im.clockFor(f)
 	var next messageReader

@@ -22,7 +22,7 @@ import (
 type importFlags struct {
 	Format   string             `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson" help:"pcap, pcapng, binaryfile or ndjson. Default: by the content or the name."`
 	Channel  config.ChannelName `name:"channel" help:"Store in this channel. Default: the group and port, or \"default\"."`
-	Session  *moldcast.Session  `name:"session" help:"Name the session of binaryfile and ndjson, or select one session of a pcap."`
+	Session  *moldcast.Session  `name:"session" help:"Select one session of a pcap, or name that of another file. Default: the date in its name."`
 	Filter   []netip.AddrPort   `name:"filter" help:"Import only this destination, even if its session names look wrong."`
 	Feed     string             `name:"feed" arg:"NAME" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
@@ -39,7 +39,7 @@ func (e *env) importCommand() command {
 		long: `It detects the streams of every feed but raw, and merges A and B lines. Gaps become holes.
 A session name that is used again begins a new take. Importing a file again adds nothing.
 Files may be compressed with gzip or zstd, and - means stdin. With a bucket, it ends when all is uploaded.`,
-		example: "moldtape import nasdaq.pcap\nmoldtape import 12302019.NASDAQ_ITCH50.gz --session 20191230 --itch",
+		example: "moldtape import nasdaq.pcap\nmoldtape import S013020-v50.txt.gz --itch",
 		groups: []string{
 			"All files: format channel session strict",
 			"pcap and pcapng: filter feed",

@@ -1,0 +1,74 @@
+package importer
+
+import (
+	"bytes"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
+	"github.com/moldtape/moldtape/moldcast/fields"
+)
+
+// Nasdaq publishes each day as a BinaryFILE, with names such as S013020-v50.txt.gz,
+// 01302020.NASDAQ_ITCH50.gz and 20200130.BX_ITCH_50.gz. The content gives the format,
+// and the name gives the session.
+
+// sniffSize is the number of bytes from which a format is detected.
+const sniffSize = 4 << 10
+
+// beginsWithITCH reports whether head is the beginning of a BinaryFILE with ITCH 5.0.
+func beginsWithITCH(head []byte) bool {
+	var sample [][]byte
+	for r := binaryfile.NewReader(bytes.NewReader(head)); ; {
+		msg, err := r.Next()
+		if err != nil {
+			return fields.AreITCH(sample)
+		}
+		sample = append(sample, bytes.Clone(msg))
+	}
+}
+
+var otherMarket = regexp.MustCompile(`(?:^|[^A-Z])(BX|PSX)(?:[^A-Z]|$)`)
+
+// sessionInName returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
+func sessionInName(path string) (moldcast.Session, bool) {
+	day, hasDate := dateInName(path)
+	name := day.Format("20060102")
+	if market := otherMarket.FindStringSubmatch(strings.ToUpper(filepath.Base(path))); market != nil {
+		name += market[1][:1] + "X"
+	}
+	session, err := moldcast.ParseSession(name)
+	return session, hasDate && err == nil
+}
+
+// checkSessionNames fails unless the name of each message file gives a session of its own.
+func (im *importer) checkSessionNames() error {
+	fileOf := map[moldcast.Session]string{}
+	for _, f := range im.files {
+		session, ok := sessionInName(f.Name)
+		switch {
+		case f.Format.HasFrames():
+			continue
+		case !ok:
+			return UsageError("--session NAME is required, because binaryfile and ndjson hold no session name, and the name " + f.Name + " has no date")
+		case fileOf[session] != "":
+			return UsageError(fmt.Sprintf("%s and %s have the same date; want --session NAME if they are parts of one session, or else one import for each",
+				fileOf[session], f.Name))
+		}
+		fileOf[session] = f.Name
+	}
+	return nil
+}
+
+// beginSession returns the session of a message file. Only the files of --session continue each other's numbers.
+func (im *importer) beginSession(f *file) moldcast.Session {
+	if im.Session != nil {
+		return *im.Session
+	}
+	im.nextSeq = max(im.FirstSeq, 1)
+	session, _ := sessionInName(f.Name)
+	return session
+}
