@@ -12,6 +12,7 @@ var allowed = map[string][]string{
 	"moldcast/capfile/ndjson":        {"moldcast"},
 	"moldcast/counters":              {},
 	"moldcast/feed":                  {"moldcast"},
+	"moldcast/fields":                {"moldcast", "moldcast/itch"},
 	"moldcast/gap":                   {"moldcast", "moldcast/hist"},
 	"moldcast/hist":                  {},
 	"moldcast/impair":                {"moldcast"},
@@ -60,7 +61,7 @@ var allowed = map[string][]string{
 	"store/verify":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/statement", "store/internal/verdict", "store/snapshot"},
 
 	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
-	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
+	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/fields", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
 	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
 	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store", "store/snapshot"},
@@ -71,6 +72,7 @@ var allowed = map[string][]string{
 	"replay/books/export": {"moldcast", "moldcast/book", "moldcast/capfile", "replay/books", "store"},
 	"replay/books/live":   {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},
 	"replay/export":       {"moldcast", "moldcast/capfile", "moldcast/feed", "store"},
+	"replay/inspect":      {"moldcast", "moldcast/feed", "moldcast/fields", "moldcast/ordered", "store"},
 	"replay/pace":         {"moldcast"},
 	"replay/remote":       {"moldcast", "replay", "replay/pace", "replay/steady"},
 	"replay/steady":       {"moldcast", "store"},
@@ -96,6 +98,7 @@ var pure = []string{
 	"moldcast/book",
 	"moldcast/counters",
 	"moldcast/feed",
+	"moldcast/fields",
 	"moldcast/gap",
 	"moldcast/hist",
 	"moldcast/impair",

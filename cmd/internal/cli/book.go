@@ -54,7 +54,7 @@ func (e *env) book(ctx context.Context, v *store.View, f bookFlags) error {
 			look, err = rec.At(ctx, symbol, at, f.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			return e.suggestTimes(err, rec)
+			return fmt.Errorf("%w%s", e.suggestTimes(err, rec), RangeFlags{ToTime: f.At}.clockHint(v, byVenue))
 		} else if errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
 		}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
@@ -81,10 +82,15 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 		}
 		return err
 	})
-	if err != nil {
+	if errors.Is(err, errNothingSelected) {
+		return fmt.Errorf("%w%s", err, f.clockHint(v, byVenue))
+	} else if err != nil {
 		return err
 	}
 	e.warnTable(r)
+	if r.Rows == 0 {
+		e.noteEmpty(f.RangeFlags, v, byVenue)
+	}
 	if r.Rows == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
 		e.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
 )
@@ -40,17 +41,33 @@ func (f RangeFlags) check() error {
 
 // selectRange returns the range that the flags select in a recording. A sequence
 // number may lie outside of v.Extent, but a time never leads there.
-func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err error) {
+func (e *env) selectRange(f RangeFlags, v *store.View) (moldcast.Range, error) {
+	s, err := e.resolveRange(f, v)
+	if held := v.Extent(); err == nil && s.seqs.Intersect(held).Empty() {
+		info := v.Info()
+		err = fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
+			v.Ref(), held, e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, f.clockHint(v, byArrival))
+	}
+	return s.seqs, err
+}
+
+// A selection is what the range flags mean in a recording. It may be empty.
+type selection struct {
+	seqs     moldcast.Range
+	from, to moldcast.Stamp // 0 without the flag
+}
+
+func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error) {
 	info, held := v.Info(), v.Extent()
 	if info.FirstTime == nil || held.Empty() {
-		return want, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
+		return s, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
 	}
-	want = held
+	s.seqs = held
 	if f.FromSeq != 0 {
-		want.First = f.FromSeq
+		s.seqs.First = f.FromSeq
 	}
 	if f.ToSeq != 0 {
-		want.Next = f.ToSeq + 1
+		s.seqs.Next = f.ToSeq + 1
 	}
 	now := e.zone.Now()
 	var from, last time.Time
@@ -59,24 +76,47 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (want moldcast.Range, err
 	}
 	if f.FromTime.IsSet() {
 		from = f.FromTime.From(from, last, now)
-		want.First, err = steady.SeqAt(v, 0, moldcast.StampOf(from))
+		s.from = moldcast.StampOf(from)
+		s.seqs.First, err = steady.SeqAt(v, 0, s.from)
 		if err != nil {
-			return want, err
+			return s, err
 		}
 	}
 	if f.ToTime.IsSet() {
 		to := f.ToTime.Until(from, last, now)
 		if f.FromTime.IsSet() && to.Before(from) {
-			return want, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+			return s, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 		}
-		want.Next, err = steady.SeqAt(v, want.First, moldcast.StampOf(to))
+		s.to = moldcast.StampOf(to)
+		s.seqs.Next, err = steady.SeqAt(v, s.seqs.First, s.to)
 		if err != nil {
-			return want, err
+			return s, err
 		}
 	}
-	if want.Intersect(held).Empty() {
-		return want, fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)", errNothingSelected,
-			v.Ref(), held, e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone)
+	return s, nil
+}
+
+// The clocks by which commands select.
+const (
+	byArrival = "arrival time"
+	byVenue   = "the venue's clock"
+)
+
+// clockHint ends the text about an empty selection by time. The user may have meant the other clock.
+func (f RangeFlags) clockHint(v *store.View, clock string) string {
+	if !f.FromTime.IsSet() && !f.ToTime.IsSet() {
+		return ""
 	}
-	return want, nil
+	offset, _ := inspect.OffsetOf(v) // The empty selection is reported in any case.
+	if offset == nil {
+		return ""
+	}
+	return fmt.Sprintf("; this command selects by %s, and %v", clock, offset)
+}
+
+// noteEmpty is for a command that succeeds although it has found nothing at the selected time.
+func (e *env) noteEmpty(f RangeFlags, v *store.View, clock string) {
+	if hint := f.clockHint(v, clock); hint != "" {
+		e.notef("%v: nothing was found at that time%s", v.Ref(), hint)
+	}
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"io"
 
@@ -14,28 +13,7 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-func (e *env) showCommand() command {
-	return command{
-		use:     "show RECORDING",
-		short:   "Describe a recording: holes, lines, segments and busiest seconds.",
-		example: "moldtape show itch/000007525B\nmoldtape show yesterday --json",
-		run: func(_ context.Context, args []string) error {
-			return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-				d, err := report.Show(a, ref)
-				if err != nil {
-					return err
-				}
-				e.warnFault(d.Info)
-				return e.printResult(d, func(w io.Writer) {
-					e.printOverview(w, d)
-					e.printLists(w, d)
-				})
-			})
-		},
-	}
-}
-
-func (e *env) printOverview(w io.Writer, d report.Detail) {
+func (e *env) printOverview(w io.Writer, d showReport) {
 	t := term.NewTable(w)
 	defer t.Flush()
 	t.Row("recording", d.Ref())
@@ -43,6 +21,9 @@ func (e *env) printOverview(w io.Writer, d report.Detail) {
 	t.Row("verdict", d.Verdict)
 	t.Rowf("time", "%s to %s (%v)", e.zone.Exact(d.FirstTime), e.zone.Exact(d.LastTime), e.zone)
 	t.Row("clock", d.Clock)
+	if d.Offset != nil {
+		t.Row("clock offset", d.Offset)
+	}
 	t.Rowf("sequences", "first %d, next %d, durable %d, head %d", d.FirstSeq, d.NextSeq, d.DurableSeq, d.HeadSeq)
 	t.Row("messages", term.Comma(d.Messages))
 	var answers, all uint64

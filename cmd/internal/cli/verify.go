@@ -64,6 +64,11 @@ func (e *env) verify(ctx context.Context, a *store.Archive, names []string, f ve
 	var r verifyReport
 	var err error
 	r.Report, err = e.runVerify(ctx, a, names, f)
+	for _, recording := range r.Recordings {
+		if err == nil && recording.Period != nil && recording.Messages == 0 {
+			e.noteEmpty(RangeFlags{FromTime: f.FromTime, ToTime: f.ToTime}, a.Loaded(recording.Ref()), byArrival)
+		}
+	}
 	within := moldcast.Range{First: max(f.FromSeq, 1), Next: cmp.Or(f.ToSeq, math.MaxUint64-1) + 1}
 	if err == nil && f.Hash {
 		err = r.addHashes(ctx, a, within)

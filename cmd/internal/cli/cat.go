@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"math"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/moldtape/moldtape/replay/inspect"
+	"github.com/moldtape/moldtape/store"
+)
+
+type catFlags struct {
+	RangeFlags
+	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols."`
+	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as P or trade."`
+	Follow  bool     `name:"follow" help:"Wait for new messages until the session or its capture ends."`
+}
+
+func (e *env) catCommand() command {
+	var f catFlags
+	return command{
+		use:   "cat RECORDING",
+		short: "Print one line for each message: number, arrival time, type and fields.",
+		long: `It decodes Nasdaq ITCH 5.0, IEX DEEP and IEX TOPS, and prints other feeds in hex.
+With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
+		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
+			"moldtape cat latest --follow --type trade --json",
+		groups: []string{rangeGroup + " symbol type follow"},
+		flags:  &f,
+		run: func(ctx context.Context, args []string) error {
+			if err := f.check(); err != nil {
+				return err
+			}
+			cfg := inspect.CatConfig{
+				Symbols: TableFlags{Symbols: f.Symbols}.symbols(), Follow: f.Follow,
+				JSON: e.json, Zone: e.zone.Location, Out: e.stdout.w, Notef: e.notef,
+			}
+			if f.Symbols != nil && cfg.Symbols == nil {
+				return usagef("--symbol: want a name, such as AAPL")
+			}
+			for _, list := range f.Types {
+				cfg.Types = append(cfg.Types, strings.Split(list, ",")...)
+			}
+			return e.withView(args[0], func(v *store.View) error { return e.cat(ctx, v, f.RangeFlags, cfg) })
+		},
+	}
+}
+
+func (e *env) cat(ctx context.Context, v *store.View, f RangeFlags, cfg inspect.CatConfig) (err error) {
+	if cfg.Follow && v.Activity().Writing {
+		err = e.selectGrowing(ctx, f, v, &cfg)
+	} else {
+		cfg.Range, err = e.selectRange(f, v)
+	}
+	if err != nil {
+		return err
+	}
+	if cfg.Follow && !v.Activity().Writing {
+		e.notef("%v: no process records it in this archive, so --follow ends with the stored messages", v.Ref())
+	}
+	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
+	printed, err := inspect.Cat(ctx, v, cfg)
+	switch {
+	case errors.Is(err, syscall.EPIPE):
+		return nil
+	case errors.As(err, new(inspect.UsageError)):
+		return usagef("%w", err)
+	case err == nil && printed == 0:
+		e.notef("%v: %v%s", v.Ref(), errNothingSelected, f.clockHint(v, byArrival))
+	}
+	return err
+}
+
+// selectGrowing is selectRange for a recording that has not reached the ends of the range yet.
+func (e *env) selectGrowing(ctx context.Context, f RangeFlags, v *store.View, cfg *inspect.CatConfig) error {
+	if err := inspect.AwaitMessage(ctx, v); err != nil {
+		return err
+	}
+	s, err := e.resolveRange(f, v)
+	cfg.Range = s.seqs
+	_, head := v.Bounds()
+	if s.seqs.First >= head {
+		cfg.Since = s.from
+	}
+	if s.seqs.Next >= head && f.ToSeq == 0 {
+		cfg.Range.Next = math.MaxUint64
+		cfg.Until = s.to
+	}
+	return err
+}

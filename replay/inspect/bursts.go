@@ -1,0 +1,179 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// What a datagram takes on Ethernet, in bytes.
+const (
+	wireOverhead = 8 + 14 + 20 + 8 + 4 + 12 // preamble, Ethernet, IPv4, UDP, checksum, gap
+	wireMinimum  = 84
+)
+
+// Bursts is the result of `show --bursts --json`.
+type Bursts struct {
+	Recording string   `json:"recording"`
+	Bursts    []Burst  `json:"bursts"`
+	Notes     []string `json:"notes"` // why the figures may differ from what the venue has sent
+}
+
+// A Burst is a run of packets that have arrived within one window.
+type Burst struct {
+	Window    float64      `json:"window_seconds"`
+	Most      []string     `json:"most"` // no window has more of these: packets, messages, bits
+	Time      time.Time    `json:"time"`
+	FirstSeq  moldcast.Seq `json:"first_seq"`
+	LastSeq   moldcast.Seq `json:"last_seq"`
+	Packets   uint64       `json:"packets"`
+	Messages  uint64       `json:"messages"`
+	WireBytes uint64       `json:"wire_bytes"`
+	Mbits     float64      `json:"mbit_per_second"`
+	Repaired  uint64       `json:"repaired"` // a part of Messages
+	Missing   uint64       `json:"missing"`  // in addition to Messages
+	Replay    string       `json:"replay"`   // the command line; the caller sets it
+}
+
+type burstFinder struct {
+	windows  []window
+	encoder  *feed.Encoder // nil for MoldUDP64
+	datagram []byte
+
+	at        position
+	lastTime  moldcast.Stamp
+	stepsBack uint64
+	missing   uint64
+}
+
+// FindBursts reads a recording, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
+// sequence numbers.
+func FindBursts(ctx context.Context, v *store.View, progress func(done, total uint64)) (r Bursts, err error) {
+	info, all := v.Info(), v.Extent()
+	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
+		return r, fmt.Errorf("%v was imported without times, so it has no bursts; import a pcap, or use --itch", v.Ref())
+	}
+	f := burstFinder{windows: []window{{width: 100 * time.Microsecond}, {width: time.Millisecond}, {width: time.Second}}}
+	if v.Feed().Name != moldcast.DefaultFeed {
+		f.encoder, err = feed.NewEncoder(v.Feed(), v.Ref().Session)
+		if err != nil {
+			return r, err
+		}
+	}
+	for c := v.Scan(0); ctx.Err() == nil; {
+		pieces, err := c.NextBlock()
+		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+			f.missing += hole.Hole.Range.Len()
+		} else if err == io.EOF {
+			return Bursts{v.Ref().String(), f.bursts(), f.notes(v)}, nil
+		} else if err != nil {
+			return r, err
+		}
+		for i := range pieces {
+			f.add(&pieces[i])
+		}
+		progress(uint64(c.Seq()-all.First), all.Len())
+	}
+	return r, ctx.Err()
+}
+
+func (f *burstFinder) add(p *moldcast.Piece) {
+	before := f.at
+	before.seq = p.First
+	f.count(p)
+	// The time of a repaired packet is a guess, so it counts only between two received ones.
+	if p.Flags&moldcast.Repaired != 0 {
+		f.at.repaired += uint64(p.Msgs.Len())
+		return
+	}
+	if p.Time < f.lastTime {
+		f.stepsBack++
+	}
+	f.lastTime = p.Time
+	for i := range f.windows {
+		f.windows[i].add(&before, &f.at, p.Time)
+	}
+}
+
+// count counts the datagrams that a replay makes of p.
+func (f *burstFinder) count(p *moldcast.Piece) {
+	f.at.seq = p.First + moldcast.Seq(p.Msgs.Len())
+	f.at.traffic[inMessages] += uint64(p.Msgs.Len())
+	if f.encoder == nil {
+		f.countDatagram(moldcast.HeaderSize + len(p.Msgs.Framed()))
+		return
+	}
+	for rest := *p; rest.Msgs.Len() > 0; {
+		part := rest.Cut(f.encoder.Fit(&rest))
+		f.datagram = f.encoder.Append(f.datagram[:0], &part)
+		f.countDatagram(len(f.datagram))
+	}
+}
+
+func (f *burstFinder) countDatagram(size int) {
+	f.at.traffic[inPackets]++
+	f.at.traffic[inBytes] += uint64(max(size+wireOverhead, wireMinimum))
+}
+
+// bursts lists a span once, even if it leads in several measures.
+func (f *burstFinder) bursts() []Burst {
+	list := []Burst{}
+	for _, w := range f.windows {
+		indexOf := map[span]int{}
+		for m, s := range w.busiest {
+			if i, isListed := indexOf[s]; isListed {
+				list[i].Most = append(list[i].Most, measureNames[m])
+			} else if s.amount(m) > 0 {
+				indexOf[s] = len(list)
+				list = append(list, s.burst(w.width, m))
+			}
+		}
+	}
+	return list
+}
+
+func (s *span) burst(width time.Duration, measure int) Burst {
+	return Burst{
+		Window: width.Seconds(), Most: []string{measureNames[measure]},
+		Time: s.from.time.Time(), FirstSeq: s.from.seq, LastSeq: s.to.seq - 1,
+		Packets: s.amount(inPackets), Messages: s.amount(inMessages), WireBytes: s.amount(inBytes),
+		Mbits:    float64(8*s.amount(inBytes)) / float64(width.Microseconds()),
+		Repaired: s.to.repaired - s.from.repaired,
+		Missing:  uint64(s.to.seq-s.from.seq) - s.amount(inMessages),
+	}
+}
+
+func (f *burstFinder) notes(v *store.View) []string {
+	notes := []string{}
+	note := func(count uint64, format string) {
+		if count > 0 {
+			notes = append(notes, fmt.Sprintf(format, count))
+		}
+	}
+	if isUntimed(v) {
+		notes = append(notes, "An imported file had no arrival times. The figures describe a replay of it, not the venue's line.")
+	}
+	note(f.missing, "Missing or damaged messages: %d. They may hide a larger burst.")
+	note(f.at.repaired, "Repaired messages: %d. They count only between two received packets, in the packets of the answer.")
+	note(f.stepsBack, "Times that step back: %d. A step that is longer than a window divides a burst.")
+	note(v.Info().Unsequenced, "Packets without a sequence number: %d. They are not counted.")
+	note(f.windows[len(f.windows)-1].dropped, "Packets that were not tried as the start of a second: %d. Each is within 1 µs of one that was.")
+	return notes
+}
+
+// isUntimed reports whether an import has assigned some of the times.
+func isUntimed(v *store.View) bool {
+	for f := range v.Files() {
+		if slices.ContainsFunc(f.Notes.Imports, func(i store.Fill) bool { return i.Untimed }) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,172 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"syscall"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/store"
+)
+
+// CatConfig says what Cat prints.
+type CatConfig struct {
+	Range   moldcast.Range // It may reach beyond the recording.
+	Symbols []string       // empty selects all
+	Types   []string       // letters or names; empty selects all
+
+	// Follow waits for more messages while a process records. Since and Until then stand for
+	// the ends of the range that are not recorded yet. 0 sets no limit.
+	Follow       bool
+	Since, Until moldcast.Stamp
+
+	JSON  bool
+	Zone  *time.Location // of the times, except in JSON
+	Out   io.Writer
+	Notef func(format string, args ...any) // receives each hole, and other remarks
+}
+
+// pollEvery is how long a line waits at most for others, and how often Follow looks for more.
+const pollEvery = 100 * time.Millisecond
+
+type cat struct {
+	CatConfig
+	view    *store.View
+	filter  *filter
+	out     output
+	flushed time.Time
+	printed uint64
+	missing moldcast.Set // the holes that were reported; the View has them in memory too
+}
+
+// Cat prints a line for each selected message, and returns their number. It continues after
+// a hole, but then ends with an error. The error for a closed pipe wraps syscall.EPIPE.
+func Cat(ctx context.Context, v *store.View, cfg CatConfig) (printed uint64, err error) {
+	c := &cat{CatConfig: cfg, view: v}
+	if err := c.prepare(ctx); err != nil {
+		return 0, err
+	}
+	if c.Follow {
+		err = c.follow(ctx)
+	} else {
+		_, err = c.print(ctx, c.Range)
+	}
+	if errors.Is(err, syscall.EPIPE) {
+		return c.printed, err
+	}
+	_ = c.out.flush() // Lines are left only after another error.
+	c.noteLimits()
+	if n := c.missing.Count(); n > 0 && err == nil {
+		err = fmt.Errorf("%v: the output is incomplete; messages in holes: %d", v.Ref(), n)
+	}
+	return c.printed, err
+}
+
+func (c *cat) prepare(ctx context.Context) error {
+	s, err := sampleOf(c.view)
+	if err != nil {
+		return err
+	}
+	protocol := s.protocol(c.view.Feed())
+	c.out = output{to: c.Out, printer: fields.Printer{Protocol: protocol, JSON: c.JSON, Zone: c.Zone}}
+	c.out.full.Workers = c.view.Workers()
+	if c.JSON {
+		c.out.printer.Zone = time.UTC
+	}
+	c.filter, err = newFilter(protocol, c.Types, c.Symbols)
+	if err != nil {
+		return err
+	}
+	if err := c.filter.findLocates(ctx, c.view); err != nil {
+		return err
+	}
+	if names := c.filter.unlocatedNames(); names != "" {
+		c.notef("no stored message gives the locate code of %s, so messages that have only this code cannot be found", names)
+	}
+	if first, _ := c.view.Bounds(); c.Range.First < first {
+		c.notef("the recording begins at %d", first)
+	}
+	return nil
+}
+
+// notef first writes the lines that precede the note.
+func (c *cat) notef(format string, args ...any) {
+	if c.out.flush() == nil {
+		c.Notef("%v: %s", c.view.Ref(), fmt.Sprintf(format, args...))
+	}
+}
+
+// print prints a part of c.Range, and returns where it has stopped. That is early at the end of the
+// recording, and with Follow at a gap that the capture still requests.
+func (c *cat) print(ctx context.Context, part moldcast.Range) (next moldcast.Seq, err error) {
+	cursor := c.view.Scan(part.First)
+	awaited := c.firstAwaited(part)
+	for cursor.Seq() < min(awaited, c.Range.Next) && ctx.Err() == nil && c.out.err == nil {
+		pieces, err := cursor.NextBlock()
+		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+			c.skip(hole.Hole.Range.Intersect(part), hole.Hole.Reason)
+		} else if err == io.EOF {
+			break
+		} else if err != nil {
+			return 0, err
+		}
+		for i := range pieces {
+			c.printPiece(&pieces[i], part.Next)
+		}
+		if time.Since(c.flushed) > pollEvery {
+			_ = c.out.flush() // The loop tests the error.
+			c.flushed = time.Now()
+		}
+	}
+	writeErr := c.out.flush()
+	return cursor.Seq(), cmp.Or(ctx.Err(), writeErr)
+}
+
+func (c *cat) printPiece(p *moldcast.Piece, limit moldcast.Seq) {
+	if c.Since != 0 && p.Time < c.Since {
+		return
+	}
+	c.Since = 0 // The range has begun, even if a later time steps back.
+	if c.Until != 0 && p.Time >= c.Until {
+		c.Range.Next = min(c.Range.Next, p.First)
+	}
+	msgs := p.Msgs
+	for seq := p.First; msgs.Len() > 0 && seq < min(limit, c.Range.Next); seq++ {
+		if msg := msgs.Next(); c.filter.selects(msg) {
+			c.out.add(fields.Message{Seq: seq, Time: p.Time, Arrival: p.Arrival, Repaired: p.Flags&moldcast.Repaired != 0, Data: msg})
+			c.printed++
+		}
+	}
+}
+
+func (c *cat) skip(r moldcast.Range, reason moldcast.HoleReason) {
+	if !r.Empty() {
+		c.missing.Add(r)
+		c.notef("hole %v (%s)", r, reason)
+	}
+}
+
+// noteLimits says what the lines cannot show.
+func (c *cat) noteLimits() {
+	info := c.view.Info()
+	if end := c.view.Extent().Next; c.Range.Next > end && info.State != store.Live {
+		c.notef("the recording ends at %d, and its state is %q", end-1, info.State)
+	}
+	if joins := c.view.Unchecked(); !joins.Intersect(c.Range).Empty() {
+		c.notef("it may mix two takes within %v; see `moldtape verify`", joins)
+	}
+	if info.Unsequenced+info.UnsequencedLost > 0 {
+		c.notef("packets without a sequence number are left out; `moldtape export` writes them to a pcap")
+	}
+	if n := c.filter.undecided; n > 0 {
+		c.notef("messages that are left out because their symbol is unknown: %d", n)
+	}
+	if c.filter.relocated {
+		c.notef("the locate code of a selected symbol changes, so messages that have only a code may be missing or of another symbol")
+	}
+}

@@ -1,0 +1,80 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Offset is the arrival time minus the venue's time, so it includes the delay of the
+// network. It is measured at the beginning, in the middle and at the end of a recording.
+type Offset struct {
+	Median float64 `json:"median_seconds"`
+	Least  float64 `json:"min_seconds"`
+	Most   float64 `json:"max_seconds"`
+}
+
+// OffsetOf returns nil if the sampled packets do not have both times.
+func OffsetOf(v *store.View) (*Offset, error) {
+	s, err := sampleOf(v)
+	if err != nil {
+		return nil, err
+	}
+	f := v.Feed()
+	protocol := s.protocol(f)
+	var medians []float64
+	for _, pieces := range s {
+		var offsets []float64
+		for _, p := range pieces {
+			if sent, ok := venueTime(f, protocol, p); ok && p.Flags&moldcast.Repaired == 0 {
+				offsets = append(offsets, p.Time.Time().Sub(sent.Time()).Seconds())
+			}
+		}
+		if len(offsets) > 0 {
+			medians = append(medians, median(offsets))
+		}
+	}
+	if len(medians) == 0 {
+		return nil, nil
+	}
+	return &Offset{median(medians), slices.Min(medians), slices.Max(medians)}, nil
+}
+
+// venueTime prefers the time in the last message to that in the header, because tables use it.
+func venueTime(f moldcast.Feed, protocol *fields.Protocol, p moldcast.Piece) (moldcast.Stamp, bool) {
+	if protocol == nil {
+		sent := feed.SendTime(f, p)
+		return sent, sent > 0
+	}
+	_, last := p.Msgs.Split(p.Msgs.Len() - 1)
+	return protocol.Time(last.Next(), p.Time)
+}
+
+func median(values []float64) float64 {
+	return slices.Sorted(slices.Values(values))[len(values)/2]
+}
+
+// String returns a text such as "arrival times are 37.001s ahead of the venue's clock".
+func (o Offset) String() string {
+	const steadyWithin = 0.1 // seconds
+	if o.Most-o.Least > steadyWithin {
+		return fmt.Sprintf("arrival times are from %s to %s the venue's clock", describeOffset(o.Least), describeOffset(o.Most))
+	}
+	return fmt.Sprintf("arrival times are %s the venue's clock", describeOffset(o.Median))
+}
+
+func describeOffset(seconds float64) string {
+	d := time.Duration(seconds * float64(time.Second)).Round(time.Microsecond)
+	switch {
+	case d > 0:
+		return fmt.Sprint(d, " ahead of")
+	case d < 0:
+		return fmt.Sprint(d.Abs(), " behind")
+	}
+	return "equal to"
+}

@@ -1,0 +1,91 @@
+package inspect
+
+import (
+	"io"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/ordered"
+)
+
+// The limits of a batch.
+const (
+	batchMessages = 4096
+	batchBytes    = 256 << 10
+)
+
+// An output formats messages on all cores, and writes their lines in order.
+type output struct {
+	to      io.Writer
+	printer fields.Printer // Each task takes a copy.
+	err     error          // of the first write that has failed
+
+	current batch
+	full    ordered.Queue[batch]
+}
+
+type batch struct {
+	messages    []fields.Message
+	data, lines []byte
+}
+
+// add copies a message.
+func (o *output) add(m fields.Message) {
+	b := &o.current
+	start := len(b.data)
+	b.data = append(b.data, m.Data...)
+	m.Data = b.data[start:]
+	b.messages = append(b.messages, m)
+	if len(b.messages) >= batchMessages || len(b.data) >= batchBytes {
+		o.start()
+	}
+	if o.full.Full() {
+		o.writeOldest()
+	}
+}
+
+// start passes the current batch to a worker.
+func (o *output) start() {
+	b, printer := o.current, o.printer
+	o.current = batch{}
+	o.full.Go(func() batch {
+		for i := range b.messages {
+			b.lines = printer.Append(b.lines, &b.messages[i])
+		}
+		return b
+	})
+}
+
+// writeOldest gives the memory of the oldest batch to the current one, which must be empty.
+func (o *output) writeOldest() {
+	b := o.full.Next()
+	if o.err == nil && len(b.lines) > 0 {
+		_, o.err = o.to.Write(b.lines)
+	}
+	o.current = batch{b.messages[:0], b.data[:0], b.lines[:0]}
+}
+
+func (o *output) flush() error {
+	o.start()
+	for o.full.Len() > 0 {
+		o.writeOldest()
+	}
+	if o.err == nil && readerHasLeft(o.to) {
+		o.err = syscall.EPIPE
+	}
+	return o.err
+}
+
+// readerHasLeft finds a closed pipe without a write. The next selected message may never come.
+func readerHasLeft(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	polled := []unix.PollFd{{Fd: int32(file.Fd())}}
+	_, err := unix.Poll(polled, 0)
+	return err == nil && polled[0].Revents&unix.POLLERR != 0
+}
