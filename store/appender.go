@@ -30,11 +30,7 @@ func (w written) Facts() record.Record {
 
 // JournalSize leaves room for the segments of a journal while the next one grows.
 func (w *writer) JournalSize() int64 {
-	size := min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
-	if w.opts.Batch {
-		return min(size, maxBatchJournal)
-	}
-	return size
+	return min(w.opts.SegmentSize, max(w.archive.local.free.Load()/4, writeloop.WriteSize))
 }
 
 // prepareSpare keeps room for a journal that can say what a full disk has cost. A batch

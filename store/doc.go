@@ -45,6 +45,7 @@
 //     and the audit log. Then it removes the journal (sealer.go, seal.go).
 //  4. A reader looks in the tail, the journals and the segments (read.go). In another
 //     process it scans the journal and follows its growth (journals.go, run.go).
+//     A Cursor decodes the blocks of a segment ahead, on [Archive.Workers] cores.
 //
 // # Damage
 //

@@ -18,9 +18,6 @@ const (
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.
 	maxUnsealed = 2
-
-	// maxBatchJournal bounds its journals, in bytes. The other cores are idle until the first is finished.
-	maxBatchJournal = 256 << 20
 )
 
 // The sealer turns finished journals into segments, one journal at a time.

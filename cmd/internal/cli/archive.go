@@ -54,7 +54,10 @@ func (e *env) openBatch() (*store.Archive, error) {
 }
 
 func (e *env) batchOptions() bucket.Options {
-	return e.storeOptions(store.Options{Batch: true, Sync: time.Second})
+	const maxJournal = 256 << 20 // The other cores have nothing to seal until the first journal is finished.
+	o := e.storeOptions(store.Options{Batch: true, Sync: time.Second})
+	o.SegmentSize = min(o.SegmentSize, maxJournal)
+	return o
 }
 
 // openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.

@@ -67,7 +67,7 @@ type Common struct {
 // Storage are the keys that control how a capture writes its archive.
 type Storage struct {
 	Sync        time.Duration `name:"sync" default:"50ms" help:"Sync received messages to disk within this time."`
-	SegmentSize Size          `name:"segment_size" default:"1GiB" range:"16KiB.." help:"Seal the journal when it has this size."`
+	SegmentSize Size          `name:"segment_size" default:"1GiB" range:"16KiB.." help:"Seal the journal when it has this size. An import or repair uses at most 256MiB."`
 	SegmentTime time.Duration `name:"segment_time" default:"1h" help:"Seal the journal when it has this age. With 0, only the size counts."`
 	MinFree     *Size         `name:"min_free" help:"Pause storing below this free space. The default is 1GiB, or 5 % of a small disk."`
 	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
