@@ -28,6 +28,7 @@ type Builder struct {
 	plan    Plan
 	tape    tape
 	packets packetWriter
+	cutter  cutter
 	sorter  sorter
 	matrix  matrix
 	keys    []uint64
@@ -123,11 +124,19 @@ func (t rowsTrial) outdated(columns float64) bool {
 // encode appends the block, with the messages of the given shapes in columns and all
 // others as rows.
 func (b *Builder) encode(dst []byte, shapes []shapePlan) []byte {
-	dst = append(dst, format)
+	messages := &b.tape
+	if b.plan.inParts && len(shapes) > 0 && b.cutter.cut(messages) {
+		messages = &b.cutter.parts
+		b.out.number(uint64(messages.size))
+		b.out.number(uint64(messages.count))
+		dst = append(dst, formatParts)
+	} else {
+		dst = append(dst, format)
+	}
 	dst = binary.AppendUvarint(dst, uint64(b.tape.size))
 	dst = binary.AppendUvarint(dst, uint64(b.tape.count))
 	dst = binary.AppendUvarint(dst, uint64(b.packets.len()))
-	b.writeMessages(shapes)
+	b.writeMessages(messages, shapes)
 	b.packets.write(&b.out)
 	return b.out.finish(dst)
 }
@@ -147,6 +156,7 @@ type Decoder struct {
 	differences []byte   // of all groups
 	numbers     [packetFields][]uint64
 	headers     headerReader
+	parts       []byte // has the layout of tape.buf
 }
 
 // A Buffer holds a decoded block. A reader that needs only one block at a time can
@@ -167,8 +177,11 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 	limit = max(0, min(limit, MaxSize))
 	d.in.err = nil
 	in := input{data, &d.in.fault}
-	if f := in.byte(); f != format {
-		return nil, fmt.Errorf("%w: its format is %d, want %d", ErrInvalid, f, format)
+	readMessages := d.readMessages
+	if f := in.byte(); f == formatParts {
+		readMessages = d.readParts
+	} else if f != format {
+		return nil, fmt.Errorf("%w: its format is %d, want %d or %d", ErrInvalid, f, format, formatParts)
 	}
 	var h header
 	h.size = in.number("the size", limit)
@@ -179,7 +192,7 @@ func (d *Decoder) Decode(buf *Buffer, data []byte, limit int) ([]moldcast.Piece,
 		return nil, d.in.err
 	}
 	buf.tape, buf.pieces = resized(buf.tape, padding+h.size+padding), resized(buf.pieces, h.packets)
-	framed := d.readMessages(h, buf.tape)
+	framed := readMessages(h, buf.tape)
 	if d.in.err != nil {
 		return nil, d.in.err
 	}

@@ -8,7 +8,8 @@
 // last message with the same key (the instrument). [Learn] chooses the keys and
 // the references once for a segment, and a [Builder] applies that [Plan]. Messages
 // of rare shapes remain rows, which are compressed with zstd. If columns gain
-// nothing, the whole block is stored as rows.
+// nothing, the whole block is stored as rows. A message of CME is a whole packet, so it
+// is first cut into parts, which then take the place of the messages (parts.go).
 //
 // Read plan.go first, then messages.go, packets.go, headers.go and column_writer.go.
 //
@@ -17,7 +18,7 @@
 // A block needs neither the plan nor another block, so damage stays within it. It
 // has no checksum, because its record has one. A uv is an unsigned LEB128 number.
 //
-//	header  u8 version (2), uv bytes of the output, uv messages, uv packets
+//	header  u8 version (2, or 3 with parts), uv bytes of the output, uv messages, uv packets
 //	script  uv size, uv compressed size, a zstd frame (empty if the size is 0)
 //	pool    the same
 //	coded   the rest
@@ -77,4 +78,12 @@
 // offset is skip plus the previous offset. Unless that is 0, the size of the output of
 // the previous packet with a header is added too. Its flags are the previous ones XOR
 // the changed flags. [moldcast.Piece] explains all these fields.
+//
+// In version 3, the script begins with the uv bytes (at most 1.5 times those of the
+// output) and the uv number of parts. Rows and groups then give parts in place of
+// messages. A part is a u8 tag and its content. A message joins the contents from a
+// part whose tag is 0 modulo 4 up to the next such part. That first content is a u32 and
+// a u64. The message has their sums over the block so far: the sequence and the send
+// time. If a tag is 1 modulo 4, the content has a u64 at offset 10, and the message has
+// the send time minus it. These numbers are big-endian in a part, and little-endian in a message.
 package block

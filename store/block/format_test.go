@@ -32,6 +32,10 @@ func sectionsOf(data []byte) ([3]int, secondReader) {
 
 func readAsDocumented(data []byte) []moldcast.Piece {
 	counts, r := sectionsOf(data)
+	if data[0] == 3 {
+		_, parts := uv(r.script), uv(r.script)
+		return r.packets(counts[2], joinAsDocumented(moldcast.MessagesOf(r.messages(parts), parts)))
+	}
 	return r.packets(counts[2], r.messages(counts[1]))
 }
 

@@ -22,7 +22,7 @@ type parts [4][]byte
 
 func partsOf(data []byte) parts {
 	counts, r := sectionsOf(data)
-	head := []byte{format}
+	head := []byte{data[0]}
 	for _, n := range counts {
 		head = binary.AppendUvarint(head, uint64(n))
 	}
@@ -43,7 +43,8 @@ func (p parts) join() []byte {
 func validBlocks() [][]byte {
 	random := testenv.Rand(1, 7)
 	b := builderFor(market(random, 2000, 8))
-	return [][]byte{encode(b, market(random, 3, 8)), encode(b, withHeaders(random, market(random, 60, 4))), encode(b, market(random, 250, 8))}
+	cme := inParts(piecesOf(cmePackets(random, 10)))
+	return [][]byte{cme, encode(b, market(random, 3, 8)), encode(b, withHeaders(random, market(random, 60, 4))), encode(b, market(random, 250, 8))}
 }
 
 func mutate(random *rand.Rand, original []byte) []byte {

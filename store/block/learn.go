@@ -31,6 +31,11 @@ const (
 // Learn takes under 0.1 s for a real feed, and much longer for a hostile one. It
 // calls interrupted between its steps, and returns its first error.
 func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
+	clock := findClock(sample)
+	parts := sampleOfParts(sample)
+	if parts != nil {
+		sample = parts
+	}
 	shapes := frequentShapes(sample)
 	if len(shapes) > 0 {
 		blocks, s := tapesOf(sample), new(sorter)
@@ -41,7 +46,7 @@ func Learn(sample [][]moldcast.Piece, interrupted func() error) (Plan, error) {
 			return Plan{}, err
 		}
 	}
-	return Plan{shapes: shapes, clock: findClock(sample)}, nil
+	return Plan{shapes: shapes, clock: clock, inParts: parts != nil}, nil
 }
 
 func tapesOf(sample [][]moldcast.Piece) []tape {

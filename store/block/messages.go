@@ -8,9 +8,9 @@ import (
 
 // writeMessages writes the shapes, the group of each message, the rows,
 // and the columns of each group.
-func (b *Builder) writeMessages(shapes []shapePlan) {
+func (b *Builder) writeMessages(t *tape, shapes []shapePlan) {
 	s, w := &b.sorter, &b.out
-	s.sort(&b.tape, shapes)
+	s.sort(t, shapes)
 	w.number(uint64(len(shapes)))
 	for _, p := range shapes {
 		w.script = append(w.script, p.length, p.kind)
@@ -26,7 +26,7 @@ func (b *Builder) writeMessages(shapes []shapePlan) {
 			if keyState(state) == keyKnown {
 				b.writeKeys(members)
 			}
-			b.writeBodies(members, p.rules[state])
+			b.writeBodies(t, members, p.rules[state])
 		}
 	}
 }
@@ -39,12 +39,12 @@ func (b *Builder) writeKeys(members []member) {
 	b.out.numbers(b.keys)
 }
 
-func (b *Builder) writeBodies(members []member, rules []rule) {
+func (b *Builder) writeBodies(t *tape, members []member, rules []rule) {
 	w, m := &b.out, &b.matrix
 	predictors := appendPredictors(nil, rules)
 	m.reset(len(members), len(predictors))
 	for row := range members {
-		subtract(m.row(row), b.tape.buf, &members[row], predictors)
+		subtract(m.row(row), t.buf, &members[row], predictors)
 	}
 	m.rowsToColumns()
 	for _, r := range rules {

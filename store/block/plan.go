@@ -5,8 +5,9 @@ import "github.com/moldtape/moldtape/moldcast"
 // A Plan says how the messages of a feed are best predicted. [Learn] makes one.
 // The zero Plan stores all messages as rows.
 type Plan struct {
-	shapes []shapePlan
-	clock  clock
+	shapes  []shapePlan
+	clock   clock
+	inParts bool // the shapes are those of the parts of messages; see parts.go
 }
 
 const (

@@ -1,0 +1,65 @@
+package block
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// readParts is readMessages for a block of formatParts.
+func (d *Decoder) readParts(h header, buf []byte) []byte {
+	var parts header
+	parts.size = d.in.script.number("the size of the parts", maxPartsSize(h.size))
+	parts.messages = d.in.script.number("the number of parts", parts.size/bodyOffset)
+	d.parts = resized(d.parts, padding+parts.size+padding)
+	framed := d.readMessages(parts, d.parts)
+	if d.in.err != nil {
+		return nil
+	}
+	j := joiner{framed: buf[:0]}
+	for all := moldcast.MessagesOf(framed, parts.messages); all.Len() > 0; {
+		if part := all.Next(); len(part) == 0 || !j.add(part[0]%roles, part[1:]) {
+			d.in.fail("message %d has an invalid part", j.count)
+			return nil
+		}
+	}
+	if len(j.framed) != h.size || j.count != h.messages {
+		d.in.fail("its parts make %d messages in %d bytes, but it declares %d in %d", j.count, len(j.framed), h.messages, h.size)
+	}
+	return j.framed
+}
+
+// A joiner is the inverse of a cutter.
+type joiner struct {
+	framed   []byte
+	count    int
+	start    int // of the last message in framed
+	sequence uint32
+	sent     uint64
+}
+
+// add appends a part, and reports whether it is valid.
+func (j *joiner) add(role byte, content []byte) bool {
+	switch {
+	case role == rolePacket && len(content) == packetHeader:
+		j.count++
+		j.start = len(j.framed)
+		j.sequence += binary.BigEndian.Uint32(content)
+		j.sent += binary.BigEndian.Uint64(content[4:])
+		j.framed = append(j.framed, 0, 0) // the length
+		j.framed = le.AppendUint32(j.framed, j.sequence)
+		j.framed = le.AppendUint64(j.framed, j.sent)
+	case j.count == 0, role == rolePacket, role == roleTimed && len(content) < timedSize:
+		return false
+	case role == roleTimed:
+		j.framed = append(j.framed, content[:sbeHeader]...)
+		j.framed = le.AppendUint64(j.framed, j.sent-binary.BigEndian.Uint64(content[sbeHeader:]))
+		j.framed = append(j.framed, content[timedSize:]...)
+	default:
+		j.framed = append(j.framed, content...)
+	}
+	length := len(j.framed) - j.start - moldcast.LengthSize
+	binary.BigEndian.PutUint16(j.framed[j.start:], uint16(length))
+	return length <= math.MaxUint16
+}
