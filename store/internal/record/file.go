@@ -99,10 +99,7 @@ func (r *File) Pieces(e Extent, s *Scratch) (_ []moldcast.Piece, err error) {
 func (r *File) ReadMarks(e Extent) (marks []moldcast.Mark, err error) {
 	buf, err := r.read(e, nil)
 	for _, rec := range All(buf, r.Magic) {
-		if rec.Kind != KindMarks {
-			continue
-		}
-		for m := range ParseMarks(rec.Body) {
+		for m := range ParseMarks(rec.encodedMarks()) {
 			marks = append(marks, m)
 		}
 	}

@@ -64,8 +64,9 @@ func (x *Index) Len() int { return x.extents.Len() }
 func (x *Index) Add(kind Kind, t ledger.TimedRange, s Span) {
 	fits := func(e *Extent) bool { return e.Size+s.End-s.At <= extentSize }
 	switch kind {
-	case KindMarks:
-		if n := len(x.MarkExtents); n == 0 || !fits(&x.MarkExtents[n-1]) {
+	case KindMarks, KindPackedMarks:
+		// An extent has at most one packed record, which bounds the memory of a read.
+		if n := len(x.MarkExtents); n == 0 || kind == KindPackedMarks || !fits(&x.MarkExtents[n-1]) {
 			x.MarkExtents = append(x.MarkExtents, Extent{})
 		}
 		x.MarkExtents[len(x.MarkExtents)-1].add(t, s)

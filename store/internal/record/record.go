@@ -47,11 +47,12 @@ type Kind uint8
 
 // The kinds of records.
 const (
-	KindPackets Kind = iota + 1 // consecutive messages, uncompressed
-	KindBlock                   // messages compressed by package block
-	KindMarks                   // packets that use no sequence numbers
-	KindNotes                   // ledger.Notes as JSON
-	KindBytes                   // a piece of a snapshot
+	KindPackets     Kind = iota + 1 // consecutive messages, uncompressed
+	KindBlock                       // messages compressed by package block
+	KindMarks                       // packets that use no sequence numbers
+	KindNotes                       // ledger.Notes as JSON
+	KindBytes                       // a piece of a snapshot
+	KindPackedMarks                 // the body of KindMarks as a zstd frame; only in segments
 )
 
 // Sizes of a record in bytes.

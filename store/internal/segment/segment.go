@@ -2,7 +2,7 @@
 // what one journal held of one recording. It has these keys:
 //
 //	'b' first u64    a record with a block of package block
-//	'm' counter u64  a record with marks, in order of arrival
+//	'm' counter u64  a record with compressed marks, in order of arrival
 //	'r'              kind, first, next, earliest and latest of each record
 //	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
 //

@@ -144,7 +144,7 @@ func (w *Writer) AddMarks(marks []moldcast.Mark) error {
 	}
 	w.Seal.Counts.AddMarks(marks)
 	w.Seal.LastMark = max(w.Seal.LastMark, r.Next)
-	return w.addRecord(keyMarks, uint64(len(w.rows)), r)
+	return w.addRecord(keyMarks, uint64(len(w.rows)), record.PackMarks(r))
 }
 
 func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
