@@ -61,9 +61,9 @@ func median(values []float64) float64 {
 
 // String returns a text such as "arrival times are 37.001s ahead of the venue's clock".
 func (o Offset) String() string {
-	const steadyWithin = 0.1 // seconds
+	const steadyWithin = 1 // second; a venue may send the first messages of a day that late
 	if o.Most-o.Least > steadyWithin {
-		return fmt.Sprintf("arrival times are from %s to %s the venue's clock", describeOffset(o.Least), describeOffset(o.Most))
+		return fmt.Sprintf("arrival times are %s the venue's clock in one part, and %s it in another", describeOffset(o.Least), describeOffset(o.Most))
 	}
 	return fmt.Sprintf("arrival times are %s the venue's clock", describeOffset(o.Median))
 }

@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/replay/inspect"
+)
+
+func TestCommandOfABurstSendsIt(t *testing.T) {
+	archive := archiveDir(t)
+	file := captureFile(t, "f.pcap", dataTo(lineA, 0, 1, 9), dataTo(lineA, 2e9, 10, 1), dataTo(lineA, 2e9+50e3, 11, 2), dataTo(lineA, 4e9, 13, 1))
+	mustExit(t, 0, archive, "import", file, "--channel=-c")
+	out, _ := mustExit(t, 0, archive, "show", "S", "--bursts", "--json")
+	var r inspect.Bursts
+	noError(t, json.Unmarshal([]byte(out), &r))
+	for _, b := range r.Bursts[:2] {
+		var out, errs strings.Builder
+		args := append([]string{"replay", "--linger", "0s", "--set", "ttl=0"}, strings.Fields(b.Replay)[2:]...)
+		if Main(args, strings.NewReader(""), &out, &errs) != 0 {
+			t.Fatal(b.Replay, &errs)
+		}
+		wantMatch(t, out.String(), fmt.Sprintf(`"packets":%d,"messages":%d,`, b.Packets, b.Messages))
+	}
+}
+
+// withOffset imports ITCH messages that have arrived at a time, and 100 s later.
+func withOffset(t *testing.T, arrival time.Time, offset time.Duration) string {
+	var ds []dgram
+	for i := range 2 {
+		at := arrival.Add(time.Duration(i) * 100 * time.Second)
+		sent := at.Add(-offset).In(itch.Zone())
+		msg := []byte(itchOf('A', 1, "AAA"))
+		itch.PutTimestamp(msg, sent.Sub(itch.Midnight(sent)))
+		ds = append(ds, moldOf(time.Duration(moldcast.StampOf(at)-t0), i+1, string(msg)))
+	}
+	return importOf(t, ds...)
+}
+
+func TestShowStatesTheClockOffset(t *testing.T) {
+	midnight := time.Date(2026, 7, 13, 0, 0, 0, 0, itch.Zone())
+	for offset, want := range map[time.Duration]string{137 * time.Second: "2m17s ahead of", -time.Hour: "1h0m0s behind", 0: "equal to"} {
+		out, _ := mustExit(t, 0, withOffset(t, midnight.Add(-time.Second), offset), "show", "S")
+		wantMatch(t, out, "clock offset +arrival times are "+want+" the venue's clock")
+	}
+}
+
+func TestEachEmptySelectionNamesTheClockOffset(t *testing.T) {
+	archive := withOffset(t, time.Date(2026, 7, 13, 14, 0, 0, 0, time.UTC), 37*time.Second)
+	check := func(command, clock string) {
+		_, _, errs := runCLI(t, archive, strings.Fields(command+" S --tz UTC")...)
+		if !strings.Contains(errs, "selects by "+clock+", and arrival times are 37s ahead") {
+			t.Errorf("%s: %s", command, errs)
+		}
+	}
+	for _, times := range []string{" --to-time 13:00", " --from-time 15:00", " --from-time 14:00:10 --to-time 14:00:20"} {
+		for _, command := range []string{"cat", "export -o -", "verify", "replay --group 239.255.0.1:26400 --interface lo"} {
+			check(command+times, byArrival)
+		}
+		check("export -o - --what trades"+times, byVenue)
+	}
+	check("cat --type P --from-time 14:00", byArrival)
+	check("book --at 13:00", byVenue)
+}
