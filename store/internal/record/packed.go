@@ -1,23 +1,19 @@
 package record
 
-import (
-	"sync"
+import "github.com/klauspost/compress/zstd"
 
-	"github.com/klauspost/compress/zstd"
-)
+// The constructors of zstd fail only for invalid options.
+var markDecompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSize))
 
-// The constructors fail only for invalid options.
-var (
-	markCompressor = sync.OnceValue(func() *zstd.Encoder {
-		e, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false), zstd.WithWindowSize(extentSize))
-		return e
-	})
-	markDecompressor, _ = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(MaxSize))
-)
+// A MarkPacker compresses marks. The zero value is ready for use. One goroutine owns it.
+type MarkPacker struct{ compressor *zstd.Encoder }
 
-// PackMarks compresses a record of KindMarks, unless that gains nothing.
-func PackMarks(r Record) Record {
-	if packed := markCompressor().EncodeAll(r.Body, nil); len(packed) < len(r.Body) {
+// Pack compresses a record of KindMarks, unless that gains nothing.
+func (p *MarkPacker) Pack(r Record) Record {
+	if p.compressor == nil {
+		p.compressor, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false), zstd.WithWindowSize(extentSize))
+	}
+	if packed := p.compressor.EncodeAll(r.Body, nil); len(packed) < len(r.Body) {
 		r.Kind = KindPackedMarks
 		r.Body = packed
 	}

@@ -28,6 +28,7 @@ type Writer struct {
 	rows      []indexRow
 	body      []byte
 	value     []byte
+	packer    record.MarkPacker
 
 	current openBlock
 	full    ordered.Queue[openBlock]
@@ -144,7 +145,7 @@ func (w *Writer) AddMarks(marks []moldcast.Mark) error {
 	}
 	w.Seal.Counts.AddMarks(marks)
 	w.Seal.LastMark = max(w.Seal.LastMark, r.Next)
-	return w.addRecord(keyMarks, uint64(len(w.rows)), record.PackMarks(r))
+	return w.addRecord(keyMarks, uint64(len(w.rows)), w.packer.Pack(r))
 }
 
 func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
