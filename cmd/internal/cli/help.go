@@ -58,7 +58,7 @@ func printHelp(c *cobra.Command, _ []string) {
 	fmt.Fprintln(t, "\nFlags of all commands:")
 	c.PersistentFlags().VisitAll(addRow)
 	t.Row("  --version", "Print the version.")
-	fmt.Fprintln(t, "\nA RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
+	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
 }
 
 // DescribeFlag returns the two cells of a flag in the help, the guides and the man pages.
