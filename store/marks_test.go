@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -21,8 +22,11 @@ import (
 )
 
 // unsequenced returns a packet that arrives before all numbered ones, on line A or B.
+// Its bytes do not compress, so a test can find them in a segment.
 func unsequenced(i Seq, size int) moldcast.Mark {
-	return moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: Stamp(i), Line: uint8(i % 2), Datagram: bytes.Repeat([]byte{byte('a' + i)}, size)}
+	datagram := make([]byte, size)
+	Must(rand.NewChaCha8([32]byte{byte(i)}).Read(datagram))
+	return moldcast.Mark{Kind: moldcast.Unsequenced, Stamp: Stamp(i), Line: uint8(i % 2), Datagram: datagram}
 }
 
 func marksOf(v *store.View, from Seq) (marks []moldcast.Mark) {
