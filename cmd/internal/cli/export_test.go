@@ -89,7 +89,7 @@ func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 	}
 	c := testEnv(t, ar, io.Discard).exportCommand()
 	*c.flags.(*exportFlags) = exportFlags{Output: out, AllowHoles: true}
-	if err := c.run(&countdown{t.Context(), 10}, []string{"S"}); !errors.Is(err, context.Canceled) {
+	if err := c.run(&countdown{t.Context(), 2}, []string{"S"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
 	if b, err := os.ReadFile(out); err != nil || string(b) != "before" {
