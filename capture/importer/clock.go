@@ -36,10 +36,15 @@ func (im *importer) itchClock(f *file) clock {
 	}
 	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
 	midnight := moldcast.StampOf(itch.Midnight(day))
-	last := midnight
+	last, beforeLast := midnight, midnight
+	var calendar itch.Calendar
 	return func(data []byte) moldcast.Stamp {
 		if d, ok := itch.Timestamp(data); ok {
-			last = midnight + moldcast.Stamp(d)
+			calendar.Learn(d, midnight+moldcast.Stamp(d))
+			// The file has no packet times. The earlier of two messages stands in, because one may be wrong.
+			now := min(last, beforeLast)
+			beforeLast = last
+			last = calendar.At(d, now)
 		}
 		return last // A message without a timestamp gets that of its predecessor.
 	}

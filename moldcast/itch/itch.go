@@ -15,6 +15,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"sync"
 	"time"
 	_ "time/tzdata" // A minimal host or container has no time zone files.
 )
@@ -32,15 +33,15 @@ func Timestamp(msg []byte) (time.Duration, bool) {
 }
 
 // Zone returns the time zone of the timestamps.
-func Zone() *time.Location {
+func Zone() *time.Location { return zone() }
+
+var zone = sync.OnceValue(func() *time.Location {
 	zone, _ := time.LoadLocation("America/New_York") // It cannot fail, because time/tzdata is linked.
 	return zone
-}
+})
 
-// Midnight returns the instant from which timestamps count on the date of day.
-//
-// Counting back from noon keeps 09:30 at 09:30 on the two days when the clocks
-// change at 02:00. It also keeps the order and the intervals of the messages.
+// Midnight returns the instant from which the timestamps of trading hours count on the
+// date of day. A Calendar also knows the night, in which the date and the clocks change.
 func Midnight(day time.Time) time.Time {
 	return time.Date(day.Year(), day.Month(), day.Day(), 12, 0, 0, 0, Zone()).Add(-12 * time.Hour)
 }
