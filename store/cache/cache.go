@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,6 +29,9 @@ const (
 	suffix   = ".books"
 	maxBytes = 1 << 30 // The largest books need half of this.
 )
+
+// All selects all files in Size and RemoveUpTo.
+const All = moldcast.Seq(math.MaxUint64)
 
 // File describes a result for all messages below Seq.
 type File struct {
@@ -84,6 +88,23 @@ func List(v *store.View) (files []File) {
 	}
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Seq, b.Seq) })
 	return files
+}
+
+// Size returns the bytes of the files that RemoveUpTo would delete. It changes nothing.
+func Size(v *store.View, upTo moldcast.Seq) (bytes uint64) {
+	ref := v.Ref()
+	dir, err := v.Archive().Disk()
+	if err != nil {
+		return 0
+	}
+	names, _ := dir.List(ref.Dir()) // The recording itself reports a failing disk.
+	for _, name := range names {
+		if f, ok := parseName(name); ok && f.Seq <= upTo {
+			size, _ := dir.Size(ref.File(name))
+			bytes += uint64(size)
+		}
+	}
+	return bytes
 }
 
 // Put stores a file. Errors include store.ErrInBucket and store.ErrDiskFull.

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/traffic"
 	"github.com/moldtape/moldtape/store/snapshot"
@@ -110,6 +111,7 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	d := Detail{Groups: v.Groups(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
 	d.Info = v.Info()
+	d.BytesDisk += cache.Size(v, cache.All)
 	d.HoleList = v.Holes()
 	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
 	if end, ok := v.Ended(); ok {

@@ -8,6 +8,7 @@
 //     segment is locked, or if its uploaded copy is missing or differs.
 //
 // Snapshots and cached results are deleted together with the messages that follow them.
+// Cached results count in the size of the archive, but no segment is deleted for their sake.
 package retention
 
 import (
@@ -53,13 +54,14 @@ type Report struct {
 	Removed      int      `json:"removed"`   // segments; 0 in a dry run
 	BytesBefore  uint64   `json:"bytes_before"`
 	BytesAfter   uint64   `json:"bytes_after"`
-	BytesJournal uint64   `json:"bytes_journal"` // part of BytesAfter that is not sealed yet
-	Over         uint64   `json:"over_bytes"`    // part of BytesAfter above MaxBytes
-	Held         []string `json:"held"`          // recordings on hold
-	Unreadable   []string `json:"unreadable"`    // recordings kept because their manifest is damaged
-	Locked       []Item   `json:"locked"`        // kept by a lock of the storage
-	NotUploaded  int      `json:"not_uploaded"`  // segments kept because they have no intact uploaded copy
-	ClockSteps   int      `json:"clock_steps"`   // steps of the clock that did not count as age
+	BytesJournal uint64   `json:"bytes_journal"`     // part of BytesAfter that is not sealed yet
+	BytesCache   uint64   `json:"bytes_checkpoints"` // of the cached results that were removed
+	Over         uint64   `json:"over_bytes"`        // part of BytesAfter above MaxBytes
+	Held         []string `json:"held"`              // recordings on hold
+	Unreadable   []string `json:"unreadable"`        // recordings kept because their manifest is damaged
+	Locked       []Item   `json:"locked"`            // kept by a lock of the storage
+	NotUploaded  int      `json:"not_uploaded"`      // segments kept because they have no intact uploaded copy
+	ClockSteps   int      `json:"clock_steps"`       // steps of the clock that did not count as age
 }
 
 // Prune removes whole segments, oldest first, and the snapshots that cannot be
@@ -71,13 +73,14 @@ func Prune(ctx context.Context, a *store.Archive, r Rules, dryRun bool, by strin
 		archive: a, rules: r, by: by, prunable: map[*store.View]*remainder{},
 	}
 	err := p.run(ctx)
+	cacheErr := p.pruneCaches()
 	if r.MaxBytes >= 0 {
 		p.Over = p.BytesAfter - min(p.BytesAfter, uint64(r.MaxBytes))
 	}
 	if r.Keep <= 0 {
 		p.ClockSteps = 0
 	}
-	return p.Report, err
+	return p.Report, cmp.Or(err, cacheErr)
 }
 
 // pruner is one call of Prune.
@@ -86,6 +89,7 @@ type pruner struct {
 	archive  *store.Archive
 	rules    Rules
 	by       string
+	surveyed []*store.View
 	prunable map[*store.View]*remainder // the recordings that are not protected
 }
 
@@ -152,6 +156,7 @@ func (p *pruner) reasonToRemove(f store.File, age time.Duration) string {
 
 // survey counts the size of a recording, and finishes interrupted removals.
 func (p *pruner) survey(ctx context.Context, v *store.View) error {
+	p.surveyed = append(p.surveyed, v)
 	var size uint64
 	for f := range v.Files() {
 		size += f.Occupied()
@@ -265,15 +270,10 @@ func (p *pruner) removeLeftovers(ctx context.Context, c *store.Change) error {
 	return snapshot.RemoveLeftovers(c)
 }
 
-// removeSnapshots removes the snapshots and cached results that are followed by pruned messages.
+// removeSnapshots removes the snapshots that are followed by pruned messages.
 func (p *pruner) removeSnapshots(c *store.Change) error {
 	v := c.View()
 	left := p.prunable[v]
-	if !p.DryRun && left.joinable > 0 {
-		if err := cache.RemoveUpTo(v, left.joinable); err != nil {
-			return err
-		}
-	}
 	for len(left.snapshots) > 0 && left.snapshots[0].Seq < left.joinable {
 		s := left.snapshots[0]
 		left.snapshots = left.snapshots[1:]
@@ -290,4 +290,35 @@ func (p *pruner) removeSnapshots(c *store.Change) error {
 		})
 	}
 	return nil
+}
+
+// pruneCaches gives the cached results the room that the segments have left. The newest
+// recordings come first. A hold does not keep them, because they can be computed again.
+func (p *pruner) pruneCaches() (failure error) {
+	slices.SortStableFunc(p.surveyed, func(a, b *store.View) int { return cmp.Compare(b.Activity().LastTime, a.Activity().LastTime) })
+	for _, v := range p.surveyed {
+		size := cache.Size(v, cache.All)
+		if size == 0 {
+			continue
+		}
+		var upTo moldcast.Seq
+		if left := p.prunable[v]; left != nil {
+			upTo = left.joinable
+		}
+		kept := size - min(size, cache.Size(v, upTo))
+		if p.rules.MaxBytes >= 0 && p.BytesAfter+kept > uint64(p.rules.MaxBytes) {
+			upTo = cache.All
+			kept = 0
+		}
+		if !p.DryRun {
+			if err := cache.RemoveUpTo(v, upTo); err != nil {
+				failure = cmp.Or(failure, err)
+				kept = size
+			}
+		}
+		p.BytesBefore += size
+		p.BytesAfter += kept
+		p.BytesCache += size - kept
+	}
+	return failure
 }

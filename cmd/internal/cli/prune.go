@@ -96,6 +96,9 @@ func (e *env) printPrune(w io.Writer, r retention.Report) {
 	if n := len(r.Snapshots); n > 0 {
 		what += " and " + term.Count(n, "snapshot")
 	}
+	if r.BytesCache > 0 {
+		what += " and " + term.Bytes(r.BytesCache) + " of checkpoints"
+	}
 	e.notef("%s %s: %s before, %s after", what, verb, term.Bytes(r.BytesBefore), term.Bytes(r.BytesAfter))
 	if r.Over > 0 {
 		e.notef("--max-bytes is exceeded by %s: %s cannot be deleted", term.Bytes(r.Over), describeKept(r))

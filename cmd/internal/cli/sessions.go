@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
 )
 
 type sessionsFlags struct {
@@ -54,8 +55,10 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 				e.warnFault(info)
 			}
 			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
+			v := a.Loaded(info.Ref())
+			info.BytesDisk += cache.Size(v, cache.All)
 			infos = append(infos, info)
-			summaries = append(summaries, a.Loaded(info.Ref()).Summary())
+			summaries = append(summaries, store.Summary{Info: info, HoleList: v.Summary().HoleList})
 		}
 	}
 	if pruned > 0 {

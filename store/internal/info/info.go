@@ -37,7 +37,7 @@ type Info struct {
 	Holes          int           `json:"holes"`
 	NeverRecorded  uint64        `json:"never_recorded"` // the messages 1..NeverRecorded, before a late join
 	BytesRaw       uint64        `json:"bytes_raw"`      // messages with their length fields
-	BytesDisk      uint64        `json:"bytes_disk"`     // segments and journal records
+	BytesDisk      uint64        `json:"bytes_disk"`     // segments and journal records; `sessions` and `show` add checkpoints
 	FirstTime      *time.Time    `json:"first_time"`     // of the messages, or else of the venue's other packets, or nil
 	LastTime       *time.Time    `json:"last_time"`
 	Segments       int           `json:"segments"` // sealed ones
