@@ -78,16 +78,17 @@ find_nginx() {
   MOLDTAPE_NGINX=$scratch/nginx/usr/sbin/nginx
 }
 
-# find_duckdb exports MOLDTAPE_DUCKDB. A long test reads Parquet files with it. Debian has no package.
-find_duckdb() {
-  export MOLDTAPE_DUCKDB
-  MOLDTAPE_DUCKDB=$(command -v "${MOLDTAPE_DUCKDB:-duckdb}") && return
+# find_parquet_readers exports MOLDTAPE_PYTHON, a Python with the three readers of a long test. Debian lacks them.
+find_parquet_readers() {
+  export MOLDTAPE_PYTHON=${MOLDTAPE_PYTHON:-python3}
+  "$MOLDTAPE_PYTHON" -c 'import duckdb, fastparquet, pyarrow.parquet' 2>/dev/null && return
   if ! hash micromamba 2>/dev/null; then
-    echo "This script needs duckdb, the command line program of DuckDB (duckdb.org). Install it and run the script again." >&2
+    echo "This script needs Python with pyarrow, fastparquet and duckdb. Install them and run the script again." >&2
     exit 1
   fi
-  micromamba create -qy -p "$scratch/duckdb" -c conda-forge duckdb-cli=1.5 >/dev/null
-  MOLDTAPE_DUCKDB=$scratch/duckdb/bin/duckdb
+  micromamba create -qy --no-pyc -p "$scratch/readers" -c conda-forge python=3.12 pandas=3.0 \
+    pyarrow-core=25.0 libparquet=25.0 fastparquet=2025.12 python-duckdb=1.5 >/dev/null
+  MOLDTAPE_PYTHON=$scratch/readers/bin/python
 }
 
 # build_s3_server exports MOLDTAPE_VERSITYGW, the S3 server of the long tests. They

@@ -1,31 +1,32 @@
-// Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0
-// and IEX DEEP, and checks them as they are built.
+// Package book builds order books from the messages of Nasdaq TotalView-ITCH 5.0,
+// IEX DEEP and IEX TOPS, and checks them as they are built.
 //
-// A book is degraded if it may differ from the venue's. Neither protocol repeats
-// its state during the day, and a lost message may have belonged to any symbol.
-// So a hole degrades every book until the next start of a day. All books begin
-// degraded, until the venue announces that start.
+// A book is degraded if it may differ from the venue's. A lost message may have belonged
+// to any symbol, and only TOPS repeats its state during the day. So a hole degrades every
+// book until the next start of a day. All books begin degraded, until the venue announces
+// that start.
 //
-// The package is pure. A Books value has one owner. Several owners can share the
-// work: each applies all messages to the shard of symbols that it keeps.
+// A message is applied in two steps. Books finds its book, and does all that concerns
+// other books. Then the lane of that book changes it. Lanes can run on several cores.
+//
+// The package is pure. A Books value has one owner. It may keep only a shard of the symbols.
 package book
 
 import (
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // These limits bound the memory for any input. A real day stays far below them.
 // An excess degrades the books that it affects.
 const (
-	maxBooks  = 1 << 16
+	MaxBooks  = 1 << 16
 	maxLevels = 1 << 16 // of one side
-	maxOrders = 1 << 24 // of all books; in DEEP, levels count as orders
+	maxOrders = 1 << 24 // of all books; in DEEP, levels and pending changes count as orders
 	maxEvent  = 1 << 10 // changes in one DEEP event
 
 	maxPrice Price = 1e15 // Dollars is exact up to here.
@@ -41,6 +42,7 @@ type Protocol string
 const (
 	ITCH Protocol = "ITCH 5.0"
 	DEEP Protocol = "DEEP"
+	TOPS Protocol = "TOPS" // Its books have only the best level.
 )
 
 // Status says whether a book can be trusted.
@@ -84,10 +86,12 @@ type Book struct {
 	Time   moldcast.Stamp // of that message
 	Fault  string         // the first reason why the book is degraded, or ""
 	Trades []Trade        // the last RecentTrades, oldest first
+	Index  int            // counts the books from 0, in the order in which they have appeared
 
-	halted  bool
-	orders  map[uint64]order // ITCH
-	pending []Change         // DEEP: the changes of an event that is not complete
+	halts                      halts
+	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
+	orders                     orders       // ITCH
+	pending                    []Change     // DEEP: the changes of an event that is not complete
 }
 
 // Status returns the worst status that applies.
@@ -95,7 +99,7 @@ func (b *Book) Status() Status {
 	switch {
 	case b.Fault != "":
 		return Degraded
-	case b.halted:
+	case b.halts != 0:
 		return Halted
 	case b.crossed():
 		return Crossed
@@ -109,8 +113,9 @@ type Change struct {
 	Level
 }
 
-// Event is the effect of one message. It is valid until the next call of Apply or Lose.
+// Event is the effect of one message. It is valid until the next message or hole.
 type Event struct {
+	Message *Message // set if Book is
 	Book    *Book    // that has changed or has a trade; or nil
 	Changes []Change // of its levels
 	Trade   *Trade   // or nil
@@ -129,28 +134,37 @@ type Checks struct {
 // Config describes a feed and a shard.
 type Config struct {
 	Protocol Protocol
-	Midnight moldcast.Stamp           // ITCH times count from here.
+	Calendar itch.Calendar            // gives dates to the times of ITCH
+	Workers  int                      // the number of cores for Flush and Save
 	Keep     func(symbol string) bool // selects the shard; nil keeps all symbols
 }
 
 // Books holds the books of one shard.
 type Books struct {
 	Checks Checks
-	Clock  moldcast.Stamp // the latest time of all messages so far
-	Before func(*Book)    // is called with each new book, and before a book may change
+	Before func(*Book) // is called with each new book, and before a change of a book is applied or queued
+
+	// Flush calls Watch just after a message is applied, for several lanes at once. The position
+	// counts the messages of that Flush from 0. At its end, it calls Flushed with their number.
+	Watch   func(e *Event, position int)
+	Flushed func(messages int)
 
 	cfg      Config
+	sizes    *[256]int // of each type of message
 	bySymbol map[string]*Book
+	all      []*Book
 	listings []listing       // ITCH: by stock locate
-	byStock  map[stock]*Book // DEEP: nil for the symbols of other shards
-	fault    string          // of every book, also of those that appear later
+	byStock  map[stock]*Book // IEX: nil for the symbols of other shards
+	day      day
 	orders   int
 
+	lanes [lanes]lane
+	queue []queued
+
 	// These describe the current message.
-	seq    moldcast.Seq
-	time   moldcast.Stamp
-	event  Event
-	before quote
+	seq        moldcast.Seq
+	allChanged bool
+	event      Event
 }
 
 // stock is a symbol as the venues send it, padded with spaces.
@@ -166,79 +180,56 @@ func (s stock) String() string {
 	return strings.TrimRight(string(s[:]), " ")
 }
 
-type quote struct {
-	bid, ask Level
-	status   Status
-}
-
-func (b *Book) quote() quote { return quote{b.Best(Bid), b.Best(Ask), b.Status()} }
-
 // New returns books that are degraded until a message starts the day.
 func New(cfg Config) *Books {
-	return &Books{
+	bs := &Books{
+		Before: func(*Book) {}, Watch: func(*Event, int) {}, Flushed: func(int) {},
 		cfg: cfg, bySymbol: map[string]*Book{}, byStock: map[stock]*Book{},
-		fault: "the recording does not include the start of the day", Before: func(*Book) {},
+		sizes: map[Protocol]*[256]int{ITCH: &itchSizes, DEEP: &deepSizes, TOPS: &topsSizes}[cfg.Protocol],
+		day:   day{fault: "the recording does not include the start of the day"},
 	}
+	for i := range bs.lanes {
+		bs.lanes[i].books = bs
+	}
+	return bs
 }
 
 // Book returns the book of a symbol, or nil if no message has named it.
-func (bs *Books) Book(symbol string) *Book { return bs.bySymbol[symbol] }
+func (bs *Books) Book(symbol string) *Book {
+	bs.Flush()
+	return bs.bySymbol[symbol]
+}
 
 // All returns the books, sorted by symbol.
 func (bs *Books) All() []*Book {
-	return slices.SortedFunc(maps.Values(bs.bySymbol), func(a, b *Book) int { return strings.Compare(a.Symbol, b.Symbol) })
+	bs.Flush()
+	slices.SortFunc(bs.all, func(a, b *Book) int { return strings.Compare(a.Symbol, b.Symbol) })
+	return slices.Clone(bs.all)
 }
 
-// TimeOf returns the venue's time of a message, or Clock if it has no valid one.
-// In DEEP, the times of different symbols can be out of order.
-func (bs *Books) TimeOf(msg []byte) moldcast.Stamp {
-	if t, ok := bs.timeOf(msg); ok {
-		return t
-	}
-	return bs.Clock
-}
-
-func (bs *Books) timeOf(msg []byte) (moldcast.Stamp, bool) {
-	if bs.cfg.Protocol == DEEP {
-		return deepTime(msg)
-	}
-	sinceMidnight, ok := itchTime(msg)
-	return bs.cfg.Midnight + moldcast.Stamp(sinceMidnight), ok
-}
-
-// Apply applies a message. Messages must come in the order of their sequences,
-// with a call of Lose for each hole. Any bytes are safe.
-func (bs *Books) Apply(seq moldcast.Seq, msg []byte) *Event {
-	bs.seq = seq
-	bs.event = Event{Changes: bs.event.Changes[:0]}
-	sizes, apply := &itchSizes, (*Books).applyITCH
-	if bs.cfg.Protocol == DEEP {
-		sizes, apply = &deepSizes, (*Books).applyDEEP
-	}
-	switch t, valid := bs.timeOf(msg); {
-	case valid:
-		bs.time = t
-		bs.Clock = max(bs.Clock, t)
-		apply(bs, msg)
-	case len(msg) > 0 && sizes[msg[0]] == 0:
+// route applies what a message means for all books. It returns the book that is left to change, or nil.
+func (bs *Books) route(m *Message) (b *Book) {
+	bs.seq = m.Seq
+	bs.allChanged = false
+	switch {
+	case m.unknown:
 		bs.Checks.UnknownTypes++
-	default:
+	case m.Time == 0:
 		bs.malformed()
+	case bs.cfg.Protocol == ITCH:
+		b = bs.routeITCH(m)
+	default:
+		b = bs.routeIEX(m)
 	}
-	if b := bs.event.Book; b != nil {
-		after := b.quote()
-		bs.event.Quote = after != bs.before
-		if after.status == Crossed && bs.before.status != Crossed {
-			bs.Checks.Crossed++
-		}
+	if b != nil {
+		bs.Before(b)
 	}
-	return &bs.event
+	return b
 }
 
-// Lose reports messages that are missing.
-func (bs *Books) Lose(h moldcast.Hole) *Event {
-	bs.event = Event{Changes: bs.event.Changes[:0]}
-	bs.degradeAll("the messages %v are missing (%s)", h.Range, h.Reason)
+// sharedEvent returns the event of a message without a book, or of a hole.
+func (bs *Books) sharedEvent() *Event {
+	bs.event = Event{All: bs.allChanged}
 	return &bs.event
 }
 
@@ -247,90 +238,13 @@ func (bs *Books) open(symbol string) *Book {
 	b := bs.bySymbol[symbol]
 	switch {
 	case b != nil || bs.cfg.Keep != nil && !bs.cfg.Keep(symbol):
-	case len(bs.bySymbol) == maxBooks:
-		bs.degradeAll("the feed has more than %d symbols", maxBooks)
+	case len(bs.bySymbol) == MaxBooks:
+		bs.degradeAll("the feed has more than %d symbols", MaxBooks)
 	default:
-		b = &Book{Symbol: symbol, Fault: bs.fault, orders: map[uint64]order{}}
+		b = &Book{Symbol: symbol, Index: len(bs.all), Fault: bs.day.fault, halts: bs.day.halts}
+		bs.all = append(bs.all, b)
 		bs.bySymbol[symbol] = b
 		bs.Before(b)
 	}
 	return b
-}
-
-// touch makes b the book of the current message. It must precede every change of b.
-func (bs *Books) touch(b *Book) {
-	bs.Before(b)
-	bs.event.Book = b
-	bs.before = b.quote()
-	b.Seq, b.Time = bs.seq, bs.time
-}
-
-// setLevel reports whether the book had room for the change.
-func (bs *Books) setLevel(b *Book, c Change) bool {
-	if !b.Set(c.Side, c.Level) {
-		bs.degrade(b, "exceeds the limit of price levels")
-		return false
-	}
-	bs.event.Changes = append(bs.event.Changes, c)
-	return true
-}
-
-func (bs *Books) trade(b *Book, t Trade) {
-	t.Symbol = b.Symbol
-	t.Seq = bs.seq
-	t.Time = bs.time.Time().UTC()
-	if len(b.Trades) == RecentTrades {
-		b.Trades = slices.Delete(b.Trades, 0, 1)
-	}
-	b.Trades = append(b.Trades, t)
-	bs.event.Trade = &b.Trades[len(b.Trades)-1]
-}
-
-// degrade blames the current message.
-func (bs *Books) degrade(b *Book, problem string) {
-	if b.Fault == "" {
-		b.Fault = fmt.Sprintf("message %d %s", bs.seq, problem)
-	}
-}
-
-func (bs *Books) degradeAll(format string, args ...any) {
-	if bs.fault != "" {
-		return
-	}
-	bs.fault = fmt.Sprintf(format, args...)
-	bs.event.All = true
-	for _, b := range bs.All() {
-		bs.Before(b)
-		if b.Fault == "" {
-			b.Fault = bs.fault
-		}
-	}
-}
-
-// malformed degrades all books, because no field of the message can be trusted.
-func (bs *Books) malformed() {
-	bs.Checks.Malformed++
-	bs.degradeAll("message %d is not valid %s", bs.seq, bs.cfg.Protocol)
-}
-
-// systemEvent makes books whole at the start of a day. Both protocols have the same
-// codes: O is the first message, and the venue accepts no order before S.
-func (bs *Books) systemEvent(code byte) {
-	if code != 'O' && code != 'S' {
-		return
-	}
-	if code == 'O' {
-		clear(bs.listings)
-		bs.orders = 0
-	}
-	bs.fault = ""
-	bs.event.All = true
-	for _, b := range bs.All() {
-		bs.Before(b)
-		if code == 'O' {
-			*b = Book{Symbol: b.Symbol, Seq: bs.seq, Time: bs.time, orders: map[uint64]order{}}
-		} else if b.Len() == 0 {
-			b.Fault = ""
-		}
-	}
 }

@@ -2,8 +2,11 @@ package book_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -47,12 +50,16 @@ func checkInvariants(t *testing.T, s stream, cut int) {
 	wantBooks(t, "the shards after a Load", inShards(t, s, saved, cut), whole.All())
 }
 
-// inShards loads two shards, applies the messages from first on, and returns all books.
+// inShards loads two shards, queues the messages from first on, and returns all books.
 func inShards(t *testing.T, s stream, saved []byte, first int) (all []*book.Book) {
 	for _, low := range []bool{true, false} {
 		shard := load(t, s.config(func(symbol string) bool { return symbol < "B" == low }), saved)
 		for i := first; i < len(s.messages); i++ {
-			s.apply(shard, i)
+			if s.messages[i] == nil {
+				s.apply(shard, i)
+			} else {
+				shard.Queue(decode(shard, moldcast.Seq(i+1), s.messages[i]), false)
+			}
 		}
 		all = append(all, shard.All()...)
 	}
@@ -123,15 +130,18 @@ func (f follower) follow(books *book.Books, e *book.Event) error {
 }
 
 // randomStream has so few symbols, orders and prices that all checks fail now and then.
-func randomStream(rng *rand.Rand, deep bool) stream {
+func randomStream(rng *rand.Rand, protocol book.Protocol) stream {
 	common := []string{
 		"add @ # B #00 #", "add @ # S #00 #", "add @ # B #00 #", "add @ # S #00 #", "delete @ #", "cancel @ # #00",
 		"replace @ # # #00 #", "execute @ # #00 #", "execute @ # #00 # # Y", "execute @ # #00 # # N", "break @ #",
 	}
-	rare := []string{"directory @ 6#", "add @ # ? #00 #", "add @ # B 0 #"}
-	if deep {
+	rare := []string{"directory @ 6#", "add @ # ? #00 #", "add @ # B 0 #", "breaker 1", "operational @ H Q", "operational @ T Q"}
+	if protocol != book.ITCH {
 		common = []string{"bid @ #00 #", "ask @ #00 #", "bid @ 0 #", "ask @ 0 #", "bid @ #00 # more", "ask @ 0 # more"}
-		rare = []string{"bid @ #00 -#", "break @ #00 # #"}
+		rare = []string{"bid @ #00 -#", "break @ #00 # #", "operational @ O", "operational @ N"}
+	}
+	if protocol == book.TOPS {
+		common = []string{"quote @ #00 # # #00", "quote @ 0 # # #00", "quote @ 0 0 0 0 halted"}
 	}
 	common = append(common, "trade @ #00 # #", "cross @ #00 # #", "status @ T")
 	rare = append(rare, "system O", "system S", "status @ H", "hole", "hex 41", "hex 7a")
@@ -151,13 +161,13 @@ func randomStream(rng *rand.Rand, deep bool) stream {
 			return c
 		}, from[rng.IntN(len(from))]))
 	}
-	return encodeAll(deep, lines)
+	return encodeAll(protocol, lines)
 }
 
 func TestEventsShardsAndSavedBooksAgreeWithTheWhole(t *testing.T) {
 	for i := range testenv.Size(400, 30) {
 		rng := testenv.Rand(uint64(i), 20)
-		s := randomStream(rng, i%2 == 1)
+		s := randomStream(rng, protocols[i%3])
 		checkInvariants(t, s, rng.IntN(len(s.messages)+1))
 	}
 }
@@ -165,15 +175,15 @@ func TestEventsShardsAndSavedBooksAgreeWithTheWhole(t *testing.T) {
 // In the input, each message follows its length in one byte. The length 255 is a hole.
 func FuzzApply(f *testing.F) {
 	for i := range 4 {
-		s := randomStream(rand.New(rand.NewPCG(uint64(i), 1)), i%2 == 1)
+		s := randomStream(rand.New(rand.NewPCG(uint64(i), 1)), protocols[i%3])
 		var data []byte
 		for _, m := range s.messages[:20] {
 			data = append(append(data, byte(len(m))), m...)
 		}
-		f.Add(s.deep, uint8(5*i), data)
+		f.Add(uint8(i), uint8(5*i), data)
 	}
-	f.Fuzz(func(t *testing.T, deep bool, cut uint8, data []byte) {
-		s := stream{deep: deep}
+	f.Fuzz(func(t *testing.T, protocol, cut uint8, data []byte) {
+		s := stream{protocol: protocols[protocol%3]}
 		for len(data) > 0 && len(s.messages) < 256 {
 			var m []byte
 			if n := int(data[0]); n != 255 {
@@ -186,20 +196,20 @@ func FuzzApply(f *testing.F) {
 }
 
 func FuzzLoad(f *testing.F) {
-	streams := map[bool]stream{}
-	for _, deep := range []bool{false, true} {
-		s := randomStream(rand.New(rand.NewPCG(1, 2)), deep)
+	streams := map[uint8]stream{}
+	for protocol := range uint8(3) {
+		s := randomStream(rand.New(rand.NewPCG(1, 2)), protocols[protocol])
 		books := book.New(s.config(nil))
 		for i := range s.messages {
 			s.apply(books, i)
 		}
 		saved := books.Save()
-		f.Add(deep, saved)
-		f.Add(deep, saved[:len(saved)-1])
-		streams[deep] = s
+		f.Add(protocol, saved)
+		f.Add(protocol, saved[:len(saved)-1])
+		streams[protocol%3] = s
 	}
-	f.Fuzz(func(t *testing.T, deep bool, saved []byte) {
-		s := streams[deep]
+	f.Fuzz(func(t *testing.T, protocol uint8, saved []byte) {
+		s := streams[protocol%3]
 		books, err := book.Load(s.config(nil), saved)
 		if err != nil {
 			return
@@ -214,10 +224,10 @@ func FuzzLoad(f *testing.F) {
 func TestGeneratedDayPassesAllChecks(t *testing.T) {
 	for _, day := range []itch.Day{{}, {Symbols: 1, Orders: 2}, {Symbols: 8000, Orders: 2_000_000}} {
 		day.Messages, day.Seed = testenv.Size(150_000, 15_000), testenv.Seed()
-		books, g := book.New(book.Config{Protocol: book.ITCH}), day.Generator()
+		books, g := book.New(stream{protocol: book.ITCH}.config(nil)), day.Generator()
 		for seq := range moldcast.Seq(day.Messages) {
 			m, _ := g.Next()
-			books.Apply(seq+1, m)
+			books.Apply(decode(books, seq+1, m))
 		}
 		if books.Checks != (book.Checks{}) || len(books.All()) == 0 {
 			t.Errorf("%+v: %+v, %d books", day, books.Checks, len(books.All()))
@@ -240,13 +250,95 @@ func TestExcessOfALimitDegradesTheBook(t *testing.T) {
 		event = append(event, "bid A 100 1 more")
 	}
 	for want, lines := range map[string][]string{"limit of price levels": levels, "limit of changes": event} {
-		s := encodeAll(true, slices.Concat([]string{"system O", "bid B 100 1"}, lines))
+		s := encodeAll(book.DEEP, slices.Concat([]string{"system O", "bid B 100 1"}, lines))
 		books := book.New(s.config(nil))
 		for i := range s.messages {
 			s.apply(books, i)
 		}
 		if a, b := books.Book("A"), books.Book("B"); !strings.Contains(a.Fault, want) || a.Len() > 1<<16 || b.Fault != "" {
 			t.Errorf("%s: A has %d levels and the fault %q; B has %q", want, a.Len(), a.Fault, b.Fault)
+		}
+	}
+}
+
+func TestLevelsEqualAMap(t *testing.T) {
+	rng := testenv.Rand(20, 2)
+	for _, side := range []book.Side{book.Bid, book.Ask} {
+		var levels book.Levels
+		sizes := map[book.Price]uint64{}
+		for round := range 40 {
+			first := rng.IntN(1500)
+			for _, i := range rng.Perm(rng.IntN(1000)) {
+				level := book.Level{Price: book.Price(first + i), Size: rng.Uint64N(9) * uint64(round%2)}
+				levels.Set(side, level)
+				sizes[level.Price] = level.Size
+			}
+			var want []book.Level
+			for _, price := range slices.Sorted(maps.Keys(sizes)) {
+				if sizes[price] > 0 {
+					want = append(want, book.Level{Price: price, Size: sizes[price]})
+				}
+			}
+			if side == book.Bid {
+				slices.Reverse(want)
+			}
+			if !slices.Equal(levels.Top(side, 0), want) || len(want) > 0 && levels.Best(side) != want[0] || levels.Bytes() < 16*len(want) {
+				t.Fatalf("round %d: got %v, want %v", round, levels.Top(side, 0), want)
+			}
+		}
+	}
+}
+
+// Each new price is the worst of its side. With quadratic time, this test would take minutes.
+func TestHostileOrdersTakeMemoryOnlyWhileTheyAreOpen(t *testing.T) {
+	testenv.LongOnly(t)
+	const orders = 200_000
+	heap := func() int64 {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	add, remove := words{"add", "A", "0", "S", "1", "0"}.itch(2), words{"delete", "A", "0"}.itch(2)
+	for _, step := range []uint64{1, 1 << 20, 1 << 46, 1<<32 + 1, 1<<64 - 1, 0xf1de83e19937733d} {
+		s := encodeAll(book.ITCH, []string{"system O"})
+		books := book.New(s.config(nil))
+		s.apply(books, 0)
+		before := heap()
+		for i := range uint64(orders) {
+			binary.BigEndian.PutUint64(add[11:], i*step)
+			binary.BigEndian.PutUint32(add[32:], uint32(i<<16))
+			books.Apply(decode(books, 2, add))
+		}
+		open := heap() - before
+		for i := range uint64(orders) {
+			binary.BigEndian.PutUint64(remove[11:], i*step)
+			books.Apply(decode(books, 3, remove))
+		}
+		left := heap() - before
+		if b := books.Book("A"); b.Status() != book.OK || b.Len() > 0 || open > 100*orders || left > orders {
+			t.Errorf("step %#x: %q, %d levels, %d bytes while open, %d afterwards", step, b.Fault, b.Len(), open, left)
+		}
+	}
+}
+
+// The scripts cover the types that are left out here.
+func TestNoOtherTypeChangesAStatus(t *testing.T) {
+	for protocol, types := range map[book.Protocol]string{book.ITCH: "RYLVKJINO", book.DEEP: "DIPEXA", book.TOPS: "DIPXA"} {
+		for state, want := range map[string]book.Status{"T": book.OK, "H": book.Halted} {
+			s := encodeAll(protocol, []string{"system O", "status A " + state})
+			for _, code := range []byte(types) {
+				for _, filler := range []byte("HTNO") {
+					s.messages = append(s.messages, slices.Concat([]byte{code}, s.messages[1][1:19], bytes.Repeat([]byte{filler}, 70)))
+				}
+			}
+			books := book.New(s.config(nil))
+			for i, m := range s.messages {
+				s.apply(books, i)
+				if i > 0 && books.Book("A").Status() != want || books.Checks != (book.Checks{}) {
+					t.Fatalf("%s, type %c: %s, %+v", protocol, m[0], books.Book("A").Status(), books.Checks)
+				}
+			}
 		}
 	}
 }

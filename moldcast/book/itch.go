@@ -17,7 +17,7 @@ var itchSizes = [256]int{
 }
 
 // itchStockAt is the offset of the symbol in the messages that name one for a book.
-var itchStockAt = [256]int{'R': 11, 'H': 11, 'A': 24, 'F': 24, 'P': 24, 'Q': 19}
+var itchStockAt = [256]int{'R': 11, 'H': 11, 'h': 11, 'A': 24, 'F': 24, 'P': 24, 'Q': 19}
 
 var be = binary.BigEndian
 
@@ -32,32 +32,40 @@ func itchTime(msg []byte) (time.Duration, bool) {
 	return t, ok && itchSizes[msg[0]] > 0 && len(msg) >= itchSizes[msg[0]]
 }
 
-type order struct {
-	price, shares uint32
-	side          Side
-}
-
 // listing is what a stock locate stands for. It is zero until a message names the symbol.
 type listing struct {
 	stock stock
 	book  *Book // nil for the symbols of other shards
 }
 
-func (bs *Books) applyITCH(m []byte) {
-	switch m[0] {
+// routeITCH ignores the types that neither change an order nor stop trading: Y, L, V, I, N and O.
+// K and J describe an auction, whose halt has its own message H.
+func (bs *Books) routeITCH(msg *Message) *Book {
+	switch m := msg.data[:]; m[0] {
 	case 'S':
-		bs.systemEvent(m[11])
+		bs.systemEvent(msg, m[11])
+	case 'W': // A market-wide circuit breaker is breached.
+		bs.haltMarket()
 	case 'R': // Stock Directory
 		bs.locate(m)
-	case 'H', 'A', 'F', 'E', 'C', 'X', 'D', 'U', 'P', 'Q', 'B':
-		// Every shard must see an invalid side, not only the one that keeps the symbol.
-		if (m[0] == 'A' || m[0] == 'F') && m[19] != 'B' && m[19] != 'S' {
-			bs.malformed()
-		} else if b := bs.locate(m); b != nil {
-			bs.touch(b)
-			bs.changeITCH(b, m)
+	case 'H':
+		if m[19] == 'T' {
+			bs.day.released |= tradingHalt
 		}
+		return bs.locate(m)
+	case 'h': // A halt on BX or PSX does not stop Nasdaq.
+		if m[19] != 'B' && m[19] != 'X' {
+			return bs.locate(m)
+		}
+	case 'A', 'F':
+		if m[19] == 'B' || m[19] == 'S' {
+			return bs.locate(m)
+		}
+		bs.malformed()
+	case 'E', 'C', 'X', 'D', 'U', 'P', 'Q', 'B':
+		return bs.locate(m)
 	}
+	return nil
 }
 
 // listing grows the table on demand. A full one would take most of the time of a short look.
@@ -87,85 +95,98 @@ func (bs *Books) locate(m []byte) *Book {
 	return l.book
 }
 
-func (bs *Books) changeITCH(b *Book, m []byte) {
-	ref := be.Uint64(m[11:]) // the order, in most types
+// itchOrder returns the reference of the order, in most types.
+func itchOrder(m []byte) uint64 { return be.Uint64(m[11:]) }
+
+func (l *lane) changeITCH(b *Book, m []byte) {
+	l.touch(b)
+	ref := itchOrder(m)
 	switch m[0] {
 	case 'H': // Stock Trading Action
-		b.halted = m[19] != 'T'
+		b.setHalt(tradingHalt, m[19] != 'T')
+	case 'h': // Operational Halt
+		b.setHalt(operationalHalt, m[20] != 'T')
 	case 'A', 'F': // Add Order
-		o := order{price: be.Uint32(m[32:]), shares: be.Uint32(m[20:])}
+		o := order{ref: ref, price: be.Uint32(m[32:]), shares: be.Uint32(m[20:])}
 		if m[19] == 'S' {
 			o.side = Ask
 		}
-		bs.add(b, ref, o)
+		l.add(b, o)
 	case 'E', 'C': // Order Executed; C has its own price
-		shares := be.Uint32(m[19:])
-		o, _ := bs.reduce(b, ref, shares)
+		shares := int64(be.Uint32(m[19:]))
+		o, _ := l.reduce(b, ref, shares)
 		if m[0] == 'C' {
 			o.price = be.Uint32(m[32:])
 		}
 		// The shares of an execution that is not printable are part of a later Cross Trade.
 		if m[0] == 'E' || m[31] == 'Y' {
-			bs.trade(b, Trade{Price: Price(o.price), Size: uint64(shares), ID: be.Uint64(m[23:]), Kind: Regular})
+			l.trade(b, Trade{Price: Price(o.price), Size: uint64(shares), ID: be.Uint64(m[23:]), Kind: Regular})
 		}
 	case 'X': // Order Cancel
-		bs.reduce(b, ref, be.Uint32(m[19:]))
+		l.reduce(b, ref, int64(be.Uint32(m[19:])))
 	case 'D': // Order Delete
-		bs.reduce(b, ref, b.orders[ref].shares)
+		l.reduce(b, ref, allShares)
 	case 'U': // Order Replace. Only the old order has the side.
-		if old, known := bs.reduce(b, ref, b.orders[ref].shares); known {
-			bs.add(b, be.Uint64(m[19:]), order{price: be.Uint32(m[31:]), shares: be.Uint32(m[27:]), side: old.side})
+		if old, known := l.reduce(b, ref, allShares); known {
+			l.add(b, order{ref: be.Uint64(m[19:]), price: be.Uint32(m[31:]), shares: be.Uint32(m[27:]), side: old.side})
 		}
 	case 'P': // Trade
-		bs.trade(b, Trade{Price: Price(be.Uint32(m[32:])), Size: uint64(be.Uint32(m[20:])), ID: be.Uint64(m[36:]), Kind: Hidden})
+		l.trade(b, Trade{Price: Price(be.Uint32(m[32:])), Size: uint64(be.Uint32(m[20:])), ID: be.Uint64(m[36:]), Kind: Hidden})
 	case 'Q': // Cross Trade. It has no shares if the auction matched nothing.
 		if shares := be.Uint64(m[11:]); shares > 0 {
-			bs.trade(b, Trade{Price: Price(be.Uint32(m[27:])), Size: shares, ID: be.Uint64(m[31:]), Kind: Auction})
+			l.trade(b, Trade{Price: Price(be.Uint32(m[27:])), Size: shares, ID: be.Uint64(m[31:]), Kind: Auction})
 		}
 	case 'B': // Broken Trade
-		bs.trade(b, Trade{ID: be.Uint64(m[11:]), Kind: Broken})
+		l.trade(b, Trade{ID: be.Uint64(m[11:]), Kind: Broken})
 	}
 }
 
-func (bs *Books) add(b *Book, ref uint64, o order) {
-	price := Price(o.price)
-	switch _, open := b.orders[ref]; {
-	case open:
-		bs.badOrder(b, "adds an order that is open already")
+func (l *lane) add(b *Book, o order) {
+	switch slot := b.orders.find(o.ref); {
+	case b.orders.slots[slot].shares > 0:
+		l.badOrder(b, "adds an order that is open already")
 	case o.shares == 0:
-		bs.badOrder(b, "adds an order without shares")
-	case bs.orders >= maxOrders:
-		bs.degrade(b, "exceeds the limit of open orders")
-	case bs.setLevel(b, Change{o.side, Level{price, b.size(o.side, price) + uint64(o.shares)}}):
-		b.orders[ref] = o
-		bs.orders++
+		l.badOrder(b, "adds an order without shares")
+	case l.isFull():
+		b.degrade("exceeds the limit of open orders")
+	case l.addToLevel(b, o, int64(o.shares)):
+		b.orders.insert(slot, o)
+		l.orders++
 	}
 }
 
-// reduce takes shares from an order, and returns the rest of it.
-func (bs *Books) reduce(b *Book, ref uint64, shares uint32) (o order, known bool) {
-	o, known = b.orders[ref]
-	if !known {
-		bs.badOrder(b, "refers to an unknown order")
+const allShares = -1
+
+// reduce takes some or allShares from an order, and returns the order as it was.
+func (l *lane) reduce(b *Book, ref uint64, shares int64) (o order, known bool) {
+	slot := b.orders.find(ref)
+	o = b.orders.slots[slot]
+	open := int64(o.shares)
+	if open == 0 {
+		l.badOrder(b, "refers to an unknown order")
 		return o, false
 	}
-	if shares > o.shares {
-		bs.badOrder(b, "takes more shares than its order has")
-		shares = o.shares
+	if shares > open {
+		l.badOrder(b, "takes more shares than its order has")
 	}
-	price := Price(o.price)
-	bs.setLevel(b, Change{o.side, Level{price, b.size(o.side, price) - uint64(shares)}})
-	o.shares -= shares
-	if o.shares > 0 {
-		b.orders[ref] = o
+	if shares == allShares || shares >= open {
+		shares = open
+		b.orders.remove(slot)
+		l.orders--
 	} else {
-		delete(b.orders, ref)
-		bs.orders--
+		b.orders.slots[slot].shares -= uint32(shares)
 	}
+	l.addToLevel(b, o, -shares)
 	return o, true
 }
 
-func (bs *Books) badOrder(b *Book, problem string) {
-	bs.Checks.BadOrders++
-	bs.degrade(b, problem)
+// addToLevel reports whether the book had room for the level of an order.
+func (l *lane) addToLevel(b *Book, o order, shares int64) bool {
+	at := b.find(o.side, Price(o.price))
+	return l.setLevel(b, at, Change{o.side, Level{Price(o.price), at.size + uint64(shares)}})
+}
+
+func (l *lane) badOrder(b *Book, problem string) {
+	l.checks.BadOrders++
+	b.degrade(problem)
 }

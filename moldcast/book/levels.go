@@ -1,14 +1,14 @@
 package book
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 	"strconv"
 )
 
-// Price is in 1/10,000 of a dollar, as in both protocols. In JSON it is a number of dollars.
+// Price is in 1/10,000 of a dollar, as in all protocols. In JSON it is a number of dollars.
 type Price int64
 
 // Dollars returns the nearest float64. Its shortest decimal form is the exact price.
@@ -49,72 +49,147 @@ type Level struct {
 
 // Levels holds both sides of a book. The zero value is empty.
 type Levels struct {
-	// The best price is last, because most changes are near it and then move few levels.
-	sides [2][]Level
+	sides [2]ladder
 }
 
-func (l *Levels) find(side Side, p Price) (i int, found bool) {
-	return slices.BinarySearchFunc(l.sides[side], p, func(level Level, p Price) int {
-		if side == Ask {
-			return cmp.Compare(p, level.Price)
-		}
-		return cmp.Compare(level.Price, p)
-	})
+// A ladder holds the levels of a side in short runs, so that no change moves many.
+// The best price is last, because most changes are near it.
+type ladder struct {
+	top   []Level   // the last run; empty only if the side is
+	deep  [][]Level // the runs before it
+	count int32
+	room  int32 // the capacity of all runs
 }
 
-func (l *Levels) size(side Side, p Price) uint64 {
-	if i, found := l.find(side, p); found {
-		return l.sides[side][i].Size
+const maxRun = 256
+
+// A place is where a price is, or where it belongs.
+type place struct {
+	run, index int
+	size       uint64 // 0 if the price has no level
+}
+
+func (d *ladder) run(i int) *[]Level {
+	if i == len(d.deep) {
+		return &d.top
 	}
-	return 0
+	return &d.deep[i]
+}
+
+func (l *Levels) find(side Side, p Price) place {
+	const near = 8
+	d := &l.sides[side]
+	sign := 1 - 2*Price(side)
+	isWorse := func(level Level) bool { return sign*level.Price < sign*p }
+	at := place{run: len(d.deep), index: len(d.top)}
+	levels := d.top
+	for at.index > 0 && !isWorse(levels[at.index-1]) && len(levels)-at.index < near {
+		at.index--
+	}
+	if at.index == 0 || len(levels)-at.index == near {
+		at.run = sort.Search(len(d.deep), func(i int) bool { return !isWorse(d.deep[i][len(d.deep[i])-1]) })
+		levels = *d.run(at.run)
+		at.index = sort.Search(len(levels), func(i int) bool { return !isWorse(levels[i]) })
+	}
+	if at.index < len(levels) && levels[at.index].Price == p {
+		at.size = levels[at.index].Size
+	}
+	return at
 }
 
 // Set replaces a level, or removes it if its size is 0. It returns false and
 // changes nothing if the side would have more than 65,536 levels.
 func (l *Levels) Set(side Side, level Level) bool {
-	switch i, found := l.find(side, level.Price); {
+	return l.sides[side].set(l.find(side, level.Price), level)
+}
+
+func (d *ladder) set(at place, level Level) bool {
+	switch found := at.size > 0; {
 	case found && level.Size == 0:
-		l.sides[side] = slices.Delete(l.sides[side], i, i+1)
+		d.remove(at)
 	case found:
-		l.sides[side][i] = level
+		(*d.run(at.run))[at.index] = level
 	case level.Size == 0:
-	case len(l.sides[side]) == maxLevels:
+	case d.count == maxLevels:
 		return false
 	default:
-		l.sides[side] = slices.Insert(l.sides[side], i, level)
+		d.insert(at, level)
 	}
 	return true
 }
 
-// Best returns the highest bid or the lowest offer. It is zero if the side is empty.
-func (l *Levels) Best(side Side) Level { return l.At(side, 0) }
+func (d *ladder) insert(at place, level Level) {
+	d.count++
+	levels := slices.Insert(*d.run(at.run), at.index, level)
+	if len(levels) == maxRun {
+		d.deep = slices.Insert(d.deep, at.run, nil)
+		d.replace(at.run, slices.Clone(levels[:maxRun/2]))
+		levels = slices.Delete(levels, 0, maxRun/2)
+		at.run++
+	}
+	d.replace(at.run, levels)
+}
 
-// At returns the level that has i better ones, or zero.
-func (l *Levels) At(side Side, i int) Level {
-	if levels := l.sides[side]; i < len(levels) {
-		return levels[len(levels)-1-i]
+func (d *ladder) remove(at place) {
+	d.count--
+	levels := slices.Delete(*d.run(at.run), at.index, at.index+1)
+	if len(levels) > 0 || len(d.deep) == 0 {
+		d.replace(at.run, shrunk(levels))
+		return
+	}
+	d.replace(at.run, nil)
+	if at.run == len(d.deep) {
+		at.run--
+		d.top = d.deep[at.run]
+	}
+	d.deep = shrunk(slices.Delete(d.deep, at.run, at.run+1))
+}
+
+func (d *ladder) replace(run int, levels []Level) {
+	old := d.run(run)
+	d.room += int32(cap(levels) - cap(*old))
+	*old = levels
+}
+
+// shrunk returns the memory of a slice that is mostly unused.
+func shrunk[T any](s []T) []T {
+	if cap(s) > 4*(len(s)+1) {
+		return slices.Clone(s)
+	}
+	return s
+}
+
+// Best returns the highest bid or the lowest offer. It is zero if the side is empty.
+func (l *Levels) Best(side Side) Level {
+	if top := l.sides[side].top; len(top) > 0 {
+		return top[len(top)-1]
 	}
 	return Level{}
 }
 
 // Top returns a copy of the best n levels of a side, best first. With 0 it returns all.
 func (l *Levels) Top(side Side, n int) []Level {
-	levels := l.sides[side]
-	if n > 0 {
-		levels = levels[max(0, len(levels)-n):]
+	d := &l.sides[side]
+	if n <= 0 || n > int(d.count) {
+		n = int(d.count)
 	}
-	levels = append([]Level{}, levels...)
-	slices.Reverse(levels)
+	levels := make([]Level, 0, n)
+	for i := len(d.deep); len(levels) < n; i-- {
+		run := *d.run(i)
+		for j := len(run) - 1; j >= 0 && len(levels) < n; j-- {
+			levels = append(levels, run[j])
+		}
+	}
 	return levels
 }
 
 // Len returns the number of levels on both sides.
-func (l *Levels) Len() int { return len(l.sides[Bid]) + len(l.sides[Ask]) }
+func (l *Levels) Len() int { return int(l.sides[Bid].count + l.sides[Ask].count) }
 
-// Bytes returns the memory of the levels. It does not fall when a level is removed.
+// Bytes returns the memory of the levels.
 func (l *Levels) Bytes() int {
 	const perLevel = 16
-	return perLevel * (cap(l.sides[Bid]) + cap(l.sides[Ask]))
+	return perLevel * int(l.sides[Bid].room+l.sides[Ask].room)
 }
 
 // crossed includes equal prices, because the venue would have matched them too.

@@ -3,14 +3,14 @@ package book
 import (
 	"encoding/binary"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/ordered"
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 1
+const saveVersion = 2
 
 var (
 	errSaved   = errors.New("the saved books are damaged or have another version")
@@ -20,20 +20,35 @@ var (
 // Save returns the state of all books, without Checks. Each book follows its
 // symbol and its length, so that Load can skip those of other shards.
 func (bs *Books) Save() []byte {
-	var e, part encoder
-	e.uint(saveVersion, uint64(bs.Clock))
-	e.text(bs.fault)
+	var e encoder
+	e.uint(saveVersion)
+	e.day(bs.day)
 	for locate, l := range bs.listings {
 		if l.stock != (stock{}) {
 			e.uint(uint64(locate)+1, be.Uint64(l.stock[:]))
 		}
 	}
 	e.uint(0)
-	for _, b := range bs.All() {
+	const booksPerTask = 64
+	tasks := ordered.Queue[[]byte]{Workers: bs.cfg.Workers}
+	for some := range slices.Chunk(bs.All(), booksPerTask) {
+		tasks.Go(func() []byte { return saveBooks(some) })
+	}
+	parts := [][]byte{e}
+	for tasks.Len() > 0 {
+		parts = append(parts, tasks.Next())
+	}
+	return slices.Concat(parts...)
+}
+
+func saveBooks(books []*Book) []byte {
+	var e, part encoder
+	for _, b := range books {
 		part = part[:0]
 		part.book(b)
 		e.text(b.Symbol)
-		e.text(string(part))
+		e.uint(uint64(len(part)))
+		e = append(e, part...)
 	}
 	return e
 }
@@ -44,8 +59,7 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 	if d.uint() != saveVersion {
 		return nil, errSaved
 	}
-	bs.Clock = moldcast.Stamp(d.uint())
-	bs.fault = string(d.bytes())
+	bs.day = d.day()
 	for locate := d.uint(); locate > 0; locate = d.uint() {
 		l := bs.listing(uint16(locate - 1))
 		be.PutUint64(l.stock[:], d.uint())
@@ -55,9 +69,9 @@ func Load(cfg Config, saved []byte) (*Books, error) {
 		if b, part := bs.open(string(d.bytes())), (decoder{rest: d.bytes()}); b != nil {
 			part.book(b)
 			d.failed = d.failed || part.failed
-			bs.orders += len(b.orders)
+			bs.orders += b.orders.count
 			if cfg.Protocol == DEEP {
-				bs.orders += b.Len()
+				bs.orders += b.Len() + len(b.pending)
 			}
 		}
 	}
@@ -81,17 +95,31 @@ func (e *encoder) text(s string) {
 	*e = append(*e, s...)
 }
 
-func (e *encoder) book(b *Book) {
-	var halted uint64
-	if b.halted {
-		halted = 1
+func (e *encoder) bool(v bool) {
+	if v {
+		e.uint(1)
+	} else {
+		e.uint(0)
 	}
-	e.uint(uint64(b.Seq), uint64(b.Time), halted)
+}
+
+func (e *encoder) day(d day) {
+	e.text(d.fault)
+	e.uint(uint64(d.lastLoss), uint64(d.released), uint64(d.halts))
+	e.bool(d.someOK)
+	e.bool(d.isOpen)
+}
+
+func (e *encoder) book(b *Book) {
+	e.uint(uint64(b.Seq), uint64(b.Time), uint64(b.halts), uint64(b.tradingSeq), uint64(b.operationalSeq))
 	e.text(b.Fault)
-	for _, levels := range b.sides {
+	for side := range Ask + 1 {
+		levels := b.Top(side, 0)
 		e.uint(uint64(len(levels)))
-		for _, l := range levels {
-			e.uint(uint64(l.Price), l.Size)
+		var previous Price
+		for _, l := range slices.Backward(levels) {
+			e.uint(uint64(l.Price^previous), l.Size)
+			previous = l.Price
 		}
 	}
 	e.uint(uint64(len(b.pending)))
@@ -104,13 +132,20 @@ func (e *encoder) book(b *Book) {
 		e.uint(uint64(slices.Index(tradeKinds, t.Kind)))
 	}
 	// Orders take most of the space. So each has only the step from the previous
-	// reference, and the position of its level instead of a price.
-	e.uint(uint64(len(b.orders)))
+	// reference, and the bits in which its price differs from the best.
+	refs := make([]uint64, 0, b.orders.count)
+	for _, o := range b.orders.slots {
+		if o.shares > 0 {
+			refs = append(refs, o.ref)
+		}
+	}
+	slices.Sort(refs)
+	e.uint(uint64(len(refs)))
 	var previous uint64
-	for _, ref := range slices.Sorted(maps.Keys(b.orders)) {
-		o := b.orders[ref]
-		level, _ := b.find(o.side, Price(o.price))
-		e.uint(ref-previous, uint64(level)<<1|uint64(o.side), uint64(o.shares))
+	for _, ref := range refs {
+		o := b.orders.slots[b.orders.find(ref)]
+		price := o.price ^ uint32(b.Best(o.side).Price)
+		e.uint(ref-previous, uint64(price)<<1|uint64(o.side), uint64(o.shares))
 		previous = ref
 	}
 }
@@ -149,14 +184,25 @@ func (d *decoder) bytes() (b []byte) {
 	return b
 }
 
+func (d *decoder) day() day {
+	return day{
+		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
+		someOK: d.uint() == 1, isOpen: d.uint() == 1,
+	}
+}
+
 func (d *decoder) book(b *Book) {
 	b.Seq = moldcast.Seq(d.uint())
 	b.Time = moldcast.Stamp(d.uint())
-	b.halted = d.uint() == 1
+	b.halts = halts(d.uint())
+	b.tradingSeq = moldcast.Seq(d.uint())
+	b.operationalSeq = moldcast.Seq(d.uint())
 	b.Fault = string(d.bytes())
-	for side := range b.sides {
+	for side := range Ask + 1 {
+		var price Price
 		for range d.count() {
-			b.sides[side] = append(b.sides[side], Level{Price(d.uint()), d.uint()})
+			price ^= Price(d.uint())
+			b.Set(side, Level{price, d.uint()})
 		}
 	}
 	for range d.count() {
@@ -171,12 +217,9 @@ func (d *decoder) book(b *Book) {
 	var ref uint64
 	for range d.count() {
 		ref += d.uint()
-		place, shares := d.uint(), d.uint()
-		side, level := Side(place&1), place>>1
-		if level >= uint64(len(b.sides[side])) {
-			d.fail()
-			return
-		}
-		b.orders[ref] = order{price: uint32(b.sides[side][level].Price), shares: uint32(shares), side: side}
+		priceAndSide := d.uint()
+		o := order{ref: ref, side: Side(priceAndSide & 1), shares: uint32(d.uint())}
+		o.price = uint32(priceAndSide>>1) ^ uint32(b.Best(o.side).Price)
+		b.orders.insert(b.orders.find(ref), o)
 	}
 }

@@ -15,22 +15,23 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 )
 
-// TestBooksFollowTheScripts runs testdata/script. The commands itch and deep begin a new
+// TestBooksFollowTheScripts runs testdata/script. The commands itch, deep and tops begin a new
 // feed. Each line of their input is a message, which is printed with its effect. The
 // books and the checks follow at the end. Symbols have one letter.
 //
-//	both  system CODE | status SYMBOL STATE | hole | hex BYTES
+//	all   system CODE | status SYMBOL STATE | operational SYMBOL STATE [MARKET] | hole | hex BYTES
 //	itch  directory SYMBOL [LOCATE] | add SYMBOL ORDER SIDE SHARES PRICE | delete SYMBOL ORDER
 //	      cancel SYMBOL ORDER SHARES | replace SYMBOL ORDER NEW SHARES PRICE
 //	      execute SYMBOL ORDER SHARES ID [PRICE PRINTABLE]
-//	      trade SYMBOL SHARES PRICE ID | cross SYMBOL SHARES PRICE ID | break SYMBOL ID
+//	      trade SYMBOL SHARES PRICE ID | cross SYMBOL SHARES PRICE ID | break SYMBOL ID | breaker LEVEL
 //	deep  bid SYMBOL SHARES PRICE [more] | ask SYMBOL SHARES PRICE [more]
 //	      trade, cross or break SYMBOL SHARES PRICE ID
+//	tops  quote SYMBOL SHARES BID ASK SHARES [halted]; trades as in deep
 func TestBooksFollowTheScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/script", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			lines := strings.Split(d.Input, "\n")
-			s := encodeAll(d.Cmd == "deep", lines)
+			s := encodeAll(map[string]book.Protocol{"itch": book.ITCH, "deep": book.DEEP, "tops": book.TOPS}[d.Cmd], lines)
 			checkInvariants(t, s, len(lines)/2)
 			var out strings.Builder
 			books := book.New(s.config(nil))
@@ -66,15 +67,22 @@ func describeEvent(e *book.Event) string {
 
 // A stream is the messages of a feed, from sequence 1 on. Nil stands for a lost message.
 type stream struct {
-	deep     bool
+	protocol book.Protocol
 	messages [][]byte
 }
 
 func (s stream) config(keep func(string) bool) book.Config {
-	if s.deep {
-		return book.Config{Protocol: book.DEEP, Keep: keep}
-	}
-	return book.Config{Protocol: book.ITCH, Midnight: 1_800_000_000e9, Keep: keep}
+	cfg := book.Config{Protocol: s.protocol, Keep: keep, Workers: 2}
+	cfg.Calendar.Learn(0, 1_800_000_000e9)
+	return cfg
+}
+
+var protocols = []book.Protocol{book.ITCH, book.DEEP, book.TOPS}
+
+func decode(books *book.Books, seq moldcast.Seq, data []byte) *book.Message {
+	m := new(book.Message)
+	books.Decode(m, &moldcast.Piece{First: seq, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, data), 1)})
+	return m
 }
 
 func (s stream) apply(books *book.Books, i int) *book.Event {
@@ -82,19 +90,19 @@ func (s stream) apply(books *book.Books, i int) *book.Event {
 	if s.messages[i] == nil {
 		return books.Lose(moldcast.Hole{Range: moldcast.Range{First: seq, Next: seq + 1}, Reason: moldcast.NotCaptured})
 	}
-	return books.Apply(seq, s.messages[i])
+	return books.Apply(decode(books, seq, s.messages[i]))
 }
 
 // encodeAll gives the messages the times 1 ns, 2 ns and so on.
-func encodeAll(deep bool, lines []string) stream {
-	s := stream{deep: deep}
+func encodeAll(protocol book.Protocol, lines []string) stream {
+	s := stream{protocol: protocol}
 	for i, line := range lines {
 		var m []byte
 		switch w := words(strings.Fields(line)); {
 		case w[0] == "hole":
 		case w[0] == "hex":
 			m, _ = hex.DecodeString(strings.Join(w[1:], ""))
-		case deep:
+		case protocol != book.ITCH:
 			m = w.deep(uint64(i + 1))
 		default:
 			m = w.itch(uint32(i + 1))
@@ -143,6 +151,10 @@ func (w words) itch(time uint32) []byte {
 		return message('R', w.stock(), [20]byte{})
 	case "status":
 		return message('H', w.stock(), w[2][0], [5]byte{})
+	case "operational":
+		return message('h', w.stock(), w[3][0], w[2][0])
+	case "breaker":
+		return message('W', w[1][0])
 	case "add":
 		return message('A', w.u64(2), w[3][0], w.u32(4), w.stock(), uint32(w.price(5)))
 	case "delete":
@@ -179,6 +191,10 @@ func (w words) deep(time uint64) []byte {
 		return message('S', w[1][0])
 	case "status":
 		return message('H', w[2][0], w.stock(), [4]byte{})
+	case "operational":
+		return message('O', w[2][0], w.stock())
+	case "quote":
+		return message('Q', map[string]byte{"halted": 0x80}[w[len(w)-1]], w.stock(), w.u32(2), w.price(3), w.price(4), w.u32(5))
 	case "bid":
 		return message('8', complete, w.stock(), w.u32(2), w.price(3))
 	case "ask":

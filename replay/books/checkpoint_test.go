@@ -20,6 +20,7 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/report"
 	"github.com/moldtape/moldtape/store/retention"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -287,6 +288,35 @@ func TestPruneDeletesTheCheckpointsOfItsMessages(t *testing.T) {
 	d.seal()
 	if prune(false); len(d.checkpointFiles()) > 0 {
 		t.Errorf("no message is left, but %v", d.checkpointFiles())
+	}
+}
+
+func TestCheckpointsCountInMaxBytesAndAreDeletedFirst(t *testing.T) {
+	d := newDay(t, 3000)
+	prune := func(maxBytes uint64, dryRun bool) retention.Report {
+		r, err := retention.Prune(t.Context(), d.archive, retention.Rules{Keep: -1, MaxBytes: int64(maxBytes)}, dryRun, "test")
+		check(t, err)
+		return r
+	}
+	d.store(1, 3001)
+	d.seal()
+	messages := prune(1<<40, true).BytesBefore
+	d.look(d.open(), 3000)
+	all := messages
+	for _, content := range d.checkpoints() {
+		all += uint64(len(content))
+	}
+	if r := prune(all, false); all == messages || r.BytesBefore != all || r.BytesAfter != all {
+		t.Errorf("with room for all %d bytes: %+v", all, r)
+	}
+	if shown, err := report.Show(d.archive, d.writer.Ref()); err != nil || shown.BytesDisk != all {
+		t.Errorf("show has %d of %d bytes: %v", shown.BytesDisk, all, err)
+	}
+	for _, dryRun := range []bool{true, false} {
+		r := prune(all-1, dryRun)
+		if len(r.Items) > 0 || r.BytesAfter != messages || r.BytesCache != all-messages || (len(d.checkpointFiles()) > 0) != dryRun {
+			t.Errorf("%+v leaves %v", r, d.checkpointFiles())
+		}
 	}
 }
 

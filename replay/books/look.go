@@ -70,6 +70,7 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 
 // booksAt also returns the time for which 0 stands.
 func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
+	_, head := rec.view.Bounds()
 	first, last := rec.Span()
 	// After the last message, the book is known only if the session has ended.
 	_, ended := rec.view.Ended()
@@ -77,12 +78,30 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	if at != 0 && unknown {
 		return nil, 0, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
 	}
-	at = cmp.Or(at, last)
 	if err := rec.Index(ctx, Start{Time: at}); err != nil {
 		return nil, 0, err
 	}
 	r := rec.Reader(Start{Time: at}, symbols...)
-	return r.Books, at, r.applyUntil(ctx, at)
+	if err := r.applyUntil(ctx, cmp.Or(at, math.MaxInt64)); err != nil {
+		return nil, 0, err
+	}
+	if at == 0 {
+		return r.Books, last, nil
+	}
+	// If the recording ends before the time that has ended the look, more messages may belong to it.
+	if next, err := r.Peek(); err == nil && next.Seq < head && next.Time-MaxDisorder > last {
+		blameTime(next.Seq, r.Books.All()...)
+	}
+	return r.Books, at, nil
+}
+
+// blameTime degrades books because it is unknown whether a message belongs to them yet.
+func blameTime(q moldcast.Seq, books ...*book.Book) {
+	for _, b := range books {
+		if b != nil && b.Fault == "" {
+			b.Fault = fmt.Sprintf("the venue's times are out of order near message %d", q)
+		}
+	}
 }
 
 func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
@@ -112,9 +131,10 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 	return similar
 }
 
-// applyUntil reads a little beyond a time, because only the messages of each
-// symbol are in the order of their times.
+// applyUntil applies the messages up to a time. A message with a wrong time may belong anywhere
+// between its neighbors. So its book is degraded until the time of the next right message.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
+	doubtful := map[*book.Book]moldcast.Seq{}
 	for {
 		m, err := r.PeekContext(ctx)
 		switch {
@@ -122,12 +142,48 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 			return nil
 		case err != nil:
 			return err
-		case m.Hole != nil && m.Time > at || m.Time-MaxDisorder > at:
-			return nil
 		case m.Time > at:
-			r.Skip()
+			for b, q := range doubtful {
+				blameTime(q, b)
+			}
+			if !r.ahead.inOrder {
+				return r.applyLate(ctx, at)
+			}
+			if r.ahead.holdsTime(r.Clock, at) {
+				blameTime(m.Seq, r.Books.All()...)
+			}
+			return nil
+		case r.HasWrongTime():
+			doubtful[r.Apply().Book] = m.Seq
 		default:
-			r.Apply()
+			clear(doubtful)
+			r.Queue(false)
 		}
 	}
+}
+
+// applyLate reads a little beyond a time, because at IEX only the messages of each symbol are
+// in the order of their times. If even those are not, the book has never existed, and is degraded.
+func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
+	const maxStreams = 1 << 17   // more than there can be books
+	skipped := map[uint64]bool{} // by stream
+	for len(skipped) < maxStreams {
+		m, err := r.PeekContext(ctx)
+		switch {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case m.Hole != nil || m.Time-MaxDisorder > at:
+			return nil
+		case m.Time > at:
+			skipped[r.stream()] = true
+			r.Skip()
+		case skipped[r.stream()]:
+			blameTime(m.Seq, r.Apply().Book)
+		default:
+			r.Queue(false)
+		}
+	}
+	return fmt.Errorf("%v has more than %d symbols, which no venue has", r.rec.Ref(), maxStreams)
 }

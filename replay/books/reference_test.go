@@ -219,7 +219,11 @@ func TestCorpusBooksEqualAMapOfOrders(t *testing.T) {
 
 // imported returns the recording of a file below $MOLDTAPE_CORPUS.
 func imported(t *testing.T, file string) *store.View {
-	path, a := filepath.Join(testenv.Corpus(t), file), newArchive(t)
+	return importFile(t, filepath.Join(testenv.Corpus(t), file))
+}
+
+func importFile(t *testing.T, file string) *store.View {
+	a := newArchive(t)
 	_, err := importer.Import(t.Context(), importer.Config{
 		ITCH:     filepath.Ext(file) == ".itch",
 		Session:  map[string]*moldcast.Session{".itch": &session}[filepath.Ext(file)],
@@ -227,7 +231,7 @@ func imported(t *testing.T, file string) *store.View {
 		Seal:     func(*store.Archive) error { return nil },
 		Progress: func(done, total uint64) {},
 		Log:      slog.New(slog.DiscardHandler),
-	}, []string{path})
+	}, []string{file})
 	check(t, err)
 	check(t, a.Refresh())
 	refs, err := a.Refs("")
@@ -289,7 +293,7 @@ func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
 		}
 		after, _ := slices.BinarySearchFunc(history[symbol], want.time+1, func(s state, at moldcast.Stamp) int { return cmp.Compare(s.time, at) })
 		switch {
-		case want.time > r.Books.Clock || after == 0 && want.bid.Size+want.ask.Size == 0:
+		case want.time > r.Clock || after == 0 && want.bid.Size+want.ask.Size == 0:
 		case after == 0 || history[symbol][after-1] != want:
 			t.Fatalf("%s: TOPS has %v, and DEEP gives %v", symbol, want, history[symbol][max(0, after-1):after])
 		default:
@@ -298,5 +302,39 @@ func TestCorpusBestPricesOfDEEPEqualTheQuotesOfTOPS(t *testing.T) {
 	}
 	if equal != 122_021 {
 		t.Errorf("%d quotes were compared, want 122,021", equal)
+	}
+}
+
+func TestCorpusBooksOfTOPSRepeatItsMessages(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, file := range []string{"../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz"} {
+		v := imported(t, file)
+		rec, err := books.Open(v)
+		check(t, err)
+		r, le := rec.Reader(books.Start{}), binary.LittleEndian
+		for _, m := range messagesOf(t, v) {
+			_, err := r.Peek()
+			check(t, err)
+			level := func(price, size int) book.Level {
+				return book.Level{Price: book.Price(le.Uint64(m.data[price:])), Size: uint64(le.Uint32(m.data[size:]))}
+			}
+			switch e := r.Apply(); m.data[0] {
+			case 'Q':
+				b, flagged := e.Book, m.data[1]&0x80 != 0
+				if b.Best(book.Bid) != level(22, 18) || b.Best(book.Ask) != level(30, 38) || b.Len() > 2 || flagged && b.Status() != book.Halted {
+					t.Fatalf("%s, message %d: %+v", file, m.seq, b)
+				}
+				if !flagged && b.Len() > 0 && b.Status() != book.OK {
+					t.Fatalf("%s, message %d: %s is %s", file, m.seq, b.Symbol, b.Status())
+				}
+			case 'T', 'B':
+				if got := (book.Level{Price: e.Trade.Price, Size: e.Trade.Size}); got != level(22, 18) || e.Trade.ID != le.Uint64(m.data[30:]) {
+					t.Fatalf("%s, message %d: %+v", file, m.seq, e.Trade)
+				}
+			}
+		}
+		if r.Books.Checks != (book.Checks{}) || r.WrongTimes > 0 {
+			t.Errorf("%s: %+v, %d wrong times", file, r.Books.Checks, r.WrongTimes)
+		}
 	}
 }

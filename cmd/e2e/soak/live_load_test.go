@@ -114,7 +114,9 @@ func newLiveRig(t *testing.T, load liveLoad) *liveRig {
 
 	// The date of ITCH times is that of the first arrival.
 	first := e2e.Recordings(t, dir, "default", 1)[0].FirstTime
-	r.books = book.New(book.Config{Protocol: book.ITCH, Midnight: moldcast.StampOf(itch.Midnight(first.In(itch.Zone())))})
+	cfg := book.Config{Protocol: book.ITCH}
+	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(*first))
+	r.books = book.New(cfg)
 	return r
 }
 
@@ -176,7 +178,9 @@ func (r *liveRig) publish(d time.Duration) (p99 time.Duration) {
 // histories returns what has happened to each symbol.
 func (r *liveRig) histories() map[string]*history {
 	for ; r.applied < r.last(); r.applied++ {
-		e := r.books.Apply(r.applied+1, r.framed[r.ends[r.applied]+moldcast.LengthSize:r.ends[r.applied+1]])
+		var m book.Message
+		r.books.Decode(&m, &moldcast.Piece{First: r.applied + 1, Msgs: moldcast.MessagesOf(r.framed[r.ends[r.applied]:r.ends[r.applied+1]], 1)})
+		e := r.books.Apply(&m)
 		if e.Book == nil {
 			continue
 		}

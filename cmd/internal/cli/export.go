@@ -29,7 +29,7 @@ func (e *env) exportCommand() command {
 		use:   "export RECORDING -o FILE",
 		short: "Write a recording, or a part of it, to a file.",
 		long: `pcap and pcapng have the venue's own packets with their times. All packets go to one group.
-csv and parquet have a table from Nasdaq ITCH 5.0 or IEX DEEP. Its times are those in the messages.
+csv and parquet have a table from ITCH 5.0, IEX DEEP or TOPS. Its times are those in the messages.
 On stdout the default is pcap, or csv with --what. The file appears only when it is complete.`,
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",

@@ -125,6 +125,9 @@ func (e *env) warnTable(r bookexport.Report) {
 	if r.Late > 0 {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
+	if r.WrongTimes > 0 {
+		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
+	}
 	if c := r.Checks; c != (book.Checks{}) {
 		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
 			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))

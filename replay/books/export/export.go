@@ -61,18 +61,19 @@ type Config struct {
 
 // Report is the result of `export --what … --json`.
 type Report struct {
-	Recording string          `json:"recording"`
-	File      string          `json:"file"`
-	Format    capfile.Format  `json:"format"`
-	What      What            `json:"what"`
-	Rows      uint64          `json:"rows"`
-	Degraded  uint64          `json:"degraded_rows"`   // that come from a degraded book
-	Fault     string          `json:"fault,omitempty"` // of the first such book
-	Late      uint64          `json:"late"`            // changes that came after a sample that should include them
-	Unknown   []string        `json:"unknown_symbols,omitempty"`
-	Checks    book.Checks     `json:"checks"` // of the messages that were read for the range
-	Holes     int             `json:"holes"`  // in the range
-	HoleList  []moldcast.Hole `json:"hole_list,omitempty"`
+	Recording  string          `json:"recording"`
+	File       string          `json:"file"`
+	Format     capfile.Format  `json:"format"`
+	What       What            `json:"what"`
+	Rows       uint64          `json:"rows"`
+	Degraded   uint64          `json:"degraded_rows"`   // that come from a degraded book
+	Fault      string          `json:"fault,omitempty"` // of the first such book
+	Late       uint64          `json:"late"`            // changes that came after a sample that should include them
+	WrongTimes uint64          `json:"wrong_times"`     // messages that count at the time of the message before them
+	Unknown    []string        `json:"unknown_symbols,omitempty"`
+	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
+	Holes      int             `json:"holes"`  // in the range
+	HoleList   []moldcast.Hole `json:"hole_list,omitempty"`
 }
 
 // endOfTime stands for no limit. It leaves room for sums of times.
@@ -82,10 +83,10 @@ type exporter struct {
 	Config
 	reader *books.Reader
 	report Report
-	err    error // of the file
+	table  *table
 
-	onEvent func(books.Message, *book.Event) // writes the rows of a message, unless sampler does
-	sampler *sampler
+	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
+	sampler *sampler            // nil unless the rows are samples
 }
 
 // Export writes a table. The file gets its name only when it is complete. The
@@ -98,21 +99,22 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 		return Report{}, err
 	}
 	defer out.Discard()
-	finish := x.openTable(out.Writer)
+	x.table = newTable(out.Writer, cfg, rec.Workers())
 	if err = x.seek(ctx, rec); err == nil {
 		err = x.read(ctx)
 	}
 	if err != nil {
 		return Report{}, fmt.Errorf("%v: %w", rec.Ref(), err)
 	}
+	x.reader.Books.Flush()
+	x.report.WrongTimes = x.reader.WrongTimes
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
 		return Report{}, fmt.Errorf("%v: %w %q up to the end of the range", rec.Ref(), books.ErrNoSymbol, strings.Join(x.Symbols, ","))
 	}
-	finish()
-	if x.err != nil {
-		return Report{}, x.err
+	if err := x.table.close(); err != nil {
+		return Report{}, err
 	}
 	return x.report, out.Commit()
 }
@@ -129,18 +131,23 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 		}
 	}
 	r := rec.Reader(start, x.Symbols...)
-	for x.reader = r; ; r.Apply() {
+	for x.reader = r; ; r.Queue(false) {
 		m, err := r.PeekContext(ctx)
 		if err != nil && err != io.EOF {
 			return err
 		}
 		if err == nil && x.precedesRange(m) {
+			if !r.HasWrongTime() {
+				r.WrongTimes = 0 // Only those just before the range may belong to it.
+			}
 			continue
 		}
+		r.Books.Flush()
 		r.Books.Checks = book.Checks{}
+		x.watchBooks()
 		if x.sampler != nil {
 			first, _ := rec.Span()
-			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Books.Clock, m.Time))), x.To)
+			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Clock, m.Time))), x.To)
 		}
 		return nil
 	}
@@ -157,10 +164,10 @@ func (x *exporter) precedesRange(m books.Message) bool {
 // read writes the rows of the range.
 func (x *exporter) read(ctx context.Context) error {
 	r := x.reader
-	for r.Seq() < x.Range.Next && r.Books.Clock-books.MaxDisorder < x.To && x.err == nil {
+	for r.Seq() < x.Range.Next && r.Clock-books.MaxDisorder < x.To && x.table.err == nil {
 		m, err := r.PeekContext(ctx)
 		missing := err == io.EOF || m.Hole != nil
-		if missing && r.Books.Clock >= x.To {
+		if missing && r.Clock >= x.To {
 			break
 		}
 		if err == io.EOF {
@@ -178,7 +185,7 @@ func (x *exporter) read(ctx context.Context) error {
 	}
 	if x.sampler != nil {
 		x.report.Late = x.sampler.late
-		return x.sampler.finish(ctx, r.Books.Clock)
+		return x.sampler.finish(ctx, r.Clock)
 	}
 	return nil
 }
@@ -189,8 +196,9 @@ func (x *exporter) apply(ctx context.Context, m books.Message) error {
 			return err
 		}
 	}
-	if event := x.reader.Apply(); x.sampler == nil && m.Time >= x.From && m.Time < x.To {
-		x.onEvent(m, event)
+	watched := x.sampler == nil && m.Time >= x.From && m.Time < x.To
+	if all := x.reader.Queue(watched); all && watched && x.onAll != nil {
+		x.onAll(m)
 	}
 	if m.Hole == nil {
 		return nil
@@ -211,84 +219,4 @@ func (x *exporter) noteHole(h moldcast.Hole) error {
 	x.report.Holes++
 	x.report.HoleList = append(x.report.HoleList, moldcast.Hole{Range: r, Reason: h.Reason})
 	return nil
-}
-
-// openTable sets onEvent or sampler.
-func (x *exporter) openTable(w io.Writer) (finish func()) {
-	switch x.What {
-	case Trades:
-		return x.openTrades(w)
-	case Quotes:
-		return x.openQuotes(w)
-	}
-	return x.openBook(w)
-}
-
-func (x *exporter) openTrades(w io.Writer) (finish func()) {
-	add, finish := newTable[tradeRow](x, w)
-	x.onEvent = func(m books.Message, e *book.Event) {
-		if t := e.Trade; t != nil {
-			x.countRow(e.Book)
-			add(tradeRow{uint64(m.Seq), e.Book.Time, m.Arrival, t.Symbol, t.Price.Dollars(), int64(min(t.Size, math.MaxInt64)), t.ID, string(t.Kind)})
-		}
-	}
-	return finish
-}
-
-func (x *exporter) openQuotes(w io.Writer) (finish func()) {
-	add, finish := newTable[quoteRow](x, w)
-	quote := func(b *book.Book) Sides { return sidesOf(b, b.Best(book.Bid), b.Best(book.Ask)) }
-	write := func(b *book.Book, m books.Message) {
-		x.countRow(b)
-		add(quoteRow{uint64(m.Seq), m.Time, m.Arrival, b.Symbol, quote(b)})
-	}
-	if x.Every > 0 {
-		x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) { write(b, books.Message{Seq: b.Seq, Time: at}) })
-		return finish
-	}
-	written := map[*book.Book]Sides{}
-	x.onEvent = func(m books.Message, e *book.Event) {
-		if e.Quote {
-			written[e.Book] = quote(e.Book)
-			write(e.Book, books.Message{Seq: m.Seq, Time: e.Book.Time, Arrival: m.Arrival})
-		}
-		if !e.All {
-			return
-		}
-		for _, b := range x.reader.Books.All() {
-			if quote(b) != cmp.Or(written[b], Sides{Status: string(book.OK)}) {
-				written[b] = quote(b)
-				write(b, m)
-			}
-		}
-	}
-	return finish
-}
-
-func (x *exporter) openBook(w io.Writer) (finish func()) {
-	add, finish := newTable[levelRow](x, w)
-	x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) {
-		// An empty book has a row too, so that its previous sample does not look current.
-		for i := 0; i < x.Depth || x.Depth == 0; i++ {
-			bid, ask := b.At(book.Bid, i), b.At(book.Ask, i)
-			if i > 0 && bid.Size == 0 && ask.Size == 0 {
-				return
-			}
-			x.countRow(b)
-			add(levelRow{uint64(b.Seq), at, b.Symbol, int64(i + 1), sidesOf(b, bid, ask)})
-		}
-	})
-	return finish
-}
-
-func sidesOf(b *book.Book, bid, ask book.Level) Sides {
-	return Sides{bid.Price.Dollars(), int64(bid.Size), ask.Price.Dollars(), int64(ask.Size), string(b.Status())}
-}
-
-func (x *exporter) countRow(b *book.Book) {
-	x.report.Rows++
-	if b.Fault != "" {
-		x.report.Degraded++
-		x.report.Fault = cmp.Or(x.report.Fault, b.Fault)
-	}
 }

@@ -279,39 +279,62 @@ func TestATradeWithAWrongTimeKeepsItsPlaceAndItsTime(t *testing.T) {
 	}
 }
 
-// DuckDB prints each Parquet file as CSV, which must equal our own.
-func TestDuckDBReadsParquet(t *testing.T) {
-	testenv.LongOnly(t)
-	duckdb, err := exec.LookPath(cmp.Or(os.Getenv("MOLDTAPE_DUCKDB"), "duckdb"))
-	if err != nil {
-		t.Fatalf("%v; install the command line program of DuckDB, or set MOLDTAPE_DUCKDB to it", err)
+// Another symbol may be earlier without a fault. Only the same symbol shows that a time is wrong.
+func TestATimeAheadAtIEXGivesTheRightBookOrADegradedOne(t *testing.T) {
+	for others, want := range map[int]book.Status{0: book.OK, 100: book.OK, 5000: book.Degraded} {
+		between := slices.Repeat([]string{"1.1s bid B 1 1"}, others)
+		rec, _ := recordDEEP(t, slices.Concat([]string{"1s start", "1.7s bid A 1 1"}, between, []string{"1.2s bid A 1 2", "3s bid B 1 1"})...)
+		look, err := rec.At(t.Context(), "A", at(1300*time.Millisecond), 0)
+		if err != nil || look.Status != want || want == book.OK && len(look.Bids) != 2 {
+			t.Errorf("%d messages between: %+v, %v", others, look, err)
+		}
 	}
-	small, smallRange := recordDEEP(t, smallDay...)
-	large, largeRange := recordITCH(t, itch.Day{Messages: 100_000})
-	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, large: largeRange} {
+}
+
+// The day is long enough for several cores, so the race detector sees them.
+func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
+	rec, all := recordITCH(t, itch.Day{Messages: 30_000})
+	rows, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all})
+	check(t, err)
+	r := rec.Reader(books.Start{})
+	for m, err := r.Peek(); err == nil; m, err = r.Peek() {
+		if e := r.Apply(); e.Quote {
+			rows = rows[1:]
+			cells, b := strings.Split(rows[0], ","), e.Book
+			if want := fmt.Sprintln(m.Seq, b.Symbol, b.Best(book.Bid).Size, b.Best(book.Ask).Size); fmt.Sprintln(cells[0], cells[3], cells[5], cells[7]) != want {
+				t.Fatalf("got %s, want %s", rows[0], want)
+			}
+		}
+	}
+	if len(rows) != 1 {
+		t.Errorf("%d rows are too many", len(rows)-1)
+	}
+}
+
+// The script compares each cell that pyarrow, fastparquet and DuckDB read with our CSV.
+func TestThreeReadersReadParquet(t *testing.T) {
+	testenv.LongOnly(t)
+	small, smallRange := recordDEEP(t, append(slices.Clone(smallDay), `3s trade A,"B 1 2`)...)
+	empty, emptyRange := recordDEEP(t, "1s start", "2s start")
+	large, largeRange := recordITCH(t, itch.Day{Messages: 200_000, Orders: 100}) // Its quotes fill two row groups.
+	args := []string{"testdata/readers.py"}
+	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, empty: emptyRange, large: largeRange} {
 		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
-			var want bytes.Buffer
-			cfg := export.Config{File: "-", Stdout: &want, Format: export.CSV, What: what, Depth: 3, Range: all, AllowHoles: true}
+			cfg := export.Config{What: what, Depth: 3, Range: all, AllowHoles: true}
 			if first, last := rec.Span(); what == export.Book {
 				cfg.Every = time.Duration(last-first) / 20
 			}
-			_, err := export.Export(t.Context(), rec, cfg)
-			check(t, err)
-			cfg.File, cfg.Format = filepath.Join(t.TempDir(), "x.parquet"), export.Parquet
-			_, err = export.Export(t.Context(), rec, cfg)
-			check(t, err)
-			columns := "rfc(time) as time, rfc(arrival) as arrival"
-			if what == export.Book {
-				columns = "rfc(time) as time"
-			}
-			got, err := exec.Command(duckdb, "-init", os.DevNull, "-csv", "-nullvalue", "",
-				"-c", "create macro rfc(t) as strftime(make_timestamp(epoch_ns(t) // 1000), '%Y-%m-%dT%H:%M:%S.%f') || printf('%03dZ', epoch_ns(t) % 1000)",
-				"-c", fmt.Sprintf("select * replace (%s) from '%s'", columns, cfg.File)).Output()
-			check(t, err)
-			if got := strings.ReplaceAll(string(got), ".0,", ","); got != want.String() {
-				t.Errorf("%s: DuckDB has\n%.1000s\nwant\n%.1000s", what, got, &want)
+			stem := filepath.Join(t.TempDir(), string(what))
+			args = append(args, stem)
+			for _, cfg.Format = range []capfile.Format{export.CSV, export.Parquet} {
+				cfg.File = stem + "." + string(cfg.Format)
+				_, err := export.Export(t.Context(), rec, cfg)
+				check(t, err)
 			}
 		}
+	}
+	if out, err := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), args...).CombinedOutput(); err != nil {
+		t.Fatalf("%v; MOLDTAPE_PYTHON must name a Python with pyarrow, fastparquet and duckdb\n%s", err, out)
 	}
 }
 

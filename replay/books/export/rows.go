@@ -1,146 +1,143 @@
 package export
 
 import (
-	"encoding/csv"
-	"io"
-	"reflect"
-	"strconv"
-	"strings"
-
-	"github.com/parquet-go/parquet-go"
+	"cmp"
+	"math"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
-// The rows of both formats. The zero value of an optional column is null.
-//
-// Times are UTC, but are declared without a zone. DuckDB would cut others to microseconds.
-// Sizes are signed, so that their differences do not wrap around in pandas.
-type (
-	tradeRow struct {
-		Seq     uint64         `parquet:"seq,delta"`
-		Time    moldcast.Stamp `parquet:"time,timestamp(nanosecond:local),delta"`
-		Arrival moldcast.Stamp `parquet:"arrival,timestamp(nanosecond:local),delta"`
-		Symbol  string         `parquet:"symbol,dict"`
-		Price   float64        `parquet:"price,optional"`
-		Size    int64          `parquet:"size"`
-		ID      uint64         `parquet:"id,delta"`
-		Kind    string         `parquet:"kind,dict"`
-	}
-	quoteRow struct {
-		Seq     uint64         `parquet:"seq,delta"`
-		Time    moldcast.Stamp `parquet:"time,timestamp(nanosecond:local),delta"`
-		Arrival moldcast.Stamp `parquet:"arrival,timestamp(nanosecond:local),delta,optional"`
-		Symbol  string         `parquet:"symbol,dict"`
-		Sides
-	}
-	levelRow struct {
-		Seq    uint64         `parquet:"seq,delta"`
-		Time   moldcast.Stamp `parquet:"time,timestamp(nanosecond:local),delta"`
-		Symbol string         `parquet:"symbol,dict"`
-		Level  int64          `parquet:"level,delta"`
-		Sides
-	}
-)
-
-// Sides holds the last columns of quotes and book. It is exported for reflection only.
-type Sides struct {
-	BidPrice float64 `parquet:"bid_price,optional"`
-	BidSize  int64   `parquet:"bid_size"`
-	AskPrice float64 `parquet:"ask_price,optional"`
-	AskSize  int64   `parquet:"ask_size"`
-	Status   string  `parquet:"status,dict"`
+// A row holds the cells of any table.
+type row struct {
+	numbers [7]int64 // in the order of their columns
+	symbol  string
+	word    string // the kind of a trade, or the status of a book
 }
 
-// An encoder writes one format. Close does not close the file.
-type encoder[Row any] interface {
-	Write([]Row) (int, error)
-	Close() error
+func tradeRow(b *book.Book, t *book.Trade, arrival moldcast.Stamp) row {
+	size := int64(min(t.Size, math.MaxInt64))
+	return row{[7]int64{int64(t.Seq), int64(b.Time), int64(arrival), int64(t.Price), size, int64(t.ID)}, b.Symbol, string(t.Kind)}
 }
 
-// newTable returns functions that add a row and that complete the table. They keep the first error in x.
-func newTable[Row any](x *exporter, w io.Writer) (add func(Row), finish func()) {
-	const batchRows, groupRows = 1 << 10, 1 << 20 // Parquet holds one row group in memory.
-	var e encoder[Row]
-	if x.Format == CSV {
-		e = newCSV[Row](w)
-	} else {
-		e = parquet.NewGenericWriter[Row](w, parquet.Compression(&parquet.Zstd), parquet.MaxRowsPerRowGroup(groupRows))
+func quoteRow(b *book.Book, m books.Message) row {
+	return sidesRow(b, [3]int64{int64(m.Seq), int64(m.Time), int64(m.Arrival)}, b.Best(book.Bid), b.Best(book.Ask))
+}
+
+func sidesRow(b *book.Book, first [3]int64, bid, ask book.Level) row {
+	numbers := [7]int64{first[0], first[1], first[2], int64(bid.Price), int64(bid.Size), int64(ask.Price), int64(ask.Size)}
+	return row{numbers, b.Symbol, string(b.Status())}
+}
+
+// sides is the part of a row that describes the book. It is zero for an empty book that is OK.
+type sides struct {
+	numbers [4]int64
+	status  string
+}
+
+func (r *row) sides() sides {
+	s := sides{numbers: [4]int64(r.numbers[3:])}
+	if r.word != string(book.OK) {
+		s.status = r.word
 	}
-	var batch []Row
-	flush := func() {
-		if x.err == nil {
-			_, x.err = e.Write(batch)
-		}
-		batch = batch[:0]
+	return s
+}
+
+// write adds a row to the table. The fault is that of its book at that moment.
+func (x *exporter) write(r row, fault string) {
+	x.table.add(r)
+	x.report.Rows++
+	if fault != "" {
+		x.report.Degraded++
+		x.report.Fault = cmp.Or(x.report.Fault, fault)
 	}
-	add = func(row Row) {
-		batch = append(batch, row)
-		if len(batch) == batchRows {
-			flush()
-		}
+}
+
+// watchBooks arranges that the following messages write their rows.
+func (x *exporter) watchBooks() {
+	switch {
+	case x.What == Trades:
+		x.watchTrades()
+	case x.What == Book:
+		x.sampler = x.newSampler(x.writeLevels)
+	case x.Every > 0:
+		x.sampler = x.newSampler(func(b *book.Book, at moldcast.Stamp) {
+			x.write(quoteRow(b, books.Message{Seq: b.Seq, Time: at}), b.Fault)
+		})
+	default:
+		x.watchQuotes()
 	}
-	return add, func() {
-		flush()
-		if x.err == nil {
-			x.err = e.Close()
+}
+
+func (x *exporter) watchTrades() {
+	rows := x.newMerger()
+	x.reader.Books.Watch = func(e *book.Event, position int) {
+		if e.Trade != nil {
+			rows.add(e.Book, tradeRow(e.Book, e.Trade, e.Message.Arrival), position)
 		}
 	}
 }
 
-type csvEncoder[Row any] struct {
-	out    *csv.Writer
-	row    Row
-	fields []any // pointers into row
-	cells  []string
-}
-
-func newCSV[Row any](w io.Writer) *csvEncoder[Row] {
-	e := &csvEncoder[Row]{out: csv.NewWriter(w)}
-	row := reflect.ValueOf(&e.row).Elem()
-	for _, f := range reflect.VisibleFields(row.Type()) {
-		if name, _, _ := strings.Cut(f.Tag.Get("parquet"), ","); name != "" {
-			e.cells = append(e.cells, name)
-			e.fields = append(e.fields, row.FieldByIndex(f.Index).Addr().Interface())
+func (x *exporter) watchQuotes() {
+	written := make([]sides, book.MaxBooks) // by Book.Index
+	rows := x.newMerger()
+	x.reader.Books.Watch = func(e *book.Event, position int) {
+		if m := e.Message; e.Quote {
+			r := quoteRow(e.Book, books.Message{Seq: m.Seq, Time: m.Time, Arrival: m.Arrival})
+			written[e.Book.Index] = r.sides()
+			rows.add(e.Book, r, position)
 		}
 	}
-	_ = e.out.Write(e.cells) // Later calls repeat the error.
-	return e
-}
-
-func (e *csvEncoder[Row]) Write(rows []Row) (n int, err error) {
-	for ; n < len(rows) && err == nil; n++ {
-		e.row = rows[n]
-		for i, field := range e.fields {
-			e.cells[i] = cell(field)
-		}
-		err = e.out.Write(e.cells)
-	}
-	return n, err
-}
-
-func (e *csvEncoder[Row]) Close() error {
-	e.out.Flush()
-	return e.out.Error()
-}
-
-// cell returns the text of a field, or "" for null.
-func cell(field any) string {
-	switch v := field.(type) {
-	case *string:
-		return *v
-	case *int64:
-		return strconv.FormatInt(*v, 10)
-	case *uint64:
-		return strconv.FormatUint(*v, 10)
-	case *float64:
-		if *v != 0 {
-			return strconv.FormatFloat(*v, 'f', -1, 64)
-		}
-	case *moldcast.Stamp:
-		if *v != 0 {
-			return v.Time().UTC().Format("2006-01-02T15:04:05.000000000Z")
+	x.onAll = func(m books.Message) {
+		for _, b := range x.reader.Books.All() {
+			if r := quoteRow(b, m); r.sides() != written[b.Index] {
+				written[b.Index] = r.sides()
+				x.write(r, b.Fault)
+			}
 		}
 	}
-	return ""
+}
+
+func (x *exporter) writeLevels(b *book.Book, at moldcast.Stamp) {
+	bids, asks := b.Top(book.Bid, x.Depth), b.Top(book.Ask, x.Depth)
+	// An empty book has a row too, so that its previous sample does not look current.
+	for i := range max(1, len(bids), len(asks)) {
+		x.write(sidesRow(b, [3]int64{int64(b.Seq), int64(at), int64(i + 1)}, levelAt(bids, i), levelAt(asks, i)), b.Fault)
+	}
+}
+
+func levelAt(levels []book.Level, i int) book.Level {
+	if i < len(levels) {
+		return levels[i]
+	}
+	return book.Level{}
+}
+
+// A merger takes rows from all cores at once, and writes them in the order of their messages.
+type merger struct {
+	hasRow [book.MaxQueued]bool
+	rows   [book.MaxQueued]struct {
+		row   row
+		fault string
+	}
+}
+
+func (x *exporter) newMerger() *merger {
+	m := new(merger)
+	x.reader.Books.Flushed = func(messages int) {
+		for i, hasRow := range m.hasRow[:messages] {
+			if hasRow {
+				x.write(m.rows[i].row, m.rows[i].fault)
+			}
+		}
+		clear(m.hasRow[:messages])
+	}
+	return m
+}
+
+func (m *merger) add(b *book.Book, r row, position int) {
+	m.hasRow[position] = true
+	m.rows[position].row = r
+	m.rows[position].fault = b.Fault
 }

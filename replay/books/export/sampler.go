@@ -22,6 +22,7 @@ type sampler struct {
 	every   moldcast.Stamp
 	write   func(b *book.Book, at moldcast.Stamp)
 	fileErr *error
+	books   *book.Books
 
 	from, to moldcast.Stamp // the first sample, and the end of all
 	next     moldcast.Stamp // All earlier samples are written.
@@ -37,7 +38,7 @@ type sampled struct {
 }
 
 func (x *exporter) newSampler(write func(*book.Book, moldcast.Stamp)) *sampler {
-	return &sampler{every: moldcast.Stamp(cmp.Or(x.Every, time.Second)), write: write, fileErr: &x.err, byBook: map[*book.Book]*sampled{}}
+	return &sampler{every: moldcast.Stamp(cmp.Or(x.Every, time.Second)), write: write, fileErr: &x.table.err, byBook: map[*book.Book]*sampled{}}
 }
 
 func (s *sampler) roundUp(t moldcast.Stamp) moldcast.Stamp {
@@ -48,6 +49,7 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 	s.from = s.roundUp(min(from, to))
 	s.to = to
 	s.next = s.from
+	s.books = bs
 	bs.Before = s.beforeChange
 	for _, b := range bs.All() {
 		s.beforeChange(b)
@@ -98,6 +100,7 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
+		s.books.Flush()
 		s.write(one.book, one.next)
 		one.last = one.next
 	}

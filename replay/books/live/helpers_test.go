@@ -63,7 +63,9 @@ func (v *venue) begin(name string) {
 	must(v.t, err)
 	v.recording.Feed(moldcast.Feed{Name: moldcast.DefaultFeed})
 	v.generator, v.next = itch.Day{Messages: 1 << 30, Symbols: 3, Orders: 100}.Generator(), 1
-	v.books = book.New(book.Config{Protocol: book.ITCH, Midnight: moldcast.StampOf(itch.Midnight(time.Now().In(itch.Zone())))})
+	cfg := book.Config{Protocol: book.ITCH}
+	cfg.Calendar.Learn(9*time.Hour, moldcast.StampOf(time.Now()))
+	v.books = book.New(cfg)
 	v.changes, v.trades = map[string][]live.Change{}, map[string][]book.Trade{}
 }
 
@@ -74,7 +76,9 @@ func (v *venue) generate(n int) moldcast.Piece {
 	for ; v.next < p.First+moldcast.Seq(n); v.next++ {
 		msg, _ := v.generator.Next()
 		framed = moldcast.AppendMessage(framed, msg)
-		e := v.books.Apply(v.next, msg)
+		var m book.Message
+		v.books.Decode(&m, &moldcast.Piece{First: v.next, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, msg), 1)})
+		e := v.books.Apply(&m)
 		for _, c := range e.Changes {
 			key := sideKey(e.Book.Symbol, c.Side)
 			v.changes[key] = append(v.changes[key], live.Change{Seq: v.next, Level: c.Level})

@@ -1,0 +1,207 @@
+package book
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast/ordered"
+)
+
+// MaxQueued is the most messages of one Flush.
+const MaxQueued = 1 << 18
+
+const (
+	// The books are divided into lanes, each of which fits into the processor's cache.
+	// The number of cores has no effect on any result.
+	lanes       = 128
+	minParallel = 1 << 10 // Fewer messages are not worth other cores.
+)
+
+// A lane changes its books. It shares no state with other lanes while it does so.
+type lane struct {
+	books     *Books  // read only
+	positions []int32 // of its messages in the queue
+	loaded    uint64  // keeps the compiler from dropping the reads of preload
+
+	checks Checks // since the last call of collect
+	orders int    // the same
+
+	// These describe the current message.
+	event    Event
+	bid, ask Level  // before it
+	status   Status // the same
+}
+
+type queued struct {
+	message Message
+	book    *Book
+}
+
+// Apply applies a message at once. Messages must come in the order of their sequences,
+// with a call of Lose for each hole.
+func (bs *Books) Apply(m *Message) *Event {
+	bs.Flush()
+	b := bs.route(m)
+	if b == nil {
+		return bs.sharedEvent()
+	}
+	l := &bs.lanes[b.Index%lanes]
+	l.apply(b, m)
+	bs.collect(l)
+	l.event.All = bs.allChanged
+	return &l.event
+}
+
+// Queue is Apply for long runs of messages. It may delay the change of a book until Flush,
+// and then passes the event of a watched message to Watch. It returns Event.All.
+func (bs *Books) Queue(m *Message, watched bool) (all bool) {
+	b := bs.route(m)
+	if b == nil {
+		return bs.allChanged
+	}
+	bs.queue = append(bs.queue, queued{*m, b})
+	bs.queue[len(bs.queue)-1].message.watched = watched
+	// A message adds at most one order. So the lanes cannot exceed the limit together.
+	if len(bs.queue) == MaxQueued || bs.orders+len(bs.queue) >= maxOrders {
+		bs.Flush()
+	}
+	return bs.allChanged
+}
+
+// Flush applies the queued messages on all cores. The methods that return books call it.
+func (bs *Books) Flush() {
+	if len(bs.queue) == 0 {
+		return
+	}
+	var tasks ordered.Queue[*lane]
+	if len(bs.queue) >= minParallel {
+		tasks.Workers = bs.cfg.Workers
+	}
+	busy := bs.distribute()
+	// The longest task begins first, so that all cores end together.
+	slices.SortFunc(busy, func(a, b *lane) int { return len(b.positions) - len(a.positions) })
+	for _, l := range busy {
+		tasks.Go(l.run)
+	}
+	for tasks.Len() > 0 {
+		tasks.Next()
+	}
+	for _, l := range busy {
+		bs.collect(l)
+	}
+	messages := len(bs.queue)
+	bs.queue = bs.queue[:0]
+	bs.Flushed(messages)
+}
+
+// distribute hands the queued messages to their lanes, and returns the lanes that have any.
+func (bs *Books) distribute() (busy []*lane) {
+	for i := range bs.queue {
+		l := &bs.lanes[bs.queue[i].book.Index%lanes]
+		if len(l.positions) == 0 {
+			busy = append(busy, l)
+		}
+		l.positions = append(l.positions, int32(i))
+	}
+	return busy
+}
+
+func (bs *Books) collect(l *lane) {
+	bs.Checks.BadOrders += l.checks.BadOrders
+	bs.Checks.Crossed += l.checks.Crossed
+	bs.orders += l.orders
+	l.checks = Checks{}
+	l.orders = 0
+}
+
+func (l *lane) run() *lane {
+	const atOnce = 64
+	for positions := range slices.Chunk(l.positions, atOnce) {
+		l.preload(positions)
+		for _, i := range positions {
+			q := &l.books.queue[i]
+			l.apply(q.book, &q.message)
+			if q.message.watched {
+				l.books.Watch(&l.event, int(i))
+			}
+		}
+	}
+	l.positions = shrunk(l.positions)[:0]
+	return l
+}
+
+// preload reads the memory that some messages will need, and has no effect but speed. In short
+// loops, the processor waits for many cache misses at once. Otherwise they take most of the time.
+func (l *lane) preload(positions []int32) {
+	queue := l.books.queue
+	var sum uint64
+	for _, i := range positions {
+		sum += uint64(queue[i].message.Seq) + uint64(queue[i].book.orders.count)
+	}
+	for _, i := range positions {
+		q := &queue[i]
+		sum += q.book.orders.preload(itchOrder(q.message.data[:]))
+	}
+	for _, i := range positions {
+		b := queue[i].book
+		sum += b.Best(Bid).Size + b.Best(Ask).Size + uint64(b.Seq)
+	}
+	l.loaded = sum
+}
+
+func (l *lane) apply(b *Book, m *Message) {
+	l.event = Event{Message: m, Changes: l.event.Changes[:0]}
+	if l.books.cfg.Protocol == ITCH {
+		l.changeITCH(b, m.data[:])
+	} else {
+		l.changeIEX(b, m.data[:])
+	}
+	if l.event.Book == nil {
+		return
+	}
+	status := b.Status()
+	l.event.Quote = b.Best(Bid) != l.bid || b.Best(Ask) != l.ask || status != l.status
+	if status == Crossed && l.status != Crossed {
+		l.checks.Crossed++
+	}
+}
+
+func (l *lane) isFull() bool { return l.books.orders+l.orders >= maxOrders }
+
+// touch makes b the book of the current message. It must precede every change of b.
+func (l *lane) touch(b *Book) {
+	l.event.Book = b
+	l.bid = b.Best(Bid)
+	l.ask = b.Best(Ask)
+	l.status = b.Status()
+	b.Seq = l.event.Message.Seq
+	b.Time = l.event.Message.Time
+}
+
+// setLevel reports whether the book had room for the change.
+func (l *lane) setLevel(b *Book, at place, c Change) bool {
+	if !b.sides[c.Side].set(at, c.Level) {
+		b.degrade("exceeds the limit of price levels")
+		return false
+	}
+	l.event.Changes = append(l.event.Changes, c)
+	return true
+}
+
+func (l *lane) trade(b *Book, t Trade) {
+	t.Symbol = b.Symbol
+	t.Seq = b.Seq
+	t.Time = b.Time.Time()
+	if len(b.Trades) == RecentTrades {
+		b.Trades = slices.Delete(b.Trades, 0, 1)
+	}
+	b.Trades = append(b.Trades, t)
+	l.event.Trade = &b.Trades[len(b.Trades)-1]
+}
+
+// degrade blames the last message of the book.
+func (b *Book) degrade(problem string) {
+	if b.Fault == "" {
+		b.Fault = fmt.Sprintf("message %d %s", b.Seq, problem)
+	}
+}

@@ -1,0 +1,44 @@
+package book
+
+import (
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// Message is a copy of all that books need of a message.
+type Message struct {
+	Seq     moldcast.Seq
+	Time    moldcast.Stamp // of the venue; 0 if the message is malformed or of an unknown type
+	Arrival moldcast.Stamp
+
+	data    [44]byte // No type has a field for books beyond these.
+	unknown bool
+	watched bool // while it is queued
+}
+
+// Decode takes the first message from p, and stores it in m. Any bytes are safe.
+func (bs *Books) Decode(m *Message, p *moldcast.Piece) {
+	data := p.Msgs.Next()
+	m.Seq = p.First
+	p.First++
+	m.Arrival = p.Arrival
+	m.Time = 0
+	m.unknown = len(data) > 0 && bs.sizes[data[0]] == 0
+	if len(data) == 0 || m.unknown || len(data) < bs.sizes[data[0]] {
+		return
+	}
+	copy(m.data[:], data)
+	if bs.cfg.Protocol != ITCH {
+		m.Time = max(0, moldcast.Stamp(le.Uint64(data[2:])))
+	} else if timeOfDay, ok := itchTime(data); ok {
+		m.Time = bs.cfg.Calendar.At(timeOfDay, p.Time)
+	}
+}
+
+// Stream is the same for the messages that the venue sends in the order of their times.
+// Those are all messages in ITCH, and those of one symbol at IEX.
+func (bs *Books) Stream(m *Message) uint64 {
+	if bs.cfg.Protocol == ITCH || m.Time == 0 || m.data[0] == 'S' {
+		return 0
+	}
+	return le.Uint64(m.data[10:])
+}

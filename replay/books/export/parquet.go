@@ -1,0 +1,115 @@
+package export
+
+import (
+	"io"
+	"slices"
+
+	"github.com/parquet-go/parquet-go"
+	"github.com/parquet-go/parquet-go/compress/zstd"
+
+	"github.com/moldtape/moldtape/moldcast/book"
+)
+
+// A parquetFile uses only what all readers know: pages of version 1, plain numbers, and
+// dictionaries for text. fastparquet reads delta encoding wrongly, and reports no error.
+type parquetFile struct {
+	writer  *parquet.Writer
+	columns []column
+}
+
+func newParquet(w io.Writer, columns []column) *parquetFile {
+	root := orderedGroup{Group: parquet.Group{}}
+	for _, c := range columns {
+		root.Group[c.name] = c.node()
+		root.fields = append(root.fields, parquet.Group{c.name: c.node()}.Fields()...)
+	}
+	compression := parquet.Compression(&zstd.Codec{Level: zstd.SpeedFastest})
+	return &parquetFile{parquet.NewWriter(w, parquet.NewSchema("row", root), compression, parquet.DataPageVersion(1)), columns}
+}
+
+// orderedGroup keeps the order of its fields. A Group sorts them by name.
+type orderedGroup struct {
+	parquet.Group
+	fields []parquet.Field
+}
+
+func (g orderedGroup) Fields() []parquet.Field { return g.fields }
+
+func (c column) node() (n parquet.Node) {
+	switch c.cell {
+	case unsigned:
+		n = parquet.Uint(64)
+	case signed:
+		n = parquet.Int(64)
+	case instant: // Times are UTC, but name no zone. DuckDB would cut others to microseconds.
+		n = parquet.TimestampAdjusted(parquet.Nanosecond, false)
+	case dollars:
+		n = parquet.Leaf(parquet.DoubleType)
+	default:
+		n = parquet.Encoded(parquet.String(), &parquet.RLEDictionary)
+	}
+	if c.optional {
+		return parquet.Optional(n)
+	}
+	return n
+}
+
+func (f *parquetFile) partRows() int { return 1 << 17 }
+func (f *parquetFile) close() error  { return f.writer.Close() }
+
+func (f *parquetFile) newEncoder() encoder {
+	return &rowGroup{writer: f.writer.BeginRowGroup(), columns: f.columns}
+}
+
+type rowGroup struct {
+	writer  *parquet.ConcurrentRowGroupWriter
+	columns []column
+	values  []parquet.Value
+	text    []byte // of values
+}
+
+func (g *rowGroup) encode(rows []row) error {
+	const cachedRows = 1 << 10
+	for some := range slices.Chunk(rows, cachedRows) {
+		for i, w := range g.writer.ColumnWriters() {
+			g.setValues(some, i)
+			if _, err := w.WriteRowValues(g.values); err != nil {
+				return err
+			}
+		}
+	}
+	return g.writer.Flush()
+}
+
+func (g *rowGroup) setValues(rows []row, index int) {
+	c := g.columns[index]
+	const defined = 1 // the level of an optional value that is not null
+	g.text = g.text[:0]
+	g.values = slices.Grow(g.values[:0], len(rows))[:len(rows)]
+	for i := range rows {
+		switch n := rows[i].numbers[c.number]; {
+		case c.cell == symbol:
+			g.values[i] = g.textValue(rows[i].symbol)
+		case c.cell == word:
+			g.values[i] = g.textValue(rows[i].word)
+		case !c.optional:
+			g.values[i] = parquet.Int64Value(n)
+		case n == 0:
+			g.values[i] = parquet.NullValue()
+		case c.cell == dollars:
+			g.values[i] = parquet.DoubleValue(book.Price(n).Dollars()).Level(0, defined, index)
+		default:
+			g.values[i] = parquet.Int64Value(n).Level(0, defined, index)
+		}
+	}
+}
+
+func (g *rowGroup) textValue(s string) parquet.Value {
+	g.text = append(g.text, s...)
+	return parquet.ByteArrayValue(g.text[len(g.text)-len(s):])
+}
+
+func (g *rowGroup) commit() error {
+	_, err := g.writer.Commit()
+	return err
+}

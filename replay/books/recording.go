@@ -1,0 +1,175 @@
+// Package books reads the order books of a recording, at any moment.
+//
+// All times are the venue's own, from the messages. The first look at a day
+// builds all books from the start, and stores checkpoints with the recording.
+// Later looks begin at the nearest checkpoint, and build only the books they need.
+package books
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/cache"
+)
+
+// ErrNoBooks means that the messages of a recording are of another protocol.
+var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS")
+
+// Recording gives access to the books of a recording. It belongs to one goroutine.
+type Recording struct {
+	// Interval is the least number of messages between two checkpoints. Tests lower it.
+	Interval uint64
+	// Progress, if set, is called now and then with the sequences that are done, and their total.
+	Progress func(done, total uint64)
+	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
+	NotStored error
+
+	view  *store.View
+	cfg   book.Config
+	first moldcast.Stamp
+}
+
+// Open finds the protocol of a recording from its first messages. Errors wrap
+// ErrNoBooks, or io.EOF if it has no message yet.
+func Open(v *store.View) (*Recording, error) {
+	var first moldcast.Piece
+	var seen, fitting int
+	rec := &Recording{Interval: 1_000_000, view: v, cfg: book.Config{Workers: v.Workers()}}
+	for c := v.Cursor(0); seen < itch.Samples; {
+		p, err := c.Next()
+		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
+			continue
+		} else if err == io.EOF && seen > 0 {
+			break
+		} else if err == io.EOF {
+			return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), err)
+		} else if err != nil {
+			return nil, err
+		}
+		if seen == 0 {
+			first = p
+		}
+		if feed.IsDEEP(v.Feed(), p.Header) {
+			rec.cfg.Protocol = book.DEEP
+		} else if feed.IsTOPS(v.Feed(), p.Header) {
+			rec.cfg.Protocol = book.TOPS
+		}
+		for ; p.Msgs.Len() > 0; seen++ {
+			if msg := p.Msgs.Next(); book.IsITCH(msg) {
+				timeOfDay, _ := itch.Timestamp(msg)
+				rec.cfg.Calendar.Learn(timeOfDay, p.Time)
+				fitting++
+			}
+		}
+	}
+	// MoldUDP64 does not say what it carries.
+	if v.Feed().Name == moldcast.DefaultFeed && fitting > seen*3/4 {
+		rec.cfg.Protocol = book.ITCH
+	}
+	if rec.cfg.Protocol == "" {
+		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
+	}
+	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: first.First}).Peek()
+	rec.first = m.Time
+	return rec, err
+}
+
+// Ref returns the name of the recording.
+func (rec *Recording) Ref() store.Ref { return rec.view.Ref() }
+
+// Workers returns the number of cores that a job on the recording may use.
+func (rec *Recording) Workers() int { return rec.cfg.Workers }
+
+// Span returns the venue's times of the first and the last stored message.
+func (rec *Recording) Span() (first, last moldcast.Stamp) {
+	const tail = 1000 // The very last message may not be the latest.
+	_, head := rec.view.Bounds()
+	r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: head - min(head-1, tail)})
+	for _, err := r.Peek(); err == nil; _, err = r.Peek() {
+		r.Skip()
+	}
+	return rec.first, max(rec.first, r.Clock)
+}
+
+// Start says where a Reader must begin. A zero field sets no limit.
+type Start struct {
+	Seq  moldcast.Seq   // No message from here on is applied yet.
+	Time moldcast.Stamp // No message after this time is applied yet.
+}
+
+func (s Start) allows(c Checkpoint) bool {
+	return (s.Seq == 0 || c.Seq <= s.Seq) && (s.Time == 0 || c.Time <= s.Time)
+}
+
+// Reader returns a Reader at the last checkpoint that start allows, or else at
+// the beginning. It builds the books of some symbols, or all if none is given.
+func (rec *Recording) Reader(start Start, symbols ...string) *Reader {
+	cfg := rec.cfg
+	if len(symbols) > 0 {
+		cfg.Keep = func(symbol string) bool { return slices.Contains(symbols, symbol) }
+	}
+	for _, c := range slices.Backward(Checkpoints(rec.view)) {
+		if !start.allows(c) {
+			continue
+		}
+		if state, err := cache.Read(rec.view, c.File()); err == nil {
+			if books, err := book.Load(cfg, state); err == nil {
+				return rec.reader(books, c)
+			}
+		}
+		cache.Remove(rec.view, c.File()) // Index builds it again.
+	}
+	return rec.reader(book.New(cfg), Checkpoint{Seq: 1})
+}
+
+// spacing returns the number of messages from a checkpoint to the next. Large books
+// are stored less often, so that all checkpoints take about half as much space as the messages.
+func (rec *Recording) spacing(c Checkpoint) uint64 {
+	const bytesPerMessage = 4
+	return max(rec.Interval, uint64(c.Bytes)/bytesPerMessage)
+}
+
+// Index stores the checkpoints that are needed to reach start quickly. What it has
+// stored remains if ctx ends. If it cannot store one, it sets NotStored and returns nil.
+func (rec *Recording) Index(ctx context.Context, start Start) error {
+	last := Checkpoint{Seq: 1}
+	end := rec.view.Extent().Next
+	for _, c := range Checkpoints(rec.view) {
+		if !start.allows(c) {
+			end = c.Seq
+			break
+		}
+		last = c
+	}
+	missing := MissingBelow(rec.view, end) - MissingBelow(rec.view, last.Seq)
+	if uint64(end-last.Seq)-missing <= rec.spacing(last) || rec.NotStored != nil {
+		return nil
+	}
+	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
+	r := rec.Reader(start)
+	for last = r.began; start.allows(last) && rec.NotStored == nil; {
+		for left := rec.spacing(last); left > 0; r.Queue(false) {
+			m, err := r.PeekContext(ctx)
+			switch {
+			case err == io.EOF:
+				return nil
+			case err != nil:
+				return err
+			case m.Hole == nil && !r.HasWrongTime(): // A look must see a wrong time that it ends with.
+				left--
+			}
+		}
+		state := r.Books.Save()
+		last = Checkpoint{Seq: r.Seq(), Time: r.Clock, Missing: r.missing, Bytes: int64(len(state))}
+		rec.NotStored = cache.Put(rec.view, last.File(), state)
+	}
+	return nil
+}

@@ -1,0 +1,73 @@
+package books_test
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/store"
+)
+
+func TestOutputsAreTheSameWithAnyNumberOfCores(t *testing.T) {
+	testenv.LongOnly(t)
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	d := newDay(t, 60_000)
+	d.store(1, 30_000)
+	d.store(30_100, 60_001)
+	d.seal()
+	segments, err := filepath.Glob(filepath.Join(d.archive.Dir(), "recordings/*/*/*.sst"))
+	check(t, err)
+	content, err := os.ReadFile(segments[0])
+	check(t, err)
+	content[len(content)*2/3] ^= 1
+	check(t, os.WriteFile(segments[0], content, 0o644))
+
+	want := d.outputs(1)
+	for _, cores := range []int{2, 8} {
+		if got := d.outputs(cores); got != want {
+			t.Errorf("%d cores:\n%s\nwant\n%s", cores, got, want)
+		}
+	}
+}
+
+// outputs describes all tables, the books and their checkpoints.
+func (d *day) outputs(cores int) (text string) {
+	t := d.t
+	runtime.GOMAXPROCS(cores)
+	for _, file := range d.checkpointFiles() {
+		check(t, os.Remove(file))
+	}
+	a, err := store.Open(d.archive.Dir(), store.Options{})
+	check(t, err)
+	defer a.Close()
+	v, err := a.View(d.writer.Ref())
+	check(t, err)
+	rec := d.openView(v)
+	rec.Interval = 10_000
+	for _, format := range []capfile.Format{export.CSV, export.Parquet} {
+		// The samples fill several row groups.
+		for _, cfg := range []export.Config{{What: export.Trades}, {What: export.Quotes}, {What: export.Book, Every: 30 * time.Millisecond}} {
+			sum := sha256.New()
+			cfg.File, cfg.Stdout, cfg.Format = "-", sum, format
+			cfg.Range, cfg.AllowHoles = v.Extent(), true
+			r, err := export.Export(t.Context(), rec, cfg)
+			if err != nil || r.Holes != 2 || cfg.What == export.Book && r.Rows < 1<<18 {
+				t.Fatalf("%+v, %v", r, err)
+			}
+			text += fmt.Sprintf("%x %+v\n", sum.Sum(nil), r)
+		}
+	}
+	looks, err := rec.Overview(t.Context(), 0)
+	check(t, err)
+	books, err := json.Marshal(looks)
+	check(t, err)
+	return fmt.Sprintf("%s%x %x", text, sha256.Sum256(books), sha256.Sum256(fmt.Append(nil, d.checkpoints())))
+}
