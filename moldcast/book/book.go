@@ -92,6 +92,8 @@ type Book struct {
 	tradingSeq, operationalSeq moldcast.Seq // the last message about each halt
 	orders                     orders       // ITCH
 	pending                    []Change     // DEEP: the changes of an event that is not complete
+
+	_ [64]byte // as in lane
 }
 
 // Status returns the worst status that applies.

@@ -28,8 +28,11 @@ type lane struct {
 
 	// These describe the current message.
 	event    Event
-	bid, ask Level  // before it
-	status   Status // the same
+	bid, ask Level     // before it
+	status   Status    // the same
+	changes  [2]Change // room for those of most events
+
+	_ [128]byte // Two cores must not write to the same cache line.
 }
 
 type queued struct {
@@ -150,7 +153,7 @@ func (l *lane) preload(positions []int32) {
 }
 
 func (l *lane) apply(b *Book, m *Message) {
-	l.event = Event{Message: m, Changes: l.event.Changes[:0]}
+	l.event = Event{Message: m, Changes: l.changes[:0]}
 	if l.books.cfg.Protocol == ITCH {
 		l.changeITCH(b, m.data[:])
 	} else {

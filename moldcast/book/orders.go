@@ -80,6 +80,7 @@ func (t *orders) remove(slot int) {
 func (t *orders) resize(slots int) {
 	old := t.slots
 	t.slots = make([]order, slots)
+	clear(t.slots) // A new page that is read first costs a second fault, which stops all cores.
 	for _, o := range old {
 		if o.shares > 0 {
 			t.slots[t.find(o.ref)] = o
