@@ -8,12 +8,12 @@ import (
 )
 
 // MaxQueued is the most messages of one Flush.
-const MaxQueued = 1 << 18
+const MaxQueued = 1 << 19
 
 const (
 	// The books are divided into lanes, each of which fits into the processor's cache.
 	// The number of cores has no effect on any result.
-	lanes       = 128
+	lanes       = 512
 	minParallel = 1 << 10 // Fewer messages are not worth other cores.
 )
 
