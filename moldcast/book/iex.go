@@ -1,6 +1,10 @@
 package book
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/moldtape/moldtape/moldcast/fields"
+)
 
 // The sizes and offsets in this file are from the IEX DEEP specification, version 1.08.
 // A later version may add fields at the end. Integers are little-endian.
@@ -12,19 +16,13 @@ import "encoding/binary"
 //	18  size u32, in price level updates and trades
 //	22  price i64
 //	30  trade ID u64
-var deepSizes = [256]int{
-	'S': 10, 'D': 31, 'H': 22, 'I': 18, 'O': 18, 'P': 19, 'E': 18,
-	'8': 30, '5': 30, 'T': 38, 'X': 26, 'B': 38, 'A': 80,
-}
+var deepSizes = fields.DEEP.Sizes()
 
 // TOPS 1.6 has quotes instead of price level updates. Their bid lies at 18 and 22.
 //
 //	30  ask price i64
 //	38  ask size u32
-var topsSizes = [256]int{
-	'S': 10, 'D': 31, 'H': 22, 'I': 18, 'O': 18, 'P': 19,
-	'Q': 42, 'T': 38, 'X': 26, 'B': 38, 'A': 80,
-}
+var topsSizes = fields.TOPS.Sizes()
 
 const (
 	deepEventComplete = 0x01 // in the flags of a price level update

@@ -5,27 +5,18 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // The sizes and offsets in this file are from the Nasdaq TotalView-ITCH 5.0
 // specification, section 1. Package itch describes the header of a message.
-var itchSizes = [256]int{
-	'S': 12, 'R': 39, 'H': 25, 'Y': 20, 'L': 26, 'V': 35, 'W': 12, 'K': 28, 'J': 35, 'h': 21,
-	'A': 36, 'F': 40, 'E': 31, 'C': 36, 'X': 23, 'D': 19, 'U': 35,
-	'P': 44, 'Q': 40, 'B': 19, 'I': 50, 'N': 20, 'O': 48,
-}
+var itchSizes = fields.ITCH.Sizes()
 
 // itchStockAt is the offset of the symbol in the messages that name one for a book.
 var itchStockAt = [256]int{'R': 11, 'H': 11, 'h': 11, 'A': 24, 'F': 24, 'P': 24, 'Q': 19}
 
 var be = binary.BigEndian
-
-// IsITCH reports whether a message has the type, exact size and a possible time of ITCH 5.0.
-func IsITCH(msg []byte) bool {
-	_, ok := itchTime(msg)
-	return ok && len(msg) == itchSizes[msg[0]]
-}
 
 func itchTime(msg []byte) (time.Duration, bool) {
 	t, ok := itch.Timestamp(msg)

@@ -33,23 +33,10 @@ const (
 	iexName         = "iex-tp"
 	iexHeader       = 40
 	iexUsualChannel = 1
-	iexOldTOPS      = 0x8002 // version 1.5
-	iexTOPS         = 0x8003
-	iexDEEP         = 0x8004
 	iexEndSize      = 10 // of the System Event: 'S', 'C' and a time
 )
 
 var errIEXVersion = errors.New("the version is not 1")
-
-// IsDEEP reports whether a packet of a feed with this header carries IEX DEEP.
-func IsDEEP(f moldcast.Feed, h moldcast.Header) bool {
-	return f.Name == iexName && h.Flags>>8 == iexDEEP
-}
-
-// IsTOPS is IsDEEP for IEX TOPS.
-func IsTOPS(f moldcast.Feed, h moldcast.Header) bool {
-	return f.Name == iexName && (h.Flags>>8 == iexTOPS || h.Flags>>8 == iexOldTOPS)
-}
 
 // Properties implements Framing.
 func (IEX) Properties() Properties {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -131,9 +130,19 @@ func (p *Protocol) Locate(msg []byte) (uint16, bool) {
 	return binary.BigEndian.Uint16(msg[1:]), true
 }
 
-// Time returns the venue's time in a message. ITCH has no date, so it gets the one that is
-// closest to near.
-func (p *Protocol) Time(msg []byte, near moldcast.Stamp) (moldcast.Stamp, bool) {
+// Sizes returns the size of each type of message in bytes, and 0 for an unknown type.
+func (p *Protocol) Sizes() (sizes [256]int) {
+	for code, l := range p.layouts {
+		if l != nil {
+			sizes[code] = l.size
+		}
+	}
+	return sizes
+}
+
+// Time returns the venue's time in a message whose packet has the given time. ITCH gets its
+// date from the calendar.
+func (p *Protocol) Time(msg []byte, packet moldcast.Stamp, calendar *itch.Calendar) (moldcast.Stamp, bool) {
 	if !p.Readable(msg) {
 		return 0, false
 	}
@@ -142,22 +151,5 @@ func (p *Protocol) Time(msg []byte, near moldcast.Stamp) (moldcast.Stamp, bool) 
 		return t, t > 0
 	}
 	sinceMidnight, ok := itch.Timestamp(msg)
-	noon := near.Time().Add(12*time.Hour - sinceMidnight).In(itch.Zone())
-	return moldcast.StampOf(itch.Midnight(noon).Add(sinceMidnight)), ok
-}
-
-// SampleSize is the number of messages that AreITCH needs for a safe answer.
-const SampleSize = 100
-
-// AreITCH reports whether most messages of a sample have a type, its exact size and a possible
-// time of ITCH 5.0. Neither MoldUDP64 nor BinaryFILE says what it carries.
-func AreITCH(sample [][]byte) bool {
-	fitting := 0
-	for _, msg := range sample {
-		_, hasTime := itch.Timestamp(msg)
-		if l := ITCH.layoutOf(msg); l != nil && len(msg) == l.size && hasTime {
-			fitting++
-		}
-	}
-	return fitting > len(sample)/2
+	return calendar.At(sinceMidnight, packet), ok
 }

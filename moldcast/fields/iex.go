@@ -8,8 +8,8 @@ var (
 	TOPS = newProtocol(Protocol{Name: "IEX TOPS"}, nil, slices.Concat(iexMessages, topsMessages))
 )
 
-// OfIEX returns the protocol that has an ID in the header of IEX-TP, or nil.
-func OfIEX(id uint16) *Protocol {
+// ofIEX returns the protocol that has an ID in the header of IEX-TP, or nil.
+func ofIEX(id uint16) *Protocol {
 	return map[uint16]*Protocol{0x8002: TOPS, 0x8003: TOPS, 0x8004: DEEP}[id]
 }
 

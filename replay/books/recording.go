@@ -14,14 +14,15 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
-	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
 
 // ErrNoBooks means that the messages of a recording are of another protocol.
 var ErrNoBooks = errors.New("order books need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS")
+
+var protocols = map[*fields.Protocol]book.Protocol{fields.ITCH: book.ITCH, fields.DEEP: book.DEEP, fields.TOPS: book.TOPS}
 
 // Recording gives access to the books of a recording. It belongs to one goroutine.
 type Recording struct {
@@ -40,44 +41,25 @@ type Recording struct {
 // Open finds the protocol of a recording from its first messages. Errors wrap
 // ErrNoBooks, or io.EOF if it has no message yet.
 func Open(v *store.View) (*Recording, error) {
-	var first moldcast.Piece
-	var seen, fitting int
-	rec := &Recording{Interval: 1_000_000, view: v, cfg: book.Config{Workers: v.Workers()}}
-	for c := v.Cursor(0); seen < itch.Samples; {
-		p, err := c.Next()
-		if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
-			continue
-		} else if err == io.EOF && seen > 0 {
+	var sample []moldcast.Piece
+	for c, seen := v.Cursor(0), 0; seen < fields.SampleSize; {
+		p, err := c.NextHeld()
+		if err == io.EOF && seen > 0 {
 			break
 		} else if err == io.EOF {
 			return nil, fmt.Errorf("%v has no messages (%w)", v.Ref(), err)
 		} else if err != nil {
 			return nil, err
 		}
-		if seen == 0 {
-			first = p
-		}
-		if feed.IsDEEP(v.Feed(), p.Header) {
-			rec.cfg.Protocol = book.DEEP
-		} else if feed.IsTOPS(v.Feed(), p.Header) {
-			rec.cfg.Protocol = book.TOPS
-		}
-		for ; p.Msgs.Len() > 0; seen++ {
-			if msg := p.Msgs.Next(); book.IsITCH(msg) {
-				timeOfDay, _ := itch.Timestamp(msg)
-				rec.cfg.Calendar.Learn(timeOfDay, p.Time)
-				fitting++
-			}
-		}
+		sample = append(sample, p)
+		seen += p.Msgs.Len()
 	}
-	// MoldUDP64 does not say what it carries.
-	if v.Feed().Name == moldcast.DefaultFeed && fitting > seen*3/4 {
-		rec.cfg.Protocol = book.ITCH
-	}
+	protocol, calendar := fields.Detect(v.Feed(), sample)
+	rec := &Recording{Interval: 1_000_000, view: v, cfg: book.Config{Protocol: protocols[protocol], Calendar: calendar, Workers: v.Workers()}}
 	if rec.cfg.Protocol == "" {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
-	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: first.First}).Peek()
+	m, err := rec.reader(book.New(rec.cfg), Checkpoint{Seq: sample[0].First}).Peek()
 	rec.first = m.Time
 	return rec, err
 }

@@ -72,7 +72,7 @@ func (c *cat) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	protocol := s.protocol(c.view.Feed())
+	protocol, _ := s.detect(c.view.Feed())
 	c.out = output{to: c.Out, printer: fields.Printer{Protocol: protocol, JSON: c.JSON, Zone: c.Zone}}
 	c.out.full.Workers = c.view.Workers()
 	if c.JSON {

@@ -4,10 +4,11 @@ package inspect
 
 import (
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -37,21 +38,6 @@ func sampleOf(v *store.View) (s sample, err error) {
 	return s, nil
 }
 
-// protocol returns nil if package fields has no table for the messages.
-func (s sample) protocol(f moldcast.Feed) *fields.Protocol {
-	var messages [][]byte
-	for _, pieces := range s {
-		for _, p := range pieces {
-			if id, isIEX := feed.IEXProtocolID(f, p.Header); isIEX && id != 0 {
-				return fields.OfIEX(id)
-			}
-			for p.Msgs.Len() > 0 {
-				messages = append(messages, p.Msgs.Next())
-			}
-		}
-	}
-	if f.Name == moldcast.DefaultFeed && fields.AreITCH(messages) {
-		return fields.ITCH
-	}
-	return nil
+func (s sample) detect(f moldcast.Feed) (*fields.Protocol, itch.Calendar) {
+	return fields.Detect(f, slices.Concat(s[:]...))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -26,12 +27,12 @@ func OffsetOf(v *store.View) (*Offset, error) {
 		return nil, err
 	}
 	f := v.Feed()
-	protocol := s.protocol(f)
+	protocol, calendar := s.detect(f)
 	var medians []float64
 	for _, pieces := range s {
 		var offsets []float64
 		for _, p := range pieces {
-			if sent, ok := venueTime(f, protocol, p); ok && p.Flags&moldcast.Repaired == 0 {
+			if sent, ok := venueTime(f, protocol, &calendar, p); ok && p.Flags&moldcast.Repaired == 0 {
 				offsets = append(offsets, p.Time.Time().Sub(sent.Time()).Seconds())
 			}
 		}
@@ -46,13 +47,13 @@ func OffsetOf(v *store.View) (*Offset, error) {
 }
 
 // venueTime prefers the time in the last message to that in the header, because tables use it.
-func venueTime(f moldcast.Feed, protocol *fields.Protocol, p moldcast.Piece) (moldcast.Stamp, bool) {
+func venueTime(f moldcast.Feed, protocol *fields.Protocol, calendar *itch.Calendar, p moldcast.Piece) (moldcast.Stamp, bool) {
 	if protocol == nil {
 		sent := feed.SendTime(f, p)
 		return sent, sent > 0
 	}
 	_, last := p.Msgs.Split(p.Msgs.Len() - 1)
-	return protocol.Time(last.Next(), p.Time)
+	return protocol.Time(last.Next(), p.Time, calendar)
 }
 
 func median(values []float64) float64 {
