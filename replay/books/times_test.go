@@ -118,6 +118,7 @@ func (d *day) bestPrices(q moldcast.Seq) (text string) {
 }
 
 func TestTimesThatAreWrongByAnyAmountChangeNoBook(t *testing.T) {
+	testenv.LongOnly(t)
 	const first, ms = 200, time.Millisecond
 	right := newDay(t, 1000)
 	right.store(1, 1001)

@@ -13,7 +13,7 @@ import (
 // A parquetFile uses only what all readers know: pages of version 1, plain numbers, and
 // dictionaries for text. fastparquet reads delta encoding wrongly, and reports no error.
 type parquetFile struct {
-	writer  *parquet.Writer
+	writer  *parquet.GenericWriter[any]
 	columns []column
 }
 
@@ -24,7 +24,7 @@ func newParquet(w io.Writer, columns []column) *parquetFile {
 		root.fields = append(root.fields, parquet.Group{c.name: c.node()}.Fields()...)
 	}
 	compression := parquet.Compression(&zstd.Codec{Level: zstd.SpeedFastest})
-	return &parquetFile{parquet.NewWriter(w, parquet.NewSchema("row", root), compression, parquet.DataPageVersion(1)), columns}
+	return &parquetFile{parquet.NewGenericWriter[any](w, parquet.NewSchema("row", root), compression, parquet.DataPageVersion(1)), columns}
 }
 
 // orderedGroup keeps the order of its fields. A Group sorts them by name.
