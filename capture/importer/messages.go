@@ -74,7 +74,7 @@ func (im *importer) importMessages(ctx context.Context, f *file) error {
 	defer content.Close()
 	f.mayBeExport = true
 	k := &packer{channel: im.channel(cmp.Or(im.Channel, "default"), feed.MoldUDP64{})}
-	k.packet.Session = *im.Session
+	k.packet.Session = im.beginSession(f)
 	k.packet.Origin = &k.origin
 	k.clock = im.clockFor(f)
 	var next messageReader

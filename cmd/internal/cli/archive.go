@@ -54,10 +54,8 @@ func (e *env) openBatch() (*store.Archive, error) {
 }
 
 func (e *env) batchOptions() bucket.Options {
-	const maxJournal = 256 << 20 // The other cores have nothing to seal until the first journal is finished.
-	o := e.storeOptions(store.Options{Batch: true, Sync: time.Second})
-	o.SegmentSize = min(o.SegmentSize, maxJournal)
-	return o
+	const journalSize = 256 << 20 // The other cores have nothing to seal until the first journal is finished.
+	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
 }
 
 // openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
