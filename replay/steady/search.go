@@ -2,6 +2,7 @@ package steady
 
 import (
 	"io"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -54,6 +55,24 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 		}
 		from = p.Range().Next
 	}
+}
+
+// FirstSince is SeqAt for the beginning of a range. If t lies within a hole, it returns the
+// beginning of that hole, because each missing message may belong to the range.
+func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
+	seq, err := SeqAt(v, 0, t)
+	if err != nil {
+		return seq, err
+	}
+	if found, err := TimeOf(v, seq); err == nil && found <= t {
+		return seq, nil
+	}
+	for _, h := range slices.Backward(v.Holes()) {
+		if h.Range.Next == seq {
+			seq = h.Range.First
+		}
+	}
+	return seq, nil
 }
 
 // afterEarlyStep finds a time before that of the first packet. Only a step that is

@@ -50,6 +50,8 @@ func TestCatSelects(t *testing.T) {
 		{"--from-seq 21 --to-seq 30", "21", "ends at 21", 0},
 		{"--from-seq 21 --follow", "21", "no process records it", 0},
 		{"--tz UTC --from-time 20:50:32 --to-seq 16", "15 16", `\A\z`, 0},
+		{"--tz UTC --from-time 20:50:32.5", "20 21", `hole 18\.\.19`, 1},
+		{"--tz UTC --from-time 20:50:32.5 --to-time 20:50:32.6", "", `hole 18\.\.19`, 1},
 		{"--to-seq 17 --symbol aaa", "11 13 15", `\A\z`, 0},
 		{"--to-seq 17 --from-seq 15 --symbol AAA,BBB", "15 16", `\A\z`, 0},
 		{"--to-seq 17 --symbol AAA --type D,order_executed", "11 15", `\A\z`, 0},

@@ -77,7 +77,7 @@ func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error)
 	if f.FromTime.IsSet() {
 		from = f.FromTime.From(from, last, now)
 		s.from = moldcast.StampOf(from)
-		s.seqs.First, err = steady.SeqAt(v, 0, s.from)
+		s.seqs.First, err = steady.FirstSince(v, s.from)
 		if err != nil {
 			return s, err
 		}
