@@ -47,7 +47,7 @@ var itchMessages = []message{
 	{'U', "order_replace", []field{
 		{"order", 8, unsigned}, {"new_order", 8, unsigned}, {"shares", 4, unsigned}, {"price", 4, price4},
 	}},
-	{'P', "trade", []field{
+	{'P', "hidden_trade", []field{
 		{"order", 8, unsigned}, {"side", 1, text}, {"shares", 4, unsigned}, symbol, {"price", 4, price4},
 		{"match", 8, unsigned},
 	}},

@@ -37,6 +37,7 @@ type (
 // Detail is the result of `show --json`.
 type Detail struct {
 	store.Info
+	BytesCache   uint64              `json:"bytes_checkpoints,omitempty"` // a part of BytesDisk
 	Ended        bool                `json:"ended"`
 	EndSeq       *moldcast.Seq       `json:"end_seq"` // one past the last message, if it has ended
 	Groups       []string            `json:"groups"`  // of the lines, in order
@@ -111,7 +112,8 @@ func Show(a *store.Archive, r store.Ref) (Detail, error) {
 	d := Detail{Groups: v.Groups(), SnapshotList: snapshot.List(v), PrunedList: []moldcast.Hole{}}
 	d.addFiles(v)
 	d.Info = v.Info()
-	d.BytesDisk += cache.Size(v, cache.All)
+	d.BytesCache = cache.Size(v, cache.All)
+	d.BytesDisk += d.BytesCache
 	d.HoleList = v.Holes()
 	d.Feed = FeedInfo{d.Properties(), d.Unit, d.LineCopy}
 	if end, ok := v.Ended(); ok {

@@ -15,7 +15,7 @@ import (
 type catFlags struct {
 	RangeFlags
 	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols."`
-	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as P or trade."`
+	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as A or add_order."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the session or its capture ends."`
 }
 
@@ -27,7 +27,7 @@ func (e *env) catCommand() command {
 		long: `It decodes Nasdaq ITCH 5.0, IEX DEEP and IEX TOPS, and prints other feeds in hex.
 With --json, each line is one object. Holes are named on stderr, and give exit code 1.`,
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
-			"moldtape cat latest --follow --type trade --json",
+			"moldtape cat latest --follow --type E,C,P,Q --json",
 		groups: []string{rangeGroup + " symbol type follow"},
 		flags:  &f,
 		run: func(ctx context.Context, args []string) error {

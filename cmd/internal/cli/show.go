@@ -54,6 +54,9 @@ func (e *env) printOverview(w io.Writer, d showReport) {
 		t.Row("pruned", term.Count(d.PrunedMessages, "message"))
 	}
 	t.Rowf("size", "%s on disk, %s uncompressed", term.Bytes(d.BytesDisk), term.Bytes(d.BytesRaw))
+	if d.BytesCache > 0 {
+		t.Rowf("checkpoints", "%s of that size; they make `book` fast", term.Bytes(d.BytesCache))
+	}
 	if d.Hold != nil {
 		t.Rowf("on hold", "%s (%s, %s)", d.Hold.Reason, d.Hold.By, e.zone.Time(&d.Hold.Time))
 	}
