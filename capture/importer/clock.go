@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"math"
 	"path/filepath"
 	"regexp"
@@ -17,7 +18,7 @@ type clock func(data []byte) moldcast.Stamp
 func (im *importer) clockFor(f *file) clock {
 	start := moldcast.StampOf(f.modified)
 	switch {
-	case im.ITCH:
+	case im.ITCH, im.Rate == 0 && f.isDayOfITCH():
 		return im.itchClock(f)
 	case im.Rate > 0:
 		step := 1e9 / im.Rate
@@ -37,18 +38,35 @@ func (im *importer) itchClock(f *file) clock {
 	}
 	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
 	midnight := moldcast.StampOf(itch.Midnight(day))
-	last, beforeLast := midnight, midnight
-	var calendar itch.Calendar
-	return func(data []byte) moldcast.Stamp {
-		if d, ok := itch.Timestamp(data); ok {
-			calendar.Learn(d, midnight+moldcast.Stamp(d))
-			// The file has no packet times. The earlier of two messages stands in, because one may be wrong.
-			now := min(last, beforeLast)
-			beforeLast = last
-			last = calendar.At(d, now)
-		}
+	continuesDay := im.Session != nil && im.day.midnight == midnight
+	if !continuesDay {
+		im.day = itchDay{midnight: midnight}
+	}
+	return im.day.timeOf
+}
+
+// An itchDay gives dates to the messages of one or more files. They may continue after midnight.
+type itchDay struct {
+	midnight         moldcast.Stamp
+	calendar         itch.Calendar
+	last, beforeLast moldcast.Stamp
+}
+
+func (d *itchDay) timeOf(data []byte) moldcast.Stamp {
+	last := cmp.Or(d.last, d.midnight)
+	timeOfDay, ok := itch.Timestamp(data)
+	if !ok {
 		return last // A message without a timestamp gets that of its predecessor.
 	}
+	d.calendar.Learn(timeOfDay, d.midnight+moldcast.Stamp(timeOfDay))
+	// The file has no packet times. The earlier of two messages stands in, because one may be wrong.
+	t := d.calendar.At(timeOfDay, min(last, cmp.Or(d.beforeLast, last)))
+	if mayFollowMidnight := time.Duration(last-t) > 22*time.Hour; mayFollowMidnight {
+		t = d.calendar.At(timeOfDay, last)
+	}
+	d.beforeLast = d.last
+	d.last = t
+	return t
 }
 
 var dateCandidates = regexp.MustCompile(`\d{4}-\d\d-\d\d|S\d{6}\b|\d+`)

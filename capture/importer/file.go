@@ -64,15 +64,21 @@ func spool(name string, r io.Reader) (*file, error) {
 // fromStart returns a new reader of the whole file.
 func (f *file) fromStart() io.Reader { return io.NewSectionReader(f.content, 0, 1<<62) }
 
+// head returns the first bytes of the content. The import itself reports errors.
+func (f *file) head() []byte {
+	content, _, closeContent, err := capfile.Decompress(f.fromStart())
+	if err != nil {
+		return nil
+	}
+	defer closeContent()
+	head, _ := io.ReadAll(io.LimitReader(content, sniffSize))
+	return head
+}
+
 // detectFormat returns the format that the first bytes or the name imply, or "".
 func (f *file) detectFormat() capfile.Format {
 	byName := capfile.FormatOf(f.Name)
-	content, _, closeContent, err := capfile.Decompress(f.fromStart())
-	if err != nil {
-		return byName
-	}
-	defer closeContent()
-	head, _ := io.ReadAll(io.LimitReader(content, sniffSize)) // The import itself reports errors.
+	head := f.head()
 	if format := capfile.Sniff(head); format != "" {
 		return capfile.Format(format)
 	}

@@ -38,7 +38,7 @@ type Config struct {
 	// ITCH, a message that has no time gets the modification time of its file.
 	FirstSeq moldcast.Seq // of the first message that has no number; 0 means 1
 	Rate     float64      // messages per second, beginning at the modification time
-	ITCH     bool         // use the ITCH 5.0 timestamps, which are in New York time
+	ITCH     bool         // use the ITCH 5.0 timestamps, which are in New York time; implied by ITCH with a date in its name
 
 	// These are required.
 	Stdin    io.Reader                      // the file "-"
@@ -65,6 +65,7 @@ type importer struct {
 
 	nextSeq  moldcast.Seq // for the next message without a number
 	messages int64        // read from message files so far
+	day      itchDay      // of the last file with ITCH times
 
 	archive  *store.Archive
 	channels []*channel

@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"path/filepath"
-	"regexp"
-	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // Nasdaq publishes each day as a BinaryFILE, with names such as S013020-v50.txt.gz,
@@ -31,15 +30,16 @@ func beginsWithITCH(head []byte) bool {
 	}
 }
 
-var otherMarket = regexp.MustCompile(`(?:^|[^A-Z])(BX|PSX)(?:[^A-Z]|$)`)
+// isDayOfITCH reports whether both the times and the date of a message file are known.
+func (f *file) isDayOfITCH() bool {
+	_, hasDate := dateInName(f.Name)
+	return hasDate && beginsWithITCH(f.head())
+}
 
 // sessionInName returns a name such as 20200130. It ends with BX or PX for the markets BX and PSX.
 func sessionInName(path string) (moldcast.Session, bool) {
 	day, hasDate := dateInName(path)
-	name := day.Format("20060102")
-	if market := otherMarket.FindStringSubmatch(strings.ToUpper(filepath.Base(path))); market != nil {
-		name += market[1][:1] + "X"
-	}
+	name := day.Format("20060102") + string(itch.MarketIn(filepath.Base(path)))
 	session, err := moldcast.ParseSession(name)
 	return session, hasDate && err == nil
 }

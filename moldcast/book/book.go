@@ -137,6 +137,7 @@ type Checks struct {
 type Config struct {
 	Protocol Protocol
 	Calendar itch.Calendar            // gives dates to the times of ITCH
+	Market   itch.Market              // whose operational halts count
 	Workers  int                      // the number of cores for Flush and Save
 	Keep     func(symbol string) bool // selects the shard; nil keeps all symbols
 }
@@ -160,8 +161,9 @@ type Books struct {
 	day      day
 	orders   int
 
-	lanes [lanes]lane
-	queue []queued
+	lanes  [lanes]lane
+	queue  []queued
+	laneOf []uint16 // of each queued message; the other cores wait while Flush reads it
 
 	// These describe the current message.
 	seq        moldcast.Seq

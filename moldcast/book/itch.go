@@ -16,6 +16,8 @@ var itchSizes = fields.ITCH.Sizes()
 // itchStockAt is the offset of the symbol in the messages that name one for a book.
 var itchStockAt = [256]int{'R': 11, 'H': 11, 'h': 11, 'A': 24, 'F': 24, 'P': 24, 'Q': 19}
 
+var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}
+
 var be = binary.BigEndian
 
 func itchTime(msg []byte) (time.Duration, bool) {
@@ -44,10 +46,11 @@ func (bs *Books) routeITCH(msg *Message) *Book {
 			bs.day.released |= tradingHalt
 		}
 		return bs.locate(m)
-	case 'h': // A halt on BX or PSX does not stop Nasdaq.
-		if m[19] != 'B' && m[19] != 'X' {
+	case 'h':
+		if market, isKnown := itchMarkets[m[19]]; market == bs.cfg.Market || !isKnown {
 			return bs.locate(m)
 		}
+		bs.day.otherHalt = true
 	case 'A', 'F':
 		if m[19] == 'B' || m[19] == 'S' {
 			return bs.locate(m)

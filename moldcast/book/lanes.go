@@ -64,6 +64,7 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	}
 	bs.queue = append(bs.queue, queued{*m, b})
 	bs.queue[len(bs.queue)-1].message.watched = watched
+	bs.laneOf = append(bs.laneOf, uint16(b.Index%lanes))
 	// A message adds at most one order. So the lanes cannot exceed the limit together.
 	if len(bs.queue) == MaxQueued || bs.orders+len(bs.queue) >= maxOrders {
 		bs.Flush()
@@ -94,13 +95,14 @@ func (bs *Books) Flush() {
 	}
 	messages := len(bs.queue)
 	bs.queue = bs.queue[:0]
+	bs.laneOf = bs.laneOf[:0]
 	bs.Flushed(messages)
 }
 
 // distribute hands the queued messages to their lanes, and returns the lanes that have any.
 func (bs *Books) distribute() (busy []*lane) {
-	for i := range bs.queue {
-		l := &bs.lanes[bs.queue[i].book.Index%lanes]
+	for i, number := range bs.laneOf {
+		l := &bs.lanes[number]
 		if len(l.positions) == 0 {
 			busy = append(busy, l)
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 2
+const saveVersion = 3
 
 var (
 	errSaved   = errors.New("the saved books are damaged or have another version")
@@ -108,6 +108,7 @@ func (e *encoder) day(d day) {
 	e.uint(uint64(d.lastLoss), uint64(d.released), uint64(d.halts))
 	e.bool(d.someOK)
 	e.bool(d.isOpen)
+	e.bool(d.otherHalt)
 }
 
 func (e *encoder) book(b *Book) {
@@ -187,7 +188,7 @@ func (d *decoder) bytes() (b []byte) {
 func (d *decoder) day() day {
 	return day{
 		fault: string(d.bytes()), lastLoss: moldcast.Seq(d.uint()), released: halts(d.uint()), halts: halts(d.uint()),
-		someOK: d.uint() == 1, isOpen: d.uint() == 1,
+		someOK: d.uint() == 1, isOpen: d.uint() == 1, otherHalt: d.uint() == 1,
 	}
 }
 

@@ -18,13 +18,17 @@ const (
 
 // day is what the messages so far say about all books, also about those that appear later.
 type day struct {
-	fault    string
-	lastLoss moldcast.Seq // the last message that was missing or not understood
-	someOK   bool         // A book may have become whole since then.
-	isOpen   bool         // The system hours have begun.
-	released halts        // the halts that a message has ended for any symbol
-	halts    halts        // of a symbol that no message has released
+	fault     string
+	lastLoss  moldcast.Seq // the last message that was missing or not understood
+	someOK    bool         // A book may have become whole since then.
+	otherHalt bool         // see Books.IgnoredHalt
+	isOpen    bool         // The system hours have begun.
+	released  halts        // the halts that a message has ended for any symbol
+	halts     halts        // of a symbol that no message has released
 }
+
+// IgnoredHalt reports whether an operational halt has named another market than Config.Market.
+func (bs *Books) IgnoredHalt() bool { return bs.day.otherHalt }
 
 // setHalt applies a message that begins or ends a tradingHalt or an operationalHalt.
 func (b *Book) setHalt(reason halts, halted bool) {

@@ -30,6 +30,7 @@ type Calendar struct {
 	firstPacket moldcast.Stamp
 	first       moldcast.Stamp
 	earliest    moldcast.Stamp
+	isLive      bool // The times of the packets follow the venue's clock.
 
 	today, tomorrow date // of the last call
 }
@@ -40,26 +41,43 @@ func (c *Calendar) Learn(timeOfDay time.Duration, packet moldcast.Stamp) {
 		return
 	}
 	c.samples++
-	overMidnight := 24*hour + moldcast.Stamp(timeOfDay-c.firstOfDay)
 	switch {
 	case c.samples == 1:
 		c.begin(timeOfDay, packet)
 	case timeOfDay >= c.firstOfDay:
-	case overMidnight < longestNight+max(0, packet-c.firstPacket):
+	case c.hasPassedMidnight(timeOfDay, packet):
 		c.samples = Samples
 	default: // The first time may have been wrong.
 		c.begin(timeOfDay, packet)
 	}
 }
 
-// begin gives the first message the date of its packet, unless midnight lies between the two.
-func (c *Calendar) begin(timeOfDay time.Duration, packet moldcast.Stamp) {
-	day := dateOf(packet)
-	for _, near := range []date{dateOf(packet - slack), dateOf(packet + slack)} {
+// hasPassedMidnight judges a time of day that is before the first one.
+func (c *Calendar) hasPassedMidnight(timeOfDay time.Duration, packet moldcast.Stamp) bool {
+	longest := longestNight
+	_, fitsPacket := dateNear(timeOfDay, packet)
+	firstIsAlone := c.samples == 2
+	if firstIsAlone || fitsPacket && !c.isLive {
+		longest = slack
+	}
+	step := 24*hour + moldcast.Stamp(timeOfDay-c.firstOfDay)
+	return step < longest+max(0, packet-c.firstPacket)
+}
+
+// dateNear returns the date that puts a time close to its packet, or else the date of the packet.
+func dateNear(timeOfDay time.Duration, packet moldcast.Stamp) (_ date, isClose bool) {
+	for _, near := range []date{dateOf(packet + slack), dateOf(packet - slack)} {
 		if t := near.at(timeOfDay, packet); t > packet-slack && t < packet+slack {
-			day = near
+			return near, true
 		}
 	}
+	return dateOf(packet), false
+}
+
+// begin dates the first message.
+func (c *Calendar) begin(timeOfDay time.Duration, packet moldcast.Stamp) {
+	day, isClose := dateNear(timeOfDay, packet)
+	c.isLive = isClose
 	c.firstOfDay = timeOfDay
 	c.firstPacket = packet
 	c.first = day.at(timeOfDay, packet)
@@ -74,10 +92,15 @@ func (c *Calendar) At(timeOfDay time.Duration, packet moldcast.Stamp) moldcast.S
 		c.today = dateOf(earliest)
 		c.tomorrow = dateOf(c.today.end)
 	}
-	if t := c.today.at(timeOfDay, packet); t >= earliest {
-		return t
+	today := c.today.at(timeOfDay, packet)
+	if today >= earliest {
+		return today
 	}
-	return c.tomorrow.at(timeOfDay, packet)
+	tomorrow := c.tomorrow.at(timeOfDay, packet)
+	if c.isLive && tomorrow > expected+longestNight {
+		return today // The time is wrong. In the past, it cannot move the clock of a reader.
+	}
+	return tomorrow
 }
 
 // A date is a day in New York. It has 23 or 25 hours if the clocks change at 02:00.

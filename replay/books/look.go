@@ -85,6 +85,7 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	if err := r.applyUntil(ctx, cmp.Or(at, math.MaxInt64)); err != nil {
 		return nil, 0, err
 	}
+	rec.IgnoredHalt = r.Books.IgnoredHalt()
 	if at == 0 {
 		return r.Books, last, nil
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/fields"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/ordered"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
@@ -32,6 +34,8 @@ type Recording struct {
 	Progress func(done, total uint64)
 	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
 	NotStored error
+	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
+	IgnoredHalt bool
 
 	view  *store.View
 	cfg   book.Config
@@ -55,7 +59,8 @@ func Open(v *store.View) (*Recording, error) {
 		seen += p.Msgs.Len()
 	}
 	protocol, calendar := fields.Detect(v.Feed(), sample)
-	rec := &Recording{Interval: 1_000_000, view: v, cfg: book.Config{Protocol: protocols[protocol], Calendar: calendar, Workers: v.Workers()}}
+	rec := &Recording{Interval: 1_000_000, view: v}
+	rec.cfg = book.Config{Protocol: protocols[protocol], Calendar: calendar, Market: itch.MarketIn(v.Ref().String()), Workers: v.Workers()}
 	if rec.cfg.Protocol == "" {
 		return nil, fmt.Errorf("%v: %w, and this %s recording has other messages", v.Ref(), ErrNoBooks, v.Feed().Name)
 	}
@@ -137,6 +142,8 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 	}
 	// The first checkpoint beyond start is stored too. It tells later looks that nothing is left to do.
 	r := rec.Reader(start)
+	writes := ordered.Queue[error]{Workers: rec.Workers()} // The books need not wait for the disk.
+	defer rec.awaitWrite(&writes)
 	for last = r.began; start.allows(last) && rec.NotStored == nil; {
 		for left := rec.spacing(last); left > 0; r.Queue(false) {
 			m, err := r.PeekContext(ctx)
@@ -151,7 +158,18 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 		}
 		state := r.Books.Save()
 		last = Checkpoint{Seq: r.Seq(), Time: r.Clock, Missing: r.missing, Bytes: int64(len(state))}
-		rec.NotStored = cache.Put(rec.view, last.File(), state)
+		rec.awaitWrite(&writes)
+		file := last.File()
+		writes.Go(func() error { return cache.Put(rec.view, file, state) })
 	}
 	return nil
+}
+
+func (rec *Recording) awaitWrite(writes *ordered.Queue[error]) {
+	if writes.Len() == 0 {
+		return
+	}
+	if err := writes.Next(); err != nil {
+		rec.NotStored = err
+	}
 }

@@ -68,7 +68,7 @@ var allowed = map[string][]string{
 	"retransmit/credentials": {"moldcast/soup"},
 
 	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store", "store/compare"},
-	"replay/books":        {"moldcast", "moldcast/book", "moldcast/fields", "store", "store/cache"},
+	"replay/books":        {"moldcast", "moldcast/book", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store", "store/cache"},
 	"replay/books/export": {"moldcast", "moldcast/book", "moldcast/capfile", "moldcast/ordered", "replay/books", "store"},
 	"replay/books/live":   {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},
 	"replay/export":       {"moldcast", "moldcast/capfile", "moldcast/feed", "store"},

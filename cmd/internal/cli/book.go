@@ -79,6 +79,9 @@ func (e *env) withBooks(v *store.View, bar string, use func(*books.Recording) er
 	rec.Progress, endBar = term.Bar(e.stderr, bar)
 	err = use(rec)
 	endBar()
+	if rec.IgnoredHalt {
+		e.notef("%v: an operational halt of another market is ignored; a recording counts as Nasdaq's unless its name has BX or PSX", v.Ref())
+	}
 	if rec.NotStored != nil {
 		e.notef("moldtape: %v: a checkpoint could not be stored, so the next look will be slow too: %v", v.Ref(), rec.NotStored)
 	}

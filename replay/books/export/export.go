@@ -108,6 +108,7 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 	}
 	x.reader.Books.Flush()
 	x.report.WrongTimes = x.reader.WrongTimes
+	rec.IgnoredHalt = x.reader.Books.IgnoredHalt()
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
