@@ -161,9 +161,10 @@ type Books struct {
 	day      day
 	orders   int
 
-	lanes  [lanes]lane
-	queue  []queued
-	laneOf []uint16 // of each queued message; the other cores wait while Flush reads it
+	lanes      [lanes]lane
+	queue      []queued
+	lastQueued *Book
+	laneOf     []uint16 // of each queued message; the other cores wait while Flush reads it
 
 	// These describe the current message.
 	seq        moldcast.Seq

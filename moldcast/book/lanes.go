@@ -59,6 +59,7 @@ func (bs *Books) Apply(m *Message) *Event {
 // and then passes the event of a watched message to Watch. It returns Event.All.
 func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	b := bs.route(m)
+	bs.lastQueued = b
 	if b == nil {
 		return bs.allChanged
 	}
@@ -71,6 +72,9 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	}
 	return bs.allChanged
 }
+
+// LastQueued returns the book of the last call of Queue, or nil. Its changes may still be delayed.
+func (bs *Books) LastQueued() *Book { return bs.lastQueued }
 
 // Flush applies the queued messages on all cores. The methods that return books call it.
 func (bs *Books) Flush() {

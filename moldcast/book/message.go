@@ -42,3 +42,6 @@ func (bs *Books) Stream(m *Message) uint64 {
 	}
 	return le.Uint64(m.data[10:])
 }
+
+// Stream is that of the messages of an IEX book.
+func (b *Book) Stream() uint64 { return le.Uint64([]byte(b.Symbol + "        ")) }

@@ -132,10 +132,8 @@ func (rec *Recording) Similar(ctx context.Context, symbol string, at moldcast.St
 	return similar
 }
 
-// applyUntil applies the messages up to a time. A message with a wrong time may belong anywhere
-// between its neighbors. So its book is degraded until the time of the next right message.
+// applyUntil applies the messages up to a time, and degrades the books that are then in doubt.
 func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
-	doubtful := map[*book.Book]moldcast.Seq{}
 	for {
 		m, err := r.PeekContext(ctx)
 		switch {
@@ -144,7 +142,8 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 		case err != nil:
 			return err
 		case m.Time > at:
-			for b, q := range doubtful {
+			r.Books.Flush()
+			for b, q := range r.doubtful {
 				blameTime(q, b)
 			}
 			if !r.ahead.inOrder {
@@ -154,10 +153,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 				blameTime(m.Seq, r.Books.All()...)
 			}
 			return nil
-		case r.HasWrongTime():
-			doubtful[r.Apply().Book] = m.Seq
 		default:
-			clear(doubtful)
 			r.Queue(false)
 		}
 	}
@@ -175,7 +171,10 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 			return nil
 		case err != nil:
 			return err
-		case m.Hole != nil || m.Time-MaxDisorder > at:
+		case m.Time-MaxDisorder > at:
+			return nil
+		case m.Hole != nil:
+			r.blameHole(*m.Hole, skipped)
 			return nil
 		case m.Time > at:
 			skipped[r.stream()] = true
@@ -187,4 +186,13 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 		}
 	}
 	return fmt.Errorf("%v has more than %d symbols, which no venue has", r.rec.Ref(), maxStreams)
+}
+
+// blameHole degrades the books that may lack a late message. Those of the skipped streams cannot.
+func (r *Reader) blameHole(h moldcast.Hole, skipped map[uint64]bool) {
+	for _, b := range r.Books.All() {
+		if b.Fault == "" && !skipped[b.Stream()] {
+			b.Fault = fmt.Sprintf("the messages %v are missing (%s)", h.Range, h.Reason)
+		}
+	}
 }

@@ -2,6 +2,8 @@ package books
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
@@ -28,10 +30,15 @@ type Reader struct {
 	peeked  bool
 	missing uint64 // messages below next.Seq that were not applied
 	polls   uint
+
+	// A message with a wrong time may belong anywhere between its neighbors. So its book is
+	// in doubt until the time of the next right message.
+	doubtful map[*book.Book]moldcast.Seq
 }
 
 func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 	r := &Reader{Books: books, Clock: c.Time, rec: rec, began: c, next: Message{Seq: c.Seq}, missing: c.Missing}
+	r.doubtful = map[*book.Book]moldcast.Seq{}
 	r.readAgain()
 	return r
 }
@@ -111,9 +118,33 @@ func (r *Reader) Queue(watched bool) (all bool) {
 		return r.Apply().All
 	}
 	all = r.Books.Queue(r.message(), watched)
+	switch b := r.Books.LastQueued(); {
+	case r.HasWrongTime() && b != nil:
+		r.doubtful[b] = r.Seq()
+	case len(r.doubtful) > 0 && !r.HasWrongTime():
+		clear(r.doubtful)
+	}
 	r.Skip()
 	return all
 }
+
+// EachDoubtful visits the books for which it is unknown whether their last queued message
+// has happened yet. Each is degraded during its visit.
+func (r *Reader) EachDoubtful(visit func(*book.Book)) {
+	if len(r.doubtful) == 0 {
+		return
+	}
+	r.Books.Flush()
+	for _, b := range slices.SortedFunc(maps.Keys(r.doubtful), func(a, b *book.Book) int { return a.Index - b.Index }) {
+		fault := b.Fault
+		blameTime(r.doubtful[b], b)
+		visit(b)
+		b.Fault = fault
+	}
+}
+
+// Earliest returns the earliest time that a later message can have, also a missing one.
+func (r *Reader) Earliest() moldcast.Stamp { return r.Clock - r.ahead.disorder() }
 
 // Skip passes what Peek has returned, without applying it.
 func (r *Reader) Skip() {

@@ -95,12 +95,24 @@ func (w *window) read() (err error) {
 	return err
 }
 
+func (w *window) disorder() moldcast.Stamp {
+	if w.inOrder {
+		return 0
+	}
+	return MaxDisorder
+}
+
 // checkedTime returns the time at which the first message counts. If its own time is wrong,
-// that is clock, the latest time before it. So the message keeps its place among the others.
+// that is clock, the latest time before it, or the send time. So the message keeps its place among the others.
 func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
+	const tolerance = moldcast.Stamp(time.Millisecond) // between the clocks of the venue's hosts
+	sent := w.at(w.first).sent
+	sentFits := sent > clock && clock != 0
 	switch t := w.at(w.first).Time; {
-	case t == 0 || t < clock && w.inOrder:
+	case t == 0 || t < clock-w.disorder():
 		return clock
+	case sentFits && t-tolerance > sent: // In a quiet feed, no later message would contradict it.
+		return sent
 	case t <= clock || w.lastStep <= w.first:
 		return t
 	}

@@ -167,8 +167,9 @@ func (x *exporter) read(ctx context.Context) error {
 	r := x.reader
 	for r.Seq() < x.Range.Next && r.Clock-books.MaxDisorder < x.To && x.table.err == nil {
 		m, err := r.PeekContext(ctx)
-		missing := err == io.EOF || m.Hole != nil
-		if missing && r.Clock >= x.To {
+		endFollowsRange := err == io.EOF && r.Clock >= x.To
+		holeFollowsRange := m.Hole != nil && r.Earliest() >= x.To
+		if endFollowsRange || holeFollowsRange {
 			break
 		}
 		if err == io.EOF {
@@ -193,7 +194,7 @@ func (x *exporter) read(ctx context.Context) error {
 
 func (x *exporter) apply(ctx context.Context, m books.Message) error {
 	if x.sampler != nil {
-		if err := x.sampler.advance(ctx, m); err != nil {
+		if err := x.sampler.advance(ctx, x.reader, m); err != nil {
 			return err
 		}
 	}

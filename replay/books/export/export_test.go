@@ -137,13 +137,13 @@ func TestTablesHaveTheirRows(t *testing.T) {
 		"sampled quotes": {export.Config{What: export.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
 			`seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			5,02.000000000Z,,B,,0,2,5,ok`},
-		"book": {export.Config{What: export.Book}, 3, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
+		"book": {export.Config{What: export.Book}, 5, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
 			3,01.000000000Z,A,1,10.5,100,,0,ok
 			3,01.000000000Z,A,2,10.25,200,,0,ok
 			5,01.000000000Z,B,1,,0,2,5,ok
 			5,02.000000000Z,B,1,,0,2,5,ok
-			6,02.000000000Z,A,1,10.5,100,11,300,ok
-			6,02.000000000Z,A,2,10.25,200,,0,ok
+			6,02.000000000Z,A,1,10.5,100,11,300,degraded
+			6,02.000000000Z,A,2,10.25,200,,0,degraded
 			6,03.000000000Z,A,1,10.5,100,11,300,degraded
 			6,03.000000000Z,A,2,10.25,200,,0,degraded
 			9,03.000000000Z,B,1,,0,,0,degraded`},
@@ -168,7 +168,8 @@ func TestOnlyHolesInTheRangeFail(t *testing.T) {
 		{export.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
 		{export.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
 		{export.Config{Range: all, From: at(4 * time.Second)}, ""},
-		{export.Config{Range: all, To: at(2 * time.Second)}, ""},
+		{export.Config{Range: all, To: at(2 * time.Second)}, "8"}, // It may also be up to a second earlier.
+		{export.Config{Range: all, To: at(1500 * time.Millisecond)}, ""},
 		{export.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
 		{export.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
 	} {
@@ -263,7 +264,7 @@ func TestWrongTimesAreReported(t *testing.T) {
 	if _, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.Late != 1 {
+	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.WrongTimes != 1 {
 		t.Errorf("a change after its sample: %+v, %v", r, err)
 	}
 }

@@ -30,6 +30,7 @@ type sampler struct {
 	all      []*sampled
 	byBook   map[*book.Book]*sampled
 	late     uint64
+	atHole   bool
 }
 
 type sampled struct {
@@ -57,11 +58,18 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 }
 
 // advance must precede each message.
-func (s *sampler) advance(ctx context.Context, m books.Message) error {
+func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message) error {
+	s.atHole = m.Hole != nil
+	if s.atHole {
+		m.Time = r.Earliest()
+	}
 	s.now = min(m.Time, s.to)
 	if s.now-s.from > maxSampled {
 		return fmt.Errorf("message %d has the time %v, which is days after the first sample; --to-seq %d ends before it",
 			m.Seq, m.Time.Time().UTC().Format(time.RFC3339), m.Seq-1)
+	}
+	if m.Time > r.Clock {
+		r.EachDoubtful(func(b *book.Book) { s.writeBefore(s.byBook[b], s.now) })
 	}
 	return s.writeAllBefore(ctx, s.now-books.MaxDisorder)
 }
@@ -77,7 +85,7 @@ func (s *sampler) beforeChange(b *book.Book) {
 		one = &sampled{book: b, next: max(s.next, s.roundUp(s.now))}
 		s.byBook[b] = one
 		s.all = append(s.all, one)
-	} else if one.last >= s.now {
+	} else if one.last >= s.now && !s.atHole {
 		s.late++
 	}
 	s.writeBefore(one, s.now)
