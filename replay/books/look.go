@@ -16,8 +16,8 @@ import (
 )
 
 // MaxDisorder is how much later than a message an earlier one can be, by the
-// venue's times. An hour of real IEX DEEP has up to 0.17 s.
-const MaxDisorder = moldcast.Stamp(time.Second)
+// venue's times. An hour of real IEX DEEP has up to 0.17 s, and a test day of TOPS 1.08 s.
+const MaxDisorder = moldcast.Stamp(2 * time.Second)
 
 // Errors of At.
 var (
@@ -149,7 +149,7 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 			if !r.ahead.inOrder {
 				return r.applyLate(ctx, at)
 			}
-			if r.ahead.holdsTime(r.Clock, at) {
+			if r.CertainBefore() <= at {
 				blameTime(m.Seq, r.Books.All()...)
 			}
 			return nil
@@ -162,8 +162,9 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 // applyLate reads a little beyond a time, because at IEX only the messages of each symbol are
 // in the order of their times. If even those are not, the book has never existed, and is degraded.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
-	const maxStreams = 1 << 17   // more than there can be books
-	skipped := map[uint64]bool{} // by stream
+	const maxStreams = 1 << 17     // more than there can be books
+	skipped := map[uint64]bool{}   // by stream
+	confirmed := map[uint64]bool{} // The send time shows that the stream was rightly skipped.
 	for len(skipped) < maxStreams {
 		m, err := r.PeekContext(ctx)
 		switch {
@@ -176,7 +177,10 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 		case m.Hole != nil:
 			r.blameHole(*m.Hole, skipped)
 			return nil
-		case m.Time > at:
+		case m.Time > at || confirmed[r.stream()]:
+			if !skipped[r.stream()] {
+				confirmed[r.stream()] = r.ahead.at(r.ahead.first).fitsPacket()
+			}
 			skipped[r.stream()] = true
 			r.Skip()
 		case skipped[r.stream()]:

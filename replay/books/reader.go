@@ -2,8 +2,10 @@ package books
 
 import (
 	"context"
+	"encoding/binary"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
@@ -34,7 +36,11 @@ type Reader struct {
 	// A message with a wrong time may belong anywhere between its neighbors. So its book is
 	// in doubt until the time of the next right message.
 	doubtful map[*book.Book]moldcast.Seq
+
+	latest [streamSlots]moldcast.Stamp // at IEX: the latest own time of the streams that share a slot
 }
+
+const streamSlots = 16381 // a prime, so that all letters of a symbol count
 
 func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 	r := &Reader{Books: books, Clock: c.Time, rec: rec, began: c, next: Message{Seq: c.Seq}, missing: c.Missing}
@@ -74,8 +80,24 @@ func (r *Reader) Peek() (Message, error) {
 		r.next = Message{Seq: r.Seq(), Time: r.Clock, Hole: &holes[0]}
 	} else {
 		r.next = Message{Seq: r.Seq(), Time: r.ahead.checkedTime(r.Clock), Arrival: r.message().Arrival}
+		if !r.ahead.inOrder && r.precedesItsBook() {
+			r.next.Time = r.Clock
+		}
 	}
 	return r.next, nil
+}
+
+// precedesItsBook reports whether an IEX message is earlier than the last one of its symbol.
+// The book decides, because checkpoints have it too. That waits for all cores, so r.latest makes it rare.
+func (r *Reader) precedesItsBook() bool {
+	t, latest := r.next.Time, &r.latest[r.stream()%streamSlots]
+	*latest = max(*latest, r.began.Time, r.message().Time)
+	if t >= min(r.Clock, *latest) {
+		return false
+	}
+	symbol := string(binary.LittleEndian.AppendUint64(nil, r.stream()))
+	b := r.Books.Book(strings.TrimRight(symbol, " "))
+	return b != nil && t < b.Time && b.Time <= r.Clock
 }
 
 // PeekContext is Peek for long loops. From time to time it reports the progress,
@@ -136,11 +158,25 @@ func (r *Reader) EachDoubtful(visit func(*book.Book)) {
 	}
 	r.Books.Flush()
 	for _, b := range slices.SortedFunc(maps.Keys(r.doubtful), func(a, b *book.Book) int { return a.Index - b.Index }) {
-		fault := b.Fault
-		blameTime(r.doubtful[b], b)
-		visit(b)
-		b.Fault = fault
+		Doubt(r.doubtful[b], b, visit)
 	}
+}
+
+// Doubt degrades a book during a visit, because of the times near a message.
+func Doubt(near moldcast.Seq, b *book.Book, visit func(*book.Book)) {
+	fault := b.Fault
+	blameTime(near, b)
+	visit(b)
+	b.Fault = fault
+}
+
+// CertainBefore returns the time of what Peek has returned. It is earlier if a later ITCH message
+// claims to come first. From then on, all books are in doubt.
+func (r *Reader) CertainBefore() moldcast.Stamp {
+	if !r.ahead.inOrder {
+		return r.next.Time
+	}
+	return r.ahead.earliestBetween(r.Clock, r.next.Time)
 }
 
 // Earliest returns the earliest time that a later message can have, also a missing one.

@@ -333,8 +333,7 @@ func TestCorpusBooksOfTOPSRepeatItsMessages(t *testing.T) {
 				}
 			}
 		}
-		late := map[string]uint64{"iex-tops-2017/TOPS16.pcap.gz": 4} // IEX's test system sent these 1.1 s late.
-		if r.Books.Checks != (book.Checks{}) || r.WrongTimes != late[file] {
+		if r.Books.Checks != (book.Checks{}) || r.WrongTimes > 0 {
 			t.Errorf("%s: %+v, %d wrong times", file, r.Books.Checks, r.WrongTimes)
 		}
 	}

@@ -37,6 +37,9 @@ type entry struct {
 	sent moldcast.Stamp // when the venue has sent the packet, or 0
 }
 
+// fitsPacket reports whether the send time confirms that the message's time is not ahead.
+func (e *entry) fitsPacket() bool { return e.Time <= e.sent && e.sent-e.Time <= MaxDisorder }
+
 func (w *window) at(i uint) *entry { return &w.ring[i%windowSize] }
 
 func (w *window) isEmpty() bool { return w.first == w.end && len(w.holes) == 0 }
@@ -138,6 +141,7 @@ func (w *window) vote(clock moldcast.Stamp) moldcast.Stamp {
 		case next.Time >= m.Time:
 			lead++
 		case next.Time == 0 || next.Time < clock: // This one is late in any case.
+		case m.fitsPacket() && next.sent >= m.sent: // The send times show that this one is late.
 		case next.Time < m.Time-disorder:
 			lead--
 		}
@@ -148,12 +152,15 @@ func (w *window) vote(clock moldcast.Stamp) moldcast.Stamp {
 	return m.Time
 }
 
-// holdsTime reports whether the own time of a message is after from, and at most to.
-func (w *window) holdsTime(from, to moldcast.Stamp) bool {
-	for i := w.first; i < w.end; i++ {
-		if t := w.at(i).Time; t > from && t <= to {
-			return true
+// earliestBetween returns the earliest own time of a witness that is after from and before to, or else to.
+func (w *window) earliestBetween(from, to moldcast.Stamp) moldcast.Stamp {
+	if w.lastStep <= w.first {
+		return to
+	}
+	for i := w.first + 1; i < w.end && i <= w.first+witnesses; i++ {
+		if t := w.at(i).Time; t > from {
+			to = min(to, t)
 		}
 	}
-	return false
+	return to
 }

@@ -147,7 +147,8 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 		r.Books.Checks = book.Checks{}
 		x.watchBooks()
 		if x.sampler != nil {
-			first, _ := rec.Span()
+			first, last := rec.Span()
+			x.sampler.last = last
 			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Clock, m.Time))), x.To)
 		}
 		return nil

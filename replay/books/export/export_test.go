@@ -55,7 +55,7 @@ func record(t testing.TB, write func(*store.Recording)) (*books.Recording, moldc
 }
 
 // recordDEEP stores a message for each line "TIME start", or "TIME bid|ask|trade SYMBOL SIZE DOLLARS".
-// The line "lost" leaves one out. Each message arrives 1 ns after its time.
+// The line "lost" leaves one out. Each message arrives 1 ns after its time. TIME@TIME adds a send time.
 func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range) {
 	return record(t, func(w *store.Recording) {
 		w.Feed(moldcast.Feed{Name: "iex-tp", Unit: 1})
@@ -66,6 +66,13 @@ func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range
 			if fmt.Sscan(line, &since, &kind, &symbol, &size, &dollars); since == "lost" {
 				continue
 			}
+			header := moldcast.Header{Flags: 0x8004 << 8}
+			since, sent, hasSent := strings.Cut(since, "@")
+			if hasSent {
+				d, err := time.ParseDuration(sent)
+				check(t, err)
+				header.Sent = at(d)
+			}
 			d, err := time.ParseDuration(since)
 			check(t, err)
 			le := binary.LittleEndian
@@ -74,7 +81,7 @@ func recordDEEP(t *testing.T, lines ...string) (*books.Recording, moldcast.Range
 			m = le.AppendUint64(le.AppendUint64(le.AppendUint32(m, size), uint64(dollars*10_000)), 7)
 			_, err = w.Append(moldcast.Piece{
 				First: moldcast.Seq(i + 1), Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, m), 1),
-				Time: at(d) + 1, Arrival: at(d) + 1, Header: moldcast.Header{Flags: 0x8004 << 8},
+				Time: at(d) + 1, Arrival: at(d) + 1, Header: header,
 			})
 			check(t, err)
 		}
@@ -168,8 +175,8 @@ func TestOnlyHolesInTheRangeFail(t *testing.T) {
 		{export.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
 		{export.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
 		{export.Config{Range: all, From: at(4 * time.Second)}, ""},
-		{export.Config{Range: all, To: at(2 * time.Second)}, "8"}, // It may also be up to a second earlier.
-		{export.Config{Range: all, To: at(1500 * time.Millisecond)}, ""},
+		{export.Config{Range: all, To: at(2 * time.Second)}, "8"}, // It may also be up to 2 s earlier.
+		{export.Config{Range: all, To: at(500 * time.Millisecond)}, ""},
 		{export.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
 		{export.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
 	} {
@@ -260,7 +267,7 @@ func TestEachExportHasTheSameOrder(t *testing.T) {
 }
 
 func TestWrongTimesAreReported(t *testing.T) {
-	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "2s bid A 2 1", "800000h bid B 2 1")
+	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "1.5s bid A 2 1", "800000h bid B 2 1")
 	if _, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}

@@ -27,6 +27,7 @@ type sampler struct {
 	from, to moldcast.Stamp // the first sample, and the end of all
 	next     moldcast.Stamp // All earlier samples are written.
 	now      moldcast.Stamp // of the current message, but at most to
+	last     moldcast.Stamp // the time with which the recording ends
 	all      []*sampled
 	byBook   map[*book.Book]*sampled
 	late     uint64
@@ -70,8 +71,37 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 	}
 	if m.Time > r.Clock {
 		r.EachDoubtful(func(b *book.Book) { s.writeBefore(s.byBook[b], s.now) })
+		if err := s.writeUncertain(ctx, r, m); err != nil {
+			return err
+		}
 	}
 	return s.writeAllBefore(ctx, s.now-books.MaxDisorder)
+}
+
+// writeUncertain writes the samples before m if it is unknown whether m belongs to them.
+func (s *sampler) writeUncertain(ctx context.Context, r *books.Reader, m books.Message) error {
+	if s.roundUp(r.Clock) >= s.now {
+		return nil
+	}
+	certain := r.CertainBefore()
+	if m.Time-books.MaxDisorder > s.last {
+		certain = r.Earliest()
+	}
+	if certain >= s.now {
+		return nil
+	}
+	s.books.Flush()
+	for _, one := range s.all {
+		if *s.fileErr != nil {
+			return *s.fileErr
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		s.writeBefore(one, certain)
+		books.Doubt(m.Seq, one.book, func(*book.Book) { s.writeBefore(one, s.now) })
+	}
+	return nil
 }
 
 // finish writes the samples up to and including the time of the latest message.

@@ -1,0 +1,103 @@
+package export_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/store"
+)
+
+const ms = time.Millisecond
+
+// sampledLooks returns the looks at all samples of a symbol, and checks that they equal the rows.
+// Only the looks use checkpoints.
+func sampledLooks(t *testing.T, rec *books.Recording, all moldcast.Range, symbol string) (looks []books.Look, r export.Report) {
+	t.Helper()
+	rows, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Every: 250 * ms, Depth: 1, Range: all, AllowHoles: true})
+	check(t, err)
+	rec.Interval = all.Len() / 3
+	for _, row := range rows[1:] {
+		cells := strings.Split(row, ",")
+		if cells[2] != symbol {
+			continue
+		}
+		since, err := time.ParseDuration(strings.Replace(cells[1], "Z", "s", 1))
+		check(t, err)
+		l, err := rec.At(t.Context(), symbol, at(since), 1)
+		check(t, err)
+		if fmt.Sprint(l.Seq) != cells[0] || fmt.Sprint(l.Status) != cells[8] {
+			t.Errorf("the sample is %s, but the look has message %d and is %s", row, l.Seq, l.Status)
+		}
+		looks = append(looks, l)
+	}
+	if len(looks) == 0 {
+		t.Fatal("no samples")
+	}
+	return looks, r
+}
+
+// Each second, the size of A becomes the number of that second. The update at 4 s has the fault.
+func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, fault := range []string{"4.7s@4s", "1h@4s", "2.6s@4s", "1.5s@4s", "0.1s@4s", "lost"} {
+		for _, step := range []time.Duration{time.Second, 20 * ms} {
+			t.Run(fmt.Sprint(fault, " every ", step), func(t *testing.T) {
+				lines := []string{"1ns start"}
+				for d := time.Second; d <= 6*time.Second; d += step {
+					switch {
+					case d == 4*time.Second:
+						lines = append(lines, fault+" bid A 4 1")
+					case d%time.Second == 0:
+						lines = append(lines, fmt.Sprintf("%v@%[1]v bid A %d 1", d, d/time.Second))
+					default:
+						lines = append(lines, fmt.Sprintf("%v@%[1]v bid B 1 1", d))
+					}
+				}
+				rec, all := recordDEEP(t, lines...)
+				looks, r := sampledLooks(t, rec, all, "A")
+				if int(r.WrongTimes)+r.Holes != 1 {
+					t.Errorf("%+v", r)
+				}
+				for _, l := range looks {
+					second := l.At.Second()
+					isRight := l.Bids[0].Size == uint64(second) && (fault != "lost" || second < 3)
+					if l.Status == book.OK && !isRight || l.Status != book.OK && second < 3 {
+						t.Errorf("%+v", l)
+					}
+				}
+			})
+		}
+	}
+}
+
+func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, amount := range []time.Duration{700 * ms, time.Hour, -170 * ms, -1070 * ms, -time.Hour} {
+		rec, all := record(t, func(w *store.Recording) {
+			for q := moldcast.Seq(1); q < 40; q++ {
+				m := fmt.Appendf(nil, "A\x00\x01..tttttt%8dB\x00\x00\x00\x01A       \x00\x00\x00\x01", q)
+				since := time.Duration(q) * 100 * ms
+				switch q {
+				case 1:
+					m = []byte("S\x00\x00..ttttttO")
+				case 23:
+					since += amount
+				}
+				itch.PutTimestamp(m, 9*time.Hour+30*time.Minute+since)
+				_, err := w.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, m), 1), Time: t0, Arrival: t0})
+				check(t, err)
+			}
+		})
+		if _, r := sampledLooks(t, rec, all, "A"); r.WrongTimes != 1 || r.Degraded == r.Rows {
+			t.Errorf("wrong by %v: %+v", amount, r)
+		}
+	}
+}
