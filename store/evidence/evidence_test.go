@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -286,7 +287,10 @@ func TestSignReadsOnlyNewSegments(t *testing.T) {
 	n.sign()
 	n.add(Day1, 1001, 2001)
 	opened := map[string]bool{}
+	var mu sync.Mutex // Blocks are read on several cores.
 	n.Before(func(op errorfs.Op) error {
+		mu.Lock()
+		defer mu.Unlock()
 		if strings.HasSuffix(op.Path, disk.SegmentSuffix) {
 			opened[op.Path] = true
 		}
