@@ -48,7 +48,7 @@ func (d *disk) inject(op errorfs.Op) error {
 			<-*stall
 		}
 	}
-	if op.Kind == errorfs.OpMkdirAll {
+	if op.Kind == errorfs.OpMkdirAll && strings.Contains(op.Path, "@") { // Only the directory of a recording has a take.
 		if hangs := d.hangs.Swap(nil); hangs != nil {
 			*hangs <- struct{}{}
 			<-*hangs
