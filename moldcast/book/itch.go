@@ -3,7 +3,6 @@ package book
 import (
 	"encoding/binary"
 	"strconv"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -19,11 +18,6 @@ var itchStockAt = [256]int{'R': 11, 'H': 11, 'h': 11, 'A': 24, 'F': 24, 'P': 24,
 var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}
 
 var be = binary.BigEndian
-
-func itchTime(msg []byte) (time.Duration, bool) {
-	t, ok := itch.Timestamp(msg)
-	return t, ok && itchSizes[msg[0]] > 0 && len(msg) >= itchSizes[msg[0]]
-}
 
 // listing is what a stock locate stands for. It is zero until a message names the symbol.
 type listing struct {

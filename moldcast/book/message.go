@@ -2,6 +2,7 @@ package book
 
 import (
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
 )
 
 // Message is a copy of all that books need of a message.
@@ -15,11 +16,9 @@ type Message struct {
 	watched bool // while it is queued
 }
 
-// Decode takes the first message from p, and stores it in m. Any bytes are safe.
-func (bs *Books) Decode(m *Message, p *moldcast.Piece) {
-	data := p.Msgs.Next()
-	m.Seq = p.First
-	p.First++
+// Decode stores in m the message data, which has the sequence seq and is part of p. Any bytes are safe.
+func (bs *Books) Decode(m *Message, data []byte, seq moldcast.Seq, p *moldcast.Piece) {
+	m.Seq = seq
 	m.Arrival = p.Arrival
 	m.Time = 0
 	m.unknown = len(data) > 0 && bs.sizes[data[0]] == 0
@@ -29,7 +28,7 @@ func (bs *Books) Decode(m *Message, p *moldcast.Piece) {
 	copy(m.data[:], data)
 	if bs.cfg.Protocol != ITCH {
 		m.Time = max(0, moldcast.Stamp(le.Uint64(data[2:])))
-	} else if timeOfDay, ok := itchTime(data); ok {
+	} else if timeOfDay, ok := itch.Timestamp(data); ok {
 		m.Time = bs.cfg.Calendar.At(timeOfDay, p.Time)
 	}
 }

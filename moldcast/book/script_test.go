@@ -81,7 +81,7 @@ var protocols = []book.Protocol{book.ITCH, book.DEEP, book.TOPS}
 
 func decode(books *book.Books, seq moldcast.Seq, data []byte) *book.Message {
 	m := new(book.Message)
-	books.Decode(m, &moldcast.Piece{First: seq, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, data), 1)})
+	books.Decode(m, data, seq, &moldcast.Piece{})
 	return m
 }
 

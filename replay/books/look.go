@@ -142,21 +142,33 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 		case err != nil:
 			return err
 		case m.Time > at:
-			r.Books.Flush()
-			for b, q := range r.doubtful {
-				blameTime(q, b)
-			}
-			if !r.ahead.inOrder {
-				return r.applyLate(ctx, at)
-			}
-			if r.CertainBefore() <= at {
-				blameTime(m.Seq, r.Books.All()...)
-			}
-			return nil
+			return r.stopAt(ctx, at)
 		default:
 			r.Queue(false)
 		}
 	}
+}
+
+// stopAt completes a look whose next message is after its time.
+func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
+	setbacks, err := r.rec.Setbacks(ctx, r.Seq())
+	if err != nil {
+		return err
+	}
+	r.Books.Flush()
+	for b, q := range r.doubtful {
+		blameTime(q, b)
+	}
+	if r.CertainBefore() <= at {
+		blameTime(r.Seq(), r.Books.All()...)
+	}
+	if !r.ahead.inOrder() {
+		err = r.applyLate(ctx, at)
+	}
+	if s, repeats := Repeating(setbacks, at, at+1); repeats {
+		blameTime(s.Seq, r.Books.All()...)
+	}
+	return err
 }
 
 // applyLate reads a little beyond a time, because at IEX only the messages of each symbol are
@@ -183,8 +195,11 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 			}
 			skipped[r.stream()] = true
 			r.Skip()
-		case skipped[r.stream()]:
+		case skipped[r.stream()] && r.bookOfStream() == nil:
 			blameTime(m.Seq, r.Apply().Book)
+		case skipped[r.stream()]:
+			blameTime(m.Seq, r.bookOfStream())
+			r.Skip()
 		default:
 			r.Queue(false)
 		}

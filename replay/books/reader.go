@@ -51,7 +51,7 @@ func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 
 // readAgain forgets what was read ahead.
 func (r *Reader) readAgain() {
-	r.ahead = window{books: r.Books, cursor: r.rec.view.Scan(r.Seq()), inOrder: r.rec.cfg.Protocol == book.ITCH}
+	r.ahead = window{books: r.Books, cursor: r.rec.view.Scan(r.Seq()), disorder: r.rec.disorder()}
 }
 
 // Seq returns the sequence of the next message. The books stand for all below it.
@@ -80,7 +80,7 @@ func (r *Reader) Peek() (Message, error) {
 		r.next = Message{Seq: r.Seq(), Time: r.Clock, Hole: &holes[0]}
 	} else {
 		r.next = Message{Seq: r.Seq(), Time: r.ahead.checkedTime(r.Clock), Arrival: r.message().Arrival}
-		if !r.ahead.inOrder && r.precedesItsBook() {
+		if !r.ahead.inOrder() && r.precedesItsBook() {
 			r.next.Time = r.Clock
 		}
 	}
@@ -95,9 +95,14 @@ func (r *Reader) precedesItsBook() bool {
 	if t >= min(r.Clock, *latest) {
 		return false
 	}
-	symbol := string(binary.LittleEndian.AppendUint64(nil, r.stream()))
-	b := r.Books.Book(strings.TrimRight(symbol, " "))
+	b := r.bookOfStream()
 	return b != nil && t < b.Time && b.Time <= r.Clock
+}
+
+// bookOfStream returns the book of the next IEX message, or nil.
+func (r *Reader) bookOfStream() *book.Book {
+	symbol := string(binary.LittleEndian.AppendUint64(nil, r.stream()))
+	return r.Books.Book(strings.TrimRight(symbol, " "))
 }
 
 // PeekContext is Peek for long loops. From time to time it reports the progress,
@@ -109,9 +114,7 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 	if err != nil || r.polls%every != 0 {
 		return m, err
 	}
-	if all := r.rec.view.Extent(); r.rec.Progress != nil && all.Contains(r.Seq()) {
-		r.rec.Progress(uint64(r.Seq()-all.First), all.Len())
-	}
+	r.rec.reportProgress(r.Seq())
 	return m, ctx.Err()
 }
 
@@ -173,14 +176,14 @@ func Doubt(near moldcast.Seq, b *book.Book, visit func(*book.Book)) {
 // CertainBefore returns the time of what Peek has returned. It is earlier if a later ITCH message
 // claims to come first. From then on, all books are in doubt.
 func (r *Reader) CertainBefore() moldcast.Stamp {
-	if !r.ahead.inOrder {
+	if !r.ahead.inOrder() {
 		return r.next.Time
 	}
 	return r.ahead.earliestBetween(r.Clock, r.next.Time)
 }
 
 // Earliest returns the earliest time that a later message can have, also a missing one.
-func (r *Reader) Earliest() moldcast.Stamp { return r.Clock - r.ahead.disorder() }
+func (r *Reader) Earliest() moldcast.Stamp { return r.Clock - r.ahead.disorder }
 
 // Skip passes what Peek has returned, without applying it.
 func (r *Reader) Skip() {

@@ -75,6 +75,20 @@ func (rec *Recording) Ref() store.Ref { return rec.view.Ref() }
 // Workers returns the number of cores that a job on the recording may use.
 func (rec *Recording) Workers() int { return rec.cfg.Workers }
 
+// disorder returns how much later than a message an earlier one can rightly be.
+func (rec *Recording) disorder() moldcast.Stamp {
+	if rec.cfg.Protocol == book.ITCH {
+		return 0
+	}
+	return MaxDisorder
+}
+
+func (rec *Recording) reportProgress(reached moldcast.Seq) {
+	if all := rec.view.Extent(); rec.Progress != nil && all.Contains(reached) {
+		rec.Progress(uint64(reached-all.First), all.Len())
+	}
+}
+
 // Span returns the venue's times of the first and the last stored message.
 func (rec *Recording) Span() (first, last moldcast.Stamp) {
 	const tail = 1000 // The very last message may not be the latest.

@@ -17,13 +17,14 @@ const (
 
 // A window holds the next messages and holes of a recording.
 type window struct {
-	books   *book.Books
-	inOrder bool // The venue sends all messages in the order of their times.
+	books    *book.Books
+	disorder moldcast.Stamp // see Recording.disorder
 
 	cursor *store.Cursor
-	block  []moldcast.Piece // the packets after piece
-	piece  moldcast.Piece   // the rest of the current packet
-	err    error            // that has ended the last fill
+	block  []moldcast.Piece  // the packets after piece
+	piece  *moldcast.Piece   // the current packet
+	rest   moldcast.Messages // of piece
+	err    error             // that has ended the last fill
 
 	ring       [windowSize]entry
 	first, end uint // count the messages
@@ -52,10 +53,11 @@ func (w *window) fill() error {
 	w.err = nil
 	for w.end-w.first < windowSize && w.err == nil {
 		switch {
-		case w.piece.Msgs.Len() > 0:
+		case w.rest.Len() > 0:
 			w.decode()
 		case len(w.block) > 0:
-			w.piece = w.block[0]
+			w.piece = &w.block[0]
+			w.rest = w.piece.Msgs
 			w.block = w.block[1:]
 		default:
 			w.err = w.read()
@@ -69,7 +71,8 @@ func (w *window) fill() error {
 
 func (w *window) decode() {
 	e := w.at(w.end)
-	w.books.Decode(&e.Message, &w.piece)
+	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
+	w.books.Decode(&e.Message, w.rest.Next(), seq, w.piece)
 	e.sent = w.piece.Header.Sent
 	if e.Time < w.lastTime {
 		w.lastStep = w.end
@@ -98,12 +101,8 @@ func (w *window) read() (err error) {
 	return err
 }
 
-func (w *window) disorder() moldcast.Stamp {
-	if w.inOrder {
-		return 0
-	}
-	return MaxDisorder
-}
+// inOrder reports whether the venue sends all messages in the order of their times.
+func (w *window) inOrder() bool { return w.disorder == 0 }
 
 // checkedTime returns the time at which the first message counts. If its own time is wrong,
 // that is clock, the latest time before it, or the send time. So the message keeps its place among the others.
@@ -112,7 +111,7 @@ func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 	sent := w.at(w.first).sent
 	sentFits := sent > clock && clock != 0
 	switch t := w.at(w.first).Time; {
-	case t == 0 || t < clock-w.disorder():
+	case t == 0 || t < clock-w.disorder:
 		return clock
 	case sentFits && t-tolerance > sent: // In a quiet feed, no later message would contradict it.
 		return sent

@@ -179,7 +179,7 @@ func (r *liveRig) publish(d time.Duration) (p99 time.Duration) {
 func (r *liveRig) histories() map[string]*history {
 	for ; r.applied < r.last(); r.applied++ {
 		var m book.Message
-		r.books.Decode(&m, &moldcast.Piece{First: r.applied + 1, Msgs: moldcast.MessagesOf(r.framed[r.ends[r.applied]:r.ends[r.applied+1]], 1)})
+		r.books.Decode(&m, r.framed[r.ends[r.applied]+moldcast.LengthSize:r.ends[r.applied+1]], r.applied+1, &moldcast.Piece{})
 		e := r.books.Apply(&m)
 		if e.Book == nil {
 			continue

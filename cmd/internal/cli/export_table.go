@@ -131,6 +131,9 @@ func (e *env) warnTable(r bookexport.Report) {
 	if r.Late > 0 {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
+	if r.RepeatsAt != 0 {
+		e.notef("%s: times of the range occur again from message %d on, and the table lacks those messages; select them with --from-seq", r.Recording, r.RepeatsAt)
+	}
 	if r.WrongTimes > 0 {
 		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
 	}

@@ -66,10 +66,11 @@ type Report struct {
 	Format     capfile.Format  `json:"format"`
 	What       What            `json:"what"`
 	Rows       uint64          `json:"rows"`
-	Degraded   uint64          `json:"degraded_rows"`   // that come from a degraded book
-	Fault      string          `json:"fault,omitempty"` // of the first such book
-	Late       uint64          `json:"late"`            // changes that came after a sample that should include them
-	WrongTimes uint64          `json:"wrong_times"`     // messages that count at the time of the message before them
+	Degraded   uint64          `json:"degraded_rows"`        // that come from a degraded book
+	Fault      string          `json:"fault,omitempty"`      // of the first such book
+	Late       uint64          `json:"late"`                 // changes that came after a sample that should include them
+	WrongTimes uint64          `json:"wrong_times"`          // messages that count at the time of the message before them
+	RepeatsAt  moldcast.Seq    `json:"repeats_at,omitempty"` // a later message from which times of the range occur again
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
 	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
 	Holes      int             `json:"holes"`  // in the range
@@ -102,6 +103,9 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 	x.table = newTable(out.Writer, cfg, rec.Workers())
 	if err = x.seek(ctx, rec); err == nil {
 		err = x.read(ctx)
+	}
+	if err == nil {
+		err = x.findRepeat(ctx, rec)
 	}
 	if err != nil {
 		return Report{}, fmt.Errorf("%v: %w", rec.Ref(), err)
@@ -150,6 +154,8 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 			first, last := rec.Span()
 			x.sampler.last = last
 			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Clock, m.Time))), x.To)
+			x.sampler.setbacks, err = rec.Setbacks(ctx, r.Seq())
+			return err
 		}
 		return nil
 	}
@@ -188,9 +194,22 @@ func (x *exporter) read(ctx context.Context) error {
 	}
 	if x.sampler != nil {
 		x.report.Late = x.sampler.late
+		x.sampler.passSetbacks(r)
 		return x.sampler.finish(ctx, r.Clock)
 	}
 	return nil
+}
+
+// findRepeat looks for times of the range in the messages that were not read.
+func (x *exporter) findRepeat(ctx context.Context, rec *books.Recording) error {
+	if x.reader.Seq() >= x.Range.Next {
+		return nil
+	}
+	setbacks, err := rec.Setbacks(ctx, x.reader.Seq())
+	if s, repeats := books.Repeating(setbacks, x.From, x.To); repeats && s.Seq < x.Range.Next {
+		x.report.RepeatsAt = s.Seq
+	}
+	return err
 }
 
 func (x *exporter) apply(ctx context.Context, m books.Message) error {

@@ -32,6 +32,9 @@ type sampler struct {
 	byBook   map[*book.Book]*sampled
 	late     uint64
 	atHole   bool
+
+	setbacks []books.Setback // from the first sample on
+	passed   int             // how many of them the reader has passed
 }
 
 type sampled struct {
@@ -60,6 +63,7 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 
 // advance must precede each message.
 func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message) error {
+	s.passSetbacks(r)
 	s.atHole = m.Hole != nil
 	if s.atHole {
 		m.Time = r.Earliest()
@@ -76,6 +80,14 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 		}
 	}
 	return s.writeAllBefore(ctx, s.now-books.MaxDisorder)
+}
+
+// passSetbacks ends the doubt for the samples that will include the messages of a setback.
+func (s *sampler) passSetbacks(r *books.Reader) {
+	for ; s.passed < len(s.setbacks) && s.setbacks[s.passed].Seq < r.Seq(); s.passed++ {
+		reached := &s.setbacks[s.passed]
+		reached.To = min(reached.To, r.Clock-1)
+	}
 }
 
 // writeUncertain writes the samples before m if it is unknown whether m belongs to them.
@@ -139,7 +151,11 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
 		s.books.Flush()
-		s.write(one.book, one.next)
+		if setback, repeats := books.Repeating(s.setbacks, one.next, one.next+1); repeats {
+			books.Doubt(setback.Seq, one.book, func(b *book.Book) { s.write(b, one.next) })
+		} else {
+			s.write(one.book, one.next)
+		}
 		one.last = one.next
 	}
 }

@@ -101,3 +101,26 @@ func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
 		}
 	}
 }
+
+// The times run from 1 s to 10 s, and then again from 2 s to 11 s.
+func TestATableSaysThatItsTimesOccurAgain(t *testing.T) {
+	testenv.LongOnly(t)
+	const each = 9000
+	lines := []string{"1ns start"}
+	for i := range 2 * each {
+		lines = append(lines, fmt.Sprintf("%v bid A %d 1", time.Duration(1+i/each)*time.Second+time.Duration(i%each)*ms, i+1))
+	}
+	rec, all := recordDEEP(t, lines...)
+	looks, _ := sampledLooks(t, rec, all, "A")
+	for _, l := range looks {
+		if twice := l.At.Second() >= 2 && l.At.Second() < 10; twice != (l.Status == book.Degraded) {
+			t.Errorf("%+v", l)
+		}
+	}
+	for to, want := range map[time.Duration]moldcast.Seq{2 * time.Second: 0, 3 * time.Second: each + 2} {
+		_, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all, To: at(to)})
+		if err != nil || r.RepeatsAt != want {
+			t.Errorf("up to %v: %+v: %v", to, r, err)
+		}
+	}
+}

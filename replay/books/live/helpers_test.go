@@ -77,7 +77,7 @@ func (v *venue) generate(n int) moldcast.Piece {
 		msg, _ := v.generator.Next()
 		framed = moldcast.AppendMessage(framed, msg)
 		var m book.Message
-		v.books.Decode(&m, &moldcast.Piece{First: v.next, Msgs: moldcast.MessagesOf(moldcast.AppendMessage(nil, msg), 1)})
+		v.books.Decode(&m, msg, v.next, &moldcast.Piece{})
 		e := v.books.Apply(&m)
 		for _, c := range e.Changes {
 			key := sideKey(e.Book.Symbol, c.Side)
