@@ -182,9 +182,10 @@ func (w *columnWriter) compress(column []byte) {
 }
 
 func (w *columnWriter) entropyCode(column []byte, h *histogram) (mode byte, coded []byte, err error) {
-	// Huffman codes waste space if one value fills clearly more than half the column.
+	// Huffman codes waste space if one value fills most of the column. Up to this share,
+	// real feeds are as small as with FSE, and decode faster.
 	most := int(slices.Max(h[:]))
-	if most <= len(column)*55/100 && len(column) <= huff0.BlockSizeMax {
+	if most <= len(column)*80/100 && len(column) <= huff0.BlockSizeMax {
 		coded, _, err = huff0.Compress4X(column, &w.huffman)
 		return modeHuffman, coded, err
 	}
