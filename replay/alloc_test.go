@@ -11,14 +11,15 @@ import (
 
 // endless is a cursor that repeats one piece every microsecond.
 type endless struct {
-	next moldcast.Seq
-	msgs moldcast.Messages
+	block [1]moldcast.Piece
+	next  moldcast.Seq
+	msgs  moldcast.Messages
 }
 
-func (e *endless) Next() (moldcast.Piece, error) {
-	p := moldcast.Piece{First: e.next, Msgs: e.msgs, Time: moldcast.Stamp(e.next) * 1000}
-	e.next = p.Range().Next
-	return p, nil
+func (e *endless) NextBlock() ([]moldcast.Piece, error) {
+	e.block[0] = moldcast.Piece{First: e.next, Msgs: e.msgs, Time: moldcast.Stamp(e.next) * 1000}
+	e.next = e.block[0].Range().Next
+	return e.block[:], nil
 }
 
 // drain is a Sender that accepts everything.

@@ -285,9 +285,9 @@ func TestSilentJumpIsAHole(t *testing.T) {
 
 type mute struct{ cursor }
 
-func (m mute) Next() (moldcast.Piece, error) {
+func (m mute) NextBlock() ([]moldcast.Piece, error) {
 	for {
-		p, err := m.cursor.Next()
+		p, err := m.cursor.NextBlock()
 		var h *moldcast.HoleError
 		if !errors.As(err, &h) {
 			return p, err

@@ -167,7 +167,7 @@ func (f *track) fill() error {
 		case err != nil:
 			return err
 		default:
-			f.use(&p, fault)
+			f.use(p, fault)
 		}
 	}
 	return nil

@@ -96,7 +96,12 @@ type reel struct {
 	buf  []byte
 }
 
-func (r *reel) Next() (moldcast.Piece, error) {
+func (r *reel) NextBlock() ([]moldcast.Piece, error) {
+	p, err := r.next()
+	return []moldcast.Piece{p}, err
+}
+
+func (r *reel) next() (moldcast.Piece, error) {
 	for i := range r.buf {
 		r.buf[i] = 0xEE
 	}

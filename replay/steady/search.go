@@ -16,7 +16,7 @@ func readerAt(v *store.View, seq moldcast.Seq) *Reader {
 
 // packetAt returns the first stored packet at or after seq, or io.EOF. The time
 // of an outlier is corrected, but steps before the packet are not added.
-func packetAt(v *store.View, seq moldcast.Seq) (moldcast.Piece, error) {
+func packetAt(v *store.View, seq moldcast.Seq) (*moldcast.Piece, error) {
 	for r := readerAt(v, seq); ; {
 		if p, _, err := r.Next(); !isHole(err) {
 			return p, err

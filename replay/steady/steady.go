@@ -41,9 +41,9 @@ const (
 	maxOutliers = 8    // packets in a row
 )
 
-// Cursor returns packets as store.Cursor does. Each is valid until the next call.
+// Cursor returns packets as store.Cursor does. They are valid until the next call.
 type Cursor interface {
-	Next() (moldcast.Piece, error)
+	NextBlock() ([]moldcast.Piece, error)
 }
 
 // Opener returns a Cursor that begins at a sequence number.
@@ -82,7 +82,10 @@ type Reader struct {
 	open  Opener
 	src   Cursor
 	from  moldcast.Seq
-	queue []result // read ahead from src
+
+	current moldcast.Piece
+	queue   []result         // read ahead, after current
+	block   []moldcast.Piece // the rest of what src has returned, after queue
 
 	seen, begun bool           // a packet was read; a packet was returned
 	high        moldcast.Stamp // the highest recorded time since the last step
@@ -107,6 +110,7 @@ func (c *Clock) NewReader(open Opener, from moldcast.Seq) (*Reader, error) {
 func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 	r.from = from
 	r.queue = nil
+	r.block = nil
 	r.src, err = r.open(from)
 	return err
 }
@@ -115,9 +119,10 @@ func (r *Reader) Reopen(from moldcast.Seq) (err error) {
 func (r *Reader) Offset() moldcast.Stamp { return r.earlier + r.step.to - r.step.from }
 
 // Next returns the next packet with its corrected time, or the error of the Cursor.
-func (r *Reader) Next() (moldcast.Piece, Fault, error) {
-	for {
-		p, err := r.pop()
+// The packet is never nil. The caller may use and change it until the next call.
+func (r *Reader) Next() (*moldcast.Piece, Fault, error) {
+	for p := &r.current; ; {
+		err := r.pop(p)
 		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole && hole.Hole.Range.Next <= r.from {
 			continue
 		} else if err != nil {
@@ -127,7 +132,7 @@ func (r *Reader) Next() (moldcast.Piece, Fault, error) {
 		if r.Uncorrected {
 			r.high = p.Time
 		} else {
-			fault = r.correct(&p)
+			fault = r.correct(p)
 		}
 		if p.Range().Next > r.from {
 			r.begun = true
@@ -240,13 +245,29 @@ func (r *Reader) stepBack(t moldcast.Stamp) {
 
 func distance(a, b moldcast.Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) }
 
-func (r *Reader) pop() (moldcast.Piece, error) {
+func (r *Reader) pop(p *moldcast.Piece) error {
 	if len(r.queue) == 0 {
-		return r.src.Next()
+		return r.read(p)
 	}
 	first := r.queue[0]
 	r.queue = slices.Delete(r.queue, 0, 1)
-	return first.piece, first.err
+	*p = first.piece
+	return first.err
+}
+
+// read sets p to the next packet of the Cursor, or to zero if that fails.
+func (r *Reader) read(p *moldcast.Piece) error {
+	if len(r.block) == 0 {
+		block, err := r.src.NextBlock()
+		if err != nil {
+			*p = moldcast.Piece{}
+			return err
+		}
+		r.block = block
+	}
+	*p = r.block[0]
+	r.block = r.block[1:]
+	return nil
 }
 
 // followers returns the times of the n packets after p, or fewer at the end. It
@@ -259,7 +280,8 @@ func (r *Reader) followers(p *moldcast.Piece, n int) (times []moldcast.Stamp) {
 			return append(times, p.Time)
 		}
 		if i == len(r.queue) {
-			piece, err := r.src.Next()
+			var piece moldcast.Piece
+			err := r.read(&piece)
 			keep(&piece)
 			r.queue = append(r.queue, result{piece, err})
 		}
