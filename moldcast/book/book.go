@@ -162,9 +162,9 @@ type Books struct {
 	orders   int
 
 	lanes      [lanes]lane
-	queue      []queued
+	queue      []Message
+	bookOf     []*Book // of each queued message
 	lastQueued *Book
-	laneOf     []uint16 // of each queued message; the other cores wait while Flush reads it
 
 	// These describe the current message.
 	seq        moldcast.Seq

@@ -19,9 +19,9 @@ const (
 
 // A lane changes its books. It shares no state with other lanes while it does so.
 type lane struct {
-	books     *Books  // read only
-	positions []int32 // of its messages in the queue
-	loaded    uint64  // keeps the compiler from dropping the reads of preload
+	books  *Books // read only
+	tasks  []task
+	loaded uint64 // keeps the compiler from dropping the reads of preload
 
 	checks Checks // since the last call of collect
 	orders int    // the same
@@ -35,9 +35,10 @@ type lane struct {
 	_ [128]byte // Two cores must not write to the same cache line.
 }
 
-type queued struct {
-	message Message
-	book    *Book
+// A task is a queued message.
+type task struct {
+	position int // in Books.queue
+	book     *Book
 }
 
 // Apply applies a message at once. Messages must come in the order of their sequences,
@@ -63,14 +64,24 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	if b == nil {
 		return bs.allChanged
 	}
-	bs.queue = append(bs.queue, queued{*m, b})
-	bs.queue[len(bs.queue)-1].message.watched = watched
-	bs.laneOf = append(bs.laneOf, uint16(b.Index%lanes))
+	if len(bs.queue) == cap(bs.queue) {
+		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
+	}
+	bs.queue = append(bs.queue, *m)
+	bs.queue[len(bs.queue)-1].watched = watched
+	bs.bookOf = append(bs.bookOf, b)
 	// A message adds at most one order. So the lanes cannot exceed the limit together.
-	if len(bs.queue) == MaxQueued || bs.orders+len(bs.queue) >= maxOrders {
+	if len(bs.queue) >= bs.batchSize() || bs.orders+len(bs.queue) >= maxOrders {
 		bs.Flush()
 	}
 	return bs.allChanged
+}
+
+// batchSize returns the number of messages that are worth a Flush. Many books need a long queue,
+// so that each is fetched from memory for many messages. A short one stays in the cache.
+func (bs *Books) batchSize() int {
+	const least, perBook = 4 * minParallel, 64
+	return min(least+perBook*len(bs.all), MaxQueued)
 }
 
 // LastQueued returns the book of the last call of Queue, or nil. Its changes may still be delayed.
@@ -81,36 +92,36 @@ func (bs *Books) Flush() {
 	if len(bs.queue) == 0 {
 		return
 	}
-	var tasks ordered.Queue[*lane]
+	var running ordered.Queue[*lane]
 	if len(bs.queue) >= minParallel {
-		tasks.Workers = bs.cfg.Workers
+		running.Workers = bs.cfg.Workers
 	}
 	busy := bs.distribute()
-	// The longest task begins first, so that all cores end together.
-	slices.SortFunc(busy, func(a, b *lane) int { return len(b.positions) - len(a.positions) })
+	// The busiest lane begins first, so that all cores end together.
+	slices.SortFunc(busy, func(a, b *lane) int { return len(b.tasks) - len(a.tasks) })
 	for _, l := range busy {
-		tasks.Go(l.run)
+		running.Go(l.run)
 	}
-	for tasks.Len() > 0 {
-		tasks.Next()
+	for running.Len() > 0 {
+		running.Next()
 	}
 	for _, l := range busy {
 		bs.collect(l)
 	}
 	messages := len(bs.queue)
 	bs.queue = bs.queue[:0]
-	bs.laneOf = bs.laneOf[:0]
+	bs.bookOf = bs.bookOf[:0]
 	bs.Flushed(messages)
 }
 
 // distribute hands the queued messages to their lanes, and returns the lanes that have any.
 func (bs *Books) distribute() (busy []*lane) {
-	for i, number := range bs.laneOf {
-		l := &bs.lanes[number]
-		if len(l.positions) == 0 {
+	for i, b := range bs.bookOf {
+		l := &bs.lanes[uint(b.Index)%lanes]
+		if len(l.tasks) == 0 {
 			busy = append(busy, l)
 		}
-		l.positions = append(l.positions, int32(i))
+		l.tasks = append(l.tasks, task{i, b})
 	}
 	return busy
 }
@@ -125,35 +136,34 @@ func (bs *Books) collect(l *lane) {
 
 func (l *lane) run() *lane {
 	const atOnce = 64
-	for positions := range slices.Chunk(l.positions, atOnce) {
-		l.preload(positions)
-		for _, i := range positions {
-			q := &l.books.queue[i]
-			l.apply(q.book, &q.message)
-			if q.message.watched {
-				l.books.Watch(&l.event, int(i))
+	for tasks := range slices.Chunk(l.tasks, atOnce) {
+		l.preload(tasks)
+		for _, t := range tasks {
+			m := &l.books.queue[t.position]
+			l.apply(t.book, m)
+			if m.watched {
+				l.books.Watch(&l.event, t.position)
 			}
 		}
 	}
-	l.positions = shrunk(l.positions)[:0]
+	l.tasks = shrunk(l.tasks)[:0]
 	return l
 }
 
 // preload reads the memory that some messages will need, and has no effect but speed. In short
 // loops, the processor waits for many cache misses at once. Otherwise they take most of the time.
-func (l *lane) preload(positions []int32) {
+func (l *lane) preload(tasks []task) {
 	queue := l.books.queue
 	var sum uint64
-	for _, i := range positions {
-		sum += uint64(queue[i].message.Seq) + uint64(queue[i].book.orders.count)
+	for _, t := range tasks {
+		m := &queue[t.position]
+		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
 	}
-	for _, i := range positions {
-		q := &queue[i]
-		sum += q.book.orders.preload(itchOrder(q.message.data[:]))
+	for _, t := range tasks {
+		sum += t.book.orders.preload(itchOrder(queue[t.position].data[:]))
 	}
-	for _, i := range positions {
-		b := queue[i].book
-		sum += b.Best(Bid).Size + b.Best(Ask).Size + uint64(b.Seq)
+	for _, t := range tasks {
+		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)
 	}
 	l.loaded = sum
 }
