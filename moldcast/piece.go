@@ -47,7 +47,7 @@ func LineName(line int) string {
 }
 
 // Range returns the sequence numbers of the messages in p.
-func (p Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
+func (p *Piece) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
 // Cut removes the first n messages from p and returns them, 0 <= n <= p.Msgs.Len().
 func (p *Piece) Cut(n int) Piece {

@@ -72,7 +72,7 @@ type Packet struct {
 }
 
 // Range returns the sequences of the messages. It is empty unless the kind is Data.
-func (p Packet) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
+func (p *Packet) Range() Range { return Range{First: p.First, Next: p.First + Seq(p.Msgs.Len())} }
 
 // Parse reads a downstream packet and checks all of its framing. The result aliases
 // b. Errors: ErrShort, ErrTruncated, ErrTrailing, ErrSeqZero, ErrSeqOverflow.

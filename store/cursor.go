@@ -77,7 +77,7 @@ func (c *Cursor) take(n int) []moldcast.Piece {
 		taken = []moldcast.Piece{record.Clip(taken[0], ledger.Onward(c.seq))}
 	}
 	c.pieces = c.pieces[len(taken):]
-	c.seq = ledger.EndOf(&taken[len(taken)-1])
+	c.seq = taken[len(taken)-1].Range().Next
 	return taken
 }
 

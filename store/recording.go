@@ -210,18 +210,22 @@ func (r *Recording) store(h *holdings, p *moldcast.Piece) (stored int) {
 		l.SupersededBy = ""
 		r.reviseFacts(l)
 	}
-	if p.Flags&moldcast.Repaired == 0 && ledger.EndOf(p) >= l.Limit() {
+	if p.Flags&moldcast.Repaired == 0 && p.Range().Next >= l.Limit() {
 		r.showHead(l, p.Time)
 	}
-	for p.Msgs.Len() > 0 {
+	for left := p.Msgs.Len(); left > 0; {
 		part, known := l.Covers(p.Range())
 		count := int(part.Len())
 		if len(p.Msgs.Framed()) > maxPacket {
 			count = max(1, p.Msgs.Fit(count, maxPacket))
 		}
-		packet := p.Cut(count)
+		packet := p
+		if count < left {
+			packet = new(p.Cut(count))
+		}
+		left -= count
 		if !known {
-			l.AddHeld(ledger.TimedRangeOf(&packet))
+			l.AddHeld(ledger.TimedRangeOf(packet))
 			r.enqueue(h.tail.Add(packet))
 			stored += count
 		}

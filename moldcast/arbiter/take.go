@@ -501,7 +501,7 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 		t.skipTo(r.Next, p.Time)
 		return 0
 	}
-	t.count(p, stored)
+	t.count(&p, stored)
 	t.extendDown(r.First, r.Next, p.Time)
 	inOrder := r.First == t.head && t.head == t.known
 	t.known = max(t.known, r.Next)
@@ -527,7 +527,7 @@ func (t *Take) extendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	}
 }
 
-func (t *Take) count(p moldcast.Piece, stored int) {
+func (t *Take) count(p *moldcast.Piece, stored int) {
 	c := &t.arbiter.Counters
 	c.Messages += uint64(stored)
 	c.Duplicates += uint64(p.Msgs.Len() - stored)

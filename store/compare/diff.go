@@ -122,7 +122,7 @@ func (s *side) reach(at moldcast.Seq) (moldcast.Seq, error) {
 		s.piece = p
 	}
 	if s.holds() {
-		return ledger.EndOf(&s.piece), nil
+		return s.piece.Range().Next, nil
 	}
 	return s.lack.Range.Next, nil
 }

@@ -258,7 +258,7 @@ func TestTailTurnsEachPacketIntoARecordOnce(t *testing.T) {
 				next += moldcast.Seq(rapid.IntRange(0, 1).Draw(t, "gap"))
 				p := Packet(next, next+moldcast.Seq(count))
 				want = append(want, p)
-				announced += tail.Add(p)
+				announced += tail.Add(&p)
 				next = p.Range().Next
 			}
 			for _, r := range tail.Take(nil) {

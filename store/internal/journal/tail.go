@@ -24,8 +24,8 @@ func NewTail() Tail {
 }
 
 // Add copies a packet and returns the bytes that it adds to the journal.
-func (t *Tail) Add(p moldcast.Piece) (size int64) {
-	page, offset := t.ring.Store(&p)
+func (t *Tail) Add(p *moldcast.Piece) (size int64) {
+	page, offset := t.ring.Store(p)
 	if offset == 0 || t.open.Next != p.First {
 		t.closeRecord()
 		size = record.HeaderSize
@@ -33,7 +33,7 @@ func (t *Tail) Add(p moldcast.Piece) (size int64) {
 	t.open.Kind = record.KindPackets
 	t.open.Body = page[offset-len(t.open.Body):]
 	t.open.Raw += uint32(len(p.Msgs.Framed()))
-	t.open.Include(ledger.TimedRangeOf(&p))
+	t.open.Include(ledger.TimedRangeOf(p))
 	return size + int64(len(page)-offset)
 }
 

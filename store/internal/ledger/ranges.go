@@ -46,7 +46,7 @@ type TimedRange struct {
 
 // TimedRangeOf returns the range and the time of a packet.
 func TimedRangeOf(p *moldcast.Piece) TimedRange {
-	return TimedRange{First: p.First, Next: EndOf(p), From: p.Time, To: p.Time}
+	return TimedRange{First: p.First, Next: p.Range().Next, From: p.Time, To: p.Time}
 }
 
 // Seqs returns the range without its times.
@@ -66,9 +66,6 @@ func (t *TimedRange) Include(o TimedRange) {
 
 // LastOf is the inclusive end of a range, or 0 for the zero range.
 func LastOf(r moldcast.Range) moldcast.Seq { return max(r.Next, 1) - 1 }
-
-// EndOf is p.Range().Next without a copy of p, for loops over every packet.
-func EndOf(p *moldcast.Piece) moldcast.Seq { return p.First + moldcast.Seq(p.Msgs.Len()) }
 
 // Lowest returns the lower of two sequences, of which 0 is not set.
 func Lowest(a, b moldcast.Seq) moldcast.Seq { return min(cmp.Or(a, b), cmp.Or(b, a)) }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/block"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 )
 
 // Packets yields the packets of a record of KindPackets that was built in this
@@ -17,8 +16,8 @@ func (r Record) Packets(from moldcast.Seq) iter.Seq[moldcast.Piece] {
 	return func(yield func(moldcast.Piece) bool) {
 		p := moldcast.Piece{First: r.First}
 		for b := r.Body; ; {
-			size := moldcast.ParsePiece(&p, b, ledger.EndOf(&p))
-			if size == 0 || ledger.EndOf(&p) > from && !yield(p) {
+			size := moldcast.ParsePiece(&p, b, p.Range().Next)
+			if size == 0 || p.Range().Next > from && !yield(p) {
 				return
 			}
 			b = b[size:]
@@ -49,7 +48,7 @@ func (r Record) appendPieces(dst []moldcast.Piece, within moldcast.Range) []mold
 			return dst[:last]
 		}
 		b = b[size:]
-		next = ledger.EndOf(p)
+		next = p.Range().Next
 		switch {
 		case next <= within.First:
 			dst = dst[:last]
@@ -89,7 +88,7 @@ func Unreadable(want moldcast.Range, pieces []moldcast.Piece) []moldcast.Range {
 func AddRanges(to *moldcast.Set, pieces []moldcast.Piece) {
 	for len(pieces) > 0 {
 		n := Consecutive(pieces)
-		to.Add(moldcast.Range{First: pieces[0].First, Next: ledger.EndOf(&pieces[n-1])})
+		to.Add(moldcast.Range{First: pieces[0].First, Next: pieces[n-1].Range().Next})
 		pieces = pieces[n:]
 	}
 }
@@ -97,7 +96,7 @@ func AddRanges(to *moldcast.Set, pieces []moldcast.Piece) {
 // Consecutive returns the number of pieces before the first gap between them.
 func Consecutive(pieces []moldcast.Piece) int {
 	for i := 1; i < len(pieces); i++ {
-		if pieces[i].First != ledger.EndOf(&pieces[i-1]) {
+		if pieces[i].First != pieces[i-1].Range().Next {
 			return i
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
@@ -47,7 +46,7 @@ func (g *Growing) addPackets(b []byte, next moldcast.Seq) {
 				break
 			}
 			b = b[size:]
-			next = ledger.EndOf(&batch[n])
+			next = batch[n].Range().Next
 		}
 		g.counts.Add(batch[:n])
 	}
