@@ -15,6 +15,14 @@ var itchSizes = fields.ITCH.Sizes()
 // itchStockAt is the offset of the symbol in the messages that name one for a book.
 var itchStockAt = [256]int{'R': 11, 'H': 11, 'h': 11, 'A': 24, 'F': 24, 'P': 24, 'Q': 19}
 
+// These tables replace branches, because the processor cannot predict the type or the side of a message.
+var (
+	itchIsOfOneBook = [256]bool{'A': true, 'F': true, 'E': true, 'C': true, 'X': true, 'D': true, 'U': true, 'P': true, 'Q': true, 'B': true}
+	itchNeedsSide   = [256]uint8{'A': 1, 'F': 1}
+	itchIsSide      = [256]uint8{'B': 1, 'S': 1}
+	itchSides       = [256]Side{'B': Bid, 'S': Ask}
+)
+
 var itchMarkets = map[byte]itch.Market{'Q': itch.Nasdaq, 'B': itch.BX, 'X': itch.PSX}
 
 var be = binary.BigEndian
@@ -28,7 +36,15 @@ type listing struct {
 // routeITCH ignores the types that neither change an order nor stop trading: Y, L, V, I, N and O.
 // K and J describe an auction, whose halt has its own message H.
 func (bs *Books) routeITCH(msg *Message) *Book {
-	switch m := msg.data[:]; m[0] {
+	m := msg.data[:]
+	if lacksSide(m) {
+		bs.malformed()
+		return nil
+	}
+	if itchIsOfOneBook[m[0]] {
+		return bs.locate(m)
+	}
+	switch m[0] {
 	case 'S':
 		bs.systemEvent(msg, m[11])
 	case 'W': // A market-wide circuit breaker is breached.
@@ -45,15 +61,30 @@ func (bs *Books) routeITCH(msg *Message) *Book {
 			return bs.locate(m)
 		}
 		bs.day.otherHalt = true
-	case 'A', 'F':
-		if m[19] == 'B' || m[19] == 'S' {
-			return bs.locate(m)
-		}
-		bs.malformed()
-	case 'E', 'C', 'X', 'D', 'U', 'P', 'Q', 'B':
-		return bs.locate(m)
 	}
 	return nil
+}
+
+// routeLocal is route for the messages for which that only looks up the book.
+func (bs *Books) routeLocal(msg *Message) (_ *Book, isLocal bool) {
+	m := msg.data[:]
+	if bs.cfg.Protocol != ITCH || msg.Time == 0 || !itchIsOfOneBook[m[0]] || lacksSide(m) {
+		return nil, false
+	}
+	l := bs.listing(be.Uint16(m[1:]))
+	if l.stock == (stock{}) || l.differsFrom(m) {
+		return nil, false
+	}
+	return l.book, true
+}
+
+func lacksSide(m []byte) bool { return itchNeedsSide[m[0]] > itchIsSide[m[19]] }
+
+// differsFrom reports whether a message names another symbol. It has no branch on the type.
+func (l *listing) differsFrom(m []byte) bool {
+	at := itchStockAt[m[0]]
+	difference := le.Uint64(m[at:]) ^ le.Uint64(l.stock[:])
+	return min(uint64(at), difference) > 0
 }
 
 // listing grows the table on demand. A full one would take most of the time of a short look.
@@ -68,11 +99,11 @@ func (bs *Books) listing(locate uint16) *listing {
 func (bs *Books) locate(m []byte) *Book {
 	locate := be.Uint16(m[1:])
 	l := bs.listing(locate)
-	if at := itchStockAt[m[0]]; at > 0 && l.stock != stock(m[at:]) {
+	if l.differsFrom(m) {
 		if l.stock != (stock{}) {
 			bs.degradeAll("message %d gives stock locate %d a second symbol", bs.seq, locate)
 		}
-		l.stock = stock(m[at:])
+		l.stock = stock(m[itchStockAt[m[0]]:])
 		l.book = bs.open(l.stock.String())
 	}
 	if l.stock == (stock{}) {
@@ -86,6 +117,9 @@ func (bs *Books) locate(m []byte) *Book {
 // itchOrder returns the reference of the order, in most types.
 func itchOrder(m []byte) uint64 { return be.Uint64(m[11:]) }
 
+// itchNewOrder returns the new reference in an Order Replace.
+func itchNewOrder(m []byte) uint64 { return be.Uint64(m[19:]) }
+
 func (l *lane) changeITCH(b *Book, m []byte) {
 	l.touch(b)
 	ref := itchOrder(m)
@@ -95,11 +129,7 @@ func (l *lane) changeITCH(b *Book, m []byte) {
 	case 'h': // Operational Halt
 		b.setHalt(operationalHalt, m[20] != 'T')
 	case 'A', 'F': // Add Order
-		o := order{ref: ref, price: be.Uint32(m[32:]), shares: be.Uint32(m[20:])}
-		if m[19] == 'S' {
-			o.side = Ask
-		}
-		l.add(b, o)
+		l.add(b, ref, itchSides[m[19]], Level{Price(be.Uint32(m[32:])), uint64(be.Uint32(m[20:]))})
 	case 'E', 'C': // Order Executed; C has its own price
 		shares := int64(be.Uint32(m[19:]))
 		o, _ := l.reduce(b, ref, shares)
@@ -116,7 +146,7 @@ func (l *lane) changeITCH(b *Book, m []byte) {
 		l.reduce(b, ref, allShares)
 	case 'U': // Order Replace. Only the old order has the side.
 		if old, known := l.reduce(b, ref, allShares); known {
-			l.add(b, order{ref: be.Uint64(m[19:]), price: be.Uint32(m[31:]), shares: be.Uint32(m[27:]), side: old.side})
+			l.add(b, itchNewOrder(m), old.side(), Level{Price(be.Uint32(m[31:])), uint64(be.Uint32(m[27:]))})
 		}
 	case 'P': // Trade
 		l.trade(b, Trade{Price: Price(be.Uint32(m[32:])), Size: uint64(be.Uint32(m[20:])), ID: be.Uint64(m[36:]), Kind: Hidden})
@@ -129,15 +159,18 @@ func (l *lane) changeITCH(b *Book, m []byte) {
 	}
 }
 
-func (l *lane) add(b *Book, o order) {
+func (l *lane) add(b *Book, ref uint64, side Side, offer Level) {
+	o := newOrder(ref, side, uint32(offer.Price), uint32(offer.Size))
 	switch slot := b.orders.find(o.ref); {
-	case b.orders.slots[slot].shares > 0:
+	case b.orders.slots[slot].shares() > 0:
 		l.badOrder(b, "adds an order that is open already")
-	case o.shares == 0:
+	case offer.Size == 0:
 		l.badOrder(b, "adds an order without shares")
+	case offer.Size > maxShares:
+		b.degrade("exceeds the limit of shares in an order")
 	case l.isFull():
 		b.degrade("exceeds the limit of open orders")
-	case l.addToLevel(b, o, int64(o.shares)):
+	case l.addToLevel(b, o, int64(offer.Size)):
 		b.orders.insert(slot, o)
 		l.orders++
 	}
@@ -149,7 +182,7 @@ const allShares = -1
 func (l *lane) reduce(b *Book, ref uint64, shares int64) (o order, known bool) {
 	slot := b.orders.find(ref)
 	o = b.orders.slots[slot]
-	open := int64(o.shares)
+	open := int64(o.shares())
 	if open == 0 {
 		l.badOrder(b, "refers to an unknown order")
 		return o, false
@@ -162,7 +195,7 @@ func (l *lane) reduce(b *Book, ref uint64, shares int64) (o order, known bool) {
 		b.orders.remove(slot)
 		l.orders--
 	} else {
-		b.orders.slots[slot].shares -= uint32(shares)
+		b.orders.slots[slot] = newOrder(ref, o.side(), o.price, uint32(open-shares))
 	}
 	l.addToLevel(b, o, -shares)
 	return o, true
@@ -170,8 +203,8 @@ func (l *lane) reduce(b *Book, ref uint64, shares int64) (o order, known bool) {
 
 // addToLevel reports whether the book had room for the level of an order.
 func (l *lane) addToLevel(b *Book, o order, shares int64) bool {
-	at := b.find(o.side, Price(o.price))
-	return l.setLevel(b, at, Change{o.side, Level{Price(o.price), at.size + uint64(shares)}})
+	at := b.find(o.side(), Price(o.price))
+	return l.setLevel(b, at, Change{o.side(), Level{Price(o.price), at.size + uint64(shares)}})
 }
 
 func (l *lane) badOrder(b *Book, problem string) {

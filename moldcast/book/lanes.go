@@ -61,9 +61,24 @@ func (bs *Books) Apply(m *Message) *Event {
 func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	b := bs.route(m)
 	bs.lastQueued = b
-	if b == nil {
-		return bs.allChanged
+	if b != nil {
+		bs.enqueue(b, m, watched)
 	}
+	return bs.allChanged
+}
+
+// QueueLocal is Queue for a valid ITCH message that can change no book but its own.
+// For any other message it does nothing, and returns false.
+func (bs *Books) QueueLocal(m *Message, watched bool) bool {
+	b, isLocal := bs.routeLocal(m)
+	if b != nil {
+		bs.Before(b)
+		bs.enqueue(b, m, watched)
+	}
+	return isLocal
+}
+
+func (bs *Books) enqueue(b *Book, m *Message, watched bool) {
 	if len(bs.queue) == cap(bs.queue) {
 		bs.queue = slices.Grow(bs.queue, min(3*len(bs.queue), MaxQueued-len(bs.queue))) // append would leave more garbage.
 	}
@@ -74,7 +89,6 @@ func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	if len(bs.queue) >= bs.batchSize() || bs.orders+len(bs.queue) >= maxOrders {
 		bs.Flush()
 	}
-	return bs.allChanged
 }
 
 // batchSize returns the number of messages that are worth a Flush. Many books need a long queue,
@@ -160,7 +174,11 @@ func (l *lane) preload(tasks []task) {
 		sum += uint64(m.Seq) + uint64(m.data[len(m.data)-1]) + uint64(t.book.orders.count)
 	}
 	for _, t := range tasks {
-		sum += t.book.orders.preload(itchOrder(queue[t.position].data[:]))
+		m := queue[t.position].data[:]
+		sum += t.book.orders.preload(itchOrder(m))
+		if m[0] == 'U' {
+			sum += t.book.orders.preload(itchNewOrder(m))
+		}
 	}
 	for _, t := range tasks {
 		sum += t.book.Best(Bid).Size + t.book.Best(Ask).Size + uint64(t.book.Seq)

@@ -5,12 +5,22 @@ import (
 	"math/rand/v2"
 )
 
-// An order is open as long as it has shares.
+// maxShares bounds the size of an order. No venue accepts one that comes near it.
+const maxShares = 1<<31 - 1
+
+// An order is open as long as it has shares. Four of them fill a cache line.
 type order struct {
-	ref           uint64
-	price, shares uint32
-	side          Side
+	ref   uint64
+	price uint32
+	size  uint32 // 2·shares + side
 }
+
+func newOrder(ref uint64, side Side, price, shares uint32) order {
+	return order{ref: ref, price: price, size: shares<<1 | uint32(side)}
+}
+
+func (o order) shares() uint32 { return o.size >> 1 }
+func (o order) side() Side     { return Side(o.size & 1) }
 
 // orders is a hash table with linear probing. Unlike a map, it finds an order with one
 // cache miss, and returns its memory when the orders are deleted.
@@ -37,7 +47,7 @@ func (t *orders) find(ref uint64) int {
 		t.resize(minSlots)
 	}
 	i := t.home(ref)
-	for t.slots[i].shares > 0 && t.slots[i].ref != ref {
+	for t.slots[i].shares() > 0 && t.slots[i].ref != ref {
 		i = (i + 1) & (len(t.slots) - 1)
 	}
 	return i
@@ -64,7 +74,7 @@ func (t *orders) insert(slot int, o order) {
 // remove empties a slot. It moves up the orders that find would no longer reach.
 func (t *orders) remove(slot int) {
 	mask := len(t.slots) - 1
-	for i := (slot + 1) & mask; t.slots[i].shares > 0; i = (i + 1) & mask {
+	for i := (slot + 1) & mask; t.slots[i].shares() > 0; i = (i + 1) & mask {
 		if fromHome := (i - t.home(t.slots[i].ref)) & mask; fromHome >= (i-slot)&mask {
 			t.slots[slot] = t.slots[i]
 			slot = i
@@ -82,7 +92,7 @@ func (t *orders) resize(slots int) {
 	t.slots = make([]order, slots)
 	clear(t.slots) // A new page that is read first costs a second fault, which stops all cores.
 	for _, o := range old {
-		if o.shares > 0 {
+		if o.shares() > 0 {
 			t.slots[t.find(o.ref)] = o
 		}
 	}

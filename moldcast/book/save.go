@@ -10,7 +10,7 @@ import (
 )
 
 // saveVersion must change with the format, and with every rule that changes a book.
-const saveVersion = 3
+const saveVersion = 4
 
 var (
 	errSaved   = errors.New("the saved books are damaged or have another version")
@@ -136,7 +136,7 @@ func (e *encoder) book(b *Book) {
 	// reference, and the bits in which its price differs from the best.
 	refs := make([]uint64, 0, b.orders.count)
 	for _, o := range b.orders.slots {
-		if o.shares > 0 {
+		if o.shares() > 0 {
 			refs = append(refs, o.ref)
 		}
 	}
@@ -145,8 +145,8 @@ func (e *encoder) book(b *Book) {
 	var previous uint64
 	for _, ref := range refs {
 		o := b.orders.slots[b.orders.find(ref)]
-		price := o.price ^ uint32(b.Best(o.side).Price)
-		e.uint(ref-previous, uint64(price)<<1|uint64(o.side), uint64(o.shares))
+		price := o.price ^ uint32(b.Best(o.side()).Price)
+		e.uint(ref-previous, uint64(price)<<1|uint64(o.side()), uint64(o.shares()))
 		previous = ref
 	}
 }
@@ -219,8 +219,9 @@ func (d *decoder) book(b *Book) {
 	for range d.count() {
 		ref += d.uint()
 		priceAndSide := d.uint()
-		o := order{ref: ref, side: Side(priceAndSide & 1), shares: uint32(d.uint())}
-		o.price = uint32(priceAndSide>>1) ^ uint32(b.Best(o.side).Price)
+		side := Side(priceAndSide & 1)
+		price := uint32(priceAndSide>>1) ^ uint32(b.Best(side).Price)
+		o := newOrder(ref, side, price, uint32(d.uint()))
 		b.orders.insert(b.orders.find(ref), o)
 	}
 }

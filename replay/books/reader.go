@@ -31,7 +31,7 @@ type Reader struct {
 	next    Message
 	peeked  bool
 	missing uint64 // messages below next.Seq that were not applied
-	polls   uint
+	polls   uint64 // messages since the last look at a context
 
 	// A message with a wrong time may belong anywhere between its neighbors. So its book is
 	// in doubt until the time of the next right message.
@@ -111,9 +111,10 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 	const every = 1 << 14
 	m, err := r.Peek()
 	r.polls++
-	if err != nil || r.polls%every != 0 {
+	if err != nil || r.polls < every {
 		return m, err
 	}
+	r.polls = 0
 	r.rec.reportProgress(r.Seq())
 	return m, ctx.Err()
 }
@@ -151,6 +152,29 @@ func (r *Reader) Queue(watched bool) (all bool) {
 	}
 	r.Skip()
 	return all
+}
+
+// QueueRun calls Peek and Queue for the messages below a sequence and before a time, as far as they
+// need no decision: each is in order, and concerns one book. It may stop at any message.
+// This loop limits the speed on many cores, and is much shorter than those calls.
+func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool) (queued uint64) {
+	if r.peeked || len(r.doubtful) > 0 {
+		return 0
+	}
+	for range r.ahead.undisputed() {
+		e := r.ahead.at(r.ahead.first)
+		inRange := e.Seq < end && e.Time < before
+		inOrder := e.Time >= r.Clock && e.sent == 0
+		if !inRange || !inOrder || !r.Books.QueueLocal(&e.Message, watched) {
+			break
+		}
+		r.Clock = e.Time
+		r.next.Seq++
+		r.ahead.first++
+		queued++
+	}
+	r.polls += queued
+	return queued
 }
 
 // EachDoubtful visits the books for which it is unknown whether their last queued message

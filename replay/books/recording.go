@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -159,7 +160,7 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 	writes := ordered.Queue[error]{Workers: rec.Workers()} // The books need not wait for the disk.
 	defer rec.awaitWrite(&writes)
 	for last = r.began; start.allows(last) && rec.NotStored == nil; {
-		for left := rec.spacing(last); left > 0; r.Queue(false) {
+		for left := rec.spacing(last); left > 0; {
 			m, err := r.PeekContext(ctx)
 			switch {
 			case err == io.EOF:
@@ -169,6 +170,8 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 			case m.Hole == nil && !r.HasWrongTime(): // A look must see a wrong time that it ends with.
 				left--
 			}
+			r.Queue(false)
+			left -= r.QueueRun(r.Seq()+moldcast.Seq(left), math.MaxInt64, false)
 		}
 		state := r.Books.Save()
 		last = Checkpoint{Seq: r.Seq(), Time: r.Clock, Missing: r.missing, Bytes: int64(len(state))}

@@ -104,6 +104,14 @@ func (w *window) read() (err error) {
 // inOrder reports whether the venue sends all messages in the order of their times.
 func (w *window) inOrder() bool { return w.disorder == 0 }
 
+// undisputed returns how many of the next messages have all their witnesses, without a hole or an earlier time.
+func (w *window) undisputed() uint {
+	if !w.inOrder() || w.lastStep > w.first || len(w.holes) > 0 {
+		return 0
+	}
+	return max(w.end-w.first, witnesses) - witnesses
+}
+
 // checkedTime returns the time at which the first message counts. If its own time is wrong,
 // that is clock, the latest time before it, or the send time. So the message keeps its place among the others.
 func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {

@@ -191,6 +191,9 @@ func (x *exporter) read(ctx context.Context) error {
 		if err := x.apply(ctx, m); err != nil {
 			return err
 		}
+		if x.sampler == nil && r.Clock >= x.From {
+			r.QueueRun(x.Range.Next, x.To, true)
+		}
 	}
 	if x.sampler != nil {
 		x.report.Late = x.sampler.late
