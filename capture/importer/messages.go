@@ -159,7 +159,12 @@ func (k *packer) add(seq moldcast.Seq, m *message) error {
 	}
 	if k.count == 0 {
 		k.packet.First, k.packet.Stamp = seq, at
-		k.origin = arbiter.Origin{Pos: m.pos, Untimed: m.Time == 0, Arrival: arrival, Line: m.Line, Flags: m.Flags}
+		k.origin = arbiter.Origin{} // A literal with all fields would be copied, which is slower.
+		k.origin.Pos = m.pos
+		k.origin.Untimed = m.Time == 0
+		k.origin.Arrival = arrival
+		k.origin.Line = m.Line
+		k.origin.Flags = m.Flags
 	}
 	k.framed = moldcast.AppendMessage(k.framed, m.Data)
 	k.count++

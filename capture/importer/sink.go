@@ -235,7 +235,9 @@ func (t *take) Append(p moldcast.Piece) (int, error) {
 		return 0, err // A comparison may have failed.
 	}
 	t.used = true
-	p.Line = t.line(p.Line)
+	if line := t.line(p.Line); line != p.Line { // A write would delay the copy of p below.
+		p.Line = line
+	}
 	if t.origin.file != t.channel.im.current && t.addsTo(p.Range()) {
 		if err := t.beginChange(); err != nil {
 			return 0, err

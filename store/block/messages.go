@@ -92,7 +92,7 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 		g.height = bytes.Count(d.groupOf, []byte{byte(i + 1)})
 		size += g.height * (bodyOffset + g.width())
 		messages += g.height
-		words += g.height * g.words()
+		words += wholeWords(g.height) * g.words()
 	}
 	if size != h.size || messages != h.messages {
 		r.fail("it has %d messages in %d bytes, but declares %d in %d", messages, size, h.messages, h.size)
@@ -104,7 +104,7 @@ func (d *Decoder) readMessages(h header, buf []byte) []byte {
 	keys, differences := d.keys, d.differences
 	for i := range d.groups {
 		if g := &d.groups[i]; g.height > 0 {
-			end := g.height * g.words() * wordSize
+			end := wholeWords(g.height) * g.words() * wordSize
 			g.keys, keys = keys[:g.height], keys[g.height:]
 			g.differences, differences = differences[:end], differences[end:]
 			d.readGroup(g)
@@ -149,8 +149,7 @@ func (d *Decoder) readGroup(g *groupReader) {
 		}
 	}
 	g.predictors = appendPredictors(make([]predictor, 0, g.words()), rules)
-	m.columnsToRows()
-	copy(g.differences, m.rows)
+	m.columnsToRows(g.differences)
 }
 
 // restore rebuilds the messages in order, because each may predict the next.

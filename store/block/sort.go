@@ -36,6 +36,7 @@ type sorter struct {
 func (s *sorter) sort(t *tape, shapes []shapePlan) {
 	s.groupOf, s.rows = resized(s.groupOf, t.count), s.rows[:0]
 	s.history.reset(len(shapes), t.count)
+	clear(s.keySlots[:]) // Old slots do no harm, but this fetches the table into the cache.
 	for i, p := range shapes {
 		s.shapeOf[p.length][p.kind] = uint8(i + 1)
 		for state, members := range s.groups[i] {

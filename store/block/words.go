@@ -30,10 +30,12 @@ type matrix struct {
 	rows, columns []byte
 }
 
+func wholeWords(bytes int) int { return (bytes + wordSize - 1) / wordSize * wordSize }
+
 // reset makes room for rows of the given number of words. Their content is arbitrary.
 func (m *matrix) reset(height, words int) {
 	m.height = height
-	m.stride = (height + wordSize - 1) / wordSize * wordSize
+	m.stride = wholeWords(height)
 	m.width = words * wordSize
 	m.rows, m.columns = resized(m.rows, m.stride*m.width), resized(m.columns, m.stride*m.width)
 }
@@ -41,8 +43,8 @@ func (m *matrix) reset(height, words int) {
 func (m *matrix) row(i int) []byte    { return m.rows[i*m.width:][:m.width] }
 func (m *matrix) column(i int) []byte { return m.columns[i*m.stride:][:m.height] }
 
-func (m *matrix) rowsToColumns() { transpose(m.columns, m.rows, m.stride, m.width) }
-func (m *matrix) columnsToRows() { transpose(m.rows, m.columns, m.width, m.stride) }
+func (m *matrix) rowsToColumns()            { transpose(m.columns, m.rows, m.stride, m.width) }
+func (m *matrix) columnsToRows(rows []byte) { transpose(rows, m.columns, m.width, m.stride) }
 
 // transpose mirrors src, which has height rows of width bytes, into dst. Both
 // sizes are multiples of 8. In each square of 8 by 8 bytes it exchanges squares

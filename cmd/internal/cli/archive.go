@@ -54,7 +54,7 @@ func (e *env) openBatch() (*store.Archive, error) {
 }
 
 func (e *env) batchOptions() bucket.Options {
-	const journalSize = 256 << 20 // The other cores have nothing to seal until the first journal is finished.
+	const journalSize = 128 << 20 // The other cores have nothing to seal until the first journal is finished.
 	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
 }
 
