@@ -144,7 +144,7 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 		Recording: v.name, Number: r.journal.Number, Journal: r.journal.Magic, Magic: record.NewMagic(),
 		Sealed: a.opts.Clock().UTC(), Node: a.opts.Node,
 	}
-	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: a.opts.BlockSize, Workers: v.Workers()})
+	w := segment.NewWriter(f, s, segment.Encoding{Plan: plan, BlockSize: a.opts.BlockSize, Workers: a.sealer.workers()})
 	defer func() {
 		closeErr := w.Close()
 		err = cmp.Or(err, closeErr)
@@ -190,7 +190,7 @@ func (r *run) compareTable(ctx context.Context, name string, m record.Magic) err
 		return err
 	}
 	defer t.Close()
-	c, err := segment.NewComparer(t, r.view.Workers())
+	c, err := segment.NewComparer(t, r.view.archive.sealer.workers())
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ const (
 
 	// maxUnsealed bounds the finished journals of a batch job. An import writes
 	// faster than it seals, and would otherwise fill the disk with journals.
-	maxUnsealed = 2
+	maxUnsealed = 4
 )
 
 // The sealer turns finished journals into segments, one journal at a time.
@@ -56,6 +56,14 @@ func (s *sealer) throttle() {
 			return
 		}
 	}
+}
+
+// workers leaves one core to the job that appends, as long as no second journal waits.
+func (s *sealer) workers() int {
+	if s.archive.local.journals.unsealed() <= 1 && len(s.archive.writer.recordings()) > 0 {
+		return max(1, s.archive.Workers()-1)
+	}
+	return s.archive.Workers()
 }
 
 // Seal finishes the current journal and waits until it is sealed, together with
