@@ -7,22 +7,24 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
+	"runtime"
 	"strings"
 	"syscall"
+	"time"
 
-	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
+	"github.com/klauspost/pgzip"
 )
 
 // An Output is a buffered file that appears under its name only when it is
 // complete. Call Commit when all is written, and Discard in any case.
 type Output struct {
 	io.Writer
-	flushes []func() error // from the last writer to the first
-	name    string
-	file    *os.File // nil for stdout
-	temp    string   // the name until Commit; empty for a device or a pipe
+	compressor io.WriteCloser // writes to buffer; nil if there is none, or if it is closed
+	buffer     *bufio.Writer
+	name       string
+	file       *os.File // nil for stdout
+	temp       string   // the name until Commit; empty for a device or a pipe
 }
 
 // Create opens an Output. The name "-" means stdout. A device or a pipe is written directly.
@@ -35,27 +37,32 @@ func Create(name string, stdout io.Writer) (*Output, error) {
 		}
 		w = o.file
 	}
-	buffer := bufio.NewWriterSize(w, 1<<18)
-	o.Writer, o.flushes = buffer, []func() error{buffer.Flush}
+	o.buffer = bufio.NewWriterSize(w, 1<<18)
+	o.Writer = o.buffer
 	return o, nil
 }
 
-// CreateCompressed is like Create, but compresses if the name ends in .gz or .zst.
+// CreateCompressed is like Create, but compresses on all cores if the name ends in .gz or .zst.
 func CreateCompressed(name string, stdout io.Writer) (*Output, error) {
 	o, err := Create(name, stdout)
 	if err != nil {
 		return nil, err
 	}
-	var z io.WriteCloser
+	// With one worker, zstd would write other bytes. Each costs memory, and a job cannot feed many.
+	workers := min(max(runtime.GOMAXPROCS(0), 2), 8)
+	const chunk = 1 << 20
 	switch filepath.Ext(strings.ToLower(name)) {
 	case ".gz":
-		z = gzip.NewWriter(o.Writer)
+		z := pgzip.NewWriter(o.Writer)
+		z.ModTime = time.Unix(0, 0)            // RFC 1952: no time is available.
+		_ = z.SetConcurrency(chunk, 2*workers) // Only a wrong option fails, also below.
+		o.compressor = z
 	case ".zst":
-		z, _ = zstd.NewWriter(o.Writer, zstd.WithEncoderConcurrency(1)) // Only a wrong option fails.
+		o.compressor, _ = zstd.NewWriter(o.Writer, zstd.WithEncoderConcurrency(workers), zstd.WithConcurrentBlocks(true), zstd.WithWindowSize(2*chunk))
 	default:
 		return o, nil
 	}
-	o.Writer, o.flushes = z, append(o.flushes, z.Close)
+	o.Writer = o.compressor
 	return o, nil
 }
 
@@ -75,10 +82,11 @@ func (o *Output) open() (err error) {
 // Commit completes the file, syncs it and gives it its name.
 func (o *Output) Commit() error {
 	defer o.Discard()
-	for _, flush := range slices.Backward(o.flushes) {
-		if err := flush(); err != nil {
-			return err
-		}
+	if err := o.closeCompressor(); err != nil {
+		return err
+	}
+	if err := o.buffer.Flush(); err != nil {
+		return err
 	}
 	if o.file == nil {
 		return nil
@@ -103,11 +111,21 @@ func (o *Output) Commit() error {
 	return nil
 }
 
+func (o *Output) closeCompressor() error {
+	z := o.compressor
+	if z == nil {
+		return nil
+	}
+	o.compressor = nil
+	return z.Close()
+}
+
 // Discard deletes an incomplete file. An earlier file of that name stays. After Commit, it does nothing.
 func (o *Output) Discard() {
 	if o.file != nil {
 		o.file.Close()
 	}
+	_ = o.closeCompressor() // This only ends its goroutines. The closed file cannot get a valid end.
 	if o.temp != "" {
 		os.Remove(o.temp)
 	}
