@@ -35,6 +35,8 @@ type Recording struct {
 	Progress func(done, total uint64)
 	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
 	NotStored error
+	// SearchStored says that Setbacks has stored a result, and so an interrupted call was not in vain.
+	SearchStored bool
 	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
 	IgnoredHalt bool
 

@@ -56,11 +56,14 @@ func (rec *Recording) Setbacks(ctx context.Context, from moldcast.Seq) (found []
 	known := rec.loadSearched()
 	all := rec.stretches()
 	stored := len(known)
-	defer func() {
-		if len(known) > stored {
-			rec.storeSearched(all, known)
+	store := func() {
+		if len(known) > stored && rec.NotStored == nil {
+			rec.NotStored = rec.storeSearched(all, known)
+			rec.SearchStored = rec.NotStored == nil
+			stored = len(known)
 		}
-	}()
+	}
+	defer store()
 	for _, s := range all {
 		setbacks, isKnown := known[s]
 		if !isKnown && s.Last >= from {
@@ -73,6 +76,9 @@ func (rec *Recording) Setbacks(ctx context.Context, from moldcast.Seq) (found []
 			if uint64(len(times.list)) == rec.stretchSize() {
 				known[s] = setbacks
 			}
+		}
+		if !rec.SearchStored {
+			store() // The caller learns early whether it may interrupt the search.
 		}
 		found = append(found, setbacks...)
 	}
@@ -216,7 +222,7 @@ func (rec *Recording) loadSearched() map[stretch][]Setback {
 }
 
 // storeSearched replaces the stored results with those for the current stretches.
-func (rec *Recording) storeSearched(current []stretch, known map[stretch][]Setback) {
+func (rec *Recording) storeSearched(current []stretch, known map[stretch][]Setback) error {
 	var results []searched
 	file := cache.File{Label: setbacksLabel}
 	for _, s := range current {
@@ -229,10 +235,8 @@ func (rec *Recording) storeSearched(current []stretch, known map[stretch][]Setba
 		cache.Remove(rec.view, old)
 	}
 	content, err := json.Marshal(results)
-	if err == nil {
-		err = cache.Put(rec.view, file, content)
-	}
 	if err != nil {
-		rec.NotStored = err
+		return err
 	}
+	return cache.Put(rec.view, file, content)
 }

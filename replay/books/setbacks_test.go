@@ -1,6 +1,7 @@
 package books_test
 
 import (
+	"context"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -65,11 +66,22 @@ func TestASetbackIsFoundWhenItIsStoredLater(t *testing.T) {
 	d.wantDoubt(1050, true)
 }
 
-func TestASecondSearchForSetbacksReadsOnlyTheEnd(t *testing.T) {
+func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
 	testenv.LongOnly(t)
 	d := newDay(t, longDay)
 	d.store(1, longDay+1)
-	for _, want := range []int{3, 1} {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	rec := d.open()
+	rec.Progress = func(_, _ uint64) {
+		if rec.SearchStored {
+			cancel()
+		}
+	}
+	_, err := rec.Setbacks(ctx, 1)
+	wantError(t, err, context.Canceled)
+
+	for _, want := range []int{2, 1} { // The last of the three stretches is always read.
 		rec, stretches := d.open(), 0
 		rec.Progress = func(_, _ uint64) { stretches++ }
 		found, err := rec.Setbacks(t.Context(), 1)

@@ -109,7 +109,7 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 	return a, err
 }
 
-// boundedLook gives way only after it has stored a checkpoint. Otherwise each
+// boundedLook gives way only after it has stored some of its work. Otherwise each
 // attempt would repeat the same work, and large books would never be finished.
 func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q bookQuery) (books.Look, error) {
 	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
@@ -117,7 +117,7 @@ func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q boo
 	stored := len(books.Checkpoints(v))
 	checked := time.Now()
 	percent := 0.0
-	advanced := func() bool { return len(books.Checkpoints(v)) > stored }
+	advanced := func() bool { return rec.SearchStored || len(books.Checkpoints(v)) > stored }
 	rec.Progress = func(done, total uint64) {
 		percent = 100 * float64(done) / float64(total)
 		if time.Since(checked) > lookSlice {
