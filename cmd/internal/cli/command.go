@@ -83,7 +83,7 @@ func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own 
 		if key == "" {
 			key = strings.ReplaceAll(name, "-", "_")
 		}
-		field, _ = config.New().Key(key)
+		field, _ = config.Find(config.DefaultKeys(), key)
 		value = keyFlag{field, e, name}
 	}
 	flag := flags.VarPF(value, name, map[string]string{"output": "o"}[name], field.Help)

@@ -26,10 +26,11 @@ func changed(keys, defaults []Field) map[string]bool {
 // checkNeeds finds keys that have no effect without another one. A user who sets
 // passwords or TLS must not believe that they protect anything then.
 func (c *Config) checkNeeds(command string) (faults Faults) {
+	all := c.AllKeys()
 	check := func(prefix string, keys []Field, isSet map[string]bool) {
 		for _, f := range keys {
 			for _, name := range strings.Fields(f.tag.Get("needs")) {
-				if needed, _ := c.Key(name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
+				if needed, _ := Find(all, name); isSet[f.Name] && !isSet[name] && needed.UsedBy(command) {
 					faults = append(faults, c.faultf(prefix+f.Name, " has no effect without %s; set both or neither", name))
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // A Fault is one wrong setting.
@@ -185,3 +186,6 @@ func (c *Config) MarshalJSON() ([]byte, error) {
 	top["channels"] = channels
 	return json.Marshal(top)
 }
+
+// DefaultKeys returns all keys with their default values. They are shared, so nobody may set one.
+var DefaultKeys = sync.OnceValue(func() []Field { return New().AllKeys() })
