@@ -204,7 +204,7 @@ func packetSpan(v *store.View) (first, last moldcast.Stamp) {
 // cut returns the first datagram of a line at or after t. If the recording ended is
 // set, it returns the one after the last that a lagging line has delivered of it.
 func cut(line *store.View, t moldcast.Stamp, ended *store.View) (moldcast.Seq, error) {
-	q, err := line.SeqAt(0, t)
+	q, err := steady.RecordedSeqAt(line, 0, t)
 	if err != nil || ended == nil || isRaw(ended) {
 		return q, err
 	}

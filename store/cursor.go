@@ -110,52 +110,32 @@ func (c *Cursor) NextHeld() (moldcast.Piece, error) {
 	}
 }
 
-// SeqAt returns the lowest message at or after from whose time is at or after t. If t is
-// not after the earliest message, it returns the first sequence of the recording. If t is
-// after the latest message, it returns the head. It never returns less than from.
-func (v *View) SeqAt(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
+// SkipToTimes uses the indexes to pass the messages from a sequence on whose times are not in
+// [since, before). It stops at the first block that may have such a time, or at the head.
+// It never returns less than from.
+func (v *View) SkipToTimes(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	v.mu.Lock()
 	h := &v.holdings
 	first := max(h.ledger.First(), from)
-	head := max(h.ledger.Head(), from)
-	earliest := h.ledger.Bounds.From
 	segments := h.segments
-	start := head
+	start := h.ledger.Head()
 	if h.recording != nil {
 		start = ledger.FirstAbsent(&h.ledger.Synced, first) // The rest may be in no index yet.
 	}
 	for _, r := range h.runs {
-		start = min(start, r.index.FirstAfter(from, t))
+		start = min(start, r.index.FirstWithin(from, since, before))
 	}
 	v.mu.Unlock()
-	if t <= earliest {
-		return first, nil
-	}
 	for _, s := range segments {
-		if s.Messages == 0 || s.Bounds.To < t || s.Bounds.First >= start {
+		hasTimes := s.Messages > 0 && s.Bounds.To >= since && s.Bounds.From < before
+		if !hasTimes || s.Bounds.Next <= from || s.Bounds.First >= start {
 			continue
 		}
 		if table, err := s.table(); err == nil && table.Fault == nil {
-			start = min(start, table.FirstAfter(from, t))
+			start = min(start, table.FirstWithin(from, since, before))
 		} else {
 			start = s.Bounds.First // The cursor reports the problem.
 		}
 	}
-	return v.Cursor(max(start, from)).skipTo(t, head)
-}
-
-// skipTo returns the next message whose time is at or after t, or else head.
-func (c *Cursor) skipTo(t moldcast.Stamp, head moldcast.Seq) (moldcast.Seq, error) {
-	for {
-		p, err := c.Next()
-		switch hole, isHole := errors.AsType[*moldcast.HoleError](err); {
-		case isHole && hole.Hole.Reason == moldcast.Damaged:
-			return hole.Hole.Range.First, nil // The message may lie in it.
-		case isHole:
-		case err == io.EOF:
-			return head, nil
-		case err != nil || p.Time >= t:
-			return p.First, err
-		}
-	}
+	return max(start, from)
 }

@@ -32,7 +32,7 @@ func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 	return p.Time, err
 }
 
-// SeqAt is store.View.SeqAtFrom, except that it never stops at an outlier. A time
+// SeqAt is RecordedSeqAt, except that it never stops at an outlier. A time
 // that occurs twice because of a step means its first occurrence at or after from.
 // A search from the start also finds a time that occurs only after a step.
 func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
@@ -42,7 +42,7 @@ func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, er
 		}
 	}
 	for {
-		seq, err := v.SeqAt(from, t)
+		seq, err := RecordedSeqAt(v, from, t)
 		if err != nil {
 			return seq, err
 		}

@@ -34,7 +34,6 @@ func TestShowDescribesARecording(t *testing.T) {
 		Equal(t, "gaps", d.GapList, []Gap{{FirstSeq: 1500, LastSeq: 1509, Opened: Stamp(1500).Time(), Closed: Stamp(1505).Time(), FilledBy: "answer"}})
 		Equal(t, "lines", []any{d.Lines[0].Messages, d.Lines[1].Messages, d.FillList[0].Source}, "[2470 10 peer]")
 		Equal(t, "captures", []any{len(d.CaptureList), string(d.CaptureList[0].Stats)}, `[1 {"n":2}]`)
-		Equal(t, "by time", []Seq{Must(v.SeqAt(0, 1)), Must(v.SeqAt(0, Stamp(1001))), Must(v.SeqAt(0, Stamp(9999)))}, "[11 1005 2500]")
 		verified := Must(verify.Run(Ctx, a, nil, nil))
 		Equal(t, "verify", []any{verified.Complete, verified.Faults, verified.Recordings[0].NeverRecorded}, "[false [] 10]")
 

@@ -54,6 +54,7 @@ func (e *env) selectRange(f RangeFlags, v *store.View) (moldcast.Range, error) {
 // A selection is what the range flags mean in a recording. It may be empty.
 type selection struct {
 	seqs     moldcast.Range
+	held     moldcast.Range // all of the recording at that moment
 	from, to moldcast.Stamp // 0 without the flag
 }
 
@@ -62,6 +63,7 @@ func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error)
 	if info.FirstTime == nil || held.Empty() {
 		return s, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
 	}
+	s.held = held
 	s.seqs = held
 	if f.FromSeq != 0 {
 		s.seqs.First = f.FromSeq
@@ -93,7 +95,7 @@ func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error)
 			return s, err
 		}
 	}
-	return s, nil
+	return s, e.warnDisorder(s, v)
 }
 
 // The clocks by which commands select.

@@ -108,12 +108,12 @@ func (x *Index) Remove(r moldcast.Range) {
 	}
 }
 
-// FirstAfter returns the beginning of the first extent with a message at or
-// after t, or ledger.MaxSeq. It skips the extents that end before from.
-func (x *Index) FirstAfter(from moldcast.Seq, t moldcast.Stamp) moldcast.Seq {
+// FirstWithin returns the beginning of the first extent whose times overlap
+// [since, before), or ledger.MaxSeq. It skips the extents that end before from.
+func (x *Index) FirstWithin(from moldcast.Seq, since, before moldcast.Stamp) moldcast.Seq {
 	first := ledger.MaxSeq
 	x.extents.Ascend(func(e indexEntry) bool {
-		if e.To >= t && e.Next > from {
+		if e.To >= since && e.From < before && e.Next > from {
 			first = e.First
 		}
 		return first == ledger.MaxSeq
