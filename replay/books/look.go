@@ -74,9 +74,15 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	first, last := rec.Span()
 	// After the last message, the book is known only if the session has ended.
 	_, ended := rec.view.Ended()
-	unknown := at < first || at > last && !ended
-	if at != 0 && unknown {
-		return nil, 0, fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
+	afterLast := at > last && !ended
+	outside := fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
+	if at != 0 && at < first {
+		return nil, 0, outside
+	}
+	if afterLast { // The times may have been there, and gone back.
+		if q, err := rec.FirstWithin(ctx, rec.view.Extent(), at, math.MaxInt64); q == 0 {
+			return nil, 0, cmp.Or(err, outside)
+		}
 	}
 	if err := rec.Index(ctx, Start{Time: at}); err != nil {
 		return nil, 0, err
@@ -84,6 +90,9 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 	r := rec.Reader(Start{Time: at}, symbols...)
 	if err := r.applyUntil(ctx, cmp.Or(at, math.MaxInt64)); err != nil {
 		return nil, 0, err
+	}
+	if _, err := r.Peek(); afterLast && err != nil && r.Clock < at {
+		return nil, 0, outside // Only wrong times were that late.
 	}
 	rec.IgnoredHalt = r.Books.IgnoredHalt()
 	if at == 0 {
@@ -165,8 +174,8 @@ func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
 	if !r.ahead.inOrder() {
 		err = r.applyLate(ctx, at)
 	}
-	if s, repeats := Repeating(setbacks, at, at+1); repeats {
-		blameTime(s.Seq, r.Books.All()...)
+	if q := setbacks.Dispute(at); q != 0 {
+		blameTime(q, r.Books.All()...)
 	}
 	return err
 }

@@ -123,9 +123,12 @@ func (r *Reader) message() *book.Message { return &r.ahead.at(r.ahead.first).Mes
 
 func (r *Reader) stream() uint64 { return r.Books.Stream(r.message()) }
 
+// OwnTime returns the time in the message that Peek has returned.
+func (r *Reader) OwnTime() moldcast.Stamp { return r.message().Time }
+
 // HasWrongTime reports whether Peek has returned a message with another time than its own.
 func (r *Reader) HasWrongTime() bool {
-	own := r.message().Time
+	own := r.OwnTime()
 	return r.next.Hole == nil && own != 0 && own != r.next.Time
 }
 

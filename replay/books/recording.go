@@ -35,8 +35,8 @@ type Recording struct {
 	Progress func(done, total uint64)
 	// NotStored says why a checkpoint could not be stored. Looks then work, but stay slow.
 	NotStored error
-	// SearchStored says that Setbacks has stored a result, and so an interrupted call was not in vain.
-	SearchStored bool
+	// SurveyStored says that a survey of the times has stored a result. So an interrupted look was not in vain.
+	SurveyStored bool
 	// IgnoredHalt is that of the books of the last look or table; see [book.Books.IgnoredHalt].
 	IgnoredHalt bool
 

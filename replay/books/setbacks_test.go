@@ -43,8 +43,8 @@ func TestATimeThatOccursTwiceIsDegraded(t *testing.T) {
 			d.wantDoubt(like+min(late, 5000)-1, true) // The other looks use what this one stores.
 			d.wantDoubt(like, true)
 			d.wantDoubt(like-2, false)
+			d.wantDoubt(first-2500, true)
 			if late <= 500 {
-				d.wantDoubt(like+late+2, false)
 				d.wantDoubt(first+late+2, false)
 			}
 		}
@@ -64,6 +64,7 @@ func TestASetbackIsFoundWhenItIsStoredLater(t *testing.T) {
 	d.wantDoubt(4000, true)
 	d.store(9000, 9100)
 	d.wantDoubt(1050, true)
+	d.wantDoubt(20_000, true) // The recording ends with an earlier time.
 }
 
 func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
@@ -73,13 +74,12 @@ func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	rec := d.open()
-	rec.Progress = func(_, _ uint64) {
-		if rec.SearchStored {
-			cancel()
-		}
-	}
+	rec.Progress = func(_, _ uint64) { cancel() }
 	_, err := rec.Setbacks(ctx, 1)
 	wantError(t, err, context.Canceled)
+	if !rec.SurveyStored {
+		t.Error("nothing was stored")
+	}
 
 	for _, want := range []int{2, 1} { // The last of the three stretches is always read.
 		rec, stretches := d.open(), 0
@@ -89,4 +89,15 @@ func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
 			t.Errorf("read %d stretches, want %d; found %v: %v", stretches, want, found, err)
 		}
 	}
+}
+
+func TestOneLateMessageIsAWrongTimeAndTwoAreADoubt(t *testing.T) {
+	testenv.LongOnly(t)
+	d := newDay(t, longDay)
+	d.setBack(moldcast.Range{First: 17_000, Next: 17_001}, 1000) // Two stretches have it.
+	d.setBack(moldcast.Range{First: 39_000, Next: 39_001}, 3000)
+	d.store(1, longDay+1)
+	d.wantDoubt(2000, false)
+	d.wantDoubt(4000, true)
+	d.wantDoubt(18_000, false)
 }

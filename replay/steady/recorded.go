@@ -14,7 +14,7 @@ import (
 // after the latest message, it returns the head. It never returns less than from.
 func RecordedSeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	first, head := v.Bounds()
-	if earliest := v.Info().FirstTime; earliest != nil && t <= moldcast.StampOf(*earliest) {
+	if t <= v.Activity().FirstTime {
 		return max(first, from), nil
 	}
 	for c := v.Cursor(v.SkipToTimes(from, t, math.MaxInt64)); ; {

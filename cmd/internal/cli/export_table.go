@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
@@ -72,7 +71,7 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 	}
 	var r bookexport.Report
 	err = e.withBooks(v, "export", func(rec *books.Recording) (err error) {
-		cfg.From, cfg.To, err = e.selectTimes(f.RangeFlags, rec)
+		cfg.From, cfg.To, err = e.selectTimes(ctx, f.RangeFlags, rec, cfg.Range)
 		if err != nil {
 			return err
 		}
@@ -91,30 +90,10 @@ func (e *env) exportTable(ctx context.Context, v *store.View, f exportFlags, for
 	if r.Rows == 0 {
 		e.noteEmpty(f.RangeFlags, v, byVenue)
 	}
-	if r.Rows == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
+	if r.Rows == 0 && r.WrongTimes == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
 		e.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	return e.printResult(r, func(io.Writer) { e.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
-}
-
-// selectTimes returns the venue's times that the flags select. 0 sets no limit.
-func (e *env) selectTimes(f RangeFlags, rec *books.Recording) (from, to moldcast.Stamp, err error) {
-	first, last := rec.Span()
-	begin, now := first.Time(), e.zone.Now()
-	if f.FromTime.IsSet() {
-		begin = f.FromTime.From(begin, last.Time(), now)
-		from = moldcast.StampOf(begin)
-	}
-	if f.ToTime.IsSet() {
-		to = moldcast.StampOf(f.ToTime.Until(begin, last.Time(), now))
-	}
-	switch {
-	case f.FromTime.IsSet() && f.ToTime.IsSet() && to < from:
-		err = usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
-	case from > last || f.ToTime.IsSet() && to <= first:
-		err = e.suggestTimes(errNothingSelected, rec)
-	}
-	return from, to, err
 }
 
 // warnTable names everything that makes a table less than complete.
@@ -131,8 +110,8 @@ func (e *env) warnTable(r bookexport.Report) {
 	if r.Late > 0 {
 		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
 	}
-	if r.RepeatsAt != 0 {
-		e.notef("%s: times of the range occur again from message %d on, and the table lacks those messages; select them with --from-seq", r.Recording, r.RepeatsAt)
+	if r.Misplaced != 0 {
+		e.notef("%s: the venue's times are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, r.Misplaced, leftOut, selectBySeq)
 	}
 	if r.WrongTimes > 0 {
 		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))

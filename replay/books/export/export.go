@@ -66,11 +66,11 @@ type Report struct {
 	Format     capfile.Format  `json:"format"`
 	What       What            `json:"what"`
 	Rows       uint64          `json:"rows"`
-	Degraded   uint64          `json:"degraded_rows"`        // that come from a degraded book
-	Fault      string          `json:"fault,omitempty"`      // of the first such book
-	Late       uint64          `json:"late"`                 // changes that came after a sample that should include them
-	WrongTimes uint64          `json:"wrong_times"`          // messages that count at the time of the message before them
-	RepeatsAt  moldcast.Seq    `json:"repeats_at,omitempty"` // a later message from which times of the range occur again
+	Degraded   uint64          `json:"degraded_rows"`       // that come from a degraded book
+	Fault      string          `json:"fault,omitempty"`     // of the first such book
+	Late       uint64          `json:"late"`                // changes that came after a sample that should include them
+	WrongTimes uint64          `json:"wrong_times"`         // messages that count at the time of the message before them
+	Misplaced  moldcast.Seq    `json:"misplaced,omitempty"` // a message that is left out, although its own time is in the range
 	Unknown    []string        `json:"unknown_symbols,omitempty"`
 	Checks     book.Checks     `json:"checks"` // of the messages that were read for the range
 	Holes      int             `json:"holes"`  // in the range
@@ -83,6 +83,7 @@ const endOfTime = moldcast.Stamp(math.MaxInt64 / 2)
 type exporter struct {
 	Config
 	reader *books.Reader
+	began  moldcast.Seq // the first message after seek
 	report Report
 	table  *table
 
@@ -105,7 +106,7 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 		err = x.read(ctx)
 	}
 	if err == nil {
-		err = x.findRepeat(ctx, rec)
+		err = x.findMisplaced(ctx, rec)
 	}
 	if err != nil {
 		return Report{}, fmt.Errorf("%v: %w", rec.Ref(), err)
@@ -149,6 +150,7 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 		}
 		r.Books.Flush()
 		r.Books.Checks = book.Checks{}
+		x.began = r.Seq()
 		x.watchBooks()
 		if x.sampler != nil {
 			first, last := rec.Span()
@@ -203,16 +205,24 @@ func (x *exporter) read(ctx context.Context) error {
 	return nil
 }
 
-// findRepeat looks for times of the range in the messages that were not read.
-func (x *exporter) findRepeat(ctx context.Context, rec *books.Recording) error {
-	if x.reader.Seq() >= x.Range.Next {
-		return nil
-	}
-	setbacks, err := rec.Setbacks(ctx, x.reader.Seq())
-	if s, repeats := books.Repeating(setbacks, x.From, x.To); repeats && s.Seq < x.Range.Next {
-		x.report.RepeatsAt = s.Seq
+// findMisplaced looks for times of the range in the messages before and after it.
+func (x *exporter) findMisplaced(ctx context.Context, rec *books.Recording) (err error) {
+	for _, rest := range []moldcast.Range{{First: x.reader.Seq(), Next: x.Range.Next}, {First: x.Range.First, Next: x.began}} {
+		if err == nil && x.report.Misplaced == 0 && rest.First < rest.Next {
+			x.report.Misplaced, err = rec.FirstWithin(ctx, rest, x.From, x.To)
+		}
 	}
 	return err
+}
+
+func (x *exporter) includes(t moldcast.Stamp) bool { return t >= x.From && t < x.To }
+
+// noteMisplaced reports the next message if only its wrong place keeps it out of the table.
+func (x *exporter) noteMisplaced(m books.Message) {
+	isLeftOut := x.reader.HasWrongTime() && x.Range.Contains(m.Seq) && !x.includes(m.Time)
+	if isLeftOut && x.includes(x.reader.OwnTime()) {
+		x.report.Misplaced = cmp.Or(x.report.Misplaced, m.Seq)
+	}
 }
 
 func (x *exporter) apply(ctx context.Context, m books.Message) error {
@@ -221,7 +231,8 @@ func (x *exporter) apply(ctx context.Context, m books.Message) error {
 			return err
 		}
 	}
-	watched := x.sampler == nil && m.Time >= x.From && m.Time < x.To
+	x.noteMisplaced(m)
+	watched := x.sampler == nil && x.includes(m.Time)
 	if all := x.reader.Queue(watched); all && watched && x.onAll != nil {
 		x.onAll(m)
 	}

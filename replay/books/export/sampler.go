@@ -33,8 +33,8 @@ type sampler struct {
 	late     uint64
 	atHole   bool
 
-	setbacks []books.Setback // from the first sample on
-	passed   int             // how many of them the reader has passed
+	setbacks books.Setbacks // from the first sample on
+	passed   int            // how many of them the reader has passed
 }
 
 type sampled struct {
@@ -85,8 +85,7 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 // passSetbacks ends the doubt for the samples that will include the messages of a setback.
 func (s *sampler) passSetbacks(r *books.Reader) {
 	for ; s.passed < len(s.setbacks) && s.setbacks[s.passed].Seq < r.Seq(); s.passed++ {
-		reached := &s.setbacks[s.passed]
-		reached.To = min(reached.To, r.Clock-1)
+		s.setbacks[s.passed].To = r.Clock
 	}
 }
 
@@ -151,8 +150,8 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
 		s.books.Flush()
-		if setback, repeats := books.Repeating(s.setbacks, one.next, one.next+1); repeats {
-			books.Doubt(setback.Seq, one.book, func(b *book.Book) { s.write(b, one.next) })
+		if q := s.setbacks.Dispute(one.next); q != 0 {
+			books.Doubt(q, one.book, func(b *book.Book) { s.write(b, one.next) })
 		} else {
 			s.write(one.book, one.next)
 		}

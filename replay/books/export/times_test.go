@@ -2,6 +2,8 @@ package export_test
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -119,8 +121,41 @@ func TestATableSaysThatItsTimesOccurAgain(t *testing.T) {
 	}
 	for to, want := range map[time.Duration]moldcast.Seq{2 * time.Second: 0, 3 * time.Second: each + 2} {
 		_, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all, To: at(to)})
-		if err != nil || r.RepeatsAt != want {
+		if err != nil || r.Misplaced != want {
 			t.Errorf("up to %v: %+v: %v", to, r, err)
+		}
+	}
+}
+
+// The clock of the venue steps at random, by small and large amounts, and the send times follow it.
+func TestATableHasEachMessageOfItsRangeOrWarns(t *testing.T) {
+	testenv.LongOnly(t)
+	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	for _, step := range []time.Duration{time.Second, 1900 * ms, 20 * time.Second} {
+		lines, times := []string{"1ns start"}, []time.Duration{}
+		for now := 10 * time.Minute; len(times) < 12_000; now += 10 * ms {
+			if random.IntN(1500) == 0 {
+				now += time.Duration(random.Int64N(int64(step*3/2))) - step
+			}
+			times = append(times, now)
+			lines = append(lines, fmt.Sprintf("%v@%[1]v bid A %d 1", now, len(times)))
+		}
+		rec, all := recordDEEP(t, lines...)
+		for range 40 {
+			from := times[random.IntN(len(times))]
+			to := from + 500*ms
+			within := slices.DeleteFunc(slices.Clone(times), func(d time.Duration) bool { return d < from || d >= to })
+			_, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all, From: at(from), To: at(to)})
+			if err != nil || r.Misplaced == 0 && int(r.Rows) < len(within) {
+				t.Errorf("steps of %v, from %v: want %d rows: %+v, %v", step, from, len(within), r, err)
+			}
+			l, err := rec.At(t.Context(), "A", at(from), 1)
+			if err != nil || l.Status != book.OK {
+				continue
+			}
+			if lacks := slices.ContainsFunc(times[l.Seq-1:], func(d time.Duration) bool { return d < from-10*ms }); lacks {
+				t.Errorf("steps of %v: the look at %v lacks messages: %+v", step, from, l)
+			}
 		}
 	}
 }

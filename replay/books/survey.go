@@ -1,0 +1,207 @@
+package books
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/store/cache"
+)
+
+// A reader stops when the times pass its goal. That is right only if they never come back.
+// So the rest of the recording is surveyed once, and the results are stored beside the checkpoints.
+
+const surveyLabel = "survey"
+
+// A stretch is a part of a recording that is surveyed at once. It reaches into the next
+// one, because each time is compared with those around it.
+type stretch struct {
+	First, Last moldcast.Seq
+	Messages    uint64 // So a repair makes it another stretch.
+	Began moldcast.Stamp // the first time of the recording
+}
+
+// A survey describes the own times of the messages of a stretch. The cache has a list of them as JSON.
+type survey struct {
+	Stretch  stretch
+	Earliest, Latest moldcast.Stamp
+	Setbacks Setbacks `json:",omitempty"`
+}
+
+// FirstWithin returns the first stored message of r whose own time is in [from, to), or 0.
+// The first call reads all of r.
+func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, to moldcast.Stamp) (found moldcast.Seq, err error) {
+	surveys, err := rec.surveys(ctx, r)
+	for _, s := range surveys {
+		if s.Latest < from || s.Earliest >= to {
+			continue
+		}
+		err = rec.eachMessage(ctx, s.Stretch.seqs().Intersect(r), func(m *book.Message) {
+			isWithin := m.Time != 0 && from <= m.Time && m.Time < to
+			if found == 0 && isWithin {
+				found = m.Seq
+			}
+		})
+		if found != 0 || err != nil {
+			break
+		}
+	}
+	return found, err
+}
+
+// surveys returns those that overlap r. What it has read is stored also if ctx ends.
+func (rec *Recording) surveys(ctx context.Context, r moldcast.Range) (found []survey, err error) {
+	known := rec.loadSurveys()
+	all := rec.stretches()
+	stored := len(known)
+	store := func() {
+		if len(known) > stored && rec.NotStored == nil {
+			rec.NotStored = rec.storeSurveys(all, known)
+			rec.SurveyStored = rec.NotStored == nil
+			stored = len(known)
+		}
+	}
+	defer store()
+	for _, s := range all {
+		if s.seqs().Intersect(r).Empty() {
+			continue
+		}
+		result, isKnown := known[s]
+		if !isKnown {
+			result, err = rec.survey(ctx, s)
+			if err != nil {
+				return nil, err
+			}
+		}
+		// The last stretch may still grow, and a damaged one may be repaired.
+		if result.Stretch.Messages == rec.stretchSize() {
+			known[s] = result
+		}
+		if !rec.SurveyStored {
+			store() // The caller learns early whether it may interrupt.
+		}
+		found = append(found, result)
+	}
+	return found, nil
+}
+
+// survey reads a stretch. The result counts only the messages that were readable.
+func (rec *Recording) survey(ctx context.Context, s stretch) (survey, error) {
+	result := survey{Stretch: s, Earliest: math.MaxInt64}
+	result.Stretch.Messages = 0
+	finder := rec.newSetbackFinder()
+	err := rec.eachMessage(ctx, s.seqs(), func(m *book.Message) {
+		result.Stretch.Messages++
+		finder.add(m)
+		if m.Time != 0 {
+			result.Earliest = min(result.Earliest, m.Time)
+			result.Latest = max(result.Latest, m.Time)
+		}
+	})
+	result.Setbacks = finder.found
+	rec.reportProgress(s.Last)
+	return result, err
+}
+
+// eachMessage visits the stored messages of a short range.
+func (rec *Recording) eachMessage(ctx context.Context, r moldcast.Range, visit func(*book.Message)) error {
+	books := book.New(rec.cfg)
+	var m book.Message
+	for c := rec.view.Scan(r.First); c.Seq() < r.Next; {
+		block, err := c.NextBlock()
+		if err == io.EOF {
+			break
+		}
+		if _, isHole := errors.AsType[*moldcast.HoleError](err); err != nil && !isHole {
+			return err
+		}
+		for i := range block {
+			p := &block[i]
+			for seq, rest := p.First, p.Msgs; rest.Len() > 0 && seq < r.Next; seq++ {
+				books.Decode(&m, rest.Next(), seq, p)
+				visit(&m)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+func (s stretch) seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Last + 1} }
+
+// stretchStep returns the number of messages from one stretch to the next.
+func (rec *Recording) stretchStep() uint64 { return min(max(rec.Interval, 4*witnesses), 1<<18) }
+
+func (rec *Recording) stretchSize() uint64 { return rec.stretchStep() + witnesses }
+
+// stretches divides the stored messages. It counts them, because sequences may jump.
+func (rec *Recording) stretches() (all []stretch) {
+	for held := rec.view.Coverage(); len(held) > 0; held = withoutFirst(held, rec.stretchStep()) {
+		s := stretch{First: held[0].First, Began: rec.first}
+		for _, r := range held {
+			n := min(r.Len(), rec.stretchSize()-s.Messages)
+			if n == 0 {
+				break
+			}
+			s.Messages += n
+			s.Last = r.First + moldcast.Seq(n) - 1
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// withoutFirst removes n sequences. It changes held.
+func withoutFirst(held []moldcast.Range, n uint64) []moldcast.Range {
+	for len(held) > 0 && held[0].Len() <= n {
+		n -= held[0].Len()
+		held = held[1:]
+	}
+	if len(held) > 0 {
+		held[0].First += moldcast.Seq(n)
+	}
+	return held
+}
+
+func (rec *Recording) surveyFiles() []cache.File {
+	return slices.DeleteFunc(cache.List(rec.view), func(f cache.File) bool { return f.Label != surveyLabel })
+}
+
+func (rec *Recording) loadSurveys() map[stretch]survey {
+	known := map[stretch]survey{}
+	for _, f := range rec.surveyFiles() {
+		var results []survey
+		content, err := cache.Read(rec.view, f)
+		if err != nil || json.Unmarshal(content, &results) != nil {
+			continue // Its stretches are read again.
+		}
+		for _, r := range results {
+			known[r.Stretch] = r
+		}
+	}
+	return known
+}
+
+// storeSurveys replaces the stored results with those for the current stretches.
+func (rec *Recording) storeSurveys(current []stretch, known map[stretch]survey) error {
+	var results []survey
+	file := cache.File{Label: surveyLabel}
+	for _, s := range current {
+		if result, isKnown := known[s]; isKnown {
+			results = append(results, result)
+			file.Seq = s.Last + 1
+		}
+	}
+	content, err := json.Marshal(results)
+	if err != nil {
+		return err
+	}
+	for _, old := range rec.surveyFiles() {
+		cache.Remove(rec.view, old)
+	}
+	return cache.Put(rec.view, file, content)
+}
