@@ -87,7 +87,9 @@ func (t *take) noteAdded(packet moldcast.Range, stored int) {
 	f.Imported += uint64(stored)
 	f.Untimed = t.origin.file.lacksTimes
 	if isFirst {
-		t.storeOrigin() // A later call replaces it, unless the import is killed.
+		begun := *f
+		begun.Unfinished = true
+		t.Filled(begun) // storeOrigin replaces it, unless the import is killed.
 	}
 }
 

@@ -2,6 +2,7 @@ package capture
 
 import (
 	"bytes"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
 )
 
 // killed runs the binary and kills it after the given time. It reports whether the process
@@ -77,6 +79,17 @@ func TestKilledImportResumes(t *testing.T) {
 		}
 		if !bytes.Equal(e2e.Exported(t, dir, "E2E"), e2e.BigFile(n+1)) {
 			t.Error("the export differs from what was imported")
+		}
+		var shown struct {
+			ImportList []store.Fill `json:"import_list"`
+		}
+		if err := json.Unmarshal([]byte(e2e.Run(t, dir, 0, "show", "E2E", "--json")), &shown); err != nil {
+			t.Fatal(err)
+		}
+		for _, i := range shown.ImportList {
+			if stoppedEarly := i.LastSeq < n/3-1; stoppedEarly && !i.Unfinished {
+				t.Errorf("a killed import looks finished: %+v", i)
+			}
 		}
 	}
 	t.Logf("%d imports were killed, within %v", hits, took.Round(time.Millisecond))

@@ -21,7 +21,12 @@ func (e *env) printOrigins(w io.Writer, d report.Detail) {
 		if messages == 0 {
 			messages = f.Seqs().Len()
 		}
-		t.Row(f.FirstSeq, f.LastSeq, term.Comma(messages), e.zone.Time(&f.Time), cmp.Or(f.By, "-"), f.Source)
+		var last, count any = f.LastSeq, term.Comma(messages)
+		if f.Unfinished {
+			last = "?"
+			count = "unfinished"
+		}
+		t.Row(f.FirstSeq, last, count, e.zone.Time(&f.Time), cmp.Or(f.By, "-"), f.Source)
 	}
 	printList(w, "imports\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tFILE", d.ImportList, fillRow)
 	printList(w, "repairs\nFIRST\tLAST\tMESSAGES\tTIME\tBY\tSOURCE", d.FillList, fillRow)

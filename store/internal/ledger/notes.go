@@ -131,6 +131,9 @@ type Fill struct {
 
 	// Untimed says that the file lacks times, so the import has invented some or all.
 	Untimed bool `json:"untimed,omitempty"`
+
+	// Unfinished says that the import still runs or was killed. The numbers then describe only its first packet.
+	Unfinished bool `json:"unfinished,omitempty"`
 }
 
 // CaptureInfo holds the counters of one capture process for a recording.
