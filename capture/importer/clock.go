@@ -32,9 +32,13 @@ func (im *importer) itchClock(f *file) clock {
 	zone := itch.Zone()
 	day, named := dateInName(f.Name)
 	origin := "the date in the file name"
+	if !named && im.Session != nil {
+		day, named = dateInName(im.Session.String())
+		origin = "the date in --session"
+	}
 	if !named {
 		day = f.modified.In(zone)
-		origin = "the file's modification time; a date in the name takes precedence"
+		origin = "the file's modification time; a date in its name or in --session takes precedence"
 	}
 	im.report.notef("%s: the trading day is %s in %s, from %s", f.Name, day.Format(time.DateOnly), zone, origin)
 	midnight := moldcast.StampOf(itch.Midnight(day))

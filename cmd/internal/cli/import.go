@@ -27,7 +27,7 @@ type importFlags struct {
 	Feed     string             `name:"feed" arg:"NAME" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw. Default: detected."`
 	FirstSeq moldcast.Seq       `name:"first-seq" default:"1" help:"Number the messages from here, unless the file numbers them."`
 	Rate     float64            `name:"rate" range:"0.001..1e9" help:"Assign times at this many messages a second, from the file's modification time."`
-	ITCH     bool               `name:"itch" help:"Use the ITCH 5.0 timestamps, in New York time. The file's name or time gives the day."`
+	ITCH     bool               `name:"itch" help:"Use ITCH 5.0 timestamps. A date in the file's name or in --session gives the day."`
 }
 
 func (e *env) importCommand() command {

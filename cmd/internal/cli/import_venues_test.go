@@ -23,6 +23,8 @@ func TestNasdaqNamesNeedNoFlags(t *testing.T) {
 		args = append(args, tempFile(t, name, day))
 	}
 	mustExit(t, 0, archive, args...)
+	sessions["undated.itch"] = "20170714"
+	mustExit(t, 0, archive, "import", "--itch", "--session", "20170714", tempFile(t, "undated.itch", day))
 	for _, session := range sessions {
 		date, err := time.Parse("20060102", session[:8])
 		noError(t, err)
