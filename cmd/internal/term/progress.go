@@ -69,14 +69,23 @@ func newBar(w io.Writer, name string, amount func(uint64) string) (update func(d
 	f := forecast{amount: amount}
 	describe := func(s decor.Statistics) string { return f.next(time.Now(), s.Current, s.Total) }
 	p := mpb.New(mpb.WithOutput(fileOf(w)))
-	bar := p.AddBar(0, mpb.BarWidth(24), mpb.BarRemoveOnComplete(),
-		mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage(), decor.Any(describe)))
+	var bar *mpb.Bar
+	var once sync.Once // A job that ends before its first update shows no bar.
 	update = func(done, total uint64) {
-		bar.SetTotal(int64(min(total, 1<<62)), false)
-		bar.SetCurrent(int64(min(done, 1<<62)))
+		once.Do(func() {
+			bar = p.AddBar(0, mpb.BarWidth(24), mpb.BarRemoveOnComplete(),
+				mpb.PrependDecorators(decor.Name(Plain(name)+" ")), mpb.AppendDecorators(decor.Percentage(), decor.Any(describe)))
+		})
+		if bar != nil {
+			bar.SetTotal(int64(min(total, 1<<62)), false)
+			bar.SetCurrent(int64(min(done, 1<<62)))
+		}
 	}
 	return update, func() {
-		bar.Abort(true)
+		once.Do(func() {})
+		if bar != nil {
+			bar.Abort(true)
+		}
 		p.Wait()
 	}
 }
