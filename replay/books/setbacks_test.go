@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books"
 )
 
 // In these tests, a stretch begins after each 16,000 messages.
@@ -100,4 +101,15 @@ func TestOneLateMessageIsAWrongTimeAndTwoAreADoubt(t *testing.T) {
 	d.wantDoubt(2000, false)
 	d.wantDoubt(4000, true)
 	d.wantDoubt(18_000, false)
+}
+
+func TestCorpusHasNoSetbacks(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz", "../feeds/real/01302020.aapl.itch.zst"} {
+		rec, err := books.Open(imported(t, file))
+		check(t, err)
+		if found, err := rec.Setbacks(t.Context(), 1); err != nil || len(found) > 0 {
+			t.Errorf("%s has %d: %v, %v", file, len(found), found, err)
+		}
+	}
 }

@@ -22,15 +22,15 @@ const surveyLabel = "survey"
 // one, because each time is compared with those around it.
 type stretch struct {
 	First, Last moldcast.Seq
-	Messages    uint64 // So a repair makes it another stretch.
-	Began moldcast.Stamp // the first time of the recording
+	Messages    uint64         // So a repair makes it another stretch.
+	Began       moldcast.Stamp // the first time of the recording
 }
 
 // A survey describes the own times of the messages of a stretch. The cache has a list of them as JSON.
 type survey struct {
-	Stretch  stretch
+	Stretch          stretch
 	Earliest, Latest moldcast.Stamp
-	Setbacks Setbacks `json:",omitempty"`
+	Setbacks         Setbacks `json:",omitempty"`
 }
 
 // FirstWithin returns the first stored message of r whose own time is in [from, to), or 0.

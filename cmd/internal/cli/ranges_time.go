@@ -60,8 +60,10 @@ func (e *env) selectTimes(ctx context.Context, f RangeFlags, rec *books.Recordin
 		err = usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 	case from > last || f.ToTime.IsSet() && to <= first:
 		// Times that go back may lie beyond those of the first and the last message.
-		if found, err := rec.FirstWithin(ctx, seqs, from, cmp.Or(to, math.MaxInt64)); found == 0 {
-			return 0, 0, cmp.Or(err, e.suggestTimes(errNothingSelected, rec))
+		var found moldcast.Seq
+		found, err = rec.FirstWithin(ctx, seqs, from, cmp.Or(to, math.MaxInt64))
+		if err == nil && found == 0 {
+			err = e.suggestTimes(errNothingSelected, rec)
 		}
 	}
 	return from, to, err
