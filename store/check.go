@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/background"
@@ -83,12 +84,26 @@ func (s *storedSegment) check(ctx context.Context, m *background.Meter) (Checked
 
 func (s *storedSegment) checkOnce(ctx context.Context, m *background.Meter) (c Checked, decoded moldcast.Set, err error) {
 	s.forget() // A cache would hide what the uploaded copy holds now.
-	c.SHA256, c.Size, err = disk.HashFile(ctx, s.open)
-	c.Lost = s.explain(err)
-	if c.Lost != nil && !disk.LostForGood(c.Lost) {
-		return c, decoded, c.Lost
+	var hashing sync.WaitGroup
+	hash := func() {
+		c.SHA256, c.Size, c.Lost = disk.HashFile(ctx, s.open)
+		c.Lost = s.explain(c.Lost)
+	}
+	hasFailed := func() bool { return c.Lost != nil && !disk.LostForGood(c.Lost) }
+	// A download must not run twice at once, and a job beside a capture stays on its thread.
+	if s.upload.Load() == nil && s.view.Workers() > 1 {
+		hashing.Go(hash)
+	} else {
+		hash()
+		if hasFailed() {
+			return c, decoded, c.Lost
+		}
 	}
 	decoded, err = s.decode(ctx, &c, m)
+	hashing.Wait()
+	if hasFailed() {
+		return c, decoded, c.Lost
+	}
 	return c, decoded, err
 }
 
