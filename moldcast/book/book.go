@@ -163,7 +163,8 @@ type Books struct {
 
 	lanes      [lanes]lane
 	queue      []Message
-	bookOf     []*Book // of each queued message
+	bookOf     []*Book // of the newest messages of the queue, which are in no lane yet
+	busy       []*lane // that have tasks
 	lastQueued *Book
 
 	// These describe the current message.

@@ -15,6 +15,8 @@ const (
 	// The number of cores has no effect on any result.
 	lanes       = 512
 	minParallel = 1 << 10 // Fewer messages are not worth other cores.
+
+	maxUndistributed = 1 << 15 // In Flush, the other cores wait for these messages.
 )
 
 // A lane changes its books. It shares no state with other lanes while it does so.
@@ -85,6 +87,9 @@ func (bs *Books) enqueue(b *Book, m *Message, watched bool) {
 	bs.queue = append(bs.queue, *m)
 	bs.queue[len(bs.queue)-1].watched = watched
 	bs.bookOf = append(bs.bookOf, b)
+	if len(bs.bookOf) == maxUndistributed {
+		bs.distribute()
+	}
 	// A message adds at most one order. So the lanes cannot exceed the limit together.
 	if len(bs.queue) >= bs.batchSize() || bs.orders+len(bs.queue) >= maxOrders {
 		bs.Flush()
@@ -110,7 +115,8 @@ func (bs *Books) Flush() {
 	if len(bs.queue) >= minParallel {
 		running.Workers = bs.cfg.Workers
 	}
-	busy := bs.distribute()
+	bs.distribute()
+	busy := bs.busy
 	// The busiest lane begins first, so that all cores end together.
 	slices.SortFunc(busy, func(a, b *lane) int { return len(b.tasks) - len(a.tasks) })
 	for _, l := range busy {
@@ -124,20 +130,22 @@ func (bs *Books) Flush() {
 	}
 	messages := len(bs.queue)
 	bs.queue = bs.queue[:0]
-	bs.bookOf = bs.bookOf[:0]
+	bs.busy = busy[:0]
 	bs.Flushed(messages)
 }
 
-// distribute hands the queued messages to their lanes, and returns the lanes that have any.
-func (bs *Books) distribute() (busy []*lane) {
+// distribute hands the newest messages of the queue to their lanes. It takes many at once,
+// so that the processor waits for their books at the same time.
+func (bs *Books) distribute() {
+	first := len(bs.queue) - len(bs.bookOf)
 	for i, b := range bs.bookOf {
 		l := &bs.lanes[uint(b.Index)%lanes]
 		if len(l.tasks) == 0 {
-			busy = append(busy, l)
+			bs.busy = append(bs.busy, l)
 		}
-		l.tasks = append(l.tasks, task{i, b})
+		l.tasks = append(l.tasks, task{first + i, b})
 	}
-	return busy
+	bs.bookOf = bs.bookOf[:0]
 }
 
 func (bs *Books) collect(l *lane) {
