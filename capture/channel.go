@@ -105,6 +105,7 @@ func (c *Channel) silence() time.Duration {
 // Close closes the sockets. It must not be called during Run.
 func (c *Channel) Close() {
 	c.inbox.Close()
+	c.receiver.Close()
 	if c.acks != nil {
 		c.acks.socket.Close()
 	}

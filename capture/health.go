@@ -1,6 +1,7 @@
 package capture
 
 import (
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
@@ -8,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 )
 
 // The states of a channel.
@@ -29,6 +31,9 @@ const (
 	ReasonLineConflict = "line_conflict"  // One line carries other messages than the lines that are used.
 	ReasonStranger     = "unknown_sender" // A stranger has sent packets within the last 10 s.
 	ReasonSessionLimit = "session_limit"  // A session is not recorded, because too many are alive.
+
+	ReasonQuota         = "quota"          // The day's quota at a venue's server is spent.
+	ReasonRequestServer = "request_server" // A venue's server refuses the login, or cannot be reached.
 )
 
 // Degradation is one reason why a channel is degraded now.
@@ -96,6 +101,8 @@ type health struct {
 	conflicts               [MaxLines]condition
 	failing                 bool // as logged last
 
+	quota, requestServer venueCondition
+
 	stranger, sessionLimit condition
 	lastStranger           arbiter.Sighting
 	strangerAt             moldcast.Instant // when lastStranger was noticed
@@ -143,7 +150,30 @@ func (c *Channel) watch(now moldcast.Instant) {
 	c.watchConflicts(now)
 	c.watchStrangers(now)
 	c.watchSessionLimit(now)
+	c.watchVenues(now, &h.quota, ReasonQuota, receiver.VenueSpent)
+	c.watchVenues(now, &h.requestServer, ReasonRequestServer, receiver.VenueRefused, receiver.VenueFailing)
 	c.watchCounters(now)
+}
+
+// A venueCondition is on while any server of the venue is in certain states.
+type venueCondition struct {
+	condition
+	text string
+}
+
+func (c *Channel) watchVenues(now moldcast.Instant, cond *venueCondition, reason string, states ...receiver.VenueState) {
+	cond.text = ""
+	for _, v := range c.receiver.Venues() {
+		if slices.Contains(states, v.State) {
+			cond.text = "the server " + v.Addr + " repairs no gaps: " + v.Problem
+		}
+	}
+	if cond.set(now, cond.text != "", now) {
+		c.log.Info("recovered: the problem of the venue's server has ended", "reason", reason, "after", now.Sub(cond.since))
+	}
+	if cond.shouldLog(now) {
+		c.log.Error("degraded: "+cond.text, "reason", reason)
+	}
 }
 
 const sessionLimitText = "too many sessions are alive, so another one is not recorded; name the right ones with --session"
@@ -279,4 +309,6 @@ func (c *Channel) addHealth(st *Status, now moldcast.Instant) {
 	}
 	add(&h.stranger, ReasonStranger, moldcast.LineName(h.lastStranger.Line), c.describeStranger())
 	add(&h.sessionLimit, ReasonSessionLimit, "", sessionLimitText)
+	add(&h.quota.condition, ReasonQuota, "", h.quota.text)
+	add(&h.requestServer.condition, ReasonRequestServer, "", h.requestServer.text)
 }

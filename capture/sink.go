@@ -297,6 +297,9 @@ func (r *recording) read(first moldcast.Seq, m moldcast.Messages) {
 	}
 }
 
+// Sample implements arbiter.Sampler.
+func (r *recording) Sample() (moldcast.Piece, error) { return r.View().Cursor(1).NextHeld() }
+
 func (r *recording) Mark(m moldcast.Mark) {
 	r.Recording.Mark(m)
 	if m.Kind == moldcast.End && !r.ended {
@@ -335,11 +338,11 @@ func (r *recording) SetProvenance(p moldcast.Provenance) {
 	r.Recording.SetProvenance(p)
 }
 
-func (r *recording) Lose(lost moldcast.Range) {
-	reason := moldcast.Unrecoverable
+func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
+	hasVenue := len(r.sink.channel.cfg.Receiver.Venues) > 0
 	if r.sink.feed.Counts == feed.CountsArrivals {
 		reason = moldcast.NotCaptured // This host has dropped them.
-	} else if !r.sink.feed.Requests {
+	} else if !r.sink.feed.Requests && !hasVenue {
 		reason = moldcast.NoRetransmission
 	}
 	r.Hole(moldcast.Hole{Range: lost, Reason: reason})
@@ -362,12 +365,15 @@ func (r *recording) Lose(lost moldcast.Range) {
 func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) string {
 	cfg := &r.sink.channel.cfg.Receiver
 	first, _ := r.View().Bounds()
+	hasServer := r.sink.feed.Requests
 	switch {
 	case reason == moldcast.NotCaptured:
 		return "this host has dropped the datagrams; raise net.core.rmem_max or rx_ring"
-	case !r.sink.feed.Requests && len(cfg.Peers.Addrs) == 0:
+	case reason == moldcast.Quota:
+		return "the quota of the login is spent; run repair with another archive, or with another login"
+	case !hasServer && len(cfg.Peers.Addrs) == 0:
 		return "only another line or another moldtape node (--recovery) can repair this feed"
-	case len(cfg.Servers)+len(cfg.Peers.Addrs) == 0:
+	case len(cfg.Servers)+len(cfg.Peers.Addrs)+len(cfg.Venues) == 0:
 		return "there is no request server (--rerequest) and no recovery stream (--recovery)"
 	case lost.First == first:
 		return "with --start live, a session begins at its first received message"

@@ -19,21 +19,22 @@ import (
 // Status is a snapshot of a channel. It is an element of "channels" in /status
 // and in the stopped event.
 type Status struct {
-	Channel    string                `json:"channel"`
-	Feed       feed.Properties       `json:"feed"`
-	State      string                `json:"state"`
-	Error      string                `json:"error,omitempty"`     // of StateFailed
-	Since      *time.Time            `json:"since,omitempty"`     // of StateDegraded
-	LastLoss   *time.Time            `json:"last_loss,omitempty"` // when this process last recorded a hole
-	Reasons    []Degradation         `json:"reasons"`
-	Open       *OpenGaps             `json:"open,omitempty"`
-	Degraded   []Degraded            `json:"degraded"`
-	Rate       Rate                  `json:"rate_per_second"`
-	Verdicts   Verdicts              `json:"verdicts"`
-	Lines      []LineStatus          `json:"lines"`
-	Repair     Seconds               `json:"repair_seconds"` // how long recovered gaps were open
-	Sockets    []SocketStatus        `json:"sockets"`
-	Recovering []receiver.Recovering `json:"recovering"`
+	Channel    string                 `json:"channel"`
+	Feed       feed.Properties        `json:"feed"`
+	State      string                 `json:"state"`
+	Error      string                 `json:"error,omitempty"`     // of StateFailed
+	Since      *time.Time             `json:"since,omitempty"`     // of StateDegraded
+	LastLoss   *time.Time             `json:"last_loss,omitempty"` // when this process last recorded a hole
+	Reasons    []Degradation          `json:"reasons"`
+	Open       *OpenGaps              `json:"open,omitempty"`
+	Degraded   []Degraded             `json:"degraded"`
+	Rate       Rate                   `json:"rate_per_second"`
+	Verdicts   Verdicts               `json:"verdicts"`
+	Lines      []LineStatus           `json:"lines"`
+	Repair     Seconds                `json:"repair_seconds"` // how long recovered gaps were open
+	Sockets    []SocketStatus         `json:"sockets"`
+	Recovering []receiver.Recovering  `json:"recovering"`
+	Venues     []receiver.VenueStatus `json:"request_servers,omitempty"` // in the venue's own protocol
 	arbiter.Counters
 	Storage  Storage         `json:"storage"`
 	Acks     *AckStatus      `json:"acks,omitempty"`
@@ -256,6 +257,7 @@ func (c *Channel) status() Status {
 	now, arb := c.clock.Now(), c.receiver.Arbiter
 	st := Status{
 		Channel: c.Name(), Feed: c.feed, Counters: c.receiver.Counters(), Measured: arb.Stats(), Rate: c.rate(now),
+		Venues:     c.receiver.Venues(),
 		Recovering: c.receiver.Recovering(), Storage: c.sink.storage(), Acks: c.acks.status(), Sessions: c.sink.sessions(arb, now),
 	}
 	if c.sink.lastLoss != 0 {

@@ -29,8 +29,11 @@ const (
 	Damaged       HoleReason = "damaged"       // The stored messages fail their checksum.
 	Pruned        HoleReason = "pruned"        // Retention has deleted the messages.
 
-	// NoRetransmission marks lost messages of a venue whose request protocol moldtape
-	// does not speak. No line and no other moldtape node has delivered them.
+	// Quota marks lost messages that were not requested, because the venue's quota was spent.
+	Quota HoleReason = "quota"
+
+	// NoRetransmission marks lost messages of a venue whose server was not named, or whose
+	// protocol moldtape does not speak. No line and no other moldtape node has delivered them.
 	NoRetransmission HoleReason = "no_retransmission"
 )
 

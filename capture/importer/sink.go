@@ -328,7 +328,7 @@ func (t *take) refuse(p *arbiter.Packet) {
 func (t *take) Room(moldcast.Seq) bool { return true }
 
 // Lose does nothing, because a later file may hold the range.
-func (t *take) Lose(moldcast.Range) {}
+func (t *take) Lose(moldcast.Range, moldcast.HoleReason) {}
 
 // SetCurrent does nothing, because importing an old file again must not make its
 // take the current one. Close decides about new takes.

@@ -130,3 +130,5 @@ func (s *archiveSource) fetch(ctx context.Context, r moldcast.Range, fn func(mol
 	}
 	return ctx.Err()
 }
+
+func (*archiveSource) Edge() uint64 { return edgeMessages }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	edgeMessages = 4096  // An edge of a hole extends to the next multiple of this.
+	edgeMessages = 4096  // the usual result of source.Edge
 	stepMessages = 16384 // of the messages before a late join, so many are in memory at a time
 	logEvery     = 5 * time.Second
 
@@ -47,6 +47,9 @@ type source interface {
 	// Fetch passes each wanted message that the source holds to fn once, in any
 	// order. Piece.Time is 0 if it is unknown. An error of fn ends the call.
 	Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error
+
+	// Edge is a power of 2. The messages from a hole to its next multiple are compared.
+	Edge() uint64
 
 	// Coverage lists what the source may hold.
 	Coverage() []moldcast.Range
@@ -177,7 +180,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		return nil
 	}
 	missing := rangesOf(holes)
-	edges := edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage()))
+	edges := edgesOf(missing, intersect(f.w.View().Coverage(), src.Coverage()), moldcast.Seq(src.Edge()))
 	if err := src.Reach(ctx, edges, missing); err != nil {
 		return err
 	}
@@ -245,7 +248,7 @@ func (f *filler) fillBeginning(ctx context.Context, src source) {
 func (f *filler) extendBackwards(ctx context.Context, src source, info store.Info) error {
 	var edge moldcast.Set
 	for _, r := range f.w.View().Coverage() {
-		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), edgeMessages-edge.Count()))})
+		edge.Add(moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), src.Edge()-edge.Count()))})
 	}
 	if edge.Count() == 0 {
 		return errors.New("no stored message is readable, so no source can be compared")
@@ -454,18 +457,21 @@ func holeOf(holes []moldcast.Hole, q moldcast.Seq) moldcast.Hole {
 }
 
 // edgesOf returns the parts of common that are nearest to each hole, on both sides.
-func edgesOf(holes, common []moldcast.Range) []moldcast.Range {
+func edgesOf(holes, common []moldcast.Range, size moldcast.Seq) []moldcast.Range {
 	var near moldcast.Set
 	for _, h := range holes {
 		i := sort.Search(len(common), func(i int) bool { return common[i].First >= h.Next })
 		if i > 0 {
 			next := common[i-1].Next
-			near.Add(moldcast.Range{First: max(1, (next-1)&^(edgeMessages-1)), Next: next})
+			near.Add(moldcast.Range{First: max(1, (next-1)&^(size-1)), Next: next})
 		}
 		if i < len(common) {
 			first := common[i].First
-			near.Add(moldcast.Range{First: first, Next: min(first|(edgeMessages-1), math.MaxUint64-1) + 1})
+			near.Add(moldcast.Range{First: first, Next: min(first|(size-1), math.MaxUint64-1) + 1})
 		}
+	}
+	if size < edgeMessages { // Short edges may be equal on each day, but the highest messages are not.
+		near.Add(lastOf(common, uint64(size)))
 	}
 	return intersect(common, near.Ranges())
 }

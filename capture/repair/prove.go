@@ -112,7 +112,7 @@ func (f *filler) findEnd(ctx context.Context, src source) error {
 	if !isFileLost && !slices.ContainsFunc(v.Info().Doubts, isLoss) {
 		return nil
 	}
-	last := lastOf(v.Coverage())
+	last := lastOf(v.Coverage(), src.Edge())
 	archive, isArchive := src.(*archiveSource)
 	if last.Empty() && isArchive && v.Feed().Name == moldcast.DefaultFeed {
 		f.adoptEnd(archive) // The fill records that nothing could be compared.
@@ -137,13 +137,13 @@ func (f *filler) findEnd(ctx context.Context, src source) error {
 
 func isLoss(d moldcast.Doubt) bool { return !d.IsJoin() && d.Reason != moldcast.Unexplained }
 
-// lastOf returns the highest messages of some ranges, as many as an edge has at most.
-func lastOf(ranges []moldcast.Range) moldcast.Range {
+// lastOf returns the highest messages of some ranges, at most so many.
+func lastOf(ranges []moldcast.Range, most uint64) moldcast.Range {
 	if len(ranges) == 0 {
 		return moldcast.Range{}
 	}
 	last := ranges[len(ranges)-1]
-	last.First = last.Next - moldcast.Seq(min(last.Len(), edgeMessages))
+	last.First = last.Next - moldcast.Seq(min(last.Len(), most))
 	return last
 }
 
@@ -180,7 +180,7 @@ func (f *filler) adoptEnd(src *archiveSource) {
 // where it ends, so the loss stays open.
 func (f *filler) extendForwards(ctx context.Context, src source) error {
 	held := f.w.Held()
-	if held.Ended || lastOf(f.w.View().Coverage()).Next != held.Head {
+	if held.Ended || lastOf(f.w.View().Coverage(), 1).Next != held.Head {
 		return nil
 	}
 	for next := held.Head; ; next += stepMessages {

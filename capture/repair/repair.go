@@ -1,11 +1,12 @@
 // Package repair fills the holes and the damaged ranges of a recording from request
-// servers, recovery streams and other archives.
+// servers, recovery streams, the venues' own servers and other archives.
 //
 // A session name does not identify its messages, because a sender may restart under
 // the same name. So each source is first compared with up to 4,096 stored messages
 // on each side of every hole. One difference ends the repair. Otherwise the missing
 // messages are stored, and each fill is recorded with its source. For a venue's
-// feed, a source that has none of those messages is not used.
+// feed, a source that has none of those messages is not used. At a venue's own server,
+// each request costs quota, so only up to 32 messages on each side are compared.
 //
 // A server may also restart during the repair. So its messages wait in a batch, and
 // are stored only after it has matched some stored messages again.
@@ -158,6 +159,11 @@ func (j *Job) open(name string) (*store.Archive, error) {
 
 // Close closes the sources.
 func (j *Job) Close() {
+	for _, src := range j.sources {
+		if v, ok := src.(*venue); ok {
+			v.held.Close()
+		}
+	}
 	for _, src := range j.archives {
 		src.archive.Close() // It was only read.
 	}

@@ -81,6 +81,8 @@ func (s *server) Coverage() []moldcast.Range {
 	return []moldcast.Range{{First: 1, Next: math.MaxUint64}}
 }
 
+func (s *server) Edge() uint64 { return edgeMessages }
+
 // Doubts is valid after Reach. Only a moldtape server declares any.
 func (s *server) Doubts() []moldcast.Range { return []moldcast.Range{s.unchecked} }
 
@@ -97,8 +99,9 @@ func (s *server) Reach(ctx context.Context, edges, holes []moldcast.Range) error
 // await waits for any message of the ranges.
 func (s *server) await(ctx context.Context, among []moldcast.Range, limit time.Duration) error {
 	f := s.newFetch(among, func(moldcast.Piece) error { return receiver.ErrDone })
-	f.asks = true
-	if err := f.run(ctx, limit, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
+	f.request.Asks = true
+	f.budget = limit
+	if err := s.run(ctx, f, limit, func() error { return receiver.ErrDone }); err != nil || f.err != nil {
 		return err
 	}
 	return s.failure()
@@ -110,12 +113,13 @@ func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldc
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
 	}
+	f.budget = min(s.budget, checksPerRange*silence)
 	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.budget) }
 	// An outage may have used up the budget of a range. So the rest is requested
 	// again until that yields nothing.
 	for round := 0; f.wanted.Len() > 0; round++ {
 		before := f.wanted.Count()
-		err := f.run(ctx, min(s.budget, checksPerRange*silence), silence, check)
+		err := s.run(ctx, f, silence, check)
 		if err != nil || round > 0 && f.wanted.Count() == before {
 			return err
 		}
@@ -123,128 +127,65 @@ func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldc
 	return nil
 }
 
-// A fetch is the sink of a receiver. It presents the wanted ranges as the holes
-// of a recording, and passes on the messages that arrive for them.
-type fetch struct {
-	*server
-	wanted  moldcast.Set // and not received yet
-	deliver func(moldcast.Piece) error
-	asks    bool // for the server's unchecked joins
-
-	quietSince time.Time
-	err        error // of deliver
-}
-
 func (s *server) newFetch(want []moldcast.Range, deliver func(moldcast.Piece) error) *fetch {
-	f := &fetch{server: s, deliver: deliver}
-	for _, r := range want {
-		f.wanted.Add(r)
-	}
+	f := newFetch(arbiter.Request{Session: s.session}, want, deliver)
+	f.inspect = s.inspect
 	return f
 }
 
-// run receives until each hole is filled or has used up its budget. It calls
-// onSilence whenever no message has arrived for the time silence.
-func (f *fetch) run(ctx context.Context, budget, silence time.Duration, onSilence func() error) (err error) {
-	if f.unauthorised() {
-		return f.failure()
+// inspect learns from each answer.
+func (s *server) inspect(p *arbiter.Answer) error {
+	s.streamErr = nil
+	s.unchecked = cmp.Or(p.Unchecked, s.unchecked)
+	msgs := p.Msgs
+	if data := msgs.Next(); p.First > s.known {
+		s.known = p.First
+		s.knownData = append(s.knownData[:0], data...)
+	} else if p.First == s.known && !bytes.Equal(data, s.knownData) {
+		return errRestarted(s, s.known)
 	}
-	cfg := f.config
-	cfg.EnsureDefaults()
-	cfg.AlwaysAsks = f.asks
-	cfg.Arbiter.KeepOpen = true
-	cfg.Arbiter.Compared = true
-	cfg.Arbiter.Gap.Budget = budget
-	if f.listen != nil {
-		cfg.Requests, err = f.listen()
+	return nil
+}
+
+// run runs f once. It calls onSilence whenever no message has arrived for the time silence.
+func (s *server) run(ctx context.Context, f *fetch, silence time.Duration, onSilence func() error) (err error) {
+	if s.unauthorised() {
+		return s.failure()
+	}
+	cfg := s.config
+	if s.listen != nil {
+		cfg.Requests, err = s.listen()
 		if err != nil {
 			return err
 		}
 	}
-	inbox := mcast.NewInbox()
-	defer inbox.Close()
-	r, err := receiver.New(cfg, inbox, f)
-	if err != nil {
-		return err
-	}
-	r.Arbiter.Resume(cfg.Clock.Now(), f.session)
-	f.quietSince = time.Now()
-	err = r.Run(ctx, func(moldcast.Instant) (err error) {
-		if failure := r.StreamError.Swap(nil); failure != nil {
-			f.streamErr = *failure
+	return f.run(ctx, cfg, s.rangesFor(&f.wanted), func(sources *receiver.Sources) (err error) {
+		if failure := sources.StreamError.Swap(nil); failure != nil {
+			s.streamErr = *failure
 		}
-		switch {
-		case f.err != nil:
-			return f.err
-		case f.unauthorised():
-			return f.failure()
-		case f.wanted.Len() == 0 || !r.Arbiter.Busy():
-			return receiver.ErrDone
-		case time.Since(f.quietSince) >= silence:
-			if err = onSilence(); err != receiver.ErrDone {
-				f.err = err // The receiver still passes on answers while it stops.
-			}
+		if s.unauthorised() {
+			return s.failure()
+		}
+		if !f.isOver() && time.Since(f.quietSince) >= silence {
+			err = onSilence()
 			f.quietSince = time.Now()
 		}
 		return err
 	})
-	f.unchecked = cmp.Or(r.Arbiter.SourceUnchecked, f.unchecked)
-	if err != nil {
-		return err
-	}
-	return ctx.Err()
 }
 
-func (f *fetch) Load(arbiter.ID) ([]arbiter.Stored, error) {
-	var held moldcast.Held
-	for _, r := range f.wanted.Ranges() {
-		if n := len(held.Holes); n > 0 && f.stream() && r.First-held.Head <= streamThrough {
-			held.Holes[n-1].Range.Next = r.Next
-		} else if r.First < f.known && f.known < r.Next && !f.stream() {
+// rangesFor returns the ranges to request.
+func (s *server) rangesFor(wanted *moldcast.Set) (ranges []moldcast.Range) {
+	for _, r := range wanted.Ranges() {
+		switch last := len(ranges) - 1; {
+		case s.stream() && last >= 0 && r.First-ranges[last].Next <= streamThrough:
+			ranges[last].Next = r.Next
+		case !s.stream() && r.First < s.known && s.known < r.Next:
 			// The server may lack both ends, so the requests also begin where it has answered.
-			lower, upper := moldcast.Range{First: r.First, Next: f.known}, moldcast.Range{First: f.known, Next: r.Next}
-			held.Holes = append(held.Holes, moldcast.Hole{Range: lower}, moldcast.Hole{Range: upper})
-		} else {
-			held.Holes = append(held.Holes, moldcast.Hole{Range: r})
-		}
-		held.First = cmp.Or(held.First, r.First)
-		held.Head = r.Next
-	}
-	return []arbiter.Stored{{Recording: f, Held: held}}, nil
-}
-
-func (f *fetch) Append(p moldcast.Piece) (int, error) {
-	msgs := p.Msgs
-	if data := msgs.Next(); p.First > f.known {
-		f.known, f.knownData = p.First, append(f.knownData[:0], data...)
-	} else if p.First == f.known && !bytes.Equal(data, f.knownData) {
-		f.err = errRestarted(f.server, f.known)
-	}
-	for rest := p; rest.Msgs.Len() > 0 && f.err == nil; {
-		part, wanted := f.wanted.Cut(rest.Range())
-		piece := rest.Cut(int(part.Len()))
-		piece.Time = 0
-		if wanted {
-			f.wanted.Remove(part)
-			f.err = f.deliver(piece)
+			ranges = append(ranges, moldcast.Range{First: r.First, Next: s.known}, moldcast.Range{First: s.known, Next: r.Next})
+		default:
+			ranges = append(ranges, r)
 		}
 	}
-	f.quietSince = time.Now()
-	f.streamErr = nil
-	return p.Msgs.Len(), nil
+	return ranges
 }
-
-// The other methods concern live lines, and a repair has none.
-
-func (*fetch) Create(arbiter.ID, string) (arbiter.Recording, error) {
-	return nil, arbiter.ErrUnwanted
-}
-func (*fetch) Compare(moldcast.Seq, moldcast.Messages) arbiter.Match    { return arbiter.Unknown }
-func (*fetch) CompareRecent(moldcast.Seq, moldcast.Messages) (int, int) { return 0, 0 }
-func (*fetch) Room(moldcast.Seq) bool                                   { return true }
-func (*fetch) Start(moldcast.Seq)                                       {}
-func (*fetch) Mark(moldcast.Mark)                                       {}
-func (*fetch) Withdraw()                                                {}
-func (*fetch) Lose(moldcast.Range)                                      {}
-func (*fetch) SetCurrent(bool)                                          {}
-func (*fetch) Close(_, _ *arbiter.Take)                                 {}

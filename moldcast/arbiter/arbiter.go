@@ -26,9 +26,6 @@ const (
 type Arbiter struct {
 	Counters Counters
 
-	// SourceUnchecked is the last Answer.Unchecked that was not empty.
-	SourceUnchecked moldcast.Range
-
 	// FullAt is when a session was last refused because too many are alive, or 0.
 	FullAt moldcast.Instant
 
@@ -226,22 +223,6 @@ func (a *Arbiter) load(s *session) {
 	default:
 		s.retryAt = a.now.Add(sinkRetry)
 	}
-}
-
-// Resume requests the holes of a stored session without waiting for a packet.
-// It returns the current take, or nil if the sink did not load one.
-func (a *Arbiter) Resume(now moldcast.Instant, name moldcast.Session) *Take {
-	a.now = now
-	s := a.session(ID{Session: name})
-	if s == nil {
-		return nil
-	}
-	s.admitted = true
-	a.load(s)
-	if s.current != nil {
-		s.current.active = now
-	}
-	return s.current
 }
 
 // Poll makes the decisions that are due. It returns the requests to send, which

@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -33,6 +34,8 @@ type check struct {
 	absent  int          // rounds in which the source held neither of them
 	witness moldcast.Seq // another message that a server has sent in this round, or 0
 	counted bool         // see noteFill
+
+	answerers []netip.Addr // of a batch server; each has repeated a stored message
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -40,14 +43,14 @@ type check struct {
 // feed always needs one, because the peer may have guessed the channel and the day.
 func (t *Take) believes(source int) bool {
 	c, rounds := &t.checks[source], serverRounds
-	if t.arbiter.cfg.Gap.Sources[source].Stream {
+	if t.arbiter.cfg.Gap.Sources[source].Reports {
 		rounds = streamRounds
 	}
 	if c.match != Unknown {
 		return c.match == Same
 	}
 	incomparable := t.lowest == 0 || c.absent >= rounds
-	return t.arbiter.cfg.Compared || !t.arbiter.venue() && t.alone() && incomparable
+	return !t.arbiter.venue() && t.alone() && incomparable
 }
 
 // alone reports whether t is the only take that answers could belong to.
@@ -61,7 +64,7 @@ func (t *Take) alone() bool {
 // wait in a queue.
 func (t *Take) upToDate(since moldcast.Instant) bool {
 	switch a := t.arbiter; {
-	case a.cfg.Compared || t.lowest == 0:
+	case t.lowest == 0:
 		return true
 	case t.behind && !a.overdue(t.active):
 		return since != 0 && a.now.Sub(since) <= maxDelay
@@ -74,11 +77,14 @@ func (t *Take) upToDate(since moldcast.Instant) bool {
 // a source that keeps answering stays usable, and the first request to a server
 // directly follows its check.
 func (t *Take) usable(source int) bool {
+	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
+		return t.atVenue()
+	}
 	c := &t.checks[source]
 	if t.believes(source) && t.upToDate(max(c.equalAt, c.answeredAt)) {
 		return true
 	}
-	uncheckedServer := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Stream
+	uncheckedServer := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Reports
 	return uncheckedServer && t.alone() && !t.arbiter.overdue(t.active)
 }
 
@@ -127,6 +133,8 @@ func (s *session) distrust() {
 func (t *Take) pollCheck(source int) moldcast.Instant {
 	a, c := t.arbiter, &t.checks[source]
 	switch {
+	case a.cfg.Gap.Sources[source].IsBatch():
+		return moldcast.Never
 	case t.believes(source) && t.upToDate(c.equalAt), t.lowest == 0, !t.rec.Room(t.firstMissing()):
 		return moldcast.Never
 	case a.now < c.due:
@@ -161,7 +169,7 @@ func (t *Take) sendCheck(source int) {
 		request = t.requestProof
 	}
 	// A server that is slightly behind holds the newest message one round later.
-	if c.tries%2 == 0 || c.newest != c.older && !t.arbiter.cfg.Gap.Sources[source].Stream {
+	if c.tries%2 == 0 || c.newest != c.older && !t.arbiter.cfg.Gap.Sources[source].Reports {
 		request(source, c.newest, t.sender)
 	}
 	if c.tries%2 == 1 {
@@ -183,7 +191,7 @@ func (t *Take) noteCheck(p *Answer) {
 		c.absent = 0
 	case match == Unknown:
 		// The server is running. The next rounds show whether it lacks the stored messages.
-		if c.match == Unknown && c.witness == 0 && t.alone() && !a.cfg.Gap.Sources[p.Source].Stream {
+		if c.match == Unknown && c.witness == 0 && t.alone() && !a.cfg.Gap.Sources[p.Source].Reports {
 			c.absent++
 			c.witness = p.First
 			c.due = min(c.due, a.now.Add(checkEvery))
@@ -220,7 +228,6 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	t.noteRepair(r)
 	t.inheritJoins(source, r)
 	switch c := &t.checks[source]; {
-	case t.arbiter.cfg.Compared:
 	case t.lowest == 0:
 		if t.arbiter.overdue(t.active) {
 			t.noteReplaced()

@@ -23,10 +23,6 @@ type Config struct {
 	// closed after a minute of silence.
 	KeepOpen bool
 
-	// Compared says that the caller has compared the sources of repairs with the
-	// stored messages. They are then not checked again.
-	Compared bool
-
 	// Offline is for packets from a file. Jumps need no confirmation, and the
 	// numbers of sessions, takes and senders are not limited.
 	Offline bool
@@ -117,7 +113,7 @@ type Recording interface {
 	Withdraw()
 
 	// Lose records that a range is lost. Its messages may still arrive.
-	Lose(r moldcast.Range)
+	Lose(r moldcast.Range, reason moldcast.HoleReason)
 
 	// SetCurrent says whether the take answers for its session name.
 	SetCurrent(current bool)

@@ -40,6 +40,7 @@
 //
 // A source of repairs may hold another take. So it must repeat a stored message
 // before its answers are stored, and again while the lines are silent (check.go).
+// A venue's own server does that in each answer (batches.go).
 //
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its senders have left it.

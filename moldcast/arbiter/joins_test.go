@@ -15,7 +15,7 @@ func oneOf[T any](w *world, choices ...T) T { return choices[w.random.IntN(len(c
 
 // hostileWorld has lossy lines. It has no source of repairs, a request server, or a peer.
 func hostileWorld(t *testing.T, seed uint64) (*world, *sender) {
-	sources := [][]gap.Source{nil, {{}}, {{}}, {{Stream: true}}}[seed%4]
+	sources := [][]gap.Limits{nil, {{}}, {{}}, {{Reports: true}}}[seed%4]
 	w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: sources, Seed: seed}}, seed)
 	w.loss, w.repeat, w.late, w.requestLoss = oneOf(w, 0, 0.03, 0.03), 0.02, 0.02, 0.2
 	s := w.sender('a', oneOf(w, []int{0}, []int{0, 1})...)

@@ -14,6 +14,7 @@ import (
 type probe struct {
 	due     moldcast.Instant
 	rounds  int
+	ration  ration
 	sources []probeResult
 }
 
@@ -50,7 +51,10 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 			q = first.First
 		}
-		for source := range p.sources {
+		for source, limits := range a.cfg.Gap.Sources {
+			if !p.ration.allows(a.now, limits) {
+				continue
+			}
 			if q != 0 {
 				r.home.requestProof(source, q, r.sender)
 			}

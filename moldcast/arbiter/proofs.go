@@ -25,6 +25,7 @@ type openJoin struct {
 	repaired bool    // a source has done so
 
 	rounds int
+	ration ration
 	due    moldcast.Instant
 
 	// These have a bit for each source. Both sides must be equal in the same round.
@@ -125,13 +126,14 @@ func (t *Take) noteRepair(r moldcast.Range) {
 		if j.rounds > urgentRounds/2 { // The source may have been down so far.
 			j.rounds = 0
 			j.due = 0
+			j.ration = ration{}
 		}
 	}
 }
 
 // noteJoinsOfSource remembers where a source proves nothing. A server says that only if it is asked.
 func (t *Take) noteJoinsOfSource(p *Answer) {
-	if t.arbiter.cfg.Gap.Sources[p.Source].Stream || !p.Unchecked.Empty() {
+	if t.arbiter.cfg.Gap.Sources[p.Source].Reports || !p.Unchecked.Empty() {
 		t.declared[p.Source] = p.Unchecked
 	}
 }
@@ -140,7 +142,7 @@ func (t *Take) noteJoinsOfSource(p *Answer) {
 func (t *Take) inheritJoins(source int, filled moldcast.Range) {
 	theirs := t.declared[source]
 	hasSide := !theirs.Empty() && (filled.Contains(theirs.First) || filled.Contains(theirs.Next-1))
-	if hasSide && !t.arbiter.cfg.Compared {
+	if hasSide {
 		t.noteUnchecked(moldcast.Source, theirs)
 	}
 }
@@ -217,9 +219,14 @@ func (t *Take) requestSides(j *openJoin) {
 		pause = proofPause
 	}
 	j.due = t.arbiter.now.Add(pause)
-	j.lower, j.upper = 0, 0
-	for source := range t.checks {
-		if j.different&(1<<source) != 0 {
+	for source, limits := range t.arbiter.cfg.Gap.Sources {
+		isUseless := j.different&(1<<source) != 0
+		if !isUseless && !j.ration.allows(t.arbiter.now, limits) {
+			continue // The last round of this source continues.
+		}
+		j.lower &^= 1 << source
+		j.upper &^= 1 << source
+		if isUseless {
 			continue
 		}
 		for _, q := range [...]moldcast.Seq{j.Range.First, j.last()} {

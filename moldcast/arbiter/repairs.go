@@ -17,20 +17,28 @@ type Request struct {
 	Sender  netip.Addr // of the live stream, if the source is at the sender
 	Check   bool       // the answer is only compared, and the request is repeated if needed
 	Asks    bool       // the answer may become a proof, so the server must declare its own joins
+	Spare   bool       // see gap.Quota
 
 	// A venue's feed needs these to describe the take to a peer.
 	Unit     uint32
 	From, To moldcast.Stamp // The take was received at least between these times.
+	Stored   Sampler        // or nil
 
 	take  *Take
 	proof bool // it is for a side of a join, so it says nothing about the check of its source
+}
+
+// Sampler is a Recording that shows one of its packets. Some venues want fields of it in a request.
+type Sampler interface {
+	// Sample returns the lowest stored packet. It may wait for the disk, and any goroutine may call it.
+	Sample() (moldcast.Piece, error)
 }
 
 // Answer returns an answer without messages.
 func (r *Request) Answer() Answer {
 	p := Answer{Source: r.Source}
 	p.Session = r.Session
-	if r.take.arbiter.venue() {
+	if r.take != nil && r.take.arbiter.venue() {
 		p.take = r.take
 	}
 	return p
@@ -47,15 +55,30 @@ type Answer struct {
 	take *Take // if the source has chosen its recording for that take
 }
 
+// Piece returns the messages of p, without a time.
+func (p *Answer) Piece() moldcast.Piece {
+	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
+}
+
 // requester connects a take with its schedule.
 type requester struct{ *Take }
 
 func (r requester) Usable(source int) bool       { return r.usable(source) }
 func (r requester) Room(first moldcast.Seq) bool { return r.rec.Room(first) }
-func (r requester) Lose(lost moldcast.Range)     { r.rec.Lose(lost) }
+func (r requester) Stored() moldcast.Range {
+	return moldcast.Range{First: max(r.lowest, r.floor), Next: r.head}
+}
 
-func (r requester) Request(source int, missing moldcast.Range) {
-	r.request(Request{Range: missing, Source: source}, r.sender)
+func (r requester) Lose(lost moldcast.Range, reason moldcast.HoleReason) { r.rec.Lose(lost, reason) }
+
+func (r requester) OnItsWay(missing moldcast.Range) bool {
+	return slices.ContainsFunc(r.session.senders, func(snd *sender) bool {
+		return r.followedBy(snd) && max(snd.high, snd.newest) < missing.Next
+	})
+}
+
+func (r requester) Request(source int, missing moldcast.Range, spare bool) {
+	r.request(Request{Range: missing, Source: source, Spare: spare}, r.sender)
 }
 
 // requestOne requests the message q for a comparison.
@@ -81,6 +104,7 @@ func (t *Take) request(req Request, snd *sender) {
 	req.Session = t.Session()
 	req.Unit = t.session.id.Unit
 	req.take = t
+	req.Stored, _ = t.rec.(Sampler)
 	req.From, req.To = cmp.Or(t.firstStamp, t.lastStamp), t.lastStamp
 	a.requests = append(a.requests, req)
 }
@@ -112,12 +136,9 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 		a.Counters.WrongSession++
 		return false
 	}
-	stream := a.cfg.Gap.Sources[p.Source].Stream
+	stream := a.cfg.Gap.Sources[p.Source].Reports
 	if !stream {
 		a.Counters.Packets++
-	}
-	if !p.Unchecked.Empty() {
-		a.SourceUnchecked = p.Unchecked
 	}
 	t := a.takeOf(s, p)
 	if t == nil || stream && !t.rec.Room(p.First) {
@@ -176,7 +197,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 	if t.wanted.Contains(p.First) {
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
-	rest := moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
+	rest := p.Piece()
 	for needless := p.Range().Len(); ; {
 		missing, at := t.gaps.Missing(rest.Range())
 		if missing.Empty() {
@@ -192,7 +213,7 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 	}
 }
 
-// Finish reports that a stream delivers no more of r.Range, which may be a part
+// Finish reports that a source delivers no more of r.Range, which may be a part
 // of the request.
 func (a *Arbiter) Finish(now moldcast.Instant, r Request, outcome gap.Outcome) {
 	a.now = now
@@ -202,7 +223,7 @@ func (a *Arbiter) Finish(now moldcast.Instant, r Request, outcome gap.Outcome) {
 		r.take.gaps.Finish(now, r.Source, r.Range, outcome)
 	case outcome == gap.Ended && r.First < r.take.head:
 		c.match = Different // A take cannot end before one of its messages.
-	case outcome != gap.Failed:
+	case outcome != gap.Failed && outcome != gap.Deferred:
 		c.absent++
 	}
 }
@@ -224,9 +245,13 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 	t.wanted = moldcast.Range{First: min(cmp.Or(t.wanted.First, r.First), r.First), Next: t.first}
 	for source, kind := range a.cfg.Gap.Sources {
 		inWindow := kind.Window == 0 || uint64(t.known-r.First) <= kind.Window
-		if !kind.Stream && inWindow && a.cfg.Gap.Pace.Allow(now) {
+		switch {
+		case kind.IsStream() || !inWindow || !a.cfg.Gap.Pace.Allow(now):
+		case kind.IsBatch():
+			t.requestBelow(source, r)
+		default:
 			t.pollCheck(source)
-			requester{t}.Request(source, r)
+			requester{t}.Request(source, r, true)
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (w *world) forge(host byte, kind moldcast.Kind, first Seq) {
 }
 
 func lossyWorld(t testing.TB, seed uint64) *world {
-	w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Source{{}}, Seed: seed}}, seed)
+	w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}, Seed: seed}}, seed)
 	w.loss, w.repeat, w.late, w.requestLoss = 0.03, 0.02, 0.02, 0.2
 	return w
 }
@@ -209,7 +209,7 @@ func TestHostileHour(t *testing.T) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
 			w.stop()
-			w.cfg.Gap.Sources, w.servers = []gap.Source{{}, {}}, []server{{}, {'z', Range{First: 1, Next: 1 << 40}}}
+			w.cfg.Gap.Sources, w.servers = []gap.Limits{{}, {}}, []server{{}, {'z', Range{First: 1, Next: 1 << 40}}}
 			w.start()
 		}
 		s, restarts := w.sender('A', []int{0, 1}[:1+seed%2]...).upTo(300).rest(), 0
@@ -286,7 +286,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 		{"0.5 % in bursts", 1, 20, 0.005, 0, 1 << 40},
 		{"long cuts", 1, 5000, 0.5, 0, 1 << 40},
 	} {
-		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Source{{}}}}, 1)
+		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
 		s, cut, missing := w.sender('a'), make([]int, c.lines), moldcast.Set{}
 		for s.ring, w.requestLoss = c.ring, c.requestLoss; s.next <= 600_000; w.wait(500 * time.Microsecond) {
 			s.lines = nil
@@ -316,22 +316,22 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 }
 
 func TestNoHoleFromBeforeTheStartIsForgotten(t *testing.T) {
-	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Source{{}}}}, 1)
-	const last = 100_001
+	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
+	const last, checks = 100_001, 100
 	for q := Seq(1); q <= last; q += 2 {
 		w.offer(packet(0, 1, 'a', Range{First: q, Next: q + 1}))
 	}
 	w.stop()
 	w.start()
 	w.servers[0] = server{'a', Range{First: 1, Next: last + 1}}
-	w.arbiter.Resume(w.now, day)
-	if w.wait(10 * time.Second); w.takes[0].held.Count() != last || w.requests != last/2 {
+	w.offer(packet(0, 1, 'a', Range{First: last, Next: last + 1}))
+	if w.wait(10 * time.Second); w.takes[0].held.Count() != last || w.requests > last/2+checks {
 		t.Errorf("%d messages after %d requests", w.takes[0].held.Count(), w.requests)
 	}
 }
 
 func TestUnansweredRequestsAreLimited(t *testing.T) {
-	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Source{{}}}}, 1)
+	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
 	for q := Seq(1); q < 10_000; q += 2 {
 		w.offer(packet(0, 1, 'a', Range{First: q, Next: q + 1}))
 	}
@@ -377,7 +377,7 @@ func FuzzArbiter(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		w := newWorld(t, arbiter.Config{From: Seq(len(b) % 3), Gap: gap.Config{Sources: []gap.Source{{}, {Stream: true}}}}, 1)
+		w := newWorld(t, arbiter.Config{From: Seq(len(b) % 3), Gap: gap.Config{Sources: []gap.Limits{{}, {Reports: true}}}}, 1)
 		for b = b[:min(len(b), 1000)]; len(b) >= 4; b = b[4:] {
 			first := []Seq{1, 1, 1, 200, 2000, 2000, 500_000, math.MaxUint64 - 600}[b[1]%8] + Seq(b[2])
 			letter := 'a' + b[1]>>7

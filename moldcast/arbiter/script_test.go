@@ -63,7 +63,7 @@ func configOf(t *testing.T, d *datadriven.TestData) (cfg arbiter.Config) {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
-		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Source{Stream: i >= servers, AtSender: d.HasArg("at-sender")})
+		cfg.Gap.Sources = append(cfg.Gap.Sources, gap.Limits{Reports: i >= servers, AtSender: d.HasArg("at-sender")})
 	}
 	if d.HasArg("only-day") {
 		cfg.Sessions = []moldcast.Session{day}

@@ -61,6 +61,7 @@ type Take struct {
 	declared  []moldcast.Range // the unchecked joins of each source
 	rechecked bool             // see recheck
 	wanted    moldcast.Range
+	fills     []moldcast.Range // the newest stored answers of batch servers
 	lines     linestats.Lines
 }
 

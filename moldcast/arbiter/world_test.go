@@ -136,7 +136,7 @@ func (w *world) poll() {
 	var requests []arbiter.Request
 	requests, w.wake = w.arbiter.Poll(w.now)
 	for _, r := range requests {
-		if r.Empty() || r.First == 0 || r.Len() > moldcast.MaxCount && !w.cfg.Gap.Sources[r.Source].Stream {
+		if r.Empty() || r.First == 0 || r.Len() > moldcast.MaxCount && !w.cfg.Gap.Sources[r.Source].Reports {
 			w.t.Fatalf("the request %+v is not valid", r)
 		}
 		if !r.Check {
@@ -151,7 +151,7 @@ func (w *world) poll() {
 }
 
 func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
-	s, stream := w.servers[r.Source], w.cfg.Gap.Sources[r.Source].Stream
+	s, stream := w.servers[r.Source], w.cfg.Gap.Sources[r.Source].Reports
 	if a != w.arbiter {
 		return
 	}
@@ -371,12 +371,12 @@ func (t *take) Mark(m moldcast.Mark) {
 	}
 }
 
-func (t *take) Room(Seq) bool            { return !t.full }
-func (t *take) Start(first Seq)          { t.first = first }
-func (t *take) Withdraw()                { t.end = 0 }
-func (t *take) Lose(r Range)             { t.logf("lost %v", r) }
-func (t *take) SetCurrent(current bool)  { t.current = current }
-func (t *take) Close(_, _ *arbiter.Take) { t.closed = true }
+func (t *take) Room(Seq) bool                       { return !t.full }
+func (t *take) Start(first Seq)                     { t.first = first }
+func (t *take) Withdraw()                           { t.end = 0 }
+func (t *take) Lose(r Range, _ moldcast.HoleReason) { t.logf("lost %v", r) }
+func (t *take) SetCurrent(current bool)             { t.current = current }
+func (t *take) Close(_, _ *arbiter.Take)            { t.closed = true }
 
 // String lists the ranges of each letter.
 func (t *take) String() string {

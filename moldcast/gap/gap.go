@@ -17,6 +17,9 @@
 // if a range gets no answer, every second retry requests only its end. The
 // length of that end doubles after an answer and shrinks after none. This finds
 // the oldest message in a sender's ring without a model of the sender.
+//
+// A source with a quota comes last, and gets at most MaxTries requests for a gap.
+// The budget does not end while such a source only pauses.
 package gap
 
 import (
@@ -40,23 +43,9 @@ const (
 	MaxOutstanding = 64 // unanswered requests to one source
 )
 
-// Source describes a source of repairs.
-type Source struct {
-	// Stream is set for a recovery stream. It delivers a whole range, and the
-	// caller reports its end with Finish. A request server sends one packet.
-	Stream bool
-
-	// AtSender is set for a request server at the address of the live stream.
-	AtSender bool
-
-	// Window is the number of newest messages that it holds, or 0 if unknown.
-	// Older ones are not requested from it.
-	Window uint64
-}
-
 // Config configures a Schedule. A zero field selects its default.
 type Config struct {
-	Sources   []Source      // at most MaxSources
+	Sources   []Limits      // at most MaxSources
 	Retry     time.Duration // the least time before a request is repeated
 	Budget    time.Duration // a gap without progress for this long is lost
 	Patience  time.Duration // is added to Budget while the streams cannot be reached
@@ -89,11 +78,18 @@ type Owner interface {
 	// they could not, they are not requested and their budget does not run.
 	Room(first moldcast.Seq) bool
 
-	// Request sends a request.
-	Request(source int, r moldcast.Range)
+	// Stored returns the bounds of the messages that an answer can be compared with.
+	// If they are empty, the requests to a batch server include no neighbour.
+	Stored() moldcast.Range
 
-	// Lose records that a range is lost.
-	Lose(r moldcast.Range)
+	// OnItsWay reports whether a slower line may still deliver r.
+	OnItsWay(r moldcast.Range) bool
+
+	// Request sends a request. For spare, see Quota.
+	Request(source int, r moldcast.Range, spare bool)
+
+	// Lose records that a range is lost. The reason is Unrecoverable or Quota.
+	Lose(r moldcast.Range, reason moldcast.HoleReason)
 }
 
 // Counters only grow. Several schedules may share them.

@@ -19,24 +19,27 @@ const (
 	lostSpacing                = 10 * time.Millisecond
 
 	paceWait = time.Millisecond
+	busyWait = 20 * time.Millisecond
 	roomWait = 20 * time.Millisecond
 )
 
 // source is what a Schedule knows of a source of repairs.
 type source struct {
-	Source
-	outstanding int
+	Limits
+	outstanding int // parts
+	batches     []*batch
 	roundTrip   time.Duration // smoothed; 0 before the first answer
 }
 
 func (s *Schedule) streaming(p *part) bool {
-	return p.state == requested && s.sources[p.source].Stream
+	return p.state == requested && s.sources[p.source].Reports
 }
 
 // Poll sends the requests that are due and reports lost ranges. head is one past
 // the highest known message. Call Poll after every change, and at the instant
 // that it returns.
 func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instant {
+	s.head = head
 	for s.parts.Len() > maxParts {
 		p, _ := s.parts.Min()
 		s.remove(p)
@@ -52,7 +55,7 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 		s.insert(p)
 	}
 	s.nextRequest = moldcast.Never
-	for p, ok := s.queue.Min(); ok && s.serve(now, p, head); {
+	for p, ok := s.queue.Min(); ok && s.serve(now, p); {
 		p, ok = s.queue.Min()
 	}
 	if p, ok := s.timers.Min(); ok {
@@ -63,18 +66,27 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 
 // serve requests the first part of the queue, or lets it rest. It returns false
 // if the whole queue must wait.
-func (s *Schedule) serve(now moldcast.Instant, p *part, head moldcast.Seq) bool {
+func (s *Schedule) serve(now moldcast.Instant, p *part) bool {
 	if p.lost && p.tries > 0 && now < s.nextLost {
 		s.nextRequest = s.nextLost
 		return false
 	}
 	room := s.owner.Room(p.First)
-	source, full := s.choose(p, head)
+	source, full := s.choose(p)
+	batchServer, busy := s.chooseBatch(now, p)
+	othersTurn := source >= 0 && p.batch != nil && !p.continues
+	if batchServer >= 0 && !othersTurn {
+		source, full = batchServer, false
+	}
+	if room && busy && source < 0 {
+		s.nextRequest = now.Add(busyWait)
+		return false
+	}
 	if room && (full || source >= 0 && !s.cfg.Pace.Allow(now)) {
 		s.nextRequest = now.Add(paceWait)
 		return false
 	}
-	if room && source >= 0 && !s.sources[source].Stream {
+	if room && source >= 0 && !s.sources[source].Reports {
 		s.spread(p)
 	}
 	s.remove(p)
@@ -84,23 +96,31 @@ func (s *Schedule) serve(now moldcast.Instant, p *part, head moldcast.Seq) bool 
 	if p.tries == 0 || p.deadline == 0 {
 		p.deadline = now.Add(s.cfg.Budget)
 	}
+	if room && source >= 0 && p.rank() == rankLost {
+		s.nextLost = now.Add(lostSpacing)
+	}
 	switch {
 	case !room:
 		p.state = resting
 		p.due = now.Add(roomWait)
 		p.deadline = 0
+	case source < 0 && !s.hasOthers && s.bestAccess(p) == Granted:
+		p.state = resting // It only waits for its time, which is no try.
+		p.due = max(p.nextBatch, now.Add(gatherWait+min(now.Sub(p.gap.opened)/2, maxRetry)))
 	case source < 0:
 		p.tries++
 		s.rest(now, p)
+	case source == batchServer:
+		s.requestBatch(now, p, source)
 	default:
-		s.request(p, source, head)
+		s.request(p, source)
 	}
 	return true
 }
 
-// choose returns the source for the next request of p, or -1. It also reports
+// choose returns the request server or stream for p, or -1. It also reports
 // whether the queue must wait for outstanding requests.
-func (s *Schedule) choose(p *part, head moldcast.Seq) (chosen int, full bool) {
+func (s *Schedule) choose(p *part) (chosen int, full bool) {
 	start := s.preferred
 	if p.tries > 0 {
 		start = p.source + 1
@@ -110,13 +130,14 @@ func (s *Schedule) choose(p *part, head moldcast.Seq) (chosen int, full bool) {
 	for k := range s.sources {
 		i := (start + k) % len(s.sources)
 		src := &s.sources[i]
-		hasServer = hasServer || !src.Stream
+		hasServer = hasServer || !src.Reports
 		switch {
-		case p.lacking&(1<<i) != 0 || src.oldest(head) >= p.Next || !s.owner.Usable(i):
-		case src.outstanding >= MaxOutstanding:
-			serverFull = serverFull || !src.Stream
-			streamFull = streamFull || src.Stream
-		case src.Stream == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
+		case src.IsBatch():
+		case p.lacking&(1<<i) != 0 || src.oldest(s.head) >= p.Next || !s.owner.Usable(i):
+		case src.outstanding >= src.Outstanding:
+			serverFull = serverFull || !src.Reports
+			streamFull = streamFull || src.Reports
+		case src.IsStream() == (p.Len() > s.cfg.Threshold) || p.tries >= quickTries || p.lost:
 			return i, false
 		case chosen < 0:
 			chosen = i
@@ -143,26 +164,28 @@ func (s *Schedule) spread(p *part) {
 	}
 }
 
-func (s *Schedule) request(p *part, source int, head moldcast.Seq) {
-	src, r := &s.sources[source], p.Range
-	if p.lost && p.tries > 0 {
-		s.nextLost = p.sent.Add(lostSpacing)
-	}
+func (p *part) becomeRequested(source int) {
 	p.state = requested
 	p.source = source
 	p.due = moldcast.Never
 	p.continues = false
+	p.batch = nil
 	p.tries++
-	if !src.Stream {
+}
+
+func (s *Schedule) request(p *part, source int) {
+	src, r := &s.sources[source], p.Range
+	p.becomeRequested(source)
+	if !src.Reports {
 		if p.fromEnd {
 			p.step = min(cmp.Or(p.step, 4*s.perAnswer), p.Len())
 			r.First = r.Next - moldcast.Seq(p.step)
 		}
-		r.First = max(r.First, src.oldest(head))
-		r.Next = r.First + moldcast.Seq(min(r.Len(), moldcast.MaxCount))
+		r.First = max(r.First, src.oldest(s.head))
+		r.Next = r.First + moldcast.Seq(min(r.Len(), cmp.Or(src.MaxMessages, moldcast.MaxCount)))
 		p.due = p.sent.Add(s.timeout(source))
 	}
-	s.owner.Request(source, r)
+	s.owner.Request(source, r, p.isSpare())
 }
 
 // timeout is how long the answer of a source may take. It exceeds maxRetry only
@@ -217,12 +240,13 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
 	expired := now >= p.deadline && (p.refused || now >= p.deadline.Add(s.cfg.Patience))
+	expired = expired && !p.lost && s.bestAccess(p) > Paused
 	// The tries keep a process that was suspended from giving up at once.
 	if expired && p.tries > 2 || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
 	wait := Backoff(s.timeout(p.source), max(maxRetry, s.cfg.Retry), p.tries-1)
-	if p.refused && s.sources[p.source].Stream {
+	if p.refused && s.sources[p.source].IsStream() {
 		wait *= 4 // Each try costs the peer a login.
 	}
 	if p.lost && now >= s.revivedUntil || nowhere {
@@ -237,18 +261,22 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 
 func (s *Schedule) becomeLost(p *part) {
 	if !p.lost {
+		reason := moldcast.Unrecoverable
+		if s.bestAccess(p) == Spent {
+			reason = moldcast.Quota
+		}
 		p.lost, p.tries = true, 1
 		if !p.gap.counted {
 			s.counters.MessagesLost += p.Len()
 		}
-		s.owner.Lose(p.Range)
+		s.owner.Lose(p.Range, reason)
 	}
 }
 
 // learn updates what is known of the server that has answered for p.
 func (s *Schedule) learn(now moldcast.Instant, p *part, a Arrival) {
 	src := &s.sources[a.Source]
-	if src.Stream {
+	if src.Reports {
 		return
 	}
 	s.preferred = a.Source
@@ -263,19 +291,24 @@ func (s *Schedule) learn(now moldcast.Instant, p *part, a Arrival) {
 	}
 }
 
-// Outcome says why a stream has not delivered a range.
+// Outcome says why a source has not delivered a range.
 type Outcome uint8
 
-// The outcomes of a stream.
+// The outcomes of a request.
 const (
-	Failed  Outcome = iota // The connection ended.
-	NotYet                 // The peer may still receive the range.
-	Lacking                // The peer has lost it. If all sources have, it is lost at once.
-	Ended                  // The session of the peer has ended before the range.
+	Failed   Outcome = iota // The connection ended, or the answer was lost.
+	NotYet                  // The peer may still receive the range.
+	Lacking                 // The peer has lost it. If all sources have, it is lost at once.
+	Ended                   // The session of the peer has ended before the range.
+	Deferred                // The server has not handled the request, so it is no try.
 )
 
-// Finish notes that a stream delivers no more of r.
+// Finish notes that a source delivers no more of r.
 func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, outcome Outcome) {
+	if s.sources[source].IsBatch() {
+		s.finishBatch(now, source, r, outcome)
+		return
+	}
 	s.split(r.First)
 	s.split(r.Next)
 	if s.find(r) == nil {
@@ -284,8 +317,8 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 	s.each(r, func(p *part) {
 		if p.state == requested && p.source == source {
 			p.tries = max(p.tries, 1)
-			p.refused = p.refused || outcome != Failed
-			if outcome >= Lacking {
+			p.refused = p.refused || outcome != Failed && outcome != Deferred
+			if outcome == Lacking || outcome == Ended {
 				p.lacking |= 1 << source
 			}
 			s.rest(now, p)

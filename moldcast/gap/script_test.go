@@ -1,6 +1,7 @@
 package gap_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"regexp"
@@ -23,7 +24,8 @@ const (
 
 // TestRules runs the scripts in testdata. The command "new" starts with an empty
 // schedule, and "then" continues. With "quiet", requests are only counted. The
-// sources are numbered from 0, the request servers first.
+// sources are numbered from 0, the request servers first. With batch=N, the last one is a
+// batch server with a quota.
 //
 //	live 1..10           messages arrive on a line; what they skip is missing
 //	passed N             every line has passed the messages below N
@@ -34,13 +36,15 @@ const (
 //	hurry R, forget R    call these methods
 //	missing R            prints the first missing part of R, and its time
 //	full, unusable I     switch this state on or off
+//	slow-line            the same for a line that is behind
+//	quota ACCESS [SPARE] of the batch server: granted, paused, spent or down
 //	wait D, suspend D    time passes, with or without the timers
 func TestRules(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var w *world
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "new" {
-				w = newWorld(configOf(t, d))
+				w = newWorld(t, d)
 			}
 			w.log.Reset()
 			w.quiet = d.HasArg("quiet")
@@ -54,17 +58,20 @@ func TestRules(t *testing.T) {
 	})
 }
 
-func configOf(t *testing.T, d *datadriven.TestData) (cfg gap.Config) {
+func configOf(t *testing.T, d *datadriven.TestData, quota gap.Quota) (cfg gap.Config) {
 	var servers, streams, rate int
-	var window uint64
+	var window, batch uint64
 	for key, value := range map[string]any{
-		"servers": &servers, "streams": &streams, "window": &window, "rate": &rate,
+		"servers": &servers, "streams": &streams, "window": &window, "rate": &rate, "batch": &batch,
 		"budget": &cfg.Budget, "patience": &cfg.Patience, "threshold": &cfg.Threshold,
 	} {
 		d.MaybeScanArgs(t, key, value)
 	}
 	for i := range servers + streams {
-		cfg.Sources = append(cfg.Sources, gap.Source{Stream: i >= servers, Window: window})
+		cfg.Sources = append(cfg.Sources, gap.Limits{Reports: i >= servers, Window: window})
+	}
+	if batch > 0 {
+		cfg.Sources = append(cfg.Sources, gap.Limits{Reports: true, MaxMessages: batch, Window: window, Outstanding: 2, Quota: quota})
 	}
 	if rate > 0 {
 		cfg.Pace = gap.NewPace(rate, nil)
@@ -88,6 +95,9 @@ type world struct {
 	answers  []answer // on their way, in order of arrival
 	unusable [gap.MaxSources]bool
 	full     bool
+	slowLine bool
+	stored   moldcast.Range
+	access   map[bool]gap.Access // for spare requests, and for the others
 
 	log      strings.Builder
 	quiet    bool
@@ -105,18 +115,28 @@ type answer struct {
 	at     moldcast.Instant
 }
 
-func newWorld(cfg gap.Config) *world {
-	w := &world{now: 1}
-	w.schedule = gap.New(cfg, w, &w.counters)
+func newWorld(t *testing.T, d *datadriven.TestData) *world {
+	w := &world{now: 1, access: map[bool]gap.Access{}}
+	w.schedule = gap.New(configOf(t, d, w), w, &w.counters)
 	return w
 }
 
-func (w *world) Usable(source int) bool { return !w.unusable[source] }
-func (w *world) Room(moldcast.Seq) bool { return !w.full }
-func (w *world) Lose(r moldcast.Range)  { w.logf("lost %v", r) }
+func (w *world) Usable(source int) bool       { return !w.unusable[source] }
+func (w *world) Room(moldcast.Seq) bool       { return !w.full }
+func (w *world) Stored() moldcast.Range       { return w.stored }
+func (w *world) OnItsWay(moldcast.Range) bool { return w.slowLine }
+func (w *world) Access(spare bool) gap.Access { return w.access[spare] }
+
+func (w *world) Lose(r moldcast.Range, reason moldcast.HoleReason) {
+	if reason == moldcast.Quota {
+		w.logf("lost %v (quota)", r)
+	} else {
+		w.logf("lost %v", r)
+	}
+}
 
 // Request lets a server answer from the first requested message, or not at all.
-func (w *world) Request(source int, r moldcast.Range) {
+func (w *world) Request(source int, r moldcast.Range, _ bool) {
 	w.requests++
 	if !w.quiet {
 		w.logf("request %v from %d", r, source)
@@ -155,6 +175,7 @@ func (w *world) wait(d time.Duration) {
 }
 
 func (w *world) fill(r moldcast.Range, source int) {
+	w.stored = moldcast.Range{First: min(cmp.Or(w.stored.First, r.First), r.First), Next: max(w.stored.Next, r.Next)}
 	w.schedule.Fill(w.now, gap.Arrival{Range: r, Time: moldcast.Stamp(w.now), Source: source, Head: w.head})
 }
 
@@ -170,7 +191,9 @@ func (w *world) receiveLive(r moldcast.Range) {
 	w.fill(r, gap.Live)
 }
 
-var outcomes = map[string]gap.Outcome{"failed": gap.Failed, "not-yet": gap.NotYet, "lacking": gap.Lacking, "ended": gap.Ended}
+var outcomes = map[string]gap.Outcome{"failed": gap.Failed, "not-yet": gap.NotYet, "lacking": gap.Lacking, "ended": gap.Ended, "deferred": gap.Deferred}
+
+var accesses = map[string]gap.Access{"granted": gap.Granted, "paused": gap.Paused, "spent": gap.Spent, "down": gap.Down}
 
 func (w *world) execute(words []string) {
 	last := words[len(words)-1]
@@ -209,6 +232,10 @@ func (w *world) execute(words []string) {
 	case "missing":
 		part, at := w.schedule.Missing(r)
 		w.logf("%v is missing, with the time %v", part, rounded(time.Duration(at)))
+	case "quota":
+		w.access[false], w.access[true] = accesses[words[1]], accesses[last]
+	case "slow-line":
+		w.slowLine = !w.slowLine
 	case "full":
 		w.full = !w.full
 	case "unusable":

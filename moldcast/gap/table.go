@@ -56,6 +56,13 @@ type part struct {
 	continues bool   // it follows directly on an answer
 	fromEnd   bool   // the next or outstanding request is only for its end
 	step      uint64 // the length of that end
+
+	// These are for batch servers.
+	batch     *batch // of the last request, or nil
+	batches   int    // tries since the last progress
+	nextBatch moldcast.Instant
+	fromStart bool // the next request includes the lower neighbour
+	alone     bool // it shares no request
 }
 
 // The queue puts ranges that are likely to be answered before those that are not.
@@ -122,6 +129,9 @@ type Schedule struct {
 	repairTimes    hist.Histogram
 
 	sources      []source
+	hasQuota     bool             // some source has one
+	hasOthers    bool             // some source is no batch server
+	head         moldcast.Seq     // of the last Poll
 	preferred    int              // the source that answered last
 	perAnswer    uint64           // messages in a full answer
 	nextRequest  moldcast.Instant // when the queue can move again
@@ -141,7 +151,10 @@ func New(cfg Config, owner Owner, counters *Counters) *Schedule {
 		timers: btree.NewG(degree, dueEarlier),
 	}
 	for _, src := range cfg.Sources {
-		s.sources = append(s.sources, source{Source: src})
+		src.Outstanding = cmp.Or(src.Outstanding, MaxOutstanding)
+		s.sources = append(s.sources, source{Limits: src})
+		s.hasQuota = s.hasQuota || src.Quota != nil
+		s.hasOthers = s.hasOthers || !src.IsBatch()
 	}
 	return s
 }
@@ -227,7 +240,7 @@ func (s *Schedule) split(q moldcast.Seq) {
 // becomes a gap after the time settle, or earlier through Settle.
 func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
 	// Without this, a full disk would open a gap for every packet.
-	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) {
+	if p := s.below(h.Range.First); p != nil && !p.lost && !p.gap.old && !s.streaming(p) && p.batches == 0 {
 		s.remove(p)
 		p.Next, p.after = h.Range.Next, h.After
 		p.lacking = 0
@@ -247,6 +260,9 @@ func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
 	p.gap.counted = h.Time != 0
+	if h.Reason == moldcast.Unrecoverable {
+		p.batches = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
+	}
 	s.becomeGap(now, p)
 	s.insert(p)
 }
@@ -325,7 +341,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 	}
 	s.each(a.Range, func(p *part) {
 		s.countFill(now, p, a)
-		answered := a.Source != Live && !s.streaming(p)
+		answered := a.Source != Live && !s.streaming(p) && !s.sources[a.Source].IsBatch()
 		if answered {
 			s.learn(now, p, a)
 		}
@@ -334,6 +350,7 @@ func (s *Schedule) Fill(now moldcast.Instant, a Arrival) {
 		}
 		if a.Source != Live {
 			p.tries = 0
+			p.batches = 0
 		}
 		if answered {
 			s.becomeGap(now, p)

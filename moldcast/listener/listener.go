@@ -361,7 +361,7 @@ func (d *delivered) Mark(m moldcast.Mark) {
 
 func (d *delivered) Withdraw() { d.end = 0 }
 
-func (d *delivered) Lose(r moldcast.Range) {
+func (d *delivered) Lose(r moldcast.Range, _ moldcast.HoleReason) {
 	d.warn.Do(func() { d.listener.cfg.Log.Warn("messages are lost", "range", r, "messages", r.Len()) })
 	d.advance(r)
 }
@@ -377,7 +377,7 @@ func (d *delivered) Close(t, _ *arbiter.Take) {
 	for g := range t.Gaps().Gaps {
 		if !d.paused && d.listener.err == nil && (d.end == 0 || g.First < d.end) {
 			d.listener.Arbiter.Counters.MessagesLost += g.Len()
-			d.Lose(g.Range)
+			d.Lose(g.Range, moldcast.Unrecoverable)
 		}
 	}
 }

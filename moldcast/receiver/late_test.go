@@ -72,13 +72,13 @@ func (t *take) Compare(first moldcast.Seq, m moldcast.Messages) arbiter.Match {
 	return arbiter.MatchOf(t.CompareRecent(first, m))
 }
 
-func (t *take) Start(first moldcast.Seq) { t.first = first }
-func (t *take) Lose(r moldcast.Range)    { t.lost.Add(r) }
-func (*take) Room(moldcast.Seq) bool     { return true }
-func (*take) Mark(moldcast.Mark)         {}
-func (*take) Withdraw()                  {}
-func (*take) SetCurrent(bool)            {}
-func (*take) Close(_, _ *arbiter.Take)   {}
+func (t *take) Start(first moldcast.Seq)                     { t.first = first }
+func (t *take) Lose(r moldcast.Range, _ moldcast.HoleReason) { t.lost.Add(r) }
+func (*take) Room(moldcast.Seq) bool                         { return true }
+func (*take) Mark(moldcast.Mark)                             {}
+func (*take) Withdraw()                                      {}
+func (*take) SetCurrent(bool)                                {}
+func (*take) Close(_, _ *arbiter.Take)                       {}
 
 // late is a receiver and its sink, in virtual time. The test plays its only line.
 // It has received nothing below 10001.

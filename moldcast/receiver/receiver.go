@@ -4,32 +4,27 @@
 //
 //	lines ───► inbox ───► framing ───► arbiter ───► sink
 //	             ▲                      ▲   │ requests
-//	     request servers   recovery streams ◄┘
+//	     request servers    streams, venues ◄┘
 package receiver
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
 const (
 	batchSize = 256 // datagrams between two polls of the arbiter
-	maxCalls  = 256 // that wait for the goroutine
 	stepEvery = 50 * time.Millisecond
 
 	// A stop reads the sockets until they are quiet, and then repairs the last gaps.
@@ -69,9 +64,10 @@ type Config struct {
 	Framing feed.Framing   // default MoldUDP64
 	Servers []Server
 	Peers   Peers
+	Venues  []Venue
 
-	// AlwaysAsks gives each request to a server the count moldcast.AskCount.
-	AlwaysAsks bool
+	// OwnAnswers ignores what a venue answers to its other customers.
+	OwnAnswers bool
 
 	// Lines is the number of lines. If a raw feed has several, each is a unit.
 	Lines int
@@ -107,72 +103,34 @@ func (c *Config) EnsureDefaults() {
 	c.Arbiter.Gap.Seed = cmp.Or(c.Arbiter.Gap.Seed, uint64(c.Clock.Wall()))
 }
 
-// A source of repairs is a request server or a recovery stream.
-type source interface {
-	// request starts a request and does not wait. The messages go to Arbiter.Repair.
-	request(req arbiter.Request)
-}
-
 // Receiver receives one channel. Goroutines other than that of Run may call only
 // Do and Post.
 type Receiver struct {
-	Arbiter        *arbiter.Arbiter
-	Gate           *arbiter.Gate         // if set before Run, it judges the senders of the lines
-	LineCopies     *arbiter.Arbiter      // nil without Config.LineCopies
-	StreamFailures atomic.Uint64         // connections to peers that failed
-	StreamError    atomic.Pointer[error] // why the last of them failed
-
-	cfg     Config
-	inbox   *mcast.Inbox
-	sources []source // the servers, then the peers
-	streams []*stream
-	calls   chan func()
-	stopped chan struct{}
+	*Sources
+	Arbiter    *arbiter.Arbiter
+	Gate       *arbiter.Gate    // if set before Run, it judges the senders of the lines
+	LineCopies *arbiter.Arbiter // nil without Config.LineCopies
 
 	packet     arbiter.Packet // is reused for each datagram
-	answer     arbiter.Answer // the same for those that are answers
 	copied     arbiter.Packet // the same for LineCopies
 	unitByLine bool
 	malformed  error
 	lastPacket [moldcast.AnswerLine]moldcast.Instant
-	outbox     outbox
 	linesLeft  bool // the lines are ignored during the last repairs
 }
 
 // New returns a Receiver for the lines of inbox. The caller closes the inbox,
-// which then also closes the socket for requests.
+// which then also closes the socket for requests. With Venues, it also calls Close.
 func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
-	cfg.EnsureDefaults()
-	if n := len(cfg.Servers) + len(cfg.Peers.Addrs); n > gap.MaxSources {
-		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
-	}
-	login := cfg.Peers.Login(moldcast.Session{}, 1)
-	if err := login.Validate(); err != nil {
+	sources, err := OpenSources(cfg, inbox)
+	if err != nil {
 		return nil, err
 	}
-	if len(cfg.Servers) > 0 && cfg.Requests == nil {
-		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
-		if err != nil {
-			return nil, fmt.Errorf("socket for requests: %w", err)
-		}
-		cfg.Requests = conn
-	}
-	if cfg.Requests != nil {
-		inbox.Attach(cfg.Requests, moldcast.AnswerLine)
-	}
-	r := &Receiver{cfg: cfg, inbox: inbox, calls: make(chan func(), maxCalls), stopped: make(chan struct{})}
+	cfg = sources.cfg
+	r := &Receiver{Sources: sources}
 	properties := cfg.Framing.Properties()
-	var kinds []gap.Source
-	for _, s := range cfg.Servers {
-		r.sources = append(r.sources, server{r, s.Addr})
-		kinds = append(kinds, gap.Source{AtSender: !s.Addr.Addr().IsValid(), Window: s.Window})
-	}
-	for _, addr := range cfg.Peers.Addrs {
-		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
-		kinds = append(kinds, gap.Source{Stream: true})
-	}
 	cfg.Arbiter.Feed = properties
-	cfg.Arbiter.Gap.Sources = kinds
+	cfg.Arbiter.Gap.Sources = sources.Limits()
 	r.Arbiter = arbiter.New(cfg.Arbiter, sink)
 	r.unitByLine = properties.Covers == feed.CoversLine && cfg.Lines > 1
 	if cfg.LineCopies != nil {
@@ -189,11 +147,8 @@ var ErrDone = errors.New("the receiver is done")
 // the caller closes both arbiters. Run may be called once.
 func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) error) (err error) {
 	defer context.AfterFunc(ctx, r.inbox.Kick)()
-	streaming, stopStreams := context.WithCancel(context.Background())
-	var streams sync.WaitGroup
-	for _, s := range r.streams {
-		streams.Go(func() { s.run(streaming) })
-	}
+	stop := r.Start(r.Arbiter)
+	defer stop()
 	for err == nil && ctx.Err() == nil {
 		now, idle := r.work()
 		socketErr := r.inbox.Err()
@@ -208,10 +163,6 @@ func (r *Receiver) Run(ctx context.Context, step func(now moldcast.Instant) erro
 	} else {
 		r.finish(ctx.Err() != nil)
 	}
-	close(r.stopped)
-	stopStreams()
-	streams.Wait()
-	r.streams = nil
 	return err
 }
 
@@ -231,9 +182,7 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 		r.packet.Age = time.Duration(wall - d.Stamp)
 		r.receive(now, d)
 	}
-	for range len(r.calls) {
-		(<-r.calls)()
-	}
+	r.RunCalls()
 	now = r.cfg.Clock.Now()
 	gateDue := moldcast.Never
 	if r.Gate != nil {
@@ -241,10 +190,7 @@ func (r *Receiver) work() (now moldcast.Instant, idle time.Duration) {
 	}
 	requests, next := r.Arbiter.Poll(now)
 	next = min(next, gateDue)
-	for _, req := range requests {
-		r.sources[req.Source].request(req)
-	}
-	r.outbox.send(r.cfg.Requests)
+	r.Send(now, requests)
 	if r.LineCopies != nil {
 		_, due := r.LineCopies.Poll(now)
 		next = min(next, due)
@@ -262,7 +208,7 @@ func (r *Receiver) receive(now moldcast.Instant, d *mcast.Datagram) {
 	p.Stamp = d.Stamp
 	switch {
 	case d.Line == moldcast.AnswerLine:
-		r.receiveAnswer(now, d)
+		r.Receive(now, d)
 	case r.linesLeft:
 	case d.Line < 0:
 		r.Arbiter.Counters.WrongSession++
@@ -348,37 +294,6 @@ func (r *Receiver) workUntil(limit time.Duration, done func(now moldcast.Instant
 	}
 }
 
-// Post queues fn for the goroutine of Run. It returns false if the queue is full.
-func (r *Receiver) Post(fn func()) bool {
-	select {
-	case r.calls <- fn:
-		r.inbox.Kick()
-		return true
-	default:
-		return false
-	}
-}
-
-// Do runs fn on the goroutine of Run and waits for it. It returns false if Run
-// has ended, or if ctx is done. In the second case fn may still run later.
-func (r *Receiver) Do(ctx context.Context, fn func()) bool {
-	done := make(chan struct{})
-	call, calls := func() { fn(); close(done) }, r.calls
-	for {
-		select {
-		case calls <- call:
-			calls = nil
-			r.inbox.Kick()
-		case <-done:
-			return true
-		case <-r.stopped:
-			return false
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
 // LastPacket is when a line last delivered a valid packet that is not of a stranger, or 0.
 func (r *Receiver) LastPacket(line int) moldcast.Instant { return r.lastPacket[line] }
 
@@ -388,6 +303,10 @@ func (r *Receiver) Malformed() error { return r.malformed }
 // Counters returns the counters of the arbiter together with those of the sockets.
 func (r *Receiver) Counters() arbiter.Counters {
 	c, sockets := r.Arbiter.Counters, r.inbox.Counters()
+	c.Add(r.counters)
+	for _, v := range r.Venues() {
+		c.NaksSent += v.Requests
+	}
 	c.QueueDropped += sockets.QueueDropped
 	c.KernelDropped += sockets.KernelDropped
 	c.Malformed += sockets.Truncated + sockets.Invalid

@@ -2,30 +2,40 @@ package receiver
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
 // A server is a request server as a source of repairs.
 type server struct {
-	*Receiver
-	addr netip.AddrPort
+	Server
+	sources *Sources
 }
 
-func (s server) request(req arbiter.Request) {
-	if host := cmp.Or(s.addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
-		if req.Asks || s.cfg.AlwaysAsks {
+func (s server) Limits() gap.Limits {
+	return gap.Limits{MaxMessages: moldcast.MaxCount, Window: s.Window, AtSender: !s.Addr.Addr().IsValid()}
+}
+
+func (s server) Request(req arbiter.Request) bool {
+	if host := cmp.Or(s.Addr.Addr(), req.Sender); host.IsValid() && !host.IsMulticast() {
+		if req.Asks {
 			req.Next = req.First + moldcast.AskCount
 		}
-		s.outbox.add(req, netip.AddrPortFrom(host, s.addr.Port()))
-		s.Arbiter.Counters.NaksSent++
+		s.sources.outbox.add(req, netip.AddrPortFrom(host, s.Addr.Port()))
+		s.sources.counters.NaksSent++
 	}
+	return true
 }
+
+// Run has nothing to do. The answers come through the inbox, in order with the packets of the lines.
+func (server) Run(context.Context, Answers) {}
 
 // An outbox collects requests for one system call.
 type outbox struct {
@@ -49,17 +59,17 @@ func (o *outbox) send(s mcast.Socket) {
 
 // serverAt returns the index of the server with that address, or -1. Some
 // servers answer from another port, so the port only decides between several.
-func (r *Receiver) serverAt(from netip.AddrPort) int {
+func (s *Sources) serverAt(from netip.AddrPort) int {
 	best, bestScore := -1, 0
-	for i, s := range r.cfg.Servers {
+	for i, server := range s.cfg.Servers {
 		score := 0
-		switch s.Addr.Addr() {
+		switch server.Addr.Addr() {
 		case from.Addr():
 			score = 2
 		case netip.Addr{}:
 			score = 1
 		}
-		if score > 0 && s.Addr.Port() == from.Port() {
+		if score > 0 && server.Addr.Port() == from.Port() {
 			score += 2
 		}
 		if score > bestScore {
@@ -69,14 +79,14 @@ func (r *Receiver) serverAt(from netip.AddrPort) int {
 	return best
 }
 
-// receiveAnswer handles a datagram at the socket for requests.
-func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
-	source := r.serverAt(d.Src)
+// Receive handles a datagram of the socket for requests. Its line is moldcast.AnswerLine.
+func (s *Sources) Receive(now moldcast.Instant, d *mcast.Datagram) {
+	source := s.serverAt(d.Src)
 	if source < 0 {
-		r.Arbiter.Counters.WrongSession++
+		s.counters.WrongSession++
 		return
 	}
-	p := &r.packet
+	p := &arbiter.Packet{Line: d.Line, Sender: d.Src, Stamp: d.Stamp}
 	err := feed.MoldUDP64{}.Parse(d.Data, &p.Packet)
 	var unchecked moldcast.Range
 	if err == moldcast.ErrTrailing {
@@ -85,16 +95,15 @@ func (r *Receiver) receiveAnswer(now moldcast.Instant, d *mcast.Datagram) {
 		err = feed.MoldUDP64{}.Parse(packet, &p.Packet)
 	}
 	if err != nil {
-		r.Arbiter.Counters.Malformed++
+		s.counters.Malformed++
 		return
 	}
-	r.repair(now, source, unchecked)
+	s.deliver(now, arbiter.Answer{Packet: *p, Source: source, Unchecked: unchecked})
 }
 
-// repair passes the current packet to the arbiter as the answer of a source.
-func (r *Receiver) repair(now moldcast.Instant, source int, unchecked moldcast.Range) {
-	r.answer = arbiter.Answer{Packet: r.packet, Source: source, Unchecked: unchecked}
-	r.Arbiter.Repair(now, &r.answer)
+func (s *Sources) deliver(now moldcast.Instant, answer arbiter.Answer) {
+	s.answer[0] = answer
+	s.consumer.Deliver(now, s.answer[:])
 }
 
 // receiveOnGroup handles the packet if it is an answer that a server has sent to
@@ -105,6 +114,6 @@ func (r *Receiver) receiveOnGroup(now moldcast.Instant) bool {
 	if source < 0 || !r.Arbiter.Retransmitted(p) {
 		return false
 	}
-	r.repair(now, source, moldcast.Range{})
+	r.deliver(now, arbiter.Answer{Packet: *p, Source: source})
 	return true
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -21,19 +23,29 @@ const (
 // connections, so that a long gap does not delay the gaps of the live stream.
 type peer struct{ short, long *stream }
 
-func (p peer) request(req arbiter.Request) {
+func (peer) Limits() gap.Limits { return gap.Limits{Reports: true} }
+
+func (p peer) Request(req arbiter.Request) bool {
 	s := p.short
 	if req.Len() > maxSkip {
 		s = p.long
 	}
 	if req.Check && len(s.queue) > 1 {
-		return
+		return false
 	}
 	select {
 	case s.queue <- req:
+		return true
 	default:
-		s.receiver.Arbiter.Finish(s.receiver.cfg.Clock.Now(), req, gap.Failed)
+		return false
 	}
+}
+
+func (p peer) Run(ctx context.Context, to Answers) {
+	var long sync.WaitGroup
+	long.Go(func() { p.long.run(ctx, to) })
+	p.short.run(ctx, to)
+	long.Wait()
 }
 
 // Recovering describes a range that a recovery stream is fetching.
@@ -47,11 +59,11 @@ type Recovering struct {
 }
 
 // Recovering lists the ranges that are being fetched.
-func (r *Receiver) Recovering() []Recovering {
+func (s *Sources) Recovering() []Recovering {
 	list := []Recovering{}
-	for _, s := range r.streams {
-		if s.status.Messages > 0 {
-			list = append(list, s.status)
+	for _, stream := range s.streams {
+		if status := stream.status.Load(); status != nil {
+			list = append(list, *status)
 		}
 	}
 	return list
@@ -60,31 +72,34 @@ func (r *Receiver) Recovering() []Recovering {
 // A stream fetches one range after the other on its own goroutine. It waits for
 // the receiver after each chunk, so it reads no faster than the sink stores.
 type stream struct {
-	receiver *Receiver
-	addr     string
-	queue    chan arbiter.Request
-	status   Recovering // The receiver's goroutine owns this field.
+	sources *Sources
+	addr    string
+	queue   chan arbiter.Request
+	status  atomic.Pointer[Recovering] // nil between two ranges
 
-	conn     *Connection // or nil
+	to       Answers
+	answers  []arbiter.Answer // is reused
+	conn     *Connection      // or nil
 	failures int
 	retryAt  moldcast.Instant
 }
 
-func (r *Receiver) newStream(addr string) *stream {
-	s := &stream{receiver: r, addr: addr, queue: make(chan arbiter.Request, 2*gap.MaxOutstanding)}
-	r.streams = append(r.streams, s)
-	return s
+func (s *Sources) newStream(addr string) *stream {
+	added := &stream{sources: s, addr: addr, queue: make(chan arbiter.Request, 2*gap.MaxOutstanding)}
+	s.streams = append(s.streams, added)
+	return added
 }
 
-func (s *stream) run(ctx context.Context) {
+func (s *stream) run(ctx context.Context, to Answers) {
+	s.to = to
 	defer s.disconnect()
 	for {
 		select {
 		case req := <-s.queue:
-			if s.receiver.cfg.Clock.Now() >= s.retryAt {
+			if s.sources.cfg.Clock.Now() >= s.retryAt {
 				s.noteResult(ctx, req, s.fetch(ctx, req))
 			}
-			s.finish(ctx, req, gap.Failed)
+			s.finish(req, gap.Failed)
 		case <-time.After(StreamIdle):
 			s.disconnect()
 		case <-ctx.Done():
@@ -102,7 +117,7 @@ func (s *stream) disconnect() {
 
 // noteResult pauses the stream after a failure.
 func (s *stream) noteResult(ctx context.Context, req arbiter.Request, err error) {
-	cfg := &s.receiver.cfg
+	cfg := &s.sources.cfg
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -112,21 +127,18 @@ func (s *stream) noteResult(ctx context.Context, req arbiter.Request, err error)
 	}
 	s.retryAt = cfg.Clock.Now().Add(gap.Backoff(MinReconnect, MaxReconnect, s.failures))
 	s.failures++
-	s.receiver.StreamFailures.Add(1)
-	s.receiver.StreamError.Store(&err)
+	s.sources.StreamFailures.Add(1)
+	s.sources.StreamError.Store(&err)
 }
 
-func (s *stream) finish(ctx context.Context, req arbiter.Request, outcome gap.Outcome) {
-	r := s.receiver
-	r.Do(ctx, func() {
-		s.status = Recovering{}
-		r.Arbiter.Finish(r.cfg.Clock.Now(), req, outcome)
-	})
+func (s *stream) finish(req arbiter.Request, outcome gap.Outcome) {
+	s.status.Store(nil)
+	s.to.Finish(req, outcome)
 }
 
 // fetch delivers the messages of req that the peer holds.
 func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
-	cfg := &s.receiver.cfg
+	cfg := &s.sources.cfg
 	login := cfg.Peers.Login(req.Session, req.First)
 	if cfg.Peers.Take != nil {
 		login.Take = cfg.Peers.Take(req)
@@ -153,7 +165,7 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 		case timeout < StreamTimeout && errors.Is(err, os.ErrDeadlineExceeded):
 		case err != nil:
 			return err
-		case e.Kind == soup.Data && !s.deliver(ctx, &req, e):
+		case e.Kind == soup.Data && !s.deliver(&req, e):
 			return nil
 		case e.Kind == soup.Data:
 			continue
@@ -177,7 +189,7 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 			s.disconnect() // Messages carry no numbers, so only a new login can skip a hole.
 		}
 		if !absent.Empty() {
-			s.finish(ctx, absent, outcome)
+			s.finish(absent, outcome)
 			req.First = absent.Next
 		} else if s.conn == nil {
 			return nil // The hole lies before the range. The next try logs in after it.
@@ -188,31 +200,32 @@ func (s *stream) fetch(ctx context.Context, req arbiter.Request) (err error) {
 
 // deliver passes the requested messages of e to the arbiter. It reports whether
 // more are wanted.
-func (s *stream) deliver(ctx context.Context, req *arbiter.Request, e soup.Event) bool {
-	r := s.receiver
+func (s *stream) deliver(req *arbiter.Request, e soup.Event) bool {
 	e.Cut(min(int(req.First-e.First), e.Msgs.Len()))
 	if e.Msgs.Len() == 0 {
 		return true
 	}
 	answer := req.Answer()
-	answer.Stamp = r.cfg.Clock.Wall()
+	answer.Stamp = s.sources.cfg.Clock.Wall()
 	answer.Unchecked = s.conn.unchecked
 	req.First = e.First + moldcast.Seq(e.Msgs.Len())
 	s.failures = 0
-	rest := *req
-	more := true
-	ran := r.Do(ctx, func() {
-		if s.status.Messages == 0 {
-			s.status = Recovering{Session: rest.Session, Peer: s.addr, LastSeq: rest.Next - 1, Since: answer.Stamp.Time()}
-		}
-		s.status.FirstSeq = rest.First
-		s.status.Messages += uint64(e.Msgs.Len())
-		now := r.cfg.Clock.Now()
-		for more && e.Msgs.Len() > 0 {
-			answer.First = e.First
-			answer.Msgs, answer.Header = e.NextPacket()
-			more = r.Arbiter.Repair(now, &answer)
-		}
-	})
-	return ran && more
+	s.noteProgress(req, e.Msgs.Len(), answer.Stamp)
+	s.answers = s.answers[:0]
+	for e.Msgs.Len() > 0 {
+		answer.First = e.First
+		answer.Msgs, answer.Header = e.NextPacket()
+		s.answers = append(s.answers, answer)
+	}
+	return s.to.Deliver(s.answers)
+}
+
+func (s *stream) noteProgress(rest *arbiter.Request, messages int, now moldcast.Stamp) {
+	status := Recovering{Session: rest.Session, Peer: s.addr, LastSeq: rest.Next - 1, Since: now.Time()}
+	if before := s.status.Load(); before != nil {
+		status = *before
+	}
+	status.FirstSeq = rest.First
+	status.Messages += uint64(messages)
+	s.status.Store(&status)
 }

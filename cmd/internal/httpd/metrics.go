@@ -17,6 +17,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/moldcast/hist"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -201,6 +202,9 @@ func (e emitter) captured(c *capture.Status) {
 	for i, l := range c.Lines {
 		e.with("line", l.Line).line(l, &c.Measured.Lines[i].Skew, &c.Measured.Lines[i].Disorder)
 	}
+	for _, v := range c.Venues {
+		e.with("server", v.Addr).venue(v)
+	}
 	for _, s := range c.Sockets {
 		e := e.with("socket", s.Addr).with("line", s.Line)
 		e.counter("socket_received_total", "Packets received by the socket.", s.Received)
@@ -211,6 +215,17 @@ func (e emitter) captured(c *capture.Status) {
 		if s.Timing != nil { // A closed session no longer changes.
 			e.with("session", s.Session.String()).with("take", strconv.Itoa(s.Take)).session(s)
 		}
+	}
+}
+
+func (e emitter) venue(v receiver.VenueStatus) {
+	e.counter("venue_requests_total", "Requests sent to the venue's server.", v.Requests)
+	e.counter("venue_refused_total", "Requests that the venue's server has refused.", v.Refused)
+	e.counter("venue_malformed_total", "Answers of the venue's server that could not be parsed.", v.Malformed)
+	for _, q := range v.Quota {
+		e := e.with("limit", q.Name)
+		e.gauge("quota_left", "What the login may still use of this limit.", float64(q.Left))
+		e.gauge("quota_limit", "The part of the venue's limit that moldtape uses.", float64(q.Limit))
 	}
 }
 

@@ -48,6 +48,7 @@ func (o Tables) Format(d httpd.Document) string {
 	default:
 		o.printSessions(w, d.Captured)
 		printLines(w, d.Captured)
+		printVenues(w, d.Captured)
 		for _, c := range d.Captured {
 			o.printProblems(w, c)
 		}
@@ -214,6 +215,27 @@ func (o Tables) printServed(w io.Writer, d httpd.Document) {
 	if r := d.Requests; r != nil {
 		term.Fprintf(w, "\n%s: %s answered, refused: %s\n", term.Count(r.Requests, "request"), term.Comma(r.Answered), countsText(r.Refused))
 	}
+}
+
+// printVenues lists the venues' own servers, and what is left of the day's quota.
+func printVenues(w io.Writer, channels []capture.Status) {
+	if !slices.ContainsFunc(channels, func(c capture.Status) bool { return len(c.Venues) > 0 }) {
+		return
+	}
+	term.Fprintln(w)
+	t := term.NewTable(w, "CHANNEL\tREQUEST SERVER\tSTATE\tREQUESTS\tREFUSED\tQUOTA LEFT")
+	for _, c := range channels {
+		for _, v := range c.Venues {
+			var left []string
+			for _, q := range v.Quota {
+				if what, ofDay := strings.CutSuffix(q.Name, "_per_day"); ofDay {
+					left = append(left, fmt.Sprintf("%s of %s %s", term.Comma(q.Left), term.Comma(q.Limit), what))
+				}
+			}
+			t.Row(c.Channel, v.Addr, v.State, term.Comma(v.Requests), term.Comma(v.Refused), cmp.Or(strings.Join(left, ", "), "no limit"))
+		}
+	}
+	t.Flush()
 }
 
 func printClients(w io.Writer, r *retransmit.Report, now time.Time) {

@@ -150,6 +150,28 @@ groups:
           summary: '{{ $labels.channel }} on {{ $labels.instance }} does not record a session, because too many are alive.'
           action: Name the right sessions with the key sessions, and let the network drop spoofed addresses.
 
+      - alert: MoldtapeRequestServerUnusable
+        expr: moldtape_degraded{reason="request_server"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The server of the venue repairs no gaps of {{ $labels.channel }} on {{ $labels.instance }}.'
+          action: Read the cause in `moldtape status`. After a refused login, correct the login file and restart the service.
+
+      - alert: MoldtapeQuotaSpent
+        expr: moldtape_degraded{reason="quota"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} has spent its quota at the venue, so gaps become holes.'
+          action: Find why the lines lose packets. Fill the holes with `moldtape repair` from another archive or login.
+
+      - alert: MoldtapeQuotaLow
+        expr: min without (limit) (moldtape_quota_left{limit=~".+_per_day"} / moldtape_quota_limit) < 0.25
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.channel }} on {{ $labels.instance }} has less than a quarter of its quota at {{ $labels.server }}.'
+          action: Find why the lines lose packets, or why the connection ends. Add a second node with the key recovery.
+
       # The second half finds drops before the first scrape of a process.
       - alert: MoldtapeHostDrops
         expr: >-

@@ -166,6 +166,23 @@ tests:
           - {labels: '{alertname="MoldtapeUnknownSender",instance="brief"}', value: 1}
           - {labels: '{alertname="MoldtapeTooManySessions",instance="full"}', value: 1}
 
+  - name: The server of the venue cannot be used
+    interval: 1m
+    input_series:
+      - {series: 'moldtape_degraded{instance="refused",channel="c",reason="request_server"}', values: 1x30}
+      - {series: 'moldtape_degraded{instance="spent",channel="c",reason="quota"}', values: 1x30}
+      - {series: 'moldtape_quota_left{instance="low",channel="c",limit="logins_per_day"}', values: 19x30}
+      - {series: 'moldtape_quota_limit{instance="low",channel="c",limit="logins_per_day"}', values: 80x30}
+      - {series: 'moldtape_quota_left{instance="burst",channel="c",limit="requests_per_second"}', values: 0x30}
+      - {series: 'moldtape_quota_limit{instance="burst",channel="c",limit="requests_per_second"}', values: 256x30}
+    promql_expr_test:
+      - eval_time: 30m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="MoldtapeRequestServerUnusable",instance="refused"}', value: 1}
+          - {labels: '{alertname="MoldtapeQuotaSpent",instance="spent"}', value: 1}
+          - {labels: '{alertname="MoldtapeQuotaLow",instance="low"}', value: 1}
+
   - name: The host drops packets
     interval: 1m
     input_series:

@@ -52,6 +52,10 @@ function degradation(c, r) {
       return problem('warn', 'unknown sender', text);
     case 'session_limit':
       return problem('bad', 'too many sessions', text);
+    case 'quota':
+      return problem('bad', 'quota spent', text);
+    case 'request_server':
+      return problem('bad', 'request server', text);
     default:
       return problem('warn', 'no packets', text, 'If the venue is sending, check the interfaces and the groups.');
   }

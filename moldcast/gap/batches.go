@@ -1,0 +1,209 @@
+package gap
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// This file has the rules for batch servers. Each request includes a stored neighbour, which
+// shows whether the server holds the same take. So a long gap shrinks from one end, one request
+// after the other. Gaps that lie near each other share a request.
+
+// MaxTries is how often a gap without progress is requested from sources with a quota.
+const MaxTries = 3
+
+// A gap waits this long before it costs quota.
+const (
+	gatherWait = 20 * time.Millisecond  // for further gaps that share its request
+	scarceWait = time.Second            // the same, when the spare part of the quota is spent
+	freeWait   = 500 * time.Millisecond // for a slower line, or a source without a quota
+)
+
+// retryWaits are the least times from one try to the next. The server may only be behind.
+var retryWaits = [MaxTries]time.Duration{0, 100 * time.Millisecond, time.Second}
+
+// A batch is an outstanding request.
+type batch struct {
+	requested moldcast.Range
+	parts     moldcast.Range // includes all parts that wait for it
+}
+
+// isSpare reports whether p must leave some quota to the gaps of the live stream.
+func (p *part) isSpare() bool { return p.gap.old || p.lost }
+
+// access returns whether a batch server would send a request for p. It is Down if p has
+// nothing more to expect from that server.
+func (s *Schedule) access(p *part, source int) Access {
+	src := &s.sources[source]
+	hasTries := src.Quota == nil || p.batches < MaxTries
+	if !hasTries || !s.owner.Usable(source) || s.rangeFor(p, src).Empty() {
+		return Down
+	}
+	return src.Access(p.isSpare())
+}
+
+// bestAccess returns the best access of p to the sources with a quota.
+func (s *Schedule) bestAccess(p *part) Access {
+	best := Down
+	for i := range s.sources {
+		if s.sources[i].Quota != nil {
+			best = min(best, s.access(p, i))
+		}
+	}
+	return best
+}
+
+// chooseBatch returns the first batch server that can take a request for p, or -1.
+// It also reports whether one of them is only busy.
+func (s *Schedule) chooseBatch(now moldcast.Instant, p *part) (chosen int, busy bool) {
+	for k := range s.sources {
+		i := k
+		if !s.hasQuota {
+			i = (k + p.batches) % len(s.sources) // Nothing else shows that a server is down.
+		}
+		src := &s.sources[i]
+		if !src.IsBatch() || !s.hasWaited(now, p, src) || !s.hasGathered(now, p, src) {
+			continue
+		}
+		switch s.access(p, i) {
+		case Granted:
+			if len(src.batches) < src.Outstanding {
+				return i, false
+			}
+			busy = true
+		case Paused:
+			busy = busy || !p.isSpare()
+		}
+	}
+	return -1, busy
+}
+
+// hasWaited reports whether everything that is free has had its chance to deliver p.
+func (s *Schedule) hasWaited(now moldcast.Instant, p *part, src *source) bool {
+	switch {
+	case src.Quota == nil:
+		return true
+	case p.batches >= MaxTries || now < p.nextBatch, s.hasOthers && p.tries == 0 && !p.continues:
+		return false
+	case now.Sub(p.gap.opened) >= freeWait:
+		return true
+	}
+	return (!s.hasOthers || p.refused) && !s.owner.OnItsWay(p.Range)
+}
+
+// hasGathered reports whether p has waited for the gaps that may follow it.
+func (s *Schedule) hasGathered(now moldcast.Instant, p *part, src *source) bool {
+	age := now.Sub(p.gap.opened)
+	if src.Quota == nil || age >= scarceWait || s.owner.Stored().Empty() {
+		return true
+	}
+	return age >= gatherWait && src.Access(true) != Spent
+}
+
+// rangeFor returns what to request for p, or nothing if no stored message is near enough.
+// The upper neighbour comes first, because two takes may begin with the same messages.
+// The tries alternate, because the server may lack one side.
+func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
+	most := moldcast.Seq(src.MaxMessages)
+	lowest, highest := p.First, p.Next-1
+	stored := s.owner.Stored()
+	if !stored.Empty() {
+		hole := s.holeAround(p)
+		lowest, highest = hole.First-1, hole.Next
+	}
+	oldest := src.oldest(s.head)
+	upper := moldcast.Range{First: max(p.First, oldest, highest-min(highest, most-1)), Next: highest + 1}
+	lower := moldcast.Range{First: lowest, Next: lowest + min(p.Next-lowest, most)}
+	hasUpper := upper.First < p.Next && (stored.Empty() || stored.Contains(highest))
+	hasLower := lower.Next > p.First && lowest >= oldest && (stored.Empty() || stored.Contains(lowest))
+	switch {
+	case hasLower && (p.fromStart || !hasUpper):
+		return lower
+	case hasUpper:
+		return upper
+	}
+	return moldcast.Range{}
+}
+
+// holeAround returns p together with the missing messages that adjoin it.
+func (s *Schedule) holeAround(p *part) moldcast.Range {
+	hole := p.Range
+	for n := s.below(hole.First); n != nil; n = s.below(hole.First) {
+		hole.First = n.First
+	}
+	for n := s.below(hole.Next + 1); n != nil; n = s.below(hole.Next + 1) {
+		hole.Next = n.Next
+	}
+	return hole
+}
+
+// requestBatch requests p, which is out of the table, and the parts that fit the same request.
+func (s *Schedule) requestBatch(now moldcast.Instant, p *part, source int) {
+	src := &s.sources[source]
+	b := batch{requested: s.rangeFor(p, src), parts: p.Range}
+	room := moldcast.Seq(src.MaxMessages - b.requested.Len())
+	if p.alone {
+		room = 0
+	}
+	near := moldcast.Range{First: b.requested.First - min(room, b.requested.First), Next: b.requested.Next + room}
+	s.each(near, func(n *part) {
+		merged := span(b.requested, n.Range)
+		fits := merged.Len() <= src.MaxMessages && n.First >= src.oldest(s.head)
+		waits := n.state == ready || n.state == resting
+		if fits && waits && !n.alone && s.hasWaited(now, n, src) {
+			b.requested = merged
+			b.parts = span(b.parts, n.Range)
+			n.joinBatch(now, source, &b)
+		}
+	})
+	p.joinBatch(now, source, &b)
+	src.batches = append(src.batches, &b)
+	s.owner.Request(source, b.requested, p.isSpare())
+}
+
+func span(a, b moldcast.Range) moldcast.Range {
+	return moldcast.Range{First: min(a.First, b.First), Next: max(a.Next, b.Next)}
+}
+
+func (p *part) joinBatch(now moldcast.Instant, source int, b *batch) {
+	p.becomeRequested(source)
+	p.sent = now
+	p.batch = b
+}
+
+// finishBatch is Finish for a batch server. r is a whole request.
+func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Range, outcome Outcome) {
+	src := &s.sources[source]
+	i := slices.IndexFunc(src.batches, func(b *batch) bool { return b.requested == r })
+	if i < 0 {
+		return
+	}
+	b := src.batches[i]
+	src.batches = slices.Delete(src.batches, i, i+1)
+	s.each(b.parts, func(p *part) {
+		if p.state != requested || p.batch != b {
+			return
+		}
+		if p.Intersect(r).Empty() { // It is the rest of a long gap.
+			p.continues = true
+			s.becomeGap(now, p)
+			return
+		}
+		if outcome != Deferred {
+			p.countTry(outcome)
+		}
+		p.tries = max(p.tries, 1)
+		s.rest(now, p)
+	})
+}
+
+// countTry notes that a batch server has received a request for p, and has not sent it.
+func (p *part) countTry(outcome Outcome) {
+	p.batches++
+	p.nextBatch = p.sent.Add(retryWaits[min(p.batches, MaxTries-1)])
+	p.fromStart = !p.fromStart
+	// A server may refuse or end a request because of one message. That must not cost the other gaps.
+	p.alone = p.alone || outcome != Failed || p.batches > 1
+}

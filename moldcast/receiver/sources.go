@@ -1,0 +1,268 @@
+package receiver
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quota"
+)
+
+const (
+	maxCalls = 256 // that wait for the goroutine
+
+	// An answer waits for the disk for at most maxRepeats times repeatWait.
+	repeatWait = 2 * time.Millisecond
+	maxRepeats = 5000
+)
+
+// A Source fetches missing messages: a request server, a recovery stream or a venue's server.
+type Source interface {
+	// Limits never change.
+	Limits() gap.Limits
+
+	// Request starts a request and does not wait. It returns false if too many requests wait.
+	Request(arbiter.Request) bool
+
+	// Run delivers answers until ctx is done. It is called once.
+	Run(ctx context.Context, to Answers)
+}
+
+// Answers receives the results of a Source. Any goroutine may call it. Each call waits
+// until it is handled, so a source reads no faster than its messages are stored.
+type Answers interface {
+	// Deliver reports whether more messages of the request are wanted. See Arbiter.Deliver.
+	Deliver([]arbiter.Answer) (more bool)
+
+	// Finish ends a request of a source that reports.
+	Finish(arbiter.Request, gap.Outcome)
+}
+
+// A Venue is a server in a venue's own protocol. Package venues implements it.
+type Venue interface {
+	// Open returns a new source. With shared, it also delivers the answers to other customers.
+	Open(log *slog.Logger, shared bool) (VenueSource, error)
+}
+
+// A VenueSource is an open Venue. Any goroutine may call Status.
+type VenueSource interface {
+	Source
+	Status() VenueStatus
+	Close()
+}
+
+// VenueStatus describes a venue's server.
+type VenueStatus struct {
+	Addr    string     `json:"addr"`
+	State   VenueState `json:"state"`
+	Problem string     `json:"problem,omitempty"` // why the state is not ok, and what to do
+
+	// These count for one channel since the start.
+	Requests    uint64 `json:"requests"`
+	Refused     uint64 `json:"refused"`
+	Malformed   uint64 `json:"malformed"` // answers
+	LastRefusal string `json:"last_refusal,omitempty"`
+
+	Quota []quota.Left `json:"quota,omitempty"` // of the login
+}
+
+// VenueState says whether a venue's server can be used.
+type VenueState string
+
+// The values of VenueState.
+const (
+	VenueOK      VenueState = "ok"
+	VenuePaused  VenueState = "paused"      // The quota of the second or minute is spent.
+	VenueSpent   VenueState = "quota_spent" // The quota of the day is spent.
+	VenueFailing VenueState = "failing"     // The last request has failed. The server is tried again.
+	VenueRefused VenueState = "refused"     // It refuses the login or the channel, and is not used until a restart.
+)
+
+// A Consumer handles answers on the goroutine that owns the Sources. An Arbiter is one.
+type Consumer interface {
+	Deliver(now moldcast.Instant, answers []arbiter.Answer) arbiter.Receipt
+	Finish(now moldcast.Instant, req arbiter.Request, outcome gap.Outcome)
+}
+
+// Sources are the sources of repairs of one Consumer. One goroutine owns them. In a loop, it
+// calls Receive for the datagrams of the inbox, then RunCalls and Send. Other goroutines may
+// call only Do and Post.
+type Sources struct {
+	StreamFailures atomic.Uint64         // connections to peers that failed
+	StreamError    atomic.Pointer[error] // why the last of them failed
+
+	cfg      Config
+	inbox    *mcast.Inbox
+	consumer Consumer
+	counters arbiter.Counters
+
+	list    []Source // the servers, the peers, then the venues
+	streams []*stream
+	venues  []VenueSource
+
+	calls   chan func()
+	stopped chan struct{}
+	answer  [1]arbiter.Answer // is reused for each datagram
+	outbox  outbox
+}
+
+// OpenSources opens the Servers, Peers and Venues of cfg. The answers of the servers arrive in
+// the inbox, which also closes their socket. The caller calls Close.
+func OpenSources(cfg Config, inbox *mcast.Inbox) (*Sources, error) {
+	cfg.EnsureDefaults()
+	if n := len(cfg.Servers) + len(cfg.Peers.Addrs) + len(cfg.Venues); n > gap.MaxSources {
+		return nil, fmt.Errorf("%d request servers and recovery streams: want at most %d", n, gap.MaxSources)
+	}
+	login := cfg.Peers.Login(moldcast.Session{}, 1)
+	if err := login.Validate(); err != nil {
+		return nil, err
+	}
+	if len(cfg.Servers) > 0 && cfg.Requests == nil {
+		conn, err := mcast.Listen(mcast.ListenConfig{Log: cfg.Log})
+		if err != nil {
+			return nil, fmt.Errorf("socket for requests: %w", err)
+		}
+		cfg.Requests = conn
+	}
+	if cfg.Requests != nil {
+		inbox.Attach(cfg.Requests, moldcast.AnswerLine)
+	}
+	s := &Sources{cfg: cfg, inbox: inbox, calls: make(chan func(), maxCalls), stopped: make(chan struct{})}
+	for _, config := range cfg.Servers {
+		s.list = append(s.list, server{config, s})
+	}
+	for _, addr := range cfg.Peers.Addrs {
+		s.list = append(s.list, peer{s.newStream(addr), s.newStream(addr)})
+	}
+	for _, venue := range cfg.Venues {
+		source, err := venue.Open(cfg.Log, !cfg.OwnAnswers)
+		if err != nil {
+			s.Close()
+			return nil, err
+		}
+		s.venues = append(s.venues, source)
+		s.list = append(s.list, source)
+	}
+	return s, nil
+}
+
+// Close closes the venues. A second call does nothing.
+func (s *Sources) Close() {
+	for _, v := range s.venues {
+		v.Close()
+	}
+}
+
+// Limits returns the value for gap.Config.Sources.
+func (s *Sources) Limits() (all []gap.Limits) {
+	for _, source := range s.list {
+		all = append(all, source.Limits())
+	}
+	return all
+}
+
+// Venues returns the status of each venue's server.
+func (s *Sources) Venues() (all []VenueStatus) {
+	for _, v := range s.venues {
+		all = append(all, v.Status())
+	}
+	return all
+}
+
+// Start runs the sources until stop is called. It may be called once.
+func (s *Sources) Start(c Consumer) (stop func()) {
+	s.consumer = c
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for i, source := range s.list {
+		running.Go(func() { source.Run(ctx, answersOf{s, i}) })
+	}
+	return func() {
+		close(s.stopped)
+		cancel()
+		running.Wait()
+		s.streams = nil
+	}
+}
+
+// Send passes each request to its source.
+func (s *Sources) Send(now moldcast.Instant, requests []arbiter.Request) {
+	for _, req := range requests {
+		if !s.list[req.Source].Request(req) {
+			s.consumer.Finish(now, req, gap.Deferred)
+		}
+	}
+	s.outbox.send(s.cfg.Requests)
+}
+
+// RunCalls runs the functions that Do and Post have queued.
+func (s *Sources) RunCalls() {
+	for range len(s.calls) {
+		(<-s.calls)()
+	}
+}
+
+// answersOf passes the results of one source to the owning goroutine.
+type answersOf struct {
+	sources *Sources
+	source  int
+}
+
+func (a answersOf) Deliver(answers []arbiter.Answer) bool {
+	s := a.sources
+	for i := range answers {
+		answers[i].Source = a.source
+	}
+	for range maxRepeats {
+		receipt := arbiter.Stop
+		s.Do(context.Background(), func() { receipt = s.consumer.Deliver(s.cfg.Clock.Now(), answers) })
+		if receipt != arbiter.Repeat {
+			return receipt == arbiter.Continue
+		}
+		time.Sleep(repeatWait)
+	}
+	return false
+}
+
+func (a answersOf) Finish(req arbiter.Request, outcome gap.Outcome) {
+	s := a.sources
+	s.Do(context.Background(), func() { s.consumer.Finish(s.cfg.Clock.Now(), req, outcome) })
+}
+
+// Post queues fn for the owning goroutine. It returns false if the queue is full.
+func (s *Sources) Post(fn func()) bool {
+	select {
+	case s.calls <- fn:
+		s.inbox.Kick()
+		return true
+	default:
+		return false
+	}
+}
+
+// Do runs fn on the owning goroutine and waits for it. It returns false if the sources
+// have stopped, or if ctx is done. In the second case fn may still run later.
+func (s *Sources) Do(ctx context.Context, fn func()) bool {
+	done := make(chan struct{})
+	call, calls := func() { fn(); close(done) }, s.calls
+	for {
+		select {
+		case calls <- call:
+			calls = nil
+			s.inbox.Kick()
+		case <-done:
+			return true
+		case <-s.stopped:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
