@@ -24,7 +24,9 @@ var allowed = map[string][]string{
 	"moldcast/ordered":               {},
 	"moldcast/publisher":             {"moldcast", "moldcast/impair", "moldcast/mcast", "moldcast/quorum"},
 	"moldcast/quorum":                {"moldcast"},
-	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
+	"moldcast/quota":                 {"moldcast", "moldcast/gap"},
+	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/quota", "moldcast/soup"},
+	"moldcast/receiver/venues":       {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/quota", "moldcast/receiver", "moldcast/recovery"},
 	"moldcast/receiver/receivertest": {"moldcast", "moldcast/receiver", "moldcast/soup"},
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
@@ -62,7 +64,7 @@ var allowed = map[string][]string{
 
 	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/fields", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
-	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
+	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
 	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store", "store/snapshot"},
 	"retransmit/credentials": {"moldcast/soup"},
@@ -104,6 +106,7 @@ var pure = []string{
 	"moldcast/impair",
 	"moldcast/linestats",
 	"moldcast/quorum",
+	"moldcast/quota",
 	"moldcast/soup",
 	"replay/pace",
 	"store/block",

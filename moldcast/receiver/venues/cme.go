@@ -1,0 +1,108 @@
+package venues
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// cmeTimeout is the time for the Logon, and for each further packet of an answer.
+const cmeTimeout = 5 * time.Second
+
+func readCME(c *connection) (recovery.CMEServerMessage, error) {
+	frame, err := c.read()
+	if err != nil {
+		return recovery.CMEServerMessage{}, err
+	}
+	return recovery.ParseCMEServer(frame)
+}
+
+// cmeRefusal hides the password, because a server may quote the Logon.
+func cmeRefusal(c *connection, logout recovery.CMEServerMessage, about subject) error {
+	reason := cmp.Or(logout.Reason, "Logout")
+	if c.login.Password != "" {
+		reason = strings.ReplaceAll(reason, c.login.Password, "***")
+	}
+	return &refusal{text: fmt.Sprintf("%q", reason), about: about}
+}
+
+func logInCME(ctx context.Context, c *connection) error {
+	defer context.AfterFunc(ctx, c.close)()
+	c.frames.Split(recovery.SplitCMEServer)
+	_ = c.socket.SetReadDeadline(time.Now().Add(cmeTimeout))
+	c.send(recovery.CMEClientMessage{Kind: recovery.CMELogon, Login: c.login})
+	for {
+		m, err := readCME(c)
+		if err != nil || m.Kind == recovery.CMELogon {
+			return err
+		}
+		if m.Kind == recovery.CMELogout {
+			return cmeRefusal(c, m, aboutLogin)
+		}
+	}
+}
+
+// requestCME also receives the answer. A connection serves only one request.
+func requestCME(ctx context.Context, s *source, req arbiter.Request) error {
+	return s.link.request(ctx, req.Spare, func(c *connection) error {
+		defer c.close()
+		defer context.AfterFunc(ctx, c.close)()
+		c.send(recovery.CMEClientMessage{
+			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: fmt.Sprint(int64(now())),
+			First: uint32(req.First), Last: uint32(req.Next - 1),
+		})
+		packets, err := readCMEAnswer(c, req.Range)
+		c.send(recovery.CMEClientMessage{Kind: recovery.CMELogout})
+		var answer arbiter.Answer
+		for _, packet := range packets {
+			s.receive(&mcast.Datagram{Data: packet, Src: s.cfg.Addr, Stamp: now()}, &answer)
+		}
+		if len(packets) > 0 {
+			return nil
+		}
+		return err
+	})
+}
+
+// readCMEAnswer returns the packets of r that come in rising order, and why no more have come.
+func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error) {
+	// A heartbeat may belong to the connection, whose numbers are not those of the feed. So it counts
+	// only if it has the next number, and no other packet follows with that number.
+	var heartbeat []byte
+	var p feed.Packet
+	keep := func(packet []byte, q moldcast.Seq) {
+		packets = append(packets, bytes.Clone(packet))
+		heartbeat = nil
+		r.First = q + 1
+		_ = c.socket.SetReadDeadline(time.Now().Add(cmeTimeout))
+	}
+	_ = c.socket.SetReadDeadline(time.Now().Add(cmeTimeout))
+	for {
+		m, err := readCME(c)
+		if err != nil {
+			return packets, err
+		}
+		isWanted := m.Kind == recovery.CMEData && (feed.CME{}).Parse(m.Packet, &p) == nil && r.Contains(p.First)
+		followsHeartbeat := isWanted && p.First == r.First+1 || m.Kind == recovery.CMELogout && r.Len() == 1
+		if heartbeat != nil && followsHeartbeat {
+			keep(heartbeat, r.First)
+		}
+		switch {
+		case m.Kind == recovery.CMELogout:
+			return packets, cmeRefusal(c, m, aboutRange)
+		case isWanted && !p.Repeatable:
+			keep(m.Packet, p.First)
+		case isWanted && p.First == r.First:
+			heartbeat = bytes.Clone(m.Packet)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package venues
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/quota"
+)
+
+// syncEvery is the most requests that a power failure can take out of the counts. A sync for
+// each would delay repairs while the disk is busy. A killed process loses none.
+const syncEvery = 16
+
+// A gate is the quota of one login. Each request and login passes it before it is sent.
+// The counts are in a file, which several processes may share.
+type gate struct {
+	path string
+
+	writing  sync.Mutex
+	unsynced int
+
+	mu      sync.Mutex    // is never held during I/O
+	account quota.Account // as in the file at the last update
+}
+
+func now() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
+
+// current returns a copy of the account.
+func (g *gate) current() quota.Account {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.account
+}
+
+// errNoQuota means that a gate does not allow a request or a login now.
+var errNoQuota = errors.New("the quota is spent")
+
+// pass counts an event, or returns errNoQuota. After any error, the event must not happen.
+func (g *gate) pass(e quota.Event, spare bool) error {
+	var refusal error
+	err := g.update(e != quota.Request, func(a *quota.Account) {
+		if a.Access(now(), e, spare) == gap.Granted {
+			a.Count(now(), e)
+		} else {
+			refusal = errNoQuota
+		}
+	})
+	return cmp.Or(err, refusal)
+}
+
+// update changes the counts in the file. With sync, the change survives a power failure.
+func (g *gate) update(sync bool, change func(*quota.Account)) error {
+	g.writing.Lock()
+	defer g.writing.Unlock()
+	g.unsynced++
+	if sync || g.unsynced >= syncEvery {
+		g.unsynced = 0
+	}
+	switch err := g.rewrite(g.unsynced == 0, change); {
+	case errors.Is(err, quota.ErrDamaged):
+		return fmt.Errorf("%s: %w, so nothing is requested; delete the file when the venue has renewed the quota", g.path, err)
+	case err != nil:
+		return fmt.Errorf("nothing is requested, because the quota cannot be counted: %w", err)
+	}
+	return nil
+}
+
+// rewrite writes the file in place, so that it also works on a full disk.
+func (g *gate) rewrite(sync bool, change func(*quota.Account)) error {
+	f, err := g.openLocked()
+	if err != nil {
+		return err
+	}
+	defer f.Close() // This releases the lock.
+	stored, err := io.ReadAll(io.LimitReader(f, quota.MaxSize))
+	if err != nil {
+		return err
+	}
+	account := g.current() // These counts continue if somebody has deleted the file.
+	if len(stored) > 0 {
+		if err := account.Decode(stored); err != nil {
+			return err
+		}
+	}
+	change(&account)
+	g.mu.Lock()
+	g.account = account
+	g.mu.Unlock()
+	if _, err := f.WriteAt(account.Encode(), 0); err != nil || !sync {
+		return err
+	}
+	return f.Sync()
+}
+
+func (g *gate) openLocked() (*os.File, error) {
+	f, err := os.OpenFile(g.path, os.O_RDWR|unix.O_NOFOLLOW, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = g.create()
+	}
+	if err != nil {
+		return nil, err
+	}
+	for err = unix.EINTR; err == unix.EINTR; {
+		err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
+	}
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("lock %s: %w", g.path, err)
+	}
+	return f, nil
+}
+
+// create gives readers of the archive no access, because they could hold the lock.
+func (g *gate) create() (*os.File, error) {
+	if err := os.MkdirAll(filepath.Dir(g.path), 0o750); err != nil {
+		return nil, err
+	}
+	return os.OpenFile(g.path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+}

@@ -1,0 +1,159 @@
+package venues
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/quota"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// dayPause follows the response that the day's quota is spent. The hour of its renewal is unknown.
+const dayPause = time.Hour
+
+// errUnsent means that a request was not sent. A trouble or the quota has the reason.
+var errUnsent = errors.New("the request was not sent")
+
+// A link sends the requests of one login to one server. All channels and units share it.
+// It connects only when it has a request, because a venue may count logins.
+type link struct {
+	addr  netip.AddrPort
+	login recovery.Login
+	gate  *gate
+	dial  func(context.Context, netip.AddrPort) (net.Conn, error)
+	logIn func(context.Context, *connection) error
+
+	sources atomic.Int32 // that are open
+	trouble trouble
+
+	turn         chan struct{}              // Only its holder may change the following fields.
+	connection   atomic.Pointer[connection] // or nil
+	rateRefusals int                        // in a row
+}
+
+func (l *link) isConnected() bool {
+	c := l.connection.Load()
+	return c != nil && c.life.Err() == nil
+}
+
+// quotaAccess returns whether the quota allows a request, and the login that it needs.
+func (l *link) quotaAccess(spare bool) gap.Access {
+	account := l.gate.current()
+	access := account.Access(now(), quota.Request, spare)
+	if !l.isConnected() {
+		access = max(access, account.Access(now(), quota.Login, spare))
+	}
+	return access
+}
+
+// load reads the counts of earlier processes.
+func (l *link) load() {
+	if err := l.gate.update(false, func(*quota.Account) {}); err != nil {
+		l.trouble.fail(err, freeBackoff)
+	}
+}
+
+// request counts one request, and lets exchange send it and wait for the response. If
+// exchange is nil, it only logs in. The error is errUnsent if exchange was not called.
+func (l *link) request(ctx context.Context, spare bool, exchange func(*connection) error) error {
+	select {
+	case l.turn <- struct{}{}:
+		defer func() { <-l.turn }()
+	case <-ctx.Done():
+		return errUnsent
+	}
+	if l.trouble.pauses() || l.quotaAccess(spare) != gap.Granted {
+		return errUnsent
+	}
+	if !l.isConnected() && !l.connect(ctx, spare, exchange == nil) {
+		return errUnsent
+	}
+	if exchange == nil || ctx.Err() != nil || !l.pass(quota.Request, spare) {
+		return errUnsent
+	}
+	err := exchange(l.connection.Load())
+	l.note(ctx, err)
+	return err
+}
+
+func (l *link) pass(e quota.Event, spare bool) bool {
+	err := l.gate.pass(e, spare)
+	if err != nil && err != errNoQuota {
+		l.trouble.fail(err, freeBackoff)
+	}
+	return err == nil
+}
+
+// connect reports whether it has logged in. If that is only a trial, a server that is
+// not running yet is no failure.
+func (l *link) connect(ctx context.Context, spare, isTrial bool) bool {
+	l.disconnect()
+	if !l.pass(quota.Login, spare) {
+		return false
+	}
+	dialing, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	socket, err := l.dial(dialing, l.addr)
+	if err != nil {
+		_ = l.gate.update(false, func(a *quota.Account) { a.Cancel(quota.Login) }) // One login too many is safe.
+		if !isTrial && ctx.Err() == nil {
+			l.trouble.fail(fmt.Errorf("it cannot be reached: %w", err), freeBackoff)
+		}
+		return false
+	}
+	c := newConnection(socket, l.login)
+	l.connection.Store(c)
+	if err := l.logIn(ctx, c); err != nil {
+		l.disconnect()
+		l.note(ctx, err)
+		return false
+	}
+	return true
+}
+
+func (l *link) disconnect() {
+	if c := l.connection.Swap(nil); c != nil {
+		c.close()
+	}
+}
+
+// note draws the consequences of the result of a request or login.
+func (l *link) note(ctx context.Context, err error) {
+	refused, isRefusal := errors.AsType[*refusal](err)
+	switch {
+	case err == nil:
+		l.rateRefusals = 0
+		l.trouble.succeed()
+	case isRefusal:
+		l.noteRefusal(refused)
+	case ctx.Err() != nil: // The connection still serves the other sources.
+	case l.gate.current().Limits.Logins > 0:
+		l.disconnect()
+		l.trouble.fail(err, scarceBackoff)
+	default:
+		l.disconnect()
+		l.trouble.fail(err, usualBackoff)
+	}
+}
+
+func (l *link) noteRefusal(r *refusal) {
+	if r.about == aboutLogin {
+		l.disconnect()
+		l.trouble.stop(fmt.Errorf("it refuses the login (%w); correct the login file, and start again", r))
+	}
+	l.trouble.succeed()
+	// If the file fails, the next request reports that and is not sent.
+	_ = l.gate.update(true, func(a *quota.Account) {
+		a.Count(now(), quota.Reject)
+		if r.about == aboutRate {
+			a.Pause(now(), gap.Backoff(r.pause, dayPause, l.rateRefusals))
+			l.rateRefusals++
+		}
+	})
+}

@@ -1,0 +1,67 @@
+package venues
+
+import (
+	"context"
+	"errors"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+var errNoNYSEChannel = errors.New("the recording lacks the reset that names its product and channel; add ,product=N,channel=N to the address")
+
+// nyseSubjects has the statuses that are not about the range.
+var nyseSubjects = map[recovery.NYSEStatus]subject{
+	recovery.NYSENoSourceID: aboutLogin,
+	recovery.NYSEDayQuota:   aboutRate,
+	recovery.NYSENoChannel:  aboutChannel,
+	recovery.NYSENoProduct:  aboutChannel,
+}
+
+func nyseHeader(c *connection) recovery.NYSEHeader {
+	return recovery.NYSEHeader{Seq: c.sent.Add(1), Sent: now()}
+}
+
+// logInNYSE sends nothing, because each request has the source ID.
+func logInNYSE(_ context.Context, c *connection) error {
+	c.frames.Split(recovery.SplitNYSE)
+	c.listen(recovery.ParseNYSE, func(m recovery.Message) bool {
+		if _, isHeartbeat := m.(recovery.NYSEHeartbeat); isHeartbeat {
+			c.send(recovery.NYSEHeartbeatResponse{Header: nyseHeader(c), SourceID: c.login.User})
+		}
+		_, isResponse := m.(recovery.NYSEResponse)
+		return isResponse
+	})
+	return nil
+}
+
+func requestNYSE(ctx context.Context, s *source, req arbiter.Request) error {
+	channel, isKnown := s.cfg.Options.NYSEChannel()
+	if !isKnown {
+		channel, isKnown = learn(s, req, func(p moldcast.Piece) (recovery.NYSEChannel, bool) { return recovery.NYSEChannelOf(p.Msgs.Next()) })
+	}
+	if !isKnown {
+		s.trouble.fail(errNoNYSEChannel, freeBackoff)
+		return errUnsent
+	}
+	return s.link.request(ctx, req.Spare, func(c *connection) error {
+		request := recovery.NYSERequest{Header: nyseHeader(c), First: uint32(req.First), Last: uint32(req.Next - 1), SourceID: c.login.User, Channel: channel}
+		c.send(request)
+		response, err := await(ctx, c, func(r recovery.NYSEResponse) bool { return r.Request.Header.Seq == request.Header.Seq })
+		if err != nil || response.Status == recovery.NYSEAccepted {
+			return err
+		}
+		return &refusal{text: response.Status.String(), about: nyseSubjects[response.Status], pause: dayPause}
+	})
+}
+
+// noteUnavailable ends the wait for the ranges that a packet without a number declares unavailable.
+func (s *source) noteUnavailable(datagram []byte) {
+	messages, _ := recovery.ParseNYSE(datagram) // The framing has checked it.
+	for _, m := range messages {
+		if u, ok := m.(recovery.NYSEUnavailable); ok && u.First > 0 {
+			s.pending.lack(moldcast.Range{First: moldcast.Seq(u.First), Next: moldcast.Seq(u.Last) + 1})
+		}
+	}
+}

@@ -1,0 +1,308 @@
+package venues
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+const (
+	workers   = 16   // requests for gaps that are answered at one time
+	maxQueued = 2048 // It has room for the outstanding requests of 255 units.
+	maxChecks = 256
+	readBatch = 16
+
+	// maxUnanswered is so many accepted requests in a row that loss is an unlikely cause.
+	maxUnanswered = 2 * gap.MaxTries
+)
+
+// A source is an open Server.
+type source struct {
+	*Server
+	shared  bool
+	sockets []mcast.Socket
+	closing sync.Once
+
+	gaps, checks chan arbiter.Request
+	pending      pending
+	trouble      trouble // of this channel alone
+	learned      atomic.Pointer[lesson]
+
+	requests, refused, malformed atomic.Uint64
+	unanswered                   atomic.Int64
+	lastRefusal                  atomic.Pointer[refusal]
+}
+
+// Open implements receiver.Venue. It joins the groups, but does not connect yet.
+func (s *Server) Open(log *slog.Logger, shared bool) (receiver.VenueSource, error) {
+	src := &source{Server: s, shared: shared, gaps: make(chan arbiter.Request, maxQueued), checks: make(chan arbiter.Request, maxChecks)}
+	var configs []mcast.ListenConfig
+	if s.link == nil {
+		configs = append(configs, mcast.ListenConfig{Log: log})
+	} else {
+		s.link.sources.Add(1)
+	}
+	for _, group := range s.cfg.Options.Answers {
+		configs = append(configs, mcast.ListenConfig{Addr: group.Addr, Interface: s.cfg.Interface, Log: log})
+	}
+	for _, config := range configs {
+		socket, err := s.listen(config)
+		if err != nil {
+			src.Close()
+			return nil, fmt.Errorf("the answers of %v cannot be received: %w", s.cfg.Addr, err)
+		}
+		src.sockets = append(src.sockets, socket)
+	}
+	return src, nil
+}
+
+// Close also ends the connection, if no other source uses it. It must not be called during Run.
+func (s *source) Close() {
+	s.closing.Do(func() {
+		s.closeSockets()
+		if s.link != nil && s.link.sources.Add(-1) == 0 {
+			s.link.disconnect()
+		}
+	})
+}
+
+func (s *source) closeSockets() {
+	for _, socket := range s.sockets {
+		socket.Close()
+	}
+}
+
+func (s *source) Limits() gap.Limits {
+	limits := gap.Limits{
+		MaxMessages: s.published.MaxMessages, Window: cmp.Or(s.cfg.Window, s.published.Window),
+		Outstanding: s.protocol.outstanding, Reports: true,
+	}
+	if s.link != nil {
+		limits.Quota = s
+	}
+	return limits
+}
+
+// Access implements gap.Quota.
+func (s *source) Access(spare bool) gap.Access {
+	if s.trouble.pauses() || s.link.trouble.pauses() {
+		return gap.Down
+	}
+	return s.link.quotaAccess(spare)
+}
+
+func (s *source) Request(req arbiter.Request) bool {
+	queue := s.gaps
+	if req.Check {
+		queue = s.checks
+	}
+	const maxForClients = 4 // They must not delay a decision about a take.
+	if len(queue) == cap(queue) || req.Check && req.Spare && len(queue) >= maxForClients {
+		return false
+	}
+	queue <- req
+	return true
+}
+
+func (s *source) Run(ctx context.Context, to receiver.Answers) {
+	var running sync.WaitGroup
+	for _, socket := range s.sockets {
+		running.Go(func() { s.read(ctx, socket, to) })
+	}
+	if s.link != nil {
+		s.link.load()
+	}
+	if s.cfg.Feed == recovery.Cboe { // Its logins are free, so a wrong password shows before the first gap.
+		_ = s.link.request(ctx, false, nil)
+	}
+	for range workers {
+		running.Go(func() { s.work(ctx, s.gaps, to) })
+	}
+	s.work(ctx, s.checks, to) // A comparison needs its answers in order.
+	s.closeSockets()
+	running.Wait()
+}
+
+func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to receiver.Answers) {
+	for ctx.Err() == nil {
+		select {
+		case req := <-queue:
+			answers, outcome := s.fetch(ctx, req)
+			if len(answers) > 0 {
+				to.Deliver(answers)
+			}
+			to.Finish(req, outcome)
+		case <-ctx.Done():
+		}
+	}
+}
+
+// fetch sends a request once. The outcome is that of the messages that are not in the answers.
+func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answer, gap.Outcome) {
+	e := s.pending.begin(req, s.protocol.framing.Properties().RollsOver) // The answer may overtake the response.
+	outcome, isAccepted := gap.Deferred, false
+	for _, lap := range e.laps {
+		req.Range = lap.wire
+		err := s.send(ctx, req)
+		isAccepted = isAccepted || err == nil
+		outcome = min(outcome, outcomeOf(err))
+	}
+	if isAccepted {
+		s.pending.await(ctx, e, s.protocol.quiet)
+	}
+	s.pending.end(e)
+	if isAccepted && ctx.Err() == nil {
+		s.noteAnswered(e.missing.Count() < e.request.Len())
+	}
+	return e.answers, outcome
+}
+
+func (s *source) send(ctx context.Context, req arbiter.Request) error {
+	if s.trouble.pauses() {
+		return errUnsent
+	}
+	err := s.protocol.request(ctx, s, req)
+	if err != errUnsent {
+		s.requests.Add(1)
+	}
+	if r, ok := errors.AsType[*refusal](err); ok {
+		s.refused.Add(1)
+		s.lastRefusal.Store(r)
+		if r.about == aboutChannel {
+			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and start again", r))
+		}
+	}
+	return err
+}
+
+func outcomeOf(err error) gap.Outcome {
+	r, isRefusal := errors.AsType[*refusal](err)
+	switch {
+	case isRefusal && r.about == aboutRange:
+		return gap.NotYet
+	case isRefusal || err == errUnsent:
+		return gap.Deferred
+	}
+	return gap.Failed
+}
+
+// noteAnswered slows down a source whose answers do not arrive, because that only spends quota.
+func (s *source) noteAnswered(answered bool) {
+	switch {
+	case answered:
+		s.unanswered.Store(0)
+		s.trouble.succeed()
+	case s.unanswered.Add(1) < maxUnanswered:
+	case s.link == nil:
+		s.trouble.fail(errors.New("it does not answer; check its address, and that it serves this session"), freeBackoff)
+	default:
+		s.trouble.fail(errors.New("it accepts requests, but no answer arrives; check answers= and interface="), usualBackoff)
+	}
+}
+
+// read receives the datagrams of a socket until it is closed.
+func (s *source) read(ctx context.Context, socket mcast.Socket, to receiver.Answers) {
+	datagrams, others := make([]mcast.Datagram, readBatch), make([]arbiter.Answer, readBatch)
+	for {
+		n, err := socket.ReadBatch(datagrams)
+		if err != nil {
+			if ctx.Err() == nil {
+				s.trouble.stop(fmt.Errorf("its answers cannot be received; start again: %w", err))
+			}
+			return
+		}
+		count := 0
+		for i := range n {
+			if s.receive(&datagrams[i], &others[count]) {
+				count++
+			}
+		}
+		if count > 0 && s.shared {
+			to.Deliver(others[:count])
+		}
+	}
+}
+
+// receive parses a datagram into p, and passes it to the requests that wait for it.
+// It reports whether p also has other messages.
+func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) {
+	isStranger := s.link == nil && d.Src.Addr() != s.cfg.Addr.Addr()
+	if isStranger || s.protocol.framing.Parse(d.Data, &p.Packet.Packet) != nil {
+		s.malformed.Add(1)
+		return false
+	}
+	isNYSE := s.cfg.Feed == recovery.NYSE
+	if isNYSE && p.Kind == moldcast.Unsequenced {
+		s.noteUnavailable(d.Data)
+	}
+	if p.Kind != moldcast.Data || isNYSE && !p.Resent { // NYSE's group has a reset of its own.
+		return false
+	}
+	p.Sender = d.Src
+	p.Stamp = d.Stamp
+	return !s.pending.collect(p)
+}
+
+// A lesson is a field of the requests that a stored packet has shown.
+type lesson struct {
+	from  arbiter.Sampler
+	value any
+}
+
+// learn reads a field from the recording of req. If that lacks it, the value of an earlier one counts.
+func learn[T any](s *source, req arbiter.Request, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
+	last := cmp.Or(s.learned.Load(), &lesson{})
+	if req.Stored != nil && req.Stored != last.from {
+		if p, err := req.Stored.Sample(); err == nil {
+			value, ok = read(p)
+		}
+	}
+	if ok {
+		s.learned.Store(&lesson{req.Stored, value})
+	} else {
+		value, ok = last.value.(T)
+	}
+	return value, ok
+}
+
+func (s *source) Status() receiver.VenueStatus {
+	st := receiver.VenueStatus{
+		Addr: s.cfg.Addr.String(), State: receiver.VenueOK,
+		Requests: s.requests.Load(), Refused: s.refused.Load(), Malformed: s.malformed.Load(),
+	}
+	if r := s.lastRefusal.Load(); r != nil {
+		st.LastRefusal = r.text
+	}
+	access := gap.Granted
+	final, err := s.trouble.report()
+	if s.link != nil {
+		account := s.link.gate.current()
+		st.Quota = account.Left(now())
+		access = s.link.quotaAccess(false)
+		if linkFinal, linkErr := s.link.trouble.report(); linkErr != nil && !final {
+			final, err = linkFinal, linkErr
+		}
+	}
+	switch {
+	case final:
+		st.State, st.Problem = receiver.VenueRefused, err.Error()
+	case access == gap.Spent:
+		st.State, st.Problem = receiver.VenueSpent, "the login has spent its quota for the day; use another login or another archive"
+	case err != nil:
+		st.State, st.Problem = receiver.VenueFailing, err.Error()
+	case access == gap.Paused:
+		st.State = receiver.VenuePaused
+	}
+	return st
+}

@@ -1,0 +1,151 @@
+// Package venues requests missing messages in the venues' own protocols: Cboe's Gap Request
+// Proxy, NYSE's request server, CME's TCP replay and IEX's gap fill.
+//
+//	source (a channel) ──► link (a login at one address) ──► gate (a login) ──► server
+//	   ▲                                                                          │
+//	   └───────────── groups of answers, or the same socket ◄─────────────────────┘
+//
+// Package gap decides what to request. Nothing here repeats a request. A link waits for each
+// response before it sends the next request, so a wrong setting costs one refusal.
+package venues
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quota"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// DefaultPercent is the part of a venue's limits that is used. A firm may use its login elsewhere, too.
+const DefaultPercent = 80
+
+// Config describes the server of one channel.
+type Config struct {
+	Feed      string
+	Addr      netip.AddrPort
+	Options   recovery.Options
+	Login     recovery.Login
+	Interface string // of the groups; empty lets the system choose
+	Window    uint64 // replaces the venue's window, unless it is 0
+	Percent   int    // of the venue's limits, 1 to 100; default DefaultPercent
+}
+
+// A protocol is what differs between the venues.
+type protocol struct {
+	framing     feed.Framing
+	outstanding int           // requests of one take
+	quiet       time.Duration // An answer is over after this time without a packet.
+	ownLimits   quota.Limits  // if the venue publishes none
+
+	// request sends a request that does not cross a roll-over, and waits for its response.
+	request func(context.Context, *source, arbiter.Request) error
+
+	// logIn begins a connection. It is nil for a protocol on UDP.
+	logIn func(context.Context, *connection) error
+}
+
+func protocolOf(name string) (protocol, bool) {
+	switch name {
+	case recovery.Cboe:
+		return protocol{framing: feed.Cboe{}, outstanding: 8, quiet: time.Second, request: requestCboe, logIn: logInCboe}, true
+	case recovery.NYSE:
+		return protocol{framing: feed.NYSE{}, outstanding: 8, quiet: time.Second, request: requestNYSE, logIn: logInNYSE}, true
+	case recovery.CME:
+		// CME logs each request, and calls this service a last resort.
+		own := quota.Limits{PerSecond: 25, PerDay: 100_000}
+		return protocol{framing: feed.CME{}, outstanding: 1, ownLimits: own, request: requestCME, logIn: logInCME}, true
+	case recovery.IEX:
+		return protocol{framing: feed.IEX{}, outstanding: 8, quiet: 250 * time.Millisecond, request: requestIEX}, true
+	}
+	return protocol{}, false
+}
+
+// Pool holds what the servers of one process share. It belongs to one goroutine.
+type Pool struct {
+	Dir string // has a file with the counts of each login; it is created when a source runs
+
+	// These open the sockets. The defaults are TCP and mcast.Listen.
+	Dial   func(context.Context, netip.AddrPort) (net.Conn, error)
+	Listen func(mcast.ListenConfig) (mcast.Socket, error)
+
+	links []*link
+}
+
+// Server is a receiver.Venue.
+type Server struct {
+	cfg       Config
+	protocol  protocol
+	published recovery.Limits
+	listen    func(mcast.ListenConfig) (mcast.Socket, error)
+	link      *link // nil for a protocol on UDP
+}
+
+// Server checks cfg and returns its server. It opens nothing.
+func (p *Pool) Server(cfg Config) (*Server, error) {
+	protocol, ok := protocolOf(cfg.Feed)
+	if !ok {
+		return nil, fmt.Errorf("moldtape cannot send the requests of %s", cfg.Feed)
+	}
+	if err := cfg.Options.Check(cfg.Feed, recovery.Client); err != nil {
+		return nil, err
+	}
+	p.ensureDefaults()
+	s := &Server{cfg: cfg, protocol: protocol, listen: p.Listen}
+	s.published, _ = recovery.Published(cfg.Feed)
+	if protocol.logIn == nil {
+		return s, nil
+	}
+	s.link = p.linkOf(s)
+	if s.link.login != cfg.Login || s.link.gate.account.Limits != s.limits() {
+		return nil, fmt.Errorf("%v: this login is also named with another password or quota=; use the same everywhere", cfg.Addr)
+	}
+	return s, nil
+}
+
+func (p *Pool) ensureDefaults() {
+	if p.Dial == nil {
+		p.Dial = func(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr.String())
+		}
+	}
+	if p.Listen == nil {
+		p.Listen = func(c mcast.ListenConfig) (mcast.Socket, error) { return mcast.Listen(c) }
+	}
+}
+
+// linkOf finds or adds the link of a server. The links of one login share its gate.
+func (p *Pool) linkOf(s *Server) *link {
+	// NYSE's source ID works like a password, so the name of the file does not show it.
+	sum := sha256.Sum256([]byte(s.cfg.Login.SubID + ":" + s.cfg.Login.User))
+	g := &gate{path: filepath.Join(p.Dir, fmt.Sprintf("%s-%x", s.cfg.Feed, sum[:8])), account: quota.Account{Limits: s.limits()}}
+	for _, l := range p.links {
+		if l.gate.path != g.path {
+			continue
+		}
+		if l.addr == s.cfg.Addr {
+			return l
+		}
+		g = l.gate
+	}
+	l := &link{addr: s.cfg.Addr, login: s.cfg.Login, gate: g, dial: p.Dial, logIn: s.protocol.logIn, turn: make(chan struct{}, 1)}
+	p.links = append(p.links, l)
+	return l
+}
+
+func (s *Server) limits() quota.Limits {
+	published := quota.Limits{
+		PerSecond: s.published.PerSecond, PerMinute: s.published.PerMinute, PerDay: s.published.PerDay,
+		Logins: s.published.LoginsPerDay, Rejects: s.published.RejectsPerDay,
+	}
+	return cmp.Or(published, s.protocol.ownLimits).Share(cmp.Or(s.cfg.Percent, DefaultPercent))
+}
