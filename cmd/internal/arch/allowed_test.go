@@ -26,6 +26,7 @@ var allowed = map[string][]string{
 	"moldcast/quorum":                {"moldcast"},
 	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
 	"moldcast/receiver/receivertest": {"moldcast", "moldcast/receiver", "moldcast/soup"},
+	"moldcast/recovery":              {"moldcast"},
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
 
@@ -104,6 +105,7 @@ var pure = []string{
 	"moldcast/impair",
 	"moldcast/linestats",
 	"moldcast/quorum",
+	"moldcast/recovery",
 	"moldcast/soup",
 	"replay/pace",
 	"store/block",

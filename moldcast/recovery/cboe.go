@@ -1,0 +1,173 @@
+package recovery
+
+// Cboe's Gap Request Proxy. See: Cboe US Equities/Options Multicast Depth of Book
+// 2.41.66. A frame has the header of feed.Cboe, with unit and sequence 0.
+
+const (
+	cboeHeader = 8
+
+	cboeLogin, cboeLoginResponse, cboeGapRequest, cboeGapResponse = 1, 2, 3, 4
+)
+
+// cboeSizes has the least size of each type of message. Messages may grow.
+var cboeSizes = map[byte]int{cboeLogin: 22, cboeLoginResponse: 3, cboeGapRequest: 9, cboeGapResponse: 10}
+
+// CboeLoginStatus answers a login.
+type CboeLoginStatus byte
+
+// The values of CboeLoginStatus.
+const (
+	CboeLoggedIn      CboeLoginStatus = 'A'
+	CboeNotAuthorized CboeLoginStatus = 'N'
+	CboeSessionInUse  CboeLoginStatus = 'B'
+	CboeNoSession     CboeLoginStatus = 'S'
+)
+
+func (s CboeLoginStatus) String() string {
+	return statusText(s, map[CboeLoginStatus]string{
+		CboeLoggedIn:      "accepted",
+		CboeNotAuthorized: "the user or the password is wrong",
+		CboeSessionInUse:  "the session is in use",
+		CboeNoSession:     "the session sub ID is unknown",
+	})
+}
+
+// CboeStatus answers a request. Every value but CboeAccepted refuses it.
+type CboeStatus byte
+
+// The values of CboeStatus.
+const (
+	CboeAccepted    CboeStatus = 'A'
+	CboeOutOfRange  CboeStatus = 'O'
+	CboeTooMany     CboeStatus = 'C'
+	CboeSecondQuota CboeStatus = 'S'
+	CboeMinuteQuota CboeStatus = 'M'
+	CboeDayQuota    CboeStatus = 'D'
+	CboeNoUnit      CboeStatus = 'I'
+	CboeUnitDown    CboeStatus = 'U'
+)
+
+func (s CboeStatus) String() string {
+	return statusText(s, map[CboeStatus]string{
+		CboeAccepted:    "accepted",
+		CboeOutOfRange:  "the range is too new or too old",
+		CboeTooMany:     "the range is too long",
+		CboeSecondQuota: "the quota of this second is spent",
+		CboeMinuteQuota: "the quota of this minute is spent",
+		CboeDayQuota:    "the quota of this day is spent",
+		CboeNoUnit:      "the unit is unknown",
+		CboeUnitDown:    "the unit is down",
+	})
+}
+
+type (
+	// CboeHeartbeat is a frame without messages. Its unit is 0 on TCP.
+	CboeHeartbeat struct{ Unit uint8 }
+
+	// CboeLogin is the first message of a client.
+	CboeLogin struct{ Login Login }
+
+	// CboeLoginResponse answers a CboeLogin.
+	CboeLoginResponse struct{ Status CboeLoginStatus }
+
+	// CboeRequest requests messages. The range may cross the roll-over.
+	CboeRequest struct {
+		Unit  uint8
+		First uint32
+		Count uint16
+	}
+
+	// CboeResponse answers a CboeRequest.
+	CboeResponse struct {
+		Request CboeRequest
+		Status  CboeStatus
+	}
+)
+
+// SplitCboe cuts the stream of either direction into frames.
+func SplitCboe(data []byte, atEOF bool) (int, []byte, error) {
+	return splitSized(data, cboeHeader, atEOF)
+}
+
+// ParseCboe returns the messages of a frame. It skips those of an unknown type.
+func ParseCboe(b []byte) ([]Message, error) {
+	if len(b) < cboeHeader || int(le.Uint16(b)) != len(b) {
+		return nil, malformed("the size in the header is not that of the frame")
+	}
+	var messages []Message
+	count, rest := b[2], b[cboeHeader:]
+	if count == 0 {
+		messages = append(messages, CboeHeartbeat{Unit: b[3]})
+	}
+	for range count {
+		if len(rest) < 2 || int(rest[0]) > len(rest) || int(rest[0]) < max(2, cboeSizes[rest[1]]) {
+			return nil, malformed("a message has a wrong length")
+		}
+		if m := parseCboeMessage(rest); m != nil {
+			messages = append(messages, m)
+		}
+		rest = rest[rest[0]:]
+	}
+	if unpadded(rest) != "" {
+		return nil, malformed("%d bytes follow the last message", len(rest))
+	}
+	return messages, nil
+}
+
+func parseCboeMessage(m []byte) Message {
+	switch m[1] {
+	case cboeLogin:
+		return CboeLogin{Login{SubID: unpadded(m[2:6]), User: unpadded(m[6:10]), Password: unpadded(m[12:22])}}
+	case cboeLoginResponse:
+		return CboeLoginResponse{CboeLoginStatus(m[2])}
+	case cboeGapRequest:
+		return parseCboeRange(m)
+	case cboeGapResponse:
+		return CboeResponse{parseCboeRange(m), CboeStatus(m[9])}
+	}
+	return nil
+}
+
+func parseCboeRange(m []byte) CboeRequest {
+	return CboeRequest{Unit: m[2], First: le.Uint32(m[3:]), Count: le.Uint16(m[7:])}
+}
+
+// beginCboe appends the headers of a frame and of its only message.
+func beginCboe(dst []byte, kind byte) []byte {
+	dst = le.AppendUint16(dst, uint16(cboeHeader+cboeSizes[kind]))
+	return append(dst, 1, 0, 0, 0, 0, 0, byte(cboeSizes[kind]), kind)
+}
+
+// Append implements Message.
+func (m CboeHeartbeat) Append(dst []byte) []byte {
+	return append(dst, cboeHeader, 0, 0, m.Unit, 0, 0, 0, 0)
+}
+
+// Append implements Message.
+func (m CboeLogin) Append(dst []byte) []byte {
+	dst = beginCboe(dst, cboeLogin)
+	dst = appendText(dst, m.Login.SubID, 4, ' ')
+	dst = appendText(dst, m.Login.User, 4, ' ')
+	dst = append(dst, "  "...)
+	return appendText(dst, m.Login.Password, 10, ' ')
+}
+
+// Append implements Message.
+func (m CboeLoginResponse) Append(dst []byte) []byte {
+	return append(beginCboe(dst, cboeLoginResponse), byte(m.Status))
+}
+
+// Append implements Message.
+func (m CboeRequest) Append(dst []byte) []byte { return m.appendRange(beginCboe(dst, cboeGapRequest)) }
+
+func (m CboeRequest) appendRange(dst []byte) []byte {
+	dst = append(dst, m.Unit)
+	dst = le.AppendUint32(dst, m.First)
+	return le.AppendUint16(dst, m.Count)
+}
+
+// Append implements Message.
+func (m CboeResponse) Append(dst []byte) []byte {
+	dst = m.Request.appendRange(beginCboe(dst, cboeGapResponse))
+	return append(dst, byte(m.Status))
+}

@@ -1,0 +1,203 @@
+package recovery
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// CME's TCP replay. See: CME Client Systems Wiki, "MDP 3.0 - TCP Recovery". A client
+// writes FIX text. A server writes packets of feed.CME, each after its length as a u16.
+
+const (
+	cmeHeader, cmeMessageHeader = 12, 10
+	cmeReasonSize               = 180
+	cmeHeartbeatSeconds         = 30
+	maxFIX                      = 1024 // bytes of a client's message
+)
+
+// CMESchema selects the templates of a server's Logon and Logout.
+type CMESchema string
+
+// The values of CMESchema. The empty one means CMERecovery.
+const (
+	CMERecovery CMESchema = "recovery" // futures and options since November 2024
+	CMECore     CMESchema = "core"
+)
+
+type cmeTemplates struct{ schema, version, logon, logout uint16 }
+
+func (s CMESchema) templates() cmeTemplates {
+	if s == CMECore {
+		return cmeTemplates{schema: 1, version: 9, logon: 15, logout: 16}
+	}
+	return cmeTemplates{schema: 9, logon: 408, logout: 409}
+}
+
+// CMEKind is the type of a message.
+type CMEKind int
+
+// The values of CMEKind.
+const (
+	CMEOther   CMEKind = iota // of the connection, and safe to ignore
+	CMELogon                  // either direction
+	CMELogout                 // either direction
+	CMERequest                // from a client
+	CMEData                   // from a server: a packet of the feed
+)
+
+// CMEClientMessage is what a client sends.
+type CMEClientMessage struct {
+	Kind  CMEKind
+	Login Login // of a Logon
+
+	// A request is for the packets First to Last, both included.
+	Channel     uint32
+	ID          string
+	First, Last uint32
+}
+
+// SplitCMEClient cuts a client's stream after each checksum. Some clients send no length.
+func SplitCMEClient(data []byte, atEOF bool) (int, []byte, error) {
+	if len(data) > 0 && (data[0] < '1' || data[0] > '9') {
+		return 0, nil, malformed("a FIX message does not begin with a tag")
+	}
+	head := data[:min(len(data), maxFIX)]
+	_, checksum, _ := bytes.Cut(head, []byte("\x0110="))
+	if _, rest, complete := bytes.Cut(checksum, []byte{1}); complete {
+		return frame(data, len(head)-len(rest), atEOF)
+	}
+	if len(head) == maxFIX {
+		return 0, nil, malformed("a FIX message has no checksum within %d bytes", maxFIX)
+	}
+	return frame(data, len(data)+1, atEOF)
+}
+
+// ParseCMEClient reads a frame of SplitCMEClient. It checks neither length nor
+// checksum: TCP protects the bytes, and clients differ in what they count.
+func ParseCMEClient(b []byte) (CMEClientMessage, error) {
+	fields := map[string]string{}
+	for field := range bytes.SplitSeq(bytes.TrimSuffix(b, []byte{1}), []byte{1}) {
+		tag, value, ok := bytes.Cut(field, []byte("="))
+		if !ok {
+			return CMEClientMessage{}, malformed("a FIX field has no tag")
+		}
+		fields[string(tag)] = unpadded(value)
+	}
+	switch fields["35"] {
+	case "":
+		return CMEClientMessage{}, malformed("a FIX message has no type")
+	case "A":
+		return CMEClientMessage{Kind: CMELogon, Login: Login{User: fields["553"], Password: fields["554"]}}, nil
+	case "5":
+		return CMEClientMessage{Kind: CMELogout}, nil
+	case "V":
+		return parseCMERequest(fields)
+	}
+	return CMEClientMessage{}, nil
+}
+
+func parseCMERequest(fields map[string]string) (CMEClientMessage, error) {
+	var numbers []uint32
+	for _, tag := range []string{"1180", "1182", "1183"} {
+		n, err := strconv.ParseUint(fields[tag], 10, 32)
+		if err != nil {
+			return CMEClientMessage{}, malformed("the tag %s of a request is not a 32-bit number", tag)
+		}
+		numbers = append(numbers, uint32(n))
+	}
+	return CMEClientMessage{Kind: CMERequest, ID: fields["262"], Channel: numbers[0], First: numbers[1], Last: numbers[2]}, nil
+}
+
+// Append appends the FIX text. CMEOther becomes a heartbeat.
+func (m CMEClientMessage) Append(dst []byte) []byte {
+	body := "35=0\x01"
+	switch m.Kind {
+	case CMELogon:
+		body = fmt.Sprintf("35=A\x01553=%s\x01554=%s\x01", m.Login.User, m.Login.Password)
+	case CMERequest:
+		body = fmt.Sprintf("35=V\x011180=%d\x01262=%s\x011182=%d\x011183=%d\x01", m.Channel, m.ID, m.First, m.Last)
+	case CMELogout:
+		body = "35=5\x01"
+	}
+	text := fmt.Appendf(nil, "9=%d\x01%s", len(body), body)
+	var sum byte
+	for _, c := range text {
+		sum += c
+	}
+	return fmt.Appendf(dst, "%s10=%03d\x01", text, sum)
+}
+
+// CMEServerMessage is what a server sends.
+type CMEServerMessage struct {
+	Kind   CMEKind
+	Packet []byte // of CMEData and CMEOther; it points into the frame
+
+	Seq    uint32
+	Sent   moldcast.Stamp
+	Schema CMESchema // of a Logon or Logout
+	Reason string    // of a Logout
+}
+
+// SplitCMEServer cuts a server's stream into frames.
+func SplitCMEServer(data []byte, atEOF bool) (int, []byte, error) {
+	if len(data) < 2 {
+		return frame(data, 2, atEOF)
+	}
+	return frame(data, 2+int(le.Uint16(data)), atEOF)
+}
+
+// ParseCMEServer reads a frame of SplitCMEServer, in either schema. A heartbeat of
+// the core schema is CMEData, because the feed has numbered heartbeats.
+func ParseCMEServer(b []byte) (CMEServerMessage, error) {
+	if len(b) < 2+cmeHeader+cmeMessageHeader || int(le.Uint16(b)) != len(b)-2 {
+		return CMEServerMessage{}, malformed("a frame of %d bytes holds no packet", len(b))
+	}
+	packet := b[2:]
+	message := packet[cmeHeader:]
+	template, schema, body := le.Uint16(message[4:]), le.Uint16(message[6:]), message[cmeMessageHeader:]
+	m := CMEServerMessage{Seq: le.Uint32(packet), Sent: moldcast.Stamp(le.Uint64(packet[4:]))}
+	for _, s := range []CMESchema{CMERecovery, CMECore} {
+		switch template {
+		case s.templates().logon:
+			m.Kind = CMELogon
+			m.Schema = s
+			return m, nil
+		case s.templates().logout:
+			m.Kind = CMELogout
+			m.Schema = s
+			m.Reason = unpadded(body[:min(len(body), cmeReasonSize)])
+			return m, nil
+		}
+	}
+	m.Packet = packet
+	if schema != CMERecovery.templates().schema {
+		m.Kind = CMEData
+	}
+	return m, nil
+}
+
+// Append appends the frame.
+func (m CMEServerMessage) Append(dst []byte) []byte {
+	packet := m.Packet
+	switch m.Kind {
+	case CMELogon:
+		packet = m.packetOf(m.Schema.templates().logon, []byte{cmeHeartbeatSeconds})
+	case CMELogout:
+		packet = m.packetOf(m.Schema.templates().logout, appendText(nil, m.Reason, cmeReasonSize, 0))
+	}
+	return append(le.AppendUint16(dst, uint16(len(packet))), packet...)
+}
+
+func (m CMEServerMessage) packetOf(template uint16, body []byte) []byte {
+	b := le.AppendUint32(nil, m.Seq)
+	b = le.AppendUint64(b, uint64(m.Sent))
+	b = le.AppendUint16(b, uint16(cmeMessageHeader+len(body)))
+	b = le.AppendUint16(b, uint16(len(body)))
+	b = le.AppendUint16(b, template)
+	b = le.AppendUint16(b, m.Schema.templates().schema)
+	b = le.AppendUint16(b, m.Schema.templates().version)
+	return append(b, body...)
+}

@@ -1,0 +1,62 @@
+package recovery
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Login identifies a client. It is printed and logged without its password.
+type Login struct {
+	SubID    string // only at Cboe
+	User     string // at NYSE the source ID
+	Password string // not at NYSE
+}
+
+func (l Login) String() string {
+	if l.SubID == "" {
+		return l.User
+	}
+	return l.SubID + ":" + l.User
+}
+
+// GoString hides the password from %#v.
+func (l Login) GoString() string { return l.String() }
+
+// MarshalText hides the password from JSON and from logs.
+func (l Login) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
+
+// ParseLogin reads one line of a login file. Its errors quote no part of the line.
+func ParseLogin(feed, line string) (Login, error) {
+	var l Login
+	var form string
+	var valid bool
+	line = strings.TrimSpace(line)
+	switch feed {
+	case Cboe:
+		form = "SUBID:USER:PASSWORD, of at most 4, 4 and 10"
+		if parts := strings.SplitN(line, ":", 3); len(parts) == 3 {
+			l = Login{SubID: parts[0], User: parts[1], Password: parts[2]}
+		}
+		valid = fits(l.SubID, 4) && fits(l.User, 4) && (l.Password == "" || fits(l.Password, 10))
+	case NYSE:
+		form = "SOURCEID, of at most 10"
+		l.User = line
+		valid = fits(line, nyseIDSize) && !strings.Contains(line, ":")
+	case CME:
+		form = "USER:PASSWORD, each of at most 100"
+		l.User, l.Password, _ = strings.Cut(line, ":")
+		valid = fits(l.User, 100) && fits(l.Password, 100)
+	default:
+		return Login{}, fmt.Errorf("the feed %s has no login", feed)
+	}
+	if !valid {
+		return Login{}, fmt.Errorf("a login of %s is one line: want %s printable characters", feed, form)
+	}
+	return l, nil
+}
+
+// fits reports whether a field of a width carries the text unchanged.
+func fits(text string, width int) bool {
+	unprintable := strings.ContainsFunc(text, func(c rune) bool { return c < ' ' || c > '~' })
+	return text != "" && len(text) <= width && !unprintable && text == strings.TrimSpace(text)
+}

@@ -1,0 +1,231 @@
+package recovery
+
+import (
+	"bytes"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// NYSE's request server. See: Pillar Equities Common Client Specification 2.4p,
+// sections 5.1 and 7. A frame has the header of feed.NYSE.
+
+// The delivery flags of an answer on a retransmission group.
+const (
+	NYSEFlagResent      = 13 // the only packet
+	NYSEFlagResentPart  = 15 // one of several
+	NYSEFlagUnavailable = 21
+)
+
+// NYSEMaxPacket is the size of the longest packet of an answer.
+const NYSEMaxPacket = 1400
+
+const (
+	nyseHeader, nyseMessageHeader, nyseIDSize = 16, 4, 10
+	nyseFlagHeartbeat, nyseFlagOriginal       = 1, 11
+
+	nyseReset, nyseRequest, nyseResponse, nyseHeartbeatResponse, nyseUnavailable = 1, 10, 11, 12, 31
+)
+
+var nyseSizes = map[uint16]int{nyseReset: 14, nyseRequest: 24, nyseResponse: 29, nyseHeartbeatResponse: 14, nyseUnavailable: 14}
+
+// NYSEStatus answers a request. Every value but NYSEAccepted refuses it.
+type NYSEStatus byte
+
+// The values of NYSEStatus.
+const (
+	NYSEAccepted     NYSEStatus = '0'
+	NYSENoSourceID   NYSEStatus = '1'
+	NYSEBadRange     NYSEStatus = '2'
+	NYSETooMany      NYSEStatus = '3'
+	NYSEDayQuota     NYSEStatus = '4'
+	NYSERefreshQuota NYSEStatus = '5'
+	NYSETooOld       NYSEStatus = '6'
+	NYSENoChannel    NYSEStatus = '7'
+	NYSENoProduct    NYSEStatus = '8'
+	NYSEBadMessage   NYSEStatus = '9'
+)
+
+func (s NYSEStatus) String() string {
+	return statusText(s, map[NYSEStatus]string{
+		NYSEAccepted:     "accepted",
+		NYSENoSourceID:   "the source ID is unknown",
+		NYSEBadRange:     "the range is invalid",
+		NYSETooMany:      "the range is too long",
+		NYSEDayQuota:     "the quota of this day is spent",
+		NYSERefreshQuota: "the quota of refreshes is spent",
+		NYSETooOld:       "the range is too old",
+		NYSENoChannel:    "the channel is unknown",
+		NYSENoProduct:    "the product is unknown",
+		NYSEBadMessage:   "the type or the size of the message is wrong",
+	})
+}
+
+type (
+	// NYSEHeader has the fields of a frame's header that its sender chooses.
+	NYSEHeader struct {
+		Seq  uint32
+		Sent moldcast.Stamp
+	}
+
+	// NYSEChannel names a sequence of messages.
+	NYSEChannel struct{ Product, Channel uint8 }
+
+	// NYSEHeartbeat is a frame without messages. On TCP, the client must respond.
+	NYSEHeartbeat struct{ Header NYSEHeader }
+
+	// NYSEHeartbeatResponse answers a NYSEHeartbeat.
+	NYSEHeartbeatResponse struct {
+		Header   NYSEHeader
+		SourceID string
+	}
+
+	// NYSERequest requests the messages First to Last, both included. If other bytes
+	// follow a zero byte, SourceID keeps them all. NYSE refuses such an ID.
+	NYSERequest struct {
+		Header      NYSEHeader
+		First, Last uint32
+		SourceID    string
+		Channel     NYSEChannel
+	}
+
+	// NYSEResponse repeats a request, except for its send time.
+	NYSEResponse struct {
+		Header  NYSEHeader
+		Request NYSERequest
+		Status  NYSEStatus
+	}
+
+	// NYSEUnavailable says on the retransmission group that a range will not be resent.
+	NYSEUnavailable struct {
+		Sent        moldcast.Stamp
+		First, Last uint32
+		Channel     NYSEChannel
+	}
+
+	// NYSEOther is a message of another type or of a wrong size. Bytes points into the frame.
+	NYSEOther struct {
+		Header NYSEHeader
+		Bytes  []byte
+	}
+)
+
+// NYSEChannelOf returns the channel that a Sequence Number Reset names. It returns
+// false for every other message of the feed.
+func NYSEChannelOf(message []byte) (NYSEChannel, bool) {
+	if len(message) < nyseSizes[nyseReset] || le.Uint16(message[2:]) != nyseReset {
+		return NYSEChannel{}, false
+	}
+	return NYSEChannel{message[12], message[13]}, true
+}
+
+// SplitNYSE cuts the stream of either direction into frames.
+func SplitNYSE(data []byte, atEOF bool) (int, []byte, error) {
+	return splitSized(data, nyseHeader, atEOF)
+}
+
+// ParseNYSE returns the messages of a frame or a datagram. It ignores the flag and
+// the count, because some clients send a message with those of a heartbeat.
+func ParseNYSE(b []byte) ([]Message, error) {
+	if len(b) < nyseHeader || int(le.Uint16(b)) != len(b) {
+		return nil, malformed("the size in the header is not that of the frame")
+	}
+	seconds, nanos := le.Uint32(b[8:]), le.Uint32(b[12:])
+	header := NYSEHeader{Seq: le.Uint32(b[4:]), Sent: moldcast.Stamp(seconds)*1e9 + moldcast.Stamp(nanos%1e9)}
+	if len(b) == nyseHeader {
+		return []Message{NYSEHeartbeat{header}}, nil
+	}
+	var messages []Message
+	for rest := b[nyseHeader:]; len(rest) > 0; {
+		size, message, err := splitSized(rest, nyseMessageHeader, true)
+		if err != nil {
+			return nil, malformed("a message has a wrong length")
+		}
+		messages = append(messages, parseNYSEMessage(header, message))
+		rest = rest[size:]
+	}
+	return messages, nil
+}
+
+func parseNYSEMessage(h NYSEHeader, m []byte) Message {
+	switch kind := le.Uint16(m[2:]); {
+	case len(m) < nyseSizes[kind]:
+	case kind == nyseRequest && len(m) == nyseSizes[kind]:
+		return parseNYSERange(h, m[4:])
+	case kind == nyseResponse:
+		return NYSEResponse{h, parseNYSERange(NYSEHeader{Seq: le.Uint32(m[4:])}, m[8:]), NYSEStatus(m[28])}
+	case kind == nyseHeartbeatResponse:
+		return NYSEHeartbeatResponse{h, parseSourceID(m[4:])}
+	case kind == nyseUnavailable:
+		return NYSEUnavailable{h.Sent, le.Uint32(m[4:]), le.Uint32(m[8:]), NYSEChannel{m[12], m[13]}}
+	}
+	return NYSEOther{h, m}
+}
+
+func parseNYSERange(h NYSEHeader, b []byte) NYSERequest {
+	return NYSERequest{h, le.Uint32(b), le.Uint32(b[4:]), parseSourceID(b[8:]), NYSEChannel{b[18], b[19]}}
+}
+
+func parseSourceID(b []byte) string {
+	id := bytes.TrimRight(b[:nyseIDSize], "\x00")
+	if bytes.IndexByte(id, 0) >= 0 {
+		return string(id)
+	}
+	return unpadded(id)
+}
+
+// append appends the header of a frame with one message of a size, or with none.
+func (h NYSEHeader) append(dst []byte, flag byte, size int) []byte {
+	dst = le.AppendUint16(dst, uint16(nyseHeader+size))
+	dst = append(dst, flag, byte(min(size, 1)))
+	dst = le.AppendUint32(dst, h.Seq)
+	dst = le.AppendUint32(dst, uint32(h.Sent/1e9))
+	return le.AppendUint32(dst, uint32(h.Sent%1e9))
+}
+
+// begin appends the headers of a frame and of its only message.
+func (h NYSEHeader) begin(dst []byte, flag byte, kind uint16) []byte {
+	dst = h.append(dst, flag, nyseSizes[kind])
+	dst = le.AppendUint16(dst, uint16(nyseSizes[kind]))
+	return le.AppendUint16(dst, kind)
+}
+
+// Append implements Message.
+func (m NYSEHeartbeat) Append(dst []byte) []byte { return m.Header.append(dst, nyseFlagHeartbeat, 0) }
+
+// Append implements Message.
+func (m NYSEHeartbeatResponse) Append(dst []byte) []byte {
+	dst = m.Header.begin(dst, nyseFlagOriginal, nyseHeartbeatResponse)
+	return appendText(dst, m.SourceID, nyseIDSize, 0)
+}
+
+// Append implements Message.
+func (m NYSERequest) Append(dst []byte) []byte {
+	return m.appendRange(m.Header.begin(dst, nyseFlagOriginal, nyseRequest))
+}
+
+func (m NYSERequest) appendRange(dst []byte) []byte {
+	dst = le.AppendUint32(dst, m.First)
+	dst = le.AppendUint32(dst, m.Last)
+	dst = appendText(dst, m.SourceID, nyseIDSize, 0)
+	return append(dst, m.Channel.Product, m.Channel.Channel)
+}
+
+// Append implements Message.
+func (m NYSEResponse) Append(dst []byte) []byte {
+	dst = m.Header.begin(dst, nyseFlagOriginal, nyseResponse)
+	dst = le.AppendUint32(dst, m.Request.Header.Seq)
+	return append(m.Request.appendRange(dst), byte(m.Status))
+}
+
+// Append implements Message.
+func (m NYSEUnavailable) Append(dst []byte) []byte {
+	dst = NYSEHeader{m.First, m.Sent}.begin(dst, NYSEFlagUnavailable, nyseUnavailable)
+	dst = le.AppendUint32(dst, m.First)
+	dst = le.AppendUint32(dst, m.Last)
+	return append(dst, m.Channel.Product, m.Channel.Channel)
+}
+
+// Append implements Message.
+func (m NYSEOther) Append(dst []byte) []byte {
+	return append(m.Header.append(dst, nyseFlagOriginal, len(m.Bytes)), m.Bytes...)
+}

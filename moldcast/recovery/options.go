@@ -1,0 +1,185 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Options are what follows HOST:PORT in the address of a venue's service.
+type Options struct {
+	Answers          []AnswerGroup
+	LoginFile        string
+	Product, Channel *uint32 // nil if not set
+	Schema           CMESchema
+}
+
+// AnswerGroup is a multicast group that carries resent packets.
+type AnswerGroup struct {
+	Unit uint8 // 0 is every unit
+	Addr netip.AddrPort
+}
+
+func (g AnswerGroup) String() string {
+	if g.Unit == 0 {
+		return g.Addr.String()
+	}
+	return fmt.Sprintf("%d@%v", g.Unit, g.Addr)
+}
+
+// ParseOptions reads options that are separated by commas. A comma may come first.
+func ParseOptions(text string) (Options, error) {
+	var o Options
+	if text == "" {
+		return o, nil
+	}
+	for option := range strings.SplitSeq(strings.TrimPrefix(text, ","), ",") {
+		key, value, _ := strings.Cut(option, "=")
+		if err := o.set(key, value); err != nil {
+			return Options{}, fmt.Errorf("option %q: %w", key, err)
+		}
+	}
+	return o, nil
+}
+
+func (o *Options) set(key, value string) (err error) {
+	if key != "answers" && o.has(key) {
+		return errors.New("want it only once")
+	}
+	switch key {
+	case "answers":
+		return o.addGroup(value)
+	case "login":
+		o.LoginFile = value
+		if value == "" {
+			return errors.New("want the name of a file")
+		}
+	case "product":
+		o.Product, err = parseNumber(value, math.MaxUint8)
+	case "channel":
+		o.Channel, err = parseNumber(value, math.MaxUint32)
+	case "schema":
+		o.Schema = CMESchema(value)
+		if o.Schema != CMERecovery && o.Schema != CMECore {
+			return errors.New("want recovery or core")
+		}
+	default:
+		return errors.New("want answers=G:P, login=FILE, product=N, channel=N or schema=NAME")
+	}
+	return err
+}
+
+func parseNumber(text string, highest uint64) (*uint32, error) {
+	n, err := strconv.ParseUint(text, 10, 32)
+	if err != nil || n > highest {
+		return nil, fmt.Errorf("want a number from 0 to %d", highest)
+	}
+	return new(uint32(n)), nil
+}
+
+func (o *Options) addGroup(text string) error {
+	var g AnswerGroup
+	if digits, rest, hasUnit := strings.Cut(text, "@"); hasUnit {
+		unit, err := strconv.ParseUint(digits, 10, 8)
+		if err != nil || unit == 0 {
+			return errors.New("want a unit from 1 to 255 before the @")
+		}
+		g.Unit = uint8(unit)
+		text = rest
+	}
+	g.Addr, _ = netip.ParseAddrPort(text)
+	switch {
+	case !g.Addr.Addr().Is4() || !g.Addr.Addr().IsMulticast() || g.Addr.Port() == 0:
+		return errors.New("want an IPv4 multicast group and port, such as 239.255.0.9:26409")
+	case slices.Contains(o.Answers, g):
+		return fmt.Errorf("want %v only once", g)
+	}
+	o.Answers = append(o.Answers, g)
+	return nil
+}
+
+// String returns each option after a comma, so that the text can follow HOST:PORT.
+func (o Options) String() string {
+	var b strings.Builder
+	for _, g := range o.Answers {
+		fmt.Fprintf(&b, ",answers=%v", g)
+	}
+	if o.LoginFile != "" {
+		fmt.Fprintf(&b, ",login=%s", o.LoginFile)
+	}
+	if o.Product != nil {
+		fmt.Fprintf(&b, ",product=%d", *o.Product)
+	}
+	if o.Channel != nil {
+		fmt.Fprintf(&b, ",channel=%d", *o.Channel)
+	}
+	if o.Schema != "" {
+		fmt.Fprintf(&b, ",schema=%s", o.Schema)
+	}
+	return b.String()
+}
+
+func (o Options) has(key string) bool { return strings.Contains(o.String(), ","+key+"=") }
+
+// NYSEChannel returns the product and the channel, if both are set.
+func (o Options) NYSEChannel() (NYSEChannel, bool) {
+	if o.Product == nil || o.Channel == nil {
+		return NYSEChannel{}, false
+	}
+	return NYSEChannel{uint8(*o.Product), uint8(*o.Channel)}, true
+}
+
+// Role is a side of a protocol.
+type Role string
+
+// The values of Role.
+const (
+	Client Role = "client"
+	Server Role = "server"
+)
+
+const required, optional = true, false
+
+// applicable has the options of each feed and role.
+var applicable = map[string]map[Role]map[string]bool{
+	Cboe: {
+		Client: {"answers": required, "login": required},
+		Server: {"answers": required, "login": optional},
+	},
+	NYSE: {
+		Client: {"answers": required, "login": required, "product": optional, "channel": optional},
+		Server: {"answers": required, "login": optional, "product": optional, "channel": optional},
+	},
+	CME: {
+		Client: {"login": required, "channel": required},
+		Server: {"login": optional, "channel": optional, "schema": optional},
+	},
+}
+
+// Check reports an option that is missing or does not apply. A feed whose protocol
+// is not in this package takes no options.
+func (o Options) Check(feed string, role Role) error {
+	for _, form := range []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"} {
+		key, _, _ := strings.Cut(form, "=")
+		switch needed, applies := applicable[feed][role][key]; {
+		case o.has(key) && !applies:
+			return fmt.Errorf("the option %s= does not apply to a %s of %s: remove it", key, role, feed)
+		case needed && !o.has(key):
+			return fmt.Errorf("a %s of %s needs an option: add ,%s to the address", role, feed, form)
+		}
+	}
+	hasUnit := slices.ContainsFunc(o.Answers, func(g AnswerGroup) bool { return g.Unit != 0 })
+	switch {
+	case hasUnit && (feed != Cboe || role != Server):
+		return fmt.Errorf("only a server of %s takes answers=UNIT@G:P: remove the unit", Cboe)
+	case feed == NYSE && o.has("product") != o.has("channel"):
+		return errors.New("product= and channel= belong together: set both, or neither to use those of the feed's reset")
+	case feed == NYSE && o.has("channel") && *o.Channel > math.MaxUint8:
+		return fmt.Errorf("channel=%d: want a number from 0 to 255 for %s", *o.Channel, NYSE)
+	}
+	return nil
+}
