@@ -28,6 +28,7 @@ var allowed = map[string][]string{
 	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/quota", "moldcast/soup"},
 	"moldcast/receiver/venues":       {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/quota", "moldcast/receiver", "moldcast/recovery"},
 	"moldcast/receiver/receivertest": {"moldcast", "moldcast/receiver", "moldcast/soup"},
+	"moldcast/recovery":              {"moldcast"},
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
 
@@ -107,6 +108,7 @@ var pure = []string{
 	"moldcast/linestats",
 	"moldcast/quorum",
 	"moldcast/quota",
+	"moldcast/recovery",
 	"moldcast/soup",
 	"replay/pace",
 	"store/block",
