@@ -78,7 +78,8 @@ func (CTA) Parse(b []byte, p *Packet) error {
 		control = last[3]
 	}
 	p.First = moldcast.Seq(be.Uint32(b[5:]))
-	p.Reset = b[4] == 'O' && (control == 'L' || control == 'A')
+	p.Resent = b[4] == 'V'
+	p.Reset = !p.Resent && (control == 'L' || control == 'A')
 	p.Last, p.Repeatable = control == 'Z', control == 'Z'
 	switch {
 	case control == 'T', p.Reset && p.First == 0:

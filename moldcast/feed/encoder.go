@@ -11,7 +11,8 @@ const repairedSize = 1472
 //
 // A whole packet gives the datagram that the venue sent. Messages that were repaired
 // without their header get the time of their piece, and the other fields of the
-// previous packet.
+// previous packet. A resent packet gets the flag of an original one, because a handler
+// would ignore it on a line. It keeps its send time.
 type Encoder struct {
 	framing  Framing
 	maxCount int
@@ -33,8 +34,11 @@ func NewEncoder(f moldcast.Feed, session moldcast.Session) (*Encoder, error) {
 }
 
 // Fit returns how many leading messages of p make one datagram. That is at least
-// one. It is all of them if p is a packet of the venue.
+// one. It is all of them if p is an original packet of the venue.
 func (e *Encoder) Fit(p *moldcast.Piece) int {
+	if _, ok := e.framing.(NYSE); ok && nyseFlagUnknown(p.Header) && nyseBeginsWithReset(p) {
+		return 1 // An original reset has a packet of its own.
+	}
 	limit, n := moldcast.MaxDatagram, min(p.Msgs.Len(), e.maxCount)
 	if p.Flags&moldcast.Repaired != 0 && p.Header == (moldcast.Header{}) {
 		limit = repairedSize
@@ -60,12 +64,31 @@ func (e *Encoder) Append(dst []byte, p *moldcast.Piece) []byte {
 			h.Flags = e.previous.Flags &^ (7 << excessShift)
 		}
 	}
+	h.Flags = e.originalFlags(h, p)
 	e.packet.Kind = moldcast.Data
 	e.packet.First = p.First
 	e.packet.Msgs = p.Msgs
 	e.packet.Header = h
 	e.previous = h.After(len(p.Msgs.Framed()))
 	return e.framing.Append(dst, &e.packet)
+}
+
+// originalFlags returns the flags of h without the mark of a retransmission.
+func (e *Encoder) originalFlags(h moldcast.Header, p *moldcast.Piece) uint32 {
+	others := h.Flags &^ 0xff
+	switch e.framing.(type) {
+	case CTA:
+		return others | 'O'
+	case NYSE:
+		if !nyseFlagUnknown(h) {
+			return h.Flags
+		}
+		if nyseBeginsWithReset(p) {
+			return others | nyseReset
+		}
+		return others | nyseOriginal
+	}
+	return h.Flags
 }
 
 // AppendMark appends the datagram of a mark. It appends nothing if the feed has no

@@ -113,3 +113,34 @@ func TestEveryFeedConvertsToMoldUDP64(t *testing.T) {
 		}
 	}
 }
+
+func TestResentPacketsAreSentAsOriginals(t *testing.T) {
+	for name, flags := range map[string][]uint32{"nyse-pillar": {13, 15}, "cta": {'V'}} {
+		framing, _ := feed.ByName(name)
+		for _, flag := range flags {
+			p := example(t, name)
+			p.Header.Flags = p.Header.Flags&^0xff | flag
+			resent := parse(t, name, framing.Append(nil, p))
+			got := newEncoder(t, name, p).Append(nil, pieceOf(resent))
+			if p.Resent || !resent.Resent || !bytes.Equal(got, p.Datagram) {
+				t.Errorf("%s, flag %d: Resent is %v, and it is sent as %x", name, flag, resent.Resent, got)
+			}
+		}
+	}
+}
+
+func TestARepairedNYSEResetIsSentAloneWithItsFlag(t *testing.T) {
+	p := parse(t, "nyse-pillar", datagram("2200 0d 02 01000000 3339e464 00000000 0e00 0100 a938e464 008e6f2b 0b34 0400 6400"))
+	for _, header := range []moldcast.Header{p.Header, {}} {
+		e := newEncoder(t, "nyse-pillar", p)
+		rest := moldcast.Piece{First: 1, Msgs: p.Msgs, Header: header, Flags: moldcast.Repaired}
+		var flags []byte
+		for rest.Msgs.Len() > 0 {
+			piece := rest.Cut(e.Fit(&rest))
+			flags = append(flags, e.Append(nil, &piece)[2])
+		}
+		if p.Reset || !bytes.Equal(flags, []byte{12, 11}) {
+			t.Errorf("with the header %v: got the flags %v", header, flags)
+		}
+	}
+}

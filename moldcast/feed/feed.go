@@ -70,6 +70,9 @@ type Packet struct {
 	Reset bool // the venue announces that its numbers begin again at First
 	Last  bool // the last message ends the session
 
+	// Resent means that the venue has marked the packet as a retransmission. It is never a Reset.
+	Resent bool
+
 	// Repeatable means that the venue may use this number for two packets in a row.
 	Repeatable bool
 

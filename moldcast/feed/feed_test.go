@@ -137,7 +137,7 @@ func markOf(p *feed.Packet) moldcast.Mark {
 }
 
 // wantWrittenAgain checks that the framing and an Encoder both append b again. The
-// datagram of a Data packet must follow from the parsed fields alone.
+// datagram of a Data packet must follow from the parsed fields alone. An Encoder changes a resent one.
 func wantWrittenAgain(t *testing.T, name string, b []byte) {
 	t.Helper()
 	const before = "odd"
@@ -145,14 +145,14 @@ func wantWrittenAgain(t *testing.T, name string, b []byte) {
 	e := newEncoder(t, name, p)
 	var encoded []byte
 	if p.Kind == moldcast.Data {
-		if n := e.Fit(pieceOf(p)); n != p.Msgs.Len() {
+		if n := e.Fit(pieceOf(p)); n != p.Msgs.Len() && !p.Resent {
 			t.Errorf("%s: only %d messages of %x fit", name, n, b)
 		}
 		p.Datagram, encoded = nil, e.Append([]byte(before), pieceOf(p))
 	} else {
 		encoded = e.AppendMark([]byte(before), markOf(p))
 	}
-	if got := framing(t, name).Append([]byte(before), p); !bytes.Equal(got, want) || !bytes.Equal(encoded, want) {
+	if got := framing(t, name).Append([]byte(before), p); !bytes.Equal(got, want) || !p.Resent && !bytes.Equal(encoded, want) {
 		t.Errorf("%s:\nparsed  %x\nwritten %x\nencoded %x", name, want, got, encoded)
 	}
 }

@@ -63,6 +63,7 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 	switch flag {
 	case nyseHeartbeat, nyseFailover, nyseOriginal, nyseReset, nyseResent, nyseResentPart:
 		p.First = moldcast.Seq(le.Uint32(b[4:]))
+		p.Resent = flag == nyseResent || flag == nyseResentPart
 	default:
 		if flag < nyseFirstRefresh || flag > nyseUnavailable {
 			return errNYSEFlag
@@ -94,4 +95,20 @@ func (NYSE) Append(dst []byte, p *Packet) []byte {
 	dst = append(dst, cmp.Or(byte(p.Header.Flags), nyseOriginal), byte(p.Msgs.Len()))
 	dst = le.AppendUint32(dst, uint32(OnWire(p.First)))
 	return appendBare(le.AppendUint32(le.AppendUint32(dst, seconds), nanos), p.Msgs)
+}
+
+// nyseFlagUnknown reports whether h lacks the flag with which its messages were first sent.
+func nyseFlagUnknown(h moldcast.Header) bool {
+	flag := byte(h.Flags)
+	return flag == 0 || flag == nyseResent || flag == nyseResentPart
+}
+
+// nyseBeginsWithReset reports whether the first message of p is a Sequence Number Reset.
+func nyseBeginsWithReset(p *moldcast.Piece) bool {
+	msgs := p.Msgs
+	if p.First != 1 || msgs.Len() == 0 {
+		return false
+	}
+	first := msgs.Next()
+	return len(first) >= nyseMessages.header && le.Uint16(first[2:]) == nyseResetMessage
 }

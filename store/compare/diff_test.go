@@ -49,6 +49,7 @@ func drawSite(t *rapid.T, a *store.Archive, hasFaults bool) (*store.View, map[Se
 		measured := p.Time
 		if rarely("answer") {
 			p.Flags = moldcast.Repaired
+			p.Header = moldcast.Header{Sent: p.Time + 1e9, Flags: 13} // as NYSE resends it
 			measured = 0
 		} else if rarely("fill") {
 			r.Filled(store.Fill{FirstSeq: p.First, LastSeq: next - 1})
