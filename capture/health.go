@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gate"
 )
 
 // The states of a channel.
@@ -97,7 +98,7 @@ type health struct {
 	failing                 bool // as logged last
 
 	stranger, sessionLimit condition
-	lastStranger           arbiter.Sighting
+	lastStranger           gate.Sighting
 	strangerAt             moldcast.Instant // when lastStranger was noticed
 
 	warned   arbiter.Counters // at the last warning about counters
@@ -107,13 +108,13 @@ type health struct {
 // watchGaps runs after every batch, so that it also counts short gaps.
 func (c *Channel) watchGaps(now moldcast.Instant) {
 	open := false
-	gate := c.receiver.Gate
+	g := c.receiver.Gate
 	for t := range c.receiver.Arbiter.Takes {
 		open = open || t.Repairing()
 		if rec := recordingOf(t); now >= rec.lag.due {
 			rec.lag.note(now, rec.Recording)
 			rec.noteTail(t)
-			rec.noteUndecided(t.Undecided() || gate != nil && gate.Undecided(t))
+			rec.noteUndecided(t.Undecided() || g != nil && g.Undecided(t))
 		}
 	}
 	if g := &c.health.gap; g.set(now, open, now) {

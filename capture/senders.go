@@ -9,8 +9,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/senders"
 )
@@ -46,12 +46,12 @@ func (c *Channel) openGate(archive *store.Archive) {
 	c.senders.writeWarning = rate.Sometimes{Interval: time.Hour}
 	c.strangers = newSink(c, c.feed)
 	c.strangers.archive = archive
-	cfg := arbiter.GateConfig{Sink: c.strangers, Room: archive.Room, Senders: stored}
+	cfg := gate.Config{Sink: c.strangers, Room: archive.Room, Senders: stored}
 	cfg.HasRecordings = len(stored) > 0 || c.hasRecordings(archive)
 	for _, line := range c.cfg.Lines {
 		cfg.Named = append(cfg.Named, line.Sender)
 	}
-	c.receiver.Gate = arbiter.NewGate(c.clock.Now(), c.receiver.Arbiter, cfg)
+	c.receiver.Gate = gate.New(c.clock.Now(), c.receiver.Arbiter, cfg)
 }
 
 // hasRecordings reports whether the channel or one of its units may have a recording.
@@ -62,18 +62,18 @@ func (c *Channel) hasRecordings(archive *store.Archive) bool {
 
 // closeGate decides about the packets that wait, and closes the recordings of strangers.
 func (c *Channel) closeGate() error {
-	gate := c.receiver.Gate
-	if gate == nil {
+	g := c.receiver.Gate
+	if g == nil {
 		return nil
 	}
 	c.sink.stopping = time.Now()
 	c.strangers.stopping = time.Now()
-	gate.Close(c.clock.Now())
+	g.Close(c.clock.Now())
 	c.watchStrangers(c.clock.Now())
 	c.finishSenderWrite()
 	c.storeSenders(c.clock.Now())
 	c.finishSenderWrite()
-	return c.strangers.close(gate.Strangers)
+	return c.strangers.close(g.Strangers)
 }
 
 // storeSenders reports new substitutes, and begins to write the file if it is stale.

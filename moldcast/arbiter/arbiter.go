@@ -94,7 +94,7 @@ func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	a.now = now
-	id := p.id()
+	id := p.ID()
 	if a.bySender {
 		id.Sender.Addr = p.Sender.Addr()
 	}
@@ -111,7 +111,8 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	}
 }
 
-func (p *Packet) id() ID { return ID{Session: p.Session, Unit: p.Unit} }
+// ID names the session of p.
+func (p *Packet) ID() ID { return ID{Session: p.Session, Unit: p.Unit} }
 
 // named returns the session that requests and answers mean by a name, or nil.
 func (a *Arbiter) named(name moldcast.Session) *session {
@@ -150,12 +151,6 @@ func (a *Arbiter) session(id ID) *session {
 
 func (a *Arbiter) wants(name moldcast.Session) bool {
 	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
-}
-
-// isLoading reports whether the packets of a session wait for the sink.
-func (a *Arbiter) isLoading(id ID) bool {
-	s := a.find(id)
-	return s != nil && s.admitted && !s.loaded
 }
 
 // makeRoom frees a place in a full table. It never removes a live recording.

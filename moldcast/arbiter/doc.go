@@ -67,20 +67,8 @@
 //
 // # Strangers
 //
-// A capture puts a [Gate] before its Arbiter, so that only members reach it (gate.go,
-// members.go). A member is a known sender of a line, or a substitute for it. The first
-// sender of a new channel is known, and so is one that the operator names.
-//
-// The packets of any other address wait in a flow (flows.go). If a member of the line
-// sends afterwards, they are a stranger's. A second Arbiter then records them apart,
-// within a bounded share (share.go). Copies of the venue's packets are only counted.
-// If the members stay silent for 2.5 heartbeat intervals, the address becomes a substitute,
-// and its waiting packets are judged as above. While the venue is alive on another line,
-// a substitute must first repeat one of its packets, and may only fill its gaps.
-//
-// A substitute never continues or replaces a take that had ended before it came. It is a
-// stranger again when the sender before it returns, or when it begins too many takes.
-// After [Probation] it is known.
+// A capture puts a gate before its Arbiter, so that only the venue reaches it. Package gate
+// has those rules, and uses a [Control].
 //
 // # Limits
 //

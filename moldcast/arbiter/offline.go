@@ -133,9 +133,9 @@ func (t *Take) refuse(p *Packet) {
 // offerAnswer queues a retransmission of a file until its take is known.
 func (a *Arbiter) offerAnswer(p *Packet) {
 	const maxAnswers = 1 << 16
-	if s := a.session(p.id()); s != nil && p.Kind == moldcast.Data {
+	if s := a.session(p.ID()); s != nil && p.Kind == moldcast.Data {
 		s.admitted = true
-		s.answers = append(s.answers, p.clone())
+		s.answers = append(s.answers, p.Clone())
 		a.load(s)
 		a.storeAnswers(s, len(s.answers) >= maxAnswers)
 	}

@@ -135,7 +135,7 @@ func (r *run) noteAnswer(p *Answer) {
 	case p.First < r.home.head:
 		result.home = cmp.Or(r.home.compare(&p.Packet), result.home)
 		if result.home == Pending {
-			result.waiting = new(p.clone())
+			result.waiting = new(p.Clone())
 		}
 	case r.data == 0 && p.First == r.newest():
 		result.noteRun()

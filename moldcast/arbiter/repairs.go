@@ -234,7 +234,7 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 // Retransmitted reports whether p looks like an answer. That is so if its numbers
 // are known, and the live stream on its line comes from a different socket.
 func (a *Arbiter) Retransmitted(p *Packet) bool {
-	s := a.find(p.id())
+	s := a.find(p.ID())
 	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.senders, func(snd *sender) bool {
 		live := snd.line == p.Line && snd.take != nil && a.recent(snd.active)
 		return live && p.First < snd.take.known && netip.AddrPortFrom(snd.addr, snd.port) != p.Sender

@@ -75,7 +75,8 @@ type waitingPacket struct {
 
 func (p *waitingPacket) hasMessages() bool { return p.Kind == moldcast.Data }
 
-func (p *Packet) clone() Packet {
+// Clone returns a copy that shares no bytes with p.
+func (p *Packet) Clone() Packet {
 	c := *p
 	c.Msgs, c.Datagram = p.Msgs.Clone(), bytes.Clone(p.Datagram)
 	if p.Origin != nil {
@@ -84,8 +85,8 @@ func (p *Packet) clone() Packet {
 	return c
 }
 
-// cost returns the bytes of memory that a copy of p needs.
-func (p *Packet) cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.Datagram) }
+// Cost returns the bytes of memory that a copy of p needs.
+func (p *Packet) Cost() int { return packetCost + len(p.Msgs.Framed()) + len(p.Datagram) }
 
 // enqueue copies p. If memory is short it keeps only the first packet of a
 // queue, so that the dropped ones become a gap.
@@ -94,8 +95,8 @@ func (a *Arbiter) enqueue(q *queue, p *Packet) {
 		a.drop(&waitingPacket{Packet: *p})
 		return
 	}
-	size := p.cost()
-	q.packets = append(q.packets, &waitingPacket{Packet: p.clone()})
+	size := p.Cost()
+	q.packets = append(q.packets, &waitingPacket{Packet: p.Clone()})
 	q.bytes += size
 	a.waiting += size
 }

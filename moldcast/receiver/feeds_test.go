@@ -9,6 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -59,7 +60,7 @@ func TestDatagramsDoNotAllocate(t *testing.T) {
 	inbox := mcast.NewInbox()
 	defer inbox.Close()
 	r := must(New(Config{Arbiter: arbiter.Config{Heartbeat: time.Hour}}, inbox, new(discarder)))
-	r.Gate = arbiter.NewGate(r.cfg.Clock.Now(), r.Arbiter, arbiter.GateConfig{Named: make([]netip.Addr, 2)})
+	r.Gate = gate.New(r.cfg.Clock.Now(), r.Arbiter, gate.Config{Named: make([]netip.Addr, 2)})
 	d, garbage, q := mcast.Datagram{Data: packet('a', 1, 41), Src: venue}, mcast.Datagram{Data: []byte{1}}, uint64(1)
 	twoLines := func() {
 		binary.BigEndian.PutUint64(d.Data[moldcast.SessionSize:], q)

@@ -23,6 +23,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -117,7 +118,7 @@ type source interface {
 // Do and Post.
 type Receiver struct {
 	Arbiter        *arbiter.Arbiter
-	Gate           *arbiter.Gate         // if set before Run, it judges the senders of the lines
+	Gate           *gate.Gate            // if set before Run, it judges the senders of the lines
 	LineCopies     *arbiter.Arbiter      // nil without Config.LineCopies
 	StreamFailures atomic.Uint64         // connections to peers that failed
 	StreamError    atomic.Pointer[error] // why the last of them failed

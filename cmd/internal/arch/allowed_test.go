@@ -14,6 +14,7 @@ var allowed = map[string][]string{
 	"moldcast/feed":                  {"moldcast"},
 	"moldcast/fields":                {"moldcast", "moldcast/feed", "moldcast/itch"},
 	"moldcast/gap":                   {"moldcast", "moldcast/hist"},
+	"moldcast/gate":                  {"moldcast", "moldcast/arbiter", "moldcast/feed"},
 	"moldcast/hist":                  {},
 	"moldcast/impair":                {"moldcast"},
 	"moldcast/itch":                  {"moldcast"},
@@ -24,7 +25,7 @@ var allowed = map[string][]string{
 	"moldcast/ordered":               {},
 	"moldcast/publisher":             {"moldcast", "moldcast/impair", "moldcast/mcast", "moldcast/quorum"},
 	"moldcast/quorum":                {"moldcast"},
-	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/soup"},
+	"moldcast/receiver":              {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/gate", "moldcast/mcast", "moldcast/soup"},
 	"moldcast/receiver/receivertest": {"moldcast", "moldcast/receiver", "moldcast/soup"},
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
@@ -60,7 +61,7 @@ var allowed = map[string][]string{
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
 	"store/verify":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/statement", "store/internal/verdict", "store/snapshot"},
 
-	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
+	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gate", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/fields", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
 	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
@@ -100,6 +101,7 @@ var pure = []string{
 	"moldcast/feed",
 	"moldcast/fields",
 	"moldcast/gap",
+	"moldcast/gate",
 	"moldcast/hist",
 	"moldcast/impair",
 	"moldcast/linestats",

@@ -1,4 +1,4 @@
-package arbiter
+package gate
 
 import (
 	"maps"
@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
@@ -55,16 +56,16 @@ type newest struct {
 }
 
 // unitOf returns an index of member.units. Each unit of a venue may have its own sender.
-func (g *Gate) unitOf(id ID) uint32 {
-	if g.venue.cfg.Feed.Covers == feed.CoversUnit {
+func (g *Gate) unitOf(id arbiter.ID) uint32 {
+	if g.venue.Feed().Covers == feed.CoversUnit {
 		return id.Unit % maxUnits
 	}
 	return 0
 }
 
-func newTakeLimit(f feed.Properties) *rate.Limiter {
+func newTakeLimit(f *feed.Properties) *rate.Limiter {
 	if f.Covers == feed.CoversUnit { // Each unit begins a take every day.
-		return rate.NewLimiter(rate.Every(takeInterval), maxSessions/2)
+		return rate.NewLimiter(rate.Every(takeInterval), maxUnits/2)
 	}
 	return rate.NewLimiter(rate.Every(takeInterval), takeBurst)
 }
@@ -118,7 +119,7 @@ func (g *Gate) isAtStart(line int) bool {
 }
 
 // memberFor returns the member that has sent p, or nil. A known sender may use any line.
-func (g *Gate) memberFor(p *Packet) *member {
+func (g *Gate) memberFor(p *arbiter.Packet) *member {
 	addr := p.Sender.Addr()
 	m := g.member(addr, p.Line)
 	if m == nil && g.isKnown(addr) {
@@ -177,7 +178,7 @@ func (g *Gate) precedes(m, o *member) bool {
 func (g *Gate) outranks(m, o *member) bool { return m.hasMessages && g.precedes(m, o) }
 
 // mustYield reports whether a living sender has a better right to a session than m.
-func (g *Gate) mustYield(m *member, id ID) bool {
+func (g *Gate) mustYield(m *member, id arbiter.ID) bool {
 	if !m.IsSubstitute() {
 		return false
 	}
@@ -188,7 +189,7 @@ func (g *Gate) mustYield(m *member, id ID) bool {
 }
 
 // claims reports whether a member keeps a later one out of a session.
-func (g *Gate) claims(senior, m *member, id ID) bool {
+func (g *Gate) claims(senior, m *member, id arbiter.ID) bool {
 	unit := g.unitOf(id)
 	last := &senior.units[unit]
 	silence := g.silence()
@@ -205,16 +206,15 @@ func (g *Gate) claims(senior, m *member, id ID) bool {
 		return true
 	}
 	// An idle old site does not interrupt a take that m has continued, or begun.
-	s := g.venue.find(id)
-	if !s.isFollowedBy(m.Addr) {
+	if !g.venue.IsFollowedBy(id, m.Addr) {
 		return true
 	}
-	return last.session == id.Session && s.current.number(last.first) >= s.current.known
+	return last.session == id.Session && !g.venue.Current(id).Knows(last.first)
 }
 
 // weigh counts the messages of a substitute. It ends the earlier substitutes that are silent and
 // have sent less, so that a sender of the night has no claim against a venue that has moved.
-func (g *Gate) weigh(m *member, p *Packet) {
+func (g *Gate) weigh(m *member, p *arbiter.Packet) {
 	m.messages += uint64(p.Msgs.Len())
 	m.Weight = bits.Len64(m.messages)
 	g.remove(func(o *member) bool {
@@ -223,14 +223,14 @@ func (g *Gate) weigh(m *member, p *Packet) {
 }
 
 // notePacket ends the substitute of m. An idle sender ends only a silent one.
-func (g *Gate) notePacket(m *member, p *Packet) {
+func (g *Gate) notePacket(m *member, p *arbiter.Packet) {
 	isData := p.Kind == moldcast.Data
 	wasIdle := !m.hasMessages
 	m.active = g.now
 	m.hasMessages = m.hasMessages || isData
 	m.hasEnded = m.hasEnded || p.Kind == moldcast.End
 	isBusy := isData || p.First <= 1
-	m.units[g.unitOf(p.id())] = newest{g.now, p.Session, p.First, isBusy}
+	m.units[g.unitOf(p.ID())] = newest{g.now, p.Session, p.First, isBusy}
 	if m.IsSubstitute() && isData && time.Duration(p.Stamp-m.Since) >= Probation {
 		m.LineSender = moldcast.LineSender{Addr: m.Addr, Line: m.Line}
 	}
@@ -246,20 +246,20 @@ func (g *Gate) notePacket(m *member, p *Packet) {
 // has no message, or m is known to be false.
 func (g *Gate) expel(m *member, isFalse bool) {
 	g.remove(func(o *member) bool { return o == m || m.floods && o.Addr == m.Addr })
-	for _, s := range slices.Backward(g.venue.sessions) {
-		isEmpty := !slices.ContainsFunc(s.takes, func(t *Take) bool { return t.lowest != 0 })
+	for _, id := range slices.Backward(g.venue.Sessions()) {
+		isEmpty := !slices.ContainsFunc(g.venue.TakesOf(id), (*arbiter.Take).HasMessages)
 		if isFalse || isEmpty {
-			g.disown(s, m.Addr)
+			g.disown(id, m.Addr)
 		}
 	}
 }
 
 // memberMayCreate limits the takes of all members that could be strangers. Even the first
 // sender of a new channel can be one.
-func (g *Gate) memberMayCreate(p *Packet) bool {
-	m := g.member(p.from.Addr, p.Line)
+func (g *Gate) memberMayCreate(p *arbiter.Packet) bool {
+	m := g.member(p.Sender.Addr(), p.Line)
 	if m == nil {
-		return !g.isFlooder(p.from.Addr)
+		return !g.isFlooder(p.Sender.Addr())
 	}
 	hasSenior := slices.ContainsFunc(g.members, func(o *member) bool { return g.outranks(o, m) })
 	isProven := !hasSenior && (m.hasEnded || !g.within(m.joined, provenAfter))
@@ -277,7 +277,7 @@ func (g *Gate) expelFlooders() {
 		g.flooders[m.Addr] = g.now
 		g.sighting = Sighting{m.Addr, m.Line, g.now}
 		g.expel(m, true)
-		g.venue.newSessions = newSessionLimit() // The flood has used it up.
+		g.venue.RenewSessionLimit() // The flood has used it up.
 	}
 }
 
@@ -304,8 +304,8 @@ func (g *Gate) opposes(m *member, f *flow) bool {
 		return false
 	case !m.hasMessages && f.hasMessages:
 		return m.units[g.unitOf(f.id)].session == f.id.Session
-	case m.wasStranger && g.within(m.joined, closeAfter) && g.continues(f):
-		return g.venue.find(f.id).isFollowedBy(m.Addr)
+	case m.wasStranger && g.within(m.joined, arbiter.CloseAfter) && g.continues(f):
+		return g.venue.IsFollowedBy(f.id, m.Addr)
 	}
 	return true
 }

@@ -1,4 +1,4 @@
-package arbiter
+package gate
 
 import (
 	"net/netip"
@@ -8,11 +8,17 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
-// GateConfig configures a Gate.
-type GateConfig struct {
-	Sink  Sink         // for the recordings of strangers
+const (
+	reviewEvery = 25 * time.Millisecond
+	day         = 24 * time.Hour
+)
+
+// Config configures a Gate.
+type Config struct {
+	Sink  arbiter.Sink // for the recordings of strangers
 	Named []netip.Addr // for each line, the sender that the operator has named, or the zero address
 	Room  func() bool  // reports whether the archive can take more than the live stream now
 
@@ -24,20 +30,15 @@ type GateConfig struct {
 	HasRecordings bool
 }
 
-// Attributed is a Recording that stores who has sent it. Both sinks of a Gate must return such ones.
-type Attributed interface {
-	Provenance() moldcast.Provenance
-	SetProvenance(moldcast.Provenance)
-}
-
 // Gate keeps the packets of strangers away from an Arbiter, and records them with a second
 // one. The package comment has the rules. The owner of the Arbiter owns the Gate.
 type Gate struct {
 	// Strangers has the takes of strangers. It requests nothing, and has its own counters.
-	Strangers *Arbiter
+	Strangers *arbiter.Arbiter
 
-	cfg   GateConfig
-	venue *Arbiter
+	cfg   Config
+	venue arbiter.Control
+	apart arbiter.Control // of Strangers
 
 	began, now moldcast.Instant
 
@@ -61,29 +62,26 @@ type Sighting struct {
 	At   moldcast.Instant // 0 if there was none
 }
 
-// NewGate puts a Gate before an Arbiter of a feed with sequence numbers. From then on, the
+// New puts a Gate before an Arbiter of a feed with sequence numbers. From then on, the
 // packets of the lines must go to Gate.Offer.
-func NewGate(now moldcast.Instant, venue *Arbiter, cfg GateConfig) *Gate {
-	apart := venue.cfg
-	apart.Gap.Sources = nil
+func New(now moldcast.Instant, venue *arbiter.Arbiter, cfg Config) *Gate {
 	g := &Gate{
-		Strangers: New(apart, cfg.Sink), cfg: cfg, venue: venue, began: now, now: now,
+		Strangers: venue.NewApart(cfg.Sink), cfg: cfg, began: now, now: now,
 		flooders:  map[netip.Addr]moldcast.Instant{},
 		takeovers: price{free: freeTakeovers * len(cfg.Named)},
-		newTakes:  newTakeLimit(venue.cfg.Feed),
 		flows:     flowTable{byKey: map[flowKey]*flow{}},
 		share:     newShare(now),
 	}
-	venue.mayCreate = g.memberMayCreate
-	g.Strangers.mayCreate = g.strangerMayCreate
-	g.Strangers.bySender = true
+	g.venue = venue.Control(g.memberMayCreate)
+	g.apart = g.Strangers.Control(g.strangerMayCreate)
+	g.newTakes = newTakeLimit(g.venue.Feed())
 	g.remember()
 	return g
 }
 
 // silence is the time without a packet after which a sender is no longer alive. One lost
 // heartbeat must not let a stranger in.
-func (g *Gate) silence() time.Duration { return 2 * g.venue.quiet() }
+func (g *Gate) silence() time.Duration { return 2 * g.venue.Quiet() }
 
 func (g *Gate) within(at moldcast.Instant, d time.Duration) bool {
 	return at != 0 && g.now.Sub(at) < d
@@ -91,15 +89,15 @@ func (g *Gate) within(at moldcast.Instant, d time.Duration) bool {
 
 func (g *Gate) setNow(now moldcast.Instant) {
 	g.now = now
-	g.venue.now = now
-	g.Strangers.now = now
+	g.venue.SetNow(now)
+	g.apart.SetNow(now)
 }
 
 // Offer is Arbiter.Offer. It reports whether the packet may be the venue's, so that its
 // line is not silent.
-func (g *Gate) Offer(now moldcast.Instant, p *Packet) (ofVenue bool) {
+func (g *Gate) Offer(now moldcast.Instant, p *arbiter.Packet) (ofVenue bool) {
 	g.setNow(now)
-	if !g.venue.wants(p.Session) {
+	if !g.venue.Wants(p.Session) {
 		g.venue.Counters.WrongSession++
 		return true
 	}
@@ -115,12 +113,12 @@ func (g *Gate) Offer(now moldcast.Instant, p *Packet) (ofVenue bool) {
 	}
 	f := g.hold(p)
 	g.advance(f)
-	mayTakeOver := !f.opposed && f.unopposed.packets > strayPackets
+	mayTakeOver := !f.opposed && f.unopposed.packets > arbiter.StrayPackets
 	return mayTakeOver || g.member(f.addr, f.line) != nil
 }
 
 // dropsFlood counts a packet of a flooder without copying it, unless its flow is recorded.
-func (g *Gate) dropsFlood(p *Packet) bool {
+func (g *Gate) dropsFlood(p *arbiter.Packet) bool {
 	k := keyOf(p)
 	if !g.isFlooder(k.addr) {
 		return false
@@ -136,38 +134,38 @@ func (g *Gate) dropsFlood(p *Packet) bool {
 
 // pass gives a packet of a member to the venue's arbiter. It returns false if the member
 // has no right to that session.
-func (g *Gate) pass(m *member, p *Packet) bool {
-	s := g.venue.find(p.id())
-	if m.IsSubstitute() && !g.permits(m, s, p) {
+func (g *Gate) pass(m *member, p *arbiter.Packet) bool {
+	id := p.ID()
+	t := g.venue.Current(id)
+	if m.IsSubstitute() && !g.permits(m, t, p) {
 		return false
 	}
 	switch {
-	case s == nil:
+	case !g.venue.Has(id):
 		g.closeStranger(keyOf(p)) // The sink may want to continue that take.
-	case s.current == nil:
-	case g.endedBefore(m, s, p):
-		if p.Kind != moldcast.Data || s.current.isCopy(p) {
+	case t == nil:
+	case g.endedBefore(m, t, p):
+		if p.Kind != moldcast.Data || t.IsCopy(p) {
 			g.venue.Counters.StrangerPackets++
 			return true
 		}
-		if s.current.Repairing() {
+		if t.Repairing() {
 			return false
 		}
-		g.venue.closeSession(s)
-	case g.isUsurped(m, s.current, p):
-		g.venue.closeSession(s) // The sink then chooses the take anew.
+		g.venue.CloseSession(id)
+	case g.isUsurped(m, t, p):
+		g.venue.CloseSession(id) // The sink then chooses the take anew.
 	}
-	p.from = m.LineSender
 	g.share.earn(p)
-	g.volume.add(g.now, p.cost())
-	g.venue.Offer(g.now, p)
+	g.volume.add(g.now, p.Cost())
+	g.venue.OfferFrom(m.LineSender, p)
 	return true
 }
 
 // permits reports whether a substitute may pass p now.
-func (g *Gate) permits(m *member, s *session, p *Packet) bool {
-	yields := g.mustYield(m, p.id())
-	if yields && !g.onlyFills(m, s, p) {
+func (g *Gate) permits(m *member, t *arbiter.Take, p *arbiter.Packet) bool {
+	yields := g.mustYield(m, p.ID())
+	if yields && !g.onlyFills(m, t, p) {
 		return false
 	}
 	hasLiveSenior := slices.ContainsFunc(g.members, func(o *member) bool { return g.precedes(o, m) && g.isAlive(o) })
@@ -178,72 +176,58 @@ func (g *Gate) permits(m *member, s *session, p *Packet) bool {
 
 // onlyFills reports whether p adds at most messages that the venue has announced. A substitute
 // may do that on a line whose own sender is silent, because one line can move alone.
-func (g *Gate) onlyFills(m *member, s *session, p *Packet) bool {
+func (g *Gate) onlyFills(m *member, t *arbiter.Take, p *arbiter.Packet) bool {
 	sharesLine := slices.ContainsFunc(g.members, func(o *member) bool {
 		return o != m && o.Line == m.Line && o.active > g.began && g.isAlive(o)
 	})
-	if sharesLine || s == nil || s.current == nil {
-		return false
-	}
-	t := s.current
-	if p.Kind != moldcast.Data {
-		return t.isCopy(p)
-	}
-	q := t.number(p.First)
-	precedesLateJoin := q < t.first && t.first > maxBack
-	if precedesLateJoin || q+moldcast.Seq(p.Msgs.Len()) > t.known {
-		return false
-	}
-	match := t.compare(p)
-	return match == Same || match == Unknown
+	return !sharesLine && t != nil && t.IsOnlyFilledBy(p)
 }
 
 // endedBefore reports whether p names a take that had ended when m took over.
-func (g *Gate) endedBefore(m *member, s *session, p *Packet) bool {
-	t := s.current
-	if !t.ended || !m.CameAfter(t.headStamp) || t.provenance().Stranger || s.isFollowedBy(m.Addr) {
+func (g *Gate) endedBefore(m *member, t *arbiter.Take, p *arbiter.Packet) bool {
+	if !t.Ended() || !m.CameAfter(t.HeadTime()) || t.Provenance().Stranger || g.venue.IsFollowedBy(p.ID(), m.Addr) {
 		return false
 	}
-	return g.venue.idOf(s, p).Session == t.name
+	return t.HasNameFor(p)
 }
 
 // isUsurped reports whether somebody else has begun t, and p must not be judged by it.
-func (g *Gate) isUsurped(m *member, t *Take, p *Packet) bool {
-	by := t.provenance()
+func (g *Gate) isUsurped(m *member, t *arbiter.Take, p *arbiter.Packet) bool {
+	by := t.Provenance()
 	switch {
 	case !by.Sender.IsValid():
 		return false
 	case by.Stranger && !m.IsSubstitute():
 		return true
-	case t.chosenFor.IsValid() && g.isMember(t.chosenFor), g.isMember(by.Sender):
+	case t.ChosenFor().IsValid() && g.isMember(t.ChosenFor()), g.isMember(by.Sender):
 		return false
 	}
-	return by.Stranger || p.First != 0 && !t.isContinuedBy(p) && !t.isCopy(p)
+	return by.Stranger || p.First != 0 && !t.IsContinuedBy(p) && !t.IsCopy(p)
 }
 
 // disown marks the takes of a session as those of a stranger, and closes them. It does
-// nothing if s is nil, or if it has another sender that is or was a member.
-func (g *Gate) disown(s *session, addr netip.Addr) {
-	if s == nil || !s.loaded || !s.isFollowedBy(addr) {
+// nothing if the session has another sender that is or was a member.
+func (g *Gate) disown(id arbiter.ID, addr netip.Addr) {
+	if !g.venue.IsLoaded(id) || !g.venue.IsFollowedBy(id, addr) {
 		return
 	}
-	hasMember := slices.ContainsFunc(s.senders, func(snd *sender) bool { return g.isMember(snd.addr) })
-	isForeign := func(t *Take) bool { return t.creator != addr && t.provenance().Sender != addr }
-	if hasMember || slices.ContainsFunc(s.takes, isForeign) {
+	takes := g.venue.TakesOf(id)
+	isForeign := func(t *arbiter.Take) bool { return t.Creator() != addr && t.Provenance().Sender != addr }
+	if g.venue.HasSender(id, g.isMember) || slices.ContainsFunc(takes, isForeign) {
 		return
 	}
-	for _, t := range s.takes {
-		t.rec.(Attributed).SetProvenance(moldcast.Provenance{Sender: addr, Stranger: true})
+	for _, t := range takes {
+		t.Recording().(arbiter.Attributed).SetProvenance(moldcast.Provenance{Sender: addr, Stranger: true})
 		if g.isFlooder(addr) {
-			t.noteCut()
+			t.NoteCut()
 		}
 	}
-	g.venue.closeSession(s)
+	g.venue.CloseSession(id)
 }
 
 func (g *Gate) closeStranger(k flowKey) {
-	if s := g.Strangers.find(k.sessionID()); s != nil && s.loaded {
-		g.Strangers.closeSession(s)
+	if g.apart.IsLoaded(k.sessionID()) {
+		g.apart.CloseSession(k.sessionID())
 	}
 }
 
@@ -272,8 +256,8 @@ func (g *Gate) Poll(now moldcast.Instant) moldcast.Instant {
 // reviewTakes finds a substitute that uses the name of a recording that has ended.
 func (g *Gate) reviewTakes() {
 	for t := range g.venue.Takes {
-		if t.provenance().Stranger && t.sender != nil && t.active > g.sighting.At {
-			g.sighting = Sighting{t.sender.addr, t.sender.line, t.active}
+		if by, at := t.LastSender(); t.Provenance().Stranger && at > g.sighting.At {
+			g.sighting = Sighting{by.Addr, by.Line, at}
 		}
 	}
 }
@@ -290,9 +274,9 @@ func (g *Gate) Close(now moldcast.Instant) {
 func (g *Gate) LastStranger() Sighting { return g.sighting }
 
 // Undecided is Take.Undecided for the packets that wait in the Gate.
-func (g *Gate) Undecided(t *Take) bool {
-	return !t.ended && slices.ContainsFunc(g.flows.list, func(f *flow) bool {
-		return f.id == t.session.id && f.unopposed.data > 0 && len(f.waiting) > 0 && !f.recorded
+func (g *Gate) Undecided(t *arbiter.Take) bool {
+	return !t.Ended() && slices.ContainsFunc(g.flows.list, func(f *flow) bool {
+		return f.id == t.SessionID() && f.unopposed.data > 0 && len(f.waiting) > 0 && !f.recorded
 	})
 }
 
@@ -301,57 +285,5 @@ func (g *Gate) Busy() bool {
 	return slices.ContainsFunc(g.flows.list, func(f *flow) bool {
 		m := g.member(f.addr, f.line)
 		return len(f.waiting) > 0 && m != nil && !g.mustYield(m, f.id)
-	})
-}
-
-// noteSubstitute stores that t rests on the word of a substitute, before p is stored.
-func (t *Take) noteSubstitute(p *Packet) {
-	by := t.provenance()
-	isNewEnd := p.Kind == moldcast.End && t.end == 0
-	if !by.Substitute.IsValid() && (isNewEnd || t.firstNew(p) != 0) {
-		by.Substitute = p.from.Addr
-		t.rec.(Attributed).SetProvenance(by)
-	}
-}
-
-// noteCut stores that the next packets of t are refused.
-func (t *Take) noteCut() {
-	if report := t.arbiter.cfg.Unchecked; report != nil {
-		report(t.rec, moldcast.Doubt{Reason: moldcast.Dropped})
-	}
-}
-
-func (t *Take) provenance() moldcast.Provenance { return t.rec.(Attributed).Provenance() }
-
-// isCopy reports whether p tells nothing that t does not hold. t may be nil.
-func (t *Take) isCopy(p *Packet) bool {
-	switch {
-	case t == nil || p.Kind == moldcast.Unsequenced:
-		return false
-	case p.First == 0:
-		return true
-	case p.Kind == moldcast.End:
-		return p.First == t.end
-	case p.Kind == moldcast.Heartbeat:
-		q := t.number(p.First)
-		return q <= t.known && !t.arbiter.goesBack(q, t.known)
-	}
-	same, _ := t.rec.CompareRecent(t.number(p.First), p.Msgs)
-	return same == p.Msgs.Len()
-}
-
-// isContinuedBy reports whether p lies where a standby would continue t, which may be nil.
-func (t *Take) isContinuedBy(p *Packet) bool {
-	if t == nil || t.end != 0 || p.First == 0 {
-		return false
-	}
-	q := t.number(p.First)
-	return distance(q, t.known) <= maxBack && !t.arbiter.goesBack(q, t.known)
-}
-
-// isFollowedBy reports whether a take of s, which may be nil, has received packets of an address.
-func (s *session) isFollowedBy(addr netip.Addr) bool {
-	return s != nil && slices.ContainsFunc(s.senders, func(snd *sender) bool {
-		return snd.addr == addr && (snd.take != nil || snd.last.take != nil)
 	})
 }

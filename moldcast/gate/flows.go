@@ -1,4 +1,4 @@
-package arbiter
+package gate
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // The packets of an unknown sender wait in a flow until the members show whether they are alive.
@@ -33,15 +34,15 @@ const (
 )
 
 type flowKey struct {
-	id   ID
+	id   arbiter.ID
 	addr netip.Addr
 	line int
 }
 
-func keyOf(p *Packet) flowKey { return flowKey{p.id(), p.Sender.Addr(), p.Line} }
+func keyOf(p *arbiter.Packet) flowKey { return flowKey{p.ID(), p.Sender.Addr(), p.Line} }
 
 // sessionID names the session in Gate.Strangers.
-func (k flowKey) sessionID() ID {
+func (k flowKey) sessionID() arbiter.ID {
 	k.id.Sender.Addr = k.addr
 	return k.id
 }
@@ -69,7 +70,7 @@ type flow struct {
 }
 
 type heldPacket struct {
-	Packet
+	arbiter.Packet
 	at moldcast.Instant
 }
 
@@ -81,7 +82,7 @@ type flowTable struct {
 	replaced int
 }
 
-func (t *flowTable) hasWaiting(p *Packet) bool {
+func (t *flowTable) hasWaiting(p *arbiter.Packet) bool {
 	if t.bytes == 0 {
 		return false
 	}
@@ -91,7 +92,7 @@ func (t *flowTable) hasWaiting(p *Packet) bool {
 
 // pop removes the oldest packet of f.
 func (t *flowTable) pop(f *flow) {
-	size := f.waiting[0].cost()
+	size := f.waiting[0].Cost()
 	f.waiting[0] = nil
 	f.waiting = f.waiting[1:]
 	f.bytes -= size
@@ -99,12 +100,12 @@ func (t *flowTable) pop(f *flow) {
 }
 
 // hold copies p into its flow.
-func (g *Gate) hold(p *Packet) *flow {
+func (g *Gate) hold(p *arbiter.Packet) *flow {
 	f := g.flows.byKey[keyOf(p)]
 	if f == nil {
 		f = g.newFlow(keyOf(p))
 	}
-	f.waiting = append(f.waiting, &heldPacket{p.clone(), g.now})
+	f.waiting = append(f.waiting, &heldPacket{p.Clone(), g.now})
 	f.hasMessages = f.hasMessages || p.Kind == moldcast.Data
 	u := &f.unopposed
 	if last := g.lastOnLine(f); u.packets == 0 || last > u.after {
@@ -118,8 +119,8 @@ func (g *Gate) hold(p *Packet) *flow {
 	}
 	f.packets++
 	f.active = g.now
-	f.bytes += p.cost()
-	g.flows.bytes += p.cost()
+	f.bytes += p.Cost()
+	g.flows.bytes += p.Cost()
 	if g.flows.bytes > maxFlowBytes {
 		g.spill()
 	}
@@ -211,7 +212,7 @@ func (g *Gate) reviewFlows() {
 		g.advance(f)
 	}
 	g.flows.list = slices.DeleteFunc(g.flows.list, func(f *flow) bool {
-		isOver := g.closing || !g.within(f.active, closeAfter+2*g.silence())
+		isOver := g.closing || !g.within(f.active, arbiter.CloseAfter+2*g.silence())
 		if isOver {
 			g.endFlow(f)
 		}
@@ -240,12 +241,12 @@ func (g *Gate) step(f *flow) bool {
 	p := f.waiting[0]
 	isBacklog := g.member(f.addr, f.line) != nil && f.bytes > backlogBytes
 	switch {
-	case isBacklog && !g.closing && (!g.cfg.Room() || g.venue.waiting > backlogBytes):
+	case isBacklog && !g.closing && (!g.cfg.Room() || g.venue.Waiting() > backlogBytes):
 		g.backlog = true
 		return false
 	case g.passOldest(f):
 		return true
-	case g.homeOf(f).isCopy(&p.Packet) && (f.mirrors || !f.recorded), g.isSpareMark(f, p):
+	case g.homeOf(f).IsCopy(&p.Packet) && (f.mirrors || !f.recorded), g.isSpareMark(f, p):
 		g.dropCopy(f)
 		return true
 	}
@@ -272,21 +273,16 @@ func (g *Gate) passOldest(f *flow) bool {
 
 // promote lets the venue's arbiter load the take that a flow has begun as a stranger.
 func (g *Gate) promote(f *flow) {
-	s := g.venue.find(f.id)
-	if s != nil && s.current != nil && !f.mirrors && !g.within(s.active, g.venue.quiet()) && !s.current.Repairing() {
-		g.venue.closeSession(s)
+	t := g.homeOf(f)
+	if t != nil && !f.mirrors && !g.within(g.venue.LastPacket(f.id), g.venue.Quiet()) && !t.Repairing() {
+		g.venue.CloseSession(f.id)
 	}
 	g.closeStranger(f.flowKey)
 	f.allotment = allotment{}
 }
 
 // homeOf returns the venue's take with the name of a flow, or nil.
-func (g *Gate) homeOf(f *flow) *Take {
-	if s := g.venue.find(f.id); s != nil {
-		return s.current
-	}
-	return nil
-}
+func (g *Gate) homeOf(f *flow) *arbiter.Take { return g.venue.Current(f.id) }
 
 // isSpareMark reports whether a substitute's packet fills no gap, and the venue's own line
 // has continued after it. That line has its own heartbeats and unsequenced packets.
@@ -314,7 +310,7 @@ func (g *Gate) noteStranger(f *flow) {
 
 // continues reports whether the oldest packet of a flow would continue the venue's take.
 func (g *Gate) continues(f *flow) bool {
-	return len(f.waiting) > 0 && g.homeOf(f).isContinuedBy(&f.waiting[0].Packet)
+	return len(f.waiting) > 0 && g.homeOf(f).IsContinuedBy(&f.waiting[0].Packet)
 }
 
 // mayTakeOver reports whether the sender of a flow becomes a member now. In a hurry, the
@@ -340,9 +336,9 @@ func (g *Gate) mayTakeOver(f *flow, hurry bool) bool {
 // priceOfTakeover keeps the strangers of the night from blocking a move during the day.
 func (g *Gate) priceOfTakeover(f *flow) (packets int) {
 	packets = g.takeovers.packets(g.now)
-	isDay := slices.ContainsFunc(g.members, func(m *member) bool { return !m.IsSubstitute() && g.within(m.active, closeAfter) })
+	isDay := slices.ContainsFunc(g.members, func(m *member) bool { return !m.IsSubstitute() && g.within(m.active, arbiter.CloseAfter) })
 	if isDay && g.continues(f) && !g.isAliveElsewhere(f, g.silence()) {
-		return min(packets, confirmPackets)
+		return min(packets, arbiter.ConfirmPackets)
 	}
 	return packets
 }
@@ -351,20 +347,20 @@ func (g *Gate) priceOfTakeover(f *flow) (packets int) {
 // that continues the venue's take comes first, and one that ran beside the venue comes last.
 func (g *Gate) waitOf(f *flow, hurry bool) time.Duration {
 	continues := f.mirrors || !f.recorded && g.continues(f)
-	isUndisputed := f.unopposed.packets >= confirmPackets && (f.mirrors || !f.opposed && !g.within(g.sighting.At, closeAfter))
+	isUndisputed := f.unopposed.packets >= arbiter.ConfirmPackets && (f.mirrors || !f.opposed && !g.within(g.sighting.At, arbiter.CloseAfter))
 	switch {
 	case g.closing && continues && isUndisputed:
-		return takeoverWait
+		return arbiter.TakeoverWait
 	case hurry && continues && g.volume.isHigh(g.now):
 		return fastSilence
 	case f.opposed && !continues:
 		return 2 * g.silence()
 	case hurry:
-		return g.venue.cfg.Heartbeat * 5 / 4
+		return g.venue.Heartbeat() * 5 / 4
 	case continues:
 		return g.silence()
 	}
-	return g.silence() + maxDelay
+	return g.silence() + arbiter.MaxDelay
 }
 
 // repeatsVenue reports whether a flow has a copy. Its oldest packet may fill a gap, and its
@@ -375,7 +371,7 @@ func (g *Gate) repeatsVenue(f *flow) bool {
 		return false
 	}
 	oldest, middle := &f.waiting[0].Packet, &f.waiting[len(f.waiting)/2].Packet
-	return t.isCopy(oldest) || t.isCopy(middle) || t.compare(oldest) == Same
+	return t.IsCopy(oldest) || t.IsCopy(middle) || t.Holds(oldest)
 }
 
 // isOfStranger reports whether it is too late for p to become the venue's.
@@ -385,12 +381,12 @@ func (g *Gate) isOfStranger(f *flow, p *heldPacket) bool {
 	if f.hasMessages && !g.within(p.at, reportAfter) && g.member(f.addr, f.line) == nil {
 		g.noteStranger(f)
 	}
-	if last > p.at.Add(maxDelay) {
+	if last > p.at.Add(arbiter.MaxDelay) {
 		f.opposed = true
 		mayOutlive := isAlive && g.isAhead(f) && g.within(p.at, staleBeats)
 		return g.closing || !mayOutlive
 	}
-	isOld := !g.within(p.at, 2*g.silence()+maxDelay)
+	isOld := !g.within(p.at, 2*g.silence()+arbiter.MaxDelay)
 	if isOld {
 		g.noteStranger(f)
 	}
@@ -403,5 +399,5 @@ func (g *Gate) isOfStranger(f *flow, p *heldPacket) bool {
 // isAhead reports whether a flow continues the venue's take with messages that the members have not sent.
 func (g *Gate) isAhead(f *flow) bool {
 	t, p := g.homeOf(f), f.waiting[0]
-	return g.continues(f) && t.number(p.First)+moldcast.Seq(p.Msgs.Len()) > t.known
+	return g.continues(f) && t.IsExtendedBy(&p.Packet)
 }

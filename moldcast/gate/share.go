@@ -1,10 +1,11 @@
-package arbiter
+package gate
 
 import (
 	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 )
 
 // This file bounds what the strangers of a channel can store.
@@ -31,7 +32,7 @@ func (p *price) packets(now moldcast.Instant) int {
 	if uses < p.free {
 		return 1
 	}
-	return confirmPackets << min(uses-p.free, maxDoublings)
+	return arbiter.ConfirmPackets << min(uses-p.free, maxDoublings)
 }
 
 func (p *price) pay(now moldcast.Instant) { p.paidUntil = max(p.paidUntil, now).Add(time.Hour) }
@@ -48,10 +49,10 @@ func newShare(now moldcast.Instant) share {
 }
 
 // earn adds a packet of the venue, so that a standby site with the same rate loses nothing.
-func (s *share) earn(p *Packet) { s.bytes = min(s.bytes+p.cost(), shareBytes) }
+func (s *share) earn(p *arbiter.Packet) { s.bytes = min(s.bytes+p.Cost(), shareBytes) }
 
 func (s *share) refill(now moldcast.Instant) {
-	if now.Sub(s.filled) >= time.Duration(day) {
+	if now.Sub(s.filled) >= day {
 		s.bytes = shareBytes
 		s.filled = now
 	}
@@ -73,12 +74,12 @@ func (g *Gate) record(f *flow, hurry bool) bool {
 	if !f.recorded && !f.cut && !g.allot(f) {
 		return false
 	}
-	cost := p.cost()
+	cost := p.Cost()
 	if f.cut || f.skips > skipsOfFlow || cost > g.share.bytes {
 		g.refuse(f)
 		return true
 	}
-	if !hurry && (!g.cfg.Room() || g.Strangers.isLoading(f.sessionID())) {
+	if !hurry && (!g.cfg.Room() || g.apart.IsLoading(f.sessionID())) {
 		return false
 	}
 	if p.First != 0 {
@@ -90,8 +91,7 @@ func (g *Gate) record(f *flow, hurry bool) bool {
 	g.share.bytes -= cost
 	g.venue.Counters.StrangerPackets++
 	g.flows.pop(f)
-	p.from = moldcast.LineSender{Addr: f.addr, Line: f.line}
-	g.Strangers.Offer(g.now, &p)
+	g.apart.OfferFrom(moldcast.LineSender{Addr: f.addr, Line: f.line}, &p)
 	return true
 }
 
@@ -100,7 +100,7 @@ func (g *Gate) allot(f *flow) (decided bool) {
 	if m := g.member(f.addr, f.line); m != nil && g.mustYield(m, f.id) && f.hasMessages && !g.closing {
 		g.expel(m, false) // It is no copy of the venue's line.
 	}
-	g.disown(g.venue.find(f.id), f.addr)
+	g.disown(f.id, f.addr)
 	if g.isFlooder(f.addr) {
 		f.cut = true
 		return true
@@ -113,7 +113,7 @@ func (g *Gate) allot(f *flow) (decided bool) {
 	switch {
 	case f.recorded:
 		g.share.recordings.pay(g.now)
-	case !g.venue.cfg.Feed.Dated(): // A real site may have that many units, but not that many names.
+	case !g.venue.Feed().Dated(): // A real site may have that many units, but not that many names.
 		g.flooders[f.addr] = g.now
 	}
 	return true
@@ -123,19 +123,12 @@ func (g *Gate) allot(f *flow) (decided bool) {
 // has already. They are not worth another take.
 func (g *Gate) isStray(f *flow) bool {
 	t := g.homeOf(f)
-	if t == nil || f.packets >= confirmPackets {
+	if t == nil || f.packets >= arbiter.ConfirmPackets {
 		return false
 	}
 	return !slices.ContainsFunc(f.waiting, func(p *heldPacket) bool {
-		return p.Kind == moldcast.Unsequenced || p.Kind == moldcast.Data && t.mayLack(&p.Packet)
+		return p.Kind == moldcast.Unsequenced || p.Kind == moldcast.Data && t.MayLack(&p.Packet)
 	})
-}
-
-// mayLack reports whether p has a number that t does not hold.
-func (t *Take) mayLack(p *Packet) bool {
-	converted := *p
-	converted.First = t.number(p.First)
-	return t.firstNew(&converted) != 0
 }
 
 // recordedFlows counts the recorded flows with the sender and the line of f.
@@ -158,15 +151,13 @@ func (g *Gate) refuse(f *flow) {
 	if !f.recorded || f.noted {
 		return
 	}
-	if s := g.Strangers.find(f.sessionID()); s != nil {
-		for _, t := range s.takes {
-			t.noteCut()
-			f.noted = true
-		}
+	for _, t := range g.apart.TakesOf(f.sessionID()) {
+		t.NoteCut()
+		f.noted = true
 	}
 }
 
-func (g *Gate) strangerMayCreate(p *Packet) bool {
+func (g *Gate) strangerMayCreate(p *arbiter.Packet) bool {
 	f := g.flows.byKey[keyOf(p)]
 	if f == nil {
 		return g.closing
