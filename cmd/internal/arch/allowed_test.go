@@ -30,6 +30,8 @@ var allowed = map[string][]string{
 	"moldcast/soup":                  {"moldcast"},
 	"moldcast/testenv":               {},
 
+	"moldcast/recovery/venuetest": {},
+
 	"store":                     {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
 	"store/block":               {"moldcast"},
 	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment", "store/internal/statement", "store/internal/verdict"},
