@@ -36,9 +36,10 @@ import (
 //	    B, size=N                     on line B; with messages of N bytes
 //	    names=N, hosts=N              N sessions at once; from N addresses in turn
 //	T restart [source=HOST] [after=D] the capture stops and starts
-//	T status, T stop
+//	T status, T gaps, T stop
 //
-// With the argument "cboe", SESSION is the unit.
+// With the argument "cboe", SESSION is the unit. The SESSION "nyse" selects that feed, which
+// has the options flag=N and reset. The option C selects a third line.
 func TestSenders(t *testing.T) {
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/senders", func(t *testing.T, d *datadriven.TestData) string {
@@ -69,6 +70,8 @@ func TestStrangersNeverChangeTheVenuesRecording(t *testing.T) {
 type timeline struct {
 	t       *testing.T
 	cboe    bool
+	nyse    bool
+	lines   int
 	clock   *steppedClock
 	network *mcasttest.Network
 	archive *testArchive
@@ -95,6 +98,8 @@ func checked[T any](v T, err error) T {
 func playTimeline(t *testing.T, script string, cboe bool) (result string) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &timeline{t: t, cboe: cboe, archive: newArchiveWithBuffer(t, store.DefaultQueueBytes), hosts: map[int]*mcasttest.Endpoint{}}
+		l.nyse = strings.Contains(script, " nyse ")
+		l.lines = 2
 		l.clock = &steppedClock{SystemClock: mcast.NewClock()}
 		l.network = checked(mcasttest.NewNetwork(mcasttest.Config{Clock: l.clock}))
 		for line := range strings.Lines(script) {
@@ -126,8 +131,11 @@ func (l *timeline) start(source int) {
 	if l.cboe {
 		cfg.Receiver.Framing = checked(feed.ByName("cboe-pitch"))
 	}
+	if l.nyse {
+		cfg.Receiver.Framing = feed.NYSE{}
+	}
 	inbox := mcast.NewInbox()
-	for i := range 2 {
+	for i := range l.lines {
 		line := Line{Addr: group(i)}
 		if source != 0 {
 			line.Sender = hostAddr(source)
@@ -170,6 +178,10 @@ func (l *timeline) parse(words []string) {
 		l.events = append(l.events, timedEvent{at, func() {}})
 	case "status":
 		l.events = append(l.events, timedEvent{at, func() { l.status(at) }})
+	case "gaps":
+		l.events = append(l.events, timedEvent{at, func() {
+			fmt.Fprintln(&l.out, "gaps:", checked(l.channel.Status(l.t.Context())).GapsOpened)
+		}})
 	case "restart":
 		l.events = append(l.events, timedEvent{at, func() {
 			l.stop()
@@ -189,7 +201,7 @@ func (l *timeline) parse(words []string) {
 }
 
 func (l *timeline) packets(name, seqs string, o options) (packets [][]byte) {
-	if q := o.number("beat"); q > 0 {
+	if q := o.number("beat"); o["beat"] != "" {
 		return slices.Repeat([][]byte{l.packet(name, q, 0, o)}, int(o.duration("for")/time.Second))
 	}
 	var first, last int
@@ -211,6 +223,15 @@ func (l *timeline) packet(name string, first, count int, o options) []byte {
 			letter = other
 		}
 	}
+	if l.nyse {
+		flag := cmp.Or(o.number("flag"), 1+10*min(count, 1)+o.number("reset"))
+		b := binary.LittleEndian.AppendUint32([]byte{byte(16 + 11*count), 0, byte(flag), byte(count)}, uint32(first))
+		b = binary.LittleEndian.AppendUint64(b, 1)
+		for q := first; q < first+count; q++ {
+			b = fmt.Appendf(b, "\x0b\x00%c\x00%06d%s", min(q, 100), q, letter)
+		}
+		return b
+	}
 	if l.cboe {
 		b := binary.LittleEndian.AppendUint32([]byte{byte(8 + 9*count), 0, byte(count), byte(checked(strconv.Atoi(name)))}, uint32(first))
 		for i := range count {
@@ -229,9 +250,11 @@ func (l *timeline) schedule(at time.Duration, host int, packets [][]byte, o opti
 	if l.hosts[host] == nil {
 		l.hosts[host] = checked(l.network.Listen(mcast.ListenConfig{Addr: netip.AddrPortFrom(hostAddr(host), 5000)}))
 	}
+	line := o.number("B") + 2*o.number("C")
+	l.lines = max(l.lines, line+1)
 	pause := cmp.Or(o.duration("for")/time.Duration(len(packets)), time.Millisecond)
 	for i, b := range packets {
-		send := func() { checked(l.hosts[host].WriteBatch([]mcast.Datagram{{Data: b, Dst: group(o.number("B"))}})) }
+		send := func() { checked(l.hosts[host].WriteBatch([]mcast.Datagram{{Data: b, Dst: group(line)}})) }
 		l.events = append(l.events, timedEvent{at + time.Duration(i)*pause, send})
 	}
 }

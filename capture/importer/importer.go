@@ -2,6 +2,7 @@
 //
 // Each channel has an arbiter, as in a live capture, and the times in the file are its
 // clock. Every message is stored, found to be stored already, or reported as a fault.
+// A retransmission group only fills gaps, and a note counts its other messages.
 // Importing a file again adds nothing.
 package importer
 
@@ -166,7 +167,22 @@ func (im *importer) readFiles(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
+	im.reportUnusedResent()
 	return nil
+}
+
+// reportUnusedResent adds a note, or a fault if the files have nothing else.
+func (im *importer) reportUnusedResent() {
+	const text = "channel %s: %d resent messages lie outside the recordings or lack evidence, and were not stored; import the lines first, or keep the group with --filter G:P --feed raw"
+	for _, c := range im.channels {
+		switch n := c.arbiter.UnusedResent; {
+		case n == 0:
+		case len(im.takes) == 0:
+			im.report.faultf("", text, c.name, n)
+		default:
+			im.report.notef(text, c.name, n)
+		}
+	}
 }
 
 // openArchive opens the archive unless it is open.

@@ -17,6 +17,9 @@ import (
 
 // lowestGroup returns the group after which a new channel is named.
 func lowestGroup(flows capfile.Channel) netip.AddrPort {
+	if i := slices.IndexFunc(flows, func(f *capfile.Flow) bool { return f.Resends }); i > 0 {
+		flows = flows[:i]
+	}
 	return slices.MinFunc(flows, func(a, b *capfile.Flow) int { return compareGroups(a.Dst, b.Dst) }).Dst
 }
 
@@ -37,6 +40,12 @@ func groupName(group netip.AddrPort) string { return fmt.Sprintf("%v:%d", group.
 func (im *importer) assignChannels(s *streams) error {
 	channels := s.Channels()
 	slices.SortFunc(channels, func(a, b capfile.Channel) int {
+		switch { // A retransmission group must not take the name of --channel from a line.
+		case a[0].Resends && !b[0].Resends:
+			return 1
+		case b[0].Resends && !a[0].Resends:
+			return -1
+		}
 		x, y := lowestGroup(a), lowestGroup(b)
 		byFilter := slices.Index(im.Filter, x) - slices.Index(im.Filter, y)
 		byAddress := compareGroups(x, y)
@@ -59,6 +68,10 @@ func (im *importer) assignChannels(s *streams) error {
 			t := target{channel: c, line: moldcast.AnswerLine}
 			if !flows.IsAnswer(f) {
 				t.line = lineIn(&c.groups, f.Dst.String())
+			}
+			if f.Resends {
+				t.resender = len(s.targets)
+				im.report.notef("%v looks like a retransmission group, so it only fills gaps; --filter %[1]v --feed raw stores all its packets", f.Dst)
 			}
 			if rawLines {
 				t.unit = uint32(t.line) + 1

@@ -31,6 +31,8 @@ type target struct {
 	channel *channel
 	line    uint8  // moldcast.AnswerLine for retransmissions
 	unit    uint32 // of a raw feed with several lines, else 0
+
+	resender int // tells the retransmission groups apart, which may have one sender
 }
 
 // A sighting is what the first pass found in one file.

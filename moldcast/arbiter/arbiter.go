@@ -32,6 +32,9 @@ type Arbiter struct {
 	// FullAt is when a session was last refused because too many are alive, or 0.
 	FullAt moldcast.Instant
 
+	// UnusedResent counts the resent messages that lie outside all takes, or lack evidence for one.
+	UnusedResent uint64
+
 	cfg  Config
 	sink Sink
 	now  moldcast.Instant // of the call in progress
@@ -68,6 +71,9 @@ type session struct {
 	runs    int      // of the senders
 	answers []Packet // of a file; see offerAnswer
 	reset   reset
+
+	resent   queue
+	resentAt moldcast.Instant // since when that queue has not moved, or 0
 }
 
 // New returns an Arbiter without sessions.
@@ -94,6 +100,10 @@ func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	a.now = now
+	if p.Resent {
+		a.offerResent(p)
+		return
+	}
 	id := p.ID()
 	if a.bySender {
 		id.Sender.Addr = p.Sender.Addr()
@@ -199,6 +209,8 @@ func (a *Arbiter) load(s *session) {
 		id = a.idOf(s, &s.early.packets[0].Packet)
 	} else if len(s.answers) > 0 {
 		id = a.idOf(s, &s.answers[0])
+	} else if len(s.resent.packets) > 0 {
+		id = a.idOf(s, &s.resent.packets[0].Packet)
 	}
 	stored, err := a.sink.Load(id)
 	switch err {
@@ -255,6 +267,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		a.load(s)
 		a.decideAll(s, false)
 		a.storeAnswers(s, false)
+		a.storeResent(s, false)
 		for _, t := range s.takes {
 			next = min(next, t.poll(), t.pollProofs())
 		}
@@ -331,6 +344,7 @@ func (a *Arbiter) closeSession(s *session) {
 			a.drop(a.endRun(snd)...)
 		}
 	}
+	a.storeResent(s, true)
 	if early := a.dequeue(&s.early); s.admitted {
 		a.drop(early...)
 	} else {

@@ -116,8 +116,10 @@ func (c Control) HasSender(id ID, match func(netip.Addr) bool) bool {
 }
 
 // IsFollowedBy reports whether a take of a session has received packets of an address.
-func (c Control) IsFollowedBy(id ID, addr netip.Addr) bool {
-	return slices.ContainsFunc(c.read(id).senders, func(snd *sender) bool {
+func (c Control) IsFollowedBy(id ID, addr netip.Addr) bool { return c.read(id).isFollowedBy(addr) }
+
+func (s *session) isFollowedBy(addr netip.Addr) bool {
+	return slices.ContainsFunc(s.senders, func(snd *sender) bool {
 		return snd.addr == addr && (snd.take != nil || snd.last.take != nil)
 	})
 }
@@ -141,6 +143,19 @@ func (t *Take) LastSender() (moldcast.LineSender, moldcast.Instant) {
 	}
 	return moldcast.LineSender{Addr: t.sender.addr, Line: t.sender.line}, t.active
 }
+
+// ContinuedBeside returns when a sender on any other line last continued t, or 0.
+func (t *Take) ContinuedBeside(line int) (last moldcast.Instant) {
+	for _, snd := range t.session.senders {
+		if snd.take == t && snd.line != line {
+			last = max(last, snd.active)
+		}
+	}
+	return last
+}
+
+// Began is when t was created or loaded.
+func (t *Take) Began() moldcast.Instant { return t.began }
 
 // Ended reports whether the End of Session is confirmed.
 func (t *Take) Ended() bool { return t.ended }

@@ -65,6 +65,11 @@
 // A file from before the roll-over cannot join a take that began after it.
 // Packets without a number are stored as marks, from each line.
 //
+// A resent packet on a line or in a file only fills gaps (resent.go). It never begins or
+// extends a take. Its sender must once repeat a stored message, or meet the edge of a gap
+// exactly. The packet waits until a line continues the take, and is ignored near a restart.
+// If the lines are silent, it is stored behind an unchecked join.
+//
 // # Strangers
 //
 // A capture puts a gate before its Arbiter, so that only the venue reaches it. Package gate

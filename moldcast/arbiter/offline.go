@@ -133,7 +133,9 @@ func (t *Take) refuse(p *Packet) {
 // offerAnswer queues a retransmission of a file until its take is known.
 func (a *Arbiter) offerAnswer(p *Packet) {
 	const maxAnswers = 1 << 16
-	if s := a.session(p.ID()); s != nil && p.Kind == moldcast.Data {
+	if p.Resent {
+		a.offerResent(p)
+	} else if s := a.session(p.ID()); s != nil && p.Kind == moldcast.Data {
 		s.admitted = true
 		s.answers = append(s.answers, p.Clone())
 		a.load(s)

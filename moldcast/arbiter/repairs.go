@@ -176,6 +176,11 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 	if t.wanted.Contains(p.First) {
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
+	return t.fillGaps(&p.Packet, p.Source)
+}
+
+// fillGaps stores the missing messages of p. The source is gap.Live if nobody has requested them.
+func (t *Take) fillGaps(p *Packet, source int) (stored uint64) {
 	rest := moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
 	for needless := p.Range().Len(); ; {
 		missing, at := t.gaps.Missing(rest.Range())
@@ -183,11 +188,15 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
-		t.noteFill(p.Source, missing)
+		if source == gap.Live {
+			t.noteRepair(missing)
+		} else {
+			t.noteFill(source, missing)
+		}
 		rest.Cut(int(missing.First - rest.First))
 		piece := rest.Cut(int(missing.Len()))
 		piece.Time = cmp.Or(at, p.Stamp)
-		stored += uint64(t.store(piece, p.Source))
+		stored += uint64(t.store(piece, source))
 		needless -= missing.Len()
 	}
 }

@@ -44,6 +44,9 @@ type Take struct {
 	unnumberedAt    moldcast.Instant // of its newest packet without a sequence number
 	unnumberedStamp moldcast.Stamp   // of the newest one that is no heartbeat
 
+	resenders []*resender
+	ageing    ageing
+
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
@@ -450,6 +453,7 @@ func (t *Take) review() {
 		t.confirmEnd()
 	}
 	t.lines.Age(a.now)
+	t.ageing.note(a.now, t.known)
 }
 
 func (t *Take) confirmEnd() {

@@ -21,6 +21,7 @@ type sample struct {
 	bounds moldcast.Range // of all messages
 	stride moldcast.Seq   // a power of two
 	hashes map[moldcast.Seq]timedHash
+	habits
 }
 
 type timedHash struct {
@@ -80,7 +81,7 @@ func (s *sample) relation(o *sample) Relation {
 
 func sameDay(a, b moldcast.Stamp) bool { return time.Duration(a-b).Abs() < 12*time.Hour }
 
-// Channel lists the streams of one channel, multicast ones first.
+// Channel lists the streams of one channel, multicast ones first and retransmission groups last.
 type Channel []*Flow
 
 // Relation compares c with other streams.
@@ -137,25 +138,39 @@ func (c Channel) RelationTo(rec Recording) (r Relation) {
 // IsAnswer reports whether f, as a member of c, holds retransmissions. Only MoldUDP64
 // and IEX-TP answer requests with unicast packets of the same framing.
 func (c Channel) IsAnswer(f *Flow) bool {
+	if f.Resends {
+		return true
+	}
 	return (f.Feed == feed.MoldUDP64{} || f.Feed == feed.IEX{}) && !f.Dst.Addr().IsMulticast() && c[0].Dst.Addr().IsMulticast()
 }
 
 // Channels groups the streams. Streams are lines of one channel only if their
 // common messages agree. A unicast stream may hold retransmissions, which no line
-// has. It also joins a multicast channel that fits it better than all others.
+// has. It also joins a multicast channel that fits it better than all others. So does a
+// retransmission group.
 func (s *Survey) Channels() (channels []Channel) {
 	for _, multicast := range []bool{true, false} {
 		for _, f := range s.order {
-			if f.Feed == nil || f.Dst.Addr().IsMulticast() != multicast {
-				continue
-			}
-			if i := f.channelIn(channels); i >= 0 {
-				channels[i] = append(channels[i], f)
-			} else {
-				channels = append(channels, Channel{f})
+			if f.Feed != nil && !f.Resends && f.Dst.Addr().IsMulticast() == multicast {
+				channels = f.join(channels)
 			}
 		}
 	}
+	for _, f := range s.order {
+		if f.Resends {
+			channels = f.join(channels)
+		}
+	}
+	return channels
+}
+
+// join adds f to its channel, or as a new one.
+func (f *Flow) join(channels []Channel) []Channel {
+	i := f.channelIn(channels)
+	if i < 0 {
+		return append(channels, Channel{f})
+	}
+	channels[i] = append(channels[i], f)
 	return channels
 }
 

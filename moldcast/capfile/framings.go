@@ -20,6 +20,7 @@ const minLead = 64
 // tried is the result of reading a flow with one framing.
 type tried struct {
 	framing feed.Framing
+	marking feed.Resends
 
 	valid, malformed, implausible, merged int64
 
@@ -45,6 +46,7 @@ func (s *Survey) forget(f *Flow) {
 	f.skipped = 0
 	for i, framing := range s.framings {
 		f.tried[i].framing = framing
+		f.tried[i].marking = framing.Properties().Resends
 	}
 }
 
@@ -113,7 +115,7 @@ func (s *Survey) count(t *tried, at moldcast.Stamp) {
 	if p.Kind == moldcast.Data || p.Kind == moldcast.Unsequenced {
 		s.dataPackets++
 	}
-	if p.First != 0 {
+	if t.last.note(t.marking, p, at) {
 		t.last.add(&p.Packet, at)
 	}
 }

@@ -25,6 +25,7 @@ type Flow struct {
 	Feed       feed.Framing // nil if the flow is no stream
 	Why        string       // is the reason if Feed is nil
 	Ambiguous  bool         // Feed is nil because several framings fit.
+	Resends    bool         // It is a retransmission group.
 	Selectable bool         // SurveyOptions.Only would make it a stream
 	Stray      bool         // Its datagrams belong to another flow, and their destination is damaged.
 	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
@@ -217,6 +218,7 @@ func (s *Survey) Finish() {
 		f.classify(s)
 	}
 	for _, f := range s.order {
+		f.Resends = f.Feed != nil && s.onlyResends(f)
 		if f.Unreadable == BadIPSum && f.Datagrams <= maxStray {
 			f.Stray = s.streamResembling(f.Dst, BadIPSum) != nil
 		}

@@ -73,10 +73,19 @@ type Packet struct {
 	// Resent means that the venue has marked the packet as a retransmission. It is never a Reset.
 	Resent bool
 
+	// Unavailable means that a retransmission group declines a request. The packet is Unsequenced.
+	Unavailable bool
+
 	// Repeatable means that the venue may use this number for two packets in a row.
 	Repeatable bool
 
 	buffer []byte // holds converted messages
+}
+
+// IsOpening reports whether p is a lone reset, or a heartbeat before the message that follows one.
+// A retransmission group has such packets of its own, which look like those of a line.
+func (p *Packet) IsOpening() bool {
+	return p.Reset && p.Msgs.Len() <= 1 || p.Kind == moldcast.Heartbeat && p.First <= 2
 }
 
 // Properties describe a feed. The fields from Covers to Snapshot are the six things
@@ -96,7 +105,18 @@ type Properties struct {
 	RollsOver bool          `json:"-"` // see Lap
 	Quiet     time.Duration `json:"-"` // the longest time between two packets of an idle feed; 0 is unknown
 	MaxCount  int           `json:"-"` // of the messages in one packet
+	Resends   Resends       `json:"-"`
 }
+
+// Resends says what the packets on a venue's retransmission groups look like.
+type Resends uint8
+
+// The values of Resends.
+const (
+	ResendsElsewhere Resends = iota // The venue has no such groups.
+	ResendsMarked                   // See Packet.Resent.
+	ResendsUnmarked                 // Only the heartbeats differ from those of a running line: they have no number.
+)
 
 // The types of the properties.
 type (

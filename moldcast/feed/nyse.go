@@ -47,6 +47,7 @@ func (NYSE) Properties() Properties {
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "refresh groups; each symbol has its own last sequence",
 		Endless:        true, RollsOver: true, Quiet: time.Second, MaxCount: math.MaxUint8,
+		Resends: ResendsMarked,
 	}
 }
 
@@ -68,6 +69,7 @@ func (NYSE) Parse(b []byte, p *Packet) error {
 		if flag < nyseFirstRefresh || flag > nyseUnavailable {
 			return errNYSEFlag
 		}
+		p.Unavailable = flag == nyseUnavailable
 	}
 	switch last, rest, err := nyseMessages.read(b[nyseHeader:], int(b[3]), p); {
 	case err != nil:

@@ -15,4 +15,17 @@
 // A substitute never continues or replaces a take that had ended before it came. It is a
 // stranger again when the sender before it returns, or when it begins too many takes.
 // After [Probation] it is known.
+//
+// # Retransmission groups
+//
+// One of several lines may be a retransmission group, whose packets only fill gaps (groups.go).
+// An unknown address may resend only on a line without a living member, and must first
+// repeat a stored message. It never becomes a member by that.
+//
+// NYSE and CTA mark resent packets, but not the group's own reset and heartbeats. So these
+// wait in memory until their line shows a later original message. A stop stores them if no line has.
+//
+// Cboe marks nothing. A line is live after a heartbeat with a number, or 64 new packets in
+// sequence. Until then, its old messages count as resent if another line continues the take.
+// After a heartbeat without a number beside a running take, all its messages do.
 package gate

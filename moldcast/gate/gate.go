@@ -42,6 +42,7 @@ type Gate struct {
 
 	began, now moldcast.Instant
 
+	roles      []role    // of the lines
 	members    []*member // oldest first
 	flooders   map[netip.Addr]moldcast.Instant
 	takeovers  price
@@ -67,6 +68,7 @@ type Sighting struct {
 func New(now moldcast.Instant, venue *arbiter.Arbiter, cfg Config) *Gate {
 	g := &Gate{
 		Strangers: venue.NewApart(cfg.Sink), cfg: cfg, began: now, now: now,
+		roles:     make([]role, len(cfg.Named)),
 		flooders:  map[netip.Addr]moldcast.Instant{},
 		takeovers: price{free: freeTakeovers * len(cfg.Named)},
 		flows:     flowTable{byKey: map[flowKey]*flow{}},
@@ -101,6 +103,11 @@ func (g *Gate) Offer(now moldcast.Instant, p *arbiter.Packet) (ofVenue bool) {
 		g.venue.Counters.WrongSession++
 		return true
 	}
+	return g.divert(p) || g.judge(p)
+}
+
+// judge is Offer for a packet of a live line.
+func (g *Gate) judge(p *arbiter.Packet) (ofVenue bool) {
 	m := g.memberFor(p)
 	if m != nil {
 		g.notePacket(m, p)
@@ -239,6 +246,7 @@ func (g *Gate) Poll(now moldcast.Instant) moldcast.Instant {
 		g.nextReview = now.Add(reviewEvery)
 		g.backlog = false
 		g.share.refill(now)
+		g.reviewRoles()
 		g.expelFlooders()
 		g.reviewFlows()
 		g.reviewTakes()
@@ -266,6 +274,7 @@ func (g *Gate) reviewTakes() {
 func (g *Gate) Close(now moldcast.Instant) {
 	g.setNow(now)
 	g.closing = true
+	g.reviewRoles()
 	g.expelFlooders()
 	g.reviewFlows()
 }

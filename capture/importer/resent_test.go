@@ -1,0 +1,106 @@
+package importer_test
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// The group is lower than the lines, and must not give the channel its name.
+var resendGroup = netip.MustParseAddrPort("239.1.1.0:26400")
+
+// A resendingVenue describes the packets of a feed that has retransmission groups.
+type resendingVenue struct {
+	framing feed.Framing
+	prefix  string // of a message of 10 bytes
+	resent  uint32 // the flags
+}
+
+var resendingVenues = []resendingVenue{{feed.NYSE{}, "\x0a\x00d\x00", 15}, {feed.CTA{}, "\x00\x0aTT", 'V'}, {feed.Cboe{}, "\x0a\x21..", 0}}
+
+func (v resendingVenue) packet(to netip.AddrPort, ms, first, count int, flags uint32) dgram {
+	var framed []byte
+	for i := range count {
+		framed = moldcast.AppendMessage(framed, fmt.Appendf(nil, "%s%06d", v.prefix, first+i))
+	}
+	p := feed.Packet{Unit: 1, Header: moldcast.Header{Sent: t0 + moldcast.Stamp(ms)*1e6, Flags: flags}}
+	p.First = moldcast.Seq(first)
+	p.Msgs = moldcast.MessagesOf(framed, count)
+	return dgram{p.Header.Sent, to, v.framing.Append(nil, &p)}
+}
+
+func importByTime(t *testing.T, cfg config, parts ...[]dgram) *importer.Report {
+	all := slices.Concat(parts...)
+	slices.SortStableFunc(all, func(a, b dgram) int { return cmp.Compare(a.at, b.at) })
+	return tryImport(t, archiveDir(t), cfg, captureFile(t, "day.pcap", all...))
+}
+
+func outcomeOf(r *importer.Report) string {
+	text := fmt.Sprint(describeTakes(r), faultsOf(r))
+	for _, s := range r.Sessions {
+		text += fmt.Sprintln("", s.Verdict, s.Messages, s.Conflicts, s.Heartbeats, s.Unsequenced)
+	}
+	return text
+}
+
+// Whatever a retransmission group repeats, the result is that of a line without loss.
+func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(testenv.Size(90, 6)) {
+		random := testenv.Rand(seed, 36)
+		v, first := resendingVenues[seed%3], []int{1, 5001}[seed%2]
+		var line, lost, group []dgram
+		for i := range 500 {
+			d := v.packet(lineA, 1000+10*i, first+10*i, 10, 0)
+			if i%100 != 50 {
+				line = append(line, d)
+				continue
+			}
+			lost = append(lost, d)
+			group = append(group, v.packet(resendGroup, 1002+10*i+random.IntN(2)*random.IntN(900), first+10*i, 10, v.resent))
+		}
+		for range random.IntN(4) {
+			at, q := 3000+random.IntN(4000), 1+random.IntN(2)*random.IntN(first+1000)
+			for i := range 20 {
+				group = append(group, v.packet(resendGroup, at+i, q+7*i, 7, v.resent))
+			}
+		}
+		switch at := random.IntN(2000); v.framing.(type) {
+		case feed.NYSE:
+			reset := resendingVenue{framing: v.framing, prefix: "\x0a\x00\x01\x00"}.packet(resendGroup, at, 1, 1, 12)
+			group = append(group, reset, v.packet(resendGroup, at+1000, 2, 0, 1), v.packet(resendGroup, 4000, 9, 1, 21))
+		case feed.Cboe:
+			for i := range 8 * random.IntN(2) {
+				group = append(group, cboeOf(resendGroup, time.Duration(at+1000*i)*time.Millisecond, 1, 0))
+			}
+		}
+		cfg := config{Channel: []string{"", "named"}[random.IntN(2)]}
+		got, want := outcomeOf(importByTime(t, cfg, line, group)), outcomeOf(importByTime(t, cfg, line, lost))
+		if got != want {
+			t.Errorf("seed %d: got %q, want %q", seed, got, want)
+		}
+	}
+}
+
+func TestRetransmissionsAloneAreRefusedWithAdvice(t *testing.T) {
+	v := resendingVenues[0]
+	r := importByTime(t, config{}, []dgram{v.packet(resendGroup, 0, 1, 10, v.resent)})
+	if len(r.Sessions) > 0 || !strings.Contains(faultsOf(r), "--feed raw") {
+		t.Error(outcomeOf(r))
+	}
+}
+
+func TestIdleRetransmissionGroupIsNoChannel(t *testing.T) {
+	v, reset := resendingVenues[0], resendingVenue{framing: feed.NYSE{}, prefix: "\x0a\x00\x01\x00"}
+	group := []dgram{reset.packet(resendGroup, 0, 1, 1, 12), v.packet(resendGroup, 1000, 2, 0, 1)}
+	wantTakes(t, importByTime(t, config{Channel: "named"}, group, []dgram{v.packet(lineA, 5, 1, 10, 0)}), "named/20160913@1 1..10")
+}

@@ -1,0 +1,79 @@
+package capture
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// outcome returns the recordings and the states of a timeline, without their names.
+func outcome(t *testing.T, script string) string {
+	got := playTimeline(t, script, !strings.Contains(script, " nyse "))
+	got = regexp.MustCompile(`(?m)^line .*\n|^test\S* | current`).ReplaceAllString(got, "")
+	return strings.ReplaceAll(strings.TrimSpace(got), "\n", "; ")
+}
+
+// Whatever the group on line C repeats, the result is that of lines without loss.
+func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(testenv.Size(96, 8)) {
+		random := testenv.Rand(seed, 36)
+		name, first, host := []string{"nyse", "1"}[seed%2], []int{1, 5001}[seed/2%2], 1+seed/4%2
+		var lines, lost string
+		for _, line := range []string{"", "B"} {
+			lines += fmt.Sprintf("1s 1 %s %d..%d for=2s %s\n", name, first, first+1499, line)
+			lost += fmt.Sprintf("3s 1 %s %d..%d %s\n", name, first+1500, first+1529, line)
+			lines += fmt.Sprintf("3010ms 1 %s %d..%d for=1s %s\n", name, first+1530, first+1999, line)
+			lines += fmt.Sprintf("5s 1 %s beat=%d for=8s %s\n", name, first+2000, line)
+		}
+		lines += "12s status\n"
+		var group string
+		send := func(ms int, what string) { group += fmt.Sprintf("%dms %d %s %s C\n", ms, host, name, what) }
+		if at := random.IntN(2000); name == "nyse" {
+			send(at, "1..1 reset x")
+			send(at+1000, "beat=2 for=9s")
+			send(random.IntN(9000), "7..7 flag=21")
+			send(random.IntN(9000), fmt.Sprintf("%d..%d flag=15", first+2000, first+2300))
+		} else if random.IntN(3) > 0 { // A busy group has no heartbeats.
+			send(at, "beat=0 for=10s")
+		}
+		for range 6 {
+			q := []int{1, 1 + random.IntN(first+400)}[random.IntN(2)]
+			send(2500+random.IntN(8000), fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
+		}
+		neighbours := max(random.IntN(2), int(host)-1) // A new address must repeat a message.
+		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1500-neighbours, first+1529))
+		if got, want := outcome(t, lines+group), outcome(t, lines+lost); got != want {
+			t.Errorf("seed %d: got %s\nwant %s\n%s", seed, got, want, group)
+		}
+	}
+}
+
+func TestResentMessagesNeedEvidence(t *testing.T) {
+	t.Parallel()
+	const hole = "0s 1 nyse 1..100\n10ms 1 nyse 131..200\n1s 1 nyse beat=201 for=6s\n"
+	for _, c := range []struct{ what, script, want string }{
+		{"no line", "0s 1 nyse 1..1 reset B\n1s 1 nyse 1..500 flag=15 B", ""},
+		{"only the reset of a line", "0s 1 nyse 1..1 reset", "a[1..1]"},
+		{"a stranger on the venue's line", hole + "1s 9 nyse 91..130 flag=15", "a[1..100 131..200]"},
+		{"a new address that repeats nothing", hole + "5s 9 nyse 101..130 x flag=15 B", "a[1..100 131..200]"},
+		{"a new address that repeats a message", hole + "5s 9 nyse 100..130 flag=15 B", "a[1..200]"},
+		{"another channel", hole + "1s 1 nyse 91..130 x flag=15 B", "a[1..100 131..200]"},
+		{"another channel within the hole", hole + "1s 1 nyse 111..120 x flag=15 B", "a[1..100 131..200]"},
+		{"another channel that fits by chance", hole + "1s 1 nyse 101..140 x flag=15 B", "unverified a[1..100 131..200] x[101..130]"},
+		{"silent lines", hole + "20s 1 nyse 101..130 flag=15 B", "unverified a[1..200]"},
+		{"the next take", hole + "6100ms 1 nyse 101..130 b flag=15 B\n6101ms 1 nyse 1..200 b reset", "a[1..100 131..200]; * b[1..200]"},
+		{"a stranger cannot silence a line", "0s 9 nyse 5..5 flag=13\n1s 1 nyse 1..1 reset\n2s 1 nyse 2..100", "a[1..100]"},
+		{"a Cboe line that begins with a restart", "0s 1 1 5001..6000 for=4s\n4s 1 1 1..300 b B\n9s stop", "a[5001..6000]; * b[1..300]"},
+		{"Cboe lines that restart early", "0s 1 1 5001..5100\n0s 1 1 5001..5100 B\n1s 1 1 1..50 b\n1s 1 1 1..50 b B", "a[5001..5100]; * b[1..50]"},
+		{"a slow Cboe line that outlives the other", "0s 1 1 1..1000 for=1s\n300ms 1 1 1..2000 for=2s B", "a[1..2000]"},
+	} {
+		pattern := strings.ReplaceAll(regexp.QuoteMeta(c.want), `\*`, `\S+`)
+		if got := outcome(t, c.script); !regexp.MustCompile(`^(\S+ )?` + pattern + `(; log.*)?$`).MatchString(got) {
+			t.Errorf("%s: got %q, want %q", c.what, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,219 @@
+package arbiter
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+// This file has the rules for resent packets on a line or in a file. They only fill gaps.
+
+const (
+	maxResentBytes = 4 << 20 // that wait in one session
+	maxResenders   = 16      // of one take
+)
+
+// A resender is what a take knows about one address on a retransmission group.
+type resender struct {
+	line   int
+	addr   netip.Addr
+	match  Match          // of its newest evidence
+	filled moldcast.Range // includes all that it has supplied
+}
+
+// offerResent queues p. Only the next packet of a line shows that the venue has not restarted,
+// and it may also reveal the gap that p fills.
+func (a *Arbiter) offerResent(p *Packet) {
+	s := a.find(p.ID())
+	if a.cfg.Offline && p.Kind == moldcast.Data && a.wants(p.Session) {
+		s = a.session(p.ID())
+		s.admitted = true
+	}
+	switch {
+	case p.Kind != moldcast.Data:
+		a.Counters.Packets++
+	case s == nil:
+		a.ignoreResent(p)
+	default:
+		a.enqueue(&s.resent, p)
+		s.resentAt = cmp.Or(s.resentAt, a.now)
+		a.load(s)
+		a.storeResent(s, false)
+	}
+}
+
+func (a *Arbiter) ignoreResent(p *Packet) {
+	a.Counters.Implausible++
+	a.UnusedResent += uint64(p.Msgs.Len())
+}
+
+// storeResent handles the queued packets about which enough is known, or all if force is set.
+func (a *Arbiter) storeResent(s *session, force bool) {
+	q := &s.resent
+	for len(q.packets) > 0 {
+		p := &q.packets[0].Packet
+		final := force || a.now.Sub(s.resentAt) > 2*a.quiet() || q.bytes > maxResentBytes
+		t := s.takeAt(p.Stamp)
+		switch {
+		case t != nil && (final || t.lastHeard() > p.Stamp && s.runs == 0):
+			if !t.acceptResent(p, final) {
+				return
+			}
+		case final:
+			a.ignoreResent(p)
+		default:
+			return
+		}
+		q.bytes -= p.Cost()
+		a.waiting -= p.Cost()
+		q.packets[0] = nil
+		q.packets = q.packets[1:]
+		if !final {
+			s.resentAt = a.now
+		}
+	}
+	s.resentAt = 0
+}
+
+// takeAt returns the take with messages that began last before a time, or nil.
+func (s *session) takeAt(at moldcast.Stamp) (found *Take) {
+	for _, t := range s.takes {
+		if t.lowest != 0 && t.history.From <= at && (found == nil || t.history.From >= found.history.From) {
+			found = t
+		}
+	}
+	return found
+}
+
+func (t *Take) lastHeard() moldcast.Stamp { return max(t.lastStamp, t.history.To) }
+
+// isNearRestart reports whether a packet that was resent at a time may be of the previous or next take.
+func (t *Take) isNearRestart(at moldcast.Stamp) bool {
+	isOver := t.lastHeard() <= at
+	isYoung := time.Duration(at-t.history.From) < t.arbiter.cfg.Heartbeat
+	if isOver && (t.mayRestart() || time.Duration(at-t.lastHeard()) >= NewDay) {
+		return true
+	}
+	return slices.ContainsFunc(t.session.takes, func(o *Take) bool {
+		if o.history.From > t.history.From {
+			return isOver
+		}
+		return o != t && isYoung
+	})
+}
+
+// acceptResent judges p. It returns false while the disk is being read, unless final is set.
+func (t *Take) acceptResent(p *Packet, final bool) bool {
+	a, by := t.arbiter, t.resenderOf(p)
+	if by == nil || t.isNearRestart(p.Stamp) {
+		a.ignoreResent(p)
+		return true
+	}
+	p.First = t.number(p.First)
+	missing, _ := t.gaps.Missing(p.Range())
+	match := MatchOf(t.rec.CompareRecent(p.First, p.Msgs))
+	if match == Unknown && missing != p.Range() && (a.cfg.Offline || !missing.Empty()) {
+		match = t.compare(p)
+	}
+	switch {
+	case match == Pending && !final:
+		return false
+	case match == Different:
+		t.disputeResent(by, p)
+		return true
+	case match == Same, by.match == Unknown && !p.from.IsSubstitute() && t.sharesEdge(p.Range(), missing):
+		by.match = Same
+	}
+	if by.match != Same {
+		a.ignoreResent(p)
+		return true
+	}
+	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > a.quiet()
+	if !missing.Empty() && linesAreSilent && match != Same {
+		t.noteUnchecked(moldcast.Source, t.joinAt(missing.First))
+	}
+	t.fillFrom(by, p)
+	return true
+}
+
+// resenderOf finds or adds the sender of p. It returns nil if the table is full.
+func (t *Take) resenderOf(p *Packet) *resender {
+	for _, by := range t.resenders {
+		if by.line == p.Line && by.addr == p.Sender.Addr() {
+			return by
+		}
+	}
+	if len(t.resenders) == maxResenders {
+		t.resenders = slices.DeleteFunc(t.resenders, func(by *resender) bool { return by.filled.Empty() })
+	}
+	if len(t.resenders) == maxResenders {
+		return nil
+	}
+	by := &resender{line: p.Line, addr: p.Sender.Addr()}
+	t.resenders = append(t.resenders, by)
+	return by
+}
+
+// sharesEdge reports whether r begins or ends exactly where the hole around missing does.
+// The group of another channel would hardly do that.
+func (t *Take) sharesEdge(r, missing moldcast.Range) bool {
+	if missing.Empty() {
+		return false
+	}
+	hole := t.gaps.Hole(missing.First).Range
+	return r.First == hole.First && hole.First > t.lowest || r.Next == hole.Next
+}
+
+// disputeResent stops using a resender that contradicts t, and doubts what it has supplied.
+func (t *Take) disputeResent(by *resender, p *Packet) {
+	t.arbiter.Counters.Packets++
+	t.arbiter.Counters.Conflicts += uint64(p.Msgs.Len())
+	t.refuse(p)
+	by.match = Different
+	if !by.filled.Empty() {
+		t.noteUnchecked(moldcast.Conflict, by.filled)
+	}
+}
+
+// fillFrom stores the messages of p that are known to be missing.
+func (t *Take) fillFrom(by *resender, p *Packet) {
+	a := t.arbiter
+	a.Counters.Packets++
+	within := p.Range().Intersect(moldcast.Range{First: t.first, Next: t.known})
+	a.UnusedResent += p.Range().Len() - within.Len()
+	if missing, _ := t.gaps.Missing(p.Range()); !missing.Empty() {
+		by.filled.First = min(cmp.Or(by.filled.First, missing.First), missing.First)
+		by.filled.Next = max(by.filled.Next, within.Next)
+		if p.from.IsSubstitute() {
+			t.noteSubstitute(p)
+		}
+	}
+	t.fillGaps(p, gap.Live)
+}
+
+// An ageing remembers which messages were known 50 to 100 ms ago.
+type ageing struct {
+	oldBelow, known moldcast.Seq
+	at              moldcast.Instant
+}
+
+func (g *ageing) note(now moldcast.Instant, known moldcast.Seq) {
+	if now.Sub(g.at) >= maxDelay/2 {
+		*g = ageing{oldBelow: g.known, known: known, at: now}
+	}
+}
+
+// IsOld reports whether the messages of p are too old for a line that is only a little slower.
+func (t *Take) IsOld(p *Packet) bool {
+	next := t.number(p.First) + moldcast.Seq(p.Msgs.Len())
+	return next <= t.ageing.oldBelow || next+maxBack < t.first
+}
+
+// IsContradictedBy reports whether p differs from the newest stored messages.
+func (t *Take) IsContradictedBy(p *Packet) bool {
+	return MatchOf(t.rec.CompareRecent(t.number(p.First), p.Msgs)) == Different
+}

@@ -1,0 +1,134 @@
+package capfile
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+)
+
+// This file finds the retransmission groups among the streams.
+
+const (
+	maxLag       = moldcast.Stamp(100 * time.Millisecond) // of a line behind another one
+	maxIdleBeats = 64
+)
+
+// habits are the signs of how a flow carries a sequence.
+type habits struct {
+	isLive          bool // it has a packet that no retransmission group has
+	resends         bool // it has a packet that the venue has marked
+	restsAfterReset bool // its newest packet is a heartbeat that directly follows a reset
+	messages        uint64
+	from, to        moldcast.Stamp // of the packets with a number
+
+	// idleBeats holds the times of heartbeats without a number, thinned out evenly.
+	idleBeats []moldcast.Stamp
+	beatPause moldcast.Stamp
+}
+
+// note reports whether the numbers of p describe the sequence.
+func (s *sample) note(marking feed.Resends, p *feed.Packet, at moldcast.Stamp) bool {
+	switch {
+	case marking == feed.ResendsUnmarked:
+		s.noteUnmarked(p, at)
+	case marking == feed.ResendsElsewhere, s.isLive:
+	case p.Resent || p.Unavailable:
+		if !s.resends { // The group's own reset is no message of the channel.
+			clear(s.hashes)
+			s.bounds = moldcast.Range{}
+		}
+		s.resends = true
+	case p.Kind == moldcast.Heartbeat || p.IsOpening():
+		s.restsAfterReset = p.Kind == moldcast.Heartbeat && p.IsOpening() && len(s.hashes) > 0
+		return p.First != 0 && !s.resends
+	default:
+		s.isLive = true
+	}
+	return p.First != 0
+}
+
+func (h *habits) noteUnmarked(p *feed.Packet, at moldcast.Stamp) {
+	if p.Kind == moldcast.Heartbeat && p.First == 0 {
+		h.noteIdleBeat(at)
+		return
+	}
+	h.isLive = h.isLive || p.Kind != moldcast.Data
+	h.messages += uint64(p.Msgs.Len())
+	if p.First != 0 {
+		h.from = min(cmp.Or(h.from, at), at)
+		h.to = max(h.to, at)
+	}
+}
+
+func (h *habits) noteIdleBeat(at moldcast.Stamp) {
+	n := len(h.idleBeats)
+	if n > 0 && at-h.idleBeats[n-1] <= h.beatPause {
+		return
+	}
+	if n == maxIdleBeats {
+		for i := range n / 2 {
+			h.idleBeats[i] = h.idleBeats[2*i]
+		}
+		h.idleBeats = h.idleBeats[:n/2]
+		h.beatPause = (at - h.idleBeats[0]) / maxIdleBeats
+	}
+	h.idleBeats = append(h.idleBeats, at)
+}
+
+// idlesDuring reports whether h has a heartbeat without a number while the line has numbers.
+func (h *habits) idlesDuring(line *habits) bool {
+	return slices.ContainsFunc(h.idleBeats, func(at moldcast.Stamp) bool { return at > line.from+maxLag && at < line.to })
+}
+
+// isGapGroupOf reports whether s is the retransmission group of a line, although no packet is marked.
+func (s *sample) isGapGroupOf(line *sample) bool {
+	if s.restsAfterReset { // A line continues its reset with reference data.
+		return line.isLive
+	}
+	idles := s.idlesDuring(&line.habits) && !line.idlesDuring(&line.habits)
+	if s.messages == 0 {
+		return idles
+	}
+	isScattered := s.messages != s.bounds.Len()
+	isPart := s.from > line.from && s.bounds.Next <= line.bounds.Next && sameDay(s.to, line.to)
+	isSmallPart := isPart && 2*s.messages < line.messages
+	if !idles && !isSmallPart {
+		return false
+	}
+	switch s.relation(line) {
+	case Disjoint: // It may also be another market with the same unit.
+		return idles && isPart
+	case Interleaved:
+		return true
+	case Agreeing:
+		return idles || s.lagsBehind(line) && (isScattered || s.to < line.to)
+	}
+	return false
+}
+
+func (s *sample) lagsBehind(line *sample) bool {
+	for q, ours := range s.hashes {
+		if theirs, ok := line.hashes[q]; ok && ours.at > theirs.at+maxLag {
+			return true
+		}
+	}
+	return s.bounds.First < line.bounds.First && s.from > line.from+maxLag
+}
+
+// onlyResends reports whether a stream is a retransmission group.
+func (s *Survey) onlyResends(f *Flow) (found bool) {
+	for id, ours := range f.best.sessions {
+		if ours.isLive {
+			return false
+		}
+		isItsLine := func(o *Flow) bool {
+			return o != f && o.Feed == f.Feed && o.best.sessions[id] != nil && ours.isGapGroupOf(o.best.sessions[id])
+		}
+		mayResend := f.best.marking == feed.ResendsUnmarked || ours.restsAfterReset
+		found = found || ours.resends || mayResend && slices.ContainsFunc(s.order, isItsLine)
+	}
+	return found
+}
