@@ -15,6 +15,7 @@ import (
 type Config struct {
 	Sessions  []moldcast.Session // the names to accept; empty accepts all
 	From      moldcast.Seq       // where a new take begins; 0 is its first packet
+	Lines     int                // that may deliver each message; default 1
 	Feed      feed.Properties
 	Heartbeat time.Duration // between the packets of an idle sender; default 1 s
 	Gap       gap.Config

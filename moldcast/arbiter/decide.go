@@ -317,7 +317,7 @@ func (a *Arbiter) join(snd *sender) {
 		snd.high = r.First // The stream continues here. Its highest packet was a stray one.
 	}
 	if t.active == 0 && r.First > t.known {
-		t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
+		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
 		t.known = r.First
 	}
 	if !r.homeLive {

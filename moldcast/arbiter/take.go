@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/linestats"
 )
-
-// A skipped message may be out of order for this long, with one line or with several.
-const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
 
 // Take is an open recording. Only the owner of the Arbiter may use it.
 type Take struct {
@@ -44,6 +41,7 @@ type Take struct {
 	unnumberedAt    moldcast.Instant // of its newest packet without a sequence number
 	unnumberedStamp moldcast.Stamp   // of the newest one that is no heartbeat
 
+	patience  []patience // for each line, if there are several
 	resenders []*resender
 	ageing    ageing
 
@@ -82,7 +80,12 @@ type claim struct {
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
 	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
 	t.declared = make([]moldcast.Range, len(t.checks))
-	t.gaps = gap.New(a.cfg.Gap, requester{t}, &a.Counters.Counters)
+	schedule := a.cfg.Gap
+	if a.cfg.Lines > 1 && a.cfg.Feed.Covers != feed.CoversLine {
+		t.patience = make([]patience, a.cfg.Lines)
+		schedule.Awaited = t.awaits
+	}
+	t.gaps = gap.New(schedule, requester{t}, &a.Counters.Counters)
 	s.takes = append(s.takes, t)
 	return t
 }
@@ -92,7 +95,7 @@ func (t *Take) start(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.first = cmp.Or(t.floor, q)
 	t.known = max(t.first, q)
 	t.rec.Start(t.first)
-	t.addOld(moldcast.Hole{Range: moldcast.Range{First: t.first, Next: q}, After: stamp})
+	t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.first, Next: q}, After: stamp})
 }
 
 // resume continues a stored take.
@@ -212,14 +215,6 @@ func (t *Take) idle() bool {
 // over reports whether no more live messages are expected.
 func (t *Take) over() bool {
 	return t.ended || t.followers() == 0 && (t.packets < confirmPackets || t.successor() != nil)
-}
-
-// SettleTime is how long a skipped message may be out of order.
-func (t *Take) SettleTime() time.Duration {
-	if t.followers() > 1 {
-		return settleLines
-	}
-	return settleOneLine
 }
 
 func (t *Take) compare(p *Packet) Match {
@@ -370,6 +365,9 @@ func (t *Take) advance(snd *sender, p *Packet) {
 		snd.high = next
 		snd.port = p.Sender.Port()
 	}
+	if snd.line < len(t.patience) {
+		t.patience[snd.line] = patience{}
+	}
 	snd.passed = snd.newest
 	snd.newest = p.First
 	snd.disputed = nil
@@ -473,17 +471,6 @@ func (t *Take) skipTo(q moldcast.Seq, stamp moldcast.Stamp) {
 	t.known = max(t.known, q)
 }
 
-// settle turns the ranges that all live senders have passed into gaps.
-func (t *Take) settle() {
-	passed := t.known
-	for _, snd := range t.session.senders {
-		if t.followedBy(snd) {
-			passed = min(passed, snd.passed)
-		}
-	}
-	t.gaps.Settle(t.arbiter.now, passed)
-}
-
 // store appends a piece, updates what is missing, and returns the number of new
 // messages.
 func (t *Take) store(p moldcast.Piece, source int) int {
@@ -525,7 +512,7 @@ func (t *Take) store(p moldcast.Piece, source int) int {
 // missing up to its old beginning become a gap.
 func (t *Take) extendDown(first, missing moldcast.Seq, stamp moldcast.Stamp) {
 	if first < t.first {
-		t.addOld(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.first}, Before: stamp, After: t.lowestStamp})
+		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: missing, Next: t.first}, Before: stamp, After: t.lowestStamp})
 		t.first = first
 		t.rec.Start(first)
 	}

@@ -67,7 +67,14 @@ type Config struct {
 	// OldestFirst treats gaps from before the start like live ones. A consumer
 	// that delivers in order needs them first.
 	OldestFirst bool
+
+	// Awaited, if set, is called when the settle time of a range is over. If it reports that
+	// a slower line may still deliver the range, that time begins again.
+	Awaited func(moldcast.Range) bool
 }
+
+// MaxSettleRounds is how often Config.Awaited can prolong the settling of a range.
+const MaxSettleRounds = 10
 
 // EnsureDefaults fills the fields that are zero.
 func (c *Config) EnsureDefaults() {

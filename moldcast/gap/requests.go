@@ -46,6 +46,9 @@ func (s *Schedule) Poll(now moldcast.Instant, head moldcast.Seq) moldcast.Instan
 		s.remove(p)
 		if p.state == requested {
 			s.fail(now, p)
+		} else if s.isAwaited(p) {
+			p.rounds++
+			p.due = now.Add(p.gap.settle)
 		} else {
 			s.becomeGap(now, p)
 		}

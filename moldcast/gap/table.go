@@ -33,6 +33,8 @@ type origin struct {
 	isGap  bool   // it has settled
 
 	counted bool // an earlier process has recorded it as lost
+
+	settle time.Duration
 }
 
 // A part is a missing range with one state. Its range, state and order change
@@ -46,6 +48,7 @@ type part struct {
 	due      moldcast.Instant // when the state ends
 	deadline moldcast.Instant // when the budget ends; 0 before the first request
 	lost     bool
+	rounds   int // of settling, after the first
 
 	tries   int // since the last progress
 	source  int // of the last request
@@ -223,7 +226,7 @@ func (s *Schedule) split(q moldcast.Seq) {
 	}
 }
 
-// Add notes that the live stream has skipped a range above all others. It
+// Add notes that the live stream has skipped a range that overlaps no other. It
 // becomes a gap after the time settle, or earlier through Settle.
 func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Duration) {
 	// Without this, a full disk would open a gap for every packet.
@@ -237,6 +240,7 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 		return
 	}
 	p := newPart(now, h)
+	p.gap.settle = settle
 	p.due = now.Add(settle)
 	s.settledBelow = min(s.settledBelow, p.First)
 	s.insert(p)
@@ -264,6 +268,10 @@ func (s *Schedule) Settle(now moldcast.Instant, q moldcast.Seq) {
 		}
 	})
 	s.settledBelow = max(s.settledBelow, q)
+}
+
+func (s *Schedule) isAwaited(p *part) bool {
+	return p.state == settling && p.rounds < MaxSettleRounds && s.cfg.Awaited != nil && s.cfg.Awaited(p.Range)
 }
 
 func (s *Schedule) becomeGap(now moldcast.Instant, p *part) {

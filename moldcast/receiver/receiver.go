@@ -66,7 +66,7 @@ type Peers struct {
 
 // Config configures a Receiver. A zero field selects its default.
 type Config struct {
-	Arbiter arbiter.Config // New sets its Feed and Gap.Sources.
+	Arbiter arbiter.Config // New sets its Lines, Feed and Gap.Sources.
 	Framing feed.Framing   // default MoldUDP64
 	Servers []Server
 	Peers   Peers
@@ -172,6 +172,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 		r.sources = append(r.sources, peer{r.newStream(addr), r.newStream(addr)})
 		kinds = append(kinds, gap.Source{Stream: true})
 	}
+	cfg.Arbiter.Lines = cfg.Lines
 	cfg.Arbiter.Feed = properties
 	cfg.Arbiter.Gap.Sources = kinds
 	r.Arbiter = arbiter.New(cfg.Arbiter, sink)

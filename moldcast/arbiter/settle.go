@@ -1,0 +1,84 @@
+package arbiter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/gap"
+)
+
+// This file decides when skipped messages become a gap. A timer alone cannot, because the copy
+// of another line may wait in the kernel or in a queue while the timer runs.
+
+// A skipped message may be out of order for this long, with one line or with several.
+const settleOneLine, settleLines = time.Millisecond, 5 * time.Millisecond
+
+// A patience counts the settle times that a take has waited for a line since its last packet.
+// So a dead line delays the repairs only once, and a pause of this process counts only once.
+type patience struct {
+	rounds int
+	at     moldcast.Instant // of the newest round
+}
+
+func (p patience) lasts() bool { return p.rounds < gap.MaxSettleRounds }
+
+// SettleTime is how long a skipped message may be out of order.
+func (t *Take) SettleTime() time.Duration {
+	if t.followers() > 1 || t.expectsLine() {
+		return settleLines
+	}
+	return settleOneLine
+}
+
+// expectsLine reports whether one of several lines may be about to follow t. At the start of a
+// unit and after each pause, the fastest line is alone for a moment.
+func (t *Take) expectsLine() bool {
+	for line, p := range t.patience {
+		if p.lasts() && !t.followedOn(line) {
+			return true
+		}
+	}
+	return false
+}
+
+// awaits reports whether a line has not reached the end of r yet, and is worth another settle time.
+func (t *Take) awaits(r moldcast.Range) (awaited bool) {
+	for line := range t.patience {
+		hasPassed := slices.ContainsFunc(t.session.senders, func(snd *sender) bool {
+			return snd.line == line && t.followedBy(snd) && max(snd.high, snd.newest) >= r.Next
+		})
+		p := &t.patience[line]
+		if hasPassed || !p.lasts() {
+			continue
+		}
+		awaited = true
+		if now := t.arbiter.now; now.Sub(p.at) >= settleLines {
+			*p = patience{p.rounds + 1, now}
+		}
+	}
+	return awaited
+}
+
+// settle turns the ranges that all live senders have passed into gaps.
+func (t *Take) settle() {
+	if t.expectsLine() {
+		return
+	}
+	passed := t.known
+	for _, snd := range t.session.senders {
+		if t.followedBy(snd) {
+			passed = min(passed, snd.passed)
+		}
+	}
+	t.gaps.Settle(t.arbiter.now, passed)
+}
+
+// addBelow notes a range below the first packet of a line. A slower line may still deliver a short one.
+func (t *Take) addBelow(h moldcast.Hole) {
+	if len(t.patience) == 0 || h.Range.Empty() || h.Range.First == 0 || h.Range.Len() > maxBack {
+		t.addOld(h)
+		return
+	}
+	t.gaps.Add(t.arbiter.now, h, settleLines)
+}
