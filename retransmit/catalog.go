@@ -42,6 +42,16 @@ func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Ca
 	}
 }
 
+// spelled is named for a name with any padding. If a spelling is ambiguous, no later one answers.
+func (c *Catalog) spelled(name moldcast.Session) *store.View {
+	for _, spelling := range soup.Spellings(name) {
+		if slices.ContainsFunc(c.archive.Named(spelling), c.serves) {
+			return c.named(spelling)
+		}
+	}
+	return nil
+}
+
 // Lookup implements Sessions.
 func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 	if v := c.named(name); v != nil {
@@ -54,13 +64,11 @@ func (c *Catalog) Lookup(name moldcast.Session) (View, bool) {
 // catalog holds a single channel, not counting the copies of lines.
 func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording, bool) {
 	var v *store.View
-	if name == soup.Blank {
+	if name != soup.Blank {
+		v = c.spelled(name)
+	}
+	if v == nil && soup.SameName(name, soup.Blank) {
 		v = c.Current("")
-	} else {
-		v = c.named(name)
-		if v == nil {
-			v = c.named(soup.PadLeft(name)) // Some senders pad their packets on the left.
-		}
 	}
 	if v == nil {
 		return name, nil, false
@@ -74,7 +82,7 @@ func (c *Catalog) Recording(name moldcast.Session) (moldcast.Session, Recording,
 func (c *Catalog) Match(name moldcast.Session, t soup.Take) (moldcast.Session, Recording, bool) {
 	dated := framing.IsDated(t.Feed)
 	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool {
-		otherSession := !dated && v.Ref().Session != name
+		otherSession := !dated && !soup.SameName(v.Ref().Session, name)
 		return v.Feed() != t.Feed || !c.serves(v) || otherSession || v.Activity().Stranger
 	})
 	ofSameChannel := onlyChannel(views, func(r store.Ref) bool { return r.Channel == t.Channel })

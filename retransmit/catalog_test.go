@@ -647,3 +647,16 @@ func TestSimultaneousFirstLoginsStayConnected(t *testing.T) {
 		}
 	}
 }
+
+func TestLoginFindsItsSessionWithAnyPadding(t *testing.T) {
+	names := []string{"SESSION1  ", "  SESSION1", "SESSION1\x00\x00", "\x00\x00SESSION1"}
+	for _, stored := range names {
+		a, want := testArchive(t, t.TempDir()), moldcast.Session([]byte(stored))
+		feed{first: 1}.write(t, testWriter(t, a, "c", want, 1), 1, 5)
+		for _, name := range append(names, " SESSION1\x00", string(make([]byte, 10))) {
+			if got, _, ok := retransmit.NewCatalog(a, nil, quiet).Recording(moldcast.Session([]byte(name))); !ok || got != want {
+				t.Errorf("%q does not find %q", name, stored)
+			}
+		}
+	}
+}

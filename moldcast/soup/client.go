@@ -226,7 +226,7 @@ func (c *Client) control(typ byte, payload []byte) (Event, error) {
 func (c *Client) accepted(payload []byte) (Event, error) {
 	session := padRight(moldcast.Session(payload))
 	if requested := c.login.Session; requested != Blank {
-		if session != padRight(requested) {
+		if !SameName(session, requested) {
 			return Event{}, fmt.Errorf("%w: %v, not %v", ErrSession, session, requested)
 		}
 		session = requested

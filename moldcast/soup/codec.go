@@ -152,9 +152,29 @@ func padRight(s moldcast.Session) moldcast.Session {
 	return padded
 }
 
+// unpad removes spaces and zero bytes from both sides of a field.
+func unpad(field []byte) []byte { return bytes.Trim(field, " \x00") }
+
+// SameName reports whether two session names differ at most in their padding.
+func SameName(a, b moldcast.Session) bool { return bytes.Equal(unpad(a[:]), unpad(b[:])) }
+
+// Spellings returns the names that s may mean, beginning with itself. The name of a recording
+// is opaque, and its sender may pad it in another way than a client.
+func Spellings(s moldcast.Session) []moldcast.Session {
+	names, name := []moldcast.Session{s}, unpad(s[:])
+	for _, empty := range []moldcast.Session{Blank, {}} {
+		for _, at := range []int{0, len(s) - len(name)} {
+			padded := empty
+			copy(padded[at:], name)
+			names = append(names, padded)
+		}
+	}
+	return append(names, PadLeft(s))
+}
+
 // parseNumber reads a padded number. A blank field is 0.
 func parseNumber(field []byte) (uint64, error) {
-	n, err := strconv.ParseUint("0"+string(bytes.Trim(field, " ")), 10, 64)
+	n, err := strconv.ParseUint("0"+string(unpad(field)), 10, 64)
 	if err != nil {
 		return 0, ErrNumber
 	}

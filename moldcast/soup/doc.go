@@ -10,8 +10,8 @@
 //	server  A  accepted: session[10] sequence[20]    J  rejected: a Code
 //	        S  message    H  heartbeat    Z  end of session    +  debug text    U  snapshot, packet
 //
-// Numbers and session names are sent padded with spaces on the left. Padding on
-// the right is accepted, too.
+// Numbers and session names are sent padded with spaces on the left. Every field is
+// accepted with spaces or zero bytes on either side.
 //
 // Messages carry no numbers, so a server cannot skip any. While it waits for
 // missing messages, it sends the debug text "gap FROM..TO" once. If they are

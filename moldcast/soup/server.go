@@ -13,7 +13,7 @@ import (
 
 // ReadFrame reads one frame of a client, which may have logged in already. It
 // returns no login for a heartbeat or an ignored frame. The session of a login
-// is padded on the right. A request for packets and its login count as one frame.
+// has its spaces on the right; see Spellings. A request for packets and its login count as one frame.
 // Errors come from r or wrap ErrProtocol.
 func ReadFrame(r io.Reader, loggedIn bool) (login *Login, logout bool, err error) {
 	if loggedIn {
@@ -67,7 +67,7 @@ func parseLogin(b []byte) (*Login, error) {
 		return nil, err
 	}
 	return &Login{
-		User: string(bytes.TrimRight(b[:6], " ")), Password: string(bytes.TrimRight(b[6:16], " ")),
+		User: string(unpad(b[:6])), Password: string(unpad(b[6:16])),
 		Session: padRight(moldcast.Session(b[16:26])), Seq: moldcast.Seq(seq), Timeout: int(timeout),
 	}, nil
 }

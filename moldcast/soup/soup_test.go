@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -290,4 +291,25 @@ func TestSessionsMayBePaddedOnEitherSide(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestEveryFieldMayHaveAnyPadding(t *testing.T) {
+	day := moldcast.Session([]byte("DAY       "))
+	rapid.Check(t, func(t *rapid.T) {
+		pad := func(text string, size int) string {
+			padding := string(rapid.SliceOfN(rapid.SampledFrom([]byte{' ', 0}), size-len(text), size-len(text)).Draw(t, "padding"))
+			left := rapid.IntRange(0, len(padding)).Draw(t, "left")
+			return padding[:left] + text + padding[left:]
+		}
+		login := appendFrame(nil, typeLogin, pad("me", 6)+pad("a b", 10)+pad("DAY", 10)+pad("70", 20)+pad("1000", 5))
+		l, _, err := ReadFrame(bytes.NewReader(login), false)
+		if err != nil || l.User != "me" || l.Password != "a b" || !slices.Contains(Spellings(l.Session), day) || l.Seq != 70 || l.Timeout != 1000 {
+			t.Fatalf("%q gives %+v and %v", login, l, err)
+		}
+		accepted := appendFrame(nil, typeAccepted, pad("DAY", 10)+pad("70", 20))
+		_, events, err := NewClient(0, Login{Session: day}).Receive(0, accepted)
+		if err != nil || events[0].Session != day || events[0].First != 70 {
+			t.Fatalf("%q gives %+v and %v", accepted, events, err)
+		}
+	})
 }
