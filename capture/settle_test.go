@@ -10,7 +10,7 @@ import (
 )
 
 // Two units share both lines. Line A also loses packets at the start and after pauses, when
-// line B does not follow the take. B is 2 ms late, and now and then its reader stalls.
+// line B does not follow the take. B is 2 ms late, or reorders within that time, or its reader stalls.
 func TestLossOnOneLineOpensNoGap(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(testenv.Size(100, 6)) {
@@ -26,6 +26,9 @@ func TestLossOnOneLineOpensNoGap(t *testing.T) {
 			onB = max(onB+time.Microsecond, onA+2*time.Millisecond)
 			if seed%3 == 2 && random.IntN(40) == 0 {
 				onB = max(onB, onA+20*time.Millisecond)
+			}
+			if seed%6 == 0 {
+				onB = onA + time.Duration(random.IntN(2000))*time.Microsecond
 			}
 			unit, count := random.IntN(2), 1+random.IntN(5)
 			packet := fmt.Sprintf("%d %d..%d", 1+unit, next[unit], next[unit]+count-1)

@@ -62,7 +62,9 @@ func (t *Take) awaits(r moldcast.Range) (awaited bool) {
 
 // settle turns the ranges that all live senders have passed into gaps.
 func (t *Take) settle() {
-	if t.expectsLine() {
+	// A line may reorder by more than two packets. That matters where a request costs quota.
+	waitsInFull := len(t.patience) > 0 && t.arbiter.venue()
+	if waitsInFull || t.expectsLine() {
 		return
 	}
 	passed := t.known
