@@ -120,7 +120,7 @@ func (f *fetch) pass(p *arbiter.Answer) error {
 	if err := f.inspect(p); err != nil {
 		return err
 	}
-	return f.passWanted(p.Piece())
+	return f.passWanted(p.AsRepair())
 }
 
 // passWanted delivers the messages of a piece that are still wanted.

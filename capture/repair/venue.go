@@ -111,7 +111,7 @@ func (v *venue) keep(p *arbiter.Answer) error {
 	v.hasAnswered = true
 	part, inHole := v.holes.Cut(p.Range())
 	if (inHole || part != p.Range()) && v.keptBytes < maxKept {
-		v.kept = append(v.kept, clonePiece(p.Piece()))
+		v.kept = append(v.kept, clonePiece(p.AsRepair()))
 		v.keptBytes += pieceBytes + len(p.Msgs.Framed())
 	}
 	return nil

@@ -29,6 +29,9 @@ type Arbiter struct {
 	// FullAt is when a session was last refused because too many are alive, or 0.
 	FullAt moldcast.Instant
 
+	// UnusedResent counts the resent messages that lie outside all takes, or lack evidence for one.
+	UnusedResent uint64
+
 	cfg  Config
 	sink Sink
 	now  moldcast.Instant // of the call in progress
@@ -65,6 +68,9 @@ type session struct {
 	runs    int      // of the senders
 	answers []Packet // of a file; see offerAnswer
 	reset   reset
+
+	resent   queue
+	resentAt moldcast.Instant // since when that queue has not moved, or 0
 }
 
 // New returns an Arbiter without sessions.
@@ -91,7 +97,11 @@ func (a *Arbiter) overdue(at moldcast.Instant) bool { return a.now.Sub(at) >= a.
 // must be positive and must not decrease.
 func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	a.now = now
-	id := p.id()
+	if p.Resent {
+		a.offerResent(p)
+		return
+	}
+	id := p.ID()
 	if a.bySender {
 		id.Sender.Addr = p.Sender.Addr()
 	}
@@ -108,7 +118,8 @@ func (a *Arbiter) Offer(now moldcast.Instant, p *Packet) {
 	}
 }
 
-func (p *Packet) id() ID { return ID{Session: p.Session, Unit: p.Unit} }
+// ID names the session of p.
+func (p *Packet) ID() ID { return ID{Session: p.Session, Unit: p.Unit} }
 
 // named returns the session that requests and answers mean by a name, or nil.
 func (a *Arbiter) named(name moldcast.Session) *session {
@@ -147,12 +158,6 @@ func (a *Arbiter) session(id ID) *session {
 
 func (a *Arbiter) wants(name moldcast.Session) bool {
 	return len(a.cfg.Sessions) == 0 || slices.Contains(a.cfg.Sessions, name)
-}
-
-// isLoading reports whether the packets of a session wait for the sink.
-func (a *Arbiter) isLoading(id ID) bool {
-	s := a.find(id)
-	return s != nil && s.admitted && !s.loaded
 }
 
 // makeRoom frees a place in a full table. It never removes a live recording.
@@ -201,6 +206,8 @@ func (a *Arbiter) load(s *session) {
 		id = a.idOf(s, &s.early.packets[0].Packet)
 	} else if len(s.answers) > 0 {
 		id = a.idOf(s, &s.answers[0])
+	} else if len(s.resent.packets) > 0 {
+		id = a.idOf(s, &s.resent.packets[0].Packet)
 	}
 	stored, err := a.sink.Load(id)
 	switch err {
@@ -241,6 +248,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		a.load(s)
 		a.decideAll(s, false)
 		a.storeAnswers(s, false)
+		a.storeResent(s, false)
 		for _, t := range s.takes {
 			next = min(next, t.poll(), t.pollProofs())
 		}
@@ -317,6 +325,7 @@ func (a *Arbiter) closeSession(s *session) {
 			a.drop(a.endRun(snd)...)
 		}
 	}
+	a.storeResent(s, true)
 	if early := a.dequeue(&s.early); s.admitted {
 		a.drop(early...)
 	} else {

@@ -83,7 +83,7 @@ func (t *Take) repairBatch(answers []Answer) Receipt {
 
 // repairShared handles an answer to another customer, or one that came late.
 func (a *Arbiter) repairShared(p *Answer) {
-	s := a.find(p.id())
+	s := a.find(p.ID())
 	if s == nil || s.current == nil {
 		a.Counters.WrongSession++
 		return

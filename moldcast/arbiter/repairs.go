@@ -55,8 +55,8 @@ type Answer struct {
 	take *Take // if the source has chosen its recording for that take
 }
 
-// Piece returns the messages of p, without a time.
-func (p *Answer) Piece() moldcast.Piece {
+// AsRepair returns the messages of p as repaired ones, without a time.
+func (p *Packet) AsRepair() moldcast.Piece {
 	return moldcast.Piece{First: p.First, Msgs: p.Msgs, Arrival: p.Stamp, Line: moldcast.AnswerLine, Flags: moldcast.Repaired, Header: p.Header}
 }
 
@@ -73,7 +73,7 @@ func (r requester) Lose(lost moldcast.Range, reason moldcast.HoleReason) { r.rec
 
 func (r requester) OnItsWay(missing moldcast.Range) bool {
 	return slices.ContainsFunc(r.session.senders, func(snd *sender) bool {
-		return r.followedBy(snd) && max(snd.high, snd.newest) < missing.Next
+		return r.followedBy(snd) && !snd.hasReached(missing.Next)
 	})
 }
 
@@ -197,18 +197,27 @@ func (t *Take) repair(p *Answer) (stored uint64) {
 	if t.wanted.Contains(p.First) {
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
-	rest := p.Piece()
+	return t.fillGaps(&p.Packet, p.Source)
+}
+
+// fillGaps stores the missing messages of p. The source is gap.Live if nobody has requested them.
+func (t *Take) fillGaps(p *Packet, source int) (stored uint64) {
+	rest := p.AsRepair()
 	for needless := p.Range().Len(); ; {
 		missing, at := t.gaps.Missing(rest.Range())
 		if missing.Empty() {
 			t.arbiter.Counters.Duplicates += needless
 			return stored
 		}
-		t.noteFill(p.Source, missing)
+		if source == gap.Live {
+			t.noteRepair(missing)
+		} else {
+			t.noteFill(source, missing)
+		}
 		rest.Cut(int(missing.First - rest.First))
 		piece := rest.Cut(int(missing.Len()))
 		piece.Time = cmp.Or(at, p.Stamp)
-		stored += uint64(t.store(piece, p.Source))
+		stored += uint64(t.store(piece, source))
 		needless -= missing.Len()
 	}
 }
@@ -259,7 +268,7 @@ func (a *Arbiter) Want(now moldcast.Instant, name moldcast.Session, r moldcast.R
 // Retransmitted reports whether p looks like an answer. That is so if its numbers
 // are known, and the live stream on its line comes from a different socket.
 func (a *Arbiter) Retransmitted(p *Packet) bool {
-	s := a.find(p.id())
+	s := a.find(p.ID())
 	return s != nil && p.Kind == moldcast.Data && slices.ContainsFunc(s.senders, func(snd *sender) bool {
 		live := snd.line == p.Line && snd.take != nil && a.recent(snd.active)
 		return live && p.First < snd.take.known && netip.AddrPortFrom(snd.addr, snd.port) != p.Sender

@@ -48,6 +48,7 @@ func (CTA) Properties() Properties {
 		Retransmission: "TCP requests for the whole day, answered on other groups",
 		Snapshot:       "unknown",
 		ResetsUp:       true, RollsOver: true, Quiet: 10 * time.Second, MaxCount: math.MaxUint8,
+		Resends: ResendsMarked,
 	}
 }
 
@@ -78,7 +79,8 @@ func (CTA) Parse(b []byte, p *Packet) error {
 		control = last[3]
 	}
 	p.First = moldcast.Seq(be.Uint32(b[5:]))
-	p.Reset = b[4] == 'O' && (control == 'L' || control == 'A')
+	p.Resent = b[4] == 'V'
+	p.Reset = !p.Resent && (control == 'L' || control == 'A')
 	p.Last, p.Repeatable = control == 'Z', control == 'Z'
 	switch {
 	case control == 'T', p.Reset && p.First == 0:

@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/gate"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -60,7 +61,7 @@ type Peers struct {
 
 // Config configures a Receiver. A zero field selects its default.
 type Config struct {
-	Arbiter arbiter.Config // New sets its Feed and Gap.Sources.
+	Arbiter arbiter.Config // New sets its Lines, Feed and Gap.Sources.
 	Framing feed.Framing   // default MoldUDP64
 	Servers []Server
 	Peers   Peers
@@ -108,7 +109,7 @@ func (c *Config) EnsureDefaults() {
 type Receiver struct {
 	*Sources
 	Arbiter    *arbiter.Arbiter
-	Gate       *arbiter.Gate    // if set before Run, it judges the senders of the lines
+	Gate       *gate.Gate       // if set before Run, it judges the senders of the lines
 	LineCopies *arbiter.Arbiter // nil without Config.LineCopies
 
 	packet     arbiter.Packet // is reused for each datagram
@@ -129,6 +130,7 @@ func New(cfg Config, inbox *mcast.Inbox, sink arbiter.Sink) (*Receiver, error) {
 	cfg = sources.cfg
 	r := &Receiver{Sources: sources}
 	properties := cfg.Framing.Properties()
+	cfg.Arbiter.Lines = cfg.Lines
 	cfg.Arbiter.Feed = properties
 	cfg.Arbiter.Gap.Sources = sources.Limits()
 	r.Arbiter = arbiter.New(cfg.Arbiter, sink)

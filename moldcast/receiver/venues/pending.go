@@ -82,7 +82,7 @@ func (e *exchange) add(p *arbiter.Answer) uint64 {
 	if !isOwn || isFull || covered.Empty() {
 		return 0
 	}
-	rest := p.Piece()
+	rest := p.AsRepair()
 	rest.Cut(int(covered.First - offset - p.First))
 	piece := rest.Cut(int(covered.Len()))
 	answer := e.request.Answer()
