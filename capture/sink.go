@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 )
@@ -365,7 +366,8 @@ func (r *recording) Lose(lost moldcast.Range, reason moldcast.HoleReason) {
 func (r *recording) hintFor(lost moldcast.Range, reason moldcast.HoleReason) string {
 	cfg := &r.sink.channel.cfg.Receiver
 	first, _ := r.View().Bounds()
-	hasServer := r.sink.feed.Requests
+	_, hasOwnProtocol := recovery.Published(r.sink.feed.Name)
+	hasServer := r.sink.feed.Requests || hasOwnProtocol
 	switch {
 	case reason == moldcast.NotCaptured:
 		return "this host has dropped the datagrams; raise net.core.rmem_max or rx_ring"

@@ -99,7 +99,7 @@ type Properties struct {
 	Retransmission string     `json:"retransmission"` // the venue's service and its window, for people
 	Snapshot       string     `json:"snapshot"`       // how a snapshot is aligned with the feed, for people
 
-	Requests  bool          `json:"-"` // moldtape can use the venue's retransmission service
+	Requests  bool          `json:"-"` // the venue answers MoldUDP64 requests
 	Endless   bool          `json:"-"` // no packet or message ends a session
 	ResetsUp  bool          `json:"-"` // a reset may raise the numbers, and then looks like a gap to a line that lost it
 	RollsOver bool          `json:"-"` // see Lap

@@ -21,8 +21,13 @@ const (
 	freeWait   = 500 * time.Millisecond // for a slower line, or a source without a quota
 )
 
-// retryWaits are the least times from one try to the next. The server may only be behind.
-var retryWaits = [MaxTries]time.Duration{0, 100 * time.Millisecond, time.Second}
+// retryWait is the least time from a try to the next one. At first, the server may only be behind.
+func retryWait(tries int) time.Duration {
+	if tries == 1 {
+		return 100 * time.Millisecond
+	}
+	return Backoff(time.Second, time.Hour, tries-2)
+}
 
 // A batch is an outstanding request.
 type batch struct {
@@ -83,9 +88,11 @@ func (s *Schedule) chooseBatch(now moldcast.Instant, p *part) (chosen int, busy 
 // hasWaited reports whether everything that is free has had its chance to deliver p.
 func (s *Schedule) hasWaited(now moldcast.Instant, p *part, src *source) bool {
 	switch {
+	case now < p.nextBatch:
+		return false
 	case src.Quota == nil:
 		return true
-	case p.batches >= MaxTries || now < p.nextBatch, s.hasOthers && p.tries == 0 && !p.continues:
+	case p.batches >= MaxTries, s.hasOthers && p.tries == 0 && !p.continues:
 		return false
 	case now.Sub(p.gap.opened) >= freeWait:
 		return true
@@ -202,7 +209,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 // countTry notes that a batch server has received a request for p, and has not sent it.
 func (p *part) countTry(outcome Outcome) {
 	p.batches++
-	p.nextBatch = p.sent.Add(retryWaits[min(p.batches, MaxTries-1)])
+	p.nextBatch = p.sent.Add(retryWait(p.batches))
 	p.fromStart = !p.fromStart
 	// A server may refuse or end a request because of one message. That must not cost the other gaps.
 	p.alone = p.alone || outcome != Failed || p.batches > 1

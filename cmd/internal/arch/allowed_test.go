@@ -66,7 +66,7 @@ var allowed = map[string][]string{
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
 	"store/verify":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/statement", "store/internal/verdict", "store/snapshot"},
 
-	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gate", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
+	"capture":          {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gate", "moldcast/hist", "moldcast/linestats", "moldcast/mcast", "moldcast/quorum", "moldcast/receiver", "moldcast/recovery", "moldcast/soup", "store", "store/compare", "store/retention", "store/senders"},
 	"capture/importer": {"capture", "moldcast", "moldcast/arbiter", "moldcast/capfile", "moldcast/capfile/binaryfile", "moldcast/capfile/ndjson", "moldcast/feed", "moldcast/fields", "moldcast/gap", "moldcast/itch", "store", "store/compare"},
 	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 

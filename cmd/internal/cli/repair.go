@@ -18,7 +18,7 @@ import (
 )
 
 type repairFlags struct {
-	From   []string `name:"from" arg:"SOURCE" help:"A request server HOST:PORT, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
+	From   []string `name:"from" arg:"SOURCE" help:"A server as in --rerequest, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
 }
@@ -64,7 +64,7 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 			return err
 		}
 		for _, from := range f.From {
-			if err := e.addRepairSource(ctx, job, from); errors.Is(err, store.ErrNotFound) && len(f.From) > 1 {
+			if err := e.addRepairSource(ctx, job, from, ours.Feed().Name); errors.Is(err, store.ErrNotFound) && len(f.From) > 1 {
 				e.log.Warn("a source does not hold the session", "err", err)
 			} else if err != nil {
 				return err
@@ -91,7 +91,7 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	return cmp.Or(err, printErr)
 }
 
-func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from string) error {
+func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from, feedName string) error {
 	if info, err := os.Stat(from); err == nil && info.IsDir() || bucket.IsURL(from) {
 		if err = job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
@@ -107,14 +107,20 @@ func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from string)
 		job.AddServer(receiver.Config{Peers: keys.Peers}, e.cfg.Defaults.NakBudget)
 		return err
 	}
-	server, ok := config.ParseUnicast(from)
-	if !ok {
+	server, err := config.ParseServer(from)
+	if err == config.ErrNoServer || server.IsAtSender() {
 		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, the directory of an archive, or s3://BUCKET/PREFIX", from)
 	}
-	addr, err := server.Resolve()
+	var cfg receiver.Config
+	if err == nil {
+		err = e.cfg.AddServer(&cfg, feedName, server)
+	}
 	if err != nil {
 		return usagef("--from %s: %v", from, err)
 	}
-	job.AddServer(receiver.Config{Servers: []receiver.Server{{Addr: addr}}}, e.cfg.Defaults.NakBudget)
+	if len(cfg.Venues) > 0 {
+		return job.AddVenue(cfg.Venues[0], e.cfg.Defaults.NakBudget)
+	}
+	job.AddServer(cfg, e.cfg.Defaults.NakBudget)
 	return nil
 }

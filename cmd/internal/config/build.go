@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
@@ -136,15 +135,12 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 		cfg.Arbiter.From = 1
 	}
 	for _, s := range channel.Rerequest {
-		host, port, _ := splitAddress(string(s.Addr))
-		addr := netip.AddrPortFrom(netip.Addr{}, port) // The receiver inserts the sender's address.
-		if host != "source" {
-			addr, err = s.Addr.Resolve()
-			if err != nil {
-				return cfg, c.Wrong(prefix+"rerequest", err)
-			}
+		if len(s.Options.Answers) > 0 && s.Interface == "" {
+			s.Interface = channel.answerInterface()
 		}
-		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: addr, Window: s.Window})
+		if err := c.AddServer(&cfg, channel.framing().Properties().Name, s); err != nil {
+			return cfg, c.Wrong(prefix+"rerequest", err)
+		}
 	}
 	client, err := credentials.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
 	if err != nil {

@@ -91,8 +91,8 @@ func (c *Config) checkChannels() (faults Faults) {
 func (c *Config) checkFeed(channel *Channel, faultf func(key, format string, args ...any)) {
 	f, name := channel.framing().Properties(), string(channel.Name)
 	raw := f.Counts == feed.CountsArrivals
-	if len(channel.Rerequest) > 0 && !f.Requests {
-		faultf("rerequest", ": channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", name, f.Name)
+	if err := channel.checkServers(f); err != nil {
+		faultf("rerequest", ": %v", err)
 	}
 	if len(channel.Sessions) > 0 && f.Dated() {
 		faultf("sessions", ": %s has no session names; remove it", f.Name)

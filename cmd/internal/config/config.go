@@ -26,6 +26,7 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 )
 
 // Example is a configuration file for a capture node with two channels.
@@ -54,6 +55,7 @@ type Config struct {
 	Channels []Channel
 
 	places map[string]place // where each key was set, by its path, such as channels[2].lines
+	venues venues.Pool      // The channels share their logins.
 }
 
 // Common are the keys of all commands.
@@ -178,11 +180,11 @@ type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
 	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
 	Lines     []capture.Line     `name:"lines" help:"A line to receive: GROUP:PORT[,interface=NAME][,source=ADDR][,standby]."`
-	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish replay" help:"The network interface for multicast."`
+	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish repair replay" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
 
-	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N]."`
+	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
 	NakRetry          time.Duration `name:"nak_retry" default:"2ms" range:"1us..250ms" help:"The shortest time before a request is repeated."`
 	NakRate           int           `name:"nak_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`

@@ -35,11 +35,6 @@ type (
 	Group struct{ netip.AddrPort }
 	// Zone is the name of a time zone. The empty name means the system's.
 	Zone string
-	// Server is a request server. The host "source" means the sender of the feed.
-	Server struct {
-		Addr   Unicast
-		Window uint64 // how many of the newest messages it holds; 0 if unknown
-	}
 )
 
 // A kind tells how to parse a type.
@@ -82,7 +77,7 @@ func init() {
 	addKind("ADDR", "a unicast HOST:PORT, such as 0.0.0.0:26401", ParseAddress)
 	addKind("ADDR", "the HOST:PORT of a server", ParsePeer)
 	addKind("ADDR", "the unicast HOST:PORT of an IPv4 server", ParseUnicast)
-	addKind("ADDR", "HOST:PORT or source:PORT, then [,window=N]", parseServer)
+	kinds[reflect.TypeFor[Server]()] = kind{"ADDR", func(s string) (any, error) { return ParseServer(s) }}
 	addKind("G:P", "GROUP:PORT[,interface=NAME][,source=ADDR][,standby], such as 239.255.0.1:26400", parseLine)
 	addKind("G:P", "an IPv4 multicast group and port, such as 239.255.0.1:26400", func(s string) (Group, bool) {
 		a, err := netip.ParseAddrPort(s)
@@ -159,14 +154,6 @@ func ParseUnicast(s string) (Unicast, bool) {
 	return Unicast(s), ok && (err != nil || numeric.Addr().Unmap().Is4())
 }
 
-func parseServer(s string) (Server, bool) {
-	addr, window, hasWindow := strings.Cut(s, ",window=")
-	unicast, ok := ParseUnicast(addr)
-	n, err := strconv.ParseUint(window, 10, 64)
-	validWindow := !hasWindow || err == nil && n > 0
-	return Server{unicast, n}, ok && validWindow
-}
-
 func parseLine(s string) (capture.Line, bool) {
 	parts := strings.Split(s, ",")
 	addr, err := netip.ParseAddrPort(parts[0])
@@ -185,13 +172,6 @@ func parseLine(s string) (capture.Line, bool) {
 		}
 	}
 	return line, ok
-}
-
-func (s Server) String() string {
-	if s.Window == 0 {
-		return string(s.Addr)
-	}
-	return fmt.Sprintf("%s,window=%d", s.Addr, s.Window)
 }
 
 // Location returns the time zone.

@@ -243,7 +243,7 @@ func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) 
 		return false
 	}
 	isNYSE := s.cfg.Feed == recovery.NYSE
-	if isNYSE && p.Kind == moldcast.Unsequenced {
+	if p.Unavailable {
 		s.noteUnavailable(d.Data)
 	}
 	if p.Kind != moldcast.Data || isNYSE && !p.Resent { // NYSE's group has a reset of its own.

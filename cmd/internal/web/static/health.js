@@ -4,6 +4,7 @@ import {archive, href} from './node.js';
 
 const holeReasons = {
   unrecoverable: 'no line and no retransmission delivered them in time',
+  quota: 'the quota of requests at the venue was spent',
   no_retransmission: 'no line delivered them, and moldtape cannot request them from this venue',
   not_captured: 'the capture did not receive them',
   damaged: 'the stored messages fail their checksum',

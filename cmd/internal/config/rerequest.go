@@ -1,0 +1,198 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/receiver/venues"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// Server is a request server. The host "source" means the sender of the feed.
+type Server struct {
+	Addr   Unicast
+	Window uint64 // how many of the newest messages it holds; 0 if unknown
+
+	// These are for a venue's own protocol.
+	Interface string
+	Percent   uint64 // of the venue's limits; 0 is the default
+	Options   recovery.Options
+}
+
+// ErrNoServer means that a text does not begin with the address of a server.
+var ErrNoServer = errors.New("want HOST:PORT or source:PORT, then options such as ,window=N")
+
+// ParseServer reads HOST:PORT and its options.
+func ParseServer(text string) (s Server, err error) {
+	parts := strings.Split(text, ",")
+	addr, ok := ParseUnicast(parts[0])
+	if !ok {
+		return s, ErrNoServer
+	}
+	s.Addr = addr
+	var others string
+	for _, part := range parts[1:] {
+		key, value, _ := strings.Cut(part, "=")
+		n, numberErr := strconv.ParseUint(value, 10, 64)
+		isPositive := numberErr == nil && n > 0
+		switch key {
+		case "window":
+			s.Window = n
+			if !isPositive {
+				return s, errors.New("want window=N with a positive number of messages")
+			}
+		case "quota":
+			s.Percent = n
+			if !isPositive || n > 100 {
+				return s, errors.New("want quota=N with 1 to 100 percent")
+			}
+		case "interface":
+			s.Interface = value
+		default:
+			others += "," + part
+		}
+	}
+	s.Options, err = recovery.ParseOptions(others)
+	return s, err
+}
+
+func (s Server) String() string {
+	text := string(s.Addr) + s.Options.String()
+	if s.Interface != "" {
+		text += ",interface=" + s.Interface
+	}
+	if s.Percent != 0 {
+		text += fmt.Sprint(",quota=", s.Percent)
+	}
+	if s.Window != 0 {
+		text += fmt.Sprint(",window=", s.Window)
+	}
+	return text
+}
+
+// IsAtSender reports whether the host is "source".
+func (s Server) IsAtSender() bool { return strings.HasPrefix(string(s.Addr), "source:") }
+
+// check reports what does not suit a feed.
+func (s Server) check(feedName string) error {
+	_, isVenue := recovery.Published(feedName)
+	switch err := s.Options.Check(feedName, recovery.Client); {
+	case err != nil:
+		return err
+	case isVenue && s.IsAtSender():
+		return fmt.Errorf("%s has no server at the sender; want HOST:PORT", feedName)
+	case s.Interface != "" && len(s.Options.Answers) == 0:
+		return fmt.Errorf("%s has no groups of answers; remove interface=", feedName)
+	case s.Percent != 0 && s.Options.LoginFile == "":
+		return fmt.Errorf("%s has no quota; remove quota=", feedName)
+	}
+	return nil
+}
+
+// checkServers reports the first request server that does not suit a channel.
+func (c *Channel) checkServers(f feed.Properties) error {
+	_, isVenue := recovery.Published(f.Name)
+	isLine := func(g recovery.AnswerGroup) bool {
+		return slices.ContainsFunc(c.Lines, func(l capture.Line) bool { return l.Addr == g.Addr })
+	}
+	for i, s := range c.Rerequest {
+		switch err := s.check(f.Name); {
+		case !f.Requests && !isVenue:
+			return fmt.Errorf("channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", c.Name, f.Name)
+		case err != nil:
+			return err
+		case slices.ContainsFunc(s.Options.Answers, isLine):
+			return errors.New("a group of answers= is also a line; name it only in answers=")
+		case isVenue && slices.ContainsFunc(c.Rerequest[:i], func(o Server) bool { return o.Addr == s.Addr }):
+			return fmt.Errorf("%s is listed twice; repeat answers= for several groups", s.Addr)
+		}
+	}
+	return nil
+}
+
+// answerInterface is where the groups of answers are joined, unless a server names another interface.
+func (c *Channel) answerInterface() string {
+	if len(c.Lines) == 0 {
+		return c.Interface
+	}
+	return cmp.Or(c.Lines[0].Interface, c.Interface)
+}
+
+// AddServer adds s to the Servers or the Venues of cfg, as the feed demands. It resolves
+// the host and reads the login file.
+func (c *Config) AddServer(cfg *receiver.Config, feedName string, s Server) error {
+	if err := s.check(feedName); err != nil {
+		return err
+	}
+	_, port, _ := splitAddress(string(s.Addr))
+	if s.IsAtSender() { // The receiver inserts the sender's address.
+		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: netip.AddrPortFrom(netip.Addr{}, port), Window: s.Window})
+		return nil
+	}
+	addr, err := s.Addr.Resolve()
+	if err != nil {
+		return err
+	}
+	if _, isVenue := recovery.Published(feedName); !isVenue {
+		cfg.Servers = append(cfg.Servers, receiver.Server{Addr: addr, Window: s.Window})
+		return nil
+	}
+	venue, err := c.venue(venues.Config{
+		Feed: feedName, Addr: addr, Options: s.Options, Window: s.Window, Percent: int(s.Percent),
+		Interface: cmp.Or(s.Interface, c.Defaults.Interface),
+	})
+	if err != nil {
+		return err
+	}
+	cfg.Venues = append(cfg.Venues, venue)
+	return nil
+}
+
+func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
+	if cfg.Options.LoginFile != "" {
+		cfg.Login, err = readLogin(cfg.Feed, cfg.Options.LoginFile)
+		if err != nil {
+			return nil, err
+		}
+	}
+	c.venues.Dir, err = c.quotaDir()
+	if err != nil {
+		return nil, err
+	}
+	return c.venues.Server(cfg)
+}
+
+func readLogin(feedName, file string) (recovery.Login, error) {
+	const longest = 4096
+	text, err := readFile(file, longest)
+	if err != nil {
+		return recovery.Login{}, err
+	}
+	login, err := recovery.ParseLogin(feedName, strings.TrimRight(string(text), "\r\n"))
+	if err != nil {
+		return login, fmt.Errorf("%s: %w", file, err)
+	}
+	return login, nil
+}
+
+// quotaDir is where the requests of each login are counted.
+func (c *Config) quotaDir() (string, error) {
+	if !c.InBucket() {
+		return filepath.Join(c.ArchiveName(), "quota"), nil
+	}
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", fmt.Errorf("the quota needs a local directory: %w", err)
+	}
+	return filepath.Join(cache, "moldtape", "quota"), nil
+}

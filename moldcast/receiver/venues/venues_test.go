@@ -1,0 +1,392 @@
+package venues_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/capture/repair"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/store"
+)
+
+// gap loses n packets of a running feed, which then continues for some time.
+func (w *world) gap(n int, then time.Duration) {
+	w.run(time.Second)
+	w.lose(n)
+	w.run(then)
+}
+
+// realLine returns up to 5,000 packets with messages, from one line of a real capture.
+func (w *world) realLine() (datagrams [][]byte) {
+	name := map[string]string{
+		recovery.Cboe: "real/cboe-edgx-ab", recovery.NYSE: "real/nyse-arca-ab", recovery.CME: "real/cme-ab", recovery.IEX: "iex-2026/deep",
+	}[w.config.Feed]
+	file := must(os.Open(filepath.Join(testenv.Corpus(w), "../feeds", name+".pcap.zst")))
+	defer file.Close()
+	reader := must(capfile.NewReader(file, capfile.Options{}))
+	defer reader.Close()
+	var line netip.AddrPort
+	var parsed feed.Packet
+	for p, err := reader.Next(); err != io.EOF && len(datagrams) < 5000; p, err = reader.Next() {
+		hasMessages := w.framing.Parse(must(p, err).Payload, &parsed) == nil && parsed.Kind == moldcast.Data
+		if hasMessages && (p.Dst == line || !line.IsValid()) {
+			line = p.Dst
+			datagrams = append(datagrams, bytes.Clone(p.Payload))
+		}
+	}
+	return datagrams
+}
+
+func TestRealMessagesAreRecovered(t *testing.T) {
+	testenv.Corpus(t)
+	each(t, allFeeds, func(w *world) {
+		datagrams, random := w.realLine(), testenv.Rand(36, 2)
+		w.start()
+		for i, d := range datagrams {
+			isLost := random.IntN(10) == 0 || i/300 == 1
+			w.publish(d, isLost && i > 0 && i < len(datagrams)-1)
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(10 * time.Second)
+		w.wantAll()
+	})
+}
+
+func TestAGapCostsOneRequest(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.start()
+		w.gap(3, time.Minute)
+		w.gap(99, 2*time.Minute) // The connection outlives the venue's heartbeats.
+		w.wantAll()
+		w.wantRequests(2)
+		if n := len(w.Events(venuetest.Connect)); n > 1 && w.config.Feed != recovery.CME {
+			w.Errorf("%d connections", n)
+		}
+	})
+}
+
+func TestGapsAtAndAfterARollOver(t *testing.T) {
+	each(t, loginFeeds, func(w *world) {
+		w.next = feed.Lap - 22
+		w.start()
+		w.gap(6, time.Second)
+		w.gap(2, time.Second)
+		w.wantAll()
+	})
+}
+
+func TestNYSENamesItsChannelInTheReset(t *testing.T) {
+	each(t, []string{recovery.NYSE}, func(w *world) {
+		w.config.Options.Product, w.config.Options.Channel = nil, nil
+		w.start()
+		reset := w.packet(0, 1, false)
+		reset[2] = 12
+		copy(reset[18:], []byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 42, 43})
+		w.publish(reset, false)
+		w.next++
+		w.gap(2, time.Second)
+		w.stop()
+		w.start()
+		w.gap(2, time.Second)
+		w.wantAll()
+	})
+}
+
+func TestAWrongNYSEChannelCostsOneRefusal(t *testing.T) {
+	each(t, []string{recovery.NYSE}, func(w *world) {
+		w.config.Options.Channel = new(uint32(8))
+		w.start()
+		w.gap(2, time.Minute)
+		w.wantState(receiver.VenueRefused, capture.ReasonRequestServer)
+		w.wantRequests(1)
+	})
+}
+
+func TestALateJoinLeavesHalfOfTheQuota(t *testing.T) {
+	each(t, []string{recovery.NYSE}, func(w *world) {
+		w.config.Percent = 1 // 100 requests
+		w.from = 1
+		w.lose(51 * 999)
+		w.start()
+		w.run(20 * time.Second)
+		w.gap(2, 5*time.Second)
+		w.wantHoles(moldcast.Quota, 999)
+	})
+}
+
+func TestALongGapWaitsForTheNextMinute(t *testing.T) {
+	each(t, []string{recovery.Cboe}, func(w *world) {
+		w.config.Percent = 1 // 15 requests a minute
+		w.start()
+		w.gap(2000, 30*time.Second)
+		w.wantState(receiver.VenuePaused, capture.ReasonGap)
+		w.run(2 * time.Minute)
+		w.wantAll()
+		if n := w.status().MessagesLost; n > 0 {
+			w.Errorf("%d messages were recorded as lost", n)
+		}
+	})
+}
+
+func TestARefusalForRatePausesTheSource(t *testing.T) {
+	each(t, groupFeeds, func(w *world) {
+		w.SetFaults(venuetest.Faults{RefusesForRate: true})
+		w.start()
+		w.gap(2, 25*time.Second)
+		w.SetFaults(venuetest.Faults{})
+		if w.config.Feed == recovery.Cboe {
+			w.wantHoles(moldcast.NotCaptured, 2) // They are not lost.
+			w.run(10 * time.Second)
+			w.wantAll()
+			return
+		}
+		w.stop()
+		w.start()
+		w.run(15 * time.Second)
+		w.wantState(receiver.VenueSpent, capture.ReasonQuota)
+		w.wantHoles(moldcast.Quota, 2)
+		w.wantRequests(1)
+	})
+}
+
+func TestAnOutageCostsNoTryAndNoLogin(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.config.Percent = 2
+		w.unreachable.Store(true)
+		w.start()
+		w.gap(2, time.Minute)
+		w.wantState(receiver.VenueFailing, capture.ReasonRequestServer)
+		w.unreachable.Store(false)
+		w.run(90 * time.Second)
+		w.wantState(receiver.VenueOK, "")
+		w.wantAll()
+	})
+}
+
+func TestChannelsShareTheirLogin(t *testing.T) {
+	each(t, groupFeeds, func(w *world) {
+		pool := w.newPool()
+		w.channel, w.stop = w.capture("one", must(pool.Server(w.config)))
+		_, stop := w.capture("two", must(pool.Server(w.config)))
+		w.gap(2, time.Second)
+		stop()
+		w.gap(2, time.Second)
+		if holes, n := w.holes(), len(w.Events(venuetest.Connect)); len(holes) > 0 || n != 1 {
+			w.Errorf("%d connections; missing: %v", n, holes)
+		}
+		for _, q := range w.status().Venues[0].Quota {
+			if q.Name == "requests_per_day" && q.Limit-q.Left != w.requests() {
+				w.Errorf("%+v after %d requests", q, w.requests())
+			}
+		}
+	})
+}
+
+func TestNothingIsSentThatCannotBeCounted(t *testing.T) {
+	each(t, loginFeeds, func(w *world) {
+		w.start()
+		file := must(filepath.Glob(w.quotaDir + "/*"))[0]
+		must(0, os.WriteFile(file, []byte("garbage"), 0))
+		w.gap(2, 5*time.Second)
+		w.wantState(receiver.VenueFailing, capture.ReasonRequestServer)
+		w.wantRequests(0)
+		must(0, os.Remove(file))
+		w.run(5 * time.Second)
+		w.wantAll()
+	})
+}
+
+// resend sends messages of all units to the group of answers, as if somebody had requested them.
+func (w *world) resend(from mcast.Socket, seqs ...moldcast.Seq) {
+	for _, q := range seqs {
+		for unit := range uint32(w.units()) {
+			w.answer(from, w.packet(unit+1, q, true), answerGroup)
+		}
+	}
+	time.Sleep(time.Millisecond)
+}
+
+func TestAnswersToOthersFillGapsUnlessAStrangerSendsThem(t *testing.T) {
+	each(t, groupFeeds, func(w *world) {
+		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
+		w.start()
+		w.gap(1, time.Second)
+		missing := w.next
+		w.step(true)
+		w.step(false)
+		time.Sleep(5 * time.Millisecond)
+		w.resend(stranger, missing-1)
+		w.take++
+		w.resend(stranger, missing)
+		w.take--
+		w.resend(w.group, missing, missing+1000)
+		w.run(time.Second)
+		w.wantAll()
+		w.wantRequests(1)
+	})
+}
+
+func TestAForgedAnswerThatComesFirstLeavesADoubt(t *testing.T) {
+	each(t, []string{recovery.NYSE}, func(w *world) {
+		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
+		w.loseEvery.Store(1)
+		w.start()
+		w.gap(1, 100*time.Millisecond)
+		w.loseEvery.Store(0)
+		w.resend(stranger, 22)
+		w.take++
+		w.resend(stranger, 21)
+		w.take--
+		w.resend(w.group, 21, 22)
+		w.run(time.Second)
+		if info := w.archive.Views()[0].Info(); len(info.Doubts) == 0 {
+			w.Errorf("%+v", info)
+		}
+	})
+}
+
+// serveOtherDay gives the server other messages under the same numbers.
+func (w *world) serveOtherDay() {
+	w.NewDay()
+	w.take++
+	for q := moldcast.Seq(1); q < w.next+1000; q++ {
+		for unit := range uint32(w.units()) {
+			w.add(w.packet(unit+1, q, false))
+		}
+	}
+	w.take--
+	w.add = func([]byte) {}
+}
+
+func TestAServerWithAnotherTakeFillsNothing(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.start()
+		w.gap(2, time.Second)
+		w.serveOtherDay()
+		w.gap(2, 15*time.Second)
+		w.wantHoles(moldcast.Unrecoverable, 2)
+	})
+}
+
+// After a failover, the neighbours of a hole may be equal in both takes.
+func TestTheTakeBeforeARestartIsNotRepaired(t *testing.T) {
+	each(t, loginFeeds, func(w *world) {
+		w.unreachable.Store(true)
+		w.start()
+		w.gap(2, 5*time.Second)
+		w.NewDay()
+		for w.next = 1; w.next < 200; {
+			w.take = 1
+			if w.next == 20 || w.next == 23 {
+				w.take = 0
+			}
+			w.step(false)
+		}
+		w.unreachable.Store(false)
+		w.gap(2, 30*time.Second)
+		for _, v := range w.archive.Views() {
+			if holes := v.Holes(); len(holes) != 2-v.Ref().Take {
+				w.Errorf("%v has the holes %v", v.Ref(), holes)
+			}
+		}
+	})
+}
+
+func TestARestartOfTheCaptureLeavesNoDoubt(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.start()
+		w.run(time.Second)
+		w.stop()
+		w.archive.Close()
+		w.openArchive()
+		w.run(4 * time.Second)
+		w.start()
+		w.run(5 * time.Second)
+		w.wantAll()
+		w.wantRequests(3)
+	})
+}
+
+func TestTheRequestOfAClientIsPassedOn(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.lose(300)
+		w.start()
+		w.run(time.Second)
+		for _, v := range w.archive.Views() {
+			w.channel.Want(v.Ref().Session, moldcast.Range{First: 1, Next: 10})
+		}
+		w.run(5 * time.Second)
+		w.wantAll()
+	})
+}
+
+// recordHoles records a late join and ten holes, without a server.
+func (w *world) recordHoles() {
+	w.lose(50)
+	_, stop := w.capture("test")
+	for range 10 {
+		w.gap(3, 10*time.Second)
+	}
+	stop()
+}
+
+// repair repairs all recordings, and returns the last error.
+func (w *world) repair() (err error) {
+	for _, v := range w.archive.Views() {
+		job := &repair.Job{
+			Log: slog.New(slog.DiscardHandler), Hurry: context.Background(),
+			Progress: func(string) (func(store.Progress), func()) { return func(store.Progress) {}, func() {} },
+		}
+		must(0, job.Select(w.archive, v.Ref()))
+		must(0, job.AddVenue(must(w.newPool().Server(w.config)), 10*time.Second))
+		_, err = job.Run(context.Background(), w.archive)
+		job.Close()
+		w.openArchive()
+	}
+	return err
+}
+
+func TestRepairNeedsAboutOneRequestForAHole(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.recordHoles()
+		if err := w.repair(); err != nil {
+			w.Error(err)
+		}
+		w.wantAll()
+		w.wantRequests(10 + 6)
+	})
+}
+
+func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
+	for text, prepare := range map[string]func(*world){
+		"refuses the login": func(w *world) { w.SetFaults(venuetest.Faults{RefusesLogin: true}) },
+		"cannot be reached": func(w *world) { w.unreachable.Store(true) },
+		"another take":      (*world).serveOtherDay,
+	} {
+		t.Run(text, func(t *testing.T) {
+			each(t, loginFeeds, func(w *world) {
+				w.recordHoles()
+				prepare(w)
+				if err := w.repair(); err == nil || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "secret") {
+					w.Error(err)
+				}
+			})
+		})
+	}
+}
