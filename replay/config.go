@@ -103,6 +103,7 @@ type Config struct {
 	Heartbeat time.Duration // real silence before a heartbeat; default 1 s
 	Linger    time.Duration // how long End of Session is repeated
 
+	Answers       bool   // a server answers requests, so native streams linger too
 	RequestWindow uint64 // a Space serves only this many of the newest messages; 0 is all
 
 	ReadAhead int           // bytes, at least 256 KiB; default 16 MiB

@@ -92,6 +92,11 @@ func (s *Impaired) mark(batch [][]byte) error {
 	return err
 }
 
+// hasLost reports whether any line has lost a packet.
+func (s *Impaired) hasLost() bool {
+	return slices.ContainsFunc(s.links, func(l *link) bool { return l.Line.Counters().Lost > 0 })
+}
+
 // settle releases the packets that wait for later ones.
 func (s *Impaired) settle() {
 	for _, l := range s.links {

@@ -79,7 +79,7 @@ func CheckNames(streams []Stream, sharedServer bool) error {
 				// The venue has sent these takes to one group too, and raw datagrams have no name.
 			case shared >= 0:
 				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])
-			case sharedServer:
+			case sharedServer && !a.Native() && !b.Native(): // RequestFeed checks the others.
 				return fmt.Errorf("%v and %v would both be session %s at the request server", a.View.Ref(), b.View.Ref(), a.Session)
 			}
 		}

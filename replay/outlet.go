@@ -33,6 +33,7 @@ type outlet struct {
 	endSeq      moldcast.Seq
 	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
 	lingerEnd   moldcast.Instant
+	lastPacket  []byte // see repeatLast
 }
 
 // send sends the whole batch, which holds items.
@@ -40,6 +41,9 @@ func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
 		o.lines.session = o.space.session
 		o.lines.items = items
+	}
+	if c.answersAsVenue(o) {
+		c.announce(o, items)
 	}
 	sent := 0
 	return c.retry(o, func() error {
@@ -121,6 +125,9 @@ func (c *conductor) end(o *outlet, seq moldcast.Seq) error {
 	c.nextBeat = now
 	o.space.ended.Store(true)
 	c.status.Ended = !slices.ContainsFunc(c.outlets, func(o *outlet) bool { return !o.space.Ended() })
+	if c.status.Ended && c.answersAsVenue(o) {
+		c.lingerForRequests(now)
+	}
 	return nil
 }
 
@@ -172,6 +179,9 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 		seq, count = o.endSeq, moldcast.EndCount
 	}
 	o.lastSent = now
+	if c.answersAsVenue(o) {
+		return // The feed has no End of Session to repeat.
+	}
 	if c.sendMark(o, c.makeMark(o, seq, count)) != nil {
 		c.rep.SendErrors++
 	} else if count == 0 {

@@ -3,6 +3,7 @@ package replay
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
@@ -20,6 +21,10 @@ type Space struct {
 	first   moldcast.Seq
 	next    atomic.Uint64
 	ended   atomic.Bool
+
+	// The conductor sets these before it sends a batch.
+	sending atomic.Uint64 // one past its last message
+	turn    atomic.Uint64 // rises with each batch of any stream
 
 	mu      sync.Mutex // The conductor takes it only after a seek.
 	skipped moldcast.Set
@@ -68,6 +73,23 @@ func (s *Space) Append(dst []byte, first moldcast.Seq, count, size int, cold boo
 		return dst, 0, &moldcast.HoleError{Hole: moldcast.Hole{Range: r, Reason: moldcast.NotCaptured}}
 	}
 	return s.view.Append(dst, first, int(r.Len()), size, cold)
+}
+
+// Covers returns the leading part of r that seeks have skipped entirely or not at all.
+func (s *Space) Covers(r moldcast.Range) (part moldcast.Range, published bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	part, skipped := s.skipped.Cut(r)
+	return part, !skipped
+}
+
+// Await waits up to a second for those messages below next that are being sent.
+// A receiver can request them before the call that sends them has returned.
+func (s *Space) Await(next moldcast.Seq) {
+	next = min(next, moldcast.Seq(s.sending.Load()))
+	for began := time.Now(); s.Published() < next && time.Since(began) < time.Second; {
+		time.Sleep(100 * time.Microsecond)
+	}
 }
 
 // Block is store.View.Block.

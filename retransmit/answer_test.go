@@ -36,45 +36,45 @@ func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 		next moldcast.Seq // of the answer
 		why  Reason
 	}{
-		{"one", view(1, 100, 40), rng(7, 8), 8, noReason},
-		{"as many as asked", view(1, 100, 40), rng(1, 11), 11, noReason},
-		{"as many as fit: 34 of 42 bytes", view(1, 100, 40), rng(1, 101), 35, noReason},
-		{"to the byte: 33 of 44", view(1, 100, 42), rng(1, 101), 34, noReason},
-		{"726 of nothing", view(1, 1000, 0), rng(1, 1001), 727, noReason},
-		{"cut at head", view(1, 100, 40), rng(99, 200), 101, noReason},
-		{"last", view(1, 100, 40), rng(100, 101), 101, noReason},
+		{"one", view(1, 100, 40), rng(7, 8), 8, NoReason},
+		{"as many as asked", view(1, 100, 40), rng(1, 11), 11, NoReason},
+		{"as many as fit: 34 of 42 bytes", view(1, 100, 40), rng(1, 101), 35, NoReason},
+		{"to the byte: 33 of 44", view(1, 100, 42), rng(1, 101), 34, NoReason},
+		{"726 of nothing", view(1, 1000, 0), rng(1, 1001), 727, NoReason},
+		{"cut at head", view(1, 100, 40), rng(99, 200), 101, NoReason},
+		{"last", view(1, 100, 40), rng(100, 101), 101, NoReason},
 		{"at head", view(1, 100, 40), rng(101, 102), 0, BeyondHead},
 		{"beyond head", view(1, 100, 40), rng(1000, 2000), 0, BeyondHead},
 		{"far beyond head", view(1, 100, 40), rng(top-1, top), 0, BeyondHead},
 		{"before first", view(50, 100, 40), rng(49, 60), 0, BelowFirst},
-		{"first", view(50, 100, 40), rng(50, 51), 51, noReason},
+		{"first", view(50, 100, 40), rng(50, 51), 51, NoReason},
 		{"empty session", view(50, 0, 40), rng(50, 51), 0, BeyondHead},
 		{"empty session, below", view(50, 0, 40), rng(1, 2), 0, BelowFirst},
-		{"late join", view(484311999, 100, 40), rng(484311999, 484312001), 484312001, noReason},
+		{"late join", view(484311999, 100, 40), rng(484311999, 484312001), 484312001, NoReason},
 		{"late join, 1", view(484311999, 100, 40), rng(1, 2), 0, BelowFirst},
-		{"top", view(top-100, 100, 40), rng(top-3, top), top, noReason},
-		{"before a hole", holed, rng(5, 30), 10, noReason},
+		{"top", view(top-100, 100, 40), rng(top-3, top), top, NoReason},
+		{"before a hole", holed, rng(5, 30), 10, NoReason},
 		{"in a hole", holed, rng(10, 30), 0, Missing},
 		{"at the end of a hole", holed, rng(19, 30), 0, Missing},
-		{"behind a hole", holed, rng(20, 30), 30, noReason},
-		{"over one message", holed, rng(45, 60), 50, noReason},
-		{"larger than the MTU goes alone", big, rng(2, 10), 3, noReason},
-		{"never joined with a larger one", big, rng(1, 10), 2, noReason},
-		{"the largest", big, rng(4, 10), 5, noReason},
-		{"exactly the MTU", big, rng(5, 10), 6, noReason},
-		{"a byte more", big, rng(6, 10), 7, noReason},
-		{"zero length", big, rng(7, 9), 9, noReason},
-		{"cold", chilly, rng(10, 12), 12, noReason},
-		{"hot beside cold", chilly, rng(50, 52), 52, noReason},
-		{"not cut short where cold begins", half, rng(45, 60), 60, noReason},
-		{"not cold within the MTU", half, rng(1, 100), 35, noReason},
+		{"behind a hole", holed, rng(20, 30), 30, NoReason},
+		{"over one message", holed, rng(45, 60), 50, NoReason},
+		{"larger than the MTU goes alone", big, rng(2, 10), 3, NoReason},
+		{"never joined with a larger one", big, rng(1, 10), 2, NoReason},
+		{"the largest", big, rng(4, 10), 5, NoReason},
+		{"exactly the MTU", big, rng(5, 10), 6, NoReason},
+		{"a byte more", big, rng(6, 10), 7, NoReason},
+		{"zero length", big, rng(7, 9), 9, NoReason},
+		{"cold", chilly, rng(10, 12), 12, NoReason},
+		{"hot beside cold", chilly, rng(50, 52), 52, NoReason},
+		{"not cut short where cold begins", half, rng(45, 60), 60, NoReason},
+		{"not cold within the MTU", half, rng(1, 100), 35, NoReason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			out, sent, why := answer(c.v, c.r, payload1500)
 			if why != c.why {
 				t.Fatalf("%v, want %v", why, c.why)
 			}
-			if why != noReason {
+			if why != NoReason {
 				if len(out) != 0 || !sent.Empty() {
 					t.Fatalf("%d bytes, %v for no answer", len(out), sent)
 				}
@@ -114,7 +114,7 @@ func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 	t.Run("partial with a hole error", func(t *testing.T) {
 		v := partialView{view(1, 10, 40)}
 		out, sent, why := answer(v, rng(1, 9), payload1500)
-		if why != noReason || sent != rng(1, 3) {
+		if why != NoReason || sent != rng(1, 3) {
 			t.Fatal(sent, why)
 		}
 		checkAnswer(t, out, v.memView, s1, sent)
@@ -122,7 +122,7 @@ func TestAnswerEndsAtTheCountTheMTUOrAHole(t *testing.T) {
 	t.Run("never beyond the head that was read", func(t *testing.T) {
 		v := view(1, 100, 40)
 		_, sent, why := answer(growing{v, 10}, rng(5, 30), payload1500)
-		if why != noReason || sent != rng(5, 10) {
+		if why != NoReason || sent != rng(5, 10) {
 			t.Fatal(sent, why)
 		}
 	})
@@ -217,7 +217,7 @@ func TestAnswerIsTheLongestPrefixThatFits(t *testing.T) {
 				t.Fatalf("%v: %v", r, why)
 			}
 			return
-		case why != noReason:
+		case why != NoReason:
 			t.Fatalf("%v: %v", r, why)
 		}
 		if sent.First != r.First || sent.Empty() || sent.Intersect(r) != sent || sent.Next > v.head {
@@ -253,5 +253,5 @@ func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast
 	}
 	packet = (<-conn.out).Data
 	p, _ := moldcast.Parse(packet)
-	return packet, p.Range(), noReason
+	return packet, p.Range(), NoReason
 }

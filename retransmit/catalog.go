@@ -5,6 +5,8 @@ import (
 	"iter"
 	"log/slog"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -128,6 +130,32 @@ func (c *Catalog) Views() (served []*store.View) {
 		}
 	}
 	return served
+}
+
+// OfFeed lists the recordings that answer in the protocol of a venue. That is the current
+// one of each unit, or the current take of each session if requests name a session.
+// A name SESSION[@TAKE] selects others. Without its suffix .UNIT, it means all units.
+func (c *Catalog) OfFeed(feed, name string) (chosen []*store.View) {
+	views := slices.DeleteFunc(c.archive.Views(), func(v *store.View) bool { return v.Feed().Name != feed || !c.serves(v) })
+	if name != "" {
+		return slices.DeleteFunc(views, func(v *store.View) bool { return !hasName(v.Ref(), name) })
+	}
+	for v := range currentTakes(views) {
+		switch last := len(chosen) - 1; {
+		case !mayBeCurrent(v):
+		case last < 0 || chosen[last].Ref().Channel != v.Ref().Channel || !framing.IsDated(v.Feed()):
+			chosen = append(chosen, v)
+		case isNewer(v, chosen[last]):
+			chosen[last] = v
+		}
+	}
+	return chosen
+}
+
+func hasName(r store.Ref, name string) bool {
+	session, take, _ := strings.Cut(name, "@")
+	date, _, _ := strings.Cut(r.Session.String(), ".")
+	return (session == r.Session.String() || session == date) && cmp.Or(take, "1") == strconv.Itoa(r.Take)
 }
 
 func (c *Catalog) serves(v *store.View) bool {

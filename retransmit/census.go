@@ -94,14 +94,14 @@ type ClientStatus struct {
 
 // Clients returns the n clients with the most requests, and the number of
 // clients whose counters were dropped. Any goroutine may call it.
-func (s *Server) Clients(n int) (list []ClientStatus, forgotten uint64) {
+func (m *Meter) Clients(n int) (list []ClientStatus, forgotten uint64) {
 	clients := make([]Client, 0, censusSize)
-	s.mu.Lock()
-	for _, c := range s.census.clients {
+	m.mu.Lock()
+	for _, c := range m.census.clients {
 		clients = append(clients, *c)
 	}
-	forgotten = s.census.forgotten
-	s.mu.Unlock() // Sorting must not delay answers.
+	forgotten = m.census.forgotten
+	m.mu.Unlock() // Sorting must not delay answers.
 	slices.SortFunc(clients, func(a, b Client) int {
 		if a.Requests != b.Requests {
 			return cmp.Compare(b.Requests, a.Requests)
@@ -109,20 +109,20 @@ func (s *Server) Clients(n int) (list []ClientStatus, forgotten uint64) {
 		return a.Addr.Compare(b.Addr)
 	})
 	for i := range min(n, len(clients)) {
-		list = append(list, s.describe(&clients[i]))
+		list = append(list, m.describe(&clients[i]))
 	}
 	return list, forgotten
 }
 
-func (s *Server) describe(c *Client) ClientStatus {
-	s.mu.Lock()
-	now := s.cfg.Clock.Now()
-	wait := s.admitter.Wait(now, c.Addr)
-	s.mu.Unlock()
+func (m *Meter) describe(c *Client) ClientStatus {
+	m.mu.Lock()
+	now := m.clock.Now()
+	wait := m.admitter.Wait(now, c.Addr)
+	m.mu.Unlock()
 	status := ClientStatus{
-		Addr: c.Addr, Server: s.Addr(), Requests: c.Requests, Answered: c.Answered, Bytes: c.Bytes,
+		Addr: c.Addr, Server: m.addr, Requests: c.Requests, Answered: c.Answered, Bytes: c.Bytes,
 		Refused: byName[Reason](c.Refused[:]), Last: time.Now().Add(-now.Sub(c.Last)).UTC(),
-		AgainSeconds: wait.Seconds(), Allowed: admit.Allowed(s.cfg.Admit.Allow, c.Addr),
+		AgainSeconds: wait.Seconds(), Allowed: admit.Allowed(m.allow, c.Addr),
 	}
 	maps.DeleteFunc(status.Refused, func(_ string, n uint64) bool { return n == 0 })
 	if c.Lowest > 0 {

@@ -148,7 +148,7 @@ func (s *Server) reserve(r request, why Reason) (*share, Reason) {
 	}
 	d.requests[r] = true
 	client.requests++
-	return client, noReason
+	return client, NoReason
 }
 
 // job is a deferred request with the outcome of its latest attempt.
@@ -179,7 +179,7 @@ func (j *job) run(ctx context.Context) {
 	}
 	s.count(s.cfg.Clock.Now(), j.request, j.outcome)
 	sent := 0
-	if j.why == noReason {
+	if j.why == NoReason {
 		sent = s.send(j.out[:])
 	}
 	s.mu.Lock()

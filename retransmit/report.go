@@ -15,7 +15,11 @@ import (
 const reportedClients = 100
 
 // Servers are the request servers of one process.
-type Servers []*Server
+type Servers []interface {
+	Stats() Stats
+	Clients(n int) (list []ClientStatus, forgotten uint64)
+	KernelDropped() uint64
+}
 
 // Report describes request servers. It is "requests" in /status.
 type Report struct {

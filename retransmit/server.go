@@ -79,14 +79,9 @@ type Config struct {
 // Server answers requests. One goroutine answers from memory, without waiting
 // or allocating. A request that must wait gets a goroutine of its own.
 type Server struct {
+	*Meter
 	cfg      Config
-	log      rareLog
 	deferred deferred
-
-	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
-	admitter *admit.Admitter
-	census   census
-	stats    Stats
 }
 
 // New returns a Server that does nothing until Run.
@@ -98,14 +93,9 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = mcast.NewClock()
 	}
-	return &Server{
-		cfg: cfg, log: newRareLog(cfg.Log, int(Reasons)), deferred: newDeferred(cfg.Cores),
-		admitter: admit.New(cfg.Admit), census: census{byAddr: map[netip.Addr]*Client{}},
-	}, nil
+	meter := NewMeter(cfg.Conn.LocalAddr(), cfg.Admit, cfg.Clock, cfg.Log)
+	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}, nil
 }
-
-// Addr returns the address on which requests are received.
-func (s *Server) Addr() netip.AddrPort { return s.cfg.Conn.LocalAddr() }
 
 // Stats returns the counters. Any goroutine may call it.
 func (s *Server) Stats() Stats {
@@ -169,24 +159,24 @@ type request struct {
 func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcast.Datagram) bool {
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
-	if why == noReason {
+	if why == NoReason {
 		v, ok := s.cfg.Sessions.Lookup(r.Session)
 		if !ok {
 			s.count(now, r, outcome{why: UnknownSession})
 			return false
 		}
 		result = s.answer(out, r, v, false)
-		if result.why != noReason {
+		if result.why != NoReason {
 			s.deferAnswer(ctx, r, v, result)
 			return false
 		}
 	}
 	s.count(now, r, result)
-	return result.why == noReason
+	return result.why == NoReason
 }
 
 var verdictReasons = [...]Reason{
-	admit.Admitted: noReason, admit.BadSender: BadSender, admit.NotAllowed: NotAllowed,
+	admit.Admitted: NoReason, admit.BadSender: BadSender, admit.NotAllowed: NotAllowed,
 	admit.Repeated: Repeated, admit.ClientRate: ClientRate, admit.TotalRate: TotalRate,
 }
 
@@ -254,7 +244,7 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		out.Data = packet
 		out.Dst = r.from
 		out.Local = r.local
-		return outcome{why: noReason, messages: n, bytes: len(packet)}
+		return outcome{why: NoReason, messages: n, bytes: len(packet)}
 	}
 	if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 		return outcome{why: Missing, err: err}
@@ -274,7 +264,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	client := s.census.find(r.from.Addr())
-	if o.why != noReason {
+	if o.why != NoReason {
 		s.stats.Unanswered[o.why]++
 		client.Refused[o.why]++
 		return

@@ -14,7 +14,7 @@ type Reason uint8
 // The reasons.
 const (
 	Empty          Reason = iota // The datagram has 0 bytes.
-	Malformed                    // The datagram does not have 20 bytes.
+	Malformed                    // The bytes are no request.
 	CountZero                    // The request is for 0 messages.
 	SeqZero                      // The request begins at sequence 0.
 	BadSender                    // The sender is no unicast address with a port.
@@ -30,9 +30,13 @@ const (
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
 	Stopped                      // The server stopped while the request waited.
+	VenueLimit                   // The request exceeds a limit of the venue's protocol.
+	Unauthorised                 // The login is wrong or in use.
+	Full                         // The server has too many connections.
+	Silent                       // A connection sent nothing in time.
 	Reasons                      // The number of reasons.
 
-	noReason // The request can be answered.
+	NoReason // The request can be answered.
 	onDisk   // The answer needs a disk read.
 )
 
@@ -41,6 +45,7 @@ func (r Reason) String() string {
 	return [Reasons]string{
 		"empty", "malformed", "count_zero", "seq_zero", "bad_source", "not_allowed", "repeated", "client_rate", "total_rate",
 		"unknown_session", "below_first", "beyond_head", "missing", "cold_full", "read_failed", "send_failed", "stopped",
+		"venue_limit", "unauthorised", "full", "silent",
 	}[r]
 }
 

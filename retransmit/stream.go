@@ -80,7 +80,7 @@ const (
 type StreamServer struct {
 	cfg      StreamConfig
 	log      rareLog
-	clock    mcast.Clock
+	denials  *Denials
 	chunks   *lru.Cache[chunkKey, *chunk]
 	disk     *semaphore.Weighted
 	turns    chan struct{}   // see pacedConn
@@ -90,7 +90,6 @@ type StreamServer struct {
 	mu      sync.Mutex // never held during I/O
 	readers []*reader  // oldest first
 	feeds   map[feedKey]*feed
-	denials *admit.Buckets
 	tickets int // readers that have ever joined the queue for the disk
 	stats   StreamStats
 }
@@ -106,9 +105,9 @@ func NewStream(cfg StreamConfig) (*StreamServer, error) {
 		return nil, fmt.Errorf("retransmit: a limit is too low: Readers %d, Reads %d, Cache %d, Stall %v", cfg.Readers, cfg.Reads, cfg.Cache, cfg.Stall)
 	}
 	return &StreamServer{
-		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), clock: mcast.NewClock(), chunks: chunks,
+		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
-		feeds: map[feedKey]*feed{}, denials: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst),
+		feeds: map[feedKey]*feed{}, denials: NewDenials(mcast.NewClock()),
 	}, nil
 }
 
@@ -222,16 +221,5 @@ func (s *StreamServer) remove(r *reader, e *ending) {
 // authorised checks a password. An address that has tried too many wrong
 // passwords is refused even with the right one.
 func (s *StreamServer) authorised(host netip.Addr, l *soup.Login) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.clock.Now()
-	tries := s.denials.Of(now, host)
-	if tries.Wait(now) > 0 {
-		return false
-	}
-	ok := s.cfg.Authorise(l.Name(), l.Password)
-	if !ok {
-		tries.Take(now)
-	}
-	return ok
+	return s.denials.Try(host, func() bool { return s.cfg.Authorise(l.Name(), l.Password) })
 }

@@ -140,9 +140,14 @@ func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.R
 // Answered takes the further tokens for an answer of more than 1,500 bytes.
 func (a *Admitter) Answered(now moldcast.Instant, client netip.Addr, size int) {
 	for ; size > tokenBytes; size -= tokenBytes {
-		a.bucket(now, client).Take(now)
-		a.total.Take(now)
+		a.Take(now, client)
 	}
+}
+
+// Take takes one token, even if the rates permit no request.
+func (a *Admitter) Take(now moldcast.Instant, client netip.Addr) {
+	a.bucket(now, client).Take(now)
+	a.total.Take(now)
 }
 
 // Wait returns the time until the rates permit the client's next request.

@@ -1,7 +1,7 @@
 package recovery
 
 import (
-	"fmt"
+	"encoding/hex"
 	"math"
 	"strconv"
 
@@ -93,10 +93,12 @@ func (r IEXRequest) Append(dst []byte) []byte {
 
 // IEXSessionName returns the name that feed.IEX gives to a session.
 func IEXSessionName(session, channel uint32) moldcast.Session {
+	var name moldcast.Session
+	hex.Encode(name[:], []byte{byte(session >> 24), byte(session >> 16), byte(session >> 8), byte(session), byte(channel)})
 	if channel == 1 {
-		return moldcast.Session(fmt.Appendf(nil, "%08x  ", session))
+		copy(name[8:], "  ")
 	}
-	return moldcast.Session(fmt.Appendf(nil, "%08x%02x", session, byte(channel)))
+	return name
 }
 
 // IEXSessionNumber returns the number in the name of a session, if it has one.

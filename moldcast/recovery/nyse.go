@@ -229,3 +229,13 @@ func (m NYSEUnavailable) Append(dst []byte) []byte {
 func (m NYSEOther) Append(dst []byte) []byte {
 	return append(m.Header.append(dst, nyseFlagOriginal, len(m.Bytes)), m.Bytes...)
 }
+
+// MarkNYSEResent sets the delivery flag in all packets of one answer.
+func MarkNYSEResent(packets [][]byte) {
+	for _, packet := range packets {
+		packet[2] = NYSEFlagResentPart
+	}
+	if len(packets) == 1 {
+		packets[0][2] = NYSEFlagResent
+	}
+}

@@ -71,7 +71,8 @@ var allowed = map[string][]string{
 	"capture/repair":   {"moldcast", "moldcast/arbiter", "moldcast/feed", "moldcast/gap", "moldcast/mcast", "moldcast/receiver", "moldcast/soup", "store", "store/compare", "store/report", "store/restore", "store/snapshot", "store/verify"},
 
 	"retransmit":             {"moldcast", "moldcast/admit", "moldcast/counters", "moldcast/feed", "moldcast/mcast", "moldcast/soup", "store", "store/snapshot"},
-	"retransmit/credentials": {"moldcast/soup"},
+	"retransmit/credentials": {"moldcast/recovery", "moldcast/soup"},
+	"retransmit/venue":       {"moldcast", "moldcast/admit", "moldcast/feed", "moldcast/mcast", "moldcast/recovery", "retransmit", "store"},
 
 	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store", "store/compare"},
 	"replay/books":        {"moldcast", "moldcast/book", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store", "store/cache"},

@@ -38,6 +38,7 @@ func (e *env) replayCommand() command {
 		use:   "replay RECORDING... --group G:P",
 		short: "Publish recordings again, at their recorded times or at another speed.",
 		long: `The packets are the venue's own, with the same numbers. Several recordings share one clock.
+Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-listen ADDR,answers=G:P.
 Keys: ` + replayKeys,
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
@@ -121,6 +122,9 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 		cfg.StartAt = moldcast.StampOf(e.cfg.StartAt.At(e.zone.Now()))
 	}
 	needs := e.needsMoldUDP64(f)
+	if cfg.Answers {
+		needs = "--retransmit-listen"
+	}
 	changesLines := needs != "" || f.As != "" || len(f.Impair) > 0
 	switch {
 	case f.AsReceived && changesLines:

@@ -15,10 +15,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/cmd/internal/when"
-	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/remote"
-	"github.com/moldtape/moldtape/retransmit"
 )
 
 // play runs the replay beside its servers and the terminal, and reports on it.
@@ -64,16 +62,11 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 	return nil
 }
 
-// replaySessions finds the sessions for the request server of a replay.
-type replaySessions struct{ *replay.Player }
-
-func (p replaySessions) Lookup(s moldcast.Session) (retransmit.View, bool) { return p.Space(s) }
-
 // serveReplay starts the request server and the HTTP server, if they are configured.
-func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests *retransmit.Server, err error) {
+func (e *env) serveReplay(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests node.RequestServer, err error) {
 	var ready node.Ready
 	if e.cfg.RetransmitListen != "" {
-		requests, err = node.ListenRequests(e.cfg.Requests, retransmit.Config{Sessions: replaySessions{player}, Log: e.log})
+		requests, err = node.ListenReplay(e.cfg, player, e.log)
 		if err != nil {
 			return nil, err
 		}

@@ -126,8 +126,6 @@ func (e *env) needsMoldUDP64(f *replayFlags) string {
 		return "--as-session"
 	case e.cfg.Packets == "repack":
 		return "packets=repack"
-	case e.cfg.RetransmitListen != "":
-		return "--retransmit-listen"
 	}
 	return ""
 }

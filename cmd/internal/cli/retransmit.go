@@ -13,6 +13,8 @@ import (
 
 type retransmitFlags struct {
 	Channels []config.ChannelName `name:"channel" help:"Serve only this channel."`
+	Feed     string               `name:"feed" arg:"NAME" help:"Answer as the venue: cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp."`
+	Session  string               `name:"session" arg:"NAME" help:"With --feed, serve this session instead of the current one."`
 }
 
 func (e *env) retransmitCommand() command {
@@ -20,10 +22,11 @@ func (e *env) retransmitCommand() command {
 	return command{
 		use:   "retransmit",
 		short: "Answer retransmission requests, and serve recovery streams and order books from the archive.",
-		long:  "It also serves a session that another process is recording. With --http, /live has its order books.",
+		long: `It also serves a session that another process is recording. With --http, /live has its order books.
+With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,channel=N][,schema=core].`,
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --recovery-listen 0.0.0.0:26478 --channel itch`,
-		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel allow relay"},
+		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel feed session allow relay"},
 		flags:    &f,
 		realTime: true,
 		run:      func(ctx context.Context, _ []string) error { return e.retransmit(ctx, f) },
@@ -38,7 +41,7 @@ func (e *env) retransmit(ctx context.Context, f retransmitFlags) error {
 	switch listens := e.cfg.RetransmitListen != "" || e.cfg.RecoveryListen != ""; {
 	case !listens && e.cfg.HTTP == "":
 		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477")
-	case e.cfg.Relay != "" && (listens || len(channels) > 0):
+	case e.cfg.Relay != "" && (listens || len(channels) > 0 || f.Feed != "" || f.Session != ""):
 		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
 	case e.cfg.Relay != "":
 		n, err := node.OpenRelay(e.nodeOptions())
@@ -48,7 +51,7 @@ func (e *env) retransmit(ctx context.Context, f retransmitFlags) error {
 		return e.serve(ctx, n)
 	}
 	return e.withArchive(func(a *store.Archive) error {
-		n, err := node.OpenServer(e.nodeOptions(), a, channels)
+		n, err := node.OpenServer(e.nodeOptions(), a, node.Selection{Channels: channels, Feed: f.Feed, Session: f.Session})
 		if err != nil {
 			return err
 		}

@@ -138,7 +138,7 @@ func (c *Config) checkListeners() (faults Faults) {
 	}
 	add := func(network, path string, addr Address) { taken = append(taken, check(network, path, addr)) }
 	add("tcp", "http", c.HTTP)
-	add("udp", "retransmit_listen", c.RetransmitListen)
+	add("udp", "retransmit_listen", c.RetransmitListen.Address())
 	add("tcp", "recovery_listen", c.RecoveryListen)
 	for i, channel := range c.Channels {
 		add("udp", channelPath(i, "retransmit_listen"), channel.RetransmitListen)

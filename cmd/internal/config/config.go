@@ -115,11 +115,12 @@ type Web struct {
 
 // Requests are the keys of a request server.
 type Requests struct {
-	RetransmitListen Address        `name:"retransmit_listen" help:"Answer retransmission requests on this UDP address."`
+	RetransmitListen Service        `name:"retransmit_listen" arg:"ADDR" help:"Answer retransmission requests on this address."`
 	Allow            []netip.Prefix `name:"allow" help:"Serve only this network. The default is all private networks."`
 	MTU              int            `name:"mtu" default:"1500" range:"128..65535" help:"The largest IP packet in bytes, unless one message needs more."`
 	RatePerClient    *float64       `name:"rate_per_client" range:"0..1e9" help:"The most answers per second to one client; 0 is no limit. The default is 2,000, or 20,000 for a local client."`
 	RateTotal        float64        `name:"rate_total" default:"200000" range:"0..1e9" help:"The most answers per second to all clients; 0 is no limit."`
+	VenueLimits      bool           `name:"venue_limits" default:"true" needs:"retransmit_listen" for:"retransmit replay" help:"Apply the window and the quotas of a venue's protocol."`
 }
 
 // Streams are the keys of a server of recovery streams.
@@ -143,7 +144,7 @@ type Live struct {
 
 // Replay are the keys of the replay command.
 type Replay struct {
-	TTL *int `name:"ttl" range:"0..255" for:"replay publish" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
+	TTL *int `name:"ttl" range:"0..255" for:"replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
 	StartAt       when.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
@@ -178,7 +179,7 @@ type Channel struct {
 	Name      ChannelName        `name:"name" default:"default" help:"Your name for the feed."`
 	Feed      string             `name:"feed" arg:"NAME" default:"moldudp64" oneof:"moldudp64|iex-tp|memx|cboe-pitch|nyse-pillar|cme-mdp3|cta|raw" help:"moldudp64, iex-tp, memx, cboe-pitch, nyse-pillar, cme-mdp3, cta or raw."`
 	Lines     []capture.Line     `name:"lines" help:"A line to receive: GROUP:PORT[,interface=NAME][,source=ADDR][,standby]."`
-	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish replay" help:"The network interface for multicast."`
+	Interface string             `name:"interface" arg:"NAME" for:"capture listen publish replay retransmit" help:"The network interface for multicast."`
 	Sessions  []moldcast.Session `name:"sessions" help:"Record only this session."`
 	Start     string             `name:"start" oneof:"beginning|live" help:"The default is beginning if gaps can be repaired."`
 

@@ -91,7 +91,7 @@ func Load(command, file string, overrides []Override) (*Config, error) {
 			return nil, Faults{{Path: o.Key, Text: o.Flag + err.Error()}}
 		}
 	}
-	faults := slices.Concat(c.checkNeeds(command), c.checkBucket(), c.checkEvidence())
+	faults := slices.Concat(c.checkNeeds(command), c.checkService(command), c.checkBucket(), c.checkEvidence())
 	if command == "capture" {
 		if len(c.Channels) == 0 && len(c.Defaults.Lines) == 0 {
 			return nil, Faults{{Path: "channels", Text: "--line is required, or a configuration file with channels: want GROUP:PORT, such as 239.255.0.1:26400"}}

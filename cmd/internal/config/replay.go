@@ -25,7 +25,7 @@ func init() {
 func (c *Config) Player() replay.Config {
 	cfg := replay.Config{
 		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, SendRetry: c.SendRetry,
-		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow,
+		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: c.RetransmitListen != "",
 	}
 	if c.Packets == "repack" {
 		cfg.Packets = replay.Repack

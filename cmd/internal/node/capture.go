@@ -80,7 +80,7 @@ func (n *Capture) prepare() (err error) {
 	if len(c.Channels) == 1 {
 		only = []string{string(c.Channels[0].Name)}
 	}
-	n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen, nil)
+	n.Ready.Retransmit, err = n.serveRequests(c.RetransmitListen.Address(), nil)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func RaiseProcs(threads int) {
 // ListenRequests opens a request server on keys.RetransmitListen. It sets the
 // socket, the limits and the MTU of cfg. The server's Run closes the socket.
 func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Server, error) {
-	addr, err := keys.RetransmitListen.ResolveUDP()
+	addr, err := keys.RetransmitListen.Address().ResolveUDP()
 	if err != nil {
 		return nil, config.Faults{{Text: fmt.Sprintf("cannot answer requests on %s: %v", keys.RetransmitListen, err)}}
 	}

@@ -15,9 +15,9 @@ import (
 // Server is a node that only serves: an archive, or the live books of another node.
 type Server struct{ node }
 
-// OpenServer loads the archive and binds the servers. They serve the named
-// channels, or all if none is named.
-func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server, err error) {
+// OpenServer loads the archive and binds the servers.
+func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Server, err error) {
+	channels := selection.Channels
 	n := &Server{node{Options: o, Archive: archive}}
 	if err := archive.Refresh(); err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func OpenServer(o Options, archive *store.Archive, channels []string) (_ *Server
 			n.Log.Warn("the archive has no recording of a channel yet", "channel", name, "archive", archive.Dir())
 		}
 	}
-	n.Ready.Retransmit, err = n.serveRequests(n.Config.RetransmitListen, channels)
+	n.Ready.Retransmit, err = n.serveSelection(selection)
 	if err != nil {
 		return nil, err
 	}

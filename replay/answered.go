@@ -1,0 +1,94 @@
+package replay
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// This file has what a replay needs whose requests are answered in a venue's protocol.
+
+// RequestFeed returns the feed in whose protocol one server can answer for the streams.
+// Raw streams, such as a snapshot feed, may accompany the others and get no answers.
+func RequestFeed(streams []Stream) (string, error) {
+	name := feed.Raw{}.Properties().Name
+	numbered := slices.DeleteFunc(slices.Clone(streams), func(s Stream) bool { return s.sentFeed() == name })
+	for i, a := range numbered {
+		name = a.sentFeed()
+		for _, b := range numbered[i+1:] {
+			sameNumbers := a.Native() && a.View.Feed() == b.View.Feed() && (feed.IsDated(a.View.Feed()) || a.Session == b.Session)
+			if b.sentFeed() != name || sameNumbers && a.View.Ref().Channel != b.View.Ref().Channel {
+				return "", fmt.Errorf("one server cannot answer for both %v and %v; run a replay for each", a.View.Ref(), b.View.Ref())
+			}
+		}
+	}
+	return name, nil
+}
+
+func (s *Stream) sentFeed() string {
+	if s.Native() {
+		return s.View.Feed().Name
+	}
+	return moldcast.DefaultFeed
+}
+
+// Current returns for each channel the Space that has sent last, or else its first one.
+// The takes of a channel use the same numbers, and a venue's request names no take.
+// Raw streams are omitted.
+func (p *Player) Current() (current []*Space) {
+	for _, s := range *p.spaces.Load() {
+		i := slices.IndexFunc(current, func(o *Space) bool { return o.view.Ref().Channel == s.view.Ref().Channel })
+		switch {
+		case isRaw(s.view):
+		case i < 0:
+			current = append(current, s)
+		case s.turn.Load() > current[i].turn.Load():
+			current[i] = s
+		}
+	}
+	return current
+}
+
+// View returns the recording.
+func (s *Space) View() *store.View { return s.view }
+
+func (c *conductor) answersAsVenue(o *outlet) bool { return c.cfg.Answers && o.venue != nil }
+
+// announce tells the server of a batch before receivers can see it. It keeps the last
+// numbered packet if the lines may lose it.
+func (c *conductor) announce(o *outlet, items []item) {
+	o.space.turn.Store(c.rep.Packets + 1)
+	o.space.sending.Store(uint64(items[len(items)-1].Next))
+	if o.lines == nil {
+		return
+	}
+	for _, it := range slices.Backward(items) {
+		if !it.Empty() {
+			o.lastPacket = append(o.lastPacket[:0], it.data...)
+			return
+		}
+	}
+}
+
+// lingerForRequests keeps an ended replay running, although its feed has no End of Session.
+func (c *conductor) lingerForRequests(now moldcast.Instant) {
+	current := c.player.Current()
+	for _, o := range c.outlets {
+		if slices.Contains(current, o.space) {
+			o.lingerEnd = now.Add(c.cfg.Linger)
+			c.repeatLast(o)
+		}
+	}
+}
+
+// repeatLast shows the receivers of impaired lines that they have lost the last packets.
+// A generated heartbeat would not do, because that of CME uses a number.
+func (c *conductor) repeatLast(o *outlet) {
+	mayBeLost := len(o.lastPacket) > 0 && o.lines.hasLost()
+	if mayBeLost && c.cfg.Linger > 0 && c.sendMark(o, o.lastPacket) != nil {
+		c.rep.SendErrors++
+	}
+}

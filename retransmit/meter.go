@@ -1,0 +1,122 @@
+package retransmit
+
+import (
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+// A Meter has the rates and the counters of one request server, whatever its
+// protocol is. It is safe for concurrent use.
+type Meter struct {
+	addr  netip.AddrPort
+	allow []netip.Prefix
+	clock mcast.Clock
+	log   rareLog
+
+	mu       sync.Mutex // never held during I/O or a call of Config.Sessions
+	admitter *admit.Admitter
+	census   census
+	stats    Stats
+}
+
+// NewMeter returns the Meter of the server at addr. The log may be nil.
+func NewMeter(addr netip.AddrPort, limits admit.Config, clock mcast.Clock, log *slog.Logger) *Meter {
+	return &Meter{
+		addr: addr, allow: limits.Allow, clock: clock, log: newRareLog(log, int(Reasons)),
+		admitter: admit.New(limits), census: census{byAddr: map[netip.Addr]*Client{}},
+	}
+}
+
+// Addr returns the address on which requests are received.
+func (m *Meter) Addr() netip.AddrPort { return m.addr }
+
+// Stats returns the counters.
+func (m *Meter) Stats() Stats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stats.Clients = len(m.census.clients)
+	return m.stats
+}
+
+// Admit checks a request whose sender may be forged. It returns NoReason if the
+// request may be answered. The first 1,500 bytes of the answer are then paid.
+func (m *Meter) Admit(from netip.AddrPort, r moldcast.Request) Reason {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return verdictReasons[m.admitter.Admit(m.clock.Now(), from, r)]
+}
+
+// Pay takes the token of a request on a connection. It returns how long the answer must wait.
+func (m *Meter) Pay(client netip.Addr) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.clock.Now()
+	wait := m.admitter.Wait(now, client)
+	m.admitter.Take(now, client)
+	return wait
+}
+
+// Sent counts an answer, or a part of one. It takes the tokens for all but 1,500 bytes.
+func (m *Meter) Sent(client netip.Addr, messages, bytes int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.admitter.Answered(m.clock.Now(), client, bytes)
+	m.stats.Messages += uint64(messages)
+	m.stats.Bytes += uint64(bytes)
+	m.census.add(client).Bytes += uint64(bytes)
+}
+
+// Count counts a request, which was answered if why is NoReason. An invalid request is zero.
+func (m *Meter) Count(from netip.Addr, r moldcast.Request, why Reason) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stats.Requests++
+	if why != BadSender {
+		m.census.add(from).requested(m.clock.Now(), r)
+	}
+	client := m.census.find(from)
+	if why == NoReason {
+		m.stats.Answered++
+		client.Answered++
+		return
+	}
+	m.stats.Unanswered[why]++
+	client.Refused[why]++
+}
+
+// MayLog reports whether a line about this reason is due. It keeps clients from filling the log.
+func (m *Meter) MayLog(why Reason) bool { return m.log.due(int(why)) }
+
+// Denials slows down the guessing of passwords. It is safe for concurrent use.
+type Denials struct {
+	mu    sync.Mutex
+	clock mcast.Clock
+	tries *admit.Buckets
+}
+
+// NewDenials lets each address try ten wrong passwords, and then one a second.
+func NewDenials(clock mcast.Clock) *Denials {
+	return &Denials{clock: clock, tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
+}
+
+// Try returns the result of check. An address that has failed too often is refused without it.
+func (d *Denials) Try(host netip.Addr, check func() bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := d.clock.Now()
+	tries := d.tries.Of(now, host)
+	if tries.Wait(now) > 0 {
+		return false
+	}
+	ok := check()
+	if !ok {
+		tries.Take(now)
+	}
+	return ok
+}

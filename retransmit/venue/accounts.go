@@ -1,0 +1,151 @@
+package venue
+
+import (
+	"crypto/subtle"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+const (
+	maxAccounts = 4096 // Without a login file, clients can invent any number.
+	day         = 24 * time.Hour
+)
+
+// authorise checks a login, and slows down an address that guesses.
+func (c *conn) authorise(given recovery.Login) error {
+	logins := c.server.cfg.Logins
+	err := errLogin
+	isListed := func() bool {
+		for _, l := range logins {
+			samePassword := subtle.ConstantTimeCompare([]byte(l.Password), []byte(given.Password)) == 1
+			if !samePassword || l.User != given.User {
+				continue
+			}
+			if l.SubID == given.SubID {
+				return true
+			}
+			err = errSubID
+		}
+		return false
+	}
+	if len(logins) > 0 && !c.server.denials.Try(c.host, isListed) {
+		return err
+	}
+	c.known.Store(true)
+	return nil
+}
+
+// A tally counts within one period of the UTC clock.
+type tally struct {
+	period moldcast.Stamp
+	count  int
+}
+
+// at returns the count of the period that contains now.
+func (t *tally) at(now moldcast.Stamp, length time.Duration) int {
+	if period := now / moldcast.Stamp(length); period != t.period {
+		*t = tally{period: period}
+	}
+	return t.count
+}
+
+// An account is the state of one login.
+type account struct {
+	second, minute, day tally // of requests
+	logins              tally
+	holder              *conn // may have ended
+}
+
+// accounts applies the venue's quotas. It is safe for concurrent use.
+type accounts struct {
+	limits recovery.Limits
+	clock  mcast.Clock
+
+	mu     sync.Mutex
+	byName *simplelru.LRU[string, *account]
+}
+
+func newAccounts(limits recovery.Limits, clock mcast.Clock) *accounts {
+	byName, _ := simplelru.NewLRU[string, *account](maxAccounts, nil) // The size is positive.
+	return &accounts{limits: limits, clock: clock, byName: byName}
+}
+
+// with calls use under the mutex.
+func (all *accounts) with(login recovery.Login, use func(*account)) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	a, ok := all.byName.Get(login.String())
+	if !ok {
+		a = new(account)
+		all.byName.Add(login.String(), a)
+	}
+	use(a)
+}
+
+// spend counts a request, unless a quota is spent.
+func (all *accounts) spend(login recovery.Login) (err error) {
+	all.with(login, func(a *account) {
+		now := all.clock.Wall()
+		spent := func(t *tally, length time.Duration, limit int) bool { return limit > 0 && t.at(now, length) >= limit }
+		switch {
+		case spent(&a.day, day, all.limits.PerDay):
+			err = errDay
+		case spent(&a.minute, time.Minute, all.limits.PerMinute):
+			err = errMinute
+		case spent(&a.second, time.Second, all.limits.PerSecond):
+			err = errSecond
+		default:
+			a.day.count++
+			a.minute.count++
+			a.second.count++
+		}
+	})
+	return err
+}
+
+// claim gives a login to c as soon as its holder has ended. It waits briefly,
+// because a client may connect again before the server has noticed that it left.
+func (all *accounts) claim(login recovery.Login, c *conn) error {
+	timeout := time.After(time.Second)
+	for ended := (*conn)(nil); ; {
+		var holder *conn
+		all.with(login, func(a *account) {
+			if a.holder == nil || a.holder == ended {
+				a.holder = c
+			}
+			holder = a.holder
+		})
+		if holder == c {
+			return nil
+		}
+		select {
+		case <-holder.ended:
+			ended = holder
+		case <-timeout:
+			return errInUse
+		}
+	}
+}
+
+// takeOver gives a login to c, and closes an older holder. It reports whether c is
+// the first connection above the day's limit.
+func (all *accounts) takeOver(login recovery.Login, c *conn) (exceeds bool) {
+	all.with(login, func(a *account) {
+		if a.holder != nil && a.holder.number >= c.number {
+			return
+		}
+		if a.holder != nil {
+			a.holder.socket.Close()
+		}
+		a.holder = c
+		exceeds = a.logins.at(all.clock.Wall(), day) == all.limits.LoginsPerDay
+		a.logins.count++
+	})
+	return exceeds
+}

@@ -1,0 +1,173 @@
+package venue
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// lapAhead is how far a 32-bit number may lie above the head. A higher one means the previous lap.
+const lapAhead = 1 << 28
+
+// An answer holds the available messages of a range.
+type answer struct {
+	rec    Recording
+	wanted moldcast.Range
+	pieces []moldcast.Piece // in order, within wanted
+}
+
+// request describes a for the statistics.
+func (a *answer) request() moldcast.Request {
+	if a.wanted.Empty() {
+		return moldcast.Request{}
+	}
+	return moldcast.Request{Session: a.rec.View.Ref().Session, First: a.wanted.First, Count: uint16(min(a.wanted.Len(), math.MaxUint16))}
+}
+
+// missing returns the wanted ranges that a lacks.
+func (a *answer) missing() []moldcast.Range {
+	var set moldcast.Set
+	set.Add(a.wanted)
+	for _, p := range a.pieces {
+		set.Remove(p.Range())
+	}
+	return set.Ranges()
+}
+
+// wireCount returns the length of a range of 32-bit numbers, which may cross the roll-over.
+func wireCount(first, last uint32) uint64 {
+	if last == 0 {
+		return 0
+	}
+	return uint64((moldcast.Seq(last)+feed.Lap-moldcast.Seq(first))%feed.Lap) + 1
+}
+
+// fetch applies the venue's limits to a range of 32-bit numbers, and reads it.
+func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error) {
+	switch {
+	case first == 0:
+		return answer{}, errSeqZero
+	case count == 0:
+		return answer{}, errCountZero
+	}
+	q := moldcast.Seq(first)
+	_, head := rec.Served.Bounds()
+	if highest := head + lapAhead; q < highest {
+		q += (highest - q) / feed.Lap * feed.Lap
+	}
+	a := answer{rec: rec, wanted: moldcast.Range{First: q, Next: q + moldcast.Seq(count)}}
+	switch {
+	case count > s.limits.MaxMessages:
+		return a, errTooMany
+	case s.limits.Window > 0 && q+moldcast.Seq(s.limits.Window) < head:
+		return a, errTooOld
+	}
+	rec.Served.Await(a.wanted.Next)
+	if err := s.read(&a); err != nil {
+		return a, err
+	}
+	// The newest message is the present, so that an old recording can be served.
+	age := time.Duration(rec.View.EstimateTime(head-1) - a.pieces[0].Time)
+	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
+		return a, errTooOld
+	}
+	return a, nil
+}
+
+// read sets the pieces of a. It is an error if there are none.
+func (s *Server) read(a *answer) error {
+	first, head := a.rec.Served.Bounds()
+	for rest := a.wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
+		part, served := a.rec.Served.Covers(rest)
+		rest.First = part.Next
+		if !served {
+			continue
+		}
+		if err := s.readPart(a, part); err != nil {
+			return err
+		}
+	}
+	switch {
+	case len(a.pieces) > 0:
+		return nil
+	case a.wanted.First >= head:
+		return errBeyond
+	case a.wanted.Next <= first:
+		return errBelow
+	}
+	return errMissing
+}
+
+func (s *Server) readPart(a *answer, part moldcast.Range) error {
+	for q := part.First; q < part.Next; {
+		pieces, err := s.pieces(a.rec.View, q)
+		if hole, ok := errors.AsType[*moldcast.HoleError](err); ok {
+			q = max(q+1, hole.Hole.Range.Next)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for _, p := range moldcast.Below(pieces, part.Next) {
+			if !p.Range().Contains(q) {
+				break // Another file may have the messages between.
+			}
+			p.Cut(int(q - p.First))
+			a.pieces = append(a.pieces, p)
+			q = p.Range().Next
+		}
+	}
+	return nil
+}
+
+// pieces tries memory first, so that recent messages never wait for the disk.
+func (s *Server) pieces(v *store.View, q moldcast.Seq) ([]moldcast.Piece, error) {
+	if pieces, err := v.Pieces(q, false); !errors.Is(err, store.ErrCold) {
+		return pieces, err
+	}
+	s.disk <- struct{}{}
+	defer func() { <-s.disk }()
+	return v.Pieces(q, true)
+}
+
+// packets returns a packet for each piece. It divides those that exceed size, unless
+// they have a single message. A piece without a header gets its own time.
+func (a *answer) packets(framing feed.Framing, size int) (packets [][]byte) {
+	for _, rest := range a.pieces {
+		rest.Header.Sent = cmp.Or(rest.Header.Sent, rest.Time)
+		p := feed.Packet{Unit: a.rec.View.Feed().Unit}
+		p.Kind = moldcast.Data
+		p.Session = a.rec.View.Ref().Session
+		for rest.Msgs.Len() > 0 {
+			p.First = rest.First
+			p.Header = rest.Header
+			p.Msgs, _ = rest.Msgs.Split(min(rest.Msgs.Len(), framing.Properties().MaxCount))
+			packet := framing.Append(nil, &p)
+			for len(packet) > size && p.Msgs.Len() > 1 {
+				p.Msgs, _ = p.Msgs.Split(p.Msgs.Len() / 2)
+				packet = framing.Append(nil, &p)
+			}
+			packets = append(packets, packet)
+			rest.Cut(p.Msgs.Len())
+		}
+	}
+	return packets
+}
+
+// charge counts the packets of an answer against the rates, before they are sent.
+func (s *Server) charge(client netip.Addr, a *answer, packets [][]byte) {
+	var messages, bytes int
+	for _, p := range a.pieces {
+		messages += p.Msgs.Len()
+	}
+	for _, packet := range packets {
+		bytes += len(packet)
+	}
+	s.Sent(client, messages, bytes)
+}

@@ -1,0 +1,90 @@
+package venue
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// serveCME answers one request. Only the reason in the Logout tells a refusal from a success.
+func (c *conn) serveCME() error {
+	s := c.server
+	a, err := c.fetchCME()
+	if err == io.EOF {
+		return err
+	}
+	if err == nil {
+		err = c.sendCME(&a)
+	}
+	s.count(c.host, a.request(), err)
+	reason := "the replay is complete"
+	switch missing := a.missing(); {
+	case reasonOf(err) == retransmit.ReadFailed:
+		reason = "the archive cannot be read" // The error may contain paths.
+	case err != nil:
+		reason = err.Error()
+	case len(missing) > 0:
+		reason = fmt.Sprintf("some packets are not available; the first is %d", feed.OnWire(missing[0].First))
+	}
+	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogout, Seq: 2, Sent: now(), Schema: s.cfg.Options.Schema, Reason: reason})
+	return nil
+}
+
+func (c *conn) fetchCME() (answer, error) {
+	s := c.server
+	logon, err := c.readCME(recovery.CMELogon)
+	if err != nil {
+		return answer{}, err
+	}
+	if err := c.authorise(logon.Login); err != nil {
+		return answer{}, err
+	}
+	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema})
+	r, err := c.readCME(recovery.CMERequest)
+	if err != nil {
+		return answer{}, err
+	}
+	if err := c.pace(); err != nil {
+		return answer{}, err
+	}
+	rec, ok := s.recordingOf(0)
+	if own := s.cfg.Options.Channel; !ok || own != nil && *own != r.Channel {
+		return answer{}, errChannel
+	}
+	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+}
+
+// readCME returns the next message, which must be of a kind. It skips heartbeats.
+func (c *conn) readCME(kind recovery.CMEKind) (recovery.CMEClientMessage, error) {
+	for deadline := time.Now().Add(stepTime); ; {
+		frame, err := c.read(deadline)
+		if err != nil {
+			return recovery.CMEClientMessage{}, err
+		}
+		switch m, err := recovery.ParseCMEClient(frame); {
+		case err != nil || m.Kind == kind:
+			return m, err
+		case m.Kind == recovery.CMELogout:
+			return m, io.EOF
+		case m.Kind != recovery.CMEOther:
+			return m, errUnexpected
+		}
+	}
+}
+
+// sendCME writes each frame alone, because some clients fail on a divided one.
+func (c *conn) sendCME(a *answer) error {
+	packets := a.packets(feed.CME{}, moldcast.MaxDatagram)
+	c.server.charge(c.host, a, packets)
+	for _, packet := range packets {
+		if err := c.write(recovery.CMEServerMessage{Kind: recovery.CMEData, Packet: packet}.Append(nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

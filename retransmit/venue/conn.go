@@ -1,0 +1,127 @@
+package venue
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+const (
+	stepTime   = 5 * time.Second  // A client has this long for a message that is due.
+	stallTime  = 15 * time.Second // for one write
+	lingerTime = 2 * time.Second  // A client has this long to close after the server.
+	sendBuffer = 256 << 10        // bounds the kernel's memory for a client that does not read
+)
+
+// A conn is the TCP connection of a client. The goroutine of run owns it.
+type conn struct {
+	ctx    context.Context // of the server, because an answer may outlive its connection
+	server *Server
+	socket net.Conn
+	host   netip.Addr
+	number int // rises with each connection
+	since  time.Time
+	known  atomic.Bool   // It has logged in, or sent a valid request.
+	ended  chan struct{} // closed when it no longer answers
+
+	frames  chan []byte
+	readErr error // valid when frames is closed
+}
+
+func newConn(ctx context.Context, s *Server, socket net.Conn, number int) *conn {
+	return &conn{
+		ctx: ctx, server: s, socket: socket, host: addrOf(socket.RemoteAddr()).Addr(), number: number,
+		since: time.Now(), ended: make(chan struct{}), frames: make(chan []byte),
+	}
+}
+
+func (c *conn) run() {
+	defer c.socket.Close()
+	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
+	tcp, isTCP := c.socket.(*net.TCPConn)
+	if isTCP {
+		_ = tcp.SetWriteBuffer(sendBuffer)
+	}
+	go c.receive()
+	if err := c.server.protocol.serve(c); err != nil && err != io.EOF {
+		c.server.count(c.host, moldcast.Request{}, err)
+	}
+	close(c.ended)
+
+	// A socket that is closed with unread input is reset, and the client would lose the last frames.
+	if isTCP {
+		_ = tcp.CloseWrite()
+	}
+	_ = c.socket.SetReadDeadline(time.Now().Add(lingerTime))
+	for range c.frames {
+	}
+	_, _ = io.Copy(io.Discard, c.socket)
+}
+
+func (c *conn) receive() {
+	defer close(c.frames)
+	scanner := bufio.NewScanner(c.socket)
+	scanner.Buffer(nil, recovery.MaxFrame)
+	scanner.Split(c.server.protocol.split)
+	for scanner.Scan() {
+		c.frames <- bytes.Clone(scanner.Bytes())
+	}
+	c.readErr = io.EOF
+	if errors.Is(scanner.Err(), recovery.ErrMalformed) {
+		c.readErr = scanner.Err()
+	}
+}
+
+// read returns the next frame, errSilent at the deadline, or io.EOF if the client has left.
+func (c *conn) read(deadline time.Time) ([]byte, error) {
+	select {
+	case frame, open := <-c.frames:
+		if !open {
+			return nil, c.readErr
+		}
+		return frame, nil
+	case <-time.After(time.Until(deadline)):
+		return nil, errSilent
+	}
+}
+
+// write sends one frame. After a failure it closes the connection.
+func (c *conn) write(frame []byte) error {
+	_ = c.socket.SetWriteDeadline(time.Now().Add(stallTime))
+	_, err := c.socket.Write(frame)
+	if err == nil {
+		return nil
+	}
+	c.socket.Close()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return errStalled
+	}
+	return refuse(retransmit.SendFailed, err.Error())
+}
+
+// respond sends a message that a client need not wait for. Requests that were
+// received are answered even if this fails.
+func (c *conn) respond(m recovery.Message) {
+	if err := c.write(m.Append(nil)); err == errStalled {
+		c.server.count(c.host, moldcast.Request{}, err)
+	}
+}
+
+// pace waits until the rates permit an answer. The venues have no status for our rates.
+func (c *conn) pace() error {
+	if !sleep(c.ctx, c.server.Pay(c.host)) {
+		return errStopped
+	}
+	return nil
+}

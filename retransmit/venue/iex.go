@@ -1,0 +1,214 @@
+package venue
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"net/netip"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// iexNextRequest is how long a connection stays open after an answer. A further request may be on its way.
+const iexNextRequest = 100 * time.Millisecond
+
+// serveIEXDatagrams answers one request at a time. Other requests wait in the socket,
+// and are admitted only when earlier answers have been charged. A queue of admitted
+// requests would let a forger exceed the rates by the size of their answers.
+func (s *Server) serveIEXDatagrams(ctx context.Context) error {
+	var in [1]mcast.Datagram
+	var r recovery.IEXRequest
+	for ctx.Err() == nil {
+		s.reading.Lock()
+		_, err := s.cfg.Sockets.UDP.ReadBatch(in[:])
+		s.reading.Unlock()
+		if err != nil {
+			return err
+		}
+		client := in[0].Src.Addr()
+		if r.Parse(in[0].Data) != nil {
+			s.Count(client, moldcast.Request{}, retransmit.Malformed)
+			continue
+		}
+		request := describeIEX(&r)
+		switch why := s.Admit(in[0].Src, request); why {
+		case retransmit.NoReason:
+			s.count(client, request, s.answerIEXDatagram(&in[0], &r))
+		case retransmit.NotAllowed:
+			s.count(client, request, errNotAllowed)
+		default:
+			s.Count(client, request, why)
+		}
+	}
+	return nil
+}
+
+func describeIEX(r *recovery.IEXRequest) moldcast.Request {
+	request := moldcast.Request{Session: recovery.IEXSessionName(r.Session, r.Channel)}
+	if n := len(r.Ranges); n > 0 {
+		request.First = r.Ranges[0].First
+		request.Count = uint16(min(r.Ranges[n-1].Next-request.First, math.MaxUint16))
+	}
+	return request
+}
+
+// answerIEXDatagram answers for the first numbers of a request, up to the venue's limit.
+func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) error {
+	rec, err := s.findIEX(r)
+	if err != nil {
+		return err
+	}
+	a := answer{rec: rec}
+	left := s.limits.MaxMessages
+	for _, wanted := range r.Ranges {
+		a.wanted = leading(wanted, left)
+		left -= a.wanted.Len()
+		err = s.read(&a)
+		if left == 0 || err != nil && !isAbsent(err) {
+			break
+		}
+	}
+	if err != nil {
+		return err
+	}
+	segments, err := s.segments(in.Src.Addr(), &a, r, moldcast.PayloadSize(s.cfg.MTU))
+	if err != nil {
+		return err
+	}
+	out := make([]mcast.Datagram, len(segments))
+	for i, segment := range segments {
+		out[i] = mcast.Datagram{Data: segment, Dst: in.Src, Local: in.Local}
+	}
+	return inBursts(out, s.cfg.Sockets.UDP.WriteBatch)
+}
+
+// leading returns at most count numbers of r.
+func leading(r moldcast.Range, count uint64) moldcast.Range {
+	return moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(min(r.Len(), count))}
+}
+
+func (s *Server) findIEX(r *recovery.IEXRequest) (Recording, error) {
+	name := recovery.IEXSessionName(r.Session, r.Channel)
+	for _, rec := range s.cfg.Recordings() {
+		if rec.View.Ref().Session == name && rec.View.Feed().Unit == r.Channel {
+			return rec, nil
+		}
+	}
+	return Recording{}, errChannel
+}
+
+// segments returns and charges the packets of an answer. A test request gets a heartbeat.
+func (s *Server) segments(client netip.Addr, a *answer, r *recovery.IEXRequest, size int) (segments [][]byte, err error) {
+	v := a.rec.View
+	var header moldcast.Header
+	if len(r.Ranges) == 0 {
+		var p feed.Packet
+		_, p.First = a.rec.Served.Bounds()
+		header, err = s.offsets.headerAt(v, p.First)
+		p.Kind = moldcast.Data
+		p.Session = v.Ref().Session
+		p.Unit = r.Channel
+		p.Header = header
+		p.Header.Sent = now()
+		segments = [][]byte{feed.IEX{}.Append(nil, &p)}
+	} else {
+		header, err = s.offsets.complete(a)
+		segments = a.packets(feed.IEX{}, size)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if protocol, _ := feed.IEXProtocolID(v.Feed(), header); protocol != r.Protocol {
+		return nil, errChannel
+	}
+	s.charge(client, a, segments)
+	return segments, nil
+}
+
+func (c *conn) serveIEX() error {
+	var r recovery.IEXRequest
+	var next moldcast.Seq // Ranges must rise across all requests of a connection.
+	for wait := stepTime; ; wait = iexNextRequest {
+		frame, err := c.read(time.Now().Add(wait))
+		if err == errSilent && c.known.Load() {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := r.Parse(frame); err != nil {
+			return err
+		}
+		if n := len(r.Ranges); n > 0 {
+			if r.Ranges[0].First < next {
+				return errUnexpected
+			}
+			next = r.Ranges[n-1].Next
+		}
+		c.known.Store(true)
+		err = c.answerIEX(&r, next)
+		c.server.count(c.host, describeIEX(&r), err)
+		if err != nil && !isAbsent(err) {
+			return nil
+		}
+	}
+}
+
+// answerIEX sends all ranges, which end before next. It holds only a part of them in memory.
+func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
+	s := c.server
+	rec, err := s.findIEX(r)
+	if err != nil {
+		return err
+	}
+	if len(r.Ranges) == 0 {
+		return c.sendIEX(&answer{rec: rec}, r)
+	}
+	rec.Served.Await(next)
+	first, head := rec.Served.Bounds()
+	result := errMissing
+	for _, wanted := range r.Ranges {
+		for rest := wanted.Intersect(moldcast.Range{First: first, Next: head}); !rest.Empty(); {
+			a := answer{rec: rec, wanted: s.nextPart(rec, rest)}
+			rest.First = a.wanted.Next
+			err := s.read(&a)
+			if err == nil {
+				err = c.sendIEX(&a, r)
+			}
+			if err == nil {
+				result = nil
+			} else if !isAbsent(err) {
+				return err
+			}
+		}
+	}
+	return result
+}
+
+// nextPart returns the beginning of a long range. It ends with a packet or with a hole.
+func (s *Server) nextPart(rec Recording, r moldcast.Range) moldcast.Range {
+	part := leading(r, s.limits.MaxMessages)
+	last := moldcast.Range{First: part.Next - 1, Next: r.Next}
+	if hole, stored := rec.View.Covers(last); !stored {
+		part.Next = hole.Next
+	} else if pieces, err := s.pieces(rec.View, last.First); err == nil {
+		part.Next = min(pieces[0].Range().Next, r.Next)
+	}
+	return part
+}
+
+func (c *conn) sendIEX(a *answer, r *recovery.IEXRequest) error {
+	if err := c.pace(); err != nil {
+		return err
+	}
+	segments, err := c.server.segments(c.host, a, r, moldcast.MaxDatagram)
+	if err != nil {
+		return err
+	}
+	return c.write(bytes.Join(segments, nil))
+}

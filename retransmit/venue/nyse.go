@@ -1,0 +1,171 @@
+package venue
+
+import (
+	"cmp"
+	"strings"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+const (
+	nyseBeat       = time.Minute
+	nyseMaxRejects = 100 // of unknown source IDs and messages on one connection
+)
+
+// nyseRefusals lacks the errors of the archive. Those are reported on the answer group.
+var nyseRefusals = map[error]recovery.NYSEStatus{
+	errLogin:      recovery.NYSENoSourceID,
+	errSeqZero:    recovery.NYSEBadRange,
+	errCountZero:  recovery.NYSEBadRange,
+	errTooMany:    recovery.NYSETooMany,
+	errDay:        recovery.NYSEDayQuota,
+	errChannel:    recovery.NYSENoChannel,
+	errProduct:    recovery.NYSENoProduct,
+	errUnexpected: recovery.NYSEBadMessage,
+}
+
+func now() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
+
+// nyseHeartbeat has the number 1, so that it shows no gap to any client.
+func nyseHeartbeat(uint8) []byte {
+	return recovery.NYSEHeartbeat{Header: recovery.NYSEHeader{Seq: 1, Sent: now()}}.Append(nil)
+}
+
+// nyseSession is the state of a connection.
+type nyseSession struct {
+	conn      *conn
+	responses uint32
+	rejects   int
+	sourceID  string    // the last one that was accepted
+	due       time.Time // of the next heartbeat, or of the response to it
+	awaiting  bool      // a heartbeat has no response yet
+}
+
+func (c *conn) serveNYSE() error {
+	n := nyseSession{conn: c, due: time.Now().Add(nyseBeat)}
+	for n.rejects < nyseMaxRejects {
+		frame, err := c.read(n.due)
+		if err == errSilent && !n.awaiting {
+			c.respond(recovery.NYSEHeartbeat{Header: n.header()})
+			n.awaiting = true
+			n.due = time.Now().Add(stepTime)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		messages, err := recovery.ParseNYSE(frame)
+		if err != nil {
+			return err
+		}
+		for _, m := range messages {
+			n.handle(m)
+		}
+	}
+	return nil
+}
+
+func (n *nyseSession) header() recovery.NYSEHeader {
+	return recovery.NYSEHeader{Seq: n.responses + 1, Sent: now()}
+}
+
+func (n *nyseSession) handle(message recovery.Message) {
+	switch m := message.(type) {
+	case recovery.NYSERequest:
+		began := time.Now()
+		a, err := n.fetch(m)
+		n.answer(m, a, err)
+		if n.awaiting { // The response to the heartbeat may wait behind this request.
+			n.due = n.due.Add(time.Since(began))
+		}
+	case recovery.NYSEHeartbeatResponse:
+		if n.identify(m.SourceID) == nil && n.awaiting {
+			n.awaiting = false
+			n.due = time.Now().Add(nyseBeat)
+		}
+	case recovery.NYSEHeartbeat:
+	default:
+		other, _ := m.(recovery.NYSEOther)
+		n.rejects++
+		n.answer(recovery.NYSERequest{Header: other.Header}, answer{}, errUnexpected)
+	}
+}
+
+// identify takes the place of a login, which NYSE does not have.
+func (n *nyseSession) identify(id string) error {
+	s, login := n.conn.server, recovery.Login{User: id}
+	wellFormed := id != "" && !strings.Contains(id, "\x00")
+	if wellFormed && id == n.sourceID {
+		return nil
+	}
+	if !wellFormed || n.conn.authorise(login) != nil {
+		n.rejects++
+		return errLogin
+	}
+	n.sourceID = id
+	if !s.cfg.NoLimits && s.accounts.takeOver(login, n.conn) {
+		s.cfg.Log.Warn("a client connects so often that NYSE may lock it out", "from", n.conn.host, "limit", s.limits.LoginsPerDay)
+	}
+	return nil
+}
+
+func (n *nyseSession) fetch(r recovery.NYSERequest) (answer, error) {
+	s := n.conn.server
+	if err := n.conn.pace(); err != nil {
+		return answer{}, err
+	}
+	if err := n.identify(r.SourceID); err != nil {
+		return answer{}, err
+	}
+	if err := s.accounts.spend(recovery.Login{User: r.SourceID}); err != nil {
+		return answer{}, err
+	}
+	rec, ok := s.recordingOf(0)
+	if !ok {
+		return answer{}, errChannel
+	}
+	switch own, known := s.nyseChannel(rec); {
+	case known && own.Product != r.Channel.Product:
+		return answer{}, errProduct
+	case known && own != r.Channel:
+		return answer{}, errChannel
+	}
+	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+}
+
+// nyseChannel returns the channel of the options, or else that of the recorded reset.
+func (s *Server) nyseChannel(rec Recording) (recovery.NYSEChannel, bool) {
+	if channel, ok := s.cfg.Options.NYSEChannel(); ok {
+		return channel, true
+	}
+	pieces, err := s.pieces(rec.View, 1)
+	if err != nil {
+		return recovery.NYSEChannel{}, false
+	}
+	messages := pieces[0].Msgs
+	return recovery.NYSEChannelOf(messages.Next())
+}
+
+// answer responds to a request. Each accepted number is then either resent or declared unavailable.
+func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
+	c, s := n.conn, n.conn.server
+	status := cmp.Or(nyseRefusals[err], recovery.NYSEAccepted)
+	c.respond(recovery.NYSEResponse{Header: n.header(), Request: r, Status: status})
+	n.responses++
+	if status == recovery.NYSEAccepted {
+		packets := a.packets(feed.NYSE{}, min(recovery.NYSEMaxPacket, moldcast.PayloadSize(s.cfg.MTU)))
+		recovery.MarkNYSEResent(packets)
+		for _, hole := range a.missing() {
+			first, last := uint32(feed.OnWire(hole.First)), uint32(feed.OnWire(hole.Next-1))
+			packets = append(packets, recovery.NYSEUnavailable{Sent: now(), First: first, Last: last, Channel: r.Channel}.Append(nil))
+		}
+		s.charge(c.host, &a, packets)
+		if sendErr := s.multicast(0, packets...); sendErr != nil {
+			err = sendErr
+		}
+	}
+	s.count(c.host, a.request(), err)
+}

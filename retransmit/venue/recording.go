@@ -1,0 +1,80 @@
+package venue
+
+import (
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Recording is a take, and the part of it that may be served.
+type Recording struct {
+	View   *store.View
+	Served Served
+}
+
+// Served selects messages of a take, as replay.Space does. It must be safe for concurrent use.
+type Served interface {
+	// Bounds returns the first sequence and one past the highest.
+	Bounds() (first, head moldcast.Seq)
+
+	// Covers returns the leading part of r that is entirely served or entirely not. r is within Bounds.
+	Covers(r moldcast.Range) (part moldcast.Range, served bool)
+
+	// Await waits briefly if the head may be about to reach next. A client can receive
+	// a packet before the server knows of it, and a refusal would be final.
+	Await(next moldcast.Seq)
+}
+
+func (r Recording) unit() uint8 { return uint8(r.View.Feed().Unit) }
+
+// recordingOf returns the recording of a unit. A feed without units has the unit 0.
+func (s *Server) recordingOf(unit uint8) (Recording, bool) {
+	for _, rec := range s.cfg.Recordings() {
+		if rec.unit() == unit {
+			return rec, true
+		}
+	}
+	return Recording{}, false
+}
+
+// Stored returns a Config.Recordings that serves all messages of the listed views.
+// It keeps the list briefly, because an archive may have very many recordings.
+func Stored(list func() []*store.View) func() []Recording {
+	var mu sync.Mutex
+	var recordings []Recording
+	var listed time.Time
+	return func() []Recording {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(listed) > storedPoll {
+			recordings = nil
+			for _, v := range list() {
+				recordings = append(recordings, Recording{v, stored{v}})
+			}
+			listed = time.Now()
+		}
+		return recordings
+	}
+}
+
+const (
+	storedPoll = 25 * time.Millisecond
+	storedLag  = 250 * time.Millisecond // A capture syncs several times within it.
+)
+
+type stored struct{ *store.View }
+
+func (s stored) Await(next moldcast.Seq) {
+	isAwaited := func() bool {
+		_, head := s.Bounds()
+		return head < next && s.Activity().Writing
+	}
+	for waited := time.Duration(0); waited < storedLag && isAwaited(); waited += storedPoll {
+		time.Sleep(storedPoll)
+		if s.Refresh() != nil {
+			return // The follower of the archive reports it.
+		}
+	}
+}

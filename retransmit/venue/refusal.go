@@ -1,0 +1,78 @@
+package venue
+
+import (
+	"errors"
+	"net/netip"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// A refusal is the error of a request or a connection that is not served.
+type refusal struct {
+	why  retransmit.Reason
+	text string
+}
+
+func (r *refusal) Error() string { return r.text }
+
+func refuse(why retransmit.Reason, text string) error { return &refusal{why, text} }
+
+// Each protocol translates these into its own status.
+var (
+	errNotAllowed = refuse(retransmit.NotAllowed, "the client is outside the allowed networks; add its network to the key allow")
+	errFull       = refuse(retransmit.Full, "there are too many connections")
+	errSilent     = refuse(retransmit.Silent, "the client sent nothing in time")
+	errStalled    = refuse(retransmit.SendFailed, "the client does not read")
+	errStopped    = refuse(retransmit.Stopped, "the server is stopping")
+	errUnexpected = refuse(retransmit.Malformed, "the message is not expected here")
+
+	errLogin = refuse(retransmit.Unauthorised, "the login is wrong, or there were too many attempts")
+	errSubID = refuse(retransmit.Unauthorised, "the session sub ID is unknown")
+	errInUse = refuse(retransmit.Unauthorised, "another connection uses the login")
+
+	errChannel = refuse(retransmit.UnknownSession, "no recording has the requested channel, unit or session")
+	errProduct = refuse(retransmit.UnknownSession, "no recording has the requested product")
+
+	errCountZero = refuse(retransmit.CountZero, "the range is empty")
+	errSeqZero   = refuse(retransmit.SeqZero, "the range includes the number 0")
+	errBelow     = refuse(retransmit.BelowFirst, "the range precedes the recording")
+	errBeyond    = refuse(retransmit.BeyondHead, "the range follows the newest message")
+	errMissing   = refuse(retransmit.Missing, "the range is missing in the recording")
+
+	errTooMany = refuse(retransmit.VenueLimit, "the range is longer than the venue permits")
+	errTooOld  = refuse(retransmit.VenueLimit, "the range is older than the venue permits")
+	errSecond  = refuse(retransmit.VenueLimit, "the venue's quota of this second is spent")
+	errMinute  = refuse(retransmit.VenueLimit, "the venue's quota of this minute is spent")
+	errDay     = refuse(retransmit.VenueLimit, "the venue's quota of this day is spent")
+)
+
+func reasonOf(err error) retransmit.Reason {
+	switch r, refused := errors.AsType[*refusal](err); {
+	case err == nil:
+		return retransmit.NoReason
+	case refused:
+		return r.why
+	case errors.Is(err, recovery.ErrMalformed):
+		return retransmit.Malformed
+	}
+	return retransmit.ReadFailed
+}
+
+// isAbsent reports whether a request was valid, but none of its messages is available.
+func isAbsent(err error) bool { return err == errBelow || err == errBeyond || err == errMissing }
+
+// count records the outcome of a request. A refused connection counts as a request, too.
+func (s *Server) count(client netip.Addr, r moldcast.Request, err error) {
+	s.Count(client, r, reasonOf(err))
+	if err != nil && err != errStopped && !isAbsent(err) {
+		s.warn(client, err)
+	}
+}
+
+func (s *Server) warn(client netip.Addr, err error) {
+	if why := reasonOf(err); s.MayLog(why) {
+		s.cfg.Log.Warn("a client was not served", "from", client, "reason", why.String(), "error", err)
+	}
+}

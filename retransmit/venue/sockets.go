@@ -1,0 +1,125 @@
+package venue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
+)
+
+// burstPause separates the batches of an answer. A thousand small datagrams at once
+// would overflow a receive buffer of the default size.
+const burstPause = time.Millisecond
+
+// Sockets are those of a Server.
+type Sockets struct {
+	TCP    net.Listener
+	UDP    *mcast.Conn // only for IEX
+	Groups []Group
+}
+
+// Group sends to an answer group.
+type Group struct {
+	Unit   uint8 // 0 is every unit that has no group of its own
+	Socket mcast.Socket
+}
+
+// Listen opens the sockets of a feed. Port 0 selects a free port. The groups use
+// the interface and the TTL of send.
+func Listen(feed string, addr netip.AddrPort, groups []recovery.AnswerGroup, send mcast.SendConfig) (Sockets, error) {
+	s, err := bind(feed, addr)
+	// A port that is free for TCP may be in use for UDP.
+	for tries := 0; tries < 10 && addr.Port() == 0 && errors.Is(err, syscall.EADDRINUSE); tries++ {
+		s, err = bind(feed, addr)
+	}
+	if err != nil {
+		return Sockets{}, err
+	}
+	for _, g := range groups {
+		send.Addr = g.Addr
+		socket, err := mcast.Dial(send)
+		if err != nil {
+			s.Close()
+			return Sockets{}, fmt.Errorf("answer group %v: %w", g.Addr, err)
+		}
+		s.Groups = append(s.Groups, Group{g.Unit, socket})
+	}
+	return s, nil
+}
+
+func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {
+	s.TCP, err = net.Listen("tcp4", addr.String())
+	if err != nil || feed != recovery.IEX {
+		return s, err
+	}
+	s.UDP, err = mcast.Listen(mcast.ListenConfig{Addr: addrOf(s.TCP.Addr())})
+	if err != nil {
+		s.TCP.Close()
+	}
+	return s, err
+}
+
+func addrOf(a net.Addr) netip.AddrPort {
+	addr, _ := netip.ParseAddrPort(a.String()) // An invalid address is in no allowed network.
+	return addr
+}
+
+// Close closes all sockets.
+func (s Sockets) Close() {
+	s.TCP.Close()
+	if s.UDP != nil {
+		s.UDP.Close()
+	}
+	for _, g := range s.Groups {
+		g.Socket.Close()
+	}
+}
+
+func (s *Server) groupsOf(unit uint8) []Group {
+	all := s.cfg.Sockets.Groups
+	if !slices.ContainsFunc(all, func(g Group) bool { return g.Unit == unit }) {
+		unit = 0
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(g Group) bool { return g.Unit != unit })
+}
+
+// multicast sends packets to each answer group of a unit.
+func (s *Server) multicast(unit uint8, packets ...[]byte) (err error) {
+	for _, g := range s.groupsOf(unit) {
+		err = errors.Join(err, inBursts(packets, g.Socket.Send))
+	}
+	return err
+}
+
+func inBursts[T any](datagrams []T, send func([]T) (int, error)) error {
+	var pause time.Duration
+	for batch := range slices.Chunk(datagrams, mcast.BatchSize) {
+		time.Sleep(pause)
+		pause = burstPause
+		if _, err := send(batch); err != nil {
+			return refuse(retransmit.SendFailed, err.Error())
+		}
+	}
+	return nil
+}
+
+// beat sends heartbeats to the answer groups. Some clients connect only after the first one.
+func (s *Server) beat(ctx context.Context) error {
+	for running := true; running; running = sleep(ctx, time.Second) {
+		for _, rec := range s.cfg.Recordings() {
+			err := s.multicast(rec.unit(), s.protocol.beat(rec.unit()))
+			if err != nil && ctx.Err() == nil && s.MayLog(retransmit.SendFailed) {
+				s.cfg.Log.Warn("a heartbeat could not be sent to an answer group", "error", err)
+			}
+		}
+	}
+	return nil
+}
