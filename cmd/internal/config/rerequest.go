@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit/credentials"
 )
 
 // Server is a request server. The host "source" means the sender of the feed.
@@ -173,16 +174,14 @@ func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
 }
 
 func readLogin(feedName, file string) (recovery.Login, error) {
-	const longest = 4096
-	text, err := readFile(file, longest)
+	logins, err := credentials.ReadVenueLogins(feedName, file)
 	if err != nil {
 		return recovery.Login{}, err
 	}
-	login, err := recovery.ParseLogin(feedName, strings.TrimRight(string(text), "\r\n"))
-	if err != nil {
-		return login, fmt.Errorf("%s: %w", file, err)
+	if len(logins) > 1 {
+		return recovery.Login{}, fmt.Errorf("%s has %d logins; want one", file, len(logins))
 	}
-	return login, nil
+	return logins[0], nil
 }
 
 // quotaDir is where the requests of each login are counted.

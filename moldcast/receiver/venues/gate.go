@@ -43,6 +43,13 @@ func (g *gate) current() quota.Account {
 	return g.account
 }
 
+// access forecasts the result of pass. It uses no copy, so that the account notices a clock that goes back.
+func (g *gate) access(e quota.Event, spare bool) gap.Access {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.account.Access(now(), e, spare)
+}
+
 // errNoQuota means that a gate does not allow a request or a login now.
 var errNoQuota = errors.New("the quota is spent")
 

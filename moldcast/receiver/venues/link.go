@@ -44,10 +44,9 @@ func (l *link) isConnected() bool {
 
 // quotaAccess returns whether the quota allows a request, and the login that it needs.
 func (l *link) quotaAccess(spare bool) gap.Access {
-	account := l.gate.current()
-	access := account.Access(now(), quota.Request, spare)
+	access := l.gate.access(quota.Request, spare)
 	if !l.isConnected() {
-		access = max(access, account.Access(now(), quota.Login, spare))
+		access = max(access, l.gate.access(quota.Login, spare))
 	}
 	return access
 }

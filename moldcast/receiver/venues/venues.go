@@ -106,7 +106,7 @@ func (p *Pool) Server(cfg Config) (*Server, error) {
 		return s, nil
 	}
 	s.link = p.linkOf(s)
-	if s.link.login != cfg.Login || s.link.gate.account.Limits != s.limits() {
+	if s.link.login != cfg.Login || s.link.gate.current().Limits != s.limits() {
 		return nil, fmt.Errorf("%v: this login is also named with another password or quota=; use the same everywhere", cfg.Addr)
 	}
 	return s, nil
