@@ -157,7 +157,8 @@ func ParseCMEServer(b []byte) (CMEServerMessage, error) {
 	}
 	packet := b[2:]
 	message := packet[cmeHeader:]
-	template, schema, body := le.Uint16(message[4:]), le.Uint16(message[6:]), message[cmeMessageHeader:]
+	template, schema := le.Uint16(message[4:]), le.Uint16(message[6:])
+	body := message[cmeMessageHeader:]
 	m := CMEServerMessage{Seq: le.Uint32(packet), Sent: moldcast.Stamp(le.Uint64(packet[4:]))}
 	for _, s := range []CMESchema{CMERecovery, CMECore} {
 		switch template {

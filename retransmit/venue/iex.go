@@ -3,6 +3,7 @@ package venue
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math"
 	"net/netip"
 	"time"
@@ -194,9 +195,14 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 func (s *Server) nextPart(rec Recording, r moldcast.Range) moldcast.Range {
 	part := leading(r, s.limits.MaxMessages)
 	last := moldcast.Range{First: part.Next - 1, Next: r.Next}
-	if hole, stored := rec.View.Covers(last); !stored {
-		part.Next = hole.Next
-	} else if pieces, err := s.pieces(rec.View, last.First); err == nil {
+	if skipped, served := rec.Served.Covers(last); !served {
+		part.Next = skipped.Next
+		return part
+	}
+	pieces, err := s.pieces(rec.View, last.First)
+	if hole, ok := errors.AsType[*moldcast.HoleError](err); ok {
+		part.Next = min(max(part.Next, hole.Hole.Range.Next), r.Next)
+	} else if err == nil {
 		part.Next = min(pieces[0].Range().Next, r.Next)
 	}
 	return part

@@ -94,7 +94,9 @@ func New(cfg Config) (*Server, error) {
 		limits = recovery.Limits{MaxMessages: limits.MaxMessages}
 	}
 	cfg.MTU = cmp.Or(cfg.MTU, moldcast.DefaultMTU)
-	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
 	if cfg.Clock == nil {
 		cfg.Clock = mcast.NewClock()
 	}
@@ -115,7 +117,7 @@ func (s *Server) KernelDropped() uint64 {
 
 // Run serves until ctx is done or a socket fails. Only the latter is an error. Call it once.
 func (s *Server) Run(ctx context.Context) error {
-	s.warnOfOptions()
+	s.warnOfRecordings()
 	tasks, running := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.accept(running, tasks) })
 	if s.cfg.Sockets.UDP != nil {
@@ -134,7 +136,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-func (s *Server) warnOfOptions() {
+func (s *Server) warnOfRecordings() {
 	for _, rec := range s.cfg.Recordings() {
 		anyChannel := s.cfg.Feed == recovery.CME && s.cfg.Options.Channel == nil
 		if s.cfg.Feed == recovery.NYSE {
@@ -144,6 +146,10 @@ func (s *Server) warnOfOptions() {
 		if anyChannel {
 			s.cfg.Log.Warn("the venue's number of the channel is unknown, so requests for any channel are answered",
 				"recording", rec.View.Ref().String(), "help", "add channel=N to the address, and for NYSE product=N")
+		}
+		if joins := rec.View.Unchecked(); !joins.Empty() {
+			s.cfg.Log.Warn("a recording has unchecked joins, and the venue's protocol cannot tell that to clients",
+				"recording", rec.View.Ref().String(), "messages", joins.String(), "help", "prove them with `moldtape repair`")
 		}
 		if s.protocol.beat != nil && len(s.groupsOf(rec.unit())) == 0 {
 			s.cfg.Log.Warn("a unit has no answer group, so its requests are refused",

@@ -119,11 +119,10 @@ func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
 		t.Fatal(err)
 	}
 	for args, want := range map[string]string{
-		"--as-session X":                  "--as-session needs MoldUDP64",
-		"--set packets=repack":            "add --as moldudp64",
-		"--retransmit-listen 127.0.0.1:0": "add --as moldudp64",
-		"--as-received":                   "record_lines=true",
-		"--as-received --as moldudp64":    "sends the lines unchanged",
+		"--as-session X":               "--as-session needs MoldUDP64",
+		"--set packets=repack":         "add --as moldudp64",
+		"--as-received":                "record_lines=true",
+		"--as-received --as moldudp64": "sends the lines unchanged",
 	} {
 		code, _, stderr := runCLI(t, a.Dir(), strings.Fields("replay 20260302 --group 127.0.0.1:9 "+args)...)
 		if code == 0 || !strings.Contains(stderr, want) {
