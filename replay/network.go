@@ -75,7 +75,7 @@ func CheckNames(streams []Stream, sharedServer bool) error {
 			shared := slices.IndexFunc(a.Lines, func(l netip.AddrPort) bool { return slices.Contains(b.Lines, l) })
 			switch {
 			case a.Session != b.Session:
-			case a.Native() && b.Native() && (a.View.Ref().Channel == b.View.Ref().Channel || isRaw(a.View)):
+			case a.Native() && b.Native() && (a.View.Ref().Channel == b.View.Ref().Channel || isRaw(a.View) || isRaw(b.View)):
 				// The venue has sent these takes to one group too, and raw datagrams have no name.
 			case shared >= 0:
 				return fmt.Errorf("%v and %v would both be session %s on %v", a.View.Ref(), b.View.Ref(), a.Session, a.Lines[shared])

@@ -119,6 +119,7 @@ func (s *Server) readPart(a *answer, part moldcast.Range) error {
 				break // Another file may have the messages between.
 			}
 			p.Cut(int(q - p.First))
+			p.Msgs = p.Msgs.Clone() // Scattered ranges must not each keep a block in memory.
 			a.pieces = append(a.pieces, p)
 			q = p.Range().Next
 		}

@@ -66,7 +66,10 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 	}
 	a := answer{rec: rec}
 	left := s.limits.MaxMessages
-	for _, wanted := range r.Ranges {
+	for i, wanted := range r.Ranges {
+		if i > 0 {
+			s.Pay(in.Src.Addr()) // Each range may cost a disk read.
+		}
 		a.wanted = leading(wanted, left)
 		left -= a.wanted.Len()
 		err = s.read(&a)
