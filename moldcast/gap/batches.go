@@ -60,6 +60,11 @@ func (s *Schedule) bestAccess(p *part) Access {
 	return best
 }
 
+// isHopeless reports whether p has had all its tries, and no line or other source could deliver it.
+func (s *Schedule) isHopeless(p *part) bool {
+	return s.hasQuota && !s.hasOthers && p.batches >= MaxTries && s.owner.Stored().Empty()
+}
+
 // chooseBatch returns the first batch server that can take a request for p, or -1.
 // It also reports whether one of them is only busy.
 func (s *Schedule) chooseBatch(now moldcast.Instant, p *part) (chosen int, busy bool) {

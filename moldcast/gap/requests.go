@@ -245,7 +245,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	expired := now >= p.deadline && (p.refused || now >= p.deadline.Add(s.cfg.Patience))
 	expired = expired && !p.lost && s.bestAccess(p) > Paused
 	// The tries keep a process that was suspended from giving up at once.
-	if expired && p.tries > 2 || nowhere && s.cfg.Budget != Forever {
+	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
 	}
 	wait := Backoff(s.timeout(p.source), max(maxRetry, s.cfg.Retry), p.tries-1)
