@@ -25,8 +25,9 @@ type fetch struct {
 	inspect func(*arbiter.Answer) error // precedes deliver for each useful answer
 	deliver func(moldcast.Piece) error
 
-	inspectsAll bool // also the answers without a missing message
-	lacksQuota  bool // a range is lost for that reason
+	admits      func([]arbiter.Answer) bool // if set, it decides whether a delivery is used
+	inspectsAll bool                        // also the answers without a missing message
+	lacksQuota  bool                        // a range is lost for that reason
 
 	schedule   *gap.Schedule
 	clock      mcast.Clock
@@ -102,6 +103,9 @@ func (f *fetch) work(inbox *mcast.Inbox, sources *receiver.Sources) (idle time.D
 }
 
 func (f *fetch) Deliver(now moldcast.Instant, answers []arbiter.Answer) arbiter.Receipt {
+	if f.admits != nil && !f.admits(answers) {
+		return arbiter.Stop
+	}
 	for i := 0; i < len(answers) && f.err == nil; i++ {
 		p := &answers[i]
 		missing, _ := f.schedule.Missing(p.Range())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -30,7 +31,8 @@ type venue struct {
 	kept      []moldcast.Piece
 	keptBytes int
 
-	hasAnswered bool
+	stored    []moldcast.Range    // before the repair
+	answerers map[netip.Addr]bool // have sent stored messages, which the filler compares
 }
 
 // sample is a stored packet as an arbiter.Sampler.
@@ -52,7 +54,10 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 	}
 	lowest, err := j.ours.Cursor(1).NextHeld()
 	request := arbiter.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
-	j.sources = append(j.sources, &venue{config: cfg, held: held, request: request, budget: budget, first: lowest.First})
+	j.sources = append(j.sources, &venue{
+		config: cfg, held: held, request: request, budget: budget, first: lowest.First,
+		stored: j.ours.Coverage(), answerers: map[netip.Addr]bool{},
+	})
 	return nil
 }
 
@@ -70,6 +75,7 @@ func (v *venue) Reach(_ context.Context, _, holes []moldcast.Range) error {
 	for _, r := range holes {
 		v.holes.Add(r)
 	}
+	v.stored = subtract(v.stored, &v.holes) // The verification may have found damage.
 	return nil
 }
 
@@ -78,6 +84,7 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldca
 	f := newFetch(v.request, want, fn)
 	f.budget = v.budget
 	f.inspect = v.keep
+	f.admits = func(answers []arbiter.Answer) bool { return v.admits(answers, &f.wanted) }
 	f.inspectsAll = true
 	if err := v.useKept(f); err != nil || f.wanted.Len() == 0 {
 		return err
@@ -99,16 +106,28 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldca
 		return fmt.Errorf("the server %s: %s", status.Addr, status.Problem)
 	case f.lacksQuota:
 		return fmt.Errorf("the server %s: half of the quota is spent, and a late join may use no more", status.Addr)
-	case !v.hasAnswered && status.LastRefusal != "":
+	case len(v.answerers) == 0 && status.LastRefusal != "":
 		return fmt.Errorf("the server %s refuses the requests: %s", status.Addr, status.LastRefusal)
-	case !v.hasAnswered:
+	case len(v.answerers) == 0:
 		return fmt.Errorf("the server %s %w; it lacks the session, or its answers do not arrive", status.Addr, errSilent)
 	}
 	return nil
 }
 
+// admits reports whether the one sender of some answers is compared now, or was before.
+// Anybody can send to a group of answers.
+func (v *venue) admits(answers []arbiter.Answer, wanted *moldcast.Set) bool {
+	from := answers[0].Sender.Addr()
+	for i := 0; i < len(answers) && !v.answerers[from]; i++ {
+		repeated := intersect([]moldcast.Range{answers[i].Range()}, v.stored)
+		if len(intersect(repeated, wanted.Ranges())) > 0 {
+			v.answerers[from] = true
+		}
+	}
+	return v.answerers[from]
+}
+
 func (v *venue) keep(p *arbiter.Answer) error {
-	v.hasAnswered = true
 	part, inHole := v.holes.Cut(p.Range())
 	if (inHole || part != p.Range()) && v.keptBytes < maxKept {
 		v.kept = append(v.kept, clonePiece(p.AsRepair()))

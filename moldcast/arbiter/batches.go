@@ -18,6 +18,9 @@ const (
 	maxFills     = 32 // ranges that are watched for a second, different answer
 
 	minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
+
+	// maxClientPause keeps a client from spending the quota on messages that nobody has.
+	maxClientPause = 10 * time.Minute
 )
 
 // Receipt tells a source what to do after Deliver.
@@ -31,7 +34,7 @@ const (
 )
 
 // Deliver is Repair for the answers of one source. A batch server passes either
-// all that it has received for one request, or only packets that it has not requested.
+// what one address has sent for one request, or only packets that it has not requested.
 func (a *Arbiter) Deliver(now moldcast.Instant, answers []Answer) Receipt {
 	a.now = now
 	for i := range answers {
@@ -63,17 +66,14 @@ func (t *Take) repairBatch(answers []Answer) Receipt {
 		return Stop
 	}
 	a, c := t.arbiter, &t.checks[answers[0].Source]
-	matches := map[netip.Addr]Match{}
+	match := Unknown
 	for i := range answers {
-		from := answers[i].Sender.Addr()
-		matches[from] = max(matches[from], t.compare(&answers[i].Packet))
-		if matches[from] == Pending {
-			return Repeat
-		}
+		match = max(match, t.compare(&answers[i].Packet))
 	}
-	for from, match := range matches {
-		c.noteAnswerer(a.now, from, match)
+	if match == Pending {
+		return Repeat
 	}
+	c.noteAnswerer(a.now, answers[0].Sender.Addr(), match)
 	for i := range answers {
 		a.takeOf(t.session, &answers[i]) // This passes it to the probes and proofs.
 		t.repairFromVenue(&answers[i])
@@ -125,6 +125,9 @@ func (t *Take) repairFromVenue(p *Answer) {
 	if !slices.Contains(c.answerers, p.Sender.Addr()) || !t.upToDate(c.equalAt) {
 		return
 	}
+	if p.First < t.first && t.wanted.Contains(p.First) {
+		t.forClients = ration{}
+	}
 	if t.repair(p) > 0 {
 		t.fills = appendBounded(t.fills, p.Range(), maxFills)
 	}
@@ -171,9 +174,12 @@ func (r *ration) allows(now moldcast.Instant, source gap.Limits) bool {
 // requestBelow passes on the request of a client for messages below the beginning of t.
 func (t *Take) requestBelow(source int, r moldcast.Range) {
 	limits := t.arbiter.cfg.Gap.Sources[source]
-	if !t.atVenue() || limits.Access(true) != gap.Granted {
+	now, asked := t.arbiter.now, &t.forClients
+	if now < asked.due || !t.atVenue() || limits.Access(true) != gap.Granted {
 		return
 	}
+	asked.due = now.Add(gap.Backoff(minComparePause, maxClientPause, asked.rounds))
+	asked.rounds++
 	r.Next = r.First + moldcast.Seq(min(r.Len(), limits.MaxMessages))
 	stored := moldcast.Range{First: t.head - 1, Next: t.head}
 	t.request(Request{Range: stored, Source: source, Check: true, Spare: true}, nil)

@@ -318,6 +318,7 @@ func (a *Arbiter) join(snd *sender) {
 	}
 	if t.active == 0 && r.First > t.known {
 		t.addBelow(moldcast.Hole{Range: moldcast.Range{First: t.known, Next: r.First}, Before: t.headStamp, After: packets[0].Stamp})
+		t.gaps.Prefer(moldcast.Range{First: t.known, Next: r.First}) // A restart is no late join.
 		t.known = r.First
 	}
 	if !r.homeLive {

@@ -57,13 +57,14 @@ type Take struct {
 	proofDue       moldcast.Instant
 	answersCounted bool // see noteAnswerOfFile
 
-	sender    *sender          // receives the requests of --rerequest source:PORT
-	checks    []check          // for each source of repairs
-	declared  []moldcast.Range // the unchecked joins of each source
-	rechecked bool             // see recheck
-	wanted    moldcast.Range
-	fills     []moldcast.Range // the newest stored answers of batch servers
-	lines     linestats.Lines
+	sender     *sender          // receives the requests of --rerequest source:PORT
+	checks     []check          // for each source of repairs
+	declared   []moldcast.Range // the unchecked joins of each source
+	rechecked  bool             // see recheck
+	wanted     moldcast.Range
+	fills      []moldcast.Range // the newest stored answers of batch servers
+	forClients ration           // see requestBelow
+	lines      linestats.Lines
 }
 
 // A claim is a heartbeat above the head, or an End of Session. It has no bytes

@@ -21,10 +21,14 @@ const (
 	freeWait   = 500 * time.Millisecond // for a slower line, or a source without a quota
 )
 
-// retryWait is the least time from a try to the next one. At first, the server may only be behind.
-func retryWait(tries int) time.Duration {
-	if tries == 1 {
+// retryWait is the least time from a try to the next one. The second try is for a lost
+// packet. If the third is the last, it must outlast a short fault of the server.
+func retryWait(tries int, src *source) time.Duration {
+	switch {
+	case tries == 1:
 		return 100 * time.Millisecond
+	case src.Quota != nil:
+		return 4 * time.Second
 	}
 	return Backoff(time.Second, time.Hour, tries-2)
 }
@@ -36,7 +40,7 @@ type batch struct {
 }
 
 // isSpare reports whether p must leave some quota to the gaps of the live stream.
-func (p *part) isSpare() bool { return p.gap.old || p.lost }
+func (p *part) isSpare() bool { return p.gap.spare || p.lost }
 
 // access returns whether a batch server would send a request for p. It is Down if p has
 // nothing more to expect from that server.
@@ -68,11 +72,10 @@ func (s *Schedule) isHopeless(p *part) bool {
 // chooseBatch returns the first batch server that can take a request for p, or -1.
 // It also reports whether one of them is only busy.
 func (s *Schedule) chooseBatch(now moldcast.Instant, p *part) (chosen int, busy bool) {
+	// A change of the server may cost a login, so the second try goes to the same one.
+	start := s.preferredBatch + max(0, p.batches-1)
 	for k := range s.sources {
-		i := k
-		if !s.hasQuota {
-			i = (k + p.batches) % len(s.sources) // Nothing else shows that a server is down.
-		}
+		i := (start + k) % len(s.sources)
 		src := &s.sources[i]
 		if !src.IsBatch() || !s.hasWaited(now, p, src) || !s.hasGathered(now, p, src) {
 			continue
@@ -194,6 +197,9 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 	}
 	b := src.batches[i]
 	src.batches = slices.Delete(src.batches, i, i+1)
+	if outcome == Failed && s.find(r) == nil {
+		s.preferredBatch = source
+	}
 	s.each(b.parts, func(p *part) {
 		if p.state != requested || p.batch != b {
 			return
@@ -204,7 +210,7 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 			return
 		}
 		if outcome != Deferred {
-			p.countTry(outcome)
+			p.countTry(src, outcome)
 		}
 		p.tries = max(p.tries, 1)
 		s.rest(now, p)
@@ -212,9 +218,9 @@ func (s *Schedule) finishBatch(now moldcast.Instant, source int, r moldcast.Rang
 }
 
 // countTry notes that a batch server has received a request for p, and has not sent it.
-func (p *part) countTry(outcome Outcome) {
+func (p *part) countTry(src *source, outcome Outcome) {
 	p.batches++
-	p.nextBatch = p.sent.Add(retryWait(p.batches))
+	p.nextBatch = p.sent.Add(retryWait(p.batches, src))
 	p.fromStart = !p.fromStart
 	// A server may refuse or end a request because of one message. That must not cost the other gaps.
 	p.alone = p.alone || outcome != Failed || p.batches > 1

@@ -3,6 +3,7 @@ package gap
 import (
 	"cmp"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/google/btree"
@@ -30,6 +31,7 @@ type origin struct {
 	opened moldcast.Instant
 	left   uint64 // messages
 	old    bool   // it is from before the start
+	spare  bool   // see Quota
 	isGap  bool   // it has settled
 
 	counted bool // an earlier process has recorded it as lost
@@ -131,15 +133,16 @@ type Schedule struct {
 	overtaken      moldcast.Seq // messages below are counted in OutOfOrder
 	repairTimes    hist.Histogram
 
-	sources      []source
-	hasQuota     bool             // some source has one
-	hasOthers    bool             // some source is no batch server
-	head         moldcast.Seq     // of the last Poll
-	preferred    int              // the source that answered last
-	perAnswer    uint64           // messages in a full answer
-	nextRequest  moldcast.Instant // when the queue can move again
-	nextLost     moldcast.Instant // when a lost range may be requested again
-	revivedUntil moldcast.Instant // see Busy
+	sources        []source
+	preferredBatch int              // the batch server that last completed a request
+	hasQuota       bool             // some source has one
+	hasOthers      bool             // some source is no batch server
+	head           moldcast.Seq     // of the last Poll
+	preferred      int              // the source that answered last
+	perAnswer      uint64           // messages in a full answer
+	nextRequest    moldcast.Instant // when the queue can move again
+	nextLost       moldcast.Instant // when a lost range may be requested again
+	revivedUntil   moldcast.Instant // see Busy
 }
 
 // New returns a Schedule in which nothing is missing.
@@ -159,6 +162,7 @@ func New(cfg Config, owner Owner, counters *Counters) *Schedule {
 		s.hasQuota = s.hasQuota || src.Quota != nil
 		s.hasOthers = s.hasOthers || !src.IsBatch()
 	}
+	s.preferredBatch = max(0, slices.IndexFunc(cfg.Sources, Limits.IsBatch))
 	return s
 }
 
@@ -263,12 +267,20 @@ func (s *Schedule) Add(now moldcast.Instant, h moldcast.Hole, settle time.Durati
 func (s *Schedule) AddOld(now moldcast.Instant, h moldcast.Hole) {
 	p := newPart(now, h)
 	p.gap.old = !s.cfg.OldestFirst
+	p.gap.spare = p.gap.old
 	p.gap.counted = h.Time != 0
 	if h.Reason == moldcast.Unrecoverable {
 		p.batches = MaxTries - 1 // An earlier process has tried it, but perhaps with a wrong login.
 	}
 	s.becomeGap(now, p)
 	s.insert(p)
+}
+
+// Prefer lets a gap from before the start use the whole quota.
+func (s *Schedule) Prefer(r moldcast.Range) {
+	if p := s.find(r); p != nil {
+		p.gap.spare = false
+	}
 }
 
 func newPart(now moldcast.Instant, h moldcast.Hole) *part {

@@ -171,8 +171,13 @@ func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
 		"--set", "evidence_key=key", "--set", "evidence_tsa=http://127.0.0.1:1")
 	uploader.Cmd.Env = []string{"AWS_ENDPOINT_URL=http://127.0.0.1:1", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret"}
 	signer := uploader.Start(false).Event("ready")
+	if err := os.WriteFile(filepath.Join(dir, "login"), []byte("user:secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	withQuota := e2e.Start(t, dir, "capture", "--archive", "cme", "--feed", "cme-mdp3", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0",
+		"--rerequest", "127.0.0.1:1,login=login,channel=1").Event("ready")
 	var nodes []string
-	for _, ready := range []map[string]any{capture, server, signer} {
+	for _, ready := range []map[string]any{capture, server, signer, withQuota} {
 		addr := ready["http"].(string)
 		testenv.Eventually(t, "the disk is measured", func() bool { return strings.Contains(e2e.Scrape(t, addr), "moldtape_disk_") })
 		nodes = append(nodes, e2e.Scrape(t, addr))

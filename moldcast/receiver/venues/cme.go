@@ -29,8 +29,8 @@ func readCME(c *connection) (recovery.CMEServerMessage, error) {
 // cmeRefusal hides the password, because a server may quote the Logon.
 func cmeRefusal(c *connection, logout recovery.CMEServerMessage, about subject) error {
 	reason := cmp.Or(logout.Reason, "Logout")
-	if c.login.Password != "" {
-		reason = strings.ReplaceAll(reason, c.login.Password, "***")
+	if c.login.Password != "" && strings.Contains(reason, c.login.Password) {
+		reason = "Logout"
 	}
 	return &refusal{text: fmt.Sprintf("%q", reason), about: about}
 }
@@ -46,7 +46,7 @@ func logInCME(ctx context.Context, c *connection) error {
 			return err
 		}
 		if m.Kind == recovery.CMELogout {
-			return cmeRefusal(c, m, aboutLogin)
+			return cmeRefusal(c, m, aboutLogon)
 		}
 	}
 }

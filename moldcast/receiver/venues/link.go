@@ -35,6 +35,7 @@ type link struct {
 	turn         chan struct{}              // Only its holder may change the following fields.
 	connection   atomic.Pointer[connection] // or nil
 	rateRefusals int                        // in a row
+	spareLogons  int                        // that may still be refused; a login that has worked gets some
 }
 
 func (l *link) isConnected() bool {
@@ -128,6 +129,7 @@ func (l *link) note(ctx context.Context, err error) {
 	switch {
 	case err == nil:
 		l.rateRefusals = 0
+		l.spareLogons = gap.MaxTries - 1
 		l.trouble.succeed()
 	case isRefusal:
 		l.noteRefusal(refused)
@@ -142,7 +144,13 @@ func (l *link) note(ctx context.Context, err error) {
 }
 
 func (l *link) noteRefusal(r *refusal) {
-	if r.about == aboutLogin {
+	if r.about == aboutLogon && l.spareLogons > 0 {
+		l.spareLogons--
+		l.trouble.fail(fmt.Errorf("it refuses the login (%w)", r), usualBackoff)
+		l.trouble.prolong(usualBackoff)
+		return
+	}
+	if r.about == aboutLogin || r.about == aboutLogon {
 		l.disconnect()
 		l.trouble.stop(fmt.Errorf("it refuses the login (%w); correct the login file, and start again", r))
 	}

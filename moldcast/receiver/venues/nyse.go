@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
@@ -57,11 +58,11 @@ func requestNYSE(ctx context.Context, s *source, req arbiter.Request) error {
 }
 
 // noteUnavailable ends the wait for the ranges that a packet without a number declares unavailable.
-func (s *source) noteUnavailable(datagram []byte) {
-	messages, _ := recovery.ParseNYSE(datagram) // The framing has checked it.
+func (s *source) noteUnavailable(d *mcast.Datagram) {
+	messages, _ := recovery.ParseNYSE(d.Data) // The framing has checked it.
 	for _, m := range messages {
 		if u, ok := m.(recovery.NYSEUnavailable); ok && u.First > 0 {
-			s.pending.lack(moldcast.Range{First: moldcast.Seq(u.First), Next: moldcast.Seq(u.Last) + 1})
+			s.pending.lack(d.Src.Addr(), moldcast.Range{First: moldcast.Seq(u.First), Next: moldcast.Seq(u.Last) + 1})
 		}
 	}
 }

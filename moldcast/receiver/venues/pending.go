@@ -1,7 +1,10 @@
 package venues
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -18,6 +21,7 @@ const (
 	// An answer is collected up to these sizes. Further packets count as not requested.
 	maxAnswerPackets = 4096
 	maxAnswerBytes   = 8 << 20
+	maxReplies       = 16
 )
 
 // An exchange collects the answer to one request.
@@ -27,9 +31,46 @@ type exchange struct {
 	progress chan struct{}
 
 	// The mutex of pending guards these.
+	replies        []*reply
+	packets, bytes int
+}
+
+// A reply is what one address has sent for a request. Anybody can send to a group. So replies
+// are never mixed, and a stored message in one of them says nothing about the others.
+type reply struct {
+	from    netip.Addr
+	began   time.Time
 	missing moldcast.Set
 	answers []arbiter.Answer
-	bytes   int
+}
+
+// best returns the earliest of the most complete replies, or nil.
+func (e *exchange) best() *reply {
+	if len(e.replies) == 0 {
+		return nil
+	}
+	return slices.MinFunc(e.replies, func(a, b *reply) int { return cmp.Compare(a.missing.Count(), b.missing.Count()) })
+}
+
+// contradicts reports whether a message has arrived in two versions.
+func (e *exchange) contradicts() bool {
+	seen := make([][]byte, e.request.Len())
+	for _, r := range e.replies {
+		for _, p := range r.answers {
+			for i := p.First - e.request.First; p.Msgs.Len() > 0; i++ {
+				message := p.Msgs.Next()
+				if seen[i] != nil && !bytes.Equal(seen[i], message) {
+					return true
+				}
+				seen[i] = message
+			}
+		}
+	}
+	return false
+}
+
+func (e *exchange) isFull() bool {
+	return e.packets >= maxAnswerPackets || e.bytes >= maxAnswerBytes || len(e.replies) > maxReplies
 }
 
 // A lap is a part of a request with the numbers that it has on the wire.
@@ -65,21 +106,29 @@ func (e *exchange) find(wire moldcast.Range) (covered moldcast.Range, offset mol
 	return moldcast.Range{}, 0
 }
 
-// cover notes that a range is no longer awaited.
-func (e *exchange) cover(r moldcast.Range) {
-	before := e.missing.Count()
-	e.missing.Remove(r)
-	if e.missing.Count() < before && len(e.progress) == 0 {
+// cover notes that a range is no longer awaited from an address.
+func (e *exchange) cover(from netip.Addr, covered moldcast.Range) *reply {
+	i := slices.IndexFunc(e.replies, func(r *reply) bool { return r.from == from })
+	if i < 0 {
+		i = len(e.replies)
+		e.replies = append(e.replies, &reply{from: from, began: time.Now()})
+		e.replies[i].missing.Add(e.request.Range)
+	}
+	r := e.replies[i]
+	before := r.missing.Count()
+	r.missing.Remove(covered)
+	if r.missing.Count() < before && len(e.progress) == 0 {
 		e.progress <- struct{}{}
 	}
+	e.packets++
+	return r
 }
 
 // add copies the requested messages of p, and returns their number.
 func (e *exchange) add(p *arbiter.Answer) uint64 {
 	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{})
-	isFull := len(e.answers) >= maxAnswerPackets || e.bytes >= maxAnswerBytes
 	covered, offset := e.find(p.Range())
-	if !isOwn || isFull || covered.Empty() {
+	if !isOwn || e.isFull() || covered.Empty() {
 		return 0
 	}
 	rest := p.AsRepair()
@@ -91,9 +140,9 @@ func (e *exchange) add(p *arbiter.Answer) uint64 {
 	answer.Header = piece.Header
 	answer.Sender = p.Sender
 	answer.Stamp = p.Stamp
-	e.answers = append(e.answers, answer)
+	r := e.cover(p.Sender.Addr(), covered)
+	r.answers = append(r.answers, answer)
 	e.bytes += len(piece.Msgs.Framed())
-	e.cover(covered)
 	return covered.Len()
 }
 
@@ -105,7 +154,6 @@ type pending struct {
 
 func (p *pending) begin(req arbiter.Request, rollsOver bool) *exchange {
 	e := &exchange{request: req, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
-	e.missing.Add(req.Range)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.exchanges = append(p.exchanges, e)
@@ -132,12 +180,13 @@ func (p *pending) collect(packet *arbiter.Answer) (whole bool) {
 }
 
 // lack notes that the server will not send some numbers.
-func (p *pending) lack(wire moldcast.Range) {
+func (p *pending) lack(from netip.Addr, wire moldcast.Range) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.exchanges {
-		covered, _ := e.find(wire)
-		e.cover(covered)
+		if covered, _ := e.find(wire); !covered.Empty() && !e.isFull() {
+			e.cover(from, covered)
+		}
 	}
 }
 
@@ -145,7 +194,10 @@ func (p *pending) lack(wire moldcast.Range) {
 func (p *pending) await(ctx context.Context, e *exchange, quiet time.Duration) {
 	for {
 		p.mu.Lock()
-		missing := e.missing.Bounds()
+		missing := e.request.Range
+		if r := e.best(); r != nil {
+			missing = r.missing.Bounds()
+		}
 		p.mu.Unlock()
 		if missing.Empty() {
 			return

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -23,7 +24,7 @@ const (
 	maxChecks = 256
 	readBatch = 16
 
-	// maxUnanswered is so many accepted requests in a row that loss is an unlikely cause.
+	// maxUnanswered is so many requests in a row that a loss is an unlikely cause.
 	maxUnanswered = 2 * gap.MaxTries
 )
 
@@ -158,14 +159,37 @@ func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answ
 		isAccepted = isAccepted || err == nil
 		outcome = min(outcome, outcomeOf(err))
 	}
+	began, quiet := time.Now(), max(s.protocol.quiet, time.Duration(s.patience.Load()))
 	if isAccepted {
-		s.pending.await(ctx, e, s.protocol.quiet)
+		s.pending.await(ctx, e, quiet)
+	}
+	if isAccepted && !s.shared && len(s.cfg.Options.Answers) > 0 {
+		time.Sleep(reorderWait) // Nobody would see a second version that comes later.
 	}
 	s.pending.end(e)
+	best := e.best()
 	if isAccepted && ctx.Err() == nil {
-		s.noteAnswered(e.missing.Count() < e.request.Len())
+		s.noteAnswered(best != nil)
+		s.adaptPatience(quiet, best, began)
 	}
-	return e.answers, outcome
+	if best == nil {
+		return nil, outcome
+	}
+	if e.contradicts() {
+		s.trouble.fail(errors.New("its answers contradict each other; look for another sender on the group of answers="), freeBackoff)
+		return nil, outcome
+	}
+	return best.answers, outcome
+}
+
+// adaptPatience lets the wait for an answer follow a slow server. The reply is nil if none has come.
+func (s *source) adaptPatience(waited time.Duration, r *reply, began time.Time) {
+	const mostTimesLonger = 8
+	next := 2 * waited
+	if r != nil {
+		next = max(waited*7/8, 2*r.began.Sub(began))
+	}
+	s.patience.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
 }
 
 func (s *source) send(ctx context.Context, req arbiter.Request) error {
@@ -181,6 +205,10 @@ func (s *source) send(ctx context.Context, req arbiter.Request) error {
 		s.lastRefusal.Store(r)
 		if r.about == aboutChannel {
 			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and start again", r))
+		}
+		// Old messages may be refused with good reason. CME refuses a wrong channel like a wrong range.
+		if r.about == aboutRange && !req.Spare && s.unanswered.Add(1) >= maxUnanswered {
+			s.trouble.fail(fmt.Errorf("it refuses each request (%w); check its address and options", r), freeBackoff)
 		}
 	}
 	return err
@@ -244,7 +272,7 @@ func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) 
 	}
 	isNYSE := s.cfg.Feed == recovery.NYSE
 	if p.Unavailable {
-		s.noteUnavailable(d.Data)
+		s.noteUnavailable(d)
 	}
 	if p.Kind != moldcast.Data || isNYSE && !p.Resent { // NYSE's group has a reset of its own.
 		return false

@@ -36,6 +36,7 @@ const (
 	aboutRate
 	aboutChannel
 	aboutLogin
+	aboutLogon // CME does not say whether the login is wrong, or the server only busy.
 )
 
 // A trouble is the last failure of a link or a source. Any goroutine may use it.
@@ -62,6 +63,12 @@ func (t *trouble) fail(err error, longest time.Duration) {
 	t.longest = longest
 	t.retryAt = time.Now().Add(gap.Backoff(minBackoff, longest, t.failures))
 	t.failures++
+}
+
+func (t *trouble) prolong(d time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.retryAt = t.retryAt.Add(d)
 }
 
 // stop begins a pause that never ends.

@@ -17,6 +17,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -88,6 +89,8 @@ type Server struct {
 	published recovery.Limits
 	listen    func(mcast.ListenConfig) (mcast.Socket, error)
 	link      *link // nil for a protocol on UDP
+
+	patience atomic.Int64 // replaces protocol.quiet if it is longer
 }
 
 // Server checks cfg and returns its server. It opens nothing.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -119,6 +120,7 @@ func TestAWrongNYSEChannelCostsOneRefusal(t *testing.T) {
 }
 
 func TestALateJoinLeavesHalfOfTheQuota(t *testing.T) {
+	testenv.LongOnly(t)
 	each(t, []string{recovery.NYSE}, func(w *world) {
 		w.config.Percent = 1 // 100 requests
 		w.from = 1
@@ -131,6 +133,7 @@ func TestALateJoinLeavesHalfOfTheQuota(t *testing.T) {
 }
 
 func TestALongGapWaitsForTheNextMinute(t *testing.T) {
+	testenv.LongOnly(t)
 	each(t, []string{recovery.Cboe}, func(w *world) {
 		w.config.Percent = 1 // 15 requests a minute
 		w.start()
@@ -166,6 +169,7 @@ func TestARefusalForRatePausesTheSource(t *testing.T) {
 }
 
 func TestAnOutageCostsNoTryAndNoLogin(t *testing.T) {
+	testenv.LongOnly(t)
 	each(t, allFeeds, func(w *world) {
 		w.config.Percent = 2
 		w.unreachable.Store(true)
@@ -374,6 +378,7 @@ func TestRepairNeedsAboutOneRequestForAHole(t *testing.T) {
 }
 
 func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
+	testenv.LongOnly(t)
 	for text, prepare := range map[string]func(*world){
 		"refuses the login": func(w *world) { w.SetFaults(venuetest.Faults{RefusesLogin: true}) },
 		"cannot be reached": func(w *world) { w.unreachable.Store(true) },
@@ -389,4 +394,90 @@ func TestRepairSaysWhyAServerIsUseless(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRepairStoresNothingOfAStranger(t *testing.T) {
+	each(t, groupFeeds, func(w *world) {
+		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
+		w.recordHoles()
+		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 71 }})
+		w.take++
+		forged := [][]byte{w.packet(1, 71, true), w.packet(1, 294, true)}
+		w.forge.Store(new(func() { _, _ = stranger.Send(forged) }))
+		_ = w.repair()
+		if len(w.holes()) == 0 { // This compares each message.
+			w.Error("no hole remains")
+		}
+	})
+}
+
+func TestASlowServerStillRepairs(t *testing.T) {
+	testenv.LongOnly(t)
+	each(t, allFeeds, func(w *world) {
+		w.delay.Store(int64(1500 * time.Millisecond))
+		w.start()
+		for range 3 {
+			w.gap(3, 20*time.Second)
+		}
+		w.wantAll()
+	})
+}
+
+func TestTheLastTryOutlastsAShortFault(t *testing.T) {
+	each(t, allFeeds, func(w *world) {
+		w.SetFaults(venuetest.Faults{Lacks: func(byte, uint64) bool { return true }})
+		w.start()
+		w.gap(3, 3*time.Second)
+		w.SetFaults(venuetest.Faults{})
+		w.run(10 * time.Second)
+		w.wantAll()
+	})
+}
+
+func TestASecondServerSendsWhatTheFirstLacks(t *testing.T) {
+	each(t, []string{recovery.CME}, func(w *world) {
+		pool, first := w.newPool(), w.config
+		first.Addr = netip.MustParseAddrPort("127.0.0.8:1")
+		empty, dial := &venuetest.CME{User: "firm", Password: "secret", Channel: 310}, pool.Dial
+		pool.Dial = func(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+			if addr != first.Addr {
+				return dial(ctx, addr)
+			}
+			client, server := net.Pipe()
+			go empty.Serve(server)
+			return client, nil
+		}
+		w.channel, w.stop = w.capture("test", must(pool.Server(first)), must(pool.Server(w.config)))
+		w.gap(3, 5*time.Second)
+		w.gap(3, time.Second)
+		w.wantAll()
+	})
+}
+
+func TestCMEHasOneLogoutForEveryRefusal(t *testing.T) {
+	each(t, []string{recovery.CME}, func(w *world) {
+		w.start()
+		w.gap(2, time.Second)
+		w.SetFaults(venuetest.Faults{RefusesLogin: true})
+		w.gap(2, time.Second)
+		w.SetFaults(venuetest.Faults{})
+		w.run(80 * time.Second)
+		w.wantAll()
+		w.SetFaults(venuetest.Faults{RefusesForRate: true})
+		w.gap(2, 5*time.Second)
+		w.gap(2, 5*time.Second)
+		w.wantState(receiver.VenueFailing, capture.ReasonRequestServer)
+	})
+}
+
+func TestAClientCannotSpendTheQuota(t *testing.T) {
+	each(t, loginFeeds, func(w *world) {
+		w.next = 5000
+		w.start()
+		for range 600 {
+			w.run(100 * time.Millisecond)
+			w.channel.Want(w.archive.Views()[0].Ref().Session, moldcast.Range{First: 1, Next: 10})
+		}
+		w.wantRequests(20)
+	})
 }

@@ -1,6 +1,7 @@
 package venues_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -68,6 +69,8 @@ type world struct {
 	unreachable atomic.Bool
 	loseEvery   atomic.Int64 // Each n-th datagram of the answers is lost.
 	answers     atomic.Int64
+	delay       atomic.Int64           // of the answers
+	forge       atomic.Pointer[func()] // runs before each answer
 
 	next moldcast.Seq // of the generated packets
 	take byte         // is part of each generated message
@@ -156,8 +159,17 @@ func (w *world) use(v *venuetest.Venue, add func([]byte), serve func(net.Conn)) 
 }
 
 func (w *world) answer(from mcast.Socket, datagram []byte, to netip.AddrPort) {
-	if n := w.loseEvery.Load(); n == 0 || w.answers.Add(1)%n != 0 {
-		_, _ = from.WriteBatch([]mcast.Datagram{{Data: datagram, Dst: to}})
+	if forge := w.forge.Load(); forge != nil {
+		(*forge)()
+	}
+	if n := w.loseEvery.Load(); n != 0 && w.answers.Add(1)%n == 0 {
+		return
+	}
+	batch := []mcast.Datagram{{Data: bytes.Clone(datagram), Dst: to}}
+	if delay := w.delay.Load(); delay > 0 {
+		time.AfterFunc(time.Duration(delay), func() { _, _ = from.WriteBatch(batch) })
+	} else {
+		_, _ = from.WriteBatch(batch)
 	}
 }
 
