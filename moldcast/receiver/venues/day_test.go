@@ -1,6 +1,7 @@
 package venues_test
 
 import (
+	"flag"
 	"testing"
 	"time"
 
@@ -12,6 +13,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
+
+// Only NYSE has limits that these days can reach, and each whole day costs about 10 s.
+var otherMinutes = flag.Int("minutes", 30, "the length of a trading day at Cboe, CME and IEX")
 
 // In each of these days, the venue itself checks its published limits.
 var days = map[string]func(w *world, minutes int){
@@ -103,6 +107,6 @@ func TestTheFirstMinutesOfATradingDay(t *testing.T) { runDays(t, allFeeds, 2) }
 
 func TestATradingDayExceedsNoPublishedLimit(t *testing.T) {
 	testenv.LongOnly(t)
-	runDays(t, []string{recovery.Cboe, recovery.NYSE}, 390)
-	runDays(t, []string{recovery.CME, recovery.IEX}, 30) // They publish no limit for a day.
+	runDays(t, []string{recovery.NYSE}, 390)
+	runDays(t, []string{recovery.Cboe, recovery.CME, recovery.IEX}, *otherMinutes)
 }

@@ -54,7 +54,7 @@ func (w *world) realLine() (datagrams [][]byte) {
 	return datagrams
 }
 
-func TestRealMessagesAreRecovered(t *testing.T) {
+func TestMessagesOfTheCorpusAreRecovered(t *testing.T) {
 	testenv.Corpus(t)
 	each(t, allFeeds, func(w *world) {
 		datagrams, random := w.realLine(), testenv.Rand(36, 2)
