@@ -36,16 +36,17 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			send(at, "1..1 reset x")
 			send(at+1000, "beat=2 for=9s")
 			send(random.IntN(9000), "7..7 flag=21")
-			send(random.IntN(9000), fmt.Sprintf("%d..%d flag=15", first+2000, first+2300))
-		} else if random.IntN(3) > 0 { // A busy group has no heartbeats.
-			send(at, "beat=0 for=10s")
+		} else {
+			send(at, "beat=0 for=13s")
 		}
 		for range 6 {
 			q := []int{1, 1 + random.IntN(first+400)}[random.IntN(2)]
+			if q < first {
+				q = min(q, first-1400) // A nearer one would extend the take.
+			}
 			send(2500+random.IntN(8000), fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
 		}
-		neighbours := max(random.IntN(2), int(host)-1) // A new address must repeat a message.
-		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1500-neighbours, first+1529))
+		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
 		if got, want := outcome(t, lines+group), outcome(t, lines+lost); got != want {
 			t.Errorf("seed %d: got %s\nwant %s\n%s", seed, got, want, group)
 		}
@@ -62,7 +63,14 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 		{"a new address that repeats nothing", hole + "5s 9 nyse 101..130 x flag=15 B", "a[1..100 131..200]"},
 		{"a new address that repeats a message", hole + "5s 9 nyse 100..130 flag=15 B", "a[1..200]"},
 		{"another channel", hole + "1s 1 nyse 91..130 x flag=15 B", "a[1..100 131..200]"},
-		{"another channel within the hole", hole + "1s 1 nyse 111..120 x flag=15 B", "a[1..100 131..200]"},
+		{"another channel within the hole", hole + "1s 1 nyse 111..120 x flag=15 B", "a[1..100 131..200] x[111..120]"},
+		{"an exact fit", hole + "1s 1 nyse 101..130 flag=15 B", "unverified a[1..200]"},
+		{"a group cannot prove itself", hole + "1s 1 nyse 101..130 flag=15 B\n2s 1 nyse 101..130 flag=15 B", "unverified a[1..200]"},
+		{"a later proof", hole + "1s 1 nyse 101..130 flag=15 B\n2s 1 nyse 1..10 flag=15 B", "intact a[1..200]"},
+		{"above the head", hole + "1s 1 nyse 191..220 flag=15 B", "a[1..100 131..220]"},
+		{"another channel above the head", hole + "1s 1 nyse 201..220 x flag=15 B", "a[1..100 131..200]"},
+		{"before a late join", "0s 1 nyse 101..600 for=2s\n1s 1 nyse 1..101 flag=15 B", "intact a[1..600]"},
+		{"a reset that only one line has", "0s 2 nyse 1..1 reset B\n1s 1 nyse 2..100", "a[1..100]"},
 		{"another channel that fits by chance", hole + "1s 1 nyse 101..140 x flag=15 B", "unverified a[1..100 131..200] x[101..130]"},
 		{"silent lines", hole + "20s 1 nyse 101..130 flag=15 B", "unverified a[1..200]"},
 		{"the next take", hole + "6100ms 1 nyse 101..130 b flag=15 B\n6101ms 1 nyse 1..200 b reset", "a[1..100 131..200]; * b[1..200]"},
@@ -74,6 +82,24 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 		pattern := strings.ReplaceAll(regexp.QuoteMeta(c.want), `\*`, `\S+`)
 		if got := outcome(t, c.script); !regexp.MustCompile(`^(\S+ )?` + pattern + `(; log.*)?$`).MatchString(got) {
 			t.Errorf("%s: got %q, want %q", c.what, got, c.want)
+		}
+	}
+}
+
+// However much a Cboe line resembles a retransmission group, none of its messages is lost.
+func TestNoMessageOfASlowLineIsLost(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(testenv.Size(120, 8)) {
+		random := testenv.Rand(seed, 37)
+		lag, last := 150+random.IntN(900), []int{400, 450, 2000}[random.IntN(3)]
+		script := "0s 1 1 1..200 for=1s\n1100ms 1 1 221..400 for=900ms\n"
+		script += fmt.Sprintf("%dms %d 1 1..%d for=%dms B\n", lag, 1+seed%2, last, 5*last)
+		if seed/2%4 > 0 {
+			script += fmt.Sprintf("%dms %d 1 beat=0 for=1s B\n", random.IntN(2*lag), 1+seed%2)
+		}
+		script += fmt.Sprintf("%ds stop", random.IntN(8))
+		if got := outcome(t, script); !strings.HasSuffix(got, fmt.Sprintf(" a[1..%d]", last)) || strings.Contains(got, ";") {
+			t.Errorf("seed %d: got %s\n%s", seed, got, script)
 		}
 	}
 }

@@ -64,12 +64,16 @@ func (im *importer) assignChannels(s *streams) error {
 			im.noteSeparate(channels[:i+1], names, s)
 		}
 		c := im.channel(name, flows[0].Feed)
+		// A group that fits none of the lines, or several, is kept as a channel of its own.
+		isOrphan := flows[0].Resends && !channels[0][0].Resends
 		for _, f := range flows {
-			t := target{channel: c, line: moldcast.AnswerLine}
-			if !flows.IsAnswer(f) {
+			t := target{channel: c, line: moldcast.AnswerLine, isOrphan: isOrphan}
+			if isOrphan || !flows.IsAnswer(f) {
 				t.line = lineIn(&c.groups, f.Dst.String())
 			}
-			if f.Resends {
+			if isOrphan {
+				im.report.notef("%v looks like a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
+			} else if f.Resends {
 				t.resender = len(s.targets)
 				im.report.notef("%v looks like a retransmission group, so it only fills gaps; --filter %[1]v --feed raw stores all its packets", f.Dst)
 			}

@@ -126,10 +126,10 @@ func (c *captureReader) addPayload(p *capfile.Packet, payload []byte) error {
 	}
 	c.session = out.Session
 	*out.Origin = arbiter.Origin{Pos: p.Pos, Frame: p.Frame, Untimed: p.Stamp == 0, Arrival: out.Stamp, Line: to.line}
-	if c.flow.Resends && out.Reset {
+	out.Resent = (out.Resent || c.flow.Resends) && !to.isOrphan
+	if out.Resent && out.Reset {
 		return nil // It is the group's own.
 	}
-	out.Resent = out.Resent || c.flow.Resends
 	if to.line == moldcast.AnswerLine || out.Resent {
 		out.Line = to.resender
 		out.Origin.Flags = moldcast.Repaired

@@ -59,6 +59,7 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 		random := testenv.Rand(seed, 36)
 		v, first := resendingVenues[seed%3], []int{1, 5001}[seed%2]
 		var line, lost, group []dgram
+		group = append(group, v.packet(resendGroup, 1200, first, 10, v.resent)) // This can be compared.
 		for i := range 500 {
 			d := v.packet(lineA, 1000+10*i, first+10*i, 10, 0)
 			if i%100 != 50 {
@@ -70,6 +71,9 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 		}
 		for range random.IntN(4) {
 			at, q := 3000+random.IntN(4000), 1+random.IntN(2)*random.IntN(first+1000)
+			if q < first {
+				q = min(q, first-1400) // A nearer one would extend the take.
+			}
 			for i := range 20 {
 				group = append(group, v.packet(resendGroup, at+i, q+7*i, 7, v.resent))
 			}
@@ -79,7 +83,7 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			reset := resendingVenue{framing: v.framing, prefix: "\x0a\x00\x01\x00"}.packet(resendGroup, at, 1, 1, 12)
 			group = append(group, reset, v.packet(resendGroup, at+1000, 2, 0, 1), v.packet(resendGroup, 4000, 9, 1, 21))
 		case feed.Cboe:
-			for i := range 8 * random.IntN(2) {
+			for i := range 8 {
 				group = append(group, cboeOf(resendGroup, time.Duration(at+1000*i)*time.Millisecond, 1, 0))
 			}
 		}
@@ -99,8 +103,40 @@ func TestRetransmissionsAloneAreRefusedWithAdvice(t *testing.T) {
 	}
 }
 
-func TestIdleRetransmissionGroupIsNoChannel(t *testing.T) {
-	v, reset := resendingVenues[0], resendingVenue{framing: feed.NYSE{}, prefix: "\x0a\x00\x01\x00"}
-	group := []dgram{reset.packet(resendGroup, 0, 1, 1, 12), v.packet(resendGroup, 1000, 2, 0, 1)}
-	wantTakes(t, importByTime(t, config{Channel: "named"}, group, []dgram{v.packet(lineA, 5, 1, 10, 0)}), "named/20160913@1 1..10")
+// However much a stream resembles a retransmission group, none of its messages is lost.
+func TestNoMessageOfALineIsLost(t *testing.T) {
+	t.Parallel()
+	nyse, cboe := resendingVenues[0], resendingVenues[2]
+	otherNYSE, otherCboe := resendingVenue{framing: feed.NYSE{}, prefix: "\x0a\x00e\x00"}, resendingVenue{framing: feed.Cboe{}, prefix: "\x0a\x22.."}
+	reset := resendingVenue{framing: feed.NYSE{}, prefix: "\x0a\x00\x01\x00"}
+	idle := cboeOf(resendGroup, 1500*time.Millisecond, 1, 0)
+	for _, c := range []struct {
+		what   string
+		venue  resendingVenue
+		others []dgram
+		adds   uint64
+	}{
+		{"a line that outlives the other", cboe, []dgram{idle, cboe.packet(resendGroup, 3100, 291, 30, 0)}, 20},
+		{"a late line within a hole", cboe, []dgram{cboe.packet(resendGroup, 2000, 103, 5, 0)}, 5},
+		{"a group within a hole", cboe, []dgram{idle, cboe.packet(resendGroup, 1200, 103, 5, 0)}, 5},
+		{"another market", cboe, []dgram{idle, otherCboe.packet(resendGroup, 1200, 50, 5, 0)}, 5},
+		{"a quiet channel", nyse, []dgram{reset.packet(resendGroup, 0, 1, 1, 12), nyse.packet(resendGroup, 1000, 2, 0, 1)}, 1},
+		{"a group above the head", nyse, []dgram{nyse.packet(resendGroup, 3100, 291, 30, 15)}, 20},
+		{"the group of another channel", nyse, []dgram{otherNYSE.packet(resendGroup, 2000, 50, 5, 15)}, 5},
+	} {
+		var line []dgram
+		for q := 1; q < 300; q += 10 {
+			if q != 101 {
+				line = append(line, c.venue.packet(lineA, 10*q, q, 10, 0))
+			}
+		}
+		r := importByTime(t, config{}, line, c.others)
+		var stored uint64
+		for _, s := range r.Sessions {
+			stored += s.Messages
+		}
+		if stored != 290+c.adds {
+			t.Errorf("%s: %s", c.what, outcomeOf(r))
+		}
+	}
 }

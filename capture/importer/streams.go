@@ -32,7 +32,8 @@ type target struct {
 	line    uint8  // moldcast.AnswerLine for retransmissions
 	unit    uint32 // of a raw feed with several lines, else 0
 
-	resender int // tells the retransmission groups apart, which may have one sender
+	resender int  // tells the retransmission groups apart, which may have one sender
+	isOrphan bool // it is a retransmission group that is stored like a line
 }
 
 // A sighting is what the first pass found in one file.

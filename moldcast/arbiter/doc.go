@@ -66,10 +66,10 @@
 // A file from before the roll-over cannot join a take that began after it.
 // Packets without a number are stored as marks, from each line.
 //
-// A resent packet on a line or in a file only fills gaps (resent.go). It never begins or
-// extends a take. Its sender must once repeat a stored message, or meet the edge of a gap
-// exactly. The packet waits until a line continues the take, and is ignored near a restart.
-// If the lines are silent, it is stored behind an unchecked join.
+// A resent packet on a line or in a file never begins a take (resent.go). It waits until a line
+// continues the take, and is ignored near a restart or far before a late join. Until its sender
+// has repeated a message of the lines, it cannot raise the head, and is stored behind an
+// unchecked join. It also leaves such a join if the lines are silent.
 //
 // # Strangers
 //

@@ -10,7 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
-// This file has the rules for resent packets on a line or in a file. They only fill gaps.
+// This file has the rules for resent packets on a line or in a file. They never begin a take.
 
 const (
 	maxResentBytes = 4 << 20 // that wait in one session
@@ -23,6 +23,7 @@ type resender struct {
 	addr   netip.Addr
 	match  Match          // of its newest evidence
 	filled moldcast.Range // includes all that it has supplied
+	join   moldcast.Range // stands for what it has supplied before it could be compared
 }
 
 // offerResent queues p. Only the next packet of a line shows that the venue has not restarted,
@@ -116,7 +117,7 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 	p.First = t.number(p.First)
 	missing, _ := t.gaps.Missing(p.Range())
 	match := MatchOf(t.rec.CompareRecent(p.First, p.Msgs))
-	if match == Unknown && missing != p.Range() && (a.cfg.Offline || !missing.Empty()) {
+	if match == Unknown && missing != p.Range() && (a.cfg.Offline || t.firstNew(p) != 0) {
 		match = t.compare(p)
 	}
 	switch {
@@ -125,19 +126,39 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 	case match == Different:
 		t.disputeResent(by, p)
 		return true
-	case match == Same, by.match == Unknown && !p.from.IsSubstitute() && t.sharesEdge(p.Range(), missing):
-		by.match = Same
+	case match == Same && p.Range().Intersect(t.uncompared).Empty():
+		t.proveResender(by)
 	}
-	if by.match != Same {
+	mayFill := by.match == Same || by.match == Unknown && !p.from.IsSubstitute()
+	if !mayFill || t.BeginsFarAbove(p) {
 		a.ignoreResent(p)
 		return true
 	}
-	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > a.quiet()
-	if !missing.Empty() && linesAreSilent && match != Same {
-		t.noteUnchecked(moldcast.Source, t.joinAt(missing.First))
+	a.Counters.Packets++
+	if by.match != Same || t.end != 0 {
+		t.cutAtKnown(p)
 	}
-	t.fillFrom(by, p)
+	if p.Msgs.Len() > 0 {
+		t.noteResent(by, p, match)
+		t.fillFrom(p)
+	}
 	return true
+}
+
+// proveResender notes that a resender has repeated a message of the lines.
+func (t *Take) proveResender(by *resender) {
+	if by.match == Unknown && !by.join.Empty() {
+		t.endJoins(func(j *openJoin) bool { return j.Reason == moldcast.Source && j.Range == by.join })
+	}
+	by.match = Same
+}
+
+// cutAtKnown removes the messages that no line has announced. Those of another channel
+// would take the place of the ones that the lines are about to deliver.
+func (t *Take) cutAtKnown(p *Packet) {
+	announced := p.Range().Intersect(moldcast.Range{Next: t.known}).Len()
+	t.arbiter.UnusedResent += p.Range().Len() - announced
+	p.Msgs, _ = p.Msgs.Split(int(announced))
 }
 
 // resenderOf finds or adds the sender of p. It returns nil if the table is full.
@@ -158,16 +179,6 @@ func (t *Take) resenderOf(p *Packet) *resender {
 	return by
 }
 
-// sharesEdge reports whether r begins or ends exactly where the hole around missing does.
-// The group of another channel would hardly do that.
-func (t *Take) sharesEdge(r, missing moldcast.Range) bool {
-	if missing.Empty() {
-		return false
-	}
-	hole := t.gaps.Hole(missing.First).Range
-	return r.First == hole.First && hole.First > t.lowest || r.Next == hole.Next
-}
-
 // disputeResent stops using a resender that contradicts t, and doubts what it has supplied.
 func (t *Take) disputeResent(by *resender, p *Packet) {
 	t.arbiter.Counters.Packets++
@@ -179,38 +190,46 @@ func (t *Take) disputeResent(by *resender, p *Packet) {
 	}
 }
 
-// fillFrom stores the messages of p that are known to be missing.
-func (t *Take) fillFrom(by *resender, p *Packet) {
-	a := t.arbiter
-	a.Counters.Packets++
-	within := p.Range().Intersect(moldcast.Range{First: t.first, Next: t.known})
-	a.UnusedResent += p.Range().Len() - within.Len()
-	if missing, _ := t.gaps.Missing(p.Range()); !missing.Empty() {
-		by.filled.First = min(cmp.Or(by.filled.First, missing.First), missing.First)
-		by.filled.Next = max(by.filled.Next, within.Next)
-		if p.from.IsSubstitute() {
-			t.noteSubstitute(p)
-		}
+// noteResent records on whose word the new messages of p rest, before they are stored.
+func (t *Take) noteResent(by *resender, p *Packet, match Match) {
+	q := t.firstNew(p)
+	if q == 0 {
+		return
 	}
+	supplied := moldcast.Range{First: q, Next: p.Range().Next}
+	by.filled = spanning(by.filled, supplied)
+	if by.match != Same {
+		t.uncompared = spanning(t.uncompared, supplied)
+	}
+	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > t.arbiter.quiet()
+	switch {
+	case linesAreSilent && match != Same:
+		t.noteUnchecked(moldcast.Source, t.joinAt(q))
+	case by.match != Same && by.join.Empty():
+		by.join = t.joinAt(q)
+		t.noteUnchecked(moldcast.Source, by.join)
+	}
+	if p.from.IsSubstitute() {
+		t.noteSubstitute(p)
+	}
+}
+
+// spanning widens r, which may be the zero value, so that it includes more.
+func spanning(r, more moldcast.Range) moldcast.Range {
+	return moldcast.Range{First: min(cmp.Or(r.First, more.First), more.First), Next: max(r.Next, more.Next)}
+}
+
+// fillFrom stores the messages of p that t lacks, also beyond its ends.
+func (t *Take) fillFrom(p *Packet) {
+	first := max(p.First, t.floor, t.history.Pruned)
+	t.extendDown(first, first, t.history.From)
+	t.skipTo(p.Range().Next, p.Stamp)
 	t.fillGaps(p, gap.Live)
 }
 
-// An ageing remembers which messages were known 50 to 100 ms ago.
-type ageing struct {
-	oldBelow, known moldcast.Seq
-	at              moldcast.Instant
-}
-
-func (g *ageing) note(now moldcast.Instant, known moldcast.Seq) {
-	if now.Sub(g.at) >= maxDelay/2 {
-		*g = ageing{oldBelow: g.known, known: known, at: now}
-	}
-}
-
-// IsOld reports whether the messages of p are too old for a line that is only a little slower.
-func (t *Take) IsOld(p *Packet) bool {
-	next := t.number(p.First) + moldcast.Seq(p.Msgs.Len())
-	return next <= t.ageing.oldBelow || next+maxBack < t.first
+// BeginsFarAbove reports whether p lies so far before a late join that storing it would open a large hole.
+func (t *Take) BeginsFarAbove(p *Packet) bool {
+	return t.number(p.First)+moldcast.Seq(p.Msgs.Len())+maxBack < t.first
 }
 
 // IsContradictedBy reports whether p differs from the newest stored messages.

@@ -41,9 +41,9 @@ type Take struct {
 	unnumberedAt    moldcast.Instant // of its newest packet without a sequence number
 	unnumberedStamp moldcast.Stamp   // of the newest one that is no heartbeat
 
-	patience  []patience // for each line, if there are several
-	resenders []*resender
-	ageing    ageing
+	patience   []patience // for each line, if there are several
+	resenders  []*resender
+	uncompared moldcast.Range // includes all that resenders have supplied without evidence
 
 	claim claim
 	end   moldcast.Seq // from an End of Session, or 0
@@ -452,7 +452,6 @@ func (t *Take) review() {
 		t.confirmEnd()
 	}
 	t.lines.Age(a.now)
-	t.ageing.note(a.now, t.known)
 }
 
 func (t *Take) confirmEnd() {

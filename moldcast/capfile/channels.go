@@ -181,7 +181,7 @@ func (f *Flow) channelIn(channels []Channel) int {
 		switch r := c.Relation(f); {
 		case r == Agreeing:
 			return i
-		case r == Differing || !c.IsAnswer(f):
+		case r == Differing || !c.IsAnswer(f) || c[0].Resends:
 		case r > best:
 			found, best = i, r
 		case r == best:

@@ -18,11 +18,10 @@ const (
 
 // habits are the signs of how a flow carries a sequence.
 type habits struct {
-	isLive          bool // it has a packet that no retransmission group has
-	resends         bool // it has a packet that the venue has marked
-	restsAfterReset bool // its newest packet is a heartbeat that directly follows a reset
-	messages        uint64
-	from, to        moldcast.Stamp // of the packets with a number
+	isLive   bool // it has a packet that no retransmission group has
+	resends  bool // it has a packet that the venue has marked
+	messages uint64
+	from, to moldcast.Stamp // of the packets with a number
 
 	// idleBeats holds the times of heartbeats without a number, thinned out evenly.
 	idleBeats []moldcast.Stamp
@@ -42,7 +41,6 @@ func (s *sample) note(marking feed.Resends, p *feed.Packet, at moldcast.Stamp) b
 		}
 		s.resends = true
 	case p.Kind == moldcast.Heartbeat || p.IsOpening():
-		s.restsAfterReset = p.Kind == moldcast.Heartbeat && p.IsOpening() && len(s.hashes) > 0
 		return p.First != 0 && !s.resends
 	default:
 		s.isLive = true
@@ -78,57 +76,35 @@ func (h *habits) noteIdleBeat(at moldcast.Stamp) {
 	h.idleBeats = append(h.idleBeats, at)
 }
 
-// idlesDuring reports whether h has a heartbeat without a number while the line has numbers.
-func (h *habits) idlesDuring(line *habits) bool {
-	return slices.ContainsFunc(h.idleBeats, func(at moldcast.Stamp) bool { return at > line.from+maxLag && at < line.to })
+// idlesBetween reports whether h has a heartbeat without a number between two times.
+func (h *habits) idlesBetween(from, to moldcast.Stamp) bool {
+	return slices.ContainsFunc(h.idleBeats, func(at moldcast.Stamp) bool { return at > from+maxLag && at < to })
 }
 
 // isGapGroupOf reports whether s is the retransmission group of a line, although no packet is marked.
+// A slow line, or that of another market, would have numbered heartbeats after its first message.
 func (s *sample) isGapGroupOf(line *sample) bool {
-	if s.restsAfterReset { // A line continues its reset with reference data.
-		return line.isLive
-	}
-	idles := s.idlesDuring(&line.habits) && !line.idlesDuring(&line.habits)
-	if s.messages == 0 {
-		return idles
-	}
-	isScattered := s.messages != s.bounds.Len()
-	isPart := s.from > line.from && s.bounds.Next <= line.bounds.Next && sameDay(s.to, line.to)
-	isSmallPart := isPart && 2*s.messages < line.messages
-	if !idles && !isSmallPart {
+	if !s.idlesBetween(max(s.from, line.from), line.to) || line.idlesBetween(line.from, line.to) {
 		return false
 	}
-	switch s.relation(line) {
-	case Disjoint: // It may also be another market with the same unit.
-		return idles && isPart
-	case Interleaved:
-		return true
-	case Agreeing:
-		return idles || s.lagsBehind(line) && (isScattered || s.to < line.to)
-	}
-	return false
-}
-
-func (s *sample) lagsBehind(line *sample) bool {
-	for q, ours := range s.hashes {
-		if theirs, ok := line.hashes[q]; ok && ours.at > theirs.at+maxLag {
-			return true
-		}
-	}
-	return s.bounds.First < line.bounds.First && s.from > line.from+maxLag
+	isPart := s.bounds.Next <= line.bounds.Next && s.from > line.from && sameDay(s.to, line.to)
+	return s.messages == 0 || isPart && 2*s.messages < line.messages && s.relation(line) != Differing
 }
 
 // onlyResends reports whether a stream is a retransmission group.
 func (s *Survey) onlyResends(f *Flow) (found bool) {
 	for id, ours := range f.best.sessions {
-		if ours.isLive {
-			return false
-		}
 		isItsLine := func(o *Flow) bool {
 			return o != f && o.Feed == f.Feed && o.best.sessions[id] != nil && ours.isGapGroupOf(o.best.sessions[id])
 		}
-		mayResend := f.best.marking == feed.ResendsUnmarked || ours.restsAfterReset
-		found = found || ours.resends || mayResend && slices.ContainsFunc(s.order, isItsLine)
+		switch {
+		case ours.isLive:
+			return false
+		case ours.resends, len(ours.idleBeats) > 0 && slices.ContainsFunc(s.order, isItsLine):
+			found = true
+		case ours.messages > 0: // No line has this unit.
+			return false
+		}
 	}
 	return found
 }

@@ -18,14 +18,19 @@
 //
 // # Retransmission groups
 //
-// One of several lines may be a retransmission group, whose packets only fill gaps (groups.go).
+// One of several lines may be a retransmission group, whose packets begin no take (groups.go).
+// In doubt a line is live, because a needless take is better than a loss.
 // An unknown address may resend only on a line without a living member, and must first
 // repeat a stored message. It never becomes a member by that.
 //
 // NYSE and CTA mark resent packets, but not the group's own reset and heartbeats. So these
-// wait in memory until their line shows a later original message. A stop stores them if no line has.
+// wait in memory until their line shows a later original message. While no line has, they
+// are also stored at a stop, if two lines have the same reset, or after 2.5 heartbeat intervals
+// unless another line has a different one.
 //
-// Cboe marks nothing. A line is live after a heartbeat with a number, or 64 new packets in
-// sequence. Until then, its old messages count as resent if another line continues the take.
-// After a heartbeat without a number beside a running take, all its messages do.
+// Cboe marks nothing, but only a group follows its messages with a heartbeat without a number
+// while another line continues the take. Messages wait 2.5 intervals for that sign if their line has
+// had such a heartbeat, or if they lie far before a late join. Without it they are those of a line,
+// and so are all that raise the head or contradict the newest ones. A line is live for good
+// after a heartbeat with a number, and for one unit after 64 packets in sequence.
 package gate

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"bytes"
 	"net/netip"
 	"slices"
 
@@ -20,14 +21,18 @@ const (
 type role struct {
 	isLive bool       // it carries the live stream; nothing ends that
 	first  netip.Addr // its first sender, if the channel was new
-	group  netip.Addr // has shown that it only resends
+	group  netip.Addr // seems to resend only
 
 	unclear []*heldPacket
 	bytes   int
 
-	next   [maxUnits]moldcast.Seq // after its newest message
-	streak int                    // packets in sequence that kept up with the take
-	keptUp int                    // all such packets, even out of sequence
+	reset []byte // its newest one, in a feed that marks retransmissions
+
+	// These are for a feed that marks nothing.
+	next     [maxUnits]moldcast.Seq     // after its newest message
+	idleAt   [maxUnits]moldcast.Instant // of its newest heartbeat without a number beside a running take
+	streak   [maxUnits]int              // packets in sequence; it stays at livePackets
+	isProven bool                       // such a heartbeat has followed its messages
 }
 
 func (r *role) remove(i int) *heldPacket {
@@ -71,8 +76,18 @@ func (g *Gate) divert(p *arbiter.Packet) bool {
 
 // isUnclearOpening judges a packet without the mark of a retransmission.
 func (g *Gate) isUnclearOpening(r *role, p *arbiter.Packet) bool {
+	if p.Reset {
+		r.reset = append(r.reset[:0], p.Msgs.Framed()...)
+	}
 	if p.IsOpening() || p.Kind == moldcast.Heartbeat && p.Sender.Addr() == r.group {
 		return true
+	}
+	if hasLostReset := p.First == 2 && r.reset == nil; hasLostReset {
+		for i := range g.roles {
+			if o := &g.roles[i]; g.mayOpen(o) && !g.hasRivalReset(o) {
+				g.releaseAll(o)
+			}
+		}
 	}
 	r.isLive = p.First != 0
 	return false
@@ -80,35 +95,47 @@ func (g *Gate) isUnclearOpening(r *role, p *arbiter.Packet) bool {
 
 // isUnclearRepeat judges a packet of a feed that does not mark retransmissions.
 func (g *Gate) isUnclearRepeat(r *role, p *arbiter.Packet) bool {
-	t, next := g.venue.Current(p.ID()), &r.next[g.unitOf(p.ID())]
-	isGroup := p.Sender.Addr() == r.group
+	t, unit := g.runningBeside(p), g.unitOf(p.ID())
 	switch {
+	case r.streak[unit] == livePackets:
+		return false
 	case p.Kind == moldcast.Heartbeat && p.First == 0:
-		return isGroup || g.runsElsewhere(t, p.Line) && (*next == 0 || t.Knows(*next))
+		if t != nil && !g.isIntruder(p) {
+			r.group = p.Sender.Addr()
+			r.idleAt[unit] = g.now
+			r.streak[unit] = 0
+		}
+		return false
 	case p.Kind != moldcast.Data:
 		r.isLive = true
 		return false
 	}
-	isOld := t != nil && t.IsOld(p)
-	keepsUp := t == nil || t.IsExtendedBy(p) || !isOld && !isGroup
-	if keepsUp {
-		r.keptUp++
-	}
-	if keepsUp && p.First == *next {
-		r.streak++
+	isFarBelow := t != nil && t.BeginsFarAbove(p)
+	if p.First == r.next[unit] && !isFarBelow {
+		r.streak[unit]++
 	} else {
-		r.streak = 0
+		r.streak[unit] = 0
 	}
-	*next = p.Range().Next
-	r.isLive = r.streak >= livePackets
-	return isGroup || isOld && g.runsElsewhere(t, p.Line) && !t.IsContradictedBy(p)
+	r.next[unit] = p.Range().Next
+	mayBeGroup := p.Sender.Addr() == r.group && r.streak[unit] < livePackets
+	isPassed := t != nil && !t.IsExtendedBy(p) && !t.IsContradictedBy(p)
+	if isFarBelow || isPassed && mayBeGroup {
+		return true
+	}
+	g.releaseAll(r)
+	return false
 }
 
-// runsElsewhere reports whether t, which may be nil, is being received on another line, which has a
-// better claim to be live. Two equal lines must not take each other's restart for a retransmission.
-func (g *Gate) runsElsewhere(t *arbiter.Take, line int) bool {
-	isBetter := func(o role) bool { return o.isLive || o.keptUp > 2*g.roles[line].keptUp }
-	return t != nil && slices.ContainsFunc(g.roles, isBetter) && g.within(t.ContinuedBeside(line), g.silence())
+// runningBeside returns the take of p if another line continues it and no restart is near, or nil.
+func (g *Gate) runningBeside(p *arbiter.Packet) *arbiter.Take {
+	t := g.venue.Current(p.ID())
+	if t == nil || !t.HasMessages() || !g.within(t.ContinuedBeside(p.Line), g.silence()) {
+		return nil
+	}
+	if len(g.venue.TakesOf(p.ID())) > 1 && g.within(t.Began(), g.silence()) {
+		return nil
+	}
+	return t
 }
 
 func (g *Gate) reviewRoles() {
@@ -131,10 +158,11 @@ func (g *Gate) reviewRole(r *role) {
 	}
 }
 
-// decideOpening lets packets wait without a time limit, because a group may be idle all day.
+// decideOpening has no time limit beside a live line, because a group may be idle all day.
 func (g *Gate) decideOpening(r *role) bool {
+	isOverdue := !g.within(r.unclear[0].at, g.silence())
 	switch {
-	case g.closing && r.unclear[0].Sender.Addr() != r.group && !g.hasLiveLine():
+	case g.mayOpen(r) && (g.closing || g.linesWithReset(r.reset) > 1 || isOverdue && !g.hasRivalReset(r)):
 		g.release(r.remove(0))
 	case g.closing, r.bytes > maxUnclearBytes:
 		r.remove(max(0, slices.IndexFunc(r.unclear, func(p *heldPacket) bool { return !p.Reset })))
@@ -145,33 +173,60 @@ func (g *Gate) decideOpening(r *role) bool {
 	return true
 }
 
-func (g *Gate) hasLiveLine() bool {
-	return slices.ContainsFunc(g.roles, func(r role) bool { return r.isLive })
+// mayOpen reports whether the waiting packets of a line may be the beginning of the live stream.
+func (g *Gate) mayOpen(r *role) bool {
+	return len(r.unclear) > 0 && r.unclear[0].Sender.Addr() != r.group && g.countRoles(func(o *role) bool { return o.isLive }) == 0
 }
 
-// decideRepeat tells a retransmission from a restart, after which the other lines would not continue.
+func (g *Gate) linesWithReset(reset []byte) int {
+	return g.countRoles(func(o *role) bool { return o.reset != nil && bytes.Equal(o.reset, reset) })
+}
+
+// hasRivalReset reports whether another line, which is no known group, has a different reset.
+func (g *Gate) hasRivalReset(r *role) bool {
+	isRival := func(o *role) bool { return o.reset != nil && !o.group.IsValid() && !bytes.Equal(o.reset, r.reset) }
+	return r.reset != nil && g.countRoles(isRival) > 0
+}
+
+func (g *Gate) countRoles(match func(*role) bool) (n int) {
+	for i := range g.roles {
+		if match(&g.roles[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+// decideRepeat tells a retransmission from a slow line or a restart. In doubt, it is none.
 func (g *Gate) decideRepeat(r *role) bool {
 	p := r.unclear[0]
 	t := g.venue.Current(p.ID())
 	sameTake := t != nil && t.Began() <= p.at
 	continued := sameTake && t.ContinuedBeside(p.Line) > p.at.Add(arbiter.MaxDelay)
-	isFull := r.bytes > maxUnclearBytes
-	isOverdue := !g.within(p.at, g.silence())
-	if sameTake && !continued && !isFull && !isOverdue && !g.closing {
+	mustDecide := !sameTake || g.closing || r.bytes > maxUnclearBytes || !g.within(p.at, g.silence())
+	hasIdled := r.idleAt[g.unitOf(p.ID())] > p.at
+	switch {
+	case continued && p.Sender.Addr() == r.group && (hasIdled || r.isProven && mustDecide):
+		r.isProven = true
+		r.remove(0)
+		if g.isKnown(r.group) || t.BeginsFarAbove(&p.Packet) || !t.MayLack(&p.Packet) {
+			g.passResent(&p.Packet)
+		} else {
+			g.release(p) // As a resent packet of a substitute, it might be refused.
+		}
+	case mustDecide:
+		r.group = netip.Addr{}
+		g.releaseAll(r)
+	default:
 		return false
 	}
-	r.remove(0)
-	if continued && p.Kind == moldcast.Heartbeat && r.streak == 0 {
-		r.group = p.Sender.Addr()
-	}
-	// A line that has never kept up is no evidence for a restart, unless it outlives the others.
-	isCutShort := sameTake && !isOverdue && p.Kind == moldcast.Data
-	if p.Sender.Addr() == r.group || continued && p.Kind == moldcast.Data || isCutShort {
-		g.passResent(&p.Packet)
-	} else {
-		g.release(p)
-	}
 	return true
+}
+
+func (g *Gate) releaseAll(r *role) {
+	for len(r.unclear) > 0 {
+		g.release(r.remove(0))
+	}
 }
 
 func (g *Gate) release(p *heldPacket) {
@@ -182,11 +237,10 @@ func (g *Gate) release(p *heldPacket) {
 // passResent lets p fill gaps. That makes its sender no member, and does not show that the venue is alive.
 func (g *Gate) passResent(p *arbiter.Packet) {
 	from := moldcast.LineSender{Addr: p.Sender.Addr(), Line: p.Line}
-	hasOwner := slices.ContainsFunc(g.members, func(m *member) bool { return m.Line == p.Line && g.isAlive(m) })
 	r := &g.roles[p.Line]
 	switch {
 	case g.isKnown(from.Addr):
-	case g.isFlooder(from.Addr), hasOwner && g.member(from.Addr, p.Line) == nil:
+	case g.isFlooder(from.Addr), g.isIntruder(p):
 		g.venue.Counters.WrongSession++
 		g.sighting = Sighting{from.Addr, p.Line, g.now}
 		return
@@ -195,4 +249,10 @@ func (g *Gate) passResent(p *arbiter.Packet) {
 	}
 	p.Resent = true
 	g.venue.OfferFrom(from, p)
+}
+
+// isIntruder reports whether p comes from an unknown address on a line with a living member.
+func (g *Gate) isIntruder(p *arbiter.Packet) bool {
+	hasOwner := slices.ContainsFunc(g.members, func(m *member) bool { return m.Line == p.Line && g.isAlive(m) })
+	return hasOwner && g.member(p.Sender.Addr(), p.Line) == nil
 }
