@@ -31,6 +31,9 @@ func (g AnswerGroup) String() string {
 	return fmt.Sprintf("%d@%v", g.Unit, g.Addr)
 }
 
+// ErrUnknownOption does not name the option, which may be the rest of a password with a comma.
+var ErrUnknownOption = errors.New("an option is unknown")
+
 // ParseOptions reads options that are separated by commas. A comma may come first.
 func ParseOptions(text string) (Options, error) {
 	var o Options
@@ -39,7 +42,9 @@ func ParseOptions(text string) (Options, error) {
 	}
 	for option := range strings.SplitSeq(strings.TrimPrefix(text, ","), ",") {
 		key, value, _ := strings.Cut(option, "=")
-		if err := o.set(key, value); err != nil {
+		if err := o.set(key, value); err == ErrUnknownOption {
+			return Options{}, err
+		} else if err != nil {
 			return Options{}, fmt.Errorf("option %q: %w", key, err)
 		}
 	}
@@ -68,7 +73,7 @@ func (o *Options) set(key, value string) (err error) {
 			return errors.New("want recovery or core")
 		}
 	default:
-		return errors.New("want answers=G:P, login=FILE, product=N, channel=N or schema=NAME")
+		return ErrUnknownOption
 	}
 	return err
 }
@@ -160,20 +165,23 @@ var applicable = map[string]map[Role]map[string]bool{
 	},
 }
 
-// Check reports an option that is missing or does not apply. A feed whose protocol
-// is not in this package takes no options.
+// Check reports an option that does not apply, or all that are missing. A feed whose
+// protocol is not in this package takes no options.
 func (o Options) Check(feed string, role Role) error {
+	var missing string
 	for _, form := range []string{"answers=GROUP:PORT", "login=FILE", "product=N", "channel=N", "schema=NAME"} {
 		key, _, _ := strings.Cut(form, "=")
 		switch needed, applies := applicable[feed][role][key]; {
 		case o.has(key) && !applies:
 			return fmt.Errorf("the option %s= does not apply to a %s of %s: remove it", key, role, feed)
 		case needed && !o.has(key):
-			return fmt.Errorf("a %s of %s needs an option: add ,%s to the address", role, feed, form)
+			missing += "," + form
 		}
 	}
 	hasUnit := slices.ContainsFunc(o.Answers, func(g AnswerGroup) bool { return g.Unit != 0 })
 	switch {
+	case missing != "":
+		return fmt.Errorf("a %s of %s needs more than HOST:PORT: add %s to the address", role, feed, missing)
 	case hasUnit && (feed != Cboe || role != Server):
 		return fmt.Errorf("only a server of %s takes answers=UNIT@G:P: remove the unit", Cboe)
 	case feed == NYSE && o.has("product") != o.has("channel"):

@@ -109,14 +109,14 @@ func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from, feedNa
 	}
 	server, err := config.ParseServer(from)
 	if err == config.ErrNoServer || server.IsAtSender() {
-		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, the directory of an archive, or s3://BUCKET/PREFIX", from)
+		return usagef("--from %q: want the IPv4 HOST:PORT of a request server, tcp://HOST:PORT, the directory of an archive, or s3://BUCKET/PREFIX", config.ShownAddress(from))
 	}
 	var cfg receiver.Config
 	if err == nil {
 		err = e.cfg.AddServer(&cfg, feedName, server)
 	}
 	if err != nil {
-		return usagef("--from %s: %v", from, err)
+		return usagef("--from %s: %v", config.ShownAddress(from), err)
 	}
 	if len(cfg.Venues) > 0 {
 		return job.AddVenue(cfg.Venues[0], e.cfg.Defaults.NakBudget)

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -43,6 +45,44 @@ func TestVenueServersExplainWrongCommands(t *testing.T) {
 			if code == 0 || !strings.Contains(stderr, want) || strings.Contains(stderr, "secret") {
 				t.Errorf("%s: code %d, %q; want %q", command, code, stderr, want)
 			}
+		}
+	}
+}
+
+func TestWrongAddressesShowNoPassword(t *testing.T) {
+	a, _ := recordSeconds(t, "DAY", 1, 3, moldcast.Range{})
+	if err := a.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, command := range []string{
+		"capture --line 127.0.0.1:0 --rerequest ", "capture --line 127.0.0.1:0 --set rerequest=", "repair DAY --from ",
+		"repair DAY --from tcp://", "retransmit --listen ", "replay DAY --group 127.0.0.1:9 --retransmit-listen ",
+	} {
+		for _, addr := range []string{
+			"127.0.0.1:9,password=secret", "127.0.0.1:9,login=1:FIRM:secret,secret", "127.0.0.1:9,login=me:secret",
+			"me:secret@127.0.0.1:9", "secret@127.0.0.1:9", "me:secret,secret@127.0.0.1:9", "127.0.0.1:9:secret",
+		} {
+			if code, _, stderr := runCLI(t, a.Dir(), strings.Fields(command+addr)...); code != 2 || strings.Contains(stderr, "secret") {
+				t.Errorf("%s%s: code %d, %q", command, addr, code, stderr)
+			}
+		}
+	}
+}
+
+func TestWrongRequestServersGetAdvice(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "node.yaml")
+	if err := os.WriteFile(file, []byte("defaults:\n  rerequest: [127.0.0.1:9,login=me:secret,secret]\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const capture = "capture --line 127.0.0.1:0 --rerequest 127.0.0.1:9"
+	for command, want := range map[string]string{
+		"config check " + file:             "in quotes",
+		capture + ",answers=239.255.0.9:9": "add --feed NAME",
+		capture + " --feed cboe-pitch":     "add ,answers=GROUP:PORT,login=FILE to",
+	} {
+		code, stdout, stderr := runCLI(t, t.TempDir(), strings.Fields(command)...)
+		if out := stdout + stderr; code == 0 || !strings.Contains(out, want) || strings.Contains(out, "secret") {
+			t.Errorf("%s: code %d, %q; want %q", command, code, out, want)
 		}
 	}
 }

@@ -13,7 +13,7 @@ defaults:                          # These settings apply to every channel.
 
 channels:
   - name: itch
-    feed: moldudp64                # This is the default. A channel of another feed needs "rerequest: []".
+    feed: moldudp64                # This is the default. A channel of another feed needs its own rerequest.
     lines:                         # Lines A and B carry the same messages.
       - 233.54.12.111:26477,interface=eth1
       - {group: 233.49.196.111:26477, interface: eth2, source: 206.200.43.72}
@@ -22,3 +22,8 @@ channels:
     lines: [233.54.12.112:26478, 233.54.12.113:26478]
     rerequest: [source:26400]      # Send requests to the sender of the feed.
     retransmit_listen: 0.0.0.0:26403   # Answer requests for only this channel.
+  # Cboe, NYSE, CME and IEX are asked in their own protocols. Other venues' feeds need "rerequest: []".
+  # - name: pitch
+  #   feed: cboe-pitch
+  #   lines: [239.255.0.1:26400]
+  #   rerequest: ["10.1.2.5:18000,answers=239.255.0.9:26409,login=/etc/moldtape/cboe.login"]

@@ -102,6 +102,15 @@ func (f Field) element() reflect.Type {
 	return t
 }
 
+// shown returns the part of a wrong value that an error may repeat.
+func (f Field) shown(text string) string {
+	switch reflect.Zero(f.element()).Interface().(type) {
+	case Server, Service, Address, Peer, Unicast:
+		return ShownAddress(text)
+	}
+	return text
+}
+
 // Set parses and checks one value. The error names the accepted form.
 func (f Field) Set(text string) error {
 	v, err := f.parse(text)

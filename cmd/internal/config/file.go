@@ -143,6 +143,11 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 		f.value.SetZero()
 		items = d.list(n, path)
 	}
+	hasOptions := f.Name == "rerequest" || f.Name == "lines"
+	if i := slices.IndexFunc(items, isLoneOption); hasOptions && i > 0 && n.Style&yaml.FlowStyle != 0 {
+		d.faultf(items[i], path, `%s: a comma divides this list; put each address with its options in quotes, as in ["HOST:PORT,NAME=VALUE"]`, f.Name)
+		return
+	}
 	for _, item := range items {
 		item = cmp.Or(item.Alias, item)
 		text := item.Value
@@ -154,10 +159,13 @@ func (d *decoder) setting(n *yaml.Node, path string, f Field) {
 			continue
 		}
 		if err := f.Set(text); err != nil {
-			d.faultf(item, path, "%s %.100q: %v", f.Name, text, err)
+			d.faultf(item, path, "%s %.100q: %v", f.Name, f.shown(text), err)
 		}
 	}
 }
+
+// isLoneOption reports whether an item of a list is NAME=VALUE without quotes.
+func isLoneOption(n *yaml.Node) bool { return n.Style == 0 && strings.Contains(n.Value, "=") }
 
 // lineText converts {group: G:P, interface: NAME} to G:P,interface=NAME.
 func lineText(n *yaml.Node) string {

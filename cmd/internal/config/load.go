@@ -142,7 +142,7 @@ func (c *Config) override(command string, o Override) error {
 			f.value.SetZero() // The first value on the command line replaces a list of the file.
 		}
 		if err := f.Set(o.Value); err != nil {
-			return fmt.Errorf(" %q: %w", o.Value, err)
+			return fmt.Errorf(" %q: %w", f.shown(o.Value), err)
 		}
 		c.places[path] = place{name: o.Flag}
 	}

@@ -64,6 +64,9 @@ func ParseServer(text string) (s Server, err error) {
 		}
 	}
 	s.Options, err = recovery.ParseOptions(others)
+	if err == recovery.ErrUnknownOption {
+		err = fmt.Errorf("%w; want answers=G:P, login=FILE, product=N, channel=N, interface=NAME, quota=N or window=N", err)
+	}
 	return s, err
 }
 
@@ -110,6 +113,8 @@ func (c *Channel) checkServers(f feed.Properties) error {
 		switch err := s.check(f.Name); {
 		case !f.Requests && !isVenue:
 			return fmt.Errorf("channel %s is %s, whose requests moldtape cannot send; remove the key (or set it to [] for this channel), and use a second line or recovery", c.Name, f.Name)
+		case !isVenue && s.Options.String() != "":
+			return fmt.Errorf("the options are for a venue's protocol, but channel %s is %s; add --feed NAME, or the key feed", c.Name, f.Name)
 		case err != nil:
 			return err
 		case slices.ContainsFunc(s.Options.Answers, isLine):

@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast/recovery"
@@ -18,6 +19,9 @@ func (s *Service) UnmarshalText(text []byte) error {
 	}
 	*s = Service(text)
 	_, err := recovery.ParseOptions(options)
+	if err == recovery.ErrUnknownOption {
+		return fmt.Errorf("%w; want answers=G:P, login=FILE, product=N, channel=N or schema=NAME", err)
+	}
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -132,7 +133,23 @@ func splitAddress(s string) (host string, port uint16, ok bool) {
 	host, digits, err := net.SplitHostPort(s)
 	n, portErr := strconv.ParseUint(digits, 10, 16)
 	ip, _ := netip.ParseAddr(host)
-	return host, uint16(n), err == nil && portErr == nil && !ip.IsMulticast()
+	return host, uint16(n), err == nil && portErr == nil && !ip.IsMulticast() && !strings.ContainsAny(host, "@=,")
+}
+
+// plainAddress matches [SCHEME://]HOST[:PORT] and a path. Neither has a place for a password.
+var plainAddress = regexp.MustCompile(`^(\w+://)?([^:@=]*|\[[[:xdigit:]:.]*\])(:\d{0,5})?$`)
+
+// ShownAddress returns the part of a wrong address that an error may repeat.
+// The rest may contain a password.
+func ShownAddress(text string) string {
+	addr, _, hasOptions := strings.Cut(text, ",")
+	switch {
+	case !plainAddress.MatchString(addr):
+		return "..."
+	case hasOptions:
+		return addr + ",..."
+	}
+	return addr
 }
 
 // ParseAddress checks a local address. The empty text means none.

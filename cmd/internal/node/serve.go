@@ -1,11 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/counters"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
@@ -46,7 +48,11 @@ func OpenServer(o Options, archive *store.Archive, selection Selection) (_ *Serv
 	describe := func(context.Context) (httpd.Document, error) {
 		return httpd.Document{Role: httpd.RoleRetransmit, Served: catalog.Report(), Error: n.follower.Problem()}, nil
 	}
-	n.Log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
+	log := n.Log
+	if n.Ready.Retransmit != "" {
+		log = log.With("protocol", cmp.Or(selection.Feed, moldcast.DefaultFeed), "listen", n.Ready.Retransmit)
+	}
+	log.Info("serving", "archive", archive.Dir(), "recordings", len(catalog.Views()))
 	return n, n.serveHTTP(describe, httpd.Config{Channels: channels})
 }
 
