@@ -133,14 +133,17 @@ func (all *accounts) claim(login recovery.Login, c *conn) error {
 	}
 }
 
-// takeOver gives a login to c, and closes an older holder. It reports whether c is
-// the first connection above the day's limit.
+// takeOver gives a login to the newer of c and its holder, and closes the other.
+// It reports whether c is the first connection above the day's limit.
 func (all *accounts) takeOver(login recovery.Login, c *conn) (exceeds bool) {
 	all.with(login, func(a *account) {
-		if a.holder != nil && a.holder.number >= c.number {
+		switch {
+		case a.holder == c:
 			return
-		}
-		if a.holder != nil {
+		case a.holder != nil && a.holder.number > c.number:
+			c.socket.Close()
+			return
+		case a.holder != nil:
 			a.holder.socket.Close()
 		}
 		a.holder = c

@@ -143,6 +143,16 @@ func TestCboeLogins(t *testing.T) {
 	})
 }
 
+func TestNYSEClosesTheOlderConnectionEvenIfItAsksLast(t *testing.T) {
+	virtual(t, venue.Config{Feed: nyse}, func(w world, p pipes) {
+		older, newer := p.dial(1), p.dial(1)
+		newer.nyseRequest(nyseRange(1, 2), '7')
+		older.send(nysePacket(11, 1, 10, nyseRange(1, 2)))
+		older.want(older.rest(), nil)
+		newer.nyseRequest(nyseRange(1, 2), '7')
+	})
+}
+
 func TestHeartbeatsKeepAConnection(t *testing.T) {
 	virtual(t, venue.Config{Feed: cboe}, func(w world, p pipes) {
 		beat := []byte{8, 0, 0, 0, 0, 0, 0, 0}
