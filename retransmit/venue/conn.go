@@ -104,6 +104,9 @@ func (c *conn) write(frame []byte) error {
 		return nil
 	}
 	c.socket.Close()
+	if c.ctx.Err() != nil {
+		return errStopped
+	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return errStalled
 	}

@@ -94,7 +94,9 @@ func (s *Server) groupsOf(unit uint8) []Group {
 // multicast sends packets to each answer group of a unit.
 func (s *Server) multicast(unit uint8, packets ...[]byte) (err error) {
 	for _, g := range s.groupsOf(unit) {
-		err = errors.Join(err, inBursts(packets, g.Socket.Send))
+		if sendErr := inBursts(packets, g.Socket.Send); sendErr != nil {
+			err = sendErr
+		}
 	}
 	return err
 }
@@ -104,7 +106,9 @@ func inBursts[T any](datagrams []T, send func([]T) (int, error)) error {
 	for batch := range slices.Chunk(datagrams, mcast.BatchSize) {
 		time.Sleep(pause)
 		pause = burstPause
-		if _, err := send(batch); err != nil {
+		if _, err := send(batch); errors.Is(err, net.ErrClosed) {
+			return errStopped
+		} else if err != nil {
 			return refuse(retransmit.SendFailed, err.Error())
 		}
 	}
