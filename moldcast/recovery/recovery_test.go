@@ -20,7 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-func TestCapturedPacketsAreWrittenAgain(t *testing.T) {
+func TestPacketsOfTheCorpusAreWrittenAgain(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(testenv.Corpus(t), "../feeds/real/recovery-packets.txt"))
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 
 var noRates = admit.Config{Loopback: admit.Unlimited, Total: admit.Unlimited}
 
-func TestCboeResendsRealPackets(t *testing.T) {
+func TestCboeResendsTheCorpus(t *testing.T) {
 	k := realTake(t, cboe, "real/cboe-edgx-ab.pcap.zst")
 	w := serve(t, venue.Config{}, k)
 	wantPackets(t, [][]byte{<-w.group.beats}, [][]byte{{8, 0, 0, 8, 0, 0, 0, 0}}) // One client connects only now.
@@ -30,7 +30,7 @@ func TestCboeResendsRealPackets(t *testing.T) {
 	})
 }
 
-func TestNYSEResendsRealPacketsAfterTheClientHasLeft(t *testing.T) {
+func TestNYSEResendsTheCorpusAfterTheClientHasLeft(t *testing.T) {
 	k := realTake(t, nyse, "real/nyse-arca-ab.pcap.zst")
 	w := serve(t, venue.Config{}, k)
 	wantPackets(t, [][]byte{(<-w.group.beats)[:4]}, [][]byte{{16, 0, 1, 0}})
@@ -42,7 +42,7 @@ func TestNYSEResendsRealPacketsAfterTheClientHasLeft(t *testing.T) {
 	})
 }
 
-func TestCMEResendsRealPacketsInBothSchemas(t *testing.T) {
+func TestCMEResendsTheCorpusInBothSchemas(t *testing.T) {
 	k := realTake(t, cme, "real/cme-ab.pcap.zst")
 	for logon, schema := range map[uint16]recovery.CMESchema{15: "core", 408: ""} {
 		w := serve(t, venue.Config{Options: recovery.Options{Schema: schema}}, k)
@@ -53,7 +53,7 @@ func TestCMEResendsRealPacketsInBothSchemas(t *testing.T) {
 	}
 }
 
-func TestIEXResendsRealPackets(t *testing.T) {
+func TestIEXResendsTheCorpus(t *testing.T) {
 	k := realTake(t, iex, "iex-2026/deep.pcap.zst")
 	w := serve(t, venue.Config{Admit: noRates}, k)
 	wantPackets(t, w.dial("tcp").iexStream(k.iexRequest(1, math.MaxInt64)), k.datagrams)
