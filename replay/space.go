@@ -92,6 +92,9 @@ func (s *Space) Await(next moldcast.Seq) {
 	}
 }
 
+// Unchecked is store.View.Unchecked.
+func (s *Space) Unchecked() moldcast.Range { return s.view.Unchecked() }
+
 // Block is store.View.Block.
 func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }
 

@@ -255,3 +255,5 @@ func answer(v View, r moldcast.Range, payload int) (packet []byte, sent moldcast
 	p, _ := moldcast.Parse(packet)
 	return packet, p.Range(), NoReason
 }
+
+func (errView) Unchecked() moldcast.Range { return moldcast.Range{} }

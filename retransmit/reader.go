@@ -260,7 +260,7 @@ func (r *reader) sendMessages(moved bool) {
 
 // declareJoins keeps a client from using the next messages as a proof, if they are in doubt here.
 func (r *reader) declareJoins() {
-	if unchecked := uncheckedIn(r.feed.rec); unchecked != r.unchecked && !unchecked.Empty() {
+	if unchecked := r.feed.rec.Unchecked(); unchecked != r.unchecked && !unchecked.Empty() {
 		r.unchecked = unchecked
 		r.write(soup.AppendUnchecked(nil, unchecked))
 	}

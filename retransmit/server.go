@@ -27,14 +27,9 @@ type Held interface {
 	// Append has the contract of store.View.Append. Unless cold is set, it must
 	// not wait: it returns store.ErrCold and the number of messages in memory.
 	Append(dst []byte, first moldcast.Seq, count, size int, cold bool) (out []byte, n int, err error)
-}
 
-// uncheckedIn returns a range with all unchecked joins of a take. Only a recording has any.
-func uncheckedIn(h Held) moldcast.Range {
-	if recording, ok := h.(interface{ Unchecked() moldcast.Range }); ok {
-		return recording.Unchecked()
-	}
-	return moldcast.Range{}
+	// Unchecked returns a range with all unchecked joins of the take, or the zero range.
+	Unchecked() moldcast.Range
 }
 
 // View is a take from which requests are answered.
@@ -225,7 +220,7 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
 	var unchecked moldcast.Range
 	if r.Count == moldcast.AskCount {
-		unchecked = uncheckedIn(v) // A join is stored before its messages, so it is read after the head.
+		unchecked = v.Unchecked() // A join is stored before its messages, so it is read after the head.
 	}
 	if !unchecked.Empty() {
 		room -= moldcast.UncheckedSize

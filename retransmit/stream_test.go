@@ -670,3 +670,5 @@ func TestReaderAtAGapLeavesAReplacedTake(t *testing.T) {
 		}
 	})
 }
+
+func (v *tape) Unchecked() moldcast.Range { return moldcast.Range{} }

@@ -106,3 +106,5 @@ func session(name string) moldcast.Session {
 	}
 	return s
 }
+
+func (v *memView) Unchecked() moldcast.Range { return moldcast.Range{} }
