@@ -36,7 +36,7 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			send(at, "1..1 reset x")
 			send(at+1000, "beat=2 for=9s")
 			send(random.IntN(9000), "7..7 flag=21")
-		} else {
+		} else if seed/8%2 == 0 { // A busy group has no heartbeats.
 			send(at, "beat=0 for=13s")
 		}
 		for range 6 {
@@ -47,7 +47,11 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			send(2500+random.IntN(8000), fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
 		}
 		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
-		if got, want := outcome(t, lines+group), outcome(t, lines+lost); got != want {
+		got, want := outcome(t, lines+group), outcome(t, lines+lost)
+		if seed/8%2 == 1 { // Its address may appear late.
+			got = strings.TrimSuffix(got, "; log: NEW SENDER")
+		}
+		if got != want {
 			t.Errorf("seed %d: got %s\nwant %s\n%s", seed, got, want, group)
 		}
 	}

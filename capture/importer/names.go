@@ -15,6 +15,18 @@ import (
 // the channel in which the archive has their lines (known.go). A new channel is named after its
 // lowest group. If two channels may be lines of one, a note says so.
 
+// rankOf puts lines first, because a retransmission group must not take the name of --channel.
+func rankOf(flows capfile.Channel) int {
+	isLine := func(f *capfile.Flow) bool { return !f.MayBeGroup() }
+	switch {
+	case flows[0].Resends:
+		return 2
+	case !slices.ContainsFunc(flows, isLine):
+		return 1
+	}
+	return 0
+}
+
 // lowestGroup returns the group after which a new channel is named.
 func lowestGroup(flows capfile.Channel) netip.AddrPort {
 	if i := slices.IndexFunc(flows, func(f *capfile.Flow) bool { return f.Resends }); i > 0 {
@@ -40,11 +52,8 @@ func groupName(group netip.AddrPort) string { return fmt.Sprintf("%v:%d", group.
 func (im *importer) assignChannels(s *streams) error {
 	channels := s.Channels()
 	slices.SortFunc(channels, func(a, b capfile.Channel) int {
-		switch { // A retransmission group must not take the name of --channel from a line.
-		case a[0].Resends && !b[0].Resends:
-			return 1
-		case b[0].Resends && !a[0].Resends:
-			return -1
+		if byRole := rankOf(a) - rankOf(b); byRole != 0 {
+			return byRole
 		}
 		x, y := lowestGroup(a), lowestGroup(b)
 		byFilter := slices.Index(im.Filter, x) - slices.Index(im.Filter, y)

@@ -83,7 +83,8 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			reset := resendingVenue{framing: v.framing, prefix: "\x0a\x00\x01\x00"}.packet(resendGroup, at, 1, 1, 12)
 			group = append(group, reset, v.packet(resendGroup, at+1000, 2, 0, 1), v.packet(resendGroup, 4000, 9, 1, 21))
 		case feed.Cboe:
-			for i := range 8 {
+			group = append(group, v.packet(resendGroup, 4400, first+20, 10, v.resent))
+			for i := range 8 * int(1-seed/6%2) { // A busy group has no heartbeats.
 				group = append(group, cboeOf(resendGroup, time.Duration(at+1000*i)*time.Millisecond, 1, 0))
 			}
 		}
@@ -92,6 +93,15 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 		if got != want {
 			t.Errorf("seed %d: got %q, want %q", seed, got, want)
 		}
+	}
+}
+
+func TestAnIdleGroupLeavesTheNameToTheLine(t *testing.T) {
+	nyse, reset := resendingVenues[0], resendingVenue{framing: feed.NYSE{}, prefix: "\x0a\x00\x01\x00"}
+	line := []dgram{nyse.packet(lineA, 10, 501, 10, 0), nyse.packet(lineA, 20, 511, 10, 0)}
+	group := []dgram{reset.packet(resendGroup, 0, 1, 1, 12), nyse.packet(resendGroup, 1000, 2, 0, 1)}
+	if got := outcomeOf(importByTime(t, config{Channel: "named"}, line, group)); !strings.Contains(got, "named/20160913@1 501..520") {
+		t.Error(got)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 const (
 	maxUnclearBytes = 4 << 20 // of one line
 	livePackets     = 64      // An answer of Cboe has fewer packets.
+	maxStep         = 1000    // between two packets of a line that has just appeared
 )
 
 // A role is what is known about the use of a line.
@@ -29,10 +30,33 @@ type role struct {
 	reset []byte // its newest one, in a feed that marks retransmissions
 
 	// These are for a feed that marks nothing.
-	next     [maxUnits]moldcast.Seq     // after its newest message
-	idleAt   [maxUnits]moldcast.Instant // of its newest heartbeat without a number beside a running take
-	streak   [maxUnits]int              // packets in sequence; it stays at livePackets
-	isProven bool                       // such a heartbeat has followed its messages
+	units    [maxUnits]unitRole
+	isProven bool // a sign of a group has followed its messages
+}
+
+// A unitRole describes how a line carries one unit.
+type unitRole struct {
+	next       moldcast.Seq     // after its newest message
+	at         moldcast.Instant // of that message
+	isFarBelow bool             // that message lies far before a late join
+	streak     int              // packets in sequence; it stays at livePackets
+	signAt     moldcast.Instant // of its newest sign of a group beside a running take
+}
+
+// isErratic reports whether neither loss nor reordering explains the step to a number.
+func (u *unitRole) isErratic(now moldcast.Instant, q moldcast.Seq) bool {
+	goesBack := q < u.next && now.Sub(u.at) > arbiter.MaxDelay
+	return u.next != 0 && (goesBack || max(q, u.next)-min(q, u.next) > maxStep)
+}
+
+// noteSign notes that the sender of p has done what no running line does.
+func (g *Gate) noteSign(r *role, p *arbiter.Packet) {
+	if !g.isIntruder(p) {
+		u := &r.units[g.unitOf(p.ID())]
+		r.group = p.Sender.Addr()
+		u.signAt = g.now
+		u.streak = 0
+	}
 }
 
 func (r *role) remove(i int) *heldPacket {
@@ -95,15 +119,13 @@ func (g *Gate) isUnclearOpening(r *role, p *arbiter.Packet) bool {
 
 // isUnclearRepeat judges a packet of a feed that does not mark retransmissions.
 func (g *Gate) isUnclearRepeat(r *role, p *arbiter.Packet) bool {
-	t, unit := g.runningBeside(p), g.unitOf(p.ID())
+	t, u := g.runningBeside(p), &r.units[g.unitOf(p.ID())]
 	switch {
-	case r.streak[unit] == livePackets:
+	case u.streak == livePackets:
 		return false
 	case p.Kind == moldcast.Heartbeat && p.First == 0:
-		if t != nil && !g.isIntruder(p) {
-			r.group = p.Sender.Addr()
-			r.idleAt[unit] = g.now
-			r.streak[unit] = 0
+		if t != nil {
+			g.noteSign(r, p)
 		}
 		return false
 	case p.Kind != moldcast.Data:
@@ -111,14 +133,19 @@ func (g *Gate) isUnclearRepeat(r *role, p *arbiter.Packet) bool {
 		return false
 	}
 	isFarBelow := t != nil && t.BeginsFarAbove(p)
-	if p.First == r.next[unit] && !isFarBelow {
-		r.streak[unit]++
-	} else {
-		r.streak[unit] = 0
-	}
-	r.next[unit] = p.Range().Next
-	mayBeGroup := p.Sender.Addr() == r.group && r.streak[unit] < livePackets
 	isPassed := t != nil && !t.IsExtendedBy(p) && !t.IsContradictedBy(p)
+	if isPassed && (isFarBelow || u.isFarBelow) && u.isErratic(g.now, p.First) {
+		g.noteSign(r, p)
+	}
+	if p.First == u.next && !isFarBelow {
+		u.streak++
+	} else {
+		u.streak = 0
+	}
+	u.next = p.Range().Next
+	u.at = g.now
+	u.isFarBelow = isFarBelow
+	mayBeGroup := p.Sender.Addr() == r.group && u.streak < livePackets
 	if isFarBelow || isPassed && mayBeGroup {
 		return true
 	}
@@ -204,9 +231,13 @@ func (g *Gate) decideRepeat(r *role) bool {
 	sameTake := t != nil && t.Began() <= p.at
 	continued := sameTake && t.ContinuedBeside(p.Line) > p.at.Add(arbiter.MaxDelay)
 	mustDecide := !sameTake || g.closing || r.bytes > maxUnclearBytes || !g.within(p.at, g.silence())
-	hasIdled := r.idleAt[g.unitOf(p.ID())] > p.at
+	u := &r.units[g.unitOf(p.ID())]
+	if continued && t.BeginsFarAbove(&p.Packet) && g.hasStopped(u, t.ContinuedBeside(p.Line)) {
+		g.noteSign(r, &p.Packet)
+	}
+	hasSign := u.signAt > p.at
 	switch {
-	case continued && p.Sender.Addr() == r.group && (hasIdled || r.isProven && mustDecide):
+	case continued && p.Sender.Addr() == r.group && (hasSign || r.isProven && mustDecide):
 		r.isProven = true
 		r.remove(0)
 		if g.isKnown(r.group) || t.BeginsFarAbove(&p.Packet) || !t.MayLack(&p.Packet) {
@@ -221,6 +252,12 @@ func (g *Gate) decideRepeat(r *role) bool {
 		return false
 	}
 	return true
+}
+
+// hasStopped reports whether a line has missed its heartbeat while another one continued.
+func (g *Gate) hasStopped(u *unitRole, continued moldcast.Instant) bool {
+	pause := continued.Sub(u.at)
+	return pause > g.venue.Quiet() || g.closing && pause > arbiter.MaxDelay
 }
 
 func (g *Gate) releaseAll(r *role) {
