@@ -104,3 +104,20 @@ func TestNoFeedAllocatesForADatagram(t *testing.T) {
 		inbox.Close()
 	}
 }
+
+func TestADeliveryDoesNotAllocate(t *testing.T) {
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	r := must(New(Config{Peers: Peers{Addrs: []string{"127.0.0.1:1"}}}, inbox, new(discarder)))
+	r.consumer = r.Arbiter
+	defer close(r.calls)
+	go func() {
+		for call := range r.calls {
+			call()
+		}
+	}()
+	to, answers := newDelivery(r.Sources, 0), make([]arbiter.Answer, 1)
+	if n := testing.AllocsPerRun(1000, func() { to.Deliver(answers) }); n > 0 || r.Counters().WrongSession < 1000 {
+		t.Errorf("%v allocations a delivery; %+v", n, r.Counters())
+	}
+}

@@ -182,7 +182,7 @@ func (s *Sources) Start(c Consumer) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for i, source := range s.list {
-		running.Go(func() { source.Run(ctx, answersOf{s, i}) })
+		running.Go(func() { source.Run(ctx, newDelivery(s, i)) })
 	}
 	return func() {
 		close(s.stopped)
@@ -209,21 +209,30 @@ func (s *Sources) RunCalls() {
 	}
 }
 
-// answersOf passes the results of one source to the owning goroutine.
-type answersOf struct {
+// A delivery passes the results of one source to the owning goroutine. Deliver
+// does not allocate, because anybody can send to a group of answers.
+type delivery struct {
 	sources *Sources
 	source  int
+	call    func() // passes answers to the consumer
+
+	turn    chan struct{} // Only its holder may use the following fields.
+	answers []arbiter.Answer
+	receipt chan arbiter.Receipt
 }
 
-func (a answersOf) Deliver(answers []arbiter.Answer) bool {
-	s := a.sources
+func newDelivery(s *Sources, source int) *delivery {
+	d := &delivery{sources: s, source: source, turn: make(chan struct{}, 1), receipt: make(chan arbiter.Receipt, 1)}
+	d.call = func() { d.receipt <- s.consumer.Deliver(s.cfg.Clock.Now(), d.answers) }
+	return d
+}
+
+func (d *delivery) Deliver(answers []arbiter.Answer) bool {
 	for i := range answers {
-		answers[i].Source = a.source
+		answers[i].Source = d.source
 	}
 	for range maxRepeats {
-		receipt := arbiter.Stop
-		s.Do(context.Background(), func() { receipt = s.consumer.Deliver(s.cfg.Clock.Now(), answers) })
-		if receipt != arbiter.Repeat {
+		if receipt := d.once(answers); receipt != arbiter.Repeat {
 			return receipt == arbiter.Continue
 		}
 		time.Sleep(repeatWait)
@@ -231,8 +240,16 @@ func (a answersOf) Deliver(answers []arbiter.Answer) bool {
 	return false
 }
 
-func (a answersOf) Finish(req arbiter.Request, outcome gap.Outcome) {
-	s := a.sources
+func (d *delivery) once(answers []arbiter.Answer) arbiter.Receipt {
+	d.turn <- struct{}{}
+	defer func() { <-d.turn }()
+	d.answers = answers
+	receipt, _ := await(context.Background(), d.sources, d.call, d.receipt) // The zero value is Stop.
+	return receipt
+}
+
+func (d *delivery) Finish(req arbiter.Request, outcome gap.Outcome) {
+	s := d.sources
 	s.Do(context.Background(), func() { s.consumer.Finish(s.cfg.Clock.Now(), req, outcome) })
 }
 
@@ -251,18 +268,23 @@ func (s *Sources) Post(fn func()) bool {
 // have stopped, or if ctx is done. In the second case fn may still run later.
 func (s *Sources) Do(ctx context.Context, fn func()) bool {
 	done := make(chan struct{})
-	call, calls := func() { fn(); close(done) }, s.calls
-	for {
+	_, ok := await(ctx, s, func() { fn(); close(done) }, done)
+	return ok
+}
+
+// await queues a call for the owning goroutine, and waits for the result that it sends.
+func await[T any](ctx context.Context, s *Sources, call func(), result <-chan T) (none T, ok bool) {
+	for calls := s.calls; ; {
 		select {
 		case calls <- call:
 			calls = nil
 			s.inbox.Kick()
-		case <-done:
-			return true
+		case r := <-result:
+			return r, true
 		case <-s.stopped:
-			return false
+			return none, false
 		case <-ctx.Done():
-			return false
+			return none, false
 		}
 	}
 }
