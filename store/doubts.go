@@ -56,3 +56,9 @@ func (v *View) Unchecked() (r moldcast.Range) {
 	v.locked(func(h *holdings) { r = h.ledger.Doubts.JoinBounds() })
 	return r
 }
+
+// IsUnchecked reports whether one of those joins has a message in r.
+func (v *View) IsUnchecked(r moldcast.Range) (found bool) {
+	v.locked(func(h *holdings) { found = h.ledger.Doubts.HasJoinIn(r) })
+	return found
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -20,6 +21,8 @@ type answer struct {
 	rec    Recording
 	wanted moldcast.Range
 	pieces []moldcast.Piece // in order, within wanted
+
+	unchecked bool // The answer must be marked; see package recovery.
 }
 
 // request describes a for the statistics.
@@ -95,6 +98,8 @@ func (s *Server) read(a *answer) error {
 	}
 	switch {
 	case len(a.pieces) > 0:
+		// A join is stored before its messages, so it is read after them.
+		a.unchecked = a.unchecked || a.rec.View.IsUnchecked(recovery.JoinScope(a.wanted))
 		return nil
 	case a.wanted.First >= head:
 		return errBeyond

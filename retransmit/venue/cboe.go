@@ -96,7 +96,7 @@ func (c *conn) logInCboe(messages []recovery.Message) (recovery.Login, error) {
 func (c *conn) answerCboe(login recovery.Login, r recovery.CboeRequest) {
 	s := c.server
 	a, err := c.fetchCboe(login, r)
-	c.respond(recovery.CboeResponse{Request: r, Status: cmp.Or(cboeStatus[err], recovery.CboeUnitDown)})
+	c.respond(recovery.CboeResponse{Request: r, Status: cmp.Or(cboeStatus[err], recovery.CboeUnitDown), Unchecked: a.unchecked})
 	if err == nil {
 		packets := a.packets(feed.Cboe{}, moldcast.PayloadSize(s.cfg.MTU))
 		s.charge(c.host, &a, packets)

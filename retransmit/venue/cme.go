@@ -3,6 +3,7 @@ package venue
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -44,7 +45,8 @@ func (c *conn) fetchCME() (answer, error) {
 	if err := c.authorise(logon.Login); err != nil {
 		return answer{}, err
 	}
-	c.respond(recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema})
+	accepted := recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema}
+	c.respond(accepted)
 	r, err := c.readCME(recovery.CMERequest)
 	if err != nil {
 		return answer{}, err
@@ -56,7 +58,11 @@ func (c *conn) fetchCME() (answer, error) {
 	if own := s.cfg.Options.Channel; !ok || own != nil && *own != r.Channel {
 		return answer{}, errChannel
 	}
-	return s.fetch(rec, r.First, wireCount(r.First, r.Last))
+	a, err := s.fetch(rec, r.First, wireCount(r.First, r.Last))
+	if a.unchecked && strings.HasPrefix(r.ID, recovery.CMEAskPrefix) {
+		c.respond(accepted)
+	}
+	return a, err
 }
 
 // readCME returns the next message, which must be of a kind. It skips heartbeats.

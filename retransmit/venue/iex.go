@@ -25,9 +25,9 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 	var in [1]mcast.Datagram
 	var r recovery.IEXRequest
 	for ctx.Err() == nil {
-		s.reading.Lock()
+		s.reading <- struct{}{}
 		_, err := s.cfg.Sockets.UDP.ReadBatch(in[:])
-		s.reading.Unlock()
+		<-s.reading
 		if err != nil {
 			return err
 		}
@@ -83,6 +83,9 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 	segments, err := s.segments(in.Src.Addr(), &a, r, moldcast.PayloadSize(s.cfg.MTU))
 	if err != nil {
 		return err
+	}
+	if a.unchecked {
+		recovery.MarkIEXUnchecked(segments)
 	}
 	out := make([]mcast.Datagram, len(segments))
 	for i, segment := range segments {

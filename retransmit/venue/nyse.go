@@ -153,7 +153,11 @@ func (s *Server) nyseChannel(rec Recording) (recovery.NYSEChannel, bool) {
 func (n *nyseSession) answer(r recovery.NYSERequest, a answer, err error) {
 	c, s := n.conn, n.conn.server
 	status := cmp.Or(nyseRefusals[err], recovery.NYSEAccepted)
-	c.respond(recovery.NYSEResponse{Header: n.header(), Request: r, Status: status})
+	response := recovery.NYSEResponse{Header: n.header(), Request: r, Status: status}
+	if a.unchecked || len(a.pieces) > 0 && err != nil { // A failed read has not looked for joins.
+		response.MarkUnchecked()
+	}
+	c.respond(response)
 	n.responses++
 	if status == recovery.NYSEAccepted {
 		packets := a.packets(feed.NYSE{}, min(recovery.NYSEMaxPacket, moldcast.PayloadSize(s.cfg.MTU)))

@@ -78,7 +78,7 @@ type Server struct {
 	accounts *accounts
 	offsets  offsets
 	disk     chan struct{} // holds a token for each read
-	reading  sync.Mutex    // of the UDP socket
+	reading  chan struct{} // Only its holder may read the UDP socket.
 
 	mu    sync.Mutex
 	conns []*conn // oldest first
@@ -103,16 +103,16 @@ func New(cfg Config) (*Server, error) {
 	return &Server{
 		Meter: retransmit.NewMeter(addrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
 		cfg:   cfg, protocol: protocols[cfg.Feed], limits: limits, denials: retransmit.NewDenials(cfg.Clock),
-		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(), disk: make(chan struct{}, diskReads),
+		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(), disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
 	}, nil
 }
 
 // KernelDropped counts the UDP requests for which the socket had no room.
 func (s *Server) KernelDropped() uint64 {
-	if s.cfg.Sockets.UDP == nil {
-		return 0
+	if socket, ok := s.cfg.Sockets.UDP.(*mcast.Conn); ok {
+		return socket.Counters().KernelDropped
 	}
-	return s.cfg.Sockets.UDP.Counters().KernelDropped
+	return 0
 }
 
 // Run serves until ctx is done or a socket fails. Only the latter is an error. Call it once.
@@ -148,7 +148,7 @@ func (s *Server) warnOfRecordings() {
 				"recording", rec.View.Ref().String(), "help", "add channel=N to the address, and for NYSE product=N")
 		}
 		if joins := rec.View.Unchecked(); !joins.Empty() {
-			s.cfg.Log.Warn("a recording has unchecked joins, and the venue's protocol cannot tell that to clients",
+			s.cfg.Log.Warn("a recording has unchecked joins, and only a moldtape client learns that",
 				"recording", rec.View.Ref().String(), "messages", joins.String(), "help", "prove them with `moldtape repair`")
 		}
 		if s.protocol.beat != nil && len(s.groupsOf(rec.unit())) == 0 {

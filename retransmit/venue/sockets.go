@@ -22,7 +22,7 @@ const burstPause = time.Millisecond
 // Sockets are those of a Server.
 type Sockets struct {
 	TCP    net.Listener
-	UDP    *mcast.Conn // only for IEX
+	UDP    mcast.Socket // only for IEX
 	Groups []Group
 }
 
@@ -60,11 +60,13 @@ func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {
 	if err != nil || feed != recovery.IEX {
 		return s, err
 	}
-	s.UDP, err = mcast.Listen(mcast.ListenConfig{Addr: addrOf(s.TCP.Addr())})
+	udp, err := mcast.Listen(mcast.ListenConfig{Addr: addrOf(s.TCP.Addr())})
 	if err != nil {
 		s.TCP.Close()
+		return s, err
 	}
-	return s, err
+	s.UDP = udp
+	return s, nil
 }
 
 func addrOf(a net.Addr) netip.AddrPort {

@@ -58,12 +58,19 @@ func (ds Doubts) Unproved() (n uint64) {
 // JoinBounds returns a range with all joins that are not proved, or the zero range.
 func (ds Doubts) JoinBounds() (bounds moldcast.Range) {
 	for _, d := range ds {
-		if d.IsJoin() && d.State != moldcast.Proved {
+		if isUnchecked(d) {
 			bounds = hull(cmp.Or(bounds, d.Range), d.Range)
 		}
 	}
 	return bounds
 }
+
+// HasJoinIn reports whether a join that is not proved has a message in r.
+func (ds Doubts) HasJoinIn(r moldcast.Range) bool {
+	return slices.ContainsFunc(ds, func(d moldcast.Doubt) bool { return isUnchecked(d) && !d.Range.Intersect(r).Empty() })
+}
+
+func isUnchecked(d moldcast.Doubt) bool { return d.IsJoin() && d.State != moldcast.Proved }
 
 // SetDoubts reports whether the doubts have changed.
 func (l *Ledger) SetDoubts(doubts Doubts) bool {
