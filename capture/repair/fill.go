@@ -197,7 +197,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	} else if same == 0 {
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
 	}
-	isJudged := map[moldcast.Range]bool{}
+	isJudged, isDoubted := map[moldcast.Range]bool{}, map[moldcast.Range]bool{}
 	var batch []moldcast.Piece
 	var size int
 	var due time.Time // The first piece is stored at once, so that there is a witness.
@@ -208,9 +208,11 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
-		if hole := holeOf(holes, p.First).Range; !isJudged[hole] {
+		// A venue's server declares a doubt only when a request reaches it.
+		hole := holeOf(holes, p.First).Range
+		if !isJudged[hole] || !isDoubted[hole] && declaresDoubt(src, hole) {
 			isJudged[hole] = true
-			f.noteJoin(src, hole)
+			isDoubted[hole] = f.noteJoin(src, hole)
 		}
 		batch = append(batch, clonePiece(p))
 		size += pieceBytes + len(p.Msgs.Framed())

@@ -83,8 +83,8 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 
 // noteJoin records an unchecked join before a piece is stored in a hole, unless the source
 // is known to hold this take there. Two takes may begin with the same messages. So it must
-// have matched the message below the hole, or a higher one.
-func (f *filler) noteJoin(src source, hole moldcast.Range) {
+// have matched the message below the hole, or a higher one. It reports whether there is a join.
+func (f *filler) noteJoin(src source, hole moldcast.Range) bool {
 	held := f.w.View().Coverage()
 	above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Next })
 	join := moldcast.Doubt{Reason: moldcast.Source, Range: hole}
@@ -102,6 +102,14 @@ func (f *filler) noteJoin(src source, hole moldcast.Range) {
 		f.w.AddDoubt(join)
 		f.ownJoins[join.Range] = true
 	}
+	return f.ownJoins[join.Range]
+}
+
+// declaresDoubt reports whether a server has declared a doubt in r so far. The doubts
+// of an archive are known from the start, and cost more to list.
+func declaresDoubt(src source, r moldcast.Range) bool {
+	_, isArchive := src.(*archiveSource)
+	return !isArchive && overlapsAny(src.Doubts(), r)
 }
 
 // findEnd learns from a source what follows the last known message, if a loss of unknown
@@ -194,10 +202,10 @@ func (f *filler) extendForwards(ctx context.Context, src source) error {
 		if err != nil {
 			return err
 		}
-		if len(pieces) > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: held.Head - 1, Next: src.Doubts()[0].Next}})
-		}
 		slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
+		if n := len(pieces); n > 0 && overlapsAny(src.Doubts(), step) {
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: held.Head - 1, Next: pieces[n-1].Range().Next}})
+		}
 		if err := f.store(ctx, src, pieces); err != nil || !f.delivered.Contains(step.Next-1) {
 			return err
 		}

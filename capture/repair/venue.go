@@ -33,6 +33,7 @@ type venue struct {
 
 	stored    []moldcast.Range    // before the repair
 	answerers map[netip.Addr]bool // have sent stored messages, which the filler compares
+	unchecked moldcast.Set        // the requests whose answers were marked
 }
 
 // sample is a stored packet as an arbiter.Sampler.
@@ -61,9 +62,11 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 	return nil
 }
 
-func (v *venue) Name() string           { return v.held.Status().Addr }
-func (*venue) Edge() uint64             { return venueEdge }
-func (*venue) Doubts() []moldcast.Range { return nil }
+func (v *venue) Name() string { return v.held.Status().Addr }
+func (*venue) Edge() uint64   { return venueEdge }
+
+// Doubts grows with the answers. Only a moldtape server declares any.
+func (v *venue) Doubts() []moldcast.Range { return v.unchecked.Ranges() }
 
 func (*venue) Coverage() []moldcast.Range { return []moldcast.Range{{First: 1, Next: math.MaxUint64}} }
 
@@ -83,7 +86,7 @@ func (v *venue) Reach(_ context.Context, _, holes []moldcast.Range) error {
 func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
 	f := newFetch(v.request, want, fn)
 	f.budget = v.budget
-	f.inspect = v.keep
+	f.inspect = v.inspect
 	f.admits = func(answers []arbiter.Answer) bool { return v.admits(answers, &f.wanted) }
 	f.inspectsAll = true
 	if err := v.useKept(f); err != nil || f.wanted.Len() == 0 {
@@ -127,7 +130,9 @@ func (v *venue) admits(answers []arbiter.Answer, wanted *moldcast.Set) bool {
 	return v.answerers[from]
 }
 
-func (v *venue) keep(p *arbiter.Answer) error {
+// inspect notes the doubt of an answer, and keeps its messages for the holes.
+func (v *venue) inspect(p *arbiter.Answer) error {
+	v.unchecked.Add(p.Unchecked)
 	part, inHole := v.holes.Cut(p.Range())
 	if (inHole || part != p.Range()) && v.keptBytes < maxKept {
 		v.kept = append(v.kept, clonePiece(p.AsRepair()))

@@ -36,14 +36,15 @@ type Arbiter struct {
 	sink Sink
 	now  moldcast.Instant // of the call in progress
 
-	sessions    []*session
-	last        *session // received the last packet
-	newSessions *rate.Limiter
-	waiting     int // bytes in all queues
-	requests    []Request
-	nextReview  moldcast.Instant
-	closed      Stats // of closed takes
-	sawEnd      bool
+	sessions     []*session
+	last         *session // received the last packet
+	newSessions  *rate.Limiter
+	waiting      int // bytes in all queues
+	reserveBytes int // in the reserves of all takes
+	requests     []Request
+	nextReview   moldcast.Instant
+	closed       Stats // of closed takes
+	sawEnd       bool
 
 	// A Gate sets these.
 	mayCreate func(first *Packet) bool // is asked before each new take
@@ -266,6 +267,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
+		t.useReserve(a.now)
 		t.review()
 		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
 			a.closeTake(t)
@@ -297,6 +299,7 @@ func (a *Arbiter) elect(s *session) {
 
 func (a *Arbiter) closeTake(t *Take) {
 	s := t.session
+	t.useReserve(moldcast.Never)
 	t.confirmEnd()
 	t.lines.Close(t.end)
 	a.closed.add(t.Stats())

@@ -46,7 +46,7 @@ func (a *Arbiter) Deliver(now moldcast.Instant, answers []Answer) Receipt {
 		case p.take != nil:
 			return p.take.repairBatch(answers)
 		default:
-			a.repairShared(p)
+			a.offerShared(p)
 		}
 	}
 	return Continue
@@ -60,12 +60,19 @@ func (t *Take) atVenue() bool {
 	return t.lowest != 0 && inUse && !t.mayRestart() && (t.followers() > 0 || !slices.ContainsFunc(s.takes, isNewer))
 }
 
+// answerers is what a take knows about the addresses that send the answers of one source.
+type answerers struct {
+	equal       []netip.Addr // each has repeated a stored message in an answer to us
+	lineDiffers bool         // the sender of a line has sent other bytes
+	below       netip.Addr   // has passed the check of requestBelow
+}
+
 // repairBatch handles the answer to a request of t. All of it is compared before anything is stored.
 func (t *Take) repairBatch(answers []Answer) Receipt {
 	if t.closed {
 		return Stop
 	}
-	a, c := t.arbiter, &t.checks[answers[0].Source]
+	a, first := t.arbiter, &answers[0]
 	match := Unknown
 	for i := range answers {
 		match = max(match, t.compare(&answers[i].Packet))
@@ -73,74 +80,88 @@ func (t *Take) repairBatch(answers []Answer) Receipt {
 	if match == Pending {
 		return Repeat
 	}
-	c.noteAnswerer(a.now, answers[0].Sender.Addr(), match)
-	for i := range answers {
-		a.takeOf(t.session, &answers[i]) // This passes it to the probes and proofs.
-		t.repairFromVenue(&answers[i])
+	a.Counters.Packets += uint64(len(answers))
+	t.noteAnswerer(first, match)
+	followsCheck := first.check && t.checks[first.Source].answerers.below == first.Sender.Addr()
+	switch {
+	case first.asks: // Only such an answer declares all joins of the server.
+		a.takeOf(t.session, first)
+	case !t.atVenue():
+	case match == Different:
+		for i := range answers {
+			t.noteDispute(&answers[i].Packet)
+		}
+	case match == Same, followsCheck:
+		t.storeBatch(answers)
+	default:
+		for i := range answers {
+			t.keepInReserve(&answers[i])
+		}
 	}
 	return Continue
 }
 
-// repairShared handles an answer to another customer, or one that came late.
-func (a *Arbiter) repairShared(p *Answer) {
-	s := a.find(p.ID())
-	if s == nil || s.current == nil {
-		a.Counters.WrongSession++
-		return
+// noteAnswerer notes how the answer that begins with p compares with the stored messages.
+func (t *Take) noteAnswerer(p *Answer, match Match) {
+	known, from := &t.checks[p.Source].answerers, p.Sender.Addr()
+	if match == Different {
+		t.distrustAnswerer(p.Source, from)
 	}
-	t, from := s.current, p.Sender.Addr()
-	p.First = t.number(p.First)
-	// A stranger can copy a message from a line. So this proves nothing about a new address.
-	if c := &t.checks[p.Source]; slices.Contains(c.answerers, from) || s.isFollowedBy(from) {
-		c.noteAnswerer(a.now, from, MatchOf(t.rec.CompareRecent(p.First, p.Msgs)))
+	if match == Same && !slices.Contains(known.equal, from) {
+		known.equal = appendBounded(known.equal, from, maxAnswerers)
 	}
-	t.repairFromVenue(p)
-}
-
-// noteAnswerer notes how the messages from an address compare with the stored ones.
-func (c *check) noteAnswerer(now moldcast.Instant, from netip.Addr, match Match) {
-	if match == Unknown {
-		return
-	}
-	c.answerers = slices.DeleteFunc(c.answerers, func(o netip.Addr) bool { return o == from })
-	if match == Same {
-		c.answerers = appendBounded(c.answerers, from, maxAnswerers)
-		c.match = Same
-		c.equalAt = now
+	if match == Same && p.check && p.Unchecked.Empty() {
+		known.below = from
 	}
 }
 
-// repairFromVenue stores the missing messages of p, if its address has repeated a stored one.
-func (t *Take) repairFromVenue(p *Answer) {
-	a, c := t.arbiter, &t.checks[p.Source]
-	a.Counters.Packets++
-	if !t.atVenue() {
-		return
+// distrustAnswerer notes that an address has sent other bytes than t holds.
+func (t *Take) distrustAnswerer(source int, from netip.Addr) {
+	known := &t.checks[source].answerers
+	isLine := t.session.isFollowedBy(from)
+	if isLine || slices.Contains(known.equal, from) {
+		known.equal = slices.DeleteFunc(known.equal, func(o netip.Addr) bool { return o == from })
+		known.lineDiffers = known.lineDiffers || isLine
+		known.below = netip.Addr{}
+		t.discardReserve(from)
 	}
-	if _, different := t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
-		a.Counters.Conflicts += uint64(different)
-		t.disputeFills(p)
-		return
+}
+
+// storeBatch stores the missing messages of an answer that has passed its comparison.
+func (t *Take) storeBatch(answers []Answer) {
+	var all moldcast.Range
+	hasNew := false
+	for i := range answers {
+		all = spanning(all, answers[i].Range())
+		hasNew = hasNew || t.firstNew(&answers[i].Packet) != 0
 	}
-	if !slices.Contains(c.answerers, p.Sender.Addr()) || !t.upToDate(c.equalAt) {
-		return
+	if hasNew && !answers[0].Unchecked.Empty() {
+		t.noteUnchecked(moldcast.Source, all)
 	}
-	if p.First < t.first && t.wanted.Contains(p.First) {
+	if all.First < t.first && t.wanted.Contains(all.First) {
 		t.forClients = ration{}
 	}
-	if t.repair(p) > 0 {
-		t.fills = appendBounded(t.fills, p.Range(), maxFills)
+	for i := range answers {
+		if p := &answers[i]; t.repair(p) > 0 {
+			t.fills = appendBounded(t.fills, p.Range(), maxFills)
+		}
 	}
 }
 
-// disputeFills reports a conflict if p contradicts an answer that was just stored. One of
-// the two is forged, and the first one need not be the venue's.
-func (t *Take) disputeFills(p *Answer) {
+// noteDispute reports whether p differs from the newest messages. It records a conflict if those
+// came from an answer. One of the two is forged, and the first one need not be the venue's.
+func (t *Take) noteDispute(p *Packet) bool {
+	_, different := t.rec.CompareRecent(p.First, p.Msgs)
+	if different == 0 {
+		return false
+	}
+	t.arbiter.Counters.Conflicts += uint64(different)
 	for _, filled := range t.fills {
 		if both := filled.Intersect(p.Range()); !both.Empty() {
 			t.noteUnchecked(moldcast.Conflict, both)
 		}
 	}
+	return true
 }
 
 // appendBounded appends v, and drops the oldest element of a full list.
@@ -172,6 +193,7 @@ func (r *ration) allows(now moldcast.Instant, source gap.Limits) bool {
 }
 
 // requestBelow passes on the request of a client for messages below the beginning of t.
+// They have no stored neighbour, so a check precedes them.
 func (t *Take) requestBelow(source int, r moldcast.Range) {
 	limits := t.arbiter.cfg.Gap.Sources[source]
 	now, asked := t.arbiter.now, &t.forClients
@@ -181,6 +203,7 @@ func (t *Take) requestBelow(source int, r moldcast.Range) {
 	asked.due = now.Add(gap.Backoff(minComparePause, maxClientPause, asked.rounds))
 	asked.rounds++
 	r.Next = r.First + moldcast.Seq(min(r.Len(), limits.MaxMessages))
+	t.checks[source].answerers.below = netip.Addr{}
 	stored := moldcast.Range{First: t.head - 1, Next: t.head}
 	t.request(Request{Range: stored, Source: source, Check: true, Spare: true}, nil)
 	t.request(Request{Range: r, Source: source, Check: true, Spare: true}, nil)

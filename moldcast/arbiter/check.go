@@ -2,7 +2,6 @@ package arbiter
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -35,7 +34,7 @@ type check struct {
 	witness moldcast.Seq // another message that a server has sent in this round, or 0
 	counted bool         // see noteFill
 
-	answerers []netip.Addr // of a batch server; each has repeated a stored message
+	answerers answerers // of a batch server
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -226,6 +225,9 @@ func (t *Take) confirm(source int) {
 // that could not be compared, because its proof shows that the source held t.
 func (t *Take) noteFill(source int, r moldcast.Range) {
 	t.noteRepair(r)
+	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
+		return // repairBatch has judged this answer.
+	}
 	t.inheritJoins(source, r)
 	switch c := &t.checks[source]; {
 	case t.lowest == 0:

@@ -40,7 +40,8 @@
 //
 // A source of repairs may hold another take. So it must repeat a stored message
 // before its answers are stored, and again while the lines are silent (check.go).
-// A venue's own server does that in each answer (batches.go).
+// A venue's own server does that in each answer (batches.go). Its other packets only fill
+// what our own requests have left, behind an unchecked join (reserve.go).
 //
 // The current take is the one that answers requests. It changes after three
 // silent heartbeat intervals, or when all its senders have left it.

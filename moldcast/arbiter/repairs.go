@@ -36,7 +36,7 @@ type Sampler interface {
 
 // Answer returns an answer without messages.
 func (r *Request) Answer() Answer {
-	p := Answer{Source: r.Source}
+	p := Answer{Source: r.Source, check: r.Check, asks: r.Asks}
 	p.Session = r.Session
 	if r.take != nil && r.take.arbiter.venue() {
 		p.take = r.take
@@ -49,10 +49,12 @@ type Answer struct {
 	Packet
 	Source int // the index in gap.Config.Sources, or gap.Live for an answer in a file
 
-	// Unchecked holds the unchecked joins of the source, if it has declared any.
+	// Unchecked holds the unchecked joins of the source, if it has declared any. A batch
+	// server can only mark a whole answer, so this is then the requested range.
 	Unchecked moldcast.Range
 
-	take *Take // if the source has chosen its recording for that take
+	take        *Take // if the source has chosen its recording for that take
+	check, asks bool  // of the request
 }
 
 // AsRepair returns the messages of p as repaired ones, without a time.

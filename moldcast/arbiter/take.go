@@ -63,7 +63,8 @@ type Take struct {
 	rechecked  bool             // see recheck
 	wanted     moldcast.Range
 	fills      []moldcast.Range // the newest stored answers of batch servers
-	forClients ration           // see requestBelow
+	reserve    reserve
+	forClients ration // see requestBelow
 	lines      linestats.Lines
 }
 

@@ -89,7 +89,8 @@ type Owner interface {
 	// If they are empty, the requests to a batch server include no neighbour.
 	Stored() moldcast.Range
 
-	// OnItsWay reports whether a slower line may still deliver r.
+	// OnItsWay reports whether a slower line may still deliver r. Unlike Config.Awaited,
+	// it is asked about an open gap, and delays only the requests that cost quota.
 	OnItsWay(r moldcast.Range) bool
 
 	// Request sends a request. For spare, see Quota.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
@@ -46,11 +45,12 @@ func logInCboe(ctx context.Context, c *connection) error {
 	return nil
 }
 
-func requestCboe(ctx context.Context, s *source, req arbiter.Request) error {
+func requestCboe(ctx context.Context, s *source, req *query) error {
 	request := recovery.CboeRequest{Unit: uint8(req.Unit), First: uint32(req.First), Count: uint16(req.Len())}
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		c.send(request)
 		response, err := await(ctx, c, func(r recovery.CboeResponse) bool { return r.Request == request })
+		req.unchecked = response.Unchecked
 		if err != nil || response.Status == recovery.CboeAccepted {
 			return err
 		}

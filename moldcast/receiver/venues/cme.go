@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -52,15 +53,15 @@ func logInCME(ctx context.Context, c *connection) error {
 }
 
 // requestCME also receives the answer. A connection serves only one request.
-func requestCME(ctx context.Context, s *source, req arbiter.Request) error {
+func requestCME(ctx context.Context, s *source, req *query) error {
 	return s.link.request(ctx, req.Spare, func(c *connection) error {
 		defer c.close()
 		defer context.AfterFunc(ctx, c.close)()
 		c.send(recovery.CMEClientMessage{
-			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: fmt.Sprint(int64(now())),
+			Kind: recovery.CMERequest, Channel: *s.cfg.Options.Channel, ID: recovery.CMEAskPrefix + strconv.FormatInt(int64(now()), 36),
 			First: uint32(req.First), Last: uint32(req.Next - 1),
 		})
-		packets, err := readCMEAnswer(c, req.Range)
+		packets, err := readCMEAnswer(c, req)
 		c.send(recovery.CMEClientMessage{Kind: recovery.CMELogout})
 		var answer arbiter.Answer
 		for _, packet := range packets {
@@ -73,8 +74,9 @@ func requestCME(ctx context.Context, s *source, req arbiter.Request) error {
 	})
 }
 
-// readCMEAnswer returns the packets of r that come in rising order, and why no more have come.
-func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error) {
+// readCMEAnswer returns the requested packets that come in rising order, and why no more have come.
+func readCMEAnswer(c *connection, req *query) (packets [][]byte, err error) {
+	r := req.Range
 	// A heartbeat may belong to the connection, whose numbers are not those of the feed. So it counts
 	// only if it has the next number, and no other packet follows with that number.
 	var heartbeat []byte
@@ -97,6 +99,8 @@ func readCMEAnswer(c *connection, r moldcast.Range) (packets [][]byte, err error
 			keep(heartbeat, r.First)
 		}
 		switch {
+		case m.Kind == recovery.CMELogon:
+			req.unchecked = true
 		case m.Kind == recovery.CMELogout:
 			return packets, cmeRefusal(c, m, aboutRange)
 		case isWanted && !p.Repeatable:

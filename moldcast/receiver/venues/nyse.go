@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 )
@@ -37,7 +36,7 @@ func logInNYSE(_ context.Context, c *connection) error {
 	return nil
 }
 
-func requestNYSE(ctx context.Context, s *source, req arbiter.Request) error {
+func requestNYSE(ctx context.Context, s *source, req *query) error {
 	channel, isKnown := s.cfg.Options.NYSEChannel()
 	if !isKnown {
 		channel, isKnown = learn(s, req, func(p moldcast.Piece) (recovery.NYSEChannel, bool) { return recovery.NYSEChannelOf(p.Msgs.Next()) })
@@ -50,6 +49,7 @@ func requestNYSE(ctx context.Context, s *source, req arbiter.Request) error {
 		request := recovery.NYSERequest{Header: nyseHeader(c), First: uint32(req.First), Last: uint32(req.Next - 1), SourceID: c.login.User, Channel: channel}
 		c.send(request)
 		response, err := await(ctx, c, func(r recovery.NYSEResponse) bool { return r.Request.Header.Seq == request.Header.Seq })
+		req.unchecked = response.IsUnchecked()
 		if err != nil || response.Status == recovery.NYSEAccepted {
 			return err
 		}

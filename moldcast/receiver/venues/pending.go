@@ -27,6 +27,7 @@ const (
 // An exchange collects the answer to one request.
 type exchange struct {
 	request  arbiter.Request
+	lane     int // Only packets with this Line count.
 	laps     []lap
 	progress chan struct{}
 
@@ -42,6 +43,8 @@ type reply struct {
 	began   time.Time
 	missing moldcast.Set
 	answers []arbiter.Answer
+
+	unchecked bool // A packet had the mark of package recovery.
 }
 
 // best returns the earliest of the most complete replies, or nil.
@@ -125,10 +128,10 @@ func (e *exchange) cover(from netip.Addr, covered moldcast.Range) *reply {
 }
 
 // add copies the requested messages of p, and returns their number.
-func (e *exchange) add(p *arbiter.Answer) uint64 {
+func (e *exchange) add(p *arbiter.Answer, isMarked bool) uint64 {
 	isOwn := p.Unit == e.request.Unit && (p.Session == e.request.Session || p.Session == moldcast.Session{})
 	covered, offset := e.find(p.Range())
-	if !isOwn || e.isFull() || covered.Empty() {
+	if !isOwn || p.Line != e.lane || e.isFull() || covered.Empty() {
 		return 0
 	}
 	rest := p.AsRepair()
@@ -142,6 +145,7 @@ func (e *exchange) add(p *arbiter.Answer) uint64 {
 	answer.Stamp = p.Stamp
 	r := e.cover(p.Sender.Addr(), covered)
 	r.answers = append(r.answers, answer)
+	r.unchecked = r.unchecked || isMarked
 	e.bytes += len(piece.Msgs.Framed())
 	return covered.Len()
 }
@@ -152,8 +156,8 @@ type pending struct {
 	exchanges []*exchange
 }
 
-func (p *pending) begin(req arbiter.Request, rollsOver bool) *exchange {
-	e := &exchange{request: req, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
+func (p *pending) begin(req arbiter.Request, lane int, rollsOver bool) *exchange {
+	e := &exchange{request: req, lane: lane, laps: lapsOf(req.Range, rollsOver), progress: make(chan struct{}, 1)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.exchanges = append(p.exchanges, e)
@@ -168,11 +172,11 @@ func (p *pending) end(e *exchange) {
 }
 
 // collect passes a packet to the exchanges. It reports whether one of them has requested all of it.
-func (p *pending) collect(packet *arbiter.Answer) (whole bool) {
+func (p *pending) collect(packet *arbiter.Answer, isMarked bool) (whole bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.exchanges {
-		if e.add(packet) == packet.Range().Len() {
+		if e.add(packet, isMarked) == packet.Range().Len() {
 			whole = true
 		}
 	}

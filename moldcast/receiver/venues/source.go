@@ -14,6 +14,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/quota"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 )
@@ -50,7 +51,7 @@ func (s *Server) Open(log *slog.Logger, shared bool) (receiver.VenueSource, erro
 	src := &source{Server: s, shared: shared, gaps: make(chan arbiter.Request, maxQueued), checks: make(chan arbiter.Request, maxChecks)}
 	var configs []mcast.ListenConfig
 	if s.link == nil {
-		configs = append(configs, mcast.ListenConfig{Log: log})
+		configs = append(configs, mcast.ListenConfig{Log: log}, mcast.ListenConfig{Log: log}) // see laneOf
 	} else {
 		s.link.sources.Add(1)
 	}
@@ -118,8 +119,8 @@ func (s *source) Request(req arbiter.Request) bool {
 
 func (s *source) Run(ctx context.Context, to receiver.Answers) {
 	var running sync.WaitGroup
-	for _, socket := range s.sockets {
-		running.Go(func() { s.read(ctx, socket, to) })
+	for i := range s.sockets {
+		running.Go(func() { s.read(ctx, i, to) })
 	}
 	if s.link != nil {
 		s.link.load()
@@ -149,13 +150,25 @@ func (s *source) work(ctx context.Context, queue <-chan arbiter.Request, to rece
 	}
 }
 
+// laneOf returns the index of the socket for a request on UDP, and else 0. Checks have their own
+// socket, because the same message may lack its mark in the answer for a gap.
+func (s *source) laneOf(req arbiter.Request) int {
+	if s.link == nil && req.Check {
+		return 1
+	}
+	return 0
+}
+
 // fetch sends a request once. The outcome is that of the messages that are not in the answers.
 func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answer, gap.Outcome) {
-	e := s.pending.begin(req, s.protocol.framing.Properties().RollsOver) // The answer may overtake the response.
-	outcome, isAccepted := gap.Deferred, false
+	e := s.pending.begin(req, s.laneOf(req), s.protocol.framing.Properties().RollsOver) // The answer may overtake the response.
+	outcome := gap.Deferred
+	var isAccepted, isUnchecked bool
 	for _, lap := range e.laps {
-		req.Range = lap.wire
-		err := s.send(ctx, req)
+		q := query{Request: req}
+		q.Range = lap.wire
+		err := s.send(ctx, &q)
+		isUnchecked = isUnchecked || q.unchecked || err != nil // Only an acceptance would have the mark.
 		isAccepted = isAccepted || err == nil
 		outcome = min(outcome, outcomeOf(err))
 	}
@@ -179,6 +192,11 @@ func (s *source) fetch(ctx context.Context, req arbiter.Request) ([]arbiter.Answ
 		s.trouble.fail(errors.New("its answers contradict each other; look for another sender on the group of answers="), freeBackoff)
 		return nil, outcome
 	}
+	if isUnchecked || best.unchecked {
+		for i := range best.answers {
+			best.answers[i].Unchecked = req.Range
+		}
+	}
 	return best.answers, outcome
 }
 
@@ -192,7 +210,7 @@ func (s *source) adaptPatience(waited time.Duration, r *reply, began time.Time) 
 	s.patience.Store(int64(min(next, mostTimesLonger*s.protocol.quiet)))
 }
 
-func (s *source) send(ctx context.Context, req arbiter.Request) error {
+func (s *source) send(ctx context.Context, req *query) error {
 	if s.trouble.pauses() {
 		return errUnsent
 	}
@@ -240,10 +258,15 @@ func (s *source) noteAnswered(answered bool) {
 }
 
 // read receives the datagrams of a socket until it is closed.
-func (s *source) read(ctx context.Context, socket mcast.Socket, to receiver.Answers) {
+func (s *source) read(ctx context.Context, socket int, to receiver.Answers) {
 	datagrams, others := make([]mcast.Datagram, readBatch), make([]arbiter.Answer, readBatch)
+	if s.link == nil {
+		for i := range others {
+			others[i].Line = socket
+		}
+	}
 	for {
-		n, err := socket.ReadBatch(datagrams)
+		n, err := s.sockets[socket].ReadBatch(datagrams)
 		if err != nil {
 			if ctx.Err() == nil {
 				s.trouble.stop(fmt.Errorf("its answers cannot be received; start again: %w", err))
@@ -266,6 +289,7 @@ func (s *source) read(ctx context.Context, socket mcast.Socket, to receiver.Answ
 // It reports whether p also has other messages.
 func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) {
 	isStranger := s.link == nil && d.Src.Addr() != s.cfg.Addr.Addr()
+	isMarked := s.cfg.Feed == recovery.IEX && recovery.CutIEXUnchecked(d.Data)
 	if isStranger || s.protocol.framing.Parse(d.Data, &p.Packet.Packet) != nil {
 		s.malformed.Add(1)
 		return false
@@ -279,7 +303,7 @@ func (s *source) receive(d *mcast.Datagram, p *arbiter.Answer) (hasOthers bool) 
 	}
 	p.Sender = d.Src
 	p.Stamp = d.Stamp
-	return !s.pending.collect(p)
+	return !s.pending.collect(p, isMarked)
 }
 
 // A lesson is a field of the requests that a stored packet has shown.
@@ -289,7 +313,7 @@ type lesson struct {
 }
 
 // learn reads a field from the recording of req. If that lacks it, the value of an earlier one counts.
-func learn[T any](s *source, req arbiter.Request, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
+func learn[T any](s *source, req *query, read func(moldcast.Piece) (T, bool)) (value T, ok bool) {
 	last := cmp.Or(s.learned.Load(), &lesson{})
 	if req.Stored != nil && req.Stored != last.from {
 		if p, err := req.Stored.Sample(); err == nil {
@@ -302,6 +326,17 @@ func learn[T any](s *source, req arbiter.Request, read func(moldcast.Piece) (T, 
 		value, ok = last.value.(T)
 	}
 	return value, ok
+}
+
+// spentText names the limit of the day that is spent. Those of shorter periods come first in the list.
+func spentText(limits []quota.Left) string {
+	spent := "its quota for the day"
+	for _, l := range limits {
+		if l.Left == 0 {
+			spent = fmt.Sprintf("its %d %s", l.Limit, l.Name)
+		}
+	}
+	return "the login has spent " + spent + "; wait, raise quota=, or repair from a second site"
 }
 
 func (s *source) Status() receiver.VenueStatus {
@@ -326,7 +361,7 @@ func (s *source) Status() receiver.VenueStatus {
 	case final:
 		st.State, st.Problem = receiver.VenueRefused, err.Error()
 	case access == gap.Spent:
-		st.State, st.Problem = receiver.VenueSpent, "the login has spent its quota for the day; use another login or another archive"
+		st.State, st.Problem = receiver.VenueSpent, spentText(st.Quota)
 	case err != nil:
 		st.State, st.Problem = receiver.VenueFailing, err.Error()
 	case access == gap.Paused:

@@ -41,6 +41,12 @@ type Config struct {
 	Percent   int    // of the venue's limits, 1 to 100; default DefaultPercent
 }
 
+// A query is a request with the numbers on the wire. It does not cross a roll-over.
+type query struct {
+	arbiter.Request
+	unchecked bool // is set if the response has the mark of package recovery
+}
+
 // A protocol is what differs between the venues.
 type protocol struct {
 	framing     feed.Framing
@@ -48,8 +54,8 @@ type protocol struct {
 	quiet       time.Duration // An answer is over after this time without a packet.
 	ownLimits   quota.Limits  // if the venue publishes none
 
-	// request sends a request that does not cross a roll-over, and waits for its response.
-	request func(context.Context, *source, arbiter.Request) error
+	// request sends a query, and waits for its response.
+	request func(context.Context, *source, *query) error
 
 	// logIn begins a connection. It is nil for a protocol on UDP.
 	logIn func(context.Context, *connection) error

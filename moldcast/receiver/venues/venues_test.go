@@ -3,6 +3,7 @@ package venues_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -226,23 +227,77 @@ func (w *world) resend(from mcast.Socket, seqs ...moldcast.Seq) {
 	time.Sleep(time.Millisecond)
 }
 
-func TestAnswersToOthersFillGapsUnlessAStrangerSendsThem(t *testing.T) {
+func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 	each(t, groupFeeds, func(w *world) {
 		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
 		w.start()
 		w.gap(1, time.Second)
-		missing := w.next
-		w.step(true)
-		w.step(false)
-		time.Sleep(5 * time.Millisecond)
-		w.resend(stranger, missing-1)
+		w.SetFaults(venuetest.Faults{RefusesForRate: true})
+		for _, wait := range []time.Duration{7 * time.Second, time.Second} { // A stop ends the wait.
+			missing := w.next
+			w.lose(3)
+			w.resend(stranger, missing-1)
+			w.take++
+			w.resend(stranger, missing)
+			w.take--
+			w.resend(w.group, missing, missing+1, missing+2, missing+1000)
+			w.run(wait)
+			if wait == time.Second {
+				w.stop()
+			}
+			w.wantDoubt(missing)
+		}
+		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 2 {
+			w.Errorf("want one join for each answer: %v", doubts)
+		}
+	})
+}
+
+// The address of the venue also sends another channel or day. Whenever that hits a gap, and whichever
+// packets are lost, no foreign message is stored without a doubt.
+func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
+	for seed := range uint64(testenv.Size(20, 1)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			each(t, groupFeeds, func(w *world) {
+				random := testenv.Rand(seed, 36)
+				w.start()
+				w.gap(1, time.Second)
+				w.loseEvery.Store(int64(seed % 2))
+				missing := w.next
+				w.step(true)
+				w.step(false)
+				time.Sleep(time.Duration(random.IntN(2)*random.IntN(3000)+5) * time.Millisecond)
+				w.take++
+				must(w.group.Send([][]byte{w.packet(1, missing, true)}))
+				w.take--
+				w.run(8 * time.Second)
+				w.loseEvery.Store(0)
+				w.run(5 * time.Second)
+				if seed%2 == 0 || w.archive.Views()[0].Unchecked().Empty() {
+					w.holes() // This compares each message.
+				}
+			})
+		})
+	}
+}
+
+func TestAnAnswerFromAfterARestartFillsNothingBeforeIt(t *testing.T) {
+	each(t, groupFeeds, func(w *world) {
+		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 21 }})
+		w.start()
+		w.gap(1, time.Second)
+		w.gap(1, 8*time.Second)
+		w.NewDay()
 		w.take++
-		w.resend(stranger, missing)
-		w.take--
-		w.resend(w.group, missing, missing+1000)
-		w.run(time.Second)
-		w.wantAll()
-		w.wantRequests(1)
+		w.next = 1
+		w.lose(30)
+		w.resend(w.group, 21)
+		w.run(8 * time.Second)
+		for _, v := range w.archive.Views() {
+			if v.Ref().Take == 1 && len(v.Holes()) != 1 {
+				w.Errorf("%v has the holes %v", v.Ref(), v.Holes())
+			}
+		}
 	})
 }
 

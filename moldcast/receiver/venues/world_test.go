@@ -39,6 +39,8 @@ var (
 	lineGroup   = netip.MustParseAddrPort("239.255.0.1:26400")
 	answerGroup = netip.MustParseAddrPort("239.255.0.9:26409")
 	serverAddr  = netip.MustParseAddrPort("127.0.0.9:18000")
+
+	ownServerAddr = netip.MustParseAddrPort("127.0.0.8:18000")
 )
 
 func must[T any](v T, err error) T {
