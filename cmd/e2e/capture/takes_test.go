@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/e2e"
 	"github.com/moldtape/moldtape/moldcast"
@@ -106,7 +107,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 }
 
 // Without a source of repairs, nothing can show whether the sender has restarted.
-func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
+func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, first := range []moldcast.Seq{1, 1501} {
@@ -118,6 +119,16 @@ func TestUncheckedJoinIsInTheAuditLog(t *testing.T) {
 	if out := e2e.Run(t, dir, 0, "audit"); !regexp.MustCompile(` unchecked +default/E2E +1000\.\.1501`).MatchString(out) {
 		t.Errorf("audit prints %s", out)
 	}
+	replay := e2e.Start(t, dir, "replay", "E2E", "--interface", "lo", "--group", "239.255.87.1:"+testenv.ReservePort(t),
+		"--to-seq", "1000", "--speed", "max", "--retransmit-listen", "127.0.0.1:0", "--linger", "1h")
+	server, answer := e2e.Dial(t, replay.Event("ready")["retransmit"].(string)), make([]byte, moldcast.MaxDatagram)
+	testenv.Eventually(t, "the replay declares the join", func() bool {
+		_, _ = server.Write(e2e.Request(1, moldcast.AskCount))
+		_ = server.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+		n, _ := server.Read(answer)
+		_, joins := moldcast.CutUnchecked(answer[:n])
+		return joins == moldcast.Range{First: 1000, Next: 1502}
+	})
 }
 
 func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
