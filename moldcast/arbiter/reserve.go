@@ -49,7 +49,7 @@ func (a *Arbiter) offerShared(p *Answer) {
 
 // keepInReserve copies p if it comes from the venue, and t lacks one of its messages.
 func (t *Take) keepInReserve(p *Answer) {
-	a, known, from := t.arbiter, &t.checks[p.Source].answerers, p.Sender.Addr()
+	a, from := t.arbiter, p.Sender.Addr()
 	if !t.atVenue() {
 		return
 	}
@@ -57,6 +57,7 @@ func (t *Take) keepInReserve(p *Answer) {
 		t.distrustAnswerer(p.Source, from)
 		return
 	}
+	known := &t.checks[p.Source].answerers
 	isVenue := slices.Contains(known.equal, from) || t.session.isFollowedBy(from) && !known.lineDiffers
 	switch q := t.firstNew(&p.Packet); {
 	case q == 0:

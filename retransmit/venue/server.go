@@ -103,7 +103,8 @@ func New(cfg Config) (*Server, error) {
 	return &Server{
 		Meter: retransmit.NewMeter(addrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
 		cfg:   cfg, protocol: protocols[cfg.Feed], limits: limits, denials: retransmit.NewDenials(cfg.Clock),
-		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(), disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
+		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
+		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
 	}, nil
 }
 

@@ -31,9 +31,9 @@ func (e *env) repairCommand() command {
 		short:  "Fill the holes and damaged ranges of a recording from a server or another archive.",
 		long: `A source is refused if it differs from the stored messages next to the holes. The messages before a late join
 are fetched too, if a source has them. Unchecked joins and faults end if a source has the same messages.
-The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.`,
+The exit code is 1 if holes, doubts or faults remain, or a needed source is refused. Ctrl-C keeps what was filled.
+A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,login=FILE. See capture/VENUES.md.`,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
-moldtape repair byx.17/latest --interface eth1 --from 10.1.2.3:18000,answers=233.209.92.196:30215,login=cboe.login
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
 		groups: []string{"Sources, in the order of use: from nak-budget", "Without a proof: accept reason"},
 		flags:  &f,
