@@ -30,25 +30,34 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			lines += fmt.Sprintf("5s 1 %s beat=%d for=8s %s\n", name, first+2000, line)
 		}
 		lines += "12s status\n"
+		hasBeats := name == "nyse" || seed/8%2 == 0
 		var group string
 		send := func(ms int, what string) { group += fmt.Sprintf("%dms %d %s %s C\n", ms, host, name, what) }
 		if at := random.IntN(2000); name == "nyse" {
 			send(at, "1..1 reset x")
 			send(at+1000, "beat=2 for=9s")
 			send(random.IntN(9000), "7..7 flag=21")
-		} else if seed/8%2 == 0 { // A busy group has no heartbeats.
+		} else if hasBeats {
 			send(at, "beat=0 for=13s")
 		}
-		for range 6 {
+		for i := range 6 {
+			at := 2500 + random.IntN(8000)
+			if !hasBeats { // Rising answers without such pauses look like a line with losses.
+				at = 4500 + 1400*min(i, 4)
+			}
 			q := []int{1, 1 + random.IntN(first+400)}[random.IntN(2)]
 			if q < first {
 				q = min(q, first-1400) // A nearer one would extend the take.
 			}
-			send(2500+random.IntN(8000), fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
+			send(at, fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
 		}
-		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
+		delay := 0
+		if hasBeats {
+			delay = random.IntN(2) * random.IntN(4000)
+		}
+		send(3012+delay, fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
 		got, want := outcome(t, lines+group), outcome(t, lines+lost)
-		if seed/8%2 == 1 { // Its address may appear late.
+		if !hasBeats { // Its address may appear late.
 			got = strings.TrimSuffix(got, "; log: NEW SENDER")
 		}
 		if got != want {
@@ -59,6 +68,7 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 
 func TestResentMessagesNeedEvidence(t *testing.T) {
 	t.Parallel()
+	const lateJoin = "0s 1 1 5001..6000 for=11s\n"
 	const hole = "0s 1 nyse 1..100\n10ms 1 nyse 131..200\n1s 1 nyse beat=201 for=6s\n"
 	for _, c := range []struct{ what, script, want string }{
 		{"no line", "0s 1 nyse 1..1 reset B\n1s 1 nyse 1..500 flag=15 B", ""},
@@ -81,6 +91,10 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 		{"a stranger cannot silence a line", "0s 9 nyse 5..5 flag=13\n1s 1 nyse 1..1 reset\n2s 1 nyse 2..100", "a[1..100]"},
 		{"a Cboe line that begins with a restart", "0s 1 1 5001..6000 for=4s\n4s 1 1 1..300 b B\n9s stop", "a[5001..6000]; * b[1..300]"},
 		{"Cboe lines that restart early", "0s 1 1 5001..5100\n0s 1 1 5001..5100 B\n1s 1 1 1..50 b\n1s 1 1 1..50 b B", "a[5001..5100]; * b[1..50]"},
+		{"a Cboe line that restarts first, with a loss", "0s 1 1 5001..8000 for=5500ms\n5s 1 1 1..100 b for=100ms B\n" +
+			"5200ms 1 1 1501..3000 b for=1s B\n5600ms 1 1 101..3000 b for=1200ms", "a[5001..8000]; * b[1..3000]"},
+		{"a Cboe line with another take", lateJoin + "2s 1 1 1..300 b for=500ms B\n2600ms 1 1 1501..2000 b for=4s B", "a[5001..6000]; * b[1..300 1501..2000]"},
+		{"a Cboe group after a long answer", lateJoin + "1s 1 1 beat=0 for=10s B\n8100ms 1 1 5001..5700 B\n9100ms 1 1 1..100 B", "a[5001..6000]"},
 		{"a slow Cboe line that outlives the other", "0s 1 1 1..1000 for=1s\n300ms 1 1 1..2000 for=2s B", "a[1..2000]"},
 	} {
 		pattern := strings.ReplaceAll(regexp.QuoteMeta(c.want), `\*`, `\S+`)

@@ -30,6 +30,7 @@ type senderFile struct {
 	unaudited       []moldcast.LineSender
 	takeoverWarning rate.Sometimes
 	writeWarning    rate.Sometimes
+	resentWarning   rate.Sometimes // once
 }
 
 // openGate begins to tell the venue from strangers. A raw feed keeps every datagram.
@@ -80,6 +81,12 @@ func (c *Channel) closeGate() error {
 func (c *Channel) storeSenders(now moldcast.Instant) {
 	f := &c.senders
 	f.due = now.Add(sendersEvery)
+	if c.receiver.Arbiter.UnusedResent > 0 {
+		f.resentWarning.Do(func() {
+			c.log.Warn("a line looks like a retransmission group, and some of its messages fit no recording, so they are not stored",
+				"help", "name such a group in answers= of --rerequest; another feed needs its own channel")
+		})
+	}
 	if len(f.result) > 0 {
 		c.finishSenderWrite()
 		return

@@ -113,6 +113,20 @@ func TestRetransmissionsAloneAreRefusedWithAdvice(t *testing.T) {
 	}
 }
 
+func TestAShortLineThatGoesBackIsNoGroup(t *testing.T) {
+	cboe, next := resendingVenues[2], resendingVenue{framing: feed.Cboe{}, prefix: "\x0a\x22.."}
+	var packets []dgram
+	for i := range 200 {
+		packets = append(packets, cboe.packet(lineA, 50*i, 5001+10*i, 10, 0))
+	}
+	for i := range 30 {
+		packets = append(packets, cboe.packet(resendGroup, 501+50*i, 5101+10*i, 10, 0), next.packet(resendGroup, 5000+50*i, 1+10*i, 10, 0))
+	}
+	if got := outcomeOf(importByTime(t, config{}, packets)); !strings.Contains(got, "@2 1..300") {
+		t.Error(got)
+	}
+}
+
 // However much a stream resembles a retransmission group, none of its messages is lost.
 func TestNoMessageOfALineIsLost(t *testing.T) {
 	t.Parallel()

@@ -30,6 +30,10 @@ type habits struct {
 	nextAt   moldcast.Stamp // of that message
 	wentBack moldcast.Stamp // when it first had a lower one that reordering does not explain, or 0
 
+	runNext  moldcast.Seq   // after the newest message
+	runFrom  moldcast.Stamp // since when its packets are in sequence
+	isSteady bool           // they were so for longer than an answer takes
+
 	// idleBeats holds the times of heartbeats without a number, thinned out evenly.
 	idleBeats []moldcast.Stamp
 	beatPause moldcast.Stamp
@@ -70,6 +74,11 @@ func (h *habits) noteUnmarked(p *feed.Packet, at moldcast.Stamp) {
 }
 
 func (h *habits) noteStep(r moldcast.Range, at moldcast.Stamp) {
+	if r.First != h.runNext {
+		h.runFrom = at
+	}
+	h.runNext = r.Next
+	h.isSteady = h.isSteady || at-h.runFrom > maxLag
 	switch {
 	case r.Next > h.next:
 		h.next = r.Next
@@ -114,9 +123,10 @@ func (s *sample) isGapGroupOf(line *sample) bool {
 // A busy group has no heartbeats.
 func (s *sample) isErraticBeside(line *sample) bool {
 	goesBack := s.wentBack != 0 && s.wentBack < line.to-lineBeat
-	beginsFarBelow := s.bounds.First+farBelow < line.bounds.First && s.from > line.from && s.to < line.to+lineBeat
+	beginsFarBelow := s.bounds.First+farBelow < line.bounds.First && s.to < line.to+lineBeat
 	isSparse := 2*s.messages < s.bounds.Len()
-	return line.wentBack == 0 && (goesBack || beginsFarBelow && isSparse) && s.relation(line) == Agreeing
+	onlyHasBursts := !s.isSteady && s.from > line.from+maxLag
+	return line.wentBack == 0 && onlyHasBursts && isSparse && (goesBack || beginsFarBelow) && s.relation(line) == Agreeing
 }
 
 // MayBeGroup reports whether a stream of a feed that marks retransmissions has no packet that only a line has.

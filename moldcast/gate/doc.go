@@ -30,8 +30,10 @@
 //
 // Cboe marks nothing, but only a group follows its messages with a heartbeat without a number
 // while another line continues the take. Messages wait 2.5 intervals for that sign if their line has
-// had such a heartbeat, or if they lie far before a late join. For the latter, it is also a sign
-// if their line jumps, goes back or stops. Without a sign they are those of a line,
+// had such a heartbeat, or if they lie far before a late join. Without it they are those of a line,
 // and so are all that raise the head or contradict the newest ones. A line is live for good
-// after a heartbeat with a number, and for one unit after 64 packets in sequence.
+// after a heartbeat with a number, and for one unit after 64 packets in sequence, until that sign.
+//
+// A busy group of Cboe has no heartbeats. So messages far before a late join also count as resent if their
+// line then stops or goes back, while the take continues for 1.25 intervals. That says nothing about later ones.
 package gate

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -15,7 +16,6 @@ import (
 const (
 	maxUnclearBytes = 4 << 20 // of one line
 	livePackets     = 64      // An answer of Cboe has fewer packets.
-	maxStep         = 1000    // between two packets of a line that has just appeared
 )
 
 // A role is what is known about the use of a line.
@@ -31,32 +31,35 @@ type role struct {
 
 	// These are for a feed that marks nothing.
 	units    [maxUnits]unitRole
-	isProven bool // a sign of a group has followed its messages
+	isProven bool // a heartbeat of a group has followed its messages
 }
 
 // A unitRole describes how a line carries one unit.
 type unitRole struct {
-	next       moldcast.Seq     // after its newest message
-	at         moldcast.Instant // of that message
-	isFarBelow bool             // that message lies far before a late join
-	streak     int              // packets in sequence; it stays at livePackets
-	signAt     moldcast.Instant // of its newest sign of a group beside a running take
+	next     moldcast.Seq     // after its newest message
+	at       moldcast.Instant // of that message
+	streak   int              // packets in sequence; only a heartbeat of a group ends livePackets
+	idleAt   moldcast.Instant // of its newest heartbeat without a number beside a running take
+	brokenAt moldcast.Instant // of the newest message after which it stopped or went back
+	isOld    bool             // it was far before a late join, and has not caught up in sequence
+	wasLine  bool             // such messages have counted as those of a line, so its later ones do, too
 }
 
-// isErratic reports whether neither loss nor reordering explains the step to a number.
-func (u *unitRole) isErratic(now moldcast.Instant, q moldcast.Seq) bool {
-	goesBack := q < u.next && now.Sub(u.at) > arbiter.MaxDelay
-	return u.next != 0 && (goesBack || max(q, u.next)-min(q, u.next) > maxStep)
-}
-
-// noteSign notes that the sender of p has done what no running line does.
-func (g *Gate) noteSign(r *role, p *arbiter.Packet) {
-	if !g.isIntruder(p) {
-		u := &r.units[g.unitOf(p.ID())]
-		r.group = p.Sender.Addr()
-		u.signAt = g.now
+// note follows the messages of a line.
+func (u *unitRole) note(now moldcast.Instant, quiet time.Duration, r moldcast.Range, isFarBelow bool) {
+	pause := now.Sub(u.at)
+	goesBack := r.First < u.next && pause > arbiter.MaxDelay
+	if goesBack || pause > quiet {
+		u.brokenAt = u.at
+	}
+	if r.First == u.next && !isFarBelow {
+		u.streak++
+	} else {
 		u.streak = 0
 	}
+	u.isOld = isFarBelow || u.isOld && u.streak < livePackets
+	u.next = r.Next
+	u.at = now
 }
 
 func (r *role) remove(i int) *heldPacket {
@@ -121,31 +124,23 @@ func (g *Gate) isUnclearOpening(r *role, p *arbiter.Packet) bool {
 func (g *Gate) isUnclearRepeat(r *role, p *arbiter.Packet) bool {
 	t, u := g.runningBeside(p), &r.units[g.unitOf(p.ID())]
 	switch {
-	case u.streak == livePackets:
-		return false
 	case p.Kind == moldcast.Heartbeat && p.First == 0:
-		if t != nil {
-			g.noteSign(r, p)
+		if t != nil && !g.isIntruder(p) {
+			r.group = p.Sender.Addr()
+			u.idleAt = g.now
+			u.streak = 0
 		}
 		return false
 	case p.Kind != moldcast.Data:
 		r.isLive = true
 		return false
+	case u.streak == livePackets:
+		return false
 	}
 	isFarBelow := t != nil && t.BeginsFarAbove(p)
+	u.note(g.now, g.venue.Quiet(), p.Range(), isFarBelow)
+	mayBeGroup := p.Sender.Addr() == r.group && u.streak < livePackets || u.isOld && len(r.unclear) > 0
 	isPassed := t != nil && !t.IsExtendedBy(p) && !t.IsContradictedBy(p)
-	if isPassed && (isFarBelow || u.isFarBelow) && u.isErratic(g.now, p.First) {
-		g.noteSign(r, p)
-	}
-	if p.First == u.next && !isFarBelow {
-		u.streak++
-	} else {
-		u.streak = 0
-	}
-	u.next = p.Range().Next
-	u.at = g.now
-	u.isFarBelow = isFarBelow
-	mayBeGroup := p.Sender.Addr() == r.group && u.streak < livePackets
 	if isFarBelow || isPassed && mayBeGroup {
 		return true
 	}
@@ -232,12 +227,15 @@ func (g *Gate) decideRepeat(r *role) bool {
 	continued := sameTake && t.ContinuedBeside(p.Line) > p.at.Add(arbiter.MaxDelay)
 	mustDecide := !sameTake || g.closing || r.bytes > maxUnclearBytes || !g.within(p.at, g.silence())
 	u := &r.units[g.unitOf(p.ID())]
-	if continued && t.BeginsFarAbove(&p.Packet) && g.hasStopped(u, t.ContinuedBeside(p.Line)) {
-		g.noteSign(r, &p.Packet)
+	if sameTake && t.ContinuedBeside(p.Line).Sub(u.at) > g.venue.Quiet() {
+		u.brokenAt = u.at // A line would have sent a heartbeat.
 	}
-	hasSign := u.signAt > p.at
+	hasIdled := u.idleAt > p.at
+	isNoRestart := sameTake && t.ContinuedBeside(p.Line).Sub(p.at) > g.venue.Quiet()
+	hasBroken := u.isOld && !u.wasLine && u.brokenAt >= p.at
+	isBurst := mustDecide && isNoRestart && hasBroken
 	switch {
-	case continued && p.Sender.Addr() == r.group && (hasSign || r.isProven && mustDecide):
+	case continued && p.Sender.Addr() == r.group && (hasIdled || r.isProven && mustDecide):
 		r.isProven = true
 		r.remove(0)
 		if g.isKnown(r.group) || t.BeginsFarAbove(&p.Packet) || !t.MayLack(&p.Packet) {
@@ -245,19 +243,18 @@ func (g *Gate) decideRepeat(r *role) bool {
 		} else {
 			g.release(p) // As a resent packet of a substitute, it might be refused.
 		}
+	case isBurst && t.BeginsFarAbove(&p.Packet):
+		g.passResent(&r.remove(0).Packet)
+	case isBurst:
+		g.release(r.remove(0))
 	case mustDecide:
+		u.wasLine = u.wasLine || u.isOld
 		r.group = netip.Addr{}
 		g.releaseAll(r)
 	default:
 		return false
 	}
 	return true
-}
-
-// hasStopped reports whether a line has missed its heartbeat while another one continued.
-func (g *Gate) hasStopped(u *unitRole, continued moldcast.Instant) bool {
-	pause := continued.Sub(u.at)
-	return pause > g.venue.Quiet() || g.closing && pause > arbiter.MaxDelay
 }
 
 func (g *Gate) releaseAll(r *role) {
