@@ -31,6 +31,10 @@ const (
 	Source   DoubtReason = "source"   // A source of repairs could not be compared with a stored message.
 	Several  DoubtReason = "several"  // Several joins were merged, or their record is damaged.
 
+	// Unconfirmed means that the source doubts these messages itself, or that they came without a
+	// comparison. Any of them may be wrong, so the two ends prove nothing.
+	Unconfirmed DoubtReason = "unconfirmed"
+
 	// Replaced means that a source has supplied all messages, so no other side is left.
 	Replaced DoubtReason = "replaced"
 )
@@ -47,7 +51,7 @@ const (
 // IsJoin reports whether d is an unchecked join. An unknown reason counts as a loss.
 func (d Doubt) IsJoin() bool {
 	switch d.Reason {
-	case Skipped, Late, Conflict, Source, Several, Replaced:
+	case Skipped, Late, Conflict, Source, Several, Unconfirmed, Replaced:
 		return true
 	}
 	return false

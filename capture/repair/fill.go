@@ -280,7 +280,7 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
 		}
 		if len(pieces) > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: step.First, Next: info.FirstSeq + 1}})
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: step.First, Next: info.FirstSeq + 1}})
 		}
 		if err := f.store(ctx, src, pieces); err != nil {
 			return err

@@ -83,7 +83,7 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 
 // noteJoin records an unchecked join before a piece is stored in a hole, unless the source
 // is known to hold this take there. Two takes may begin with the same messages. So it must
-// have matched the message below the hole, or a higher one. It reports whether there is a join.
+// have matched the message below the hole, or a higher one. It reports whether the source doubts the hole.
 func (f *filler) noteJoin(src source, hole moldcast.Range) bool {
 	held := f.w.View().Coverage()
 	above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Next })
@@ -94,15 +94,19 @@ func (f *filler) noteJoin(src source, hole moldcast.Range) bool {
 	if above < len(held) {
 		join.Range.Next = held[above].First + 1
 	}
+	isInherited := overlapsAny(src.Doubts(), hole)
+	if isInherited {
+		join.Reason = moldcast.Unconfirmed
+	}
 	if len(held) == 0 {
 		join.Reason = moldcast.Replaced
 	}
 	isMatched := f.matched > 0 && f.matched > join.Range.First
-	if !isMatched || overlapsAny(src.Doubts(), hole) {
+	if !isMatched || isInherited {
 		f.w.AddDoubt(join)
 		f.ownJoins[join.Range] = true
 	}
-	return f.ownJoins[join.Range]
+	return isInherited
 }
 
 // declaresDoubt reports whether a server has declared a doubt in r so far. The doubts
@@ -204,7 +208,7 @@ func (f *filler) extendForwards(ctx context.Context, src source) error {
 		}
 		slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
 		if n := len(pieces); n > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Source, Range: moldcast.Range{First: held.Head - 1, Next: pieces[n-1].Range().Next}})
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: held.Head - 1, Next: pieces[n-1].Range().Next}})
 		}
 		if err := f.store(ctx, src, pieces); err != nil || !f.delivered.Contains(step.Next-1) {
 			return err

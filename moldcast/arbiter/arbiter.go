@@ -267,7 +267,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
-		t.useReserve(a.now)
+		t.reviewReserve(false)
 		t.review()
 		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
 			a.closeTake(t)
@@ -299,7 +299,7 @@ func (a *Arbiter) elect(s *session) {
 
 func (a *Arbiter) closeTake(t *Take) {
 	s := t.session
-	t.useReserve(moldcast.Never)
+	t.reviewReserve(true)
 	t.confirmEnd()
 	t.lines.Close(t.end)
 	a.closed.add(t.Stats())

@@ -136,7 +136,7 @@ func (t *Take) storeBatch(answers []Answer) {
 		hasNew = hasNew || t.firstNew(&answers[i].Packet) != 0
 	}
 	if hasNew && !answers[0].Unchecked.Empty() {
-		t.noteUnchecked(moldcast.Source, all)
+		t.noteUnchecked(moldcast.Unconfirmed, all)
 	}
 	if all.First < t.first && t.wanted.Contains(all.First) {
 		t.forClients = ration{}
@@ -174,22 +174,31 @@ func appendBounded[T any](list []T, v T, most int) []T {
 
 // A ration limits the rounds of one probe or proof at batch servers.
 type ration struct {
-	rounds int
+	rounds [gap.MaxSources]uint16
 	due    moldcast.Instant
 }
 
-// allows reports whether a source takes part in the round that begins now, and counts that.
-func (r *ration) allows(now moldcast.Instant, source gap.Limits) bool {
-	if !source.IsBatch() {
-		return true
+// choose returns the batch server of the round that begins now, or -1. The servers take turns, because
+// they may share a group of answers. excluded has a bit for each source that is of no use.
+func (r *ration) choose(now moldcast.Instant, sources []gap.Limits, excluded uint64) int {
+	chosen := -1
+	for i, source := range sources {
+		hasRounds := source.Quota == nil || r.rounds[i] < gap.MaxTries
+		isCandidate := source.IsBatch() && hasRounds && now >= r.due && excluded&(1<<i) == 0
+		isNext := chosen < 0 || r.rounds[i] < r.rounds[chosen]
+		if isCandidate && isNext && source.Access(false) == gap.Granted {
+			chosen = i
+		}
 	}
-	hasRounds := source.Quota == nil || r.rounds < gap.MaxTries
-	if !hasRounds || now < r.due || source.Access(false) != gap.Granted {
-		return false
+	if chosen >= 0 {
+		r.count(now, chosen, maxComparePause)
 	}
-	r.due = now.Add(gap.Backoff(minComparePause, maxComparePause, r.rounds))
-	r.rounds++
-	return true
+	return chosen
+}
+
+func (r *ration) count(now moldcast.Instant, source int, longestPause time.Duration) {
+	r.due = now.Add(gap.Backoff(minComparePause, longestPause, int(r.rounds[source])))
+	r.rounds[source]++
 }
 
 // requestBelow passes on the request of a client for messages below the beginning of t.
@@ -200,8 +209,7 @@ func (t *Take) requestBelow(source int, r moldcast.Range) {
 	if now < asked.due || !t.atVenue() || limits.Access(true) != gap.Granted {
 		return
 	}
-	asked.due = now.Add(gap.Backoff(minComparePause, maxClientPause, asked.rounds))
-	asked.rounds++
+	asked.count(now, source, maxClientPause)
 	r.Next = r.First + moldcast.Seq(min(r.Len(), limits.MaxMessages))
 	t.checks[source].answerers.below = netip.Addr{}
 	stored := moldcast.Range{First: t.head - 1, Next: t.head}

@@ -51,8 +51,9 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 			q = first.First
 		}
+		chosen := p.ration.choose(a.now, a.cfg.Gap.Sources, 0)
 		for source, limits := range a.cfg.Gap.Sources {
-			if !p.ration.allows(a.now, limits) {
+			if limits.IsBatch() && source != chosen {
 				continue
 			}
 			if q != 0 {

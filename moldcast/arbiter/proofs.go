@@ -55,7 +55,7 @@ func (t *Take) noteUnchecked(reason moldcast.DoubtReason, r moldcast.Range) {
 	}
 }
 
-// track remembers an open join. Its two sides cannot prove conflicts or merged joins.
+// track remembers an open join. Its two sides cannot prove conflicts, merged joins or unconfirmed messages.
 func (t *Take) track(d moldcast.Doubt) {
 	switch d.Reason {
 	case moldcast.Conflict:
@@ -143,7 +143,7 @@ func (t *Take) inheritJoins(source int, filled moldcast.Range) {
 	theirs := t.declared[source]
 	hasSide := !theirs.Empty() && (filled.Contains(theirs.First) || filled.Contains(theirs.Next-1))
 	if hasSide {
-		t.noteUnchecked(moldcast.Source, theirs)
+		t.noteUnchecked(moldcast.Unconfirmed, theirs)
 	}
 }
 
@@ -219,9 +219,10 @@ func (t *Take) requestSides(j *openJoin) {
 		pause = proofPause
 	}
 	j.due = t.arbiter.now.Add(pause)
+	chosen := j.ration.choose(t.arbiter.now, t.arbiter.cfg.Gap.Sources, j.different)
 	for source, limits := range t.arbiter.cfg.Gap.Sources {
 		isUseless := j.different&(1<<source) != 0
-		if !isUseless && !j.ration.allows(t.arbiter.now, limits) {
+		if !isUseless && limits.IsBatch() && source != chosen {
 			continue // The last round of this source continues.
 		}
 		j.lower &^= 1 << source

@@ -6,33 +6,29 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/gap"
 )
 
 // This file has the rules for packets of a venue's server that no comparison vouches for: answers
 // to other customers, late answers, and those that have lost their stored neighbour. They wait
-// in reserve, because our own requests bring the same messages with a proof. What is still missing
-// afterwards is stored behind an unchecked join.
+// in reserve, because our own requests bring the same messages with a proof. If those fail,
+// the packets are stored with a doubt.
 
 const (
-	reserveWait     = 6 * time.Second // outlasts all tries of a gap
-	maxReserveBytes = 4 << 20         // of all takes
+	reserveWait     = 6 * time.Second // outlasts the usual tries of a gap, and shows a restart
+	reserveEvery    = 250 * time.Millisecond
+	maxReserveBytes = 4 << 20 // of all takes
 )
 
 // A reserve holds the waiting packets of one take, oldest first.
 type reserve struct {
 	packets []*reserved
-	last    *reserved // was stored last
+	due     moldcast.Instant // of the next review
 }
 
 type reserved struct {
 	Packet
-	due moldcast.Instant
-}
-
-// continues reports whether p is the next packet of the same answer as before, which may be nil.
-func (p *reserved) continues(before *reserved) bool {
-	return before != nil && p.Sender == before.Sender && p.First == before.Range().Next && p.due.Sub(before.due) <= maxDelay
+	source int
+	due    moldcast.Instant
 }
 
 // offerShared handles a packet that belongs to no request.
@@ -59,51 +55,65 @@ func (t *Take) keepInReserve(p *Answer) {
 	}
 	known := &t.checks[p.Source].answerers
 	isVenue := slices.Contains(known.equal, from) || t.session.isFollowedBy(from) && !known.lineDiffers
-	switch q := t.firstNew(&p.Packet); {
-	case q == 0:
+	switch {
+	case t.firstNew(&p.Packet) == 0:
 		a.Counters.Duplicates += p.Range().Len()
-	case q < t.lowest: // Other customers would spend our quota on the proofs of a late join.
 	case !isVenue || a.reserveBytes+p.Cost() > maxReserveBytes:
 		a.Counters.Implausible++
 	default:
-		t.reserve.packets = append(t.reserve.packets, &reserved{p.Clone(), a.now.Add(reserveWait)})
+		t.reserve.packets = append(t.reserve.packets, &reserved{p.Clone(), p.Source, a.now.Add(reserveWait)})
 		a.reserveBytes += p.Cost()
 	}
 }
 
-// discardReserve forgets the packets of an address.
-func (t *Take) discardReserve(from netip.Addr) {
+// removeReserved removes the packets for which match returns true.
+func (t *Take) removeReserved(match func(*reserved) bool) (removed []*reserved) {
 	t.reserve.packets = slices.DeleteFunc(t.reserve.packets, func(p *reserved) bool {
-		if p.Sender.Addr() != from {
+		if !match(p) {
 			return false
 		}
 		t.arbiter.reserveBytes -= p.Cost()
-		t.arbiter.Counters.Implausible++
+		removed = append(removed, p)
 		return true
 	})
+	return removed
 }
 
-// useReserve handles the packets that are due at an instant.
-func (t *Take) useReserve(at moldcast.Instant) {
-	r := &t.reserve
-	for len(r.packets) > 0 && r.packets[0].due <= at {
-		p := r.packets[0]
-		r.packets[0] = nil
-		r.packets = r.packets[1:]
-		t.arbiter.reserveBytes -= p.Cost()
-		t.fillFromReserve(p)
-	}
+// discardReserve forgets the packets of an address.
+func (t *Take) discardReserve(from netip.Addr) {
+	discarded := t.removeReserved(func(p *reserved) bool { return p.Sender.Addr() == from })
+	t.arbiter.Counters.Implausible += uint64(len(discarded))
 }
 
-func (t *Take) fillFromReserve(p *reserved) {
-	missing, _ := t.gaps.Missing(p.Range())
-	if missing.Empty() || !t.rec.Room(missing.First) || t.isNearRestart(p.Stamp) || t.noteDispute(&p.Packet) {
+// reviewReserve handles the packets for whose messages no answer is expected, or all if final is set.
+func (t *Take) reviewReserve(final bool) {
+	now := t.arbiter.now
+	if len(t.reserve.packets) == 0 || now < t.reserve.due && !final {
 		return
 	}
-	if !p.continues(t.reserve.last) {
-		t.noteUnchecked(moldcast.Source, t.joinAt(missing.First))
+	t.reserve.due = now.Add(reserveEvery)
+	t.fillFromReserve(t.removeReserved(func(p *reserved) bool {
+		return final || now >= p.due && !t.gaps.ExpectsAnswer(p.Range())
+	}))
+}
+
+// fillFromReserve records one doubt for each series of packets, and then stores them.
+func (t *Take) fillFromReserve(packets []*reserved) {
+	var doubted moldcast.Set
+	var useful []*reserved
+	for _, p := range packets {
+		missing, _ := t.gaps.Missing(p.Range())
+		if !missing.Empty() && t.rec.Room(missing.First) && !t.isNearRestart(p.Stamp) {
+			doubted.Add(moldcast.Range{First: missing.First, Next: min(p.Range().Next, t.known)})
+			useful = append(useful, p)
+		}
 	}
-	t.reserve.last = p
-	t.fillGaps(&p.Packet, gap.Live)
-	t.fills = appendBounded(t.fills, p.Range(), maxFills)
+	for _, r := range doubted.Ranges() {
+		t.noteUnchecked(moldcast.Unconfirmed, r)
+	}
+	for _, p := range useful {
+		if !t.noteDispute(&p.Packet) {
+			t.fillGaps(&p.Packet, p.source)
+		}
+	}
 }

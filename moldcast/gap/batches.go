@@ -64,6 +64,15 @@ func (s *Schedule) bestAccess(p *part) Access {
 	return best
 }
 
+// ExpectsAnswer reports whether a request may still bring the first missing message of r soon.
+func (s *Schedule) ExpectsAnswer(r moldcast.Range) bool {
+	p := s.find(r)
+	if p == nil {
+		return false
+	}
+	return p.state == requested || s.bestAccess(p) <= Paused || !s.hasQuota && !p.lost
+}
+
 // isHopeless reports whether p has had all its tries, and no line or other source could deliver it.
 func (s *Schedule) isHopeless(p *part) bool {
 	return s.hasQuota && !s.hasOthers && p.batches >= MaxTries && s.owner.Stored().Empty()

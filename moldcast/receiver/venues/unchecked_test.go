@@ -146,3 +146,21 @@ func TestADoubtOfOurServerElsewhereSpoilsOnlyProofs(t *testing.T) {
 		w.wantAll()
 	})
 }
+
+// The second server is the venue. It proves our own join, but two ends cannot prove inherited messages.
+func TestASecondServerProvesOnlyOurOwnJoin(t *testing.T) {
+	each(t, []string{recovery.IEX}, func(w *world) {
+		second, addSecond := w.config, w.add
+		w.useOwnServer(30)
+		addFirst, pool := w.add, w.newPool()
+		w.add = func(datagram []byte) { addFirst(datagram); addSecond(datagram) }
+		w.channel, w.stop = w.capture("test", must(pool.Server(w.config)), must(pool.Server(second)))
+		w.run(time.Second)
+		time.Sleep(5 * time.Second)
+		w.lose(50)
+		w.run(10 * time.Second)
+		if doubts := w.archive.Views()[0].Info().Doubts; len(doubts) != 1 || doubts[0].Reason != moldcast.Unconfirmed {
+			w.Errorf("the doubts are %v", doubts)
+		}
+	})
+}

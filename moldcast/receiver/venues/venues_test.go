@@ -232,7 +232,7 @@ func TestAnswersToOthersFillWhatOurRequestsLeave(t *testing.T) {
 		stranger := must(w.network.Dial(mcast.SendConfig{Addr: answerGroup, Bind: netip.MustParseAddrPort("127.0.0.66:1")}))
 		w.start()
 		w.gap(1, time.Second)
-		w.SetFaults(venuetest.Faults{RefusesForRate: true})
+		w.SetFaults(venuetest.Faults{Lacks: func(byte, uint64) bool { return true }})
 		for _, wait := range []time.Duration{7 * time.Second, time.Second} { // A stop ends the wait.
 			missing := w.next
 			w.lose(3)
@@ -264,15 +264,20 @@ func TestForeignAnswersAreNeverStoredUnnoticed(t *testing.T) {
 				w.gap(1, time.Second)
 				w.loseEvery.Store(int64(seed % 2))
 				missing := w.next
-				w.step(true)
+				w.lose(3)
 				w.step(false)
 				time.Sleep(time.Duration(random.IntN(2)*random.IntN(3000)+5) * time.Millisecond)
-				w.take++
-				must(w.group.Send([][]byte{w.packet(1, missing, true)}))
-				w.take--
-				w.run(8 * time.Second)
+				foreign := missing + moldcast.Seq(random.IntN(3))
+				for q := missing; q < missing+3; q++ {
+					if q == foreign {
+						w.take = 1
+					}
+					must(w.group.Send([][]byte{w.packet(1, q, true)}))
+					w.take = 0
+				}
+				w.run(10 * time.Second)
 				w.loseEvery.Store(0)
-				w.run(5 * time.Second)
+				w.run(40 * time.Second)
 				if seed%2 == 0 || w.archive.Views()[0].Unchecked().Empty() {
 					w.holes() // This compares each message.
 				}
@@ -534,5 +539,21 @@ func TestAClientCannotSpendTheQuota(t *testing.T) {
 			w.channel.Want(w.archive.Views()[0].Ref().Session, moldcast.Range{First: 1, Next: 10})
 		}
 		w.wantRequests(20)
+	})
+}
+
+func TestALongGapContinuesAfterAnswersWithoutTheirNeighbour(t *testing.T) {
+	each(t, []string{recovery.Cboe}, func(w *world) {
+		w.start()
+		w.gap(1, time.Second)
+		lower := uint64(w.next - 1)
+		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == lower || q == lower+501 }})
+		w.lose(500)
+		w.run(20 * time.Second)
+		w.wantDoubt(moldcast.Seq(lower + 500))
+		w.SetFaults(venuetest.Faults{})
+		w.stop()
+		must(0, w.repair())
+		w.wantAll()
 	})
 }
