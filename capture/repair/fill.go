@@ -279,8 +279,8 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		for i := range pieces {
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
 		}
-		if len(pieces) > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: step.First, Next: info.FirstSeq + 1}})
+		if n := len(pieces); n > 0 && overlapsAny(src.Doubts(), step) {
+			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: pieces[n-1].First, Next: info.FirstSeq + 1}})
 		}
 		if err := f.store(ctx, src, pieces); err != nil {
 			return err
