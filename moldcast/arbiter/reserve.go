@@ -102,8 +102,12 @@ func (t *Take) fillFromReserve(packets []*reserved) {
 	var doubted moldcast.Set
 	var useful []*reserved
 	for _, p := range packets {
+		// An answer may have filled the gap with another version meanwhile.
+		if t.isNearRestart(p.Stamp) || t.noteDispute(&p.Packet) {
+			continue
+		}
 		missing, _ := t.gaps.Missing(p.Range())
-		if !missing.Empty() && t.rec.Room(missing.First) && !t.isNearRestart(p.Stamp) {
+		if !missing.Empty() && t.rec.Room(missing.First) {
 			doubted.Add(moldcast.Range{First: missing.First, Next: min(p.Range().Next, t.known)})
 			useful = append(useful, p)
 		}
