@@ -30,37 +30,24 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			lines += fmt.Sprintf("5s 1 %s beat=%d for=8s %s\n", name, first+2000, line)
 		}
 		lines += "12s status\n"
-		hasBeats := name == "nyse" || seed/8%2 == 0
 		var group string
 		send := func(ms int, what string) { group += fmt.Sprintf("%dms %d %s %s C\n", ms, host, name, what) }
 		if at := random.IntN(2000); name == "nyse" {
 			send(at, "1..1 reset x")
 			send(at+1000, "beat=2 for=9s")
 			send(random.IntN(9000), "7..7 flag=21")
-		} else if hasBeats {
+		} else {
 			send(at, "beat=0 for=13s")
 		}
-		for i := range 6 {
-			at := 2500 + random.IntN(8000)
-			if !hasBeats { // Rising answers without such pauses look like a line with losses.
-				at = 4500 + 1400*min(i, 4)
-			}
+		for range 6 {
 			q := []int{1, 1 + random.IntN(first+400)}[random.IntN(2)]
 			if q < first {
 				q = min(q, first-1400) // A nearer one would extend the take.
 			}
-			send(at, fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
+			send(2500+random.IntN(8000), fmt.Sprintf("%d..%d flag=15", q, q+random.IntN(300)))
 		}
-		delay := 0
-		if hasBeats {
-			delay = random.IntN(2) * random.IntN(4000)
-		}
-		send(3012+delay, fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
-		got, want := outcome(t, lines+group), outcome(t, lines+lost)
-		if !hasBeats { // Its address may appear late.
-			got = strings.TrimSuffix(got, "; log: NEW SENDER")
-		}
-		if got != want {
+		send(3012+random.IntN(2)*random.IntN(4000), fmt.Sprintf("%d..%d flag=15", first+1499, first+1529))
+		if got, want := outcome(t, lines+group), outcome(t, lines+lost); got != want {
 			t.Errorf("seed %d: got %s\nwant %s\n%s", seed, got, want, group)
 		}
 	}
@@ -94,6 +81,8 @@ func TestResentMessagesNeedEvidence(t *testing.T) {
 		{"a Cboe line that restarts first, with a loss", "0s 1 1 5001..8000 for=5500ms\n5s 1 1 1..100 b for=100ms B\n" +
 			"5200ms 1 1 1501..3000 b for=1s B\n5600ms 1 1 101..3000 b for=1200ms", "a[5001..8000]; * b[1..3000]"},
 		{"a Cboe line with another take", lateJoin + "2s 1 1 1..300 b for=500ms B\n2600ms 1 1 1501..2000 b for=4s B", "a[5001..6000]; * b[1..300 1501..2000]"},
+		{"a Cboe line that pauses", lateJoin + "3s 1 1 1..100 b B\n4400ms 1 1 101..900 b for=6s B", "a[5001..6000]; * b[1..900]"},
+		{"a Cboe line that goes back", lateJoin + "3s 1 1 1..100 b B\n3200ms 1 1 91..900 b for=6s B", "a[5001..6000]; * b[1..900]"},
 		{"a Cboe group after a long answer", lateJoin + "1s 1 1 beat=0 for=10s B\n8100ms 1 1 5001..5700 B\n9100ms 1 1 1..100 B", "a[5001..6000]"},
 		{"a slow Cboe line that outlives the other", "0s 1 1 1..1000 for=1s\n300ms 1 1 1..2000 for=2s B", "a[1..2000]"},
 	} {

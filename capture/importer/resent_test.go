@@ -84,7 +84,7 @@ func TestRetransmissionGroupOnlyFillsGaps(t *testing.T) {
 			group = append(group, reset, v.packet(resendGroup, at+1000, 2, 0, 1), v.packet(resendGroup, 4000, 9, 1, 21))
 		case feed.Cboe:
 			group = append(group, v.packet(resendGroup, 4400, first+20, 10, v.resent))
-			for i := range 8 * int(1-seed/6%2) { // A busy group has no heartbeats.
+			for i := range 8 {
 				group = append(group, cboeOf(resendGroup, time.Duration(at+1000*i)*time.Millisecond, 1, 0))
 			}
 		}

@@ -16,7 +16,6 @@ const (
 	maxIdleBeats = 64
 
 	lineBeat = moldcast.Stamp(time.Second) // A running line is never silent for longer.
-	farBelow = 1000                        // A slower line begins within so many messages of the other.
 )
 
 // habits are the signs of how a flow carries a sequence.
@@ -25,14 +24,6 @@ type habits struct {
 	resends  bool // it has a packet that the venue has marked
 	messages uint64
 	from, to moldcast.Stamp // of the packets with a number
-
-	next     moldcast.Seq   // after the highest message
-	nextAt   moldcast.Stamp // of that message
-	wentBack moldcast.Stamp // when it first had a lower one that reordering does not explain, or 0
-
-	runNext  moldcast.Seq   // after the newest message
-	runFrom  moldcast.Stamp // since when its packets are in sequence
-	isSteady bool           // they were so for longer than an answer takes
 
 	// idleBeats holds the times of heartbeats without a number, thinned out evenly.
 	idleBeats []moldcast.Stamp
@@ -69,22 +60,6 @@ func (h *habits) noteUnmarked(p *feed.Packet, at moldcast.Stamp) {
 	if p.First != 0 {
 		h.from = min(cmp.Or(h.from, at), at)
 		h.to = max(h.to, at)
-		h.noteStep(p.Range(), at)
-	}
-}
-
-func (h *habits) noteStep(r moldcast.Range, at moldcast.Stamp) {
-	if r.First != h.runNext {
-		h.runFrom = at
-	}
-	h.runNext = r.Next
-	h.isSteady = h.isSteady || at-h.runFrom > maxLag
-	switch {
-	case r.Next > h.next:
-		h.next = r.Next
-		h.nextAt = at
-	case at-h.nextAt > maxLag || h.next-r.Next > farBelow:
-		h.wentBack = cmp.Or(h.wentBack, at)
 	}
 }
 
@@ -111,22 +86,12 @@ func (h *habits) idlesBetween(from, to moldcast.Stamp) bool {
 // isGapGroupOf reports whether s is the retransmission group of a line, although no packet is marked.
 // A slow line, or that of another market, would have numbered heartbeats after its first message.
 func (s *sample) isGapGroupOf(line *sample) bool {
-	hasSign := s.idlesBetween(max(s.from, line.from), line.to) || s.isErraticBeside(line)
+	hasSign := s.idlesBetween(max(s.from, line.from), line.to)
 	if !hasSign || line.idlesBetween(line.from, line.to) {
 		return false
 	}
 	isPart := s.bounds.Next <= line.bounds.Next && s.from > line.from-lineBeat && sameDay(s.to, line.to)
 	return s.messages == 0 || isPart && 2*s.messages < line.messages && s.relation(line) != Differing
-}
-
-// isErraticBeside reports whether s has messages of a steady line in an order that no line has.
-// A busy group has no heartbeats.
-func (s *sample) isErraticBeside(line *sample) bool {
-	goesBack := s.wentBack != 0 && s.wentBack < line.to-lineBeat
-	beginsFarBelow := s.bounds.First+farBelow < line.bounds.First && s.to < line.to+lineBeat
-	isSparse := 2*s.messages < s.bounds.Len()
-	onlyHasBursts := !s.isSteady && s.from > line.from+maxLag
-	return line.wentBack == 0 && onlyHasBursts && isSparse && (goesBack || beginsFarBelow) && s.relation(line) == Agreeing
 }
 
 // MayBeGroup reports whether a stream of a feed that marks retransmissions has no packet that only a line has.
@@ -151,7 +116,7 @@ func (s *Survey) onlyResends(f *Flow) (found bool) {
 		switch {
 		case ours.isLive:
 			return false
-		case ours.resends, f.best.marking == feed.ResendsUnmarked && slices.ContainsFunc(s.order, isItsLine):
+		case ours.resends, len(ours.idleBeats) > 0 && slices.ContainsFunc(s.order, isItsLine):
 			found = true
 		case ours.messages > 0: // No line has this unit.
 			return false

@@ -34,6 +34,6 @@
 // and so are all that raise the head or contradict the newest ones. A line is live for good
 // after a heartbeat with a number, and for one unit after 64 packets in sequence, until that sign.
 //
-// A busy group of Cboe has no heartbeats. So messages far before a late join also count as resent if their
-// line then stops or goes back, while the take continues for 1.25 intervals. That says nothing about later ones.
+// A busy group of Cboe has no heartbeats, so it counts as a line. Its bursts and jumps are no sign,
+// because a line with losses or a restart has them, too.
 package gate

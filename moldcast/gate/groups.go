@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -30,36 +29,10 @@ type role struct {
 	reset []byte // its newest one, in a feed that marks retransmissions
 
 	// These are for a feed that marks nothing.
-	units    [maxUnits]unitRole
-	isProven bool // a heartbeat of a group has followed its messages
-}
-
-// A unitRole describes how a line carries one unit.
-type unitRole struct {
-	next     moldcast.Seq     // after its newest message
-	at       moldcast.Instant // of that message
-	streak   int              // packets in sequence; only a heartbeat of a group ends livePackets
-	idleAt   moldcast.Instant // of its newest heartbeat without a number beside a running take
-	brokenAt moldcast.Instant // of the newest message after which it stopped or went back
-	isOld    bool             // it was far before a late join, and has not caught up in sequence
-	wasLine  bool             // such messages have counted as those of a line, so its later ones do, too
-}
-
-// note follows the messages of a line.
-func (u *unitRole) note(now moldcast.Instant, quiet time.Duration, r moldcast.Range, isFarBelow bool) {
-	pause := now.Sub(u.at)
-	goesBack := r.First < u.next && pause > arbiter.MaxDelay
-	if goesBack || pause > quiet {
-		u.brokenAt = u.at
-	}
-	if r.First == u.next && !isFarBelow {
-		u.streak++
-	} else {
-		u.streak = 0
-	}
-	u.isOld = isFarBelow || u.isOld && u.streak < livePackets
-	u.next = r.Next
-	u.at = now
+	next     [maxUnits]moldcast.Seq     // after its newest message
+	idleAt   [maxUnits]moldcast.Instant // of its newest heartbeat without a number beside a running take
+	streak   [maxUnits]int              // packets in sequence; only such a heartbeat ends livePackets
+	isProven bool                       // such a heartbeat has followed its messages
 }
 
 func (r *role) remove(i int) *heldPacket {
@@ -122,24 +95,29 @@ func (g *Gate) isUnclearOpening(r *role, p *arbiter.Packet) bool {
 
 // isUnclearRepeat judges a packet of a feed that does not mark retransmissions.
 func (g *Gate) isUnclearRepeat(r *role, p *arbiter.Packet) bool {
-	t, u := g.runningBeside(p), &r.units[g.unitOf(p.ID())]
+	t, unit := g.runningBeside(p), g.unitOf(p.ID())
 	switch {
 	case p.Kind == moldcast.Heartbeat && p.First == 0:
 		if t != nil && !g.isIntruder(p) {
 			r.group = p.Sender.Addr()
-			u.idleAt = g.now
-			u.streak = 0
+			r.idleAt[unit] = g.now
+			r.streak[unit] = 0
 		}
 		return false
 	case p.Kind != moldcast.Data:
 		r.isLive = true
 		return false
-	case u.streak == livePackets:
+	case r.streak[unit] == livePackets:
 		return false
 	}
 	isFarBelow := t != nil && t.BeginsFarAbove(p)
-	u.note(g.now, g.venue.Quiet(), p.Range(), isFarBelow)
-	mayBeGroup := p.Sender.Addr() == r.group && u.streak < livePackets || u.isOld && len(r.unclear) > 0
+	if p.First == r.next[unit] && !isFarBelow {
+		r.streak[unit]++
+	} else {
+		r.streak[unit] = 0
+	}
+	r.next[unit] = p.Range().Next
+	mayBeGroup := p.Sender.Addr() == r.group && r.streak[unit] < livePackets
 	isPassed := t != nil && !t.IsExtendedBy(p) && !t.IsContradictedBy(p)
 	if isFarBelow || isPassed && mayBeGroup {
 		return true
@@ -226,14 +204,7 @@ func (g *Gate) decideRepeat(r *role) bool {
 	sameTake := t != nil && t.Began() <= p.at
 	continued := sameTake && t.ContinuedBeside(p.Line) > p.at.Add(arbiter.MaxDelay)
 	mustDecide := !sameTake || g.closing || r.bytes > maxUnclearBytes || !g.within(p.at, g.silence())
-	u := &r.units[g.unitOf(p.ID())]
-	if sameTake && t.ContinuedBeside(p.Line).Sub(u.at) > g.venue.Quiet() {
-		u.brokenAt = u.at // A line would have sent a heartbeat.
-	}
-	hasIdled := u.idleAt > p.at
-	isNoRestart := sameTake && t.ContinuedBeside(p.Line).Sub(p.at) > g.venue.Quiet()
-	hasBroken := u.isOld && !u.wasLine && u.brokenAt >= p.at
-	isBurst := mustDecide && isNoRestart && hasBroken
+	hasIdled := r.idleAt[g.unitOf(p.ID())] > p.at
 	switch {
 	case continued && p.Sender.Addr() == r.group && (hasIdled || r.isProven && mustDecide):
 		r.isProven = true
@@ -243,12 +214,7 @@ func (g *Gate) decideRepeat(r *role) bool {
 		} else {
 			g.release(p) // As a resent packet of a substitute, it might be refused.
 		}
-	case isBurst && t.BeginsFarAbove(&p.Packet):
-		g.passResent(&r.remove(0).Packet)
-	case isBurst:
-		g.release(r.remove(0))
 	case mustDecide:
-		u.wasLine = u.wasLine || u.isOld
 		r.group = netip.Addr{}
 		g.releaseAll(r)
 	default:
