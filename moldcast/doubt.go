@@ -57,6 +57,11 @@ func (d Doubt) IsJoin() bool {
 	return false
 }
 
+// HasTwoSides reports whether d is a join that its first and its last message can prove.
+func (d Doubt) HasTwoSides() bool {
+	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
+}
+
 // IsOpenJoin reports whether d is an unchecked join that nobody has proved or accepted.
 func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
 

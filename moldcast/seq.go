@@ -1,6 +1,7 @@
 package moldcast
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 )
@@ -30,6 +31,14 @@ func (r Range) Contains(s Seq) bool { return r.First <= s && s < r.Next }
 // the result is empty, but it need not be the zero Range.
 func (r Range) Intersect(o Range) Range {
 	return Range{First: max(r.First, o.First), Next: max(max(r.First, o.First), min(r.Next, o.Next))}
+}
+
+// Span returns the smallest range that includes r and o. The zero Range adds nothing.
+func (r Range) Span(o Range) Range {
+	if r == (Range{}) || o == (Range{}) {
+		return cmp.Or(r, o)
+	}
+	return Range{First: min(r.First, o.First), Next: max(r.Next, o.Next)}
 }
 
 // String returns "FIRST..LAST" with both ends inclusive, as on the command line.

@@ -27,7 +27,7 @@ func (ds Doubts) With(d moldcast.Doubt) Doubts {
 		return append(slices.Clone(ds), d).bounded()
 	}
 	if d.IsJoin() {
-		d.Range = hull(ds[i].Range, d.Range)
+		d.Range = ds[i].Range.Span(d.Range)
 		if d.Range == ds[i].Range {
 			return ds
 		}
@@ -59,7 +59,7 @@ func (ds Doubts) Unproved() (n uint64) {
 func (ds Doubts) JoinBounds() (bounds moldcast.Range) {
 	for _, d := range ds {
 		if isUnchecked(d) {
-			bounds = hull(cmp.Or(bounds, d.Range), d.Range)
+			bounds = bounds.Span(d.Range)
 		}
 	}
 	return bounds
@@ -146,7 +146,7 @@ func (ds Doubts) nearest() (lower, upper int) {
 	for j, d := range ds {
 		c := class{d.IsJoin(), d.State}
 		if i, ok := previous[c]; ok {
-			if size := hull(ds[i].Range, d.Range).Len(); size < least {
+			if size := ds[i].Range.Span(d.Range).Len(); size < least {
 				lower, upper = i, j
 				least = size
 			}
@@ -157,16 +157,12 @@ func (ds Doubts) nearest() (lower, upper int) {
 }
 
 func merge(a, b moldcast.Doubt) moldcast.Doubt {
-	a.Range = hull(a.Range, b.Range)
+	a.Range = a.Range.Span(b.Range)
 	a.Time = max(a.Time, b.Time)
 	if a.IsJoin() && a.Reason != moldcast.Replaced {
 		a.Reason = moldcast.Several
 	}
 	return a
-}
-
-func hull(a, b moldcast.Range) moldcast.Range {
-	return moldcast.Range{First: min(a.First, b.First), Next: max(a.Next, b.Next)}
 }
 
 // Remaining lists the open and the accepted doubts that still matter. The flag writing
