@@ -26,7 +26,9 @@ type fetch struct {
 	deliver func(moldcast.Piece) error
 
 	admits      func([]arbiter.Answer) bool // if set, it decides whether a delivery is used
+	neighbours  *neighbours                 // if set, each request includes one of them
 	inspectsAll bool                        // also the answers without a missing message
+	asks        int                         // so many further requests ask for the joins of the server
 	lacksQuota  bool                        // a range is lost for that reason
 
 	schedule   *gap.Schedule
@@ -61,6 +63,7 @@ func (f *fetch) run(ctx context.Context, cfg receiver.Config, ranges []moldcast.
 	rules := cfg.Arbiter.Gap
 	rules.Sources = sources.Limits()
 	rules.Budget = f.budget
+	rules.NoLines = true
 	f.schedule = gap.New(rules, f, new(gap.Counters))
 	f.clock = cfg.Clock
 	f.quietSince = time.Now()
@@ -136,6 +139,9 @@ func (f *fetch) passWanted(rest moldcast.Piece) error {
 			continue
 		}
 		f.wanted.Remove(part)
+		if f.neighbours != nil {
+			f.neighbours.accept(piece, &f.wanted)
+		}
 		if err := f.deliver(piece); err != nil {
 			return err
 		}
@@ -151,6 +157,8 @@ func (f *fetch) Request(_ int, r moldcast.Range, spare bool) {
 	req := f.request
 	req.Range = r
 	req.Spare = spare
+	req.Asks = req.Asks || f.asks > 0
+	f.asks--
 	f.due = append(f.due, req)
 }
 
@@ -158,9 +166,15 @@ func (f *fetch) Lose(_ moldcast.Range, reason moldcast.HoleReason) {
 	f.lacksQuota = f.lacksQuota || reason == moldcast.Quota
 }
 
+func (f *fetch) Stored() moldcast.Range {
+	if f.neighbours == nil {
+		return moldcast.Range{}
+	}
+	return f.neighbours.bounds
+}
+
 // A repair has no lines, and its filler compares the source.
 
 func (*fetch) Usable(int) bool              { return true }
 func (*fetch) Room(moldcast.Seq) bool       { return true }
-func (*fetch) Stored() moldcast.Range       { return moldcast.Range{} }
 func (*fetch) OnItsWay(moldcast.Range) bool { return false }

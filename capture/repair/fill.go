@@ -100,6 +100,7 @@ type filler struct {
 	witnesses moldcast.Set
 
 	// These describe the current source, too.
+	before    []moldcast.Range        // were stored before its use
 	delivered moldcast.Set            // it has these messages as they are stored now
 	stored    moldcast.Set            // the part of them that it has added
 	matched   moldcast.Seq            // one past the highest message that was stored before, and is equal
@@ -155,6 +156,10 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.delivered.Clear()
 	f.matched = 0
 	f.ownJoins = map[moldcast.Range]bool{}
+	f.before = f.w.View().Coverage()
+	if v, ok := src.(*venue); ok {
+		v.stored = f.w.View()
+	}
 	defer f.reportFills(src)
 	endErr := f.findEnd(ctx, src)
 	if f.fatal != nil || errors.Is(endErr, errOtherTake) {
@@ -197,7 +202,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 	} else if same == 0 {
 		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
 	}
-	isJudged, isDoubted := map[moldcast.Range]bool{}, map[moldcast.Range]bool{}
+	isJudged := map[moldcast.Range]bool{}
 	var batch []moldcast.Piece
 	var size int
 	var due time.Time // The first piece is stored at once, so that there is a witness.
@@ -208,11 +213,9 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
-		// A venue's server declares a doubt only when a request reaches it.
-		hole := holeOf(holes, p.First).Range
-		if !isJudged[hole] || !isDoubted[hole] && declaresDoubt(src, hole) {
+		if hole := holeOf(holes, p.First).Range; !isJudged[hole] {
 			isJudged[hole] = true
-			isDoubted[hole] = f.noteJoin(src, hole)
+			f.noteJoin(hole)
 		}
 		batch = append(batch, clonePiece(p))
 		size += pieceBytes + len(p.Msgs.Framed())
@@ -278,9 +281,6 @@ func (f *filler) extendBackwards(ctx context.Context, src source, info store.Inf
 		}
 		for i := range pieces {
 			pieces[i].Time = cmp.Or(pieces[i].Time, joined)
-		}
-		if n := len(pieces); n > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: pieces[n-1].First, Next: info.FirstSeq + 1}})
 		}
 		if err := f.store(ctx, src, pieces); err != nil {
 			return err
@@ -395,6 +395,7 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece)
 	if err := f.recheck(ctx, src); err != nil {
 		return err
 	}
+	f.inheritDoubts(src, pieces)
 	var added moldcast.Set
 	defer f.recordSource(&added, src)
 	for _, p := range pieces {

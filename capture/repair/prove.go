@@ -21,8 +21,12 @@ func (f *filler) prove(ctx context.Context, src source) error {
 		return !d.IsJoin() || d.Reason == moldcast.Replaced || f.ownJoins[d.Range]
 	})
 	wanted, all := f.found.Needs()
+	trusted := f.trusted()
 	for _, d := range joins {
 		wanted.Add(d.Range)
+		for _, anchor := range f.anchorsOf(d, trusted) {
+			wanted.Add(anchor)
+		}
 	}
 	if all {
 		wanted.Add(v.Extent())
@@ -51,6 +55,29 @@ func (f *filler) prove(ctx context.Context, src source) error {
 	return nil
 }
 
+// trusted returns the messages that are in no join, and that the current source has not added.
+func (f *filler) trusted() []moldcast.Range {
+	var doubted moldcast.Set
+	for _, d := range f.w.View().Info().Doubts {
+		if d.IsJoin() {
+			doubted.Add(d.Range)
+		}
+	}
+	return subtract(f.before, &doubted)
+}
+
+// anchorsOf returns the ranges of which a proof of d needs one. Some joins have no message of
+// the lines. A source that holds only such a join may be where its wrong messages came from.
+func (f *filler) anchorsOf(d moldcast.Doubt, trusted []moldcast.Range) []moldcast.Range {
+	switch {
+	case d.HasTwoSides():
+		return []moldcast.Range{d.Range}
+	case len(trusted) == 0:
+		return []moldcast.Range{f.w.View().Extent()}
+	}
+	return neighboursOf(d.Range, trusted)
+}
+
 // noteProof uses the messages that a source has delivered.
 func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 	v := f.w.View()
@@ -59,8 +86,12 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 		r = r.Intersect(v.Extent()) // One side may be pruned, or only announced.
 		return !r.Empty() && len(f.delivered.Missing(r)) == 0 && !overlapsAny(doubts, r)
 	}
+	trusted := f.trusted()
 	for _, d := range joins {
-		if confirms(d.Range) {
+		isLinked := func(anchor moldcast.Range) bool {
+			return confirms(anchor) && !overlapsAny(doubts, anchor.Span(d.Range))
+		}
+		if confirms(d.Range) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
 			d.State = moldcast.Proved
 			f.w.SettleDoubt(d)
 			f.Proved = append(f.Proved, d)
@@ -83,37 +114,59 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 
 // noteJoin records an unchecked join before a piece is stored in a hole, unless the source
 // is known to hold this take there. Two takes may begin with the same messages. So it must
-// have matched the message below the hole, or a higher one. It reports whether the source doubts the hole.
-func (f *filler) noteJoin(src source, hole moldcast.Range) bool {
+// have matched the message below the hole, or a higher one.
+func (f *filler) noteJoin(hole moldcast.Range) {
 	held := f.w.View().Coverage()
-	above := sort.Search(len(held), func(i int) bool { return held[i].First >= hole.Next })
-	join := moldcast.Doubt{Reason: moldcast.Source, Range: hole}
-	if above > 0 {
-		join.Range.First = min(hole.First, held[above-1].Next-1)
-	}
-	if above < len(held) {
-		join.Range.Next = held[above].First + 1
-	}
-	isInherited := overlapsAny(src.Doubts(), hole)
-	if isInherited {
-		join.Reason = moldcast.Unconfirmed
-	}
+	join := moldcast.Doubt{Reason: moldcast.Source, Range: withNeighbours(hole, held)}
 	if len(held) == 0 {
 		join.Reason = moldcast.Replaced
 	}
-	isMatched := f.matched > 0 && f.matched > join.Range.First
-	if !isMatched || isInherited {
-		f.w.AddDoubt(join)
-		f.ownJoins[join.Range] = true
+	if isMatched := f.matched > join.Range.First; !isMatched {
+		f.addJoin(join)
 	}
-	return isInherited
 }
 
-// declaresDoubt reports whether a server has declared a doubt in r so far. The doubts
-// of an archive are known from the start, and cost more to list.
-func declaresDoubt(src source, r moldcast.Range) bool {
-	_, isArchive := src.(*archiveSource)
-	return !isArchive && overlapsAny(src.Doubts(), r)
+func (f *filler) addJoin(join moldcast.Doubt) {
+	f.w.AddDoubt(join)
+	f.ownJoins[join.Range] = true
+}
+
+// inheritDoubts precedes the storing of pieces. If the source doubts one of them, all that
+// it adds to that hole is in doubt. A server declares more doubts with each answer.
+func (f *filler) inheritDoubts(src source, pieces []moldcast.Piece) {
+	var supplied moldcast.Set
+	for _, p := range pieces {
+		supplied.Add(p.Range())
+	}
+	doubts := src.Doubts()
+	for _, r := range supplied.Ranges() {
+		if overlapsAny(doubts, r) {
+			f.addJoin(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(r, f.before)})
+		}
+	}
+}
+
+// neighboursOf returns the nearest message of held below r, and above it. Each may be missing.
+func neighboursOf(r moldcast.Range, held []moldcast.Range) (nearest []moldcast.Range) {
+	below := sort.Search(len(held), func(i int) bool { return held[i].First >= r.First }) - 1
+	if below >= 0 {
+		next := min(held[below].Next, r.First)
+		nearest = append(nearest, moldcast.Range{First: next - 1, Next: next})
+	}
+	above := sort.Search(len(held), func(i int) bool { return held[i].Next > r.Next })
+	if above < len(held) {
+		first := max(held[above].First, r.Next)
+		nearest = append(nearest, moldcast.Range{First: first, Next: first + 1})
+	}
+	return nearest
+}
+
+// withNeighbours widens r to the nearest messages of held.
+func withNeighbours(r moldcast.Range, held []moldcast.Range) moldcast.Range {
+	for _, neighbour := range neighboursOf(r, held) {
+		r = r.Span(neighbour)
+	}
+	return r
 }
 
 // findEnd learns from a source what follows the last known message, if a loss of unknown
@@ -207,9 +260,6 @@ func (f *filler) extendForwards(ctx context.Context, src source) error {
 			return err
 		}
 		slices.SortFunc(pieces, func(a, b moldcast.Piece) int { return cmp.Compare(a.First, b.First) })
-		if n := len(pieces); n > 0 && overlapsAny(src.Doubts(), step) {
-			f.w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: held.Head - 1, Next: pieces[n-1].Range().Next}})
-		}
 		if err := f.store(ctx, src, pieces); err != nil || !f.delivered.Contains(step.Next-1) {
 			return err
 		}

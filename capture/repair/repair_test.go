@@ -426,3 +426,42 @@ func TestFillFromAServerThatCannotBeComparedIsAnUncheckedJoin(t *testing.T) {
 		})
 	}
 }
+
+func TestAJoinThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, hasJoin := holed(t), false
+		src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+			hasJoin = hasJoin || r.First > 60 && r.First < 140
+			p := packet(r.Session, r.First, min(int(r.Count), 7), message)
+			if hasJoin && r.Count == moldcast.AskCount {
+				p = moldcast.AppendUnchecked(p, moldcast.Range{First: 100, Next: 102})
+			}
+			return [][]byte{p}
+		})
+		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != store.Unverified {
+			t.Errorf("%v, %+v", err, info)
+		}
+	})
+}
+
+func TestAProofNeedsAMessageThatIsInNoDoubt(t *testing.T) {
+	for _, reason := range []moldcast.DoubtReason{moldcast.Unconfirmed, moldcast.Conflict, moldcast.Several} {
+		for held, proved := range map[moldcast.Range]int{{First: 10, Next: 30}: 0, {First: 9, Next: 30}: 2, {First: 10, Next: 31}: 2} {
+			synctest.Test(t, func(t *testing.T) {
+				w := recording(t, moldcast.Range{First: 1, Next: 41})
+				w.AddDoubt(moldcast.Doubt{Reason: reason, Range: moldcast.Range{First: 10, Next: 20}})
+				w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 20, Next: 30}})
+				src := answerInBubble(t, func(r moldcast.Request) [][]byte {
+					if !held.Contains(r.First) {
+						return nil
+					}
+					return [][]byte{packet(r.Session, r.First, int(r.Range().Intersect(held).Len()), message)}
+				})
+				if res, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) != proved {
+					t.Errorf("%s, and the server holds %v: %+v, %v", reason, held, res, err)
+				}
+			})
+		}
+	}
+}

@@ -24,6 +24,10 @@ const (
 	checksPerRange = 4                      // After so many, the server lacks the range.
 )
 
+// After so many requests a comparison stops asking for joins, because a server
+// may refuse a request that reaches beyond its head.
+const askingTries = 4
+
 // streamThrough is the number of unwanted messages that cost less than a login.
 const streamThrough = 10_000
 
@@ -112,6 +116,9 @@ func (s *server) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldc
 	f, silence := s.newFetch(want, fn), checkAfter
 	if s.stream() {
 		silence *= 2 // A login takes several round trips.
+	}
+	if f.wanted.Count() <= witnessMessages { // A recording may grow, so this asks for new joins before each write.
+		f.asks = askingTries
 	}
 	f.budget = min(s.budget, checksPerRange*silence)
 	check := func() error { return s.await(ctx, []moldcast.Range{{First: s.known, Next: s.known + 1}}, s.budget) }

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/store"
 )
 
 const (
@@ -31,9 +31,9 @@ type venue struct {
 	kept      []moldcast.Piece
 	keptBytes int
 
-	stored    []moldcast.Range    // before the repair
-	answerers map[netip.Addr]bool // have sent stored messages, which the filler compares
-	unchecked moldcast.Set        // the requests whose answers were marked
+	stored      *store.View // The filler sets it.
+	hasAnswered bool
+	unchecked   moldcast.Set // the requests whose answers were marked
 }
 
 // sample is a stored packet as an arbiter.Sampler.
@@ -57,7 +57,6 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 	request := arbiter.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
 	j.sources = append(j.sources, &venue{
 		config: cfg, held: held, request: request, budget: budget, first: lowest.First,
-		stored: j.ours.Coverage(), answerers: map[netip.Addr]bool{},
 	})
 	return nil
 }
@@ -78,7 +77,6 @@ func (v *venue) Reach(_ context.Context, _, holes []moldcast.Range) error {
 	for _, r := range holes {
 		v.holes.Add(r)
 	}
-	v.stored = subtract(v.stored, &v.holes) // The verification may have found damage.
 	return nil
 }
 
@@ -87,7 +85,11 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldca
 	f := newFetch(v.request, want, fn)
 	f.budget = v.budget
 	f.inspect = v.inspect
-	f.admits = func(answers []arbiter.Answer) bool { return v.admits(answers, &f.wanted) }
+	known := neighboursIn(v.stored)
+	if isComparison := len(intersect(want, v.stored.Coverage())) > 0; !isComparison {
+		f.neighbours = known
+	}
+	f.admits = func(answers []arbiter.Answer) bool { return v.admits(f, known, answers) }
 	f.inspectsAll = true
 	if err := v.useKept(f); err != nil || f.wanted.Len() == 0 {
 		return err
@@ -109,36 +111,44 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldca
 		return fmt.Errorf("the server %s: %s", status.Addr, status.Problem)
 	case f.lacksQuota:
 		return fmt.Errorf("the server %s: half of the quota is spent, and a late join may use no more", status.Addr)
-	case len(v.answerers) == 0 && status.LastRefusal != "":
+	case !v.hasAnswered && status.LastRefusal != "":
 		return fmt.Errorf("the server %s refuses the requests: %s", status.Addr, status.LastRefusal)
-	case len(v.answerers) == 0:
+	case !v.hasAnswered:
 		return fmt.Errorf("the server %s %w; it lacks the session, or its answers do not arrive", status.Addr, errSilent)
 	}
 	return nil
 }
 
-// admits reports whether the one sender of some answers is compared now, or was before.
-// Anybody can send to a group of answers.
-func (v *venue) admits(answers []arbiter.Answer, wanted *moldcast.Set) bool {
-	from := answers[0].Sender.Addr()
-	for i := 0; i < len(answers) && !v.answerers[from]; i++ {
-		repeated := intersect([]moldcast.Range{answers[i].Range()}, v.stored)
-		if len(intersect(repeated, wanted.Ranges())) > 0 {
-			v.answerers[from] = true
-		}
+// admits reports whether f may use the answer to one request. A comparison also gets
+// an answer that differs, so that the filler can name the message.
+func (v *venue) admits(f *fetch, known *neighbours, answers []arbiter.Answer) bool {
+	match, err := known.compare(answers)
+	if err != nil {
+		f.err = fmt.Errorf("cannot compare the answer for %v: %w", answers[0].Range(), err)
+		return false
 	}
-	return v.answerers[from]
+	v.hasAnswered = v.hasAnswered || match != arbiter.Unknown
+	if match != arbiter.Same {
+		return match == arbiter.Different && f.neighbours == nil
+	}
+	for i := range answers {
+		v.keep(&answers[i])
+	}
+	return true
 }
 
-// inspect notes the doubt of an answer, and keeps its messages for the holes.
 func (v *venue) inspect(p *arbiter.Answer) error {
 	v.unchecked.Add(p.Unchecked)
+	return nil
+}
+
+// keep copies a packet that has messages for the holes.
+func (v *venue) keep(p *arbiter.Answer) {
 	part, inHole := v.holes.Cut(p.Range())
 	if (inHole || part != p.Range()) && v.keptBytes < maxKept {
 		v.kept = append(v.kept, clonePiece(p.AsRepair()))
 		v.keptBytes += pieceBytes + len(p.Msgs.Framed())
 	}
-	return nil
 }
 
 // useKept passes the kept messages to the fetch of the holes. A comparison never gets them.

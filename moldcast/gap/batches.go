@@ -75,7 +75,7 @@ func (s *Schedule) ExpectsAnswer(r moldcast.Range) bool {
 
 // isHopeless reports whether p has had all its tries, and no line or other source could deliver it.
 func (s *Schedule) isHopeless(p *part) bool {
-	return s.hasQuota && !s.hasOthers && p.batches >= MaxTries && s.owner.Stored().Empty()
+	return s.hasQuota && !s.hasOthers && p.batches >= MaxTries && s.cfg.NoLines
 }
 
 // chooseBatch returns the first batch server that can take a request for p, or -1.
@@ -120,7 +120,7 @@ func (s *Schedule) hasWaited(now moldcast.Instant, p *part, src *source) bool {
 // hasGathered reports whether p has waited for the gaps that may follow it.
 func (s *Schedule) hasGathered(now moldcast.Instant, p *part, src *source) bool {
 	age := now.Sub(p.gap.opened)
-	if src.Quota == nil || age >= scarceWait || s.owner.Stored().Empty() {
+	if src.Quota == nil || age >= scarceWait || s.cfg.NoLines {
 		return true
 	}
 	return age >= gatherWait && src.Access(true) != Spent
@@ -134,7 +134,7 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	lowest, highest := p.First, p.Next-1
 	stored := s.owner.Stored()
 	if !stored.Empty() {
-		hole := s.holeAround(p)
+		hole := s.HoleAround(p.Range)
 		lowest, highest = hole.First-1, hole.Next
 	}
 	oldest := src.oldest(s.head)
@@ -151,9 +151,9 @@ func (s *Schedule) rangeFor(p *part, src *source) moldcast.Range {
 	return moldcast.Range{}
 }
 
-// holeAround returns p together with the missing messages that adjoin it.
-func (s *Schedule) holeAround(p *part) moldcast.Range {
-	hole := p.Range
+// HoleAround returns r together with the missing messages that adjoin it.
+func (s *Schedule) HoleAround(r moldcast.Range) moldcast.Range {
+	hole := r
 	for n := s.below(hole.First); n != nil; n = s.below(hole.First) {
 		hole.First = n.First
 	}
@@ -173,22 +173,18 @@ func (s *Schedule) requestBatch(now moldcast.Instant, p *part, source int) {
 	}
 	near := moldcast.Range{First: b.requested.First - min(room, b.requested.First), Next: b.requested.Next + room}
 	s.each(near, func(n *part) {
-		merged := span(b.requested, n.Range)
+		merged := b.requested.Span(n.Range)
 		fits := merged.Len() <= src.MaxMessages && n.First >= src.oldest(s.head)
 		waits := n.state == ready || n.state == resting
 		if fits && waits && !n.alone && s.hasWaited(now, n, src) {
 			b.requested = merged
-			b.parts = span(b.parts, n.Range)
+			b.parts = b.parts.Span(n.Range)
 			n.joinBatch(now, source, &b)
 		}
 	})
 	p.joinBatch(now, source, &b)
 	src.batches = append(src.batches, &b)
 	s.owner.Request(source, b.requested, p.isSpare())
-}
-
-func span(a, b moldcast.Range) moldcast.Range {
-	return moldcast.Range{First: min(a.First, b.First), Next: max(a.Next, b.Next)}
 }
 
 func (p *part) joinBatch(now moldcast.Instant, source int, b *batch) {

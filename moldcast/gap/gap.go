@@ -57,6 +57,9 @@ type Config struct {
 	// that delivers in order needs them first.
 	OldestFirst bool
 
+	// NoLines says that all gaps are known at the start, and that only the sources can fill them.
+	NoLines bool
+
 	// Awaited, if set, is called when the settle time of a range is over. If it reports that
 	// a slower line may still deliver the range, that time begins again.
 	Awaited func(moldcast.Range) bool
