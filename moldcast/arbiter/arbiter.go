@@ -251,7 +251,7 @@ func (a *Arbiter) Poll(now moldcast.Instant) (requests []Request, next moldcast.
 		a.storeAnswers(s, false)
 		a.storeResent(s, false)
 		for _, t := range s.takes {
-			next = min(next, t.poll(), t.pollProofs())
+			next = min(next, t.poll(), t.pollProofs(), t.pollInquiries())
 		}
 		if s.runs > 0 || s.admitted && !s.loaded {
 			next = min(next, max(now.Add(time.Millisecond), s.retryAt))

@@ -15,7 +15,7 @@ import (
 
 const (
 	maxAnswerers = 8  // addresses of one source
-	maxFills     = 32 // ranges that are watched for a second, different answer
+	maxFills     = 32 // answers that are watched for a second, different one
 
 	minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
 
@@ -64,7 +64,6 @@ func (t *Take) atVenue() bool {
 type answerers struct {
 	equal       []netip.Addr // each has repeated a stored message in an answer to us
 	lineDiffers bool         // the sender of a line has sent other bytes
-	below       netip.Addr   // has passed the check of requestBelow
 }
 
 // repairBatch handles the answer to a request of t. All of it is compared before anything is stored.
@@ -82,7 +81,6 @@ func (t *Take) repairBatch(answers []Answer) Receipt {
 	}
 	a.Counters.Packets += uint64(len(answers))
 	t.noteAnswerer(first, match)
-	followsCheck := first.check && t.checks[first.Source].answerers.below == first.Sender.Addr()
 	switch {
 	case first.asks: // Only such an answer declares all joins of the server.
 		a.takeOf(t.session, first)
@@ -91,9 +89,10 @@ func (t *Take) repairBatch(answers []Answer) Receipt {
 		for i := range answers {
 			t.noteDispute(&answers[i].Packet)
 		}
-	case match == Same, followsCheck:
+	case match == Same:
 		t.storeBatch(answers)
 	default:
+		t.extendForClient(first)
 		for i := range answers {
 			t.keepInReserve(&answers[i])
 		}
@@ -110,9 +109,6 @@ func (t *Take) noteAnswerer(p *Answer, match Match) {
 	if match == Same && !slices.Contains(known.equal, from) {
 		known.equal = appendBounded(known.equal, from, maxAnswerers)
 	}
-	if match == Same && p.check && p.Unchecked.Empty() {
-		known.below = from
-	}
 }
 
 // distrustAnswerer notes that an address has sent other bytes than t holds.
@@ -122,7 +118,6 @@ func (t *Take) distrustAnswerer(source int, from netip.Addr) {
 	if isLine || slices.Contains(known.equal, from) {
 		known.equal = slices.DeleteFunc(known.equal, func(o netip.Addr) bool { return o == from })
 		known.lineDiffers = known.lineDiffers || isLine
-		known.below = netip.Addr{}
 		t.discardReserve(from)
 	}
 }
@@ -132,19 +127,20 @@ func (t *Take) storeBatch(answers []Answer) {
 	var all moldcast.Range
 	hasNew := false
 	for i := range answers {
-		all = spanning(all, answers[i].Range())
+		all = all.Span(answers[i].Range())
 		hasNew = hasNew || t.firstNew(&answers[i].Packet) != 0
 	}
 	if hasNew && !answers[0].Unchecked.Empty() {
 		t.noteUnchecked(moldcast.Unconfirmed, all)
 	}
-	if all.First < t.first && t.wanted.Contains(all.First) {
-		t.forClients = ration{}
-	}
+	var filled moldcast.Range
 	for i := range answers {
 		if p := &answers[i]; t.repair(p) > 0 {
-			t.fills = appendBounded(t.fills, p.Range(), maxFills)
+			filled = filled.Span(p.Range())
 		}
+	}
+	if !filled.Empty() {
+		t.fills = appendBounded(t.fills, filled, maxFills)
 	}
 }
 
@@ -202,7 +198,7 @@ func (r *ration) count(now moldcast.Instant, source int, longestPause time.Durat
 }
 
 // requestBelow passes on the request of a client for messages below the beginning of t.
-// They have no stored neighbour, so a check precedes them.
+// They have no stored neighbour, so a check precedes them. See extendForClient for the answer.
 func (t *Take) requestBelow(source int, r moldcast.Range) {
 	limits := t.arbiter.cfg.Gap.Sources[source]
 	now, asked := t.arbiter.now, &t.forClients
@@ -211,8 +207,17 @@ func (t *Take) requestBelow(source int, r moldcast.Range) {
 	}
 	asked.count(now, source, maxClientPause)
 	r.Next = r.First + moldcast.Seq(min(r.Len(), limits.MaxMessages))
-	t.checks[source].answerers.below = netip.Addr{}
 	stored := moldcast.Range{First: t.head - 1, Next: t.head}
 	t.request(Request{Range: stored, Source: source, Check: true, Spare: true}, nil)
 	t.request(Request{Range: r, Source: source, Check: true, Spare: true}, nil)
+}
+
+// extendForClient lets t begin at the answer to requestBelow. That answer shows only that the
+// server has such old messages. They become a gap, whose requests include a stored neighbour.
+func (t *Take) extendForClient(p *Answer) {
+	isCompared := slices.Contains(t.checks[p.Source].answerers.equal, p.Sender.Addr())
+	if p.check && isCompared && p.First < t.first && t.wanted.Contains(p.First) {
+		t.forClients = ration{}
+		t.extendDown(p.First, p.First, t.firstStamp)
+	}
 }

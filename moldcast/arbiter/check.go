@@ -164,7 +164,10 @@ func (t *Take) sendCheck(source int) {
 		c.older = max(t.lowest, t.firstMissing()-1)
 	}
 	request := t.requestOne
-	if c.match != Same && t.firstMissing() < t.lowest { // The source is to supply all that precedes a late join.
+	isLateJoin := t.firstMissing() < t.lowest
+	// Later tries do not ask, because a server may refuse a request that reaches beyond its head.
+	isFirstOfRecorder := c.tries == 0 && t.arbiter.cfg.Proved != nil
+	if c.match != Same && (isLateJoin || isFirstOfRecorder) {
 		request = t.requestProof
 	}
 	// A server that is slightly behind holds the newest message one round later.
@@ -228,7 +231,7 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
 		return // repairBatch has judged this answer.
 	}
-	t.inheritJoins(source, r)
+	t.noteSupplied(source, r)
 	switch c := &t.checks[source]; {
 	case t.lowest == 0:
 		if t.arbiter.overdue(t.active) {

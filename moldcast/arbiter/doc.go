@@ -52,7 +52,8 @@
 // so if they have the next number, skip up to four packets within 1.25 heartbeat intervals,
 // or arrive within 100 ms of their neighbour. It is also so if their sender has just
 // repeated a stored message. All others are stored behind an unchecked join. So are
-// conflicts, and the answers of a source that could not be compared.
+// conflicts, and the answers of a source that could not be compared. A take also
+// inherits the joins of a moldtape server with its messages (declared.go).
 //
 // A join ends when one line or source has delivered both sides with equal bytes, or when
 // the lines have delivered all that was skipped (proofs.go). Conflicts never end here.

@@ -57,14 +57,10 @@ func (t *Take) noteUnchecked(reason moldcast.DoubtReason, r moldcast.Range) {
 
 // track remembers an open join. Its two sides cannot prove conflicts, merged joins or unconfirmed messages.
 func (t *Take) track(d moldcast.Doubt) {
-	switch d.Reason {
-	case moldcast.Conflict:
-		if t.conflicts.Empty() {
-			t.conflicts = d.Range
-		}
-		t.conflicts.First = min(t.conflicts.First, d.Range.First)
-		t.conflicts.Next = max(t.conflicts.Next, d.Range.Next)
-	case moldcast.Skipped, moldcast.Late, moldcast.Source:
+	switch {
+	case d.Reason == moldcast.Conflict:
+		t.conflicts = t.conflicts.Span(d.Range)
+	case d.HasTwoSides():
 		if len(t.joins) == maxJoins {
 			t.joins = slices.Delete(t.joins, 0, 1)
 		}
@@ -131,22 +127,6 @@ func (t *Take) noteRepair(r moldcast.Range) {
 	}
 }
 
-// noteJoinsOfSource remembers where a source proves nothing. A server says that only if it is asked.
-func (t *Take) noteJoinsOfSource(p *Answer) {
-	if t.arbiter.cfg.Gap.Sources[p.Source].Reports || !p.Unchecked.Empty() {
-		t.declared[p.Source] = p.Unchecked
-	}
-}
-
-// inheritJoins reports the joins of a source as our own, if it supplies a side of them.
-func (t *Take) inheritJoins(source int, filled moldcast.Range) {
-	theirs := t.declared[source]
-	hasSide := !theirs.Empty() && (filled.Contains(theirs.First) || filled.Contains(theirs.Next-1))
-	if hasSide {
-		t.noteUnchecked(moldcast.Unconfirmed, theirs)
-	}
-}
-
 // proveByAnswer ends the joins whose sides the source of p has repeated in this round.
 func (t *Take) proveByAnswer(p *Answer) {
 	r, source := p.Range(), uint64(1)<<p.Source
@@ -156,7 +136,7 @@ func (t *Take) proveByAnswer(p *Answer) {
 			return false
 		}
 		// The first round asks the source whether it has the same join.
-		if j.rounds == 0 || !t.declared[p.Source].Intersect(j.Range).Empty() {
+		if j.rounds == 0 || !t.declared[p.Source].joins.Intersect(j.Range).Empty() {
 			return false
 		}
 		match := t.compare(&p.Packet)
@@ -180,14 +160,14 @@ func (t *Take) mayProve(j *openJoin, rounds int) bool {
 	return wanted && j.rounds < rounds && j.different != all
 }
 
-// proving reports whether a proof is expected soon.
+// proving reports whether a proof or the answer to an inquiry is expected soon.
 func (t *Take) proving() bool {
 	for i := range t.joins {
 		if t.mayProve(&t.joins[i], urgentRounds) {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(t.declared, func(d declaration) bool { return d.needsInquiry(urgentInquiryTries) })
 }
 
 // pollProofs requests both sides of the join that is due first. It returns when to call it again.

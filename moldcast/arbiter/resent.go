@@ -197,9 +197,9 @@ func (t *Take) noteResent(by *resender, p *Packet, match Match) {
 		return
 	}
 	supplied := moldcast.Range{First: q, Next: p.Range().Next}
-	by.filled = spanning(by.filled, supplied)
+	by.filled = by.filled.Span(supplied)
 	if by.match != Same {
-		t.uncompared = spanning(t.uncompared, supplied)
+		t.uncompared = t.uncompared.Span(supplied)
 	}
 	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > t.arbiter.quiet()
 	switch {
@@ -212,11 +212,6 @@ func (t *Take) noteResent(by *resender, p *Packet, match Match) {
 	if p.from.IsSubstitute() {
 		t.noteSubstitute(p)
 	}
-}
-
-// spanning widens r, which may be the zero value, so that it includes more.
-func spanning(r, more moldcast.Range) moldcast.Range {
-	return moldcast.Range{First: min(cmp.Or(r.First, more.First), more.First), Next: max(r.Next, more.Next)}
 }
 
 // fillFrom stores the messages of p that t lacks, also beyond its ends.

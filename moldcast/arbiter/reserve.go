@@ -109,6 +109,7 @@ func (t *Take) fillFromReserve(packets []*reserved) {
 		missing, _ := t.gaps.Missing(p.Range())
 		if !missing.Empty() && t.rec.Room(missing.First) {
 			doubted.Add(moldcast.Range{First: missing.First, Next: min(p.Range().Next, t.known)})
+			doubted.Add(t.gaps.HoleAround(missing)) // The answers for the rest are compared with p.
 			useful = append(useful, p)
 		}
 	}

@@ -57,10 +57,10 @@ type Take struct {
 	proofDue       moldcast.Instant
 	answersCounted bool // see noteAnswerOfFile
 
-	sender     *sender          // receives the requests of --rerequest source:PORT
-	checks     []check          // for each source of repairs
-	declared   []moldcast.Range // the unchecked joins of each source
-	rechecked  bool             // see recheck
+	sender     *sender       // receives the requests of --rerequest source:PORT
+	checks     []check       // for each source of repairs
+	declared   []declaration // for each source of repairs
+	rechecked  bool          // see recheck
 	wanted     moldcast.Range
 	fills      []moldcast.Range // the newest stored answers of batch servers
 	reserve    reserve
@@ -82,7 +82,7 @@ type claim struct {
 
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
 	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
-	t.declared = make([]moldcast.Range, len(t.checks))
+	t.declared = make([]declaration, len(t.checks))
 	schedule := a.cfg.Gap
 	if a.cfg.Lines > 1 && a.cfg.Feed.Covers != feed.CoversLine {
 		t.patience = make([]patience, a.cfg.Lines)

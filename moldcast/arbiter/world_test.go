@@ -62,8 +62,9 @@ type world struct {
 	full      bool               // the archive refuses messages
 	slow      bool               // the disk has not answered yet
 	servers   []server
-	requests  int // without checks
-	datagrams int // with checks
+	declared  Range // the unchecked joins of each server
+	requests  int   // without checks
+	datagrams int   // with checks
 
 	loss, repeat, late, requestLoss float64
 }
@@ -162,6 +163,9 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		p := arbiter.Answer{Source: r.Source}
 		p.Session, p.First, p.Msgs, p.Stamp = r.Session, part.First, messages(s.letter, part), epoch+moldcast.Stamp(w.now)
 		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
+		if stream || r.Asks {
+			p.Unchecked = w.declared
+		}
 		a.Repair(w.now, &p)
 	}
 	if stream && s.letter != 0 && r.Intersect(s.held) != r.Range {

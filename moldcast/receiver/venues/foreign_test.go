@@ -1,0 +1,103 @@
+package venues_test
+
+import (
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery/venuetest"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// sendTake sends messages of the first unit from the venue's address. The take 0 is the recorded one.
+func (w *world) sendTake(take byte, first, last moldcast.Seq) {
+	w.take = take
+	for q := first; q <= last; q++ {
+		must(w.group.Send([][]byte{w.packet(1, q, true)}))
+	}
+	w.take = 0
+}
+
+// wantForeignDoubted wants each stored message to be the sent one, or in doubt.
+func (w *world) wantForeignDoubted() {
+	w.Helper()
+	for _, v := range w.archive.Views() {
+		cursor := v.Cursor(1)
+		for p, err := cursor.NextHeld(); err != io.EOF; p, err = cursor.NextHeld() {
+			for q := must(p, err).First; p.Msgs.Len() > 0; q++ {
+				isForeign := string(p.Msgs.Next()) != w.sent[place{v.Feed().Unit, q}]
+				if isForeign && !v.IsUnchecked(moldcast.Range{First: q, Next: q + 1}) {
+					w.Fatalf("%v: message %d is foreign, and the doubts are %v", v.Ref(), q, v.Info().Doubts)
+				}
+			}
+		}
+	}
+}
+
+// The venue's address sends another day. Neither a capture nor any repair calls that ours.
+func TestAnAddressAloneIsNoEvidence(t *testing.T) {
+	testenv.LongOnly(t)
+	ways := map[string]func(w *world, delay time.Duration){
+		"no neighbours": func(w *world, delay time.Duration) {
+			w.start()
+			w.gap(1, time.Second)
+			w.serveOtherDay()
+			lower, size := uint64(w.next-1), uint64(delay.Milliseconds()*5)
+			w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == lower || q == lower+size+1 }})
+			w.lose(int(size))
+			w.run(30 * time.Second)
+		},
+		"a second version": func(w *world, delay time.Duration) {
+			w.start()
+			w.gap(1, time.Second)
+			w.loseEvery.Store(1)
+			missing := w.next
+			w.lose(3)
+			w.step(false)
+			time.Sleep(time.Millisecond)
+			w.sendTake(0, missing, missing+2)
+			time.Sleep(delay)
+			w.sendTake(1, missing, missing)
+			w.sendTake(0, missing+1, missing+3)
+			w.run(20 * time.Second)
+		},
+		"a client's request": func(w *world, delay time.Duration) {
+			w.lose(300)
+			w.start()
+			w.run(time.Second)
+			w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q <= 300 }})
+			w.delay.Store(int64(delay))
+			w.channel.Want(w.archive.Views()[0].Ref().Session, moldcast.Range{First: 291, Next: 301})
+			time.Sleep(delay * 3 / 2)
+			w.sendTake(1, 291, 300)
+			w.run(20 * time.Second)
+		},
+		"a long hole": func(w *world, delay time.Duration) {
+			_, w.stop = w.capture("test")
+			w.gap(1500, 15*time.Second)
+			w.delay.Store(int64(delay))
+			sent := make(chan struct{})
+			w.stop()
+			time.AfterFunc(delay+60*time.Millisecond, func() { w.sendTake(1, 21, 1520); close(sent) })
+			_ = w.repair()
+			<-sent
+		},
+	}
+	for name, record := range ways {
+		for _, delay := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 80 * time.Millisecond} {
+			t.Run(fmt.Sprint(name, delay), func(t *testing.T) {
+				each(t, groupFeeds, func(w *world) {
+					record(w, delay)
+					w.stop()
+					w.wantForeignDoubted()
+					w.SetFaults(venuetest.Faults{})
+					w.loseEvery.Store(0)
+					_ = w.repair()
+					w.wantForeignDoubted()
+				})
+			})
+		}
+	}
+}
