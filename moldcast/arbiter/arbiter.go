@@ -45,6 +45,7 @@ type Arbiter struct {
 	nextReview   moldcast.Instant
 	closed       Stats // of closed takes
 	sawEnd       bool
+	stopping     bool // see BeginStop
 
 	// A Gate sets these.
 	mayCreate func(first *Packet) bool // is asked before each new take

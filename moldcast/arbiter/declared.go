@@ -15,7 +15,7 @@ import (
 const (
 	inquiryEvery = 5 * time.Second // One inquiry covers all repairs since the last one.
 
-	// The end of a session waits for the urgent tries, which take about 0.6 s.
+	// A stop and the end of a session wait for the urgent tries, which take about 0.6 s.
 	urgentInquiryTries, inquiryTries = 7, 16
 )
 
@@ -69,6 +69,9 @@ func (d *declaration) needsInquiry(tries int) bool {
 	return !d.unasked.Empty() || d.tries > 0 && d.tries < tries
 }
 
+// BeginStop says that Close follows as soon as a is not Busy. Inquiries then wait no longer.
+func (a *Arbiter) BeginStop() { a.stopping = true }
+
 // pollInquiries sends the inquiries that are due, and returns when to call it again.
 func (t *Take) pollInquiries() moldcast.Instant {
 	a, next := t.arbiter, moldcast.Never
@@ -77,7 +80,8 @@ func (t *Take) pollInquiries() moldcast.Instant {
 		if !d.needsInquiry(inquiryTries) {
 			continue
 		}
-		isLast := d.tries == 0 && t.end != 0 && t.gaps.Complete()
+		isEnding := a.stopping || t.end != 0 && !t.gaps.Busy(a.now)
+		isLast := isEnding && d.tries == 0
 		if (a.now >= d.due || isLast) && a.cfg.Gap.Pace.Allow(a.now) {
 			t.sendInquiry(source)
 		}

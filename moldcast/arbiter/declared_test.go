@@ -29,7 +29,16 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 		}
 		run(fmt.Sprintf("server 0 a 1..300; A 1..50; A 61..100; wait %dms; A 101..200", w.random.IntN(1200)))
 		w.declared = theirs
-		run("A 221..300; wait 900ms; A heartbeat=301; wait 900ms; A end=301; wait 9s")
+		run("A 221..300")
+		switch seed % 3 {
+		case 0:
+			run("wait 5s")
+		case 1:
+			run("A end=301")
+		case 2:
+			w.arbiter.BeginStop()
+		}
+		run("wait 2s")
 		hasDoubt := slices.Contains(w.takes[0].joins, moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: theirs})
 		mayBeBetweenRepairs := theirs.Next <= lost.First
 		if hasDoubt == theirs.Intersect(lost).Empty() && !mayBeBetweenRepairs {

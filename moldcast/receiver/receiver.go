@@ -278,6 +278,7 @@ func (r *Receiver) finish(handOver bool) {
 		r.inbox.Wait(min(idle, time.Millisecond))
 	}
 	r.linesLeft = true
+	r.Arbiter.BeginStop()
 	r.workUntil(stopRepair, func(moldcast.Instant) bool { return !r.Arbiter.Busy() })
 }
 
