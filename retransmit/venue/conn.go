@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -80,6 +81,9 @@ func (c *conn) receive() {
 	c.readErr = io.EOF
 	if errors.Is(scanner.Err(), recovery.ErrMalformed) {
 		c.readErr = scanner.Err()
+	}
+	if scanner.Err() == io.ErrUnexpectedEOF {
+		c.readErr = fmt.Errorf("%w: the connection ends within a message", recovery.ErrMalformed)
 	}
 }
 

@@ -82,6 +82,10 @@ func TestHostileClientsAreClosed(t *testing.T) {
 			}
 			w.wantRefused(retransmit.Silent, 2)
 			w.wantRefused(retransmit.Malformed, 2)
+			cut := p.dial(1)
+			cut.send(message[:len(message)-1])
+			cut.Close()
+			w.wantRefused(retransmit.Malformed, 3)
 			if name != iex {
 				deaf := p.dial(1)
 				deaf.send(message)
