@@ -45,6 +45,9 @@ func TestARealCaptureSurvivesTwoLossyLines(t *testing.T) {
 			for _, archive := range []string{"live", "later"} {
 				name := v.channel + "/latest"
 				e2e.Run(t, dir, 0, "diff", name, name, "--archive", "venue", "--with", archive)
+				if out := e2e.Run(t, dir, 0, "show", name, "--archive", archive); strings.Contains(out, "does not use") {
+					t.Errorf("show denies the protocol: %s", out)
+				}
 				e2e.Run(t, dir, 0, "export", name, "--archive", archive, "-o", archive+".pcap")
 				v.wantOnlyOriginals(t, filepath.Join(dir, archive+".pcap"))
 			}

@@ -4,6 +4,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/store/report"
 )
 
@@ -35,7 +36,7 @@ func printFeed(t term.Table, f report.FeedInfo) {
 	}
 	t.Row("  a restart shows as", restartTexts[f.Restart])
 	t.Row("  a heartbeat has", heartbeatTexts[f.Heartbeats])
-	if f.Requests {
+	if _, isSpoken := recovery.Published(f.Name); f.Requests || isSpoken {
 		t.Row("  the venue repairs by", f.Retransmission)
 	} else {
 		t.Row("  the venue repairs by", f.Retransmission+" (moldtape does not use this)")
