@@ -77,6 +77,7 @@ type Server struct {
 	*Meter
 	cfg      Config
 	deferred deferred
+	askers   askers // Run owns it.
 }
 
 // New returns a Server that does nothing until Run.
@@ -89,7 +90,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Clock = mcast.NewClock()
 	}
 	meter := NewMeter(cfg.Conn.LocalAddr(), cfg.Admit, cfg.Clock, cfg.Log)
-	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores)}, nil
+	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores), askers: askers{}}, nil
 }
 
 // Stats returns the counters. Any goroutine may call it.
@@ -148,6 +149,8 @@ type request struct {
 	moldcast.Request
 	from  netip.AddrPort
 	local netip.Addr // the address of this host that it was sent to
+
+	hasAsked bool // see askers
 }
 
 // handle reports whether it has put an answer into out.
@@ -155,6 +158,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
 	if why == NoReason {
+		r.hasAsked = s.askers.note(r)
 		v, ok := s.cfg.Sessions.Lookup(r.Session)
 		if !ok {
 			s.count(now, r, outcome{why: UnknownSession})
@@ -195,7 +199,7 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 	if why != BadSender {
 		s.census.add(d.Src.Addr()).requested(now, parsed)
 	}
-	return request{parsed, d.Src, d.Local}, why
+	return request{Request: parsed, from: d.Src, local: d.Local}, why
 }
 
 // outcome is the result of one attempt to answer a request.
@@ -218,16 +222,10 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	count := int(min(moldcast.Seq(r.Count), head-r.First, moldcast.MaxCount))
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
-	var unchecked moldcast.Range
-	if r.Count == moldcast.AskCount {
-		unchecked = v.Unchecked() // A join is stored before its messages, so it is read after the head.
-	}
-	if !unchecked.Empty() {
-		room -= moldcast.UncheckedSize
-	}
 	packet, n, err := v.Append(header, r.First, count, room, cold)
-	if n > 0 && !unchecked.Empty() {
-		packet = moldcast.AppendUnchecked(packet, unchecked)
+	if joins := joinsFor(r, n, v); !joins.Empty() && !errors.Is(err, store.ErrCold) {
+		packet, n, err = v.Append(header, r.First, n, room-moldcast.UncheckedSize, cold)
+		packet = moldcast.AppendUnchecked(packet, joins)
 	}
 	switch {
 	case !cold && errors.Is(err, store.ErrCold):

@@ -18,6 +18,8 @@ const (
 	// If a source sends only other messages for this many rounds, it lacks the stored
 	// ones. A stream reports that at once, but the answer of a server may be lost.
 	serverRounds, streamRounds = 8, 4
+
+	askingTries = 3 // of a first check; see declared.go
 )
 
 // A check finds out whether a source of repairs holds the messages of a take.
@@ -166,7 +168,7 @@ func (t *Take) sendCheck(source int) {
 	request := t.requestOne
 	isLateJoin := t.firstMissing() < t.lowest
 	// Later tries do not ask, because a server may refuse a request that reaches beyond its head.
-	isFirstOfRecorder := c.tries == 0 && t.arbiter.cfg.Proved != nil
+	isFirstOfRecorder := c.tries < askingTries && t.arbiter.cfg.Proved != nil
 	if c.match != Same && (isLateJoin || isFirstOfRecorder) {
 		request = t.requestProof
 	}

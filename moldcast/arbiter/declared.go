@@ -1,6 +1,7 @@
 package arbiter
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -8,15 +9,17 @@ import (
 )
 
 // This file passes the doubts of a moldtape server on to the take that it repairs. A stream
-// declares them before its messages. A MoldUDP64 server does so only if it is asked, because
-// other clients must get plain answers. Its first check asks. Its recording may still grow,
-// so an inquiry also follows its repairs.
+// declares them before its messages. A MoldUDP64 server sends them with the messages, but only to a
+// socket that has asked, because other clients must get plain answers. The first check asks.
+// A server forgets that when it restarts, so an inquiry asks again after its repairs.
 
 const (
 	inquiryEvery = 5 * time.Second // One inquiry covers all repairs since the last one.
 
-	// A stop and the end of a session wait for the urgent tries, which take about 0.6 s.
+	// The end of a session waits for the urgent tries, which take about 0.6 s.
 	urgentInquiryTries, inquiryTries = 7, 16
+
+	maxSupplied = 1024 // More ranges are merged, which can only add a doubt.
 )
 
 // A declaration is what a take knows about the doubts of one source.
@@ -24,10 +27,10 @@ type declaration struct {
 	joins     moldcast.Range // includes all unchecked joins of the source
 	inherited moldcast.Range // the value of joins that the take has reported as its own
 
-	unasked   moldcast.Range // includes all repairs since the newest inquiry
-	asked     moldcast.Range // includes those that this inquiry is about
-	requested moldcast.Seq   // by its newest try
-	tries     int            // of this inquiry; 0 after its answer
+	unasked   moldcast.Set // the repairs since the newest inquiry
+	asked     moldcast.Set // those that this inquiry is about
+	requested moldcast.Seq // by its newest try
+	tries     int          // of this inquiry; 0 after its answer
 	due       moldcast.Instant
 }
 
@@ -36,11 +39,12 @@ func (t *Take) noteJoinsOfSource(p *Answer) {
 	d := &t.declared[p.Source]
 	if t.arbiter.cfg.Gap.Sources[p.Source].Reports || !p.Unchecked.Empty() {
 		d.joins = p.Unchecked
-		t.inheritJoins(d, d.asked)
-		t.inheritJoins(d, d.unasked)
+		t.inheritJoins(d, d.asked.Ranges()...)
+		t.inheritJoins(d, d.unasked.Ranges()...)
 	}
 	if d.tries > 0 && p.First == d.requested {
 		d.tries = 0
+		d.asked.Clear()
 		d.due = t.arbiter.now.Add(inquiryEvery)
 	}
 }
@@ -52,13 +56,21 @@ func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {
-		d.unasked = d.unasked.Span(r)
+		addSupplied(&d.unasked, r)
+	}
+}
+
+func addSupplied(s *moldcast.Set, r moldcast.Range) {
+	s.Add(r)
+	if s.Len() > maxSupplied {
+		s.Add(s.Bounds())
 	}
 }
 
 // inheritJoins reports the joins of a source as our own, if it has supplied a message among them.
-func (t *Take) inheritJoins(d *declaration, supplied moldcast.Range) {
-	if d.joins != d.inherited && !d.joins.Intersect(supplied).Empty() {
+func (t *Take) inheritJoins(d *declaration, supplied ...moldcast.Range) {
+	isDoubted := func(r moldcast.Range) bool { return !d.joins.Intersect(r).Empty() }
+	if d.joins != d.inherited && slices.ContainsFunc(supplied, isDoubted) {
 		d.inherited = d.joins
 		t.noteUnchecked(moldcast.Unconfirmed, d.joins)
 	}
@@ -66,7 +78,7 @@ func (t *Take) inheritJoins(d *declaration, supplied moldcast.Range) {
 
 // needsInquiry reports whether repairs wait for an inquiry that has had fewer than so many tries.
 func (d *declaration) needsInquiry(tries int) bool {
-	return !d.unasked.Empty() || d.tries > 0 && d.tries < tries
+	return d.unasked.Len() > 0 || d.tries > 0 && d.tries < tries
 }
 
 // BeginStop says that Close follows as soon as a is not Busy. Inquiries then wait no longer.
@@ -93,15 +105,16 @@ func (t *Take) pollInquiries() moldcast.Instant {
 func (t *Take) sendInquiry(source int) {
 	d := &t.declared[source]
 	if d.tries == 0 {
-		d.asked = moldcast.Range{}
 		d.requested = t.head - 1 // Its answer is short.
 	}
-	d.asked = d.asked.Span(d.unasked)
-	d.unasked = moldcast.Range{}
+	for _, r := range d.unasked.Ranges() {
+		addSupplied(&d.asked, r)
+	}
+	d.unasked.Clear()
 	d.due = t.arbiter.now.Add(t.gaps.RoundTrip() + gap.Backoff(checkEvery, checkLimit, d.tries))
 	d.tries = min(d.tries+1, inquiryTries)
 	if d.tries > 2 { // The server seems to lack the newest message.
-		d.requested = d.asked.Next - 1
+		d.requested = d.asked.Bounds().Next - 1
 	}
 	t.requestProof(source, d.requested, nil)
 }

@@ -40,8 +40,7 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 		}
 		run("wait 2s")
 		hasDoubt := slices.Contains(w.takes[0].joins, moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: theirs})
-		mayBeBetweenRepairs := theirs.Next <= lost.First
-		if hasDoubt == theirs.Intersect(lost).Empty() && !mayBeBetweenRepairs {
+		if hasDoubt == theirs.Intersect(lost).Empty() {
 			t.Errorf("seed %d: the server doubts %v: %s", seed, theirs, w.summary())
 		}
 	}

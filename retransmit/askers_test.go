@@ -1,0 +1,39 @@
+package retransmit
+
+import (
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+)
+
+type joinedView struct{ *memView }
+
+func (joinedView) Unchecked() moldcast.Range { return moldcast.Range{First: 50, Next: 60} }
+
+func TestOnlyASocketThatHasAskedGetsJoinsWithTheirMessages(t *testing.T) {
+	conn, view := newTestConn(), joinedView{newMemView(1, 100, func(int) int { return 42 })}
+	s, _ := New(Config{Conn: conn, Sessions: memSessions{s1: view}})
+	server := running{s, conn, serving(s.Run)}
+	defer server.stop()
+	asker, other := mustAddr("127.0.0.1:5001"), mustAddr("127.0.0.1:5002")
+	for i, c := range []struct {
+		request  mcast.Datagram
+		declares bool
+	}{
+		{ask(asker, s1, 55, 1), false},
+		{ask(asker, s1, 1, moldcast.AskCount), true},
+		{ask(asker, s1, 56, 1), true},
+		{ask(asker, s1, 40, 60), true},
+		{ask(asker, s1, 2, 90), false}, // The packet is full before the join.
+		{ask(asker, s1, 60, 5), false},
+		{ask(other, s1, 56, 1), false},
+	} {
+		server.send(c.request)
+		datagram := (<-conn.out).Data
+		packet, joins := moldcast.CutUnchecked(datagram)
+		if _, err := moldcast.Parse(packet); err != nil || joins.Empty() == c.declares || len(datagram) > payload1500 {
+			t.Errorf("answer %d has %d bytes and declares %v: %v", i, len(datagram), joins, err)
+		}
+	}
+}
