@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -31,9 +33,9 @@ type venue struct {
 	kept      []moldcast.Piece
 	keptBytes int
 
-	stored      *store.View // The filler sets it.
-	hasAnswered bool
-	unchecked   moldcast.Set // the requests whose answers were marked
+	stored    *store.View         // The filler sets it.
+	answerers map[netip.Addr]bool // have repeated a stored message
+	unchecked moldcast.Set        // the requests whose answers were marked, and what came without a comparison
 }
 
 // sample is a stored packet as an arbiter.Sampler.
@@ -56,7 +58,7 @@ func (j *Job) AddVenue(server receiver.Venue, budget time.Duration) error {
 	lowest, err := j.ours.Cursor(1).NextHeld()
 	request := arbiter.Request{Session: j.ours.Ref().Session, Unit: j.ours.Feed().Unit, Stored: &sample{clonePiece(lowest), err}}
 	j.sources = append(j.sources, &venue{
-		config: cfg, held: held, request: request, budget: budget, first: lowest.First,
+		config: cfg, held: held, request: request, budget: budget, first: lowest.First, answerers: map[netip.Addr]bool{},
 	})
 	return nil
 }
@@ -82,17 +84,26 @@ func (v *venue) Reach(_ context.Context, _, holes []moldcast.Range) error {
 
 // Fetch fails if the server has never answered, refuses the login, or has no quota left.
 func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldcast.Piece) error) error {
-	f := newFetch(v.request, want, fn)
+	f := &venueFetch{fetch: newFetch(v.request, want, fn), venue: v, known: neighboursIn(v.stored)}
 	f.budget = v.budget
 	f.inspect = v.inspect
-	known := neighboursIn(v.stored)
-	if isComparison := len(intersect(want, v.stored.Coverage())) > 0; !isComparison {
-		f.neighbours = known
-	}
-	f.admits = func(answers []arbiter.Answer) bool { return v.admits(f, known, answers) }
+	f.admits = f.judge
 	f.inspectsAll = true
-	if err := v.useKept(f); err != nil || f.wanted.Len() == 0 {
+	f.isComparison = len(intersect(want, v.stored.Coverage())) > 0
+	if f.isComparison {
+		return v.run(ctx, f.fetch)
+	}
+	f.neighbours = f.known
+	if err := v.useKept(f.fetch); err != nil {
 		return err
+	}
+	return f.fill(ctx)
+}
+
+// run gives each wanted range its tries.
+func (v *venue) run(ctx context.Context, f *fetch) error {
+	if f.wanted.Len() == 0 {
+		return nil
 	}
 	cfg := v.config
 	cfg.Arbiter.Gap.OldestFirst = f.wanted.Bounds().Next > v.first // Only a late join is spare.
@@ -111,30 +122,12 @@ func (v *venue) Fetch(ctx context.Context, want []moldcast.Range, fn func(moldca
 		return fmt.Errorf("the server %s: %s", status.Addr, status.Problem)
 	case f.lacksQuota:
 		return fmt.Errorf("the server %s: half of the quota is spent, and a late join may use no more", status.Addr)
-	case !v.hasAnswered && status.LastRefusal != "":
+	case len(v.answerers) == 0 && status.LastRefusal != "":
 		return fmt.Errorf("the server %s refuses the requests: %s", status.Addr, status.LastRefusal)
-	case !v.hasAnswered:
+	case len(v.answerers) == 0:
 		return fmt.Errorf("the server %s %w; it lacks the session, or its answers do not arrive", status.Addr, errSilent)
 	}
 	return nil
-}
-
-// admits reports whether f may use the answer to one request. A comparison also gets
-// an answer that differs, so that the filler can name the message.
-func (v *venue) admits(f *fetch, known *neighbours, answers []arbiter.Answer) bool {
-	match, err := known.compare(answers)
-	if err != nil {
-		f.err = fmt.Errorf("cannot compare the answer for %v: %w", answers[0].Range(), err)
-		return false
-	}
-	v.hasAnswered = v.hasAnswered || match != arbiter.Unknown
-	if match != arbiter.Same {
-		return match == arbiter.Different && f.neighbours == nil
-	}
-	for i := range answers {
-		v.keep(&answers[i])
-	}
-	return true
 }
 
 func (v *venue) inspect(p *arbiter.Answer) error {
@@ -163,4 +156,62 @@ func (v *venue) useKept(f *fetch) error {
 		}
 	}
 	return nil
+}
+
+// A venueFetch is one call of Fetch.
+type venueFetch struct {
+	*fetch
+	venue        *venue
+	known        *neighbours
+	isComparison bool // The wanted messages are stored.
+
+	hasDropped bool // an answer of the venue, because it had no neighbour
+}
+
+// fill fetches missing messages. Those that no answer links to a stored one come last, and get a doubt.
+func (f *venueFetch) fill(ctx context.Context) error {
+	for isWorthMore := true; isWorthMore; {
+		before := f.wanted.Count()
+		f.hasDropped = false
+		if err := f.venue.run(ctx, f.fetch); err != nil {
+			return err
+		}
+		isWorthMore = f.hasDropped && f.wanted.Count() < before // The neighbours may just have been lost.
+	}
+	hasUntriedPart := func(r moldcast.Range) bool {
+		return r.Next > f.venue.first && r.Len() >= f.venue.held.Limits().MaxMessages
+	}
+	if !f.hasDropped && !slices.ContainsFunc(f.wanted.Ranges(), hasUntriedPart) {
+		return nil
+	}
+	f.neighbours = nil
+	return f.venue.run(ctx, f.fetch)
+}
+
+// judge reports whether the answer to one request may be used.
+func (f *venueFetch) judge(answers []arbiter.Answer) bool {
+	v, from := f.venue, answers[0].Sender.Addr()
+	match, err := f.known.compare(answers)
+	switch {
+	case err != nil:
+		f.err = fmt.Errorf("cannot compare the answer for %v: %w", answers[0].Range(), err)
+		return false
+	case match == arbiter.Different:
+		return f.isComparison // The filler names the message.
+	case match == arbiter.Same:
+		v.answerers[from] = true
+		for i := range answers {
+			v.keep(&answers[i])
+		}
+		return true
+	case f.isComparison || !v.answerers[from]:
+		return false
+	case f.neighbours != nil:
+		f.hasDropped = true
+		return false
+	}
+	for i := range answers {
+		v.unchecked.Add(answers[i].Range())
+	}
+	return true
 }

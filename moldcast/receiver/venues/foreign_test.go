@@ -101,3 +101,49 @@ func TestAnAddressAloneIsNoEvidence(t *testing.T) {
 		}
 	}
 }
+
+// An honest server lacks neighbours. The hole is 21..3020.
+func TestRepairGetsWhatAServerHolds(t *testing.T) {
+	testenv.LongOnly(t)
+	lacks := func(match func(uint64) bool) func(*world) {
+		return func(w *world) { w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return match(q) }}) }
+	}
+	for name, c := range map[string]struct {
+		prepare   func(*world)
+		isInDoubt bool
+	}{
+		"one neighbour": {lacks(func(q uint64) bool { return q == 20 }), false},
+		"no neighbour":  {lacks(func(q uint64) bool { return q == 20 || q == 3021 }), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			each(t, groupFeeds, func(w *world) {
+				_, stop := w.capture("test")
+				w.gap(3000, 15*time.Second)
+				stop()
+				c.prepare(w)
+				_ = w.repair()
+				if c.isInDoubt {
+					w.wantDoubt(1500)
+				} else {
+					w.wantAll()
+				}
+			})
+		})
+	}
+}
+
+func TestRepairKeepsThePartThatAServerHolds(t *testing.T) {
+	testenv.LongOnly(t)
+	each(t, allFeeds, func(w *world) {
+		_, stop := w.capture("test")
+		w.gap(3000, 15*time.Second)
+		stop()
+		w.SetFaults(venuetest.Faults{Lacks: func(_ byte, q uint64) bool { return q == 500 || q > 1020 }})
+		_ = w.repair()
+		for _, v := range w.archive.Views() {
+			if holes := v.Holes(); len(holes) != 2 || holes[0].Range.Len()+holes[1].Range.Len() != 2001 {
+				w.Errorf("%v has the holes %v", v.Ref(), holes)
+			}
+		}
+	})
+}

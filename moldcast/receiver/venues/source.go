@@ -27,6 +27,9 @@ const (
 
 	// maxUnanswered is so many requests in a row that a loss is an unlikely cause.
 	maxUnanswered = 2 * gap.MaxTries
+
+	// A repair ends with the tries of all ranges that the server lacks. This is less than half of NYSE's rejects.
+	maxInRepair = 12 * gap.MaxTries
 )
 
 // A source is an open Server.
@@ -225,7 +228,7 @@ func (s *source) send(ctx context.Context, req *query) error {
 			s.trouble.stop(fmt.Errorf("it refuses the channel (%w); correct product= and channel=, and start again", r))
 		}
 		// Old messages may be refused with good reason. CME refuses a wrong channel like a wrong range.
-		if r.about == aboutRange && !req.Spare && s.unanswered.Add(1) >= maxUnanswered {
+		if r.about == aboutRange && !req.Spare && s.countUnanswered() {
 			s.trouble.fail(fmt.Errorf("it refuses each request (%w); check its address and options", r), freeBackoff)
 		}
 	}
@@ -243,13 +246,23 @@ func outcomeOf(err error) gap.Outcome {
 	return gap.Failed
 }
 
+// countUnanswered reports whether too many requests in a row have brought nothing.
+func (s *source) countUnanswered() bool {
+	n := s.unanswered.Add(1)
+	if isRepair := !s.shared; isRepair && s.hasAnswered.Load() {
+		return n >= maxInRepair
+	}
+	return n >= maxUnanswered
+}
+
 // noteAnswered slows down a source whose answers do not arrive, because that only spends quota.
 func (s *source) noteAnswered(answered bool) {
 	switch {
 	case answered:
 		s.unanswered.Store(0)
+		s.hasAnswered.Store(true)
 		s.trouble.succeed()
-	case s.unanswered.Add(1) < maxUnanswered:
+	case !s.countUnanswered():
 	case s.link == nil:
 		s.trouble.fail(errors.New("it does not answer; check its address, and that it serves this session"), freeBackoff)
 	default:

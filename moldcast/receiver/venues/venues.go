@@ -97,6 +97,8 @@ type Server struct {
 	link      *link // nil for a protocol on UDP
 
 	patience atomic.Int64 // replaces protocol.quiet if it is longer
+
+	hasAnswered atomic.Bool // A repair opens one source after the other.
 }
 
 // Server checks cfg and returns its server. It opens nothing.
