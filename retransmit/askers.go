@@ -9,7 +9,7 @@ import (
 // maxAskers bounds the table. A client that is forgotten asks again after its next repair.
 const maxAskers = 4096
 
-// askers are the sockets that have asked for unchecked joins; see moldcast.AskCount. A recording
+// askers are the sockets that have requested the unchecked joins; see moldcast.AskCount. A recording
 // may get a join at any time, and such a client must learn of it together with its messages.
 type askers map[netip.AddrPort]bool
 
@@ -24,14 +24,12 @@ func (a askers) note(r request) bool {
 	return a[r.from]
 }
 
-// joinsFor returns what an answer of n messages must declare, or the zero range.
+// joinsFor returns the joins that concern an answer of n messages, or the zero range.
 // A join is stored before its messages, so call it after they were read.
 func joinsFor(r request, n int, v View) moldcast.Range {
-	if !r.hasAsked || n == 0 {
-		return moldcast.Range{}
-	}
 	joins, sent := v.Unchecked(), moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(n)}
-	if r.Count != moldcast.AskCount && joins.Intersect(sent).Empty() {
+	isConcerned := r.Count == moldcast.AskCount || !joins.Intersect(sent).Empty()
+	if n == 0 || !isConcerned {
 		return moldcast.Range{}
 	}
 	return joins

@@ -1,6 +1,8 @@
 package retransmit
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -34,6 +36,25 @@ func TestOnlyASocketThatHasAskedGetsJoinsWithTheirMessages(t *testing.T) {
 		packet, joins := moldcast.CutUnchecked(datagram)
 		if _, err := moldcast.Parse(packet); err != nil || joins.Empty() == c.declares || len(datagram) > payload1500 {
 			t.Errorf("answer %d has %d bytes and declares %v: %v", i, len(datagram), joins, err)
+		}
+	}
+}
+
+func TestAnAnswerThatHidesADoubtIsLogged(t *testing.T) {
+	for _, c := range []struct {
+		first moldcast.Seq
+		count uint16
+		warns bool
+	}{{55, 1, true}, {60, 1, false}, {55, moldcast.AskCount, false}} {
+		var log strings.Builder
+		conn, view := newTestConn(), joinedView{newMemView(1, 100, func(int) int { return 42 })}
+		s, _ := New(Config{Conn: conn, Sessions: memSessions{s1: view}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		server := running{s, conn, serving(s.Run)}
+		server.send(ask(client1, s1, c.first, c.count))
+		<-conn.out
+		server.stop()
+		if strings.Contains(log.String(), "unchecked=50..59") != c.warns {
+			t.Errorf("%+v: the log is %q", c, log.String())
 		}
 	}
 }

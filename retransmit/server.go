@@ -77,7 +77,8 @@ type Server struct {
 	*Meter
 	cfg      Config
 	deferred deferred
-	askers   askers // Run owns it.
+	askers   askers  // Run owns it.
+	doubtLog rareLog // has one kind, because an answer is no Reason
 }
 
 // New returns a Server that does nothing until Run.
@@ -90,7 +91,7 @@ func New(cfg Config) (*Server, error) {
 		cfg.Clock = mcast.NewClock()
 	}
 	meter := NewMeter(cfg.Conn.LocalAddr(), cfg.Admit, cfg.Clock, cfg.Log)
-	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores), askers: askers{}}, nil
+	return &Server{Meter: meter, cfg: cfg, deferred: newDeferred(cfg.Cores), askers: askers{}, doubtLog: newRareLog(cfg.Log, 1)}, nil
 }
 
 // Stats returns the counters. Any goroutine may call it.
@@ -208,6 +209,8 @@ type outcome struct {
 	messages int   // in the answer; for onDisk, those in memory
 	bytes    int   // of the answer
 	err      error // of the View
+
+	joins moldcast.Range // see joinsFor
 }
 
 // answer builds the answer to r in out. It reads the disk only if cold is set.
@@ -223,7 +226,8 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
 	packet, n, err := v.Append(header, r.First, count, room, cold)
-	if joins := joinsFor(r, n, v); !joins.Empty() && !errors.Is(err, store.ErrCold) {
+	joins := joinsFor(r, n, v)
+	if r.hasAsked && !joins.Empty() && !errors.Is(err, store.ErrCold) {
 		packet, n, err = v.Append(header, r.First, n, room-moldcast.UncheckedSize, cold)
 		packet = moldcast.AppendUnchecked(packet, joins)
 	}
@@ -237,7 +241,7 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 		out.Data = packet
 		out.Dst = r.from
 		out.Local = r.local
-		return outcome{why: NoReason, messages: n, bytes: len(packet)}
+		return outcome{why: NoReason, messages: n, bytes: len(packet), joins: joins}
 	}
 	if _, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 		return outcome{why: Missing, err: err}
@@ -251,6 +255,9 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) {
 	case o.why == NotAllowed && s.log.due(int(o.why)):
 		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
 			"help", "to answer this client, add its network to the key allow")
+	case !o.joins.Empty() && !r.hasAsked && s.doubtLog.due(0):
+		s.doubtLog.Warn("a client has received messages without the doubt about them", "from", r.from, "session", r.Session,
+			"unchecked", o.joins, "help", "if that client records them, compare both copies with a third source, whatever their verdicts are")
 	case o.why == ReadFailed && s.log.due(int(o.why)):
 		s.log.Error("archive cannot be read for a request", "session", r.Session, "range", r.Range(), "error", o.err)
 	}

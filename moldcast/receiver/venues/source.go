@@ -246,7 +246,7 @@ func outcomeOf(err error) gap.Outcome {
 	return gap.Failed
 }
 
-// countUnanswered reports whether too many requests in a row have brought nothing.
+// countUnanswered reports whether too many requests in a row have had no answer.
 func (s *source) countUnanswered() bool {
 	n := s.unanswered.Add(1)
 	if isRepair := !s.shared; isRepair && s.hasAnswered.Load() {
