@@ -1,6 +1,6 @@
 // Package impair loses, repeats, reorders and delays packets as a network does.
 // It owns no clock, socket or goroutine. The fate of a packet depends only on the
-// configuration and on the number of packets before it.
+// configuration, on its messages, and on the number of packets before it.
 package impair
 
 import (
@@ -36,6 +36,7 @@ type Config struct {
 	Depth     int           // 0: DefaultDepth
 	Jitter    time.Duration // each copy is delayed by up to this, uniformly
 	Seed      uint64
+	Script    Script
 }
 
 // ErrConfig is wrapped by the errors of Validate.
@@ -43,7 +44,9 @@ var ErrConfig = errors.New("impairment")
 
 // Harmless reports whether all packets pass unchanged.
 func (c Config) Harmless() bool {
-	return c == Config{BurstLen: c.BurstLen, Depth: c.Depth, Seed: c.Seed}
+	loses := c.Loss != 0 || c.DropEvery != 0 || c.BurstLoss != 0
+	disturbs := c.Duplicate != 0 || c.Reorder != 0 || c.Jitter != 0
+	return !loses && !disturbs && len(c.Script) == 0
 }
 
 // Validate checks the ranges.
@@ -54,6 +57,8 @@ func (c Config) Validate() error {
 		}
 	}
 	switch {
+	case !c.Script.valid():
+		return fmt.Errorf("%w: a scripted fault has an N outside 0..%d", ErrConfig, MaxDepth)
 	case c.DropEvery < 0:
 		return fmt.Errorf("%w: drop interval %d below 0", ErrConfig, c.DropEvery)
 	case c.BurstLoss > 0 && (c.BurstLen < 1 || c.BurstLen > MaxBurst):
@@ -71,9 +76,10 @@ type Cause uint8
 
 // Causes of loss.
 const (
-	NotLost Cause = iota
-	Alone         // Loss or DropEvery
-	InBurst       // BurstLoss
+	NotLost  Cause = iota
+	Alone          // Loss or DropEvery
+	InBurst        // BurstLoss
+	Scripted       // a Drop in the Script
 )
 
 // Fate describes what happens to one packet. It is zero for an unchanged packet.
@@ -81,6 +87,8 @@ type Fate struct {
 	Lost                  Cause
 	Duplicate             bool
 	Reorder               int // later packets that it waits for
+	DuplicateLag          int // later packets that its copy waits for
+	Truncated             int // bytes that an earlier copy lacks
 	Delay, DuplicateDelay time.Duration
 }
 
@@ -155,8 +163,17 @@ func (l *Line) draw() (f Fate) {
 
 // Offer puts a packet on the line. The time matters only with Jitter.
 func (l *Line) Offer(now moldcast.Instant, packet []byte, emit func([]byte)) Fate {
+	return l.OfferMessages(now, moldcast.Range{}, packet, emit)
+}
+
+// OfferMessages is Offer for a packet whose messages are known, so that the Script applies.
+func (l *Line) OfferMessages(now moldcast.Instant, messages moldcast.Range, packet []byte, emit func([]byte)) Fate {
 	l.count.Offered++
-	f, number := l.draw(), int64(l.count.Offered)
+	f := l.cfg.Script.apply(l.draw(), messages)
+	number := int64(l.count.Offered)
+	if f.Truncated > 0 {
+		emit(packet[:max(0, len(packet)-f.Truncated)])
+	}
 	switch {
 	case f.Lost != NotLost:
 		l.count.Lost++
@@ -168,7 +185,11 @@ func (l *Line) Offer(now moldcast.Instant, packet []byte, emit func([]byte)) Fat
 	}
 	if f.Duplicate {
 		l.count.Duplicated++
-		l.send(now, packet, f.DuplicateDelay, emit)
+		if f.DuplicateLag > 0 {
+			l.reordered.push(packet, number+int64(f.DuplicateLag), f.DuplicateDelay)
+		} else {
+			l.send(now, packet, f.DuplicateDelay, emit)
+		}
 	}
 	l.release(now, number, emit)
 	return f

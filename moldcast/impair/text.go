@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
 // A setting is one NAME=VALUE of the text form.
@@ -18,7 +20,7 @@ type setting struct {
 
 func (c *Config) settings() []setting {
 	return []setting{
-		{"loss", &c.Loss}, {"drop-every", &c.DropEvery}, {"burst", &c.BurstLoss}, {"burst-length", &c.BurstLen},
+		{"loss", &c.Loss}, {"drop", &c.Script}, {"drop-every", &c.DropEvery}, {"burst", &c.BurstLoss}, {"burst-length", &c.BurstLen},
 		{"duplicate", &c.Duplicate}, {"reorder", &c.Reorder}, {"depth", &c.Depth}, {"jitter", &c.Jitter}, {"seed", &c.Seed},
 	}
 }
@@ -26,6 +28,7 @@ func (c *Config) settings() []setting {
 // UnmarshalText replaces c by a list such as loss=0.01,reorder=0.01,seed=7.
 //
 //	loss=P                  lose a packet with probability P
+//	drop=FIRST[..LAST]      lose exactly these messages; it can be repeated
 //	drop-every=N            lose every N-th packet
 //	burst=P,burst-length=N  lose N packets in a row with probability P
 //	duplicate=P             send a packet twice
@@ -40,8 +43,8 @@ func (c *Config) UnmarshalText(text []byte) error {
 		i := slices.IndexFunc(settings, func(s setting) bool { return s.name == name })
 		switch {
 		case i < 0:
-			return fmt.Errorf("%q is unknown; want loss=P, duplicate=P, reorder=P, depth=N, burst=P, burst-length=N, drop-every=N, jitter=DUR or seed=N", name)
-		case seen[name]:
+			return fmt.Errorf("%q is unknown; want loss=P, duplicate=P, reorder=P, depth=N, burst=P, burst-length=N, drop=FIRST..LAST, drop-every=N, jitter=DUR or seed=N", name)
+		case seen[name] && name != "drop":
 			return fmt.Errorf("%s is given twice", name)
 		}
 		seen[name] = true
@@ -71,13 +74,29 @@ func (s setting) parse(text string) (form string, ok bool) {
 	case *time.Duration:
 		*p, err = time.ParseDuration(text)
 		return "a duration, such as 2ms", err == nil
+	case *Script:
+		messages, ok := parseRange(text)
+		*p = append(*p, Fault{Action: Drop, Messages: messages})
+		return "a sequence number from 1, or a rising range such as 53500..53600", ok
 	case *uint64:
 		*p, err = strconv.ParseUint(text, 10, 64)
 	}
 	return "a whole number from 0", err == nil
 }
 
-// String returns the form that UnmarshalText reads.
+// parseRange reads FIRST or FIRST..LAST.
+func parseRange(text string) (r moldcast.Range, ok bool) {
+	from, to, isRange := strings.Cut(text, "..")
+	if !isRange {
+		to = from
+	}
+	first, firstErr := strconv.ParseUint(from, 10, 64)
+	last, lastErr := strconv.ParseUint(to, 10, 64)
+	r = moldcast.Range{First: moldcast.Seq(first), Next: moldcast.Seq(last) + 1}
+	return r, firstErr == nil && lastErr == nil && first > 0 && !r.Empty()
+}
+
+// String returns the form that UnmarshalText reads. Of the Script, it has only the drops.
 func (c Config) String() string {
 	var parts []string
 	add := func(name string, value any, isSet bool) {
@@ -86,6 +105,9 @@ func (c Config) String() string {
 		}
 	}
 	add("loss", c.Loss, c.Loss > 0)
+	for _, f := range c.Script {
+		add("drop", f.Messages, f.Action == Drop)
+	}
 	add("drop-every", c.DropEvery, c.DropEvery > 0)
 	add("burst", c.BurstLoss, c.BurstLoss > 0)
 	add("burst-length", c.BurstLen, c.BurstLoss > 0)

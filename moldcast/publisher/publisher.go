@@ -242,6 +242,9 @@ func (p *Publisher) add(now moldcast.Instant, data []byte) error {
 	if p.sender.Published()-p.sender.Sent() == moldcast.Seq(p.cfg.Sender.Ring) {
 		p.sender.Flush() // The ring is smaller than a packet.
 	}
+	if next := p.sender.Published(); p.cfg.Impair.Script.NextCut(next-1) == next {
+		p.sender.Flush()
+	}
 	p.collect(now)
 	return err
 }
@@ -249,9 +252,10 @@ func (p *Publisher) add(now moldcast.Instant, data []byte) error {
 // collect moves the ready packets to the batch. The caller holds the mutex.
 func (p *Publisher) collect(now moldcast.Instant) {
 	for more := true; more; {
+		first := p.sender.Sent()
 		p.packet, more = p.sender.Next(now, p.packet[:0])
 		if more {
-			p.line.Offer(now, p.packet, p.enqueue)
+			p.line.OfferMessages(now, moldcast.Range{First: first, Next: p.sender.Sent()}, p.packet, p.enqueue)
 		}
 	}
 }
