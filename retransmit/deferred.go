@@ -177,9 +177,8 @@ func (j *job) run(ctx context.Context) {
 	for j.why == onDisk {
 		j.readBlock(ctx)
 	}
-	s.count(s.cfg.Clock.Now(), j.request, j.outcome)
 	sent := 0
-	if j.why == NoReason {
+	if s.count(s.cfg.Clock.Now(), j.request, j.outcome) {
 		sent = s.send(j.out[:])
 	}
 	s.mu.Lock()

@@ -65,6 +65,7 @@ type Config struct {
 	Sessions Sessions
 	Admit    admit.Config
 	Upstream Upstream
+	Witness  Witness
 	MTU      int // of an answer's IPv4 packet: 128..65535 bytes, default 1500
 	Cores    int // that may decode old messages at the same time; at least 4 reads always may
 	Clock    mcast.Clock
@@ -171,8 +172,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 			return false
 		}
 	}
-	s.count(now, r, result)
-	return result.why == NoReason
+	return s.count(now, r, result)
 }
 
 var verdictReasons = [...]Reason{
@@ -213,6 +213,14 @@ type outcome struct {
 	joins moldcast.Range // see joinsFor
 }
 
+func (o outcome) exchange(r request) Exchange {
+	x := Exchange{Session: r.Session, Wanted: r.Range(), Why: o.why}
+	if o.why == NoReason {
+		x.Answered = moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(o.messages)}
+	}
+	return x
+}
+
 // answer builds the answer to r in out. It reads the disk only if cold is set.
 func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outcome {
 	first, head := v.Bounds()
@@ -249,8 +257,11 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	return outcome{why: ReadFailed, err: err}
 }
 
-// count records the final outcome of a request.
-func (s *Server) count(now moldcast.Instant, r request, o outcome) {
+// count records the final outcome of a request. It reports whether there is an answer to send.
+func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
+	if !s.cfg.Witness.Permits(o.exchange(r)) && o.why == NoReason {
+		o.why = SendFailed
+	}
 	switch {
 	case o.why == NotAllowed && s.log.due(int(o.why)):
 		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
@@ -267,13 +278,14 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) {
 	if o.why != NoReason {
 		s.stats.Unanswered[o.why]++
 		client.Refused[o.why]++
-		return
+		return false
 	}
 	s.admitter.Answered(now, r.from.Addr(), o.bytes)
 	s.stats.Messages += uint64(o.messages)
 	s.stats.Bytes += uint64(o.bytes)
 	client.Answered++
 	client.Bytes += uint64(o.bytes)
+	return true
 }
 
 // send returns the number of answers that the kernel accepted.

@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -23,6 +24,7 @@ type answer struct {
 	pieces []moldcast.Piece // in order, within wanted
 
 	unchecked bool // The answer must be marked; see package recovery.
+	lost      bool // The Witness withholds the packets.
 }
 
 // request describes a for the statistics.
@@ -80,7 +82,20 @@ func (s *Server) fetch(rec Recording, first uint32, count uint64) (answer, error
 	if s.limits.MaxAge > 0 && age > s.limits.MaxAge {
 		return a, errTooOld
 	}
+	s.show(&a)
 	return a, nil
+}
+
+// show passes an answer to the Witness. Refusals reach it through count.
+func (s *Server) show(a *answer) {
+	held := a.pieces[0].Range().Span(a.pieces[len(a.pieces)-1].Range())
+	x := retransmit.Exchange{Session: a.rec.View.Ref().Session, Wanted: a.wanted, Answered: held.Intersect(a.wanted), Why: retransmit.NoReason}
+	if a.lost {
+		x.Answered = moldcast.Range{} // It shares the fate of an earlier range in the same request.
+	}
+	if !s.cfg.Witness.Permits(x) {
+		a.lost = true
+	}
 }
 
 // read sets the pieces of a. It is an error if there are none.
@@ -145,6 +160,9 @@ func (s *Server) pieces(v *store.View, q moldcast.Seq) ([]moldcast.Piece, error)
 // packets returns a packet for each piece. It divides those that exceed size, unless
 // they have a single message. A piece without a header gets its own time.
 func (a *answer) packets(framing feed.Framing, size int) (packets [][]byte) {
+	if a.lost {
+		return nil
+	}
 	for _, rest := range a.pieces {
 		rest.Header.Sent = cmp.Or(rest.Header.Sent, rest.Time)
 		p := feed.Packet{Unit: a.rec.View.Feed().Unit}

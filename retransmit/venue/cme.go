@@ -16,8 +16,8 @@ import (
 func (c *conn) serveCME() error {
 	s := c.server
 	a, err := c.fetchCME()
-	if err == io.EOF {
-		return err
+	if err == io.EOF || a.lost { // TCP loses an answer only with its connection.
+		return io.EOF
 	}
 	if err == nil {
 		err = c.sendCME(&a)

@@ -33,7 +33,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		}
 		client := in[0].Src.Addr()
 		if r.Parse(in[0].Data) != nil {
-			s.Count(client, moldcast.Request{}, retransmit.Malformed)
+			s.record(client, moldcast.Request{}, retransmit.Malformed)
 			continue
 		}
 		request := describeIEX(&r)
@@ -43,7 +43,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		case retransmit.NotAllowed:
 			s.count(client, request, errNotAllowed)
 		default:
-			s.Count(client, request, why)
+			s.record(client, request, why)
 		}
 	}
 	return nil
@@ -73,6 +73,9 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 		a.wanted = leading(wanted, left)
 		left -= a.wanted.Len()
 		err = s.read(&a)
+		if err == nil {
+			s.show(&a)
+		}
 		if left == 0 || err != nil && !isAbsent(err) {
 			break
 		}
@@ -185,6 +188,7 @@ func (c *conn) answerIEX(r *recovery.IEXRequest, next moldcast.Seq) error {
 			rest.First = a.wanted.Next
 			err := s.read(&a)
 			if err == nil {
+				s.show(&a)
 				err = c.sendIEX(&a, r)
 			}
 			if err == nil {

@@ -48,6 +48,7 @@ type Config struct {
 
 	Sockets Sockets // Run closes them
 	Admit   admit.Config
+	Witness retransmit.Witness
 	MTU     int          // default 1500
 	Clock   mcast.Clock  // of the rates and the quotas; may be nil
 	Log     *slog.Logger // may be nil

@@ -1,0 +1,18 @@
+package retransmit
+
+import "github.com/moldtape/moldtape/moldcast"
+
+// An Exchange is one requested range and what the server does with it.
+type Exchange struct {
+	Session  moldcast.Session
+	Wanted   moldcast.Range // empty if the request could not be read
+	Answered moldcast.Range // from the first message of the answer to its last
+	Why      Reason         // NoReason if there is an answer
+}
+
+// A Witness sees each Exchange before the answer is sent. If it returns false, the answer
+// is lost as if on the network. It must be safe for concurrent use, and must not wait.
+type Witness func(Exchange) (send bool)
+
+// Permits calls w. A nil Witness permits every answer.
+func (w Witness) Permits(x Exchange) bool { return w == nil || w(x) }
