@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
@@ -66,7 +67,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	printErr := e.printEvent(stopped, func(w io.Writer) { e.printStopped(w, stopped, sealed) })
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the capture lacks messages", "summary", verdictLine(stopped.Recordings))
+		e.log.Warn("the capture lacks messages", "summary", results.VerdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	case stopped.MessagesLost > 0 || stopped.Holes > 0:
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
 	case !stopped.Verdict.Sound():
-		return fmt.Errorf("--strict: %s", verdictLine(stopped.Recordings))
+		return fmt.Errorf("--strict: %s", results.VerdictLine(stopped.Recordings))
 	case len(stopped.Recordings) == 0 && len(stopped.Strangers) > 0:
 		return errors.New("--strict: only strangers were recorded; name the venue with source=ADDR in each line")
 	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
@@ -132,7 +133,7 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	t.Flush()
 	switch {
 	case len(s.Recordings) > 0:
-		term.Fprintln(w, verdictLine(s.Recordings))
+		term.Fprintln(w, results.VerdictLine(s.Recordings))
 	case len(s.Strangers) > 0:
 		term.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
 	default:

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -61,7 +62,7 @@ func (e *env) diff(ctx context.Context, here, there *store.Archive, names []stri
 	if err != nil {
 		return err
 	}
-	err = e.printResult(report, func(w io.Writer) { printDiff(w, report, here.Dir(), there.Dir()) })
+	err = e.printResult(report, func(w io.Writer) { results.PrintDiff(w, report, here.Dir(), there.Dir()) })
 	if err == nil && report.Outcome != compare.Same {
 		return errReported
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
@@ -87,7 +88,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
 		e.notef("moldtape: and %s", term.Count(more, "more fault"))
 	}
-	printErr := e.printResult(r, func(w io.Writer) { printImport(w, r) })
+	printErr := e.printResult(r, func(w io.Writer) { results.PrintImport(w, r) })
 	switch err := cmp.Or(err, printErr); {
 	case err != nil:
 		return err
@@ -96,7 +97,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	case e.cfg.Strict && r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
 	case e.cfg.Strict && !r.Verdict.Sound():
-		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
+		return fmt.Errorf("--strict: %s", results.VerdictLine(r.Recordings))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/store"
@@ -89,7 +90,7 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	if report == nil {
 		return err
 	}
-	printErr := e.printResult(report, func(w io.Writer) { printRepair(w, report) })
+	printErr := e.printResult(report, func(w io.Writer) { results.PrintRepair(w, report) })
 	return cmp.Or(err, printErr)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
@@ -93,6 +94,6 @@ func (e *env) printSessions(w io.Writer, list []store.Summary) {
 	}
 	t.Flush()
 	if store.WorstOf(list) != store.Complete {
-		term.Fprintln(w, verdictLine(list))
+		term.Fprintln(w, results.VerdictLine(list))
 	}
 }

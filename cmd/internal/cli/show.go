@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
@@ -37,7 +38,7 @@ func (e *env) printOverview(w io.Writer, d showReport) {
 		t.Rowf("unsequenced", "%s stored from all lines, %s lost", term.Count(d.Unsequenced, "packet"), term.Comma(d.UnsequencedLost))
 	}
 	if d.IsRaw() {
-		t.Row("note", rawCaveat)
+		t.Row("note", results.RawCaveat)
 	} else {
 		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
 	}

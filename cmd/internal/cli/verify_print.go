@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/verify"
@@ -30,7 +31,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 			term.Fprintln(w, "missing:", v.Ref(), h)
 		}
 		if several {
-			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, describeContents(r.Recordings[i:i+1]))
+			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, results.DescribeContents(r.Recordings[i:i+1]))
 		}
 	}
 	for _, h := range r.Hashes {
@@ -52,8 +53,8 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	if r.NeedsRepair() {
 		faults += " to fix with `moldtape repair`"
 	}
-	strangers := clause("not judged, because strangers have sent them", r.Strangers)
-	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, describeContents(r.Recordings), faults, strangers)
+	strangers := results.Clause("not judged, because strangers have sent them", r.Strangers)
+	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, results.DescribeContents(r.Recordings), faults, strangers)
 }
 
 func describeStatements(s *verify.Statements, zone *time.Location) string {

@@ -1,4 +1,4 @@
-package cli
+package results
 
 import (
 	"fmt"
@@ -9,8 +9,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// printImport writes the notes, one line for each recording, and the verdict.
-func printImport(w io.Writer, r *importer.Report) {
+// PrintImport writes the notes, one line for each recording, and the verdict.
+func PrintImport(w io.Writer, r *importer.Report) {
 	for _, note := range r.Notes {
 		term.Fprintln(w, "note:", note)
 	}
@@ -40,6 +40,6 @@ func printImport(w io.Writer, r *importer.Report) {
 		}
 	}
 	if len(r.Recordings) > 0 {
-		term.Fprintln(w, verdictLine(r.Recordings))
+		term.Fprintln(w, VerdictLine(r.Recordings))
 	}
 }

@@ -1,4 +1,5 @@
-package cli
+// Package results turns the reports of commands into text for people.
+package results
 
 import (
 	"cmp"
@@ -10,8 +11,9 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// rawCaveat says why a raw recording is never complete.
-const rawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
+// RawCaveat says why a raw recording is never complete.
+// RawCaveat limits every verdict on a raw feed.
+const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
 // The labels of what keeps a recording from being complete, in the order in which they are printed.
 const (
@@ -28,25 +30,25 @@ const (
 	labelLoss       = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger, labelSubstitute}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelStranger, labelSubstitute}
 
-// verdictLine is the last line of capture, import and sessions.
-func verdictLine(list []store.Summary) string {
+// VerdictLine is the last line of capture, import and sessions.
+func VerdictLine(list []store.Summary) string {
 	var recordings []verify.Recording
 	hasFaults := false
 	for _, s := range list {
 		recordings = append(recordings, verify.Recording{Summary: s})
 		hasFaults = hasFaults || s.Fault != ""
 	}
-	text := fmt.Sprintf("%s: %s", store.WorstOf(list), describeContents(recordings))
+	text := fmt.Sprintf("%s: %s", store.WorstOf(list), DescribeContents(recordings))
 	if hasFaults {
 		text += "; files have faults, which `moldtape verify` lists"
 	}
 	return text
 }
 
-// describeContents says in one line what recordings hold, and why they are not complete.
-func describeContents(list []verify.Recording) string {
+// DescribeContents says in one line what recordings hold, and why they are not complete.
+func DescribeContents(list []verify.Recording) string {
 	var sum store.Info
 	var holes []string
 	reasons := map[string][]string{}
@@ -73,12 +75,12 @@ func describeContents(list []verify.Recording) string {
 		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
 	text += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
-	text += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
+	text += Clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
 	if sum.PrunedMessages > 0 {
 		text += "; " + term.Comma(sum.PrunedMessages) + " pruned"
 	}
 	for _, label := range labels {
-		text += clause(label, reasons[label])
+		text += Clause(label, reasons[label])
 	}
 	return text
 }
@@ -115,7 +117,7 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(labelNoEnd, "")
 	}
 	if r.IsRaw() {
-		add(rawCaveat, "")
+		add(RawCaveat, "")
 	}
 	if r.Stranger {
 		add(labelStranger, "from "+r.Sender.String())
@@ -132,8 +134,8 @@ func counted(n uint64, noun, suffix string) string {
 	return "; " + term.Count(n, noun) + suffix
 }
 
-// clause returns "; label: items", or nothing if there are no items.
-func clause(label string, items []string) string {
+// Clause returns "; label: items", or nothing if there are no items.
+func Clause(label string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}

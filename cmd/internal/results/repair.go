@@ -1,4 +1,4 @@
-package cli
+package results
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-// printRepair writes the findings, and the totals as the last line.
-func printRepair(w io.Writer, r *repair.Report) {
+// PrintRepair writes the findings, and the totals as the last line.
+func PrintRepair(w io.Writer, r *repair.Report) {
 	for _, f := range r.Acknowledged {
 		term.Fprintln(w, "acknowledged:", f)
 	}

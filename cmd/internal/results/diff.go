@@ -1,4 +1,4 @@
-package cli
+package results
 
 import (
 	"cmp"
@@ -14,8 +14,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// printDiff writes a paragraph for each pair. The last line begins with the outcome of all.
-func printDiff(w io.Writer, report compare.Report, here, there string) {
+// PrintDiff writes a paragraph for each pair. The last line begins with the outcome of all.
+func PrintDiff(w io.Writer, report compare.Report, here, there string) {
 	outcomes := map[compare.Outcome]int{}
 	var compared []store.Summary
 	for i, r := range report.Recordings {
@@ -40,7 +40,7 @@ func printSide(w io.Writer, side, archive string, s *store.Summary) []store.Summ
 		term.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
 		return nil
 	}
-	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, describeContents([]verify.Recording{{Summary: *s}}))
+	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, DescribeContents([]verify.Recording{{Summary: *s}}))
 	return []store.Summary{*s}
 }
 
