@@ -118,6 +118,9 @@ func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if err := s.bind(c.Addr); err != nil {
 		return err
 	}
+	if c.ring {
+		return nil // See pump.openRingAndJoin.
+	}
 	if ifi != nil {
 		return s.join(ifi.Index)
 	}

@@ -188,6 +188,8 @@ type binding struct {
 	conn  *Conn
 	pump  *pump
 	name  string // for a Keeper
+
+	adopted bool // conn is that of the previous process
 }
 
 func (b *binding) config() *ListenConfig { return &b.lines[0].config }
@@ -228,7 +230,8 @@ func (b *binding) listen(p *pump, ifi *net.Interface, inherited inheritance) (er
 			c.Log.Warn("a socket of the previous process cannot be used and is replaced", "line", c.Name, "err", err)
 		}
 	}
-	if !adopted || err != nil {
+	b.adopted = adopted && err == nil
+	if !b.adopted {
 		b.conn, err = listenWhenFree(c)
 		if err != nil {
 			return fmt.Errorf("line %s: %w", c.Name, err)

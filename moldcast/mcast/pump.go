@@ -71,7 +71,7 @@ func (p *pump) open(inherited inheritance) error {
 	}
 	if p.backend == RingBackend {
 		p.ring = newReceiveRing(groups, c, p.deliver)
-		if err := p.openRing(ifi, inherited); err != nil {
+		if err := p.openRingAndJoin(ifi, inherited); err != nil {
 			return err
 		}
 	}
@@ -84,6 +84,23 @@ func (p *pump) open(inherited inheritance) error {
 		return nil
 	}
 	return p.watch(p.link.fd, linkEvent)
+}
+
+// openRingAndJoin joins last, because a ring takes many milliseconds to open. Packets that
+// follow the join would be lost meanwhile.
+func (p *pump) openRingAndJoin(ifi *net.Interface, inherited inheritance) error {
+	if err := p.openRing(ifi, inherited); err != nil {
+		return err
+	}
+	for _, b := range p.bindings {
+		if b.adopted {
+			continue
+		}
+		if err := b.conn.join(ifi.Index); err != nil {
+			return fmt.Errorf("line %s: %w", b.config().Name, err)
+		}
+	}
+	return nil
 }
 
 // openRing adopts the ring of the previous process, or else opens one.
