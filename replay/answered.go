@@ -68,6 +68,7 @@ func (c *conductor) announce(o *outlet, items []item) {
 	for _, it := range slices.Backward(items) {
 		if !it.Empty() {
 			o.lastPacket = append(o.lastPacket[:0], it.data...)
+			o.lastRange = it.Range
 			return
 		}
 	}
@@ -88,7 +89,12 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 // A generated heartbeat would not do, because that of CME uses a number.
 func (c *conductor) repeatLast(o *outlet) {
 	mayBeLost := len(o.lastPacket) > 0 && o.lines.hasLost()
-	if mayBeLost && c.cfg.Linger > 0 && c.sendMark(o, o.lastPacket) != nil {
-		c.rep.SendErrors++
+	if !mayBeLost || c.cfg.Linger == 0 {
+		return
 	}
+	if c.sendMark(o, o.lastPacket) != nil {
+		c.rep.SendErrors++
+		return
+	}
+	o.space.offered(o.lastRange, true)
 }

@@ -149,7 +149,7 @@ func (c *conductor) turn() (done bool, err error) {
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
 	case !c.drained || !c.lingered(now):
-		c.clock.Until(min(due, delayed, c.nextBeat), c.player.wake)
+		c.clock.Until(min(due, delayed, c.nextBeat, c.nextStatus(now, due)), c.player.wake)
 	case c.status.Over():
 		return true, nil
 	default:
@@ -158,6 +158,15 @@ func (c *conductor) turn() (done bool, err error) {
 		c.beginLoop(now)
 	}
 	return false, nil
+}
+
+// nextStatus keeps the position moving while a venue's feed is silent. It avoids a
+// wake-up just before a packet is due.
+func (c *conductor) nextStatus(now, due moldcast.Instant) moldcast.Instant {
+	if due == moldcast.Never || due < now.Add(2*time.Second) {
+		return moldcast.Never
+	}
+	return now.Add(time.Second)
 }
 
 // playsAtOnce reports whether an item does not wait for its time. It then sends nothing,
@@ -350,6 +359,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 
 func (c *conductor) report() Report {
 	r := c.rep
+	r.Losses = c.player.losses()
 	if c.status.Waiting {
 		r.Holes++
 	}

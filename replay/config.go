@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
@@ -39,6 +40,7 @@ type Stream struct {
 	View    *store.View    // the recording
 	Range   moldcast.Range // the messages to publish; only a native stream may have none
 	Convert bool           // send MoldUDP64, whatever the feed of the recording is
+	Cuts    impair.Script  // A packet is divided where one of these faults begins or ends.
 
 	// Since and Until bound the marks of a native stream before its first message and
 	// after its last one. With 0, they are all sent unless Range omits messages on that side.
@@ -95,6 +97,7 @@ type Config struct {
 	Pace    pace.Config
 	CatchUp float64        // see pace.NewLimiter; default 2
 	StartAt moldcast.Stamp // earliest wall time of the first packet
+	Paused  bool           // the replay waits for Resume or a step
 	Loop    int            // times to play; default 1; see LoopSession
 
 	Packets   Packets

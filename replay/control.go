@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -69,11 +70,25 @@ func (p *Player) StepMessages(n int) {
 
 // SeekBy moves forwards or backwards by a recorded duration; see SeekTo.
 func (p *Player) SeekBy(d time.Duration) {
-	p.command(func(c *conductor) { c.seek(c.position(c.clock.Now())+moldcast.Stamp(d), -1, 0) })
+	p.command(func(c *conductor) {
+		from := c.position(c.clock.Now())
+		if from == 0 {
+			from = p.firstTime()
+		}
+		c.seek(from+moldcast.Stamp(d), -1, 0)
+	})
 }
 
-// SeekTo moves to the first messages at or after t. It has no effect before the
-// first packet, or when the loop has ended. After a step of the recorded clock, some
+// firstTime returns the recorded time of the first packet, or 0 if it is unknown.
+func (p *Player) firstTime() moldcast.Stamp {
+	if p.first.IsZero() {
+		return 0
+	}
+	return moldcast.StampOf(p.first)
+}
+
+// SeekTo moves to the first messages at or after t. It has no effect
+// when the loop has ended. After a step of the recorded clock, some
 // times occur twice. A seek forwards then finds the next occurrence, and a seek
 // backwards finds the first.
 func (p *Player) SeekTo(t moldcast.Stamp) { p.SeekSeq(-1, 0, t) }
@@ -84,12 +99,15 @@ func (p *Player) SeekSeq(stream int, seq moldcast.Seq, t moldcast.Stamp) {
 }
 
 func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
-	begun := c.rep.Packets > 0 || c.firstTime != 0
-	if !begun || c.status.Ended {
+	planned := c.player.firstTime()
+	c.firstTime = cmp.Or(c.firstTime, planned)
+	hasTimes := c.rep.Packets > 0 || c.firstTime != 0
+	if !hasTimes || c.status.Ended {
 		return
 	}
 	now := c.clock.Now()
-	backwards := t <= c.position(now)
+	position := c.position(now)
+	backwards := t <= cmp.Or(position, c.firstTime)
 	rewind := backwards && stream < 0 && t <= c.firstTime
 	if rewind {
 		t = c.firstTime
@@ -99,7 +117,7 @@ func (c *conductor) seek(t moldcast.Stamp, stream int, seq moldcast.Seq) {
 	from := make([]moldcast.Seq, len(c.outlets))
 	for i, o := range c.outlets {
 		if backwards {
-			c.moveTo(o, o.space.first)
+			c.moveTo(o, c.cfg.Streams[i].Range.First)
 		}
 		from[i] = o.next
 		o.afterSeek = true

@@ -34,9 +34,9 @@ type Impaired struct {
 	now     moldcast.Instant // of the last advance
 	offered int              // packets of a failed Send that are on the lines already
 
-	// The conductor describes each batch for note, since only it knows the framing.
-	session moldcast.Session
-	items   []item
+	// The conductor describes each batch, since only it knows the framing.
+	space *Space
+	items []item
 }
 
 type link struct {
@@ -65,12 +65,7 @@ func (l *link) enqueue(packet []byte) {
 // Send accepts all of batch or nothing. After an error, repeat the same batch.
 func (s *Impaired) Send(batch [][]byte) (int, error) {
 	for i, b := range batch[s.offered:] {
-		for _, l := range s.links {
-			if fate := l.Line.Offer(s.now, b, l.enqueue); s.note != nil && fate != (impair.Fate{}) {
-				it := &s.items[s.offered+i]
-				s.note(Outcome{l.Name, l.Line.Counters().Offered, s.session, it.First, int(it.Len()), fate})
-			}
-		}
+		s.offer(b, s.items[s.offered+i].Range)
 	}
 	s.offered = len(batch)
 	if err := s.advance(s.now); err != nil {
@@ -78,6 +73,19 @@ func (s *Impaired) Send(batch [][]byte) (int, error) {
 	}
 	s.offered = 0
 	return len(batch), nil
+}
+
+// offer puts one packet on all lines.
+func (s *Impaired) offer(packet []byte, messages moldcast.Range) {
+	passed := false
+	for _, l := range s.links {
+		fate := l.Line.OfferMessages(s.now, messages, packet, l.enqueue)
+		passed = passed || fate.Lost == impair.NotLost
+		if s.note != nil && fate != (impair.Fate{}) {
+			s.note(Outcome{l.Name, l.Line.Counters().Offered, s.space.session, messages.First, int(messages.Len()), fate})
+		}
+	}
+	s.space.offered(messages, passed)
 }
 
 // mark first sends the packets that wait for reordering, and then one heartbeat or End of Session.

@@ -183,6 +183,8 @@ func TestRetriedPacketIsImpairedOnce(t *testing.T) {
 		a.fails, b.fails = fail, fail
 		s := NewImpaired([]Link{line(t, "A", a, impair.Config{Duplicate: 1}), {Name: "B", Next: b}}, nil)
 		batch := make([][]byte, 7)
+		s.space = newSpace(sessionA, 1)
+		s.items = make([]item, len(batch))
 		for i := range batch {
 			batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, moldcast.Seq(i+1), 1), []byte("x"))
 		}
@@ -221,6 +223,7 @@ func TestImpairedDoesNotAllocate(t *testing.T) {
 	for i := range batch {
 		batch[i] = moldcast.AppendMessage(moldcast.AppendHeader(nil, sessionA, 1, 1), make([]byte, 100))
 	}
+	s.space = newSpace(sessionA, 1)
 	s.items = make([]item, len(batch))
 	now := moldcast.Instant(0)
 	step := func() {

@@ -36,7 +36,7 @@ type impairEntry struct {
 	DuplicateDelay float64          `json:"duplicate_delay_seconds,omitempty"`
 }
 
-var lossNames = [...]string{impair.Alone: "alone", impair.InBurst: "burst"}
+var lossNames = [...]string{impair.Alone: "alone", impair.InBurst: "burst", impair.Scripted: "drop"}
 
 func createImpairLog(path string) (*impairLog, error) {
 	file, err := os.Create(path)

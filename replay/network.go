@@ -133,7 +133,7 @@ type impairedLine struct {
 	line *impair.Line
 }
 
-// Connect opens one socket for each address in Stream.Lines, and sets each Stream.Sender.
+// Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
 func Connect(streams []Stream, c NetworkConfig) (_ *Network, err error) {
 	if c.Socket.Log == nil {
 		c.Socket.Log = slog.New(slog.DiscardHandler)
@@ -165,6 +165,11 @@ func checkLines(streams []Stream, impairments []Impairment) error {
 		}
 	}
 	for i, m := range impairments {
+		for _, f := range m.Config.Script {
+			if !slices.ContainsFunc(streams, func(s Stream) bool { return !s.Range.Intersect(f.Messages).Empty() }) {
+				return fmt.Errorf("%w: drop=%v would lose nothing; want messages of the replay, such as %v", ErrImpairment, f.Messages, streams[0].Range)
+			}
+		}
 		if m.Line == "B" && len(streams[0].Lines) < 2 {
 			return fmt.Errorf("%w: there is no line B", ErrImpairment)
 		}
@@ -186,6 +191,7 @@ func (n *Network) connect(s *Stream, index int) (Sender, error) {
 		link := Link{Name: moldcast.LineName(i), Next: socket}
 		if c := n.impairment(link.Name); !c.Harmless() {
 			report := LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
+			s.Cuts = append(s.Cuts, c.Script...)
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
 			link.Line, err = impair.New(c)
 			if err != nil {

@@ -33,13 +33,14 @@ type outlet struct {
 	endSeq      moldcast.Seq
 	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
 	lingerEnd   moldcast.Instant
-	lastPacket  []byte // see repeatLast
+	lastPacket  []byte         // see repeatLast
+	lastRange   moldcast.Range // of lastPacket
 }
 
 // send sends the whole batch, which holds items.
 func (c *conductor) send(o *outlet, items []item) error {
 	if o.lines != nil {
-		o.lines.session = o.space.session
+		o.lines.space = o.space
 		o.lines.items = items
 	}
 	if c.answersAsVenue(o) {
@@ -157,6 +158,7 @@ func (c *conductor) sendRecorded(o *outlet, it *item) error {
 		c.schedule.Sent(it.time, 0)
 	}
 	c.firstTime = cmp.Or(c.firstTime, it.time)
+	c.status.SentHeartbeat = true
 	c.rep.Heartbeats++
 	return nil
 }

@@ -22,6 +22,9 @@ var (
 	ErrRunning     = errors.New("replay is already running")
 )
 
+// longLead is a wait for the first message that a user may take for a hang.
+const longLead = 10 * time.Second
+
 // StopError names the hole at which a replay has stopped.
 type StopError struct {
 	Session moldcast.Session
@@ -40,6 +43,7 @@ type Player struct {
 	cfg         Config
 	first, last time.Time                // see Span
 	spaces      atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
+	retired     Losses                   // of earlier loops; the conductor owns it
 
 	commands      chan func(*conductor)
 	wake          chan struct{} // interrupts a wait of the conductor
@@ -63,11 +67,17 @@ func New(c Config) (*Player, error) {
 		}
 	}
 	p := &Player{cfg: c, commands: make(chan func(*conductor), maxCommands), wake: make(chan struct{}, 1), done: make(chan struct{})}
-	p.status = Status{Loop: 1, Loops: c.Loop}
+	p.status = Status{Loop: 1, Loops: c.Loop, Paused: c.Paused}
 	p.newSpaces(1)
 	var silence time.Duration
 	p.first, p.last, silence = SpanOf(c.Streams)
-	if silence >= time.Hour && c.Pace == (pace.Config{Speed: c.Pace.Speed}) {
+	keepsPauses := c.Pace == pace.Config{Speed: c.Pace.Speed}
+	lead := leadOf(c.Streams, p.first)
+	p.first = p.first.Add(-lead)
+	if keepsPauses && lead.Seconds()/c.Pace.Speed >= longLead.Seconds() {
+		c.Log.Info("the recording begins with packets that have no messages", "for", lead.Round(time.Second), "help", "--max-idle 1s skips the wait")
+	}
+	if keepsPauses && silence >= time.Hour {
 		c.Log.Warn("the recordings lie far apart, and nothing is sent between them", "silence", silence.Round(time.Second))
 	}
 	return p, nil
@@ -77,13 +87,15 @@ func New(c Config) (*Player, error) {
 func (p *Player) newSpaces(loop int) {
 	var all []*Space
 	for _, s := range p.cfg.Streams {
-		name, _ := LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
-		space := newSpace(name, s.Range.First)
-		space.view = s.View
+		s.Session, _ = LoopSession(s.Session, loop, p.cfg.Loop) // New has checked its length.
+		space := NewSpace(&s)
 		space.window = p.cfg.RequestWindow
 		all = append(all, space)
 	}
 	if old := p.spaces.Load(); old != nil {
+		for _, s := range (*old)[len(all):] {
+			p.retired.add(s.losses())
+		}
 		all = append(all, (*old)[:len(all)]...)
 	}
 	p.spaces.Store(&all)
@@ -105,7 +117,7 @@ func (p *Player) Space(s moldcast.Session) (*Space, bool) {
 // Config returns the configuration with its defaults. The caller must not change the streams.
 func (p *Player) Config() Config { return p.cfg }
 
-// Span returns the recorded times of the first and the last message of the replay.
+// Span returns the recorded times of the first packet and the last message of the replay.
 func (p *Player) Span() (first, last time.Time) { return p.first, p.last }
 
 // Status returns the progress.

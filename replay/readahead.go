@@ -76,24 +76,14 @@ func (r *readAhead) newTrack(i int, from origin, speed float64) (*track, error) 
 	if err != nil {
 		return nil, err
 	}
-	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	first = min(max(first, f.Range.First), f.Range.Next)
 	if !cfg.Pace.Max && cfg.Pace.Rate == 0 {
 		f.window = uint64(float64(repackWait) * speed)
-		if f.marks != nil && f.encoder == nil && cfg.Pace.MaxIdle == 0 {
+		if f.marks != nil && !f.Native() && cfg.Pace.MaxIdle == 0 {
 			f.heartbeats.src = f.marks(first)
 		}
 	}
-	f.pos = first
-	if f.foreign() {
-		f.openMarks(since)
-	}
-	f.src, err = r.clock.NewReader(f.open, first)
-	if err != nil {
-		return nil, err
-	}
-	f.src.Uncorrected = f.uncorrected
-	return f, f.advance()
+	return f, f.begin(&r.clock, first, since)
 }
 
 // run merges the streams by time, and by their order where times are equal.

@@ -38,6 +38,7 @@ type Report struct {
 	ClockSteps   uint64 `json:"clock_steps"`   // corrected steps of the recorded clock, in all loops
 	TimeOutliers uint64 `json:"time_outliers"` // packets whose recorded time was ignored
 
+	Losses
 	Impaired []LineReport `json:"impaired,omitempty"` // see Network.AddTo
 
 	Paced bool `json:"-"` // packets were sent on a schedule, so PacingError is valid

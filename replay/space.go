@@ -13,12 +13,15 @@ import (
 const maxSkipped = 256
 
 // Space records what one stream has published in one loop. It implements
-// retransmit.View for exactly those messages. It is safe for concurrent use.
+// retransmit.View for those messages, and for all before the first of them. It
+// is safe for concurrent use.
 type Space struct {
 	session moldcast.Session
 	view    *store.View
-	window  uint64 // see Config.RequestWindow
-	first   moldcast.Seq
+	window  uint64       // see Config.RequestWindow
+	first   moldcast.Seq // the lowest message that is served
+	raw     bool         // The packets have no numbers.
+	begun   bool         // A message was published. Only the sender uses it.
 	next    atomic.Uint64
 	ended   atomic.Bool
 
@@ -26,8 +29,11 @@ type Space struct {
 	sending atomic.Uint64 // one past its last message
 	turn    atomic.Uint64 // rises with each batch of any stream
 
-	mu      sync.Mutex // The conductor takes it only after a seek.
+	mu      sync.Mutex // The conductor takes it only after a seek or a loss.
 	skipped moldcast.Set
+
+	dropped                 uint64
+	unrequested, unanswered backlog
 }
 
 func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
@@ -35,6 +41,20 @@ func newSpace(session moldcast.Session, first moldcast.Seq) *Space {
 	s.next.Store(uint64(first))
 	return s
 }
+
+// NewSpace returns the Space of a stream that has sent nothing yet.
+func NewSpace(stream *Stream) *Space {
+	s := newSpace(stream.Session, stream.Range.First)
+	s.view = stream.View
+	if s.view != nil {
+		s.first = min(s.first, s.view.Extent().First)
+		s.raw = stream.Native() && isRaw(s.view)
+	}
+	return s
+}
+
+// Publish lets s serve the messages below next. It is for a Space that no Player owns.
+func (s *Space) Publish(next moldcast.Seq) { s.next.Store(uint64(next)) }
 
 // Published is one past the highest message sent, or First.
 func (s *Space) Published() moldcast.Seq { return moldcast.Seq(s.next.Load()) }
@@ -100,7 +120,9 @@ func (s *Space) Block(q moldcast.Seq) any { return s.view.Block(q) }
 
 func (s *Space) sent(r moldcast.Range, afterSeek bool) {
 	next := s.Published()
-	if afterSeek || r.First < next {
+	hasSkipped := afterSeek && s.begun // A seek before the first message only moves the beginning.
+	s.begun = s.begun || !r.Empty()
+	if hasSkipped || r.First < next {
 		s.mu.Lock()
 		s.skipped.Add(moldcast.Range{First: next, Next: max(next, r.First)})
 		s.skipped.Remove(r)

@@ -15,7 +15,9 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 		const first, size = 10, 400
 		s := newSpace(sessionA, first)
 		sent := make(map[moldcast.Seq]bool)
-		pos := moldcast.Seq(first)
+		s.sent(moldcast.Range{First: first, Next: first + 1}, false)
+		sent[first] = true
+		pos := moldcast.Seq(first + 1)
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
 			jumped := rapid.IntRange(0, 2).Draw(t, "seek") == 0
 			if jumped {
@@ -48,6 +50,7 @@ func TestSpaceAnswersForWhatWasSent(t *testing.T) {
 // If the list is full, some published messages are no longer served.
 func TestSpaceSkippedIsBounded(t *testing.T) {
 	s := newSpace(sessionA, 1)
+	s.sent(moldcast.Range{First: 1, Next: 2}, false)
 	q := moldcast.Seq(1)
 	for range 2 * maxSkipped {
 		q += 10

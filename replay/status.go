@@ -15,6 +15,7 @@ type Status struct {
 	Position          moldcast.Stamp // recorded time; 0 before the first packet
 	Percent           float64        // of the sequence numbers in this loop, which no fault of a clock distorts
 	Speed             float64        // messages per second with Pace.Rate; 0 with Pace.Max
+	SentHeartbeat     bool           // a venue's recorded heartbeat was sent
 	Paused            bool           // by the user
 	Waiting           bool           // for a hole to be filled
 	Stopping          bool           // the replay was interrupted
@@ -37,7 +38,7 @@ func (s Status) State() string {
 		return "paused"
 	case s.Waiting:
 		return "waiting"
-	case s.Packets == 0:
+	case s.Packets == 0 && !s.SentHeartbeat:
 		return "starting"
 	}
 	return "playing"
@@ -96,4 +97,20 @@ func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 		}
 	}
 	return first, last, silence
+}
+
+// leadOf returns how long before the first message the streams send their first packet.
+func leadOf(streams []Stream, firstMessage time.Time) (lead time.Duration) {
+	for i := range streams {
+		s := &streams[i]
+		if !s.Native() {
+			continue
+		}
+		f := &track{Stream: s}
+		err := f.begin(new(steady.Clock), s.Range.First, s.Since) // The replay reports the error.
+		if err == nil && f.head.Empty() && f.head.time != 0 {
+			lead = max(lead, firstMessage.Sub(f.head.time.Time()))
+		}
+	}
+	return lead
 }

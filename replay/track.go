@@ -61,6 +61,21 @@ type track struct {
 	deferred   item // follows head if that is a heartbeat
 }
 
+// begin makes head the first item. The time is as in Stream.Since.
+func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.Stamp) (err error) {
+	f.encoder, _ = f.newEncoder() // New has checked the feed.
+	f.pos = first
+	if f.foreign() {
+		f.openMarks(since)
+	}
+	f.src, err = clock.NewReader(f.open, first)
+	if err != nil {
+		return err
+	}
+	f.src.Uncorrected = f.uncorrected
+	return f.advance()
+}
+
 // restart opens the recording again at head, which is a hole.
 func (f *track) restart() error {
 	f.pos = f.head.First
@@ -123,8 +138,14 @@ func (f *track) read() error {
 	return nil
 }
 
-// take extends head by n messages of rest, and returns their framed bytes.
+// room returns how many of n messages head can take before the next cut.
+func (f *track) room(n int) int {
+	return int(min(moldcast.Seq(n), f.Cuts.NextCut(f.head.First)-f.head.Next))
+}
+
+// take extends head by up to n messages of rest, and returns their framed bytes.
 func (f *track) take(n int) []byte {
+	n = f.room(n)
 	taken, rest := f.rest.Split(n)
 	f.rest = rest
 	f.pos += moldcast.Seq(n)
@@ -144,7 +165,7 @@ func (f *track) join() error {
 	f.joined = append(f.joined[:0], f.take(1)...) // It may exceed the MTU alone.
 	for start := f.time; ; {
 		err := f.fill()
-		n := f.rest.Fit(moldcast.MaxCount, f.size-len(f.joined))
+		n := f.rest.Fit(f.room(moldcast.MaxCount), f.size-len(f.joined))
 		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
 		isCloseInTime := f.fault.Kind == steady.None && uint64(f.time-start) <= f.window // A faulty time proves nothing.
 		if err != nil || n == 0 || !adjacent || !isCloseInTime {

@@ -107,7 +107,7 @@ func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
 func (f *track) encode() {
 	p := moldcast.Piece{First: f.pos, Msgs: f.rest, Time: f.time - f.head.offset, Flags: f.flags, Header: f.header}
 	p.Msgs, _ = p.Msgs.Split(f.venue.Fit(&p))
-	n := f.encoder.Fit(&p)
+	n := f.room(f.encoder.Fit(&p))
 	p.Msgs = moldcast.MessagesOf(f.take(n), n)
 	f.datagram = f.encoder.Append(f.datagram[:0], &p)
 	f.head.data = f.datagram

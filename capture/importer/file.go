@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -102,4 +103,26 @@ func (p progressReader) Read(b []byte) (int, error) {
 	p.im.done += uint64(n)
 	p.im.Progress(p.im.done, p.im.total)
 	return n, err
+}
+
+// CutCapture reports whether an argument is FILE or FILE/REST, where FILE is pcap or pcapng by
+// its name or its content. Such a name need not exist, so that the import reports it.
+func CutCapture(arg string) (name, rest string, ok bool) {
+	for name = arg; name != ""; name = name[:max(0, strings.LastIndexByte(name, '/'))] {
+		info, err := os.Stat(name)
+		if err == nil && !info.IsDir() {
+			isPipe := !info.Mode().IsRegular() // It can be read only once.
+			return name, strings.TrimPrefix(arg[len(name):], "/"), isPipe || hasFrames(name)
+		}
+	}
+	return arg, "", capfile.FormatOf(arg).HasFrames()
+}
+
+func hasFrames(name string) bool {
+	f, err := openFile(name, nil)
+	if err != nil {
+		return capfile.FormatOf(name).HasFrames()
+	}
+	defer f.content.Close()
+	return f.detectFormat().HasFrames()
 }

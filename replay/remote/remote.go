@@ -143,8 +143,6 @@ func (s *server) seek(v url.Values) error {
 	switch status := s.Player.Status(); {
 	case v.Has("seq") == v.Has("time"):
 		return errors.New("want seq=N or time=T")
-	case status.Packets == 0:
-		return errors.New("nothing was sent yet")
 	case status.Ended:
 		return errors.New("the replay or its current loop has ended")
 	case v.Has("seq"):

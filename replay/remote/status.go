@@ -21,7 +21,7 @@ type Status struct {
 	MostLate float64    `json:"late_max_seconds"`
 	Packets  uint64     `json:"packets"`
 	Messages uint64     `json:"messages"`
-	Start    time.Time  `json:"start_time"` // recorded time of the first message
+	Start    time.Time  `json:"start_time"` // recorded time of the first packet
 	End      time.Time  `json:"end_time"`   // recorded time of the last message
 	Percent  float64    `json:"percent"`    // of the sequence numbers in this loop
 	Sessions []Session  `json:"sessions"`
@@ -64,10 +64,10 @@ func StatusOf(p *replay.Player) Status {
 		switch space, ok := p.Space(name); {
 		case ok && space.Ended():
 			session.State = "ended"
-		case session.NextSeq == session.FirstSeq:
-			session.State = "starting"
 		case now.Paused:
 			session.State = "paused"
+		case session.NextSeq == session.FirstSeq && !now.SentHeartbeat:
+			session.State = "starting"
 		}
 		out.Sessions = append(out.Sessions, session)
 	}

@@ -81,13 +81,7 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	} else if r == nil {
 		return err
 	}
-	// Faults bypass the log, which would collapse them into a count.
-	for _, fault := range r.FaultList {
-		e.notef("moldtape: %v", fault)
-	}
-	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
-		e.notef("moldtape: and %s", term.Count(more, "more fault"))
-	}
+	e.noteFaults(r)
 	printErr := e.printResult(r, func(w io.Writer) { results.PrintImport(w, r) })
 	switch err := cmp.Or(err, printErr); {
 	case err != nil:
@@ -112,4 +106,14 @@ func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
 		return nil, errors.Join(fmt.Errorf("nothing was imported: %w", err), a.Close())
 	}
 	return a, nil
+}
+
+// noteFaults bypasses the log, which would collapse the faults into a count.
+func (e *env) noteFaults(r *importer.Report) {
+	for _, fault := range r.FaultList {
+		e.notef("moldtape: %v", fault)
+	}
+	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
+		e.notef("moldtape: and %s", term.Count(more, "more fault"))
+	}
 }

@@ -23,7 +23,7 @@ type replayFlags struct {
 	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
 	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
 	AsSession  []moldcast.Session   `name:"as-session" help:"Send under this session name. Give one for each recording."`
-	Impair     []replay.Impairment  `name:"impair" arg:"LIST" help:"Imitate a bad network: loss=0.01,reorder=0.01,duplicate=0.01[,line=B]."`
+	Impair     []replay.Impairment  `name:"impair" arg:"LIST" help:"Imitate a bad network: loss=0.01,reorder=0.01,drop=500..600[,line=B]."`
 	Speed      config.Factor        `name:"speed" help:"Play X times as fast as recorded: 0.001..1000, or max. The default is 1."`
 	Rate       *float64             `name:"rate" range:"0..1e9" help:"Send N messages per second, whatever their times are; 0 is no limit."`
 	MaxIdle    time.Duration        `name:"max-idle" help:"Shorten longer pauses to this time."`
@@ -37,9 +37,9 @@ func (e *env) replayCommand() command {
 	return command{
 		use:   "replay RECORDING... --group G:P",
 		short: "Publish recordings again, at their recorded times or at another speed.",
-		long: `The packets are the venue's own, with the same numbers. Several recordings share one clock.
+		long: `The packets are the venue's own. Several recordings share one clock. A RECORDING may be a pcap file.
 Requests are answered in the feed's protocol. Cboe and NYSE need --retransmit-listen ADDR,answers=G:P.
-Keys: ` + replayKeys,
+Keys: ` + replayKeys + ". --set paused=true starts paused.",
 		example: `moldtape replay yesterday --group 239.255.0.1:26400 --tz America/New_York --from-time 09:30 --to-time 09:45
 moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair loss=0.01 --retransmit-listen :26401`,
 		groups: []string{
@@ -64,7 +64,7 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 	if f.AsReceived {
 		needed = nil // The copies of the lines have other names.
 	}
-	return e.withNamed(needed, func(a *store.Archive) error {
+	return e.withSource(ctx, source{names: names, needed: needed}, func(a *store.Archive, names []string) error {
 		cfg.Streams, err = e.selectStreams(a, f, names)
 		if err != nil {
 			return err
@@ -135,6 +135,8 @@ func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
 		return cfg, usagef("--rate %v: want 0, or at least %v", cfg.Pace.Rate, pace.MinRate)
 	case f.Loop > 1 && len(f.AsSession) == 0:
 		return cfg, usagef("--loop %d: each loop needs a new session name; add --as-session NAME", f.Loop)
+	case cfg.Paused && e.cfg.HTTP == "" && !e.readsKeys():
+		return cfg, e.cfg.Wrong("paused", errors.New("nothing could resume the replay; add --http ADDR, or use a terminal"))
 	case cfg.CatchUp < pace.MinCatchUp:
 		return cfg, e.cfg.Wrong("catch_up", fmt.Errorf("want at least %v", pace.MinCatchUp))
 	case cfg.Pace.Max && e.cfg.MaxLateness > 0:

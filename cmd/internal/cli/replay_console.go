@@ -11,6 +11,8 @@ import (
 
 const replayKeys = "space pause, + - speed, ← → 10 s, ↓ ↑ 1 min, . next packet, q quit"
 
+func (e *env) readsKeys() bool { return term.IsTerminal(e.stderr) && term.IsTerminal(e.stdin) }
+
 // replayConsole shows the progress and reads keys until ctx is done, if stderr is a terminal.
 func (e *env) replayConsole(ctx context.Context, p *replay.Player) {
 	if !term.IsTerminal(e.stderr) {
@@ -19,7 +21,7 @@ func (e *env) replayConsole(ctx context.Context, p *replay.Player) {
 	first, last := p.Span()
 	if term.InForeground(e.stderr) {
 		e.notef("Replaying %s to %s (%v).", e.zone.Time(&first), e.zone.Time(&last), e.zone)
-		if term.IsTerminal(e.stdin) {
+		if e.readsKeys() {
 			e.notef("Keys: " + replayKeys)
 		}
 	}
@@ -55,6 +57,10 @@ func printReplayed(w io.Writer, r *replay.Report) {
 	for _, l := range r.Impaired {
 		t.Rowf("line "+l.Line, "%s: %s lost, %s duplicated, %s reordered, %s delayed",
 			l.Session, term.Comma(l.Lost), term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed))
+	}
+	if r.Dropped > 0 {
+		t.Rowf("dropped", "%s; %s never requested, %s never resent",
+			term.Count(r.Dropped, "message"), term.Comma(r.NeverRequested), term.Comma(r.NeverResent))
 	}
 	if r.RequestsServed > 0 {
 		t.Row("answered", term.Count(r.RequestsServed, "request"))

@@ -56,6 +56,10 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
 	case e.cfg.Strict && report.Holes > 0:
 		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
+	case e.cfg.Strict && report.NeverRequested > 0 && requests == nil:
+		return fmt.Errorf("--strict: %s never requested; the replay sees requests only with --retransmit-listen", term.Count(report.NeverRequested, "dropped message"))
+	case e.cfg.Strict && report.NeverRequested > 0:
+		return fmt.Errorf("--strict: %s never requested", term.Count(report.NeverRequested, "dropped message"))
 	case e.cfg.MaxLateness > 0 && report.PacingError.Max > e.cfg.MaxLateness.Seconds():
 		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), e.cfg.MaxLateness)
 	}

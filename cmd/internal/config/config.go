@@ -149,6 +149,7 @@ type Replay struct {
 	TTL *int `name:"ttl" range:"0..255" for:"replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
 	StartAt       when.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
+	Paused        bool          `name:"paused" help:"Start paused. Resume with the space key, or with POST /resume."`
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
 	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`
@@ -200,7 +201,7 @@ type Channel struct {
 	RetransmitListen Address `name:"retransmit_listen" help:"Answer requests for only this channel on this UDP address."`
 	RecoveryListen   Address `name:"recovery_listen" help:"Serve recovery streams of only this channel on this TCP address."`
 
-	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
+	HeartbeatInterval time.Duration `name:"heartbeat_interval" range:"1ms..1m" for:"capture conformance publish replay" help:"The time between heartbeats. A line is silent after three of them. The default is the feed's."`
 	RecordLines       bool          `name:"record_lines" help:"Also keep each line as received, in the channels NAME.A and NAME.B."`
 }
 

@@ -105,16 +105,25 @@ func ListenReplay(c *config.Config, player *replay.Player, log *slog.Logger) (Re
 	if err != nil {
 		return nil, c.Wrong("retransmit_listen", err)
 	}
-	if feed == moldcast.DefaultFeed {
-		return ListenRequests(c.Requests, retransmit.Config{Sessions: replaySessions{player}, Log: log})
-	}
-	published := func() (recordings []venue.Recording) {
-		for _, space := range player.Current() {
-			recordings = append(recordings, venue.Recording{View: space.View(), Served: space})
+	witness := func(x retransmit.Exchange) bool {
+		isUnderstood := x.Why != retransmit.UnknownSession && x.Why != retransmit.NotAllowed
+		if isUnderstood {
+			player.Requested(x.Session, x.Wanted, x.Answered)
 		}
-		return recordings
+		return true
 	}
-	return listenVenue(c, venue.Config{Feed: feed, Recordings: published, Log: log})
+	if feed == moldcast.DefaultFeed {
+		return ListenRequests(c.Requests, retransmit.Config{Sessions: replaySessions{player}, Witness: witness, Log: log})
+	}
+	published := func() []venue.Recording { return recordingsOf(player.Current()) }
+	return listenVenue(c, venue.Config{Feed: feed, Recordings: published, Witness: witness, Log: log})
+}
+
+func recordingsOf(spaces []*replay.Space) (recordings []venue.Recording) {
+	for _, space := range spaces {
+		recordings = append(recordings, venue.Recording{View: space.View(), Served: space})
+	}
+	return recordings
 }
 
 // replayFeed returns the protocol of a replay's server, and checks its options.

@@ -46,8 +46,8 @@ export function replayView(s, here) {
   return [
     tiles(
       tile('Position', clock(position, 10), date(position)),
-      tile('Progress', `${(100 * (position - start) / (end - start || 1)).toFixed(1)}%`,
-        [s.loops > 1 && `loop ${s.loop} of ${s.loops}, `, `ends at ${clock(end)}`]),
+      tile('Progress', `${s.percent.toFixed(1)}%`,
+        ['of the messages, ', s.loops > 1 && `loop ${s.loop} of ${s.loops}, `, `ends at ${clock(end)}`]),
       tile('Speed', speedOf(s), {speed: 'of the recorded pace', rate: 'messages', max: 'without pacing'}[s.pace]),
       tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
       tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),

@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// A source is what the arguments of replay and conformance name.
+type source struct {
+	names   []string     // recordings, or else FILE and FILE/RECORDING
+	needed  []string     // see withNamed
+	framing feed.Framing // of the files; nil detects it
+}
+
+// withSource is withNamed, but it imports capture files into a temporary archive. The
+// function use gets the names of recordings.
+func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archive, names []string) error) error {
+	var files, parts []string
+	for _, name := range s.names {
+		if file, part, ok := importer.CutCapture(name); ok {
+			files = append(files, file)
+			parts = append(parts, part)
+		}
+	}
+	if len(files) == 0 {
+		return e.withNamed(s.needed, func(a *store.Archive) error { return use(a, s.names) })
+	}
+	if len(files) < len(s.names) {
+		return usagef("%s is a capture file; want only files or only recordings", files[0])
+	}
+	dir, err := os.MkdirTemp("", "moldtape-file-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	all, err := e.importInto(ctx, dir, slices.Compact(files), s.framing)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(parts, "") {
+		parts = all
+	}
+	a, err := store.Open(dir, store.Options{Log: e.log})
+	if err != nil {
+		return err
+	}
+	defer a.Close()
+	return use(a, parts)
+}
+
+// importInto returns the names of the new recordings.
+func (e *env) importInto(ctx context.Context, dir string, files []string, framing feed.Framing) (names []string, err error) {
+	update, endBar := term.ByteBar(e.stderr, "read")
+	r, err := importer.Import(ctx, importer.Config{
+		Feed: framing, Progress: update, Log: e.log, By: who(),
+		Open: func() (*store.Archive, error) {
+			return store.OpenWriter(dir, store.Options{Batch: true, MinFree: 1, Log: e.log})
+		},
+		Seal: func(a *store.Archive) error { return a.Seal(ctx, func(store.Progress) {}) },
+	}, files)
+	endBar()
+	if err != nil {
+		return nil, err
+	}
+	e.noteFaults(r)
+	for _, s := range r.Sessions {
+		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
+		e.notef("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)
+	}
+	switch {
+	case len(names) == 0:
+		return nil, fmt.Errorf("%s has no packets of a known feed; `moldtape import` has flags for such a file", files[0])
+	case r.Faults > 0 && e.cfg.Strict:
+		return nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
+	}
+	return names, nil
+}

@@ -1,0 +1,126 @@
+package replay
+
+import (
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// maxOwed bounds the ranges of a backlog. It then has 16 MiB.
+const maxOwed = 1 << 20
+
+// Losses counts the messages that the impairment has dropped on all lines.
+type Losses struct {
+	Dropped        uint64 `json:"dropped_messages"`
+	NeverRequested uint64 `json:"never_requested"`
+
+	// NeverResent also counts those whose request was refused, or answered only in part.
+	NeverResent uint64 `json:"never_resent"`
+}
+
+func (l *Losses) add(o Losses) {
+	l.Dropped += o.Dropped
+	l.NeverRequested += o.NeverRequested
+	l.NeverResent += o.NeverResent
+}
+
+// A backlog holds dropped messages that wait for a request or an answer.
+type backlog struct {
+	open    moldcast.Set
+	expired uint64 // messages that have waited until the set was full
+}
+
+func (b *backlog) add(r moldcast.Range) {
+	b.open.Add(r)
+	b.trim()
+}
+
+func (b *backlog) remove(r moldcast.Range) {
+	b.open.Remove(r) // It may divide a range.
+	b.trim()
+}
+
+func (b *backlog) trim() {
+	if b.open.Len() > maxOwed {
+		oldest := b.open.Ranges()[0]
+		b.expired += oldest.Len()
+		b.open.Remove(oldest)
+	}
+}
+
+func (b *backlog) count() uint64 { return b.open.Count() + b.expired }
+
+func (b *backlog) first() (r moldcast.Range) {
+	if b.open.Len() > 0 {
+		r = b.open.Ranges()[0]
+	}
+	return r
+}
+
+// Drop notes that no line carries some messages. Call it before a receiver can notice that.
+func (s *Space) Drop(r moldcast.Range) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropped += r.Len()
+	s.unrequested.add(r)
+	s.unanswered.add(r)
+}
+
+// Requested notes a request and its answer, which may be empty. It does not count for
+// messages that are dropped later.
+func (s *Space) Requested(wanted, answered moldcast.Range) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unrequested.remove(wanted)
+	s.unanswered.remove(answered)
+}
+
+// Owed returns the first dropped range that was not requested, and the first that was not
+// resent. They are empty if there is none.
+func (s *Space) Owed() (unrequested, unanswered moldcast.Range) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.unrequested.first(), s.unanswered.first()
+}
+
+func (s *Space) losses() Losses {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Losses{Dropped: s.dropped, NeverRequested: s.unrequested.count(), NeverResent: s.unanswered.count()}
+}
+
+// offered notes whether any line carries a packet. A message that is sent several times,
+// as after a seek, needs no request if one of its packets has passed.
+func (s *Space) offered(r moldcast.Range, passed bool) {
+	head := s.Published()
+	switch {
+	case s.raw: // Nobody can request a datagram without a number.
+	case passed && r.First < head:
+		s.Requested(r, r)
+	case !passed && r.Next > head:
+		s.Drop(moldcast.Range{First: max(r.First, head), Next: r.Next})
+	}
+}
+
+// Requested is Space.Requested for the stream that answers under a session name.
+func (p *Player) Requested(session moldcast.Session, wanted, answered moldcast.Range) {
+	var latest *Space // The takes of a venue share one name.
+	for _, s := range slices.Backward(*p.spaces.Load()) {
+		answers := s.session == session && !s.raw
+		if answers && (latest == nil || s.turn.Load() >= latest.turn.Load()) {
+			latest = s
+		}
+	}
+	if latest != nil {
+		latest.Requested(wanted, answered)
+	}
+}
+
+// losses sums all streams and loops. Call it when the conductor has returned.
+func (p *Player) losses() Losses {
+	sum := p.retired
+	for _, s := range *p.spaces.Load() {
+		sum.add(s.losses())
+	}
+	return sum
+}
