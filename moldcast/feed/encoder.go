@@ -101,3 +101,18 @@ func (e *Encoder) AppendMark(dst []byte, m moldcast.Mark) []byte {
 	e.packet.Datagram = m.Datagram
 	return e.framing.Append(dst, &e.packet)
 }
+
+// AppendHeartbeat appends a new heartbeat. The header is that of the message next. It appends
+// nothing for CME, CTA and raw feeds, whose heartbeats are messages.
+func (e *Encoder) AppendHeartbeat(dst []byte, next moldcast.Seq, h moldcast.Header) []byte {
+	switch e.framing.(type) {
+	case Cboe, IEX:
+	case NYSE:
+		h.Flags = nyseHeartbeat
+	default:
+		return e.AppendMark(dst, moldcast.Mark{Kind: moldcast.Heartbeat, Next: next})
+	}
+	e.packet.withoutMessages(moldcast.Data, next)
+	e.packet.Header = h
+	return e.framing.Append(dst, &e.packet)
+}

@@ -10,6 +10,7 @@ import (
 	"math"
 	"math/bits"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -44,9 +45,14 @@ var ErrConfig = errors.New("impairment")
 
 // Harmless reports whether all packets pass unchanged.
 func (c Config) Harmless() bool {
-	loses := c.Loss != 0 || c.DropEvery != 0 || c.BurstLoss != 0
 	disturbs := c.Duplicate != 0 || c.Reorder != 0 || c.Jitter != 0
-	return !loses && !disturbs && len(c.Script) == 0
+	return !c.Loses() && !disturbs && len(c.Script) == 0
+}
+
+// Loses reports whether a packet may be lost.
+func (c Config) Loses() bool {
+	drops := slices.ContainsFunc(c.Script, func(f Fault) bool { return f.Action == Drop })
+	return drops || c.Loss != 0 || c.DropEvery != 0 || c.BurstLoss != 0
 }
 
 // Validate checks the ranges.

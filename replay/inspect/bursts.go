@@ -55,33 +55,57 @@ type burstFinder struct {
 
 // FindBursts reads a recording, and returns its busiest 100 µs, 1 ms and 1 s. Progress is in
 // sequence numbers.
-func FindBursts(ctx context.Context, v *store.View, progress func(done, total uint64)) (r Bursts, err error) {
-	info, all := v.Info(), v.Extent()
-	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
-		return r, fmt.Errorf("%v was imported without times, so it has no bursts; import a pcap, or use --itch", v.Ref())
-	}
+func FindBursts(ctx context.Context, v *store.View, progress func(done, total uint64)) (Bursts, error) {
 	f := burstFinder{windows: []window{{width: 100 * time.Microsecond}, {width: time.Millisecond}, {width: time.Second}}}
+	if err := f.scan(ctx, v, v.Extent(), progress); err != nil {
+		return Bursts{}, err
+	}
+	return Bursts{v.Ref().String(), f.bursts(), f.notes(v)}, nil
+}
+
+// ErrUntimed means that a recording has no arrival times.
+var ErrUntimed = errors.New("imported without times")
+
+// BusiestSecond reads a range, and returns the second in it that has the most messages.
+func BusiestSecond(ctx context.Context, v *store.View, in moldcast.Range) (moldcast.Range, error) {
+	f := burstFinder{windows: []window{{width: time.Second}}}
+	if err := f.scan(ctx, v, in, func(_, _ uint64) {}); err != nil {
+		return moldcast.Range{}, err
+	}
+	s := f.windows[0].busiest[inMessages]
+	if s.amount(inMessages) == 0 {
+		return moldcast.Range{}, ErrUntimed // All messages are repaired.
+	}
+	return in.Intersect(moldcast.Range{First: s.from.seq, Next: s.to.seq}), nil
+}
+
+func (f *burstFinder) scan(ctx context.Context, v *store.View, in moldcast.Range, progress func(done, total uint64)) (err error) {
+	info := v.Info()
+	if info.Messages > 1 && isUntimed(v) && info.FirstTime != nil && info.FirstTime.Equal(*info.LastTime) {
+		return fmt.Errorf("%v was %w, so it has no bursts; import a pcap, or use --itch", v.Ref(), ErrUntimed)
+	}
 	if v.Feed().Name != moldcast.DefaultFeed {
 		f.encoder, err = feed.NewEncoder(v.Feed(), v.Ref().Session)
 		if err != nil {
-			return r, err
+			return err
 		}
 	}
-	for c := v.Scan(0); ctx.Err() == nil; {
+	for c := v.Scan(in.First); c.Seq() < in.Next && ctx.Err() == nil; {
 		pieces, err := c.NextBlock()
 		if hole, isHole := errors.AsType[*moldcast.HoleError](err); isHole {
 			f.missing += hole.Hole.Range.Len()
 		} else if err == io.EOF {
-			return Bursts{v.Ref().String(), f.bursts(), f.notes(v)}, nil
+			break
 		} else if err != nil {
-			return r, err
+			return err
 		}
+		pieces = moldcast.Below(pieces, in.Next)
 		for i := range pieces {
 			f.add(&pieces[i])
 		}
-		progress(uint64(c.Seq()-all.First), all.Len())
+		progress(uint64(min(c.Seq(), in.Next)-in.First), in.Len())
 	}
-	return r, ctx.Err()
+	return ctx.Err()
 }
 
 func (f *burstFinder) add(p *moldcast.Piece) {

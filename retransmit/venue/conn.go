@@ -47,10 +47,16 @@ func newConn(ctx context.Context, s *Server, socket net.Conn, number int) *conn 
 	}
 }
 
+// tcpSocket is a *net.TCPConn, which may be wrapped.
+type tcpSocket interface {
+	SetWriteBuffer(bytes int) error
+	CloseWrite() error
+}
+
 func (c *conn) run() {
 	defer c.socket.Close()
 	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
-	tcp, isTCP := c.socket.(*net.TCPConn)
+	tcp, isTCP := c.socket.(tcpSocket)
 	if isTCP {
 		_ = tcp.SetWriteBuffer(sendBuffer)
 	}

@@ -74,15 +74,17 @@ var allowed = map[string][]string{
 	"retransmit/credentials": {"moldcast/recovery", "moldcast/soup"},
 	"retransmit/venue":       {"moldcast", "moldcast/admit", "moldcast/feed", "moldcast/mcast", "moldcast/recovery", "retransmit", "store"},
 
-	"replay":              {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store", "store/compare"},
-	"replay/books":        {"moldcast", "moldcast/book", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store", "store/cache"},
-	"replay/books/export": {"moldcast", "moldcast/book", "moldcast/capfile", "moldcast/ordered", "replay/books", "store"},
-	"replay/books/live":   {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},
-	"replay/export":       {"moldcast", "moldcast/capfile", "moldcast/feed", "store"},
-	"replay/inspect":      {"moldcast", "moldcast/feed", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store"},
-	"replay/pace":         {"moldcast"},
-	"replay/remote":       {"moldcast", "replay", "replay/pace", "replay/steady"},
-	"replay/steady":       {"moldcast", "store"},
+	"replay":                       {"moldcast", "moldcast/feed", "moldcast/hist", "moldcast/impair", "moldcast/mcast", "replay/pace", "replay/steady", "store", "store/compare"},
+	"replay/books":                 {"moldcast", "moldcast/book", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store", "store/cache"},
+	"replay/books/export":          {"moldcast", "moldcast/book", "moldcast/capfile", "moldcast/ordered", "replay/books", "store"},
+	"replay/books/live":            {"moldcast", "moldcast/admit", "moldcast/book", "replay/books", "store"},
+	"replay/conformance":           {"moldcast", "moldcast/capfile", "moldcast/feed", "moldcast/impair", "moldcast/itch", "moldcast/mcast", "moldcast/recovery", "replay", "replay/conformance/supervise", "replay/inspect", "replay/pace", "store"},
+	"replay/conformance/supervise": {},
+	"replay/export":                {"moldcast", "moldcast/capfile", "moldcast/feed", "store"},
+	"replay/inspect":               {"moldcast", "moldcast/feed", "moldcast/fields", "moldcast/itch", "moldcast/ordered", "store"},
+	"replay/pace":                  {"moldcast"},
+	"replay/remote":                {"moldcast", "replay", "replay/pace", "replay/steady"},
+	"replay/steady":                {"moldcast", "store"},
 }
 
 // fenced lists third-party modules, and the only packages that may import them.

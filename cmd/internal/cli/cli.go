@@ -15,14 +15,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/replay/conformance"
 )
 
 const (
@@ -57,7 +55,7 @@ func usagef(format string, args ...any) error {
 }
 
 // usageErrors are the errors of other packages that mean a wrong setting.
-var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
+var usageErrors = []error{capture.ErrConfig, replay.ErrConfig, conformance.ErrConfig, mcast.ErrInterface, mcast.ErrAddress, mcast.ErrSameLine}
 
 // env is what the commands of one run share.
 type env struct {
@@ -74,6 +72,7 @@ type env struct {
 	json       bool
 	configFile string
 	overrides  []config.Override
+	afterDash  []string // the COMMAND of a usage line
 
 	// setUp sets these before a command runs.
 	cfg      *config.Config
@@ -131,19 +130,4 @@ func (e *env) setUp(command string) (err error) {
 	e.log, e.flushLog = e.stderr.Logger(e.cfg.LogFormat == "json", level)
 	e.zone = term.Zone{Location: e.cfg.Zone.Location()}
 	return nil
-}
-
-// prepare does what the description of a command demands before it runs.
-func (e *env) prepare(c *cobra.Command, spec command) error {
-	if !spec.realTime {
-		e.stderr.WaitUntil = c.Context()
-		e.mayBlock.Store(true)
-	}
-	if spec.loadsItself {
-		return nil
-	}
-	if err := e.setUp(c.Name()); err != nil || !spec.writes {
-		return err
-	}
-	return store.CheckOwner(e.cfg.ArchiveName())
 }

@@ -2,13 +2,13 @@ package cli
 
 import (
 	"context"
-	"math"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/store"
 )
 
 // A command describes one command. build turns it into one of cobra.
@@ -55,6 +55,7 @@ func (e *env) build(spec command) *cobra.Command {
 		if err := e.prepare(c, spec); err != nil {
 			return err
 		}
+		args, e.afterDash = splitAtDash(c, args)
 		return spec.run(c.Context(), args)
 	}
 	var own []config.Field
@@ -108,36 +109,17 @@ func (f keyFlag) Set(value string) error {
 	return nil
 }
 
-// checkArgs compares the arguments and the required flags with the usage line.
-func checkArgs(c *cobra.Command, args []string) error {
-	least, most := 0, 0
-	words := strings.Fields(c.Use)[1:]
-	for ; len(words) > 0 && !strings.HasPrefix(words[0], "-"); words = words[1:] {
-		most++
-		if !strings.HasPrefix(words[0], "[") {
-			least++
-		}
-		if strings.Contains(words[0], "...") {
-			most = math.MaxInt
-		}
+// prepare does what the description of a command demands before it runs.
+func (e *env) prepare(c *cobra.Command, spec command) error {
+	if !spec.realTime {
+		e.stderr.WaitUntil = c.Context()
+		e.mayBlock.Store(true)
 	}
-	usage := usageLine(c)
-	switch {
-	case len(args) > 0 && c.HasSubCommands():
-		return usagef("there is no command %q; `%s --help` lists the commands", args[0], c.CommandPath())
-	case len(args) > most:
-		return usagef("the argument %q is not expected; want `%s`", args[most], usage)
-	case len(args) < least:
-		return usagef("an argument is missing; want `%s`", usage)
+	if spec.loadsItself {
+		return nil
 	}
-	for ; len(words) > 0; words = words[2:] {
-		flag := c.Flags().Lookup(strings.TrimPrefix(words[0], "--"))
-		if flag == nil {
-			flag = c.Flags().ShorthandLookup(words[0][1:])
-		}
-		if !flag.Changed {
-			return usagef("%s is required; want `%s`", words[0], usage)
-		}
+	if err := e.setUp(c.Name()); err != nil || !spec.writes {
+		return err
 	}
-	return nil
+	return store.CheckOwner(e.cfg.ArchiveName())
 }

@@ -133,7 +133,7 @@ func generatedTables(root *cobra.Command) map[string]string {
 func TestGuidesAreCurrent(t *testing.T) {
 	tables, used := generatedTables(testEnv(t, "", io.Discard).root()), map[string]bool{}
 	section := regexp.MustCompile(`(?ms)^<!-- ((?:commands|flags|keys)[ \w]*?) -->\n.*?^<!-- end -->`)
-	for _, folder := range []string{"capture", "cmd", "cmd/internal/httpd", "cmd/moldtape/package", "moldcast", "replay", "retransmit", "store", "replay/books", "replay/inspect", "store/bucket", "store/compare", "store/evidence"} {
+	for _, folder := range []string{"capture", "cmd", "cmd/internal/httpd", "cmd/moldtape/package", "moldcast", "replay", "retransmit", "store", "replay/books", "replay/conformance", "replay/inspect", "store/bucket", "store/compare", "store/evidence"} {
 		name := filepath.Join("..", "..", "..", folder, "README.md")
 		old, err := os.ReadFile(name)
 		if err != nil {

@@ -57,8 +57,7 @@ func printHelp(c *cobra.Command, _ []string) {
 	}
 	fmt.Fprintln(t, "\nFlags of all commands:")
 	c.PersistentFlags().VisitAll(addRow)
-	t.Row("  --version", "Print the version.")
-	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23.")
+	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23. --version prints the version.")
 }
 
 // DescribeFlag returns the two cells of a flag in the help, the guides and the man pages.
@@ -84,7 +83,7 @@ func (e *env) completeArgs(c *cobra.Command, args []string, _ string) ([]string,
 		word = words[0]
 	}
 	switch {
-	case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && word == "RECORDING":
+	case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && strings.Trim(word, "[]") == "RECORDING":
 		return append(e.completeRefs(store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
 	case strings.Contains(word, "FILE"):
 		return nil, cobra.ShellCompDirectiveDefault

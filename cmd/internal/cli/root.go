@@ -27,7 +27,7 @@ func (e *env) root() *cobra.Command {
 		sub: []command{
 			e.demoCommand(), e.captureCommand(), e.statusCommand(), e.configCommand(),
 			e.sessionsCommand(), e.showCommand(), e.catCommand(), e.bookCommand(), e.verifyCommand(), e.diffCommand(), e.repairCommand(),
-			e.retransmitCommand(), e.replayCommand(), e.importCommand(), e.exportCommand(),
+			e.retransmitCommand(), e.replayCommand(), e.conformanceCommand(), e.importCommand(), e.exportCommand(),
 			e.pruneCommand(), e.holdCommand(), e.releaseCommand(), e.auditCommand(), e.evidenceCommand(), e.snapshotCommand(),
 			e.publishCommand(), e.listenCommand(), e.benchCommand(),
 		},

@@ -1,0 +1,67 @@
+package conformance
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A parameter is passed to the handler as a placeholder and as a variable.
+type parameter string
+
+const (
+	groupName    parameter = "group"
+	groupBName   parameter = "group_b"
+	requestsName parameter = "requests"
+	answersName  parameter = "answers"
+	sessionName  parameter = "session"
+	firstName    parameter = "first"
+	outputName   parameter = "output"
+)
+
+func (p parameter) placeholder() string { return "{" + string(p) + "}" }
+func (p parameter) variable() string    { return "MOLDTAPE_" + strings.ToUpper(string(p)) }
+
+// command is the handler's command line.
+type command []string
+
+// names reports whether c has the placeholder or the variable of a parameter.
+func (c command) names(p parameter) bool {
+	return slices.ContainsFunc(c, func(arg string) bool {
+		return strings.Contains(arg, p.placeholder()) || strings.Contains(arg, p.variable())
+	})
+}
+
+// mayUse is names, but a command that does not name the group must read variables itself.
+// It may then read any of them.
+func (c command) mayUse(p parameter) bool { return c.names(p) || !c.names(groupName) }
+
+func (c command) expand(values map[parameter]string) (args, variables []string) {
+	var pairs []string
+	for p, value := range values {
+		ofShell := "$" + p.placeholder()
+		pairs = append(pairs, ofShell, ofShell, p.placeholder(), value)
+		variables = append(variables, p.variable()+"="+value)
+	}
+	replacer := strings.NewReplacer(pairs...)
+	for _, arg := range c {
+		args = append(args, replacer.Replace(arg))
+	}
+	return args, variables
+}
+
+var plainWord = regexp.MustCompile(`^[\w%.:+-]+$`)
+
+// checkSession keeps a name from the network out of a script, where it could run as code.
+func (c command) checkSession(s moldcast.Session) error {
+	inScript := slices.ContainsFunc(c, func(arg string) bool {
+		return strings.Contains(arg, sessionName.placeholder()) && strings.ContainsAny(arg, " \t\n")
+	})
+	if inScript && !plainWord.MatchString(s.String()) {
+		return fmt.Errorf(`%w: the session name %s is not safe in a script; use "$%s" for {session}`, ErrConfig, s, sessionName.variable())
+	}
+	return nil
+}

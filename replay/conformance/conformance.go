@@ -1,0 +1,234 @@
+// Package conformance tests a feed handler. It starts the handler once for each scenario,
+// replays messages with one kind of fault, and judges the output and the requests.
+//
+//	tape ──▶ replay.Player ──▶ impair.Line ──▶ lo ──▶ handler ──▶ output
+//	  └────▶ replay.Space ───▶ request server ◀── Tap ──┘
+//
+// A false failure is the worst fault of this package. These rules prevent it:
+//
+//   - The line waits until the handler has read its socket, so the host drops nothing.
+//     If it does, and the scenario fails, that is repeated with one packet at a time.
+//   - A wait ends after a time without progress, and never at a fixed time.
+//   - Only the final output is judged, because a handler may buffer it until it exits.
+//   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
+package conformance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/store"
+)
+
+// ErrConfig is wrapped by the errors for a wrong Config.
+var ErrConfig = errors.New("conformance")
+
+// slowFactor multiplies the timeout for a handler that shows no progress while it works.
+const slowFactor = 6
+
+// Config configures Run. Command, Timeout, Keep and Serve are required.
+type Config struct {
+	Command []string // with placeholders
+
+	View  *store.View    // nil generates messages
+	Range moldcast.Range // the messages of View that may be used
+	Feed  string         // of generated messages; default MoldUDP64
+	Seed  uint64         // selects generated messages, and the place of the faults
+
+	Only, Skip []string      // names of scenarios
+	Impair     impair.Config // unless it is harmless, it adds the scenario "impair"
+
+	AgainstClean bool          // compare the output with that of the scenario clean
+	MaxRequests  int           // of one scenario
+	Wait         time.Duration // for the handler to join the group
+	Timeout      time.Duration // without progress
+	Heartbeat    time.Duration // default 1 s
+
+	Keep  string // the folder for the files of failures
+	Serve func(Service) (Server, error)
+
+	Began    func(*Report) // called before the first scenario; may be nil
+	Finished func(*Result) // called after each; may be nil
+}
+
+// A suite is the state that the scenarios of one Run share.
+type suite struct {
+	Config
+	ctx     context.Context
+	command command
+	framing feed.Framing
+	dir     string         // temporary
+	archive *store.Archive // in dir; it holds the tapes
+	groups  groups
+	sample  *tape
+
+	// The earlier scenarios have shown this about the handler.
+	patience    time.Duration // at least Timeout
+	window      int           // packets that its socket may hold
+	hasJoined   bool
+	hasWritten  bool
+	hasPassed   bool
+	mayWrite    bool
+	hopeless    string // why further scenarios would tell nothing
+	cleanOutput map[*tape][]byte
+}
+
+// Run runs the selected scenarios. A failed one is no error. After an error, the Report
+// has the scenarios that were finished.
+func Run(ctx context.Context, cfg Config) (*Report, error) {
+	report := &Report{Seed: cfg.Seed, Scenarios: []*Result{}}
+	selected, err := cfg.selectScenarios()
+	if err != nil {
+		return report, err
+	}
+	s := &suite{Config: cfg, ctx: ctx, command: cfg.Command, patience: cfg.Timeout, window: windowPackets, cleanOutput: map[*tape][]byte{}}
+	s.Heartbeat = cmp.Or(s.Heartbeat, moldcast.DefaultHeartbeat)
+	s.mayWrite = s.command.mayUse(outputName) || s.AgainstClean
+	defer s.close()
+	if err := s.open(); err != nil {
+		return report, err
+	}
+	report.describe(s)
+	if s.Began != nil {
+		s.Began(report)
+	}
+	for _, sc := range selected {
+		result, err := s.test(sc)
+		if err != nil {
+			return report, fmt.Errorf("scenario %s: %w", sc.Name, err)
+		}
+		report.add(result)
+		if s.Finished != nil {
+			s.Finished(result)
+		}
+	}
+	if report.Skipped == len(selected) {
+		return report, fmt.Errorf("%w: every scenario was skipped, so nothing was tested", ErrConfig)
+	}
+	return report, nil
+}
+
+func (s *suite) open() (err error) {
+	if _, err := exec.LookPath(s.command[0]); err != nil {
+		return fmt.Errorf("%w: the handler cannot be started: %w", ErrConfig, err)
+	}
+	if err := s.Impair.Validate(); err != nil {
+		return err
+	}
+	temp, err := filepath.Abs(os.TempDir()) // The handler may change its directory.
+	if err != nil {
+		return err
+	}
+	s.dir, err = os.MkdirTemp(temp, "moldtape-conformance-")
+	if err != nil {
+		return err
+	}
+	s.archive, err = store.OpenWriter(filepath.Join(s.dir, "tapes"), store.Options{Batch: true, MinFree: 1})
+	if err != nil {
+		return err
+	}
+	if err := s.loadSample(); err != nil {
+		return err
+	}
+	if err := s.command.checkSession(s.sample.session()); err != nil {
+		return err
+	}
+	for _, f := range s.Impair.Script {
+		if f.Messages.Intersect(s.Range) != f.Messages {
+			return fmt.Errorf("%w: --impair drop=%v: want messages within %v", ErrConfig, f.Messages, s.Range)
+		}
+	}
+	return s.groups.reserve()
+}
+
+func (s *suite) close() {
+	s.groups.release()
+	if s.archive != nil {
+		s.archive.Close()
+	}
+	os.RemoveAll(s.dir)
+}
+
+// A skipped is the reason why a scenario does not apply.
+type skipped string
+
+func (s skipped) Error() string { return string(s) }
+
+// test returns the result of one scenario.
+func (s *suite) test(sc *Scenario) (*Result, error) {
+	began := time.Now()
+	s.forgetFiles(sc)
+	r, err := s.runFairly(sc)
+	if why, ok := errors.AsType[skipped](err); ok {
+		return &Result{Name: sc.Name, Verdict: Skip, Reason: string(why)}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.result.Seconds = time.Since(began).Seconds()
+	s.hasPassed = s.hasPassed || !r.failed()
+	if r.failed() {
+		r.result.Repeat = fmt.Sprintf("--only %s --seed %d", sc.Name, s.Seed)
+		s.hopeless = r.whyHopeless()
+		r.keepFiles()
+	}
+	return &r.result, nil
+}
+
+// runFairly runs a scenario again if the host or our own haste may have caused its failure.
+func (s *suite) runFairly(sc *Scenario) (*run, error) {
+	p, err := s.plan(sc)
+	if err != nil {
+		return nil, err
+	}
+	r, err := s.runWithReference(p)
+	if err == nil && r.failed() && r.hasOverflowed() && s.window > 1 {
+		dropped := r.result.HostDropped
+		s.window = 1
+		r, err = s.runWithReference(p)
+		r.notef("The host dropped %d packets of a first try. From here on, the handler gets one packet at a time.", dropped)
+	}
+	if err != nil || sc != clean {
+		return r, err
+	}
+	if r.failed() && r.mayHaveBeenWorking() {
+		s.patience = slowFactor * s.Timeout
+		r, err = s.runWithReference(p)
+		if r.failed() {
+			s.patience = s.Timeout
+		}
+	}
+	s.patience = max(s.patience, 2*r.longestPause.Round(time.Second))
+	if s.patience > s.Timeout {
+		r.notef("The handler works for a long time without visible progress, so the timeout is now %v.", s.patience)
+	}
+	return r, err
+}
+
+// runWithReference first gets the output of a clean run, if it needs one.
+func (s *suite) runWithReference(p plan) (*run, error) {
+	if p.scenario == clean {
+		clear(s.cleanOutput)
+	}
+	if s.AgainstClean && s.cleanOutput[p.tape] == nil {
+		r, err := s.run(plan{scenario: clean, tape: p.tape})
+		if err != nil || r.failed() {
+			r.result.Name = p.scenario.Name
+			return r, err
+		}
+		s.cleanOutput[p.tape], err = os.ReadFile(r.output.path)
+		if err != nil {
+			return r, err
+		}
+	}
+	return s.run(p)
+}

@@ -1,0 +1,138 @@
+package conformance
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+// A finding describes the first wrong part of an output. It is zero if there is none.
+type finding struct {
+	text    string
+	index   int          // of the wrong message in the output, from 1; 0 if the format is unknown
+	seq     moldcast.Seq // of the message that belongs there
+	isShort bool         // All messages are right, but some are missing at the end.
+	upTo    moldcast.Seq // The events up to this message can have caused it.
+}
+
+// diagnose examines a concluded output. The foreign messages are those of another session.
+func (o *output) diagnose(foreign [][]byte) finding {
+	switch {
+	case !o.exists:
+		return finding{text: "the handler has not created the file {output}", upTo: math.MaxUint64}
+	case o.isComplete() && o.endsAt(len(o.want)):
+		return finding{}
+	case o.anyFormat:
+		return finding{text: o.describeDifference(), upTo: math.MaxUint64}
+	}
+	messages := o.messages()
+	right, offset := 0, 0
+	for right < len(messages) && offset+moldcast.LengthSize+len(messages[right]) <= o.matched {
+		offset += moldcast.LengthSize + len(messages[right])
+		right++
+	}
+	f := finding{index: right + 1, upTo: math.MaxUint64}
+	var wanted string
+	f.seq, wanted = o.name(right)
+	got, isWhole := o.messageAt(offset)
+	switch {
+	case o.endsAt(offset):
+		f.isShort = true
+		f.text = fmt.Sprintf("output %d should be %s, but the output ends before it", f.index, wanted)
+	case o.matched == o.size:
+		f.text = fmt.Sprintf("output %d should be %s, but the output ends within it", f.index, wanted)
+	case !isWhole:
+		f.text = fmt.Sprintf("output %d should be %s, but is no whole message: %s", f.index, wanted, excerpt(o.read(offset, excerptSize)))
+	case slices.ContainsFunc(foreign, func(m []byte) bool { return bytes.Equal(m, got) }):
+		f.upTo = f.seq
+		f.text = fmt.Sprintf("output %d should be %s, but is a message of the other session", f.index, wanted)
+	default:
+		f.upTo = o.tapes[0].First + moldcast.Seq(right)
+		f.text = fmt.Sprintf("output %d should be %s, but %s", f.index, wanted, o.identify(got, messages, right))
+	}
+	return f
+}
+
+func (o *output) messages() (all [][]byte) {
+	for _, t := range o.tapes {
+		for rest := moldcast.MessagesOf(t.truth, int(t.Len())); rest.Len() > 0; {
+			all = append(all, rest.Next())
+		}
+	}
+	return all
+}
+
+// name describes the message with an index from 0.
+func (o *output) name(index int) (moldcast.Seq, string) {
+	suffix := ""
+	for _, t := range o.tapes {
+		if q := t.First + moldcast.Seq(index); t.Contains(q) {
+			return q, fmt.Sprint("message ", q, suffix)
+		}
+		index -= int(t.Len())
+		suffix = " of the new session"
+	}
+	return 0, "the end of the file"
+}
+
+func (o *output) messageAt(offset int) (message []byte, isWhole bool) {
+	length := o.read(offset, moldcast.LengthSize)
+	if len(length) < moldcast.LengthSize {
+		return nil, false
+	}
+	size := int(binary.BigEndian.Uint16(length))
+	message = o.read(offset+moldcast.LengthSize, size)
+	return message, len(message) == size
+}
+
+// identify says what got is. Of equal messages it names the one nearest to the wanted index.
+func (o *output) identify(got []byte, messages [][]byte, wanted int) string {
+	for distance := 1; distance <= len(messages); distance++ {
+		if i := wanted - distance; i >= 0 && bytes.Equal(messages[i], got) {
+			_, name := o.name(i)
+			return "is " + name + " again"
+		}
+		if i := wanted + distance; i < len(messages) && bytes.Equal(messages[i], got) {
+			_, name := o.name(i)
+			return "is " + name
+		}
+	}
+	if wanted < len(messages) {
+		want := messages[wanted]
+		switch same := commonPrefix(got, want); {
+		case same == len(got) && same > 0:
+			return fmt.Sprintf("has only %d of its %d bytes", same, len(want))
+		case len(got) == len(want):
+			return fmt.Sprintf("differs from it at byte %d of %d", same+1, len(want))
+		}
+	}
+	return fmt.Sprintf("is %d bytes that were never sent as a message: %s", len(got), excerpt(got))
+}
+
+const excerptSize = 60
+
+func excerpt(b []byte) string { return fmt.Sprintf("%+q", b[:min(len(b), excerptSize)]) }
+
+// describeDifference compares an output of any format with that of a clean run.
+func (o *output) describeDifference() string {
+	switch {
+	case o.size == 0:
+		return "the output is empty"
+	case o.want == nil:
+		return ""
+	}
+	same := o.want[:o.matched]
+	start := max(bytes.LastIndexByte(same, '\n')+1, o.matched-excerptSize/2)
+	lineOf := func(b []byte) string {
+		if len(b) == 0 {
+			return "the end of the file"
+		}
+		return excerpt(bytes.SplitAfterN(b, []byte("\n"), 2)[0])
+	}
+	return fmt.Sprintf("the output differs from that of clean at byte %d, in line %d: it has %s, and clean has %s",
+		o.matched+1, bytes.Count(same, []byte("\n"))+1, lineOf(o.read(start, excerptSize)), lineOf(o.want[start:]))
+}

@@ -1,0 +1,99 @@
+package conformance
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+var (
+	le = binary.LittleEndian
+
+	generatedOpen = moldcast.StampOf(time.Date(2026, 1, 5, 14, 30, 0, 0, time.UTC))
+)
+
+// A generator makes the messages of a feed. No two are equal, so a wrong one can be named.
+// Package feed names the specifications.
+type generator struct {
+	session string
+	unit    uint32
+	flags   uint32 // of the packet header, if the feed stores one
+	message func(q moldcast.Seq, at moldcast.Stamp) []byte
+}
+
+func generators(seed uint64) map[string]generator {
+	day := itch.NewGenerator(sampleSize, seed)
+	nextITCH := func(moldcast.Seq, moldcast.Stamp) []byte {
+		message, _ := day.Next()
+		return message
+	}
+	const nyseOriginal, iexDEEP = 11, 0x8004 << 8
+	return map[string]generator{
+		moldcast.DefaultFeed: {session: "CONFORM001", message: nextITCH},
+		recovery.Cboe:        {session: "260105.1", unit: 1, message: cboeTime},
+		recovery.NYSE:        {session: "20260105", flags: nyseOriginal, message: nyseTimeReference},
+		recovery.CME:         {session: "20260105", message: cmeEmptyRefresh},
+		recovery.IEX:         {session: "50000001", unit: 1, flags: iexDEEP, message: iexTrade},
+	}
+}
+
+// generate makes a sample that lasts one second.
+func (s *suite) generate() (err error) {
+	g, ok := generators(s.Seed)[s.Feed]
+	if !ok {
+		return fmt.Errorf("%w: messages of %s cannot be generated; name a recording or a capture file", ErrConfig, s.Feed)
+	}
+	count := moldcast.Seq(min(shortFault, s.framing.Properties().MaxCount))
+	var pieces []moldcast.Piece
+	var offset uint64
+	for first := moldcast.Seq(1); first <= sampleSize; first += count {
+		at := generatedOpen + moldcast.Stamp(first)*moldcast.Stamp(time.Second/sampleSize)
+		var framed []byte
+		for q := first; q < first+count; q++ {
+			framed = moldcast.AppendMessage(framed, g.message(q, at))
+		}
+		p := moldcast.Piece{First: first, Msgs: moldcast.MessagesOf(framed, int(count)), Time: at, Arrival: at}
+		if g.flags != 0 {
+			p.Header = moldcast.Header{Sent: at, Offset: offset, Flags: g.flags}
+		}
+		pieces = append(pieces, p)
+		offset += uint64(len(framed))
+	}
+	session, _ := moldcast.ParseSession(g.session)
+	s.sample, err = s.record(moldcast.Feed{Name: s.Feed, Unit: g.unit}, session, pieces)
+	if err != nil {
+		return err
+	}
+	s.View = s.sample.view
+	s.Range = s.sample.Range
+	return nil
+}
+
+// cboeTime has the seconds since midnight.
+func cboeTime(q moldcast.Seq, _ moldcast.Stamp) []byte {
+	return le.AppendUint32([]byte{6, 0x20}, 34_200+uint32(q))
+}
+
+// nyseTimeReference has a partition, a reserved field and the seconds since 1970.
+func nyseTimeReference(q moldcast.Seq, at moldcast.Stamp) []byte {
+	return le.AppendUint32([]byte{16, 0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0}, uint32(at.Time().Unix())+uint32(q))
+}
+
+// cmeEmptyRefresh is a packet with an MDIncrementalRefreshVolume (template 37) without entries.
+func cmeEmptyRefresh(q moldcast.Seq, at moldcast.Stamp) []byte {
+	b := le.AppendUint64(le.AppendUint32(nil, uint32(q)), uint64(at))
+	b = append(b, 24, 0, 11, 0, 37, 0, 1, 0, 9, 0) // size, block length, template, schema, version
+	b = le.AppendUint64(b, uint64(at))
+	return append(b, 0x80, 0, 0, 16, 0, 0) // end of event, padding, and the empty group
+}
+
+// iexTrade is a Trade Report of 100 shares of IEX's test symbol, at 10 dollars.
+func iexTrade(q moldcast.Seq, at moldcast.Stamp) []byte {
+	b := le.AppendUint64([]byte{'T', 0}, uint64(at))
+	b = le.AppendUint32(append(b, "ZIEXT   "...), 100)
+	return le.AppendUint64(le.AppendUint64(b, 100_000), uint64(q))
+}

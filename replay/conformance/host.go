@@ -1,0 +1,150 @@
+package conformance
+
+import (
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+
+	"github.com/prometheus/procfs"
+)
+
+// Loopback is the address of the request server, with any free port.
+var Loopback = netip.MustParseAddrPort("127.0.0.1:0")
+
+// groups are the multicast addresses of one Run. Several may run on a host at once.
+type groups struct {
+	a, b, answers netip.AddrPort
+	locks         []net.Listener
+}
+
+// reserve selects free UDP ports. They lie below those that Linux assigns for port 0, so
+// no other socket of the handler gets one. A TCP port of the same number keeps other runs away.
+func (g *groups) reserve() error {
+	const first, count = 27_000, 5000
+	bound := map[uint16]bool{}
+	for _, s := range udpSockets() {
+		bound[uint16(s.LocalPort)] = true
+	}
+	wanted := []*netip.AddrPort{&g.a, &g.b, &g.answers}
+	for _, i := range rand.Perm(count) {
+		port := uint16(first + i)
+		if bound[port] {
+			continue
+		}
+		lock, err := net.Listen("tcp4", netip.AddrPortFrom(Loopback.Addr(), port).String())
+		if err != nil {
+			continue
+		}
+		*wanted[len(g.locks)] = netip.AddrPortFrom(netip.AddrFrom4([4]byte{239, 255, byte(port >> 8), byte(port)}), port)
+		g.locks = append(g.locks, lock)
+		if len(g.locks) == len(wanted) {
+			return nil
+		}
+	}
+	return errors.New("no port of 127.0.0.1 can be opened; check that the interface lo is up")
+}
+
+func (g *groups) release() {
+	for _, lock := range g.locks {
+		lock.Close()
+	}
+}
+
+// udpSockets lists those of this network namespace. Java and Go receive IPv4 on IPv6 sockets.
+func udpSockets() procfs.NetUDP {
+	fs, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil
+	}
+	v4, _ := fs.NetUDP()
+	v6, _ := fs.NetUDP6() // A host may have no IPv6.
+	return append(v4, v6...)
+}
+
+// sockets follows the sockets on which the handler receives the lines.
+type sockets struct {
+	sent    map[uint16]int // packets, by the port of the line
+	byInode map[uint64]*socket
+	open    []*socket
+	stalled bool // one was not read
+}
+
+type socket struct {
+	port           uint16
+	queued, drops  uint64
+	filters, stuck bool
+}
+
+func newSockets(g *groups) sockets {
+	return sockets{sent: map[uint16]int{g.a.Port(): 0, g.b.Port(): 0}, byInode: map[uint64]*socket{}}
+}
+
+// refresh reports whether a queue has become shorter.
+func (s *sockets) refresh() (hasShrunk bool) {
+	s.open = s.open[:0]
+	for _, now := range udpSockets() {
+		sent, isLine := s.sent[uint16(now.LocalPort)]
+		if !isLine || now.Drops == nil {
+			continue
+		}
+		known := s.byInode[now.Inode]
+		if known == nil {
+			known = &socket{port: uint16(now.LocalPort)}
+			s.byInode[now.Inode] = known
+		}
+		if now.RxQueue < known.queued {
+			hasShrunk = true
+			known.stuck = false
+		}
+		known.queued = now.RxQueue
+		known.drops = *now.Drops
+		// A full buffer has accepted something. This socket only holds the membership for a packet socket.
+		known.filters = known.filters || sent > 0 && known.drops >= uint64(sent)
+		s.open = append(s.open, known)
+	}
+	return hasShrunk
+}
+
+func (s *sockets) isBound(port uint16) bool {
+	for _, o := range s.open {
+		if o.port == port {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *sockets) areEmpty() bool {
+	for _, o := range s.open {
+		if o.queued > 0 && !o.stuck {
+			return false
+		}
+	}
+	return true
+}
+
+// ignoreUnread makes areEmpty ignore each socket with a queue, until that becomes shorter.
+func (s *sockets) ignoreUnread() {
+	s.stalled = true
+	for _, o := range s.open {
+		o.stuck = o.queued > 0
+	}
+}
+
+// dropped counts the packets for which a socket had no room.
+func (s *sockets) dropped() (n uint64) {
+	for _, o := range s.byInode {
+		if !o.filters {
+			n += o.drops
+		}
+	}
+	return n
+}
+
+func (s *sockets) totalSent() (n int) {
+	for _, packets := range s.sent {
+		n += packets
+	}
+	return n
+}

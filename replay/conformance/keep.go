@@ -1,0 +1,85 @@
+package conformance
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+)
+
+// The files of a failure.
+const (
+	pcapFile   = "packets.pcap"
+	outputFile = "output"
+	cleanFile  = "clean-output"
+	logFile    = "stderr"
+)
+
+const (
+	keptLog     = 256 << 10 // the last bytes of stdout and stderr
+	keptSurplus = 1 << 20   // bytes by which a kept output may exceed the right one
+)
+
+// logTail keeps the end of what the handler prints.
+type logTail struct{ text []byte }
+
+func (l *logTail) Write(b []byte) (int, error) {
+	if len(l.text) > 2*keptLog {
+		l.text = append(l.text[:0], l.tail()...)
+	}
+	l.text = append(l.text, b...)
+	return len(b), nil
+}
+
+func (l *logTail) tail() []byte { return l.text[max(0, len(l.text)-keptLog):] }
+
+func (l *logTail) lastLine() string {
+	text := bytes.TrimSpace(l.text)
+	line := text[bytes.LastIndexByte(text, '\n')+1:]
+	return string(line[:min(len(line), 200)])
+}
+
+// forgetFiles deletes those of an earlier failure, which a reader would take for new ones.
+func (s *suite) forgetFiles(sc *Scenario) {
+	dir := filepath.Join(s.Keep, sc.Name)
+	if os.Remove(filepath.Join(dir, pcapFile)) != nil {
+		return // The folder is not ours.
+	}
+	for _, name := range []string{outputFile, cleanFile, logFile, ""} {
+		os.Remove(filepath.Join(dir, name))
+	}
+}
+
+func (r *run) keepFiles() {
+	dir := filepath.Join(r.suite.Keep, r.result.Name)
+	if err := r.writeFiles(dir); err != nil {
+		r.notef("The files of this failure could not be kept: %v. See --keep.", err)
+		return
+	}
+	r.result.Files = dir
+	if r.tap.recoveryBytes > maxRecoveryBytes {
+		r.notef("The pcap has only the first %d MiB of requests and answers.", maxRecoveryBytes>>20)
+	}
+}
+
+func (r *run) writeFiles(dir string) error {
+	pcap, err := os.ReadFile(filepath.Join(r.dir, pcapFile))
+	if err != nil {
+		return err
+	}
+	files := map[string][]byte{pcapFile: pcap, logFile: r.log.tail()}
+	if r.output.exists {
+		files[outputFile] = r.output.read(0, len(r.output.want)+keptSurplus)
+	}
+	if r.output.anyFormat && r.output.want != nil {
+		files[cleanFile] = r.output.want
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}

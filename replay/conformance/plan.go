@@ -1,0 +1,199 @@
+package conformance
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/replay/inspect"
+)
+
+// selectScenarios applies Only and Skip.
+func (c *Config) selectScenarios() ([]*Scenario, error) {
+	all := Scenarios()
+	if !c.Impair.Harmless() {
+		all = append(all, custom)
+	}
+	var names []string
+	for _, sc := range all {
+		names = append(names, sc.Name)
+	}
+	for _, name := range slices.Concat(c.Only, c.Skip) {
+		if !slices.Contains(names, name) {
+			return nil, fmt.Errorf("%w: there is no scenario %q; want %s", ErrConfig, name, strings.Join(names, ", "))
+		}
+	}
+	return slices.DeleteFunc(all, func(sc *Scenario) bool {
+		isImplied := sc == clean && c.AgainstClean || sc == custom
+		isNamed := len(c.Only) == 0 || slices.Contains(c.Only, sc.Name)
+		isWanted := isNamed && !slices.Contains(c.Skip, sc.Name)
+		return !isWanted && !isImplied
+	}), nil
+}
+
+// A plan has what a scenario needs before the handler starts.
+type plan struct {
+	scenario     *Scenario
+	tape         *tape
+	successor    *tape // of new-session
+	busiest      moldcast.Range
+	usesLineB    bool
+	usesRequests bool
+}
+
+// A need adds to a plan. It returns a skipped if the scenario does not apply.
+type need func(*suite, *plan) error
+
+func (s *suite) plan(sc *Scenario) (plan, error) {
+	p := plan{scenario: sc, tape: s.sample}
+	if s.hopeless != "" {
+		return p, skipped(s.hopeless)
+	}
+	for _, meet := range sc.needs {
+		if err := meet(s, &p); err != nil {
+			return p, err
+		}
+	}
+	return p, nil
+}
+
+// places are the messages that the faults hit.
+type places struct {
+	short, long moldcast.Range // They begin with the same message.
+	packet      moldcast.Range // the part of short that is in its first packet
+	overlap     moldcast.Range // short begins in its middle
+	tail        moldcast.Range
+}
+
+// placesIn puts the faults after 400 messages with the seed 1, and later with other seeds.
+func placesIn(t *tape, seed uint64) (p places) {
+	long := moldcast.Seq(min(longFault, t.Len()/5))
+	short := min(shortFault, long)
+	shift := (impair.Derive(seed, 0) - impair.Derive(1, 0)) % (t.Len() - 4*uint64(long))
+	at := t.First + long + moldcast.Seq(shift)
+	p.short = span(at, short)
+	p.long = span(at, long)
+	p.packet = moldcast.Range{First: at, Next: min(p.short.Next, t.packetEnd(at))}
+	p.overlap = span(at-short/2, short)
+	p.tail = span(t.Next-short, short)
+	return p
+}
+
+func (s *suite) hasServer() bool {
+	_, ofVenue := recovery.Published(s.Feed)
+	return ofVenue || s.Feed == moldcast.DefaultFeed
+}
+
+func (s *suite) hasAnswerGroup() bool {
+	return s.hasServer() && s.framing.Properties().Resends != feed.ResendsElsewhere
+}
+
+func requests(s *suite, p *plan) error {
+	switch {
+	case !s.hasServer():
+		return skipped("moldtape cannot answer the requests of " + s.Feed)
+	case !s.command.mayUse(requestsName):
+		return skipped("the command has no {requests}")
+	case s.hasAnswerGroup() && !s.command.mayUse(answersName):
+		return skipped("the command has no {answers}")
+	}
+	p.usesRequests = true
+	return nil
+}
+
+func lineB(s *suite, p *plan) error {
+	if !s.command.mayUse(groupBName) {
+		return skipped("the command has no {group_b}")
+	}
+	p.usesLineB = true
+	return nil
+}
+
+func knownFirst(s *suite, p *plan) error {
+	if p.tape.First != 1 && !s.command.mayUse(firstName) {
+		return skipped("the messages do not begin at 1, and the command has no {first}")
+	}
+	return nil
+}
+
+func numbers(s *suite, _ *plan) error {
+	if s.framing.Properties().Counts == feed.CountsArrivals {
+		return skipped("a raw feed has no sequence numbers")
+	}
+	return nil
+}
+
+func sessionNames(s *suite, _ *plan) error {
+	if s.framing.Properties().Dated() {
+		return skipped("the packets of " + s.Feed + " name no session")
+	}
+	return nil
+}
+
+func packetOf(kind moldcast.Kind) need {
+	return func(s *suite, p *plan) error {
+		if len(p.tape.mark(kind, p.tape.Next)) == 0 {
+			return skipped(s.Feed + " has no such packet that uses no number")
+		}
+		return nil
+	}
+}
+
+func roomForOverlap(s *suite, p *plan) error {
+	both := p.tape.piece(placesIn(p.tape, s.Seed).overlap)
+	if s.framing.Properties().MaxCount < both.Msgs.Len() {
+		return skipped("a packet of " + s.Feed + " has only one number")
+	}
+	if len(p.tape.encode(p.tape.session(), both)) > recovery.NYSEMaxPacket { // No feed has a lower limit.
+		return skipped("the messages are too long to share a packet")
+	}
+	return nil
+}
+
+func nextSession(s *suite, p *plan) (err error) {
+	if s.AgainstClean {
+		return skipped("the output of clean does not show what a second session must give")
+	}
+	p.successor, err = s.successor(p.tape)
+	return err
+}
+
+func busiestSecond(s *suite, p *plan) error {
+	busiest, err := inspect.BusiestSecond(s.ctx, s.View, s.Range)
+	if errors.Is(err, inspect.ErrUntimed) {
+		return skipped("the recording has no arrival times")
+	}
+	if err != nil {
+		return err
+	}
+	for _, stored := range s.View.Coverage() {
+		if part := leading(stored.Intersect(busiest), maxTape); part.Len() > p.busiest.Len() {
+			p.busiest = part
+		}
+	}
+	p.tape, err = s.tapeWith(p.busiest)
+	return err
+}
+
+// impairedPart never skips, because the user has named these faults.
+func impairedPart(s *suite, p *plan) (err error) {
+	var dropped moldcast.Range
+	for _, f := range s.Impair.Script {
+		dropped = dropped.Span(f.Messages)
+	}
+	if s.Impair.Loses() {
+		err = requests(s, p)
+	}
+	if err == nil && !dropped.Empty() {
+		p.tape, err = s.tapeWith(dropped)
+	}
+	if why, ok := errors.AsType[skipped](err); ok {
+		return fmt.Errorf("%w: --impair cannot be tested: %s", ErrConfig, string(why))
+	}
+	return err
+}

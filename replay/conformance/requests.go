@@ -1,0 +1,170 @@
+package conformance
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
+)
+
+// Service describes the request server of one scenario. It listens on Loopback, and
+// has no limits on rates or quotas.
+type Service struct {
+	Feed    string
+	Spaces  map[moldcast.Session]*replay.Space
+	Answers netip.AddrPort // not valid unless the feed answers on a group; see SendConfig
+	Tap     *Tap           // must wrap all sockets
+
+	// Witness sees each request before its answer is sent. If it returns false, that is lost.
+	Witness func(Request) bool
+}
+
+// Server is a request server of any protocol. Run closes its sockets.
+type Server interface {
+	Addr() netip.AddrPort
+	Run(context.Context) error
+}
+
+// Request is one range that the handler has requested.
+type Request struct {
+	Session          moldcast.Session
+	Wanted, Answered moldcast.Range
+	Refusal          string // the name of the server's counter; empty if there is an answer
+}
+
+// serve starts the server and returns its address, if the feed has one.
+func (r *run) serve() (addr string, err error) {
+	s := r.suite
+	if !s.hasServer() {
+		return "", nil
+	}
+	service := Service{Feed: s.Feed, Spaces: r.requests.spaces, Tap: r.tap, Witness: r.requests.witness}
+	if s.hasAnswerGroup() {
+		service.Answers = s.groups.answers
+	}
+	server, err := s.Serve(service)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	result := make(chan error, 1)
+	go func() { result <- server.Run(ctx) }()
+	r.closers = append(r.closers, func() error {
+		cancel()
+		return <-result
+	})
+	return server.Addr().String(), nil
+}
+
+// shownRequests is the number of different requests that a failure lists.
+const shownRequests = 3
+
+// requestLog follows the requests of one run.
+type requestLog struct {
+	spaces map[moldcast.Session]*replay.Space
+	seen   requestTotals // at the last refresh; the run owns it
+
+	mu       sync.Mutex
+	count    int
+	answered map[moldcast.Session]*moldcast.Set
+	toLose   moldcast.Seq // The first answer with this message is lost.
+	shown    []string
+}
+
+type requestTotals struct {
+	count    int
+	answered uint64 // different messages
+}
+
+func newRequestLog(tapes ...*tape) *requestLog {
+	l := &requestLog{spaces: map[moldcast.Session]*replay.Space{}, answered: map[moldcast.Session]*moldcast.Set{}}
+	for _, t := range tapes {
+		if t != nil {
+			l.spaces[t.session()] = replay.NewSpace(&replay.Stream{Session: t.session(), View: t.view, Range: t.Range})
+			l.answered[t.session()] = new(moldcast.Set)
+		}
+	}
+	return l
+}
+
+func (l *requestLog) loseAnswerWith(q moldcast.Seq) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.toLose = q
+}
+
+// withhold notes that no line has carried some messages. A wide request may just have got them.
+func (l *requestLog) withhold(session moldcast.Session, messages moldcast.Range) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, part := range l.answered[session].Missing(messages) {
+		l.spaces[session].Drop(part)
+	}
+}
+
+func (l *requestLog) witness(r Request) (send bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.count++
+	send = !r.Answered.Contains(l.toLose)
+	if !send {
+		l.toLose = 0
+		r.Answered = moldcast.Range{}
+	}
+	space := l.spaces[r.Session]
+	if space != nil {
+		space.Requested(r.Wanted, r.Answered)
+		l.answered[r.Session].Add(r.Answered)
+	}
+	if len(l.shown) < shownRequests {
+		if text := r.describe(space); !slices.Contains(l.shown, text) {
+			l.shown = append(l.shown, text)
+		}
+	}
+	return send
+}
+
+func (r Request) describe(space *replay.Space) string {
+	switch {
+	case r.Wanted.Empty():
+		return fmt.Sprintf("an invalid one (%s)", r.Refusal)
+	case space == nil:
+		return fmt.Sprintf("%v of the wrong session %q", r.Wanted, r.Session[:])
+	case r.Refusal != "":
+		return fmt.Sprintf("%v (refused: %s)", r.Wanted, r.Refusal)
+	case r.Answered.Empty():
+		return fmt.Sprintf("%v (the answer was lost)", r.Wanted)
+	case r.Answered != r.Wanted:
+		return fmt.Sprintf("%v (the answer had %v)", r.Wanted, r.Answered)
+	}
+	return fmt.Sprintf("%v (answered)", r.Wanted)
+}
+
+// refresh counts the requests, and reports whether they have fetched new messages.
+func (l *requestLog) refresh() (count int, hasFetched bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	before := l.seen.answered
+	l.seen = requestTotals{count: l.count}
+	for _, set := range l.answered {
+		l.seen.answered += set.Count()
+	}
+	return l.count, l.seen.answered > before
+}
+
+// summary is a sentence about the first requests. Call it after the server has stopped.
+func (l *requestLog) summary() string {
+	list := strings.Join(l.shown, ", ")
+	switch l.count {
+	case 0:
+		return "The handler sent no request."
+	case 1:
+		return "The handler sent 1 request: " + list + "."
+	}
+	return fmt.Sprintf("The handler sent %d requests, first: %s.", l.count, list)
+}

@@ -1,0 +1,100 @@
+package supervise
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+)
+
+// supervisorName is the argument 0 under which a program is the supervisor.
+const supervisorName = "moldtape-supervisor"
+
+func init() {
+	if len(os.Args) > 1 && os.Args[0] == supervisorName {
+		runSupervisor(os.Args[1:])
+		unix.Exit(0)
+	}
+}
+
+// runSupervisor returns when no process of the command is left. It writes the Exit to stdout.
+func runSupervisor(args []string) {
+	// A signal for all processes named moldtape must not leave the command behind.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
+	reports := json.NewEncoder(os.Stdout)
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL}
+	input, err := cmd.StdinPipe() // Many handlers run until their input ends.
+	if err == nil {
+		defer input.Close()
+		err = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	}
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		_ = reports.Encode(Exit{Error: err.Error()})
+		return
+	}
+	go obey(cmd.Process.Pid)
+	for {
+		var status syscall.WaitStatus
+		pid, err := syscall.Wait4(-1, &status, unix.WALL, nil)
+		if err == unix.ECHILD {
+			return
+		}
+		if pid == cmd.Process.Pid {
+			_ = reports.Encode(Exit{Status: status}) // It fails if the caller has died.
+		}
+	}
+}
+
+// obey sends SIGTERM for each byte on stdin. At its end it kills until the supervisor exits.
+func obey(group int) {
+	for {
+		if _, err := os.Stdin.Read(make([]byte, 1)); err != nil {
+			break
+		}
+		signalAll(group, unix.SIGTERM)
+	}
+	for {
+		signalAll(group, unix.SIGKILL)
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// signalAll signals whole groups, because a fork cannot escape that. The supervisor has
+// a session of its own, so these groups have no other processes.
+func signalAll(firstGroup int, s syscall.Signal) {
+	groups := map[int]bool{firstGroup: true}
+	for _, pid := range descendantsOf(os.Getpid()) {
+		if group, err := unix.Getpgid(pid); err == nil && group > 1 {
+			groups[group] = true
+		}
+	}
+	for group := range groups {
+		_ = unix.Kill(-group, s) // It may have ended.
+	}
+}
+
+func descendantsOf(root int) []int {
+	children := map[int][]int{}
+	all, _ := procfs.AllProcs()
+	for _, p := range all {
+		if stat, err := p.Stat(); err == nil {
+			children[stat.PPID] = append(children[stat.PPID], p.PID)
+		}
+	}
+	found := children[root]
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i]]...)
+	}
+	return found
+}

@@ -1,0 +1,188 @@
+package conformance
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/store"
+)
+
+// Numbers of messages.
+const (
+	sampleSize = 10_000
+	fullSample = 5 * longFault // With fewer, the faults become shorter.
+	minSample  = 20
+	maxLeadIn  = 100_000   // that are sent only to reach a later part of the recording
+	maxTape    = 2_000_000 // A tape is in memory.
+)
+
+// A tape holds the messages of a scenario. It is a copy without holes, heartbeats and
+// unsequenced packets, so the scenario's fault is the only one.
+type tape struct {
+	moldcast.Range
+	view   *store.View
+	pieces []moldcast.Piece
+	truth  []byte // the messages as BinaryFILE
+}
+
+func (t *tape) session() moldcast.Session { return t.view.Ref().Session }
+
+func (s *suite) record(f moldcast.Feed, session moldcast.Session, pieces []moldcast.Piece) (*tape, error) {
+	w, err := s.archive.RecordNew("tape", session)
+	if err != nil {
+		return nil, err
+	}
+	w.Feed(f)
+	t := &tape{view: w.View(), pieces: pieces}
+	for _, p := range pieces {
+		if _, err := w.Append(p); err != nil {
+			return nil, errors.Join(err, w.Close())
+		}
+		t.Range = t.Span(p.Range())
+		t.truth = append(t.truth, p.Msgs.Framed()...)
+	}
+	return t, w.Close()
+}
+
+// loadSample makes the tape of most scenarios. Generated messages become the View.
+func (s *suite) loadSample() (err error) {
+	if s.View != nil {
+		s.Feed = s.View.Feed().Name
+	}
+	s.framing, err = feed.ByName(s.Feed)
+	if err != nil {
+		return err
+	}
+	s.Feed = s.framing.Properties().Name
+	if s.View == nil {
+		return s.generate()
+	}
+	var best moldcast.Range
+	for _, stored := range s.View.Coverage() {
+		if part := stored.Intersect(s.Range); best.Len() < min(part.Len(), fullSample) {
+			best = part
+		}
+	}
+	if best.Len() < minSample {
+		return fmt.Errorf("%w: %v has only %d selected messages without a hole; want at least %d", ErrConfig, s.View.Ref(), best.Len(), minSample)
+	}
+	s.sample, err = s.copyOf(leading(best, sampleSize))
+	return err
+}
+
+func leading(r moldcast.Range, n uint64) moldcast.Range {
+	return span(r.First, moldcast.Seq(min(r.Len(), n)))
+}
+
+func span(first, n moldcast.Seq) moldcast.Range { return moldcast.Range{First: first, Next: first + n} }
+
+// copyOf returns the tape of a range that the recording holds.
+func (s *suite) copyOf(r moldcast.Range) (*tape, error) {
+	var pieces []moldcast.Piece
+	for c := s.View.Scan(r.First); c.Seq() < r.Next; {
+		p, err := c.Next()
+		if err != nil {
+			return nil, fmt.Errorf("%v: %w", s.View.Ref(), err)
+		}
+		p.Cut(int(max(p.First, r.First) - p.First))
+		p.Msgs = p.Msgs.Clone()
+		pieces = append(pieces, p)
+	}
+	return s.record(s.View.Feed(), s.View.Ref().Session, moldcast.Below(pieces, r.Next))
+}
+
+// tapeWith returns a tape with the wanted messages, and some around them. If possible, it
+// begins like the sample, because a handler may need every message from the first.
+func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
+	coverage := s.View.Coverage()
+	i := slices.IndexFunc(coverage, func(r moldcast.Range) bool { return r.Intersect(wanted) == wanted })
+	if i < 0 || wanted.Len() > maxTape {
+		return nil, skipped(fmt.Sprintf("the messages %v have a hole, or are more than %d", wanted, maxTape))
+	}
+	stored := coverage[i].Intersect(s.Range)
+	r := moldcast.Range{First: wanted.First - min(wanted.First, longFault), Next: wanted.Next + fullSample}.Intersect(stored)
+	isNear := stored.Contains(s.sample.First) && wanted.First-s.sample.First <= maxLeadIn
+	switch {
+	case isNear && r.Next <= s.sample.Next:
+		return s.sample, nil
+	case isNear:
+		r.First = s.sample.First
+	case !s.command.names(firstName):
+		return nil, skipped(fmt.Sprintf("it begins at message %d, and the command has no {first}", r.First))
+	}
+	return s.copyOf(r)
+}
+
+// successor returns the tape of the next session. It has the first messages of t again.
+func (s *suite) successor(t *tape) (*tape, error) {
+	pieces := slices.Clone(moldcast.Below(t.pieces, t.First+longFault))
+	for i := range pieces {
+		p := &pieces[i]
+		p.First -= t.First - 1
+		p.Header.Offset -= min(p.Header.Offset, t.pieces[0].Header.Offset)
+	}
+	return s.record(t.view.Feed(), s.otherName(t.session()), pieces)
+}
+
+// otherName raises the last character of a name. The result is valid in each feed.
+func (s *suite) otherName(name moldcast.Session) moldcast.Session {
+	last := 7 // IEX and MEMX use 8 bytes for the session.
+	if s.Feed == moldcast.DefaultFeed {
+		last = len(name) - 1
+		for last > 0 && name[last] == ' ' {
+			last--
+		}
+	}
+	nextDigit := map[byte]byte{'9': 'a', 'f': '0'}
+	name[last] = cmp.Or(nextDigit[name[last]], name[last]+1)
+	return name
+}
+
+// from returns the rest of the packet that has message q. At the end it has no messages.
+func (t *tape) from(q moldcast.Seq) moldcast.Piece {
+	p := t.pieces[sort.Search(len(t.pieces), func(i int) bool { return t.pieces[i].First > q })-1]
+	p.Cut(int(q - p.First))
+	return p
+}
+
+// packetEnd returns the number after the packet that has message q, or the end of the tape.
+func (t *tape) packetEnd(q moldcast.Seq) moldcast.Seq {
+	p := t.from(min(q, t.Next))
+	return p.Range().Next
+}
+
+// piece returns a copy of a few messages as one packet.
+func (t *tape) piece(r moldcast.Range) moldcast.Piece {
+	var framed []byte
+	for q := r.First; q < r.Next; q++ {
+		rest := t.from(q)
+		framed = moldcast.AppendMessage(framed, rest.Msgs.Next())
+	}
+	p := t.from(r.First)
+	p.Msgs = moldcast.MessagesOf(framed, int(r.Len()))
+	return p
+}
+
+func (t *tape) encoder(session moldcast.Session) *feed.Encoder {
+	e, _ := feed.NewEncoder(t.view.Feed(), session) // loadSample has checked the feed.
+	return e
+}
+
+// encode returns a datagram of the tape's feed.
+func (t *tape) encode(session moldcast.Session, p moldcast.Piece) []byte {
+	return t.encoder(session).Append(nil, &p)
+}
+
+// mark returns the heartbeat or the End of Session before a message, if the feed has one.
+func (t *tape) mark(kind moldcast.Kind, next moldcast.Seq) []byte {
+	e := t.encoder(t.session())
+	if kind == moldcast.End {
+		return e.AppendMark(nil, moldcast.Mark{Kind: kind, Next: next})
+	}
+	return e.AppendHeartbeat(nil, next, t.from(next).Header)
+}
