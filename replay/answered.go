@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -77,12 +78,35 @@ func (c *conductor) announce(o *outlet, items []item) {
 // lingerForRequests keeps an ended replay running, although its feed has no End of Session.
 func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	current := c.player.Current()
-	for _, o := range c.outlets {
+	for i, o := range c.outlets {
 		if slices.Contains(current, o.space) {
 			o.lingerEnd = now.Add(c.cfg.Linger)
+			o.tailBeat = o.beatAfterDrop(c.cfg.Streams[i].Cuts)
 			c.repeatLast(o)
 		}
 	}
+}
+
+// beatAfterDrop returns a heartbeat if the last packet must not be repeated, because the user
+// has dropped its messages by number. CME has no such heartbeat.
+func (o *outlet) beatAfterDrop(drops impair.Script) []byte {
+	if !slices.ContainsFunc(drops, func(f impair.Fault) bool { return f.Messages.Contains(o.lastRange.First) }) {
+		return nil
+	}
+	var p feed.Packet
+	framing, _ := feed.ByName(o.space.view.Feed().Name) // New has checked the feed.
+	if framing.Parse(o.lastPacket, &p) != nil {
+		return nil
+	}
+	return o.venue.AppendHeartbeat(nil, o.lastRange.Next, p.Header.After(len(p.Msgs.Framed())))
+}
+
+// beatTail sends the heartbeat of beatAfterDrop, and reports whether there is one.
+func (c *conductor) beatTail(o *outlet) bool {
+	if len(o.tailBeat) > 0 && c.sendMark(o, o.tailBeat) != nil {
+		c.rep.SendErrors++
+	}
+	return len(o.tailBeat) > 0
 }
 
 // repeatLast shows the receivers of impaired lines that they have lost the last packets.
@@ -90,6 +114,9 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 func (c *conductor) repeatLast(o *outlet) {
 	mayBeLost := len(o.lastPacket) > 0 && o.lines.hasLost()
 	if !mayBeLost || c.cfg.Linger == 0 {
+		return
+	}
+	if c.beatTail(o) {
 		return
 	}
 	if c.sendMark(o, o.lastPacket) != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// maxOwed bounds the ranges of a backlog. It then has 16 MiB.
-const maxOwed = 1 << 20
+// maxRanges bounds the ranges of a boundedSet. It then has 16 MiB.
+const maxRanges = 1 << 20
 
 // Losses counts the messages that the impairment has dropped on all lines.
 type Losses struct {
@@ -24,33 +24,33 @@ func (l *Losses) add(o Losses) {
 	l.NeverResent += o.NeverResent
 }
 
-// A backlog holds dropped messages that wait for a request or an answer.
-type backlog struct {
+// A boundedSet forgets its oldest range when it is full.
+type boundedSet struct {
 	open    moldcast.Set
-	expired uint64 // messages that have waited until the set was full
+	expired uint64 // messages that were forgotten
 }
 
-func (b *backlog) add(r moldcast.Range) {
+func (b *boundedSet) add(r moldcast.Range) {
 	b.open.Add(r)
 	b.trim()
 }
 
-func (b *backlog) remove(r moldcast.Range) {
+func (b *boundedSet) remove(r moldcast.Range) {
 	b.open.Remove(r) // It may divide a range.
 	b.trim()
 }
 
-func (b *backlog) trim() {
-	if b.open.Len() > maxOwed {
+func (b *boundedSet) trim() {
+	if b.open.Len() > maxRanges {
 		oldest := b.open.Ranges()[0]
 		b.expired += oldest.Len()
 		b.open.Remove(oldest)
 	}
 }
 
-func (b *backlog) count() uint64 { return b.open.Count() + b.expired }
+func (b *boundedSet) count() uint64 { return b.open.Count() + b.expired }
 
-func (b *backlog) first() (r moldcast.Range) {
+func (b *boundedSet) first() (r moldcast.Range) {
 	if b.open.Len() > 0 {
 		r = b.open.Ranges()[0]
 	}
@@ -92,14 +92,20 @@ func (s *Space) losses() Losses {
 // offered notes whether any line carries a packet. A message that is sent several times,
 // as after a seek, needs no request if one of its packets has passed.
 func (s *Space) offered(r moldcast.Range, passed bool) {
-	head := s.Published()
-	switch {
-	case s.raw: // Nobody can request a datagram without a number.
-	case passed && r.First < head:
-		s.Requested(r, r)
-	case !passed && r.Next > head:
-		s.Drop(moldcast.Range{First: max(r.First, head), Next: r.Next})
+	if s.raw {
+		return // Nobody can request a datagram without a number.
 	}
+	for rest := r; !rest.Empty(); {
+		part, isRepeat := s.everOffered.open.Cut(rest)
+		rest.First = part.Next
+		switch {
+		case passed && isRepeat:
+			s.Requested(part, part)
+		case !passed && !isRepeat:
+			s.Drop(part)
+		}
+	}
+	s.everOffered.add(r)
 }
 
 // Requested is Space.Requested for the stream that answers under a session name.

@@ -77,3 +77,38 @@ func TestPositionAndSeeksWorkFromTheFirstHeartbeat(t *testing.T) {
 		equal(t, "sent", out, []string{"1000:1", "12000:1a", "12000:2b", "12000:3c"})
 	})
 }
+
+func TestDroppedTailOfAVenueIsShownByHeartbeats(t *testing.T) {
+	s := recordFeed(t, newArchive(t), "cboe.1", cboe, arrival{0, 0, pitch(1, "abc")})
+	bubble(t, func(t *testing.T) {
+		var out []string
+		s.Cuts = impair.Script{{Action: impair.Drop, Messages: moldcast.Range{First: 2, Next: 4}}}
+		s.Sender = NewImpaired([]Link{line(t, "A", tap{since: time.Now(), out: &out}, impair.Config{Script: s.Cuts})}, nil)
+		rep := play(t, Config{Streams: []Stream{s}, Answers: true, Linger: 1500 * time.Millisecond})
+		equal(t, "sent", out, []string{"0:1a", "0:4", "1000:4"})
+		if rep.NeverRequested != 2 {
+			t.Errorf("%+v", rep.Losses)
+		}
+	})
+}
+
+// In any order of seeks, a message needs a request only if none of its packets has passed.
+func TestLossesSurviveSeeks(t *testing.T) {
+	random := testenv.Rand(37, 0)
+	s := newSpace(sessionA, 1)
+	var offered, passed moldcast.Set
+	for range 300 {
+		first := moldcast.Seq(1 + random.IntN(1000))
+		r := moldcast.Range{First: first, Next: first + 5}
+		passes := random.IntN(2) == 0
+		s.offered(r, passes)
+		s.sent(r, true)
+		offered.Add(r)
+		if passes {
+			passed.Add(r)
+		}
+		if got, want := s.losses().NeverRequested, offered.Count()-passed.Count(); got != want {
+			t.Fatalf("after %v: got %d, want %d", r, got, want)
+		}
+	}
+}

@@ -166,8 +166,8 @@ func checkLines(streams []Stream, impairments []Impairment) error {
 	}
 	for i, m := range impairments {
 		for _, f := range m.Config.Script {
-			if !slices.ContainsFunc(streams, func(s Stream) bool { return !s.Range.Intersect(f.Messages).Empty() }) {
-				return fmt.Errorf("%w: drop=%v would lose nothing; want messages of the replay, such as %v", ErrImpairment, f.Messages, streams[0].Range)
+			if !slices.ContainsFunc(streams, func(s Stream) bool { return s.hasSomeOf(f.Messages) }) {
+				return fmt.Errorf("%w: drop=%v would lose nothing; want stored messages within %v", ErrImpairment, f.Messages, streams[0].Range)
 			}
 		}
 		if m.Line == "B" && len(streams[0].Lines) < 2 {
@@ -178,6 +178,11 @@ func checkLines(streams []Stream, impairments []Impairment) error {
 		}
 	}
 	return nil
+}
+
+func (s *Stream) hasSomeOf(r moldcast.Range) bool {
+	r = r.Intersect(s.Range)
+	return slices.ContainsFunc(s.View.Coverage(), func(stored moldcast.Range) bool { return !stored.Intersect(r).Empty() })
 }
 
 // connect returns the Sender of the stream with an index.

@@ -35,6 +35,7 @@ type outlet struct {
 	lingerEnd   moldcast.Instant
 	lastPacket  []byte         // see repeatLast
 	lastRange   moldcast.Range // of lastPacket
+	tailBeat    []byte         // see beatAfterDrop
 }
 
 // send sends the whole batch, which holds items.
@@ -182,7 +183,8 @@ func (c *conductor) heartbeat(o *outlet, seq moldcast.Seq, now moldcast.Instant)
 	}
 	o.lastSent = now
 	if c.answersAsVenue(o) {
-		return // The feed has no End of Session to repeat.
+		c.beatTail(o) // The feed has no End of Session to repeat.
+		return
 	}
 	if c.sendMark(o, c.makeMark(o, seq, count)) != nil {
 		c.rep.SendErrors++

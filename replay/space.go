@@ -25,6 +25,8 @@ type Space struct {
 	next    atomic.Uint64
 	ended   atomic.Bool
 
+	everOffered boundedSet // to impaired lines; only the conductor uses it
+
 	// The conductor sets these before it sends a batch.
 	sending atomic.Uint64 // one past its last message
 	turn    atomic.Uint64 // rises with each batch of any stream
@@ -33,7 +35,7 @@ type Space struct {
 	skipped moldcast.Set
 
 	dropped                 uint64
-	unrequested, unanswered backlog
+	unrequested, unanswered boundedSet
 }
 
 func newSpace(session moldcast.Session, first moldcast.Seq) *Space {

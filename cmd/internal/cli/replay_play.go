@@ -46,6 +46,9 @@ func (e *env) play(ctx context.Context, cfg replay.Config, network *replay.Netwo
 	if report.Unconverted > 0 {
 		e.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
 	}
+	if report.NeverResent > report.NeverRequested {
+		e.notef("moldtape: no answer has carried %s, although requested", term.Count(report.NeverResent-report.NeverRequested, "dropped message"))
+	}
 	outputErr := e.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
 	switch err := cmp.Or(runErr, outputErr, serveErr); {
 	case errors.Is(err, replay.ErrInterrupted):

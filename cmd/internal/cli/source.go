@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
 )
@@ -27,6 +28,8 @@ func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archiv
 		if file, part, ok := importer.CutCapture(name); ok {
 			files = append(files, file)
 			parts = append(parts, part)
+		} else if info, err := os.Stat(name); err == nil && !info.IsDir() && capfile.FormatOf(name) != "" {
+			return usagef("%s is no pcap or pcapng file; store it with `moldtape import`, and name its recording", name)
 		}
 	}
 	if len(files) == 0 {
