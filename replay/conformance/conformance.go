@@ -8,7 +8,8 @@
 //
 //   - The line waits until the handler has read its socket, so the host drops nothing.
 //     If it does, and the scenario fails, that is repeated with one packet at a time.
-//   - A wait ends after a time without progress, and never at a fixed time.
+//   - A wait ends after a time without progress, and never at a fixed time. If the
+//     handler may still have been working, the scenario is repeated with a longer time.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
 package conformance
@@ -74,6 +75,7 @@ type suite struct {
 	// The earlier scenarios have shown this about the handler.
 	patience    time.Duration // at least Timeout
 	window      int           // packets that its socket may hold
+	isPrompt    bool          // A longer timeout has not helped.
 	hasJoined   bool
 	hasWritten  bool
 	hasPassed   bool
@@ -142,6 +144,9 @@ func (s *suite) open() (err error) {
 	if err := s.command.checkSession(s.sample.session()); err != nil {
 		return err
 	}
+	if q := s.sample.firstEmpty(); q != 0 && s.mayWrite && !s.AgainstClean {
+		return fmt.Errorf("%w: message %d is empty, which BinaryFILE cannot hold; select other messages, or use --against-clean", ErrConfig, q)
+	}
 	for _, f := range s.Impair.Script {
 		if f.Messages.Intersect(s.Range) != f.Messages {
 			return fmt.Errorf("%w: --impair drop=%v: want messages within %v", ErrConfig, f.Messages, s.Range)
@@ -197,19 +202,23 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d packets of a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	if err != nil || sc != clean {
-		return r, err
+	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.isPrompt {
+		return s.runPatiently(p)
 	}
-	if r.failed() && r.mayHaveBeenWorking() {
-		s.patience = slowFactor * s.Timeout
-		r, err = s.runWithReference(p)
-		if r.failed() {
-			s.patience = s.Timeout
-		}
-	}
-	s.patience = max(s.patience, 2*r.longestPause.Round(time.Second))
-	if s.patience > s.Timeout {
-		r.notef("The handler works for a long time without visible progress, so the timeout is now %v.", s.patience)
+	return r, err
+}
+
+// runPatiently keeps a longer timeout if that helps. Otherwise it is not tried again.
+func (s *suite) runPatiently(p plan) (*run, error) {
+	before := s.patience
+	s.patience *= slowFactor
+	r, err := s.runWithReference(p)
+	if r.failed() {
+		s.patience = before
+		s.isPrompt = true
+		r.notef("This was the second try. The first had failed with a timeout of %v.", before)
+	} else {
+		r.notef("A first try ended after %v without progress. From here on, the timeout is %v.", before, s.patience)
 	}
 	return r, err
 }

@@ -59,7 +59,7 @@ func (o *output) diagnose(foreign [][]byte) finding {
 
 func (o *output) messages() (all [][]byte) {
 	for _, t := range o.tapes {
-		for rest := moldcast.MessagesOf(t.truth, int(t.Len())); rest.Len() > 0; {
+		for rest := t.messagesFrom(t.First); rest.Len() > 0; {
 			all = append(all, rest.Next())
 		}
 	}

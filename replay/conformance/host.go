@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/prometheus/procfs"
 )
@@ -67,7 +68,7 @@ type sockets struct {
 	sent    map[uint16]int // packets, by the port of the line
 	byInode map[uint64]*socket
 	open    []*socket
-	stalled bool // one was not read
+	stalled bool // one was not read for some time
 }
 
 type socket struct {
@@ -107,21 +108,15 @@ func (s *sockets) refresh() (hasShrunk bool) {
 }
 
 func (s *sockets) isBound(port uint16) bool {
-	for _, o := range s.open {
-		if o.port == port {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.port == port })
 }
 
 func (s *sockets) areEmpty() bool {
-	for _, o := range s.open {
-		if o.queued > 0 && !o.stuck {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(s.open, func(o *socket) bool { return o.queued > 0 && !o.stuck })
+}
+
+func (s *sockets) isStuck() bool {
+	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.stuck })
 }
 
 // ignoreUnread makes areEmpty ignore each socket with a queue, until that becomes shorter.

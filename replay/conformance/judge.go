@@ -3,6 +3,7 @@ package conformance
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -36,8 +37,10 @@ func (r *run) judge() {
 		r.explain(f)
 	case s.mayWrite:
 		result.Verdict = Pass
+		r.noteExit()
 	case requests(s, &r.plan) == nil:
 		result.Verdict = RequestsOK
+		r.noteExit()
 	default:
 		s.hopeless = "the command has no {output} and no {requests}, so nothing can be judged"
 		r.abandon(skipped(s.hopeless))
@@ -50,10 +53,20 @@ func (r *run) judgeOutput() finding {
 	if f.isShort && hasFirstSession && r.exit != nil {
 		return finding{} // It has chosen to exit.
 	}
+	if f.text == "" && r.output.anyFormat {
+		return r.judgeRequests()
+	}
 	return f
 }
 
-// judgeRequests is for a handler without output.
+// noteExit reports an exit code that is no failure, but may be a crash.
+func (r *run) noteExit() {
+	if exit := r.process.Exit(); exit.Status.Exited() && !exit.Success() && !exit.Terminated() {
+		r.notef("At the end, the handler %v. It printed: %q", exit, r.log.tellingLine())
+	}
+}
+
+// judgeRequests is for an output that need not show a lost message, or for none.
 func (r *run) judgeRequests() finding {
 	f := finding{upTo: math.MaxUint64}
 	switch unrequested, unanswered := r.space.Owed(); {
@@ -65,7 +78,7 @@ func (r *run) judgeRequests() finding {
 		f.text = fmt.Sprintf("the handler got no answer for %v, and did not request it again", unanswered)
 	case r.hasEnded && r.reached < r.tape.Next:
 		f.text = "the handler exited before all messages were sent"
-	case r.sockets.stalled:
+	case r.wasStuck && !r.suite.mayWrite && r.current == r.tape:
 		f.text = "the handler stopped reading its socket"
 	}
 	return f
@@ -73,8 +86,9 @@ func (r *run) judgeRequests() finding {
 
 // reason returns why the scenario has failed, if it has.
 func (r *run) reason(f finding) string {
-	showsLife := r.isJoined || r.requests.seen.count > 0 || r.output.matched > moldcast.LengthSize || r.output.anyFormat && f.text == ""
-	refusesSession := r.current != r.tape && r.reached > r.tape.Next && r.exit != nil && r.exit.Status.Exited()
+	showsLife := r.isJoined || r.requests.seen.count > 0 || r.hasDelivered()
+	hasFailed := r.exit != nil && !r.exit.Success() && !r.exit.Terminated() // A script may end its own group.
+	refusesSession := hasFailed && r.reached > r.tape.Next && r.exit.Status.Exited()
 	switch exit := r.process.Exit(); {
 	case exit.Error != "":
 		return "the handler " + exit.String()
@@ -85,9 +99,8 @@ func (r *run) reason(f finding) string {
 	case !showsLife && r.exit != nil:
 		return fmt.Sprintf("the handler %v, and had not joined the group", exit)
 	case !showsLife:
-		r.advice = "It must join on the interface lo (127.0.0.1). If it starts slowly, raise --wait."
 		return fmt.Sprintf("the handler has not joined the group %v within %v", r.suite.groups.a, r.suite.Wait)
-	case exit.Crashed(), r.exit != nil && !exit.Success() && !refusesSession:
+	case exit.Crashed(), hasFailed && !refusesSession:
 		return strings.TrimSuffix(fmt.Sprintf("the handler %v; %s", exit, f.text), "; ")
 	}
 	return f.text
@@ -115,8 +128,8 @@ func (r *run) explain(f finding) {
 	case isUnfinished && r.exit == nil && r.hasTimedOut:
 		add("The handler got SIGTERM after %v without progress; see --timeout.", r.suite.patience)
 	}
-	if line := r.log.lastLine(); line != "" && r.exit != nil && (!r.exit.Success() || !r.isJoined) {
-		add("Its last line was: %q", line)
+	if line := r.log.tellingLine(); line != "" && r.exit != nil && (!r.exit.Success() || !r.isJoined) {
+		add("It printed: %q", line)
 	}
 	if advice := r.adviceFor(f); advice != "" {
 		add("%s", advice)
@@ -138,7 +151,9 @@ func (r *run) adviceFor(f finding) string {
 	s := r.suite
 	cannotRequest := !r.hasRecovered() && r.requests.seen.count == 0 && !s.command.names(requestsName)
 	switch {
-	case r.advice != "" || !r.isJoined || r.early != "":
+	case !r.isJoined && !r.lastSent.IsZero():
+		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."
+	case r.advice != "" || !r.isJoined || r.early != "" || r.sockets.stalled:
 		return r.advice
 	case cannotRequest:
 		return "If the handler cannot request, add {group} to its command. Such scenarios are then skipped."
@@ -150,8 +165,8 @@ func (r *run) adviceFor(f finding) string {
 		return fmt.Sprintf("The first message has the number %d. The placeholder {first} passes it.", r.tape.First)
 	case f.index == 1 && r.output.matched < r.output.size:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
-	case r.exit == nil && r.output.exists && r.output.matched == r.output.size:
-		return "The handler must flush its output, at the latest when it gets SIGTERM."
+	case r.exit == nil && s.mayWrite && r.output.matched == r.output.size:
+		return "The handler must flush its output, at the latest at SIGTERM. All processes of a script get that at once."
 	}
 	return ""
 }
@@ -161,23 +176,41 @@ func (r *run) hasOverflowed() bool {
 	return r.result.HostDropped > 0 && !r.wasUnchecked && !r.sockets.stalled
 }
 
-// mayHaveBeenWorking reports whether we have stopped a handler that had read all packets,
-// and had written nothing wrong.
+func (r *run) hasDelivered() bool {
+	return !r.output.anyFormat && r.output.matched > moldcast.LengthSize
+}
+
+// mayHaveBeenWorking reports whether we may have given up on a handler that only needed time.
+// It can have read all packets into a queue, and have flushed nothing yet.
 func (r *run) mayHaveBeenWorking() bool {
+	if r.sockets.stalled {
+		return !r.wasStuck
+	}
 	wasStopped := r.isJoined && r.hasTimedOut && r.exit == nil && r.early == ""
-	isRightSoFar := r.output.anyFormat || r.output.matched == r.output.size
-	return wasStopped && isRightSoFar && !r.sockets.stalled && r.requests.seen.count == 0
+	_, owed := r.space.Owed()
+	switch {
+	case !wasStopped:
+		return false
+	case r.suite.mayWrite && !r.output.anyFormat:
+		return r.output.matched == r.output.size && !r.outputEndsAtFault(owed)
+	}
+	return owed.Empty() || r.requests.seen.count == 0 && owed.First > r.tape.First+longFault
+}
+
+func (r *run) outputEndsAtFault(owed moldcast.Range) bool {
+	missing := r.tape.First + moldcast.Seq(max(r.result.WrongOutput, 1)-1)
+	return missing == owed.First || slices.ContainsFunc(r.story, func(e event) bool { return e.at == missing })
 }
 
 // whyHopeless returns a reason to skip the other scenarios after a failure, if there is one.
 func (r *run) whyHopeless() string {
 	hasNoMessage := r.result.WrongOutput == 1 || r.suite.mayWrite && !r.output.exists
 	switch {
-	case !r.suite.hasJoined && r.output.matched <= moldcast.LengthSize && !r.suite.hasPassed:
+	case !r.suite.hasJoined && !r.hasDelivered() && !r.suite.hasPassed:
 		return "the handler does not start"
 	case r.scenario != clean || r.tape != r.suite.sample:
 		return ""
-	case hasNoMessage || r.suite.AgainstClean || r.sockets.stalled || r.output.isTooLarge():
+	case hasNoMessage || r.suite.AgainstClean || r.wasStuck || r.output.isTooLarge():
 		return "clean has failed"
 	}
 	return ""

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 )
 
 // The files of a failure.
@@ -32,9 +33,15 @@ func (l *logTail) Write(b []byte) (int, error) {
 
 func (l *logTail) tail() []byte { return l.text[max(0, len(l.text)-keptLog):] }
 
-func (l *logTail) lastLine() string {
+var panicLine = regexp.MustCompile(`(?m)^(panic: |Exception in thread ).*`)
+
+// tellingLine returns the last line, or the one before the stack of a Go or Java program.
+func (l *logTail) tellingLine() string {
 	text := bytes.TrimSpace(l.text)
 	line := text[bytes.LastIndexByte(text, '\n')+1:]
+	if found := panicLine.Find(text); found != nil {
+		line = found
+	}
 	return string(line[:min(len(line), 200)])
 }
 

@@ -49,8 +49,7 @@ func (o *output) sizeBelow(t *tape, next moldcast.Seq) int {
 	if o.anyFormat {
 		return math.MaxInt
 	}
-	_, rest := moldcast.MessagesOf(t.truth, int(t.Len())).Split(int(next - t.First))
-	return len(o.want) - len(rest.Framed())
+	return len(o.want) - len(t.messagesFrom(next).Framed())
 }
 
 func (o *output) isTooLarge() bool { return o.largest > o.limit }
@@ -65,8 +64,12 @@ func (o *output) refresh() bool {
 		return false
 	}
 	o.size = int(info.Size())
-	hasGrown := o.size > o.largest
-	o.largest = max(o.largest, o.size)
+	written := min(o.size, int(info.Sys().(*syscall.Stat_t).Blocks)*512) // A handler may map a sparse file.
+	if o.anyFormat {
+		written = o.size // It is read into memory.
+	}
+	hasGrown := written > o.largest
+	o.largest = max(o.largest, written)
 	before := o.matched
 	o.compare()
 	isTrusted := o.anyFormat && time.Now().Before(o.trustUntil)

@@ -66,13 +66,14 @@ func (r *run) withhold(messages moldcast.Range) {
 	r.tell(messages.First, "%v was not sent", messages)
 }
 
-// fewAnswers shortens a gap of long MoldUDP64 messages, because each packet needs a request.
-func (r *run) fewAnswers(gap moldcast.Range) moldcast.Range {
-	const bytes = 32 << 10
+// fewAnswers shortens a range of long MoldUDP64 messages, because each packet needs a request.
+func (r *run) fewAnswers(messages moldcast.Range) moldcast.Range {
+	const bytes = 40 << 10
 	if r.suite.Feed != moldcast.DefaultFeed {
-		return gap
+		return messages
 	}
-	return leading(gap, max(shortFault, bytes*r.tape.Len()/uint64(len(r.tape.truth))))
+	fitting := r.tape.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
+	return leading(messages, uint64(max(2*shortFault, fitting)))
 }
 
 func (r *run) gap() {
@@ -81,8 +82,11 @@ func (r *run) gap() {
 }
 
 func (r *run) longGap() {
-	r.withhold(r.fewAnswers(r.place.long))
-	r.session()
+	gap := r.fewAnswers(r.place.long)
+	r.withhold(gap)
+	r.heartbeat()
+	r.pauseAfter(gap.Next)
+	r.finish()
 }
 
 func (r *run) lateJoin() {

@@ -92,13 +92,16 @@ func (r *run) begin(t *tape) {
 // session sends the whole tape, with a pause after the faults.
 func (r *run) session() {
 	r.heartbeat()
-	r.pauseAfter(r.place.long.Next)
+	r.pauseAfter(r.place.short.Next)
 	r.finish()
 }
 
 func (r *run) pauseAfter(fault moldcast.Seq) {
-	r.sendUpTo(r.current.packetEnd(fault + afterFault))
-	r.awaitRecovery(min(recoveryPause, r.suite.patience))
+	r.sendUpTo(r.tape.packetEnd(r.fewAnswers(span(fault, afterFault)).Next))
+	hasRecovered := r.awaitRecovery(min(recoveryPause, r.suite.patience))
+	if !hasRecovered && r.requests.seen.count > 0 { // It may wait longer before it repeats a request.
+		r.awaitRecovery(r.suite.patience - recoveryPause)
+	}
 }
 
 // finish sends the rest. End of Session follows only if no gap is open.
@@ -207,7 +210,13 @@ func (r *run) offer(messages moldcast.Range, packet []byte) {
 			r.impairedPackets++
 		}
 	}
-	if !passed {
+	isLast := r.next == r.current.Next
+	switch {
+	case passed:
+	case isLast && len(r.current.mark(moldcast.Heartbeat, r.next)) == 0:
+		r.notef("The last packet was not dropped, because no heartbeat could show that.")
+		r.lines[0].emit(packet)
+	default:
 		r.requests.withhold(r.current.session(), messages)
 	}
 }

@@ -112,7 +112,7 @@ func (s *suite) tapeWith(wanted moldcast.Range) (*tape, error) {
 		return s.sample, nil
 	case isNear:
 		r.First = s.sample.First
-	case !s.command.names(firstName):
+	case !s.command.mayUse(firstName):
 		return nil, skipped(fmt.Sprintf("it begins at message %d, and the command has no {first}", r.First))
 	}
 	return s.copyOf(r)
@@ -185,4 +185,20 @@ func (t *tape) mark(kind moldcast.Kind, next moldcast.Seq) []byte {
 		return e.AppendMark(nil, moldcast.Mark{Kind: kind, Next: next})
 	}
 	return e.AppendHeartbeat(nil, next, t.from(next).Header)
+}
+
+func (t *tape) messagesFrom(q moldcast.Seq) moldcast.Messages {
+	_, rest := moldcast.MessagesOf(t.truth, int(t.Len())).Split(int(q - t.First))
+	return rest
+}
+
+// firstEmpty returns the number of the first message without bytes, or 0.
+func (t *tape) firstEmpty() moldcast.Seq {
+	rest := t.messagesFrom(t.First)
+	for q := t.First; q < t.Next; q++ {
+		if len(rest.Next()) == 0 {
+			return q
+		}
+	}
+	return 0
 }

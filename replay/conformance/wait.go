@@ -10,7 +10,7 @@ import (
 
 const (
 	firstPoll = 100 * time.Microsecond
-	lastPoll  = 10 * time.Millisecond
+	lastPoll  = 20 * time.Millisecond
 
 	// longestTick is the most that one poll adds to a wait. If the host stalls, the
 	// handler has not had that time either.
@@ -31,11 +31,7 @@ func (r *run) poll(done func() bool, limit time.Duration) bool {
 	var idle time.Duration
 	for pause := firstPoll; ; pause = min(pause+pause/2, lastPoll) {
 		began := time.Now()
-		hasProgressed := r.observe()
-		if hasProgressed && !r.isStopping && !r.lastSent.IsZero() {
-			r.longestPause = max(r.longestPause, idle)
-		}
-		if hasProgressed {
+		if r.observe() {
 			idle = 0
 		}
 		if done() {
@@ -103,10 +99,14 @@ func (r *run) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
 // before it has read a quarter of its buffer, so a longer backlog gets more time.
 func (r *run) drain() {
 	windows := min(max(1, r.unread.packets/windowPackets), maxTimeouts)
+	limit := time.Duration(windows) * r.suite.patience
+	if r.unread.packets == r.sockets.totalSent() {
+		limit = max(limit, r.suite.Wait) // It may have joined early in its start.
+	}
 	r.silent = true
-	if !r.await(r.sockets.areEmpty, time.Duration(windows)*r.suite.patience) && r.isListening() {
+	if !r.await(r.sockets.areEmpty, limit) && r.isListening() {
 		r.sockets.ignoreUnread()
-		r.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it.", r.suite.patience, r.next)
+		r.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it; see --timeout.", limit, r.next)
 	}
 	r.silent = false
 	r.unread.packets = 0
@@ -135,7 +135,7 @@ func (r *run) awaitRecovery(limit time.Duration) bool {
 	hasCaughtUp := func() bool { return r.output.isWrong || r.output.matched >= sent }
 	if r.sockets.dropped() > 0 {
 		r.await(hasCaughtUp, min(limit, recoveryPause))
-	} else if r.requests.seen.count > 0 {
+	} else if r.requests.seen.count > 0 || r.next < r.current.Next {
 		r.await(hasCaughtUp, settleTime+time.Duration(r.tap.delay.Load()))
 	}
 	return true
@@ -152,7 +152,7 @@ func (r *run) awaitOutput() {
 		if r.suite.mayWrite || r.output.exists {
 			return r.output.isWrong || r.output.isComplete()
 		}
-		return r.hasRecovered()
+		return r.hasRecovered() && !r.sockets.isStuck()
 	}
 	r.hasTimedOut = !r.ended || !r.await(isFinal, r.suite.patience)
 	limit := settleTime
@@ -166,6 +166,7 @@ func (r *run) awaitOutput() {
 func (r *run) stop() error {
 	r.observe()
 	r.isStopping = true
+	r.wasStuck = r.sockets.isStuck()
 	r.process.Terminate()
 	hasEnded := func() bool { return r.process.Ended() || r.output.isTooLarge() }
 	mustHurry := func() bool { return hasEnded() || r.isOver() }

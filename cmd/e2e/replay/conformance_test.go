@@ -137,16 +137,18 @@ func wantPasses(t *testing.T, cases map[string]int) {
 
 func TestRightHandlersPass(t *testing.T) {
 	t.Parallel()
+	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
 	wantPasses(t, map[string]int{
-		"-- HANDLER moldudp64": 19,
-		"--only clean,end-gap,slow-answer,failover,new-session,burst -- " + listen:         5,
+		"--only " + early + " -- HANDLER moldudp64":                                        9,
+		"--skip " + early + " -- HANDLER moldudp64":                                        10,
+		"--only end-gap,slow-answer,failover,burst -- " + listen:                           3,
 		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}": 1,
 		"--only new-session -- HANDLER moldudp64 continues":                                1,
 		"--only burst -- HANDLER moldudp64 slow buffered":                                  1,
 		"--only gap --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":    2,
 		"--only lost-answer,tail-gap --feed cboe-pitch -- HANDLER cboe-pitch":              2,
 		"--only lost-answer,tail-gap --feed nyse-pillar -- HANDLER nyse-pillar":            2,
-		"--only lost-answer,tail-gap --feed cme-mdp3 -- HANDLER cme-mdp3":                  1,
+		"--only lost-answer --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3":  2,
 		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                      2,
 	})
 }
@@ -170,8 +172,8 @@ func TestHostAndHasteCauseNoFailure(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	wantPasses(t, map[string]int{
-		"--only duplicate -- HANDLER moldudp64 burst":                        1,
-		"--only clean --timeout 2s -- HANDLER moldudp64 queue slow buffered": 1,
+		"--only duplicate -- HANDLER moldudp64 burst":                      1,
+		"--only tail-gap --timeout 1s -- HANDLER moldudp64 queue buffered": 1,
 	})
 }
 
@@ -204,6 +206,7 @@ func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
 		"--only slow-answer --max-requests 1 -- HANDLER moldudp64 storm": `^fail slow-answer: the handler sent more than 1 request`,
 		"--only gap,duplicate" + text + "duplicate lost-answer":          `^pass clean.*pass gap.*fail duplicate: .* in line 405`,
 		"--only gap" + text + "unstable":                                 `^fail clean: .*not stable.*skip gap`,
+		"--against-clean -- cp /proc/version {output}":                   `^fail clean: .*had not joined`,
 		"-- HANDLER moldudp64 text":                                      `^fail clean: .*need --against-clean.*skip burst`,
 	}, func(t *testing.T, line, want string) {
 		wantText(t, judge(t, t.TempDir(), strings.Count(want, "fail "), line), want)
@@ -214,9 +217,10 @@ func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
 	t.Parallel()
 	const right = `"$0" HANDLER moldudp64`
 	sideBySide(t, map[string]string{
-		"echo no licence; exit 3":     `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
-		"true":                        `^fail clean: the handler exited with code 0`,
-		"trap '' TERM; yes >{output}": `^fail clean: the handler wrote more than 1\d\d MiB`,
+		"echo no licence; exit 3":                       `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
+		"sleep 1000 & kill -9 $PPID; wait":              `^fail clean: the handler was ended by SIGKILL`,
+		"true":                                          `^fail clean: the handler exited with code 0`,
+		"trap '' TERM; yes >{output}":                   `^fail clean: the handler wrote more than 1\d\d MiB`,
 		"trap '' TERM; " + right + "; kill -SEGV $$":    `^fail clean: the handler crashed with SIGSEGV`,
 		"trap '' TERM; " + right + "; sleep 1000":       `^pass clean: .*ignored SIGTERM`,
 		"(env -i setsid sleep 1000 &); " + right + " &": `^pass clean: .*pass gap`,

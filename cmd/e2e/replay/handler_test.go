@@ -66,6 +66,9 @@ func runHandler(args []string) {
 	for _, group := range []string{"ANSWERS", "GROUP_B", "GROUP"} {
 		h.join(group)
 	}
+	if h.has("queue") {
+		time.Sleep(3 * time.Second) // It reads its socket, but shows nothing of its work.
+	}
 	for ticks := time.Tick(10 * time.Millisecond); !h.isDone(); h.repair() {
 		select {
 		case packet := <-h.packets:

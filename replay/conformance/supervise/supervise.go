@@ -33,13 +33,18 @@ type Exit struct {
 func (e *Exit) Success() bool { return *e == Exit{} }
 
 // Crashed reports whether a signal has ended the process that programs cause themselves.
-// A shell reports such a signal as an exit code above 128.
 func (e *Exit) Crashed() bool {
-	signal := e.Status.Signal()
+	return slices.Contains([]syscall.Signal{unix.SIGSEGV, unix.SIGBUS, unix.SIGABRT, unix.SIGFPE, unix.SIGILL, unix.SIGTRAP}, e.signal())
+}
+
+// Terminated reports whether SIGTERM has ended the process.
+func (e *Exit) Terminated() bool { return e.signal() == unix.SIGTERM }
+
+func (e *Exit) signal() syscall.Signal {
 	if e.Status.Exited() {
-		signal = syscall.Signal(e.Status.ExitStatus() - 128)
+		return syscall.Signal(e.Status.ExitStatus() - 128) // This is how a shell reports it.
 	}
-	return slices.Contains([]syscall.Signal{unix.SIGSEGV, unix.SIGBUS, unix.SIGABRT, unix.SIGFPE, unix.SIGILL, unix.SIGTRAP}, signal)
+	return e.Status.Signal()
 }
 
 // String returns the predicate of a sentence, such as "exited with code 3".
@@ -92,6 +97,7 @@ func (p *Process) watch(reports io.Reader) {
 	var exit Exit
 	if json.NewDecoder(reports).Decode(&exit) != nil {
 		exit.Status = syscall.WaitStatus(unix.SIGKILL) // The command dies with its supervisor.
+		killSession(p.supervisor.Process.Pid)
 	}
 	p.exit.Store(&exit)
 	_ = p.supervisor.Wait()
@@ -118,6 +124,7 @@ func (p *Process) Terminate() {
 // Kill sends SIGKILL to all processes, and waits for them. Afterwards the log is complete.
 func (p *Process) Kill() error {
 	p.orders.Close()
+	_ = p.supervisor.Process.Signal(unix.SIGCONT) // The command may have stopped its parent.
 	select {
 	case <-p.done:
 		return nil
