@@ -193,6 +193,9 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 		c.schedule.Pause(now)
 	}
 	s.Position = c.position(now)
+	if s.Position == 0 && s.Paused {
+		s.Position = c.player.firstTime()
+	}
 	s.Percent = 100 * c.passed / max(c.total, 1)
 	s.Packets, s.Messages = c.rep.Packets, c.rep.Messages
 	if !c.cfg.Pace.Max {
@@ -201,7 +204,7 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	c.player.mu.Lock()
 	c.player.status = *s
 	c.player.mu.Unlock()
-	if c.settled != nil && c.steps == (steps{}) {
+	if c.settled != nil && full && c.steps == (steps{}) {
 		close(c.settled)
 		c.settled = nil
 	}

@@ -159,6 +159,9 @@ type request struct {
 func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcast.Datagram) bool {
 	r, why := s.admit(now, in)
 	result := outcome{why: why}
+	if why == Malformed {
+		_, result.err = moldcast.ParseRequest(in.Data)
+	}
 	if why == NoReason {
 		r.hasAsked = s.askers.note(r)
 		v, ok := s.cfg.Sessions.Lookup(r.Session)
@@ -214,7 +217,7 @@ type outcome struct {
 }
 
 func (o outcome) exchange(r request) Exchange {
-	x := Exchange{Session: r.Session, Wanted: r.Range(), Why: o.why}
+	x := Exchange{Session: r.Session, Wanted: r.Range(), Why: o.why, Err: o.err}
 	if o.why == NoReason {
 		x.Answered = moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(o.messages)}
 	}

@@ -8,6 +8,7 @@ type Exchange struct {
 	Wanted   moldcast.Range // empty if the request could not be read
 	Answered moldcast.Range // from the first message of the answer to its last
 	Why      Reason         // NoReason if there is an answer
+	Err      error          // says more about Why; may be nil
 }
 
 // A Witness sees each Exchange before the answer is sent. If it returns false, the answer

@@ -106,6 +106,17 @@ func TestDropEverySkipsOnlyDataPackets(t *testing.T) {
 	})
 }
 
+func TestDropLosesExactlyItsMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		drop := impair.Fault{Action: impair.Drop, Messages: moldcast.Range{First: 3, Next: 6}}
+		out, _, err := publish(t, t.Context(), Config{Impair: impair.Config{Script: impair.Script{drop}}}, &numbers{n: 7})
+		want := []string{"heartbeat 1+0", "data 1+2", "data 6+2", "end 8+0"}
+		if err != nil || !reflect.DeepEqual(out.packets, want) {
+			t.Errorf("%v, %v", out.packets, err)
+		}
+	})
+}
+
 func TestReorderedPacketsPrecedeTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out, _, err := publish(t, t.Context(), Config{

@@ -123,9 +123,6 @@ func (s *suite) open() (err error) {
 	if _, err := exec.LookPath(s.command[0]); err != nil {
 		return fmt.Errorf("%w: the handler cannot be started: %w", ErrConfig, err)
 	}
-	if err := s.Impair.Validate(); err != nil {
-		return err
-	}
 	temp, err := filepath.Abs(os.TempDir()) // The handler may change its directory.
 	if err != nil {
 		return err
@@ -147,10 +144,8 @@ func (s *suite) open() (err error) {
 	if q := s.sample.firstEmpty(); q != 0 && s.mayWrite && !s.AgainstClean {
 		return fmt.Errorf("%w: message %d is empty, which BinaryFILE cannot hold; select other messages, or use --against-clean", ErrConfig, q)
 	}
-	for _, f := range s.Impair.Script {
-		if f.Messages.Intersect(s.Range) != f.Messages {
-			return fmt.Errorf("%w: --impair drop=%v: want messages within %v", ErrConfig, f.Messages, s.Range)
-		}
+	if err := s.checkImpair(); err != nil {
+		return err
 	}
 	return s.groups.reserve()
 }
@@ -200,7 +195,7 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		dropped := r.result.HostDropped
 		s.window = 1
 		r, err = s.runWithReference(p)
-		r.notef("The host dropped %d packets of a first try. From here on, the handler gets one packet at a time.", dropped)
+		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
 	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.isPrompt {
 		return s.runPatiently(p)

@@ -19,7 +19,7 @@ func (r *run) judge() {
 	result.Requests = r.requests.seen.count
 	result.HostDropped = r.sockets.dropped()
 	if result.HostDropped > 0 {
-		r.notef("The host dropped %d packets, because the handler's socket was full.", result.HostDropped)
+		r.notef("The host dropped %d of the packets, because the handler's socket was full.", result.HostDropped)
 	}
 	f := r.judgeRequests()
 	if s.mayWrite {
@@ -114,6 +114,9 @@ func (r *run) explain(f finding) {
 	upTo := r.reached
 	if f.text != "" {
 		upTo = min(upTo, f.upTo)
+	}
+	if r.output.anyFormat && r.output.matched < r.output.size {
+		upTo = min(upTo, r.tape.Next-1) // The difference may lie long before the end.
 	}
 	if story := r.storyUpTo(upTo); story != "" && r.isJoined {
 		add("Before that, %s.", story)

@@ -29,7 +29,7 @@ func (c *Config) selectScenarios() ([]*Scenario, error) {
 		}
 	}
 	return slices.DeleteFunc(all, func(sc *Scenario) bool {
-		isImplied := sc == clean && c.AgainstClean || sc == custom
+		isImplied := sc == clean && c.AgainstClean || sc == custom // by their flags
 		isNamed := len(c.Only) == 0 || slices.Contains(c.Only, sc.Name)
 		isWanted := isNamed && !slices.Contains(c.Skip, sc.Name)
 		return !isWanted && !isImplied
@@ -135,10 +135,10 @@ func sessionNames(s *suite, _ *plan) error {
 	return nil
 }
 
-func packetOf(kind moldcast.Kind) need {
+func packetOf(kind moldcast.Kind, name string) need {
 	return func(s *suite, p *plan) error {
 		if len(p.tape.mark(kind, p.tape.Next)) == 0 {
-			return skipped(s.Feed + " has no such packet that uses no number")
+			return skipped(s.Feed + " has no " + name)
 		}
 		return nil
 	}
@@ -180,18 +180,32 @@ func busiestSecond(s *suite, p *plan) error {
 	return err
 }
 
-// impairedPart never skips, because the user has named these faults.
 func impairedPart(s *suite, p *plan) (err error) {
 	var dropped moldcast.Range
 	for _, f := range s.Impair.Script {
 		dropped = dropped.Span(f.Messages)
 	}
 	if s.Impair.Loses() {
-		err = requests(s, p)
+		if err := requests(s, p); err != nil {
+			return err
+		}
 	}
-	if err == nil && !dropped.Empty() {
-		p.tape, err = s.tapeWith(dropped)
+	if dropped.Empty() {
+		return nil
 	}
+	if dropped.Intersect(s.Range) != dropped {
+		return skipped(fmt.Sprintf("the messages %v are not within %v", dropped, s.Range))
+	}
+	p.tape, err = s.tapeWith(dropped)
+	return err
+}
+
+// checkImpair refuses faults that cannot be tested. The user has named them, so a skip would not do.
+func (s *suite) checkImpair() error {
+	if err := s.Impair.Validate(); err != nil || s.Impair.Harmless() {
+		return err
+	}
+	_, err := s.plan(custom)
 	if why, ok := errors.AsType[skipped](err); ok {
 		return fmt.Errorf("%w: --impair cannot be tested: %s", ErrConfig, string(why))
 	}

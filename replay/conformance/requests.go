@@ -34,7 +34,7 @@ type Server interface {
 type Request struct {
 	Session          moldcast.Session
 	Wanted, Answered moldcast.Range
-	Refusal          string // the name of the server's counter; empty if there is an answer
+	Refusal          string // the server's reason; empty if there is an answer
 }
 
 // serve starts the server and returns its address, if the feed has one.

@@ -40,8 +40,8 @@ var scenarios = []*Scenario{
 	{"gap", "4 messages are lost.", (*run).gap, []need{requests}},
 	{"long-gap", "400 messages are lost. They may need several requests.", (*run).longGap, []need{requests}},
 	{"late-join", "The first 400 messages are available only by request.", (*run).lateJoin, []need{requests, knownFirst}},
-	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*run).tailGap, []need{requests, packetOf(moldcast.Heartbeat)}},
-	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*run).endGap, []need{requests, packetOf(moldcast.End)}},
+	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*run).tailGap, []need{requests, packetOf(moldcast.Heartbeat, "heartbeat outside its sequence")}},
+	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*run).endGap, []need{requests, packetOf(moldcast.End, "End of Session packet")}},
 	{"duplicate", "A packet is sent twice.", (*run).duplicate, []need{numbers}},
 	{"reorder", "Two packets are swapped.", (*run).reorder, []need{numbers}},
 	{"overlap", "A packet has two old and two new messages.", (*run).overlap, []need{numbers, roomForOverlap}},
@@ -54,7 +54,7 @@ var scenarios = []*Scenario{
 	{"failover", "Lines A and B lose different packets, and then A stops.", (*run).failover, []need{numbers, lineB}},
 	{"new-session", "Another session follows and begins at 1. Deliver it, or exit.", (*run).newSession, []need{sessionNames, nextSession}},
 	{"silence", "Nothing is sent for the time of 5 heartbeats.", (*run).silence, nil},
-	{"burst", "The busiest second is sent at twice its speed.", (*run).burst, []need{busiestSecond}},
+	{"burst", "The second with the most messages is sent at twice its speed.", (*run).burst, []need{busiestSecond}},
 }
 
 // Scenarios lists the scenarios in the order in which they run.
@@ -200,6 +200,7 @@ func (r *run) newSession() {
 	r.session()
 	r.await(never, settleTime) // It may exit, or open new sockets.
 	r.tell(r.next, "the session %v began at 1", r.successor.session())
+	r.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
 	r.begin(r.successor)
 	r.heartbeat()
 	r.finish()
@@ -235,6 +236,7 @@ func (r *run) burst() {
 func (r *run) impaired() {
 	r.lines[0].faults = r.suite.Impair
 	r.tell(r.tape.First, "the line had the impairment %v", r.suite.Impair)
+	r.notef("This scenario sent the messages %v.", r.tape.Range)
 	r.excusesLosses = true
 	r.heartbeat()
 	r.finish()

@@ -32,8 +32,8 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 			return err
 		}
 		client := in[0].Src.Addr()
-		if r.Parse(in[0].Data) != nil {
-			s.record(client, moldcast.Request{}, retransmit.Malformed)
+		if err := r.Parse(in[0].Data); err != nil {
+			s.record(client, moldcast.Request{}, retransmit.Malformed, err)
 			continue
 		}
 		request := describeIEX(&r)
@@ -43,7 +43,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 		case retransmit.NotAllowed:
 			s.count(client, request, errNotAllowed)
 		default:
-			s.record(client, request, why)
+			s.record(client, request, why, nil)
 		}
 	}
 	return nil

@@ -65,16 +65,16 @@ func isAbsent(err error) bool { return err == errBelow || err == errBeyond || er
 
 // count records the outcome of a request. A refused connection counts as a request, too.
 func (s *Server) count(client netip.Addr, r moldcast.Request, err error) {
-	s.record(client, r, reasonOf(err))
+	s.record(client, r, reasonOf(err), err)
 	if err != nil && err != errStopped && !isAbsent(err) {
 		s.warn(client, err)
 	}
 }
 
 // record is count without a warning.
-func (s *Server) record(client netip.Addr, r moldcast.Request, why retransmit.Reason) {
+func (s *Server) record(client netip.Addr, r moldcast.Request, why retransmit.Reason, err error) {
 	if why != retransmit.NoReason {
-		s.cfg.Witness.Permits(retransmit.Exchange{Session: r.Session, Wanted: r.Range(), Why: why})
+		s.cfg.Witness.Permits(retransmit.Exchange{Session: r.Session, Wanted: r.Range(), Why: why, Err: err})
 	}
 	s.Count(client, r, why)
 }

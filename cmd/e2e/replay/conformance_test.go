@@ -139,17 +139,17 @@ func TestRightHandlersPass(t *testing.T) {
 	t.Parallel()
 	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
 	wantPasses(t, map[string]int{
-		"--only " + early + " -- HANDLER moldudp64":                                        9,
-		"--skip " + early + " -- HANDLER moldudp64":                                        10,
-		"--only end-gap,slow-answer,failover,burst -- " + listen:                           3,
-		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}": 1,
-		"--only new-session -- HANDLER moldudp64 continues":                                1,
-		"--only burst -- HANDLER moldudp64 slow buffered":                                  1,
-		"--only gap --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":    2,
-		"--only lost-answer,tail-gap --feed cboe-pitch -- HANDLER cboe-pitch":              2,
-		"--only lost-answer,tail-gap --feed nyse-pillar -- HANDLER nyse-pillar":            2,
-		"--only lost-answer --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3":  2,
-		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                      2,
+		"--only " + early + " -- HANDLER moldudp64":                                              9,
+		"--skip " + early + " -- HANDLER moldudp64":                                              10,
+		"--only end-gap,slow-answer,failover,burst -- " + listen:                                 3,
+		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}":       1,
+		"--only new-session -- HANDLER moldudp64 continues":                                      1,
+		"--only burst -- HANDLER moldudp64 slow buffered":                                        1,
+		"--only gap,impair --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":   2,
+		"--only lost-answer,tail-gap --feed cboe-pitch -- HANDLER cboe-pitch":                    2,
+		"--only lost-answer,tail-gap --feed nyse-pillar -- HANDLER nyse-pillar":                  2,
+		"--only lost-answer,impair --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3": 2,
+		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                            2,
 	})
 }
 

@@ -25,7 +25,8 @@ func usageLine(c *cobra.Command) string {
 // printHelp writes the help of c. Only that of the root lists the common flags.
 func printHelp(c *cobra.Command, _ []string) {
 	w := c.OutOrStdout()
-	fmt.Fprintf(w, "%s\n\nUsage: %s [flags]\n", strings.TrimSpace(c.Short+"\n"+c.Long), usageLine(c))
+	usage := strings.Replace(usageLine(c)+" [flags]", dashUse+" [flags]", " [flags]"+dashUse, 1)
+	fmt.Fprintf(w, "%s\n\nUsage: %s\n", strings.TrimSpace(c.Short+"\n"+c.Long), usage)
 	if c.Example != "" {
 		fmt.Fprintf(w, "\nExamples:\n  %s\n", strings.ReplaceAll(c.Example, "\n", "\n  "))
 	}

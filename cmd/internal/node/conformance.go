@@ -19,7 +19,9 @@ func ListenScenario(s conformance.Service) (conformance.Server, error) {
 	limits := admit.Config{Client: admit.Unlimited, Loopback: admit.Unlimited, Total: admit.Unlimited}
 	witness := func(x retransmit.Exchange) bool {
 		r := conformance.Request{Session: x.Session, Wanted: x.Wanted, Answered: x.Answered}
-		if x.Why != retransmit.NoReason {
+		if x.Err != nil {
+			r.Refusal = x.Err.Error()
+		} else if x.Why != retransmit.NoReason {
 			r.Refusal = x.Why.String()
 		}
 		return s.Witness(r)
