@@ -195,6 +195,7 @@ func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
 }
 
 func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const silent = " -- HANDLER moldudp64 {group} {requests} no-output "
 	const text = " --against-clean -- HANDLER moldudp64 text "
@@ -214,6 +215,7 @@ func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
 }
 
 func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const right = `"$0" HANDLER moldudp64`
 	sideBySide(t, map[string]string{
