@@ -136,7 +136,7 @@ func TestNYSERequestsAreAnsweredFromTheRightTake(t *testing.T) {
 		{serve + " --session " + session, nil, resent(takes[0][1])},
 		{replay + " --set start_at=2200-01-01T00:00:00Z", nil, unavailable},
 		{replay + " --to-seq 1", takes[0][:1], unavailable},
-		{replay + " --from-seq 3", takes[0][2:], unavailable},
+		{replay + " --from-seq 3", takes[0][2:], resent(takes[0][1])},
 		{replay + " " + session + "@2", slices.Concat(takes[:]...), resent(takes[1][1])},
 		{replay + " --impair loss=1", takes[0][40:], resent(takes[0][1])}, // The last packet reveals the loss.
 	} {
