@@ -28,6 +28,9 @@ type throttle struct {
 // unlimited is an allowance that no test uses up.
 const unlimited = 1 << 40
 
+// oneStep is an allowance, in bytes, that is a small part of a recovery.
+const oneStep = 150_000
+
 func newThrottle(t *testing.T, rate int) *throttle {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -95,12 +98,25 @@ func (n *throttle) allow(bytes int) {
 	n.allowed.Broadcast()
 }
 
-// more renews the allowance if it is used up.
-func (n *throttle) more(bytes int) {
+// advanceUntil waits for a state that needs bytes from the target. It renews the allowance
+// in small steps, because no fixed one is certain to reach that state: all connections
+// share it, also dead ones and those that repair live gaps.
+func (n *throttle) advanceUntil(what string, ok func() bool) {
+	n.t.Helper()
+	testenv.Eventually(n.t, what, func() bool {
+		if ok() {
+			return true
+		}
+		n.renew()
+		return false
+	})
+}
+
+func (n *throttle) renew() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.left == 0 {
-		n.left = bytes
+		n.left = oneStep
 		n.allowed.Broadcast()
 	}
 }
@@ -224,24 +240,19 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 		}
 	}
 	wait("enough is sent", func() bool { return feed.head() > 30_000 })
-	const part = 150_000 // This allowance, in bytes, stalls the transfer until the kill.
-	toEarly.allow(part)
+	toEarly.allow(oneStep) // The transfer stalls until the kill.
 	late, lateHTTP := start("late", toEarly, toLate)
 	middle := func() bool {
 		left, got := recovering(lateHTTP)
-		if got > 1000 && left > 5000 {
-			return true
-		}
-		toEarly.more(part) // A dead connection or the messages sent during the downtime may have used up the allowance.
-		return false
+		return got > 1000 && left > 5000
 	}
-	wait("the recovery is under way", middle)
+	toEarly.advanceUntil("the recovery is under way", middle)
 	late.Signal(syscall.SIGKILL)
 	late.Exit(-1)
-	toEarly.allow(part)
+	toEarly.allow(oneStep)
 	late, lateHTTP = start("late", toEarly, toLate)
 
-	wait("the recovery is under way again", middle)
+	toEarly.advanceUntil("the recovery is under way again", middle)
 	early.Signal(syscall.SIGKILL)
 	early.Exit(-1)
 	toEarly.allow(unlimited)

@@ -59,13 +59,13 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 			publisher.Event("ready")
 			testenv.Eventually(t, "half of the session is sent", func() bool { return head() > total/2 })
 			if kill {
-				server.allow(total * 8) // This is about a quarter, so the recovery is still running when the capture is killed.
+				server.allow(oneStep) // The recovery must still be running when the capture is killed.
 			}
 			listen := e2e.Start(t, dir, "listen", "--interface", "lo", "--group", line, "--recovery", server.l.Addr().String(),
 				"--set", "recovery_budget=1h", "--output", output, "--json", "--strict", "--log-level", "warn")
 			listen.Event("ready")
 			if kill {
-				testenv.Eventually(t, "the recovery is under way", func() bool { return size() > total*4 })
+				server.advanceUntil("the recovery is under way", func() bool { return size() > oneStep })
 				node.Signal(syscall.SIGKILL)
 				node.Exit(-1)
 				node, _ = capture()
