@@ -48,7 +48,7 @@ type Config struct {
 	Sources   []Limits      // at most MaxSources
 	Retry     time.Duration // the least time before a request is repeated
 	Budget    time.Duration // a gap without progress for this long is lost
-	Patience  time.Duration // is added to Budget while the streams cannot be reached
+	Patience  time.Duration // the most that outages of a stream add to Budget
 	Threshold uint64        // a gap of more messages goes to a stream first
 	Pace      *Pace         // is shared by the schedules of a channel
 	Seed      uint64        // of the jitter

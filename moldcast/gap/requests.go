@@ -242,8 +242,7 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 		return
 	}
 	nowhere := bits.OnesCount64(p.lacking) == len(s.sources)
-	expired := now >= p.deadline && (p.refused || now >= p.deadline.Add(s.cfg.Patience))
-	expired = expired && !p.lost && s.bestAccess(p) > Paused
+	expired := now >= s.endOfPatience(p) && !p.lost && s.bestAccess(p) > Paused
 	// The tries keep a process that was suspended from giving up at once.
 	if expired && p.tries > 2 || s.isHopeless(p) || nowhere && s.cfg.Budget != Forever {
 		s.becomeLost(p)
@@ -260,6 +259,17 @@ func (s *Schedule) rest(now moldcast.Instant, p *part) {
 	if !p.lost && p.deadline > now {
 		p.due = min(p.due, p.deadline)
 	}
+}
+
+// endOfPatience returns the deadline of p, extended for outages of the streams. A peer that
+// returns needs a new budget, because it must first repair what it has missed.
+func (s *Schedule) endOfPatience(p *part) moldcast.Instant {
+	latest := p.deadline.Add(s.cfg.Patience)
+	if !p.refused {
+		return latest
+	}
+	afterOutage := min(p.failed.Add(s.cfg.Budget), latest)
+	return max(p.deadline, afterOutage)
 }
 
 func (s *Schedule) becomeLost(p *part) {
@@ -321,6 +331,9 @@ func (s *Schedule) Finish(now moldcast.Instant, source int, r moldcast.Range, ou
 		if p.state == requested && p.source == source {
 			p.tries = max(p.tries, 1)
 			p.refused = p.refused || outcome != Failed && outcome != Deferred
+			if outcome == Failed {
+				p.failed = now
+			}
 			if outcome == Lacking || outcome == Ended {
 				p.lacking |= 1 << source
 			}

@@ -55,8 +55,9 @@ type part struct {
 	tries   int // since the last progress
 	source  int // of the last request
 	sent    moldcast.Instant
-	lacking uint64 // a bit for each source that does not hold it
-	refused bool   // a stream has reported that it does not hold it
+	failed  moldcast.Instant // when a stream last failed to reply
+	lacking uint64           // a bit for each source that does not hold it
+	refused bool             // a stream has reported that it does not hold it
 
 	continues bool   // it follows directly on an answer
 	fromEnd   bool   // the next or outstanding request is only for its end
