@@ -169,7 +169,7 @@ func (r *run) adviceFor(f finding) string {
 	case f.index == 1 && r.output.matched < r.output.size:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
 	case r.exit == nil && s.mayWrite && r.output.matched == r.output.size:
-		return "The handler must flush its output, at the latest at SIGTERM. All processes of a script get that at once."
+		return "The handler must flush its output, at the latest at SIGTERM. A script gets that too, and then runs no further command."
 	}
 	return ""
 }

@@ -175,7 +175,12 @@ func (r *run) stop() error {
 	if r.suite.mayWrite && !r.output.isComplete() && !r.output.isWrong {
 		limit = r.suite.patience
 	}
-	if !r.poll(mustHurry, limit) {
+	hasObeyed := r.poll(mustHurry, limit)
+	if r.process.TerminateFilters() {
+		r.output.trustUntil = time.Now().Add(r.suite.patience)
+		hasObeyed = r.poll(mustHurry, limit)
+	}
+	if !hasObeyed {
 		r.notef("A process of the handler ignored SIGTERM, and was killed.")
 	} else {
 		deadline := time.Now().Add(settleTime)

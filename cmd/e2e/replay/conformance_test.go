@@ -236,6 +236,22 @@ func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
 	}
 }
 
+// The handler writes only at SIGTERM, so each process behind it must outlive that.
+func TestPipelinesLoseNoOutput(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const handler = `"$0" HANDLER moldudp64 continues buffered`
+	sideBySide(t, map[string]string{
+		"filters":       "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | gzip | gzip -d >{output}",
+		"substitution":  "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " > >(cat >{output})",
+		"endless input": "sleep 1000 | " + handler,
+		"trap":          "trap : TERM; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
+	}, func(t *testing.T, _, script string) {
+		report := judge(t, t.TempDir(), 0, "--only gap --timeout 2s -- bash -c", script, must(os.Executable()))
+		wantText(t, report, "^pass gap")
+	})
+}
+
 func TestNoProcessOutlivesConformance(t *testing.T) {
 	t.Parallel()
 	for signal, code := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGKILL: -1} {
