@@ -81,18 +81,14 @@ func (c *conductor) lingerForRequests(now moldcast.Instant) {
 	for i, o := range c.outlets {
 		if slices.Contains(current, o.space) {
 			o.lingerEnd = now.Add(c.cfg.Linger)
-			o.tailBeat = o.beatAfterDrop(c.cfg.Streams[i].Cuts)
-			c.repeatLast(o)
+			c.revealLostTail(o, c.cfg.Streams[i].Cuts)
 		}
 	}
 }
 
-// beatAfterDrop returns a heartbeat if the last packet must not be repeated, because the user
-// has dropped its messages by number. CME has no such heartbeat.
-func (o *outlet) beatAfterDrop(drops impair.Script) []byte {
-	if !slices.ContainsFunc(drops, func(f impair.Fault) bool { return f.Messages.Contains(o.lastRange.First) }) {
-		return nil
-	}
+// beatAfterLast returns the heartbeat that would follow the last packet. CME has none,
+// because its heartbeat uses a number.
+func (o *outlet) beatAfterLast() []byte {
 	var p feed.Packet
 	framing, _ := feed.ByName(o.space.view.Feed().Name) // New has checked the feed.
 	if framing.Parse(o.lastPacket, &p) != nil {
@@ -101,7 +97,7 @@ func (o *outlet) beatAfterDrop(drops impair.Script) []byte {
 	return o.venue.AppendHeartbeat(nil, o.lastRange.Next, p.Header.After(len(p.Msgs.Framed())))
 }
 
-// beatTail sends the heartbeat of beatAfterDrop, and reports whether there is one.
+// beatTail sends the heartbeat of revealLostTail, and reports whether there is one.
 func (c *conductor) beatTail(o *outlet) bool {
 	if len(o.tailBeat) > 0 && c.sendMark(o, o.tailBeat) != nil {
 		c.rep.SendErrors++
@@ -109,15 +105,22 @@ func (c *conductor) beatTail(o *outlet) bool {
 	return len(o.tailBeat) > 0
 }
 
-// repeatLast shows the receivers of impaired lines that they have lost the last packets.
-// A generated heartbeat would not do, because that of CME uses a number.
-func (c *conductor) repeatLast(o *outlet) {
+// revealLostTail shows the receivers of impaired lines that they have lost the last packets.
+// It repeats the last one, or sends heartbeats if the user has dropped its messages by number.
+func (c *conductor) revealLostTail(o *outlet, drops impair.Script) {
+	o.tailBeat = nil
 	mayBeLost := len(o.lastPacket) > 0 && o.lines.hasLost()
 	if !mayBeLost || c.cfg.Linger == 0 {
 		return
 	}
-	if c.beatTail(o) {
-		return
+	dropsLast := func(f impair.Fault) bool { return f.Messages.Contains(o.lastRange.First) }
+	if slices.ContainsFunc(drops, dropsLast) {
+		o.tailBeat = o.beatAfterLast()
+		if c.beatTail(o) {
+			return
+		}
+		c.cfg.Log.Warn("the last packet is sent in spite of drop=, because no heartbeat of this feed could show its loss",
+			"session", o.space.session.String(), "messages", o.lastRange.String())
 	}
 	if c.sendMark(o, o.lastPacket) != nil {
 		c.rep.SendErrors++

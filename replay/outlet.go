@@ -33,9 +33,9 @@ type outlet struct {
 	endSeq      moldcast.Seq
 	recordedEnd moldcast.Seq // A native stream sends no other end than the venue's.
 	lingerEnd   moldcast.Instant
-	lastPacket  []byte         // see repeatLast
+	lastPacket  []byte         // see revealLostTail
 	lastRange   moldcast.Range // of lastPacket
-	tailBeat    []byte         // see beatAfterDrop
+	tailBeat    []byte         // see revealLostTail
 }
 
 // send sends the whole batch, which holds items.

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -58,4 +59,17 @@ func TestCorpusReplaySeeksBeforeItsFirstMessage(t *testing.T) {
 
 func (d *driven) awaitState(state string) {
 	testenv.Eventually(d.t, state, func() bool { return e2e.Status(d.t, d.http)["state"] == state })
+}
+
+func TestCorpusReplayWarnsIfItCannotDropTheLastPacket(t *testing.T) {
+	t.Parallel()
+	file := testenv.Corpus(t) + "/../feeds/real/cme-ab.pcap.zst"
+	for drop, want := range map[string]bool{"17352810..17352813": false, "17352810..17352814": true} {
+		p := e2e.Start(t, t.TempDir(), "replay", file, "--group", "239.255.78.5:26400", "--interface", "lo", "--speed", "max",
+			"--impair", "drop="+drop, "--retransmit-listen", "127.0.0.1:0", "--linger", "1ms")
+		p.Exit(0)
+		if log := p.Stderr.String(); strings.Contains(log, "in spite of drop=") != want {
+			t.Errorf("drop=%s: want a warning: %v\n%s", drop, want, log)
+		}
+	}
 }
