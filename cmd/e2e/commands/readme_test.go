@@ -35,6 +35,17 @@ func TestReadmeIsShortAndItsCommandsWork(t *testing.T) {
 	}
 }
 
+// This command takes too long for the test of the blocks.
+func TestReadmeTestsAHandler(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	text, blocks := readme(t)
+	command := regexp.MustCompile(`(?s)\./moldtape conformance .*?\n\n`).FindString(text)
+	if out := runBlocks(t, t.TempDir(), []string{blocks[0], command}); !strings.Contains(out, "18 passed, 0 failed") {
+		t.Errorf("want 18 passed scenarios:\n%s", out)
+	}
+}
+
 // The README's last two blocks deliver all messages of a real capture file.
 func TestReadmeWithCorpus(t *testing.T) {
 	t.Parallel()
