@@ -41,9 +41,9 @@ func (e *env) withNamed(names []string, use func(*store.Archive) error) error {
 	o.URL = e.cfg.URL
 	a, err := bucket.Open(e.cfg.ArchiveName(), o)
 	if err != nil {
-		return err
+		return suggestImport(err, names)
 	}
-	useErr := use(a)
+	useErr := suggestImport(use(a), names)
 	closeErr := a.Close()
 	return cmp.Or(useErr, closeErr)
 }

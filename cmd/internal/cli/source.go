@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -28,7 +29,7 @@ func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archiv
 		if file, part, ok := importer.CutCapture(name); ok {
 			files = append(files, file)
 			parts = append(parts, part)
-		} else if info, err := os.Stat(name); err == nil && !info.IsDir() && capfile.FormatOf(name) != "" {
+		} else if isImportable(name) {
 			return usagef("%s is no pcap or pcapng file; store it with `moldtape import`, and name its recording", name)
 		}
 	}
@@ -56,6 +57,20 @@ func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archiv
 	}
 	defer a.Close()
 	return use(a, parts)
+}
+
+// suggestImport adds advice to the error of a command that got a file in place of a recording.
+func suggestImport(err error, names []string) error {
+	isUnknown := errors.Is(err, store.ErrNotFound) || errors.Is(err, store.ErrNotArchive)
+	if isUnknown && slices.ContainsFunc(names, isImportable) {
+		return fmt.Errorf("%w; this command reads a file only after `moldtape import`", err)
+	}
+	return err
+}
+
+func isImportable(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && !info.IsDir() && capfile.FormatOf(name) != ""
 }
 
 // importInto returns the names of the new recordings.
