@@ -179,6 +179,9 @@ func Run(t *testing.T, dir string, code int, args ...string) string {
 		out.WriteString(line + "\n")
 	}
 	p.Lines = nil
+	if p.Cmd.ProcessState.ExitCode() != code {
+		t.Logf("stdout: %.4000s", out.String()) // A verdict is printed there.
+	}
 	p.Exit(code)
 	return out.String()
 }

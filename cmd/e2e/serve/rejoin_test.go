@@ -62,7 +62,8 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 				server.allow(oneStep) // The recovery must still be running when the capture is killed.
 			}
 			listen := e2e.Start(t, dir, "listen", "--interface", "lo", "--group", line, "--recovery", server.l.Addr().String(),
-				"--set", "recovery_budget=1h", "--output", output, "--json", "--strict", "--log-level", "warn")
+				"--nak-budget", "1h", // A busy capture may need longer than the default for its own gaps.
+				"--output", output, "--json", "--strict", "--log-level", "warn")
 			listen.Event("ready")
 			if kill {
 				server.advanceUntil("the recovery is under way", func() bool { return size() > oneStep })
