@@ -55,9 +55,7 @@ func newThrottle(t *testing.T, rate int) *throttle {
 
 func (n *throttle) forward(in net.Conn) {
 	defer in.Close()
-	n.mu.Lock()
-	to := n.to
-	n.mu.Unlock()
+	to := n.target()
 	out, err := net.Dial("tcp", to)
 	if err != nil {
 		return
@@ -83,6 +81,9 @@ func (n *throttle) forward(in net.Conn) {
 			return
 		}
 		n.take(k)
+		if n.target() != to {
+			return // The buffered bytes of a killed target could complete the transfer.
+		}
 		if _, err := in.Write(b[:k]); err != nil {
 			return
 		}
@@ -128,6 +129,12 @@ func (n *throttle) take(bytes int) {
 		n.allowed.Wait()
 	}
 	n.left = max(0, n.left-bytes)
+}
+
+func (n *throttle) target() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.to
 }
 
 func (n *throttle) set(to string) {
@@ -253,6 +260,12 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 	late, lateHTTP = start("late", toEarly, toLate)
 
 	toEarly.advanceUntil("the recovery is under way again", middle)
+	// If both nodes lack the same messages, neither can prove the join of the other.
+	afterDowntime := int(feed.head())
+	wait("the early node has synced what the late one has missed", func() bool {
+		session := channel(earlyHTTP)["sessions"].([]any)[0].(map[string]any)
+		return e2e.Number(t, session, "durable_seq") > afterDowntime
+	})
 	early.Signal(syscall.SIGKILL)
 	early.Exit(-1)
 	toEarly.allow(unlimited)
@@ -277,6 +290,11 @@ func TestLateNodeAndItsPeerCompleteEachOther(t *testing.T) {
 		return len(s) == 1 && s[0].(map[string]any)["state"] == "ended" && e2e.Number(t, s[0].(map[string]any), "durable_seq") == int(feed.head())
 	}
 	wait("both ended", func() bool { return ended(lateHTTP) && ended(earlyHTTP) })
+	// A check that the stalled proxy has delayed leaves a join, whose proof comes later.
+	proved := func(http string) bool {
+		return channel(http)["sessions"].([]any)[0].(map[string]any)["verdict"] == "complete"
+	}
+	wait("both have proved their joins", func() bool { return proved(lateHTTP) && proved(earlyHTTP) })
 	var roots []string
 	for name, p := range map[string]*e2e.Process{"early": early, "late": late} {
 		p.Signal(syscall.SIGTERM)

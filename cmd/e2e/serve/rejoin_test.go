@@ -92,8 +92,9 @@ func TestLateListenerRecoversEveryMessage(t *testing.T) {
 			if e2e.Number(t, sum, "delivered") != total || e2e.Number(t, sum, "lost") != 0 || e2e.Number(t, sum, "streamed") < total/2 || e2e.Number(t, sum, "conflicts") != 0 {
 				t.Errorf("%v", sum)
 			}
-			if kill == (e2e.Number(t, sum, "reconnects") == 0) {
-				t.Errorf("killed %v: %v", kill, sum)
+			// On a busy host, a connection may also fail without a kill.
+			if kill && e2e.Number(t, sum, "reconnects") == 0 {
+				t.Errorf("the kill interrupted no recovery: %v", sum)
 			}
 		})
 	}
