@@ -62,17 +62,24 @@ func (s *Space) Drop(r moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropped += r.Len()
-	s.unrequested.add(r)
-	s.unanswered.add(r)
+	for !r.Empty() {
+		part, wasResent := s.resent.open.Cut(r)
+		r.First = part.Next
+		if !wasResent {
+			s.unrequested.add(part)
+			s.unanswered.add(part)
+		}
+	}
 }
 
-// Requested notes a request and its answer, which may be empty. It does not count for
-// messages that are dropped later.
+// Requested notes a request and its answer, which may be empty. Only the answer counts for
+// messages that are dropped later, as after a seek backwards.
 func (s *Space) Requested(wanted, answered moldcast.Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unrequested.remove(wanted)
 	s.unanswered.remove(answered)
+	s.resent.add(answered)
 }
 
 // Owed returns the first dropped range that was not requested, and the first that was not

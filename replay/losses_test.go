@@ -92,7 +92,7 @@ func TestDroppedTailOfAVenueIsShownByHeartbeats(t *testing.T) {
 	})
 }
 
-// In any order of seeks, a message needs a request only if none of its packets has passed.
+// In any order of seeks, a message needs a request only if no packet or answer has carried it.
 func TestLossesSurviveSeeks(t *testing.T) {
 	random := testenv.Rand(37, 0)
 	s := newSpace(sessionA, 1)
@@ -101,8 +101,12 @@ func TestLossesSurviveSeeks(t *testing.T) {
 		first := moldcast.Seq(1 + random.IntN(1000))
 		r := moldcast.Range{First: first, Next: first + 5}
 		passes := random.IntN(2) == 0
-		s.offered(r, passes)
-		s.sent(r, true)
+		if isAnswer := passes && random.IntN(2) == 0; isAnswer {
+			s.Requested(r, r)
+		} else {
+			s.offered(r, passes)
+			s.sent(r, true)
+		}
 		offered.Add(r)
 		if passes {
 			passed.Add(r)

@@ -36,6 +36,7 @@ type Space struct {
 
 	dropped                 uint64
 	unrequested, unanswered boundedSet
+	resent                  boundedSet // also messages that were never dropped
 }
 
 func newSpace(session moldcast.Session, first moldcast.Seq) *Space {

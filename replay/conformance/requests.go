@@ -98,15 +98,6 @@ func (l *requestLog) loseAnswerWith(q moldcast.Seq) {
 	l.toLose = q
 }
 
-// withhold notes that no line has carried some messages. A wide request may just have got them.
-func (l *requestLog) withhold(session moldcast.Session, messages moldcast.Range) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, part := range l.answered[session].Missing(messages) {
-		l.spaces[session].Drop(part)
-	}
-}
-
 func (l *requestLog) witness(r Request) (send bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -217,6 +217,6 @@ func (r *run) offer(messages moldcast.Range, packet []byte) {
 		r.notef("The last packet was not dropped, because no heartbeat could show that.")
 		r.lines[0].emit(packet)
 	default:
-		r.requests.withhold(r.current.session(), messages)
+		r.space.Drop(messages)
 	}
 }
