@@ -6,7 +6,7 @@ import {loadTimeline, timeline} from './chart.js';
 import {keys, picker} from './day.js';
 
 const lateLimit = 0.1; // seconds
-const sessions = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Next', '#Last');
+const sessions = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
 let refusal = '';
 
 const isLate = s => s.state === 'playing' && s.late_seconds > lateLimit;
