@@ -10,6 +10,7 @@
 //     If it does, and the scenario fails, that is repeated with one packet at a time.
 //   - A wait ends after a time without progress, and never at a fixed time. If the
 //     handler may still have been working, the scenario is repeated with a longer time.
+//     That excuses the failure only if the handler is slow again.
 //   - Only the final output is judged, because a handler may buffer it until it exits.
 //   - A scenario has one fault. End of Session waits for the recovery, except in end-gap.
 package conformance
@@ -73,15 +74,16 @@ type suite struct {
 	sample  *tape
 
 	// The earlier scenarios have shown this about the handler.
-	patience    time.Duration // at least Timeout
-	window      int           // packets that its socket may hold
-	isPrompt    bool          // A longer timeout has not helped.
-	hasJoined   bool
-	hasWritten  bool
-	hasPassed   bool
-	mayWrite    bool
-	hopeless    string // why further scenarios would tell nothing
-	cleanOutput map[*tape][]byte
+	patience         time.Duration // at least Timeout
+	window           int           // packets that its socket may hold
+	longestWait      time.Duration // without progress, since the last second try began
+	hasTriedPatience bool
+	hasJoined        bool
+	hasWritten       bool
+	hasPassed        bool
+	mayWrite         bool
+	hopeless         string // why further scenarios would tell nothing
+	cleanOutput      map[*tape][]byte
 }
 
 // Run runs the selected scenarios. A failed one is no error. After an error, the Report
@@ -197,25 +199,34 @@ func (s *suite) runFairly(sc *Scenario) (*run, error) {
 		r, err = s.runWithReference(p)
 		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
 	}
-	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.isPrompt {
-		return s.runPatiently(p)
+	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
+		return s.runPatiently(p, r)
 	}
 	return r, err
 }
 
-// runPatiently keeps a longer timeout if that helps. Otherwise it is not tried again.
-func (s *suite) runPatiently(p plan) (*run, error) {
-	before := s.patience
-	s.patience *= slowFactor
-	r, err := s.runWithReference(p)
-	if r.failed() {
-		s.patience = before
-		s.isPrompt = true
-		r.notef("This was the second try. The first had failed with a timeout of %v.", before)
-	} else {
-		r.notef("A first try ended after %v without progress. From here on, the timeout is %v.", before, s.patience)
+// runPatiently repeats a failed run with a longer timeout, and keeps that if it helps.
+func (s *suite) runPatiently(p plan, first *run) (*run, error) {
+	first.keepFiles() // The next run replaces them.
+	s.patience = slowFactor * s.Timeout
+	s.longestWait = 0
+	second, err := s.runWithReference(p)
+	wasSlow := s.longestWait >= s.Timeout/2
+	if err == nil && !second.failed() && !wasSlow {
+		s.patience = s.Timeout
+		first.notef("A second try passed and needed no more time, so this failure does not occur in each run.")
+		return first, nil
 	}
-	return r, err
+	s.forgetFiles(p.scenario)
+	s.hasTriedPatience = true
+	if second.failed() {
+		s.patience = s.Timeout
+		second.notef("This was the second try. The first had failed with a timeout of %v.", s.Timeout)
+	} else {
+		second.notef("A first try failed after %v without progress: %s.", s.Timeout, first.result.Reason)
+		second.notef("From here on, the timeout is %v.", s.patience)
+	}
+	return second, err
 }
 
 // runWithReference first gets the output of a clean run, if it needs one.

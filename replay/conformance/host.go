@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -106,6 +107,8 @@ func (s *sockets) refresh() (hasShrunk bool) {
 	}
 	return hasShrunk
 }
+
+func (s *sockets) inodes() []uint64 { return slices.Collect(maps.Keys(s.byInode)) }
 
 func (s *sockets) isBound(port uint16) bool {
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.port == port })

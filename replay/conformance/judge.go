@@ -38,6 +38,7 @@ func (r *run) judge() {
 	case s.mayWrite:
 		result.Verdict = Pass
 		r.noteExit()
+		r.noteReference()
 	case requests(s, &r.plan) == nil:
 		result.Verdict = RequestsOK
 		r.noteExit()
@@ -63,6 +64,14 @@ func (r *run) judgeOutput() finding {
 func (r *run) noteExit() {
 	if exit := r.process.Exit(); exit.Status.Exited() && !exit.Success() && !exit.Terminated() {
 		r.notef("At the end, the handler %v. It printed: %q", exit, r.log.tellingLine())
+	}
+}
+
+// noteReference says that only a timeout has ended the output with which all others are compared.
+func (r *run) noteReference() {
+	if r.scenario == clean && r.output.anyFormat && !r.hasEnded {
+		r.notef("This output of %d bytes is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
+			r.output.size, r.suite.patience)
 	}
 }
 
@@ -169,7 +178,7 @@ func (r *run) adviceFor(f finding) string {
 	case f.index == 1 && r.output.matched < r.output.size:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
 	case r.exit == nil && s.mayWrite && r.output.matched == r.output.size:
-		return "The handler must flush its output, at the latest at SIGTERM. A script gets that too, and then runs no further command."
+		return "The handler must flush its output, at the latest at SIGTERM. A script must not start it again."
 	}
 	return ""
 }

@@ -57,6 +57,10 @@ func (s *suite) forgetFiles(sc *Scenario) {
 }
 
 func (r *run) keepFiles() {
+	if r.hasKeptFiles {
+		return
+	}
+	r.hasKeptFiles = true
 	dir := filepath.Join(r.suite.Keep, r.result.Name)
 	if err := r.writeFiles(dir); err != nil {
 		r.notef("The files of this failure could not be kept: %v. See --keep.", err)

@@ -37,13 +37,14 @@ type run struct {
 	excusesLosses   bool     // see allowedRequests
 	impairedPackets int
 
-	isJoined    bool
-	exit        *supervise.Exit // nil unless the handler has exited by itself
-	reached     moldcast.Seq    // the next message of the tape when the handler was last seen
-	wasStuck    bool            // It was not reading its socket when it got SIGTERM.
-	hasEnded    bool
-	hasTimedOut bool
-	isStopping  bool
+	isJoined     bool
+	exit         *supervise.Exit // nil unless the handler has exited by itself
+	reached      moldcast.Seq    // the next message of the tape when the handler was last seen
+	wasStuck     bool            // It was not reading its socket when it got SIGTERM.
+	hasEnded     bool
+	hasTimedOut  bool
+	isStopping   bool
+	hasKeptFiles bool
 
 	early  string // a failure that has ended the run
 	err    error  // a fault of ours that has ended the run

@@ -69,7 +69,7 @@ func (s *suite) loadSample() (err error) {
 		}
 	}
 	if best.Len() < minSample {
-		return fmt.Errorf("%w: %v has only %d selected messages without a hole; want at least %d", ErrConfig, s.View.Ref(), best.Len(), minSample)
+		return fmt.Errorf("%w: want at least %d selected messages without a hole, but %v has only %d", ErrConfig, minSample, s.View.Ref(), best.Len())
 	}
 	s.sample, err = s.copyOf(leading(best, sampleSize))
 	return err

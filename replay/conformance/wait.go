@@ -29,6 +29,7 @@ func never() bool { return false }
 // poll calls done until it is true. It returns false after limit without progress.
 func (r *run) poll(done func() bool, limit time.Duration) bool {
 	var idle time.Duration
+	isTimeout := limit >= r.suite.patience/2 // Shorter waits are pauses of the scenario.
 	for pause := firstPoll; ; pause = min(pause+pause/2, lastPoll) {
 		began := time.Now()
 		if r.observe() {
@@ -42,6 +43,9 @@ func (r *run) poll(done func() bool, limit time.Duration) bool {
 		}
 		time.Sleep(pause)
 		idle += min(time.Since(began), longestTick)
+		if isTimeout {
+			r.suite.longestWait = max(r.suite.longestWait, idle)
+		}
 	}
 }
 
@@ -167,24 +171,32 @@ func (r *run) stop() error {
 	r.observe()
 	r.isStopping = true
 	r.wasStuck = r.sockets.isStuck()
-	r.process.Terminate()
-	hasEnded := func() bool { return r.process.Ended() || r.output.isTooLarge() }
-	mustHurry := func() bool { return hasEnded() || r.isOver() }
-	r.output.trustUntil = time.Now().Add(r.suite.patience)
 	limit := briefTime
-	if r.suite.mayWrite && !r.output.isComplete() && !r.output.isWrong {
+	if r.isOutputPending() {
 		limit = r.suite.patience
+		// The other processes of a script may have to pass on what the receiver writes now.
+		if !r.isOver() && r.process.TerminateOwners(r.sockets.inodes()) {
+			r.awaitExit(limit)
+		}
 	}
-	hasObeyed := r.poll(mustHurry, limit)
-	if r.process.TerminateFilters() {
-		r.output.trustUntil = time.Now().Add(r.suite.patience)
-		hasObeyed = r.poll(mustHurry, limit)
-	}
-	if !hasObeyed {
+	r.process.Terminate()
+	if !r.awaitExit(limit) {
 		r.notef("A process of the handler ignored SIGTERM, and was killed.")
 	} else {
 		deadline := time.Now().Add(settleTime)
-		r.poll(func() bool { return hasEnded() || time.Now().After(deadline) }, settleTime)
+		r.poll(func() bool { return r.mayKill() || time.Now().After(deadline) }, settleTime)
 	}
 	return r.process.Kill()
+}
+
+func (r *run) isOutputPending() bool {
+	return r.suite.mayWrite && !r.output.isComplete() && !r.output.isWrong
+}
+
+func (r *run) mayKill() bool { return r.process.Ended() || r.output.isTooLarge() }
+
+// awaitExit waits for all processes after a SIGTERM. It also ends with the run.
+func (r *run) awaitExit(limit time.Duration) bool {
+	r.output.trustUntil = time.Now().Add(r.suite.patience)
+	return r.poll(func() bool { return r.mayKill() || r.isOver() }, limit)
 }

@@ -172,9 +172,23 @@ func TestHostAndHasteCauseNoFailure(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
 	wantPasses(t, map[string]int{
-		"--only duplicate -- HANDLER moldudp64 burst":                      1,
-		"--only tail-gap --timeout 1s -- HANDLER moldudp64 queue buffered": 1,
+		"--only duplicate -- HANDLER moldudp64 burst":                                1,
+		"--only tail-gap --timeout 1s -- HANDLER moldudp64 queue buffered continues": 1,
 	})
+}
+
+// The handler loses the end of its output, but only in its first start.
+func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const script = `test -e first && exec "$0" HANDLER moldudp64
+		MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; head -c 100000 first >{output}; sleep 1000`
+	dir := t.TempDir()
+	report := judge(t, dir, 1, "--only duplicate --timeout 10s -- sh -c", script, must(os.Executable()))
+	wantText(t, report, "^fail duplicate: .*does not occur in each run")
+	if size := must(os.Stat(dir + "/conformance-failures/duplicate/output")).Size(); size != 100_000 {
+		t.Errorf("the kept output has %d bytes, so it is not that of the failure", size)
+	}
 }
 
 func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
@@ -244,8 +258,9 @@ func TestPipelinesLoseNoOutput(t *testing.T) {
 	sideBySide(t, map[string]string{
 		"filters":       "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | gzip | gzip -d >{output}",
 		"substitution":  "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " > >(cat >{output})",
-		"endless input": "sleep 1000 | " + handler,
-		"trap":          "trap : TERM; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
+		"endless input": "sleep 1000 | MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | cat >{output}",
+		"named pipe":    "mkfifo pipe; cat pipe >{output} & MOLDTAPE_OUTPUT=pipe " + handler,
+		"later command": "trap 'kill 0' EXIT; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
 	}, func(t *testing.T, _, script string) {
 		report := judge(t, t.TempDir(), 0, "--only gap --timeout 2s -- bash -c", script, must(os.Executable()))
 		wantText(t, report, "^pass gap")

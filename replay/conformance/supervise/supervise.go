@@ -66,7 +66,6 @@ type Process struct {
 	orders     io.WriteCloser
 	exit       atomic.Pointer[Exit]
 	done       chan struct{}
-	filters    []int // see Terminate
 }
 
 // Start runs a command with more variables, as NAME=VALUE. Its stdout and stderr go to
@@ -117,38 +116,9 @@ func (p *Process) Ended() bool {
 	}
 }
 
-// Terminate sends SIGTERM to all processes, except for the filters of a pipeline. Those must
-// still pass on what the others write when they stop. They usually end with their input.
+// Terminate sends SIGTERM to all processes.
 func (p *Process) Terminate() {
-	all := p.running()
-	p.filters = filtersAmong(all)
-	if len(p.filters) == 0 {
-		_, _ = p.orders.Write([]byte{0}) // It fails if they have ended.
-		return
-	}
-	for _, pid := range all {
-		if !slices.Contains(p.filters, pid) {
-			_ = unix.Kill(pid, unix.SIGTERM) // It may have ended.
-		}
-	}
-}
-
-// TerminateFilters sends SIGTERM to the processes that Terminate has spared. It reports
-// whether any of them was still running.
-func (p *Process) TerminateFilters() (found bool) {
-	for _, pid := range p.running() {
-		if slices.Contains(p.filters, pid) && unix.Kill(pid, unix.SIGTERM) == nil {
-			found = true
-		}
-	}
-	return found
-}
-
-func (p *Process) running() []int {
-	if p.Ended() {
-		return nil // Another process may have got the supervisor's number.
-	}
-	return descendantsOf(p.supervisor.Process.Pid)
+	_, _ = p.orders.Write([]byte{0}) // It fails if they have ended.
 }
 
 // Kill sends SIGKILL to all processes, and waits for them. Afterwards the log is complete.
@@ -159,7 +129,7 @@ func (p *Process) Kill() error {
 	case <-p.done:
 		return nil
 	case <-time.After(killWait):
-		left := p.running()
+		left := descendantsOf(p.supervisor.Process.Pid)
 		_ = p.supervisor.Process.Kill()
 		<-p.done
 		if len(left) == 0 {
