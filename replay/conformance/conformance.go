@@ -78,6 +78,7 @@ type suite struct {
 	window           int           // packets that its socket may hold
 	longestWait      time.Duration // without progress, since the last second try began
 	hasTriedPatience bool
+	restartsReceiver bool
 	hasJoined        bool
 	hasWritten       bool
 	hasPassed        bool

@@ -178,7 +178,7 @@ func (r *run) adviceFor(f finding) string {
 	case f.index == 1 && r.output.matched < r.output.size:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
 	case r.exit == nil && s.mayWrite && r.output.matched == r.output.size:
-		return "The handler must flush its output, at the latest at SIGTERM. A script must not start it again."
+		return "The handler must flush its output, at the latest at SIGTERM."
 	}
 	return ""
 }

@@ -44,6 +44,7 @@ type run struct {
 	hasEnded     bool
 	hasTimedOut  bool
 	isStopping   bool
+	wasRestarted bool // see stopReceiver
 	hasKeptFiles bool
 
 	early  string // a failure that has ended the run
@@ -102,6 +103,10 @@ func (s *suite) run(p plan) (*run, error) {
 		r.abandon(closePart())
 	}
 	r.abandon(s.ctx.Err())
+	if r.err == nil && r.wasRestarted { // The new process may have replaced the output.
+		s.restartsReceiver = true
+		return s.run(p)
+	}
 	if r.err == nil {
 		r.judge()
 	}

@@ -174,10 +174,7 @@ func (r *run) stop() error {
 	limit := briefTime
 	if r.isOutputPending() {
 		limit = r.suite.patience
-		// The other processes of a script may have to pass on what the receiver writes now.
-		if !r.isOver() && r.process.TerminateOwners(r.sockets.inodes()) {
-			r.awaitExit(limit)
-		}
+		r.stopReceiver()
 	}
 	r.process.Terminate()
 	if !r.awaitExit(limit) {
@@ -187,6 +184,19 @@ func (r *run) stop() error {
 		r.poll(func() bool { return r.mayKill() || time.Now().After(deadline) }, settleTime)
 	}
 	return r.process.Kill()
+}
+
+// stopReceiver spares the other processes of a script, which may have to pass on what the
+// receiver writes now. It notices a script that starts the receiver again instead.
+func (r *run) stopReceiver() {
+	if r.isOver() || r.suite.restartsReceiver {
+		return
+	}
+	sockets := r.sockets.inodes()
+	if r.process.TerminateOwners(sockets) {
+		r.awaitExit(r.suite.patience)
+		r.wasRestarted = len(r.sockets.inodes()) > len(sockets)
+	}
 }
 
 func (r *run) isOutputPending() bool {

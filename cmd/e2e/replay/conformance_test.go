@@ -233,10 +233,11 @@ func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
 	t.Parallel()
 	const right = `"$0" HANDLER moldudp64`
 	sideBySide(t, map[string]string{
-		"echo no licence; exit 3":                       `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
-		"sleep 1000 & kill -9 $PPID; wait":              `^fail clean: the handler was ended by SIGKILL`,
-		"true":                                          `^fail clean: the handler exited with code 0`,
-		"trap '' TERM; yes >{output}":                   `^fail clean: the handler wrote more than 1\d\d MiB`,
+		"echo no licence; exit 3":                                     `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
+		"sleep 1000 & kill -9 $PPID; wait":                            `^fail clean: the handler was ended by SIGKILL`,
+		"(trap '' TERM; " + right + "; exec sh -c 'kill -SEGV $$') &": `^fail clean: the handler crashed with SIGSEGV`,
+		"true":                        `^fail clean: the handler exited with code 0`,
+		"trap '' TERM; yes >{output}": `^fail clean: the handler wrote more than 1\d\d MiB`,
 		"trap '' TERM; " + right + "; kill -SEGV $$":    `^fail clean: the handler crashed with SIGSEGV`,
 		"trap '' TERM; " + right + "; sleep 1000":       `^pass clean: .*ignored SIGTERM`,
 		"(env -i setsid sleep 1000 &); " + right + " &": `^pass clean: .*pass gap`,
@@ -259,10 +260,11 @@ func TestPipelinesLoseNoOutput(t *testing.T) {
 		"filters":       "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | gzip | gzip -d >{output}",
 		"substitution":  "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " > >(cat >{output})",
 		"endless input": "sleep 1000 | MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | cat >{output}",
+		"restart":       "while :; do " + handler + "; done",
 		"named pipe":    "mkfifo pipe; cat pipe >{output} & MOLDTAPE_OUTPUT=pipe " + handler,
 		"later command": "trap 'kill 0' EXIT; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
 	}, func(t *testing.T, _, script string) {
-		report := judge(t, t.TempDir(), 0, "--only gap --timeout 2s -- bash -c", script, must(os.Executable()))
+		report := judge(t, t.TempDir(), 0, "--only gap -- bash -c", script, must(os.Executable()))
 		wantText(t, report, "^pass gap")
 	})
 }

@@ -88,22 +88,26 @@ func Start(args, variables []string, log io.Writer) (*Process, error) {
 		return nil, fmt.Errorf("cannot start the supervisor of %s: %w", args[0], err)
 	}
 	p := &Process{supervisor: cmd, orders: orders, done: make(chan struct{})}
-	go p.watch(reports)
+	go p.watch(json.NewDecoder(reports))
 	return p, nil
 }
 
-func (p *Process) watch(reports io.Reader) {
+func (p *Process) watch(reports *json.Decoder) {
 	defer close(p.done)
-	var exit Exit
-	if json.NewDecoder(reports).Decode(&exit) != nil {
+	var exit, crash Exit
+	if reports.Decode(&exit) != nil {
 		exit.Status = syscall.WaitStatus(unix.SIGKILL) // The command dies with its supervisor.
 		killSession(p.supervisor.Process.Pid)
 	}
 	p.exit.Store(&exit)
+	if reports.Decode(&crash) == nil {
+		p.exit.Store(&crash)
+	}
 	_ = p.supervisor.Wait()
 }
 
-// Exit returns nil while the first process runs.
+// Exit returns nil while the first process runs. When all have ended, the crash of an orphan
+// replaces the result. Otherwise a script that ends at SIGTERM would hide that of its child.
 func (p *Process) Exit() *Exit { return p.exit.Load() }
 
 // Ended reports whether all processes have ended.

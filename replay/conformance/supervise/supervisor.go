@@ -22,7 +22,8 @@ func init() {
 	}
 }
 
-// runSupervisor returns when no process of the command is left. It writes the Exit to stdout.
+// runSupervisor returns when no process of the command is left. It writes the Exit of the first
+// process to stdout, and at the end that of a crashed orphan.
 func runSupervisor(args []string) {
 	// A signal for all processes named moldtape must not leave the command behind.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
@@ -44,15 +45,22 @@ func runSupervisor(args []string) {
 		return
 	}
 	go obey(cmd.Process.Pid)
+	var crash *Exit
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, unix.WALL, nil)
 		if err == unix.ECHILD {
-			return
+			break
 		}
+		exit := &Exit{Status: status}
 		if pid == cmd.Process.Pid {
-			_ = reports.Encode(Exit{Status: status}) // It fails if the caller has died.
+			_ = reports.Encode(exit) // It fails if the caller has died.
+		} else if exit.Crashed() {
+			crash = exit
 		}
+	}
+	if crash != nil {
+		_ = reports.Encode(crash)
 	}
 }
 
