@@ -27,7 +27,8 @@ func TestReadmeIsShortAndItsCommandsWork(t *testing.T) {
 	for pattern, want := range map[string]int{
 		`^tour/DAY1 +ended .* 50,000 +0 `:         1,
 		`^complete: 50,000 messages, 1\.\.50000$`: 3,
-		`^same bytes$`: 2,
+		`^same: 50,000 equal messages`:            1,
+		`^same bytes$`:                            1,
 	} {
 		if got := len(regexp.MustCompile("(?m)"+pattern).FindAllString(out, -1)); got != want {
 			t.Errorf("%d lines match %q, want %d:\n%s", got, pattern, want, out)
@@ -43,6 +44,17 @@ func TestReadmeTestsAHandler(t *testing.T) {
 	command := regexp.MustCompile(`(?s)\./moldtape conformance .*?\n\n`).FindString(text)
 	if out := runBlocks(t, t.TempDir(), []string{blocks[0], command}); !strings.Contains(out, "18 passed, 0 failed") {
 		t.Errorf("want 18 passed scenarios:\n%s", out)
+	}
+}
+
+// These commands need OpenSSH and OpenSSL, so they are not among the blocks.
+func TestReadmeHandsADayToAnAuditor(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	text, blocks := readme(t)
+	commands := regexp.MustCompile(`(?s)ssh-keygen .*?\n\n`).FindString(text)
+	if out := runBlocks(t, t.TempDir(), []string{blocks[0], commands}); !strings.Contains(out, "\nOK") {
+		t.Errorf("want OK from the auditor's check:\n%s", out)
 	}
 }
 
