@@ -100,11 +100,12 @@ type filler struct {
 	witnesses moldcast.Set
 
 	// These describe the current source, too.
-	before    []moldcast.Range        // were stored before its use
-	delivered moldcast.Set            // it has these messages as they are stored now
-	stored    moldcast.Set            // the part of them that it has added
-	matched   moldcast.Seq            // one past the highest message that was stored before, and is equal
-	ownJoins  map[moldcast.Range]bool // it has caused these, so it cannot prove them
+	before      []moldcast.Range        // were stored before its use
+	delivered   moldcast.Set            // it has these messages as they are stored now
+	stored      moldcast.Set            // the part of them that it has added
+	matched     moldcast.Seq            // one past the highest message that was stored before, and is equal
+	matchedTime moldcast.Stamp          // its time at the source, or 0
+	ownJoins    map[moldcast.Range]bool // it has caused these, so it cannot prove them
 }
 
 func newFiller(w *store.Recording, log *slog.Logger, by string, found verify.Report) *filler {
@@ -213,8 +214,8 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		} else if apart := time.Duration(p.Time - interpolate(holes, p.First, p.Time)).Abs(); same == 0 && apart >= arbiter.NewDay {
 			return fmt.Errorf("%s is probably another take: its message %d was received %v from the messages next to the hole", src.Name(), p.First, apart.Round(time.Minute))
 		}
-		if hole := holeOf(holes, p.First).Range; !isJudged[hole] {
-			isJudged[hole] = true
+		if hole := holeOf(holes, p.First); !isJudged[hole.Range] {
+			isJudged[hole.Range] = true
 			f.noteJoin(hole)
 		}
 		batch = append(batch, clonePiece(p))
@@ -329,8 +330,9 @@ func (f *filler) compare(ctx context.Context, src source, edges []moldcast.Range
 		if n == p.Range().Len() {
 			f.addWitnesses(p.Range())
 			f.delivered.Add(p.Range())
-			if !f.stored.Contains(p.First) {
-				f.matched = max(f.matched, p.Range().Next)
+			if !f.stored.Contains(p.First) && p.Range().Next > f.matched {
+				f.matched = p.Range().Next
+				f.matchedTime = p.Time
 			}
 		}
 		f.Compared += n

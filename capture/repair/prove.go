@@ -5,8 +5,10 @@ import (
 	"context"
 	"slices"
 	"sort"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -114,14 +116,20 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 
 // noteJoin records an unchecked join before a piece is stored in a hole, unless the source
 // is known to hold this take there. Two takes may begin with the same messages. So it must
-// have matched the message below the hole, or a higher one.
-func (f *filler) noteJoin(hole moldcast.Range) {
+// have matched a message above the hole, or else the one below it, on the same day.
+func (f *filler) noteJoin(hole moldcast.Hole) {
+	const commonBeginning = 100 // So many messages may be equal in each take.
 	held := f.w.View().Coverage()
-	join := moldcast.Doubt{Reason: moldcast.Source, Range: withNeighbours(hole, held)}
+	join := moldcast.Doubt{Reason: moldcast.Source, Range: withNeighbours(hole.Range, held)}
 	if len(held) == 0 {
 		join.Reason = moldcast.Replaced
 	}
-	if isMatched := f.matched > join.Range.First; !isMatched {
+	matchesAbove := f.matched > hole.Range.Next
+	matchesBelow := f.matched > join.Range.First
+	isOtherDay := f.matchedTime != 0 && hole.Before != 0 && time.Duration(f.matchedTime-hole.Before).Abs() >= arbiter.NewDay
+	// At the end of a recording, no source can offer more than the lower side.
+	isOnlyBeginning := f.matched <= commonBeginning && join.Range.Next > hole.Range.Next
+	if !matchesAbove && (!matchesBelow || isOtherDay || isOnlyBeginning) {
 		f.addJoin(join)
 	}
 }

@@ -376,7 +376,7 @@ func (j *Job) holesRemain(r *Report) error {
 	case len(j.sources) == 0:
 		return fmt.Errorf("%w; name a source of these messages with --from", err)
 	case len(r.failures) == 0:
-		return fmt.Errorf("%w; no source has these messages", err)
+		return fmt.Errorf("%w; no source has sent these messages", err)
 	}
 	for _, failure := range r.failures {
 		err = fmt.Errorf("%w; %w", err, failure)

@@ -465,3 +465,25 @@ func TestAProofNeedsAMessageThatIsInNoDoubt(t *testing.T) {
 		}
 	}
 }
+
+// Two takes may begin with the same messages.
+func TestAMatchOnlyBelowAHoleNeedsTheSameDayAndMoreThanTheBeginning(t *testing.T) {
+	const day = moldcast.Stamp(24 * time.Hour)
+	for name, c := range map[string]struct {
+		hole, sourceNext moldcast.Seq
+		sourceStart      moldcast.Stamp
+		want             store.Verdict
+	}{
+		"only the first message": {2, 300, 0, store.Unverified},
+		"another day":            {200, 300, day, store.Unverified},
+		"the same day":           {200, 300, 0, store.Intact},
+		"both sides":             {2, 400, day, store.Intact},
+	} {
+		_, w := recordingFrom(t, 0, moldcast.Range{First: 1, Next: c.hole}, moldcast.Range{First: 300, Next: 400})
+		src := archiveOf(t, c.sourceStart, moldcast.Range{First: 1, Next: c.sourceNext})
+		_, err := fill(t.Context(), w, []source{src}, slog.New(slog.DiscardHandler))
+		if got := w.View().Info().Verdict; err != nil || got != c.want {
+			t.Errorf("%s: got %s and %v, want %s", name, got, err, c.want)
+		}
+	}
+}
