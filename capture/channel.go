@@ -164,12 +164,22 @@ func (c *Channel) step(now moldcast.Instant) error {
 		c.storeSenders(now)
 	}
 	if c.cfg.UntilEnd && arb.Ended() && (gate == nil || !gate.Busy()) && !c.sink.storage().Failing() {
+		c.warnOfUnstarted()
 		return receiver.ErrDone
 	}
 	if c.timedOut(now) {
 		return fmt.Errorf("%w %v", ErrEndTimeout, c.cfg.EndTimeout)
 	}
 	return c.sink.archive.Err()
+}
+
+// warnOfUnstarted names the units for which Config.UntilEnd does not wait, because they may never send.
+func (c *Channel) warnOfUnstarted() {
+	for t := range c.receiver.Arbiter.Takes {
+		if !t.Ended() && !t.HasMessages() {
+			c.log.Warn("--until-end does not wait for a session without messages, so its later messages are not recorded", "session", t.Session())
+		}
+	}
 }
 
 // timedOut reports whether the lines have been silent for Config.EndTimeout.

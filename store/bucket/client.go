@@ -58,6 +58,9 @@ func (c *client) bucket(url string) (*s3.Bucket, error) {
 		if err != nil {
 			return nil, err
 		}
+		b.HidesVersions = sync.OnceFunc(func() {
+			c.opts.Log.Warn("only the newest versions are read, so a deleted or replaced object may go unnoticed; allow GetBucketVersioning", "bucket", url)
+		})
 		known, _ = c.buckets.LoadOrStore(url, b)
 	}
 	return known.(*s3.Bucket), nil

@@ -82,6 +82,8 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 		return errors.New("--strict: only strangers were recorded; name the venue with source=ADDR in each line")
 	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
 		return errors.New("--strict: packets were dropped, and nothing was recorded")
+	case len(stopped.Recordings) == 0:
+		return errors.New("--strict: nothing was recorded; check the lines and the interface")
 	}
 	return nil
 }

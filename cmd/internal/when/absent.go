@@ -40,7 +40,7 @@ func AbsentOn(a *store.Archive, now time.Time, name string) (Absent, error) {
 				absent.Strangers = append(absent.Strangers, info.Ref().String())
 			}
 		case info.LineCopy || dayIn(now.Location(), info.FirstTime) > day:
-		case dayIn(now.Location(), info.LastTime) >= day:
+		case dayIn(now.Location(), info.LastTime) >= day && !skipsDay(a.Loaded(info.Ref()), day, now.Location()):
 			hasDay[info.Channel] = true
 		case !hasOther || info.LastTime.After(*other.LastTime):
 			before[info.Channel] = info
@@ -57,4 +57,26 @@ func AbsentOn(a *store.Archive, now time.Time, name string) (Absent, error) {
 		}
 	}
 	return absent, nil
+}
+
+// skipsDay reports whether a recording is known to have messages only before and after a day.
+// One wrong arrival time would otherwise let it stand for all days up to that time.
+func skipsDay(v *store.View, day string, zone *time.Location) bool {
+	info := v.Info()
+	isInner := info.Earliest != nil && dayIn(zone, info.Earliest) < day && day < dayIn(zone, info.Latest)
+	if !isInner || info.PrunedMessages > 0 {
+		return false
+	}
+	for f := range v.Files() {
+		counts, err := v.Traffic(f)
+		if err != nil {
+			return false
+		}
+		for _, second := range counts.Seconds {
+			if dayIn(zone, new(time.Unix(second.Unix, 0))) == day {
+				return false
+			}
+		}
+	}
+	return true
 }

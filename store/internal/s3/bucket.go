@@ -41,6 +41,9 @@ func (b *Bucket) List(ctx context.Context, prefix string) (map[string][]Object, 
 	if err != nil && !hasCode(err, minio.AccessDenied, minio.NotImplemented) {
 		return nil, b.explain("list", prefix, needing(err, "GetBucketVersioning"))
 	}
+	if hasCode(err, minio.AccessDenied) && b.HidesVersions != nil {
+		b.HidesVersions()
+	}
 	ctx = context.WithValue(ctx, pagesKey{}, map[string]bool{})
 	objects := map[string][]Object{}
 	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true, WithVersions: versioning.Status != ""}

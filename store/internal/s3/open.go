@@ -29,6 +29,9 @@ const (
 
 // Bucket is a prefix in a bucket. It is safe for concurrent use.
 type Bucket struct {
+	// HidesVersions, if set, is called by each List that may not ask whether the bucket has versions.
+	HidesVersions func()
+
 	client       *minio.Client
 	name, prefix string // the prefix is empty or ends with a slash
 	lock         time.Duration
