@@ -3,7 +3,6 @@ package store
 import (
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,7 +34,7 @@ type directory struct {
 	deleted     sync.Map // its keys are the Refs of which only the inventory knows
 
 	refreshMu   sync.Mutex
-	refreshed   fingerprint // at the last refresh of all recordings
+	refreshed   identity.Fingerprint // at the last refresh of all recordings
 	refreshedAt time.Time
 }
 
@@ -109,26 +108,10 @@ func (d *directory) loadScanned(v *View) error {
 	return err
 }
 
-// A fingerprint changes whenever a process has changed a manifest, because such
-// a process also removes a journal or appends to the audit log.
-type fingerprint struct {
-	lastJournal uint64
-	journals    string
-	auditSize   int64
-}
-
-func (d *directory) fingerprint() fingerprint {
-	// An error changes the fingerprint, and the refresh then reports it.
-	id, _ := identity.Read(d.disk)
-	names, _ := d.disk.List(disk.JournalDir)
-	auditSize, _ := d.disk.Size(disk.AuditFile)
-	return fingerprint{id.LastJournal, strings.Join(names, " "), auditSize}
-}
-
 func (d *directory) Refresh(full bool) error {
 	d.refreshMu.Lock()
 	defer d.refreshMu.Unlock()
-	now := d.fingerprint()
+	now := identity.FingerprintOf(d.disk)
 	full = full || now != d.refreshed || time.Since(d.refreshedAt) >= fullRefreshEvery
 
 	var refs []Ref

@@ -6,7 +6,7 @@
 // # Layers
 //
 // Imports point down. A format knows nothing of an [Archive], and a job uses no lock of it.
-// The formats lie in the folder internal, and their package comments give the bytes.
+// The formats lie in the folder internal, and FORMAT.md gives the bytes.
 //
 //	jobs     verify      proves that recordings are complete
 //	         evidence    signs statements, and exports them for an auditor
@@ -16,6 +16,7 @@
 //	         report      describes recordings and the disk for people
 //	         compare     compares two recordings, and hashes messages
 //	         cache       keeps results that can be computed again
+//	         reader      reads messages in another program
 //	         bucket      uploads; a bucket as a Backend
 //	--------------------------------------------------------------------------
 //	store    Archive, Recording, View, Cursor, the writer, the sealer, holds;
@@ -27,6 +28,7 @@
 //	         history     the hash-chained manifest and audit log; the inventory
 //	         statement   the signed and timestamped statements, and their chain
 //	         identity    archive.json, and the creation of an archive
+//	         compat      the rules for what a later version has written
 //	         record      the unit with a checksum, and its index
 //	         traffic     counts for each second, line and gap
 //	         ledger      what is held, durable, missing, pruned or in doubt

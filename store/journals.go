@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/journal"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
@@ -82,6 +83,9 @@ func (s *journalSet) list() ([]*openJournal, error) {
 		}
 	}
 	for _, number := range numbers {
+		if err := identity.CheckFormat(s.dir.disk); err != nil { // A later version may have raised it.
+			return nil, err
+		}
 		file, err := journal.Open(s.dir.disk, number)
 		if disk.NotExist(err) {
 			continue // It was sealed meanwhile.

@@ -162,6 +162,9 @@ func (r *run) writeTable(ctx context.Context, name string, m *background.Meter) 
 	if err := r.openMarks().Each(w.AddMarks); err != nil {
 		return s, err
 	}
+	if err := r.journal.scanner.EachUnknown(slices.Index(r.journal.runs, r), w.AddUnknown); err != nil {
+		return s, err
+	}
 	var notes ledger.Notes
 	v.locked(func(*holdings) {
 		notes = r.notes

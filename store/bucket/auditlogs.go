@@ -3,6 +3,7 @@ package bucket
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -113,6 +114,9 @@ func (c *catalog) readNodeLogs(l listing, spans []span) (map[string]*nodeLog, er
 		if len(pieces[node])+len(copies[node]) > 0 {
 			log.extend(pieces[node], copies[node])
 			log.spans = byNode[node]
+		}
+		if err := log.chain.Newer; err != nil {
+			return nil, fmt.Errorf("%s: %w", c.bucket.URL(node), err)
 		}
 	}
 	return nodes, nil

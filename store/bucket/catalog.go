@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"bytes"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
@@ -47,6 +49,7 @@ type catalog struct {
 	next     time.Time  // of the next listing
 	err      error      // of the last one
 	round    int
+	readable map[s3.Object]bool        // the archive.json of each node that checkFormats has accepted
 	seals    map[s3.Object]*sealObject // nil: it is damaged
 	sessions map[store.Ref][]*part     // as they are shown; the take is 0
 	logs     auditLogs
@@ -61,7 +64,7 @@ func openCatalog(url string, o Options) (_ *catalog, err error) {
 		return nil, err
 	}
 	o.URL = ""
-	c := &catalog{client: newClient(o), survey: &survey{}}
+	c := &catalog{client: newClient(o), survey: &survey{}, readable: map[s3.Object]bool{}}
 	defer func() {
 		if err != nil {
 			c.client.Close()
@@ -157,6 +160,9 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := c.checkFormats(l); err != nil {
+		return nil, err
+	}
 	keys, hasNode := c.segmentKeys(l)
 	if err := c.readAudit(l); err != nil { // The holds of other nodes apply too.
 		return nil, err
@@ -172,6 +178,38 @@ func (c *catalog) list(previous *survey) (*survey, error) {
 	}
 	s := c.compare(l, keys, previous)
 	return s, c.checkLosses(s, previous)
+}
+
+// checkFormats refuses the whole bucket if one node has a newer format, because the holds
+// and doubts of that node concern the others too.
+func (c *catalog) checkFormats(l listing) error {
+	var unread []s3.Object
+	for key, versions := range l {
+		node, isIdentity := strings.CutSuffix(key, "/"+disk.IdentityFile)
+		o := versions[0] // A later version could be forged.
+		if isIdentity && nodePattern.MatchString(node) && o.Size <= identity.MaxSize && !c.readable[o] {
+			unread = append(unread, o)
+		}
+	}
+	err := inParallel(len(unread), func(i int) error {
+		content, err := c.bucket.ReadAll(c.client.ctx, unread[i], hasIntactLines)
+		if err != nil {
+			return err
+		}
+		return c.checkFormat(unread[i], content)
+	})
+	for _, o := range unread {
+		c.readable[o] = err == nil
+	}
+	return err
+}
+
+// checkFormat fails if an object with one line declares a newer format.
+func (c *catalog) checkFormat(o s3.Object, content []byte) error {
+	if err := compat.Check(history.Corrected(bytes.TrimSpace(content))); err != nil {
+		return fmt.Errorf("%s: %w", c.bucket.URL(o.Key), err)
+	}
+	return nil
 }
 
 // segmentKeys returns the key of each segment that has any object, in order.
@@ -234,6 +272,9 @@ func (c *catalog) readSeals(keys []string, l listing) error {
 func (c *catalog) readSeal(o s3.Object, l listing) (*sealObject, error) {
 	content, err := c.bucket.ReadAll(c.client.ctx, o, hasIntactLines)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.checkFormat(o, content); err != nil {
 		return nil, err
 	}
 	if seal := parseSeal(content); seal != nil {

@@ -7,7 +7,9 @@ import (
 	"fmt"
 
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/s3"
 )
@@ -49,8 +51,8 @@ func (u *uploader) announce(ctx context.Context, a *store.Archive, node string) 
 	if err != nil {
 		return nil, nil, err
 	}
-	content, _ := json.Marshal(map[string]any{"format": identity.Format, "host": a.Options().Node}) // These values can be encoded.
-	if err := b.Create(ctx, node+"/"+disk.IdentityFile, append(content, '\n')); err != nil {
+	content, _ := json.Marshal(map[string]any{"format": compat.Format, "needs": compat.Needs, "host": a.Options().Node}) // These values can be encoded.
+	if err := b.Create(ctx, node+"/"+disk.IdentityFile, append(history.WithChecksum(content), '\n')); err != nil {
 		return nil, nil, err
 	}
 	l, err := b.List(ctx, node+"/")

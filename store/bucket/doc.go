@@ -1,16 +1,5 @@
 // Package bucket uploads an archive to an S3 object store, and reads a bucket as an
-// archive. README.md is the guide for operators. A bucket has these objects:
-//
-//	NODE/archive.json                NODE is the ID of the local archive
-//	NODE/audit-OFFSET.log            the lines of its audit log from that byte on
-//	NODE/evidence/NUMBER.…           the files of a signed statement (statements.go)
-//	NODE/CHANNEL/SESSION@TAKE/
-//	  NUMBER-FIRST-NEXT.sst          a segment
-//	  NUMBER-FIRST-NEXT.seal         its line of the manifest; it makes the segment visible
-//	  NUMBER-FIRST-NEXT.removed      a prune has deleted the segment, if that is absent
-//	  found-NUMBER.json              the faults that were found by reading; the last list counts
-//	holds/NODE-OFFSET-SIZE.copy      a copy of a piece of an audit log that has a hold
-//	bundles/NODE-OFFSET-SIZE.bundle  a cache of many pieces (bundles.go)
+// archive. README.md is the guide for operators. store/FORMAT.md lists the objects.
 //
 // The package has two sides:
 //

@@ -17,7 +17,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Parts of keys; see the package comment.
+// Parts of keys; see store/FORMAT.md.
 const (
 	sealSuffix    = ".seal"
 	removedSuffix = ".removed"

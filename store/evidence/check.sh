@@ -50,13 +50,26 @@ check_stamp() {
   [ -z "$gap" ] || stamped="$stamped, after a gap"
 }
 
-# A statement may have only these lines. Another one could pass for the output of this script.
+# add_limit TEXT adds to the last line what OK does not mean.
+limits=''
+add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
+
+# known_lines STATEMENT leaves out the kinds of lines that a later version has added.
+facts='stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished'
+known_lines() {
+  grep -E '^# [a-z][a-z0-9_-]*( |$)' "$1" |
+    grep -vE "^# (moldtape|signed|rewritten|statement|verdict|$facts)( |\$)" >"$tmp/unknown" &&
+    add_limit "lines of an unknown kind were NOT READ"
+  grep -vxF -f "$tmp/unknown" "$1" || true
+}
+
+# The other lines must have these forms. Another one could pass for the output of this script.
 seqs='[^ /]+/[^ /]+@[0-9]+ (none|[1-9][0-9]*\.\.[1-9][0-9]*)'
 cat >"$tmp/forms" <<END
 ^[0-9a-f]{64}  [^ ]+$
 ^# (moldtape statement [0-9]+, .*|signed [^ ]+|audit\.log from byte .*|rewritten audit\.log: .*)$
 ^# verdict $seqs (complete|intact|unverified|incomplete)(, .*)?$
-^# (stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished) $seqs( .*)?$
+^# ($facts) $seqs( .*)?$
 END
 
 # Step 1: the statements are signed and stamped, and they form one chain.
@@ -66,7 +79,8 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   ssh-keygen -Y verify -f "$tmp/signers" -I moldtape -n moldtape -s "$s.sig" <"$s" >/dev/null 2>&1 ||
     fail "$s was changed, or it is not signed with your key"
   [ "$(tr -d '\n -~' <"$s" | wc -c)" = 0 ] || fail "$s has characters that could hide a line"
-  ! grep -qvE -f "$tmp/forms" "$s" || fail "$s has a line that this script does not know"
+  known_lines "$s" >"$tmp/known"
+  ! grep -qvE -f "$tmp/forms" "$tmp/known" || fail "$s has a line that this script does not know"
   if [ -n "$previous" ]; then
     has_hash "$s" "$previous" || fail "$s does not follow $previous"
   elif grep -q '  [0-9]*\.txt$' "$s"; then
@@ -76,7 +90,7 @@ for s in [0-9][0-9][0-9][0-9][0-9][0-9].txt; do
   [ "$root" = none ] || check_stamp "$s"
   [ -n "$previous" ] || show "first statement: $s, $stamped"
   ! grep -q '^# rewritten ' "$s" || show "WARNING: $s records that the audit log was changed"
-  say "# statement $s, $stamped" | cat - "$s" >>"$tmp/all"
+  say "# statement $s, $stamped" | cat - "$tmp/known" >>"$tmp/all"
   previous=$s
 done
 show "last statement: $s, $stamped, SHA-256 $(sha256sum <"$s" | cut -c1-64)"
@@ -86,10 +100,6 @@ head -n1 "$s" | cut -c3-
 for file in [0-9]*.txt.tsr [0-9]*.txt.sig [0-9]*.audit; do
   [ ! -f "$file" ] || [ -f "${file%%.*}.txt" ] || fail "the statement of $file is missing"
 done
-
-# add_limit TEXT adds to the last line what OK does not mean.
-limits=''
-add_limit() { case $limits in *"$1"*) ;; *) limits="$limits; $1" ;; esac; }
 
 # note_delay ARRIVAL STAMP says if a message was stamped late. Both are seconds since 1970.
 note_delay() {

@@ -8,9 +8,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
@@ -20,8 +22,8 @@ const (
 	maxBytes = 64 << 10
 )
 
-type content struct {
-	Senders []moldcast.LineSender `json:"senders"`
+type content[Sender any] struct {
+	Senders []Sender `json:"senders"`
 }
 
 func nameOf(channel string) string { return folder + "/" + channel + ".json" }
@@ -32,24 +34,49 @@ func Read(a *store.Archive, channel string) ([]moldcast.LineSender, error) {
 	if err != nil {
 		return nil, err
 	}
+	_, list, err := read(dir, channel)
+	return list, err
+}
+
+func read(dir disk.Dir, channel string) (line []byte, _ []moldcast.LineSender, _ error) {
 	f, err := dir.Open(nameOf(channel))
 	if disk.NotExist(err) {
-		return nil, nil
+		return nil, nil, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer f.Close()
 	data, err := io.ReadAll(io.LimitReader(f, maxBytes))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var c content
-	line := bytes.TrimSuffix(data, []byte{'\n'})
+	var c content[moldcast.LineSender]
+	line = bytes.TrimSuffix(data, []byte{'\n'})
 	if !history.Intact(line) || json.Unmarshal(line, &c) != nil {
-		return nil, fmt.Errorf("%s is damaged", dir.Path(nameOf(channel)))
+		return nil, nil, fmt.Errorf("%s is damaged", dir.Path(nameOf(channel)))
 	}
-	return c.Senders, nil
+	return line, c.Senders, nil
+}
+
+// encode keeps the unknown members of the file, and of each sender that stays.
+func encode(dir disk.Dir, channel string, list []moldcast.LineSender) ([]byte, error) {
+	line, earlier, _ := read(dir, channel) // Read has reported the error.
+	var old, replacement content[json.RawMessage]
+	_ = json.Unmarshal(line, &old) // The line is valid, or empty.
+	for _, s := range list {
+		var stored []byte
+		isSame := func(o moldcast.LineSender) bool { return o.Addr == s.Addr && o.Line == s.Line }
+		if i := slices.IndexFunc(earlier, isSame); i >= 0 {
+			stored = old.Senders[i]
+		}
+		object, err := compat.Rewrite(stored, s)
+		if err != nil {
+			return nil, err
+		}
+		replacement.Senders = append(replacement.Senders, object)
+	}
+	return compat.Rewrite(line, replacement)
 }
 
 // Write replaces the senders of a channel durably.
@@ -58,7 +85,7 @@ func Write(a *store.Archive, channel string, list []moldcast.LineSender) error {
 	if err != nil {
 		return err
 	}
-	object, err := json.Marshal(content{list})
+	object, err := encode(dir, channel, list)
 	if err != nil {
 		return err
 	}

@@ -246,6 +246,7 @@ func TestAnAuditorChecksTheEvidenceWithoutMoldtape(t *testing.T) {
 // lines, so the check passes. But its last line must have a warning.
 var excuses = []struct{ name, want, script string }{
 	{"old messages by the verdict", "stamped only days after", "sed -i '/^# verdict last/s/ 20[0-9][0-9]-/ 2020-/g' 000004.txt"},
+	{"a line of a later version", "unknown kind were NOT READ", "sed -i '1a # witness last/E2E@1 1..5 x' 000004.txt"},
 	{"a verdict without times", "stamped only days after", "sed -i '/^# verdict last/s/, .*//' 000004.txt"},
 	{"one old message among new ones", "stamped only days after", "sed -i '500s/^../15/' last/E2E@1/1-1000.times"},
 	{"a hole that is no longer named", "NOT IN THIS FOLDER", withoutRepair + "echo '# verdict second/E2E@1 1..1000 intact' >>000004.txt"},

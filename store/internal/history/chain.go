@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/record"
 )
@@ -63,6 +64,9 @@ func HashOf(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
 type Chain struct {
 	Offset int64
 	Breaks []Break
+
+	// Newer is set while the line at Offset declares a newer format. No reader passes that line.
+	Newer error
 
 	// Shorten, if set, returns the part of an intact line that is decoded.
 	Shorten func(line []byte) []byte
@@ -114,6 +118,9 @@ func visitLines[E any](lines *bufio.Scanner, c *Chain, visit func(E)) error {
 		for _, e := range Parse[E](lines.Bytes(), c) {
 			visit(e)
 		}
+		if c.Newer != nil {
+			return c.Newer
+		}
 	}
 	return lines.Err()
 }
@@ -133,7 +140,14 @@ func (c *Chain) forgetRestoredNewline(f io.ReaderAt) {
 
 // Parse returns the intact entries among the whole lines at the position c.
 func Parse[E any](data []byte, c *Chain) (entries []E) {
+	c.Newer = nil
 	add := func(line, written []byte, ended bool) {
+		if c.Newer == nil {
+			c.Newer = compat.Check(written)
+		}
+		if c.Newer != nil {
+			return
+		}
 		var entry E
 		if written != nil && c.decode(written, &entry) {
 			entries = append(entries, entry)
@@ -161,8 +175,9 @@ func Parse[E any](data []byte, c *Chain) (entries []E) {
 }
 
 func (c *Chain) decode(line []byte, entry any) bool {
-	if c.Shorten != nil {
-		line = c.Shorten(line)
+	// Shorten may cut an unknown member in two. The whole line is decoded then.
+	if c.Shorten != nil && json.Unmarshal(c.Shorten(line), entry) == nil {
+		return true
 	}
 	return json.Unmarshal(line, entry) == nil
 }

@@ -8,6 +8,14 @@ import (
 	"github.com/moldtape/moldtape/store/internal/record"
 )
 
+// Corrected undoes one flipped bit. It returns any other line as it is.
+func Corrected(line []byte) []byte {
+	if written := asWritten(line); written != nil {
+		return written
+	}
+	return line
+}
+
 // asWritten returns a line as it was written, or nil if more than one bit has changed.
 // Without this, one flipped bit would leave all segments of a journal unexplained.
 func asWritten(line []byte) []byte {

@@ -154,6 +154,7 @@ func (c *comparison) add(file, problem string, remedy verdict.Remedy) {
 	c.Faults = c.inventory.addUnlessSettled(c.Faults, f)
 }
 
+// idOf depends on the text of a problem. Audit logs store the result, so these texts must not change.
 func idOf(f verdict.Fault) string { return HashOf([]byte(f.String())) }
 
 func (x *Inventory) addUnlessSettled(faults []verdict.Fault, f verdict.Fault) []verdict.Fault {

@@ -10,12 +10,13 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 )
 
-// Format is the version of the layout that this program reads and writes.
-const Format = 4
+// MaxSize bounds the file, in bytes.
+const MaxSize = 1 << 20
 
 // IDSize is the length of an ID in bytes.
 const IDSize = 16
@@ -26,6 +27,7 @@ var ErrDamaged = errors.New("the file is damaged or missing")
 // Identity is the content of the file. It is one line of JSON with a checksum.
 type Identity struct {
 	Format      int    `json:"format"`
+	Needs       string `json:"needs"`
 	ID          []byte `json:"id"`
 	Starts      uint64 `json:"starts"`
 	LastJournal uint64 `json:"last_journal"`
@@ -33,38 +35,63 @@ type Identity struct {
 
 // New returns an identity with a new ID.
 func New() Identity {
-	id := Identity{Format: Format, ID: make([]byte, IDSize)}
+	id := Identity{Format: compat.Format, Needs: compat.Needs, ID: make([]byte, IDSize)}
 	rand.Read(id.ID)
 	return id
 }
 
 // Read reads the file. It returns ErrDamaged, or an error for another format.
 func Read(d disk.Dir) (id Identity, err error) {
-	f, err := d.Open(disk.IdentityFile)
-	if disk.NotExist(err) {
-		return id, ErrDamaged
-	}
+	line, err := readLine(d)
 	if err != nil {
 		return id, err
 	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, 4096))
-	if err != nil {
-		return id, err
+	// A writer replaces a damaged file, which it must not do to that of a newer format.
+	if err := compat.Check(history.Corrected(line)); err != nil {
+		return id, fmt.Errorf("archive %s: %w", d.Root, err)
 	}
-	line := bytes.TrimSuffix(data, []byte{'\n'})
 	if !history.Intact(line) || json.Unmarshal(line, &id) != nil {
 		return Identity{}, ErrDamaged
 	}
-	if id.Format != Format {
-		return id, fmt.Errorf("archive %s has format %d, and this moldtape reads format %d; use the version that wrote it", d.Root, id.Format, Format)
+	if id.Format != compat.Format {
+		return id, fmt.Errorf("archive %s has format %d, which no release has written; export it with the program that wrote it", d.Root, id.Format)
 	}
 	return id, nil
 }
 
-// Write replaces the file durably. The caller must keep other writers away.
+func readLine(d disk.Dir) ([]byte, error) {
+	f, err := d.Open(disk.IdentityFile)
+	if disk.NotExist(err) {
+		return nil, ErrDamaged
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, MaxSize))
+	return bytes.TrimSuffix(data, []byte{'\n'}), err
+}
+
+// CheckFormat fails only if the archive has a newer format.
+func CheckFormat(d disk.Dir) error {
+	if _, err := Read(d); errors.Is(err, compat.ErrNewer) {
+		return err
+	}
+	return nil
+}
+
+// Write replaces the file durably, and keeps its unknown members. The caller must keep other writers away.
 func Write(d disk.Dir, id Identity) error {
-	object, err := json.Marshal(id)
+	id.Needs = compat.Needs
+	old, err := readLine(d)
+	if err != nil && err != ErrDamaged {
+		return err
+	}
+	old = history.Corrected(old)
+	if !history.Intact(old) { // Damage must not pass for an unknown member.
+		old = nil
+	}
+	object, err := compat.Rewrite(old, id)
 	if err != nil {
 		return err
 	}

@@ -2,18 +2,18 @@ package identity_test
 
 import (
 	"bytes"
-	"errors"
 	"testing"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 	"github.com/moldtape/moldtape/store/internal/identity"
 )
 
 // This file lies in archives. It must never change.
-const golden = `{"format":4,"id":"MDEyMzQ1Njc4OWFiY2RlZg==","starts":4,"last_journal":5,"crc":"191da21d"}` + "\n"
+const golden = `{"format":4,"needs":"1.0.0","id":"MDEyMzQ1Njc4OWFiY2RlZg==","starts":4,"last_journal":5,"crc":"f58399d1"}` + "\n"
 
-var sample = identity.Identity{Format: identity.Format, ID: []byte("0123456789abcdef"), Starts: 4, LastJournal: 5}
+var sample = identity.Identity{Format: 4, Needs: "1.0.0", ID: []byte("0123456789abcdef"), Starts: 4, LastJournal: 5}
 
 func TestFormat(t *testing.T) {
 	d := NewDir()
@@ -36,9 +36,12 @@ func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
 // A writer replaces a damaged file. It must not replace that of a newer program.
 func TestOtherFormatIsRefusedAndIsNoDamage(t *testing.T) {
 	d := NewDir()
-	Check(identity.Write(d, identity.Identity{Format: identity.Format + 1}))
-	if _, err := identity.Read(d); err == nil || errors.Is(err, identity.ErrDamaged) {
-		t.Errorf("got error %v", err)
+	Check(identity.Write(d, identity.Identity{Format: compat.Format + 1}))
+	line := bytes.TrimSpace(ReadFile(d, disk.IdentityFile))
+	for bit := range 8 * len(line) {
+		WriteFile(d, disk.IdentityFile, Flipped(line, bit))
+		_, err := identity.Read(d)
+		WantError(t, err, compat.ErrNewer)
 	}
 }
 

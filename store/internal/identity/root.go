@@ -5,10 +5,11 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
+	"github.com/moldtape/moldtape/store/internal/history"
 )
 
 // CheckRoot fails unless d can be read as an archive. It accepts a damaged file, because
-// readers need nothing from it.
+// readers need only the format, and the audit log has that too.
 func CheckRoot(d disk.Dir) error {
 	_, err := Read(d)
 	switch {
@@ -19,7 +20,7 @@ func CheckRoot(d disk.Dir) error {
 	case d.Missing(disk.RecordingsDir):
 		return fmt.Errorf("%w: %s has no %s; check --archive", disk.ErrWrongRoot, d.Root, disk.IdentityFile)
 	}
-	return nil
+	return history.CheckFormat(d)
 }
 
 // A Keeper creates an archive, and changes its identity. It is safe for concurrent use.

@@ -1,18 +1,10 @@
 // Package journal writes and scans one journal: the file to which a process appends
 // all that it receives, on all channels. It consists of two slots of 128 KiB, and then
-// of records. Package record gives their format and checks their checksums.
+// of records. Package record checks their checksums.
 //
 // A run is the part of a journal that belongs to one recording. The slots assign each
 // run to its recording, and say what the last sync covered. So a reader can distinguish
-// damage from an unfinished write. A slot has this format, with big-endian integers:
-//
-//	CRC-32C of the rest u32, size u32, magic u32, serial u64, synced length u64,
-//	then for each run: u8 length of the channel, [unsequenced packets u64], the
-//	channel, session[10], take u32, and nine u64: first and next of the run, its
-//	messages, the first, durable, known and end sequences of the recording, the
-//	number of its doubts, and the head while the disk is full
-//
-// Bit 7 of the length says that the count of unsequenced packets is present.
+// damage from an unfinished write. store/FORMAT.md gives the bytes.
 //
 // The writer holds the disk.Lock of its journal. A journal without a lock was left behind.
 package journal

@@ -13,7 +13,7 @@ import (
 )
 
 // Check reports whether a journal may contain a record whose checksum is right, and
-// decodes its notes. Only a faulty program writes a record that fails this check.
+// decodes its notes. A record that fails is of a later version, or of a faulty program.
 func Check(r record.Record) (ledger.Notes, bool) {
 	switch r.Kind {
 	case record.KindPackets:
@@ -38,11 +38,12 @@ type Scanner struct {
 	journal *Journal
 	scanned int64 // offset after the last record or damage
 	sectors disk.SectorReader
+	others  map[uint16][]record.Span // by run; see noteOther
 }
 
 // NewScanner begins at the first record.
 func NewScanner(j *Journal) *Scanner {
-	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}}
+	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}, others: map[uint16][]record.Span{}}
 }
 
 // BadSectors counts the sectors that the disk could not read.
@@ -68,6 +69,7 @@ func (s *Scanner) Scan(h Header, visit func(at int64, r record.Record) error) er
 		if hasRun {
 			s.skipTo(min(at, h.Length))
 			s.scanned = at + r.Size()
+			s.noteOther(at, r)
 			visitErr = visit(at, r)
 		}
 		return visitErr == nil

@@ -1,22 +1,6 @@
 // Package record encodes, checks and indexes records. A record is the unit that has a
 // checksum, in journals, segments and snapshots. One that fails its check is never used.
-//
-// Integers are big-endian, and times are ns since 1970. A record has this format:
-//
-//	magic u32, CRC-32C of the rest u32, length of the body u32, kind u8, run u16,
-//	bytes of messages u32, first u64, next u64, earliest i64, latest i64, body
-//
-// The body of a record of messages is a series of packets, whose messages are
-// framed as on the wire:
-//
-//	size u32, count u16, line u8, flags u8, time i64, [arrival time i64],
-//	[send time i64, offset u64, flags u32], messages
-//
-// Bit 31 of the first size says that the arrival time is present, and bit 30 the
-// [moldcast.Header]. The body of a record of marks is a series of [moldcast.Mark].
-// Bit 7 of the kind says that the datagram is present, and bit 6 that it has no number:
-//
-//	kind u8, line u8, next u64, time i64, [length u16, datagram]
+// store/FORMAT.md gives the bytes.
 package record
 
 import (
@@ -54,6 +38,9 @@ const (
 	KindBytes                       // a piece of a snapshot
 	KindPackedMarks                 // the body of KindMarks as a zstd frame; only in segments
 )
+
+// IsKnown is false for a kind that a later version has added.
+func (k Kind) IsKnown() bool { return KindPackets <= k && k <= KindPackedMarks }
 
 // Sizes of a record in bytes.
 const (

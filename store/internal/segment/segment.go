@@ -1,10 +1,5 @@
 // Package segment writes and reads one segment: a sealed, immutable Pebble table with
-// what one journal held of one recording. It has these keys:
-//
-//	'b' first u64    a record with a block of package block
-//	'm' counter u64  a record with compressed marks, in order of arrival
-//	'r'              kind, first, next, earliest and latest of each record
-//	's'              the seal, gzipped JSON: ranges, holes, gaps, lines, each second
+// what one journal held of one recording. store/FORMAT.md gives the bytes.
 //
 // The headers of the records repeat the index, and the seal repeats the line in the
 // manifest. So a segment with a damaged structure can still be read.
@@ -30,6 +25,7 @@ var be = binary.BigEndian
 const (
 	keyBlock = 'b' // and the first sequence
 	keyMarks = 'm' // and a counter
+	keyOther = 'o' // and a counter; a record that this version does not understand
 	keyIndex = 'r' // the ranges of the records
 	keySeal  = 's'
 )

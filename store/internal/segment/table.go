@@ -62,7 +62,7 @@ func (t *Table) readIndex(r *sstable.Reader) error {
 	if _, err := binary.Decode(value, be, rows); err != nil {
 		return err
 	}
-	if len(layout.Data) != len(rows)+2 {
+	if len(layout.Data) < len(rows)+2 { // A later version may add keys after the seal.
 		return fmt.Errorf("the table has %d values, want %d", len(layout.Data), len(rows)+2)
 	}
 	for i, row := range rows {

@@ -148,6 +148,15 @@ func (w *Writer) AddMarks(marks []moldcast.Mark) error {
 	return w.addRecord(keyMarks, uint64(len(w.rows)), w.packer.Pack(r))
 }
 
+// AddUnknown keeps a record of a later version. It follows all marks.
+func (w *Writer) AddUnknown(r record.Record) error {
+	if err := w.finishBlocks(); err != nil {
+		return err
+	}
+	r.Run = 0
+	return w.addRecord(keyOther, uint64(len(w.rows)), r)
+}
+
 func (w *Writer) addRecord(key byte, number uint64, r record.Record) error {
 	w.rows = append(w.rows, indexRow{r.Kind, r.TimedRange})
 	w.value = r.AppendTo(w.value[:0], w.Seal.Magic)

@@ -22,6 +22,10 @@ var (
 	headerPattern = regexp.MustCompile(`^# moldtape statement (\d{1,18}), archive (\S*), node (\S*), key (\S+)$`)
 	signedPattern = regexp.MustCompile(`^# signed (\S+)$`)
 	logPattern    = regexp.MustCompile(`^# audit\.log from byte (\d{1,18}) to byte (\d{1,18})$`)
+
+	// check.sh has the same two patterns. Only that script writes the kind "statement".
+	commentPattern = regexp.MustCompile(`^# [a-z][a-z0-9_-]*( |$)`)
+	knownPattern   = regexp.MustCompile(`^# (moldtape|signed|rewritten|statement|verdict|stored|hole|unchecked|doubt|fault|unlisted|pruned|replaced|vanished)( |$)`)
 )
 
 // Parse reads a text to its end. The error wraps ErrMalformed, or it is that of r.
@@ -50,10 +54,16 @@ type parser struct {
 	isAtEnd bool
 }
 
+// advance skips the kinds of lines that a later version has added. The signature covers them.
 func (p *parser) advance() {
-	p.isAtEnd = !p.lines.Scan()
-	p.line = p.lines.Text()
-	p.number++
+	for {
+		p.isAtEnd = !p.lines.Scan()
+		p.line = p.lines.Text()
+		p.number++
+		if knownPattern.MatchString(p.line) || !commentPattern.MatchString(p.line) {
+			return
+		}
+	}
 }
 
 // match consumes the current line if it fits a pattern, and returns the groups.

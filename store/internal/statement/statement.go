@@ -1,23 +1,5 @@
-// Package statement writes and reads the signed statements of an archive. Statement 42
-// consists of four files in the folder evidence, which are written in this order:
-//
-//	000042.audit    the lines that the audit log has gained since statement 41
-//	000042.txt.sig  the SSH signature of the text, in the namespace "moldtape"
-//	000042.txt      the text; the statement exists as soon as this file does
-//	000042.txt.tsr  its RFC 3161 timestamp, which may be added later
-//
-// The text is a file of sha256sum with comments, in printable ASCII:
-//
-//	# moldtape statement 42, archive ID, node ny1, key SHA256:…
-//	# signed 2026-12-23T23:30:00Z
-//	HASH  000041.txt
-//	# audit.log from byte 1200 to byte 1800
-//	HASH  000042.audit
-//	# stored itch/DAY1@1 1..699 captured, incomplete; clock synchronized, maximum error 900 us; segment 11
-//	HASH  itch/DAY1@1/1-699.bin
-//	HASH  itch/DAY1@1/1-699.times
-//	# verdict itch/DAY1@1 1..720 incomplete, 2026-12-23T14:30:00Z to 2026-12-23T21:00:00Z
-//	# hole itch/DAY1@1 700..720 unrecoverable
+// Package statement writes and reads the signed statements of an archive.
+// store/FORMAT.md describes their four files.
 //
 // The first statement of a chain names no earlier one. A chain lists each message once.
 // The verdict and the lines after it are the state of a recording. They replace its

@@ -52,6 +52,11 @@ b1…  itch/DAY1@1/1-699.bin
 	Equal(t, "parsed", cmp.Diff(Must(Parse(strings.NewReader(want))), sample()), "")
 }
 
+func TestUnknownKindsOfLinesAreSkippedAnywhere(t *testing.T) {
+	text := strings.ReplaceAll(string(sample().Encode()), "\n", "\n# later\n# witness itch/DAY1@1 1..5 x\n")
+	Equal(t, "parsed", cmp.Diff(Must(Parse(strings.NewReader(text))), sample()), "")
+}
+
 // Senders choose the names of sessions, and texts may quote the names of files.
 func TestNoNameOrTextAddsALine(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
