@@ -70,6 +70,7 @@ func runScripts(t *testing.T, folder string) {
 			"newkey": func(ts *testscript.TestScript, _ bool, args []string) {
 				ts.Check(os.Rename(tsatest.NewKey(t), ts.MkAbs(args[0])))
 			},
+			"golden":   func(ts *testscript.TestScript, _ bool, args []string) { e2e.UnpackGolden(t, ts.MkAbs(args[0])) },
 			"flip":     flipBit,
 			"http":     httpCall,
 			"generate": generate,

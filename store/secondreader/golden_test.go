@@ -1,0 +1,151 @@
+package secondreader
+
+import (
+	"archive/zip"
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"reflect"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/sstable"
+)
+
+// golden returns a folder of the golden zip.
+func golden(dir string) fs.FS {
+	b := must(os.ReadFile("../testdata/format4.zip"))
+	files := must(zip.NewReader(bytes.NewReader(b), int64(len(b))))
+	return must(fs.Sub(files, dir))
+}
+
+type result struct {
+	Recording, Verdict           string
+	Held                         bool
+	Count                        int
+	Messages, Details, Datagrams string
+}
+
+func describe(name string, r *recording) result {
+	var messages, details []byte
+	for _, seq := range r.sequences() {
+		p := r.packets[seq]
+		messages = frame(messages, r.message(seq))
+		details = fmt.Appendln(details, seq, p.time, p.arrival, p.line, p.repaired, seq+1 < p.next())
+	}
+	return result{name, r.verdict(), r.held, len(r.packets), hash(messages), hash(details), ""}
+}
+
+func TestRecordings(t *testing.T) {
+	expected := parse[map[string][]result](read(golden("."), "expected.json"))
+	for place, open := range map[string]func(fs.FS) map[string]*recording{"archive": readArchive, "bucket": readBucket} {
+		all := open(golden(place))
+		if len(all) != len(expected[place]) {
+			t.Errorf("the %s has %d recordings, want %d", place, len(all), len(expected[place]))
+		}
+		for _, want := range expected[place] {
+			r := all[withTake(want.Recording)]
+			if r == nil {
+				t.Fatalf("the %s lacks %s", place, want.Recording)
+			}
+			got := describe(want.Recording, r)
+			if feed := r.facts.Feed.Name; feed == "memx" || feed == "cta" {
+				want.Datagrams = "" // This reader lacks the layouts of these venues.
+			} else if want.Datagrams != "" {
+				got.Datagrams = hash(r.datagrams(want.Recording, venues[feed]))
+			}
+			if got != want {
+				t.Errorf("%s:\n got %+v\nwant %+v", place, got, want)
+			}
+		}
+	}
+}
+
+func readWithPebble(file []byte) (records []record, index, seal []byte) {
+	table := must(sstable.NewMemReader(file, sstable.ReaderOptions{}))
+	defer table.Close()
+	check(must(table.TableFormat()) == sstable.TableFormatPebblev6, "wrong table format")
+	it := must(table.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles))
+	defer it.Close()
+	for kv := it.First(); kv != nil; kv = it.Next() {
+		value, _, err := kv.Value(nil)
+		value = bytes.Clone(must(value, err))
+		switch kv.K.UserKey[0] {
+		case 'b', 'm', 'o':
+			records = append(records, value)
+		case 'r':
+			index = value
+		case 's':
+			seal = must(gunzip(value))
+		}
+	}
+	return must(records, it.Error()), index, seal
+}
+
+func TestPebbleAgreesWithSearch(t *testing.T) {
+	fsys := golden(".")
+	names := append(glob(fsys, "archive/*/*/*/*.sst"), glob(fsys, "bucket/*/*/*/*.sst")...)
+	check(len(names) > 0, "no segments")
+	for _, name := range names {
+		file := read(fsys, name)
+		want, wantIndex, seal := readWithPebble(file)
+		got, rest := findRecords(file, parse[summary](seal).Magic)
+		var index []byte
+		for _, rec := range got {
+			index = append(index, rec.kind())
+			index = append(index, rec[19:bodyOffset]...)
+		}
+		if !reflect.DeepEqual(got, want) || !bytes.Equal(index, wantIndex) {
+			t.Errorf("%s: the records differ", name)
+		}
+		if !bytes.Equal(findSeal(rest), seal) {
+			t.Errorf("%s: the seals differ", name)
+		}
+	}
+}
+
+func TestSnapshot(t *testing.T) {
+	fsys := golden("archive")
+	snapshots := map[int]*snapshot{}
+	for _, line := range readManifest(fsys, "itch/DAY1@1") {
+		delete(snapshots, line.SnapshotRemoved)
+		if s := line.Snapshot; s != nil {
+			snapshots[s.Seq] = s
+		}
+	}
+	s := snapshots[4001]
+	records, _ := findRecords(read(fsys, "recordings/itch/DAY1@1/snapshots/4001"), s.Magic)
+	var got, want []byte
+	for _, rec := range records {
+		check(rec.kind() == kindState && rec.first() == uint64(len(got)), "wrong record in a snapshot")
+		got = append(got, rec.body()...)
+	}
+	for i := range 7000 {
+		want = fmt.Appendln(want, i+1)
+	}
+	if !bytes.Equal(got, want) || len(got) != s.Bytes || hash(got) != s.SHA256 {
+		t.Error("the snapshot differs")
+	}
+}
+
+func TestGoldenExercisesFormat(t *testing.T) {
+	fsys := golden("archive")
+	var onlyRows, columns, parts, unsealed bool
+	for _, name := range glob(fsys, "recordings/*/*/*.sst") {
+		records, _, _ := readWithPebble(read(fsys, name))
+		for _, rec := range records {
+			if rec.kind() == kindBlock {
+				b := decodeBlock(rec.body())
+				onlyRows = onlyRows || !b.hasColumns
+				columns = columns || b.hasColumns
+				parts = parts || b.version == 3
+			}
+		}
+	}
+	for name, r := range readArchive(fsys) {
+		unsealed = unsealed || len(r.packets) > 0 && readManifest(fsys, name) == nil
+	}
+	if !onlyRows || !columns || !parts || !unsealed {
+		t.Errorf("only rows: %t, columns: %t, version 3: %t, unsealed journal: %t", onlyRows, columns, parts, unsealed)
+	}
+}
