@@ -124,6 +124,9 @@ func (d *Doubt) UnmarshalJSON(data []byte) error {
 		return err
 	}
 	*d = Doubt{Reason: j.Reason, Range: Range{First: j.FirstSeq, Next: j.LastSeq + 1}, State: j.State}
+	if d.State != Accepted && d.State != Proved && d.State != Provisional {
+		d.State = Open // An unknown state must not end a doubt.
+	}
 	if j.Time != nil {
 		d.Time = StampOf(*j.Time)
 	}

@@ -117,6 +117,9 @@ func (d *directory) Refresh(full bool) error {
 	var refs []Ref
 	var err error
 	if full {
+		if err := identity.CheckFormat(d.disk); err != nil {
+			return err
+		}
 		refs, err = d.dropDeleted()
 		if err != nil {
 			return err

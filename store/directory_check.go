@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/identity"
@@ -38,6 +39,9 @@ func (d *directory) TakeInventory(refs []Ref) error {
 	slices.SortFunc(refs, Ref.Compare)
 	for _, r := range slices.Compact(refs) {
 		v := d.archive.view(r)
+		if err := errors.Join(readErr, v.Protection().Damaged); errors.Is(err, compat.ErrNewer) {
+			return err // A verdict would call it damaged.
+		}
 		var faults []Fault
 		if readErr == nil {
 			faults = d.compare(v, names)

@@ -36,9 +36,10 @@ func wantRefusal(t *testing.T, err error) {
 
 func TestANewerArchiveIsRefusedEvenWithoutItsFirstFile(t *testing.T) {
 	for name, change := range map[string]func(disk.Dir){
-		"intact":  func(disk.Dir) {},
-		"deleted": func(dir disk.Dir) { Check(dir.Remove(disk.IdentityFile)) },
-		"zeroed":  func(dir disk.Dir) { formattest.WriteFile(dir, disk.IdentityFile, make([]byte, 80)) },
+		"intact":   func(disk.Dir) {},
+		"deleted":  func(dir disk.Dir) { Check(dir.Remove(disk.IdentityFile)) },
+		"restored": func(dir disk.Dir) { writeLine(dir, disk.IdentityFile, `{"format":4}`) },
+		"zeroed":   func(dir disk.Dir) { formattest.WriteFile(dir, disk.IdentityFile, make([]byte, 80)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := Sample()
@@ -68,6 +69,27 @@ func TestARunningProcessLeavesANewerJournalAlone(t *testing.T) {
 	Equal(t, "journals", d.Journals(), []uint64{1})
 }
 
+func TestARunningWriterKeepsItsJournalInANewerArchive(t *testing.T) {
+	d := NewDisk()
+	a := d.Writer()
+	defer a.Close()
+	Fill(Must(a.Record(Day1)), 1, 101)
+	Check(a.Flush(Ctx))
+	dir := Must(a.Disk())
+	writeLine(dir, disk.IdentityFile, newer)
+	wantRefusal(t, a.Seal(Ctx, nil))
+	wantRefusal(t, a.Refresh())
+	Equal(t, "journals", d.Journals(), []uint64{1})
+	Equal(t, "no manifest", dir.Missing(Day1.File(disk.ManifestFile)), true)
+}
+
+func TestAnUnknownStateEndsNoDoubt(t *testing.T) {
+	const notes = `{"facts":{"revision":99,"doubts":[{"first_seq":1,"last_seq":2,"reason":"late","state":"later"}]}}`
+	d := Sample()
+	addUnknownRecords(d, record.Record{Kind: record.KindNotes, Body: []byte(notes)})
+	Equal(t, "verdict", d.Verify().Verdict, store.Unverified)
+}
+
 func TestARecordingFromANewerArchiveIsRefused(t *testing.T) {
 	d := Sample()
 	Check(history.Append(Must(d.Reader().Disk()), Day1.File(disk.ManifestFile), json.RawMessage(newer)))
@@ -77,6 +99,8 @@ func TestARecordingFromANewerArchiveIsRefused(t *testing.T) {
 		wantRefusal(t, err)
 	}
 	wantRefusal(t, a.Release(Day1, "closed", "test"))
+	wantRefusal(t, a.TakeInventory())
+	wantRefusal(t, history.Append(Must(a.Disk()), Day1.File(disk.ManifestFile), history.Entry{}))
 }
 
 // addUnknownRecords appends to the journal of a Sample, and returns the segment that it will become.
@@ -106,7 +130,7 @@ func TestAdditionsAreSkippedAndKept(t *testing.T) {
 		record.Record{Kind: record.KindNotes, Body: []byte(`{` + unknown + `}`)},
 		record.Record{Kind: record.KindNotes, Body: []byte(`{"facts":{"revision":0,` + unknown + `}}`)})
 	copies := map[string]int{disk.IdentityFile: 1, "senders/c.json": 2, disk.AuditFile: 1, Day1.File(disk.ManifestFile): 1, segment: 3}
-	for _, name := range []string{"later", "journal/000001.later", Day1.File("000001.later"), Day1.File("snapshots/5.later")} {
+	for _, name := range []string{"later", "journal/000001.later", Day1.File("000001.later"), Day1.File("5-a.books2"), Day1.File("snapshots/5.later")} {
 		d.Write(name, []byte(unknown))
 		copies[name] = 1
 	}

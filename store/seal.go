@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
+	"github.com/moldtape/moldtape/store/internal/identity"
 	"github.com/moldtape/moldtape/store/internal/ledger"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
@@ -38,15 +39,15 @@ func (j *openJournal) claim() error {
 	}
 	j.scanMu.Lock()
 	defer j.scanMu.Unlock()
-	if bad := j.scanner.BadSectors(); bad > 0 { // The disk may still return them later.
-		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, stop moldtape and replace the file with a copy from `dd conv=noerror,sync`", j.Name(), bad)
-	}
-	return nil
+	return j.scanner.CheckSectors()
 }
 
 // seal writes a segment for each run of a claimed journal, and removes the
 // journal. After a crash it is repeated for the runs without a segment.
 func (j *openJournal) seal(ctx context.Context, m *background.Meter) (failure error) {
+	if err := identity.CheckFormat(j.dir.disk); err != nil {
+		return err
+	}
 	for _, r := range j.runs {
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -63,7 +63,9 @@ func parseName(name string) (f File, ok bool) {
 	stem, _, _ := strings.Cut(name, ".")
 	number, label, hasLabel := strings.Cut(stem, "-")
 	seq, err := strconv.ParseUint(number, 10, 64)
-	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && hasLabel && strings.Contains(name, suffix)
+	isTemporary := strings.Contains(name, suffix+".") && strings.HasSuffix(name, disk.TempSuffix)
+	isOurs := strings.HasSuffix(name, suffix) || isTemporary
+	return File{Seq: moldcast.Seq(seq), Label: label}, err == nil && hasLabel && isOurs
 }
 
 // List lists the files by sequence. If the disk fails, it lists fewer. It deletes those that

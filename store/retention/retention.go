@@ -21,6 +21,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	"github.com/moldtape/moldtape/store/internal/ledger"
@@ -187,6 +188,8 @@ func (p *pruner) protected(v *store.View) bool {
 	switch protection := v.Protection(); {
 	case protection.Hold != nil:
 		p.Held = append(p.Held, v.Ref().String())
+	case errors.Is(protection.Damaged, compat.ErrNewer):
+		v.Archive().Options().Log.Error("a recording of a later version is kept", "err", protection.Damaged)
 	case protection.Damaged != nil:
 		p.Unreadable = append(p.Unreadable, v.Ref().String())
 	default:

@@ -35,7 +35,7 @@ var allowed = map[string][]string{
 
 	"moldcast/recovery/venuetest": {},
 
-	"store":                     {"moldcast", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
+	"store":                     {"moldcast", "store/internal/background", "store/internal/compat", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/info", "store/internal/journal", "store/internal/ledger", "store/internal/record", "store/internal/segment", "store/internal/traffic", "store/internal/verdict", "store/internal/writeloop"},
 	"store/block":               {"moldcast"},
 	"store/bucket":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/compat", "store/internal/disk", "store/internal/history", "store/internal/identity", "store/internal/ledger", "store/internal/s3", "store/internal/segment", "store/internal/statement", "store/internal/verdict"},
 	"store/bucket/s3test":       {},
@@ -63,7 +63,7 @@ var allowed = map[string][]string{
 	"store/reader":              {"moldcast", "store", "store/bucket"},
 	"store/report":              {"moldcast", "moldcast/feed", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/traffic", "store/retention", "store/snapshot"},
 	"store/restore":             {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment"},
-	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
+	"store/retention":           {"moldcast", "store", "store/cache", "store/internal/compat", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/snapshot"},
 	"store/senders":             {"moldcast", "store", "store/internal/compat", "store/internal/disk", "store/internal/history"},
 	"store/snapshot":            {"moldcast", "store", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/record"},
 	"store/verify":              {"moldcast", "store", "store/compare", "store/internal/background", "store/internal/disk", "store/internal/history", "store/internal/ledger", "store/internal/segment", "store/internal/statement", "store/internal/verdict", "store/snapshot"},

@@ -3,10 +3,12 @@ package history
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -63,8 +65,21 @@ func Append(d disk.Dir, name string, entry any) error {
 	return nil
 }
 
+// CheckFormat fails only if the last line of a log declares a newer format.
+func CheckFormat(d disk.Dir, name string) error {
+	f, err := d.Open(name)
+	if err != nil {
+		return nil // Whoever needs the log reports that.
+	}
+	defer f.Close()
+	if _, _, err := lastLine(f); errors.Is(err, compat.ErrNewer) {
+		return fmt.Errorf("%s: %w", d.Path(name), err)
+	}
+	return nil
+}
+
 // lastLine returns the hash of the last whole line and the offset after it. It
-// restores a damaged final newline.
+// restores a damaged final newline. It fails if that line declares a newer format.
 func lastLine(f vfs.File) (hash string, end int64, err error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -93,6 +108,9 @@ func lastLine(f vfs.File) (hash string, end int64, err error) {
 	line := tail[bytes.LastIndexByte(tail[:newline], '\n')+1 : newline]
 	if _, second, ok := cutAtLostNewline(line); ok {
 		line = second
+	}
+	if err := compat.Check(asWritten(line)); err != nil {
+		return "", 0, err
 	}
 	return HashOf(line), start + int64(newline) + 1, err
 }

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
@@ -151,12 +149,4 @@ func (l *LoggedHolds) Read(d disk.Dir) error {
 	}
 	l.current.Store(&holds)
 	return err
-}
-
-// CheckFormat fails only if a line of the audit log declares a newer format.
-func CheckFormat(d disk.Dir) error {
-	if err := new(LoggedHolds).Read(d); errors.Is(err, compat.ErrNewer) {
-		return err
-	}
-	return nil
 }

@@ -72,12 +72,13 @@ func readLine(d disk.Dir) ([]byte, error) {
 	return bytes.TrimSuffix(data, []byte{'\n'}), err
 }
 
-// CheckFormat fails only if the archive has a newer format.
+// CheckFormat fails only if the archive has a newer format. The audit log shows that too, in
+// case archive.json was lost or restored.
 func CheckFormat(d disk.Dir) error {
 	if _, err := Read(d); errors.Is(err, compat.ErrNewer) {
 		return err
 	}
-	return nil
+	return history.CheckFormat(d, disk.AuditFile)
 }
 
 // Write replaces the file durably, and keeps its unknown members. The caller must keep other writers away.

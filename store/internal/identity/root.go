@@ -5,12 +5,14 @@ import (
 	"sync"
 
 	"github.com/moldtape/moldtape/store/internal/disk"
-	"github.com/moldtape/moldtape/store/internal/history"
 )
 
 // CheckRoot fails unless d can be read as an archive. It accepts a damaged file, because
 // readers need only the format, and the audit log has that too.
 func CheckRoot(d disk.Dir) error {
+	if err := CheckFormat(d); err != nil {
+		return err
+	}
 	_, err := Read(d)
 	switch {
 	case err != ErrDamaged:
@@ -20,7 +22,7 @@ func CheckRoot(d disk.Dir) error {
 	case d.Missing(disk.RecordingsDir):
 		return fmt.Errorf("%w: %s has no %s; check --archive", disk.ErrWrongRoot, d.Root, disk.IdentityFile)
 	}
-	return history.CheckFormat(d)
+	return nil
 }
 
 // A Keeper creates an archive, and changes its identity. It is safe for concurrent use.
@@ -33,6 +35,9 @@ type Keeper struct {
 
 // Initialize creates the parts of the archive that do not exist.
 func (k *Keeper) Initialize() error {
+	if err := CheckFormat(k.Dir); err != nil {
+		return err
+	}
 	_, err := Read(k.Dir)
 	if err == ErrDamaged {
 		err = k.checkNoForeignFiles()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"fmt"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -46,8 +47,14 @@ func NewScanner(j *Journal) *Scanner {
 	return &Scanner{journal: j, scanned: FirstRecord, sectors: disk.SectorReader{File: j}, others: map[uint16][]record.Span{}}
 }
 
-// BadSectors counts the sectors that the disk could not read.
-func (s *Scanner) BadSectors() int { return s.sectors.Bad }
+// CheckSectors fails if the disk could not read some sectors. It may still return them later,
+// so the journal must not be sealed.
+func (s *Scanner) CheckSectors() error {
+	if bad := s.sectors.Bad; bad > 0 {
+		return fmt.Errorf("%s has %d unreadable sectors and is not sealed; to give them up, stop moldtape and replace the file with a copy from `dd conv=noerror,sync`", s.journal.Name(), bad)
+	}
+	return nil
+}
 
 // Scan calls visit for each new intact record of a run that h lists. The body of the
 // record is valid only during the call. An error of visit ends the scan.

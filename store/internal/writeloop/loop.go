@@ -110,7 +110,7 @@ func (l *Loop) Run() {
 	s.readings = readings{at: time.Now(), latest: l.Clock(), waiting: l.Clock()}
 	s.addFunc = s.add
 	if err := s.run(); err != nil {
-		l.Gate.Fail(fmt.Errorf("the journal cannot be written: %w; check the disk and start again", err))
+		l.Gate.Fail(fmt.Errorf("the journal cannot be written: %w; correct that, and start again", err))
 	}
 }
 
