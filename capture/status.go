@@ -126,7 +126,7 @@ type SessionStatus struct {
 	Channel    string           `json:"channel"` // with the unit or line, if the feed has several
 	Session    moldcast.Session `json:"session"`
 	Take       int              `json:"take"`
-	State      string           `json:"state"` // live, or ended if it has an end or is not the current take
+	State      string           `json:"state"` // a store.State; a take that is not the current one has ended
 	Verdict    store.Verdict    `json:"verdict"`
 	FirstSeq   moldcast.Seq     `json:"first_seq"`
 	NextSeq    moldcast.Seq     `json:"next_seq"`
@@ -213,6 +213,13 @@ func (s *Status) becomeStopped(err error) {
 	s.Since = nil
 	s.Reasons = []Degradation{}
 	s.Open = nil
+	for _, list := range [][]SessionStatus{s.Sessions, s.LineCopies, s.Strangers} {
+		for i := range list {
+			if list[i].State != StateEnded {
+				list[i].State = StateStopped
+			}
+		}
+	}
 	if err != nil {
 		s.State = StateFailed
 		s.Error = err.Error()

@@ -28,7 +28,7 @@ func TestLocksOfAReaderHaveNoEffect(t *testing.T) {
 		formattest.LockAsReader(t, dir, how)
 		reader := Must(store.Open(dir, o))
 		defer reader.Close()
-		Equal(t, "state", Must(reader.View(Day1)).Info().State, store.Opened)
+		Equal(t, "state", Must(reader.View(Day1)).Info().State, store.Stopped)
 		a = Must(store.OpenWriter(dir, o))
 		Check(a.LockChannel(Day1.Channel))
 		r := Must(a.Record(Day1))

@@ -83,7 +83,7 @@ func (h *holdings) state() State {
 	case h.isWritten():
 		return Live
 	}
-	return Opened
+	return Stopped
 }
 
 // sumFiles adds the totals of the runs and segments to i.

@@ -82,9 +82,9 @@ func ValidChannel(name string) bool { return disk.ValidChannel(name) }
 
 // The states of a recording. Package info defines them.
 const (
-	Live   = info.Live
-	Ended  = info.Ended
-	Opened = info.Opened
+	Live    = info.Live
+	Ended   = info.Ended
+	Stopped = info.Stopped
 )
 
 // The states of a Clock, from the best to the worst.

@@ -58,7 +58,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 		}
 	}
 	export(1501)
-	if out := e2e.Run(t, work, 0, "sessions", "--archive", archive, "--json"); !strings.Contains(out, `"next_seq":1501`) || !strings.Contains(out, `"state":"open"`) {
+	if out := e2e.Run(t, work, 0, "sessions", "--archive", archive, "--json"); !strings.Contains(out, `"next_seq":1501`) || !strings.Contains(out, `"state":"stopped"`) {
 		t.Errorf("sessions: %s", out)
 	}
 	e2e.Run(t, work, 0, "show", "E2E", "--archive", archive)

@@ -25,7 +25,7 @@ func (e *env) sessionsCommand() command {
 		use:   "sessions",
 		short: "List the recordings, and what is missing in them.",
 		long: `A recording is "live" while a process writes it. It is "ended" after End of Session,
-or when a newer session or take has replaced it. Otherwise it is "open".
+or when a newer session or take has replaced it. Otherwise it is "stopped".
 The verdict is that of verify, but it knows only the damage that was found so far.`,
 		example: "moldtape sessions --since yesterday\nmoldtape sessions --channel itch --tz America/New_York",
 		groups:  []string{"Which recordings: since channel all"},

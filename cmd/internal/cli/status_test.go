@@ -242,7 +242,7 @@ func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Requests: 9, Answered: 6}, Refused: map[string]uint64{"missing": 1, "repeated": 2, "empty": 0}}
 	wantInOrder(t, statusOf(t, d, ""), "TO (Asia/Tokyo) VERDICT many ok S0 ended 0 0 1234", "S12 ended", "9 requests: 6 answered, refused: repeated 2, missing 1", "--all also lists 2 pruned and 3 older recordings")
 
-	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "open", Fault: "a segment is missing"}
+	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "stopped", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})
-	wantInOrder(t, statusOf(t, d, "no archive; bad (B@2)"), "bad degraded B@2 open", "bad/B@2: a segment is missing", "no archive")
+	wantInOrder(t, statusOf(t, d, "no archive; bad (B@2)"), "bad degraded B@2 stopped", "bad/B@2: a segment is missing", "no archive")
 }

@@ -19,7 +19,7 @@ func TestRetransmitNodeReportsServedSessions(t *testing.T) {
 			{Session: "OLD", Take: 1, State: "ended", FirstSeq: 1, NextSeq: 9, DurableSeq: 9, HeadSeq: 9, Messages: 8, Segments: 1, LastTime: &at},
 			{Session: "NEW%01", Take: 2, State: "live", FirstSeq: 1, NextSeq: 90, DurableSeq: 90, HeadSeq: 100, Messages: 98, Holes: 1, Segments: 3, LastTime: &at},
 		}},
-		{Channel: "b", State: "degraded", Sessions: []retransmit.ServedSession{{Session: "BAD", Take: 1, State: "open", Fault: "a segment is missing"}}},
+		{Channel: "b", State: "degraded", Sessions: []retransmit.ServedSession{{Session: "BAD", Take: 1, State: "stopped", Fault: "a segment is missing"}}},
 	}
 	url := serve(t, Config{Describe: always(Document{Role: RoleRetransmit, Served: served, Requests: &retransmit.Report{Stats: retransmit.Stats{Requests: 7}}})})
 	_, body := get(t, url+"/status")

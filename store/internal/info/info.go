@@ -17,9 +17,9 @@ type State string
 
 // The states of a recording.
 const (
-	Live   State = "live"  // a process records it now, and it has not ended
-	Ended  State = "ended" // it has an End of Session, or its sender continued under another name
-	Opened State = "open"  // it has not ended, and no process records it
+	Live    State = "live"    // a process records it now, and it has not ended
+	Ended   State = "ended"   // it has an End of Session, or its sender continued under another name
+	Stopped State = "stopped" // it has not ended, and no process records it
 )
 
 // Info describes a recording. It is an element of `sessions --json`.
