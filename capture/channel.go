@@ -48,6 +48,7 @@ type Channel struct {
 	congestedAt       moldcast.Instant // see congested
 	health            health
 	samples           []sample
+	lineSamples       lineSamples
 	drops             drops
 	creating          atomic.Bool // Run waits until the disk has created a recording
 
@@ -222,6 +223,7 @@ func (c *Channel) lastPacket() moldcast.Instant {
 func (c *Channel) review(now moldcast.Instant) {
 	c.watch(now)
 	c.sample(now)
+	c.lineSamples.take(now, c.receiver.Arbiter)
 	for t := range c.receiver.Arbiter.Takes {
 		rec := recordingOf(t)
 		t.Forget(rec.Floor())

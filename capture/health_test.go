@@ -62,7 +62,7 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 		if lag, rate := st.Sessions[0].LagSeconds, st.Rate.Messages; lag < 4.5 || lag > 5 || rate < 9 || rate > 11 {
 			t.Errorf("the lag is %v s and the rate %v", lag, rate)
 		}
-		if lost := st.Sessions[0].Lost; lost != 0 {
+		if lost := st.Sessions[0].Lost; lost != 0 || st.Sessions[0].OpenGaps != 1 {
 			t.Errorf("%d messages of an open gap count as lost", lost)
 		}
 		l.sendFor(6 * time.Second)
@@ -73,6 +73,27 @@ func TestGapDegradesUntilItIsLost(t *testing.T) {
 			t.Errorf("%+v", d)
 		}
 		l.logged("messages_lost=10", 1)
+	})
+}
+
+func TestLineIsLossyWhileItMissesMessages(t *testing.T) {
+	virtual(t, true, startLive, func(l *late) {
+		for _, step := range []struct {
+			skip  moldcast.Seq
+			then  time.Duration
+			lossy bool
+		}{
+			{0, 6 * time.Minute, false},
+			{20, 3 * time.Second, true}, // This is less than 1 % of all messages.
+			{0, 3 * time.Minute, false},
+			{200, 3 * time.Minute, true},
+		} {
+			l.head += step.skip
+			l.sendFor(step.then)
+			if line := l.status().Lines[0]; line.Lossy != step.lossy {
+				t.Errorf("after %+v: %+v", step, line)
+			}
+		}
 	})
 }
 

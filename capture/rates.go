@@ -6,6 +6,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/linestats"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -24,6 +25,24 @@ type sample struct {
 func (c *Channel) sample(now moldcast.Instant) {
 	const kept = int(4 * time.Second / reviewEvery)
 	c.samples = append(c.samples[max(0, len(c.samples)-kept):], sample{now, c.receiver.Arbiter.Counters})
+}
+
+// lineSamples let a new fault of a line show after days without one.
+type lineSamples struct {
+	older, newer [MaxLines]linestats.Counters
+	due          moldcast.Instant
+}
+
+func (s *lineSamples) take(now moldcast.Instant, arb *arbiter.Arbiter) {
+	if now < s.due {
+		return
+	}
+	s.due = now.Add(time.Minute)
+	s.older = s.newer
+	lines := arb.Stats().Lines
+	for i := range min(len(lines), MaxLines) {
+		s.newer[i] = lines[i].Counters
+	}
 }
 
 func (c *Channel) rate(now moldcast.Instant) Rate {

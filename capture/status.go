@@ -77,9 +77,20 @@ type LineStatus struct {
 	State      string     `json:"state,omitempty"`
 	LastPacket *time.Time `json:"last_packet,omitempty"`
 	linestats.Counters
+
+	// RecentLoss is the LossShare of the last one to two minutes. Lossy means that
+	// it or the share since the start has reached 1 %. Neither degrades the channel.
+	RecentLoss float64 `json:"recent_loss,omitempty"`
+	Lossy      bool    `json:"lossy,omitempty"`
+
 	Skew     Seconds  `json:"skew_seconds"`
 	Disorder Messages `json:"disorder_messages"`
 }
+
+const lossyShare = 0.01
+
+// TotalLoss returns the share of messages that the line has missed since the start.
+func (l LineStatus) TotalLoss() float64 { return l.LossShare(linestats.Counters{}) }
 
 // The states of a line.
 const (
@@ -133,6 +144,7 @@ type SessionStatus struct {
 	DurableSeq moldcast.Seq     `json:"durable_seq"`
 	HeadSeq    moldcast.Seq     `json:"head_seq"`
 	Holes      int              `json:"holes"` // including open gaps
+	OpenGaps   int              `json:"open_gaps,omitempty"`
 	Segments   int              `json:"segments"`
 	Lag        uint64           `json:"lag"`              // HeadSeq - DurableSeq
 	LagSeconds float64          `json:"lag_seconds"`      // the age of the oldest message that is not durable
@@ -253,6 +265,8 @@ func (s *SessionStatus) count() {
 		if !isOpen || !h.Awaited {
 			s.Lost += h.Range.Len()
 			last = h
+		} else {
+			s.OpenGaps++
 		}
 	}
 	if s.Lost > 0 {
@@ -285,6 +299,8 @@ func (c *Channel) status() Status {
 	st.Repair = secondsOf(&st.Measured.Repair)
 	for i := range st.Lines {
 		l, socket := &st.Lines[i], c.inbox.Line(i)
+		l.RecentLoss = l.LossShare(c.lineSamples.older[i])
+		l.Lossy = max(l.RecentLoss, l.TotalLoss()) >= lossyShare
 		l.State = LineSilent
 		if c.cfg.Lines[i].Standby {
 			l.State = LineStandby

@@ -117,7 +117,8 @@ type ServedSession struct {
 	DurableSeq moldcast.Seq  `json:"durable_seq"`
 	HeadSeq    moldcast.Seq  `json:"head_seq"`
 	Messages   uint64        `json:"messages"`
-	Holes      int           `json:"holes"`
+	Holes      int           `json:"holes"` // including open gaps
+	OpenGaps   int           `json:"open_gaps,omitempty"`
 	Segments   int           `json:"segments"`
 	LastTime   *time.Time    `json:"last_time"`
 	Fault      string        `json:"fault,omitempty"`    // why messages cannot be served
@@ -134,7 +135,8 @@ func (c *Catalog) Report() []ServedChannel {
 			all = append(all, ServedChannel{Channel: i.Channel, State: ServedOK})
 		}
 		channel := &all[len(all)-1]
-		fault := describeDamage(v.Holes())
+		holes := v.Holes()
+		fault := describeDamage(holes)
 		if fault == "" {
 			fault = i.Fault
 		}
@@ -144,7 +146,8 @@ func (c *Catalog) Report() []ServedChannel {
 		channel.Sessions = append(channel.Sessions, ServedSession{
 			Session: i.Session, Take: i.Take, State: i.State, Verdict: i.Verdict,
 			FirstSeq: i.FirstSeq, NextSeq: i.NextSeq, DurableSeq: i.DurableSeq, HeadSeq: i.HeadSeq,
-			Messages: i.Messages, Holes: i.Holes, Segments: i.Segments, LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(), Stranger: i.Stranger,
+			Messages: i.Messages, Holes: len(holes), OpenGaps: countAwaited(holes), Segments: i.Segments,
+			LastTime: i.LastTime, Fault: fault, Pruned: i.IsPruned(), Stranger: i.Stranger,
 		})
 	}
 	var never time.Time
@@ -154,6 +157,15 @@ func (c *Catalog) Report() []ServedChannel {
 		})
 	}
 	return all
+}
+
+func countAwaited(holes []moldcast.Hole) (n int) {
+	for _, h := range holes {
+		if h.Awaited {
+			n++
+		}
+	}
+	return n
 }
 
 // describeDamage names the damaged ranges. It is empty if there are none.

@@ -163,6 +163,7 @@ type Counters struct {
 	WrongSession    uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
 	StrangerPackets uint64 `json:"stranger_packets" help:"Packets of unknown senders that were recorded apart, or only repeated the venue."`
 	NaksSent        uint64 `json:"naks_sent" help:"Retransmission requests sent."`
+	Repaired        uint64 `json:"messages_repaired" help:"Messages stored from answers and recovery streams, and not from a line."`
 	Streamed        uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
 	UncheckedJoins  uint64 `json:"unchecked_joins" help:"Places where nothing showed that the messages belong to one take, including those that were proved later."`
 

@@ -524,6 +524,9 @@ func (t *Take) count(p *moldcast.Piece, stored int) {
 	c := &t.arbiter.Counters
 	c.Messages += uint64(stored)
 	c.Duplicates += uint64(p.Msgs.Len() - stored)
+	if p.Flags&moldcast.Repaired != 0 {
+		c.Repaired += uint64(stored)
+	}
 	// The new messages of a packet are its last ones, unless it fills a gap.
 	skip := p.Msgs.Len() - stored
 	if p.Range().Next <= t.head {

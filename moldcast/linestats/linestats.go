@@ -33,6 +33,16 @@ type Counters struct {
 	First      uint64 `json:"first" help:"Compared packets that arrived on this line first."`
 }
 
+// LossShare returns the share of messages that the line has lost since it had earlier counters.
+func (c Counters) LossShare(earlier Counters) float64 {
+	if c.Lost <= earlier.Lost {
+		return 0
+	}
+	lost := float64(c.Lost - earlier.Lost)
+	delivered := float64(c.Messages-c.Repeated) - float64(earlier.Messages-earlier.Repeated)
+	return lost / (lost + max(delivered, 0))
+}
+
 // Stats describe the quality of one line.
 type Stats struct {
 	Counters

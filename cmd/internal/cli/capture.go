@@ -119,7 +119,7 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	}
 	t := term.NewTable(w)
 	t.Row("recorded", strings.TrimSuffix(term.Count(s.Messages, "new message")+" of "+term.Some(names), " of "))
-	t.Rowf("repaired", "%s in %s, with %s", term.Count(s.MessagesRecovered, "message"), term.Count(s.GapsRecovered, "gap"), term.Count(s.NaksSent, "request"))
+	t.Rowf("repaired", "%s, with %s", term.Count(s.Repaired, "message"), term.Count(s.NaksSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.Implausible+s.WrongSession, "foreign or malformed packet"))
 	if len(s.Strangers) > 0 {

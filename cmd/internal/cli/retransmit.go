@@ -78,7 +78,7 @@ func (e *env) serve(ctx context.Context, n *node.Server) error {
 			term.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["recovery_messages"], "message"), term.Count(totals["recovery_connections"], "recovery stream"))
 		}
 		if n.Ready.HTTP != "" {
-			term.Fprintf(w, "Sent %s in %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "live session"))
+			term.Fprintf(w, "Sent %s to %s.\n", term.Count(totals["live_frames"], "frame"), term.Count(totals["live_logins"], "book client"))
 		}
 	})
 }

@@ -167,7 +167,25 @@ func TestStatusWatchShowsProblemsFirst(t *testing.T) {
 	}}
 	d.Captured[1].MessagesLost, d.Captured[1].Sessions = 7, []capture.SessionStatus{{Lost: 5}} // Two have arrived later.
 	wantInOrder(t, status.Tables{Zone: term.Zone{Location: time.UTC}, Watch: true}.Format(d),
-		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: lossy (5 messages lost), quiet (no_packets)", "lossy ok", "quiet degraded", "fine ok")
+		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: lossy (5 messages lost), quiet (no_packets)", "lossy incomplete", "quiet degraded", "fine ok")
+}
+
+func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
+	d := httpd.Document{Captured: []capture.Status{{
+		Channel: "itch", State: capture.StateOK,
+		Lines: []capture.LineStatus{{Line: "A", Addr: "G:P", State: capture.LineLive, Lossy: true}},
+		Sessions: []capture.SessionStatus{
+			{Session: moldcast.Session([]byte("OLD       ")), Holes: 1, Lost: 8, Verdict: store.Incomplete},
+			{Session: moldcast.Session([]byte("NEW       ")), Holes: 2, OpenGaps: 2, Timing: &capture.Timing{}},
+		},
+	}}}
+	wantInOrder(t, statusOf(t, d, "8 messages lost"), "itch incomplete OLD 0 0 0 1 8", "NEW 0 0 0 0", "A G:P lossy")
+
+	d.Role = httpd.RoleRetransmit
+	d.Served = []retransmit.ServedChannel{{
+		Channel: "itch", State: retransmit.ServedOK, Sessions: []retransmit.ServedSession{{Session: "OLD", Verdict: store.Unverified}},
+	}}
+	wantInOrder(t, statusOf(t, d, "itch (OLD)"), "itch unverified OLD")
 }
 
 func TestStatusShowsAReplay(t *testing.T) {

@@ -142,7 +142,7 @@ func problemsOf(d httpd.Document) (problems []string) {
 	for _, c := range d.Served {
 		var damaged []string
 		for _, s := range c.Sessions {
-			isUnsound := s.Verdict != "" && !s.Verdict.Sound() && !s.Stranger
+			isUnsound := isFlawed(s.Verdict) && !s.Stranger
 			if s.Fault != "" || isUnsound {
 				damaged = append(damaged, takeName(s.Session, s.Take))
 			}
@@ -172,7 +172,7 @@ func reasonsOf(c capture.Status, now time.Time) (reasons []string) {
 		reasons = append(reasons, term.Count(lost, "message")+" lost")
 	}
 	for _, s := range c.Sessions {
-		if s.Verdict != "" && !s.Verdict.Sound() && s.Lost == 0 {
+		if isFlawed(s.Verdict) && s.Lost == 0 {
 			reasons = append(reasons, fmt.Sprintf("%s is %s", takeName(s.Session.String(), s.Take), s.Verdict))
 		}
 	}

@@ -24,7 +24,7 @@ type Tables struct {
 	Zone    term.Zone
 	Clients bool // the clients of the request server, instead of the channels
 	Readers bool // each reader of a recovery stream
-	All     bool // also the closed sessions of a capture
+	All     bool // also the closed recordings of a capture
 	Watch   bool // a summary and the channels with problems first, because a screen may not hold more
 }
 
@@ -63,7 +63,7 @@ func (o Tables) Format(d httpd.Document) string {
 		term.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
 	}
 	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
-		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "live session"),
+		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "book client"),
 			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
 		if l.LastRestart != "" {
 			term.Fprintf(w, "last failure or change of the input at %s\n", l.LastRestart)
@@ -117,28 +117,63 @@ func problemsFirst(d httpd.Document) []capture.Status {
 	return slices.SortedStableFunc(slices.Values(d.Captured), func(a, b capture.Status) int { return rank(a) - rank(b) })
 }
 
-// printSessions lists the open sessions of each channel, or else its last one.
+// printSessions lists the current recordings of each channel and the flawed ones, or else its last one.
 func (o Tables) printSessions(w io.Writer, channels []capture.Status) {
-	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S\tVERDICT")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tHEAD\tNEXT\tDURABLE\tHOLES\tLOST\tLAG\tMSGS/S\tVERDICT")
 	defer t.Flush()
 	for _, c := range channels {
-		name, state := c.Channel, c.State
+		name, state := c.Channel, capturedState(c)
 		rate := term.Comma(int64(c.Rate.Messages + 0.5))
 		lost := term.Comma(lostIn(c))
-		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool { return s.Timing == nil && !o.All })
+		shown := slices.DeleteFunc(slices.Clone(c.Sessions), func(s capture.SessionStatus) bool {
+			return s.Timing == nil && !isFlawed(s.Verdict) && !o.All
+		})
 		if len(c.Sessions) == 0 {
 			t.Row(name, state, "-", "-", "-", "-", "-", lost, "-", rate, "-")
 		} else if len(shown) == 0 {
 			shown = c.Sessions[len(c.Sessions)-1:]
 		}
 		for _, s := range shown {
-			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes, lost, term.Seconds(s.LagSeconds), rate, s.Verdict)
+			t.Row(name, state, takeName(s.Session.String(), s.Take), s.HeadSeq, s.NextSeq, s.DurableSeq, s.Holes-s.OpenGaps, lost, term.Seconds(s.LagSeconds), rate, s.Verdict)
 			// Only the first row has the figures of the channel.
 			name, state = "", ""
 			rate, lost = "", ""
 		}
 	}
 }
+
+// capturedState is never "ok" beside a loss. The node's own state says only whether the channel works now.
+func capturedState(c capture.Status) string {
+	state := c.State
+	for _, s := range c.Sessions {
+		if s.Lost > 0 {
+			state = withVerdict(state, store.Incomplete)
+		}
+		state = withVerdict(state, s.Verdict)
+	}
+	return state
+}
+
+func servedState(c retransmit.ServedChannel) string {
+	state := c.State
+	for _, s := range c.Sessions {
+		if !s.Stranger {
+			state = withVerdict(state, s.Verdict)
+		}
+	}
+	return state
+}
+
+// withVerdict replaces the state of a channel by the verdict of a recording, if that is worse.
+func withVerdict(state string, v store.Verdict) string {
+	isMild := state == capture.StateOK || state == string(store.Unverified)
+	if isMild && isFlawed(v) {
+		return string(v)
+	}
+	return state
+}
+
+func isFlawed(v store.Verdict) bool { return v != "" && !v.Sound() }
 
 func printLines(w io.Writer, channels []capture.Status) {
 	t := term.NewTable(w, "\nCHANNEL\tLINE\tADDRESS\tSTATE\tPACKETS\tMESSAGES\tMISSED\tFIRST\tSKEW 50%\t99%\tMAX\tDISORDER MAX\tSENDERS")
@@ -149,7 +184,11 @@ func printLines(w io.Writer, channels []capture.Status) {
 			if l.Skew.Count > 0 {
 				skew = [3]any{term.Seconds(l.Skew.P50), term.Seconds(l.Skew.P99), term.Seconds(l.Skew.Max)}
 			}
-			t.Row(c.Channel, l.Line, l.Addr, l.State, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
+			state := l.State
+			if l.Lossy && state == capture.LineLive {
+				state = "lossy"
+			}
+			t.Row(c.Channel, l.Line, l.Addr, state, term.Comma(l.Packets), term.Comma(l.Messages), LossText(l), FirstText(l), skew[0], skew[1], skew[2], l.Disorder.Max, sendersOf(c, l.Line))
 		}
 	}
 }
@@ -197,14 +236,14 @@ func (o Tables) printProblems(w io.Writer, c capture.Status) {
 
 func (o Tables) printServed(w io.Writer, d httpd.Document) {
 	var faults strings.Builder
-	t := term.NewTable(w, "CHANNEL\tSTATE\tSESSION\tSESSION STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
+	t := term.NewTable(w, "CHANNEL\tSTATE\tRECORDING\tRECORDING STATE\tFIRST\tNEXT\tHEAD\tMESSAGES\tHOLES", o.Zone.Title("TO"), "VERDICT")
 	for _, c := range d.Served {
-		name, state := c.Channel, c.State
+		name, state := c.Channel, servedState(c)
 		for _, s := range c.Sessions {
 			if s.Fault != "" {
 				term.Fprintf(&faults, "%s/%s: %s\n", c.Channel, takeName(s.Session, s.Take), s.Fault)
 			}
-			t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes, o.Zone.Time(s.LastTime), s.Verdict)
+			t.Row(name, state, takeName(s.Session, s.Take), s.State, s.FirstSeq, s.NextSeq, s.HeadSeq, term.Comma(s.Messages), s.Holes-s.OpenGaps, o.Zone.Time(s.LastTime), s.Verdict)
 			name, state = "", ""
 		}
 	}
@@ -332,8 +371,8 @@ func FirstText(l capture.LineStatus) string {
 
 // LossText returns the number and the share of messages that a line has lost.
 func LossText(l capture.LineStatus) string {
-	if expected := l.Messages - l.Repeated + l.Lost; l.Lost > 0 && expected > 0 {
-		return fmt.Sprintf("%s (%.3g%%)", term.Comma(l.Lost), 100*float64(l.Lost)/float64(expected))
+	if l.Lost > 0 {
+		return fmt.Sprintf("%s (%.3g%%)", term.Comma(l.Lost), 100*l.TotalLoss())
 	}
 	return term.Comma(l.Lost)
 }
