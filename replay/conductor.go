@@ -203,6 +203,9 @@ func (c *conductor) update(now moldcast.Instant) (next *item) {
 	}
 	c.player.mu.Lock()
 	c.player.status = *s
+	for _, o := range c.impaired {
+		o.lines.publish()
+	}
 	c.player.mu.Unlock()
 	if c.settled != nil && full && c.steps == (steps{}) {
 		close(c.settled)

@@ -14,6 +14,19 @@ type Link struct {
 	Name string // such as "A"
 	Next Sender
 	Line *impair.Line // nil: not impaired
+
+	label LineReport // has no counts; Connect sets it for an impaired line
+}
+
+func (l Link) report(c impair.Counters) LineReport {
+	r := l.label
+	r.Packets = c.Offered
+	r.Lost = c.Lost
+	r.Duplicated = c.Duplicated
+	r.Reordered = c.Reordered
+	r.Delayed = c.Delayed
+	r.Early = c.Early
+	return r
 }
 
 // Outcome describes one impaired packet on one line.
@@ -43,6 +56,8 @@ type link struct {
 	Link
 	arena  []byte
 	unsent [][]byte // in arena
+
+	published impair.Counters // guarded by Player.mu
 }
 
 // NewImpaired combines lines. Unless note is nil, it receives each impaired packet.
@@ -98,6 +113,31 @@ func (s *Impaired) mark(batch [][]byte) error {
 		}
 	}
 	return err
+}
+
+// publish copies the counters for Player.Impaired. The caller holds Player.mu.
+func (s *Impaired) publish() {
+	for _, l := range s.links {
+		l.published = l.Line.Counters()
+	}
+}
+
+// Impaired returns what the impairments of Connect have done so far.
+func (p *Player) Impaired() (lines []LineReport) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range p.cfg.Streams {
+		sender, hasLinks := p.cfg.Streams[i].Sender.(*Impaired)
+		if !hasLinks {
+			continue
+		}
+		for _, l := range sender.links {
+			if l.label.Impairment != "" {
+				lines = append(lines, l.report(l.published))
+			}
+		}
+	}
+	return lines
 }
 
 // hasLost reports whether any line has lost a packet.

@@ -124,13 +124,8 @@ type Network struct {
 	cfg      NetworkConfig
 	sockets  map[netip.AddrPort]mcast.InOrder
 	tx       string
-	impaired []impairedLine
+	impaired []Link
 	log      *impairLog
-}
-
-type impairedLine struct {
-	LineReport
-	line *impair.Line
 }
 
 // Connect opens one socket for each address in Stream.Lines, and sets each Sender and its Cuts.
@@ -195,14 +190,14 @@ func (n *Network) connect(s *Stream, index int) (Sender, error) {
 		}
 		link := Link{Name: moldcast.LineName(i), Next: socket}
 		if c := n.impairment(link.Name); !c.Harmless() {
-			report := LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
+			link.label = LineReport{Session: s.View.Ref().String(), Line: link.Name, Impairment: c.String()}
 			s.Cuts = append(s.Cuts, c.Script...)
 			c.Seed = impair.Derive(impair.Derive(c.Seed, uint64(i)), uint64(index))
 			link.Line, err = impair.New(c)
 			if err != nil {
 				return nil, err
 			}
-			n.impaired = append(n.impaired, impairedLine{report, link.Line})
+			n.impaired = append(n.impaired, link)
 		}
 		links = append(links, link)
 	}
@@ -274,14 +269,7 @@ func (n *Network) dial(addr netip.AddrPort) (s mcast.InOrder, tx string, err err
 func (n *Network) AddTo(r *Report) {
 	r.TX = n.tx
 	for _, l := range n.impaired {
-		c := l.line.Counters()
-		l.Packets = c.Offered
-		l.Lost = c.Lost
-		l.Duplicated = c.Duplicated
-		l.Reordered = c.Reordered
-		l.Delayed = c.Delayed
-		l.Early = c.Early
-		r.Impaired = append(r.Impaired, l.LineReport)
+		r.Impaired = append(r.Impaired, l.report(l.Line.Counters()))
 	}
 }
 

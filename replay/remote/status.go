@@ -25,6 +25,8 @@ type Status struct {
 	End      time.Time  `json:"end_time"`   // recorded time of the last message
 	Percent  float64    `json:"percent"`    // of the sequence numbers in this loop
 	Sessions []Session  `json:"sessions"`
+
+	Impaired []replay.LineReport `json:"impaired,omitempty"`
 }
 
 // Session is the status of one recording.
@@ -45,7 +47,7 @@ func StatusOf(p *replay.Player) Status {
 	out := Status{
 		State: now.State(), Loop: now.Loop, Loops: now.Loops, Pace: "speed", Speed: now.Speed,
 		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
-		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent,
+		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent, Impaired: p.Impaired(),
 	}
 	if c := p.Config().Pace; c.Max {
 		out.Pace = "max"

@@ -85,6 +85,14 @@ func FormatReplay(text []byte, zone term.Zone) (string, error) {
 	t := term.NewTable(w, "REPLAY", zone.Title("POSITION"), "END\tDONE\tMESSAGES\tLATE")
 	t.Row(s.State, zone.Time(s.Position), zone.Time(&s.End), fmt.Sprintf("%d%%", int(s.Percent)), term.Comma(s.Messages), term.Seconds(s.Late))
 	t.Flush()
+	if len(s.Impaired) > 0 {
+		t = term.NewTable(w, "\nRECORDING\tLINE\tPACKETS\tDROPPED\tDUPLICATED\tREORDERED\tDELAYED\tIMPAIRMENT")
+		for _, l := range s.Impaired {
+			t.Row(l.Session, l.Line, term.Comma(l.Packets), term.Comma(l.Lost),
+				term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed), l.Impairment)
+		}
+		t.Flush()
+	}
 	return w.String(), nil
 }
 
