@@ -42,6 +42,8 @@ type Timeline struct {
 	Events        []Event `json:"events"` // that overlap the window, in order of time
 	OmittedEvents int     `json:"omitted_events"`
 	Fault         string  `json:"fault,omitempty"` // why a part is not shown
+
+	end int64 // the Unix time after the window, which may end within the last step
 }
 
 // EventKind says what an Event is, and what its Detail means.
@@ -142,6 +144,7 @@ func (t *Timeline) divide(w Window) {
 		seconds := max(w.To.Add(-1).Unix()-t.From.Unix()+1, 1)
 		t.StepSeconds = (seconds-1)/int64(min(cmp.Or(max(w.Steps, 0), DefaultSteps), MaxSteps)) + 1
 		steps = (seconds-1)/t.StepSeconds + 1
+		t.end = t.From.Unix() + seconds
 	}
 	for _, series := range []*[]uint64{&t.Messages, &t.Peak, &t.Repaired, &t.Missing} {
 		*series = make([]uint64, steps)
@@ -151,7 +154,7 @@ func (t *Timeline) divide(w Window) {
 // stepsOf returns the half-open range of steps that two Unix times and those between them overlap.
 func (t *Timeline) stepsOf(from, to int64) (first, end int) {
 	start, steps := t.From.Unix(), int64(len(t.Messages))
-	if to < start || from >= start+steps*t.StepSeconds {
+	if to < start || from >= t.end || steps == 0 {
 		return 0, 0
 	}
 	return int(max(from-start, 0) / t.StepSeconds), int(min((to-start)/t.StepSeconds+1, steps))
@@ -177,7 +180,7 @@ func (t *Timeline) addTraffic(files []store.File) {
 		}
 		for _, s := range counted.Seconds {
 			step, total := (s.Unix-start)/t.StepSeconds, s.Messages
-			if s.Unix < start || uint64(step) >= uint64(len(t.Messages)) {
+			if s.Unix < start || s.Unix >= t.end {
 				continue
 			}
 			if s.Unix <= earlierEnd {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -135,7 +136,18 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	space := c.Archive.Space()
 	limits := report.Limits{Retention: c.Retention, KeepLocal: bucket.KeepLocal(c.Archive)}
 	forecast := report.ForecastOf(c.Archive, infos, space, limits) // Hidden channels fill the disk too.
-	return map[string]any{"recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed)}, http.StatusOK, nil
+	return map[string]any{
+		"archive": c.archiveName(), "recordings": list, "omitted": omitted, "disk": space, "forecast": forecast, "evidence": statementsOf(signed),
+	}, http.StatusOK, nil
+}
+
+// archiveName returns a value for --archive that works in any directory.
+func (c *console) archiveName() string {
+	name := c.Archive.Dir()
+	if path, err := filepath.Abs(name); err == nil && !bucket.IsURL(name) {
+		return path
+	}
+	return name
 }
 
 // newestOf shortens the list of the console.

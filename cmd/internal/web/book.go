@@ -36,12 +36,16 @@ type bookAnswer struct {
 	Recording string    `json:"recording"`
 	FirstTime time.Time `json:"first_time"` // of the venue
 	LastTime  time.Time `json:"last_time"`
+
+	Symbols  []string  `json:"symbols,omitzero"`   // the books with the most levels come first
+	RankedAt time.Time `json:"ranked_at,omitzero"` // the time of those levels, unless it is the end
 }
 
 type bookQuery struct {
 	symbol string
 	at     moldcast.Stamp // 0 means the end
 	depth  int
+	list   bool // the symbols instead of a book
 }
 
 // serveBook does not take c.reading, because a look can take seconds.
@@ -72,6 +76,7 @@ func (c *console) serveBook(w http.ResponseWriter, r *http.Request) {
 
 func parseBookQuery(query url.Values) (q bookQuery, err error) {
 	q.symbol = query.Get("symbol")
+	q.list = query.Has("symbols")
 	q.depth, err = strconv.Atoi(cmp.Or(query.Get("depth"), defaultDepth))
 	if err != nil || q.depth < 0 {
 		return q, fmt.Errorf("depth %q: want a number of levels, or 0 for all", query.Get("depth"))
@@ -93,7 +98,7 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 	}
 	first, last := rec.Span()
 	a := bookAnswer{Recording: v.Ref().String(), FirstTime: first.Time(), LastTime: last.Time()}
-	if q.symbol == "" {
+	if q.symbol == "" && !q.list {
 		return a, nil
 	}
 	select {
@@ -104,14 +109,52 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 	case <-ctx.Done():
 		return a, ctx.Err()
 	}
-	look, err := boundedLook(ctx, v, rec, q)
-	a.Look = &look
+	err = boundedLook(ctx, v, rec, func(ctx context.Context) error {
+		if q.list {
+			return a.listSymbols(ctx, rec)
+		}
+		look, err := rec.At(ctx, q.symbol, q.at, q.depth)
+		a.Look = &look
+		return err
+	})
 	return a, err
+}
+
+// listSymbols ranks the books at the end. After a whole day they are all empty, so it then uses the middle.
+func (a *bookAnswer) listSymbols(ctx context.Context, rec *books.Recording) error {
+	looks, err := rec.Overview(ctx, 0)
+	if err != nil {
+		return err
+	}
+	if !hasLevels(looks) {
+		middle := a.FirstTime.Add(a.LastTime.Sub(a.FirstTime) / 2)
+		earlier, err := rec.Overview(ctx, moldcast.StampOf(middle))
+		if err != nil {
+			return err
+		}
+		if hasLevels(earlier) {
+			a.RankedAt = middle
+			looks = append(earlier, looks...)
+		}
+	}
+	a.Symbols = []string{}
+	listed := map[string]bool{"": true} // After a late join, a book may have no name.
+	for _, look := range looks {
+		if !listed[look.Symbol] {
+			listed[look.Symbol] = true
+			a.Symbols = append(a.Symbols, look.Symbol)
+		}
+	}
+	return nil
+}
+
+func hasLevels(ranked []books.Look) bool {
+	return len(ranked) > 0 && len(ranked[0].Bids)+len(ranked[0].Asks) > 0
 }
 
 // boundedLook gives way only after it has stored some of its work. Otherwise each
 // attempt would repeat the same work, and large books would never be finished.
-func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q bookQuery) (books.Look, error) {
+func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, look func(context.Context) error) error {
 	ctx, giveWay := context.WithTimeout(ctx, lookLimit)
 	defer giveWay()
 	stored := len(books.Checkpoints(v))
@@ -127,14 +170,14 @@ func boundedLook(ctx context.Context, v *store.View, rec *books.Recording, q boo
 			}
 		}
 	}
-	look, err := rec.At(ctx, q.symbol, q.at, q.depth)
+	err := look(ctx)
 	switch {
 	case err == nil || !errors.Is(err, ctx.Err()):
-		return look, err
+		return err
 	case advanced():
-		return look, fmt.Errorf("the books of %v are being built, and %.0f%% of it is read; %w", v.Ref(), percent, errLater)
+		return fmt.Errorf("the books of %v are being built, and %.0f%% of it is read; %w", v.Ref(), percent, errLater)
 	case rec.NotStored != nil:
-		return look, fmt.Errorf("this book needs more than %v, because the node cannot store checkpoints (%v); use `moldtape book`", lookLimit, rec.NotStored)
+		return fmt.Errorf("this book needs more than %v, because the node cannot store checkpoints (%v); use `moldtape book`", lookLimit, rec.NotStored)
 	}
-	return look, fmt.Errorf("this book needs more than %v; use `moldtape book`", lookLimit)
+	return fmt.Errorf("this book needs more than %v; use `moldtape book`", lookLimit)
 }
