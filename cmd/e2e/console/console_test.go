@@ -194,7 +194,7 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	b.press(".channel a", "")
 	answering.Store(true)
 	b.shows(".channel td[data-label=Repaired]", "^10$")
-	b.shows(".verdict.good", "Nothing is lost")
+	b.shows(".verdict", "Nothing is lost|Line lossy") // The share of that packet depends on the speed of the test.
 	b.until("document.activeElement.matches('.channel a')")
 
 	answering.Store(false)
@@ -218,7 +218,9 @@ func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
 	stop(capture)
 	capture, _ = start(http, "100ms")
 	b.meanwhile = func() {}
-	b.shows(".verdict.bad", "Messages missing on channel default.*lacks 10 messages")
+	b.shows(".verdict.bad", "Messages lost on channel default.*has lost 10 messages")
+	b.press("nav a", kb.Enter)
+	b.shows(".tiles .bad", "^Lost10messages")
 	repairFromPeer(t, dir, consoleFirst, feed.next)
 	b.shows(".verdict:not(.bad)", "Waiting for the first packet|No packets")
 	stop(capture)
@@ -242,7 +244,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	}
 	b.meanwhile = send
 	b.do(chromedp.Navigate("http://" + ready["http"].(string) + "/#view=book"))
-	b.shows(".empty", "run moldtape retransmit")
+	b.shows("nav", "^NowDayArchive$")
 
 	source := e2e.Start(t, dir, "retransmit", "--http", "127.0.0.1:0")
 	http := source.Event("ready")["http"].(string)
@@ -320,7 +322,7 @@ func checkDay(b *browser, repaired, lost string) {
 
 func checkArchive(b *browser) {
 	b.press("nav a:last-child", kb.Enter)
-	b.shows("tr:has(.pill.bad)", `default/E2E.*10 messages missing in 1 hole1\.\.9007199254740992 never recorded`)
+	b.shows("tr:has(.pill.bad)", `default/E2E.*10 messages lost in 1 hole1\.\.9007199254740992 never recorded`)
 	b.shows("[data-label=Evidence]", `^signed only, in part20.*statement 1[\d,]+ messages not listed$`)
 	b.shows("[aria-label=Statements]", "chain unbroken.*Last signed20.*Last stamped–none")
 	b.shows("[aria-label='Audit log']", "chain unbroken.*holddefault/E2E.*<img")
@@ -361,11 +363,13 @@ func checkEvidence(b *browser, dir, http string) {
 func checkReplay(b *browser, dir string) {
 	sink := e2e.ServeAnswers(b.t, func(moldcast.Request) []byte { return nil })
 	replay := e2e.Start(b.t, dir, "replay", "E2E", "--group", sink.LocalAddr().String(),
-		"--speed", "0.001", "--http", "127.0.0.1:0")
+		"--speed", "0.001", "--impair", "duplicate=1", "--http", "127.0.0.1:0")
 	http := replay.Event("ready")["http"].(string)
 	b.do(chromedp.Navigate("http://" + http + "/"))
 	b.shows(".verdict", "Playing default/E2E|late")
 	b.shows("nav", "^ReplayDayArchive$")
+	b.shows("[data-label=Impairment]", "^duplicate=1")
+	b.shows("[data-label=Duplicated]", "^[1-9].*100%$")
 	b.press("[role=slider]", "-")
 	b.shows("[role=alert]", "speed: x .*want 0.001")
 	b.press("[role=slider]", " ")

@@ -2,11 +2,12 @@
 import {h, button, bytes, card, count, dateTime, duration, empty, number, percent, pill, sub, sum, table, tile,
   tiles} from './dom.js';
 import {archive, href, listAll, redraw} from './node.js';
-import {doubtText} from './health.js';
+import {doubtText, verdictTone} from './health.js';
 import {missingArchive, newestFirst} from './day.js';
 import {auditCard, stampOf, statementsCard} from './audit.js';
+import {paged} from './pages.js';
 
-const maxRows = 100, day = 86400;
+const day = 86400;
 const list = table('Recording', 'Verdict', 'Evidence', 'Period', '#Messages', '#Size', 'Hold');
 let filter = '';
 
@@ -34,9 +35,8 @@ export function archiveView() {
     card('Recordings',
       h('input', {type: 'search', value: filter, placeholder: 'Filter by name, date or state',
         'aria-label': 'Filter the recordings', oninput: e => { filter = e.target.value; redraw(); }}),
-      matching.length ? list.of(matching.slice(0, maxRows).map(row))
+      matching.length ? paged(`recordings ${filter}`, matching, page => list.of(page.map(row)))
         : empty(all.length ? 'No recording matches the filter.' : 'The archive has no recording yet.'),
-      matching.length > maxRows && empty(`These are the newest ${maxRows} of ${number(matching.length)}. Use the filter.`),
       h('p.hint', null, 'This list does not read the messages. Only ', h('code', null, 'moldtape verify'),
         ' finds damage on the disk.')),
     statementsCard(evidence),
@@ -44,18 +44,17 @@ export function archiveView() {
   ];
 }
 
-const verdictTones = {complete: 'good', intact: 'idle', unverified: 'warn'};
-
 // completeness shows the verdict of the node, and says why a recording is not complete.
 function completeness(r) {
   const lost = r.missing - r.awaited;
-  const details = [r.fault, lost && `${count(lost, 'message')} missing in ${count(r.holes, 'hole')}`,
+  const where = r.awaited ? '' : ` in ${count(r.holes, 'hole')}`; // That number includes open gaps.
+  const details = [r.fault, lost && `${count(lost, 'message')} lost${where}`,
     r.awaited && `${count(r.awaited, 'message')} still requested`,
     r.unsequenced_lost && `${count(r.unsequenced_lost, 'unsequenced packet')} lost`, ...r.doubts.slice(0, 3).map(doubtText),
     r.never_recorded !== '0' && `1..${r.never_recorded} never recorded`,
     r.pruned_messages && `${count(r.pruned_messages, 'message')} pruned`, r.feed === 'raw' && 'no sequence numbers',
     (r.state === 'stopped' || r.superseded_by) && 'no End of Session', r.stranger && `sent by the stranger ${r.sender}`];
-  return {tone: verdictTones[r.verdict] ?? 'bad', word: r.verdict, details: details.filter(Boolean)};
+  return {tone: verdictTone(r.verdict), word: r.verdict, details: details.filter(Boolean)};
 }
 
 function row(r) {

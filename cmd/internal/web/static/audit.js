@@ -1,6 +1,8 @@
 // This module shows the signed statements and the audit log in the view Archive.
 import {h, card, count, dateTime, empty, note, number, pill, range, sentence, sub, table, tile, tiles} from './dom.js';
 import {loader, node} from './node.js';
+import {command} from './commands.js';
+import {paged} from './pages.js';
 
 const maxBreaks = 3;
 const maxAge = 26 * 3600 * 1000; // An auditor accepts no longer pause between two stamps.
@@ -32,7 +34,7 @@ export function statementsCard({statements, signed, stamped, problem, unchecked}
   }
   return card('Statements', problem ? pill('bad', 'chain broken') : pill('good', 'chain unbroken'),
     tiles(tile('Statements', number(statements)), newestTile('Last signed', signed), newestTile('Last stamped', stamped)),
-    problem && note('bad', h('strong', null, problem), 'Run ', h('code', null, 'moldtape verify --archive DIR'), '.'),
+    problem && note('bad', h('strong', null, problem), 'Run ', command('verify'), '.'),
     h('p.hint', null, 'Only the script of ', h('code', null, 'moldtape evidence export'),
       ' checks the statements against an auditor\'s key and certificate.'));
 }
@@ -45,10 +47,11 @@ export function auditCard() {
     breaks.slice(0, maxBreaks).map(b => note(toneOf([b]), sentence(`line ${b.line} ${b.problem}`),
       b.acknowledged && 'A repair has acknowledged this.')),
     breaks.length > maxBreaks && note(toneOf(breaks), 'The chain has more breaks.'),
-    data.entries.length ? entries.of(data.entries.map(entryRow)) : empty('There is no entry to show.'),
+    data.entries.length ? paged('audit', data.entries, page => entries.of(page.map(entryRow)))
+      : empty('There is no entry to show.'),
     h('p.hint', null, `These are the newest of ${count(lines, 'line')}, without the routine ones. `,
       checked && `The older lines were last checked at ${dateTime(checked)}. `,
-      h('code', null, 'moldtape audit'), ' lists all entries. The chain cannot show that its last lines are missing.'));
+      command('audit'), ' lists all entries. The chain cannot show that its last lines are missing.'));
 }
 
 const entryRow = e => entries.row({}, dateTime(e.time), [e.event.replaceAll('_', ' '), e.first_seq && sub(range(e))],

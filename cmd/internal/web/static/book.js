@@ -2,14 +2,18 @@
 // In the URL, "at" is "live" or an RFC 3339 time. Times stay texts, because a Date has no nanoseconds.
 import {h, button, card, clock, date, empty, iso, note, number, sentence, sub, table, tile, tiles} from './dom.js';
 import {archive, go, href, loader, redraw, request} from './node.js';
-import {missingArchive, newestFirst, picker} from './day.js';
+import {keys, missingArchive, newestFirst, picker} from './day.js';
 import {follow, unfollow} from './live.js';
+import {paged} from './pages.js';
 
 const depth = 10, retryAfter = 1000, day = 86400000;
 const ladder = table('#Bid size', '#Bid', '#Ask', '#Ask size');
 const trades = table('Time', '#Price', '#Size', 'Kind');
-const askForSymbol = empty('Type a symbol, and press Enter.');
-const loadSpan = loader();
+const askForSymbol = empty('Type a symbol, and press Enter. The console of the relayed node lists the symbols.');
+const symbolsPerPage = 16, triesPerChannel = 3;
+const loadSpan = loader(), loadBook = lookLoader(), loadSymbols = lookLoader();
+const bookless = new Set(); // the names of recordings whose messages have turned out to be of another protocol
+const protocols = 'Books need Nasdaq ITCH 5.0, IEX DEEP or IEX TOPS.';
 
 // A state is a tone, a word, a text, and whether the levels may be shown as valid.
 const state = (tone, word, text, valid = false) => ({tone, word, text, valid});
@@ -32,7 +36,7 @@ const errorText = (error, recording) => error.startsWith(recording) ? `${error}.
 const exact = time => `${clock(time)}.${(time.match(/\.(\d+)/)?.[1] ?? '').padEnd(9, '0')}`;
 
 export function bookView(status, here) {
-  const {controls, found} = status.relay ? relayed(here) : archived(status, here);
+  const {controls, found} = status.relay ? relayed(here) : archived(here);
   if (!found?.followed) unfollow();
   if (!found) return controls;
   const {tone, word, text, valid} = judge(found);
@@ -50,31 +54,78 @@ function relayed(here) {
   };
 }
 
-function archived(status, here) {
-  if (!status.live) {
-    return {controls: card('Book', null, h('p.empty', null, 'A capture spends no time on books, so run ',
-      h('code', null, 'moldtape retransmit --archive DIR --http ADDR'), ' beside it and open that address.'))};
-  }
+// firstChoice returns the newest recording that may have books. It prefers those that lack no message.
+function firstChoice(recordings) {
+  const tried = recordings.filter(r => bookless.has(r.name));
+  const isPromising = r => !bookless.has(r.name) && tried.filter(t => t.channel === r.channel).length < triesPerChannel;
+  const candidates = recordings.filter(r => !r.stranger && isPromising(r));
+  return (candidates.find(r => r.missing === r.awaited) ?? candidates[0])?.name;
+}
+
+function archived(here) {
   if (!archive().data) return {controls: missingArchive(archive())};
-  const recordings = newestFirst(archive().data.recordings).filter(r => !r.line_copy);
-  const recording = here.recording ?? recordings[0]?.name, {symbol} = here;
-  if (!recording) return {controls: empty('The archive has no recording yet.')};
-  const growing = recordings.some(r => r.name === recording && r.state === 'live'), at = here.at ?? (growing && 'live');
-  const now = {view: 'book', recording, symbol, at};
+  const recordings = newestFirst(archive().data.recordings).filter(r => !r.line_copy && r.messages);
+  const names = recordings.map(r => r.name).filter(name => !bookless.has(name));
+  const isReplaced = bookless.has(here.recording);
+  const recording = isReplaced || !here.recording ? firstChoice(recordings) : here.recording;
+  if (!recording) {
+    return {controls: card('Book', names.length > 0 && picker({view: 'book'}, names, ''),
+      empty(`No recent recording has order books. ${protocols}`))};
+  }
+  const growing = recordings.some(r => r.name === recording && r.state === 'live');
   const url = `book?${new URLSearchParams({recording})}`, loaded = loadSpan(url, growing ? 1900 : 30000);
   const {data: span, error} = loaded.url === url ? loaded : {};
-  const tools = [picker({view: 'book', symbol}, recordings.map(r => r.name), recording), symbolField(now)];
+  if (error?.includes('order books need')) {
+    bookless.add(recording);
+    return archived(here);
+  }
+  const choice = picker({view: 'book'}, names, recording);
+  const list = span ? symbolsOf(recording) : {text: error ? errorText(error, recording) : 'The recording is loading.'};
+  const symbol = here.symbol ?? list.symbols?.[0];
+  const at = here.at ?? (growing ? 'live' : !here.symbol && list.ranked_at);
+  const now = {view: 'book', recording, symbol, at};
   const found = symbol && (at === 'live' ? liveBook(recording.split('/')[0], symbol) : span && pastBook(now));
-  const controls = card('Book', tools,
-    error ? note('idle', errorText(error, recording))
-      : !symbol ? askForSymbol : span && timeControls(now, span, found?.book));
+  const controls = card('Book', [choice, symbolField(now)],
+    isReplaced && empty(`${here.recording} has no order books, so this is ${recording}. ${protocols}`),
+    list.symbols ? symbolList(now, list.symbols) : empty(list.text),
+    symbol && span && timeControls(now, {...span, growing}, found?.book));
   return {controls, found};
 }
 
-const symbolField = now => h('input', {name: 'symbol', placeholder: 'Symbol', 'aria-label': 'Symbol', maxlength: 8,
-  spellcheck: 'false', value: now.symbol ?? '', onchange: e => go({...now, symbol: e.target.value.trim().toUpperCase()})});
+// symbolsOf returns the answer of the node, or a text to show instead.
+function symbolsOf(recording) {
+  const url = `book?${new URLSearchParams({recording})}&symbols`;
+  const loaded = loadSymbols(url);
+  if (loaded.url !== url) return {text: 'The symbols are loading.'};
+  if (loaded.error) return {text: errorText(loaded.error, recording)};
+  if (loaded.data.symbols.length) return loaded.data;
+  loaded.again ??= performance.now() + 5 * retryAfter;
+  return {text: 'No message has named a symbol yet.'};
+}
 
-function timeControls(now, {first_time: first, last_time: last}, book) {
+let prefix = ''; // what is typed into the field, until a symbol is chosen
+addEventListener('hashchange', () => { prefix = ''; });
+
+function symbolList(now, symbols) {
+  const matching = symbols.filter(symbol => symbol.startsWith(prefix));
+  const link = symbol => h('a', {key: symbol, href: href({...now, symbol}),
+    'aria-current': symbol === now.symbol ? 'true' : null}, symbol);
+  return h('div.symbols', {role: 'group', 'aria-label': 'Symbols'},
+    matching.length ? paged(`symbols ${now.recording} ${prefix}`, matching, page => page.map(link), symbolsPerPage)
+      : sub(`No listed symbol begins with ${prefix}.`));
+}
+
+// The field is empty after each choice, so that it is ready for the next search.
+function symbolField(now) {
+  const oninput = ({target}) => {
+    prefix = target.value.trim().toUpperCase();
+    redraw();
+  };
+  return h('input', {name: 'symbol', placeholder: 'Find a symbol', 'aria-label': 'Symbol', maxlength: 8, spellcheck: 'false',
+    value: prefix, oninput, onkeydown: keys({Enter: () => prefix && go({...now, symbol: prefix})})});
+}
+
+function timeControls(now, {first_time: first, last_time: last, growing}, book) {
   const live = now.at === 'live', at = !live && Date.parse(now.at) ? now.at : last;
   const min = Math.floor(Date.parse(first) / 1000), max = Math.floor(Date.parse(last) / 1000) + 1;
   const timeOf = second => second <= min ? first : second >= max ? last : iso(second * 1000);
@@ -84,13 +135,13 @@ function timeControls(now, {first_time: first, last_time: last}, book) {
     if (target.reportValidity()) go({...now, at: typed});
   };
   return h('div.controls', null,
-    button('Live', () => go({...now, at: live ? book?.time ?? last : 'live'}), {'aria-pressed': String(live)}),
+    (growing || live) && button('Live', () => go({...now, at: live ? book?.time ?? last : 'live'}), {'aria-pressed': String(live)}),
     sub(clock(first)),
     h('input', {type: 'range', 'aria-label': 'Time of the day', 'aria-valuetext': clock(at), min, max,
       value: at === last ? max : Math.floor(Date.parse(at) / 1000),
       oninput: e => location.replace(href({...now, at: timeOf(Number(e.target.value))}))}), // A drag is no history.
     sub(clock(last)),
-    h('input', {name: 'at', placeholder: 'HH:MM:SS.nanoseconds', 'aria-label': 'Time',
+    h('input', {name: 'at', placeholder: 'HH:MM:SS.fraction', 'aria-label': 'Time',
       value: live ? '' : exact(at), onchange}));
 }
 
@@ -116,23 +167,30 @@ function liveBook(channel, symbol) {
   return {followed: true, source, book: book && {...book, bids: best(book.bids, -1), asks: best(book.asks, 1), trades}};
 }
 
-let past = {}, loading = false;
-
-// pastBook has only one request open. It repeats a request only if the node asks for that, because a look is costly.
-function pastBook({recording, symbol, at}) {
-  const url = `book?${new URLSearchParams({recording, symbol, depth, ...at && {at}})}`;
-  if (!loading && (past.url !== url || past.again < performance.now())) {
+// lookLoader is like loader, but it repeats a request only if the node asks for that, because a look is costly.
+function lookLoader() {
+  let last = {}, loading = false;
+  return url => {
+    const isDue = last.url !== url || last.again < performance.now();
+    if (loading || !isDue) return last;
     loading = true;
-    request(url).then(book => ({book}), ({message, cause: status}) => {
+    request(url).then(data => ({data}), ({message, cause: status}) => {
       const again = status === 503 || !status ? performance.now() + retryAfter : undefined;
       if (again) setTimeout(redraw, retryAfter + 1);
       return {error: message.replace(/; try again$/, ''), again};
     }).then(result => {
-      [past, loading] = [{...result, url}, false];
+      last = {...result, url};
+      loading = false;
       redraw();
     });
-  }
-  const book = past.book?.symbol === symbol && past.book.recording === recording ? past.book : null;
+    return last;
+  };
+}
+
+function pastBook({recording, symbol, at}) {
+  const url = `book?${new URLSearchParams({recording, symbol, depth, ...at && {at}})}`;
+  const past = loadBook(url);
+  const book = past.data?.symbol === symbol && past.data.recording === recording ? past.data : null;
   if (past.url !== url) return {book, source: state('idle', 'Loading', 'The node reads the recording.')};
   if (past.again) return {source: state('idle', 'Loading', sentence(past.error))};
   if (past.error) return {source: state('warn', 'No book', errorText(past.error, recording))};

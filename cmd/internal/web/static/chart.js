@@ -1,10 +1,11 @@
 // This module draws the SVG charts. Times are milliseconds since 1970.
-import {h, clamp, clock, compact, count, date, dateTime, duration, empty, iso, note, number, sentence} from './dom.js';
+import {h, button, clamp, clock, compact, count, date, dateTime, duration, empty, iso, note, number, sentence} from './dom.js';
 import {loader, redraw} from './node.js';
 import {awaited} from './health.js';
 
 const left = 58, top = 10, plotHeight = 210, laneHeight = 18, lanesTop = top + plotHeight + 26;
 const lanes = ['hole', 'repair', 'restart'], height = lanesTop + lanes.length * laneHeight;
+const maxShades = 20; // More of them would hide the curve.
 const tickSeconds = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
 
 // The pointer is a time, and so is the start of a drag. Both are null if there is none.
@@ -31,8 +32,8 @@ export function loadTimeline(recording, zoom, info) {
   if (!data.first_time) return {placeholder: empty('The recording has no message yet.')};
   const start = Date.parse(data.from), step = data.step_seconds * 1000;
   const end = 1000 * Math.floor(Date.parse(data.last_time) / 1000 + 1);
-  // The recording may end within a step.
-  const means = data.messages.map((n, i) => 1000 * n / clamp(end - start - i * step, 1000, step));
+  // The recording or the zoom may end within a step.
+  const means = data.messages.map((n, i) => 1000 * n / clamp(Math.min(end, zoom?.to ?? end) - start - i * step, 1000, step));
   return {data: {...data, start, step, means, info, ...zoom ?? {from: Math.min(start, end - 1000), to: end}}};
 }
 
@@ -95,16 +96,37 @@ function timeAxis({from, to}, x, width) {
   return h('g', null, ticks);
 }
 
-function rates(data, x, width) {
-  const most = Math.max(4, ...data.peak), power = 10 ** Math.floor(Math.log10(most / 4));
+let isLogarithmic = false;
+
+// axisButton switches the axis of all timelines. On a linear one, a single burst flattens the rest of a day.
+export const axisButton = () => button('Log scale', () => {
+  isLogarithmic = !isLogarithmic;
+  redraw();
+}, {'aria-pressed': String(isLogarithmic), title: 'Use a logarithmic axis'});
+
+// An axis has ticks, and gives each rate its share of the height.
+function linearAxis(most) {
+  const power = 10 ** Math.floor(Math.log10(most / 4));
   const every = power * [1, 2, 5, 10].find(n => 4 * n * power >= most), lines = Math.ceil(most / every);
-  const y = rate => (top + plotHeight * (1 - rate / (lines * every))).toFixed(1);
+  return {ticks: Array.from({length: lines + 1}, (_, i) => i * every), share: rate => rate / (lines * every)};
+}
+
+// The part from 0 to 1 is linear, so that silence has a place.
+function logarithmicAxis(most) {
+  const lines = Math.ceil(Math.log10(most)) + 1;
+  const share = rate => (rate < 1 ? rate : 1 + Math.log10(rate)) / lines;
+  return {ticks: [0, ...Array.from({length: lines}, (_, i) => 10 ** i)], share};
+}
+
+function rates(data, x, width) {
+  const {ticks, share} = (isLogarithmic ? logarithmicAxis : linearAxis)(Math.max(4, ...data.peak));
+  const y = rate => (top + plotHeight * (1 - share(rate))).toFixed(1);
   const steps = values => `M${x(data.start)},${y(0)}` +
     values.map((n, i) => `V${y(n)}H${x(data.start + (i + 1) * data.step).toFixed(1)}`).join('') + `V${y(0)}`;
   const mean = steps(data.means);
   return h('g', null,
-    Array.from({length: lines + 1}, (_, i) => [h('path.grid', {d: `M${left},${y(i * every)}H${width}`}),
-      h('text', {x: left - 8, y: y(i * every), dy: 4}, compact(i * every))]),
+    ticks.map(rate => [h('path.grid', {d: `M${left},${y(rate)}H${width}`}),
+      h('text', {x: left - 8, y: y(rate), dy: 4}, compact(rate))]),
     data.step_seconds > 1 && h('path.peak', {d: steps(data.peak)}), h('path.area', {d: mean}), h('path.curve', {d: mean}));
 }
 
@@ -114,13 +136,14 @@ function marks(data, x, width) {
   const ofSteps = (kind, counts) => counts.flatMap((n, i) =>
     n ? [{kind, from: data.start + i * data.step, to: data.start + (i + 1) * data.step}] : []);
   const steps = data.omitted_events ? [...ofSteps('hole', data.missing), ...ofSteps('repair', data.repaired)] : [];
+  const isShaded = data.events.filter(e => e.kind !== 'repair').length <= maxShades;
   return h('g', null,
     lanes.map(kind => [band('lane', [left, width], laneY(kind) + 2, laneHeight - 4),
       h('text', {x: left - 8, y: laneY(kind) + 13}, `${kind}s`)]),
     [...steps, ...data.events].filter(e => new Date(e.to) >= data.from && new Date(e.from) < data.to).map(e => {
       const span = [x(new Date(e.from)), x(new Date(e.to))], name = eventClass(data, e);
       return [band(name, span, laneY(e.kind) + 2, laneHeight - 4),
-        e.kind !== 'repair' && band(`${name} shade`, span, top, plotHeight)];
+        isShaded && e.kind !== 'repair' && band(`${name} shade`, span, top, plotHeight)];
     }));
 }
 

@@ -3,9 +3,11 @@ import {h, button, card, clamp, clock, count, date, dateTime, duration, empty, h
   sentence, sub, sum, table, tile, tiles} from './dom.js';
 import {archive, go, href, redraw} from './node.js';
 import {holeReason} from './health.js';
-import {eventClass, loadTimeline, pointer, timeline} from './chart.js';
+import {axisButton, eventClass, loadTimeline, pointer, timeline} from './chart.js';
+import {periodCard} from './commands.js';
+import {paged} from './pages.js';
 
-const leastSpan = 4000, maxChoices = 500, maxRepairs = 20;
+const leastSpan = 4000, maxChoices = 500;
 const events = table('From', 'To', 'Event', '#Messages', 'Sequence numbers', 'Outcome');
 const kinds = {
   hole: ['bad', 'lost', e => sentence(holeReason(e.detail))],
@@ -37,13 +39,13 @@ export function dayView(status, here) {
   const choice = picker({view: 'day'}, recordings.map(r => r.name), name);
   if (!data) return card('Timeline', choice, placeholder);
   const {zoomBy, pan, onkeydown} = controls(data);
-  // Repairs are routine, so they come last and must not make the page endless.
+  // Repairs are routine, so they come last.
   const repairs = data.events.filter(e => e.kind === 'repair');
-  const listed = [...data.events.filter(e => e.kind !== 'repair'), ...repairs.slice(0, maxRepairs)];
-  const omitted = data.omitted_events + data.events.length - listed.length;
+  const listed = [...data.events.filter(e => e.kind !== 'repair'), ...repairs];
+  const omitted = data.omitted_events;
   return [
     card('Timeline',
-      [choice, h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
+      [choice, axisButton(), h('div.buttons', {role: 'group', 'aria-label': 'Zoom'},
         button('←', () => pan(-0.5), {'aria-label': 'Earlier'}), button('→', () => pan(0.5), {'aria-label': 'Later'}),
         button('−', () => zoomBy(3), {'aria-label': 'Zoom out'}),
         button('+', () => zoomBy(1 / 3), {'aria-label': 'Zoom in'}),
@@ -52,9 +54,11 @@ export function dayView(status, here) {
       timeline(data, {ondrag: (a, b) => go(zoomed(data, a, b)), attrs: {onkeydown, role: 'application',
         'aria-label': 'Timeline of messages per second', 'aria-describedby': 'keys'}}),
       hint('Drag to zoom.', '← → move the readout, Shift with ← → pans, + and − zoom, 0 shows all.')),
-    card('Losses, repairs and restarts',
+    periodCard(data, zoom),
+    card('Holes, repairs and restarts',
       omitted > 0 && sub(`Zoom in to see ${count(omitted, 'more event')}.`),
-      listed.length ? events.of(listed.map(e => eventRow(data, e))) : empty('Nothing was missing in this period.')),
+      listed.length ? paged(`events ${name} ${from} ${to}`, listed, page => events.of(page.map(e => eventRow(data, e))))
+        : empty('This period has none.')),
   ];
 }
 
@@ -90,14 +94,18 @@ export const keys = actions => e => {
   actions[e.key](e);
 };
 
+const sizeOf = e => BigInt(e.last_seq) - BigInt(e.first_seq) + 1n;
+
 function summary(data) {
-  const missing = sum(data.missing, n => n), lost = data.events.some(e => eventClass(data, e) === 'hole');
+  const gaps = data.events.filter(e => eventClass(data, e) === 'gap');
+  const awaited = sum(gaps, e => Number(sizeOf(e)));
+  const lost = data.events.some(e => eventClass(data, e) === 'hole') ? sum(data.missing, n => n) - awaited : 0;
   return tiles(
     tile('Period', duration((data.to - data.from) / 1000), dateTime(data.from)),
     tile('Messages', number(sum(data.messages, n => n)), 'in this period'),
     tile('Busiest second', number(Math.max(0, ...data.peak)), 'messages'),
-    tile('Repaired', number(sum(data.repaired, n => n)), 'messages'),
-    tile('Missing', number(missing), 'messages', missing && (lost ? 'bad' : 'warn')));
+    tile('Repaired', number(sum(data.repaired, n => n)), 'messages in this period'),
+    tile('Lost', number(lost), awaited ? `and ${number(awaited)} in open gaps` : 'messages in holes', lost && 'bad'));
 }
 
 function eventRow(data, e) {
@@ -111,5 +119,5 @@ function eventRow(data, e) {
   };
   return events.row({key: `${e.kind} ${e.first_seq} ${e.from}`, class: 'action', onclick},
     h('a', {href: href(target), title: 'Zoom to this event'}, time(from)), time(to), pill(tone, word),
-    numbered ? number(BigInt(e.last_seq) - BigInt(e.first_seq) + 1n) : '–', numbered ? range(e) : '–', outcome(e));
+    numbered ? number(sizeOf(e)) : '–', numbered ? range(e) : '–', outcome(e));
 }

@@ -4,23 +4,23 @@ import {parse, redraw, request} from './node.js';
 const silenceLimit = 4000, firstBackoff = 500, lastBackoff = 15000; // in milliseconds
 const maxTrades = 10;
 
-let session = null;
+let connection = null;
 
-// follow returns what is known of a symbol: the last frame, the book, the trades, and why the session is interrupted.
+// follow returns what is known of a symbol: the last frame, the book, the trades, and why the connection is interrupted.
 // With hasArchive, the trades from before the login are loaded too.
 export function follow(channel, symbol, hasArchive) {
   const url = `live?${new URLSearchParams({symbols: symbol, ...channel && {channel}})}`;
-  if (session?.url !== url) {
+  if (connection?.url !== url) {
     unfollow();
-    session = {url, symbol, hasArchive, backoff: firstBackoff, frame: null, book: null, trades: [], problem: ''};
-    open(session);
+    connection = {url, symbol, hasArchive, backoff: firstBackoff, frame: null, book: null, trades: [], problem: ''};
+    open(connection);
   }
-  return session;
+  return connection;
 }
 
 export function unfollow() {
-  if (session) close(session);
-  session = null;
+  if (connection) close(connection);
+  connection = null;
 }
 
 function open(s) {
@@ -28,12 +28,12 @@ function open(s) {
   let frames = 0;
   socket.onmessage = event => {
     const frame = parse(event.data);
-    if (frame.frame !== ++frames) return retry(s, `Frame ${frames} of the session is missing`);
+    if (frame.frame !== ++frames) return retry(s, `Frame ${frames} is missing`);
     if (frames === 1) Object.assign(s, {book: null, trades: [], problem: ''});
     receive(s, frame);
   };
   socket.onclose = ({reason}) => {
-    retry(s, reason || 'The session was refused, or its connection has failed');
+    retry(s, reason || 'The connection was refused, or has failed');
     if (!reason && !frames) explainRefusal(s);
   };
   expectFrame(s);
@@ -63,7 +63,7 @@ function explainRefusal(s) {
   request(s.url).catch(({message, cause: status}) => {
     if (!status || !s.problem) return;
     s.problem = status !== 400 ? message
-      : 'The node has too many sessions, or does not trust this host name. It trusts an IP address and the name in --http';
+      : 'The node has too many book clients, or does not trust this host name. It trusts an IP address and the name in --http';
     redraw();
   });
 }
@@ -94,7 +94,7 @@ function apply(book, update) {
   return {...update, bids: side('bids'), asks: side('asks')};
 }
 
-// The archive is read after the snapshot, so no trade lies between its trades and those of the session.
+// The archive is read after the snapshot, so no trade lies between its trades and those of the connection.
 function loadEarlierTrades(s) {
   const {socket} = s;
   request(`book?${new URLSearchParams({recording: s.frame.recording, symbol: s.symbol, depth: 1})}`).then(look => {

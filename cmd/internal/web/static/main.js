@@ -20,7 +20,8 @@ function viewsOf(status) {
   const now = ['now', 'Now', nowView], day = ['day', 'Day', dayView], book = ['book', 'Book', bookView];
   const archive = ['archive', 'Archive', archiveView];
   if (status.role === 'replay') return [['replay', 'Replay', replayView], day, archive];
-  return status.relay ? [book, now] : [now, day, book, archive];
+  if (status.relay) return [book, now];
+  return status.live ? [now, day, book, archive] : [now, day, archive];
 }
 
 function draw() {

@@ -2,18 +2,19 @@
 import {h, bytes, card, clock, count, dateTime, duration, empty, nameOf, note, number, percent, pill, range, sub, sum,
   table, tile, tiles} from './dom.js';
 import {node, href} from './node.js';
-import {awaited, channels} from './health.js';
+import {channels, holesOf, verdictTone, worstFirst} from './health.js';
 import {sparkline} from './chart.js';
+import {newestFirst} from './day.js';
+import {paged} from './pages.js';
 
 const maxNotes = 4, maxRows = 10;
-const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests', '#Repaired', '#Lost',
+const captured = table('Channel', 'State', 'Trend', '#Messages/s', '#Open gaps', '#Requests sent', '#Repaired', '#Lost',
   '#Durable up to');
-const served = table('Recording', 'State', '#Messages', '#First', '#Durable up to', '#Holes', '#Last message');
+const served = table('Recording', 'State', 'Verdict', '#Messages', '#First', '#Durable up to', '#Holes', '#Last message');
 const clients = table('Client', 'Last request', '#Requests', '#Answered', '#Sent', 'Refused');
 const readers = table('Reader', 'Session', 'State', '#Next', '#Messages behind');
 
 const rateOf = c => node.rates.get(c.channel)?.at(-1) ?? c.rate_per_second.messages;
-const lostOf = c => sum(c.sessions, s => s.lost);
 const durable = s => BigInt(s.durable_seq) > BigInt(s.first_seq) ? String(BigInt(s.durable_seq) - 1n) : '–';
 const toned = (n, tone) => h('span', {class: n ? tone : 'zero'}, number(n));
 const dayLink = (name, text) => h('a', {href: href({view: 'day', recording: name})}, text);
@@ -46,11 +47,8 @@ function clientRow(c) {
     number(c.received), number(c.answered), bytes(c.bytes), counts(c.refused) || '–');
 }
 
-function notes(c) {
-  return [c.problems.slice(0, maxNotes).map(p => note(p.tone, h('strong', null, p.text), p.advice)),
-    c.problems.length > maxNotes &&
-      note('idle', `The channel has ${count(c.problems.length - maxNotes, 'more problem')}.`)];
-}
+const notes = (name, problems) => paged(`problems ${name}`, problems,
+  page => page.map(p => note(p.tone, h('strong', null, p.text), p.advice)), maxNotes);
 
 function uploadNote(u) {
   const backlog = u.segments ? `${count(u.segments, 'segment')} (${bytes(u.bytes)})` : 'no sealed segment';
@@ -58,19 +56,20 @@ function uploadNote(u) {
     u.error && h('strong', null, `The upload fails since ${dateTime(u.error_since)}: ${u.error}`));
 }
 
-function captureCards(all, {disk, upload}) {
-  const gaps = sum(all, c => c.open?.gaps), lost = sum(all, lostOf);
+function captureCards(all, {disk, upload, started}) {
+  const gaps = sum(all, c => c.open?.gaps), lost = sum(all, c => c.lost);
   return [
     tiles(
       tile('Messages/s', number(sum(all, rateOf)), `${bytes(sum(all, c => c.rate_per_second.bytes))}/s`),
-      tile('Stored', number(sum(all, c => c.messages)), 'since the start'),
+      tile('Stored', number(sum(all, c => c.messages)), 'messages since the start'),
       tile('Open gaps', number(gaps), `${count(sum(all, c => c.open?.messages), 'message')} awaited`, gaps && 'warn'),
-      tile('Repaired', number(sum(all, c => c.messages_recovered)),
-        `messages in ${count(sum(all, c => c.gaps_recovered), 'gap')}`),
-      tile('Lost', number(lost), 'messages', lost && 'bad'),
-      disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`)),
+      tile('Repaired', number(sum(all, c => c.messages_repaired)), 'messages since the start'),
+      tile('Lost', number(lost), 'messages in holes', lost && 'bad'),
+      disk && tile('Disk free', bytes(disk.free_bytes), `of ${bytes(disk.size_bytes)}`,
+        disk.free_bytes <= disk.reserve_bytes && 'bad')),
     upload && uploadNote(upload),
-    card('Channels', null, captured.of(all.map(channelRows), {class: 'channels'})),
+    card('Channels', sub(`Requests, repairs and lines are counted since the start at ${dateTime(started)}.`),
+      captured.of(all.map(channelRows), {class: 'channels'})),
   ];
 }
 
@@ -87,17 +86,23 @@ function channelRows(c) {
       [h('strong', null, c.channel), sub(s && [dayLink(nameOf(s), live > 1 ? nameOf(s) : s.session), ' · '],
         live > 1 && `${live - 1} more · `, c.feed.name)],
       pill(c.tone, c.word), sparkline(node.rates.get(c.channel)), h('strong', null, number(rateOf(c))),
-      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_recovered), toned(lostOf(c), 'bad'),
+      toned(c.open?.gaps ?? 0, 'warn'), toned(c.naks_sent), toned(c.messages_repaired), toned(c.lost, 'bad'),
       s ? [durable(s), sub(s.lag_seconds ? `${duration(s.lag_seconds)} behind` : 'up to date')] : '–'),
     c.lines.map(line => lineRow(c, line)),
-    c.problems.length + remarks.length > 0 && wide(9, [notes(c), remarks.map(text => note('idle', text))]),
+    c.problems.length + remarks.length > 0 && wide(9, [notes(c.channel, c.problems), remarks.map(text => note('idle', text))]),
   ];
   return rows.flat().filter(Boolean).map(row => ({...row, attrs: {...row.attrs, key: c.channel}}));
 }
 
+function lineState(c, line) {
+  if (line.state === 'live') return line.lossy ? ['warn', 'lossy'] : ['good', 'live'];
+  const expected = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
+  return [expected && line.state === 'silent' ? 'warn' : 'idle', line.state];
+}
+
 function lineRow(c, line) {
   const rates = node.rates.get(`${c.channel} ${line.line}`);
-  const expected = c.reasons.some(r => r.line === line.line || r.reason === 'no_packets');
+  const [tone, word] = lineState(c, line);
   const facts = [
     line.state !== 'live' && (line.last_packet ? `last packet at ${clock(line.last_packet)}` : 'no packet yet'),
     `missed ${number(line.lost)}` +
@@ -106,29 +111,30 @@ function lineRow(c, line) {
     line.state === 'live' && line.skew_seconds.count && `skew ${duration(line.skew_seconds.p50)}`];
   return h('tr.line', null,
     h('td', null, h('b', null, `Line ${line.line} `), line.addr),
-    h('td', null, h('span.link', {class: line.state === 'live' ? 'good' : expected && line.state === 'silent' ? 'warn' : 'idle'}, line.state)),
+    h('td', null, h('span.link', {class: tone}, word)),
     h('td', null, sparkline(rates)), h('td.number', null, rates ? number(rates.at(-1)) : '–'),
     h('td.facts', {colspan: 5}, facts.filter(Boolean).join(' · ')));
 }
 
+const servedRow = s => served.row({key: s.name}, [dayLink(s.name, s.name), s.stranger && sub('sent by a stranger')], s.state,
+  s.fault ? pill('bad', 'fault') : pill(verdictTone(s.verdict), s.verdict),
+  number(s.messages), s.first_seq, durable(s), toned(holesOf(s), 'bad'), dateTime(s.last_time));
+
 function servedCards(all, {requests, streams, live, relay, omitted}) {
-  const rows = all.map(c => [
-    c.sessions.slice(-maxRows).reverse().map(s => served.row({key: nameOf(s, c.channel)},
-      dayLink(nameOf(s, c.channel), nameOf(s, c.channel)),
-      s.fault ? pill('bad', 'fault') : pill(s.state === 'live' ? 'good' : 'idle', s.state),
-      number(s.messages), s.first_seq, durable(s), toned(s.holes, awaited(s) ? 'warn' : 'bad'), dateTime(s.last_time))),
-    c.problems.length > 0 && wide(7, notes(c))]);
-  const older = sum(all, c => Math.max(0, c.sessions.length - maxRows)) + (omitted?.older ?? 0);
-  if (older) rows.push(wide(7, sub(`The view Archive lists ${count(older, 'older recording')}.`)));
+  const recordings = newestFirst(all.flatMap(c => c.sessions.map(s => ({...s, name: nameOf(s, c.channel)}))));
+  const problems = all.flatMap(c => c.problems).sort(worstFirst);
   return [
     tiles(
       requests && [
-        tile('Requests', number(requests.received), `from ${count(requests.clients, 'client')}`),
+        tile('Requests received', number(requests.received), `from ${count(requests.clients, 'client')}`),
         tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
         tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
       streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
-      live && tile('Live sessions', number(live.sessions),
+      live && tile('Book clients', number(live.sessions),
         `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`)),
-    !relay && card('Served recordings', null, all.length ? served.of(rows) : empty('The archive has no recording yet.')),
+    problems.length > 0 && card('Problems', null, notes('', problems)),
+    !relay && card('Served recordings', omitted?.older > 0 && sub(`The view Archive lists ${count(omitted.older, 'older recording')}.`),
+      recordings.length ? paged('served', recordings, page => served.of(page.map(servedRow)))
+        : empty('The archive has no recording yet.')),
   ];
 }

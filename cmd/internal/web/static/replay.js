@@ -1,12 +1,14 @@
 // The view Replay shows and controls a replay.
-import {h, button, card, clamp, clock, count, date, dateTime, duration, hint, iso, note, number, pill, sentence, table,
-  tile, tiles} from './dom.js';
+import {h, button, card, clamp, clock, count, date, dateTime, duration, hint, iso, note, number, percent, pill,
+  sentence, sub, table, tile, tiles} from './dom.js';
 import {node, redraw, request} from './node.js';
-import {loadTimeline, timeline} from './chart.js';
+import {axisButton, loadTimeline, timeline} from './chart.js';
 import {keys, picker} from './day.js';
+import {paged} from './pages.js';
 
 const lateLimit = 0.1; // seconds
-const sessions = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
+const recordings = table('Recording', 'State', 'Sent as', 'Lines', '#First', '#Sent below', '#Last');
+const impairments = table('Line', 'Impairment', '#Packets', '#Dropped', '#Duplicated', '#Reordered', '#Delayed');
 let refusal = '';
 
 const isLate = s => s.state === 'playing' && s.late_seconds > lateLimit;
@@ -15,6 +17,10 @@ const speedOf = s => ({max: 'maximum', rate: `${number(s.speed)}/s`})[s.pace] ??
 export function replayVerdict(s) {
   const what = s.sessions.length === 1 ? s.sessions[0].session : count(s.sessions.length, 'recording');
   if (isLate(s)) return ['warn', `The replay is ${duration(s.late_seconds)} late`, 'If this lasts, lower the speed.'];
+  if (s.state === 'waiting') return ['warn', 'The replay waits at a hole', 'It continues when the hole is repaired.'];
+  if (s.state === 'playing' && s.impaired) {
+    return ['good', `Playing ${what} with impairments`, `The replay disturbs ${count(s.impaired.length, 'line')} on purpose.`];
+  }
   if (s.state === 'playing') return ['good', `Playing ${what}`, 'The packets are sent on schedule.'];
   const detail = {paused: 'No message is sent until you resume or step.', ended: 'No more messages are sent.'}[s.state];
   return ['idle', s.state === 'ended' ? 'The replay has ended' : `The replay is ${s.state}`, detail];
@@ -52,7 +58,7 @@ export function replayView(s, here) {
       tile('Lateness', duration(s.late_seconds), `at most ${duration(s.late_max_seconds)}`, isLate(s) && 'warn'),
       tile('Sent', number(s.messages), `messages in ${count(s.packets, 'packet')}`)),
     card('Timeline',
-      [names.length > 1 && picker({view: 'replay'}, names, name), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
+      [names.length > 1 && picker({view: 'replay'}, names, name), axisButton(), !over && h('div.buttons', {role: 'group', 'aria-label': 'Replay'},
         button(paused ? 'Resume' : 'Pause', toggle, {class: 'primary'}), button('Step', step),
         s.pace !== 'max' && [button('Slower', slower), button('Faster', faster)])],
       h('div', {role: 'alert'}, refusal && note('bad', refusal)),
@@ -60,8 +66,20 @@ export function replayView(s, here) {
         'aria-valuemin': start, 'aria-valuemax': end, 'aria-valuenow': position, 'aria-valuetext': dateTime(position),
         'aria-describedby': 'keys'}}),
       hint('Click to seek.', '← → seek, Home rewinds, Space pauses, the period key steps, + and − set the speed.')),
-    card('Sessions', null, sessions.of(s.sessions.map(x => sessions.row(null, x.session,
-      pill(x.state === 'playing' ? 'good' : 'idle', x.state), x.as_session, x.lines.join(', '), x.first_seq, x.next_seq,
-      String(BigInt(x.end_seq) - 1n))))),
+    s.impaired && card('Impairments', sub('The numbers count packets.'),
+      paged('impairments', s.impaired, page => impairments.of(page.map(impairmentRow)))),
+    card('Recordings', null, paged('replayed', s.sessions, page => recordings.of(page.map(x => recordingRow(s, x))))),
   ];
+}
+
+function recordingRow(s, x) {
+  const state = x.state === 'playing' ? s.state : x.state; // All recordings wait or stop together.
+  return recordings.row(null, x.session, pill(state === 'playing' ? 'good' : 'idle', state), x.as_session,
+    x.lines.join(', '), x.first_seq, x.next_seq, String(BigInt(x.end_seq) - 1n));
+}
+
+function impairmentRow(line) {
+  const affected = n => n ? [number(n), sub(percent(n / line.packets))] : h('span.zero', null, 0);
+  return impairments.row(null, [`Line ${line.line}`, sub(line.session)], h('code', null, line.impairment),
+    number(line.packets), ...[line.lost, line.duplicated, line.reordered, line.delayed].map(affected));
 }
