@@ -69,7 +69,7 @@ func (o *listenOutput) close() error {
 func printListened(w io.Writer, s listener.Summary) {
 	t := term.NewTable(w)
 	t.Row("delivered", term.Count(s.Delivered, "message"))
-	t.Rowf("gaps", "%s; %s repaired %s", term.Comma(s.Gaps), term.Count(s.NAKSent, "request"), term.Count(s.Recovered, "message"))
+	t.Rowf("gaps", "%s; %s recovered, with %s", term.Comma(s.Gaps), term.Count(s.Recovered, "message"), term.Count(s.NAKSent, "request"))
 	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
 		term.Count(s.Malformed+s.WrongSession, "foreign or malformed packet"))
 	t.Row("lost", term.Count(s.Lost, "message"))

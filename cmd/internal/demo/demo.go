@@ -180,7 +180,7 @@ func (d *demo) record(ctx context.Context) (err error) {
 		r.LinkDuplicated = sent.Impair.Duplicated
 		r.LinkReordered = sent.Impair.Reordered
 		r.Published = sent.Messages
-		r.Recovered = status.MessagesRecovered
+		r.Recovered = status.Repaired
 		r.Stored = status.Messages
 		if err == nil && r.Stored != uint64(d.Messages) {
 			return fmt.Errorf("only %d of %d messages were stored", r.Stored, d.Messages)
