@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
-	"runtime/debug"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -74,22 +72,4 @@ func flagError(c *cobra.Command, err error) error {
 		}
 	}
 	return usagef("%v; see `%s --help`", err, c.CommandPath())
-}
-
-// release is the version of a release. .ci/release sets it through the linker.
-var release string
-
-// version returns the version of the module, its commit and the version of Go.
-func version() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	v := cmp.Or(release, info.Main.Version)
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			v += " " + s.Value
-		}
-	}
-	return v + " " + info.GoVersion
 }

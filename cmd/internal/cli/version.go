@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"regexp"
+	"runtime"
+	"runtime/debug"
+)
+
+// release is the only source of the version. .ci/release reads this line.
+const release = "1.0.0"
+
+// version returns the version of moldtape, its commit and the version of Go.
+func version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		info = new(debug.BuildInfo)
+	}
+	return release + " (commit " + commitOf(info) + ", " + runtime.Version() + ")"
+}
+
+// commitOf returns "unknown" if Go has recorded no commit, as with go run or without git.
+func commitOf(info *debug.BuildInfo) string {
+	settings := map[string]string{}
+	for _, s := range info.Settings {
+		settings[s.Key] = s.Value
+	}
+	commit := settings["vcs.revision"]
+	switch {
+	case commit != "" && settings["vcs.modified"] == "true":
+		return commit + " with changes"
+	case commit != "":
+		return commit
+	case info.Main.Sum != "":
+		// After go install MODULE@VERSION, the version is a tag, or it ends with a time and a commit.
+		return regexp.MustCompile(`.*\d{14}-`).ReplaceAllString(info.Main.Version, "")
+	}
+	return "unknown"
+}
