@@ -14,6 +14,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/klauspost/pgzip"
+
+	"github.com/moldtape/moldtape/moldcast/scratch"
 )
 
 // An Output is a buffered file that appears under its name only when it is
@@ -23,8 +25,8 @@ type Output struct {
 	compressor io.WriteCloser // writes to buffer; nil if there is none, or if it is closed
 	buffer     *bufio.Writer
 	name       string
-	file       *os.File // nil for stdout
-	temp       string   // the name until Commit; empty for a device or a pipe
+	file       *os.File      // nil for stdout
+	temp       *scratch.File // holds file; nil for stdout, a device or a pipe
 }
 
 // Create opens an Output. The name "-" means stdout. A device or a pipe is written directly.
@@ -70,12 +72,18 @@ func (o *Output) open() (err error) {
 	if target, err := filepath.EvalSymlinks(o.name); err == nil {
 		o.name = target
 	}
-	if info, err := os.Stat(o.name); err == nil && !info.Mode().IsRegular() {
+	info, err := os.Stat(o.name)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err // A name that is too long must fail before the work.
+	}
+	if err == nil && !info.Mode().IsRegular() {
 		o.file, err = os.OpenFile(o.name, os.O_WRONLY, 0)
 		return err
 	}
-	o.temp = filepath.Join(filepath.Dir(o.name), fmt.Sprintf(".%s.%d.tmp", filepath.Base(o.name), os.Getpid()))
-	o.file, err = os.Create(o.temp)
+	o.temp, err = scratch.Create(o.name)
+	if err == nil {
+		o.file = o.temp.File
+	}
 	return err
 }
 
@@ -91,13 +99,10 @@ func (o *Output) Commit() error {
 	if o.file == nil {
 		return nil
 	}
-	if o.temp == "" {
+	if o.temp == nil {
 		return o.file.Close()
 	}
-	if err := errors.Join(o.file.Sync(), o.file.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(o.temp, o.name); err != nil {
+	if err := o.temp.Keep(); err != nil {
 		return err
 	}
 	dir, err := os.Open(filepath.Dir(o.name))
@@ -126,7 +131,7 @@ func (o *Output) Discard() {
 		o.file.Close()
 	}
 	_ = o.closeCompressor() // This only ends its goroutines. The closed file cannot get a valid end.
-	if o.temp != "" {
-		os.Remove(o.temp)
+	if o.temp != nil {
+		o.temp.Discard()
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -65,13 +66,14 @@ type Config struct {
 // A suite is the state that the scenarios of one Run share.
 type suite struct {
 	Config
-	ctx     context.Context
-	command command
-	framing feed.Framing
-	dir     string         // temporary
-	archive *store.Archive // in dir; it holds the tapes
-	groups  groups
-	sample  *tape
+	ctx       context.Context
+	command   command
+	framing   feed.Framing
+	dir       string // temporary
+	removeDir func()
+	archive   *store.Archive // in dir; it holds the tapes
+	groups    groups
+	sample    *tape
 
 	// The earlier scenarios have shown this about the handler.
 	patience         time.Duration // at least Timeout
@@ -130,7 +132,7 @@ func (s *suite) open() (err error) {
 	if err != nil {
 		return err
 	}
-	s.dir, err = os.MkdirTemp(temp, "moldtape-conformance-")
+	s.dir, s.removeDir, err = scratch.Dir(temp)
 	if err != nil {
 		return err
 	}
@@ -158,7 +160,9 @@ func (s *suite) close() {
 	if s.archive != nil {
 		s.archive.Close()
 	}
-	os.RemoveAll(s.dir)
+	if s.removeDir != nil {
+		s.removeDir()
+	}
 }
 
 // A skipped is the reason why a scenario does not apply.

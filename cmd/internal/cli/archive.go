@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/when"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
@@ -64,11 +65,12 @@ func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err er
 		a, err = e.openBatch()
 		return a, func() {}, err
 	}
-	dir, err := os.MkdirTemp("", "moldtape-repair-")
-	if err == nil {
-		a, err = bucket.OpenPatch(v, dir, e.batchOptions())
+	dir, remove, err := scratch.Dir("")
+	if err != nil {
+		return nil, func() {}, err
 	}
-	return a, func() { os.RemoveAll(dir) }, err
+	a, err = bucket.OpenPatch(v, dir, e.batchOptions())
+	return a, remove, err
 }
 
 // warnFault warns if damage may have made the description of a recording incomplete.

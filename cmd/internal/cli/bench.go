@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/bench"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -41,13 +41,13 @@ func (e *env) bench(ctx context.Context, args []string, f benchFlags) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", args[0], err)
 	}
-	dir, err := os.MkdirTemp(f.Dir, "moldtape-bench-")
+	dir, remove, err := scratch.Dir(f.Dir)
 	if err != nil {
 		return usagef("--dir: %v; want a writable directory", err)
 	}
 	report, err := bench.Run(ctx, bench.Options{Feed: feed, Dir: dir, Only: f.Only, Time: f.Time, Rate: f.Rate, Log: e.log})
-	removeErr := os.RemoveAll(dir)
-	if err := cmp.Or(err, removeErr); err != nil {
+	remove()
+	if err != nil {
 		return err
 	}
 	return e.printResult(report, report.Print)

@@ -11,6 +11,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -39,11 +40,11 @@ func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archiv
 	if len(files) < len(s.names) {
 		return usagef("%s is a capture file; want only files or only recordings", files[0])
 	}
-	dir, err := os.MkdirTemp("", "moldtape-file-")
+	dir, remove, err := scratch.Dir("")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer remove()
 	all, err := e.importInto(ctx, dir, slices.Compact(files), s.framing)
 	if err != nil {
 		return err

@@ -29,6 +29,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/publisher"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/retransmit"
@@ -90,11 +91,12 @@ type demo struct {
 // Run runs all steps. Its error names the step that failed.
 func Run(ctx context.Context, o Options) (_ Report, err error) {
 	if o.Archive == "" {
-		o.Archive, err = os.MkdirTemp("", "moldtape-demo-")
+		dir, remove, err := scratch.Dir("")
 		if err != nil {
 			return Report{}, err
 		}
-		defer os.RemoveAll(o.Archive)
+		defer remove()
+		o.Archive = dir
 	}
 	// A third of the messages leave the ring, so that only the archive has them.
 	d := &demo{Options: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
