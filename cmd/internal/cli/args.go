@@ -2,9 +2,11 @@ package cli
 
 import (
 	"math"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // dashUse ends the usage line of a command that runs another program.
@@ -20,6 +22,9 @@ func splitAtDash(c *cobra.Command, args []string) (own, program []string) {
 
 // checkArgs compares the arguments and the required flags with the usage line.
 func checkArgs(c *cobra.Command, args []string) error {
+	if err := checkRepeats(c); err != nil {
+		return err
+	}
 	args, _ = splitAtDash(c, args)
 	least, most := 0, 0
 	words := strings.Fields(strings.TrimSuffix(c.Use, dashUse))[1:]
@@ -51,4 +56,32 @@ func checkArgs(c *cobra.Command, args []string) error {
 		}
 	}
 	return nil
+}
+
+// A singleValue is the value of a flag that cannot be repeated. Set refuses nothing,
+// because shell completion parses each flag twice.
+type singleValue struct {
+	pflag.Value
+	given []string
+}
+
+func (v *singleValue) Set(text string) error {
+	repeatsSwitch := v.Type() == "bool" && slices.Contains(v.given, text)
+	if repeatsSwitch {
+		return nil
+	}
+	v.given = append(v.given, text)
+	return v.Value.Set(text)
+}
+
+func allowOnce(f *pflag.Flag) { f.Value = &singleValue{Value: f.Value} }
+
+// checkRepeats refuses a second value, which would silently replace the first.
+func checkRepeats(c *cobra.Command) (err error) {
+	c.Flags().Visit(func(f *pflag.Flag) {
+		if v, ok := f.Value.(*singleValue); ok && len(v.given) > 1 {
+			err = usagef("--%s is given twice; want it once", f.Name)
+		}
+	})
+	return err
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +16,11 @@ import (
 func runCLI(t testing.TB, archive string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	args = append(args, "--archive", archive, "--log-level", "error")
+	for _, flag := range [][]string{{"--archive", archive}, {"--log-level", "error"}} {
+		if !slices.Contains(args, flag[0]) {
+			args = append(args, flag...)
+		}
+	}
 	code = Main(args, strings.NewReader(""), &out, &errs)
 	return code, out.String(), errs.String()
 }

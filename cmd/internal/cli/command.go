@@ -90,6 +90,8 @@ func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own 
 	flag := flags.VarPF(value, name, map[string]string{"output": "o"}[name], field.Help)
 	if field.IsList() {
 		flag.Usage += " (repeat)"
+	} else {
+		allowOnce(flag)
 	}
 	if field.Type() == "bool" {
 		flag.NoOptDefVal = "true"

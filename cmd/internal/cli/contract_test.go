@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -176,5 +177,31 @@ func TestFeedFlagsAcceptExactlyTheFramings(t *testing.T) {
 		if _, _, errs := runCLI(t, "", command, "--feed", "opra"); !strings.Contains(errs, "want "+want+"\n") || !strings.Contains(strings.Join(strings.Fields(help), " "), want) {
 			t.Errorf("%s: want %s in the help and in the error %s", command, want, errs)
 		}
+	}
+}
+
+func TestNoFlagSilentlyReplacesItsValue(t *testing.T) {
+	for _, c := range commandsOf(Commands()) {
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if strings.HasSuffix(f.Usage, "(repeat)") {
+				return
+			}
+			samples := []string{f.DefValue, "1", "1s", "1GiB", "09:30", "2026-12-23", "127.0.0.1:1", "239.255.0.1:1", "loss=0.1"}
+			samples = append(samples, strings.Split(f.Value.Type(), "|")...)
+			samples = append(samples, "moldudp64", "pcap")
+			i := slices.IndexFunc(samples, func(s string) bool { return f.Value.Set(s) == nil })
+			if i < 0 {
+				t.Errorf("%s --%s accepts no sample", c.CommandPath(), f.Name)
+				return
+			}
+			first, second := samples[i], samples[i]
+			if f.Value.Type() == "bool" {
+				first, second = "true", "false"
+			}
+			args := append(strings.Fields(c.CommandPath())[1:], "--"+f.Name+"="+first, "--"+f.Name+"="+second)
+			if code, _, errs := runCLI(t, "", args...); code != exitUsage || !strings.Contains(errs, "--"+f.Name+" is given twice") {
+				t.Errorf("%v: exit %d: %s", args, code, errs)
+			}
+		})
 	}
 }

@@ -114,6 +114,7 @@ func (e *env) completeFlag(name string, field config.Field) cobra.CompletionFunc
 // completeRefs returns a word for each recording. Completion has no place for errors.
 func (e *env) completeRefs(word func(store.Ref) string) (words []string) {
 	e.overrides = slices.DeleteFunc(e.overrides, func(o config.Override) bool { return o.Key != "archive" })
+	e.overrides = slices.Compact(e.overrides) // Completion parses each flag twice.
 	if e.setUp("completion") != nil {
 		return nil
 	}

@@ -50,6 +50,8 @@ func (e *env) addCommonFlags(root *cobra.Command) {
 	}
 	flags.BoolVar(&e.json, "json", false, "Print the result as JSON.")
 	flags.StringVar(&e.configFile, "config", "", "Read keys from this YAML `FILE`.")
+	allowOnce(flags.Lookup("json"))
+	allowOnce(flags.Lookup("config"))
 	flags.Func("set", "Set a `KEY=VALUE`; \"moldtape config keys\" lists the keys. (repeat)", func(s string) error {
 		key, value, ok := strings.Cut(s, "=")
 		if !ok {

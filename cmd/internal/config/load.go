@@ -140,6 +140,8 @@ func (c *Config) override(command string, o Override) error {
 	for path, f := range targets {
 		if at, set := c.places[path]; !set || at.file != "" {
 			f.value.SetZero() // The first value on the command line replaces a list of the file.
+		} else if !f.IsList() {
+			return fmt.Errorf(": the key is given twice, first by %s; want it once", at.name)
 		}
 		if err := f.Set(o.Value); err != nil {
 			return fmt.Errorf(" %q: %w", f.shown(o.Value), err)
