@@ -19,7 +19,8 @@ import (
 //	2026-12-23  the recordings that began on that day, or else those that span it
 //	yesterday   the recordings of the last day before today on which one began
 //
-// They never select the recording of a stranger.
+// CHANNEL alone selects its only recording, unless a session has that name.
+// These names never select the recording of a stranger.
 // They select a line copy only if its own channel is named. A session with such a
 // name needs its take, as in "latest@1", because any sender can choose that name.
 // Days are those of the time zone of now. Each recording is returned once.
@@ -178,6 +179,9 @@ func (s selector) all(names []string) (refs []store.Ref, err error) {
 func (s selector) named(name string) (refs []store.Ref, err error) {
 	ref, findErr := Find(s.archive, name)
 	if !MeansTime(name) {
+		if errors.Is(findErr, store.ErrNotFound) {
+			return s.onlyOne(strings.TrimSuffix(name, "/"), findErr)
+		}
 		return []store.Ref{ref}, findErr
 	}
 	infos, err := s.ofChannel(name)
@@ -203,6 +207,30 @@ func (s selector) named(name string) (refs []store.Ref, err error) {
 		return nil, fmt.Errorf("%w, and none began before today", findErr)
 	}
 	return nil, findErr
+}
+
+// onlyOne returns the recording of a channel that has just one, or notFound if it has none.
+func (s selector) onlyOne(channel string, notFound error) (refs []store.Ref, err error) {
+	if !store.ValidChannel(channel) {
+		return nil, notFound
+	}
+	infos, err := s.archive.Sessions()
+	if err != nil {
+		return nil, err
+	}
+	for _, info := range infos {
+		isUnnamedCopy := info.LineCopy && info.Channel != channel
+		if info.In(channel) && !isUnnamedCopy && !info.Stranger {
+			refs = append(refs, info.Ref())
+		}
+	}
+	switch len(refs) {
+	case 0:
+		return nil, notFound
+	case 1:
+		return refs, nil
+	}
+	return nil, store.Ambiguous(channel, refs)
 }
 
 // ofChannel returns the recordings of the channel in a name, or all if it has none.
