@@ -5,8 +5,8 @@ import (
 	"errors"
 	"path"
 	"slices"
-	"strings"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 )
@@ -63,7 +63,7 @@ func (e *env) noteAbsent(a *store.Archive, names []string) (strangers []string, 
 			return nil, err
 		}
 		if len(absent.Channels) > 0 {
-			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, strings.Join(absent.Channels, ", "))
+			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, term.Some(absent.Channels))
 		}
 		strangers = append(strangers, absent.Strangers...)
 		for _, ref := range absent.Losses {

@@ -21,6 +21,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	for _, f := range r.Faults {
 		term.Fprintln(w, "fault:", f)
 	}
+	summary := results.Summarize(r.Recordings)
 	period := ""
 	for i, v := range r.Recordings {
 		if own := describePeriod(v.Period, zone); own != period {
@@ -30,8 +31,8 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		for _, h := range v.HoleList {
 			term.Fprintln(w, "missing:", v.Ref(), h)
 		}
-		if several {
-			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, results.DescribeContents(r.Recordings[i:i+1]))
+		if details := results.DescribeContents(r.Recordings[i : i+1]); details != summary {
+			term.Fprintf(w, "%v: %s: %s\n", v.Ref(), v.Verdict, details)
 		}
 	}
 	for _, h := range r.Hashes {
@@ -54,7 +55,7 @@ func (r verifyReport) print(w io.Writer, zone *time.Location) {
 		faults += " to fix with `moldtape repair`"
 	}
 	strangers := results.Clause("not judged, because strangers have sent them", r.Strangers)
-	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, results.DescribeContents(r.Recordings), faults, strangers)
+	term.Fprintf(w, "%s: %s%s%s\n", r.Verdict, summary, faults, strangers)
 }
 
 func describeStatements(s *verify.Statements, zone *time.Location) string {

@@ -11,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// RawCaveat says why a raw recording is never complete.
 // RawCaveat limits every verdict on a raw feed.
 const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
@@ -40,7 +39,7 @@ func VerdictLine(list []store.Summary) string {
 		recordings = append(recordings, verify.Recording{Summary: s})
 		hasFaults = hasFaults || s.Fault != ""
 	}
-	text := fmt.Sprintf("%s: %s", store.WorstOf(list), DescribeContents(recordings))
+	text := fmt.Sprintf("%s: %s", store.WorstOf(list), Summarize(recordings))
 	if hasFaults {
 		text += "; files have faults, which `moldtape verify` lists"
 	}
@@ -48,7 +47,25 @@ func VerdictLine(list []store.Summary) string {
 }
 
 // DescribeContents says in one line what recordings hold, and why they are not complete.
-func DescribeContents(list []verify.Recording) string {
+func DescribeContents(list []verify.Recording) string { return describe(list, Clause) }
+
+// maxSummary is the most characters that Summarize returns.
+const maxSummary = 180
+
+// Summarize is DescribeContents for a last line. If that is too long, it gives fewer
+// examples, then none, and then leaves out the least important reasons.
+func Summarize(list []verify.Recording) (text string) {
+	for _, clause := range []func(string, []string) string{Clause, shortClause, bareClause} {
+		text = describe(list, clause)
+		if len(text) <= maxSummary {
+			return text
+		}
+	}
+	const rest = "; and more"
+	return text[:strings.LastIndex(text[:maxSummary-len(rest)], ";")] + rest
+}
+
+func describe(list []verify.Recording, clause func(label string, items []string) string) string {
 	var sum store.Info
 	var holes []string
 	reasons := map[string][]string{}
@@ -75,12 +92,12 @@ func DescribeContents(list []verify.Recording) string {
 		text += fmt.Sprintf(", %d..%d", list[0].FirstSeq, list[0].HeadSeq-1)
 	}
 	text += counted(sum.Unsequenced, "unsequenced packet", "") + counted(sum.UnsequencedLost, "unsequenced packet", " lost")
-	text += Clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
+	text += clause(term.Comma(sum.Missing-sum.Awaited)+" missing", holes) + counted(sum.Awaited, "message", " still requested")
 	if sum.PrunedMessages > 0 {
 		text += "; " + term.Comma(sum.PrunedMessages) + " pruned"
 	}
 	for _, label := range labels {
-		text += Clause(label, reasons[label])
+		text += clause(label, reasons[label])
 	}
 	return text
 }
@@ -140,4 +157,20 @@ func Clause(label string, items []string) string {
 		return ""
 	}
 	return strings.TrimSuffix("; "+label+": "+term.Some(items), ": ")
+}
+
+// shortClause is Clause with one item.
+func shortClause(label string, items []string) string {
+	if len(items) < 2 {
+		return Clause(label, items)
+	}
+	return fmt.Sprintf("; %s: %s and %d more", label, items[0], len(items)-1)
+}
+
+// bareClause is Clause without the items.
+func bareClause(label string, items []string) string {
+	if len(items) == 0 {
+		return ""
+	}
+	return "; " + label
 }

@@ -1,0 +1,23 @@
+package results
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
+)
+
+func TestTheLastLineStaysShortAndNamesWhatIsMissing(t *testing.T) {
+	var list []store.Summary
+	for i := range uint64(200) {
+		info := store.Info{Channel: strings.Repeat("c", 40), Messages: 1 << 40, Missing: 155, NeverRecorded: i}
+		info.Stranger = i > 20
+		info.PrunedMessages = i / 50 << 40
+		info.Unsequenced = i / 100 << 40
+		list = append(list, store.Summary{Info: info, HoleList: make([]moldcast.Hole, 155)})
+		if line := VerdictLine(list); len(line) > 200 || !strings.Contains(line, " missing") {
+			t.Fatalf("the line has %d characters: %s", len(line), line)
+		}
+	}
+}
