@@ -74,6 +74,10 @@ func newConn(iface string, setUp func(*Conn, *net.Interface) error) (*Conn, erro
 	return s, nil
 }
 
+// AdvisedRmemMax is the value of net.core.rmem_max in the log, the guides and the package.
+// It suffices for every default buffer.
+const AdvisedRmemMax = 128 << 20
+
 // setOptions sets what can also be changed after the socket is bound.
 func (c *ListenConfig) setOptions(s *Conn) error {
 	s.maxDatagram = c.MaxDatagram
@@ -86,8 +90,9 @@ func (c *ListenConfig) setOptions(s *Conn) error {
 	if c.ring {
 		err = errors.Join(err, attachFilter(s.fd, ownPacketsFilter))
 	} else if s.recvBuffer < c.RecvBuffer {
+		limit := max(AdvisedRmemMax, c.RecvBuffer/2) // The kernel grants twice its limit.
 		c.Log.Warn("receive buffer is smaller than requested: the kernel may drop bursts", "addr", c.Addr,
-			"requested", c.RecvBuffer, "got", s.recvBuffer, "help", fmt.Sprintf("sysctl -w net.core.rmem_max=%d", c.RecvBuffer/2))
+			"requested", c.RecvBuffer, "got", s.recvBuffer, "help", fmt.Sprintf("sysctl -w net.core.rmem_max=%d", limit))
 	}
 	return err
 }

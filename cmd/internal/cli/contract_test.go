@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the tables of flags and keys into the guides")
@@ -203,5 +204,20 @@ func TestNoFlagSilentlyReplacesItsValue(t *testing.T) {
 				t.Errorf("%v: exit %d: %s", args, code, errs)
 			}
 		})
+	}
+}
+
+func TestAllTextsAdviseOneSocketLimit(t *testing.T) {
+	advice := regexp.MustCompile(`(?:rmem_max ?= ?|limit\)" -lt )(\d+)`)
+	for _, pattern := range []string{"*.md", "*/*.md", "*/*/*.md", "cmd/moldtape/package/*.*", "cmd/moldtape/package/scripts/*"} {
+		names, _ := filepath.Glob("../../../" + pattern)
+		for _, name := range names {
+			text, _ := os.ReadFile(name)
+			for _, m := range advice.FindAllStringSubmatch(string(text), -1) {
+				if m[1] != fmt.Sprint(mcast.AdvisedRmemMax) {
+					t.Errorf("%s has %s, but the log advises %d", name, m[0], mcast.AdvisedRmemMax)
+				}
+			}
+		}
 	}
 }
