@@ -46,8 +46,8 @@ func TestHelpFitsOneScreen(t *testing.T) {
 		if n := len(ownFlags(c)); n > 20 {
 			t.Errorf("%s has %d flags, want at most 20", c.CommandPath(), n)
 		}
-		if n := strings.Count(help, "\n"); n > 46 {
-			t.Errorf("the help of %s has %d lines, want at most 46", c.CommandPath(), n)
+		if n := strings.Count(help, "\n"); n > 46+len(c.Groups()) {
+			t.Errorf("the help of %s has %d lines, want at most 46 and the titles of the jobs", c.CommandPath(), n)
 		}
 		for line := range strings.Lines(help) {
 			if len(line) > 121 {

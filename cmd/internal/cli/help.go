@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
@@ -32,14 +34,7 @@ func printHelp(c *cobra.Command, _ []string) {
 	}
 	t := term.NewTable(w)
 	defer t.Flush()
-	if c.HasSubCommands() {
-		fmt.Fprintln(t, "\nCommands:")
-	}
-	for _, sub := range c.Commands() {
-		if sub.IsAvailableCommand() {
-			t.Row("  "+sub.Name(), sub.Short)
-		}
-	}
+	printCommands(w, c)
 	addRow := func(f *pflag.Flag) {
 		name, help := DescribeFlag(f)
 		t.Row("  "+name, help)
@@ -58,7 +53,25 @@ func printHelp(c *cobra.Command, _ []string) {
 	}
 	fmt.Fprintln(t, "\nFlags of all commands:")
 	c.PersistentFlags().VisitAll(addRow)
-	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, latest, yesterday or CHANNEL/2026-12-23. --version prints the version.")
+	fmt.Fprintln(t, "A RECORDING is CHANNEL/SESSION[@TAKE], SESSION, CHANNEL, latest, yesterday or CHANNEL/2026-12-23. See also --version.")
+}
+
+// printCommands lists the commands below c by job. A table would align each job differently.
+func printCommands(w io.Writer, c *cobra.Command) {
+	if c.HasSubCommands() {
+		fmt.Fprintln(w)
+	}
+	title := ""
+	for _, sub := range c.Commands() {
+		if !sub.IsAvailableCommand() {
+			continue
+		}
+		if own := cmp.Or(sub.GroupID, "Commands"); own != title {
+			title = own
+			fmt.Fprintf(w, "%s:\n", title)
+		}
+		fmt.Fprintf(w, "  %-*s  %s\n", sub.NamePadding(), sub.Name(), sub.Short)
+	}
 }
 
 // DescribeFlag returns the two cells of a flag in the help, the guides and the man pages.

@@ -10,11 +10,33 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 )
 
-// The help lists the commands in the order of a day's work.
+// The help lists the commands in the order of jobs.
 func init() { cobra.EnableCommandSorting = false }
 
 // Commands returns the tree of all commands for the man pages. They cannot be run.
 func Commands() *cobra.Command { return new(env).root() }
+
+// A job is a group of commands in the help.
+type job struct {
+	title    string
+	commands []command
+}
+
+const otherJobs = "Try and set up"
+
+// jobs returns the three main jobs first.
+func (e *env) jobs() []job {
+	return []job{
+		{"Record", []command{e.captureCommand(), e.statusCommand(), e.importCommand(), e.repairCommand()}},
+		{"Answer requests", []command{e.retransmitCommand(), e.snapshotCommand()}},
+		{"Replay", []command{e.replayCommand(), e.conformanceCommand()}},
+		{"Read", []command{e.sessionsCommand(), e.showCommand(), e.catCommand(), e.bookCommand(), e.exportCommand()}},
+		{"Prove and retain", []command{
+			e.verifyCommand(), e.diffCommand(), e.evidenceCommand(), e.auditCommand(), e.holdCommand(), e.releaseCommand(), e.pruneCommand(),
+		}},
+		{otherJobs, []command{e.demoCommand(), e.publishCommand(), e.listenCommand(), e.benchCommand(), e.configCommand()}},
+	}
+}
 
 // root returns the tree of all commands, with the flags that they share.
 func (e *env) root() *cobra.Command {
@@ -22,14 +44,16 @@ func (e *env) root() *cobra.Command {
 		use:     "moldtape",
 		short:   "Record, repair, serve and replay multicast market data feeds.",
 		example: "moldtape demo\nmoldtape capture --help",
-		sub: []command{
-			e.demoCommand(), e.captureCommand(), e.statusCommand(), e.configCommand(),
-			e.sessionsCommand(), e.showCommand(), e.catCommand(), e.bookCommand(), e.verifyCommand(), e.diffCommand(), e.repairCommand(),
-			e.retransmitCommand(), e.replayCommand(), e.conformanceCommand(), e.importCommand(), e.exportCommand(),
-			e.pruneCommand(), e.holdCommand(), e.releaseCommand(), e.auditCommand(), e.evidenceCommand(), e.snapshotCommand(),
-			e.publishCommand(), e.listenCommand(), e.benchCommand(),
-		},
 	})
+	for _, job := range e.jobs() {
+		root.AddGroup(&cobra.Group{ID: job.title, Title: job.title})
+		for _, spec := range job.commands {
+			c := e.build(spec)
+			c.GroupID = job.title
+			root.AddCommand(c)
+		}
+	}
+	root.SetCompletionCommandGroupID(otherJobs)
 	root.Version = version()
 	root.SilenceErrors = true
 	root.SilenceUsage = true
