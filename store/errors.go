@@ -35,7 +35,7 @@ var (
 	ErrBelow  = ledger.ErrBelow
 
 	// Errors of legal holds.
-	ErrOnHold    = errors.New("the session is on hold")
+	ErrOnHold    = errors.New("the recording is on hold")
 	ErrNotOnHold = errors.New("the recording is not on hold")
 	ErrReason    = errors.New("want a reason of 1 to 4096 bytes")
 )

@@ -20,7 +20,7 @@ func (v *View) SetFindings(faults []Fault) {
 		return
 	}
 	if err := v.archive.backend.StoreFindings(v, faults); err != nil {
-		v.archive.opts.Log.Warn("what was found cannot be stored, so other commands do not show it", "session", v.ref, "err", err)
+		v.archive.opts.Log.Warn("what was found cannot be stored, so other commands do not show it", "recording", v.ref, "err", err)
 	}
 }
 

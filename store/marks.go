@@ -38,7 +38,7 @@ func (v *View) damagedMarksOf(file string, count *uint64) func(damaged uint64) {
 		var changed bool
 		v.locked(func(*holdings) { changed = set(count, damaged) })
 		if changed && damaged > 0 {
-			v.archive.opts.Log.Error("stored unsequenced packets are damaged", "session", v.ref, "file", file, "packets", damaged)
+			v.archive.opts.Log.Error("stored unsequenced packets are damaged", "recording", v.ref, "file", file, "packets", damaged)
 		}
 	}
 }

@@ -78,14 +78,14 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 			pieces, err = at.segment.read(reader, q)
 		}
 		if err != nil && err != ErrStale {
-			return nil, fmt.Errorf("session %v, message %d: %w", v.ref, q, err)
+			return nil, fmt.Errorf("recording %v, message %d: %w", v.ref, q, err)
 		}
 		pieces = record.From(pieces, q)
 		if pieces != nil {
 			return pieces, nil
 		}
 	}
-	return nil, fmt.Errorf("session %v, message %d: %w", v.ref, q, ErrStale)
+	return nil, fmt.Errorf("recording %v, message %d: %w", v.ref, q, ErrStale)
 }
 
 // lookUp returns copies of the packets from q on if they are in the tail, and
@@ -103,7 +103,7 @@ func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 	if at, ok := v.holdings.locate(q); ok {
 		return at, nil, nil
 	}
-	return location{}, nil, fmt.Errorf("session %v: message %d was not written to the journal", v.ref, q)
+	return location{}, nil, fmt.Errorf("recording %v: message %d was not written to the journal", v.ref, q)
 }
 
 // Append appends to dst up to count consecutive messages from first on, framed

@@ -80,12 +80,12 @@ func (a *Archive) Record(ref Ref) (*Recording, error) {
 	}
 	lock, err := a.local.disk.Claim(ref.Dir())
 	if err != nil {
-		return nil, fmt.Errorf("session %v: %w", ref, err)
+		return nil, fmt.Errorf("recording %v: %w", ref, err)
 	}
 	r := &Recording{view: a.view(ref), writer: a.writer, lock: lock}
 	if err := r.open(); err != nil {
 		lock.Release()
-		return nil, fmt.Errorf("session %v: %w", ref, err)
+		return nil, fmt.Errorf("recording %v: %w", ref, err)
 	}
 	return r, nil
 }

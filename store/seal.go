@@ -106,7 +106,7 @@ func (r *run) seal(ctx context.Context, m *background.Meter) error {
 	if v.archive.opts.Batch || v.Activity().Stranger {
 		level = slog.LevelDebug
 	}
-	v.archive.opts.Log.Log(ctx, level, "segment sealed", "session", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
+	v.archive.opts.Log.Log(ctx, level, "segment sealed", "recording", v.ref, "segment", disk.SegmentName(s.Number), "messages", s.Messages, "bytes", s.Size)
 	return nil
 }
 

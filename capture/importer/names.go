@@ -84,7 +84,7 @@ func (im *importer) assignChannels(s *streams) error {
 				im.report.notef("%v looks like a retransmission group, but its lines are unclear, so it is a separate channel; select it and its lines with --filter", f.Dst)
 			} else if f.Resends {
 				t.resender = len(s.targets)
-				im.report.notef("%v looks like a retransmission group, so it only fills gaps; --filter %[1]v --feed raw stores all its packets", f.Dst)
+				im.report.notef("%v looks like a retransmission group, so it only fills holes; --filter %[1]v --feed raw stores all its packets", f.Dst)
 			}
 			if rawLines {
 				t.unit = uint32(t.line) + 1

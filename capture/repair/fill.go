@@ -140,13 +140,13 @@ func (f *filler) run(ctx context.Context, sources []source) error {
 		f.Remaining[i].Awaited = false // This repair is their writer.
 	}
 	if len(f.Remaining) == 0 && len(f.failures) > 0 {
-		log.Warn("a source has failed, but no message is missing", "session", w.Ref(), "err", errors.Join(f.failures...))
+		log.Warn("a source has failed, but no message is missing", "recording", w.Ref(), "err", errors.Join(f.failures...))
 	}
 	f.NeverRecorded = w.View().Info().NeverRecorded
 	if f.NeverRecorded > 0 && f.refused != nil {
 		return cmp.Or(f.fatal, fmt.Errorf("the messages before the late join were not fetched: %w", f.refused))
 	} else if f.refused != nil {
-		log.Warn("a source was refused, but another had the messages before the late join", "session", w.Ref(), "err", f.refused)
+		log.Warn("a source was refused, but another had the messages before the late join", "recording", w.Ref(), "err", f.refused)
 	}
 	return f.fatal
 }
@@ -201,7 +201,7 @@ func (f *filler) fillHoles(ctx context.Context, src source) error {
 		// Other channels and days of a venue's feed use the same numbers, and often the same name.
 		return fmt.Errorf("%s has none of the messages next to the holes, so it may hold another channel or day", src.Name())
 	} else if same == 0 {
-		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "session", f.w.Ref(), "source", src.Name())
+		f.log.Warn("the source has none of the messages next to the holes, so it cannot be compared", "recording", f.w.Ref(), "source", src.Name())
 	}
 	isJudged := map[moldcast.Range]bool{}
 	var batch []moldcast.Piece
@@ -244,7 +244,7 @@ func (f *filler) fillBeginning(ctx context.Context, src source) {
 	if err := f.extendBackwards(ctx, src, info); errors.Is(err, errOtherTake) {
 		f.refused = cmp.Or(f.refused, err)
 	} else if err != nil && f.fatal == nil && ctx.Err() == nil {
-		f.log.Warn("the messages before the late join were not fetched", "session", f.w.Ref(), "err", err)
+		f.log.Warn("the messages before the late join were not fetched", "recording", f.w.Ref(), "err", err)
 	}
 }
 
@@ -434,7 +434,7 @@ func (f *filler) reportFills(src source) {
 }
 
 func (f *filler) logProgress() {
-	f.progress.Do(func() { f.log.Info("repairing", "session", f.w.Ref(), "compared", f.Compared, "filled", f.Messages) })
+	f.progress.Do(func() { f.log.Info("repairing", "recording", f.w.Ref(), "compared", f.Compared, "filled", f.Messages) })
 }
 
 // mergeAdjacent merges holes that touch, whatever their reasons.

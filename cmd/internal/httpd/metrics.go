@@ -253,7 +253,7 @@ func (e emitter) session(s capture.SessionStatus) {
 func (e emitter) served(c retransmit.ServedChannel) {
 	e.flag("up", upHelp, c.State == retransmit.ServedOK)
 	served := slices.DeleteFunc(slices.Clone(c.Sessions), func(s retransmit.ServedSession) bool { return s.Pruned })
-	e.gauge("served_sessions", "Sessions of the channel that are served.", float64(len(served)))
+	e.gauge("served_sessions", "Recordings of the channel that are served.", float64(len(served)))
 	for _, s := range served {
 		if s.State == store.Live { // An archive may hold thousands of other sessions.
 			e.with("session", s.Session).with("take", strconv.Itoa(s.Take)).watermarks(s)

@@ -106,7 +106,7 @@ func (s *Server) TryUpstream(ctx context.Context) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
 	if _, err := openUpstream(s.Upstream)(ctx); err != nil && ctx.Err() == nil {
-		s.Log.Warn("the relay cannot log in; it tries again for its first session", "upstream", s.Upstream.String(), "reason", err)
+		s.Log.Warn("the relay cannot log in; it tries again for its first client", "upstream", s.Upstream.String(), "reason", err)
 		s.noteFailure(err)
 	}
 }

@@ -49,13 +49,13 @@ type Config struct {
 
 // Stats are the counters of a Server. The help tags describe them in /metrics.
 type Stats struct {
-	Sessions   int64  `json:"sessions" help:"Open WebSocket sessions of /live."`
-	Logins     uint64 `json:"logins" help:"Live sessions that have begun."`
+	Sessions   int64  `json:"sessions" help:"Connected WebSocket clients of /live."`
+	Logins     uint64 `json:"logins" help:"Logins of WebSocket clients."`
 	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
-	Frames     uint64 `json:"frames" help:"Frames sent to live sessions."`
+	Frames     uint64 `json:"frames" help:"Frames sent to WebSocket clients."`
 	Bytes      uint64 `json:"bytes" help:"Bytes of these frames."`
 	Conflated  uint64 `json:"conflated" help:"Times that a snapshot replaced the queued updates of a book."`
-	ClosedSlow uint64 `json:"closed_slow" help:"Live sessions closed because they could not keep up."`
+	ClosedSlow uint64 `json:"closed_slow" help:"WebSocket clients disconnected because they could not keep up."`
 	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
 
 	LastRestart string `json:"last_restart,omitempty"` // its time and reason, or those of a failed TryUpstream
@@ -202,9 +202,9 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	case s.serving.Err() != nil:
 		err = errStopping
 	case s.sessions >= s.Sessions:
-		err = fmt.Errorf("the node has its limit of %d sessions", s.Sessions)
+		err = fmt.Errorf("the node has its limit of %d clients", s.Sessions)
 	case client.wantsAll() && s.allSessions >= maxAllSessions:
-		err = fmt.Errorf("the node has its limit of %d sessions for all symbols", maxAllSessions)
+		err = fmt.Errorf("the node has its limit of %d clients for all symbols", maxAllSessions)
 	case everybody.Wait(moldcast.Instant(now)) > 0:
 		err = fmt.Errorf("the node admits %d logins a second", s.Logins)
 	}
