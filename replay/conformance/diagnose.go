@@ -7,6 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/dustin/go-humanize/english"
+
 	"github.com/moldtape/moldtape/moldcast"
 )
 
@@ -105,12 +107,12 @@ func (o *output) identify(got []byte, messages [][]byte, wanted int) string {
 		want := messages[wanted]
 		switch same := commonPrefix(got, want); {
 		case same == len(got) && same > 0:
-			return fmt.Sprintf("has only %d of its %d bytes", same, len(want))
+			return fmt.Sprintf("has only %d of its %s", same, counted(len(want), "byte"))
 		case len(got) == len(want):
 			return fmt.Sprintf("differs from it at byte %d of %d", same+1, len(want))
 		}
 	}
-	return fmt.Sprintf("is %d bytes that were never sent as a message: %s", len(got), excerpt(got))
+	return fmt.Sprintf("is %s never sent as a message: %s", english.Plural(len(got), "byte that was", "bytes that were"), excerpt(got))
 }
 
 const excerptSize = 60
@@ -135,4 +137,9 @@ func (o *output) describeDifference() string {
 	}
 	return fmt.Sprintf("the output differs from that of clean at byte %d, in line %d: it has %s, and clean has %s",
 		o.matched+1, bytes.Count(same, []byte("\n"))+1, lineOf(o.read(start, excerptSize)), lineOf(o.want[start:]))
+}
+
+// counted returns texts such as "1 packet" and "2 packets".
+func counted[N int | int64 | uint64](n N, noun string) string {
+	return fmt.Sprint(n, " ", english.PluralWord(int(n), noun, ""))
 }

@@ -70,8 +70,8 @@ func (r *run) noteExit() {
 // noteReference says that only a timeout has ended the output with which all others are compared.
 func (r *run) noteReference() {
 	if r.scenario == clean && r.output.anyFormat && !r.hasEnded {
-		r.notef("This output of %d bytes is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
-			r.output.size, r.suite.patience)
+		r.notef("This output of %s is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
+			counted(r.output.size, "byte"), r.suite.patience)
 	}
 }
 

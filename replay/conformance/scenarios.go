@@ -226,7 +226,7 @@ func (r *run) burst() {
 	r.wasUnchecked = r.unchecked
 	sent := r.play(r.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
 	r.unchecked = false
-	r.notef("The burst %v had %d packets. It was due in %.3f s, and took %.3f s.", r.busiest, sent.Packets, sent.Scheduled, sent.Elapsed)
+	r.notef("The burst %v had %s. It was due in %.3f s, and took %.3f s.", r.busiest, counted(sent.Packets, "packet"), sent.Scheduled, sent.Elapsed)
 	if !r.wasUnchecked {
 		r.notef("The line waited for the handler, because that cannot request what the host drops.")
 	}

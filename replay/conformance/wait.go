@@ -72,7 +72,7 @@ func (r *run) observe() bool {
 		r.failNow(fmt.Sprintf("the handler wrote more than %d MiB, and was stopped", r.output.limit>>20))
 	}
 	if allowed := r.allowedRequests(); count > allowed {
-		r.failNow(fmt.Sprintf("the handler sent more than %d requests; see --max-requests", allowed))
+		r.failNow(fmt.Sprintf("the handler sent more than %s; see --max-requests", counted(allowed, "request")))
 	}
 	return hasRead || hasWritten || hasFetched
 }

@@ -73,7 +73,7 @@ func (e *env) conformance(ctx context.Context, f *conformanceFlags, names []stri
 	if err := f.check(); err != nil {
 		return err
 	}
-	return e.withSource(ctx, source{names, names, framing}, func(a *store.Archive, found []string) error {
+	err = e.withSource(ctx, source{names, names, framing}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}
@@ -87,6 +87,10 @@ func (e *env) conformance(ctx context.Context, f *conformanceFlags, names []stri
 		}
 		return e.testHandler(ctx, f, view)
 	})
+	if errors.Is(err, errNoFeed) {
+		return usagef("%w", err) // Exit code 1 would blame the handler.
+	}
+	return err
 }
 
 func (e *env) testHandler(ctx context.Context, f *conformanceFlags, view *store.View) (err error) {

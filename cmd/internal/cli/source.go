@@ -15,6 +15,8 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
+var errNoFeed = errors.New("no packets of a known feed")
+
 // A source is what the arguments of replay and conformance name.
 type source struct {
 	names   []string     // recordings, or else FILE and FILE/RECORDING
@@ -95,7 +97,7 @@ func (e *env) importInto(ctx context.Context, dir string, files []string, framin
 	}
 	switch {
 	case len(names) == 0:
-		return nil, fmt.Errorf("%s has no packets of a known feed; `moldtape import` has flags for such a file", files[0])
+		return nil, fmt.Errorf("%s has %w; `moldtape import` has flags for such a file", files[0], errNoFeed)
 	case r.Faults > 0 && e.cfg.Strict:
 		return nil, fmt.Errorf("--strict: %s in the capture files", term.Count(r.Faults, "fault"))
 	}
