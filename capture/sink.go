@@ -402,7 +402,7 @@ func (r *recording) Close(t, next *arbiter.Take) {
 		defer close(r.released)
 		// After a full disk the archive writes the rest later, or its Close fails.
 		if err := r.Recording.Close(); err != nil && !errors.Is(err, store.ErrDiskFull) {
-			s.closeErr.CompareAndSwap(nil, new(fmt.Errorf("session %v: %w", r.Ref(), err)))
+			s.closeErr.CompareAndSwap(nil, new(fmt.Errorf("recording %v: %w", r.Ref(), err)))
 		}
 	})
 }

@@ -37,8 +37,6 @@ import (
 )
 
 const (
-	Speed = 4 // of the second replay
-
 	maxRate     = 100_000 // messages per second
 	ringSeconds = 2       // A busy machine has this long to request a message from the ring.
 	patience    = time.Minute
@@ -114,7 +112,8 @@ func Run(ctx context.Context, o Options) (_ Report, err error) {
 
 // join receives a multicast group on a free port.
 func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
-	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: d.Log}
+	quiet := slog.New(slog.DiscardHandler) // A smaller buffer needs no warning, because the demo repairs every loss.
+	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: quiet}
 	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, mcast.UDPBackend)
 	if err != nil {
 		return nil, line.Addr, err
@@ -219,9 +218,10 @@ func (d *demo) useArchive(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("replay at full speed: %w", err)
 	}
-	d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: Speed})
+	// A higher speed would overload a slow machine, and measure its backlog as the pacing error.
+	d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: 1})
 	if err != nil {
-		return fmt.Errorf("replay at speed %d: %w", Speed, err)
+		return fmt.Errorf("replay at the recorded speed: %w", err)
 	}
 	return nil
 }
