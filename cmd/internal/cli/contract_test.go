@@ -189,7 +189,7 @@ func TestNoFlagSilentlyReplacesItsValue(t *testing.T) {
 			}
 			samples := []string{f.DefValue, "1", "1s", "1GiB", "09:30", "2026-12-23", "127.0.0.1:1", "239.255.0.1:1", "loss=0.1"}
 			samples = append(samples, strings.Split(f.Value.Type(), "|")...)
-			samples = append(samples, "moldudp64", "pcap")
+			samples = append(samples, "moldudp64", "pcap", "trades")
 			i := slices.IndexFunc(samples, func(s string) bool { return f.Value.Set(s) == nil })
 			if i < 0 {
 				t.Errorf("%s --%s accepts no sample", c.CommandPath(), f.Name)

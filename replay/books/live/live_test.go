@@ -233,7 +233,7 @@ func TestWrongLoginsAreExplained(t *testing.T) {
 			{"symbols=A,,B", http.StatusBadRequest, "symbols: want"},
 			{"symbols=" + strings.Join(many, ","), http.StatusBadRequest, "1 to 500 names"},
 			{"symbols=A&channel=other", http.StatusNotFound, `channel "other" has no recording`},
-			{"symbols=A", http.StatusServiceUnavailable, "limit of 1 sessions; retry in 1 s"},
+			{"symbols=A", http.StatusServiceUnavailable, "limit of 1 client; retry in 1 s"},
 		} {
 			_, answer, _ := n.login(c.query)
 			if text, _ := io.ReadAll(answer.Body); answer.StatusCode != c.code || !strings.Contains(string(text), c.text) {

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize/english"
 	"github.com/gorilla/websocket"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -202,7 +203,7 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	case s.serving.Err() != nil:
 		err = errStopping
 	case s.sessions >= s.Sessions:
-		err = fmt.Errorf("the node has its limit of %d clients", s.Sessions)
+		err = fmt.Errorf("the node has its limit of %s", english.Plural(s.Sessions, "client", ""))
 	case client.wantsAll() && s.allSessions >= maxAllSessions:
 		err = fmt.Errorf("the node has its limit of %d clients for all symbols", maxAllSessions)
 	case everybody.Wait(moldcast.Instant(now)) > 0:
