@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -223,4 +224,28 @@ func ResidentMemory(t *testing.T, p *Process) float64 {
 		t.Fatal(err)
 	}
 	return pages * float64(os.Getpagesize()) / 1e6
+}
+
+// Override appends more to a command line. It removes the flags and keys that more sets
+// again, because the program refuses a second value. Lists of addresses grow instead.
+func Override(usual []string, more ...string) (args []string) {
+	isReplaced := func(flag, value string) bool {
+		switch flag {
+		case "--line", "--group", "--rerequest":
+			return false
+		case "--set":
+			key, _, _ := strings.Cut(value, "=")
+			return slices.ContainsFunc(more, func(s string) bool { return strings.HasPrefix(s, key+"=") })
+		}
+		return strings.HasPrefix(flag, "--") && !strings.HasPrefix(value, "--") && slices.Contains(more, flag)
+	}
+	for len(usual) > 0 {
+		if len(usual) > 1 && isReplaced(usual[0], usual[1]) {
+			usual = usual[2:]
+			continue
+		}
+		args = append(args, usual[0])
+		usual = usual[1:]
+	}
+	return append(args, more...)
 }

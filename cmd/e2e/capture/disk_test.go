@@ -125,7 +125,7 @@ type fillingDisk struct {
 }
 
 func (d *fillingDisk) start(more ...string) {
-	d.capture = e2e.Start(d.t, d.dir, append([]string{"capture", "--line", "127.0.0.1:0", "--rerequest", d.src.Addr(),
+	d.capture = e2e.Start(d.t, d.dir, e2e.Override([]string{"capture", "--line", "127.0.0.1:0", "--rerequest", d.src.Addr(),
 		"--retransmit-listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--nak-budget", "1h"}, more...)...)
 	ready := d.capture.Event("ready")
 	d.out, d.http, d.server = e2e.DialLines(d.t, ready)[0], ready["http"].(string), ready["retransmit"].(string)

@@ -49,7 +49,7 @@ type twoLines struct {
 // captureTwoLines starts a capture whose timeouts are longer than any stall of a busy machine.
 func captureTwoLines(t *testing.T, dir, feed string, args ...string) *twoLines {
 	t.Helper()
-	p := e2e.Start(t, dir, append([]string{"capture", "--feed", feed, "--line", "127.0.0.1:0", "--line", "127.0.0.2:0",
+	p := e2e.Start(t, dir, e2e.Override([]string{"capture", "--feed", feed, "--line", "127.0.0.1:0", "--line", "127.0.0.2:0",
 		"--http", "127.0.0.1:0", "--sync", "5ms", "--nak-budget", "1h", "--set", "heartbeat_interval=1m"}, args...)...)
 	ready := p.Event("ready")
 	c := &twoLines{Process: p, dir: dir, http: ready["http"].(string), channel: "default", lines: e2e.DialLines(t, ready)}
@@ -149,7 +149,7 @@ func (c *twoLines) stop() {
 // replayTo replays at full speed, and adds no heartbeats.
 func replayTo(t *testing.T, dir string, to *e2e.RawLine, args ...string) []string {
 	t.Helper()
-	e2e.Run(t, dir, 0, append([]string{"replay", "--group", to.Addr(), "--speed", "max", "--linger", "0s", "--set", "heartbeat_interval=1m"}, args...)...)
+	e2e.Run(t, dir, 0, e2e.Override([]string{"replay", "--group", to.Addr(), "--speed", "max", "--linger", "0s", "--set", "heartbeat_interval=1m"}, args...)...)
 	got, _ := to.Take(t)
 	return got
 }

@@ -32,7 +32,7 @@ func newQuorumRig(t *testing.T) *quorumRig {
 
 // capture starts a capture into the archive name.
 func (r *quorumRig) capture(name string, args ...string) {
-	p := e2e.Start(r.t, r.dir, append([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--rerequest", r.requests,
+	p := e2e.Start(r.t, r.dir, e2e.Override([]string{"capture", "--archive", name, "--interface", "lo", "--line", r.group, "--rerequest", r.requests,
 		"--set", "ack=" + r.ack, "--http", "127.0.0.1:0", "--start", "beginning", "--nak-budget", "1h"}, args...)...)
 	r.nodes[name], r.http[name] = p, p.Event("ready")["http"].(string)
 }
@@ -85,7 +85,7 @@ func (r *quorumRig) awaitAck(name string) {
 
 // publish starts a publisher that reads the messages of feed.
 func (r *quorumRig) publish(session string, args ...string) *e2e.Process {
-	p := e2e.Launch(r.t, r.dir, true, append([]string{"publish", "--json", "--group", r.group, "--interface", "lo", "--session", session, "--input", "-",
+	p := e2e.Launch(r.t, r.dir, true, e2e.Override([]string{"publish", "--json", "--group", r.group, "--interface", "lo", "--session", session, "--input", "-",
 		"--rate", "4000", "--retransmit-listen", r.requests, "--ack-listen", r.ack, "--gate", "--set", "heartbeat_interval=100ms", "--linger", "0s"}, args...)...)
 	if got := p.Event("ready")["ack"]; got != r.ack {
 		r.t.Fatalf("acknowledgements at %v, want %v", got, r.ack)

@@ -28,7 +28,7 @@ func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
 	work, archive := t.TempDir(), filepath.Join(dir, "archive")
 	src := e2e.NewSourceOf(t, 1<<20, 0, 1, e2e.BigPacket)
 	start := func(more ...string) (p *e2e.Process, ready map[string]any) {
-		p = e2e.Start(t, work, append([]string{"capture", "--archive", archive, "--line", "127.0.0.1:0", "--rerequest", src.Addr(),
+		p = e2e.Start(t, work, e2e.Override([]string{"capture", "--archive", archive, "--line", "127.0.0.1:0", "--rerequest", src.Addr(),
 			"--http", "127.0.0.1:0", "--segment-size", "512KiB", "--sync", "5ms", "--nak-budget", "1h"}, more...)...)
 		return p, p.Event("ready")
 	}

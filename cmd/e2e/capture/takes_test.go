@@ -26,7 +26,7 @@ type servingCapture struct {
 
 func startServingCapture(t *testing.T, dir string, args ...string) servingCapture {
 	t.Helper()
-	p := e2e.Start(t, dir, append([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1h"}, args...)...)
+	p := e2e.Start(t, dir, e2e.Override([]string{"capture", "--line", "127.0.0.1:0", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0", "--nak-budget", "1h"}, args...)...)
 	ready := p.Event("ready")
 	return servingCapture{p, e2e.DialLines(t, ready)[0], ready["http"].(string), ready["retransmit"].(string)}
 }

@@ -45,7 +45,7 @@ type driven struct {
 
 func drive(t *testing.T, dir string, args ...string) *driven {
 	t.Helper()
-	p := e2e.Start(t, dir, append([]string{"replay", "ch/TAPE", "--archive", "a", "--interface", "lo", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0"}, args...)...)
+	p := e2e.Start(t, dir, e2e.Override([]string{"replay", "ch/TAPE", "--archive", "a", "--interface", "lo", "--http", "127.0.0.1:0", "--retransmit-listen", "127.0.0.1:0"}, args...)...)
 	ready := p.Event("ready")
 	return &driven{t: t, proc: p, http: ready["http"].(string), retransmit: ready["retransmit"].(string)}
 }
