@@ -21,6 +21,7 @@ func inNanos(millis []int64) (ns []int64) {
 }
 
 func TestFaultsOfTheRecordedClockAreCorrected(t *testing.T) {
+	t.Parallel()
 	type times = []int64
 	for name, c := range map[string]struct {
 		recorded, sent  times // ms
@@ -109,6 +110,7 @@ func TestEachLoopCorrectsTheClock(t *testing.T) {
 }
 
 func TestRangeMayEndAfterALongPauseOrBeginWithAnOutlier(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ recorded, sent []int64 }{
 		{[]int64{0, 10, 20, 18 * hour, 18*hour + 1}, []int64{0, 10, 18*hour - 10}},
 		{[]int64{0, -18 * hour, 20, 30, 40}, []int64{0, 0, 10}},

@@ -139,6 +139,7 @@ func TestSlowCursorDoesNotShiftTheSchedule(t *testing.T) {
 
 // One of 64 channels is busy. Each packet is sent at its time, in order of time.
 func TestSparseChannelsAndABusyOneStayOnTime(t *testing.T) {
+	t.Parallel()
 	bubble(t, func(t *testing.T) {
 		const channels, day = 64, 86_400 * s1
 		order := newWire(t) // receives the packets of all channels

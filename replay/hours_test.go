@@ -21,6 +21,7 @@ func (l leg) when(place int64) int64 { return l.real + int64(float64(place-l.pla
 // Two sessions of two hours are played three times, with pauses, seeks and changes
 // of speed. Each packet is sent within 2 ns of its exact time.
 func TestTimesStayExactOverHoursOfControlAndLoops(t *testing.T) {
+	t.Parallel()
 	const hours, loops = 7200 * s1, 3
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)

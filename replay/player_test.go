@@ -33,6 +33,7 @@ func TestOriginalPacketsAreSentAtOriginalTimes(t *testing.T) {
 
 // Each send takes 50 µs, for two hours. The lateness must not accumulate.
 func TestLatenessDoesNotAccumulateOverHours(t *testing.T) {
+	t.Parallel()
 	for _, speed := range []float64{1, 3} {
 		bubble(t, func(t *testing.T) {
 			tp := new(tape)

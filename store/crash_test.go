@@ -90,6 +90,7 @@ func crashes(round uint64) (all []crash) {
 
 // TestCrash cuts the power during writing, rolling, sealing, pruning and repair.
 func TestCrash(t *testing.T) {
+	t.Parallel()
 	for round, left := uint64(0), testenv.Size(500, 50); left > 0; round++ {
 		all := crashes(round)
 		for _, i := range testenv.Rand(14, round).Perm(len(all))[:min(left, len(all))] {

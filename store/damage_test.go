@@ -63,6 +63,7 @@ func checkDamage(t *testing.T, d *Disk, file string, most uint64) {
 }
 
 func TestFlippedBits(t *testing.T) {
+	t.Parallel()
 	base := Sample()
 	size := func(file string) int { return len(base.Read(file)) }
 	journalFile, table, manifest := disk.JournalName(3), Day1.File("000002.sst"), Day1.File(disk.ManifestFile)
@@ -245,6 +246,7 @@ func TestUnmountedArchiveIsNoDamage(t *testing.T) {
 
 // A loss that the journal has recorded must outlast any one flipped bit, and the seal.
 func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
+	t.Parallel()
 	losses := map[string]func(*store.Recording){
 		"hole at the end": func(r *store.Recording) {
 			r.Hole(moldcast.Hole{Range: Between(151, 201), Reason: moldcast.Unrecoverable})
@@ -284,6 +286,7 @@ func TestFlippedBitErasesNoRecordedLoss(t *testing.T) {
 
 // A writer takes a recording up again, which another writer has continued meanwhile.
 func TestFlippedBitErasesNoLossAfterAChangeOfWriters(t *testing.T) {
+	t.Parallel()
 	for _, otherSeals := range []bool{false, true} {
 		dir := t.TempDir() // The writers need real locks.
 		a, b := Must(store.OpenWriter(dir, store.Options{MinFree: 1})), Must(store.OpenWriter(dir, store.Options{MinFree: 1}))

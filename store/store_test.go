@@ -28,6 +28,7 @@ import (
 // The writer and a reader that follows it must always show exactly the appended
 // packets.
 func TestRandomOperationsMatchAModel(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		d := NewDisk()
 		d.Options.SegmentSize = store.MinSegmentSize
@@ -257,6 +258,7 @@ func TestDeletedRecordingIsStoredAgain(t *testing.T) {
 }
 
 func TestWorkDoesNotGrowWithHistory(t *testing.T) {
+	t.Parallel()
 	d := DiskOf(vfs.NewMem())
 	d.Options.Batch = true
 	w := d.Writer()

@@ -54,6 +54,7 @@ func TestChannelsShareOneSync(t *testing.T) {
 }
 
 func TestMoreRecordingsThanOneJournalHolds(t *testing.T) {
+	t.Parallel()
 	d := DiskOf(vfs.NewMem())
 	d.Options.Batch = true
 	a := d.Writer()
@@ -88,6 +89,7 @@ func TestWhenJournalsAreSealed(t *testing.T) {
 
 // Every step of sealing fails in turn, for one of two recordings.
 func TestFailedSealLosesNothing(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []errorfs.OpKind{errorfs.OpCreate, errorfs.OpFileWrite, errorfs.OpFileWriteAt, errorfs.OpFileSyncData, errorfs.OpFileSync, errorfs.OpFileReadAt, errorfs.OpRename} {
 		d := NewDisk()
 		d.Options.SegmentSize = store.MinSegmentSize

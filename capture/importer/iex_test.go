@@ -78,6 +78,7 @@ func TestImportDetectsIEX(t *testing.T) {
 
 // Missing messages are a hole, also if a heartbeat reveals the gap.
 func TestImportRecordsIEXGapsAsHoles(t *testing.T) {
+	t.Parallel()
 	ds := iexDay()
 	ds[2] = iexOf(0x2a, ds[2].at-t0, 4)
 	ds[3] = iexOf(0x2a, ds[3].at-t0, 4, "", "five")

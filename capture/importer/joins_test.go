@@ -53,6 +53,7 @@ func importTwice(t *testing.T, files ...string) (dir string) {
 }
 
 func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
+	t.Parallel()
 	const day = moldcast.Stamp(24 * time.Hour)
 	for _, outlier := range []int{0, 50, 99} {
 		t.Run(fmt.Sprint("packet ", outlier), func(t *testing.T) {
@@ -89,6 +90,7 @@ func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
 
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
 func TestOtherLineEndsTheJoinsOfALossyFile(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(testenv.Size(200, 9)) {
 		random := testenv.Rand(seed, 1)
 		offset := []time.Duration{0, -3 * time.Second, 3 * time.Second}[seed%3]
@@ -151,6 +153,7 @@ func TestOwnExportProvesNoJoin(t *testing.T) {
 
 // The export then adds messages again, but they are still the recording's own.
 func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
+	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
 	for seed := range uint64(testenv.Size(60, 6)) {

@@ -153,6 +153,7 @@ func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
 }
 
 func TestOneFileForEachLineIsOneRecording(t *testing.T) {
+	t.Parallel()
 	for name, packet := range packetMakers {
 		files := []string{part(t, packet, 1, 100, lineA), part(t, packet, 40, 150, lineB)}
 		for how, notes := range importInEveryWay(t, config{Feed: feedNamed(name)}, files) {

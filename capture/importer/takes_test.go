@@ -160,6 +160,7 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 // Two lines lose, repeat and reorder packets, while the sender restarts twice. The
 // import is cut short anywhere, completed and repeated.
 func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(testenv.Size(300, 10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := testenv.Rand(seed, 15)
@@ -197,6 +198,7 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 }
 
 func TestImportIsNotSplitByAFewWrongTimes(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		steps string
 		wrong []int // indexes of the packets whose time is 18 h off

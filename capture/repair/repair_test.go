@@ -260,6 +260,7 @@ func TestSilentServerIsSkipped(t *testing.T) {
 // A server may go down after any answer. If it returns within the budget, the
 // repair completes. Otherwise the repair ends with the budget.
 func TestServerMayPauseWithinItsBudget(t *testing.T) {
+	t.Parallel()
 	const budget = time.Minute
 	for _, outage := range []time.Duration{budget / 2, time.Hour} {
 		for answers := range 30 {
@@ -286,6 +287,7 @@ func TestServerMayPauseWithinItsBudget(t *testing.T) {
 }
 
 func TestServerThatRestartsIsRefused(t *testing.T) {
+	t.Parallel()
 	for name, held := range map[string][]moldcast.Range{
 		"a hole":      {{First: 1, Next: 51}, {First: 150, Next: 201}},
 		"a late join": {{First: 150, Next: 201}},

@@ -7,13 +7,17 @@
 package e2e
 
 import (
+	"flag"
 	"os"
+	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Hang is the timeout for events that must occur. It is long, so that a busy machine does
@@ -23,6 +27,11 @@ const Hang = 5 * time.Minute
 // Main must be called by the TestMain of each package. It puts the test binary first on
 // the path, under the name moldtape. Under that name, the binary runs as the program.
 func Main(m *testing.M) {
+	// These tests mostly wait, so more of them run at once than there are cores. The long
+	// ones send at rates that need the cores. The flag -parallel overrides this default.
+	if !testenv.Long() {
+		_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
+	}
 	testscript.Main(m, map[string]func(){
 		"moldtape": func() { os.Exit(cli.Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) },
 	})

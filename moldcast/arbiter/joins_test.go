@@ -110,6 +110,7 @@ func (t *take) isMixed() bool {
 
 // A take that holds the messages of two senders has an open join, whether or not it has a hole.
 func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
+	t.Parallel()
 	for _, c := range hostileCases {
 		t.Run(c.name, func(t *testing.T) {
 			var mixed, unseen, withoutHole int
@@ -143,6 +144,7 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 // A day with losses on two lines, a request server, restarts of the node and quiet minutes
 // is one take without a hole or an open join.
 func TestOrdinaryDayHasNoOpenJoin(t *testing.T) {
+	t.Parallel()
 	var joins uint64
 	for seed := range uint64(testenv.Size(2000, 40)) {
 		w := lossyWorld(t, seed)

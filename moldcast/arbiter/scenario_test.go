@@ -184,6 +184,7 @@ var scenarios = []scenario{
 
 // Each scenario runs with 3 % lost, 2 % repeated and 2 % late packets.
 func TestTakesOnLossyLines(t *testing.T) {
+	t.Parallel()
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			want := regexp.MustCompile(`^\[` + strings.ReplaceAll(regexp.QuoteMeta(s.want), "…", `[\d. ]+`) + `\]$`)
@@ -205,6 +206,7 @@ func TestTakesOnLossyLines(t *testing.T) {
 // equals what the sender has sent whenever the sender rests. Half of the nodes
 // also have a request server that holds another take.
 func TestHostileHour(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(testenv.Size(30, 2)) {
 		w := lossyWorld(t, seed)
 		if seed%4 == 1 || seed%4 == 2 {
@@ -274,6 +276,7 @@ func (s *sender) suffer() string {
 // The fewest requests are one for each full answer of each gap, and one more for
 // each request that is lost.
 func TestRepairsAreCompleteAndCheap(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name              string
 		lines, burst      int
@@ -316,6 +319,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 }
 
 func TestNoHoleFromBeforeTheStartIsForgotten(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
 	const last, checks = 100_001, 100
 	for q := Seq(1); q <= last; q += 2 {
@@ -331,6 +335,7 @@ func TestNoHoleFromBeforeTheStartIsForgotten(t *testing.T) {
 }
 
 func TestUnansweredRequestsAreLimited(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{}}}}, 1)
 	for q := Seq(1); q < 10_000; q += 2 {
 		w.offer(packet(0, 1, 'a', Range{First: q, Next: q + 1}))

@@ -38,6 +38,7 @@ import (
 //	full, slow           switch the fault of the disk on or off
 //	want 1..10           a client requests a range
 func TestRules(t *testing.T) {
+	t.Parallel()
 	datadriven.Walk(t, "testdata/rules", func(t *testing.T, path string) {
 		var w *world
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

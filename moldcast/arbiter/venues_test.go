@@ -30,6 +30,7 @@ func (s *sender) reset(to Seq) {
 // Each take must hold the messages of one side of the reset, although both lines
 // lose, repeat and reorder packets. A message is missing only if both lines lost it.
 func TestResetsOnTwoLossyLines(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		feed          string
 		from, to, new Seq

@@ -113,6 +113,7 @@ func TestOldAndSimplePacketBlocksAreRead(t *testing.T) {
 }
 
 func TestEveryLinkTypeIsDecoded(t *testing.T) {
+	t.Parallel()
 	payload := mold("S", 7, "seven")
 	for _, dst := range []netip.AddrPort{groupA, group6} {
 		ip := ipUDP(t, dst, payload)
@@ -216,6 +217,7 @@ func fragments(t testing.TB, dst netip.AddrPort, id uint16, payload []byte, size
 }
 
 func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
+	t.Parallel()
 	big := mold("S", 1, strings.Repeat("x", 4000), strings.Repeat("y", 900))
 	for _, dst := range []netip.AddrPort{groupA, group6} {
 		t.Run(dst.Addr().String(), func(t *testing.T) {
@@ -254,6 +256,7 @@ func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 }
 
 func TestFaultyFragmentsAreReported(t *testing.T) {
+	t.Parallel()
 	big := mold("S", 1, strings.Repeat("x", 4000))
 	frame := func(b []byte) record { return record{stamp: noon, data: ethernet(t, b)} }
 	fs := fragments(t, groupA, 1, big, 1480)

@@ -86,6 +86,7 @@ func TestMissingTimesAreInterpolated(t *testing.T) {
 }
 
 func TestOneOddFieldCostsAtMostItsRecord(t *testing.T) {
+	t.Parallel()
 	rs := recordsAt(t, noon, noon+1, noon+2, noon+3)
 	files := containers(rs)
 	// The offsets are those of the fields in a record. A negative one counts from its end.

@@ -110,6 +110,7 @@ func TestEveryWrappingIsRemovedAndNoCutFrameVanishes(t *testing.T) {
 
 // Wireshark confirms that the frames of these tests are real.
 func TestWiresharkFindsTheDatagramInEveryWrapping(t *testing.T) {
+	t.Parallel()
 	tshark, err := exec.LookPath("tshark")
 	if err != nil {
 		return

@@ -15,7 +15,9 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,6 +30,11 @@ func init() {
 	const offset = 20161130
 	if err := flag.Set("rapid.seed", strconv.FormatUint(offset+Seed(), 10)); err != nil {
 		log.Fatal(err)
+	}
+	// The heaps of tests are small, so the collector would take a third of their time.
+	// A test binary that runs under the name moldtape keeps the program's setting.
+	if strings.HasSuffix(os.Args[0], ".test") {
+		debug.SetGCPercent(400)
 	}
 }
 

@@ -49,9 +49,15 @@ func repositoryFiles(t *testing.T, suffix string) []string {
 	return names
 }
 
+// parsed is the result of programFiles. The tests run one after another, and only read it.
+var parsed []sourceFile
+
 // programFiles parses all Go files of the repository, except for the tests.
 func programFiles(t *testing.T) []sourceFile {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	var files []sourceFile
 	positions := token.NewFileSet()
 	for _, name := range repositoryFiles(t, ".go") {
@@ -64,5 +70,6 @@ func programFiles(t *testing.T) []sourceFile {
 		}
 		files = append(files, sourceFile{name, syntax, positions.File(syntax.Pos())})
 	}
+	parsed = files
 	return files
 }

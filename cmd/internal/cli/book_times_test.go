@@ -21,6 +21,7 @@ func topsQuote(second int, symbol string, timeError time.Duration) dgram {
 
 // AAA has quotes at the even seconds, and BBB at the odd ones. That of second 6 is changed.
 func TestBookAndSamplesDoubtTheSameMoments(t *testing.T) {
+	t.Parallel()
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
 		sixth        []dgram

@@ -23,6 +23,7 @@ func oneSession(t *testing.T, archive string) store.Info {
 // A session in several files has ended if any of them holds End of Session, in any order
 // of the files. An export and a new import keep that state.
 func TestImportKeepsTheEndOfSessionFromAnyFile(t *testing.T) {
+	t.Parallel()
 	a := captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 3), dataTo(lineA, 2, 4, 3))
 	b := captureFile(t, "b.pcap", dataTo(lineA, 3, 7, 3), control(lineA, 4, 10, moldcast.EndCount), control(lineA, 5, 10, moldcast.EndCount))
 	for _, runs := range [][][]string{{{a, b}}, {{b, a}}, {{a}, {b}}, {{b}, {a}}, {{a, b}, {a}, {b}}} {

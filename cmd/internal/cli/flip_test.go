@@ -176,6 +176,7 @@ func checkSealed(t *testing.T, archive string) {
 // One flipped bit in any file never changes a message. At most one block or journal record
 // is lost. The loss is reported, and a repair restores it.
 func TestFlippedBitNeverChangesAMessage(t *testing.T) {
+	t.Parallel()
 	good := flippable(t)
 	all, _ := exportLines(t, good)
 	files := []string{
@@ -206,6 +207,7 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 
 // A damaged newline makes one line of two.
 func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
+	t.Parallel()
 	good := flippable(t)
 	all, _ := exportLines(t, good)
 	for _, file := range []string{"audit.log", flipDir + "manifest.jsonl"} {
@@ -241,6 +243,7 @@ func usedBit(rnd *rand.Rand, b []byte) int {
 // Damage early in a file costs one record or block. The range stays missing until
 // a repair has a source that holds it.
 func TestDamageStaysUntilRepaired(t *testing.T) {
+	t.Parallel()
 	good := flippable(t)
 	all, _ := exportLines(t, good)
 	for file, choose := range map[string]func([]byte) int{
@@ -278,6 +281,7 @@ func checkReplayWithout(t *testing.T, archive string, lost moldcast.Range) {
 
 // The messages of a deleted segment are damaged holes. The others can be read.
 func TestDeletedSegmentBecomesAHole(t *testing.T) {
+	t.Parallel()
 	good, bad := flippable(t), flippable(t)
 	all, _ := exportLines(t, good)
 	noError(t, os.Remove(filepath.Join(bad, flipDir, "000002.sst")))

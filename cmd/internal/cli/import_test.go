@@ -120,6 +120,7 @@ func TestExportKeepsOrReportsUnsequencedPackets(t *testing.T) {
 
 // One import accepts any number of sessions, and leaves all of them sealed.
 func TestImportSealsAnyNumberOfSessions(t *testing.T) {
+	t.Parallel()
 	const sessions = 300
 	var ds []dgram
 	for i := range 5 * sessions {

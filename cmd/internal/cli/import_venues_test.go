@@ -65,6 +65,7 @@ func tradesAt(t *testing.T, times string) (file []byte) {
 }
 
 func TestOnlyMidnightChangesTheDate(t *testing.T) {
+	t.Parallel()
 	for times, want := range map[string]string{ // A bar begins another file.
 		"23h59m 1m 2m":          "30 31 31",
 		"4h 10h 23h59m 5s 6s":   "30 30 30 31 31",
@@ -96,6 +97,7 @@ func TestOnlyMidnightChangesTheDate(t *testing.T) {
 }
 
 func TestOperationalHaltStopsOnlyItsMarket(t *testing.T) {
+	t.Parallel()
 	start := itchOf('S', 0, "")[:11] + "O"
 	names := map[string]string{"Q": "01302020.NASDAQ_ITCH50", "B": "20200130.BX_ITCH_50", "X": "20200130.PSX_ITCH_50"}
 	for own, name := range names {

@@ -6,6 +6,7 @@ import (
 )
 
 func TestReasonsAndFileNamesForgeNoOutput(t *testing.T) {
+	t.Parallel()
 	const hostile = "x\x1b[1A\r\u009b\u202e\t\nFORGED"
 	archive := archiveDir(t) + hostile
 	file := captureFile(t, hostile+".pcap", wholeSession("DAY", "a")...)

@@ -53,6 +53,7 @@ func recordSeconds(t *testing.T, name string, first, last moldcast.Seq, skip mol
 
 // The recording starts late and has a hole.
 func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
+	t.Parallel()
 	a, ref := recordSeconds(t, "TAPE", 484311999, 484312098, moldcast.Range{First: 484312009, Next: 484312019}) // at 10:00:10..19
 	v, err := a.View(ref)
 	if err != nil {

@@ -50,6 +50,7 @@ func TestVenueServersExplainWrongCommands(t *testing.T) {
 }
 
 func TestWrongAddressesShowNoPassword(t *testing.T) {
+	t.Parallel()
 	a, _ := recordSeconds(t, "DAY", 1, 3, moldcast.Range{})
 	if err := a.Close(); err != nil {
 		t.Fatal(err)

@@ -43,6 +43,7 @@ func withOffset(t *testing.T, arrival time.Time, offset time.Duration) string {
 }
 
 func TestShowStatesTheClockOffset(t *testing.T) {
+	t.Parallel()
 	midnight := time.Date(2026, 7, 13, 0, 0, 0, 0, itch.Zone())
 	for offset, want := range map[time.Duration]string{137 * time.Second: "2m17s ahead of", -time.Hour: "1h0m0s behind", 0: "equal to"} {
 		out, _ := mustExit(t, 0, withOffset(t, midnight.Add(-time.Second), offset), "show", "S")
@@ -51,6 +52,7 @@ func TestShowStatesTheClockOffset(t *testing.T) {
 }
 
 func TestEachEmptySelectionNamesTheClockOffset(t *testing.T) {
+	t.Parallel()
 	archive := withOffset(t, time.Date(2026, 7, 13, 14, 0, 0, 0, time.UTC), 37*time.Second)
 	check := func(command, clock string) {
 		_, _, errs := runCLI(t, archive, strings.Fields(command+" S --tz UTC")...)

@@ -11,6 +11,7 @@ import (
 
 // The last line on stdout says whether the archive is complete, and what it lacks.
 func TestVerifyEndsWithAVerdict(t *testing.T) {
+	t.Parallel()
 	data := func(first, n int) dgram { return dataTo(lineA, moldcast.Stamp(first), first, n) }
 	end := control(lineA, 100, 21, moldcast.EndCount)
 	for want, packets := range map[string][]dgram{
