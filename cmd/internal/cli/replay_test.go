@@ -131,3 +131,15 @@ func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
 		}
 	}
 }
+
+// Exit code 1 would say that the handler has failed.
+func TestConformanceRefusesAFileWithoutMessages(t *testing.T) {
+	for name, file := range map[string]string{
+		"no packet":   captureFile(t, "empty.pcap"),
+		"a heartbeat": captureFile(t, "idle.pcap", dataOf("S", lineA, 1, 1, 0, "")),
+	} {
+		if code, _, errs := runCLI(t, "", "conformance", file, "--", "true"); code != exitUsage {
+			t.Errorf("%s: exit %d: %s", name, code, errs)
+		}
+	}
+}
