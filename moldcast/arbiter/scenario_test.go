@@ -382,6 +382,7 @@ func FuzzArbiter(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
+		t.Parallel()
 		w := newWorld(t, arbiter.Config{From: Seq(len(b) % 3), Gap: gap.Config{Sources: []gap.Limits{{}, {Reports: true}}}}, 1)
 		for b = b[:min(len(b), 1000)]; len(b) >= 4; b = b[4:] {
 			first := []Seq{1, 1, 1, 200, 2000, 2000, 500_000, math.MaxUint64 - 600}[b[1]%8] + Seq(b[2])
