@@ -102,7 +102,7 @@ func (e *env) testHandler(ctx context.Context, f *conformanceFlags, view *store.
 	if view != nil {
 		cfg.Range, err = e.selectRange(f.RangeFlags, view)
 		if err != nil {
-			return err
+			return usagef("%w", err)
 		}
 	}
 	if !e.json {
