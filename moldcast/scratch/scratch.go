@@ -3,7 +3,6 @@
 package scratch
 
 import (
-	"cmp"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,7 +17,9 @@ const (
 // Dir makes an empty folder below parent, or below the system's temporary folder if parent
 // is "". The caller must call remove, and may call it again.
 func Dir(parent string) (dir string, remove func(), err error) {
-	parent = cmp.Or(parent, os.TempDir())
+	if parent == "" {
+		parent = os.TempDir()
+	}
 	removeAbandoned(parent)
 	top, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
