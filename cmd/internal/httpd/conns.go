@@ -66,7 +66,7 @@ type group struct {
 }
 
 // A listener limits the open connections. A new one always replaces an old one, so slow
-// clients lock nobody out. A WebSocket client has left the server, and does not count.
+// clients lock nobody out. A book client has left the server, and does not count.
 type listener struct {
 	net.Listener
 	limit          int

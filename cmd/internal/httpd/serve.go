@@ -26,7 +26,7 @@ type Port struct {
 	Security Security
 	Allow    []netip.Prefix // nil means admit.DefaultAllow
 	Hosts    []string       // the DNS names of the node; a port is ignored
-	Sessions int            // This many more connections are accepted, so that all WebSocket clients can log in at once.
+	Sessions int            // This many more connections are accepted, so that all book clients can log in at once.
 	Log      *slog.Logger
 
 	refused, replaced atomic.Uint64

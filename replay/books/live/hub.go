@@ -181,7 +181,7 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 	if cause != errStopping {
 		h.server.restarts.Add(1)
 		h.server.noteFailure(cause)
-		h.server.Log.Warn("all WebSocket clients of a channel are disconnected", "clients", len(h.sessions), "reason", cause)
+		h.server.Log.Warn("all book clients of a channel are disconnected", "clients", len(h.sessions), "reason", cause)
 	}
 	header := inner(encode(h.header))
 	for i, s := range h.sessions {

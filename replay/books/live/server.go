@@ -50,13 +50,13 @@ type Config struct {
 
 // Stats are the counters of a Server. The help tags describe them in /metrics.
 type Stats struct {
-	Sessions   int64  `json:"sessions" help:"Connected WebSocket clients of /live."`
-	Logins     uint64 `json:"logins" help:"Logins of WebSocket clients."`
+	Sessions   int64  `json:"sessions" help:"Connected book clients of /live."`
+	Logins     uint64 `json:"logins" help:"Logins of book clients."`
 	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
-	Frames     uint64 `json:"frames" help:"Frames sent to WebSocket clients."`
+	Frames     uint64 `json:"frames" help:"Frames sent to book clients."`
 	Bytes      uint64 `json:"bytes" help:"Bytes of these frames."`
 	Conflated  uint64 `json:"conflated" help:"Times that a snapshot replaced the queued updates of a book."`
-	ClosedSlow uint64 `json:"closed_slow" help:"WebSocket clients disconnected because they could not keep up."`
+	ClosedSlow uint64 `json:"closed_slow" help:"Book clients disconnected because they could not keep up."`
 	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
 
 	LastRestart string `json:"last_restart,omitempty"` // its time and reason, or those of a failed TryUpstream
@@ -135,7 +135,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !websocket.IsWebSocketUpgrade(r) { // It is checked last, so a plain request shows what else is wrong.
-		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
+		http.Error(w, "/live needs a book client", http.StatusBadRequest)
 		return
 	}
 	client := &session{server: s, symbols: symbols, frames: make(chan frame, window+1)}

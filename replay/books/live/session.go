@@ -150,7 +150,7 @@ func (s *session) send(state string, header []byte) {
 
 func (s *session) closeSlow(reason string) {
 	s.server.closedSlow.Add(1)
-	s.server.Log.Warn("a WebSocket client is disconnected", "client", s.conn.RemoteAddr(), "reason", reason)
+	s.server.Log.Warn("a book client is disconnected", "client", s.conn.RemoteAddr(), "reason", reason)
 	s.close(websocket.ClosePolicyViolation, reason, "")
 }
 
