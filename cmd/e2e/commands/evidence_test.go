@@ -135,7 +135,7 @@ func auditorsPath(t *testing.T) string {
 
 // recordDay captures a session of 1,000 messages, of which some may be lost.
 func recordDay(t *testing.T, dir, channel string, lost moldcast.Range) {
-	c := e2e.StartRecorder(t, dir, "--channel", channel, "--until-end", "--set", "nak_budget=100ms")
+	c := e2e.StartRecorder(t, dir, "--channel", channel, "--until-end", "--nak-budget", "100ms")
 	c.Store(1, lost.First)
 	c.Store(lost.Next, 1001)
 	c.Ended(1001, c.Line)
