@@ -135,7 +135,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !websocket.IsWebSocketUpgrade(r) { // It is checked last, so a plain request shows what else is wrong.
-		http.Error(w, "/live needs a book client", http.StatusBadRequest)
+		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
 		return
 	}
 	client := &session{server: s, symbols: symbols, frames: make(chan frame, window+1)}
