@@ -174,7 +174,6 @@ func TestAStatementIsNotCompleteWhileMessagesAreNotSealed(t *testing.T) {
 
 // Whatever is recorded, pruned and signed, each message is listed once and can be handed over.
 func TestEachSealedMessageIsListedOnceAndStaysCheckable(t *testing.T) {
-	t.Parallel()
 	base := newNode(t)
 	base.options.TSA = nil
 	folder := filepath.Join(t.TempDir(), "out")
@@ -217,7 +216,6 @@ func wantAllOrAProblem(t *rapid.T, n *node, folder string) {
 }
 
 func TestAStatementShowsThatAJournalWasReplacedByAnOlderCopy(t *testing.T) {
-	t.Parallel()
 	n := newNode(t)
 	a := n.Writer()
 	r := Must(a.Record(Day1))
@@ -303,7 +301,6 @@ func TestSignReadsOnlyNewSegments(t *testing.T) {
 }
 
 func TestCrashAtAnyPointLeavesAChainThatContinues(t *testing.T) {
-	t.Parallel()
 	n := newNode(t)
 	n.addWhole(Day1, 101)
 	n.sign()
@@ -478,7 +475,6 @@ func TestVerifyFindsARewrittenArchive(t *testing.T) {
 }
 
 func TestANewSegmentThatWasChangedIsNotCalledComplete(t *testing.T) {
-	t.Parallel()
 	base := newNode(t)
 	base.addWhole(Day1, 1001)
 	size := len(base.Read(firstSegment))
