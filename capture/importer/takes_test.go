@@ -307,7 +307,7 @@ func TestReplacedTakesHaveEnded(t *testing.T) {
 	for _, info := range infos {
 		got = append(got, fmt.Sprint(info.State, " ", strings.TrimPrefix(info.SupersededBy, info.Channel)))
 	}
-	if d := cmp.Diff([]string{"ended /S@2", "ended /S@3", "open "}, got); d != "" {
+	if d := cmp.Diff([]string{"ended /S@2", "ended /S@3", "stopped "}, got); d != "" {
 		t.Error(d)
 	}
 }
