@@ -282,7 +282,7 @@ func TestConsoleShowsABookLiveAndAtAnyTime(t *testing.T) {
 	b.meanwhile = send // Otherwise the stream would be quiet.
 	b.do(chromedp.Navigate("http://" + relay + "/#symbol=ZAA"))
 	b.shows(".state.good", "^Live")
-	if n := e2e.Metric(t, relay, "moldtape_live_sessions"); n != 1 {
+	if n := e2e.Metric(t, relay, "moldtape_live_clients"); n != 1 {
 		t.Errorf("the relay counts %v sessions", n)
 	}
 	next += 30

@@ -23,33 +23,33 @@ import (
 	"github.com/moldtape/moldtape/replay/books/live"
 )
 
-var liveSymbols = flag.Int("live-symbols", 5000, "the symbols in the soak test of live sessions; fewer make it harder")
+var liveSymbols = flag.Int("live-symbols", 5000, "the symbols in the soak test of live clients; fewer make it harder")
 
 // The test asserts nothing that a busy machine could break. There, even a fast session
 // may be conflated or closed. The stopped one has so many trades that it is closed early.
-func TestLiveSessionsGetEveryUpdateOrTheNewestBook(t *testing.T) {
+func TestLiveClientsGetEveryUpdateOrTheNewestBook(t *testing.T) {
 	testenv.LongOnly(t)
 	runLiveLoad(t, liveLoad{
-		rate: 25_000, symbols: 600, sessions: 200, stoppedSymbols: 500,
+		rate: 25_000, symbols: 600, clients: 200, stoppedSymbols: 500,
 		calm: time.Second, busy: 5 * time.Second, settle: 1200 * time.Millisecond,
 	})
 }
 
 // The test needs two idle cores. It runs for longer than the 30 s after which a stopped session is closed.
-func TestSoakThousandLiveSessionsDoNotDelayTheCapture(t *testing.T) {
+func TestSoakThousandLiveClientsDoNotDelayTheCapture(t *testing.T) {
 	testenv.LongOnly(t)
 	runLiveLoad(t, liveLoad{
-		rate: 50_000, symbols: *liveSymbols, sessions: 1000, stoppedSymbols: 20,
+		rate: 50_000, symbols: *liveSymbols, clients: 1000, stoppedSymbols: 20,
 		calm: 30 * time.Second, busy: 30 * time.Second, settle: 5 * time.Second, timed: true,
 	})
 }
 
 type liveLoad struct {
-	rate                              float64 // messages per second
-	symbols, sessions, stoppedSymbols int
-	calm, busy                        time.Duration // of the feed without and with sessions
-	settle                            time.Duration // of the feed while sessions log in
-	timed                             bool          // The speed is checked too.
+	rate                             float64 // messages per second
+	symbols, clients, stoppedSymbols int
+	calm, busy                       time.Duration // of the feed without and with clients
+	settle                           time.Duration // of the feed while clients log in
+	timed                            bool          // The speed is checked too.
 }
 
 // liveRig is a generated feed, its capture, and a server on the same archive.
@@ -260,7 +260,7 @@ func (r *liveRig) connect(c *liveCrowd, addr string) {
 }
 
 func (r *liveRig) await(c *liveCrowd, seq moldcast.Seq) {
-	testenv.Eventually(r.t, "all sessions have caught up", func() bool {
+	testenv.Eventually(r.t, "all clients have caught up", func() bool {
 		return !slices.ContainsFunc(c.screens, func(s *screen) bool { return !s.reached(seq) })
 	})
 }
@@ -296,13 +296,13 @@ func (r *liveRig) check(c *liveCrowd, what string) {
 		}
 		refusals, changes, trades = refusals+s.refusals, changes+s.changes, trades+s.trades
 	}
-	r.t.Logf("%s: %d sessions, %d refusals, the last snapshot after %v; %d changes and %d trades; %d conflated, %d closed",
+	r.t.Logf("%s: %d clients, %d refusals, the last snapshot after %v; %d changes and %d trades; %d conflated, %d closed",
 		what, len(c.screens), refusals, c.lastSnapshot(), changes, trades, conflated, closed)
 }
 
 // serveCrowd measures the steady state, with one more session that has stopped reading.
 func (r *liveRig) serveCrowd(calm time.Duration) {
-	c, one := r.newCrowd(r.sessions, 49), r.newCrowd(1, 1)
+	c, one := r.newCrowd(r.clients, 49), r.newCrowd(1, 1)
 	stopped := one.screens[0]
 	stopped.symbols, stopped.pace, stopped.stopped = slices.Sorted(maps.Keys(r.want))[:r.stoppedSymbols], one.hurry, true
 	r.connect(one, r.live)
@@ -315,7 +315,7 @@ func (r *liveRig) serveCrowd(calm time.Duration) {
 	serverCPU, captureCPU := r.server.CPU(), r.capture.CPU()
 	busy := r.publish(r.busy)
 	took := time.Since(began).Seconds()
-	r.t.Logf("%.0f messages/s: durable p99 %v without sessions, %v with them: %.2f times",
+	r.t.Logf("%.0f messages/s: durable p99 %v without clients, %v with them: %.2f times",
 		r.rate*r.busy.Seconds()/took, calm.Round(time.Microsecond), busy.Round(time.Microsecond), float64(busy)/float64(calm))
 	r.t.Logf("the server sends %.0f MB/s with %.2f cores and %.0f MB; the capture takes %.2f cores",
 		float64(e2e.Number(r.t, r.stats(), "bytes")-sent)/1e6/took, (r.server.CPU()-serverCPU)/took, e2e.ResidentMemory(r.t, r.server), (r.capture.CPU()-captureCPU)/took)
@@ -331,7 +331,7 @@ func (r *liveRig) checkStopped(one, others *liveCrowd) {
 	closed := len(slices.DeleteFunc(slices.Clone(others.screens), func(s *screen) bool { return !s.closedAsSlow() }))
 	testenv.Eventually(r.t, "the stopped session is closed", func() bool {
 		stats := r.stats()
-		return e2e.Number(r.t, stats, "closed_slow") > closed || e2e.Number(r.t, stats, "sessions") == 0
+		return e2e.Number(r.t, stats, "closed_slow") > closed || e2e.Number(r.t, stats, "clients") == 0
 	})
 	r.finish(one)
 	stopped := one.screens[0]
@@ -342,9 +342,9 @@ func (r *liveRig) checkStopped(one, others *liveCrowd) {
 	}
 }
 
-// reconnectCrowd cuts all sessions while the feed runs. They are back within a second.
+// reconnectCrowd cuts all clients while the feed runs. They are back within a second.
 func (r *liveRig) reconnectCrowd() {
-	before, after := r.newCrowd(r.sessions, 49), r.newCrowd(r.sessions, 49)
+	before, after := r.newCrowd(r.clients, 49), r.newCrowd(r.clients, 49)
 	r.connect(before, r.live)
 	r.publish(r.settle)
 	r.await(before, 1)
@@ -361,7 +361,7 @@ func (r *liveRig) reconnectCrowd() {
 
 func (r *liveRig) serveThroughRelay() {
 	relay := e2e.Start(r.t, r.t.TempDir(), "retransmit", "--http", "127.0.0.1:0", "--relay", "ws://"+r.live+"/live", "--log-level", "warn")
-	c := r.newCrowd(r.sessions/10, 3)
+	c := r.newCrowd(r.clients/10, 3)
 	r.connect(c, relay.Event("ready")["http"].(string))
 	r.await(c, 1)
 	cpu := relay.CPU()

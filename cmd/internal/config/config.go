@@ -139,9 +139,9 @@ type Streams struct {
 
 // Live are the keys of the live order books at /live.
 type Live struct {
-	Relay        string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws[s]://HOST:PORT/live, and use no archive."`
-	LiveSessions int    `name:"live_sessions" default:"2000" range:"1..65536" needs:"http" help:"The most book clients of /live at one time."`
-	LiveLogins   int    `name:"live_logins" default:"500" range:"1..1000000" needs:"http" help:"The most logins per second. Other clients are told when to come back."`
+	Relay       string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws[s]://HOST:PORT/live, and use no archive."`
+	LiveClients int    `name:"live_clients" default:"2000" range:"1..65536" needs:"http" help:"The most book clients of /live at one time."`
+	LiveLogins  int    `name:"live_logins" default:"500" range:"1..1000000" needs:"http" help:"The most logins per second. Other clients are told when to come back."`
 }
 
 // Replay are the keys of the replay command.

@@ -79,12 +79,12 @@ type listener struct {
 }
 
 // connLimit leaves half of the file descriptors to the archive.
-func connLimit(sessions int) int {
+func connLimit(clients int) int {
 	var files unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) != nil {
-		return maxConns + sessions
+		return maxConns + clients
 	}
-	return int(min(uint64(maxConns+sessions), files.Cur/2))
+	return int(min(uint64(maxConns+clients), files.Cur/2))
 }
 
 func (l *listener) Accept() (net.Conn, error) {

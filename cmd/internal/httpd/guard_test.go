@@ -118,7 +118,7 @@ func TestAFullLaneGetsItsShareAndDelaysOthersByOneTurn(t *testing.T) {
 
 func TestAFloodReplacesOnlyItsOwnConnections(t *testing.T) {
 	const limit = 40
-	port := &Port{Security: withPassword(t), Sessions: limit - maxConns}
+	port := &Port{Security: withPassword(t), Clients: limit - maxConns}
 	url := serve(t, Config{Port: port, Describe: always(capturing())})
 	dial := func(from byte) net.Conn {
 		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, from)}}).Dial("tcp", strings.TrimPrefix(url, "http://"))

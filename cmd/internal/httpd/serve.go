@@ -26,7 +26,7 @@ type Port struct {
 	Security Security
 	Allow    []netip.Prefix // nil means admit.DefaultAllow
 	Hosts    []string       // the DNS names of the node; a port is ignored
-	Sessions int            // This many more connections are accepted, so that all book clients can log in at once.
+	Clients  int            // This many more connections are accepted, so that all book clients can log in at once.
 	Log      *slog.Logger
 
 	refused, replaced atomic.Uint64
@@ -36,10 +36,10 @@ type Port struct {
 // done, it waits up to half a second for running requests and returns nil.
 func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	conns := &listener{
-		Listener: p.Listener, limit: connLimit(p.Sessions), accepts: newBudget(), reads: newBudget(),
+		Listener: p.Listener, limit: connLimit(p.Clients), accepts: newBudget(), reads: newBudget(),
 		replaced: &p.replaced, groups: map[group][]*conn{}, counts: map[bool]int{},
 	}
-	// The pages of other sites must change nothing. Package live checks the Origin of its sessions.
+	// The pages of other sites must change nothing. Package live checks the Origin of its clients.
 	h = http.NewCrossOriginProtection().Handler(h)
 	s := &http.Server{
 		Handler:   &guard{Port: p, conns: conns, requests: newBudget(), hashes: newBudget(), next: h},

@@ -145,7 +145,7 @@ func (n *node) serveHTTP(describe func(context.Context) (httpd.Document, error),
 	}
 	if n.live != nil {
 		cfg.Live = n.live
-		port.Sessions = n.Config.LiveSessions
+		port.Clients = n.Config.LiveClients
 	}
 	n.addTask(func(ctx context.Context) {
 		if err := port.Serve(ctx, httpd.Handler(ctx, cfg)); err != nil {

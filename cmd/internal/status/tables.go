@@ -63,7 +63,7 @@ func (o Tables) Format(d httpd.Document) string {
 		term.Fprintf(w, "\n%s of recovery streams: %s\n", term.Count(r.Readers, "reader"), countsText(r.States))
 	}
 	if l := d.Live; l != nil && (l.Logins+l.Refused > 0 || d.Relay != "") {
-		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Sessions, "book client"),
+		term.Fprintf(w, "\n%s: %s, %s refused, %s closed as too slow, %s sent\n", term.Count(l.Clients, "book client"),
 			term.Count(l.Logins, "login"), term.Comma(l.Refused), term.Comma(l.ClosedSlow), term.Bytes(l.Bytes))
 		if l.LastRestart != "" {
 			term.Fprintf(w, "last failure or change of the input at %s\n", l.LastRestart)

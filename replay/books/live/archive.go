@@ -126,7 +126,7 @@ func (f *follower) check() error {
 	if v := f.current(); v != f.view {
 		return fmt.Errorf("%v is no longer the current recording", f.view.Ref())
 	}
-	// A long repair must not close the sessions again and again.
+	// A long repair must not close the clients again and again.
 	if f.missing == before && f.reader.Outdated() {
 		return errors.New("a hole was repaired, so the books are built again")
 	}

@@ -1,12 +1,12 @@
-// Package live sends live order books and trades to WebSocket sessions.
+// Package live sends live order books and trades to WebSocket clients.
 // README.md describes the protocol.
 //
-// One goroutine, the hub, owns the books and all sessions of a channel. Every 50 ms
+// One goroutine, the hub, owns the books and all clients of a channel. Every 50 ms
 // it reads what is new, encodes the changes of each symbol once, and queues
-// references to them for each session. It never waits for a session.
+// references to them for each client. It never waits for a client.
 //
 // The input is an archive that another process writes, or the stream of another
-// node. So no session can delay a capture.
+// node. So no client can delay a capture.
 package live
 
 import (
@@ -32,16 +32,16 @@ const Unknown book.Status = "unknown"
 
 // Frame is one WebSocket message, as JSON.
 type Frame struct {
-	Number uint64 `json:"frame"` // 1, 2, 3 … in each session
+	Number uint64 `json:"frame"` // 1, 2, 3 … in each client
 	Header
 	Books  []Update     `json:"books"`  // in order for each symbol
 	Trades []book.Trade `json:"trades"` // in order for each symbol
 }
 
-// Header is the part of a frame that is the same for all sessions.
+// Header is the part of a frame that is the same for all clients.
 type Header struct {
 	Recording string       `json:"recording"`
-	Seq       moldcast.Seq `json:"seq"` // After this frame, the session is complete up to and including this message.
+	Seq       moldcast.Seq `json:"seq"` // After this frame, the client is complete up to and including this message.
 	State     string       `json:"state"`
 }
 

@@ -25,20 +25,20 @@ type feeder func(*hub) error
 // An opener prepares a feeder, which may take minutes. The feeder ends with ctx.
 type opener func(ctx context.Context) (feeder, error)
 
-// A hub serves the sessions of one channel. Only joins is for other goroutines.
+// A hub serves the clients of one channel. Only joins is for other goroutines.
 type hub struct {
 	server *Server
-	joins  chan *session
+	joins  chan *client
 
-	header   Header
-	topics   map[string]*topic
-	listed   []*topic // those that the feeder has reported, in that order
-	touched  []*topic // in this tick
-	sessions []*session
+	header  Header
+	topics  map[string]*topic
+	listed  []*topic // those that the feeder has reported, in that order
+	touched []*topic // in this tick
+	clients []*client
 }
 
-// run serves one feeder after another. It opens one only for a session, and then
-// keeps it, so that sessions that reconnect find the books ready.
+// run serves one feeder after another. It opens one only for a client, and then
+// keeps it, so that clients that reconnect find the books ready.
 func (h *hub) run(ctx context.Context, open opener) {
 	for {
 		h.reset()
@@ -117,18 +117,18 @@ func (h *hub) touch(symbol string) *topic {
 	return t
 }
 
-func (h *hub) join(s *session) {
+func (h *hub) join(s *client) {
 	for _, symbol := range s.symbols {
 		t := h.topic(symbol)
 		t.users++
 		s.subscribe(t)
 	}
 	s.lastReady = time.Now()
-	h.sessions = append(h.sessions, s)
+	h.clients = append(h.clients, s)
 }
 
-// leave forgets the symbols that only this session has named.
-func (h *hub) leave(s *session) {
+// leave forgets the symbols that only this client has named.
+func (h *hub) leave(s *client) {
 	for _, symbol := range s.symbols {
 		t := h.topics[symbol]
 		t.users--
@@ -144,14 +144,14 @@ func (h *hub) publish(now time.Time) {
 	for range len(h.joins) {
 		h.join(<-h.joins)
 	}
-	allWanted := slices.ContainsFunc(h.sessions, (*session).wantsAll)
+	allWanted := slices.ContainsFunc(h.clients, (*client).wantsAll)
 	for _, t := range h.touched {
 		if t.users > 0 || allWanted {
 			t.encode()
 		}
 	}
 	header := inner(encode(h.header))
-	h.sessions = slices.DeleteFunc(h.sessions, func(s *session) bool {
+	h.clients = slices.DeleteFunc(h.clients, func(s *client) bool {
 		if s.wantsAll() {
 			for _, t := range h.listed[len(s.subscriptions):] {
 				s.subscribe(t)
@@ -169,7 +169,7 @@ func (h *hub) publish(now time.Time) {
 	h.touched = h.touched[:0]
 }
 
-// closeAll gives each session its own time to come back, at the rate of logins.
+// closeAll gives each client its own time to come back, at the rate of logins.
 func (h *hub) closeAll(ctx context.Context, cause error) {
 	code := websocket.CloseServiceRestart
 	switch {
@@ -181,18 +181,18 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 	if cause != errStopping {
 		h.server.restarts.Add(1)
 		h.server.noteFailure(cause)
-		h.server.Log.Warn("all book clients of a channel are disconnected", "clients", len(h.sessions), "reason", cause)
+		h.server.Log.Warn("all book clients of a channel are disconnected", "clients", len(h.clients), "reason", cause)
 	}
 	header := inner(encode(h.header))
-	for i, s := range h.sessions {
+	for i, s := range h.clients {
 		advice := ""
 		if code == websocket.CloseServiceRestart {
 			wait := reopenAfter + time.Duration(i)*h.server.loginInterval()
 			advice = fmt.Sprintf("%s%d ms", retryIn, wait.Milliseconds())
 		}
-		s.send(h.header.State, header) // A slow session gets its last trades too.
+		s.send(h.header.State, header) // A slow client gets its last trades too.
 		s.close(code, cause.Error(), advice)
 		h.leave(s)
 	}
-	h.sessions = nil
+	h.clients = nil
 }

@@ -29,7 +29,7 @@ func withOpenMarket(t *testing.T, cfg live.Config, test func(*testing.T, *venue,
 	})
 }
 
-func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *testing.T) {
+func TestFastClientsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *testing.T) {
 	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		fast, slow := n.connect("symbols=ZAA,ZAB", 0), n.connect("symbols=ZAA,ZAC", 600*time.Millisecond)
 		v.trade(30, 6*time.Second)
@@ -38,7 +38,7 @@ func TestFastSessionsGetEveryUpdateAndSlowOnesTheNewestBooksWithAllTrades(t *tes
 		v.store(v.generate(1))
 		time.Sleep(4 * time.Second)
 		slow.wantNewest(v, "ZAA", "ZAC")
-		if s := n.Stats(); s.Conflated == 0 || s.ClosedSlow != 0 || s.Sessions != 2 {
+		if s := n.Stats(); s.Conflated == 0 || s.ClosedSlow != 0 || s.Clients != 2 {
 			t.Errorf("stats: %+v", s)
 		}
 	})
@@ -64,7 +64,7 @@ func TestAStoppedSessionIsClosedInAQuietMarket(t *testing.T) {
 		quiet.wantState(live.Quiet, v.next-1, book.OK) // A dead feed must not look live.
 		v.trade(1, 0)
 		quiet.wantEveryUpdate(v, "ZAA")
-		if s := n.Stats(); s.ClosedSlow != 1 || s.Sessions != 1 {
+		if s := n.Stats(); s.ClosedSlow != 1 || s.Clients != 1 {
 			t.Errorf("stats: %+v; the stopped session has %+v", s, stopped.last)
 		}
 	})
@@ -91,7 +91,7 @@ func TestAStoppedSessionWithAFullSocketIsCountedAndCanReadTheReason(t *testing.T
 	})
 }
 
-func TestSessionsWaitForARepair(t *testing.T) {
+func TestClientsWaitForARepair(t *testing.T) {
 	withOpenMarket(t, live.Config{}, func(t *testing.T, v *venue, n *node) {
 		c, late := n.connect("symbols=ZAA", 0), v.generate(10)
 		v.trade(10, time.Second)
@@ -162,8 +162,8 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 		v.trade(30, 2*time.Second)
 		all.wantEveryUpdate(v, "ZAA", "ZAB", "ZAC")
 		one.wantEveryUpdate(v, "ZAA")
-		if s := origin.Stats(); s.Sessions != 1 {
-			t.Errorf("the origin has %d sessions; want only the relay", s.Sessions)
+		if s := origin.Stats(); s.Clients != 1 {
+			t.Errorf("the origin has %d sessions; want only the relay", s.Clients)
 		}
 		origin.stop()
 		time.Sleep(time.Second)
@@ -218,7 +218,7 @@ func TestRefusedClientsComeBackAtTheRateOfLogins(t *testing.T) {
 }
 
 func TestWrongLoginsAreExplained(t *testing.T) {
-	withOpenMarket(t, live.Config{Sessions: 1}, func(t *testing.T, _ *venue, n *node) {
+	withOpenMarket(t, live.Config{Clients: 1}, func(t *testing.T, _ *venue, n *node) {
 		n.connect("symbols=ZAA", 0)
 		var many []string
 		for i := range 501 {

@@ -92,7 +92,7 @@ func (c *limitedConn) Read(buf []byte) (int, error) {
 	return n, err
 }
 
-// A relay is a session at another node, for all symbols.
+// A relay is a client at another node, for all symbols.
 type relay struct {
 	frames chan *receivedFrame
 	room   *semaphore.Weighted // for the frames that are not applied yet
@@ -101,7 +101,7 @@ type relay struct {
 	booksWeight int // The hub owns it.
 }
 
-// TryUpstream logs in once, so that a relay shows a wrong address or password before its first session.
+// TryUpstream logs in once, so that a relay shows a wrong address or password before its first client.
 func (s *Server) TryUpstream(ctx context.Context) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
@@ -131,13 +131,13 @@ func openUpstream(upstream *Upstream) opener {
 	}
 }
 
-// read waits while the hub is busy. The other node then conflates, as for any session.
+// read waits while the hub is busy. The other node then conflates, as for any client.
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
 	for number := uint64(1); ; number++ {
 		f, err := r.readFrame(ctx, conn)
 		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
-			reason, _, _ := strings.Cut(closed.Text, retryIn) // The sessions of this node get their own times.
+			reason, _, _ := strings.Cut(closed.Text, retryIn) // The clients of this node get their own times.
 			return errors.New(reason)
 		} else if err != nil {
 			return err
@@ -215,7 +215,7 @@ func (r *relay) applyUpdate(t *topic, u *Update) error {
 			if !t.levels.Set(side, c.Level) {
 				return fmt.Errorf("upstream: %.8q has too many levels", u.Symbol)
 			}
-			if !u.Snapshot { // Sessions get a snapshot, and need no changes.
+			if !u.Snapshot { // Clients get a snapshot, and need no changes.
 				t.addChange(side, c)
 			}
 		}

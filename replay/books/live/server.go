@@ -25,14 +25,14 @@ import (
 
 // The defaults of Config.
 const (
-	DefaultSessions = 2000
-	DefaultLogins   = 500
+	DefaultClients = 2000
+	DefaultLogins  = 500
 )
 
 const (
-	maxSymbols     = 500 // of one session
+	maxSymbols     = 500 // of one client
 	maxSymbolBytes = 8
-	maxAllSessions = 16 // Each costs as much as hundreds of others.
+	maxAllClients  = 16 // Each costs as much as hundreds of others.
 	maxRetryAfter  = 30 * time.Second
 	stopTimeout    = 500 * time.Millisecond // for the clients to read why the node stops
 )
@@ -43,14 +43,14 @@ var errStopping = errors.New("the node stops")
 type Config struct {
 	Current  func(channel string) *store.View // see retransmit.Catalog.Current
 	Upstream *Upstream                        // of a relay
-	Sessions int                              // at a time; 0 means DefaultSessions
+	Clients  int                              // at a time; 0 means DefaultClients
 	Logins   int                              // a second; 0 means DefaultLogins
 	Log      *slog.Logger
 }
 
 // Stats are the counters of a Server. The help tags describe them in /metrics.
 type Stats struct {
-	Sessions   int64  `json:"sessions" help:"Connected book clients of /live."`
+	Clients    int64  `json:"clients" help:"Connected book clients of /live."`
 	Logins     uint64 `json:"logins" help:"Logins of book clients."`
 	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
 	Frames     uint64 `json:"frames" help:"Frames sent to book clients."`
@@ -67,7 +67,7 @@ type Server struct {
 	Config
 	upgrader   websocket.Upgrader // It refuses the pages of other sites.
 	started    time.Time
-	running    sync.WaitGroup // hubs, feeders and sessions
+	running    sync.WaitGroup // hubs, feeders and clients
 	serving    context.Context
 	stop       func()
 	connected  context.Context
@@ -77,16 +77,16 @@ type Server struct {
 
 	lastRestart atomic.Value // string
 
-	mu                    sync.Mutex
-	hubs                  map[string]*hub // by channel
-	sessions, allSessions int
-	admission             *admit.Buckets
-	promised              time.Duration // The latest refused client may come back at this time after started.
+	mu                  sync.Mutex
+	hubs                map[string]*hub // by channel
+	clients, allClients int
+	admission           *admit.Buckets
+	promised            time.Duration // The latest refused client may come back at this time after started.
 }
 
 // New returns a Server that costs nothing until the first login.
 func New(cfg Config) *Server {
-	cfg.Sessions = cmp.Or(cfg.Sessions, DefaultSessions)
+	cfg.Clients = cmp.Or(cfg.Clients, DefaultClients)
 	cfg.Logins = cmp.Or(cfg.Logins, DefaultLogins)
 	s := &Server{Config: cfg, started: time.Now(), hubs: map[string]*hub{}}
 	s.admission = admit.NewBuckets(float64(cfg.Logins), cfg.Logins)
@@ -96,7 +96,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Run waits until ctx is done, and then closes all sessions.
+// Run waits until ctx is done, and then closes all clients.
 func (s *Server) Run(ctx context.Context) {
 	<-ctx.Done()
 	s.mu.Lock()
@@ -116,13 +116,13 @@ func (s *Server) Stats() Stats {
 	defer s.mu.Unlock()
 	lastRestart, _ := s.lastRestart.Load().(string)
 	return Stats{
-		Sessions: int64(s.sessions), Logins: s.logins.Load(), Refused: s.refused.Load(), Frames: s.frames.Load(),
+		Clients: int64(s.clients), Logins: s.logins.Load(), Refused: s.refused.Load(), Frames: s.frames.Load(),
 		Bytes: s.bytes.Load(), Conflated: s.conflated.Load(), ClosedSlow: s.closedSlow.Load(), Restarts: s.restarts.Load(),
 		LastRestart: lastRestart,
 	}
 }
 
-// ServeHTTP runs a session.
+// ServeHTTP serves one client.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	symbols, err := parseSymbols(r.URL.Query().Get("symbols"))
 	if err != nil {
@@ -138,8 +138,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "/live needs a WebSocket client", http.StatusBadRequest)
 		return
 	}
-	client := &session{server: s, symbols: symbols, frames: make(chan frame, window+1)}
-	h, wait, err := s.admit(client, channel)
+	c := &client{server: s, symbols: symbols, frames: make(chan frame, window+1)}
+	h, wait, err := s.admit(c, channel)
 	if err != nil {
 		s.refused.Add(1)
 		seconds := int(wait/time.Second) + 1
@@ -147,17 +147,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("%v; retry in %d s", err, seconds), http.StatusServiceUnavailable)
 		return
 	}
-	defer s.release(client)
-	client.conn, err = s.upgrader.Upgrade(w, r, nil)
+	defer s.release(c)
+	c.conn, err = s.upgrader.Upgrade(w, r, nil)
 	if err != nil {
 		return // Upgrade has answered.
 	}
 	s.logins.Add(1)
-	defer client.conn.Close()
-	defer context.AfterFunc(s.connected, func() { client.conn.Close() })()
+	defer c.conn.Close()
+	defer context.AfterFunc(s.connected, func() { c.conn.Close() })()
 	select {
-	case h.joins <- client:
-		client.run()
+	case h.joins <- c:
+		c.run()
 	case <-s.serving.Done():
 	}
 }
@@ -193,8 +193,8 @@ func (s *Server) channel(name string) (string, error) {
 
 func (s *Server) loginInterval() time.Duration { return time.Second / time.Duration(s.Logins) }
 
-// admit takes a place for a session, or says how long the client must wait.
-func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Duration, err error) {
+// admit takes a place for a client, or says how long the client must wait.
+func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Since(s.started)
@@ -202,10 +202,10 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	switch {
 	case s.serving.Err() != nil:
 		err = errStopping
-	case s.sessions >= s.Sessions:
-		err = fmt.Errorf("the node has its limit of %s", english.Plural(s.Sessions, "client", ""))
-	case client.wantsAll() && s.allSessions >= maxAllSessions:
-		err = fmt.Errorf("the node has its limit of %d clients for all symbols", maxAllSessions)
+	case s.clients >= s.Clients:
+		err = fmt.Errorf("the node has its limit of %s", english.Plural(s.Clients, "client", ""))
+	case c.wantsAll() && s.allClients >= maxAllClients:
+		err = fmt.Errorf("the node has its limit of %d clients for all symbols", maxAllClients)
 	case everybody.Wait(moldcast.Instant(now)) > 0:
 		err = fmt.Errorf("the node admits %d logins a second", s.Logins)
 	}
@@ -215,12 +215,12 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	}
 	everybody.Take(moldcast.Instant(now))
 	s.running.Add(1)
-	s.sessions++
-	if client.wantsAll() {
-		s.allSessions++
+	s.clients++
+	if c.wantsAll() {
+		s.allClients++
 	}
 	if s.hubs[channel] == nil {
-		h := &hub{server: s, joins: make(chan *session, s.Logins)}
+		h := &hub{server: s, joins: make(chan *client, s.Logins)}
 		open := openArchive(s.Config, channel)
 		if s.Upstream != nil {
 			open = openUpstream(s.Upstream)
@@ -231,12 +231,12 @@ func (s *Server) admit(client *session, channel string) (_ *hub, wait time.Durat
 	return s.hubs[channel], 0, nil
 }
 
-func (s *Server) release(client *session) {
+func (s *Server) release(c *client) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.sessions--
-	if client.wantsAll() {
-		s.allSessions--
+	s.clients--
+	if c.wantsAll() {
+		s.allClients--
 	}
 	s.running.Done()
 }

@@ -3,18 +3,18 @@ package live
 import "github.com/moldtape/moldtape/moldcast/book"
 
 // A topic is the stream of one symbol. The hub owns it. Encoded bytes are shared
-// between sessions, and never change.
+// between clients, and never change.
 type topic struct {
 	levels *book.Levels // The feeder changes them, in the goroutine of the hub.
-	users  int          // sessions that have named the symbol
+	users  int          // clients that have named the symbol
 	listed bool         // The feeder has reported it.
 
 	// These collect what happens in one tick. The other fields of update outlast it.
 	update   Update
 	trades   []book.Trade
 	touched  bool // It is in hub.touched.
-	changed  bool // Sessions need update.
-	replaced bool // Sessions need a snapshot.
+	changed  bool // Clients need update.
+	replaced bool // Clients need a snapshot.
 
 	encodedUpdate, encodedTrades []byte // of this tick, or nil
 	cached                       []byte // the snapshot, or nil if the book has changed since
@@ -60,7 +60,7 @@ func (t *topic) endTick() {
 	t.encodedUpdate, t.encodedTrades = nil, nil
 }
 
-// snapshot is encoded at most once a tick, however many sessions log in.
+// snapshot is encoded at most once a tick, however many clients log in.
 func (t *topic) snapshot() []byte {
 	if t.cached == nil {
 		u := t.update

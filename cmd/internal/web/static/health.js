@@ -147,7 +147,7 @@ export function channels(status) {
 // verdict returns the tone, the title and the detail for a capture or a retransmit node.
 export function verdict(status) {
   if (status.error) return ['bad', 'The archive cannot be read', sentence(status.error)];
-  if (status.relay) return ['idle', `Relaying to ${count(status.live.sessions, 'client')}`, `The books come from ${status.relay}`];
+  if (status.relay) return ['idle', `Relaying to ${count(status.live.clients, 'client')}`, `The books come from ${status.relay}`];
   const all = channels(status), troubled = all.filter(c => c.problems.length);
   if (troubled.length) {
     const {tone, word} = troubled[0], same = troubled.filter(c => c.word === word);

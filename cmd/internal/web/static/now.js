@@ -130,7 +130,7 @@ function servedCards(all, {requests, streams, live, relay, omitted}) {
         tile('Answered', number(requests.answered), `${count(requests.messages, 'message')}, ${bytes(requests.bytes)}`),
         tile('Refused', number(sum(Object.values(requests.refused), n => n)), counts(requests.refused) || 'requests')],
       streams && tile('Stream readers', number(streams.readers), `${count(streams.messages, 'message')} sent`),
-      live && tile('Book clients', number(live.sessions),
+      live && tile('Book clients', number(live.clients),
         `${count(live.logins, 'login')}, ${number(live.refused)} refused, ${number(live.closed_slow)} too slow`)),
     problems.length > 0 && card('Problems', null, notes('', problems)),
     !relay && card('Served recordings', omitted?.older > 0 && sub(`The view Archive lists ${count(omitted.older, 'older recording')}.`),

@@ -19,14 +19,14 @@ const (
 
 	heartbeatEvery = time.Second
 	behindAfter    = time.Second      // without room for a frame; then books are conflated
-	stoppedAfter   = 30 * time.Second // without room for a frame; then the session is closed
+	stoppedAfter   = 30 * time.Second // without room for a frame; then the client is closed
 
 	maxTrades    = 1 << 20 // queued bytes
 	maxAllTrades = 16 << 20
 )
 
-// A session is one WebSocket connection.
-type session struct {
+// A client is one WebSocket connection.
+type client struct {
 	server  *Server
 	conn    *websocket.Conn
 	symbols []string // nil means all
@@ -48,7 +48,7 @@ type session struct {
 	lastSent, lastReady time.Time
 }
 
-// A subscription is the queue of one session for the book of one symbol.
+// A subscription is the queue of one client for the book of one symbol.
 type subscription struct {
 	topic   *topic
 	stale   bool // A snapshot replaces all updates.
@@ -56,57 +56,57 @@ type subscription struct {
 	bytes   int
 }
 
-// A frame refers to shared bytes. Only its number is encoded for the session.
+// A frame refers to shared bytes. Only its number is encoded for the client.
 type frame struct {
 	number        uint64
 	header        []byte
 	books, trades [][]byte
 }
 
-func (s *session) wantsAll() bool { return s.symbols == nil }
+func (c *client) wantsAll() bool { return c.symbols == nil }
 
 // subscribe needs no snapshot after the start, because a symbol that is new then has had no levels.
-func (s *session) subscribe(t *topic) {
-	s.subscriptions = append(s.subscriptions, subscription{topic: t, stale: !s.started})
+func (c *client) subscribe(t *topic) {
+	c.subscriptions = append(c.subscriptions, subscription{topic: t, stale: !c.started})
 }
 
 // tick queues what is new, and sends a frame if there is room. It returns false
-// if it has closed the session.
-func (s *session) tick(now time.Time, state string, header []byte) bool {
+// if it has closed the client.
+func (c *client) tick(now time.Time, state string, header []byte) bool {
 	// A client could answer pings that it has not read, so the queue is checked too.
-	ready := s.sent < s.answered.Load()+window && len(s.frames) < window
+	ready := c.sent < c.answered.Load()+window && len(c.frames) < window
 	if ready {
-		s.lastReady = now
+		c.lastReady = now
 	}
-	waited := now.Sub(s.lastReady)
-	news := s.started && s.queue(waited > behindAfter)
+	waited := now.Sub(c.lastReady)
+	news := c.started && c.queue(waited > behindAfter)
 	limit := maxTrades
-	if s.wantsAll() {
+	if c.wantsAll() {
 		limit = maxAllTrades
 	}
-	frameIsDue := news || state != s.state || now.Sub(s.lastSent) >= heartbeatEvery
+	frameIsDue := news || state != c.state || now.Sub(c.lastSent) >= heartbeatEvery
 	switch {
 	case ready && frameIsDue:
-		s.send(state, header)
-		s.lastSent = now
-	case waited > behindAfter && s.tradeBytes > limit:
-		s.closeSlow(fmt.Sprintf("too slow: more than %d MiB of trades are waiting; read faster, or name fewer symbols", limit>>20))
+		c.send(state, header)
+		c.lastSent = now
+	case waited > behindAfter && c.tradeBytes > limit:
+		c.closeSlow(fmt.Sprintf("too slow: more than %d MiB of trades are waiting; read faster, or name fewer symbols", limit>>20))
 		return false
 	case waited > stoppedAfter:
-		s.closeSlow(fmt.Sprintf("too slow: no ping was answered for %v; read the frames without pause", stoppedAfter))
+		c.closeSlow(fmt.Sprintf("too slow: no ping was answered for %v; read the frames without pause", stoppedAfter))
 		return false
 	}
 	return true
 }
 
 // queue takes the updates and trades of this tick, and reports whether any are waiting.
-func (s *session) queue(behind bool) (waiting bool) {
-	for i := range s.subscriptions {
-		sub := &s.subscriptions[i]
+func (c *client) queue(behind bool) (waiting bool) {
+	for i := range c.subscriptions {
+		sub := &c.subscriptions[i]
 		t := sub.topic
 		if t.encodedTrades != nil {
-			s.trades = append(s.trades, t.encodedTrades)
-			s.tradeBytes += len(t.encodedTrades)
+			c.trades = append(c.trades, t.encodedTrades)
+			c.tradeBytes += len(t.encodedTrades)
 		}
 		if t.encodedUpdate != nil && !sub.stale {
 			sub.updates = append(sub.updates, t.encodedUpdate)
@@ -115,29 +115,29 @@ func (s *session) queue(behind bool) (waiting bool) {
 		// The updates of a deep book stay while they are the shorter way to its newest state.
 		conflate := behind && sub.bytes > t.snapshotSize()
 		if conflate {
-			s.server.conflated.Add(1)
+			c.server.conflated.Add(1)
 		}
 		if conflate || t.replaced {
 			*sub = subscription{topic: t, stale: true}
 		}
 		waiting = waiting || sub.stale || sub.bytes > 0
 	}
-	return waiting || len(s.trades) > 0
+	return waiting || len(c.trades) > 0
 }
 
 // send hands all that is queued to the writer.
-func (s *session) send(state string, header []byte) {
-	s.sent++
-	f := frame{number: s.sent, header: header}
-	s.state = state
-	s.started = state != Loading
-	if s.started {
-		f.trades = s.trades
-		s.trades = nil
-		s.tradeBytes = 0
+func (c *client) send(state string, header []byte) {
+	c.sent++
+	f := frame{number: c.sent, header: header}
+	c.state = state
+	c.started = state != Loading
+	if c.started {
+		f.trades = c.trades
+		c.trades = nil
+		c.tradeBytes = 0
 	}
-	for i := 0; s.started && i < len(s.subscriptions); i++ {
-		sub := &s.subscriptions[i]
+	for i := 0; c.started && i < len(c.subscriptions); i++ {
+		sub := &c.subscriptions[i]
 		if sub.stale {
 			f.books = append(f.books, sub.topic.snapshot())
 		}
@@ -145,46 +145,46 @@ func (s *session) send(state string, header []byte) {
 		clear(sub.updates)
 		*sub = subscription{topic: sub.topic, updates: sub.updates[:0]}
 	}
-	s.frames <- f
+	c.frames <- f
 }
 
-func (s *session) closeSlow(reason string) {
-	s.server.closedSlow.Add(1)
-	s.server.Log.Warn("a book client is disconnected", "client", s.conn.RemoteAddr(), "reason", reason)
-	s.close(websocket.ClosePolicyViolation, reason, "")
+func (c *client) closeSlow(reason string) {
+	c.server.closedSlow.Add(1)
+	c.server.Log.Warn("a book client is disconnected", "client", c.conn.RemoteAddr(), "reason", reason)
+	c.close(websocket.ClosePolicyViolation, reason, "")
 }
 
 // close shortens the reason if necessary, but never the advice.
-func (s *session) close(code int, reason, advice string) {
+func (c *client) close(code int, reason, advice string) {
 	const maxReason = 123 // RFC 6455, section 5.5
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason-len(advice))], "")
-	s.farewell = websocket.FormatCloseMessage(code, reason+advice)
-	close(s.frames)
+	c.farewell = websocket.FormatCloseMessage(code, reason+advice)
+	close(c.frames)
 }
 
-// run writes frames until the hub or the client ends the session.
-func (s *session) run() {
-	defer s.disconnected.Store(true)
+// run writes frames until the hub or the client ends the connection.
+func (c *client) run() {
+	defer c.disconnected.Store(true)
 	left := make(chan struct{})
 	go func() {
 		defer close(left)
-		s.read()
+		c.read()
 	}()
 	for {
 		select {
 		case <-left:
 			return
-		case f, open := <-s.frames:
+		case f, open := <-c.frames:
 			if !open {
 				deadline := time.Now().Add(stoppedAfter)
 				// The client gets time to read the reason. Closing at once would reset the connection.
-				_ = s.conn.WriteControl(websocket.CloseMessage, s.farewell, deadline) // Then read fails too.
-				_ = s.conn.NetConn().SetReadDeadline(deadline)
+				_ = c.conn.WriteControl(websocket.CloseMessage, c.farewell, deadline) // Then read fails too.
+				_ = c.conn.NetConn().SetReadDeadline(deadline)
 				<-left
 				return
 			}
 			// A full socket must outlast the hub's verdict, which is counted and logged.
-			if s.write(f, time.Now().Add(2*stoppedAfter)) != nil {
+			if c.write(f, time.Now().Add(2*stoppedAfter)) != nil {
 				return
 			}
 		}
@@ -192,24 +192,24 @@ func (s *session) run() {
 }
 
 // read handles pongs until the connection ends. A client has nothing else to say.
-func (s *session) read() {
-	s.conn.SetReadLimit(1 << 10)
-	s.conn.SetPongHandler(func(text string) error {
+func (c *client) read() {
+	c.conn.SetReadLimit(1 << 10)
+	c.conn.SetPongHandler(func(text string) error {
 		if number, err := strconv.ParseUint(text, 10, 63); err == nil {
-			s.answered.Store(number)
+			c.answered.Store(number)
 		}
 		return nil
 	})
 	for {
-		if _, _, err := s.conn.NextReader(); err != nil {
+		if _, _, err := c.conn.NextReader(); err != nil {
 			return
 		}
 	}
 }
 
-func (s *session) write(f frame, deadline time.Time) error {
-	_ = s.conn.SetWriteDeadline(deadline) // It always returns nil.
-	w, err := s.conn.NextWriter(websocket.TextMessage)
+func (c *client) write(f frame, deadline time.Time) error {
+	_ = c.conn.SetWriteDeadline(deadline) // It always returns nil.
+	w, err := c.conn.NextWriter(websocket.TextMessage)
 	if err != nil {
 		return err
 	}
@@ -219,12 +219,12 @@ func (s *session) write(f frame, deadline time.Time) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	s.server.frames.Add(1)
-	s.server.bytes.Add(uint64(size))
+	c.server.frames.Add(1)
+	c.server.bytes.Add(uint64(size))
 	if f.number%pingEvery != 0 {
 		return nil
 	}
-	return s.conn.WriteControl(websocket.PingMessage, strconv.AppendUint(nil, f.number, 10), deadline)
+	return c.conn.WriteControl(websocket.PingMessage, strconv.AppendUint(nil, f.number, 10), deadline)
 }
 
 func writeList(w io.Writer, opening string, items [][]byte) int {
