@@ -35,6 +35,9 @@ contents:
   - {src: "${STAGE}/man/*.gz", dst: /usr/share/man/man1/, expand: true}
   - {src: "${STAGE}/licenses.gz", dst: /usr/share/doc/moldtape/licenses.gz, expand: true}
   - {src: README.md, dst: /usr/share/doc/moldtape/README.md}
+  - {src: CHANGELOG.md, dst: /usr/share/doc/moldtape/CHANGELOG.md}
+  - {src: COMPATIBILITY.md, dst: /usr/share/doc/moldtape/COMPATIBILITY.md}
+  - {src: ../../../store/FORMAT.md, dst: /usr/share/doc/moldtape/FORMAT.md}
   - {src: copyright, dst: /usr/share/doc/moldtape/copyright}
   - {src: lintian-overrides, dst: /usr/share/lintian/overrides/moldtape, packager: deb}
 
