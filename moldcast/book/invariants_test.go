@@ -88,7 +88,7 @@ func wantBooks(t *testing.T, what string, got, want []*book.Book) {
 	}
 }
 
-// A follower knows the books only from their events, as a live session does.
+// A follower knows the books only from their events, as a live client does.
 type follower map[string]*followed
 
 type followed struct {

@@ -113,13 +113,14 @@ func (c *twoLines) lossy(all []datagram) []datagram {
 	return all
 }
 
-// quiet sends heartbeats, and then an unsequenced packet on A, on B and on both lines. None
-// of them may open a gap. It returns the datagrams.
+// quiet sends heartbeats, and then an unsequenced packet on B, on both lines and on A. Without
+// the common one between them, their order would depend on the delay of the lines.
+// None of them may open a gap. It returns the datagrams.
 func (c *twoLines) quiet(v *venue) []datagram {
 	c.T.Helper()
 	before := e2e.Number(c.T, c.await(), "gaps_opened")
 	all := c.both(v.quiet()...)
-	for _, lines := range [][]int{{0}, {1}, {0, 1}} {
+	for _, lines := range [][]int{{1}, {0, 1}, {0}} {
 		packets := v.unsequenced()
 		c.await()
 		for _, line := range lines {
