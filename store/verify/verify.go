@@ -33,6 +33,7 @@ type Report struct {
 	Notes      []store.Fault `json:"notes"` // faults that are settled, or that concern other messages
 
 	Strangers  []string    `json:"strangers,omitempty"`  // the recordings that the verdict leaves out
+	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
 	shared     []store.Fault // those of Faults that no recording has

@@ -42,7 +42,7 @@ func (e *env) exportEvidence(ctx context.Context, a *store.Archive, names []stri
 		return err
 	}
 	e.noteSelected(a, names, refs...)
-	if _, err := e.noteAbsent(a, names); err != nil {
+	if _, _, err := e.noteAbsent(a, names); err != nil {
 		return err
 	}
 	update, end := e.messageProgress("export")

@@ -54,21 +54,23 @@ func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) 
 	}
 }
 
-// noteAbsent says what a verdict on the recordings of a day cannot know. It returns the
+// noteAbsent says what a verdict on the recordings of a day cannot know. It also returns the
 // recordings of strangers, which that verdict leaves out.
-func (e *env) noteAbsent(a *store.Archive, names []string) (strangers []string, err error) {
+func (e *env) noteAbsent(a *store.Archive, names []string) (strangers, uncovered []string, err error) {
 	for _, name := range names {
 		absent, err := when.AbsentOn(a, e.zone.Now(), name)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
+		strangers = append(strangers, absent.Strangers...)
+		uncovered = append(uncovered, absent.Channels...)
 		if len(absent.Channels) > 0 {
 			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, term.Some(absent.Channels))
 		}
-		strangers = append(strangers, absent.Strangers...)
 		for _, ref := range absent.Losses {
+			uncovered = append(uncovered, ref.String())
 			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)
 		}
 	}
-	return strangers, nil
+	return strangers, uncovered, nil
 }

@@ -26,7 +26,7 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		return r, err
 	}
 	e.noteSelected(a, names, refs...)
-	strangers, err := e.noteAbsent(a, names)
+	strangers, uncovered, err := e.noteAbsent(a, names)
 	if err != nil {
 		return r, err
 	}
@@ -52,6 +52,7 @@ func (e *env) runVerify(ctx context.Context, a *store.Archive, names []string, f
 		r.CountVanished()
 	}
 	r.Strangers = strangers
+	r.Uncovered = uncovered
 	if len(names) == 0 {
 		r.LeaveOutStrangers()
 	}
