@@ -89,7 +89,7 @@ func TestPythonOfTheGuideReadsTheGoldenArchive(t *testing.T) {
 	python := exec.Command(cmp.Or(os.Getenv("MOLDTAPE_PYTHON"), "python3"), "-c", strings.Replace(string(code), `"latest"`, `"itch/DAY1"`, 1))
 	python.Dir = dir
 	out, err := python.CombinedOutput()
-	if err != nil || !regexp.MustCompile(`(?s)\b21 ZAZ 400 312.7300\n.*\nZAA +\d+`).Match(out) {
+	if err != nil || !regexp.MustCompile(`(?s)\nZAA +\d+.*\n21 ZAZ 312.7300\n`).Match(out) {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

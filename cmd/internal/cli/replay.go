@@ -18,7 +18,7 @@ import (
 
 type replayFlags struct {
 	RangeFlags
-	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"Send here. Give one for all, or one for each recording or channel."`
+	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"A group or unicast IP. Give one for all, or one for each recording or channel."`
 	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
 	AsReceived bool                 `name:"as-received" help:"Send lines A and B as they arrived, with their losses and delays."`
 	As         string               `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`

@@ -40,7 +40,7 @@ func (e *env) printOverview(w io.Writer, d showReport) {
 	if d.IsRaw() {
 		t.Row("note", results.RawCaveat)
 	} else {
-		t.Rowf("retransmitted", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
+		t.Rowf("from answers", "%s (%.4g %%)", term.Count(answers, "message"), 100*float64(answers)/float64(max(all, 1)))
 	}
 	if len(d.FillList) > 0 {
 		t.Row("repaired", report.DescribeFills(d.FillList))
@@ -83,7 +83,7 @@ func (e *env) printLists(w io.Writer, d report.Detail) {
 	printList(w, "messages stored from each line\nLINE\tPACKETS\tMESSAGES\tSIZE\tUNSEQUENCED", d.Lines, func(t term.Table, l report.LineInfo) {
 		t.Row(l.Line, term.Comma(l.Pieces), term.Comma(l.Messages), term.Bytes(l.Bytes), term.Comma(l.Unsequenced))
 	})
-	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
+	printList(w, "captures\nBEGAN\tUNTIL\tNODE\tLINE\tPACKETS\tMISSED MESSAGES\tFIRST\tSKEW 99%\tDISORDER MAX", d.CaptureList, e.captureRows)
 	rateRow := func(t term.Table, r report.Rate) {
 		t.Row(e.zone.Time(&r.Time), term.Comma(r.Messages), term.Bytes(r.Bytes))
 	}
