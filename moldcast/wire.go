@@ -242,6 +242,17 @@ func AppendRequest(dst []byte, r Request) []byte {
 // It also adds it to each later answer for that socket which has a message in the range.
 const AskCount = 251
 
+// AskTTL is the time to live of all our requests. It marks a client that reads unchecked joins,
+// also for a server that has restarted since AskCount. A request has no spare field for that.
+// Operating systems begin at 64, 128 or 255, and other servers ignore the value.
+const AskTTL = 191
+
+// HasAskTTL reports whether a request that arrives with this time to live was sent with AskTTL.
+func HasAskTTL(ttl uint8) bool {
+	const maxRouters = 30
+	return AskTTL-maxRouters <= ttl && ttl <= AskTTL
+}
+
 // UncheckedSize is the number of bytes that AppendUnchecked adds.
 const UncheckedSize = len(uncheckedTag) + 16
 

@@ -6,7 +6,10 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 type joinedView struct{ *memView }
@@ -56,5 +59,50 @@ func TestAnAnswerThatHidesADoubtIsLogged(t *testing.T) {
 		if strings.Contains(log.String(), "unchecked=50..59") != c.warns {
 			t.Errorf("%+v: the log is %q", c, log.String())
 		}
+	}
+}
+
+func TestOnlyOurTimeToLiveAsksForJoins(t *testing.T) {
+	conn, view := newTestConn(), joinedView{newMemView(1, 100, func(int) int { return 42 })}
+	s, _ := New(Config{Conn: conn, Sessions: memSessions{s1: view}})
+	server := running{s, conn, serving(s.Run)}
+	defer server.stop()
+	for _, initial := range []uint8{32, 64, 128, moldcast.AskTTL, 255} {
+		for routers := range uint8(31) {
+			request := ask(client1, s1, 55, uint16(initial)<<8|uint16(routers)) // No request repeats another.
+			request.TTL = initial - routers
+			server.send(request)
+			_, joins := moldcast.CutUnchecked((<-conn.out).Data)
+			if isOurs := initial == moldcast.AskTTL; joins.Empty() == isOurs {
+				t.Errorf("the answer to the time to live %d after %d routers declares %v", initial, routers, joins)
+			}
+		}
+	}
+}
+
+// A server that has just restarted knows no client, and either of them may die after one answer.
+func TestFirstAnswerToOurClientHasTheDoubt(t *testing.T) {
+	conn, err := Listen(mustAddr("127.0.0.1:0"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	view := joinedView{newMemView(1, 100, func(int) int { return 42 })}
+	server, _ := New(Config{Conn: conn, Sessions: memSessions{s1: view}})
+	defer server.Start()()
+
+	inbox := mcast.NewInbox()
+	defer inbox.Close()
+	client, err := receiver.OpenSources(receiver.Config{Servers: []receiver.Server{{Addr: conn.LocalAddr()}}}, inbox)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Send(0, []arbiter.Request{{Session: s1, Range: moldcast.Range{First: 55, Next: 56}}})
+	var answer *mcast.Datagram
+	testenv.Eventually(t, "the answer arrives", func() bool {
+		answer = inbox.Pop()
+		return answer != nil
+	})
+	if _, joins := moldcast.CutUnchecked(answer.Data); joins != view.Unchecked() {
+		t.Errorf("the answer declares %v", joins)
 	}
 }

@@ -56,7 +56,7 @@ func Listen(addr netip.AddrPort, log *slog.Logger) (*mcast.Conn, error) {
 	if addr.Addr().IsMulticast() {
 		return nil, fmt.Errorf("%w %v: requests are unicast", mcast.ErrAddress, addr)
 	}
-	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, Log: log})
+	return mcast.Listen(mcast.ListenConfig{Addr: addr, MaxDatagram: recvSize, ReadsTTL: true, Log: log})
 }
 
 // Config configures a Server. Only Conn and Sessions are required.
@@ -163,7 +163,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 		_, result.err = moldcast.ParseRequest(in.Data)
 	}
 	if why == NoReason {
-		r.hasAsked = s.askers.note(r)
+		r.hasAsked = s.askers.note(r) || moldcast.HasAskTTL(in.TTL)
 		v, ok := s.cfg.Sessions.Lookup(r.Session)
 		if !ok {
 			s.count(now, r, outcome{why: UnknownSession})

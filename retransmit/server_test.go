@@ -43,7 +43,8 @@ func (c *testConn) ReadBatch(ds []mcast.Datagram) (int, error) {
 	select {
 	case in := <-c.in:
 		for i, d := range in {
-			ds[i].Src, ds[i].Local, ds[i].Data = d.Src, d.Local, append(ds[i].Data[:0], d.Data...)
+			d.Data = append(ds[i].Data[:0], d.Data...)
+			ds[i] = d
 		}
 		return len(in), nil
 	case <-c.closed:

@@ -10,7 +10,8 @@ import (
 
 // This file passes the doubts of a moldtape server on to the take that it repairs. A stream
 // declares them before its messages. A MoldUDP64 server sends them with the messages, but only to a
-// socket that has asked, because other clients must get plain answers. The first check asks.
+// client that asks, because other clients must get plain answers. Each request asks with its time to live.
+// A proxy replaces that, so the first check also asks with its count, and the server remembers the socket.
 // A server forgets that when it restarts, so an inquiry asks again after its repairs.
 
 const (

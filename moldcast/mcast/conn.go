@@ -97,20 +97,31 @@ func (c *ListenConfig) setOptions(s *Conn) error {
 	return err
 }
 
+func (c *ListenConfig) setUpUnicast(s *Conn, ifi *net.Interface) error {
+	if ifi != nil {
+		if err := unix.BindToDevice(s.fd, ifi.Name); err != nil {
+			return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
+		}
+	}
+	err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1)
+	if c.SendTTL != 0 {
+		err = errors.Join(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_TTL, int(c.SendTTL)))
+	}
+	if c.ReadsTTL {
+		err = errors.Join(err, setOption(s.fd, unix.IPPROTO_IP, unix.IP_RECVTTL, 1))
+	}
+	if err != nil {
+		return err
+	}
+	return s.bind(c.Addr)
+}
+
 func (c *ListenConfig) setUp(s *Conn, ifi *net.Interface) error {
 	if err := c.setOptions(s); err != nil {
 		return err
 	}
 	if !c.Addr.Addr().IsMulticast() {
-		if ifi != nil {
-			if err := unix.BindToDevice(s.fd, ifi.Name); err != nil {
-				return fmt.Errorf("%w %q: binding %v to it: %w", ErrInterface, ifi.Name, c.Addr, err)
-			}
-		}
-		if err := setOption(s.fd, unix.IPPROTO_IP, unix.IP_PKTINFO, 1); err != nil {
-			return err
-		}
-		return s.bind(c.Addr)
+		return c.setUpUnicast(s, ifi)
 	}
 	// A group may have several receivers.
 	if err := setOption(s.fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
