@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -27,25 +28,52 @@ import (
 type Field struct {
 	Name, Help, Default string
 	Section             string   // the embedded struct that holds the field
-	Commands            []string // empty if all commands use it
+	Commands            []string // empty if all commands use it; it is shared, so nobody may change it
 
 	tag   reflect.StructTag
+	index []int // in the outermost struct
 	value reflect.Value
 }
 
 // Fields returns the fields of the struct that v points to, and of its embedded structs.
 func Fields(v any) []Field { return fieldsOf(v, "", "") }
 
-func fieldsOf(v any, section, commands string) (fields []Field) {
-	for f, value := range reflect.ValueOf(v).Elem().Fields() {
-		users := cmp.Or(f.Tag.Get("for"), commands)
+// A layout is a struct type, with the section and the commands that its fields inherit.
+type layout struct {
+	of                reflect.Type
+	section, commands string
+}
+
+// parsedLayouts has the fields of each layout, without values. Each flag and each
+// channel looks keys up, and parsing the tags took most of that time.
+var parsedLayouts sync.Map
+
+func fieldsOf(v any, section, commands string) []Field {
+	value := reflect.ValueOf(v).Elem()
+	l := layout{value.Type(), section, commands}
+	parsed, isKnown := parsedLayouts.Load(l)
+	if !isKnown {
+		parsed = l.parse(nil)
+		parsedLayouts.Store(l, parsed)
+	}
+	fields := slices.Clone(parsed.([]Field))
+	for i := range fields {
+		fields[i].value = value.FieldByIndex(fields[i].index)
+	}
+	return fields
+}
+
+func (l layout) parse(parent []int) (fields []Field) {
+	for f := range l.of.Fields() {
+		users := cmp.Or(f.Tag.Get("for"), l.commands)
+		index := slices.Concat(parent, f.Index)
 		if name := f.Tag.Get("name"); name != "" {
 			fields = append(fields, Field{
 				Name: name, Help: f.Tag.Get("help"), Default: f.Tag.Get("default"),
-				Section: section, Commands: strings.Fields(users), tag: f.Tag, value: value,
+				Section: l.section, Commands: strings.Fields(users), tag: f.Tag, index: index,
 			})
 		} else if f.Anonymous {
-			fields = append(fields, fieldsOf(value.Addr().Interface(), f.Name, users)...)
+			fields = append(fields, layout{f.Type, f.Name, users}.parse(index)...)
 		}
 	}
 	return fields
