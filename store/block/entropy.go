@@ -17,9 +17,12 @@ func (h *histogram) bits() (content, table int) {
 	const bitsPerTable, bitsPerValue = 48, 4
 	var total, values, sum uint32
 	for _, count := range h {
+		if count == 0 { // Most values do not occur.
+			continue
+		}
 		sum += nLogN(count)
 		total += count
-		values += uint32(bit(count > 0))
+		values++
 	}
 	if values <= 1 {
 		return 0, 0

@@ -11,6 +11,7 @@ import (
 	"compress/gzip"
 	"encoding/binary"
 	"encoding/json"
+	"sync"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -118,11 +119,19 @@ type Seal struct {
 	traffic.Counts
 }
 
+// sealCompressors are reused, because each has a megabyte of tables.
+var sealCompressors = sync.Pool{New: func() any {
+	w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // It fails only for an invalid level.
+	return w
+}}
+
 // encode returns compressed JSON. On a quiet feed, the plain counts of each second
 // would be larger than the messages.
 func (s *Seal) encode() ([]byte, error) {
 	var value bytes.Buffer
-	w, _ := gzip.NewWriterLevel(&value, gzip.BestSpeed) // It fails only for an invalid level.
+	w := sealCompressors.Get().(*gzip.Writer)
+	defer sealCompressors.Put(w)
+	w.Reset(&value)
 	if err := json.NewEncoder(w).Encode(s); err != nil {
 		return nil, err
 	}
