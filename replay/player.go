@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -151,10 +150,8 @@ func (p *Player) Run(ctx context.Context) (Report, error) {
 		p.Quit()
 	}
 	defer context.AfterFunc(ctx, p.Quit)()
-	go func() {
+	go func() { // A SystemWaiter keeps the thread of its goroutine.
 		defer close(p.done)
-		// The Waiter changes the thread's timer slack, so the thread is never reused.
-		runtime.LockOSThread()
 		err = c.run()
 	}()
 	<-p.done

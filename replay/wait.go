@@ -9,7 +9,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Waiter is the clock of a Player. Only the conductor's thread uses it.
+// Waiter is the clock of a Player. Only the conductor's goroutine uses it.
 type Waiter interface {
 	Now() moldcast.Instant // monotonic
 	Wall() moldcast.Stamp
@@ -42,7 +42,7 @@ const (
 // SystemWaiter waits on the monotonic clock. SpinAuto stops sleeping a lead before
 // the due time, and adapts the lead to the lateness of recent sleeps. The kernel
 // preempts a spinning thread for long, so after a preemption it only sleeps for a
-// while. Use it from one goroutine that is locked to its thread.
+// while. Use it from one goroutine. Until locks that to its thread for good.
 type SystemWaiter struct {
 	origin time.Time
 	timer  *time.Timer
@@ -70,6 +70,7 @@ func (w *SystemWaiter) Wall() moldcast.Stamp { return moldcast.StampOf(time.Now(
 func (w *SystemWaiter) Until(t moldcast.Instant, wake <-chan struct{}) {
 	if !w.tuned {
 		w.tuned = true
+		runtime.LockOSThread() // The timer slack belongs to the thread.
 		// The default timer slack is 50 µs. If this fails, the lead grows instead.
 		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 	}
