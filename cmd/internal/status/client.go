@@ -119,10 +119,10 @@ func (c *Client) Fetch(ctx context.Context) (d httpd.Document, text []byte, err 
 	return d, text, err
 }
 
-// Check returns an error that names the degraded channels, if there are any.
+// Check returns an error that names the first degraded channels, if there are any.
 func Check(d httpd.Document) error {
 	if problems := problemsOf(d); len(problems) > 0 {
-		return errors.New("the node is degraded: " + term.Plain(strings.Join(problems, "; ")))
+		return errors.New("the node is degraded: " + term.Plain(term.Some(problems)))
 	}
 	return nil
 }
