@@ -37,14 +37,18 @@ func Append(d disk.Dir, name string, entry any) error {
 		return err
 	}
 	defer f.Close()
-	prev, end, err := lastLine(f)
-	if err == nil && end == 0 {
+	last, err := readLastLine(f)
+	switch {
+	case err != nil:
+	case last.end == 0:
 		err = d.SyncParents(name)
+	case last.hasLostNewline:
+		_, err = f.WriteAt([]byte{'\n'}, last.end-1)
 	}
 	if err != nil {
 		return fmt.Errorf("append to %s: %w", d.Path(name), err)
 	}
-	line, err := Line(prev, entry)
+	line, err := Line(last.hash, entry)
 	if err != nil {
 		return err
 	}
@@ -53,6 +57,7 @@ func Append(d disk.Dir, name string, entry any) error {
 	}
 	// The newline has its own sync. Otherwise a crash could leave a finished
 	// line with missing pages, which would look like tampering.
+	end := last.end
 	for _, b := range [][]byte{line, {'\n'}} {
 		if _, err := f.WriteAt(b, end); err != nil {
 			return err
@@ -72,45 +77,51 @@ func CheckFormat(d disk.Dir, name string) error {
 		return nil // Whoever needs the log reports that.
 	}
 	defer f.Close()
-	if _, _, err := lastLine(f); errors.Is(err, compat.ErrNewer) {
+	if _, err := readLastLine(f); errors.Is(err, compat.ErrNewer) {
 		return fmt.Errorf("%s: %w", d.Path(name), err)
 	}
 	return nil
 }
 
-// lastLine returns the hash of the last whole line and the offset after it. It
-// restores a damaged final newline. It fails if that line declares a newer format.
-func lastLine(f vfs.File) (hash string, end int64, err error) {
+// lastLine describes the last whole line of a log. It is zero if there is none.
+type lastLine struct {
+	hash           string
+	end            int64 // the offset after its newline
+	hasLostNewline bool
+}
+
+// readLastLine fails if that line declares a newer format.
+func readLastLine(f vfs.File) (lastLine, error) {
 	info, err := f.Stat()
 	if err != nil {
-		return "", 0, err
+		return lastLine{}, err
 	}
 	var tail []byte
 	start := info.Size()
 	for start > 0 && bytes.Count(tail, []byte{'\n'}) < 2 {
 		if err := checkLength(tail); err != nil {
-			return "", 0, err
+			return lastLine{}, err
 		}
 		start = max(0, start-int64(len(tail))-4096)
 		tail = make([]byte, info.Size()-start)
 		if _, err := f.ReadAt(tail, start); err != nil {
-			return "", 0, err
+			return lastLine{}, err
 		}
 	}
 	newline := bytes.LastIndexByte(tail, '\n')
-	if lostNewline(tail[newline+1:]) {
+	hasLostNewline := lostNewline(tail[newline+1:])
+	if hasLostNewline {
 		newline = len(tail) - 1
-		_, err = f.WriteAt([]byte{'\n'}, start+int64(newline))
 	}
 	if newline < 0 {
-		return "", 0, nil
+		return lastLine{}, nil
 	}
 	line := tail[bytes.LastIndexByte(tail[:newline], '\n')+1 : newline]
 	if _, second, ok := cutAtLostNewline(line); ok {
 		line = second
 	}
 	if err := compat.Check(asWritten(line)); err != nil {
-		return "", 0, err
+		return lastLine{}, err
 	}
-	return HashOf(line), start + int64(newline) + 1, err
+	return lastLine{HashOf(line), start + int64(newline) + 1, hasLostNewline}, nil
 }
