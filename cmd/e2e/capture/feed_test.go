@@ -277,6 +277,19 @@ func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
 	})
 }
 
+func TestUntilEndNamesAUnitThatItDoesNotWaitFor(t *testing.T) {
+	t.Parallel()
+	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--until-end", "--set", "heartbeat_interval=1s")
+	busy, idle := newVenue("cboe-pitch", 1), newVenue("cboe-pitch", 1)
+	idle.unit = 2
+	c.both(slices.Concat(busy.burst(20), idle.quiet(), busy.burst(20))...)
+	c.send(0, busy.endOfDay()...)
+	c.Exit(0)
+	if log := c.Stderr.String(); strings.Count(log, "does not wait for a session without messages") != 1 {
+		t.Errorf("the log is %s", log)
+	}
+}
+
 func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
 	t.Parallel()
 	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--channel", "bzx")

@@ -143,7 +143,7 @@ func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
 					break wait
 				}
 				moment = time.After(5 * time.Millisecond)
-			default:
+			case <-time.After(2 * time.Millisecond):
 			}
 			if d := e2e.DurableAt(t, http); d != 0 {
 				if d < durable {

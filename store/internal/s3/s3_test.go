@@ -7,6 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,7 +22,7 @@ import (
 	. "github.com/moldtape/moldtape/store/internal/formattest"
 )
 
-// These tests need no server. Those of store/bucket use one.
+// These tests need no S3 server. Those of store/bucket use one.
 
 func TestCheckURL(t *testing.T) {
 	for address, valid := range map[string]bool{
@@ -67,6 +69,30 @@ func TestErrorsMatchWhatTheyMean(t *testing.T) {
 		}
 		Equal(t, err.Error(), strings.Join(got, " "), c.want)
 		Equal(t, "names the object", strings.Contains(err.Error(), "s3://tape/a/key"), true)
+	}
+}
+
+func TestListingSaysIfItMayNotSeeOldVersions(t *testing.T) {
+	for code, status := range map[string]int{minio.AccessDenied: 403, minio.NotImplemented: 501} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Has("versioning") {
+				http.Error(w, "<Error><Code>"+code+"</Code></Error>", status)
+				return
+			}
+			fmt.Fprint(w, "<ListBucketResult></ListBucketResult>")
+		}))
+		defer server.Close()
+		for name, value := range map[string]string{
+			"ENDPOINT_URL_S3": server.URL, "REGION": "test", "ACCESS_KEY_ID": "id", "SECRET_ACCESS_KEY": "secret",
+			"S3_ADDRESSING_STYLE": "", "CA_BUNDLE": "",
+		} {
+			t.Setenv("AWS_"+name, value)
+		}
+		b := Must(Open("s3://tape/a/", nil, Protection{}))
+		hasWarned := false
+		b.HidesVersions = func() { hasWarned = true }
+		Must(b.List(t.Context(), ""))
+		Equal(t, "the warning after "+code, hasWarned, code == minio.AccessDenied)
 	}
 }
 

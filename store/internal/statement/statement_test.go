@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"crypto/sha512"
 	"encoding/pem"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -121,4 +123,19 @@ func FuzzStamp(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Otherwise verify could report a line that the auditor's check skips.
+func TestTheAuditorsScriptKnowsTheSameKindsOfLines(t *testing.T) {
+	script, err := os.ReadFile("../../evidence/check.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	facts := regexp.MustCompile(`(?m)^facts='(.*)'$`).FindSubmatch(script)[1]
+	expanded := strings.NewReplacer("$facts", string(facts), `\$`, "$").Replace(string(script))
+	for _, pattern := range []*regexp.Regexp{commentPattern, knownPattern} {
+		if !strings.Contains(expanded, pattern.String()) {
+			t.Errorf("check.sh lacks the pattern %s", pattern)
+		}
+	}
 }
