@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"slices"
-	"sync"
 
 	"github.com/klauspost/compress/fse"
 	"github.com/klauspost/compress/huff0"
@@ -39,25 +38,21 @@ type columnWriter struct {
 	pool   []byte // rows and short columns, which zstd compresses together
 	coded  []byte // columns that are compressed one by one
 
-	huffman huff0.Scratch
-	fse     fse.Scratch
-	digits  []byte // two columns of numbers
-	scratch []byte
+	fast, thorough *zstd.Encoder // for sections below and above largeSection
+	huffman        huff0.Scratch
+	fse            fse.Scratch
+	digits         []byte // two columns of numbers
+	scratch        []byte
 }
 
 func newColumnWriter() columnWriter {
 	return columnWriter{
-		huffman: huff0.Scratch{Reuse: huff0.ReusePolicyNone},
-		fse:     fse.Scratch{TableLog: fseTableLog},
+		fast:     newCompressor(zstd.SpeedFastest),
+		thorough: newCompressor(zstd.SpeedDefault),
+		huffman:  huff0.Scratch{Reuse: huff0.ReusePolicyNone},
+		fse:      fse.Scratch{TableLog: fseTableLog},
 	}
 }
-
-// These compress the sections below and above largeSection. All builders share them,
-// because a new compressor costs more than a small segment.
-var (
-	fastCompressors     = sync.Pool{New: func() any { return newCompressor(zstd.SpeedFastest) }}
-	thoroughCompressors = sync.Pool{New: func() any { return newCompressor(zstd.SpeedDefault) }}
-)
 
 func newCompressor(level zstd.EncoderLevel) *zstd.Encoder {
 	// The constructor fails only for invalid options.
@@ -69,13 +64,11 @@ func newCompressor(level zstd.EncoderLevel) *zstd.Encoder {
 // finish appends the sections to dst and empties them.
 func (w *columnWriter) finish(dst []byte) []byte {
 	for _, section := range [][]byte{w.script, w.pool} {
-		compressors := &fastCompressors
+		compressor := w.fast
 		if len(section) > largeSection {
-			compressors = &thoroughCompressors
+			compressor = w.thorough
 		}
-		compressor := compressors.Get().(*zstd.Encoder)
 		w.scratch = compressor.EncodeAll(section, w.scratch[:0])
-		compressors.Put(compressor)
 		dst = binary.AppendUvarint(dst, uint64(len(section)))
 		dst = appendCounted(dst, w.scratch)
 	}
