@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -93,7 +94,8 @@ func TestStatusFailsIfAChannelIsDegraded(t *testing.T) {
 		{"one has failed, one has stopped", []capture.Status{ok, {Channel: "f", State: capture.StateFailed, Error: "socket"}, {Channel: "s", State: capture.StateStopped}}, "degraded: f (failed: socket)"},
 		{"stopped", []capture.Status{ended, {Channel: "s", State: capture.StateStopped}}, ""},
 		{"of a later version", []capture.Status{{Channel: "x", State: "elsewhere"}}, `degraded: x (unknown state "elsewhere")`},
-		{"silent", []capture.Status{degradedFor("a", capture.ReasonNoPackets, 0), degradedFor("b", capture.ReasonLineSilent, 0)}, "degraded: a (no_packets); b (line_silent)"},
+		{"silent", []capture.Status{degradedFor("a", capture.ReasonNoPackets, 0), degradedFor("b", capture.ReasonLineSilent, 0)}, "degraded: a (no_packets), b (line_silent)"},
+		{"many", slices.Repeat([]capture.Status{degradedFor("a", capture.ReasonNoPackets, 0)}, 64), "a (no_packets) and 59 more"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := httpd.Document{Captured: c.channels}
@@ -262,5 +264,5 @@ func TestStatusShowsTheNewestServedSessionsAndAllFaults(t *testing.T) {
 
 	bad := retransmit.ServedSession{Session: "B", Take: 2, State: "stopped", Fault: "a segment is missing"}
 	d.Error, d.Served = "no archive", append(d.Served, retransmit.ServedChannel{Channel: "bad", State: "degraded", Sessions: []retransmit.ServedSession{bad}})
-	wantInOrder(t, statusOf(t, d, "no archive; bad (B@2)"), "bad degraded B@2 stopped", "bad/B@2: a segment is missing", "no archive")
+	wantInOrder(t, statusOf(t, d, "no archive, bad (B@2)"), "bad degraded B@2 stopped", "bad/B@2: a segment is missing", "no archive")
 }
