@@ -240,9 +240,9 @@ func TestStatusWarnsOfTheClockButDoesNotFail(t *testing.T) {
 
 func TestStatusSaysThatThereAreNoClientsOrReaders(t *testing.T) {
 	var d httpd.Document
-	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "has no request server", "serves no recovery streams")
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "has no request server", "\nThe node serves no recovery streams")
 	d.Requests, d.Streams = new(retransmit.Report), new(retransmit.StreamReport)
-	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "No request has been received", "No reader")
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "No request has been received", "\nNo reader")
 }
 
 func TestStatusShowsWhenAClientIsAllowedAgain(t *testing.T) {

@@ -319,10 +319,10 @@ func printClients(w io.Writer, r *retransmit.Report, now time.Time) {
 func printReaders(w io.Writer, r *retransmit.StreamReport, now time.Time) {
 	switch {
 	case r == nil:
-		term.Fprintln(w, "\nThe node serves no recovery streams.")
+		term.Fprintf(w, "\nThe node serves no recovery streams.\n")
 		return
 	case len(r.List) == 0:
-		term.Fprintln(w, "\nNo reader of a recovery stream is connected.")
+		term.Fprintf(w, "\nNo reader of a recovery stream is connected.\n")
 		return
 	}
 	t := term.NewTable(w, "READER\tUSER\tSESSION\tSTATE\tNEXT\tLAG\tQUEUED\tCONNECTED")
