@@ -239,7 +239,7 @@ func AppendRequest(dst []byte, r Request) []byte {
 // AskCount is the count of a request that also asks for the server's own unchecked joins.
 // This is our extension. Any other server sees an ordinary request. A moldtape server with
 // such joins adds their range to its answer, so that two nodes do not prove the same join.
-// It also adds it to each later answer for that socket which has a message in the range.
+// It also adds it to each later answer for that socket.
 const AskCount = 251
 
 // AskTTL is the time to live of all our requests. It marks a client that reads unchecked joins,

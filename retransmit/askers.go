@@ -24,14 +24,3 @@ func (a askers) note(r request) bool {
 	}
 	return a[r.from]
 }
-
-// joinsFor returns the joins that concern an answer of n messages, or the zero range.
-// A join is stored before its messages, so call it after they were read.
-func joinsFor(r request, n int, v View) moldcast.Range {
-	joins, sent := v.Unchecked(), moldcast.Range{First: r.First, Next: r.First + moldcast.Seq(n)}
-	isConcerned := r.Count == moldcast.AskCount || !joins.Intersect(sent).Empty()
-	if n == 0 || !isConcerned {
-		return moldcast.Range{}
-	}
-	return joins
-}

@@ -30,8 +30,8 @@ func TestOnlyASocketThatHasAskedGetsJoinsWithTheirMessages(t *testing.T) {
 		{ask(asker, s1, 1, moldcast.AskCount), true},
 		{ask(asker, s1, 56, 1), true},
 		{ask(asker, s1, 40, 60), true},
-		{ask(asker, s1, 2, 90), false}, // The packet is full before the join.
-		{ask(asker, s1, 60, 5), false},
+		{ask(asker, s1, 2, 90), true}, // The client may have compared the other side.
+		{ask(asker, s1, 60, 5), true},
 		{ask(other, s1, 56, 1), false},
 	} {
 		server.send(c.request)
@@ -48,7 +48,7 @@ func TestAnAnswerThatHidesADoubtIsLogged(t *testing.T) {
 		first moldcast.Seq
 		count uint16
 		warns bool
-	}{{55, 1, true}, {60, 1, false}, {55, moldcast.AskCount, false}} {
+	}{{55, 1, true}, {60, 1, true}, {55, moldcast.AskCount, false}} {
 		var log strings.Builder
 		conn, view := newTestConn(), joinedView{newMemView(1, 100, func(int) int { return 42 })}
 		s, _ := New(Config{Conn: conn, Sessions: memSessions{s1: view}, Log: slog.New(slog.NewTextHandler(&log, nil))})

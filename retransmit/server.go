@@ -213,7 +213,7 @@ type outcome struct {
 	bytes    int   // of the answer
 	err      error // of the View
 
-	joins moldcast.Range // see joinsFor
+	joins moldcast.Range // of the recording that has answered
 }
 
 func (o outcome) exchange(r request) Exchange {
@@ -237,8 +237,8 @@ func (s *Server) answer(out *mcast.Datagram, r request, v View, cold bool) outco
 	header := moldcast.AppendHeader(out.Data[:0], r.Session, r.First, 0)
 	room := moldcast.PayloadSize(s.cfg.MTU) - len(header)
 	packet, n, err := v.Append(header, r.First, count, room, cold)
-	joins := joinsFor(r, n, v)
-	if r.hasAsked && !joins.Empty() && !errors.Is(err, store.ErrCold) {
+	joins := v.Unchecked() // A join is stored before its messages, so it is read after them.
+	if r.hasAsked && n > 0 && !joins.Empty() && !errors.Is(err, store.ErrCold) {
 		packet, n, err = v.Append(header, r.First, n, room-moldcast.UncheckedSize, cold)
 		packet = moldcast.AppendUnchecked(packet, joins)
 	}
@@ -270,7 +270,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 		s.log.Warn("request from outside the allow-list is not answered", "from", r.from, "session", r.Session,
 			"help", "to answer this client, add its network to the key allow")
 	case !o.joins.Empty() && !r.hasAsked && s.doubtLog.due(0):
-		s.doubtLog.Warn("a client has received messages without the doubt about them", "from", r.from, "session", r.Session,
+		s.doubtLog.Warn("a client has received messages without the doubt about their recording", "from", r.from, "session", r.Session,
 			"unchecked", o.joins, "help", "if that client records them, compare both copies with a third source, whatever their verdicts are")
 	case o.why == ReadFailed && s.log.due(int(o.why)):
 		s.log.Error("archive cannot be read for a request", "session", r.Session, "range", r.Range(), "error", o.err)

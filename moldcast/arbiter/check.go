@@ -209,6 +209,7 @@ func (t *Take) noteCheck(p *Answer) {
 		// Each day may begin with the same messages, so an older one proves nothing.
 	case p.First >= min(c.older, c.newest):
 		t.confirm(p.Source)
+		t.declared[p.Source].link(p.Range())
 	}
 }
 
@@ -233,20 +234,27 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
 		return // repairBatch has judged this answer.
 	}
-	t.noteSupplied(source, r)
 	switch c := &t.checks[source]; {
 	case t.lowest == 0:
 		if t.arbiter.overdue(t.active) {
 			t.noteReplaced()
 		}
 		t.unlinkLines() // Their first message is then compared with the source.
+		t.declared[source].link(r)
 	case c.match == Unknown && !c.counted:
 		c.counted = true
-		t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
+		t.noteUncompared(source, r)
 	case c.match == Same && t.stale(c):
 		c.answeredAt = t.arbiter.now
-		t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
+		t.noteUncompared(source, r)
 	}
+	t.noteSupplied(source, r)
+}
+
+// noteUncompared reports the join between r, which a source is about to fill, and its stored neighbour.
+func (t *Take) noteUncompared(source int, r moldcast.Range) {
+	t.declared[source].link(r)
+	t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
 }
 
 // stale reports whether a source that held t may have restarted since, unseen by the lines.

@@ -1,6 +1,7 @@
 package arbiter
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -28,6 +29,10 @@ type declaration struct {
 	joins     moldcast.Range // includes all unchecked joins of the source
 	inherited moldcast.Range // the value of joins that the take has reported as its own
 
+	// Messages of the source are linked to the take if they were equal, or if a join of the take
+	// stands for them. These are the lowest end and the highest beginning of such ranges, or 0.
+	lowestLinked, highestLinked moldcast.Seq
+
 	unasked   moldcast.Set // the repairs since the newest inquiry
 	asked     moldcast.Set // those that this inquiry is about
 	requested moldcast.Seq // by its newest try
@@ -35,13 +40,30 @@ type declaration struct {
 	due       moldcast.Instant
 }
 
+func (d *declaration) link(r moldcast.Range) {
+	d.lowestLinked = min(cmp.Or(d.lowestLinked, r.Next), r.Next)
+	d.highestLinked = max(d.highestLinked, r.First)
+}
+
+// isCutOff reports whether the joins lie between r and all linked messages. The source
+// may hold another take on each side of them, so a comparison counts only for its own side.
+func (d *declaration) isCutOff(r moldcast.Range) bool {
+	switch {
+	case d.joins.Empty():
+		return false
+	case r.Next <= d.joins.First:
+		return d.lowestLinked == 0 || d.lowestLinked > d.joins.First
+	case r.First >= d.joins.Next:
+		return d.highestLinked < d.joins.Next
+	}
+	return false // The take inherits the joins themselves.
+}
+
 // noteJoinsOfSource remembers where a source proves nothing.
 func (t *Take) noteJoinsOfSource(p *Answer) {
 	d := &t.declared[p.Source]
 	if t.arbiter.cfg.Gap.Sources[p.Source].Reports || !p.Unchecked.Empty() {
-		d.joins = p.Unchecked
-		t.inheritJoins(d, d.asked.Ranges()...)
-		t.inheritJoins(d, d.unasked.Ranges()...)
+		t.noteDeclared(d, p.Unchecked)
 	}
 	if d.tries > 0 && p.First == d.requested {
 		d.tries = 0
@@ -50,10 +72,28 @@ func (t *Take) noteJoinsOfSource(p *Answer) {
 	}
 }
 
+// noteDeclared judges the recent repairs again, because their answers may have lacked the joins.
+func (t *Take) noteDeclared(d *declaration, joins moldcast.Range) {
+	if joins == d.joins {
+		return
+	}
+	d.joins = joins
+	for _, r := range slices.Concat(d.asked.Ranges(), d.unasked.Ranges()) {
+		t.inheritJoins(d, r)
+		if d.isCutOff(r) {
+			d.link(r)
+			t.noteUnchecked(moldcast.Unconfirmed, r)
+		}
+	}
+}
+
 // noteSupplied is called before a source that is no batch server fills r.
 func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	d, limits := &t.declared[source], t.arbiter.cfg.Gap.Sources[source]
 	t.inheritJoins(d, r)
+	if d.isCutOff(r) {
+		t.noteUncompared(source, r)
+	}
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {
@@ -69,9 +109,9 @@ func addSupplied(s *moldcast.Set, r moldcast.Range) {
 }
 
 // inheritJoins reports the joins of a source as our own, if it has supplied a message among them.
-func (t *Take) inheritJoins(d *declaration, supplied ...moldcast.Range) {
-	isDoubted := func(r moldcast.Range) bool { return !d.joins.Intersect(r).Empty() }
-	if d.joins != d.inherited && slices.ContainsFunc(supplied, isDoubted) {
+func (t *Take) inheritJoins(d *declaration, supplied moldcast.Range) {
+	isDoubted := !d.joins.Intersect(supplied).Empty()
+	if d.joins != d.inherited && isDoubted {
 		d.inherited = d.joins
 		t.noteUnchecked(moldcast.Unconfirmed, d.joins)
 	}

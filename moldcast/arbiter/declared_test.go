@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
@@ -43,5 +44,48 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 		if hasDoubt == theirs.Intersect(lost).Empty() {
 			t.Errorf("seed %d: the server doubts %v: %s", seed, theirs, w.summary())
 		}
+	}
+}
+
+// A server holds one or two takes, with an unchecked join between them. The lines carry one of
+// the takes, and have gaps anywhere but in that join. The server comes up at any time.
+func TestAComparisonCountsOnlyForItsSideOfAServersJoin(t *testing.T) {
+	mixed := 0
+	for seed := range uint64(600) {
+		isStream := seed%3 == 0
+		w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
+		w.isDirect = seed%3 == 1
+		w.declared = parseRange("295..305")
+		live := byte('a')
+		if w.random.IntN(3) > 0 {
+			w.restart = 300
+			live += byte(w.random.IntN(2))
+		}
+		isSilentlyMixed := func() bool { return len(w.takes[0].letters) > 1 && len(w.takes[0].joins) == 0 }
+		joinsAt, upAt := w.random.IntN(3), w.random.IntN(60)
+		for i := joinsAt; i < 60; i++ {
+			if i >= upAt {
+				w.servers[0] = server{'a', parseRange("1..600")}
+			}
+			r := Range{First: Seq(10*i + 1), Next: Seq(10*i + 11)}
+			mayBeLost := r.Intersect(parseRange("281..320")).Empty() && i < 59
+			if !mayBeLost || w.random.IntN(15) > 0 {
+				w.offer(packet(0, 0, live, r))
+			}
+			w.wait(10 * time.Millisecond)
+			if len(w.takes) > 0 && (isStream || w.isDirect) && isSilentlyMixed() {
+				t.Fatalf("seed %d: a kill would lose the doubt: %s", seed, w.summary())
+			}
+		}
+		w.wait(time.Minute)
+		got := w.takes[0]
+		mixed += len(got.letters) - 1
+		isNeedless := w.restart == 0 && (isStream || w.isDirect) && len(got.joins) > 0
+		if isSilentlyMixed() || isNeedless {
+			t.Fatalf("seed %d: %s", seed, w.summary())
+		}
+	}
+	if mixed == 0 {
+		t.Error("no server has supplied another take")
 	}
 }

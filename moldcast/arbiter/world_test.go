@@ -63,6 +63,8 @@ type world struct {
 	slow      bool               // the disk has not answered yet
 	servers   []server
 	declared  Range // the unchecked joins of each server
+	restart   Seq   // if not 0, each server holds the next letter from this message on
+	isDirect  bool  // No proxy hides that each request asks for the joins.
 	requests  int   // without checks
 	datagrams int   // with checks
 
@@ -160,10 +162,15 @@ func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
 		if !stream {
 			part.Next = min(part.Next, part.First+perAnswer)
 		}
+		if part.First < w.restart {
+			part.Next = min(part.Next, w.restart)
+		} else if w.restart != 0 {
+			s.letter++
+		}
 		p := arbiter.Answer{Source: r.Source}
 		p.Session, p.First, p.Msgs, p.Stamp = r.Session, part.First, messages(s.letter, part), epoch+moldcast.Stamp(w.now)
 		p.Sender = netip.AddrPortFrom(r.Sender, 5001)
-		if stream || r.Asks {
+		if stream || r.Asks || w.isDirect {
 			p.Unchecked = w.declared
 		}
 		a.Repair(w.now, &p)
