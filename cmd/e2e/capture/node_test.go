@@ -2,6 +2,7 @@ package capture
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -35,8 +36,8 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 	var file strings.Builder
 	fmt.Fprintf(&file, "archive: a\nhttp: 127.0.0.1:0\nuntil_end: true\nstrict: true\nretransmit_listen: 127.0.0.1:0\ndefaults:\n  nak_budget: 1h\n  rerequest: [%s]\nchannels:\n", src.Addr())
 	sender := func(i int) net.IP { return net.IPv4(127, 0, 1, byte(i+1)) }
-	for i := range channels {
-		fmt.Fprintf(&file, "  - {name: c%02d, lines: ['127.0.0.1:0', '%s,source=%v']}\n", i, port, sender(i))
+	for i := range channels { // Line A has an address of its own, so that a late packet reaches no other test.
+		fmt.Fprintf(&file, "  - {name: c%02d, lines: ['127.0.0.64:0', '%s,source=%v']}\n", i, port, sender(i))
 	}
 	if err := os.WriteFile(filepath.Join(dir, "node.yaml"), []byte(file.String()), 0o644); err != nil {
 		t.Fatal(err)
@@ -82,7 +83,9 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 			end := moldcast.AppendHeader(nil, e2e.Session, total+1, moldcast.EndCount)
 			for {
 				for _, conn := range conns {
-					_, _ = conn.Write(end)
+					if _, err := conn.Write(end); errors.Is(err, syscall.ECONNREFUSED) {
+						return // The node seals for long after it has closed its ports.
+					}
 				}
 				select {
 				case <-done:
