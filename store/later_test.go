@@ -40,6 +40,10 @@ func TestANewerArchiveIsRefusedEvenWithoutItsFirstFile(t *testing.T) {
 		"deleted":  func(dir disk.Dir) { Check(dir.Remove(disk.IdentityFile)) },
 		"restored": func(dir disk.Dir) { writeLine(dir, disk.IdentityFile, `{"format":4}`) },
 		"zeroed":   func(dir disk.Dir) { formattest.WriteFile(dir, disk.IdentityFile, make([]byte, 80)) },
+		"deleted, and the log ends in damage": func(dir disk.Dir) {
+			Check(dir.Remove(disk.IdentityFile))
+			formattest.WriteFile(dir, disk.AuditFile, append(formattest.ReadFile(dir, disk.AuditFile), "damage\n\n"...))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := Sample()
@@ -98,6 +102,8 @@ func TestARecordingFromANewerArchiveIsRefused(t *testing.T) {
 		_, err := a.View(Day1)
 		wantRefusal(t, err)
 	}
+	_, _, err := a.Loaded(Day1).Append(nil, 1, 1, 1000, true) // A server reads in this way.
+	wantRefusal(t, err)
 	wantRefusal(t, a.Release(Day1, "closed", "test"))
 	wantRefusal(t, a.TakeInventory())
 	wantRefusal(t, history.Append(Must(a.Disk()), Day1.File(disk.ManifestFile), history.Entry{}))

@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/moldtape/moldtape/store/internal/disk"
 )
 
 // Defaults and limits of Options.
@@ -16,7 +14,6 @@ const (
 	DefaultSync        = 50 * time.Millisecond
 	DefaultSegmentSize = 1 << 30
 	DefaultSegmentTime = time.Hour
-	DefaultMinFree     = disk.DefaultReserve
 	DefaultQueueBytes  = 64 << 20
 	DefaultBlockSize   = 256 << 10
 	MinSegmentSize     = 16 << 10
@@ -39,7 +36,7 @@ type Options struct {
 	SegmentTime time.Duration
 
 	// MinFree is the free disk space in bytes below which nothing is stored.
-	// The default is DefaultMinFree, or 5 % of the disk if that is less.
+	// The default is disk.DefaultReserve, or 5 % of the disk if that is less.
 	MinFree int64
 
 	// QueueBytes limits the bytes that wait in memory to be written.

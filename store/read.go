@@ -1,16 +1,17 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/record"
 	"github.com/moldtape/moldtape/store/internal/segment"
 )
 
-// Block identifies the messages that one read fetches from disk. It is
-// comparable.
+// Block identifies the messages that one read fetches from disk. It is comparable.
 type Block struct {
 	view *View
 	file fileID
@@ -88,11 +89,13 @@ func (v *View) pieces(q moldcast.Seq, reader *segment.Reader) ([]moldcast.Piece,
 	return nil, fmt.Errorf("recording %v, message %d: %w", v.ref, q, ErrStale)
 }
 
-// lookUp returns copies of the packets from q on if they are in the tail, and
-// else their place on disk.
+// lookUp returns copies of the packets from q on if they are in the tail, and else their place on disk.
 func (v *View) lookUp(q moldcast.Seq) (location, []moldcast.Piece, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	if err := v.holdings.manifestErr; errors.Is(err, compat.ErrNewer) {
+		return location{}, nil, err // An unread line may put the messages in doubt.
+	}
 	if !v.holdings.ledger.Held.Contains(q) {
 		return location{}, nil, v.holdings.ledger.MissError(q)
 	}

@@ -90,7 +90,7 @@ type lastLine struct {
 	hasLostNewline bool
 }
 
-// readLastLine fails if that line declares a newer format.
+// readLastLine fails if the newest readable line declares a newer format.
 func readLastLine(f vfs.File) (lastLine, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -120,8 +120,20 @@ func readLastLine(f vfs.File) (lastLine, error) {
 	if _, second, ok := cutAtLostNewline(line); ok {
 		line = second
 	}
-	if err := compat.Check(asWritten(line)); err != nil {
+	if err := compat.Check(newestReadable(tail[:newline-len(line)], line)); err != nil {
 		return lastLine{}, err
 	}
 	return lastLine{HashOf(line), start + int64(newline) + 1, hasLostNewline}, nil
+}
+
+// newestReadable returns the last line as it was written, or else the newest such line before it.
+func newestReadable(before, last []byte) []byte {
+	written := asWritten(last)
+	for written == nil && len(before) > 0 {
+		before = before[:len(before)-1] // its newline
+		start := bytes.LastIndexByte(before, '\n') + 1
+		written = asWritten(before[start:])
+		before = before[:start]
+	}
+	return written
 }

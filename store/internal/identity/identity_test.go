@@ -1,7 +1,6 @@
 package identity_test
 
 import (
-	"bytes"
 	"testing"
 
 	"github.com/moldtape/moldtape/store/internal/compat"
@@ -37,7 +36,7 @@ func TestMissingFileAndEveryFlippedBitAreDamage(t *testing.T) {
 func TestOtherFormatIsRefusedAndIsNoDamage(t *testing.T) {
 	d := NewDir()
 	Check(identity.Write(d, identity.Identity{Format: compat.Format + 1}))
-	line := bytes.TrimSpace(ReadFile(d, disk.IdentityFile))
+	line := ReadFile(d, disk.IdentityFile)
 	for bit := range 8 * len(line) {
 		WriteFile(d, disk.IdentityFile, Flipped(line, bit))
 		_, err := identity.Read(d)
