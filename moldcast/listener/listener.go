@@ -50,6 +50,9 @@ type Delivery struct {
 
 	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
 	Timeout time.Duration
+
+	// Proves requests a proof for each unchecked join, and waits for those at the end of the session.
+	Proves bool
 }
 
 // Listener is a Receiver that delivers each message of one take once. It has
@@ -72,6 +75,7 @@ type Listener struct {
 	received    uint64           // messages up to lastMessage
 	lastMessage moldcast.Instant // from the line or a source of repairs
 
+	doubts       int // that no proof has ended
 	wrongSession sync.Once
 }
 
@@ -85,12 +89,25 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	}
 	cfg.Arbiter.Gap.OldestFirst = !d.Unordered
 	cfg.Arbiter.KeepOpen = true
-	cfg.Arbiter.Unchecked = func(_ arbiter.Recording, d moldcast.Doubt) {
+	cfg.Arbiter.Unchecked = func(r arbiter.Recording, d moldcast.Doubt) {
 		l.cfg.Log.Warn("no source could confirm that these messages continue the others; the sender may have restarted", "join", d)
+		l.countDoubt(r, 1)
+	}
+	if d.Proves {
+		cfg.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) {
+			l.cfg.Log.Info("the join is proved", "join", d)
+			l.countDoubt(r, -1)
+		}
 	}
 	l.cfg = cfg
 	l.Receiver, err = receiver.New(cfg, inbox, l)
 	return l, err
+}
+
+func (l *Listener) countDoubt(r arbiter.Recording, sign int) {
+	if r == l.take {
+		l.doubts += sign
+	}
 }
 
 // Run delivers until the session has ended or ctx is done. It fails if the
@@ -133,6 +150,8 @@ func (l *Listener) step(now moldcast.Instant) error {
 		return nil
 	case d.first > d.end:
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
+	case l.delivery.Proves && l.doubts > 0 && l.Arbiter.Busy():
+		return nil
 	}
 	return receiver.ErrDone
 }

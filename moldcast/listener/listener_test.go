@@ -150,6 +150,30 @@ func TestDeliveryPassesALostRange(t *testing.T) {
 	})
 }
 
+func (r *rig) wantDoubts(t *testing.T, want bool) {
+	t.Helper()
+	if n := r.Summary().Doubts; n < 0 || (n > 0) != want {
+		t.Errorf("%d doubts are open", n)
+	}
+}
+
+// The line is cut for so long that the sender may have restarted.
+func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
+	for _, low := range []uint64{1, 201} {
+		for _, cut := range []time.Duration{300 * time.Millisecond, time.Minute} {
+			listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true}, func(t *testing.T, r *rig) {
+				r.publish('a', 1, 200)
+				time.Sleep(cut)
+				r.low.Store(low)
+				r.publish('a', 501, 900)
+				r.end(t, "<nil>", "[1..900]")
+				r.wantDoubts(t, low > 1)
+			})
+		}
+	}
+}
+
 func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 1000)
@@ -197,9 +221,10 @@ func endedPeer(last moldcast.Seq) receiver.Peers {
 func TestSessionIsFetchedFromAPeerWhileTheLineIsSilent(t *testing.T) {
 	cfg := receiver.Config{Arbiter: arbiter.Config{From: 1, Sessions: []moldcast.Session{day}}, Peers: endedPeer(200_000)}
 	for _, live := range []moldcast.Seq{0, 100} {
-		listen(t, mcasttest.Config{}, cfg, Delivery{}, func(t *testing.T, r *rig) {
+		listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true}, func(t *testing.T, r *rig) {
 			r.publish('a', 1, live)
 			r.wait(t, "<nil>", "[1..200000]")
+			r.wantDoubts(t, false)
 		})
 	}
 }

@@ -17,6 +17,7 @@ type Summary struct {
 	Reconnects    uint64 `json:"reconnects"`     // failed connections to recovery streams
 	BufferDropped uint64 `json:"buffer_dropped"` // found the buffer full, and were requested again
 	Conflicts     uint64 `json:"conflicts"`      // contradict delivered messages
+	Doubts        int    `json:"doubts"`         // unchecked joins without a proof; see Delivery.Proves
 
 	// These count packets.
 	Malformed     uint64 `json:"malformed"`
@@ -37,6 +38,6 @@ func (l *Listener) Summary() Summary {
 		Gaps: c.GapsOpened, Recovered: c.MessagesRecovered, Lost: c.MessagesLost, NAKSent: c.NaksSent,
 		Streamed: c.Streamed, Reconnects: l.StreamFailures.Load(), BufferDropped: bufferDropped, Conflicts: c.Conflicts,
 		Malformed: c.Malformed, WrongSession: c.WrongSession, QueueDropped: c.QueueDropped - bufferDropped, KernelDropped: c.KernelDropped,
-		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts,
+		SnapshotSeq: l.SnapshotSeq, SnapshotRestarts: l.SnapshotRestarts, Doubts: l.doubts,
 	}
 }

@@ -121,5 +121,8 @@ func (e *env) listen(ctx context.Context, f listenFlags) error {
 	if e.cfg.Strict && s.Lost > 0 {
 		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
 	}
+	if e.cfg.Strict && s.Doubts > 0 {
+		return fmt.Errorf("--strict: the output may mix two takes; the log names %s", term.Count(s.Doubts, "unchecked join"))
+	}
 	return nil
 }
