@@ -36,7 +36,7 @@ type Options struct {
 	SegmentTime time.Duration
 
 	// MinFree is the free disk space in bytes below which nothing is stored.
-	// The default is disk.DefaultReserve, or 5 % of the disk if that is less.
+	// The default is 1 GiB, or 5 % of the disk if that is less.
 	MinFree int64
 
 	// QueueBytes limits the bytes that wait in memory to be written.
