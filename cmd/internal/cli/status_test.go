@@ -58,6 +58,9 @@ func statusOf(t *testing.T, d httpd.Document, problem string, flags ...string) s
 	if code != min(len(problem), exitFault) || !strings.Contains(stderr, problem) {
 		t.Errorf("exit code %d with %q, want %q", code, stderr, problem)
 	}
+	if strings.Contains(stdout, "\n"+`\n`) {
+		t.Errorf("an empty line is escaped in %s", stdout)
+	}
 	return stdout
 }
 
@@ -240,9 +243,9 @@ func TestStatusWarnsOfTheClockButDoesNotFail(t *testing.T) {
 
 func TestStatusSaysThatThereAreNoClientsOrReaders(t *testing.T) {
 	var d httpd.Document
-	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "has no request server", "\nThe node serves no recovery streams")
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "has no request server", "serves no recovery streams")
 	d.Requests, d.Streams = new(retransmit.Report), new(retransmit.StreamReport)
-	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "No request has been received", "\nNo reader")
+	wantInOrder(t, statusOf(t, d, "", "--clients", "--readers"), "No request has been received", "No reader")
 }
 
 func TestStatusShowsWhenAClientIsAllowedAgain(t *testing.T) {
