@@ -139,16 +139,22 @@ func (f *filler) addJoin(join moldcast.Doubt) {
 	f.ownJoins[join.Range] = true
 }
 
-// inheritDoubts precedes the storing of pieces. If the source doubts one of them, all that
-// it adds to that hole is in doubt. A server declares more doubts with each answer.
+// inheritDoubts precedes the storing of pieces. If the source doubts one of them, or the way to each
+// compared message, all that it adds to that hole is in doubt. A server declares more doubts with each answer.
 func (f *filler) inheritDoubts(src source, pieces []moldcast.Piece) {
 	var supplied moldcast.Set
 	for _, p := range pieces {
 		supplied.Add(p.Range())
 	}
 	doubts := src.Doubts()
+	if len(doubts) == 0 {
+		return
+	}
+	compared := subtract(f.delivered.Ranges(), &f.stored)
 	for _, r := range supplied.Ranges() {
-		if overlapsAny(doubts, r) {
+		// The source may hold another take on each side of a doubt.
+		isLinked := func(equal moldcast.Range) bool { return !overlapsAny(doubts, equal.Span(r)) }
+		if !slices.ContainsFunc(neighboursOf(r, compared), isLinked) {
 			f.addJoin(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(r, f.before)})
 		}
 	}

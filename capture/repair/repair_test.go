@@ -447,6 +447,26 @@ func TestAJoinThatAServerGetsDuringTheRepairIsInherited(t *testing.T) {
 	})
 }
 
+func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
+	for _, c := range []struct {
+		reason moldcast.DoubtReason
+		first  moldcast.Seq // of the source; only 1 gives it a neighbour of the hole
+		want   store.Verdict
+	}{
+		{moldcast.Skipped, 1, store.Intact},
+		{moldcast.Skipped, 51, store.Unverified},
+		{moldcast.Source, 1, store.Unverified},
+	} {
+		a, theirs := recordingFrom(t, 0, moldcast.Range{First: c.first, Next: 150}, moldcast.Range{First: 160, Next: 163}, moldcast.Range{First: 170, Next: 201})
+		theirs.AddDoubt(moldcast.Doubt{Reason: c.reason, Range: moldcast.Range{First: 162, Next: 171}})
+		w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 150, Next: 160}, moldcast.Range{First: 162, Next: 201})
+		_, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
+		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != c.want {
+			t.Errorf("%+v: %v, %+v", c, err, info)
+		}
+	}
+}
+
 func TestAProofNeedsAMessageThatIsInNoDoubt(t *testing.T) {
 	for _, reason := range []moldcast.DoubtReason{moldcast.Unconfirmed, moldcast.Conflict, moldcast.Several} {
 		for held, proved := range map[moldcast.Range]int{{First: 10, Next: 30}: 0, {First: 9, Next: 30}: 2, {First: 10, Next: 31}: 2} {
