@@ -1,6 +1,7 @@
 package identity_test
 
 import (
+	"bytes"
 	"testing"
 
 	"github.com/moldtape/moldtape/store/internal/compat"
