@@ -149,7 +149,13 @@ func (r *run) doubleFeed() {
 	r.tap.delay.Store(int64(openGap))
 	r.lines[0].script(impair.Repeat, after, 0)
 	r.tell(r.place.short.First, "each packet from %d on was sent twice", after.First)
-	r.session()
+	r.heartbeat()
+	r.sendUpTo(after.First)
+	r.drain()
+	// On a busy host, the answer could otherwise precede the first copy.
+	r.tap.withoutAnswers(func() { r.sendUpTo(r.tape.packetEnd(after.First)) })
+	r.pauseAfter(after.First)
+	r.finish()
 }
 
 func (r *run) laggingCopy() {

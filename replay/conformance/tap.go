@@ -24,6 +24,9 @@ const (
 type Tap struct {
 	delay atomic.Int64 // ns
 
+	pause   sync.Mutex // see withoutAnswers
+	resumed time.Time
+
 	mu            sync.Mutex
 	file          *os.File
 	pcap          *capfile.Dialog
@@ -68,10 +71,21 @@ func (t *Tap) charge(payload []byte) bool {
 	return t.recoveryBytes <= maxRecoveryBytes
 }
 
+// withoutAnswers lets requests wait until send returns. Their delay begins then.
+func (t *Tap) withoutAnswers(send func()) {
+	t.pause.Lock()
+	defer t.pause.Unlock()
+	send()
+	t.resumed = time.Now()
+}
+
 // holdBack counts the delay from the arrival, so that the delays of queued requests do not add up.
 func (t *Tap) holdBack(arrival time.Time) {
 	delay := time.Duration(t.delay.Load())
-	time.Sleep(delay - max(0, time.Since(arrival)))
+	t.pause.Lock()
+	waited := min(time.Since(arrival), time.Since(t.resumed))
+	t.pause.Unlock()
+	time.Sleep(delay - max(0, waited))
 }
 
 // Socket wraps a socket of the server. The group is the address of Send, if it has one.

@@ -193,6 +193,7 @@ func (h *handler) repair() {
 	neverRepeats := h.has("lost-answer") || h.has("long-gap")
 	switch {
 	case gap.Empty():
+	case h.has("double-feed") && len(h.waiting[gap.Next]) == 1: // Its goroutines could pass the answer on before the copy.
 	case isPending && h.has("slow-answer"):
 		h.next = gap.Next
 		h.deliver()
