@@ -28,6 +28,8 @@ const DefaultBufferBytes = 64 << 20
 const (
 	recentBytes = 4 << 20 // of each ring that duplicates are compared with
 	pieceCost   = 96      // bytes of memory of a buffered piece beside its messages
+
+	proofLimit = 15 * time.Second // After Delivery.Count, new gaps could keep the arbiter busy.
 )
 
 // Delivery says how a Listener passes messages to an application. The functions
@@ -51,7 +53,7 @@ type Delivery struct {
 	// Timeout makes Run fail after this time without a packet or a new message. 0 is never.
 	Timeout time.Duration
 
-	// Proves requests a proof for each unchecked join, and waits for those at the end of the session.
+	// Proves requests a proof for each unchecked join, and waits for those after the last message.
 	Proves bool
 }
 
@@ -75,7 +77,8 @@ type Listener struct {
 	received    uint64           // messages up to lastMessage
 	lastMessage moldcast.Instant // from the line or a source of repairs
 
-	doubts       int // that no proof has ended
+	doubts       int              // that no proof has ended
+	doneAt       moldcast.Instant // when the last message was delivered
 	wrongSession sync.Once
 }
 
@@ -95,7 +98,7 @@ func New(cfg receiver.Config, inbox *mcast.Inbox, d Delivery) (l *Listener, err 
 	}
 	if d.Proves {
 		cfg.Arbiter.Proved = func(r arbiter.Recording, d moldcast.Doubt) {
-			l.cfg.Log.Info("the join is proved", "join", d)
+			l.cfg.Log.Info("the join is proved, or a wider one has replaced it", "join", d)
 			l.countDoubt(r, -1)
 		}
 	}
@@ -140,6 +143,9 @@ func (l *Listener) step(now moldcast.Instant) error {
 	if l.err == nil && l.delivery.Flush != nil {
 		l.err = l.delivery.Flush()
 	}
+	if l.err == receiver.ErrDone {
+		return l.awaitProofs(now)
+	}
 	d := l.take
 	if d == nil || d.paused || l.err != nil {
 		return l.err
@@ -150,7 +156,15 @@ func (l *Listener) step(now moldcast.Instant) error {
 		return nil
 	case d.first > d.end:
 		return fmt.Errorf("session %v ended with message %d, so it has no message %d", *l.session, d.end-1, d.first)
-	case l.delivery.Proves && l.doubts > 0 && l.Arbiter.Busy():
+	}
+	return l.awaitProofs(now)
+}
+
+// awaitProofs ends Run after the last message, unless a proof is expected soon.
+func (l *Listener) awaitProofs(now moldcast.Instant) error {
+	l.doneAt = cmp.Or(l.doneAt, now)
+	mayWait := l.delivery.Proves && now.Sub(l.doneAt) < proofLimit
+	if mayWait && l.doubts > 0 && l.Arbiter.Busy() {
 		return nil
 	}
 	return receiver.ErrDone

@@ -174,6 +174,20 @@ func TestADoubtStaysUnlessTheServerHasBothSides(t *testing.T) {
 	}
 }
 
+func TestCountWaitsForAProof(t *testing.T) {
+	cfg := receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}
+	listen(t, mcasttest.Config{}, cfg, Delivery{Proves: true, Count: 600}, func(t *testing.T, r *rig) {
+		r.publish('a', 1, 200)
+		time.Sleep(300 * time.Millisecond)
+		r.low.Store(201)
+		r.publish('a', 501, 900)
+		time.Sleep(4 * time.Second)
+		r.low.Store(1)
+		r.wait(t, "<nil>", "[1..600]")
+		r.wantDoubts(t, false)
+	})
+}
+
 func TestRestartOfTheSenderEndsTheDelivery(t *testing.T) {
 	listen(t, mcasttest.Config{}, receiver.Config{}, Delivery{}, func(t *testing.T, r *rig) {
 		r.publish('a', 1, 1000)
