@@ -3,7 +3,6 @@ package moldcast
 import (
 	"encoding/json"
 	"fmt"
-	"math"
 	"time"
 )
 
@@ -63,18 +62,6 @@ func (d Doubt) HasTwoSides() bool {
 	return d.Reason == Skipped || d.Reason == Late || d.Reason == Source
 }
 
-// allMessages also includes those that a live recording has yet to receive.
-var allMessages = Range{First: 1, Next: math.MaxUint64}
-
-// Reach returns the messages that d puts in doubt. A receiver records only the first repair
-// from a source that it could not compare, so the other repairs may lie anywhere.
-func (d Doubt) Reach() Range {
-	if d.Reason == Source {
-		return allMessages
-	}
-	return d.Range
-}
-
 // IsOpenJoin reports whether d is an unchecked join that nobody has proved or accepted.
 func (d Doubt) IsOpenJoin() bool { return d.State == Open && d.IsJoin() }
 
@@ -97,8 +84,6 @@ const (
 // String returns a text such as "20..31 (skipped)" or "after 2000 (dropped)".
 func (d Doubt) String() string {
 	switch {
-	case d.IsJoin() && d.Range == allMessages:
-		return fmt.Sprintf("anywhere (%s)", d.Reason)
 	case d.IsJoin():
 		return fmt.Sprintf("%d..%d (%s)", d.Range.First, d.Range.Next-1, d.Reason)
 	case d.Reason == Unexplained:

@@ -77,7 +77,7 @@ func (s *archiveSource) Coverage() []moldcast.Range { return s.view.Coverage() }
 func (s *archiveSource) Doubts() (ranges []moldcast.Range) {
 	info := s.view.Info()
 	for _, d := range info.Doubts {
-		ranges = append(ranges, d.Reach())
+		ranges = append(ranges, d.Range)
 	}
 	for _, f := range info.Faults {
 		switch {

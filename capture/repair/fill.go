@@ -101,6 +101,7 @@ type filler struct {
 
 	// These describe the current source, too.
 	before      []moldcast.Range        // were stored before its use
+	joins       []moldcast.Doubt        // were open then
 	delivered   moldcast.Set            // it has these messages as they are stored now
 	stored      moldcast.Set            // the part of them that it has added
 	matched     moldcast.Seq            // one past the highest message that was stored before, and is equal
@@ -158,6 +159,7 @@ func (f *filler) useSource(ctx context.Context, src source) error {
 	f.matched = 0
 	f.ownJoins = map[moldcast.Range]bool{}
 	f.before = f.w.View().Coverage()
+	f.joins = f.w.Held().Joins
 	if v, ok := src.(*venue); ok {
 		v.stored = f.w.View()
 	}
@@ -397,7 +399,7 @@ func (f *filler) store(ctx context.Context, src source, pieces []moldcast.Piece)
 	if err := f.recheck(ctx, src); err != nil {
 		return err
 	}
-	f.inheritDoubts(src, pieces)
+	f.doubtUnlinked(src, pieces)
 	var added moldcast.Set
 	defer f.recordSource(&added, src)
 	for _, p := range pieces {

@@ -88,12 +88,20 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 		r = r.Intersect(v.Extent()) // One side may be pruned, or only announced.
 		return !r.Empty() && len(f.delivered.Missing(r)) == 0 && !overlapsAny(doubts, r)
 	}
+	// Unconfirmed messages may lie around a hole that no source can fill.
+	confirmsAll := func(d moldcast.Doubt) bool {
+		if d.Reason != moldcast.Unconfirmed {
+			return confirms(d.Range)
+		}
+		stored := intersect([]moldcast.Range{d.Range}, v.Coverage())
+		return len(stored) > 0 && len(subtract(stored, &f.delivered)) == 0
+	}
 	trusted := f.trusted()
 	for _, d := range joins {
 		isLinked := func(anchor moldcast.Range) bool {
 			return confirms(anchor) && !overlapsAny(doubts, anchor.Span(d.Range))
 		}
-		if confirms(d.Range) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
+		if confirmsAll(d) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
 			d.State = moldcast.Proved
 			f.w.SettleDoubt(d)
 			f.Proved = append(f.Proved, d)
@@ -139,25 +147,43 @@ func (f *filler) addJoin(join moldcast.Doubt) {
 	f.ownJoins[join.Range] = true
 }
 
-// inheritDoubts precedes the storing of pieces. If the source doubts one of them, or the way to each
-// compared message, all that it adds to that hole is in doubt. A server declares more doubts with each answer.
-func (f *filler) inheritDoubts(src source, pieces []moldcast.Piece) {
+// doubtUnlinked precedes the storing of pieces. The source and the recording may each hold another take
+// beyond a doubt. If those cut a piece off from the compared messages, its whole hole is in doubt.
+func (f *filler) doubtUnlinked(src source, pieces []moldcast.Piece) {
+	doubts := src.Doubts() // A server declares more with each answer.
+	if len(doubts)+len(f.joins) == 0 {
+		return
+	}
 	var supplied moldcast.Set
 	for _, p := range pieces {
 		supplied.Add(p.Range())
 	}
-	doubts := src.Doubts()
-	if len(doubts) == 0 {
-		return
-	}
 	compared := subtract(f.delivered.Ranges(), &f.stored)
 	for _, r := range supplied.Ranges() {
-		// The source may hold another take on each side of a doubt.
-		isLinked := func(equal moldcast.Range) bool { return !overlapsAny(doubts, equal.Span(r)) }
-		if !slices.ContainsFunc(neighboursOf(r, compared), isLinked) {
-			f.addJoin(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(r, f.before)})
+		hole := moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(r, f.before)}
+		links := slices.DeleteFunc(neighboursOf(r, compared), func(equal moldcast.Range) bool { return overlapsAny(doubts, equal.Span(r)) })
+		holds := func(equal moldcast.Range) bool { return !f.hasJoinBetween(r, equal) }
+		switch {
+		case len(links) == 0 && len(doubts) > 0:
+			f.addJoin(hole)
+		case len(links) > 0 && !slices.ContainsFunc(links, holds):
+			if hole.Range.First == r.First {
+				hole.Range.First = max(f.w.Floor(), 1) // One doubt covers all steps before a late join.
+			}
+			f.w.AddDoubt(hole) // The same source may still prove it with a message that is in no doubt.
 		}
 	}
+}
+
+// hasJoinBetween reports whether an open join separates the new messages r from a compared one.
+// A join that includes r has them in doubt already.
+func (f *filler) hasJoinBetween(r, equal moldcast.Range) bool {
+	way := equal.Span(r)
+	return slices.ContainsFunc(f.joins, func(d moldcast.Doubt) bool {
+		shared := way.Intersect(d.Range)
+		isOnOneSide := d.Reason == moldcast.Skipped && shared.Len() == 1
+		return !shared.Empty() && !isOnOneSide && d.Range.Intersect(r) != r
+	})
 }
 
 // neighboursOf returns the nearest message of held below r, and above it. Each may be missing.

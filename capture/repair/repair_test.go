@@ -455,7 +455,6 @@ func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
 	}{
 		{moldcast.Skipped, 1, store.Intact},
 		{moldcast.Skipped, 51, store.Unverified},
-		{moldcast.Source, 1, store.Unverified},
 	} {
 		a, theirs := recordingFrom(t, 0, moldcast.Range{First: c.first, Next: 150}, moldcast.Range{First: 160, Next: 163}, moldcast.Range{First: 170, Next: 201})
 		theirs.AddDoubt(moldcast.Doubt{Reason: c.reason, Range: moldcast.Range{First: 162, Next: 171}})
@@ -464,6 +463,30 @@ func TestAFillNeedsAComparisonThatNoDoubtOfTheSourceCutsOff(t *testing.T) {
 		if info := w.View().Info(); err != nil || info.Messages != 200 || info.Verdict != c.want {
 			t.Errorf("%+v: %v, %+v", c, err, info)
 		}
+	}
+}
+
+// The recording doubts both neighbours of its hole. A whole source proves them and the fill in one run.
+func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
+	for held, isDoubted := range map[moldcast.Range]bool{{First: 9, Next: 121}: true, {First: 1, Next: 201}: false} {
+		a, theirs := recordingFrom(t, 0, held)
+		w := recording(t, moldcast.Range{First: 1, Next: 11}, moldcast.Range{First: 101, Next: 201})
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 101, Next: 121}})
+		w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 9, Next: 11}})
+		res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
+		if err != nil || res.Messages != 90 || w.View().IsUnchecked(moldcast.Range{First: 50, Next: 51}) != isDoubted {
+			t.Errorf("%v, %+v", err, w.View().Info())
+		}
+	}
+}
+
+func TestUnconfirmedMessagesAreProvedAroundAHole(t *testing.T) {
+	held := []moldcast.Range{{First: 1, Next: 51}, {First: 61, Next: 101}}
+	a, theirs := recordingFrom(t, 0, held...)
+	w := recording(t, held...)
+	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 40, Next: 70}})
+	if res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) != 1 {
+		t.Errorf("%v, %+v", err, res)
 	}
 }
 

@@ -124,14 +124,18 @@ func (t *Take) distrustAnswerer(source int, from netip.Addr) {
 
 // storeBatch stores the missing messages of an answer that has passed its comparison.
 func (t *Take) storeBatch(answers []Answer) {
-	var all moldcast.Range
-	hasNew := false
+	var all, holes moldcast.Range
 	for i := range answers {
 		all = all.Span(answers[i].Range())
-		hasNew = hasNew || t.firstNew(&answers[i].Packet) != 0
+		if q := t.firstNew(&answers[i].Packet); q != 0 {
+			holes = holes.Span(t.gaps.HoleAround(only(q)))
+		}
 	}
-	if hasNew && !answers[0].Unchecked.Empty() {
-		t.noteUnchecked(moldcast.Unconfirmed, all)
+	// The answers for the rest of a hole are compared with this one.
+	restsOnDoubt, isDoubted := t.hasUnprovable(all)
+	isMarked := !answers[0].Unchecked.Empty()
+	if !holes.Empty() && (isMarked || restsOnDoubt) && !isDoubted {
+		t.noteUnchecked(moldcast.Unconfirmed, all.Span(holes))
 	}
 	var filled moldcast.Range
 	for i := range answers {

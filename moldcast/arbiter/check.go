@@ -34,9 +34,17 @@ type check struct {
 
 	absent  int          // rounds in which the source held neither of them
 	witness moldcast.Seq // another message that a server has sent in this round, or 0
-	counted bool         // see noteFill
+
+	by *supplier // or nil
 
 	answerers answerers // of a batch server
+}
+
+func (c *check) supplier() *supplier {
+	if c.by == nil {
+		c.by = new(supplier)
+	}
+	return c.by
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -205,17 +213,19 @@ func (t *Take) noteCheck(p *Answer) {
 			a.Counters.Conflicts++
 		}
 		c.match = Different
+		c.by = nil
 	case c.match == Different && a.venue() && p.First < c.newest:
 		// Each day may begin with the same messages, so an older one proves nothing.
 	case p.First >= min(c.older, c.newest):
 		t.confirm(p.Source)
-		t.declared[p.Source].link(p.Range())
+		c.supplier().forget() // It may have restarted since the last check.
+		t.noteEqual(c.by, p.Range())
 	}
 }
 
 // confirm notes that a source holds t. It holds only one take at a time.
 func (t *Take) confirm(source int) {
-	now := t.arbiter.now
+	now, by := t.arbiter.now, t.checks[source].by
 	if t.checks[source].match != Same {
 		t.gaps.Hurry(now, moldcast.Range{First: 1, Next: t.known})
 	}
@@ -224,11 +234,10 @@ func (t *Take) confirm(source int) {
 			other.checks[source] = check{due: now.Add(checkLimit)}
 		}
 	}
-	t.checks[source] = check{match: Same, equalAt: now}
+	t.checks[source] = check{match: Same, equalAt: now, by: by}
 }
 
-// noteFill is called before a source fills a missing range. One join is enough for a source
-// that could not be compared, because its proof shows that the source held t.
+// noteFill is called before a source fills a missing range.
 func (t *Take) noteFill(source int, r moldcast.Range) {
 	t.noteRepair(r)
 	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
@@ -240,21 +249,12 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 			t.noteReplaced()
 		}
 		t.unlinkLines() // Their first message is then compared with the source.
-		t.declared[source].link(r)
-	case c.match == Unknown && !c.counted:
-		c.counted = true
-		t.noteUncompared(source, r)
+		c.supplier().addEqual(r.First)
 	case c.match == Same && t.stale(c):
 		c.answeredAt = t.arbiter.now
-		t.noteUncompared(source, r)
+		c.by = nil
 	}
 	t.noteSupplied(source, r)
-}
-
-// noteUncompared reports the join between r, which a source is about to fill, and its stored neighbour.
-func (t *Take) noteUncompared(source int, r moldcast.Range) {
-	t.declared[source].link(r)
-	t.noteUnchecked(moldcast.Source, t.joinAt(r.First))
 }
 
 // stale reports whether a source that held t may have restarted since, unseen by the lines.

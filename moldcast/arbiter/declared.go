@@ -1,8 +1,6 @@
 package arbiter
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -20,54 +18,37 @@ const (
 
 	// The end of a session waits for the urgent tries, which take about 0.6 s.
 	urgentInquiryTries, inquiryTries = 7, 16
-
-	maxSupplied = 1024 // More ranges are merged, which can only add a doubt.
 )
 
 // A declaration is what a take knows about the doubts of one source.
 type declaration struct {
-	joins     moldcast.Range // includes all unchecked joins of the source
-	inherited moldcast.Range // the value of joins that the take has reported as its own
+	joins moldcast.Range // includes all unchecked joins of the source
 
-	// Messages of the source are linked to the take if they were equal, or if a join of the take
-	// stands for them. These are the lowest end and the highest beginning of such ranges, or 0.
-	lowestLinked, highestLinked moldcast.Seq
-
-	unasked   moldcast.Set // the repairs since the newest inquiry
-	asked     moldcast.Set // those that this inquiry is about
-	requested moldcast.Seq // by its newest try
-	tries     int          // of this inquiry; 0 after its answer
-	due       moldcast.Instant
+	unasked    moldcast.Set // the repairs since the newest inquiry, with their links
+	asked      moldcast.Set // those that this inquiry is about
+	requested  moldcast.Seq // by its newest try
+	tries      int          // of this inquiry; 0 after its answer
+	due        moldcast.Instant
+	answeredAt moldcast.Instant
 }
 
-func (d *declaration) link(r moldcast.Range) {
-	d.lowestLinked = min(cmp.Or(d.lowestLinked, r.Next), r.Next)
-	d.highestLinked = max(d.highestLinked, r.First)
-}
-
-// isCutOff reports whether the joins lie between r and all linked messages. The source
-// may hold another take on each side of them, so a comparison counts only for its own side.
-func (d *declaration) isCutOff(r moldcast.Range) bool {
-	switch {
-	case d.joins.Empty():
-		return false
-	case r.Next <= d.joins.First:
-		return d.lowestLinked == 0 || d.lowestLinked > d.joins.First
-	case r.First >= d.joins.Next:
-		return d.highestLinked < d.joins.Next
+// forgetAnswered waits a little, because a plain answer with the same first message may precede that of the inquiry.
+func (d *declaration) forgetAnswered(now moldcast.Instant) {
+	if d.tries == 0 && now.Sub(d.answeredAt) > checkLimit {
+		d.asked.Clear()
 	}
-	return false // The take inherits the joins themselves.
 }
 
 // noteJoinsOfSource remembers where a source proves nothing.
 func (t *Take) noteJoinsOfSource(p *Answer) {
 	d := &t.declared[p.Source]
+	d.forgetAnswered(t.arbiter.now)
 	if t.arbiter.cfg.Gap.Sources[p.Source].Reports || !p.Unchecked.Empty() {
 		t.noteDeclared(d, p.Unchecked)
 	}
 	if d.tries > 0 && p.First == d.requested {
 		d.tries = 0
-		d.asked.Clear()
+		d.answeredAt = t.arbiter.now
 		d.due = t.arbiter.now.Add(inquiryEvery)
 	}
 }
@@ -78,12 +59,12 @@ func (t *Take) noteDeclared(d *declaration, joins moldcast.Range) {
 		return
 	}
 	d.joins = joins
-	for _, r := range slices.Concat(d.asked.Ranges(), d.unasked.Ranges()) {
+	recent := d.asked.Clone() // A newer repair may be linked to an older one.
+	for _, r := range d.unasked.Ranges() {
+		recent.Add(r)
+	}
+	for _, r := range recent.Ranges() {
 		t.inheritJoins(d, r)
-		if d.isCutOff(r) {
-			d.link(r)
-			t.noteUnchecked(moldcast.Unconfirmed, r)
-		}
 	}
 }
 
@@ -91,29 +72,26 @@ func (t *Take) noteDeclared(d *declaration, joins moldcast.Range) {
 func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	d, limits := &t.declared[source], t.arbiter.cfg.Gap.Sources[source]
 	t.inheritJoins(d, r)
-	if d.isCutOff(r) {
-		t.noteUncompared(source, r)
-	}
+	link := t.linkOrDoubt(t.checks[source].supplier(), r, d.joins)
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {
-		addSupplied(&d.unasked, r)
+		addSupplied(&d.unasked, link)
 	}
 }
 
 func addSupplied(s *moldcast.Set, r moldcast.Range) {
 	s.Add(r)
-	if s.Len() > maxSupplied {
+	if s.Len() > maxRanges {
 		s.Add(s.Bounds())
 	}
 }
 
-// inheritJoins reports the joins of a source as our own, if it has supplied a message among them.
-func (t *Take) inheritJoins(d *declaration, supplied moldcast.Range) {
-	isDoubted := !d.joins.Intersect(supplied).Empty()
-	if d.joins != d.inherited && isDoubted {
-		d.inherited = d.joins
-		t.noteUnchecked(moldcast.Unconfirmed, d.joins)
+// inheritJoins reports the joins of a source as our own, together with the repairs that reach into them.
+func (t *Take) inheritJoins(d *declaration, repairs moldcast.Range) {
+	_, isDoubted := t.hasUnprovable(repairs)
+	if overlap(d.joins, repairs) && !isDoubted {
+		t.noteUnchecked(moldcast.Unconfirmed, d.joins.Span(repairs))
 	}
 }
 
@@ -145,6 +123,7 @@ func (t *Take) pollInquiries() moldcast.Instant {
 
 func (t *Take) sendInquiry(source int) {
 	d := &t.declared[source]
+	d.forgetAnswered(t.arbiter.now)
 	if d.tries == 0 {
 		d.requested = t.head - 1 // Its answer is short.
 	}

@@ -13,11 +13,12 @@ import (
 )
 
 // The server gets a join before or after its check. The take has that doubt exactly if
-// the server has supplied one of those messages.
+// the server has supplied one of those messages. Behind a proxy, the join may also cut off a repair afterwards.
 func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 	for seed := range uint64(200) {
 		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: seed%2 == 0}}}}, seed)
 		w.requestLoss = 0.2 * float64(seed%2) // A stream loses none.
+		w.isDirect = seed%4 != 1
 		run := func(script string) {
 			for command := range strings.SplitSeq(script, ";") {
 				w.execute(strings.Fields(command))
@@ -40,8 +41,11 @@ func TestADoubtOfAServerComesWithItsMessages(t *testing.T) {
 			w.arbiter.BeginStop()
 		}
 		run("wait 2s")
-		hasDoubt := slices.Contains(w.takes[0].joins, moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: theirs})
-		if hasDoubt == theirs.Intersect(lost).Empty() {
+		hasDoubt := slices.ContainsFunc(w.takes[0].joins, func(d moldcast.Doubt) bool {
+			return d.Reason == moldcast.Unconfirmed && d.Range.Intersect(theirs) == theirs
+		})
+		isNeeded := !theirs.Intersect(lost).Empty()
+		if isNeeded && !hasDoubt || !isNeeded && hasDoubt && w.isDirect {
 			t.Errorf("seed %d: the server doubts %v: %s", seed, theirs, w.summary())
 		}
 	}

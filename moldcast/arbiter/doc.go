@@ -53,8 +53,9 @@
 // or arrive within 100 ms of their neighbour. It is also so if their sender has just
 // repeated a stored message. All others are stored behind an unchecked join. So are
 // conflicts, and the answers of a source that could not be compared. A take also
-// inherits the joins of a moldtape server with its messages, and compares that server
-// on each side of them (declared.go).
+// inherits the joins of a moldtape server with its messages (declared.go). A comparison counts
+// only up to the next join of the source or the take. The ranges of the open joins include
+// every repair without such a comparison (links.go).
 //
 // A join ends when one line or source has delivered both sides with equal bytes, or when
 // the lines have delivered all that was skipped (proofs.go). Conflicts never end here.

@@ -2,6 +2,7 @@ package arbiter
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -193,8 +194,9 @@ func (t *Take) reasonToDoubt(snd *sender, p *Packet) moldcast.DoubtReason {
 	hole := t.holeAt(q)
 	followsLower := hole.Before != 0 && t.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := t.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
+	isUpperLate := slices.ContainsFunc(t.joins, func(j openJoin) bool { return j.Reason == moldcast.Late && j.doubts(hole.Range.Next) })
 	switch {
-	case !inTime(p, hole):
+	case !inTime(p, hole), isUpperLate:
 		return moldcast.Late
 	case followsLower, leadsToUpper:
 		return ""
@@ -240,13 +242,14 @@ func (t *Take) noteConflict(snd *sender, r moldcast.Range) {
 // server must repeat a stored message once.
 func (t *Take) noteAnswerOfFile(p *Packet) {
 	t.noteRepair(p.Range())
-	if t.answersCounted {
+	q := t.firstNew(p)
+	switch {
+	case t.compare(p) == Same:
+		t.noteEqual(&t.fileServer, p.Range())
+	case q != 0 && t.reasonToDoubt(&sender{size: p.Msgs.Len()}, p) == "":
 		return
 	}
-	t.answersCounted = t.compare(p) == Same
-	q := t.firstNew(p)
-	if q != 0 && t.reasonToDoubt(&sender{size: p.Msgs.Len()}, p) != "" {
-		t.answersCounted = true
-		t.noteUnchecked(moldcast.Source, t.joinAt(q))
+	if q != 0 {
+		t.linkOrDoubt(&t.fileServer, moldcast.Range{First: q, Next: p.Range().Next}, moldcast.Range{})
 	}
 }

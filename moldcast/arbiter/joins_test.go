@@ -49,6 +49,8 @@ type hostileCase struct {
 	play func(s *sender) bool
 }
 
+const otherBytes = "line B has other bytes"
+
 var hostileCases = []hostileCase{
 	{"a restart during a cut", func(s *sender) bool {
 		noticeable := s.restart(1 + Seq(s.random.IntN(2)*s.random.IntN(4000)))
@@ -86,7 +88,7 @@ var hostileCases = []hostileCase{
 		s.loss = 0.03
 		return true
 	}},
-	{"line B has other bytes", func(s *sender) bool {
+	{otherBytes, func(s *sender) bool {
 		other := s.sender('b', 1)
 		for s.lines = []int{0}; other.next < 4000; s.wait(time.Millisecond) {
 			other.next = s.next
@@ -108,7 +110,7 @@ func (t *take) isMixed() bool {
 	return count('a') > 0 && count('b') > 0
 }
 
-// A take that holds the messages of two senders has an open join, whether or not it has a hole.
+// A take that holds the messages of two senders has an open join at each border, whether or not it has a hole.
 func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 	t.Parallel()
 	for _, c := range hostileCases {
@@ -124,7 +126,8 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 						continue
 					}
 					mixed++
-					if len(take.joins) > 0 {
+					// Lines with equal numbers show a conflict only where both have arrived.
+					if len(take.unseenBorders()) == 0 || c.name == otherBytes && len(take.joins) > 0 {
 						continue
 					}
 					unseen++
@@ -132,7 +135,7 @@ func TestMixedTakesHaveAnOpenJoin(t *testing.T) {
 						if take.held.Len() == 1 {
 							withoutHole++
 						}
-						t.Errorf("seed %d: %.300v", seed, take.String())
+						t.Errorf("seed %d: no join of %v touches %v: %.300v", seed, take.joins, take.unseenBorders(), take.String())
 					}
 				}
 			}

@@ -20,6 +20,11 @@ const (
 // An openJoin is an unchecked join that a line or a source of repairs may still prove.
 type openJoin struct {
 	moldcast.Doubt
+	sample // of a join with the reason Source
+
+	neighbour moldcast.Seq // the stored side of new messages that fill a hole, or 0
+	isProved  bool         // see endJoins
+
 	lowerBy  *sender // has delivered the lower side last
 	filled   bool    // a line has delivered new messages between its sides
 	repaired bool    // a source has done so
@@ -60,23 +65,47 @@ func (t *Take) track(d moldcast.Doubt) {
 	switch {
 	case d.Reason == moldcast.Conflict:
 		t.conflicts = t.conflicts.Span(d.Range)
+		t.addUnprovable(t.conflicts)
+	case d.Reason == moldcast.Unconfirmed, d.Reason == moldcast.Several:
+		t.addUnprovable(d.Range)
 	case d.HasTwoSides():
 		if len(t.joins) == maxJoins {
+			t.addUnprovable(t.joins[0].Range)
+			t.addUnprovable(t.joins[0].reported)
 			t.joins = slices.Delete(t.joins, 0, 1)
 		}
-		t.joins = append(t.joins, openJoin{Doubt: d})
+		j := openJoin{Doubt: d}
+		if d.Reason == moldcast.Late {
+			j.neighbour = j.last()
+		}
+		t.joins = append(t.joins, j)
 		t.joinsBelow = max(t.joinsBelow, d.Range.Next)
 	}
 }
 
-// endJoins ends the joins for which proves returns true.
+// endJoins ends the joins for which proves returns true. Each of them waits for the older
+// joins that have its neighbour in doubt.
 func (t *Take) endJoins(proves func(*openJoin) bool) {
 	for i := len(t.joins) - 1; i >= 0; i-- {
-		if !proves(&t.joins[i]) {
+		if j := &t.joins[i]; !j.isProved && proves(j) {
+			j.isProved = true
+			t.endProvedFrom(i)
+		}
+	}
+}
+
+func (t *Take) endProvedFrom(i int) {
+	for i < len(t.joins) {
+		j := &t.joins[i]
+		if !j.isProved || t.mayBeForeign(j.neighbour, t.joins[:i]) {
+			i++
 			continue
 		}
+		if j.by != nil {
+			t.endSample(j)
+		}
 		if report := t.arbiter.cfg.Proved; report != nil {
-			report(t.rec, t.joins[i].Doubt)
+			report(t.rec, j.Doubt)
 		}
 		t.joins = slices.Delete(t.joins, i, i+1)
 	}
@@ -107,7 +136,7 @@ func (t *Take) skipIsGone(j *openJoin) bool {
 		return false
 	}
 	missing, _ := t.gaps.Missing(j.Range)
-	doubtsFill := func(o openJoin) bool { return o.Reason != moldcast.Skipped && j.skips(o.Range) }
+	doubtsFill := func(o openJoin) bool { return o.Reason != moldcast.Skipped && !o.isProved && j.skips(o.Range) }
 	return missing.Empty() && !j.skips(t.conflicts) && !slices.ContainsFunc(t.joins, doubtsFill)
 }
 
@@ -156,7 +185,7 @@ func (t *Take) proveByAnswer(p *Answer) {
 // mayProve reports whether j has had fewer than so many rounds, and a source may still prove it.
 func (t *Take) mayProve(j *openJoin, rounds int) bool {
 	all := uint64(1)<<len(t.checks) - 1
-	wanted := t.arbiter.cfg.Proved != nil && t.active != 0
+	wanted := t.arbiter.cfg.Proved != nil && t.active != 0 && !j.isProved
 	return wanted && j.rounds < rounds && j.different != all
 }
 
@@ -211,8 +240,7 @@ func (t *Take) requestSides(j *openJoin) {
 			continue
 		}
 		for _, q := range [...]moldcast.Seq{j.Range.First, j.last()} {
-			side := moldcast.Range{First: q, Next: q + 1}
-			t.request(Request{Range: side, Source: source, Check: true, Asks: true, proof: true}, t.sender)
+			t.request(Request{Range: only(q), Source: source, Check: true, Asks: true, proof: true}, t.sender)
 		}
 	}
 }

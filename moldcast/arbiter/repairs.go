@@ -85,12 +85,12 @@ func (r requester) Request(source int, missing moldcast.Range, spare bool) {
 
 // requestOne requests the message q for a comparison.
 func (t *Take) requestOne(source int, q moldcast.Seq, snd *sender) {
-	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true}, snd)
+	t.request(Request{Range: only(q), Source: source, Check: true}, snd)
 }
 
 // requestProof is requestOne for an answer that may link two sides.
 func (t *Take) requestProof(source int, q moldcast.Seq, snd *sender) {
-	t.request(Request{Range: moldcast.Range{First: q, Next: q + 1}, Source: source, Check: true, Asks: true}, snd)
+	t.request(Request{Range: only(q), Source: source, Check: true, Asks: true}, snd)
 }
 
 // request completes req and queues it for Poll. snd may be nil.
@@ -149,12 +149,16 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	if p.First < t.lowest && (t.mayRestart() || !stream && t.recheck(p)) {
 		return false // The answers of a restarted sender would make its run look like a repetition.
 	}
-	if _, different := t.rec.CompareRecent(p.First, p.Msgs); different > 0 {
+	same, different := t.rec.CompareRecent(p.First, p.Msgs)
+	if different > 0 {
 		a.Counters.Conflicts += uint64(different)
 		t.checks[p.Source] = check{match: Different}
 		return false
 	}
 	c := &t.checks[p.Source]
+	if same > 0 && c.match == Same {
+		t.noteEqual(c.supplier(), p.Range())
+	}
 	stored := t.repair(p)
 	if stream {
 		a.Counters.Streamed += stored

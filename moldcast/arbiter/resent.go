@@ -23,7 +23,7 @@ type resender struct {
 	addr   netip.Addr
 	match  Match          // of its newest evidence
 	filled moldcast.Range // includes all that it has supplied
-	join   moldcast.Range // stands for what it has supplied before it could be compared
+	links  *supplier
 }
 
 // offerResent queues p. Only the next packet of a line shows that the venue has not restarted,
@@ -127,7 +127,7 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 		t.disputeResent(by, p)
 		return true
 	case match == Same && p.Range().Intersect(t.uncompared).Empty():
-		t.proveResender(by)
+		t.proveResender(by, p)
 	}
 	mayFill := by.match == Same || by.match == Unknown && !p.from.IsSubstitute()
 	if !mayFill || t.BeginsFarAbove(p) {
@@ -146,10 +146,11 @@ func (t *Take) acceptResent(p *Packet, final bool) bool {
 }
 
 // proveResender notes that a resender has repeated a message of the lines.
-func (t *Take) proveResender(by *resender) {
-	if by.match == Unknown && !by.join.Empty() {
-		t.endJoins(func(j *openJoin) bool { return j.Reason == moldcast.Source && j.Range == by.join })
-	}
+func (t *Take) proveResender(by *resender, p *Packet) {
+	t.noteEqual(by.links, p.Range())
+	t.endJoins(func(j *openJoin) bool {
+		return j.by == by.links && !t.linkOf(by.links, j.supplied, moldcast.Range{}).Empty()
+	})
 	by.match = Same
 }
 
@@ -174,7 +175,7 @@ func (t *Take) resenderOf(p *Packet) *resender {
 	if len(t.resenders) == maxResenders {
 		return nil
 	}
-	by := &resender{line: p.Line, addr: p.Sender.Addr()}
+	by := &resender{line: p.Line, addr: p.Sender.Addr(), links: new(supplier)}
 	t.resenders = append(t.resenders, by)
 	return by
 }
@@ -185,6 +186,7 @@ func (t *Take) disputeResent(by *resender, p *Packet) {
 	t.arbiter.Counters.Conflicts += uint64(p.Msgs.Len())
 	t.refuse(p)
 	by.match = Different
+	by.links = new(supplier)
 	if !by.filled.Empty() {
 		t.noteUnchecked(moldcast.Conflict, by.filled)
 	}
@@ -202,13 +204,11 @@ func (t *Take) noteResent(by *resender, p *Packet, match Match) {
 		t.uncompared = t.uncompared.Span(supplied)
 	}
 	linesAreSilent := t.end == 0 && time.Duration(p.Stamp-t.lastHeard()) > t.arbiter.quiet()
-	switch {
-	case linesAreSilent && match != Same:
-		t.noteUnchecked(moldcast.Source, t.joinAt(q))
-	case by.match != Same && by.join.Empty():
-		by.join = t.joinAt(q)
-		t.noteUnchecked(moldcast.Source, by.join)
+	links := by.links
+	if linesAreSilent && match != Same {
+		links = new(supplier) // The venue may have restarted.
 	}
+	t.linkOrDoubt(links, supplied, moldcast.Range{})
 	if p.from.IsSubstitute() {
 		t.noteSubstitute(p)
 	}

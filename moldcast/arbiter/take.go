@@ -49,13 +49,14 @@ type Take struct {
 	end   moldcast.Seq // from an End of Session, or 0
 	ended bool         // the end is confirmed
 
-	edge           point            // after the newest packet of the lines that needs no further proof
-	edgeAt         moldcast.Instant // when it was set
-	joins          []openJoin
-	joinsBelow     moldcast.Seq   // no open join reaches this far
-	conflicts      moldcast.Range // includes all joins with the reason Conflict
-	proofDue       moldcast.Instant
-	answersCounted bool // see noteAnswerOfFile
+	edge       point            // after the newest packet of the lines that needs no further proof
+	edgeAt     moldcast.Instant // when it was set
+	joins      []openJoin
+	joinsBelow moldcast.Seq   // no open join reaches this far
+	conflicts  moldcast.Range // includes all joins with the reason Conflict
+	proofDue   moldcast.Instant
+	unprovable moldcast.Set // the ranges of the joins that cannot end here
+	fileServer supplier     // of the answers in files
 
 	sender     *sender       // receives the requests of --rerequest source:PORT
 	checks     []check       // for each source of repairs

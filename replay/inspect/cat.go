@@ -158,7 +158,7 @@ func (c *cat) noteLimits() {
 		c.notef("the recording ends at %d, and its state is %q", end-1, info.State)
 	}
 	if joins := c.view.Unchecked(); !joins.Intersect(c.Range).Empty() {
-		c.notef("it may mix two takes within %v; see `moldtape verify`", joins.Intersect(c.view.Extent()))
+		c.notef("it may mix two takes within %v; see `moldtape verify`", joins)
 	}
 	if info.Unsequenced+info.UnsequencedLost > 0 {
 		c.notef("packets without a sequence number are left out; `moldtape export` writes them to a pcap")

@@ -249,7 +249,7 @@ func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
 	case d.Reason == moldcast.Unexplained:
 		return true
 	case d.IsJoin():
-		return d.Range.Intersect(e.checked()).Len() > 1 || !d.Reach().Intersect(e.seqs).Empty()
+		return d.Range.Intersect(e.checked()).Len() > 1 || !d.Range.Intersect(e.seqs).Empty()
 	}
 	// A loss lies after the last packet that had arrived by then.
 	return !e.HasEnd || e.seqs.Next > d.Range.First && d.Range.First >= e.seqs.First

@@ -6,11 +6,9 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
-	"github.com/moldtape/moldtape/store/verify"
 )
 
 func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
@@ -40,26 +38,4 @@ func TestManifestLineWithAValidChecksumCannotHideADoubt(t *testing.T) {
 	entry.Sealed.Facts.Doubts = nil
 	d.Write(manifest, append(Must(history.Line("", entry)), '\n'))
 	Equal(t, "verdict after the edit", d.Verify().Verdict, "incomplete")
-}
-
-// A capture records one join for all repairs from a source that it could not compare.
-func TestOnlyTheJoinOfASourceReachesBeyondItsRange(t *testing.T) {
-	for reason, reaches := range map[moldcast.DoubtReason]bool{moldcast.Skipped: false, moldcast.Source: true} {
-		d := NewDisk()
-		a := d.Writer()
-		r := Must(a.Record(Day1))
-		Fill(r, 1, 1001)
-		r.AddDoubt(moldcast.Doubt{Reason: reason, Range: Between(10, 12)})
-		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
-
-		info := r.View().Info()
-		third := info.LastTime.Sub(*info.FirstTime) / 3
-		middle := verify.Period{From: info.FirstTime.Add(third), To: info.LastTime.Add(-third)}
-		report := Must(verify.Run(Ctx, a, nil, nil))
-		Check(report.Narrow(Ctx, a, map[store.Ref]verify.Period{Day1: middle}, false))
-		Equal(t, "a later period is complete", report.Verdict == store.Complete, !reaches)
-		Equal(t, "a server declares a later message", r.View().Unchecked().Contains(500), reaches)
-		Equal(t, "a venue's server marks it", r.View().IsUnchecked(Between(500, 501)), reaches)
-		Check(a.Close())
-	}
 }

@@ -115,7 +115,7 @@ func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg 
 			e.notef("%v: %v is left out", v.Ref(), h)
 		}
 		if joins := v.Unchecked(); !joins.Intersect(cfg.Range).Empty() {
-			e.notef("%v may mix two takes within %v, and the file cannot show that; see `moldtape verify`", v.Ref(), joins.Intersect(v.Extent()))
+			e.notef("%v may mix two takes within %v, and the file cannot show that; see `moldtape verify`", v.Ref(), joins)
 		}
 		if n := r.UnsequencedOmitted; n > 0 {
 			e.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))

@@ -55,19 +55,19 @@ func (ds Doubts) Unproved() (n uint64) {
 	return n
 }
 
-// JoinBounds returns a range with the reach of all joins that are not proved, or the zero range.
+// JoinBounds returns a range with all joins that are not proved, or the zero range.
 func (ds Doubts) JoinBounds() (bounds moldcast.Range) {
 	for _, d := range ds {
 		if isUnchecked(d) {
-			bounds = bounds.Span(d.Reach())
+			bounds = bounds.Span(d.Range)
 		}
 	}
 	return bounds
 }
 
-// HasJoinIn reports whether a join that is not proved reaches into r.
+// HasJoinIn reports whether a join that is not proved has a message in r.
 func (ds Doubts) HasJoinIn(r moldcast.Range) bool {
-	return slices.ContainsFunc(ds, func(d moldcast.Doubt) bool { return isUnchecked(d) && !d.Reach().Intersect(r).Empty() })
+	return slices.ContainsFunc(ds, func(d moldcast.Doubt) bool { return isUnchecked(d) && !d.Range.Intersect(r).Empty() })
 }
 
 func isUnchecked(d moldcast.Doubt) bool { return d.IsJoin() && d.State != moldcast.Proved }
