@@ -20,6 +20,10 @@ const (
 	serverRounds, streamRounds = 8, 4
 
 	askingTries = 3 // of a first check; see declared.go
+
+	// A peer has its own lines. So it is compared again, before a pause would put its repairs in doubt.
+	renewAfter, longestPause = 800 * time.Millisecond, time.Second
+	renewalTries             = 2 // A request to a stream waits for them, because it could overtake the check.
 )
 
 // A check finds out whether a source of repairs holds the messages of a take.
@@ -40,11 +44,53 @@ type check struct {
 	answerers answerers // of a batch server
 }
 
-func (c *check) supplier() *supplier {
-	if c.by == nil {
-		c.by = new(supplier)
+// followsOtherLines reports whether a source may change its take although our lines do not.
+// Only a receiver that requests proofs looks for that.
+func (t *Take) followsOtherLines(source int) bool {
+	cfg := &t.arbiter.cfg
+	return cfg.Proved != nil && !cfg.Gap.Sources[source].AtSender
+}
+
+// supplierOf is called when a source delivers messages. After a pause, it may have restarted.
+func (t *Take) supplierOf(source int) *supplier {
+	c, now := &t.checks[source], t.arbiter.now
+	if c.by == nil || t.hasPaused(source) {
+		c.by = &supplier{bit: 1 << source}
 	}
+	c.by.heardAt = now
 	return c.by
+}
+
+func (t *Take) hasPaused(source int) bool {
+	by := t.checks[source].by
+	return by != nil && t.followsOtherLines(source) && t.arbiter.now.Sub(by.heardAt) > longestPause+t.gaps.RoundTrip()
+}
+
+// needsRenewal reports whether the comparison of a source is old, and repairs wait for it or rest on it.
+func (t *Take) needsRenewal(source int) bool {
+	c, now := &t.checks[source], t.arbiter.now
+	isOld := c.match == Same && t.followsOtherLines(source) && now.Sub(c.equalAt) > renewAfter
+	return isOld && (t.gaps.Busy(now) || t.needsLastCheck(source))
+}
+
+// needsLastCheck reports whether a stream has repaired since its comparison. A server gets an inquiry instead.
+func (t *Take) needsLastCheck(source int) bool {
+	c, isStream := &t.checks[source], t.arbiter.cfg.Gap.Sources[source].Reports
+	return isStream && c.hasRepairedSince() && c.tries < streamRounds
+}
+
+func (c *check) hasRepairedSince() bool { return c.by != nil && !c.by.sinceEqual.Empty() }
+
+// noteDifferent stops the use of a source. If the lines continue t, they did not show when the source left it.
+func (t *Take) noteDifferent(source int) {
+	c := &t.checks[source]
+	linesContinue := !t.arbiter.overdue(t.active) && !t.mayRestart()
+	hasJustRepaired := c.hasRepairedSince() && t.arbiter.now.Sub(c.by.heardAt) < 2*inquiryEvery
+	if hasJustRepaired && linesContinue && t.followsOtherLines(source) {
+		t.noteUnchecked(moldcast.Unconfirmed, c.by.sinceEqual)
+	}
+	c.match = Different
+	c.by = nil
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -82,18 +128,21 @@ func (t *Take) upToDate(since moldcast.Instant) bool {
 	}
 }
 
-// usable reports whether a source may receive requests. A check delays no repair:
+// usable reports whether a source may receive requests. A check hardly delays a repair:
 // a source that keeps answering stays usable, and the first request to a server
 // directly follows its check.
 func (t *Take) usable(source int) bool {
 	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
 		return t.atVenue()
 	}
-	c := &t.checks[source]
+	c, isStream := &t.checks[source], t.arbiter.cfg.Gap.Sources[source].Reports
+	if isStream && t.hasPaused(source) && t.needsRenewal(source) && c.tries <= renewalTries {
+		return false
+	}
 	if t.believes(source) && t.upToDate(max(c.equalAt, c.answeredAt)) {
 		return true
 	}
-	uncheckedServer := c.match == Unknown && !t.arbiter.cfg.Gap.Sources[source].Reports
+	uncheckedServer := c.match == Unknown && !isStream
 	return uncheckedServer && t.alone() && !t.arbiter.overdue(t.active)
 }
 
@@ -144,7 +193,7 @@ func (t *Take) pollCheck(source int) moldcast.Instant {
 	switch {
 	case a.cfg.Gap.Sources[source].IsBatch():
 		return moldcast.Never
-	case t.believes(source) && t.upToDate(c.equalAt), t.lowest == 0, !t.rec.Room(t.firstMissing()):
+	case t.believes(source) && t.upToDate(c.equalAt) && !t.needsRenewal(source), t.lowest == 0, !t.rec.Room(t.firstMissing()):
 		return moldcast.Never
 	case a.now < c.due:
 	case a.cfg.Gap.Pace.Allow(a.now):
@@ -212,13 +261,12 @@ func (t *Take) noteCheck(p *Answer) {
 		if c.match != Different && len(t.session.takes) == 1 && t.session.runs == 0 {
 			a.Counters.Conflicts++
 		}
-		c.match = Different
-		c.by = nil
+		t.noteDifferent(p.Source)
 	case c.match == Different && a.venue() && p.First < c.newest:
 		// Each day may begin with the same messages, so an older one proves nothing.
 	case p.First >= min(c.older, c.newest):
 		t.confirm(p.Source)
-		c.supplier().forget() // It may have restarted since the last check.
+		t.supplierOf(p.Source).forget() // It may have restarted since the last check.
 		t.noteEqual(c.by, p.Range())
 	}
 }
@@ -249,7 +297,7 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 			t.noteReplaced()
 		}
 		t.unlinkLines() // Their first message is then compared with the source.
-		c.supplier().addEqual(r.First)
+		t.supplierOf(source).addEqual(r.First)
 	case c.match == Same && t.stale(c):
 		c.answeredAt = t.arbiter.now
 		c.by = nil

@@ -72,7 +72,7 @@ func (t *Take) noteDeclared(d *declaration, joins moldcast.Range) {
 func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	d, limits := &t.declared[source], t.arbiter.cfg.Gap.Sources[source]
 	t.inheritJoins(d, r)
-	link := t.linkOrDoubt(t.checks[source].supplier(), r, d.joins)
+	link := t.linkOrDoubt(t.supplierOf(source), r, d.joins)
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {

@@ -2,7 +2,6 @@ package arbiter
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -174,9 +173,23 @@ func (t *Take) noteJoinOf(snd *sender, p *Packet) {
 	if reason == "" && !snd.stretch.linked {
 		reason = t.reasonToDoubt(snd, p)
 	}
+	if j := t.lateJoinOf(snd.stretch.from); reason == "" && j != nil && p.First > j.last() {
+		reason = moldcast.Late // The sender has lost the packet that would have proved j, or shown a conflict.
+		snd.stretch.from = 0
+	}
 	if reason != "" {
 		t.noteUnchecked(reason, t.joinAt(t.firstNew(p)))
 	}
+}
+
+// lateJoinOf returns the open join behind which q has arrived late, or nil.
+func (t *Take) lateJoinOf(q moldcast.Seq) *openJoin {
+	for i := range t.joins {
+		if j := &t.joins[i]; j.Reason == moldcast.Late && j.doubts(q) {
+			return j
+		}
+	}
+	return nil
 }
 
 // reasonToDoubt judges the new messages of p by their place and time. It returns "" if
@@ -194,9 +207,8 @@ func (t *Take) reasonToDoubt(snd *sender, p *Packet) moldcast.DoubtReason {
 	hole := t.holeAt(q)
 	followsLower := hole.Before != 0 && t.noRestart(snd, point{hole.Range.First, hole.Before}, p.start())
 	leadsToUpper := t.noRestart(snd, p.finish(), point{hole.Range.Next, hole.After})
-	isUpperLate := slices.ContainsFunc(t.joins, func(j openJoin) bool { return j.Reason == moldcast.Late && j.doubts(hole.Range.Next) })
 	switch {
-	case !inTime(p, hole), isUpperLate:
+	case !inTime(p, hole), t.lateJoinOf(hole.Range.Next) != nil:
 		return moldcast.Late
 	case followsLower, leadsToUpper:
 		return ""

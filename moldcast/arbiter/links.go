@@ -15,12 +15,20 @@ const (
 	maxRanges = 1024 // of a set. More are merged, which can only add a doubt.
 )
 
+// CommonBeginning is the number of messages with which all takes of a session may begin.
+const CommonBeginning = 100
+
 // A supplier is a source of repairs or a resender, as long as nothing suggests that it has restarted.
 type supplier struct {
 	equal []moldcast.Seq // It has repeated these stored messages, and no join had them in doubt.
+	bit   uint64         // of its source, or 0
+
+	heardAt    moldcast.Instant
+	sinceEqual moldcast.Range // includes its linked repairs after the newest equal message
 }
 
 func (s *supplier) addEqual(q moldcast.Seq) {
+	s.sinceEqual = moldcast.Range{}
 	if !slices.Contains(s.equal, q) {
 		s.equal = appendBounded(s.equal, q, maxLinks)
 	}
@@ -91,7 +99,9 @@ func (t *Take) linkOf(by *supplier, r, declared moldcast.Range) (link moldcast.R
 	for _, q := range slices.Backward(by.equal) {
 		way := r.Span(only(q))
 		isShorter := link.Empty() || way.Len() < link.Len()
-		if isShorter && t.isOneTake(way, declared) {
+		// Above the head, no supplier can offer more than a lower message.
+		isOnlyBeginning := q <= CommonBeginning && q < r.First && r.First < t.head && t.arbiter.cfg.Proved != nil
+		if isShorter && !isOnlyBeginning && t.isOneTake(way, declared) {
 			link = way
 		}
 	}
@@ -105,6 +115,7 @@ func (t *Take) linkOrDoubt(by *supplier, r, declared moldcast.Range) moldcast.Ra
 		return r
 	}
 	if link := t.linkOf(by, r, declared); !link.Empty() {
+		by.sinceEqual = by.sinceEqual.Span(r)
 		return link
 	}
 	i := slices.IndexFunc(t.joins, func(j openJoin) bool { return j.by == by && t.isOneTake(r.Span(j.supplied), declared) })
@@ -132,6 +143,7 @@ func (t *Take) addSample(by *supplier, r moldcast.Range) int {
 	t.noteUnchecked(moldcast.Source, sides)
 	i := len(t.joins) - 1
 	t.joins[i].by = by
+	t.joins[i].useless &^= by.bit
 	t.joins[i].neighbour = neighbour
 	return i
 }
@@ -160,5 +172,5 @@ func (t *Take) isOwnDoubt(r moldcast.Range) bool {
 // endSample is called when j is proved.
 func (t *Take) endSample(j *openJoin) {
 	t.reportSupplied(j, moldcast.Range{})
-	j.by.addEqual(j.supplied.First)
+	j.by.addEqual(j.Range.Intersect(j.supplied).Next - 1)
 }

@@ -99,3 +99,42 @@ func TestForeignRepairsHaveAnOpenJoin(t *testing.T) {
 		t.Error("no server has supplied another take")
 	}
 }
+
+// A peer has its own lines, so it may change its take while ours continues.
+func TestAPeerThatChangesItsTakeLeavesAnOpenJoin(t *testing.T) {
+	for seed := range uint64(testenv.Size(2000, 100)) {
+		isStream := seed%2 == 0
+		w := newWorld(t, arbiter.Config{Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}}}}, seed)
+		changesAt, gapEvery := w.random.IntN(150), oneOf(w, 2, 10, 30)
+		w.servers[0] = server{'a', parseRange("1..5000")}
+		for i := range 220 {
+			if i == changesAt && i < 100 {
+				w.servers[0].letter = 'b'
+			}
+			if i%gapEvery != 1 || i > changesAt+3 {
+				w.offer(packet(0, 0, 'a', Range{First: Seq(10*i + 201), Next: Seq(10*i + 211)}))
+			}
+			w.wait(50 * time.Millisecond)
+		}
+		isNeedless := changesAt >= 100 && w.arbiter.Counters.UncheckedJoins > 0
+		if len(w.takes[0].undoubted('a')) > 0 || isNeedless {
+			t.Fatalf("seed %d: %s", seed, w.summary())
+		}
+	}
+}
+
+// Take b begins with the same 40 messages as take a. One server has a part of it, and the other all of a.
+func TestACommonBeginningLinksNothing(t *testing.T) {
+	for _, script := range []string{"A 1..40; A 301..700", "A 301..700"} {
+		for _, isStream := range []bool{false, true} {
+			w := newWorld(t, arbiter.Config{From: 1, Gap: gap.Config{Sources: []gap.Limits{{Reports: isStream}, {}}}}, 1)
+			w.restart = 41
+			w.run("server 0 a 1..300;" + script + "; wait 3s")
+			w.restart = 0
+			w.run("server 1 a 1..700; wait 1m")
+			if got := w.takes[0]; !got.isMixed() || len(got.undoubted('a')) > 0 {
+				t.Errorf("%s: %s", script, w.summary())
+			}
+		}
+	}
+}

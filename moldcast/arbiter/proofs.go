@@ -34,7 +34,7 @@ type openJoin struct {
 	due    moldcast.Instant
 
 	// These have a bit for each source. Both sides must be equal in the same round.
-	lower, upper, different uint64
+	lower, upper, useless uint64
 }
 
 func (j *openJoin) last() moldcast.Seq { return j.Range.Next - 1 }
@@ -77,6 +77,9 @@ func (t *Take) track(d moldcast.Doubt) {
 		j := openJoin{Doubt: d}
 		if d.Reason == moldcast.Late {
 			j.neighbour = j.last()
+		}
+		if d.Reason == moldcast.Source && d.Range.First <= CommonBeginning {
+			j.useless = t.allSources() // That side may be equal in each take, so the supplier itself must have the other.
 		}
 		t.joins = append(t.joins, j)
 		t.joinsBelow = max(t.joinsBelow, d.Range.Next)
@@ -161,7 +164,7 @@ func (t *Take) proveByAnswer(p *Answer) {
 	r, source := p.Range(), uint64(1)<<p.Source
 	t.endJoins(func(j *openJoin) bool {
 		isLower, isUpper := r.Contains(j.Range.First), r.Contains(j.last())
-		if !isLower && !isUpper {
+		if !isLower && !isUpper || j.useless&source != 0 {
 			return false
 		}
 		// The first round asks the source whether it has the same join.
@@ -170,7 +173,7 @@ func (t *Take) proveByAnswer(p *Answer) {
 		}
 		match := t.compare(&p.Packet)
 		if match == Different {
-			j.different |= source
+			j.useless |= source
 		}
 		if match == Same && isLower {
 			j.lower |= source
@@ -184,10 +187,11 @@ func (t *Take) proveByAnswer(p *Answer) {
 
 // mayProve reports whether j has had fewer than so many rounds, and a source may still prove it.
 func (t *Take) mayProve(j *openJoin, rounds int) bool {
-	all := uint64(1)<<len(t.checks) - 1
 	wanted := t.arbiter.cfg.Proved != nil && t.active != 0 && !j.isProved
-	return wanted && j.rounds < rounds && j.different != all
+	return wanted && j.rounds < rounds && j.useless != t.allSources()
 }
+
+func (t *Take) allSources() uint64 { return 1<<len(t.checks) - 1 }
 
 // proving reports whether a proof or the answer to an inquiry is expected soon.
 func (t *Take) proving() bool {
@@ -228,9 +232,9 @@ func (t *Take) requestSides(j *openJoin) {
 		pause = proofPause
 	}
 	j.due = t.arbiter.now.Add(pause)
-	chosen := j.ration.choose(t.arbiter.now, t.arbiter.cfg.Gap.Sources, j.different)
+	chosen := j.ration.choose(t.arbiter.now, t.arbiter.cfg.Gap.Sources, j.useless)
 	for source, limits := range t.arbiter.cfg.Gap.Sources {
-		isUseless := j.different&(1<<source) != 0
+		isUseless := j.useless&(1<<source) != 0
 		if !isUseless && limits.IsBatch() && source != chosen {
 			continue // The last round of this source continues.
 		}

@@ -115,12 +115,17 @@ func (t *Take) request(req Request, snd *sender) {
 func (t *Take) poll() moldcast.Instant {
 	a := t.arbiter
 	// Requests stop after a long silence, because the sender may have reused the session name.
-	if t.gaps.Complete() || t.active == 0 || a.now.Sub(t.active) > closeAfter && !t.gaps.Busy(a.now) {
+	if t.active == 0 || a.now.Sub(t.active) > closeAfter && !t.gaps.Busy(a.now) {
 		return moldcast.Never
 	}
-	next := moldcast.Never
+	next, isComplete := moldcast.Never, t.gaps.Complete()
 	for source := range t.checks {
-		next = min(next, t.pollCheck(source))
+		if !isComplete || t.needsRenewal(source) {
+			next = min(next, t.pollCheck(source))
+		}
+	}
+	if isComplete {
+		return next
 	}
 	return min(next, t.gaps.Poll(a.now, t.known))
 }
@@ -152,12 +157,13 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 	same, different := t.rec.CompareRecent(p.First, p.Msgs)
 	if different > 0 {
 		a.Counters.Conflicts += uint64(different)
+		t.noteDifferent(p.Source)
 		t.checks[p.Source] = check{match: Different}
 		return false
 	}
 	c := &t.checks[p.Source]
 	if same > 0 && c.match == Same {
-		t.noteEqual(c.supplier(), p.Range())
+		t.noteEqual(t.supplierOf(p.Source), p.Range())
 	}
 	stored := t.repair(p)
 	if stream {

@@ -274,7 +274,7 @@ func (s *sender) suffer() string {
 }
 
 // The fewest requests are one for each full answer of each gap, and one more for
-// each request that is lost.
+// each request that is lost. A gap after a pause also needs a check.
 func TestRepairsAreCompleteAndCheap(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -306,7 +306,7 @@ func TestRepairsAreCompleteAndCheap(t *testing.T) {
 		}
 		s.lines = []int{0}
 		s.rest()
-		fewest := 0.0
+		fewest := float64(min(missing.Len(), 60)) // The feed takes 60 seconds.
 		for _, r := range missing.Ranges() {
 			fewest += math.Ceil(float64(r.Len())/perAnswer) / (1 - c.requestLoss)
 		}
