@@ -88,20 +88,16 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 		r = r.Intersect(v.Extent()) // One side may be pruned, or only announced.
 		return !r.Empty() && len(f.delivered.Missing(r)) == 0 && !overlapsAny(doubts, r)
 	}
-	// Unconfirmed messages may lie around a hole that no source can fill.
-	confirmsAll := func(d moldcast.Doubt) bool {
-		if d.Reason != moldcast.Unconfirmed {
-			return confirms(d.Range)
-		}
-		stored := intersect([]moldcast.Range{d.Range}, v.Coverage())
-		return len(stored) > 0 && len(subtract(stored, &f.delivered)) == 0
+	confirmsStored := func(r moldcast.Range) bool {
+		stored := intersect([]moldcast.Range{r}, v.Coverage())
+		return len(subtract(stored, &f.delivered)) == 0 && !overlapsAny(doubts, r)
 	}
 	trusted := f.trusted()
 	for _, d := range joins {
-		isLinked := func(anchor moldcast.Range) bool {
-			return confirms(anchor) && !overlapsAny(doubts, anchor.Span(d.Range))
-		}
-		if confirmsAll(d) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
+		// Another join may lie between d and its anchor.
+		isLinked := func(anchor moldcast.Range) bool { return confirms(anchor) && confirmsStored(anchor.Span(d.Range)) }
+		mayHaveHoles := d.Reason == moldcast.Unconfirmed
+		if (mayHaveHoles || confirms(d.Range)) && slices.ContainsFunc(f.anchorsOf(d, trusted), isLinked) {
 			d.State = moldcast.Proved
 			f.w.SettleDoubt(d)
 			f.Proved = append(f.Proved, d)
@@ -126,9 +122,8 @@ func (f *filler) noteProof(src source, joins []moldcast.Doubt) {
 // is known to hold this take there. Two takes may begin with the same messages. So it must
 // have matched a message above the hole, or else the one below it, on the same day.
 func (f *filler) noteJoin(hole moldcast.Hole) {
-	const commonBeginning = 100 // So many messages may be equal in each take.
 	held := f.w.View().Coverage()
-	join := moldcast.Doubt{Reason: moldcast.Source, Range: withNeighbours(hole.Range, held)}
+	join := moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: withNeighbours(hole.Range, held)}
 	if len(held) == 0 {
 		join.Reason = moldcast.Replaced
 	}
@@ -136,7 +131,7 @@ func (f *filler) noteJoin(hole moldcast.Hole) {
 	matchesBelow := f.matched > join.Range.First
 	isOtherDay := f.matchedTime != 0 && hole.Before != 0 && time.Duration(f.matchedTime-hole.Before).Abs() >= arbiter.NewDay
 	// At the end of a recording, no source can offer more than the lower side.
-	isOnlyBeginning := f.matched <= commonBeginning && join.Range.Next > hole.Range.Next
+	isOnlyBeginning := f.matched <= arbiter.CommonBeginning && join.Range.Next > hole.Range.Next
 	if !matchesAbove && (!matchesBelow || isOtherDay || isOnlyBeginning) {
 		f.addJoin(join)
 	}

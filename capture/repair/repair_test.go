@@ -480,6 +480,26 @@ func TestAFillNeedsAComparisonThatNoOwnDoubtCutsOff(t *testing.T) {
 	}
 }
 
+func TestAProofNeedsAllBetweenTheDoubtAndItsAnchor(t *testing.T) {
+	a, theirs := recordingFrom(t, 0, moldcast.Range{First: 51, Next: 100}, moldcast.Range{First: 101, Next: 201})
+	w := recording(t, moldcast.Range{First: 1, Next: 201})
+	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Unconfirmed, Range: moldcast.Range{First: 51, Next: 100}})
+	w.AddDoubt(moldcast.Doubt{Reason: moldcast.Skipped, Range: moldcast.Range{First: 100, Next: 151}})
+	if res, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler)); err != nil || len(res.Proved) > 0 {
+		t.Errorf("%v, %+v", err, res)
+	}
+}
+
+// A capture would end a join with two sides without a look at the fill.
+func TestTheNeighboursOfAnUncomparedFillCannotProveIt(t *testing.T) {
+	a, theirs := recordingFrom(t, 0, moldcast.Range{First: 61, Next: 71})
+	w := recording(t, moldcast.Range{First: 1, Next: 51}, moldcast.Range{First: 101, Next: 201})
+	_, err := fill(t.Context(), w, []source{&archiveSource{a, theirs.View()}}, slog.New(slog.DiscardHandler))
+	if joins := w.Held().Joins; err != nil || len(joins) != 1 || joins[0].HasTwoSides() {
+		t.Errorf("%v, %v", err, joins)
+	}
+}
+
 func TestUnconfirmedMessagesAreProvedAroundAHole(t *testing.T) {
 	held := []moldcast.Range{{First: 1, Next: 51}, {First: 61, Next: 101}}
 	a, theirs := recordingFrom(t, 0, held...)
