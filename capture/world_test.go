@@ -556,6 +556,7 @@ func (w *world) verdict() {
 	}
 	n := st.Counters
 	var stored, missing, needed uint64
+	var lasted time.Duration
 	for i := range w.sessions {
 		view, err := w.archive.View(store.Ref{Channel: "test", Session: sessionOf(i), Take: 1})
 		if err != nil || view.Activity().Local {
@@ -582,6 +583,7 @@ func (w *world) verdict() {
 		if end, ok := view.Ended(); !ok || end != w.n+1 {
 			t.Errorf("session %d ends at %d, %v", i, end, ok)
 		}
+		lasted += view.Info().LastTime.Sub(*view.Info().FirstTime)
 		if doubts := view.Info().Doubts; len(doubts) > 0 && w.lost == nil {
 			t.Errorf("session %d has the doubts %v", i, doubts)
 		}
@@ -613,9 +615,10 @@ func (w *world) verdict() {
 	late := slices.Min(w.late)
 	all := w.aside * float64(w.n) * float64(w.sessions)
 	needed += late
-	asks := uint64(w.requests*float64(needed)+all) + 20
+	checks := min(needed, uint64(lasted/(800*time.Millisecond))) // A gap after a pause needs a new comparison.
+	asks := uint64(w.requests*float64(needed)+all) + checks + 20
 	surplus := w.answered.Load() + n.Streamed + cannot.Count() - missing
-	extra := uint64(w.surplus*float64(missing+7*late)+6*all) + 40
+	extra := uint64(w.surplus*float64(missing+7*late)+6*all) + checks + 40
 	t.Logf("%d messages missing, in %d answers; %d requests of %d, %d messages for nothing of %d, repaired after %v of %v; %d gaps at once",
 		missing, needed, n.NaksSent, asks, surplus, extra, w.repaired.Truncate(time.Millisecond), w.after, w.most.gaps)
 	if n.NaksSent > asks || surplus > extra {

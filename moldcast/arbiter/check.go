@@ -30,6 +30,7 @@ const (
 type check struct {
 	match      Match
 	equalAt    moldcast.Instant // when the source last sent equal bytes
+	checked    moldcast.Seq     // the newest message of that check
 	answeredAt moldcast.Instant // when it last sent missing messages
 
 	newest, older moldcast.Seq // are requested in turn
@@ -69,8 +70,14 @@ func (t *Take) hasPaused(source int) bool {
 // needsRenewal reports whether the comparison of a source is old, and repairs wait for it or rest on it.
 func (t *Take) needsRenewal(source int) bool {
 	c, now := &t.checks[source], t.arbiter.now
-	isOld := c.match == Same && t.followsOtherLines(source) && now.Sub(c.equalAt) > renewAfter
-	return isOld && (t.gaps.Busy(now) || t.needsLastCheck(source))
+	if c.match != Same || !t.followsOtherLines(source) {
+		return false
+	}
+	if now.Sub(c.equalAt) > renewAfter {
+		return t.gaps.Busy(now) || t.needsLastCheck(source)
+	}
+	wasOnlyBeginning := c.checked <= CommonBeginning && c.checked < t.head-1
+	return wasOnlyBeginning && t.gaps.Busy(now) && t.firstMissing() > c.checked
 }
 
 // needsLastCheck reports whether a stream has repaired since its comparison. A server gets an inquiry instead.
@@ -273,8 +280,8 @@ func (t *Take) noteCheck(p *Answer) {
 
 // confirm notes that a source holds t. It holds only one take at a time.
 func (t *Take) confirm(source int) {
-	now, by := t.arbiter.now, t.checks[source].by
-	if t.checks[source].match != Same {
+	now, c := t.arbiter.now, t.checks[source]
+	if c.match != Same {
 		t.gaps.Hurry(now, moldcast.Range{First: 1, Next: t.known})
 	}
 	for _, other := range t.session.takes {
@@ -282,7 +289,7 @@ func (t *Take) confirm(source int) {
 			other.checks[source] = check{due: now.Add(checkLimit)}
 		}
 	}
-	t.checks[source] = check{match: Same, equalAt: now, by: by}
+	t.checks[source] = check{match: Same, equalAt: now, checked: c.newest, by: c.by}
 }
 
 // noteFill is called before a source fills a missing range.

@@ -96,11 +96,12 @@ func (t *Take) isOneTake(r, declared moldcast.Range) bool {
 
 // linkOf returns the shortest range from r to an equal message of the same take, or the zero range.
 func (t *Take) linkOf(by *supplier, r, declared moldcast.Range) (link moldcast.Range) {
+	canProve := by.bit != 0 && t.arbiter.cfg.Proved != nil
 	for _, q := range slices.Backward(by.equal) {
 		way := r.Span(only(q))
 		isShorter := link.Empty() || way.Len() < link.Len()
 		// Above the head, no supplier can offer more than a lower message.
-		isOnlyBeginning := q <= CommonBeginning && q < r.First && r.First < t.head && t.arbiter.cfg.Proved != nil
+		isOnlyBeginning := q <= CommonBeginning && q < r.First && r.First < t.head && canProve
 		if isShorter && !isOnlyBeginning && t.isOneTake(way, declared) {
 			link = way
 		}
