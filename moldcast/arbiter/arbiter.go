@@ -269,6 +269,7 @@ func (a *Arbiter) review(s *session) {
 	a.elect(s)
 	for _, t := range slices.Backward(s.takes) {
 		t.reviewReserve(false)
+		t.reviewRenewals(false)
 		t.review()
 		if s.runs == 0 && !a.cfg.KeepOpen && t.closable() {
 			a.closeTake(t)
@@ -301,6 +302,7 @@ func (a *Arbiter) elect(s *session) {
 func (a *Arbiter) closeTake(t *Take) {
 	s := t.session
 	t.reviewReserve(true)
+	t.reviewRenewals(true)
 	t.confirmEnd()
 	t.lines.Close(t.end)
 	a.closed.add(t.Stats())

@@ -20,18 +20,14 @@ const (
 	serverRounds, streamRounds = 8, 4
 
 	askingTries = 3 // of a first check; see declared.go
-
-	// A peer has its own lines. So it is compared again, before a pause would put its repairs in doubt.
-	renewAfter, longestPause = 800 * time.Millisecond, time.Second
-	renewalTries             = 2 // A request to a stream waits for them, because it could overtake the check.
 )
 
 // A check finds out whether a source of repairs holds the messages of a take.
 type check struct {
 	match      Match
 	equalAt    moldcast.Instant // when the source last sent equal bytes
-	checked    moldcast.Seq     // the newest message of that check
 	answeredAt moldcast.Instant // when it last sent missing messages
+	filledAt   moldcast.Instant // the same, also if a newer take exists
 
 	newest, older moldcast.Seq // are requested in turn
 	due           moldcast.Instant
@@ -45,59 +41,12 @@ type check struct {
 	answerers answerers // of a batch server
 }
 
-// followsOtherLines reports whether a source may change its take although our lines do not.
-// Only a receiver that requests proofs looks for that.
-func (t *Take) followsOtherLines(source int) bool {
-	cfg := &t.arbiter.cfg
-	return cfg.Proved != nil && !cfg.Gap.Sources[source].AtSender
-}
-
-// supplierOf is called when a source delivers messages. After a pause, it may have restarted.
 func (t *Take) supplierOf(source int) *supplier {
-	c, now := &t.checks[source], t.arbiter.now
-	if c.by == nil || t.hasPaused(source) {
+	c := &t.checks[source]
+	if c.by == nil {
 		c.by = &supplier{bit: 1 << source}
 	}
-	c.by.heardAt = now
 	return c.by
-}
-
-func (t *Take) hasPaused(source int) bool {
-	by := t.checks[source].by
-	return by != nil && t.followsOtherLines(source) && t.arbiter.now.Sub(by.heardAt) > longestPause+t.gaps.RoundTrip()
-}
-
-// needsRenewal reports whether the comparison of a source is old, and repairs wait for it or rest on it.
-func (t *Take) needsRenewal(source int) bool {
-	c, now := &t.checks[source], t.arbiter.now
-	if c.match != Same || !t.followsOtherLines(source) {
-		return false
-	}
-	if now.Sub(c.equalAt) > renewAfter {
-		return t.gaps.Busy(now) || t.needsLastCheck(source)
-	}
-	wasOnlyBeginning := c.checked <= CommonBeginning && c.checked < t.head-1
-	return wasOnlyBeginning && t.gaps.Busy(now) && t.firstMissing() > c.checked
-}
-
-// needsLastCheck reports whether a stream has repaired since its comparison. A server gets an inquiry instead.
-func (t *Take) needsLastCheck(source int) bool {
-	c, isStream := &t.checks[source], t.arbiter.cfg.Gap.Sources[source].Reports
-	return isStream && c.hasRepairedSince() && c.tries < streamRounds
-}
-
-func (c *check) hasRepairedSince() bool { return c.by != nil && !c.by.sinceEqual.Empty() }
-
-// noteDifferent stops the use of a source. If the lines continue t, they did not show when the source left it.
-func (t *Take) noteDifferent(source int) {
-	c := &t.checks[source]
-	linesContinue := !t.arbiter.overdue(t.active) && !t.mayRestart()
-	hasJustRepaired := c.hasRepairedSince() && t.arbiter.now.Sub(c.by.heardAt) < 2*inquiryEvery
-	if hasJustRepaired && linesContinue && t.followsOtherLines(source) {
-		t.noteUnchecked(moldcast.Unconfirmed, c.by.sinceEqual)
-	}
-	c.match = Different
-	c.by = nil
 }
 
 // believes reports whether the answers of a source belong to t. It needs a
@@ -229,6 +178,7 @@ func (t *Take) sendCheck(source int) {
 	if len(t.session.takes) == 1 && t.session.runs == 0 {
 		c.older = max(t.lowest, t.firstMissing()-1)
 	}
+	c.older = cmp.Or(t.renewals[source].neighbour, c.older)
 	request := t.requestOne
 	isLateJoin := t.firstMissing() < t.lowest
 	// Later tries do not ask, because a server may refuse a request that reaches beyond its head.
@@ -271,7 +221,7 @@ func (t *Take) noteCheck(p *Answer) {
 		t.noteDifferent(p.Source)
 	case c.match == Different && a.venue() && p.First < c.newest:
 		// Each day may begin with the same messages, so an older one proves nothing.
-	case p.First >= min(c.older, c.newest):
+	case p.First >= min(c.older, c.newest) && t.renew(p):
 		t.confirm(p.Source)
 		t.supplierOf(p.Source).forget() // It may have restarted since the last check.
 		t.noteEqual(c.by, p.Range())
@@ -289,7 +239,7 @@ func (t *Take) confirm(source int) {
 			other.checks[source] = check{due: now.Add(checkLimit)}
 		}
 	}
-	t.checks[source] = check{match: Same, equalAt: now, checked: c.newest, by: c.by}
+	t.checks[source] = check{match: Same, equalAt: now, by: c.by}
 }
 
 // noteFill is called before a source fills a missing range.
@@ -298,7 +248,8 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	if t.arbiter.cfg.Gap.Sources[source].IsBatch() {
 		return // repairBatch has judged this answer.
 	}
-	switch c := &t.checks[source]; {
+	c := &t.checks[source]
+	switch {
 	case t.lowest == 0:
 		if t.arbiter.overdue(t.active) {
 			t.noteReplaced()
@@ -308,8 +259,12 @@ func (t *Take) noteFill(source int, r moldcast.Range) {
 	case c.match == Same && t.stale(c):
 		c.answeredAt = t.arbiter.now
 		c.by = nil
+	case c.by != nil && t.hasPaused(source):
+		// The proof of an earlier repair says nothing about this one.
+		c.by = &supplier{equal: slices.Clone(c.by.equal), bit: c.by.bit}
 	}
 	t.noteSupplied(source, r)
+	c.filledAt = t.arbiter.now
 }
 
 // stale reports whether a source that held t may have restarted since, unseen by the lines.

@@ -72,11 +72,14 @@ func (t *Take) noteDeclared(d *declaration, joins moldcast.Range) {
 func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	d, limits := &t.declared[source], t.arbiter.cfg.Gap.Sources[source]
 	t.inheritJoins(d, r)
-	link := t.linkOrDoubt(t.supplierOf(source), r, d.joins)
+	relied, isLinked := t.linkOrDoubt(t.supplierOf(source), r, d.joins)
+	if isLinked {
+		t.noteLinked(source, r)
+	}
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {
-		addSupplied(&d.unasked, link)
+		addSupplied(&d.unasked, relied)
 	}
 }
 

@@ -55,7 +55,7 @@
 // conflicts, and the answers of a source that could not be compared. A take also
 // inherits the joins of a moldtape server with its messages (declared.go). A comparison counts
 // only up to the next join of the source or the take. The ranges of the open joins include
-// every repair without such a comparison (links.go).
+// every repair without such a comparison (links.go). A peer is compared again around its repairs (renewal.go).
 //
 // A join ends when one line or source has delivered both sides with equal bytes, or when
 // the lines have delivered all that was skipped (proofs.go). Conflicts never end here.

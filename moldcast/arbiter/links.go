@@ -22,13 +22,9 @@ const CommonBeginning = 100
 type supplier struct {
 	equal []moldcast.Seq // It has repeated these stored messages, and no join had them in doubt.
 	bit   uint64         // of its source, or 0
-
-	heardAt    moldcast.Instant
-	sinceEqual moldcast.Range // includes its linked repairs after the newest equal message
 }
 
 func (s *supplier) addEqual(q moldcast.Seq) {
-	s.sinceEqual = moldcast.Range{}
 	if !slices.Contains(s.equal, q) {
 		s.equal = appendBounded(s.equal, q, maxLinks)
 	}
@@ -96,13 +92,10 @@ func (t *Take) isOneTake(r, declared moldcast.Range) bool {
 
 // linkOf returns the shortest range from r to an equal message of the same take, or the zero range.
 func (t *Take) linkOf(by *supplier, r, declared moldcast.Range) (link moldcast.Range) {
-	canProve := by.bit != 0 && t.arbiter.cfg.Proved != nil
 	for _, q := range slices.Backward(by.equal) {
 		way := r.Span(only(q))
 		isShorter := link.Empty() || way.Len() < link.Len()
-		// Above the head, no supplier can offer more than a lower message.
-		isOnlyBeginning := q <= CommonBeginning && q < r.First && r.First < t.head && canProve
-		if isShorter && !isOnlyBeginning && t.isOneTake(way, declared) {
+		if isShorter && t.isOneTake(way, declared) {
 			link = way
 		}
 	}
@@ -111,13 +104,12 @@ func (t *Take) linkOf(by *supplier, r, declared moldcast.Range) (link moldcast.R
 
 // linkOrDoubt is called before the new messages r are stored. It returns the range in which
 // they rely on their supplier to hold one take.
-func (t *Take) linkOrDoubt(by *supplier, r, declared moldcast.Range) moldcast.Range {
+func (t *Take) linkOrDoubt(by *supplier, r, declared moldcast.Range) (relied moldcast.Range, isLinked bool) {
 	if _, isDoubted := t.hasUnprovable(r); isDoubted {
-		return r
+		return r, false
 	}
 	if link := t.linkOf(by, r, declared); !link.Empty() {
-		by.sinceEqual = by.sinceEqual.Span(r)
-		return link
+		return link, true
 	}
 	i := slices.IndexFunc(t.joins, func(j openJoin) bool { return j.by == by && t.isOneTake(r.Span(j.supplied), declared) })
 	if i < 0 {
@@ -130,7 +122,7 @@ func (t *Take) linkOrDoubt(by *supplier, r, declared moldcast.Range) moldcast.Ra
 	if !isEnough && !includes(j.reported, j.supplied) {
 		t.reportSupplied(j, j.reported.Span(j.supplied).Span(t.gaps.HoleAround(r)))
 	}
-	return j.supplied
+	return j.supplied, false
 }
 
 // addSample reports the join between r and its stored neighbour, and returns its index.

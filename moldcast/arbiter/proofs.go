@@ -200,7 +200,7 @@ func (t *Take) proving() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(t.declared, func(d declaration) bool { return d.needsInquiry(urgentInquiryTries) })
+	return t.Renewing() || slices.ContainsFunc(t.declared, func(d declaration) bool { return d.needsInquiry(urgentInquiryTries) })
 }
 
 // pollProofs requests both sides of the join that is due first. It returns when to call it again.

@@ -162,7 +162,7 @@ func (a *Arbiter) Repair(now moldcast.Instant, p *Answer) bool {
 		return false
 	}
 	c := &t.checks[p.Source]
-	if same > 0 && c.match == Same {
+	if same > 0 && c.match == Same && t.renew(p) {
 		t.noteEqual(t.supplierOf(p.Source), p.Range())
 	}
 	stored := t.repair(p)

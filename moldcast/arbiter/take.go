@@ -61,6 +61,7 @@ type Take struct {
 	sender     *sender       // receives the requests of --rerequest source:PORT
 	checks     []check       // for each source of repairs
 	declared   []declaration // for each source of repairs
+	renewals   []renewal     // for each source of repairs
 	rechecked  bool          // see recheck
 	wanted     moldcast.Range
 	fills      []moldcast.Range // the newest stored answers of batch servers
@@ -84,6 +85,7 @@ type claim struct {
 func (a *Arbiter) newTake(s *session, rec Recording, name moldcast.Session) *Take {
 	t := &Take{arbiter: a, session: s, name: name, rec: rec, began: a.now, checks: make([]check, len(a.cfg.Gap.Sources))}
 	t.declared = make([]declaration, len(t.checks))
+	t.renewals = make([]renewal, len(t.checks))
 	schedule := a.cfg.Gap
 	if a.cfg.Lines > 1 && a.cfg.Feed.Covers != feed.CoversLine {
 		t.patience = make([]patience, a.cfg.Lines)

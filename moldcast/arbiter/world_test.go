@@ -62,6 +62,7 @@ type world struct {
 	full      bool               // the archive refuses messages
 	slow      bool               // the disk has not answered yet
 	servers   []server
+	peer      *take // if set, it is the server
 	declared  Range // the unchecked joins of each server
 	restart   Seq   // if not 0, each server holds the next letter from this message on
 	isDirect  bool  // No proxy hides that each request asks for the joins.
@@ -154,6 +155,9 @@ func (w *world) poll() {
 }
 
 func (w *world) answer(a *arbiter.Arbiter, r arbiter.Request) {
+	if w.peer != nil {
+		w.serveFromPeer(r)
+	}
 	s, stream := w.servers[r.Source], w.cfg.Gap.Sources[r.Source].Reports
 	if a != w.arbiter {
 		return

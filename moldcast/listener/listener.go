@@ -164,7 +164,11 @@ func (l *Listener) step(now moldcast.Instant) error {
 func (l *Listener) awaitProofs(now moldcast.Instant) error {
 	l.doneAt = cmp.Or(l.doneAt, now)
 	mayWait := l.delivery.Proves && now.Sub(l.doneAt) < proofLimit
-	if mayWait && l.doubts > 0 && l.Arbiter.Busy() {
+	isInDoubt := l.doubts > 0
+	for t := range l.Arbiter.Takes {
+		isInDoubt = isInDoubt || t.Renewing()
+	}
+	if mayWait && isInDoubt && l.Arbiter.Busy() {
 		return nil
 	}
 	return receiver.ErrDone
