@@ -48,7 +48,7 @@ type Status struct {
 	Strangers []SessionStatus `json:"strangers,omitempty"`
 
 	// Measured has the histograms behind Lines and Repair.
-	Measured *arbiter.Stats `json:"-"`
+	Measured *linestats.Totals `json:"-"`
 }
 
 // SenderStatus describes a known sender or a substitute.
@@ -335,7 +335,7 @@ func (c *Channel) addSenders(st *Status, now moldcast.Instant) {
 }
 
 // lineStatus also extends measured to the lines that have delivered nothing.
-func (c *Channel) lineStatus(measured *arbiter.Stats) (lines []LineStatus) {
+func (c *Channel) lineStatus(measured *linestats.Totals) (lines []LineStatus) {
 	for i, addr := range c.Lines() {
 		if i == len(measured.Lines) {
 			measured.Lines = append(measured.Lines, linestats.Stats{})

@@ -33,6 +33,12 @@ func (r Range) Intersect(o Range) Range {
 	return Range{First: max(r.First, o.First), Next: max(max(r.First, o.First), min(r.Next, o.Next))}
 }
 
+// Overlaps reports whether r and o share a sequence.
+func (r Range) Overlaps(o Range) bool { return !r.Intersect(o).Empty() }
+
+// Includes reports whether o lies within r.
+func (r Range) Includes(o Range) bool { return r.First <= o.First && o.Next <= r.Next }
+
 // Span returns the smallest range that includes r and o. The zero Range adds nothing.
 func (r Range) Span(o Range) Range {
 	if r == (Range{}) || o == (Range{}) {

@@ -58,6 +58,14 @@ func (s *Set) Add(r Range) {
 	s.count += r.Len()
 }
 
+// AddBounded is Add for a set that may hold more than was added. Beyond so many ranges, it merges them all.
+func (s *Set) AddBounded(r Range, ranges int) {
+	s.Add(r)
+	if s.Len() > ranges {
+		s.Add(s.Bounds())
+	}
+}
+
 // Remove takes r out of s.
 func (s *Set) Remove(r Range) {
 	if r.Empty() {

@@ -144,6 +144,9 @@ func (m Messages) Len() int { return m.n }
 // Clone returns a copy that does not alias m.
 func (m Messages) Clone() Messages { return Messages{bytes.Clone(m.b), m.n} }
 
+// PayloadBytes returns the size of the messages without their length fields.
+func (m Messages) PayloadBytes() uint64 { return uint64(len(m.Framed()) - m.Len()*LengthSize) }
+
 // Framed returns the messages with their length fields, as on the wire.
 func (m Messages) Framed() []byte { return m.b }
 

@@ -177,7 +177,7 @@ func (f *filler) hasJoinBetween(r, equal moldcast.Range) bool {
 	return slices.ContainsFunc(f.joins, func(d moldcast.Doubt) bool {
 		shared := way.Intersect(d.Range)
 		isOnOneSide := d.Reason == moldcast.Skipped && shared.Len() == 1
-		return !shared.Empty() && !isOnOneSide && d.Range.Intersect(r) != r
+		return !shared.Empty() && !isOnOneSide && !d.Range.Includes(r)
 	})
 }
 
@@ -302,7 +302,7 @@ func (f *filler) extendForwards(ctx context.Context, src source) error {
 }
 
 func overlapsAny(ranges []moldcast.Range, r moldcast.Range) bool {
-	return slices.ContainsFunc(ranges, func(o moldcast.Range) bool { return !o.Intersect(r).Empty() })
+	return slices.ContainsFunc(ranges, r.Overlaps)
 }
 
 // subtract returns the parts of some ranges that are not in s.

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/linestats"
 )
 
 const (
@@ -43,7 +44,7 @@ type Arbiter struct {
 	reserveBytes int // in the reserves of all takes
 	requests     []Request
 	nextReview   moldcast.Instant
-	closed       Stats // of closed takes
+	closed       linestats.Totals // of closed takes
 	sawEnd       bool
 	stopping     bool // see BeginStop
 
@@ -305,7 +306,7 @@ func (a *Arbiter) closeTake(t *Take) {
 	t.reviewRenewals(true)
 	t.confirmEnd()
 	t.lines.Close(t.end)
-	a.closed.add(t.Stats())
+	a.closed.Add(t.Stats())
 	t.rec.Close(t, t.successor())
 	t.closed = true
 	s.takes = slices.DeleteFunc(s.takes, func(o *Take) bool { return o == t })

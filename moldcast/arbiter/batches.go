@@ -17,8 +17,6 @@ const (
 	maxAnswerers = 8  // addresses of one source
 	maxFills     = 32 // answers that are watched for a second, different one
 
-	minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
-
 	// maxClientPause keeps a client from spending the quota on messages that nobody has.
 	maxClientPause = 10 * time.Minute
 )
@@ -172,44 +170,15 @@ func appendBounded[T any](list []T, v T, most int) []T {
 	return append(list, v)
 }
 
-// A ration limits the rounds of one probe or proof at batch servers.
-type ration struct {
-	rounds [gap.MaxSources]uint16
-	due    moldcast.Instant
-}
-
-// choose returns the batch server of the round that begins now, or -1. The servers take turns, because
-// they may share a group of answers. excluded has a bit for each source that is of no use.
-func (r *ration) choose(now moldcast.Instant, sources []gap.Limits, excluded uint64) int {
-	chosen := -1
-	for i, source := range sources {
-		hasRounds := source.Quota == nil || r.rounds[i] < gap.MaxTries
-		isCandidate := source.IsBatch() && hasRounds && now >= r.due && excluded&(1<<i) == 0
-		isNext := chosen < 0 || r.rounds[i] < r.rounds[chosen]
-		if isCandidate && isNext && source.Access(false) == gap.Granted {
-			chosen = i
-		}
-	}
-	if chosen >= 0 {
-		r.count(now, chosen, maxComparePause)
-	}
-	return chosen
-}
-
-func (r *ration) count(now moldcast.Instant, source int, longestPause time.Duration) {
-	r.due = now.Add(gap.Backoff(minComparePause, longestPause, int(r.rounds[source])))
-	r.rounds[source]++
-}
-
 // requestBelow passes on the request of a client for messages below the beginning of t.
 // They have no stored neighbour, so a check precedes them. See extendForClient for the answer.
 func (t *Take) requestBelow(source int, r moldcast.Range) {
 	limits := t.arbiter.cfg.Gap.Sources[source]
 	now, asked := t.arbiter.now, &t.forClients
-	if now < asked.due || !t.atVenue() || limits.Access(true) != gap.Granted {
+	if !asked.IsDue(now) || !t.atVenue() || limits.Access(true) != gap.Granted {
 		return
 	}
-	asked.count(now, source, maxClientPause)
+	asked.Count(now, source, maxClientPause)
 	r.Next = r.First + moldcast.Seq(min(r.Len(), limits.MaxMessages))
 	stored := moldcast.Range{First: t.head - 1, Next: t.head}
 	t.request(Request{Range: stored, Source: source, Check: true, Spare: true}, nil)
@@ -221,7 +190,7 @@ func (t *Take) requestBelow(source int, r moldcast.Range) {
 func (t *Take) extendForClient(p *Answer) {
 	isCompared := slices.Contains(t.checks[p.Source].answerers.equal, p.Sender.Addr())
 	if p.check && isCompared && p.First < t.first && t.wanted.Contains(p.First) {
-		t.forClients = ration{}
+		t.forClients = gap.Ration{}
 		t.extendDown(p.First, p.First, t.firstStamp)
 	}
 }

@@ -223,8 +223,9 @@ func (t *Take) noteCheck(p *Answer) {
 		// Each day may begin with the same messages, so an older one proves nothing.
 	case p.First >= min(c.older, c.newest) && t.renew(p):
 		t.confirm(p.Source)
-		t.supplierOf(p.Source).forget() // It may have restarted since the last check.
-		t.noteEqual(c.by, p.Range())
+		by := t.supplierOf(p.Source)
+		by.equal = by.equal[:0] // It may have restarted since the last check.
+		t.noteEqual(by, p.Range())
 	}
 }
 

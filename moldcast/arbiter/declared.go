@@ -79,21 +79,14 @@ func (t *Take) noteSupplied(source int, r moldcast.Range) {
 	// The sender's own server holds what the lines carry, and records nothing.
 	mayBeRecorder := !limits.Reports && !limits.AtSender
 	if mayBeRecorder && t.arbiter.cfg.Proved != nil {
-		addSupplied(&d.unasked, relied)
-	}
-}
-
-func addSupplied(s *moldcast.Set, r moldcast.Range) {
-	s.Add(r)
-	if s.Len() > maxRanges {
-		s.Add(s.Bounds())
+		d.unasked.AddBounded(relied, maxRanges)
 	}
 }
 
 // inheritJoins reports the joins of a source as our own, together with the repairs that reach into them.
 func (t *Take) inheritJoins(d *declaration, repairs moldcast.Range) {
 	_, isDoubted := t.hasUnprovable(repairs)
-	if overlap(d.joins, repairs) && !isDoubted {
+	if d.joins.Overlaps(repairs) && !isDoubted {
 		t.noteUnchecked(moldcast.Unconfirmed, d.joins.Span(repairs))
 	}
 }
@@ -131,7 +124,7 @@ func (t *Take) sendInquiry(source int) {
 		d.requested = t.head - 1 // Its answer is short.
 	}
 	for _, r := range d.unasked.Ranges() {
-		addSupplied(&d.asked, r)
+		d.asked.AddBounded(r, maxRanges)
 	}
 	d.unasked.Clear()
 	d.due = t.arbiter.now.Add(t.gaps.RoundTrip() + gap.Backoff(checkEvery, checkLimit, d.tries))

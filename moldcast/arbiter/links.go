@@ -30,8 +30,6 @@ func (s *supplier) addEqual(q moldcast.Seq) {
 	}
 }
 
-func (s *supplier) forget() { s.equal = s.equal[:0] }
-
 // A sample is the part of a join that stands for repairs without a link. One side of the join is
 // such a repair, and its proof shows that the supplier holds the take. So one proof ends them all.
 type sample struct {
@@ -41,10 +39,6 @@ type sample struct {
 }
 
 func only(q moldcast.Seq) moldcast.Range { return moldcast.Range{First: q, Next: q + 1} }
-
-func overlap(a, b moldcast.Range) bool { return !a.Intersect(b).Empty() }
-
-func includes(whole, part moldcast.Range) bool { return whole.Intersect(part) == part }
 
 // hasUnprovable reports whether a part of r, and whether all of it, lies in joins that only a repair can end.
 func (t *Take) hasUnprovable(r moldcast.Range) (some, all bool) {
@@ -86,8 +80,8 @@ func (t *Take) noteEqual(by *supplier, r moldcast.Range) {
 // isOneTake reports whether neither t nor a supplier with the declared joins may change its take within r.
 func (t *Take) isOneTake(r, declared moldcast.Range) bool {
 	isUnprovable, _ := t.hasUnprovable(r)
-	divides := func(j openJoin) bool { return j.Reason != moldcast.Source && includes(r, j.Range) }
-	return !overlap(r, declared) && !isUnprovable && !slices.ContainsFunc(t.joins, divides)
+	divides := func(j openJoin) bool { return j.Reason != moldcast.Source && r.Includes(j.Range) }
+	return !r.Overlaps(declared) && !isUnprovable && !slices.ContainsFunc(t.joins, divides)
 }
 
 // linkOf returns the shortest range from r to an equal message of the same take, or the zero range.
@@ -118,8 +112,8 @@ func (t *Take) linkOrDoubt(by *supplier, r, declared moldcast.Range) (relied mol
 	j := &t.joins[i]
 	j.supplied = j.supplied.Span(r)
 	// After a restart of this node, the two sides alone may end the join.
-	isEnough := includes(j.Range, j.supplied) && !t.mayBeForeign(j.neighbour, t.joins[:i])
-	if !isEnough && !includes(j.reported, j.supplied) {
+	isEnough := j.Range.Includes(j.supplied) && !t.mayBeForeign(j.neighbour, t.joins[:i])
+	if !isEnough && !j.reported.Includes(j.supplied) {
 		t.reportSupplied(j, j.reported.Span(j.supplied).Span(t.gaps.HoleAround(r)))
 	}
 	return j.supplied, false

@@ -14,7 +14,7 @@ import (
 type probe struct {
 	due     moldcast.Instant
 	rounds  int
-	ration  ration
+	ration  gap.Ration
 	sources []probeResult
 }
 
@@ -51,7 +51,7 @@ func (a *Arbiter) probe(r *run, final bool) Match {
 		if first := r.packets[0]; p.rounds%2 == 0 && first.Kind == moldcast.Data {
 			q = first.First
 		}
-		chosen := p.ration.choose(a.now, a.cfg.Gap.Sources, 0)
+		chosen := p.ration.Choose(a.now, a.cfg.Gap.Sources, 0)
 		for source, limits := range a.cfg.Gap.Sources {
 			if limits.IsBatch() && source != chosen {
 				continue

@@ -30,7 +30,7 @@ type openJoin struct {
 	repaired bool    // a source has done so
 
 	rounds int
-	ration ration
+	ration gap.Ration
 	due    moldcast.Instant
 
 	// These have a bit for each source. Both sides must be equal in the same round.
@@ -154,7 +154,7 @@ func (t *Take) noteRepair(r moldcast.Range) {
 		if j.rounds > urgentRounds/2 { // The source may have been down so far.
 			j.rounds = 0
 			j.due = 0
-			j.ration = ration{}
+			j.ration = gap.Ration{}
 		}
 	}
 }
@@ -232,7 +232,7 @@ func (t *Take) requestSides(j *openJoin) {
 		pause = proofPause
 	}
 	j.due = t.arbiter.now.Add(pause)
-	chosen := j.ration.choose(t.arbiter.now, t.arbiter.cfg.Gap.Sources, j.useless)
+	chosen := j.ration.Choose(t.arbiter.now, t.arbiter.cfg.Gap.Sources, j.useless)
 	for source, limits := range t.arbiter.cfg.Gap.Sources {
 		isUseless := j.useless&(1<<source) != 0
 		if !isUseless && limits.IsBatch() && source != chosen {

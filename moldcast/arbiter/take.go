@@ -66,7 +66,7 @@ type Take struct {
 	wanted     moldcast.Range
 	fills      []moldcast.Range // the newest stored answers of batch servers
 	reserve    reserve
-	forClients ration // see requestBelow
+	forClients gap.Ration // see requestBelow
 	lines      linestats.Lines
 }
 
@@ -542,9 +542,5 @@ func (t *Take) count(p *moldcast.Piece, stored int) {
 	}
 	_, fresh := p.Msgs.Split(skip)
 	fresh, _ = fresh.Split(stored)
-	c.Bytes += payload(fresh)
-}
-
-func payload(m moldcast.Messages) uint64 {
-	return uint64(len(m.Framed()) - m.Len()*moldcast.LengthSize)
+	c.Bytes += fresh.PayloadBytes()
 }

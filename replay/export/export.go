@@ -176,7 +176,7 @@ func (x *exporter) writeBlock(ctx context.Context, block []moldcast.Piece) error
 	for i := range block {
 		msgs := block[i].Msgs
 		x.report.Messages += uint64(msgs.Len())
-		x.report.Bytes += uint64(len(msgs.Framed()) - moldcast.LengthSize*msgs.Len())
+		x.report.Bytes += msgs.PayloadBytes()
 	}
 	if x.marks == nil {
 		x.report.Packets += uint64(len(block))

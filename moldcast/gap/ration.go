@@ -1,0 +1,42 @@
+package gap
+
+import (
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+)
+
+const minComparePause, maxComparePause = 300 * time.Millisecond, 10 * time.Second
+
+// A Ration limits the rounds of one probe or proof at batch servers.
+type Ration struct {
+	rounds [MaxSources]uint16
+	due    moldcast.Instant
+}
+
+// Choose returns the batch server of the round that begins now, or -1. The servers take turns, because
+// they may share a group of answers. excluded has a bit for each source that is of no use.
+func (r *Ration) Choose(now moldcast.Instant, sources []Limits, excluded uint64) int {
+	chosen := -1
+	for i, source := range sources {
+		hasRounds := source.Quota == nil || r.rounds[i] < MaxTries
+		isCandidate := source.IsBatch() && hasRounds && r.IsDue(now) && excluded&(1<<i) == 0
+		isNext := chosen < 0 || r.rounds[i] < r.rounds[chosen]
+		if isCandidate && isNext && source.Access(false) == Granted {
+			chosen = i
+		}
+	}
+	if chosen >= 0 {
+		r.Count(now, chosen, maxComparePause)
+	}
+	return chosen
+}
+
+// IsDue reports whether the pause after the last round is over.
+func (r *Ration) IsDue(now moldcast.Instant) bool { return now >= r.due }
+
+// Count notes a round at a source. The pauses grow up to longestPause.
+func (r *Ration) Count(now moldcast.Instant, source int, longestPause time.Duration) {
+	r.due = now.Add(Backoff(minComparePause, longestPause, int(r.rounds[source])))
+	r.rounds[source]++
+}
