@@ -248,6 +248,8 @@ func (e *enclosure) isDoubtedBy(d moldcast.Doubt) bool {
 	switch {
 	case d.Reason == moldcast.Unexplained:
 		return true
+	case d.Reason == moldcast.Conflict, d.Reason == moldcast.Several:
+		return true // The wrong sender may also have supplied messages that the other one lost. Merged joins may include a conflict.
 	case d.IsJoin():
 		return d.Range.Intersect(e.checked()).Len() > 1 || !d.Range.Intersect(e.seqs).Empty()
 	}

@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/disk"
 	"github.com/moldtape/moldtape/store/internal/history"
 	. "github.com/moldtape/moldtape/store/internal/storetest"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 func TestAcknowledgementCoversOnlyKnownDamage(t *testing.T) {
@@ -38,4 +40,24 @@ func TestManifestLineWithAValidChecksumCannotHideADoubt(t *testing.T) {
 	entry.Sealed.Facts.Doubts = nil
 	d.Write(manifest, append(Must(history.Line("", entry)), '\n'))
 	Equal(t, "verdict after the edit", d.Verify().Verdict, "incomplete")
+}
+
+func TestAConflictCountsForEveryPeriod(t *testing.T) {
+	for reason, want := range map[moldcast.DoubtReason]store.Verdict{
+		moldcast.Skipped: store.Complete, moldcast.Conflict: store.Unverified, moldcast.Several: store.Unverified,
+	} {
+		a := NewDisk().Writer()
+		r := Must(a.Record(Day1))
+		Fill(r, 1, 1001)
+		r.AddDoubt(moldcast.Doubt{Reason: reason, Range: Between(10, 12)})
+		Check(errors.Join(r.Close(), a.Seal(Ctx, nil)))
+
+		info := r.View().Info()
+		third := info.LastTime.Sub(*info.FirstTime) / 3
+		middle := verify.Period{From: info.FirstTime.Add(third), To: info.LastTime.Add(-third)}
+		report := Must(verify.Run(Ctx, a, nil, nil))
+		Check(report.Narrow(Ctx, a, map[store.Ref]verify.Period{Day1: middle}, false))
+		Equal(t, "verdict of a later period", report.Verdict, want)
+		Check(a.Close())
+	}
 }
