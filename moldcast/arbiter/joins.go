@@ -184,7 +184,8 @@ func (t *Take) noteJoinOf(snd *sender, p *Packet) {
 
 // lateJoinOf returns the open join behind which q has arrived late, or nil.
 func (t *Take) lateJoinOf(q moldcast.Seq) *openJoin {
-	for i := range t.joins {
+	mayBeInside := q+1 < t.joinsBelow // A live stream is usually above all joins.
+	for i := 0; mayBeInside && i < len(t.joins); i++ {
 		if j := &t.joins[i]; j.Reason == moldcast.Late && j.doubts(q) {
 			return j
 		}
