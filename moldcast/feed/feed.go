@@ -250,7 +250,7 @@ func (l layout) read(b []byte, count int, p *Packet) (last, rest []byte, err err
 }
 
 // bareSize returns the size of the messages without the lengths of MoldUDP64.
-func bareSize(m moldcast.Messages) int { return len(m.Framed()) - m.Len()*moldcast.LengthSize }
+func bareSize(m moldcast.Messages) int { return int(m.PayloadBytes()) }
 
 // appendBare appends the messages without the lengths of MoldUDP64.
 func appendBare(dst []byte, m moldcast.Messages) []byte {
