@@ -1,3 +1,3 @@
-// Package arch holds the tests of the repository's structure: who may import whom, the
-// size of packages and types, one step a line, and the links in the guides.
+// Package arch holds the tests of the repository's structure: the direction of imports,
+// the pure packages, one step a line, and the links in the guides.
 package arch

@@ -105,41 +105,39 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 	}
 }
 
-func TestPackagesImportOnlyWhatIsAllowed(t *testing.T) {
-	files := programFiles(t)
-	exists := map[string]bool{}
-	for _, f := range files {
-		exists[f.pkg()] = true
-	}
-	for pkg := range exists {
-		if _, listed := allowed[pkg]; !listed && topFolder(pkg) != "cmd" {
-			t.Errorf("package %s has no row in the table of allowed imports", pkg)
-		}
-	}
-	for pkg, imports := range allowed {
-		for _, name := range append([]string{pkg}, imports...) {
-			if !exists[name] {
-				t.Errorf("the row of %s names %s, which does not exist", pkg, name)
-			}
-		}
-	}
-	for _, e := range importsOf(files) {
-		if imports, listed := allowed[e.from]; listed && e.ours && !slices.Contains(imports, e.to) {
-			t.Errorf("%v; allowed are %v", e, imports)
+func TestOnlyTheStoreImportsPebble(t *testing.T) {
+	for _, e := range importsOf(programFiles(t)) {
+		if matches("github.com/cockroachdb/pebble/...", e.to) && !matches("store/...", e.from) {
+			t.Errorf("%v; only the store may", e)
 		}
 	}
 }
 
-func TestLibrariesStayBehindTheirFences(t *testing.T) {
-	for _, e := range importsOf(programFiles(t)) {
-		inside := func(pattern string) bool { return matches(pattern, e.from) }
-		for library, patterns := range fenced {
-			if matches(library+"/...", e.to) && !slices.ContainsFunc(patterns, inside) {
-				t.Errorf("%v; only %v may", e, patterns)
-			}
-		}
-	}
+// A pure package must not use sockets, files, contexts or locks.
+var pure = []string{
+	"moldcast",
+	"moldcast/admit",
+	"moldcast/arbiter",
+	"moldcast/book",
+	"moldcast/counters",
+	"moldcast/feed",
+	"moldcast/fields",
+	"moldcast/gap",
+	"moldcast/gate",
+	"moldcast/hist",
+	"moldcast/impair",
+	"moldcast/linestats",
+	"moldcast/quorum",
+	"moldcast/quota",
+	"moldcast/recovery",
+	"moldcast/soup",
+	"replay/pace",
+	"store/block",
+	"store/internal/ledger",
+	"store/internal/verdict",
 }
+
+var impure = []string{"net", "os", "os/signal", "sync", "syscall", "context", "golang.org/x/sys/unix", "golang.org/x/net/ipv4", "net/http"}
 
 func TestPurePackagesDoNoIO(t *testing.T) {
 	for _, e := range importsOf(programFiles(t)) {

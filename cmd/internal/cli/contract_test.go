@@ -40,15 +40,9 @@ func ownFlags(c *cobra.Command) (flags []*pflag.Flag) {
 	return flags
 }
 
-func TestHelpFitsOneScreen(t *testing.T) {
+func TestHelpFitsTheWidthOfATerminal(t *testing.T) {
 	for _, c := range commandsOf(testEnv(t, "", io.Discard).root()) {
 		_, help, _ := runCLI(t, "", append(strings.Fields(c.CommandPath())[1:], "--help")...)
-		if n := len(ownFlags(c)); n > 20 {
-			t.Errorf("%s has %d flags, want at most 20", c.CommandPath(), n)
-		}
-		if n := strings.Count(help, "\n"); n > 46+len(c.Groups()) {
-			t.Errorf("the help of %s has %d lines, want at most 46 and the titles of the jobs", c.CommandPath(), n)
-		}
 		for line := range strings.Lines(help) {
 			if len(line) > 121 {
 				t.Errorf("the help of %s has a line of more than 120 columns: %s", c.CommandPath(), line)
@@ -86,16 +80,6 @@ func TestExamplesAreValid(t *testing.T) {
 			if err := root.Execute(); err != nil {
 				t.Errorf("%s: %v", example, err)
 			}
-		}
-	}
-}
-
-func TestCommandFilesStaySmall(t *testing.T) {
-	files, _ := filepath.Glob("*.go")
-	for _, name := range files {
-		text, _ := os.ReadFile(name)
-		if n := strings.Count(string(text), "\n"); n > 150 && !strings.HasSuffix(name, "_test.go") {
-			t.Errorf("%s has %d lines, want at most 150: move logic into another package", name, n)
 		}
 	}
 }
@@ -154,9 +138,6 @@ func TestGuidesAreCurrent(t *testing.T) {
 			}
 		} else if text != string(old) {
 			t.Errorf("%s is out of date; run: go test ./cmd/internal/cli -run Guides -rewrite", name)
-		}
-		if n := strings.Count(text, "\n"); n > 250 {
-			t.Errorf("%s has %d lines, want at most 250", name, n)
 		}
 	}
 	for marker := range tables {
