@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/quorum"
 	"github.com/moldtape/moldtape/store"
 )
@@ -87,10 +88,8 @@ func (cs Channels) Acknowledge(ctx context.Context, archive *store.Archive, log 
 	id, err := archive.Identify()
 	for ; err != nil; id, err = archive.Identify() {
 		log.Error("nothing is acknowledged until the archive can record this start", "err", err)
-		select {
-		case <-ctx.Done():
+		if mcast.Sleep(ctx, retry) != nil {
 			return
-		case <-time.After(retry):
 		}
 	}
 	node := &AckNode{ID: quorum.NodeID(id.ID), Place: placeOf(archive.Dir()), Epoch: id.Starts}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay/steady"
 )
 
@@ -167,16 +168,16 @@ func (r *readAhead) push() {
 }
 
 // waitForFill reopens f until its head is no longer a hole.
-func (r *readAhead) waitForFill(ctx context.Context, f *track) (err error) {
+func (r *readAhead) waitForFill(ctx context.Context, f *track) error {
 	r.push()
 	r.becomeFull()
-	for f.head.kind == hole && err == nil {
-		select {
-		case <-ctx.Done():
-			err = ctx.Err()
-		case <-time.After(holePoll):
-			err = f.restart()
+	for f.head.kind == hole {
+		if err := mcast.Sleep(ctx, holePoll); err != nil {
+			return err
+		}
+		if err := f.restart(); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

@@ -167,12 +167,11 @@ func (j *job) run(ctx context.Context) {
 	s := j.server
 	wasMissing := j.isMissing()
 	for pause := 2 * time.Millisecond; j.isMissing() && pause < wantFor; pause *= 2 {
-		select {
-		case <-time.After(pause):
-			j.attempt(false)
-		case <-ctx.Done():
+		if mcast.Sleep(ctx, pause) != nil {
 			j.why = Stopped
+			break
 		}
+		j.attempt(false)
 	}
 	for j.why == onDisk {
 		j.readBlock(ctx)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -29,15 +30,8 @@ func NewFollower(archive *store.Archive, log *slog.Logger) *Follower {
 func (f *Follower) Run(ctx context.Context) {
 	f.refresh()
 	close(f.loaded)
-	tick := time.NewTicker(refreshEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			f.refresh()
-		}
+	for mcast.Sleep(ctx, refreshEvery) == nil {
+		f.refresh()
 	}
 }
 

@@ -135,13 +135,6 @@ func (l *link) write(frames []byte) bool {
 	return err == nil
 }
 
-func (l *link) sleep(d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-l.ctx.Done():
-	}
-}
-
 // waitIdle waits until a heartbeat is due. It returns false if the link has ended.
 func (l *link) waitIdle() bool {
 	select {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
@@ -118,7 +119,7 @@ func (r *reader) serve(l *soup.Login) {
 	s := r.server
 	s.locked(func() { r.info.User = l.Name() })
 	if s.cfg.Authorise != nil && !s.authorised(r.host, l) {
-		r.sleep(denyAfter)
+		_ = mcast.Sleep(r.ctx, denyAfter)
 		r.end(endUnauthorised)
 		return
 	}
@@ -254,7 +255,7 @@ func (r *reader) sendMessages(moved bool) {
 		s.locked(func() { r.info.State = ReaderGap })
 		r.write(soup.AppendGap(nil, missing))
 	default:
-		r.sleep(gapPoll)
+		_ = mcast.Sleep(r.ctx, gapPoll) // The caller notices the end.
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -49,7 +50,7 @@ var errNoSnapshot = errors.New("the peer has no snapshot")
 func (l *Listener) usePeers(ctx context.Context) {
 	warn := rate.Sometimes{Interval: 10 * time.Second}
 	pause := receiver.MinReconnect
-	for turn := 0; sleep(ctx, pause); turn++ {
+	for turn := 0; mcast.Sleep(ctx, pause) == nil; turn++ {
 		var silent, needsSnapshot bool
 		running := l.Do(ctx, func() {
 			silent = l.session != nil && l.silent(l.cfg.Clock.Now())
@@ -69,15 +70,6 @@ func (l *Listener) usePeers(ctx context.Context) {
 			}
 			pause = receiver.StreamIdle
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -132,7 +124,7 @@ func (l *Listener) join(ctx context.Context) {
 		if failed == errNoSnapshot {
 			addrs = slices.Delete(addrs, i, i+1)
 		} else if failed != nil {
-			if !sleep(ctx, gap.Backoff(receiver.MinReconnect, receiver.MaxReconnect, failures)) {
+			if mcast.Sleep(ctx, gap.Backoff(receiver.MinReconnect, receiver.MaxReconnect, failures)) != nil {
 				return
 			}
 			log.Warn("the snapshot is fetched again", "peer", addrs[i], "err", failed)

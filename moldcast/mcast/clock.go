@@ -1,6 +1,7 @@
 package mcast
 
 import (
+	"context"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -23,3 +24,12 @@ func (c *SystemClock) Now() moldcast.Instant { return moldcast.Instant(time.Sinc
 
 // Wall returns the time of day.
 func (c *SystemClock) Wall() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
+
+// Sleep waits for d, or until ctx is done. It returns the error of ctx.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}

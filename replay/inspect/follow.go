@@ -3,9 +3,9 @@ package inspect
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -28,12 +28,10 @@ func isGrowing(v *store.View) bool {
 }
 
 func poll(ctx context.Context, v *store.View) error {
-	select {
-	case <-time.After(pollEvery):
-		return v.Refresh()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := mcast.Sleep(ctx, pollEvery); err != nil {
+		return err
 	}
+	return v.Refresh()
 }
 
 // follow prints until the range or the recording ends.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/retransmit"
 )
@@ -133,7 +134,7 @@ func (c *conn) respond(m recovery.Message) {
 
 // pace waits until the rates permit an answer. The venues have no status for our rates.
 func (c *conn) pace() error {
-	if !sleep(c.ctx, c.server.Pay(c.host)) {
+	if mcast.Sleep(c.ctx, c.server.Pay(c.host)) != nil {
 		return errStopped
 	}
 	return nil

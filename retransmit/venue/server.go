@@ -168,7 +168,7 @@ func (s *Server) accept(ctx context.Context, tasks *errgroup.Group) error {
 		}
 		if err != nil {
 			s.warn(netip.Addr{}, refuse(retransmit.Full, err.Error()))
-			sleep(ctx, acceptPause)
+			_ = mcast.Sleep(ctx, acceptPause)
 			continue
 		}
 		c := newConn(ctx, s, socket, number)
@@ -217,15 +217,4 @@ func (s *Server) remove(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.conns = slices.DeleteFunc(s.conns, func(o *conn) bool { return o == c })
-}
-
-// sleep returns false if ctx is done.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d > 0 {
-		select {
-		case <-time.After(d):
-		case <-ctx.Done():
-		}
-	}
-	return ctx.Err() == nil
 }

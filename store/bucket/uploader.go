@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/internal/background"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -82,10 +83,8 @@ func Upload(ctx context.Context, a *store.Archive, progress func(store.Progress)
 		if err := u.pass(ctx, a, progress); err != store.ErrLocked {
 			return cmp.Or(ctx.Err(), err)
 		}
-		select {
-		case <-time.After(lockedEvery):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := mcast.Sleep(ctx, lockedEvery); err != nil {
+			return err
 		}
 	}
 }

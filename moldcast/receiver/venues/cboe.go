@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
@@ -34,12 +35,8 @@ func logInCboe(ctx context.Context, c *connection) error {
 		return &refusal{text: response.Status.String(), about: aboutLogin}
 	}
 	c.running.Go(func() {
-		for c.life.Err() == nil {
-			select {
-			case <-time.After(cboeHeartbeat):
-				c.send(recovery.CboeHeartbeat{})
-			case <-c.life.Done():
-			}
+		for mcast.Sleep(c.life, cboeHeartbeat) == nil {
+			c.send(recovery.CboeHeartbeat{})
 		}
 	})
 	return nil

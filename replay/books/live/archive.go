@@ -9,6 +9,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
@@ -60,10 +61,8 @@ func (f *follower) open(ctx context.Context) (*books.Recording, error) {
 				return rec, err
 			}
 		}
-		select {
-		case <-time.After(tickEvery):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := mcast.Sleep(ctx, tickEvery); err != nil {
+			return nil, err
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay/books"
 )
 
@@ -49,10 +50,7 @@ func (h *hub) run(ctx context.Context, open opener) {
 			return
 		}
 		h.closeAll(ctx, h.serve(ctx, open))
-		select {
-		case <-time.After(reopenAfter):
-		case <-ctx.Done():
-		}
+		_ = mcast.Sleep(ctx, reopenAfter) // The next round notices the end.
 	}
 }
 
