@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/replay/conformance/supervise"
 )
 
 // A run is one start of the handler. One goroutine at a time uses it: that of Run, or the
@@ -23,7 +22,7 @@ type run struct {
 	dir     string
 	closers []func() error
 
-	process  *supervise.Process
+	process  *process
 	log      logTail
 	sockets  sockets
 	output   output
@@ -38,9 +37,9 @@ type run struct {
 	impairedPackets int
 
 	isJoined     bool
-	exit         *supervise.Exit // nil unless the handler has exited by itself
-	reached      moldcast.Seq    // the next message of the tape when the handler was last seen
-	wasStuck     bool            // It was not reading its socket when it got SIGTERM.
+	exit         *ending      // nil unless the handler has exited by itself
+	reached      moldcast.Seq // the next message of the tape when the handler was last seen
+	wasStuck     bool         // It was not reading its socket when it got SIGTERM.
 	hasEnded     bool
 	hasTimedOut  bool
 	isStopping   bool
@@ -149,7 +148,7 @@ func (r *run) start() (err error) {
 		groupName: s.groups.a.String(), groupBName: s.groups.b.String(), answersName: s.groups.answers.String(),
 		requestsName: server, sessionName: r.tape.session().String(), firstName: fmt.Sprint(first), outputName: r.output.path,
 	})
-	r.process, err = supervise.Start(args, variables, &r.log)
+	r.process, err = startProcess(args, variables, &r.log)
 	return err
 }
 

@@ -1,4 +1,4 @@
-package supervise
+package conformance
 
 import (
 	"encoding/json"
@@ -22,7 +22,7 @@ func init() {
 	}
 }
 
-// runSupervisor returns when no process of the command is left. It writes the Exit of the first
+// runSupervisor returns when no process of the command is left. It writes the ending of the first
 // process to stdout, and at the end that of a crashed orphan.
 func runSupervisor(args []string) {
 	// A signal for all processes named moldtape must not leave the command behind.
@@ -41,18 +41,18 @@ func runSupervisor(args []string) {
 		err = cmd.Start()
 	}
 	if err != nil {
-		_ = reports.Encode(Exit{Error: err.Error()})
+		_ = reports.Encode(ending{Error: err.Error()})
 		return
 	}
 	go obey(cmd.Process.Pid)
-	var crash *Exit
+	var crash *ending
 	for {
 		var status syscall.WaitStatus
 		pid, err := syscall.Wait4(-1, &status, unix.WALL, nil)
 		if err == unix.ECHILD {
 			break
 		}
-		exit := &Exit{Status: status}
+		exit := &ending{Status: status}
 		if pid == cmd.Process.Pid {
 			_ = reports.Encode(exit) // It fails if the caller has died.
 		} else if exit.Crashed() {

@@ -1,10 +1,4 @@
-// Package supervise runs a command so that none of its processes outlives the caller.
-//
-// A process group would not do: a daemon leaves it, and nobody ends it if the caller is
-// killed. So the caller's own program is started again, as a supervisor. That adopts all
-// orphans of the command (PR_SET_CHILD_SUBREAPER), and kills them when its stdin closes.
-// Importing this package makes a program able to act as the supervisor.
-package supervise
+package conformance
 
 import (
 	"encoding/json"
@@ -17,30 +11,31 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
 // killWait bounds the wait for processes that cannot be killed, such as those of another user.
 const killWait = 5 * time.Second
 
-// Exit says how the first process of a command has ended.
-type Exit struct {
+// An ending says how the first process of a command has ended.
+type ending struct {
 	Status syscall.WaitStatus
 	Error  string // why it could not be started
 }
 
 // Success reports whether the exit code is 0.
-func (e *Exit) Success() bool { return *e == Exit{} }
+func (e *ending) Success() bool { return *e == ending{} }
 
 // Crashed reports whether a signal has ended the process that programs cause themselves.
-func (e *Exit) Crashed() bool {
+func (e *ending) Crashed() bool {
 	return slices.Contains([]syscall.Signal{unix.SIGSEGV, unix.SIGBUS, unix.SIGABRT, unix.SIGFPE, unix.SIGILL, unix.SIGTRAP}, e.signal())
 }
 
 // Terminated reports whether SIGTERM has ended the process.
-func (e *Exit) Terminated() bool { return e.signal() == unix.SIGTERM }
+func (e *ending) Terminated() bool { return e.signal() == unix.SIGTERM }
 
-func (e *Exit) signal() syscall.Signal {
+func (e *ending) signal() syscall.Signal {
 	if e.Status.Exited() {
 		return syscall.Signal(e.Status.ExitStatus() - 128) // This is how a shell reports it.
 	}
@@ -48,7 +43,7 @@ func (e *Exit) signal() syscall.Signal {
 }
 
 // String returns the predicate of a sentence, such as "exited with code 3".
-func (e *Exit) String() string {
+func (e *ending) String() string {
 	switch {
 	case e.Error != "":
 		return "could not be started (" + e.Error + ")"
@@ -60,17 +55,21 @@ func (e *Exit) String() string {
 	return fmt.Sprint("exited with code ", e.Status.ExitStatus())
 }
 
-// Process is a running command with all its descendants.
-type Process struct {
+// A process is a running command with all its descendants. None of them outlives moldtape.
+//
+// A process group would not do: a daemon leaves it, and nobody ends it if moldtape is
+// killed. So this program is started again, as a supervisor. That adopts all orphans
+// of the command (PR_SET_CHILD_SUBREAPER), and kills them when its stdin closes.
+type process struct {
 	supervisor *exec.Cmd
 	orders     io.WriteCloser
-	exit       atomic.Pointer[Exit]
+	exit       atomic.Pointer[ending]
 	done       chan struct{}
 }
 
-// Start runs a command with more variables, as NAME=VALUE. Its stdout and stderr go to
+// startProcess runs a command with more variables, as NAME=VALUE. Its stdout and stderr go to
 // log, and its stdin stays open without input. The caller must call Kill.
-func Start(args, variables []string, log io.Writer) (*Process, error) {
+func startProcess(args, variables []string, log io.Writer) (*process, error) {
 	cmd := &exec.Cmd{
 		Path: "/proc/self/exe", Args: append([]string{supervisorName}, args...), Env: append(os.Environ(), variables...),
 		Stderr: log, WaitDelay: time.Second,
@@ -87,14 +86,14 @@ func Start(args, variables []string, log io.Writer) (*Process, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("cannot start the supervisor of %s: %w", args[0], err)
 	}
-	p := &Process{supervisor: cmd, orders: orders, done: make(chan struct{})}
+	p := &process{supervisor: cmd, orders: orders, done: make(chan struct{})}
 	go p.watch(json.NewDecoder(reports))
 	return p, nil
 }
 
-func (p *Process) watch(reports *json.Decoder) {
+func (p *process) watch(reports *json.Decoder) {
 	defer close(p.done)
-	var exit, crash Exit
+	var exit, crash ending
 	if reports.Decode(&exit) != nil {
 		exit.Status = syscall.WaitStatus(unix.SIGKILL) // The command dies with its supervisor.
 		killSession(p.supervisor.Process.Pid)
@@ -108,10 +107,10 @@ func (p *Process) watch(reports *json.Decoder) {
 
 // Exit returns nil while the first process runs. When all have ended, the crash of an orphan
 // replaces the result. Otherwise a script that ends at SIGTERM would hide that of its child.
-func (p *Process) Exit() *Exit { return p.exit.Load() }
+func (p *process) Exit() *ending { return p.exit.Load() }
 
 // Ended reports whether all processes have ended.
-func (p *Process) Ended() bool {
+func (p *process) Ended() bool {
 	select {
 	case <-p.done:
 		return true
@@ -121,12 +120,12 @@ func (p *Process) Ended() bool {
 }
 
 // Terminate sends SIGTERM to all processes.
-func (p *Process) Terminate() {
+func (p *process) Terminate() {
 	_, _ = p.orders.Write([]byte{0}) // It fails if they have ended.
 }
 
 // Kill sends SIGKILL to all processes, and waits for them. Afterwards the log is complete.
-func (p *Process) Kill() error {
+func (p *process) Kill() error {
 	p.orders.Close()
 	_ = p.supervisor.Process.Signal(unix.SIGCONT) // The command may have stopped its parent.
 	select {
@@ -141,4 +140,35 @@ func (p *Process) Kill() error {
 		}
 		return fmt.Errorf("the processes %v of the command could not be killed; end them by hand", left)
 	}
+}
+
+// TerminateOwners sends SIGTERM to the processes that have one of the sockets, given by
+// their inodes. It spares a child that has only inherited one, and reports whether it found any.
+func (p *process) TerminateOwners(sockets []uint64) bool {
+	if p.Ended() {
+		return false // Another process may have got the supervisor's number.
+	}
+	parents := map[int]int{} // of the processes with a socket
+	for _, pid := range descendantsOf(p.supervisor.Process.Pid) {
+		proc, err := procfs.NewProc(pid)
+		if err != nil || !hasSocket(proc, sockets) {
+			continue
+		}
+		if stat, err := proc.Stat(); err == nil {
+			parents[pid] = stat.PPID
+		}
+	}
+	for pid, parent := range parents {
+		if _, hasInherited := parents[parent]; !hasInherited {
+			_ = unix.Kill(pid, unix.SIGTERM) // It may have ended.
+		}
+	}
+	return len(parents) > 0
+}
+
+func hasSocket(proc procfs.Proc, sockets []uint64) bool {
+	files, _ := proc.FileDescriptorTargets() // It may have ended, or belong to another user.
+	return slices.ContainsFunc(sockets, func(inode uint64) bool {
+		return slices.Contains(files, fmt.Sprintf("socket:[%d]", inode))
+	})
 }
