@@ -12,14 +12,13 @@ import (
 // Retention removes old segments while a node captures.
 type Retention struct {
 	Rules retention.Rules
-	Every time.Duration
 	By    string // the user, for the audit log
 	Log   *slog.Logger
 }
 
-// Run applies the rules at once and then periodically, until ctx is done.
+// Run applies the rules at once and then every minute, until ctx is done.
 func (r Retention) Run(ctx context.Context, archive *store.Archive) {
-	tick := time.NewTicker(r.Every)
+	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
 	var last retention.Report
 	for {

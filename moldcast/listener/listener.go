@@ -40,9 +40,8 @@ type Delivery struct {
 
 	// Unordered delivers messages on arrival. Otherwise they wait in a buffer for
 	// their predecessors. Those that do not fit are requested again later.
-	Unordered      bool
-	BufferBytes    int
-	BufferMessages int // 0 is no limit
+	Unordered   bool
+	BufferBytes int
 
 	// Snapshot receives the state that delivery begins with. It may be nil.
 	Snapshot Snapshot
@@ -261,8 +260,8 @@ type delivered struct {
 	done             moldcast.Set // is delivered, buffered or lost
 	paused           bool         // until the snapshot has arrived
 
-	buffer          *btree.BTreeG[moldcast.Piece]
-	bytes, messages int // in the buffer
+	buffer *btree.BTreeG[moldcast.Piece]
+	bytes  int // in the buffer
 }
 
 var errBufferFull = errors.New("the buffer is full")
@@ -319,13 +318,11 @@ func (d *delivered) buffered(q moldcast.Seq) (found bool) {
 }
 
 func (d *delivered) full() bool {
-	limits := &d.listener.delivery
-	return d.bytes >= limits.BufferBytes || limits.BufferMessages > 0 && d.messages >= limits.BufferMessages
+	return d.bytes >= d.listener.delivery.BufferBytes
 }
 
 func (d *delivered) count(p moldcast.Piece, sign int) {
 	d.bytes += sign * (pieceCost + len(p.Msgs.Framed()))
-	d.messages += sign * p.Msgs.Len()
 }
 
 func (d *delivered) deliver(p moldcast.Piece) {

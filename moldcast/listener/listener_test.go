@@ -132,7 +132,7 @@ func (r *rig) wait(t *testing.T, wantErr, want string) {
 
 func TestLossyLineIsDeliveredCompletely(t *testing.T) {
 	network := mcasttest.Config{Multi: impair.Config{Loss: 0.03, Duplicate: 0.02, Reorder: 0.02}, Uni: impair.Config{Loss: 0.2}}
-	for name, d := range map[string]Delivery{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferMessages: 200}} {
+	for name, d := range map[string]Delivery{"in order": {}, "on arrival": {Unordered: true}, "small buffer": {BufferBytes: 4 << 10}} {
 		t.Run(name, func(t *testing.T) {
 			listen(t, network, receiver.Config{Arbiter: fromOne, Servers: []receiver.Server{{Addr: venue}}}, d, func(t *testing.T, r *rig) {
 				r.publish('a', 10_001, 60_000)

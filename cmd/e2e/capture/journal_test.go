@@ -132,8 +132,8 @@ func TestFailingSealLosesNothing(t *testing.T) {
 	if out := e2e.Run(t, dir, 1, "status", c.HTTP); !strings.Contains(out, "000001.sst") {
 		t.Errorf("status: %s", out)
 	}
-	if code, m := e2e.MustGet(t, c.HTTP, "/readyz"); code != 200 {
-		t.Errorf("readyz: %d %v", code, m)
+	if code, m := e2e.MustGet(t, c.HTTP, "/healthz"); code != 200 {
+		t.Errorf("healthz: %d %v", code, m)
 	}
 	c.Store(1001, 2001)
 	testenv.Eventually(t, "the later messages are durable", func() bool { return e2e.DurableAt(t, c.HTTP) == 2001 })

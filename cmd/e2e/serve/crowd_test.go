@@ -100,7 +100,7 @@ func TestManyReadersGetTheSessionWhileCaptureLosesNothing(t *testing.T) {
 	const rate = 4000 // messages per second during the measurement
 	dir := t.TempDir()
 	src := e2e.NewSource(t, 1<<40, 0)
-	node := e2e.Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--set", "recovery_stall=1h", "--nak-budget", "1h", "--http", "127.0.0.1:0",
+	node := e2e.Start(t, dir, "capture", "--line", "127.0.0.1:0", "--rerequest", src.Addr(), "--recovery-listen", "127.0.0.1:0", "--nak-budget", "1h", "--http", "127.0.0.1:0",
 		"--until-end", "--log-level", "warn")
 	ready := node.Event("ready")
 	http, peer := ready["http"].(string), ready["recovery"].(string)

@@ -30,10 +30,8 @@ func TestRetransmitReportsClientsReadersAndArchiveFaults(t *testing.T) {
 	if !ok {
 		t.Fatalf("ready: %v", ready)
 	}
-	for _, path := range []string{"/readyz", "/healthz"} {
-		if code, m := e2e.MustGet(t, http, path); code != 200 {
-			t.Errorf("%s: %d %v", path, code, m)
-		}
+	if code, m := e2e.MustGet(t, http, "/healthz"); code != 200 {
+		t.Errorf("healthz: %d %v", code, m)
 	}
 
 	a := e2e.NewAsker(t, ready["retransmit"].(string))
@@ -87,34 +85,17 @@ func TestRetransmitReportsClientsReadersAndArchiveFaults(t *testing.T) {
 		}
 	}
 
-	if err := os.WriteFile(filepath.Join(dir, "state"), []byte("{}"), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	e2e.Run(t, dir, 0, "snapshot", "put", "feed/E2E", "--seq", "9", "state")
-	e2e.Run(t, dir, 0, "snapshot", "put", "other/BAD", "--seq", "9", "state")
-	narrow := e2e.Start(t, dir, "retransmit", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--channel", "feed")
-	of := narrow.Event("ready")["http"].(string)
-	for path, addr := range map[string]string{"other/BAD": http, "feed/E2E": of} {
-		if code, _ := e2e.MustGet(t, addr, "/snapshots/"+path); code != 200 {
-			t.Errorf("snapshot of %s: %d", path, code)
-		}
-	}
-	if resp, err := web.Get("http://" + of + "/snapshots/other/BAD"); err != nil || resp.StatusCode != 404 {
-		t.Errorf("a channel that is not served: %v %v", resp, err)
-	}
-	if resp, err := web.Post("http://"+of+"/status", "text/plain", nil); err != nil || resp.StatusCode != 405 {
+	if resp, err := web.Post("http://"+http+"/status", "text/plain", nil); err != nil || resp.StatusCode != 405 {
 		t.Errorf("POST: %v %v", resp, err)
 	}
-	narrow.Signal(syscall.SIGTERM)
-	narrow.Exit(0)
 
 	archive, away := filepath.Join(dir, "archive"), filepath.Join(dir, "away")
 	if err := os.Rename(archive, away); err != nil {
 		t.Fatal(err)
 	}
 	await("a missing archive", func(s map[string]any) bool { return s["state"] == "degraded" })
-	if code, m := e2e.MustGet(t, http, "/readyz"); code != 503 || !strings.Contains(m["reasons"].([]any)[0].(string), "archive") {
-		t.Errorf("readyz: %d %v", code, m)
+	if code, m := e2e.MustGet(t, http, "/healthz"); code != 503 || !strings.Contains(m["error"].(string), "archive") {
+		t.Errorf("healthz: %d %v", code, m)
 	}
 	e2e.Run(t, dir, 1, "status", http)
 	if err := os.Rename(away, archive); err != nil {

@@ -129,5 +129,8 @@ func (e *env) setUp(command string) (err error) {
 	_ = level.UnmarshalText([]byte(e.cfg.LogLevel)) // The key admits only valid names.
 	e.log, e.flushLog = e.stderr.Logger(e.cfg.LogFormat == "json", level)
 	e.zone = term.Zone{Location: e.cfg.Zone.Location()}
+	for _, warning := range e.cfg.Warnings {
+		e.log.Warn(warning.String())
+	}
 	return nil
 }

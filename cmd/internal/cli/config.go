@@ -92,6 +92,9 @@ func (e *env) configCheck(_ context.Context, args []string) error {
 		}
 		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
+	for _, warning := range cfg.Warnings {
+		e.notef("%v", warning)
+	}
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
 		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
 		for _, c := range cfg.Channels {

@@ -23,7 +23,7 @@ type listenOutput struct {
 func (e *env) openListenOutput(f listenFlags) (_ *listenOutput, err error) {
 	o := &listenOutput{events: e.stdout, Delivery: listener.Delivery{
 		Unordered: !f.Ordered, Count: f.Count, Timeout: e.cfg.EndTimeout, Proves: e.cfg.Strict,
-		BufferBytes: int(e.cfg.BufferBytes), BufferMessages: e.cfg.BufferMessages,
+		BufferBytes: int(e.cfg.BufferBytes),
 	}}
 	if f.Snapshot != "" {
 		o.snapshot = capfile.SnapshotFile{Name: f.Snapshot, MaxSeq: f.FromSeq, MaxBytes: uint64(e.cfg.SnapshotBytes)}

@@ -93,7 +93,7 @@ func (c *Config) Capture() (configs []capture.Config, err error) {
 		highestRate = max(highestRate, channel.NakRate)
 	}
 	clock := mcast.NewClock()
-	totalRate := gap.NewLimit(cmp.Or(c.NakRateTotal, highestRate))
+	totalRate := gap.NewLimit(highestRate)
 	for i, channel := range c.Channels {
 		cfg := capture.Config{
 			Channel: string(channel.Name), RecordLines: channel.RecordLines,
@@ -125,7 +125,7 @@ func (c *Config) Receiver() (receiver.Config, error) { return c.receiver(&c.Defa
 func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config, err error) {
 	cfg.Arbiter = arbiter.Config{
 		Sessions: channel.Sessions, Heartbeat: channel.HeartbeatInterval,
-		Gap: gap.Config{Retry: channel.NakRetry, Budget: channel.NakBudget, Threshold: channel.RecoveryThreshold},
+		Gap: gap.Config{Budget: channel.NakBudget, Threshold: channel.RecoveryThreshold},
 	}
 	if channel.OnLoss == "stall" {
 		cfg.Arbiter.Gap.Budget = gap.Forever

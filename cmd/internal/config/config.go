@@ -54,6 +54,9 @@ type Config struct {
 	// Channels are those of the file. Without any, capture records Defaults as its only channel.
 	Channels []Channel
 
+	// Warnings name the retired keys that were set.
+	Warnings []Fault
+
 	places map[string]place // where each key was set, by its path, such as channels[2].lines
 	venues venues.Pool      // The channels share their logins.
 }
@@ -75,7 +78,6 @@ type Storage struct {
 	QueueBytes  Size          `name:"queue_bytes" default:"64MiB" range:"4MiB.." help:"Buffer this much while the disk is slow."`
 	Keep        time.Duration `name:"keep" range:"1ms.." help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes    Size          `name:"max_bytes" range:"1.." help:"Delete the oldest segments when the archive exceeds this size."`
-	RetainEvery time.Duration `name:"retain_every" default:"1m" range:"1s.." help:"Apply keep and max_bytes at this interval."`
 }
 
 // Bucket are the keys of an object store.
@@ -95,16 +97,14 @@ type Evidence struct {
 
 // Node are the keys of a capture node as a whole.
 type Node struct {
-	UntilEnd     bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
-	EndTimeout   time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
-	Strict       bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
-	HTTP         Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
-	Pprof        bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
-	SnapshotMax  Size          `name:"snapshot_max" needs:"http" help:"Accept snapshots up to this size over HTTP."`
-	RX           string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
-	RXRing       Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
-	NakRateTotal int           `name:"nak_rate_total" range:"1..1000000" help:"The most requests per second of all channels. The default is the highest nak_rate."`
-	AckKey       string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
+	UntilEnd   bool          `name:"until_end" help:"Stop when every session has ended and is repaired."`
+	EndTimeout time.Duration `name:"end_timeout" for:"capture listen" help:"Exit with 1 after this time without a packet."`
+	Strict     bool          `name:"strict" for:"capture import listen replay" help:"Exit with 1 if messages are missing or in doubt."`
+	HTTP       Address       `name:"http" for:"capture retransmit replay status" help:"Serve the web console and HTTP here."`
+	Pprof      bool          `name:"pprof" needs:"http" help:"Serve Go profiles at /debug/pprof/."`
+	RX         string        `name:"rx" default:"auto" oneof:"auto|udp|ring" for:"capture listen" help:"The receive method. A ring needs less CPU time, but CAP_NET_RAW."`
+	RXRing     Size          `name:"rx_ring" range:"4MiB..1GiB" for:"capture listen" help:"The receive ring of each interface. The default is 32MiB, or 256MiB in a systemd service."`
+	AckKey     string        `name:"ack_key" arg:"FILE" needs:"ack quorum" for:"capture publish" help:"Sign and check acknowledgements with this key of 16 to 4096 bytes."`
 }
 
 // Web are the keys that protect the HTTP port, and those of its clients.
@@ -127,21 +127,17 @@ type Requests struct {
 
 // Streams are the keys of a server of recovery streams.
 type Streams struct {
-	RecoveryListen  Address       `name:"recovery_listen" help:"Serve recovery streams (SoupBinTCP) on this TCP address."`
-	RecoveryReaders int           `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time."`
-	RecoveryReads   int           `name:"recovery_reads" default:"2" range:"1..256" needs:"recovery_listen" help:"The most disk reads at one time. Other readers wait."`
-	RecoveryCache   Size          `name:"recovery_cache" default:"32MiB" range:"1MiB..16GiB" needs:"recovery_listen" help:"The size of the cache that all readers share."`
-	RecoveryStall   time.Duration `name:"recovery_stall" default:"15s" range:"1s.." needs:"recovery_listen" help:"Disconnect a reader that reads nothing for this time."`
-	RecoveryUsers   string        `name:"recovery_users" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
-	RecoveryTLSCert string        `name:"recovery_tls_cert" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
-	RecoveryTLSKey  string        `name:"recovery_tls_key" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
+	RecoveryListen  Address `name:"recovery_listen" help:"Serve recovery streams (SoupBinTCP) on this TCP address."`
+	RecoveryReaders int     `name:"recovery_readers" default:"1024" range:"1..65536" needs:"recovery_listen" help:"The most connections at one time."`
+	RecoveryUsers   string  `name:"recovery_users" arg:"FILE" needs:"recovery_listen" help:"Accept only these logins, one USER:SALT:HASH per line."`
+	RecoveryTLSCert string  `name:"recovery_tls_cert" arg:"FILE" needs:"recovery_listen recovery_tls_key" help:"Serve TLS with this PEM certificate."`
+	RecoveryTLSKey  string  `name:"recovery_tls_key" arg:"FILE" needs:"recovery_tls_cert" help:"The PEM key of that certificate."`
 }
 
 // Live are the keys of the live order books at /live.
 type Live struct {
 	Relay       string `name:"relay" arg:"URL" needs:"http" help:"Take the live books from ws[s]://HOST:PORT/live, and use no archive."`
 	LiveClients int    `name:"live_clients" default:"2000" range:"1..65536" needs:"http" help:"The most book clients of /live at one time."`
-	LiveLogins  int    `name:"live_logins" default:"500" range:"1..1000000" needs:"http" help:"The most logins per second. Other clients are told when to come back."`
 }
 
 // Replay are the keys of the replay command.
@@ -154,7 +150,6 @@ type Replay struct {
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`
 	Spin          string        `name:"spin" default:"auto" oneof:"auto|always|never" help:"How to wait for a packet's time. With always, the replay uses a whole core."`
 	TX            string        `name:"tx" default:"auto" oneof:"auto|udp|packet" help:"The send method. With packet, it needs less CPU time, but CAP_NET_RAW."`
-	SendRetry     time.Duration `name:"send_retry" default:"5s" range:"1ms.." help:"Exit with 1 if no packet can be sent for this time."`
 	MaxLateness   time.Duration `name:"max_lateness" help:"Exit with 1 at the end if a packet was later than this."`
 	ImpairLog     string        `name:"impair_log" arg:"FILE" help:"List each impaired packet in this file, as one line of JSON."`
 	RequestWindow uint64        `name:"request_window" needs:"retransmit_listen" help:"Answer requests for only this many of the newest messages."`
@@ -172,7 +167,6 @@ type Publish struct {
 // Listen are the keys of the listen command.
 type Listen struct {
 	BufferBytes    Size          `name:"buffer_bytes" default:"64MiB" range:"64KiB..1TiB" help:"The size of the buffer for messages behind a gap."`
-	BufferMessages int           `name:"buffer_messages" range:"0.." help:"The most messages in that buffer. The default is no limit."`
 	RecoveryBudget time.Duration `name:"recovery_budget" default:"1m" range:"1ms.." needs:"recovery" help:"Wait this long for an unreachable recovery stream before a gap is lost."`
 	SnapshotBytes  Size          `name:"snapshot_bytes" default:"1GiB" range:"1.." help:"Exit with 1 if the snapshot is larger than this."`
 }
@@ -188,7 +182,6 @@ type Channel struct {
 
 	Rerequest         []Server      `name:"rerequest" for:"capture listen" help:"A request server: HOST:PORT or source:PORT, then [,window=N] and what the feed needs."`
 	NakBudget         time.Duration `name:"nak_budget" default:"10s" range:"1ms.." for:"capture listen repair" help:"Request a gap for this long before it is lost."`
-	NakRetry          time.Duration `name:"nak_retry" default:"2ms" range:"1us..250ms" help:"The shortest time before a request is repeated."`
 	NakRate           int           `name:"nak_rate" default:"20000" range:"1..1000000" help:"The most requests per second."`
 	OnLoss            string        `name:"on_loss" default:"record" oneof:"record|stall" help:"After nak_budget, record a hole, or continue to request the gap."`
 	Recovery          []Peer        `name:"recovery" for:"capture listen" help:"Fetch long gaps from this recovery stream."`

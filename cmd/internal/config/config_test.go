@@ -56,8 +56,11 @@ func TestFilesAndOverridesAreCheckedAndMerged(t *testing.T) {
 				}
 				return b.String()
 			}
+			for _, w := range c.Warnings {
+				fmt.Fprintf(&b, "warning in line %d: %s\n", w.Line, w.Text)
+			}
 			if d.Cmd == "check" {
-				return "ok\n"
+				return b.String() + "ok\n"
 			}
 			listChanges(&b, "", New().Keys(), c.Keys())
 			for i := range c.Channels {
@@ -109,6 +112,9 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 		if !strings.HasSuffix(f.Help, ".") || f.Type() == "" {
 			t.Errorf("%s: help %q, type %q", f.Name, f.Help, f.Type())
 		}
+		if retired[f.Name] != "" {
+			t.Errorf("%s is also retired", f.Name)
+		}
 		for bound := range strings.SplitSeq(f.tag.Get("range"), "..") {
 			if bound != "" && f.Set(bound) != nil {
 				t.Errorf("%s refuses its own bound %s", f.Name, bound)
@@ -126,9 +132,9 @@ func TestEveryKeyIsDescribed(t *testing.T) {
 func TestDefaultsAgreeWithThePackages(t *testing.T) {
 	c := New()
 	got := fmt.Sprint(c.Sync, c.SegmentSize, c.SegmentTime, c.QueueBytes, c.MTU, c.RateTotal,
-		c.Defaults.NakRetry, c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold)
+		c.Defaults.NakBudget, c.Defaults.NakRate, c.Defaults.RecoveryThreshold)
 	want := fmt.Sprint(store.DefaultSync, store.DefaultSegmentSize, store.DefaultSegmentTime, store.DefaultQueueBytes,
-		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultRetry, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
+		moldcast.DefaultMTU, admit.DefaultTotal, gap.DefaultBudget, gap.DefaultRate, gap.DefaultThreshold)
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -107,6 +107,8 @@ func (d *decoder) mapping(n *yaml.Node, prefix string, keys []Field, sections ..
 			d.faultf(key, prefix+key.Value, "%s is set twice", key.Value)
 		case known:
 			d.setting(value, prefix+key.Value, f)
+		case retired[key.Value] != "":
+			d.config.warnRetired(d.place(key, ""), key.Value)
 		case !slices.Contains(sections, key.Value):
 			d.faultf(key, prefix+key.Value, "%s", d.misplaced(key.Value, prefix))
 		}

@@ -123,6 +123,9 @@ func (c *Config) keepKeysOf(command string) {
 func (c *Config) override(command string, o Override) error {
 	key, known := c.Key(o.Key)
 	switch {
+	case retired[o.Key] != "":
+		c.warnRetired(place{}, o.Key)
+		return nil
 	case !known:
 		return fmt.Errorf(": there is no such key; `moldtape config keys` lists the keys")
 	case !key.UsedBy(command) && o.Key != "interface": // --interface is a flag of all commands.

@@ -24,7 +24,7 @@ func init() {
 // Player returns the part of a replay's configuration that keys set.
 func (c *Config) Player() replay.Config {
 	cfg := replay.Config{
-		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, SendRetry: c.SendRetry, Paused: c.Paused,
+		CatchUp: float64(c.CatchUp), MTU: c.MTU, Heartbeat: c.Defaults.HeartbeatInterval, Paused: c.Paused,
 		Spin: replay.Spin(slices.Index(replay.SpinNames, c.Spin)), RequestWindow: c.RequestWindow, Answers: c.RetransmitListen != "",
 	}
 	if c.Packets == "repack" {

@@ -64,7 +64,7 @@ func init() {
 	addKind("N", "a whole number", func(s string) (int, bool) { return succeeded(strconv.Atoi(s)) })
 	addKind("N", "a whole number from 0", func(s string) (uint64, bool) { return succeeded(strconv.ParseUint(s, 10, 64)) })
 	addKind("N", "a number", parseNumber)
-	addKind("N", "a sequence number, 1..18446744073709551614", ParseSeq)
+	addKind("N", "a sequence number, 1..18446744073709551614", parseSeq)
 	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
 	addKind("TIME", when.Forms, when.Parse)
@@ -92,8 +92,8 @@ func parseNumber(s string) (float64, bool) {
 	return f, err == nil && !math.IsNaN(f) && !math.IsInf(f, 0)
 }
 
-// ParseSeq reads a sequence number, 1..2^64-2.
-func ParseSeq(s string) (moldcast.Seq, bool) {
+// parseSeq reads a sequence number, 1..2^64-2.
+func parseSeq(s string) (moldcast.Seq, bool) {
 	n, err := strconv.ParseUint(s, 10, 64)
 	return moldcast.Seq(n), err == nil && n > 0 && n < math.MaxUint64
 }

@@ -11,8 +11,8 @@ import (
 )
 
 func TestViewersLeaveRoomForMonitoring(t *testing.T) {
-	if busy := 2*web.MaxRequests + maxUploads + maxDownloads; busy >= maxConns {
-		t.Fatalf("the console and the snapshots can occupy %d of %d connections", busy, maxConns)
+	if busy := 2*web.MaxRequests + maxFullLists; busy >= maxConns {
+		t.Fatalf("the console can occupy %d of %d connections", busy, maxConns)
 	}
 	url := serve(t, Config{Describe: always(capturing(sample("a", 0)))})
 	for i := range 2 * web.MaxRequests {

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
-var guardedPaths = strings.Fields(`/ /status /status?all /metrics /readyz /events /recordings /timeline /audit /book /live /static/main.js
-	/snapshots/c/S /snapshots/c/S/list /debug/pprof/ /pause /healthz/ /healthz/../status /healthz%2f..%2fstatus //healthz`)
+var guardedPaths = strings.Fields(`/ /status /status?all /metrics /events /recordings /timeline /audit /book /live /static/main.js
+	/debug/pprof/ /pause /healthz/ /healthz/../status /healthz%2f..%2fstatus //healthz`)
 
 func readSecurity(t *testing.T, text string) (Security, error) {
 	name := filepath.Join(t.TempDir(), "web.yaml")
@@ -130,7 +130,7 @@ func TestAFloodReplacesOnlyItsOwnConnections(t *testing.T) {
 	}
 	logIn := func(c net.Conn) net.Conn {
 		t.Helper()
-		fmt.Fprintf(c, "HEAD /readyz HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\n\r\n", base64.StdEncoding.EncodeToString([]byte("ops:right")))
+		fmt.Fprintf(c, "HEAD /status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\n\r\n", base64.StdEncoding.EncodeToString([]byte("ops:right")))
 		if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || resp.StatusCode != 200 {
 			t.Fatal(resp, err)
 		}

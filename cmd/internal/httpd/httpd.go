@@ -1,21 +1,15 @@
-// Package httpd serves the status, health, metrics and snapshots of a node over HTTP.
+// Package httpd serves the status, health and metrics of a node over HTTP.
 //
 //	GET /              the web console; package web serves its paths
 //	GET /status        a Document as JSON; with ?all, it lists all recordings
 //	GET /metrics       the same numbers for Prometheus
 //	GET /healthz       200 if the process works, else 503
-//	GET /readyz        200 if it records or serves, else 503
 //	GET /debug/pprof/  Go profiles, if Config.Pprof is set
-//
-//	PUT /snapshots/CHANNEL/SESSION?seq=N    stores the body as the state before message N
-//	GET /snapshots/CHANNEL/SESSION[?seq=N]  returns the newest snapshot, or the newest up to N
-//	GET /snapshots/CHANNEL/SESSION/list     lists the snapshots as JSON
 //
 // Clients cannot slow a capture down. They share one status, which is renewed at
 // most every 50 ms. Connections, headers and the time of a request are bounded.
 //
-// A Port decides who may send requests; README.md describes it. An upload
-// overwrites nothing, and the audit log records its address.
+// A Port decides who may send requests; README.md describes it.
 package httpd
 
 import (
@@ -50,16 +44,13 @@ type Config struct {
 
 	Live http.Handler // nil unless the node serves order books
 
-	Archive     *store.Archive   // nil for a relay
-	Channels    []string         // whose recordings and snapshots are served; empty means all
-	Retention   *retention.Rules // nil if the node prunes nothing
-	SnapshotMax int64            // bytes of an upload; 0 refuses uploads
+	Archive   *store.Archive   // nil for a relay
+	Channels  []string         // whose recordings are served; empty means all
+	Retention *retention.Rules // nil if the node prunes nothing
 
 	// These say that the node is configured for statements and for their timestamps. The
 	// metrics then report that there is none yet.
 	Signs, Stamps bool
-
-	uploadSlack time.Duration // Tests add this to the deadlines of an upload.
 }
 
 type server struct {
@@ -82,13 +73,8 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 	mux.HandleFunc("GET /status", s.statusPage())
 	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))
 	mux.HandleFunc("GET /healthz", s.healthz)
-	mux.HandleFunc("GET /readyz", s.readyz)
 	if cfg.Archive != nil {
 		go s.watchDisk(ctx)
-		uploads, downloads := make(chan struct{}, maxUploads), make(chan struct{}, maxDownloads)
-		mux.HandleFunc("PUT /snapshots/{channel}/{session}", s.transfer(uploads, s.putSnapshot))
-		mux.HandleFunc("GET /snapshots/{channel}/{session}", s.transfer(downloads, s.getSnapshot))
-		mux.HandleFunc("GET /snapshots/{channel}/{session}/list", s.transfer(downloads, s.listSnapshots))
 	}
 	if cfg.Pprof {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
@@ -193,25 +179,4 @@ func (s *server) healthz(w http.ResponseWriter, r *http.Request) {
 		h = health{Status: h.Status}
 	}
 	WriteJSON(w, code, h)
-}
-
-// readyz needs no check of the lines, because a channel answers only after it has joined them.
-func (s *server) readyz(w http.ResponseWriter, r *http.Request) {
-	h, code := s.health(r.Context())
-	var reasons []string
-	if h.Error != "" {
-		reasons = append(reasons, h.Error)
-	}
-	for _, c := range h.Channels {
-		if c.Storage.Failing() {
-			reasons = append(reasons, "channel "+c.Channel+": the archive cannot be written: "+c.Storage.Error)
-		}
-		if c.State == capture.StateFailed {
-			reasons = append(reasons, "channel "+c.Channel+" has failed: "+c.Error)
-		}
-	}
-	WriteJSON(w, code, struct {
-		Ready   bool     `json:"ready"`
-		Reasons []string `json:"reasons,omitempty"`
-	}{code == http.StatusOK, reasons})
 }

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -83,6 +84,31 @@ func sample(name string, from uint64) capture.Status {
 	}
 	st.Measured.Lines[0].Disorder.Add(5)
 	return st
+}
+
+// recorded returns an archive that holds messages 1 to 9 of c/S.
+func recorded(t *testing.T) (*store.Archive, store.Ref) {
+	t.Helper()
+	a, err := store.OpenWriter(filepath.Join(t.TempDir(), "a"), store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { a.Close() })
+	w, err := a.Record(store.Ref{Channel: "c", Session: moldcast.Session([]byte("S         "))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var framed []byte
+	for range 9 {
+		framed = moldcast.AppendMessage(framed, []byte("m"))
+	}
+	if _, err := w.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf(framed, 9), Arrival: 1, Time: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return a, w.Ref()
 }
 
 // serve starts a node. If cfg has no archive, it uses one with the messages 1..9 of c/S.
@@ -361,31 +387,29 @@ func TestStatusReportsTheDisk(t *testing.T) {
 	}
 }
 
-func TestHealthAndReadinessFollowTheChannels(t *testing.T) {
+func TestHealthFollowsTheChannels(t *testing.T) {
 	full, failed := sample("full", 0), sample("failed", 0)
 	full.Storage = capture.Storage{State: "failing", Error: "no space left"}
 	failed.State, failed.Error = capture.StateFailed, "the socket is closed"
 	damaged := Document{Role: RoleRetransmit, Served: []retransmit.ServedChannel{{Channel: "b", State: "degraded"}}}
 	for _, c := range []struct {
-		name            string
-		d               Document
-		err             error
-		code            int
-		healthz, readyz string
+		name string
+		d    Document
+		err  error
+		code int
+		want string
 	}{
-		{"open gap", capturing(sample("x", 0)), nil, 200, `{"status":"ok"}`, `{"ready":true}`},
-		{"full disk", capturing(sample("x", 0), full), nil, 503, `"channel":"full"`, `channel full: the archive cannot be written: no space left`},
-		{"failed channel", capturing(failed), nil, 503, `"state":"failed","error":"the socket is closed"`, `channel failed has failed: the socket is closed`},
-		{"stopping", Document{}, errors.New("it stops"), 503, `"status":"stopping","error":"it stops"`, `{"ready":false,"reasons":["it stops"]}`},
-		{"damaged recording", damaged, nil, 200, `{"status":"ok"}`, `{"ready":true}`},
-		{"missing archive", Document{Role: RoleRetransmit, Error: "no directory"}, nil, 503, `"status":"degraded","error":"no directory"`, `"reasons":["no directory"]`},
+		{"open gap", capturing(sample("x", 0)), nil, 200, `{"status":"ok"}`},
+		{"full disk", capturing(sample("x", 0), full), nil, 503, `"channel":"full"`},
+		{"failed channel", capturing(failed), nil, 503, `"state":"failed","error":"the socket is closed"`},
+		{"stopping", Document{}, errors.New("it stops"), 503, `"status":"stopping","error":"it stops"`},
+		{"damaged recording", damaged, nil, 200, `{"status":"ok"}`},
+		{"missing archive", Document{Role: RoleRetransmit, Error: "no directory"}, nil, 503, `"status":"degraded","error":"no directory"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			url := serve(t, Config{Describe: func(context.Context) (Document, error) { return c.d, c.err }})
-			for path, want := range map[string]string{"/healthz": c.healthz, "/readyz": c.readyz} {
-				if code, body := get(t, url+path); code != c.code || !strings.Contains(body, want) {
-					t.Errorf("%s: %d %s", path, code, body)
-				}
+			if code, body := get(t, url+"/healthz"); code != c.code || !strings.Contains(body, c.want) {
+				t.Errorf("%d %s", code, body)
 			}
 			for _, path := range []string{"/status", "/metrics"} {
 				if code, _ := get(t, url+path); (code == 200) != (c.err == nil) {
@@ -435,7 +459,7 @@ func TestClientsShareOneStatus(t *testing.T) {
 	for i := range 8 {
 		all.Go(func() {
 			for range 50 {
-				if code, _ := get(t, url+[]string{"/status", "/metrics", "/healthz", "/readyz"}[i%4]); code != 200 {
+				if code, _ := get(t, url+[]string{"/status", "/metrics", "/healthz"}[i%3]); code != 200 {
 					t.Errorf("%d", code)
 				}
 			}

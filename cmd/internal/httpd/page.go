@@ -8,6 +8,9 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/web"
 )
 
+// maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
+const maxFullLists = 4
+
 // A rendering is a Document in one format.
 type rendering struct {
 	number uint64 // of the Document
@@ -51,7 +54,7 @@ func (s *server) statusPage() http.HandlerFunc {
 		text, err := json.Marshal(d.jsonForm())
 		return append(text, '\n'), err
 	}
-	all := web.Limit(make(chan struct{}, maxDownloads), s.page("application/json", encode))
+	all := web.Limit(make(chan struct{}, maxFullLists), s.page("application/json", encode))
 	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encode(d.brief()) })
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("all") {

@@ -93,12 +93,12 @@ func (n *Capture) prepare() (err error) {
 			return fmt.Errorf("channel %s: %w", channel.Name, err)
 		}
 	}
-	served := httpd.Config{Pprof: c.Pprof, SnapshotMax: int64(c.SnapshotMax)}
+	served := httpd.Config{Pprof: c.Pprof}
 	served.Signs = c.EvidenceKey != ""
 	served.Stamps = c.EvidenceTSA != ""
 	if rules, ok := c.Retention(); ok {
 		served.Retention = &rules
-		r := capture.Retention{Rules: rules, Every: c.RetainEvery, By: n.User, Log: n.Log}
+		r := capture.Retention{Rules: rules, By: n.User, Log: n.Log}
 		n.addTask(func(ctx context.Context) { r.Run(ctx, n.Archive) })
 	}
 	if slices.ContainsFunc(c.Channels, func(c config.Channel) bool { return len(c.Ack) > 0 }) {

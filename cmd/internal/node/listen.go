@@ -65,10 +65,7 @@ func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Se
 
 // listenStreams opens a server of recovery streams on addr.
 func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Catalog, log *slog.Logger) (_ *retransmit.StreamServer, err error) {
-	cfg := retransmit.StreamConfig{
-		Recordings: catalog, Allow: c.Allow, Log: log,
-		Readers: c.RecoveryReaders, Reads: c.RecoveryReads, Cache: int64(c.RecoveryCache), Stall: c.RecoveryStall,
-	}
+	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: c.Allow, Readers: c.RecoveryReaders, Log: log}
 	cfg.TLS, err = credentials.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
 	if err != nil {
 		return nil, c.Wrong("recovery_tls_cert", err)

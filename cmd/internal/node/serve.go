@@ -81,7 +81,7 @@ func OpenRelay(o Options) (*Server, error) {
 
 func (n *Server) newLive(current func(channel string) *store.View, upstream *live.Upstream) *live.Server {
 	c := n.Config
-	return live.New(live.Config{Current: current, Upstream: upstream, Clients: c.LiveClients, Logins: c.LiveLogins, Log: n.Log})
+	return live.New(live.Config{Current: current, Upstream: upstream, Clients: c.LiveClients, Log: n.Log})
 }
 
 // Run serves until ctx is done or a server fails.

@@ -1,0 +1,23 @@
+package config
+
+import "fmt"
+
+// retired has the keys of earlier versions, and what applies in their place. They are
+// ignored with a warning, so that an upgrade does not stop a node.
+var retired = map[string]string{
+	"buffer_messages": "buffer_bytes limits the buffer",
+	"live_logins":     "500 book clients may log in each second",
+	"nak_rate_total":  "all channels together keep to the highest nak_rate",
+	"nak_retry":       "requests are repeated by the measured round-trip time",
+	"recovery_cache":  "the readers share 32 MiB",
+	"recovery_reads":  "two disk reads run at one time",
+	"recovery_stall":  "a reader that reads nothing for 15 s is disconnected",
+	"retain_every":    "keep and max_bytes are applied every minute",
+	"send_retry":      "a replay fails if it can send nothing for 5 s",
+	"snapshot_max":    "HTTP accepts no snapshots, so use `moldtape snapshot put`",
+}
+
+func (c *Config) warnRetired(at place, key string) {
+	text := fmt.Sprintf("the key %s is retired and has no effect: %s; remove it", key, retired[key])
+	c.Warnings = append(c.Warnings, at.fault(key, text))
+}
