@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
-	"github.com/moldtape/moldtape/cmd/internal/service"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
@@ -75,7 +74,7 @@ func (e *env) printReady(r node.Ready) error { return e.printReadyOn(e.stdout, r
 
 func (e *env) printReadyOn(w io.Writer, r node.Ready) error {
 	r.Event = "ready"
-	service.Ready(e.log)
+	node.NotifyReady(e.log)
 	return e.printEventOn(w, r, func(w io.Writer) {
 		var parts []string
 		add := func(what, addr string) {

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/remote"
@@ -103,7 +103,7 @@ func (e *env) replayHandler(ctx context.Context, player *replay.Player) http.Han
 		}
 		return time.Time{}, errors.New("want " + when.Forms)
 	}})
-	return web.Handler(ctx, web.Config{
+	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
 		Status:  func(context.Context) (any, error) { return remote.StatusOf(player), nil },
 		Archive: player.Config().Streams[0].View.Archive(),
 	}, commands)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
@@ -34,7 +33,7 @@ type Document struct {
 	Streams  *retransmit.StreamReport `json:"streams,omitempty"`
 	Live     *live.Stats              `json:"live,omitempty"`
 	Relay    string                   `json:"relay,omitempty"`  // the upstream of a node that has no archive
-	Omitted  web.Omitted              `json:"omitted,omitzero"` // the recordings that only /status?all lists
+	Omitted  Omitted                  `json:"omitted,omitzero"` // the recordings that only /status?all lists
 
 	// The role selects which of these is "channels" in JSON.
 	Captured []capture.Status           `json:"-"`
@@ -43,43 +42,43 @@ type Document struct {
 	number uint64 // counts the documents of a server from 1
 }
 
-// maxListed limits the served recordings of each channel and web.Class. A capture limits its own list.
+// maxListed limits the served recordings of each channel and listClass. A capture limits its own list.
 const maxListed = 10
 
 // brief returns a copy whose size does not depend on the number of recordings.
 func (d Document) brief() *Document {
 	d.Served = slices.Clone(d.Served)
 	for i, c := range d.Served {
-		d.Served[i].Sessions = web.Shorten(c.Sessions, maxListed, servedClass, &d.Omitted)
+		d.Served[i].Sessions = shorten(c.Sessions, maxListed, servedClass, &d.Omitted)
 	}
 	d.Captured = slices.Clone(d.Captured)
 	for i, c := range d.Captured {
-		d.Captured[i].Sessions = web.Shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
-		d.Captured[i].LineCopies = web.Shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
-		d.Captured[i].Strangers = web.Shorten(c.Strangers, maxListed, capturedClass, &d.Omitted)
+		d.Captured[i].Sessions = shorten(c.Sessions, len(c.Sessions), capturedClass, &d.Omitted)
+		d.Captured[i].LineCopies = shorten(c.LineCopies, len(c.LineCopies), capturedClass, &d.Omitted)
+		d.Captured[i].Strangers = shorten(c.Strangers, maxListed, capturedClass, &d.Omitted)
 	}
 	return &d
 }
 
-func servedClass(s retransmit.ServedSession) web.Class {
+func servedClass(s retransmit.ServedSession) listClass {
 	switch {
 	case s.Stranger && s.Fault == "" && !s.Pruned:
-		return web.Foreign
+		return classForeign
 	case s.Fault != "" || !s.Verdict.Sound():
-		return web.Flawed
+		return classFlawed
 	case s.Pruned:
-		return web.Pruned
+		return classPruned
 	case s.State == store.Live:
-		return web.Live
+		return classLive
 	}
-	return web.Ordinary
+	return classOrdinary
 }
 
-func capturedClass(s capture.SessionStatus) web.Class {
+func capturedClass(s capture.SessionStatus) listClass {
 	if s.Pruned {
-		return web.Pruned
+		return classPruned
 	}
-	return web.Ordinary
+	return classOrdinary
 }
 
 // jsonForm returns a value that encodes and decodes d with the channels of its role.

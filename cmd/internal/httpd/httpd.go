@@ -1,6 +1,6 @@
 // Package httpd serves the status, health and metrics of a node over HTTP.
 //
-//	GET /              the web console; package web serves its paths
+//	GET /              the web console; see ConsoleHandler
 //	GET /status        a Document as JSON; with ?all, it lists all recordings
 //	GET /metrics       the same numbers for Prometheus
 //	GET /healthz       200 if the process works, else 503
@@ -21,7 +21,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/web"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -80,7 +79,7 @@ func Handler(ctx context.Context, cfg Config) http.Handler {
 		mux.Handle("GET /debug/pprof/", http.DefaultServeMux)
 		mux.HandleFunc("GET /debug/pprof/cmdline", http.NotFound) // A URL on the command line may have a password.
 	}
-	return web.Handler(ctx, web.Config{
+	return ConsoleHandler(ctx, ConsoleConfig{
 		Status: s.event, Archive: cfg.Archive, Channels: cfg.Channels, Retention: cfg.Retention, Live: cfg.Live,
 		Evidence: &s.survey.evidence,
 	}, mux)

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"sync/atomic"
-
-	"github.com/moldtape/moldtape/cmd/internal/web"
 )
 
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
@@ -54,7 +52,7 @@ func (s *server) statusPage() http.HandlerFunc {
 		text, err := json.Marshal(d.jsonForm())
 		return append(text, '\n'), err
 	}
-	all := web.Limit(make(chan struct{}, maxFullLists), s.page("application/json", encode))
+	all := limit(make(chan struct{}, maxFullLists), s.page("application/json", encode))
 	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encode(d.brief()) })
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("all") {

@@ -11,7 +11,6 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
-	"github.com/moldtape/moldtape/cmd/internal/service"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/mcast"
@@ -40,8 +39,8 @@ func OpenCapture(o Options, openArchive func() (*store.Archive, error)) (*Captur
 		return nil, err
 	}
 	var keeper mcast.Keeper
-	if service.Managed() {
-		keeper = &service.Store{Log: o.Log}
+	if isManaged() {
+		keeper = &fdStore{Log: o.Log}
 	}
 	lines := 0
 	for i := range configs {
@@ -134,7 +133,7 @@ func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
 // FeedWatchdog feeds the watchdog of systemd until ctx is done. Each channel must
 // first answer from its own loop, so a channel that hangs causes a restart.
 func (n *Capture) FeedWatchdog(ctx context.Context) {
-	service.FeedWatchdog(ctx, n.Log, n.channels.Alive)
+	feedWatchdog(ctx, n.Log, n.channels.Alive)
 }
 
 // Run records until ctx is done or every channel has ended. It then stops the

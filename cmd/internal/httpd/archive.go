@@ -1,4 +1,4 @@
-package web
+package httpd
 
 import (
 	"bytes"
@@ -24,8 +24,8 @@ import (
 // An answer is reused for costFactor times the CPU time that it took, within these limits.
 // So a huge archive or recording is updated less often, and does not cost more.
 const (
-	minAge, maxAge = time.Second, time.Minute
-	costFactor     = 300
+	minAnswerAge, maxAnswerAge = time.Second, time.Minute
+	costFactor                 = 300
 )
 
 type answer struct {
@@ -38,7 +38,7 @@ type answer struct {
 // nextAge returns how long the answer after a is reused. It takes the lower cost,
 // because the first answer also fills caches, which says nothing about the next.
 func (a answer) nextAge(cost time.Duration) time.Duration {
-	return min(max(costFactor*min(cost, a.cost), minAge), maxAge)
+	return min(max(costFactor*min(cost, a.cost), minAnswerAge), maxAnswerAge)
 }
 
 // A query returns a value for JSON, or an error with its HTTP status.
@@ -152,28 +152,28 @@ func (c *console) archiveName() string {
 
 // newestOf shortens the list of the console.
 func newestOf(infos []store.Info, omitted *Omitted) []store.Info {
-	const maxListed = 500 // of each Class
+	const maxListed = 500 // of each listClass
 	var never time.Time
 	slices.SortStableFunc(infos, func(a, b store.Info) int { return cmp.Or(a.LastTime, &never).Compare(*cmp.Or(b.LastTime, &never)) })
-	infos = Shorten(infos, maxListed, classOf, omitted)
+	infos = shorten(infos, maxListed, classOf, omitted)
 	slices.SortFunc(infos, func(a, b store.Info) int { return a.Ref().Compare(b.Ref()) })
 	return infos
 }
 
-func classOf(i store.Info) Class {
+func classOf(i store.Info) listClass {
 	switch {
 	case i.IsPruned():
-		return Pruned
+		return classPruned
 	case i.Stranger && i.Fault == "":
-		return Foreign
+		return classForeign
 	case !i.Verdict.Sound():
-		return Flawed
+		return classFlawed
 	case i.State == store.Live:
-		return Live
+		return classLive
 	case i.Hold != nil:
-		return Held
+		return classHeld
 	}
-	return Ordinary
+	return classOrdinary
 }
 
 func (c *console) audit(query url.Values) (any, int, error) {

@@ -1,4 +1,4 @@
-package service
+package node
 
 import (
 	"context"
@@ -21,7 +21,7 @@ func TestWatchdogIsNotFedWhileTheCheckHangs(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	checks := 0
-	FeedWatchdog(ctx, log, func(ctx context.Context) error {
+	feedWatchdog(ctx, log, func(ctx context.Context) error {
 		if checks++; checks <= 2 {
 			return nil
 		} else if checks == 6 {
@@ -30,7 +30,7 @@ func TestWatchdogIsNotFedWhileTheCheckHangs(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	Ready(log) // This marks the end of the notifications.
+	NotifyReady(log) // This marks the end of the notifications.
 	for _, want := range []string{"WATCHDOG=1", "WATCHDOG=1", "READY=1"} {
 		b := make([]byte, 64)
 		if n, _, err := manager.ReadFrom(b); string(b[:n]) != want {

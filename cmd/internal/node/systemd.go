@@ -1,6 +1,4 @@
-// Package service talks to systemd, as described in sd_notify(3) and
-// sd_listen_fds(3). Outside a unit with Type=notify it does nothing.
-package service
+package node
 
 import (
 	"context"
@@ -15,16 +13,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Managed reports whether a service manager has started this process and receives its notifications.
-func Managed() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
+// This file talks to systemd, as described in sd_notify(3) and sd_listen_fds(3).
+// Outside a unit with Type=notify it does nothing.
 
-// Ready reports that the start is complete.
-func Ready(log *slog.Logger) { notify(log, daemon.SdNotifyReady) }
+// isManaged reports whether a service manager has started this process and receives its notifications.
+func isManaged() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
+
+// NotifyReady reports that the start is complete.
+func NotifyReady(log *slog.Logger) { notify(log, daemon.SdNotifyReady) }
 
 // notify replaces daemon.SdNotify, which cannot pass file descriptors. It only logs
 // a failure, because a capture must continue without its manager.
 func notify(log *slog.Logger, state string, fds ...int) {
-	if !Managed() {
+	if !isManaged() {
 		return
 	}
 	var rights []byte
@@ -45,9 +46,9 @@ func notify(log *slog.Logger, state string, fds ...int) {
 	}
 }
 
-// FeedWatchdog feeds the watchdog of the unit until ctx is done, but only while
+// feedWatchdog feeds the watchdog of the unit until ctx is done, but only while
 // check succeeds. It returns at once if the unit has no watchdog.
-func FeedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
+func feedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Context) error) {
 	limit, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {
 		log.Warn("the watchdog is not fed", "err", err)
@@ -71,8 +72,8 @@ func FeedWatchdog(ctx context.Context, log *slog.Logger, check func(context.Cont
 	}
 }
 
-// Store is the file descriptor store of the unit. It implements mcast.Keeper.
-type Store struct {
+// fdStore is the file descriptor store of the unit. It implements mcast.Keeper.
+type fdStore struct {
 	Log *slog.Logger
 
 	mu     sync.Mutex
@@ -80,7 +81,7 @@ type Store struct {
 }
 
 // Claim implements mcast.Keeper. A process may call it once.
-func (s *Store) Claim(names []string) map[string]int {
+func (s *fdStore) Claim(names []string) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fds := map[string]int{}
@@ -105,7 +106,7 @@ func (s *Store) Claim(names []string) map[string]int {
 }
 
 // Keep implements mcast.Keeper.
-func (s *Store) Keep(name string, fd int) {
+func (s *fdStore) Keep(name string, fd int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.Contains(s.stored, name) {

@@ -1,6 +1,4 @@
-// Package web serves the web console and its data; cmd/README.md lists the paths.
-// Viewers share every answer, and their number is bounded, so they cannot slow a capture down.
-package web
+package httpd
 
 import (
 	"bytes"
@@ -22,8 +20,8 @@ import (
 	"github.com/moldtape/moldtape/store/retention"
 )
 
-// MaxRequests limits the event streams, and separately the requests that read the archive.
-const MaxRequests = 24
+// maxViewers limits the event streams, and separately the requests that read the archive.
+const maxViewers = 24
 
 const (
 	// A large or expensive status is sent less often. The page waits longer than maxEventAge; see silenceLimit.
@@ -37,8 +35,8 @@ const (
 //go:embed static
 var static embed.FS
 
-// Config describes what a console shows.
-type Config struct {
+// ConsoleConfig describes what a console shows.
+type ConsoleConfig struct {
 	Status    func(context.Context) (any, error) // returns what /status encodes
 	Archive   *store.Archive                     // nil for a relay
 	Channels  []string                           // whose recordings are shown; empty means all
@@ -50,7 +48,7 @@ type Config struct {
 }
 
 type console struct {
-	Config
+	ConsoleConfig
 	ctx     context.Context
 	answers *lru.Cache[string, answer]
 	reading chan struct{} // held by the one request that reads the archive
@@ -62,23 +60,23 @@ type console struct {
 	event   answer
 }
 
-// Handler serves the console and passes all other requests to next. Event streams end when ctx is done.
-func Handler(ctx context.Context, cfg Config, next http.Handler) http.Handler {
-	c := &console{Config: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
+// ConsoleHandler serves the console and passes all other requests to next. Event streams end when ctx is done.
+func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) http.Handler {
+	c := &console{ConsoleConfig: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
 	if c.Evidence == nil {
 		c.Evidence = new(evidence.Watcher)
 	}
-	c.answers, _ = lru.New[string, answer](2 * MaxRequests) // It fails only for sizes below 1.
-	viewers := make(chan struct{}, MaxRequests)
-	readers := make(chan struct{}, MaxRequests)
+	c.answers, _ = lru.New[string, answer](2 * maxViewers) // It fails only for sizes below 1.
+	viewers := make(chan struct{}, maxViewers)
+	readers := make(chan struct{}, maxViewers)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
-	mux.HandleFunc("GET /events", Limit(viewers, c.serveEvents))
-	mux.HandleFunc("GET /recordings", c.withArchive(Limit(readers, c.shared(c.recordings))))
-	mux.HandleFunc("GET /timeline", c.withArchive(Limit(readers, c.shared(c.timeline))))
-	mux.HandleFunc("GET /audit", c.withArchive(Limit(readers, c.shared(c.audit))))
-	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(Limit(make(chan struct{}, maxLooks), c.serveBook))))
+	mux.HandleFunc("GET /events", limit(viewers, c.serveEvents))
+	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
+	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
+	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(make(chan struct{}, maxLooks), c.serveBook))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,8 +100,8 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 
 func tagOf(content []byte) string { return fmt.Sprintf(`"%x"`, sha256.Sum256(content)) }
 
-// Limit runs a request only if one of the places is free.
-func Limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
+// limit runs a request only if one of the places is free.
+func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case places <- struct{}{}:

@@ -1,18 +1,18 @@
-package web
+package httpd
 
 import "slices"
 
-// A Class says why a list shows a recording.
-type Class int
+// A listClass says why a list shows a recording.
+type listClass int
 
 // Each class has places of its own, so sound recordings hide no fault.
 const (
-	Ordinary Class = iota
-	Live
-	Held
-	Flawed
-	Foreign // A stranger has sent it.
-	Pruned  // It has no places.
+	classOrdinary listClass = iota
+	classLive
+	classHeld
+	classFlawed
+	classForeign // A stranger has sent it.
+	classPruned  // It has no places.
 )
 
 // Omitted counts the recordings that a list leaves out.
@@ -22,15 +22,15 @@ type Omitted struct {
 	Flawed int `json:"flawed"` // the part of Older that is incomplete or unverified
 }
 
-// Shorten returns a copy of list with only the last n recordings of each class. It adds the others to omitted.
-func Shorten[T any](list []T, n int, classOf func(T) Class, omitted *Omitted) []T {
+// shorten returns a copy of list with only the last n recordings of each class. It adds the others to omitted.
+func shorten[T any](list []T, n int, classOf func(T) listClass, omitted *Omitted) []T {
 	kept := []T{}
-	counts := map[Class]int{}
+	counts := map[listClass]int{}
 	for _, recording := range slices.Backward(list) {
 		class := classOf(recording)
 		counts[class]++
 		switch {
-		case class == Pruned:
+		case class == classPruned:
 			omitted.Pruned++
 		case counts[class] > n:
 			omitted.Older++
@@ -38,7 +38,7 @@ func Shorten[T any](list []T, n int, classOf func(T) Class, omitted *Omitted) []
 			kept = append(kept, recording)
 		}
 	}
-	omitted.Flawed += max(0, counts[Flawed]-n)
+	omitted.Flawed += max(0, counts[classFlawed]-n)
 	slices.Reverse(kept)
 	return kept
 }
