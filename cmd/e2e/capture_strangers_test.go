@@ -1,0 +1,173 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+func renamed(packet []byte, session string) []byte {
+	copy(packet, fmt.Sprintf("%-10s", session))
+	return packet
+}
+
+func TestVenueMovesToAnotherAddress(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
+	SendAll(c.line, func(first, next moldcast.Seq) []byte { return renamed(OtherPacket(first, next), "OLD") }, 1, 100)
+	c.waitFor(100)
+	c.stop()
+
+	c = startServingCapture(t, dir, "--set", "heartbeat_interval=100ms", "--until-end")
+	overnight := DialFrom(t, 2, c.line.RemoteAddr().String())
+	SendAll(overnight, Packet, 1, 1000)
+	c.waitFor(1000)
+	atNoon := DialFrom(t, 3, c.line.RemoteAddr().String())
+	SendAll(atNoon, Packet, 1001, 2000)
+	c.waitFor(2000)
+	CheckAnswers(t, c.server, 50, 2001)
+	c.Ended(2001, atNoon)
+
+	if verdict := Run(t, dir, 0, "verify", "latest", "--strict"); !strings.Contains(verdict, "new sender: from 127.0.0.2") {
+		t.Errorf("verify does not name the substitute:\n%s", verdict)
+	}
+	if !bytes.Equal(Exported(t, dir, "latest"), BinaryFile(1, 2001)) {
+		t.Error("the latest recording is not the venue's")
+	}
+	if audit := Run(t, dir, 0, "audit"); strings.Count(audit, "has taken over line A") != 2 {
+		t.Errorf("the audit log does not name both addresses:\n%s", audit)
+	}
+}
+
+// An attack repeats its steps until the test ends them.
+type attack struct {
+	servingCapture
+	ctx     context.Context
+	running sync.WaitGroup
+}
+
+func (a *attack) repeat(every time.Duration, step func(i int)) {
+	a.running.Go(func() {
+		tick := time.Tick(every)
+		for i := 0; a.ctx.Err() == nil; i++ {
+			step(i)
+			<-tick
+		}
+	})
+}
+
+// forge sends packets from another address.
+func (a *attack) forge(host byte, every time.Duration, packet func(i int) []byte) {
+	c := DialFrom(a.T, host, a.line.RemoteAddr().String())
+	a.repeat(every, func(i int) { _, _ = c.Write(packet(i)) })
+}
+
+func (a *attack) withPackets() {
+	nth := func(n int) []byte { return OtherPacket(moldcast.Seq(n+1), moldcast.Seq(n+2)) }
+	a.forge(9, 8*time.Millisecond, func(i int) []byte { return renamed(nth(i/256), fmt.Sprint("ALIVE", i%256)) })
+	a.forge(10, time.Millisecond, func(i int) []byte { return renamed(nth(i%17), fmt.Sprint("MANY", i/17)) })
+	a.forge(11, time.Second, func(int) []byte { return renamed(Mark(1, 0), "TEST") })
+	a.forge(12, time.Second, func(i int) []byte { return renamed(nth(i), time.Now().Format(time.DateOnly)) })
+	a.forge(13, time.Millisecond, nth)
+	a.forge(14, time.Millisecond, func(i int) []byte { return nth(150 * i) })
+	a.forge(15, 10*time.Millisecond, func(i int) []byte { return Mark(moldcast.Seq(1500*i+1), moldcast.EndCount) })
+}
+
+// withHTTP adds clients that never read, and some that never finish their request.
+func (a *attack) withHTTP() {
+	requests := []string{
+		strings.Repeat("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", 500),
+		strings.Repeat("GET /status HTTP/1.1\r\nHost: localhost\r\n\r\n", 500),
+		"GET /status HTTP/1.1\r\nHost: rebound.example\r\n\r\n",
+		"GET /sta",
+	}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
+	a.repeat(25*time.Millisecond, func(i int) {
+		if i >= 320 {
+			return
+		}
+		if c, err := dialer.DialContext(a.ctx, "tcp", a.http); err == nil {
+			context.AfterFunc(a.ctx, func() { c.Close() })
+			_, _ = c.Write([]byte(requests[i%len(requests)]))
+		}
+	})
+}
+
+// withLocks locks everything in the archive that another user can read.
+func (a *attack) withLocks(archive string) {
+	locked := map[string]bool{}
+	lock := func(path string, _ fs.DirEntry, _ error) error {
+		info, err := os.Stat(path)
+		if err != nil || locked[path] || info.Mode().Perm()&0o044 == 0 {
+			return nil
+		}
+		if f, err := os.Open(path); err == nil {
+			context.AfterFunc(a.T.Context(), func() { f.Close() })
+			_ = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
+			_ = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_RDLCK})
+			locked[path] = true
+		}
+		return nil
+	}
+	a.repeat(50*time.Millisecond, func(int) { _ = filepath.WalkDir(archive, lock) })
+}
+
+func TestCaptureIsCompleteUnderAllAttacksAtOnce(t *testing.T) {
+	testenv.LongOnly(t)
+	const messages, rate = 1_000_000, 100_000
+	dir := t.TempDir()
+	c := startServingCapture(t, dir, "--until-end", "--segment-size", "16MiB", "--set", "heartbeat_interval=3s")
+	SendAll(c.line, Packet, 1, 1000)
+	c.waitFor(1000)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	a := &attack{servingCapture: c, ctx: ctx}
+	a.withPackets()
+	a.withHTTP()
+	a.withLocks(filepath.Join(dir, "archive"))
+	pacer, memory := Pacer{Rate: rate}, 0.0
+	for q := moldcast.Seq(1001); q <= messages; q += 1000 {
+		pacer.Wait(q)
+		SendAll(c.line, Packet, q, q+999)
+		memory = max(memory, ResidentMemory(t, c.Process))
+	}
+	c.waitFor(messages)
+	c.answersWith(Packet)
+	if code, health := MustGet(t, c.http, "/healthz"); code != http.StatusOK {
+		t.Errorf("/healthz asks for a restart: %v", health)
+	}
+	if !strings.Contains(Scrape(t, c.http), `reason="unknown_sender"} 1`) {
+		t.Error("/metrics hides the attack")
+	}
+	cancel()
+	a.running.Wait()
+	c.Ended(messages+1, c.line)
+
+	if verdict := Run(t, dir, 0, "verify", "--strict"); !strings.Contains(verdict, "strangers") {
+		t.Errorf("verify does not name what it leaves out:\n%s", verdict)
+	}
+	if !bytes.Equal(Exported(t, dir, "latest"), BinaryFile(1, messages+1)) {
+		t.Error("the latest recording is not the venue's")
+	}
+	lines := strings.Count(c.Stderr.String(), "\n")
+	recordings := len(Glob(t, dir, "archive/recordings/default/*@*"))
+	t.Logf("%.0f MB, %d lines in the log, %d recordings", memory, lines, recordings)
+	if memory > 400 || lines >= 50 || recordings > 40 {
+		t.Errorf("the attacks cost too much; the log is:\n%s", &c.Stderr)
+	}
+}

@@ -1,0 +1,261 @@
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// A handler is the feed handler that the tests of conformance judge. Its arguments are
+// the feed and switches. A switch with the name of a scenario has the fault of that scenario.
+type handler struct {
+	feed     string
+	switches []string
+	packets  chan []byte
+	out      *bufio.Writer
+	server   net.Conn
+
+	session         moldcast.Session
+	next, head, end moldcast.Seq
+	waiting         map[moldcast.Seq][][]byte
+	last            feed.Packet // the newest of the session
+
+	requested            moldcast.Range
+	requestedAt, arrival time.Time
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func (h *handler) has(name string) bool { return slices.Contains(h.switches, name) }
+
+func runHandler(args []string) {
+	h := &handler{feed: args[0], switches: args[1:], packets: make(chan []byte), waiting: map[moldcast.Seq][][]byte{}}
+	output := os.Getenv("MOLDTAPE_OUTPUT")
+	if h.has("no-output") {
+		output = os.DevNull
+	}
+	if h.has("queue") {
+		h.packets = make(chan []byte, 1<<16)
+	}
+	h.out = bufio.NewWriterSize(must(os.Create(output)), 16<<20)
+	defer h.out.Flush()
+	if h.has("unstable") {
+		fmt.Fprintln(h.out, os.Getpid())
+	}
+	h.session = must(moldcast.ParseSession(os.Getenv("MOLDTAPE_SESSION")))
+	must(fmt.Sscan(os.Getenv("MOLDTAPE_FIRST"), &h.next))
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	for _, group := range []string{"ANSWERS", "GROUP_B", "GROUP"} {
+		h.join(group)
+	}
+	if h.has("queue") {
+		time.Sleep(3 * time.Second) // It reads its socket, but shows nothing of its work.
+	}
+	for ticks := time.Tick(10 * time.Millisecond); !h.isDone(); h.repair() {
+		select {
+		case packet := <-h.packets:
+			h.receive(packet)
+		case <-ticks:
+			if !h.has("buffered") {
+				h.out.Flush()
+			}
+		case <-stop:
+			return
+		}
+	}
+}
+
+func (h *handler) isDone() bool {
+	hasEnded := h.end != 0 && (h.next >= h.end || h.has("end-gap"))
+	isSilent := h.next > 400 && time.Since(h.arrival) > 3*time.Second
+	stays := h.has("new-session") || h.has("continues")
+	return hasEnded && !stays || isSilent && h.has("silence")
+}
+
+func (h *handler) join(name string) {
+	c := mcast.ListenConfig{Addr: netip.MustParseAddrPort(os.Getenv("MOLDTAPE_" + name)), Interface: "lo", RecvBuffer: 200 << 10}
+	if h.has("burst") {
+		c.RecvBuffer = 4 << 10
+	}
+	socket := must(mcast.Listen(c))
+	go func() {
+		for ds := make([]mcast.Datagram, 1); must(socket.ReadBatch(ds)) > 0; {
+			if name != "GROUP_B" || !h.has("failover") {
+				h.packets <- bytes.Clone(ds[0].Data)
+			}
+		}
+	}()
+}
+
+func (h *handler) receive(b []byte) {
+	if h.has("slow") || h.has("burst") {
+		time.Sleep(time.Millisecond) // The line can send a packet each 80 µs.
+	}
+	var p feed.Packet
+	framing := must(feed.ByName(h.feed))
+	err := framing.Parse(b, &p)
+	if err != nil && h.has("cut-packet") {
+		err = framing.Parse(append(b, "garbage"...), &p)
+	}
+	if err != nil || !h.accepts(&p) || p.Kind == moldcast.Heartbeat && h.has("tail-gap") {
+		return
+	}
+	if p.Kind == moldcast.End {
+		h.end = p.First
+	}
+	if h.jumpsTo(&p) {
+		h.next = p.First
+	}
+	if p.Kind == moldcast.Heartbeat && h.has("clean") {
+		h.next++
+	}
+	h.arrival = time.Now()
+	h.last = p
+	h.head = max(h.head, p.Range().Next)
+	for q := p.First; p.Msgs.Len() > 0; q++ {
+		message := p.Msgs.Next()
+		if q >= h.next && (h.waiting[q] == nil || h.has("double-feed")) {
+			h.waiting[q] = append(h.waiting[q], message)
+		}
+	}
+	h.deliver()
+}
+
+func (h *handler) accepts(p *feed.Packet) bool {
+	isNew := p.Session != h.session && p.Session != moldcast.Session{}
+	followsSessions := h.has("continues") || h.feed == recovery.IEX
+	if isNew && p.First == 1 && followsSessions {
+		h.session = p.Session
+		h.next, h.head, h.end = 1, 1, 0
+		return true
+	}
+	return !isNew || h.has("other-session")
+}
+
+// jumpsTo reports whether a switch makes the handler continue with p, which is wrong.
+func (h *handler) jumpsTo(p *feed.Packet) bool {
+	switch r := p.Range(); {
+	case h.has("gap"), h.has("burst"):
+		return r.First > h.next
+	case h.has("late-join"):
+		return h.arrival.IsZero()
+	case h.has("duplicate"):
+		return r.Next == h.next
+	case h.has("overlap"):
+		return r.Contains(h.next)
+	case h.has("lagging-copy"):
+		return r.Next+50 < h.next
+	}
+	return h.has("reorder")
+}
+
+func (h *handler) deliver() {
+	for ; h.waiting[h.next] != nil; h.next++ {
+		for _, message := range h.waiting[h.next] {
+			if h.has("text") {
+				fmt.Fprintf(h.out, "%d %d\n", h.next, len(message))
+			} else {
+				h.out.Write(moldcast.AppendMessage(nil, message))
+			}
+		}
+		delete(h.waiting, h.next)
+	}
+}
+
+func (h *handler) repair() {
+	gap := moldcast.Range{First: h.next, Next: h.next}
+	for gap.Next < h.head && h.waiting[gap.Next] == nil && gap.Len() < 100 {
+		gap.Next++
+	}
+	isPending := h.requested.Contains(gap.First)
+	if h.feed == moldcast.DefaultFeed && !h.has("long-gap") { // An answer has one packet.
+		isPending = h.requested.First == gap.First
+	}
+	waited := time.Since(h.requestedAt)
+	neverRepeats := h.has("lost-answer") || h.has("long-gap")
+	switch {
+	case gap.Empty():
+	case h.has("double-feed") && len(h.waiting[gap.Next]) == 1: // Its goroutines could pass the answer on before the copy.
+	case isPending && h.has("slow-answer"):
+		h.next = gap.Next
+		h.deliver()
+	case !isPending, h.has("storm"), waited > 300*time.Millisecond && !neverRepeats:
+		h.requested = gap
+		h.requestedAt = time.Now()
+		h.request(gap)
+	}
+}
+
+func (h *handler) request(gap moldcast.Range) {
+	first, last := uint32(gap.First), uint32(gap.Next-1)
+	login := recovery.Login{SubID: "0001", User: "USER", Password: "PASS"}
+	switch h.feed {
+	case recovery.Cboe:
+		h.send("tcp", recovery.CboeLogin{Login: login}.Append(nil),
+			recovery.CboeRequest{Unit: uint8(h.last.Unit), First: first, Count: uint16(gap.Len())}.Append(nil))
+	case recovery.NYSE:
+		h.send("tcp", nil, recovery.NYSERequest{First: first, Last: last, SourceID: "USER"}.Append(nil))
+	case recovery.CME:
+		h.server = nil
+		h.send("tcp", recovery.CMEClientMessage{Kind: recovery.CMELogon, Login: login}.Append(nil),
+			recovery.CMEClientMessage{Kind: recovery.CMERequest, Channel: 310, ID: "1", First: first, Last: last}.Append(nil))
+	case recovery.IEX:
+		session, _ := recovery.IEXSessionNumber(h.session)
+		protocol := uint16(h.last.Datagram[2]) | uint16(h.last.Datagram[3])<<8
+		h.send("udp", nil, recovery.IEXRequest{Protocol: protocol, Channel: 1, Session: session, Ranges: []moldcast.Range{gap}}.Append(nil))
+	default:
+		r := moldcast.Request{Session: h.session, First: gap.First, Count: uint16(gap.Len())}
+		if h.has("no-session") {
+			r.Session = moldcast.Session{}
+		}
+		h.send("udp", nil, moldcast.AppendRequest(nil, r))
+	}
+}
+
+func (h *handler) send(network string, login, request []byte) {
+	if h.server == nil {
+		h.server = must(net.Dial(network, os.Getenv("MOLDTAPE_REQUESTS")))
+		request = append(login, request...)
+		go h.readAnswers(network, h.server)
+	}
+	if _, err := h.server.Write(request); err != nil {
+		h.server = nil
+	}
+}
+
+func (h *handler) readAnswers(network string, server net.Conn) {
+	defer server.Close()
+	answers := bufio.NewScanner(server)
+	answers.Buffer(make([]byte, 1<<20), 1<<20)
+	answers.Split(func(b []byte, atEOF bool) (int, []byte, error) {
+		if h.feed == recovery.CME {
+			return recovery.SplitCMEServer(b, atEOF)
+		}
+		return len(b), append([]byte(nil), b...), nil
+	})
+	for answers.Scan() {
+		if network == "udp" {
+			h.packets <- answers.Bytes()
+		} else if m, _ := recovery.ParseCMEServer(answers.Bytes()); h.feed == recovery.CME && m.Kind == recovery.CMEData {
+			h.packets <- bytes.Clone(m.Packet)
+		}
+	}
+}

@@ -1,0 +1,355 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/xml"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/google/gopacket"
+	"github.com/google/gopacket/layers"
+	"github.com/google/gopacket/pcapgo"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/conformance"
+)
+
+const listen = "moldtape listen --interface lo --group {group} --rerequest {requests} --from-seq {first} -o {output}"
+
+// sideBySide runs more cases at once than t.Parallel would, because they mostly wait.
+func sideBySide[T any](t *testing.T, cases map[string]T, test func(t *testing.T, name string, c T)) {
+	var all sync.WaitGroup
+	for name, c := range cases {
+		all.Go(func() { t.Run(name, func(t *testing.T) { test(t, name, c) }) })
+	}
+	all.Wait()
+}
+
+// startJudge starts conformance. The word HANDLER stands for the handler of the tests.
+func startJudge(t *testing.T, dir, line string, more ...string) *Process {
+	args := []string{"conformance", "--json"}
+	for word := range strings.FieldsSeq(line) {
+		if word == "HANDLER" {
+			args = append(args, must(os.Executable()))
+		}
+		args = append(args, word)
+	}
+	p := Prepare(t, dir, append(args, more...)...)
+	p.Cmd.Env = append(os.Environ(), "TMPDIR="+dir)
+	return p.Start(false)
+}
+
+// judge runs conformance, and checks that it leaves nothing behind.
+func judge(t *testing.T, dir string, code int, line string, more ...string) (report conformance.Report) {
+	t.Helper()
+	p := startJudge(t, dir, line, more...)
+	if text, ok := <-p.Lines; ok {
+		t.Log(text)
+		report = Decoded[conformance.Report](t, text)
+	}
+	p.Exit(code)
+	wantNothingLeft(t, dir)
+	return report
+}
+
+func processesIn(dir string) []string {
+	return slices.DeleteFunc(must(filepath.Glob("/proc/*/cwd")), func(link string) bool {
+		target, _ := os.Readlink(link)
+		return target != dir
+	})
+}
+
+func wantNothingLeft(t *testing.T, dir string) {
+	t.Helper()
+	if left := slices.Concat(processesIn(dir), must(filepath.Glob(dir+"/moldtape-*"))); len(left) > 0 {
+		t.Errorf("left behind: %v", left)
+	}
+	for _, file := range must(filepath.Glob(dir + "/conformance-failures/*/*")) {
+		if size := must(os.Stat(file)).Size(); size > 4<<20 {
+			t.Errorf("%s has %d bytes", file, size)
+		}
+	}
+}
+
+// wantText matches all results, as "VERDICT NAME: REASON DETAILS" in one line.
+func wantText(t *testing.T, report conformance.Report, pattern string) {
+	t.Helper()
+	var text string
+	for _, r := range report.Scenarios {
+		text += fmt.Sprintf("%s %s: %s %s ", r.Verdict, r.Name, r.Reason, strings.Join(r.Lines(), " "))
+	}
+	if !regexp.MustCompile(pattern).MatchString(text) {
+		t.Errorf("got %s\nwant %s", text, pattern)
+	}
+}
+
+func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
+	t.Parallel()
+	cases := map[string]string{
+		"clean":         `1 should be message 1, but is message 2 `,
+		"gap":           `401 should be message 401, but is message 405 .*401..404 was not sent.*no request`,
+		"long-gap":      `443 should be message 443, but the output ends.*401..500 \(the answer had 401..442\)`,
+		"late-join":     `1 should be message 1, but is message 401 .*joined after 1..400`,
+		"tail-gap":      `9997 should be message 9997, .*only heartbeats`,
+		"end-gap":       `9997 should be message 9997, .*End of Session.*exited with code 0`,
+		"duplicate":     `405 should be message 405, but is message 401 again Before that, 401..404 was sent twice\. Repeat: --only duplicate --seed 1`,
+		"reorder":       `401 should be message 401, but is message 405 `,
+		"overlap":       `401 should be message 401, but is message 399 again`,
+		"lost-answer":   `401 should be message 401, .*the answer was lost`,
+		"slow-answer":   `401 should be message 401, but is message 405 .*200ms`,
+		"double-feed":   `406 should be message 406, but is message 405 again`,
+		"lagging-copy":  `485 should be message 485, but is message 401 again`,
+		"other-session": `401 should be message 401, but is a message of the other session`,
+		"cut-packet":    `404 should be message 404, but differs from it`,
+		"failover":      `1201 should be message 1201, .*line A stopped`,
+		"new-session":   `10001 should be message 1 of the new session`,
+		"silence":       `401 should be message 401, .*nothing was sent for 5s`,
+		"burst":         `\d+ should be .*twice its recorded speed.*The host dropped`,
+	}
+	if listed := Run(t, t.TempDir(), 0, "conformance", "--list"); strings.Count(listed, "\n") != len(cases) {
+		t.Errorf("want %d scenarios:\n%s", len(cases), listed)
+	}
+	sideBySide(t, cases, func(t *testing.T, name, want string) {
+		report := judge(t, t.TempDir(), 1, "--only "+name+" -- HANDLER moldudp64 "+name)
+		wantText(t, report, "^fail "+name+": output "+want)
+	})
+}
+
+// wantPasses runs command lines, each of which must pass so many scenarios and fail none.
+func wantPasses(t *testing.T, cases map[string]int) {
+	sideBySide(t, cases, func(t *testing.T, line string, want int) {
+		if report := judge(t, t.TempDir(), 0, "--set heartbeat_interval=100ms "+line); report.Passed != want {
+			t.Errorf("%d passed, want %d", report.Passed, want)
+		}
+	})
+}
+
+func TestRightHandlersPass(t *testing.T) {
+	t.Parallel()
+	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
+	wantPasses(t, map[string]int{
+		"--only " + early + " -- HANDLER moldudp64":                                              9,
+		"--skip " + early + " -- HANDLER moldudp64":                                              10,
+		"--only end-gap,slow-answer,failover,burst -- " + listen:                                 3,
+		"--only reorder,gap -- moldtape listen --interface lo --group {group} -o {output}":       1,
+		"--only new-session -- HANDLER moldudp64 continues":                                      1,
+		"--only burst -- HANDLER moldudp64 slow buffered":                                        1,
+		"--only gap,impair --impair drop=9990..10000,loss=0.1,jitter=1ms -- HANDLER moldudp64":   2,
+		"--only lost-answer,tail-gap --feed cboe-pitch -- HANDLER cboe-pitch":                    2,
+		"--only lost-answer,tail-gap --feed nyse-pillar -- HANDLER nyse-pillar":                  2,
+		"--only lost-answer,impair --impair drop-every=5000 --feed cme-mdp3 -- HANDLER cme-mdp3": 2,
+		"--only lost-answer,tail-gap --feed iex-tp -- HANDLER iex-tp":                            2,
+	})
+}
+
+func TestRightHandlersPassWithTheCorpus(t *testing.T) {
+	t.Parallel()
+	corpus := testenv.Corpus(t)
+	feeds := corpus + "/../feeds/"
+	wantPasses(t, map[string]int{
+		corpus + "/nasdaq-totalview-2016/nasdaq.pcap -- " + listen:                          18,
+		feeds + "real/nasdaq-many-groups.pcap.zst/000006814X --seed 7 -- HANDLER moldudp64": 19,
+		feeds + "real/cboe-edgx-ab.pcap.zst -- HANDLER cboe-pitch":                          16,
+		feeds + "real/nyse-arca-ab.pcap.zst -- HANDLER nyse-pillar":                         16,
+		feeds + "real/cme-ab.pcap.zst -- HANDLER cme-mdp3":                                  14,
+		feeds + "iex-2026/deep.pcap.zst --impair drop=53500..53600 -- HANDLER iex-tp":       19,
+	})
+}
+
+// Each handler passes with its second try.
+func TestHostAndHasteCauseNoFailure(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	wantPasses(t, map[string]int{
+		"--only duplicate -- HANDLER moldudp64 burst":                                1,
+		"--only tail-gap --timeout 1s -- HANDLER moldudp64 queue buffered continues": 1,
+	})
+}
+
+// The handler loses the end of its output, but only in its first start.
+func TestSecondTryExcusesOnlyASlowHandler(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const script = `test -e first && exec "$0" HANDLER moldudp64
+		MOLDTAPE_OUTPUT=first "$0" HANDLER moldudp64; head -c 100000 first >{output}; sleep 1000`
+	dir := t.TempDir()
+	report := judge(t, dir, 1, "--only duplicate --timeout 10s -- sh -c", script, must(os.Executable()))
+	wantText(t, report, "^fail duplicate: .*does not occur in each run")
+	if size := must(os.Stat(dir + "/conformance-failures/duplicate/output")).Size(); size != 100_000 {
+		t.Errorf("the kept output has %d bytes, so it is not that of the failure", size)
+	}
+}
+
+func TestSoakRightHandlersPassBesideBusyLoops(t *testing.T) {
+	testenv.LongOnly(t)
+	for range 2 {
+		loop := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
+		if err := loop.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = loop.Wait() })
+	}
+	rounds := map[string]int{"HANDLER moldudp64": 20, listen: 20, "HANDLER moldudp64 slow": 3}
+	sideBySide(t, rounds, func(t *testing.T, command string, rounds int) {
+		for i := range uint64(rounds) {
+			judge(t, t.TempDir(), 0, fmt.Sprint("--seed ", testenv.Seed()+i+1, " -- ", command))
+		}
+	})
+}
+
+func TestRequestsAndOtherOutputsAreJudged(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const silent = " -- HANDLER moldudp64 {group} {requests} no-output "
+	const text = " --against-clean -- HANDLER moldudp64 text "
+	sideBySide(t, map[string]string{
+		"--only long-gap,failover" + silent:                              `^requests ok long-gap: .*skip failover`,
+		"--only gap --timeout 2s" + silent + "no-session":                `^fail gap: the handler never requested 401..404 .*wrong session`,
+		"--only end-gap" + silent + "tail-gap gap":                       `^fail end-gap: the handler never requested 9997..10000`,
+		"--only lost-answer --timeout 2s" + silent + "lost-answer":       `^fail lost-answer: .*did not request it again`,
+		"--only slow-answer --max-requests 1 -- HANDLER moldudp64 storm": `^fail slow-answer: the handler sent more than 1 request`,
+		"--only gap,duplicate" + text + "duplicate lost-answer":          `^pass clean.*pass gap.*fail duplicate: .* in line 405`,
+		"--only gap" + text + "unstable":                                 `^fail clean: .*not stable.*skip gap`,
+		"--against-clean -- cp /proc/version {output}":                   `^fail clean: .*had not joined`,
+		"-- HANDLER moldudp64 text":                                      `^fail clean: .*need --against-clean.*skip burst`,
+	}, func(t *testing.T, line, want string) {
+		wantText(t, judge(t, t.TempDir(), strings.Count(want, "fail "), line), want)
+	})
+}
+
+func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const right = `"$0" HANDLER moldudp64`
+	sideBySide(t, map[string]string{
+		"echo no licence; exit 3":                                     `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
+		"sleep 1000 & kill -9 $PPID; wait":                            `^fail clean: the handler was ended by SIGKILL`,
+		"(trap '' TERM; " + right + "; exec sh -c 'kill -SEGV $$') &": `^fail clean: the handler crashed with SIGSEGV`,
+		"true":                        `^fail clean: the handler exited with code 0`,
+		"trap '' TERM; yes >{output}": `^fail clean: the handler wrote more than 1\d\d MiB`,
+		"trap '' TERM; " + right + "; kill -SEGV $$":    `^fail clean: the handler crashed with SIGSEGV`,
+		"trap '' TERM; " + right + "; sleep 1000":       `^pass clean: .*ignored SIGTERM`,
+		"(env -i setsid sleep 1000 &); " + right + " &": `^pass clean: .*pass gap`,
+	}, func(t *testing.T, script, want string) {
+		report := judge(t, t.TempDir(), strings.Count(want, "fail "), "--only clean,gap -- sh -c", script, must(os.Executable()))
+		wantText(t, report, want)
+	})
+	wantText(t, judge(t, t.TempDir(), 1, "--wait 1ms --timeout 1ms -- yes"), `^fail clean: the handler has not joined.*skip burst`)
+	for _, line := range []string{"-- ./none", "", "--only nap -- true", "--only gap -- true {group}", "--impair drop=10001 -- true"} {
+		judge(t, t.TempDir(), 2, line)
+	}
+}
+
+// The handler writes only at SIGTERM, so each process behind it must outlive that.
+func TestPipelinesLoseNoOutput(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	const handler = `"$0" HANDLER moldudp64 continues buffered`
+	sideBySide(t, map[string]string{
+		"filters":       "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | gzip | gzip -d >{output}",
+		"substitution":  "MOLDTAPE_OUTPUT=/dev/stdout " + handler + " > >(cat >{output})",
+		"endless input": "sleep 1000 | MOLDTAPE_OUTPUT=/dev/stdout " + handler + " | cat >{output}",
+		"restart":       "while :; do " + handler + "; done",
+		"named pipe":    "mkfifo pipe; cat pipe >{output} & MOLDTAPE_OUTPUT=pipe " + handler,
+		"later command": "trap 'kill 0' EXIT; MOLDTAPE_OUTPUT=first " + handler + "; cp first {output}",
+	}, func(t *testing.T, _, script string) {
+		report := judge(t, t.TempDir(), 0, "--only gap -- bash -c", script, must(os.Executable()))
+		wantText(t, report, "^pass gap")
+	})
+}
+
+func TestNoProcessOutlivesConformance(t *testing.T) {
+	t.Parallel()
+	for signal, code := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGKILL: -1} {
+		dir := t.TempDir()
+		p := startJudge(t, dir, "--wait 1h --junit report.xml -- sh -c", "trap '' TERM; (setsid sleep 1000 &); touch ready; sleep 1000")
+		testenv.Eventually(t, "the handler runs", func() bool { return len(must(filepath.Glob(dir+"/ready"))) > 0 })
+		p.Signal(signal)
+		p.Exit(code)
+		if signal == syscall.SIGINT {
+			wantNothingLeft(t, dir)
+			if !bytes.Contains(must(os.ReadFile(dir+"/report.xml")), []byte(`errors="1"`)) {
+				t.Error("the report of an interrupted run has no error")
+			}
+		}
+		testenv.Eventually(t, "all processes have ended", func() bool { return len(processesIn(dir)) == 0 })
+	}
+}
+
+// readDialog returns the data packets on the lines, and the number of unicast datagrams.
+func readDialog(name string) (line []byte, unicast int) {
+	reader := must(pcapgo.NewReader(bytes.NewReader(must(os.ReadFile(name)))))
+	for {
+		frame, _, err := reader.ReadPacketData()
+		if err == io.EOF {
+			return line, unicast
+		}
+		packet := gopacket.NewPacket(frame, layers.LayerTypeEthernet, gopacket.Default)
+		payload := packet.TransportLayer().LayerPayload()
+		if !packet.NetworkLayer().(*layers.IPv4).DstIP.IsMulticast() {
+			unicast++
+		} else if len(payload) > moldcast.HeaderSize {
+			line = append(line, payload...)
+		}
+	}
+}
+
+func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
+	t.Parallel()
+	var lines [][]byte
+	for _, seed := range []string{"5", "5", "6"} {
+		dir := t.TempDir()
+		report := judge(t, dir, 1, "--junit report.xml --only double-feed,failover --seed "+seed+" -- HANDLER moldudp64 double-feed {group} {requests}")
+		files := filepath.Join(dir, report.Scenarios[0].Files)
+		line, unicast := readDialog(files + "/packets.pcap")
+		lines = append(lines, line)
+		if unicast < 2 || len(must(os.ReadDir(files))) != 3 {
+			t.Errorf("%d requests and answers, and the files %v", unicast, must(os.ReadDir(files)))
+		}
+		var junit struct {
+			Failures []string `xml:"testsuite>testcase>failure"`
+			Skipped  []string `xml:"testsuite>testcase>skipped"`
+		}
+		if err := xml.Unmarshal(must(os.ReadFile(dir+"/report.xml")), &junit); err != nil || len(junit.Failures) != 1 || len(junit.Skipped) != 1 {
+			t.Errorf("JUnit: %+v, %v", junit, err)
+		}
+	}
+	if !bytes.Equal(lines[0], lines[1]) || bytes.Equal(lines[0], lines[2]) {
+		t.Error("the packets do not follow the seed")
+	}
+}
+
+// The handler in the guide passes, and fails as shown there without one of its lines.
+func TestHandlerOfTheGuide(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Parallel()
+	guide := string(must(os.ReadFile("../../replay/conformance/README.md")))
+	program := regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(guide)[1]
+	dir := t.TempDir()
+	run := func(program, flags string, code int) conformance.Report {
+		if err := os.WriteFile(dir+"/handler.py", []byte(program), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return judge(t, dir, code, flags+" -- python3 handler.py {group} {requests} {first} {output}")
+	}
+	if report := run(program, "--set heartbeat_interval=100ms", 0); report.Passed != 18 {
+		t.Errorf("%d passed", report.Passed)
+	}
+	const retry = " or time.monotonic() > requested_at + 0.1"
+	failure := run(strings.Replace(program, retry, "", 1), "--only lost-answer", 1).Scenarios[0]
+	for _, text := range append(failure.Lines(), failure.Reason) {
+		if !strings.Contains(guide, text) {
+			t.Errorf("the guide lacks %q", text)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package e2e
+
+import (
+	"archive/zip"
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
+	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
+)
+
+// The golden archive stands for the archives of our users. If a test of it fails, change the
+// program, and never this file or its hash. A new format gets a second file.
+const (
+	goldenFile = "../../store/testdata/format4.zip"
+	goldenHash = "16ea786fdf5144d1d143e4adf9b679f59991789b433912d0147b4c220274212f"
+)
+
+// Golden describes a recording of the golden archive. Its README.txt explains the fields.
+type Golden struct {
+	Recording                    string
+	Verdict                      store.Verdict
+	Held                         bool
+	Messages, Details, Datagrams string
+}
+
+// UnpackGolden writes the golden files into dir. It returns the recordings of "archive" and "bucket".
+func UnpackGolden(t *testing.T, dir string) map[string][]Golden {
+	t.Helper()
+	packed, err := os.ReadFile(goldenFile)
+	if err != nil || HashOf(packed) != goldenHash {
+		t.Fatalf("%s was changed (%v); restore it", goldenFile, err)
+	}
+	files, _ := zip.NewReader(bytes.NewReader(packed), int64(len(packed))) // The hash is right.
+	if err := os.CopyFS(dir, files); err != nil {
+		t.Fatal(err)
+	}
+	expected, _ := os.ReadFile(filepath.Join(dir, "expected.json")) // Decoded fails without it.
+	return Decoded[map[string][]Golden](t, string(expected))
+}
+
+// HashOf returns a SHA-256 in hexadecimal.
+func HashOf(b []byte) string { return fmt.Sprintf("%x", sha256.Sum256(b)) }
+
+// WantGolden verifies and exports all recordings. The code is the exit code of verify.
+func WantGolden(t *testing.T, dir string, code int, want []Golden) {
+	t.Helper()
+	report := Decoded[verify.Report](t, Run(t, dir, code, "verify", "--json"))
+	if len(report.Recordings) != len(want) || len(report.Faults) > 0 {
+		t.Fatalf("got %d recordings with the faults %v, want %d without", len(report.Recordings), report.Faults, len(want))
+	}
+	for i, r := range report.Recordings {
+		got := Golden{Recording: r.Ref().String(), Verdict: r.Verdict, Held: r.Hold != nil, Datagrams: want[i].Datagrams}
+		got.hash(t, Run(t, dir, 0, "export", got.Recording, "--allow-holes", "--format", "ndjson", "-o", "-"))
+		if got != want[i] {
+			t.Errorf("got  %+v\nwant %+v", got, want[i])
+		}
+	}
+}
+
+func (g *Golden) hash(t *testing.T, exported string) {
+	var messages, details []byte
+	lines := ndjson.NewReader(strings.NewReader(exported))
+	for {
+		m, err := lines.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		messages = moldcast.AppendMessage(messages, m.Data)
+		details = fmt.Appendf(details, "%d %d %d %d %t %t\n", m.Seq, m.Time, m.Arrival, m.Line, m.Flags&moldcast.Repaired != 0, m.More)
+	}
+	g.Messages = HashOf(messages)
+	g.Details = HashOf(details)
+}

@@ -1,0 +1,41 @@
+// Package e2e tests the program as a whole. It starts moldtape as a process, sends it a
+// feed, and reads its status and its archive. The files harness_*_test.go have the tools.
+//
+// It is one package, because each package would link the whole program. Its tests run at
+// the same time, so they listen on port 0 or on a port from testenv.ReservePort.
+package e2e
+
+import (
+	"flag"
+	"os"
+	"runtime"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/moldtape/moldtape/cmd/internal/cli"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+)
+
+// Hang is the timeout for events that must occur. It is long, so that a busy machine does
+// not fail a test.
+const Hang = 5 * time.Minute
+
+// TestMain puts the test binary first on the path, under the name moldtape. Under that
+// name, the binary runs as the program.
+func TestMain(m *testing.M) {
+	if len(os.Args) > 2 && os.Args[1] == "HANDLER" {
+		runHandler(os.Args[2:])
+		return
+	}
+	// These tests mostly wait, so more of them run at once than there are cores. The long
+	// ones send at rates that need the cores. The flag -parallel overrides this default.
+	if !testenv.Long() {
+		_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
+	}
+	testscript.Main(m, map[string]func(){
+		"moldtape": func() { os.Exit(cli.Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) },
+	})
+}
