@@ -79,8 +79,7 @@ func mayHaveEffect(e ast.Expr) bool {
 // Package term escapes text from outside. The help has none.
 func TestCommandsPrintThroughPackageTerm(t *testing.T) {
 	for _, f := range programFiles(t) {
-		prints := f.pkg() == "cmd/internal/cli" || f.pkg() == "cmd/internal/status"
-		if !prints || f.path == "cmd/internal/cli/help.go" {
+		if f.pkg() != "cmd/internal/cli" || f.path == "cmd/internal/cli/help.go" {
 			continue
 		}
 		for n := range ast.Preorder(f.syntax) {

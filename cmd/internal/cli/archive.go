@@ -2,13 +2,17 @@ package cli
 
 import (
 	"cmp"
+	"context"
+	"errors"
+	"fmt"
 	"os"
 	"os/user"
+	"path"
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
-	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
@@ -59,20 +63,6 @@ func (e *env) batchOptions() bucket.Options {
 	return e.storeOptions(store.Options{Batch: true, Sync: time.Second, SegmentSize: journalSize})
 }
 
-// openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
-func (e *env) openRepair(v *store.View) (a *store.Archive, remove func(), err error) {
-	if !e.cfg.InBucket() {
-		a, err = e.openBatch()
-		return a, func() {}, err
-	}
-	dir, remove, err := scratch.Dir("")
-	if err != nil {
-		return nil, func() {}, err
-	}
-	a, err = bucket.OpenPatch(v, dir, e.batchOptions())
-	return a, remove, err
-}
-
 // warnFault warns if damage may have made the description of a recording incomplete.
 func (e *env) warnFault(info store.Info) {
 	if info.Fault != "" {
@@ -101,4 +91,100 @@ func who() string {
 		name += "@" + host
 	}
 	return name
+}
+
+// withRecording opens the archive and finds the one recording that name means.
+func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) error) error {
+	return e.withNamed([]string{name}, func(a *store.Archive) error {
+		ref, err := e.findRecording(a, name)
+		if err != nil {
+			return err
+		}
+		return use(a, ref)
+	})
+}
+
+// findRecording loads the one recording that name means.
+func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
+	ref, err := when.SelectOne(a, e.zone.Now(), name)
+	if err != nil {
+		return ref, err
+	}
+	if err := a.TakeInventory(ref); err != nil {
+		return ref, err
+	}
+	e.noteSelected(a, []string{name}, ref)
+	return ref, nil
+}
+
+// noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
+func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) {
+	for _, name := range names {
+		if !when.MeansTime(name) {
+			continue
+		}
+		if _, err := a.Find(name + "@1"); err == nil || errors.Is(err, store.ErrAmbiguous) {
+			e.notef("%s means a time. For the session of that name, write %[1]s@1.", name)
+		}
+	}
+	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
+		return
+	}
+	for _, ref := range refs {
+		info := a.Loaded(ref).Info()
+		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
+	}
+}
+
+// noteAbsent says what a verdict on the recordings of a day cannot know. It also returns the
+// recordings of strangers, which that verdict leaves out.
+func noteAbsent(e *env, a *store.Archive, names []string) (strangers, uncovered []string, err error) {
+	for _, name := range names {
+		absent, err := when.AbsentOn(a, e.zone.Now(), name)
+		if err != nil {
+			return nil, nil, err
+		}
+		strangers = append(strangers, absent.Strangers...)
+		uncovered = append(uncovered, absent.Channels...)
+		if len(absent.Channels) > 0 {
+			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, term.Some(absent.Channels))
+		}
+		for _, ref := range absent.Losses {
+			uncovered = append(uncovered, ref.String())
+			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)
+		}
+	}
+	return strangers, uncovered, nil
+}
+
+// seal turns the journals of a into segments.
+func (e *env) seal(ctx context.Context, a *store.Archive) error {
+	update, end := e.progress("seal")
+	defer end()
+	if err := a.Seal(ctx, update); err != nil {
+		return fmt.Errorf("%w; the journal is kept, and the next writing command seals it", err)
+	}
+	return nil
+}
+
+// upload waits until the bucket holds all segments of a, if there is a bucket.
+func (e *env) upload(ctx context.Context, a *store.Archive) error {
+	update, end := e.progress("upload")
+	defer end()
+	if err := bucket.Upload(ctx, a, update); err != nil {
+		return fmt.Errorf("the upload has failed: %w; the messages are kept in %s, and the next capture or import with the same settings uploads them", err, a.Dir())
+	}
+	return nil
+}
+
+// withView opens the one recording that name means, and warns if it may be partial.
+func (e *env) withView(name string, use func(*store.View) error) error {
+	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+		v, err := a.View(ref)
+		if err != nil {
+			return err
+		}
+		e.warnPartial(v.Info())
+		return use(v)
+	})
 }

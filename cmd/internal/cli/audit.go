@@ -11,7 +11,7 @@ import (
 	"github.com/moldtape/moldtape/store/report"
 )
 
-func (e *env) auditCommand() command {
+func newAuditCommand(e *env) command {
 	var f struct {
 		All bool `name:"all" help:"Also list the lines about each journal and its segments."`
 	}
@@ -25,7 +25,7 @@ An entry "unchecked" marks where a capture could not rule out a restart of the s
 		groups:  []string{"Flags: all"},
 		flags:   &f,
 		run: func(context.Context, []string) error {
-			return e.withArchive(func(a *store.Archive) error { return e.audit(a, f.All) })
+			return e.withArchive(func(a *store.Archive) error { return runAudit(e, a, f.All) })
 		},
 	}
 }
@@ -38,7 +38,7 @@ type auditResult struct {
 	Breaks  []store.Break      `json:"breaks"`
 }
 
-func (e *env) audit(a *store.Archive, all bool) error {
+func runAudit(e *env, a *store.Archive, all bool) error {
 	entries, breaks, err := a.AuditLog()
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (e *env) audit(a *store.Archive, all bool) error {
 	breaks = report.AuditBreaks(breaks, slices.ContainsFunc(entries, store.AuditEntry.BeginsLog))
 	listed := slices.DeleteFunc(append([]store.AuditEntry{}, entries...), func(x store.AuditEntry) bool { return x.Event.IsRoutine() && !all })
 	result := auditResult{listed, len(entries), len(breaks) == 0, breaks}
-	if err := e.printResult(result, func(w io.Writer) { e.printAudit(w, result) }); err != nil || result.OK {
+	if err := e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }); err != nil || result.OK {
 		return err
 	}
 	for _, b := range breaks {
@@ -55,7 +55,7 @@ func (e *env) audit(a *store.Archive, all bool) error {
 	return fmt.Errorf("the chain of the audit log has %s", term.Count(len(breaks), "break"))
 }
 
-func (e *env) printAudit(w io.Writer, r auditResult) {
+func printAudit(e *env, w io.Writer, r auditResult) {
 	if len(r.Entries) > 0 {
 		t := term.NewTable(w, e.zone.Title("TIME"), "EVENT", "RECORDING", "FILE", "MESSAGES", "BY", "REASON")
 		for _, x := range r.Entries {

@@ -12,15 +12,16 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-type benchFlags struct {
+type benchCommand struct {
+	*env
 	Only []string      `name:"only" arg:"PART" oneof:"receive|store|seal|answer|replay" help:"Measure only receive, store, seal, answer or replay."`
 	Dir  string        `name:"dir" arg:"DIR" help:"Measure the disk of this directory. The default is $TMPDIR."`
 	Time time.Duration `name:"time" default:"1s" range:"1ms..10m" help:"Run each measurement for about this long."`
 	Rate float64       `name:"rate" default:"10000" range:"1..1000000" help:"The packets per second of the paced replay."`
 }
 
-func (e *env) benchCommand() command {
-	var f benchFlags
+func newBenchCommand(e *env) command {
+	c := &benchCommand{env: e}
 	return command{
 		use:   "bench [FILE|RECORDING]",
 		short: "Measure how fast this machine receives, stores, seals, answers and replays.",
@@ -28,33 +29,33 @@ func (e *env) benchCommand() command {
 Without an argument, they are generated. All traffic stays on lo, and all files are deleted afterwards.`,
 		example: "moldtape bench\nmoldtape bench nasdaq.pcap --only store --only seal --dir /data",
 		groups:  []string{"What to measure: only dir", "How to measure: time rate"},
-		flags:   &f,
-		run:     func(ctx context.Context, args []string) error { return e.bench(ctx, args, f) },
+		flags:   c,
+		run:     c.run,
 	}
 }
 
-func (e *env) bench(ctx context.Context, args []string, f benchFlags) error {
-	feed, err := e.benchFeed(args)
+func (c *benchCommand) run(ctx context.Context, args []string) error {
+	feed, err := benchFeed(c.env, args)
 	if err == nil && feed.Messages == 0 {
 		err = errors.New("it has no messages")
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", args[0], err)
 	}
-	dir, remove, err := scratch.Dir(f.Dir)
+	dir, remove, err := scratch.Dir(c.Dir)
 	if err != nil {
 		return usagef("--dir: %v; want a writable directory", err)
 	}
-	report, err := bench.Run(ctx, bench.Options{Feed: feed, Dir: dir, Only: f.Only, Time: f.Time, Rate: f.Rate, Log: e.log})
+	report, err := bench.Run(ctx, bench.Options{Feed: feed, Dir: dir, Only: c.Only, Time: c.Time, Rate: c.Rate, Log: c.log})
 	remove()
 	if err != nil {
 		return err
 	}
-	return e.printResult(report, report.Print)
+	return c.printResult(report, report.Print)
 }
 
 // benchFeed loads the messages that the argument names. A file takes precedence over a recording.
-func (e *env) benchFeed(args []string) (feed *bench.Feed, err error) {
+func benchFeed(e *env, args []string) (feed *bench.Feed, err error) {
 	const limit = 8 << 20
 	if len(args) == 0 {
 		return bench.Generate(250_000, 4), nil

@@ -5,24 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"text/tabwriter"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/store"
 )
 
-type bookFlags struct {
+type bookCommand struct {
+	*env
 	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
 	At     when.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
 	Depth  int       `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
 }
 
-func (e *env) bookCommand() command {
-	var f bookFlags
+func newBookCommand(e *env) command {
+	c := &bookCommand{env: e}
 	return command{
 		use:   "book RECORDING",
 		short: "Show the order book and the last trades of a symbol at any moment.",
@@ -31,30 +35,30 @@ The first look reads from the start, and stores checkpoints that make later look
 		example: "moldtape book yesterday --symbol AAPL --at 09:31:05.123 --tz America/New_York\n" +
 			"moldtape book latest",
 		groups: []string{"What to show: symbol at depth"},
-		flags:  &f,
+		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			return e.withView(args[0], func(v *store.View) error { return e.book(ctx, v, f) })
+			return c.withView(args[0], func(v *store.View) error { return c.book(ctx, v) })
 		},
 	}
 }
 
-func (e *env) book(ctx context.Context, v *store.View, f bookFlags) error {
+func (c *bookCommand) book(ctx context.Context, v *store.View) error {
 	var look books.Look
 	var overview []books.Look
-	err := e.withBooks(v, "read", func(rec *books.Recording) (err error) {
+	err := withBooks(c.env, v, "read", func(rec *books.Recording) (err error) {
 		var at moldcast.Stamp
-		if f.At.IsSet() {
+		if c.At.IsSet() {
 			first, last := rec.Span()
-			at = max(1, moldcast.StampOf(f.At.From(first.Time(), last.Time(), e.zone.Now())))
+			at = max(1, moldcast.StampOf(c.At.From(first.Time(), last.Time(), c.zone.Now())))
 		}
-		symbol := strings.ToUpper(f.Symbol) // Both venues send only upper case.
+		symbol := strings.ToUpper(c.Symbol) // Both venues send only upper case.
 		if symbol == "" {
 			overview, err = rec.Overview(ctx, at)
 		} else {
-			look, err = rec.At(ctx, symbol, at, f.Depth)
+			look, err = rec.At(ctx, symbol, at, c.Depth)
 		}
 		if errors.Is(err, books.ErrOutside) {
-			return fmt.Errorf("%w%s", e.suggestTimes(err, rec), RangeFlags{ToTime: f.At}.clockHint(v, byVenue))
+			return fmt.Errorf("%w%s", suggestTimes(c.zone, err, rec), RangeFlags{ToTime: c.At}.clockHint(v, byVenue))
 		} else if errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, symbol, at))
 		}
@@ -63,14 +67,14 @@ func (e *env) book(ctx context.Context, v *store.View, f bookFlags) error {
 	switch {
 	case err != nil:
 		return err
-	case f.Symbol == "":
-		return e.printResult(overview, func(w io.Writer) { printOverview(w, overview) })
+	case c.Symbol == "":
+		return c.printResult(overview, func(w io.Writer) { printOverview(w, overview) })
 	}
-	return e.printResult(look, func(w io.Writer) { e.printLook(w, look) })
+	return c.printResult(look, func(w io.Writer) { printLook(w, c.zone, look) })
 }
 
 // withBooks opens the books of a recording, and shows a progress bar while use runs.
-func (e *env) withBooks(v *store.View, bar string, use func(*books.Recording) error) error {
+func withBooks(e *env, v *store.View, bar string, use func(*books.Recording) error) error {
 	rec, err := books.Open(v)
 	if err != nil {
 		return err
@@ -88,10 +92,10 @@ func (e *env) withBooks(v *store.View, bar string, use func(*books.Recording) er
 	return err
 }
 
-func (e *env) suggestTimes(err error, rec *books.Recording) error {
+func suggestTimes(zone term.Zone, err error, rec *books.Recording) error {
 	first, last := rec.Span()
-	err = fmt.Errorf("%w; the messages are from %s to %s (%v)", err, e.zone.Exact(new(first.Time())), e.zone.Exact(new(last.Time())), e.zone)
-	if venue := itch.Zone().String(); e.zone.String() != venue {
+	err = fmt.Errorf("%w; the messages are from %s to %s (%v)", err, zone.Exact(new(first.Time())), zone.Exact(new(last.Time())), zone)
+	if venue := itch.Zone().String(); zone.String() != venue {
 		return fmt.Errorf("%w; for the venue's time of day, add --tz %s", err, venue)
 	}
 	return err
@@ -102,4 +106,65 @@ func suggestSymbols(err error, similar []string) error {
 		return err
 	}
 	return fmt.Errorf("%w; the nearest symbols are %s", err, term.Some(similar))
+}
+
+func printLook(w io.Writer, zone term.Zone, l books.Look) {
+	const degraded = "DEGRADED: the levels may differ from the venue's"
+	t := term.NewTable(w)
+	t.Row("recording", l.Recording)
+	t.Row("symbol", l.Symbol)
+	t.Rowf("time", "%s (%v)", zone.Exact(&l.At), zone)
+	if l.Time != nil {
+		t.Rowf("last message", "%d at %s", l.Seq, zone.Exact(l.Time))
+	}
+	if l.Status == book.Degraded {
+		t.Row("status", degraded)
+		t.Row("reason", l.Fault)
+		t.Rowf("remedy", "If another source has the missing messages, run `moldtape repair %s --from SOURCE`.", l.Recording)
+		defer term.Fprintf(w, "\n%s\n", degraded) // The first lines may scroll away.
+	} else {
+		t.Row("status", l.Status)
+	}
+	t.Flush()
+	printLadder(w, l.Bids, l.Asks)
+	slices.Reverse(l.Trades)
+	printList(w, "last trades, newest first\nTIME\tSEQ\tPRICE\tSIZE\tKIND", l.Trades, func(t term.Table, trade book.Trade) {
+		var price any = trade.Price
+		if trade.Price == 0 {
+			price = "-"
+		}
+		t.Row(zone.Exact(&trade.Time), trade.Seq, price, term.Comma(trade.Size), trade.Kind)
+	})
+}
+
+func printLadder(w io.Writer, bids, asks []book.Level) {
+	term.Fprintln(w)
+	if len(bids)+len(asks) == 0 {
+		term.Fprintln(w, "The book has no orders at this time. Without --symbol, the command lists the books that have the most.")
+		return
+	}
+	t := term.Table{Writer: tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)}
+	defer t.Flush()
+	t.Row("SIZE", "BID", "ASK", "SIZE", "") // Only a cell before a tab is aligned.
+	for i := range max(len(bids), len(asks)) {
+		t.Row(append(ladderRow(bids, asks, i), "")...)
+	}
+}
+
+func ladderRow(bids, asks []book.Level, i int) []any {
+	cells := []any{"-", "-", "-", "-"}
+	if i < len(bids) {
+		cells[0], cells[1] = term.Comma(bids[i].Size), bids[i].Price
+	}
+	if i < len(asks) {
+		cells[2], cells[3] = asks[i].Price, term.Comma(asks[i].Size)
+	}
+	return cells
+}
+
+func printOverview(w io.Writer, looks []books.Look) {
+	term.Fprintf(w, "%s; those with the most levels come first\n", term.Count(len(looks), "symbol"))
+	printList(w, "SYMBOL\tSTATUS\tSIZE\tBID\tASK\tSIZE", looks, func(t term.Table, l books.Look) {
+		t.Row(append([]any{l.Symbol, l.Status}, ladderRow(l.Bids, l.Asks, 0)...)...)
+	})
 }

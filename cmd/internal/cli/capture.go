@@ -6,18 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/node"
-	"github.com/moldtape/moldtape/cmd/internal/results"
-	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 )
 
-func (e *env) captureCommand() command {
+func newCaptureCommand(e *env) command {
 	return command{
 		use:    "capture",
 		writes: true,
@@ -35,17 +35,13 @@ moldtape capture --config node.yaml`,
 			"When to stop: until-end strict",
 		},
 		realTime: true,
-		run:      e.capture,
+		run:      func(ctx context.Context, _ []string) error { return runCapture(ctx, e) },
 	}
 }
 
-func (e *env) nodeOptions() node.Options {
-	return node.Options{Config: e.cfg, Log: e.log, Version: version(), User: who(), LogDropped: e.stderr.Dropped}
-}
-
-func (e *env) capture(ctx context.Context, _ []string) error {
+func runCapture(ctx context.Context, e *env) error {
 	var archive atomic.Pointer[store.Archive]
-	defer e.exitIfStalled(&archive)()
+	defer exitIfStalled(e, &archive)()
 	n, err := node.OpenCapture(e.nodeOptions(), func() (*store.Archive, error) {
 		o := e.cfg.StoreOptions()
 		o.HostClock = capture.HostClock(e.log)
@@ -61,13 +57,13 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	}
 	go n.FeedWatchdog(e.hurry) // It also runs while the journal is sealed.
 	runErr := n.Run(ctx, e.hurry)
-	sealed, sealErr := e.sealUnlessHurried(n.Archive)
+	sealed, sealErr := sealUnlessHurried(e, n.Archive)
 	closeErr := n.Close()
 	stopped := n.Stopped() // Only now is it known what the disk has taken.
-	printErr := e.printEvent(stopped, func(w io.Writer) { e.printStopped(w, stopped, sealed) })
+	printErr := e.printEvent(stopped, func(w io.Writer) { printStopped(e, w, stopped, sealed) })
 	isLacking := !stopped.Verdict.Sound() || stopped.NeverRecorded > 0
 	if isLacking && !e.forPeople(e.stdout) {
-		e.log.Warn("the capture lacks messages", "summary", results.VerdictLine(stopped.Recordings))
+		e.log.Warn("the capture lacks messages", "summary", verdictLine(stopped.Recordings))
 	}
 	if err := cmp.Or(closeErr, runErr, sealErr, printErr); err != nil {
 		return err
@@ -77,7 +73,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 	case stopped.MessagesLost > 0 || stopped.Holes > 0:
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
 	case !stopped.Verdict.Sound():
-		return fmt.Errorf("--strict: %s", results.VerdictLine(stopped.Recordings))
+		return fmt.Errorf("--strict: %s", verdictLine(stopped.Recordings))
 	case len(stopped.Recordings) == 0 && len(stopped.Strangers) > 0:
 		return errors.New("--strict: only strangers were recorded; name the venue with source=ADDR in each line")
 	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
@@ -89,7 +85,7 @@ func (e *env) capture(ctx context.Context, _ []string) error {
 }
 
 // sealUnlessHurried seals the journal and uploads the segments, unless a signal demands a fast exit.
-func (e *env) sealUnlessHurried(a *store.Archive) (sealed bool, err error) {
+func sealUnlessHurried(e *env, a *store.Archive) (sealed bool, err error) {
 	if e.hurry.Err() == nil && a.Err() == nil {
 		if err = e.seal(e.hurry, a); err == nil {
 			sealed = true
@@ -106,7 +102,7 @@ func (e *env) sealUnlessHurried(a *store.Archive) (sealed bool, err error) {
 }
 
 // printStopped writes a few lines. The last one says what is missing.
-func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
+func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 	var names []string
 	var bytes uint64
 	for _, r := range s.Recordings {
@@ -130,15 +126,48 @@ func (e *env) printStopped(w io.Writer, s node.Stopped, sealed bool) {
 	}
 	t.Rowf("size", "%s, %s", term.Bytes(bytes), state)
 	if s.Upload != nil {
-		t.Row("upload", status.BacklogText(s.Upload, e.zone))
+		t.Row("upload", backlogText(s.Upload, e.zone))
 	}
 	t.Flush()
 	switch {
 	case len(s.Recordings) > 0:
-		term.Fprintln(w, results.VerdictLine(s.Recordings))
+		term.Fprintln(w, verdictLine(s.Recordings))
 	case len(s.Strangers) > 0:
 		term.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
 	default:
 		term.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
 	}
+}
+
+// exitIfStalled ends a capture that writes nothing for blockedLimit after SIGTERM. A disk that
+// is only slow gets all the time that it needs. The archive is nil until it is open.
+func exitIfStalled(e *env, archive *atomic.Pointer[store.Archive]) (stop func()) {
+	returned := make(chan struct{})
+	health := func() store.Health {
+		if a := archive.Load(); a != nil {
+			return a.Health()
+		}
+		return store.Health{}
+	}
+	context.AfterFunc(e.hurry, func() {
+		for {
+			before := health()
+			select {
+			case <-returned:
+				return
+			case <-time.After(blockedLimit):
+			}
+			if now := health(); now.Writes == before.Writes {
+				exitStalled(e, now)
+			}
+		}
+	})
+	return func() { close(returned) }
+}
+
+func exitStalled(e *env, h store.Health) {
+	const format = "moldtape: stopped without a last sync, because nothing was written to %s for %v; messages that are not durable are lost (%s in memory); " +
+		"check the disk, and look for a moldtape process that is suspended\n"
+	e.stderr.Finish(fmt.Sprintf(format, e.cfg.ArchiveName(), blockedLimit, term.Bytes(uint64(h.Waiting))), stderrHurry)
+	os.Exit(exitFault)
 }

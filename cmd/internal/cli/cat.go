@@ -12,15 +12,16 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-type catFlags struct {
+type catCommand struct {
+	*env
 	RangeFlags
 	Symbols []string `name:"symbol" arg:"NAME,…" help:"Print only the messages about these symbols."`
 	Types   []string `name:"type" arg:"TYPE,…" help:"Print only these types, such as A or add_order."`
 	Follow  bool     `name:"follow" help:"Wait for new messages until the session or its capture ends."`
 }
 
-func (e *env) catCommand() command {
-	var f catFlags
+func newCatCommand(e *env) command {
+	c := &catCommand{env: e}
 	return command{
 		use:   "cat RECORDING",
 		short: "Print one line for each message: number, arrival time, type and fields.",
@@ -29,37 +30,37 @@ With --json, each line is one object. Holes are named on stderr, and give exit c
 		example: "moldtape cat yesterday --symbol AAPL --from-time 09:30 --tz America/New_York | less\n" +
 			"moldtape cat latest --follow --type E,C,P,Q --json",
 		groups: []string{rangeGroup + " symbol type follow"},
-		flags:  &f,
+		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			if err := f.check(); err != nil {
+			if err := c.check(); err != nil {
 				return err
 			}
 			cfg := inspect.CatConfig{
-				Symbols: TableFlags{Symbols: f.Symbols}.symbols(), Follow: f.Follow,
-				JSON: e.json, Zone: e.zone.Location, Out: e.stdout.w, Notef: e.notef,
+				Symbols: TableFlags{Symbols: c.Symbols}.symbols(), Follow: c.Follow,
+				JSON: c.json, Zone: c.zone.Location, Out: c.stdout.w, Notef: c.notef,
 			}
-			if f.Symbols != nil && cfg.Symbols == nil {
+			if c.Symbols != nil && cfg.Symbols == nil {
 				return usagef("--symbol: want a name, such as AAPL")
 			}
-			for _, list := range f.Types {
+			for _, list := range c.Types {
 				cfg.Types = append(cfg.Types, strings.Split(list, ",")...)
 			}
-			return e.withView(args[0], func(v *store.View) error { return e.cat(ctx, v, f.RangeFlags, cfg) })
+			return c.withView(args[0], func(v *store.View) error { return c.cat(ctx, v, cfg) })
 		},
 	}
 }
 
-func (e *env) cat(ctx context.Context, v *store.View, f RangeFlags, cfg inspect.CatConfig) (err error) {
+func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConfig) (err error) {
 	if cfg.Follow && v.Activity().Writing {
-		err = e.selectGrowing(ctx, f, v, &cfg)
+		err = c.selectGrowing(ctx, v, &cfg)
 	} else {
-		cfg.Range, err = e.selectRange(f, v)
+		cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
 	}
 	if err != nil {
 		return err
 	}
 	if cfg.Follow && !v.Activity().Writing {
-		e.notef("%v: no process records it in this archive, so --follow ends with the stored messages", v.Ref())
+		c.notef("%v: no process records it in this archive, so --follow ends with the stored messages", v.Ref())
 	}
 	signal.Ignore(syscall.SIGPIPE) // `cat | head` must succeed also with the shell's pipefail.
 	printed, err := inspect.Cat(ctx, v, cfg)
@@ -69,23 +70,23 @@ func (e *env) cat(ctx context.Context, v *store.View, f RangeFlags, cfg inspect.
 	case errors.As(err, new(inspect.UsageError)):
 		return usagef("%w", err)
 	case err == nil && printed == 0:
-		e.notef("%v: %v%s", v.Ref(), errNothingSelected, f.clockHint(v, byArrival))
+		c.notef("%v: %v%s", v.Ref(), errNothingSelected, c.clockHint(v, byArrival))
 	}
 	return err
 }
 
 // selectGrowing is selectRange for a recording that has not reached the ends of the range yet.
-func (e *env) selectGrowing(ctx context.Context, f RangeFlags, v *store.View, cfg *inspect.CatConfig) error {
+func (c *catCommand) selectGrowing(ctx context.Context, v *store.View, cfg *inspect.CatConfig) error {
 	if err := inspect.AwaitMessage(ctx, v); err != nil {
 		return err
 	}
-	s, err := e.resolveRange(f, v)
+	s, err := resolveRange(c.env, c.RangeFlags, v)
 	cfg.Range = s.seqs
 	_, head := v.Bounds()
 	if s.seqs.First >= head {
 		cfg.Since = s.from
 	}
-	if s.seqs.Next >= head && f.ToSeq == 0 {
+	if s.seqs.Next >= head && c.ToSeq == 0 {
 		cfg.Range.Next = math.MaxUint64
 		cfg.Until = s.to
 	}

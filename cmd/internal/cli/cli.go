@@ -17,6 +17,7 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
@@ -84,7 +85,7 @@ type env struct {
 // Main runs the command line and returns the exit code.
 func Main(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	e := &env{stdin: stdin, stdout: &checkedWriter{w: stdout}, stderr: term.NewStderr(stderr), flushLog: func() {}}
-	root := e.root()
+	root := newRoot(e)
 	root.SetArgs(args)
 	ctx, stop := e.watchSignals()
 	defer stop()
@@ -133,4 +134,8 @@ func (e *env) setUp(command string) (err error) {
 		e.log.Warn(warning.String())
 	}
 	return nil
+}
+
+func (e *env) nodeOptions() node.Options {
+	return node.Options{Config: e.cfg, Log: e.log, Version: version(), User: who(), LogDropped: e.stderr.Dropped}
 }

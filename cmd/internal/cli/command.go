@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"math"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -42,17 +44,17 @@ type command struct {
 
 const groupsAnnotation = "groups"
 
-func (e *env) build(spec command) *cobra.Command {
+func buildCommand(e *env, spec command) *cobra.Command {
 	c := &cobra.Command{
 		Use: spec.use, Short: spec.short, Long: spec.long, Example: spec.example,
-		Args: checkArgs, ValidArgsFunction: e.completeArgs,
+		Args: checkArgs, ValidArgsFunction: completeArgs(e),
 		Annotations: map[string]string{groupsAnnotation: strings.Join(spec.groups, "\n")},
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if spec.run == nil {
 			return c.Help()
 		}
-		if err := e.prepare(c, spec); err != nil {
+		if err := prepare(e, c, spec); err != nil {
 			return err
 		}
 		args, e.afterDash = splitAtDash(c, args)
@@ -66,17 +68,17 @@ func (e *env) build(spec command) *cobra.Command {
 	for _, group := range spec.groups {
 		_, names, _ := strings.Cut(group, ":")
 		for name := range strings.FieldsSeq(names) {
-			e.addFlag(c, c.Flags(), name, own)
+			addFlag(e, c, c.Flags(), name, own)
 		}
 	}
 	for _, sub := range spec.sub {
-		c.AddCommand(e.build(sub))
+		c.AddCommand(buildCommand(e, sub))
 	}
 	return c
 }
 
 // addFlag adds one entry of command.groups.
-func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own []config.Field) {
+func addFlag(e *env, c *cobra.Command, flags *pflag.FlagSet, entry string, own []config.Field) {
 	name, key, _ := strings.Cut(entry, "=")
 	field, isOwn := config.Find(own, name)
 	var value pflag.Value = field
@@ -96,7 +98,7 @@ func (e *env) addFlag(c *cobra.Command, flags *pflag.FlagSet, entry string, own 
 	if field.Type() == "bool" {
 		flag.NoOptDefVal = "true"
 	}
-	_ = c.RegisterFlagCompletionFunc(name, e.completeFlag(name, field)) // It fails only for an unknown flag.
+	_ = c.RegisterFlagCompletionFunc(name, completeFlag(e, name, field)) // It fails only for an unknown flag.
 }
 
 // A keyFlag sets a configuration key, after the file is read.
@@ -112,7 +114,7 @@ func (f keyFlag) Set(value string) error {
 }
 
 // prepare does what the description of a command demands before it runs.
-func (e *env) prepare(c *cobra.Command, spec command) error {
+func prepare(e *env, c *cobra.Command, spec command) error {
 	if !spec.realTime {
 		e.stderr.WaitUntil = c.Context()
 		e.mayBlock.Store(true)
@@ -124,4 +126,81 @@ func (e *env) prepare(c *cobra.Command, spec command) error {
 		return err
 	}
 	return store.CheckOwner(e.cfg.ArchiveName())
+}
+
+// dashUse ends the usage line of a command that runs another program.
+const dashUse = " -- COMMAND..."
+
+// splitAtDash separates that program from the command's own arguments.
+func splitAtDash(c *cobra.Command, args []string) (own, program []string) {
+	if i := c.ArgsLenAtDash(); i >= 0 && strings.HasSuffix(c.Use, dashUse) {
+		return args[:i], args[i:]
+	}
+	return args, nil
+}
+
+// checkArgs compares the arguments and the required flags with the usage line.
+func checkArgs(c *cobra.Command, args []string) error {
+	if err := checkRepeats(c); err != nil {
+		return err
+	}
+	args, _ = splitAtDash(c, args)
+	least, most := 0, 0
+	words := strings.Fields(strings.TrimSuffix(c.Use, dashUse))[1:]
+	for ; len(words) > 0 && !strings.HasPrefix(words[0], "-"); words = words[1:] {
+		most++
+		if !strings.HasPrefix(words[0], "[") {
+			least++
+		}
+		if strings.Contains(words[0], "...") {
+			most = math.MaxInt
+		}
+	}
+	usage := usageLine(c)
+	switch {
+	case len(args) > 0 && c.HasSubCommands():
+		return usagef("there is no command %q; `%s --help` lists the commands", args[0], c.CommandPath())
+	case len(args) > most:
+		return usagef("the argument %q is not expected; want `%s`", args[most], usage)
+	case len(args) < least:
+		return usagef("an argument is missing; want `%s`", usage)
+	}
+	for ; len(words) > 0; words = words[2:] {
+		flag := c.Flags().Lookup(strings.TrimPrefix(words[0], "--"))
+		if flag == nil {
+			flag = c.Flags().ShorthandLookup(words[0][1:])
+		}
+		if !flag.Changed {
+			return usagef("%s is required; want `%s`", words[0], usage)
+		}
+	}
+	return nil
+}
+
+// A singleValue is the value of a flag that cannot be repeated. Set refuses nothing,
+// because shell completion parses each flag twice.
+type singleValue struct {
+	pflag.Value
+	given []string
+}
+
+func (v *singleValue) Set(text string) error {
+	repeatsSwitch := v.Type() == "bool" && slices.Contains(v.given, text)
+	if repeatsSwitch {
+		return nil
+	}
+	v.given = append(v.given, text)
+	return v.Value.Set(text)
+}
+
+func allowOnce(f *pflag.Flag) { f.Value = &singleValue{Value: f.Value} }
+
+// checkRepeats refuses a second value, which would silently replace the first.
+func checkRepeats(c *cobra.Command) (err error) {
+	c.Flags().Visit(func(f *pflag.Flag) {
+		if v, ok := f.Value.(*singleValue); ok && len(v.given) > 1 {
+			err = usagef("--%s is given twice; want it once", f.Name)
+		}
+	})
+	return err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 )
 
-func (e *env) configCommand() command {
+func newConfigCommand(e *env) command {
 	return command{
 		use:     "config",
 		short:   "List the configuration keys, check a file, or print an example.",
@@ -22,13 +22,13 @@ func (e *env) configCommand() command {
 			short:   "List every key with its type, default and meaning.",
 			long:    "Set a key in the file of --config, or with --set KEY=VALUE.",
 			example: "moldtape config keys\nmoldtape config keys --json",
-			run:     e.configKeys,
+			run:     func(context.Context, []string) error { return configKeys(e) },
 		}, {
 			use:         "check FILE",
 			short:       "Check the configuration file of a capture.",
 			long:        "It lists the faults with line and column. It does not look for interfaces, hosts or other files.\nWith --json, it prints all settings, including the defaults.",
 			example:     "moldtape config check node.yaml\nmoldtape config check node.yaml --json",
-			run:         e.configCheck,
+			run:         func(_ context.Context, args []string) error { return configCheck(e, args[0]) },
 			loadsItself: true,
 		}, {
 			use:     "example",
@@ -63,7 +63,7 @@ func listKeys() (keys []keyInfo) {
 	return keys
 }
 
-func (e *env) configKeys(context.Context, []string) error {
+func configKeys(e *env) error {
 	keys := listKeys()
 	return e.printResult(keys, func(w io.Writer) {
 		for i, k := range keys {
@@ -83,8 +83,8 @@ type checkResult struct {
 	Config *config.Config `json:"config,omitempty"`
 }
 
-func (e *env) configCheck(_ context.Context, args []string) error {
-	cfg, err := config.Load("capture", args[0], e.overrides)
+func configCheck(e *env, file string) error {
+	cfg, err := config.Load("capture", file, e.overrides)
 	var faults config.Faults
 	if errors.As(err, &faults) {
 		for _, f := range faults {
@@ -101,7 +101,7 @@ func (e *env) configCheck(_ context.Context, args []string) error {
 			t.Row(c.Name, c.Feed, firstOf(c.Lines, "none"), firstOf(c.Sessions, "all"), firstOf(c.Rerequest, "none"), firstOf(c.Recovery, "none"))
 		}
 		t.Flush()
-		term.Fprintf(w, "%s: %s, no fault\n", args[0], term.Count(len(cfg.Channels), "channel"))
+		term.Fprintf(w, "%s: %s, no fault\n", file, term.Count(len(cfg.Channels), "channel"))
 	})
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"os/signal"
@@ -11,14 +12,15 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
-	"github.com/moldtape/moldtape/cmd/internal/results"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay/conformance"
 	"github.com/moldtape/moldtape/store"
 )
 
-type conformanceFlags struct {
+type conformanceCommand struct {
+	*env
 	RangeFlags
 	Feed         string        `name:"feed" arg:"NAME" help:"Generate moldudp64, cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp, or read a file as this feed."`
 	List         bool          `name:"list" help:"List the scenarios, and run none."`
@@ -34,8 +36,8 @@ type conformanceFlags struct {
 	Keep         string        `name:"keep" arg:"DIR" default:"conformance-failures" help:"Keep the pcap, output and stderr of each failure here."`
 }
 
-func (e *env) conformanceCommand() command {
-	f := new(conformanceFlags)
+func newConformanceCommand(e *env) command {
+	c := &conformanceCommand{env: e}
 	return command{
 		use:   "conformance [RECORDING] -- COMMAND...",
 		short: "Test a feed handler with gaps, duplicates and other faults, and judge its output.",
@@ -48,44 +50,44 @@ moldtape conformance open.pcap --only gap,burst --against-clean -- ./book '{grou
 			rangeGroup + " feed", "Which scenarios: list only skip impair seed",
 			"How to judge: against-clean max-requests wait timeout", "What to write: junit keep",
 		},
-		flags:    f,
+		flags:    c,
 		realTime: true,
-		run:      func(ctx context.Context, args []string) error { return e.conformance(ctx, f, args) },
+		run:      c.run,
 	}
 }
 
-func (e *env) conformance(ctx context.Context, f *conformanceFlags, names []string) error {
-	framing, err := feed.ByName(f.Feed)
+func (c *conformanceCommand) run(ctx context.Context, names []string) error {
+	framing, err := feed.ByName(c.Feed)
 	switch {
-	case f.List:
-		return e.printResult(conformance.Scenarios(), results.PrintScenarios)
-	case len(e.afterDash) == 0:
+	case c.List:
+		return c.printResult(conformance.Scenarios(), printScenarios)
+	case len(c.afterDash) == 0:
 		return usagef("the handler is missing; want `moldtape conformance [RECORDING] -- COMMAND...`")
 	case err != nil:
 		return usagef("--feed: %v", err)
-	case len(names) == 0 && f.RangeFlags != RangeFlags{}:
+	case len(names) == 0 && c.RangeFlags != RangeFlags{}:
 		return usagef("--from-seq, --to-seq, --from-time and --to-time: want a recording or a capture file")
 	case len(names) == 0:
-		return e.testHandler(ctx, f, nil)
-	case f.Feed == "":
+		return c.testHandler(ctx, nil)
+	case c.Feed == "":
 		framing = nil
 	}
-	if err := f.check(); err != nil {
+	if err := c.check(); err != nil {
 		return err
 	}
-	err = e.withSource(ctx, source{names, names, framing}, func(a *store.Archive, found []string) error {
+	err = withSource(ctx, c.env, source{names, names, framing}, func(a *store.Archive, found []string) error {
 		if len(found) > 1 {
 			return usagef("%s has %d recordings; want one of them, such as %[1]s/%[3]s", names[0], len(found), found[0])
 		}
-		ref, err := e.findRecording(a, found[0])
+		ref, err := c.findRecording(a, found[0])
 		if err != nil {
 			return err
 		}
 		view := a.Loaded(ref)
-		if f.Feed != "" && f.Feed != view.Feed().Name {
-			return usagef("--feed %s: %v is of the feed %s", f.Feed, ref, view.Feed().Name)
+		if c.Feed != "" && c.Feed != view.Feed().Name {
+			return usagef("--feed %s: %v is of the feed %s", c.Feed, ref, view.Feed().Name)
 		}
-		return e.testHandler(ctx, f, view)
+		return c.testHandler(ctx, view)
 	})
 	if errors.Is(err, errNoFeed) {
 		return usagef("%w", err) // Exit code 1 would blame the handler.
@@ -93,25 +95,25 @@ func (e *env) conformance(ctx context.Context, f *conformanceFlags, names []stri
 	return err
 }
 
-func (e *env) testHandler(ctx context.Context, f *conformanceFlags, view *store.View) (err error) {
+func (c *conformanceCommand) testHandler(ctx context.Context, view *store.View) (err error) {
 	cfg := conformance.Config{
-		Command: e.afterDash, View: view, Feed: f.Feed, Seed: f.Seed, Only: splitNames(f.Only), Skip: splitNames(f.Skip),
-		Impair: f.Impair, AgainstClean: f.AgainstClean, MaxRequests: f.MaxRequests, Wait: f.Wait, Timeout: f.Timeout,
-		Heartbeat: e.cfg.Defaults.HeartbeatInterval, Keep: f.Keep, Serve: node.ListenScenario,
+		Command: c.afterDash, View: view, Feed: c.Feed, Seed: c.Seed, Only: splitNames(c.Only), Skip: splitNames(c.Skip),
+		Impair: c.Impair, AgainstClean: c.AgainstClean, MaxRequests: c.MaxRequests, Wait: c.Wait, Timeout: c.Timeout,
+		Heartbeat: c.cfg.Defaults.HeartbeatInterval, Keep: c.Keep, Serve: node.ListenScenario,
 	}
 	if view != nil {
-		cfg.Range, err = e.selectRange(f.RangeFlags, view)
+		cfg.Range, err = selectRange(c.env, c.RangeFlags, view)
 		if err != nil {
 			return usagef("%w", err)
 		}
 	}
-	if !e.json {
-		cfg.Began = func(r *conformance.Report) { results.PrintSample(e.stdout, r) }
-		cfg.Finished = func(r *conformance.Result) { results.PrintScenario(e.stdout, r) }
+	if !c.json {
+		cfg.Began = func(r *conformance.Report) { printSample(c.stdout, r) }
+		cfg.Finished = func(r *conformance.Result) { printScenario(c.stdout, r) }
 	}
 	var junit *os.File
-	if f.JUnit != "" {
-		junit, err = os.Create(f.JUnit)
+	if c.JUnit != "" {
+		junit, err = os.Create(c.JUnit)
 		if err != nil {
 			return usagef("--junit: %v", err)
 		}
@@ -124,7 +126,7 @@ func (e *env) testHandler(ctx context.Context, f *conformanceFlags, view *store.
 	if err != nil {
 		return err
 	}
-	err = e.printResult(report, func(w io.Writer) { results.PrintConformance(w, report) })
+	err = c.printResult(report, func(w io.Writer) { printConformance(w, report) })
 	if err == nil && report.Failed > 0 {
 		return errReported
 	}
@@ -136,4 +138,43 @@ func splitNames(lists []string) (names []string) {
 		names = append(names, strings.Split(list, ",")...)
 	}
 	return names
+}
+
+// printScenarios lists the scenarios of conformance.
+func printScenarios(w io.Writer) {
+	t := term.NewTable(w)
+	for _, s := range conformance.Scenarios() {
+		t.Row(s.Name, s.Fault)
+	}
+	t.Flush()
+}
+
+// printSample says which messages the scenarios use.
+func printSample(w io.Writer, r *conformance.Report) {
+	term.Fprintf(w, "Testing with %s of %s, session %v, from number %d.\n", term.Count(r.Messages, "message"), r.Feed, r.Session, r.FirstSeq)
+}
+
+// printScenario writes a line that begins with the verdict, and indented details.
+func printScenario(w io.Writer, r *conformance.Result) {
+	switch r.Verdict {
+	case conformance.Fail:
+		term.Fprintf(w, "%s %s: %s.\n", strings.ToUpper(string(r.Verdict)), r.Name, r.Reason)
+	case conformance.Skip:
+		term.Fprintf(w, "%s %s: %s.\n", r.Verdict, r.Name, r.Reason)
+	default:
+		term.Fprintf(w, "%s %s (%.1f s, %s)\n", r.Verdict, r.Name, r.Seconds, term.Count(r.Requests, "request"))
+	}
+	for _, line := range r.Lines() {
+		term.Fprintf(w, "     %s\n", line)
+	}
+}
+
+// printConformance writes the totals.
+func printConformance(w io.Writer, r *conformance.Report) {
+	good := fmt.Sprint(r.Passed, " passed")
+	if r.RequestsOK > 0 {
+		term.Fprintln(w, "The handler wrote no {output}, so its messages were not judged.")
+		good = strings.TrimPrefix(fmt.Sprint(good, ", ", r.RequestsOK, " requests ok"), "0 passed, ")
+	}
+	term.Fprintf(w, "%s, %d failed, %d skipped in %.1f s\n", good, r.Failed, r.Skipped, r.Seconds)
 }

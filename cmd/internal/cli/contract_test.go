@@ -41,7 +41,7 @@ func ownFlags(c *cobra.Command) (flags []*pflag.Flag) {
 }
 
 func TestHelpFitsTheWidthOfATerminal(t *testing.T) {
-	for _, c := range commandsOf(testEnv(t, "", io.Discard).root()) {
+	for _, c := range commandsOf(newRoot(testEnv(t, "", io.Discard))) {
 		_, help, _ := runCLI(t, "", append(strings.Fields(c.CommandPath())[1:], "--help")...)
 		for line := range strings.Lines(help) {
 			if len(line) > 121 {
@@ -54,7 +54,7 @@ func TestHelpFitsTheWidthOfATerminal(t *testing.T) {
 // Each command has two examples, and the program accepts their flags and arguments.
 func TestExamplesAreValid(t *testing.T) {
 	word := regexp.MustCompile(`'[^']*'|\S+`)
-	for _, c := range commandsOf(testEnv(t, "", io.Discard).root()) {
+	for _, c := range commandsOf(newRoot(testEnv(t, "", io.Discard))) {
 		examples := strings.Split(strings.ReplaceAll(c.Example, "\\\n", ""), "\n")
 		if len(examples) != 2 {
 			t.Errorf("%s has %d examples, want 2", c.CommandPath(), len(examples))
@@ -67,7 +67,7 @@ func TestExamplesAreValid(t *testing.T) {
 			}
 			e := testEnv(t, "", io.Discard)
 			e.overrides = nil
-			root := e.root()
+			root := newRoot(e)
 			for _, sub := range commandsOf(root) {
 				sub.RunE = func(c *cobra.Command, _ []string) error {
 					if e.configFile != "" {
@@ -117,7 +117,7 @@ func generatedTables(root *cobra.Command) map[string]string {
 
 // After a change to a flag or key, run: go test ./cmd/internal/cli -run Guides -rewrite
 func TestGuidesAreCurrent(t *testing.T) {
-	tables, used := generatedTables(testEnv(t, "", io.Discard).root()), map[string]bool{}
+	tables, used := generatedTables(newRoot(testEnv(t, "", io.Discard))), map[string]bool{}
 	section := regexp.MustCompile(`(?ms)^<!-- ((?:commands|flags|keys)[ \w]*?) -->\n.*?^<!-- end -->`)
 	for _, folder := range []string{"capture", "cmd", "cmd/internal/httpd", "cmd/moldtape/package", "moldcast", "replay", "retransmit", "store", "replay/books", "replay/conformance", "replay/inspect", "store/bucket", "store/compare", "store/evidence"} {
 		name := filepath.Join("..", "..", "..", folder, "README.md")

@@ -1,19 +1,42 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
 	"os"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/demo"
+	"github.com/moldtape/moldtape/capture"
+	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
+	"github.com/moldtape/moldtape/moldcast/gap"
+	"github.com/moldtape/moldtape/moldcast/impair"
+	"github.com/moldtape/moldtape/moldcast/itch"
+	"github.com/moldtape/moldtape/moldcast/listener"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/publisher"
+	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/scratch"
+	"github.com/moldtape/moldtape/replay"
+	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/retransmit"
+	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-func (e *env) demoCommand() command {
-	var o demo.Options
+func newDemoCommand(e *env) command {
+	var o demoOptions
 	return command{
 		use:   "demo",
 		short: "Record, repair, serve and replay a test feed, and compare every byte.",
@@ -33,7 +56,7 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 			if entries, _ := os.ReadDir(o.Archive); len(entries) > 0 {
 				return usagef("--archive %s: the directory is not empty; want a new one", o.Archive)
 			}
-			r, err := demo.Run(ctx, o)
+			r, err := runDemo(ctx, o)
 			if ctx.Err() != nil {
 				return errInterrupted
 			}
@@ -43,7 +66,7 @@ reorders packets. The archive is deleted afterwards, unless --archive names a ne
 	}
 }
 
-func printDemo(w io.Writer, r demo.Report) {
+func printDemo(w io.Writer, r demoReport) {
 	if !r.OK {
 		return
 	}
@@ -62,4 +85,323 @@ func printDemo(w io.Writer, r demo.Report) {
 	t.Rowf("pacing error", "median %v, p99 %v%s", term.Seconds(r.PacingP50), term.Seconds(r.PacingP99), cause)
 	t.Row("OK")
 	t.Flush()
+}
+
+const (
+	demoRate        = 100_000 // messages per second
+	demoRingSeconds = 2       // A busy machine has this long to request a message from the ring.
+	demoPatience    = time.Minute
+	demoHeartbeat   = 100 * time.Millisecond // A listener waits about this long after End of Session.
+	loopback        = "lo"
+)
+
+// demoOptions are the flags of the demo.
+type demoOptions struct {
+	Messages  int     `name:"messages" default:"200000" range:"10..100000000" help:"Publish this many messages."`
+	Requests  int     `name:"requests" default:"1000" range:"0.." help:"Send this many requests for old messages to the archive."`
+	Seed      uint64  `name:"seed" default:"1" help:"The seed of the messages, the link and the requests."`
+	Loss      float64 `name:"loss" default:"0.02" range:"0..0.5" arg:"P" help:"The share of packets that are lost."`
+	Duplicate float64 `name:"duplicate" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive twice."`
+	Reorder   float64 `name:"reorder" default:"0.01" range:"0..0.5" arg:"P" help:"The share of packets that arrive late."`
+
+	Archive string // an empty directory; the default is a temporary one
+	Log     *slog.Logger
+}
+
+// demoReport has the results of the steps that succeeded.
+type demoReport struct {
+	Published          uint64  `json:"published"`
+	LinkLost           uint64  `json:"link_lost"` // The three counts of the link are packets.
+	LinkDuplicated     uint64  `json:"link_duplicated"`
+	LinkReordered      uint64  `json:"link_reordered"`
+	Recovered          uint64  `json:"recovered"`
+	Stored             uint64  `json:"stored"`
+	BytesPerMessage    float64 `json:"bytes_per_message"` // on disk
+	RawBytesPerMessage float64 `json:"raw_bytes_per_message"`
+	Requests           uint64  `json:"requests"`
+	Replayed           uint64  `json:"replayed"` // messages of both replays
+	FastSeconds        float64 `json:"fast_replay_seconds"`
+	PacedSeconds       float64 `json:"paced_replay_seconds"`
+	PacingP50          float64 `json:"pacing_error_p50_seconds"`
+	PacingP99          float64 `json:"pacing_error_p99_seconds"`
+	OK                 bool    `json:"ok"`
+}
+
+type demo struct {
+	demoOptions
+	report demoReport
+	keys   *config.Config
+	ref    store.Ref
+	ring   int            // messages that the publisher keeps
+	view   *store.View    // of the recording
+	server netip.AddrPort // answers from the archive
+}
+
+// runDemo publishes over a lossy link, records, answers requests from the archive, and replays
+// twice. Each step compares every byte with the original. Its error names the step that failed.
+func runDemo(ctx context.Context, o demoOptions) (_ demoReport, err error) {
+	if o.Archive == "" {
+		dir, remove, err := scratch.Dir("")
+		if err != nil {
+			return demoReport{}, err
+		}
+		defer remove()
+		o.Archive = dir
+	}
+	// A third of the messages leave the ring, so that only the archive has them.
+	d := &demo{demoOptions: o, keys: config.New(), ref: store.Ref{Channel: "demo", Take: 1}, ring: o.Messages * 2 / 3}
+	d.ref.Session, _ = moldcast.ParseSession("DEMO") // The name is valid.
+	d.keys.Defaults.Interface = loopback
+	d.keys.RetransmitListen = "127.0.0.1:0"
+	node.RaiseProcs(3) // Three threads read sockets: multicast, answers and requests.
+	if err = d.record(ctx); err != nil {
+		return d.report, fmt.Errorf("capture: %w", err)
+	}
+	err = d.useArchive(ctx)
+	d.report.OK = err == nil
+	return d.report, err
+}
+
+// join receives a multicast group on a free port.
+func (d *demo) join() (*mcast.Inbox, netip.AddrPort, error) {
+	quiet := slog.New(slog.DiscardHandler) // A smaller buffer needs no warning, because the demo repairs every loss.
+	line := mcast.ListenConfig{Addr: netip.MustParseAddrPort("239.255.0.1:0"), Interface: loopback, RecvBuffer: 32 << 20, Log: quiet}
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, mcast.UDPBackend)
+	if err != nil {
+		return nil, line.Addr, err
+	}
+	return inboxes[0], inboxes[0].Line(0).Addr, nil
+}
+
+// receiver configures a receiver of the whole session.
+func (d *demo) receiver(server netip.AddrPort, interval time.Duration) receiver.Config {
+	return receiver.Config{
+		Servers: []receiver.Server{{Addr: server}}, Log: d.Log,
+		Arbiter: arbiter.Config{From: 1, Heartbeat: interval, Gap: gap.Config{Budget: demoPatience, Seed: d.Seed}},
+	}
+}
+
+// alongside runs send in the background until receive returns.
+func alongside(ctx context.Context, send func(context.Context) error, receive func() error) error {
+	ctx, stop := context.WithCancel(ctx)
+	sent := make(chan error, 1)
+	go func() { sent <- send(ctx) }()
+	err := receive()
+	stop()
+	if sendErr := <-sent; !errors.Is(sendErr, context.Canceled) {
+		return errors.Join(err, sendErr)
+	}
+	return err
+}
+
+// record publishes over the lossy link, and captures into the archive.
+func (d *demo) record(ctx context.Context) (err error) {
+	archive, err := store.OpenWriter(d.Archive, store.Options{Log: d.Log, HostClock: capture.HostClock(d.Log)})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		closeErr := archive.Close()
+		err = cmp.Or(err, closeErr)
+	}()
+	inbox, group, err := d.join()
+	if err != nil {
+		return err
+	}
+	defer inbox.Close()
+	pub, err := node.OpenPublisher(d.keys, group, publisher.Config{
+		Sender: moldcast.SenderConfig{Session: d.ref.Session, Ring: d.ring, RingBytes: 1 << 30, PacketMessages: 4},
+		Impair: impair.Config{Loss: d.Loss, Duplicate: d.Duplicate, Reorder: d.Reorder, Depth: 4, Seed: d.Seed},
+		Rate:   min(demoRate, float64(d.ring)/demoRingSeconds), Linger: demoPatience, Log: d.Log,
+	})
+	if err != nil {
+		return err
+	}
+	defer pub.Close()
+	channel, err := capture.New(capture.Config{
+		Channel: d.ref.Channel, Lines: []capture.Line{{Addr: group}}, UntilEnd: true, EndTimeout: demoPatience,
+		Receiver: d.receiver(netip.MustParseAddrPort(pub.Ready.Retransmit), moldcast.DefaultHeartbeat),
+	}, inbox)
+	if err != nil {
+		return err
+	}
+	publish := func(ctx context.Context) error { return pub.Run(ctx, itch.NewInput(d.Messages, d.Seed)) }
+	return alongside(ctx, publish, func() error {
+		status, err := channel.Run(ctx, archive)
+		r, sent := &d.report, pub.Stats()
+		r.LinkLost = sent.Impair.Lost
+		r.LinkDuplicated = sent.Impair.Duplicated
+		r.LinkReordered = sent.Impair.Reordered
+		r.Published = sent.Messages
+		r.Recovered = status.Repaired
+		r.Stored = status.Messages
+		if err == nil && r.Stored != uint64(d.Messages) {
+			return fmt.Errorf("only %d of %d messages were stored", r.Stored, d.Messages)
+		}
+		sealErr := archive.Seal(ctx, nil)
+		return cmp.Or(err, sealErr)
+	})
+}
+
+// useArchive reads, serves and replays the recording.
+func (d *demo) useArchive(ctx context.Context) (err error) {
+	archive, err := store.Open(d.Archive, store.Options{Log: d.Log})
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	d.view, err = archive.View(d.ref)
+	if err != nil {
+		return err
+	}
+	if err := d.read(); err != nil {
+		return fmt.Errorf("archive: %w", err)
+	}
+	server, err := node.ListenRequests(d.keys.Requests, retransmit.Config{Sessions: retransmit.NewCatalog(archive, nil, d.Log), Log: d.Log})
+	if err != nil {
+		return err
+	}
+	d.server = server.Addr()
+	defer server.Start()()
+	if err := d.request(ctx); err != nil {
+		return fmt.Errorf("requests: %w", err)
+	}
+	d.report.FastSeconds, err = d.replay(ctx, pace.Config{Max: true})
+	if err != nil {
+		return fmt.Errorf("replay at full speed: %w", err)
+	}
+	// A higher speed would overload a slow machine, and measure its backlog as the pacing error.
+	d.report.PacedSeconds, err = d.replay(ctx, pace.Config{Speed: 1})
+	if err != nil {
+		return fmt.Errorf("replay at the recorded speed: %w", err)
+	}
+	return nil
+}
+
+// An original compares messages with the published ones, in rising order.
+type original struct {
+	generator  *itch.Generator
+	next, last moldcast.Seq
+}
+
+func (d *demo) original() *original {
+	return &original{itch.NewGenerator(d.Messages, d.Seed), 1, moldcast.Seq(d.Messages)}
+}
+
+func (o *original) compare(p moldcast.Piece) error {
+	if p.First != o.next {
+		return fmt.Errorf("message %d arrived instead of %d", p.First, o.next)
+	}
+	for ; p.Msgs.Len() > 0; o.next++ {
+		if want, ok := o.generator.Next(); !ok || !bytes.Equal(want, p.Msgs.Next()) {
+			return fmt.Errorf("message %d differs from the published one", o.next)
+		}
+	}
+	return nil
+}
+
+func (o *original) checkEnd() error {
+	if o.next <= o.last {
+		return fmt.Errorf("the messages end after %d of %d", o.next-1, o.last)
+	}
+	return nil
+}
+
+// read compares the recording, and measures its size.
+func (d *demo) read() error {
+	info, n := d.view.Info(), float64(d.Messages)
+	d.report.BytesPerMessage = float64(info.BytesDisk) / n
+	d.report.RawBytesPerMessage = float64(info.BytesRaw) / n
+	for want, cursor := d.original(), d.view.Cursor(1); ; {
+		p, err := cursor.Next()
+		if errors.Is(err, io.EOF) {
+			return want.checkEnd()
+		}
+		if err != nil {
+			return err
+		}
+		if err := want.compare(p); err != nil {
+			return err
+		}
+	}
+}
+
+// request sends random requests for messages that have left the publisher's ring.
+// It compares the answers with the recording, which read has checked.
+func (d *demo) request(ctx context.Context) error {
+	conn, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(d.server))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	random, buf := rand.New(rand.NewPCG(d.Seed, 2)), make([]byte, moldcast.MaxDatagram)
+	for ; d.report.Requests < uint64(d.Requests) && ctx.Err() == nil; d.report.Requests++ {
+		r := moldcast.Request{Session: d.ref.Session, First: moldcast.Seq(1 + random.IntN(d.Messages-d.ring)), Count: uint16(1 + random.IntN(60))}
+		p, err := awaitAnswer(conn, r, buf)
+		if err != nil {
+			return err
+		}
+		want, n, err := d.view.Append(nil, r.First, p.Msgs.Len(), len(buf), true)
+		fitsRequest := p.Session == r.Session && n > 0 && n <= int(r.Count)
+		if err != nil || !fitsRequest || !bytes.Equal(p.Msgs.Framed(), want) {
+			return errors.Join(fmt.Errorf("the answer to %v is wrong", r.Range()), err)
+		}
+	}
+	return ctx.Err()
+}
+
+// awaitAnswer repeats a request until it is answered. It skips late answers to earlier requests.
+func awaitAnswer(conn *net.UDPConn, r moldcast.Request, buf []byte) (moldcast.Packet, error) {
+	for range 50 {
+		if _, err := conn.Write(moldcast.AppendRequest(nil, r)); err != nil {
+			return moldcast.Packet{}, err
+		}
+		err := conn.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
+		for err == nil {
+			var n int
+			n, err = conn.Read(buf)
+			if p, parseErr := moldcast.Parse(buf[:n]); parseErr == nil && p.First == r.First && p.Msgs.Len() <= int(r.Count) {
+				return p, nil
+			}
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return moldcast.Packet{}, err
+		}
+	}
+	return moldcast.Packet{}, fmt.Errorf("the request for %v was not answered", r.Range())
+}
+
+// replay sends the recording to a listener, which repairs its gaps from the archive.
+func (d *demo) replay(ctx context.Context, speed pace.Config) (seconds float64, err error) {
+	inbox, group, err := d.join()
+	if err != nil {
+		return 0, err
+	}
+	defer inbox.Close()
+	out, err := mcast.DialInOrder(mcast.SendConfig{Addr: group, Interface: loopback, Log: d.Log})
+	if err != nil {
+		return 0, err
+	}
+	defer out.Close()
+	want := d.original()
+	stream := replay.Stream{Session: d.ref.Session, Sender: out, View: d.view, Range: moldcast.Range{First: 1, Next: want.last + 1}}
+	player, playerErr := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: speed, Heartbeat: demoHeartbeat, Linger: demoPatience, Log: d.Log})
+	in, err := listener.New(d.receiver(d.server, demoHeartbeat), inbox, listener.Delivery{Messages: want.compare, Timeout: demoPatience})
+	if err := cmp.Or(playerErr, err); err != nil {
+		return 0, err
+	}
+	play := func(ctx context.Context) error {
+		r, err := player.Run(ctx)
+		d.report.PacingP50, d.report.PacingP99 = r.PacingError.P50, r.PacingError.P99
+		return err
+	}
+	began := time.Now()
+	err = alongside(ctx, play, func() error {
+		if err := in.Run(ctx); err != nil {
+			return err
+		}
+		return want.checkEnd()
+	})
+	d.report.Replayed += uint64(want.next - 1)
+	return time.Since(began).Seconds(), err
 }

@@ -1,22 +1,26 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"path"
 	"slices"
 	"strings"
+	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/results"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/compare"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
-func (e *env) diffCommand() command {
+func newDiffCommand(e *env) command {
 	var f struct {
 		With string `name:"with" arg:"ARCHIVE" help:"The archive of the other site: a directory, or s3://BUCKET/PREFIX[/NODE]."`
 	}
@@ -43,14 +47,14 @@ The exit code is 0 only if both sides hold the same messages. They may still lac
 					return fmt.Errorf("--with: %w", err)
 				}
 				defer there.Close()
-				return e.diff(ctx, here, there, args)
+				return runDiff(ctx, e, here, there, args)
 			})
 		},
 	}
 }
 
-func (e *env) diff(ctx context.Context, here, there *store.Archive, names []string) error {
-	pairs, err := e.selectPairs(ctx, here, there, names)
+func runDiff(ctx context.Context, e *env, here, there *store.Archive, names []string) error {
+	pairs, err := selectPairs(ctx, e, here, there, names)
 	if errors.Is(err, compare.ErrItself) {
 		return usagef("--with %s: %v; want another archive, or another name as OTHER", there.Dir(), err)
 	} else if err != nil {
@@ -62,7 +66,7 @@ func (e *env) diff(ctx context.Context, here, there *store.Archive, names []stri
 	if err != nil {
 		return err
 	}
-	err = e.printResult(report, func(w io.Writer) { results.PrintDiff(w, report, here.Dir(), there.Dir()) })
+	err = e.printResult(report, func(w io.Writer) { printDiff(w, report, here.Dir(), there.Dir()) })
 	if err == nil && report.Outcome != compare.Same {
 		return errReported
 	}
@@ -70,19 +74,19 @@ func (e *env) diff(ctx context.Context, here, there *store.Archive, names []stri
 }
 
 // selectPairs resolves the names at both sites. Without OTHER, one site may lack the name.
-func (e *env) selectPairs(ctx context.Context, a, b *store.Archive, names []string) ([]compare.Pair, error) {
+func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []string) ([]compare.Pair, error) {
 	for _, archive := range []*store.Archive{a, b} {
 		if err := archive.TakeInventory(); err != nil {
 			return nil, fmt.Errorf("%s: %w", archive.Dir(), err)
 		}
 	}
 	hasOther := len(names) > 1
-	here, errHere := e.selectSite(a, names[0], hasOther)
+	here, errHere := selectSite(e, a, names[0], hasOther)
 	if errHere == nil && !hasOther && !when.MeansTime(names[0]) {
 		// The other site may use this name for another take.
 		return compare.Pairs(ctx, here, compare.Site{Archive: b})
 	}
-	there, errThere := e.selectSite(b, names[len(names)-1], hasOther)
+	there, errThere := selectSite(e, b, names[len(names)-1], hasOther)
 	err := errors.Join(errHere, errThere)
 	isAtOneSite := errors.Is(err, store.ErrNotFound) && (errHere == nil || errThere == nil)
 	if err != nil && (hasOther || !isAtOneSite) {
@@ -92,7 +96,7 @@ func (e *env) selectPairs(ctx context.Context, a, b *store.Archive, names []stri
 }
 
 // selectSite selects the recordings of a name that can be compared.
-func (e *env) selectSite(a *store.Archive, name string, isNamed bool) (compare.Site, error) {
+func selectSite(e *env, a *store.Archive, name string, isNamed bool) (compare.Site, error) {
 	site := compare.Site{Archive: a, IsNamed: isNamed}
 	refs, err := when.SelectDays(a, e.zone.Now(), name)
 	if err != nil {
@@ -112,4 +116,112 @@ func (e *env) selectSite(a *store.Archive, name string, isNamed bool) (compare.S
 	}
 	e.noteSelected(a, []string{name}, site.Selected...)
 	return site, nil
+}
+
+// printDiff writes a paragraph for each pair. The last line begins with the outcome of all.
+func printDiff(w io.Writer, report compare.Report, here, there string) {
+	outcomes := map[compare.Outcome]int{}
+	var compared []store.Summary
+	for i, r := range report.Recordings {
+		if i > 0 {
+			term.Fprintln(w)
+		}
+		compared = append(compared, printSide(w, "here", here, r.Here)...)
+		compared = append(compared, printSide(w, "there", there, r.There)...)
+		printFindings(w, r)
+		term.Fprintf(w, "%s: %s\n", r.Outcome, describeResult(r))
+		outcomes[r.Outcome]++
+	}
+	if n := len(report.Recordings); n != 1 {
+		term.Fprintf(w, "\n%s: %s, %d same, %d different, %d unknown; the worst verdict is %s\n", report.Outcome, term.Count(n, "recording"),
+			outcomes[compare.Same], outcomes[compare.Differs], outcomes[compare.Unknown], store.WorstOf(compared))
+	}
+}
+
+// printSide describes the recording of a side, and returns it if there is one.
+func printSide(w io.Writer, side, archive string, s *store.Summary) []store.Summary {
+	if s == nil {
+		term.Fprintf(w, "%s: %s has no matching recording\n", side, archive)
+		return nil
+	}
+	term.Fprintf(w, "%s: %v in %s is %s: %s\n", side, s.Ref(), archive, s.Verdict, describeContents([]verify.Recording{{Summary: *s}}))
+	return []store.Summary{*s}
+}
+
+func printFindings(w io.Writer, r compare.Result) {
+	printSpans(w, "only here", r.OnlyHere)
+	printSpans(w, "only there", r.OnlyThere)
+	printSpans(w, "both lack", r.Neither)
+	printSpans(w, "differs", r.Different)
+	if d := r.First; d != nil {
+		term.Fprintf(w, "first difference: message %d, from byte %d on\n", d.Seq, d.Offset)
+		term.Fprintf(w, "  here:  %s (the message has %s)\n", cmp.Or(d.Here.Hex, "nothing"), term.Count(d.Here.Length, "byte"))
+		term.Fprintf(w, "  there: %s (the message has %s)\n", cmp.Or(d.There.Hex, "nothing"), term.Count(d.There.Length, "byte"))
+	}
+	if r.Lead != nil {
+		printLead(w, *r.Lead, r.Equal)
+	} else if r.Equal > 0 {
+		term.Fprintln(w, "time: no equal message has a time that each side has measured itself")
+	}
+	if r.SharedSegments > 0 {
+		term.Fprintf(w, "note: the sides share %s, so one is a copy of the other, at least in part\n", term.Count(r.SharedSegments, "segment"))
+	}
+}
+
+func printSpans(w io.Writer, label string, spans compare.Spans) {
+	for _, s := range spans.List {
+		var reasons []string
+		if s.Here != "" {
+			reasons = append(reasons, "here: "+string(s.Here))
+		}
+		if s.There != "" {
+			reasons = append(reasons, "there: "+string(s.There))
+		}
+		line := fmt.Sprintf("%s: %d..%d (%s)", label, s.FirstSeq, s.LastSeq, strings.Join(reasons, ", "))
+		term.Fprintln(w, strings.TrimSuffix(line, " ()"))
+	}
+	if rest := spans.Ranges - uint64(len(spans.List)); rest > 0 {
+		term.Fprintf(w, "%s: %s\n", label, term.Count(rest, "more range"))
+	}
+}
+
+// printLead takes the view of the side that was earlier in the median.
+func printLead(w io.Writer, l compare.Lead, equal uint64) {
+	side := "here"
+	leads := []float64{l.Median, l.P99, l.P1}
+	if l.Median < 0 {
+		side = "there"
+		leads = []float64{-l.Median, -l.P1, -l.P99}
+	}
+	exact := func(seconds float64) time.Duration { return time.Duration(math.Round(seconds * 1e9)) }
+	share := func(n uint64) float64 { return math.Floor(1000*float64(n)/float64(l.Messages)) / 10 }
+	term.Fprintf(w, "time: earlier %s by %v (median), %v (p99), %v (p1)\n", side, exact(leads[0]), exact(leads[1]), exact(leads[2]))
+	term.Fprintf(w, "time: %.1f %% arrived earlier here and %.1f %% there; %s of %s have measured times\n",
+		share(l.EarlierHere), share(l.EarlierThere), term.Comma(l.Messages), term.Count(equal, "equal message"))
+}
+
+// describeResult also names what both sides lack, so that "same" does not read as "complete".
+func describeResult(r compare.Result) string {
+	const advice = "; if it has another name at the other site, add that as OTHER"
+	if r.There == nil {
+		return fmt.Sprintf("%v is only here%s", r.Here.Ref(), advice)
+	} else if r.Here == nil {
+		return fmt.Sprintf("%v is only there%s", r.There.Ref(), advice)
+	}
+	var parts []string
+	add := func(n uint64, noun, suffix string) {
+		if n > 0 {
+			parts = append(parts, term.Count(n, noun)+suffix)
+		}
+	}
+	add(r.Equal, "equal message", "")
+	add(r.Different.Messages, "different message", "")
+	add(r.OnlyHere.Messages, "message", " only here")
+	add(r.OnlyThere.Messages, "message", " only there")
+	add(r.Neither.Messages, "message", " that both lack")
+	parts = append(parts, r.Doubts...)
+	if r.Here.Unsequenced+r.There.Unsequenced > 0 {
+		parts = append(parts, "unsequenced packets are not compared")
+	}
+	return fmt.Sprintf("%s; the verdict is %s here and %s there", strings.Join(parts, "; "), r.Here.Verdict, r.There.Verdict)
 }

@@ -4,25 +4,29 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/evidence"
 )
 
-func (e *env) evidenceCommand() command {
+func newEvidenceCommand(e *env) command {
 	return command{
 		use:   "evidence",
 		short: "Sign a daily statement, and export a proof that an auditor checks without moldtape.",
 		example: "moldtape evidence sign --key key --tsa https://tsa.example.net\n" +
 			"moldtape evidence export 2026-12-23 -o for-the-auditor",
-		sub: []command{e.evidenceSignCommand(), e.evidenceExportCommand()},
+		sub: []command{newEvidenceSignCommand(e), newEvidenceExportCommand(e)},
 	}
 }
 
-func (e *env) evidenceSignCommand() command {
+func newEvidenceSignCommand(e *env) command {
 	var f struct {
 		NewChain string `name:"new-chain" arg:"REASON" help:"Give up the earlier statements, if one is lost, and list everything again."`
 	}
@@ -47,13 +51,13 @@ The statement then stays, and the next run stamps and uploads it.`,
 			if err != nil {
 				return err
 			}
-			return e.sign(ctx, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain})
+			return runSign(ctx, e, evidence.SignOptions{Key: key, TSA: e.cfg.EvidenceTSA.TSA(), By: who(), NewChain: f.NewChain})
 		},
 	}
 }
 
-func (e *env) sign(ctx context.Context, o evidence.SignOptions) error {
-	a, err := e.openExisting()
+func runSign(ctx context.Context, e *env, o evidence.SignOptions) error {
+	a, err := openExisting(e)
 	if err != nil {
 		return err
 	}
@@ -73,14 +77,14 @@ func (e *env) sign(ctx context.Context, o evidence.SignOptions) error {
 	if err := bucket.Upload(ctx, a, nil); err != nil && ctx.Err() == nil {
 		signed.Problems = append(signed.Problems, fmt.Sprintf("the upload has failed: %v; the next capture or run repeats it", err))
 	}
-	if err := e.printResult(signed, func(w io.Writer) { e.printSigned(w, signed) }); err != nil {
+	if err := e.printResult(signed, func(w io.Writer) { printSigned(w, e.zone, signed) }); err != nil {
 		return err
 	}
-	return e.reportProblems(ctx, signed.Notes, signed.Problems)
+	return reportProblems(ctx, e, signed.Notes, signed.Problems)
 }
 
 // openExisting is openBatch for a command that must not create an archive.
-func (e *env) openExisting() (*store.Archive, error) {
+func openExisting(e *env) (*store.Archive, error) {
 	dir, err := e.cfg.LocalDir()
 	if err != nil {
 		return nil, err
@@ -98,11 +102,11 @@ func (e *env) openExisting() (*store.Archive, error) {
 	return e.openBatch()
 }
 
-func (e *env) printSigned(w io.Writer, s *evidence.Signed) {
+func printSigned(w io.Writer, zone term.Zone, s *evidence.Signed) {
 	printStated(w, s.Recordings, "new message")
 	stamp := "not stamped"
 	if !s.Stamped.IsZero() {
-		stamp = fmt.Sprintf("stamped %s (%v)", e.zone.Time(&s.Stamped), e.zone)
+		stamp = fmt.Sprintf("stamped %s (%v)", zone.Time(&s.Stamped), zone)
 	}
 	term.Fprintf(w, "statement %d: %s, %s, SHA-256 %s\n", s.Statement, s.File, stamp, s.SHA256)
 }
@@ -121,7 +125,7 @@ func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
 }
 
 // reportProblems prints notes and problems on stderr. A problem gives exit code 1.
-func (e *env) reportProblems(ctx context.Context, notes, problems []string) error {
+func reportProblems(ctx context.Context, e *env, notes, problems []string) error {
 	for _, note := range notes {
 		e.notef("note: %s", note)
 	}
@@ -132,4 +136,99 @@ func (e *env) reportProblems(ctx context.Context, notes, problems []string) erro
 		return errReported
 	}
 	return ctx.Err()
+}
+
+func newEvidenceExportCommand(e *env) command {
+	var f struct {
+		Output string `name:"output" arg:"DIR" help:"Write into this new or empty folder."`
+	}
+	return command{
+		use:   "export RECORDING... -o DIR",
+		short: "Write a folder that an auditor checks with ssh-keygen, openssl and sha256sum.",
+		long: `It holds the listed messages and times of these recordings, all statements, README.txt and check.sh.
+A date selects every recording that has a part of that day. It prints the auditor's command.
+The exit code is 1 if that would fail, or would show less than the archive knows.`,
+		example: "moldtape evidence export 2026-12-23 -o for-the-auditor\nmoldtape evidence export itch/DAY1 itch/DAY2 -o case-17",
+		groups:  []string{"Flags: output"},
+		flags:   &f,
+		run: func(ctx context.Context, names []string) error {
+			if f.Output == "" || f.Output == "-" {
+				return usagef("-o: want the name of a folder")
+			}
+			return e.withArchive(func(a *store.Archive) error { return exportEvidence(ctx, e, a, names, f.Output) })
+		},
+	}
+}
+
+func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
+	refs, err := selectEvidence(ctx, e, a, names)
+	if err != nil {
+		return err
+	}
+	e.noteSelected(a, names, refs...)
+	if _, _, err := noteAbsent(e, a, names); err != nil {
+		return err
+	}
+	update, end := e.messageProgress("export")
+	exported, err := evidence.Export(ctx, a, refs, folder, update)
+	end()
+	if err != nil {
+		return err
+	}
+	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported, names) }); err != nil {
+		return err
+	}
+	return reportProblems(ctx, e, exported.Notes, exported.Problems)
+}
+
+// isWholeDay reports whether a name means a day of all channels.
+func isWholeDay(name string) bool { return when.MeansDay(name) && !strings.Contains(name, "/") }
+
+// selectEvidence adds to a whole day what the auditor's check requires for it.
+func selectEvidence(ctx context.Context, e *env, a *store.Archive, names []string) ([]store.Ref, error) {
+	refs, err := when.SelectDays(a, e.zone.Now(), names...)
+	if err != nil {
+		return nil, err
+	}
+	var days []time.Time
+	for _, name := range names {
+		date, err := when.DayOf(a, e.zone.Now(), name)
+		if err != nil {
+			return nil, err
+		}
+		if day, err := time.ParseInLocation(time.DateOnly, date, e.zone.Location); err == nil && isWholeDay(name) {
+			days = append(days, day)
+		}
+	}
+	required, err := evidence.Required(ctx, a, days)
+	refs = append(refs, required...)
+	slices.SortFunc(refs, store.Ref.Compare)
+	return slices.Compact(refs), err
+}
+
+func printExported(w io.Writer, x *evidence.Exported, names []string) {
+	printStated(w, x.Recordings, "message")
+	root := "none"
+	if x.IsStamped {
+		root = "TSA-ROOT.pem"
+	}
+	words := []string{"sh check.sh KEY.pub", root, x.Days}
+	for _, r := range x.Recordings {
+		words = append(words, quoteForShell(r.Session))
+	}
+	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
+	term.Fprintln(w, "   ", strings.Join(words, " "))
+	if slices.ContainsFunc(names, isWholeDay) {
+		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
+	}
+}
+
+var plainWord = regexp.MustCompile(`^[\w./@:%-]+$`)
+
+// quoteForShell protects a name that the sender of a feed has chosen.
+func quoteForShell(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

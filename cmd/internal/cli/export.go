@@ -3,17 +3,26 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
+	"github.com/moldtape/moldtape/replay/books"
 	bookexport "github.com/moldtape/moldtape/replay/books/export"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
-type exportFlags struct {
+type exportCommand struct {
+	*env
 	Output     string         `name:"output" arg:"FILE" help:"Write this file, or stdout for -. A name with .gz or .zst is compressed."`
 	Format     string         `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson|raw|csv|parquet" help:"pcap, pcapng, binaryfile, ndjson, raw, csv or parquet. Default: by the name."`
 	As         string         `name:"as" oneof:"moldudp64" help:"Convert the packets of another feed."`
@@ -23,8 +32,8 @@ type exportFlags struct {
 	TableFlags
 }
 
-func (e *env) exportCommand() command {
-	var f exportFlags
+func newExportCommand(e *env) command {
+	c := &exportCommand{env: e}
 	return command{
 		use:   "export RECORDING -o FILE",
 		short: "Write a recording, or a part of it, to a file.",
@@ -34,32 +43,32 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 		example: "moldtape export yesterday -o day.pcap.zst\n" +
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
-		flags:  &f,
+		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			format := f.outputFormat()
+			format := c.outputFormat()
 			switch {
-			case f.Output == "":
+			case c.Output == "":
 				return usagef("-o: want a FILE, or - for stdout")
 			case format == "":
-				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", f.Output)
-			case f.As != "" && !format.HasFrames():
+				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", c.Output)
+			case c.As != "" && !format.HasFrames():
 				return usagef("--as: want the format pcap or pcapng")
-			case e.json && f.Output == "-":
+			case c.json && c.Output == "-":
 				return usagef("--json and -o - both use stdout; want -o FILE")
 			}
-			if err := f.check(); err != nil {
+			if err := c.check(); err != nil {
 				return err
 			}
-			if err := f.checkTable(format); err != nil {
+			if err := c.checkTable(format); err != nil {
 				return err
 			}
-			return e.withView(args[0], func(v *store.View) error {
-				if f.What != "" {
-					return e.exportTable(ctx, v, f, format)
+			return c.withView(args[0], func(v *store.View) error {
+				if c.What != "" {
+					return c.exportTable(ctx, v, format)
 				}
-				return e.export(ctx, v, f.RangeFlags, export.Config{
-					File: f.Output, Stdout: e.stdout, Format: format,
-					AsMoldUDP64: f.As != "", Group: f.Group, AllowHoles: f.AllowHoles,
+				return c.export(ctx, v, export.Config{
+					File: c.Output, Stdout: c.stdout, Format: format,
+					AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles,
 				})
 			})
 		},
@@ -67,63 +76,155 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 }
 
 // outputFormat returns the format that the flags name or imply, or "".
-func (f exportFlags) outputFormat() capfile.Format {
+func (c *exportCommand) outputFormat() capfile.Format {
 	switch {
-	case f.Format != "":
-		return capfile.Format(f.Format)
-	case f.Output == "-" && f.What != "":
+	case c.Format != "":
+		return capfile.Format(c.Format)
+	case c.Output == "-" && c.What != "":
 		return bookexport.CSV
-	case f.Output == "-":
+	case c.Output == "-":
 		return capfile.Pcap
 	}
-	ofMessages, ofTable := capfile.FormatOf(f.Output), bookexport.FormatOf(f.Output)
+	ofMessages, ofTable := capfile.FormatOf(c.Output), bookexport.FormatOf(c.Output)
 	return cmp.Or(ofMessages, ofTable)
 }
 
-// withView opens the one recording that name means, and warns if it may be partial.
-func (e *env) withView(name string, use func(*store.View) error) error {
-	return e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
-		v, err := a.View(ref)
-		if err != nil {
-			return err
-		}
-		e.warnPartial(v.Info())
-		return use(v)
-	})
-}
-
-func (e *env) export(ctx context.Context, v *store.View, ranges RangeFlags, cfg export.Config) (err error) {
+func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Config) (err error) {
 	info := v.Info()
-	if info.Messages+info.PrunedMessages == 0 && ranges == (RangeFlags{}) && cfg.Native(v.Feed()) {
+	if info.Messages+info.PrunedMessages == 0 && c.RangeFlags == (RangeFlags{}) && cfg.Native(v.Feed()) {
 		cfg.Range = v.Extent() // The recording has only marks.
 	} else {
-		cfg.Range, err = e.selectRange(ranges, v)
+		cfg.Range, err = selectRange(c.env, c.RangeFlags, v)
 		if err != nil {
 			return err
 		}
 	}
 	var endBar func()
-	cfg.Progress, endBar = term.Bar(e.stderr, "export")
+	cfg.Progress, endBar = term.Bar(c.stderr, "export")
 	r, err := export.Export(ctx, v, cfg)
 	endBar()
 	if err != nil {
 		return err
 	}
 	// The text goes to stderr, because stdout may carry the messages.
-	return e.printResult(r, func(io.Writer) {
+	return c.printResult(r, func(io.Writer) {
 		for _, h := range r.HoleList {
-			e.notef("%v: %v is left out", v.Ref(), h)
+			c.notef("%v: %v is left out", v.Ref(), h)
 		}
 		if joins := v.Unchecked(); !joins.Intersect(cfg.Range).Empty() {
-			e.notef("%v may mix two takes within %v, and the file cannot show that; see `moldtape verify`", v.Ref(), joins)
+			c.notef("%v may mix two takes within %v, and the file cannot show that; see `moldtape verify`", v.Ref(), joins)
 		}
 		if n := r.UnsequencedOmitted; n > 0 {
-			e.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))
+			c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))
 		}
 		var written any = cfg.Range
 		if cfg.Range.Empty() {
 			written = "no message"
 		}
-		e.notef("%v  %v  %s in %s, %s", v.Ref(), written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
+		c.notef("%v  %v  %s in %s, %s", v.Ref(), written, term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), r.Format)
 	})
+}
+
+// TableFlags select a table. The type is exported for the same reason as RangeFlags.
+type TableFlags struct {
+	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book" help:"trades, quotes (best bid and offer) or book (samples of the levels)."`
+	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
+	Every   time.Duration `name:"every" range:"1ms..24h" help:"Write samples at this interval. Default: 1s for book, each change for quotes."`
+	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
+}
+
+func (c *exportCommand) checkTable(format capfile.Format) error {
+	isTable := format == bookexport.CSV || format == bookexport.Parquet
+	what := bookexport.What(c.What)
+	suffix := filepath.Ext(strings.ToLower(c.Output))
+	switch {
+	case isTable && what == "":
+		return usagef("the format %s is a table; want --what trades, quotes or book", format)
+	case !isTable && what != "":
+		return usagef("--what: want the format csv or parquet")
+	case !isTable && c.Symbols != nil:
+		return usagef("--symbol: want --what, and the format csv or parquet")
+	case c.Symbols != nil && c.symbols() == nil:
+		return usagef("--symbol: want a name, such as AAPL")
+	case c.Every != 0 && what != bookexport.Quotes && what != bookexport.Book:
+		return usagef("--every: want --what quotes or book")
+	case c.Depth != nil && what != bookexport.Book:
+		return usagef("--depth: want --what book")
+	case isTable && c.Group.IsValid():
+		return usagef("--group: want the format pcap or pcapng")
+	case format == bookexport.Parquet && (suffix == ".gz" || suffix == ".zst"):
+		return usagef("-o %s: Parquet is compressed already; want a name without %s", c.Output, suffix)
+	}
+	return nil
+}
+
+// symbols returns the names in upper case, as both venues send them.
+func (f TableFlags) symbols() []string {
+	names := strings.Fields(strings.ToUpper(strings.ReplaceAll(strings.Join(f.Symbols, ","), ",", " ")))
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format capfile.Format) (err error) {
+	cfg := bookexport.Config{
+		File: c.Output, Stdout: c.stdout, Format: format, AllowHoles: c.AllowHoles,
+		What: bookexport.What(c.What), Symbols: c.symbols(), Every: c.Every, Depth: 10,
+	}
+	if c.Depth != nil {
+		cfg.Depth = *c.Depth
+	}
+	cfg.Range, err = selectRange(c.env, RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}, v)
+	if err != nil {
+		return err
+	}
+	var r bookexport.Report
+	err = withBooks(c.env, v, "export", func(rec *books.Recording) (err error) {
+		cfg.From, cfg.To, err = selectTimes(ctx, c.env, c.RangeFlags, rec, cfg.Range)
+		if err != nil {
+			return err
+		}
+		r, err = bookexport.Export(ctx, rec, cfg)
+		if errors.Is(err, books.ErrNoSymbol) {
+			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
+		}
+		return err
+	})
+	if errors.Is(err, errNothingSelected) {
+		return fmt.Errorf("%w%s", err, c.clockHint(v, byVenue))
+	} else if err != nil {
+		return err
+	}
+	warnTable(c.env, r)
+	if r.Rows == 0 {
+		noteEmpty(c.env, c.RangeFlags, v, byVenue)
+	}
+	if r.Rows == 0 && r.WrongTimes == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
+		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
+	}
+	return c.printResult(r, func(io.Writer) { c.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
+}
+
+// warnTable names everything that makes a table less than complete.
+func warnTable(e *env, r bookexport.Report) {
+	for _, h := range r.HoleList {
+		e.notef("%s: %v is left out", r.Recording, h)
+	}
+	if r.Degraded > 0 {
+		e.notef("%s: DEGRADED books in %s of %s: %s", r.Recording, term.Comma(r.Degraded), term.Count(r.Rows, "row"), r.Fault)
+	}
+	if len(r.Unknown) > 0 {
+		e.notef("%s: no message has named %s", r.Recording, term.Some(r.Unknown))
+	}
+	if r.Late > 0 {
+		e.notef("%s: the times are out of order, so samples lack %s", r.Recording, term.Count(r.Late, "change"))
+	}
+	if r.Misplaced != 0 {
+		e.notef("%s: the venue's times are OUT OF ORDER: message %d %s, and more may follow; %s", r.Recording, r.Misplaced, leftOut, selectBySeq)
+	}
+	if r.WrongTimes > 0 {
+		e.notef("%s: the time of %s is out of order; ranges and samples use the time before it", r.Recording, term.Count(r.WrongTimes, "message"))
+	}
+	if c := r.Checks; c != (book.Checks{}) {
+		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
+			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
+	}
 }

@@ -87,8 +87,9 @@ func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 	if err := os.WriteFile(out, []byte("before"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	c := testEnv(t, ar, io.Discard).exportCommand()
-	*c.flags.(*exportFlags) = exportFlags{Output: out, AllowHoles: true}
+	c := newExportCommand(testEnv(t, ar, io.Discard))
+	flags := c.flags.(*exportCommand)
+	flags.Output, flags.AllowHoles = out, true
 	if err := c.run(&countdown{t.Context(), 2}, []string{"S"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}

@@ -88,30 +88,32 @@ func DescribeFlag(f *pflag.Flag) (name, help string) {
 }
 
 // completeArgs offers recordings where the usage line has one, and files for a FILE.
-func (e *env) completeArgs(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-	words := strings.Fields(c.Use)[1:]
-	word := ""
-	if len(args) < len(words) {
-		word = words[len(args)]
-	} else if len(words) > 0 {
-		word = words[0]
+func completeArgs(e *env) cobra.CompletionFunc {
+	return func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		words := strings.Fields(c.Use)[1:]
+		word := ""
+		if len(args) < len(words) {
+			word = words[len(args)]
+		} else if len(words) > 0 {
+			word = words[0]
+		}
+		switch {
+		case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && strings.Trim(word, "[]") == "RECORDING":
+			return append(completeRefs(e, store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
+		case strings.Contains(word, "FILE"):
+			return nil, cobra.ShellCompDirectiveDefault
+		}
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	switch {
-	case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && strings.Trim(word, "[]") == "RECORDING":
-		return append(e.completeRefs(store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
-	case strings.Contains(word, "FILE"):
-		return nil, cobra.ShellCompDirectiveDefault
-	}
-	return nil, cobra.ShellCompDirectiveNoFileComp
 }
 
 // completeFlag offers channels, interfaces and the words of a choice.
-func (e *env) completeFlag(name string, field config.Field) cobra.CompletionFunc {
+func completeFlag(e *env, name string, field config.Field) cobra.CompletionFunc {
 	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		words := field.Choices()
 		switch {
 		case name == "channel":
-			words = slices.Compact(e.completeRefs(func(r store.Ref) string { return r.Channel }))
+			words = slices.Compact(completeRefs(e, func(r store.Ref) string { return r.Channel }))
 		case name == "interface":
 			interfaces, _ := net.Interfaces()
 			for _, i := range interfaces {
@@ -125,7 +127,7 @@ func (e *env) completeFlag(name string, field config.Field) cobra.CompletionFunc
 }
 
 // completeRefs returns a word for each recording. Completion has no place for errors.
-func (e *env) completeRefs(word func(store.Ref) string) (words []string) {
+func completeRefs(e *env, word func(store.Ref) string) (words []string) {
 	e.overrides = slices.DeleteFunc(e.overrides, func(o config.Override) bool { return o.Key != "archive" })
 	e.overrides = slices.Compact(e.overrides) // Completion parses each flag twice.
 	if e.setUp("completion") != nil {

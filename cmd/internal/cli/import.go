@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture/importer"
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
@@ -20,7 +19,8 @@ import (
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-type importFlags struct {
+type importCommand struct {
+	*env
 	Format   string             `name:"format" arg:"FORMAT" oneof:"pcap|pcapng|binaryfile|ndjson" help:"pcap, pcapng, binaryfile or ndjson. Default: by the content or the name."`
 	Channel  config.ChannelName `name:"channel" help:"Store in this channel. Default: the group and port, or \"default\"."`
 	Session  *moldcast.Session  `name:"session" help:"Select one session of a pcap, or name that of another file. Default: the date in its name."`
@@ -31,8 +31,8 @@ type importFlags struct {
 	ITCH     bool               `name:"itch" help:"Use ITCH 5.0 timestamps. A date in the file's name or in --session gives the day."`
 }
 
-func (e *env) importCommand() command {
-	var f importFlags
+func newImportCommand(e *env) command {
+	c := &importCommand{env: e}
 	return command{
 		use:    "import FILE...",
 		writes: true,
@@ -46,33 +46,33 @@ Files may be compressed with gzip or zstd, and - means stdin. With a bucket, it 
 			"pcap and pcapng: filter feed",
 			"BinaryFILE and ndjson: first-seq rate itch",
 		},
-		flags: &f,
-		run:   func(ctx context.Context, args []string) error { return e.importFiles(ctx, args, f) },
+		flags: c,
+		run:   c.run,
 	}
 }
 
-func (e *env) importFiles(ctx context.Context, names []string, f importFlags) error {
-	if f.ITCH && f.Rate > 0 {
+func (c *importCommand) run(ctx context.Context, names []string) error {
+	if c.ITCH && c.Rate > 0 {
 		return usagef("--itch and --rate: want only one of them")
 	}
 	var framing feed.Framing
-	if f.Feed != "" {
-		framing, _ = feed.ByName(f.Feed) // The flag accepts only known names.
+	if c.Feed != "" {
+		framing, _ = feed.ByName(c.Feed) // The flag accepts only known names.
 	}
-	update, end := term.ByteBar(e.stderr, "import")
+	update, end := term.ByteBar(c.stderr, "import")
 	endBar := sync.OnceFunc(end)
 	r, err := importer.Import(ctx, importer.Config{
-		Format: capfile.Format(f.Format), Channel: string(f.Channel), Session: f.Session,
-		Filter: f.Filter, Feed: framing,
-		FirstSeq: f.FirstSeq, Rate: f.Rate, ITCH: f.ITCH,
-		Stdin: cancelable(ctx, e.stdin), Progress: update, Log: e.log, By: who(),
-		Open: func() (*store.Archive, error) { return e.openImport(ctx) },
+		Format: capfile.Format(c.Format), Channel: string(c.Channel), Session: c.Session,
+		Filter: c.Filter, Feed: framing,
+		FirstSeq: c.FirstSeq, Rate: c.Rate, ITCH: c.ITCH,
+		Stdin: cancelable(ctx, c.stdin), Progress: update, Log: c.log, By: who(),
+		Open: func() (*store.Archive, error) { return openImport(ctx, c.env) },
 		Seal: func(a *store.Archive) error {
 			endBar()
-			if err := e.seal(e.hurry, a); err != nil {
+			if err := c.seal(c.hurry, a); err != nil {
 				return err
 			}
-			return e.upload(e.hurry, a)
+			return c.upload(c.hurry, a)
 		},
 	}, names)
 	endBar()
@@ -81,23 +81,23 @@ func (e *env) importFiles(ctx context.Context, names []string, f importFlags) er
 	} else if r == nil {
 		return err
 	}
-	e.noteFaults(r)
-	printErr := e.printResult(r, func(w io.Writer) { results.PrintImport(w, r) })
+	noteFaults(c.env, r)
+	printErr := c.printResult(r, func(w io.Writer) { printImport(w, r) })
 	switch err := cmp.Or(err, printErr); {
 	case err != nil:
 		return err
 	case r.Faults > 0:
 		return errReported
-	case e.cfg.Strict && r.Holes > 0:
+	case c.cfg.Strict && r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
-	case e.cfg.Strict && !r.Verdict.Sound():
-		return fmt.Errorf("--strict: %s", results.VerdictLine(r.Recordings))
+	case c.cfg.Strict && !r.Verdict.Sound():
+		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
 	}
 	return nil
 }
 
 // openImport tries the bucket first, so that wrong credentials do not show only after a long import.
-func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
+func openImport(ctx context.Context, e *env) (*store.Archive, error) {
 	a, err := e.openBatch()
 	if err != nil {
 		return nil, err
@@ -109,11 +109,46 @@ func (e *env) openImport(ctx context.Context) (*store.Archive, error) {
 }
 
 // noteFaults bypasses the log, which would collapse the faults into a count.
-func (e *env) noteFaults(r *importer.Report) {
+func noteFaults(e *env, r *importer.Report) {
 	for _, fault := range r.FaultList {
 		e.notef("moldtape: %v", fault)
 	}
 	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
 		e.notef("moldtape: and %s", term.Count(more, "more fault"))
+	}
+}
+
+// printImport writes the notes, one line for each recording, and the verdict.
+func printImport(w io.Writer, r *importer.Report) {
+	for _, note := range r.Notes {
+		term.Fprintln(w, "note:", note)
+	}
+	for _, s := range r.Sessions {
+		var held any = "no message"
+		if s.HeadSeq > s.FirstSeq {
+			held = moldcast.Range{First: s.FirstSeq, Next: s.HeadSeq}
+		}
+		term.Fprintf(w, "%v  %v  %s new, %s known", s.Ref, held, term.Comma(s.Messages), term.Comma(s.Duplicates))
+		if s.Unsequenced > 0 {
+			term.Fprintf(w, ", %s", term.Count(s.Unsequenced, "unsequenced packet"))
+		}
+		if s.Conflicts > 0 {
+			term.Fprintf(w, ", %s in conflict", term.Comma(s.Conflicts))
+		}
+		if s.NotStored > 0 {
+			term.Fprintf(w, ", %s not stored", term.Comma(s.NotStored))
+		}
+		var holes []string
+		for _, h := range s.HoleList {
+			holes = append(holes, fmt.Sprintf("%d..%d", h.Range.First, h.Range.Next-1))
+		}
+		if len(holes) == 0 {
+			term.Fprintln(w, ", no hole")
+		} else {
+			term.Fprintf(w, ", %s: %s\n", term.Count(s.Holes, "hole"), term.Some(holes))
+		}
+	}
+	if len(r.Recordings) > 0 {
+		term.Fprintln(w, verdictLine(r.Recordings))
 	}
 }

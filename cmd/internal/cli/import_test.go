@@ -159,7 +159,8 @@ func TestInterruptedImportKeepsWhatItRead(t *testing.T) {
 	e := testEnv(t, ar, &out)
 	e.json = true
 	s, _ := moldcast.ParseSession("S")
-	err := e.importFiles(&countdown{t.Context(), 3}, []string{tempFile(t, "x.itch", content)}, importFlags{Session: &s})
+	c := &importCommand{env: e, Session: &s}
+	err := c.run(&countdown{t.Context(), 3}, []string{tempFile(t, "x.itch", content)})
 	if !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}

@@ -5,18 +5,21 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/listener"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
-type listenFlags struct {
+type listenCommand struct {
+	*env
 	Group    config.Group      `name:"group" help:"The multicast group."`
 	Session  *moldcast.Session `name:"session" help:"Receive only this session. The default is the first that arrives."`
 	Start    string            `name:"start" oneof:"beginning|live" help:"The default is beginning with --recovery, and else live."`
@@ -28,8 +31,8 @@ type listenFlags struct {
 	Count    uint64            `name:"count" help:"Stop after this many messages."`
 }
 
-func (e *env) listenCommand() command {
-	var f listenFlags
+func newListenCommand(e *env) command {
+	c := &listenCommand{env: e}
 	return command{
 		use:   "listen --group G:P",
 		short: "Receive a MoldUDP64 session, repair its gaps, and write each message once.",
@@ -42,63 +45,63 @@ moldtape listen --group 233.54.12.111:26477 --recovery 10.1.2.3:26403 -o day.itc
 			"What to write: output format ordered",
 			"When to stop: count strict",
 		},
-		flags:    &f,
+		flags:    c,
 		realTime: true,
-		run:      func(ctx context.Context, _ []string) error { return e.listen(ctx, f) },
+		run:      c.run,
 	}
 }
 
 // receiver checks the flags, and adds them to the receiver that the keys describe.
-func (f *listenFlags) receiver(keys *config.Config) (receiver.Config, error) {
-	cfg, err := keys.Receiver()
-	recovers, snapshot := len(cfg.Peers.Addrs) > 0, f.Snapshot != ""
+func (c *listenCommand) receiver() (receiver.Config, error) {
+	cfg, err := c.cfg.Receiver()
+	recovers, snapshot := len(cfg.Peers.Addrs) > 0, c.Snapshot != ""
 	switch {
 	case err != nil:
 		return cfg, err
-	case f.FromSeq != 0 && f.Start != "":
+	case c.FromSeq != 0 && c.Start != "":
 		return cfg, usagef("--from-seq and --start: want only one of them")
 	case snapshot && !recovers:
 		return cfg, usagef("--snapshot: want --recovery ADDR, which serves the snapshot")
-	case snapshot && (!f.Ordered || f.Start == "live"):
+	case snapshot && (!c.Ordered || c.Start == "live"):
 		return cfg, usagef("--snapshot: want ordered delivery, and no --start live")
 	case snapshot && len(cfg.Peers.User) > soup.MaxSnapshotName:
 		return cfg, usagef("--snapshot: the user %q has more than %d characters; want a shorter one in recovery_login", cfg.Peers.User, soup.MaxSnapshotName)
 	}
 	a := &cfg.Arbiter
-	a.From = f.FromSeq
-	beginsByDefault := recovers && f.Start == "" && f.FromSeq == 0
-	if snapshot || f.Start == "beginning" || beginsByDefault {
+	a.From = c.FromSeq
+	beginsByDefault := recovers && c.Start == "" && c.FromSeq == 0
+	if snapshot || c.Start == "beginning" || beginsByDefault {
 		a.From = 1
 	}
-	if f.Session != nil {
-		a.Sessions = []moldcast.Session{*f.Session}
+	if c.Session != nil {
+		a.Sessions = []moldcast.Session{*c.Session}
 	}
 	if recovers {
-		a.Gap.Patience = max(0, keys.RecoveryBudget-a.Gap.Budget)
+		a.Gap.Patience = max(0, c.cfg.RecoveryBudget-a.Gap.Budget)
 	}
 	return cfg, nil
 }
 
-func (e *env) listen(ctx context.Context, f listenFlags) error {
-	cfg, err := f.receiver(e.cfg)
+func (c *listenCommand) run(ctx context.Context, _ []string) error {
+	cfg, err := c.receiver()
 	if err != nil {
 		return err
 	}
-	cfg.Log = e.log
-	line := mcast.ListenConfig{Addr: f.Group.AddrPort, Interface: e.cfg.Defaults.Interface, RingSize: int(e.cfg.RXRing), Log: e.log}
-	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, e.cfg.Backend())
+	cfg.Log = c.log
+	line := mcast.ListenConfig{Addr: c.Group.AddrPort, Interface: c.cfg.Defaults.Interface, RingSize: int(c.cfg.RXRing), Log: c.log}
+	inboxes, err := mcast.OpenInboxes([][]mcast.ListenConfig{{line}}, c.cfg.Backend())
 	if err != nil {
-		return fmt.Errorf("group %v: %w", f.Group, err)
+		return fmt.Errorf("group %v: %w", c.Group, err)
 	}
 	defer inboxes[0].Close()
-	out, err := e.openListenOutput(f)
+	out, err := c.openOutput()
 	if err != nil {
 		return err
 	}
 	l, err := listener.New(cfg, inboxes[0], out.Delivery)
 	if err == nil {
 		channel := node.ReadyChannel{Channel: "default", Lines: []string{inboxes[0].Line(0).Addr.String()}}
-		err = e.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})
+		err = c.printReadyOn(out.events, node.Ready{Channels: []node.ReadyChannel{channel}})
 	}
 	if err != nil {
 		out.close()
@@ -111,18 +114,82 @@ func (e *env) listen(ctx context.Context, f listenFlags) error {
 	s := l.Summary()
 	sessionEnded := err == nil && ctx.Err() == nil
 	nothingCame := s.Delivered+s.Lost == 0 && s.SnapshotSeq == 0
-	if sessionEnded && nothingCame && f.FromSeq > 1 {
-		e.log.Warn("the session ended before --from-seq, so nothing was delivered", "from_seq", f.FromSeq)
+	if sessionEnded && nothingCame && c.FromSeq > 1 {
+		c.log.Warn("the session ended before --from-seq, so nothing was delivered", "from_seq", c.FromSeq)
 	}
-	printErr := e.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
+	printErr := c.printEventOn(out.events, s, func(w io.Writer) { printListened(w, s) })
 	if err := cmp.Or(err, printErr); err != nil {
 		return err
 	}
-	if e.cfg.Strict && s.Lost > 0 {
+	if c.cfg.Strict && s.Lost > 0 {
 		return fmt.Errorf("--strict: %s lost", term.Count(s.Lost, "message"))
 	}
-	if e.cfg.Strict && s.Doubts > 0 {
+	if c.cfg.Strict && s.Doubts > 0 {
 		return fmt.Errorf("--strict: the output may mix two takes; the log names %s", term.Count(s.Doubts, "unchecked join"))
 	}
 	return nil
+}
+
+// listenOutput is where the messages, the snapshot and the events of listen go.
+type listenOutput struct {
+	listener.Delivery
+	events   io.Writer
+	file     *os.File // nil unless --output names a file
+	snapshot capfile.SnapshotFile
+}
+
+func (c *listenCommand) openOutput() (_ *listenOutput, err error) {
+	o := &listenOutput{events: c.stdout, Delivery: listener.Delivery{
+		Unordered: !c.Ordered, Count: c.Count, Timeout: c.cfg.EndTimeout, Proves: c.cfg.Strict,
+		BufferBytes: int(c.cfg.BufferBytes),
+	}}
+	if c.Snapshot != "" {
+		o.snapshot = capfile.SnapshotFile{Name: c.Snapshot, MaxSeq: c.FromSeq, MaxBytes: uint64(c.cfg.SnapshotBytes)}
+		o.snapshot.Stored = func(seq moldcast.Seq, size uint64) error {
+			event := map[string]any{"event": "snapshot", "seq": seq, "bytes": size, "file": c.Snapshot}
+			return c.printEventOn(o.events, event, func(w io.Writer) { term.Fprintf(w, "%s has the state before message %d.\n", c.Snapshot, seq) })
+		}
+		if err := o.snapshot.Check(); err != nil {
+			return nil, usagef("--snapshot: %v", err)
+		}
+		o.Snapshot = &o.snapshot
+	}
+	data := io.Discard
+	switch c.Output {
+	case "":
+		c.Format = string(capfile.Raw) // It accepts empty messages.
+	case "-":
+		data = c.stdout
+		o.events = c.stderr
+	default:
+		// The file has its name from the start, so that another program can follow it.
+		o.file, err = os.Create(c.Output)
+		if err != nil {
+			return nil, fmt.Errorf("--output: %w", err)
+		}
+		data = o.file
+	}
+	messages, err := capfile.NewMessageWriter(data, capfile.Format(c.Format))
+	o.Messages, o.Flush = messages.Write, messages.Flush
+	return o, err
+}
+
+func (o *listenOutput) close() error {
+	o.snapshot.Discard()
+	if o.file == nil {
+		return o.Flush()
+	}
+	flushErr := o.Flush()
+	closeErr := o.file.Close()
+	return cmp.Or(flushErr, closeErr)
+}
+
+func printListened(w io.Writer, s listener.Summary) {
+	t := term.NewTable(w)
+	t.Row("delivered", term.Count(s.Delivered, "message"))
+	t.Rowf("gaps", "%s; %s recovered, with %s", term.Comma(s.Gaps), term.Count(s.Recovered, "message"), term.Count(s.NAKSent, "request"))
+	t.Rowf("ignored", "%s, %s, %s", term.Count(s.Duplicates, "duplicate"), term.Count(s.Conflicts, "conflicting message"),
+		term.Count(s.Malformed+s.WrongSession, "foreign or malformed packet"))
+	t.Row("lost", term.Count(s.Lost, "message"))
+	t.Flush()
 }

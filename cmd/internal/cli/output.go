@@ -10,6 +10,7 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/store"
 )
 
 // checkedWriter keeps the first write error, so that a command whose output was
@@ -119,4 +120,32 @@ func writeJSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(term.PlainJSON(w))
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
+}
+
+// progress shows the progress of the store in bytes on a terminal.
+func (e *env) progress(name string) (update func(store.Progress), end func()) {
+	bar, end := term.ByteBar(e.stderr, name)
+	return func(p store.Progress) { bar(p.Done, p.Total) }, end
+}
+
+// messageProgress is progress for a job that counts messages.
+func (e *env) messageProgress(name string) (update func(store.Progress), end func()) {
+	bar, end := term.Bar(e.stderr, name)
+	return func(p store.Progress) { bar(p.Done, p.Total) }, end
+}
+
+// printList writes a heading and the first rows of a list. It omits an empty list.
+func printList[T any](w io.Writer, heading string, list []T, addRows func(term.Table, T)) {
+	const most = 40
+	if len(list) == 0 {
+		return
+	}
+	t := term.NewTable(w, "\n"+heading)
+	for _, item := range list[:min(len(list), most)] {
+		addRows(t, item)
+	}
+	t.Flush()
+	if len(list) > most {
+		term.Fprintf(w, "… and %d more; --json lists all\n", len(list)-most)
+	}
 }

@@ -15,15 +15,16 @@ import (
 	"github.com/moldtape/moldtape/store/retention"
 )
 
-type pruneFlags struct {
+type pruneCommand struct {
+	*env
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
 	Before   when.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
 
-func (e *env) pruneCommand() command {
-	var f pruneFlags
+func newPruneCommand(e *env) command {
+	c := &pruneCommand{env: e}
 	return command{
 		use:    "prune",
 		writes: true,
@@ -33,42 +34,42 @@ func (e *env) pruneCommand() command {
 For an archive that is rarely written, use --before.`,
 		example: "moldtape prune --keep 90d --max-bytes 2TB --dry-run\nmoldtape prune --before 2026-01-31",
 		groups:  []string{"What to delete: keep max-bytes before dry-run"},
-		flags:   &f,
+		flags:   c,
 		run: func(ctx context.Context, _ []string) error {
-			if f.Keep == nil && f.MaxBytes == nil && !f.Before.IsSet() {
+			if c.Keep == nil && c.MaxBytes == nil && !c.Before.IsSet() {
 				return usagef("want --keep DUR, --max-bytes SIZE or --before TIME, such as --keep 90d")
 			}
-			return e.withArchive(func(a *store.Archive) error { return e.prune(ctx, a, f) })
+			return c.withArchive(func(a *store.Archive) error { return c.prune(ctx, a) })
 		},
 	}
 }
 
-func (e *env) prune(ctx context.Context, a *store.Archive, f pruneFlags) error {
+func (c *pruneCommand) prune(ctx context.Context, a *store.Archive) error {
 	rules := retention.Rules{Keep: -1, MaxBytes: -1}
-	if f.Keep != nil {
-		rules.Keep = *f.Keep
+	if c.Keep != nil {
+		rules.Keep = *c.Keep
 	}
-	if f.MaxBytes != nil {
-		rules.MaxBytes = int64(*f.MaxBytes)
+	if c.MaxBytes != nil {
+		rules.MaxBytes = int64(*c.MaxBytes)
 	}
-	if f.Before.IsSet() {
-		rules.Before = f.Before.At(e.zone.Now())
+	if c.Before.IsSet() {
+		rules.Before = c.Before.At(c.zone.Now())
 	}
-	report, err := retention.Prune(ctx, a, rules, f.DryRun, who())
+	report, err := retention.Prune(ctx, a, rules, c.DryRun, who())
 	wasRefused := err != nil && report.BytesBefore == 0 && len(report.Items) == 0 // Its sizes would be false.
-	printErr := e.printResult(report, func(w io.Writer) {
+	printErr := c.printResult(report, func(w io.Writer) {
 		if !wasRefused {
-			e.printPrune(w, report)
+			printPrune(c.env, w, report)
 		}
 	})
-	if report.ClockSteps > 0 && f.Keep != nil {
-		e.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
+	if report.ClockSteps > 0 && c.Keep != nil {
+		c.notef("--keep ignored %s of the clock (backwards, or more than 7 days without a seal); if the clock is right, use --before",
 			term.Count(report.ClockSteps, "step"))
 	}
 	return cmp.Or(err, printErr)
 }
 
-func (e *env) printPrune(w io.Writer, r retention.Report) {
+func printPrune(e *env, w io.Writer, r retention.Report) {
 	if items := slices.Concat(r.Items, r.Snapshots); len(items) > 0 {
 		t := term.NewTable(w, "RECORDING", "FILE", "FIRST", "LAST", "SIZE", e.zone.Title("SEALED"), "REASON")
 		for _, i := range items {

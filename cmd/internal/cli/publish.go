@@ -17,7 +17,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast/publisher"
 )
 
-type publishFlags struct {
+type publishCommand struct {
+	*env
 	Input          string           `name:"input" arg:"FILE" help:"Publish this BinaryFILE, also .gz or .zst; - is stdin."`
 	Generate       *int             `name:"generate" range:"0.." help:"Publish this many synthetic ITCH 5.0 messages."`
 	Seed           uint64           `name:"seed" default:"1" help:"The same seed generates the same messages."`
@@ -30,8 +31,8 @@ type publishFlags struct {
 	Impair         impair.Config    `name:"impair" arg:"LIST" help:"Disturb the packets: loss=0.01,reorder=0.01,duplicate=0.01,drop-every=9."`
 }
 
-func (e *env) publishCommand() command {
-	var f publishFlags
+func newPublishCommand(e *env) command {
+	c := &publishCommand{env: e}
 	return command{
 		use:   "publish --group G:P",
 		short: "Send messages from a file, or synthetic ones, as a MoldUDP64 session.",
@@ -46,41 +47,41 @@ moldtape publish --group 239.255.0.1:26400 --session DAY1 --input day.itch --ret
 			"How to wait for archives: ack-listen quorum gate",
 			"How to test receivers: impair",
 		},
-		flags:    &f,
+		flags:    c,
 		realTime: true,
-		run:      func(ctx context.Context, _ []string) error { return e.publish(ctx, f) },
+		run:      c.run,
 	}
 }
 
-func (f *publishFlags) check(keys *config.Config) error {
+func (c *publishCommand) check() error {
 	switch {
-	case f.Group.Port() == 0:
-		return usagef("--group %v: want a port other than 0", f.Group)
-	case (f.Generate == nil) == (f.Input == ""):
+	case c.Group.Port() == 0:
+		return usagef("--group %v: want a port other than 0", c.Group)
+	case (c.Generate == nil) == (c.Input == ""):
 		return usagef("want one of --input FILE and --generate N")
-	case f.Rate > 0 && f.Rate < publisher.MinRate:
-		return usagef("--rate %v: want at least %v, or 0 for no limit", f.Rate, publisher.MinRate)
-	case f.Impair.Jitter != 0:
+	case c.Rate > 0 && c.Rate < publisher.MinRate:
+		return usagef("--rate %v: want at least %v, or 0 for no limit", c.Rate, publisher.MinRate)
+	case c.Impair.Jitter != 0:
 		return usagef("--impair: publish cannot delay packets; use `moldtape replay` for jitter")
-	case len(keys.Allow) > 0 && keys.RetransmitListen == "":
+	case len(c.cfg.Allow) > 0 && c.cfg.RetransmitListen == "":
 		return usagef("--allow has no effect without --retransmit-listen; set both or neither")
 	}
 	return nil
 }
 
-func (e *env) publish(ctx context.Context, f publishFlags) error {
-	if err := f.check(e.cfg); err != nil {
+func (c *publishCommand) run(ctx context.Context, _ []string) error {
+	if err := c.check(); err != nil {
 		return err
 	}
 	cfg := publisher.Config{
-		Sender: moldcast.SenderConfig{Session: f.Session, Ring: f.Ring, PacketMessages: f.PacketMessages},
-		Impair: f.Impair, Rate: f.Rate, Linger: f.Linger, Log: e.log,
+		Sender: moldcast.SenderConfig{Session: c.Session, Ring: c.Ring, PacketMessages: c.PacketMessages},
+		Impair: c.Impair, Rate: c.Rate, Linger: c.Linger, Log: c.log,
 	}
 	var input publisher.Input
-	if f.Generate != nil {
-		input = itch.NewInput(*f.Generate, f.Seed)
+	if c.Generate != nil {
+		input = itch.NewInput(*c.Generate, c.Seed)
 	} else {
-		file, err := capfile.OpenBinaryInput(f.Input, e.stdin)
+		file, err := capfile.OpenBinaryInput(c.Input, c.stdin)
 		if err != nil {
 			return fmt.Errorf("--input: %w", err)
 		}
@@ -88,26 +89,26 @@ func (e *env) publish(ctx context.Context, f publishFlags) error {
 		input = file
 		cfg.Live = file.Live
 	}
-	p, err := node.OpenPublisher(e.cfg, f.Group.AddrPort, cfg)
+	p, err := node.OpenPublisher(c.cfg, c.Group.AddrPort, cfg)
 	if err != nil {
 		return err
 	}
 	if p.Ready.Retransmit != "" || p.Ready.Ack != "" {
-		if err := e.printReady(p.Ready); err != nil {
+		if err := c.printReady(p.Ready); err != nil {
 			p.Close()
 			return err
 		}
 	}
-	endProgress := term.StatusLine(e.stderr, func() string { return publishProgress(p.Summary()) })
+	endProgress := term.StatusLine(c.stderr, func() string { return publishProgress(p.Summary()) })
 	runErr := p.Run(ctx, input)
 	closeErr := p.Close()
 	err = cmp.Or(runErr, closeErr)
 	endProgress()
 	s := p.Summary()
 	if err == nil && s.Quorum != nil && s.Quorum.Lag > 0 {
-		e.log.Warn("the quorum was not reached; --gate waits for it", "quorum", s.Quorum.K, "archives_complete", s.Quorum.Complete)
+		c.log.Warn("the quorum was not reached; --gate waits for it", "quorum", s.Quorum.K, "archives_complete", s.Quorum.Complete)
 	}
-	printErr := e.printEvent(s, func(w io.Writer) { printPublished(w, s) })
+	printErr := c.printEvent(s, func(w io.Writer) { printPublished(w, s) })
 	return cmp.Or(err, printErr)
 }
 

@@ -1,12 +1,16 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
@@ -41,8 +45,8 @@ func (f RangeFlags) check() error {
 
 // selectRange returns the range that the flags select in a recording. A sequence
 // number may lie outside of v.Extent, but a time never leads there.
-func (e *env) selectRange(f RangeFlags, v *store.View) (moldcast.Range, error) {
-	s, err := e.resolveRange(f, v)
+func selectRange(e *env, f RangeFlags, v *store.View) (moldcast.Range, error) {
+	s, err := resolveRange(e, f, v)
 	if held := v.Extent(); err == nil && s.seqs.Intersect(held).Empty() {
 		info := v.Info()
 		err = fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
@@ -58,7 +62,7 @@ type selection struct {
 	from, to moldcast.Stamp // 0 without the flag
 }
 
-func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error) {
+func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) {
 	info, held := v.Info(), v.Extent()
 	if info.FirstTime == nil || held.Empty() {
 		return s, fmt.Errorf("%w: %v has no messages", errNothingSelected, v.Ref())
@@ -95,7 +99,7 @@ func (e *env) resolveRange(f RangeFlags, v *store.View) (s selection, err error)
 			return s, err
 		}
 	}
-	return s, e.warnDisorder(s, v)
+	return s, warnDisorder(e, s, v)
 }
 
 // The clocks by which commands select.
@@ -117,8 +121,66 @@ func (f RangeFlags) clockHint(v *store.View, clock string) string {
 }
 
 // noteEmpty is for a command that succeeds although it has found nothing at the selected time.
-func (e *env) noteEmpty(f RangeFlags, v *store.View, clock string) {
+func noteEmpty(e *env, f RangeFlags, v *store.View, clock string) {
 	if hint := f.clockHint(v, clock); hint != "" {
 		e.notef("%v: nothing was found at that time%s", v.Ref(), hint)
 	}
+}
+
+// warnDisorder says if a selection by time is wrong. It is one range of sequences,
+// which cannot follow times that are out of order.
+func warnDisorder(e *env, s selection, v *store.View) error {
+	before := cmp.Or(s.to, math.MaxInt64)
+	for _, wrong := range []struct {
+		possible      bool
+		seqs          moldcast.Range
+		since, before moldcast.Stamp
+		problem       string
+	}{
+		{s.from != 0, moldcast.Range{First: s.held.First, Next: s.seqs.First}, s.from, before, leftOut},
+		{s.to != 0, moldcast.Range{First: s.seqs.Next, Next: s.held.Next}, s.from, before, leftOut},
+		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(steady.Tolerance), "is included, although its time is earlier"},
+	} {
+		if !wrong.possible {
+			continue
+		}
+		seq, err := steady.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
+		if err != nil {
+			return err
+		}
+		if seq != 0 {
+			e.notef("%v: the arrival times are OUT OF ORDER: message %d %s, and more may follow; %s", v.Ref(), seq, wrong.problem, selectBySeq)
+		}
+	}
+	return nil
+}
+
+const (
+	leftOut     = "is left out, although its time is selected"
+	selectBySeq = "use --from-seq and --to-seq instead of times"
+)
+
+// selectTimes returns the venue's times that the flags select. 0 sets no limit.
+func selectTimes(ctx context.Context, e *env, f RangeFlags, rec *books.Recording, seqs moldcast.Range) (from, to moldcast.Stamp, err error) {
+	first, last := rec.Span()
+	begin, now := first.Time(), e.zone.Now()
+	if f.FromTime.IsSet() {
+		begin = f.FromTime.From(begin, last.Time(), now)
+		from = moldcast.StampOf(begin)
+	}
+	if f.ToTime.IsSet() {
+		to = moldcast.StampOf(f.ToTime.Until(begin, last.Time(), now))
+	}
+	switch {
+	case f.FromTime.IsSet() && f.ToTime.IsSet() && to < from:
+		err = usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+	case from > last || f.ToTime.IsSet() && to <= first:
+		// Times that go back may lie beyond those of the first and the last message.
+		var found moldcast.Seq
+		found, err = rec.FirstWithin(ctx, seqs, from, cmp.Or(to, math.MaxInt64))
+		if err == nil && found == 0 {
+			err = suggestTimes(e.zone, errNothingSelected, rec)
+		}
+	}
+	return from, to, err
 }

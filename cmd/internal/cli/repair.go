@@ -11,21 +11,23 @@ import (
 
 	"github.com/moldtape/moldtape/capture/repair"
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/results"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/receiver"
+	"github.com/moldtape/moldtape/moldcast/scratch"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
 
-type repairFlags struct {
+type repairCommand struct {
+	*env
 	From   []string `name:"from" arg:"SOURCE" help:"A server as in --rerequest, a recovery stream tcp://HOST:PORT, an archive, or a bucket."`
 	Accept bool     `name:"accept" help:"Accept the doubts and faults that no source proves. The verdict is then at best intact."`
 	Reason string   `name:"reason" help:"Why they are accepted, for the audit log."`
 }
 
-func (e *env) repairCommand() command {
-	var f repairFlags
+func newRepairCommand(e *env) command {
+	c := &repairCommand{env: e}
 	return command{
 		use:    "repair RECORDING",
 		writes: true,
@@ -37,28 +39,28 @@ A server of Cboe, NYSE or CME needs options, as in HOST:PORT,answers=GROUP:PORT,
 		example: `moldtape repair yesterday --from 10.1.2.3:26400 --from /mnt/peer/moldtape
 moldtape repair itch/000007525B --accept --reason 'the venue confirms one take'`,
 		groups: []string{"Sources, in the order of use: from nak-budget", "Without a proof: accept reason"},
-		flags:  &f,
+		flags:  c,
 		run: func(ctx context.Context, args []string) error {
-			if f.Accept != (strings.TrimSpace(f.Reason) != "") || len(f.Reason) > store.MaxReason {
+			if c.Accept != (strings.TrimSpace(c.Reason) != "") || len(c.Reason) > store.MaxReason {
 				return usagef("--accept and --reason: want both, with a text of 1 to %d bytes", store.MaxReason)
 			}
-			return e.repair(ctx, args[0], f)
+			return c.repair(ctx, args[0])
 		},
 	}
 }
 
-func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
-	job := &repair.Job{By: who(), Log: e.log, Hurry: e.hurry, Progress: e.progress, Upload: e.upload}
-	if f.Accept {
-		job.Accept = f.Reason
+func (c *repairCommand) repair(ctx context.Context, name string) error {
+	job := &repair.Job{By: who(), Log: c.log, Hurry: c.hurry, Progress: c.progress, Upload: c.upload}
+	if c.Accept {
+		job.Accept = c.Reason
 	}
-	reading := e.storeOptions(store.Options{})
+	reading := c.storeOptions(store.Options{})
 	reading.Interrupt = ctx
 	job.Open = func(name string) (*store.Archive, error) { return bucket.Open(name, reading) }
 	defer job.Close()
 	// The archive is only read at first, so that a wrong --archive creates nothing.
 	var ours *store.View
-	err := e.withRecording(name, func(a *store.Archive, ref store.Ref) error {
+	err := c.withRecording(name, func(a *store.Archive, ref store.Ref) error {
 		ours = a.Loaded(ref)
 		if !feed.IsDated(ours.Feed()) { // A source may have another date as its name.
 			reading.Names = []string{ref.Session.String()}
@@ -66,9 +68,9 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 		if err := job.Select(a, ref); err != nil {
 			return err
 		}
-		for _, from := range f.From {
-			if err := e.addRepairSource(ctx, job, from, ours.Feed().Name); errors.Is(err, store.ErrNotFound) && len(f.From) > 1 {
-				e.log.Warn("a source does not hold the session", "err", err)
+		for _, from := range c.From {
+			if err := c.addSource(ctx, job, from, ours.Feed().Name); errors.Is(err, store.ErrNotFound) && len(c.From) > 1 {
+				c.log.Warn("a source does not hold the session", "err", err)
 			} else if err != nil {
 				return err
 			}
@@ -78,23 +80,23 @@ func (e *env) repair(ctx context.Context, name string, f repairFlags) error {
 	if err != nil {
 		return err
 	}
-	a, remove, err := e.openRepair(ours)
+	a, remove, err := openRepair(c.env, ours)
 	if err != nil {
 		return err
 	}
 	defer remove()
-	if e.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
+	if c.cfg.InBucket() { // Nothing is kept, so a failure needs no advice.
 		job.Upload = func(ctx context.Context, a *store.Archive) error { return bucket.Upload(ctx, a, nil) }
 	}
 	report, err := job.Run(ctx, a)
 	if report == nil {
 		return err
 	}
-	printErr := e.printResult(report, func(w io.Writer) { results.PrintRepair(w, report) })
+	printErr := c.printResult(report, func(w io.Writer) { printRepair(w, report) })
 	return cmp.Or(err, printErr)
 }
 
-func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from, feedName string) error {
+func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, feedName string) error {
 	if info, err := os.Stat(from); err == nil && info.IsDir() || bucket.IsURL(from) {
 		if err = job.AddArchive(ctx, from); errors.Is(err, repair.ErrSameArchive) {
 			return usagef("--from %s: %v", from, err)
@@ -105,9 +107,9 @@ func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from, feedNa
 	}
 	peer, isStream := strings.CutPrefix(from, "tcp://")
 	if _, ok := config.ParsePeer(peer); ok && isStream {
-		keys, err := e.cfg.Receiver()
+		keys, err := c.cfg.Receiver()
 		keys.Peers.Addrs = []string{peer}
-		job.AddServer(receiver.Config{Peers: keys.Peers}, e.cfg.Defaults.NakBudget)
+		job.AddServer(receiver.Config{Peers: keys.Peers}, c.cfg.Defaults.NakBudget)
 		return err
 	}
 	server, err := config.ParseServer(from)
@@ -116,14 +118,70 @@ func (e *env) addRepairSource(ctx context.Context, job *repair.Job, from, feedNa
 	}
 	var cfg receiver.Config
 	if err == nil {
-		err = e.cfg.AddServer(&cfg, feedName, server)
+		err = c.cfg.AddServer(&cfg, feedName, server)
 	}
 	if err != nil {
 		return usagef("--from %s: %v", config.ShownAddress(from), err)
 	}
 	if len(cfg.Venues) > 0 {
-		return job.AddVenue(cfg.Venues[0], e.cfg.Defaults.NakBudget)
+		return job.AddVenue(cfg.Venues[0], c.cfg.Defaults.NakBudget)
 	}
-	job.AddServer(cfg, e.cfg.Defaults.NakBudget)
+	job.AddServer(cfg, c.cfg.Defaults.NakBudget)
 	return nil
+}
+
+// printRepair writes the findings, and the totals as the last line.
+func printRepair(w io.Writer, r *repair.Report) {
+	for _, f := range r.Acknowledged {
+		term.Fprintln(w, "acknowledged:", f)
+	}
+	for _, d := range r.Proved {
+		term.Fprintln(w, "proved harmless:", d.Describe())
+	}
+	for _, text := range r.Accepted {
+		term.Fprintln(w, "accepted:", text)
+	}
+	for _, f := range r.Faults {
+		term.Fprintln(w, "fault:", f)
+	}
+	for _, d := range r.Doubts {
+		term.Fprintln(w, "doubt:", d.Describe())
+	}
+	for _, s := range r.Segments {
+		term.Fprintf(w, "%s restored from %s\n", s.File, s.Source)
+	}
+	for _, s := range r.Snapshots {
+		term.Fprintf(w, "%s snapshot at %d restored from %s\n", r.Session, s.Seq, s.Source)
+	}
+	for _, f := range r.Filled {
+		term.Fprintf(w, "%s %d..%d filled from %s\n", r.Session, f.FirstSeq, f.LastSeq, f.Source)
+	}
+	for _, h := range r.Remaining {
+		term.Fprintf(w, "%s %d..%d missing (%s)\n", r.Session, h.Range.First, h.Range.Next-1, h.Reason)
+	}
+	if r.Messages > 0 && r.Compared > 0 {
+		term.Fprintf(w, "The source was checked first: it matches %s.\n", term.Count(r.Compared, "stored message"))
+	}
+	totals := fmt.Sprintf("%s filled, %s left", term.Count(r.Messages, "message"), term.Count(len(r.Remaining), "hole"))
+	if r.Holes == 0 && r.Messages == 0 {
+		totals = "no hole to fill"
+	}
+	if r.NeverRecorded > 0 {
+		totals += fmt.Sprintf("; joined late, never recorded: 1..%d", r.NeverRecorded)
+	}
+	term.Fprintf(w, "%s: %s; it is %s\n", r.Session, totals, r.Verdict)
+}
+
+// openRepair opens the archive that receives a repair of v. For a bucket it is a temporary one.
+func openRepair(e *env, v *store.View) (a *store.Archive, remove func(), err error) {
+	if !e.cfg.InBucket() {
+		a, err = e.openBatch()
+		return a, func() {}, err
+	}
+	dir, remove, err := scratch.Dir("")
+	if err != nil {
+		return nil, func() {}, err
+	}
+	a, err = bucket.OpenPatch(v, dir, e.batchOptions())
+	return a, remove, err
 }

@@ -5,18 +5,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
+	"net/http"
+	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/moldtape/moldtape/cmd/internal/config"
+	"github.com/moldtape/moldtape/cmd/internal/httpd"
+	"github.com/moldtape/moldtape/cmd/internal/node"
+	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
+	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/store"
 )
 
-type replayFlags struct {
+type replayCommand struct {
+	*env
 	RangeFlags
 	Group      []replay.Destination `name:"group" arg:"[CHANNEL=]G:P" help:"A group or unicast IP. Give one for all, or one for each recording or channel."`
 	LineB      []replay.Destination `name:"line-b" arg:"[CHANNEL=]G:P" help:"Send a second copy here, as line B."`
@@ -32,8 +43,8 @@ type replayFlags struct {
 	Linger     time.Duration        `name:"linger" default:"5s" help:"Repeat End of Session and answer requests for this time."`
 }
 
-func (e *env) replayCommand() command {
-	f := new(replayFlags)
+func newReplayCommand(e *env) command {
+	c := &replayCommand{env: e}
 	return command{
 		use:   "replay RECORDING... --group G:P",
 		short: "Publish recordings again, at their recorded times or at another speed.",
@@ -49,29 +60,29 @@ moldtape replay itch/latest --group 239.255.0.1:26400 --interface lo --impair lo
 			"If messages are missing: on-hole strict",
 			"What to serve: retransmit-listen linger http allow",
 		},
-		flags:    f,
+		flags:    c,
 		realTime: true,
-		run:      func(ctx context.Context, args []string) error { return e.replay(ctx, f, args) },
+		run:      c.run,
 	}
 }
 
-func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error {
-	cfg, err := e.replayConfig(f)
+func (c *replayCommand) run(ctx context.Context, names []string) error {
+	cfg, err := c.config()
 	if err != nil {
 		return err
 	}
 	needed := names
-	if f.AsReceived {
+	if c.AsReceived {
 		needed = nil // The copies of the lines have other names.
 	}
-	return e.withSource(ctx, source{names: names, needed: needed}, func(a *store.Archive, names []string) error {
-		cfg.Streams, err = e.selectStreams(a, f, names)
+	return withSource(ctx, c.env, source{names: names, needed: needed}, func(a *store.Archive, names []string) error {
+		cfg.Streams, err = c.selectStreams(a, names)
 		if err != nil {
 			return err
 		}
 		network, err := replay.Connect(cfg.Streams, replay.NetworkConfig{
-			Socket: mcast.SendConfig{Interface: e.cfg.Defaults.Interface, TTL: e.cfg.TTL, Log: e.log},
-			TX:     e.cfg.TX, Impair: f.Impair, ImpairLog: e.cfg.ImpairLog,
+			Socket: mcast.SendConfig{Interface: c.cfg.Defaults.Interface, TTL: c.cfg.TTL, Log: c.log},
+			TX:     c.cfg.TX, Impair: c.Impair, ImpairLog: c.cfg.ImpairLog,
 		})
 		switch {
 		case errors.Is(err, replay.ErrImpairment):
@@ -81,18 +92,18 @@ func (e *env) replay(ctx context.Context, f *replayFlags, names []string) error 
 		case err != nil:
 			return err
 		}
-		playErr := e.play(ctx, cfg, network)
+		playErr := c.play(ctx, cfg, network)
 		closeErr := network.Close()
 		if err := cmp.Or(playErr, closeErr); err != nil {
 			return err
 		}
-		return e.checkUnsequenced(cfg)
+		return c.checkUnsequenced(cfg)
 	})
 }
 
 // checkUnsequenced treats lost unsequenced packets like a hole. The replay has revealed the damaged ones.
-func (e *env) checkUnsequenced(cfg replay.Config) error {
-	holesAreErrors := e.cfg.Strict || cfg.OnHole == replay.Stop
+func (c *replayCommand) checkUnsequenced(cfg replay.Config) error {
+	holesAreErrors := c.cfg.Strict || cfg.OnHole == replay.Stop
 	for _, s := range cfg.Streams {
 		if lost := s.View.Info().UnsequencedLost; lost > 0 && s.Native() && holesAreErrors {
 			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), lost)
@@ -101,48 +112,324 @@ func (e *env) checkUnsequenced(cfg replay.Config) error {
 	return nil
 }
 
-// replayConfig checks the flags that need no archive.
-func (e *env) replayConfig(f *replayFlags) (replay.Config, error) {
-	cfg := e.cfg.Player()
-	cfg.Loop = f.Loop
-	cfg.Linger = f.Linger
-	cfg.Log = e.log
-	cfg.Pace.MaxIdle = f.MaxIdle
-	cfg.OnHole = map[string]replay.HoleAction{"skip": replay.Skip, "stop": replay.Stop, "wait": replay.Wait}[f.OnHole]
+// config checks the flags that need no archive.
+func (c *replayCommand) config() (replay.Config, error) {
+	cfg := c.cfg.Player()
+	cfg.Loop = c.Loop
+	cfg.Linger = c.Linger
+	cfg.Log = c.log
+	cfg.Pace.MaxIdle = c.MaxIdle
+	cfg.OnHole = map[string]replay.HoleAction{"skip": replay.Skip, "stop": replay.Stop, "wait": replay.Wait}[c.OnHole]
 	switch {
-	case f.Rate != nil:
-		cfg.Pace.Rate = *f.Rate
-		cfg.Pace.Max = *f.Rate == 0
-	case math.IsInf(float64(f.Speed), 1):
+	case c.Rate != nil:
+		cfg.Pace.Rate = *c.Rate
+		cfg.Pace.Max = *c.Rate == 0
+	case math.IsInf(float64(c.Speed), 1):
 		cfg.Pace.Max = true
 	default:
-		cfg.Pace.Speed = float64(f.Speed)
+		cfg.Pace.Speed = float64(c.Speed)
 	}
-	if e.cfg.StartAt.IsSet() {
-		cfg.StartAt = moldcast.StampOf(e.cfg.StartAt.At(e.zone.Now()))
+	if c.cfg.StartAt.IsSet() {
+		cfg.StartAt = moldcast.StampOf(c.cfg.StartAt.At(c.zone.Now()))
 	}
-	needs := e.needsMoldUDP64(f)
+	needs := c.needsMoldUDP64()
 	if cfg.Answers {
 		needs = "--retransmit-listen"
 	}
-	changesLines := needs != "" || f.As != "" || len(f.Impair) > 0
+	changesLines := needs != "" || c.As != "" || len(c.Impair) > 0
 	switch {
-	case f.AsReceived && changesLines:
+	case c.AsReceived && changesLines:
 		return cfg, usagef("--as-received sends the lines unchanged; want no %s", cmp.Or(needs, "--as and no --impair"))
-	case f.Rate != nil && f.Speed != 0:
+	case c.Rate != nil && c.Speed != 0:
 		return cfg, usagef("--rate and --speed: want only one of them")
 	case cfg.Pace.Rate > 0 && cfg.Pace.Rate < pace.MinRate:
 		return cfg, usagef("--rate %v: want 0, or at least %v", cfg.Pace.Rate, pace.MinRate)
-	case f.Loop > 1 && len(f.AsSession) == 0:
-		return cfg, usagef("--loop %d: each loop needs a new session name; add --as-session NAME", f.Loop)
-	case cfg.Paused && e.cfg.HTTP == "" && !e.readsKeys():
-		return cfg, e.cfg.Wrong("paused", errors.New("nothing could resume the replay; add --http ADDR, or use a terminal"))
+	case c.Loop > 1 && len(c.AsSession) == 0:
+		return cfg, usagef("--loop %d: each loop needs a new session name; add --as-session NAME", c.Loop)
+	case cfg.Paused && c.cfg.HTTP == "" && !c.readsKeys():
+		return cfg, c.cfg.Wrong("paused", errors.New("nothing could resume the replay; add --http ADDR, or use a terminal"))
 	case cfg.CatchUp < pace.MinCatchUp:
-		return cfg, e.cfg.Wrong("catch_up", fmt.Errorf("want at least %v", pace.MinCatchUp))
-	case cfg.Pace.Max && e.cfg.MaxLateness > 0:
-		return cfg, e.cfg.Wrong("max_lateness", errors.New("it has no effect at the speed max"))
-	case e.cfg.ImpairLog != "" && len(f.Impair) == 0:
-		return cfg, e.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
+		return cfg, c.cfg.Wrong("catch_up", fmt.Errorf("want at least %v", pace.MinCatchUp))
+	case cfg.Pace.Max && c.cfg.MaxLateness > 0:
+		return cfg, c.cfg.Wrong("max_lateness", errors.New("it has no effect at the speed max"))
+	case c.cfg.ImpairLog != "" && len(c.Impair) == 0:
+		return cfg, c.cfg.Wrong("impair_log", errors.New("it has no effect without --impair"))
 	}
-	return cfg, f.check()
+	return cfg, c.check()
+}
+
+// selectStreams returns the named recordings with their names, lines and ranges.
+func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
+	refs, err := when.Select(a, c.zone.Now(), names...)
+	if err != nil {
+		return nil, err
+	}
+	c.noteSelected(a, names, refs...)
+	if n := len(c.AsSession); n != 0 && n != len(refs) {
+		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(refs), n)
+	}
+	streams := make([]replay.Stream, len(refs))
+	for i, ref := range refs {
+		view, err := a.View(ref)
+		if err != nil {
+			return nil, err
+		}
+		streams[i] = replay.Stream{Session: ref.Session, View: view, Range: view.Extent(), Convert: c.As != ""}
+		if needs := c.needsMoldUDP64(); needs != "" && streams[i].Native() {
+			return nil, usagef("%s needs MoldUDP64, but %v is of the feed %s; add --as moldudp64", needs, ref, view.Feed().Name)
+		}
+	}
+	for i, name := range c.AsSession {
+		if _, err := replay.LoopSession(name, 1, c.Loop); err != nil {
+			return nil, usagef("--as-session and --loop: %v", err)
+		}
+		streams[i].Session = name
+	}
+	if err := replay.AddLine(streams, c.Group); err != nil {
+		return nil, usagef("--group: %v", err)
+	}
+	if len(c.LineB) > 0 {
+		if err := replay.AddLine(streams, c.LineB); err != nil {
+			return nil, usagef("--line-b: %v", err)
+		}
+	}
+	streams, err = c.narrowStreams(streams)
+	if err != nil {
+		return nil, err
+	}
+	if c.AsReceived {
+		return linesAsReceived(a, streams)
+	}
+	if err := replay.CheckNames(streams, c.cfg.RetransmitListen != ""); err != nil {
+		return nil, usagef("%v; give each its own name with --as-session, or its own --group", err)
+	}
+	return streams, nil
+}
+
+func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream, error) {
+	lines, err := replay.AsReceived(a, streams)
+	switch {
+	case errors.Is(err, replay.ErrNoCopies):
+		return nil, fmt.Errorf("--as-received: %w; `capture --set record_lines=true` records them", err)
+	case errors.Is(err, replay.ErrNoAddress):
+		return nil, usagef("--as-received: %v; add --line-b for line B, or replay one line without --as-received", err)
+	}
+	return lines, err
+}
+
+// narrowStreams applies the range flags. It drops the streams that they leave empty.
+func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream, error) {
+	f := c.RangeFlags
+	// A time of day must mean the same instant in all recordings.
+	var since, until moldcast.Stamp
+	if f.FromTime.IsSet() || f.ToTime.IsSet() {
+		first, last, _ := replay.SpanOf(streams)
+		if f.FromTime.IsSet() {
+			first = f.FromTime.From(first, last, c.zone.Now())
+			f.FromTime = f.FromTime.FixedAt(first)
+			since = moldcast.StampOf(first)
+		}
+		if f.ToTime.IsSet() {
+			last = f.ToTime.Until(first, last, c.zone.Now())
+			f.ToTime = f.ToTime.FixedAt(last)
+			until = moldcast.StampOf(last)
+		}
+	}
+	var empty []error
+	for i := range streams {
+		s := &streams[i]
+		c.warnPartial(s.View.Info())
+		s.Since, s.Until = since, until
+		selectsNumbers := f.FromSeq != 0 || f.ToSeq != 0
+		if s.Native() && s.Range.Empty() && !selectsNumbers {
+			continue // It has only packets without numbers.
+		}
+		want, err := selectRange(c.env, f, s.View)
+		switch {
+		case errors.Is(err, errNothingSelected):
+			empty = append(empty, err)
+			s.View = nil
+		case err != nil:
+			return nil, err
+		case want.First < s.Range.First:
+			c.notef("moldtape: %v begins at %d, so the replay begins there", s.View.Ref(), s.Range.First)
+		}
+		s.Range = s.Range.Intersect(want)
+	}
+	if len(empty) == len(streams) {
+		return nil, errors.Join(empty...)
+	}
+	for _, err := range empty {
+		c.notef("moldtape: %v", err)
+	}
+	return slices.DeleteFunc(streams, func(s replay.Stream) bool { return s.View == nil }), nil
+}
+
+// needsMoldUDP64 names a given option that works only with MoldUDP64 packets, if any.
+func (c *replayCommand) needsMoldUDP64() string {
+	switch {
+	case c.Loop > 1:
+		return "--loop"
+	case len(c.AsSession) > 0:
+		return "--as-session"
+	case c.cfg.Packets == "repack":
+		return "packets=repack"
+	}
+	return ""
+}
+
+// play runs the replay beside its servers and the terminal, and reports on it.
+func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *replay.Network) error {
+	node.RaiseProcs(1) // The player has a thread of its own.
+	player, err := replay.New(cfg)
+	if err != nil {
+		return err
+	}
+	var tasks errgroup.Group
+	beside, stop := context.WithCancel(context.Background())
+	defer stop()
+	requests, err := c.serve(beside, &tasks, player)
+	if err != nil {
+		stop()
+		_ = tasks.Wait() // The first error is the cause.
+		return err
+	}
+	tasks.Go(func() error { c.console(beside, player); return nil })
+	report, runErr := player.Run(ctx)
+	stop()
+	serveErr := tasks.Wait()
+	network.AddTo(&report)
+	if requests != nil {
+		report.RequestsServed = requests.Stats().Answered
+	}
+	if report.Unconverted > 0 {
+		c.notef("moldtape: MoldUDP64 cannot carry packets without numbers, so the replay omitted %s", term.Count(report.Unconverted, "packet"))
+	}
+	if report.NeverResent > report.NeverRequested {
+		c.notef("moldtape: no answer has carried %s, although requested", term.Count(report.NeverResent-report.NeverRequested, "dropped message"))
+	}
+	outputErr := c.printEvent(report, func(w io.Writer) { printReplayed(w, &report) })
+	switch err := cmp.Or(runErr, outputErr, serveErr); {
+	case errors.Is(err, replay.ErrInterrupted):
+		return errInterrupted
+	case err != nil:
+		return err
+	case report.Damaged > 0:
+		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
+	case c.cfg.Strict && report.Holes > 0:
+		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
+	case c.cfg.Strict && report.NeverRequested > 0 && requests == nil:
+		return fmt.Errorf("--strict: %s never requested; the replay sees requests only with --retransmit-listen", term.Count(report.NeverRequested, "dropped message"))
+	case c.cfg.Strict && report.NeverRequested > 0:
+		return fmt.Errorf("--strict: %s never requested", term.Count(report.NeverRequested, "dropped message"))
+	case c.cfg.MaxLateness > 0 && report.PacingError.Max > c.cfg.MaxLateness.Seconds():
+		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), c.cfg.MaxLateness)
+	}
+	return nil
+}
+
+// serve starts the request server and the HTTP server, if they are configured.
+func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests node.RequestServer, err error) {
+	var ready node.Ready
+	if c.cfg.RetransmitListen != "" {
+		requests, err = node.ListenReplay(c.cfg, player, c.log)
+		if err != nil {
+			return nil, err
+		}
+		ready.Retransmit = requests.Addr().String()
+		tasks.Go(func() error { return requests.Run(ctx) })
+	}
+	if c.cfg.HTTP != "" {
+		port, err := node.ListenHTTP(c.cfg, c.log, &ready)
+		if err != nil {
+			return nil, err
+		}
+		handler := c.handler(ctx, player)
+		tasks.Go(func() error { return port.Serve(ctx, handler) })
+	}
+	if ready.Retransmit == "" && ready.HTTP == "" {
+		return nil, nil
+	}
+	return requests, c.printReady(ready)
+}
+
+// handler serves the commands of a replay and the console.
+func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http.Handler {
+	commands := remote.Handler(remote.Config{Player: player, ParseTime: func(s string) (time.Time, error) {
+		if t, ok := when.Parse(s); ok {
+			first, last := player.Span()
+			return t.From(first, last, c.zone.Now()), nil
+		}
+		return time.Time{}, errors.New("want " + when.Forms)
+	}})
+	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
+		Status:  func(context.Context) (any, error) { return remote.StatusOf(player), nil },
+		Archive: player.Config().Streams[0].View.Archive(),
+	}, commands)
+}
+
+const replayKeys = "space pause, + - speed, ← → 10 s, ↓ ↑ 1 min, . next packet, q quit"
+
+func (c *replayCommand) readsKeys() bool {
+	return term.IsTerminal(c.stderr) && term.IsTerminal(c.stdin)
+}
+
+// console shows the progress and reads keys until ctx is done, if stderr is a terminal.
+func (c *replayCommand) console(ctx context.Context, p *replay.Player) {
+	if !term.IsTerminal(c.stderr) {
+		return
+	}
+	first, last := p.Span()
+	if term.InForeground(c.stderr) {
+		c.notef("Replaying %s to %s (%v).", c.zone.Time(&first), c.zone.Time(&last), c.zone)
+		if c.readsKeys() {
+			c.notef("Keys: " + replayKeys)
+		}
+	}
+	defer term.StatusLine(c.stderr, func() string { return p.Status().Line(last.In(c.zone.Location)) })()
+	term.ReadKeys(ctx, c.stdin, func(key string) {
+		seeks := map[string]time.Duration{"left": -10 * time.Second, "right": 10 * time.Second, "down": -time.Minute, "up": time.Minute}
+		switch key {
+		case " ":
+			p.Toggle()
+		case "+", "=":
+			p.Scale(2)
+		case "-", "_":
+			p.Scale(0.5)
+		case "left", "right", "down", "up":
+			p.SeekBy(seeks[key])
+		case ".":
+			p.Step()
+		case "q", "Q":
+			p.Quit()
+		}
+	})
+	<-ctx.Done()
+}
+
+// printReplayed writes the summary for people. It omits what did not happen.
+func printReplayed(w io.Writer, r *replay.Report) {
+	t := term.NewTable(w)
+	defer t.Flush()
+	t.Rowf("sent", "%s in %s, in %v", term.Count(r.Messages, "message"), term.Count(r.Packets, "packet"), term.Seconds(r.Elapsed))
+	if late := r.PacingError; r.Paced {
+		t.Rowf("late", "median %v, p99 %v, at most %v", term.Seconds(late.P50), term.Seconds(late.P99), term.Seconds(late.Max))
+	}
+	for _, l := range r.Impaired {
+		t.Rowf("line "+l.Line, "%s: %s lost, %s duplicated, %s reordered, %s delayed",
+			l.Session, term.Comma(l.Lost), term.Comma(l.Duplicated), term.Comma(l.Reordered), term.Comma(l.Delayed))
+	}
+	if r.Dropped > 0 {
+		t.Rowf("dropped", "%s; %s never requested, %s never resent",
+			term.Count(r.Dropped, "message"), term.Comma(r.NeverRequested), term.Comma(r.NeverResent))
+	}
+	if r.RequestsServed > 0 {
+		t.Row("answered", term.Count(r.RequestsServed, "request"))
+	}
+	if r.ClockSteps+r.TimeOutliers > 0 {
+		t.Rowf("corrected", "%s, %s", term.Count(r.ClockSteps, "clock step"), term.Count(r.TimeOutliers, "wrong packet time"))
+	}
+	if r.Holes > 0 {
+		t.Rowf("missing", "%s; `moldtape show` lists the holes", term.Count(r.Holes, "range"))
+	}
 }

@@ -94,7 +94,8 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 			e := testEnv(t, "", io.Discard)
 			e.stderr = term.NewStderr(&stderr)
 			e.stderr.WaitUntil = t.Context()
-			streams, err := e.narrowStreams([]replay.Stream{{View: v, Range: v.Extent()}}, tt.flags)
+			c := &replayCommand{env: e, RangeFlags: tt.flags}
+			streams, err := c.narrowStreams([]replay.Stream{{View: v, Range: v.Extent()}})
 			if tt.want.Empty() && errors.Is(err, errNothingSelected) {
 				return
 			}

@@ -11,14 +11,15 @@ import (
 	"github.com/moldtape/moldtape/store"
 )
 
-type retransmitFlags struct {
+type retransmitCommand struct {
+	*env
 	Channels []config.ChannelName `name:"channel" help:"Serve only this channel."`
 	Feed     string               `name:"feed" arg:"NAME" help:"Answer as the venue: cboe-pitch, nyse-pillar, cme-mdp3 or iex-tp."`
 	Session  string               `name:"session" arg:"NAME" help:"With --feed, serve this session instead of the current one."`
 }
 
-func (e *env) retransmitCommand() command {
-	var f retransmitFlags
+func newRetransmitCommand(e *env) command {
+	c := &retransmitCommand{env: e}
 	return command{
 		use:   "retransmit",
 		short: "Answer retransmission requests, and serve recovery streams and order books from the archive.",
@@ -27,40 +28,40 @@ With --feed, ADDR is HOST:PORT[,answers=[UNIT@]G:P][,login=FILE][,product=N][,ch
 		example: `moldtape retransmit --listen 0.0.0.0:26477 --allow 10.20.0.0/16
 moldtape retransmit --recovery-listen 0.0.0.0:26478 --channel itch`,
 		groups:   []string{"Where to serve: listen=retransmit_listen recovery-listen http", "What to serve: channel feed session allow relay"},
-		flags:    &f,
+		flags:    c,
 		realTime: true,
-		run:      func(ctx context.Context, _ []string) error { return e.retransmit(ctx, f) },
+		run:      c.run,
 	}
 }
 
-func (e *env) retransmit(ctx context.Context, f retransmitFlags) error {
+func (c *retransmitCommand) run(ctx context.Context, _ []string) error {
 	var channels []string
-	for _, name := range f.Channels {
+	for _, name := range c.Channels {
 		channels = append(channels, string(name))
 	}
-	switch listens := e.cfg.RetransmitListen != "" || e.cfg.RecoveryListen != ""; {
-	case !listens && e.cfg.HTTP == "":
+	switch listens := c.cfg.RetransmitListen != "" || c.cfg.RecoveryListen != ""; {
+	case !listens && c.cfg.HTTP == "":
 		return usagef("--listen, --recovery-listen or --http is required: want HOST:PORT, such as 0.0.0.0:26477")
-	case e.cfg.Relay != "" && (listens || len(channels) > 0 || f.Feed != "" || f.Session != ""):
+	case c.cfg.Relay != "" && (listens || len(channels) > 0 || c.Feed != "" || c.Session != ""):
 		return usagef("--relay uses no archive: want no --listen, --recovery-listen or --channel; ?channel=NAME in its URL selects a channel")
-	case e.cfg.Relay != "":
-		n, err := node.OpenRelay(e.nodeOptions())
+	case c.cfg.Relay != "":
+		n, err := node.OpenRelay(c.nodeOptions())
 		if err != nil {
 			return err
 		}
-		return e.serve(ctx, n)
+		return runServer(ctx, c.env, n)
 	}
-	return e.withArchive(func(a *store.Archive) error {
-		n, err := node.OpenServer(e.nodeOptions(), a, node.Selection{Channels: channels, Feed: f.Feed, Session: f.Session})
+	return c.withArchive(func(a *store.Archive) error {
+		n, err := node.OpenServer(c.nodeOptions(), a, node.Selection{Channels: channels, Feed: c.Feed, Session: c.Session})
 		if err != nil {
 			return err
 		}
-		return e.serve(ctx, n)
+		return runServer(ctx, c.env, n)
 	})
 }
 
-// serve runs a node, and prints its totals at the end.
-func (e *env) serve(ctx context.Context, n *node.Server) error {
+// runServer runs a node, and prints its totals at the end.
+func runServer(ctx context.Context, e *env, n *node.Server) error {
 	if err := e.printReady(n.Ready); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 func init() { cobra.EnableCommandSorting = false }
 
 // Commands returns the tree of all commands for the man pages. They cannot be run.
-func Commands() *cobra.Command { return new(env).root() }
+func Commands() *cobra.Command { return newRoot(new(env)) }
 
 // A job is a group of commands in the help.
 type job struct {
@@ -25,30 +25,30 @@ type job struct {
 const otherJobs = "Try and set up"
 
 // jobs returns the three main jobs first.
-func (e *env) jobs() []job {
+func jobs(e *env) []job {
 	return []job{
-		{"Record", []command{e.captureCommand(), e.statusCommand(), e.importCommand(), e.repairCommand()}},
-		{"Answer requests", []command{e.retransmitCommand(), e.snapshotCommand()}},
-		{"Replay", []command{e.replayCommand(), e.conformanceCommand()}},
-		{"Read", []command{e.sessionsCommand(), e.showCommand(), e.catCommand(), e.bookCommand(), e.exportCommand()}},
+		{"Record", []command{newCaptureCommand(e), newStatusCommand(e), newImportCommand(e), newRepairCommand(e)}},
+		{"Answer requests", []command{newRetransmitCommand(e), newSnapshotCommand(e)}},
+		{"Replay", []command{newReplayCommand(e), newConformanceCommand(e)}},
+		{"Read", []command{newSessionsCommand(e), newShowCommand(e), newCatCommand(e), newBookCommand(e), newExportCommand(e)}},
 		{"Prove and retain", []command{
-			e.verifyCommand(), e.diffCommand(), e.evidenceCommand(), e.auditCommand(), e.holdCommand(), e.releaseCommand(), e.pruneCommand(),
+			newVerifyCommand(e), newDiffCommand(e), newEvidenceCommand(e), newAuditCommand(e), newHoldCommand(e), newReleaseCommand(e), newPruneCommand(e),
 		}},
-		{otherJobs, []command{e.demoCommand(), e.publishCommand(), e.listenCommand(), e.benchCommand(), e.configCommand()}},
+		{otherJobs, []command{newDemoCommand(e), newPublishCommand(e), newListenCommand(e), newBenchCommand(e), newConfigCommand(e)}},
 	}
 }
 
-// root returns the tree of all commands, with the flags that they share.
-func (e *env) root() *cobra.Command {
-	root := e.build(command{
+// newRoot returns the tree of all commands, with the flags that they share.
+func newRoot(e *env) *cobra.Command {
+	root := buildCommand(e, command{
 		use:     "moldtape",
 		short:   "Record, repair, serve and replay multicast market data feeds.",
 		example: "moldtape demo\nmoldtape capture --help",
 	})
-	for _, job := range e.jobs() {
+	for _, job := range jobs(e) {
 		root.AddGroup(&cobra.Group{ID: job.title, Title: job.title})
 		for _, spec := range job.commands {
-			c := e.build(spec)
+			c := buildCommand(e, spec)
 			c.GroupID = job.title
 			root.AddCommand(c)
 		}
@@ -62,15 +62,15 @@ func (e *env) root() *cobra.Command {
 	root.SetErr(e.stderr)
 	root.SetHelpFunc(printHelp)
 	root.SetFlagErrorFunc(flagError)
-	e.addCommonFlags(root)
+	addCommonFlags(e, root)
 	return root
 }
 
-func (e *env) addCommonFlags(root *cobra.Command) {
+func addCommonFlags(e *env, root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.SortFlags = false
 	for _, name := range []string{"archive", "interface", "tz", "log-level", "log-format"} {
-		e.addFlag(root, flags, name, nil)
+		addFlag(e, root, flags, name, nil)
 	}
 	flags.BoolVar(&e.json, "json", false, "Print the result as JSON.")
 	flags.StringVar(&e.configFile, "config", "", "Read keys from this YAML `FILE`.")

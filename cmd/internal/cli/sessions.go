@@ -7,20 +7,20 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
-	"github.com/moldtape/moldtape/cmd/internal/results"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/cache"
 )
 
-type sessionsFlags struct {
+type sessionsCommand struct {
+	*env
 	Since   config.Since       `name:"since" arg:"TIME|DUR" help:"List only recordings with messages since then: yesterday, 2026-12-23, 7d."`
 	Channel config.ChannelName `name:"channel" help:"List only this channel, with its units and lines."`
 	All     bool               `name:"all" help:"Also list the recordings whose messages are all pruned."`
 }
 
-func (e *env) sessionsCommand() command {
-	var f sessionsFlags
+func newSessionsCommand(e *env) command {
+	c := &sessionsCommand{env: e}
 	return command{
 		use:   "sessions",
 		short: "List the recordings, and what is missing in them.",
@@ -29,31 +29,31 @@ or when a newer session or take has replaced it. Otherwise it is "stopped".
 The verdict is that of verify, but it knows only the damage that was found so far.`,
 		example: "moldtape sessions --since yesterday\nmoldtape sessions --channel itch --tz America/New_York",
 		groups:  []string{"Which recordings: since channel all"},
-		flags:   &f,
+		flags:   c,
 		run: func(context.Context, []string) error {
-			return e.withArchive(func(a *store.Archive) error { return e.sessions(a, f) })
+			return c.withArchive(func(a *store.Archive) error { return c.sessions(a) })
 		},
 	}
 }
 
-func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
+func (c *sessionsCommand) sessions(a *store.Archive) error {
 	all, err := a.Sessions()
 	if err != nil {
 		return err
 	}
-	since := f.Since.At(e.zone.Now())
+	since := c.Since.At(c.zone.Now())
 	infos := []store.Info{}
 	warned := map[string]bool{}
 	var summaries []store.Summary
 	pruned := 0
 	for _, info := range all {
 		switch {
-		case !f.matches(info, since):
-		case info.IsPruned() && !f.All:
+		case !c.matches(info, since):
+		case info.IsPruned() && !c.All:
 			pruned++
 		default:
 			if !warned[info.Fault] { // A fault of the audit log concerns all recordings.
-				e.warnFault(info)
+				c.warnFault(info)
 			}
 			warned[info.Fault] = slices.ContainsFunc(info.Faults, func(f store.Fault) bool { return f.Session == "" })
 			v := a.Loaded(info.Ref())
@@ -63,25 +63,25 @@ func (e *env) sessions(a *store.Archive, f sessionsFlags) error {
 		}
 	}
 	if pruned > 0 {
-		defer e.notef("--all also lists %s.", term.Count(pruned, "pruned recording"))
+		defer c.notef("--all also lists %s.", term.Count(pruned, "pruned recording"))
 	}
-	return e.printResult(infos, func(w io.Writer) {
+	return c.printResult(infos, func(w io.Writer) {
 		if len(infos) == 0 {
-			e.notef("No recording matches. The archive has %d.", len(all))
+			c.notef("No recording matches. The archive has %d.", len(all))
 			return
 		}
-		e.printSessions(w, summaries)
+		printSessions(w, c.zone, summaries)
 	})
 }
 
-func (f sessionsFlags) matches(info store.Info, since time.Time) bool {
+func (c *sessionsCommand) matches(info store.Info, since time.Time) bool {
 	hasNewMessages := info.LastTime != nil && !info.LastTime.Before(since)
 	recent := since.IsZero() || info.State == store.Live || hasNewMessages
-	return recent && (f.Channel == "" || info.In(string(f.Channel)))
+	return recent && (c.Channel == "" || info.In(string(c.Channel)))
 }
 
-func (e *env) printSessions(w io.Writer, list []store.Summary) {
-	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", e.zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
+func printSessions(w io.Writer, zone term.Zone, list []store.Summary) {
+	t := term.NewTable(w, "RECORDING", "STATE", "VERDICT", zone.Title("FROM"), "TO", "MESSAGES", "MISSING", "SIZE")
 	for _, r := range list {
 		state := string(r.State)
 		if r.Hold != nil {
@@ -90,10 +90,10 @@ func (e *env) printSessions(w io.Writer, list []store.Summary) {
 		if r.Stranger {
 			state += ",stranger"
 		}
-		t.Row(r.Ref(), state, r.Verdict, e.zone.Time(r.FirstTime), e.zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))
+		t.Row(r.Ref(), state, r.Verdict, zone.Time(r.FirstTime), zone.Time(r.LastTime), term.Comma(r.Messages), term.Comma(r.Missing-r.Awaited), term.Bytes(r.BytesDisk))
 	}
 	t.Flush()
 	if store.WorstOf(list) != store.Complete {
-		term.Fprintln(w, results.VerdictLine(list))
+		term.Fprintln(w, verdictLine(list))
 	}
 }

@@ -1,21 +1,31 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"os"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
-type snapshotFlags struct {
+type snapshotCommand struct {
+	*env
 	Seq    moldcast.Seq `name:"seq" help:"The first message that the snapshot does not include."`
 	Output string       `name:"output" default:"-" arg:"FILE" help:"Write to this file; - is stdout."`
+
+	view *store.View
+	args []string
 }
 
-func (e *env) snapshotCommand() command {
+func newSnapshotCommand(e *env) command {
+	c := &snapshotCommand{env: e}
 	return command{
 		use:   "snapshot",
 		short: "Store and fetch snapshots of an application's state.",
@@ -23,7 +33,7 @@ func (e *env) snapshotCommand() command {
 interpret it. It is verified, repaired and pruned together with its recording.`,
 		example: "moldtape snapshot put itch/000007525B book.bin --seq 484312000\nmoldtape snapshot get itch/000007525B -o book.bin",
 		sub: []command{
-			e.onSnapshots(e.snapshotPut, command{
+			c.onRecording(c.put, command{
 				use:     "put RECORDING FILE --seq N",
 				writes:  true,
 				short:   "Store a file, or stdin for -, as the snapshot at N.",
@@ -31,18 +41,18 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 				example: "moldtape snapshot put latest book.bin --seq 484312000\nbookd --dump | moldtape snapshot put latest - --seq 484312000",
 				groups:  []string{"Flags: seq"},
 			}),
-			e.onSnapshots(e.snapshotGet, command{
+			c.onRecording(c.get, command{
 				use:     "get RECORDING",
 				short:   "Fetch the newest snapshot, or the newest at or before --seq.",
 				example: "moldtape snapshot get latest -o book.bin\nmoldtape snapshot get itch/000007525B --seq 484320000 -o book.bin",
 				groups:  []string{"Flags: seq output"},
 			}),
-			e.onSnapshots(e.snapshotList, command{
+			c.onRecording(c.list, command{
 				use:     "list RECORDING",
 				short:   "List the snapshots of a recording.",
 				example: "moldtape snapshot list latest\nmoldtape snapshot list itch/000007525B --json",
 			}),
-			e.onSnapshots(snapshotRemove, command{
+			c.onRecording(c.remove, command{
 				use:     "rm RECORDING --seq N",
 				writes:  true,
 				short:   "Delete the snapshot at N, unless the recording is on hold.",
@@ -53,48 +63,99 @@ interpret it. It is verified, repaired and pruned together with its recording.`,
 	}
 }
 
-// A snapshotCall is one run of a snapshot command.
-type snapshotCall struct {
-	snapshotFlags
-	view *store.View
-	args []string
-}
-
-// onSnapshots adds to c the flags, and a call of run with the named recording.
-func (e *env) onSnapshots(run func(context.Context, snapshotCall) error, c command) command {
-	var f snapshotFlags
-	c.flags = &f
-	c.run = func(ctx context.Context, args []string) error {
-		return e.withRecording(args[0], func(a *store.Archive, ref store.Ref) error {
-			v, err := a.View(ref)
+// onRecording adds to spec the flags, and a call of run once the named recording is open.
+func (c *snapshotCommand) onRecording(run func(context.Context) error, spec command) command {
+	spec.flags = c
+	spec.run = func(ctx context.Context, args []string) error {
+		return c.withRecording(args[0], func(a *store.Archive, ref store.Ref) (err error) {
+			c.args = args
+			c.view, err = a.View(ref)
 			if err != nil {
 				return err
 			}
-			return run(ctx, snapshotCall{f, v, args})
+			return run(ctx)
 		})
 	}
-	return c
+	return spec
 }
 
-func (e *env) snapshotList(_ context.Context, c snapshotCall) error {
+func (c *snapshotCommand) list(context.Context) error {
 	list := snapshot.List(c.view)
-	return e.printResult(list, func(w io.Writer) {
+	return c.printResult(list, func(w io.Writer) {
 		if len(list) == 0 {
-			e.notef("%v has no snapshots", c.view.Ref())
+			c.notef("%v has no snapshots", c.view.Ref())
 			return
 		}
-		t := term.NewTable(w, "SEQ", "BYTES", e.zone.Title("STORED"), "SHA-256")
+		t := term.NewTable(w, "SEQ", "BYTES", c.zone.Title("STORED"), "SHA-256")
 		for _, s := range list {
-			e.snapshotRow(t, s)
+			snapshotRow(c.zone)(t, s)
 		}
 		t.Flush()
 	})
 }
 
-func (e *env) snapshotRow(t term.Table, s snapshot.Info) {
-	t.Row(s.Seq, term.Comma(s.Bytes), e.zone.Time(&s.Time), s.Sum)
+func snapshotRow(zone term.Zone) func(term.Table, snapshot.Info) {
+	return func(t term.Table, s snapshot.Info) { t.Row(s.Seq, term.Comma(s.Bytes), zone.Time(&s.Time), s.Sum) }
 }
 
-func snapshotRemove(_ context.Context, c snapshotCall) error {
+func (c *snapshotCommand) remove(context.Context) error {
 	return snapshot.Remove(c.view, c.Seq, who())
+}
+
+// snapshotResult is the JSON of "snapshot put" and "snapshot get".
+type snapshotResult struct {
+	Session string `json:"session"`
+	snapshot.Info
+}
+
+func (c *snapshotCommand) put(ctx context.Context) error {
+	input := c.stdin
+	if name := c.args[1]; name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		input = file
+	}
+	info, err := snapshot.Put(c.view, c.Seq, cancelable(ctx, input), who())
+	if err != nil {
+		return err
+	}
+	return c.printResult(snapshotResult{c.view.Ref().String(), info}, func(io.Writer) {
+		c.notef("%v: snapshot at %d stored, %s, SHA-256 %s", c.view.Ref(), info.Seq, term.Count(info.Bytes, "byte"), info.Sum)
+	})
+}
+
+func (c *snapshotCommand) get(ctx context.Context) error {
+	if c.json && c.Output == "-" {
+		return usagef("--json and -o - both use stdout: want -o FILE")
+	}
+	info, err := c.copyOut(ctx)
+	if damaged, ok := errors.AsType[*snapshot.DamageError](err); ok {
+		return fmt.Errorf("%w; --seq %d fetches the one before, and `moldtape repair --from` restores it from another archive", err, damaged.Seq-1)
+	} else if err != nil {
+		return err
+	}
+	return c.printResult(snapshotResult{c.view.Ref().String(), info}, func(io.Writer) {
+		c.notef("%v: snapshot at %d, %s; continue with message %[2]d", c.view.Ref(), info.Seq, term.Count(info.Bytes, "byte"))
+	})
+}
+
+func (c *snapshotCommand) copyOut(ctx context.Context) (info snapshot.Info, err error) {
+	stored, err := snapshot.Open(c.view, c.Seq)
+	if err != nil {
+		return info, err
+	}
+	defer stored.Close()
+	out, err := capfile.Create(c.Output, c.stdout)
+	if err != nil {
+		return info, err
+	}
+	defer out.Discard()
+	defer context.AfterFunc(ctx, out.Discard)()
+	if _, err := io.Copy(out, stored); err != nil || ctx.Err() != nil {
+		return info, cmp.Or(ctx.Err(), err)
+	}
+	return stored.Info(), out.Commit()
 }

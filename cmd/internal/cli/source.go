@@ -26,7 +26,7 @@ type source struct {
 
 // withSource is withNamed, but it imports capture files into a temporary archive. The
 // function use gets the names of recordings.
-func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archive, names []string) error) error {
+func withSource(ctx context.Context, e *env, s source, use func(a *store.Archive, names []string) error) error {
 	var files, parts []string
 	for _, name := range s.names {
 		if file, part, ok := importer.CutCapture(name); ok {
@@ -47,7 +47,7 @@ func (e *env) withSource(ctx context.Context, s source, use func(a *store.Archiv
 		return err
 	}
 	defer remove()
-	all, err := e.importInto(ctx, dir, slices.Compact(files), s.framing)
+	all, err := importInto(ctx, e, dir, slices.Compact(files), s.framing)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func isImportable(name string) bool {
 }
 
 // importInto returns the names of the new recordings.
-func (e *env) importInto(ctx context.Context, dir string, files []string, framing feed.Framing) (names []string, err error) {
+func importInto(ctx context.Context, e *env, dir string, files []string, framing feed.Framing) (names []string, err error) {
 	update, endBar := term.ByteBar(e.stderr, "read")
 	r, err := importer.Import(ctx, importer.Config{
 		Feed: framing, Progress: update, Log: e.log, By: who(),
@@ -90,7 +90,7 @@ func (e *env) importInto(ctx context.Context, dir string, files []string, framin
 	if err != nil {
 		return nil, err
 	}
-	e.noteFaults(r)
+	noteFaults(e, r)
 	for _, s := range r.Sessions {
 		names = append(names, fmt.Sprintf("%s/%v@%d", s.Channel, s.Ref.Session, s.Take))
 		e.notef("Read %v: %s from number %d.", s.Ref, term.Count(s.Messages, "message"), s.FirstSeq)

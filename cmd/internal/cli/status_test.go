@@ -16,7 +16,6 @@ import (
 
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
-	"github.com/moldtape/moldtape/cmd/internal/status"
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/linestats"
@@ -160,8 +159,8 @@ func TestStatusWatchContinuesAfterAnError(t *testing.T) {
 	var out bytes.Buffer
 	e := testEnv(t, "", &out)
 	e.json = true
-	client, _ := status.NewClient(e.cfg, addr, false)
-	if err := e.watchStatus(ctx, client, statusFlags{}); err != nil || out.String() != `{"state":"ok"}`+"\n" {
+	client, _ := newStatusClient(e.cfg, addr, false)
+	if err := (&statusCommand{env: e}).watch(ctx, client); err != nil || out.String() != `{"state":"ok"}`+"\n" {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 }
@@ -171,7 +170,7 @@ func TestStatusWatchShowsProblemsFirst(t *testing.T) {
 		{Channel: "fine", State: capture.StateOK}, {Channel: "lossy", State: capture.StateOK}, degradedFor("quiet", capture.ReasonNoPackets, 0),
 	}}
 	d.Captured[1].MessagesLost, d.Captured[1].Sessions = 7, []capture.SessionStatus{{Lost: 5}} // Two have arrived later.
-	wantInOrder(t, status.Tables{Zone: term.Zone{Location: time.UTC}, Watch: true}.Format(d),
+	wantInOrder(t, statusTables{Zone: term.Zone{Location: time.UTC}, Watch: true}.format(d),
 		"capture, started 1m0s ago, 7 messages lost since then DEGRADED: lossy (5 messages lost), quiet (no_packets)", "lossy incomplete", "quiet degraded", "fine ok")
 }
 

@@ -72,7 +72,7 @@ func (l layout) parse(parent []int) (fields []Field) {
 				Name: name, Help: f.Tag.Get("help"), Default: f.Tag.Get("default"),
 				Section: l.section, Commands: strings.Fields(users), tag: f.Tag, index: index,
 			})
-		} else if f.Anonymous {
+		} else if f.Anonymous && f.Type.Kind() == reflect.Struct {
 			fields = append(fields, layout{f.Type, f.Name, users}.parse(index)...)
 		}
 	}

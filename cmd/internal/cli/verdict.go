@@ -1,5 +1,4 @@
-// Package results turns the reports of commands into text for people.
-package results
+package cli
 
 import (
 	"cmp"
@@ -11,8 +10,8 @@ import (
 	"github.com/moldtape/moldtape/store/verify"
 )
 
-// RawCaveat limits every verdict on a raw feed.
-const RawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
+// rawCaveat limits every verdict on a raw feed.
+const rawCaveat = "raw feed without sequence numbers, so loss on the network cannot be seen"
 
 // The labels of what keeps a recording from being complete, in the order in which they are printed.
 const (
@@ -29,33 +28,33 @@ const (
 	labelLoss       = "loss of unknown size"
 )
 
-var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, RawCaveat, labelStranger, labelSubstitute}
+var labels = []string{labelLoss, labelJoin, labelAccepted, labelLate, labelLive, labelNoEnd, labelNoBefore, labelNoAfter, labelOutside, rawCaveat, labelStranger, labelSubstitute}
 
-// VerdictLine is the last line of capture, import and sessions.
-func VerdictLine(list []store.Summary) string {
+// verdictLine is the last line of capture, import and sessions.
+func verdictLine(list []store.Summary) string {
 	var recordings []verify.Recording
 	hasFaults := false
 	for _, s := range list {
 		recordings = append(recordings, verify.Recording{Summary: s})
 		hasFaults = hasFaults || s.Fault != ""
 	}
-	text := fmt.Sprintf("%s: %s", store.WorstOf(list), Summarize(recordings))
+	text := fmt.Sprintf("%s: %s", store.WorstOf(list), summarize(recordings))
 	if hasFaults {
 		text += "; files have faults, which `moldtape verify` lists"
 	}
 	return text
 }
 
-// DescribeContents says in one line what recordings hold, and why they are not complete.
-func DescribeContents(list []verify.Recording) string { return describe(list, Clause) }
+// describeContents says in one line what recordings hold, and why they are not complete.
+func describeContents(list []verify.Recording) string { return describe(list, fullClause) }
 
-// maxSummary is the most characters that Summarize returns.
+// maxSummary is the most characters that summarize returns.
 const maxSummary = 180
 
-// Summarize is DescribeContents for a last line. If that is too long, it gives fewer
+// summarize is describeContents for a last line. If that is too long, it gives fewer
 // examples, then none, and then leaves out the least important reasons.
-func Summarize(list []verify.Recording) (text string) {
-	for _, clause := range []func(string, []string) string{Clause, shortClause, bareClause} {
+func summarize(list []verify.Recording) (text string) {
+	for _, clause := range []func(string, []string) string{fullClause, shortClause, bareClause} {
 		text = describe(list, clause)
 		if len(text) <= maxSummary {
 			return text
@@ -134,7 +133,7 @@ func eachReason(r verify.Recording, add func(label, detail string)) {
 		add(labelNoEnd, "")
 	}
 	if r.IsRaw() {
-		add(RawCaveat, "")
+		add(rawCaveat, "")
 	}
 	if r.Stranger {
 		add(labelStranger, "from "+r.Sender.String())
@@ -151,23 +150,23 @@ func counted(n uint64, noun, suffix string) string {
 	return "; " + term.Count(n, noun) + suffix
 }
 
-// Clause returns "; label: items", or nothing if there are no items.
-func Clause(label string, items []string) string {
+// fullClause returns "; label: items", or nothing if there are no items.
+func fullClause(label string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
 	return strings.TrimSuffix("; "+label+": "+term.Some(items), ": ")
 }
 
-// shortClause is Clause with one item.
+// shortClause is fullClause with one item.
 func shortClause(label string, items []string) string {
 	if len(items) < 2 {
-		return Clause(label, items)
+		return fullClause(label, items)
 	}
 	return fmt.Sprintf("; %s: %s and %d more", label, items[0], len(items)-1)
 }
 
-// bareClause is Clause without the items.
+// bareClause is fullClause without the items.
 func bareClause(label string, items []string) string {
 	if len(items) == 0 {
 		return ""
