@@ -157,8 +157,8 @@ func (c *cat) noteLimits() {
 	if end := c.view.Extent().Next; c.Range.Next > end && info.State != store.Live {
 		c.notef("the recording ends at %d, and its state is %q", end-1, info.State)
 	}
-	if joins := c.view.Unchecked(); !joins.Intersect(c.Range).Empty() {
-		c.notef("it may mix two takes within %v; see `moldtape verify`", joins)
+	if c.Follow { // The caller could not know the doubts of the new messages.
+		NoteDoubts(c.view, c.Range, c.Notef)
 	}
 	if info.Unsequenced+info.UnsequencedLost > 0 {
 		c.notef("packets without a sequence number are left out; `moldtape export` writes them to a pcap")

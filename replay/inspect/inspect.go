@@ -10,6 +10,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 // samplePlaces is the number of places at which a recording is sampled. Each costs a block.
@@ -40,4 +41,11 @@ func sampleOf(v *store.View) (s sample, err error) {
 
 func (s sample) detect(f moldcast.Feed) (*fields.Protocol, itch.Calendar) {
 	return fields.Detect(f, slices.Concat(s[:]...))
+}
+
+// NoteDoubts names each doubt about some messages. The output of a reader cannot show them.
+func NoteDoubts(v *store.View, seqs moldcast.Range, notef func(format string, args ...any)) {
+	for _, d := range verify.OfRange(v, seqs).Doubts {
+		notef("%v: the messages are in doubt: %s; see `moldtape verify`", v.Ref(), d.Describe())
+	}
 }

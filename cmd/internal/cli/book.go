@@ -15,6 +15,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/replay/books"
+	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -43,6 +44,7 @@ The first look reads from the start, and stores checkpoints that make later look
 }
 
 func (c *bookCommand) book(ctx context.Context, v *store.View) error {
+	inspect.NoteDoubts(v, v.Extent(), c.notef)
 	var look books.Look
 	var overview []books.Look
 	err := withBooks(c.env, v, "read", func(rec *books.Recording) (err error) {

@@ -111,9 +111,6 @@ func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Co
 		for _, h := range r.HoleList {
 			c.notef("%v: %v is left out", v.Ref(), h)
 		}
-		if joins := v.Unchecked(); !joins.Intersect(cfg.Range).Empty() {
-			c.notef("%v may mix two takes within %v, and the file cannot show that; see `moldtape verify`", v.Ref(), joins)
-		}
 		if n := r.UnsequencedOmitted; n > 0 {
 			c.notef("%v: %s left out; only pcap and pcapng without --as can hold such packets", v.Ref(), term.Count(n, "unsequenced packet"))
 		}

@@ -49,10 +49,14 @@ func selectRange(e *env, f RangeFlags, v *store.View) (moldcast.Range, error) {
 	s, err := resolveRange(e, f, v)
 	if held := v.Extent(); err == nil && s.seqs.Intersect(held).Empty() {
 		info := v.Info()
-		err = fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
+		return s.seqs, fmt.Errorf("%w: %v has the messages %v, from %s to %s (%v)%s", errNothingSelected,
 			v.Ref(), held, e.zone.Time(info.FirstTime), e.zone.Time(info.LastTime), e.zone, f.clockHint(v, byArrival))
 	}
-	return s.seqs, err
+	if err != nil {
+		return s.seqs, err
+	}
+	inspect.NoteDoubts(v, s.seqs, e.notef)
+	return s.seqs, nil
 }
 
 // A selection is what the range flags mean in a recording. It may be empty.

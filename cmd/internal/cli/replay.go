@@ -24,6 +24,7 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/verify"
 )
 
 type replayCommand struct {
@@ -97,16 +98,21 @@ func (c *replayCommand) run(ctx context.Context, names []string) error {
 		if err := cmp.Or(playErr, closeErr); err != nil {
 			return err
 		}
-		return c.checkUnsequenced(cfg)
+		return c.judgeReplayed(cfg)
 	})
 }
 
-// checkUnsequenced treats lost unsequenced packets like a hole. The replay has revealed the damaged ones.
-func (c *replayCommand) checkUnsequenced(cfg replay.Config) error {
-	holesAreErrors := c.cfg.Strict || cfg.OnHole == replay.Stop
+// judgeReplayed follows the replay, because reading reveals damage. With --strict, each
+// replayed range must have a sound verdict.
+func (c *replayCommand) judgeReplayed(cfg replay.Config) error {
 	for _, s := range cfg.Streams {
-		if lost := s.View.Info().UnsequencedLost; lost > 0 && s.Native() && holesAreErrors {
-			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), lost)
+		judged := verify.OfRange(s.View, s.Range)
+		lacksPackets := judged.UnsequencedLost > 0 && s.Native()
+		switch {
+		case c.cfg.Strict && !judged.Verdict.Sound():
+			return fmt.Errorf("--strict: %v is %s", s.View.Ref(), verdictLine([]store.Summary{judged}))
+		case cfg.OnHole == replay.Stop && lacksPackets:
+			return fmt.Errorf("%v: %d unsequenced packets are lost or damaged", s.View.Ref(), judged.UnsequencedLost)
 		}
 	}
 	return nil
@@ -162,6 +168,9 @@ func (c *replayCommand) config() (replay.Config, error) {
 func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
 	refs, err := when.Select(a, c.zone.Now(), names...)
 	if err != nil {
+		return nil, err
+	}
+	if err := a.TakeInventory(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
 		return nil, err
 	}
 	c.noteSelected(a, names, refs...)

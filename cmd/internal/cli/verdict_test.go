@@ -385,3 +385,58 @@ func TestCorpusIsIntactAndEachPeriodInsideIsComplete(t *testing.T) {
 		}
 	}
 }
+
+func TestReadersFollowTheVerdictOnTheirRange(t *testing.T) {
+	t.Parallel()
+	unverified := joined(t, wholeSession("S", "x")[40:60])
+	mustExit(t, 0, unverified, "import", captureFile(t, "whole.pcap", wholeSession("T", "m")...), "--channel", "c")
+	accepted := copyOf(t, unverified)
+	mustExit(t, 0, accepted, "repair", "S", "--accept", "--reason", "the venue confirms it")
+	cutOff := copyOf(t, flippable(t))
+	noError(t, os.Remove(filepath.Join(cutOff, flipDir, "000003.sst")))
+	cutLines(t, filepath.Join(cutOff, flipDir, "manifest.jsonl"), `"number":3`)
+	dropped := withDroppedTail(t)
+	for _, c := range []struct {
+		archive, args string
+		code          int
+		stderr        string
+	}{
+		{unverified, "S --strict", 1, "--strict: c/S is unverified: .*unchecked join"},
+		{unverified, "S --strict --from-seq 40 --to-seq 50", 1, "unverified"},
+		{unverified, "S --strict --loop 2 --as-session RUN", 1, "unverified"},
+		{unverified, "T S --strict", 1, "c/S is unverified"},
+		{unverified, "S --strict --to-seq 20", 0, `\A\z`},
+		{unverified, "T --strict", 0, `\A\z`},
+		{unverified, "S", 0, "in doubt: unchecked join"},
+		{accepted, "S --strict", 0, ""},
+		{dropped, "S --strict", 1, "incomplete: .*loss of unknown size"},
+		{dropped, "S --strict --to-seq 20", 0, `\A\z`},
+		{cutOff, "FLIP --strict", 1, "000003.sst"},
+	} {
+		args := strings.Fields("replay --group 127.0.0.1:9 --interface lo --speed max --linger 0s --json " + c.args)
+		_, stderr := mustExit(t, c.code, c.archive, args...)
+		wantMatch(t, stderr, c.stderr)
+	}
+	for _, archive := range []string{unverified, dropped} {
+		for _, reader := range []string{"cat S", "export S -o -"} {
+			_, stderr := mustExit(t, 0, archive, strings.Fields(reader)...)
+			wantMatch(t, stderr, "in doubt: ")
+		}
+	}
+}
+
+// withDroppedTail returns an archive whose host has dropped packets after message 50.
+func withDroppedTail(t *testing.T) string {
+	t.Helper()
+	archive := importOf(t, wholeSession("S", "m")[:50]...)
+	a, err := store.OpenWriter(archive, store.Options{})
+	noError(t, err)
+	ref, err := a.Find("S")
+	noError(t, err)
+	r, err := a.Record(ref)
+	noError(t, err)
+	r.AddDoubt(moldcast.Doubt{Reason: moldcast.Dropped})
+	noError(t, r.Close())
+	noError(t, a.Close())
+	return archive
+}
