@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
 )
 
 // A file is an input that can be read more than once.
@@ -83,7 +82,7 @@ func (f *file) detectFormat() capfile.Format {
 	if format := capfile.Sniff(head); format != "" {
 		return capfile.Format(format)
 	}
-	if byName == "" && bytes.HasPrefix(bytes.TrimPrefix(head, []byte(ndjson.BOM)), []byte("{")) {
+	if byName == "" && bytes.HasPrefix(bytes.TrimPrefix(head, []byte(capfile.BOM)), []byte("{")) {
 		return capfile.NDJSON
 	}
 	if byName == "" && beginsWithITCH(head) {

@@ -14,8 +14,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
-	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
 	"github.com/moldtape/moldtape/moldcast/feed"
 )
 
@@ -24,7 +22,7 @@ const packMTU = 1500
 
 // A message is a record of a message file. Fields that the file lacks are 0.
 type message struct {
-	ndjson.Message
+	capfile.Message
 	pos, line int64
 }
 
@@ -32,7 +30,7 @@ type message struct {
 type messageReader func(m *message) error
 
 func readBinary(content io.Reader) messageReader {
-	r := binaryfile.NewReader(content)
+	r := capfile.NewBinaryReader(content)
 	return func(m *message) (err error) {
 		m.pos = r.Pos()
 		m.More = true
@@ -51,11 +49,11 @@ func readBinary(content io.Reader) messageReader {
 }
 
 func readNDJSON(content io.Reader) messageReader {
-	r := ndjson.NewReader(content)
+	r := capfile.NewNDJSONReader(content)
 	return func(m *message) (err error) {
 		m.pos, m.line = r.Pos()
 		m.Message, err = r.Next()
-		if bad, ok := err.(*ndjson.LineError); ok {
+		if bad, ok := err.(*capfile.LineError); ok {
 			m.pos, m.line = bad.Pos, bad.Line
 			return bad.Err
 		}

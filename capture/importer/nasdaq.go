@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/fields"
 	"github.com/moldtape/moldtape/moldcast/itch"
 )
@@ -21,7 +21,7 @@ const sniffSize = 4 << 10
 // beginsWithITCH reports whether head is the beginning of a BinaryFILE with ITCH 5.0.
 func beginsWithITCH(head []byte) bool {
 	var sample [][]byte
-	for r := binaryfile.NewReader(bytes.NewReader(head)); ; {
+	for r := capfile.NewBinaryReader(bytes.NewReader(head)); ; {
 		msg, err := r.Next()
 		if err != nil {
 			return fields.AreITCH(sample)

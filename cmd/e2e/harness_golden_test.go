@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile/ndjson"
+	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -68,7 +68,7 @@ func WantGolden(t *testing.T, dir string, code int, want []Golden) {
 
 func (g *Golden) hash(t *testing.T, exported string) {
 	var messages, details []byte
-	lines := ndjson.NewReader(strings.NewReader(exported))
+	lines := capfile.NewNDJSONReader(strings.NewReader(exported))
 	for {
 		m, err := lines.Next()
 		if err == io.EOF {

@@ -6,7 +6,6 @@ import (
 	"os"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
 )
 
 // A BinaryInput reads the messages of a BinaryFILE for a publisher. The file may
@@ -18,7 +17,7 @@ type BinaryInput struct {
 	name        string
 	in          io.Reader
 	file        *os.File // nil for stdin
-	reader      *binaryfile.Reader
+	reader      *BinaryReader
 	freeDecoder func()
 }
 
@@ -56,7 +55,7 @@ func (s *BinaryInput) next() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.reader, s.freeDecoder = binaryfile.NewReader(content), free
+		s.reader, s.freeDecoder = NewBinaryReader(content), free
 	}
 	at := s.reader.Pos()
 	msg, err := s.reader.Next()

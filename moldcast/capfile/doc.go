@@ -1,5 +1,6 @@
 // Package capfile reads UDP datagrams from capture files, finds the sequenced
-// streams among them, and writes such files.
+// streams among them, and writes such files. It also reads and writes the two formats
+// that hold only messages: see [BinaryReader] and [NDJSONReader].
 //
 // # File formats
 //

@@ -12,8 +12,8 @@ type Format string
 const (
 	Pcap       Format = "pcap"       // written in little-endian order, with nanoseconds
 	Pcapng     Format = "pcapng"     // written with one section, one interface and nanoseconds
-	BinaryFile Format = "binaryfile" // see package binaryfile
-	NDJSON     Format = "ndjson"     // see package ndjson
+	BinaryFile Format = "binaryfile" // see BinaryReader
+	NDJSON     Format = "ndjson"     // see NDJSONReader
 	Raw        Format = "raw"        // the messages without any framing; it cannot be read back
 )
 

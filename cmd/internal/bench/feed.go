@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
-	"github.com/moldtape/moldtape/moldcast/capfile/binaryfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/store"
@@ -111,7 +110,7 @@ func ReadFile(path string, limit int) (*Feed, error) {
 }
 
 func (f *Feed) readMessages(file io.Reader, limit int) error {
-	for r := binaryfile.NewReader(file); f.Bytes < limit; {
+	for r := capfile.NewBinaryReader(file); f.Bytes < limit; {
 		m, err := r.Next()
 		if err != nil {
 			return ignoreEOF(err)

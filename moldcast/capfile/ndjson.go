@@ -1,16 +1,4 @@
-// Package ndjson reads and writes messages as JSON, with one object on each line:
-//
-//	{"seq":7,"time":"2016-09-13T20:50:31.523595Z","arrival":"…","line":1,"flags":["repaired"],"data":"AAEC"}
-//
-//	seq      the sequence number
-//	time     the time for a replay, in RFC 3339; null if it is unknown
-//	arrival  when the message was received; omitted if it equals time
-//	line     the line that delivered it; 255 is a retransmission, and 0 is omitted
-//	flags    "repaired" if it answered a request; "more" if the next message is in the same packet
-//	data     the message in standard base64
-//
-// The Reader requires only data, and ignores unknown fields. It restores everything that Append wrote.
-package ndjson
+package capfile
 
 import (
 	"bufio"
@@ -27,6 +15,19 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
+// This file reads and writes messages as JSON, with one object on each line:
+//
+//	{"seq":7,"time":"2016-09-13T20:50:31.523595Z","arrival":"…","line":1,"flags":["repaired"],"data":"AAEC"}
+//
+//	seq      the sequence number
+//	time     the time for a replay, in RFC 3339; null if it is unknown
+//	arrival  when the message was received; omitted if it equals time
+//	line     the line that delivered it; 255 is a retransmission, and 0 is omitted
+//	flags    "repaired" if it answered a request; "more" if the next message is in the same packet
+//	data     the message in standard base64
+//
+// The NDJSONReader requires only data, and ignores unknown fields. It restores everything that AppendNDJSON wrote.
+
 // Message is one line.
 type Message struct {
 	Seq     moldcast.Seq // 0 if the line has none
@@ -38,8 +39,8 @@ type Message struct {
 	Data    []byte
 }
 
-// Append appends m as one line.
-func Append(dst []byte, m Message) []byte {
+// AppendNDJSON appends m as one line.
+func AppendNDJSON(dst []byte, m Message) []byte {
 	dst = append(dst, `{"seq":`...)
 	dst = strconv.AppendUint(dst, uint64(m.Seq), 10)
 	dst = append(dst, `,"time":`...)
@@ -79,8 +80,8 @@ func appendTime(dst []byte, s moldcast.Stamp) []byte {
 // BOM is the byte order mark that some programs put at the start of UTF-8.
 const BOM = "\xef\xbb\xbf"
 
-// MaxLine bounds a line. It is enough for the longest message in base64.
-const MaxLine = 256 << 10
+// maxLine bounds a line. It is enough for the longest message in base64.
+const maxLine = 256 << 10
 
 // LineError is a fault in a file, with its position.
 type LineError struct {
@@ -96,27 +97,29 @@ func (e *LineError) Unwrap() error { return e.Err }
 // The faults of a line, apart from invalid JSON.
 var (
 	ErrLineTooLong = errors.New("the line is longer than 256 KiB")
-	ErrCut         = errors.New("the file ends inside a line")
+	ErrCutLine     = errors.New("the file ends inside a line")
 	ErrNoData      = errors.New(`the field "data" is missing`)
 	ErrTime        = errors.New("the time is outside the years 1679..2261")
 	ErrTimeZero    = errors.New("the time 1970-01-01T00:00:00Z cannot be stored; omit it or use another")
 )
 
-// Reader reads lines.
-type Reader struct {
+// NDJSONReader reads lines.
+type NDJSONReader struct {
 	br   *bufio.Reader
 	pos  int64
 	line int64
 	err  error
 }
 
-// NewReader returns a Reader of r.
-func NewReader(r io.Reader) *Reader { return &Reader{br: bufio.NewReaderSize(r, MaxLine)} }
+// NewNDJSONReader returns a NDJSONReader of r.
+func NewNDJSONReader(r io.Reader) *NDJSONReader {
+	return &NDJSONReader{br: bufio.NewReaderSize(r, maxLine)}
+}
 
 // Pos returns the byte position and the number of the next line.
-func (r *Reader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
+func (r *NDJSONReader) Pos() (pos, line int64) { return r.pos, r.line + 1 }
 
-type wire struct {
+type jsonLine struct {
 	Seq     json.RawMessage `json:"seq"`
 	Time    json.RawMessage `json:"time"`
 	Arrival json.RawMessage `json:"arrival"`
@@ -127,7 +130,7 @@ type wire struct {
 
 // Next returns the next message, and skips empty lines. The error is io.EOF, a
 // *LineError or that of the underlying reader. All later calls return it again.
-func (r *Reader) Next() (Message, error) {
+func (r *NDJSONReader) Next() (Message, error) {
 	for r.err == nil {
 		b, err := r.br.ReadSlice('\n')
 		at := r.pos
@@ -151,13 +154,13 @@ func (r *Reader) Next() (Message, error) {
 		if len(text) == 0 {
 			continue
 		}
-		if m, ok := fast(text); ok {
+		if m, ok := parseFast(text); ok {
 			return m, nil
 		}
-		m, bad := parse(text)
+		m, bad := parseLine(text)
 		if bad != nil {
 			if err == io.EOF { // A last line without a newline was probably truncated.
-				bad = fmt.Errorf("%w (%v)", ErrCut, bad)
+				bad = fmt.Errorf("%w (%v)", ErrCutLine, bad)
 			}
 			r.err = &LineError{at, r.line, bad}
 			continue
@@ -167,22 +170,22 @@ func (r *Reader) Next() (Message, error) {
 	return Message{}, r.err
 }
 
-func parse(b []byte) (m Message, err error) {
-	var w wire
+func parseLine(b []byte) (m Message, err error) {
+	var w jsonLine
 	if err := json.Unmarshal(b, &w); err != nil {
 		return Message{}, notJSON(err)
 	}
 	if given(w.Seq) {
 		n, err := strconv.ParseUint(string(w.Seq), 10, 64)
 		if err != nil {
-			return Message{}, wrong("seq", w.Seq, "a whole number, 1 to 18446744073709551614")
+			return Message{}, wrongField("seq", w.Seq, "a whole number, 1 to 18446744073709551614")
 		}
 		m.Seq = moldcast.Seq(n)
 	}
 	if given(w.Line) {
 		n, err := strconv.ParseUint(string(w.Line), 10, 8)
 		if err != nil {
-			return Message{}, wrong("line", w.Line, "a whole number, 0 to 255")
+			return Message{}, wrongField("line", w.Line, "a whole number, 0 to 255")
 		}
 		m.Line = uint8(n)
 	}
@@ -191,19 +194,19 @@ func parse(b []byte) (m Message, err error) {
 	}
 	var text string
 	if err := json.Unmarshal(w.Data, &text); err != nil {
-		return Message{}, wrong("data", w.Data, "a string of base64")
+		return Message{}, wrongField("data", w.Data, "a string of base64")
 	}
 	m.Data, err = base64.StdEncoding.AppendDecode([]byte{}, []byte(text))
 	if err != nil {
-		return Message{}, wrong("data", w.Data, "standard base64, with its padding")
+		return Message{}, wrongField("data", w.Data, "standard base64, with its padding")
 	}
-	m.Time, err = stamp("time", w.Time)
+	m.Time, err = parseStamp("time", w.Time)
 	if err != nil {
 		return Message{}, err
 	}
 	m.Arrival = m.Time
 	if len(w.Arrival) > 0 {
-		m.Arrival, err = stamp("arrival", w.Arrival)
+		m.Arrival, err = parseStamp("arrival", w.Arrival)
 		if err != nil {
 			return Message{}, err
 		}
@@ -211,7 +214,7 @@ func parse(b []byte) (m Message, err error) {
 	if given(w.Flags) {
 		var names []string
 		if err := json.Unmarshal(w.Flags, &names); err != nil {
-			return Message{}, wrong("flags", w.Flags, `a list of "repaired" and "more"`)
+			return Message{}, wrongField("flags", w.Flags, `a list of "repaired" and "more"`)
 		}
 		for _, n := range names {
 			switch n {
@@ -230,7 +233,7 @@ func parse(b []byte) (m Message, err error) {
 // given reports whether a field is present and not null.
 func given(v json.RawMessage) bool { return len(v) > 0 && string(v) != "null" }
 
-func wrong(member string, v json.RawMessage, want string) error {
+func wrongField(member string, v json.RawMessage, want string) error {
 	const most = 40
 	text := string(v)
 	if len(text) > most {
@@ -248,7 +251,7 @@ func notJSON(err error) error {
 	return errors.New("the line is not a JSON object; want {\"seq\":…,\"data\":…}")
 }
 
-func stamp(member string, v json.RawMessage) (moldcast.Stamp, error) {
+func parseStamp(member string, v json.RawMessage) (moldcast.Stamp, error) {
 	if !given(v) {
 		return 0, nil
 	}
@@ -259,7 +262,7 @@ func stamp(member string, v json.RawMessage) (moldcast.Stamp, error) {
 		t, err = time.Parse(time.RFC3339Nano, text)
 	}
 	if err != nil {
-		return 0, wrong(member, v, "RFC 3339, like 2016-09-13T20:50:31.523595Z")
+		return 0, wrongField(member, v, "RFC 3339, like 2016-09-13T20:50:31.523595Z")
 	}
 	if y := t.Year(); y <= 1678 || y >= 2262 {
 		return 0, ErrTime

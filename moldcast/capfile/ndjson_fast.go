@@ -1,4 +1,4 @@
-package ndjson
+package capfile
 
 import (
 	"bytes"
@@ -8,9 +8,9 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// fast reads a line that has exactly the form that Append writes, and returns
-// false for any other. It is about five times as fast as parse.
-func fast(b []byte) (m Message, ok bool) {
+// parseFast reads a line that has exactly the form that AppendNDJSON writes, and returns
+// false for any other. It is about five times as fast as parseLine.
+func parseFast(b []byte) (m Message, ok bool) {
 	s := scanner{rest: b}
 	s.require(`{"seq":`)
 	m.Seq = moldcast.Seq(s.number(19))
@@ -94,7 +94,7 @@ func (s *scanner) time() moldcast.Stamp {
 	t, err := time.Parse(time.RFC3339Nano, string(s.rest[:end]))
 	s.rest = s.rest[end+1:]
 	stamp := moldcast.StampOf(t)
-	// The function parse reports why such a time is refused.
+	// The function parseLine reports why such a time is refused.
 	if year := t.Year(); err != nil || year <= 1678 || year >= 2262 || stamp == 0 {
 		s.failed = true
 	}

@@ -1,4 +1,4 @@
-package ndjson
+package capfile
 
 import (
 	"bytes"
@@ -14,20 +14,20 @@ import (
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
-func TestAppendWritesTheDocumentedForm(t *testing.T) {
-	got := string(Append(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
+func TestNDJSONHasTheDocumentedForm(t *testing.T) {
+	got := string(AppendNDJSON(nil, Message{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte{0, 1, 2}}))
 	want := `{"seq":484311999,"time":"2016-09-13T20:50:31.523595Z","flags":[],"data":"AAEC"}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
-	got = string(Append(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
+	got = string(AppendNDJSON(nil, Message{Seq: 1, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true}))
 	want = `{"seq":1,"time":"1970-01-01T00:00:00.000000001Z","arrival":"1970-01-01T00:00:00.000000002Z","line":255,"flags":["repaired","more"],"data":""}` + "\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
 }
 
-func TestWrittenMessagesAreReadBackUnchanged(t *testing.T) {
+func TestNDJSONIsReadBackUnchanged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		stamp := rapid.OneOf(rapid.Just(moldcast.Stamp(0)), rapid.Map(rapid.Int64Range(-9e18, 9e18), func(n int64) moldcast.Stamp { return moldcast.Stamp(n) }))
 		want := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Message {
@@ -47,9 +47,9 @@ func TestWrittenMessagesAreReadBackUnchanged(t *testing.T) {
 		}), 0, 20).Draw(t, "messages")
 		var b []byte
 		for _, m := range want {
-			b = Append(b, m)
+			b = AppendNDJSON(b, m)
 		}
-		r := NewReader(bytes.NewReader(b))
+		r := NewNDJSONReader(bytes.NewReader(b))
 		for _, w := range want {
 			got, err := r.Next()
 			if err != nil {
@@ -65,23 +65,23 @@ func TestWrittenMessagesAreReadBackUnchanged(t *testing.T) {
 	})
 }
 
-func TestFaultsNameTheirPosition(t *testing.T) {
+func TestFaultsOfNDJSONNameTheirPosition(t *testing.T) {
 	good := `{"seq":1,"time":null,"flags":[],"data":"AA=="}` + "\n"
 	for _, c := range []struct {
 		name, in string
 		want     error
 		pos      int64
 	}{
-		{"cut", good + `{"seq":2,"ti`, ErrCut, 47},
+		{"cut", good + `{"seq":2,"ti`, ErrCutLine, 47},
 		{"no data", good + "\n" + `{"seq":2}` + "\n", ErrNoData, 48},
-		{"long", good + strings.Repeat("x", MaxLine+1), ErrLineTooLong, 47},
+		{"long", good + strings.Repeat("x", maxLine+1), ErrLineTooLong, 47},
 		{"time zero", good + `{"seq":2,"time":"1970-01-01T01:00:00+01:00","data":""}` + "\n", ErrTimeZero, 47},
 		{"time", good + `{"seq":2,"time":"0001-01-01T00:00:00Z","data":""}` + "\n", ErrTime, 47},
 		{"flag", good + `{"seq":2,"flags":["new"],"data":""}` + "\n", nil, 47},
 		{"text", good + "seq 2\n", nil, 47},
 		{"arrival", good + `{"seq":2,"arrival":"now","data":""}` + "\n", nil, 47},
 	} {
-		r := NewReader(strings.NewReader(c.in))
+		r := NewNDJSONReader(strings.NewReader(c.in))
 		if _, err := r.Next(); err != nil {
 			t.Errorf("%s: first line: %v", c.name, err)
 		}
@@ -95,17 +95,17 @@ func TestFaultsNameTheirPosition(t *testing.T) {
 		}
 	}
 	// Other programs may omit flags and the last newline, and reorder the fields.
-	r := NewReader(strings.NewReader(` {"data":"AQ==", "seq":5, "extra":1}`))
+	r := NewNDJSONReader(strings.NewReader(` {"data":"AQ==", "seq":5, "extra":1}`))
 	if m, err := r.Next(); err != nil || m.Seq != 5 || len(m.Data) != 1 {
 		t.Errorf("%+v, %v", m, err)
 	}
 }
 
-func FuzzReader(f *testing.F) {
-	f.Add(Append(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
+func FuzzNDJSONReader(f *testing.F) {
+	f.Add(AppendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")}))
 	f.Add([]byte("{}\n{\"seq\":-1}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r := NewReader(bytes.NewReader(b))
+		r := NewNDJSONReader(bytes.NewReader(b))
 		for {
 			m, err := r.Next()
 			if bad := (*LineError)(nil); err != nil {
@@ -114,7 +114,7 @@ func FuzzReader(f *testing.F) {
 				}
 				return
 			}
-			again, err := NewReader(bytes.NewReader(Append(nil, m))).Next()
+			again, err := NewNDJSONReader(bytes.NewReader(AppendNDJSON(nil, m))).Next()
 			if err != nil || !cmp.Equal(m, again) {
 				t.Fatalf("%+v became %+v, %v", m, again, err)
 			}
@@ -122,33 +122,33 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// Both parsers give the same result for every line that fast accepts.
-func FuzzFast(f *testing.F) {
-	f.Add(bytes.TrimSpace(Append(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
+// Both parsers give the same result for every line that parseFast accepts.
+func FuzzParseFast(f *testing.F) {
+	f.Add(bytes.TrimSpace(AppendNDJSON(nil, Message{Seq: 1, Time: 5, Arrival: 6, Line: 2, Flags: moldcast.Repaired, More: true, Data: []byte("x")})))
 	f.Add([]byte(`{"seq":0,"time":null,"arrival":"2016-09-13T20:50:31.5Z","flags":["more"],"data":""}`))
 	f.Add([]byte(`{"seq":1,"time":"1970-01-01T00:00:00Z","flags":[],"data":""}`))
 	f.Add([]byte(`{"seq":07,"time":null,"flags":[],"data":"AA=="}`))
 	f.Add([]byte("{\"seq\":7,\"time\":null,\"flags\":[],\"data\":\"AA\r\n==\"}"))
 	f.Add([]byte("{\"seq\":7,\"time\":null,\"flags\":[],\"data\":\"AA==\n\"}"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got, ok := fast(b)
+		got, ok := parseFast(b)
 		if !ok {
 			return
 		}
-		if want, err := parse(b); err != nil || !cmp.Equal(got, want) {
+		if want, err := parseLine(b); err != nil || !cmp.Equal(got, want) {
 			t.Fatalf("%+v, want %+v, %v", got, want, err)
 		}
 	})
 }
 
-func TestFastReadsWhatIsWritten(t *testing.T) {
+func TestParseFastReadsWhatIsWritten(t *testing.T) {
 	for _, m := range []Message{
 		{Seq: 1, Data: []byte{}},
 		{Seq: 484311999, Time: 1473799831523595000, Arrival: 1473799831523595000, Data: []byte("abc")},
 		{Seq: 1 << 60, Time: 1, Arrival: 2, Line: 255, Flags: moldcast.Repaired, More: true, Data: []byte("a")},
 		{Seq: 2, Time: 1, Arrival: 1, More: true, Data: []byte("ab")},
 	} {
-		if got, ok := fast(bytes.TrimSpace(Append(nil, m))); !ok || !cmp.Equal(got, m) {
+		if got, ok := parseFast(bytes.TrimSpace(AppendNDJSON(nil, m))); !ok || !cmp.Equal(got, m) {
 			t.Errorf("%+v, %v, want %+v", got, ok, m)
 		}
 	}

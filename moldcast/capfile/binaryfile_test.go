@@ -1,4 +1,4 @@
-package binaryfile
+package capfile
 
 import (
 	"bytes"
@@ -13,7 +13,7 @@ import (
 	_ "github.com/moldtape/moldtape/moldcast/testenv" // fixes the seed
 )
 
-func readAll(r *Reader) (msgs [][]byte, err error) {
+func readMessages(r *BinaryReader) (msgs [][]byte, err error) {
 	for {
 		m, err := r.Next()
 		if err != nil {
@@ -23,8 +23,8 @@ func readAll(r *Reader) (msgs [][]byte, err error) {
 	}
 }
 
-func TestReaderStopsAtTheEndOrAFault(t *testing.T) {
-	long := append([]byte{0xFF, 0xFF}, make([]byte, MaxMessage)...)
+func TestBinaryReaderStopsAtTheEndOrAFault(t *testing.T) {
+	long := append([]byte{0xFF, 0xFF}, make([]byte, maxBinaryMessage)...)
 	for _, c := range []struct {
 		name  string
 		in    []byte
@@ -38,20 +38,20 @@ func TestReaderStopsAtTheEndOrAFault(t *testing.T) {
 		{"two messages", []byte{0, 1, 'a', 0, 2, 'b', 'c'}, 2, 7, false, nil},
 		{"with an end", []byte{0, 1, 'a', 0, 0}, 1, 5, true, nil},
 		{"bytes after the end", []byte{0, 1, 'a', 0, 0, 9, 9}, 1, 5, true, nil},
-		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, false, ErrCut},
-		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, false, ErrCut},
-		{"cut before its first byte", []byte{0, 1}, 0, 0, false, ErrCut},
+		{"cut length", []byte{0, 1, 'a', 0}, 1, 3, false, ErrCutMessage},
+		{"cut message", []byte{0, 1, 'a', 0, 4, 'b', 'c'}, 1, 3, false, ErrCutMessage},
+		{"cut before its first byte", []byte{0, 1}, 0, 0, false, ErrCutMessage},
 		{"longest", long, 1, 65537, false, nil},
-		{"longest, cut", long[:65536], 0, 0, false, ErrCut},
+		{"longest, cut", long[:65536], 0, 0, false, ErrCutMessage},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, in := range []io.Reader{bytes.NewReader(c.in), iotest.OneByteReader(bytes.NewReader(c.in)), iotest.DataErrReader(bytes.NewReader(c.in))} {
-				r := NewReader(in)
-				msgs, err := readAll(r)
+				r := NewBinaryReader(in)
+				msgs, err := readMessages(r)
 				if len(msgs) != c.msgs || r.Pos() != c.pos || r.Ended() != c.ended {
 					t.Errorf("%d messages, at byte %d, ended %v; want %d, %d, %v", len(msgs), r.Pos(), r.Ended(), c.msgs, c.pos, c.ended)
 				}
-				var at *Error
+				var at *BinaryError
 				switch {
 				case c.err == nil && err != io.EOF:
 					t.Errorf("got %v, want io.EOF", err)
@@ -64,26 +64,26 @@ func TestReaderStopsAtTheEndOrAFault(t *testing.T) {
 			}
 		})
 	}
-	r := NewReader(bytes.NewReader([]byte{0, 0, 1, 2, 3}))
+	r := NewBinaryReader(bytes.NewReader([]byte{0, 0, 1, 2, 3}))
 	_, _ = r.Next()
 	if n, err := r.Rest(); n != 3 || err != nil {
 		t.Errorf("rest: %d, %v", n, err)
 	}
 	broken := errors.New("broken")
-	_, err := readAll(NewReader(io.MultiReader(bytes.NewReader([]byte{0, 1, 'a', 0}), iotest.ErrReader(broken))))
+	_, err := readMessages(NewBinaryReader(io.MultiReader(bytes.NewReader([]byte{0, 1, 'a', 0}), iotest.ErrReader(broken))))
 	if !errors.Is(err, broken) || err.Error() != "byte 3: broken" {
 		t.Errorf("broken reader: %v", err)
 	}
 }
 
-func TestReaderReturnsEveryMessage(t *testing.T) {
+func TestBinaryReaderReturnsEveryMessage(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		msgs := rapid.SliceOf(rapid.SliceOfN(rapid.Byte(), 1, 300)).Draw(rt, "msgs")
 		var b bytes.Buffer
 		for _, m := range msgs {
 			b.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(m))), m...))
 		}
-		got, err := readAll(NewReader(iotest.HalfReader(&b)))
+		got, err := readMessages(NewBinaryReader(iotest.HalfReader(&b)))
 		if err != io.EOF || len(got) != len(msgs) {
 			rt.Fatalf("%d of %d messages: %v", len(got), len(msgs), err)
 		}
@@ -95,12 +95,12 @@ func TestReaderReturnsEveryMessage(t *testing.T) {
 	})
 }
 
-func FuzzRead(f *testing.F) {
+func FuzzBinaryReader(f *testing.F) {
 	f.Add([]byte{0, 1, 'a', 0, 0})
 	f.Add([]byte{0, 4, 'a'})
 	f.Fuzz(func(t *testing.T, in []byte) {
-		r := NewReader(bytes.NewReader(in))
-		msgs, err := readAll(r)
+		r := NewBinaryReader(bytes.NewReader(in))
+		msgs, err := readMessages(r)
 		n := 0
 		var again []byte
 		for _, m := range msgs {
@@ -110,7 +110,7 @@ func FuzzRead(f *testing.F) {
 		if !bytes.HasPrefix(in, again) {
 			t.Fatalf("read %x from the input %x", again, in)
 		}
-		if bad := (*Error)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, ErrCut)) {
+		if bad := (*BinaryError)(nil); err != io.EOF && (!errors.As(err, &bad) || bad.Pos != int64(n) || !errors.Is(err, ErrCutMessage)) {
 			t.Fatalf("%v at byte %d", err, n)
 		}
 		if r.Ended() {
@@ -125,9 +125,9 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-func TestMessagesDoNotAllocate(t *testing.T) {
+func TestBinaryMessagesDoNotAllocate(t *testing.T) {
 	in := bytes.Repeat([]byte{0, 3, 1, 2, 3}, 5000)
-	r := NewReader(bytes.NewReader(in))
+	r := NewBinaryReader(bytes.NewReader(in))
 	if n := testing.AllocsPerRun(4000, func() {
 		if _, err := r.Next(); err != nil {
 			t.Fatal(err)
