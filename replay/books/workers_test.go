@@ -12,7 +12,7 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/testenv"
-	"github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -54,11 +54,11 @@ func (d *day) outputs(cores int) (text string) {
 	rec.Interval = 10_000
 	for _, format := range []capfile.Format{export.CSV, export.Parquet} {
 		// The samples fill several row groups.
-		for _, cfg := range []export.Config{{What: export.Trades}, {What: export.Quotes}, {What: export.Book, Every: 30 * time.Millisecond}} {
+		for _, cfg := range []export.TableConfig{{What: export.Trades}, {What: export.Quotes}, {What: export.Book, Every: 30 * time.Millisecond}} {
 			sum := sha256.New()
 			cfg.File, cfg.Stdout, cfg.Format = "-", sum, format
 			cfg.Range, cfg.AllowHoles = v.Extent(), true
-			r, err := export.Export(t.Context(), rec, cfg)
+			r, err := export.Table(t.Context(), rec, cfg)
 			if err != nil || r.Holes != 2 || cfg.What == export.Book && r.Rows < 1<<18 {
 				t.Fatalf("%+v, %v", r, err)
 			}

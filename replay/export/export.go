@@ -1,4 +1,5 @@
 // Package export writes a range of a recording to a file, in any format of package capfile.
+// It also writes tables of trades, quotes and books; see [Table].
 package export
 
 import (

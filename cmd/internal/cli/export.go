@@ -16,7 +16,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
-	bookexport "github.com/moldtape/moldtape/replay/books/export"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
@@ -81,11 +80,11 @@ func (c *exportCommand) outputFormat() capfile.Format {
 	case c.Format != "":
 		return capfile.Format(c.Format)
 	case c.Output == "-" && c.What != "":
-		return bookexport.CSV
+		return export.CSV
 	case c.Output == "-":
 		return capfile.Pcap
 	}
-	ofMessages, ofTable := capfile.FormatOf(c.Output), bookexport.FormatOf(c.Output)
+	ofMessages, ofTable := capfile.FormatOf(c.Output), export.TableFormatOf(c.Output)
 	return cmp.Or(ofMessages, ofTable)
 }
 
@@ -131,8 +130,8 @@ type TableFlags struct {
 }
 
 func (c *exportCommand) checkTable(format capfile.Format) error {
-	isTable := format == bookexport.CSV || format == bookexport.Parquet
-	what := bookexport.What(c.What)
+	isTable := format == export.CSV || format == export.Parquet
+	what := export.What(c.What)
 	suffix := filepath.Ext(strings.ToLower(c.Output))
 	switch {
 	case isTable && what == "":
@@ -143,13 +142,13 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		return usagef("--symbol: want --what, and the format csv or parquet")
 	case c.Symbols != nil && c.symbols() == nil:
 		return usagef("--symbol: want a name, such as AAPL")
-	case c.Every != 0 && what != bookexport.Quotes && what != bookexport.Book:
+	case c.Every != 0 && what != export.Quotes && what != export.Book:
 		return usagef("--every: want --what quotes or book")
-	case c.Depth != nil && what != bookexport.Book:
+	case c.Depth != nil && what != export.Book:
 		return usagef("--depth: want --what book")
 	case isTable && c.Group.IsValid():
 		return usagef("--group: want the format pcap or pcapng")
-	case format == bookexport.Parquet && (suffix == ".gz" || suffix == ".zst"):
+	case format == export.Parquet && (suffix == ".gz" || suffix == ".zst"):
 		return usagef("-o %s: Parquet is compressed already; want a name without %s", c.Output, suffix)
 	}
 	return nil
@@ -162,9 +161,9 @@ func (f TableFlags) symbols() []string {
 }
 
 func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format capfile.Format) (err error) {
-	cfg := bookexport.Config{
+	cfg := export.TableConfig{
 		File: c.Output, Stdout: c.stdout, Format: format, AllowHoles: c.AllowHoles,
-		What: bookexport.What(c.What), Symbols: c.symbols(), Every: c.Every, Depth: 10,
+		What: export.What(c.What), Symbols: c.symbols(), Every: c.Every, Depth: 10,
 	}
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth
@@ -173,13 +172,13 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format c
 	if err != nil {
 		return err
 	}
-	var r bookexport.Report
+	var r export.TableReport
 	err = withBooks(c.env, v, "export", func(rec *books.Recording) (err error) {
 		cfg.From, cfg.To, err = selectTimes(ctx, c.env, c.RangeFlags, rec, cfg.Range)
 		if err != nil {
 			return err
 		}
-		r, err = bookexport.Export(ctx, rec, cfg)
+		r, err = export.Table(ctx, rec, cfg)
 		if errors.Is(err, books.ErrNoSymbol) {
 			return suggestSymbols(err, rec.Similar(ctx, cfg.Symbols[0], cfg.To))
 		}
@@ -194,14 +193,14 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format c
 	if r.Rows == 0 {
 		noteEmpty(c.env, c.RangeFlags, v, byVenue)
 	}
-	if r.Rows == 0 && r.WrongTimes == 0 && (cfg.What == bookexport.Book || cfg.Every > 0) {
+	if r.Rows == 0 && r.WrongTimes == 0 && (cfg.What == export.Book || cfg.Every > 0) {
 		c.notef("%s: no sample lies within the range; choose a shorter --every", r.Recording)
 	}
 	return c.printResult(r, func(io.Writer) { c.notef("%s  %s  %s, %s", r.Recording, r.What, term.Count(r.Rows, "row"), r.Format) })
 }
 
 // warnTable names everything that makes a table less than complete.
-func warnTable(e *env, r bookexport.Report) {
+func warnTable(e *env, r export.TableReport) {
 	for _, h := range r.HoleList {
 		e.notef("%s: %v is left out", r.Recording, h)
 	}

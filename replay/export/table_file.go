@@ -71,7 +71,7 @@ type part struct {
 	err     error
 }
 
-func newTable(w io.Writer, cfg Config, workers int) *table {
+func newTable(w io.Writer, cfg TableConfig, workers int) *table {
 	const maxWorkers = 8 // The books cannot keep more busy, and each costs memory.
 	t := &table{pending: ordered.Queue[*part]{Workers: min(workers, maxWorkers)}}
 	if cfg.Format == CSV {

@@ -1,7 +1,3 @@
-// Package export writes the trades, quotes or sampled books of a recording as CSV or Parquet.
-//
-// All times are the venue's own, as in package books. Only the rows of each symbol
-// are in the order of their times, because that is all that IEX DEEP promises.
 package export
 
 import (
@@ -21,14 +17,19 @@ import (
 	"github.com/moldtape/moldtape/replay/books"
 )
 
+// This file writes the trades, quotes or sampled books of a recording as CSV or Parquet.
+//
+// All times are the venue's own, as in package books. Only the rows of each symbol
+// are in the order of their times, because that is all that IEX DEEP promises.
+
 // The formats.
 const (
 	CSV     capfile.Format = "csv"
 	Parquet capfile.Format = "parquet"
 )
 
-// FormatOf is capfile.FormatOf for the formats of tables.
-func FormatOf(name string) capfile.Format {
+// TableFormatOf is capfile.FormatOf for the formats of tables.
+func TableFormatOf(name string) capfile.Format {
 	name = strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(name), ".gz"), ".zst")
 	return map[string]capfile.Format{".csv": CSV, ".parquet": Parquet}[filepath.Ext(name)]
 }
@@ -43,8 +44,8 @@ const (
 	Book   What = "book"   // one row for each level and sample
 )
 
-// Config configures an export.
-type Config struct {
+// TableConfig configures a table.
+type TableConfig struct {
 	File   string    // It is compressed if the name ends in .gz or .zst.
 	Stdout io.Writer // the file "-"
 	Format capfile.Format
@@ -59,8 +60,8 @@ type Config struct {
 	AllowHoles bool           // Holes before the range are always allowed.
 }
 
-// Report is the result of `export --what … --json`.
-type Report struct {
+// TableReport is the result of `export --what … --json`.
+type TableReport struct {
 	Recording  string          `json:"recording"`
 	File       string          `json:"file"`
 	Format     capfile.Format  `json:"format"`
@@ -80,25 +81,25 @@ type Report struct {
 // endOfTime stands for no limit. It leaves room for sums of times.
 const endOfTime = moldcast.Stamp(math.MaxInt64 / 2)
 
-type exporter struct {
-	Config
+type tableExporter struct {
+	TableConfig
 	reader *books.Reader
 	began  moldcast.Seq // the first message after seek
-	report Report
+	report TableReport
 	table  *table
 
 	onAll   func(books.Message) // writes the rows of a message or hole that concerns all books
 	sampler *sampler            // nil unless the rows are samples
 }
 
-// Export writes a table. The file gets its name only when it is complete. The
+// Table writes a table. The file gets its name only when it is complete. The
 // error wraps books.ErrNoSymbol if the recording has none of the symbols.
-func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, error) {
-	x := &exporter{Config: cfg, report: Report{Recording: rec.Ref().String(), File: cfg.File, Format: cfg.Format, What: cfg.What}}
+func Table(ctx context.Context, rec *books.Recording, cfg TableConfig) (TableReport, error) {
+	x := &tableExporter{TableConfig: cfg, report: TableReport{Recording: rec.Ref().String(), File: cfg.File, Format: cfg.Format, What: cfg.What}}
 	x.To = min(cmp.Or(x.To, endOfTime), endOfTime)
 	out, err := capfile.CreateCompressed(cfg.File, cfg.Stdout)
 	if err != nil {
-		return Report{}, err
+		return TableReport{}, err
 	}
 	defer out.Discard()
 	x.table = newTable(out.Writer, cfg, rec.Workers())
@@ -109,7 +110,7 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 		err = x.findMisplaced(ctx, rec)
 	}
 	if err != nil {
-		return Report{}, fmt.Errorf("%v: %w", rec.Ref(), err)
+		return TableReport{}, fmt.Errorf("%v: %w", rec.Ref(), err)
 	}
 	x.reader.Books.Flush()
 	x.report.WrongTimes = x.reader.WrongTimes
@@ -117,16 +118,16 @@ func Export(ctx context.Context, rec *books.Recording, cfg Config) (Report, erro
 	x.report.Checks = x.reader.Books.Checks
 	x.report.Unknown = slices.DeleteFunc(slices.Clone(x.Symbols), func(s string) bool { return x.reader.Books.Book(s) != nil })
 	if n := len(x.Symbols); n > 0 && len(x.report.Unknown) == n {
-		return Report{}, fmt.Errorf("%v: %w %q up to the end of the range", rec.Ref(), books.ErrNoSymbol, strings.Join(x.Symbols, ","))
+		return TableReport{}, fmt.Errorf("%v: %w %q up to the end of the range", rec.Ref(), books.ErrNoSymbol, strings.Join(x.Symbols, ","))
 	}
 	if err := x.table.close(); err != nil {
-		return Report{}, err
+		return TableReport{}, err
 	}
 	return x.report, out.Commit()
 }
 
 // seek builds the books up to the range.
-func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
+func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 	start := books.Start{Seq: x.Range.First}
 	if x.From > 1 {
 		start = books.Start{Time: x.From - 1}
@@ -164,7 +165,7 @@ func (x *exporter) seek(ctx context.Context, rec *books.Recording) error {
 }
 
 // precedesRange reports whether m lies before the selection. A hole has no time of its own.
-func (x *exporter) precedesRange(m books.Message) bool {
+func (x *tableExporter) precedesRange(m books.Message) bool {
 	if m.Hole != nil {
 		return m.Seq < x.Range.First && m.Hole.Range.Next <= x.Range.First
 	}
@@ -172,7 +173,7 @@ func (x *exporter) precedesRange(m books.Message) bool {
 }
 
 // read writes the rows of the range.
-func (x *exporter) read(ctx context.Context) error {
+func (x *tableExporter) read(ctx context.Context) error {
 	r := x.reader
 	for r.Seq() < x.Range.Next && r.Clock-books.MaxDisorder < x.To && x.table.err == nil {
 		m, err := r.PeekContext(ctx)
@@ -206,7 +207,7 @@ func (x *exporter) read(ctx context.Context) error {
 }
 
 // findMisplaced looks for times of the range in the messages before and after it.
-func (x *exporter) findMisplaced(ctx context.Context, rec *books.Recording) (err error) {
+func (x *tableExporter) findMisplaced(ctx context.Context, rec *books.Recording) (err error) {
 	for _, rest := range []moldcast.Range{{First: x.reader.Seq(), Next: x.Range.Next}, {First: x.Range.First, Next: x.began}} {
 		if err == nil && x.report.Misplaced == 0 && rest.First < rest.Next {
 			x.report.Misplaced, err = rec.FirstWithin(ctx, rest, x.From, x.To)
@@ -215,17 +216,17 @@ func (x *exporter) findMisplaced(ctx context.Context, rec *books.Recording) (err
 	return err
 }
 
-func (x *exporter) includes(t moldcast.Stamp) bool { return t >= x.From && t < x.To }
+func (x *tableExporter) includes(t moldcast.Stamp) bool { return t >= x.From && t < x.To }
 
 // noteMisplaced reports the next message if only its wrong place keeps it out of the table.
-func (x *exporter) noteMisplaced(m books.Message) {
+func (x *tableExporter) noteMisplaced(m books.Message) {
 	isLeftOut := x.reader.HasWrongTime() && x.Range.Contains(m.Seq) && !x.includes(m.Time)
 	if isLeftOut && x.includes(x.reader.OwnTime()) {
 		x.report.Misplaced = cmp.Or(x.report.Misplaced, m.Seq)
 	}
 }
 
-func (x *exporter) apply(ctx context.Context, m books.Message) error {
+func (x *tableExporter) apply(ctx context.Context, m books.Message) error {
 	if x.sampler != nil {
 		if err := x.sampler.advance(ctx, x.reader, m); err != nil {
 			return err
@@ -247,7 +248,7 @@ func (x *exporter) apply(ctx context.Context, m books.Message) error {
 }
 
 // noteHole adds a hole to the report, or fails if holes are not allowed.
-func (x *exporter) noteHole(h moldcast.Hole) error {
+func (x *tableExporter) noteHole(h moldcast.Hole) error {
 	r := h.Range.Intersect(x.Range)
 	if !x.AllowHoles {
 		return fmt.Errorf("hole %v (%s); `moldtape repair` may fill it, and --allow-holes continues with degraded books", r, h.Reason)

@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -21,9 +21,9 @@ const ms = time.Millisecond
 
 // sampledLooks returns the looks at all samples of a symbol, and checks that they equal the rows.
 // Only the looks use checkpoints.
-func sampledLooks(t *testing.T, rec *books.Recording, all moldcast.Range, symbol string) (looks []books.Look, r export.Report) {
+func sampledLooks(t *testing.T, rec *books.Recording, all moldcast.Range, symbol string) (looks []books.Look, r export.TableReport) {
 	t.Helper()
-	rows, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Every: 250 * ms, Depth: 1, Range: all, AllowHoles: true})
+	rows, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Every: 250 * ms, Depth: 1, Range: all, AllowHoles: true})
 	check(t, err)
 	rec.Interval = all.Len() / 3
 	for _, row := range rows[1:] {
@@ -120,7 +120,7 @@ func TestATableSaysThatItsTimesOccurAgain(t *testing.T) {
 		}
 	}
 	for to, want := range map[time.Duration]moldcast.Seq{2 * time.Second: 0, 3 * time.Second: each + 2} {
-		_, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all, To: at(to)})
+		_, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Quotes, Range: all, To: at(to)})
 		if err != nil || r.Misplaced != want {
 			t.Errorf("up to %v: %+v: %v", to, r, err)
 		}
@@ -145,7 +145,7 @@ func TestATableHasEachMessageOfItsRangeOrWarns(t *testing.T) {
 			from := times[random.IntN(len(times))]
 			to := from + 500*ms
 			within := slices.DeleteFunc(slices.Clone(times), func(d time.Duration) bool { return d < from || d >= to })
-			_, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all, From: at(from), To: at(to)})
+			_, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Quotes, Range: all, From: at(from), To: at(to)})
 			if err != nil || r.Misplaced == 0 && int(r.Rows) < len(within) {
 				t.Errorf("steps of %v, from %v: want %d rows: %+v, %v", step, from, len(within), r, err)
 			}

@@ -24,7 +24,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/itch"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/books"
-	"github.com/moldtape/moldtape/replay/books/export"
+	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -105,10 +105,10 @@ func recordITCH(t testing.TB, day itch.Day) (*books.Recording, moldcast.Range) {
 }
 
 // exportCSV returns the lines of a table. Its times lose the day, the hour and the minute of t0.
-func exportCSV(ctx context.Context, rec *books.Recording, cfg export.Config) ([]string, export.Report, error) {
+func exportCSV(ctx context.Context, rec *books.Recording, cfg export.TableConfig) ([]string, export.TableReport, error) {
 	var out bytes.Buffer
 	cfg.File, cfg.Stdout, cfg.Format = "-", &out, export.CSV
-	r, err := export.Export(ctx, rec, cfg)
+	r, err := export.Table(ctx, rec, cfg)
 	return strings.Fields(strings.ReplaceAll(out.String(), "2020-12-22T14:30:", "")), r, err
 }
 
@@ -127,24 +127,24 @@ var smallDay = []string{
 func TestTablesHaveTheirRows(t *testing.T) {
 	rec, all := recordDEEP(t, smallDay...)
 	for name, c := range map[string]struct {
-		cfg      export.Config
+		cfg      export.TableConfig
 		degraded uint64
 		want     string
 	}{
-		"trades": {export.Config{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
+		"trades": {export.TableConfig{What: export.Trades}, 1, `seq,time,arrival,symbol,price,size,id,kind
 			6,01.500000001Z,01.500000002Z,A,11,40,7,regular
 			9,03.000000000Z,03.000000001Z,B,2,1,7,regular`},
-		"quotes": {export.Config{What: export.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
+		"quotes": {export.TableConfig{What: export.Quotes}, 2, `seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			2,00.500000000Z,00.500000001Z,A,10.5,100,,0,ok
 			4,01.100000000Z,01.100000001Z,A,10.5,100,11,300,ok
 			5,00.900000000Z,00.900000001Z,B,,0,2,5,ok
 			7,02.500000000Z,02.500000001Z,B,,0,,0,ok
 			8,02.500000000Z,,A,10.5,100,11,300,degraded
 			8,02.500000000Z,,B,,0,,0,degraded`},
-		"sampled quotes": {export.Config{What: export.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
+		"sampled quotes": {export.TableConfig{What: export.Quotes, Every: 2 * time.Second, Symbols: []string{"B"}}, 0,
 			`seq,time,arrival,symbol,bid_price,bid_size,ask_price,ask_size,status
 			5,02.000000000Z,,B,,0,2,5,ok`},
-		"book": {export.Config{What: export.Book}, 5, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
+		"book": {export.TableConfig{What: export.Book}, 5, `seq,time,symbol,level,bid_price,bid_size,ask_price,ask_size,status
 			3,01.000000000Z,A,1,10.5,100,,0,ok
 			3,01.000000000Z,A,2,10.25,200,,0,ok
 			5,01.000000000Z,B,1,,0,2,5,ok
@@ -167,21 +167,21 @@ func TestTablesHaveTheirRows(t *testing.T) {
 func TestOnlyHolesInTheRangeFail(t *testing.T) {
 	rec, all := recordDEEP(t, append(slices.Clone(smallDay), "4s trade B 1 2")...)
 	for _, c := range []struct {
-		cfg  export.Config
+		cfg  export.TableConfig
 		hole string
 	}{
-		{export.Config{Range: all}, "8"},
-		{export.Config{Range: all, From: at(2600 * time.Millisecond)}, "8"}, // The lost message may be later.
-		{export.Config{Range: all, To: at(2600 * time.Millisecond)}, "8"},
-		{export.Config{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
-		{export.Config{Range: all, From: at(4 * time.Second)}, ""},
-		{export.Config{Range: all, To: at(2 * time.Second)}, "8"}, // It may also be up to 2 s earlier.
-		{export.Config{Range: all, To: at(500 * time.Millisecond)}, ""},
-		{export.Config{Range: moldcast.Range{First: 1, Next: 8}}, ""},
-		{export.Config{Range: moldcast.Range{First: 9, Next: 11}}, ""},
+		{export.TableConfig{Range: all}, "8"},
+		{export.TableConfig{Range: all, From: at(2600 * time.Millisecond)}, "8"}, // The lost message may be later.
+		{export.TableConfig{Range: all, To: at(2600 * time.Millisecond)}, "8"},
+		{export.TableConfig{Range: moldcast.Range{First: 9, Next: 21}}, "11..20"},
+		{export.TableConfig{Range: all, From: at(4 * time.Second)}, ""},
+		{export.TableConfig{Range: all, To: at(2 * time.Second)}, "8"}, // It may also be up to 2 s earlier.
+		{export.TableConfig{Range: all, To: at(500 * time.Millisecond)}, ""},
+		{export.TableConfig{Range: moldcast.Range{First: 1, Next: 8}}, ""},
+		{export.TableConfig{Range: moldcast.Range{First: 9, Next: 11}}, ""},
 	} {
 		c.cfg.What, c.cfg.Format, c.cfg.File = export.Trades, export.Parquet, filepath.Join(t.TempDir(), "x.parquet")
-		_, err := export.Export(t.Context(), rec, c.cfg)
+		_, err := export.Table(t.Context(), rec, c.cfg)
 		_, absent := os.Stat(c.cfg.File)
 		if fails := c.hole != ""; fails != (absent != nil) || fails != strings.Contains(fmt.Sprint(err), "hole "+c.hole) {
 			t.Errorf("%+v: %v, and the file: %v", c.cfg, err, absent)
@@ -206,7 +206,7 @@ func disorderedDay(t *testing.T) (*books.Recording, moldcast.Range) {
 func TestSamplesEqualLooks(t *testing.T) {
 	rec, all := disorderedDay(t)
 	const every = 400 * time.Millisecond
-	got, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Every: every, Depth: 1, Range: all, AllowHoles: true})
+	got, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Every: every, Depth: 1, Range: all, AllowHoles: true})
 	check(t, err)
 	var want []string
 	for since := every; since <= 13*time.Second; since += every {
@@ -232,7 +232,7 @@ func TestSamplesEqualLooks(t *testing.T) {
 func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 	rec, all := disorderedDay(t)
 	for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
-		rows := func(cfg export.Config, keep func(seq int, seconds float64) bool) []string {
+		rows := func(cfg export.TableConfig, keep func(seq int, seconds float64) bool) []string {
 			cfg.What, cfg.AllowHoles, cfg.Range = what, true, cmp.Or(cfg.Range, all)
 			lines, _, err := exportCSV(t.Context(), rec, cfg)
 			check(t, err)
@@ -243,12 +243,12 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 				return keep != nil && !keep(seq, seconds)
 			})
 		}
-		want := rows(export.Config{}, func(_ int, seconds float64) bool { return seconds >= 5 && seconds < 7 })
-		if diff := gocmp.Diff(want, rows(export.Config{From: at(5 * time.Second), To: at(7 * time.Second)}, nil)); diff != "" || len(want) == 0 {
+		want := rows(export.TableConfig{}, func(_ int, seconds float64) bool { return seconds >= 5 && seconds < 7 })
+		if diff := gocmp.Diff(want, rows(export.TableConfig{From: at(5 * time.Second), To: at(7 * time.Second)}, nil)); diff != "" || len(want) == 0 {
 			t.Errorf("%s by time, %d rows:\n%s", what, len(want), diff)
 		}
-		want = rows(export.Config{}, func(seq int, _ float64) bool { return seq >= 250 && seq < 320 })
-		if diff := gocmp.Diff(want, rows(export.Config{Range: moldcast.Range{First: 250, Next: 320}}, nil)); diff != "" && what != export.Book {
+		want = rows(export.TableConfig{}, func(seq int, _ float64) bool { return seq >= 250 && seq < 320 })
+		if diff := gocmp.Diff(want, rows(export.TableConfig{Range: moldcast.Range{First: 250, Next: 320}}, nil)); diff != "" && what != export.Book {
 			t.Errorf("%s by sequence:\n%s", what, diff)
 		}
 	}
@@ -256,7 +256,7 @@ func TestRangesArePartsOfTheWholeTable(t *testing.T) {
 
 func TestEachExportHasTheSameOrder(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "1s bid B 1 1", "1s bid C 1 1", "1.5s bid D 1 1", "lost", "2s bid A 2 1")
-	cfg := export.Config{What: export.Book, Range: all, AllowHoles: true}
+	cfg := export.TableConfig{What: export.Book, Range: all, AllowHoles: true}
 	want, _, err := exportCSV(t.Context(), rec, cfg)
 	check(t, err)
 	for range 20 {
@@ -268,21 +268,21 @@ func TestEachExportHasTheSameOrder(t *testing.T) {
 
 func TestWrongTimesAreReported(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "2s bid B 1 1", "3s bid B 2 1", "4s bid B 3 1", "1.5s bid A 2 1", "800000h bid B 2 1")
-	if _, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
+	if _, _, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.WrongTimes != 1 {
+	if _, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.WrongTimes != 1 {
 		t.Errorf("a change after its sample: %+v, %v", r, err)
 	}
 }
 
 func TestATradeWithAWrongTimeKeepsItsPlaceAndItsTime(t *testing.T) {
 	rec, all := recordDEEP(t, "1ns start", "1s bid A 1 1", "800000h trade B 2 1", "1s trade A 1 1", "3s trade A 1 1")
-	rows, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Trades, Range: all, To: at(4 * time.Second)})
+	rows, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Trades, Range: all, To: at(4 * time.Second)})
 	if err != nil || r.Rows != 3 || !strings.HasPrefix(rows[1], "3,2112-") {
 		t.Errorf("%q, %v", rows, err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, export.Config{What: export.Book, Range: all}); err != nil || r.Rows != 6 {
+	if _, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: all}); err != nil || r.Rows != 6 {
 		t.Errorf("samples: %+v, %v", r, err)
 	}
 }
@@ -302,7 +302,7 @@ func TestATimeAheadAtIEXGivesTheRightBookOrADegradedOne(t *testing.T) {
 // The day is long enough for several cores, so the race detector sees them.
 func TestQuotesOfAllCoresEqualThoseOfOneMessageAtATime(t *testing.T) {
 	rec, all := recordITCH(t, itch.Day{Messages: 30_000})
-	rows, _, err := exportCSV(t.Context(), rec, export.Config{What: export.Quotes, Range: all})
+	rows, _, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Quotes, Range: all})
 	check(t, err)
 	r := rec.Reader(books.Start{})
 	for m, err := r.Peek(); err == nil; m, err = r.Peek() {
@@ -328,7 +328,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 	args := []string{"testdata/readers.py"}
 	for rec, all := range map[*books.Recording]moldcast.Range{small: smallRange, empty: emptyRange, large: largeRange} {
 		for _, what := range []export.What{export.Trades, export.Quotes, export.Book} {
-			cfg := export.Config{What: what, Depth: 3, Range: all, AllowHoles: true}
+			cfg := export.TableConfig{What: what, Depth: 3, Range: all, AllowHoles: true}
 			if first, last := rec.Span(); what == export.Book {
 				cfg.Every = time.Duration(last-first) / 20
 			}
@@ -336,7 +336,7 @@ func TestThreeReadersReadParquet(t *testing.T) {
 			args = append(args, stem)
 			for _, cfg.Format = range []capfile.Format{export.CSV, export.Parquet} {
 				cfg.File = stem + "." + string(cfg.Format)
-				_, err := export.Export(t.Context(), rec, cfg)
+				_, err := export.Table(t.Context(), rec, cfg)
 				check(t, err)
 			}
 		}
@@ -354,7 +354,7 @@ func BenchmarkExport(b *testing.B) {
 			b.Run(fmt.Sprint(format, "/", what), func(b *testing.B) {
 				var rows uint64
 				for b.Loop() {
-					r, err := export.Export(b.Context(), rec, export.Config{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
+					r, err := export.Table(b.Context(), rec, export.TableConfig{File: "-", Stdout: io.Discard, Format: format, What: what, Depth: 10, Range: all})
 					if check(b, err); r.Checks != (book.Checks{}) {
 						b.Fatalf("%+v", r)
 					}

@@ -45,7 +45,7 @@ func (r *row) sides() sides {
 }
 
 // write adds a row to the table. The fault is that of its book at that moment.
-func (x *exporter) write(r row, fault string) {
+func (x *tableExporter) write(r row, fault string) {
 	x.table.add(r)
 	x.report.Rows++
 	if fault != "" {
@@ -55,7 +55,7 @@ func (x *exporter) write(r row, fault string) {
 }
 
 // watchBooks arranges that the following messages write their rows.
-func (x *exporter) watchBooks() {
+func (x *tableExporter) watchBooks() {
 	switch {
 	case x.What == Trades:
 		x.watchTrades()
@@ -70,7 +70,7 @@ func (x *exporter) watchBooks() {
 	}
 }
 
-func (x *exporter) watchTrades() {
+func (x *tableExporter) watchTrades() {
 	rows := x.newMerger()
 	x.reader.Books.Watch = func(e *book.Event, position int) {
 		if e.Trade != nil {
@@ -79,7 +79,7 @@ func (x *exporter) watchTrades() {
 	}
 }
 
-func (x *exporter) watchQuotes() {
+func (x *tableExporter) watchQuotes() {
 	written := make([]sides, book.MaxBooks) // by Book.Index
 	rows := x.newMerger()
 	x.reader.Books.Watch = func(e *book.Event, position int) {
@@ -99,7 +99,7 @@ func (x *exporter) watchQuotes() {
 	}
 }
 
-func (x *exporter) writeLevels(b *book.Book, at moldcast.Stamp) {
+func (x *tableExporter) writeLevels(b *book.Book, at moldcast.Stamp) {
 	bids, asks := b.Top(book.Bid, x.Depth), b.Top(book.Ask, x.Depth)
 	// An empty book has a row too, so that its previous sample does not look current.
 	for i := range max(1, len(bids), len(asks)) {
@@ -123,7 +123,7 @@ type merger struct {
 	}
 }
 
-func (x *exporter) newMerger() *merger {
+func (x *tableExporter) newMerger() *merger {
 	m := new(merger)
 	x.reader.Books.Flushed = func(messages int) {
 		for i, hasRow := range m.hasRow[:messages] {

@@ -42,7 +42,7 @@ type sampled struct {
 	last, next moldcast.Stamp // last is 0 before the first sample
 }
 
-func (x *exporter) newSampler(write func(*book.Book, moldcast.Stamp)) *sampler {
+func (x *tableExporter) newSampler(write func(*book.Book, moldcast.Stamp)) *sampler {
 	return &sampler{every: moldcast.Stamp(cmp.Or(x.Every, time.Second)), write: write, fileErr: &x.table.err, byBook: map[*book.Book]*sampled{}}
 }
 
