@@ -6,7 +6,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 // maxLogs bounds the log lines about holes, and those about recorded times.
@@ -319,7 +318,7 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 func (c *conductor) meetFault(o *outlet, it *item) {
 	text := "a packet has a wrong time, which is ignored"
 	count := &c.rep.TimeOutliers
-	if it.fault.Kind == steady.Step {
+	if it.fault.Kind == stepFault {
 		text = "the clock of the recording was set back; the schedule continues from the new time"
 		count = &c.rep.ClockSteps
 	}
@@ -354,7 +353,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		o.space.sent(it.Range, o.afterSeek)
 		o.afterSeek = false
 		c.offset = max(c.offset, it.offset)
-		if it.fault.Kind != steady.None {
+		if it.fault.Kind != noFault {
 			c.meetFault(o, it)
 		}
 	}

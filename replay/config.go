@@ -14,12 +14,8 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/impair"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
 )
-
-// cursor is a *store.Cursor. Tests replace it to control time and faults.
-type cursor = steady.Cursor
 
 // markCursor is a *store.MarkCursor, except in tests.
 type markCursor interface {
@@ -49,7 +45,7 @@ type Stream struct {
 	uncorrected bool // the recorded times are used as they are
 
 	// bind sets these fields from View. Only the read-ahead goroutine uses them.
-	open  steady.Opener
+	open  opener
 	marks func(from moldcast.Seq) markCursor
 	seqAt func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error)
 }
@@ -68,7 +64,7 @@ func (s *Stream) bind() {
 		return v.Scan(from), nil
 	}
 	s.marks = func(from moldcast.Seq) markCursor { return v.Marks(from) }
-	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return steady.SeqAt(v, from, t) }
+	s.seqAt = func(from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) { return SeqAt(v, from, t) }
 }
 
 // HoleAction says what a replay does at a hole.

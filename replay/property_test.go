@@ -12,7 +12,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 // Each stored message of the range is sent once, in order, unchanged and on time.
@@ -56,7 +55,7 @@ func TestEveryMessageOnceInOrder(t *testing.T) {
 
 		due := make(map[moldcast.Seq]moldcast.Stamp)
 		var want []moldcast.Seq
-		corrected, _ := new(steady.Clock).NewReader(tp.open, r.First)
+		corrected, _ := new(steadyClock).NewReader(tp.open, r.First)
 		for p, _, err := corrected.Next(); err != io.EOF; p, _, err = corrected.Next() {
 			for q := p.First; q < p.Range().Next; q++ {
 				if r.Contains(q) {

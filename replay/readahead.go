@@ -11,7 +11,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 const (
@@ -36,7 +35,7 @@ type origin func(stream int) (moldcast.Seq, moldcast.Stamp, error)
 type readAhead struct {
 	player  *Player
 	spaces  []*Space
-	clock   steady.Clock
+	clock   steadyClock
 	current chunk
 	cancel  context.CancelFunc
 

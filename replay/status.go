@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 // Status is the progress of a replay.
@@ -82,7 +81,7 @@ func SpanOf(streams []Stream) (first, last time.Time, silence time.Duration) {
 				spans = append(spans, span{first.Time(), last.Time()})
 			}
 		} else if s.View != nil && s.View.Info().FirstTime != nil {
-			first, last := steady.Span(s.View, s.Range)
+			first, last := Span(s.View, s.Range)
 			spans = append(spans, span{first, last})
 		}
 	}
@@ -107,7 +106,7 @@ func leadOf(streams []Stream, firstMessage time.Time) (lead time.Duration) {
 			continue
 		}
 		f := &track{Stream: s}
-		err := f.begin(new(steady.Clock), s.Range.First, s.Since) // The replay reports the error.
+		err := f.begin(new(steadyClock), s.Range.First, s.Since) // The replay reports the error.
 		if err == nil && f.head.Empty() && f.head.time != 0 {
 			lead = max(lead, firstMessage.Sub(f.head.time.Time()))
 		}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 type kind uint8
@@ -26,11 +25,11 @@ type item struct {
 	kind   kind
 	stream uint16
 	size   uint32         // of the messages, without framing
-	time   moldcast.Stamp // corrected by package steady
+	time   moldcast.Stamp // corrected by a steadyReader
 	data   []byte         // the datagram; a track leaves the MoldUDP64 header to the chunk
 	reason moldcast.HoleReason
 	offset moldcast.Stamp // was added to the recorded time to correct steps
-	fault  steady.Fault   // of the recorded time of a packet
+	fault  timeFault      // of the recorded time of a packet
 }
 
 // A track turns the pieces of one recording into items.
@@ -41,13 +40,13 @@ type track struct {
 	size   int    // most framed bytes of a repacked packet
 	window uint64 // recorded ns within which pieces are repacked
 
-	src     *steady.Reader
+	src     *steadyReader
 	pos     moldcast.Seq // of the next item
 	holeEnd moldcast.Seq // if above pos, a hole comes before rest
 	reason  moldcast.HoleReason
 	rest    moldcast.Messages // read and not used yet
 	time    moldcast.Stamp    // of rest; it never decreases
-	fault   steady.Fault      // of rest, until an item carries it
+	fault   timeFault         // of rest, until an item carries it
 	joined  []byte
 
 	encoder  *feed.Encoder       // nil unless the stream is native
@@ -62,7 +61,7 @@ type track struct {
 }
 
 // begin makes head the first item. The time is as in Stream.Since.
-func (f *track) begin(clock *steady.Clock, first moldcast.Seq, since moldcast.Stamp) (err error) {
+func (f *track) begin(clock *steadyClock, first moldcast.Seq, since moldcast.Stamp) (err error) {
 	f.encoder, _ = f.newEncoder() // New has checked the feed.
 	f.pos = first
 	if f.foreign() {
@@ -100,7 +99,7 @@ func (f *track) advance() error {
 		f.head.kind = heartbeat
 		f.head.time = at
 		f.head.data = nil
-		f.head.fault = steady.Fault{}
+		f.head.fault = timeFault{}
 	}
 	return err
 }
@@ -153,9 +152,9 @@ func (f *track) take(n int) []byte {
 	f.head.Next = f.pos
 	f.head.time = f.time
 	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
-	if f.fault.Kind != steady.None {
+	if f.fault.Kind != noFault {
 		f.head.fault = f.fault
-		f.fault = steady.Fault{}
+		f.fault = timeFault{}
 	}
 	return taken.Framed()
 }
@@ -167,7 +166,7 @@ func (f *track) join() error {
 		err := f.fill()
 		n := f.rest.Fit(f.room(moldcast.MaxCount), f.size-len(f.joined))
 		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
-		isCloseInTime := f.fault.Kind == steady.None && uint64(f.time-start) <= f.window // A faulty time proves nothing.
+		isCloseInTime := f.fault.Kind == noFault && uint64(f.time-start) <= f.window // A faulty time proves nothing.
 		if err != nil || n == 0 || !adjacent || !isCloseInTime {
 			f.head.data = f.joined
 			return err
@@ -195,7 +194,7 @@ func (f *track) fill() error {
 }
 
 // use sets rest to the messages of p that lie between pos and the end of the range.
-func (f *track) use(p *moldcast.Piece, fault steady.Fault) {
+func (f *track) use(p *moldcast.Piece, fault timeFault) {
 	end := p.First + moldcast.Seq(p.Msgs.Len())
 	if end <= f.pos {
 		return

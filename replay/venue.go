@@ -5,7 +5,6 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
-	"github.com/moldtape/moldtape/replay/steady"
 )
 
 // This file has what only the recordings of other feeds than MoldUDP64 need.
@@ -91,9 +90,9 @@ func (f *track) readMark() (found bool, err error) {
 func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
 	v, at := &f.venue, m.Stamp+f.head.offset
 	switch received := f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0; {
-	case received && at <= f.time+moldcast.Stamp(steady.Tolerance):
+	case received && at <= f.time+moldcast.Stamp(Tolerance):
 		v.latest = max(v.latest, min(at, f.time))
-	case !received && (f.time == 0 || at <= max(f.time, v.recorded)+moldcast.Stamp(steady.EdgePause)):
+	case !received && (f.time == 0 || at <= max(f.time, v.recorded)+moldcast.Stamp(edgePause)):
 		v.latest = max(v.latest, at)
 	case v.latest == 0:
 		v.latest = f.time

@@ -10,9 +10,9 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
-	"github.com/moldtape/moldtape/replay/steady"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -82,12 +82,12 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 	now := e.zone.Now()
 	var from, last time.Time
 	if f.FromTime.IsSet() || f.ToTime.IsSet() {
-		from, last = steady.Span(v, held)
+		from, last = replay.Span(v, held)
 	}
 	if f.FromTime.IsSet() {
 		from = f.FromTime.From(from, last, now)
 		s.from = moldcast.StampOf(from)
-		s.seqs.First, err = steady.FirstSince(v, s.from)
+		s.seqs.First, err = replay.FirstSince(v, s.from)
 		if err != nil {
 			return s, err
 		}
@@ -98,7 +98,7 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 			return s, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
 		}
 		s.to = moldcast.StampOf(to)
-		s.seqs.Next, err = steady.SeqAt(v, s.seqs.First, s.to)
+		s.seqs.Next, err = replay.SeqAt(v, s.seqs.First, s.to)
 		if err != nil {
 			return s, err
 		}
@@ -143,12 +143,12 @@ func warnDisorder(e *env, s selection, v *store.View) error {
 	}{
 		{s.from != 0, moldcast.Range{First: s.held.First, Next: s.seqs.First}, s.from, before, leftOut},
 		{s.to != 0, moldcast.Range{First: s.seqs.Next, Next: s.held.Next}, s.from, before, leftOut},
-		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(steady.Tolerance), "is included, although its time is earlier"},
+		{s.from != 0, s.seqs, 0, s.from - moldcast.Stamp(replay.Tolerance), "is included, although its time is earlier"},
 	} {
 		if !wrong.possible {
 			continue
 		}
-		seq, err := steady.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
+		seq, err := replay.FirstWithin(v, wrong.seqs, wrong.since, wrong.before)
 		if err != nil {
 			return err
 		}

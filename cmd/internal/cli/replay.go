@@ -22,7 +22,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/replay/remote"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/verify"
 )
@@ -364,15 +363,15 @@ func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player
 
 // handler serves the commands of a replay and the console.
 func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http.Handler {
-	commands := remote.Handler(remote.Config{Player: player, ParseTime: func(s string) (time.Time, error) {
+	commands := replay.Handler(player, func(s string) (time.Time, error) {
 		if t, ok := when.Parse(s); ok {
 			first, last := player.Span()
 			return t.From(first, last, c.zone.Now()), nil
 		}
 		return time.Time{}, errors.New("want " + when.Forms)
-	}})
+	})
 	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
-		Status:  func(context.Context) (any, error) { return remote.StatusOf(player), nil },
+		Status:  func(context.Context) (any, error) { return replay.StatusOf(player), nil },
 		Archive: player.Config().Streams[0].View.Archive(),
 	}, commands)
 }

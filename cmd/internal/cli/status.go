@@ -20,7 +20,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/replay/remote"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -336,7 +336,7 @@ func (o statusTables) format(d httpd.Document) string {
 
 // formatReplay describes a replay from the JSON of its status.
 func formatReplay(text []byte, zone term.Zone) (string, error) {
-	var s remote.Status
+	var s replay.RemoteStatus
 	if err := json.Unmarshal(text, &s); err != nil {
 		return "", fmt.Errorf("the answer is not the status of a replay: %w", err)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/linestats"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/replay/remote"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
@@ -194,7 +194,7 @@ func TestStatusShowsNoGoodStateBesideALoss(t *testing.T) {
 
 func TestStatusShowsAReplay(t *testing.T) {
 	addr := fakeNode(t, func(w http.ResponseWriter, _ *http.Request) {
-		httpd.WriteJSON(w, 200, remote.Status{State: "paused", Position: &statusTime, End: statusTime.Add(time.Hour), Percent: 41.5, Messages: 1200})
+		httpd.WriteJSON(w, 200, replay.RemoteStatus{State: "paused", Position: &statusTime, End: statusTime.Add(time.Hour), Percent: 41.5, Messages: 1200})
 	})
 	code, stdout, stderr := runCLI(t, "", "status", addr, "--tz", "UTC")
 	if code != 0 {

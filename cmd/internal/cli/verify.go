@@ -14,7 +14,7 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/steady"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/compare"
 	"github.com/moldtape/moldtape/store/verify"
@@ -231,7 +231,7 @@ func (c *verifyCommand) periodOf(v *store.View, f RangeFlags) (p verify.Period, 
 	now := c.zone.Now()
 	first, last := now, now
 	if info := v.Info(); info.Messages > 0 {
-		first, last = steady.Span(v, v.Extent())
+		first, last = replay.Span(v, v.Extent())
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}

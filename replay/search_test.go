@@ -1,11 +1,14 @@
-package steady_test
+package replay_test
 
 import (
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay/steady"
+	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -63,13 +66,49 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 	} {
 		for _, sealed := range []bool{false, true} {
 			v := record(t, sealed, c.seconds...)
-			if first, last := steady.Span(v, v.Extent()); !first.Equal(at(c.first).Time()) || !last.Equal(at(c.last).Time()) {
+			if first, last := replay.Span(v, v.Extent()); !first.Equal(at(c.first).Time()) || !last.Equal(at(c.last).Time()) {
 				t.Errorf("%s: the span is %v to %v", name, first, last)
 			}
 			for second, packet := range c.packetAt {
-				if seq, err := steady.SeqAt(v, 0, at(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
+				if seq, err := replay.SeqAt(v, 0, at(second)); err != nil || seq != moldcast.Seq(2*packet+1) {
 					t.Errorf("%s: second %d is at %d, %v; want %d", name, second, seq, err, 2*packet+1)
 				}
+			}
+		}
+	}
+}
+
+func TestRecordedTimesAreFoundInAnyDisorder(t *testing.T) {
+	const packets = 100
+	random := rand.New(rand.NewPCG(testenv.Seed(), 0))
+	seconds := make([]int, packets)
+	for i := 1; i < packets; i++ {
+		seconds[i] = seconds[i-1] + 1
+		if random.IntN(8) == 0 {
+			seconds[i] = random.IntN(packets)
+		}
+	}
+	seqOf := func(packet int) moldcast.Seq { return moldcast.Seq(2*packet + 1) }
+	for _, sealed := range []bool{false, true} {
+		v := record(t, sealed, seconds...)
+		for range 200 {
+			first, since := random.IntN(packets), random.IntN(2*packets)-10
+			next, before := first+random.IntN(packets-first+1), since+random.IntN(10)
+			var want moldcast.Seq
+			if i := slices.IndexFunc(seconds[first:next], func(s int) bool { return since <= s && s < before }); i >= 0 {
+				want = seqOf(first + i)
+			}
+			r := moldcast.Range{First: seqOf(first), Next: seqOf(next)}
+			if got, err := replay.FirstWithin(v, r, at(since), at(before)); err != nil || got != want {
+				t.Fatalf("%v from %d s to %d s: got %d, %v; want %d", r, since, before, got, err, want)
+			}
+
+			want = seqOf(packets)
+			if i := slices.IndexFunc(seconds[first:], func(s int) bool { return since <= s }); i >= 0 {
+				want = seqOf(first + i)
+			}
+			if got, err := replay.RecordedSeqAt(v, r.First, at(since)); err != nil || got != want {
+				t.Fatalf("%d s after %d: got %d, %v; want %d", since, r.First, got, err, want)
 			}
 		}
 	}

@@ -1,15 +1,4 @@
-// Package remote controls a replay over HTTP.
-//
-//	GET  /status
-//	POST /pause, /resume, /stop
-//	POST /speed?x=2                           the speed, or the rate if the replay has one
-//	POST /seek?time=T
-//	POST /seek?seq=N[&session=NAME]           NAME is required with several recordings
-//	POST /step[?packets=N | ?messages=N]      pauses and sends at once
-//
-// Each answer is a Status in JSON. A wrong request gets 400 and one line of text.
-// The caller must check passwords and refuse the pages of other sites, as the command does.
-package remote
+package replay
 
 import (
 	"context"
@@ -25,31 +14,35 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/replay/pace"
-	"github.com/moldtape/moldtape/replay/steady"
 )
+
+// This file controls a replay over HTTP.
+//
+//	GET  /status
+//	POST /pause, /resume, /stop
+//	POST /speed?x=2                           the speed, or the rate if the replay has one
+//	POST /seek?time=T
+//	POST /seek?seq=N[&session=NAME]           NAME is required with several recordings
+//	POST /step[?packets=N | ?messages=N]      pauses and sends at once
+//
+// Each answer is a RemoteStatus in JSON. A wrong request gets 400 and one line of text.
+// The caller must check passwords and refuse the pages of other sites, as the command does.
 
 const (
 	settleTime = 2 * time.Second // the longest wait for the effect of a command
 	maxSteps   = 1_000_000
 )
 
-// Config configures a Handler.
-type Config struct {
-	Player    *replay.Player
-	ParseTime func(string) (time.Time, error)
-}
-
-type server struct {
-	Config
-	streams []replay.Stream
+type remote struct {
+	player    *Player
+	parseTime func(string) (time.Time, error)
+	streams   []Stream
 }
 
 // Handler returns the handler of all paths.
-func Handler(c Config) http.Handler {
-	p := c.Player
-	s := &server{c, p.Config().Streams}
+func Handler(p *Player, parseTime func(string) (time.Time, error)) http.Handler {
+	s := &remote{p, parseTime, p.cfg.Streams}
 	mux := http.NewServeMux()
 	plain := func(do func()) func(url.Values) error {
 		return func(url.Values) error { do(); return nil }
@@ -65,7 +58,7 @@ func Handler(c Config) http.Handler {
 }
 
 // endpoint runs a command that accepts the named parameters, and answers with the status.
-func (s *server) endpoint(command func(url.Values) error, names ...string) http.HandlerFunc {
+func (s *remote) endpoint(command func(url.Values) error, names ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		values, err := parseQuery(r.URL.RawQuery, names)
 		if err == nil {
@@ -78,10 +71,10 @@ func (s *server) endpoint(command func(url.Values) error, names ...string) http.
 		if r.Method == http.MethodPost {
 			ctx, cancel := context.WithTimeout(r.Context(), settleTime)
 			defer cancel()
-			_ = s.Player.Settled(ctx) // After a timeout, the status shows the progress.
+			_ = s.player.Settled(ctx) // After a timeout, the status shows the progress.
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(StatusOf(s.Player))
+		_ = json.NewEncoder(w).Encode(StatusOf(s.player))
 	}
 }
 
@@ -104,10 +97,10 @@ func parseQuery(query string, names []string) (url.Values, error) {
 	return values, nil
 }
 
-func (s *server) speed(v url.Values) error {
+func (s *remote) speed(v url.Values) error {
 	least, most := pace.MinSpeed, float64(pace.MaxSpeed)
 	unit := "times as fast as recorded"
-	if c := s.Player.Config().Pace; c.Max {
+	if c := s.player.Config().Pace; c.Max {
 		return errors.New("the replay is not paced, so its speed cannot be set")
 	} else if c.Rate != 0 {
 		least, most = pace.MinRate, pace.MaxRate
@@ -117,19 +110,19 @@ func (s *server) speed(v url.Values) error {
 	if err != nil || !(x >= least && x <= most) {
 		return fmt.Errorf("x %q: want %v..%v %s", v.Get("x"), least, most, unit)
 	}
-	s.Player.SetSpeed(x)
+	s.player.SetSpeed(x)
 	return nil
 }
 
-func (s *server) step(v url.Values) error {
-	name, step := "packets", s.Player.StepPackets
+func (s *remote) step(v url.Values) error {
+	name, step := "packets", s.player.StepPackets
 	switch {
 	case len(v) > 1:
 		return errors.New("want either packets or messages")
 	case len(v) == 0:
 		v.Set(name, "1")
 	case v.Has("messages"):
-		name, step = "messages", s.Player.StepMessages
+		name, step = "messages", s.player.StepMessages
 	}
 	n, err := strconv.Atoi(v.Get(name))
 	if err != nil || n < 1 || n > maxSteps {
@@ -139,8 +132,8 @@ func (s *server) step(v url.Values) error {
 	return nil
 }
 
-func (s *server) seek(v url.Values) error {
-	switch status := s.Player.Status(); {
+func (s *remote) seek(v url.Values) error {
+	switch status := s.player.Status(); {
 	case v.Has("seq") == v.Has("time"):
 		return errors.New("want seq=N or time=T")
 	case status.Ended:
@@ -150,15 +143,15 @@ func (s *server) seek(v url.Values) error {
 	case v.Has("session"):
 		return errors.New("a time applies to all sessions; want session only with seq")
 	}
-	t, err := s.ParseTime(v.Get("time"))
+	t, err := s.parseTime(v.Get("time"))
 	if err != nil {
 		return fmt.Errorf("time %q: %w", v.Get("time"), err)
 	}
-	s.Player.SeekTo(moldcast.StampOf(t))
+	s.player.SeekTo(moldcast.StampOf(t))
 	return nil
 }
 
-func (s *server) seekSeq(session, text string) error {
+func (s *remote) seekSeq(session, text string) error {
 	var names []string
 	index := -1
 	for i, stream := range s.streams {
@@ -178,10 +171,10 @@ func (s *server) seekSeq(session, text string) error {
 	if err != nil || !stream.Range.Contains(seq) {
 		return fmt.Errorf("seq %q: want %v, which is the replayed range of %s", text, stream.Range, names[index])
 	}
-	t, err := steady.TimeOf(stream.View, seq)
+	t, err := TimeOf(stream.View, seq)
 	if err != nil {
 		return fmt.Errorf("no message at or after %d can be read: %w", seq, err)
 	}
-	s.Player.SeekSeq(index, seq, t)
+	s.player.SeekSeq(index, seq, t)
 	return nil
 }

@@ -1,36 +1,35 @@
-package remote
+package replay
 
 import (
 	"net/netip"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/replay"
 )
 
-// Status is the answer to every request.
-type Status struct {
-	Role     string     `json:"role"`  // always "replay"
-	State    string     `json:"state"` // see replay.Status.State
-	Loop     int        `json:"loop"`  // from 1
-	Loops    int        `json:"loops"`
-	Position *time.Time `json:"position"` // recorded time; null before the first packet
-	Pace     string     `json:"pace"`     // speed, rate or max
-	Speed    float64    `json:"speed"`    // messages per second with rate; 0 with max
-	Late     float64    `json:"late_seconds"`
-	MostLate float64    `json:"late_max_seconds"`
-	Packets  uint64     `json:"packets"`
-	Messages uint64     `json:"messages"`
-	Start    time.Time  `json:"start_time"` // recorded time of the first packet
-	End      time.Time  `json:"end_time"`   // recorded time of the last message
-	Percent  float64    `json:"percent"`    // of the sequence numbers in this loop
-	Sessions []Session  `json:"sessions"`
+// RemoteStatus is the answer to every request.
+type RemoteStatus struct {
+	Role     string          `json:"role"`  // always "replay"
+	State    string          `json:"state"` // see Status.State
+	Loop     int             `json:"loop"`  // from 1
+	Loops    int             `json:"loops"`
+	Position *time.Time      `json:"position"` // recorded time; null before the first packet
+	Pace     string          `json:"pace"`     // speed, rate or max
+	Speed    float64         `json:"speed"`    // messages per second with rate; 0 with max
+	Late     float64         `json:"late_seconds"`
+	MostLate float64         `json:"late_max_seconds"`
+	Packets  uint64          `json:"packets"`
+	Messages uint64          `json:"messages"`
+	Start    time.Time       `json:"start_time"` // recorded time of the first packet
+	End      time.Time       `json:"end_time"`   // recorded time of the last message
+	Percent  float64         `json:"percent"`    // of the sequence numbers in this loop
+	Sessions []SessionStatus `json:"sessions"`
 
-	Impaired []replay.LineReport `json:"impaired,omitempty"`
+	Impaired []LineReport `json:"impaired,omitempty"`
 }
 
-// Session is the status of one recording.
-type Session struct {
+// SessionStatus is the status of one recording.
+type SessionStatus struct {
 	Session   string           `json:"session"`    // as recorded
 	Published moldcast.Session `json:"as_session"` // on the wire
 	State     string           `json:"state"`      // starting, playing, paused or ended
@@ -41,10 +40,10 @@ type Session struct {
 }
 
 // StatusOf returns the current status of a replay.
-func StatusOf(p *replay.Player) Status {
+func StatusOf(p *Player) RemoteStatus {
 	now := p.Status()
 	start, end := p.Span()
-	out := Status{
+	out := RemoteStatus{
 		State: now.State(), Loop: now.Loop, Loops: now.Loops, Pace: "speed", Speed: now.Speed,
 		Late: now.Late.Seconds(), MostLate: now.MostLate.Seconds(), Packets: now.Packets, Messages: now.Messages,
 		Role: "replay", Start: start.UTC(), End: end.UTC(), Percent: now.Percent, Impaired: p.Impaired(),
@@ -58,8 +57,8 @@ func StatusOf(p *replay.Player) Status {
 		out.Position = new(now.Position.Time().UTC())
 	}
 	for i, stream := range p.Config().Streams {
-		name, _ := replay.LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
-		session := Session{
+		name, _ := LoopSession(stream.Session, now.Loop, now.Loops) // The Player has checked its length.
+		session := SessionStatus{
 			Session: stream.View.Ref().String(), Published: name, State: "playing", Lines: stream.Lines,
 			FirstSeq: stream.Range.First, NextSeq: p.Published(i), EndSeq: stream.Range.Next,
 		}
