@@ -185,7 +185,6 @@ func TestAStoreThatContradictsItselfLeavesNoDamage(t *testing.T) {
 }
 
 func TestNoiseIsNoLossOfUnsequencedPackets(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	a := n.Writer()
@@ -222,7 +221,6 @@ func TestAnErrorNamesAnAnswerThatIsNotOfS3(t *testing.T) {
 }
 
 func TestEachWriteHasTheEncryption(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	const header = "X-Amz-Server-Side-Encryption"
 	for encryption, want := range map[string]string{"sse-s3": "AES256 ", "sse-kms": "aws:kms ", "sse-kms:arn:key/1": "aws:kms arn:key/1"} {
@@ -243,7 +241,6 @@ func TestEachWriteHasTheEncryption(t *testing.T) {
 }
 
 func TestAnErrorNamesTheMissingFeature(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	for feature, uses := range map[string]func(s3test.Request) bool{
 		"conditional writes": func(r s3test.Request) bool { return r.Header.Get("If-None-Match") != "" },
@@ -260,7 +257,6 @@ func TestAnErrorNamesTheMissingFeature(t *testing.T) {
 }
 
 func TestANameSavesTheRequestsForOtherRecordings(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	a := n.Writer()

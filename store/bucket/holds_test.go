@@ -53,7 +53,6 @@ func isHeld(t *testing.T, url string) bool {
 
 // A hold succeeds exactly if a prune of the bucket then keeps the recording.
 func TestAHoldReachesTheBucketOrFails(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	cases := 0
 	for name, c := range map[string]struct {
@@ -122,7 +121,6 @@ func TestAHoldReachesTheBucketOrFails(t *testing.T) {
 
 // The node learns of the loss while it runs, and its segments still reach the bucket.
 func TestUploadsReportALostAuditLogUntilItIsRestored(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	n := newNode(plainURL)
 	a := Must(OpenWriter("/a", n.options()))
@@ -147,7 +145,6 @@ func TestUploadsReportALostAuditLogUntilItIsRestored(t *testing.T) {
 
 // A prune may replace the View of a recording while it works on it.
 func TestAReplacedViewStillShowsNewHolds(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/1")
 	Check(errors.Join(n.upload(1, 101), n.upload(101, 201)))
@@ -160,7 +157,6 @@ func TestAReplacedViewStillShowsNewHolds(t *testing.T) {
 
 // Another node's part may hold the same messages, although nothing joins it with ours.
 func TestAHoldWithoutAShownPartProtectsAllTakesOfItsName(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	for name, prepare := range map[string]func(*node){
 		"not sealed": func(n *node) {
@@ -182,7 +178,6 @@ func TestAHoldWithoutAShownPartProtectsAllTakesOfItsName(t *testing.T) {
 
 // A node holds a take that it has not uploaded. The bucket shows another take of that name.
 func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	late := newNode(plainURL)
 	a := late.Writer()
@@ -208,7 +203,6 @@ func TestAHoldAndAReleaseConcernOnlyTheirOwnTake(t *testing.T) {
 
 // The parts of two nodes are joined by one segment. Without it, they look like two takes.
 func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	for name, harm := range map[string]func(key string){
 		"deleted": func(key string) { s.Remove(s3test.Plain, key) },
@@ -232,7 +226,6 @@ func TestAHoldProtectsEachTakeThatIsNotProvedToDiffer(t *testing.T) {
 }
 
 func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	ours, other := newNode(plainURL), newNode(plainURL)
 	Check(errors.Join(ours.upload(1, 101), ours.hold(Day1)))
@@ -245,7 +238,6 @@ func TestAHoldDoesNotProtectATakeThatDiffers(t *testing.T) {
 }
 
 func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 18", "me"), n.hold(Day1)))
@@ -255,7 +247,6 @@ func TestAReleaseOnANodeFailsIfTheBucketKeepsAHold(t *testing.T) {
 }
 
 func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t).Intercept(func(r s3test.Request) s3test.Fate {
 		if r.Is(http.MethodPut, ".copy") {
 			return s3test.Forbid
@@ -269,7 +260,6 @@ func TestSegmentsAreUploadedWithoutThePermissionForCopiesOfHolds(t *testing.T) {
 }
 
 func TestARunningPruneSeesANewHold(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	for prefix, hold := range map[string]func(*node) error{
 		"node":   func(n *node) error { return n.hold(Day1) },
@@ -302,7 +292,6 @@ func TestARunningPruneSeesANewHold(t *testing.T) {
 }
 
 func TestADamagedPieceOfAnAuditLogReleasesNothing(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
@@ -406,7 +395,6 @@ func removePieceWithHold(s *s3test.Server) {
 }
 
 func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), openURL(t, plainURL, Options{}).Hold(Day1, "case 17", "me")))
@@ -421,7 +409,6 @@ func TestAHoldFromACopyIsNotedAndCanBeReleased(t *testing.T) {
 }
 
 func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))
@@ -434,7 +421,6 @@ func TestAMissingCopyOfAHoldIsNotedAndWrittenAgain(t *testing.T) {
 }
 
 func TestANodeReplacesAnyDeletedPiecesOfItsLog(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(errors.Join(n.upload(1, 101), n.hold(Day1)))

@@ -69,9 +69,8 @@ func senderOf(t *testing.T, v *store.View) (sender int, held moldcast.Set) {
 // Three nodes receive two senders in any order, with different losses. A reader that
 // follows the bucket never mixes the senders, and ends with one take for each.
 func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
-	for round := range uint64(6) {
+	for round := range uint64(testenv.Size(6, 2)) {
 		rng, url := testenv.Rand(19, round), fmt.Sprintf("s3://%s/%d", s3test.Plain, round)
 		var nodes []*store.Archive
 		var orders [][]int
@@ -112,7 +111,6 @@ func TestNodesWithRandomLossesGiveOneTakeForEachSender(t *testing.T) {
 
 // One node stops early, and the other joins late. Together they have each packet once.
 func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	url := plainURL
 	for _, part := range []moldcast.Range{Between(101, 401), Between(1, 201)} {
@@ -141,7 +139,6 @@ func TestJoinedNodesDoNotRepeatUnsequencedPackets(t *testing.T) {
 
 // Joining compares only the last messages, so Verify has to find an earlier difference.
 func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	url := plainURL
 	for sender := range senders {
@@ -165,7 +162,6 @@ func TestVerifyFindsAnEarlyDifferenceBetweenNodes(t *testing.T) {
 
 // The new segment has no message in common with the recording, and is joined all the same.
 func TestRepairOfABucketFillsItsHolesAndDamage(t *testing.T) {
-	testenv.LongOnly(t)
 	server := startBucket(t)
 	url := plainURL
 	node := uploadingNode(t, url)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/compat"
 	"github.com/moldtape/moldtape/store/internal/history"
@@ -15,7 +14,6 @@ import (
 )
 
 func TestABucketSkipsAdditionsAndRefusesANewerFormat(t *testing.T) {
-	testenv.LongOnly(t)
 	server := startBucket(t)
 	Check(newNode(plainURL).upload(1, 101))
 	line := func(object string) []byte { return append(Must(history.Line("", json.RawMessage(object))), '\n') }

@@ -107,7 +107,6 @@ func namesSegment(r verify.Report, key string) bool {
 
 // Whatever is deleted, swapped, flipped or added, "complete" means that all is as it was recorded.
 func TestNoChangeOfObjectsGivesAFalseVerdict(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1, Day2)
@@ -115,7 +114,7 @@ func TestNoChangeOfObjectsGivesAFalseVerdict(t *testing.T) {
 	original := objectsBelow(s, "p")
 	keys := original.with("")
 	Equal(t, "the verdict before", verified(t, n.url).Verdict, store.Complete)
-	for seed := range uint64(80) {
+	for seed := range uint64(testenv.Size(80, 12)) {
 		rng, changed := testenv.Rand(32, seed), maps.Clone(original)
 		var steps []string
 		for range 1 + rng.IntN(3) {
@@ -210,7 +209,6 @@ func TestDeletedObjectsAreHolesWithAFault(t *testing.T) {
 }
 
 func TestAChangedSealIsAFault(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	newNode(plainURL + "/p").uploadDays(Day1)
 	original := objectsBelow(s, "p")
@@ -229,7 +227,6 @@ func TestAChangedSealIsAFault(t *testing.T) {
 
 // A reader looks at the bucket after each write of a node. That is also what a kill leaves.
 func TestNoStepOfAnUploadIsAFault(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL)
 	Check(n.upload(0, 0))
@@ -281,7 +278,6 @@ func TestAnInterruptedUploadIsConfirmedLater(t *testing.T) {
 
 // The first listing has a seal, but was too early for the piece of the log that explains it.
 func TestADifferenceCountsOnlyIfItLasts(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	newNode(plainURL + "/p").uploadDays(Day1)
 	original := objectsBelow(s, "p")
@@ -301,7 +297,6 @@ func TestADifferenceCountsOnlyIfItLasts(t *testing.T) {
 }
 
 func TestSegmentsThatNeverReachedABucketAreNoFault(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	for name, c := range map[string]struct {
 		afterFirstSegment func(*node)
@@ -335,7 +330,6 @@ func TestSegmentsThatNeverReachedABucketAreNoFault(t *testing.T) {
 }
 
 func TestALocalPruneExplainsNoLossInTheBucket(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1)
@@ -347,7 +341,6 @@ func TestALocalPruneExplainsNoLossInTheBucket(t *testing.T) {
 }
 
 func TestTheWorkForAPieceDoesNotGrowWithTheLog(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	a := uploadingNode(t, plainURL)
 	sealDay(a, Day1, func() { Check(Upload(Ctx, a, nil)) })
@@ -394,7 +387,6 @@ func awaitNextSecond(t *testing.T, s *s3test.Server) {
 }
 
 func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	n := newNode(plainURL + "/p")
 	n.uploadDays(Day1)
@@ -435,7 +427,6 @@ func TestForgedObjectsTakeNeitherTheNameNorThePlaceOfARecording(t *testing.T) {
 
 // The nodes are joined, because their last messages are equal. The first upload is read.
 func TestALaterUploadWithEarlierTimesRanksLast(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	for _, sender := range []store.Ref{Day1, Day2} {
 		a := uploadingNode(t, plainURL)
@@ -454,7 +445,6 @@ func TestALaterUploadWithEarlierTimesRanksLast(t *testing.T) {
 }
 
 func TestFoundDamageIsStoredUntilItEnds(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	url := plainURL + "/p"
 	newNode(url).uploadDays(Day1)

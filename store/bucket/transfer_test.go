@@ -60,7 +60,6 @@ func segmentOf(s *s3test.Server, bucket, prefix string) s3test.Object {
 
 // Whatever has happened to the object, the bucket has every message when the local copy is gone.
 func TestALocalCopyIsDeletedOnlyIfTheBucketHasAllOfIt(t *testing.T) {
-	testenv.LongOnly(t)
 	s := startBucket(t)
 	const plain = s3test.Plain
 	harms := map[string]func(*node, string){
@@ -171,7 +170,6 @@ func TestAnObjectThatDiffersIsNotReadAtEachRetry(t *testing.T) {
 
 // The note of a prune concerns the segment of the original, which has the same key.
 func TestAPrunedSegmentOfAnotherArchiveDeletesNoLocalCopy(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	original, clone := newNode(plainURL), newNode(plainURL)
 	Check(original.upload(0, 0))

@@ -12,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket/s3test"
 	"github.com/moldtape/moldtape/store/internal/disk"
@@ -59,7 +58,6 @@ func wantInBucket(t *testing.T, url string, want moldcast.Range) {
 }
 
 func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
-	testenv.LongOnly(t)
 	server, d := startBucket(t), newNode(plainURL)
 	Check(errors.Join(d.upload(1, 101), d.upload(101, 201)))
 	for _, suffix := range []string{"-1-101.sst", "-101-201.seal"} {
@@ -71,7 +69,6 @@ func TestANodeUploadsAgainWhatTheBucketHasLost(t *testing.T) {
 
 // Its segment has the number of another one, and would hide that.
 func TestARestoredArchiveNeedsANewID(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	d := newNode(plainURL)
 	Check(d.upload(1, 101))
@@ -87,7 +84,6 @@ func TestARestoredArchiveNeedsANewID(t *testing.T) {
 }
 
 func TestUploadsContinueWithoutTheEarlierBucket(t *testing.T) {
-	testenv.LongOnly(t)
 	server, d := startBucket(t), newNode(plainURL+"/old")
 	d.keepLocal = time.Nanosecond
 	Check(d.upload(1, 101))
@@ -103,7 +99,6 @@ func TestUploadsContinueWithoutTheEarlierBucket(t *testing.T) {
 }
 
 func TestUploadsContinueWithoutThePermissionForLegalHolds(t *testing.T) {
-	testenv.LongOnly(t)
 	server := startBucket(t)
 	server.Intercept(func(r s3test.Request) s3test.Fate {
 		if r.Query.Has("object-lock") {
@@ -122,7 +117,6 @@ func TestUploadsContinueWithoutThePermissionForLegalHolds(t *testing.T) {
 }
 
 func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
-	testenv.LongOnly(t)
 	startBucket(t)
 	node := uploadingNode(t, plainURL)
 	AddSegment(node, Day1, 1, 101)
@@ -139,7 +133,6 @@ func TestAHoldOnTheBucketEndsOnlyThere(t *testing.T) {
 }
 
 func TestAnInterruptionEndsARequestThatHangs(t *testing.T) {
-	testenv.LongOnly(t)
 	server := startBucket(t)
 	interrupt, cancel := context.WithCancel(Ctx)
 	server.Intercept(func(r s3test.Request) s3test.Fate {
@@ -151,7 +144,6 @@ func TestAnInterruptionEndsARequestThatHangs(t *testing.T) {
 }
 
 func TestAnAbsurdSizeInASealDoesNotStopVerify(t *testing.T) {
-	testenv.LongOnly(t)
 	server, d := startBucket(t), newNode(plainURL)
 	Check(d.upload(1, 101))
 	server.Remove(s3test.Plain, server.Objects(s3test.Plain, ".sst")[0].Key)

@@ -1,8 +1,9 @@
-// Package s3test gives a test a real S3 server of its own, behind a proxy that
-// records and disturbs requests. Only tests import it.
+// Package s3test gives a test an S3 server of its own, behind a proxy that records and
+// disturbs requests.
 //
-// The server is versitygw. MOLDTAPE_VERSITYGW names the program. Without it, the
-// go command builds the version in .ci/s3.mod, which takes a minute the first time.
+// With MOLDTAPE_LONG, the server is versitygw. MOLDTAPE_VERSITYGW names the program.
+// Without that, the go command builds the version in .ci/s3.mod, which takes a minute the
+// first time. The short tests use gofakes3 in memory, which checks no signatures.
 package s3test
 
 import (
@@ -23,14 +24,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
-// Each server has these buckets.
+// The buckets of a server.
 const (
 	Plain  = "plain"  // has no versions
-	Locked = "locked" // has versions and object lock
+	Locked = "locked" // has versions and object lock; only long tests have it
 )
 
 // Domain is the server's name for host-style requests. It does not resolve, so
@@ -67,12 +72,16 @@ var program = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(name)), err
 })
 
-// Start starts a server with two empty buckets.
+// Start starts a server with empty buckets.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	// An abstract socket needs no free port and no short path.
 	socket := "@moldtape-s3-" + rand.Text()
-	launch(t, socket)
+	if testenv.Long() {
+		launch(t, socket)
+	} else {
+		serveFromMemory(t, socket)
+	}
 	transport := &http.Transport{
 		DisableCompression: true,
 		DialContext:        func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
@@ -84,8 +93,36 @@ func Start(t testing.TB) *Server {
 	})
 	s.check(err)
 	s.check(s.Client.MakeBucket(t.Context(), Plain, minio.MakeBucketOptions{}))
-	s.check(s.Client.MakeBucket(t.Context(), Locked, minio.MakeBucketOptions{ObjectLocking: true}))
+	if testenv.Long() {
+		s.check(s.Client.MakeBucket(t.Context(), Locked, minio.MakeBucketOptions{ObjectLocking: true}))
+	}
 	return s
+}
+
+// serveFromMemory starts a server in this process.
+func serveFromMemory(t testing.TB, socket string) {
+	t.Helper()
+	listener, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fake := gofakes3.New(s3mem.New()).Server()
+	server := &http.Server{ErrorLog: silent, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Header.Get("Authorization") == "":
+			refuse(w, http.StatusForbidden, "AccessDenied")
+		case r.URL.Query().Has("object-lock"): // gofakes3 would answer with a listing.
+			refuse(w, http.StatusNotFound, "ObjectLockConfigurationNotFoundError")
+		default:
+			fake.ServeHTTP(w, r)
+		}
+	})}
+	go func() { _ = server.Serve(listener) }() // Close ends it.
+	t.Cleanup(func() { server.Close() })
+}
+
+func refuse(w http.ResponseWriter, status int, code string) {
+	http.Error(w, "<Error><Code>"+code+"</Code></Error>", status)
 }
 
 // launch starts the program and waits until it listens.
