@@ -173,6 +173,7 @@ func (d *fillingDisk) makeRoom() {
 // On a full disk a capture still receives and answers. It requests the dropped
 // messages when there is room. After a stop the next capture requests them.
 func TestCaptureSurvivesAFullDisk(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir, ok := tmpfs(t, 64<<20)
 	if !ok {
@@ -217,6 +218,7 @@ func TestCaptureSurvivesAFullDisk(t *testing.T) {
 // The messages that an import reports as new are on the disk. It reports the others as not
 // stored, and a second import stores them.
 func TestImportReportsWhatAFullDiskLost(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const next = 28_001 // 28 MB
 	dir, ok := tmpfs(t, 24<<20)
@@ -273,6 +275,7 @@ func TestImportReportsWhatAFullDiskLost(t *testing.T) {
 // A capture whose archive is removed or moved exits with one line. It creates
 // nothing in its place.
 func TestCaptureExitsIfItsArchiveVanishes(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for name, vanish := range map[string]func(string) error{
 		"removed": os.RemoveAll,

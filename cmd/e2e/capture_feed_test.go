@@ -221,6 +221,7 @@ func wantRecorded(t *testing.T, dir, channel string, takes ...[]datagram) {
 }
 
 func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		takes := [][]datagram{slices.Concat(c.both(v.startOfDay()...), c.lossy(v.burst(40)), c.quiet(v), c.lossy(v.burst(40)), c.quiet(v))}
@@ -240,6 +241,7 @@ func TestVenueDayWithAResetIsRecordedAndReplayedByteForByte(t *testing.T) {
 
 // Packets without a number may belong to either day, so the two replays are compared as one.
 func TestNextDayBeginsAnotherRecording(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		var sent []datagram
@@ -277,6 +279,7 @@ func TestRollOverContinuesARecordingAndAResetBeginsAnother(t *testing.T) {
 }
 
 func TestUntilEndNamesAUnitThatItDoesNotWaitFor(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--until-end", "--set", "heartbeat_interval=1s")
 	busy, idle := newVenue("cboe-pitch", 1), newVenue("cboe-pitch", 1)
@@ -290,6 +293,7 @@ func TestUntilEndNamesAUnitThatItDoesNotWaitFor(t *testing.T) {
 }
 
 func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	c := captureTwoLines(t, t.TempDir(), "cboe-pitch", "--channel", "bzx")
 	one, two := newVenue("cboe-pitch", 1), newVenue("cboe-pitch", 1)
@@ -314,6 +318,7 @@ func TestCboeUnitsOnOneGroupAreSeparateChannels(t *testing.T) {
 
 // Only heartbeats reveal the second loss, so its range shows how their number is understood.
 func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed, "--nak-budget", "1ms"), newVenue(feed, 1)
 		var want []moldcast.Hole
@@ -345,6 +350,7 @@ func TestPacketThatBothLinesLoseIsAHoleWithoutRetransmission(t *testing.T) {
 
 // A replay has packets of both lines, and parts of them. Each must have the right stream offset.
 func TestIEXLinesMayPackDifferently(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const messages = 4 * 21 // In a round of 21 messages, both lines end with a whole packet.
 	c := captureTwoLines(t, t.TempDir(), "iex-tp")
@@ -377,6 +383,7 @@ func TestIEXLinesMayPackDifferently(t *testing.T) {
 }
 
 func TestKilledCaptureContinuesADatedRecordingAfterItsRollOver(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, datedFeeds, func(t *testing.T, feed string) {
 		const first = highest32 - 20
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, first)
@@ -392,6 +399,7 @@ func TestKilledCaptureContinuesADatedRecordingAfterItsRollOver(t *testing.T) {
 }
 
 func TestListenReceivesAVenueRecordingAsMoldUDP64(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, venueFeeds, func(t *testing.T, feed string) {
 		c, v := captureTwoLines(t, t.TempDir(), feed), newVenue(feed, 1)
 		c.both(v.startOfDay()...)
@@ -423,6 +431,7 @@ func sameDay(record func()) {
 }
 
 func TestRawRecordsAnyDatagramsOfEachLine(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	var c *twoLines
 	sameDay(func() {
@@ -440,6 +449,7 @@ func TestRawRecordsAnyDatagramsOfEachLine(t *testing.T) {
 }
 
 func TestLinesAreReplayedAsReceived(t *testing.T) {
+	testenv.LongOnly(t)
 	forFeeds(t, []string{"moldudp64", "cboe-pitch"}, func(t *testing.T, feed string) {
 		all := newVenue("cboe-pitch", 1).burst(60)
 		for i := range all {

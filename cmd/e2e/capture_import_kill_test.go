@@ -39,6 +39,7 @@ func killed(t *testing.T, dir string, after time.Duration, args ...string) bool 
 // Imports into one archive are killed repeatedly at random moments. A final import
 // completes, and the archive equals that of an undisturbed import.
 func TestKilledImportResumes(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(30_000, 6000))
 	rng := testenv.Rand(1, 1)

@@ -26,6 +26,7 @@ func wantFiles(t *testing.T, dir string, journals, segments int) {
 }
 
 func TestOtherProcessesSeeARunningSession(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir)
@@ -66,6 +67,7 @@ func TestOtherProcessesSeeARunningSession(t *testing.T) {
 }
 
 func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--sync", "1h")
@@ -96,6 +98,7 @@ func TestSIGTERMLeavesAJournalAndCtrlCSeals(t *testing.T) {
 }
 
 func TestSIGTERMOnALineThatNeverFallsSilent(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	c := StartRecorder(t, t.TempDir(), "--segment-size", "256KiB")
 	var sender sync.WaitGroup
@@ -118,6 +121,7 @@ func TestSIGTERMOnALineThatNeverFallsSilent(t *testing.T) {
 }
 
 func TestFailingSealLosesNothing(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--segment-size", "16KiB", "--until-end")

@@ -65,6 +65,7 @@ func TestKilledCaptureResumes(t *testing.T) {
 // segments of 1 MiB. After each kill, every message below the last reported durable
 // watermark is intact. In the end, the session is complete.
 func TestDurableMessagesSurviveFiveKillsUnderLoad(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const (
 		first = moldcast.Seq(484311999)
@@ -188,6 +189,7 @@ func wantFile(stream []byte, first, next moldcast.Seq) []byte {
 // A session may begin above 1, and may have only heartbeats so far. After a kill, it
 // resumes at the right sequence. No earlier message is requested or reported as missing.
 func TestKilledSessionsResumeAtTheirSequence(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name     string

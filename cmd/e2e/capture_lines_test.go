@@ -75,6 +75,7 @@ func TestLossyFeedIsCapturedWhole(t *testing.T) {
 // Two lines are packed differently, and each loses a different 8 % of its packets. There
 // is no request server.
 func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	n := moldcast.Seq(testenv.Size(60_000, 12_000))
 	dir := t.TempDir()
@@ -125,6 +126,7 @@ func TestTwoLossyLinesNeedNoRequest(t *testing.T) {
 
 // A stopping capture also stores the datagrams that are still in its socket buffer.
 func TestStopReadsOutTheSocket(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	n := testenv.Size(3000, 600) // The sample fits into the smallest socket buffer.
 	dir := t.TempDir()
@@ -154,6 +156,7 @@ func TestStopReadsOutTheSocket(t *testing.T) {
 
 // No later packet shows what the kernel has dropped, and the capture must not call that complete.
 func TestDropsAtTheCloseFailAStrictCapture(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := StartRecorder(t, dir, "--strict")

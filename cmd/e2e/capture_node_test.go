@@ -24,6 +24,7 @@ import (
 // differ in the source address. They also share one request server, which may answer late
 // on a busy machine, so the test waits for its answers.
 func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const channels = 64
 	total := moldcast.Seq(testenv.Size(20_000, 2000))
@@ -156,6 +157,7 @@ func TestNodeRecords64LossyChannelsCompletely(t *testing.T) {
 // The directory of one channel is not writable. The other channels are still recorded, and
 // /status names the failing one.
 func TestUnwritableChannelDoesNotAffectOthers(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n  - {name: bad, lines: ['127.0.0.1:0']}\n  - {name: good, lines: ['127.0.0.1:0']}\n"

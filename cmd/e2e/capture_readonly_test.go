@@ -19,6 +19,7 @@ import (
 // everything, and writing commands name the cause. When the file system is writable again,
 // the capture continues.
 func TestReadOnlyArchiveCanBeReadAndLaterResumed(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir, ok := tmpfs(t, 256<<20)
 	if !ok {

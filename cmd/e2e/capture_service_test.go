@@ -173,6 +173,7 @@ func restartUnderLoad(t *testing.T, feed, rx string) (dir string, next moldcast.
 }
 
 func TestStoredSocketsBridgeARestartUnderLoad(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for _, rx := range []string{"udp", "auto"} { // Only root gets a ring.
 		t.Run("numbered-"+rx, func(t *testing.T) {
@@ -228,6 +229,7 @@ func TestPacketsOfARestartMayExceedTheWriteBuffer(t *testing.T) {
 }
 
 func TestCaptureFeedsTheWatchdog(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	m := newManager(t)
 	m.start("capture", "--line", "127.0.0.1:0")

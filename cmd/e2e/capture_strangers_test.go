@@ -25,6 +25,7 @@ func renamed(packet []byte, session string) []byte {
 }
 
 func TestVenueMovesToAnotherAddress(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")

@@ -49,6 +49,7 @@ func (c servingCapture) stop() {
 }
 
 func TestForgedPacketsChangeNoRecording(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir, end := t.TempDir(), moldcast.AppendHeader(nil, Session, 1001, moldcast.EndCount)
 	c := startServingCapture(t, dir, "--until-end", "--set", "heartbeat_interval=1m")
@@ -67,6 +68,7 @@ func TestForgedPacketsChangeNoRecording(t *testing.T) {
 }
 
 func TestStandbyContinuesTheTake(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir)
@@ -83,6 +85,7 @@ func TestStandbyContinuesTheTake(t *testing.T) {
 
 // The sender uses the same name every day, and the node joins day 2 at 1501.
 func TestReusedNameIsAnotherTake(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for _, ended := range []bool{false, true} {
 		dir := t.TempDir()
@@ -107,6 +110,7 @@ func TestReusedNameIsAnotherTake(t *testing.T) {
 
 // Without a source of repairs, nothing can show whether the sender has restarted.
 func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	for _, first := range []moldcast.Seq{1, 1501} {
@@ -131,6 +135,7 @@ func TestUncheckedJoinIsInTheAuditLogAndInAReplay(t *testing.T) {
 }
 
 func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir, "--set", "heartbeat_interval=100ms")
@@ -148,6 +153,7 @@ func TestKilledCaptureKnowsATailThatOnlyHeartbeatsAnnounced(t *testing.T) {
 }
 
 func TestSinglePacketIsDurable(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := startServingCapture(t, dir)
@@ -185,6 +191,7 @@ func TestNodeThatMissedAMillionMessagesJoinsByAStream(t *testing.T) {
 
 // Two nodes see the same restart of a sender. Neither may take the other's word for the join.
 func TestPeerWithTheSameJoinProvesNothing(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	wantVerdict := func(dir string, want store.Verdict) {
 		t.Helper()

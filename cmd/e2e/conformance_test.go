@@ -94,6 +94,7 @@ func wantText(t *testing.T, report conformance.Report, pattern string) {
 }
 
 func TestEachSwitchFailsItsScenarioAtTheRightMessage(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	cases := map[string]string{
 		"clean":         `1 should be message 1, but is message 2 `,
@@ -135,6 +136,7 @@ func wantPasses(t *testing.T, cases map[string]int) {
 }
 
 func TestRightHandlersPass(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	const early = "clean,gap,long-gap,late-join,tail-gap,end-gap,duplicate,reorder,overlap" // Two halves are faster.
 	wantPasses(t, map[string]int{
@@ -269,6 +271,7 @@ func TestPipelinesLoseNoOutput(t *testing.T) {
 }
 
 func TestNoProcessOutlivesConformance(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	for signal, code := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGKILL: -1} {
 		dir := t.TempDir()
@@ -305,6 +308,7 @@ func readDialog(name string) (line []byte, unicast int) {
 }
 
 func TestFailureKeepsItsFilesAndTheSameSeedSendsTheSamePackets(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	var lines [][]byte
 	for _, seed := range []string{"5", "5", "6"} {

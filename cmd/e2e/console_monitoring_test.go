@@ -162,6 +162,7 @@ func checkQuery(t *testing.T, q query, metrics string) {
 }
 
 func TestAlertsAndDashboardUseTheMetricsOfARealNode(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	_, capture := captureWithHole(t, dir)

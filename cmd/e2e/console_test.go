@@ -161,6 +161,7 @@ const (
 
 // One browser follows a recording from its capture to its replay, because a browser starts slowly.
 func TestConsoleFollowsARecordingInABrowser(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	b, dir, feed := newBrowser(t), t.TempDir(), &consoleFeed{next: consoleFirst}
 	var answering atomic.Bool

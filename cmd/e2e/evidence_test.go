@@ -360,6 +360,7 @@ func withStatusText(t *testing.T, answer []byte, text string) []byte {
 }
 
 func TestKillAtAnyTimeLeavesAChainThatContinues(t *testing.T) {
+	testenv.LongOnly(t)
 	dir, key, authority := t.TempDir(), tsatest.NewKey(t), tsatest.New(t)
 	sign := []string{"evidence", "sign", "--key", key, "--tsa", authority.URL}
 	Run(t, dir, 0, ImportArgs(t, dir, 1, 101)...)

@@ -3,6 +3,9 @@
 //
 // It is one package, because each package would link the whole program. Its tests run at
 // the same time, so they listen on port 0 or on a port from testenv.ReservePort.
+//
+// Without MOLDTAPE_LONG, only the README's tour, the golden archive and one test for each
+// job run. Any other test calls testenv.LongOnly, or is a script in testdata/long.
 package e2e
 
 import (
@@ -16,7 +19,6 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/moldtape/moldtape/cmd/internal/cli"
-	"github.com/moldtape/moldtape/moldcast/testenv"
 )
 
 // Hang is the timeout for events that must occur. It is long, so that a busy machine does
@@ -30,11 +32,9 @@ func TestMain(m *testing.M) {
 		runHandler(os.Args[2:])
 		return
 	}
-	// These tests mostly wait, so more of them run at once than there are cores. The long
-	// ones send at rates that need the cores. The flag -parallel overrides this default.
-	if !testenv.Long() {
-		_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
-	}
+	// These tests mostly wait, so more of them run at once than there are cores.
+	// The flag -parallel overrides this default.
+	_ = flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))) // The value is valid.
 	testscript.Main(m, map[string]func(){
 		"moldtape": func() { os.Exit(cli.Main(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) },
 	})

@@ -12,6 +12,7 @@ import (
 )
 
 func TestPausedReplayOfAFileCountsWhatWasNeverRequested(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	tapeOf(t, dir, 1, 60, time.Millisecond)

@@ -73,6 +73,7 @@ func isRightBeginning(answer []byte, r moldcast.Range) bool {
 // in 50 ms to the sender. It stores the answer and then serves the clients. The same
 // applies to the messages before a late join.
 func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	src := newSwitchedServer(t)
@@ -151,6 +152,7 @@ func TestClientsShareOneRequestForMissingMessages(t *testing.T) {
 // One client floods the request port. Another client is still answered, the answers stay
 // within the budget, and the capture loses nothing. The status names the flooding client.
 func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	d := time.Duration(testenv.Size(20, 1)) * time.Second
 	dir := t.TempDir()
@@ -278,6 +280,7 @@ func TestFloodingClientIsLimitedAndHarmsNoOther(t *testing.T) {
 
 // A channel with its own request port answers there only for its own sessions.
 func TestRequestPortOfAChannelServesOnlyThatChannel(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := t.TempDir()
 	const file = "archive: a\nhttp: 127.0.0.1:0\nretransmit_listen: 127.0.0.1:0\ndefaults: {start: beginning}\nchannels:\n" +

@@ -87,6 +87,7 @@ func (s site) client(host byte) *http.Client {
 }
 
 func TestEveryCommandProtectsItsPort(t *testing.T) {
+	testenv.LongOnly(t)
 	s := newSite(t)
 	for _, command := range []string{
 		"capture --line 127.0.0.1:0 --archive other", "retransmit",
@@ -109,6 +110,7 @@ func TestEveryCommandProtectsItsPort(t *testing.T) {
 }
 
 func TestARelayLogsInAndShowsNoSecret(t *testing.T) {
+	testenv.LongOnly(t)
 	s := newSite(t)
 	_, origin := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
 	for relay, want := range map[string]string{
@@ -131,6 +133,7 @@ func TestARelayLogsInAndShowsNoSecret(t *testing.T) {
 }
 
 func TestARelayTriesItsUpstreamAtItsStart(t *testing.T) {
+	testenv.LongOnly(t)
 	s := newSite(t)
 	_, origin := s.start("retransmit --http 127.0.0.1:0 --set http_config=web.yaml")
 	for upstream, want := range map[string]string{origin: "401 Unauthorized", "127.0.0.1:1": "connection refused"} {
@@ -147,6 +150,7 @@ func TestARelayTriesItsUpstreamAtItsStart(t *testing.T) {
 }
 
 func TestNginxWorksAsTheGuideShows(t *testing.T) {
+	testenv.LongOnly(t)
 	s := newSite(t)
 	_, addr := s.start("retransmit --http 127.0.0.1:0 --set http_hosts=tape.example.com")
 	socket := filepath.Join(s.dir, "s")
@@ -192,6 +196,7 @@ func TestNginxWorksAsTheGuideShows(t *testing.T) {
 }
 
 func TestHostileClientsTakeMonitoringFromNobody(t *testing.T) {
+	testenv.LongOnly(t)
 	s := newSite(t)
 	p, addr := s.start("capture --line 127.0.0.1:0 --archive other --http 127.0.0.1:0 --set http_config=web.yaml")
 	var flood sync.WaitGroup

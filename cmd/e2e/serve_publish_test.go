@@ -14,6 +14,7 @@ import (
 
 // Without these limits, publish would be a traffic amplifier.
 func TestPublishAnswersOnlyAllowedClientsAtALimitedRate(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	p := Start(t, t.TempDir(), "publish", "--json", "--interface", "lo", "--group", "239.255.78.2:"+testenv.ReservePort(t),
 		"--session", "E2E", "--generate", "1000", "--ring", "500", "--linger", "1h", "--retransmit-listen", "127.0.0.1:0", "--allow", "127.0.0.1/32")

@@ -113,6 +113,7 @@ func TestRepairFillsWhatAServerStillHas(t *testing.T) {
 }
 
 func TestInterruptedRepairKeepsWhatItFilled(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	dir := holedArchive(t)
 	// The repair compares, fetches, compares again, stores, and fetches more. Then the server falls silent.
