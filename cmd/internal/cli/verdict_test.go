@@ -392,7 +392,8 @@ func TestReadersFollowTheVerdictOnTheirRange(t *testing.T) {
 	mustExit(t, 0, unverified, "import", captureFile(t, "whole.pcap", wholeSession("T", "m")...), "--channel", "c")
 	accepted := copyOf(t, unverified)
 	mustExit(t, 0, accepted, "repair", "S", "--accept", "--reason", "the venue confirms it")
-	cutOff := copyOf(t, flippable(t))
+	cutOff := flippable(t)
+	mustExit(t, 0, cutOff, "repair", "FLIP") // It seals the journal.
 	noError(t, os.Remove(filepath.Join(cutOff, flipDir, "000003.sst")))
 	cutLines(t, filepath.Join(cutOff, flipDir, "manifest.jsonl"), `"number":3`)
 	dropped := withDroppedTail(t)
