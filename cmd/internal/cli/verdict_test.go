@@ -412,7 +412,7 @@ func TestReadersFollowTheVerdictOnTheirRange(t *testing.T) {
 		{accepted, "S --strict", 0, ""},
 		{dropped, "S --strict", 1, "incomplete: .*loss of unknown size"},
 		{dropped, "S --strict --to-seq 20", 0, `\A\z`},
-		{cutOff, "FLIP --strict", 1, "000003.sst"},
+		{cutOff, "FLIP --strict", 1, "1 damaged range"},
 	} {
 		args := strings.Fields("replay --group 127.0.0.1:9 --interface lo --speed max --linger 0s --json " + c.args)
 		_, stderr := mustExit(t, c.code, c.archive, args...)
