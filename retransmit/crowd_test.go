@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/moldcast/testenv"
 )
@@ -106,8 +107,8 @@ func TestReadersTakeTurnsAtTheDisk(t *testing.T) {
 // A wrong login is rejected after a delay.
 func TestStreamAcceptsOnlyAuthorisedUsers(t *testing.T) {
 	v := &tape{first: 1, head: 10, end: 10}
-	may := func(user, password string) bool { return user == "ann" && password == "secret" }
-	world(t, v, StreamConfig{Authorise: may}, func(t *testing.T, s *StreamServer, p *pipes) {
+	users := NewUsers(recovery.Login{User: "ann", Password: "secret"})
+	world(t, v, StreamConfig{Users: users}, func(t *testing.T, s *StreamServer, p *pipes) {
 		connect(p, soup.Login{User: "ann", Password: "secret", Session: day1, Seq: 1}).run(nil).check(t, 1, 10)
 		start := time.Now()
 		c := connect(p, soup.Login{User: "ann", Password: "Secret", Session: day1, Seq: 1}).run(nil)

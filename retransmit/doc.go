@@ -11,5 +11,6 @@
 // reader reads the archive later, so it delays neither a capture nor other
 // readers.
 //
-// A Catalog finds the recordings of an archive for both servers.
+// A Catalog finds the recordings of an archive for both servers. The servers of package
+// venue also share the Acceptor of connections, the Users and the Meter with them.
 package retransmit

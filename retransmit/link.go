@@ -31,23 +31,24 @@ const (
 // A link is the SoupBinTCP connection of a reader. Any goroutine may write to it
 // or end it. The first ending counts, and later writes do nothing.
 type link struct {
-	ctx    context.Context
-	end    func(*ending)
-	socket *pacedConn
-	conn   net.Conn // socket, or TLS over it
-	tasks  sync.WaitGroup
-	closed chan struct{}
-	idle   *time.Timer // fires when a heartbeat is due
+	ctx      context.Context
+	end      func(*ending)
+	stopping <-chan struct{} // closed when the server begins to stop
+	socket   *pacedConn
+	conn     net.Conn // socket, or TLS over it
+	tasks    sync.WaitGroup
+	closed   chan struct{}
+	idle     *time.Timer // fires when a heartbeat is due
 
 	writing chan struct{} // a lock for whole frames
 	unsent  []byte        // the rest of a failed write, which may begin within a frame
 }
 
-func newLink(ctx context.Context, s *StreamServer, conn net.Conn) *link {
-	ctx, cancel := context.WithCancelCause(ctx)
+func newLink(s *StreamServer, conn net.Conn, stopping <-chan struct{}) *link {
+	ctx, cancel := context.WithCancelCause(context.Background())
 	socket := newPacedConn(conn, s.turns, s.cfg.Stall)
 	l := &link{
-		ctx: ctx, end: func(e *ending) { cancel(e) }, socket: socket, conn: socket,
+		ctx: ctx, end: func(e *ending) { cancel(e) }, stopping: stopping, socket: socket, conn: socket,
 		closed: make(chan struct{}), idle: time.NewTimer(soup.Beat), writing: make(chan struct{}, 1),
 	}
 	if s.cfg.TLS != nil {
@@ -57,9 +58,9 @@ func newLink(ctx context.Context, s *StreamServer, conn net.Conn) *link {
 }
 
 // start begins to read from the client. A call of close must follow.
-func (l *link) start(stopping <-chan struct{}) <-chan *soup.Login {
+func (l *link) start() <-chan *soup.Login {
 	logins := make(chan *soup.Login, 1)
-	context.AfterFunc(l.ctx, func() { l.linger(stopping) })
+	context.AfterFunc(l.ctx, l.linger)
 	l.tasks.Go(func() {
 		l.end(l.receive(logins))
 		// A socket that is closed with unread input is reset, and the client
@@ -72,11 +73,11 @@ func (l *link) start(stopping <-chan struct{}) <-chan *soup.Login {
 
 // linger closes the socket of an ended link if the client does not. That also
 // ends every read and write that is still blocked.
-func (l *link) linger(stopping <-chan struct{}) {
+func (l *link) linger() {
 	if why := l.ending().why; why == StreamComplete || why == StreamHole {
 		select { // A slow client still has messages to read.
 		case <-time.After(l.socket.stall):
-		case <-stopping:
+		case <-l.stopping:
 		case <-l.closed:
 			return
 		}

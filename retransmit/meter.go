@@ -92,31 +92,3 @@ func (m *Meter) Count(from netip.Addr, r moldcast.Request, why Reason) {
 
 // MayLog reports whether a line about this reason is due. It keeps clients from filling the log.
 func (m *Meter) MayLog(why Reason) bool { return m.log.due(int(why)) }
-
-// Denials slows down the guessing of passwords. It is safe for concurrent use.
-type Denials struct {
-	mu    sync.Mutex
-	clock mcast.Clock
-	tries *admit.Buckets
-}
-
-// NewDenials lets each address try ten wrong passwords, and then one a second.
-func NewDenials(clock mcast.Clock) *Denials {
-	return &Denials{clock: clock, tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
-}
-
-// Try returns the result of check. An address that has failed too often is refused without it.
-func (d *Denials) Try(host netip.Addr, check func() bool) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	now := d.clock.Now()
-	tries := d.tries.Of(now, host)
-	if tries.Wait(now) > 0 {
-		return false
-	}
-	ok := check()
-	if !ok {
-		tries.Take(now)
-	}
-	return ok
-}

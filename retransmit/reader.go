@@ -1,17 +1,15 @@
 package retransmit
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/netip"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
 
@@ -54,7 +52,6 @@ var (
 type reader struct {
 	*link
 	server    *StreamServer
-	host      netip.Addr // invalid unless the connection is TCP
 	since     time.Time
 	session   moldcast.Session // the client's name for the recording
 	chunk     *chunk
@@ -65,14 +62,6 @@ type reader struct {
 	info   ReaderInfo
 	feed   *feed // nil before the login
 	ticket int   // in the queue for the disk, or 0
-}
-
-func newReader(ctx context.Context, s *StreamServer, conn net.Conn) *reader {
-	r := &reader{link: newLink(ctx, s, conn), server: s, since: time.Now(), info: ReaderInfo{Addr: conn.RemoteAddr().String(), State: ReaderLogin}}
-	if tcp, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
-		r.host = tcp.AddrPort().Addr()
-	}
-	return r
 }
 
 func (r *reader) describe() (info ReaderInfo) {
@@ -92,33 +81,23 @@ func (r *reader) describe() (info ReaderInfo) {
 	return info
 }
 
-// refuse closes a connection at once. It does not wait for a TLS handshake.
-func (r *reader) refuse(e *ending) {
-	if r.server.cfg.TLS == nil {
-		_ = r.socket.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
-		_, _ = r.socket.Conn.Write(e.frame) // The client may have left already.
-	}
-	r.end(e)
-	_ = r.socket.Close()
-	r.server.remove(r, e)
-}
-
+// run returns when the link has ended.
 func (r *reader) run() {
 	select {
-	case l := <-r.start(r.server.stopping):
+	case l := <-r.start():
 		r.serve(l)
-	case <-r.server.stopping:
+	case <-r.stopping:
 		r.end(endStopped)
 	case <-r.ctx.Done():
 	}
-	r.server.remove(r, r.close())
 }
 
 // serve answers a login and sends the stream until the link ends.
 func (r *reader) serve(l *soup.Login) {
 	s := r.server
 	s.locked(func() { r.info.User = l.Name() })
-	if s.cfg.Authorise != nil && !s.authorised(r.host, l) {
+	host := AddrOf(r.socket.RemoteAddr()).Addr()
+	if s.cfg.Users.Check(host, recovery.Login{User: l.Name(), Password: l.Password}) != nil {
 		_ = mcast.Sleep(r.ctx, denyAfter)
 		r.end(endUnauthorised)
 		return
@@ -219,7 +198,7 @@ func (r *reader) step() {
 		select {
 		case <-f.changed:
 		case <-r.ctx.Done():
-		case <-s.stopping: // The capture may have stored more since the last poll.
+		case <-r.stopping: // The capture may have stored more since the last poll.
 			s.locked(func() {
 				s.poll(r.feed)
 				if r.feed.progress == f.progress {

@@ -304,6 +304,9 @@ func (s *Server) send(answers []mcast.Datagram) int {
 	return n
 }
 
+// logEvery is the least time between two lines of one kind.
+const logEvery = 10 * time.Second
+
 // rareLog keeps clients from filling the log.
 type rareLog struct {
 	*slog.Logger
@@ -316,7 +319,7 @@ func newRareLog(log *slog.Logger, kinds int) rareLog {
 	}
 	l := rareLog{Logger: log}
 	for range kinds {
-		l.kinds = append(l.kinds, rate.NewLimiter(rate.Every(10*time.Second), 1))
+		l.kinds = append(l.kinds, rate.NewLimiter(rate.Every(logEvery), 1))
 	}
 	return l
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/moldcast/soup"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
@@ -96,8 +97,8 @@ func askSnapshotAs(p *pipes, l soup.Login) *snapshotClient {
 // The anonymous user SNAP is refused if the server has a list of users.
 func TestSnapshotLoginNeedsAKnownUser(t *testing.T) {
 	v := &stated{tape: &tape{first: 1, head: 10, end: 10}, snaps: map[moldcast.Seq][]byte{5: []byte("state")}}
-	may := func(user, password string) bool { return user == "ann" && password == "secret" }
-	world2(t, v, StreamConfig{Authorise: may}, func(t *testing.T, s *StreamServer, p *pipes) {
+	users := NewUsers(recovery.Login{User: "ann", Password: "secret"})
+	world2(t, v, StreamConfig{Users: users}, func(t *testing.T, s *StreamServer, p *pipes) {
 		x := askSnapshotAs(p, soup.Login{User: soup.SnapshotLogin("ann"), Password: "secret", Session: day1})
 		x.run(nil).check(t, 5, 10)
 		if x.begun != 5 || x.done != 5 || string(x.state) != "state" {

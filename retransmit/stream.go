@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -18,7 +17,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
 )
@@ -56,8 +54,8 @@ type Recordings interface {
 type StreamConfig struct {
 	Listener   net.Listener // Run closes it
 	Recordings Recordings
-	Allow      []netip.Prefix                   // default admit.DefaultAllow
-	Authorise  func(user, password string) bool // must not wait; nil admits every user
+	Allow      []netip.Prefix // default admit.DefaultAllow
+	Users      *Users         // nil accepts every login
 	TLS        *tls.Config
 	Readers    int           // limit of connections, default 1024; each may hold a chunk outside the cache
 	Reads      int           // limit of disk reads at a time, default 2
@@ -66,26 +64,16 @@ type StreamConfig struct {
 	Log        *slog.Logger
 }
 
-const (
-	acceptPause = 100 * time.Millisecond // after a failure, such as too many open files
-	muteTime    = time.Second            // A full server keeps a connection without a login this long.
-	stopTime    = time.Second            // A stopping server continues to send for this long.
-
-	// An address may try ten wrong passwords, and then one a second.
-	denyBurst = 10
-	denyAfter = time.Second
-)
+// stopTime is how long a stopping server continues to send.
+const stopTime = time.Second
 
 // StreamServer serves recovery streams.
 type StreamServer struct {
-	cfg      StreamConfig
-	log      rareLog
-	denials  *Denials
-	chunks   *lru.Cache[chunkKey, *chunk]
-	disk     *semaphore.Weighted
-	turns    chan struct{}   // see pacedConn
-	stopping <-chan struct{} // closed when the server begins to stop
-	running  sync.WaitGroup
+	cfg    StreamConfig
+	log    rareLog
+	chunks *lru.Cache[chunkKey, *chunk]
+	disk   *semaphore.Weighted
+	turns  chan struct{} // see pacedConn
 
 	mu      sync.Mutex // never held during I/O
 	readers []*reader  // oldest first
@@ -107,7 +95,7 @@ func NewStream(cfg StreamConfig) (*StreamServer, error) {
 	return &StreamServer{
 		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,
 		disk: semaphore.NewWeighted(int64(cfg.Reads)), turns: make(chan struct{}, max(1, runtime.NumCPU()/2)),
-		feeds: map[feedKey]*feed{}, denials: NewDenials(mcast.NewClock()),
+		feeds: map[feedKey]*feed{},
 	}, nil
 }
 
@@ -142,58 +130,49 @@ func (s *StreamServer) Readers() (list []ReaderInfo) {
 // Run serves until ctx is done or the listener fails. Only the latter is an
 // error. It returns when all connections are closed. Call it once.
 func (s *StreamServer) Run(ctx context.Context) error {
-	ctx, stop := context.WithCancel(ctx)
-	s.stopping = ctx.Done()
-	context.AfterFunc(ctx, func() { s.cfg.Listener.Close() })
-	sending, interrupt := context.WithCancelCause(context.Background())
-	defer func() {
-		stop()
-		defer time.AfterFunc(stopTime, func() { interrupt(endStopped) }).Stop()
-		s.running.Wait()
-	}()
-	for {
-		switch conn, err := s.cfg.Listener.Accept(); {
-		case err == nil:
-			r := newReader(sending, s, conn)
-			if refusal := s.add(r); refusal != nil {
-				r.refuse(refusal)
-			} else {
-				s.running.Go(r.run)
-			}
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, net.ErrClosed):
-			return err
-		default:
-			if s.log.due(int(StreamFull)) {
-				s.log.Warn("a connection for a recovery stream could not be accepted", "error", err)
-			}
-			time.Sleep(acceptPause)
-		}
-	}
+	return Acceptor{
+		Listener: s.cfg.Listener, Allow: s.cfg.Allow, Limit: s.cfg.Readers, Log: s.log.Logger,
+		Serve: s.serve, Refuse: s.refuse,
+	}.Run(ctx)
 }
 
-// add counts a new connection, and returns nil if it may be served.
-func (s *StreamServer) add(r *reader) *ending {
+func (s *StreamServer) serve(ctx context.Context, conn net.Conn, _ int) {
+	r := s.add(conn, ctx.Done())
+	defer context.AfterFunc(ctx, func() {
+		_ = mcast.Sleep(r.ctx, stopTime) // If the stream ends earlier, it keeps its own reason.
+		r.end(endStopped)
+	})()
+	r.run()
+	s.remove(r, r.close())
+}
+
+// refuse sends the reason, unless that would have to wait for a TLS handshake.
+func (s *StreamServer) refuse(conn net.Conn, why Reason) {
+	e := endFull
+	if why == NotAllowed {
+		e = endNotAllowed
+	}
+	r := s.add(conn, nil)
+	if s.cfg.TLS == nil {
+		_ = conn.SetWriteDeadline(time.Now().Add(10 * time.Millisecond))
+		_, _ = conn.Write(e.frame) // The client may have left already.
+	}
+	r.end(e)
+	s.remove(r, e)
+}
+
+// add counts and lists a new connection.
+func (s *StreamServer) add(conn net.Conn, stopping <-chan struct{}) *reader {
+	r := &reader{
+		link: newLink(s, conn, stopping), server: s, since: time.Now(),
+		info: ReaderInfo{Addr: conn.RemoteAddr().String(), State: ReaderLogin},
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stats.Connections++
 	s.stats.Readers++
-	if r.host.IsValid() && !admit.Allowed(s.cfg.Allow, r.host) {
-		return endNotAllowed
-	}
-	if len(s.readers) >= s.cfg.Readers {
-		// Connections that never log in must not lock out real readers.
-		i := slices.IndexFunc(s.readers, func(r *reader) bool { return r.feed == nil })
-		if i < 0 || time.Since(s.readers[i].since) < muteTime {
-			return endFull
-		}
-		s.readers[i].end(&ending{why: StreamNoLogin})
-		_ = s.readers[i].socket.Close()
-		s.readers = slices.Delete(s.readers, i, i+1)
-	}
 	s.readers = append(s.readers, r)
-	return nil
+	return r
 }
 
 // remove counts and logs the end of a connection.
@@ -216,10 +195,4 @@ func (s *StreamServer) remove(r *reader, e *ending) {
 	if r.feed != nil {
 		s.leave(r.feed)
 	}
-}
-
-// authorised checks a password. An address that has tried too many wrong
-// passwords is refused even with the right one.
-func (s *StreamServer) authorised(host netip.Addr, l *soup.Login) bool {
-	return s.denials.Try(host, func() bool { return s.cfg.Authorise(l.Name(), l.Password) })
 }

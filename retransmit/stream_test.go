@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -128,11 +128,16 @@ type pipes struct {
 func (p *pipes) Accept() (net.Conn, error) {
 	select {
 	case c := <-p.conns:
-		return c, nil
+		return remoteConn{c}, nil
 	case <-p.done:
 		return nil, net.ErrClosed
 	}
 }
+
+// remoteConn has an address in an allowed network.
+type remoteConn struct{ net.Conn }
+
+func (remoteConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(host(1)) }
 
 func (p *pipes) Close() error   { p.once.Do(func() { close(p.done) }); return nil }
 func (p *pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipes"} }
@@ -525,41 +530,21 @@ func TestEachEndOfAStreamIsCountedByReason(t *testing.T) {
 	}
 }
 
-// A reader that has logged in keeps its place.
-func TestConnectionsWithoutALoginGiveWayToReaders(t *testing.T) {
+// Of the two peers that fill the server, one dies before its login and one after it.
+func TestDeadPeersFreeTheirPlaces(t *testing.T) {
 	v := &tape{first: 1, head: 10, growing: true}
 	world(t, v, StreamConfig{Readers: 2}, func(t *testing.T, s *StreamServer, p *pipes) {
-		readText := func(conn net.Conn) string {
-			b := make([]byte, 100)
-			n, _ := conn.Read(b)
-			return string(b[:n])
+		p.dial()
+		dead := connect(p, soup.Login{Session: day1, Seq: 7})
+		_, _ = dead.conn.Write(dead.m.Output(0))
+		if text, _ := io.ReadAll(p.dial()); !strings.Contains(string(text), "no room for another reader") {
+			t.Errorf("a full server sent %q", text)
 		}
-		mute := [2]net.Conn{p.dial(), p.dial()}
-		if got := readText(p.dial()); !strings.Contains(got, "no room for another reader") {
-			t.Errorf("at once: %q", got)
+		time.Sleep(soup.LoginTimeout + 2*lingerTime)
+		v.set(func() { v.end = v.head })
+		for _, c := range []*client{connect(p, soup.Login{Session: day1, Seq: 7}), connect(p, soup.Login{Session: day1, Seq: 7})} {
+			c.run(nil).check(t, 7, 10)
 		}
-		time.Sleep(muteTime)
-		var stop atomic.Bool
-		for range mute {
-			c := connect(p, soup.Login{Session: day1, Seq: 7})
-			go c.run(stop.Load)
-			synctest.Wait()
-		}
-		for _, conn := range mute {
-			if got := readText(conn); got != "" {
-				t.Errorf("mute: %q", got)
-			}
-		}
-		time.Sleep(2 * muteTime)
-		if got := readText(p.dial()); !strings.Contains(got, "no room for another reader") {
-			t.Errorf("readers gave way: %q", got)
-		}
-		synctest.Wait()
-		if st := s.Stats(); st.Readers != 2 || st.Ends[StreamNoLogin] != 2 || st.Ends[StreamFull] != 2 {
-			t.Errorf("%+v", st)
-		}
-		stop.Store(true)
-		time.Sleep(2 * time.Second)
 	})
 }
 

@@ -1,7 +1,6 @@
 package venue
 
 import (
-	"crypto/subtle"
 	"sync"
 	"time"
 
@@ -16,30 +15,6 @@ const (
 	maxAccounts = 4096 // Without a login file, clients can invent any number.
 	day         = 24 * time.Hour
 )
-
-// authorise checks a login, and slows down an address that guesses.
-func (c *conn) authorise(given recovery.Login) error {
-	logins := c.server.cfg.Logins
-	err := errLogin
-	isListed := func() bool {
-		for _, l := range logins {
-			samePassword := subtle.ConstantTimeCompare([]byte(l.Password), []byte(given.Password)) == 1
-			if !samePassword || l.User != given.User {
-				continue
-			}
-			if l.SubID == given.SubID {
-				return true
-			}
-			err = errSubID
-		}
-		return false
-	}
-	if len(logins) > 0 && !c.server.denials.Try(c.host, isListed) {
-		return err
-	}
-	c.known.Store(true)
-	return nil
-}
 
 // A tally counts within one period of the UTC clock.
 type tally struct {

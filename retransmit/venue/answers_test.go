@@ -108,7 +108,7 @@ func TestCboeHasAWindowUnlessItIsLifted(t *testing.T) {
 
 func TestNYSEResendsOrDeclinesEachNumber(t *testing.T) {
 	k := madeTake(t, nyse, 0, 1, 10).without(2, 4)
-	w := serve(t, venue.Config{Logins: []recovery.Login{{User: "FIRM"}}}, k)
+	w := serve(t, venue.Config{Users: retransmit.NewUsers(recovery.Login{User: "FIRM"})}, k)
 	c := w.dial("tcp")
 	request := func(id string, product, channel byte) []byte {
 		return fields([]uint32{1, 2}, sourceID(id), product, channel)
@@ -167,7 +167,7 @@ func TestNYSEDividesALongPieceAcrossTheRollOver(t *testing.T) {
 func TestCMEGivesItsReasonInTheLogout(t *testing.T) {
 	k := madeTake(t, cme, 0, lap-4, 10).without(7, 8)
 	k.pieces[0].Time -= moldcast.Stamp(24 * time.Hour)
-	w := serve(t, venue.Config{Options: recovery.Options{Channel: new(uint32(310))}, Logins: []recovery.Login{{User: "firm", Password: "secret"}}}, k)
+	w := serve(t, venue.Config{Options: recovery.Options{Channel: new(uint32(310))}, Users: retransmit.NewUsers(recovery.Login{User: "firm", Password: "secret"})}, k)
 	for _, c := range []struct {
 		world       world
 		channel     int
@@ -184,7 +184,7 @@ func TestCMEGivesItsReasonInTheLogout(t *testing.T) {
 		{w, 310, 1, lap + 1, nil, "malformed"},
 		{w, 311, 1, 1, nil, "channel"},
 		{serve(t, venue.Config{NoLimits: true}, k), 1, lap - 4, 2, k.datagrams[:7], "complete"},
-		{serve(t, venue.Config{Logins: []recovery.Login{{User: "firm", Password: "other"}}}, k), 1, 1, 1, nil, "login"},
+		{serve(t, venue.Config{Users: retransmit.NewUsers(recovery.Login{User: "firm", Password: "other"})}, k), 1, 1, 1, nil, "login"},
 	} {
 		got, reason := c.world.dial("tcp").cmeReplay(408, c.channel, c.first, c.last)
 		wantPackets(t, got, c.want)

@@ -7,6 +7,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 const (
@@ -15,10 +16,10 @@ const (
 )
 
 var cboeLoginStatus = map[error]recovery.CboeLoginStatus{
-	nil:      recovery.CboeLoggedIn,
-	errLogin: recovery.CboeNotAuthorized,
-	errSubID: recovery.CboeNoSession,
-	errInUse: recovery.CboeSessionInUse,
+	nil:                 recovery.CboeLoggedIn,
+	retransmit.ErrLogin: recovery.CboeNotAuthorized,
+	retransmit.ErrSubID: recovery.CboeNoSession,
+	errInUse:            recovery.CboeSessionInUse,
 }
 
 var cboeStatus = map[error]recovery.CboeStatus{
@@ -85,7 +86,7 @@ func (c *conn) logInCboe(messages []recovery.Message) (recovery.Login, error) {
 	if !ok {
 		return recovery.Login{}, errUnexpected
 	}
-	err := c.authorise(m.Login)
+	err := c.server.cfg.Users.Check(c.host, m.Login)
 	if err == nil && !c.server.cfg.NoLimits {
 		err = c.server.accounts.claim(m.Login, c)
 	}

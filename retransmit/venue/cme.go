@@ -42,7 +42,7 @@ func (c *conn) fetchCME() (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	if err := c.authorise(logon.Login); err != nil {
+	if err := s.cfg.Users.Check(c.host, logon.Login); err != nil {
 		return answer{}, err
 	}
 	accepted := recovery.CMEServerMessage{Kind: recovery.CMELogon, Seq: 1, Sent: now(), Schema: s.cfg.Options.Schema}

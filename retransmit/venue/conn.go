@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
@@ -32,20 +31,27 @@ type conn struct {
 	server *Server
 	socket net.Conn
 	host   netip.Addr
-	number int // rises with each connection
-	since  time.Time
-	known  atomic.Bool   // It has logged in, or sent a valid request.
+	number int           // rises with each connection
 	ended  chan struct{} // closed when it no longer answers
 
 	frames  chan []byte
 	readErr error // valid when frames is closed
 }
 
-func newConn(ctx context.Context, s *Server, socket net.Conn, number int) *conn {
-	return &conn{
-		ctx: ctx, server: s, socket: socket, host: addrOf(socket.RemoteAddr()).Addr(), number: number,
-		since: time.Now(), ended: make(chan struct{}), frames: make(chan []byte),
+func (s *Server) serveConn(ctx context.Context, socket net.Conn, number int) {
+	c := &conn{
+		ctx: ctx, server: s, socket: socket, host: retransmit.AddrOf(socket.RemoteAddr()).Addr(), number: number,
+		ended: make(chan struct{}), frames: make(chan []byte),
 	}
+	c.run()
+}
+
+func (s *Server) refuseConn(socket net.Conn, why retransmit.Reason) {
+	err := errFull
+	if why == retransmit.NotAllowed {
+		err = errNotAllowed
+	}
+	s.count(retransmit.AddrOf(socket.RemoteAddr()).Addr(), moldcast.Request{}, err)
 }
 
 // tcpSocket is a *net.TCPConn, which may be wrapped.
@@ -55,7 +61,6 @@ type tcpSocket interface {
 }
 
 func (c *conn) run() {
-	defer c.socket.Close()
 	defer context.AfterFunc(c.ctx, func() { c.socket.Close() })()
 	tcp, isTCP := c.socket.(tcpSocket)
 	if isTCP {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net"
 	"net/netip"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,12 +20,13 @@ import (
 type pipes struct {
 	t     *testing.T
 	conns chan net.Conn
+	once  *sync.Once
 }
 
 func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (p pipes) Close() error {
-	close(p.conns)
+	p.once.Do(func() { close(p.conns) })
 	return nil
 }
 
@@ -51,7 +53,7 @@ func (p pipes) dial(host byte) client {
 // virtual runs a server without recordings. Its time begins at midnight.
 func virtual(t *testing.T, cfg venue.Config, test func(world, pipes)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := pipes{t, make(chan net.Conn)}
+		p := pipes{t, make(chan net.Conn), new(sync.Once)}
 		cfg.Sockets.TCP = p
 		cfg.Recordings = func() []venue.Recording { return nil }
 		test(run(t, cfg), p)
@@ -107,28 +109,20 @@ func TestIEXSendsNothingOutsideTheAllowedNetworks(t *testing.T) {
 	}
 }
 
-func TestMuteConnectionsAreBoundedAndGiveWay(t *testing.T) {
+// NYSE has no login, so it waits longest for a dead peer.
+func TestDeadPeersFreeTheirPlaces(t *testing.T) {
 	virtual(t, venue.Config{Feed: nyse}, func(w world, p pipes) {
-		first := p.dial(0)
-		first.nyseRequest(nyseRange(1, 2), '7')
-		for range 128 {
-			p.dial(0)
+		for range 1024 + 1 {
+			p.dial(1)
 		}
 		w.wantRefused(retransmit.Full, 1)
-		for i := range 1024 - 128 + 1 {
-			p.dial(byte(1 + i%100))
-		}
-		w.wantRefused(retransmit.Full, 2)
-		time.Sleep(time.Second)
-		late := p.dial(200)
-		w.wantRefused(retransmit.Silent, 1)
-		first.nyseRequest(nyseRange(1, 2), '7')
-		late.nyseRequest(nyseRange(1, 2), '7')
+		time.Sleep(90 * time.Second)
+		p.dial(1).nyseRequest(nyseRange(1, 2), '7')
 	})
 }
 
 func TestCboeLogins(t *testing.T) {
-	virtual(t, venue.Config{Feed: cboe, Logins: []recovery.Login{{SubID: "0001", User: "FIRM", Password: "secret"}}}, func(w world, p pipes) {
+	virtual(t, venue.Config{Feed: cboe, Users: retransmit.NewUsers(recovery.Login{SubID: "0001", User: "FIRM", Password: "secret"})}, func(w world, p pipes) {
 		early := p.dial(1)
 		early.send(cboeBlock(3, make([]byte, 7)))
 		early.want(early.rest(), nil)

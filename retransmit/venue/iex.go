@@ -145,7 +145,7 @@ func (c *conn) serveIEX() error {
 	var next moldcast.Seq // Ranges must rise across all requests of a connection.
 	for wait := stepTime; ; wait = iexNextRequest {
 		frame, err := c.read(time.Now().Add(wait))
-		if err == errSilent && c.known.Load() {
+		if err == errSilent && wait == iexNextRequest {
 			return nil
 		}
 		if err != nil {
@@ -160,7 +160,6 @@ func (c *conn) serveIEX() error {
 			}
 			next = r.Ranges[n-1].Next
 		}
-		c.known.Store(true)
 		err = c.answerIEX(&r, next)
 		c.server.count(c.host, describeIEX(&r), err)
 		if err != nil && !isAbsent(err) {

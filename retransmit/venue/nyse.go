@@ -8,6 +8,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/moldcast/recovery"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 const (
@@ -17,14 +18,14 @@ const (
 
 // nyseRefusals lacks the errors of the archive. Those are reported on the answer group.
 var nyseRefusals = map[error]recovery.NYSEStatus{
-	errLogin:      recovery.NYSENoSourceID,
-	errSeqZero:    recovery.NYSEBadRange,
-	errCountZero:  recovery.NYSEBadRange,
-	errTooMany:    recovery.NYSETooMany,
-	errDay:        recovery.NYSEDayQuota,
-	errChannel:    recovery.NYSENoChannel,
-	errProduct:    recovery.NYSENoProduct,
-	errUnexpected: recovery.NYSEBadMessage,
+	retransmit.ErrLogin: recovery.NYSENoSourceID,
+	errSeqZero:          recovery.NYSEBadRange,
+	errCountZero:        recovery.NYSEBadRange,
+	errTooMany:          recovery.NYSETooMany,
+	errDay:              recovery.NYSEDayQuota,
+	errChannel:          recovery.NYSENoChannel,
+	errProduct:          recovery.NYSENoProduct,
+	errUnexpected:       recovery.NYSEBadMessage,
 }
 
 func now() moldcast.Stamp { return moldcast.StampOf(time.Now()) }
@@ -101,9 +102,9 @@ func (n *nyseSession) identify(id string) error {
 	if wellFormed && id == n.sourceID {
 		return nil
 	}
-	if !wellFormed || n.conn.authorise(login) != nil {
+	if !wellFormed || s.cfg.Users.Check(n.conn.host, login) != nil {
 		n.rejects++
-		return errLogin
+		return retransmit.ErrLogin
 	}
 	n.sourceID = id
 	if !s.cfg.NoLimits && s.accounts.takeOver(login, n.conn) {

@@ -28,8 +28,6 @@ var (
 	errStopped    = refuse(retransmit.Stopped, "the server is stopping")
 	errUnexpected = refuse(retransmit.Malformed, "the message is not expected here")
 
-	errLogin = refuse(retransmit.Unauthorised, "the login is wrong, or there were too many attempts")
-	errSubID = refuse(retransmit.Unauthorised, "the session sub ID is unknown")
 	errInUse = refuse(retransmit.Unauthorised, "another connection uses the login")
 
 	errChannel = refuse(retransmit.UnknownSession, "no recording has the requested channel, unit or session")
@@ -54,6 +52,8 @@ func reasonOf(err error) retransmit.Reason {
 		return retransmit.NoReason
 	case refused:
 		return r.why
+	case err == retransmit.ErrLogin, err == retransmit.ErrSubID:
+		return retransmit.Unauthorised
 	case errors.Is(err, recovery.ErrMalformed):
 		return retransmit.Malformed
 	}
@@ -65,9 +65,11 @@ func isAbsent(err error) bool { return err == errBelow || err == errBeyond || er
 
 // count records the outcome of a request. A refused connection counts as a request, too.
 func (s *Server) count(client netip.Addr, r moldcast.Request, err error) {
-	s.record(client, r, reasonOf(err), err)
-	if err != nil && err != errStopped && !isAbsent(err) {
-		s.warn(client, err)
+	why := reasonOf(err)
+	s.record(client, r, why, err)
+	deservesWarning := err != nil && err != errStopped && !isAbsent(err)
+	if deservesWarning && s.MayLog(why) {
+		s.cfg.Log.Warn("a client was not served", "from", client, "reason", why.String(), "error", err)
 	}
 }
 
@@ -77,10 +79,4 @@ func (s *Server) record(client netip.Addr, r moldcast.Request, why retransmit.Re
 		s.cfg.Witness.Permits(retransmit.Exchange{Session: r.Session, Wanted: r.Range(), Why: why, Err: err})
 	}
 	s.Count(client, r, why)
-}
-
-func (s *Server) warn(client netip.Addr, err error) {
-	if why := reasonOf(err); s.MayLog(why) {
-		s.cfg.Log.Warn("a client was not served", "from", client, "reason", why.String(), "error", err)
-	}
 }

@@ -9,14 +9,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/netip"
-	"slices"
-	"sync"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -29,18 +23,15 @@ import (
 
 const (
 	maxConnections = 1024
-	maxPerAddress  = 128
-	diskReads      = 4                      // at the same time
-	acceptPause    = 100 * time.Millisecond // after a failure, such as too many open files
-	muteTime       = time.Second            // A full server keeps a connection without a login this long.
+	diskReads      = 4 // at the same time
 )
 
 // Config configures a Server.
 type Config struct {
 	Feed     string
-	Options  recovery.Options // checked for the feed and recovery.Server
-	Logins   []recovery.Login // Without any, every login is accepted.
-	NoLimits bool             // lifts the venue's window and quotas
+	Options  recovery.Options  // checked for the feed and recovery.Server
+	Users    *retransmit.Users // nil accepts every login
+	NoLimits bool              // lifts the venue's window and quotas
 
 	// Recordings returns one recording for each unit, or for each session of IEX.
 	// It must be safe for concurrent use.
@@ -75,14 +66,10 @@ type Server struct {
 	cfg      Config
 	protocol protocol
 	limits   recovery.Limits
-	denials  *retransmit.Denials
 	accounts *accounts
 	offsets  offsets
 	disk     chan struct{} // holds a token for each read
 	reading  chan struct{} // Only its holder may read the UDP socket.
-
-	mu    sync.Mutex
-	conns []*conn // oldest first
 }
 
 // New returns a Server that does nothing until Run.
@@ -102,8 +89,8 @@ func New(cfg Config) (*Server, error) {
 		cfg.Clock = mcast.NewClock()
 	}
 	return &Server{
-		Meter: retransmit.NewMeter(addrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
-		cfg:   cfg, protocol: protocols[cfg.Feed], limits: limits, denials: retransmit.NewDenials(cfg.Clock),
+		Meter: retransmit.NewMeter(retransmit.AddrOf(cfg.Sockets.TCP.Addr()), cfg.Admit, cfg.Clock, cfg.Log),
+		cfg:   cfg, protocol: protocols[cfg.Feed], limits: limits,
 		accounts: newAccounts(limits, cfg.Clock), offsets: newOffsets(),
 		disk: make(chan struct{}, diskReads), reading: make(chan struct{}, 1),
 	}, nil
@@ -121,7 +108,11 @@ func (s *Server) KernelDropped() uint64 {
 func (s *Server) Run(ctx context.Context) error {
 	s.warnOfRecordings()
 	tasks, running := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return s.accept(running, tasks) })
+	acceptor := retransmit.Acceptor{
+		Listener: s.cfg.Sockets.TCP, Allow: s.cfg.Admit.Allow, Limit: maxConnections, Log: s.cfg.Log,
+		Serve: s.serveConn, Refuse: s.refuseConn,
+	}
+	tasks.Go(func() error { return acceptor.Run(running) })
 	if s.cfg.Sockets.UDP != nil {
 		for range diskReads {
 			tasks.Go(func() error { return s.serveIEXDatagrams(running) })
@@ -158,63 +149,4 @@ func (s *Server) warnOfRecordings() {
 				"recording", rec.View.Ref().String(), "help", "add answers=UNIT@G:P to the address")
 		}
 	}
-}
-
-func (s *Server) accept(ctx context.Context, tasks *errgroup.Group) error {
-	for number := 1; ; number++ {
-		socket, err := s.cfg.Sockets.TCP.Accept()
-		if errors.Is(err, net.ErrClosed) {
-			return err
-		}
-		if err != nil {
-			s.warn(netip.Addr{}, refuse(retransmit.Full, err.Error()))
-			_ = mcast.Sleep(ctx, acceptPause)
-			continue
-		}
-		c := newConn(ctx, s, socket, number)
-		if err := s.add(c); err != nil {
-			s.count(c.host, moldcast.Request{}, err)
-			socket.Close()
-			continue
-		}
-		tasks.Go(func() error {
-			defer s.remove(c)
-			c.run()
-			return nil
-		})
-	}
-}
-
-// add lists a connection, unless it must be refused.
-func (s *Server) add(c *conn) error {
-	if !admit.Allowed(s.cfg.Admit.Allow, c.host) {
-		return errNotAllowed
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	rivals := slices.DeleteFunc(slices.Clone(s.conns), func(o *conn) bool { return o.host != c.host })
-	full := len(rivals) >= maxPerAddress
-	if !full {
-		rivals = s.conns
-		full = len(rivals) >= maxConnections
-	}
-	if full {
-		// Connections that never log in must not lock out real clients.
-		i := slices.IndexFunc(rivals, func(o *conn) bool { return !o.known.Load() })
-		if i < 0 || time.Since(rivals[i].since) < muteTime {
-			return errFull
-		}
-		mute := rivals[i]
-		mute.socket.Close()
-		s.count(mute.host, moldcast.Request{}, errSilent)
-		s.conns = slices.DeleteFunc(s.conns, func(o *conn) bool { return o == mute })
-	}
-	s.conns = append(s.conns, c)
-	return nil
-}
-
-func (s *Server) remove(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conns = slices.DeleteFunc(s.conns, func(o *conn) bool { return o == c })
 }

@@ -60,18 +60,13 @@ func bind(feed string, addr netip.AddrPort) (s Sockets, err error) {
 	if err != nil || feed != recovery.IEX {
 		return s, err
 	}
-	udp, err := mcast.Listen(mcast.ListenConfig{Addr: addrOf(s.TCP.Addr())})
+	udp, err := mcast.Listen(mcast.ListenConfig{Addr: retransmit.AddrOf(s.TCP.Addr())})
 	if err != nil {
 		s.TCP.Close()
 		return s, err
 	}
 	s.UDP = udp
 	return s, nil
-}
-
-func addrOf(a net.Addr) netip.AddrPort {
-	addr, _ := netip.ParseAddrPort(a.String()) // An invalid address is in no allowed network.
-	return addr
 }
 
 // Close closes all sockets.

@@ -93,7 +93,7 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 		{"capture/repair", "store", true},
 		{"replay/books/live", "replay/books", true},
 		{"capture/importer", "replay/export", false},
-		{"replay", "retransmit/credentials", false},
+		{"replay", "retransmit/venue", false},
 		{"retransmit", "capture", false},
 		{"moldcast/capfile", "store/block", false},
 		{"store", "capture", false},

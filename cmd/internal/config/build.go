@@ -13,7 +13,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/gap"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/moldcast/receiver"
-	"github.com/moldtape/moldtape/retransmit/credentials"
+	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -142,7 +142,7 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 			return cfg, c.Wrong(prefix+"rerequest", err)
 		}
 	}
-	client, err := credentials.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
+	client, err := retransmit.ClientFiles{Login: channel.RecoveryLogin, TLS: channel.RecoveryTLS, CA: channel.RecoveryTLSCA}.Open()
 	if err != nil {
 		return cfg, c.Wrong(prefix+"recovery", err)
 	}

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"regexp"
 
-	"github.com/moldtape/moldtape/retransmit/credentials"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 // HostName is a DNS name without a port.
@@ -43,7 +43,7 @@ func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, 
 		if login != nil {
 			return nil, nil, c.Wrong("http_login", errors.New("the URL has a login too; remove that one"))
 		}
-		user, password, err := credentials.ReadLogin(c.HTTPLogin, nil)
+		user, password, err := retransmit.ReadLogin(c.HTTPLogin, nil)
 		if err != nil {
 			return nil, nil, c.Wrong("http_login", err)
 		}
@@ -57,7 +57,7 @@ func (c *Config) HTTPClient(u *url.URL) (header http.Header, trust *tls.Config, 
 	if c.HTTPCA != "" && u.Scheme != "https" && u.Scheme != "wss" {
 		return nil, nil, c.Wrong("http_ca", fmt.Errorf("%s:// does not use TLS; want %[1]ss://", u.Scheme))
 	}
-	trust, err = credentials.ClientTLS(c.HTTPCA)
+	trust, err = retransmit.ClientTLS(c.HTTPCA)
 	if err != nil {
 		return nil, nil, c.Wrong("http_ca", err)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 	"github.com/moldtape/moldtape/moldcast/recovery"
-	"github.com/moldtape/moldtape/retransmit/credentials"
+	"github.com/moldtape/moldtape/retransmit"
 )
 
 // Server is a request server. The host "source" means the sender of the feed.
@@ -179,7 +179,7 @@ func (c *Config) venue(cfg venues.Config) (_ *venues.Server, err error) {
 }
 
 func readLogin(feedName, file string) (recovery.Login, error) {
-	logins, err := credentials.ReadVenueLogins(feedName, file)
+	logins, err := retransmit.ReadVenueLogins(feedName, file)
 	if err != nil {
 		return recovery.Login{}, err
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/credentials"
 )
 
 // Ready is the event that a command prints when its sockets are open.
@@ -66,16 +65,15 @@ func ListenRequests(keys config.Requests, cfg retransmit.Config) (*retransmit.Se
 // listenStreams opens a server of recovery streams on addr.
 func listenStreams(c *config.Config, addr config.Address, catalog *retransmit.Catalog, log *slog.Logger) (_ *retransmit.StreamServer, err error) {
 	cfg := retransmit.StreamConfig{Recordings: catalog, Allow: c.Allow, Readers: c.RecoveryReaders, Log: log}
-	cfg.TLS, err = credentials.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
+	cfg.TLS, err = retransmit.ServerTLS(c.RecoveryTLSCert, c.RecoveryTLSKey)
 	if err != nil {
 		return nil, c.Wrong("recovery_tls_cert", err)
 	}
 	if c.RecoveryUsers != "" {
-		users, err := credentials.ReadUsers(c.RecoveryUsers)
+		cfg.Users, err = retransmit.ReadUsers(c.RecoveryUsers)
 		if err != nil {
 			return nil, c.Wrong("recovery_users", err)
 		}
-		cfg.Authorise = users.Allowed
 		if cfg.TLS == nil {
 			log.Warn("passwords of recovery streams are sent in clear text; set recovery_tls_cert to encrypt them")
 		}

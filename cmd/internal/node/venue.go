@@ -14,7 +14,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/recovery"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/retransmit"
-	"github.com/moldtape/moldtape/retransmit/credentials"
 	"github.com/moldtape/moldtape/retransmit/venue"
 	"github.com/moldtape/moldtape/store"
 )
@@ -82,7 +81,9 @@ func listenVenue(c *config.Config, cfg venue.Config) (_ *venue.Server, err error
 	cfg.MTU = c.MTU
 	err = cfg.Options.Check(cfg.Feed, recovery.Server)
 	if err == nil && cfg.Options.LoginFile != "" {
-		cfg.Logins, err = credentials.ReadVenueLogins(cfg.Feed, cfg.Options.LoginFile)
+		var logins []recovery.Login
+		logins, err = retransmit.ReadVenueLogins(cfg.Feed, cfg.Options.LoginFile)
+		cfg.Users = retransmit.NewUsers(logins...)
 	}
 	if err != nil {
 		return nil, c.Wrong("retransmit_listen", err)

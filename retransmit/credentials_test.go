@@ -1,4 +1,4 @@
-package credentials
+package retransmit
 
 import (
 	"crypto/ecdsa"
@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast/recovery"
 )
 
 func write(t *testing.T, text string) string {
@@ -38,7 +40,7 @@ func TestOnlyTheRightPasswordIsAllowed(t *testing.T) {
 		user, password string
 		want           bool
 	}{{"ann", "secret", true}, {"ann", "Secret", false}, {"ann", "", false}, {"bob", "", true}, {"", "", false}, {"eve", "secret", false}} {
-		if got := u.Allowed(c.user, c.password); got != c.want {
+		if got := u.Check(host(1).Addr(), recovery.Login{User: c.user, Password: c.password}) == nil; got != c.want {
 			t.Errorf("%q %q: %v", c.user, c.password, got)
 		}
 	}
@@ -47,22 +49,21 @@ func TestOnlyTheRightPasswordIsAllowed(t *testing.T) {
 func TestErrorsNameTheLine(t *testing.T) {
 	hash := strings.Repeat("0", 64)
 	for text, want := range map[string]string{
-		"":                                   "names no user",
-		"ann:" + hash:                        ":1: want USER:SALT:HASH",
-		"ann::" + hash:                       ":1: SALT is empty",
-		"# x\nann:s:00":                      ":2: want USER:SALT:HASH",
-		"annabel:s:" + hash:                  ":1: user \"annabel\": want 1 to 6",
-		"a b:s:" + hash:                      ":1: user and password: want ASCII",
-		"bob+:s:" + hash:                     ":1: user \"bob+\": a + at the end",
-		"a:s:" + hash + "\na:s:" + hash:      ":2: user \"a\" is listed twice",
-		"a:s:" + strings.Repeat("x", 70_000): ":1: ",
+		"":                              "is empty; want lines USER:SALT:HASH",
+		"ann:" + hash:                   ":1: want USER:SALT:HASH",
+		"ann::" + hash:                  ":1: SALT is empty",
+		"# x\nann:s:00":                 ":2: want USER:SALT:HASH",
+		"annabel:s:" + hash:             ":1: user \"annabel\": want 1 to 6",
+		"a b:s:" + hash:                 ":1: user and password: want ASCII",
+		"bob+:s:" + hash:                ":1: user \"bob+\": a + at the end",
+		"a:s:" + hash + "\na:s:" + hash: ":2: user \"a\" is listed twice",
 	} {
 		if _, err := ReadUsers(write(t, text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: %v, want %s", text, err, want)
 		}
 	}
 	for text, want := range map[string]string{
-		"":                    "is empty; want USER:PASSWORD",
+		"":                    "is empty; want the line USER:PASSWORD",
 		"ann":                 ":1: want USER:PASSWORD",
 		"ann:secret\nbob:too": ":2: the file has more than one line",
 		"SNAP:secret":         ":1: user \"SNAP\" is reserved",
@@ -76,8 +77,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 	if _, err := (ClientFiles{CA: write(t, "no PEM")}).Open(); err == nil || !strings.Contains(err.Error(), "holds no certificate") {
 		t.Error(err)
 	}
-	if _, err := (ClientFiles{Login: t.TempDir()}).Open(); err == nil || !strings.Contains(err.Error(), "is not a regular file") {
-		t.Error(err)
+	if _, _, err := ReadLogin("ann:secret", nil); err == nil || strings.Contains(err.Error(), "secret") {
+		t.Errorf("a login in place of its file: %v", err)
 	}
 	if _, err := ServerTLS("cert", ""); err == nil {
 		t.Error("a certificate without its key")

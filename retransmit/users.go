@@ -1,0 +1,115 @@
+package retransmit
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moldtape/moldtape/moldcast/admit"
+	"github.com/moldtape/moldtape/moldcast/mcast"
+	"github.com/moldtape/moldtape/moldcast/recovery"
+)
+
+// An address may try ten wrong passwords, and then one a second.
+const (
+	denyBurst = 10
+	denyAfter = time.Second
+)
+
+// The errors of Users.Check.
+var (
+	ErrLogin = errors.New("the login is wrong, or there were too many attempts")
+	ErrSubID = errors.New("the session sub ID is unknown") // The user and the password are right.
+)
+
+// Users lists who may log in to a server, whatever its protocol is. A nil *Users
+// accepts every login. It is safe for concurrent use.
+type Users struct {
+	list  []user
+	clock mcast.Clock
+
+	mu    sync.Mutex
+	tries *admit.Buckets
+}
+
+type user struct {
+	name  string
+	subID string // only at Cboe
+	salt  string
+	hash  [sha256.Size]byte // of the salt followed by the password
+}
+
+// NewUsers returns the Users that have these logins.
+func NewUsers(logins ...recovery.Login) *Users {
+	u := &Users{clock: mcast.NewClock(), tries: admit.NewBuckets(1/denyAfter.Seconds(), denyBurst)}
+	for _, l := range logins {
+		u.list = append(u.list, user{name: l.User, subID: l.SubID, hash: sha256.Sum256([]byte(l.Password))})
+	}
+	return u
+}
+
+// ReadUsers reads the users of recovery streams. Each line of the file is USER:SALT:HASH.
+func ReadUsers(file string) (*Users, error) {
+	const form = "USER:SALT:HASH"
+	u := NewUsers()
+	err := readLines(file, "lines "+form, func(line string) error {
+		name, rest, _ := strings.Cut(line, ":")
+		salt, digits, _ := strings.Cut(rest, ":")
+		hash, err := hex.DecodeString(digits)
+		switch {
+		case err != nil || len(hash) != sha256.Size:
+			return errors.New("want " + form + ", where HASH is the SHA-256 of SALT and password in 64 hexadecimal digits")
+		case salt == "":
+			return errors.New("SALT is empty; want " + form)
+		case slices.ContainsFunc(u.list, func(earlier user) bool { return earlier.name == name }):
+			return fmt.Errorf("user %q is listed twice", name)
+		}
+		u.list = append(u.list, user{name: name, salt: salt, hash: [sha256.Size]byte(hash)})
+		return checkLogin(name, "")
+	})
+	return u, err
+}
+
+// Check returns nil if a login is listed. An address that has failed too often
+// is refused even with the right password.
+func (u *Users) Check(host netip.Addr, l recovery.Login) error {
+	if u == nil {
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	now := u.clock.Now()
+	tries := u.tries.Of(now, host)
+	if tries.Wait(now) > 0 {
+		return ErrLogin
+	}
+	err := u.match(l)
+	if err != nil {
+		tries.Take(now)
+	}
+	return err
+}
+
+// match compares every password, so the duration of a refusal does not reveal whether the user exists.
+func (u *Users) match(l recovery.Login) error {
+	err := ErrLogin
+	for _, listed := range u.list {
+		hash := sha256.Sum256([]byte(listed.salt + l.Password))
+		samePassword := subtle.ConstantTimeCompare(hash[:], listed.hash[:]) == 1
+		if !samePassword || listed.name != l.User {
+			continue
+		}
+		if listed.subID == l.SubID {
+			return nil
+		}
+		err = ErrSubID
+	}
+	return err
+}
