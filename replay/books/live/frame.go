@@ -10,6 +10,7 @@
 package live
 
 import (
+	"bytes"
 	"encoding/json"
 	"time"
 
@@ -75,9 +76,9 @@ func (u *Update) side(s book.Side) *[]Change {
 var sides = [...]book.Side{book.Bid, book.Ask}
 
 func encode(v any) []byte {
-	b, _ := json.Marshal(v) // The types of this file cannot fail.
+	b, _ := json.Marshal(v) // Only a time that no moldtape sends can fail.
 	return b
 }
 
 // inner returns the content of an encoded list or object, without its brackets.
-func inner(encoded []byte) []byte { return encoded[1 : len(encoded)-1] }
+func inner(encoded []byte, brackets string) []byte { return bytes.Trim(encoded, brackets) }

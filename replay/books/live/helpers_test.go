@@ -311,3 +311,9 @@ func (c *client) wantClosed(code int, reason string) {
 		c.t.Fatalf("the session has the error %v; want a close with code %d and %q", c.err, code, reason)
 	}
 }
+
+func upstream(t *testing.T, address string) *live.Upstream {
+	u, err := live.ParseUpstream(address)
+	must(t, err)
+	return &live.Upstream{URL: u}
+}

@@ -148,7 +148,7 @@ func (h *hub) publish(now time.Time) {
 			t.encode()
 		}
 	}
-	header := inner(encode(h.header))
+	header := inner(encode(h.header), "{}")
 	h.clients = slices.DeleteFunc(h.clients, func(s *client) bool {
 		if s.wantsAll() {
 			for _, t := range h.listed[len(s.subscriptions):] {
@@ -181,7 +181,7 @@ func (h *hub) closeAll(ctx context.Context, cause error) {
 		h.server.noteFailure(cause)
 		h.server.Log.Warn("all book clients of a channel are disconnected", "clients", len(h.clients), "reason", cause)
 	}
-	header := inner(encode(h.header))
+	header := inner(encode(h.header), "{}")
 	for i, s := range h.clients {
 		advice := ""
 		if code == websocket.CloseServiceRestart {

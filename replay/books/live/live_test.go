@@ -174,7 +174,7 @@ func TestARelayPassesEveryUpdateAndTheLossOfItsUpstream(t *testing.T) {
 	})
 }
 
-func TestARelayRefusesTimesThatItCannotPassOn(t *testing.T) {
+func TestARelaySurvivesTimesThatItCannotEncode(t *testing.T) {
 	for _, list := range []string{"books", "trades"} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := &node{conns: make(chan net.Conn)}
@@ -182,13 +182,14 @@ func TestARelayRefusesTimesThatItCannotPassOn(t *testing.T) {
 			go http.Serve(origin, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				conn, _ := new(websocket.Upgrader).Upgrade(w, r, nil)
 				defer conn.Close()
-				const frame = `{"frame":1,"state":"live",%q:[{"symbol":"ZAA","time":"2020-01-01T00:00:00+24:00"}]}`
+				const frame = `{"frame":1,"state":"loading",%q:[{"symbol":"ZAA","time":"2020-01-01T00:00:00+24:00"}]}`
 				conn.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, frame, list))
+				conn.WriteMessage(websocket.TextMessage, []byte(`{"frame":3}`))
 				conn.ReadMessage()
 			}))
 			live.SetDial(t, origin.dial)
 			relay := serve(t, live.Config{Upstream: upstream(t, "ws://origin/live")})
-			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "not in UTC")
+			relay.connect("symbols=ZAA", 0).wantClosed(websocket.CloseServiceRestart, "frame 3 arrived instead of 2")
 		})
 	}
 }

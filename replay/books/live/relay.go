@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/moldcast/book"
 )
@@ -22,12 +20,10 @@ import (
 const (
 	upstreamTimeout  = 10 * time.Second // A node sends a frame every second.
 	maxUpstreamFrame = 256 << 20        // The first one holds all books.
-	maxUpstreamBooks = 1 << 16
-	maxGreeting      = 256 << 10 // bytes of the TLS handshake and the HTTP headers
-	maxBooksWeight   = 64 << 20  // of the levels and faults of all books
-)
 
-var errSymbols = errors.New("upstream: the stream has too many symbols")
+	maxBooksSize = 64 << 20 // bytes of all books
+	topicSize    = 256      // what a book without levels counts for
+)
 
 var dialTCP = new(net.Dialer).DialContext // Tests replace it.
 
@@ -66,39 +62,16 @@ func (u *Upstream) String() string {
 func (u *Upstream) dial(ctx context.Context) (*websocket.Conn, *http.Response, error) {
 	address := *u.URL
 	address.RawQuery = strings.TrimPrefix(address.RawQuery+"&symbols=*", "&")
-	limited := &limitedConn{left: maxGreeting}
-	dialer := websocket.Dialer{HandshakeTimeout: upstreamTimeout, TLSClientConfig: u.TLS}
-	dialer.NetDialContext = func(ctx context.Context, network, addr string) (_ net.Conn, err error) {
-		limited.Conn, err = dialTCP(ctx, network, addr)
-		return limited, err
-	}
-	conn, answer, err := dialer.DialContext(ctx, address.String(), u.Header)
-	limited.left = math.MaxInt64
-	return conn, answer, err
-}
-
-// A limitedConn bounds the answer to a login. The library would read headers of any size.
-type limitedConn struct {
-	net.Conn
-	left int64
-}
-
-func (c *limitedConn) Read(buf []byte) (int, error) {
-	if c.left <= 0 {
-		return 0, errors.New("the answer to the login is too large")
-	}
-	n, err := c.Conn.Read(buf)
-	c.left -= int64(n)
-	return n, err
+	dialer := websocket.Dialer{HandshakeTimeout: upstreamTimeout, TLSClientConfig: u.TLS, NetDialContext: dialTCP}
+	return dialer.DialContext(ctx, address.String(), u.Header)
 }
 
 // A relay is a client at another node, for all symbols.
 type relay struct {
-	frames chan *receivedFrame
-	room   *semaphore.Weighted // for the frames that are not applied yet
-	err    error               // why frames is closed
+	frames chan *Frame
+	err    error // why frames is closed
 
-	booksWeight int // The hub owns it.
+	levelsSize int // of all books, in bytes; the hub owns it
 }
 
 // TryUpstream logs in once, so that a relay shows a wrong address or password before its first client.
@@ -122,7 +95,7 @@ func openUpstream(upstream *Upstream) opener {
 			return nil, fmt.Errorf("upstream: %.300v", err)
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		r := &relay{frames: make(chan *receivedFrame, window), room: semaphore.NewWeighted(maxFrameWeight)}
+		r := &relay{frames: make(chan *Frame, window)}
 		go func() {
 			r.err = fmt.Errorf("upstream: %.300v", r.read(ctx, conn)) // An error of JSON can repeat a huge value.
 			close(r.frames)
@@ -135,15 +108,17 @@ func openUpstream(upstream *Upstream) opener {
 func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	conn.SetReadLimit(maxUpstreamFrame)
 	for number := uint64(1); ; number++ {
-		f, err := r.readFrame(ctx, conn)
+		_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
+		f := new(Frame)
+		err := conn.ReadJSON(f)
 		if closed, ok := errors.AsType[*websocket.CloseError](err); ok {
 			reason, _, _ := strings.Cut(closed.Text, retryIn) // The clients of this node get their own times.
 			return errors.New(reason)
 		} else if err != nil {
 			return err
 		}
-		if f.number != number {
-			return fmt.Errorf("frame %d arrived instead of %d", f.number, number)
+		if f.Number != number {
+			return fmt.Errorf("frame %d arrived instead of %d", f.Number, number)
 		}
 		select {
 		case r.frames <- f:
@@ -153,26 +128,13 @@ func (r *relay) read(ctx context.Context, conn *websocket.Conn) error {
 	}
 }
 
-func (r *relay) readFrame(ctx context.Context, conn *websocket.Conn) (*receivedFrame, error) {
-	_ = conn.SetReadDeadline(time.Now().Add(upstreamTimeout)) // Then the read fails too.
-	_, text, err := conn.NextReader()
-	if err != nil {
-		return nil, err
-	}
-	return decodeFrame(text, func(weight int) error { return r.room.Acquire(ctx, int64(weight)) })
-}
-
-// poll frees the room only at its end, so that the weight of one tick is bounded too.
 func (r *relay) poll(h *hub) error {
-	applied := 0
-	defer func() { r.room.Release(int64(applied)) }()
 	for range window {
 		select {
 		case f, open := <-r.frames:
 			if !open {
 				return r.err
 			}
-			applied += f.weight
 			if err := r.apply(h, f); err != nil {
 				h.header.State = Loading // A part of a frame must not be sent.
 				return err
@@ -184,29 +146,28 @@ func (r *relay) poll(h *hub) error {
 	return nil
 }
 
-func (r *relay) apply(h *hub, f *receivedFrame) error {
-	for _, u := range f.books {
-		if err := r.applyUpdate(h.touch(u.Symbol), u); err != nil {
+func (r *relay) apply(h *hub, f *Frame) error {
+	for _, u := range f.Books {
+		t := h.touch(u.Symbol)
+		r.levelsSize -= t.levels.Bytes()
+		if err := t.apply(u); err != nil {
 			return err
 		}
-		if len(h.listed) > maxUpstreamBooks {
-			return errSymbols
-		}
+		r.levelsSize += t.levels.Bytes()
 	}
-	for _, trade := range f.trades {
+	for _, trade := range f.Trades {
 		t := h.touch(trade.Symbol)
-		t.trades = append(t.trades, *trade)
-		if len(h.listed) > maxUpstreamBooks {
-			return errSymbols
-		}
+		t.trades = append(t.trades, trade)
 	}
-	h.header = f.header
+	if r.levelsSize+len(h.listed)*topicSize > maxBooksSize {
+		return fmt.Errorf("upstream: the books need more than %d MiB", maxBooksSize>>20)
+	}
+	h.header = f.Header
 	return nil
 }
 
-func (r *relay) applyUpdate(t *topic, u *Update) error {
-	weight := func() int { return t.levels.Bytes() + len(t.update.Fault) }
-	r.booksWeight -= weight()
+// apply takes an update of another node.
+func (t *topic) apply(u Update) error {
 	if u.Snapshot {
 		t.levels = new(book.Levels)
 	}
@@ -220,10 +181,6 @@ func (r *relay) applyUpdate(t *topic, u *Update) error {
 			}
 		}
 	}
-	t.describe(*u)
-	r.booksWeight += weight()
-	if r.booksWeight > maxBooksWeight {
-		return errors.New("upstream: the books are too large")
-	}
+	t.describe(u)
 	return nil
 }

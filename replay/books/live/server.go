@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,9 +16,8 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/gorilla/websocket"
+	"golang.org/x/time/rate"
 
-	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/store"
 )
 
@@ -80,7 +78,7 @@ type Server struct {
 	mu                  sync.Mutex
 	hubs                map[string]*hub // by channel
 	clients, allClients int
-	admission           *admit.Buckets
+	admission           *rate.Limiter
 	promised            time.Duration // The latest refused client may come back at this time after started.
 }
 
@@ -89,7 +87,7 @@ func New(cfg Config) *Server {
 	cfg.Clients = cmp.Or(cfg.Clients, DefaultClients)
 	cfg.Logins = cmp.Or(cfg.Logins, DefaultLogins)
 	s := &Server{Config: cfg, started: time.Now(), hubs: map[string]*hub{}}
-	s.admission = admit.NewBuckets(float64(cfg.Logins), cfg.Logins)
+	s.admission = rate.NewLimiter(rate.Limit(cfg.Logins), cfg.Logins)
 	s.upgrader = websocket.Upgrader{ReadBufferSize: 256, WriteBufferSize: 32 << 10, WriteBufferPool: new(sync.Pool)}
 	s.serving, s.stop = context.WithCancel(context.Background())
 	s.connected, s.disconnect = context.WithCancel(context.Background())
@@ -198,7 +196,6 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Since(s.started)
-	everybody := s.admission.Of(moldcast.Instant(now), netip.IPv4Unspecified())
 	switch {
 	case s.serving.Err() != nil:
 		err = errStopping
@@ -206,14 +203,13 @@ func (s *Server) admit(c *client, channel string) (_ *hub, wait time.Duration, e
 		err = fmt.Errorf("the node has its limit of %s", english.Plural(s.Clients, "client", ""))
 	case c.wantsAll() && s.allClients >= maxAllClients:
 		err = fmt.Errorf("the node has its limit of %d clients for all symbols", maxAllClients)
-	case everybody.Wait(moldcast.Instant(now)) > 0:
+	case !s.admission.Allow():
 		err = fmt.Errorf("the node admits %d logins a second", s.Logins)
 	}
 	if err != nil { // Refused clients come back in their order, at the rate of logins.
 		s.promised = min(max(s.promised, now)+s.loginInterval(), now+maxRetryAfter)
 		return nil, s.promised - now - 1, err
 	}
-	everybody.Take(moldcast.Instant(now))
 	s.running.Add(1)
 	s.clients++
 	if c.wantsAll() {

@@ -47,7 +47,7 @@ func (t *topic) encode() {
 		t.encodedUpdate = encode(&t.update)
 	}
 	if len(t.trades) > 0 {
-		t.encodedTrades = inner(encode(t.trades))
+		t.encodedTrades = inner(encode(t.trades), "[]")
 	}
 }
 
