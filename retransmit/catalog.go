@@ -31,16 +31,15 @@ type Catalog struct {
 	channels []string
 	log      *slog.Logger
 
-	mu      sync.Mutex
-	warned  map[moldcast.Session]bool // the names that several channels hold
-	damaged map[snapshotKey]time.Time // until when a snapshot is skipped
+	mu     sync.Mutex
+	warned map[moldcast.Session]bool // the names that several channels hold
 }
 
 // NewCatalog returns the catalog of some channels, or of all if none is given.
 func NewCatalog(archive *store.Archive, channels []string, log *slog.Logger) *Catalog {
 	return &Catalog{
 		archive: archive, channels: channels, log: log,
-		warned: map[moldcast.Session]bool{}, damaged: map[snapshotKey]time.Time{},
+		warned: map[moldcast.Session]bool{},
 	}
 }
 

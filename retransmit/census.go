@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/admit"
 )
 
-const (
-	censusSize   = 1024 // clients that have their own counters
-	censusSample = 8    // A new client replaces the least active one in a sample of this size.
-)
+// censusSize is the number of clients that have their own counters.
+const censusSize = 1024
 
 // Client holds the counters of one address.
 type Client struct {
@@ -42,33 +42,27 @@ func (c *Client) requested(now moldcast.Instant, r moldcast.Request) {
 	c.Session, c.Range = r.Session, r.Range()
 }
 
-// census is a bounded table of clients. The most active clients stay in it,
-// even during a flood from forged addresses.
+// census is a table of the clients that have sent a request most recently.
 type census struct {
-	clients   []*Client
-	byAddr    map[netip.Addr]*Client
+	clients   *simplelru.LRU[netip.Addr, *Client]
 	forgotten uint64
-	unlisted  Client // takes the counts of clients that are not in the table
 }
 
-func (c *census) find(addr netip.Addr) *Client { return cmp.Or(c.byAddr[addr], &c.unlisted) }
+func newCensus() census {
+	clients, _ := simplelru.NewLRU[netip.Addr, *Client](censusSize, nil) // The size is positive.
+	return census{clients: clients}
+}
 
-func (c *census) add(addr netip.Addr) *Client {
-	client := c.byAddr[addr]
-	switch {
-	case client != nil:
+// of returns the counters of a client. A new client replaces the one that was silent for longest.
+func (c *census) of(addr netip.Addr) *Client {
+	client, known := c.clients.Get(addr)
+	if known {
 		return client
-	case len(c.clients) < censusSize:
-		client = new(Client)
-		c.clients = append(c.clients, client)
-	default:
-		sample := c.clients[c.forgotten*censusSample%censusSize:][:censusSample]
-		client = slices.MinFunc(sample, func(a, b *Client) int { return cmp.Compare(a.Requests, b.Requests) })
-		delete(c.byAddr, client.Addr)
+	}
+	client = &Client{Addr: addr}
+	if evicted := c.clients.Add(addr, client); evicted {
 		c.forgotten++
 	}
-	*client = Client{Addr: addr}
-	c.byAddr[addr] = client
 	return client
 }
 
@@ -97,16 +91,13 @@ type ClientStatus struct {
 func (m *Meter) Clients(n int) (list []ClientStatus, forgotten uint64) {
 	clients := make([]Client, 0, censusSize)
 	m.mu.Lock()
-	for _, c := range m.census.clients {
+	for _, c := range m.census.clients.Values() {
 		clients = append(clients, *c)
 	}
 	forgotten = m.census.forgotten
 	m.mu.Unlock() // Sorting must not delay answers.
 	slices.SortFunc(clients, func(a, b Client) int {
-		if a.Requests != b.Requests {
-			return cmp.Compare(b.Requests, a.Requests)
-		}
-		return a.Addr.Compare(b.Addr)
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), a.Addr.Compare(b.Addr))
 	})
 	for i := range min(n, len(clients)) {
 		list = append(list, m.describe(&clients[i]))

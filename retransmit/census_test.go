@@ -14,18 +14,18 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 	s := run(t, Config{Sessions: memSessions{s1: v}, Clock: &testClock{},
 		Admit: admit.Config{Client: 4}})
 	in := []mcast.Datagram{
-		ask(host(1), s1, 500, 3), ask(host(1), s1, 110, 2), ask(host(1), s1, 500, 3), ask(host(1), s1, 5, 1), ask(host(1), s1, 900, 1), ask(host(1), s1, 800, 1),
+		ask(host(1), s1, 500, 3), ask(host(1), s1, 110, 2), ask(host(1), s1, 5, 1), ask(host(1), s1, 900, 1), ask(host(1), s1, 800, 1),
 		ask(host(2), session("S2"), 1, 1), {Src: host(2), Data: []byte{1}},
 		ask(mustAddr("8.8.8.8:9"), s1, 100, 1), ask(mustAddr("239.1.1.1:9"), s1, 100, 1),
 	}
 	s.send(in...)
 	top, forgotten := s.Clients(10)
-	if len(top) != 3 || forgotten != 0 {
+	if len(top) != 4 || forgotten != 0 {
 		t.Fatalf("%+v", top)
 	}
 	one := top[0]
-	if one.Addr != host(1).Addr() || one.Requests != 6 || one.Answered != 3 || one.Refused[Repeated.String()] != 1 || one.Refused[BelowFirst.String()] != 1 || one.Refused[ClientRate.String()] != 1 ||
-		len(one.Refused) != 3 || *one.Session != s1 || one.FirstSeq != 800 || one.LastSeq != 800 || one.LowestSeq != 5 {
+	if one.Addr != host(1).Addr() || one.Requests != 5 || one.Answered != 3 || one.Refused[BelowFirst.String()] != 1 || one.Refused[ClientRate.String()] != 1 ||
+		len(one.Refused) != 2 || *one.Session != s1 || one.FirstSeq != 800 || one.LastSeq != 800 || one.LowestSeq != 5 {
 		t.Errorf("%+v", one)
 	}
 	if one.AgainSeconds != 0.25 {
@@ -46,7 +46,7 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 			sum += n
 		}
 	}
-	if sum != st.Requests-1 { // The forged request counts for no client.
+	if sum != st.Requests {
 		t.Errorf("%d of %d", sum, st.Requests)
 	}
 	if got, _ := s.Clients(1); len(got) != 1 {
@@ -54,14 +54,13 @@ func TestEachClientHasItsOwnCounters(t *testing.T) {
 	}
 }
 
-func TestActiveClientSurvivesForgedSenders(t *testing.T) {
+func TestOnlyTheNewestClientsKeepTheirCounters(t *testing.T) {
 	r := run(t, Config{Sessions: memSessions{}})
-	r.send(ask(client1, s1, 1, 1), ask(client1, s1, 2, 1))
-	for i := range 5 * censusSize {
+	for i := range censusSize + 10 {
 		r.send(ask(host(i), s1, 1, 1))
 	}
 	list, forgotten := r.Clients(1 << 20)
-	if len(list) != censusSize || forgotten != 4*censusSize+1 || list[0].Addr != client1.Addr() || list[0].Requests != 2 {
+	if len(list) != censusSize || forgotten != 10 || list[0].Addr != host(10).Addr() {
 		t.Errorf("%d clients, %d forgotten, first %+v", len(list), forgotten, list[0])
 	}
 }

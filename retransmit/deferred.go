@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
+	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast"
-	"github.com/moldtape/moldtape/moldcast/admit"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -25,14 +24,12 @@ type Upstream interface {
 }
 
 const (
-	diskReads   = 4               // at the same time, unless there are more cores
-	maxDeferred = 1024            // At 1 ms per read, all finish before a receiver's slowest retry.
-	clientShare = maxDeferred / 4 // for one address
+	diskReads   = 4    // at the same time, unless there are more cores
+	maxDeferred = 1024 // At 1 ms per read, all finish before a receiver's slowest retry.
 
 	// These limits keep clients from flooding the venue through Upstream.
-	wantEvery     = 50 * time.Millisecond // for the same range
-	wantPerClient = 50                    // ranges a second
-	wantTotal     = 200
+	wantEvery = 50 * time.Millisecond // for the same range
+	wantRate  = 200                   // ranges a second
 
 	wantFor = 250 * time.Millisecond // A request waits about this long for Upstream.
 )
@@ -40,23 +37,14 @@ const (
 // deferred tracks the requests that wait for the disk or for Upstream.
 type deferred struct {
 	running sync.WaitGroup
-	reads   int64 // the size of disk
 	disk    *semaphore.Weighted
 	blocks  singleflight.Group
 
-	// The mutex of the Server guards the maps.
-	requests map[request]bool
-	shares   map[netip.Addr]*share
+	requests map[request]bool // The mutex of the Server guards it.
 
 	// Only the goroutine of Run uses these.
-	wantRates *admit.Admitter
-	wanted    []wanted // within wantEvery; wantRates bounds their number
-}
-
-// share is one client's part of the deferred requests.
-type share struct {
-	requests int
-	disk     *semaphore.Weighted // Its backlog waits here, not in front of other clients.
+	wants  *rate.Limiter
+	wanted []wanted // within wantEvery; wants bounds their number
 }
 
 type wanted struct {
@@ -66,11 +54,9 @@ type wanted struct {
 }
 
 func newDeferred(cores int) deferred {
-	reads := int64(max(diskReads, cores))
-	everyone := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	return deferred{
-		reads: reads, disk: semaphore.NewWeighted(reads), requests: map[request]bool{}, shares: map[netip.Addr]*share{},
-		wantRates: admit.New(admit.Config{Allow: everyone, Client: wantPerClient, Loopback: wantPerClient, Total: wantTotal}),
+		disk: semaphore.NewWeighted(int64(max(diskReads, cores))), requests: map[request]bool{},
+		wants: rate.NewLimiter(wantRate, wantRate/4),
 	}
 }
 
@@ -80,9 +66,9 @@ func (s *Server) deferAnswer(ctx context.Context, r request, v View, o outcome) 
 	now := s.cfg.Clock.Now()
 	isWanted := o.isMissing() && s.cfg.Upstream != nil && s.want(now, r, v)
 	if o.why == onDisk || isWanted {
-		client, why := s.reserve(r, o.why)
-		if client != nil {
-			j := &job{server: s, request: r, view: v, client: client, outcome: o}
+		why := s.reserve(r)
+		if why == NoReason {
+			j := &job{server: s, request: r, view: v, outcome: o}
 			s.deferred.running.Go(func() { j.run(ctx) })
 			return
 		}
@@ -113,7 +99,7 @@ func (s *Server) want(now moldcast.Instant, r request, v View) bool {
 			return true
 		}
 	}
-	if d.wantRates.Admit(now, r.from, r.Request) != admit.Admitted {
+	if !d.wants.Allow() {
 		return false
 	}
 	d.wanted = append(d.wanted, wanted{r.Session, missing, now})
@@ -124,31 +110,18 @@ func (s *Server) want(now moldcast.Instant, r request, v View) bool {
 	return true
 }
 
-// reserve takes a place for a request, or returns nil and the reason to count.
-func (s *Server) reserve(r request, why Reason) (*share, Reason) {
+// reserve takes a place for a request, or returns the reason why it gets none.
+func (s *Server) reserve(r request) Reason {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d := &s.deferred
-	client := d.shares[r.from.Addr()]
-	total := len(d.requests)
-	own := 0
-	if client != nil {
-		own = client.requests
-	}
 	switch {
-	case d.requests[r]:
-		return nil, Repeated
-	case why != onDisk && (total >= maxDeferred/2 || own >= clientShare/2):
-		return nil, why // Requests for holes must not displace those that have an answer.
-	case own >= min(clientShare, maxDeferred-total): // The last places go to clients that have few.
-		return nil, ColdFull
-	case client == nil:
-		client = &share{disk: semaphore.NewWeighted(d.reads)}
-		d.shares[r.from.Addr()] = client
+	case s.deferred.requests[r]:
+		return Repeated
+	case len(s.deferred.requests) >= maxDeferred:
+		return ColdFull
 	}
-	d.requests[r] = true
-	client.requests++
-	return client, NoReason
+	s.deferred.requests[r] = true
+	return NoReason
 }
 
 // job is a deferred request with the outcome of its latest attempt.
@@ -157,7 +130,6 @@ type job struct {
 	outcome
 	server *Server
 	view   View
-	client *share
 	out    [1]mcast.Datagram
 }
 
@@ -187,24 +159,15 @@ func (j *job) run(ctx context.Context) {
 		s.stats.Arrived += uint64(sent)
 	}
 	delete(s.deferred.requests, j.request)
-	j.client.requests--
-	if j.client.requests == 0 {
-		delete(s.deferred.shares, j.from.Addr())
-	}
 }
 
 // readBlock reads the next block of the answer, or waits for the job that does.
 func (j *job) readBlock(ctx context.Context) {
-	d := &j.server.deferred
-	if j.client.disk.Acquire(ctx, 1) != nil {
+	if ctx.Err() != nil {
 		j.why = Stopped
 		return
 	}
-	defer j.client.disk.Release(1)
-	j.attempt(false)
-	if j.why != onDisk {
-		return
-	}
+	d := &j.server.deferred
 	block := fmt.Sprint(j.Session, j.view.Block(j.First+moldcast.Seq(j.messages)))
 	_, _, _ = d.blocks.Do(block, func() (any, error) {
 		if d.disk.Acquire(ctx, 1) == nil {

@@ -166,27 +166,23 @@ func TestStreamWorksOverTLS(t *testing.T) {
 	}
 	ends(s, StreamProtocol, 1)
 
-	cfg.Stall = 300 * time.Millisecond // This also limits the handshake, so a slow machine must retry it.
+	cfg.Stall = 300 * time.Millisecond
 	s = tcp(t, cfg)
-	for limit := time.Now().Add(time.Minute); s.Stats().Ends[StreamStalled] == 0; {
-		if time.Now().After(limit) {
-			t.Fatalf("nobody has stalled: %+v", s.Stats())
-		}
-		lazy, err := dial(s, 1)
-		if err != nil {
-			continue
-		}
-		defer lazy.conn.Close()
-		_, _ = lazy.conn.Write(lazy.m.Output(0))
-		for s.Stats().Readers > 0 {
-			time.Sleep(10 * time.Millisecond)
-		}
-	}
-	before := s.Stats().Ends[StreamNoLogin]
-	mute, err := net.Dial("tcp", s.Addr().String())
+	lazy, err := dial(s, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer mute.Close()
-	ends(s, StreamNoLogin, before+1)
+	defer lazy.conn.Close()
+	_, _ = lazy.conn.Write(lazy.m.Output(0))
+	ends(s, StreamStalled, 1)
+}
+
+func TestLoginTimeoutIncludesTheTLSHandshake(t *testing.T) {
+	world(t, &tape{}, StreamConfig{TLS: new(tls.Config)}, func(t *testing.T, s *StreamServer, p *pipes) {
+		p.dial()
+		time.Sleep(soup.LoginTimeout + 2*lingerTime)
+		if st := s.Stats(); st.Ends[StreamNoLogin] != 1 {
+			t.Errorf("%+v", st)
+		}
+	})
 }

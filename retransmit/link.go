@@ -88,11 +88,7 @@ func (l *link) linger() {
 
 func (l *link) receive(logins chan<- *soup.Login) *ending {
 	var err error
-	if conn, ok := l.conn.(*tls.Conn); ok {
-		_ = conn.SetReadDeadline(time.Now().Add(min(soup.Silence, l.socket.stall)))
-		err = conn.Handshake()
-	}
-	_ = l.conn.SetReadDeadline(time.Now().Add(soup.LoginTimeout))
+	_ = l.conn.SetReadDeadline(time.Now().Add(soup.LoginTimeout)) // It includes the TLS handshake.
 	timeout, logout := endNoLogin, false
 	var login *soup.Login
 	for err == nil && !logout && login == nil {

@@ -29,7 +29,7 @@ type Meter struct {
 func NewMeter(addr netip.AddrPort, limits admit.Config, clock mcast.Clock, log *slog.Logger) *Meter {
 	return &Meter{
 		addr: addr, allow: limits.Allow, clock: clock, log: newRareLog(log, int(Reasons)),
-		admitter: admit.New(limits), census: census{byAddr: map[netip.Addr]*Client{}},
+		admitter: admit.New(limits), census: newCensus(),
 	}
 }
 
@@ -40,16 +40,16 @@ func (m *Meter) Addr() netip.AddrPort { return m.addr }
 func (m *Meter) Stats() Stats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.stats.Clients = len(m.census.clients)
+	m.stats.Clients = m.census.clients.Len()
 	return m.stats
 }
 
 // Admit checks a request whose sender may be forged. It returns NoReason if the
 // request may be answered. The first 1,500 bytes of the answer are then paid.
-func (m *Meter) Admit(from netip.AddrPort, r moldcast.Request) Reason {
+func (m *Meter) Admit(from netip.AddrPort) Reason {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return verdictReasons[m.admitter.Admit(m.clock.Now(), from, r)]
+	return verdictReasons[m.admitter.Admit(m.clock.Now(), from)]
 }
 
 // Pay takes the token of a request on a connection. It returns how long the answer must wait.
@@ -69,7 +69,7 @@ func (m *Meter) Sent(client netip.Addr, messages, bytes int) {
 	m.admitter.Answered(m.clock.Now(), client, bytes)
 	m.stats.Messages += uint64(messages)
 	m.stats.Bytes += uint64(bytes)
-	m.census.add(client).Bytes += uint64(bytes)
+	m.census.of(client).Bytes += uint64(bytes)
 }
 
 // Count counts a request, which was answered if why is NoReason. An invalid request is zero.
@@ -77,10 +77,8 @@ func (m *Meter) Count(from netip.Addr, r moldcast.Request, why Reason) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stats.Requests++
-	if why != BadSender {
-		m.census.add(from).requested(m.clock.Now(), r)
-	}
-	client := m.census.find(from)
+	client := m.census.of(from)
+	client.requested(m.clock.Now(), r)
 	if why == NoReason {
 		m.stats.Answered++
 		client.Answered++

@@ -100,7 +100,7 @@ func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stats.Pending = len(s.deferred.requests)
-	s.stats.Clients = len(s.census.clients)
+	s.stats.Clients = s.census.clients.Len()
 	return s.stats
 }
 
@@ -180,7 +180,7 @@ func (s *Server) handle(ctx context.Context, now moldcast.Instant, in, out *mcas
 
 var verdictReasons = [...]Reason{
 	admit.Admitted: NoReason, admit.BadSender: BadSender, admit.NotAllowed: NotAllowed,
-	admit.Repeated: Repeated, admit.ClientRate: ClientRate, admit.TotalRate: TotalRate,
+	admit.ClientRate: ClientRate, admit.TotalRate: TotalRate,
 }
 
 // admit parses a datagram, counts it, and checks whether it may be answered.
@@ -191,7 +191,7 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 	why := Malformed
 	switch {
 	case err == nil:
-		why = verdictReasons[s.admitter.Admit(now, d.Src, parsed)]
+		why = verdictReasons[s.admitter.Admit(now, d.Src)]
 	case len(d.Data) == 0:
 		why = Empty
 	case err == moldcast.ErrCountZero:
@@ -200,9 +200,7 @@ func (s *Server) admit(now moldcast.Instant, d *mcast.Datagram) (request, Reason
 		why = SeqZero
 	}
 	s.stats.Requests++
-	if why != BadSender {
-		s.census.add(d.Src.Addr()).requested(now, parsed)
-	}
+	s.census.of(d.Src.Addr()).requested(now, parsed)
 	return request{Request: parsed, from: d.Src, local: d.Local}, why
 }
 
@@ -277,7 +275,7 @@ func (s *Server) count(now moldcast.Instant, r request, o outcome) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	client := s.census.find(r.from.Addr())
+	client := s.census.of(r.from.Addr())
 	if o.why != NoReason {
 		s.stats.Unanswered[o.why]++
 		client.Refused[o.why]++

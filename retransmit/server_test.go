@@ -140,8 +140,6 @@ func TestUnansweredRequestsAreCountedByReason(t *testing.T) {
 			ask(netip.MustParseAddrPort("255.255.255.255:5000"), s1, 100, 1),
 		}, "requests=3 bad_source=3"},
 		{"not allowed", []mcast.Datagram{ask(netip.MustParseAddrPort("8.8.8.8:53"), s1, 100, 1)}, "requests=1 not_allowed=1"},
-		{"repeated", []mcast.Datagram{ask(client1, s1, 100, 10), ask(client1, s1, 100, 10), ask(client1, s1, 105, 2)},
-			"requests=3 answered=2 messages=12 bytes=544 repeated=1"},
 		{"foreign session", []mcast.Datagram{ask(client1, session("S2"), 100, 1), ask(client1, moldcast.Session{'S', '1'}, 100, 1)},
 			"requests=2 unknown_session=2"},
 		{"below", []mcast.Datagram{ask(client1, s1, 1, 200)}, "requests=1 below_first=1"},

@@ -4,11 +4,9 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/soup"
-	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/snapshot"
 )
 
@@ -60,75 +58,34 @@ func (r *reader) sendSnapshot(q moldcast.Seq) {
 		case io.EOF:
 			send(soup.SnapshotPacket{Kind: soup.SnapshotEnd, Size: at})
 		default:
-			r.end(unreadable("the snapshot cannot be read; log in again to get the previous one", err))
+			r.end(unreadable("the snapshot cannot be read", err))
 		}
 	}
 }
 
-// skipDamagedFor is how long a damaged snapshot is skipped. It is then tried again,
-// because a repair may have restored it.
-const skipDamagedFor = time.Minute
-
-type snapshotKey struct {
-	ref store.Ref
-	seq moldcast.Seq
-}
-
-// Snapshot implements Recording. It skips damaged snapshots.
+// Snapshot implements Recording.
 func (r recording) Snapshot(q moldcast.Seq) (Snapshot, error) {
 	if err := r.Refresh(); err != nil { // Another process may just have pruned.
 		return nil, err
 	}
 	first, head := r.Bounds()
-	if end, ok := r.Ended(); ok {
-		head = max(head, end)
-	}
+	end, _ := r.Ended()
+	head = max(head, end, 1)
 	if q == 0 || q > head {
 		q = head
 	}
-	for lowest := max(r.Joinable(), first, 1); q >= lowest; {
-		file, err := snapshot.Open(r.View, q)
-		if bad, ok := errors.AsType[*snapshot.DamageError](err); ok {
-			r.catalog.log.Error("a snapshot is damaged; the previous one is sent instead", "err", err,
-				"help", "`moldtape repair --from` restores it from another archive")
-			q = bad.Seq - 1
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		s := storedSnapshot{file, r.catalog, snapshotKey{r.Ref(), file.Info().Seq}}
-		if s.Seq() >= lowest && !s.isDamaged() {
-			return s, nil
-		}
-		s.Close()
-		q = s.Seq() - 1
+	file, err := snapshot.Open(r.View, q)
+	if err != nil {
+		return nil, err
 	}
-	return nil, snapshot.ErrNone
+	if file.Info().Seq < max(r.Joinable(), first) { // The stream could not continue from it.
+		file.Close()
+		return nil, snapshot.ErrNone
+	}
+	return storedSnapshot{file}, nil
 }
 
-// storedSnapshot reports damage to its catalog while it is sent.
-type storedSnapshot struct {
-	*snapshot.Reader
-	catalog *Catalog
-	key     snapshotKey
-}
+type storedSnapshot struct{ *snapshot.Reader }
 
-func (s storedSnapshot) Seq() moldcast.Seq { return s.key.seq }
+func (s storedSnapshot) Seq() moldcast.Seq { return s.Info().Seq }
 func (s storedSnapshot) Size() uint64      { return s.Info().Bytes }
-
-func (s storedSnapshot) Next(dst []byte) ([]byte, error) {
-	dst, err := s.Reader.Next(dst)
-	if errors.As(err, new(*snapshot.DamageError)) {
-		s.catalog.mu.Lock()
-		defer s.catalog.mu.Unlock()
-		s.catalog.damaged[s.key] = time.Now().Add(skipDamagedFor)
-	}
-	return dst, err
-}
-
-func (s storedSnapshot) isDamaged() bool {
-	s.catalog.mu.Lock()
-	defer s.catalog.mu.Unlock()
-	return time.Now().Before(s.catalog.damaged[s.key])
-}

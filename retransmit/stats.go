@@ -19,14 +19,14 @@ const (
 	SeqZero                      // The request begins at sequence 0.
 	BadSender                    // The sender is no unicast address with a port.
 	NotAllowed                   // The sender is outside the allowed networks.
-	Repeated                     // The same request has just been admitted, or still waits.
+	Repeated                     // The same request still waits for its answer.
 	ClientRate                   // The client exceeds its rate.
 	TotalRate                    // All clients together exceed their rate.
 	UnknownSession               // Config.Sessions does not have the session.
 	BelowFirst                   // The request begins below the first message.
 	BeyondHead                   // The request begins at or above the head.
 	Missing                      // The request begins in a hole.
-	ColdFull                     // Too many requests wait for the disk.
+	ColdFull                     // Too many requests wait for the disk or for Upstream.
 	ReadFailed                   // The archive could not be read.
 	SendFailed                   // The kernel refused the answer.
 	Stopped                      // The server stopped while the request waited.

@@ -89,8 +89,8 @@ func NewStream(cfg StreamConfig) (*StreamServer, error) {
 	cfg.Cache = cmp.Or(cfg.Cache, 32<<20)
 	cfg.Stall = cmp.Or(cfg.Stall, 15*time.Second)
 	chunks, err := lru.New[chunkKey, *chunk](int(cfg.Cache / chunkMemory))
-	if err != nil || cfg.Readers < 0 || cfg.Reads < 0 || cfg.Stall < 0 {
-		return nil, fmt.Errorf("retransmit: a limit is too low: Readers %d, Reads %d, Cache %d, Stall %v", cfg.Readers, cfg.Reads, cfg.Cache, cfg.Stall)
+	if err != nil {
+		return nil, fmt.Errorf("retransmit: a cache of %d bytes holds no chunk: %w", cfg.Cache, err)
 	}
 	return &StreamServer{
 		cfg: cfg, log: newRareLog(cfg.Log, int(StreamEnds)), chunks: chunks,

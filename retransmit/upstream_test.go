@@ -127,16 +127,14 @@ func (prunedView) Append(dst []byte, first moldcast.Seq, _, _ int, _ bool) ([]by
 
 // Clients cannot flood the venue through this server.
 func TestWantsAreBounded(t *testing.T) {
-	for clients, rate := range map[int]uint64{1: wantPerClient, 100: wantTotal} {
-		synctest.Test(t, func(t *testing.T) {
-			r := run(t, Config{Sessions: memSessions{s1: newMemView(5000, 1, mixed)}, Upstream: &wishes{}})
-			for i := range 1000 {
-				r.send(ask(host(i%clients), s1, moldcast.Seq(1+i), 1))
-				time.Sleep(time.Millisecond)
-			}
-			if got := r.Stats().Wanted; got < rate || got > 2*rate {
-				t.Errorf("%d clients: %d ranges in a second", clients, got)
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := run(t, Config{Sessions: memSessions{s1: newMemView(5000, 1, mixed)}, Upstream: &wishes{}})
+		for i := range 1000 {
+			r.send(ask(host(i%100), s1, moldcast.Seq(1+i), 1))
+			time.Sleep(time.Millisecond)
+		}
+		if got := r.Stats().Wanted; got < wantRate || got > 2*wantRate {
+			t.Errorf("%d ranges in a second", got)
+		}
+	})
 }

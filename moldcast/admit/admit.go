@@ -6,9 +6,8 @@
 //
 //  1. Its sender is a unicast address with a port.
 //  2. Its sender is in an allowed network.
-//  3. The same request did not pass within the last millisecond.
-//  4. The client's token bucket is not empty.
-//  5. The token bucket of all clients together is not empty.
+//  3. The client's token bucket is not empty.
+//  4. The token bucket of all clients together is not empty.
 //
 // A token pays for one request and 1,500 bytes of its answer. A refused request
 // costs nothing. The package is pure, and no type is safe for concurrent use.
@@ -34,10 +33,6 @@ const (
 const (
 	tokenBytes = 1500
 	inFlight   = 64 // requests that a receiver sends without waiting for an answer
-
-	// Receivers retry after 2 ms at the earliest, so a retry is never dropped.
-	repeatTime = moldcast.Instant(time.Millisecond)
-	repeatBits = 10 // the table of recent requests has 1<<repeatBits slots
 )
 
 // Config holds the limits. Rates are requests a second, or Unlimited. A zero
@@ -80,7 +75,6 @@ const (
 	Admitted Verdict = iota
 	BadSender
 	NotAllowed
-	Repeated
 	ClientRate
 	TotalRate
 )
@@ -90,13 +84,6 @@ type Admitter struct {
 	allow         []netip.Prefix
 	remote, local *Buckets
 	total         Bucket
-	recent        [1 << repeatBits]admission
-}
-
-type admission struct {
-	from    netip.AddrPort
-	request moldcast.Request
-	at      moldcast.Instant
 }
 
 // New returns an Admitter with full buckets. A bucket holds the tokens of a
@@ -114,7 +101,7 @@ func New(c Config) *Admitter {
 }
 
 // Admit checks a request, and takes its token if it passes.
-func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.Request) Verdict {
+func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort) Verdict {
 	addr := from.Addr().Unmap()
 	if from.Port() == 0 || !isUnicast(addr) {
 		return BadSender
@@ -122,10 +109,8 @@ func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.R
 	if !Allowed(a.allow, addr) {
 		return NotAllowed
 	}
-	client, last := a.bucket(now, addr), &a.recent[slot(from, r)]
+	client := a.bucket(now, addr)
 	switch {
-	case now-last.at < repeatTime && last.request == r && last.from == from:
-		return Repeated
 	case client.Wait(now) > 0:
 		return ClientRate
 	case a.total.Wait(now) > 0:
@@ -133,7 +118,6 @@ func (a *Admitter) Admit(now moldcast.Instant, from netip.AddrPort, r moldcast.R
 	}
 	client.Take(now)
 	a.total.Take(now)
-	*last = admission{from, r, now}
 	return Admitted
 }
 
@@ -160,14 +144,6 @@ func (a *Admitter) bucket(now moldcast.Instant, client netip.Addr) Bucket {
 		return a.local.Of(now, client)
 	}
 	return a.remote.Of(now, client)
-}
-
-// slot is a Fibonacci hash of a request. A collision only lets a repeated
-// request pass, and that request still costs a token.
-func slot(from netip.AddrPort, r moldcast.Request) uint64 {
-	host := from.Addr().As16()[15]
-	key := uint64(r.First) ^ uint64(r.Count)<<24 ^ uint64(host)<<36 ^ uint64(from.Port())<<44
-	return key * 0x9E3779B97F4A7C15 >> (64 - repeatBits)
 }
 
 // isUnicast cannot recognise the broadcast address of a subnet. The kernel

@@ -11,8 +11,6 @@ import (
 
 const second = moldcast.Instant(time.Second)
 
-func request(i int) moldcast.Request { return moldcast.Request{First: moldcast.Seq(1 + i), Count: 1} }
-
 func host(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 }
@@ -31,31 +29,9 @@ func TestOnlyAllowedUnicastSendersAreAdmitted(t *testing.T) {
 		{everyone, admit.BadSender, []string{"10.0.0.1:0", "0.0.0.0:1", "0.1.2.3:1", "224.0.0.1:1", "240.0.0.1:1", "255.255.255.255:1", "[ff02::1]:1", "[::]:1"}},
 	} {
 		for _, s := range c.senders {
-			if got := admit.New(admit.Config{Allow: c.allow}).Admit(0, netip.MustParseAddrPort(s), request(0)); got != c.want {
+			if got := admit.New(admit.Config{Allow: c.allow}).Admit(0, netip.MustParseAddrPort(s)); got != c.want {
 				t.Errorf("%s with %v: verdict %d, want %d", s, c.allow, got, c.want)
 			}
-		}
-	}
-}
-
-func TestOnlyAnImmediateRepetitionIsRefused(t *testing.T) {
-	for name, c := range map[string]struct {
-		at   moldcast.Instant
-		from netip.AddrPort
-		r    moldcast.Request
-		want admit.Verdict
-	}{
-		"copy":          {second/1000 - 1, host(1), request(0), admit.Repeated},
-		"retry":         {second / 1000, host(1), request(0), admit.Admitted},
-		"other host":    {0, host(257), request(0), admit.Admitted},
-		"other port":    {0, netip.AddrPortFrom(host(1).Addr(), 1), request(0), admit.Admitted},
-		"other range":   {0, host(1), request(1), admit.Admitted},
-		"other session": {0, host(1), moldcast.Request{Session: moldcast.Session{1}, First: 1, Count: 1}, admit.Admitted},
-	} {
-		a := admit.New(admit.Config{})
-		a.Admit(0, host(1), request(0))
-		if got := a.Admit(c.at, c.from, c.r); got != c.want {
-			t.Errorf("%s: verdict %d, want %d", name, got, c.want)
 		}
 	}
 }
@@ -83,7 +59,7 @@ func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 	} {
 		a, got := admit.New(c.config), 0
 		for i := range flood {
-			if now := second / flood * moldcast.Instant(i); a.Admit(now, c.from(i), request(i)) == admit.Admitted {
+			if now := second / flood * moldcast.Instant(i); a.Admit(now, c.from(i)) == admit.Admitted {
 				a.Answered(now, c.from(i).Addr(), c.size)
 				got++
 			}
@@ -97,28 +73,28 @@ func TestFloodGetsOnlyTheRateAndTheBurst(t *testing.T) {
 // Forged senders neither cancel a debt nor take the tokens of a known client.
 func TestForgedSendersDoNotAffectKnownClients(t *testing.T) {
 	a, admitted := admit.New(admit.Config{Client: 2}), 0
-	a.Admit(0, host(0), request(0))
+	a.Admit(0, host(0))
 	a.Answered(0, host(1).Addr(), 60_000)
 	for i := range 20_000 {
-		if a.Admit(0, host(2+i), request(0)) == admit.Admitted {
+		if a.Admit(0, host(2+i)) == admit.Admitted {
 			admitted++
 		}
 	}
 	if admitted > 4096 {
 		t.Errorf("%d forged senders were admitted", admitted)
 	}
-	if v := a.Admit(0, host(0), request(1)); v != admit.Admitted {
+	if v := a.Admit(0, host(0)); v != admit.Admitted {
 		t.Errorf("the known client has verdict %d", v)
 	}
 	i := 20_000
 	allocations := testing.AllocsPerRun(3000, func() {
 		i++
-		a.Admit(second, host(i), request(0))
+		a.Admit(second, host(i))
 	})
 	if wait := a.Wait(second, host(1).Addr()); wait != 18*time.Second || allocations > 0 {
 		t.Errorf("the debtor waits %v; %v allocations a request", wait, allocations)
 	}
-	if v := a.Admit(second, host(50_000), request(0)); v != admit.Admitted {
+	if v := a.Admit(second, host(50_000)); v != admit.Admitted {
 		t.Errorf("a new client has verdict %d", v)
 	}
 }

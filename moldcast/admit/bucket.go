@@ -13,31 +13,24 @@ const maxClients = 4096
 
 // Bucket is a token bucket that can go into debt. Copies share their tokens.
 type Bucket struct {
-	limiter *rate.Limiter // nil if there is no limit
+	limiter *rate.Limiter
 }
 
 func newBucket(perSecond float64, burst int) Bucket {
 	if perSecond < 0 {
-		return Bucket{}
+		perSecond = float64(rate.Inf)
 	}
 	return Bucket{rate.NewLimiter(rate.Limit(perSecond), burst)}
 }
 
 // Wait returns the time until the bucket has a token, or 0 if it has one.
 func (b Bucket) Wait(now moldcast.Instant) time.Duration {
-	if b.limiter == nil {
-		return 0
-	}
 	seconds := (1 - b.limiter.TokensAt(timeOf(now))) / float64(b.limiter.Limit())
 	return time.Duration(min(max(seconds, 0), 1e9) * float64(time.Second))
 }
 
 // Take removes one token, even from an empty bucket.
-func (b Bucket) Take(now moldcast.Instant) {
-	if b.limiter != nil {
-		b.limiter.ReserveN(timeOf(now), 1)
-	}
-}
+func (b Bucket) Take(now moldcast.Instant) { b.limiter.ReserveN(timeOf(now), 1) }
 
 func timeOf(now moldcast.Instant) time.Time { return time.Unix(0, int64(now)) }
 
@@ -62,9 +55,6 @@ func NewBuckets(perSecond float64, burst int) *Buckets {
 // Of returns the bucket of a client. It is valid until the next call.
 func (t *Buckets) Of(now moldcast.Instant, client netip.Addr) Bucket {
 	model := t.shared.limiter
-	if model == nil {
-		return t.shared
-	}
 	client = client.Unmap()
 	if client.Is6() {
 		client = netip.PrefixFrom(client, 64).Masked().Addr()

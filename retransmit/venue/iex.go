@@ -37,7 +37,7 @@ func (s *Server) serveIEXDatagrams(ctx context.Context) error {
 			continue
 		}
 		request := describeIEX(&r)
-		switch why := s.Admit(in[0].Src, request); why {
+		switch why := s.Admit(in[0].Src); why {
 		case retransmit.NoReason:
 			s.count(client, request, s.answerIEXDatagram(&in[0], &r))
 		case retransmit.NotAllowed:
@@ -66,10 +66,7 @@ func (s *Server) answerIEXDatagram(in *mcast.Datagram, r *recovery.IEXRequest) e
 	}
 	a := answer{rec: rec}
 	left := s.limits.MaxMessages
-	for i, wanted := range r.Ranges {
-		if i > 0 {
-			s.Pay(in.Src.Addr()) // Each range may cost a disk read.
-		}
+	for _, wanted := range r.Ranges {
 		a.wanted = leading(wanted, left)
 		left -= a.wanted.Len()
 		err = s.read(&a)
