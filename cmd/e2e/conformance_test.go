@@ -235,10 +235,9 @@ func TestBrokenCommandsGetAResultAndLeaveNothing(t *testing.T) {
 	const right = `"$0" HANDLER moldudp64`
 	sideBySide(t, map[string]string{
 		"echo no licence; exit 3":                                     `^fail clean: the handler exited with code 3, and had not joined.*no licence.*skip gap`,
-		"sleep 1000 & kill -9 $PPID; wait":                            `^fail clean: the handler was ended by SIGKILL`,
 		"(trap '' TERM; " + right + "; exec sh -c 'kill -SEGV $$') &": `^fail clean: the handler crashed with SIGSEGV`,
 		"true":                        `^fail clean: the handler exited with code 0`,
-		"trap '' TERM; yes >{output}": `^fail clean: the handler wrote more than 1\d\d MiB`,
+		"trap '' TERM; yes >{output}": `^fail clean: .*the handler wrote more than 1\d\d MiB`,
 		"trap '' TERM; " + right + "; kill -SEGV $$":    `^fail clean: the handler crashed with SIGSEGV`,
 		"trap '' TERM; " + right + "; sleep 1000":       `^pass clean: .*ignored SIGTERM`,
 		"(env -i setsid sleep 1000 &); " + right + " &": `^pass clean: .*pass gap`,

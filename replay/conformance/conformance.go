@@ -4,6 +4,9 @@
 //	tape ──▶ replay.Player ──▶ impair.Line ──▶ lo ──▶ handler ──▶ output
 //	  └────▶ replay.Space ───▶ request server ◀── Tap ──┘
 //
+// A suite runs the scenarios. In each run, a script plays one through a sender, a handler
+// follows the program under test, and a judge gives the verdict.
+//
 // A false failure is the worst fault of this package. These rules prevent it:
 //
 //   - The line waits until the handler has read its socket, so the host drops nothing.
@@ -188,67 +191,6 @@ func (s *suite) test(sc *Scenario) (*Result, error) {
 		s.hopeless = r.whyHopeless()
 		r.keepFiles()
 	}
+	r.result.Notes = r.notes
 	return &r.result, nil
-}
-
-// runFairly runs a scenario again if the host or our own haste may have caused its failure.
-func (s *suite) runFairly(sc *Scenario) (*run, error) {
-	p, err := s.plan(sc)
-	if err != nil {
-		return nil, err
-	}
-	r, err := s.runWithReference(p)
-	if err == nil && r.failed() && r.hasOverflowed() && s.window > 1 {
-		dropped := r.result.HostDropped
-		s.window = 1
-		r, err = s.runWithReference(p)
-		r.notef("The host dropped %d of the packets in a first try. From here on, the handler gets one packet at a time.", dropped)
-	}
-	if err == nil && r.failed() && r.mayHaveBeenWorking() && !s.hasTriedPatience {
-		return s.runPatiently(p, r)
-	}
-	return r, err
-}
-
-// runPatiently repeats a failed run with a longer timeout, and keeps that if it helps.
-func (s *suite) runPatiently(p plan, first *run) (*run, error) {
-	first.keepFiles() // The next run replaces them.
-	s.patience = slowFactor * s.Timeout
-	s.longestWait = 0
-	second, err := s.runWithReference(p)
-	wasSlow := s.longestWait >= s.Timeout/2
-	if err == nil && !second.failed() && !wasSlow {
-		s.patience = s.Timeout
-		first.notef("A second try passed and needed no more time, so this failure does not occur in each run.")
-		return first, nil
-	}
-	s.forgetFiles(p.scenario)
-	s.hasTriedPatience = true
-	if second.failed() {
-		s.patience = s.Timeout
-		second.notef("This was the second try. The first had failed with a timeout of %v.", s.Timeout)
-	} else {
-		second.notef("A first try failed after %v without progress: %s.", s.Timeout, first.result.Reason)
-		second.notef("From here on, the timeout is %v.", s.patience)
-	}
-	return second, err
-}
-
-// runWithReference first gets the output of a clean run, if it needs one.
-func (s *suite) runWithReference(p plan) (*run, error) {
-	if p.scenario == clean {
-		clear(s.cleanOutput)
-	}
-	if s.AgainstClean && s.cleanOutput[p.tape] == nil {
-		r, err := s.run(plan{scenario: clean, tape: p.tape})
-		if err != nil || r.failed() {
-			r.result.Name = p.scenario.Name
-			return r, err
-		}
-		s.cleanOutput[p.tape], err = os.ReadFile(r.output.path)
-		if err != nil {
-			return r, err
-		}
-	}
-	return s.run(p)
 }

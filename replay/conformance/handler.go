@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
@@ -26,13 +27,41 @@ const (
 
 func never() bool { return false }
 
+// A handler follows the program under test during one run: its processes, its sockets,
+// its output and its requests.
+type handler struct {
+	*history
+	suite    *suite
+	process  *process
+	log      logTail
+	sockets  sockets
+	output   output
+	requests *requestLog
+
+	// The sender sets these.
+	position       moldcast.Seq // the next message of the tape, or the highest number in a later session
+	excusedPackets int          // see allowedRequests
+	isDraining     bool         // The line waits until the sockets are empty.
+	hasTimedOut    bool
+
+	isJoined     bool
+	exit         *ending      // nil unless it has exited by itself
+	reached      moldcast.Seq // the position when it was last seen
+	hasEnded     bool
+	isStopping   bool
+	wasStuck     bool // It was not reading its socket when it got SIGTERM.
+	wasRestarted bool // see stopReceiver
+}
+
+func (h *handler) isListening() bool { return !h.hasEnded && !h.isOver() }
+
 // poll calls done until it is true. It returns false after limit without progress.
-func (r *run) poll(done func() bool, limit time.Duration) bool {
+func (h *handler) poll(done func() bool, limit time.Duration) bool {
 	var idle time.Duration
-	isTimeout := limit >= r.suite.patience/2 // Shorter waits are pauses of the scenario.
+	isTimeout := limit >= h.suite.patience/2 // Shorter waits are pauses of the scenario.
 	for pause := firstPoll; ; pause = min(pause+pause/2, lastPoll) {
 		began := time.Now()
-		if r.observe() {
+		if h.observe() {
 			idle = 0
 		}
 		if done() {
@@ -44,169 +73,127 @@ func (r *run) poll(done func() bool, limit time.Duration) bool {
 		time.Sleep(pause)
 		idle += min(time.Since(began), longestTick)
 		if isTimeout {
-			r.suite.longestWait = max(r.suite.longestWait, idle)
+			h.suite.longestWait = max(h.suite.longestWait, idle)
 		}
 	}
 }
 
-// await is poll with heartbeats. It also ends with the handler or the run.
-func (r *run) await(done func() bool, limit time.Duration) (isDone bool) {
-	r.poll(func() bool {
+// await is poll, but it also ends with the handler or the run.
+func (h *handler) await(done func() bool, limit time.Duration) (isDone bool) {
+	h.poll(func() bool {
 		isDone = done()
-		mayBeat := !isDone && !r.silent && !r.lastSent.IsZero()
-		if mayBeat && time.Since(r.lastSent) >= r.suite.Heartbeat {
-			r.heartbeat()
-		}
-		return isDone || !r.isListening()
+		return isDone || !h.isListening()
 	}, limit)
 	return isDone
 }
 
 // observe looks at the handler, and reports whether it has made progress.
-func (r *run) observe() bool {
-	r.watchProcess()
-	hasRead := r.sockets.refresh() && r.silent // To read a heartbeat is no progress.
-	hasWritten := r.output.refresh()
-	count, hasFetched := r.requests.refresh()
-	if r.output.isTooLarge() {
-		r.failNow(fmt.Sprintf("the handler wrote more than %d MiB, and was stopped", r.output.limit>>20))
+func (h *handler) observe() bool {
+	h.watchProcess()
+	hasRead := h.isDraining && h.sockets.refresh() // To read a heartbeat is no progress.
+	hasWritten := h.output.refresh()
+	count, hasFetched := h.requests.refresh()
+	if h.output.isTooLarge() {
+		h.failNow(fmt.Sprintf("the handler wrote more than %d MiB, and was stopped", h.output.limit>>20))
 	}
-	if allowed := r.allowedRequests(); count > allowed {
-		r.failNow(fmt.Sprintf("the handler sent more than %s; see --max-requests", counted(allowed, "request")))
+	if allowed := h.allowedRequests(); count > allowed {
+		h.failNow(fmt.Sprintf("the handler sent more than %s; see --max-requests", counted(allowed, "request")))
 	}
 	return hasRead || hasWritten || hasFetched
 }
 
-// allowedRequests excuses the requests for losses whose number no scenario has chosen.
-func (r *run) allowedRequests() int {
-	const perPacket = 4
-	allowed := r.suite.MaxRequests
-	if r.sockets.dropped() > 0 {
-		allowed += perPacket * r.sockets.totalSent() // A handler may discard all that follows a gap.
+// watchProcess notes when the handler ends by itself. A daemon continues after an exit with 0.
+func (h *handler) watchProcess() {
+	if h.hasEnded || h.isStopping {
+		return
 	}
-	if r.excusesLosses {
-		allowed += perPacket * r.impairedPackets
+	h.exit = h.process.Exit()
+	h.hasEnded = h.exit != nil && (!h.exit.Success() || h.process.Ended())
+	h.reached = h.position
+}
+
+// allowedRequests excuses the requests for losses whose number no scenario has chosen.
+func (h *handler) allowedRequests() int {
+	const perPacket = 4
+	allowed := h.suite.MaxRequests + perPacket*h.excusedPackets
+	if h.sockets.dropped() > 0 {
+		allowed += perPacket * h.sockets.totalSent() // A handler may discard all that follows a gap.
 	}
 	return allowed
 }
 
+// awaitStart waits until the handler has joined its groups. One that reads packets in
+// another way joins none, so that is no failure by itself.
+func (h *handler) awaitStart(p plan) {
+	s := h.suite
+	h.isJoined = h.awaitJoin(s.groups.a, s.Wait)
+	if !h.isJoined {
+		return
+	}
+	s.hasJoined = true
+	if p.usesRequests && s.hasAnswerGroup() {
+		h.awaitJoin(s.groups.answers, briefTime) // It may join at the first gap.
+	}
+	switch {
+	case !p.usesLineB:
+	case s.command.names(groupBName):
+		h.awaitJoin(s.groups.b, s.patience)
+	case !h.awaitJoin(s.groups.b, briefTime) && h.isListening():
+		h.abandon(skipped("the handler has not joined $" + groupBName.variable()))
+	}
+	h.await(never, startTime)
+}
+
 // awaitJoin waits until a group is joined. A handler may bind its socket after that.
-func (r *run) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
-	isJoined := r.await(func() bool { return mcast.JoinedHere("lo", group.Addr()) }, limit)
-	if isJoined && group != r.suite.groups.answers {
-		r.await(func() bool { return r.sockets.isBound(group.Port()) }, briefTime)
+func (h *handler) awaitJoin(group netip.AddrPort, limit time.Duration) bool {
+	isJoined := h.await(func() bool { return mcast.JoinedHere("lo", group.Addr()) }, limit)
+	if isJoined && group != h.suite.groups.answers {
+		h.await(func() bool { return h.sockets.isBound(group.Port()) }, briefTime)
 	}
 	return isJoined
 }
 
-// drain waits until the handler has read all packets. The kernel may not show its progress
-// before it has read a quarter of its buffer, so a longer backlog gets more time.
-func (r *run) drain() {
-	windows := min(max(1, r.unread.packets/windowPackets), maxTimeouts)
-	limit := time.Duration(windows) * r.suite.patience
-	if r.unread.packets == r.sockets.totalSent() {
-		limit = max(limit, r.suite.Wait) // It may have joined early in its start.
-	}
-	r.silent = true
-	if !r.await(r.sockets.areEmpty, limit) && r.isListening() {
-		r.sockets.ignoreUnread()
-		r.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it; see --timeout.", limit, r.next)
-	}
-	r.silent = false
-	r.unread.packets = 0
-	r.unread.bytes = 0
-}
-
-func (r *run) staySilent(d time.Duration) {
-	r.drain()
-	r.silent = true
-	r.await(func() bool { return time.Since(r.lastSent) >= d }, d)
-	r.silent = false
-}
-
-// awaitRecovery sends heartbeats until the handler has got all that was withheld.
-func (r *run) awaitRecovery(limit time.Duration) bool {
-	r.drain()
-	r.flush()
-	r.heartbeat()
-	r.drain()
-	r.await(func() bool { return r.hasRecovered() || r.output.isWrong }, limit)
-	if !r.hasRecovered() {
-		return false
-	}
-	// A handler may have discarded later packets, and still requests them.
-	sent := r.output.sizeBelow(r.current, r.next)
-	hasCaughtUp := func() bool { return r.output.isWrong || r.output.matched >= sent }
-	if r.sockets.dropped() > 0 {
-		r.await(hasCaughtUp, min(limit, recoveryPause))
-	} else if r.requests.seen.count > 0 || r.next < r.current.Next {
-		r.await(hasCaughtUp, settleTime+time.Duration(r.tap.delay.Load()))
-	}
-	return true
-}
-
-func (r *run) hasRecovered() bool {
-	_, unanswered := r.space.Owed()
-	return unanswered.Empty()
-}
-
-// awaitOutput waits after the last packet until the result cannot change any more.
-func (r *run) awaitOutput() {
-	isFinal := func() bool {
-		if r.suite.mayWrite || r.output.exists {
-			return r.output.isWrong || r.output.isComplete()
-		}
-		return r.hasRecovered() && !r.sockets.isStuck()
-	}
-	r.hasTimedOut = !r.ended || !r.await(isFinal, r.suite.patience)
-	limit := settleTime
-	if r.scenario == clean {
-		limit = 2 * briefTime // A crash at End of Session may take a while.
-	}
-	r.await(never, limit)
-}
-
 // stop ends all processes. A handler may write its whole output only now.
-func (r *run) stop() error {
-	r.observe()
-	r.isStopping = true
-	r.wasStuck = r.sockets.isStuck()
+func (h *handler) stop() error {
+	h.observe()
+	h.isStopping = true
+	h.wasStuck = h.sockets.isStuck()
 	limit := briefTime
-	if r.isOutputPending() {
-		limit = r.suite.patience
-		r.stopReceiver()
+	if h.isOutputPending() {
+		limit = h.suite.patience
+		h.stopReceiver()
 	}
-	r.process.Terminate()
-	if !r.awaitExit(limit) {
-		r.notef("A process of the handler ignored SIGTERM, and was killed.")
+	h.process.Terminate()
+	if !h.awaitExit(limit) {
+		h.notef("A process of the handler ignored SIGTERM, and was killed.")
 	} else {
 		deadline := time.Now().Add(settleTime)
-		r.poll(func() bool { return r.mayKill() || time.Now().After(deadline) }, settleTime)
+		h.poll(func() bool { return h.mayKill() || time.Now().After(deadline) }, settleTime)
 	}
-	return r.process.Kill()
+	return h.process.Kill()
 }
 
 // stopReceiver spares the other processes of a script, which may have to pass on what the
 // receiver writes now. It notices a script that starts the receiver again instead.
-func (r *run) stopReceiver() {
-	if r.isOver() || r.suite.restartsReceiver {
+func (h *handler) stopReceiver() {
+	if h.isOver() || h.suite.restartsReceiver {
 		return
 	}
-	sockets := r.sockets.inodes()
-	if r.process.TerminateOwners(sockets) {
-		r.awaitExit(r.suite.patience)
-		r.wasRestarted = len(r.sockets.inodes()) > len(sockets)
+	sockets := h.sockets.inodes()
+	if h.process.TerminateOwners(sockets) {
+		h.awaitExit(h.suite.patience)
+		h.wasRestarted = len(h.sockets.inodes()) > len(sockets)
 	}
 }
 
-func (r *run) isOutputPending() bool {
-	return r.suite.mayWrite && !r.output.isComplete() && !r.output.isWrong
+func (h *handler) isOutputPending() bool {
+	return h.suite.mayWrite && !h.output.isComplete() && !h.output.isWrong
 }
 
-func (r *run) mayKill() bool { return r.process.Ended() || r.output.isTooLarge() }
+func (h *handler) mayKill() bool { return h.process.Ended() || h.output.isTooLarge() }
 
 // awaitExit waits for all processes after a SIGTERM. It also ends with the run.
-func (r *run) awaitExit(limit time.Duration) bool {
-	r.output.trustUntil = time.Now().Add(r.suite.patience)
-	return r.poll(func() bool { return r.mayKill() || r.isOver() }, limit)
+func (h *handler) awaitExit(limit time.Duration) bool {
+	h.output.trustUntil = time.Now().Add(h.suite.patience)
+	return h.poll(func() bool { return h.mayKill() || h.isOver() }, limit)
 }

@@ -64,7 +64,8 @@ func udpSockets() procfs.NetUDP {
 	return append(v4, v6...)
 }
 
-// sockets follows the sockets on which the handler receives the lines.
+// sockets follows the sockets on which the handler receives the lines. It is costly to read
+// the table of the host, so that happens only when a decision depends on it.
 type sockets struct {
 	sent    map[uint16]int // packets, by the port of the line
 	byInode map[uint64]*socket
@@ -108,17 +109,24 @@ func (s *sockets) refresh() (hasShrunk bool) {
 	return hasShrunk
 }
 
-func (s *sockets) inodes() []uint64 { return slices.Collect(maps.Keys(s.byInode)) }
+// inodes lists all sockets that were seen until now.
+func (s *sockets) inodes() []uint64 {
+	s.refresh()
+	return slices.Collect(maps.Keys(s.byInode))
+}
 
 func (s *sockets) isBound(port uint16) bool {
+	s.refresh()
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.port == port })
 }
 
+// areEmpty describes the time of the last refresh.
 func (s *sockets) areEmpty() bool {
 	return !slices.ContainsFunc(s.open, func(o *socket) bool { return o.queued > 0 && !o.stuck })
 }
 
 func (s *sockets) isStuck() bool {
+	s.refresh()
 	return slices.ContainsFunc(s.open, func(o *socket) bool { return o.stuck })
 }
 

@@ -3,112 +3,122 @@ package conformance
 import (
 	"fmt"
 	"math"
-	"slices"
 	"strings"
-
-	"github.com/moldtape/moldtape/moldcast"
 )
 
-// judge sets the result when the handler and the server have ended.
-func (r *run) judge() {
-	s, result := r.suite, &r.result
-	r.output.conclude()
-	r.observe()
-	s.hasWritten = s.hasWritten || r.output.exists
+// A judge gives the verdict on a run whose handler and server have ended.
+type judge struct {
+	*history
+	plan
+	suite   *suite
+	handler *handler
+	sender  *sender
+	result  *Result
+}
+
+// decide sets the result.
+func (j *judge) decide() {
+	h := j.handler
+	s, result := j.suite, j.result
+	h.output.conclude()
+	h.observe()
+	s.hasWritten = s.hasWritten || h.output.exists
 	s.mayWrite = s.hasWritten || s.AgainstClean || s.command.names(outputName)
-	result.Requests = r.requests.seen.count
-	result.HostDropped = r.sockets.dropped()
+	result.Requests = h.requests.seen.count
+	result.HostDropped = h.sockets.dropped()
 	if result.HostDropped > 0 {
-		r.notef("The host dropped %d of the packets, because the handler's socket was full.", result.HostDropped)
+		j.notef("The host dropped %d of the packets, because the handler's socket was full.", result.HostDropped)
 	}
-	f := r.judgeRequests()
+	f := j.judgeRequests()
 	if s.mayWrite {
-		f = r.judgeOutput()
+		f = j.judgeOutput()
 	}
-	if r.early != "" && !r.output.isWrong {
+	if j.early != "" && !h.output.isWrong {
 		f = finding{} // We have stopped the handler, so what is missing tells nothing.
 	}
-	result.Reason = r.reason(f)
+	result.Reason = j.reason(f)
 	switch {
 	case result.Reason != "":
 		result.Verdict = Fail
 		result.WrongOutput = f.index
 		result.WantedSeq = f.seq
-		r.explain(f)
+		j.explain(f)
 	case s.mayWrite:
 		result.Verdict = Pass
-		r.noteExit()
-		r.noteReference()
-	case requests(s, &r.plan) == nil:
+		j.noteExit()
+		j.noteReference()
+	case requests(s, &j.plan) == nil:
 		result.Verdict = RequestsOK
-		r.noteExit()
+		j.noteExit()
 	default:
 		s.hopeless = "the command has no {output} and no {requests}, so nothing can be judged"
-		r.abandon(skipped(s.hopeless))
+		j.abandon(skipped(s.hopeless))
 	}
 }
 
-func (r *run) judgeOutput() finding {
-	f := r.output.diagnose(r.foreign)
-	hasFirstSession := f.index > int(r.tape.Len())
-	if f.isShort && hasFirstSession && r.exit != nil {
+func (j *judge) judgeOutput() finding {
+	h := j.handler
+	f := h.output.diagnose(j.foreign)
+	hasFirstSession := f.index > int(j.tape.Len())
+	if f.isShort && hasFirstSession && h.exit != nil {
 		return finding{} // It has chosen to exit.
 	}
-	if f.text == "" && r.output.anyFormat {
-		return r.judgeRequests()
+	if f.text == "" && h.output.anyFormat {
+		return j.judgeRequests()
 	}
 	return f
 }
 
 // noteExit reports an exit code that is no failure, but may be a crash.
-func (r *run) noteExit() {
-	if exit := r.process.Exit(); exit.Status.Exited() && !exit.Success() && !exit.Terminated() {
-		r.notef("At the end, the handler %v. It printed: %q", exit, r.log.tellingLine())
+func (j *judge) noteExit() {
+	if exit := j.handler.process.Exit(); exit.Status.Exited() && !exit.Success() && !exit.Terminated() {
+		j.notef("At the end, the handler %v. It printed: %q", exit, j.handler.log.tellingLine())
 	}
 }
 
 // noteReference says that only a timeout has ended the output with which all others are compared.
-func (r *run) noteReference() {
-	if r.scenario == clean && r.output.anyFormat && !r.hasEnded {
-		r.notef("This output of %s is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
-			counted(r.output.size, "byte"), r.suite.patience)
+func (j *judge) noteReference() {
+	h := j.handler
+	if j.scenario == clean && h.output.anyFormat && !h.hasEnded {
+		j.notef("This output of %s is the reference. It may be incomplete if the handler pauses for %v; see --timeout.",
+			counted(h.output.size, "byte"), j.suite.patience)
 	}
 }
 
 // judgeRequests is for an output that need not show a lost message, or for none.
-func (r *run) judgeRequests() finding {
+func (j *judge) judgeRequests() finding {
+	h := j.handler
 	f := finding{upTo: math.MaxUint64}
-	switch unrequested, unanswered := r.space.Owed(); {
+	switch unrequested, unanswered := j.sender.space.Owed(); {
 	case !unrequested.Empty():
 		f.seq = unrequested.First
 		f.text = fmt.Sprintf("the handler never requested %v", unrequested)
 	case !unanswered.Empty():
 		f.seq = unanswered.First
 		f.text = fmt.Sprintf("the handler got no answer for %v, and did not request it again", unanswered)
-	case r.hasEnded && r.reached < r.tape.Next:
+	case h.hasEnded && h.reached < j.tape.Next:
 		f.text = "the handler exited before all messages were sent"
-	case r.wasStuck && !r.suite.mayWrite && r.current == r.tape:
+	case h.wasStuck && !j.suite.mayWrite && !j.sender.isLaterSession:
 		f.text = "the handler stopped reading its socket"
 	}
 	return f
 }
 
 // reason returns why the scenario has failed, if it has.
-func (r *run) reason(f finding) string {
-	showsLife := r.isJoined || r.requests.seen.count > 0 || r.hasDelivered()
-	hasFailed := r.exit != nil && !r.exit.Success() && !r.exit.Terminated() // A script may end its own group.
-	refusesSession := hasFailed && r.reached > r.tape.Next && r.exit.Status.Exited()
-	switch exit := r.process.Exit(); {
+func (j *judge) reason(f finding) string {
+	h := j.handler
+	showsLife := h.isJoined || h.requests.seen.count > 0 || h.output.hasMessage()
+	hasFailed := h.exit != nil && !h.exit.Success() && !h.exit.Terminated() // A script may end its own group.
+	refusesSession := hasFailed && h.reached > j.tape.Next && h.exit.Status.Exited()
+	switch exit := h.process.Exit(); {
 	case exit.Error != "":
 		return "the handler " + exit.String()
-	case r.output.isTooLarge():
-		return r.early
-	case r.early != "":
-		return strings.TrimPrefix(f.text+"; "+r.early, "; ")
-	case !showsLife && r.exit != nil:
+	case j.early != "":
+		return strings.TrimPrefix(f.text+"; "+j.early, "; ")
+	case !showsLife && h.exit != nil:
 		return fmt.Sprintf("the handler %v, and had not joined the group", exit)
 	case !showsLife:
-		return fmt.Sprintf("the handler has not joined the group %v within %v", r.suite.groups.a, r.suite.Wait)
+		return fmt.Sprintf("the handler has not joined the group %v within %v", j.suite.groups.a, j.suite.Wait)
 	case exit.Crashed(), hasFailed && !refusesSession:
 		return strings.TrimSuffix(fmt.Sprintf("the handler %v; %s", exit, f.text), "; ")
 	}
@@ -116,114 +126,61 @@ func (r *run) reason(f finding) string {
 }
 
 // explain adds what has happened before a failure, and what may help.
-func (r *run) explain(f finding) {
+func (j *judge) explain(f finding) {
+	h := j.handler
 	add := func(format string, args ...any) {
-		r.result.Details = append(r.result.Details, fmt.Sprintf(format, args...))
+		j.result.Details = append(j.result.Details, fmt.Sprintf(format, args...))
 	}
-	upTo := r.reached
+	upTo := h.reached
 	if f.text != "" {
 		upTo = min(upTo, f.upTo)
 	}
-	if r.output.anyFormat && r.output.matched < r.output.size {
-		upTo = min(upTo, r.tape.Next-1) // The difference may lie long before the end.
+	if h.output.anyFormat && h.output.matched < h.output.size {
+		upTo = min(upTo, j.tape.Next-1) // The difference may lie long before the end.
 	}
-	if story := r.storyUpTo(upTo); story != "" && r.isJoined {
+	if story := j.storyUpTo(upTo); story != "" && h.isJoined {
 		add("Before that, %s.", story)
 	}
-	if r.requests.seen.count > 0 || !r.hasRecovered() {
-		add("%s", r.requests.summary())
+	if h.requests.seen.count > 0 || !j.sender.hasRecovered() {
+		add("%s", h.requests.summary())
 	}
-	isUnfinished := r.isJoined && r.early == "" && f.upTo == math.MaxUint64
+	isUnfinished := h.isJoined && j.early == "" && f.upTo == math.MaxUint64
 	switch {
-	case isUnfinished && r.exit != nil && r.exit.Success():
+	case isUnfinished && h.exit != nil && h.exit.Success():
 		add("The handler exited with code 0.")
-	case isUnfinished && r.exit == nil && r.hasTimedOut:
-		add("The handler got SIGTERM after %v without progress; see --timeout.", r.suite.patience)
+	case isUnfinished && h.exit == nil && h.hasTimedOut:
+		add("The handler got SIGTERM after %v without progress; see --timeout.", j.suite.patience)
 	}
-	if line := r.log.tellingLine(); line != "" && r.exit != nil && (!r.exit.Success() || !r.isJoined) {
+	if line := h.log.tellingLine(); line != "" && h.exit != nil && (!h.exit.Success() || !h.isJoined) {
 		add("It printed: %q", line)
 	}
-	if advice := r.adviceFor(f); advice != "" {
+	if advice := j.adviceFor(f); advice != "" {
 		add("%s", advice)
 	}
 }
 
-func (r *run) storyUpTo(q moldcast.Seq) string {
-	var parts []string
-	for _, e := range r.story {
-		if e.at <= q {
-			parts = append(parts, e.text)
-		}
-	}
-	return strings.Join(parts, ", and ")
-}
-
 // adviceFor names the usual mistakes in setting up the test.
-func (r *run) adviceFor(f finding) string {
-	s := r.suite
-	cannotRequest := !r.hasRecovered() && r.requests.seen.count == 0 && !s.command.names(requestsName)
+func (j *judge) adviceFor(f finding) string {
+	h := j.handler
+	s := j.suite
+	cannotRequest := !j.sender.hasRecovered() && h.requests.seen.count == 0 && !s.command.names(requestsName)
 	switch {
-	case !r.isJoined && !r.lastSent.IsZero():
+	case !h.isJoined && !j.sender.lastSent.IsZero():
 		return "Sending began before the handler had joined on the interface lo (127.0.0.1). If it starts slowly, raise --wait."
-	case r.advice != "" || !r.isJoined || r.early != "" || r.sockets.stalled:
-		return r.advice
+	case j.advice != "" || !h.isJoined || j.early != "" || h.sockets.stalled:
+		return j.advice
 	case cannotRequest:
 		return "If the handler cannot request, add {group} to its command. Such scenarios are then skipped."
-	case r.scenario != clean || f.text == "":
+	case j.scenario != clean || f.text == "":
 		return ""
-	case r.output.anyFormat && r.output.want != nil:
+	case h.output.anyFormat && h.output.want != nil:
 		return "Both runs had no fault, so the output is not stable. Remove times and counters from it."
-	case f.index == 1 && f.isShort && r.tape.First != 1:
-		return fmt.Sprintf("The first message has the number %d. The placeholder {first} passes it.", r.tape.First)
-	case f.index == 1 && r.output.matched < r.output.size:
+	case f.index == 1 && f.isShort && j.tape.First != 1:
+		return fmt.Sprintf("The first message has the number %d. The placeholder {first} passes it.", j.tape.First)
+	case f.index == 1 && h.output.matched < h.output.size:
 		return "In BinaryFILE, each message follows its length in two big-endian bytes. Other formats need --against-clean."
-	case r.exit == nil && s.mayWrite && r.output.matched == r.output.size:
+	case h.exit == nil && s.mayWrite && h.output.matched == h.output.size:
 		return "The handler must flush its output, at the latest at SIGTERM."
-	}
-	return ""
-}
-
-// hasOverflowed reports whether the host has dropped packets although the line has waited.
-func (r *run) hasOverflowed() bool {
-	return r.result.HostDropped > 0 && !r.wasUnchecked && !r.sockets.stalled
-}
-
-func (r *run) hasDelivered() bool {
-	return !r.output.anyFormat && r.output.matched > moldcast.LengthSize
-}
-
-// mayHaveBeenWorking reports whether we may have given up on a handler that only needed time.
-// It can have read all packets into a queue, and have flushed nothing yet.
-func (r *run) mayHaveBeenWorking() bool {
-	if r.sockets.stalled {
-		return !r.wasStuck
-	}
-	wasStopped := r.isJoined && r.hasTimedOut && r.exit == nil && r.early == ""
-	_, owed := r.space.Owed()
-	switch {
-	case !wasStopped:
-		return false
-	case r.suite.mayWrite && !r.output.anyFormat:
-		return r.output.matched == r.output.size && !r.outputEndsAtFault(owed)
-	}
-	return owed.Empty() || r.requests.seen.count == 0 && owed.First > r.tape.First+longFault
-}
-
-func (r *run) outputEndsAtFault(owed moldcast.Range) bool {
-	missing := r.tape.First + moldcast.Seq(max(r.result.WrongOutput, 1)-1)
-	return missing == owed.First || slices.ContainsFunc(r.story, func(e event) bool { return e.at == missing })
-}
-
-// whyHopeless returns a reason to skip the other scenarios after a failure, if there is one.
-func (r *run) whyHopeless() string {
-	hasNoMessage := r.result.WrongOutput == 1 || r.suite.mayWrite && !r.output.exists
-	switch {
-	case !r.suite.hasJoined && !r.hasDelivered() && !r.suite.hasPassed:
-		return "the handler does not start"
-	case r.scenario != clean || r.tape != r.suite.sample:
-		return ""
-	case hasNoMessage || r.suite.AgainstClean || r.wasStuck || r.output.isTooLarge():
-		return "clean has failed"
 	}
 	return ""
 }

@@ -67,9 +67,6 @@ func (r *run) keepFiles() {
 		return
 	}
 	r.result.Files = dir
-	if r.tap.recoveryBytes > maxRecoveryBytes {
-		r.notef("The pcap has only the first %d MiB of requests and answers.", maxRecoveryBytes>>20)
-	}
 }
 
 func (r *run) writeFiles(dir string) error {
@@ -77,12 +74,13 @@ func (r *run) writeFiles(dir string) error {
 	if err != nil {
 		return err
 	}
-	files := map[string][]byte{pcapFile: pcap, logFile: r.log.tail()}
-	if r.output.exists {
-		files[outputFile] = r.output.read(0, len(r.output.want)+keptSurplus)
+	files := map[string][]byte{pcapFile: pcap, logFile: r.handler.log.tail()}
+	output := &r.handler.output
+	if output.exists {
+		files[outputFile] = output.read(0, len(output.want)+keptSurplus)
 	}
-	if r.output.anyFormat && r.output.want != nil {
-		files[cleanFile] = r.output.want
+	if output.anyFormat && output.want != nil {
+		files[cleanFile] = output.want
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

@@ -55,6 +55,9 @@ func (o *output) sizeBelow(t *tape, next moldcast.Seq) int {
 func (o *output) isTooLarge() bool { return o.largest > o.limit }
 func (o *output) isComplete() bool { return o.want != nil && o.matched == len(o.want) }
 
+// hasMessage reports whether the output shows that the handler has received the feed.
+func (o *output) hasMessage() bool { return !o.anyFormat && o.matched > moldcast.LengthSize }
+
 // refresh compares the new bytes, and reports whether they are progress.
 func (o *output) refresh() bool {
 	info, err := os.Stat(o.path)

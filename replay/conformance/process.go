@@ -96,7 +96,6 @@ func (p *process) watch(reports *json.Decoder) {
 	var exit, crash ending
 	if reports.Decode(&exit) != nil {
 		exit.Status = syscall.WaitStatus(unix.SIGKILL) // The command dies with its supervisor.
-		killSession(p.supervisor.Process.Pid)
 	}
 	p.exit.Store(&exit)
 	if reports.Decode(&crash) == nil {
@@ -127,7 +126,6 @@ func (p *process) Terminate() {
 // Kill sends SIGKILL to all processes, and waits for them. Afterwards the log is complete.
 func (p *process) Kill() error {
 	p.orders.Close()
-	_ = p.supervisor.Process.Signal(unix.SIGCONT) // The command may have stopped its parent.
 	select {
 	case <-p.done:
 		return nil

@@ -43,7 +43,7 @@ func (r *run) serve() (addr string, err error) {
 	if !s.hasServer() {
 		return "", nil
 	}
-	service := Service{Feed: s.Feed, Spaces: r.requests.spaces, Tap: r.tap, Witness: r.requests.witness}
+	service := Service{Feed: s.Feed, Spaces: r.handler.requests.spaces, Tap: r.sender.tap, Witness: r.handler.requests.witness}
 	if s.hasAnswerGroup() {
 		service.Answers = s.groups.answers
 	}

@@ -26,224 +26,246 @@ type Scenario struct {
 	Name  string `json:"name"`
 	Fault string `json:"fault"` // for people
 
-	play  func(*run)
+	play  func(*script)
 	needs []need
 }
 
-var clean = &Scenario{"clean", "There is no fault, only heartbeats and End of Session.", (*run).session, nil}
+var clean = &Scenario{"clean", "There is no fault, only heartbeats and End of Session.", (*script).session, nil}
 
 // custom runs only with Config.Impair.
-var custom = &Scenario{"impair", "The faults of --impair.", (*run).impaired, []need{numbers, impairedPart}}
+var custom = &Scenario{"impair", "The faults of --impair.", (*script).impaired, []need{numbers, impairedPart}}
 
 var scenarios = []*Scenario{
 	clean,
-	{"gap", "4 messages are lost.", (*run).gap, []need{requests}},
-	{"long-gap", "400 messages are lost. They may need several requests.", (*run).longGap, []need{requests}},
-	{"late-join", "The first 400 messages are available only by request.", (*run).lateJoin, []need{requests, knownFirst}},
-	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*run).tailGap, []need{requests, packetOf(moldcast.Heartbeat, "heartbeat outside its sequence")}},
-	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*run).endGap, []need{requests, packetOf(moldcast.End, "End of Session packet")}},
-	{"duplicate", "A packet is sent twice.", (*run).duplicate, []need{numbers}},
-	{"reorder", "Two packets are swapped.", (*run).reorder, []need{numbers}},
-	{"overlap", "A packet has two old and two new messages.", (*run).overlap, []need{numbers, roomForOverlap}},
-	{"lost-answer", "The first request for a gap gets no answer.", (*run).lostAnswer, []need{requests}},
-	{"slow-answer", "Each answer takes 200 ms.", (*run).slowAnswer, []need{requests}},
-	{"double-feed", "Each packet is sent twice during a gap.", (*run).doubleFeed, []need{requests}},
-	{"lagging-copy", "Each packet is sent again 20 packets later.", (*run).laggingCopy, []need{numbers}},
-	{"other-session", "A packet of another session has the expected number.", (*run).otherSession, []need{sessionNames}},
-	{"cut-packet", "A truncated packet precedes the whole one.", (*run).cutPacket, []need{numbers}},
-	{"failover", "Lines A and B lose different packets, and then A stops.", (*run).failover, []need{numbers, lineB}},
-	{"new-session", "Another session follows and begins at 1. Deliver it, or exit.", (*run).newSession, []need{sessionNames, nextSession}},
-	{"silence", "Nothing is sent for the time of 5 heartbeats.", (*run).silence, nil},
-	{"burst", "The second with the most messages is sent at twice its speed.", (*run).burst, []need{busiestSecond}},
+	{"gap", "4 messages are lost.", (*script).gap, []need{requests}},
+	{"long-gap", "400 messages are lost. They may need several requests.", (*script).longGap, []need{requests}},
+	{"late-join", "The first 400 messages are available only by request.", (*script).lateJoin, []need{requests, knownFirst}},
+	{"tail-gap", "The last messages are lost, and only heartbeats show it.", (*script).tailGap, []need{requests, packetOf(moldcast.Heartbeat, "heartbeat outside its sequence")}},
+	{"end-gap", "The last messages are lost, and only End of Session shows it.", (*script).endGap, []need{requests, packetOf(moldcast.End, "End of Session packet")}},
+	{"duplicate", "A packet is sent twice.", (*script).duplicate, []need{numbers}},
+	{"reorder", "Two packets are swapped.", (*script).reorder, []need{numbers}},
+	{"overlap", "A packet has two old and two new messages.", (*script).overlap, []need{numbers, roomForOverlap}},
+	{"lost-answer", "The first request for a gap gets no answer.", (*script).lostAnswer, []need{requests}},
+	{"slow-answer", "Each answer takes 200 ms.", (*script).slowAnswer, []need{requests}},
+	{"double-feed", "Each packet is sent twice during a gap.", (*script).doubleFeed, []need{requests}},
+	{"lagging-copy", "Each packet is sent again 20 packets later.", (*script).laggingCopy, []need{numbers}},
+	{"other-session", "A packet of another session has the expected number.", (*script).otherSession, []need{sessionNames}},
+	{"cut-packet", "A truncated packet precedes the whole one.", (*script).cutPacket, []need{numbers}},
+	{"failover", "Lines A and B lose different packets, and then A stops.", (*script).failover, []need{numbers, lineB}},
+	{"new-session", "Another session follows and begins at 1. Deliver it, or exit.", (*script).newSession, []need{sessionNames, nextSession}},
+	{"silence", "Nothing is sent for the time of 5 heartbeats.", (*script).silence, nil},
+	{"burst", "The second with the most messages is sent at twice its speed.", (*script).burst, []need{busiestSecond}},
 }
 
 // Scenarios lists the scenarios in the order in which they run.
 func Scenarios() []*Scenario { return slices.Clone(scenarios) }
 
+// A script plays a scenario in one run.
+type script struct {
+	*sender
+	plan
+	place places
+}
+
+// session sends the whole tape, with a pause after the faults.
+func (s *script) session() {
+	s.heartbeat()
+	s.pauseAfter(s.place.short.Next)
+	s.finish()
+}
+
+func (s *script) pauseAfter(fault moldcast.Seq) {
+	s.sendUpTo(s.tape.packetEnd(s.fewAnswers(span(fault, afterFault)).Next))
+	hasRecovered := s.awaitRecovery(min(recoveryPause, s.suite.patience))
+	if !hasRecovered && s.handler.requests.seen.count > 0 { // It may wait longer before it repeats a request.
+		s.awaitRecovery(s.suite.patience - recoveryPause)
+	}
+}
+
 // withhold drops messages on the only line.
-func (r *run) withhold(messages moldcast.Range) {
-	r.lines[0].script(impair.Drop, messages, 0)
-	r.tell(messages.First, "%v was not sent", messages)
+func (s *script) withhold(messages moldcast.Range) {
+	s.lines[0].script(impair.Drop, messages, 0)
+	s.tell(messages.First, "%v was not sent", messages)
 }
 
 // fewAnswers shortens a range of long MoldUDP64 messages, because each packet needs a request.
-func (r *run) fewAnswers(messages moldcast.Range) moldcast.Range {
+func (s *script) fewAnswers(messages moldcast.Range) moldcast.Range {
 	const bytes = 40 << 10
-	if r.suite.Feed != moldcast.DefaultFeed {
+	if s.suite.Feed != moldcast.DefaultFeed {
 		return messages
 	}
-	fitting := r.tape.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
+	fitting := s.tape.messagesFrom(messages.First).Fit(int(messages.Len()), bytes)
 	return leading(messages, uint64(max(2*shortFault, fitting)))
 }
 
-func (r *run) gap() {
-	r.withhold(r.place.short)
-	r.session()
+func (s *script) gap() {
+	s.withhold(s.place.short)
+	s.session()
 }
 
-func (r *run) longGap() {
-	gap := r.fewAnswers(r.place.long)
-	r.withhold(gap)
-	r.heartbeat()
-	r.pauseAfter(gap.Next)
-	r.finish()
+func (s *script) longGap() {
+	gap := s.fewAnswers(s.place.long)
+	s.withhold(gap)
+	s.heartbeat()
+	s.pauseAfter(gap.Next)
+	s.finish()
 }
 
-func (r *run) lateJoin() {
-	early := r.fewAnswers(leading(r.tape.Range, r.place.long.Len()))
-	r.lines[0].script(impair.Drop, early, 0)
-	r.tell(early.First, "the handler joined after %v", early)
-	r.advice = "If the handler is meant to begin with the first packet that it receives, use --skip late-join."
-	r.pauseAfter(early.Next)
-	r.finish()
+func (s *script) lateJoin() {
+	early := s.fewAnswers(leading(s.tape.Range, s.place.long.Len()))
+	s.lines[0].script(impair.Drop, early, 0)
+	s.tell(early.First, "the handler joined after %v", early)
+	s.advice = "If the handler is meant to begin with the first packet that it receives, use --skip late-join."
+	s.pauseAfter(early.Next)
+	s.finish()
 }
 
-func (r *run) tailGap() {
-	r.withhold(r.place.tail)
-	r.tell(r.place.tail.First, "only heartbeats followed")
-	r.session()
+func (s *script) tailGap() {
+	s.withhold(s.place.tail)
+	s.tell(s.place.tail.First, "only heartbeats followed")
+	s.session()
 }
 
-func (r *run) endGap() {
-	r.withhold(r.place.tail)
-	r.heartbeat()
-	r.sendUpTo(r.tape.Next)
-	r.end()
+func (s *script) endGap() {
+	s.withhold(s.place.tail)
+	s.heartbeat()
+	s.sendUpTo(s.tape.Next)
+	s.end()
 }
 
-func (r *run) duplicate() {
-	r.lines[0].script(impair.Repeat, r.place.packet, 0)
-	r.tell(r.place.packet.First, "%v was sent twice", r.place.packet)
-	r.session()
+func (s *script) duplicate() {
+	s.lines[0].script(impair.Repeat, s.place.packet, 0)
+	s.tell(s.place.packet.First, "%v was sent twice", s.place.packet)
+	s.session()
 }
 
-func (r *run) reorder() {
-	r.lines[0].script(impair.Hold, r.place.packet, 1)
-	r.tell(r.place.packet.First, "%v was sent after the packet that follows it", r.place.packet)
-	r.session()
+func (s *script) reorder() {
+	s.lines[0].script(impair.Hold, s.place.packet, 1)
+	s.tell(s.place.packet.First, "%v was sent after the packet that follows it", s.place.packet)
+	s.session()
 }
 
-func (r *run) overlap() {
-	both := r.place.overlap
-	r.heartbeat()
-	r.sendUpTo(r.place.short.First)
-	r.tell(r.next, "the messages up to %d were sent, and then a packet with %v", r.next-1, both)
-	r.offer(both, r.tape.encode(r.tape.session(), r.tape.piece(both)))
-	r.finish()
+func (s *script) overlap() {
+	both := s.place.overlap
+	s.heartbeat()
+	s.sendUpTo(s.place.short.First)
+	s.tell(s.next, "the messages up to %d were sent, and then a packet with %v", s.next-1, both)
+	s.offer(both, s.tape.encode(s.tape.session(), s.tape.piece(both)))
+	s.finish()
 }
 
-func (r *run) lostAnswer() {
-	r.requests.loseAnswerWith(r.place.short.First)
-	r.gap()
+func (s *script) lostAnswer() {
+	s.handler.requests.loseAnswerWith(s.place.short.First)
+	s.gap()
 }
 
-func (r *run) slowAnswer() {
-	r.tap.delay.Store(int64(answerDelay))
-	r.tell(r.place.short.First, "each answer took %v", answerDelay)
-	r.gap()
+func (s *script) slowAnswer() {
+	s.tap.delay.Store(int64(answerDelay))
+	s.tell(s.place.short.First, "each answer took %v", answerDelay)
+	s.gap()
 }
 
-func (r *run) doubleFeed() {
-	after := moldcast.Range{First: r.place.short.Next, Next: r.tape.Next}
-	r.withhold(r.place.short)
-	r.tap.delay.Store(int64(openGap))
-	r.lines[0].script(impair.Repeat, after, 0)
-	r.tell(r.place.short.First, "each packet from %d on was sent twice", after.First)
-	r.heartbeat()
-	r.sendUpTo(after.First)
-	r.drain()
+func (s *script) doubleFeed() {
+	after := moldcast.Range{First: s.place.short.Next, Next: s.tape.Next}
+	s.withhold(s.place.short)
+	s.tap.delay.Store(int64(openGap))
+	s.lines[0].script(impair.Repeat, after, 0)
+	s.tell(s.place.short.First, "each packet from %d on was sent twice", after.First)
+	s.heartbeat()
+	s.sendUpTo(after.First)
+	s.drain()
 	// On a busy host, the answer could otherwise precede the first copy.
-	r.tap.withoutAnswers(func() { r.sendUpTo(r.tape.packetEnd(after.First)) })
-	r.pauseAfter(after.First)
-	r.finish()
+	s.tap.withoutAnswers(func() { s.sendUpTo(s.tape.packetEnd(after.First)) })
+	s.pauseAfter(after.First)
+	s.finish()
 }
 
-func (r *run) laggingCopy() {
-	rest := moldcast.Range{First: r.place.short.First, Next: r.tape.Next}
-	r.lines[0].script(impair.Repeat, rest, copyLag)
-	r.tell(rest.First, "each packet from %d on was sent again %d packets later", rest.First, copyLag)
-	r.session()
+func (s *script) laggingCopy() {
+	rest := moldcast.Range{First: s.place.short.First, Next: s.tape.Next}
+	s.lines[0].script(impair.Repeat, rest, copyLag)
+	s.tell(rest.First, "each packet from %d on was sent again %d packets later", rest.First, copyLag)
+	s.session()
 }
 
-func (r *run) otherSession() {
-	name := r.suite.otherName(r.tape.session())
-	p := r.tape.piece(r.place.packet)
+func (s *script) otherSession() {
+	name := s.suite.otherName(s.tape.session())
+	p := s.tape.piece(s.place.packet)
 	for rest := p.Msgs; rest.Len() > 0; {
 		if message := rest.Next(); len(message) > 0 {
 			message[len(message)-1] ^= 1
-			r.foreign = append(r.foreign, message)
+			s.foreign = append(s.foreign, message)
 		}
 	}
-	r.heartbeat()
-	r.sendUpTo(p.First)
-	r.tell(p.First, "a packet of the session %v had the numbers %v", name, p.Range())
-	r.lines[0].emit(r.tape.encode(name, p))
-	r.finish()
+	s.heartbeat()
+	s.sendUpTo(p.First)
+	s.tell(p.First, "a packet of the session %v had the numbers %v", name, p.Range())
+	s.lines[0].emit(s.tape.encode(name, p))
+	s.finish()
 }
 
-func (r *run) cutPacket() {
-	r.lines[0].script(impair.Truncate, r.place.packet, cutBytes)
-	r.tell(r.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", r.place.packet, cutBytes)
-	r.session()
+func (s *script) cutPacket() {
+	s.lines[0].script(impair.Truncate, s.place.packet, cutBytes)
+	s.tell(s.place.packet.First, "the packet with %v was sent without its last %d bytes, and then whole", s.place.packet, cutBytes)
+	s.session()
 }
 
-func (r *run) failover() {
-	onA := r.place.short
-	onB := span(r.place.long.Next, moldcast.Seq(onA.Len()))
-	stop := onB.First + moldcast.Seq(r.place.long.Len())
-	r.lines[0].script(impair.Drop, onA, 0)
-	r.lines[1].script(impair.Drop, onB, 0)
-	r.tell(onA.First, "%v was sent only on line B", onA)
-	r.tell(onB.First, "%v was sent only on line A", onB)
-	r.tell(stop, "line A stopped before %d", stop)
-	r.heartbeat()
-	r.sendUpTo(stop)
-	r.lines = r.lines[1:]
-	r.finish()
+func (s *script) failover() {
+	onA := s.place.short
+	onB := span(s.place.long.Next, moldcast.Seq(onA.Len()))
+	stop := onB.First + moldcast.Seq(s.place.long.Len())
+	s.lines[0].script(impair.Drop, onA, 0)
+	s.lines[1].script(impair.Drop, onB, 0)
+	s.tell(onA.First, "%v was sent only on line B", onA)
+	s.tell(onB.First, "%v was sent only on line A", onB)
+	s.tell(stop, "line A stopped before %d", stop)
+	s.heartbeat()
+	s.sendUpTo(stop)
+	s.lines = s.lines[1:]
+	s.finish()
 }
 
-func (r *run) newSession() {
-	r.session()
-	r.await(never, settleTime) // It may exit, or open new sockets.
-	r.tell(r.next, "the session %v began at 1", r.successor.session())
-	r.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
-	r.begin(r.successor)
-	r.heartbeat()
-	r.finish()
+func (s *script) newSession() {
+	s.session()
+	s.await(never, settleTime) // It may exit, or open new sockets.
+	s.tell(s.next, "the session %v began at 1", s.successor.session())
+	s.advice = "If the handler is meant to keep running and to ignore later sessions, use --skip new-session."
+	s.begin(s.successor)
+	s.heartbeat()
+	s.finish()
 }
 
-func (r *run) silence() {
-	pause := silentBeats * r.suite.Heartbeat
-	r.heartbeat()
-	r.sendUpTo(r.place.short.First)
-	r.tell(r.next, "nothing was sent for %v after message %d", pause, r.next-1)
-	r.staySilent(pause)
-	r.finish()
+func (s *script) silence() {
+	pause := silentBeats * s.suite.Heartbeat
+	s.heartbeat()
+	s.sendUpTo(s.place.short.First)
+	s.tell(s.next, "nothing was sent for %v after message %d", pause, s.next-1)
+	s.staySilent(pause)
+	s.finish()
 }
 
 // burst lets the host drop packets only if the handler can request them. Otherwise the
 // load of the host would decide the result.
-func (r *run) burst() {
-	r.heartbeat()
-	r.sendUpTo(r.busiest.First)
-	r.drain()
-	r.tell(r.next, "%v was sent at twice its recorded speed", r.busiest)
-	r.unchecked = requests(r.suite, &r.plan) == nil
-	r.wasUnchecked = r.unchecked
-	sent := r.play(r.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
-	r.unchecked = false
-	r.notef("The burst %v had %s. It was due in %.3f s, and took %.3f s.", r.busiest, counted(sent.Packets, "packet"), sent.Scheduled, sent.Elapsed)
-	if !r.wasUnchecked {
-		r.notef("The line waited for the handler, because that cannot request what the host drops.")
+func (s *script) burst() {
+	s.heartbeat()
+	s.sendUpTo(s.busiest.First)
+	s.drain()
+	s.tell(s.next, "%v was sent at twice its recorded speed", s.busiest)
+	s.unchecked = requests(s.suite, &s.plan) == nil
+	s.wasUnchecked = s.unchecked
+	sent := s.play(s.busiest.Next, pace.Config{Speed: 2, MaxIdle: time.Second / 2})
+	s.unchecked = false
+	s.notef("The burst %v had %s. It was due in %.3f s, and took %.3f s.", s.busiest, counted(sent.Packets, "packet"), sent.Scheduled, sent.Elapsed)
+	if !s.wasUnchecked {
+		s.notef("The line waited for the handler, because that cannot request what the host drops.")
 	}
-	r.finish()
+	s.finish()
 }
 
-func (r *run) impaired() {
-	r.lines[0].faults = r.suite.Impair
-	r.tell(r.tape.First, "the line had the impairment %v", r.suite.Impair)
-	r.notef("This scenario sent the messages %v.", r.tape.Range)
-	r.excusesLosses = true
-	r.heartbeat()
-	r.finish()
+func (s *script) impaired() {
+	s.lines[0].faults = s.suite.Impair
+	s.tell(s.tape.First, "the line had the impairment %v", s.suite.Impair)
+	s.notef("This scenario sent the messages %v.", s.tape.Range)
+	s.excusesLosses = true
+	s.heartbeat()
+	s.finish()
 }

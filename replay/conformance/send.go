@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"time"
@@ -40,20 +41,26 @@ func (l *line) script(a impair.Action, messages moldcast.Range, n int) {
 	l.faults.Script = append(l.faults.Script, impair.Fault{Action: a, Messages: messages, N: n})
 }
 
-// sender is the part of a run that describes what was sent.
+// A sender sends the packets of one run on its lines, and waits for the handler between them.
 type sender struct {
-	lines    []*line
-	current  *tape
-	space    *replay.Space // of current
-	next     moldcast.Seq
-	ended    bool // End of Session was sent
-	silent   bool // no heartbeat may be sent
-	lastSent time.Time
-	parsed   feed.Packet
+	*history
+	suite   *suite
+	handler *handler
+	tap     *Tap
+	lines   []*line
+
+	current        *tape
+	space          *replay.Space // of current
+	next           moldcast.Seq
+	isLaterSession bool
+	ended          bool // End of Session was sent
+	lastSent       time.Time
+	parsed         feed.Packet
 
 	unread struct{ packets, bytes int } // sent since the handler's sockets were empty
 
 	unchecked, wasUnchecked bool // The line does not wait for the handler.
+	excusesLosses           bool // The handler may send more requests for each impaired packet.
 }
 
 // SendConfig returns the settings that keep a group on this host.
@@ -61,126 +68,114 @@ func SendConfig(group netip.AddrPort) mcast.SendConfig {
 	return mcast.SendConfig{Addr: group, Interface: "lo", Bind: Loopback, TTL: new(0)}
 }
 
-func (r *run) addLine(group netip.AddrPort) error {
-	socket, err := mcast.Dial(SendConfig(group))
-	if err != nil {
-		return err
-	}
-	r.closers = append(r.closers, socket.Close)
-	r.lines = append(r.lines, &line{emit: func(packet []byte) {
-		r.tap.recordLine(socket.LocalAddr(), group, packet)
+func (s *sender) addLine(socket mcast.Socket, group netip.AddrPort) {
+	s.lines = append(s.lines, &line{emit: func(packet []byte) {
+		s.tap.recordUDP(time.Now(), socket.LocalAddr(), group, packet)
 		if _, err := socket.Send([][]byte{packet}); err != nil {
-			r.abandon(fmt.Errorf("cannot send to %v on lo: %w", group, err))
+			s.abandon(fmt.Errorf("cannot send to %v on lo: %w", group, err))
 		}
-		r.sockets.sent[group.Port()]++
-		r.unread.packets++
-		r.unread.bytes += len(packet)
-		r.lastSent = time.Now()
+		s.handler.sockets.sent[group.Port()]++
+		s.unread.packets++
+		s.unread.bytes += len(packet)
+		s.lastSent = time.Now()
 	}})
-	return nil
 }
 
 // begin starts the session of a tape.
-func (r *run) begin(t *tape) {
-	r.current = t
-	r.space = r.requests.spaces[t.session()]
-	r.next = t.First
-	r.ended = false
-	r.output.expect(t)
+func (s *sender) begin(t *tape) {
+	s.isLaterSession = s.current != nil
+	s.current = t
+	s.space = s.handler.requests.spaces[t.session()]
+	s.moveTo(t.First)
+	s.ended = false
+	s.handler.output.expect(t)
 }
 
-// session sends the whole tape, with a pause after the faults.
-func (r *run) session() {
-	r.heartbeat()
-	r.pauseAfter(r.place.short.Next)
-	r.finish()
-}
-
-func (r *run) pauseAfter(fault moldcast.Seq) {
-	r.sendUpTo(r.tape.packetEnd(r.fewAnswers(span(fault, afterFault)).Next))
-	hasRecovered := r.awaitRecovery(min(recoveryPause, r.suite.patience))
-	if !hasRecovered && r.requests.seen.count > 0 { // It may wait longer before it repeats a request.
-		r.awaitRecovery(r.suite.patience - recoveryPause)
+func (s *sender) moveTo(next moldcast.Seq) {
+	s.next = next
+	s.handler.position = next
+	if s.isLaterSession {
+		s.handler.position = math.MaxUint64
 	}
 }
 
 // finish sends the rest. End of Session follows only if no gap is open.
-func (r *run) finish() {
-	r.sendUpTo(r.current.Next)
-	if r.awaitRecovery(r.suite.patience) {
-		r.end()
+func (s *sender) finish() {
+	s.sendUpTo(s.current.Next)
+	if s.awaitRecovery(s.suite.patience) {
+		s.end()
 	}
 }
 
 // end sends End of Session. A feed without one continues with heartbeats.
-func (r *run) end() {
-	r.drain()
-	r.ended = true
-	r.heartbeat()
-	hasEnd := len(r.current.mark(moldcast.End, r.next)) > 0
-	if hasEnd && r.isListening() && r.current == r.tape {
-		r.tell(r.next, "End of Session was sent")
+func (s *sender) end() {
+	s.drain()
+	s.ended = true
+	s.heartbeat()
+	hasEnd := len(s.current.mark(moldcast.End, s.next)) > 0
+	if hasEnd && s.handler.isListening() && !s.isLaterSession {
+		s.tell(s.next, "End of Session was sent")
 	}
-	r.drain()
+	s.drain()
 }
 
 // heartbeat sends one, or repeats End of Session.
-func (r *run) heartbeat() {
-	r.lastSent = time.Now()
-	mark := r.current.mark(moldcast.End, r.next)
-	if !r.ended || len(mark) == 0 {
-		mark = r.current.mark(moldcast.Heartbeat, r.next)
+func (s *sender) heartbeat() {
+	s.lastSent = time.Now()
+	mark := s.current.mark(moldcast.End, s.next)
+	if !s.ended || len(mark) == 0 {
+		mark = s.current.mark(moldcast.Heartbeat, s.next)
 	}
 	if len(mark) == 0 {
 		return
 	}
-	for _, l := range r.lines {
+	for _, l := range s.lines {
 		l.emit(mark)
 	}
 }
 
 // flush sends the packets that the lines hold back.
-func (r *run) flush() {
-	for _, l := range r.lines {
+func (s *sender) flush() {
+	for _, l := range s.lines {
 		if l.link != nil {
 			l.link.Flush(l.emit)
 		}
 	}
 }
 
-func (r *run) sendUpTo(next moldcast.Seq) { r.play(next, pace.Config{Rate: rate}) }
+func (s *sender) sendUpTo(next moldcast.Seq) { s.play(next, pace.Config{Rate: rate}) }
 
 // play replays the messages below next.
-func (r *run) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
-	t := r.current
-	stream := replay.Stream{Session: t.session(), View: t.view, Range: moldcast.Range{First: r.next, Next: next}, Sender: r}
-	if stream.Range.Empty() || r.isOver() {
+func (s *sender) play(next moldcast.Seq, p pace.Config) (report replay.Report) {
+	t := s.current
+	stream := replay.Stream{Session: t.session(), View: t.view, Range: moldcast.Range{First: s.next, Next: next}, Sender: s}
+	if stream.Range.Empty() || s.isOver() {
 		return report
 	}
-	for _, l := range r.lines {
+	for _, l := range s.lines {
 		stream.Cuts = append(stream.Cuts, l.faults.Script...)
 	}
 	player, err := replay.New(replay.Config{Streams: []replay.Stream{stream}, Pace: p, OnHole: replay.Stop, Spin: replay.SpinNever})
 	if err == nil {
-		report, err = player.Run(r.suite.ctx)
+		report, err = player.Run(s.ctx)
 	}
-	if err != nil && !r.isOver() {
-		r.abandon(err)
+	if err != nil && !s.isOver() {
+		s.abandon(err)
 	}
 	return report
 }
 
 // Send implements replay.Sender. The scenario sends the heartbeats and the end itself.
-func (r *run) Send(batch [][]byte) (int, error) {
+func (s *sender) Send(batch [][]byte) (int, error) {
 	for i, packet := range batch {
-		if err := r.suite.framing.Parse(packet, &r.parsed); err != nil {
-			r.abandon(fmt.Errorf("the packet of message %d is not valid: %w", r.next, err))
+		if err := s.suite.framing.Parse(packet, &s.parsed); err != nil {
+			s.abandon(fmt.Errorf("the packet of message %d is not valid: %w", s.next, err))
 		}
-		if r.isOver() {
+		if s.isOver() {
 			return i, net.ErrClosed
 		}
-		if r.parsed.Kind == moldcast.Data {
-			r.offer(span(r.next, moldcast.Seq(r.parsed.Msgs.Len())), packet)
+		if s.parsed.Kind == moldcast.Data {
+			s.offer(span(s.next, moldcast.Seq(s.parsed.Msgs.Len())), packet)
 		}
 	}
 	return len(batch), nil
@@ -188,35 +183,113 @@ func (r *run) Send(batch [][]byte) (int, error) {
 
 // offer puts a packet on all lines. It waits only before that, so that no pause separates
 // two swapped packets, or the copies on A and B.
-func (r *run) offer(messages moldcast.Range, packet []byte) {
-	isFull := r.unread.packets >= r.suite.window || r.unread.bytes >= windowBytes
-	if isFull && !r.unchecked {
-		r.drain()
+func (s *sender) offer(messages moldcast.Range, packet []byte) {
+	isFull := s.unread.packets >= s.suite.window || s.unread.bytes >= windowBytes
+	if isFull && !s.unchecked {
+		s.drain()
 	}
-	r.output.trustUntil = time.Now().Add(maxTimeouts * r.suite.patience)
-	r.next = messages.Next
-	r.space.Publish(r.next)
+	s.handler.output.trustUntil = time.Now().Add(maxTimeouts * s.suite.patience)
+	s.moveTo(messages.Next)
+	s.space.Publish(s.next)
 	// With the real time, jitter would give another order in each run.
-	now := moldcast.Instant(messages.First-r.current.First) * moldcast.Instant(time.Second/rate)
+	now := moldcast.Instant(messages.First-s.current.First) * moldcast.Instant(time.Second/rate)
 	passed := false
-	for _, l := range r.lines {
+	for _, l := range s.lines {
 		if l.link == nil {
 			l.link, _ = impair.New(l.faults) // Run has checked those of the user.
 		}
 		l.link.Poll(now, l.emit)
 		fate := l.link.OfferMessages(now, messages, packet, l.emit)
 		passed = passed || fate.Lost == impair.NotLost
-		if fate != (impair.Fate{}) {
-			r.impairedPackets++
+		if s.excusesLosses && fate != (impair.Fate{}) {
+			s.handler.excusedPackets++
 		}
 	}
-	isLast := r.next == r.current.Next
+	isLast := s.next == s.current.Next
 	switch {
 	case passed:
-	case isLast && len(r.current.mark(moldcast.Heartbeat, r.next)) == 0:
-		r.notef("The last packet was not dropped, because no heartbeat could show that.")
-		r.lines[0].emit(packet)
+	case isLast && len(s.current.mark(moldcast.Heartbeat, s.next)) == 0:
+		s.notef("The last packet was not dropped, because no heartbeat could show that.")
+		s.lines[0].emit(packet)
 	default:
-		r.space.Drop(messages)
+		s.space.Drop(messages)
 	}
+}
+
+// await is that of the handler, but it sends heartbeats.
+func (s *sender) await(done func() bool, limit time.Duration) bool {
+	return s.handler.await(func() bool {
+		if done() {
+			return true
+		}
+		if time.Since(s.lastSent) >= s.suite.Heartbeat {
+			s.heartbeat()
+		}
+		return false
+	}, limit)
+}
+
+// drain waits without heartbeats until the handler has read all packets. The kernel may not show
+// its progress before it has read a quarter of its buffer, so a longer backlog gets more time.
+func (s *sender) drain() {
+	h := s.handler
+	windows := min(max(1, s.unread.packets/windowPackets), maxTimeouts)
+	limit := time.Duration(windows) * s.suite.patience
+	if s.unread.packets == h.sockets.totalSent() {
+		limit = max(limit, s.suite.Wait) // It may have joined early in its start.
+	}
+	h.isDraining = true
+	if !h.await(h.sockets.areEmpty, limit) && h.isListening() {
+		h.sockets.ignoreUnread()
+		s.notef("The handler did not read a socket for %v before message %d, so the line no longer waited for it; see --timeout.", limit, s.next)
+	}
+	h.isDraining = false
+	s.unread.packets = 0
+	s.unread.bytes = 0
+}
+
+func (s *sender) staySilent(d time.Duration) {
+	s.drain()
+	s.handler.await(func() bool { return time.Since(s.lastSent) >= d }, d)
+}
+
+// awaitRecovery sends heartbeats until the handler has got all that was withheld.
+func (s *sender) awaitRecovery(limit time.Duration) bool {
+	h := s.handler
+	s.drain()
+	s.flush()
+	s.heartbeat()
+	s.drain()
+	s.await(func() bool { return s.hasRecovered() || h.output.isWrong }, limit)
+	if !s.hasRecovered() {
+		return false
+	}
+	// A handler may have discarded later packets, and still requests them.
+	sent := h.output.sizeBelow(s.current, s.next)
+	hasCaughtUp := func() bool { return h.output.isWrong || h.output.matched >= sent }
+	if h.sockets.dropped() > 0 {
+		s.await(hasCaughtUp, min(limit, recoveryPause))
+	} else if h.requests.seen.count > 0 || s.next < s.current.Next {
+		s.await(hasCaughtUp, settleTime+time.Duration(s.tap.delay.Load()))
+	}
+	return true
+}
+
+func (s *sender) hasRecovered() bool {
+	_, unanswered := s.space.Owed()
+	return unanswered.Empty()
+}
+
+// awaitOutput waits after the last packet until the result cannot change any more.
+// It then waits for the time settle, in which the handler may still fail.
+func (s *sender) awaitOutput(settle time.Duration) {
+	h := s.handler
+	isFinal := func() bool {
+		if s.suite.mayWrite || h.output.exists {
+			return h.output.isWrong || h.output.isComplete()
+		}
+		return s.hasRecovered() && !h.sockets.isStuck()
+	}
+	h.hasTimedOut = !s.ended || !s.await(isFinal, s.suite.patience)
+	s.await(never, settle)
 }

@@ -106,13 +106,3 @@ func descendantsOf(root int) []int {
 	}
 	return found
 }
-
-// killSession ends what a killed supervisor has left, except for daemons.
-func killSession(id int) {
-	all, _ := procfs.AllProcs()
-	for _, p := range all {
-		if session, err := unix.Getsid(p.PID); err == nil && session == id {
-			_ = unix.Kill(p.PID, unix.SIGKILL)
-		}
-	}
-}

@@ -14,11 +14,6 @@ import (
 	"github.com/moldtape/moldtape/moldcast/mcast"
 )
 
-const (
-	maxRecoveryBytes = 8 << 20 // of requests and answers in the pcap, since the handler decides how many there are
-	frameOverhead    = 70
-)
-
 // A Tap writes the traffic of a scenario to a pcap file, which needs no privilege. It can
 // also delay requests. It is safe for concurrent use.
 type Tap struct {
@@ -27,10 +22,9 @@ type Tap struct {
 	pause   sync.Mutex // see withoutAnswers
 	resumed time.Time
 
-	mu            sync.Mutex
-	file          *os.File
-	pcap          *capfile.Dialog
-	recoveryBytes int
+	mu   sync.Mutex
+	file *os.File
+	pcap *capfile.Dialog
 }
 
 func newTap(path string) (*Tap, error) {
@@ -43,32 +37,16 @@ func newTap(path string) (*Tap, error) {
 
 func (t *Tap) close() error { return errors.Join(t.pcap.Flush(), t.file.Close()) }
 
-func (t *Tap) recordLine(src, dst netip.AddrPort, packet []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.pcap.WriteUDP(moldcast.StampOf(time.Now()), src, dst, packet)
-}
-
 func (t *Tap) recordUDP(at time.Time, src, dst netip.AddrPort, payload []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.charge(payload) {
-		t.pcap.WriteUDP(moldcast.StampOf(at), src, dst, payload)
-	}
+	t.pcap.WriteUDP(moldcast.StampOf(at), src, dst, payload)
 }
 
 func (t *Tap) recordTCP(src, dst netip.AddrPort, payload []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.charge(payload) {
-		t.pcap.WriteTCP(moldcast.StampOf(time.Now()), src, dst, payload)
-	}
-}
-
-// charge counts a request or an answer, and reports whether the file has room for it.
-func (t *Tap) charge(payload []byte) bool {
-	t.recoveryBytes += frameOverhead + len(payload)
-	return t.recoveryBytes <= maxRecoveryBytes
+	t.pcap.WriteTCP(moldcast.StampOf(time.Now()), src, dst, payload)
 }
 
 // withoutAnswers lets requests wait until send returns. Their delay begins then.
