@@ -19,7 +19,7 @@
 //	         reader      reads messages in another program
 //	         bucket      uploads; a bucket as a Backend
 //	--------------------------------------------------------------------------
-//	store    Archive, Recording, View, Cursor, the writer, the sealer, holds;
+//	store    Archive, Recording, View, Cursor, the writer, the sealer, holds, [Select];
 //	         a directory as a Backend
 //	         verdict, info and writeloop are its parts that need no Archive
 //	--------------------------------------------------------------------------

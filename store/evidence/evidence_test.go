@@ -432,7 +432,8 @@ func TestLossesOfListedMessagesAreReported(t *testing.T) {
 				defer a.Close()
 				report := Must(verify.Run(Ctx, a, []store.Ref{Day2}, nil))
 				Equal(t, "by name", report.Verdict, store.Complete)
-				report.CountVanished()
+				date := Stamp(1).Time().UTC().Format(time.DateOnly)
+				report = Must(verify.Judge(Ctx, a, verify.Request{Names: []string{date}}))
 				Equal(t, "by date", report.Verdict, store.Incomplete)
 			}
 		})

@@ -9,6 +9,8 @@
 //
 // Snapshots and cached results are deleted together with the messages that follow them.
 // Cached results count in the size of the archive, but no segment is deleted for their sake.
+//
+// [HoldDay] and [ReleaseDay] decide which holds a whole day begins and ends.
 package retention
 
 import (

@@ -173,3 +173,26 @@ func TestPruneFreesAFullDisk(t *testing.T) {
 }
 
 const day = 24 * time.Hour
+
+func TestADayEndsNoHoldThatMayServeAnotherDayOrCase(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	day := []store.Ref{Day1, Day2}
+	AddSegment(a, Day1, 1, 2)
+	AddSegment(a, Day2, 1, 2001)
+	failed := func(changes []retention.HoldChange) (list []bool) {
+		for _, c := range changes {
+			list = append(list, c.Err != nil)
+		}
+		return list
+	}
+	Check(a.Hold(Day1, "case 1", "test"))
+	Equal(t, "hold", failed(retention.HoldDay(a, day, "case 2", "test")), []bool{true, false})
+	Equal(t, "first reason", a.Loaded(Day1).Protection().Hold.Reason, "case 1")
+	Equal(t, "two reasons", failed(retention.ReleaseDay(a, day, time.UTC, "closed", "test")), []bool{true, true})
+
+	// In this zone, midnight is one second after the first message. Only the second recording lasts that long.
+	zone := time.FixedZone("", -int((Stamp(1).Time().Unix()+1)%86400))
+	Equal(t, "two days", failed(retention.ReleaseDay(a, day, zone, "closed", "test")), []bool{false, true})
+	Equal(t, "still held", []bool{a.Loaded(Day1).Protection().Hold != nil, a.Loaded(Day2).Protection().Hold != nil}, []bool{false, true})
+}

@@ -20,19 +20,19 @@ type Period struct {
 	From time.Time `json:"from,omitzero"`
 	To   time.Time `json:"to,omitzero"`
 
-	// Narrow sets these. They say that a stored packet, or the bound of the session, closes that side.
+	// Judge sets these. They say that a stored packet, or the bound of the session, closes that side.
 	HasStart bool `json:"has_start"`
 	HasEnd   bool `json:"has_end"`
 
-	// IsOutside says that the open side of the period lies beyond all packets. Narrow sets it.
+	// IsOutside says that the open side of the period lies beyond all packets. Judge sets it.
 	IsOutside bool `json:"is_outside,omitempty"`
 
-	// IsOptional makes Narrow leave out the recording, unless it has a loss or a doubt in the period.
-	IsOptional bool `json:"-"`
+	// isOptional leaves the recording out of the report, unless it has a loss or a doubt in the period.
+	isOptional bool
 }
 
-// Overlaps reports whether the stored messages of a recording reach into the period.
-func (p Period) Overlaps(i store.Info) bool {
+// overlaps reports whether the stored messages of a recording reach into the period.
+func (p Period) overlaps(i store.Info) bool {
 	if i.FirstTime == nil {
 		return false
 	}
@@ -40,13 +40,9 @@ func (p Period) Overlaps(i store.Info) bool {
 	return beginsInTime && !i.LastTime.Before(p.From)
 }
 
-// Narrow makes the report one about a period of each recording. A period is complete only
-// if stored packets enclose it. Faults of other messages become notes. The flag all says
-// that the recordings stand for the whole archive.
-func (r *Report) Narrow(ctx context.Context, a *store.Archive, periods map[store.Ref]Period, all bool) error {
-	if all {
-		r.countUnassigned()
-	}
+// narrow makes the report one about a period of each recording. A period is complete only
+// if stored packets enclose it. Faults of other messages become notes.
+func (r *Report) narrow(ctx context.Context, a *store.Archive, periods map[store.Ref]Period) error {
 	meter := &background.Meter{Report: r.progress}
 	for _, recording := range r.Recordings {
 		meter.Total += recording.BytesDisk
@@ -64,7 +60,7 @@ func (r *Report) Narrow(ctx context.Context, a *store.Archive, periods map[store
 		}
 		recording.narrow(e)
 	}
-	r.Recordings = slices.DeleteFunc(r.Recordings, func(r Recording) bool { return r.Period.IsOptional && r.Verdict.Sound() })
+	r.Recordings = slices.DeleteFunc(r.Recordings, func(r Recording) bool { return r.Period.isOptional && r.Verdict.Sound() })
 	r.sum()
 	return nil
 }

@@ -107,9 +107,9 @@ func (c *verifier) findVanished() error {
 	return nil
 }
 
-// CountVanished adds a fault for each recording that only the statements still have. No name
+// countVanished adds a fault for each recording that only the statements still have. No name
 // selects it, so a report on a whole day needs this call. Run makes it for a whole archive.
-func (r *Report) CountVanished() {
+func (r *Report) countVanished() {
 	r.shared = slices.Concat(r.shared, r.vanished)
 	r.vanished = nil
 	r.sum()

@@ -36,20 +36,22 @@ type Report struct {
 	Uncovered  []string    `json:"uncovered,omitempty"`  // for a day: its absent channels, and earlier recordings whose loss may reach it
 	Statements *Statements `json:"statements,omitempty"` // nil if the archive has none
 
+	Absences []store.Absence `json:"-"` // the reasons for Uncovered, for each day
+
 	shared     []store.Fault // those of Faults that no recording has
 	unassigned []store.Fault // see store.Shared
 	isPending  bool          // likewise
-	vanished   []store.Fault // see CountVanished
+	vanished   []store.Fault // see countVanished
 	ofChain    int           // how many of Faults concern only the statements
 
 	segments map[string]moldcast.Range // the bounds of those that differ from their hash, by name
-	progress func(store.Progress)      // of Run; Narrow reads the recordings again
+	progress func(store.Progress)      // of Run; narrow reads the recordings again
 }
 
 // Recording is the result for one recording.
 type Recording struct {
 	store.Summary
-	Period *Period `json:"period,omitempty"` // see Report.Narrow
+	Period *Period `json:"period,omitempty"` // see Request.Period
 }
 
 // Run reads the given recordings completely, or all if refs is empty. It compares each file
@@ -83,7 +85,7 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 	if err := c.archive.TakeInventory(refs...); err != nil {
 		return err
 	}
-	views := c.viewsOf(refs)
+	views := viewsOf(c.archive, refs)
 	for _, v := range views {
 		c.meter.Total += v.Info().BytesDisk
 		if stated := c.chain.Recordings[v.Ref()]; stated != nil {
@@ -106,7 +108,7 @@ func (c *verifier) run(ctx context.Context, refs []store.Ref) error {
 		return err
 	}
 	if len(refs) == 0 {
-		r.CountVanished()
+		r.countVanished()
 		r.countUnassigned()
 		r.isPending = shared.IsPending
 	}
@@ -120,9 +122,9 @@ func bytesOf(info store.Info, messages uint64) uint64 {
 	return uint64(share * float64(info.BytesDisk))
 }
 
-// LeaveOutStrangers keeps what strangers have sent out of the verdict, unless the archive has
-// damaged it or has nothing else. One forged packet would otherwise spoil the verdict for good.
-func (r *Report) LeaveOutStrangers() {
+// leaveOutStrangers keeps what strangers have sent out of the verdict, unless the archive has
+// damaged it or has nothing else. One stray packet would otherwise spoil the verdict for good.
+func (r *Report) leaveOutStrangers() {
 	if !slices.ContainsFunc(r.Recordings, func(x Recording) bool { return !x.Stranger }) {
 		return
 	}
@@ -144,12 +146,12 @@ func (r *Report) countUnassigned() {
 }
 
 // viewsOf returns each of the recordings once, or all if refs is empty.
-func (c *verifier) viewsOf(refs []store.Ref) (views []*store.View) {
+func viewsOf(a *store.Archive, refs []store.Ref) (views []*store.View) {
 	if len(refs) == 0 {
-		return c.archive.Views()
+		return a.Views()
 	}
 	for _, r := range refs {
-		if v := c.archive.Loaded(r); !slices.Contains(views, v) {
+		if v := a.Loaded(r); !slices.Contains(views, v) {
 			views = append(views, v)
 		}
 	}

@@ -55,8 +55,8 @@ func TestAConflictCountsForEveryPeriod(t *testing.T) {
 		info := r.View().Info()
 		third := info.LastTime.Sub(*info.FirstTime) / 3
 		middle := verify.Period{From: info.FirstTime.Add(third), To: info.LastTime.Add(-third)}
-		report := Must(verify.Run(Ctx, a, nil, nil))
-		Check(report.Narrow(Ctx, a, map[store.Ref]verify.Period{Day1: middle}, false))
+		period := func(*store.View, string) (verify.Period, error) { return middle, nil }
+		report := Must(verify.Judge(Ctx, a, verify.Request{Period: period}))
 		Equal(t, "verdict of a later period", report.Verdict, want)
 		Check(a.Close())
 	}

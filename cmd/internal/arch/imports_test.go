@@ -97,7 +97,7 @@ func TestLayersRefuseImportsUpAndSideways(t *testing.T) {
 		{"retransmit", "capture", false},
 		{"moldcast/capfile", "store/block", false},
 		{"store", "capture", false},
-		{"replay", "cmd/internal/when", false},
+		{"replay", "cmd/internal/config", false},
 	} {
 		if err := checkLayers(c.from, c.to); (err == nil) != c.ok {
 			t.Errorf("%s imports %s: got %v, want allowed = %v", c.from, c.to, err, c.ok)

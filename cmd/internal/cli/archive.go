@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/user"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 )
@@ -34,7 +32,7 @@ func (e *env) withArchive(use func(*store.Archive) error) error { return e.withN
 func (e *env) readOptions(names []string) bucket.Options {
 	o := e.storeOptions(store.Options{})
 	o.Interrupt = e.interrupt
-	if !slices.ContainsFunc(names, when.MeansTime) {
+	if !slices.ContainsFunc(names, store.MeansTime) {
 		o.Names = names
 	}
 	return o
@@ -106,55 +104,45 @@ func (e *env) withRecording(name string, use func(*store.Archive, store.Ref) err
 
 // findRecording loads the one recording that name means.
 func (e *env) findRecording(a *store.Archive, name string) (store.Ref, error) {
-	ref, err := when.SelectOne(a, e.zone.Now(), name)
+	selection, err := store.Select(a, e.zone.Now(), store.BegunOnDay, name)
 	if err != nil {
-		return ref, err
+		return store.Ref{}, err
 	}
-	if err := a.TakeInventory(ref); err != nil {
-		return ref, err
+	if len(selection.Refs) > 1 {
+		return store.Ref{}, store.Ambiguous(name, selection.Refs)
 	}
-	e.noteSelected(a, []string{name}, ref)
-	return ref, nil
+	e.noteSelected(a, []string{name}, selection)
+	return selection.Refs[0], a.TakeInventory(selection.Refs...)
+}
+
+// findRecordings loads the recordings that the names mean.
+func (e *env) findRecordings(a *store.Archive, scope store.Scope, names ...string) (store.Selection, error) {
+	selection, err := store.Select(a, e.zone.Now(), scope, names...)
+	if err != nil {
+		return selection, err
+	}
+	e.noteSelected(a, names, selection)
+	return selection, a.TakeInventory(selection.Refs...) // Only the audit log shows that the last segments were deleted.
 }
 
 // noteSelected says what a name such as "yesterday" has selected. It may be weeks old.
-func (e *env) noteSelected(a *store.Archive, names []string, refs ...store.Ref) {
-	for _, name := range names {
-		if !when.MeansTime(name) {
-			continue
-		}
-		if _, err := a.Find(name + "@1"); err == nil || errors.Is(err, store.ErrAmbiguous) {
-			e.notef("%s means a time. For the session of that name, write %[1]s@1.", name)
-		}
-	}
+func (e *env) noteSelected(a *store.Archive, names []string, selection store.Selection) {
+	printEach(e.stderr, "%s means a time. For the session of that name, write %[1]s@1.", selection.Shadowed)
 	if !slices.ContainsFunc(names, func(name string) bool { return path.Base(name) == "yesterday" || path.Base(name) == "latest" }) {
 		return
 	}
-	for _, ref := range refs {
+	for _, ref := range selection.Refs {
 		info := a.Loaded(ref).Info()
 		e.notef("Using %v, which began at %s (%v).", ref, e.zone.Time(cmp.Or(info.FirstTime, info.Earliest)), e.zone)
 	}
 }
 
-// noteAbsent says what a verdict on the recordings of a day cannot know. It also returns the
-// recordings of strangers, which that verdict leaves out.
-func noteAbsent(e *env, a *store.Archive, names []string) (strangers, uncovered []string, err error) {
-	for _, name := range names {
-		absent, err := when.AbsentOn(a, e.zone.Now(), name)
-		if err != nil {
-			return nil, nil, err
-		}
-		strangers = append(strangers, absent.Strangers...)
-		uncovered = append(uncovered, absent.Channels...)
-		if len(absent.Channels) > 0 {
-			e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Day, term.Some(absent.Channels))
-		}
-		for _, ref := range absent.Losses {
-			uncovered = append(uncovered, ref.String())
-			e.notef("note: %v ends with a hole that may reach into %s; verify it by its name", ref, absent.Day)
-		}
+// noteAbsence says what a verdict on the recordings of a day cannot know.
+func noteAbsence(e *env, absent store.Absence) {
+	if len(absent.Channels) > 0 {
+		e.notef("note: these channels have no recording on %s, so no verdict covers them: %s", absent.Date, term.Some(absent.Channels))
 	}
-	return strangers, uncovered, nil
+	printEach(e.stderr, "note: %v ends with a hole that may reach into "+absent.Date+"; verify it by its name", absent.Losses)
 }
 
 // seal turns the journals of a into segments.

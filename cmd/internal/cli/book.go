@@ -9,8 +9,8 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -21,9 +21,9 @@ import (
 
 type bookCommand struct {
 	*env
-	Symbol string    `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
-	At     when.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
-	Depth  int       `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
+	Symbol string      `name:"symbol" arg:"NAME" help:"Show the book of this symbol. Default: the best prices of all symbols."`
+	At     config.Time `name:"at" help:"Include all messages up to this time, such as 09:31:05.123. Default: the end."`
+	Depth  int         `name:"depth" default:"10" range:"0.." help:"Show this many levels, or all for 0."`
 }
 
 func newBookCommand(e *env) command {

@@ -8,12 +8,10 @@ import (
 	"io"
 	"math"
 	"path"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/compare"
@@ -82,7 +80,7 @@ func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []strin
 	}
 	hasOther := len(names) > 1
 	here, errHere := selectSite(e, a, names[0], hasOther)
-	if errHere == nil && !hasOther && !when.MeansTime(names[0]) {
+	if errHere == nil && !hasOther && !store.MeansTime(names[0]) {
 		// The other site may use this name for another take.
 		return compare.Pairs(ctx, here, compare.Site{Archive: b})
 	}
@@ -97,24 +95,17 @@ func selectPairs(ctx context.Context, e *env, a, b *store.Archive, names []strin
 
 // selectSite selects the recordings of a name that can be compared.
 func selectSite(e *env, a *store.Archive, name string, isNamed bool) (compare.Site, error) {
-	site := compare.Site{Archive: a, IsNamed: isNamed}
-	refs, err := when.SelectDays(a, e.zone.Now(), name)
+	selection, err := store.Select(a, e.zone.Now(), store.Everything, name)
 	if err != nil {
-		return site, fmt.Errorf("%s: %w", a.Dir(), err)
+		return compare.Site{Archive: a}, fmt.Errorf("%s: %w", a.Dir(), err)
 	}
-	site.Selected = slices.DeleteFunc(slices.Clone(refs), func(ref store.Ref) bool {
-		info := a.Loaded(ref).Info()
-		isUnnamedCopy := info.LineCopy && !strings.HasPrefix(name, ref.Channel+"/") // It is raw.
-		isIdle := info.Messages+info.Missing+info.PrunedMessages+info.Unsequenced == 0 && info.Verdict.Sound()
-		return isUnnamedCopy || isIdle || info.Stranger
-	})
-	if len(site.Selected) == 0 { // The result then says why they cannot be compared.
-		site.Selected = refs
-	}
-	if n := len(refs) - len(site.Selected); n > 0 {
+	site := compare.SiteOf(a, name, selection.Refs)
+	site.IsNamed = isNamed
+	if n := len(selection.Refs) - len(site.Selected); n > 0 {
 		e.notef("%s: line copies, strangers and recordings without messages are not compared (%d).", a.Dir(), n)
 	}
-	e.noteSelected(a, []string{name}, site.Selected...)
+	selection.Refs = site.Selected
+	e.noteSelected(a, []string{name}, selection)
 	return site, nil
 }
 

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -161,52 +159,36 @@ The exit code is 1 if that would fail, or would show less than the archive knows
 }
 
 func exportEvidence(ctx context.Context, e *env, a *store.Archive, names []string, folder string) error {
-	refs, err := selectEvidence(ctx, e, a, names)
+	selection, err := e.findRecordings(a, store.Everything, names...)
 	if err != nil {
 		return err
 	}
-	e.noteSelected(a, names, refs...)
-	if _, _, err := noteAbsent(e, a, names); err != nil {
+	var wholeDays []time.Time
+	for _, day := range selection.Days {
+		noteAbsence(e, day.Absence())
+		if start, err := time.ParseInLocation(time.DateOnly, day.Date, e.zone.Location); err == nil && day.Channel == "" {
+			wholeDays = append(wholeDays, start)
+		}
+	}
+	required, err := evidence.Required(ctx, a, wholeDays) // The auditor's check of a day needs these too.
+	if err != nil {
 		return err
 	}
+	refs := slices.Concat(selection.Refs, required)
+	slices.SortFunc(refs, store.Ref.Compare)
 	update, end := e.messageProgress("export")
-	exported, err := evidence.Export(ctx, a, refs, folder, update)
+	exported, err := evidence.Export(ctx, a, slices.Compact(refs), folder, update)
 	end()
 	if err != nil {
 		return err
 	}
-	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported, names) }); err != nil {
+	if err := e.printResult(exported, func(w io.Writer) { printExported(w, exported, len(wholeDays) > 0) }); err != nil {
 		return err
 	}
 	return reportProblems(ctx, e, exported.Notes, exported.Problems)
 }
 
-// isWholeDay reports whether a name means a day of all channels.
-func isWholeDay(name string) bool { return when.MeansDay(name) && !strings.Contains(name, "/") }
-
-// selectEvidence adds to a whole day what the auditor's check requires for it.
-func selectEvidence(ctx context.Context, e *env, a *store.Archive, names []string) ([]store.Ref, error) {
-	refs, err := when.SelectDays(a, e.zone.Now(), names...)
-	if err != nil {
-		return nil, err
-	}
-	var days []time.Time
-	for _, name := range names {
-		date, err := when.DayOf(a, e.zone.Now(), name)
-		if err != nil {
-			return nil, err
-		}
-		if day, err := time.ParseInLocation(time.DateOnly, date, e.zone.Location); err == nil && isWholeDay(name) {
-			days = append(days, day)
-		}
-	}
-	required, err := evidence.Required(ctx, a, days)
-	refs = append(refs, required...)
-	slices.SortFunc(refs, store.Ref.Compare)
-	return slices.Compact(refs), err
-}
-
-func printExported(w io.Writer, x *evidence.Exported, names []string) {
+func printExported(w io.Writer, x *evidence.Exported, hasWholeDay bool) {
 	printStated(w, x.Recordings, "message")
 	root := "none"
 	if x.IsStamped {
@@ -214,21 +196,11 @@ func printExported(w io.Writer, x *evidence.Exported, names []string) {
 	}
 	words := []string{"sh check.sh KEY.pub", root, x.Days}
 	for _, r := range x.Recordings {
-		words = append(words, quoteForShell(r.Session))
+		words = append(words, term.ShellWord(r.Session))
 	}
 	term.Fprintf(w, "%s has %s. The auditor runs this in it:\n", x.Folder, term.Count(x.Statements, "statement"))
 	term.Fprintln(w, "   ", strings.Join(words, " "))
-	if slices.ContainsFunc(names, isWholeDay) {
+	if hasWholeDay {
 		term.Fprintln(w, "With the date in place of the names, it also checks that no recording of that day is left out.")
 	}
-}
-
-var plainWord = regexp.MustCompile(`^[\w./@:%-]+$`)
-
-// quoteForShell protects a name that the sender of a feed has chosen.
-func quoteForShell(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

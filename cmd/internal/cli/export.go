@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
+	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/replay/books"
@@ -174,7 +176,7 @@ func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format c
 	}
 	var r export.TableReport
 	err = withBooks(c.env, v, "export", func(rec *books.Recording) (err error) {
-		cfg.From, cfg.To, err = selectTimes(ctx, c.env, c.RangeFlags, rec, cfg.Range)
+		cfg.From, cfg.To, err = c.selectTimes(ctx, rec, cfg.Range)
 		if err != nil {
 			return err
 		}
@@ -223,4 +225,24 @@ func warnTable(e *env, r export.TableReport) {
 		e.notef("%s: the checks have found %s, %s, %s and %s", r.Recording, term.Count(c.BadOrders, "unknown or wrong order"),
 			term.Count(c.Crossed, "crossed book"), term.Count(c.Malformed, "malformed message"), term.Count(c.UnknownTypes, "unknown message"))
 	}
+}
+
+// selectTimes returns the venue's times that the flags select. 0 sets no limit.
+func (c *exportCommand) selectTimes(ctx context.Context, rec *books.Recording, seqs moldcast.Range) (from, to moldcast.Stamp, err error) {
+	first, last := rec.Span()
+	f, err := c.fixTimes(first.Time(), last.Time(), c.zone.Now())
+	if err != nil {
+		return 0, 0, err
+	}
+	from, to = f.FromTime.Stamp(), f.ToTime.Stamp()
+	before := cmp.Or(to, math.MaxInt64)
+	if from <= last && before > first {
+		return from, to, nil
+	}
+	// Times that go back may lie beyond those of the first and the last message.
+	found, err := rec.FirstWithin(ctx, seqs, from, before)
+	if err == nil && found == 0 {
+		err = suggestTimes(c.zone, errNothingSelected, rec)
+	}
+	return from, to, err
 }

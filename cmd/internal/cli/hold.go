@@ -11,13 +11,21 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/retention"
 )
 
+// A holdCommand is hold or release.
+type holdCommand struct {
+	*env
+	Reason string `name:"reason" help:"The reason, for the audit log."`
+
+	isRelease bool
+}
+
 func newHoldCommand(e *env) command {
-	return changeHold(e, holdRequest{}, command{
+	return (&holdCommand{env: e}).complete(command{
 		use:     "hold RECORDING --reason TEXT",
 		writes:  true,
 		short:   "Protect a recording or a day from prune and from the retention of a capture.",
@@ -27,7 +35,7 @@ func newHoldCommand(e *env) command {
 }
 
 func newReleaseCommand(e *env) command {
-	return changeHold(e, holdRequest{isRelease: true}, command{
+	return (&holdCommand{env: e, isRelease: true}).complete(command{
 		use:    "release RECORDING --reason TEXT",
 		writes: true,
 		short:  "End the hold of a recording or a day.",
@@ -39,46 +47,33 @@ Release those recordings by their names.`,
 
 const holdAdvice = "repeat the command with the URL of the bucket as --archive"
 
-// A holdRequest is what hold or release does to each recording.
-type holdRequest struct {
-	isRelease bool
-	reason    string
+// complete adds to spec the flag and the call that hold and release share.
+func (c *holdCommand) complete(spec command) command {
+	spec.groups = []string{"Flags: reason"}
+	spec.flags = c
+	spec.run = c.run
+	return spec
 }
 
-// changeHold adds to c the flag and the call that hold and release share.
-func changeHold(e *env, request holdRequest, c command) command {
-	var f struct {
-		Reason string `name:"reason" help:"The reason, for the audit log."`
+func (c *holdCommand) run(ctx context.Context, args []string) error {
+	if strings.TrimSpace(c.Reason) == "" || len(c.Reason) > store.MaxReason {
+		return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
 	}
-	c.groups = []string{"Flags: reason"}
-	c.flags = &f
-	c.run = func(ctx context.Context, args []string) error {
-		if strings.TrimSpace(f.Reason) == "" || len(f.Reason) > store.MaxReason {
-			return usagef("--reason: want a text of 1 to %d bytes", store.MaxReason)
-		}
-		request.reason = f.Reason
-		return e.withNamed(args, func(a *store.Archive) error {
-			if when.MeansTime(args[0]) {
-				return changeDay(ctx, e, a, args[0], request)
-			}
-			ref, err := e.findRecording(a, args[0])
-			if err != nil {
-				return err
-			}
-			return changeOne(ctx, e, a, ref, request)
-		})
+	name := args[0]
+	if store.MeansTime(name) {
+		return c.withArchive(func(a *store.Archive) error { return c.changeDay(ctx, a, name) })
 	}
-	return c
+	return c.withRecording(name, func(a *store.Archive, ref store.Ref) error { return c.changeOne(ctx, a, ref) })
 }
 
 // changeOne holds or releases a recording that the user has named.
-func changeOne(ctx context.Context, e *env, a *store.Archive, ref store.Ref, request holdRequest) error {
+func (c *holdCommand) changeOne(ctx context.Context, a *store.Archive, ref store.Ref) error {
 	change := a.Hold
-	if request.isRelease {
+	if c.isRelease {
 		change = a.Release
 	}
 	// A repeated hold is uploaded too, because the first attempt may have failed at that.
-	changeErr := change(ref, request.reason, who())
+	changeErr := change(ref, c.Reason, who())
 	if changeErr != nil && !errors.Is(changeErr, store.ErrOnHold) {
 		return changeErr
 	}
@@ -87,7 +82,7 @@ func changeOne(ctx context.Context, e *env, a *store.Archive, ref store.Ref, req
 	if info.Hold != nil {
 		state = "on hold"
 	}
-	if err := uploadHold(ctx, e, a.Loaded(ref)); err != nil {
+	if err := c.uploadHold(ctx, a.Loaded(ref)); err != nil {
 		if changeErr != nil {
 			state = "on hold already"
 		}
@@ -96,7 +91,7 @@ func changeOne(ctx context.Context, e *env, a *store.Archive, ref store.Ref, req
 	if changeErr != nil {
 		return changeErr
 	}
-	return e.printResult(info, func(io.Writer) { e.notef("%v is %s%s", ref, state, describePruned(info)) })
+	return c.printResult(info, func(io.Writer) { c.notef("%v is %s%s", ref, state, describePruned(info)) })
 }
 
 // describePruned says if a hold has come too late for some messages.
@@ -109,130 +104,64 @@ func describePruned(i store.Info) string {
 
 // uploadHold brings a hold or a release to the bucket. It fails unless that is known to be
 // there. A note is enough for a release without a bucket, and for an archive that has stopped uploading.
-func uploadHold(ctx context.Context, e *env, v *store.View) error {
+func (c *holdCommand) uploadHold(ctx context.Context, v *store.View) error {
 	var err error
-	if v.Protection().Hold != nil || e.cfg.URL != "" {
+	if v.Protection().Hold != nil || c.cfg.URL != "" {
 		err = bucket.UploadHold(ctx, v)
 	}
 	wasUploaded := slices.ContainsFunc(v.Segments(), func(f store.File) bool { return f.State == store.Uploaded && f.Rank == 0 })
-	if err == nil && e.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {
-		e.notef("moldtape: this command has no --config that names the bucket, so it has not changed the bucket; %s", holdAdvice)
+	if err == nil && c.cfg.URL == "" && (wasUploaded || v.Archive().Uploads()) {
+		c.notef("moldtape: this command has no --config that names the bucket, so it has not changed the bucket; %s", holdAdvice)
 	}
 	return err
 }
 
-// A holdChange is an element of `hold DATE --json` and `release DATE --json`.
-type holdChange struct {
+// A holdResult is an element of `hold DATE --json` and `release DATE --json`.
+type holdResult struct {
 	store.Info             // after the command
 	Before     *store.Hold `json:"hold_before"`
 	Error      string      `json:"error,omitempty"`
 }
 
 // changeDay holds or releases each recording of a day. A failure does not stop the others.
-func changeDay(ctx context.Context, e *env, a *store.Archive, name string, request holdRequest) error {
-	refs, err := when.SelectDays(a, e.zone.Now(), name)
+func (c *holdCommand) changeDay(ctx context.Context, a *store.Archive, name string) error {
+	selection, err := c.findRecordings(a, store.Everything, name)
 	if err != nil {
 		return err
 	}
-	e.noteSelected(a, []string{name}, refs...)
-	changes := make([]holdChange, len(refs))
-	for i, ref := range refs {
-		changes[i].Before = ownHold(a.Loaded(ref))
-	}
-	var errs []error
-	if request.isRelease {
-		errs = releaseAll(e, a, refs, request.reason)
+	var changes []retention.HoldChange
+	if c.isRelease {
+		changes = retention.ReleaseDay(a, selection.Refs, c.zone.Location, c.Reason, who())
 	} else {
-		errs = holdAll(a, refs, request.reason)
+		changes = retention.HoldDay(a, selection.Refs, c.Reason, who())
+		if date := store.DateIn(name); date >= c.zone.Now().Format(time.DateOnly) {
+			c.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", date)
+		}
 	}
+	// The uploads come last, so that a slow bucket delays no hold.
+	var results []holdResult
 	failed := 0
-	for i, ref := range refs { // The uploads come last, so that a slow bucket delays no hold.
-		if err := finishChange(ctx, e, a.Loaded(ref), request, errs[i]); err != nil {
-			changes[i].Error = err.Error()
+	for _, change := range changes {
+		result := holdResult{Before: change.Before}
+		if change.Err != nil {
+			result.Error = change.Err.Error()
+			failed++
+		} else if err := c.uploadHold(ctx, a.Loaded(change.Ref)); err != nil {
+			result.Error = fmt.Sprintf("its bucket does not show that: %v; %s", err, holdAdvice)
 			failed++
 		}
-		changes[i].Info = a.Loaded(ref).Info()
+		result.Info = a.Loaded(change.Ref).Info()
+		results = append(results, result)
 	}
-	if !request.isRelease && when.DateIn(name) >= e.zone.Now().Format(time.DateOnly) {
-		e.notef("moldtape: %s is not over; repeat the command afterwards, for the recordings that begin later", when.DateIn(name))
-	}
-	err = e.printResult(changes, func(w io.Writer) {
-		for _, c := range changes {
-			term.Fprintln(w, c.describe())
-		}
-	})
+	err = c.printResult(results, func(w io.Writer) { printEach(w, "%v", results) })
 	if failed > 0 {
-		return cmp.Or(ctx.Err(), fmt.Errorf("%s: the command has failed for %d of %d recordings", name, failed, len(refs)))
+		return cmp.Or(ctx.Err(), fmt.Errorf("%s: the command has failed for %d of %d recordings", name, failed, len(changes)))
 	}
 	return err
 }
 
-// ownHold ignores a hold that a recording has borrowed from another take.
-func ownHold(v *store.View) *store.Hold {
-	if p := v.Protection(); !p.Borrowed {
-		return p.Hold
-	}
-	return nil
-}
-
-// holdAll returns an error or nil for each recording.
-func holdAll(a *store.Archive, refs []store.Ref, reason string) []error {
-	errs := make([]error, len(refs))
-	for i, ref := range refs {
-		// A hold that the audit log has lost is placed again, and must keep its reason.
-		hold := cmp.Or(ownHold(a.Loaded(ref)), &store.Hold{Reason: reason})
-		if err := a.Hold(ref, cmp.Or(hold.Reason, reason), who()); !errors.Is(err, store.ErrOnHold) {
-			errs[i] = err
-		}
-		if errs[i] == nil && hold.Reason != reason {
-			errs[i] = errors.New("a recording has only one hold, so note that your case needs this one too")
-		}
-	}
-	return errs
-}
-
-// releaseAll returns an error or nil for each recording. A recording has only one hold,
-// even if two cases need it. So a date ends no hold that may serve another day or case.
-func releaseAll(e *env, a *store.Archive, refs []store.Ref, reason string) []error {
-	const advice = "release it by its name if no case needs it"
-	reasons := map[string]bool{}
-	for _, ref := range refs {
-		v := a.Loaded(ref)
-		if hold := ownHold(v); hold != nil && when.IsWithinOneDay(v.Info(), e.zone.Location) {
-			reasons[hold.Reason] = true
-		}
-	}
-	errs := make([]error, len(refs))
-	for i, ref := range refs {
-		switch v := a.Loaded(ref); {
-		case ownHold(v) == nil:
-		case !when.IsWithinOneDay(v.Info(), e.zone.Location):
-			errs[i] = errors.New("it may have a part of another day; " + advice)
-		case len(reasons) > 1:
-			errs[i] = errors.New("the holds of this day have different reasons; " + advice)
-		default:
-			errs[i] = a.Release(ref, reason, who())
-		}
-	}
-	return errs
-}
-
-// finishChange uploads a change that has succeeded. It also does so for one that was made
-// earlier, because that attempt may have failed at the upload.
-func finishChange(ctx context.Context, e *env, v *store.View, request holdRequest, changeErr error) error {
-	if changeErr != nil {
-		return changeErr
-	}
-	if request.isRelease && v.Protection().Hold != nil {
-		return errors.New("the hold belongs to another take, which may have the same messages")
-	}
-	if err := uploadHold(ctx, e, v); err != nil {
-		return fmt.Errorf("its bucket does not show that: %w; %s", err, holdAdvice)
-	}
-	return nil
-}
-
-func (c holdChange) describe() string {
+// String returns the line for people.
+func (c holdResult) String() string {
 	var state string
 	switch {
 	case c.Hold != nil && c.Before != nil:

@@ -149,3 +149,10 @@ func printList[T any](w io.Writer, heading string, list []T, addRows func(term.T
 		term.Fprintf(w, "… and %d more; --json lists all\n", len(list)-most)
 	}
 }
+
+// printEach writes a line for each item. The format has no text from outside.
+func printEach[T any](w io.Writer, format string, items []T) {
+	for _, item := range items {
+		term.Fprintf(w, format+"\n", item)
+	}
+}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
 )
@@ -19,7 +18,7 @@ type pruneCommand struct {
 	*env
 	Keep     *time.Duration `name:"keep" help:"Delete segments that were sealed this long ago, such as 90d."`
 	MaxBytes *config.Size   `name:"max-bytes" help:"Delete the oldest segments until the archive fits this size."`
-	Before   when.Time      `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
+	Before   config.Time    `name:"before" help:"Delete segments that were sealed before this time, such as 2026-01-31."`
 	DryRun   bool           `name:"dry-run" help:"Only list what would be deleted."`
 }
 

@@ -2,16 +2,14 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"math"
 	"time"
 
-	"github.com/moldtape/moldtape/cmd/internal/when"
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
-	"github.com/moldtape/moldtape/replay/books"
 	"github.com/moldtape/moldtape/replay/inspect"
 	"github.com/moldtape/moldtape/store"
 )
@@ -21,8 +19,8 @@ import (
 type RangeFlags struct {
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End with this sequence number."`
-	FromTime when.Time    `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   when.Time    `name:"to-time" help:"End before this time."`
+	FromTime config.Time  `name:"from-time" help:"Begin at this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   config.Time  `name:"to-time" help:"End before this time."`
 }
 
 const rangeGroup = "Which messages: from-seq to-seq from-time to-time"
@@ -41,6 +39,28 @@ func (f RangeFlags) check() error {
 		return usagef("--to-seq %d: want at least --from-seq %d", f.ToSeq, f.FromSeq)
 	}
 	return nil
+}
+
+func (f RangeFlags) hasTimes() bool { return f.FromTime.IsSet() || f.ToTime.IsSet() }
+
+func (f RangeFlags) reversedTimes() error {
+	return usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+}
+
+// fixTimes turns the times into instants, for messages from first to last.
+func (f RangeFlags) fixTimes(first, last, now time.Time) (RangeFlags, error) {
+	if f.FromTime.IsSet() {
+		first = f.FromTime.From(first, last, now)
+		f.FromTime = f.FromTime.FixedAt(first)
+	}
+	if f.ToTime.IsSet() {
+		last = f.ToTime.Until(first, last, now)
+		f.ToTime = f.ToTime.FixedAt(last)
+		if f.FromTime.IsSet() && last.Before(first) {
+			return f, f.reversedTimes()
+		}
+	}
+	return f, nil
 }
 
 // selectRange returns the range that the flags select in a recording. A sequence
@@ -79,25 +99,22 @@ func resolveRange(e *env, f RangeFlags, v *store.View) (s selection, err error) 
 	if f.ToSeq != 0 {
 		s.seqs.Next = f.ToSeq + 1
 	}
-	now := e.zone.Now()
-	var from, last time.Time
-	if f.FromTime.IsSet() || f.ToTime.IsSet() {
-		from, last = replay.Span(v, held)
+	if !f.hasTimes() {
+		return s, nil
 	}
+	first, last := replay.Span(v, held)
+	f, err = f.fixTimes(first, last, e.zone.Now())
+	if err != nil {
+		return s, err
+	}
+	s.from, s.to = f.FromTime.Stamp(), f.ToTime.Stamp()
 	if f.FromTime.IsSet() {
-		from = f.FromTime.From(from, last, now)
-		s.from = moldcast.StampOf(from)
 		s.seqs.First, err = replay.FirstSince(v, s.from)
 		if err != nil {
 			return s, err
 		}
 	}
 	if f.ToTime.IsSet() {
-		to := f.ToTime.Until(from, last, now)
-		if f.FromTime.IsSet() && to.Before(from) {
-			return s, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
-		}
-		s.to = moldcast.StampOf(to)
 		s.seqs.Next, err = replay.SeqAt(v, s.seqs.First, s.to)
 		if err != nil {
 			return s, err
@@ -114,7 +131,7 @@ const (
 
 // clockHint ends the text about an empty selection by time. The user may have meant the other clock.
 func (f RangeFlags) clockHint(v *store.View, clock string) string {
-	if !f.FromTime.IsSet() && !f.ToTime.IsSet() {
+	if !f.hasTimes() {
 		return ""
 	}
 	offset, _ := inspect.OffsetOf(v) // The empty selection is reported in any case.
@@ -163,28 +180,3 @@ const (
 	leftOut     = "is left out, although its time is selected"
 	selectBySeq = "use --from-seq and --to-seq instead of times"
 )
-
-// selectTimes returns the venue's times that the flags select. 0 sets no limit.
-func selectTimes(ctx context.Context, e *env, f RangeFlags, rec *books.Recording, seqs moldcast.Range) (from, to moldcast.Stamp, err error) {
-	first, last := rec.Span()
-	begin, now := first.Time(), e.zone.Now()
-	if f.FromTime.IsSet() {
-		begin = f.FromTime.From(begin, last.Time(), now)
-		from = moldcast.StampOf(begin)
-	}
-	if f.ToTime.IsSet() {
-		to = moldcast.StampOf(f.ToTime.Until(begin, last.Time(), now))
-	}
-	switch {
-	case f.FromTime.IsSet() && f.ToTime.IsSet() && to < from:
-		err = usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
-	case from > last || f.ToTime.IsSet() && to <= first:
-		// Times that go back may lie beyond those of the first and the last message.
-		var found moldcast.Seq
-		found, err = rec.FirstWithin(ctx, seqs, from, cmp.Or(to, math.MaxInt64))
-		if err == nil && found == 0 {
-			err = suggestTimes(e.zone, errNothingSelected, rec)
-		}
-	}
-	return from, to, err
-}

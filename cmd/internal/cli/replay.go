@@ -17,7 +17,6 @@ import (
 	"github.com/moldtape/moldtape/cmd/internal/httpd"
 	"github.com/moldtape/moldtape/cmd/internal/node"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/mcast"
 	"github.com/moldtape/moldtape/replay"
@@ -165,14 +164,11 @@ func (c *replayCommand) config() (replay.Config, error) {
 
 // selectStreams returns the named recordings with their names, lines and ranges.
 func (c *replayCommand) selectStreams(a *store.Archive, names []string) ([]replay.Stream, error) {
-	refs, err := when.Select(a, c.zone.Now(), names...)
+	selection, err := c.findRecordings(a, store.BegunOnDay, names...)
 	if err != nil {
 		return nil, err
 	}
-	if err := a.TakeInventory(refs...); err != nil { // Only the audit log shows that the last segments were deleted.
-		return nil, err
-	}
-	c.noteSelected(a, names, refs...)
+	refs := selection.Refs
 	if n := len(c.AsSession); n != 0 && n != len(refs) {
 		return nil, usagef("--as-session: want one name for each recording (%d), not %d", len(refs), n)
 	}
@@ -229,25 +225,19 @@ func linesAsReceived(a *store.Archive, streams []replay.Stream) ([]replay.Stream
 func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream, error) {
 	f := c.RangeFlags
 	// A time of day must mean the same instant in all recordings.
-	var since, until moldcast.Stamp
-	if f.FromTime.IsSet() || f.ToTime.IsSet() {
+	if f.hasTimes() {
 		first, last, _ := replay.SpanOf(streams)
-		if f.FromTime.IsSet() {
-			first = f.FromTime.From(first, last, c.zone.Now())
-			f.FromTime = f.FromTime.FixedAt(first)
-			since = moldcast.StampOf(first)
-		}
-		if f.ToTime.IsSet() {
-			last = f.ToTime.Until(first, last, c.zone.Now())
-			f.ToTime = f.ToTime.FixedAt(last)
-			until = moldcast.StampOf(last)
+		var err error
+		f, err = f.fixTimes(first, last, c.zone.Now())
+		if err != nil {
+			return nil, err
 		}
 	}
 	var empty []error
 	for i := range streams {
 		s := &streams[i]
 		c.warnPartial(s.View.Info())
-		s.Since, s.Until = since, until
+		s.Since, s.Until = f.FromTime.Stamp(), f.ToTime.Stamp()
 		selectsNumbers := f.FromSeq != 0 || f.ToSeq != 0
 		if s.Native() && s.Range.Empty() && !selectsNumbers {
 			continue // It has only packets without numbers.
@@ -364,11 +354,11 @@ func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player
 // handler serves the commands of a replay and the console.
 func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http.Handler {
 	commands := replay.Handler(player, func(s string) (time.Time, error) {
-		if t, ok := when.Parse(s); ok {
+		if t, ok := config.ParseTime(s); ok {
 			first, last := player.Span()
 			return t.From(first, last, c.zone.Now()), nil
 		}
-		return time.Time{}, errors.New("want " + when.Forms)
+		return time.Time{}, errors.New("want " + config.TimeForms)
 	})
 	return httpd.ConsoleHandler(ctx, httpd.ConsoleConfig{
 		Status:  func(context.Context) (any, error) { return replay.StatusOf(player), nil },

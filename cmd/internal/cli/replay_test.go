@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
@@ -60,8 +60,8 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	const first = moldcast.Seq(484311999)
-	at := func(text string) when.Time {
-		parsed, _ := when.Parse(text)
+	at := func(text string) config.Time {
+		parsed, _ := config.ParseTime(text)
 		return parsed
 	}
 	tests := []struct {

@@ -6,13 +6,12 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/moldtape/moldtape/cmd/internal/config"
 	"github.com/moldtape/moldtape/cmd/internal/term"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/replay"
 	"github.com/moldtape/moldtape/store"
@@ -22,8 +21,8 @@ import (
 
 type verifyCommand struct {
 	*env
-	FromTime when.Time    `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
-	ToTime   when.Time    `name:"to-time" help:"Judge only the period before this time."`
+	FromTime config.Time  `name:"from-time" help:"Judge only the period from this time: 09:30, 'yesterday 09:30' or RFC 3339."`
+	ToTime   config.Time  `name:"to-time" help:"Judge only the period before this time."`
 	Hash     bool         `name:"hash" help:"Also print the SHA-256 of each range without a hole. It is that of its export as .bin."`
 	FromSeq  moldcast.Seq `name:"from-seq" help:"Begin the hash with this sequence number."`
 	ToSeq    moldcast.Seq `name:"to-seq" help:"End the hash with this sequence number."`
@@ -41,15 +40,7 @@ func newVerifyCommand(e *env) command {
 		example: "moldtape verify yesterday --strict\nmoldtape verify nyse/yesterday --strict --from-time 09:30 --to-time 16:00",
 		groups:  []string{"The verdict: strict from-time to-time", "Hashes: hash from-seq to-seq"},
 		flags:   c,
-		run: func(ctx context.Context, args []string) error {
-			if !c.Hash && c.FromSeq+c.ToSeq != 0 {
-				return usagef("--from-seq and --to-seq: want --hash with them; the check itself reads everything")
-			}
-			if err := (RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}).check(); err != nil {
-				return err
-			}
-			return c.withNamed(args, func(a *store.Archive) error { return c.verify(ctx, a, args) })
-		},
+		run:     c.run,
 	}
 }
 
@@ -66,28 +57,62 @@ type verifyHash struct {
 	Hash     string       `json:"hash"`
 }
 
-func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, names []string) error {
-	var r verifyReport
-	var err error
-	r.Report, err = c.runVerify(ctx, a, names)
+func (c *verifyCommand) ranges() RangeFlags {
+	return RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq, FromTime: c.FromTime, ToTime: c.ToTime}
+}
+
+func (c *verifyCommand) hasSeqs() bool { return c.FromSeq != 0 || c.ToSeq != 0 }
+
+func (c *verifyCommand) run(ctx context.Context, names []string) error {
+	if c.hasSeqs() && !c.Hash {
+		return usagef("--from-seq and --to-seq: want --hash with them; the check itself reads everything")
+	}
+	if err := (RangeFlags{FromSeq: c.FromSeq, ToSeq: c.ToSeq}).check(); err != nil {
+		return err
+	}
+	request := verify.Request{Names: names, Now: c.zone.Now(), NeedsProof: c.Strict}
+	if c.ranges().hasTimes() {
+		// A recording has only one period, even if it spans several dates.
+		if slices.ContainsFunc(names, func(name string) bool { return store.DateIn(name) != store.DateIn(names[0]) }) {
+			return usagef("--from-time, --to-time: want the same date in all names, or in none")
+		}
+		request.Period = c.periodOf
+	}
+	return c.withNamed(names, func(a *store.Archive) error { return c.verify(ctx, a, request) })
+}
+
+func (c *verifyCommand) verify(ctx context.Context, a *store.Archive, request verify.Request) error {
+	request.Selected = func(s store.Selection) { c.noteSelected(a, request.Names, s) }
+	var endBar func()
+	request.Progress, endBar = c.progress("verify")
+	judged, err := verify.Judge(ctx, a, request)
+	endBar()
+	if err != nil {
+		return err
+	}
+	r := verifyReport{Report: judged}
+	for _, absent := range r.Absences {
+		noteAbsence(c.env, absent)
+	}
 	for _, recording := range r.Recordings {
-		if err == nil && recording.Period != nil && recording.Messages == 0 {
-			noteEmpty(c.env, RangeFlags{FromTime: c.FromTime, ToTime: c.ToTime}, a.Loaded(recording.Ref()), byArrival)
+		if recording.Messages == 0 {
+			noteEmpty(c.env, c.ranges(), a.Loaded(recording.Ref()), byArrival)
 		}
 	}
 	within := moldcast.Range{First: max(c.FromSeq, 1), Next: cmp.Or(c.ToSeq, math.MaxUint64-1) + 1}
-	if err == nil && c.Hash {
+	if c.Hash {
 		update, end := term.Bar(c.stderr, "hash")
 		err = r.addHashes(ctx, a, within, update)
 		end()
+		if err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		err = c.printResult(r, func(w io.Writer) { r.print(w, c.zone.Now().Location()) })
+	if err := c.printResult(r, func(w io.Writer) { r.print(w, c.zone.Location) }); err != nil {
+		return err
 	}
 	switch {
-	case err != nil:
-		return err
-	case len(r.Hashes) == 0 && (c.FromSeq != 0 || c.ToSeq != 0):
+	case c.hasSeqs() && len(r.Hashes) == 0:
 		return fmt.Errorf("--from-seq, --to-seq: no message of %v is stored", within)
 	case !r.Verdict.Sound(), c.Strict && !r.Complete:
 		return errReported
@@ -117,117 +142,9 @@ func (r *verifyReport) addHashes(ctx context.Context, a *store.Archive, within m
 	return nil
 }
 
-// runVerify verifies the recordings and the period that the arguments select.
-func (c *verifyCommand) runVerify(ctx context.Context, a *store.Archive, names []string) (r verify.Report, err error) {
-	hasPeriod := c.FromTime.IsSet() || c.ToTime.IsSet()
-	choose := when.SelectWithCopies
-	hasPeriodOnDate := hasPeriod && len(names) > 0 && when.DateIn(names[0]) != ""
-	if c.Strict || hasPeriodOnDate {
-		choose = when.SelectWholeDays // The copy of a line is raw, so it is never complete.
-	}
-	refs, err := choose(a, c.zone.Now(), names...)
-	if err != nil {
-		return r, err
-	}
-	c.noteSelected(a, names, refs...)
-	strangers, uncovered, err := noteAbsent(c.env, a, names)
-	if err != nil {
-		return r, err
-	}
-	var periods map[store.Ref]verify.Period
-	if hasPeriod {
-		f, err := RangeFlags{FromTime: c.FromTime, ToTime: c.ToTime}.onDayOf(names)
-		if err != nil {
-			return r, err
-		}
-		periods, err = c.periodsOf(a, names, refs, f)
-		if err != nil {
-			return r, err
-		}
-		refs = slices.SortedFunc(maps.Keys(periods), store.Ref.Compare)
-	}
-	update, end := c.progress("verify")
-	defer end()
-	r, err = verify.Run(ctx, a, refs, update)
-	if err != nil {
-		return r, err
-	}
-	if len(names) == 0 || slices.ContainsFunc(names, when.MeansDay) {
-		r.CountVanished()
-	}
-	r.Strangers = strangers
-	r.Uncovered = uncovered
-	if len(names) == 0 {
-		r.LeaveOutStrangers()
-	}
-	if !hasPeriod {
-		return r, nil
-	}
-	return r, r.Narrow(ctx, a, periods, len(names) == 0)
-}
-
-// periodsOf returns the period of each recording that has a part in it, or may have lost one.
-// If no recording of a channel has a part, one is kept, because that period is not complete.
-func (c *verifyCommand) periodsOf(a *store.Archive, names []string, refs []store.Ref, f RangeFlags) (map[store.Ref]verify.Period, error) {
-	if err := a.TakeInventory(refs...); err != nil {
-		return nil, err
-	}
-	// With "yesterday", the times of a recording from the day before must not mean that day.
-	spanning, err := when.Spanning(a, c.zone.Now(), names...)
-	if err != nil {
-		return nil, err
-	}
-	channels := map[string][]store.Info{}
-	for _, v := range a.Views() {
-		if len(refs) == 0 || slices.Contains(refs, v.Ref()) {
-			info := v.Info()
-			key := fmt.Sprint(info.Channel, " ", info.Stranger) // A stranger covers no period of the venue.
-			channels[key] = append(channels[key], info)
-		}
-	}
-	periods := map[store.Ref]verify.Period{}
-	for _, infos := range channels {
-		isJudged := map[verify.Period]bool{} // A time of day gives each day its own period.
-		for _, info := range slices.Backward(infos) {
-			p, err := c.periodOf(a.Loaded(info.Ref()), f.onDay(spanning[info.Ref()]))
-			if err != nil {
-				return nil, err
-			}
-			hasOther := isJudged[p] || slices.ContainsFunc(infos, p.Overlaps)
-			isJudged[p] = true
-			p.IsOptional = hasOther && !p.Overlaps(info)
-			if !p.IsOptional || !info.Verdict.Sound() {
-				periods[info.Ref()] = p
-			}
-		}
-	}
-	return periods, nil
-}
-
-// onDayOf makes the period begin on the date that the names select. A recording may span a week.
-func (f RangeFlags) onDayOf(names []string) (RangeFlags, error) {
-	if len(names) == 0 {
-		return f, nil
-	}
-	date := when.DateIn(names[0])
-	if slices.ContainsFunc(names, func(name string) bool { return when.DateIn(name) != date }) {
-		return f, usagef("--from-time, --to-time: want the same date in all names, or in none")
-	}
-	return f.onDay(date), nil
-}
-
-// onDay makes the period begin on a date, unless that is "" or the period has one.
-func (f RangeFlags) onDay(date string) RangeFlags {
-	if f.FromTime.IsSet() {
-		f.FromTime = f.FromTime.OnDay(date)
-	} else {
-		f.ToTime = f.ToTime.OnDay(date)
-	}
-	return f
-}
-
-// periodOf resolves the times of day within a recording. The end follows the beginning.
-func (c *verifyCommand) periodOf(v *store.View, f RangeFlags) (p verify.Period, err error) {
+// periodOf resolves the times of day within a recording. The period begins on date, unless that
+// is "" or the flag has a date. The end follows the beginning.
+func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, err error) {
 	now := c.zone.Now()
 	first, last := now, now
 	if info := v.Info(); info.Messages > 0 {
@@ -235,18 +152,20 @@ func (c *verifyCommand) periodOf(v *store.View, f RangeFlags) (p verify.Period, 
 	} else if info.FirstTime != nil {
 		first, last = *info.FirstTime, *info.LastTime
 	}
-	if leading := cmp.Or(f.FromTime, f.ToTime); leading.Repeats(first, last, now) {
+	leading := cmp.Or(c.FromTime, c.ToTime).OnDay(date)
+	if leading.Repeats(first, last, now) {
 		return p, usagef("%v occurs on several days of %v; want a date, as in 'yesterday %[1]v'", leading, v.Ref())
 	}
-	if !f.FromTime.IsSet() {
-		return verify.Period{To: f.ToTime.Until(first, last, now)}, nil
+	if !c.FromTime.IsSet() {
+		return verify.Period{To: leading.Until(first, last, now)}, nil
 	}
-	p.From = f.FromTime.From(first, last, now)
-	if f.ToTime.IsSet() {
-		p.To = f.ToTime.Next(p.From, now)
+	p.From = leading.From(first, last, now)
+	if !c.ToTime.IsSet() {
+		return p, nil
 	}
-	if f.ToTime.IsSet() && !p.To.After(p.From) {
-		return p, usagef("--to-time %v: want a time after --from-time %v", f.ToTime, f.FromTime)
+	p.To = c.ToTime.Next(p.From, now)
+	if !p.To.After(p.From) {
+		return p, c.ranges().reversedTimes()
 	}
 	return p, nil
 }

@@ -24,7 +24,6 @@ import (
 	"time"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/receiver/venues"
 )
@@ -144,7 +143,7 @@ type Live struct {
 type Replay struct {
 	TTL *int `name:"ttl" range:"0..255" for:"replay publish retransmit" help:"The TTL of multicast packets. The default is 1, or 0 on a loopback interface."`
 
-	StartAt       when.Time     `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
+	StartAt       Time          `name:"start_at" help:"Start at this time: 09:30 (today) or RFC 3339."`
 	Paused        bool          `name:"paused" help:"Start paused. Resume with the space key, or with POST /resume."`
 	Packets       string        `name:"packets" default:"original" oneof:"original|repack" help:"Send the packets as recorded, or fill them up to the MTU."`
 	CatchUp       Factor        `name:"catch_up" default:"2" help:"A late replay runs this much faster until it is on time: 1.01..1000, or max."`

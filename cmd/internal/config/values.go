@@ -16,7 +16,6 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/moldtape/moldtape/capture"
-	"github.com/moldtape/moldtape/cmd/internal/when"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
 )
@@ -67,7 +66,7 @@ func init() {
 	addKind("N", "a sequence number, 1..18446744073709551614", parseSeq)
 	addKind("DUR", "a duration, such as 50ms, 1h30m or 90d", ParseDuration)
 	addKind("SIZE", "a size, such as 65536, 64MiB or 1GB", parseSize)
-	addKind("TIME", when.Forms, when.Parse)
+	addKind("TIME", TimeForms, ParseTime)
 	addKind("ZONE", "a time zone, such as UTC or America/New_York", func(s string) (Zone, bool) {
 		_, err := time.LoadLocation(s)
 		return Zone(s), err == nil
@@ -224,7 +223,7 @@ func (u Unicast) Resolve() (netip.AddrPort, error) {
 
 // Since is a point in the past: a time, or a duration before now.
 type Since struct {
-	time when.Time
+	time Time
 	ago  *time.Duration
 }
 
@@ -234,9 +233,9 @@ func (s *Since) UnmarshalText(text []byte) error {
 		s.ago = &d
 		return nil
 	}
-	t, ok := when.Parse(string(text))
+	t, ok := ParseTime(string(text))
 	if !ok {
-		return errors.New("want a duration, such as 7d, or " + when.Forms)
+		return errors.New("want a duration, such as 7d, or " + TimeForms)
 	}
 	s.time = t
 	return nil

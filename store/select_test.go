@@ -1,4 +1,4 @@
-package when
+package store_test
 
 import (
 	"errors"
@@ -13,37 +13,39 @@ import (
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/store"
+	. "github.com/moldtape/moldtape/store/internal/storetest"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
+// wantSelected checks the recordings that a name selects, in their order.
+func wantSelected(t *testing.T, name string, s store.Selection, want string) {
+	t.Helper()
+	Equal(t, name, fmt.Sprint(s.Refs), want)
 }
 
-func equal(t *testing.T, what string, got []store.Ref, want string) {
-	t.Helper()
-	if fmt.Sprint(got) != want {
-		t.Errorf("%s: got %v, want %v", what, got, want)
-	}
+func sorted(s store.Selection) store.Selection {
+	slices.SortFunc(s.Refs, store.Ref.Compare)
+	return s
+}
+
+func absenceOf(a *store.Archive, now time.Time, name string) store.Absence {
+	return Must(store.Select(a, now, store.WholeDay, name)).Days[0].Absence()
 }
 
 func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
-	a := must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	const day = 24 * 3600e9
 	noon := moldcast.StampOf(time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC))
 	record := func(name string, f moldcast.Feed, at moldcast.Stamp) {
 		channel, session, _ := strings.Cut(name, "/")
-		r := must(a.Record(store.Ref{Channel: channel, Session: must(moldcast.ParseSession(session)), Take: 1}))
+		r := Must(a.Record(store.Ref{Channel: channel, Session: Must(moldcast.ParseSession(session)), Take: 1}))
 		r.Feed(f)
 		if session == "IDLE" {
 			r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Stamp: at, Datagram: []byte("beat")})
 		} else {
-			must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
+			Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
 		}
-		must(0, r.Close())
+		Check(r.Close())
 	}
 	unit := func(n uint32) moldcast.Feed { return moldcast.Feed{Name: "cboe-pitch", Unit: n} }
 	for session, at := range map[string]moldcast.Stamp{"OLD": noon - day, "NEW": noon} {
@@ -68,22 +70,21 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 		"udp/latest":      "[udp.A/RAW udp.B/RAW]",
 		"udp.B/yesterday": "[udp.B/RAW]",
 	} {
-		equal(t, name, must(Select(a, noon.Time(), name)), want)
+		wantSelected(t, name, Must(store.Select(a, noon.Time(), store.BegunOnDay, name)), want)
 	}
-	equal(t, "with copies", must(SelectWithCopies(a, noon.Time(), "yesterday")), "[cboe.2/OLD cboe.10/OLD cboe.A/OLD]")
+	wantSelected(t, "with copies", Must(store.Select(a, noon.Time(), store.WithCopies, "yesterday")), "[cboe.2/OLD cboe.10/OLD cboe.A/OLD]")
 	for name, want := range map[string]string{
 		"yesterday":       "[cboe.10/OLD cboe.2/OLD cboe.A/OLD]",
 		"cboe/2026-03-10": "[cboe.10/NEW cboe.2/IDLE cboe.2/NEW cboe.A/NEW]",
 		"latest":          "[cboe.2/NEW cboe.10/NEW cboe.A/NEW]",
 	} {
-		equal(t, "days of "+name, must(SelectDays(a, noon.Time(), name)), want)
+		wantSelected(t, "days of "+name, Must(store.Select(a, noon.Time(), store.Everything, name)), want)
 	}
 	for name, want := range map[string]string{
-		"cboe/latest": "name one of cboe.2/NEW, cboe.10/NEW",
-		"RAW":         "name one of udp.A/RAW, udp.B/RAW",
-		"udp/RAW":     "the archive has udp.A/RAW, udp.B/RAW, ",
+		"RAW":     "name one of udp.A/RAW, udp.B/RAW",
+		"udp/RAW": "the archive has udp.A/RAW, udp.B/RAW, ",
 	} {
-		if _, err := SelectOne(a, noon.Time(), name); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := store.Select(a, noon.Time(), store.BegunOnDay, name); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
@@ -92,19 +93,19 @@ func TestTimesSelectUnitsButNoLineCopies(t *testing.T) {
 // Each recording begins on the evening before, and then something happens after midnight.
 func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 	dir := t.TempDir()
-	a := must(store.OpenWriter(dir, store.Options{MinFree: 1}))
+	a := Must(store.OpenWriter(dir, store.Options{MinFree: 1}))
 	defer a.Close()
 	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
 	evening := moldcast.StampOf(now.Add(-37 * time.Hour))
 	night := moldcast.StampOf(now.Add(-35 * time.Hour))
 	message := func(r *store.Recording, q moldcast.Seq, at moldcast.Stamp) {
-		must(r.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
+		Must(r.Append(moldcast.Piece{First: q, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
 	}
 	heartbeat := func(r *store.Recording, next moldcast.Seq, at moldcast.Stamp) {
 		r.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: next, Stamp: at})
 	}
 	begin := func(session string) *store.Recording {
-		return must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
+		return Must(a.Record(store.Ref{Channel: "c", Session: Must(moldcast.ParseSession(session)), Take: 1}))
 	}
 	for session, happen := range map[string]func(*store.Recording){
 		"MESSAGE": func(r *store.Recording) { message(r, 2, night) },
@@ -126,118 +127,113 @@ func TestAWholeDayHasEachRecordingWithDataOrALossOnIt(t *testing.T) {
 		r := begin(session)
 		message(r, 1, evening)
 		happen(r)
-		must(0, r.Close())
+		Check(r.Close())
 	}
 	lost := begin("ALLLOST")
 	lost.Start(1)
 	heartbeat(lost, 9, night)
-	must(0, lost.Close())
+	Check(lost.Close())
 
 	accepted := begin("ACCEPTED")
 	accepted.Mark(moldcast.Mark{Kind: moldcast.Heartbeat, Next: 1, Stamp: night, Datagram: []byte("x")})
 	accepted.SettleDoubt(moldcast.Doubt{Reason: moldcast.Unexplained, Range: moldcast.Range{First: 1, Next: 2}, State: moldcast.Accepted})
-	must(0, accepted.Close())
+	Check(accepted.Close())
 
 	late := begin("HEADLOST")
 	heartbeat(late, 1, night)
 	message(late, 9, moldcast.StampOf(now))
-	must(0, late.Close())
+	Check(late.Close())
 
 	check := func(a *store.Archive) {
-		for _, choose := range []func(*store.Archive, time.Time, ...string) ([]store.Ref, error){SelectWholeDays, SelectWithCopies, SelectDays} {
+		for _, scope := range []store.Scope{store.WholeDay, store.WithCopies, store.Everything} {
 			for _, name := range []string{"2026-03-10", "c/yesterday"} {
-				refs := must(choose(a, now, name))
-				slices.SortFunc(refs, store.Ref.Compare)
-				equal(t, name, refs, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/UNSEQ]")
+				selection := sorted(Must(store.Select(a, now, scope, name)))
+				wantSelected(t, name, selection, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/UNSEQ]")
 			}
 		}
 	}
-	must(0, a.Flush(t.Context()))
+	Check(a.Flush(t.Context()))
 	check(a)
-	must(0, a.Seal(t.Context(), nil))
-	sealed := must(store.Open(dir, store.Options{}))
+	Check(a.Seal(t.Context(), nil))
+	sealed := Must(store.Open(dir, store.Options{}))
 	defer sealed.Close()
 	check(sealed)
-	if got := fmt.Sprint(must(AbsentOn(sealed, now, "2026-03-12"))); got != "{2026-03-12 [c] [] []}" {
-		t.Errorf("a day without recordings: got %s", got)
-	}
 
 	// Heartbeats do not move "yesterday", but their loss is added to it.
 	stray := begin("STRAY")
 	heartbeat(stray, 1, moldcast.StampOf(now))
 	heartbeat(stray, 3, moldcast.StampOf(now))
-	must(0, stray.Close())
-	must(0, a.Flush(t.Context()))
-	refs := must(SelectWholeDays(a, now.AddDate(0, 0, 1), "yesterday"))
-	slices.SortFunc(refs, store.Ref.Compare)
-	equal(t, "a day later", refs, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/STRAY c/UNSEQ]")
+	Check(stray.Close())
+	Check(a.Flush(t.Context()))
+	selection := sorted(Must(store.Select(a, now.AddDate(0, 0, 1), store.WholeDay, "yesterday")))
+	wantSelected(t, "a day later", selection, "[c/ACCEPTED c/ALLLOST c/DROP c/HEADLOST c/LOSS c/MESSAGE c/STRAY c/UNSEQ]")
 }
 
 // A backup beside a capture lacks the journal.
 func TestARecordingWhoseOnlyJournalIsMissingBelongsToTheDayOfThatJournal(t *testing.T) {
 	dir := t.TempDir()
 	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
-	a := must(store.OpenWriter(dir, store.Options{MinFree: 1, Clock: func() time.Time { return now }}))
+	a := Must(store.OpenWriter(dir, store.Options{MinFree: 1, Clock: func() time.Time { return now }}))
 	record := func(session string, at time.Time) {
-		r := must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
-		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(at)}))
-		must(0, r.Close())
+		r := Must(a.Record(store.Ref{Channel: "c", Session: Must(moldcast.ParseSession(session)), Take: 1}))
+		Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(at)}))
+		Check(r.Close())
 	}
 	record("OLD", now.AddDate(0, 0, -1))
-	must(0, a.Seal(t.Context(), nil))
+	Check(a.Seal(t.Context(), nil))
 	record("NEW", now)
-	must(0, a.Close())
-	must(0, os.RemoveAll(filepath.Join(dir, "journal")))
-	a = must(store.Open(dir, store.Options{}))
+	Check(a.Close())
+	Check(os.RemoveAll(filepath.Join(dir, "journal")))
+	a = Must(store.Open(dir, store.Options{}))
 	defer a.Close()
-	equal(t, "yesterday", must(SelectWholeDays(a, now, "yesterday")), "[c/OLD]")
-	equal(t, "today", must(SelectWholeDays(a, now, "2026-03-11")), "[c/NEW]")
+	wantSelected(t, "yesterday", Must(store.Select(a, now, store.WholeDay, "yesterday")), "[c/OLD]")
+	wantSelected(t, "today", Must(store.Select(a, now, store.WholeDay, "2026-03-11")), "[c/NEW]")
 }
 
 func TestALastHoleWithoutATimeIsNamedForTheNextDay(t *testing.T) {
-	a := must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	now := time.Date(2026, 3, 10, 12, 0, 0, 0, time.UTC)
 	for days, session := range []string{"LOSS", "NEXT", "LAST"} {
-		r := must(a.Record(store.Ref{Channel: "c", Session: must(moldcast.ParseSession(session)), Take: 1}))
-		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(now.AddDate(0, 0, days))}))
+		r := Must(a.Record(store.Ref{Channel: "c", Session: Must(moldcast.ParseSession(session)), Take: 1}))
+		Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: moldcast.StampOf(now.AddDate(0, 0, days))}))
 		if session == "LOSS" {
 			r.Expect(9)
 		}
-		must(0, r.Close())
+		Check(r.Close())
 	}
-	must(0, a.Flush(t.Context()))
-	for name, want := range map[string]string{"2026-03-10": "[]", "2026-03-11": "[c/LOSS]", "2026-03-12": "[]", "NEXT": "[]"} {
-		equal(t, name, must(AbsentOn(a, now, name)).Losses, want)
+	Check(a.Flush(t.Context()))
+	for name, want := range map[string]string{"2026-03-10": "[]", "2026-03-11": "[c/LOSS]", "2026-03-12": "[]"} {
+		Equal(t, name, fmt.Sprint(absenceOf(a, now, name).Losses), want)
 	}
 }
 
 func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
-	a := must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
+	a := Must(store.OpenWriter(t.TempDir(), store.Options{MinFree: 1}))
 	defer a.Close()
 	now := time.Date(2026, 3, 11, 12, 0, 0, 0, time.UTC)
 	stranger := moldcast.Provenance{Sender: netip.MustParseAddr("10.0.0.9"), Stranger: true}
 	record := func(session string, by moldcast.Provenance, daysAgo int) {
 		at := moldcast.StampOf(now.AddDate(0, 0, -daysAgo))
-		r := must(a.RecordNew("c", must(moldcast.ParseSession(session))))
+		r := Must(a.RecordNew("c", Must(moldcast.ParseSession(session))))
 		r.SetProvenance(by)
-		must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
-		must(0, r.Close())
+		Must(r.Append(moldcast.Piece{First: 1, Msgs: moldcast.MessagesOf([]byte{0, 0}, 1), Time: at, Arrival: at}))
+		Check(r.Close())
 	}
 	record("DAY", stranger, 2)
 	record("DAY", moldcast.Provenance{}, 2)
 	record("latest", stranger, 1)
-	must(0, a.Seal(t.Context(), nil))
+	Check(a.Seal(t.Context(), nil))
 	for _, name := range []string{"latest", "yesterday", "c/2026-03-09"} {
-		equal(t, name, must(Select(a, now, name)), "[c/DAY@2]")
-		equal(t, name, must(SelectWholeDays(a, now, name)), "[c/DAY@2]")
+		wantSelected(t, name, Must(store.Select(a, now, store.BegunOnDay, name)), "[c/DAY@2]")
+		wantSelected(t, name, Must(store.Select(a, now, store.WholeDay, name)), "[c/DAY@2]")
 	}
-	equal(t, "a hold", must(SelectDays(a, now, "yesterday")), "[c/DAY c/DAY@2]")
-	equal(t, "its printed name", must(Select(a, now, "c/latest@1")), "[c/latest@1]")
-	if _, err := Select(a, now, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
+	wantSelected(t, "a hold", Must(store.Select(a, now, store.Everything, "yesterday")), "[c/DAY c/DAY@2]")
+	wantSelected(t, "its printed name", Must(store.Select(a, now, store.BegunOnDay, "c/latest@1")), "[c/latest@1]")
+	if _, err := store.Select(a, now, store.BegunOnDay, "c/DAY"); !errors.Is(err, store.ErrAmbiguous) {
 		t.Errorf("the name without a take: %v", err)
 	}
-	if got := fmt.Sprint(must(AbsentOn(a, now, "yesterday")).Strangers); got != "[c/DAY c/latest@1]" {
+	if got := fmt.Sprint(absenceOf(a, now, "yesterday").Strangers); got != "[c/DAY c/latest@1]" {
 		t.Errorf("the verdict leaves out %s", got)
 	}
 }

@@ -1,15 +1,15 @@
-// Package when reads the times and the names of recordings that users type, such as
-// "09:30" or "itch/yesterday", and finds them in an archive.
-package when
+package config
 
 import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moldtape/moldtape/moldcast"
 )
 
-// Forms describes what Parse accepts.
-const Forms = "a time, such as 09:30, 09:30:00.5, 'yesterday 09:30', '2026-12-23 09:30' or 2026-12-23T14:30:00Z"
+// TimeForms describes what ParseTime accepts.
+const TimeForms = "a time, such as 09:30, 09:30:00.5, 'yesterday 09:30', '2026-12-23 09:30' or 2026-12-23T14:30:00Z"
 
 // A Time is a time as the user typed it. It needs a time zone, and often a
 // recording, to become an instant. The zero Time is not set.
@@ -20,8 +20,8 @@ type Time struct {
 	clock   time.Time // only the time of day counts
 }
 
-// Parse reads RFC 3339, a day, a time of day, or a day and a time of day.
-func Parse(s string) (Time, bool) {
+// ParseTime reads RFC 3339, a day, a time of day, or a day and a time of day.
+func ParseTime(s string) (Time, bool) {
 	t := Time{text: s}
 	if instant, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		t.instant = instant
@@ -137,6 +137,14 @@ func (t Time) around(instant, now time.Time) (before, after time.Time) {
 func (t Time) FixedAt(instant time.Time) Time {
 	t.instant = instant
 	return t
+}
+
+// Stamp returns the instant of FixedAt, or 0 if the time is not set.
+func (t Time) Stamp() moldcast.Stamp {
+	if !t.IsSet() {
+		return 0
+	}
+	return moldcast.StampOf(t.instant)
 }
 
 // on returns the occurrences of the time of day on the date of day. There are two

@@ -1,4 +1,4 @@
-package when
+package config
 
 import (
 	"strings"
@@ -48,7 +48,7 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		{"a date", "2026-12-23", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T05:00:00Z"},
 		{"RFC 3339 ignores the zone", "2026-12-23T09:30:00+01:00", "2020-01-01 00:00", "2020-01-02 00:00", "2026-12-23T08:30:00Z"},
 	} {
-		typed, ok := Parse(c.typed)
+		typed, ok := ParseTime(c.typed)
 		resolve := typed.From
 		if strings.HasPrefix(c.name, "end") {
 			resolve = typed.Until
@@ -58,12 +58,12 @@ func TestTypedTimesBecomeInstants(t *testing.T) {
 		}
 	}
 	// East of Greenwich, time.Date would choose the second occurrence.
-	twice, _ := Parse("2026-10-25 02:30")
+	twice, _ := ParseTime("2026-10-25 02:30")
 	if got := twice.At(now.In(zoneOf(t, "Europe/Berlin"))).UTC(); got.Hour() != 0 {
 		t.Errorf("02:30 in Berlin is %v", got)
 	}
 	for _, wrong := range []string{"", "noon", "25:00", "9", "yesterday noon", "09:30 yesterday", "2026-13-01", "9999-01-01", "0001-01-01T00:00:00Z"} {
-		if _, ok := Parse(wrong); ok {
+		if _, ok := ParseTime(wrong); ok {
 			t.Errorf("%q is accepted", wrong)
 		}
 	}

@@ -1,0 +1,75 @@
+package retention
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/moldtape/moldtape/store"
+)
+
+// A HoldChange is what HoldDay or ReleaseDay has done to one recording.
+type HoldChange struct {
+	Ref    store.Ref
+	Before *store.Hold // its own hold before the call
+	Err    error       // nil if the recording is now as requested
+}
+
+// ownHold ignores a hold that a recording has borrowed from another take.
+func ownHold(v *store.View) *store.Hold {
+	if p := v.Protection(); !p.Borrowed {
+		return p.Hold
+	}
+	return nil
+}
+
+// HoldDay holds the recordings of a day. An existing hold keeps its reason, and
+// a failure does not stop the others.
+func HoldDay(a *store.Archive, refs []store.Ref, reason, by string) (changes []HoldChange) {
+	for _, ref := range refs {
+		c := HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
+		// A hold that the audit log has lost is placed again.
+		kept := cmp.Or(c.Before, &store.Hold{Reason: reason}).Reason
+		if err := a.Hold(ref, cmp.Or(kept, reason), by); err != nil && !errors.Is(err, store.ErrOnHold) {
+			c.Err = err
+		} else if kept != reason {
+			c.Err = errors.New("a recording has only one hold, so note that your case needs this one too")
+		}
+		changes = append(changes, c)
+	}
+	return changes
+}
+
+// ReleaseDay releases the recordings of a day in a zone. A recording has only one hold, even
+// if two cases need it. So it ends no hold that may serve another day or another case.
+func ReleaseDay(a *store.Archive, refs []store.Ref, zone *time.Location, reason, by string) []HoldChange {
+	const advice = "release it by its name if no case needs it"
+	changes := make([]HoldChange, len(refs))
+	var ofDay []*HoldChange
+	reasons := map[string]bool{}
+	for i, ref := range refs {
+		c := &changes[i]
+		*c = HoldChange{Ref: ref, Before: ownHold(a.Loaded(ref))}
+		switch {
+		case c.Before == nil:
+		case store.IsWithinOneDay(a.Loaded(ref).Info(), zone):
+			ofDay = append(ofDay, c)
+			reasons[c.Before.Reason] = true
+		default:
+			c.Err = errors.New("it may have a part of another day; " + advice)
+		}
+	}
+	for _, c := range ofDay {
+		if len(reasons) > 1 {
+			c.Err = errors.New("the holds of this day have different reasons; " + advice)
+		} else {
+			c.Err = a.Release(c.Ref, reason, by)
+		}
+	}
+	for i, c := range changes {
+		if a.Loaded(c.Ref).Protection().Hold != nil {
+			changes[i].Err = cmp.Or(c.Err, errors.New("the hold belongs to another take, which may have the same messages"))
+		}
+	}
+	return changes
+}

@@ -1,0 +1,421 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Scope says which recordings a day selects. Each scope includes those before it.
+type Scope int
+
+const (
+	// BegunOnDay has the recordings that began on the day, or else those that span it.
+	BegunOnDay Scope = iota
+
+	// WholeDay has every recording with a part of the day, also a pruned or lost part.
+	// It adds those whose times a fault or a loss hides.
+	WholeDay
+
+	// WithCopies adds the line copies of the same time, also for "latest".
+	WithCopies
+
+	// Everything adds the recordings with only heartbeats, and those of strangers.
+	Everything
+)
+
+// A Selection is what some names mean in an archive.
+type Selection struct {
+	Refs []Ref // each one once
+	Days []Day // one for each name that is a date or "yesterday"
+
+	// Dates has the day on which a time of day lies. It lacks a recording for which that is
+	// the first such time in it.
+	Dates map[Ref]string
+
+	// Shadowed has the names that mean a time, although a session has that name too.
+	Shadowed []string
+}
+
+// A Day is the day that a name has selected.
+type Day struct {
+	Date    string // YYYY-MM-DD
+	Channel string // empty for all channels
+
+	word    string // the date or "yesterday"
+	infos   []dated
+	archive *Archive
+	zone    *time.Location
+}
+
+// Select resolves the names that Archive.Find accepts, and the following ones. Each of
+// them may also follow "CHANNEL/", which includes the units of that channel.
+//
+//	latest      the recording with the newest message, the latest of each other unit
+//	            of its channel, and the live recordings if it is live too
+//	2026-12-23  the recordings of that day; see Scope
+//	yesterday   those of the last day before today on which one began
+//
+// A session with such a name needs its take, as in "latest@1". CHANNEL alone selects its
+// only recording, unless a session has that name. Below the scope WithCopies, a line copy
+// is selected only if its own channel is named.
+//
+// Days are those of the time zone of now. Errors wrap ErrNotFound or ErrAmbiguous.
+func Select(a *Archive, now time.Time, scope Scope, names ...string) (Selection, error) {
+	s := &selector{archive: a, now: now, scope: scope, result: Selection{Dates: map[Ref]string{}}}
+	for _, name := range names {
+		resolve := s.byName
+		if MeansTime(name) {
+			resolve = s.byTime
+		}
+		if err := resolve(name); err != nil {
+			return Selection{}, err
+		}
+	}
+	return s.result, nil
+}
+
+// MeansTime reports whether a name selects recordings by their time, as "itch/latest" does.
+func MeansTime(name string) bool {
+	_, word := splitName(name)
+	return word == "latest" || word == "yesterday" || DateIn(name) != ""
+}
+
+// DateIn returns the date in a name such as "itch/2026-12-23", or "".
+func DateIn(name string) string {
+	_, word := splitName(name)
+	if _, err := time.Parse(time.DateOnly, word); err != nil {
+		return ""
+	}
+	return word
+}
+
+// splitName returns the channel of a name, or "", and the rest.
+func splitName(name string) (channel, word string) {
+	if i := strings.IndexByte(name, '/'); i > 0 {
+		return name[:i], name[i+1:]
+	}
+	return "", name
+}
+
+// A selector is one call of Select.
+type selector struct {
+	archive *Archive
+	now     time.Time
+	scope   Scope
+	result  Selection
+}
+
+func (s *selector) add(ref Ref) {
+	if !slices.Contains(s.result.Refs, ref) {
+		s.result.Refs = append(s.result.Refs, ref)
+	}
+}
+
+func (s *selector) byName(name string) error {
+	ref, err := s.archive.Find(name)
+	if errors.Is(err, ErrNotFound) {
+		return s.byChannel(strings.TrimSuffix(name, "/"), err)
+	}
+	if err != nil {
+		return err
+	}
+	s.add(ref)
+	if strings.Contains(name, "@") {
+		return nil
+	}
+	return s.checkFirstTake(name, ref)
+}
+
+// checkFirstTake refuses a name without a take if an unknown sender has begun the first of
+// several takes. The user probably means another one.
+func (s *selector) checkFirstTake(name string, ref Ref) error {
+	takes, err := s.archive.Takes(ref.Channel, ref.Session)
+	if err != nil || len(takes) < 2 {
+		return err
+	}
+	v, err := s.archive.View(ref)
+	if err != nil || !v.Activity().Sender.IsValid() {
+		return nil // The caller reports a recording that cannot be read.
+	}
+	return fmt.Errorf("%w: the first take of %s is from %v, which was no known sender; write %[2]s@1 for it, or name another take, such as %[4]v",
+		ErrAmbiguous, name, v.Activity().Sender, takes[len(takes)-1])
+}
+
+// byChannel selects the recording of a channel that has just one. It returns notFound if it has none.
+func (s *selector) byChannel(channel string, notFound error) error {
+	infos, err := s.archive.Sessions()
+	if err != nil {
+		return err
+	}
+	var refs []Ref
+	for _, info := range infos {
+		if info.In(channel) && !isAside(info, channel) {
+			refs = append(refs, info.Ref())
+		}
+	}
+	switch len(refs) {
+	case 0:
+		return notFound
+	case 1:
+		s.add(refs[0])
+		return nil
+	}
+	return Ambiguous(channel, refs)
+}
+
+// isAside reports whether a recording is that of a stranger, or a line copy whose channel is not named.
+func isAside(i Info, channel string) bool { return i.Stranger || i.LineCopy && i.Channel != channel }
+
+func (s *selector) byTime(name string) error {
+	_, findErr := s.archive.Find(name)
+	isShadowed := findErr == nil || errors.Is(findErr, ErrAmbiguous)
+	channel, word := splitName(name)
+	infos, err := s.ofChannel(channel, word)
+	if err != nil {
+		return err
+	}
+	var selected []dated
+	if word == "latest" {
+		selected = s.addCopies(latestOf(mainOf(infos, channel)), s.inScope(infos))
+	} else {
+		selected = s.ofDay(Day{Channel: channel, word: word, infos: infos, archive: s.archive, zone: s.now.Location()})
+	}
+	for _, info := range selected {
+		s.add(info.Ref())
+	}
+	if isShadowed {
+		s.result.Shadowed = append(s.result.Shadowed, name)
+		findErr = fmt.Errorf("%w: %s means a time; for the session of that name, write %[2]s@1", ErrNotFound, name)
+	}
+	switch {
+	case len(selected) > 0:
+		return nil
+	case word == "yesterday":
+		return fmt.Errorf("%w, and none began before today", findErr)
+	}
+	return findErr
+}
+
+// A dated is a recording with its first and its last day. Both are empty if it has no times.
+type dated struct {
+	Info
+	first, last string
+}
+
+func (d dated) hasTimes() bool { return d.first != "" }
+
+// reaches reports whether the recording has a part in the days from first to last.
+func (d dated) reaches(first, last string) bool {
+	return d.hasTimes() && d.first <= last && first <= d.last
+}
+
+func (d dated) isIdle() bool { return d.HeadSeq <= d.FirstSeq && d.Unsequenced+d.PrunedMessages == 0 }
+
+func dayIn(zone *time.Location, t time.Time) string { return t.In(zone).Format(time.DateOnly) }
+
+// IsWithinOneDay reports whether a recording is known to begin and end on one day.
+func IsWithinOneDay(i Info, zone *time.Location) bool {
+	return i.Earliest != nil && dayIn(zone, *i.Earliest) == dayIn(zone, *i.Latest)
+}
+
+// only returns a new list with the recordings that keep accepts.
+func only(infos []dated, keep func(dated) bool) []dated {
+	return slices.DeleteFunc(slices.Clone(infos), func(d dated) bool { return !keep(d) })
+}
+
+// ofChannel returns the recordings of a channel, or all for "". Their FirstTime and LastTime
+// are those that count for the word.
+func (s *selector) ofChannel(channel, word string) ([]dated, error) {
+	all, err := s.archive.Sessions()
+	infos := make([]dated, len(all))
+	for i, info := range all {
+		d := dated{Info: info}
+		if s.scope >= WholeDay && word != "latest" {
+			d.FirstTime, d.LastTime = d.Earliest, d.Latest
+		}
+		if d.FirstTime != nil {
+			d.first = dayIn(s.now.Location(), *d.FirstTime)
+			d.last = max(d.first, dayIn(s.now.Location(), *d.LastTime))
+		}
+		infos[i] = d
+	}
+	return only(infos, func(d dated) bool { return channel == "" || d.In(channel) }), err
+}
+
+// mainOf returns the recordings that decide what "latest" and "yesterday" mean. Unit 2 precedes unit 10.
+func mainOf(infos []dated, channel string) []dated {
+	main := only(infos, func(d dated) bool { return d.hasTimes() && !isAside(d.Info, channel) })
+	// The heartbeats of a night must not hide the recording of the day before.
+	if busy := slices.DeleteFunc(slices.Clone(main), dated.isIdle); len(busy) > 0 {
+		main = busy
+	}
+	slices.SortStableFunc(main, func(a, b dated) int {
+		return cmp.Or(cmp.Compare(a.BaseChannel(), b.BaseChannel()), cmp.Compare(a.Unit, b.Unit))
+	})
+	return main
+}
+
+// latestOf returns what "latest" means. Among units and live channels, the newest one alone
+// would be a matter of chance.
+func latestOf(infos []dated) []dated {
+	newestOf := func(infos []dated) dated {
+		return slices.MaxFunc(infos, func(a, b dated) int { return a.LastTime.Compare(*b.LastTime) })
+	}
+	if len(infos) == 0 {
+		return nil
+	}
+	newest := newestOf(infos)
+	return only(infos, func(d dated) bool {
+		if d.State == Live && newest.State == Live && d.Channel != newest.Channel {
+			return true
+		}
+		isOfUnit := func(o dated) bool { return o.Channel == d.Channel }
+		return d.BaseChannel() == newest.BaseChannel() && d.Ref() == newestOf(only(infos, isOfUnit)).Ref()
+	})
+}
+
+// addCopies adds the line copies that were recorded beside the selected recordings, if the scope has them.
+func (s *selector) addCopies(selected, infos []dated) []dated {
+	if s.scope < WithCopies {
+		return selected
+	}
+	copies := only(infos, func(d dated) bool { return d.LineCopy && d.hasTimes() })
+	return append(selected, only(copies, func(c dated) bool { return slices.ContainsFunc(selected, c.isCopyOf) })...)
+}
+
+func (d dated) isCopyOf(o dated) bool {
+	overlaps := !d.FirstTime.After(*o.LastTime) && !o.FirstTime.After(*d.LastTime)
+	return overlaps && !o.LineCopy && o.In(d.BaseChannel())
+}
+
+// ofDay finds the date of a day, and returns its recordings.
+func (s *selector) ofDay(day Day) []dated {
+	main := mainOf(day.infos, day.Channel)
+	day.Date = day.word
+	lossUntil := day.word
+	if day.word == "yesterday" {
+		lossUntil = dayIn(s.now.Location(), s.now.AddDate(0, 0, -1)) // The true one may have lost all its messages.
+		day.Date = lastBeginning(main, lossUntil)
+	}
+	s.result.Days = append(s.result.Days, day)
+	infos := s.inScope(day.infos)
+	var selected []dated
+	if s.scope == Everything {
+		selected = s.reaching(infos, day.Date)
+	} else {
+		selected = s.addCopies(s.reaching(main, day.Date), infos)
+	}
+	if s.scope >= WholeDay {
+		selected = addLosses(selected, infos, day.Date, lossUntil)
+	}
+	for _, d := range selected {
+		if day.word == day.Date || d.first < day.Date {
+			s.result.Dates[d.Ref()] = day.Date
+		}
+	}
+	return selected
+}
+
+// inScope leaves out the recordings of strangers, unless the scope has them.
+func (s *selector) inScope(infos []dated) []dated {
+	return only(infos, func(d dated) bool { return s.scope == Everything || !d.Stranger })
+}
+
+// reaching returns the recordings that have a part of a day. Those that began earlier come first.
+func (s *selector) reaching(infos []dated, date string) []dated {
+	infos = only(infos, func(d dated) bool { return d.reaches(date, date) })
+	began := only(infos, func(d dated) bool { return d.first == date })
+	if s.scope == BegunOnDay && len(began) > 0 {
+		return began
+	}
+	return append(only(infos, func(d dated) bool { return d.first < date }), began...)
+}
+
+// lastBeginning returns the last day up to limit on which a recording began, or "".
+func lastBeginning(infos []dated, limit string) (day string) {
+	for _, d := range infos {
+		if d.first <= limit {
+			day = max(day, d.first)
+		}
+	}
+	return day
+}
+
+// addLosses adds the recordings that may have lost a part of some days, although no message shows that.
+func addLosses(selected, infos []dated, first, last string) []dated {
+	selected = append(selected, only(infos, func(d dated) bool {
+		hasLoss := !d.Verdict.Sound() || len(d.Doubts) > 0 // An accepted one counts too.
+		return hasLoss && d.isIdle() && d.reaches(first, last)
+	})...)
+	if len(selected) == 0 {
+		return nil // A recording without times does not make a day.
+	}
+	return append(selected, only(infos, func(d dated) bool { return !d.hasTimes() && !d.Verdict.Sound() })...)
+}
+
+// An Absence is what a day may lack, although none of its recordings shows a loss.
+// An archive cannot tell a holiday from a capture that was down, and not each hole has a time.
+type Absence struct {
+	Date      string
+	Channels  []string // have an earlier recording, but none on the day
+	Losses    []Ref    // are the last of their channel before the day, and end with a hole
+	Strangers []string // the recordings of strangers on the day; for "yesterday", also since then
+}
+
+// Absence describes a day of the scope WholeDay or a wider one.
+func (day Day) Absence() Absence {
+	absent := Absence{Date: day.Date}
+	hasDay := map[string]bool{}
+	before := map[string]dated{}
+	for _, d := range only(day.infos, dated.hasTimes) {
+		other, hasOther := before[d.Channel]
+		switch {
+		case d.Stranger:
+			if d.last >= day.Date && (d.first <= day.Date || day.word == "yesterday") {
+				absent.Strangers = append(absent.Strangers, d.Ref().String())
+			}
+		case d.LineCopy || d.first > day.Date:
+		case d.last >= day.Date && !day.isSkippedBy(d):
+			hasDay[d.Channel] = true
+		case !hasOther || d.LastTime.After(*other.LastTime):
+			before[d.Channel] = d
+		}
+	}
+	for _, channel := range slices.Sorted(maps.Keys(before)) {
+		if !hasDay[channel] {
+			absent.Channels = append(absent.Channels, channel)
+		}
+		last := before[channel]
+		holes := day.archive.Loaded(last.Ref()).Holes()
+		if len(holes) > 0 && holes[len(holes)-1].Range.Next > last.HeadSeq {
+			absent.Losses = append(absent.Losses, last.Ref())
+		}
+	}
+	return absent
+}
+
+// isSkippedBy reports whether a recording is known to have messages only before and after the day.
+// One wrong arrival time would otherwise let it stand for all days up to that time.
+func (day Day) isSkippedBy(d dated) bool {
+	if d.first == day.Date || d.last == day.Date || d.PrunedMessages > 0 {
+		return false
+	}
+	v := day.archive.Loaded(d.Ref())
+	for f := range v.Files() {
+		counts, err := v.Traffic(f)
+		if err != nil {
+			return false
+		}
+		for _, second := range counts.Seconds {
+			if dayIn(day.zone, time.Unix(second.Unix, 0)) == day.Date {
+				return false
+			}
+		}
+	}
+	return true
+}
