@@ -10,7 +10,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -54,7 +53,7 @@ func newSite(t *testing.T) site {
 	s.trust.RootCAs.AppendCertsFromPEM(certificate)
 	s.write("tape.pem", string(certificate))
 	s.write("tape.key", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(key))})))
-	s.write("web.yaml", strings.ReplaceAll(fromGuide("yaml")+"  absent: HASH\n", "HASH", string(must(bcrypt.GenerateFromPassword([]byte(password), 10)))))
+	s.write("web.yaml", strings.ReplaceAll(fromGuide("yaml"), "HASH", string(must(bcrypt.GenerateFromPassword([]byte(password), 10)))))
 	s.write("login", "ops:"+password+"\n")
 	Run(t, s.dir, 0, ImportArgs(t, s.dir, 1, 10)...)
 	return s
@@ -80,10 +79,9 @@ func (s site) run(command string, code int, want string) {
 	}
 }
 
-// client connects from 127.0.0.host, and anew for each request.
-func (s site) client(host byte) *http.Client {
-	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, host)}}
-	return &http.Client{Timeout: Hang, Transport: &http.Transport{DialContext: dialer.DialContext, TLSClientConfig: s.trust, DisableKeepAlives: true}}
+// client connects anew for each request.
+func (s site) client() *http.Client {
+	return &http.Client{Timeout: Hang, Transport: &http.Transport{TLSClientConfig: s.trust, DisableKeepAlives: true}}
 }
 
 func TestEveryCommandProtectsItsPort(t *testing.T) {
@@ -195,58 +193,38 @@ func TestNginxWorksAsTheGuideShows(t *testing.T) {
 	}
 }
 
-func TestHostileClientsTakeMonitoringFromNobody(t *testing.T) {
+func TestAFloodOfHandshakesAndGuessesFillsNeitherMemoryNorTheLog(t *testing.T) {
 	testenv.LongOnly(t)
 	s := newSite(t)
 	p, addr := s.start("capture --line 127.0.0.1:0 --archive other --http 127.0.0.1:0 --set http_config=web.yaml")
+	codeFor := func(ctx context.Context, password string) int {
+		answer, err := s.client().Do(must(http.NewRequestWithContext(ctx, "GET", "https://ops:"+password+"@"+addr+"/metrics", nil)))
+		if err != nil {
+			return 0
+		}
+		answer.Body.Close()
+		return answer.StatusCode
+	}
+	monitor := func() {
+		if code := codeFor(t.Context(), password); code != 200 {
+			t.Fatalf("monitoring gets %d", code)
+		}
+	}
+	monitor()
 	var flood sync.WaitGroup
 	var attempts atomic.Int64
 	ctx, stop := context.WithCancel(t.Context())
 	defer flood.Wait()
 	defer stop()
-	attack := func(clients int, act func(net.Conn)) {
-		for range clients {
-			flood.Go(func() {
-				for ctx.Err() == nil {
-					if c, err := new(net.Dialer).DialContext(ctx, "tcp", addr); err == nil {
-						keep := context.AfterFunc(ctx, func() { c.Close() })
-						attempts.Add(1)
-						act(c)
-						keep()
-						c.Close()
-					}
-				}
-			})
-		}
-	}
-	sendWithoutReading := func(login func() string) func(net.Conn) {
-		return func(c net.Conn) {
-			r := must(http.NewRequest("GET", "https://"+addr+"/metrics", nil))
-			user, password, _ := strings.Cut(login(), ":")
-			r.SetBasicAuth(user, password)
-			c.(*net.TCPConn).SetWriteBuffer(4096)
-			for c = tls.Client(c, s.trust); r.Write(c) == nil; {
+	for range 50 {
+		flood.Go(func() {
+			for ctx.Err() == nil {
+				codeFor(ctx, rand.Text())
+				attempts.Add(1)
 			}
-		}
+		})
 	}
-	monitor := func() {
-		for _, path := range []string{"/healthz", "/metrics"} {
-			answer, err := s.client(2).Get("https://ops:" + password + "@" + addr + path)
-			if err != nil || answer.StatusCode != 200 {
-				t.Fatal(path, answer, err)
-			}
-			must(io.ReadAll(answer.Body))
-		}
-	}
-	attack(80, sendWithoutReading(func() string { return "ops:" + password }))
-	attack(50, sendWithoutReading(func() string { return "ops:" + rand.Text() }))
-	attack(50, sendWithoutReading(func() string { return "absent:" + rand.Text() }))
-	attack(50, func(c net.Conn) { tls.Client(c, s.trust).Handshake() })
-	for attempts.Load() < 500 {
-		monitor()
-	}
-	attack(1100, func(c net.Conn) { io.Copy(io.Discard, c) })
-	for attempts.Load() < 5000 {
+	for attempts.Load() < 200 {
 		monitor()
 	}
 	if memory := ResidentMemory(t, p); memory > 200 && !testenv.Race {

@@ -199,7 +199,9 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 		err = fmt.Errorf("the answer of %s is incomplete: %w", addr, err)
 	case response.StatusCode == http.StatusServiceUnavailable:
 		err = fmt.Errorf("%s is not working: %.200s", addr, strings.TrimSpace(string(text)))
-	case response.StatusCode == http.StatusUnauthorized, response.StatusCode == http.StatusForbidden:
+	case response.StatusCode == http.StatusUnauthorized:
+		err = fmt.Errorf("%s refuses the request: the password is missing or wrong; name a file with USER:PASSWORD in --http-login", addr)
+	case response.StatusCode == http.StatusForbidden, response.StatusCode == http.StatusTooManyRequests:
 		err = fmt.Errorf("%s refuses the request: %.200s", addr, strings.TrimSpace(string(text)))
 	case response.StatusCode != http.StatusOK:
 		err = fmt.Errorf("%s is not a moldtape node: it answers with HTTP status %d", addr, response.StatusCode)

@@ -2,90 +2,108 @@ package httpd
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
-	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/time/rate"
 
 	"github.com/moldtape/moldtape/moldcast/admit"
 )
 
-const (
-	requestCost = 50 * time.Microsecond
+const maxKnownLogins = 64
 
-	// refusalTime slows guessing down, and hides whether a user exists.
-	refusalTime = time.Second
-)
-
-// These are keys of the context of a request.
-type (
-	connKey     struct{}
-	strangerKey struct{}
-)
+// strangerKey is a key of the context of a request.
+type strangerKey struct{}
 
 // isStranger reports whether a request may learn no more than the state of health.
 func isStranger(r *http.Request) bool { return r.Context().Value(strangerKey{}) != nil }
 
-// A guard checks the host name, the address and the password of each request.
-// It counts refusals and does not log them, so nobody can fill the log.
+// A guard checks the host name and the address of each request, and has the toolkit check
+// its password. It counts refusals and does not log them, so nobody can fill the log.
 type guard struct {
 	*Port
-	conns            *listener
-	requests, hashes *budget
-	next             http.Handler
+	checkPassword http.Handler // It calls serveLoggedIn.
+	next          http.Handler
+
+	requests, newLogins *rate.Limiter
+	known               *lru.Cache[loginSum, struct{}] // The toolkit has cached these logins, so they need no bcrypt.
+}
+
+type loginSum [sha256.Size]byte
+
+func newGuard(p *Port, next http.Handler) *guard {
+	known, _ := lru.New[loginSum, struct{}](maxKnownLogins) // It fails only for sizes below 1.
+	return &guard{
+		Port: p, next: next, known: known,
+		requests: rate.NewLimiter(requestRate, requestRate), newLogins: rate.NewLimiter(newLoginRate, newLoginBurst),
+	}
 }
 
 func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	c := r.Context().Value(connKey{}).(*conn)
-	isProbe := r.URL.Path == "/healthz"
-	lane := c.client
-	if isProbe || r.URL.Path == "/metrics" { // Monitoring may share its address with others.
-		lane += r.URL.Path
+	if err := g.requests.Wait(r.Context()); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
 	}
-	if g.requests.pay(c.open, lane, requestCost) != nil {
-		return // The connection is closed.
-	}
-	for name, value := range g.Security.headers {
-		w.Header().Set(name, value)
-	}
-	isAllowed := admit.Allowed(g.Allow, c.addr)
-	switch host := hostOf(r.Host); {
+	remote, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address is in no network.
+	client := remote.Addr()
+	host := hostOf(r.Host)
+	isAllowed := admit.Allowed(g.Allow, client)
+	needsNoLogin := isAllowed && !g.Security.HasPasswords
+	switch {
 	case !g.isOwnName(host):
 		g.refuse(w, http.StatusForbidden, fmt.Sprintf("the host name %.64q may belong to another site; use an IP address, or add it to http_hosts", host))
-	case isProbe && (!isAllowed || g.Security.HasPasswords()):
+	case r.URL.Path == "/healthz" && !needsNoLogin:
 		g.next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), strangerKey{}, true)))
 	case !isAllowed:
-		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow", c.addr))
-	case g.Security.HasPasswords() && !g.logIn(r, c):
-		w.Header().Set("WWW-Authenticate", `Basic realm="moldtape", charset="UTF-8"`)
-		g.refuse(w, http.StatusUnauthorized, "the password is missing or wrong; name a file with USER:PASSWORD in --http-login, or in the key http_login")
+		g.refuse(w, http.StatusForbidden, fmt.Sprintf("%v is not in an allowed network; add it with --allow", client))
 	default:
-		g.conns.markAdmitted(c)
-		g.next.ServeHTTP(w, r)
+		g.logIn(w, r)
 	}
 }
 
+// refuse also closes the connection, so that it does not keep its place.
 func (g *guard) refuse(w http.ResponseWriter, code int, reason string) {
 	g.refused.Add(1)
+	w.Header().Set("Connection", "close")
 	http.Error(w, reason, code)
 }
 
-func (g *guard) logIn(r *http.Request, c *conn) bool {
-	name, password, ok := r.BasicAuth()
-	if !ok {
-		return false
+// logIn lets a login wait for its turn, unless it has passed before.
+func (g *guard) logIn(w http.ResponseWriter, r *http.Request) {
+	login, hasLogin := loginOf(r)
+	if hasLogin && !g.known.Contains(login) {
+		waiting, cancel := context.WithTimeout(r.Context(), readTimeout)
+		defer cancel()
+		if err := g.newLogins.Wait(waiting); err != nil {
+			g.refuse(w, http.StatusTooManyRequests, "too many passwords are being tried; try again later")
+			return
+		}
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), writeTimeout)
-	defer cancel()
-	refuseAt := time.Now().Add(refusalTime)
-	if u := g.Security.users[name]; u != nil && u.accepts(ctx, password, g.hashes, c.client+" "+name) {
-		return true
+	g.checkPassword.ServeHTTP(w, r)
+	if w.Header().Get("WWW-Authenticate") != "" {
+		g.refused.Add(1)
 	}
-	_ = sleepUntil(c.open, refuseAt) // It ends early only if no answer can be sent.
-	return false
+}
+
+func (g *guard) serveLoggedIn(w http.ResponseWriter, r *http.Request) {
+	if g.Security.hasLostPasswords() {
+		g.refuse(w, http.StatusServiceUnavailable, "the file http_config has no users any more; add one, or restart the node")
+		return
+	}
+	login, _ := loginOf(r)
+	g.known.Add(login, struct{}{})
+	g.next.ServeHTTP(w, r)
+}
+
+func loginOf(r *http.Request) (_ loginSum, ok bool) {
+	user, password, ok := r.BasicAuth()
+	return sha256.Sum256([]byte(user + ":" + password)), ok
 }
 
 // isOwnName stops DNS rebinding: a site can make its name resolve to this host, and

@@ -1,16 +1,13 @@
 package httpd
 
 import (
-	"bufio"
-	"encoding/base64"
 	"fmt"
-	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,9 +26,19 @@ func readSecurity(t *testing.T, text string) (Security, error) {
 	return ReadSecurity(name)
 }
 
+func usersWith(password string) string {
+	hash, _ := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
+	return "basic_auth_users: {ops: " + string(hash) + "}\n"
+}
+
+// codeFor returns the status code of /status for the user ops.
+func codeFor(t *testing.T, url, password string) int {
+	code, _ := get(t, strings.Replace(url, "//", "//ops:"+password+"@", 1)+"/status")
+	return code
+}
+
 func withPassword(t *testing.T) Security {
-	hash, _ := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
-	s, err := readSecurity(t, "basic_auth_users: {ops: "+string(hash)+"}")
+	s, err := readSecurity(t, usersWith("right"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +80,7 @@ func TestEveryRequestNeedsAKnownHostName(t *testing.T) {
 func TestWrongSecurityFilesAreRefusedWithoutTheirSecrets(t *testing.T) {
 	for _, text := range []string{
 		"basic_auth_users: {ops: SECRET}", "basic_auth_users: SECRET", "basic_auth_user: {ops: SECRET}", "ops:SECRET",
-		"tls_server_config: {key: SECRET}", "tls_server_config: {cert: x, key: SECRET}", "rate_limit: {interval: 1s}",
+		"tls_server_config: {key: SECRET}", "tls_server_config: {cert: x, key: SECRET}",
 	} {
 		if _, err := readSecurity(t, text); err == nil || strings.Contains(err.Error(), "SECRET") {
 			t.Errorf("%s: %v", text, err)
@@ -81,72 +88,66 @@ func TestWrongSecurityFilesAreRefusedWithoutTheirSecrets(t *testing.T) {
 	}
 }
 
-func TestOnlyTheRightPasswordPassesAndBcryptEndsWithIt(t *testing.T) {
-	u, hashes := withPassword(t).users["ops"], newBudget()
-	for _, password := range []string{"", "wrong", "wrong", "right", "wrong", "other", "", "right"} {
-		if got := u.accepts(t.Context(), password, hashes, ""); got != (password == "right") {
-			t.Errorf("%q: %v", password, got)
-		} else if got {
-			hashes = nil // Any further use panics.
+func TestEverySettingOfTheToolkitIsAccepted(t *testing.T) {
+	s, err := readSecurity(t, usersWith("right")+`
+tls_server_config: {min_version: TLS13, cipher_suites: [TLS_AES_128_GCM_SHA256], curve_preferences: [X25519]}
+http_server_config: {http2: false, headers: {X-Frame-Options: deny}}
+rate_limit: {interval: 1s, burst: 5}`)
+	if err != nil || !s.HasPasswords || s.HasTLS {
+		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+func TestAChangedFileAppliesAtOnceAndNeverOpensThePort(t *testing.T) {
+	port := &Port{Security: withPassword(t)}
+	url := serve(t, Config{Port: port, Describe: always(capturing())})
+	if right, wrong := codeFor(t, url, "right"), codeFor(t, url, "wrong"); right != 200 || wrong != 401 || port.refused.Load() != 1 {
+		t.Errorf("the right password gets %d and a wrong one %d, with %d refusals", right, wrong, port.refused.Load())
+	}
+	for text, want := range map[string]int{usersWith("new"): 401, "": 503, "basic_auth_users: SECRET": 500} {
+		if err := os.WriteFile(port.Security.file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if code := codeFor(t, url, "right"); code != want {
+			t.Errorf("%q: got %d, want %d", text, code, want)
 		}
 	}
 }
 
-func TestAFullLaneGetsItsShareAndDelaysOthersByOneTurn(t *testing.T) {
+func TestGuessesHaveARateThatAKnownLoginIgnores(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const cost = 100 * time.Millisecond
-		b := newBudget()
-		var spent atomic.Int64
-		for range 500 {
-			go b.run(t.Context(), "flood", func() { time.Sleep(cost); spent.Add(int64(cost)) })
+		g := newGuard(new(Port), http.NotFoundHandler())
+		guesses := 0
+		g.checkPassword = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if _, password, _ := r.BasicAuth(); password == "right" {
+				g.serveLoggedIn(w, r)
+			} else {
+				guesses++
+			}
+		})
+		try := func(password string) time.Duration {
+			r := httptest.NewRequest("GET", "http://localhost/status", nil)
+			r.RemoteAddr = "127.0.0.1:1"
+			r.SetBasicAuth("ops", password)
+			began := time.Now()
+			g.ServeHTTP(httptest.NewRecorder(), r)
+			return time.Since(began)
 		}
-		time.Sleep(time.Minute)
-		if got := time.Duration(spent.Load()); got > (time.Minute+maxSaved)/coreShare+cost {
-			t.Errorf("the flood has worked for %v", got)
+		try("right")
+		for began := time.Now(); time.Since(began) < time.Minute && guesses < 1000; {
+			try(fmt.Sprint(guesses))
 		}
-		began := time.Now()
-		if err := b.pay(t.Context(), "other", cost); err != nil || time.Since(began) > 2*coreShare*cost {
-			t.Errorf("%v after %v", err, time.Since(began))
-		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
-		if len(b.lanes) > 0 {
-			t.Error("an empty lane is remembered")
+		if waited := try("right"); waited > 0 || guesses > newLoginBurst+60*newLoginRate {
+			t.Errorf("%d guesses were checked in a minute, and the known login waited %v", guesses, waited)
 		}
 	})
 }
 
-func TestAFloodReplacesOnlyItsOwnConnections(t *testing.T) {
-	const limit = 40
-	port := &Port{Security: withPassword(t), Clients: limit - maxConns}
-	url := serve(t, Config{Port: port, Describe: always(capturing())})
-	dial := func(from byte) net.Conn {
-		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, from)}}).Dial("tcp", strings.TrimPrefix(url, "http://"))
-		if err != nil {
-			t.Fatal(err)
+func TestPagesOfOtherSitesChangeNothing(t *testing.T) {
+	url := serve(t, Config{})
+	for origin, want := range map[string]int{"http://evil.example": 403, url: 404} {
+		if resp, _ := do(t, "POST", url+"/pause", nil, "Origin", origin); resp.StatusCode != want {
+			t.Errorf("%s: got %s, want %d", origin, resp.Status, want)
 		}
-		t.Cleanup(func() { c.Close() })
-		return c
-	}
-	logIn := func(c net.Conn) net.Conn {
-		t.Helper()
-		fmt.Fprintf(c, "HEAD /status HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\n\r\n", base64.StdEncoding.EncodeToString([]byte("ops:right")))
-		if resp, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || resp.StatusCode != 200 {
-			t.Fatal(resp, err)
-		}
-		return c
-	}
-	neighbour, distant := logIn(dial(1)), logIn(dial(2))
-	for range 3 * limit {
-		dial(1)
-	}
-	logIn(dial(1)) // All earlier connections are accepted now.
-	logIn(neighbour)
-	for range 3 * limit {
-		logIn(dial(1))
-	}
-	logIn(distant)
-	if port.replaced.Load() == 0 {
-		t.Error("no connection was replaced")
 	}
 }

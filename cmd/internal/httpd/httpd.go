@@ -58,16 +58,15 @@ type server struct {
 	disk    atomic.Pointer[store.Space]
 	survey  survey
 
-	// The holder of turn sets last and owns expires. Unlike with a mutex, a request can stop waiting.
+	// The holder of turn owns last and expires. Unlike with a mutex, a request can stop waiting.
 	turn    chan struct{}
-	last    atomic.Pointer[Document]
+	last    *Document
 	expires time.Time
 }
 
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
-	s := &server{Config: cfg, started: time.Now().UTC(), turn: make(chan struct{}, 1)}
-	s.last.Store(new(Document))
+	s := &server{Config: cfg, started: time.Now().UTC(), turn: make(chan struct{}, 1), last: new(Document)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.statusPage())
 	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))
@@ -108,7 +107,7 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 		return nil, ctx.Err()
 	}
 	if time.Now().Before(s.expires) {
-		return s.last.Load(), nil
+		return s.last, nil
 	}
 	d, err := s.Describe(ctx)
 	if err != nil {
@@ -120,10 +119,10 @@ func (s *server) document(ctx context.Context) (*Document, error) {
 	d.Started = s.started
 	d.Time = now.UTC()
 	d.Disk = s.disk.Load()
-	d.number = s.last.Load().number + 1
-	s.last.Store(&d)
+	d.number = s.last.number + 1
+	s.last = &d
 	s.expires = now.Add(maxAge)
-	return s.last.Load(), nil
+	return s.last, nil
 }
 
 // event avoids Document.MarshalJSON, because the encoder would parse its result again.

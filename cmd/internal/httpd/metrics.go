@@ -67,7 +67,6 @@ func (d collector) Collect(out chan<- prometheus.Metric) {
 	e.timestamp("start_time_seconds", "Unix time at which the node started.", &d.Started)
 	e.counter("log_dropped_total", "Log lines dropped because stderr was full or closed.", d.logDropped)
 	e.counter("http_refused_total", "HTTP requests refused for their host name, address or password.", d.node.Port.refused.Load())
-	e.counter("http_replaced_total", "HTTP connections closed to make room for a new one.", d.node.Port.replaced.Load())
 	if d.Role == RoleRetransmit && d.Relay == "" {
 		e.flag("archive_up", "1 if the archive can be read.", d.Error == "")
 	}

@@ -3,47 +3,51 @@ package httpd
 import (
 	"encoding/json"
 	"net/http"
-	"sync/atomic"
+	"sync"
 )
 
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
 const maxFullLists = 4
 
-// A rendering is a Document in one format.
+// page serves the status in one format. Clients share the bytes, so a flood
+// costs little CPU time, and a client that does not read costs little memory.
+func (s *server) page(contentType string, render func(*Document) ([]byte, error)) http.HandlerFunc {
+	latest := &rendering{render: render}
+	return func(w http.ResponseWriter, r *http.Request) {
+		d, err := s.document(r.Context())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		body, err := latest.of(d)
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+		w.Header().Set("Content-Type", contentType)
+		_, _ = w.Write(body) // It fails if the client has left.
+	}
+}
+
+// A rendering is the newest Document in one format.
 type rendering struct {
+	render func(*Document) ([]byte, error)
+
+	mu     sync.Mutex
 	number uint64 // of the Document
 	body   []byte
 	err    error
 }
 
-// page serves the status in one format. Clients share the bytes, so a flood
-// costs little CPU time, and a client that does not read costs little memory.
-func (s *server) page(contentType string, render func(*Document) ([]byte, error)) http.HandlerFunc {
-	renderings := newBudget()
-	var latest atomic.Pointer[rendering]
-	latest.Store(new(rendering))
-	return func(w http.ResponseWriter, r *http.Request) {
-		d, err := s.document(r.Context())
-		isStale := func() bool { return latest.Load().number < d.number }
-		if err == nil && isStale() {
-			err = renderings.run(r.Context(), "", func() {
-				if isStale() {
-					newest := s.last.Load() // It satisfies all who wait.
-					body, err := render(newest)
-					latest.Store(&rendering{newest.number, body, err})
-				}
-			})
-		}
-		switch answer := latest.Load(); {
-		case err != nil:
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		case answer.err != nil:
-			http.Error(w, answer.err.Error(), http.StatusInternalServerError)
-		default:
-			w.Header().Set("Content-Type", contentType)
-			_, _ = w.Write(answer.body) // It fails if the client has left.
-		}
+// of returns the rendering of d, or of a newer Document.
+func (r *rendering) of(d *Document) ([]byte, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.number < d.number {
+		r.number = d.number
+		r.body, r.err = r.render(d)
 	}
+	return r.body, r.err
 }
 
 // statusPage lists all recordings only on request, and only for a few clients at a time.

@@ -2,17 +2,31 @@ package httpd
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
+	"log"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
 	"sync/atomic"
 	"time"
+
+	toolkit "github.com/prometheus/exporter-toolkit/web"
+	"golang.org/x/net/netutil"
+	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
+)
+
+// A flood may slow HTTP, but not the recording. So each kind of work has a rate, per second.
+const (
+	requestRate   = 2000 // and as many connections without TLS
+	handshakeRate = 100
+	newLoginRate  = 2 // Each costs a run of bcrypt.
+	newLoginBurst = 10
 )
 
 const (
+	maxConns     = 1024
 	maxHeader    = 8 << 10
 	readTimeout  = 5 * time.Second
 	writeTimeout = 20 * time.Second
@@ -22,37 +36,43 @@ const (
 
 // A Port is the socket of --http with the rules for its clients.
 type Port struct {
-	Listener net.Listener // of TCP
+	Listener *net.TCPListener
 	Security Security
 	Allow    []netip.Prefix // nil means admit.DefaultAllow
 	Hosts    []string       // the DNS names of the node; a port is ignored
-	Clients  int            // This many more connections are accepted, so that all book clients can log in at once.
+	Clients  int            // This many more connections are accepted, for book clients.
 	Log      *slog.Logger
 
-	refused, replaced atomic.Uint64
+	refused atomic.Uint64
 }
 
-// Serve serves h with bounded connections, headers, times and CPU time. When ctx is
+// Serve serves h with bounded connections, headers, times and rates. When ctx is
 // done, it waits up to half a second for running requests and returns nil.
 func (p *Port) Serve(ctx context.Context, h http.Handler) error {
-	conns := &listener{
-		Listener: p.Listener, limit: connLimit(p.Clients), accepts: newBudget(), reads: newBudget(),
-		replaced: &p.replaced, groups: map[group][]*conn{}, counts: map[bool]int{},
-	}
 	// The pages of other sites must change nothing. Package live checks the Origin of its clients.
-	h = http.NewCrossOriginProtection().Handler(h)
+	g := newGuard(p, http.NewCrossOriginProtection().Handler(h))
 	s := &http.Server{
-		Handler:   &guard{Port: p, conns: conns, requests: newBudget(), hashes: newBudget(), next: h},
-		ConnState: conns.track,
-		ConnContext: func(_ context.Context, c net.Conn) context.Context {
-			return context.WithValue(connOf(c).open, connKey{}, connOf(c))
-		},
+		Handler:     http.HandlerFunc(g.serveLoggedIn),
 		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: slog.NewLogLogger(p.Log.Handler(), slog.LevelDebug), DisableGeneralOptionsHandler: true,
+		ErrorLog: log.New(logWriter(p.Log.Debug), "", 0), DisableGeneralOptionsHandler: true,
+		Protocols: new(http.Protocols),
+	}
+	s.Protocols.SetHTTP1(true) // With HTTP/2, the limit of connections would not limit the requests.
+
+	// The toolkit wraps s.Handler in its check of passwords, and then starts s. The guard must
+	// come before that check. BaseContext runs at the start, before the first connection.
+	s.BaseContext = func(net.Listener) context.Context {
+		g.checkPassword = s.Handler
+		s.Handler = g
+		return context.Background()
 	}
 	defer s.Close()
+	listener := p.limitedListener()
+	defer listener.Close()
 	failed := make(chan error, 1)
-	go func() { failed <- s.Serve(p.withTLS(conns)) }()
+	go func() {
+		failed <- toolkit.Serve(listener, s, &toolkit.FlagConfig{WebConfigFile: &p.Security.file}, toolkitLog(p.Log))
+	}()
 	select {
 	case err := <-failed:
 		return err
@@ -65,21 +85,44 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 	return nil
 }
 
-// withTLS does not offer HTTP/2, because the limits count on one request for each connection.
-func (p *Port) withTLS(l net.Listener) net.Listener {
-	if !p.Security.HasTLS() {
-		return l
+// limitedListener leaves further connections in the kernel's queue.
+func (p *Port) limitedListener() net.Listener {
+	limitUnsent(p.Listener)
+	accepts := rate.NewLimiter(requestRate, requestRate)
+	if p.Security.HasTLS {
+		accepts = rate.NewLimiter(handshakeRate, handshakeRate)
 	}
-	handshakes := newBudget()
-	config := p.Security.tls.Clone()
-	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		c := connOf(hello.Conn)
-		if err := handshakes.pay(c.open, c.client, p.Security.handshakeCost); err != nil {
-			return nil, err
-		}
-		return nil, c.SetDeadline(time.Now().Add(readTimeout)) // The wait was not the client's fault.
+	return netutil.LimitListener(pacedListener{p.Listener, accepts}, connLimit(p.Clients))
+}
+
+type pacedListener struct {
+	net.Listener
+	accepts *rate.Limiter
+}
+
+func (l pacedListener) Accept() (net.Conn, error) {
+	time.Sleep(l.accepts.Reserve().Delay())
+	return l.Listener.Accept()
+}
+
+// connLimit leaves half of the file descriptors to the archive.
+func connLimit(clients int) int {
+	var files unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
+		return maxConns + clients
 	}
-	return tls.NewListener(l, config)
+	return int(min(uint64(maxConns+clients), files.Cur/2))
+}
+
+// limitUnsent keeps the kernel from queueing megabytes of old events and books for a slow
+// client. Connections inherit the option. Without it, they only need more memory.
+func limitUnsent(l *net.TCPListener) {
+	const maxUnsent = 64 << 10
+	socket, err := l.SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
 }
 
 // WriteJSON answers with v as one line.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -104,18 +105,18 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 		if !admit.Allowed(c.Allow, bound) {
 			log.Warn("the HTTP port answers only /healthz; add its address to --allow", "http", l.Addr().String())
 		}
-	case !security.HasPasswords() && len(c.Allow) == 0:
+	case !security.HasPasswords && len(c.Allow) == 0:
 		l.Close()
-		return nil, c.Wrong("http", config.ErrExposed)
-	case security.HasPasswords() && !security.HasTLS():
+		return nil, c.Wrong("http", errors.New("other hosts can reach this address; name their networks with --allow, or set passwords with http_config"))
+	case security.HasPasswords && !security.HasTLS:
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
-	port := &httpd.Port{Listener: l, Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
+	port := &httpd.Port{Listener: l.(*net.TCPListener), Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
 	for _, name := range c.HTTPHosts {
 		port.Hosts = append(port.Hosts, string(name))
 	}
 	ready.HTTP = l.Addr().String()
-	ready.HTTPS = security.HasTLS()
+	ready.HTTPS = security.HasTLS
 	return port, nil
 }
 
