@@ -52,18 +52,18 @@ func (r Reason) String() string {
 // Stats holds the counters of a Server. While the server is idle, Requests is
 // the sum of Answered, Unanswered and Pending. Package counters explains the tags.
 type Stats struct {
-	Requests uint64 `json:"received" total:"requests" metric:"requests" help:"Retransmission requests received."`
-	Answered uint64 `json:"answered" metric:"requests_answered" help:"Requests answered."`
-	Cold     uint64 `json:"cold" metric:"requests_cold" help:"Answers that waited for the disk or for an upstream server."`
+	Requests uint64 `json:"received" total:"requests"` // retransmission requests received
+	Answered uint64 `json:"answered"`                  // requests answered
+	Cold     uint64 `json:"cold"`                      // answers that waited for the disk or for an upstream server
 
 	// These two include the answers that the kernel refused.
-	Messages uint64 `json:"messages" metric:"answer_messages" help:"Messages sent in answers."`
-	Bytes    uint64 `json:"bytes" metric:"answer_bytes" help:"UDP payload bytes of answers."`
+	Messages uint64 `json:"messages"` // messages sent in answers
+	Bytes    uint64 `json:"bytes"`    // UDP payload bytes of answers
 
-	Wanted  uint64 `json:"wanted" metric:"requests_wanted" help:"Missing ranges that were requested upstream for a client."`
-	Arrived uint64 `json:"arrived" metric:"requests_arrived" help:"Requests answered after their missing messages arrived."`
-	Pending int    `json:"pending" metric:"requests_pending" help:"Requests that wait for the disk or for an upstream server."`
-	Clients int    `json:"clients" metric:"request_clients" help:"Clients that have their own counters."`
+	Wanted  uint64 `json:"wanted"`  // missing ranges that were requested upstream for a client
+	Arrived uint64 `json:"arrived"` // requests answered after their missing messages arrived
+	Pending int    `json:"pending"` // requests that wait for the disk or for an upstream server
+	Clients int    `json:"clients"` // clients that have their own counters
 
 	Unanswered [Reasons]uint64 `json:"-"`
 }
@@ -109,16 +109,16 @@ func (e StreamEnd) String() string {
 // StreamStats holds the counters of a StreamServer. Connections is the sum of
 // Readers and Ends.
 type StreamStats struct {
-	Connections     uint64 `json:"connections" help:"Connections of readers."`
-	Messages        uint64 `json:"messages" help:"Messages sent to readers."`
-	Bytes           uint64 `json:"bytes" help:"Bytes sent to readers, including framing and snapshots."`
-	Chunks          uint64 `json:"chunks" help:"Chunks of messages sent to readers."`
-	ChunksEncoded   uint64 `json:"chunks_encoded" help:"Times that a shared chunk was begun or extended."`
+	Connections     uint64 `json:"connections"`    // connections of readers
+	Messages        uint64 `json:"messages"`       // messages sent to readers
+	Bytes           uint64 `json:"bytes"`          // bytes sent to readers, including framing and snapshots
+	Chunks          uint64 `json:"chunks"`         // chunks of messages sent to readers
+	ChunksEncoded   uint64 `json:"chunks_encoded"` // times that a shared chunk was begun or extended
 	MessagesEncoded uint64 `json:"messages_encoded"`
-	Reads           uint64 `json:"reads" help:"Disk reads for recovery streams."`
-	Readers         int    `json:"readers"` // open connections
-	Waiting         int    `json:"waiting" help:"Readers that wait for the disk."`
-	CacheBytes      int64  `json:"cache_bytes" help:"Memory of the cache that the readers share."`
+	Reads           uint64 `json:"reads"`       // disk reads for recovery streams
+	Readers         int    `json:"readers"`     // open connections
+	Waiting         int    `json:"waiting"`     // readers that wait for the disk
+	CacheBytes      int64  `json:"cache_bytes"` // memory of the cache that the readers share
 
 	Ends [StreamEnds]uint64 `json:"-"`
 }

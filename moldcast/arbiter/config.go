@@ -148,24 +148,23 @@ func MatchOf(same, different int) Match {
 
 // Counters of a channel only grow. Once it is judged, every datagram counts in
 // one of Packets, Malformed, Implausible, WrongSession and StrangerPackets.
-// Each field with a help tag is also a metric.
 type Counters struct {
-	Packets    uint64 `json:"packets" help:"Packets received from lines and request servers, including heartbeats."`
-	Messages   uint64 `json:"messages" help:"Messages stored."`
-	Bytes      uint64 `json:"bytes" help:"Payload bytes of the stored messages."`
-	Duplicates uint64 `json:"duplicates" help:"Messages that were received again, usually from the other line."`
+	Packets    uint64 `json:"packets"`    // packets received from lines and request servers, including heartbeats
+	Messages   uint64 `json:"messages"`   // messages stored
+	Bytes      uint64 `json:"bytes"`      // payload bytes of the stored messages
+	Duplicates uint64 `json:"duplicates"` // messages that were received again, usually from the other line
 	gap.Counters
-	QueueDropped    uint64 `json:"queue_dropped" help:"Messages or packets dropped because a queue was full."`
-	KernelDropped   uint64 `json:"kernel_dropped" help:"Packets that the kernel dropped because a receive buffer was full."`
-	Malformed       uint64 `json:"malformed" help:"Packets that could not be parsed."`
-	Implausible     uint64 `json:"implausible" help:"Packets ignored because no other packet confirmed their sequence numbers."`
-	Conflicts       uint64 `json:"conflicts" help:"Messages in packets that contradict stored messages."`
-	WrongSession    uint64 `json:"wrong_session" help:"Packets of a session or sender that is not recorded."`
-	StrangerPackets uint64 `json:"stranger_packets" help:"Packets of unknown senders that were recorded apart, or only repeated the venue."`
-	NaksSent        uint64 `json:"naks_sent" help:"Retransmission requests sent."`
-	Repaired        uint64 `json:"messages_repaired" help:"Messages stored from answers and recovery streams, and not from a line."`
-	Streamed        uint64 `json:"messages_streamed" help:"Messages stored from recovery streams."`
-	UncheckedJoins  uint64 `json:"unchecked_joins" help:"Places where nothing showed that the messages belong to one take, including those that were proved later."`
+	QueueDropped    uint64 `json:"queue_dropped"`     // messages or packets dropped because a queue was full
+	KernelDropped   uint64 `json:"kernel_dropped"`    // packets that the kernel dropped because a receive buffer was full
+	Malformed       uint64 `json:"malformed"`         // packets that could not be parsed
+	Implausible     uint64 `json:"implausible"`       // packets ignored because no other packet confirmed their sequence numbers
+	Conflicts       uint64 `json:"conflicts"`         // messages in packets that contradict stored messages
+	WrongSession    uint64 `json:"wrong_session"`     // packets of a session or sender that is not recorded
+	StrangerPackets uint64 `json:"stranger_packets"`  // packets of unknown senders that were recorded apart, or only repeated the venue
+	NaksSent        uint64 `json:"naks_sent"`         // retransmission requests sent
+	Repaired        uint64 `json:"messages_repaired"` // messages stored from answers and recovery streams, and not from a line
+	Streamed        uint64 `json:"messages_streamed"` // messages stored from recovery streams
+	UncheckedJoins  uint64 `json:"unchecked_joins"`   // places where nothing showed that the messages belong to one take, including those that were proved later
 
 	Early uint64 `json:"-"` // stored messages above an open gap
 	Late  uint64 `json:"-"` // stored messages below the head

@@ -3,8 +3,6 @@
 // level, which may also fall. These tags describe a field:
 //
 //	json     its name in /status; "-" keeps it out of all lists
-//	help     its description; only a field with this tag is a metric
-//	metric   the name of the metric without "_total", if that is not its name in /status
 //	total    its name in the totals of a stopped node, if that is not its name in /status
 //
 // The package uses reflection. Do not call it for each datagram.
@@ -42,36 +40,10 @@ func Totals(counters any) map[string]uint64 {
 	totals := map[string]uint64{}
 	for _, f := range fieldsOf(counters) {
 		if f.value.CanUint() {
-			totals[f.name("total")] = f.value.Uint()
+			totals[f.name()] = f.value.Uint()
 		}
 	}
 	return totals
-}
-
-// A Metric is a field with a help tag.
-type Metric struct {
-	Name    string // without "_total"
-	Help    string
-	Value   float64
-	IsLevel bool
-}
-
-// Metrics returns the metrics of a struct.
-func Metrics(counters any) []Metric {
-	var metrics []Metric
-	for _, f := range fieldsOf(counters) {
-		m := Metric{Name: f.name("metric"), Help: f.tag.Get("help"), IsLevel: f.value.CanInt()}
-		switch {
-		case m.Help == "":
-			continue
-		case m.IsLevel:
-			m.Value = float64(f.value.Int())
-		default:
-			m.Value = float64(f.value.Uint())
-		}
-		metrics = append(metrics, m)
-	}
-	return metrics
 }
 
 type field struct {
@@ -91,9 +63,9 @@ func fieldsOf(counters any) []field {
 	return fields
 }
 
-// name returns the value of a tag, or else the name in JSON.
-func (f field) name(key string) string {
+// name returns the tag total, or else the name in JSON.
+func (f field) name() string {
 	inJSON, _, _ := strings.Cut(f.tag.Get("json"), ",")
-	own := f.tag.Get(key)
+	own := f.tag.Get("total")
 	return cmp.Or(own, inJSON)
 }

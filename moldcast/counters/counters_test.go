@@ -2,19 +2,18 @@ package counters
 
 import (
 	"maps"
-	"slices"
 	"testing"
 )
 
 type Gaps struct {
-	Opened uint64 `json:"gaps_opened,omitempty" help:"Gaps."`
+	Opened uint64 `json:"gaps_opened,omitempty"`
 }
 
 type stats struct {
-	Requests uint64 `json:"received" total:"requests" metric:"requests_seen" help:"Requests."`
+	Requests uint64 `json:"received" total:"requests"`
 	Gaps
 	Encoded uint64    `json:"encoded"`
-	Pending int       `json:"pending" help:"Waiting."`
+	Pending int       `json:"pending"`
 	Early   uint64    `json:"-"`
 	Ends    [2]uint64 `json:"-"`
 }
@@ -33,17 +32,6 @@ func TestAddSumsEveryField(t *testing.T) {
 func TestTotalsOmitLevelsAndHiddenFields(t *testing.T) {
 	want := map[string]uint64{"requests": 1, "gaps_opened": 2, "encoded": 3}
 	if got := Totals(sample); !maps.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-}
-
-func TestMetricsAreTheFieldsWithHelp(t *testing.T) {
-	want := []Metric{
-		{Name: "requests_seen", Help: "Requests.", Value: 1},
-		{Name: "gaps_opened", Help: "Gaps.", Value: 2},
-		{Name: "pending", Help: "Waiting.", Value: 4, IsLevel: true},
-	}
-	if got := Metrics(sample); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

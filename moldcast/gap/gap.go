@@ -104,14 +104,13 @@ type Owner interface {
 }
 
 // Counters only grow. Several schedules may share them.
-// Each field with a help tag is also a metric.
 type Counters struct {
-	OutOfOrder        uint64 `json:"out_of_order" help:"Messages that overtook others without causing a gap."`
-	GapsOpened        uint64 `json:"gaps_opened" help:"Gaps that no line filled within the settle time."`
-	GapsRecovered     uint64 `json:"gaps_recovered" help:"Gaps that were filled completely."`
-	MessagesRecovered uint64 `json:"messages_recovered" help:"Messages that were stored into a gap."`
-	MessagesLost      uint64 `json:"messages_lost" help:"Messages that were not repaired in time and became a hole."`
-	Stale             uint64 `json:"stale" help:"Messages that arrived after they were recorded as lost."`
+	OutOfOrder        uint64 `json:"out_of_order"`       // messages that overtook others without causing a gap
+	GapsOpened        uint64 `json:"gaps_opened"`        // gaps that no line filled within the settle time
+	GapsRecovered     uint64 `json:"gaps_recovered"`     // gaps that were filled completely
+	MessagesRecovered uint64 `json:"messages_recovered"` // messages that were stored into a gap
+	MessagesLost      uint64 `json:"messages_lost"`      // messages that were not repaired in time and became a hole
+	Stale             uint64 `json:"stale"`              // messages that arrived after they were recorded as lost
 }
 
 // Gap is a range that is missing and not lost yet.

@@ -19,18 +19,17 @@ const (
 
 // Counters describe the accepted packets of one line. All except Missing
 // only grow.
-// Each field with a help tag is also a metric.
 type Counters struct {
-	Packets    uint64 `json:"packets" help:"Packets received on the line."`
-	Heartbeats uint64 `json:"heartbeats" help:"Packets without messages received on the line."`
-	Messages   uint64 `json:"messages" help:"Messages received on the line."`
-	Bytes      uint64 `json:"bytes" help:"Payload bytes received on the line."`
-	Taken      uint64 `json:"taken" help:"Messages that were stored from this line."`
-	Repeated   uint64 `json:"repeated" help:"Messages that the line had delivered or lost before."`
-	Lost       uint64 `json:"lost" help:"Messages that the line skipped and did not deliver within a second."`
-	Missing    uint64 `json:"missing"` // messages that it skipped more recently
-	Compared   uint64 `json:"compared" help:"Packets whose arrival time was compared with another line."`
-	First      uint64 `json:"first" help:"Compared packets that arrived on this line first."`
+	Packets    uint64 `json:"packets"`    // packets received on the line
+	Heartbeats uint64 `json:"heartbeats"` // packets without messages received on the line
+	Messages   uint64 `json:"messages"`   // messages received on the line
+	Bytes      uint64 `json:"bytes"`      // payload bytes received on the line
+	Taken      uint64 `json:"taken"`      // messages that were stored from this line
+	Repeated   uint64 `json:"repeated"`   // messages that the line had delivered or lost before
+	Lost       uint64 `json:"lost"`       // messages that the line skipped and did not deliver within a second
+	Missing    uint64 `json:"missing"`    // messages that it skipped more recently
+	Compared   uint64 `json:"compared"`   // packets whose arrival time was compared with another line
+	First      uint64 `json:"first"`      // compared packets that arrived on this line first
 }
 
 // LossShare returns the share of messages that the line has lost since it had earlier counters.

@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,9 +13,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
+	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +24,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
@@ -30,9 +34,14 @@ import (
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/linestats"
+	"github.com/moldtape/moldtape/moldcast/quota"
+	"github.com/moldtape/moldtape/moldcast/receiver"
 	"github.com/moldtape/moldtape/moldcast/testenv"
+	"github.com/moldtape/moldtape/replay/books/live"
 	"github.com/moldtape/moldtape/retransmit"
 	"github.com/moldtape/moldtape/store"
+	"github.com/moldtape/moldtape/store/bucket"
+	"github.com/moldtape/moldtape/store/evidence"
 )
 
 // fill gives every counter of a struct a different value.
@@ -82,7 +91,6 @@ func sample(name string, from uint64) capture.Status {
 	for _, v := range []int64{2_000, 2_001, 70_000} {
 		st.Measured.Lines[1].Skew.Add(v)
 	}
-	st.Measured.Lines[0].Disorder.Add(5)
 	return st
 }
 
@@ -211,25 +219,52 @@ next:
 	return nil
 }
 
-// contract lists the counters that scripts rely on.
-const contract = `packets messages bytes duplicates out_of_order gaps_opened gaps_recovered messages_recovered messages_lost stale
-	queue_dropped kernel_dropped malformed implausible conflicts wrong_session naks_sent messages_streamed unchecked_joins`
+// busyNode returns a status that has every metric of a capture.
+func busyNode() Document {
+	d := capturing(sample("x", 1000), sample("y", 2000))
+	d.Clock = store.Clock{State: store.Synchronized}
+	d.Upload = new(bucket.Backlog)
+	d.Live = new(live.Stats)
+	d.Requests = &retransmit.Report{Stats: retransmit.Stats{Answered: 7}, Refused: map[string]uint64{"missing": 13}}
+	d.Streams = &retransmit.StreamReport{
+		States: map[retransmit.ReaderState]int{retransmit.ReaderHistory: 2},
+		List:   []retransmit.ReaderInfo{{Lag: 70}, {Lag: 9}},
+	}
+	return d
+}
+
+func TestTheGuideListsEveryMetric(t *testing.T) {
+	guide, err := os.ReadFile("../../METRICS.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := map[string]bool{}
+	for _, name := range regexp.MustCompile("`([a-z_]+)`[,| ]").FindAllSubmatch(guide[bytes.Index(guide, []byte("\n## ")):], -1) {
+		listed["moldtape_"+string(name[1])] = true
+	}
+	d := busyNode()
+	d.Disk = new(store.Space)
+	d.Captured[0].Venues = []receiver.VenueStatus{{Quota: []quota.Left{{}}}}
+	found := findings{map[string]*channelTally{"x": {}}, new(evidence.Status)}
+	served := map[string]bool{}
+	for _, d := range []Document{d, {Role: RoleRetransmit}} {
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(collector{&d, 0, found, &Config{Port: new(Port), Signs: true, Stamps: true}})
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, family := range families {
+			served[family.GetName()] = true
+		}
+	}
+	if diff := cmp.Diff(listed, served); diff != "" {
+		t.Errorf("-guide +node:\n%s", diff)
+	}
+}
 
 func TestMetricsAgreeWithStatus(t *testing.T) {
-	d := capturing(sample("x", 1000), sample("y", 2000))
-	requests := &retransmit.Report{Refused: map[string]uint64{"missing": 13}}
-	fill(reflect.ValueOf(requests).Elem(), 500)
-	for i := range maxClientMetrics + 5 {
-		addr := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
-		requests.Top = append(requests.Top, retransmit.ClientStatus{Addr: addr, Refused: map[string]uint64{"client_rate": 9, "empty": 1}})
-	}
-	streams := &retransmit.StreamReport{
-		Ended: map[string]uint64{"stalled": 17}, States: map[retransmit.ReaderState]int{retransmit.ReaderHistory: 2},
-		List: []retransmit.ReaderInfo{{Lag: 70, Queued: 5}, {Lag: 9, Queued: 6}},
-	}
-	fill(reflect.ValueOf(streams).Elem(), 700)
-	d.Requests, d.Streams = requests, streams
-	url := serve(t, Config{Describe: always(d), Version: "v1"})
+	url := serve(t, Config{Describe: always(busyNode()), Version: "v1"})
 	all := scrape(t, url)
 
 	_, body := get(t, url+"/status")
@@ -244,21 +279,21 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 	for _, c := range channels {
 		c := c.(map[string]any)
 		label := "channel=" + c["channel"].(string)
-		for _, name := range strings.Fields(contract) {
+		for name := range strings.FieldsSeq("packets messages bytes malformed kernel_dropped queue_dropped gaps_opened naks_sent messages_repaired messages_lost") {
 			m := value(t, all, "moldtape_"+name+"_total", label)
 			if want, ok := c[name].(float64); !ok || m.GetCounter().GetValue() != want || want == 0 {
 				t.Errorf("%s of %s is %v, /status has %v", name, label, m.GetCounter().GetValue(), c[name])
 			}
 		}
-		for name, n := range c["verdicts"].(map[string]any) {
-			if m := value(t, all, "moldtape_verdicts_total", label, "verdict="+name); m.GetCounter().GetValue() != n {
-				t.Errorf("verdict %s: %v, /status has %v", name, m, n)
+		for name := range strings.FieldsSeq("duplicates out_of_order gaps_recovered messages_recovered stale implausible conflicts wrong_session messages_streamed unchecked_joins") {
+			if c[name] == nil {
+				t.Errorf("/status lacks %s, on which scripts rely", name)
 			}
 		}
 		for _, l := range c["lines"].([]any) {
 			l := l.(map[string]any)
 			line := "line=" + l["line"].(string)
-			for _, name := range []string{"packets", "heartbeats", "messages", "bytes", "taken", "repeated", "lost", "compared", "first"} {
+			for _, name := range []string{"packets", "lost"} {
 				if m := value(t, all, "moldtape_line_"+name+"_total", label, line); m.GetCounter().GetValue() != l[name] {
 					t.Errorf("%s %s: %v, /status has %v", line, name, m, l[name])
 				}
@@ -278,44 +313,17 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 		{"storage_up", []string{"channel=x"}, 1},
 		{"line_up", []string{"channel=x", "line=A"}, 1},
 		{"line_up", []string{"channel=x", "line=B"}, 0},
-		{"line_last_packet_seconds", []string{"channel=x", "line=A"}, 1_700_000_000.5},
-		{"watermark_lag_messages", []string{"channel=y", "session=DAY%FF%00%00%00%00%00%00", "take=2"}, 20},
-		{"watermark_lag_seconds", []string{"channel=y", "take=2"}, 0.25},
-		{"session_holes", []string{"channel=y", "take=2"}, 1},
+		{"watermark_lag_seconds", []string{"channel=y", "session=DAY%FF%00%00%00%00%00%00", "take=2"}, 0.25},
+		{"requests_answered_total", nil, 7},
+		{"requests_refused_total", []string{"reason=missing"}, 13},
+		{"stream_lag_messages", nil, 70},
+		{"stream_readers", []string{"state=history"}, 2},
 	} {
-		if m := value(t, all, "moldtape_"+c.name, c.labels...); m.GetGauge().GetValue() != c.want {
+		if m := value(t, all, "moldtape_"+c.name, c.labels...); m.GetGauge().GetValue()+m.GetCounter().GetValue() != c.want {
 			t.Errorf("%s %v: %v, want %v", c.name, c.labels, m, c.want)
 		}
 	}
-	for name, want := range map[string]float64{
-		"moldtape_requests_total": float64(requests.Requests), "moldtape_requests_answered_total": float64(requests.Answered), "moldtape_answer_bytes_total": float64(requests.Bytes),
-		"moldtape_stream_connections_total": float64(streams.Connections), "moldtape_stream_messages_total": float64(streams.Messages), "moldtape_stream_bytes_total": float64(streams.Bytes),
-	} {
-		if got := value(t, all, name).GetCounter().GetValue(); got != want || want == 0 {
-			t.Errorf("%s %v, want %v", name, got, want)
-		}
-	}
-	if got := value(t, all, "moldtape_requests_refused_total", "reason=missing").GetCounter().GetValue(); got != 13 {
-		t.Errorf("%v missing", got)
-	}
-	if got := value(t, all, "moldtape_stream_ended_total", "how=stalled").GetCounter().GetValue(); got != 17 {
-		t.Errorf("%v stalled", got)
-	}
-	for name, want := range map[string]float64{"moldtape_stream_lag_messages": 70, "moldtape_stream_queued_bytes": 11} {
-		if got := value(t, all, name).GetGauge().GetValue(); got != want {
-			t.Errorf("%s %v, want %v", name, got, want)
-		}
-	}
-	if got := value(t, all, "moldtape_stream_readers", "state=history").GetGauge().GetValue(); got != 2 {
-		t.Errorf("%v readers of history", got)
-	}
-	if n := len(all["moldtape_client_requests_total"].Metric); n != maxClientMetrics {
-		t.Errorf("%d clients have metrics", n)
-	}
-	if got := value(t, all, "moldtape_client_refused_total", "client=10.0.0.1").GetCounter().GetValue(); got != 10 {
-		t.Errorf("%v requests of the client were refused", got)
-	}
-	if n := len(all["moldtape_watermark_lag_messages"].Metric); n != 2 {
+	if n := len(all["moldtape_watermark_lag_seconds"].Metric); n != 2 {
 		t.Errorf("%d sessions have metrics; closed ones must have none", n)
 	}
 	if all["go_goroutines"] == nil || all["process_resident_memory_bytes"] == nil {
@@ -335,9 +343,6 @@ func TestMetricsAgreeWithStatus(t *testing.T) {
 	}
 	if h := value(t, all, "moldtape_line_skew_seconds", "channel=x", "line=B").GetHistogram(); h.GetSampleCount() != 3 || h.GetSampleSum() < 74e-6 || h.GetSampleSum() > 74.1e-6 {
 		t.Errorf("skew %v", h)
-	}
-	if h := value(t, all, "moldtape_line_disorder_messages", "channel=x", "line=A").GetHistogram(); h.GetSampleCount() != 1 || h.GetSampleSum() != 5 {
-		t.Errorf("disorder %v", h)
 	}
 }
 

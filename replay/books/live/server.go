@@ -46,16 +46,16 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// Stats are the counters of a Server. The help tags describe them in /metrics.
+// Stats are the counters of a Server.
 type Stats struct {
-	Clients    int64  `json:"clients" help:"Connected book clients of /live."`
-	Logins     uint64 `json:"logins" help:"Logins of book clients."`
-	Refused    uint64 `json:"refused" help:"Logins that were told to come back later."`
-	Frames     uint64 `json:"frames" help:"Frames sent to book clients."`
-	Bytes      uint64 `json:"bytes" help:"Bytes of these frames."`
-	Conflated  uint64 `json:"conflated" help:"Times that a snapshot replaced the queued updates of a book."`
-	ClosedSlow uint64 `json:"closed_slow" help:"Book clients disconnected because they could not keep up."`
-	Restarts   uint64 `json:"restarts" help:"Times that the input of a channel failed or changed."`
+	Clients    int64  `json:"clients"`     // connected book clients of /live
+	Logins     uint64 `json:"logins"`      // logins of book clients
+	Refused    uint64 `json:"refused"`     // logins that were told to come back later
+	Frames     uint64 `json:"frames"`      // frames sent to book clients
+	Bytes      uint64 `json:"bytes"`       // bytes of these frames
+	Conflated  uint64 `json:"conflated"`   // times that a snapshot replaced the queued updates of a book
+	ClosedSlow uint64 `json:"closed_slow"` // book clients disconnected because they could not keep up
+	Restarts   uint64 `json:"restarts"`    // times that the input of a channel failed or changed
 
 	LastRestart string `json:"last_restart,omitempty"` // its time and reason, or those of a failed TryUpstream
 }
