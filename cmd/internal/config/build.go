@@ -134,10 +134,9 @@ func (c *Config) receiver(channel *Channel, prefix string) (cfg receiver.Config,
 	if channel.Start == "beginning" || channel.Start == "" && canRecover {
 		cfg.Arbiter.From = 1
 	}
+	ofAnswers := channel.answerInterface()
 	for _, s := range channel.Rerequest {
-		if len(s.Options.Answers) > 0 && s.Interface == "" {
-			s.Interface = channel.answerInterface()
-		}
+		s.Interface = cmp.Or(s.Interface, ofAnswers)
 		if err := c.AddServer(&cfg, channel.framing().Properties().Name, s); err != nil {
 			return cfg, c.Wrong(prefix+"rerequest", err)
 		}

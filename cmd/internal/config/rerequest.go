@@ -28,6 +28,8 @@ type Server struct {
 	Interface string
 	Percent   uint64 // of the venue's limits; 0 is the default
 	Options   recovery.Options
+
+	text string // as the user wrote it
 }
 
 // ErrNoServer means that a text does not begin with the address of a server.
@@ -41,6 +43,7 @@ func ParseServer(text string) (s Server, err error) {
 		return s, ErrNoServer
 	}
 	s.Addr = addr
+	s.text = text
 	var others string
 	for _, part := range parts[1:] {
 		key, value, _ := strings.Cut(part, "=")
@@ -70,37 +73,17 @@ func ParseServer(text string) (s Server, err error) {
 	return s, err
 }
 
-func (s Server) String() string {
-	text := string(s.Addr) + s.Options.String()
-	if s.Interface != "" {
-		text += ",interface=" + s.Interface
-	}
-	if s.Percent != 0 {
-		text += fmt.Sprint(",quota=", s.Percent)
-	}
-	if s.Window != 0 {
-		text += fmt.Sprint(",window=", s.Window)
-	}
-	return text
-}
+func (s Server) String() string { return s.text }
 
 // IsAtSender reports whether the host is "source".
 func (s Server) IsAtSender() bool { return strings.HasPrefix(string(s.Addr), "source:") }
 
 // check reports what does not suit a feed.
 func (s Server) check(feedName string) error {
-	_, isVenue := recovery.Published(feedName)
-	switch err := s.Options.Check(feedName, recovery.Client); {
-	case err != nil:
-		return err
-	case isVenue && s.IsAtSender():
+	if _, isVenue := recovery.Published(feedName); isVenue && s.IsAtSender() {
 		return fmt.Errorf("%s has no server at the sender; want HOST:PORT", feedName)
-	case s.Interface != "" && len(s.Options.Answers) == 0:
-		return fmt.Errorf("%s has no groups of answers; remove interface=", feedName)
-	case s.Percent != 0 && s.Options.LoginFile == "":
-		return fmt.Errorf("%s has no quota; remove quota=", feedName)
 	}
-	return nil
+	return s.Options.Check(feedName, recovery.Client)
 }
 
 // checkServers reports the first request server that does not suit a channel.

@@ -47,10 +47,8 @@ type query func(url.Values) (value any, code int, err error)
 // shared runs one query at a time, and gives its answer to all who send the same URL.
 func (c *console) shared(run query) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case c.reading <- struct{}{}:
-		case <-r.Context().Done():
-			return
+		if err := c.reading.Acquire(r.Context(), 1); err != nil {
+			return // The client has left.
 		}
 		a, code, err := c.answer(r.URL, run)
 		if err != nil {
@@ -65,7 +63,7 @@ func (c *console) shared(run query) http.HandlerFunc {
 
 // answer releases c.reading, so that a slow viewer does not hold it.
 func (c *console) answer(u *url.URL, run query) (a answer, code int, err error) {
-	defer func() { <-c.reading }()
+	defer c.reading.Release(1)
 	key := u.Path + "?" + u.Query().Encode()
 	last, _ := c.answers.Get(key)
 	if time.Now().Before(last.expires) {
@@ -105,15 +103,12 @@ func threadTime() time.Duration {
 	return time.Duration(t.Nano())
 }
 
-func (c *console) shows(v *store.View) bool {
-	return len(c.Channels) == 0 || slices.ContainsFunc(c.Channels, v.InChannel)
+// isIn reports whether a recording belongs to one of the channels. No channels means all of them.
+func isIn(channels []string, v *store.View) bool {
+	return len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 }
 
 func (c *console) recordings(query url.Values) (any, int, error) {
-	all := query.Encode() == "all="
-	if len(query) > 0 && !all { // Each query would have its own copy of a large answer.
-		return nil, http.StatusBadRequest, errors.New("/recordings has no parameters but ?all")
-	}
 	infos, err := c.Archive.Sessions()
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, err
@@ -125,9 +120,9 @@ func (c *console) recordings(query url.Values) (any, int, error) {
 	}
 	signed := c.Evidence.Status(c.Archive)
 	list := []recording{}
-	shown := slices.DeleteFunc(slices.Clone(infos), func(i store.Info) bool { return !c.shows(c.Archive.Loaded(i.Ref())) })
+	shown := slices.DeleteFunc(slices.Clone(infos), func(i store.Info) bool { return !isIn(c.Channels, c.Archive.Loaded(i.Ref())) })
 	var omitted Omitted
-	if !all {
+	if !query.Has("all") {
 		shown = newestOf(shown, &omitted)
 	}
 	for _, info := range shown {
@@ -176,10 +171,7 @@ func classOf(i store.Info) listClass {
 	return classOrdinary
 }
 
-func (c *console) audit(query url.Values) (any, int, error) {
-	if len(query) > 0 {
-		return nil, http.StatusBadRequest, errors.New("/audit has no parameters")
-	}
+func (c *console) audit(url.Values) (any, int, error) {
 	log, err := c.auditLog.Read(c.Archive)
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, fmt.Errorf("the audit log cannot be read: %w", err)
@@ -187,7 +179,7 @@ func (c *console) audit(query url.Values) (any, int, error) {
 	if len(c.Channels) > 0 {
 		shown := map[string]bool{}
 		for _, v := range c.Archive.Views() {
-			shown[v.Ref().String()] = c.shows(v)
+			shown[v.Ref().String()] = isIn(c.Channels, v)
 		}
 		// An entry without a recording may name hidden ones in its reason.
 		log.Entries = slices.DeleteFunc(log.Entries, func(e store.AuditEntry) bool { return !shown[e.Session] })
@@ -228,7 +220,7 @@ func (c *console) view(name string) (*store.View, int, error) {
 	}
 	v, err := c.Archive.View(ref)
 	switch {
-	case errors.Is(err, store.ErrNotFound) || v != nil && !c.shows(v): // The error would list hidden recordings.
+	case errors.Is(err, store.ErrNotFound) || v != nil && !isIn(c.Channels, v): // The error would list hidden recordings.
 		return nil, http.StatusNotFound, fmt.Errorf("there is no recording %v; /recordings lists the names", ref)
 	case err != nil:
 		return nil, http.StatusServiceUnavailable, err

@@ -101,14 +101,12 @@ func (c *console) book(ctx context.Context, v *store.View, q bookQuery) (bookAns
 	if q.symbol == "" && !q.list {
 		return a, nil
 	}
-	select {
-	case c.looking <- struct{}{}:
-		defer func() { <-c.looking }()
-	case <-time.After(lookWait):
+	waiting, cancel := context.WithTimeout(ctx, lookWait)
+	defer cancel()
+	if err := c.looking.Acquire(waiting, 1); err != nil {
 		return a, fmt.Errorf("the node is building other books; %w", errLater)
-	case <-ctx.Done():
-		return a, ctx.Err()
 	}
+	defer c.looking.Release(1)
 	err = boundedLook(ctx, v, rec, func(ctx context.Context) error {
 		if q.list {
 			return a.listSymbols(ctx, rec)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/evidence"
@@ -51,8 +52,8 @@ type console struct {
 	ConsoleConfig
 	ctx     context.Context
 	answers *lru.Cache[string, answer]
-	reading chan struct{} // held by the one request that reads the archive
-	looking chan struct{} // held by the one request that builds a book
+	reading *semaphore.Weighted // held by the one request that reads the archive
+	looking *semaphore.Weighted // held by the one request that builds a book
 
 	auditLog report.AuditReader // belongs to the holder of reading
 
@@ -60,15 +61,16 @@ type console struct {
 	event   answer
 }
 
-// ConsoleHandler serves the console and passes all other requests to next. Event streams end when ctx is done.
+// ConsoleHandler serves the console, whose paths cmd/README.md lists, and passes all other
+// requests to next. Viewers share every answer. Event streams end when ctx is done.
 func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) http.Handler {
-	c := &console{ConsoleConfig: cfg, ctx: ctx, reading: make(chan struct{}, 1), looking: make(chan struct{}, 1)}
+	c := &console{ConsoleConfig: cfg, ctx: ctx, reading: semaphore.NewWeighted(1), looking: semaphore.NewWeighted(1)}
 	if c.Evidence == nil {
 		c.Evidence = new(evidence.Watcher)
 	}
 	c.answers, _ = lru.New[string, answer](2 * maxViewers) // It fails only for sizes below 1.
-	viewers := make(chan struct{}, maxViewers)
-	readers := make(chan struct{}, maxViewers)
+	viewers := semaphore.NewWeighted(maxViewers)
+	readers := semaphore.NewWeighted(maxViewers)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", serveFile)
 	mux.HandleFunc("GET /static/{name}", serveFile)
@@ -76,7 +78,7 @@ func ConsoleHandler(ctx context.Context, cfg ConsoleConfig, next http.Handler) h
 	mux.HandleFunc("GET /recordings", c.withArchive(limit(readers, c.shared(c.recordings))))
 	mux.HandleFunc("GET /timeline", c.withArchive(limit(readers, c.shared(c.timeline))))
 	mux.HandleFunc("GET /audit", c.withArchive(limit(readers, c.shared(c.audit))))
-	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(make(chan struct{}, maxLooks), c.serveBook))))
+	mux.HandleFunc("GET /book", c.withBooks(c.withArchive(limit(semaphore.NewWeighted(maxLooks), c.serveBook))))
 	mux.HandleFunc("GET /live", c.withBooks(func(w http.ResponseWriter, r *http.Request) { c.Live.ServeHTTP(w, r) }))
 	mux.Handle("/", next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -101,15 +103,14 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 func tagOf(content []byte) string { return fmt.Sprintf(`"%x"`, sha256.Sum256(content)) }
 
 // limit runs a request only if one of the places is free.
-func limit(places chan struct{}, serve http.HandlerFunc) http.HandlerFunc {
+func limit(places *semaphore.Weighted, serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case places <- struct{}{}:
-			defer func() { <-places }()
-			serve(w, r)
-		default:
+		if !places.TryAcquire(1) {
 			http.Error(w, "the node has too many viewers; close one, or try again later", http.StatusServiceUnavailable)
+			return
 		}
+		defer places.Release(1)
+		serve(w, r)
 	}
 }
 

@@ -93,9 +93,7 @@ func TestAnswersAndErrors(t *testing.T) {
 	}{
 		{"/recordings", 200, `"recordings":[{"name":"c/S","channel":"c",`},
 		{"/recordings", 200, `"forecast":{"bytes_per_day":0,"seconds_until_full":null,"text":"`},
-		{"/recordings?x=1", 400, "no parameters"},
 		{"/audit", 200, `"event":"hold","session":"c/S","by":"ann","reason":"case 7"}],`},
-		{"/audit?x=1", 400, "no parameters"},
 		{"/timeline?recording=c/S", 200, `"from":"2020-01-01T00:00:01Z","step_seconds":1,"messages":[1,1,1,1],`},
 		{"/timeline?recording=c/S&steps=2", 200, `"messages":[2,2],"peak":[1,1],"repaired":[0,0],"missing":[0,0],"events":[],"omitted_events":0}`},
 		{"/timeline?recording=c/S&from=2020-01-01T01:00:04%2B01:00&to=2020-01-01T00:00:06Z", 200, `"messages":[1,0],`},

@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/moldtape/moldtape/capture"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/retention"
@@ -59,14 +61,14 @@ type server struct {
 	survey  survey
 
 	// The holder of turn owns last and expires. Unlike with a mutex, a request can stop waiting.
-	turn    chan struct{}
+	turn    *semaphore.Weighted
 	last    *Document
 	expires time.Time
 }
 
 // Handler returns the handler of a node. It measures the free disk space until ctx is done.
 func Handler(ctx context.Context, cfg Config) http.Handler {
-	s := &server{Config: cfg, started: time.Now().UTC(), turn: make(chan struct{}, 1), last: new(Document)}
+	s := &server{Config: cfg, started: time.Now().UTC(), turn: semaphore.NewWeighted(1), last: new(Document)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", s.statusPage())
 	mux.HandleFunc("GET /metrics", s.page(metricsType, s.metrics))
@@ -100,12 +102,10 @@ func (s *server) watchDisk(ctx context.Context) {
 func (s *server) document(ctx context.Context) (*Document, error) {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := s.turn.Acquire(ctx, 1); err != nil {
+		return nil, err
 	}
+	defer s.turn.Release(1)
 	if time.Now().Before(s.expires) {
 		return s.last, nil
 	}

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // maxFullLists limits the requests for /status?all at one time, because each can hold megabytes.
@@ -56,7 +58,7 @@ func (s *server) statusPage() http.HandlerFunc {
 		text, err := json.Marshal(d.jsonForm())
 		return append(text, '\n'), err
 	}
-	all := limit(make(chan struct{}, maxFullLists), s.page("application/json", encode))
+	all := limit(semaphore.NewWeighted(maxFullLists), s.page("application/json", encode))
 	brief := s.page("application/json", func(d *Document) ([]byte, error) { return encode(d.brief()) })
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("all") {

@@ -1,7 +1,6 @@
 package httpd
 
 import (
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -56,10 +55,9 @@ func tally(archive *store.Archive, channels []string) map[string]*channelTally {
 	for _, v := range archive.Views() {
 		info := v.Info()
 		isRecent := info.LastTime != nil && time.Since(*info.LastTime) < holesMatterFor
-		isServed := len(channels) == 0 || slices.ContainsFunc(channels, v.InChannel)
 		// A fault can be settled, and it may be all that is left of a recording.
 		matters := isRecent && !info.Stranger
-		if !matters && info.Fault == "" || info.LineCopy || !isServed {
+		if !matters && info.Fault == "" || info.LineCopy || !isIn(channels, v) {
 			continue
 		}
 		if tallies[info.Channel] == nil {

@@ -87,8 +87,8 @@ func (n *Capture) prepare() (err error) {
 	if err != nil {
 		return err
 	}
-	for _, channel := range c.Channels {
-		if err := n.serveChannel(channel); err != nil {
+	for i, channel := range c.Channels {
+		if err := n.serveChannel(channel, &n.Ready.Channels[i]); err != nil {
 			return fmt.Errorf("channel %s: %w", channel.Name, err)
 		}
 	}
@@ -107,16 +107,14 @@ func (n *Capture) prepare() (err error) {
 }
 
 // serveChannel binds the addresses that serve only this channel.
-func (n *Capture) serveChannel(channel config.Channel) error {
+func (n *Capture) serveChannel(channel config.Channel, ready *ReadyChannel) (err error) {
 	names := []string{string(channel.Name)}
-	requests, requestErr := n.serveRequests(channel.RetransmitListen, names)
-	streams, streamErr := n.serveStreams(channel.RecoveryListen, names)
-	for i := range n.Ready.Channels {
-		if ready := &n.Ready.Channels[i]; slices.Contains(names, ready.Channel) {
-			ready.Retransmit, ready.Recovery = requests, streams
-		}
+	ready.Retransmit, err = n.serveRequests(channel.RetransmitListen, names)
+	if err != nil {
+		return err
 	}
-	return errors.Join(requestErr, streamErr)
+	ready.Recovery, err = n.serveStreams(channel.RecoveryListen, names)
+	return err
 }
 
 func (n *Capture) describe(ctx context.Context) (d httpd.Document, err error) {
