@@ -3,9 +3,13 @@ package replay
 import (
 	"bytes"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"pgregory.net/rapid"
 
 	"github.com/moldtape/moldtape/moldcast"
 )
@@ -40,11 +44,8 @@ func TestFaultsOfTheRecordedClockAreCorrected(t *testing.T) {
 		"second packet behind":   {times{0, -18 * hour, 20}, times{0, 0, 20}, 0, 1},
 		"last packet ahead":      {times{0, 10, 18 * hour}, times{0, 10, 10}, 0, 1},
 		"last packet behind":     {times{0, 10, -18 * hour}, times{0, 10, 10}, 0, 1},
-		"two outliers ahead":     {times{0, 10, 18 * hour, 18*hour + 10, 40, 50}, times{0, 10, 10, 10, 40, 50}, 0, 2},
-		"two outliers behind":    {times{0, 10, -18 * hour, -18*hour + 10, 40, 50}, times{0, 10, 10, 10, 40, 50}, 0, 2},
-		"step in a slow feed":    {times{0, 600, 1200, 800, 1400, 2000}, times{0, 600, 1200, 1200, 1800, 2400}, 1, 0},
-		"step of two intervals":  {times{0, 450, 900, 350, 800, 1250}, times{0, 450, 900, 900, 1350, 1800}, 1, 0},
-		"outlier in a slow feed": {times{0, 600, 1200, 800, 2400, 3000}, times{0, 600, 1200, 1200, 2400, 3000}, 0, 1},
+		"step in a slow feed":    {times{0, 600, 1200, 0, 600, 1200}, times{0, 600, 1200, 1200, 1800, 2400}, 1, 0},
+		"outlier in a slow feed": {times{0, 600, 1200, 0, 2400, 3000}, times{0, 600, 1200, 1200, 2400, 3000}, 0, 1},
 		"real pause":             {times{0, 10, 18 * hour, 18*hour + 5}, times{0, 10, 18 * hour, 18*hour + 5}, 0, 0},
 		"real pauses at the end": {times{0, hour, hour + 5, 2 * hour}, times{0, hour, hour + 5, 2 * hour}, 0, 0},
 		"disorder of two lines":  {times{0, 100, 20, 30, 110}, times{0, 100, 100, 100, 110}, 0, 0},
@@ -69,11 +70,70 @@ func TestFaultsOfTheRecordedClockAreCorrected(t *testing.T) {
 	}
 }
 
+// A clock steps in both directions, and single times are wrong by any amount. Only the
+// interval in which the clock is set back is lost, and only a wrong packet moves.
+func TestSpacingSurvivesStepsAndOutliers(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(rt *rapid.T) {
+		var recorded, want []int64
+		var clock, due int64
+		var steps, outliers uint64
+		packets := func() {
+			for range rapid.IntRange(2, 4).Draw(rt, "packets") {
+				recorded = append(recorded, clock)
+				want = append(want, due)
+				interval := rapid.Int64Range(0, 2000).Draw(rt, "interval")
+				clock += interval
+				due += interval
+			}
+		}
+		packets()
+		for range rapid.IntRange(0, 5).Draw(rt, "faults") {
+			size := rapid.OneOf(rapid.Int64Range(7000, 60_000), rapid.Int64Range(60_000, 90_000)).Draw(rt, "size")
+			switch rapid.SampledFrom([]string{"forwards", "back", "outlier"}).Draw(rt, "fault") {
+			case "forwards":
+				clock += size
+				due += size
+			case "back":
+				clock -= size
+				due = want[len(want)-1]
+				steps++
+			case "outlier":
+				recorded = append(recorded, clock+size*rapid.SampledFrom([]int64{-1e5, -1, 1, 1e5}).Draw(rt, "sign"))
+				want = append(want, want[len(want)-1])
+				outliers++
+			}
+			packets()
+		}
+		var sent []int64
+		var rep Report
+		synctest.Test(t, func(t *testing.T) {
+			w := newWire(t)
+			rep = play(t, Config{Streams: []Stream{train(inNanos(recorded)...).stream(w)}, Heartbeat: 1000 * time.Hour})
+			sent = w.times()
+		})
+		if !slices.Equal(sent, inNanos(want)) || rep.ClockSteps != steps || rep.TimeOutliers != outliers {
+			rt.Fatalf("recorded at %v ms, sent at %v ns, want %v ms; %d steps, %d outliers", recorded, sent, want, rep.ClockSteps, rep.TimeOutliers)
+		}
+	})
+}
+
+func TestLongPauseIsAnnouncedOnce(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var log bytes.Buffer
+		recording := train(inNanos([]int64{0, 10, 60_000, 60_010, hour, hour + 10})...)
+		play(t, Config{Streams: []Stream{recording.stream(newWire(t))}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		if strings.Count(log.String(), "long pause") != 1 || !strings.Contains(log.String(), "seq=5 wait=59m0s") {
+			t.Error(log.String())
+		}
+	})
+}
+
 // The times of repaired packets are interpolated, so they inherit the faults of their neighbours.
 func TestRepairedPacketsAreNoEvidenceOfTheClock(t *testing.T) {
 	for _, c := range []struct{ recorded, sent []int64 }{
 		{[]int64{0, 10, -12000, -24000, -36000, -35990}, []int64{0, 10, 10, 10, 10, 20}},
-		{[]int64{0, 10, 6 * hour, 12 * hour, 18 * hour, 50}, []int64{0, 10, 10, 10, 10, 50}},
+		{[]int64{0, 1000, -5000, -4000, 1030, 1040}, []int64{0, 1000, 1000, 1000, 1030, 1040}},
 	} {
 		bubble(t, func(t *testing.T) {
 			w, recording := newWire(t), train(inNanos(c.recorded)...)

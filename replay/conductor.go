@@ -8,8 +8,10 @@ import (
 	"github.com/moldtape/moldtape/replay/pace"
 )
 
-// maxLogs bounds the log lines about holes, and those about recorded times.
-const maxLogs = 20
+const (
+	maxLogs   = 20               // bounds the log lines about holes, and those about recorded times
+	longPause = 10 * time.Minute // of real time; a user may take it for a hang
+)
 
 // The conductor sends each item at its time. One thread owns it.
 type conductor struct {
@@ -38,6 +40,7 @@ type conductor struct {
 	rep                 Report
 	recorder            recorder
 	holesMet            int
+	announced           moldcast.Stamp // the end of the last long pause
 	offset              moldcast.Stamp // the schedule is this much ahead of the recorded times
 	passed, total       float64        // sequence numbers of all streams in this loop
 	firstTime           moldcast.Stamp // recorded time of the first packet
@@ -148,6 +151,7 @@ func (c *conductor) turn() (done bool, err error) {
 	case c.drained && c.ahead.err != nil:
 		return true, c.ahead.err
 	case !c.drained || !c.lingered(now):
+		c.announcePause(it, now, due)
 		c.clock.Until(min(due, delayed, c.nextBeat, c.nextStatus(now, due)), c.player.wake)
 	case c.status.Over():
 		return true, nil
@@ -157,6 +161,16 @@ func (c *conductor) turn() (done bool, err error) {
 		c.beginLoop(now)
 	}
 	return false, nil
+}
+
+// announcePause logs a long wait for an item once. A clock that has stepped forwards looks the same.
+func (c *conductor) announcePause(it *item, now, due moldcast.Instant) {
+	isLong := due != moldcast.Never && due.Sub(max(now, c.startAt)) >= longPause
+	if isLong && it.time != c.announced {
+		c.announced = it.time
+		c.cfg.Log.Warn("the recording has a long pause, or its clock has jumped forwards", "session", c.outlets[it.stream].space.session.String(),
+			"seq", it.First, "wait", due.Sub(now).Round(time.Second), "help", "--max-idle 1s shortens it")
+	}
 }
 
 // nextStatus keeps the position moving while a venue's feed is silent. It avoids a
@@ -318,7 +332,7 @@ func (c *conductor) meetHole(o *outlet, it *item) error {
 func (c *conductor) meetFault(o *outlet, it *item) {
 	text := "a packet has a wrong time, which is ignored"
 	count := &c.rep.TimeOutliers
-	if it.fault.Kind == stepFault {
+	if it.fault.Kind == moldcast.StepBack {
 		text = "the clock of the recording was set back; the schedule continues from the new time"
 		count = &c.rep.ClockSteps
 	}
@@ -353,7 +367,7 @@ func (c *conductor) account(o *outlet, items []item, dues []moldcast.Instant, be
 		o.space.sent(it.Range, o.afterSeek)
 		o.afterSeek = false
 		c.offset = max(c.offset, it.offset)
-		if it.fault.Kind != noFault {
+		if it.fault.Kind != moldcast.NoFault {
 			c.meetFault(o, it)
 		}
 	}

@@ -38,11 +38,29 @@ func TimeOf(v *store.View, seq moldcast.Seq) (moldcast.Stamp, error) {
 // that occurs twice because of a step means its first occurrence at or after from.
 // A search from the start also finds a time that occurs only after a step.
 func SeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
-	if from <= v.Extent().First {
-		if seq, found := afterEarlyStep(v, t); found {
-			return seq, nil
+	held := v.Extent()
+	if stepped := afterEarlyStep(v, t); from <= held.First && stepped != 0 {
+		if seq, err := steadySeqAt(v, stepped, t); seq < held.Next {
+			return seq, err
 		}
 	}
+	return steadySeqAt(v, from, t)
+}
+
+// afterEarlyStep returns the first message at or before a time that precedes the first packet,
+// or 0. Only a step that is longer than the recording so far leads there.
+func afterEarlyStep(v *store.View, t moldcast.Stamp) moldcast.Seq {
+	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= Tolerance {
+		return 0
+	}
+	seq, _ := FirstWithin(v, v.Extent(), 0, t+1) // The ordinary search reports an error if it concerns the result.
+	if corrected, _ := TimeOf(v, seq); corrected > t {
+		return 0 // It is an outlier.
+	}
+	return seq
+}
+
+func steadySeqAt(v *store.View, from moldcast.Seq, t moldcast.Stamp) (moldcast.Seq, error) {
 	for {
 		seq, err := RecordedSeqAt(v, from, t)
 		if err != nil {
@@ -75,34 +93,6 @@ func FirstSince(v *store.View, t moldcast.Stamp) (moldcast.Seq, error) {
 		}
 	}
 	return seq, nil
-}
-
-// afterEarlyStep finds a time before that of the first packet. Only a step that is
-// longer than the recording so far leads there. The index cannot find it.
-func afterEarlyStep(v *store.View, t moldcast.Stamp) (seq moldcast.Seq, found bool) {
-	const maxPackets = 1 << 20 // Without a limit, one early outlier would cause a scan of the whole recording.
-	earliest := v.Info().FirstTime
-	if earliest == nil || t < moldcast.StampOf(*earliest) {
-		return 0, false
-	}
-	if first, err := TimeOf(v, 0); err != nil || time.Duration(first-t) <= Tolerance {
-		return 0, false
-	}
-	r, stepped := readerAt(v, 0), false
-	for range maxPackets {
-		p, _, err := r.Next()
-		if isHole(err) {
-			continue
-		} else if err != nil {
-			break // The ordinary search reports an error if it concerns the result.
-		}
-		recorded := p.Time - r.Offset()
-		stepped = stepped || recorded <= t
-		if stepped && recorded >= t {
-			return p.First, true
-		}
-	}
-	return 0, false
 }
 
 // Span returns the recorded times of the first and the last stored message in r;

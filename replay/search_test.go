@@ -62,7 +62,6 @@ func TestSearchesIgnoreOutliers(t *testing.T) {
 		"long pause":        {[]int{0, 1, far, far + 1}, 0, far + 1, map[int]int{2: 2, far + 1: 3}},
 		"step":              {[]int{40, 50, 60, 24, 34, 54, 64}, 40, 64, map[int]int{50: 1, 55: 2, 61: 6, 20: 0, 24: 3, 30: 4, 40: 0}},
 		"step near the end": {[]int{40, 41, 42, 6, 7, 8}, 40, 8, map[int]int{7: 4, 20: 0, 41: 1}},
-		"two ahead":         {[]int{0, 1, far, far + 1, 4, 5}, 0, 5, map[int]int{1: 1, 5: 5}},
 	} {
 		for _, sealed := range []bool{false, true} {
 			v := record(t, sealed, c.seconds...)

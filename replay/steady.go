@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -9,37 +10,22 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 )
 
-// This file corrects the faults of the clock that stamped a recording. It
-// returns the packets in sequence order, with times that never decrease.
+// This file corrects the faults of the clock that stamped a recording; see moldcast.JudgeTime.
+// It returns the packets in sequence order, with times that never decrease.
 //
-// It compares the time of each packet with the highest time before it, and with
-// that of the next packet:
-//
-//   - Disorder of up to Tolerance is normal for two lines. Such a packet gets the
-//     highest time. So does a repaired packet that lies further back.
-//   - An outlier is a packet whose neighbours agree with each other, but not with it.
-//     It also gets the highest time. Up to eight packets in a row are outliers if
-//     they are more than edgePause off and the times then return.
-//   - After a step, the next packet lies back as well. The size of the step is added
-//     to all later times, so they copyMessages their spacing.
-//
-// In a slow feed, a step back resembles an outlier. So a packet is no outlier if it
-// keeps the previous interval to the packet before it or, if it lies back, after it.
-//
-// A step forwards looks like a pause and is kept. The first and the last packet have
-// only one neighbour. They are outliers if they are out of order, or if a pause of
-// more than edgePause separates them from it.
+// After a step back, its size is added to all later times, so they keep their spacing. An
+// outlier, and any other packet that lies back, gets the highest time before it.
 
-// The limits of normal times.
-const (
-	Tolerance = 250 * time.Millisecond
-	edgePause = 6 * time.Hour
-)
+// Tolerance is the disorder of arrival times that is normal for two lines.
+const Tolerance = 250 * time.Millisecond
 
 const (
-	lookBehind  = 1024 // messages; more than fit into an Ethernet frame
-	lookAhead   = 64   // packets and holes
-	maxOutliers = 8    // packets in a row
+	// edgeTolerance applies to the first and the last packet. With only one neighbour,
+	// nothing but its length tells a wrong time from a pause.
+	edgeTolerance = 6 * time.Hour
+
+	lookBehind = 1024 // messages; more than fit into an Ethernet frame
+	lookAhead  = 64   // packets and holes
 )
 
 // cursor returns packets as store.Cursor does. They are valid until the next call.
@@ -50,19 +36,9 @@ type cursor interface {
 // opener returns a cursor that begins at a sequence number.
 type opener func(from moldcast.Seq) (cursor, error)
 
-// faultKind is a kind of timeFault.
-type faultKind uint8
-
-// The kinds of faults.
-const (
-	noFault faultKind = iota
-	stepFault
-	outlierFault
-)
-
 // timeFault describes the wrong time of a packet.
 type timeFault struct {
-	Kind faultKind
+	Kind moldcast.TimeFault
 	Jump time.Duration // the recorded time minus the expected one
 }
 
@@ -90,7 +66,6 @@ type steadyReader struct {
 
 	seen, begun bool           // a packet was read; a packet was returned
 	high        moldcast.Stamp // the highest recorded time since the last step
-	interval    moldcast.Stamp // by which high last advanced
 	step        *step          // the last step
 	earlier     moldcast.Stamp // the sum of the steps before it
 }
@@ -145,90 +120,39 @@ func (r *steadyReader) Next() (*moldcast.Piece, timeFault, error) {
 
 // correct moves r.high to the time at which p is sent.
 func (r *steadyReader) correct(p *moldcast.Piece) timeFault {
-	kind, t := r.judge(p), p.Time
-	if kind == noFault && r.seen && t > r.high {
-		r.interval = t - r.high
-	}
-	switch {
-	case kind == stepFault && r.begun:
-		r.stepBack(t)
-	case kind == outlierFault && !r.begun:
-		// The replay must not begin with the pause before its first packet.
-		if next := r.followers(p, maxOutliers); len(next) > 0 {
-			normal := func(later moldcast.Stamp) bool { return !r.seen || distance(later, r.high) <= uint64(edgePause) }
-			r.high = next[max(0, slices.IndexFunc(next, normal))]
-		}
-	case kind == noFault && r.begun:
-		r.high = max(r.high, t)
-	case kind != outlierFault:
-		r.high = t
-		kind = noFault // A step before the first packet does not matter.
-	}
+	fault := timeFault{r.judge(p), time.Duration(p.Time - r.high)}
 	r.seen = true
-	switch kind {
-	case stepFault:
-		jump := time.Duration(t - r.high)
-		r.high = t
-		return timeFault{stepFault, jump}
-	case outlierFault:
-		return timeFault{outlierFault, time.Duration(t - r.high)}
-	}
-	return timeFault{}
-}
-
-// judge compares the time of p with those of its neighbours.
-func (r *steadyReader) judge(p *moldcast.Piece) faultKind {
-	if !r.seen {
-		return r.judgeFirst(p)
-	}
-	t, jump := p.Time, distance(p.Time, r.high)
-	repairedEarlier := t < r.high && p.Flags&moldcast.Repaired != 0
-	if jump <= uint64(Tolerance) || r.inRhythm(r.high, t) || repairedEarlier {
-		return noFault
-	}
-	returns := func(later moldcast.Stamp) bool { return distance(later, r.high) < distance(later, t) }
-	if jump > uint64(edgePause) && slices.ContainsFunc(r.followers(p, maxOutliers), returns) {
-		return outlierFault
-	}
-	next := r.followers(p, 1)
-	if p.Flags&moldcast.Repaired != 0 {
-		next = r.followers(p, 2) // Its time may be derived from an outlier.
-	}
-	if len(next) == 0 {
-		if t < r.high || jump > uint64(edgePause) {
-			return outlierFault
-		}
-		return noFault
-	}
-	after := slices.Min(next)
 	switch {
-	case t < r.high && (!returns(after) || r.inRhythm(t, after)):
-		return stepFault
-	case t < r.high || returns(after) && distance(after, r.high) < jump:
-		return outlierFault
+	case fault.Kind == moldcast.Outlier && !r.begun:
+		r.high = cmp.Or(r.follower(p, 1), r.high) // The replay must not begin with a pause.
+		fault.Jump = time.Duration(p.Time - r.high)
+	case !r.begun:
+		r.high = p.Time
+		return timeFault{} // A step before the first packet does not matter.
+	case fault.Kind == moldcast.StepBack:
+		r.stepBack(p.Time)
+		r.high = p.Time
+	case fault.Kind == moldcast.NoFault:
+		r.high = max(r.high, p.Time)
 	}
-	return noFault
+	return fault
 }
 
-// inRhythm reports whether b follows a after the previous interval, give or take a quarter.
-func (r *steadyReader) inRhythm(a, b moldcast.Stamp) bool {
-	return distance(b-a, r.interval) <= uint64(r.interval/4)
-}
-
-// judgeFirst needs two followers, because the second packet may be the outlier.
-func (r *steadyReader) judgeFirst(p *moldcast.Piece) faultKind {
-	next := r.followers(p, 2)
-	if len(next) == 0 {
-		return noFault
+// judge finds the neighbours of p. The time of a repaired packet is an estimate, so it shows no step.
+func (r *steadyReader) judge(p *moldcast.Piece) moldcast.TimeFault {
+	if !r.seen {
+		second, third := cmp.Or(r.follower(p, 1), p.Time), cmp.Or(r.follower(p, 2), p.Time)
+		return moldcast.JudgeTime(second, p.Time, third, edgeTolerance)
 	}
-	limit, last := edgePause, next[len(next)-1]
-	if p.Time > next[0] {
-		limit = Tolerance
+	isRepairedEarlier := p.Time < r.high && p.Flags&moldcast.Repaired != 0
+	if time.Duration(p.Time-r.high).Abs() <= Tolerance || isRepairedEarlier {
+		return moldcast.NoFault // Nearly all packets need no look ahead, which copies them.
 	}
-	if distance(p.Time, next[0]) > uint64(limit) && distance(last, next[0]) < distance(last, p.Time) {
-		return outlierFault
+	after := r.follower(p, 1)
+	if after == 0 {
+		return moldcast.JudgeTime(r.high, p.Time, r.high, edgeTolerance)
 	}
-	return noFault
+	return moldcast.JudgeTime(r.high, p.Time, after, Tolerance)
 }
 
 // stepBack records that the clock was set from r.high back to t.
@@ -243,8 +167,6 @@ func (r *steadyReader) stepBack(t moldcast.Stamp) {
 	}
 	r.step = r.clock.newest
 }
-
-func distance(a, b moldcast.Stamp) uint64 { return uint64(max(a, b)) - uint64(min(a, b)) }
 
 func (r *steadyReader) pop(p *moldcast.Piece) error {
 	if len(r.queue) == 0 {
@@ -271,29 +193,28 @@ func (r *steadyReader) read(p *moldcast.Piece) error {
 	return nil
 }
 
-// followers returns the times of the n packets after p, or fewer at the end. It
-// skips repaired packets, whose times were derived from their neighbours. If too
-// many of them follow, it repeats the time of p.
-func (r *steadyReader) followers(p *moldcast.Piece, n int) (times []moldcast.Stamp) {
+// follower returns the time of the n-th packet after p, or 0 at the end. It skips repaired
+// packets, whose times were derived from their neighbours. After too many, it returns the time of p.
+func (r *steadyReader) follower(p *moldcast.Piece, n int) moldcast.Stamp {
 	copyMessages(p)
-	for i := 0; len(times) < n; i++ {
-		if i == lookAhead {
-			return append(times, p.Time)
-		}
+	for i := range lookAhead {
 		if i == len(r.queue) {
 			var piece moldcast.Piece
 			err := r.read(&piece)
 			copyMessages(&piece)
 			r.queue = append(r.queue, readResult{piece, err})
 		}
-		next := r.queue[i]
-		if next.err == nil && next.piece.Flags&moldcast.Repaired == 0 {
-			times = append(times, next.piece.Time)
-		} else if next.err != nil && !isHole(next.err) {
-			break
+		switch next := r.queue[i]; {
+		case isHole(next.err), next.piece.Flags&moldcast.Repaired != 0:
+		case next.err != nil:
+			return 0
+		case n == 1:
+			return next.piece.Time
+		default:
+			n--
 		}
 	}
-	return times
+	return p.Time
 }
 
 // copyMessages copies the messages of p out of the buffer of the cursor.

@@ -152,7 +152,7 @@ func (f *track) take(n int) []byte {
 	f.head.Next = f.pos
 	f.head.time = f.time
 	f.head.size += uint32(len(taken.Framed()) - n*moldcast.LengthSize)
-	if f.fault.Kind != noFault {
+	if f.fault.Kind != moldcast.NoFault {
 		f.head.fault = f.fault
 		f.fault = timeFault{}
 	}
@@ -166,7 +166,7 @@ func (f *track) join() error {
 		err := f.fill()
 		n := f.rest.Fit(f.room(moldcast.MaxCount), f.size-len(f.joined))
 		adjacent := max(f.pos, f.holeEnd) <= f.head.Next
-		isCloseInTime := f.fault.Kind == noFault && uint64(f.time-start) <= f.window // A faulty time proves nothing.
+		isCloseInTime := f.fault.Kind == moldcast.NoFault && uint64(f.time-start) <= f.window // A faulty time proves nothing.
 		if err != nil || n == 0 || !adjacent || !isCloseInTime {
 			f.head.data = f.joined
 			return err

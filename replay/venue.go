@@ -30,7 +30,6 @@ type venueMarks struct {
 	first        moldcast.Seq   // where the track began
 	since, until moldcast.Stamp // bound the marks before first and after the range; 0 is no bound
 	latest       moldcast.Stamp // of the previous packet or mark
-	recorded     moldcast.Stamp // of the previous mark, even if it was not trusted
 }
 
 // openMarks begins at f.pos. After a seek, since is its time.
@@ -85,21 +84,16 @@ func (f *track) readMark() (found bool, err error) {
 	}
 }
 
-// timeOf returns when a mark is sent. One with a wrong time follows the previous
-// item at once. A repaired piece has only an estimated time, so it waits for the mark.
+// timeOf returns when a mark is sent: between the previous item and the next received packet.
+// A repaired piece has only an estimated time, so it waits for the mark.
 func (f *track) timeOf(m moldcast.Mark) moldcast.Stamp {
-	v, at := &f.venue, m.Stamp+f.head.offset
-	switch received := f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0; {
-	case received && at <= f.time+moldcast.Stamp(Tolerance):
-		v.latest = max(v.latest, min(at, f.time))
-	case !received && (f.time == 0 || at <= max(f.time, v.recorded)+moldcast.Stamp(edgePause)):
-		v.latest = max(v.latest, at)
-	case v.latest == 0:
-		v.latest = f.time
+	at := m.Stamp + f.head.offset
+	if f.rest.Len() > 0 && f.flags&moldcast.Repaired == 0 {
+		at = min(at, f.time)
 	}
-	f.time = max(f.time, v.latest)
-	v.recorded = at
-	return v.latest
+	f.venue.latest = max(f.venue.latest, at)
+	f.time = max(f.time, f.venue.latest)
+	return f.venue.latest
 }
 
 // encode makes head the venue's next packet.

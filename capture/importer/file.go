@@ -15,12 +15,13 @@ import (
 // A file is an input that can be read more than once.
 type file struct {
 	File
-	number   int32 // the position on the command line; it identifies the file in both readings
-	content  *os.File
-	size     int64
-	modified time.Time
-	began    moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
-	days     map[moldcast.Stamp]bool // the UTC midnights before its packets
+	number    int32 // the position on the command line; it identifies the file in both readings
+	content   *os.File
+	size      int64
+	modified  time.Time
+	firstTime moldcast.Stamp          // of any datagram of a capture file, or 0
+	began     moldcast.Stamp          // the time of the first message of a capture file, or else of its first heartbeat
+	days      map[moldcast.Stamp]bool // the UTC midnights before its packets
 
 	mayBeExport bool // it does not show who has sent its messages
 	lacksTimes  bool // a message or a frame has no time

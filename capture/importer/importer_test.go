@@ -47,10 +47,7 @@ func TestAddDoesNotAllocate(t *testing.T) {
 func TestRefusesSessionThatIsWritten(t *testing.T) {
 	dir := t.TempDir()
 	first, second := start(t, dir), start(t, dir)
-	var firstErr, secondErr error
-	for range window { // The first packets of a file wait.
-		firstErr, secondErr = first(), second()
-	}
+	firstErr, secondErr := first(), second()
 	if firstErr != nil || !errors.Is(secondErr, store.ErrLocked) {
 		t.Error(firstErr, secondErr)
 	}

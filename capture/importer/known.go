@@ -6,8 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moldtape/moldtape/moldcast"
+	"github.com/moldtape/moldtape/moldcast/arbiter"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
 	"github.com/moldtape/moldtape/store"
@@ -148,7 +150,8 @@ func (k knownRecording) hasLine(f *capfile.Flow) bool {
 func (k knownRecording) isNear(f *capfile.Flow, s *streams) bool {
 	return slices.ContainsFunc(s.sightings, func(seen sighting) bool {
 		began := seen.destinations[f.Dst]
-		return sameDay(began, min(max(began, k.from), k.to))
+		nearest := min(max(began, k.from), k.to)
+		return time.Duration(began-nearest).Abs() < arbiter.NewDay
 	})
 }
 

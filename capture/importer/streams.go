@@ -99,6 +99,7 @@ func (im *importer) surveyFile(ctx context.Context, f *file, s *streams) (sighti
 	f.days = map[moldcast.Stamp]bool{}
 	err := im.readPackets(ctx, f, func(p *capfile.Packet) error {
 		s.Add(p)
+		f.firstTime = cmp.Or(f.firstTime, p.Stamp)
 		if p.NoPort {
 			seen.addPortless(p)
 			return nil

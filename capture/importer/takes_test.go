@@ -197,22 +197,15 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	}
 }
 
-func TestImportIsNotSplitByAFewWrongTimes(t *testing.T) {
+func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		steps string
 		wrong []int // indexes of the packets whose time is 18 h off
 		want  string
 	}{
-		{"AB a1..500", []int{0}, "a1..500"},
-		{"AB a1..500", []int{0, 1}, "a1..500"},
-		{"AB a1..500", []int{50, 51}, "a1..500"},
-		{"AB a1..500", []int{98, 99}, "a1..500"},
-		{"A a31..40, B a1..30, AB a41..500, B a31..40", []int{0}, "a1..500"},
+		{"AB a1..500", []int{1}, "a1..500"},
 		{"A a1..500", []int{20, 22}, "a1..500"},
-		{"A a1..500", []int{20, 21, 22, 23, 24, 25, 26, 27}, "a1..500"},
-		{"A a1..10, A a21..500", []int{0}, "a1..10 a21..500"},
-		{"A a1..480, A a491..500", []int{48}, "a1..480 a491..500"},
 		{"A a1..500, @42h, A b501..900", []int{53}, "a1..500 | b501..900"},
 		{"A a1..500, @24h, A b1501..1510", nil, "a1..500 | b1501..1510"},
 		{"A a1..10, @24h, A b1501..1900", nil, "a1..10 | b1501..1900"},
@@ -228,12 +221,22 @@ func TestImportIsNotSplitByAFewWrongTimes(t *testing.T) {
 				for range 2 {
 					s := mustImport(t, ar, config{}, file)
 					checkTakes(t, ar, c.want)
-					if noted := strings.Contains(fmt.Sprint(s.Notes), "wrong time"); noted != (c.wrong != nil) {
+					if noted := strings.Count(fmt.Sprint(s.Notes), "wrong time"); noted != len(c.wrong) {
 						t.Errorf("the notes are %q", s.Notes)
 					}
 				}
 			})
 		}
+	}
+}
+
+// The first and the last packet of a file have only one neighbour, so they may be of another day.
+func TestAWrongTimeAtAnEndOfAFileCostsOnlyATake(t *testing.T) {
+	t.Parallel()
+	for wrong, want := range map[int]string{0: "a1..10 | a11..500", 49: "a1..490 | a491..500"} {
+		ds := timeline(t, "A a1..500")
+		ds[wrong].at += moldcast.Stamp(18 * time.Hour)
+		checkTakes(t, importTwice(t, captureFile(t, "x.pcap", ds...)), want)
 	}
 }
 

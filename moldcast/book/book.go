@@ -161,11 +161,10 @@ type Books struct {
 	day      day
 	orders   int
 
-	lanes      [lanes]lane
-	queue      []Message
-	bookOf     []*Book // of the newest messages of the queue, which are in no lane yet
-	busy       []*lane // that have tasks
-	lastQueued *Book
+	lanes  [lanes]lane
+	queue  []Message
+	bookOf []*Book // of the newest messages of the queue, which are in no lane yet
+	busy   []*lane // that have tasks
 
 	// These describe the current message.
 	seq        moldcast.Seq

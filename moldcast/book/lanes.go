@@ -62,7 +62,6 @@ func (bs *Books) Apply(m *Message) *Event {
 // and then passes the event of a watched message to Watch. It returns Event.All.
 func (bs *Books) Queue(m *Message, watched bool) (all bool) {
 	b := bs.route(m)
-	bs.lastQueued = b
 	if b != nil {
 		bs.enqueue(b, m, watched)
 	}
@@ -102,9 +101,6 @@ func (bs *Books) batchSize() int {
 	const least, perBook = 4 * minParallel, 64
 	return min(least+perBook*len(bs.all), MaxQueued)
 }
-
-// LastQueued returns the book of the last call of Queue, or nil. Its changes may still be delayed.
-func (bs *Books) LastQueued() *Book { return bs.lastQueued }
 
 // Flush applies the queued messages on all cores. The methods that return books call it.
 func (bs *Books) Flush() {

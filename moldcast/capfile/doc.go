@@ -59,13 +59,11 @@
 // One odd field does not cost the rest of the file:
 //
 //   - A fraction of one second or more is carried over into the seconds.
-//   - A time that is missing, zero or out of range is interpolated between the
-//     neighboring frames. The search for the next time ends after 4,096 frames or
-//     4 MiB, and then the previous time is used. Without one, the time is 0.
-//   - A record with one invalid length or interface number is reported as [BadRecord].
+//   - A frame whose time is missing, zero or out of range gets that of the previous one.
+//   - A pcapng packet with an invalid captured length or interface number is reported as [BadRecord].
 //   - A datagram that is cut, damaged or incomplete is delivered with its [Fault].
 //
-// If the next record cannot be found, as in a cut file, reading ends with a
+// If the file is cut, or the length of a record is damaged, reading ends with a
 // [*FormatError]. Every datagram before that position has been delivered.
 //
 // # Streams

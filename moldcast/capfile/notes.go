@@ -8,8 +8,8 @@ import (
 // The kinds of a Note.
 const (
 	TimeCarried      = "time_carried"      // The fraction of a second was 1 s or more.
-	TimeInterpolated = "time_interpolated" // The frame had no usable time.
-	TimeMissing      = "time_missing"      // Neither the frame nor one nearby has a usable time.
+	TimeInterpolated = "time_interpolated" // The frame had no usable time, and got that of the previous one.
+	TimeMissing      = "time_missing"      // Neither the frame nor an earlier one has a usable time.
 	NotDecoded       = "not_decoded"       // The frame has a header that may hide UDP.
 	NotUDP           = "not_udp"           // The frame belongs to another protocol, such as ARP or TCP.
 )
@@ -25,8 +25,8 @@ type Note struct {
 func (n Note) String() string {
 	what := map[string]string{
 		TimeCarried:      "the fraction of a second is 1 s or more and was carried over",
-		TimeInterpolated: "the time is missing and was interpolated",
-		TimeMissing:      "the time is missing, so an import uses the modification time of the file",
+		TimeInterpolated: "the time is missing, so that of the previous frame is used",
+		TimeMissing:      "the time is missing, so an import uses the first one in the file, or else its modification time",
 		NotDecoded:       n.Header + " is not decoded, so its content was skipped",
 		NotUDP:           n.Header + " was skipped",
 	}[n.Kind]

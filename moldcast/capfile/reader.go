@@ -39,7 +39,7 @@ func (f Fault) String() string { return faultTexts[f] }
 
 // Packet is one UDP datagram of a file.
 type Packet struct {
-	Stamp    moldcast.Stamp // of the frame, or of the last fragment; 0 if no frame nearby has a time
+	Stamp    moldcast.Stamp // of the frame, or of the last fragment; 0 if no frame so far has a time
 	Src, Dst netip.AddrPort // are invalid if the IP header was not captured
 	Payload  []byte         // is valid until the next call of Next or Read
 	Pos      int64          // byte position of the frame's record in the uncompressed file
@@ -66,7 +66,6 @@ type Reader struct {
 	s        input
 	f        framer
 	frame    frame
-	ahead    lookAhead
 	inTunnel bool // The current frame has a tunnel header.
 	o        Options
 	frag     defrag
@@ -164,5 +163,20 @@ func (r *Reader) Read(p *Packet) (err error) {
 		}
 	}
 	*p, r.frag.out = r.frag.out[0], r.frag.out[1:]
+	return nil
+}
+
+// nextFrame sets r.frame to the next record. If it has no time, it keeps that of the previous one.
+func (r *Reader) nextFrame() error {
+	previous := r.frame.stamp
+	if err := r.f.next(&r.s, &r.frame); err != nil || r.frame.stamp != 0 {
+		return err
+	}
+	r.frame.stamp = previous
+	if previous == 0 {
+		r.notes.corrected(TimeMissing, r.frame.num)
+	} else {
+		r.notes.corrected(TimeInterpolated, r.frame.num)
+	}
 	return nil
 }

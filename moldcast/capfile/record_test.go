@@ -51,35 +51,23 @@ func TestFractionOfASecondOrMoreIsCarriedOver(t *testing.T) {
 	}
 }
 
-func TestMissingTimesAreInterpolated(t *testing.T) {
+func TestFrameWithoutATimeGetsThePreviousOne(t *testing.T) {
 	type times = []moldcast.Stamp
-	long := func(at moldcast.Stamp) times { return slices.Repeat(times{at}, maxAheadFrames) }
 	for name, c := range map[string]struct {
 		have, want times
-		noted      int64
+		note       Note
 	}{
-		"one":               {times{10, 0, 30}, times{10, 20, 30}, 1},
-		"two runs":          {times{10, 0, 0, 40, 0, 42}, times{10, 20, 30, 40, 41, 42}, 3},
-		"at the start":      {times{0, 0, 30}, times{30, 30, 30}, 2},
-		"at the end":        {times{10, 0, 0}, times{10, 10, 10}, 2},
-		"clock set back":    {times{30, 0, 10}, times{30, 30, 10}, 1},
-		"no time at all":    {times{0, 0}, times{0, 0}, 2},
-		"beyond the search": {slices.Concat(times{10}, long(0), times{0, 30}), slices.Concat(times{10}, long(10), times{20, 30}), maxAheadFrames + 1},
+		"two runs":     {times{10, 0, 0, 40, 0}, times{10, 10, 10, 40, 40}, Note{TimeInterpolated, "", 3, 2}},
+		"at the start": {times{0, 0, 30}, times{0, 0, 30}, Note{TimeMissing, "", 2, 1}},
 	} {
-		rs := recordsAt(t, c.have...)
-		for i, file := range containers(rs) {
-			// A truncated last record must not cause the loss of the queued frames.
-			got, notes, err := readWithNotes(bytes.NewReader(cat(file, []byte("cut"))))
-			if !errors.Is(err, ErrTruncated) || len(got) != len(rs) {
-				t.Fatalf("%s, container %d: %d datagrams, %v", name, i, len(got), err)
+		for i, file := range containers(recordsAt(t, c.have...)) {
+			packets, notes, err := readWithNotes(bytes.NewReader(file))
+			var got times
+			for _, p := range packets {
+				got = append(got, p.Stamp)
 			}
-			for k, p := range got {
-				if p.Stamp != c.want[k] || p.Fault != Whole || !bytes.HasSuffix(rs[k].data, p.Payload) {
-					t.Fatalf("%s, container %d: %+v, want time %d", name, i, p, c.want[k])
-				}
-			}
-			if append(notes, Note{})[0].Frames != c.noted {
-				t.Errorf("%s, container %d: notes %v", name, i, notes)
+			if err != nil || !slices.Equal(got, c.want) || !slices.Equal(notes, []Note{c.note}) {
+				t.Errorf("%s, container %d: times %v, notes %v, %v", name, i, got, notes, err)
 			}
 		}
 	}

@@ -70,16 +70,14 @@ func (rec *Recording) Overview(ctx context.Context, at moldcast.Stamp) ([]Look, 
 
 // booksAt also returns the time for which 0 stands.
 func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ...string) (*book.Books, moldcast.Stamp, error) {
-	_, head := rec.view.Bounds()
 	first, last := rec.Span()
-	// After the last message, the book is known only if the session has ended.
 	_, ended := rec.view.Ended()
-	afterLast := at > last && !ended
 	outside := fmt.Errorf("%v: %w", rec.view.Ref(), ErrOutside)
 	if at != 0 && at < first {
 		return nil, 0, outside
 	}
-	if afterLast { // The times may have been there, and gone back.
+	afterLast := at > last && !ended // There the book is known only if the session has ended.
+	if afterLast {                   // The times may have been there, and gone back.
 		if q, err := rec.FirstWithin(ctx, rec.view.Extent(), at, math.MaxInt64); q == 0 {
 			return nil, 0, cmp.Or(err, outside)
 		}
@@ -92,26 +90,10 @@ func (rec *Recording) booksAt(ctx context.Context, at moldcast.Stamp, symbols ..
 		return nil, 0, err
 	}
 	if _, err := r.Peek(); afterLast && err != nil && r.Clock < at {
-		return nil, 0, outside // Only wrong times were that late.
+		return nil, 0, outside // Only a wrong time was that late.
 	}
 	rec.IgnoredHalt = r.Books.IgnoredHalt()
-	if at == 0 {
-		return r.Books, last, nil
-	}
-	// If the recording ends before the time that has ended the look, more messages may belong to it.
-	if next, err := r.Peek(); err == nil && next.Seq < head && next.Time-MaxDisorder > last {
-		blameTime(next.Seq, r.Books.All()...)
-	}
-	return r.Books, at, nil
-}
-
-// blameTime degrades books because it is unknown whether a message belongs to them yet.
-func blameTime(q moldcast.Seq, books ...*book.Book) {
-	for _, b := range books {
-		if b != nil && b.Fault == "" {
-			b.Fault = fmt.Sprintf("the venue's times are out of order near message %d", q)
-		}
-	}
+	return r.Books, cmp.Or(at, last), nil
 }
 
 func (rec *Recording) look(b *book.Book, at moldcast.Stamp, depth int) Look {
@@ -160,32 +142,25 @@ func (r *Reader) applyUntil(ctx context.Context, at moldcast.Stamp) error {
 
 // stopAt completes a look whose next message is after its time.
 func (r *Reader) stopAt(ctx context.Context, at moldcast.Stamp) error {
-	setbacks, err := r.rec.Setbacks(ctx, r.Seq())
+	disputes, err := r.rec.Disputes(ctx, r.Seq())
 	if err != nil {
 		return err
-	}
-	r.Books.Flush()
-	for b, q := range r.doubtful {
-		blameTime(q, b)
-	}
-	if r.CertainBefore() <= at {
-		blameTime(r.Seq(), r.Books.All()...)
 	}
 	if !r.ahead.inOrder() {
 		err = r.applyLate(ctx, at)
 	}
-	if q := setbacks.Dispute(at); q != 0 {
-		blameTime(q, r.Books.All()...)
+	fault := disputes.Fault(at)
+	for _, b := range r.Books.All() {
+		b.Fault = cmp.Or(b.Fault, fault)
 	}
 	return err
 }
 
 // applyLate reads a little beyond a time, because at IEX only the messages of each symbol are
-// in the order of their times. If even those are not, the book has never existed, and is degraded.
+// in the order of their times.
 func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
-	const maxStreams = 1 << 17     // more than there can be books
-	skipped := map[uint64]bool{}   // by stream
-	confirmed := map[uint64]bool{} // The send time shows that the stream was rightly skipped.
+	const maxStreams = 1 << 17   // more than there can be books
+	skipped := map[uint64]bool{} // by stream
 	for len(skipped) < maxStreams {
 		m, err := r.PeekContext(ctx)
 		switch {
@@ -198,16 +173,8 @@ func (r *Reader) applyLate(ctx context.Context, at moldcast.Stamp) error {
 		case m.Hole != nil:
 			r.blameHole(*m.Hole, skipped)
 			return nil
-		case m.Time > at || confirmed[r.stream()]:
-			if !skipped[r.stream()] {
-				confirmed[r.stream()] = r.ahead.at(r.ahead.first).fitsPacket()
-			}
+		case m.Time > at || skipped[r.stream()]:
 			skipped[r.stream()] = true
-			r.Skip()
-		case skipped[r.stream()] && r.bookOfStream() == nil:
-			blameTime(m.Seq, r.Apply().Book)
-		case skipped[r.stream()]:
-			blameTime(m.Seq, r.bookOfStream())
 			r.Skip()
 		default:
 			r.Queue(false)

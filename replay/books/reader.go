@@ -2,10 +2,6 @@ package books
 
 import (
 	"context"
-	"encoding/binary"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/book"
@@ -32,19 +28,10 @@ type Reader struct {
 	peeked  bool
 	missing uint64 // messages below next.Seq that were not applied
 	polls   uint64 // messages since the last look at a context
-
-	// A message with a wrong time may belong anywhere between its neighbors. So its book is
-	// in doubt until the time of the next right message.
-	doubtful map[*book.Book]moldcast.Seq
-
-	latest [streamSlots]moldcast.Stamp // at IEX: the latest own time of the streams that share a slot
 }
-
-const streamSlots = 16381 // a prime, so that all letters of a symbol count
 
 func (rec *Recording) reader(books *book.Books, c Checkpoint) *Reader {
 	r := &Reader{Books: books, Clock: c.Time, rec: rec, began: c, next: Message{Seq: c.Seq}, missing: c.Missing}
-	r.doubtful = map[*book.Book]moldcast.Seq{}
 	r.readAgain()
 	return r
 }
@@ -80,29 +67,8 @@ func (r *Reader) Peek() (Message, error) {
 		r.next = Message{Seq: r.Seq(), Time: r.Clock, Hole: &holes[0]}
 	} else {
 		r.next = Message{Seq: r.Seq(), Time: r.ahead.checkedTime(r.Clock), Arrival: r.message().Arrival}
-		if !r.ahead.inOrder() && r.precedesItsBook() {
-			r.next.Time = r.Clock
-		}
 	}
 	return r.next, nil
-}
-
-// precedesItsBook reports whether an IEX message is earlier than the last one of its symbol.
-// The book decides, because checkpoints have it too. That waits for all cores, so r.latest makes it rare.
-func (r *Reader) precedesItsBook() bool {
-	t, latest := r.next.Time, &r.latest[r.stream()%streamSlots]
-	*latest = max(*latest, r.began.Time, r.message().Time)
-	if t >= min(r.Clock, *latest) {
-		return false
-	}
-	b := r.bookOfStream()
-	return b != nil && t < b.Time && b.Time <= r.Clock
-}
-
-// bookOfStream returns the book of the next IEX message, or nil.
-func (r *Reader) bookOfStream() *book.Book {
-	symbol := string(binary.LittleEndian.AppendUint64(nil, r.stream()))
-	return r.Books.Book(strings.TrimRight(symbol, " "))
 }
 
 // PeekContext is Peek for long loops. From time to time it reports the progress,
@@ -119,7 +85,7 @@ func (r *Reader) PeekContext(ctx context.Context) (Message, error) {
 	return m, ctx.Err()
 }
 
-func (r *Reader) message() *book.Message { return &r.ahead.at(r.ahead.first).Message }
+func (r *Reader) message() *book.Message { return r.ahead.at(r.ahead.first) }
 
 func (r *Reader) stream() uint64 { return r.Books.Stream(r.message()) }
 
@@ -147,12 +113,6 @@ func (r *Reader) Queue(watched bool) (all bool) {
 		return r.Apply().All
 	}
 	all = r.Books.Queue(r.message(), watched)
-	switch b := r.Books.LastQueued(); {
-	case r.HasWrongTime() && b != nil:
-		r.doubtful[b] = r.Seq()
-	case len(r.doubtful) > 0 && !r.HasWrongTime():
-		clear(r.doubtful)
-	}
 	r.Skip()
 	return all
 }
@@ -161,14 +121,13 @@ func (r *Reader) Queue(watched bool) (all bool) {
 // need no decision: each is in order, and concerns one book. It may stop at any message.
 // This loop limits the speed on many cores, and is much shorter than those calls.
 func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool) (queued uint64) {
-	if r.peeked || len(r.doubtful) > 0 {
+	if r.peeked {
 		return 0
 	}
 	for range r.ahead.undisputed() {
 		e := r.ahead.at(r.ahead.first)
 		inRange := e.Seq < end && e.Time < before
-		inOrder := e.Time >= r.Clock && e.sent == 0
-		if !inRange || !inOrder || !r.Books.QueueLocal(&e.Message, watched) {
+		if !inRange || e.Time < r.Clock || !r.Books.QueueLocal(e, watched) {
 			break
 		}
 		r.Clock = e.Time
@@ -178,35 +137,6 @@ func (r *Reader) QueueRun(end moldcast.Seq, before moldcast.Stamp, watched bool)
 	}
 	r.polls += queued
 	return queued
-}
-
-// EachDoubtful visits the books for which it is unknown whether their last queued message
-// has happened yet. Each is degraded during its visit.
-func (r *Reader) EachDoubtful(visit func(*book.Book)) {
-	if len(r.doubtful) == 0 {
-		return
-	}
-	r.Books.Flush()
-	for _, b := range slices.SortedFunc(maps.Keys(r.doubtful), func(a, b *book.Book) int { return a.Index - b.Index }) {
-		Doubt(r.doubtful[b], b, visit)
-	}
-}
-
-// Doubt degrades a book during a visit, because of the times near a message.
-func Doubt(near moldcast.Seq, b *book.Book, visit func(*book.Book)) {
-	fault := b.Fault
-	blameTime(near, b)
-	visit(b)
-	b.Fault = fault
-}
-
-// CertainBefore returns the time of what Peek has returned. It is earlier if a later ITCH message
-// claims to come first. From then on, all books are in doubt.
-func (r *Reader) CertainBefore() moldcast.Stamp {
-	if !r.ahead.inOrder() {
-		return r.next.Time
-	}
-	return r.ahead.earliestBetween(r.Clock, r.next.Time)
 }
 
 // Earliest returns the earliest time that a later message can have, also a missing one.

@@ -169,7 +169,7 @@ func (rec *Recording) Index(ctx context.Context, start Start) error {
 				return nil
 			case err != nil:
 				return err
-			case m.Hole == nil && !r.HasWrongTime(): // A look must see a wrong time that it ends with.
+			case m.Hole == nil:
 				left--
 			}
 			r.Queue(false)

@@ -3,7 +3,6 @@ package books
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"math"
 	"slices"
@@ -16,21 +15,23 @@ import (
 // A reader stops when the times pass its goal. That is right only if they never come back.
 // So the rest of the recording is surveyed once, and the results are stored beside the checkpoints.
 
-const surveyLabel = "survey"
+const (
+	surveyLabel = "times"
+	overlap     = 4000 // messages that two stretches share
+)
 
 // A stretch is a part of a recording that is surveyed at once. It reaches into the next
 // one, because each time is compared with those around it.
 type stretch struct {
 	First, Last moldcast.Seq
-	Messages    uint64         // So a repair makes it another stretch.
-	Began       moldcast.Stamp // the first time of the recording
+	Messages    uint64 // So a repair makes it another stretch.
 }
 
 // A survey describes the own times of the messages of a stretch. The cache has a list of them as JSON.
 type survey struct {
 	Stretch          stretch
 	Earliest, Latest moldcast.Stamp
-	Setbacks         Setbacks `json:",omitempty"`
+	Disputes         Disputes `json:",omitempty"`
 }
 
 // FirstWithin returns the first stored message of r whose own time is in [from, to), or 0.
@@ -41,8 +42,9 @@ func (rec *Recording) FirstWithin(ctx context.Context, r moldcast.Range, from, t
 		if s.Latest < from || s.Earliest >= to {
 			continue
 		}
-		err = rec.eachMessage(ctx, s.Stretch.seqs().Intersect(r), func(m *book.Message) {
-			isWithin := m.Time != 0 && from <= m.Time && m.Time < to
+		err = rec.eachMessage(ctx, s.Stretch.seqs().Intersect(r), func(reader *Reader, m Message) {
+			own := reader.OwnTime()
+			isWithin := own != 0 && from <= own && own < to
 			if found == 0 && isWithin {
 				found = m.Seq
 			}
@@ -94,38 +96,32 @@ func (rec *Recording) surveys(ctx context.Context, r moldcast.Range) (found []su
 func (rec *Recording) survey(ctx context.Context, s stretch) (survey, error) {
 	result := survey{Stretch: s, Earliest: math.MaxInt64}
 	result.Stretch.Messages = 0
-	finder := rec.newSetbackFinder()
-	err := rec.eachMessage(ctx, s.seqs(), func(m *book.Message) {
+	finder := disputeFinder{ofStream: map[uint64]moldcast.Stamp{}}
+	err := rec.eachMessage(ctx, s.seqs(), func(r *Reader, m Message) {
 		result.Stretch.Messages++
-		finder.add(m)
-		if m.Time != 0 {
-			result.Earliest = min(result.Earliest, m.Time)
-			result.Latest = max(result.Latest, m.Time)
+		finder.add(r, m)
+		if own := r.OwnTime(); own != 0 {
+			result.Earliest = min(result.Earliest, own)
+			result.Latest = max(result.Latest, own)
 		}
 	})
-	result.Setbacks = finder.found
+	result.Disputes = finder.found
 	rec.reportProgress(s.Last)
 	return result, err
 }
 
-// eachMessage visits the stored messages of a short range.
-func (rec *Recording) eachMessage(ctx context.Context, r moldcast.Range, visit func(*book.Message)) error {
-	books := book.New(rec.cfg)
-	var m book.Message
-	for c := rec.view.Scan(r.First); c.Seq() < r.Next; {
-		block, err := c.NextBlock()
+// eachMessage visits the stored messages of a short range, after Peek has returned them.
+func (rec *Recording) eachMessage(ctx context.Context, seqs moldcast.Range, visit func(*Reader, Message)) error {
+	for r := rec.reader(book.New(rec.cfg), Checkpoint{Seq: seqs.First}); r.Seq() < seqs.Next; r.Skip() {
+		m, err := r.Peek()
 		if err == io.EOF {
 			break
 		}
-		if _, isHole := errors.AsType[*moldcast.HoleError](err); err != nil && !isHole {
+		if err != nil {
 			return err
 		}
-		for i := range block {
-			p := &block[i]
-			for seq, rest := p.First, p.Msgs; rest.Len() > 0 && seq < r.Next; seq++ {
-				books.Decode(&m, rest.Next(), seq, p)
-				visit(&m)
-			}
+		if m.Hole == nil {
+			visit(r, m)
 		}
 	}
 	return ctx.Err()
@@ -134,14 +130,14 @@ func (rec *Recording) eachMessage(ctx context.Context, r moldcast.Range, visit f
 func (s stretch) seqs() moldcast.Range { return moldcast.Range{First: s.First, Next: s.Last + 1} }
 
 // stretchStep returns the number of messages from one stretch to the next.
-func (rec *Recording) stretchStep() uint64 { return min(max(rec.Interval, 4*witnesses), 1<<18) }
+func (rec *Recording) stretchStep() uint64 { return min(max(rec.Interval, 4*overlap), 1<<18) }
 
-func (rec *Recording) stretchSize() uint64 { return rec.stretchStep() + witnesses }
+func (rec *Recording) stretchSize() uint64 { return rec.stretchStep() + overlap }
 
 // stretches divides the stored messages. It counts them, because sequences may jump.
 func (rec *Recording) stretches() (all []stretch) {
 	for held := rec.view.Coverage(); len(held) > 0; held = withoutFirst(held, rec.stretchStep()) {
-		s := stretch{First: held[0].First, Began: rec.first}
+		s := stretch{First: held[0].First}
 		for _, r := range held {
 			n := min(r.Len(), rec.stretchSize()-s.Messages)
 			if n == 0 {

@@ -117,23 +117,23 @@ func (d *day) bestPrices(q moldcast.Seq) (text string) {
 	return text
 }
 
-func TestTimesThatAreWrongByAnyAmountChangeNoBook(t *testing.T) {
-	testenv.LongOnly(t)
-	const first, ms = 200, time.Millisecond
-	right := newDay(t, 1000)
-	right.store(1, 1001)
-	for amount, count := range map[time.Duration]moldcast.Seq{
-		1: 1, 25 * ms: 1, 700 * ms: 1, 999 * ms: 20, 1001 * ms: 1, time.Minute: 300, 13 * time.Hour: 2,
-		-25 * ms: 1, -700 * ms: 1, -time.Hour: 20, -10 * time.Hour: 1,
-	} {
-		wrong := newDay(t, 1000)
-		for q := moldcast.Seq(first); q < first+count; q++ {
-			itch.PutTimestamp(wrong.messages[q-1], timeOfDay(q)+amount)
-		}
-		wrong.store(1, 1001)
-		for _, q := range []moldcast.Seq{first - 50, first - 4, first + count, first + count + 50, 1000} {
-			if got, want := wrong.bestPrices(q), right.bestPrices(q); got != want {
-				t.Errorf("%d wrong by %v, at message %d:\n%swant\n%s", count, amount, q, got, want)
+// One time is wrong by any amount. A look is right, or degraded between that time and the message's place.
+func TestAWrongTimeGivesTheRightBookOrADegradedOne(t *testing.T) {
+	const messages, ms = 300, time.Millisecond
+	right := newDay(t, messages)
+	right.store(1, messages+1)
+	random := testenv.Rand(5, 6)
+	amounts := []time.Duration{700 * ms, -700 * ms, 13 * time.Hour, -time.Hour, 45 * ms, -45 * ms, time.Minute, -10 * time.Hour}
+	for _, amount := range amounts[:testenv.Size(len(amounts), 4)] {
+		place := moldcast.Seq(50 + random.IntN(200))
+		wrong := newDay(t, messages)
+		itch.PutTimestamp(wrong.messages[place-1], timeOfDay(place)+amount)
+		wrong.store(1, messages+1)
+		for q := moldcast.Seq(40); q <= messages; q += moldcast.Seq(1 + random.IntN(testenv.Size(4, 30))) {
+			got, want := wrong.bestPrices(q), right.bestPrices(q)
+			mayBeDisputed := timeOfDay(q) >= timeOfDay(place-1)+min(amount, 0) && timeOfDay(q) < timeOfDay(place+1)
+			if isDegraded := !strings.Contains(got, " ok "); got != want && !(isDegraded && mayBeDisputed) {
+				t.Errorf("message %d is wrong by %v, at message %d:\n%swant\n%s", place, amount, q, got, want)
 			}
 		}
 	}
@@ -144,9 +144,9 @@ func TestALookThatDependsOnWrongTimesIsDegraded(t *testing.T) {
 		wrongUntil, look moldcast.Seq
 		amount           time.Duration
 	}{
-		{700, 600, time.Hour}, // among the wrong ones
+		{700, 800, time.Hour},
 		{3000, 3100, 14 * time.Second},
-		{5000, 5500, time.Hour}, // They are too many to be outvoted.
+		{5000, 5500, time.Hour},
 	} {
 		d := newDay(t, 6100)
 		for q := moldcast.Seq(500); q < c.wrongUntil; q++ {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	windowSize = 4096
-	witnesses  = 4000 // the messages after a message that can show its time to be wrong
+	windowSize = 256
+	witnesses  = 2 // the messages after a message that can show its time to be wrong
 )
 
 // A window holds the next messages and holes of a recording.
@@ -26,22 +26,14 @@ type window struct {
 	rest   moldcast.Messages // of piece
 	err    error             // that has ended the last fill
 
-	ring       [windowSize]entry
+	ring       [windowSize]book.Message
 	first, end uint // count the messages
 	holes      []moldcast.Hole
 	lastTime   moldcast.Stamp
 	lastStep   uint // the last message whose time is before that of its predecessor
 }
 
-type entry struct {
-	book.Message
-	sent moldcast.Stamp // when the venue has sent the packet, or 0
-}
-
-// fitsPacket reports whether the send time confirms that the message's time is not ahead.
-func (e *entry) fitsPacket() bool { return e.Time <= e.sent && e.sent-e.Time <= MaxDisorder }
-
-func (w *window) at(i uint) *entry { return &w.ring[i%windowSize] }
+func (w *window) at(i uint) *book.Message { return &w.ring[i%windowSize] }
 
 func (w *window) isEmpty() bool { return w.first == w.end && len(w.holes) == 0 }
 
@@ -72,8 +64,7 @@ func (w *window) fill() error {
 func (w *window) decode() {
 	e := w.at(w.end)
 	seq := w.piece.First + moldcast.Seq(w.piece.Msgs.Len()-w.rest.Len())
-	w.books.Decode(&e.Message, w.rest.Next(), seq, w.piece)
-	e.sent = w.piece.Header.Sent
+	w.books.Decode(e, w.rest.Next(), seq, w.piece)
 	if e.Time < w.lastTime {
 		w.lastStep = w.end
 	}
@@ -112,62 +103,25 @@ func (w *window) undisputed() uint {
 	return max(w.end-w.first, witnesses) - witnesses
 }
 
-// checkedTime returns the time at which the first message counts. If its own time is wrong,
-// that is clock, the latest time before it, or the send time. So the message keeps its place among the others.
+// checkedTime returns the time at which the first message counts. If its own time is wrong or
+// lies back, that is clock, the latest time before it. So the message keeps its place among the others.
 func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
-	const tolerance = moldcast.Stamp(time.Millisecond) // between the clocks of the venue's hosts
-	sent := w.at(w.first).sent
-	sentFits := sent > clock && clock != 0
-	switch t := w.at(w.first).Time; {
-	case t == 0 || t < clock-w.disorder:
+	own := w.at(w.first).Time
+	switch {
+	case own == 0 || own < clock-w.disorder:
 		return clock
-	case sentFits && t-tolerance > sent: // In a quiet feed, no later message would contradict it.
-		return sent
-	case t <= clock || w.lastStep <= w.first:
-		return t
+	case w.lastStep <= w.first: // No witness is earlier.
+		return own
 	}
-	return w.vote(clock)
+	before, after := clock, w.witness(1)
+	if clock == 0 { // The first message has no predecessor.
+		before, after = w.witness(1), w.witness(2)
+	}
+	if moldcast.JudgeTime(before, own, cmp.Or(after, own), time.Duration(w.disorder)) == moldcast.Outlier {
+		return before
+	}
+	return own
 }
 
-// vote is checkedTime for a message that advances the clock. Its time is wrong as soon as most
-// of the messages after it are earlier. The further it jumps, the more of them must agree with it.
-func (w *window) vote(clock moldcast.Stamp) moldcast.Stamp {
-	const minLead, jumpPerVote = 16, moldcast.Stamp(100 * time.Microsecond)
-	m := w.at(w.first)
-	stream := w.books.Stream(&m.Message)
-	afterItsPacket := m.sent != 0 && m.Time > m.sent
-	enough := minLead + int((m.Time-clock)/jumpPerVote)
-	lead := 0
-	for i := w.first + 1; i < w.end && i <= w.first+witnesses && lead < enough; i++ {
-		next := w.at(i)
-		disorder := MaxDisorder
-		if afterItsPacket || w.books.Stream(&next.Message) == stream {
-			disorder = 0
-		}
-		switch {
-		case next.Time >= m.Time:
-			lead++
-		case next.Time == 0 || next.Time < clock: // This one is late in any case.
-		case m.fitsPacket() && next.sent >= m.sent: // The send times show that this one is late.
-		case next.Time < m.Time-disorder:
-			lead--
-		}
-		if lead < 0 {
-			return cmp.Or(clock, next.Time)
-		}
-	}
-	return m.Time
-}
-
-// earliestBetween returns the earliest own time of a witness that is after from and before to, or else to.
-func (w *window) earliestBetween(from, to moldcast.Stamp) moldcast.Stamp {
-	if w.lastStep <= w.first {
-		return to
-	}
-	for i := w.first + 1; i < w.end && i <= w.first+witnesses; i++ {
-		if t := w.at(i).Time; t > from {
-			to = min(to, t)
-		}
-	}
-	return to
-}
+// witness returns the time of the n-th message after the first one, or else of the last one.
+func (w *window) witness(n uint) moldcast.Stamp { return w.at(min(w.first+n, w.end-1)).Time }

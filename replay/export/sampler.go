@@ -27,14 +27,12 @@ type sampler struct {
 	from, to moldcast.Stamp // the first sample, and the end of all
 	next     moldcast.Stamp // All earlier samples are written.
 	now      moldcast.Stamp // of the current message, but at most to
-	last     moldcast.Stamp // the time with which the recording ends
 	all      []*sampled
 	byBook   map[*book.Book]*sampled
 	late     uint64
 	atHole   bool
 
-	setbacks books.Setbacks // from the first sample on
-	passed   int            // how many of them the reader has passed
+	disputes books.Disputes // from the first sample on
 }
 
 type sampled struct {
@@ -63,7 +61,6 @@ func (s *sampler) begin(bs *book.Books, from, to moldcast.Stamp) {
 
 // advance must precede each message.
 func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message) error {
-	s.passSetbacks(r)
 	s.atHole = m.Hole != nil
 	if s.atHole {
 		m.Time = r.Earliest()
@@ -73,46 +70,7 @@ func (s *sampler) advance(ctx context.Context, r *books.Reader, m books.Message)
 		return fmt.Errorf("message %d has the time %v, which is days after the first sample; --to-seq %d ends before it",
 			m.Seq, m.Time.Time().UTC().Format(time.RFC3339), m.Seq-1)
 	}
-	if m.Time > r.Clock {
-		r.EachDoubtful(func(b *book.Book) { s.writeBefore(s.byBook[b], s.now) })
-		if err := s.writeUncertain(ctx, r, m); err != nil {
-			return err
-		}
-	}
 	return s.writeAllBefore(ctx, s.now-books.MaxDisorder)
-}
-
-// passSetbacks ends the doubt for the samples that will include the messages of a setback.
-func (s *sampler) passSetbacks(r *books.Reader) {
-	for ; s.passed < len(s.setbacks) && s.setbacks[s.passed].Seq < r.Seq(); s.passed++ {
-		s.setbacks[s.passed].To = r.Clock
-	}
-}
-
-// writeUncertain writes the samples before m if it is unknown whether m belongs to them.
-func (s *sampler) writeUncertain(ctx context.Context, r *books.Reader, m books.Message) error {
-	if s.roundUp(r.Clock) >= s.now {
-		return nil
-	}
-	certain := r.CertainBefore()
-	if m.Time-books.MaxDisorder > s.last {
-		certain = r.Earliest()
-	}
-	if certain >= s.now {
-		return nil
-	}
-	s.books.Flush()
-	for _, one := range s.all {
-		if *s.fileErr != nil {
-			return *s.fileErr
-		}
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		s.writeBefore(one, certain)
-		books.Doubt(m.Seq, one.book, func(*book.Book) { s.writeBefore(one, s.now) })
-	}
-	return nil
 }
 
 // finish writes the samples up to and including the time of the latest message.
@@ -150,11 +108,10 @@ func (s *sampler) writeAllBefore(ctx context.Context, end moldcast.Stamp) error 
 func (s *sampler) writeBefore(one *sampled, end moldcast.Stamp) {
 	for ; one.next < end; one.next += s.every {
 		s.books.Flush()
-		if q := s.setbacks.Dispute(one.next); q != 0 {
-			books.Doubt(q, one.book, func(b *book.Book) { s.write(b, one.next) })
-		} else {
-			s.write(one.book, one.next)
-		}
+		fault := one.book.Fault
+		one.book.Fault = cmp.Or(fault, s.disputes.Fault(one.next))
+		s.write(one.book, one.next)
+		one.book.Fault = fault // A dispute concerns only its samples.
 		one.last = one.next
 	}
 }

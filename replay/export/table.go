@@ -154,10 +154,9 @@ func (x *tableExporter) seek(ctx context.Context, rec *books.Recording) error {
 		x.began = r.Seq()
 		x.watchBooks()
 		if x.sampler != nil {
-			first, last := rec.Span()
-			x.sampler.last = last
+			first, _ := rec.Span()
 			x.sampler.begin(r.Books, max(first, cmp.Or(x.From, max(r.Clock, m.Time))), x.To)
-			x.sampler.setbacks, err = rec.Setbacks(ctx, r.Seq())
+			x.sampler.disputes, err = rec.Disputes(ctx, r.Seq())
 			return err
 		}
 		return nil
@@ -200,7 +199,6 @@ func (x *tableExporter) read(ctx context.Context) error {
 	}
 	if x.sampler != nil {
 		x.report.Late = x.sampler.late
-		x.sampler.passSetbacks(r)
 		return x.sampler.finish(ctx, r.Clock)
 	}
 	return nil

@@ -271,7 +271,7 @@ func TestWrongTimesAreReported(t *testing.T) {
 	if _, _, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: all}); !strings.Contains(fmt.Sprint(err), "--to-seq 6") {
 		t.Errorf("samples for a century: %v", err)
 	}
-	if _, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.WrongTimes != 1 {
+	if _, r, err := exportCSV(t.Context(), rec, export.TableConfig{What: export.Book, Range: moldcast.Range{First: 1, Next: 7}}); err != nil || r.WrongTimes != 1 || r.Degraded == 0 {
 		t.Errorf("a change after its sample: %+v, %v", r, err)
 	}
 }
@@ -288,15 +288,14 @@ func TestATradeWithAWrongTimeKeepsItsPlaceAndItsTime(t *testing.T) {
 }
 
 // Another symbol may be earlier without a fault. Only the same symbol shows that a time is wrong.
-func TestATimeAheadAtIEXGivesTheRightBookOrADegradedOne(t *testing.T) {
-	for others, want := range map[int]book.Status{0: book.OK, 100: book.OK, 5000: book.Degraded} {
-		between := slices.Repeat([]string{"1.1s bid B 1 1"}, others)
-		rec, _ := recordDEEP(t, slices.Concat([]string{"1s start", "1.7s bid A 1 1"}, between, []string{"1.2s bid A 1 2", "3s bid B 1 1"})...)
-		look, err := rec.At(t.Context(), "A", at(1300*time.Millisecond), 0)
-		if err != nil || look.Status != want || want == book.OK && len(look.Bids) != 2 {
-			t.Errorf("%d messages between: %+v, %v", others, look, err)
+func TestTimesOfAnIEXSymbolThatGoBackDegradeThatPeriod(t *testing.T) {
+	rec, all := recordDEEP(t, "1s start", "1.1s bid A 1 3", "1.7s bid A 1 1", "1.1s bid B 1 1", "1.2s bid A 1 2", "3s bid B 1 1")
+	for since, want := range map[time.Duration]book.Status{1150 * ms: book.OK, 1300 * ms: book.Degraded, 3000 * ms: book.OK} {
+		if look, err := rec.At(t.Context(), "A", at(since), 0); err != nil || look.Status != want {
+			t.Errorf("at %v: %+v, %v", since, look, err)
 		}
 	}
+	sampledLooks(t, rec, all, "A")
 }
 
 // The day is long enough for several cores, so the race detector sees them.

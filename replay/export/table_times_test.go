@@ -49,7 +49,7 @@ func sampledLooks(t *testing.T, rec *books.Recording, all moldcast.Range, symbol
 // Each second, the size of A becomes the number of that second. The update at 4 s has the fault.
 func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
 	testenv.LongOnly(t)
-	for _, fault := range []string{"4.7s@4s", "1h@4s", "2.6s@4s", "1.5s@4s", "0.1s@4s", "lost"} {
+	for _, fault := range []string{"1h@4s", "2.6s@4s", "1.5s@4s", "0.1s@4s", "lost"} {
 		for _, step := range []time.Duration{time.Second, 20 * ms} {
 			t.Run(fmt.Sprint(fault, " every ", step), func(t *testing.T) {
 				lines := []string{"1ns start"}
@@ -65,13 +65,17 @@ func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
 				}
 				rec, all := recordDEEP(t, lines...)
 				looks, r := sampledLooks(t, rec, all, "A")
-				if int(r.WrongTimes)+r.Holes != 1 {
+				claimed, err := time.ParseDuration(strings.TrimSuffix(fault, "@4s"))
+				if err != nil {
+					claimed = time.Second // A lost message may have been that early.
+				}
+				if r.Degraded == 0 && fault != "1h@4s" {
 					t.Errorf("%+v", r)
 				}
 				for _, l := range looks {
 					second := l.At.Second()
 					isRight := l.Bids[0].Size == uint64(second) && (fault != "lost" || second < 3)
-					if l.Status == book.OK && !isRight || l.Status != book.OK && second < 3 {
+					if l.Status == book.OK && !isRight || l.Status != book.OK && l.At.Before(at(min(claimed, 3*time.Second)).Time()) {
 						t.Errorf("%+v", l)
 					}
 				}

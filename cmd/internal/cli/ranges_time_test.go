@@ -22,7 +22,7 @@ func TestARangeOfTimesSaysWhatDisorderHasDoneToIt(t *testing.T) {
 		"cat 20200130 --to-time 10:05":                         "message 7 is left out",
 		"export 20200130 -o - --to-time 10:05":                 "message 7 is left out",
 		"export 20200130 -o - --from-time 10:05":               "message 7 is included",
-		"export 20200130 -o - --what quotes --from-time 10:05": "message 4 is left out",
+		"export 20200130 -o - --what quotes --from-time 10:05": "the time of 5 messages is out of order",
 	} {
 		_, notes := mustExit(t, 0, archive, strings.Fields(command+" --tz America/New_York")...)
 		wantMatch(t, notes, want)

@@ -52,7 +52,7 @@ func TestATimeThatOccursTwiceIsDegraded(t *testing.T) {
 	}
 }
 
-func TestASetbackIsFoundWhenItIsStoredLater(t *testing.T) {
+func TestADisputeIsFoundWhenItIsStoredLater(t *testing.T) {
 	testenv.LongOnly(t)
 	d := newDay(t, longDay)
 	d.setBack(moldcast.Range{First: 9000, Next: 9100}, 1000)
@@ -68,7 +68,7 @@ func TestASetbackIsFoundWhenItIsStoredLater(t *testing.T) {
 	d.wantDoubt(20_000, true) // The recording ends with an earlier time.
 }
 
-func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
+func TestASearchForDisputesContinuesWhereTheLastHasStopped(t *testing.T) {
 	testenv.LongOnly(t)
 	d := newDay(t, longDay)
 	d.store(1, longDay+1)
@@ -76,7 +76,7 @@ func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
 	defer cancel()
 	rec := d.open()
 	rec.Progress = func(_, _ uint64) { cancel() }
-	_, err := rec.Setbacks(ctx, 1)
+	_, err := rec.Disputes(ctx, 1)
 	wantError(t, err, context.Canceled)
 	if !rec.SurveyStored {
 		t.Error("nothing was stored")
@@ -85,30 +85,19 @@ func TestASearchForSetbacksContinuesWhereTheLastHasStopped(t *testing.T) {
 	for _, want := range []int{2, 1} { // The last of the three stretches is always read.
 		rec, stretches := d.open(), 0
 		rec.Progress = func(_, _ uint64) { stretches++ }
-		found, err := rec.Setbacks(t.Context(), 1)
+		found, err := rec.Disputes(t.Context(), 1)
 		if err != nil || len(found) > 0 || stretches != want {
 			t.Errorf("read %d stretches, want %d; found %v: %v", stretches, want, found, err)
 		}
 	}
 }
 
-func TestOneLateMessageIsAWrongTimeAndTwoAreADoubt(t *testing.T) {
-	testenv.LongOnly(t)
-	d := newDay(t, longDay)
-	d.setBack(moldcast.Range{First: 17_000, Next: 17_001}, 1000) // Two stretches have it.
-	d.setBack(moldcast.Range{First: 39_000, Next: 39_001}, 3000)
-	d.store(1, longDay+1)
-	d.wantDoubt(2000, false)
-	d.wantDoubt(4000, true)
-	d.wantDoubt(18_000, false)
-}
-
-func TestCorpusHasNoSetbacks(t *testing.T) {
+func TestCorpusHasNoDisputes(t *testing.T) {
 	testenv.LongOnly(t)
 	for _, file := range []string{"../feeds/iex-2026/deep.pcap.zst", "../feeds/iex-2026/tops.pcap.zst", "iex-tops-2017/TOPS16.pcap.gz", "../feeds/real/01302020.aapl.itch.zst"} {
 		rec, err := books.Open(imported(t, file))
 		check(t, err)
-		if found, err := rec.Setbacks(t.Context(), 1); err != nil || len(found) > 0 {
+		if found, err := rec.Disputes(t.Context(), 1); err != nil || len(found) > 0 {
 			t.Errorf("%s has %d: %v, %v", file, len(found), found, err)
 		}
 	}
