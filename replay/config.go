@@ -86,7 +86,7 @@ const (
 	Repack                  // filled up to the MTU; at recorded times, this delays a message by up to 1 ms
 )
 
-// Config configures a Player. Only Streams is required.
+// Config configures a Player. Only Streams is required. The caller checks the ranges of the numbers.
 type Config struct {
 	Streams []Stream
 
@@ -138,26 +138,11 @@ func (c *Config) validate() error {
 	fault := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...))
 	}
-	switch {
-	case len(c.Streams) == 0 || len(c.Streams) > math.MaxUint16:
+	if len(c.Streams) == 0 || len(c.Streams) > math.MaxUint16 {
 		return fault("%d streams, want 1..%d", len(c.Streams), math.MaxUint16)
-	case c.Loop < 1:
-		return fault("%d loops, want at least 1", c.Loop)
-	case !(c.CatchUp >= pace.MinCatchUp) || c.CatchUp > pace.MaxCatchUp && !math.IsInf(c.CatchUp, 1):
-		return fault("catch-up factor %v: want %v..%v, or no limit", c.CatchUp, pace.MinCatchUp, float64(pace.MaxCatchUp))
-	case c.Spin > SpinNever:
-		return fault("spin mode %d is unknown", c.Spin)
-	case c.MTU < 68 || c.MTU > 65535:
-		return fault("MTU %d outside 68..65535", c.MTU)
-	case c.ReadAhead < 256<<10:
-		return fault("read-ahead of %d bytes, want at least 256 KiB", c.ReadAhead)
-	case c.Heartbeat < 0 || c.Linger < 0 || c.SendRetry < 0:
-		return fault("a duration is negative")
 	}
 	for i, s := range c.Streams {
 		switch {
-		case s.Sender == nil || s.View == nil && s.open == nil:
-			return fault("stream %d has no sender or no view", i)
 		case !s.Native() && (s.Range.Empty() || s.Range.First == 0):
 			return fault("stream %d has nothing to publish", i)
 		case s.Native() && (c.Loop > 1 || c.Packets == Repack || s.Session != s.View.Ref().Session):

@@ -18,7 +18,6 @@ var (
 	ErrInterrupted = errors.New("replay interrupted")       // by the context or by Quit
 	ErrHole        = errors.New("replay stopped by a hole") // wrapped by a *StopError
 	ErrSend        = errors.New("sending failed")           // for Config.SendRetry
-	ErrRunning     = errors.New("replay is already running")
 )
 
 // longLead is a wait for the first message that a user may take for a hang.
@@ -44,10 +43,10 @@ type Player struct {
 	spaces      atomic.Pointer[[]*Space] // by stream; those of the previous loop follow
 	retired     Losses                   // of earlier loops; the conductor owns it
 
-	commands      chan func(*conductor)
-	wake          chan struct{} // interrupts a wait of the conductor
-	done          chan struct{} // closed when the conductor has returned
-	started, quit atomic.Bool
+	commands chan func(*conductor)
+	wake     chan struct{} // interrupts a wait of the conductor
+	done     chan struct{} // closed when the conductor has returned
+	quit     atomic.Bool
 
 	mu     sync.Mutex
 	status Status
@@ -136,11 +135,8 @@ func (p *Player) wakeUp() {
 }
 
 // Run publishes all streams and lingers. An interruption of the final linger is
-// no error. The report is valid even after an error.
+// no error. The report is valid even after an error. Call it once.
 func (p *Player) Run(ctx context.Context) (Report, error) {
-	if p.started.Swap(true) {
-		return Report{}, ErrRunning
-	}
 	schedule, err := pace.New(p.cfg.Pace)
 	if err != nil {
 		return Report{}, err

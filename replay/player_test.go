@@ -455,18 +455,6 @@ func TestInterruptionIsAnErrorExceptWhileLingering(t *testing.T) {
 	})
 }
 
-func TestSecondRunIsRefused(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		p, result, _ := start(t, Config{Streams: []Stream{train(0).stream(newWire(t))}})
-		if _, err := result(); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := p.Run(t.Context()); !errors.Is(err, ErrRunning) {
-			t.Errorf("second run: %v", err)
-		}
-	})
-}
-
 func TestResumeContinuesWhereThePauseBegan(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWire(t)
@@ -906,17 +894,8 @@ func TestInvalidConfigIsRefused(t *testing.T) {
 	ok := func() Config { return Config{Streams: []Stream{train(0).stream(w)}} }
 	for i, spoil := range []func(*Config){
 		func(c *Config) { c.Streams = nil },
-		func(c *Config) { c.Streams[0].Sender = nil },
-		func(c *Config) { c.Streams[0].open = nil },
 		func(c *Config) { c.Streams[0].Range = moldcast.Range{First: 3, Next: 3} },
-		func(c *Config) { c.Loop = -1 },
 		func(c *Config) { c.Loop = 1000 }, // SESSIONA1000 is too long
-		func(c *Config) { c.MTU = 20 },
-		func(c *Config) { c.CatchUp = 1 },
-		func(c *Config) { c.CatchUp = math.NaN() },
-		func(c *Config) { c.Spin = 3 },
-		func(c *Config) { c.ReadAhead = 5 },
-		func(c *Config) { c.Linger = -1 },
 	} {
 		c := ok()
 		spoil(&c)

@@ -57,7 +57,7 @@ func TestImportKeepsTheRestOfAnOddCaptureAndReportsIt(t *testing.T) {
 		"largest fraction": {fifth(atFraction, 255, 255, 255, 255), "1..10 10 new", "carried over (frame 5)", false},
 		"no time":          {fifth(atSeconds, make([]byte, 8)...), "1..10 10 new", "previous frame is used (frame 5)", false},
 		"no first time":    {func(i int, record []byte) { clear(record[:8*max(0, 1-i)]) }, "1..10 10 new", "first one in the file", false},
-		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..10 9 new", "(frame 5): the record has an invalid length", true},
+		"captured length":  {fifth(atCaptured, 0, 0, 0, 0x40), "1..4 4 new", "(frame 5): invalid length", true},
 		"unknown header":   {fifth(atEtherType, 0x88, 0xe5), "1..10 9 new", "MACsec (EtherType 0x88e5) is not decoded", false},
 		"zero checksums":   {every(atUDP+6, 0, 0), "1..10 10 new", "computed no UDP checksum for 10 of 10", false},
 		"none right":       {every(atUDP+6, 1, 2), "1..10 10 new", "computed no UDP checksum for 10 of 10", false},

@@ -185,9 +185,9 @@ func TestImportKeepsMessagesBeforeDamage(t *testing.T) {
 		text  string
 	}{
 		{"cut", good[:at+30], 29, 29, fmt.Sprintf("byte %d (frame 30): the file ends inside a record", at)},
-		{"length", patched(good, at+8, 0xff, 0xff, 0xff, 0x7f), 29, 39, fmt.Sprintf("byte %d (frame 30): the record has an invalid length", at)},
+		{"length", patched(good, at+8, 0xff, 0xff, 0xff, 0x7f), 29, 29, fmt.Sprintf("byte %d (frame 30): invalid length", at)},
 		{"payload", patched(good, at+16+14+20+8+20+2, 'x'), 29, 39, fmt.Sprintf("byte %d (frame 30): the UDP checksum", at)},
-		{"address", patched(good, at+16+14+18, 'x'), 29, 39, fmt.Sprintf("byte %d (frame 30): the IP header checksum", at)},
+		{"address", patched(good, at+16+14+18, 'x'), 29, 39, "239.1.120.1:26400 was not imported: the IP header checksum"},
 	} {
 		ar := archiveDir(t)
 		s, errs := importFaulty(t, ar, config{}, tempFile(t, "bad.pcap", c.file))
@@ -398,8 +398,8 @@ func TestCorpusImportReportsDamage(t *testing.T) {
 			b[at] ^= byte(1 + rng.IntN(255))
 		}
 		s := tryImport(t, archiveDir(t), config{}, tempFile(t, "x.pcap", b))
-		if s.Faults == 1 && strings.Contains(faultsOf(s), ":0 was not imported") {
-			continue // A damaged port makes a flow of its own. Its fault names that flow, and no byte.
+		if s.Faults == 1 && strings.Contains(faultsOf(s), " was not imported") {
+			continue // A damaged destination makes a flow of its own. Its fault names that flow, and no byte.
 		}
 		if errs := faultsOf(s); s.Faults > 0 && !strings.Contains(errs, "byte ") {
 			t.Errorf("damage at %d: %s", at, errs)
@@ -407,8 +407,9 @@ func TestCorpusImportReportsDamage(t *testing.T) {
 		if s.Faults > 0 {
 			seen++
 		}
+		// A damaged length shows only at the place to which it leads.
 		for _, f := range s.FaultList {
-			if f.Position > int64(at) || f.Position < int64(at)-1600 {
+			if f.Position > int64(at)+capfile.MaxFrame || f.Position < int64(at)-1600 {
 				t.Errorf("damage at byte %d was reported at %d: %s", at, f.Position, f.Reason)
 			}
 		}

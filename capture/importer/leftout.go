@@ -27,7 +27,7 @@ func (im *importer) reportLeftOut(files []sighting, s *streams) {
 	var unknown []*capfile.Flow
 	var unknownNames, unicastNames []string
 	for _, f := range s.Flows() {
-		isLeftOut := f.Feed == nil && !f.Ambiguous && !f.Stray
+		isLeftOut := f.Feed == nil && !f.Ambiguous
 		if !isLeftOut || !slices.ContainsFunc(files, func(seen sighting) bool { return seen.has(f.Dst) }) {
 			continue
 		}

@@ -28,9 +28,10 @@ type partial struct {
 	p     Packet // of the first fragment that was read
 	key   fragKey
 	buf   []byte
-	spans []span // the received ranges, sorted and disjoint
+	spans []span // the received fragments
+	size  int    // their sum
 	total int    // -1 until the last fragment is read
-	bad   bool   // Fragments overlap with different bytes.
+	bad   bool   // Fragments overlap, and are not equal.
 }
 
 type span struct{ from, to int }
@@ -42,11 +43,10 @@ type defrag struct {
 	byKey map[fragKey]*partial
 	order []*partial // oldest first
 	out   []Packet   // incomplete datagrams to report
-	free  []*partial
 }
 
 // add stores a fragment. If that completes a datagram, add updates p and returns
-// the datagram with its UDP header, which is valid until the next call.
+// the datagram with its UDP header.
 func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	k := fragKey{p.Src.Addr(), p.Dst.Addr(), ip.id, ip.protocol}
 	if d.byKey == nil {
@@ -61,12 +61,7 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 		if len(d.order) == maxPartial {
 			d.drop(d.order[0])
 		}
-		if n := len(d.free); n > 0 {
-			x, d.free = d.free[n-1], d.free[:n-1]
-		} else {
-			x = new(partial)
-		}
-		*x = partial{p: *p, key: k, buf: x.buf[:0], spans: x.spans[:0], total: -1}
+		x = &partial{p: *p, key: k, total: -1}
 		d.byKey[k] = x
 		d.order = append(d.order, x)
 	}
@@ -75,64 +70,39 @@ func (d *defrag) add(p *Packet, ip *ipPayload) (data []byte, complete bool) {
 	}
 	x.p.sum = max(x.p.sum, p.sum) // In a tunnel, each fragment has an outer checksum. A wrong one prevails.
 	x.put(ip.offset, ip.more, ip.data)
-	if x.total < 0 || len(x.spans) != 1 || x.spans[0] != (span{0, x.total}) {
+	if x.total < 0 || x.size < x.total {
 		return nil, false
 	}
 	d.remove(x)
 	p.copyAddresses(&x.p)
 	p.sum = x.p.sum
-	if x.bad {
+	if x.bad || len(x.buf) > x.total {
 		p.Fault = Disagree
 	}
 	return x.buf[:x.total], true
 }
 
-func (x *partial) put(off int, more bool, body []byte) {
-	end := off + len(body)
+// put ignores a fragment that it has already, because a mirror port may repeat frames.
+func (x *partial) put(offset int, more bool, body []byte) {
+	s := span{offset, offset + len(body)}
+	x.buf = append(x.buf, make([]byte, max(0, s.to-len(x.buf)))...)
 	if !more {
-		if x.total >= 0 && x.total != end {
-			x.bad = true
-		}
-		x.total = max(x.total, end)
+		x.total = s.to
 	}
-	if end == off {
+	overlaps := func(o span) bool { return o == s || o.from < s.to && s.from < o.to }
+	if i := slices.IndexFunc(x.spans, overlaps); i >= 0 {
+		isRepeated := x.spans[i] == s && bytes.Equal(x.buf[s.from:s.to], body)
+		x.bad = x.bad || !isRepeated
 		return
 	}
-	if len(x.buf) < end {
-		x.buf = append(x.buf, make([]byte, end-len(x.buf))...)
-	}
-	at := 0
-	merged := span{off, end}
-	var kept [1 << 4]span
-	out := kept[:0]
-	for ; at < len(x.spans); at++ {
-		s := x.spans[at]
-		if s.to < merged.from {
-			out = append(out, s)
-			continue
-		}
-		if s.from > merged.to {
-			break
-		}
-		if lo, hi := max(s.from, off), min(s.to, end); lo < hi && !bytes.Equal(x.buf[lo:hi], body[lo-off:hi-off]) {
-			x.bad = true
-		}
-		merged = span{min(merged.from, s.from), max(merged.to, s.to)}
-	}
-	out = append(out, merged)
-	out = append(out, x.spans[at:]...)
-	x.spans = append(x.spans[:0], out...)
-	copy(x.buf[off:], body)
-	if x.total >= 0 && len(x.buf) > x.total {
-		x.bad = true
-		x.total = len(x.buf)
-	}
+	copy(x.buf[s.from:], body)
+	x.spans = append(x.spans, s)
+	x.size += len(body)
 }
 
 func (d *defrag) remove(x *partial) {
 	delete(d.byKey, x.key)
 	d.order = slices.DeleteFunc(d.order, func(o *partial) bool { return o == x })
-	d.free = append(d.free, x)
 }
 
 // drop reports x as incomplete.

@@ -1,7 +1,6 @@
 package capfile
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"net/netip"
@@ -78,7 +77,6 @@ func (r *Reader) decode(f *frame, p *Packet) bool {
 	p.Frame = f.num
 	p.File = r.o.File
 	p.NoPort = true
-	r.inTunnel = false
 	switch etherType, b, ok := unwrap(f.link, f.data); {
 	case f.invalid:
 		return p.fail(BadRecord)
@@ -236,9 +234,6 @@ func (r *Reader) fragment(p *Packet, ip *ipPayload) (complete bool) {
 		return p.fail(Cut)
 	case ip.more && len(ip.data)%8 != 0, ip.offset+len(ip.data) > 65535:
 		return p.fail(BadHeader)
-	}
-	if r.inTunnel { // The outer packet may lie in a buffer that add reuses.
-		ip.data, ip.addrs = bytes.Clone(ip.data), bytes.Clone(ip.addrs)
 	}
 	data, complete := r.frag.add(p, ip)
 	if !complete || p.Fault != Whole {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -39,15 +40,12 @@ type sequence struct {
 	unit    uint32
 }
 
-// forget discards what the framings have found in f.
-func (s *Survey) forget(f *Flow) {
-	f.tried = make([]tried, len(s.framings))
-	f.best = nil
-	f.skipped = 0
-	for i, framing := range s.framings {
-		f.tried[i].framing = framing
-		f.tried[i].marking = framing.Properties().Resends
+func (s *Survey) newFlow(dst netip.AddrPort) *Flow {
+	f := &Flow{Dst: dst}
+	for _, framing := range s.framings {
+		f.tried = append(f.tried, tried{framing: framing, marking: framing.Properties().Resends})
 	}
+	return f
 }
 
 // tryAll parses p with each framing, and reports whether it holds several packets.

@@ -67,25 +67,16 @@ func (s *input) peek(n int) ([]byte, error) {
 func (s *input) fill(n int) ([]byte, error) {
 	s.end = copy(s.buf, s.buf[s.at:s.end])
 	s.at = 0
-	for empty := 0; s.end < n && s.err == nil; {
-		k, err := s.r.Read(s.buf[s.end:])
+	for s.end < n && s.err == nil {
+		var k int
+		k, s.err = s.r.Read(s.buf[s.end:])
 		s.end += k
-		s.err = err
-		empty++
-		if k > 0 {
-			empty = 0
-		} else if empty == maxEmpty && err == nil {
-			s.err = io.ErrNoProgress
-		}
 	}
 	if s.end >= n {
 		return s.buf[:n], nil
 	}
 	return s.buf[:s.end], s.fault(s.end)
 }
-
-// maxEmpty limits consecutive reads that return neither bytes nor an error.
-const maxEmpty = 100
 
 // fault returns the read error that occurred n bytes after pos.
 func (s *input) fault(n int) error {

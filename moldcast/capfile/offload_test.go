@@ -70,7 +70,7 @@ func FuzzSplit(f *testing.F) {
 }
 
 // checksumFile has one datagram for each letter: r has a right checksum, w a wrong one,
-// z zero and p the partial sum of offload. d has a damaged header. R, W and P are merged.
+// z zero and p the partial sum of offload. R, W and P are merged.
 func checksumFile(t *testing.T, letters string) []Packet {
 	var rs []record
 	for i, c := range letters {
@@ -82,8 +82,6 @@ func checksumFile(t *testing.T, letters string) []Packet {
 		switch c {
 		case 'w', 'W':
 			ip[len(ip)-1]++
-		case 'd':
-			ip[ipv4Size+udpSize+19]++
 		case 'z':
 			clear(ip[26:28])
 		case 'p', 'P':
@@ -100,7 +98,7 @@ func checksumFile(t *testing.T, letters string) []Packet {
 
 func TestWrongChecksumsAreFaultsOnlyNextToRightOnes(t *testing.T) {
 	for letters, want := range map[string][]int64{
-		"rrrw": {4}, "rwwwww": {2, 3, 4, 5, 6}, "wwwwwr": {1, 2, 3, 4, 5}, "dddr": {1, 2, 3}, "rzpw": {4},
+		"rrrw": {4}, "rwwwww": {2, 3, 4, 5, 6}, "wwwwwr": {1, 2, 3, 4, 5}, "rzpw": {4},
 		"w": nil, "wwwww": nil, "zzzw": nil, "pppw": nil, "rpppz": nil,
 		"rrWWP": nil, "WWr": nil, "rRW": {3}, "rwW": {2},
 	} {

@@ -82,12 +82,7 @@ func (p *pcapReader) next(s *input, f *frame) error {
 		return truncated(s.pos, p.num, err, "record header")
 	}
 	seconds, fraction := int64(p.order.u32(h)), int64(p.order.u32(h[4:]))*p.unit
-	n, original := p.order.u32(h[8:]), p.order.u32(h[12:])
-	// If only the captured length is damaged, the original length leads to the next record.
-	invalid := n != original && !p.endsAfter(s, n) && p.endsAfter(s, original)
-	if invalid {
-		n = original
-	}
+	n := p.order.u32(h[8:])
 	if n > MaxFrame {
 		err := formatError(s.pos, ErrLength, "captured length %d, the limit is %d", n, MaxFrame)
 		err.Frame = p.num
@@ -103,26 +98,9 @@ func (p *pcapReader) next(s *input, f *frame) error {
 	f.data = b[pcapRecord:]
 	f.stamp = moldcast.Stamp(seconds*1e9 + fraction)
 	f.link = p.link
-	f.invalid = invalid
 	f.pos, f.num = s.pos, p.num
 	s.pass(len(b))
 	return nil
-}
-
-// endsAfter reports whether the end of the file or a plausible record follows,
-// if the current record has n bytes of data.
-func (p *pcapReader) endsAfter(s *input, n uint32) bool {
-	if n > MaxFrame {
-		return false
-	}
-	end := pcapRecord + int(n)
-	b, err := s.peek(end + pcapRecord)
-	if err != nil {
-		return len(b) == end
-	}
-	const day = 24 * 3600
-	apart, captured := int64(p.order.u32(b[end:]))-int64(p.order.u32(b)), p.order.u32(b[end+8:])
-	return -day < apart && apart < day && 0 < captured && captured <= MaxFrame
 }
 
 // truncated converts io.EOF inside the record at pos to a *FormatError.

@@ -26,25 +26,22 @@ const (
 	ngMinBlock      = 12
 	ngMaxParsed     = MaxFrame + 256<<10
 	ngMaxInterfaces = 1 << 16 // in one section
-	ngMaxSearches   = 1000    // in one file, because each search may read ngMaxParsed bytes
 )
 
 type ngIface struct {
-	link   uint32
-	snap   uint32
-	base2  bool
-	exp    uint8 // A time unit is 10^-exp or 2^-exp seconds.
-	offset int64 // in seconds
+	link      uint32
+	snap      uint32
+	perSecond uint64 // units of time; 0 if they are too fine
+	offset    int64  // in seconds
 }
 
 // ngReader replaces pcapgo.NgReader, which panics on short options and very fine
 // resolutions. It also misreads whole seconds and binary fractions, accepts a
 // captured length beyond its block, and cuts the link type to 8 bits.
 type ngReader struct {
-	order    order
-	ifaces   []ngIface
-	num      int64
-	searches int
+	order  order
+	ifaces []ngIface
+	num    int64
 }
 
 func (n *ngReader) next(s *input, f *frame) error {
@@ -131,7 +128,7 @@ func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 	case len(n.ifaces) == ngMaxInterfaces:
 		return formatError(at, ErrBlock, "more than %d interfaces", ngMaxInterfaces)
 	}
-	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), exp: 6}
+	i := ngIface{link: uint32(n.order.u16(b)), snap: n.order.u32(b[4:]), perSecond: 1e6}
 	for b = b[8:]; len(b) >= 4 && n.order.u16(b) != 0; {
 		code, size := n.order.u16(b), int(n.order.u16(b[2:]))
 		value := b[4:]
@@ -139,7 +136,7 @@ func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 		case size > len(value): // The resolution may be unknown, so every time could be wrong.
 			return formatError(at, ErrBlock, "interface %d: option %d has %d of %d bytes", len(n.ifaces), code, len(value), size)
 		case code == ngOptResol && size >= 1:
-			i.base2, i.exp = value[0]&0x80 != 0, value[0]&0x7f
+			i.perSecond = unitsPerSecond(value[0])
 		case code == ngOptOffset && size >= 8:
 			i.offset = int64(n.order.u64(value))
 		}
@@ -149,52 +146,19 @@ func (n *ngReader) interfaceBlock(s *input, total uint32) error {
 	return nil
 }
 
-// packetBlock reads a packet. It marks an inconsistent one as invalid if it can
-// find the end of the block.
+// packetBlock reads a packet. It marks one whose body is inconsistent as invalid.
 func (n *ngReader) packetBlock(s *input, typ, total uint32, f *frame) error {
 	n.num++
 	*f = frame{pos: s.pos, num: n.num}
 	b, err := n.body(s, total)
-	if err == nil {
-		f.invalid = !n.packet(typ, b, f)
-		return nil
-	}
 	if fault, ok := err.(*FormatError); ok {
 		fault.Frame = n.num
-		if size := n.findEnd(s, total); size > 0 {
-			s.pass(size)
-			f.invalid = true
-			return nil
-		}
 	}
-	return err
-}
-
-// findEnd returns the size of a block of which one length is damaged, or 0.
-func (n *ngReader) findEnd(s *input, total uint32) int {
-	n.searches++
-	if n.searches > ngMaxSearches {
-		return 0
+	if err != nil {
+		return err
 	}
-	b, _ := s.peek(ngMaxParsed) // The caller reports a read error if no end is found.
-	if int64(total) <= int64(len(b)) && total >= ngMinBlock && n.startsBlock(b[total:]) {
-		return int(total)
-	}
-	for size := ngMinBlock; size <= len(b); size += 4 {
-		if n.order.u32(b[size-4:]) == uint32(size) && n.startsBlock(b[size:]) {
-			return size
-		}
-	}
-	return 0
-}
-
-// startsBlock reports whether b is empty or begins with a block whose lengths agree.
-func (n *ngReader) startsBlock(b []byte) bool {
-	if len(b) < ngMinBlock {
-		return len(b) == 0
-	}
-	total := n.order.u32(b[4:])
-	return total >= ngMinBlock && int64(total) <= int64(len(b)) && n.order.u32(b[total-4:]) == total
+	f.invalid = !n.packet(typ, b, f)
+	return nil
 }
 
 // packet sets f from the body of a packet block, and reports whether the body is consistent.
@@ -225,28 +189,25 @@ func (n *ngReader) packet(typ uint32, b []byte, f *frame) bool {
 	return true
 }
 
-var pow10 = [...]uint64{1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10}
+// unitsPerSecond reads a resolution, which is a power of 2 or of 10. It returns 0 if the result overflows.
+func unitsPerSecond(resolution byte) uint64 {
+	const isBinary, maxDecimals = 0x80, 19
+	switch {
+	case resolution >= isBinary:
+		return 1 << (resolution - isBinary)
+	case resolution > maxDecimals:
+		return 0
+	}
+	return uint64(math.Pow10(int(resolution)))
+}
 
 // stamp converts a time in the units of the interface. It returns 0 for a time
 // outside 1970..2262.
 func (i *ngIface) stamp(units uint64) moldcast.Stamp {
-	var hi, lo uint64
-	switch {
-	case i.base2:
-		hi, lo = bits.Mul64(units, 1e9)
-		switch e := uint(i.exp); {
-		case e >= 64:
-			hi, lo = 0, hi>>(e-64)
-		case e > 0:
-			hi, lo = hi>>e, lo>>e|hi<<(64-e)
-		}
-	case i.exp <= 9:
-		hi, lo = bits.Mul64(units, pow10[9-i.exp])
-	case i.exp <= 19:
-		lo = units / pow10[i.exp-9]
-	}
-	if hi != 0 || lo > math.MaxInt64 || i.offset > 1<<33 || i.offset < -1<<33 {
+	hi, lo := bits.Mul64(units, 1e9)
+	if hi >= i.perSecond {
 		return 0
 	}
-	return moldcast.Stamp(max(0, int64(lo)+i.offset*1e9)) // An overflow is negative.
+	ns, _ := bits.Div64(hi, lo, i.perSecond)
+	return moldcast.Stamp(max(0, int64(ns)+i.offset*1e9)) // An overflow is negative.
 }

@@ -63,15 +63,14 @@ type Options struct {
 
 // Reader reads the UDP datagrams of a capture file. It is not safe for concurrent use.
 type Reader struct {
-	s        input
-	f        framer
-	frame    frame
-	inTunnel bool // The current frame has a tunnel header.
-	o        Options
-	frag     defrag
-	notes    notes
-	err      error
-	close    func()
+	s     input
+	f     framer
+	frame frame
+	o     Options
+	frag  defrag
+	notes notes
+	err   error
+	close func()
 }
 
 // NewReader opens r as a capture file. It returns a *FormatError or an error of r.

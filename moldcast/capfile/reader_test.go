@@ -306,8 +306,8 @@ func TestFaultyFragmentsAreReported(t *testing.T) {
 		if err != nil || p.Fault != Incomplete {
 			t.Fatal(p, err)
 		}
-		if count++; len(x.frag.order) > maxPartial || len(x.frag.out) > 2 || len(x.frag.free) > maxPartial {
-			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.out), len(x.frag.free))
+		if count++; len(x.frag.order) > maxPartial || len(x.frag.out) > 2 {
+			t.Fatal("the memory for fragments exceeds its bound", len(x.frag.order), len(x.frag.out))
 		}
 	}
 	if count != n {

@@ -73,7 +73,8 @@ func TestFrameWithoutATimeGetsThePreviousOne(t *testing.T) {
 	}
 }
 
-func TestOneOddFieldCostsAtMostItsRecord(t *testing.T) {
+// An odd field changes no other datagram. If it costs the rest of the file, that is an error.
+func TestOneOddFieldLosesNothingSilently(t *testing.T) {
 	t.Parallel()
 	rs := recordsAt(t, noon, noon+1, noon+2, noon+3)
 	files := containers(rs)
@@ -94,7 +95,10 @@ func TestOneOddFieldCostsAtMostItsRecord(t *testing.T) {
 					got, notes, err := readWithNotes(bytes.NewReader(file))
 					got = slices.DeleteFunc(got, func(p Packet) bool { return p.Frame == int64(odd+1) })
 					want := slices.Delete(slices.Clone(whole[:len(rs)]), odd, odd+1)
-					if err != nil || !slices.EqualFunc(got, want, func(a, b Packet) bool {
+					if _, hasEnded := errors.AsType[*FormatError](err); hasEnded {
+						got, want = got[:min(odd, len(got))], want[:odd]
+					}
+					if !slices.EqualFunc(got, want, func(a, b Packet) bool {
 						return a.Fault == Whole && a.Stamp == b.Stamp && bytes.Equal(a.Payload, b.Payload)
 					}) {
 						t.Errorf("container %d, record %d, field %d = %d: %d other datagrams, %v, %v", container, odd, field, value, len(got), notes, err)

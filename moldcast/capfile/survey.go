@@ -1,6 +1,7 @@
 package capfile
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -12,7 +13,6 @@ const (
 	maxFlows      = 1 << 14 // in a survey
 	maxSessions   = 1 << 10 // in a flow
 	tolerateShare = 10      // One in so many datagrams of a stream may be malformed.
-	maxStray      = 3       // datagrams whose destination is damaged in the same way
 
 	// A random checksum is right once in 65,536 times. So a flow's checksums
 	// count only if more than one in chanceShare is right.
@@ -27,7 +27,6 @@ type Flow struct {
 	Ambiguous  bool         // Feed is nil because several framings fit.
 	Resends    bool         // It is a retransmission group.
 	Selectable bool         // SurveyOptions.Only would make it a stream
-	Stray      bool         // Its datagrams belong to another flow, and their destination is damaged.
 	Unreadable Fault        // why most of its datagrams could not be examined, or Whole
 	Datagrams  int64
 	Merged     int64              // counts the datagrams that Split divides
@@ -98,7 +97,6 @@ type Survey struct {
 	overflow, dataPackets int64
 
 	ipGood, ipBad int64
-	sums          [sumWrong + 1]int64 // of all datagrams, including those outside Only
 }
 
 // NewSurvey starts a survey.
@@ -117,7 +115,6 @@ func (s *Survey) Add(p *Packet) {
 	} else if p.Dst.IsValid() {
 		s.ipGood++
 	}
-	s.sums[p.sum]++
 	if p.NoPort || len(s.o.Only) > 0 && !slices.Contains(s.o.Only, p.Dst) {
 		return
 	}
@@ -127,8 +124,7 @@ func (s *Survey) Add(p *Packet) {
 			s.overflow++
 			return
 		}
-		f = &Flow{Dst: p.Dst}
-		s.forget(f)
+		f = s.newFlow(p.Dst)
 		s.flows[p.Dst] = f
 		s.order = append(s.order, f)
 	}
@@ -163,9 +159,6 @@ func (s *Survey) examine(f *Flow, p *Packet) {
 		}
 		return
 	}
-	if earlier := f.Datagrams - 1; p.sum == sumRight && earlier < chanceShare && f.tally(p.File, false).count[sumWrong] == earlier {
-		s.forget(f) // The first right checksum shows that all earlier datagrams were damaged.
-	}
 	f.tally(p.File, s.tryAll(f, p)).count[p.sum]++
 }
 
@@ -195,7 +188,6 @@ func mostly(bad, good int64) bool { return bad*tolerateShare > bad+good }
 
 // Finish classifies every flow. Call it once, after the last Add.
 func (s *Survey) Finish() {
-	var verified []*Flow
 	for _, f := range s.order {
 		for _, t := range f.tallies {
 			if t.trusted() {
@@ -206,52 +198,31 @@ func (s *Survey) Finish() {
 			}
 			f.Checksums.NotComputed += t.count[sumAbsent]
 		}
-		if f.Checksums.Right > 0 {
-			verified = append(verified, f)
-		}
-	}
-	for _, f := range s.order {
-		// A few wrong checksums next to a flow with right ones mean a damaged destination.
-		few := f.Datagrams <= maxStray && len(f.tallies) == 1
-		allWrong := few && !f.tallies[0].merged && f.tallies[0].count[sumWrong] == f.Datagrams
-		f.Stray = allWrong && slices.ContainsFunc(verified, func(v *Flow) bool { return v.resembles(f.Dst, BadUDPSum) })
 		f.classify(s)
 	}
 	for _, f := range s.order {
 		f.Resends = f.Feed != nil && s.onlyResends(f)
-		if f.Unreadable == BadIPSum && f.Datagrams <= maxStray {
-			f.Stray = s.streamResembling(f.Dst, BadIPSum) != nil
-		}
 	}
 }
 
-// streamResembling returns the first stream to which a damaged datagram may belong, or nil.
-func (s *Survey) streamResembling(dst netip.AddrPort, fault Fault) *Flow {
+// streamTo returns the first stream to an address, or nil. An invalid address fits any stream.
+func (s *Survey) streamTo(addr netip.Addr) *Flow {
 	for _, f := range s.order {
-		if f.Feed != nil && (!dst.IsValid() || f.resembles(dst, fault)) {
+		if f.Feed != nil && (!addr.IsValid() || f.Dst.Addr() == addr) {
 			return f
 		}
 	}
 	return nil
 }
 
-// resembles reports whether dst may be the destination of f, changed by the damage
-// that caused fault. Only in IPv4 does the IP checksum protect the address.
-func (f *Flow) resembles(dst netip.AddrPort, fault Fault) bool {
-	addressSuspect := fault == BadIPSum || fault == BadUDPSum && dst.Addr().Is6()
-	return f.Dst.Addr() == dst.Addr() || addressSuspect && f.Dst.Port() == dst.Port()
-}
-
 func (f *Flow) classify(s *Survey) {
-	headersDamaged := f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood)
-	if headersDamaged {
+	if f.ipBad == f.Datagrams && !mostly(s.ipBad, s.ipGood) {
 		f.Unreadable = BadIPSum
-	} else if 2*f.faulty > f.Datagrams {
-		f.Unreadable = f.fault
-	}
-	if f.Stray || headersDamaged {
 		f.Why = "every checksum is wrong, while those of other flows are right"
 		return
+	}
+	if 2*f.faulty > f.Datagrams {
+		f.Unreadable = f.fault
 	}
 	f.Why = f.choose(len(s.o.Only) > 0)
 	if name := tunnelPorts[f.Dst.Port()]; name != "" && f.Feed == nil {
@@ -270,29 +241,18 @@ func (s *Survey) Overflow() int64 { return s.overflow }
 
 // Judge returns the stream of a datagram, or nil, and its fault. Call it after Finish.
 // A checksum that the capture point did not compute is no fault. A datagram whose
-// destination is damaged or unknown is attributed to a stream that it may belong to.
+// UDP header is missing is attributed to a stream that it may belong to.
 func (s *Survey) Judge(p *Packet) (*Flow, Fault) {
-	var f *Flow
-	if !p.NoPort {
-		f = s.Flow(p.Dst)
-	}
 	fault := s.headerFault(p)
-	if fault == Whole && p.sum == sumWrong && s.isDamaged(f, p) {
-		fault = BadUDPSum
+	if p.NoPort {
+		return s.streamTo(p.Dst.Addr()), cmp.Or(fault, p.Fault)
 	}
+	f := s.Flow(p.Dst)
 	switch {
-	case f != nil && f.Feed != nil:
-		return f, fault
-	case fault == BadIPSum, fault == BadUDPSum, fault != Whole && p.NoPort:
-		return s.streamResembling(p.Dst, fault), fault
+	case f == nil || f.Feed == nil:
+		return nil, fault
+	case fault == Whole && p.sum == sumWrong && f.tally(p.File, s.isMerged(p)).trusted():
+		return f, BadUDPSum
 	}
-	return nil, fault
-}
-
-// isDamaged reports whether the wrong UDP checksum of p means damage. f may be nil.
-func (s *Survey) isDamaged(f *Flow, p *Packet) bool {
-	if f == nil {
-		return !mostly(s.sums[sumWrong], s.sums[sumRight]) && !s.isMerged(p)
-	}
-	return f.Stray || f.Checksums.Wrong > 0 && f.tally(p.File, s.isMerged(p)).trusted()
+	return f, fault
 }

@@ -159,7 +159,6 @@ func TestSurveyGroupsLinesIntoChannels(t *testing.T) {
 func TestDamagedDatagramIsAttributedToItsStream(t *testing.T) {
 	good := many(30, func(i int) Packet { return whole(groupA, mold("S", uint64(i+1), "m")) })
 	p := whole(groupA, mold("S", 31, "m"))
-	near := netip.AddrPortFrom(groupA.Addr(), groupA.Port()+1)
 	elsewhere := netip.MustParseAddrPort("10.0.0.1:53")
 	noPort := netip.AddrPortFrom(groupA.Addr(), 0)
 	moved := func(dst netip.AddrPort) Packet { q := p; q.Dst, q.NoPort = dst, dst.Port() == 0; return q }
@@ -171,8 +170,6 @@ func TestDamagedDatagramIsAttributedToItsStream(t *testing.T) {
 	}{
 		{"whole", p, true, Whole},
 		{"checksum", bad(BadUDPSum, p), true, BadUDPSum},
-		{"checksum, port damaged", bad(BadUDPSum, moved(near)), true, BadUDPSum},
-		{"ip checksum, address damaged", bad(BadIPSum, moved(netip.AddrPortFrom(groupB.Addr(), groupA.Port()))), true, BadIPSum},
 		{"cut", bad(Cut, p), true, Cut},
 		{"cut before the port", bad(Cut, moved(noPort)), true, Cut},
 		{"cut before the address", bad(Cut, moved(netip.AddrPort{})), true, Cut},

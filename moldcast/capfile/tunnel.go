@@ -141,7 +141,6 @@ func (r *Reader) enterTunnel(p *Packet, etherType uint16, b []byte) bool {
 	p.forgetAddresses()
 	p.Payload = nil
 	p.Fault = Whole
-	r.inTunnel = true
 	return r.network(p, etherType, b)
 }
 
