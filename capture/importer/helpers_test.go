@@ -19,6 +19,7 @@ import (
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/feed"
+	"github.com/moldtape/moldtape/moldcast/testenv"
 	"github.com/moldtape/moldtape/replay/export"
 	"github.com/moldtape/moldtape/store"
 	"github.com/moldtape/moldtape/store/report"
@@ -180,6 +181,16 @@ func tempFile(t testing.TB, name string, b []byte) string {
 		t.Fatal(err)
 	}
 	return path
+}
+
+// sampler returns a function that selects every n-th case of a test, or each one with MOLDTAPE_LONG.
+// The cases are a product of several lists, so n should share no factor with their lengths.
+func sampler(n int) (selects func() bool) {
+	cases := -1
+	return func() bool {
+		cases++
+		return cases%testenv.Size(1, n) == 0
+	}
 }
 
 func archiveDir(t testing.TB) string { return filepath.Join(t.TempDir(), "archive") }

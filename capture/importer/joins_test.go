@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,7 +56,7 @@ func importTwice(t *testing.T, files ...string) (dir string) {
 func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 	t.Parallel()
 	const day = moldcast.Stamp(24 * time.Hour)
-	for _, outlier := range []int{1, 50, 98} {
+	for _, outlier := range []int{50, 1, 98}[:testenv.Size(3, 1)] {
 		t.Run(fmt.Sprint("packet ", outlier), func(t *testing.T) {
 			first, second := timeline(t, "A a1..1000"), timeline(t, "@24h, A b1001..2000")
 			early, late := slices.Clone(first), slices.Clone(second)
@@ -68,11 +69,15 @@ func TestWrongTimeDoesNotJoinTwoDays(t *testing.T) {
 }
 
 func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
+	selects := sampler(5)
 	var parts []string
 	for _, steps := range []string{"/1s, AB a1..500", "@1m, /1s, AB a501..1000", "@1h, /1s, AB a1001..1500", "@2h, /1s, AB a1501..2000"} {
 		parts = append(parts, captureFile(t, "x.pcap", timeline(t, steps)...))
 	}
 	for _, order := range []string{"1234", "1324", "4321", "1432", "1423", "2413", "3142", "4123", "4213"} {
+		if !selects() {
+			continue
+		}
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()
 			var files []string
@@ -91,7 +96,7 @@ func TestPartsInAnyOrderLeaveNoJoin(t *testing.T) {
 // Both lines lose packets of a slow feed, but never the same one. Their hosts may have different clocks.
 func TestOtherLineEndsTheJoinsOfALossyFile(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(200, 9)) {
+	for seed := range uint64(testenv.Size(200, 3)) {
 		random := testenv.Rand(seed, 1)
 		offset := []time.Duration{0, -3 * time.Second, 3 * time.Second}[seed%3]
 		var a, b []dgram
@@ -123,18 +128,22 @@ func TestFileThatFillsAHoleLaterLeavesAJoin(t *testing.T) {
 
 // An export repeats both sides of each join with equal bytes, whoever has sent them.
 func TestOwnExportProvesNoJoin(t *testing.T) {
+	selects := sampler(5)
 	recordings := map[string][]string{
 		"skip":        {"A a1..1000, @1m, A b1501..3000"},
 		"late fill":   {"A a1..1000, A a2001..3000", "@1m, A b1001..2000"},
 		"early fill":  {"@1m, A a1..1000, A a2001..3000", "A b1001..2000"},
 		"other holes": {"A a1..500, A a511..1000, A a2001..2500, A a2511..3000", "@1m, A b1001..2000"},
 	}
-	for name, timelines := range recordings {
+	for _, name := range slices.Sorted(maps.Keys(recordings)) {
 		for _, format := range []capfile.Format{capfile.Pcap, capfile.Pcapng, capfile.NDJSON, capfile.BinaryFile} {
+			if !selects() {
+				continue
+			}
 			t.Run(fmt.Sprint(name, " ", format), func(t *testing.T) {
 				t.Parallel()
 				dir := archiveDir(t)
-				for _, steps := range timelines {
+				for _, steps := range recordings[name] {
 					mustImport(t, dir, config{Channel: "c"}, captureFile(t, "x.pcap", timeline(t, steps)...))
 				}
 				before := openJoins(t, dir)
@@ -156,7 +165,7 @@ func TestOwnExportProvesNoJoinAfterDamage(t *testing.T) {
 	t.Parallel()
 	withHole := captureFile(t, "1.pcap", timeline(t, "A a1..10000, A a20001..30000")...)
 	later := captureFile(t, "2.pcap", timeline(t, "@1m, A b10001..20000")...)
-	for seed := range uint64(testenv.Size(60, 6)) {
+	for seed := range uint64(testenv.Size(60, 2)) {
 		dir := archiveDir(t)
 		mustImport(t, dir, config{Channel: "c"}, withHole)
 		mustImport(t, dir, config{Channel: "c"}, later)

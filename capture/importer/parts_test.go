@@ -86,10 +86,14 @@ func recordingsIn(t *testing.T, ar string) []store.Info {
 
 // Parts are one recording if their groups show it. Otherwise a note reports the split.
 func TestPartsWithAnyLinesInAnyOrderAreOneRecordingOrNoted(t *testing.T) {
+	selects := sampler(7)
 	choices := [][]netip.AddrPort{{lineA, lineB}, {lineB, lineA}, {lineA}, {lineB}}
 	for _, name := range []string{"cboe-pitch", "moldudp64", "cme-mdp3"}[:testenv.Size(3, 1)] {
 		for i := range 16 {
 			one, three := choices[i/4], choices[i%4]
+			if !selects() {
+				continue
+			}
 			t.Run(fmt.Sprint(name, one, three), func(t *testing.T) {
 				t.Parallel()
 				files := []string{part(t, packetMakers[name], 1, 30, one...), part(t, packetMakers[name], 61, 90, three...)}
@@ -121,7 +125,7 @@ func importInEveryWay(t *testing.T, cfg config, files []string) map[string]strin
 
 // Each line loses packets, so the two may have nothing in common at the edge of a file.
 func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
-	for seed := range uint64(testenv.Size(60, 8)) {
+	for seed := range uint64(testenv.Size(60, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 1))
@@ -154,7 +158,8 @@ func TestLossyPartsInAnyOrderAreOneRecording(t *testing.T) {
 
 func TestOneFileForEachLineIsOneRecording(t *testing.T) {
 	t.Parallel()
-	for name, packet := range packetMakers {
+	for _, name := range slices.Sorted(maps.Keys(packetMakers))[:testenv.Size(len(packetMakers), 2)] {
+		packet := packetMakers[name]
 		files := []string{part(t, packet, 1, 100, lineA), part(t, packet, 40, 150, lineB)}
 		for how, notes := range importInEveryWay(t, config{Feed: feedNamed(name)}, files) {
 			if all := recordingsIn(t, how); len(all) != 1 || all[0].Messages != 150 || notes != "" {
@@ -295,7 +300,7 @@ func TestGroupsOfAnUnknownFeedGetOneNote(t *testing.T) {
 }
 
 func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
-	for seed := range uint64(testenv.Size(48, 8)) {
+	for seed := range uint64(testenv.Size(48, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 0))
@@ -323,19 +328,23 @@ func TestFilesOfHeartbeatsAreExportedInTheOrderOfTime(t *testing.T) {
 }
 
 func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
+	selects := sampler(5)
 	const lap = feed.Lap
 	for _, framing := range feed.All {
 		props := framing.Properties()
 		if !props.RollsOver {
 			continue
 		}
-		for name, bounds := range map[string][]moldcast.Seq{
-			"between files":    {lap - 99, lap + 1, lap + 101},
-			"in the old file":  {lap - 99, lap + 21, lap + 101},
-			"in a middle file": {lap - 99, lap - 9, lap + 21, lap + 101},
-			"after two files":  {lap - 99, lap - 49, lap + 1, lap + 101},
+		for _, bounds := range [][]moldcast.Seq{
+			{lap - 99, lap + 1, lap + 101},           // between files
+			{lap - 99, lap + 21, lap + 101},          // in the old file
+			{lap - 99, lap - 9, lap + 21, lap + 101}, // in a middle file
+			{lap - 99, lap - 49, lap + 1, lap + 101}, // after two files
 		} {
-			t.Run(props.Name+"/"+name, func(t *testing.T) {
+			if !selects() {
+				continue
+			}
+			t.Run(fmt.Sprint(props.Name, bounds), func(t *testing.T) {
 				t.Parallel()
 				var files []string
 				for i, next := range bounds[1:] {
@@ -359,7 +368,7 @@ func TestPartsAroundARollOverLeaveNoFalseHole(t *testing.T) {
 }
 
 func TestPartsAroundARollOverInAnyOrderAreStoredOnce(t *testing.T) {
-	for seed := range uint64(testenv.Size(60, 8)) {
+	for seed := range uint64(testenv.Size(60, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 2))

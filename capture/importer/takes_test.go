@@ -3,6 +3,7 @@ package importer_test
 import (
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -102,6 +103,7 @@ func checkTakes(t *testing.T, dir, want string) {
 // The takes do not depend on how the parts are spread over files and imports, or
 // on an earlier import that was cut short. A repetition changes nothing.
 func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
+	selects := sampler(7)
 	for _, c := range []struct{ name, parts, want string }{
 		{"next day", "A a1..1000; @24h, A b1..1400", "a1..1000 | b1..1400"},
 		{"previous day", "@24h, A b1..1400; A a1..1000", "b1..1400 | a1..1000"},
@@ -119,7 +121,8 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 		{"answers", "R a1..10, A a21..50, R a61..70, R a11..20; @1s, A a51..60, A a71..90, R a91..99", "a1..99"},
 		{"answers of two days", "A a1..50, A a61..90, @9s, R a51..60; @24h, R b91..99, A b1..20, R b21..30, A b31..90", "a1..90 | b1..99"},
 	} {
-		for format, write := range map[string]func(testing.TB, string, ...dgram) string{"pcap": captureFile, "ndjson": messageFile} {
+		for _, format := range []string{"pcap", "ndjson"} {
+			write := map[string]func(testing.TB, string, ...dgram) string{"pcap": captureFile, "ndjson": messageFile}[format]
 			if format == "ndjson" && (strings.ContainsAny(c.parts, "BR") || strings.Contains(c.parts, "end")) {
 				continue // A message file has no lines, answers or ends.
 			}
@@ -130,15 +133,19 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 				files, all = append(files, write(t, "x."+format, ds...)), append(all, ds...)
 			}
 			whole := write(t, "x."+format, all...)
-			for way, imports := range map[string][][]string{
+			ways := map[string][][]string{
 				"imports": slices.Collect(slices.Chunk(files, 1)), "files": {files}, "file": {{whole}},
 				"resumed": {{write(t, "x."+format, all[:len(all)*9/10]...)}, {whole}},
-			} {
+			}
+			for _, way := range slices.Sorted(maps.Keys(ways)) {
+				if !selects() {
+					continue
+				}
 				t.Run(c.name+"/"+format+"/"+way, func(t *testing.T) {
 					t.Parallel()
 					ar := archiveDir(t)
 					run := func() string {
-						for _, names := range imports {
+						for _, names := range ways[way] {
 							mustImport(t, ar, config{Session: session("S")}, names...)
 						}
 						want := strings.Split(c.want, " | ")
@@ -161,7 +168,7 @@ func TestImportFindsTheSameTakesInAnyFiles(t *testing.T) {
 // import is cut short anywhere, completed and repeated.
 func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(testenv.Size(300, 10)) {
+	for seed := range uint64(testenv.Size(300, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := testenv.Rand(seed, 15)
 			pause := []time.Duration{time.Second, time.Minute, 24 * time.Hour}[seed%3]
@@ -198,6 +205,7 @@ func TestImportSeparatesTakesOnImpairedLines(t *testing.T) {
 }
 
 func TestImportIsNotSplitByAWrongTime(t *testing.T) {
+	selects := sampler(3)
 	t.Parallel()
 	for _, c := range []struct {
 		steps string
@@ -212,6 +220,9 @@ func TestImportIsNotSplitByAWrongTime(t *testing.T) {
 		{"A a1..10, @24h, A b1..400", nil, "a1..10 | b1..400"},
 	} {
 		for _, off := range []time.Duration{18 * time.Hour, -18 * time.Hour} {
+			if !selects() {
+				continue
+			}
 			t.Run(fmt.Sprint(c.steps, c.wrong, off), func(t *testing.T) {
 				ds := timeline(t, c.steps)
 				for _, i := range c.wrong {

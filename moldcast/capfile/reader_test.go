@@ -228,7 +228,7 @@ func TestFragmentsAreReassembledInAnyOrder(t *testing.T) {
 				for i := range n {
 					p := bytes.Clone(big)
 					p[30] = byte(i)
-					all = append(all, fragments(t, dst, uint16(i), p, rapid.SampledFrom([]int{8, 64, 1480}).Draw(rt, "size"))...)
+					all = append(all, fragments(t, dst, uint16(i), p, rapid.SampledFrom([]int{testenv.Size(8, 256), 512, 1480}).Draw(rt, "size"))...)
 				}
 				all = rapid.Permutation(all).Draw(rt, "order")
 				var rs []record
