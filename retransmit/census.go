@@ -97,7 +97,10 @@ func (m *Meter) Clients(n int) (list []ClientStatus, forgotten uint64) {
 	forgotten = m.census.forgotten
 	m.mu.Unlock() // Sorting must not delay answers.
 	slices.SortFunc(clients, func(a, b Client) int {
-		return cmp.Or(cmp.Compare(b.Requests, a.Requests), a.Addr.Compare(b.Addr))
+		if a.Requests != b.Requests {
+			return cmp.Compare(b.Requests, a.Requests)
+		}
+		return a.Addr.Compare(b.Addr)
 	})
 	for i := range min(n, len(clients)) {
 		list = append(list, m.describe(&clients[i]))
