@@ -133,7 +133,7 @@ func serve(t *testing.T, cfg Config) (url string) {
 	if cfg.Port == nil {
 		cfg.Port = new(Port)
 	}
-	cfg.Port.Listener, cfg.Port.Log = l.(*net.TCPListener), slog.New(slog.DiscardHandler)
+	cfg.Port.Listener, cfg.Port.Log = l, slog.New(slog.DiscardHandler)
 	done := make(chan error, 1)
 	go func() {
 		done <- cfg.Port.Serve(t.Context(), Handler(t.Context(), cfg))

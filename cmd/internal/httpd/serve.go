@@ -27,6 +27,7 @@ const (
 
 const (
 	maxConns     = 1024
+	maxUnsent    = 64 << 10 // bytes in a socket
 	maxHeader    = 8 << 10
 	readTimeout  = 5 * time.Second
 	writeTimeout = 20 * time.Second
@@ -36,7 +37,7 @@ const (
 
 // A Port is the socket of --http with the rules for its clients.
 type Port struct {
-	Listener *net.TCPListener
+	Listener net.Listener // of TCP
 	Security Security
 	Allow    []netip.Prefix // nil means admit.DefaultAllow
 	Hosts    []string       // the DNS names of the node; a port is ignored
@@ -87,7 +88,6 @@ func (p *Port) Serve(ctx context.Context, h http.Handler) error {
 
 // limitedListener leaves further connections in the kernel's queue.
 func (p *Port) limitedListener() net.Listener {
-	limitUnsent(p.Listener)
 	accepts := rate.NewLimiter(requestRate, requestRate)
 	if p.Security.HasTLS {
 		accepts = rate.NewLimiter(handshakeRate, handshakeRate)
@@ -102,7 +102,12 @@ type pacedListener struct {
 
 func (l pacedListener) Accept() (net.Conn, error) {
 	time.Sleep(l.accepts.Reserve().Delay())
-	return l.Listener.Accept()
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	limitUnsent(c.(*net.TCPConn))
+	return c, nil
 }
 
 // connLimit leaves half of the file descriptors to the archive.
@@ -115,10 +120,9 @@ func connLimit(clients int) int {
 }
 
 // limitUnsent keeps the kernel from queueing megabytes of old events and books for a slow
-// client. Connections inherit the option. Without it, they only need more memory.
-func limitUnsent(l *net.TCPListener) {
-	const maxUnsent = 64 << 10
-	socket, err := l.SyscallConn()
+// client. Without the option, the connection only needs more memory.
+func limitUnsent(c *net.TCPConn) {
+	socket, err := c.SyscallConn()
 	if err != nil {
 		return
 	}

@@ -111,7 +111,7 @@ func ListenHTTP(c *config.Config, log *slog.Logger, ready *Ready) (*httpd.Port, 
 	case security.HasPasswords && !security.HasTLS:
 		log.Warn("passwords of the HTTP port are sent in clear text; add tls_server_config to the file http_config")
 	}
-	port := &httpd.Port{Listener: l.(*net.TCPListener), Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
+	port := &httpd.Port{Listener: l, Security: security, Allow: c.Allow, Hosts: []string{string(c.HTTP)}, Log: log}
 	for _, name := range c.HTTPHosts {
 		port.Hosts = append(port.Hosts, string(name))
 	}
