@@ -327,9 +327,11 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 }
 
 // serve starts the request server and the HTTP server, if they are configured.
-func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (requests node.RequestServer, err error) {
+func (c *replayCommand) serve(ctx context.Context, tasks *errgroup.Group, player *replay.Player) (node.RequestServer, error) {
 	var ready node.Ready
+	var requests node.RequestServer
 	if c.cfg.RetransmitListen != "" {
+		var err error
 		requests, err = node.ListenReplay(c.cfg, player, c.log)
 		if err != nil {
 			return nil, err
