@@ -29,7 +29,7 @@ type Piece struct {
 	First   Seq
 	Msgs    Messages // at least one
 	Time    Stamp    // when a replay sends the messages
-	Arrival Stamp    // when they arrived; equal to Time unless they are repaired
+	Arrival Stamp    // when they arrived; equal to Time unless they are repaired, or an import has corrected Time
 	Line    uint8    // 0 is line A, 1 line B …; AnswerLine for retransmissions
 	Flags   PieceFlags
 	Header  Header

@@ -110,7 +110,7 @@ func (w *window) checkedTime(clock moldcast.Stamp) moldcast.Stamp {
 	switch {
 	case own == 0 || own < clock-w.disorder:
 		return clock
-	case w.lastStep <= w.first: // No witness is earlier.
+	case own <= w.witness(1): // It is not ahead.
 		return own
 	}
 	before, after := clock, w.witness(1)

@@ -85,8 +85,7 @@ func TestAnIEXBookIsRightOrDegraded(t *testing.T) {
 }
 
 func TestSamplesOfITCHEqualLooksDespiteAWrongTime(t *testing.T) {
-	testenv.LongOnly(t)
-	for _, amount := range []time.Duration{700 * ms, time.Hour, -170 * ms, -1070 * ms, -time.Hour} {
+	for _, amount := range []time.Duration{700 * ms, -1070 * ms, time.Hour, -170 * ms, -time.Hour}[:testenv.Size(5, 2)] {
 		rec, all := record(t, func(w *store.Recording) {
 			for q := moldcast.Seq(1); q < 40; q++ {
 				m := fmt.Appendf(nil, "A\x00\x01..tttttt%8dB\x00\x00\x00\x01A       \x00\x00\x00\x01", q)

@@ -32,7 +32,7 @@ func TestBookAndSamplesDoubtTheSameMoments(t *testing.T) {
 		"far ahead":                      {[]dgram{topsQuote(6, "AAA", time.Hour)}, 6300 * ms, "AAA", "6,,0,degraded"},
 		"after the next message":         {[]dgram{topsQuote(6, "AAA", time.Hour)}, 7000 * ms, "AAA", "6,,0,ok"},
 		"before the time that it claims": {[]dgram{topsQuote(6, "AAA", -3000*ms)}, 2500 * ms, "AAA", "2,,0,ok"},
-		"far back":                       {[]dgram{topsQuote(6, "AAA", -3000*ms)}, 4500 * ms, "AAA", "4,,0,degraded"},
+		"far back":                       {[]dgram{topsQuote(6, "AAA", -3000*ms)}, 4500 * ms, "AAA", "6,,0,degraded"},
 		"far back, and near":             {[]dgram{topsQuote(6, "AAA", -3000*ms)}, 5500 * ms, "AAA", "6,,0,degraded"},
 		"lost, and perhaps late":         {nil, 4900 * ms, "AAA", "4,,0,degraded"},
 		"lost after its next":            {nil, 4900 * ms, "BBB", "3,,0,ok"},
