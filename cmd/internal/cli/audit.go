@@ -49,9 +49,7 @@ func runAudit(e *env, a *store.Archive, all bool) error {
 	if err := e.printResult(result, func(w io.Writer) { printAudit(e, w, result) }); err != nil || result.OK {
 		return err
 	}
-	for _, b := range breaks {
-		e.notef("audit.log %v", b)
-	}
+	printEach(e.stderr, "audit.log %v", breaks)
 	return fmt.Errorf("the chain of the audit log has %s", term.Count(len(breaks), "break"))
 }
 

@@ -72,16 +72,21 @@ func runCapture(ctx context.Context, e *env) error {
 	case !e.cfg.Strict:
 	case stopped.MessagesLost > 0 || stopped.Holes > 0:
 		return fmt.Errorf("--strict: %s lost, %s", term.Count(stopped.MessagesLost, "message"), term.Count(stopped.Holes, "hole"))
-	case !stopped.Verdict.Sound():
-		return fmt.Errorf("--strict: %s", verdictLine(stopped.Recordings))
-	case len(stopped.Recordings) == 0 && len(stopped.Strangers) > 0:
-		return errors.New("--strict: only strangers were recorded; name the venue with source=ADDR in each line")
-	case len(stopped.Recordings) == 0 && stopped.QueueDropped+stopped.KernelDropped > 0:
-		return errors.New("--strict: packets were dropped, and nothing was recorded")
-	case len(stopped.Recordings) == 0:
-		return errors.New("--strict: nothing was recorded; check the lines and the interface")
+	case !stopped.Verdict.Sound() || len(stopped.Recordings) == 0:
+		return fmt.Errorf("--strict: %s", outcomeOf(stopped))
 	}
 	return nil
+}
+
+// outcomeOf returns the verdict of a capture, or why it has none.
+func outcomeOf(s node.Stopped) string {
+	switch {
+	case len(s.Recordings) > 0:
+		return verdictLine(s.Recordings)
+	case len(s.Strangers) > 0:
+		return "only strangers were recorded; name the venue with source=ADDR in each line"
+	}
+	return "nothing was recorded; check --line, --interface, --feed and --session"
 }
 
 // sealUnlessHurried seals the journal and uploads the segments, unless a signal demands a fast exit.
@@ -129,14 +134,7 @@ func printStopped(e *env, w io.Writer, s node.Stopped, sealed bool) {
 		t.Row("upload", backlogText(s.Upload, e.zone))
 	}
 	t.Flush()
-	switch {
-	case len(s.Recordings) > 0:
-		term.Fprintln(w, verdictLine(s.Recordings))
-	case len(s.Strangers) > 0:
-		term.Fprintln(w, "Only strangers were recorded. Name the venue with source=ADDR in each line.")
-	default:
-		term.Fprintln(w, "Nothing was recorded. Check --line, --interface, --feed and --session.")
-	}
+	term.Fprintln(w, outcomeOf(s))
 }
 
 // exitIfStalled ends a capture that writes nothing for blockedLimit after SIGTERM. A disk that

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"os/signal"
-	"strings"
 	"syscall"
 
 	"github.com/moldtape/moldtape/replay/inspect"
@@ -31,23 +30,23 @@ With --json, each line is one object. Holes are named on stderr, and give exit c
 			"moldtape cat latest --follow --type E,C,P,Q --json",
 		groups: []string{rangeGroup + " symbol type follow"},
 		flags:  c,
-		run: func(ctx context.Context, args []string) error {
-			if err := c.check(); err != nil {
-				return err
-			}
-			cfg := inspect.CatConfig{
-				Symbols: TableFlags{Symbols: c.Symbols}.symbols(), Follow: c.Follow,
-				JSON: c.json, Zone: c.zone.Location, Out: c.stdout.w, Notef: c.notef,
-			}
-			if c.Symbols != nil && cfg.Symbols == nil {
-				return usagef("--symbol: want a name, such as AAPL")
-			}
-			for _, list := range c.Types {
-				cfg.Types = append(cfg.Types, strings.Split(list, ",")...)
-			}
-			return c.withView(args[0], func(v *store.View) error { return c.cat(ctx, v, cfg) })
-		},
+		run:    c.run,
 	}
+}
+
+func (c *catCommand) run(ctx context.Context, args []string) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	symbols, err := parseSymbols(c.Symbols)
+	if err != nil {
+		return err
+	}
+	cfg := inspect.CatConfig{
+		Symbols: symbols, Types: splitNames(c.Types), Follow: c.Follow,
+		JSON: c.json, Zone: c.zone.Location, Out: c.stdout.w, Notef: c.notef,
+	}
+	return c.withView(args[0], func(v *store.View) error { return c.cat(ctx, v, cfg) })
 }
 
 func (c *catCommand) cat(ctx context.Context, v *store.View, cfg inspect.CatConfig) (err error) {

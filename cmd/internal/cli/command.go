@@ -204,3 +204,20 @@ func checkRepeats(c *cobra.Command) (err error) {
 	})
 	return err
 }
+
+// splitNames returns the names of a repeated flag whose values are lists such as a,b.
+func splitNames(lists []string) (names []string) {
+	for _, list := range lists {
+		names = append(names, strings.Split(list, ",")...)
+	}
+	return names
+}
+
+// parseSymbols returns the names of --symbol in upper case, as both venues send them.
+func parseSymbols(lists []string) ([]string, error) {
+	names := strings.Fields(strings.ToUpper(strings.Join(splitNames(lists), " ")))
+	if len(lists) > 0 && len(names) == 0 {
+		return nil, usagef("--symbol: want a name, such as AAPL")
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names))), nil
+}

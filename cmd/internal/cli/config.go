@@ -87,14 +87,10 @@ func configCheck(e *env, file string) error {
 	cfg, err := config.Load("capture", file, e.overrides)
 	var faults config.Faults
 	if errors.As(err, &faults) {
-		for _, f := range faults {
-			e.notef("%v", f)
-		}
+		printEach(e.stderr, "%v", faults)
 		return cmp.Or[error](e.printResult(checkResult{Faults: faults}, func(io.Writer) {}), &exitError{code: exitUsage})
 	}
-	for _, warning := range cfg.Warnings {
-		e.notef("%v", warning)
-	}
+	printEach(e.stderr, "%v", cfg.Warnings)
 	return e.printResult(checkResult{OK: true, Config: cfg}, func(w io.Writer) {
 		t := term.NewTable(w, "CHANNEL", "FEED", "LINES", "SESSIONS", "REREQUEST", "RECOVERY")
 		for _, c := range cfg.Channels {

@@ -133,13 +133,6 @@ func (c *conformanceCommand) testHandler(ctx context.Context, view *store.View) 
 	return err
 }
 
-func splitNames(lists []string) (names []string) {
-	for _, list := range lists {
-		names = append(names, strings.Split(list, ",")...)
-	}
-	return names
-}
-
 // printScenarios lists the scenarios of conformance.
 func printScenarios(w io.Writer) {
 	t := term.NewTable(w)
@@ -164,9 +157,7 @@ func printScenario(w io.Writer, r *conformance.Result) {
 	default:
 		term.Fprintf(w, "%s %s (%.1f s, %s)\n", r.Verdict, r.Name, r.Seconds, term.Count(r.Requests, "request"))
 	}
-	for _, line := range r.Lines() {
-		term.Fprintf(w, "     %s\n", line)
-	}
+	printEach(w, "     %s", r.Lines())
 }
 
 // printConformance writes the totals.

@@ -124,12 +124,8 @@ func printStated(w io.Writer, recordings []evidence.Stated, noun string) {
 
 // reportProblems prints notes and problems on stderr. A problem gives exit code 1.
 func reportProblems(ctx context.Context, e *env, notes, problems []string) error {
-	for _, note := range notes {
-		e.notef("note: %s", note)
-	}
-	for _, problem := range problems {
-		e.notef("moldtape: %s", problem)
-	}
+	printEach(e.stderr, "note: %s", notes)
+	printEach(e.stderr, "moldtape: %s", problems)
 	if ctx.Err() == nil && len(problems) > 0 {
 		return errReported
 	}

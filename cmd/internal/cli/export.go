@@ -9,7 +9,6 @@ import (
 	"math"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +29,12 @@ type exportCommand struct {
 	Group      netip.AddrPort `name:"group" help:"Address the packets to this group. Default: the first line, or 239.255.0.1:26400."`
 	AllowHoles bool           `name:"allow-holes" help:"Leave out missing and damaged messages instead of failing."`
 	RangeFlags
-	TableFlags
+
+	// These select a table.
+	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book" help:"trades, quotes (best bid and offer) or book (samples of the levels)."`
+	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
+	Every   time.Duration `name:"every" range:"1ms..24h" help:"Write samples at this interval. Default: 1s for book, each change for quotes."`
+	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
 }
 
 func newExportCommand(e *env) command {
@@ -45,35 +49,43 @@ On stdout the default is pcap, or csv with --what. The file appears only when it
 			"moldtape export latest -o open.parquet --what quotes --tz America/New_York --from-time 09:30 --to-time 09:31",
 		groups: []string{"Where to write: output format as group", rangeGroup + " allow-holes", "Tables: what symbol every depth"},
 		flags:  c,
-		run: func(ctx context.Context, args []string) error {
-			format := c.outputFormat()
-			switch {
-			case c.Output == "":
-				return usagef("-o: want a FILE, or - for stdout")
-			case format == "":
-				return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", c.Output)
-			case c.As != "" && !format.HasFrames():
-				return usagef("--as: want the format pcap or pcapng")
-			case c.json && c.Output == "-":
-				return usagef("--json and -o - both use stdout; want -o FILE")
-			}
-			if err := c.check(); err != nil {
-				return err
-			}
-			if err := c.checkTable(format); err != nil {
-				return err
-			}
-			return c.withView(args[0], func(v *store.View) error {
-				if c.What != "" {
-					return c.exportTable(ctx, v, format)
-				}
-				return c.export(ctx, v, export.Config{
-					File: c.Output, Stdout: c.stdout, Format: format,
-					AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles,
-				})
-			})
-		},
+		run:    c.run,
 	}
+}
+
+func (c *exportCommand) run(ctx context.Context, args []string) error {
+	format := c.outputFormat()
+	switch {
+	case c.Output == "":
+		return usagef("-o: want a FILE, or - for stdout")
+	case format == "":
+		return usagef("-o %s: the name implies no format; want --format pcap, pcapng, binaryfile, ndjson, raw, csv or parquet", c.Output)
+	case c.As != "" && !format.HasFrames():
+		return usagef("--as: want the format pcap or pcapng")
+	}
+	if err := c.checkOutput(c.Output); err != nil {
+		return err
+	}
+	if err := c.check(); err != nil {
+		return err
+	}
+	if err := c.checkTable(format); err != nil {
+		return err
+	}
+	symbols, err := parseSymbols(c.Symbols)
+	if err != nil {
+		return err
+	}
+	c.Symbols = symbols
+	return c.withView(args[0], func(v *store.View) error {
+		if c.What != "" {
+			return c.exportTable(ctx, v, format)
+		}
+		return c.export(ctx, v, export.Config{
+			File: c.Output, Stdout: c.stdout, Format: format,
+			AsMoldUDP64: c.As != "", Group: c.Group, AllowHoles: c.AllowHoles,
+		})
+	})
 }
 
 // outputFormat returns the format that the flags name or imply, or "".
@@ -123,14 +135,6 @@ func (c *exportCommand) export(ctx context.Context, v *store.View, cfg export.Co
 	})
 }
 
-// TableFlags select a table. The type is exported for the same reason as RangeFlags.
-type TableFlags struct {
-	What    string        `name:"what" arg:"TABLE" oneof:"trades|quotes|book" help:"trades, quotes (best bid and offer) or book (samples of the levels)."`
-	Symbols []string      `name:"symbol" arg:"NAME,…" help:"Write only these symbols."`
-	Every   time.Duration `name:"every" range:"1ms..24h" help:"Write samples at this interval. Default: 1s for book, each change for quotes."`
-	Depth   *int          `name:"depth" range:"0.." help:"Write this many levels of book, or all for 0. Default: 10."`
-}
-
 func (c *exportCommand) checkTable(format capfile.Format) error {
 	isTable := format == export.CSV || format == export.Parquet
 	what := export.What(c.What)
@@ -142,8 +146,6 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 		return usagef("--what: want the format csv or parquet")
 	case !isTable && c.Symbols != nil:
 		return usagef("--symbol: want --what, and the format csv or parquet")
-	case c.Symbols != nil && c.symbols() == nil:
-		return usagef("--symbol: want a name, such as AAPL")
 	case c.Every != 0 && what != export.Quotes && what != export.Book:
 		return usagef("--every: want --what quotes or book")
 	case c.Depth != nil && what != export.Book:
@@ -156,16 +158,10 @@ func (c *exportCommand) checkTable(format capfile.Format) error {
 	return nil
 }
 
-// symbols returns the names in upper case, as both venues send them.
-func (f TableFlags) symbols() []string {
-	names := strings.Fields(strings.ToUpper(strings.ReplaceAll(strings.Join(f.Symbols, ","), ",", " ")))
-	return slices.Compact(slices.Sorted(slices.Values(names)))
-}
-
 func (c *exportCommand) exportTable(ctx context.Context, v *store.View, format capfile.Format) (err error) {
 	cfg := export.TableConfig{
 		File: c.Output, Stdout: c.stdout, Format: format, AllowHoles: c.AllowHoles,
-		What: export.What(c.What), Symbols: c.symbols(), Every: c.Every, Depth: 10,
+		What: export.What(c.What), Symbols: c.Symbols, Every: c.Every, Depth: 10,
 	}
 	if c.Depth != nil {
 		cfg.Depth = *c.Depth

@@ -183,7 +183,7 @@ func TestFlippedBitNeverChangesAMessage(t *testing.T) {
 		flipDir + "000001.sst", flipDir + "000002.sst", flipDir + "manifest.jsonl", flipDir + "snapshots/1001",
 		"journal/000003", "journal/000003", "audit.log", "archive.json",
 	}
-	for try := range testenv.Size(200, 20) {
+	for try := range testenv.Size(200, len(files)) {
 		t.Run(fmt.Sprint(try), func(t *testing.T) {
 			file, rnd := files[try%len(files)], testenv.Rand(7, uint64(try))
 			bad := flipped(t, good, file, func(b []byte) int { return usedBit(rnd, b) })
@@ -216,7 +216,8 @@ func TestRepairCorrectsEachNewlineOfALog(t *testing.T) {
 			t.Fatal(err)
 		}
 		end := 0
-		for line := range bytes.Lines(content) {
+		lines := slices.Collect(bytes.Lines(content))
+		for _, line := range lines[:testenv.Size(len(lines), 2)] {
 			end += len(line)
 			checkRepair(t, flipped(t, good, file, func([]byte) int { return 8*end - 3 }), good, all)
 		}

@@ -90,15 +90,10 @@ func DescribeFlag(f *pflag.Flag) (name, help string) {
 // completeArgs offers recordings where the usage line has one, and files for a FILE.
 func completeArgs(e *env) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
-		words := strings.Fields(c.Use)[1:]
-		word := ""
-		if len(args) < len(words) {
-			word = words[len(args)]
-		} else if len(words) > 0 {
-			word = words[0]
-		}
+		words := strings.Fields(c.Use)
+		word := words[min(1+len(args), len(words)-1)]
 		switch {
-		case strings.Contains(c.Use, "RECORDING...") || len(args) == 0 && strings.Trim(word, "[]") == "RECORDING":
+		case strings.Contains(c.Use, "RECORDING...") || strings.Trim(word, "[]") == "RECORDING" && len(args) == 0:
 			return append(completeRefs(e, store.Ref.String), "latest", "yesterday"), cobra.ShellCompDirectiveNoFileComp
 		case strings.Contains(word, "FILE"):
 			return nil, cobra.ShellCompDirectiveDefault

@@ -88,9 +88,10 @@ func (c *importCommand) run(ctx context.Context, names []string) error {
 		return err
 	case r.Faults > 0:
 		return errReported
-	case c.cfg.Strict && r.Holes > 0:
+	case !c.cfg.Strict:
+	case r.Holes > 0:
 		return fmt.Errorf("--strict: %s left", term.Count(r.Holes, "hole"))
-	case c.cfg.Strict && !r.Verdict.Sound():
+	case !r.Verdict.Sound():
 		return fmt.Errorf("--strict: %s", verdictLine(r.Recordings))
 	}
 	return nil
@@ -110,9 +111,7 @@ func openImport(ctx context.Context, e *env) (*store.Archive, error) {
 
 // noteFaults bypasses the log, which would collapse the faults into a count.
 func noteFaults(e *env, r *importer.Report) {
-	for _, fault := range r.FaultList {
-		e.notef("moldtape: %v", fault)
-	}
+	printEach(e.stderr, "moldtape: %v", r.FaultList)
 	if more := r.Faults - int64(len(r.FaultList)); more > 0 {
 		e.notef("moldtape: and %s", term.Count(more, "more fault"))
 	}
@@ -120,9 +119,7 @@ func noteFaults(e *env, r *importer.Report) {
 
 // printImport writes the notes, one line for each recording, and the verdict.
 func printImport(w io.Writer, r *importer.Report) {
-	for _, note := range r.Notes {
-		term.Fprintln(w, "note:", note)
-	}
+	printEach(w, "note: %v", r.Notes)
 	for _, s := range r.Sessions {
 		var held any = "no message"
 		if s.HeadSeq > s.FirstSeq {

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/moldtape/moldtape/capture/importer"
+	"github.com/moldtape/moldtape/cmd/internal/term"
 	"github.com/moldtape/moldtape/moldcast"
 	"github.com/moldtape/moldtape/moldcast/capfile"
 	"github.com/moldtape/moldtape/moldcast/itch"
@@ -121,14 +122,14 @@ func TestExportKeepsOrReportsUnsequencedPackets(t *testing.T) {
 // One import accepts any number of sessions, and leaves all of them sealed.
 func TestImportSealsAnyNumberOfSessions(t *testing.T) {
 	t.Parallel()
-	const sessions = 300
+	sessions := testenv.Size(300, 20)
 	var ds []dgram
 	for i := range 5 * sessions {
 		ds = append(ds, dataOf(fmt.Sprint("S", i%sessions), lineA, moldcast.Stamp(i), 1+i/sessions, 1, "m"))
 	}
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "x.pcap", ds...))
-	if report, _ := mustExit(t, 0, ar, "verify"); !strings.Contains(report, "\nintact: 1,500 messages in 300 recordings") {
+	if report, _ := mustExit(t, 0, ar, "verify"); !strings.Contains(report, fmt.Sprintf("\nintact: %s messages in %d recordings", term.Comma(5*sessions), sessions)) {
 		t.Error(report)
 	}
 	checkSealed(t, ar)

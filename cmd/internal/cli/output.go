@@ -45,6 +45,14 @@ func (e *env) printResult(v any, text func(w io.Writer)) error {
 	return nil
 }
 
+// checkOutput refuses to write both data and JSON to stdout.
+func (e *env) checkOutput(file string) error {
+	if e.json && file == "-" {
+		return usagef("--json and -o - both use stdout; want -o FILE")
+	}
+	return nil
+}
+
 // printEvent prints the start or the summary of a long-running command. It is
 // like printResult, but also prints JSON if stdout is not a terminal.
 func (e *env) printEvent(v any, text func(w io.Writer)) error {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moldtape/moldtape/cmd/internal/config"
@@ -76,12 +75,8 @@ func printPrune(e *env, w io.Writer, r retention.Report) {
 		}
 		t.Flush()
 	}
-	for _, name := range r.Held {
-		e.notef("%s is on hold", name)
-	}
-	for _, name := range r.Unreadable {
-		e.notef("%s is kept because its manifest is damaged; run `moldtape repair %[1]s`", name)
-	}
+	printEach(e.stderr, "%s is on hold", r.Held)
+	printEach(e.stderr, "%s is kept because its manifest is damaged; run `moldtape repair %[1]s`", r.Unreadable)
 	for _, i := range r.Locked {
 		e.notef("%s %d..%d is kept: %s", i.Session, i.FirstSeq, i.LastSeq, i.Reason)
 	}
@@ -101,24 +96,6 @@ func printPrune(e *env, w io.Writer, r retention.Report) {
 	}
 	e.notef("%s %s: %s before, %s after", what, verb, term.Bytes(r.BytesBefore), term.Bytes(r.BytesAfter))
 	if r.Over > 0 {
-		e.notef("--max-bytes is exceeded by %s: %s cannot be deleted", term.Bytes(r.Over), describeKept(r))
+		e.notef("--max-bytes is exceeded by %s, because the rest must be kept; %s of it is not sealed yet", term.Bytes(r.Over), term.Bytes(r.BytesJournal))
 	}
-}
-
-// describeKept names what keeps the archive above --max-bytes.
-func describeKept(r retention.Report) string {
-	var parts []string
-	if n := len(r.Held); n > 0 {
-		parts = append(parts, term.Count(n, "recording")+" on hold")
-	}
-	if n := len(r.Unreadable); n > 0 {
-		parts = append(parts, term.Count(n, "recording")+" with a damaged manifest")
-	}
-	if n := len(r.Locked) + r.NotUploaded; n > 0 {
-		parts = append(parts, term.Count(n, "segment")+" locked or not uploaded")
-	}
-	if r.BytesJournal > 0 {
-		parts = append(parts, "messages that are not sealed yet")
-	}
-	return cmp.Or(strings.Join(parts, " and "), "the remaining files")
 }

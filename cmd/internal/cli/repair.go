@@ -132,18 +132,12 @@ func (c *repairCommand) addSource(ctx context.Context, job *repair.Job, from, fe
 
 // printRepair writes the findings, and the totals as the last line.
 func printRepair(w io.Writer, r *repair.Report) {
-	for _, f := range r.Acknowledged {
-		term.Fprintln(w, "acknowledged:", f)
-	}
+	printEach(w, "acknowledged: %v", r.Acknowledged)
 	for _, d := range r.Proved {
 		term.Fprintln(w, "proved harmless:", d.Describe())
 	}
-	for _, text := range r.Accepted {
-		term.Fprintln(w, "accepted:", text)
-	}
-	for _, f := range r.Faults {
-		term.Fprintln(w, "fault:", f)
-	}
+	printEach(w, "accepted: %v", r.Accepted)
+	printEach(w, "fault: %v", r.Faults)
 	for _, d := range r.Doubts {
 		term.Fprintln(w, "doubt:", d.Describe())
 	}

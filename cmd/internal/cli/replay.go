@@ -257,9 +257,7 @@ func (c *replayCommand) narrowStreams(streams []replay.Stream) ([]replay.Stream,
 	if len(empty) == len(streams) {
 		return nil, errors.Join(empty...)
 	}
-	for _, err := range empty {
-		c.notef("moldtape: %v", err)
-	}
+	printEach(c.stderr, "moldtape: %v", empty)
 	return slices.DeleteFunc(streams, func(s replay.Stream) bool { return s.View == nil }), nil
 }
 
@@ -314,14 +312,13 @@ func (c *replayCommand) play(ctx context.Context, cfg replay.Config, network *re
 		return err
 	case report.Damaged > 0:
 		return fmt.Errorf("the replay skipped %s; `moldtape verify` lists the damage", term.Count(report.Damaged, "damaged range"))
-	case c.cfg.Strict && report.Holes > 0:
-		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
-	case c.cfg.Strict && report.NeverRequested > 0 && requests == nil:
-		return fmt.Errorf("--strict: %s never requested; the replay sees requests only with --retransmit-listen", term.Count(report.NeverRequested, "dropped message"))
-	case c.cfg.Strict && report.NeverRequested > 0:
-		return fmt.Errorf("--strict: %s never requested", term.Count(report.NeverRequested, "dropped message"))
 	case c.cfg.MaxLateness > 0 && report.PacingError.Max > c.cfg.MaxLateness.Seconds():
 		return fmt.Errorf("a packet was %v late, and max_lateness is %v", term.Seconds(report.PacingError.Max), c.cfg.MaxLateness)
+	case !c.cfg.Strict:
+	case report.Holes > 0:
+		return fmt.Errorf("--strict: %s", term.Count(report.Holes, "hole"))
+	case report.NeverRequested > 0:
+		return fmt.Errorf("--strict: %s never requested at --retransmit-listen", term.Count(report.NeverRequested, "dropped message"))
 	}
 	return nil
 }
@@ -370,6 +367,8 @@ func (c *replayCommand) handler(ctx context.Context, player *replay.Player) http
 
 const replayKeys = "space pause, + - speed, ← → 10 s, ↓ ↑ 1 min, . next packet, q quit"
 
+var seeks = map[rune]time.Duration{'←': -10 * time.Second, '→': 10 * time.Second, '↓': -time.Minute, '↑': time.Minute}
+
 func (c *replayCommand) readsKeys() bool {
 	return term.IsTerminal(c.stderr) && term.IsTerminal(c.stdin)
 }
@@ -387,20 +386,19 @@ func (c *replayCommand) console(ctx context.Context, p *replay.Player) {
 		}
 	}
 	defer term.StatusLine(c.stderr, func() string { return p.Status().Line(last.In(c.zone.Location)) })()
-	term.ReadKeys(ctx, c.stdin, func(key string) {
-		seeks := map[string]time.Duration{"left": -10 * time.Second, "right": 10 * time.Second, "down": -time.Minute, "up": time.Minute}
+	term.ReadKeys(ctx, c.stdin, func(key rune) {
 		switch key {
-		case " ":
+		case ' ':
 			p.Toggle()
-		case "+", "=":
+		case '+', '=':
 			p.Scale(2)
-		case "-", "_":
+		case '-', '_':
 			p.Scale(0.5)
-		case "left", "right", "down", "up":
+		case '←', '→', '↓', '↑':
 			p.SeekBy(seeks[key])
-		case ".":
+		case '.':
 			p.Step()
-		case "q", "Q":
+		case 'q', 'Q':
 			p.Quit()
 		}
 	})

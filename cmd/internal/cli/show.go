@@ -245,9 +245,7 @@ func showBursts(ctx context.Context, e *env, v *store.View) error {
 		for i, b := range r.Bursts {
 			term.Fprintf(w, "%d: %s\n", i+1, b.Replay)
 		}
-		for _, note := range r.Notes {
-			term.Fprintf(w, "note: %s\n", note)
-		}
+		printEach(w, "note: %s", r.Notes)
 	})
 }
 

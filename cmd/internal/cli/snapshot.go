@@ -128,8 +128,8 @@ func (c *snapshotCommand) put(ctx context.Context) error {
 }
 
 func (c *snapshotCommand) get(ctx context.Context) error {
-	if c.json && c.Output == "-" {
-		return usagef("--json and -o - both use stdout: want -o FILE")
+	if err := c.checkOutput(c.Output); err != nil {
+		return err
 	}
 	info, err := c.copyOut(ctx)
 	if damaged, ok := errors.AsType[*snapshot.DamageError](err); ok {

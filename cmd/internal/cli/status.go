@@ -47,22 +47,24 @@ it delivered first, and SKEW the delay of the others. DISORDER is how many messa
 		example: "moldtape status 127.0.0.1:8080\nmoldtape status --config node.yaml --watch",
 		groups:  []string{"What to show: watch clients readers all", "How to connect: http-login http-ca"},
 		flags:   c,
-		run: func(ctx context.Context, args []string) error {
-			client, err := newStatusClient(c.cfg, strings.Join(args, ""), c.All)
-			if err != nil {
-				return err
-			}
-			if c.Watch {
-				return c.watch(ctx, client)
-			}
-			d, text, err := c.fetch(ctx, client)
-			if err != nil {
-				return err
-			}
-			io.WriteString(c.stdout, text)
-			return checkStatus(d)
-		},
+		run:     c.run,
 	}
+}
+
+func (c *statusCommand) run(ctx context.Context, args []string) error {
+	client, err := newStatusClient(c.cfg, strings.Join(args, ""), c.All)
+	if err != nil {
+		return err
+	}
+	if c.Watch {
+		return c.watch(ctx, client)
+	}
+	d, text, err := c.fetch(ctx, client)
+	if err != nil {
+		return err
+	}
+	io.WriteString(c.stdout, text)
+	return checkStatus(d)
 }
 
 // fetch also returns the text to print: tables, or the node's own JSON.
@@ -197,14 +199,10 @@ func (c *statusClient) fetch(ctx context.Context) (d httpd.Document, text []byte
 		err = fmt.Errorf("%s answers with HTTP status 400; if it uses TLS, write https://%[1]s", addr)
 	case err != nil:
 		err = fmt.Errorf("the answer of %s is incomplete: %w", addr, err)
-	case response.StatusCode == http.StatusServiceUnavailable:
-		err = fmt.Errorf("%s is not working: %.200s", addr, strings.TrimSpace(string(text)))
 	case response.StatusCode == http.StatusUnauthorized:
 		err = fmt.Errorf("%s refuses the request: the password is missing or wrong; name a file with USER:PASSWORD in --http-login", addr)
-	case response.StatusCode == http.StatusForbidden, response.StatusCode == http.StatusTooManyRequests:
-		err = fmt.Errorf("%s refuses the request: %.200s", addr, strings.TrimSpace(string(text)))
 	case response.StatusCode != http.StatusOK:
-		err = fmt.Errorf("%s is not a moldtape node: it answers with HTTP status %d", addr, response.StatusCode)
+		err = fmt.Errorf("%s answers with HTTP status %d: %.200s", addr, response.StatusCode, strings.TrimSpace(string(text)))
 	case json.Unmarshal(text, &d) != nil || d.State == "":
 		err = fmt.Errorf("%s is not a moldtape node: its answer is not a status", addr)
 	}
@@ -470,10 +468,7 @@ func sendersOf(c capture.Status, line string) string {
 			list = append(list, s.Addr.String())
 		}
 	}
-	if len(list) == 0 {
-		return "-"
-	}
-	return term.Some(list)
+	return cmp.Or(term.Some(list), "-")
 }
 
 func (o statusTables) printProblems(w io.Writer, c capture.Status) {

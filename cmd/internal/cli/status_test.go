@@ -125,9 +125,9 @@ func TestStatusFailsIfNoNodeAnswers(t *testing.T) {
 	}
 	for addr, want := range map[string]string{
 		"127.0.0.1:1":                       "does not answer: dial tcp",
-		answer(503, "the node is stopping"): "is not working: the node is stopping",
-		answer(404, "nothing"):              "not a moldtape node: it answers with HTTP status 404",
-		answer(302, ""):                     "not a moldtape node: it answers with HTTP status 302",
+		answer(503, "the node is stopping"): "HTTP status 503: the node is stopping",
+		answer(404, "nothing"):              "answers with HTTP status 404",
+		answer(302, ""):                     "answers with HTTP status 302",
 		answer(200, "<html>"):               "not a moldtape node",
 		answer(200, "{}"):                   "not a moldtape node",
 	} {
@@ -143,6 +143,7 @@ func TestStatusOfANodeCannotControlTheTerminal(t *testing.T) {
 }
 
 func TestStatusWatchContinuesAfterAnError(t *testing.T) {
+	t.Parallel()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	var requests atomic.Int64

@@ -173,12 +173,8 @@ func (c *verifyCommand) periodOf(v *store.View, date string) (p verify.Period, e
 // print writes the findings, the hashes, and the verdict as the last line.
 func (r verifyReport) print(w io.Writer, zone *time.Location) {
 	several := len(r.Recordings) > 1
-	for _, f := range r.Notes {
-		term.Fprintln(w, "note:", f)
-	}
-	for _, f := range r.Faults {
-		term.Fprintln(w, "fault:", f)
-	}
+	printEach(w, "note: %v", r.Notes)
+	printEach(w, "fault: %v", r.Faults)
 	summary := summarize(r.Recordings)
 	period := ""
 	for i, v := range r.Recordings {

@@ -2,6 +2,7 @@ package term
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -9,10 +10,10 @@ import (
 
 const keyPoll = 100 * time.Millisecond
 
-// ReadKeys passes each key to handle until ctx is done. A key is one character,
-// or up, down, left or right. It returns at once unless stdin is a terminal, and it
+// ReadKeys passes each key to handle until ctx is done. An arrow key is
+// one of ↑ ↓ ← →. It returns at once unless stdin is a terminal, and it
 // reads nothing while the process is in the background. Ctrl-C keeps its effect.
-func ReadKeys(ctx context.Context, stdin any, handle func(key string)) {
+func ReadKeys(ctx context.Context, stdin any, handle func(key rune)) {
 	if !IsTerminal(stdin) {
 		return
 	}
@@ -44,21 +45,14 @@ func ReadKeys(ctx context.Context, stdin any, handle func(key string)) {
 		if n <= 0 || err != nil {
 			return
 		}
-		splitKeys(buf[:n], handle)
-	}
-}
-
-// splitKeys decodes one read. An arrow is ESC, then [ or O, then a letter.
-func splitKeys(b []byte, handle func(key string)) {
-	arrows := map[byte]string{'A': "up", 'B': "down", 'C': "right", 'D': "left"}
-	for len(b) > 0 {
-		isEscape := len(b) >= 3 && b[0] == 0x1b && (b[1] == '[' || b[1] == 'O')
-		if isEscape && arrows[b[2]] != "" {
-			handle(arrows[b[2]])
-			b = b[3:]
-		} else {
-			handle(string(b[:1]))
-			b = b[1:]
+		for _, key := range arrows.Replace(string(buf[:n])) {
+			handle(key)
 		}
 	}
 }
+
+// arrows decodes the arrow keys. Each is ESC, then [ or O, then a letter.
+var arrows = strings.NewReplacer(
+	"\x1b[A", "↑", "\x1b[B", "↓", "\x1b[C", "→", "\x1b[D", "←",
+	"\x1bOA", "↑", "\x1bOB", "↓", "\x1bOC", "→", "\x1bOD", "←",
+)
