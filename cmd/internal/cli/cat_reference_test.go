@@ -149,6 +149,7 @@ func wantDecoded(t *testing.T, archive string, offsets map[byte]string) map[stri
 }
 
 func TestCatDecodesEveryType(t *testing.T) {
+	t.Parallel()
 	random := testenv.Rand(3, 1)
 	messages := func(offsets map[byte]string, types string) (all []string) {
 		for _, code := range []byte(strings.Repeat(types, 10)) {

@@ -36,6 +36,7 @@ func seqsIn(lines string) string {
 }
 
 func TestCatSelects(t *testing.T) {
+	t.Parallel()
 	archive := importOf(t,
 		moldOf(0, 11, itchOf('D', 1, ""), itchOf('S', 0, ""), itchOf('A', 1, "AAA"), itchOf('A', 2, "BBB")),
 		moldOf(time.Second, 15, itchOf('E', 1, ""), itchOf('D', 2, ""), itchOf('D', 3, "")),
@@ -68,6 +69,7 @@ func TestCatSelects(t *testing.T) {
 }
 
 func TestCatOfDamageAgreesWithExport(t *testing.T) {
+	t.Parallel()
 	good := flippable(t)
 	archive := flipped(t, good, firstSegment(t, good), func(content []byte) int { return 8 * 200 })
 	out, errs := mustExit(t, 1, archive, "cat", "latest")

@@ -48,6 +48,7 @@ func TestImportKeepsTheEndOfSessionFromAnyFile(t *testing.T) {
 
 // A tail that was lost before the End of Session is a hole of the export.
 func TestExportReportsALostTailAsAHole(t *testing.T) {
+	t.Parallel()
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "a.pcap", dataTo(lineA, 1, 1, 3), control(lineA, 4, 10, moldcast.EndCount)))
 	out := filepath.Join(t.TempDir(), "x.raw")

@@ -28,6 +28,7 @@ func exportArchive(t testing.TB) string {
 }
 
 func TestExportClipsPackets(t *testing.T) {
+	t.Parallel()
 	ar := exportArchive(t)
 	out := filepath.Join(t.TempDir(), "x.pcap")
 	if code, _, errs := runCLI(t, ar, "export", "S", "-o", out, "--from-seq", "19", "--to-seq", "32"); code != 0 {
@@ -51,6 +52,7 @@ func TestExportClipsPackets(t *testing.T) {
 }
 
 func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
+	t.Parallel()
 	ar, out := archiveDir(t), filepath.Join(t.TempDir(), "x.pcap")
 	ten := func(to netip.AddrPort, at moldcast.Stamp, first int) dgram {
 		return dataOf("S", to, at*1e6, first, 10, "a")
@@ -69,6 +71,7 @@ func TestExportPutsBothLinesOnOneGroup(t *testing.T) {
 
 // Messages that are missing before End of Session are a hole.
 func TestExportTreatsAMissingTailAsAHole(t *testing.T) {
+	t.Parallel()
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1), dataTo(lineA, 2, 2, 1), control(lineA, 3, 7, moldcast.EndCount)))
 	args := []string{"export", "S", "-o", "-", "--format", "raw"}
@@ -81,6 +84,7 @@ func TestExportTreatsAMissingTailAsAHole(t *testing.T) {
 }
 
 func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
+	t.Parallel()
 	ar := exportArchive(t)
 	dir := t.TempDir()
 	out := filepath.Join(dir, "x.pcap")
@@ -102,6 +106,7 @@ func TestInterruptedExportKeepsTheEarlierFile(t *testing.T) {
 }
 
 func TestExportDoesNotReplaceLinksOrDevices(t *testing.T) {
+	t.Parallel()
 	ar := exportArchive(t)
 	args := []string{"export", "S", "--format", "raw", "--to-seq", "100"}
 	code, want, errs := runCLI(t, ar, append(args, "-o", "-")...)

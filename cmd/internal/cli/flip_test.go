@@ -306,6 +306,7 @@ func TestDeletedSegmentBecomesAHole(t *testing.T) {
 
 // A recording is not repaired while another process writes it.
 func TestRepairRefusesARecordingInUse(t *testing.T) {
+	t.Parallel()
 	dir := flippable(t)
 	a, err := store.OpenWriter(dir, store.Options{})
 	noError(t, err)

@@ -58,6 +58,7 @@ func sameAgain(t *testing.T, ar, session, group string) []capfile.Packet {
 }
 
 func TestIEXSurvivesExportAndReplay(t *testing.T) {
+	t.Parallel()
 	ar := archiveDir(t)
 	importJSON(t, ar, 0, captureFile(t, "iex.pcap", iexDay()...))
 	got := sameAgain(t, ar, "0000002a", lineA.String())

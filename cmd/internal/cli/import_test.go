@@ -29,6 +29,7 @@ import (
 // The rules of an import are tested in package importer.
 
 func TestImportPassesEachFlagToTheImporter(t *testing.T) {
+	t.Parallel()
 	pcap := captureFile(t, "x.pcap", dataOf("S", lineA, 1, 1, 1, "m"), dataOf("T", lineB, 2, 1, 2, "m"))
 	open := make([]byte, 20)
 	itch.PutTimestamp(open, 9*time.Hour+30*time.Minute)
@@ -62,6 +63,7 @@ func TestImportPassesEachFlagToTheImporter(t *testing.T) {
 }
 
 func TestImportReportsHolesAndConflicts(t *testing.T) {
+	t.Parallel()
 	ar := archiveDir(t)
 	f := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 4), dataTo(lineA, 2, 6, 1), dataOf("S", lineA, 3, 6, 1, "x"))
 	report, errs := mustExit(t, 1, ar, "import", f)
@@ -71,6 +73,7 @@ func TestImportReportsHolesAndConflicts(t *testing.T) {
 }
 
 func TestExportOfTwoLinesWithAHole(t *testing.T) {
+	t.Parallel()
 	ar := archiveDir(t)
 	f := captureFile(t, "x.pcap",
 		dataTo(lineA, 10, 1, 2), dataTo(lineB, 11, 1, 1), dataTo(lineB, 12, 2, 2), // A lacks 3
@@ -101,6 +104,7 @@ func TestExportOfTwoLinesWithAHole(t *testing.T) {
 }
 
 func TestExportKeepsOrReportsUnsequencedPackets(t *testing.T) {
+	t.Parallel()
 	var want []dgram
 	for i := range uint32(40) {
 		at := time.Duration(i) * time.Millisecond
@@ -150,6 +154,7 @@ func (c *countdown) Err() error {
 }
 
 func TestInterruptedImportKeepsWhatItRead(t *testing.T) {
+	t.Parallel()
 	var msgs [][]byte
 	for i := range 5000 {
 		msgs = append(msgs, fmt.Appendf(nil, "message %d", i))
@@ -181,6 +186,7 @@ func TestInterruptedImportKeepsWhatItRead(t *testing.T) {
 }
 
 func TestImportListsTheFirstHundredFaults(t *testing.T) {
+	t.Parallel()
 	var ds []dgram
 	for i := range 3000 {
 		d := dataTo(lineA, moldcast.Stamp(i), i+1, 1)
@@ -196,6 +202,7 @@ func TestImportListsTheFirstHundredFaults(t *testing.T) {
 }
 
 func TestImportExplainsWrongUsage(t *testing.T) {
+	t.Parallel()
 	pcap := captureFile(t, "x.pcap", dataTo(lineA, 1, 1, 1))
 	bin := tempFile(t, "x.itch", binaryFile([]byte("m")))
 	for _, c := range []struct {

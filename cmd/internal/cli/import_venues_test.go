@@ -12,6 +12,7 @@ import (
 )
 
 func TestNasdaqNamesNeedNoFlags(t *testing.T) {
+	t.Parallel()
 	day := binaryFile([]byte(itchOf('S', 0, "")), []byte(itchOf('A', 1, "AAA")))
 	archive := archiveDir(t)
 	sessions := map[string]string{
@@ -37,6 +38,7 @@ func TestNasdaqNamesNeedNoFlags(t *testing.T) {
 }
 
 func TestRealCMEIsStoredCompactly(t *testing.T) {
+	t.Parallel()
 	const pcapWithZstd = 173_584 // the frames of line A, after `zstd -3`
 	archive := importReal(t, "../feeds/real/cme-ab.pcap.zst", "--filter", "224.0.31.11:14320")
 	var size int64

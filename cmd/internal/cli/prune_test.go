@@ -11,6 +11,7 @@ import (
 
 // --keep does not trust a clock step of years. Its message suggests --before, which ignores the step.
 func TestPruneKeepDistrustsAClockStep(t *testing.T) {
+	t.Parallel()
 	dir := archiveDir(t)
 	a, err := store.OpenWriter(dir, store.Options{Clock: func() time.Time { return time.Date(2001, 5, 1, 12, 0, 0, 0, time.UTC) }})
 	noError(t, err)

@@ -9,6 +9,7 @@ import (
 )
 
 func TestARangeOfTimesSaysWhatDisorderHasDoneToIt(t *testing.T) {
+	t.Parallel()
 	var messages [][]byte
 	for _, minute := range []time.Duration{0, 1, 2, 50, 50, 51, 3, 4, 5, 6, 7} {
 		m := []byte(itchOf('A', 1, "AAA"))

@@ -111,6 +111,7 @@ func TestReplayRangeIsExactAtBothEnds(t *testing.T) {
 }
 
 func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
+	t.Parallel()
 	a, ref := recordSeconds(t, "20260302", 1, 3, moldcast.Range{})
 	w, err := a.Record(ref)
 	if err != nil {
@@ -135,6 +136,7 @@ func TestReplayOfAVenueExplainsWhatItCannotDo(t *testing.T) {
 
 // Exit code 1 would say that the handler has failed.
 func TestConformanceRefusesAFileWithoutMessages(t *testing.T) {
+	t.Parallel()
 	for name, file := range map[string]string{
 		"no packet":   captureFile(t, "empty.pcap"),
 		"a heartbeat": captureFile(t, "idle.pcap", dataOf("S", lineA, 1, 1, 0, "")),

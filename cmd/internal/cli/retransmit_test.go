@@ -11,6 +11,7 @@ import (
 )
 
 func TestVenueServersExplainWrongCommands(t *testing.T) {
+	t.Parallel()
 	const replay, serve = "replay DAY --group 127.0.0.1:9 --retransmit-listen 127.0.0.1:0", "retransmit --listen 127.0.0.1:0"
 	for feed, commands := range map[string]map[string]string{
 		"memx": {
@@ -71,6 +72,7 @@ func TestWrongAddressesShowNoPassword(t *testing.T) {
 }
 
 func TestWrongRequestServersGetAdvice(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "node.yaml")
 	if err := os.WriteFile(file, []byte("defaults:\n  rerequest: [127.0.0.1:9,login=me:secret,secret]\n"), 0o600); err != nil {
 		t.Fatal(err)

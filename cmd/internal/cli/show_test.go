@@ -13,6 +13,7 @@ import (
 )
 
 func TestCommandOfABurstSendsIt(t *testing.T) {
+	t.Parallel()
 	archive := archiveDir(t)
 	file := captureFile(t, "f.pcap", dataTo(lineA, 0, 1, 9), dataTo(lineA, 2e9, 10, 1), dataTo(lineA, 2e9+50e3, 11, 2), dataTo(lineA, 4e9, 13, 1))
 	mustExit(t, 0, archive, "import", file, "--channel=-c")

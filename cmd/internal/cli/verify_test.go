@@ -37,6 +37,7 @@ func TestVerifyEndsWithAVerdict(t *testing.T) {
 
 // Every reading command sees the durable messages of a session that is live.
 func TestReadingCommandsSeeALiveSession(t *testing.T) {
+	t.Parallel()
 	dir := archiveDir(t)
 	a, err := store.OpenWriter(dir, store.Options{})
 	noError(t, err)
@@ -60,6 +61,7 @@ func TestReadingCommandsSeeALiveSession(t *testing.T) {
 }
 
 func TestReadingCommandsDescribeTheFeed(t *testing.T) {
+	t.Parallel()
 	dir := archiveDir(t)
 	a, err := store.OpenWriter(dir, store.Options{})
 	noError(t, err)
