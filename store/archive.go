@@ -268,7 +268,7 @@ func (a *Archive) TakeInventory(refs ...Ref) error {
 		}
 	}
 	_ = a.backend.ReadHolds() // The inventory reports an unreadable audit log.
-	return a.backend.TakeInventory(refs)
+	return a.backend.TakeInventory(slices.Clone(refs)) // The backend may sort them.
 }
 
 // Sessions describes all recordings, by channel, session and take.

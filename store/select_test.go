@@ -237,3 +237,14 @@ func TestAStrangerNeverTakesTheVenuesPlace(t *testing.T) {
 		t.Errorf("the verdict leaves out %s", got)
 	}
 }
+
+// A replay gives the first group to the first name.
+func TestASelectionKeepsTheOrderOfItsNames(t *testing.T) {
+	a := NewDisk().Writer()
+	defer a.Close()
+	AddSegment(a, Day1, 1, 2)
+	AddSegment(a, Day2, 1, 2)
+	selection := Must(store.Select(a, time.Time{}, store.BegunOnDay, "DAY2", "DAY1", "DAY2"))
+	Check(a.TakeInventory(selection.Refs...))
+	Equal(t, "order", selection.Refs, []store.Ref{Day2, Day1})
+}

@@ -108,9 +108,8 @@ type source struct {
 	isStranger bool
 }
 
-// bySource groups recordings. Each group is in the order of Archive.Views.
+// bySource groups recordings, and keeps their order.
 func bySource(views []*store.View) map[source][]store.Info {
-	slices.SortFunc(views, func(x, y *store.View) int { return x.Ref().Compare(y.Ref()) })
 	sources := map[source][]store.Info{}
 	for _, v := range views {
 		info := v.Info()

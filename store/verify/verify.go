@@ -145,15 +145,13 @@ func (r *Report) countUnassigned() {
 	r.Notes = slices.DeleteFunc(r.Notes, func(f store.Fault) bool { return slices.Contains(r.unassigned, f) })
 }
 
-// viewsOf returns each of the recordings once, or all if refs is empty.
+// viewsOf returns each of the recordings once, or all if refs is empty. They are in the order of their names.
 func viewsOf(a *store.Archive, refs []store.Ref) (views []*store.View) {
 	if len(refs) == 0 {
 		return a.Views()
 	}
-	for _, r := range refs {
-		if v := a.Loaded(r); !slices.Contains(views, v) {
-			views = append(views, v)
-		}
+	for _, r := range slices.Compact(slices.SortedFunc(slices.Values(refs), store.Ref.Compare)) {
+		views = append(views, a.Loaded(r))
 	}
 	return views
 }
